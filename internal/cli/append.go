@@ -62,7 +62,7 @@ func (c *appendCmd) Run(e *env) error {
 		}
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
-		if c.Data == nil { // only now: another program had the time to write something
+		if c.Data == nil { // checked this late to give the other end of a pipe time to write
 			if err := nothingPiped(e); err != nil {
 				return err
 			}
@@ -113,8 +113,8 @@ func (c *appendCmd) event(e *env) (api.NewEvent, error) {
 	return event, nil
 }
 
-// leftOut returns what was given for a flag without which an event is whole. An empty text counts as
-// left out, and is told: scripts pass on what they have, and a variable may be misspelt.
+// leftOut returns the value of a flag for an optional field of the event. An empty value counts as omitted,
+// because scripts pass variables that may be empty. It causes a warning, because a variable may be misspelt.
 func leftOut(e *env, flag string, given *string) string {
 	if given == nil {
 		return ""
@@ -125,8 +125,8 @@ func leftOut(e *env, flag string, given *string) string {
 	return *given
 }
 
-// appendLines appends the events of standard input. An import that was cut off can be run again
-// when the events have ids: what is there already is not written twice.
+// appendLines appends the events on standard input. If the events have ids, an interrupted import can be
+// repeated: existing events are not written twice.
 func (c *appendCmd) appendLines(e *env) error {
 	cl, done, err := c.connect(e)
 	if err != nil {
@@ -155,18 +155,18 @@ func (c *appendCmd) appendLines(e *env) error {
 	})
 }
 
-// expecting is an ingest whose streams may have to be at a version before their first events. These
-// go into an append of their own, neighbouring lines together.
+// expecting is an ingest that can require each stream to be at an expected version. A stream's first events
+// go into a separate append, which takes consecutive lines of that stream.
 type expecting struct {
 	*ingest
 	cmd     *appendCmd
 	to      *client.Store
-	streams map[string]bool // that were seen
+	streams map[string]bool // streams seen so far
 
-	first    []api.NewEvent // of a stream that is new
+	first    []api.NewEvent // pending first events of a stream not seen before
 	lines    []textLine
 	bytes    int
-	appended int // with an expected version
+	appended int // events appended with an expected version
 	position uint64
 }
 
@@ -209,8 +209,8 @@ func (l *expecting) line(ctx context.Context, line int, raw []byte) error {
 	return nil
 }
 
-// begin appends the first events of a stream. When some are there already, or the store takes less
-// at once, the expected version is about the first of them.
+// begin appends the first events of a stream. If some of them exist already, or the append is too large for
+// the store, only the first event is appended with the expected version.
 func (l *expecting) begin(ctx context.Context) error {
 	first, lines := l.first, l.lines
 	l.first, l.lines, l.bytes = nil, nil, 0
@@ -228,7 +228,7 @@ func (l *expecting) begin(ctx context.Context) error {
 	}
 	switch {
 	case errors.Is(err, api.ErrStreamDeleted) || err == nil && res.Duplicate:
-		n = 0 // the importer counts what became of them
+		n = 0 // pass them to the importer, which counts them as skipped or duplicate
 	case err != nil:
 		return aboutLines(err, lines)
 	default:

@@ -33,8 +33,8 @@ type authCmd struct {
 	Whoami  authWhoamiCmd  `cmd:"" help:"Show your user and its roles."`
 }
 
-// BeforeReset runs before kong reads variables. QUORATE_TOKEN stands for the switch --token only if it
-// says yes or no. Anything else is an application's token, which an error must not print.
+// BeforeReset runs before kong reads the environment. QUORATE_TOKEN sets the flag --token only if its value
+// is a boolean. Any other value is an application's token, which must not appear in an error message.
 func (*authCmd) BeforeReset(ctx *kong.Context) error {
 	for _, f := range ctx.Flags() {
 		if _, err := shell.ParseBool(shell.Unquoted(os.Getenv(variableOf(f.Name)))); f.Name == "token" && err != nil {
@@ -87,7 +87,7 @@ func (c *authSecretCmd) Run(e *env) error {
 	return nil
 }
 
-// grantFlags say what a user may do.
+// grantFlags specify what a user may do.
 type grantFlags struct {
 	Role  string   `help:"reader, writer, consumer, admin or provisioner of stores; monitor or cluster-admin." type:"name" placeholder:"ROLE"`
 	Store []string `help:"A store, or a pattern such as 'tenant-*'; repeat for more, or separate them by commas." type:"name" placeholder:"STORE"`
@@ -183,8 +183,7 @@ func makeSecret(user, file string, token bool) (*secret, error) {
 	return newCredentials(user, file)
 }
 
-// unsaved throws away the secret that the cluster did not take. If it may have taken it, the file
-// stays.
+// unsaved discards a secret that the cluster did not store. If the outcome is unknown, the file is kept.
 func unsaved(err error, made *secret) error {
 	if errors.Is(err, client.ErrOutcomeUnknown) {
 		return remarkf(err, "quorate auth list shows whether it was done; the credentials are kept")
@@ -222,7 +221,7 @@ func (c *authGrantCmd) Run(e *env) error {
 	})
 }
 
-// added returns the grants with another one, whose stores join those that have the role already.
+// added adds g to grants. If a grant with the same role exists, g's stores are merged into it.
 func added(grants []api.Grant, g api.Grant) []api.Grant {
 	for i := range grants {
 		if grants[i].Role != g.Role {
@@ -312,7 +311,7 @@ func (c *authRotateCmd) Run(e *env) error {
 	})
 }
 
-// drop takes the user's old keys away, or its signer.
+// drop removes the user's old keys, or its signer.
 func (c *authRotateCmd) drop(ctx context.Context, e *env, cl *client.Client, user *api.UserRecord, put api.UserPutRequest) error {
 	signer, done := cmp.Or(user.Signer, &api.Signer{}), "has its newest key only"
 	if n := len(user.Keys); c.DropOld && n > 1 {
@@ -414,7 +413,7 @@ func (c *authRequireCmd) Run(e *env) error {
 	})
 }
 
-// stillIn refuses to shut out the one who asks, who would not get the answer.
+// stillIn returns an error if requiring users would lock out the caller, which would then not even get the reply.
 func (c *authRequireCmd) stillIn(ctx context.Context, cl *client.Client) error {
 	me, err := cl.Whoami(ctx)
 	if err != nil || me.User != "" {
@@ -458,7 +457,7 @@ func userNamed(ctx context.Context, cl *client.Client, name string) (*api.UserRe
 	return nil, fmt.Errorf("there is no user %s%s", name, shell.DidYouMean(name, names))
 }
 
-// inGrants says what a user may do.
+// inGrants formats grants for display.
 func inGrants(grants []api.Grant) string {
 	if len(grants) == 0 {
 		return "without a role"

@@ -28,7 +28,7 @@ type backupCmd struct {
 	Quiet       bool           `help:"Do not print progress." short:"q"`
 }
 
-// Run writes backups, and tells the cluster of those that it has read back.
+// Run writes backups, and reports those that it has read back to the cluster.
 func (c *backupCmd) Run(e *env) error {
 	if err := c.check(); err != nil {
 		return asUsage(err)
@@ -83,7 +83,7 @@ func (c *backupCmd) check() error {
 	return backups.Target{Path: c.File, Force: c.Force}.Check()
 }
 
-// write carries out the command's form. Every form tells run of each store.
+// write performs the kind of backup that the arguments select, and passes each store's result to run's callbacks.
 func (c *backupCmd) write(e *env, w *backups.Writer, run backups.Run) (err error) {
 	var written *backups.Written
 	switch {
@@ -112,7 +112,7 @@ func (c *backupCmd) write(e *env, w *backups.Writer, run backups.Run) (err error
 	return err
 }
 
-// pipe writes to standard output. What becomes of that is not known, so it is no good backup yet.
+// pipe writes the backup to standard output. It cannot be read back, so it is not reported as a good backup.
 func (c *backupCmd) pipe(e *env, w *backups.Writer, done func()) error {
 	store := w.Client.Store(c.Store)
 	if err := c.answers(e, store); err != nil {
@@ -125,7 +125,7 @@ func (c *backupCmd) pipe(e *env, w *backups.Writer, done func()) error {
 	return err
 }
 
-// expect only says how often a backup is expected.
+// expect only sets how often a backup is expected.
 func (c *backupCmd) expect(e *env, cl *client.Client) error {
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()
@@ -153,7 +153,7 @@ func backupStatus(s *api.BackupStatus) string {
 	return last + "; " + expected
 }
 
-// tell prints what was written. Standard output remembers its errors, so other stores go on.
+// tell prints what was written. Standard output records write errors, so the other stores are still backed up.
 func (c *backupCmd) tell(e *env, b *backups.Written) {
 	c.print(e, b, func(w *tabwriter.Writer) {
 		holds := english.Count(b.Events, "event") + ", " + english.Count(b.Keys, "key")
@@ -279,7 +279,7 @@ func (c *restoreCmd) erased(e *env, files *backups.Reader, h *client.BackupHeade
 	return append(all, later...), err
 }
 
-// restore sends the backup. before says that the store had it already.
+// restore sends the backup. before is true if the store had already been restored from it.
 func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOptions) (before bool, err error) {
 	cl, done, err := c.connect(e)
 	if err != nil {
@@ -306,7 +306,7 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 	return before, err
 }
 
-// noteIfErased says so if the backup is of a store that was erased since.
+// noteIfErased prints a note if the store was erased after the backup was taken.
 func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()
@@ -317,7 +317,7 @@ func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 	}
 }
 
-// noteSharedPushes names the subscriptions of a copy that push to the consumers of its original.
+// noteSharedPushes prints the subscriptions of a restored copy that push to the consumers of the original store.
 func (c *restoreCmd) noteSharedPushes(e *env, cl *client.Client, original string) {
 	if original == c.Store {
 		return
@@ -335,8 +335,7 @@ func (c *restoreCmd) noteSharedPushes(e *env, cl *client.Client, original string
 	}
 }
 
-// reaches reports, within the time limit, why nothing can be restored there. The store may be
-// missing.
+// reaches checks, within the time limit, that the cluster can be asked about the store, which need not exist.
 func (c *restoreCmd) reaches(e *env, cl *client.Client) error {
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()

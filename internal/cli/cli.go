@@ -22,8 +22,7 @@ const (
 	exitUsage   = 2
 )
 
-// commandLine lists the subcommands. Flags, QUORATE_* environment variables and a YAML file say the same
-// things.
+// commandLine lists the subcommands. Settings can come from flags, QUORATE_* variables or a YAML file.
 type commandLine struct {
 	File    kong.ConfigFlag `name:"config" help:"YAML file with the same names as the flags." type:"existingfile" placeholder:"FILE" env:"QUORATE_CONFIG"`
 	Version versionFlag     `help:"Print the version and exit." env:"-"`
@@ -56,7 +55,7 @@ type commandLine struct {
 	settings fileConfig // the content of File
 }
 
-// env is what a subcommand runs in.
+// env is the environment in which a subcommand runs.
 type env struct {
 	ctx            context.Context
 	stdin          io.Reader
@@ -65,7 +64,7 @@ type env struct {
 	hangups        hangups
 	ignored        ignoredKeys
 
-	session // of a command that asks a cluster
+	session // set if the command connects to a cluster
 }
 
 // Main runs the command line of this process, and returns the exit code. described is the output of
@@ -119,7 +118,7 @@ func run(e *env, args []string) int {
 	}
 	ctx, code := parse(parser, args, &exited)
 	if ctx == nil {
-		if code == exitDone && out.err != nil { // of --version
+		if code == exitDone && out.err != nil { // --version could not be written
 			return report(e.stderr, out.err)
 		}
 		return healthCode(args, code)
@@ -136,7 +135,7 @@ func run(e *env, args []string) int {
 	if err = checkStore(ctx); err == nil {
 		err = ctx.Run(e)
 	}
-	if err == nil && commandOf(ctx) != "health" { // whose answer is its exit code
+	if err == nil && commandOf(ctx) != "health" { // the result of health is its exit code, not its output
 		err = out.err
 	}
 	defer e.end(err)
@@ -155,7 +154,7 @@ func newParser(c *commandLine, options ...kong.Option) (*kong.Kong, error) {
 		kong.Name("quorate"),
 		kong.Description("An event-store cluster that speaks NATS. Start with: quorate dev"),
 		kong.DefaultEnvars("QUORATE"),
-		kong.PostBuild(emptyIsUnset), // behind DefaultEnvars, which says what the variables are
+		kong.PostBuild(emptyIsUnset), // must follow DefaultEnvars, which assigns the variables
 		kong.PostBuild(meant),
 		kong.PostBuild(addExamples),
 		kong.ValueFormatter(helpOf),
@@ -218,8 +217,7 @@ type usageError struct{ error }
 
 func usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
-// remark is an error with what the command knows beside it: the line of a file, how much is done,
-// how to go on.
+// remark is an error with context from the command: a line number, how much is done, or how to resume.
 type remark struct {
 	error
 	words string
@@ -236,9 +234,8 @@ func remarkf(err error, format string, args ...any) error {
 func (r *remark) Error() string { return r.error.Error() + " (" + r.words + ")" }
 func (r *remark) Unwrap() error { return r.error }
 
-// report says on standard error what went wrong, the error's name first and a remark last, and
-// returns the exit code. What package client says around an error of the cluster, such as the
-// subject, is left out.
+// report prints the error to w, with its name first and any remark last, and returns the exit code. It omits
+// the text that package client wraps around an error from the cluster, such as the subject.
 func report(w io.Writer, err error) int {
 	remarked := ""
 	var r *remark
@@ -253,7 +250,7 @@ func report(w io.Writer, err error) int {
 		return exitUsage
 	case errors.As(err, &known):
 		fmt.Fprintf(w, "%s: %s%s\n", known.Name, known.Description, remarked)
-	case errors.Is(err, context.Canceled): // what ends that way returns no error: servers, --follow, watch
+	case errors.Is(err, context.Canceled): // commands meant to end this way (servers, --follow, watch) return nil
 		fmt.Fprintf(w, "quorate: interrupted before it was done%s\n", remarked)
 	default:
 		fmt.Fprintln(w, "quorate:", err)

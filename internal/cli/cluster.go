@@ -44,7 +44,7 @@ func (c *clusterInfoCmd) Run(e *env) error {
 			return err
 		}
 		zoned := slices.ContainsFunc(slices.Concat(info.Nodes, info.Unlisted), func(n api.NodeInfo) bool { return n.Zone != "" })
-		zone := func(name string) string { // the last column, and none in a cluster without zones
+		zone := func(name string) string { // the last column, omitted in a cluster without zones
 			if !zoned {
 				return ""
 			}
@@ -115,7 +115,7 @@ type clusterLeadersCmd struct {
 	All   bool   `help:"List every sleeping store, however many there are. --json always does."`
 }
 
-// listedAsleep is how many stores may sleep and still have a row each.
+// listedAsleep is the largest number of sleeping stores that are listed individually.
 const listedAsleep = 50
 
 func (c *clusterLeadersCmd) ask(ctx context.Context, cl *client.Client) (*api.LeadersResponse, error) {
@@ -169,7 +169,7 @@ func (c *clusterLeadersCmd) Run(e *env) error {
 			for _, n := range res.Nodes {
 				fmt.Fprintf(w, "%s\t%v\t%d\n", n.Node, n.Up, n.Leads)
 			}
-			if none > 0 { // last, where a long list ends on the screen
+			if none > 0 { // printed last, so that it stays on the screen after a long list
 				fmt.Fprintf(w, "(none)\t\t%d\n", none)
 			}
 		})
@@ -301,7 +301,7 @@ func (c *clusterSetCmd) Run(e *env) error {
 	})
 }
 
-// threshold understands ALERT=VALUE. A length of time is one in seconds.
+// threshold parses ALERT=VALUE. A duration is converted to seconds.
 func threshold(typed string) (kind string, value float64, err error) {
 	kind, text, found := strings.Cut(typed, "=")
 	if !found {

@@ -28,8 +28,8 @@ func anyCommon(app *kong.Node) *kong.Node {
 	return &kong.Node{}
 }
 
-// flagAt returns the flag that the words begin with, if it is a common or a general one, and how
-// many of them are it and its value.
+// flagAt returns the common or global flag at the start of words, if there is one, and the number of words
+// that the flag and its value occupy.
 func flagAt(any *kong.Node, words []string) (f *kong.Flag, n int) {
 	name, _, valued := strings.Cut(words[0], "=")
 	if len(name) > 2 && name[0] == '-' && name[1] != '-' { // -sURL
@@ -41,7 +41,7 @@ func flagAt(any *kong.Node, words []string) (f *kong.Flag, n int) {
 	return f, 1
 }
 
-// splitCommon parts the common flags, with their values, from the other words.
+// splitCommon separates the common flags and their values from the other words.
 func splitCommon(app *kong.Node, args []string) (common, rest []string) {
 	any := anyCommon(app)
 	for len(args) > 0 && args[0] != "--" {
@@ -56,8 +56,8 @@ func splitCommon(app *kong.Node, args []string) (common, rest []string) {
 	return common, append(rest, args...)
 }
 
-// commonBehind moves the common flags that stand before the command, or between its words, behind
-// it, where kong looks for them: quorate --server URL store list.
+// commonBehind moves common flags that precede the command, or stand between its words, to after the command,
+// where kong expects them. This allows: quorate --server URL store list.
 func commonBehind(app *kong.Node, args []string) []string {
 	any, node, end := anyCommon(app), app, 0
 	for end < len(args) && len(node.Children) > 0 {
@@ -71,9 +71,9 @@ func commonBehind(app *kong.Node, args []string) []string {
 	return slices.Concat(words, common, args[end:])
 }
 
-// emptyLeftOut takes the common flags that are given and empty, as -s "$URL" is when nobody has set
-// it, for left out, and says so. Scripts pass on what they have, and variables that are empty say
-// nothing either.
+// emptyLeftOut removes common flags with an empty value, such as -s "$URL" when URL is unset, and prints a
+// note. Scripts pass variables that may be empty, and empty environment variables are ignored in the same
+// way.
 func emptyLeftOut(w io.Writer, app *kong.Node, args []string) (kept []string) {
 	any := anyCommon(app)
 	for len(args) > 0 && args[0] != "--" {
@@ -99,10 +99,10 @@ func commandOf(ctx *kong.Context) string {
 	return ""
 }
 
-// tellOrigins says which flags of a command were not typed, when it asks a cluster: a variable that
-// was left in a shell would change what is written, or read, without a word. Where the cluster is
-// may be in variables, which is what those are for. It also says where an older meaning of ~ was
-// kept.
+// tellOrigins prints the flags of a client command that were set by a variable or the file. Otherwise a
+// variable left over in a shell could silently change what is written or read. The connection flags are
+// exempt, since variables are meant for them. It also warns if a path keeps the meaning that ~ had in earlier
+// versions.
 func tellOrigins(w io.Writer, ctx *kong.Context) {
 	asks := slices.ContainsFunc(ctx.Flags(), isCommon)
 	for _, flag := range ctx.Flags() {
@@ -116,11 +116,11 @@ func tellOrigins(w io.Writer, ctx *kong.Context) {
 	}
 }
 
-// tellMistyped says which variables probably have a typing error: a flag or a key of the file that
-// has one is refused, but what begins with QUORATE_ may also be somebody else's.
+// tellMistyped warns about environment variables that look misspelt. A misspelt flag or key in the file is an
+// error, but a variable that begins with QUORATE_ may belong to another program.
 func tellMistyped(w io.Writer, ctx *kong.Context, environ []string) {
 	const prefix = "QUORATE_"
-	var known, read []string // a flag that must be typed has a variable that nothing reads
+	var known, read []string // read omits the variables of flags that work only on the command line
 	kong.Visit(ctx.Model, func(node kong.Visitable, next kong.Next) error {
 		if v, ok := node.(*kong.Value); ok {
 			names := append([]string{prefix + strings.ToUpper(strings.ReplaceAll(v.Name, "-", "_"))}, v.Tag.Envs...)

@@ -17,12 +17,11 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// completeVerb is the hidden first argument with which a shell asks what may stand where the cursor
-// is.
+// completeVerb is the hidden first argument with which a shell requests completions.
 const completeVerb = "__complete"
 
-// scripts are what a shell is told. bash breaks words at = and :, so it hands over the line; the
-// others hand over the words.
+// scripts holds the completion script for each shell. bash splits words at = and :, so its script passes the
+// whole line; the others pass the words.
 var scripts = map[string]string{
 	"bash": `_quorate() {
   local IFS=$'\n' found
@@ -67,7 +66,7 @@ type completionCmd struct {
 	Shell string `arg:"" optional:"" help:"bash, zsh or fish. Default: the one that $SHELL names."`
 }
 
-// Help says where the script belongs.
+// Help explains where to install the script.
 func (c *completionCmd) Help() string {
 	return `bash: quorate completion bash > ~/.local/share/bash-completion/completions/quorate
 zsh:  quorate completion zsh > a directory of $fpath, as _quorate; or in ~/.zshrc, after compinit: source <(quorate completion zsh)
@@ -84,12 +83,12 @@ func (c *completionCmd) Run(e *env) error {
 	return err
 }
 
-// proposal is what may stand at the cursor, and what a person is told of it.
+// proposal is a completion candidate and its description.
 type proposal struct{ text, help string }
 
-var filesProposed = []proposal{{text: ":files"}} // the shell knows them better
+var filesProposed = []proposal{{text: ":files"}} // asks the shell to complete file names itself
 
-// complete prints what may stand at the end of the command line.
+// complete prints the completions for the end of the command line.
 func complete(e *env, args []string) int {
 	if len(args) < 2 {
 		return exitUsage
@@ -117,8 +116,7 @@ func complete(e *env, args []string) int {
 	return exitDone
 }
 
-// splitLine returns the words of a command line as a shell would, the last one as far as it is
-// typed.
+// splitLine splits a command line into words as a shell would. The last word may be incomplete.
 func splitLine(line string) []string {
 	words, word := []string{}, strings.Builder{}
 	quote, escaped := rune(0), false
@@ -149,12 +147,12 @@ func splitLine(line string) []string {
 	return words
 }
 
-// propose returns what may stand for the last word, which may be empty, behind those before it.
+// propose returns the completions for the last word, which may be empty, given the words before it.
 func propose(e *env, app *kong.Node, words []string) []proposal {
 	last := words[len(words)-1]
 	common, rest := splitCommon(app, words[:len(words)-1])
 	node, arguments := app, []string{}
-	var open *kong.Flag // waits for its value
+	var open *kong.Flag // the flag whose value comes next
 	for _, word := range rest {
 		name, _, valued := strings.Cut(word, "=")
 		switch {
@@ -232,7 +230,7 @@ func flagOf(node *kong.Node, name string) *kong.Flag {
 	return nil
 }
 
-// valuesOf returns what the flag may be given, as far as that is known.
+// valuesOf returns the possible values of a flag, if they are known.
 func valuesOf(f *kong.Flag) []proposal {
 	var out []proposal
 	switch {
@@ -260,8 +258,8 @@ const completeTimeout = 2 * time.Second
 // maxProposed bounds how many names of streams are proposed.
 const maxProposed = 200
 
-// argumentsFor returns what may stand for an argument. Names come from the cluster that the common
-// flags and the environment name.
+// argumentsFor returns the completions for an argument. Names are fetched from the cluster that the common
+// flags and the environment select.
 func argumentsFor(e *env, node *kong.Node, argument string, before, common []string, typed string) []proposal {
 	group := ""
 	if node.Parent != nil {
@@ -269,7 +267,7 @@ func argumentsFor(e *env, node *kong.Node, argument string, before, common []str
 	}
 	var list func(ctx context.Context) ([]string, error)
 	switch {
-	case node.Name == "create" && argument == "name": // a new one
+	case node.Name == "create" && argument == "name": // a new name cannot be completed
 		return nil
 	case argument == "file":
 		return filesProposed
@@ -287,7 +285,7 @@ func argumentsFor(e *env, node *kong.Node, argument string, before, common []str
 	found := make(chan []proposal, 1)
 	ctx, cancel := context.WithTimeout(e.ctx, completeTimeout)
 	defer cancel()
-	go func() { // ends soon behind ctx, and with the process
+	go func() { // ends soon after ctx is done, at the latest with the process
 		var out []proposal
 		defer func() { found <- out }()
 		var c commandLine

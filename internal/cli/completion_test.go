@@ -48,7 +48,7 @@ func TestCompletion(t *testing.T) {
 		{"quorate --config ", []string{":files"}, true},
 		{"quorate store create ", nil, true},
 		{"quorate store list ", nil, true},
-		{"quorate store info ", nil, true}, // nobody is there to ask
+		{"quorate store info ", nil, true}, // there is no cluster to ask
 		{"quorate nosuch ", nil, true},
 		{"quorate completion ", []string{"bash", "fish", "zsh"}, true},
 		{"quorate 'st", []string{"store", "stream"}, true},

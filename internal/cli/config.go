@@ -21,8 +21,7 @@ import (
 //	data: /var/lib/quorate
 //	join: [10.0.0.2:6222, 10.0.0.3:6222]
 //
-// What is said nearer wins: a flag over the environment, the environment over the file, the file
-// over the default.
+// A flag overrides the environment, the environment overrides the file, and the file overrides the default.
 type fileConfig struct {
 	file   string
 	values map[string]yaml.Node // by the flag's name
@@ -31,8 +30,8 @@ type fileConfig struct {
 
 var _ kong.Resolver = fileConfig{}
 
-// fileValue is what the file says of a flag, as it stands there: YAML's own types would make
-// another text of 007 or 1.10.
+// fileValue is the literal text of a flag's value in the file. Decoding it into YAML's own types would alter
+// values such as 007 or 1.10.
 type fileValue struct {
 	texts     []string
 	key, file string
@@ -46,7 +45,7 @@ func loadYAML(r io.Reader) (fileConfig, error) {
 	var values map[string]yaml.Node
 	documents := yaml.NewDecoder(r)
 	err := documents.Decode(&values)
-	if err != nil && !errors.Is(err, io.EOF) { // an empty file says nothing
+	if err != nil && !errors.Is(err, io.EOF) { // an empty file is valid
 		return c, fmt.Errorf("%s is not YAML with a key a line: %w", c.file, err)
 	}
 	if err == nil && !errors.Is(documents.Decode(new(any)), io.EOF) {
@@ -62,13 +61,12 @@ func loadYAML(r io.Reader) (fileConfig, error) {
 	return c, nil
 }
 
-// nothing is a resolver that knows nothing. With one, kong has a flag win over a variable also when
-// the variable's value cannot be understood.
+// nothing is a resolver that resolves no flag. With any resolver installed, kong lets a flag override a
+// variable even if the variable's value cannot be parsed.
 var nothing = kong.ResolverFunc(func(*kong.Context, *kong.Path, *kong.Flag) (any, error) { return nil, nil })
 
-// emptyIsUnset has a variable that is set and empty say nothing, as compose files and scripts leave
-// them, but where a flag's tag says that empty is a value, or that the flag protects. A flag's other
-// names have their variables too.
+// emptyIsUnset treats empty environment variables, which compose files and scripts often leave, as unset.
+// Flags tagged emptyisvalue or protects are exempt. It also gives each alias of a flag its own variable.
 func emptyIsUnset(k *kong.Kong) error {
 	return kong.Visit(k.Model, func(node kong.Visitable, next kong.Next) error {
 		if f, ok := node.(*kong.Flag); ok {
@@ -94,7 +92,7 @@ func variableOf(flag string) string {
 // do harm, or mean another command's flag of the same name.
 func typedOnly(f *kong.Flag) bool { return f.Tag.Get("env") == "-" }
 
-// Validate refuses keys that no flag has: a misspelt one would otherwise pass unseen.
+// Validate rejects keys that match no flag, so that a misspelt key does not go unnoticed.
 func (c fileConfig) Validate(app *kong.Application) error {
 	known := map[string]bool{}
 	kong.Visit(app, func(node kong.Visitable, next kong.Next) error {
@@ -114,7 +112,7 @@ func (c fileConfig) Validate(app *kong.Application) error {
 	return nil
 }
 
-// Resolve returns what the file says of the flag.
+// Resolve returns the flag's value in the file.
 func (c fileConfig) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
 	if typedOnly(flag) || slices.ContainsFunc(flag.Envs, func(name string) bool { _, set := os.LookupEnv(name); return set }) {
 		return nil, nil
@@ -128,7 +126,7 @@ func (c fileConfig) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any
 		if err != nil {
 			return nil, fmt.Errorf("%w (%s in %s)", err, c.keys[name], c.file)
 		}
-		if texts == nil && !flag.Tag.Has("protects") { // which an empty place in a template is not to switch off
+		if texts == nil && !flag.Tag.Has("protects") { // an unfilled template must not turn a protection off
 			return nil, nil
 		}
 		return fileValue{texts: texts, key: c.keys[name], file: c.file}, nil
@@ -136,14 +134,14 @@ func (c fileConfig) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any
 	return nil, nil
 }
 
-// textsOf returns the text of a YAML value, or those of a list, as the flag would be given them.
-// Nothing behind a key says nothing.
+// textsOf returns the text of a YAML value, or the texts of a list, as they would be passed to the flag. It
+// returns nil for a key without a value.
 func textsOf(node *yaml.Node, flag *kong.Flag) ([]string, error) {
 	switch node.Kind {
 	case yaml.AliasNode:
 		return textsOf(node.Alias, flag)
 	case yaml.ScalarNode:
-		home := node.Value == "~" && flag.Tag.Type == "path" // which is null in YAML
+		home := node.Value == "~" && flag.Tag.Type == "path" // YAML reads ~ as null
 		if node.Tag == "!!null" && !home {
 			return nil, nil
 		}

@@ -39,7 +39,7 @@ func (c *configApplyCmd) Run(e *env) error {
 	if raw == nil {
 		return usagef("%q is neither a file nor a JSON array of changes; - reads one from standard input", shorten(string(text)))
 	}
-	if strings.HasPrefix(string(raw), "[") { // a request is taken too
+	if strings.HasPrefix(string(raw), "[") { // wrap a bare array; a complete request is accepted as it is
 		raw = json.RawMessage(`{"changes":` + string(raw) + `}`)
 	}
 	var r api.ConfigTxnRequest
@@ -71,7 +71,7 @@ func (c *configApplyCmd) Run(e *env) error {
 	})
 }
 
-// shorten returns the beginning of a text that is repeated to its author.
+// shorten truncates user input for quoting in a message.
 func shorten(text string) string {
 	if r := []rune(text); len(r) > 40 {
 		return string(r[:40]) + "…"
@@ -200,12 +200,12 @@ func (c *configSubmissionCmd) Run(e *env) error {
 	})
 }
 
-// laterFlag is that of commands that can leave a change with a node.
+// laterFlag is the flag of commands that can submit a change for a node to apply later.
 type laterFlag struct {
 	Later bool `help:"Return at once; a node saves the change, and applies it as soon as a majority is up."`
 }
 
-// left says what a node has accepted.
+// left prints the submission that a node has accepted.
 func (f *clientFlags) left(e *env, res *api.SubmissionResponse, err error) error {
 	if err != nil {
 		return err

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// clientFlags are what every command that speaks with a cluster takes.
+// clientFlags are the flags of every command that connects to a cluster.
 type clientFlags struct {
 	Server   string        `group:"cluster" help:"Address of a node, or several separated by commas. Default: the context that the nats CLI has selected; if none is, nats://127.0.0.1:4222." env:"QUORATE_SERVER,NATS_URL" type:"servers" placeholder:"URL" short:"s"`
 	Context  string        `group:"cluster" help:"A saved context of the nats CLI: its name, or a file." env:"QUORATE_CONTEXT,NATS_CONTEXT" type:"name" placeholder:"NAME"`
@@ -32,12 +32,13 @@ type clientFlags struct {
 	Timeout  time.Duration `group:"cluster" help:"How long to retry a request. For backup, restore, import and --follow, it applies only to the first request." default:"15s"`
 	JSON     bool          `group:"cluster" name:"json" help:"Print JSON."`
 
-	beside bool // User comes from a variable, which may be about another system
+	beside bool // User comes from a variable, which may be meant for another system
 }
 
-// AfterApply has the nearer of --server and --context win, as everywhere: a flag over a variable, a
-// variable over the file. Said in the same way both hold: the address is the server's and the rest
-// the context's, as for the nats CLI. So it is with --creds and --user, of which one holds.
+// AfterApply chooses between --server and --context by the usual precedence: a flag overrides a variable, and
+// a variable overrides the file. If both have the same precedence, the address comes from --server and the
+// rest from the context, as in the nats CLI. The precedence also decides between --creds and --user, but only
+// one of these is ever used.
 func (f *clientFlags) AfterApply(ctx *kong.Context) error {
 	far := map[string]int{}
 	for _, flag := range ctx.Flags() {
@@ -62,7 +63,7 @@ func (f *clientFlags) AfterApply(ctx *kong.Context) error {
 		if f.User != "" && far["user"] == 0 || f.Password != "" && far["password"] == 0 {
 			return errors.New("--user and --password go together")
 		}
-		f.User, f.Password = "", "" // a variable alone is about something else
+		f.User, f.Password = "", "" // a lone variable is meant for another program
 	}
 	f.beside = f.User != "" && far["user"] > 0
 	if f.Creds != "" && f.User != "" {
@@ -87,8 +88,8 @@ func (f *clientFlags) with(e *env, fn func(ctx context.Context, c *client.Client
 	return fn(ctx, c)
 }
 
-// answers reports, within the time limit, why a store cannot be read. What follows may take as long
-// as there are events, and a client tries forever.
+// answers checks, within the time limit, that a store can be read. The caller's main work has no time limit,
+// since it depends on the number of events, and the client retries forever.
 func (f *clientFlags) answers(e *env, s *client.Store) error {
 	ctx, cancel := context.WithTimeout(e.ctx, f.Timeout)
 	defer cancel()
@@ -96,8 +97,8 @@ func (f *clientFlags) answers(e *env, s *client.Store) error {
 	return err
 }
 
-// unanswered is a read that patiently has given up. Of its cause it matches only nats.ErrNoResponders,
-// and not context.Canceled: the user did not interrupt it.
+// unanswered is the error that patiently yields when a read times out. It matches nats.ErrNoResponders if its
+// cause does, but never context.Canceled, because the user did not interrupt the read.
 type unanswered struct {
 	limit time.Duration
 	last  error
@@ -109,9 +110,9 @@ func (u unanswered) Is(target error) bool {
 	return target == nats.ErrNoResponders && errors.Is(u.last, target)
 }
 
-// patiently yields what is read, and gives up when nothing comes within the limit: neither the next
-// item nor, which read says by calling answered, an answer without any. What the caller does with
-// an item takes as long as it takes: a pager may stand still.
+// patiently yields the items of read, and gives up if the limit passes without progress. Progress is either
+// an item or an empty reply, which read signals by calling answered. The time that the caller spends on an
+// item does not count, since a pager may block indefinitely.
 func patiently[T any](e *env, limit time.Duration, read func(ctx context.Context, answered func()) iter.Seq2[T, error]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		ctx, cancel := context.WithCancelCause(e.ctx)
@@ -119,7 +120,7 @@ func patiently[T any](e *env, limit time.Duration, read func(ctx context.Context
 		timer := time.AfterFunc(limit, func() { cancel(context.DeadlineExceeded) })
 		defer timer.Stop()
 		var mu sync.Mutex // guards waiting
-		waiting := true   // for an item; the caller works on one otherwise
+		waiting := true   // true while waiting for an item, false while the caller processes one
 		wait := func(now bool) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -150,7 +151,7 @@ func patiently[T any](e *env, limit time.Duration, read func(ctx context.Context
 	}
 }
 
-// print writes v as JSON, or calls table for people.
+// print writes v as JSON with --json, and otherwise calls table to write human-readable output.
 func (f *clientFlags) print(e *env, v any, table func(w *tabwriter.Writer)) error {
 	if f.JSON {
 		return printJSON(e, v)
@@ -161,7 +162,7 @@ func (f *clientFlags) print(e *env, v any, table func(w *tabwriter.Writer)) erro
 }
 
 func printJSON(e *env, v any) error {
-	raw, err := api.Marshal(v) // it writes times in one form
+	raw, err := api.Marshal(v) // formats all times uniformly
 	if err != nil {
 		return err
 	}

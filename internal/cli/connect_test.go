@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// nobody returns an address where nobody listens.
+// Returns an address on which no server listens.
 func nobody(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -123,7 +123,7 @@ func TestPatiently(t *testing.T) {
 						answered()
 					}
 					yield(1, ctx.Err())
-					answered() // of what was fetched ahead; nobody waits for it
+					answered() // a prefetched page, which the caller is not waiting for
 				}
 			}
 			for _, err := range patiently(&env{ctx: t.Context()}, limit, empty) {

@@ -53,7 +53,7 @@ func consoleURL(at string, t *api.TicketResponse, connected string) (string, err
 	if node, err := url.Parse(connected); err == nil && (u.Hostname() == "" || net.ParseIP(u.Hostname()).IsUnspecified()) {
 		u.Host = net.JoinHostPort(node.Hostname(), u.Port())
 	}
-	folder, _, _ := strings.Cut(u.Path+"/", console.Path) // it may be copied from the browser
+	folder, _, _ := strings.Cut(u.Path+"/", console.Path) // the URL may have been copied from the browser
 	u.Path, u.RawQuery, u.Fragment = strings.TrimRight(folder, "/")+console.Path, "", ""
 	if t.Ticket != "" {
 		u.Path, u.RawQuery = u.Path+"sign-in", "ticket="+url.QueryEscape(t.Ticket)

@@ -11,8 +11,8 @@ import (
 // abortOnCrash makes a panic or a fatal error end the process with SIGABRT. Go would exit with 2,
 // which means wrong usage here, and after which a supervisor does not restart the node.
 //
-// A core file would contain events and keys, and no erasure would reach it. So there is none, unless
-// the operator asks for one with GOTRACEBACK=crash.
+// A core file would contain events and keys, out of reach of any erasure. Core files are therefore disabled,
+// unless the operator asks for them with GOTRACEBACK=crash.
 func abortOnCrash() {
 	debug.SetTraceback("crash")
 	if os.Getenv("GOTRACEBACK") == "crash" {

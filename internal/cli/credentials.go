@@ -14,8 +14,9 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// The options of nats.go for files of credentials and certificates, for files as people save them:
-// see nodetls.Text. They too read the files at each connection, so new ones are used at once.
+// credentials and the other options in this file replace those of nats.go for credential and certificate
+// files. They tolerate the ways in which editors save files; see nodetls.Text. Like the originals, they read
+// the files on each connect, so new files take effect at once.
 
 func credentials(file string) nats.Option {
 	read := func() ([]byte, error) {
@@ -42,7 +43,7 @@ func credentials(file string) nats.Option {
 	})
 }
 
-// userWithToken has nothing but the token prove who it is, whatever a context has.
+// userWithToken authenticates with the token alone, overriding any credentials from a context.
 func userWithToken(name, token string) nats.Option {
 	return func(o *nats.Options) error {
 		o.User, o.Password = name, token
@@ -51,7 +52,7 @@ func userWithToken(name, token string) nats.Option {
 	}
 }
 
-// tokenOf returns the user's token, also of a file that has nothing else.
+// tokenOf returns the user JWT from a credentials file, or from a file that contains only the JWT.
 func tokenOf(creds []byte) (string, error) {
 	token, err := nkeys.ParseDecoratedJWT(creds)
 	return strings.TrimSpace(token), err
@@ -79,5 +80,5 @@ func clientCertificate(cert, key string) nats.Option {
 	}
 }
 
-// oneLine returns what a file with one secret, name or word holds.
+// oneLine returns the content of a file that holds a single secret, name or word.
 func oneLine(raw []byte) string { return string(bytes.TrimRight(nodetls.Text(raw), "\n")) }

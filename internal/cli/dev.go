@@ -24,7 +24,7 @@ type devCmd struct {
 	logFlags
 }
 
-// Run starts the nodes, prints what to try and serves until the process is told to stop.
+// Run starts the nodes, prints some commands to try, and serves until the process receives a stop signal.
 func (c *devCmd) Run(e *env) error {
 	if c.Nodes < 1 || c.Nodes > api.MaxNodes {
 		return usagef("--nodes %d: 1 to %d are possible; 3 or 5 are usual", c.Nodes, api.MaxNodes)
@@ -97,8 +97,8 @@ func (c *devCmd) Run(e *env) error {
 	return started
 }
 
-// stop ends the nodes one after the other, so that those which remain can take over what each led;
-// the last ones have nobody to hand over to.
+// stop stops the nodes one at a time, so that the remaining nodes can take over the leaderships. Once no
+// majority would remain, the nodes stop without handing over.
 func (c *devCmd) stop(nodes []*node.Node) error {
 	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
 	defer cancel()

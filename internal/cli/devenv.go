@@ -10,17 +10,17 @@ import (
 	"strings"
 )
 
-// devPorts are the first node's; each other node has the next ones.
+// devPorts are the first node's ports. Each further node adds 1 to them.
 var devPorts = []int{4222, 6222, 7222, 8222}
 
-// devAPIPort is not among them: a program that has it must not move the NATS ports that clients know.
+// devAPIPort is not in devPorts, so that a program using it does not shift the NATS ports that clients expect.
 const devAPIPort = 5222
 
-// portStep is between the offsets that are tried. A cluster of more nodes takes two steps.
+// portStep is the distance between the offsets that are tried. A cluster with more nodes occupies two steps.
 const portStep = 10
 
-// choosePorts finds ports that nobody uses, since whoever tries this may run NATS. Those that were
-// asked for are taken or refused.
+// choosePorts finds free ports, since the user may already be running NATS. An offset that the user gave is
+// never changed: if its ports are busy, that is an error.
 func (c *devCmd) choosePorts(e *env) error {
 	taken := c.busyPort(c.PortOffset)
 	if taken == 0 {
@@ -58,7 +58,7 @@ func isBusy(address string) bool {
 		return true
 	}
 	l.Close()
-	nc, err := net.Dial("tcp", address) // some systems let two listen, on this address and on all
+	nc, err := net.Dial("tcp", address) // some systems allow listeners on both this address and the wildcard
 	if err == nil {
 		nc.Close()
 	}
@@ -70,9 +70,8 @@ const (
 	devContext = "context.json" // for the nats CLI
 )
 
-// writeDevEnv writes a file that a shell reads to have its commands ask these nodes, and returns its
-// name. A context that the nats CLI has selected would bring its credentials along, so there is
-// another one, which has none.
+// writeDevEnv writes a shell script that points the CLIs at these nodes, and returns its name. A context
+// selected in the nats CLI would add its credentials, so the script selects a context that has none.
 func writeDevEnv(dir, urls string) (string, error) {
 	whole, err := filepath.Abs(dir)
 	if err != nil {
@@ -89,14 +88,14 @@ func writeDevEnv(dir, urls string) (string, error) {
 	}, " "))
 	text += pathToProgram()
 	file := filepath.Join(dir, devEnv)
-	if !strings.ContainsRune(file, filepath.Separator) { // else a shell looks for it elsewhere
+	if !strings.ContainsRune(file, filepath.Separator) { // otherwise the shell would search PATH for the script
 		file = "." + string(filepath.Separator) + file
 	}
 	return file, errors.Join(os.WriteFile(context, raw, 0o644), os.WriteFile(file, []byte(text), 0o644))
 }
 
-// pathToProgram returns a line that lets a shell find this program unless it has a quorate, as
-// after make run. The folder comes last, so that it hides no other command.
+// pathToProgram returns a shell line that adds this program's folder to PATH if quorate is not found there,
+// as after make run. The folder is appended, so that it hides no other command.
 func pathToProgram() string {
 	program, err := os.Executable()
 	if err != nil {
@@ -110,7 +109,7 @@ func removeDevEnv(dir string) {
 	os.Remove(filepath.Join(dir, devContext))
 }
 
-// quoted returns the text as one word of a shell.
+// quoted quotes text as a single shell word.
 func quoted(text string) string {
 	if !strings.ContainsFunc(text, func(r rune) bool {
 		return r < 'A' && !strings.ContainsRune("0123456789/.-_,:", r) || strings.ContainsRune("[]\\^`{|}~", r)

@@ -21,14 +21,14 @@ import (
 
 const (
 	connectTimeout = 5 * time.Second
-	knownTimeout   = 2 * time.Second // for a node that is only known from before, and for what it says of itself
+	knownTimeout   = 2 * time.Second // for connecting to a cached address, and for asking a node about itself
 )
 
-// target is where a command is to go.
+// target describes where and how a command connects.
 type target struct {
 	urls    []string // what the user named, by a flag, a variable, the file or a context
-	context string   // the context that names them, if one does
-	def     bool     // nothing was named
+	context string   // the context that urls come from, if any
+	def     bool     // urls is the default, because the user named no server
 	opts    []nats.Option
 }
 
@@ -50,15 +50,16 @@ func (t *target) String() string {
 	return where
 }
 
-// connect opens a connection as the flags, the environment or a saved context say. It is closed
-// when the command has ended: what there is to say of an error may need it.
+// connect opens a connection as configured by the flags, the environment or a saved context. The connection
+// is closed only when the command has ended, because explaining an error may need it.
 func (f *clientFlags) connect(e *env) (*client.Client, func(), error) {
 	t, err := f.target(e)
 	if err != nil {
 		return nil, nil, err
 	}
 	cl, err := f.dial(e, t)
-	if f.beside && errors.Is(err, nats.ErrAuthorization) { // a cluster without users takes none, and lets everybody in
+	if f.beside && errors.Is(err, nats.ErrAuthorization) {
+		// A cluster without users rejects any user, so try anonymously.
 		f.User, f.Password = "", ""
 		if anybody, asked := f.target(e); asked == nil {
 			if as, refused := f.dial(e, anybody); refused == nil {
@@ -73,9 +74,9 @@ func (f *clientFlags) connect(e *env) (*client.Client, func(), error) {
 	return cl, func() {}, nil
 }
 
-// target finds out where to connect, and how. Only who named and selected nothing is connected to
-// the default: whoever selected a context means that cluster, and must not change another one
-// because it cannot be reached.
+// target determines where and how to connect. The default address is used only if no server is named and no
+// context is selected. A user who selected a context means that cluster, and must not end up changing another
+// cluster because the intended one is unreachable.
 func (f *clientFlags) target(e *env) (*target, error) {
 	t := &target{context: f.Context, opts: []nats.Option{
 		nats.Name("quorate CLI"), nats.MaxReconnects(-1), nats.ReconnectWait(200 * time.Millisecond), nats.Timeout(connectTimeout),
@@ -173,8 +174,8 @@ func (f *clientFlags) dial(e *env, t *target) (*client.Client, error) {
 	return nil, t.absent(err, tried, seen)
 }
 
-// absent says that nobody answers. Who reached a cluster there before has an outage, and is not
-// told to try things.
+// absent returns the error for when no server answers. If a cluster was reached there before, this is an
+// outage, and the message does not suggest quorate dev.
 func (t *target) absent(err error, tried []string, seen time.Time) error {
 	switch {
 	case len(tried) > 0:
@@ -188,15 +189,15 @@ func (t *target) absent(err error, tried []string, seen time.Time) error {
 	return fmt.Errorf("connect to %s: %w; is a node up there? Choose another with --server or --context", t, err)
 }
 
-// isAbsence reports whether nobody answered. Who answers and refuses is there.
+// isAbsence reports whether err means that no server answered, as opposed to a server refusing the connection.
 func isAbsence(err error) bool {
 	var network net.Error
 	return errors.Is(err, nats.ErrNoServers) || errors.Is(err, nats.ErrTimeout) || errors.Is(err, io.EOF) || errors.As(err, &network)
 }
 
-// dialKnown connects to an address that the user did not name, but whose node belonged to the
-// cluster reached at the one that was named. By now it may belong to another, so before anything
-// else is asked it says which it is.
+// dialKnown connects to a cached address of the cluster that was once reached at the named address. The
+// cached address may belong to another cluster by now, so dialKnown checks the cluster id before any other
+// request.
 func (f *clientFlags) dialKnown(e *env, t *target, named, address, id string) *client.Client {
 	u, err := url.Parse(named)
 	if err != nil {
@@ -206,7 +207,7 @@ func (f *clientFlags) dialKnown(e *env, t *target, named, address, id string) *c
 	u.Host = address
 	opts := append(slices.Clone(t.opts), nats.Timeout(knownTimeout))
 	nc, err := nats.Connect(u.String(), append(opts, certifiedAs(host))...)
-	if errors.Is(err, nats.ErrSecureConnWanted) { // naming a certificate asks for TLS, which the user may not have
+	if errors.Is(err, nats.ErrSecureConnWanted) { // certifiedAs turns on TLS, which the server may not offer
 		nc, err = nats.Connect(u.String(), opts...)
 	}
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// examples are what --help shows of a command, in the order of a first hour with it.
+// examples holds the examples that --help shows for each command, in the order in which a new user needs them.
 var examples = map[string]string{
 	"server":              `server --name n1 --data /var/lib/quorate --expect 3 --listen 10.0.0.1 --cluster-listen 10.0.0.1 --raft-listen 10.0.0.1 --join 10.0.0.2 --join 10.0.0.3`,
 	"dev":                 `dev --port-offset 100`,
@@ -55,7 +55,7 @@ var examples = map[string]string{
 	"completion":          `completion bash`,
 }
 
-// addExamples puts them into the commands' help.
+// addExamples adds the examples to the commands' help.
 func addExamples(k *kong.Kong) error {
 	for _, node := range k.Model.Leaves(false) {
 		lines := examples[strings.TrimPrefix(node.FullPath(), k.Model.Name+" ")]

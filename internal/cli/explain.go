@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/sink"
 )
 
-// explained is an error of the cluster in the words of the command line.
+// explained is an error from the cluster, reworded for the command line.
 type explained struct {
 	error
 	as *api.Error
@@ -26,7 +26,7 @@ type explained struct {
 
 func (x explained) Unwrap() error { return x.error }
 
-// As has errors.As find the explanation instead of what it explains.
+// As makes errors.As find the reworded error instead of the original.
 func (x explained) As(target any) bool {
 	known, ok := target.(**api.Error)
 	if ok {
@@ -35,12 +35,13 @@ func (x explained) As(target any) bool {
 	return ok
 }
 
-// explain returns the error with what helps a person who typed a command: the cluster's errors
-// speak of subjects and fields, as programs need it.
+// explain rewords the error for a person who typed a command. The cluster's errors are written for programs
+// and refer to subjects and fields.
 func (e *env) explain(ctx *kong.Context, err error) error {
 	var known *api.Error
 	if !errors.As(err, &known) {
-		if command := commandOf(ctx); !strings.HasPrefix(command, "view ") && command != "feed" && command != "health" { // those wait for other servers too, or for one node
+		if command := commandOf(ctx); !strings.HasPrefix(command, "view ") && command != "feed" && command != "health" {
+			// The excluded commands also wait for other servers, or for a single node.
 			err = explainSilence(err)
 		}
 		return e.explainOther(err)
@@ -53,19 +54,22 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 	if errors.Is(known, api.ErrForbidden) {
 		words = sink.WhatIsMissing(known.Description)
 	}
-	if known.Description == api.ErrOutcomeUnknown.Description && commandOf(ctx) != "append" && commandOf(ctx) != "import" { // which speaks of event ids
+	if known.Description == api.ErrOutcomeUnknown.Description && commandOf(ctx) != "append" && commandOf(ctx) != "import" {
+		// The original text refers to event ids.
 		words = "there was no answer in time, so the change may or may not take effect; check its result before you repeat it"
 	}
 	if e.client != nil {
 		switch {
 		case store == "":
-		case strings.HasPrefix(commandOf(ctx), "store erase"): // a similar name is another tenant's
+		case strings.HasPrefix(commandOf(ctx), "store erase"):
+			// Suggest nothing: a similar name belongs to another tenant.
 		case errors.Is(known, api.ErrStoreNotFound), errors.Is(known, api.ErrConfigNotFound):
 			if e.wasErased(store) {
 				words = "store " + store + " was erased"
 			} else if meant := e.suggest(e.stores, store); meant != "" {
 				words = "there is no store " + store + meant
-			} else if command := commandOf(ctx); command == "backup" || command == "export" { // an empty store would not help
+			} else if command := commandOf(ctx); command == "backup" || command == "export" {
+				// Do not advise creating an empty store.
 				words = "there is no store " + store + "; quorate store list shows the stores"
 			}
 		case errors.Is(known, api.ErrSubscriptionNotFound):
@@ -80,13 +84,14 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 	return explained{err, known.With("%s", words)}
 }
 
-// checkStore refuses what cannot be a store's name before anything is asked.
+// checkStore rejects an invalid store name before any request is sent.
 func checkStore(ctx *kong.Context) error {
 	name := argument(ctx, "store")
 	if name == "" && strings.HasPrefix(commandOf(ctx), "store ") {
 		name = argument(ctx, "name")
 	}
-	if name == "" || name == api.ConfigStore || name == api.ClusterStore { // the cluster says what those are
+	if name == "" || name == api.ConfigStore || name == api.ClusterStore {
+		// The cluster's reply explains these reserved names.
 		return nil
 	}
 	check, more := api.CheckStoreName, ""
@@ -101,7 +106,7 @@ func checkStore(ctx *kong.Context) error {
 	return nil
 }
 
-// explainSilence says what it means that a request to the cluster has run out of time.
+// explainSilence adds an explanation to the error of a request that timed out.
 func explainSilence(err error) error {
 	if !errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(*api.Error)) || errors.Is(err, nats.ErrNoResponders) {
 		return err
@@ -112,7 +117,7 @@ func explainSilence(err error) error {
 	return remarkf(err, "the cluster has not answered within --timeout and may have no majority; quorate cluster info shows which nodes are up")
 }
 
-// explainOther does the same for an error that is no answer of the cluster.
+// explainOther is like explain, for an error that is not a reply from the cluster.
 func (e *env) explainOther(err error) error {
 	var usage usageError
 	if errors.As(err, &usage) {
@@ -127,13 +132,13 @@ func (e *env) explainOther(err error) error {
 		said = otherPrefix(real, ours)
 	}
 	var beside *remark
-	if errors.As(err, &beside) { // how far it is, and how to go on
+	if errors.As(err, &beside) { // keep the remark on progress and on how to resume
 		return remarkf(said, "%s", beside.words)
 	}
 	return said
 }
 
-// argument returns what was given as the argument of that name.
+// argument returns the value of the named positional argument.
 func argument(ctx *kong.Context, name string) string {
 	for _, p := range ctx.Path {
 		if p.Positional != nil && p.Positional.Name == name {
@@ -167,13 +172,12 @@ var advice = []struct {
 var (
 	documents = regexp.MustCompile(`\b(?:subjects|README|ARCHITECTURE|CHANGELOG|docs/[a-z-]+)\.md\b`)
 	numbers   = regexp.MustCompile(`\b\d+\b`)
-	// fieldNames are ack_wait_ms at the beginning of a text, and options.limits.max_bytes anywhere. So
-	// are two fields that advice names.
+	// fieldNames matches names such as ack_wait_ms at the start of a text, names such as
+	// options.limits.max_bytes anywhere, and two fields that the cluster's advice mentions.
 	fieldNames = regexp.MustCompile(`^[a-z]+(?:_[a-z]+)+\b|\b(?:options\.limits|options|config)\.[a-z_]+|\b(?:from_end|later_ms)\b`)
 )
 
-// inWords describes an error of the cluster with commands, flags and places to read instead of
-// subjects, fields and files.
+// inWords rewords an error from the cluster, replacing subjects, fields and files with commands, flags and URLs.
 func inWords(err *api.Error, store, name string, flags []*kong.Flag) string {
 	text := strings.NewReplacer("<store>", store, "<name>", name).Replace(withAdvice(err, store))
 	text = strings.TrimPrefix(text, "events[0]: ")
@@ -192,8 +196,8 @@ func withAdvice(err *api.Error, store string) string {
 	return err.Description
 }
 
-// withFlags names the command's flags instead of the fields that they set. In a text that begins with
-// a field of milliseconds, numbers become lengths of time.
+// withFlags replaces field names with the flags that set them. If the text begins with a field in
+// milliseconds, its numbers are formatted as durations.
 func withFlags(text string, flags []*kong.Flag) string {
 	millis := false
 	named := fieldNames.ReplaceAllStringFunc(text, func(field string) string {

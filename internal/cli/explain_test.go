@@ -102,7 +102,7 @@ func TestMistakesAreNamed(t *testing.T) {
 	}
 }
 
-// That nobody listens says nothing about the majority: a node without one answers no_leader.
+// "No responders" does not imply a lost majority: a node without a majority answers no_leader.
 func TestNoRespondersIsNoSilence(t *testing.T) {
 	if err := explainSilence(errors.Join(nats.ErrNoResponders, context.DeadlineExceeded)); strings.Contains(err.Error(), "majority") {
 		t.Error(err)

@@ -25,7 +25,7 @@ type exportCmd struct {
 	incarnationFlag
 }
 
-// Run writes an event a line, in position order, as read.all answers them.
+// Run writes one event per line, in position order, in the form that read.all returns.
 func (c *exportCmd) Run(e *env) (err error) {
 	cl, done, err := c.connect(e)
 	if err != nil {
@@ -33,7 +33,7 @@ func (c *exportCmd) Run(e *env) (err error) {
 	}
 	defer done()
 	st := cl.Store(c.Store)
-	if err := c.answers(e, st); err != nil { // before there is a FILE
+	if err := c.answers(e, st); err != nil { // check before creating FILE
 		return err
 	}
 	out := e.stdout
@@ -57,7 +57,7 @@ func (c *exportCmd) Run(e *env) (err error) {
 			}
 			return c.cutOff(err, n, position)
 		}
-		event.Taken = time.Time{} // no store takes it, and older versions would refuse the line
+		event.Taken = time.Time{} // an import cannot set it, and older versions would reject the line
 		line, err := api.Marshal(event)
 		if err != nil {
 			return err
@@ -93,8 +93,7 @@ func (c *exportCmd) unwritten(err error) error {
 	return err
 }
 
-// cutOff says how to go on. A FILE without an event is of no use, and would be in the way of the
-// next try.
+// cutOff adds advice on how to resume. It removes a FILE without events, which would block the next attempt.
 func (c *exportCmd) cutOff(err error, n int, position uint64) error {
 	switch {
 	case n > 0 && c.File != "-":

@@ -68,7 +68,7 @@ func (c *feedCmd) Run(e *env, parsed *kong.Context) error {
 		run, others = c.toWebhook, "JetStream"
 	case !has && c.ToContext == "" && (c.To == "" || c.Stream == ""):
 		return usagef("say where the events go: --to nats://HOST --stream NAME, or --to https://HOST/PATH")
-	default: // a mistyped scheme is not the fault of the other flags
+	default: // report a mistyped scheme first, rather than blame the other flags
 		if _, err := c.servers(); err != nil {
 			return err
 		}
@@ -91,7 +91,7 @@ func (c *feedCmd) Run(e *env, parsed *kong.Context) error {
 	return nil
 }
 
-// tls returns how the other side is trusted, and what it is shown.
+// tls returns the TLS configuration for the target: the CAs to trust and the client certificate.
 func (c *feedCmd) tls() (config *tls.Config, err error) {
 	config = &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.ToTLSCA != "" {
@@ -171,19 +171,19 @@ func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 	})
 }
 
-// servers returns those of --to.
+// servers returns the URLs in --to.
 func (c *feedCmd) servers() ([]string, error) {
 	urls := strings.FieldsFunc(c.To, separates)
 	for i := range urls {
 		var err error
-		if urls[i], err = shell.ServerURL(urls[i]); err != nil { // which may show a password
+		if urls[i], err = shell.ServerURL(urls[i]); err != nil { // err is not printed, since it may contain a password
 			return nil, usagef("--to takes nats://HOST:PORT, also with tls://, ws:// or wss://, or https://HOST/PATH")
 		}
 	}
 	return urls, nil
 }
 
-// destination says where JetStream is. The cluster's credentials never go there.
+// destination returns how to connect to JetStream. The cluster's credentials are never sent there.
 func (c *feedCmd) destination(e *env) (*target, error) {
 	urls, err := c.servers()
 	if err != nil {

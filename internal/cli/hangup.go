@@ -11,12 +11,12 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// hangups are the SIGHUPs that the process gets. By itself one ends nothing: hooks that renew
-// certificates send it to whatever runs. It also comes when a terminal is closed. Then a command ends
-// as with Ctrl-C, and a node goes on.
+// hangups handles the process's SIGHUPs. A SIGHUP alone stops nothing, because certificate renewal hooks send
+// it to any running process. If the terminal has also been closed, a command ends as with Ctrl-C, while a
+// node keeps running.
 type hangups struct {
 	signals  chan os.Signal
-	terminal bool // the process was started from one, and not with nohup
+	terminal bool // the process was started from a terminal, and not with nohup
 }
 
 func catchHangups() hangups {
@@ -34,10 +34,10 @@ func hasTerminal() bool {
 	return err == nil
 }
 
-// closing is how long a shell that ends may take to leave its terminal: it hangs up on its jobs before.
+// closing is how long an exiting shell may take to release its terminal after it has sent SIGHUP to its jobs.
 const closing = time.Second
 
-// endWithTerminal calls end when the terminal is closed. It returns with ctx.
+// endWithTerminal calls end when the terminal is closed. It returns when ctx is done.
 func (h hangups) endWithTerminal(ctx context.Context, end func()) {
 	for {
 		select {
@@ -59,7 +59,7 @@ func (h hangups) endWithTerminal(ctx context.Context, end func()) {
 	}
 }
 
-// renewOnHangup has a node read its certificates again at each SIGHUP.
+// renewOnHangup reloads a node's certificates on each SIGHUP.
 func (e *env) renewOnHangup(files *nodetls.Files, log *slog.Logger) {
 	for {
 		select {
@@ -72,6 +72,6 @@ func (e *env) renewOnHangup(files *nodetls.Files, log *slog.Logger) {
 	}
 }
 
-// outliveReaders has a node go on when the program that read its log has ended, such as the tee behind
-// it, which Ctrl-C ends first. Without this the next line in the log would end the node on the spot.
+// outliveReaders keeps a node running after the program that reads its log has exited, such as a tee, which
+// Ctrl-C ends first. Otherwise the next log line would kill the node with SIGPIPE.
 func outliveReaders() { signal.Ignore(syscall.SIGPIPE) }

@@ -21,8 +21,8 @@ type healthCmd struct {
 	URL string `arg:"" optional:"" default:"http://127.0.0.1:8222" env:"QUORATE_HTTP" help:"The node's --http address, or a URL."`
 }
 
-// Run exits 0 when the node is ready and 1 when not, whatever the reason. People get one line,
-// programs what the node answers.
+// Run exits with 0 if the node is ready and with 1 otherwise, whatever the reason. On a terminal it prints
+// one line; elsewhere it prints the node's response.
 func (c *healthCmd) Run(e *env) error {
 	urls, err := readyURLs(c.URL)
 	if err != nil {
@@ -108,8 +108,8 @@ func askReady(ctx context.Context, at string) (*readiness, error) {
 	return r, nil
 }
 
-// writeFirstConn holds back reads until the first write. A NATS server greets unasked, and net/http
-// drops what arrives ahead of its request, with an error that does not say what it was.
+// writeFirstConn holds back reads until the first write. A NATS server sends its greeting unprompted, and
+// net/http discards data that arrives before the request, with an error that does not show the data.
 type writeFirstConn struct {
 	net.Conn
 	readable   <-chan struct{}
@@ -174,8 +174,8 @@ func readyURLs(at string) ([]string, error) {
 	return []string{asAddress}, nil
 }
 
-// readyURL returns where a node's --http, or a URL, answers whether the node is ready. One that
-// listens on all addresses is asked at this machine's own.
+// readyURL returns the /readyz URL for a node's --http address or for a URL. A wildcard address is replaced
+// with the loopback address.
 func readyURL(at string) (string, error) {
 	if at == "" { // a variable that is not set
 		at = usualHTTP
@@ -202,8 +202,8 @@ func readyURL(at string) (string, error) {
 	return strings.TrimSuffix(u.String(), "/") + "/readyz", nil
 }
 
-// unlessHere is a choice of proxies that has none for this machine's own addresses: no proxy
-// reaches them. HTTP_PROXY is set in many containers.
+// unlessHere wraps a proxy function so that this machine's own addresses, which no proxy can reach, are
+// contacted directly. HTTP_PROXY is set in many containers.
 func unlessHere(choose func(*http.Request) (*url.URL, error)) func(*http.Request) (*url.URL, error) {
 	return func(r *http.Request) (*url.URL, error) {
 		proxy, err := choose(r)

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/server/node"
 )
 
-// ignoredKeys are the keys of the settings file that only other commands have. They are no error,
-// because a node and the commands beside it may share one file.
+// ignoredKeys are the keys of the settings file that only other commands have. They are not an error, because
+// a node and other commands may share one file.
 type ignoredKeys struct {
 	fileConfig
 	names []string
@@ -69,8 +69,8 @@ func (k ignoredKeys) refuseUnprotected(cfg *node.Config) error {
 	return nil
 }
 
-// warnOfVariables warns of variables with such names. They are not refused, because a shell has them
-// for its other commands.
+// warnOfVariables warns about environment variables named like the keys in protections. They are not an
+// error, because a shell may have them set for other commands.
 func warnOfVariables(cfg *node.Config, log *slog.Logger) {
 	for _, p := range protections {
 		for _, name := range p.keys {

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/cli/eventline"
 )
 
-// importFlags are what commands take that append the events of a text.
+// importFlags are the flags of commands that append events read from text.
 type importFlags struct {
 	Undelete bool `help:"Write the events of deleted streams again, with new ids. Otherwise they are skipped: a store remembers the ids of deleted events, so that no retry brings them back."`
 	NoTimes  bool `help:"Ignore the times of events, and use the time of the import."`
@@ -23,7 +23,7 @@ type importFlags struct {
 	StreamAttribute string `help:"The attribute of a CloudEvent that names its stream. Default: subject." placeholder:"NAME"`
 }
 
-// readEvent decodes the object that begins in the line. stream is the command's, or - for none.
+// readEvent decodes the object that begins at the given line. stream is the command's stream, or - for none.
 func (f *importFlags) readEvent(line int, raw []byte, stream string) (api.NewEvent, error) {
 	o := eventline.Options{NoTimes: f.NoTimes, StreamAttribute: f.StreamAttribute}
 	if stream != "-" {
@@ -40,8 +40,8 @@ type importCmd struct {
 	Quiet bool   `help:"Do not print progress." short:"q"`
 }
 
-// Run appends every event. Positions and versions of an export are not kept: the events get those
-// of the store they come to. Ids, order, times, types, data, metadata and tags are.
+// Run appends every event. Ids, order, times, types, data, metadata and tags are preserved. Positions and
+// versions are not: the target store assigns new ones.
 func (c *importCmd) Run(e *env) error {
 	in, size := e.stdin, int64(0)
 	if c.File != "-" {
@@ -53,7 +53,7 @@ func (c *importCmd) Run(e *env) error {
 		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
 			size = info.Size()
 		}
-		in = &interruptible{ctx: e.ctx, from: file} // it may be a pipe
+		in = &interruptible{ctx: e.ctx, from: file} // the file may be a pipe
 	}
 	cl, done, err := c.connect(e)
 	if err != nil {
@@ -112,9 +112,9 @@ type ingest struct {
 	store    string
 	progress func()
 
-	waiting []textLine // of events that were added and are not appended
-	counted int        // events of the Importer that are not in waiting any more
-	unnamed int        // those of them without an id
+	waiting []textLine // lines of events that were added but are not yet appended
+	counted int        // number of the Importer's events already removed from waiting
+	unnamed int        // how many of the counted events had no id
 }
 
 type textLine struct {
@@ -128,7 +128,7 @@ func newIngest(store *client.Store, flags importFlags) *ingest {
 	return im
 }
 
-// add takes the event that stands in the line.
+// add decodes and adds the event that begins at the given line.
 func (im *ingest) add(ctx context.Context, line int, raw []byte) error {
 	event, err := im.flags.readEvent(line, raw, "-")
 	if err != nil {
@@ -151,7 +151,7 @@ func (im *ingest) addEvent(ctx context.Context, line textLine, event api.NewEven
 
 func (im *ingest) flush(ctx context.Context) error { return im.forgetAppended(im.Flush(ctx)) }
 
-// forgetAppended forgets the lines that are appended, and says of an error which ones it is about.
+// forgetAppended removes the appended lines from waiting, and annotates err with the lines that it concerns.
 func (im *ingest) forgetAppended(err error) error {
 	appended := im.Events - im.counted
 	im.unnamed += countUnnamed(im.waiting[:appended])
@@ -189,7 +189,7 @@ func countUnnamed(lines []textLine) (n int) {
 	return n
 }
 
-// aboutLines says what is to be known of the lines whose append failed.
+// aboutLines annotates the error of a failed append with its line numbers, and warns about lines without an id.
 func aboutLines(err error, lines []textLine) error {
 	if unnamed := countUnnamed(lines); unnamed > 0 && errors.Is(err, client.ErrOutcomeUnknown) {
 		err = explained{err, api.ErrOutcomeUnknown.With("the write may or may not take effect")} // there are no ids to retry with
@@ -215,12 +215,12 @@ func (im *ingest) summary() map[string]any {
 	return s
 }
 
-// already says how many of the events that are in the store were there before.
+// already returns a phrase stating how many of the events were in the store before.
 func (im *ingest) already(events int) string {
 	return english.Already(im.Duplicates+im.Skipped-im.Deleted-im.Undeleted, events-im.Deleted)
 }
 
-// explainDeleted says what became of events that were deleted.
+// explainDeleted prints what happened to events that had been deleted from the store.
 func (im *ingest) explainDeleted(w io.Writer) {
 	if im.Undeleted > 0 {
 		fmt.Fprintf(w, "%s written again with a new id\n", english.Were(im.Undeleted, "deleted event"))
@@ -239,8 +239,8 @@ func (im *ingest) explainDeleted(w io.Writer) {
 	fmt.Fprintln(w, "events of truncated or hard-deleted streams can be imported only into another store")
 }
 
-// checkEvent refuses what no store takes. The sentences of package api are about an append of
-// several events, and this is one.
+// checkEvent rejects an event that no store would accept. It removes the index from the message of package
+// api, which is worded for an append of several events.
 func checkEvent(e *api.NewEvent) error {
 	if err := api.CheckStreamName(e.Stream); err != nil {
 		return err

@@ -174,7 +174,7 @@ func TestCounts(t *testing.T) {
 	}
 }
 
-// TestImportWithoutTimes: --no-times is for files whose times nobody understands, too.
+// TestImportWithoutTimes: --no-times also accepts files whose times cannot be parsed.
 func TestImportWithoutTimes(t *testing.T) {
 	const line = `{"position":1,"stream":"s","type":"T","time":"yesterday","data":1}`
 	if _, err := eventline.Read(1, []byte(line), eventline.Options{}); err == nil {

@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// known remembers, by the address that a user gave, which cluster was reached there and what other
-// addresses its nodes have. With them a command reaches another node when the one that was named is
-// dead. It is a cache: what cannot be read is not there, and what cannot be written is not kept.
+// known maps an address that a user gave to the cluster that was reached there, with the other addresses of
+// its nodes. It lets a command reach another node when the named one is down. It is only a cache, so errors
+// in reading or writing it are ignored.
 type known map[string]cluster
 
 // cluster is what was reached at an address.
@@ -25,10 +25,10 @@ type cluster struct {
 	Seen    time.Time `json:"seen"`
 }
 
-// maxKnown bounds the file.
+// maxKnown limits the number of entries in the file.
 const maxKnown = 200
 
-// knownFile returns where it is kept, or nothing where there is no place.
+// knownFile returns the path of the cache file, or "" if the user has no cache directory.
 func knownFile() string {
 	dir, err := os.UserCacheDir()
 	if err != nil {
@@ -46,8 +46,8 @@ func loadKnown() known {
 	return k
 }
 
-// find returns the cluster that was reached at the address, or else the newest one whose nodes said
-// that it is one of theirs.
+// find returns the cluster that was reached at the address, or else the most recently seen cluster that lists
+// the address among its nodes.
 func (k known) find(address string) (cluster, bool) {
 	if c, ok := k[address]; ok {
 		return c, true
@@ -61,8 +61,7 @@ func (k known) find(address string) (cluster, bool) {
 	return newest, newest.ID != ""
 }
 
-// save replaces the file as a whole, so that a command which reads meanwhile finds one or the
-// other.
+// save replaces the file atomically, so that a concurrent command reads either the old or the new content.
 func (k known) save() {
 	if len(k) > maxKnown {
 		byAge := slices.SortedFunc(maps.Keys(k), func(a, b string) int { return cmp.Or(k[a].Seen.Compare(k[b].Seen), cmp.Compare(a, b)) })
@@ -88,9 +87,9 @@ func (k known) save() {
 	}
 }
 
-// others returns the other nodes' addresses that belong to the address: this machine's only for one
-// of this machine, since what is behind a tunnel or a published port has other neighbours than the
-// user means.
+// others returns those of the servers that can stand in for address: loopback addresses for a loopback
+// address, and remote addresses for a remote one. Behind a tunnel or a published port, the addresses that a
+// node advertises can lead somewhere other than the user intends.
 func others(address string, servers []string) []string {
 	var out []string
 	for _, server := range servers {
@@ -103,7 +102,7 @@ func others(address string, servers []string) []string {
 	return slices.Compact(out)
 }
 
-// hostPort returns the address of a URL without what is secret in it.
+// hostPort returns the host and port of a URL, without any credentials.
 func hostPort(server string) string {
 	if u, err := url.Parse(server); err == nil && u.Host != "" {
 		return u.Host

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// limitFlags say what a store may take. What is not given stays as it is.
+// limitFlags set a store's limits. Limits that are not given stay unchanged.
 type limitFlags struct {
 	MaxEventBytes       *int   `type:"size" help:"Data and metadata of one event; 0: the cluster-wide limit." placeholder:"SIZE"`
 	MaxAppendBytes      *int   `type:"size" help:"Data and metadata of all events of one append; 0: the cluster-wide limit." placeholder:"SIZE"`
@@ -28,7 +28,7 @@ func (f *limitFlags) change(l *api.Limits) {
 	set(&l.MaxAppendsPerSecond, f.MaxAppendsPerSecond)
 }
 
-// placeFlags say where a store has its replicas, and which of them leads. What is not given stays as it is.
+// placeFlags set where a store has its replicas, and which of them leads. Options not given stay unchanged.
 type placeFlags struct {
 	Replicas *int    `help:"How many nodes have a replica; 0: as many as the cluster's other stores." placeholder:"N"`
 	Nodes    *string `help:"The nodes that have a replica, separated by commas. To have the cluster choose again, give --replicas." placeholder:"NODE,…" env:"-"`
@@ -37,7 +37,7 @@ type placeFlags struct {
 }
 
 func (f *placeFlags) change(o *api.StoreOptions) {
-	if f.Replicas != nil { // one of the two says it
+	if f.Replicas != nil { // Replicas and Nodes are alternatives, so setting one clears the other
 		o.Replicas, o.Nodes = *f.Replicas, ""
 	}
 	if f.Nodes != nil {
@@ -64,7 +64,7 @@ func set[T any](to, given *T) {
 	}
 }
 
-// ofLimit follows a number that has a limit.
+// ofLimit returns " of N" to print after a number that has a limit, or "" if there is no limit.
 func ofLimit(limit int64) string {
 	if limit == 0 {
 		return ""

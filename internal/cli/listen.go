@@ -11,7 +11,7 @@ import (
 // bindFailure matches the text of the error, which is all that the NATS server passes on.
 var bindFailure = regexp.MustCompile(`listen tcp (\S+): bind: ([a-z' ]+)`)
 
-// explainListen names the flag whose address cannot be listened on, and says what to do.
+// explainListen rewrites a bind error to name the flag with the failing address and to suggest a fix.
 func (c *serverCmd) explainListen(err error) error {
 	found := bindFailure.FindStringSubmatch(err.Error())
 	if found == nil {
@@ -23,7 +23,8 @@ func (c *serverCmd) explainListen(err error) error {
 		"--listen": c.Listen, "--cluster-listen": c.ClusterListen, "--raft-listen": c.RaftListen,
 		"--http": c.HTTP, "--api-listen": c.APIListen, "--leaf-listen": c.LeafListen, "--websocket-listen": c.WebsocketListen,
 	} {
-		if strings.HasSuffix(value, address[strings.LastIndexByte(address, ':'):]) { // a host name has been resolved
+		if strings.HasSuffix(value, address[strings.LastIndexByte(address, ':'):]) {
+			// Compare only ports, since a host name has been resolved.
 			flags = append(flags, flag)
 		}
 	}

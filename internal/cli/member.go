@@ -89,7 +89,8 @@ func (f *memberFlags) change(e *env, verb, node string, r api.MemberRequest) err
 		case "add", "replace":
 			done = func(ctx context.Context, cl *client.Client) (string, error) {
 				left, err := isThere(ctx, cl, node)
-				if left == "" && err == nil && r.Reader != nil && res.Replicas > 0 { // its own go to other nodes
+				if left == "" && err == nil && r.Reader != nil && res.Replicas > 0 {
+					// The node's own replicas move to other nodes.
 					return nothingCopied(ctx, cl)
 				}
 				return left, err
@@ -103,7 +104,8 @@ func (f *memberFlags) change(e *env, verb, node string, r api.MemberRequest) err
 	})
 }
 
-// finish prints what is done, and waits until it is. left says what is left to do; empty: nothing.
+// finish prints the steps of the change, and waits until they are done. left describes the remaining work,
+// and returns "" if there is none.
 func (f *memberFlags) finish(ctx context.Context, e *env, cl *client.Client, res *api.MemberResponse, left func(context.Context, *client.Client) (string, error)) error {
 	if err := f.print(e, res, func(w *tabwriter.Writer) {
 		if res.Planned {
@@ -119,8 +121,8 @@ func (f *memberFlags) finish(ctx context.Context, e *env, cl *client.Client, res
 	defer progress.end()
 	tick := time.NewTicker(showEvery / 4)
 	defer tick.Stop()
-	known := time.Now() // when it was last known how far it is
-	for calm := 0; ; {  // several times: replicas are known to be on their way a moment after the change
+	known := time.Now() // when the progress was last known
+	for calm := 0; ; {  // needs 3 idle polls, since copying shows up only a moment after the change
 		ask, cancel := context.WithTimeout(e.ctx, 5*time.Second)
 		text, err := left(ask, cl)
 		cancel()
@@ -174,11 +176,11 @@ func outcome(ctx context.Context, cl *client.Client) string {
 	return "done"
 }
 
-// notLongerThan is how long a command bears that it cannot know how far the cluster is, or that the
-// node is away, which may just be restarted.
+// notLongerThan is how long a command tolerates that the cluster's progress is unknown, or that the node is
+// down, since the node may just be restarting.
 const notLongerThan = 30 * time.Second
 
-// nothingCopied, isThere, isAway and leadsNothing say what is left to do, see finish.
+// nothingCopied, isThere, isAway and leadsNothing describe the remaining work; see finish.
 
 func nothingCopied(ctx context.Context, cl *client.Client) (string, error) {
 	info, err := cl.ClusterInfo(ctx)
@@ -211,8 +213,7 @@ func isThere(ctx context.Context, cl *client.Client, node string) (string, error
 	return fmt.Sprintf("%d of %s copied to node %s", has, english.Count(has+missing, "replica"), node) + waitsFor(ctx, cl, info.Nodes[i:i+1], info.Nodes), nil
 }
 
-// waitsFor says what is in the way of the nodes' new replicas, as far as that is known. all are the
-// cluster's nodes.
+// waitsFor describes what is blocking the nodes' new replicas, if that is known. all lists the cluster's nodes.
 func waitsFor(ctx context.Context, cl *client.Client, nodes, all []api.NodeInfo) string {
 	for _, n := range nodes {
 		if n.Up && n.Copying > 0 && n.Note != "" {
@@ -256,11 +257,11 @@ func isAway(ctx context.Context, cl *client.Client, node string) (string, error)
 			return fmt.Sprintf("node %s still has %s", node, english.Count(n.Replicas, "replica")) + waitsFor(ctx, cl, info.Nodes, info.Nodes), nil
 		}
 	}
-	return nothingCopied(ctx, cl) // a lost node's replicas are made on others
+	return nothingCopied(ctx, cl) // a lost node's replicas are recreated on other nodes
 }
 
-// replicasOf counts the replicas that the nodes have, and those that they are still to get. The
-// records of the stores count too: a node knows only of what it has begun with. Replicas of lost
+// replicasOf counts the replicas that the nodes have, and those that they have yet to receive. It also
+// consults the stores' records, since a node reports only the copies that it has started. Replicas of lost
 // stores are left out.
 func replicasOf(ctx context.Context, cl *client.Client, nodes []api.NodeInfo) (has, missing int, err error) {
 	begun := 0

@@ -26,10 +26,10 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// natsContext is a saved context of the nats CLI, as jsm.go's package natscontext writes it.
-// Whoever selected a context means that cluster, so all that it says is honoured as the nats CLI
-// does, or nothing is connected. We read it ourselves since that package brings a second copy of
-// much of the nats CLI into the server and its users' builds.
+// natsContext is a saved context of the nats CLI, as written by jsm.go's package natscontext. A user who
+// selected a context means that cluster, so we either honour every setting as the nats CLI does, or do not
+// connect. We parse the file ourselves because that package would pull much of the nats CLI into the server
+// and into its users' builds.
 type natsContext struct {
 	name    string
 	path    string
@@ -57,7 +57,7 @@ type natsContext struct {
 
 	WindowsCertStore string `json:"windows_cert_store"` // refused
 
-	// Without a meaning here.
+	// Accepted and ignored.
 	Name              any `json:"name"`
 	Description       any `json:"description"`
 	ColorScheme       any `json:"color_scheme"`
@@ -67,8 +67,7 @@ type natsContext struct {
 	WindowsAuthorites any `json:"windows_ca_certs_match"`
 }
 
-// configDir returns where the nats CLI keeps its contexts, or nothing for who has no home, as in a
-// container.
+// configDir returns where the nats CLI keeps its contexts, or "" if the user has no home, as in a container.
 func configDir() string {
 	if dir := os.Getenv("XDG_CONFIG_HOME"); dir != "" {
 		return filepath.Join(dir, "nats")
@@ -92,7 +91,7 @@ func selectedContext() (string, error) {
 	return oneLine(raw), err
 }
 
-// loadContext reads the context of that name, or the file if it is one.
+// loadContext reads a context, given its name or the path of its file.
 func loadContext(name string) (*natsContext, error) {
 	c := &natsContext{name: name, path: name}
 	if !strings.HasSuffix(name, ".json") && !filepath.IsAbs(name) {
@@ -108,7 +107,7 @@ func loadContext(name string) (*natsContext, error) {
 	if err != nil {
 		return nil, err
 	}
-	raw = bytes.TrimPrefix(raw, []byte("\ufeff")) // as some editors save it
+	raw = bytes.TrimPrefix(raw, []byte("\ufeff")) // some editors add a byte-order mark
 	if err := json.Unmarshal(raw, c); err != nil {
 		return nil, fmt.Errorf("%s cannot be read: %w", c.path, err)
 	}
@@ -127,7 +126,7 @@ func knownContexts() []string {
 	return files
 }
 
-// unknownFields returns the fields that say something, and not to us.
+// unknownFields returns the names of the fields that are set but unknown to this program.
 func unknownFields(raw []byte) []string {
 	var fields, known map[string]any
 	ours, _ := json.Marshal(natsContext{})
@@ -141,7 +140,7 @@ func unknownFields(raw []byte) []string {
 	return slices.Sorted(maps.Keys(fields))
 }
 
-// servers returns where the context's cluster is. remark is for the user.
+// servers returns the URLs of the context's cluster. remark, if not empty, is a note to show to the user.
 func (c *natsContext) servers(ctx context.Context) (urls, remark string, err error) {
 	urls = c.URL
 	if reference := c.nsc(); urls == "" && reference != "" {
@@ -153,7 +152,7 @@ func (c *natsContext) servers(ctx context.Context) (urls, remark string, err err
 			return "", "", fmt.Errorf("neither the context nor nsc knows a server of %s; say it with --server beside --context", reference)
 		}
 	}
-	if urls == "" && len(c.unknown) > 0 { // one of them may say where the cluster is
+	if urls == "" && len(c.unknown) > 0 { // an unknown field may hold the cluster's address
 		return "", "", fmt.Errorf("it names no server, and has the setting %s, which this program does not know; add --server", strings.Join(c.unknown, ", "))
 	}
 	if urls == "" {
@@ -172,7 +171,7 @@ func (c *natsContext) servers(ctx context.Context) (urls, remark string, err err
 	return urls, "", nil
 }
 
-// nsc returns the user that nsc is to be asked for.
+// nsc returns the context's nsc:// reference to a user, or "" if it has none.
 func (c *natsContext) nsc() string {
 	if c.NSC != "" {
 		return c.NSC
@@ -186,7 +185,7 @@ func (c *natsContext) nsc() string {
 // options returns how to connect, in the order in which the nats CLI prefers one kind of
 // credentials to another.
 func (c *natsContext) options(ctx context.Context) (opts []nats.Option, err error) {
-	secret := func(field, value string) string { // a literal, or a reference to one
+	secret := func(field, value string) string { // value is a literal secret, or a reference to one
 		if err == nil && slices.Contains([]string{"env", "op", "data", "file", "nsc"}, schemeOf(value)) {
 			var raw []byte
 			if raw, err = resolve(ctx, value); err != nil {
@@ -229,7 +228,7 @@ func (c *natsContext) options(ctx context.Context) (opts []nats.Option, err erro
 		opts = append(opts, nats.Nkey(public, pair.Sign))
 	case c.UserJWT != "" && c.UserSeed != "":
 		opts = append(opts, nats.UserJWTAndSeed(secret("user_jwt", c.UserJWT), secret("user_seed", c.UserSeed)))
-	case c.UserJWT != "": // of a bearer, who signs nothing
+	case c.UserJWT != "": // a bearer token, which needs no signature
 		jwt := secret("user_jwt", c.UserJWT)
 		opts = append(opts, nats.UserJWT(func() (string, error) { return jwt, nil }, func([]byte) ([]byte, error) { return nil, nil }))
 	}
@@ -293,7 +292,7 @@ func (c *natsContext) tls() (opts []nats.Option, err error) {
 	return opts, nil
 }
 
-// schemeOf returns the scheme of a reference, and nothing for a path, also one of Windows.
+// schemeOf returns the scheme of a reference, or "" for a path, including a Windows path with a drive letter.
 func schemeOf(reference string) string {
 	u, err := url.Parse(reference)
 	if err != nil || len(u.Scheme) < 2 {
@@ -302,8 +301,8 @@ func schemeOf(reference string) string {
 	return u.Scheme
 }
 
-// resolve returns the secret that a reference names: a file, a variable, an item of 1Password, a
-// user of nsc, or what stands there itself.
+// resolve returns the secret that a reference names: a file, a variable, a 1Password item, an nsc user, or
+// inline data.
 func resolve(ctx context.Context, reference string) ([]byte, error) {
 	scheme := schemeOf(reference)
 	if scheme == "" {
@@ -343,7 +342,7 @@ func resolve(ctx context.Context, reference string) ([]byte, error) {
 	return nil, fmt.Errorf("%s:// is not known here; file://, env://, op://, nsc:// and data: are", scheme)
 }
 
-// nscProfile is what nsc says of a user.
+// nscProfile is the output of nsc generate profile.
 type nscProfile struct {
 	UserCreds string `json:"user_creds"`
 	Operator  struct {
@@ -366,7 +365,7 @@ func askNSC(ctx context.Context, reference string) (*nscProfile, error) {
 	return profile, nil
 }
 
-// runFor returns what the program prints. It is never part of an error, since it holds secrets.
+// runFor runs a program and returns its standard output, which holds secrets and so never appears in an error.
 func runFor(ctx context.Context, what, name string, args ...string) ([]byte, error) {
 	path, err := exec.LookPath(name)
 	if err != nil {

@@ -15,10 +15,10 @@ import (
 // maxObject bounds a JSON object of an import, which holds one event.
 const maxObject = 2 * api.MaxEventData
 
-// eachObject calls do with every JSON object of a text, and the line in which it begins, until
-// there is an error. Objects stand a line each, over several lines, in an array, or one behind the
-// other; commas, white space and what editors leave at a file's end may be between them. It keeps
-// no more than one.
+// eachObject calls do with every JSON object of a text and the line on which it begins, and stops at the
+// first error. Objects may be one per line, span several lines, be in an array, or simply be concatenated.
+// Commas, white space and what editors leave at the end of a file are skipped. Only one object is held in
+// memory at a time.
 func eachObject(in io.Reader, do func(line int, raw []byte) error) error {
 	text, err := shell.OpenText(in)
 	if err != nil {
@@ -50,7 +50,7 @@ type objects struct {
 	line    int  // from 1
 	cr      bool // the last character was a carriage return, which ends a line alone or with a line feed
 	array   bool // an array is open
-	padding bool // there was a character that only ends files
+	padding bool // a byte was seen that is allowed only at the end of a file
 }
 
 func (s *objects) count(c byte) {
@@ -74,7 +74,7 @@ func (s *objects) skip() (more bool, err error) {
 		case strings.IndexByte(" \t\r\n,\x1e", c) >= 0: // \x1e stands before each text of a JSON sequence (RFC 7464)
 			s.count(c)
 			continue
-		case c == 0 || c == 0x1a: // what a program reserved and did not fill; Ctrl-Z, the end of a text under DOS
+		case c == 0 || c == 0x1a: // preallocated but unwritten space, or Ctrl-Z, the DOS end-of-file mark
 			s.padding = true
 			continue
 		case s.padding:
@@ -87,7 +87,7 @@ func (s *objects) skip() (more bool, err error) {
 		if c == '{' {
 			return true, nil
 		}
-		if mark, _ := s.in.Peek(3); string(mark) == "\xef\xbb\xbf" { // of a file that was put behind another one
+		if mark, _ := s.in.Peek(3); string(mark) == "\xef\xbb\xbf" { // byte-order mark of a concatenated file
 			s.in.Discard(3)
 			continue
 		}
@@ -106,8 +106,8 @@ func (s *objects) noObject() error {
 
 const exampleEvent = `{"stream":"order-1","type":"Placed","data":{"total":12}}`
 
-// object returns the object that begins here. What is not closed, and a text with a line break in
-// it, ends it as well: it is no JSON then, and whoever reads it says so.
+// object returns the object that begins at the current offset. An object also ends at the end of the input,
+// or at a line break within a string. The result is then invalid JSON, which the decoder reports.
 func (s *objects) object() ([]byte, error) {
 	depth, text, escaped := 0, false, false
 	for i := 0; ; {
@@ -139,11 +139,12 @@ func (s *objects) object() ([]byte, error) {
 		case errors.Is(err, io.EOF):
 			return s.consume(len(buf)), nil
 		case errors.Is(err, bufio.ErrBufferFull):
-			if value, flaw := api.ReadJSON(buf); value == nil && !strings.HasPrefix(flaw, "it ends") { // what was not closed has taken all that follows
+			if value, flaw := api.ReadJSON(buf); value == nil && !strings.HasPrefix(flaw, "it ends") {
+				// An unclosed object filled the buffer.
 				return s.consume(len(buf)), nil
 			}
 			return nil, api.ErrTooLarge.With("an object has more than %d bytes; it must hold one event", maxObject)
-		case err != nil: // what was read of the object is not all of it
+		case err != nil: // the object is incomplete
 			return nil, err
 		}
 	}
@@ -151,6 +152,6 @@ func (s *objects) object() ([]byte, error) {
 
 func (s *objects) consume(n int) []byte {
 	raw := make([]byte, n)
-	io.ReadFull(s.in, raw) // it is in the buffer
+	io.ReadFull(s.in, raw) // cannot fail: the bytes are buffered
 	return raw
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// escaping keeps users' text from controlling a terminal, also one behind a pipe. Standard output
-// and standard error pass through it. A write must not end in the middle of a character.
+// escaping keeps users' text from controlling a terminal, even one at the end of a pipe. Standard output and
+// standard error pass through it. A write must not end in the middle of a character.
 type escaping struct{ io.Writer }
 
 func (w escaping) Write(text []byte) (int, error) {
@@ -42,8 +42,8 @@ func printsData(ctx *kong.Context) bool {
 	return false
 }
 
-// printed is standard output. It remembers that something could not be written, so that no command
-// ends with 0 when what it has printed is lost.
+// printed wraps standard output. It records the first write error, so that no command exits with 0 when its
+// output was lost.
 type printed struct {
 	io.Writer
 	err error
@@ -57,9 +57,9 @@ func (p *printed) Write(text []byte) (int, error) {
 	return n, err
 }
 
-// isClosed reports whether the process was started without a standard output. Go opens the null device
-// in its place, for reading too, and what is printed there is lost without an error. It is for
-// commands whose output is a secret, which nobody throws away.
+// isClosed reports whether the process was started without a standard output. Go then opens the null device
+// in its place, for both reading and writing, and output is lost without an error. isClosed is meant for
+// commands that print a secret, which no user would discard on purpose.
 func isClosed(w io.Writer) bool {
 	f, ok := fileOf(w)
 	if !ok {
@@ -74,7 +74,7 @@ func isClosed(w io.Writer) bool {
 	return errors.Is(err, io.EOF)
 }
 
-// fileOf returns the file that is written to, if it is one.
+// fileOf returns the file underlying w, if there is one.
 func fileOf(w io.Writer) (*os.File, bool) {
 	w = unescaped(w)
 	if p, ok := w.(*printed); ok {

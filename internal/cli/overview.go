@@ -51,7 +51,7 @@ func (c *clusterBalanceCmd) Run(e *env) error {
 	})
 }
 
-// listedMoves is how many stores whose replicas move have a row each.
+// listedMoves is the largest number of stores whose replica moves are listed individually.
 const listedMoves = 50
 
 func printReplicaMoves(w io.Writer, res *api.BalanceResponse) {
@@ -128,7 +128,7 @@ func (c *watchAlertsCmd) Run(e *env) error {
 		var a api.AlertEvent
 		json.Unmarshal(raw, &a)
 		line := fmt.Sprintf("%s  %s %s: %s", a.Time.Format(time.RFC3339), a.Kind, a.State, a.Subject)
-		if a.State == "raised" { // when it is over there is nothing to do
+		if a.State == "raised" { // a cleared alert needs no advice
 			line += ": " + a.Text
 		}
 		return line

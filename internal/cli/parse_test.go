@@ -58,7 +58,7 @@ func TestCommas(t *testing.T) {
 	}
 }
 
-// What is given and empty is a variable that nobody has set; it widens nothing.
+// An empty argument comes from an unset variable, and must not widen what a command does.
 func TestEmptyArguments(t *testing.T) {
 	for _, row := range []struct {
 		args []string

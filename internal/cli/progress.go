@@ -12,23 +12,23 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// showEvery is how often progress is said.
+// showEvery is how often the progress line is updated.
 const showEvery = time.Second
 
-// shown says on standard error how far something is, now and then, when a person can see it.
+// shown displays a progress line on standard error, if that is a terminal.
 type shown struct {
 	out   io.Writer
 	began time.Time
 	last  time.Time
-	width int // of the line that stands there
+	width int // of the line currently displayed
 
-	log       io.Writer // standard error if it is no terminal; else nil
+	log       io.Writer // standard error if it is not a terminal, otherwise nil
 	explained time.Time
 	reason    string
 }
 
 func newShown(e *env, quiet bool) *shown {
-	s := &shown{out: unescaped(e.stderr), began: time.Now(), last: time.Now()} // for its \r
+	s := &shown{out: unescaped(e.stderr), began: time.Now(), last: time.Now()} // unescaped to let \r through
 	if quiet || !isTerminal(e.stderr) {
 		s.out = io.Discard
 	}
@@ -38,13 +38,13 @@ func newShown(e *env, quiet bool) *shown {
 	return s
 }
 
-// isTerminal reports whether a person reads what is written there.
+// isTerminal reports whether w writes to a terminal.
 func isTerminal(w io.Writer) bool {
 	f, ok := fileOf(w)
 	return ok && isatty.IsTerminal(f.Fd())
 }
 
-// say replaces the line, if the last one is old enough.
+// say replaces the progress line, at most once every showEvery.
 func (s *shown) say(line func() string) {
 	now := time.Now()
 	if now.Sub(s.last) < showEvery {
@@ -55,10 +55,11 @@ func (s *shown) say(line func() string) {
 	s.last, s.width = now, len(text)
 }
 
-// explainEvery is how long a command may wait before the log of a script says why.
+// explainEvery is how long a command may wait before it logs the reason, if standard error is not a terminal.
 const explainEvery = 5 * time.Second
 
-// explain says what a command waits for where say is silent: in a line of its own, when that has changed.
+// explain logs what a command is waiting for, if standard error is not a terminal and say therefore prints
+// nothing. It prints a new line only when the reason has changed.
 func (s *shown) explain(reason string) {
 	if s.log != nil && reason != s.reason && time.Since(s.explained) >= explainEvery {
 		fmt.Fprintln(s.log, "waiting:", shell.Cell(reason))
@@ -66,14 +67,14 @@ func (s *shown) explain(reason string) {
 	}
 }
 
-// rate is how many a second there were of n.
+// rate returns n divided by the elapsed seconds.
 func (s *shown) rate(n uint64) float64 { return float64(n) / time.Since(s.began).Seconds() }
 
 func (s *shown) end() {
 	if s.width > 0 {
 		fmt.Fprintln(s.out)
 	}
-	s.width, s.began = 0, time.Now() // for what is shown next
+	s.width, s.began = 0, time.Now() // reset for the next progress line
 }
 
 // backupShown shows a backup or restore.
@@ -82,7 +83,7 @@ type backupShown struct {
 	verb  string
 	check bool
 
-	progressed client.BackupProgress // the last that was told
+	progressed client.BackupProgress // the latest progress report
 }
 
 func newBackupShown(e *env, quiet bool, verb string) *backupShown {
@@ -91,7 +92,7 @@ func newBackupShown(e *env, quiet bool, verb string) *backupShown {
 
 func (s *backupShown) progress(p client.BackupProgress) {
 	s.progressed = p
-	if p.Check != s.check { // which begins anew
+	if p.Check != s.check { // a new phase restarts the rate
 		s.check, s.began = p.Check, time.Now()
 	}
 	s.say(func() string {

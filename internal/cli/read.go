@@ -41,12 +41,12 @@ type readCmd struct {
 	Consistency  string   `help:"linearizable or local." enum:"linearizable,local" default:"linearizable"`
 }
 
-// incarnationFlag says in which store a position was remembered.
+// incarnationFlag identifies the incarnation of the store in which a position was saved.
 type incarnationFlag struct {
 	Incarnation uint64 `help:"The store's incarnation when you saved the position, from quorate store info. Fails if the store has been recreated or restored with other events up to that position." placeholder:"N"`
 }
 
-// Run prints events, one a line.
+// Run prints events, one per line.
 func (c *readCmd) Run(e *env) error {
 	if api.IsPattern(c.Store) {
 		if err := c.checkPattern(); err != nil {
@@ -132,7 +132,7 @@ func (c *readCmd) one(e *env) error {
 func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions) error {
 	contains := api.Containing(c.Contains)
 	if len(c.Contains) > 0 {
-		o.Limit = 0 // counted here
+		o.Limit = 0 // the limit is applied below, after filtering
 	}
 	read := func(ctx context.Context, answered func()) iter.Seq2[api.Event, error] {
 		o.OnPage = answered
@@ -142,7 +142,7 @@ func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions) error {
 		return st.ReadAll(ctx, o)
 	}
 	events := patiently(e, c.Timeout, read)
-	if c.Follow { // the next event may be long in coming
+	if c.Follow { // no timeout, since the next event may take arbitrarily long
 		events = read(e.ctx, nil)
 	}
 	shown := 0
@@ -166,15 +166,15 @@ func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions) error {
 	return nil
 }
 
-// begins reports, within the time limit, why nothing can be read. A local read needs no leader,
-// which a store is described by; that a cluster is there is enough.
+// begins checks, within the time limit, that the store can be read. Asking for a store's info needs its
+// leader, but a local read does not, so for a local read it is enough that the cluster answers.
 func (c *readCmd) begins(e *env, cl *client.Client) error {
 	if c.Consistency != api.Local {
 		return c.answers(e, cl.Store(c.Store))
 	}
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()
-	_, err := cl.Whoami(ctx) // which everybody may ask
+	_, err := cl.Whoami(ctx) // allowed for every user
 	return err
 }
 
@@ -197,8 +197,8 @@ func eventLine(event *api.Event) string {
 	return fmt.Sprintf("%8d  %s  %s@%d  %s  %s", event.Position, event.Time.Format(time.RFC3339), event.Stream, event.Version, event.Type, data)
 }
 
-// readable returns bytes that are text as a line for people. A line end behind the text is not shown,
-// others are \n, so that an event stays a line. What could steer a terminal is no text.
+// readable formats data as one line, if it is text. Trailing line breaks are dropped and others are shown as
+// \n, so that each event stays on one line. Data that could control a terminal does not count as text.
 func readable(data []byte) (text string, ok bool) {
 	text = strings.TrimRight(string(data), "\r\n")
 	if text == "" || !utf8.ValidString(text) {
@@ -212,7 +212,7 @@ func readable(data []byte) (text string, ok bool) {
 	return strings.NewReplacer("\r\n", `\n`, "\n", `\n`, "\r", `\r`).Replace(text), true
 }
 
-// whenFlags say from which time on events are wanted.
+// whenFlags select the time from which events are read.
 type whenFlags struct {
 	Since    *time.Duration `help:"Only events of the last hours or days, such as 1h or 30d." placeholder:"DURATION"`
 	FromTime string         `help:"Only events from this time on: 2026-03-04, 2026-03-04 05:06, 2026-03-04T05:06:07Z. A time without a zone is local." placeholder:"TIME"`
@@ -242,8 +242,8 @@ func (w *whenFlags) from(now time.Time) (time.Time, error) {
 	return t, nil
 }
 
-// unknownZone reports whether the variable TZ says another zone than here, which is UTC when Go does
-// not know the zone: TZ may have a form of POSIX, such as CET-1CEST.
+// unknownZone reports whether Go has failed to load the zone in the variable TZ, in which case here is UTC.
+// That happens with POSIX forms such as CET-1CEST.
 func unknownZone(tz string, here *time.Location) bool {
 	tz = strings.TrimPrefix(tz, ":")
 	return tz != "" && tz != "UTC" && tz != "UTC0" && here.String() == "UTC"

@@ -17,7 +17,7 @@ import (
 const (
 	patternPage = 1000        // events of one store before another has its turn
 	seekers     = 16          // stores in which a time is looked up at once
-	seekAtMost  = time.Second // then the store is read from its first event
+	seekAtMost  = time.Second // after this, the store is read from its first event
 )
 
 // errEnough ends the read of a pattern at --limit.
@@ -32,8 +32,8 @@ type patternRead struct {
 	contains func(*api.Event) bool
 	stop     context.CancelCauseFunc
 	shown    int
-	// With --from-end, the heads of these stores may be old. What they accepted before the command
-	// began is left out.
+	// With --from-end, the heads of these stores may be out of date. Events that they accepted before the
+	// command began are left out.
 	unsure map[string]bool
 	began  time.Time
 
@@ -93,21 +93,20 @@ func (r *patternRead) run(ctx context.Context) error {
 			return nil
 		},
 	}
-	if r.Stream != "" { // print leaves out longer names
+	if r.Stream != "" { // print drops streams that merely have this prefix
 		views.Query = &api.Query{Items: []api.QueryItem{{Types: r.Type, TypePrefixes: r.TypePrefix, Tags: r.Tag, StreamPrefixes: []string{r.Stream}}}}
 	}
 	if r.Follow {
 		return views.Run(ctx)
 	}
 	err = views.CatchUp(ctx)
-	if stuck, ok := errors.AsType[*client.StuckError](err); ok { // onStuck has named each
+	if stuck, ok := errors.AsType[*client.StuckError](err); ok { // onStuck has already printed each store
 		return fmt.Errorf("%d of %d stores could not be read to their end", len(stuck.Stores), views.Status().Stores)
 	}
 	return err
 }
 
-// start returns after which position each store is read. One that is left out is read from its first
-// event.
+// start returns the position after which each store is read. Other stores are read from their first event.
 func (r *patternRead) start(ctx context.Context, heads map[string]api.Head) map[string]client.Progress {
 	var mu sync.Mutex // guards start
 	start := map[string]client.Progress{}

@@ -20,7 +20,7 @@ type recoverCmd struct {
 	AcceptLoss bool     `help:"Carry out the recovery. Without this flag, the command only shows what it would do." env:"-"`
 }
 
-// Help says more than the flags do.
+// Help adds to the help of the flags.
 func (c *recoverCmd) Help() string {
 	return "It is needed only for stores that have lost the majority of their replicas. See " + documentURL("docs/recovering.md") + "."
 }
@@ -92,7 +92,7 @@ func readSurvey(file string) (*recovery.Survey, error) {
 
 const namesInALine = 8
 
-// tellLoss says what a recovery costs, and then what it does.
+// tellLoss prints what a recovery would lose, and then what it would do.
 func tellLoss(w io.Writer, d *recovery.Decision) {
 	without := ""
 	if len(d.LostDisks()) > 0 {
@@ -162,7 +162,7 @@ func whatNext(d *recovery.Decision) string {
 	return fmt.Sprintf("Start the nodes as usual once the command has been run on %s, each time with that disk's --data.", nodeNames(d.Left))
 }
 
-// lostNames names the lost disks by their nodes, or by their ids where a node has another disk by now.
+// lostNames lists the lost disks by node name, or by id if the node has a new disk.
 func lostNames(d *recovery.Decision) string {
 	var names []string
 	for _, id := range d.LostDisks() {

@@ -20,14 +20,14 @@ import (
 // tokenPrefix begins tokens, so that programs that look for secrets in files find them.
 const tokenPrefix = "qt_"
 
-// secret is what a user proves with who it is. It is made here; the cluster gets to know public only.
+// secret is a user's credential. It is generated locally, and only the field public is sent to the cluster.
 type secret struct {
-	file   string // where it is; empty: it is printed
-	token  string // or none, and the file has a key pair
+	file   string // the file that holds the secret; empty if the secret is printed
+	token  string // empty if the secret is a key pair in file
 	public string // the public key, or the token's SHA-256
 }
 
-// newCredentials makes a key pair and writes it to a new file, which every NATS client takes.
+// newCredentials generates a key pair and writes it to a new file, in the format that all NATS clients accept.
 func newCredentials(name, file string) (*secret, error) {
 	pair, err := nkeys.CreateUser()
 	if err != nil {
@@ -42,8 +42,8 @@ func newCredentials(name, file string) (*secret, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The form wants a signed token. The cluster reads the public key out of it, and asks its own
-	// records who that is, so nobody needs to know who has signed.
+	// The file format requires a signed JWT. The cluster only takes the public key from the JWT and looks it
+	// up in its own records, so a throwaway signing key will do.
 	signer, err := nkeys.CreateAccount()
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func newCredentials(name, file string) (*secret, error) {
 	return &secret{file: file, public: key}, writeSecret(file, content)
 }
 
-// newToken draws a token, for clients that know users and passwords only.
+// newToken generates a random token, for clients that support only user and password.
 func newToken() (*secret, error) {
 	var raw [32]byte
 	if _, err := rand.Read(raw[:]); err != nil {
@@ -74,7 +74,7 @@ func newToken() (*secret, error) {
 	return s, nil
 }
 
-// writeSecret writes a file that only its owner can read. It replaces none.
+// writeSecret writes a file that only its owner can read. It never replaces an existing file.
 func writeSecret(file string, content []byte) error {
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
@@ -88,7 +88,7 @@ func writeSecret(file string, content []byte) error {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
-		os.Remove(file) // half a secret would be in the way of the next try
+		os.Remove(file) // a partial file would block the next attempt
 	}
 	return err
 }
@@ -100,8 +100,8 @@ func (s *secret) discard() {
 	}
 }
 
-// with returns the cluster's answer, with the token if there is one: it is shown once, also to
-// programs.
+// with adds the token, if there is one, to the cluster's reply. The token is shown only once, so the JSON
+// output must include it too.
 func (s *secret) with(res *api.UserResponse) any {
 	if s.token == "" {
 		return res
@@ -112,7 +112,7 @@ func (s *secret) with(res *api.UserResponse) any {
 	}{res, s.token}
 }
 
-// unshown says what is left to do when the user is changed, and its token could not be printed.
+// unshown adds advice to err for the case that the user was saved but its token could not be printed.
 func (s *secret) unshown(user string, err error) error {
 	if err == nil || s.token == "" {
 		return err
@@ -120,7 +120,7 @@ func (s *secret) unshown(user string, err error) error {
 	return remarkf(err, "the user exists, but its token is lost; for another: quorate auth rotate %s --token", user)
 }
 
-// hint says how to use the secret.
+// hint explains how to use the secret.
 func (s *secret) hint(user string) string {
 	if s.token != "" {
 		return fmt.Sprintf("its token, which is not shown again: %s\nto use it: --user %s --password TOKEN", s.token, user)
@@ -128,8 +128,7 @@ func (s *secret) hint(user string) string {
 	return fmt.Sprintf("its credentials are in %s; to use them: --creds %[1]s, or NATS_CREDS=%[1]s", s.file)
 }
 
-// freeName returns a name for a user's secret file that is not there yet. The separator comes before
-// its number.
+// freeName returns an unused name for a user's secret file. If needed, it adds the separator and a number.
 func freeName(user, separator, ending string) string {
 	for n := 1; ; n++ {
 		file := user + ending
@@ -142,7 +141,7 @@ func freeName(user, separator, ending string) string {
 	}
 }
 
-// checkAdminKey refuses what is not the public key of a user: above all a secret one.
+// checkAdminKey rejects anything other than a user's public key, in particular a private key.
 func checkAdminKey(key string) error {
 	switch {
 	case nkeys.IsValidPublicUserKey(key):

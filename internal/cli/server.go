@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/server/node"
 )
 
-// drainTime bounds how long a node that was told to stop waits for hand-overs and requests.
+// drainTime bounds how long a stopping node waits for hand-overs and requests.
 const drainTime = 24 * time.Second
 
 type logFlags struct {
@@ -22,10 +22,11 @@ type logFlags struct {
 
 func (f *logFlags) logger(e *env) *slog.Logger {
 	var level slog.Level
-	level.UnmarshalText([]byte(f.LogLevel)) // the enum allows only what it understands
+	level.UnmarshalText([]byte(f.LogLevel)) // cannot fail: the enum allows only valid levels
 	opts := &slog.HandlerOptions{Level: level}
 	if f.LogFormat == "json" {
-		opts.ReplaceAttr = func(groups []string, a slog.Attr) slog.Attr { // its times sort as texts, as all others do
+		opts.ReplaceAttr = func(groups []string, a slog.Attr) slog.Attr {
+			// Use the API's time format, which sorts as text.
 			if len(groups) == 0 && a.Key == slog.TimeKey && a.Value.Kind() == slog.KindTime {
 				a.Value = slog.StringValue(api.FormatTime(a.Value.Time()))
 			}
@@ -74,7 +75,7 @@ type diskFlags struct {
 	DiskReserve *int64 `type:"size" help:"Refuse appends when less than this is free on the data disk; 0: no reserve. Default: 512MiB, or a fifth of a small disk." placeholder:"SIZE"`
 }
 
-// reserve returns what node.Config.DiskReserve takes.
+// reserve returns the value for node.Config.DiskReserve.
 func (f *diskFlags) reserve() int64 {
 	switch {
 	case f.DiskReserve == nil:
@@ -89,7 +90,7 @@ type sleepFlags struct {
 	SleepAfter *time.Duration `help:"Close a store that has been unused for this long, until a request wakes it; 0: never. Default: never with up to 500 stores, otherwise 5m, or 10s while a node has more than 1,000 awake." placeholder:"TIME"`
 }
 
-// sleepAfter returns what node.Config.SleepAfter takes.
+// sleepAfter returns the value for node.Config.SleepAfter.
 func (f *sleepFlags) sleepAfter() time.Duration {
 	if f.SleepAfter == nil {
 		return 0
@@ -101,7 +102,7 @@ type movedFlags struct {
 	KeepMoved time.Duration `help:"How long a replica that has moved to another node stays in removed/; 0: until the disk is short." default:"24h" placeholder:"TIME"`
 }
 
-// keepMoved returns what node.Config.KeepMoved takes.
+// keepMoved returns the value for node.Config.KeepMoved.
 func (f *movedFlags) keepMoved() time.Duration {
 	const never = 100 * 365 * 24 * time.Hour
 	return max(cmp.Or(f.KeepMoved, never), time.Second)
@@ -118,11 +119,10 @@ func (f *patrolFlags) Validate() error {
 	return nil
 }
 
-// verifyEvery returns what node.Config.VerifyEvery takes.
+// verifyEvery returns the value for node.Config.VerifyEvery.
 func (f *patrolFlags) verifyEvery() time.Duration { return cmp.Or(f.VerifyEvery, -1) }
 
-// advertiseFlags say where others reach the listeners whose own addresses they cannot use: behind
-// port mapping, a proxy or NAT.
+// advertiseFlags give the public addresses of listeners that are behind port mapping, a proxy or NAT.
 type advertiseFlags struct {
 	ClientAdvertise  string `help:"Where clients reach --listen, if elsewhere. They use it to reconnect when their node dies." placeholder:"HOST[:PORT]"`
 	ClusterAdvertise string `help:"Where other nodes reach --cluster-listen, if elsewhere." placeholder:"HOST[:PORT]"`
@@ -136,7 +136,7 @@ func (c *serverCmd) config(log *slog.Logger) node.Config {
 	}
 }
 
-// Run serves until the process is told to stop. Then it drains: leaderships go to other nodes,
+// Run serves until the process receives a stop signal. Then it drains: leaderships go to other nodes,
 // requests are finished, and the exit code is 0.
 func (c *serverCmd) Run(e *env) error {
 	abortOnCrash()
@@ -159,7 +159,7 @@ func (c *serverCmd) Run(e *env) error {
 	e.ignored.warn(log)
 	warnOfVariables(&cfg, log)
 	c.leafFlags.set(&cfg)
-	cfg.Certificates.InUse() // the log tells of those that end soon, also when the cluster cannot form since one has
+	cfg.Certificates.InUse() // logs expiring certificates, even if one keeps the cluster from forming
 	outliveReaders()
 	go e.renewOnHangup(cfg.Certificates, log) // ends with the command
 	n, err := node.Start(e.ctx, cfg)
@@ -185,8 +185,8 @@ func (c *serverCmd) Run(e *env) error {
 	return nil
 }
 
-// leafFlags make the node a leaf of a NATS system that a team has: its clients use the cluster
-// where they are.
+// leafFlags connect the node to an existing NATS system as a leaf node, so that the system's clients can use
+// the cluster without connecting to it.
 type leafFlags struct {
 	LeafRemote     []string `help:"The leaf node address of your NATS system, whose clients can then use this cluster. Repeat for its other servers. See docs/hub.md" placeholder:"URL"`
 	LeafCreds      []string `help:"Credentials of a user of that system; repeat for other accounts." type:"existingfile" placeholder:"FILE" protects:""`
@@ -202,6 +202,6 @@ func (f *leafFlags) set(cfg *node.Config) {
 	l := &cfg.Leaf
 	l.Remotes, l.Creds, l.Users, l.CA, l.MaxPayload = f.LeafRemote, f.LeafCreds, f.LeafUser, f.LeafCA, f.LeafMaxPayload
 	if f.LeafCA != "" && cfg.Certificates != nil {
-		cfg.Certificates.Authorities(f.LeafCA) // for its end; what is wrong with the file is said when it is used
+		cfg.Certificates.Authorities(f.LeafCA) // to watch its expiry; errors are reported when it is used
 	}
 }

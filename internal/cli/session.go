@@ -15,16 +15,15 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// session is a command's connection, which lives until the command has ended and everything was
-// said of its errors.
+// session is a command's connection. It stays open until the command has ended and its error has been explained.
 type session struct {
 	client *client.Client
 	target *target
 	asked  context.CancelFunc
-	info   chan *api.ClusterInfoResponse // gets which cluster it is, if it says so, and is closed
+	info   chan *api.ClusterInfoResponse // receives the cluster's info, if available, and is then closed
 }
 
-// begin asks beside the command's own requests which cluster it is.
+// begin starts a session, and asks in the background which cluster it is connected to.
 func (e *env) begin(cl *client.Client, t *target) {
 	e.end(nil)
 	ctx, cancel := context.WithCancel(e.ctx)
@@ -34,7 +33,7 @@ func (e *env) begin(cl *client.Client, t *target) {
 		defer close(info)
 		who, err := cl.Whoami(ctx)
 		if err == nil && who.User != "" && !api.May(who.Grants, api.Subject{Store: api.ClusterStore, Class: api.ClassRead, Verb: "info"}) {
-			return // asking all the same would look like an attempt
+			return // a forbidden request would look like an attempt to gain access
 		}
 		if res, err := cl.ClusterInfo(ctx); err == nil {
 			info <- res
@@ -42,7 +41,7 @@ func (e *env) begin(cl *client.Client, t *target) {
 	}()
 }
 
-// end remembers which cluster answered, unless err says that none did, and closes the connection.
+// end caches which cluster answered, unless err shows that none did, and closes the connection.
 func (e *env) end(err error) {
 	if e.client == nil {
 		return
@@ -63,11 +62,11 @@ func (e *env) end(err error) {
 	e.session = session{}
 }
 
-// maxOthers bounds what is kept of a cluster, whose nodes may have come and gone.
+// maxOthers limits the addresses cached for a cluster, whose nodes may change over time.
 const maxOthers = 20
 
-// remember keeps which cluster answers at the addresses that the user named, and its other
-// addresses, also those of nodes that are down.
+// remember caches which cluster answers at the addresses that the user named, and the cluster's other
+// addresses, including those of nodes that are down.
 func remember(named, servers []string, id string) {
 	all, news := loadKnown(), false
 	for _, text := range named {
@@ -92,8 +91,9 @@ func remember(named, servers []string, id string) {
 	}
 }
 
-// noStreams reports, before a list of streams is waited for in vain, that nobody answers under
-// --prefix and that the cluster has another one: who gives it may mean the streams' names.
+// noStreams returns an error if no node answers under --prefix and the cluster uses another prefix, so that
+// listing streams does not have to time out. The user may have mistaken --prefix for a prefix of stream
+// names.
 func (e *env) noStreams(store string) error {
 	ours := e.client.Subjects()
 	_, err := e.client.Conn().Request(ours.Read(store, "streams", ""), nil, knownTimeout)
@@ -115,8 +115,7 @@ func otherPrefix(real, given string) error {
 	return fmt.Errorf("no node answers, since the subjects of this cluster begin with %s, not with %s: %s", real, given, do)
 }
 
-// prefixOf returns what the cluster's subjects begin with, as its nodes tell whoever asks for
-// services, or nothing.
+// prefixOf returns the cluster's subject prefix, which its nodes publish through NATS service discovery, or "".
 func prefixOf(nc *nats.Conn) string {
 	m, err := nc.Request("$SRV.PING."+api.ServiceName, nil, knownTimeout)
 	if err != nil {
@@ -131,8 +130,7 @@ func prefixOf(nc *nats.Conn) string {
 	return service.Metadata["prefix"]
 }
 
-// suggest returns what was probably meant by a name that is not there: only of what the user may
-// list.
+// suggest returns a "did you mean" hint for an unknown name. It considers only names that the user may list.
 func (e *env) suggest(list func(ctx context.Context) ([]string, error), typed string) string {
 	ctx, cancel := context.WithTimeout(e.ctx, knownTimeout)
 	defer cancel()

@@ -103,7 +103,7 @@ func (f *signerFlags) put(ctx context.Context, e *env, flags *clientFlags, cl *c
 }
 
 // asSuccessor marks a JWK as the one that --drop-old keeps. The order of a signer's keys is not enough,
-// because all keys of a file are current. Readers of a JWK ignore members that they do not know.
+// because all keys of a file are current. JWK parsers ignore unknown members.
 func asSuccessor(jwk json.RawMessage) json.RawMessage {
 	return append([]byte(`{"quorate_successor":true,`), jwk[1:]...)
 }

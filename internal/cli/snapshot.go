@@ -70,7 +70,7 @@ type snapshotGetCmd struct {
 	At *uint64 `help:"The newest that is not above this version."`
 }
 
-// Run prints the data as it was put, so that it can be piped on; with --json all there is.
+// Run prints the data exactly as it was stored, so that it can be piped. With --json it prints the whole snapshot.
 func (c *snapshotGetCmd) Run(e *env) error {
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		store := cl.Store(c.Store)
@@ -88,7 +88,7 @@ func (c *snapshotGetCmd) Run(e *env) error {
 		if _, err := e.stdout.Write(s.Body()); err != nil {
 			return err
 		}
-		if s.Data != nil { // a line of JSON; bytes stay as they are
+		if s.Data != nil { // end JSON with a newline; leave raw bytes unchanged
 			fmt.Fprintln(e.stdout)
 		}
 		return nil

@@ -14,12 +14,12 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// interruptible is a reader that ends with ctx, as standard input has to: nobody else ends a read
-// of a terminal or a pipe when the user presses Ctrl-C.
+// interruptible is a reader whose reads return when ctx is done. Standard input needs this, because nothing
+// else interrupts a read from a terminal or a pipe when the user presses Ctrl-C.
 type interruptible struct {
 	ctx   context.Context
 	from  io.Reader
-	begin sync.Once // with the first Read: a command that does not read its input leaves it to others
+	begin sync.Once // on the first Read, so that a command that reads no input consumes none
 	pipe  *io.PipeReader
 }
 
@@ -28,7 +28,7 @@ func (r *interruptible) Read(p []byte) (int, error) {
 		out, in := io.Pipe()
 		r.pipe = out
 		context.AfterFunc(r.ctx, func() { in.CloseWithError(context.Cause(r.ctx)) })
-		go func() { // ends with the input, or with the first read of it that returns after ctx is done: at the latest with the process
+		go func() { // ends at EOF, at the first read after ctx is done, or with the process
 			_, err := io.Copy(in, r.from)
 			in.CloseWithError(err)
 		}()
@@ -36,10 +36,10 @@ func (r *interruptible) Read(p []byte) (int, error) {
 	return r.pipe.Read(p)
 }
 
-// payload returns what an argument says, or for - standard input: as JSON if it is JSON, else as
-// bytes, every one of them kept, also the line end behind a text. White space and a byte-order mark
-// around JSON are not part of it. What was meant as JSON and is not is refused, unless bytes are
-// what the user wants.
+// payload returns the data in an argument, or on standard input if the argument is "-". Valid JSON is
+// returned as JSON, without surrounding white space or a byte-order mark. Anything else is returned byte for
+// byte, including a trailing newline. Data that looks like JSON but is invalid is rejected, unless wantBytes
+// is set.
 func payload(e *env, arg string, wantBytes bool) (asJSON json.RawMessage, asBytes []byte, err error) {
 	data, what := []byte(arg), "DATA"
 	if arg == "-" {
@@ -70,7 +70,7 @@ func payload(e *env, arg string, wantBytes bool) (asJSON json.RawMessage, asByte
 // "[12:01] started".
 var beginsLikeJSON = regexp.MustCompile(`^\s*(\{\s*"|\[\s*(["{]|-?[\d.]+\s*,))`)
 
-// jsonFlag returns what a flag says in JSON.
+// jsonFlag parses a flag's value as JSON.
 func jsonFlag(name, text string) (json.RawMessage, error) {
 	value, flaw := api.ReadJSON([]byte(text))
 	if flaw != "" {
@@ -79,11 +79,11 @@ func jsonFlag(name, text string) (json.RawMessage, error) {
 	return value, nil
 }
 
-// nothingPiped refuses an append without DATA when there is something on standard input that is for
-// it: its - was forgotten, and an event cannot be mended. A file of which a part was read is somebody
-// else's, as the lines of a shell's loop are, and so is what the program that started us reads. It
-// reads nothing, and does not wait for a pipe: who has started us may have left one open that nobody
-// writes to.
+// nothingPiped rejects an append without DATA if input for it is waiting on standard input: the user has
+// forgotten the "-", and an event cannot be corrected later. Input is taken to be meant for another program
+// if it is a partly read file, as in a shell loop, or if the parent process has the same standard input.
+// nothingPiped reads nothing and does not wait for a pipe, because the parent may have left one open that is
+// never written to.
 func nothingPiped(e *env) error {
 	in, _ := e.stdin.(*interruptible)
 	if in == nil {
@@ -95,7 +95,7 @@ func nothingPiped(e *env) error {
 	}
 	info, err := file.Stat()
 	if err != nil {
-		return nil // it is closed
+		return nil // standard input is closed
 	}
 	some, open := false, false
 	switch mode := info.Mode(); {
@@ -115,8 +115,8 @@ func nothingPiped(e *env) error {
 	return nil
 }
 
-// readByParent reports whether the program that has started this one has the same standard input, as
-// a shell has in a loop behind a pipe. Only Linux tells.
+// readByParent reports whether the parent process has the same standard input, as a shell does in a loop that
+// reads from a pipe. This can be detected only on Linux.
 func readByParent(in fs.FileInfo) bool {
 	theirs, err := os.Stat(fmt.Sprintf("/proc/%d/fd/0", os.Getppid()))
 	return err == nil && os.SameFile(in, theirs)

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// terminal is a standard input that nobody types at. It tells that it is being read.
+// terminal is a standard input at which nothing is typed. It signals when it is being read.
 type terminal struct {
 	reading chan struct{}
 	typed   *io.PipeReader
@@ -86,7 +86,7 @@ func TestPayload(t *testing.T) {
 }
 
 // TestNothingPiped: without DATA, what is on standard input is neither lost nor read, and a pipe
-// that nobody writes to does not hold an append up forever.
+// that is never written to does not hold an append up forever.
 func TestNothingPiped(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "body.json")
 	write(t, file, "{}")

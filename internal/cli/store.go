@@ -67,7 +67,7 @@ func (c *storeCreateCmd) Run(e *env) error {
 	})
 }
 
-// exists says that the store is there: an error, unless it was to be created only if it is missing.
+// exists handles a store that exists already, which is an error unless --if-missing is given.
 func (c *storeCreateCmd) exists(ctx context.Context, e *env, cl *client.Client, wanted api.StoreOptions, refused error) error {
 	if !c.IfMissing {
 		return fmt.Errorf("store %s exists; use --if-missing to ignore that, or quorate store update to change it (%s)", c.Name, api.ErrWrongVersion.Name)
@@ -172,7 +172,7 @@ func (c *storeUpdateCmd) Run(e *env) error {
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		read := cl.StoreRecord
-		if c.Later { // there may be no leader to ask; if the record is another one by then, the change is refused
+		if c.Later { // there may be no leader; a stale record gets the change refused
 			read = cl.LocalStoreRecord
 		}
 		record, err := read(ctx, c.Name)
@@ -188,7 +188,7 @@ func (c *storeUpdateCmd) Run(e *env) error {
 		if c.ExpectedVersion != nil {
 			expected = *c.ExpectedVersion
 		}
-		if options == record.Options && expected == int64(record.Version) { // a version more would say that something was changed
+		if options == record.Options && expected == int64(record.Version) { // a new version would imply a change
 			res := api.ConfigPutResponse{Reply: api.Reply{Type: api.TypeConfigPut}, Store: c.Name, Version: record.Version, Incarnation: record.Incarnation}
 			return c.print(e, res, func(w *tabwriter.Writer) {
 				fmt.Fprintf(w, "store %s is at version %d; nothing has changed\n", res.Store, res.Version)

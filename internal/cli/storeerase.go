@@ -76,8 +76,8 @@ func checkFollowers(names []string) error {
 	return nil
 }
 
-// request returns one that reaches no store but those that exist or are deleted at this moment. So it
-// can be repeated, and erases only what the user has confirmed.
+// request builds an erase request that affects only stores that exist or are deleted at this moment. It is
+// therefore safe to repeat, and erases only what the user has confirmed.
 func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) (api.StoreEraseRequest, error) {
 	r := api.StoreEraseRequest{Deleted: c.Deleted, ExpectedVersion: c.ExpectedVersion}
 	if c.Incarnation != nil {
@@ -87,7 +87,8 @@ func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) 
 		return r, nil
 	}
 	record, err := cl.StoreRecord(ctx, c.Name)
-	if r.Deleted = errors.Is(err, api.ErrConfigNotFound) || errors.Is(err, api.ErrForbidden); r.Deleted { // the erasure's refusal names the role
+	if r.Deleted = errors.Is(err, api.ErrConfigNotFound) || errors.Is(err, api.ErrForbidden); r.Deleted {
+		// If forbidden, let the erasure fail: its error names the missing role.
 		return r, nil
 	} else if err != nil {
 		return r, remarkf(err, "nothing was erased")
@@ -162,8 +163,8 @@ func (c *storeErasedCmd) list(ctx context.Context, e *env, cl *client.Client) er
 	})
 }
 
-// hintAtErasure says what the deletion of a store leaves. The command that it suggests may be run at
-// any later time: it never touches a store that exists.
+// hintAtErasure prints what remains of a deleted store. The command that it suggests is safe to run at any
+// later time, because it never touches a store that exists.
 func hintAtErasure(e *env, store string) {
 	fmt.Fprintf(e.stderr, "quorate: its events stay in removed/ and in the log of its nodes; to take them out of every file: quorate store erase --deleted %s\n", erasure.Argument(store))
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// storeUsageFlags are what store list takes to show usage.
+// storeUsageFlags are the flags of store list for showing usage.
 type storeUsageFlags struct {
 	Pattern string `arg:"" optional:"" pattern:"" help:"With --usage: only these stores, such as 'tenant-*'."`
 	Usage   bool   `help:"Show events, bytes, last write, lag and parked events. No store is woken." env:"-"`
@@ -34,8 +34,8 @@ type storeUsageFlags struct {
 // asked reports whether the command line is about usage.
 func (f *storeUsageFlags) asked(line *kong.Context) bool { return f.Usage || f.needsUsage(line) != "" }
 
-// needsUsage names what was typed and has no meaning without --usage. A flag from a variable or the
-// file does not count, since it may be meant for another command.
+// needsUsage returns the name of a typed flag or argument that requires --usage, or "". A flag from a
+// variable or the file does not count, since it may be meant for another command.
 func (f *storeUsageFlags) needsUsage(line *kong.Context) string {
 	for _, p := range line.Path {
 		if p.Flag != nil && !p.Resolved && slices.Contains([]string{"sort", "reverse", "limit", "csv"}, p.Flag.Name) {
@@ -72,7 +72,7 @@ func (f *storeUsageFlags) listUsage(e *env, line *kong.Context, common *clientFl
 		case f.CSV:
 			return writeUsageCSV(e.stdout, res.Stores)
 		}
-		out := bufio.NewWriterSize(e.stdout, 64<<10) // tabwriter writes each cell by itself
+		out := bufio.NewWriterSize(e.stdout, 64<<10) // tabwriter writes each cell separately
 		writeUsageTable(out, res)
 		return out.Flush()
 	})
@@ -104,14 +104,15 @@ func writeUsageTable(out io.Writer, res *api.UsageResponse) {
 		}
 		fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%d\t%d\t%s\n", u.Store, u.Events, u.Bytes, written, u.Lag, u.Parked, cmp.Or(shell.Cell(strings.Join(troublesOf(u), ", ")), "-"))
 	}
-	w.Flush() // out keeps the error
+	w.Flush() // out.Flush returns any error
 	t := res.Totals
 	fmt.Fprintf(out, "\n%s, %s, %s; %d in trouble\n", english.Count(t.Stores, "store"), english.Count(t.Events, "event"), english.Count(t.Bytes, "byte"), t.InTrouble)
 }
 
 func writeUsageCSV(out io.Writer, stores []api.StoreUsage) error {
 	w := csv.NewWriter(out)
-	w.Write([]string{"store", "events", "bytes", "last_write", "lag", "lag_of", "parked", "failing", "troubles", "unsure"}) // w keeps the error
+	// w.Error, below, returns any error of these writes.
+	w.Write([]string{"store", "events", "bytes", "last_write", "lag", "lag_of", "parked", "failing", "troubles", "unsure"})
 	for _, u := range stores {
 		written, kinds := "", make([]string, len(u.Troubles))
 		if !u.LastWrite.IsZero() {
@@ -129,8 +130,8 @@ func writeUsageCSV(out io.Writer, stores []api.StoreUsage) error {
 	return w.Error()
 }
 
-// asText keeps a spreadsheet from reading a name as a formula. No name has an apostrophe, so a
-// program can take it off again.
+// asText adds an apostrophe to keep a spreadsheet from reading a name as a formula. Names cannot contain
+// apostrophes, so a program can safely remove it.
 func asText(name string) string {
 	if strings.IndexAny(name, "=+-@") == 0 {
 		return "'" + name

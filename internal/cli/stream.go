@@ -34,7 +34,7 @@ type streamListCmd struct {
 	Limit int    `help:"How many at most; 0: all." default:"0"`
 }
 
-// Run prints as it reads: there may be many.
+// Run prints the streams as it reads them, since there may be many.
 func (c *streamListCmd) Run(e *env) error {
 	cl, done, err := c.connect(e)
 	if err != nil {
@@ -66,14 +66,14 @@ func (c *streamListCmd) Run(e *env) error {
 	return nil
 }
 
-// streamFlags are what the other subcommands take.
+// streamFlags are the arguments of the subcommands that work on one stream.
 type streamFlags struct {
 	clientFlags
 	Store  string `arg:"" help:"The store."`
 	Stream string `arg:"" help:"The stream."`
 }
 
-// change sends a change and prints what it left.
+// change sends a change and prints the stream's resulting state.
 func (f *streamFlags) change(e *env, send func(ctx context.Context, s *client.Store) (*api.StreamStateResponse, error)) error {
 	return f.with(e, func(ctx context.Context, cl *client.Client) error {
 		res, err := send(ctx, cl.Store(f.Store))
@@ -156,7 +156,7 @@ type streamEraseCmd struct {
 // followersGrace is how long stream erase waits for followers without --followers.
 const followersGrace = 5 * time.Second
 
-// unfinished returns an error unless the nodes are done, and with followers those too.
+// unfinished returns an error unless all nodes are done and, if followers is set, all followers too.
 func unfinished(res *api.ErasedResponse, stream string, followers bool) error {
 	if err := erasure.Unfinished(res, stream); err != nil || !followers {
 		return err
@@ -227,7 +227,7 @@ func (c *streamErasedCmd) Run(e *env) error {
 		if deleted {
 			res = erasure.AwaitDeleted(e.ctx, cl, c.Store, c.Stream, patience)
 		}
-		// The erasure of a deleted store says nothing of one that has its name now.
+		// The erasure in a deleted store proves nothing about a later store of the same name.
 		if res != nil && len(res.Erasures) > 0 && errors.Is(err, api.ErrStoreNotFound) {
 			err = nil
 		}

@@ -202,7 +202,8 @@ func (c *subscriptionListCmd) Run(e *env) error {
 	})
 }
 
-// erasuresOwed is a number only for a follower of erasures.
+// erasuresOwed formats the number of unacknowledged erasures for a follower of erasures. For any other
+// subscription it returns the state, or "-".
 func erasuresOwed(s *api.SubscriptionInfo) string {
 	if s.Erasures == api.FollowerDone || s.Erasures == api.FollowerOwing {
 		return fmt.Sprint(s.ErasuresOwed)
@@ -331,7 +332,7 @@ func (c *subscriptionAckCmd) Run(e *env) error {
 	})
 }
 
-// report carries out an ack, nack or replay, and says where the cursor is since.
+// report carries out an ack, nack or replay, and prints the resulting cursor.
 func (c *subscriptionFlags) report(e *env, did string, send func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error)) error {
 	return c.on(e, func(ctx context.Context, p *client.Subscription) error {
 		res, err := send(ctx, p)

@@ -37,7 +37,8 @@ func (c *subscriptionDeleteCmd) Run(e *env) error {
 	})
 }
 
-// inAll wakes only the stores that have the subscription. One that fails does not stop the others.
+// inAll deletes the subscription in all stores of a pattern, waking only the stores that have it. A failure
+// in one store does not stop the others.
 func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 	stores, err := storesWith(e.ctx, cl, c.Store, c.Name, c.Timeout)
 	if err != nil {

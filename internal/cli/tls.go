@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/server/node"
 )
 
-// tlsFlags say how a node's connections are secured.
+// tlsFlags configure how a node's connections are secured.
 type tlsFlags struct {
 	ClusterSecret   string `help:"File with the secret from quorate auth secret, the same on all nodes. It turns on TLS between them." placeholder:"FILE" protects:""`
 	NodeTLSCert     string `name:"node-tls-cert" help:"This node's certificate for connections between nodes, in PEM, in place of --cluster-secret." placeholder:"FILE" protects:""`
@@ -34,7 +34,7 @@ type tlsFlags struct {
 	WebsocketAdvertise string `help:"Where browsers reach --websocket-listen, if elsewhere. They use it to reconnect when their node dies." placeholder:"HOST[:PORT]"`
 }
 
-// apply reads the files, and puts what they say into the configuration.
+// apply reads the files that the flags name, and fills in the configuration.
 func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 	files := nodetls.NewFiles(log)
 	cfg.Certificates = files
@@ -94,7 +94,7 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 		if cfg.ClientTLS.ClientCAs, err = files.Authorities(f.TLSClientCA); err != nil {
 			return usagef("--tls-client-ca: %w", err)
 		}
-		cfg.ClientTLS.ClientAuth = tls.VerifyClientCertIfGiven // others have keys
+		cfg.ClientTLS.ClientAuth = tls.VerifyClientCertIfGiven // other clients log in with keys
 	}
 	return nil
 }
@@ -108,9 +108,9 @@ func checkOrigins(flag string, origins []string) error {
 	return nil
 }
 
-// mutualTLS returns the configuration for connections between nodes from the three files of flags
-// that begin alike: TLS 1.3, and both sides show a certificate of the authority, which must name the
-// host under which others reach the node. Without any of the three it is nil: plain TCP.
+// mutualTLS returns the configuration for connections between nodes, given the files of three flags with the
+// prefix flags. It requires TLS 1.3, and both sides must present a certificate from the authority that names
+// the host at which other nodes reach them. If none of the files is given, it returns nil, for plain TCP.
 func mutualTLS(flags, cert, key, ca string, files *nodetls.Files, log *slog.Logger) (*tls.Config, error) {
 	if cert == "" && key == "" && ca == "" {
 		return nil, nil
@@ -130,8 +130,8 @@ func mutualTLS(flags, cert, key, ca string, files *nodetls.Files, log *slog.Logg
 	return cfg, nil
 }
 
-// warnReadable warns of a secret that all users of the machine can read. It is no error: files that
-// containers are given often are like that, and nobody else is in the container.
+// warnReadable warns about a secret that all users of the machine can read. This is not an error, because
+// files mounted into containers are often world-readable, and a container has no other users.
 func warnReadable(file string, log *slog.Logger) {
 	info, err := os.Stat(file)
 	if err == nil && runtime.GOOS != "windows" && info.Mode().Perm()&0o004 != 0 {

@@ -13,8 +13,8 @@ import (
 )
 
 // TestTokenAsTheCommandSays: what auth add says of a token works when it is typed. A user is told
-// which role is missing. The variables of a user of another system shut nobody out where everybody is
-// let in.
+// which role is missing. Variables with another system's user do not lock a client out of a cluster
+// that requires no users.
 func TestTokenAsTheCommandSays(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", dir)

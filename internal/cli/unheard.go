@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// unheard names the subscriptions that push to subjects which no user may listen to. They push to
-// nobody once clients need a user.
+// unheard lists the subscriptions that push to subjects that no user may subscribe to. No client receives
+// their events once users are required.
 func unheard(ctx context.Context, cl *client.Client) ([]string, error) {
 	if until, ok := ctx.Deadline(); ok { // with very many stores, time must be left for the change itself
 		var cancel func()
@@ -40,7 +40,7 @@ func unheard(ctx context.Context, cl *client.Client) ([]string, error) {
 	}
 	wg.Wait()
 	if i := slices.IndexFunc(failed, func(err error) bool { return err != nil }); i >= 0 {
-		err = fmt.Errorf("store %s: %w", stores[i].Store, failed[i]) // one says as much as a thousand
+		err = fmt.Errorf("store %s: %w", stores[i].Store, failed[i]) // the first error is enough
 	}
 	return slices.Concat(found...), err
 }

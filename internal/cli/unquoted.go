@@ -13,8 +13,8 @@ func takesPattern(ctx *kong.Context) bool {
 	return node != nil && slices.ContainsFunc(node.Positional, func(p *kong.Positional) bool { return p.Tag.Has("pattern") })
 }
 
-// unquoted returns advice if the store is the name of a file, as when a shell has expanded a pattern.
-// Otherwise it returns the empty text.
+// unquoted returns advice if the store argument is the name of a file, as when a shell has expanded a
+// pattern. Otherwise it returns "".
 func unquoted(ctx *kong.Context) string {
 	if !takesPattern(ctx) {
 		return ""

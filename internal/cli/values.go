@@ -17,16 +17,16 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// meant gives every flag and argument a meaning: what its text stands for, however it was said, as
-// a flag, in a variable or in the file. The type of the field decides, and of texts the tag type,
-// or what --help says that they are:
+// meant installs one parser for every flag and argument, so that a text means the same in a flag, a variable
+// and the file. The field's type decides how it is parsed. For strings, the tag type decides, or else the
+// placeholder that --help shows:
 //
 //	name                 without spaces and quotes around it; also the arguments STORE, STREAM and NAME
 //	path, DIR, FILE      with ~, ~user and $VARIABLE; an existingfile must be there, too
-//	address, HOST:PORT   the default, or the tags host and port, stand for what is left out
+//	address, HOST:PORT   missing parts come from the default, or from the tags host and port
 //	servers              URLs of nodes, separated by commas or spaces
-//	size                 of numbers: bytes
-//	none                 as it is: types, tags, data and descriptions are the user's own
+//	size                 for numbers: a size in bytes
+//	none                 unchanged, as for types, tags, data and descriptions
 func meant(k *kong.Kong) error {
 	flags := map[string]bool{}
 	return kong.Visit(k.Model, func(node kong.Visitable, next kong.Next) error {
@@ -42,7 +42,7 @@ func meant(k *kong.Kong) error {
 	})
 }
 
-// kinds are the types of flags by their placeholders.
+// kinds maps a flag's placeholder to its type.
 var kinds = map[string]string{"DIR": "path", "FILE": "path", "HOST:PORT": "address", "HOST[:PORT]": "address"}
 
 func elementOf(t reflect.Type) reflect.Type {
@@ -60,10 +60,10 @@ type meaning struct {
 
 func (m meaning) IsBool() bool { return m.isBool }
 
-// Decode takes what was said off the scanner and sets target to what it means.
+// Decode pops a value from the scanner and parses it into target.
 func (m meaning) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 	v := ctx.Value
-	if m.isBool && ctx.Scan.Peek().Type != kong.FlagValueToken { // --flag says yes, and what follows is something else
+	if m.isBool && ctx.Scan.Peek().Type != kong.FlagValueToken { // a bare --flag is true and consumes no token
 		return m.set(v, []string{"true"}, target)
 	}
 	if next := ctx.Scan.Peek(); v.Tag.Has("alone") && (next.IsEOL() || next.Type == kong.UntypedToken && strings.HasPrefix(next.String(), "-") && next.String() != "-") {
@@ -105,7 +105,7 @@ func (m meaning) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 	return err
 }
 
-// set gives target, or a slice's new items, what the texts mean.
+// set parses the texts into target. If target is a slice, the items are appended.
 func (m meaning) set(v *kong.Value, texts []string, target reflect.Value) error {
 	if v.IsSlice() {
 		for _, text := range texts {
@@ -127,12 +127,12 @@ func (m meaning) set(v *kong.Value, texts []string, target reflect.Value) error 
 		target.Set(reflect.New(target.Type().Elem()))
 		target = target.Elem()
 	}
-	return understand(v, strings.Join(texts, ","), target) // a list in the file is a text with commas on the command line
+	return understand(v, strings.Join(texts, ","), target) // a list in the file equals a comma-separated flag
 }
 
 func separates(r rune) bool { return r == ',' || r == ' ' || r == '\t' || r == '\n' || r == '\r' }
 
-// understand sets target to what the text means.
+// understand parses text into target.
 func understand(v *kong.Value, text string, target reflect.Value) error {
 	plain := shell.Unquoted(text)
 	if target.Type() == reflect.TypeFor[time.Duration]() {
@@ -182,7 +182,7 @@ func parseExpectedVersion(text string) (*big.Int, error) {
 	return n, nil
 }
 
-// aDay begins a point in time.
+// aDay matches the date at the start of a point in time.
 var aDay = regexp.MustCompile(`^\d{4}-\d\d-\d\d`)
 
 // named are the arguments that are names in all commands.
@@ -200,7 +200,7 @@ func textFor(v *kong.Value, text string) (string, error) {
 				return possible, nil
 			}
 		}
-		return plain, nil // kong says what is possible
+		return plain, nil // kong reports the allowed values
 	}
 	if kind != "" && plain == "" {
 		return "", nil
@@ -232,18 +232,18 @@ func textFor(v *kong.Value, text string) (string, error) {
 		return strings.Join(urls, ","), nil
 	}
 	if v.Flag != nil {
-		return strings.TrimSuffix(text, "\r"), nil // of a file of variables with Windows' line ends
+		return strings.TrimSuffix(text, "\r"), nil // from an environment file with Windows line endings
 	}
 	return text, nil
 }
 
-// ofVariable finds where kong says that a value came from a variable.
+// ofVariable matches kong's error message for a value that came from a variable.
 var ofVariable = regexp.MustCompile(`(?s)^--\S+: (.*) \(from envar (\w+)=.*\)$`)
 
 // secretText finds a user's token, a signed token or a private key.
 var secretText = regexp.MustCompile(`(?s)\b` + tokenPrefix + `[\w-]{20,}|\beyJ[\w-]+\.[\w-]+\.[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*-----`)
 
-// blame names what the user typed: the variable and not the flag that it stands for. It repeats no
+// blame rewords a parse error to name the variable that the user set, rather than its flag. It redacts any
 // secret that was typed in the wrong place.
 func blame(err error) string {
 	text := err.Error()
@@ -253,8 +253,8 @@ func blame(err error) string {
 	return secretText.ReplaceAllString(text, "(a secret)")
 }
 
-// origin says where the value of the flag comes from when it was not given on the command line, and
-// nothing when it was or has its default.
+// origin describes where a flag's value comes from: a variable or the file. It returns "" if the flag was
+// given on the command line or has its default.
 func origin(ctx *kong.Context, flag *kong.Flag) string {
 	for _, p := range ctx.Path {
 		if p.Flag == flag && !p.Resolved {
@@ -274,9 +274,9 @@ func origin(ctx *kong.Context, flag *kong.Flag) string {
 	return ""
 }
 
-// refuseUnprotected refuses an empty text for a flag with the tag protects, however it was said: it
-// is what a missing file, or a variable that is not set, leaves of "$(cat admin.pub)", and without
-// the flag the node would be open. The file of --config may have such flags.
+// refuseUnprotected rejects an empty value, from any source, for a flag tagged protects. "$(cat admin.pub)"
+// is empty if the file is missing, as is an unset variable, and without the flag the node would be
+// unprotected. The same applies to --config, since its file may set such flags.
 func refuseUnprotected(v *kong.Value, texts []string) error {
 	isEmpty := func(text string) bool { return strings.TrimFunc(shell.Unquoted(text), separates) == "" }
 	if !v.Tag.Has("protects") && v.Name != "config" || len(texts) > 0 && !slices.ContainsFunc(texts, isEmpty) {
@@ -285,10 +285,10 @@ func refuseUnprotected(v *kong.Value, texts []string) error {
 	return errors.New("is empty, which does not switch it off: is a file missing, or a variable not set? Leave it out altogether if you mean none")
 }
 
-// refuseEmpty refuses an argument or flag that is given and empty, as "$STREAM" is when no script has
-// set it: most commands would take it as left out, and read, change or reach something else than
-// was meant. For nodes empty means left out, since their flags come from compose files and unit
-// files, but where it would take away what protects.
+// refuseEmpty rejects an argument or flag that is given but empty, such as "$STREAM" when STREAM is unset.
+// Most commands would treat it as omitted, and would read, change or connect to the wrong thing. For nodes,
+// whose flags come from compose files and unit files, empty does mean omitted, except where that would remove
+// a protection (see refuseUnprotected).
 func refuseEmpty(ctx *kong.Context) error {
 	for _, p := range ctx.Path {
 		if p.Command != nil && slices.Contains([]string{"server", "dev", "health"}, p.Command.Name) {

@@ -23,7 +23,7 @@ type verifyCmd struct {
 	Quiet  bool     `help:"Print only the replicas that were not sound, and the summary." short:"q"`
 }
 
-// verifiesAtOnce is how many stores the command has verified at the same time.
+// verifiesAtOnce is how many stores are verified concurrently.
 const verifiesAtOnce = 4
 
 func (c *verifyCmd) Validate() error {
@@ -81,9 +81,9 @@ func (c *verifyCmd) names(e *env, cl *client.Client) ([]string, error) {
 			continue
 		}
 		try, cancel := context.WithTimeout(e.ctx, c.Timeout)
-		_, err := cl.LocalStoreRecord(try, name) // which needs no majority
+		_, err := cl.LocalStoreRecord(try, name) // needs no majority
 		if err != nil {
-			_, err = cl.StoreRecord(try, name) // it may be new
+			_, err = cl.StoreRecord(try, name) // the store may be too new for this node
 		}
 		if cancel(); errors.Is(err, api.ErrConfigNotFound) {
 			return nil, api.ErrStoreNotFound.With("there is no store %s%s", name, e.suggest(e.stores, name))
@@ -94,7 +94,7 @@ func (c *verifyCmd) names(e *env, cl *client.Client) ([]string, error) {
 	return names, nil
 }
 
-// allNames lists the stores. Without a majority, it takes those that the node knows.
+// allNames lists the stores. Without a majority, it lists those that the answering node knows.
 func (c *verifyCmd) allNames(e *env, cl *client.Client) ([]string, error) {
 	names, err := c.list(e.ctx, cl, api.Linearizable)
 	if errors.Is(err, api.ErrNoLeader) || errors.Is(err, context.DeadlineExceeded) {
@@ -176,7 +176,7 @@ func (r *verifyReport) print(res *api.VerifyResponse) {
 	}
 	r.shown.end()
 	if r.cmd.JSON {
-		json.NewEncoder(r.env.stdout).Encode(res) // env reports an output that fails
+		json.NewEncoder(r.env.stdout).Encode(res) // run reports any write error
 		return
 	}
 	if len(flawed) == 0 && res.Sound {

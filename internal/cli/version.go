@@ -18,7 +18,7 @@ var commit string
 
 var described = regexp.MustCompile(`^(?:(.+)-(\d+)-g)?([0-9a-f]{7,})(-dirty)?$`)
 
-// built is what this program was made of.
+// built describes the build of this program.
 type built struct {
 	Version string `json:"version"`
 	Tag     string `json:"tag,omitempty"`
@@ -29,7 +29,7 @@ type built struct {
 	System  string `json:"system"`
 }
 
-// released is a tag; what Go makes up for a commit between two is none.
+// released matches a release tag, but not the pseudo-version that Go assigns to an untagged commit.
 var released = regexp.MustCompile(`^v\d+\.\d+\.\d+(-(alpha|beta|rc)[.\d]*)?$`)
 
 func thisBuild(info *debug.BuildInfo) built {
@@ -45,7 +45,7 @@ func thisBuild(info *debug.BuildInfo) built {
 	}
 	if released.MatchString(info.Main.Version) {
 		b.Tag = info.Main.Version
-	} else if b.Commit == "" && info.Main.Version != "(devel)" { // go install …@main: it ends with the commit
+	} else if b.Commit == "" && info.Main.Version != "(devel)" { // go install …@main: the version ends with the commit
 		b.Commit = info.Main.Version
 	}
 	for _, s := range info.Settings {
@@ -61,8 +61,7 @@ func thisBuild(info *debug.BuildInfo) built {
 	return b
 }
 
-// revision returns the commit that this program was built from, and says when something was changed
-// since.
+// revision returns the commit that this program was built from, with "-dirty" if there were uncommitted changes.
 func revision() string {
 	info, _ := debug.ReadBuildInfo()
 	b := thisBuild(info)
@@ -95,7 +94,7 @@ func (c *versionCmd) Run(e *env) error {
 	})
 }
 
-// documentURL returns where a document of the repository is to be read, as it was for this version.
+// documentURL returns the URL of a document of the repository, at this version's tag if there is one.
 func documentURL(name string) string {
 	at := "main"
 	if info, ok := debug.ReadBuildInfo(); ok {
@@ -106,8 +105,8 @@ func documentURL(name string) string {
 	return "https://github.com/quorate/quorate/blob/" + at + "/" + name
 }
 
-// versionFlag prints the version of the program, unless it is a slip for --expected-version. Exit
-// code 0 would then report a write that was never sent.
+// versionFlag prints the version of the program, unless the user probably meant --expected-version. Exit code
+// 0 would then report a write that was never sent.
 type versionFlag kong.VersionFlag
 
 func (v versionFlag) BeforeReset(ctx *kong.Context, vars kong.Vars) error {

@@ -232,7 +232,7 @@ func (c *viewDeleteCmd) Run(e *env) error {
 		if err != nil {
 			return remarkf(err, "nothing was deleted")
 		}
-		ctx, cancel := context.WithTimeout(e.ctx, c.Timeout) // a store without a leader may have used up the time
+		ctx, cancel := context.WithTimeout(e.ctx, c.Timeout) // a store without a leader may have used up the timeout
 		defer cancel()
 		if deleted, err := db.Delete(ctx, c.Store, c.Name); err != nil || !deleted {
 			return cmp.Or(err, missing)
@@ -246,8 +246,8 @@ func (c *viewDeleteCmd) Run(e *env) error {
 	})
 }
 
-// listedIn returns the stores that may list the view. A store has one entry for a name, so those are
-// left out that another of the sources covers.
+// listedIn returns the stores that may list the view. A store has only one entry for each view name, so
+// stores that another of the sources also covers are left out.
 func (c *viewDeleteCmd) listedIn(ctx context.Context, cl *client.Client, sources []string) (stores []string, err error) {
 	if stores = []string{c.Store}; api.IsPattern(c.Store) {
 		stores, err = storesWith(ctx, cl, c.Store, c.Name, c.Timeout)

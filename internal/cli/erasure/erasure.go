@@ -1,5 +1,5 @@
-// Package erasure waits for the nodes to scrub an erased stream or store and for its followers, and
-// says in words how far they are.
+// Package erasure waits until the nodes have scrubbed an erased stream or store and its followers have
+// acknowledged the erasure, and prints their progress.
 package erasure
 
 import (
@@ -21,21 +21,21 @@ const askAgain = 250 * time.Millisecond
 
 // Patience is how long Await waits.
 type Patience struct {
-	Wait      time.Duration // in all
-	Followers time.Duration // of that for followers that are owing, once no node is at work
-	Unknown   bool          // those that are unknown are waited for too, as they are for a moment after a restore
-	Down      bool          // so are nodes that are down
+	Wait      time.Duration // in total
+	Followers time.Duration // how much of Wait may be spent on owing followers once the nodes are done
+	Unknown   bool          // also wait for followers in state unknown, as they briefly are after a restore
+	Down      bool          // also wait for nodes that are down
 	Timeout   time.Duration // for each request
 }
 
-// Await asks until no node is at work and no follower is owing, or its patience ends. Without a
-// stream it is about all erasures of the store.
+// Await polls until no node is still scrubbing and no follower owes the erasure, or until the time in p is
+// up. If stream is empty, it covers all erasures of the store.
 func Await(ctx context.Context, s *client.Store, stream string, p Patience) (*api.ErasedResponse, error) {
 	return await(ctx, s, api.ErasedRequest{Stream: stream}, p)
 }
 
-// AwaitDeleted is Await of the newest deleted store of the name that has such an erasure, or else
-// of one that may have had it. It returns nil if the nodes know of none.
+// AwaitDeleted is like Await, for the newest deleted store of that name that has such an erasure, or else for
+// one that may have had it. It returns nil if the nodes know of no such store.
 func AwaitDeleted(ctx context.Context, cl *client.Client, store, stream string, p Patience) (found *api.ErasedResponse) {
 	ask, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
@@ -104,7 +104,7 @@ func notGone(nodes []api.ErasureNode) (names []string) {
 	return names
 }
 
-// PrintList writes a store's erasures, and how far nodes and followers are with them.
+// PrintList prints a store's erasures, and the progress of nodes and followers.
 func PrintList(w io.Writer, res *api.ErasedResponse, deleted bool) {
 	if deleted {
 		fmt.Fprintf(w, "Incarnation %d of %s is deleted. Its files are in removed/ of the nodes.\n", res.Incarnation, res.Store)
@@ -125,7 +125,7 @@ func PrintList(w io.Writer, res *api.ErasedResponse, deleted bool) {
 	PrintFollowers(w, res.Followers, time.Now())
 }
 
-// PrintNodes writes a line for each node, with a tab behind its name.
+// PrintNodes writes a line for each node, with a tab after its name.
 func PrintNodes(w io.Writer, nodes []api.ErasureNode, now time.Time) {
 	for _, n := range nodes {
 		says := "not yet: " + n.Reason
@@ -153,7 +153,7 @@ func since(t, now time.Time) string {
 	return " since " + t.Format(toMinute)
 }
 
-// PrintBackups says which backups have the stream. The time is rounded up.
+// PrintBackups prints which backups still contain the erased data. The time is rounded up.
 func PrintBackups(w io.Writer, e api.Erasure) {
 	fmt.Fprintf(w, "Backups that were made before %s still have it.\n", e.Time.Add(time.Minute).Local().Format(toMinute))
 }
@@ -172,6 +172,6 @@ func Mentions(sub api.SubscriptionInfo, stream string) bool {
 	config, _ := json.Marshal(sub.Config)
 	name, _ := json.Marshal(stream)
 	text := regexp.QuoteMeta(string(name[1 : len(name)-1]))
-	// Neither a part of a longer word, nor the name of a field.
+	// Match neither a part of a longer word nor the name of a field.
 	return regexp.MustCompile(`[^\pL\pN_]` + text + `([^\pL\pN_"]|"[^:])`).MatchString(" " + sub.Name + " " + string(config))
 }

@@ -37,8 +37,9 @@ func PrintFollowers(w io.Writer, followers []api.ErasureFollower, now time.Time)
 	}
 }
 
-// WarnOfUnlisted names the subscriptions that are no followers. One may be missing only because it
-// has not run since a restore. It is a hint, so it says nothing if they cannot be listed.
+// WarnOfUnlisted prints the subscriptions that are not registered as followers. A subscription may be
+// unregistered only because it has not run since a restore. This is just a hint, so nothing is printed if the
+// subscriptions cannot be listed.
 func WarnOfUnlisted(ctx context.Context, w io.Writer, s *client.Store, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -18,8 +18,8 @@ import (
 // maxFile has room for more than a million erasures.
 const maxFile = 256 << 20
 
-// ReadFile returns the erasures in what the commands erased and erase have printed with --json, once
-// or several times. Those of another store are refused.
+// ReadFile returns the erasures in a file that holds the --json output of one or more runs of stream erased
+// or stream erase. It rejects erasures of any other store.
 func ReadFile(path string, stores ...string) (all []api.Erasure, _ error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -61,7 +61,7 @@ func CountStreams(erasures []api.Erasure) int {
 	return len(streams)
 }
 
-// PrintLeftOut says what a restore has done about erasures. made is the moment of its newest file.
+// PrintLeftOut prints how a restore has handled erasures. made is the time of the newest backup file.
 func PrintLeftOut(w io.Writer, l *client.LeftOut, made time.Time) {
 	if n := l.InBackup + l.Since; n > 0 {
 		fmt.Fprintf(w, "The restore left out %s, %d of them erased since the backup.\n", english.Count(n, "erased stream"), l.Since)

@@ -21,16 +21,16 @@ type StoreReport struct {
 	UsersUnknown string   `json:"users_unknown,omitempty"` // why they could not be listed
 }
 
-// StoreWait says what AwaitStore waits for.
+// StoreWait specifies what AwaitStore waits for.
 type StoreWait struct {
 	Wait      time.Duration
-	Followers []string      // that are to acknowledge the erasure
-	ListOnly  bool          // the nodes are not asked
-	Down      bool          // nodes that are down are waited for too
+	Followers []string      // followers that must acknowledge the erasure
+	ListOnly  bool          // do not ask the nodes
+	Down      bool          // also wait for nodes that are down
 	Timeout   time.Duration // for each request
 }
 
-// AwaitStore asks until no node is at work and the followers have acknowledged, or the time is over.
+// AwaitStore polls until no node is still scrubbing and the followers have acknowledged, or the time is up.
 func AwaitStore(ctx context.Context, cl *client.Client, store string, p StoreWait) (*StoreReport, error) {
 	for end := time.Now().Add(p.Wait); ; {
 		ask, cancel := context.WithTimeout(ctx, p.Timeout)
@@ -48,7 +48,7 @@ func AwaitStore(ctx context.Context, cl *client.Client, store string, p StoreWai
 	}
 }
 
-// findUsers looks for grants that name the store in full. A pattern is about other stores too.
+// findUsers looks for grants that name the store exactly. Patterns are ignored, since they cover other stores too.
 func (r *StoreReport) findUsers(ctx context.Context, cl *client.Client, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -73,12 +73,12 @@ func (r *StoreReport) missing(followers []string) []string {
 	return slices.DeleteFunc(slices.Clone(followers), func(name string) bool { return slices.Contains(r.Followers, name) })
 }
 
-// PrintStoreErasure says what is erased.
+// PrintStoreErasure prints what is erased.
 func PrintStoreErasure(w io.Writer, e api.StoreErasure) {
 	fmt.Fprintf(w, "Store %s is erased forever, up to incarnation %d.\n", e.Store, e.Incarnation)
 }
 
-// Print writes how far the nodes are, and what still has the store or names it.
+// Print prints the nodes' progress, and what still contains or names the store.
 func (r *StoreReport) Print(w io.Writer) {
 	PrintNodes(w, r.Nodes, time.Now())
 	switch {
@@ -103,7 +103,7 @@ func (r *StoreReport) Print(w io.Writer) {
 	PrintBackups(w, api.Erasure{Time: r.Erasure.Time})
 	if b := r.Backup; b != nil {
 		fmt.Fprintf(w, "The last one that was reported is of %s, at position %d.\n", b.Time.Local().Format(toMinute), b.Position)
-	} else if r.Later == 0 { // the report of a later store's backup replaces the one before
+	} else if r.Later == 0 { // a later store's backup report replaces the earlier one
 		fmt.Fprintln(w, "The cluster knows of no backup.")
 	}
 }
@@ -133,7 +133,7 @@ func WaitCommand(store string, followers []string) string {
 	return command + Argument(store)
 }
 
-// Argument returns a store's name as the last word of a command line, where it is no flag.
+// Argument formats a store's name as the last word of a command line, such that it is not taken for a flag.
 func Argument(store string) string {
 	if strings.HasPrefix(store, "-") {
 		return "-- " + store

@@ -9,10 +9,10 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 )
 
-// cloudEvent is the members of a CloudEvent in the JSON format.
+// cloudEvent holds the members of a CloudEvent in the JSON format.
 type cloudEvent map[string]json.RawMessage
 
-// asCloudEvent returns nil if the object is no CloudEvent.
+// asCloudEvent returns nil if the object is not a CloudEvent.
 func asCloudEvent(raw []byte) (c cloudEvent) {
 	if !bytes.Contains(raw, []byte(`"specversion"`)) || json.Unmarshal(raw, &c) != nil || c["specversion"] == nil {
 		return nil
@@ -20,8 +20,9 @@ func asCloudEvent(raw []byte) (c cloudEvent) {
 	return c
 }
 
-// read returns the event that an append of raw would write, so that each recognises the other as a
-// retry. Unlike an append it refuses a time that is none: a whole file would lose its times.
+// read returns the same event that an append of raw would write, so that an import and an append recognise
+// each other as retries. Unlike an append, it rejects an invalid time, since otherwise a whole file could
+// lose its times.
 func (c cloudEvent) read(raw []byte, o Options) (api.NewEvent, error) {
 	if o.NoTimes {
 		delete(c, "time")
@@ -49,7 +50,7 @@ func (c cloudEvent) read(raw []byte, o Options) (api.NewEvent, error) {
 	return *e, nil
 }
 
-// stream returns the name that the attribute gives, as a text or a number.
+// stream returns the stream name in the attribute, which may be a string or a number.
 func (c cloudEvent) stream(attribute string) (string, *api.Error) {
 	const instead = "name another attribute, as in --stream-attribute source, or put all into one stream with quorate append STORE STREAM --ndjson"
 	var name string

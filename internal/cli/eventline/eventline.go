@@ -11,15 +11,15 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Options say how events are read.
+// Options control how events are read.
 type Options struct {
-	NoTimes         bool   // when an event happened is neither checked nor kept
-	Stream          string // of all CloudEvents; empty: each names its own
-	StreamAttribute string // in which a CloudEvent names its stream; default: subject
+	NoTimes         bool   // neither check nor keep the events' times
+	Stream          string // stream for all CloudEvents; if empty, each names its own
+	StreamAttribute string // attribute that names a CloudEvent's stream; default "subject"
 }
 
-// eventLine is an event as quorate export writes it, or another program. What stands first is not
-// kept.
+// eventLine is an event as written by quorate export or by another program. Position, Version and Taken are
+// accepted but discarded.
 type eventLine struct {
 	Position json.RawMessage `json:"position,omitempty"`
 	Version  json.RawMessage `json:"version,omitempty"`
@@ -27,16 +27,17 @@ type eventLine struct {
 	api.NewEvent
 }
 
-// untimedLine takes anything for a time, and does not keep it.
+// untimedLine accepts any value as the time, and discards it.
 type untimedLine struct {
 	Time json.RawMessage `json:"time,omitempty"`
 	*eventLine
 }
 
-// Read decodes the object that begins in the line.
+// Read decodes an object. line is the line of the file on which it begins.
 func Read(line int, raw []byte, o Options) (api.NewEvent, error) {
 	if !api.ValidJSON(raw) || !utf8.Valid(raw) {
-		_, flaw := api.ReadJSON(append(bytes.Repeat([]byte("\n"), line-1), raw...)) // so that it counts lines as the file has them
+		// Pad so that line numbers match the file.
+		_, flaw := api.ReadJSON(append(bytes.Repeat([]byte("\n"), line-1), raw...))
 		return api.NewEvent{}, api.ErrBadRequest.With("this is not valid JSON: %s", flaw)
 	}
 	if c := asCloudEvent(raw); c != nil {
@@ -58,7 +59,7 @@ func Read(line int, raw []byte, o Options) (api.NewEvent, error) {
 		}
 		return api.NewEvent{}, err
 	}
-	if string(l.Metadata) == "null" { // as if it were not there, as in an append's request
+	if string(l.Metadata) == "null" { // same as absent, as in an append request
 		l.Metadata = nil
 	}
 	return l.NewEvent, nil
