@@ -69,13 +69,13 @@ func (m *Monitor) stuck() (list []StuckStore) {
 	return list
 }
 
-// tellAcross is like tell, for the states that a worker for a pattern logs differently.
-func (m *Monitor) tellAcross(told, s Status, since time.Duration) bool {
-	changed := s.State != told.State
+// logChangesAcross is like logChanges, for the states that a worker for a pattern logs differently.
+func (m *Monitor) logChangesAcross(logged, s Status, since time.Duration) bool {
+	changed := s.State != logged.State
 	switch {
 	case s.State == Following && changed:
 		m.Log.Info("caught up", "stores", s.Stores, "stuck", s.Stuck)
-	case s.State == CatchingUp && (changed || since >= progressEvery && s.Lag != told.Lag):
+	case s.State == CatchingUp && (changed || since >= progressEvery && s.Lag != logged.Lag):
 		m.Log.Info("catching up", "stores", s.Stores, "lag", s.Lag)
 	case s.State == Following && s.Stuck > 0 && since >= remindEvery:
 		if list := m.stuck(); len(list) > 0 {

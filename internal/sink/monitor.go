@@ -183,26 +183,26 @@ func (m *Monitor) Run(ctx context.Context, address string, work func(context.Con
 	go func() { done <- work(ctx) }()
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
-	for told, at := (Status{State: Starting}), time.Now(); ; {
+	for logged, at := (Status{State: Starting}), time.Now(); ; {
 		select {
 		case err := <-done:
 			return err
 		case <-tick.C:
 			s := m.Status()
 			m.Reported(s.reportErr)
-			if ctx.Err() == nil && m.tell(told, s, time.Since(at)) {
-				told, at = s, time.Now()
+			if ctx.Err() == nil && m.logChanges(logged, s, time.Since(at)) {
+				logged, at = s, time.Now()
 			}
 		}
 	}
 }
 
-// tell logs what has changed since the last logged status, and reports whether it has handled s.
-func (m *Monitor) tell(told, s Status, since time.Duration) bool {
+// logChanges logs what has changed since the last logged status, and reports whether it has handled s.
+func (m *Monitor) logChanges(logged, s Status, since time.Duration) bool {
 	if api.IsPattern(m.Store) && (s.State == Following || s.State == CatchingUp) {
-		return m.tellAcross(told, s, since)
+		return m.logChangesAcross(logged, s, since)
 	}
-	changed := s.State != told.State
+	changed := s.State != logged.State
 	switch {
 	case s.State == Standby && changed:
 		m.Log.Info("standing by: another process does the work")
@@ -210,11 +210,11 @@ func (m *Monitor) tell(told, s Status, since time.Duration) bool {
 		m.Log.Info("caught up", "position", s.Position)
 	case s.State == CatchingUp && changed:
 		m.Log.Info("catching up", "position", s.Position, "of", s.Position+s.Lag)
-	case s.State == CatchingUp && since >= progressEvery && s.Position > told.Position:
-		rate := float64(s.Position-told.Position) / since.Seconds()
+	case s.State == CatchingUp && since >= progressEvery && s.Position > logged.Position:
+		rate := float64(s.Position-logged.Position) / since.Seconds()
 		left := time.Duration(float64(s.Lag)/rate+1) * time.Second
 		m.Log.Info("catching up", "position", s.Position, "of", s.Position+s.Lag, "per_second", int(rate), "left", left.String())
-	case s.State == Waiting && changed && s.Failures > told.Failures: // Failed has logged it
+	case s.State == Waiting && changed && s.Failures > logged.Failures: // Failed has logged it
 	case s.State == Waiting && (changed || since >= remindEvery):
 		m.Log.Warn("waiting", "reason", s.Reason)
 	default:

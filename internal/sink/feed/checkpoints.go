@@ -122,7 +122,7 @@ func (c *checkpoints) save(ctx context.Context) {
 		if !due {
 			return nil
 		}
-		switch err := c.tell(ctx, store, at); {
+		switch err := c.saveOne(ctx, store, at); {
 		case err == nil:
 			c.saved(store, at)
 			c.troubles.succeeded(store, 0)
@@ -151,7 +151,7 @@ func (c *checkpoints) saved(store string, at client.Progress) {
 	}
 }
 
-func (c *checkpoints) tell(ctx context.Context, name string, at client.Progress) error {
+func (c *checkpoints) saveOne(ctx context.Context, name string, at client.Progress) error {
 	if at.Position == 0 { // the store's first batch has failed
 		return nil
 	}

@@ -36,7 +36,7 @@ func (c *composer) event(e *api.Event, after uint64) *nats.Msg {
 	return &c.message
 }
 
-// filler returns an empty message that occupies the sequence of a deleted event.
-func (c *composer) filler(position, after uint64) *nats.Msg {
+// placeholder returns an empty message that occupies the sequence of a deleted event.
+func (c *composer) placeholder(position, after uint64) *nats.Msg {
 	return &nats.Msg{Subject: c.stream, Header: nats.Header{headerPosition: {decimal(position)}, jetstream.ExpectedLastSeqHeader: {decimal(after)}}}
 }

@@ -90,7 +90,7 @@ func (c *streamConfig) judge(stream, store string) (unknown []string, _ error) {
 		case harmfulSettings[name] != "":
 			return nil, fmt.Errorf("stream %s %s (its setting %s); give another --stream, or remove the setting if JetStream allows it", stream, harmfulSettings[name], name)
 		case name == "subject_transform":
-			// The transform must neither change the subject of fillers nor map other messages to it.
+			// The transform must neither change the subject of placeholders nor map other messages to it.
 			if !strings.HasPrefix(c.Renames.Source, stream+".") || !strings.Contains(c.Renames.Destination, ".") {
 				unknown = append(unknown, fmt.Sprintf("%s from %q to %q", name, c.Renames.Source, c.Renames.Destination))
 			}

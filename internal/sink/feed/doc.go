@@ -7,8 +7,9 @@
 // need no lock, and a process that wakes up late does no harm. Two things could break the
 // numbering:
 //
-//   - An event is deleted before it is fed. An empty message, the filler, takes its sequence and is
-//     then purged. To skip the sequence, processes would have to agree on what was deleted when.
+//   - An event is deleted before it is fed. An empty message, the placeholder, takes its sequence
+//     and is then purged. To skip the sequence, processes would have to agree on what was deleted
+//     when.
 //   - Another program publishes to the stream. Its messages are counted in the stream's metadata,
 //     and later sequences are ahead of positions by that count.
 //

@@ -19,7 +19,7 @@ const (
 	firstPause, longestPause = 50 * time.Millisecond, 2 * time.Second // between attempts
 	lookEvery                = 500 * time.Millisecond                 // between checks of other processes' progress
 	answerWait               = 5 * time.Second
-	reportAtRest             = 4 // checks without progress, after which a standby reports to the store
+	reportWhenIdle           = 4 // checks without progress, after which a standby reports to the store
 )
 
 var (
@@ -83,7 +83,7 @@ func (f *JetStream) Run(ctx context.Context) error {
 		case err == nil:
 			continue
 		case errors.Is(err, client.ErrStoreRecreated):
-			return fmt.Errorf("store %s does not have the events that are in stream %s: it was recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, beginAnew)
+			return fmt.Errorf("store %s does not have the events that are in stream %s: it was recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, startOver)
 		case f.To.Conn().IsClosed():
 			return f.closed()
 		case errors.As(err, new(storeAway)):
@@ -104,7 +104,7 @@ func (f *JetStream) closed() error {
 	return fmt.Errorf("the server of stream %s has closed the connection: %v", f.Stream, f.To.Conn().LastError())
 }
 
-const beginAnew = "give another --stream, or delete the stream to have it filled again"
+const startOver = "give another --stream, or delete the stream to have it filled again"
 
 // work publishes events, starting at the stream's end, until something interrupts it.
 func (f *JetStream) work(ctx context.Context) error {
@@ -136,21 +136,21 @@ func (f *JetStream) standBy(ctx context.Context) error {
 	f.Monitor.StandsBy()
 	var last client.Checkpoint
 	var erased client.ErasureMark
-	for stalled, atRest := false, 0; ; atRest++ {
+	for stalled, idleChecks := false, 0; ; idleChecks++ {
 		s, err := f.open(ctx)
 		if err != nil {
 			return err
 		}
 		if s.checkpoint() != last || s.erased != erased {
-			last, erased, atRest = s.checkpoint(), s.erased, 0
+			last, erased, idleChecks = s.checkpoint(), s.erased, 0
 		} else if stalled {
 			return nil
 		}
 		if s.strangers > 0 { // so the other publisher was not a feed
 			return nil
 		}
-		if atRest == reportAtRest && f.ReportAs != "" && !s.report(ctx) {
-			atRest = 0
+		if idleChecks == reportWhenIdle && f.ReportAs != "" && !s.report(ctx) {
+			idleChecks = 0
 		}
 		stalled = s.position < s.store.LastPosition || s.incarnation != s.store.Incarnation || s.missesErasures(ctx)
 		if err := watch.Pause(ctx, lookEvery); err != nil {

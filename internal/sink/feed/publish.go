@@ -53,7 +53,7 @@ func (p *publisher) publish(ctx context.Context, events []api.Event, upTo uint64
 			}
 			rest = rest[1:]
 		} else {
-			m, filled = p.composer.filler(position, after), true
+			m, filled = p.composer.placeholder(position, after), true
 		}
 		if err := p.sender.send(m); err != nil {
 			unsent = p.unpublished(position, err)
@@ -71,7 +71,7 @@ func (p *publisher) publish(ctx context.Context, events []api.Event, upTo uint64
 		return nil, err
 	}
 	if p.position = upTo; filled {
-		return rest, p.purgeFillers(ctx)
+		return rest, p.purgePlaceholders(ctx)
 	}
 	return rest, nil
 }
@@ -111,14 +111,14 @@ func (s *stream) checkTaken(ctx context.Context, positions []uint64) error {
 			return err
 		}
 		if m != nil && !m.isFed() {
-			return fmt.Errorf("stream %s lacks the event at position %d, and perhaps later ones: another program has published in its place; let only feeds publish there, and %s", s.Stream, position, beginAnew)
+			return fmt.Errorf("stream %s lacks the event at position %d, and perhaps later ones: another program has published in its place; let only feeds publish there, and %s", s.Stream, position, startOver)
 		}
 	}
 	return nil
 }
 
-// purgeFillers removes the fillers, if the stream allows purges, so that it has the same gaps as the store.
-func (s *stream) purgeFillers(ctx context.Context) error {
+// purgePlaceholders removes the placeholders, if the stream allows purges, so that it has the same gaps as the store.
+func (s *stream) purgePlaceholders(ctx context.Context) error {
 	if s.config.NoPurge {
 		return nil
 	}

@@ -72,7 +72,7 @@ func (p *purger) byPositions(ctx context.Context, e api.Erasure) error {
 			}
 		case err != nil:
 			return err
-		case m == nil || m.header.Get(headerSubject) == "": // removed, or a filler
+		case m == nil || m.header.Get(headerSubject) == "": // removed, or a placeholder
 			continue
 		case p.hashOfSubject(m.subject) == e.Hash && p.found.Config.Renames == nil:
 			purged, err := p.purgeSubject(ctx, e.Number, m.subject, 0)

@@ -80,7 +80,7 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 		f.Monitor.Log.Warn("another program has published to the stream; let only feeds do that", "messages", s.strangers, "last_sequence", s.aheadFrom)
 	}
 	f.reached = true
-	return s, s.purgeFillers(ctx)
+	return s, s.purgePlaceholders(ctx)
 }
 
 // storeInfo returns the store's info. It fails while the store is being restored.
@@ -147,7 +147,7 @@ func (s *stream) locate(ctx context.Context, end uint64) (last *message, err err
 	noted := s.config.Metadata
 	s.incarnation, s.ahead, s.aheadFrom = number(noted[keyIncarnation]), number(noted[keyAhead]), number(noted[keyAheadFrom])
 	if end < s.aheadFrom { // created from another stream's config, or has lost its last messages
-		return nil, fmt.Errorf("stream %s ends at sequence %d, and its metadata knows of %d; %s", s.Stream, end, s.aheadFrom, beginAnew)
+		return nil, fmt.Errorf("stream %s ends at sequence %d, and its metadata knows of %d; %s", s.Stream, end, s.aheadFrom, startOver)
 	}
 	for sequence := end; sequence > s.aheadFrom; sequence-- {
 		m, err := s.messageAt(ctx, sequence)
@@ -163,7 +163,7 @@ func (s *stream) locate(ctx context.Context, end uint64) (last *message, err err
 		s.strangers++
 	}
 	if used := end >= max(s.config.FirstSeq, 1); used && noted[keyStore] == "" && last == nil {
-		return nil, fmt.Errorf("stream %s has had messages that are not known to be a feed's; %s", s.Stream, beginAnew)
+		return nil, fmt.Errorf("stream %s has had messages that are not known to be a feed's; %s", s.Stream, startOver)
 	}
 	if s.strangers > 0 {
 		s.ahead, s.aheadFrom = s.ahead+s.strangers, end

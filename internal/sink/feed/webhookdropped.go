@@ -9,11 +9,11 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// tellDropped posts the store's erasure, if one is unacknowledged, and retries until the receiver accepts it.
+// postDropped posts the store's erasure, if one is unacknowledged, and retries until the receiver accepts it.
 // No event may be in flight.
-func (w *storeWebhook) tellDropped(ctx context.Context) error {
+func (w *storeWebhook) postDropped(ctx context.Context) error {
 	for failures := 1; w.Erasures; failures++ {
-		err, pause := w.tryTellDropped(ctx), lookEvery
+		err, pause := w.tryPostDropped(ctx), lookEvery
 		switch f, failed := errors.AsType[*failure](err); {
 		case failed && f.gone:
 			return fmt.Errorf("%w, which asks for no more webhooks; it has not been notified that store %s is erased", f, w.Store.Name())
@@ -33,7 +33,7 @@ func (w *storeWebhook) tellDropped(ctx context.Context) error {
 	return nil
 }
 
-func (w *storeWebhook) tryTellDropped(ctx context.Context) error {
+func (w *storeWebhook) tryPostDropped(ctx context.Context) error {
 	e, err := w.owedErasure(ctx)
 	if e == nil || err != nil {
 		return err

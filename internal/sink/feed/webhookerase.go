@@ -12,12 +12,12 @@ import (
 // clocksDiffer is an upper bound on the clock skew between two leaders.
 const clocksDiffer = time.Minute
 
-// tellErasures posts erasures in their order until ctx is done. None is ever given up.
-func (w *storeWebhook) tellErasures(ctx context.Context) {
+// postErasures posts erasures in their order until ctx is done. None is ever given up.
+func (w *storeWebhook) postErasures(ctx context.Context) {
 	release := func() {}
 	defer func() { release() }()
 	for pause, failures := time.Duration(0), 0; watch.Pause(ctx, pause) == nil; {
-		more, err := w.tellNextErasures(ctx)
+		more, err := w.postNextErasure(ctx)
 		previous := release
 		if release = func() {}; errors.As(err, new(*failure)) {
 			release = w.holdUps.hold("an erasure is not sent yet: " + err.Error())
@@ -50,8 +50,8 @@ func (w *storeWebhook) register(ctx context.Context, incarnation uint64) error {
 	return nil
 }
 
-// tellNextErasures posts the next erasure. It skips erasures from before the subscription was created.
-func (w *storeWebhook) tellNextErasures(ctx context.Context) (more bool, _ error) {
+// postNextErasure posts the next erasure. It skips erasures from before the subscription was created.
+func (w *storeWebhook) postNextErasure(ctx context.Context) (more bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, w.Timeout+w.To.timeout)
 	defer cancel()
 	page, err := w.Store.Erased(ctx, api.ErasedRequest{Subscription: w.sub.Name(), ListOnly: true})

@@ -26,7 +26,7 @@ func (w *storeWebhook) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w.holdUps.monitor = w.Monitor
-	if err := w.tellDropped(ctx); err != nil { // first, since the store may be gone
+	if err := w.postDropped(ctx); err != nil { // first, since the store may be gone
 		return err
 	}
 	if err := w.Monitor.AwaitStore(ctx, w.Store); err != nil {
@@ -40,12 +40,12 @@ func (w *storeWebhook) run(ctx context.Context) error {
 	w.Monitor.Works(w.status)
 	go w.watch(ctx, info.Cursor+info.Lag) // ends with ctx
 	if w.Erasures {
-		go w.tellErasures(ctx) // ends with ctx
+		go w.postErasures(ctx) // ends with ctx
 	}
 	for {
 		err, pause := w.consume(ctx), busyPause
 		if ctx.Err() == nil && !errors.As(err, new(*failure)) {
-			if err := w.tellDropped(ctx); err != nil {
+			if err := w.postDropped(ctx); err != nil {
 				return err
 			}
 		}
@@ -146,7 +146,7 @@ func (w *storeWebhook) nack(ctx context.Context, m *client.Message, how api.Subs
 // awaitSubscription subscribes, waiting while the store has no leader or is being restored.
 func (w *storeWebhook) awaitSubscription(ctx context.Context) (*api.SubscriptionInfo, error) {
 	for {
-		if err := w.tellDropped(ctx); err != nil {
+		if err := w.postDropped(ctx); err != nil {
 			return nil, err
 		}
 		info, err := w.subscribe(ctx)

@@ -62,7 +62,7 @@ func (s *session) attachments(ctx context.Context, used *record) (a *attachments
 	if a.all, err = s.partsOf(ctx, used.owned(), used.Schema); err != nil {
 		return nil, err
 	}
-	fresh, err := s.partsOf(ctx, inSchema(s.record.workshop()), s.record.workshop(), used.Schema)
+	fresh, err := s.partsOf(ctx, inSchema(s.record.stagingSchema()), s.record.stagingSchema(), used.Schema)
 	if err != nil {
 		return nil, err
 	}
@@ -97,8 +97,8 @@ func (s *session) attachments(ctx context.Context, used *record) (a *attachments
 func (s *session) madeBy(ctx context.Context, used *record, f *File) (own map[string]bool, err error) {
 	if s.rehearsed.id != used.ID {
 		err = s.rehearse(ctx, f, used.Schema, func(st *statement) error { return st.run(ctx, s.db) }, func() error {
-			stage := s.record.stage()
-			parts, err := s.partsOf(ctx, inSchema(stage), stage, used.Schema)
+			rehearsalSchema := s.record.rehearsalSchema()
+			parts, err := s.partsOf(ctx, inSchema(rehearsalSchema), rehearsalSchema, used.Schema)
 			s.rehearsed.id, s.rehearsed.names = used.ID, names(parts)
 			return err
 		})
@@ -160,7 +160,7 @@ func (a *attachments) attach(ctx context.Context, db *conn, outside bool) error 
 // checkSeparate fails if the new tables need an object of the old ones. That happens to a file
 // which creates a type only if it finds none of the name.
 func (s *session) checkSeparate(ctx context.Context, used *record) error {
-	needed, err := s.db.texts(ctx, `with recursive `+withParts(inSchema(s.record.workshop()))+`
+	needed, err := s.db.texts(ctx, `with recursive `+withParts(inSchema(s.record.stagingSchema()))+`
 		select distinct o.type || ' ' || o.identity from ours join pg_depend d using (classid, objid)
 		join (`+used.owned()+`) o on (o.classid, o.objid) = (d.refclassid, d.refobjid) order by 1`)
 	if err != nil || len(needed) == 0 {

@@ -31,9 +31,9 @@ func (s *session) build(ctx context.Context, schema string) error {
 		func() error { return s.lease().take(ctx, r) },
 		func() error { return createSchema(ctx, s.db, schema) },
 		func() error {
-			return s.db.exec(ctx, `create schema `+r.workshop()+";\n"+s.path(r.workshop(), r.Schema))
+			return s.db.exec(ctx, `create schema `+r.stagingSchema()+";\n"+s.path(r.stagingSchema(), r.Schema))
 		},
-		func() error { return s.auditor(r.workshop()).run(ctx, s.File, s.File.setup) },
+		func() error { return s.auditor(r.stagingSchema()).run(ctx, s.File, s.File.setup) },
 		func() error { return s.db.exec(ctx, `discard temp`) },
 		func() error { return s.checkHandlers(ctx) },
 	)
@@ -96,8 +96,8 @@ func (s *session) checkHandlers(ctx context.Context) error {
 // rehearse runs each of the file's setup statements in a scratch schema, calls look, and rolls everything
 // back. It skips statements that fail.
 func (s *session) rehearse(ctx context.Context, f *File, schema string, run func(*statement) error, look func() error) error {
-	stage := s.record.stage()
-	begin := `create schema ` + stage + ";\n" + waitForLocks(holdUp) + s.path(stage, schema)
+	rehearsalSchema := s.record.rehearsalSchema()
+	begin := `create schema ` + rehearsalSchema + ";\n" + waitForLocks(holdUp) + s.path(rehearsalSchema, schema)
 	return s.db.try(ctx, func() error { return s.db.exec(ctx, begin) }, func() error {
 		for _, st := range f.setup {
 			if err := s.db.transact(ctx, func() error { return run(st) }); err != nil && (refusalIn(err) == nil || passes(err)) {
@@ -113,7 +113,7 @@ func (s *session) checkInUse(ctx context.Context) error {
 	found := slices.Clone(s.File.inexact)
 	if !s.record.Checked { // Data of 0.3.0
 		err := s.rehearse(ctx, s.File, s.record.Schema, func(st *statement) error {
-			err := s.auditor(s.record.stage()).run(ctx, s.File, []*statement{st})
+			err := s.auditor(s.record.rehearsalSchema()).run(ctx, s.File, []*statement{st})
 			if errors.As(err, new(inexact)) {
 				found, err = append(found, err), nil
 			}

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// heardCluster caches the cluster's id. It is valid while the connection's count of reconnects is unchanged.
-type heardCluster struct {
+// knownCluster caches the cluster's id. It is valid while the connection's count of reconnects is unchanged.
+type knownCluster struct {
 	id         string
 	reconnects uint64
 }
@@ -25,7 +25,7 @@ func (s *session) inOwnCluster(ctx context.Context) (bool, error) {
 		if err != nil {
 			return false, temporary{fmt.Errorf("find out which cluster this is: %w", err)}
 		}
-		s.cluster = heardCluster{who.Cluster, n}
+		s.cluster = knownCluster{who.Cluster, n}
 	}
 	return s.cluster.id == s.record.Cluster, nil
 }

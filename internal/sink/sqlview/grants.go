@@ -62,8 +62,8 @@ func (s *session) settleRights(ctx context.Context, used *record) error {
 	if used == nil {
 		used = &record{}
 	}
-	workshop := inSchema(s.record.workshop())
-	fresh := securables(workshop)
+	stagingSchema := inSchema(s.record.stagingSchema())
+	fresh := securables(stagingSchema)
 	revokes, grants := changeRights(`select *, coalesce(` + defaultACL("null") + `, acldefault(class, owner)) as had, acl as wanted from (` + fresh + `) f`)
 	ofFile, err := s.db.texts(ctx, `select statement from (select 0, * from (`+revokes+`) r union all select 1, * from (`+grants+`) g) s (step, statement) order by step`)
 	if err != nil {
@@ -73,7 +73,7 @@ func (s *session) settleRights(ctx context.Context, used *record) error {
 		where (kind, name, columns) not in (select kind, name, columns from (` + securables(used.owned()) + `) u)`)
 	return s.db.transact(ctx,
 		func() error { return s.repeat(ctx, false, func(st *statement) bool { return st.grants }) },
-		func() error { return copyRights(ctx, s.db, used.owned(), workshop) },
+		func() error { return copyRights(ctx, s.db, used.owned(), stagingSchema) },
 		func() error { return s.db.execAll(ctx, defaults) },
 		// The catalog does not show the revoke of a right that a new table has never had.
 		func() error { return s.repeat(ctx, true, (*statement).revokes) },
@@ -87,7 +87,7 @@ func (s *session) repeat(ctx context.Context, inside bool, selects func(*stateme
 		if !selects(st) {
 			continue
 		}
-		err := runGrant(ctx, s.db, st, s.record.workshop(), inside)
+		err := runGrant(ctx, s.db, st, s.record.stagingSchema(), inside)
 		if err != nil && !hasCode(err, "42P01", "42883", "42703", "42725") {
 			// The excluded errors mean that the statement ran before, and a later statement renamed its object.
 			return s.File.blame(st, err)

@@ -52,7 +52,7 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 	case err != nil:
 		return err
 	case !api.IsPattern(j.Store): // the check would wake all stores of a pattern
-		j.tellUnknownTypes(ctx)
+		j.warnOfUnknownTypes(ctx)
 	}
 	began, reached := time.Now(), false
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
@@ -106,8 +106,8 @@ func (j *Job) release(ctx context.Context) {
 	})
 }
 
-// tellUnknownTypes warns about types in headings that match no event so far, since they may be misspelt.
-func (j *Job) tellUnknownTypes(ctx context.Context) {
+// warnOfUnknownTypes warns about types in headings that match no event so far, since they may be misspelt.
+func (j *Job) warnOfUnknownTypes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
 	defer cancel()
 	var unknown []string

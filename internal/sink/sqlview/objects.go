@@ -52,7 +52,7 @@ func createSchema(ctx context.Context, db *conn, name string) error {
 func (r *record) checkUnclaimed(ctx context.Context, db *conn) error {
 	taken, err := db.texts(ctx, `select format('table "%s" already exists in schema "%s", and it belongs to view %s of %L', relname, v.schema, v.name, v.store)
 		from pg_class, quorate.views v where relnamespace = $1::text::regnamespace and v.schema = $2 and not v.rebuilding
-		and v.objects ? format('table %I.%I', v.schema, relname) and to_regclass(format('%I.%I', v.schema, relname)) is not null`, r.workshop(), r.Schema)
+		and v.objects ? format('table %I.%I', v.schema, relname) and to_regclass(format('%I.%I', v.schema, relname)) is not null`, r.stagingSchema(), r.Schema)
 	if err != nil || len(taken) == 0 {
 		return err
 	}
@@ -65,7 +65,7 @@ func (r *record) moveIn(ctx context.Context, db *conn) error {
 		return err
 	}
 	var classes, ids []int64
-	err := db.QueryRow(ctx, `select array_agg(classid::bigint), array_agg(objid::bigint) from (`+inSchema(r.workshop())+`) w`).Scan(&classes, &ids)
+	err := db.QueryRow(ctx, `select array_agg(classid::bigint), array_agg(objid::bigint) from (`+inSchema(r.stagingSchema())+`) w`).Scan(&classes, &ids)
 	for i := 0; err == nil && i < len(ids); i++ {
 		// Move one object at a time, since a function's identity includes its argument types.
 		err = db.execAll(ctx, `select format('alter %s %s set schema %I', `+keyword+`, identity, $3::text)
@@ -83,7 +83,7 @@ func (r *record) moveIn(ctx context.Context, db *conn) error {
 	if err != nil {
 		return err
 	}
-	return db.exec(ctx, `drop schema `+r.workshop())
+	return db.exec(ctx, `drop schema `+r.stagingSchema())
 }
 
 // checkDependents fails if dropping the view's objects would take others along.
@@ -126,7 +126,7 @@ func (r *record) drop(ctx context.Context, db *conn, order *lockOrder) error {
 	if err != nil {
 		return err
 	}
-	if err := db.exec(ctx, `drop schema if exists `+r.workshop()+` cascade`); err != nil {
+	if err := db.exec(ctx, `drop schema if exists `+r.stagingSchema()+` cascade`); err != nil {
 		return err
 	}
 	return db.exec(ctx, `delete from quorate.views where id = $1`, r.ID)

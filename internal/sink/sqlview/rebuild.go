@@ -145,7 +145,7 @@ func (s *session) foresee(ctx context.Context, used *record) error {
 	if err != nil || s.File.creates || a.refills {
 		return err
 	}
-	return s.db.try(ctx, a.check, func() error { return s.db.exec(ctx, s.path(s.record.workshop(), used.Schema)) }, func() error { return a.attach(ctx, s.db, false) })
+	return s.db.try(ctx, a.check, func() error { return s.db.exec(ctx, s.path(s.record.stagingSchema(), used.Schema)) }, func() error { return a.attach(ctx, s.db, false) })
 }
 
 func (s *session) findOldTables(ctx context.Context) error {
@@ -174,7 +174,7 @@ func (s *session) fillAndReplace(ctx context.Context) error {
 	}
 	err = s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error {
 		return s.db.execAll(ctx, `select format('analyze %s', oid::regclass) from pg_class
-			where relnamespace = $1::text::regnamespace and relkind in ('r', 'p') and not relispartition`, s.record.workshop())
+			where relnamespace = $1::text::regnamespace and relkind in ('r', 'p') and not relispartition`, s.record.stagingSchema())
 	})
 	defer s.Monitor.HeldUp("")
 	began := time.Now()
@@ -186,14 +186,14 @@ func (s *session) fillAndReplace(ctx context.Context) error {
 			return err
 		}
 		if time.Since(began) > readersTurn {
-			err = s.tellReaders(ctx, old)
+			err = s.reportReaders(ctx, old)
 		}
 		err = cmp.Or(err, watch.Pause(ctx, pause))
 	}
 	return err
 }
 
-func (s *session) tellReaders(ctx context.Context, old *snapshots) error {
+func (s *session) reportReaders(ctx context.Context, old *snapshots) error {
 	return s.db.transact(ctx, func() error {
 		used, err := s.find(ctx, false)
 		if used == nil {

@@ -58,16 +58,16 @@ func (r *record) checkpoint() client.Checkpoint {
 	return client.Checkpoint{Incarnation: r.Incarnation, Position: r.Position}
 }
 
-// workshop returns the name of the staging schema, which holds the tables until they go into use.
-func (r *record) workshop() string { return fmt.Sprint("quorate_build_", r.ID) }
+// stagingSchema returns the name of the staging schema, which holds the tables until they go into use.
+func (r *record) stagingSchema() string { return fmt.Sprint("quorate_build_", r.ID) }
 
-// stage returns the name of the scratch schema for rehearse, which is never committed.
-func (r *record) stage() string { return r.workshop() + "_rehearsal" }
+// rehearsalSchema returns the name of the scratch schema for rehearse, which is never committed.
+func (r *record) rehearsalSchema() string { return r.stagingSchema() + "_rehearsal" }
 
 // place returns the schema that currently holds the tables.
 func (r *record) place() string {
 	if r.Rebuilding {
-		return r.workshop()
+		return r.stagingSchema()
 	}
 	return r.Schema
 }
@@ -117,22 +117,22 @@ func (r lastEvent) checkStore(ctx context.Context, store *client.Store) error {
 }
 
 // installed reports whether the database has the table of views, and whether that has all columns.
-func installed(ctx context.Context, db *conn) (is, whole bool, err error) {
+func installed(ctx context.Context, db *conn) (is, upgraded bool, err error) {
 	err = db.QueryRow(ctx, `select count(*) > 0, coalesce(bool_or(attname = 'worker'), false) from pg_attribute
-		join pg_class c on c.oid = attrelid join pg_namespace n on n.oid = relnamespace where (nspname, relname) = ('quorate', 'views')`).Scan(&is, &whole)
-	return is, whole, err
+		join pg_class c on c.oid = attrelid join pg_namespace n on n.oid = relnamespace where (nspname, relname) = ('quorate', 'views')`).Scan(&is, &upgraded)
+	return is, upgraded, err
 }
 
 // install creates what all views of a database share, unless it is there.
 func install(ctx context.Context, db *conn) error {
-	if _, whole, err := installed(ctx, db); whole || err != nil {
+	if _, upgraded, err := installed(ctx, db); upgraded || err != nil {
 		return err
 	}
 	if err := lockOf("", "", forTables).take(ctx, db); err != nil {
 		return err
 	}
-	switch is, whole, err := installed(ctx, db); {
-	case whole || err != nil:
+	switch is, upgraded, err := installed(ctx, db); {
+	case upgraded || err != nil:
 		return err
 	case !is:
 		return db.exec(ctx, "create schema if not exists quorate;\n"+schemaSQL+upgradeSQL)

@@ -9,7 +9,7 @@ import (
 // tables are kept, with everything attached to them. Readers are not blocked, and subscribers of a
 // publication get the changes. No trigger or rule fires, since the rows are final.
 func (r *record) refill(ctx context.Context, db *conn, used *record) error {
-	pairs := `with recursive ` + withParts(inSchema(r.workshop())) + `, pairs as (
+	pairs := `with recursive ` + withParts(inSchema(r.stagingSchema())) + `, pairs as (
 		select f.relkind, f.oid as fresh, u.oid as used, format('%I.%I', $1::text, f.relname) as target
 		from ours join pg_class f on (f.tableoid, f.oid) = (classid, objid)
 		join pg_class u on u.relname = f.relname and u.relnamespace = (select oid from pg_namespace where nspname = $1))`
@@ -64,7 +64,7 @@ func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 		},
 		func() error { return db.exec(ctx, `delete from quorate.views where id = $1`, used.ID) },
 		func() error { return db.exec(ctx, `update quorate.views set rebuilding = false where id = $1`, r.ID) },
-		func() error { return db.exec(ctx, `drop schema `+r.workshop()+` cascade`) },
+		func() error { return db.exec(ctx, `drop schema `+r.stagingSchema()+` cascade`) },
 	)
 }
 

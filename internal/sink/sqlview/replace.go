@@ -11,7 +11,7 @@ import (
 func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 	before := *s.record
 	var used *record
-	var tell func()
+	var logOutcome func()
 	err := s.db.transact(ctx,
 		func() error { return s.lease().renew(ctx, s.record) },
 		func() (err error) {
@@ -30,7 +30,7 @@ func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 			if used == nil {
 				return s.putInUse(ctx)
 			}
-			tell, err = s.supersede(ctx, used, old)
+			logOutcome, err = s.supersede(ctx, used, old)
 			return err
 		},
 		func() error { return s.db.exec(ctx, waitForLocks(lockWait)) },
@@ -38,8 +38,8 @@ func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 	)
 	if err != nil {
 		*s.record = before
-	} else if tell != nil {
-		tell()
+	} else if logOutcome != nil {
+		logOutcome()
 	}
 	return err
 }
@@ -62,8 +62,8 @@ func (s *session) putInUse(ctx context.Context) error {
 }
 
 // supersede refills the tables in use, or swaps them for the new ones. A swap takes the same short
-// time with any number of rows, so it is preferred when nothing is attached. tell logs what was done.
-func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (tell func(), err error) {
+// time with any number of rows, so it is preferred when nothing is attached. logOutcome logs what was done.
+func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (logOutcome func(), err error) {
 	a, err := s.attachments(ctx, used)
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (
 	if a.refills && len(kept)+len(published) > 0 {
 		err := s.db.transact(ctx,
 			func() error { return s.settleRights(ctx, used) },
-			func() error { return copyRights(ctx, s.db, inSchema(s.record.workshop()), used.owned()) },
+			func() error { return copyRights(ctx, s.db, inSchema(s.record.stagingSchema()), used.owned()) },
 			func() error { return s.record.refill(ctx, s.db, used) },
 		)
 		if refusalIn(err) == nil || passes(err) {
@@ -103,7 +103,7 @@ func (s *session) swap(ctx context.Context, a *attachments, old *snapshots) erro
 	return s.db.transact(ctx,
 		a.check,
 		func() error { return old.check(ctx, s.db) },
-		func() error { return s.db.exec(ctx, s.path(r.workshop(), a.used.Schema)) },
+		func() error { return s.db.exec(ctx, s.path(r.stagingSchema(), a.used.Schema)) },
 		func() error { return a.attach(ctx, s.db, false) }, // slow for indexes, so do it before blocking readers
 		func() error { return s.order.lock(ctx, s.db, a.used) },
 		func() error {

@@ -27,7 +27,7 @@ type session struct {
 	mu      sync.Mutex // guards what is below, while the store is read
 	db      *conn
 	record  *record
-	cluster heardCluster
+	cluster knownCluster
 	planned int // events since the plans were made
 }
 

@@ -9,7 +9,7 @@ alter table quorate.views
   add column erased_at timestamptz, -- when erasures were last followed
   add column erased_last bigint not null default 0; -- the last erasure run; exceeds erased while the view is stopped
 
--- The checkpoints of a pattern's view. The pattern itself is in quorate.views.store.
+-- The checkpoints of views of patterns. The pattern itself is in quorate.views.store.
 create table quorate.positions (
   view bigint not null references quorate.views on delete cascade,
   store text not null,
