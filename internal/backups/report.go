@@ -45,7 +45,7 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
 	_, err := r.Client.ReportBackup(ctx, store, q)
-	whole := err == nil
+	recorded := err == nil
 	if errors.Is(err, api.ErrBadRequest) && f != nil && f.History != "" { // Compat 0.4.0: its nodes refuse the field
 		q.Last.History = ""
 		_, err = r.Client.ReportBackup(ctx, store, q)
@@ -56,7 +56,7 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 	if r.err == nil && err != nil {
 		r.err = fmt.Errorf("the cluster has not noted the backup of %s: %w", store, err)
 	}
-	return whole
+	return recorded
 }
 
 // Err returns the error of the first report that failed.

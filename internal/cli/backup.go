@@ -44,16 +44,16 @@ func (c *backupCmd) Run(e *env) error {
 		fmt.Fprintf(e.stderr, "quorate: "+format+"\n", args...)
 	}}
 	reports := &backups.Reporter{Client: cl, Timeout: c.Timeout, Every: c.ExpectEvery}
-	tell := func(store string, written *backups.Written, err error) {
+	storeDone := func(store string, written *backups.Written, err error) {
 		if show.end(); err != nil {
 			w.Warn("store %s: %v", store, explainSilence(err))
 		}
 		if written != nil {
-			c.tell(e, written)
+			c.printWritten(e, written)
 		}
 	}
 	report := func(store string, f *client.BackupFile) bool { return reports.Report(e.ctx, store, f) }
-	err = c.write(e, w, backups.Run{Dir: c.All, Continue: c.Continue != "", Every: c.ExpectEvery, Done: tell, Report: report})
+	err = c.write(e, w, backups.Run{Dir: c.All, Continue: c.Continue != "", Every: c.ExpectEvery, Done: storeDone, Report: report})
 	show.end()
 	switch unnoted := reports.Err(); {
 	case err == nil && c.ExpectEvery != nil:
@@ -153,8 +153,8 @@ func backupStatus(s *api.BackupStatus) string {
 	return last + "; " + expected
 }
 
-// tell prints what was written. Standard output records write errors, so the other stores are still backed up.
-func (c *backupCmd) tell(e *env, b *backups.Written) {
+// printWritten prints what was written. Standard output records write errors, so the other stores are still backed up.
+func (c *backupCmd) printWritten(e *env, b *backups.Written) {
 	c.print(e, b, func(w *tabwriter.Writer) {
 		holds := english.Count(b.Events, "event") + ", " + english.Count(b.Keys, "key")
 		if b.Part > 0 {
@@ -224,7 +224,7 @@ func (c *restoreCmd) Run(e *env) error {
 			fmt.Fprintf(w, "%s was restored from this backup before, so nothing was changed: later appends, deletes and truncations remain; to get the backup's state, restore into another store\n", c.Store)
 			return
 		}
-		c.tell(w, verdict, backup, rewound)
+		c.printSummary(w, verdict, backup, rewound)
 		if c.Check && len(o.Erased) > 0 {
 			fmt.Fprintf(w, "A restore would leave out %s that --erased or later backups list.\n", english.Count(erasure.CountStreams(o.Erased), "erased stream"))
 		}
@@ -232,7 +232,7 @@ func (c *restoreCmd) Run(e *env) error {
 	})
 }
 
-func (c *restoreCmd) tell(w *tabwriter.Writer, verdict string, b *client.Backup, rewound *rewind.Report) {
+func (c *restoreCmd) printSummary(w *tabwriter.Writer, verdict string, b *client.Backup, rewound *rewind.Report) {
 	h, sum, of := b.Header, b.Summary, ""
 	if rewound == nil {
 		of = ", of " + b.Files.Last().Moment.Format(time.RFC3339)

@@ -127,8 +127,8 @@ func run(e *env, args []string) int {
 		e.stdout = out
 	}
 	e.ignored = c.settings.ignoredBy(ctx.Flags())
-	tellOrigins(e.stderr, ctx)
-	tellMistyped(e.stderr, ctx, os.Environ())
+	printOrigins(e.stderr, ctx)
+	warnOfMistyped(e.stderr, ctx, os.Environ())
 	if commandOf(ctx) != "server" {
 		go e.hangups.endWithTerminal(running, end)
 	}
@@ -184,7 +184,7 @@ func parse(parser *kong.Kong, args []string, exited *int) (ctx *kong.Context, co
 			ctx, code = nil, *exited
 		}
 	}()
-	ctx, err := parser.Parse(emptyLeftOut(parser.Stderr, parser.Model.Node, commonBehind(parser.Model.Node, args)))
+	ctx, err := parser.Parse(emptyLeftOut(parser.Stderr, parser.Model.Node, commonAfterCommand(parser.Model.Node, args)))
 	if err == nil {
 		err = refuseEmpty(ctx)
 	}

@@ -32,7 +32,7 @@ func parseInto(t *testing.T, c *commandLine, args ...string) error {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = parser.Parse(commonBehind(parser.Model.Node, args))
+	_, err = parser.Parse(commonAfterCommand(parser.Model.Node, args))
 	return err
 }
 

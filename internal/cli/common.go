@@ -56,9 +56,9 @@ func splitCommon(app *kong.Node, args []string) (common, rest []string) {
 	return common, append(rest, args...)
 }
 
-// commonBehind moves common flags that precede the command, or stand between its words, to after the command,
+// commonAfterCommand moves common flags that precede the command, or stand between its words, to after the command,
 // where kong expects them. This allows: quorate --server URL store list.
-func commonBehind(app *kong.Node, args []string) []string {
+func commonAfterCommand(app *kong.Node, args []string) []string {
 	any, node, end := anyCommon(app), app, 0
 	for end < len(args) && len(node.Children) > 0 {
 		_, n := flagAt(any, args[end:])
@@ -99,11 +99,11 @@ func commandOf(ctx *kong.Context) string {
 	return ""
 }
 
-// tellOrigins prints the flags of a client command that were set by a variable or the file. Otherwise a
+// printOrigins prints the flags of a client command that were set by a variable or the file. Otherwise a
 // variable left over in a shell could silently change what is written or read. The connection flags are
 // exempt, since variables are meant for them. It also warns if a path keeps the meaning that ~ had in earlier
 // versions.
-func tellOrigins(w io.Writer, ctx *kong.Context) {
+func printOrigins(w io.Writer, ctx *kong.Context) {
 	asks := slices.ContainsFunc(ctx.Flags(), isCommon)
 	for _, flag := range ctx.Flags() {
 		if from := origin(ctx, flag); asks && from != "" && !isCommon(flag) && flag.Name != "config" {
@@ -116,9 +116,9 @@ func tellOrigins(w io.Writer, ctx *kong.Context) {
 	}
 }
 
-// tellMistyped warns about environment variables that look misspelt. A misspelt flag or key in the file is an
+// warnOfMistyped warns about environment variables that look misspelt. A misspelt flag or key in the file is an
 // error, but a variable that begins with QUORATE_ may belong to another program.
-func tellMistyped(w io.Writer, ctx *kong.Context, environ []string) {
+func warnOfMistyped(w io.Writer, ctx *kong.Context, environ []string) {
 	const prefix = "QUORATE_"
 	var known, read []string // read omits the variables of flags that work only on the command line
 	kong.Visit(ctx.Model, func(node kong.Visitable, next kong.Next) error {

@@ -28,7 +28,7 @@ func TestCompletion(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("XDG_CONFIG_HOME", dir)
 	t.Setenv("XDG_CACHE_HOME", dir)
-	t.Setenv("QUORATE_SERVER", nobody(t))
+	t.Setenv("QUORATE_SERVER", unusedAddress(t))
 	for _, row := range []struct {
 		line string
 		has  []string

@@ -32,7 +32,7 @@ type clientFlags struct {
 	Timeout  time.Duration `group:"cluster" help:"How long to retry a request. For backup, restore, import and --follow, it applies only to the first request." default:"15s"`
 	JSON     bool          `group:"cluster" name:"json" help:"Print JSON."`
 
-	beside bool // User comes from a variable, which may be meant for another system
+	userFromEnv bool // User comes from a variable, which may be meant for another system
 }
 
 // AfterApply chooses between --server and --context by the usual precedence: a flag overrides a variable, and
@@ -65,7 +65,7 @@ func (f *clientFlags) AfterApply(ctx *kong.Context) error {
 		}
 		f.User, f.Password = "", "" // a lone variable is meant for another program
 	}
-	f.beside = f.User != "" && far["user"] > 0
+	f.userFromEnv = f.User != "" && far["user"] > 0
 	if f.Creds != "" && f.User != "" {
 		if far["creds"] <= far["user"] {
 			f.User, f.Password = "", ""

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// Returns an address on which no server listens.
-func nobody(t *testing.T) string {
+// unusedAddress returns an address on which no server listens.
+func unusedAddress(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -28,7 +28,7 @@ func nobody(t *testing.T) string {
 
 // TestContexts: who named or selected a context is connected as it says, or not at all.
 func TestContexts(t *testing.T) {
-	there, elsewhere, third := nobody(t), nobody(t), nobody(t)
+	there, elsewhere, third := unusedAddress(t), unusedAddress(t), unusedAddress(t)
 	for _, row := range []struct {
 		name                     string
 		server, context, selects string

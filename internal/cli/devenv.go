@@ -73,11 +73,11 @@ const (
 // writeDevEnv writes a shell script that points the CLIs at these nodes, and returns its name. A context
 // selected in the nats CLI would add its credentials, so the script selects a context that has none.
 func writeDevEnv(dir, urls string) (string, error) {
-	whole, err := filepath.Abs(dir)
+	absolute, err := filepath.Abs(dir)
 	if err != nil {
 		return "", err
 	}
-	context := filepath.Join(whole, devContext)
+	context := filepath.Join(absolute, devContext)
 	raw, err := json.Marshal(map[string]string{"description": "quorate dev", "url": urls})
 	if err != nil {
 		return "", err

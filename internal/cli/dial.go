@@ -58,7 +58,7 @@ func (f *clientFlags) connect(e *env) (*client.Client, func(), error) {
 		return nil, nil, err
 	}
 	cl, err := f.dial(e, t)
-	if f.beside && errors.Is(err, nats.ErrAuthorization) {
+	if f.userFromEnv && errors.Is(err, nats.ErrAuthorization) {
 		// A cluster without users rejects any user, so try anonymously.
 		f.User, f.Password = "", ""
 		if anybody, asked := f.target(e); asked == nil {

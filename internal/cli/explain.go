@@ -111,8 +111,8 @@ func explainSilence(err error) error {
 	if !errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(*api.Error)) || errors.Is(err, nats.ErrNoResponders) {
 		return err
 	}
-	if beside, has := errors.AsType[*remark](err); has { // so that both remarks share the brackets
-		err = beside
+	if remarked, has := errors.AsType[*remark](err); has { // so that both remarks share the brackets
+		err = remarked
 	}
 	return remarkf(err, "the cluster has not answered within --timeout and may have no majority; quorate cluster info shows which nodes are up")
 }
@@ -131,9 +131,9 @@ func (e *env) explainOther(err error) error {
 	if real := prefixOf(e.client.Conn()); real != "" && real != ours {
 		said = otherPrefix(real, ours)
 	}
-	var beside *remark
-	if errors.As(err, &beside) { // keep the remark on progress and on how to resume
-		return remarkf(said, "%s", beside.words)
+	var remarked *remark
+	if errors.As(err, &remarked) { // keep the remark on progress and on how to resume
+		return remarkf(said, "%s", remarked.words)
 	}
 	return said
 }
@@ -188,8 +188,8 @@ func inWords(err *api.Error, store, name string, flags []*kong.Flag) string {
 func withAdvice(err *api.Error, store string) string {
 	last := strings.LastIndex(err.Description, "; ")
 	for _, a := range advice {
-		if _, behind, found := strings.Cut(err.Description[last+1:], a.subject); found && last > 0 && errors.Is(err, a.err) {
-			name, _, _ := strings.Cut(behind, " ")
+		if _, after, found := strings.Cut(err.Description[last+1:], a.subject); found && last > 0 && errors.Is(err, a.err) {
+			name, _, _ := strings.Cut(after, " ")
 			return err.Description[:last] + strings.NewReplacer("STORE", store, "NAME", name).Replace(a.sentence)
 		}
 	}

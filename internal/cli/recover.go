@@ -62,7 +62,7 @@ func (c *recoverCmd) Run(e *env) error {
 		fmt.Fprintf(e.stdout, "%s is recovered already, and nothing was changed. %s\n", self, whatNext(decision))
 		return nil
 	}
-	tellLoss(e.stdout, decision)
+	printLoss(e.stdout, decision)
 	if !c.AcceptLoss {
 		fmt.Fprintf(e.stdout, "\nNothing was changed. To do it, run the same command with --accept-loss on %s.\n", nodeNames(decision.Left))
 		return nil
@@ -92,8 +92,8 @@ func readSurvey(file string) (*recovery.Survey, error) {
 
 const namesInALine = 8
 
-// tellLoss prints what a recovery would lose, and then what it would do.
-func tellLoss(w io.Writer, d *recovery.Decision) {
+// printLoss prints what a recovery would lose, and then what it would do.
+func printLoss(w io.Writer, d *recovery.Decision) {
 	without := ""
 	if len(d.LostDisks()) > 0 {
 		without = ", without the lost disks of " + lostNames(d)

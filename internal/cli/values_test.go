@@ -138,7 +138,7 @@ func TestEncodings(t *testing.T) {
 // TestLeftVariables: what was not typed and changes what is written or read is said.
 func TestLeftVariables(t *testing.T) {
 	t.Setenv("QUORATE_ID", "left")
-	t.Setenv("QUORATE_SERVER", nobody(t))
+	t.Setenv("QUORATE_SERVER", unusedAddress(t))
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	for _, row := range []struct{ args, says string }{
 		{"append orders s T", "--id left applies; it comes from the variable QUORATE_ID"},
@@ -170,7 +170,7 @@ func TestMistypedVariables(t *testing.T) {
 		"QUORATE_PORT": "", "QUORATE_SERVICE_HOST": "", "QUORATE_SERVICE_PORT": "", "QUORATE_PORT_4222_TCP": "", "QUORATE_PORT_4222_TCP_ADDR": "", "QUORATE_SERVICE_PORT_HTTP": "", "EXPCET": "",
 	} {
 		var said bytes.Buffer
-		tellMistyped(&said, ctx, []string{variable + "=3"})
+		warnOfMistyped(&said, ctx, []string{variable + "=3"})
 		if !strings.Contains(said.String(), meant) || (said.Len() > 0) != (meant != "") {
 			t.Errorf("%s: %s", variable, &said)
 		}
