@@ -10,21 +10,22 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// Reporter tells the cluster of good backups, and how often they are expected.
+// Reporter reports good backups to the cluster, and how often backups are expected.
 type Reporter struct {
 	Client  *client.Client
 	Timeout time.Duration
-	Every   *time.Duration // nil: as the cluster has it
+	Every   *time.Duration // nil keeps the cluster's setting
 
-	err    error // the first
-	silent int   // reports in a row that ran out of time
+	err    error // the first error
+	silent int   // number of consecutive reports that timed out
 }
 
-// maxSilent bounds the time that reports take from backups, when the cluster does not answer them.
+// maxSilent is the number of consecutive timeouts after which reporting stops. It limits how long backups are
+// delayed when the cluster does not answer reports.
 const maxSilent = 3
 
-// Report tells of a backup that was read whole. Without one, only Every is told. It reports whether
-// the cluster has noted all of it.
+// Report reports a backup that was read back completely. If f is nil, it reports only Every. It returns true
+// if the cluster has recorded the entire report.
 func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFile) bool {
 	if f == nil && r.Every == nil || r.silent >= maxSilent {
 		return false
@@ -44,7 +45,7 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
 	_, err := r.Client.ReportBackup(ctx, store, q)
-	whole := err == nil
+	recorded := err == nil
 	if errors.Is(err, api.ErrBadRequest) && f != nil && f.History != "" { // Compat 0.4.0: its nodes refuse the field
 		q.Last.History = ""
 		_, err = r.Client.ReportBackup(ctx, store, q)
@@ -55,8 +56,8 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 	if r.err == nil && err != nil {
 		r.err = fmt.Errorf("the cluster has not noted the backup of %s: %w", store, err)
 	}
-	return whole
+	return recorded
 }
 
-// Err returns why the first report has failed that did.
+// Err returns the error of the first report that failed.
 func (r *Reporter) Err() error { return r.err }

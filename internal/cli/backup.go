@@ -28,7 +28,7 @@ type backupCmd struct {
 	Quiet       bool           `help:"Do not print progress." short:"q"`
 }
 
-// Run writes backups, and tells the cluster of those that it has read back.
+// Run writes backups, and reports those that it has read back to the cluster.
 func (c *backupCmd) Run(e *env) error {
 	if err := c.check(); err != nil {
 		return asUsage(err)
@@ -44,16 +44,16 @@ func (c *backupCmd) Run(e *env) error {
 		fmt.Fprintf(e.stderr, "quorate: "+format+"\n", args...)
 	}}
 	reports := &backups.Reporter{Client: cl, Timeout: c.Timeout, Every: c.ExpectEvery}
-	tell := func(store string, written *backups.Written, err error) {
+	storeDone := func(store string, written *backups.Written, err error) {
 		if show.end(); err != nil {
 			w.Warn("store %s: %v", store, explainSilence(err))
 		}
 		if written != nil {
-			c.tell(e, written)
+			c.printWritten(e, written)
 		}
 	}
 	report := func(store string, f *client.BackupFile) bool { return reports.Report(e.ctx, store, f) }
-	err = c.write(e, w, backups.Run{Dir: c.All, Continue: c.Continue != "", Every: c.ExpectEvery, Done: tell, Report: report})
+	err = c.write(e, w, backups.Run{Dir: c.All, Continue: c.Continue != "", Every: c.ExpectEvery, Done: storeDone, Report: report})
 	show.end()
 	switch unnoted := reports.Err(); {
 	case err == nil && c.ExpectEvery != nil:
@@ -83,7 +83,7 @@ func (c *backupCmd) check() error {
 	return backups.Target{Path: c.File, Force: c.Force}.Check()
 }
 
-// write carries out the command's form. Every form tells run of each store.
+// write performs the kind of backup that the arguments select, and passes each store's result to run's callbacks.
 func (c *backupCmd) write(e *env, w *backups.Writer, run backups.Run) (err error) {
 	var written *backups.Written
 	switch {
@@ -112,7 +112,7 @@ func (c *backupCmd) write(e *env, w *backups.Writer, run backups.Run) (err error
 	return err
 }
 
-// pipe writes to standard output. What becomes of that is not known, so it is no good backup yet.
+// pipe writes the backup to standard output. It cannot be read back, so it is not reported as a good backup.
 func (c *backupCmd) pipe(e *env, w *backups.Writer, done func()) error {
 	store := w.Client.Store(c.Store)
 	if err := c.answers(e, store); err != nil {
@@ -125,7 +125,7 @@ func (c *backupCmd) pipe(e *env, w *backups.Writer, done func()) error {
 	return err
 }
 
-// expect only says how often a backup is expected.
+// expect only sets how often a backup is expected.
 func (c *backupCmd) expect(e *env, cl *client.Client) error {
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()
@@ -153,8 +153,8 @@ func backupStatus(s *api.BackupStatus) string {
 	return last + "; " + expected
 }
 
-// tell prints what was written. Standard output remembers its errors, so other stores go on.
-func (c *backupCmd) tell(e *env, b *backups.Written) {
+// printWritten prints what was written. Standard output records write errors, so the other stores are still backed up.
+func (c *backupCmd) printWritten(e *env, b *backups.Written) {
 	c.print(e, b, func(w *tabwriter.Writer) {
 		holds := english.Count(b.Events, "event") + ", " + english.Count(b.Keys, "key")
 		if b.Part > 0 {
@@ -224,7 +224,7 @@ func (c *restoreCmd) Run(e *env) error {
 			fmt.Fprintf(w, "%s was restored from this backup before, so nothing was changed: later appends, deletes and truncations remain; to get the backup's state, restore into another store\n", c.Store)
 			return
 		}
-		c.tell(w, verdict, backup, rewound)
+		c.printSummary(w, verdict, backup, rewound)
 		if c.Check && len(o.Erased) > 0 {
 			fmt.Fprintf(w, "A restore would leave out %s that --erased or later backups list.\n", english.Count(erasure.CountStreams(o.Erased), "erased stream"))
 		}
@@ -232,7 +232,7 @@ func (c *restoreCmd) Run(e *env) error {
 	})
 }
 
-func (c *restoreCmd) tell(w *tabwriter.Writer, verdict string, b *client.Backup, rewound *rewind.Report) {
+func (c *restoreCmd) printSummary(w *tabwriter.Writer, verdict string, b *client.Backup, rewound *rewind.Report) {
 	h, sum, of := b.Header, b.Summary, ""
 	if rewound == nil {
 		of = ", of " + b.Files.Last().Moment.Format(time.RFC3339)
@@ -279,7 +279,7 @@ func (c *restoreCmd) erased(e *env, files *backups.Reader, h *client.BackupHeade
 	return append(all, later...), err
 }
 
-// restore sends the backup. before says that the store had it already.
+// restore sends the backup. before is true if the store had already been restored from it.
 func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOptions) (before bool, err error) {
 	cl, done, err := c.connect(e)
 	if err != nil {
@@ -306,7 +306,7 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 	return before, err
 }
 
-// noteIfErased says so if the backup is of a store that was erased since.
+// noteIfErased prints a note if the store was erased after the backup was taken.
 func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()
@@ -317,7 +317,7 @@ func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 	}
 }
 
-// noteSharedPushes names the subscriptions of a copy that push to the consumers of its original.
+// noteSharedPushes prints the subscriptions of a restored copy that push to the consumers of the original store.
 func (c *restoreCmd) noteSharedPushes(e *env, cl *client.Client, original string) {
 	if original == c.Store {
 		return
@@ -335,8 +335,7 @@ func (c *restoreCmd) noteSharedPushes(e *env, cl *client.Client, original string
 	}
 }
 
-// reaches reports, within the time limit, why nothing can be restored there. The store may be
-// missing.
+// reaches checks, within the time limit, that the cluster can be asked about the store, which need not exist.
 func (c *restoreCmd) reaches(e *env, cl *client.Client) error {
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()

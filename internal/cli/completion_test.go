@@ -28,7 +28,7 @@ func TestCompletion(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("XDG_CONFIG_HOME", dir)
 	t.Setenv("XDG_CACHE_HOME", dir)
-	t.Setenv("QUORATE_SERVER", nobody(t))
+	t.Setenv("QUORATE_SERVER", unusedAddress(t))
 	for _, row := range []struct {
 		line string
 		has  []string
@@ -48,7 +48,7 @@ func TestCompletion(t *testing.T) {
 		{"quorate --config ", []string{":files"}, true},
 		{"quorate store create ", nil, true},
 		{"quorate store list ", nil, true},
-		{"quorate store info ", nil, true}, // nobody is there to ask
+		{"quorate store info ", nil, true}, // there is no cluster to ask
 		{"quorate nosuch ", nil, true},
 		{"quorate completion ", []string{"bash", "fish", "zsh"}, true},
 		{"quorate 'st", []string{"store", "stream"}, true},

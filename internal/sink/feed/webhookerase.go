@@ -9,15 +9,15 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// clocksDiffer is more than those of two leaders do.
+// clocksDiffer is an upper bound on the clock skew between two leaders.
 const clocksDiffer = time.Minute
 
-// tellErasures posts erasures in their order until ctx is done. None is ever given up.
-func (w *storeWebhook) tellErasures(ctx context.Context) {
+// postErasures posts erasures in their order until ctx is done. None is ever given up.
+func (w *storeWebhook) postErasures(ctx context.Context) {
 	release := func() {}
 	defer func() { release() }()
 	for pause, failures := time.Duration(0), 0; watch.Pause(ctx, pause) == nil; {
-		more, err := w.tellNextErasures(ctx)
+		more, err := w.postNextErasure(ctx)
 		previous := release
 		if release = func() {}; errors.As(err, new(*failure)) {
 			release = w.holdUps.hold("an erasure is not sent yet: " + err.Error())
@@ -39,8 +39,8 @@ func (w *storeWebhook) tellErasures(ctx context.Context) {
 	}
 }
 
-// register has the store list the subscription among those that follow erasures, from the first one
-// on. A restored store has to be told again.
+// register registers the subscription with the store as a follower of erasures, starting at the first
+// erasure. This must be repeated after the store is restored.
 func (w *storeWebhook) register(ctx context.Context, incarnation uint64) error {
 	_, err := w.Store.AckErased(ctx, w.sub.Name(), api.ErasedAckRequest{Incarnation: incarnation})
 	if err != nil {
@@ -50,8 +50,8 @@ func (w *storeWebhook) register(ctx context.Context, incarnation uint64) error {
 	return nil
 }
 
-// tellNextErasures posts one erasure. It passes over those from before the subscription's time.
-func (w *storeWebhook) tellNextErasures(ctx context.Context) (more bool, _ error) {
+// postNextErasure posts the next erasure. It skips erasures from before the subscription was created.
+func (w *storeWebhook) postNextErasure(ctx context.Context) (more bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, w.Timeout+w.To.timeout)
 	defer cancel()
 	page, err := w.Store.Erased(ctx, api.ErasedRequest{Subscription: w.sub.Name(), ListOnly: true})
@@ -70,7 +70,7 @@ func (w *storeWebhook) tellNextErasures(ctx context.Context) (more bool, _ error
 		if e.Time.Before(sub.Created.Add(-clocksDiffer)) {
 			continue
 		}
-		// An event of the stream that was fetched before must not overtake it.
+		// An event of the stream that was fetched earlier must not arrive after the erasure.
 		if (sub.InFlight == nil || *sub.InFlight > 0) && time.Since(e.Time).Milliseconds() < int64(sub.Config.AckWaitMS) {
 			return false, nil
 		}

@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// replace puts the rebuild into use, in one transaction. The old tables stand still meanwhile. It
-// catches up once more, so that no reader sees the view go back.
+// replace puts the rebuild into use, in one transaction, during which the old tables are not written. It
+// catches up once more, so that no reader sees the view go back in time.
 func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 	before := *s.record
 	var used *record
-	var tell func()
+	var logOutcome func()
 	err := s.db.transact(ctx,
 		func() error { return s.lease().renew(ctx, s.record) },
 		func() (err error) {
@@ -30,7 +30,7 @@ func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 			if used == nil {
 				return s.putInUse(ctx)
 			}
-			tell, err = s.supersede(ctx, used, old)
+			logOutcome, err = s.supersede(ctx, used, old)
 			return err
 		},
 		func() error { return s.db.exec(ctx, waitForLocks(lockWait)) },
@@ -38,13 +38,13 @@ func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 	)
 	if err != nil {
 		*s.record = before
-	} else if tell != nil {
-		tell()
+	} else if logOutcome != nil {
+		logOutcome()
 	}
 	return err
 }
 
-// passLeaseOn has the process that runs the view continue with the new record.
+// passLeaseOn hands the new record's lease to the process that runs the view.
 func (s *session) passLeaseOn(ctx context.Context, used *record) error {
 	if used == nil {
 		return s.lease().release(ctx)
@@ -53,7 +53,7 @@ func (s *session) passLeaseOn(ctx context.Context, used *record) error {
 		from quorate.views u where v.id = $1 and u.id = $2`, s.record.ID, used.ID)
 }
 
-// putInUse moves the first tables of a view to their schema.
+// putInUse moves the tables of a newly created view to their schema.
 func (s *session) putInUse(ctx context.Context) error {
 	return s.db.transact(ctx,
 		func() error { return s.settleRights(ctx, nil) },
@@ -62,8 +62,8 @@ func (s *session) putInUse(ctx context.Context) error {
 }
 
 // supersede refills the tables in use, or swaps them for the new ones. A swap takes the same short
-// time with any number of rows, so it is preferred when nothing is attached. tell logs what was done.
-func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (tell func(), err error) {
+// time with any number of rows, so it is preferred when nothing is attached. logOutcome logs what was done.
+func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (logOutcome func(), err error) {
 	a, err := s.attachments(ctx, used)
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (
 	if a.refills && len(kept)+len(published) > 0 {
 		err := s.db.transact(ctx,
 			func() error { return s.settleRights(ctx, used) },
-			func() error { return copyRights(ctx, s.db, inSchema(s.record.workshop()), used.owned()) },
+			func() error { return copyRights(ctx, s.db, inSchema(s.record.stagingSchema()), used.owned()) },
 			func() error { return s.record.refill(ctx, s.db, used) },
 		)
 		if refusalIn(err) == nil || passes(err) {
@@ -97,14 +97,14 @@ func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (
 	}, s.swap(ctx, a, old)
 }
 
-// swap gives the new tables what is attached to the old ones, and then their place.
+// swap recreates the attachments of the old tables on the new ones, and then replaces the old tables.
 func (s *session) swap(ctx context.Context, a *attachments, old *snapshots) error {
 	r := s.record
 	return s.db.transact(ctx,
 		a.check,
 		func() error { return old.check(ctx, s.db) },
-		func() error { return s.db.exec(ctx, s.path(r.workshop(), a.used.Schema)) },
-		func() error { return a.attach(ctx, s.db, false) }, // indexes take time, and readers do not wait yet
+		func() error { return s.db.exec(ctx, s.path(r.stagingSchema(), a.used.Schema)) },
+		func() error { return a.attach(ctx, s.db, false) }, // slow for indexes, so do it before blocking readers
 		func() error { return s.order.lock(ctx, s.db, a.used) },
 		func() error {
 			all, err := s.partsOf(ctx, a.used.owned(), a.used.Schema)
