@@ -19,46 +19,48 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// Question asks a node how far it is with a store's erasures. One that is not done gets to work.
+// Question asks a node for its progress with a store's erasures. A node that has not finished starts the
+// work.
 type Question struct {
 	Store
-	Erasures uint64        `json:"erasures,omitempty"` // up to this number; 0: only Open and Cut are asked
-	Hash     api.Digest    `json:"hash,omitzero"`      // of that erasure
+	Erasures uint64        `json:"erasures,omitempty"` // up to this number; if 0, only Open and Cut are answered
+	Hash     api.Digest    `json:"hash,omitzero"`      // the hash of that erasure
 	NamedAt  uint64        `json:"named_at,omitempty"` // see fsm.Gone
-	Earlier  []wal.GroupID `json:"earlier,omitempty"`  // deleted stores of the name
+	Earlier  []wal.GroupID `json:"earlier,omitempty"`  // deleted stores that had the same name
 	// List asks instead for the erasures that the group's folders in removed/ have.
 	List *fsm.ErasureQuery `json:"list,omitempty"`
 	// Survey asks instead what the node has of each of these deleted stores.
 	Survey []wal.GroupID `json:"survey,omitempty"`
-	// Cuts asks instead from which of these stores something has gone.
+	// Cuts asks instead which of these stores have deleted events.
 	Cuts []wal.GroupID `json:"cuts,omitempty"`
 	// Item asks instead for an event of the store's replicas that have moved away.
 	Item *itemQuestion `json:"item,omitempty"`
-	// Deleted says that the store is. Unsure says that it may have had further erasures.
+	// Deleted is set if the store is deleted. Unsure is set if it may have had further erasures.
 	Deleted bool `json:"deleted,omitempty"`
 	Unsure  bool `json:"unsure,omitempty"`
-	// ErasedAt asks instead about the stores of the name that were erased as a whole, up to this
-	// position of the config store.
+	// ErasedAt asks instead about the stores with this name that were erased as a whole, up to this position
+	// of the config store.
 	ErasedAt uint64 `json:"erased_at,omitempty"`
 }
 
 type answer struct {
-	Open     bool                 `json:"open"` // the node has a replica; of List: one that can be read
-	Cut      bool                 `json:"cut"`  // something has gone from it
-	Node     api.ErasureNode      `json:"node"`
-	Erasures []api.Erasure        `json:"erasures,omitempty"`
-	Last     uint64               `json:"last,omitempty"`
-	Partial  bool                 `json:"partial,omitempty"` // of List: its replicas were damaged, or still on their way
-	Busy     bool                 `json:"busy,omitempty"`    // of List: its replica is not in removed/ yet
-	Found    []found              `json:"found,omitempty"`   // of Survey
-	Deleted  bool                 `json:"deleted,omitempty"` // Node is about a deleted store. Compat 0.4.0: it checks that
-	Cuts     map[wal.GroupID]bool `json:"cuts,omitzero"`     // of the stores that the node has
-	Moved    bool                 `json:"moved,omitempty"`   // of Item: the node has such a replica
-	Item     []byte               `json:"item,omitempty"`
-	err      error
+	Open     bool            `json:"open"` // the node has a replica; for List, a readable one
+	Cut      bool            `json:"cut"`  // the replica has deleted events
+	Node     api.ErasureNode `json:"node"`
+	Erasures []api.Erasure   `json:"erasures,omitempty"`
+	Last     uint64          `json:"last,omitempty"`
+	Partial  bool            `json:"partial,omitempty"` // for List: its replicas were damaged or incomplete
+	Busy     bool            `json:"busy,omitempty"`    // for List: its replica is not in removed/ yet
+	Found    []found         `json:"found,omitempty"`   // for Survey
+	// Deleted is set if Node is about a deleted store. Compat 0.4.0: its nodes check this.
+	Deleted bool                 `json:"deleted,omitempty"`
+	Cuts    map[wal.GroupID]bool `json:"cuts,omitzero"`   // for Cuts: only the stores that the node has
+	Moved   bool                 `json:"moved,omitempty"` // for Item: the node has such a replica
+	Item    []byte               `json:"item,omitempty"`
+	err     error
 }
 
-// Ask returns what each of the nodes says.
+// Ask sends q to each of the nodes, and returns their answers in the same order.
 func (s *Scrubber) Ask(ctx context.Context, nodes []api.NodeInfo, q Question) []api.ErasureNode {
 	ids, said := make([]string, len(nodes)), make([]api.ErasureNode, len(nodes))
 	for i := range nodes {
@@ -82,12 +84,12 @@ type Listing struct {
 	Erasures []api.Erasure
 	Last     uint64
 	Found    bool // a node that answers has a replica in removed/
-	Complete bool // a majority of the voters have one, so one of them has had each erasure
+	Complete bool // a majority of the voters have one, so every erasure is in at least one
 }
 
-// ListDeleted returns erasures of a deleted store, from the replica that had got farthest. voters
-// names the nodes that had a vote at the end. It waits a moment for those that are still closing
-// their replicas.
+// ListDeleted returns erasures of a deleted store, from the replica with the most erasures. voters names the
+// nodes that had a vote when the store was deleted. It waits a moment for nodes that are still closing their
+// replicas.
 func (s *Scrubber) ListDeleted(ctx context.Context, store Store, voters []string, q fsm.ErasureQuery) Listing {
 	for began := time.Now(); ; {
 		var l Listing
@@ -110,7 +112,7 @@ func (s *Scrubber) ListDeleted(ctx context.Context, store Store, voters []string
 	}
 }
 
-// askAll asks the servers side by side.
+// askAll asks the servers concurrently.
 func (s *Scrubber) askAll(ctx context.Context, servers []string, q Question) []answer {
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()
@@ -165,14 +167,14 @@ func (s *Scrubber) onCall(body []byte) ([]byte, error) {
 }
 
 func (s *Scrubber) listAside(q Question) answer {
-	busy := s.has(storesDir, q.Group.String()) // first: the folder moves from there
+	busy := s.has(storesDir, q.Group.String()) // checked first, because the folder moves from there to removed/
 	folders, _ := s.aside(func(id wal.GroupID) bool { return id == q.Group })
 	a := s.listIn(folders[q.Group], *q.List)
 	a.Busy = busy
 	return a
 }
 
-// listIn lists the erasures of the folder that had got farthest.
+// listIn lists the erasures of the folder that has the most.
 func (s *Scrubber) listIn(folders []string, q fsm.ErasureQuery) answer {
 	a := answer{Partial: true}
 	for _, folder := range folders {
@@ -190,7 +192,7 @@ func (s *Scrubber) listIn(folders []string, q fsm.ErasureQuery) answer {
 	return a
 }
 
-// state says how far this node is. r is nil if it has no replica.
+// state returns this node's progress with the erasures. r is nil if the node has no replica.
 func (s *Scrubber) state(q Question, r *Replica) api.ErasureNode {
 	since, left := s.goneSince(q, r)
 	var kept []string
@@ -200,7 +202,8 @@ func (s *Scrubber) state(q Question, r *Replica) api.ErasureNode {
 	return s.says(q.Store, since, kept, left)
 }
 
-// says puts into words what is left to do, and has that begun, or which folders are kept.
+// describe builds this node's answer. If work is left, it schedules the work and reports the reason.
+// Otherwise it lists the kept folders, if any.
 func (s *Scrubber) says(store Store, since time.Time, kept []string, left error) api.ErasureNode {
 	switch {
 	case left != nil:
@@ -228,7 +231,7 @@ func (s *Scrubber) goneSince(q Question, r *Replica) (time.Time, error) {
 	case done.Erasures < q.Erasures || done.Entry < max(q.NamedAt, gone.NamedAt):
 		return done.Time, errAtWork
 	}
-	// A replica that has skipped an erasure, under an earlier release, numbers the later ones otherwise.
+	// A replica that skipped an erasure under an earlier release numbers the later erasures differently.
 	own, _, err := r.Machine.Erasures(fsm.ErasureQuery{After: q.Erasures - 1, Limit: 1})
 	if len(own) == 0 || q.Hash != (api.Digest{}) && own[0].Hash != q.Hash {
 		return done.Time, cmp.Or(err, errors.New("its replica has other erasures than the one that asks"))

@@ -23,21 +23,21 @@ import (
 
 // remains is what a Scrubber knows of the folders of deleted stores.
 type remains struct {
-	// files is locked while a state file is opened or closed, and shared while one is read.
+	// files is locked while a state file is opened or closed, and read-locked while one is read.
 	files  sync.RWMutex
-	opened map[string]*fsm.FSM // by folder: being scrubbed
-	stuck  map[string]bool     // folders in which that has failed since the last pass
+	opened map[string]*fsm.FSM // the states that are being scrubbed, by folder
+	stuck  map[string]bool     // folders whose scrub has failed since the last pass
 
-	// surveyed has the stores that the nodes were asked about. True: all have answered, and nothing
-	// is left to do. The others are forgotten at the next pass. Guarded by Scrubber.mu.
+	// surveyed has the stores that the nodes were asked about. The value is true if all nodes have answered
+	// and nothing is left to do. The other entries are dropped at the next pass. Guarded by Scrubber.mu.
 	surveyed map[wal.GroupID]bool
 }
 
 // allDeleted is the key of the job that surveys deleted stores. No data store has its group.
 var allDeleted = Store{}
 
-// LookDeleted has erasures finished in the folders of stores that were deleted, and those of erased
-// stores deleted. It does not block.
+// LookDeleted schedules two jobs: finishing erasures in the folders of deleted stores, and deleting the
+// folders of erased stores. It does not block.
 func (s *Scrubber) LookDeleted() {
 	s.Look(allDeleted)
 	s.Look(allErased)
@@ -53,14 +53,14 @@ func (s *Scrubber) erasuresIn(folder string, q fsm.ErasureQuery) ([]api.Erasure,
 	return fsm.ErasuresOnDisk(filepath.Join(s.Dir, folder, stateFile), q)
 }
 
-// has reports whether a path in the data directory exists, or may.
+// has reports whether a path in the data directory exists. An error counts as existing.
 func (s *Scrubber) has(path ...string) bool {
 	_, err := os.Lstat(filepath.Join(s.Dir, filepath.Join(path...)))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// unclean returns the folders that may have a stream of the first so many erasures: those that can
-// be scrubbed, and those that only an operator deletes.
+// unclean returns the folders that may contain a stream from the store's erasures up to the given number. The
+// folders in due can be scrubbed; only an operator deletes those in kept.
 func (s *Scrubber) unclean(folders []string, erasures uint64) (due, kept []string) {
 	if erasures == 0 {
 		return nil, nil
@@ -94,7 +94,8 @@ func (s *Scrubber) strays(folder string) (paths []string) {
 	return paths
 }
 
-// leftOfDeleted is how far this node is with the erasures of a deleted store.
+// leftOfDeleted returns an error while this node has work left for the erasures of a deleted store, and
+// otherwise the folders that only an operator deletes.
 func (s *Scrubber) leftOfDeleted(q Question) (kept []string, _ error) {
 	if err := s.leftOutside(q.Group); err != nil {
 		return nil, err
@@ -119,7 +120,7 @@ type found struct {
 // find answers a survey.
 func (s *Scrubber) find(groups []wal.GroupID) ([]found, error) {
 	all := make([]found, len(groups))
-	for i, id := range groups { // first: the folder moves from there
+	for i, id := range groups { // checked first, because the folder moves from there to removed/
 		all[i].Busy = s.has(storesDir, id.String())
 	}
 	folders, err := s.aside(func(id wal.GroupID) bool { return slices.Contains(groups, id) })
@@ -136,8 +137,8 @@ const surveyAtOnce = 100
 type survey struct {
 	*Scrubber
 	folders map[wal.GroupID][]string
-	left    []wal.GroupID // to ask about
-	again   []wal.GroupID // a node's answer is missing
+	left    []wal.GroupID // stores still to ask about
+	again   []wal.GroupID // stores for which a node's answer is missing
 }
 
 func (s *Scrubber) newSurvey() work {
@@ -174,7 +175,7 @@ func (v *survey) prepare(ctx context.Context, impatient bool) error {
 			}
 		}
 		due, kept := v.unclean(v.folders[id], erasures)
-		if v.erased.position(id) > 0 { // since the survey began
+		if v.erased.position(id) > 0 { // the store was erased since the survey began
 			continue
 		}
 		if len(due) > 0 {
@@ -202,13 +203,13 @@ func (v *survey) prepare(ctx context.Context, impatient bool) error {
 
 func (v *survey) finish() error { return nil }
 
-// deleted is the work for the folders of one deleted store. The log is scrubbed first, since the
-// note in a state file says that both are done.
+// deleted is the work for the folders of one deleted store. The log is scrubbed first, since the scrub record
+// in a state file means that both are done.
 type deleted struct {
 	*Scrubber
 	group    wal.GroupID
 	erasures []api.Erasure
-	folders  []string // that are left; the first one may be open
+	folders  []string // still to be scrubbed; the first one may be open
 	machine  *fsm.FSM
 	scrub    *fsm.Scrub
 }
@@ -242,7 +243,7 @@ func (d *deleted) finish() error {
 		}
 		folder := d.folders[0]
 		more, err := d.step(folder)
-		erased := d.erased.position(d.group) > 0 // then the whole folder goes
+		erased := d.erased.position(d.group) > 0 // then the whole folder will be deleted
 		if more && err == nil && !erased {
 			continue
 		}
@@ -287,7 +288,7 @@ func (d *deleted) open(folder string) (err error) {
 	d.files.Lock()
 	d.machine, err = fsm.Open(fsm.Config{
 		Path: filepath.Join(d.Dir, folder, stateFile), Store: d.group.Store, Incarnation: d.group.Incarnation,
-		Disk: d.Node.ServerID(), OnFatal: func(error) {}, // the call that meets it fails too
+		Disk: d.Node.ServerID(), OnFatal: func(error) {}, // the failing call also returns the error
 	})
 	if err == nil {
 		d.opened[folder] = d.machine

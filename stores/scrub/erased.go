@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Nothing is to be left of an erased store. One job works for all of them, so that they share a
-// scrub of the log. See DESIGN.md, "Erased stores".
+// An erased store must leave no trace. One job handles all erased stores, so that they share a scrub of the
+// log. See DESIGN.md, "Erased stores".
 
 // Erased is one incarnation of a store that is erased.
 type Erased struct {
@@ -28,10 +28,10 @@ type Erased struct {
 	Position uint64 // of the erasure, in the config store
 }
 
-// erasedFile has the progress.
+// erasedFile holds a progress as JSON.
 const erasedFile = "erased.json"
 
-// progress says that the log has nothing of the stores that were erased up to a position.
+// progress records that the log has nothing of the stores that were erased up to a position.
 type progress struct {
 	Format   int       `json:"format"`
 	Position uint64    `json:"position"`
@@ -41,13 +41,13 @@ type progress struct {
 // allErased is the key of the job for erased stores. No store has this name.
 var allErased = Store{Name: "(erased stores)"}
 
-// erasedStores is what a node knows of erased stores, and how far it is with them.
+// erasedStores is what a node knows of erased stores, and its progress with them.
 type erasedStores struct {
 	mu      sync.Mutex             // guards what follows
-	groups  map[wal.GroupID]uint64 // the position of each one's erasure
+	groups  map[wal.GroupID]uint64 // the position of each group's erasure
 	byName  map[string][]wal.GroupID
 	known   uint64   // the position of the newest erasure
-	fresh   []Erased // those after done, in their order
+	fresh   []Erased // the stores erased after done.Position, in order
 	done    progress
 	refused map[string]error // folders that could not be deleted
 }
@@ -69,15 +69,15 @@ func (e *erasedStores) load(dir string) error {
 	return err
 }
 
-// position returns that of the group's erasure; 0: it is not erased.
+// position returns the position of the group's erasure, or 0 if the group is not erased.
 func (e *erasedStores) position(id wal.GroupID) uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.groups[id]
 }
 
-// Erase has the stores taken out of all files. They are closed, and come in the order of their
-// erasures; after a start, all of them come again. It does not block.
+// Erase schedules the removal of the stores from all files. The stores must be closed, and be passed in the
+// order of their erasures; after a restart, all of them are passed again. Erase does not block.
 func (s *Scrubber) Erase(stores []Erased) {
 	e := &s.erased
 	e.mu.Lock()
@@ -116,9 +116,10 @@ func (s *Scrubber) foldersOf(wanted func(wal.GroupID) bool) (map[wal.GroupID][]s
 // erasing is the work for the erased stores that were not done when it began.
 type erasing struct {
 	*Scrubber
-	upTo uint64 // the position that is done afterwards
-	// fresh are those after the progress, which tells after a crash that the log is still to be
-	// scrubbed. So their folders go first, and make room for that. Of the others only a folder tells.
+	upTo uint64 // the progress to record when the work is done
+	// fresh are the stores erased after the recorded progress. After a crash the progress shows that the log
+	// still has to be scrubbed, so their folders can be deleted first, which frees room for that scrub. For
+	// the others, only a remaining folder shows that work is left.
 	fresh, others []wal.GroupID
 	discarded     bool
 }
@@ -185,7 +186,7 @@ func (w *erasing) finish() error {
 	return nil
 }
 
-// deleteFolders deletes the groups' folders, durably. One that cannot be deleted is noted, and does
+// deleteFolders deletes the groups' folders, durably. A folder that cannot be deleted is recorded, and does
 // not delay the others.
 func (w *erasing) deleteFolders(groups []wal.GroupID) error {
 	if len(groups) == 0 {
@@ -205,7 +206,8 @@ func (w *erasing) deleteFolders(groups []wal.GroupID) error {
 			return errMore
 		}
 	}
-	for _, dir := range []string{removedDir, copiesDir} { // also if none was left: an earlier process may have ended before this
+	// Sync even if no folder was left: an earlier process may have exited before it synced.
+	for _, dir := range []string{removedDir, copiesDir} {
 		if w.has(dir) {
 			err = errors.Join(err, disk.SyncDir(filepath.Join(w.Dir, dir)))
 		}
@@ -232,7 +234,7 @@ func (w *erasing) deleteFolder(folder string) bool {
 	return true
 }
 
-// stateOfErased says how far this node is with the stores of the name that were erased up to the
+// stateOfErased returns this node's progress with the stores of the given name that were erased up to
 // position.
 func (s *Scrubber) stateOfErased(name string, position uint64) api.ErasureNode {
 	e := &s.erased
@@ -246,7 +248,7 @@ func (s *Scrubber) stateOfErased(name string, position uint64) api.ErasureNode {
 	case done.Position < position:
 		return s.says(allErased, done.Time, nil, errAtWork)
 	}
-	for _, id := range groups { // first: the folder moves from there
+	for _, id := range groups { // checked first, because the folder moves from there to removed/
 		if s.has(storesDir, id.String()) {
 			return api.ErasureNode{State: api.ErasurePending, Reason: "it has yet to set aside " + filepath.Join(storesDir, id.String())}
 		}

@@ -23,7 +23,7 @@ const (
 	damagedFile = "damaged.txt"
 )
 
-// list returns what a folder of the data directory has; nothing if there is no such folder.
+// list returns the entries of a folder in the data directory, or nil if there is no such folder.
 func (s *Scrubber) list(path ...string) ([]fs.DirEntry, error) {
 	entries, err := os.ReadDir(filepath.Join(s.Dir, filepath.Join(path...)))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -32,8 +32,8 @@ func (s *Scrubber) list(path ...string) ([]fs.DirEntry, error) {
 	return entries, err
 }
 
-// aside returns the folders in removed/ that have a byte of the groups that wanted accepts, as paths
-// within the data directory.
+// aside returns the folders in removed/ that hold any data of the groups that wanted accepts, as paths within
+// the data directory.
 func (s *Scrubber) aside(wanted func(wal.GroupID) bool) (map[wal.GroupID][]string, error) {
 	return s.asideWhere(func(id wal.GroupID, _ string) bool { return wanted(id) })
 }
@@ -83,7 +83,7 @@ func (s *Scrubber) asideOf(group wal.GroupID) (spare, differed []string, err err
 	return spare, differed, err
 }
 
-// LookAside has the replicas in removed/ scrubbed whose stores have lost something.
+// LookAside schedules a scrub of the replicas in removed/ whose stores have deleted events.
 func (s *Scrubber) LookAside() {
 	s.LookDeleted()
 	s.look(allMoved, routine)
@@ -101,8 +101,9 @@ func (s *Scrubber) LookAside() {
 	}
 }
 
-// emptyAside deletes the store's replicas in removed/. Those that have moved away go only for an erasure:
-// otherwise movedAway first makes sure that the store has a sound replica. Durable on return.
+// emptyAside deletes the store's replicas in removed/. Replicas that have moved away are deleted only for an
+// erasure; otherwise movedAway first makes sure that the store has a sound replica. The deletion is durable
+// on return.
 func (s *Scrubber) emptyAside(store Store, erases bool) error {
 	folders, _, err := s.asideOf(store.Group)
 	for _, folder := range folders {
@@ -113,7 +114,7 @@ func (s *Scrubber) emptyAside(store Store, erases bool) error {
 		s.Logger.Info("a replica that was set aside is deleted: it may hold data that was deleted from its store", "store", store.Name, "folder", folder)
 		err = errors.Join(err, empty(filepath.Join(s.Dir, folder)))
 	}
-	// A recovery keeps why a replica was damaged, and that may name a stream.
+	// A recovery keeps the description of a replica's damage, which may name a stream.
 	own := filepath.Join(s.Dir, storesDir, store.Group.String())
 	if rerr := os.Remove(filepath.Join(own, "was-"+damagedFile)); !errors.Is(rerr, fs.ErrNotExist) {
 		err = errors.Join(err, rerr, disk.SyncDir(own))
@@ -148,9 +149,9 @@ func isIncoming(e fs.DirEntry) bool {
 
 var errAtWork = errors.New("it is scrubbing its files")
 
-// leftOfReplica returns nil if nothing is left to scrub of what went up to the entry.
+// leftOfReplica returns nil if nothing is left to scrub of the data deleted up to the entry.
 func (s *Scrubber) leftOfReplica(store Store, r *Replica, entry uint64) error {
-	if err := s.arriving(store); err != nil { // first: what has arrived becomes the state
+	if err := s.arriving(store); err != nil { // checked first, because an arriving copy becomes the state
 		return err
 	}
 	if r.Machine.Scrubbed().Entry < entry || r.Group.Logs(entry) {

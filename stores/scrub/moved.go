@@ -18,29 +18,30 @@ import (
 )
 
 const (
-	// AsideTime is how the names of folders in removed/ say when they came there.
+	// AsideTime is the layout of the time in the name of a folder in removed/: when it was moved there.
 	AsideTime = "20060102T150405.000000000"
 	// MovedSuffix ends the name of such a folder if it has a sound replica that other nodes have taken
 	// over.
 	MovedSuffix = ".moved"
-	// KeepMoved is how long that is kept by default.
+	// KeepMoved is how long such a folder is kept by default.
 	KeepMoved = 24 * time.Hour
 
 	cutsAsked = 1000        // stores in one question
-	proveFor  = time.Minute // stores are verified for so long before their folders are deleted
+	proveFor  = time.Minute // how long a job verifies stores before it deletes their folders
 )
 
 // allMoved is the key of the job that deletes replicas which have moved away. No store has this name.
 var allMoved = Store{Name: "(moved replicas)"}
 
-// movedAway is that job. There may be as many such replicas as stores, so it lists removed/ once, and asks
-// about many stores at a time. It opens only the stores of folders that are due, to verify them.
+// movedAway is the job that deletes replicas that have moved away. There may be as many such replicas as
+// stores, so it lists removed/ once, and asks about many stores at a time. It opens only the stores of
+// folders that are due, to verify them.
 type movedAway struct {
 	*Scrubber
-	proof chan struct{} // closed when prove has ended; nil: it has not begun
-	due   []movedFolder // prove's own until then, as what follows
-	again time.Time     // when to look at the folders that prove has left; zero: there are none
-	vain  time.Duration // spent on stores that did not pass
+	proof chan struct{} // closed when prove has ended; nil before it starts
+	due   []movedFolder // owned by prove until proof is closed, as are the fields below
+	again time.Time     // when to retry the folders that prove has left; zero if there are none
+	vain  time.Duration // time spent on stores that failed verification
 }
 
 // Moved is a replica that has moved away.
@@ -53,7 +54,7 @@ type Moved struct {
 type movedFolder struct {
 	Moved
 	store Store
-	cut   bool // something has gone from the store
+	cut   bool // the store has deleted events
 }
 
 // ListMoved returns the replicas in a data directory that have moved away. Those of one store are in the
@@ -74,7 +75,7 @@ func ListMoved(dir string) (all []Moved, _ error) {
 	return all, err
 }
 
-// lookMoved has the job run if it cannot wait for the next pass. Only Run calls it.
+// lookMoved schedules the job for moved replicas if it cannot wait for the next pass. Only Run calls it.
 func (s *Scrubber) lookMoved() {
 	if !s.Now().Before(s.movedDue) || s.Host.Short() {
 		s.look(allMoved, routine)
@@ -120,8 +121,8 @@ func (m *movedAway) prepare(ctx context.Context, _ bool) error {
 	return nil
 }
 
-// selectDue returns the folders that are old enough, that have what is gone from their stores, or whose
-// room is needed. Except for what is gone, one stays while its store lacks a replica.
+// selectDue returns the folders that are old enough, that may hold events deleted from their stores, or whose
+// space is needed. Unless it may hold deleted events, a folder stays while its store lacks a replica.
 func (m *movedAway) selectDue(ctx context.Context) (due []movedFolder, _ error) {
 	now, short := m.Now(), m.Host.Short()
 	if time.Now().Before(m.proveAgain) {
@@ -145,7 +146,7 @@ func (m *movedAway) selectDue(ctx context.Context) (due []movedFolder, _ error) 
 	for _, f := range folders {
 		var answered bool
 		f.cut, answered = cut[f.Group]
-		if !answered { // as at a start
+		if !answered { // for example at startup
 			m.movedDue = now
 		}
 		switch {
@@ -158,12 +159,12 @@ func (m *movedAway) selectDue(ctx context.Context) (due []movedFolder, _ error) 
 	return due, nil
 }
 
-// prove verifies the stores of the folders, for half of the time, and keeps in due the folders that
-// their stores do not need. One sound replica is enough if something has to go.
+// prove verifies the stores of the folders, pausing for half of the time, and adds to m.due the folders that
+// their stores do not need. One sound replica is enough if the store has deleted events.
 func (m *movedAway) prove(ctx context.Context, folders []movedFolder) {
 	defer close(m.proof)
 	first := time.Now()
-	for _, i := range rand.Perm(len(folders)) { // so that none is in the way for ever
+	for _, i := range rand.Perm(len(folders)) { // random order, so that no store blocks the others forever
 		f := folders[i]
 		if time.Since(first) > proveFor || ctx.Err() != nil {
 			m.again = m.Now()
@@ -179,7 +180,8 @@ func (m *movedAway) prove(ctx context.Context, folders []movedFolder) {
 	}
 }
 
-// finish comes after the log's scrub, since only the folder tells that the log may have what is gone.
+// finish deletes the due folders. It runs after the log's scrub, since after a crash only the folder shows
+// that the log may still hold deleted data.
 func (m *movedAway) finish() (err error) {
 	deleted := 0
 	for _, f := range m.due {
@@ -195,8 +197,7 @@ func (m *movedAway) finish() (err error) {
 	return errors.Join(err, disk.SyncDir(filepath.Join(m.Dir, removedDir)))
 }
 
-// cutOf returns whether something has gone from each store. It leaves out those of which no replica
-// answers.
+// cutOf reports for each store whether it has deleted events. It omits stores for which no replica answers.
 func (s *Scrubber) cutOf(ctx context.Context, folders []movedFolder) map[wal.GroupID]bool {
 	cut := make(map[wal.GroupID]bool, len(folders))
 	for some := range slices.Chunk(folders, cutsAsked) {

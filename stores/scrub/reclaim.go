@@ -36,8 +36,8 @@ func (s *Scrubber) checkRoom() error {
 	return nil
 }
 
-// outdated reports whether more has gone since the job began. While the log cannot be scrubbed, a new
-// job takes its place, since it may free the space that is missing.
+// outdated reports whether more data was deleted since the job began. While the log cannot be scrubbed, an
+// outdated job is replaced, since the new job may free the missing space.
 func (j *job) outdated() bool {
 	switch w := j.work.(type) {
 	case *erasing:

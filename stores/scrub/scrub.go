@@ -1,9 +1,9 @@
-// Package scrub takes what is gone from a store out of every file of a node: the state file, the
-// shared log, and replicas that were set aside. An erasure starts that at once. For deletes,
-// truncations and expiries a [Scrubber] makes a pass four times an hour.
+// Package scrub removes a store's deleted data from every file of a node: the state file, the shared log, and
+// replicas that were set aside. An erasure starts that at once. For deletes, truncations and expiries a
+// [Scrubber] makes a pass four times an hour.
 //
-// The invariant: a node says that something is gone only after all of that is durable, and it looks
-// at its folders again each time that it says so. See DESIGN.md.
+// The invariant: a node reports data as gone only after its removal from all these files is durable, and it
+// checks its folders again for each such report. See DESIGN.md.
 package scrub
 
 import (
@@ -27,13 +27,13 @@ type Store struct {
 	Group wal.GroupID `json:"group"`
 }
 
-// Replica is one that is open and whole.
+// Replica is an open and complete replica.
 type Replica struct {
 	Group     *raftnode.Group
 	Machine   *fsm.FSM
-	Scavenged *atomic.Uint64 // counts events
-	// EndBackups reports whether no running backup keeps keys from before the entry in a file. With
-	// force it takes them away.
+	Scavenged *atomic.Uint64 // counts scavenged events
+	// EndBackups reports whether no running backup keeps keys from before the entry in a file. With force it
+	// discards those keys.
 	EndBackups func(entry uint64, force bool) bool
 	// Wake wakes the store if it sleeps.
 	Wake func()
@@ -45,11 +45,12 @@ type Host interface {
 	Awake() []Store
 	// Store returns the group's store, unless that is deleted.
 	Store(wal.GroupID) (Store, bool)
-	// Replica returns nil if this node has none that is whole. One that sleeps is opened for reads.
+	// Replica returns the store's replica, or nil if this node has no complete one. A sleeping replica is
+	// opened for reads.
 	Replica(Store) *Replica
 	// Elsewhere reports whether the store exists, and this node neither has nor gets a replica.
 	Elsewhere(Store) bool
-	// Leave has the log forget such a store, once its leader has confirmed that this node is out.
+	// Leave removes such a store from the log, once its leader has confirmed that this node is not a member.
 	Leave(context.Context, Store) error
 	// Discard moves the folders of erased stores to removed/, and has the log forget them. The node
 	// does not open them again, even after a crash.
@@ -68,8 +69,8 @@ type Host interface {
 	Whole(Store) bool
 	// Verify verifies every replica of the store, on any node, and counts those that are sound.
 	Verify(context.Context, Store) (sound, replicas int)
-	// Cut reports whether something has gone from the store, if this node has a replica. It opens
-	// none whose note of sleep says that.
+	// Cut reports whether the store has deleted events; known is false if this node has no replica. It opens
+	// no replica whose sleep record has the answer.
 	Cut(wal.GroupID) (cut, known bool)
 }
 
@@ -83,22 +84,22 @@ type Config struct {
 	Logger    *slog.Logger
 }
 
-// PassEvery is how long what is deleted may wait for a scrub.
+// PassEvery is how long deleted data may wait for a scrub.
 const PassEvery = 15 * time.Minute
 
 const (
 	roundPause = 100 * time.Millisecond
-	roundTime  = 2 * time.Second  // after which a round begins nothing more, so that new erasures get their turn
-	lookEvery  = 10 * time.Second // whether the disk is short, or a moved replica is due
+	roundTime  = 2 * time.Second  // after this a round starts no more jobs, so that new erasures get their turn
+	lookEvery  = 10 * time.Second // interval of checks for a short disk or a due moved replica
 	retryMost  = 5 * time.Second
 	askWithin  = 2 * time.Second
 	workers    = 4
 )
 
-// pace is how much of a hurry a job is in.
+// pace is the urgency of a job.
 type pace struct {
-	patience time.Duration // with members that are behind: afterwards they need a copy of the state
-	logEvery time.Duration // the log is scrubbed no more often
+	patience time.Duration // how long to wait for lagging members, which then need a copy of the state
+	logEvery time.Duration // the shortest interval between scrubs of the log
 }
 
 var (
@@ -106,29 +107,29 @@ var (
 	routine = pace{20 * time.Minute, 30 * time.Second}
 )
 
-// Scrubber scrubs the files of one node. It has nothing of a store for which nothing is due.
+// Scrubber scrubs the files of one node. It keeps no state for a store for which nothing is due.
 type Scrubber struct {
 	Config
 	remains
 	erased erasedStores
 	wake   chan struct{}
 
-	// Run's own.
+	// Only Run uses these.
 	jobs       map[Store]*job
 	logScrubs  uint64
 	logTried   time.Time
 	logWritten uint64    // wal.Stats.Bytes when the last scrub began
-	logTrimmed uint64    // the same of the last trim
+	logTrimmed uint64    // wal.Stats.Bytes at the last trim
 	movedDue   time.Time // see lookMoved
 	proveAgain time.Time // no store is verified earlier, see movedAway.prove
 	proving    sync.WaitGroup
 
 	mu       sync.Mutex // guards what follows
 	looks    map[Store]pace
-	busy     map[Store]bool   // has a look or a job
+	busy     map[Store]bool   // stores that are in looks or in jobs
 	why      map[Store]string // what jobs wait for
-	logDue   bool             // for a store that was deleted, or for a full disk
-	logError error            // of the last try
+	logDue   bool             // the log needs a scrub for a deleted store or a full disk
+	logError error            // from the last attempt to scrub the log
 }
 
 // job scrubs for one store: first its own files, then the log together with all other jobs.
@@ -136,7 +137,7 @@ type job struct {
 	pace
 	work
 	began, again time.Time
-	logScrub     uint64 // the one that it waits for; 0: it is not so far
+	logScrub     uint64 // the number of the log scrub that it waits for; 0 until prepare has succeeded
 	over, warned bool
 }
 
@@ -152,7 +153,7 @@ var (
 	errMore = errors.New("its state file is being scrubbed")
 )
 
-// New returns a Scrubber that answers other nodes. It works while Run does.
+// New returns a Scrubber that answers other nodes at once. It scrubs only while Run is running.
 func New(cfg Config) *Scrubber {
 	s := &Scrubber{Config: cfg, wake: make(chan struct{}, 1), jobs: map[Store]*job{}, looks: map[Store]pace{}, why: map[Store]string{}, busy: map[Store]bool{}}
 	s.opened, s.stuck, s.surveyed = map[string]*fsm.FSM{}, map[string]bool{}, map[wal.GroupID]bool{}
@@ -163,10 +164,10 @@ func New(cfg Config) *Scrubber {
 	return s
 }
 
-// Look has the store scrubbed at once, if an erasure makes that due. It does not block.
+// Look schedules an immediate scrub of the store, if an erasure requires one. It does not block.
 func (s *Scrubber) Look(store Store) { s.look(store, urgent) }
 
-// Routine has the store scrubbed as by a pass. It does not block.
+// Routine schedules a scrub of the store at the pace of a periodic pass. It does not block.
 func (s *Scrubber) Routine(store Store) { s.look(store, routine) }
 
 // Busy reports whether there is work for the store.
@@ -192,7 +193,7 @@ func (s *Scrubber) rouse() {
 	}
 }
 
-// lookAwake has the stores scrubbed that are awake, and from which something has gone.
+// lookAwake schedules a scrub of the awake stores that have unscrubbed deleted data.
 func (s *Scrubber) lookAwake() {
 	for _, store := range s.Host.Awake() {
 		if r := s.Host.Replica(store); r != nil && r.Machine.Gone().Last() > r.Machine.Scrubbed().Entry {
@@ -245,8 +246,8 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 }
 
-// plan makes jobs of what is to be looked at. One that is under way goes on, or a store with one
-// erasure after the other would never be done with any.
+// plan turns the scheduled stores into jobs. A running job is not restarted, or a store with a steady stream
+// of erasures would never finish any of them.
 func (s *Scrubber) plan() {
 	s.mu.Lock()
 	looks, stalled := s.looks, s.logError != nil
@@ -255,7 +256,7 @@ func (s *Scrubber) plan() {
 	for store, p := range looks {
 		if j := s.jobs[store]; j != nil && (j.pace == urgent || p == routine) {
 			if !stalled || !j.outdated() {
-				s.look(store, p) // afterwards
+				s.look(store, p) // try again after the running job
 				continue
 			}
 			p = j.pace
@@ -266,7 +267,7 @@ func (s *Scrubber) plan() {
 	}
 }
 
-// workFor returns nil if there is none.
+// workFor returns the work that the store needs, or nil if there is none.
 func (s *Scrubber) workFor(store Store, p pace) work {
 	if store == allDeleted {
 		return s.newSurvey()
@@ -295,7 +296,7 @@ func (s *Scrubber) workFor(store Store, p pace) work {
 	return &present{Scrubber: s, Replica: r, store: store, tells: p == urgent}
 }
 
-// round takes the jobs of a pace further, so many at once.
+// round advances the jobs of pace p, at most atOnce at a time.
 func (s *Scrubber) round(ctx context.Context, p pace, atOnce int) {
 	var wg sync.WaitGroup
 	slots, began := make(chan struct{}, atOnce), time.Now()

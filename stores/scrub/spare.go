@@ -9,16 +9,16 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// A replica that has moved away may have the last sound copy of an event. A damaged replica asks for it
-// when no member has one.
+// A replica that has moved away may have the last sound copy of an event. A damaged replica asks for it when
+// no member can read the event.
 
-// itemQuestion asks for the record of an event, from a byte on.
+// itemQuestion asks for the record of an event, starting at byte offset From.
 type itemQuestion struct {
 	Position uint64 `json:"position"`
 	From     int    `json:"from,omitempty"`
 }
 
-// itemPart fits into an answer.
+// itemPart is the most bytes of a record that one answer carries.
 const itemPart = 512 << 10
 
 // MovedItems returns the records of an event that the store's moved replicas have, on any node. exists
@@ -41,7 +41,7 @@ func (s *Scrubber) MovedItems(ctx context.Context, group wal.GroupID, position u
 
 // movedItem answers Question.Item from the newest replica that can read the event.
 func (s *Scrubber) movedItem(q Question) (a answer) {
-	moved, _ := ListMoved(s.Dir) // what cannot be listed is of no help
+	moved, _ := ListMoved(s.Dir) // folders that cannot be listed are of no help
 	for _, m := range slices.Backward(moved) {
 		if m.Group != q.Group {
 			continue

@@ -18,7 +18,7 @@ type present struct {
 	*Scrubber
 	*Replica
 	store Store
-	tells bool // nodes without a replica, which may have had one
+	tells bool // the work is for an erasure, so nodes that may have had a replica are notified
 	scrub *fsm.Scrub
 }
 
@@ -49,7 +49,8 @@ func (p *present) prepare(ctx context.Context, impatient bool) error {
 	}
 	if applied, _ := p.Machine.Applied(); applied <= p.scrub.Last() {
 		var err error
-		if p.Host.Full() && p.Group.Logs(applied-1) { // a leader with room adds no entry before its next pass
+		// A leader that has room adds no entry before its next pass.
+		if p.Host.Full() && p.Group.Logs(applied-1) {
 			err = p.cutLog(ctx, applied-1, impatient)
 		}
 		return cmp.Or(err, errors.New("it waits for the store's leader"))
@@ -57,18 +58,18 @@ func (p *present) prepare(ctx context.Context, impatient bool) error {
 	return p.cutLog(ctx, p.scrub.Last(), impatient)
 }
 
-// cutLog cuts the log up to an entry, once no member needs it or patience is over.
+// cutLog cuts the log up to an entry, once no member needs it or impatient is set.
 func (p *present) cutLog(ctx context.Context, upTo uint64, impatient bool) error {
 	if !impatient && p.Group.Logs(upTo) {
 		if behind := p.Group.Behind(ctx, upTo+1); len(behind) > 0 {
 			return fmt.Errorf("it waits a moment for %s to catch up", strings.Join(behind, " and "))
 		}
 	}
-	p.tell(ctx) // once more, for those that have missed it
+	p.tell(ctx) // once more, for nodes that missed the first notification
 	return p.Group.CutLog(upTo)
 }
 
-// begin makes sure that a majority has the store, and this replica all of it. Then the replicas that
+// begin makes sure that a majority has the store, and that this replica has caught up. Then the replicas that
 // were set aside are not needed.
 func (p *present) begin(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
@@ -81,7 +82,7 @@ func (p *present) begin(ctx context.Context) error {
 	return nil
 }
 
-// tell tells nodes without a replica of an erasure.
+// notify notifies the nodes without a replica of an erasure.
 func (p *present) tell(ctx context.Context) {
 	if p.tells {
 		ctx, cancel := context.WithTimeout(ctx, askWithin)
@@ -91,7 +92,8 @@ func (p *present) tell(ctx context.Context) {
 	}
 }
 
-// addEntry has the leader append an entry without commands if need be: a log keeps its last one.
+// addEntry has the leader append an entry without commands if necessary, because a log always keeps its last
+// entry.
 //
 // Data of 0.2.0: a leader that had to guess its last cut may be one entry short of its followers.
 func (p *present) addEntry() error {
@@ -134,7 +136,7 @@ type former struct {
 	*Scrubber
 	store  Store
 	erases bool // the work is for an erasure
-	sure   bool // that something has gone from the store
+	sure   bool // the store is known to have deleted events
 }
 
 func (f *former) prepare(ctx context.Context, impatient bool) error {
@@ -155,7 +157,7 @@ func (f *former) prepare(ctx context.Context, impatient bool) error {
 	return f.Host.Leave(ctx, f.store)
 }
 
-// finish comes last, since after a crash only the folder tells that something is to be done.
+// finish deletes the folders. That comes last, since after a crash only a folder shows that work is left.
 func (f *former) finish() error {
 	if !f.Host.Elsewhere(f.store) {
 		return errOver
