@@ -9,20 +9,20 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// A store that sleeps is woken for work that no request asks for: at a time (slot.alarm), when a
-// member is back, or when a client listens for its pushed events.
+// A sleeping store is also woken without a request: at a set time (slot.alarm), when an absent member
+// returns, or when a client starts listening for the store's pushed events.
 const (
-	wakeAhead   = 2 * sweepEvery // before something is due
-	maxListened = 2000           // stores for which listeners are looked for at a time
-	maxOwed     = 100            // that Owed names for a node
+	wakeAhead   = 2 * sweepEvery // how long before its due time a store is woken
+	maxListened = 2000           // stores that one sweep checks for listeners
+	maxOwed     = 100            // stores that Owed lists for each node
 )
 
-// wakeConditions indexes the sleeping stores that wait for something else than a time. The table's mu
-// guards it.
+// wakeConditions indexes the sleeping stores that wait for something other than a time. The table's mu guards
+// it.
 type wakeConditions struct {
-	absent    map[string]map[*slot]bool // by server id: stores that fell asleep without it
-	owed      map[string]map[*slot]bool // the same once it is back, until they wake
-	listeners map[*slot][]string        // subjects for which events wait
+	absent    map[string]map[*slot]bool // by server id: stores that fell asleep without that server
+	owed      map[string]map[*slot]bool // the stores from absent whose server is back, until they wake
+	listeners map[*slot][]string        // subjects that have events waiting to be pushed
 }
 
 func newWakeConditions() wakeConditions {
@@ -54,8 +54,9 @@ func (w *wakeConditions) clear(sl *slot) {
 	delete(w.listeners, sl)
 }
 
-// setAlarms keeps in memory what has to be known of a sleeping replica. n is what readNote has returned
-// for the spec. A replica without a note, or with a finding, is woken when the node has time.
+// setAlarms caches in memory what the node must know about a sleeping replica. n is the result of
+// readSleepRecord for spec. A replica that has no sleep record, or has a finding, is woken when the node has
+// time.
 func (ns notes) setAlarms(sl *slot, spec replica.Spec, n *note) {
 	voters := ns.unexpectedAsleep(spec, n)
 	if n != nil {
@@ -63,7 +64,7 @@ func (ns notes) setAlarms(sl *slot, spec replica.Spec, n *note) {
 	}
 	ns.mu.Lock()
 	defer ns.mu.Unlock()
-	if !sl.phase.sleeps() || !sl.spec.SamePlaces(spec) { // follow sets them for the new places
+	if !sl.phase.sleeps() || !sl.spec.SamePlaces(spec) { // follow sets the alarms for the new placement
 		return
 	}
 	ns.waking.clear(sl)
@@ -80,7 +81,7 @@ func (ns notes) setAlarms(sl *slot, spec replica.Spec, n *note) {
 	ns.planLocked(sl)
 }
 
-// ringAlarms queues the stores whose member is back, or that have a listener.
+// ringAlarms queues a wake for the stores whose absent member is back, or that have gained a listener.
 func (ns notes) ringAlarms() {
 	type listened struct {
 		slot     *slot
@@ -90,7 +91,7 @@ func (ns notes) ringAlarms() {
 	var heard []listened
 	w := &ns.waking
 	ns.mu.Lock()
-	for sl, subjects := range w.listeners { // from another place each time
+	for sl, subjects := range w.listeners { // map order varies, so every slot is reached eventually
 		if heard = append(heard, listened{sl, sl.spec.Name, subjects}); len(heard) == maxListened {
 			break
 		}
@@ -105,7 +106,7 @@ func (ns notes) ringAlarms() {
 	for _, l := range heard {
 		if w.listeners[l.slot] != nil {
 			delete(w.listeners, l.slot)
-			l.slot.alarm = 1 // long ago
+			l.slot.alarm = 1 // a time long past, so it is due at once
 			ns.planLocked(l.slot)
 		}
 	}
@@ -121,7 +122,8 @@ func (ns notes) ringAlarms() {
 	}
 }
 
-// Owed names, by node, some of the stores that fell asleep while it was down and have yet to wake.
+// Owed returns, by node name, some of the stores that fell asleep while that node was down and that still
+// have to wake so that it can catch up.
 func (m *Manager) Owed() map[string][]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -141,7 +143,7 @@ func (ns notes) listens(store string, subjects []string) bool {
 	return ns.cfg.Push != nil && slices.ContainsFunc(subjects, func(subject string) bool { return ns.cfg.Push.Wanted(store, subject) })
 }
 
-// isDue reports whether a store is needed within the time.
+// isDue reports whether the store will have to be awake within the given time.
 func (ns notes) isDue(store string, sum *summary, within time.Duration) bool {
 	at := sooner(sum.Due, sum.Scrub)
 	return at != 0 && at <= ns.cfg.Stamp().Add(wakeAhead+within).UnixMicro() || ns.listens(store, sum.Pushes)
@@ -154,7 +156,7 @@ func (ns notes) canCatchUp(serverID string) bool {
 
 func (ns notes) policy() sleepPolicy { return sleepPolicy{ns.cfg.SleepAfter, !ns.many.Load()} }
 
-// mustWake reports whether a replica has to wake though its note counts.
+// mustWake reports whether a replica has to wake although its sleep record is valid.
 func (ns notes) mustWake(n *note) bool {
 	return ns.policy().keepsAwake() || ns.findings.has(n.spec.Group()) || !n.files.areIn(ns.folders.of(n.spec.Group())) ||
 		ns.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, ns.canCatchUp)

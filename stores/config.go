@@ -15,64 +15,67 @@ import (
 // Config is what a Manager needs.
 type Config struct {
 	Node *raftnode.Node
-	Dir  string // the node's data directory; stores live in stores/, what was dropped in removed/
-	// OnLeadership is told of every change of a store's leadership, in order for each store.
+	Dir  string // the node's data directory; replicas are in stores/, dropped ones in removed/
+	// OnLeadership is called for every change of a store's leadership, in order for each store.
 	OnLeadership func(*Store, raftnode.Leadership)
 	// OnCommitted is given the events appended while this node leads, in position order for each
 	// store.
 	OnCommitted func(*Store, []api.Event)
-	// AwaitTurn returns when events of the term cannot overtake those that the last leader publishes;
-	// nil: at once.
+	// AwaitTurn blocks until events of the term cannot overtake those that the previous leader is still
+	// publishing. If it is nil, events are published without waiting.
 	AwaitTurn func(s *Store, term uint64)
-	// Listens reports whether OnCommitted has a use for the stream's events at the moment; nil:
-	// always. It must not block.
+	// Listens reports whether OnCommitted currently needs the stream's events. It must not block. If it is
+	// nil, all events are needed.
 	Listens func(s *Store, stream string) bool
-	// Push publishes events of subscriptions that have a deliver_subject; nil: they are only
-	// fetched.
+	// Push publishes the events of subscriptions that have a deliver_subject. If it is nil, events can only
+	// be fetched.
 	Push          delivery.Pusher
-	OnClosing     func(s *Store, dropped bool)    // the store is about to be closed, because it was dropped or for another reason
-	OnFatal       func(error)                     // a failed write or fsync
+	OnClosing     func(s *Store, dropped bool)    // called before a store is closed, for any reason
+	OnFatal       func(error)                     // called after a failed write or fsync
 	CheckUpgraded func(feature string) *api.Error // see replica.Host
-	// Peers returns the server ids of all nodes, which may lead what this one asks about; nil: those
-	// of the spec.
+	// Peers returns the server ids of all nodes, since any of them may lead a store that this node asks
+	// about. If it is nil, only the servers in the store's spec are asked.
 	Peers func() []string
-	// OnArrived is told of a replica that was open already, and takes part from now on: it was being
-	// copied to this node, or dozed. Its leaderships are told from then on.
+	// OnArrived is called when an open replica that was joining or read-only becomes awake. From then on
+	// OnLeadership is called for the replica.
 	OnArrived func(*Store)
-	// SleepAfter is how long a store is unused before it sleeps; 0: see sleepPolicy, below 0: none
-	// does.
+	// SleepAfter is how long a store must be unused before it sleeps. If it is 0, sleepPolicy decides. If it
+	// is negative, no store sleeps.
 	SleepAfter time.Duration
-	// VerifyEvery is how often the patrol verifies each replica; 0: the constant, below 0: never.
+	// VerifyEvery is how often the patrol verifies each replica. 0 selects the constant VerifyEvery, and a
+	// negative value turns the patrol off.
 	VerifyEvery time.Duration
-	// KeepMoved is how long a replica that has moved away is kept; 0: scrub.KeepMoved. It also stays
-	// until Whole reports that all replicas of its store are up, and Verify has found them sound. If
-	// either is nil, it stays for ever.
+	// KeepMoved is how long a replica that has moved away is kept; 0 selects scrub.KeepMoved. The replica
+	// also stays until Whole reports that all replicas of its store are up, and Verify has found them sound.
+	// If either function is nil, the replica is never deleted.
 	KeepMoved time.Duration
 	Whole     func(store string) bool
 	Verify    func(ctx context.Context, store string) []api.VerifiedReplica
-	// Will returns how much this node should want to lead a store when it wakes; nil: as any other.
+	// Will returns how willing this node is to lead a store when the store wakes. If it is nil, the node has
+	// no preference.
 	Will func(store string) raftnode.Will
-	// Withdraw is called before a store that this node leads falls asleep. With an error it does not.
-	// undo is called in any case, after the replica was closed or has stayed awake.
+	// Withdraw is called before a store that this node leads falls asleep. If it returns an error, the store
+	// stays awake. undo is always called, after the replica has been closed or has stayed awake.
 	Withdraw func(*Store) (undo func(), err error)
-	// Reserve is how many bytes of the data disk are to stay free; 0: by the disk's size, below 0:
-	// none.
+	// Reserve is how many bytes of the data disk must stay free. 0 derives the reserve from the disk's size,
+	// and a negative value means no reserve.
 	Reserve int64
-	// OutOfRoom reports whether a store's leader has been told that no majority of its voters has room;
-	// nil: never.
+	// OutOfRoom reports whether, as far as a store's leader knows, no majority of the voters has disk space.
+	// If it is nil, the answer is always false.
 	OutOfRoom func(voters []string) bool
-	// Disk returns what another node says of its data disk; nil: all have room.
+	// Disk returns what another node reports about its data disk. If it is nil, all nodes are assumed to have
+	// room.
 	Disk  func(serverID string) replica.Disk
 	Space func() (free, total uint64) // measures the data disk; default: the one under Dir
 	Now   func() time.Time            // default: time.Now
-	// Clock returns what the slowest clock shows, of this node's and of those of the servers with the
-	// ids: events are too old by that. Default: Now.
+	// Clock returns the time on the slowest clock among this node and the given servers. Events expire by
+	// that time. Default: Now.
 	Clock func(members []string) time.Time
-	// Stamp returns the time that events get. Default: Now.
+	// Stamp returns the timestamp for new events. Default: Now.
 	Stamp  func() time.Time
 	Logger *slog.Logger
 
-	maintainEvery time.Duration // for tests; 0: the constant
+	maintainEvery time.Duration // for tests; 0 selects the constant
 }
 
 func (c *Config) setDefaults() {

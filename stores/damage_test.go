@@ -61,7 +61,7 @@ func awaitElections(t *testing.T, replicas ...*Store) (leads int) {
 // marked is the data of the second of the three events that damageEvent appends.
 var marked = bytes.Repeat([]byte{0xA5, 0x5A, 0xC3, 0x3C}, 16)
 
-// damageEvent appends three events at the leader, and flips bits of the second in the replica's file, which goes on to be open. With whole, nothing is left by which another replica's event could be recognised.
+// damageEvent appends three events at the leader, and flips bits of the second in the replica's file, which stays open. With whole, nothing is left by which another replica's event could be recognised.
 func damageEvent(t *testing.T, leader, at *Store, whole bool) {
 	t.Helper()
 	for i := range 3 {
@@ -107,7 +107,7 @@ func damageEvent(t *testing.T, leader, at *Store, whole bool) {
 	}
 }
 
-// mended waits until the store can be read at the manager's node.
+// repaired waits until the store can be read at the manager's node.
 func mended(t *testing.T, m *Manager) *Store {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -126,7 +126,7 @@ func mended(t *testing.T, m *Manager) *Store {
 	}
 }
 
-// A damaged event is taken from another replica, whoever meets the damage: a reader, or the leader when it compares. Nothing is closed for that, and no majority needed: two of three may each have a damaged event.
+// A damaged event is taken from another replica, whether a reader meets the damage or the leader when it compares. Nothing is closed for that, and no majority needed: two of three may each have a damaged event.
 func TestADamagedEventIsHealed(t *testing.T) {
 	t.Parallel()
 	t.Run("a reader meets it", func(t *testing.T) {
@@ -162,7 +162,7 @@ func TestADamagedEventIsHealed(t *testing.T) {
 	})
 }
 
-// A replica that has another event than the two others is set aside, and copied anew, log and all. Its log need not contradict theirs: here it has applied something else under the same number.
+// A replica that has another event than the two others is set aside, and recopied, log and all. Its log need not contradict theirs: here it has applied something else under the same number.
 func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
 	t.Parallel()
 	managers, replicas, leads := openThree(t)
@@ -193,7 +193,7 @@ func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
 	}
 }
 
-// A reader that meets damage that cannot be healed is told so. Once a majority says that it has the event, the replica is closed and stays so, as after damage that is met while applying, and the others go on, with a leader of
+// A reader that meets damage that cannot be healed is told so. Once a majority says that it has the event, the replica is closed and stays so, as after damage that is met while applying, and the others continue, with a leader of
 // their own.
 func TestDamageThatAReaderMeets(t *testing.T) {
 	for _, r := range []struct {
@@ -219,7 +219,7 @@ func TestDamageThatAReaderMeets(t *testing.T) {
 			s, m := replicas[leads], managers[leads]
 			createSubscription(t, s, api.SubscriptionConfig{})
 			damageEvent(t, s, s, true)
-			// The replica is not mended before another one leads: it takes a moment, and might lead again.
+			// The replica is not repaired before another one leads: it takes a moment, and might lead again.
 			release := holdBack(m, moves)
 			if err := r.read(t, s); !errors.Is(err, r.told) {
 				t.Errorf("answered %v", err)
@@ -254,7 +254,7 @@ func TestDamageEndsReadsThatWait(t *testing.T) {
 	}
 }
 
-// Nobody else has what a lone replica holds, so it stays open for what is sound in it. A replica of several stays too when a reader only panicked: it may be the request.
+// No other node has what a lone replica holds, so it stays open for what is sound in it. A replica of several stays too when a reader only panicked: it may be the request.
 func TestDamageThatSetsNothingAside(t *testing.T) {
 	t.Parallel()
 	m, lone := openLone(t, Config{})

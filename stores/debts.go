@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/stores/delivery"
 )
 
-// Debt names the follower that has owed an erasure for longest in its store.
+// UnackedErasure identifies the follower with the oldest unacknowledged erasure in a store.
 type Debt struct {
 	Store        string    `json:"store"`
 	Subscription string    `json:"subscription"`
@@ -21,16 +21,16 @@ type Debt struct {
 }
 
 const (
-	maxDebts      = 20 // that a node reports
+	maxDebts      = 20 // the most that a node reports
 	debtsEvery    = 5 * time.Second
 	confirmWithin = 3 * time.Second
-	// debtHolds is how long a confirmed debt is reported while no majority confirms it again.
+	// unackedHolds is how long a confirmed UnackedErasure is still reported while no majority reconfirms it.
 	debtHolds = 30 * time.Second
 )
 
-// debts finds the oldest debts of the node's stores, for the alert about them. Every replica
-// reports them, so the alert outlives a leader. A replica that lags or has an outdated note may see a
-// debt that is paid, so a majority must confirm each one. That wakes no store.
+// unackedErasures finds the oldest unacknowledged erasures in the node's stores, for an alert. Every replica
+// reports them, so the alert survives the loss of a leader. A replica that lags or has an outdated sleep
+// record may miss an acknowledgement, so a majority must confirm each result. Confirming wakes no store.
 type debts struct {
 	m         *Manager
 	confirmed map[string]confirmedDebt // by store; only run uses it
@@ -42,7 +42,7 @@ type confirmedDebt struct {
 	at time.Time
 }
 
-// Debts returns the oldest debts as they were some seconds ago, one for each store.
+// UnackedErasures returns the oldest unacknowledged erasures as of a few seconds ago, at most one per store.
 func (m *Manager) Debts() []Debt {
 	if list := m.debts.oldest.Load(); list != nil {
 		return *list
@@ -50,7 +50,7 @@ func (m *Manager) Debts() []Debt {
 	return nil
 }
 
-// run keeps the debts up to date until the manager closes.
+// run keeps the list up to date until the manager closes.
 func (d *debts) run() {
 	for watch.Pause(d.m.ctx, debtsEvery) == nil {
 		d.update()
@@ -86,8 +86,8 @@ func (d *debts) update() {
 	d.oldest.Store((*[]Debt)(&oldest))
 }
 
-// suspects names the stores with the oldest debts as this node sees them. It adds those of the last
-// update, which it would miss while they fall asleep.
+// suspects returns the stores with the oldest unacknowledged erasures, as far as this node knows. It adds the
+// stores from the last update, which it would otherwise miss while they are falling asleep.
 func (d *debts) suspects() (stores []string) {
 	var oldest oldestDebts
 	d.m.mu.Lock()
@@ -106,7 +106,8 @@ func (d *debts) suspects() (stores []string) {
 	return slices.Compact(stores)
 }
 
-// confirm returns the store's debt, which may be none, and whether a majority vouches for that.
+// confirm returns the store's oldest unacknowledged erasure (the zero value if there is none), and whether a
+// majority has confirmed that result.
 func (d *debts) confirm(ctx context.Context, store string) (_ Debt, sure bool) {
 	if n := d.m.notes.noteOf(store); n != nil {
 		return debtOf(store, n.Backlogs), d.m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
@@ -127,7 +128,7 @@ func (s *Store) debt() (Debt, error) {
 	return Debt{s.Name(), name, since}, nil
 }
 
-// debtOf returns the debt in a note's backlogs, or the zero value.
+// unackedErasureOf returns the oldest unacknowledged erasure in a sleep record's backlogs, or the zero value.
 func debtOf(store string, backlogs []delivery.Backlog) (debt Debt) {
 	for _, b := range backlogs {
 		if b.OwedSince != 0 && (debt.Since.IsZero() || b.OwedSince < debt.Since.UnixMicro()) {
@@ -137,7 +138,7 @@ func debtOf(store string, backlogs []delivery.Backlog) (debt Debt) {
 	return debt
 }
 
-// oldestDebts keeps maxDebts at most, the oldest first.
+// oldestUnacked keeps at most maxUnacked entries, oldest first.
 type oldestDebts []Debt
 
 // add ignores the zero value.

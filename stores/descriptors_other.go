@@ -2,5 +2,5 @@
 
 package stores
 
-// DescriptorLimit returns little: the system has no such limit to ask for.
+// DescriptorLimit returns a conservative default, since this system has no such limit to query.
 func DescriptorLimit() uint64 { return fewDescriptors }

@@ -4,8 +4,8 @@ package stores
 
 import "syscall"
 
-// DescriptorLimit returns how many descriptors this process may have, and fewDescriptors where the
-// system does not say.
+// DescriptorLimit returns how many file descriptors this process may have, or fewDescriptors if the query
+// fails.
 func DescriptorLimit() uint64 {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/stores/scrub"
 )
 
-// Erased lists the store's erasures and their followers, and asks the nodes how far they are. earlier
-// are the deleted stores of its name.
+// Erased lists the store's erasures and their followers, and asks the nodes for their progress. earlier lists
+// the deleted stores that had the same name.
 func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nodes []api.NodeInfo, earlier []replica.Spec) (*api.ErasedResponse, *api.Error) {
 	query, refused := erasureQuery(r)
 	if refused == nil {
@@ -50,7 +50,7 @@ func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nod
 	for _, spec := range earlier {
 		q.Earlier = append(q.Earlier, spec.Group())
 	}
-	for _, id := range s.Group.Replicas() { // this node may not have heard of a new one yet
+	for _, id := range s.Group.Replicas() { // this node may not know of a new node yet
 		if !slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.ServerID == id }) {
 			nodes = append(slices.Clip(nodes), api.NodeInfo{Name: raftnode.ServerName(id), ServerID: id})
 		}
@@ -58,8 +58,8 @@ func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nod
 	return withNodes(res, m.scrubber.Ask(ctx, nodes, q)), nil
 }
 
-// ErasedOfDeleted is Erased of a deleted store, from the nodes' folders in removed/. voters names the
-// nodes that had a vote at the end.
+// ErasedOfDeleted is like Erased for a deleted store, and reads the nodes' folders in removed/. voters names
+// the nodes that had a vote when the store was deleted.
 func (m *Manager) ErasedOfDeleted(ctx context.Context, spec replica.Spec, voters []string, r api.ErasedRequest, nodes []api.NodeInfo) (*api.ErasedResponse, *api.Error) {
 	query, refused := erasureQuery(r)
 	if refused != nil {

@@ -10,19 +10,19 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Failure says why a store is not open here.
+// Failure describes why a store is not open on this node.
 type Failure struct {
 	Spec replica.Spec
 	Err  error
-	Note string // what becomes of a damaged replica, for people
+	Note string // what is being done about a damaged replica, for display
 
-	joining     bool          // it has never had all of the store
-	irreparable bool          // as the last try to repair it has found
-	wait        time.Duration // until it is opened again, unless the failure lasts
+	joining     bool          // the replica has never had the store's whole state
+	irreparable bool          // the result of the last attempt at a repair
+	wait        time.Duration // delay before the next open, unless the failure is permanent
 }
 
-// What cannot be opened is tried again after some time, which doubles: a full disk or an I/O error
-// passes, and a node should not need a restart for one of its stores.
+// A replica that cannot be opened is retried with exponential backoff: a full disk or an I/O error may be
+// temporary, and a node should not need a restart for one of its stores.
 const (
 	retryAfter  = 5 * time.Second
 	retryAtMost = time.Minute
@@ -36,6 +36,6 @@ func isDamage(err error) bool {
 // lasts reports whether opening the replica again would end with the same error.
 func lasts(err error) bool { return isDamage(err) || errors.Is(err, raftnode.ErrNotMember) }
 
-// Lasts reports whether the store stays closed: its replica is damaged, or of no member. One that
-// could not be opened for another reason is tried again.
+// Lasts reports whether the failure is permanent, because the replica is damaged or this node is not a member
+// of the group. After any other failure, opening is retried.
 func (f *Failure) Lasts() bool { return lasts(f.Err) }

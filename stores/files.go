@@ -11,10 +11,10 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// files is what a replica's folder held when the store fell asleep. A start compares the folder
-// with it, since nothing else would open the replica for months.
+// files describes a replica's folder at the time the store fell asleep. At startup the node compares the
+// folder with this description, since the replica might otherwise not be opened for months.
 type files struct {
-	Length int64 `json:"length,omitempty"` // of the state file; 0 in a note of 0.3.0
+	Length int64 `json:"length,omitempty"` // of the state file; 0 in a sleep record of 0.3.0
 	Marker bool  `json:"marker,omitempty"` // there was a snapshot marker
 }
 
@@ -37,7 +37,7 @@ func (f files) areIn(dir string) bool {
 	return f.Length > 0 || fsm.FullLength(path)
 }
 
-// unchecked is a sleeping replica that a start has found.
+// unchecked is a sleeping replica, found at startup, whose files have not been checked yet.
 type unchecked struct {
 	slot  *slot
 	group wal.GroupID
@@ -47,8 +47,9 @@ type unchecked struct {
 // checkStep is how many folders are looked at between two pauses.
 const checkStep = 1000
 
-// checkFiles has the replicas opened whose files are missing or short. Opening replays the log if
-// that is enough, and reports damage if not. It leaves most of the time to the node's start.
+// checkFiles schedules a wake for the replicas whose files are missing or truncated. Opening such a replica
+// replays the log if that is enough, and reports damage if not. checkFiles pauses for most of the time, so
+// that it does not slow down the node's start.
 func (ns notes) checkFiles(all []unchecked) {
 	began := time.Now()
 	for i, u := range all {

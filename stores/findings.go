@@ -21,7 +21,7 @@ import (
 // start knows all findings without looking into 100,000 folders.
 const findingsDir = "findings"
 
-// findings remembers what speaks against the node's replicas, also across restarts.
+// findings records which of the node's replicas may be damaged or differ from the others, across restarts.
 type findings struct {
 	dir string
 	log *slog.Logger
@@ -32,7 +32,7 @@ type findings struct {
 
 func findingsIn(data string) *findings { return &findings{dir: filepath.Join(data, findingsDir)} }
 
-// loadFindings takes a file that cannot be read for a sign of damage.
+// loadFindings reads the findings from disk. It treats an unreadable file as a sign of damage.
 func loadFindings(data string, log *slog.Logger) *findings {
 	f := findingsIn(data)
 	f.log, f.all = log, make(map[wal.GroupID]replica.Finding)
@@ -71,7 +71,8 @@ func (f *findings) groups() []wal.GroupID {
 	return slices.Collect(maps.Keys(f.all))
 }
 
-// set is durable on return, unless it logs an error. Calls for one replica must not overlap.
+// set records a finding, which is durable on return unless set logs an error. Calls for one replica must not
+// overlap.
 func (f *findings) set(id wal.GroupID, found replica.Finding) {
 	if found == (replica.Finding{}) {
 		f.forget(id)
@@ -89,7 +90,8 @@ func (f *findings) set(id wal.GroupID, found replica.Finding) {
 	}
 }
 
-// forget needs no sync: a finding that comes back costs one examination.
+// forget removes a finding. It does not sync: a finding that reappears after a crash only costs one
+// examination.
 func (f *findings) forget(id wal.GroupID) {
 	f.mu.Lock()
 	_, known := f.all[id]

@@ -26,18 +26,18 @@ type folders struct {
 	data    string
 	now     func() time.Time
 	started time.Time
-	onAside func() // a folder was moved to removed/
+	onAside func() // called when a folder has been moved to removed/
 
-	syncs  watch.Round[struct{}] // stores that are created together share one
+	syncs  watch.Round[struct{}] // stores that are created together share one fsync
 	synced atomic.Bool           // every folder in stores/ will be there after a power cut
 }
 
 const (
 	copiesDir = "copies"
-	// joinFile lies in the folder of a replica that came to this node and has not had all of the
-	// store's state yet. Such a replica answers no request, and never writes the store's first members.
+	// joinFile is in the folder of a replica that is being copied to this node and has not yet received the
+	// store's whole state. Such a replica answers no request, and never bootstraps the group's membership.
 	joinFile     = "join.json"
-	snapshotFile = "snapshot.json" // raftnode's
+	snapshotFile = "snapshot.json" // raftnode's snapshot marker
 )
 
 func (f *folders) of(id wal.GroupID) string     { return folderOnDisk(f.data, id) }
@@ -48,8 +48,9 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// create creates a store's folder if it is not there, durably. At a start thousands are there, and
-// one sync does for them: an earlier process may have ended before its own.
+// create durably creates a store's folder unless it exists. An existing folder needs a sync too, because an
+// earlier process may have exited before syncing it. One sync covers the thousands of folders found at
+// startup.
 func (f *folders) create(dir string) error {
 	if _, err := os.Stat(dir); err == nil && f.synced.Load() {
 		return nil
@@ -79,14 +80,15 @@ func (f *folders) names() (map[string]bool, error) {
 	return names, err
 }
 
-// joins reports whether the replica comes from other nodes, if there is none yet: only the store's
-// first members begin with nothing.
+// joins reports whether the replica has yet to be copied from other nodes. Only the store's first members
+// start with an empty state.
 func (f *folders) joins(spec replica.Spec, self string) bool {
 	dir := f.of(spec.Group())
 	if exists(filepath.Join(dir, joinFile)) {
 		return true
 	}
-	for _, name := range []string{replica.StateFile, snapshotFile, replica.DamagedFile} { // what a replica has that was whole once
+	// Only a replica that was once complete has any of these files.
+	for _, name := range []string{replica.StateFile, snapshotFile, replica.DamagedFile} {
 		if exists(filepath.Join(dir, name)) {
 			return false
 		}
@@ -110,7 +112,7 @@ func (f *folders) beginJoin(spec replica.Spec) error {
 	return err
 }
 
-// endJoin marks the replica in the folder as whole.
+// endJoin marks the replica in the folder as complete.
 func endJoin(dir string) error {
 	if err := os.Remove(filepath.Join(dir, joinFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -121,7 +123,7 @@ func endJoin(dir string) error {
 // setAside moves a folder from stores/ to removed/, if it is there.
 func (f *folders) setAside(folder string) error { return f.setAsideAs(folder, "") }
 
-// setAsideAs appends the suffix to the folder's new name.
+// setAsideAs is like setAside, but appends suffix to the folder's new name.
 func (f *folders) setAsideAs(folder, suffix string) error {
 	from := filepath.Join(f.data, "stores", folder)
 	if _, err := os.Stat(from); errors.Is(err, fs.ErrNotExist) {
@@ -135,7 +137,7 @@ func (f *folders) setAsideAs(folder, suffix string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	if suffix != scrub.MovedSuffix { // its store lives
+	if suffix != scrub.MovedSuffix { // the store of a moved replica still exists
 		f.onAside()
 	}
 	if err := disk.SyncDir(aside); err != nil {
@@ -151,7 +153,8 @@ func (f *folders) asidePath(folder string) string {
 
 // putInPlace replaces a damaged replica by its copy.
 func (f *folders) putInPlace(id wal.GroupID, damage error) error {
-	if why := filepath.Join(f.of(id), replica.DamagedFile); !exists(why) { // it was met when the replica was opened, or the folder is gone
+	// The file is missing if the damage was found on opening, or if the whole folder is missing.
+	if why := filepath.Join(f.of(id), replica.DamagedFile); !exists(why) {
 		if err := errors.Join(os.MkdirAll(f.of(id), 0o750), os.WriteFile(why, []byte(damage.Error()), 0o640)); err != nil {
 			return err
 		}
@@ -166,8 +169,8 @@ func (f *folders) putInPlace(id wal.GroupID, damage error) error {
 	return errors.Join(disk.SyncDir(filepath.Dir(to)), disk.SyncDir(filepath.Dir(from)))
 }
 
-// finishCopies ends what a crash has cut off between the two renames of putInPlace, and removes
-// copies that were not whole.
+// finishCopies completes any putInPlace that a crash interrupted between its two renames, and removes
+// incomplete copies.
 func (f *folders) finishCopies() error {
 	dir := filepath.Join(f.data, copiesDir)
 	copies, err := os.ReadDir(dir)
@@ -189,8 +192,8 @@ func (f *folders) finishCopies() error {
 	return err
 }
 
-// repairs counts how often the replica was recopied since the node was started, a day ago at
-// most: the damaged ones are in removed/.
+// repairs counts how often the replica was recopied in the last day, or since the node started if that is
+// later. It counts the damaged folders in removed/.
 func (f *folders) repairs(id wal.GroupID) (n int, err error) {
 	aside, err := os.ReadDir(filepath.Join(f.data, "removed"))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -12,7 +12,7 @@ import (
 )
 
 // TestSubscribeFromTime: a subscription begins at the first event that happened then or later, and
-// whoever creates it again finds it.
+// a client that creates it again finds it.
 func TestSubscribeFromTime(t *testing.T) {
 	_, s := openLone(t, Config{})
 	day := history(t, s)

@@ -10,8 +10,9 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// HandOver moves every leadership this node holds to other members that are fit to lead, until none
-// is left or ctx is done, and returns how many have moved. fit gets server ids; nil: all are.
+// HandOver moves every leadership this node holds to other members that are fit to lead, until none is left
+// or ctx is done, and returns how many have moved. fit is called with server ids. If it is nil, every member
+// is fit.
 func (m *Manager) HandOver(ctx context.Context, fit func(serverID string) bool) int {
 	if ctx.Err() != nil {
 		return 0
@@ -50,11 +51,11 @@ func (m *Manager) Led() (count int) {
 	return count
 }
 
-// ledLook is the time between looks whether this node was elected while it is to lead nothing.
+// ledLook is the interval at which LeadNothing checks whether this node has been elected.
 const ledLook = 50 * time.Millisecond
 
-// LeadNothing hands over what this node is elected to lead, as when another one dies, until ctx is
-// done or nobody takes over.
+// LeadNothing hands over every leadership that this node wins, for example after another node dies. It
+// returns when ctx is done or no other member takes over.
 func (m *Manager) LeadNothing(ctx context.Context) {
 	look := time.NewTicker(ledLook)
 	defer look.Stop()

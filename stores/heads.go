@@ -24,7 +24,7 @@ func (s *Store) touchHead() {
 
 func (s headSource) Row() (heads.Row, bool) {
 	s.headOutdated.Store(false)
-	if s.silent.Load() { // a replica that is still being copied vouches for nothing
+	if s.silent.Load() { // a replica that is still being copied reports no head
 		return heads.Row{Store: s.Name(), Incarnation: s.Spec().Incarnation}, true
 	}
 	g, err := s.Machine.Glance(s.Stamp())
@@ -32,7 +32,7 @@ func (s headSource) Row() (heads.Row, bool) {
 		Store: s.Name(), Incarnation: s.Spec().Incarnation, Applied: g.Applied, Position: g.Position, Erasures: g.Erasures,
 		Bytes: g.Bytes, Written: g.Written, Restoring: g.Restoring, History: g.History,
 	}
-	if err != nil { // an earlier row must not pass for the present one
+	if err != nil { // an earlier row must not be mistaken for the current one
 		row.Applied, row.Position, row.Unsure = s.Applied(), s.Machine.LastPosition(), true
 	}
 	for _, b := range g.Backlogs {
@@ -73,8 +73,8 @@ func (m *Manager) raiseHeads(stores []replica.Spec, dropped []*slot) {
 	}
 }
 
-// Standing lists the replicas that have no note to vouch for their heads. It opens none, and does not
-// look at those that sleep with a note.
+// Standing lists the replicas whose heads are not fixed by a sleep record. It opens no replica, and skips
+// those that have a sleep record.
 func (m *Manager) Standing() (st heads.Standing) {
 	m.mu.Lock()
 	open := m.openInLocked(awake)

@@ -12,10 +12,10 @@ import (
 	"github.com/quorate/quorate/stores/scrub"
 )
 
-// Holdings lists the replicas of a node that are not what the records of their stores say. Stores
+// Holdings lists the replicas of a node whose state differs from what their stores' records specify. Stores
 // are identified by Spec.ID, in ascending order.
 type Holdings struct {
-	Joining []uint64 // still on their way to this node
+	Joining []uint64 // still being copied to this node
 	Failed  []uint64 // damaged, or cannot be opened
 	Suspect []uint64 // they may be damaged or differ from the others, and may still vote
 	// Voters lists the sound replicas that are to leave this node, or whose voters differ from the
@@ -23,7 +23,8 @@ type Holdings struct {
 	Voters map[string][]uint64
 }
 
-// Holdings opens no replica, and does not look at those that sleep where their records put them.
+// Holdings returns the node's Holdings. It opens no replica, and skips sleeping replicas that match their
+// records.
 func (m *Manager) Holdings() Holdings {
 	h := Holdings{Voters: make(map[string][]uint64)}
 	m.mu.Lock()
@@ -61,14 +62,13 @@ func (m *Manager) Holdings() Holdings {
 	return h
 }
 
-// Remnants are copies that a node has of stores, and that are no replicas of them. Stores are identified by
-// Spec.ID.
+// Remnants are a node's copies of stores that do not count as replicas. Stores are identified by Spec.ID.
 type Remnants struct {
 	Moved   map[uint64]string // the folder of the last replica that has left the node
-	Partial []uint64          // something has arrived of a replica that is on its way; in ascending order
+	Partial []uint64          // replicas that have partly arrived, in ascending order
 }
 
-// Remnants returns those of the stores.
+// Remnants returns the node's remnants of the given stores.
 func (m *Manager) Remnants(stores []uint64) Remnants {
 	stores = slices.Sorted(slices.Values(stores))
 	asked := func(id uint64) bool { _, is := slices.BinarySearch(stores, id); return is }
@@ -114,14 +114,14 @@ func (ns notes) unexpected(spec replica.Spec, voters []string) string {
 	return strings.Join(slices.Sorted(slices.Values(voters)), " ")
 }
 
-// unexpectedAsleep is unexpected for a closed replica. n is what readNote has returned.
+// unexpectedAsleep is like unexpected for a closed replica. n is the result of readSleepRecord.
 func (ns notes) unexpectedAsleep(spec replica.Spec, n *note) string {
 	var voters []string
 	if n != nil {
 		voters = n.Voters
 	} else if moved := ns.cfg.Node.Note(spec.Group()); moved != nil {
 		voters = moved.Voters
-	} else if ns.cfg.Peers != nil { // a recovery voids the note, and leaves out the disks that are lost
+	} else if ns.cfg.Peers != nil { // a recovery voids the sleep record, and removes the lost disks
 		left := ns.cfg.Peers()
 		voters = slices.DeleteFunc(slices.Clone(spec.Voters()), func(id string) bool { return !slices.Contains(left, id) })
 	}

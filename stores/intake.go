@@ -15,7 +15,7 @@ var ErrElsewhere = errors.New("other nodes have the store's replicas")
 // has a replica".
 type intake struct{ m *Manager }
 
-// receive opens an empty replica that waits to be let in.
+// receive opens an empty replica, which then waits to be added to the group.
 func (in intake) receive(ctx context.Context, t task) {
 	if !in.m.room.claim(ctx, t.slot, t.spec) {
 		return
@@ -27,10 +27,11 @@ func (in intake) receive(ctx context.Context, t task) {
 	in.m.open(t.slot, t.spec, false)
 }
 
-// join has the store's leader let this node in, and makes the replica awake once it has all.
+// join asks the store's leader to add this node, and makes the replica awake once it has caught up.
 func (in intake) join(ctx context.Context, s *Store) {
 	m := in.m
-	if s.Leadership().Role != raftnode.Serving { // it may lead: it has a vote as soon as its leader finds it sound
+	// A joining replica may lead, since it gets a vote as soon as its leader finds it sound.
+	if s.Leadership().Role != raftnode.Serving {
 		if st, err := m.leaders.ask(ctx, s.Placed(), raftnode.Join); err != nil || !st.Member {
 			return
 		}
@@ -62,8 +63,8 @@ func (in intake) join(ctx context.Context, s *Store) {
 	}
 }
 
-// confirm makes sure that the store's members count a replica that is here. The store may have been
-// elsewhere for a while, and its leader may have taken this one out.
+// confirm makes sure that this node's replica is still a member of the group. The store may have been placed
+// elsewhere for a while, and its leader may have removed the replica.
 func (in intake) confirm(ctx context.Context, s *Store) {
 	if s.Leadership().Role == raftnode.Serving {
 		return
@@ -73,14 +74,15 @@ func (in intake) confirm(ctx context.Context, s *Store) {
 	}
 }
 
-// leave removes the replica once the store goes on without it, and reports whether it has.
+// leave removes the replica once the store's leader has taken it out of the group, and reports whether it
+// did.
 func (in intake) leave(ctx context.Context, t task) bool {
 	m, sl := in.m, t.slot
 	if st, err := m.leaders.ask(ctx, t.spec, raftnode.Leave); err != nil || st.Member || st.Votes {
 		return false
 	}
 	m.mu.Lock()
-	leaves := !sl.here && ctx.Err() == nil // damage or a drop ends ctx, and has a step of its own
+	leaves := !sl.here && ctx.Err() == nil // damage or a drop cancels ctx, and has its own step
 	if leaves {
 		sl.open, sl.failure = nil, nil
 		m.enterLocked(sl, absent)

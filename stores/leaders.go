@@ -18,8 +18,8 @@ type leaders struct {
 	all  func() []string // see Config.Peers
 }
 
-// peers returns the servers to ask about a store's members: any of them may lead it, whatever its
-// record says now.
+// peers returns the servers to ask about a store's members. Any server may lead the store, regardless of its
+// current record.
 func (l leaders) peers(spec replica.Spec) []string {
 	all := append(slices.Clone(spec.Wanted), spec.Members...)
 	if l.all != nil {
@@ -27,10 +27,10 @@ func (l leaders) peers(spec replica.Spec) []string {
 	}
 	slices.Sort(all)
 	all = slices.DeleteFunc(slices.Compact(all), func(id string) bool { return slices.Contains(spec.Readers, id) })
-	return append(all, spec.Readers...) // they may be far away
+	return append(all, spec.Readers...) // readers come last, since they may be far away
 }
 
-// ask tells the store's leader what this node wants.
+// ask sends this node's membership request to the store's leader.
 func (l leaders) ask(ctx context.Context, spec replica.Spec, wish raftnode.Wish) (raftnode.Standing, error) {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()

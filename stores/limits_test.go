@@ -10,7 +10,7 @@ import (
 )
 
 // TestChangesThatAreThereInAFullStore: what is not an append is held against the limits only when it would write something. Every consumer may create its subscription when it starts, and
-// whoever lost an answer may send his change again.
+// a client that lost an answer may send its change again.
 func TestChangesThatAreThereInAFullStore(t *testing.T) {
 	_, s := openLone(t, Config{})
 	if err := appendTo(s, "cart", "", 1); err != nil {

@@ -42,21 +42,21 @@ type Manager struct {
 	debts    debts
 	scrubber *scrub.Scrubber
 
-	files      atomic.Int64 // that the process may have open
+	files      atomic.Int64 // how many files the process may have open
 	background atomic.Int64 // see load
-	stats      SleepStats   // its counters; guarded by mu
+	stats      SleepStats   // only the counters are kept here; guarded by mu
 
-	// following is held while the manager follows the configuration, so that no folder is taken for
-	// unknown while its store is being added. It is taken before mu.
+	// following is held while the manager follows the configuration, so that no folder is mistaken for an
+	// unknown one while its store is being added. It is acquired before mu.
 	following  sync.Mutex
 	reconciled bool // Reconcile was called; guarded by following
 }
 
 const (
-	// mostFiles bounds Manager.files. A state file reserves 2 GiB of address space, of which there
-	// are 128 TiB, and is a map, of which Linux lets a process have 65,530.
+	// mostFiles bounds Manager.files. Each state file reserves 2 GiB of the 128 TiB of address space, and is
+	// one memory mapping, of which Linux allows a process 65,530.
 	mostFiles = 60_000
-	// fewDescriptors is how many a process is taken to have where the system does not say.
+	// fewDescriptors is the assumed limit on file descriptors when the system does not report one.
 	fewDescriptors = 1024
 )
 
@@ -93,7 +93,7 @@ func NewManager(cfg Config) *Manager {
 	return m
 }
 
-// Get returns a replica that is open. It may doze, see Store.Asleep.
+// Get returns an open replica. The replica may be read-only; see Store.Asleep.
 func (m *Manager) Get(name string) (*Store, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -103,9 +103,9 @@ func (m *Manager) Get(name string) (*Store, bool) {
 	return nil, false
 }
 
-// Wait returns the store once it is open in that incarnation of its name or a later one, why it
-// failed to open, or ctx's error. ErrElsewhere: this node has no replica, or none that is whole.
-// A store that sleeps is opened for reads, and not woken.
+// Wait returns the store once it is open in the given incarnation or a later one. Otherwise it returns the
+// error from opening it, ctx's error, or ErrElsewhere if this node has no complete replica. A sleeping store
+// is opened for reads, and not woken.
 func (m *Manager) Wait(ctx context.Context, name string, incarnation uint64) (*Store, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -151,7 +151,7 @@ func (t *table) openLocked(ctx context.Context, sl *slot) (*Store, error) {
 	}
 }
 
-// List returns the stores that are awake, in name order. The list is not the caller's to change.
+// List returns the stores that are awake, in name order. The caller must not modify the list.
 func (m *Manager) List() []*Store {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -162,7 +162,7 @@ func (m *Manager) List() []*Store {
 	return m.listed
 }
 
-// All is List in any order, which costs less while stores come and go.
+// All is like List but in any order, which is cheaper while stores are opening and closing.
 func (m *Manager) All() []*Store {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -172,7 +172,7 @@ func (m *Manager) All() []*Store {
 	return m.openInLocked(awake)
 }
 
-// EndWaits is Store.EndWaits of all that are open.
+// EndWaits calls Store.EndWaits on every open store.
 func (m *Manager) EndWaits() {
 	for _, s := range m.openIn(dozing, awake) {
 		s.EndWaits()
@@ -198,8 +198,8 @@ func (m *Manager) maintain() {
 	}
 }
 
-// flushAtClose is how long a node that stops brings the state files up to date. What is left then is
-// in the log, and is applied at the next start.
+// flushAtClose is how long a stopping node spends flushing state files. Whatever is not flushed by then is in
+// the log, and is applied at the next start.
 const flushAtClose = 3 * time.Second
 
 // Close closes every store except config, which is closed by CloseConfig after the configuration
@@ -234,7 +234,7 @@ func (m *Manager) shutDown(s *Store, flush bool) error {
 	return s.close(flush)
 }
 
-// beginClose ends the requests that wait at a replica, and tells the node that it closes.
+// beginClose ends the requests that wait at a replica, and calls Config.OnClosing.
 func (m *Manager) beginClose(s *Store, why replica.CloseReason) {
 	s.BeginClose(why)
 	m.endBackground(s)

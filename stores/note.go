@@ -15,21 +15,21 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// summary is what a node knows of a sleeping store without opening it. It is the owner's part of the
-// raftnode.Note. Times are Unix microseconds, and 0 is never.
+// summary is what a node knows of a sleeping store without opening it. It is stored in raftnode.Note.Owner.
+// Times are Unix microseconds, and 0 means never.
 type summary struct {
-	Places    uint64             `json:"places"` // see Spec.places
+	Places    uint64             `json:"places"` // see the function places
 	Position  uint64             `json:"position,omitempty"`
 	Erasures  uint64             `json:"erasures,omitempty"`
-	Due       int64              `json:"due,omitempty"`     // an event becomes too old, or is to be pushed
-	Scrub     int64              `json:"scrub,omitempty"`   // of this replica
-	Pushes    []string           `json:"pushes,omitempty"`  // subjects for which events wait
+	Due       int64              `json:"due,omitempty"`     // when an event expires or has to be pushed
+	Scrub     int64              `json:"scrub,omitempty"`   // when this replica has to be scrubbed
+	Pushes    []string           `json:"pushes,omitempty"`  // subjects that have events waiting
 	Drained   map[string]drained `json:"drained,omitempty"` // by subscription
-	Bytes     int64              `json:"bytes,omitempty"`   // of this replica on the disk
-	Used      int64              `json:"used,omitempty"`    // see fsm.Info.Bytes; 0 in a note of 0.3.0
-	Written   int64              `json:"written,omitempty"` // when the last event was accepted; likewise
-	Cut       *bool              `json:"cut,omitempty"`     // something has gone from the store; nil in a note of 0.3.0
-	History   api.History        `json:"history,omitempty"` // unknown in a note of 0.4.0
+	Bytes     int64              `json:"bytes,omitempty"`   // size of this replica on disk
+	Used      int64              `json:"used,omitempty"`    // see fsm.Info.Bytes; 0 in records of 0.3.0
+	Written   int64              `json:"written,omitempty"` // when the last event was accepted; 0 in records of 0.3.0
+	Cut       *bool              `json:"cut,omitempty"`     // events have been deleted; nil in records of 0.3.0
+	History   api.History        `json:"history,omitempty"` // unknown in records of 0.4.0
 	Restoring bool               `json:"restoring,omitempty"`
 	Backlogs  []delivery.Backlog `json:"backlogs,omitempty"`
 	files
@@ -41,7 +41,7 @@ type drained struct {
 	Until int64  `json:"until,omitempty"`
 }
 
-// note is all that is written down of a store that sleeps.
+// sleepRecord is everything that the log records about a sleeping store.
 type note struct {
 	*raftnode.Note
 	*summary
@@ -49,7 +49,7 @@ type note struct {
 }
 
 func (s *summary) encode() []byte {
-	raw, _ := json.Marshal(s) // numbers and texts
+	raw, _ := json.Marshal(s) // cannot fail: it has only numbers and strings
 	return raw
 }
 
@@ -58,7 +58,7 @@ func decodeSummary(raw []byte) (*summary, error) {
 	return sum, json.Unmarshal(raw, sum)
 }
 
-// places is a hash of where the replicas are to be.
+// places returns a hash of the store's intended placement.
 func places(s replica.Spec) uint64 {
 	h := fnv.New64a()
 	for _, ids := range [][]string{s.Voters(), s.Readers} {
@@ -105,15 +105,15 @@ func (s *Store) summarize() (*summary, error) {
 	return sum, err
 }
 
-// glance adds to the summary what the state machine says of itself, if it can be read.
+// glance adds the state machine's own figures to the summary, if they can be read.
 func (s *Store) glance(sum *summary) {
 	if g, err := s.Machine.Glance(s.Stamp()); err == nil {
 		sum.Used, sum.Written, sum.Restoring, sum.History = g.Bytes, g.Written, g.Restoring, g.History
 	}
 }
 
-// notes answers from the notes of sleeping stores, and decides by them when a store has to wake. It
-// opens no replica.
+// sleepRecords answers requests from the sleep records of stores, and uses the records to decide when a store
+// has to wake. It opens no replica.
 type notes struct {
 	*table
 	cfg      *Config
@@ -122,7 +122,8 @@ type notes struct {
 	heads    *heads.Table
 }
 
-// readNote returns nil unless the replica has a note that counts, and the store's places are the same.
+// readSleepRecord returns the replica's sleep record, or nil if there is no valid record or the store's
+// placement has changed since it was written.
 func (ns notes) readNote(spec replica.Spec) *note {
 	n := ns.cfg.Node.Note(spec.Group())
 	if n == nil {
@@ -135,8 +136,9 @@ func (ns notes) readNote(spec replica.Spec) *note {
 	return &note{n, sum, spec}
 }
 
-// completed returns the note of a dozing replica with the history that it lacks, or nil if there is
-// nothing to add. Data of 0.4.0: otherwise each backup would open the store until it is written to.
+// completed returns the sleep record of a read-only replica with its missing history filled in, or nil if
+// there is nothing to add. Data of 0.4.0: without the history, every backup would open the store until its
+// next write.
 func (ns notes) completed(s *Store) *raftnode.Note {
 	n := ns.readNote(s.Placed())
 	if n == nil || n.History != "" || n.Applied != s.Applied() {
@@ -147,11 +149,11 @@ func (ns notes) completed(s *Store) *raftnode.Note {
 	return n.Note
 }
 
-// noteOf returns nil unless the store sleeps, as far as this node knows.
+// sleepRecordOf returns the store's sleep record, or nil unless the store sleeps as far as this node knows.
 func (ns notes) noteOf(name string) *note {
 	ns.mu.Lock()
 	sl := ns.slots[name]
-	if sl != nil { // a replica that closes has yet to write its note
+	if sl != nil { // a closing replica has yet to write its sleep record
 		ns.awaitLocked(context.Background(), sl, func() bool { return sl.phase != closing })
 	}
 	if !sl.sleeps() {
@@ -163,7 +165,7 @@ func (ns notes) noteOf(name string) *note {
 	return ns.readNote(spec)
 }
 
-// Asleep returns since when the store sleeps, if this node has a replica.
+// Asleep returns the time at which the store fell asleep, if it sleeps and this node has a replica.
 func (m *Manager) Asleep(name string) (since time.Time, ok bool) {
 	if n := m.notes.noteOf(name); n != nil {
 		return n.Since, true

@@ -8,7 +8,8 @@ import (
 )
 
 // Open is Follow for one store, which it wakes and returns. A store that cannot be opened is listed by
-// Failures, and is tried again unless that is of no use. ErrElsewhere: its replica is on its way.
+// Failures, and is retried unless the failure is permanent. Open returns ErrElsewhere while the replica is
+// being copied.
 func (m *Manager) Open(spec replica.Spec) (*Store, error) {
 	m.Follow([]replica.Spec{spec}, nil)
 	m.WakeAsync(spec.Name)
@@ -29,8 +30,8 @@ func (m *Manager) Open(spec replica.Spec) (*Store, error) {
 	return nil, ErrElsewhere
 }
 
-// OpenOrCopy is Open for the config store, without which there is no other. When its replica is
-// damaged or not there yet, it returns once other nodes have given it one.
+// OpenOrCopy is Open for the config store, on which all other stores depend. If the replica is damaged or
+// missing, OpenOrCopy waits until it has been copied from other nodes.
 func (m *Manager) OpenOrCopy(ctx context.Context, spec replica.Spec) (*Store, error) {
 	s, err := m.Open(spec)
 	if comes := errors.Is(err, ErrElsewhere) || isDamage(err) && m.repairer.irreparable(spec) == ""; !comes {
@@ -45,8 +46,8 @@ func (m *Manager) OpenOrCopy(ctx context.Context, spec replica.Spec) (*Store, er
 	return sl.open, nil
 }
 
-// open opens the slot's replica, and enters the phase that results. With mayDoze it does not wake a
-// store that sleeps. It returns nil after a failure.
+// open opens the slot's replica, and enters the resulting phase. With mayOpenReadOnly it does not wake a
+// sleeping store. It returns nil after a failure.
 func (m *Manager) open(sl *slot, spec replica.Spec, mayDoze bool) *Store {
 	s, err := openStore(m, sl, spec, mayDoze)
 	return m.list(sl, spec, s, err)
@@ -56,7 +57,7 @@ func (m *Manager) open(sl *slot, spec replica.Spec, mayDoze bool) *Store {
 func (m *Manager) list(sl *slot, spec replica.Spec, s *Store, err error) *Store {
 	m.mu.Lock()
 	if err == nil {
-		sl.open, err = s, s.Damage() // its first entries may have met some
+		sl.open, err = s, s.Damage() // applying the first entries may have revealed damage
 	}
 	if err != nil {
 		m.mu.Unlock()
@@ -83,10 +84,10 @@ func (m *Manager) list(sl *slot, spec replica.Spec, s *Store, err error) *Store 
 	return s
 }
 
-// placeLocked has an open replica follow its store's record.
+// placeLocked applies the store's record to its open replica.
 func (m *Manager) placeLocked(sl *slot) {
 	s, moved := sl.open, false
-	if !sl.isConfig() { // it has no record, see replica.Replica.Want
+	if !sl.isConfig() { // the config store has no record; see replica.Replica.Want
 		moved = !s.Placed().SamePlaces(sl.spec)
 		s.SetLimits(sl.spec.Limits)
 		s.Place(sl.spec)
@@ -94,7 +95,7 @@ func (m *Manager) placeLocked(sl *slot) {
 	switch {
 	case moved && sl.phase == dozing:
 		m.wantLocked(sl, wakeForMember|unconfirmed)
-	case moved, sl.phase == awake && sl.spec.MayHaveLeft(m.cfg.Node.ServerID()): // the places may have changed twice
+	case moved, sl.phase == awake && sl.spec.MayHaveLeft(m.cfg.Node.ServerID()): // the placement may have changed twice
 		m.wantLocked(sl, unconfirmed)
 	}
 }
@@ -111,7 +112,7 @@ func (m *Manager) reopen(sl *slot, spec replica.Spec) {
 	m.wantLocked(sl, admitted)
 }
 
-// fail notes that the slot's replica could not be opened.
+// fail records that the slot's replica could not be opened.
 func (m *Manager) fail(sl *slot, spec replica.Spec, err error) {
 	m.cfg.Logger.Error("store is not open on this node", "store", spec.Name, "error", err)
 	joins := m.folders.joins(spec, m.cfg.Node.ServerID())

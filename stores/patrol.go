@@ -20,10 +20,10 @@ import (
 // one at a time, and leaves damage to the usual repairs. See DESIGN.md, "The patrol".
 type Patrol struct {
 	m    *Manager
-	kick chan struct{} // a replica was verified out of turn
+	kick chan struct{} // signals that a replica was verified out of turn
 
-	timetable timetable // run's own, as what follows
-	saved     time.Time // when the timetable was
+	timetable timetable // used only by run, as is saved
+	saved     time.Time // when the timetable was last saved
 
 	mu    sync.Mutex // guards stats
 	stats PatrolStats
@@ -31,8 +31,8 @@ type Patrol struct {
 
 // PatrolStats is what a node reports of its verifications.
 type PatrolStats struct {
-	Every          time.Duration // 0: there is no patrol
-	Oldest         time.Time     // every replica was verified or created since; zero: not known yet
+	Every          time.Duration // 0 if the patrol is off
+	Oldest         time.Time     // every replica was verified or created after this time; zero if not known yet
 	Sound, Damaged uint64        // checks since the start, by their result
 }
 
@@ -40,10 +40,10 @@ const (
 	patrolFile = "patrol.json"
 	// VerifyEvery is the default of Config.VerifyEvery.
 	VerifyEvery = 30 * 24 * time.Hour
-	patrolLook  = time.Minute // between looks for turns, at most
+	patrolLook  = time.Minute // the longest interval between checks for due replicas
 )
 
-// Stats returns how far the patrol is.
+// Stats returns the patrol's progress.
 func (p *Patrol) Stats() PatrolStats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -52,10 +52,12 @@ func (p *Patrol) Stats() PatrolStats {
 
 func (p *Patrol) path() string { return filepath.Join(p.m.cfg.Dir, patrolFile) }
 
-// now has no monotonic reading: the timetable goes by the calendar, also over a suspend.
+// now returns the time without a monotonic reading: the timetable follows the wall clock, also across a
+// suspend.
 func (p *Patrol) now() time.Time { return p.m.cfg.Stamp().UTC().Round(0) }
 
-// run ends when the manager closes. The slots must be there, or their turns would pass untaken.
+// run patrols until the manager closes. The slots must exist before it starts, or their turns would be
+// skipped.
 func (p *Patrol) run(ctx context.Context) {
 	every := max(p.m.cfg.VerifyEvery, 0)
 	p.load()
@@ -81,7 +83,7 @@ func (p *Patrol) run(ctx context.Context) {
 			ticked = true
 		case <-p.kick:
 			ticked = false
-			watch.Pause(ctx, min(look, time.Second)) // for others that follow
+			watch.Pause(ctx, min(look, time.Second)) // let further kicks accumulate
 		case <-ctx.Done():
 		}
 	}
@@ -103,7 +105,7 @@ func (p *Patrol) load() {
 	p.timetable.shift = h.Sum64() * golden
 }
 
-// save may fail: after a restart some replicas are then verified again.
+// save writes the timetable. If that fails, some replicas are merely verified again after a restart.
 func (p *Patrol) save() {
 	p.saved = time.Now()
 	if err := disk.WriteJSON(p.path(), &p.timetable); err != nil {
@@ -116,10 +118,10 @@ type turn struct {
 	slot     *slot
 	id       uint64
 	at       time.Time
-	verified time.Time // last
+	verified time.Time // when the replica was last verified
 }
 
-// survey returns the replicas that are due, the earliest first, and notes the oldest verification.
+// survey returns the replicas that are due, the earliest first, and records the oldest verification.
 func (p *Patrol) survey(now time.Time) (due []turn) {
 	t, oldest, stillMissed := &p.timetable, now, make(map[uint64]time.Time)
 	for _, r := range p.replicas() {
@@ -156,8 +158,8 @@ type patrolled struct {
 	checked int64 // see slot.verified
 }
 
-// replicas lists what the patrol looks after. A replica that is damaged or on its way is left out,
-// since a copy is verified when it arrives.
+// replicas lists the replicas that the patrol covers. A replica that is damaged or still being copied is left
+// out, since a copy is verified when it arrives.
 func (p *Patrol) replicas() []patrolled {
 	p.m.mu.Lock()
 	defer p.m.mu.Unlock()
@@ -170,7 +172,7 @@ func (p *Patrol) replicas() []patrolled {
 	return list
 }
 
-// takeTurns verifies the replicas that were due at the time.
+// takeTurns verifies the replicas that were due at the given time.
 func (p *Patrol) takeTurns(ctx context.Context, due []turn, at time.Time) {
 	defer p.save()
 	pace := pacer{ctx: ctx, resumed: time.Now()}
@@ -222,7 +224,7 @@ func (p *Patrol) check(ctx context.Context, sl *slot, pause func()) (s *Store, c
 	return s, compared, err
 }
 
-// refresh has the oldest verification worked out again soon.
+// refresh makes run recompute the oldest verification soon.
 func (p *Patrol) refresh() {
 	select {
 	case p.kick <- struct{}{}:
@@ -230,15 +232,15 @@ func (p *Patrol) refresh() {
 	}
 }
 
-// pacer keeps work to a fifth of the time.
+// pacer limits work to a fifth of the elapsed time.
 type pacer struct {
 	ctx     context.Context
 	resumed time.Time
 }
 
 const (
-	paceSlice  = 2 * time.Millisecond   // of work, before a pause
-	paceAtMost = 100 * time.Millisecond // for one pause, during which the state file may be held
+	paceSlice  = 2 * time.Millisecond   // how long to work before a pause
+	paceAtMost = 100 * time.Millisecond // the longest pause, since the state file may be held meanwhile
 )
 
 func (p *pacer) pause() {

@@ -5,12 +5,12 @@ type phase uint8
 
 const (
 	absent   phase = iota // the node has no replica, or has not looked for it yet
-	dormant               // closed, and opened when it is needed
-	opening               // was dormant
+	dormant               // its store sleeps; it is opened when it is needed
+	opening               // being opened after it was closed
 	dozing                // open for reads, while its store sleeps
 	awake                 // open, and takes part in its group
-	closing               // about to be dormant
-	expected              // is to be copied from other nodes
+	closing               // about to be closed
+	expected              // waiting to be copied from other nodes
 	joining               // open, and being copied; it answers no request
 	failed                // could not be opened
 	damaged               // set aside until it is recopied
@@ -24,7 +24,7 @@ func (p phase) sleeps() bool { return p == dormant || p == opening || p == dozin
 // serves reports whether requests may use the replica.
 func (p phase) serves() bool { return p == dozing || p == awake }
 
-// demand is a set of things that are wanted of a replica.
+// demand is a set of pending requests for a replica to change its state.
 type demand uint16
 
 const (
@@ -34,21 +34,21 @@ const (
 	wakeForMember
 	wakeForRecord // Follow waits for it
 	wakeForAlarm  // at the time of slot.alarm
-	wakeLater     // for no request, when the node has time
+	wakeLater     // no request is waiting; wake when the node has time
 	idle          // the open replica is unused, and should close
-	admitted      // it is the turn of an expected replica
+	admitted      // an expected replica may start to be copied
 	unconfirmed   // the store's leader may have taken the replica out
 	stale         // the disk went back in time; see Manager.Resync
 	dropped       // the store was deleted
 
-	// wakeDemands are met or void when the replica stops sleeping.
+	// wakeDemands are cleared when the replica stops sleeping.
 	wakeDemands = readForScrub | wakeForMember | wakeForRecord | wakeLater
 )
 
 func (d demand) has(oneOf demand) bool { return d&oneOf != 0 }
 
-// step is one piece of work on a replica. A step may have to be repeated; what is on the disk tells
-// after a crash where to continue.
+// step is one piece of work on a replica. A step may have to be repeated; after a crash, the files on disk
+// determine where to continue.
 type step uint8
 
 const (
@@ -57,15 +57,15 @@ const (
 	doze           // open it for reads
 	wake           // open it if it is closed, and find a leader
 	sleep          // close it; the leader closes all replicas
-	admit          // let an expected replica have its turn
+	admit          // let an expected replica start to be copied
 	receive        // open an empty replica, if the disk has room
-	join           // ask the leader to be let in, and wait for the whole state
-	confirm        // make sure that the leader counts the replica
-	catchUp        // get all that the store has acknowledged
+	join           // ask the leader to add this node, and wait for the whole state
+	confirm        // make sure that the replica is still a member
+	catchUp        // get every write that the store has acknowledged
 	leave          // remove the replica, once the leader has taken it out
 	retry          // open it again after a failure, unless it can leave
 	setAside       // close a damaged replica
-	repair         // copy a damaged replica anew, unless it can leave
+	repair         // recopy a damaged replica, unless it can leave
 	drop           // remove what the node has of a deleted store
 	forgetLog      // remove the log of a store that has left; only the scrubber runs it
 )
@@ -76,7 +76,7 @@ type facts struct {
 	wants demand
 	here  bool // the store's record puts a replica on this node
 	open  bool // the replica has not been closed
-	lasts bool // opening a failed replica would fail again; a damaged one cannot be copied now
+	lasts bool // reopening a failed replica would fail again, or a damaged one cannot be recopied at present
 }
 
 // next returns what to do for a replica, and in which class of the queue to wait for it.
@@ -130,8 +130,8 @@ func next(f facts) (step, class) {
 	return rest, none
 }
 
-// nextAsleep is next for a replica that is dormant or dozes. One that is idle closes before it waits
-// for a turn in the background, because that turn may wait for its file.
+// nextAsleep is next for a closed or read-only replica. An idle replica closes before it waits for a
+// background wake, because that wake may be waiting for a free file descriptor.
 func nextAsleep(f facts) (step, class) {
 	switch {
 	case f.wants.has(wakeForMember):

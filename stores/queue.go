@@ -7,31 +7,31 @@ import (
 	"time"
 )
 
-// class says for whom a step is done. Each class has its own bound, so none waits for another.
+// class groups steps by what they are done for. Each class has its own bound, so no class waits for another.
 type class uint8
 
 const (
 	none         class = iota
 	urgent             // a damaged replica must stop voting
-	members            // other nodes wait. These steps wait for no other node, and for no file
+	members            // other nodes are waiting, so these steps wait neither for another node nor for a file
 	records            // the configuration has changed
-	reads              // of this node's clients
-	writes             // the same
-	writesToOpen       // the same, to a replica that dozes and so has its file
+	reads              // reads by this node's clients
+	writes             // writes by this node's clients
+	writesToOpen       // like writes, but the replica is read-only and so has its file open
 	alarms             // something is due in a store that sleeps
 	backlog            // no request waits
 	retries            // after a failure
 	moves              // these steps wait for other nodes
 	resyncs
-	sleeps // these too
-	closes // of replicas that doze
+	sleeps // these steps also wait for other nodes
+	closes // closing read-only replicas
 
 	classes
 )
 
 const (
-	// maxBackground bounds load.background. Beyond it one step starts in backgroundPause, so that
-	// stores which cannot sleep do not stop all others.
+	// maxBackground bounds load.background. Above it, only one step starts per backgroundPause, so that
+	// stores that cannot sleep do not block all others.
 	maxBackground   = 512
 	backgroundPause = time.Second
 )
@@ -40,11 +40,11 @@ const (
 type bound struct {
 	atOnce     int
 	file       bool // a step starts only while the node can open another replica
-	background int  // the same, while load.background is below this; 0: at any load
-	leader     bool // a wake counts until its store has a leader, since it busies the other nodes
+	background int  // a step starts only while load.background is below this; 0 means no limit
+	leader     bool // a wake counts as running until its store has a leader, since it keeps other nodes busy
 }
 
-// bounds returns the table of classes for a process that may open so many files.
+// bounds returns the table of classes for a process that may open the given number of files.
 func bounds(files int) [classes]bound {
 	wakes := func(most int) int { return min(most, 1+files/64) }
 	return [classes]bound{
@@ -67,13 +67,13 @@ func bounds(files int) [classes]bound {
 // load is what the node has open.
 type load struct {
 	hasFile    bool // another replica may open
-	background int  // replicas that were woken for no request, and have got no event since
+	background int  // replicas that were woken without a request, and have received no event since
 }
 
 // clocks are the two times by which slots are due.
 type clocks struct {
 	uptime time.Duration // of the manager; it never jumps
-	stamp  time.Time     // what events get; the class alarms goes by it
+	stamp  time.Time     // the clock for event timestamps, which the class alarms uses
 }
 
 func (c clocks) of(cl class) int64 {
@@ -89,11 +89,11 @@ type queue struct {
 	bounds         [classes]bound
 	waiting        [classes]slotHeap
 	running        [classes]int
-	last           class         // that take has served; the classes take turns, since they compete for files
-	lastBackground time.Duration // when a step last started whose class has that bound
+	last           class         // last served by take; classes take turns, since they compete for files
+	lastBackground time.Duration // when a step of a class with bound.background last started
 }
 
-// put files the slot under its class.
+// put adds the slot to the heap of its class.
 func (q *queue) put(sl *slot, due int64) {
 	sl.due = due
 	heap.Push(&q.waiting[sl.class], sl)
@@ -133,7 +133,7 @@ func (q *queue) take(now clocks, l load) *slot {
 
 func (q *queue) done(cl class) { q.running[cl]-- }
 
-// background counts the replicas that are open, or on their way, for no request.
+// background counts the replicas that are open or opening although no request needs them.
 func (q *queue) background(l load) int {
 	return l.background + len(q.waiting[moves]) + q.running[moves] + q.running[alarms] + q.running[backlog]
 }

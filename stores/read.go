@@ -16,8 +16,8 @@ type Read struct {
 	// WaitMS is the request's field wait_ms, or points to 0. Manager.Read lowers it by the time that the
 	// read has waited without a replica.
 	WaitMS  *int
-	Passive bool                // it keeps no store awake
-	All     *api.ReadAllRequest // set if it is one; at the end of a sleeping store it opens nothing
+	Passive bool                // the read does not keep the store awake
+	All     *api.ReadAllRequest // set for a ReadAll, which opens nothing at the end of a sleeping store
 
 	// Open returns the replica, as Manager.Wait does. It returns nil after it has replied.
 	Open func() *Store
@@ -32,7 +32,7 @@ type Read struct {
 func (m *Manager) Read(ctx, waits context.Context, r Read) {
 	asked := *r.WaitMS
 	until := time.Now().Add(time.Duration(min(max(asked, 0), api.MaxWait)) * time.Millisecond)
-	// without waits without the replica, and leaves the rest of the time to the next try.
+	// without runs wait while no replica is held, and leaves the remaining time to the next try.
 	without := func(wait func(context.Context)) {
 		ctx, cancel := context.WithDeadline(waits, until)
 		defer cancel()
@@ -78,8 +78,8 @@ func (ns notes) sleeps(name string) bool {
 	return ns.slots[name].sleeps()
 }
 
-// awaitWake returns nil once the store is no longer asleep with the entry as its last applied one,
-// or ctx's error.
+// awaitWake blocks while the store sleeps with applied as its last applied index. It returns nil, or ctx's
+// error.
 func (ns notes) awaitWake(ctx context.Context, name string, applied uint64) error {
 	ns.mu.Lock()
 	sl := ns.slots[name]
@@ -87,7 +87,7 @@ func (ns notes) awaitWake(ctx context.Context, name string, applied uint64) erro
 		ns.mu.Unlock()
 		return nil
 	}
-	wakes := sl.wakes // it may wake and sleep again before this goroutine runs
+	wakes := sl.wakes // the store may wake and sleep again before this goroutine runs
 	ns.mu.Unlock()
 	if n := ns.noteOf(name); n == nil || n.Applied != applied {
 		return nil
@@ -97,8 +97,8 @@ func (ns notes) awaitWake(ctx context.Context, name string, applied uint64) erro
 	return ns.awaitLocked(ctx, sl, func() bool { return sl.wakes != wakes })
 }
 
-// readAtEnd answers a read at the end of a sleeping store from its note. It waits until wait is
-// done. It returns nil for any other read, and when the store wakes.
+// readAtEnd answers a read at the end of a sleeping store from its sleep record. It waits until wait is done.
+// It returns nil for any other read, and when the store wakes.
 func (ns notes) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAllRequest) *api.ReadResponse {
 	n, after := ns.noteOf(name), uint64(0)
 	if r.After != nil {
@@ -125,7 +125,7 @@ func (ns notes) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAll
 	return res
 }
 
-// FetchAtEnd answers a fetch from the note, if the store sleeps and has nothing to deliver until wait
+// FetchAtEnd answers a fetch from the sleep record, if the store sleeps and has nothing to deliver until wait
 // is done. Otherwise it returns nil, as soon as the fetch needs a leader.
 func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription string) *api.SubscriptionFetchResponse {
 	n := m.notes.noteOf(name)

@@ -10,10 +10,10 @@ import (
 	"github.com/quorate/quorate/stores/scrub"
 )
 
-// Reconcile has the node keep its part of all data stores: what is no longer named, or is named with
-// another incarnation, is closed and its files are moved aside; then what is missing here is opened
-// unless it sleeps, or comes from other nodes. A replica that other nodes are to have goes
-// when they have it. The config store is left alone.
+// Reconcile makes the node's replicas match want, which lists all data stores. A store that is missing from
+// want, or has another incarnation there, is closed and its files are moved aside. Then each missing replica
+// is opened (unless its store sleeps) or copied from other nodes. A replica that is placed on other nodes is
+// removed once they have it. The config store is left alone.
 func (m *Manager) Reconcile(want []replica.Spec) {
 	m.following.Lock()
 	defer m.following.Unlock()
@@ -34,7 +34,7 @@ func (m *Manager) Reconcile(want []replica.Spec) {
 		return
 	}
 	m.reconciled = true
-	names, err := m.folders.names() // one look at the disk for all stores
+	names, err := m.folders.names() // one directory listing for all stores
 	m.follow(want, gone, func(id wal.GroupID) bool { return names[id.String()] || err != nil && exists(m.folders.of(id)) })
 	m.scrubber.LookAside() // streams may have been erased while this node was down
 	m.mu.Lock()
@@ -44,15 +44,16 @@ func (m *Manager) Reconcile(want []replica.Spec) {
 	}
 }
 
-// Follow is Reconcile when these stores are all that have changed since, and these names are gone.
+// Follow is an incremental Reconcile: changed and gone are the only differences since the last call.
 func (m *Manager) Follow(changed []replica.Spec, gone []string) {
 	m.following.Lock()
 	defer m.following.Unlock()
 	m.follow(changed, gone, nil)
 }
 
-// follow needs following. onDisk is set at a start. The replicas that it finds may sleep, and are
-// opened also where none is to be: they may have a vote.
+// follow implements Reconcile and Follow. The caller must hold m.following. onDisk is non-nil only at
+// startup. The replicas that it reports may sleep, and are opened even if the record places none here, since
+// they may still vote.
 //
 // Only follow changes a slot's spec, so it reads specs without mu.
 func (m *Manager) follow(changed []replica.Spec, gone []string, onDisk func(wal.GroupID) bool) {
@@ -101,7 +102,7 @@ func (m *Manager) follow(changed []replica.Spec, gone []string, onDisk func(wal.
 	m.raiseHeads(changed, drops)
 }
 
-// countStoresLocked wakes all stores once the cluster has so few that none is to sleep.
+// countStoresLocked wakes all stores once the cluster has so few stores that none should sleep.
 func (m *Manager) countStoresLocked() {
 	many := len(m.byID) > fewStores
 	if m.many.Swap(many) && m.notes.policy().keepsAwake() {
@@ -117,7 +118,7 @@ func (m *Manager) countStoresLocked() {
 // they are needed.
 const openAtOnce = 64
 
-// locateAll is the step locate for slots that follow has claimed. It releases them.
+// locateAll runs the locate step for slots that follow has claimed, and releases them.
 func (m *Manager) locateAll(claimed []*slot, onDisk func(wal.GroupID) bool) {
 	var toOpen []*slot
 	var asleep []unchecked
@@ -153,15 +154,15 @@ func (m *Manager) locateAll(claimed []*slot, onDisk func(wal.GroupID) bool) {
 		m.releaseLocked(sl)
 	}
 	if len(asleep) > 0 && !m.closed() {
-		m.wg.Go(func() { m.notes.checkFiles(asleep) }) // ends with the last one, or with Close
+		m.wg.Go(func() { m.notes.checkFiles(asleep) }) // ends with the last replica, or with Close
 	}
 	for _, sl := range first {
 		m.awaitLocked(context.Background(), sl, func() bool { return !sl.wants.has(wakeForRecord) })
 	}
 }
 
-// locate makes an absent replica dormant, or expects it from other nodes. Without a note, it opens
-// when the node has time.
+// locate moves an absent replica to the phase closed, or to expected if it has to be copied from other nodes.
+// A replica without a sleep record opens when the node has time.
 func (m *Manager) locate(sl *slot, spec replica.Spec, n *note) {
 	p := dormant
 	if n == nil && m.folders.joins(spec, m.cfg.Node.ServerID()) {
@@ -173,8 +174,7 @@ func (m *Manager) locate(sl *slot, spec replica.Spec, n *note) {
 	m.notes.setAlarms(sl, spec, n)
 }
 
-// locateLate is the step locate for a slot that was busy when its record came: the replica was
-// leaving.
+// locateLate runs the locate step for a slot whose replica was still leaving when its new record arrived.
 func (m *Manager) locateLate(t task) {
 	m.locate(t.slot, t.spec, nil)
 	m.mu.Lock()
@@ -182,7 +182,7 @@ func (m *Manager) locateLate(t task) {
 	m.hurryLocked(t.slot)
 }
 
-// hurryLocked has a replica that was just located open without waiting in the backlog.
+// hurryLocked lets a replica that was just located open without waiting in the backlog.
 func (m *Manager) hurryLocked(sl *slot) {
 	if sl.phase == expected {
 		m.wantLocked(sl, admitted)
@@ -191,7 +191,7 @@ func (m *Manager) hurryLocked(sl *slot) {
 	}
 }
 
-// drop takes away what this node has of a deleted store.
+// drop removes this node's replica of a deleted store.
 func (m *Manager) drop(t task) {
 	m.mu.Lock()
 	t.slot.open = nil
@@ -200,9 +200,9 @@ func (m *Manager) drop(t task) {
 	m.remove(t.spec, t.store, replica.Dropped)
 }
 
-// remove closes the replica unless s is nil, moves its files aside, and has the log forget the group.
-// Nothing is deleted: the state file holds every event. An open replica of a store that lives is marked
-// for the scrubber to delete.
+// remove closes the replica unless s is nil, moves its files aside, and has the log forget the group. Nothing
+// is deleted: the state file holds every event. An open replica of a store that still exists is marked for
+// the scrubber to delete.
 func (m *Manager) remove(spec replica.Spec, s *Store, why replica.CloseReason) {
 	var err error
 	suffix := ""
@@ -223,9 +223,9 @@ func (m *Manager) remove(spec replica.Spec, s *Store, why replica.CloseReason) {
 	}
 }
 
-// SetAsideUnknown moves every folder that belongs to none of the specs out of stores/, and makes
-// the log forget those groups. It may be called only with specs that are as new as the config
-// store's leader: what they miss is taken out of the node.
+// SetAsideUnknown moves every folder that belongs to none of the specs out of stores/, and makes the log
+// forget those groups. It may be called only with specs that are as new as the config store's leader: any
+// store that they omit is removed from the node.
 func (m *Manager) SetAsideUnknown(known []replica.Spec) error {
 	m.following.Lock()
 	defer m.following.Unlock()
@@ -234,7 +234,7 @@ func (m *Manager) SetAsideUnknown(known []replica.Spec) error {
 		keep[spec.Group().String()] = true
 	}
 	m.mu.Lock()
-	for _, sl := range m.slots { // these go with their records
+	for _, sl := range m.slots { // these are removed when their records are
 		if sl.phase != absent || sl.busy {
 			keep[sl.spec.Group().String()] = true
 		}

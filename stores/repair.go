@@ -14,27 +14,27 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// A damaged replica is closed, and copied anew from another one (see raftnode.Node.FetchState). What
-// was damaged stays in removed/.
+// A damaged replica is closed, and recopied from another replica (see raftnode.Node.FetchState). The damaged
+// files stay in removed/.
 //
-// copies/<id> is where the new one grows. It takes the place of the damaged one when it is whole, so
-// a crash leaves the one or the other.
+// The new replica is built in copies/<id>. It replaces the damaged one only when it is complete, so a crash
+// leaves one or the other.
 const (
-	repairsAtMost = 2 // in a day; then the disk is at fault, or all replicas have the flaw
+	repairsAtMost = 2 // per day; beyond that, the disk is at fault or all replicas have the flaw
 	repairsWithin = 24 * time.Hour
-	repairRoom    = 3 // times the size of the damaged state: what arrives, what is made of it, and some air
+	repairRoom    = 3 // times the damaged state's size: the received data, the state built from it, and a margin
 )
 
 // repairer has the steps of a damaged replica.
 type repairer struct{ m *Manager }
 
-// onDamage takes a replica out of service in which damage was found. It stays closed, also over a
-// restart, while the node's other stores go on. Closing it waits for the caller, so a step does that.
+// onDamage takes a damaged replica out of service. The replica stays closed, even across a restart, while the
+// node's other stores continue. Closing it would wait for onDamage's caller, so a later step does that.
 func (r repairer) onDamage(s *Store) {
 	m, sl := r.m, s.slot
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if sl.open == s && sl.phase != damaged && !m.closed() { // else it is being opened or closed
+	if sl.open == s && sl.phase != damaged && !m.closed() { // otherwise it is being opened or closed
 		m.failLocked(sl, s.Damage(), s.silent.Load())
 		sl.interrupt(replica.Stopping)
 	}
@@ -47,7 +47,7 @@ func (r repairer) setAside(s *Store) {
 	if err := s.close(true); err != nil {
 		s.Log.Error("close a damaged replica", "error", err)
 	}
-	if errors.Is(s.Damage(), replica.ErrDiffers) { // so does its log: the replica begins anew without it
+	if errors.Is(s.Damage(), replica.ErrDiffers) { // its log differs too, so the replica starts over without it
 		if err := m.cfg.Node.RemoveLog(s.Spec().Group()); err != nil {
 			s.Log.Error("the log of a replica that differs stays", "error", err)
 		}
@@ -57,13 +57,13 @@ func (r repairer) setAside(s *Store) {
 	s.slot.open = nil
 }
 
-// repair copies a damaged replica anew, if it can be, and opens the copy.
+// repair recopies a damaged replica, if possible, and opens the copy.
 func (r repairer) repair(ctx context.Context, t task) {
 	m, spec, id := r.m, t.spec, t.spec.Group()
 	if spec.Name == api.ConfigStore && m.cfg.Peers != nil { // it has no record, and is on every node
 		spec.Wanted = m.cfg.Peers()
 	}
-	if err := m.cfg.Node.ForgetNote(id); err != nil { // so that each start meets the damage
+	if err := m.cfg.Node.ForgetNote(id); err != nil { // so that every start detects the damage
 		m.cfg.Logger.Debug("the note of a damaged replica stays", "store", spec.Name, "error", err)
 	}
 	why := r.irreparable(spec)
@@ -76,7 +76,7 @@ func (r repairer) repair(ctx context.Context, t task) {
 		r.report(t, "it is not recopied: "+why)
 		return
 	}
-	if first { // later tries leave the reason why the last one failed
+	if first { // later tries keep the reason why the last one failed
 		r.report(t, "it is being recopied from another node")
 	}
 	to := m.folders.copyOf(id)
@@ -102,8 +102,8 @@ func (r repairer) repair(ctx context.Context, t task) {
 	m.reopen(t.slot, spec)
 }
 
-// beginAnew makes the folder of an empty replica, once the store's leader has taken this node's vote
-// from it: the log does not know how this replica has voted.
+// startEmpty prepares the folder of an empty replica, for when the log has lost this replica's votes. The
+// store's leader must first have revoked this node's vote.
 func (r repairer) beginAnew(ctx context.Context, spec replica.Spec, to string) error {
 	st, err := r.m.leaders.ask(ctx, spec, raftnode.Resign)
 	switch {
@@ -121,7 +121,7 @@ func (r repairer) beginAnew(ctx context.Context, spec replica.Spec, to string) e
 	return r.m.cfg.Node.RemoveLog(spec.Group())
 }
 
-// irreparable says why a damaged replica is left as it is; empty: it can be copied.
+// irreparable returns why a damaged replica cannot be recopied, or "" if it can.
 func (r repairer) irreparable(spec replica.Spec) string {
 	if len(spec.Holders()) < 2 {
 		return "the store has no other replica; see docs/verifying.md#if-no-replica-is-sound"
@@ -141,7 +141,7 @@ func (r repairer) irreparable(spec replica.Spec) string {
 	return ""
 }
 
-// report says what becomes of a damaged replica, and logs it if it is new.
+// report records what is being done about a damaged replica, and logs it if it has changed.
 func (r repairer) report(t task, what string) {
 	r.m.mu.Lock()
 	f := t.slot.failure

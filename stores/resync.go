@@ -2,12 +2,12 @@ package stores
 
 import "context"
 
-// Resync brings every replica of this node up to date with its store's leader. It is for a disk that
-// has gone back in time: its notes say that stores sleep which were written to since, and no other
-// node knows that it lacks anything. It returns when all have caught up, or with ctx's error. left
-// is told how many have not.
+// Resync brings every replica of this node up to date with its store's leader. It is for a disk that has gone
+// back in time: its sleep records cover stores that have been written to since, and no other node knows that
+// the disk lacks anything. It returns when all replicas have caught up, or with ctx's error. It calls left
+// with the number that remain.
 //
-// The stores are those of the last Reconcile and Follow. One without a leader is tried again.
+// The stores are those of the last Reconcile and Follow. A store without a leader is retried.
 func (m *Manager) Resync(ctx context.Context, left func(int)) error {
 	m.mu.Lock()
 	for _, sl := range m.byID {
@@ -26,7 +26,8 @@ func (m *Manager) Resync(ctx context.Context, left func(int)) error {
 	})
 }
 
-// catchUp is the step after which the replica has all that was acknowledged before it.
+// catchUp is the step that waits until the replica has every write that was acknowledged before the step
+// began.
 func (m *Manager) catchUp(ctx context.Context, s *Store) {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
@@ -36,7 +37,7 @@ func (m *Manager) catchUp(ctx context.Context, s *Store) {
 	m.mu.Lock()
 	m.caughtUpLocked(s.slot)
 	m.mu.Unlock()
-	if s.usage.background.Load() { // it need not stay awake for this
+	if s.usage.background.Load() { // the store was woken only to catch up, so it may sleep again
 		s.usage.request(inTheWayAfter)
 		s.Group.RequestSleep(0)
 	}

@@ -11,26 +11,26 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// room decides whether the data disk can take what other nodes send: entries of stores that are here,
-// and states of replicas that come or have missed much.
+// room decides whether the data disk has space for what other nodes send: log entries for local replicas, and
+// whole states for replicas that are joining or far behind.
 type room struct {
 	table   *table
 	space   *replica.Space
 	leaders leaders
 }
 
-// arrival is the room of a replica that comes to this node.
+// arrival is the disk space of a replica that is being copied to this node.
 type arrival struct {
 	claimed uint64 // bytes that are set aside for it
-	needs   uint64 // bytes that must be free for it, as was found last; 0: it was not refused
+	needs   uint64 // free bytes that it needed when it was last refused; 0 if it was not refused
 }
 
-// admitEntry refuses an entry of another node that makes a store larger when this node has no room for it,
-// and for what is taken together with it. The store goes on with other replicas, and this one gets the
-// entry when there is room. A replica that is on its way here has to leave the whole reserve.
+// admitEntry refuses a replicated entry that grows a store if this node has no room for it and for the bytes
+// accepted together with it (behind). The store continues with its other replicas, and this one gets the
+// entry when there is room. A replica that is still being copied must leave the whole reserve free.
 //
-// needed says that the store cannot go on with other voters. The entry would then block all later
-// ones, deletes too, so it may take more of the reserve.
+// needed means that the store has no majority without this voter. A refused entry would then block all later
+// ones, including deletes, so it may use more of the reserve.
 func (r room) admitEntry(id wal.GroupID, entry []byte, behind int, needed bool) error {
 	if id.Store == 0 {
 		return nil
@@ -49,8 +49,8 @@ func (r room) admitEntry(id wal.GroupID, entry []byte, behind int, needed bool) 
 	return fmt.Errorf("no room for an entry of %d bytes: %s", len(entry), d.Describe(r.node()))
 }
 
-// admitState refuses a state of another node for which there is no room, also with others that are on
-// their way. It is sent again.
+// admitState refuses a state from another node if there is no room for it and for the other states that are
+// arriving. A refused state is sent again.
 func (r room) admitState(id wal.GroupID, bytes int64) (done func(), err error) {
 	if id.Store == 0 {
 		return func() {}, nil
@@ -73,11 +73,12 @@ func (r room) claimedByOthers(id wal.GroupID) uint64 {
 	return r.table.claimed
 }
 
-// keptLog is what the log keeps of a store beside its state, more or less.
+// keptLog is roughly how many bytes the log keeps of a store in addition to its state.
 const keptLog = 12 << 20
 
-// claim asks the other replicas of a store how large it is, and sets so much aside for one that is to
-// come. Without room the replica is not begun, and costs the node's others nothing.
+// claim asks the other replicas how large a store is, and reserves that much for the new replica. It reports
+// false if there is no room. The copy is then not started, so it takes no space from the node's other
+// replicas.
 func (r room) claim(ctx context.Context, sl *slot, spec replica.Spec) bool {
 	id := spec.Group()
 	if id.Store == 0 {
@@ -102,12 +103,13 @@ func (r room) claim(ctx context.Context, sl *slot, spec replica.Spec) bool {
 
 func (r room) node() string { return raftnode.ServerName(r.leaders.node.ServerID()) }
 
-// lacks says what is to be free for a replica.
+// lacks returns a message that states how much space a replica needs.
 func lacks(d replica.Disk, node string, needs uint64) string {
 	return fmt.Sprintf("its replica has no room: %s; %s must be free; free space there (see docs/failures.md#a-full-disk), or give it a larger disk; the copy then continues automatically", d.Describe(node), replica.Megabytes(needs))
 }
 
-// misses notes how much must be free before a replica can come; false: it is here.
+// misses records how much space must be free for an arriving replica. It reports false if the replica is not
+// arriving.
 func (r room) misses(id wal.GroupID, needs uint64) (comes bool) {
 	r.table.mu.Lock()
 	defer r.table.mu.Unlock()
@@ -118,7 +120,8 @@ func (r room) misses(id wal.GroupID, needs uint64) (comes bool) {
 	return comes
 }
 
-// NoRoom says why replicas cannot come to this node, by store.
+// NoRoom returns, by store name, a message for each replica that cannot be copied to this node for lack of
+// space.
 func (m *Manager) NoRoom() map[string]string {
 	needs := make(map[string]uint64)
 	m.mu.Lock()

@@ -18,15 +18,15 @@ import (
 
 func scrubbed(s replica.Spec) scrub.Store { return scrub.Store{Name: s.Name, Group: s.Group()} }
 
-// scrubIfDue is called when a replica was listed: it may have an erasure from before.
+// scrubIfDue is called when a replica enters service, since it may have an erasure that is not scrubbed yet.
 func (m *Manager) scrubIfDue(s *Store) {
 	if s.Machine.Gone().Urgent() > s.Machine.Scrubbed().Entry {
 		m.scrubber.Look(scrubbed(s.Spec()))
 	}
 }
 
-// scrubDue returns when what is gone from the replica has to be scrubbed, in Unix microseconds; 0:
-// nothing is gone. The scrubber's passes do not see a store that sleeps.
+// scrubDue returns when the replica's deleted data has to be scrubbed, in Unix microseconds, or 0 if there is
+// none. It is needed because the scrubber's periodic passes skip sleeping stores.
 func (s *Store) scrubDue() int64 {
 	if s.Machine.Gone().Last() <= s.Machine.Scrubbed().Entry {
 		s.scrubBy.Store(0)
@@ -36,7 +36,7 @@ func (s *Store) scrubDue() int64 {
 	return s.scrubBy.Load()
 }
 
-// scrubs reports whether the replica is being scrubbed, and has that begun if it is due.
+// scrubs reports whether the replica is being scrubbed, and starts a scrub if one is due.
 func (m *Manager) scrubs(s *Store) bool {
 	if due := s.scrubDue(); due != 0 && due <= time.UnixMicro(s.Stamp()).Add(wakeAhead).UnixMicro() {
 		s.scrubBy.Store(0)
@@ -133,7 +133,8 @@ func (h scrubHost) Disk() (free, reserve uint64) {
 	return d.Free, d.Reserve
 }
 
-// Short does not wait until the disk is below its reserve, where stores refuse appends.
+// Short reports whether disk space is low. It does so well before the disk is down to its reserve, where
+// stores refuse appends.
 func (h scrubHost) Short() bool {
 	d := h.m.DataDisk.Now()
 	return d.Free < 2*d.Reserve || len(h.m.NoRoom()) > 0
@@ -148,7 +149,7 @@ func (h scrubHost) Verify(ctx context.Context, store scrub.Store) (sound, replic
 		return 0, 0
 	}
 	all := h.m.cfg.Verify(ctx, store.Name)
-	if sl, _, _ := h.find(store.Group); sl == nil { // another store has the name by now
+	if sl, _, _ := h.find(store.Group); sl == nil { // the result may be for a new store of that name
 		return 0, 0
 	}
 	for _, r := range all {

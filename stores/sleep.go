@@ -22,16 +22,16 @@ const (
 	tryAtLeast = time.Minute // between two tries to put an unused store to sleep
 )
 
-// usage is what decides when a replica sleeps, beside replica.Replica.Unused.
+// usage holds the inputs, besides replica.Replica.Unused, that decide when a replica sleeps.
 type usage struct {
-	background atomic.Bool   // it was woken for no request, and counts in load.background
-	requested  atomic.Int64  // a member wants it to sleep once it is unused for so long; 0: none does
+	background atomic.Bool   // the replica was woken without a request, and counts in load.background
+	requested  atomic.Int64  // the idle time after which a member wants it to sleep; 0 if none has asked
 	applied    atomic.Uint64 // see noticeWrites
-	needed     atomic.Int64  // how long it must be unused, as the last sweep has found
-	again      time.Time     // no try before; only the step sleep uses it
+	needed     atomic.Int64  // the idle time that the last sweep required
+	again      time.Time     // earliest time of the next try; only the sleep step uses it
 }
 
-// request notes a wish for sleep. Of those that come between two sweeps, the most urgent one counts.
+// request records a request to sleep. Of the requests between two sweeps, the most urgent one counts.
 func (u *usage) request(unused time.Duration) {
 	for {
 		was := u.requested.Load()
@@ -48,12 +48,12 @@ func (m *Manager) sweepEvery() time.Duration {
 	return sweepEvery
 }
 
-// sleeper puts the node's stores to sleep. It is also the manager as the Raft node sees it.
+// sleeper puts the node's stores to sleep. It also implements raftnode.Sleeper for the manager.
 type sleeper struct{ m *Manager }
 
 var _ raftnode.Sleeper = sleeper{}
 
-// run looks at the open replicas and the alarms again and again, until the manager closes.
+// run periodically checks the open replicas and the alarms, until the manager closes.
 func (z sleeper) run() {
 	every := z.m.sweepEvery()
 	for pause := every; watch.Pause(z.m.ctx, pause) == nil; {
@@ -64,7 +64,7 @@ func (z sleeper) run() {
 	}
 }
 
-// sweep queues the stores whose time it is to sleep. It reports whether the node is short of files.
+// sweep queues the stores that are due to sleep. It reports whether the node is short of files.
 func (z sleeper) sweep() (short bool) {
 	m, now, policy := z.m, clocks{stamp: z.m.cfg.Stamp()}, z.m.notes.policy()
 	m.mu.Lock()
@@ -81,7 +81,7 @@ func (z sleeper) sweep() (short bool) {
 		slices.SortFunc(open, func(a, b *Store) int { return cmp.Compare(b.Unused(), a.Unused()) })
 	}
 	for i, s := range open {
-		usual, early := policy.usual(), never // early is this node's own wish
+		usual, early := policy.usual(), never // early is set if this node wants it to sleep sooner
 		if s.Asleep() {
 			usual = dozeFor
 		} else if surplus--; surplus >= 0 {
@@ -107,18 +107,18 @@ func (z sleeper) sweep() (short bool) {
 	return tooMany > 0 && m.cfg.maySleep()
 }
 
-// noticeWrites counts what was applied since the last call as a use, and returns how far that is.
+// noticeWrites counts entries applied since the last call as a use, and returns the applied index.
 func (z sleeper) noticeWrites(s *Store) (applied uint64) {
 	if applied = s.Applied(); s.usage.applied.Swap(applied) != applied {
 		s.Use()
-		if s.Machine.LastPosition() != s.OpenedAt.Position { // background work has entries of its own
+		if s.Machine.LastPosition() != s.OpenedAt.Position { // background work writes entries, but no events
 			z.m.endBackground(s)
 		}
 	}
 	return applied
 }
 
-// try is the step sleep. The longer a store has been unused, the more seldom it is tried.
+// try runs the sleep step. The longer a store has been unused, the less often the step is retried.
 func (z sleeper) try(ctx context.Context, s *Store) {
 	needed := time.Duration(s.usage.needed.Load())
 	switch {
@@ -139,7 +139,7 @@ var errUsed = errors.New("it is in use")
 // putToSleep closes a store that this node leads, on all its nodes.
 func (z sleeper) putToSleep(ctx context.Context, s *Store, unused time.Duration) error {
 	m := z.m
-	applied := z.noticeWrites(s) // it may have waited long for its turn
+	applied := z.noticeWrites(s) // the step may have waited long in the queue
 	if !s.CompareRest() {
 		return errors.New("its replicas are being compared")
 	}
@@ -189,11 +189,11 @@ func (z sleeper) ready(s *Store, unused time.Duration) error {
 	return s.Machine.Flush()
 }
 
-// close makes a replica dormant, if it still may. may is called with mu held, while no entry is begun.
-// The caller runs the slot's step.
+// close moves a replica to the phase closed if may returns true, and reports whether it did. may is called
+// with mu held and writes paused. The caller must be running the slot's step.
 //
-// leftOut means that the store sleeps without this replica, which has no room to catch up. It gets no
-// note and no alarm. The other members wake the store when there is room.
+// leftOut means that the store sleeps without this replica, which has no room to catch up. It gets no sleep
+// record and no alarm. The other members wake the store when there is room.
 func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
 	m, sl := z.m, s.slot
 	resume := s.PauseWrites()
@@ -213,14 +213,14 @@ func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
 		return false
 	}
 	m.beginClose(s, replica.Sleeping)
-	s.Group.Close() // first: writes that have come meanwhile are refused, and wake the store
+	s.Group.Close() // first, so that writes that arrived meanwhile are refused and wake the store
 	resume()
 	completed := m.notes.completed(s)
 	err := s.close(true)
 	if err == nil && completed != nil {
 		err = m.cfg.Node.AmendNote(s.Spec().Group(), completed)
 	}
-	if err != nil || s.Damage() != nil { // it is opened again, which shows what is wrong
+	if err != nil || s.Damage() != nil { // without a sleep record it is reopened, which reveals the problem
 		err = errors.Join(err, m.cfg.Node.ForgetNote(s.Spec().Group()))
 	}
 	if err != nil {
@@ -265,7 +265,7 @@ func (z sleeper) Doze(ctx context.Context, id wal.GroupID) (done func()) {
 	return func() {}
 }
 
-// Ready asks for half of the time only: a follower notices a write a moment after its leader.
+// Ready requires only half of the idle time, because a follower notices a write a moment after its leader.
 func (z sleeper) Ready(id wal.GroupID, unused time.Duration) error {
 	_, s := z.find(id)
 	if s == nil || !z.m.cfg.maySleep() {

@@ -170,7 +170,7 @@ func (c *sleepers) woken(i int, position uint64) (s *Store) {
 	return s
 }
 
-// restart starts the only node anew, which must find no reason to open orders.
+// restart restarts the only node, which must find no reason to open orders.
 func (c *sleepers) restart() *Manager {
 	c.t.Helper()
 	c.stop(0)

@@ -7,15 +7,15 @@ import (
 
 // Sleep saves memory and costs an election, so by default stores sleep only where there are many.
 const (
-	fewStores  = 500 // in a cluster of up to so many, none sleeps
+	fewStores  = 500 // in a cluster with at most this many stores, none sleeps
 	sleepAfter = 5 * time.Minute
 	// On a node with more than mostAwake, the surplus sleeps after sleepEarly: Go gives back little
 	// of the memory that many open replicas have taken.
 	mostAwake  = 1000
 	sleepEarly = 10 * time.Second
 
-	dozeFor       = time.Second            // after its last read, a replica stays open while its store sleeps
-	inTheWayAfter = 100 * time.Millisecond // for a replica whose file, or turn in the backlog, is needed
+	dozeFor       = time.Second            // how long a read-only replica stays open after its last read
+	inTheWayAfter = 100 * time.Millisecond // idle time for a replica whose file or background turn is needed
 	never         = time.Duration(math.MaxInt64)
 )
 
@@ -28,7 +28,7 @@ type sleepPolicy struct {
 // keepsAwake reports whether stores are to be awake even when they are unused.
 func (p sleepPolicy) keepsAwake() bool { return p.setting < 0 || p.setting == 0 && p.few }
 
-// usual is the time for an awake replica that is in no other's way.
+// usual returns the idle time after which an awake replica sleeps if its resources are not needed.
 func (p sleepPolicy) usual() time.Duration {
 	switch {
 	case p.keepsAwake():
@@ -39,7 +39,7 @@ func (p sleepPolicy) usual() time.Duration {
 	return sleepAfter
 }
 
-// surplus returns how many of so many awake replicas sleep after sleepEarly.
+// surplus returns how many of the awake replicas should sleep as soon as sleepEarly.
 func (p sleepPolicy) surplus(awake int) int {
 	if p.setting != 0 {
 		return 0

@@ -21,27 +21,27 @@ import (
 type slot struct {
 	spec replica.Spec // the store's newest record
 
-	open     *Store   // while it dozes, is awake or joins, and until a damaged one is closed
-	failure  *Failure // the last one since it was open
-	arrival  *arrival // while it is expected or joins
-	alarm    int64    // when something is due in the sleeping store, in Unix microseconds; 0: never
+	open     *Store   // set while it is read-only, awake or joining, and until a damaged one is closed
+	failure  *Failure // the last failure since the replica was open
+	arrival  *arrival // set while the replica is expected or joining
+	alarm    int64    // when something is due in the sleeping store, in Unix microseconds, or 0
 	verified int64    // when its last check since the node's start began, in Unix microseconds
 	sum      Sum      // its part of the tally
 
-	changed chan struct{}      // closed at the next change of phase or end of a step; nil: no caller waits
-	cancel  context.CancelFunc // of the step under way; it may be nil
+	changed chan struct{}      // closed at the next change of phase or end of a step; nil if no caller is waiting
+	cancel  context.CancelFunc // cancels the running step; may be nil
 
 	due           int64 // see queue
-	queued        int32 // its place in the heap of its class, from 1; 0: it does not wait
+	queued        int32 // 1-based index in the heap of its class; 0 if it is not queued
 	reads, writes int32 // requests that wait for it
 	wakes         uint32
 
 	wants   demand
 	phase   phase
-	step    step // that waits or is under way
+	step    step // the step that is queued or running
 	class   class
 	busy    bool  // the step is under way
-	repeats uint8 // how often the step was done in vain
+	repeats uint8 // how often the step has run without success
 	here    bool  // see facts
 }
 
@@ -65,7 +65,8 @@ func (sl *slot) isConfig() bool { return sl.spec.Name == api.ConfigStore }
 // sleeps reports whether the store exists and sleeps. sl may be nil.
 func (sl *slot) sleeps() bool { return sl != nil && sl.phase.sleeps() && !sl.wants.has(dropped) }
 
-// unsettled reports whether an open replica has business with its store's leader.
+// unsettled reports whether an open replica still has to leave, confirm its membership or catch up, or is
+// dropped.
 func (sl *slot) unsettled() bool {
 	return !sl.here || sl.wants.has(unconfirmed|stale|dropped) || sl.busy && sl.class == moves
 }
@@ -100,7 +101,7 @@ func (sl *slot) cancelStep() {
 	}
 }
 
-// interrupt ends what the slot's step and its open replica wait for, since the replica has to close.
+// interrupt cancels the slot's step and the waits at its open replica, because the replica has to close.
 func (sl *slot) interrupt(why replica.CloseReason) {
 	sl.cancelStep()
 	if sl.open != nil {
@@ -108,8 +109,8 @@ func (sl *slot) interrupt(why replica.CloseReason) {
 	}
 }
 
-// table has the slots of a node, and the queue in which they wait. Whatever changes a slot's facts
-// calls planLocked. Methods whose names end in Locked need mu.
+// table has the slots of a node, and the queue in which they wait. Code that changes a slot's facts must call
+// planLocked. Methods whose names end in Locked need mu.
 type table struct {
 	ctx     context.Context // ends when the manager closes
 	started time.Time
@@ -122,15 +123,15 @@ type table struct {
 
 	// Indexes of slots. A dropped slot is in neither slots nor byID.
 	byID    map[uint64]*slot       // by replica.Spec.ID, without config
-	byPhase [phases]map[*slot]bool // nil for absent and dormant, which may be 100,000
-	count   [phases]int            // that of absent means nothing
-	listed  []*Store               // those that are awake, in name order; nil: not sorted since they changed
+	byPhase [phases]map[*slot]bool // nil for absent and closed, which may have 100,000 slots
+	count   [phases]int            // count[absent] is meaningless
+	listed  []*Store               // the awake replicas in name order; nil after a change, until List sorts them
 
 	recorded watch.Signal // slots were added
 	waking   wakeConditions
 	tally    tally
 	claimed  uint64         // the sum of arrival.claimed
-	stale    map[*slot]bool // the slots with that demand
+	stale    map[*slot]bool // the slots with the demand stale
 	caughtUp watch.Signal
 	lastDue  time.Duration // keeps slots that become due together in their order
 }
@@ -159,7 +160,7 @@ func (t *table) addLocked(spec replica.Spec) *slot {
 	return sl
 }
 
-// dropLocked takes the store's name from the slot, and has its replica removed.
+// dropLocked removes the slot from the indexes, and schedules the removal of its replica.
 func (t *table) dropLocked(sl *slot) {
 	delete(t.slots, sl.spec.Name)
 	delete(t.byID, sl.spec.ID)
@@ -176,7 +177,7 @@ func (t *table) groupLocked(id wal.GroupID) *slot {
 	return nil
 }
 
-// enterLocked changes the phase, and lets go of what belongs to the last one.
+// enterLocked changes the phase, and clears the state that belongs to the previous phase.
 func (t *table) enterLocked(sl *slot, p phase) {
 	old := sl.phase
 	t.count[old]--
@@ -210,8 +211,8 @@ func (t *table) wantLocked(sl *slot, d demand) {
 	t.planLocked(sl)
 }
 
-// planLocked puts the slot into the queue for its next step, or takes it out. While a step is under
-// way, that waits for its end.
+// planLocked puts the slot into the queue for its next step, or takes it out. While a step is running it does
+// nothing, since releaseLocked plans again.
 func (t *table) planLocked(sl *slot) {
 	if sl.busy {
 		return
@@ -234,7 +235,7 @@ func (t *table) planLocked(sl *slot) {
 		return
 	case class == alarms:
 		t.queue.put(sl, sl.alarm-wakeAhead.Microseconds())
-	case byAlarm: // before all others, so that a long backlog does not make it late
+	case byAlarm: // at the front, so that a long backlog does not delay the alarm
 		t.queue.put(sl, math.MinInt64+sl.alarm)
 	default:
 		t.lastDue = max(t.uptimeLocked(), t.lastDue+1)
@@ -246,7 +247,7 @@ func (t *table) planLocked(sl *slot) {
 // uptimeLocked is the clock of all classes but alarms.
 func (t *table) uptimeLocked() time.Duration { return max(time.Since(t.started), t.lastDue) }
 
-// look has the queue looked at.
+// look signals dispatch to check the queue.
 func (t *table) look() {
 	select {
 	case t.kick <- struct{}{}:
@@ -273,7 +274,7 @@ func (t *table) releaseLocked(sl *slot) {
 	sl.notify()
 }
 
-// caughtUpLocked takes the demand stale from the slot.
+// caughtUpLocked clears the slot's demand stale.
 func (t *table) caughtUpLocked(sl *slot) {
 	if sl.wants.has(stale) {
 		sl.wants &^= stale
@@ -282,8 +283,8 @@ func (t *table) caughtUpLocked(sl *slot) {
 	}
 }
 
-// awaitLocked returns when done holds, with ctx's error, or with raftnode.ErrClosed when the manager
-// closes. It calls done with mu held, and releases mu while it waits.
+// awaitLocked waits until done returns true. It returns ctx's error if ctx ends first, and raftnode.ErrClosed
+// if the manager closes. It calls done with mu held, and releases mu while it waits.
 func (t *table) awaitLocked(ctx context.Context, sl *slot, done func() bool) error {
 	for !done() {
 		if sl.changed == nil {
@@ -309,7 +310,7 @@ func (t *table) waitLocked(ctx context.Context, changed <-chan struct{}) error {
 	}
 }
 
-// inLocked iterates over the slots in these phases, which must not include absent or dormant.
+// inLocked iterates over the slots in these phases, which must not include absent or closed.
 func (t *table) inLocked(ps ...phase) iter.Seq[*slot] {
 	return func(yield func(*slot) bool) {
 		for _, p := range ps {
@@ -339,7 +340,7 @@ func (t *table) openInLocked(ps ...phase) []*Store {
 	return slices.Clip(list) // a caller that appends gets a list of its own
 }
 
-// countLocked counts the replicas in these phases, without that of config.
+// countLocked counts the replicas in these phases, excluding the config store.
 func (t *table) countLocked(ps ...phase) (n int) {
 	for _, p := range ps {
 		n += t.count[p]

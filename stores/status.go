@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// What a node reports of its replicas. Nothing here opens one.
+// This file has what a node reports about its replicas. Nothing here opens a replica.
 
 // Failures returns the stores that should be open here and are not, in name order.
 func (m *Manager) Failures() []Failure {
@@ -37,8 +37,8 @@ func (m *Manager) Copying() (names []string) {
 	return names
 }
 
-// Replicas counts the replicas of stores that this node has, and those that are on their way here.
-// One that has failed on its way has not arrived.
+// Replicas counts the replicas of stores that this node has, and those that are on their way here. A replica
+// that failed while being copied counts as copying.
 func (m *Manager) Replicas() (here, copying int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -56,8 +56,8 @@ func (m *Manager) Replicas() (here, copying int) {
 // reopenWait bounds Reopening, because the backlog crawls while stores cannot fall asleep.
 const reopenWait = 20 * time.Second
 
-// Reopening counts the replicas that were awake at a planned stop, and have yet to open. It returns 0
-// after a crash, and from reopenWait after the start. See DESIGN.md, "Stores that sleep".
+// Reopening counts the replicas that were awake at a planned stop, and have yet to open. It returns 0 after a
+// crash, and once reopenWait has passed since the start. See DESIGN.md, "Stores that sleep".
 func (m *Manager) Reopening() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -89,8 +89,8 @@ func (m *Manager) Lagging() (names []string) {
 // laggingAfter is how long a replica may take to get an entry that its leader has committed.
 const laggingAfter = 5 * time.Second
 
-// Differing names the stores whose open replicas differ or are damaged, where no majority has the same.
-// alone names those of them that have no other replica to differ from.
+// Differing returns the stores whose open replicas here differ or are damaged, and for which no majority
+// agrees. alone lists those among them that have no other replica to compare with.
 func (m *Manager) Differing() (names, alone []string) {
 	for _, s := range m.openIn(dozing, awake, joining) {
 		if !s.Differs() {
@@ -106,7 +106,7 @@ func (m *Manager) Differing() (names, alone []string) {
 	return names, alone
 }
 
-// SleepStats counts a node's replicas, without that of config.
+// SleepStats counts a node's replicas, excluding the config store.
 type SleepStats struct {
 	Awake, Asleep int
 	Wakes, Sleeps uint64
@@ -122,9 +122,8 @@ func (m *Manager) Sleep() SleepStats {
 	return st
 }
 
-// Space returns how many bytes are free on the data disk, and how many there are; 0 and 0 where that
-// is not known.
+// Space returns the free and total bytes of the data disk, or zeros if they are unknown.
 func (m *Manager) Space() (free, total uint64) { return disk.Space(m.cfg.Dir) }
 
-// Times returns how long what this node serves as leader has taken.
+// Times returns the latency histograms of the requests that this node has served as leader.
 func (m *Manager) Times() *replica.Times { return &m.host.Times }

@@ -44,7 +44,8 @@ func (m *Manager) dispatch() {
 	}
 }
 
-// loadLocked is what bounds the steps that open replicas. Where no store may sleep, all have to open.
+// loadLocked returns the load that limits the steps that open replicas. If sleep is off, there is no limit,
+// since every replica has to open.
 func (m *Manager) loadLocked() load {
 	if !m.cfg.maySleep() {
 		return load{hasFile: true}
@@ -52,9 +53,9 @@ func (m *Manager) loadLocked() load {
 	return load{hasFile: m.hasFilesLocked(1), background: int(m.background.Load())}
 }
 
-// hasFilesLocked reports whether so many more replicas may open for this node's own sake. Replicas
-// get three quarters of the files that way. Beyond a half, those fall asleep that were used longest
-// ago. The rest is for connections, the log, and what other nodes wake.
+// hasFilesLocked reports whether this node may open the given number of further replicas on its own
+// initiative. Such replicas may use up to three quarters of the file descriptors. Above one half, the least
+// recently used ones fall asleep. The rest is for connections, the log, and replicas that other nodes wake.
 func (m *Manager) hasFilesLocked(more int) bool {
 	open := m.count[opening] + m.count[dozing] + m.count[awake] + m.count[closing]
 	return open+more <= int(m.files.Load())*3/4 || !m.cfg.maySleep()
@@ -67,7 +68,7 @@ func (m *Manager) startLocked(sl *slot, now clocks) {
 	}
 	ctx, cancel := context.WithCancel(m.ctx)
 	sl.busy, sl.cancel = true, cancel
-	switch t.step { // a demand that comes from here on needs another step
+	switch t.step { // a demand that arrives after this point needs another step
 	case doze, wake:
 		if t.class == backlog {
 			sl.wants &^= wakeLater
@@ -95,8 +96,8 @@ func (m *Manager) startLocked(sl *slot, now clocks) {
 	})
 }
 
-// run does the step. A step that succeeds changes the slot, so that next has no more reason for it.
-// run returns the replica if it has woken one.
+// run does the step. A step that succeeds changes the slot, so that next stops returning that step. run
+// returns the replica if it has woken one.
 func (m *Manager) run(ctx context.Context, t task) (woken *Store) {
 	switch t.step {
 	case locate:

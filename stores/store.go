@@ -22,15 +22,15 @@ type Store struct {
 	dir     string
 	silent  atomic.Bool // the replica is being copied: its leaderships are not reported
 	usage   usage
-	woke    bool         // it was opened with a note
-	rebuilt atomic.Bool  // its files were missing or short then, and no verification has reported it
+	woke    bool         // the replica was opened with a sleep record
+	rebuilt atomic.Bool  // its files were missing or truncated then, and no verification has reported that yet
 	scrubBy atomic.Int64 // see scrubDue
 
 	heads        *heads.Table
-	headOutdated atomic.Bool // the table knows that it has to ask for the row
+	headOutdated atomic.Bool // the table of heads has been notified that the row has changed
 }
 
-// openStore opens the replica in its folder. With doze it does not wake a store that sleeps.
+// openStore opens the replica in its folder. With mayOpenReadOnly it does not wake a sleeping store.
 func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, error) {
 	cfg, dir := &m.cfg, m.folders.of(spec.Group())
 	if err := m.folders.create(dir); err != nil {
@@ -40,7 +40,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 	n := m.notes.readNote(spec)
 	if n != nil {
 		s.woke = true
-		s.heads.Raise(n.row()) // a start reads no notes if no store is to sleep, and a wake applies no entry
+		s.heads.Raise(n.row()) // startup reads no sleep records if no store should sleep, and a wake applies no entry
 		s.rebuilt.Store(!n.files.areIn(dir))
 		s.scrubBy.Store(n.Scrub)
 	}
@@ -92,7 +92,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 	return s, nil
 }
 
-// Elections counts the leaders that the replica has had in the view, without the first after a wake.
+// Elections returns the number of leader changes in view, not counting the first election after a wake.
 func (s *Store) Elections(view raftnode.Leadership) uint64 {
 	if s.woke {
 		return max(view.Changes, 1) - 1
@@ -100,8 +100,8 @@ func (s *Store) Elections(view raftnode.Leadership) uint64 {
 	return view.Changes
 }
 
-// EndWaits answers waiting fetches and reads as if their time were over. Later ones do not wait at
-// all: the node stops.
+// EndWaits answers waiting fetches and reads as if they had timed out, because the node is stopping. Later
+// requests do not wait at all.
 func (s *Store) EndWaits() {
 	s.Replica.EndWaits()
 	s.EndFetches()

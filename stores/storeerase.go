@@ -13,11 +13,11 @@ import (
 // Erased is one incarnation of a store that is erased.
 type Erased = scrub.Erased
 
-// Erase has stores taken out of every file of the node. Reconcile or Follow must have been told that
-// they are deleted. It does not block.
+// Erase schedules the removal of the stores from every file of the node. Reconcile or Follow must already
+// have been called with their deletion. Erase does not block.
 func (m *Manager) Erase(stores []Erased) { m.scrubber.Erase(stores) }
 
-// StoreErased asks the nodes how far they are with the erasure of a store.
+// StoreErased asks the nodes for their progress with the erasure of a store.
 func (m *Manager) StoreErased(ctx context.Context, e api.StoreErasure, nodes []api.NodeInfo) (_ []api.ErasureNode, gone bool) {
 	said := m.scrubber.Ask(ctx, nodes, scrub.Question{Store: scrub.Store{Name: e.Store}, ErasedAt: e.Position})
 	return said, allGone(said)

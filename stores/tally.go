@@ -21,16 +21,16 @@ type Sleeper struct {
 	Backlogs []delivery.Backlog
 }
 
-// maxSleepers is how many a tally names at least, and half of how many at most.
+// A tally keeps between maxSleepers and twice as many stores by name, if that many sleep.
 const maxSleepers = 1000
 
-// tally keeps what metrics and alerts say of sleeping stores: what subscriptions owe must not go out
-// of sight with their store. The table's mu guards it.
+// tally keeps the figures of sleeping stores for metrics and alerts, so that subscription backlogs stay
+// visible while their store sleeps. The table's mu guards it.
 type tally struct {
-	named map[*slot]Sleeper // those that owe erasures, then by parked events, failing events and lag
-	debts map[*slot]Debt    // of all that have one
+	named map[*slot]Sleeper // ranked by unacknowledged erasures, parked events, failing events, lag
+	debts map[*slot]Debt    // for every store that has an unacknowledged erasure
 
-	unnoted map[*slot]bool                  // those without a note, see Manager.Standing
+	unnoted map[*slot]bool                  // slots without a sleep record; see Manager.Standing
 	voters  map[*slot]unique.Handle[string] // those that Holdings.Voters lists, with their keys
 }
 

@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// timetable says when each replica of a node is verified, and how far the patrol has followed it.
-// A replica's turn comes once in each interval, at a time that follows from its store's ID. So a few
-// numbers serve for any number of stores. They are the content of patrol.json.
+// timetable determines when each replica of a node is verified, and how far the patrol has followed it. A
+// replica's turn comes once in each interval, at a time that follows from its store's ID. So a few numbers
+// serve for any number of stores. They are the content of patrol.json.
 type timetable struct {
-	Every   time.Duration `json:"every"`   // 0: there are no turns
+	Every   time.Duration `json:"every"`   // 0 if there are no turns
 	Since   time.Time     `json:"since"`   // when this interval was set
 	Through time.Time     `json:"through"` // all turns from Since up to here were taken
 	Before  time.Time     `json:"before"`  // the oldest verification at Since, or the node's first start
 	// Missed has the stores whose turn failed, by ID, with their last verification.
 	Missed map[uint64]time.Time `json:"missed,omitempty"`
 
-	shift uint64 // differs between nodes, so that they read different stores at a time
+	shift uint64 // differs between nodes, so that they do not read a store at the same time
 }
 
 // golden is 2⁶⁴ divided by the golden ratio. Its multiples spread any run of IDs evenly.
 const golden = 0x9E3779B97F4A7C15
 
-// lastTurn returns the store's last turn that is not after the time. Every must not be 0.
+// lastTurn returns the store's last turn that is not after at. Every must not be 0.
 func (t *timetable) lastTurn(id uint64, at time.Time) time.Time {
 	offset, _ := bits.Mul64(id*golden+t.shift, uint64(t.Every))
 	past := (at.Sub(t.Since) - time.Duration(offset)) % t.Every
@@ -48,7 +48,7 @@ func (t *timetable) verified(id uint64) time.Time {
 	return t.Before
 }
 
-// oldest is verified for any store that has missed no turn.
+// oldest returns a lower bound of verified for every store that has missed no turn.
 func (t *timetable) oldest() time.Time {
 	if round := t.Through.Add(-t.Every); t.Every > 0 && round.After(t.Since) {
 		return round

@@ -15,11 +15,11 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Verifications verifies replicas on request. Unlike the patrol it works at full speed, and sees
-// repairs through to their end.
+// Verifications verifies replicas on request. Unlike the patrol it works at full speed, and waits for repairs
+// to finish.
 type Verifications struct {
 	m     *Manager
-	turns chan struct{} // of checks
+	turns chan struct{} // semaphore that limits concurrent checks
 
 	mu   sync.Mutex // guards runs, and their reports
 	runs map[runKey]*verification
@@ -39,16 +39,16 @@ type verification struct {
 
 const (
 	checksAtOnce = 8
-	mostRuns     = 20_000           // that a node remembers
+	mostRuns     = 20_000           // the most runs that a node remembers
 	forgetAfter  = time.Minute      // without a request
-	forgetSound  = 10 * time.Second // there are many of these, and to repeat one loses nothing
+	forgetSound  = 10 * time.Second // sound results are many, and repeating such a run loses nothing
 	catchUpWait  = 5 * time.Second
 	repairLook   = 50 * time.Millisecond
-	triesInVain  = 6 // of a repair, a copy or a check, after which the run gives up
+	triesInVain  = 6 // failed repairs, copies or checks after which the run gives up
 )
 
-// Ask begins the run on this node's replica of a store, unless it has begun. It returns the result,
-// or how far the run is when ctx is done. The caller fills in Node.
+// Ask begins the run on this node's replica of a store, unless it has begun. It returns the result, or the
+// run's progress when ctx is done. The caller fills in Node.
 func (vs *Verifications) Ask(ctx context.Context, store string, id uint64, run string) api.VerifiedReplica {
 	sl := vs.await(ctx, store, id)
 	if sl == nil {
@@ -124,13 +124,13 @@ func (vs *Verifications) begin(key runKey) *verification {
 	return v
 }
 
-// verify checks the replica until it is sound, or nothing more can be done. repairing is told when
-// it waits for a repair.
+// verify checks the replica until it is sound, or nothing more can be done. It calls repairing before it
+// waits for a repair.
 func (vs *Verifications) verify(ctx context.Context, sl *slot, repairing func(api.VerifiedReplica)) (r api.VerifiedReplica) {
 	var problem error
-	var damaged *Store // in which it was found, unless it could not be opened
+	var damaged *Store // the replica in which damage was found; nil if it could not be opened
 	end := func(why error) api.VerifiedReplica {
-		text := strings.ReplaceAll(why.Error(), "\n", "; ") // of errors.Join
+		text := strings.ReplaceAll(why.Error(), "\n", "; ") // errors.Join separates errors with newlines
 		if r.Problem == "" {
 			return api.VerifiedReplica{State: api.ReplicaUnknown, Problem: text}
 		}
@@ -142,7 +142,7 @@ func (vs *Verifications) verify(ctx context.Context, sl *slot, repairing func(ap
 		case err == nil:
 			r.State, r.Events, r.Compared = api.ReplicaRepaired, s.Machine.LastPosition(), compared
 			switch {
-			case s == damaged && errors.Is(problem, replica.ErrDiffers): // the others were wrong
+			case s == damaged && errors.Is(problem, replica.ErrDiffers): // the other replicas were wrong
 				r.State, r.Problem = api.ReplicaSound, ""
 			case s == damaged:
 				r.Action = "the damaged events were taken from other replicas"
@@ -183,12 +183,12 @@ func (vs *Verifications) check(ctx context.Context, sl *slot) (_ *Store, compare
 	return vs.m.Patrol.check(ctx, sl, func() {})
 }
 
-// catchUp fails if the replica lacks what its store has acknowledged. One that sleeps wakes its store if
-// it has slept through a write. Without a majority it is held against the others that are up; those that
-// are down keep the store as a whole from being called sound.
+// catchUp fails if the replica lacks writes that its store has acknowledged. A sleeping replica wakes its
+// store if it has missed a write. Without a majority, the replica is compared with the other replicas that
+// are up; those that are down keep the store as a whole from being reported as sound.
 func (vs *Verifications) catchUp(ctx context.Context, sl *slot) error {
 	vs.m.mu.Lock()
-	s, _ := vs.m.openLocked(ctx, sl) // the check meets the error again
+	s, _ := vs.m.openLocked(ctx, sl) // the check that follows gets the same error
 	vs.m.mu.Unlock()
 	if s == nil {
 		return nil
@@ -206,7 +206,7 @@ func (vs *Verifications) catchUp(ctx context.Context, sl *slot) error {
 		}
 	}
 	for _, id := range s.Members() {
-		if !slices.Contains(s.Placed().Holders(), id) { // no run asks that node
+		if !slices.Contains(s.Placed().Holders(), id) { // no verification covers that node
 			return fmt.Errorf("it has no leader, and the replica that is leaving node %s may have more", raftnode.ServerName(id))
 		}
 	}
@@ -233,8 +233,8 @@ func (vs *Verifications) awaitRepair(ctx context.Context, sl *slot) error {
 	}
 }
 
-// look returns the replica if it serves. Otherwise it reports whether the manager is working on it,
-// or why that is in vain.
+// look returns the replica if it serves. Otherwise it reports whether the manager is working on it, or
+// returns why that work cannot succeed.
 func (vs *Verifications) look(sl *slot) (_ *Store, busy bool, hindrance error) {
 	vs.m.mu.Lock()
 	defer vs.m.mu.Unlock()

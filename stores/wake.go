@@ -11,8 +11,8 @@ import (
 // wakeAtMost is how long a wake counts against the bound of its class.
 const wakeAtMost = 2 * time.Second
 
-// Wake wakes a store when it is its turn, and reports whether it slept. It does not wait for a
-// leader. ErrElsewhere: this node has no replica that could wake.
+// Wake wakes a store when it is its turn, and reports whether it slept. It does not wait for a leader. It
+// returns ErrElsewhere if this node has no replica that could wake.
 func (m *Manager) Wake(ctx context.Context, name string) (slept bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -34,8 +34,8 @@ func (m *Manager) Wake(ctx context.Context, name string) (slept bool, err error)
 	return slept, nil
 }
 
-// WakeAsync wakes a replica in the background, out of turn: its store is awake elsewhere. It reports
-// whether the replica is awake or will be soon. A replica that dozes is awake when WakeAsync returns.
+// WakeAsync wakes a replica in the background, out of turn, because its store is awake elsewhere. It reports
+// whether the replica is awake or will be soon. A read-only replica is awake when WakeAsync returns.
 func (m *Manager) WakeAsync(name string) bool {
 	m.mu.Lock()
 	sl := m.slots[name]
@@ -66,11 +66,11 @@ func (m *Manager) wakeAsync(sl *slot) bool {
 	return p == awake || p.sleeps() && !m.closed()
 }
 
-// wake is the step. It returns nil if the replica has failed, or need not wake after all.
+// wake runs the wake step. It returns nil if the replica has failed, or need not wake after all.
 func (m *Manager) wake(t task) *Store {
 	background := t.class == alarms || t.class == backlog
 	if background && !t.wants.has(stale) {
-		if n := m.notes.readNote(t.spec); n != nil && !m.notes.mustWake(n) { // another node has seen to it
+		if n := m.notes.readNote(t.spec); n != nil && !m.notes.mustWake(n) { // another node has already done the work
 			m.mu.Lock()
 			if t.slot.phase == opening {
 				m.enterLocked(t.slot, dormant)
