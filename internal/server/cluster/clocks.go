@@ -7,12 +7,12 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// clockHellos is how many hellos a member's clock is judged by. Each was under way for some time,
-// which makes the clock look slow, so the one that makes it look fastest is nearest to the truth.
+// clockHellos is how many hellos are used to estimate a member's clock. Transit time makes the clock look
+// slow, so the hello that makes it look fastest is the most accurate.
 const clockHellos = 8
 
-// compared returns how far the sender's clock was ahead of ours at each of its last hellos, with
-// this one; nil when it does not say what its clock shows.
+// compared returns how far the sender's clock was ahead of ours at each of its recent hellos, including h. It
+// returns nil if h has no clock reading.
 func compared(before []time.Duration, h Hello, now time.Time) []time.Duration {
 	if h.Clock.IsZero() {
 		return nil
@@ -23,8 +23,8 @@ func compared(before []time.Duration, h Hello, now time.Time) []time.Duration {
 	return append(slices.Clone(before), h.Clock.Sub(now))
 }
 
-// aheadLocked says how far the server's clock is ahead of this node's; false when that is not known:
-// the server is not up, or runs a build that does not say it.
+// aheadLocked returns how far the server's clock is ahead of this node's. It returns false if the server is
+// down, or its hellos have no clock reading.
 func (d *Directory) aheadLocked(serverID string) (time.Duration, bool) {
 	s := d.seen[serverID]
 	if !s.up || len(s.ahead) == 0 {
@@ -33,8 +33,8 @@ func (d *Directory) aheadLocked(serverID string) (time.Duration, bool) {
 	return slices.Max(s.ahead), true
 }
 
-// Clocks says by member's name how far its clock is ahead of this node's, or behind where it is
-// negative. This node is not in it, nor is a member whose clock is not known now.
+// Clocks returns, by member name, how far each clock is ahead of this node's (negative if it is behind). It
+// omits this node, and members whose clocks are unknown.
 func (d *Directory) Clocks() map[string]time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -47,8 +47,8 @@ func (d *Directory) Clocks() map[string]time.Duration {
 	return clocks
 }
 
-// SlowestClock returns what the slowest clock shows now, of this node's and those of the servers with
-// the given ids. Clocks that are not known do not count.
+// SlowestClock returns the current time on the slowest clock among this node and the given servers. Unknown
+// clocks are ignored.
 func (d *Directory) SlowestClock(members []string) time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()

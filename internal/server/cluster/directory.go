@@ -21,42 +21,42 @@ import (
 
 // Config is what a Directory needs.
 type Config struct {
-	Dir      string // the node's data directory; cluster.json lies there
+	Dir      string // the node's data directory, which has cluster.json
 	Name     string
 	ServerID string
-	Zone     string // a name, NoZone, or empty: the one that the roster has
+	Zone     string // a name, NoZone, or empty to keep the zone in the roster
 	Raft     string // address at which other nodes reach this node's Raft listener
 	Prefix   string // of the subjects that the node answers
 	Admins   string // the AdminsMark of the keys that the node was started with
 	Expect   int    // how many nodes form the cluster; 1 or more
-	// Holds returns how many replicas of stores this node has, and how many are on their way to it;
-	// nil: none.
+	// Holds returns how many replicas this node has, and how many are being copied to it. It may be nil.
 	Holds func() (replicas, copying int)
 	// Patrol returns this node's oldest verification, and how often it verifies a replica; it may be nil.
 	Patrol func() (oldest time.Time, every time.Duration)
-	// Lags returns what Hello.Lags says; nil: nothing.
+	// Lags returns the value for Hello.Lags. It may be nil.
 	Lags func() map[string]time.Duration
-	// Log returns where the log of this disk is: the numbers of the segment that is written, and of the
-	// next batch. nil: it is not known, and nobody can tell whether the disk has gone back in time.
+	// Log returns the end of this disk's log: the numbers of the current segment and of the next batch. If it
+	// is nil, a disk that has gone back in time cannot be detected.
 	Log func() (segment, batch uint64)
-	// Disk returns what the hello says in Short, NoRoom and Used; nil: there is room.
+	// Disk returns the values for Hello.Short, Hello.NoRoom and Hello.Used. If it is nil, the disk has room.
 	Disk   func() (short *ShortDisk, noRoom string, used float64)
 	Now    func() time.Time
 	Logger *slog.Logger
-	// OnFatal is told that this process must end: it has taken part with another node's disk.
+	// OnFatal is called when this process must exit, because it has taken part in the cluster with a copy of
+	// a running node's disk.
 	OnFatal func(error)
-	// Reach says what is known of a member's Raft port; nil: nothing. Look is called when it may
+	// Reach returns what is known about a member's Raft port. It may be nil. Call Look when the result may
 	// have changed.
 	Reach func(serverID string) raftnode.Reach
-	// Guarded reports whether clients of this node need a user; nil: they never do. OnGuarded is
-	// told that those of another node of the cluster do, or of one that this node waits to be let in
-	// by.
+	// Guarded reports whether this node requires clients to log in as a user; if it is nil, the node never
+	// does. OnGuarded is called when another node requires that: a member of this cluster, or any node while
+	// this one waits to be let in.
 	Guarded   func() bool
 	OnGuarded func()
-	// OnMember is told when another member comes or goes, in order. It must not block.
+	// OnMember is called, in order, when another member comes up or goes down. It must not block.
 	OnMember func(Change)
-	// OnHeard is told of a server whose hellos begin to come, or name another address: Resolve has
-	// something new. It must not block.
+	// OnHeard is called when a server's hellos start to arrive or name another address, so that Resolve has a
+	// new result. It must not block.
 	OnHeard func(serverID string)
 	// OnRefused is called for each hello of a node that is too old; first is set once for each of its
 	// processes. It must not block.
@@ -70,10 +70,10 @@ type clusterState struct {
 	Format int   `json:"format"`
 	State  State `json:"state"`
 	Plan   Plan  `json:"plan"`
-	Joined bool  `json:"joined,omitempty"` // the disk came later, and is not in the plan
+	Joined bool  `json:"joined,omitempty"` // the disk joined after formation, and is not in the plan
 }
 
-// Directory is this node's view of the cluster.
+// Directory is what this node knows about the cluster's nodes.
 type Directory struct {
 	cfg   Config
 	peers Peers
@@ -81,16 +81,16 @@ type Directory struct {
 	done  chan struct{} // closed when run has ended
 
 	trouble atomic.Pointer[trouble]           // nil until look is called
-	sent    atomic.Pointer[configsvc.DiskUse] // what the last hello has said of the data disk
-	news    chan struct{}                     // has room for one; filled by Announce
-	reached chan struct{}                     // has room for one; filled by Look
-	telling sync.Mutex                        // held while OnMember is told, so that changes are told in order
+	sent    atomic.Pointer[configsvc.DiskUse] // the use of the data disk in the last hello that was sent
+	news    chan struct{}                     // capacity 1; signalled by Announce
+	reached chan struct{}                     // capacity 1; signalled by Look
+	telling sync.Mutex                        // held while OnMember is called, so that changes are reported in order
 	keeping sync.Mutex                        // held while pastFile is written
 	looked  time.Time                         // when recoveredLocked was first called; guarded by mu
 
 	mu     sync.Mutex // guards what follows
 	disk   clusterState
-	roster configsvc.Roster // the newest that is known; epoch 0: those of the plan
+	roster configsvc.Roster // the newest known; at epoch 0 the plan's members count instead
 	seen   map[string]seen  // by server id, others only
 	wait   string           // why formation waits
 	formed chan struct{}    // closed once this disk belongs to a cluster
@@ -100,15 +100,15 @@ type Directory struct {
 type seen struct {
 	hello Hello
 	at    time.Time
-	up    bool // its hellos come
-	left  bool // it has said goodbye
+	up    bool // its hellos are arriving
+	left  bool // its last hello had Leaving set
 	told  told
 	ahead []time.Duration // see compared
 
 	refusal error // why the node is too old; it is not up then
 }
 
-// Load reads what the disk knows of its cluster. Start begins to speak with the others.
+// Load reads what the disk knows of its cluster. Call Start to begin exchanging hellos.
 func Load(cfg Config) (*Directory, error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -143,10 +143,10 @@ func Load(cfg Config) (*Directory, error) {
 	return d, nil
 }
 
-// SetRaft says at which address the Raft listener is reached, when it was not known at Load.
+// SetRaft sets the address at which the Raft listener is reached, if it was not known at Load.
 func (d *Directory) SetRaft(addr string) { d.cfg.Raft = addr }
 
-// SetExpect says how many nodes form the cluster, when it was not known at Load.
+// SetExpect sets how many nodes form the cluster, if that was not known at Load.
 func (d *Directory) SetExpect(nodes int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -214,14 +214,14 @@ func (d *Directory) WaitFormed(ctx context.Context) error {
 	}
 }
 
-// Reason says why formation waits; empty when it does not.
+// Reason returns why formation is waiting, or "" if it is not.
 func (d *Directory) Reason() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.wait
 }
 
-// ClusterID returns the cluster's id; empty before it is formed.
+// ClusterID returns the cluster's id, or "" before the cluster is formed.
 func (d *Directory) ClusterID() string {
 	if !d.IsFormed() {
 		return ""
@@ -239,7 +239,7 @@ func (d *Directory) Members() []string {
 	return d.disk.Plan.Recovery.left(d.membersLocked())
 }
 
-// Resolve returns the address at which a server's Raft listener was last said to be.
+// Resolve returns the address of a server's Raft listener, from its last hello.
 func (d *Directory) Resolve(serverID string) (string, error) {
 	if serverID == d.cfg.ServerID {
 		return d.cfg.Raft, nil
@@ -253,7 +253,7 @@ func (d *Directory) Resolve(serverID string) (string, error) {
 	return s.hello.Raft, s.refusal
 }
 
-// Silent returns the server ids of members that have been heard, and whose hellos do not come now.
+// Silent returns the server ids of members whose hellos have stopped without a goodbye.
 func (d *Directory) Silent() (ids []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

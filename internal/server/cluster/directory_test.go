@@ -324,7 +324,7 @@ func TestSilenceIsDown(t *testing.T) {
 	now = now.Add(1)
 	d.age()
 	d.age()
-	d.hear(hello("x~1")) // no member: nobody is told
+	d.hear(hello("x~1")) // not a member, so nothing is reported
 	if first, second := <-s.members, <-s.members; first != "+b" || second != "-b" || len(s.members) != 0 {
 		t.Fatalf("got %s, %s and %d more", first, second, len(s.members))
 	}

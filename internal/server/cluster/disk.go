@@ -2,15 +2,14 @@ package cluster
 
 import "github.com/quorate/quorate/configsvc"
 
-// ShortDisk is what a node says of its data disk while that is below its reserve, in bytes. Nodes
-// that are older than this do not say it.
+// ShortDisk is what a node reports about its data disk while the disk is below its reserve, in bytes.
 type ShortDisk struct {
 	Free    uint64 `json:"free"`
 	Reserve uint64 `json:"reserve"`
 }
 
-// Disk returns what the server last said of its data disk, nil unless it is short, and whether the
-// server is up.
+// Disk returns the server's last report of its data disk (nil unless the disk is short of space), and whether
+// the server is up.
 func (d *Directory) Disk(serverID string) (short *ShortDisk, up bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -22,7 +21,7 @@ func (h *Hello) diskUse() configsvc.DiskUse {
 	return configsvc.DiskUse{Percent: h.Used, BelowReserve: h.Short != nil, Refuses: h.NoRoom != ""}
 }
 
-// DiskUse returns what the server's last hello has said of its data disk. That may be this node's.
+// DiskUse returns the use of the server's data disk, from its last hello. The server may be this node.
 func (d *Directory) DiskUse(serverID string) configsvc.DiskUse {
 	if serverID == d.cfg.ServerID {
 		return *d.sent.Load()

@@ -49,14 +49,15 @@ func (p Plan) equal(q Plan) bool { return p.Cluster == q.Cluster && slices.Equal
 // commandsOf040 is the highest kind of command in a store's log that release 0.4.0 can apply.
 const commandsOf040 = 8
 
-// Hello is what a node says of itself, over and over.
+// Hello is the message in which a node periodically describes itself to all other nodes.
 type Hello struct {
 	Name     string `json:"name"`
 	ServerID string `json:"server_id"`
 	Raft     string `json:"raft"` // address of its Raft listener
 	Version  string `json:"version"`
 	Zone     string `json:"zone,omitempty"`
-	// NoZone: the node is in no zone on purpose. An empty Zone alone leaves it where it was.
+	// NoZone is set if the node is deliberately in no zone. An empty Zone alone keeps the node's recorded
+	// zone.
 	NoZone  bool   `json:"no_zone,omitempty"`
 	Prefix  string `json:"prefix,omitempty"` // of the subjects it answers
 	Expect  int    `json:"expect"`           // how many nodes form the cluster
@@ -68,11 +69,11 @@ type Hello struct {
 	// Compat 0.4.0: its nodes turn features off unless every member sends these two.
 	Commands     int  `json:"commands,omitempty"`
 	ErasesStores bool `json:"erases_stores,omitempty"`
-	// Roster says who is in the cluster; left out as long as that is who formed it.
+	// Roster lists the cluster's nodes. It is omitted as long as they are the nodes that formed the cluster.
 	Roster *configsvc.Roster `json:"roster,omitempty"`
-	// Guarded: clients of the cluster need a user.
+	// Guarded is set if clients of the cluster must log in as a user.
 	Guarded bool `json:"guarded,omitempty"`
-	// Admins stands for the public keys of --admin, see AdminsMark.
+	// Admins is a digest of the public keys of --admin; see AdminsMark.
 	Admins string `json:"admins,omitempty"`
 	// How many replicas of stores the node has, and how many are on their way to it.
 	Replicas int `json:"replicas,omitempty"`
@@ -80,26 +81,26 @@ type Hello struct {
 	// The node's oldest verification, and the interval of its patrol.
 	Verified      time.Time `json:"verified,omitzero"`
 	VerifyEveryMS int64     `json:"verify_every_ms,omitempty"`
-	// Lags says how far readers are behind in the stores that the node leads, by server id.
+	// Lags is how far readers lag in the stores that the node leads, by server id.
 	Lags map[string]time.Duration `json:"lags,omitempty"`
-	// Short says how short the node's data disk is; nil: it is not. NoRoom says why a replica cannot
-	// come.
+	// Short is nil unless the node's data disk is below its reserve. NoRoom explains why a replica cannot be
+	// copied to the node.
 	Short  *ShortDisk `json:"short_disk,omitempty"`
 	NoRoom string     `json:"no_room,omitempty"`
-	// Used is how full the data disk is, in per cent. Compat 0.4.0: its nodes do not say it.
+	// Used is how full the data disk is, in per cent. Compat 0.4.0: its nodes do not send it.
 	Used float64 `json:"disk_used,omitempty"`
 	// Clock is what the node's clock showed when it sent this.
 	Clock time.Time `json:"clock,omitzero"`
 
-	// What tells a disk that has gone back in time, and two processes with one disk (past.go).
-	Disk      *LogEnd           `json:"disk,omitempty"`      // where the node's log is
-	Apart     bool              `json:"apart,omitempty"`     // the node was started, and takes no part yet
-	Waits     bool              `json:"waits,omitempty"`     // the node is in a cluster, and has not served since it was started
-	Back      bool              `json:"back,omitempty"`      // nor will it, since its disk has gone back
-	Remembers map[string]LogEnd `json:"remembers,omitempty"` // where the logs of others were last, by server id
-	Twin      int64             `json:"twin,omitempty"`      // another process that says to be this node
-	SameDisk  string            `json:"same_disk,omitempty"` // instead of the server id, when the process is not to be taken for the node
-	Relayed   bool              `json:"relayed,omitempty"`   // another node passes it on
+	// These fields detect a disk that has gone back in time, and two processes with the same disk (past.go).
+	Disk      *LogEnd           `json:"disk,omitempty"`      // the end of the node's log
+	Apart     bool              `json:"apart,omitempty"`     // the node has started, and does not take part in Raft yet
+	Waits     bool              `json:"waits,omitempty"`     // a member that has not served since it started
+	Back      bool              `json:"back,omitempty"`      // the node will not serve, since its disk has gone back
+	Remembers map[string]LogEnd `json:"remembers,omitempty"` // the last known log ends of other nodes, by server id
+	Twin      int64             `json:"twin,omitempty"`      // identifies another process with this node's disk
+	SameDisk  string            `json:"same_disk,omitempty"` // replaces ServerID in the hellos of a second process
+	Relayed   bool              `json:"relayed,omitempty"`   // the hello was forwarded by another node
 }
 
 // members returns the server ids of the cluster that the node is in, or has promised to be in.
@@ -110,7 +111,7 @@ func (h *Hello) members() []string {
 	return h.Plan.Members
 }
 
-// step is what a node does next: move to a state with a plan, or wait for a reason it can tell its
+// step is what a node does next: move to a state with a plan, or wait for a reason that it can show to its
 // operator.
 type step struct {
 	state  State
@@ -127,10 +128,10 @@ type step struct {
 //	sees all prepared(plan)
 //	  └─► formed(plan)   ─────hello─────►  prepared(plan)? └─► formed(plan)
 //
-// A crash anywhere leaves promises on disk, not clusters: nobody forms before every member has
-// promised the same plan, and the coordinator's own disk says formed before any other does. A
-// promise may be replaced (a disk was swapped before the end) only while all expected nodes are
-// here and none has formed; a majority of the old plan can then not exist.
+// A crash at any point leaves promises on disk, not clusters: no node forms before every member has promised
+// the same plan, and the coordinator records the state formed before any other node does. A promise may be
+// replaced (if a disk was swapped during formation) only while all expected nodes are present and none has
+// formed; a majority of the old plan then cannot exist.
 func next(self Hello, others []Hello) step {
 	if self.State == Formed {
 		return step{state: Formed, plan: self.Plan}
@@ -192,15 +193,15 @@ func next(self Hello, others []Hello) step {
 	return step{state: Formed, plan: plan}
 }
 
-// besideFormed is what a disk does that belongs to no cluster when others say that they do; false
-// when nobody does.
+// besideFormed returns the next step for a disk that belongs to no cluster while other nodes report that they
+// do. It returns false if no other node is formed.
 //
-// A plan is formed only when every member has promised it, so a disk is in the plan that it has
-// promised. It may have promised one and then another, and only the latter is on it: either may be
-// formed, each by a disk that was lost for a while. So it joins another plan than its own only when
-// a majority is in it without this disk; were its own one formed, it could not make that a majority
-// any more. That holds as long as no second disk was swapped meanwhile: promises can be replaced,
-// and so two nodes that each come back with another disk can still be in two plans.
+// A plan is formed only when every member has promised it, so a disk normally joins the plan that it has
+// promised. But a disk may have promised one plan and then another, and records only the latter. Either plan
+// may have been formed, each by a disk that was lost for a while. So a disk joins a plan other than its own
+// only when that plan has a majority without it; if its own plan had been formed, this disk could then not
+// give it a majority. That holds as long as no second disk was swapped meanwhile: promises can be replaced,
+// so two nodes that each return with another disk can still end up in two plans.
 func besideFormed(self Hello, others []Hello) (s step, is bool) {
 	var reason string
 	for _, h := range others {
@@ -230,7 +231,7 @@ func besideFormed(self Hello, others []Hello) (s step, is bool) {
 	return step{wait: reason}, reason != ""
 }
 
-// formedIn counts the plan's members that say that they are formed in it.
+// formedIn counts the plan's members that report being formed in it.
 func formedIn(p Plan, hellos []Hello) (n int) {
 	for _, h := range hellos {
 		if h.State == Formed && h.Plan.equal(p) && slices.Contains(p.Members, h.ServerID) {
@@ -248,6 +249,6 @@ func names(ids []string) []string {
 	return out
 }
 
-// checkJoin has the usual reasons why running nodes do not hear each other. NATS refuses a route
+// checkJoin has the usual reasons why running nodes do not receive each other's hellos. NATS refuses a route
 // between two servers of the same name.
 const checkJoin = "check that --join has another node's --cluster-listen address, and that no two nodes have the same --name"

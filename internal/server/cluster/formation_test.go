@@ -88,7 +88,7 @@ func TestNext(t *testing.T) {
 }
 
 // The coordinator's disk has formed the cluster and is lost before anybody hears of it; a new disk in its place forms another one with the same others. One of those has promised and is away. When it comes
-// back it hears the old disk, which somebody has put in again. Once two clusters had a majority of their members then.
+// back it hears the old disk, which was put in again. Once two clusters had a majority of their members then.
 func TestTwoClustersAreNotFormed(t *testing.T) {
 	a1, a2, b, c := hello("a~1"), hello("a~2"), hello("b~1"), hello("c~1")
 	move := func(self *Hello, others ...Hello) {
@@ -183,7 +183,7 @@ func (w *world) check() {
 	}
 }
 
-// Hellos are lost, nodes crash and come back at any step, and disks are swapped before the first node has formed. Nobody ever disagrees with who is formed; when
+// Hellos are lost, nodes crash and come back at any step, and disks are swapped before the first node has formed. No node ever disagrees with a formed one; when
 // all are up and hellos arrive, every disk that is in the plan ends formed.
 func TestFormationUnderFaults(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {

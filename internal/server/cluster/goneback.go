@@ -11,17 +11,19 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// goneBackFile exists from the moment a node hears that its disk has gone back in time, until the
-// disk is replaced or has caught up. The node that told it may be down at the next start.
+// goneBackFile exists from the moment a node learns that its disk has gone back in time, until the disk is
+// replaced or has caught up. The file is needed because the node that reported it may be down at the next
+// start.
 const goneBackFile = "goneback.json"
 
 // goneBack is the content of goneBackFile. The zero value means that there is none.
 type goneBack struct {
-	Witness   string `json:"witness"`    // the node that remembers more of the disk than is there
-	TakesPart bool   `json:"takes_part"` // the others needed it, so it has votes again
+	Witness   string `json:"witness"`    // the node that remembers a longer log than the disk has
+	TakesPart bool   `json:"takes_part"` // the other nodes needed this disk, so it votes again
 }
 
-// readGoneBack takes a file that cannot be read for the worst that it could say.
+// readGoneBack reads goneBackFile. If the file is unreadable, it assumes the worst: the disk has gone back,
+// and must not take part.
 func readGoneBack(dir string) (g goneBack) {
 	raw, err := os.ReadFile(filepath.Join(dir, goneBackFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -33,7 +35,7 @@ func readGoneBack(dir string) (g goneBack) {
 	return g
 }
 
-// keepGoneBackLocked writes down what is known of the disk, before the node acts on it.
+// keepGoneBackLocked saves what is known of the disk, before the node acts on it.
 func (d *Directory) keepGoneBackLocked(g goneBack) {
 	if g == d.past.back {
 		return
@@ -55,15 +57,15 @@ func (d *Directory) keepGoneBackLocked(g goneBack) {
 // in time. The caller then brings all replicas up to date, and reports with CatchingUp and CaughtUp.
 func (d *Directory) Behind() <-chan struct{} { return d.past.behind }
 
-// CatchingUp says how many stores have yet to catch up.
+// CatchingUp records how many stores have yet to catch up.
 func (d *Directory) CatchingUp(stores int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.past.left = stores
 }
 
-// CaughtUp ends the catching up for good. The warning that writes may be lost stays until the node
-// is restarted.
+// CaughtUp durably records that all replicas have caught up. The warning that writes may be lost stays until
+// the node is restarted.
 func (d *Directory) CaughtUp() error {
 	if err := errors.Join(os.Remove(filepath.Join(d.cfg.Dir, goneBackFile)), disk.SyncDir(d.cfg.Dir)); err != nil {
 		return err
@@ -75,7 +77,7 @@ func (d *Directory) CaughtUp() error {
 	return nil
 }
 
-// catchingUpLocked is the warning of a node whose replicas are behind; empty: they are not.
+// catchingUpLocked returns the warning that this node's replicas are catching up, or "" if they are not.
 func (d *Directory) catchingUpLocked() string {
 	if !d.past.back.TakesPart || d.past.caughtUp {
 		return ""

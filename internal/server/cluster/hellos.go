@@ -12,22 +12,24 @@ import (
 
 // Peers carries hellos between nodes.
 type Peers interface {
-	// SendHello gives the text to every other node that can be reached now.
+	// SendHello sends the encoded hello to every other node that is reachable.
 	SendHello(hello []byte) error
 	// OnHello calls fn, from one goroutine, with what other nodes send.
 	OnHello(fn func(hello []byte)) error
 }
 
-// Times of hellos.
+// Intervals between hellos, and related timeouts.
 const (
 	helloForming = 100 * time.Millisecond
-	helloMissing = 500 * time.Millisecond // while a member is not heard: one that starts waits for ours
+	helloMissing = 500 * time.Millisecond // while a member is missing, since a starting node waits for our hello
 	helloFormed  = time.Second
-	helloFirst   = 3 * time.Second // after its start a node sends as many as if it were forming: if it is connected to a cluster that is not its own, both must know soon
-	downAfter    = 3 * time.Second // without a hello a node counts as down
+	// For helloFirst after its start, a node sends hellos as often as during formation. If it is connected to
+	// another cluster, both must find out soon.
+	helloFirst = 3 * time.Second
+	downAfter  = 3 * time.Second // after this long without a hello, a node counts as down
 )
 
-// Start begins to send and hear hellos, until Close.
+// Start begins to send and receive hellos, until Close.
 func (d *Directory) Start(peers Peers) error {
 	d.peers, d.past.began = peers, d.logEnd()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -63,7 +65,7 @@ func (d *Directory) Start(peers Peers) error {
 	return nil
 }
 
-// Close says goodbye and stops.
+// Close sends a last hello with Leaving set, and stops.
 func (d *Directory) Close() {
 	if d.stop == nil {
 		return
@@ -76,7 +78,7 @@ func (d *Directory) Close() {
 	d.savePast(true)
 }
 
-// Announce has the next hello sent at once. It does not block.
+// Announce triggers the next hello at once. It does not block.
 func (d *Directory) Announce() {
 	select {
 	case d.news <- struct{}{}:
@@ -87,7 +89,7 @@ func (d *Directory) Announce() {
 func (d *Directory) run(ctx context.Context) {
 	defer close(d.done)
 	first := time.Now().Add(helloFirst)
-	joined := d.past.joined // others remember this start from the first hello after that
+	joined := d.past.joined // other nodes remember this start from the first hello after the join
 	for {
 		select {
 		case <-joined:
@@ -144,14 +146,14 @@ func (d *Directory) pace() time.Duration {
 	return helloFormed
 }
 
-// hear reports whether the hello says something new that should be acted on at once.
+// hear records another node's hello, and reports whether it has news that should be answered at once.
 func (d *Directory) hear(h Hello) bool {
-	defer d.look() // at once: what a client asks for next may be refused
+	defer d.look() // at once, since the next client request may have to be refused
 	d.mu.Lock()
 	old, known := d.seen[h.ServerID]
 	d.rememberLocked(h)
 	another := processOf(h) != processOf(old.hello)
-	if old.up && another && h.Apart { // a copy, perhaps; the process before it may live
+	if old.up && another && h.Apart { // perhaps a copy of the disk; the earlier process may still be running
 		defer d.mu.Unlock()
 		return !d.past.apart
 	}
@@ -180,7 +182,7 @@ func (d *Directory) hear(h Hello) bool {
 	return !known || !old.up || h.Apart && !d.isApart() || old.hello.State != h.State || !old.hello.Plan.equal(h.Plan) || epochOf(old.hello) != epochOf(h)
 }
 
-// setUp notes that a node's hellos come, or do not any more; left says that it has said goodbye.
+// setUp records whether a node's hellos are arriving. left is set if the node has announced that it stops.
 func (d *Directory) setUp(serverID string, up, left bool) {
 	d.mu.Lock()
 	s := d.seen[serverID]
@@ -215,7 +217,7 @@ func (d *Directory) hello() Hello {
 	var noRoom string
 	var used float64
 	if d.cfg.Disk != nil {
-		short, noRoom, used = d.cfg.Disk() // before the lock: a disk may hang
+		short, noRoom, used = d.cfg.Disk() // before taking the lock, since a disk may hang
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

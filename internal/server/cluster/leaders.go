@@ -17,7 +17,7 @@ type Led interface {
 	Elections(raftnode.Leadership) uint64
 }
 
-// LeaderOf says who leads a store, as this node sees it.
+// LeaderOf describes a store's leader, as this node sees it.
 func LeaderOf(s Led) api.StoreLeader {
 	l := s.Seen()
 	return api.StoreLeader{
@@ -47,7 +47,7 @@ func NewLeaderEvent(kind, store, node string, l raftnode.Leadership, now time.Ti
 		Type: api.TypeLeaderEvent, ID: nuid.Next(), Time: now.UTC(), Kind: kind, Store: store, Node: node, Term: l.Term, Reason: l.Reason,
 	}
 	if kind == api.LeaderElected && l.Reason != raftnode.ReasonWake {
-		e.Reason = "election" // also after a transfer, which only the view tells apart
+		e.Reason = "election" // also after a transfer, which only the leadership table can distinguish
 	}
 	if kind == api.LeaderElected && raftnode.ServerName(l.Previous) != node {
 		e.Previous = raftnode.ServerName(l.Previous)

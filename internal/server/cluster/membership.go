@@ -9,8 +9,9 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// Decide changes the roster as an operator asks, or says why not. The node that leads the store
-// config calls it, with the newest roster; what is known of nodes is what this one has heard.
+// Decide changes the roster as an operator asks, or returns the reason for refusing. The leader of the config
+// store calls it with the newest roster. What it knows of other nodes comes from the hellos that this node
+// has received.
 func (d *Directory) Decide(r *configsvc.Roster, verb, name string, q api.MemberRequest) *api.Error {
 	if err := api.CheckNodeName(name); err != nil {
 		return err
@@ -29,7 +30,7 @@ func (d *Directory) Decide(r *configsvc.Roster, verb, name string, q api.MemberR
 	return nil
 }
 
-// heard returns what was heard of the other nodes, and whether they are up now.
+// heard returns the last hello of each other node, and whether that node is up.
 func (d *Directory) heard() map[string]seen {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,7 +69,7 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 		r.Remove(name)
 		r.Add(name, fresh)
 		n := r.Find(name)
-		n.Drained, n.Reader, n.Zone = old.Drained, old.Reader, zone // a drained one is still being looked after
+		n.Drained, n.Reader, n.Zone = old.Drained, old.Reader, zone // a drained node is still under maintenance
 		r.Spreads = r.Spreads || zone != old.Zone && !old.Reader
 	case "remove":
 		return leave(r, member, lost, self, heard)
@@ -93,7 +94,7 @@ func add(r *configsvc.Roster, name string, self Hello, heard map[string]seen) *a
 		if fresh, err := blank(name, r, self, heard); err == nil {
 			return api.ErrBadRequest.With("%s is a node of the cluster with the disk %s; to let its new one in (%s) instead: quorate cluster replace %s", name, member.ServerID, fresh, name)
 		}
-		member.Leaving = false // it was added before; if it was to leave, it stays
+		member.Leaving = false // it was added before; cancel any pending removal
 		return nil
 	}
 	if len(r.Nodes) >= api.MaxNodes {
@@ -113,7 +114,7 @@ func hadDisk(r *configsvc.Roster, name string) bool {
 	return slices.ContainsFunc(r.Gone, func(id string) bool { return raftnode.ServerName(id) == name })
 }
 
-// blank returns the server id of the one node of the name that waits to be let in.
+// blank returns the server id of the one node with this name that waits to be let in.
 func blank(name string, r *configsvc.Roster, self Hello, heard map[string]seen) (string, *api.Error) {
 	var found []Hello
 	for _, s := range heard {
@@ -146,7 +147,7 @@ func leave(r *configsvc.Roster, member *configsvc.RosterNode, lost bool, self He
 		return api.ErrBadRequest.With("node %s is up, so it is not lost; without --lost its replicas are copied to other nodes first", name)
 	case lost:
 		r.Remove(name)
-	case member.Leaving: // it goes by itself, and while it is down too, where the others have what is needed
+	case member.Leaving: // it is removed automatically, even while it is down if the other nodes have what is needed
 	case !up:
 		return api.ErrBadRequest.With("node %s is down; start it, so that its replicas are available while they are copied, or, if its disk is gone forever: quorate cluster remove %s --lost", name, name)
 	default:

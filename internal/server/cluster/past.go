@@ -18,48 +18,51 @@ import (
 // A disk can go back in time: an old snapshot of a machine, or a copy, is put in its place. It has
 // forgotten votes and entries that it acknowledged, and must not take part under its old identity.
 //
-// Where a disk's log is only grows, so nodes say it in their hellos, and remember what others said. A
-// node that was started is apart, and speaks no Raft, until others have told it what they remember.
+// The end of a disk's log only grows, so nodes send theirs in their hellos, and remember those of other
+// nodes. A node that has just started is "apart": it exchanges no Raft messages until other nodes have sent
+// it what they remember.
 
-// LogEnd is where the log of a disk is, and which process writes it.
+// LogEnd is the end of a disk's log, and the process that writes it.
 type LogEnd struct {
-	Process int64  `json:"process"` // when it began by its own clock, in Unix nanoseconds
-	Segment uint64 `json:"segment"` // each start begins one
-	Batch   uint64 `json:"batch"`   // the next one
+	Process int64  `json:"process"` // when the process started by its own clock, in Unix nanoseconds
+	Segment uint64 `json:"segment"` // each start begins a new segment
+	Batch   uint64 `json:"batch"`   // the number of the next batch
 }
 
-// lacks reports whether something is remembered that a log does not have which a process begins here.
+// lacks reports whether a log that ended at began when its process started lacks something that another node
+// remembers from an earlier process.
 func (began LogEnd) lacks(remembered LogEnd) bool {
 	return began.Segment > 0 && remembered.Process != began.Process && (remembered.Segment >= began.Segment || remembered.Batch > began.Batch)
 }
 
 const (
-	// A node that was started hears a second process with its disk about as soon as it hears others,
-	// and gives it so much time after them.
+	// twinTime is how long a starting node waits for a second process with its disk (a twin), after it has
+	// heard from other members. A twin's hello arrives about as soon as theirs.
 	twinTime = 100 * time.Millisecond
-	// It waits so long for the members that it does not hear when it hears some.
+	// othersTime is how long it waits for the remaining members once it has heard from some.
 	othersTime = 300 * time.Millisecond
 
-	// So long a node that hears nobody waits for others before it serves.
+	// aloneTime is how long a node that hears from no other member waits before it serves.
 	aloneTime = 500 * time.Millisecond
 
 	pastFile  = "peers.json"
-	saveEvery = time.Minute // between two writes of pastFile when no node was started
+	saveEvery = time.Minute // the interval between writes of pastFile unless a node has restarted
 )
 
 // verdict is whether a node may take part.
 type verdict struct {
 	joins bool
-	past  string // who remembers more of its disk than is there; empty: nobody
+	past  string // the node that remembers a longer log than the disk has; empty if there is none
 }
 
-// verdictOf is a pure function of where the node's log was when it was started, the members whose
-// disks are not lost, the fresh hellos, for how long some other member has been heard, and who has
-// told the node earlier that its disk has gone back.
+// verdictOf decides whether a node may take part. It is a pure function of the end of the node's log at its
+// start, the members whose disks are not lost, the fresh hellos, the time since another member was first
+// heard, and the node (if any) that reported earlier that this disk has gone back.
 //
-// A disk that has gone back stays apart while the others are a majority without it. When they are not,
-// as after the snapshots of all machines were put back, nobody could go on if it did. Then as many take
-// part as are needed, the first by name: more could elect a leader without those who forgot nothing.
+// A disk that has gone back stays apart while the others are a majority without it. When they are not, for
+// example after all machines were restored from snapshots, staying apart would stop the cluster. Then only as
+// many such disks take part as are needed, in name order: more of them could elect a leader without the nodes
+// that forgot nothing.
 func verdictOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration, told string, readers ...string) (s verdict) {
 	s.past = told
 	for _, id := range slices.Concat(members, readers) { // a reader is a witness too
@@ -94,38 +97,39 @@ func verdictOf(self string, began LogEnd, members []string, others []Hello, hear
 	return s
 }
 
-// past is what a Directory knows of disks over time. Its mutex guards it.
+// past is what a Directory knows about the history of disks. Directory.mu guards it.
 type past struct {
 	process int64
-	began   LogEnd            // where this node's log was when it was started
-	apart   bool              // it takes no part yet
-	joined  chan struct{}     // closed when it does
+	began   LogEnd            // the end of this node's log when the node started
+	apart   bool              // the node does not take part in Raft yet
+	joined  chan struct{}     // closed when the node starts to take part
 	since   time.Time         // when it stopped being apart
 	served  bool              // WaitJoined has let it serve
-	alone   bool              // it serves, and has heard nobody
-	reason  string            // why it will not; empty: nothing speaks against it
+	alone   bool              // the node serves, and has heard from no other member
+	reason  string            // why the node must not take part; empty if nothing prevents it
 	heard   time.Time         // when another member was first heard
-	disks   map[string]LogEnd // where the logs of others are, by server id
+	disks   map[string]LogEnd // the log ends of other nodes, by server id
 
 	back     goneBack      // what goneBackFile has, or had before the node caught up
 	behind   chan struct{} // closed when back.TakesPart is set
 	left     int           // stores that have yet to catch up
 	caughtUp bool
 
-	twin   Hello // of another process with this node's disk
+	twin   Hello // the hello of another process with this node's disk
 	twinAt time.Time
-	copied bool // that one was there first, so this one stands back
+	copied bool // the twin started first, so this process stays out
 
 	kept   map[string]LogEnd // what pastFile has
 	keptAt time.Time
 }
 
-// loadPast reads what this node remembered when it ran last. What it takes for the time is nobody
-// else's at the same disk.
+// loadPast reads what this node remembered from its last run. It identifies this process by the current time,
+// which no other process with the same disk shares.
 func (d *Directory) loadPast() {
 	d.past.process, d.past.disks = time.Now().UnixNano(), make(map[string]LogEnd)
 	d.past.joined = make(chan struct{})
-	// A disk that is formed later has no past, and nobody speaks Raft with one that was declared lost.
+	// A disk that has yet to be formed has no past, and no node exchanges Raft messages with a disk that was
+	// declared lost.
 	d.past.apart = d.cfg.Log != nil && d.disk.State == Formed && !slices.Contains(d.disk.Plan.Recovery.Lost, d.cfg.ServerID)
 	if !d.past.apart {
 		close(d.past.joined)
@@ -146,7 +150,7 @@ func (d *Directory) loadPast() {
 	d.past.kept = maps.Clone(d.past.disks)
 }
 
-// logEnd returns where this node's log is now.
+// logEnd returns the current end of this node's log.
 func (d *Directory) logEnd() LogEnd {
 	end := LogEnd{Process: d.past.process}
 	if d.cfg.Log != nil {
@@ -155,7 +159,7 @@ func (d *Directory) logEnd() LogEnd {
 	return end
 }
 
-// tellPast adds to a hello what it says of disks over time.
+// addPast fills in the fields of a hello that describe the history of disks.
 func (d *Directory) tellPast(h *Hello) {
 	end := d.logEnd()
 	d.mu.Lock()
@@ -165,24 +169,24 @@ func (d *Directory) tellPast(h *Hello) {
 	if twin := d.twinLocked(); twin != nil {
 		h.Twin = twin.Disk.Process
 	}
-	if d.past.copied { // nobody is to take this process for the node
+	if d.past.copied { // other nodes must not mistake this process for the node
 		h.ServerID, h.SameDisk = "", h.ServerID
 	}
 }
 
-// rememberLocked notes where the log of another node is. What a disk says that takes no part does not
-// count.
+// rememberLocked records the end of another node's log. It ignores nodes that do not take part.
 func (d *Directory) rememberLocked(h Hello) {
 	if h.Disk != nil && !h.Apart && h.State == Formed && h.Plan.Cluster == d.disk.Plan.Cluster {
 		d.past.disks[h.ServerID] = *h.Disk
 	}
 }
 
-// savePast writes down what is remembered, when a node was started since, or after some time.
+// savePast writes the remembered log ends to pastFile if they have changed, and a node has restarted or
+// saveEvery has passed. With now it writes any change, and waits for the write.
 func (d *Directory) savePast(now bool) {
 	if now {
 		d.keeping.Lock()
-	} else if !d.keeping.TryLock() { // the disk is slow, and hellos go on
+	} else if !d.keeping.TryLock() { // the disk is slow, and hellos must not wait for it
 		return
 	}
 	d.mu.Lock()
@@ -211,7 +215,7 @@ func (d *Directory) savePast(now bool) {
 	if now {
 		write()
 	} else {
-		go write() // ends with the file
+		go write() // ends when the file is written
 	}
 }
 
@@ -250,14 +254,14 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 	return s.joins
 }
 
-// staysApart says why a disk that has gone back takes no part.
+// staysApart returns the message that explains why a disk that has gone back takes no part.
 func (d *Directory) staysApart() string {
 	return fmt.Sprintf("the disk of this node, %s, has gone back in time, as %s remembers. It is an old copy or snapshot, and lacks what the node has acknowledged since: "+replaceDisk, d.cfg.ServerID, d.past.back.Witness, d.cfg.Name)
 }
 
-// WaitJoined returns once the node may answer requests: it may take part, or has heard no other member
-// for some time, so that nobody is there whom it could disturb. While another cluster is connected that
-// goes on, its clients are not to come here at all.
+// WaitJoined returns once the node may answer requests: either it may take part, or it has heard from no
+// other member for some time, so that there is none to disturb. WaitJoined also waits while another cluster
+// that is at least as strong is connected, so that the clients of that cluster do not reach this node at all.
 func (d *Directory) WaitJoined(ctx context.Context) error {
 	joined, began := d.past.joined, time.Now()
 	look := time.NewTicker(helloForming)
@@ -282,10 +286,10 @@ func (d *Directory) WaitJoined(ctx context.Context) error {
 	}
 }
 
-// meet hears another process that has this node's disk, or the last words of the one before this. It
-// reports whether that is news to which it should have an answer.
+// meet handles a hello from another process with this node's disk, which may be the last hello of this node's
+// previous process. It reports whether the hello is news that should be answered.
 //
-// Both live for sure when one has heard the other. The one that was started later stands back.
+// Both processes are certainly running once one has heard the other. The one that started later stays out.
 func (d *Directory) meet(h Hello) (news bool) {
 	d.mu.Lock()
 	p := &d.past
@@ -302,15 +306,15 @@ func (d *Directory) meet(h Hello) (news bool) {
 	}
 	reason := p.reason
 	d.mu.Unlock()
-	if late && d.cfg.OnFatal != nil { // it has taken part, and only its end takes that back
+	if late && d.cfg.OnFatal != nil { // the process has taken part, and only its exit undoes that
 		d.cfg.OnFatal(errors.New(reason))
 	}
 	d.look()
 	return news
 }
 
-// passOn gives a hello to two processes that have one disk, for their NATS servers have one name and
-// do not connect to each other.
+// passOn forwards hellos between two processes with the same disk. Their NATS servers have the same name, so
+// they do not connect to each other.
 func (d *Directory) passOn(h Hello) {
 	d.mu.Lock()
 	old := d.seen[h.ServerID]
@@ -327,7 +331,7 @@ func (d *Directory) passOn(h Hello) {
 	}
 }
 
-// twinLocked returns the other process that has this node's disk; nil: none is heard.
+// twinLocked returns the hello of the other process with this node's disk, or nil if none is heard.
 func (d *Directory) twinLocked() *Hello {
 	if d.past.twin.Disk == nil || d.cfg.Now().Sub(d.past.twinAt) > downAfter {
 		return nil
@@ -335,7 +339,7 @@ func (d *Directory) twinLocked() *Hello {
 	return &d.past.twin
 }
 
-// pastLocked is what there is to say of this node's disk.
+// pastLocked returns any trouble with this node's disk.
 func (d *Directory) pastLocked() trouble {
 	t := trouble{reason: d.past.reason, foreign: d.past.reason != ""}
 	if d.past.back.TakesPart {
@@ -354,7 +358,7 @@ func (d *Directory) isApart() bool {
 	return d.past.apart
 }
 
-// processOf tells the processes of a node apart; 0 for those that do not say it yet.
+// processOf returns the value that distinguishes the processes of a node, or 0 if the hello has none.
 func processOf(h Hello) int64 {
 	if h.Disk == nil {
 		return 0

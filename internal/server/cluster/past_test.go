@@ -121,8 +121,8 @@ func remembers(s *station, of string, want LogEnd) func() bool {
 	}
 }
 
-// A disk is put back as it was some writes ago. Nobody has been up since who could remember them, but on
-// disks. The node speaks no Raft, others know why it is down, and the same disk as it was goes on.
+// A disk is put back as it was some writes ago. No node has been up since that could remember them, but on
+// disks. The node speaks no Raft, others know why it is down, and the same disk as it was continues.
 func TestADiskThatWentBackInTime(t *testing.T) {
 	b, stations, logs := startLogs(t)
 	a, c := stations[0], stations[2]
@@ -161,7 +161,7 @@ func TestADiskThatWentBackInTime(t *testing.T) {
 }
 
 // A copy of a running node's disk is started. It takes no part, both say that the other is there, and the
-// others go on to find the node where it was. Once the copy is gone, the node can restart.
+// others still find the node where it was. Once the copy is gone, the node can restart.
 func TestTwoProcessesWithOneDisk(t *testing.T) {
 	b, stations, logs := startLogs(t)
 	a, c := stations[0], stations[2]

@@ -12,24 +12,25 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// Change is a member's coming or going.
+// Change reports that a member has come up or gone down.
 type Change struct {
 	Name  string
 	Up    bool
-	First bool          // it comes for the first time since this node was started
-	Left  bool          // it goes, and has said goodbye
+	First bool          // it is up for the first time since this node started
+	Left  bool          // it is down, and announced that it stops
 	Last  time.Time     // its last sign of life
-	After time.Duration // how long it was what it was before
-	Note  string        // what else there is to say, for people
+	After time.Duration // how long it was in its previous state
+	Note  string        // further detail, for display
 }
 
-// told is what OnMember was told last of a member.
+// reported is the last state of a member that was reported to OnMember.
 type told struct {
 	up   bool
-	when time.Time // zero: nothing yet
+	when time.Time // zero if nothing was reported yet
 }
 
-// Look has the members looked at again: what Config.Reach says may have changed. It does not block.
+// Look triggers a new check of the members, since the result of Config.Reach may have changed. It does not
+// block.
 func (d *Directory) Look() {
 	select {
 	case d.reached <- struct{}{}:
@@ -37,12 +38,12 @@ func (d *Directory) Look() {
 	}
 }
 
-// firstAnswerTime is how long members have to answer a node that has just begun to speak Raft. Its
+// firstAnswerTime is how long members have to answer a node that has just begun to take part in Raft. Its
 // earlier probes have failed, whether they were up or not.
 const firstAnswerTime = time.Second
 
-// presence says whether a member is up, when it last gave a sign of life, and what else there is to
-// say of it. d.mu is held.
+// presence returns whether a member is up, the time of its last sign of life, and further detail for display.
+// d.mu must be held.
 func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note string) {
 	if note = d.disk.Plan.Recovery.note(id, ""); note != "" {
 		return false, s.at, note
@@ -53,7 +54,7 @@ func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note s
 	if s.hello.Back {
 		return false, s.at, "its disk has gone back in time; quorate cluster replace lets a new one in"
 	}
-	if d.cfg.Reach == nil || s.left || d.past.apart { // who is apart reaches nobody
+	if d.cfg.Reach == nil || s.left || d.past.apart { // a node that is apart sends no Raft probes
 		return s.up, s.at, ""
 	}
 	r := d.cfg.Reach(id)
@@ -68,10 +69,10 @@ func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note s
 	return up, last, note
 }
 
-// presenceOf joins what hellos tell, which come over the routes, with what Raft's probes do, which
-// know of a death as soon as stores are led by others. A member is down when its hellos do not
-// come, when a majority misses it, or when nobody who can be asked reaches it. Whoever calls a node
-// down that others reach, or on its word alone, says so.
+// presenceOf combines hellos, which arrive over NATS routes, with Raft's probes, which detect a dead node as
+// soon as other nodes take over its stores. A member is down when its hellos stop, when a majority misses it,
+// or when no node that can be asked reaches it. The note mentions it if other nodes still reach the member,
+// or if only this node reports it as down.
 func presenceOf(hellos bool, r raftnode.Reach, self string, members int) (up bool, note string) {
 	missed, heard := strings.Join(names(r.Missed), ", "), strings.Join(names(r.Heard), ", ")
 	switch {
@@ -91,7 +92,7 @@ func presenceOf(hellos bool, r raftnode.Reach, self string, members int) (up boo
 	return false, ""
 }
 
-// tell tells OnMember of members that have come or gone since it was last told.
+// reportChanges calls OnMember for the members that have come up or gone down since the last call.
 func (d *Directory) tell() {
 	d.telling.Lock()
 	defer d.telling.Unlock()
@@ -124,7 +125,7 @@ func (d *Directory) tell() {
 	}
 }
 
-// Nodes returns the members, and who else is heard, in name order.
+// Nodes returns the members, and the other nodes that send hellos, in name order.
 func (d *Directory) Nodes() (members, unlisted []api.NodeInfo) {
 	self := d.hello()
 	now := d.cfg.Now().UTC()

@@ -42,8 +42,8 @@ func (h *Hello) voters() []string {
 	return h.Plan.Members
 }
 
-// lagLocked returns the longest lag that any leader tells of the reader. A reader that hears no voter
-// may lack all that was written since it last did.
+// lagLocked returns the longest lag that any leader reports for the reader. A reader that hears from no voter
+// may lack everything that was written since it last did.
 func (d *Directory) lagLocked(reader string, self Hello) time.Duration {
 	lag, alone, last := self.Lags[reader], d.isReaderLocked(self.ServerID), d.looked
 	for _, id := range d.votersLocked() {
@@ -61,7 +61,7 @@ func (d *Directory) lagLocked(reader string, self Hello) time.Duration {
 	return lag
 }
 
-// makeReader takes a member's vote, or says why not.
+// makeReader turns a member into a reader, or returns the reason for refusing.
 func makeReader(r *configsvc.Roster, name string, self Hello) *api.Error {
 	if err := keepsAVoter(r, name, self); err != nil {
 		return err
@@ -70,7 +70,7 @@ func makeReader(r *configsvc.Roster, name string, self Hello) *api.Error {
 	return nil
 }
 
-// keepsAVoter refuses to go on without the node's vote, if no other node has one.
+// keepsAVoter returns an error if the cluster would have no voter without the named node.
 func keepsAVoter(r *configsvc.Roster, name string, self Hello) *api.Error {
 	for _, n := range r.Nodes {
 		if n.Name != name && !n.Reader && !n.Leaving && !slices.Contains(self.Plan.Recovery.Lost, n.ServerID) {

@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// Recovery is what has become of a cluster that lost the majority of its disks (see package
-// recovery). It is part of the plan, so cluster.json keeps it, hellos tell it, and whoever takes
-// the plan of others takes it too.
+// Recovery is what has become of a cluster that lost the majority of its disks (see package recovery). It is
+// part of the plan, so cluster.json keeps it, hellos carry it, and a node that adopts the plan of other nodes
+// adopts it too.
 type Recovery struct {
 	Count int `json:"count"` // how often the cluster was recovered
 	// Lost has the server ids of the disks that were declared lost, sorted. It also has a mark for each
@@ -24,7 +24,7 @@ type Recovery struct {
 	Lost []string `json:"lost"`
 }
 
-// Equal reports whether both say the same of the disks.
+// Equal reports whether r and o describe the same recovery.
 func (r Recovery) Equal(o Recovery) bool { return r.Count == o.Count && slices.Equal(r.Lost, o.Lost) }
 
 // left returns those of the members whose disks were not declared lost.
@@ -39,7 +39,7 @@ func (d *Directory) IsLost(serverID string) bool {
 	return slices.Contains(d.disk.Plan.Recovery.Lost, serverID)
 }
 
-// note says of a lost member why it is down, and of others what the caller would.
+// note returns why a lost member is down. For any other member it returns otherwise.
 func (r Recovery) note(serverID, otherwise string) string {
 	if !slices.Contains(r.Lost, serverID) {
 		return otherwise
@@ -47,16 +47,16 @@ func (r Recovery) note(serverID, otherwise string) string {
 	return "its disk was declared lost; quorate cluster replace lets a new one in"
 }
 
-// HandshakeID is what two nodes must agree on to speak Raft: the cluster, and which disks it was
-// recovered without. A majority of lost disks that comes back elects leaders of its own, and their
-// followers would cut off what was written since.
+// HandshakeID is what two nodes must agree on to exchange Raft messages: the cluster, and which disks it was
+// recovered without. A majority of lost disks that comes back elects leaders of its own, and their followers
+// would cut off what was written since.
 func (d *Directory) HandshakeID() string {
 	id := d.ClusterID()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	lost := d.disk.Plan.Recovery.Lost
 	if slices.Contains(lost, d.cfg.ServerID) {
-		return id + "-" + d.cfg.ServerID // nobody speaks with it, nor do lost disks with each other
+		return id + "-" + d.cfg.ServerID // matches no other node, not even another lost disk
 	}
 	if d.past.apart { // as if it were in no cluster yet
 		return ""
@@ -68,17 +68,18 @@ func (d *Directory) HandshakeID() string {
 	return id
 }
 
-// declares reports whether the node says that the disk of this one is lost. Of two that say so of
-// each other, the one that was recovered last is right.
+// declares reports whether h declares this node's disk lost. If two nodes declare each other lost, the one
+// that was recovered last is right.
 func declares(h, self Hello) bool {
 	theirs, ours := h.Plan.Recovery, self.Plan.Recovery
 	return h.State == Formed && h.Plan.Cluster == self.Plan.Cluster && slices.Contains(theirs.Lost, self.ServerID) &&
 		(theirs.Count > ours.Count || !slices.Contains(ours.Lost, h.ServerID))
 }
 
-// learnFor is how long after its start a node remembers forever that its disk was declared lost.
-// Those who say so may be gone at its next start. A node that hears it later has served until then:
-// it refuses while it hears it, for it may be the other one that was recovered by mistake.
+// learnFor is the time after its start during which a node that learns that its disk was declared lost
+// records this permanently, since the nodes that report it may be gone at its next start. A node that learns
+// it later has been serving, and it may be the other node that was recovered by mistake. So it refuses
+// requests only while it receives such hellos.
 const learnFor = 10 * time.Second
 
 // recoveredLocked is troubleOf for a cluster that may have been recovered.
@@ -102,7 +103,7 @@ func (d *Directory) recoveredLocked(self Hello, others []Hello) trouble {
 	return other
 }
 
-// learnLocked notes in self and on the disk that others have declared it lost.
+// learnLocked records in self and on disk that other nodes have declared this disk lost.
 func (d *Directory) learnLocked(self *Hello, others []Hello) {
 	now := d.cfg.Now()
 	if d.looked.IsZero() {
@@ -122,9 +123,8 @@ func (d *Directory) learnLocked(self *Hello, others []Hello) {
 // replaceDisk is what to do with a disk that must not come back; it has a place for the node's name.
 const replaceDisk = "its data is outdated. Stop this node, move its data directory away, start it with an empty one, and let the new disk in with quorate cluster replace %s"
 
-// recoveryTrouble is a pure function, as troubleOf, about a cluster that was recovered. Who was
-// declared lost, or has not been recovered with the others, must not serve: it has an old state, or
-// waits for a majority that is gone.
+// recoveryTrouble is like troubleOf, for a cluster that was recovered. A node that was declared lost, or was
+// not recovered with the others, must not serve: it has an old state, or waits for a majority that is gone.
 func recoveryTrouble(self Hello, others []Hello) (t trouble) {
 	if self.State != Formed {
 		return trouble{}
@@ -158,7 +158,7 @@ func recoveryTrouble(self Hello, others []Hello) (t trouble) {
 	return t
 }
 
-// PlanOnDisk returns what the cluster.json of a stopped node says.
+// PlanOnDisk returns the plan in the cluster.json of a stopped node.
 func PlanOnDisk(dir, serverID string) (Plan, error) {
 	d, err := loadFormed(dir, serverID)
 	if err != nil {
@@ -167,7 +167,7 @@ func PlanOnDisk(dir, serverID string) (Plan, error) {
 	return d.disk.Plan, nil
 }
 
-// RecoverOnDisk notes in the cluster.json of a stopped node that the cluster was recovered.
+// RecoverOnDisk records in the cluster.json of a stopped node that the cluster was recovered.
 func RecoverOnDisk(dir, serverID string, r Recovery) error {
 	d, err := loadFormed(dir, serverID)
 	if err != nil {

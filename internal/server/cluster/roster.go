@@ -14,7 +14,7 @@ func epochOf(h Hello) uint64 {
 	return h.Roster.Epoch
 }
 
-// SetRoster says who is in the cluster, as the configuration of this node has it.
+// SetRoster passes in the roster from this node's configuration.
 func (d *Directory) SetRoster(r configsvc.Roster) {
 	d.mu.Lock()
 	news := d.adoptLocked(r)
@@ -25,8 +25,8 @@ func (d *Directory) SetRoster(r configsvc.Roster) {
 	}
 }
 
-// adoptLocked keeps the newer of two rosters. Nodes tell each other theirs, so that one whose own
-// configuration does not go on any more, since it was taken out, hears of it.
+// adoptLocked keeps the newer of two rosters. Nodes send theirs in hellos, so that a removed node, whose own
+// configuration has stopped advancing, still learns of its removal.
 func (d *Directory) adoptLocked(r configsvc.Roster) (news bool) {
 	if r.Epoch <= d.roster.Epoch {
 		return false
@@ -70,8 +70,8 @@ func (d *Directory) IsDrained(serverID string) bool {
 	return d.stateLocked(serverID) != ""
 }
 
-// Holds returns how many replicas of stores the node last said it has, those on their way to it
-// included, and whether it is up.
+// Holds returns how many replicas of stores the node last reported, including those being copied to it, and
+// whether it is up.
 func (d *Directory) Holds(serverID string) (replicas int, up bool) {
 	if serverID == d.cfg.ServerID {
 		h := d.hello()

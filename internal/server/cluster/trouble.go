@@ -9,29 +9,29 @@ import (
 	"strings"
 )
 
-// trouble is what a formed node hears that makes it unfit to serve, however well its own cluster
-// is. It ends when the node that causes it has said goodbye, or has not been heard for downAfter.
+// trouble is a condition, learned from hellos, that makes a formed node unfit to serve even if its own
+// cluster is healthy. It ends when the node that causes it has stopped, or has been silent for downAfter.
 type trouble struct {
-	reason string // empty: none
-	// foreign says that another cluster is connected to this one. At NATS both are one: a request
-	// goes to a node of either, and each would carry out a part of what clients ask for.
+	reason string // why the node must not serve; empty if it may
+	// foreign is set if another cluster is connected to this one. NATS treats both as one: a request goes to
+	// a node of either, so each would carry out some of the clients' requests.
 	foreign bool
-	stray   bool // and that one is as strong as this one, or stronger
-	// warning is about what does not keep this node from serving; empty: nothing.
+	stray   bool // the other cluster is at least as strong as this one
+	// warning describes a problem that does not keep this node from serving. It may be empty.
 	warning string
-	// admins says that nodes were started with other keys of --admin; empty: nothing.
+	// admins is a warning that nodes were started with different --admin keys. It may be empty.
 	admins string
 }
 
 // troubleOf is a pure function of this node's hello and the fresh ones of all others.
 //
-// Of two clusters that are connected the weaker one refuses requests (see strength); the other goes
-// on, so that one node that was started with a wrong --join does not end the service of three. What
-// comes to a node of the weaker one is answered not_ready, and a client tries again. When they are as
-// strong, nobody can tell which is meant, and both refuse.
+// When two clusters are connected, the weaker one refuses requests (see strength). The other keeps serving,
+// so that one node started with a wrong --join does not stop a cluster of three. A node of the weaker cluster
+// answers not_ready, and the client retries. If both are equally strong, there is no way to know which is
+// meant, and both refuse.
 func troubleOf(self Hello, others []Hello) trouble {
 	if self.State != Formed {
-		return trouble{} // formation waits, and says why
+		return trouble{} // formation reports its own reason for waiting
 	}
 	if self.Roster != nil && slices.Contains(self.Roster.Gone, self.ServerID) {
 		return trouble{reason: fmt.Sprintf("the disk of this node, %s, was taken out of the cluster, which continues without it; stop the node. To bring the machine back, move its data directory away, start it, and let it in: quorate cluster add %s (or replace, if the node is a member with another disk)", self.Name, self.Name)}
@@ -65,7 +65,7 @@ func troubleOf(self Hello, others []Hello) trouble {
 			if agree <= len(voters)/2 {
 				return trouble{warning: t.warning, reason: what, admins: t.admins}
 			}
-			if t.warning == "" { // the other one is the odd one, and says so: it is not ready
+			if t.warning == "" { // the other node is in the minority, and reports itself as not ready
 				t.warning = what
 			}
 		}
@@ -73,9 +73,9 @@ func troubleOf(self Hello, others []Hello) trouble {
 	return t
 }
 
-// strength is what two connected clusters are compared by, the first number first: whether a majority of
-// the members is there, whether any of them served before they were connected, how many are there, and
-// how many there should be. All nodes of both hear the same.
+// strength returns the numbers by which two connected clusters are compared, most significant first: whether
+// a majority of the members is up, whether any of them has served since its start, how many are up, and how
+// many there should be. All nodes of both clusters receive the same hellos, so they agree on the result.
 func strength(of Hello, heard []Hello) []int {
 	members, up, majority, serves := of.Plan.Recovery.left(of.voters()), 0, 0, 0
 	all := append([]Hello{of}, heard...)
@@ -97,7 +97,7 @@ func strength(of Hello, heard []Hello) []int {
 // otherPrefix reports whether the two nodes use different subject prefixes.
 func otherPrefix(a, b Hello) bool { return a.Prefix != "" && b.Prefix != "" && a.Prefix != b.Prefix }
 
-// AdminsMark stands for a set of public keys: the same for the same keys, in whatever order.
+// AdminsMark returns a digest of a set of public keys that does not depend on their order.
 func AdminsMark(keys []string) string {
 	if len(keys) == 0 {
 		return "none"
@@ -107,8 +107,8 @@ func AdminsMark(keys []string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// otherAdmins names the members that were started with other keys of --admin than this node. There
-// an admin of this node may be nobody.
+// otherAdmins returns a warning that names the members whose --admin keys differ from this node's, or "".
+// Those members may refuse an admin of this node.
 func otherAdmins(self Hello, others []Hello) string {
 	var nodes []string
 	for _, h := range others {
@@ -122,12 +122,12 @@ func otherAdmins(self Hello, others []Hello) string {
 	return fmt.Sprintf("the --admin keys of %s are not those of %s, so an admin can be refused there; start all nodes with the same", strings.Join(nodes, ", "), self.Name)
 }
 
-// look notes whether there is trouble, and says so when that has changed.
+// look re-evaluates whether there is trouble, and logs any change.
 func (d *Directory) look() {
 	self, joins := d.hello(), false
 	var others []Hello
 	defer func() {
-		if joins && d.cfg.OnHeard != nil { // until then nothing was to be had of them
+		if joins && d.cfg.OnHeard != nil { // connections to the other nodes failed while this one was apart
 			for _, h := range others {
 				d.cfg.OnHeard(h.ServerID)
 			}
@@ -141,7 +141,8 @@ func (d *Directory) look() {
 			others = append(others, s.hello)
 		}
 	}
-	sort.Slice(others, func(i, j int) bool { return others[i].ServerID < others[j].ServerID }) // the same is said as long as it holds
+	// A fixed order keeps the message the same as long as the trouble lasts.
+	sort.Slice(others, func(i, j int) bool { return others[i].ServerID < others[j].ServerID })
 	joins = d.joinLocked(self, others)
 	now := d.recoveredLocked(self, others)
 	before := d.trouble.Swap(&now)
@@ -158,8 +159,7 @@ func (d *Directory) look() {
 	}
 }
 
-// Trouble says why this node should not serve though its cluster is formed; empty when nothing is
-// known.
+// Trouble returns why this node should not serve although its cluster is formed, or "" if no reason is known.
 func (d *Directory) Trouble() string {
 	if t := d.trouble.Load(); t != nil {
 		return t.reason
@@ -167,7 +167,7 @@ func (d *Directory) Trouble() string {
 	return ""
 }
 
-// Warnings say what does not fit though it does not keep this node from serving.
+// Warnings returns the problems that do not keep this node from serving.
 func (d *Directory) Warnings() (texts []string) {
 	d.mu.Lock()
 	if text := d.catchingUpLocked(); text != "" {
@@ -184,9 +184,9 @@ func (d *Directory) Warnings() (texts []string) {
 	return texts
 }
 
-// Foreign says which other cluster, with at least as many members, is connected to this one, and
-// what to do; empty when there is none. While there is one, whatever a client asks for may go to
-// either.
+// Foreign returns the reason, with advice, why this node must refuse all requests, or "" if there is none.
+// Either another cluster that is at least as strong is connected, so that a request may go to either, or this
+// node's disk must not take part: it has gone back in time, runs twice, or was left out of a recovery.
 func (d *Directory) Foreign() string {
 	if t := d.trouble.Load(); t != nil && t.foreign {
 		return t.reason

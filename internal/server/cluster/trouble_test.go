@@ -65,7 +65,7 @@ func TestNodesWithOtherAdmins(t *testing.T) {
 	}
 }
 
-// Of two connected clusters, all nodes of one refuse, or all of both: they decide alike, whoever is there.
+// Of two connected clusters, all nodes of one refuse, or all of both: they decide alike, whichever nodes are up.
 func TestOneOfTwoClustersGoesOn(t *testing.T) {
 	ids := [][]string{{"a~1", "b~1", "c~1", "d~1", "e~1"}, {"f~1", "g~1", "h~1"}}
 	plans := []Plan{planOf(ids[0]), planOf(ids[1])}

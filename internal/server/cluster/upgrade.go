@@ -43,8 +43,8 @@ func (d *Directory) Upgrade() *api.Upgrade {
 	return d.UpgradeOf(d.Members())
 }
 
-// UpgradeOf returns which of the members keep an upgrade from being finished. A member that is down does
-// so too, since it could return with any release.
+// UpgradeOf returns the members that keep an upgrade from being finished. That includes members that are
+// down, since they could return with any release.
 func (d *Directory) UpgradeOf(members []string) *api.Upgrade {
 	d.mu.Lock()
 	defer d.mu.Unlock()

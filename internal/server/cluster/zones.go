@@ -14,8 +14,8 @@ func (h *Hello) setZone(configured string) {
 
 func (h Hello) namesZone() bool { return h.Zone != "" || h.NoZone }
 
-// zoneOr returns the zone of a node that was in the recorded one. One that names none stays there: a
-// forgotten flag moves no machine, and replicas must not gather in a zone because of it.
+// zoneOr returns the zone that the hello names, or else the recorded zone. A forgotten flag does not move a
+// machine, and must not cause replicas to gather in one zone.
 func (h Hello) zoneOr(recorded string) string {
 	if h.namesZone() {
 		return h.Zone
