@@ -8,9 +8,8 @@ import (
 	"strings"
 )
 
-// advertisedAs checks where others are told to connect, and returns it as host:port; port 0 when
-// none is given, which stands for that of the listener. IPv6 addresses may come without brackets
-// when there is no port.
+// advertisedAs validates an advertised address, and returns it as host:port. If no port is given it uses 0,
+// which stands for the listener's port. An IPv6 address without a port needs no brackets.
 func advertisedAs(given string) (string, error) {
 	if given == "" {
 		return "", nil
@@ -31,7 +30,7 @@ func advertisedAs(given string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// checkReachable refuses what is an address to listen on, and none to connect to.
+// checkReachable rejects a wildcard address, which can be listened on but not connected to.
 func checkReachable(advertised string) error {
 	host, _, err := net.SplitHostPort(advertised)
 	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {

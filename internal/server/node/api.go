@@ -36,7 +36,7 @@ func (n *Node) serveAPI() error {
 	return nil
 }
 
-// APIAddr returns the address of the HTTP API; empty when there is none.
+// APIAddr returns the address of the HTTP API, or "" if there is none.
 func (n *Node) APIAddr() string {
 	if n.api == nil {
 		return ""
@@ -48,13 +48,14 @@ func (n *Node) APIAddr() string {
 type apiNode struct{ *Node }
 
 func (n apiNode) Users() *configsvc.Users {
-	if !n.serving.Load() || !n.bus.Server.KnowsUsers() || n.directory.IsGone(n.identity.ServerID()) { // a removed node hears of no new user
+	// A removed node does not learn of new users.
+	if !n.serving.Load() || !n.bus.Server.KnowsUsers() || n.directory.IsGone(n.identity.ServerID()) {
 		return nil
 	}
 	return n.bus.Server.Users()
 }
 
-// Connect needs no proof in the pass, since the API checks one with each request.
+// Connect connects as the user. The pass needs no credentials, since the API checks them with each request.
 func (n apiNode) Connect(user string) (*nats.Conn, error) {
 	if user == "" {
 		return n.bus.Server.Visit(nil)

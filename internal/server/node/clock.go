@@ -7,19 +7,20 @@ import (
 )
 
 const (
-	clockLook = time.Second // between two looks at other nodes' clocks
-	// clockLookAgain takes its place while too few clocks are known, as after a start. A node may lead a
-	// moment after it has heard the others, and max_age would remove events that it stamps too early.
+	clockLook = time.Second // interval between comparisons with other nodes' clocks
+	// clockLookAgain replaces clockLook while too few clocks are known, as after a start. A node may become
+	// leader a moment after its first hellos arrive, and max_age would remove events that it stamps too
+	// early.
 	clockLookAgain = time.Millisecond
-	clockDiff      = 10 * time.Second // less is no reason to doubt one's own
+	clockDiff      = 10 * time.Second // a smaller difference is not corrected
 )
 
-// agreedClock is this node's clock, set right while most nodes say that it is wrong.
+// agreedClock is this node's clock, corrected while it disagrees with the clocks of most nodes.
 type agreedClock struct {
 	now    func() time.Time
-	others func() map[string]time.Duration // how far they are ahead of this one
-	look   atomic.Int64                    // when to look next, in Unix nanoseconds
-	wrong  atomic.Int64                    // nanoseconds that this one is behind
+	others func() map[string]time.Duration // how far the other clocks are ahead of this one
+	look   atomic.Int64                    // when to compare next, in Unix nanoseconds
+	wrong  atomic.Int64                    // nanoseconds that this clock is behind
 }
 
 func (c *agreedClock) Now() time.Time {
@@ -34,8 +35,8 @@ func (c *agreedClock) Now() time.Time {
 	return now.Add(time.Duration(c.wrong.Load()))
 }
 
-// behind returns how far this node's clock is behind the one in the middle of all. Of two, none can
-// tell which is wrong.
+// behind returns how far this node's clock is behind the median of all clocks. With only two clocks it
+// returns 0, since there is no way to know which is wrong.
 func behind(others map[string]time.Duration) time.Duration {
 	all := []time.Duration{0}
 	for _, ahead := range others {

@@ -17,59 +17,65 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// Config is everything a node can be told. The zero value of a field is its default.
+// Config holds all settings of a node. The zero value of a field selects its default.
 type Config struct {
 	Name          string // unique in the cluster; default: n1
-	Zone          string // of nodes that may fail together, in any case; see cluster.Config.Zone
+	Zone          string // a group of nodes that may fail together; case-insensitive; see cluster.Config.Zone
 	Data          string // directory; default: data
 	Listen        string // NATS clients; default: 127.0.0.1:4222
 	ClusterListen string // NATS routes; default: 127.0.0.1:6222
 	RaftListen    string // Raft; default: 127.0.0.1:7222
-	// Where others reach the listeners, if elsewhere: a host, with another port where it is
-	// another.
+	// The addresses at which others reach the listeners, if they differ from the listen addresses: a host,
+	// plus a port if that differs too.
 	ClientAdvertise  string // default: Listen, with all of the machine's addresses for 0.0.0.0
 	ClusterAdvertise string
 	RaftAdvertise    string // default: RaftListen, with the host's name for 0.0.0.0
 
-	WebsocketAdvertise, LeafAdvertise string // as ClientAdvertise, of the two listeners for browsers and leaf nodes
+	WebsocketAdvertise, LeafAdvertise string // like ClientAdvertise, for the websocket and leaf node listeners
 
-	Nodes        *nodetls.Link // routes between nodes; nil: plain TCP
-	RaftNodes    *nodetls.Link // the same of the Raft listeners
-	ClientTLS    *tls.Config   // the certificate that clients see; nil: plain TCP
-	PlainClients bool          // clients may come without TLS, too
+	Nodes        *nodetls.Link // TLS for routes between nodes; nil means plain TCP
+	RaftNodes    *nodetls.Link // like Nodes, for the Raft listeners
+	ClientTLS    *tls.Config   // the certificate that clients see; nil means plain TCP
+	PlainClients bool          // clients may also connect without TLS
 	Websocket    string        // clients in browsers; default: none
-	Origins      []string      // of web pages that may use it and the HTTP API; default: those of its own host and port
-	LeafListen   string        // leaf nodes of users; default: none
+	// Origins lists the web pages that may use the websocket and the HTTP API. By default, only pages from
+	// the listener's own host and port may.
+	Origins    []string
+	LeafListen string // leaf nodes of users; default: none
 
-	HTTP        string           // dashboard, health, metrics; default: none
-	Join        []string         // route addresses of other nodes
-	Expect      int              // how many nodes form the cluster; default: 1, and where Join names others none: the node waits to be let in
-	ClusterName string           // nodes of another name are refused; default: quorate
-	Prefix      string           // of all subjects; default: es
-	Inboxes     []string         // prefixes that replies may go to, beyond _INBOX; with or without a dot at the end
-	Admins      []string         // public keys of NATS users who may do everything; a cluster that is formed with one requires users
-	Insecure    bool             // it is meant that clients beyond this machine need no user: nothing is said about it
-	DiskReserve int64            // bytes of the data disk that are to stay free; default: by its size; -1: none
-	SleepAfter  time.Duration    // a store that is unused for so long sleeps; default: by their number; below 0: none does
+	HTTP string   // dashboard, health, metrics; default: none
+	Join []string // route addresses of other nodes
+	// Expect is how many nodes form the cluster. The default is 1, unless Join names other nodes: then this
+	// node forms no cluster, and waits to be let in.
+	Expect      int
+	ClusterName string   // nodes of another name are refused; default: quorate
+	Prefix      string   // of all subjects; default: es
+	Inboxes     []string // reply prefixes allowed besides _INBOX; a trailing dot is optional
+	// Admins are the public keys of NATS users who may do everything. A cluster that is formed with an admin
+	// requires users.
+	Admins      []string
+	Insecure    bool             // remote clients deliberately need no user, so no warning is given
+	DiskReserve int64            // bytes to keep free on the data disk; default: by its size; -1 for none
+	SleepAfter  time.Duration    // idle time before a store sleeps; default: by store count; negative for never
 	KeepMoved   time.Duration    // how long a replica that has moved away is kept; default: a day
-	VerifyEvery time.Duration    // how often each replica is verified; default: 30 days; below 0: never
+	VerifyEvery time.Duration    // how often each replica is verified; default: 30 days; negative for never
 	Now         func() time.Time // this machine's clock; default: time.Now
 	Timing      raftnode.Timing
 	Pprof       bool
-	Embedded    bool        // the process is another program's, whose garbage collector is left alone
-	Revision    string      // of the source that the program was built from, for metrics
-	OnFatal     func(error) // the node must end, as when a disk failed; default: log and exit
+	Embedded    bool        // the node runs inside another program, whose garbage collector is left alone
+	Revision    string      // the source revision that the program was built from, for metrics
+	OnFatal     func(error) // called when the node must exit, as after a disk failure; default: log and exit
 	Logger      *slog.Logger
 
 	Space func() (free, total uint64) // measures the data disk; default: the one under Data
 
 	APIListen string // the HTTP API; default: none
 
-	ConsoleHosts, APIHosts hosts.Open // under which the two answer without users; default: loopback only
+	ConsoleHosts, APIHosts hosts.Open // host names at which each answers without users; default: loopback only
 
 	Leaf server.LeafConfig // another NATS system, whose clients the node serves; default: none
 
-	Certificates *nodetls.Files // those of all its connections that end one day; nil: none
+	Certificates *nodetls.Files // the expiring certificates of all its connections; may be nil
 }
 
 // ConfigError is a mistake in a Config.
@@ -143,7 +149,8 @@ func (c *Config) validateAddresses() error {
 	}
 	for flag, addr := range map[string]*string{"--client-advertise": &c.ClientAdvertise, "--cluster-advertise": &c.ClusterAdvertise, "--raft-advertise": &c.RaftAdvertise, "--websocket-advertise": &c.WebsocketAdvertise, "--leaf-advertise": &c.LeafAdvertise} {
 		var err error
-		if *addr, err = advertisedAs(*addr); err == nil && flag != "--raft-advertise" { // which may be of nodes on one machine
+		// A wildcard is allowed for Raft, where it may be meant for nodes on one machine.
+		if *addr, err = advertisedAs(*addr); err == nil && flag != "--raft-advertise" {
 			err = checkReachable(*addr)
 		}
 		if err != nil {

@@ -14,11 +14,11 @@ import (
 
 const (
 	maxHeaderBytes = 256 << 10
-	maxPages       = 16               // of the dashboard and of metrics, at once
-	pageWait       = 30 * time.Second // for a turn, and for the browser
+	maxPages       = 16               // dashboard and metrics pages that are served at once
+	pageWait       = 30 * time.Second // timeout for a turn, and for writing to the browser
 )
 
-// newHTTP returns the server of the console and the dashboard. Each decides by itself who may look.
+// newHTTP returns the server of the console and the dashboard. Each does its own access control.
 func (n *Node) newHTTP() *http.Server {
 	mux := http.NewServeMux()
 	mux.Handle("/", n.dashboard)
@@ -53,7 +53,7 @@ func inTurn(pages *budget.Shares, path string, next http.Handler) http.HandlerFu
 	}
 }
 
-// httpURL returns where the node's pages are; empty when it has none.
+// httpURL returns where the node's pages are, or "" if it has none.
 func (n *Node) httpURL() string {
 	switch {
 	case n.httpAddr == "":
@@ -64,7 +64,7 @@ func (n *Node) httpURL() string {
 	return "http://" + n.httpAddr
 }
 
-// visitors lets the console's visitors in.
+// visitors is the node as the console sees it: it signs in and connects the console's visitors.
 type visitors struct{ *Node }
 
 func (v visitors) Serves() bool { return v.serving.Load() && !v.stopping.Load() }

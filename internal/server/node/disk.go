@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// shortDisk is what other nodes are told of this one's data disk.
+// shortDisk returns what this node reports to other nodes about its data disk.
 func (n *Node) shortDisk() (short *cluster.ShortDisk, noRoom string, used float64) {
 	var space *replica.Space
 	var why map[string]string
@@ -47,7 +47,7 @@ func (n *Node) refusedStores() []string {
 	return names[:min(len(names), overview.MostRefused)]
 }
 
-// diskOf returns what another node has said of its data disk.
+// diskOf returns what another node last reported about its data disk.
 func (n *Node) diskOf(serverID string) replica.Disk {
 	short, up := n.directory.Disk(serverID)
 	d := replica.Disk{Up: up}
@@ -62,8 +62,8 @@ const (
 	diskWithin = 500 * time.Millisecond
 )
 
-// exchangeDisks has this node report a short disk at once, and lets the nodes have one another measure
-// their disks.
+// exchangeDisks makes this node report a short disk at once, and lets nodes ask one another for a fresh
+// measurement of their disks.
 func (n *Node) exchangeDisks() error {
 	n.stores.DataDisk.OnShort(n.directory.Announce)
 	n.stores.DataDisk.AskOthersWith(n.measuredDiskOf)

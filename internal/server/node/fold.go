@@ -9,16 +9,16 @@ import (
 	"github.com/quorate/quorate/internal/server/overview"
 )
 
-// foldFor is how long lines about stores that say the same are counted together.
+// foldFor is the period within which identical log messages about stores are counted together.
 const foldFor = 3 * time.Second
 
-// folded is a log handler that keeps a thousand stores from hiding what matters: of the lines that
-// say the same of one store each, within foldFor, the first overview.NamedStores are written, then
-// one with the number of the others. Errors are always written, and at level debug everything is.
+// folded is a log handler that keeps a thousand stores from drowning out what matters. Of the lines with the
+// same message about different stores within foldFor, it writes the first overview.NamedStores, and then one
+// line with the number of the others. It always writes errors, and at level debug it writes everything.
 type folded struct {
 	slog.Handler
 	lines *lines
-	store bool // the logger names a store, whatever it says
+	store bool // the logger has a "store" attribute, so all its lines are about a store
 }
 
 type lines struct {
@@ -49,8 +49,8 @@ func (h *folded) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
-// count returns how many lines have said it, this one among them, and sees to it that the others
-// are told of.
+// count returns how many lines have had this message, including the current one. The first call schedules the
+// line that reports how many were suppressed.
 func (l *lines) count(what line) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -35,7 +35,7 @@ func TestAThousandStoresHideNothing(t *testing.T) {
 			}
 		}
 		out.Reset()
-		log.Warn("it moves", "store", "s1") // later: it counts anew
+		log.Warn("it moves", "store", "s1") // later: the count starts over
 		time.Sleep(2 * foldFor)             // in the test's own time
 		synctest.Wait()
 		if got := strings.Count(out.String(), "\n"); got != 1 {

@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// headroom is how much garbage may gather where little lives. By Go's default a node with one
-	// busy store would collect several times a second. No fixed percentage does it: 400 would let a
-	// node with thousands of stores take five times what lives.
+	// headroom is how much garbage may accumulate when the live heap is small. With Go's default, a node with
+	// one busy store would collect several times a second. No fixed percentage works: 400 would let a node
+	// with thousands of stores use five times its live heap.
 	headroom                  = 64 << 20
 	leastPercent, mostPercent = 100, 1600
 
-	quietFor    = 10 * time.Second // with few allocations; then unused memory goes back to the system
+	quietFor    = 10 * time.Second // after this long with few allocations, unused memory is returned to the system
 	worthGiving = 16 << 20         // bytes
 )
 
-// tuneGC tunes the collector of the process, as far as the environment does not.
+// tuneGC tunes the process's garbage collector, except where environment variables already do.
 var tuneGC = sync.OnceFunc(func() {
 	limitMemory()
 	if os.Getenv("GOGC") != "" {
@@ -51,13 +51,14 @@ func retuneGC(percent int) {
 	}, percent)
 }
 
-// givesBack reports whether a collection is worth its time. A node that works needs the memory
-// again.
+// givesBack reports whether returning memory to the system is worth a collection. A busy node would soon need
+// the memory again.
 func givesBack(allocated, lives, unused int64) bool {
 	return allocated < max(4<<20, lives/32) && unused >= worthGiving
 }
 
-// gcPercent lets headroom gather on top of what lives, or as much as lives where that is more.
+// gcPercent returns the GOGC that allows headroom bytes of garbage, or as much as the live heap if that is
+// more.
 func gcPercent(lives int64) int {
 	return int(max(leastPercent, min(mostPercent, headroom*100/max(lives, 1))))
 }
@@ -72,7 +73,7 @@ func unusedBytes() int64 {
 	return bytesOf("/memory/classes/heap/free") + bytesOf("/memory/classes/heap/objects") - bytesOf("/gc/heap/live")
 }
 
-// bytesOf returns a metric of the runtime; 0 if it is unknown.
+// bytesOf returns a metric of the runtime, or 0 if it is unknown.
 func bytesOf(metric string) int64 {
 	s := []metrics.Sample{{Name: metric + ":bytes"}}
 	if metrics.Read(s); s[0].Value.Kind() != metrics.KindUint64 {

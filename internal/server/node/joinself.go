@@ -12,11 +12,11 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// lookupTime is how long the names in --join may take to be found.
+// lookupTime is the timeout for resolving the names in --join.
 const lookupTime = 3 * time.Second
 
-// othersDial is how long a node that joins itself waits before it forms a cluster. Its disk may have been
-// lost, and others join it: they dial it about once a second, and can let it in.
+// othersDial is how long a node whose --join names only itself waits before it forms a cluster. It may be a
+// member whose disk was lost. Other nodes that join it dial about once a second, and can then let it in.
 const othersDial = 3 * time.Second
 
 // lookup returns the addresses of a host.
@@ -28,7 +28,7 @@ func lookupHost(ctx context.Context, host string) ([]netip.Addr, error) {
 
 // ownAddrs returns the addresses of this machine.
 func ownAddrs() (own []netip.Addr) {
-	addrs, _ := net.InterfaceAddrs() // without them only what is listened on is known
+	addrs, _ := net.InterfaceAddrs() // after an error, only the listen address is known
 	for _, a := range addrs {
 		if p, err := netip.ParsePrefix(a.String()); err == nil {
 			own = append(own, p.Addr())
@@ -37,14 +37,14 @@ func ownAddrs() (own []netip.Addr) {
 	return own
 }
 
-// joinsItself reports whether all that --join names is the node's own listener of routes. Then nobody
-// else could let the node in, as where all machines share their settings and this one is the first.
+// joinsItself reports whether every address in --join is the node's own route listener. No other node could
+// then let it in. This happens when all machines share their settings and this one is the first.
 func (c *Config) joinsItself(ctx context.Context, find lookup, own []netip.Addr) bool {
 	host, port, err := server.SplitAddr(c.ClusterListen)
 	if err != nil || len(c.Join) == 0 {
 		return false
 	}
-	told, _ := advertised(c.ClusterAdvertise, c.ClusterListen) // empty: the host has no name
+	told, _ := advertised(c.ClusterAdvertise, c.ClusterListen) // empty if the host has no name
 	ctx, cancel := context.WithTimeout(ctx, lookupTime)
 	defer cancel()
 	listens, err := find(ctx, host)

@@ -11,13 +11,15 @@ import (
 )
 
 const (
-	movesWithin = 30 * time.Second      // so long a member's death or return waits at most for leaderships to move before it is logged
-	movesPause  = time.Second           // and only so long when none moves
-	movesLook   = 50 * time.Millisecond // between looks whether they have; longer where there are so many that a look takes long
-	movesBefore = 10 * time.Second      // leaderships that moved so long before a goodbye belong to it: a node that is stopped hands over first
+	movesWithin = 30 * time.Second      // the longest that logMember waits for leaderships to move
+	movesPause  = time.Second           // the wait ends early if none moves for this long
+	movesLook   = 50 * time.Millisecond // interval between checks; longer if a check of all stores is slow
+	// Leaderships that moved this long before a planned stop count as caused by it, since a stopping node
+	// hands them over first.
+	movesBefore = 10 * time.Second
 )
 
-// memberSeen publishes and logs that another member comes or goes.
+// memberSeen publishes and logs that another member has come up or gone down.
 func (n *Node) memberSeen(c cluster.Change) {
 	if n.stopping.Load() {
 		return
@@ -26,15 +28,15 @@ func (n *Node) memberSeen(c cluster.Change) {
 		n.cfg.Logger.Info("member seen", "member", c.Name, "up", c.Up)
 		return
 	}
-	n.config.Load().Look() // it may be in another zone
+	n.config.Load().Look() // the member may be in another zone
 	now := time.Now()
 	subject := api.Subjects{Prefix: n.cfg.Prefix}.MemberEvent(c.Name)
 	n.bus.Publisher.Publish(subject, cluster.NewMemberEvent(c.Name, n.cfg.Name, c.Up, now))
 	n.memberLines.add(c.Name, func() { n.logMember(c, now) }) // ends within movesWithin, and soon when the node stops
 }
 
-// memberLines keeps the log's lines about each member in order, so that the last one tells its state.
-// Changes are reported one at a time, so it needs no lock.
+// memberLines keeps the log's lines about each member in order, so that the last line shows its current
+// state. Changes are reported one at a time, so it needs no lock.
 type memberLines struct {
 	last map[string]chan struct{} // by member; closed when the line is written
 }
@@ -55,8 +57,8 @@ func (l *memberLines) add(member string, write func()) {
 	}()
 }
 
-// logMember logs one line about a member that has gone or come back, for people who look for the
-// cause of trouble: as soon as the stores concerned have leaders again.
+// logMember logs one line about a member that has gone down or come back, for people who are looking for the
+// cause of trouble. It first waits until the affected stores have leaders again.
 func (n *Node) logMember(c cluster.Change, when time.Time) {
 	if n.stopping.Load() {
 		return
@@ -79,7 +81,7 @@ func (n *Node) logMember(c cluster.Change, when time.Time) {
 	switch {
 	case c.Up:
 		what = "a member is back"
-	case c.Left: // somebody wants it
+	case c.Left: // a planned stop
 		what, level = "a member was stopped", slog.LevelInfo
 	}
 	with := []any{"member", c.Name, "leaderships_moved", m.moved, "without_leader", m.leaderless, "within", last.Sub(when).Round(time.Millisecond)}
@@ -101,14 +103,14 @@ func (n *Node) leaderships() []raftnode.Leadership {
 	return all
 }
 
-// moves is what a member's coming or going did to the stores.
+// moves counts the effects on the stores of a member coming up or going down.
 type moves struct {
-	moved      int // they have another leader
-	leaderless int // they have none
-	waiting    int // they have none, or still the one that is gone
+	moved      int // stores that have another leader
+	leaderless int // stores that have no leader
+	waiting    int // stores that have no leader, or whose leader is still the member that is down
 }
 
-// movesOf counts for a change that was seen then.
+// movesOf counts the moves for a change that was seen at the given time.
 func movesOf(all []raftnode.Leadership, c cluster.Change, when time.Time) (m moves) {
 	from := c.Last
 	if c.Left {
@@ -116,7 +118,7 @@ func movesOf(all []raftnode.Leadership, c cluster.Change, when time.Time) (m mov
 	}
 	for _, l := range all {
 		switch {
-		case l.Reason == raftnode.ReasonAsleep, l.Reason == raftnode.ReasonWake: // the member has no part in that
+		case l.Reason == raftnode.ReasonAsleep, l.Reason == raftnode.ReasonWake: // not caused by the member
 		case l.Leader == "":
 			m.leaderless++
 			m.waiting++

@@ -20,7 +20,7 @@ func TestMovesOf(t *testing.T) {
 		view("b~1", "c~1", time.Second),         // moved now
 		view("a~1", "c~1", -2*time.Second),      // handed over before it stopped
 		view("c~1", "a~1", -time.Hour),          // not noticed yet
-		view("", "c~1", time.Second),            // nobody stands yet
+		view("", "c~1", time.Second),            // no candidate yet
 		view("a~1", "b~1", 10*time.Millisecond), // moved, but not because of it
 	}
 	if got, want := movesOf(all, cluster.Change{Name: "c", Left: true}, when), (moves{moved: 2, leaderless: 1, waiting: 2}); got != want {

@@ -11,9 +11,9 @@ import (
 	"strings"
 )
 
-// limitMemory has the collector keep the process within three quarters of what its container or
-// service may use, unless the environment sets GOMEMLIMIT. Otherwise garbage, which may be as much
-// as what lives, could get a node killed whose budgets fit.
+// limitMemory has the collector keep the process within three quarters of what its container or service may
+// use, unless the environment sets GOMEMLIMIT. Otherwise garbage, which may be as large as the live heap,
+// could get a node killed although its budgets fit.
 func limitMemory() {
 	if most := cgroupMemory(os.DirFS("/")); most < math.MaxInt64 && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(most / 4 * 3)

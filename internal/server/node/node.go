@@ -39,29 +39,29 @@ type Node struct {
 	http      *http.Server
 	dashboard *dashboard.Dashboard
 	httpAddr  string
-	api       *httpapi.Server                // nil: there is none
-	opening   atomic.Pointer[stores.Manager] // stores, for those who ask before the node serves
-	apart     atomic.Bool                    // its stores are open, and it may not serve yet
+	api       *httpapi.Server                // nil if the HTTP API is off
+	opening   atomic.Pointer[stores.Manager] // same as stores, for callers that run before the node serves
+	apart     atomic.Bool                    // the node's stores are open, but it may not serve yet
 	serving   atomic.Bool
 	stopping  atomic.Bool
-	whole     atomic.Bool        // it has had all its replicas since it was started
-	epoch     atomic.Uint64      // of the roster by which the members of stores were looked at last
+	whole     atomic.Bool        // the node has had all its replicas at some time since it started
+	epoch     atomic.Uint64      // the roster epoch for which the members of stores were last checked
 	undrain   context.CancelFunc // ends drain; nil before the node serves
 
 	memberLines memberLines
 
 	usersTurn sync.Mutex  // guards guard and upToDate once the configuration is open
-	guard     guard       // what the file says
+	guard     guard       // the content of guardFile
 	upToDate  bool        // the newest users are known
 	formed    bool        // the disk belonged to a cluster when the node was started
-	forget    func()      // ends what awaitUsers has begun; nil before that
+	forget    func()      // stops what awaitUsers started; nil before that
 	required  atomic.Bool // clients need a user
-	agreed    atomic.Bool // and the configuration says so
+	agreed    atomic.Bool // the configuration requires users too
 	forming   bool        // the cluster that this node waits to form requires users
 }
 
-// Start starts a node and returns once it serves requests. With ctx done before the cluster is
-// formed it gives up. On an error everything that was started is stopped.
+// Start starts a node and returns once it serves requests. It gives up if ctx is done before the cluster is
+// formed. On an error everything that was started is stopped.
 func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if errSystem != nil {
 		return nil, errSystem
@@ -110,16 +110,16 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	draining, stop := context.WithCancel(context.Background())
 	n.undrain = stop
 	go n.drain(draining)  // ends when the node stops
-	go n.resync(draining) // the same, at the latest
+	go n.resync(draining) // ends when the node stops, at the latest
 	if n.required.Load() && !n.config.Load().Users().Decided {
-		go n.bus.RequireUsers(draining) // ends when it is written down, or the node stops
+		go n.bus.RequireUsers(draining) // ends when the setting is saved, or the node stops
 	}
 	cfg.Logger.Info("the node serves", "node", cfg.Name, "nats", n.bus.ClientURL(), "cluster", n.directory.ClusterID(), "stores", n.config.Load().Count())
 	n.warnOpen()
 	return n, nil
 }
 
-// listen opens everything that speaks with other nodes, and begins to look for them.
+// listen opens everything that communicates with other nodes, and begins to look for them.
 func (n *Node) listen() (err error) {
 	cfg := &n.cfg
 	n.directory, err = cluster.Load(cluster.Config{
@@ -219,7 +219,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	return err
 }
 
-// serveHTTP opens the dashboard before the node is ready, so that it can say what it waits for.
+// serveHTTP opens the dashboard before the node is ready, so that it can show what the node waits for.
 func (n *Node) serveHTTP() error {
 	if n.cfg.HTTP == "" {
 		return nil
@@ -244,13 +244,13 @@ func (n *Node) Name() string { return n.cfg.Name }
 // ClientURL returns where NATS clients connect.
 func (n *Node) ClientURL() string { return n.bus.ClientURL() }
 
-// HTTPAddr returns the dashboard's address; empty when there is none.
+// HTTPAddr returns the dashboard's address, or "" if there is none.
 func (n *Node) HTTPAddr() string { return n.httpAddr }
 
 // Stores returns the node's stores.
 func (n *Node) Stores() *stores.Manager { return n.stores }
 
-// Directory returns the node's view of the cluster.
+// Directory returns what the node knows about the cluster's nodes.
 func (n *Node) Directory() *cluster.Directory { return n.directory }
 
 // LogStats returns the shared log's counters as names and values.
@@ -269,7 +269,7 @@ func (n *Node) TransportStats() map[string]float64 {
 	}
 }
 
-// OpenStores returns the stores that are open; none before they are.
+// OpenStores returns the stores that are awake, or nil before the node serves.
 func (n *Node) OpenStores() []*stores.Store {
 	if !n.serving.Load() {
 		return nil
@@ -277,8 +277,8 @@ func (n *Node) OpenStores() []*stores.Store {
 	return n.stores.List()
 }
 
-// handOverTime is how long Stop hands leaderships over before it looks whether any has moved. So
-// time is left for the other steps when no member can take over.
+// handOverTime is how long Stop hands leaderships over before it checks whether any has moved. That leaves
+// time for the other steps if no member can take over.
 const handOverTime = 6 * time.Second
 
 // apiTime is how long Stop waits for the requests of the HTTP API, also for those that are still arriving.
@@ -300,7 +300,7 @@ func (n *Node) Stop(ctx context.Context) error {
 		n.raft.Retire()
 	}
 	handedOver := 0
-	for moved := 1; moved > 0 && n.stores.Led() > 0; { // one that has moved can come back
+	for moved := 1; moved > 0 && n.stores.Led() > 0; { // a leadership that has moved can come back
 		step, cancel := context.WithTimeout(ctx, handOverTime)
 		moved = n.stores.HandOver(step, nil)
 		cancel()
@@ -328,8 +328,8 @@ func (n *Node) Stop(ctx context.Context) error {
 	return errors.Join(err, n.close())
 }
 
-// Kill stops everything without handing over or waiting for requests, as far as a process can do
-// that to a part of itself. Tests of whole clusters in one process use it.
+// Kill stops everything without handing over or waiting for requests, as close to a crash as is possible
+// within a process. Tests of whole clusters in one process use it.
 func (n *Node) Kill() error {
 	n.stopping.Store(true)
 	return n.close()

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// startOverview begins to watch who leads what, or to follow the node that does.
+// startOverview starts the overview, which either watches the cluster or follows the node that does.
 func (n *Node) startOverview() error {
 	started, reach := time.Now(), reach{node: n}
 	n.overview.Start(overview.Config{
@@ -89,7 +89,7 @@ func (n *Node) answer(questions ...string) error {
 	return nil
 }
 
-// certificates are those that this node shows others, or trusts, and that end.
+// certificates returns the expiring certificates that this node presents or trusts.
 func (n *Node) certificates() (all []overview.Certificate) {
 	for _, c := range n.cfg.Certificates.InUse() {
 		all = append(all, overview.Certificate{Name: c.Name, Until: c.Until})
@@ -97,7 +97,7 @@ func (n *Node) certificates() (all []overview.Certificate) {
 	return all
 }
 
-// leads tells the overview what this node leads.
+// leads reports a change of this node's leadership to the overview.
 func (n *Node) leads(s *stores.Store, l raftnode.Leadership) {
 	n.overview.Leads(overview.Claim{
 		Store: s.Name(), Incarnation: s.Spec().Incarnation, Term: l.Term, Since: l.Since, Previous: raftnode.ServerName(l.Previous), Reason: l.Reason,
@@ -105,15 +105,15 @@ func (n *Node) leads(s *stores.Store, l raftnode.Leadership) {
 	})
 }
 
-// reach is which members this node hears, as the overview was told last.
+// reach remembers which members this node could not reach when the overview was last updated.
 type reach struct {
 	node   *Node
 	mu     sync.Mutex // guards missed
 	missed []string
 }
 
-// look withdraws what this node leads and reaches no majority of, and claims it again: once when
-// others go or come, not at each question.
+// look withdraws this node's claim to the stores for which it reaches no majority, and renews the claim when
+// it does again. It does so only when the set of unreachable nodes changes, not for every report.
 func (r *reach) look() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -129,12 +129,12 @@ func (r *reach) look() {
 			if again.Role == view.Role && again.Term == view.Term {
 				break
 			}
-			view = again // it has moved meanwhile, and its own word may have come first
+			view = again // it changed meanwhile, and that change may have been reported first
 		}
 	}
 }
 
-// own is what this node alone tells of itself.
+// own returns the facts that only this node reports about itself.
 func (n *Node) own() (o overview.Own) {
 	o = overview.Own{Unready: n.waits(), Warnings: n.directory.Warnings(), Arriving: n.stores.Copying(), Exposed: n.Exposed(), Why: make(map[string]string)}
 	_, o.Strangers = n.directory.Nodes()
@@ -151,7 +151,8 @@ func (n *Node) own() (o overview.Own) {
 	return o
 }
 
-// awake returns the stores that are awake here and have no leader, by name; with led the others too.
+// awake returns the stores that are awake here and have no leader, sorted by name. With led it includes those
+// that have a leader.
 func (n *Node) awake(led bool) (list []api.StoreLeader) {
 	for _, s := range n.stores.All() {
 		if (led || s.Seen().Leader == "") && !s.Asleep() {
@@ -170,13 +171,13 @@ func (n *Node) closed() (names []string) {
 	return names
 }
 
-// records yields the records behind a name, and holds a page of them at a time.
+// records yields the store records after the given name. It holds one page of them at a time.
 func (n *Node) records(after string) iter.Seq[api.StoreRecord] {
 	return func(yield func(api.StoreRecord) bool) {
 		q := api.ConfigListRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, After: after, Limit: 128}
 		for more := true; more; {
 			page, err := n.config.Load().List(context.Background(), q, func(string) bool { return true })
-			if err != nil { // a local read waits for nothing: the node stops
+			if err != nil { // a local read waits for nothing, so the node must be stopping
 				return
 			}
 			for _, r := range page.Stores {
@@ -189,7 +190,7 @@ func (n *Node) records(after string) iter.Seq[api.StoreRecord] {
 	}
 }
 
-// waits says what this node waits for before it can be ready; empty: nothing.
+// waits returns what this node is waiting for before it can be ready, or "".
 func (n *Node) waits() string {
 	switch {
 	case n.stopping.Load():
@@ -202,7 +203,7 @@ func (n *Node) waits() string {
 		}
 		return "the node is opening its stores"
 	}
-	if n.whole.Load() { // later it is other nodes' replicas that move
+	if n.whole.Load() { // replicas that arrive later are moving here from other nodes
 		return ""
 	}
 	nodes, _ := n.overview.Census()
@@ -222,7 +223,7 @@ func (n *Node) waits() string {
 	return ""
 }
 
-// Situation is what this node knows: all that is wrong follows from it.
+// Situation returns what this node knows, from which all problems are derived.
 func (n *Node) Situation() overview.Situation {
 	if n.serving.Load() {
 		return n.overview.Situation()
@@ -231,7 +232,7 @@ func (n *Node) Situation() overview.Situation {
 	return overview.Situation{Now: time.Now(), Self: n.cfg.Name, Nodes: members, Own: &overview.Own{Unready: n.waits(), Strangers: strangers}}
 }
 
-// Health says whether the node is ready and which stores have a problem here.
+// Health reports whether the node is ready and which stores have a problem here.
 func (n *Node) Health() *api.HealthResponse {
 	at := n.Situation()
 	return at.Health()
@@ -244,7 +245,7 @@ func (n *Node) Ready() (bool, string) {
 	return h.Ready, h.Reason
 }
 
-// Leaders says who leads what: all of it, or what has changed since a revision.
+// Leaders returns the leadership table: all of it, or what has changed since a revision.
 func (n *Node) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse {
 	if !n.serving.Load() {
 		return &api.LeadersResponse{Reply: api.Reply{Type: api.TypeLeaders}, Stores: []api.StoreLeader{}, Nodes: []api.NodeLeads{}}

@@ -44,7 +44,7 @@ func TestRecreatedStores(t *testing.T) {
 				for errors.Is(err, api.ErrOutcomeUnknown) || errors.Is(err, api.ErrTimeout) { // a store that is closed waits a second for entries under way, and a slow machine has many
 					_, err = cl.DeleteStore(ctx, name, api.ConfigDeleteRequest{})
 				}
-				if errors.Is(err, api.ErrConfigNotFound) { // by the first try, whose answer nobody has
+				if errors.Is(err, api.ErrConfigNotFound) { // by the first try, whose answer was lost
 					continue
 				}
 				if err != nil {

@@ -15,7 +15,7 @@ func (n *Node) resync(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	err := watch.Poll(ctx, time.Second, func() bool { // first the configuration, which says what stores there are
+	err := watch.Poll(ctx, time.Second, func() bool { // the configuration first, since it lists the stores
 		try, cancel := context.WithTimeout(ctx, handOverTime)
 		defer cancel()
 		return n.refresh(try) == nil

@@ -15,7 +15,7 @@ import (
 // leader again.
 const drainEvery = 2 * time.Second
 
-// errNoConfig is why members do not change while the configuration is not known.
+// errNoConfig is the error for a membership change before the configuration is open.
 var errNoConfig = errors.New("the configuration is not open yet")
 
 // holds counts the replicas of stores that this node has, and those that are on their way to it.
@@ -35,7 +35,7 @@ func (n *Node) patrol() (oldest time.Time, every time.Duration) {
 	return stats.Oldest, stats.Every
 }
 
-// refresh brings this node's view of who is to have which replicas up to date.
+// refresh brings this node's copy of the configuration, and so the placement of replicas, up to date.
 func (n *Node) refresh(ctx context.Context) error {
 	config := n.config.Load()
 	if config == nil {
@@ -47,7 +47,7 @@ func (n *Node) refresh(ctx context.Context) error {
 	return nil
 }
 
-// rosterChanged is told who is in the cluster, at each change of the configuration.
+// rosterChanged is called with the roster at each change of the configuration.
 func (n *Node) rosterChanged(r configsvc.Roster) {
 	n.directory.SetRoster(r)
 	n.markUpgraded()
@@ -88,8 +88,8 @@ func (n *Node) isShort(serverID string) bool {
 	return short != nil
 }
 
-// retire has other nodes answer what this one's clients ask, since its disk was taken out of the
-// cluster. Its NATS server goes on, so clients notice nothing until the node is stopped.
+// retire leaves the requests of this node's clients to other nodes, since its disk was removed from the
+// cluster. Its NATS server keeps running, so clients notice nothing until the node is stopped.
 func (n *Node) retire(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, handOverTime)
 	defer cancel()

@@ -2,5 +2,5 @@
 
 package node
 
-// errSystem says why no node runs on this system; nil where one does.
+// errSystem is nil, since a node can run on this system.
 var errSystem error

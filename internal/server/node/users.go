@@ -19,19 +19,19 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// guardFile is there while the cluster has users. A node that starts reads it before it listens, so
-// that nobody gets in who may not, while the configuration is not open yet.
+// guardFile exists while the cluster has users. A starting node reads it before it listens, so that no
+// unauthorized client gets in before the configuration is open.
 const guardFile = "users.json"
 
-// guard is its content.
+// guard is the content of guardFile.
 type guard struct {
-	// Required: clients needed a user when this node last heard of it.
+	// Required is set if clients needed a user, as far as this node last knew.
 	Required bool `json:"required,omitempty"`
-	// Formed: the disk was blank when the node was told of an admin. A cluster that forms then
-	// requires users from its beginning.
+	// Formed is set if the node was started with an admin while its disk was blank. A cluster that forms then
+	// requires users from the start.
 	Formed bool `json:"formed,omitempty"`
 
-	there bool // the file is
+	there bool // the file exists
 }
 
 func readGuard(dir string) (g guard, _ error) {
@@ -79,17 +79,17 @@ func (n *Node) isGuarded() bool {
 	return n.guard.there || len(n.cfg.Admins) > 0
 }
 
-// tellsGuarded reports whether other nodes are told that clients need a user. While the configuration
-// is not open, this node speaks for no cluster but one that is about to form.
+// reportsGuarded reports whether this node's hellos announce that clients need a user. Until the
+// configuration is open, they do so only for a cluster that is about to form.
 func (n *Node) tellsGuarded() bool {
 	return n.agreed.Load() || n.forming && !n.directory.IsFormed()
 }
 
-// usersChanged is told who may use the cluster, at the start and after each change.
+// usersChanged is called with the cluster's users, at the start and after each change.
 //
-// What a node reads from its own disk at its start is not the newest: its log may have more, of which
-// it does not know yet that a majority has it. So clients that needed a user go on needing one until
-// the node has heard the config store's leader.
+// The users that a node reads from its own disk at startup may be outdated: its log may have further entries
+// that it does not yet know to be committed. So if clients needed a user, they continue to need one until the
+// node has caught up with the config store's leader.
 func (n *Node) usersChanged(u *configsvc.Users) {
 	n.usersTurn.Lock()
 	defer n.usersTurn.Unlock()
@@ -124,11 +124,12 @@ func (n *Node) setUsersLocked(u *configsvc.Users) {
 // firstTry bounds how long the start of a node waits until it knows the newest users.
 const firstTry = 5 * time.Second
 
-// nextTry lies between tries to learn them.
+// nextTry is the pause between attempts to learn the newest users.
 const nextTry = 250 * time.Millisecond
 
-// awaitUsers lets clients in once this node knows the newest users. Where clients need none, they do
-// not wait. It returns after firstTry at the latest; what is left to do goes on until stop is called.
+// awaitUsers lets clients in once this node knows the newest users. If clients need no user, they do not
+// wait. It returns after firstTry at the latest; any remaining work continues in the background until stop is
+// called.
 func (n *Node) awaitUsers() (stop func()) {
 	if !n.isGuarded() {
 		n.bus.Server.LetIn() // it may have been guarded until the configuration was read
@@ -154,7 +155,7 @@ func (n *Node) awaitUsers() (stop func()) {
 			}
 			n.usersTurn.Lock()
 			n.upToDate = true
-			n.setUsersLocked(n.config.Load().Users()) // read under the lock, or it could replace newer ones
+			n.setUsersLocked(n.config.Load().Users()) // read under the lock, or it could overwrite newer users
 			n.usersTurn.Unlock()
 			n.bus.Server.LetIn()
 			return
@@ -180,15 +181,13 @@ func beyondLoopback(listen string) bool {
 	return ip == nil || !ip.IsLoopback()
 }
 
-// Exposed reports whether clients of other machines need no user, and nobody has said that this is
-// meant.
+// Exposed reports whether clients of other machines need no user, although Config.Insecure is not set.
 func (n *Node) Exposed() bool { return !n.required.Load() && n.cfg.exposed() }
 
-// exposed reports whether clients of other machines reach the node, and nobody has said that they may
-// do so without a user.
+// exposed reports whether clients of other machines can reach the node, and Insecure is not set.
 func (c *Config) exposed() bool { return !c.Insecure && beyondLoopback(c.Listen) }
 
-// warnOpen says that strangers can do harm where that may not be meant.
+// warnOpen logs a warning if strangers can do harm, unless Config.Insecure is set.
 func (n *Node) warnOpen() {
 	if !n.cfg.Insecure && (!n.cfg.Nodes.Secures() && beyondLoopback(n.cfg.ClusterListen) || !n.cfg.RaftNodes.Secures() && beyondLoopback(n.cfg.RaftListen)) {
 		n.cfg.Logger.Warn("anyone who reaches the ports between nodes can do harm: they do not use TLS", "cluster_listen", n.cfg.ClusterListen, "raft_listen", n.cfg.RaftListen,
@@ -201,7 +200,7 @@ func (n *Node) warnOpen() {
 		"hint", "create users (quorate auth add) and require them (quorate auth require), or start a new cluster with --admin; --insecure confirms that this is intended")
 }
 
-// Guarded reports whether those who look at the node over HTTP need a user.
+// Guarded reports whether visitors of the node's dashboard need a user.
 func (n *Node) Guarded() bool { return n.required.Load() && beyondLoopback(n.cfg.HTTP) }
 
 // Presents returns the user of a token, and what this user may see of the cluster.

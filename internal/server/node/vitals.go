@@ -17,7 +17,7 @@ func (n *Node) Vitals() dashboard.Vitals {
 		Requests: meters.Requests, Errors: meters.Errors, Appends: meters.Appends, Reads: meters.Reads, LogWrites: n.raft.LogWrites().Snapshot(),
 	}
 	v.DiskFree, v.DiskSize = disk.Space(n.cfg.Data)
-	m, times := n.opening.Load(), new(replica.Times) // zeros at first: a counter that comes later has no past
+	m, times := n.opening.Load(), new(replica.Times) // zeros at first, so that counters exist from the start
 	sleep := stores.SleepStats{WakeTimes: new(timing.Histogram)}
 	if m != nil {
 		times, sleep, v.Patrol = m.Times(), m.Sleep(), m.Patrol.Stats()
