@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Thresholds are the values from which on there is an alert, unless the cluster says otherwise.
+// Thresholds are the default values at which alerts are raised. The cluster's settings override them.
 var Thresholds = map[string]float64{
 	api.AlertNodeLost:        600,        // seconds without a sign of life
 	api.AlertNoLeader:        30,         // seconds
@@ -39,18 +39,18 @@ const (
 	concentrationLeast = 5
 	concentrationFor   = 10 * time.Minute
 	migrationWithin    = 10 * time.Minute
-	// sureAfter is how long a problem is seen before it is believed that it is older than that. A
-	// node that stood still takes others for silent, until it has heard them.
+	// sureAfter is how long a problem must be observed before its own, earlier start time is trusted. A node
+	// that was paused considers the others silent until their next hellos arrive.
 	sureAfter = 10 * time.Second
 )
 
-// alarms remembers since when conditions hold. It goes from the node that watches to the next one
-// with the copies of the view.
+// alarms remembers the raised alerts, and since when each condition has held. It is copied to all nodes with
+// the leadership table, so the next watcher has it.
 type alarms struct {
 	Since  map[string]time.Time `json:"since"`  // by a condition's key
 	Raised []api.Alert          `json:"raised"` // the worst first
-	// Version grows with each change that is published. Term is that of the store config in which
-	// they were last watched.
+	// Version grows with each change that is published. Term is the config store's term under the last
+	// watcher.
 	Version uint64 `json:"version,omitempty"`
 	Term    uint64 `json:"term,omitempty"`
 }
@@ -59,8 +59,8 @@ func (a *alarms) newer(other *alarms) bool {
 	return cmp.Or(cmp.Compare(a.Term, other.Term), cmp.Compare(a.Version, other.Version)) > 0
 }
 
-// look takes what is wrong now, and returns what is raised and cleared by that. What a node last
-// said of itself stays while that node is silent.
+// look updates the alarms from the current problems, and returns the alerts that this raises and clears. A
+// problem that a node reported about itself stays while that node is silent.
 func (a *alarms) look(s *Situation) (raised, cleared []api.Alert) {
 	since := make(map[string]time.Time)
 	var all []api.Alert
@@ -134,7 +134,7 @@ func (a *alarms) backdate(leaders []api.StoreLeader) []api.StoreLeader {
 	return leaders
 }
 
-// add takes what another node has raised, and since when it has seen what is wrong.
+// add merges in another node's alerts, and the times since which it has seen each problem.
 func (a *alarms) add(other *alarms) {
 	since := make(map[string]time.Time)
 	maps.Copy(since, a.Since)
@@ -157,8 +157,9 @@ func (a *alarms) without(others []api.Alert) (left []api.Alert) {
 	return left
 }
 
-// silent reports whether a problem is one that the node tells of itself, and it has told nothing
-// since it is up, or is down for a moment, as when it is restarted.
+// silent reports whether the problem is of a kind that the node reports about itself, and the node cannot be
+// expected to have reported: it has sent no report since it came up, or is down only briefly, as during a
+// restart.
 func (s *Situation) silent(kind, node string) bool {
 	_, told := s.Facts[node]
 	return !slices.Contains([]string{api.AlertNodeLost, api.AlertConcentration, api.AlertClocks}, kind) && slices.ContainsFunc(s.Nodes, func(n api.NodeInfo) bool {

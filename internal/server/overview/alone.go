@@ -8,12 +8,12 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// aloneAtMost is the longest pause between two looks of a node for itself.
+// aloneAtMost is the longest pause between two checks by lookAlone.
 const aloneAtMost = 10 * time.Second
 
-// lookAlone has this node look for itself while none watches the cluster, as the store config has
-// no majority. It knows what the nodes say that it reaches. Of those only the first publishes
-// alerts, and who has begun goes on, so that each that was raised is cleared.
+// lookAlone checks for problems on this node while there is no watcher, because the config store has no
+// majority. It uses what the reachable nodes report. Only the first of those nodes publishes alerts, and a
+// node that has started publishing continues to, so that every alert that it raised is also cleared.
 func (s *Service) lookAlone(ctx context.Context) {
 	now := s.cfg.Now()
 	if s.fresh() || now.Sub(s.looked) < lookEvery || ctx.Err() != nil {
@@ -27,7 +27,7 @@ func (s *Service) lookAlone(ctx context.Context) {
 	at.Watched, at.Leaders = s.watched(), s.cfg.Survey(ctx)
 	first := slices.IndexFunc(at.Nodes, func(n api.NodeInfo) bool { return n.Up })
 	speaks := s.spoke || first >= 0 && at.Nodes[first].Name == s.cfg.Self
-	s.spoke = speaks && at.Facts[s.cfg.Self].Trouble == "" // as it has when it was taken out
+	s.spoke = speaks && at.Facts[s.cfg.Self].Trouble == "" // a node that was removed has trouble, for example
 	s.raise(&at, func() {}, s.spoke)
 	s.looked = now.Add(min(100*s.cfg.Now().Sub(asked), aloneAtMost)) // with very many stores it takes a while
 }

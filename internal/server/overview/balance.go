@@ -15,23 +15,23 @@ import (
 type nodeState struct {
 	name  string
 	zone  string
-	unfit string // why it is to get none now; empty: it is fit
+	unfit string // why it must not get leaderships at present; empty if it is fit
 }
 
 // storeState is a store as far as its leadership is concerned.
 type storeState struct {
 	api.StoreLeader
-	prefer []string // nodes that are to lead it, the first one first
-	rests  bool     // its leader has changed a moment ago
+	prefer []string // its preferred leaders, best first
+	rests  bool     // its leader changed recently, so it must not move
 }
 
 // slack is how much more than its share a node may lead before leaderships leave it.
 const slack = 0.1
 
-// balance returns the leaderships that are to move so that no node leads much more than others, in
-// the order in which they are to: a pure function. Where a store's record names preferred leaders,
-// one of them leads if it is fit. Counts decide, not places: five stores on three nodes are to be
-// led two, two and one. It ends, and no step makes the fullest node fuller.
+// balance returns, in order, the leadership moves after which no node leads many more stores than others. It
+// is a pure function. If a store's record names preferred leaders, one of them leads if it is fit. Only the
+// counts matter, not which node leads which store: five stores on three nodes are led two, two and one.
+// balance terminates, and no move adds to the node that leads most.
 func balance(nodes []nodeState, stores []storeState, slack float64) (moves []api.Move) {
 	leads, fit := make(map[string]int), 0
 	unfit := make(map[string]bool)
@@ -42,7 +42,7 @@ func balance(nodes []nodeState, stores []storeState, slack float64) (moves []api
 		}
 	}
 	stores = slices.Clone(stores)
-	slices.SortFunc(stores, func(a, b storeState) int { // the one that moved longest ago first
+	slices.SortFunc(stores, func(a, b storeState) int { // the store that moved longest ago comes first
 		return cmp.Or(a.Since.Compare(b.Since), strings.Compare(a.Store, b.Store))
 	})
 	led := 0
@@ -83,7 +83,7 @@ func balance(nodes []nodeState, stores []storeState, slack float64) (moves []api
 	return moves
 }
 
-// reason says why a leadership is to move from one node to another, or nothing if none is.
+// reason returns why a leadership should move from one node to another, or "" if none should.
 type reason func(from, to string) string
 
 // byNodes has a node give leaderships away while it leads more than share.
@@ -96,8 +96,8 @@ func byNodes(leads map[string]int, share float64) reason {
 	}
 }
 
-// byZones does the same for a zone, whose share is that of its fit nodes together. It matters when
-// stores are few: two nodes that differ by one are even, but two zones of such nodes are not.
+// byZones is like byNodes for a zone, whose share is the sum of its fit nodes' shares. It matters when there
+// are few stores: two nodes that differ by one are balanced, but two zones of such nodes are not.
 func byZones(nodes []nodeState, leads map[string]int, share float64) reason {
 	zones := make(map[string]string)
 	for _, n := range nodes {
@@ -118,16 +118,17 @@ func byZones(nodes []nodeState, leads map[string]int, share float64) reason {
 		}
 		ledA, fitA := sum(a)
 		ledB, fitB := sum(b)
-		if float64(ledA) <= share*float64(fitA) || (2*ledA-1)*fitB <= (2*ledB+1)*fitA { // or they would be no closer
+		// The second condition holds if a move would not bring the zones closer.
+		if float64(ledA) <= share*float64(fitA) || (2*ledA-1)*fitB <= (2*ledB+1)*fitA {
 			return ""
 		}
 		return fmt.Sprintf("zone %s leads %d stores and zone %s %d", a, ledA, b, ledB)
 	}
 }
 
-// even moves one leadership for the reason, from a node that leads many to one that leads few, if there
-// is one. looked says for a pair of nodes how many stores were looked at: what cannot move from the one
-// to the other cannot later.
+// even moves one leadership for the reason, from a node that leads many to one that leads few, and reports
+// whether it found one. looked counts the stores already examined for each pair of nodes: a store that cannot
+// move between the two will not be able to later.
 func even(stores []storeState, looked map[[2]string]int, leads map[string]int, reason reason, may func(*storeState, string) bool, move func(*storeState, string, string)) bool {
 	byLeads := slices.SortedFunc(maps.Keys(leads), func(a, b string) int { return cmp.Or(leads[b]-leads[a], strings.Compare(a, b)) })
 	for _, from := range byLeads {
@@ -151,11 +152,11 @@ func even(stores []storeState, looked map[[2]string]int, leads map[string]int, r
 
 // Times of the balancer, as multiples of how long a node must be up before it gets leaderships.
 const (
-	restTimes   = 2 // a store keeps a new leader so long
-	startsAtOne = 2 // more starts of a node in an hour make it unfit
+	restTimes   = 2 // a store keeps a new leader for this long
+	startsAtOne = 2 // a count: more starts of a node in an hour make it unfit
 )
 
-// passes reports whether a store has its first leader since it woke, and for less than so long. It
+// passes reports whether a store has had its first leader since it woke for less than passing. Such a store
 // may sleep again in a moment, so it counts for no node's share.
 func passes(l api.StoreLeader, passing time.Duration, now time.Time) bool {
 	return l.Previous == "" && now.Sub(l.Since).Abs() < passing

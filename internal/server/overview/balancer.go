@@ -12,18 +12,18 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// Between looks at the balance when nothing is to move.
+// Intervals between checks of the balance when nothing has to move.
 const (
 	idleLook   = 2 * time.Second
-	lookShare  = 1000        // looks take no more than a thousandth of the time, …
-	seldomLook = time.Minute // … and are not seldomer than this
+	lookShare  = 1000        // checks take at most a thousandth of the time
+	seldomLook = time.Minute // the longest interval
 )
 
-// balancer moves leaderships, one after the other, as long as its node watches.
+// balancer moves leaderships, one after the other, as long as its node is the watcher.
 type balancer struct {
 	s     *Service
 	w     *watcher
-	wish  chan struct{} // has room for one; filled when an operator asks for the balance
+	wish  chan struct{} // capacity 1; signalled when an operator asks for balancing
 	asked atomic.Bool   // leaderships move without waiting, until none is left to move
 }
 
@@ -52,27 +52,27 @@ func (b *balancer) run(ctx context.Context) {
 			if !b.move(ctx, moves, atOneLook(len(moves))) || !at {
 				break
 			}
-			watch.Pause(ctx, 50*time.Millisecond) // the view hears of it
+			watch.Pause(ctx, 50*time.Millisecond) // let the move reach the leadership table
 		}
 	}
 }
 
-// atOneLook is how many of the leaderships that are to move do so before the next look: one a second,
-// and of thousands as many that it takes minutes, not hours.
+// atOneLook returns how many of the planned moves are made before the next check: one a second, or more if
+// there are thousands, so that they take minutes and not hours.
 func atOneLook(moves int) int { return 1 + (moves-1)/100 }
 
 // mostRefused is how many leaderships may refuse to move before the balancer waits for its next look.
 const mostRefused = 8
 
-// move moves so many of the leaderships, one after the other, and reports whether none has refused.
-// One that does is passed over, or it would hold up all others.
+// move makes count of the moves, one after the other, and reports whether none was refused. A refused move is
+// skipped, or it would hold up all others.
 func (b *balancer) move(ctx context.Context, moves []api.Move, count int) bool {
 	refused := 0
 	for i, m := range moves {
 		if i-refused == count || refused == mostRefused || ctx.Err() != nil {
 			break
 		}
-		if l, _ := b.s.view.leaderOf(m.Store); l.Leader == "" { // it may have fallen asleep, and would wake
+		if l, _ := b.s.view.leaderOf(m.Store); l.Leader == "" { // it may have fallen asleep, and a move would wake it
 			continue
 		}
 		move, cancel := context.WithTimeout(ctx, askWithin)
@@ -96,7 +96,8 @@ func (b *balancer) moveHomes(moves []api.Move) {
 	}
 }
 
-// passing is how long a store must be awake to count; no time while none sleeps.
+// passing returns how long a store must be awake to count for a node's share, which is 0 while no store
+// sleeps.
 func (s *Service) passing() time.Duration {
 	if s.notAmong(s.view.awake()) <= 0 {
 		return 0
@@ -104,7 +105,8 @@ func (s *Service) passing() time.Duration {
 	return restTimes * s.cfg.Settings().BalanceAfter()
 }
 
-// nodeStates returns the nodes, and why nothing may move now. at leaves out the waiting times.
+// nodeStates returns the nodes, and the reason if nothing may move at present. With at set, the waiting times
+// are ignored.
 func (b *balancer) nodeStates(at bool) (nodes []nodeState, hindrance string) {
 	now, after := b.s.cfg.Now(), b.s.cfg.Settings().BalanceAfter()
 	var missed []string
@@ -145,8 +147,8 @@ func (b *balancer) nodeStates(at bool) (nodes []nodeState, hindrance string) {
 	return nodes, hindrance
 }
 
-// plan says which leaderships are to move. reason says why none may now. at leaves out the waiting
-// times, as somebody asks for it.
+// plan returns the leaderships that should move, and the reason if none may at present. at is set when an
+// operator asks, and ignores the waiting times.
 func (b *balancer) plan(at bool) (moves []api.Move, reason string) {
 	now, after := b.s.cfg.Now(), b.s.cfg.Settings().BalanceAfter()
 	nodes, hindrance := b.nodeStates(at)
@@ -172,7 +174,8 @@ func (b *balancer) plan(at bool) (moves []api.Move, reason string) {
 // mostHomesListed bounds the sleeping stores in api.BalanceResponse.Moves.
 const mostHomesListed = 1000
 
-// Balance spreads leaderships and replicas at once, or says which would move. Only the node that watches can.
+// Balance spreads leaderships and replicas at once, or with plan only lists what would move. Only the watcher
+// can.
 func (s *Service) Balance(plan bool) (*api.BalanceResponse, *api.Error) {
 	w := s.watcher()
 	if w == nil || !w.whole() {
@@ -183,7 +186,7 @@ func (s *Service) Balance(plan bool) (*api.BalanceResponse, *api.Error) {
 	return res, nil
 }
 
-// balance replies which leaderships and homes are to move. Unless that is a plan, they do not wait.
+// balance returns the leaderships and homes that should move. Unless plan is set, they move without waiting.
 func (b *balancer) balance(plan bool) *api.BalanceResponse {
 	moves, reason := b.plan(true)
 	nodes, hindrance := b.nodeStates(true)
@@ -196,7 +199,7 @@ func (b *balancer) balance(plan bool) *api.BalanceResponse {
 		b.asked.Store(len(moves) > 0)
 		select {
 		case b.wish <- struct{}{}:
-		default: // there is one already
+		default: // already signalled
 		}
 	}
 	moves = append(append([]api.Move{}, moves...), homes[:min(len(homes), mostHomesListed)]...)

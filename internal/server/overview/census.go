@@ -17,14 +17,14 @@ import (
 type Shortage struct {
 	Under      []string  // fewer replicas are available than the store is to have
 	NoMajority []string  // no majority of its voters is available
-	Here       []string  // those without a majority that have a replica on this node, or are to
-	Lost       []string  // those without a majority that cannot get it back by themselves
-	Since      time.Time // when the last of the nodes went
+	Here       []string  // stores without a majority that have, or should have, a replica on this node
+	Lost       []string  // stores without a majority that cannot regain it automatically
+	Since      time.Time // when the last node went down
 
-	awaited map[string]int // by server id: replicas of lost stores that the node waits for in vain
+	awaited map[string]int // by server id: replicas of lost stores that the node expects but will never get
 }
 
-// census keeps the shortage. Counting reads all records, so it is done when a node goes or comes,
+// census caches the Shortage. Counting reads all records, so it is done when a node goes down or comes up,
 // and after other changes only while something is missing.
 type census struct {
 	latest atomic.Pointer[roll] // for callers that must not wait; nil before the first count
@@ -32,11 +32,11 @@ type census struct {
 	mu          sync.Mutex            // guards what follows
 	inventories map[string]*inventory // by server id; replaced, never changed
 	roll        *roll                 // nil after the inventories have changed
-	nodes       string                // which were up when roll was made
-	version     uint64                // of the records then
+	nodes       string                // the nodes that were up when roll was built
+	version     uint64                // the version of the records at that time
 	found       Shortage
 	due         bool      // found is older than roll
-	next        time.Time // before which it may stay so
+	next        time.Time // found may stay outdated until this time
 }
 
 // censusShare bounds counting to a two hundredth of the time.
@@ -131,7 +131,7 @@ func (s *Service) shortage(c *roll, nodes []api.NodeInfo) Shortage {
 	return found
 }
 
-// Census returns the cluster's nodes, with the replicas that each waits for in vain, and the stores
+// Census returns the cluster's nodes, with the replicas that each expects but will never get, and the stores
 // that lack replicas.
 func (s *Service) Census() ([]api.NodeInfo, Shortage) {
 	nodes := s.cfg.Nodes()
@@ -160,7 +160,7 @@ func (s *Service) NoMajority(store string) (why string, lost bool) {
 	}
 }
 
-// LostAdvice says what to do about stores that cannot get a majority back.
+// LostAdvice explains what to do about stores that cannot get a majority back.
 const LostAdvice = "quorate recover continues with any copy that is left, and only without one restore a backup: " +
 	"see docs/recovering.md#stores-that-are-lost"
 
@@ -213,7 +213,7 @@ func stranded(noMajority []string, awake []api.StoreLeader, named int) (first []
 	return first, len(noMajority) - len(skip)
 }
 
-// presence is another text whenever a node has gone or come.
+// presence returns a string that changes whenever a node goes down or comes up.
 func presence(nodes []api.NodeInfo) (text string) {
 	for _, n := range nodes {
 		text += fmt.Sprint(n.Name, n.ServerID, n.Up, " ")

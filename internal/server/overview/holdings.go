@@ -13,11 +13,11 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// Holdings lists the replicas of a node that are not what the records of their stores say. It is
-// empty in a healthy cluster, however many stores there are. Stores are identified by the IDs of
-// their records, in ascending order.
+// Holdings lists the replicas of a node whose state differs from what their stores' records specify. It is
+// empty in a healthy cluster, however many stores there are. Stores are identified by the IDs of their
+// records, in ascending order.
 type Holdings struct {
-	Joining []uint64 `json:"joining,omitempty"` // still on their way to the node
+	Joining []uint64 `json:"joining,omitempty"` // still being copied to the node
 	Failed  []uint64 `json:"failed,omitempty"`  // damaged, or cannot be opened
 	Suspect []uint64 `json:"suspect,omitempty"` // they may be damaged or differ from the others, and may still vote
 	// Voters lists the sound replicas that are to leave the node, or whose voters differ from the
@@ -60,7 +60,7 @@ func (s *Service) inventory(q holdingsQuestion) inventory {
 		own.last = inventory{}
 		own.last.Holdings, own.last.Position = s.cfg.Holdings()
 		digest := fnv.New64a()
-		json.NewEncoder(digest).Encode(own.last.Holdings) // numbers and texts
+		json.NewEncoder(digest).Encode(own.last.Holdings) // cannot fail: it has only numbers and strings
 		own.last.Digest, own.next = digest.Sum64(), began.Add(censusShare*time.Since(began))
 	}
 	answer := own.last

@@ -10,8 +10,8 @@ import (
 // assignments lists the stores that a transfer or the balancer has given a home. Any other store's
 // home follows from its record. A value is never changed.
 //
-// Assignments are kept in memory, like leaderships and alerts: the node that watches changes them,
-// and every other node has a copy.
+// Assignments are kept in memory, like leaderships and alerts: the watcher changes them, and every other node
+// has a copy.
 type assignments struct {
 	Version uint64              `json:"version"`
 	Spreads uint64              `json:"spreads"`          // counts the changes that moved sleeping stores
@@ -74,7 +74,7 @@ func (c *roll) usable(r *api.StoreRecord, node string) *disk {
 	return nil
 }
 
-// fitness is another text whenever a node has become fit to lead, unfit, or has gone down.
+// fitness returns a string that changes whenever a node becomes fit to lead, becomes unfit, or goes down.
 func (c *roll) fitness() (text string) {
 	for _, d := range c.disks {
 		if d.fit {

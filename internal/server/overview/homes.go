@@ -28,13 +28,13 @@ type Homes struct {
 type homeCount struct {
 	roll     *roll
 	assigned *assignments
-	next     time.Time // before which changed records need no other pass
+	next     time.Time // until this time, changed records do not cause another pass
 
 	byNode map[string]int
 	here   []Charge // by the ID of the record
 }
 
-// Charge is what a node has to do with a store while that sleeps.
+// Charge is a node's responsibility for a sleeping store.
 type Charge uint8
 
 const (
@@ -70,7 +70,7 @@ func (h *Homes) firstInLine(r *api.StoreRecord, replicas *roll, assigned string)
 	return replicas.firstInLine(r, assigned, h.s.cfg.Turns(r.Members, r.ID))
 }
 
-// name makes the home the leader of an entry of the view, if its store sleeps.
+// name sets the leader of a table entry to the store's home, if the store sleeps.
 func (h *Homes) name(l api.StoreLeader) api.StoreLeader {
 	if l.Asleep {
 		if l.Leader = h.Of(l.Store); l.Previous == l.Leader {
@@ -109,7 +109,7 @@ func (h *Homes) counted(replicas *roll) *homeCount {
 	return c
 }
 
-// Charges returns what this node has to do with each store, by the ID of its record.
+// Charges returns this node's Charge for each store, by the ID of its record.
 func (h *Homes) Charges() func(id uint64) Charge {
 	var here []Charge
 	if h.s.started.Load() {
@@ -128,7 +128,7 @@ func (h *Homes) Charges() func(id uint64) Charge {
 type wokenCount struct {
 	of     *homeCount
 	byNode map[string]int
-	next   time.Time // before which it serves clients that follow changes
+	next   time.Time // until this time, the count is reused for clients that follow changes
 }
 
 // addLeads adds the stores that are not awake to what their homes lead.
@@ -154,13 +154,13 @@ func (h *Homes) addLeads(res *api.LeadersResponse, replicas *roll) {
 	}
 }
 
-// homeQuestion asks a node for its assignments, or the node that watches to make one.
+// homeQuestion asks a node for its assignments, or asks the watcher to add one.
 type homeQuestion struct {
 	Store string `json:"store,omitempty"`
 	Node  string `json:"node,omitempty"`
 }
 
-// homeAnswer has the assignments that were asked for, or says whether the node has made one.
+// homeAnswer has the assignments that were asked for, or reports whether the node has added one.
 type homeAnswer struct {
 	Assignments *assignments `json:"assignments,omitempty"`
 	Made        bool         `json:"made,omitempty"`
@@ -199,7 +199,7 @@ func (h *Homes) answer(q homeQuestion) homeAnswer {
 	return homeAnswer{Made: true}
 }
 
-// move gives the stores other homes. Only the node that watches may. asleep means that they sleep.
+// move gives the stores other homes. Only the watcher may call it. asleep is set if the stores are sleeping.
 func (h *Homes) move(moves []api.Move, asleep bool) {
 	h.change.Lock()
 	defer h.change.Unlock()
@@ -220,7 +220,7 @@ func (h *Homes) move(moves []api.Move, asleep bool) {
 	next := assigned.with(changes)
 	if asleep {
 		next.Spreads++
-		defer h.s.view.skip() // the stores are too many for a change each
+		defer h.s.view.skip() // there are too many stores to publish a change for each
 	}
 	h.assigned.Store(next)
 	h.s.other.Notify()
@@ -274,8 +274,8 @@ type homeLook struct {
 	even  *homeCount // for which it found no move
 }
 
-// look is plan for the balancer, which calls it often. Unless nodes have changed, it passes over the
-// records once in a while, and only after they have changed.
+// look is plan for the balancer, which calls it often. Unless the nodes have changed, it scans the records
+// only once in a while, and only after they have changed.
 func (h *Homes) look(nodes []nodeState, last *homeLook) []api.Move {
 	same := slices.Equal(last.nodes, nodes)
 	if same && time.Since(last.at) < min(seldomLook, h.s.cfg.Settings().BalanceAfter()) || h.s.notAmong(h.s.view.awake()) <= 0 {
@@ -293,8 +293,8 @@ func (h *Homes) look(nodes []nodeState, last *homeLook) []api.Move {
 	return moves
 }
 
-// plan returns the sleeping stores that are to get other homes. Stores that are awake count at their
-// homes, and stay there; final means that none of them is in the way.
+// plan returns the sleeping stores that are to get other homes. Stores that are awake count at their homes,
+// and stay there; final is set if no awake store has limited the plan.
 func (h *Homes) plan(nodes []nodeState) (moves []api.Move, final bool) {
 	if h.s.notAmong(h.s.view.awake()) <= 0 {
 		return nil, true
@@ -307,7 +307,7 @@ func (h *Homes) plan(nodes []nodeState) (moves []api.Move, final bool) {
 	assigned, now := h.assigned.Load(), h.s.cfg.Now()
 	for r := range h.s.cfg.Records("") {
 		l := api.StoreLeader{Store: r.Store, Leader: h.of(&r, replicas, assigned), Members: names(r.Members)}
-		if assigned.of(r.ID) != "" { // it moves last
+		if assigned.of(r.ID) != "" { // a store with an assignment moves last
 			l.Since = now
 		}
 		seen, known := h.s.view.leaderOf(r.Store)

@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	mostListed = api.MaxPayload / 100 // more stores fit into no message
-	mostDated  = 1000                 // of so many stores of a reply the log is asked since when they sleep
+	mostListed = api.MaxPayload / 100 // more stores would not fit into a message
+	mostDated  = 1000                 // stores per reply for which the time of falling asleep is read from the log
 )
 
-// Complete makes the reply to a request of one that has changes, or all stores that are awake: it
-// counts the others, lists them from their records, and cuts the page.
+// Complete turns res, which has either changes or all awake stores, into the reply to r. It counts the stores
+// that are not awake, lists them from their records, and cuts out the requested page.
 func (s *Service) Complete(res *api.LeadersResponse, r api.LeadersRequest) {
 	replicas, found := s.count(s.cfg.Nodes())
 	res.Asleep, res.Stranded = s.notAwake(res, found.NoMajority)
@@ -55,7 +55,8 @@ func (s *Service) notAwake(res *api.LeadersResponse, noMajority []string) (aslee
 	return max(s.notAmong(awake)-lost, 0), lost
 }
 
-// notAmong counts the stores beyond so many that are awake. config is, and has no record.
+// notAmong returns how many stores are not awake, given how many are. The config store is always awake, and
+// has no record.
 func (s *Service) notAmong(awake int) int { return s.cfg.Count() - max(awake-1, 0) }
 
 // listed yields the stores that are asked for, in name order.
@@ -86,7 +87,7 @@ func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, replicas
 	}
 }
 
-// describe says how a store is of which no node says that it is awake.
+// describe returns the entry for a store that no node reports as awake.
 func (s *Service) describe(r *api.StoreRecord, replicas *roll, dated bool) api.StoreLeader {
 	l := api.StoreLeader{Store: r.Store, Members: names(r.Members)}
 	last, _ := s.view.leaderOf(r.Store)

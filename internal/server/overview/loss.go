@@ -10,17 +10,17 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// A disk is given up for good, so that takes proof: what a node said before it died counts against a
-// store, and never for it.
+// Giving up a disk is permanent, so it requires proof: what a node reported before it died may show that a
+// store is at risk, but never that it is safe.
 
 // Loss is what giving up a disk may cost. The lists are in name order.
 type Loss struct {
-	Stores []string          // no live replicas prove that they continue without the disk
-	Copies []api.StoreCopies // what is left of the first ones
+	Stores []string          // stores for which live replicas do not prove that they survive without the disk
+	Copies []api.StoreCopies // the remaining copies of the first MostCopies stores
 	// Stopped counts those of the stores that have no majority. The others have one, but with replicas
 	// that may be damaged.
 	Stopped int
-	// Recoverable says that a copy is left of a store that has no majority.
+	// Recoverable is set if a copy is left of a store that has no majority.
 	Recoverable bool
 }
 
@@ -32,7 +32,7 @@ const (
 	lossAgain  = 100 * time.Millisecond
 )
 
-// Loss asks the nodes what they have at this moment, and finds the stores that may end with the disk.
+// Loss asks the nodes what they have at this moment, and finds the stores that may be lost with the disk.
 func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
 	c := s.hear(ctx)
 	var doubtful []api.StoreRecord
@@ -80,7 +80,7 @@ func (s *Service) backupPositions() map[string]uint64 {
 	return positions
 }
 
-// hearing is a roll in which only the nodes are up that have answered just now.
+// hearing is a roll in which only the nodes that have just answered count as up.
 type hearing struct {
 	disks []disk
 	wasOn func(store, node string) bool
@@ -96,13 +96,13 @@ func (s *Service) hear(ctx context.Context) hearing {
 	return h
 }
 
-// endangers reports whether a store may end with the disk.
+// endangers reports whether a store may be lost with the disk.
 func (c hearing) endangers(r *api.StoreRecord, serverID string) bool {
 	return c.involves(r, serverID) && !c.continuesWithout(r, serverID, false)
 }
 
-// involves reports whether the disk may have a replica of the store that votes. One that was on its way may
-// have arrived since.
+// involves reports whether the disk may have a replica of the store that votes. A replica that was being
+// copied may have arrived since.
 func (c hearing) involves(r *api.StoreRecord, serverID string) bool {
 	own, named, settled := absent, false, false
 	for i := range c.disks {
@@ -129,8 +129,9 @@ func (c hearing) involves(r *api.StoreRecord, serverID string) bool {
 // continuesWithout reports whether live replicas prove that the store has a majority without the disk.
 // Those that may be damaged count only withSuspects.
 //
-// They may name different voters, and do not say which are the newest. So either they are a majority
-// of each list, or a majority of one list names that very list: then no newer one is committed.
+// Replicas may name different sets of voters, and do not report which set is the newest. So either the live
+// replicas are a majority of every set, or a majority of one set names exactly that set, in which case no
+// newer set is committed.
 func (c hearing) continuesWithout(r *api.StoreRecord, serverID string, withSuspects bool) bool {
 	type witness struct {
 		id     string
@@ -193,11 +194,11 @@ func (c hearing) copies(r *api.StoreRecord, serverID string, remnants map[string
 	return copies
 }
 
-// Remnants are copies that a node has of stores, and that are no replicas of them. Stores are identified by
-// the IDs of their records.
+// Remnants are a node's copies of stores that do not count as replicas. Stores are identified by the IDs of
+// their records.
 type Remnants struct {
 	Moved   map[uint64]string `json:"moved,omitempty"`   // the folder of the last replica that has left the node
-	Partial []uint64          `json:"partial,omitempty"` // something has arrived of a replica that is on its way
+	Partial []uint64          `json:"partial,omitempty"` // replicas that have partly arrived
 }
 
 // remnantsQuestion is the question of AskRemnants.
@@ -205,7 +206,7 @@ type remnantsQuestion struct {
 	Stores []uint64 `json:"stores"`
 }
 
-// askRemnants returns those of the stores, by the server ids of the nodes that have answered.
+// askRemnants returns the remnants of the stores, by the server ids of the nodes that have answered.
 func (s *Service) askRemnants(ctx context.Context, records []api.StoreRecord) map[string]Remnants {
 	if len(records) == 0 {
 		return nil

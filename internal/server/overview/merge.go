@@ -9,24 +9,24 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// news is why a store is looked at.
+// news is the reason why the next merge must examine a store.
 type news struct {
 	record bool   // its record may have changed, or be gone
-	slept  *Claim // a node says that it has fallen asleep
+	slept  *Claim // a node has reported that the store has fallen asleep
 }
 
-// touch has a store looked at by the next merge. mu is held.
+// touch marks a store for the next merge. w.mu must be held.
 func (w *watcher) touch(store string, record bool) {
 	n := w.dirty[store]
 	n.record = n.record || record
 	w.dirty[store] = n
 }
 
-// touchChanged has the stores looked at whose records have changed, and returns how far that goes.
+// touchChanged marks the stores whose records have changed, and returns the position up to which it has.
 func (s *Service) touchChanged(w *watcher) (position uint64) {
 	changed, position, known := s.cfg.Changed(w.position)
 	if !known {
-		w.position = s.cfg.Version()        // of so many new stores most sleep by now
+		w.position = s.cfg.Version()        // too many changes are unknown; most of those stores sleep by now
 		if s.notAmong(s.view.awake()) > 0 { // some that slept may have been dropped
 			s.view.skip()
 		}
@@ -41,7 +41,7 @@ func (s *Service) touchChanged(w *watcher) (position uint64) {
 	return position
 }
 
-// touchAll has all stores looked at that may be awake.
+// touchAll marks all stores that may be awake.
 func (s *Service) touchAll(w *watcher) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -53,7 +53,7 @@ func (s *Service) touchAll(w *watcher) {
 	}
 }
 
-// merge brings the view up to date with the news.
+// merge updates the leadership table for the marked stores.
 func (s *Service) merge(w *watcher) {
 	now, nodes := s.cfg.Now().UTC(), s.cfg.Nodes()
 	up := upOf(nodes)
@@ -77,7 +77,7 @@ func (s *Service) merge(w *watcher) {
 		}
 		old, known := s.view.leaderOf(store)
 		if !exists {
-			if what.record { // else a node knows of it before this one does
+			if what.record { // otherwise a node has learned of the store before this one
 				old.Store, old.Dropped, old.Asleep, old.Leader, old.Since = store, true, false, "", now
 				old.Members = append([]string{}, old.Members...)
 				s.tell(w, old, 0, now)
@@ -87,13 +87,13 @@ func (s *Service) merge(w *watcher) {
 		}
 		l := w.leaderOf(&r, up)
 		if l.Leader == "" {
-			awake := known && !old.Asleep || !known && r.ID > w.position // or made just now
+			awake := known && !old.Asleep || !known && r.ID > w.position // or just created
 			l.Term, l.Reason, l.Since = old.Term, "its leader is gone", now
 			if known && old.Leader == "" && !old.Asleep {
 				l.Since, l.Reason = old.Since, old.Reason
 			}
 			switch {
-			case known && silent && !w.whole(): // it may be led by one that has not reported yet
+			case known && silent && !w.whole(): // its leader may be a node that has not reported yet
 				w.dirty[store] = what
 				continue
 			case store == api.ConfigStore || w.orphan(&r, up, replicas):
@@ -109,7 +109,7 @@ func (s *Service) merge(w *watcher) {
 	}
 }
 
-// leaderOf says who leads a store: the node that is up and says so of the newest term. mu is held.
+// leaderOf returns a store's leader: the node that is up and claims the newest term. w.mu must be held.
 func (w *watcher) leaderOf(r *api.StoreRecord, up map[string]bool) api.StoreLeader {
 	l := api.StoreLeader{Store: r.Store, Members: names(r.Members)}
 	for name, n := range w.nodes {
@@ -121,8 +121,8 @@ func (w *watcher) leaderOf(r *api.StoreRecord, up map[string]bool) api.StoreLead
 	return l
 }
 
-// orphan reports whether a member waits for a leader of the store, or replicas that cannot be opened
-// leave it no majority. mu is held.
+// leaderless reports whether a member is waiting for a leader of the store, or replicas that cannot be opened
+// leave it without a majority. w.mu must be held.
 func (w *watcher) orphan(r *api.StoreRecord, up map[string]bool, replicas *roll) bool {
 	var failed []string
 	for _, name := range names(r.Members) {
@@ -137,8 +137,8 @@ func (w *watcher) orphan(r *api.StoreRecord, up map[string]bool, replicas *roll)
 	return len(failed) > 0 && !replicas.standing(r, failed...).majority()
 }
 
-// slept says whether a store that was awake in the term has fallen asleep. That takes the word of
-// one of its replicas: silence is what a dead leader says, too.
+// slept reports whether a store that was awake in the term has fallen asleep. One of its replicas must
+// confirm that, since a dead leader is just as silent.
 func (s *Service) slept(r *api.StoreRecord, said *Claim, term uint64) (since time.Time, ok bool) {
 	if said != nil && (said.Term == 0 || said.Term >= term && said.Incarnation == r.Incarnation) {
 		return said.Since, true
@@ -146,7 +146,8 @@ func (s *Service) slept(r *api.StoreRecord, said *Claim, term uint64) (since tim
 	return s.cfg.Asleep(r.Store)
 }
 
-// tell puts a store into the view, and publishes it when that is a change. w.mu is held.
+// setLeader puts a store into the leadership table, and publishes the entry if it has changed. w.mu must be
+// held.
 func (s *Service) tell(w *watcher, l api.StoreLeader, incarnation uint64, now time.Time) {
 	old, known := s.view.leaderOf(l.Store)
 	l, revision, changed := s.view.set(l)

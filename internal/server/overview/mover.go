@@ -23,37 +23,38 @@ type Placer interface {
 }
 
 const (
-	// movesAtOnce bounds the stores whose replicas are on their way. The records are no further ahead
-	// of the replicas, so moves stop as soon as something is in the way.
+	// movesAtOnce bounds the stores whose replicas are being copied. The records never get further ahead of
+	// the replicas than that, so moves stop as soon as something is in the way.
 	movesAtOnce = 16
-	movesLook   = 100 * time.Millisecond // between looks at those
-	movesRest   = 3                      // after a move is written, so many times as long as that took
-	// askedCovers is how much later than an operator's request a node may say that it has started: one
-	// that was just added is still starting, and clocks differ.
+	movesLook   = 100 * time.Millisecond // interval between checks of running moves
+	movesRest   = 3                      // the pause after writing a move, as a multiple of the write's duration
+	// askedCovers is how long after an operator's request a node's start time may be and still be covered by
+	// the request: a node that was just added is still starting, and clocks differ.
 	askedCovers = 10 * time.Second
 )
 
-// mover spreads replicas, a few stores at a time, as long as its node watches. It keeps nothing that
-// the next one needs: the plan follows from the records, and the nodes say what is on its way.
+// mover spreads replicas, a few stores at a time, as long as its node is the watcher. It keeps no state that
+// the next watcher needs: the plan follows from the records, and the nodes report which replicas are being
+// copied.
 type mover struct {
 	s    *Service
 	w    *watcher
-	wish chan struct{} // has room for one; filled when an operator asks for the balance
-	// asked is when that was last done. No replica waits for a node that had started by then, even if
-	// it had yet to report. w.mu guards it.
+	wish chan struct{} // capacity 1; signalled when an operator asks for balancing
+	// asked is when an operator last asked for balancing. No replica waits for a node that had started by
+	// then, even if the node had yet to report. w.mu guards it.
 	asked   time.Time
 	refused map[uint64]refusal // by the ID of the record; w.mu guards it
 
-	lacking map[string]time.Time // by node: since when it has had no room for a replica; run's own
+	lacking map[string]time.Time // by node: since when it has had no room for a replica; used only by run
 
-	// run's own.
-	plan    []api.ReplicaMove // what is left of it
-	of      string            // the roster and the nodes for which it was made
-	version uint64            // of the records then; 0: it has left stores out
-	next    time.Time         // before which it is not made again for other records
+	// Only run uses these.
+	plan    []api.ReplicaMove // the moves that remain
+	of      string            // the roster and the nodes for which plan was computed
+	version uint64            // the version of the records at that time; 0 if plan left stores out
+	next    time.Time         // until this time, changed records do not cause a new plan
 	written uint64            // the Version with the last move that has begun
-	began   time.Time         // when moves began or resumed; zero: none does
-	begun   int               // replicas since then
+	began   time.Time         // when moves began or resumed; zero if none is running
+	begun   int               // replicas whose moves have begun since then
 }
 
 func (m *mover) run(ctx context.Context) {
@@ -66,7 +67,7 @@ func (m *mover) run(ctx context.Context) {
 		if wanted, epoch := m.s.cfg.Placer.Wanted(); wanted && m.w.whole() && m.s.counted.Load() {
 			progress = m.step(ctx, epoch)
 		} else if wanted {
-			progress = m.s.spreading.Load() // as the last one that watched has left it
+			progress = m.s.spreading.Load() // as the previous watcher left it
 		}
 		m.s.spreading.Store(progress)
 		if progress != nil && progress.Reason == "" {
@@ -78,7 +79,7 @@ func (m *mover) run(ctx context.Context) {
 	}
 }
 
-// step begins as many moves as may be on their way. It returns nil when nothing is left to move.
+// step begins as many moves as may run at once. It returns nil when nothing is left to move.
 func (m *mover) step(ctx context.Context, epoch uint64) *api.Spreading {
 	takes, hindrance := m.targets(false)
 	moving := !m.began.IsZero()
@@ -112,7 +113,7 @@ func (m *mover) step(ctx context.Context, epoch uint64) *api.Spreading {
 	return p
 }
 
-// replan makes the plan again at once for other nodes, and now and then for other records.
+// replan recomputes the plan: at once if the nodes have changed, and occasionally if the records have.
 func (m *mover) replan(of string, takes []string, t transit) {
 	version, began := m.s.cfg.Version(), time.Now()
 	if of == m.of && (version == m.version || began.Before(m.next)) {
@@ -131,7 +132,7 @@ func (m *mover) begin(ctx context.Context, t transit, epoch uint64) (replicas in
 			break
 		}
 		move := m.plan[0]
-		m.plan, m.version = m.plan[1:], 0 // also if it is passed over, or cannot be written
+		m.plan, m.version = m.plan[1:], 0 // even if the move is skipped, or cannot be written
 		if r, ok := m.s.cfg.Record(move.Store); ok && !t.stays(r.ID) {
 			began := time.Now()
 			m.s.cfg.Placer.Move(ctx, move)
@@ -143,7 +144,7 @@ func (m *mover) begin(ctx context.Context, t transit, epoch uint64) (replicas in
 	return replicas
 }
 
-// rest pauses after the write of a move, which began then.
+// rest pauses after the write of a move, which started at began.
 //
 // A record is written like any append, on the disks and processors that clients wait for. So the time
 // that this takes sets the pace: the busier the nodes are, the longer the rest between two moves.
@@ -151,8 +152,8 @@ func rest(ctx context.Context, began time.Time) {
 	watch.Pause(ctx, min(movesRest*time.Since(began), time.Second))
 }
 
-// targets returns the nodes that may get replicas, and why none may move at present. asked leaves out
-// the waiting time.
+// targets returns the nodes that may get replicas, and why none may move at present. With asked set, it
+// ignores the waiting time.
 //
 // All nodes must have been up for that time, since nodes are added, or restarted with their zones,
 // one after the other. A plan for a part of them would move replicas twice.
@@ -168,7 +169,7 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 		if n.State == api.NodeLeaving {
 			leaving = append(leaving, n.Name)
 		}
-		if !n.Up || reported == nil { // the plan is for when it is back
+		if !n.Up || reported == nil { // plan as if the node were back
 			takes, unheard = append(takes, n.Name), true
 			if !n.Up {
 				down = append(down, n.Name)
@@ -205,13 +206,14 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 type transit struct {
 	known     bool            // all have reported since the last move began
 	unsettled map[uint64]bool // by the ID of the record: a replica is moving, lost or damaged
-	stores    int             // those of them that can be expected to settle
-	replicas  int             // that these wait for
+	stores    int             // the unsettled stores that can be expected to settle
+	replicas  int             // the replicas that those stores are waiting for
 }
 
 func (t transit) stays(id uint64) bool { return t.unsettled[id] }
 
-// transit goes by the last inventories. written is the Version that they should have.
+// transit computes the transit from the last inventories. written is the Version that they should have
+// reached.
 func (s *Service) transit(written uint64) transit {
 	nodes := Voters(s.cfg.Nodes())
 	t, stuck := transit{known: true, unsettled: make(map[uint64]bool)}, make(map[uint64]bool)
@@ -231,7 +233,7 @@ func (s *Service) transit(written uint64) transit {
 		}
 		t.known, joining = t.known && has.Position >= written, append(joining, has.Joining...)
 		for _, id := range has.Joining {
-			if t.unsettled[id] = true; n.Note != "" { // such as that it has no room
+			if t.unsettled[id] = true; n.Note != "" { // for example, that it has no room
 				stuck[id] = true
 			}
 		}
@@ -252,8 +254,8 @@ func (s *Service) transit(written uint64) transit {
 // mostMovesListed bounds api.BalanceResponse.ReplicaMoves.
 const mostMovesListed = 1000
 
-// balance adds to the reply which replicas are to move. Unless that is a plan, they do not wait.
-// An operator who asks may have made room, so stores that were redirected take part.
+// balance adds to the reply which replicas are to move. Unless only a plan was requested, they move without
+// waiting. An operator who asks may have freed space, so stores that were redirected take part.
 func (m *mover) balance(res *api.BalanceResponse) {
 	if !res.Planned {
 		m.w.mu.Lock()
@@ -275,7 +277,7 @@ func (m *mover) balance(res *api.BalanceResponse) {
 		m.w.mu.Unlock()
 		select {
 		case m.wish <- struct{}{}:
-		default: // there is one already
+		default: // already signalled
 		}
 	}
 }

@@ -12,39 +12,39 @@ import (
 	"github.com/quorate/quorate/internal/base/english"
 )
 
-// Situation is what a node knows: all that problems follow from.
+// Situation is what a node knows. It is the only input from which problems are derived.
 type Situation struct {
 	Now      time.Time
-	Self     string // who knows it
+	Self     string // the name of the node that knows it
 	Nodes    []api.NodeInfo
-	GivenUp  []string                 // those of them whose disks a recovery has declared lost
-	Facts    map[string]Facts         // of those nodes that have told
+	GivenUp  []string                 // the nodes whose disks a recovery has declared lost
+	Facts    map[string]Facts         // by node, for those that have reported
 	Clocks   map[string]time.Duration // by node: how far its clock is ahead of this node's
-	Leaders  []api.StoreLeader        // of the stores that are awake: those without a leader or a majority at least
+	Leaders  []api.StoreLeader        // awake stores; at least those without a leader or a majority
 	Shortage Shortage
-	OnlyHere bool // it is about the stores that have a replica on this node
+	OnlyHere bool // only stores with a replica on this node are covered
 	Limits   map[string]float64
-	Own      *Own        // what this node knows of itself; nil: it speaks for the cluster
-	Watched  *Watched    // what only the node that watches knows
-	Raised   []api.Alert // by the node that watches
+	Own      *Own        // what this node knows of itself; nil if the situation is the cluster's
+	Watched  *Watched    // what only the watcher knows
+	Raised   []api.Alert // the watcher's alerts
 }
 
-// Own is what a node tells of itself, and nobody else of it.
+// Own holds the facts about a node that only the node itself reports.
 type Own struct {
 	Unready   string            // why it is not ready, beyond what follows from the rest
 	Warnings  []string          // about nodes that do not fit in
-	Refusal   string            // why it is not known who leads what
+	Refusal   string            // why the leadership table is unavailable
 	Closed    []string          // stores whose replicas are not open, and will be tried again
-	Arriving  []string          // stores whose replicas are on their way to it
+	Arriving  []string          // stores whose replicas are being copied to it
 	Why       map[string]string // by store: why its replica is damaged or closed
-	Exposed   bool              // anyone who reaches it may do everything
-	Strangers []api.NodeInfo    // that are connected and not in the cluster
+	Exposed   bool              // any client that reaches it may do everything
+	Strangers []api.NodeInfo    // nodes that are connected but not in the cluster
 }
 
-// Watched is what takes a look at all nodes and stores, and some time.
+// Watched holds the facts that require observing all nodes and stores over time.
 type Watched struct {
 	Passing time.Duration  // see passes
-	Moved   map[string]int // leaders that a store has had within migrationWithin, of those with more than one
+	Moved   map[string]int // by store: changes of leader within migrationWithin, if any
 
 	Backups []api.BackupStatus
 	Risks   []api.ZoneRisk
@@ -53,10 +53,10 @@ type Watched struct {
 // Problem is something that is wrong. It is an alert when it has lasted.
 type Problem struct {
 	api.Alert
-	Details []Detail      // of its stores, as far as there is more to say than their names
+	Details []Detail      // about its stores, if there is more to report than their names
 	unnamed int           // stores that it is about, beyond Stores
-	lasts   time.Duration // from then on it is an alert
-	exact   bool          // Since holds, whatever was seen before
+	lasts   time.Duration // how long it must last to become an alert
+	exact   bool          // Since is reliable, regardless of when the problem was first seen
 }
 
 // Detail is one of the things that a problem is about.
@@ -65,7 +65,7 @@ type Detail struct {
 	Since      time.Time
 }
 
-// Problems that are no alerts: a node has them for itself.
+// Kinds of problems that a node reports only locally, and that never become alerts.
 const (
 	notReady  = "not_ready"
 	misfit    = "misfit"
@@ -85,8 +85,8 @@ func Electing(l api.StoreLeader, now time.Time) bool {
 	return l.Leader == "" && now.Sub(l.Since).Abs() < ElectionTime
 }
 
-// Problems is the one place that finds out what is wrong. Answers, command line, page, log, metrics
-// and alerts all speak from it. It is a pure function.
+// Problems is the one place that detects what is wrong. Replies, the command line, the dashboard, the log,
+// metrics and alerts all use its result. It is a pure function.
 func (s *Situation) Problems() (all []Problem) {
 	add := func(kind, subject string, stores []string, text, run string) *Problem {
 		lasts := time.Duration(s.Limits[kind] * float64(time.Second))
@@ -117,7 +117,7 @@ func (s *Situation) Problems() (all []Problem) {
 
 type adder = func(kind, subject string, stores []string, text, run string) *Problem
 
-// Voters returns the nodes that are no readers.
+// Voters returns the nodes that are not readers.
 func Voters(nodes []api.NodeInfo) []api.NodeInfo {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n api.NodeInfo) bool { return n.Reader })
 }
@@ -126,7 +126,7 @@ func (s *Situation) votersUp() int {
 	return len(slices.DeleteFunc(Voters(s.Nodes), func(n api.NodeInfo) bool { return !n.Up }))
 }
 
-// readerBehind is the lag from which on a reader is far behind.
+// readerBehind is the lag above which a reader counts as far behind.
 const readerBehind = 5 * time.Second
 
 func (s *Situation) down(add adder) {
@@ -197,7 +197,7 @@ func (s *Situation) leaderless(add adder) {
 	}
 }
 
-// told is what nodes say of themselves, and what clocks show.
+// reported finds the problems that nodes report about themselves, and wrong clocks.
 func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 	up := upOf(s.Nodes)
 	off := s.clocksOff()
@@ -210,7 +210,7 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Facts)) {
 		f := s.Facts[name]
-		if name != s.Self && !up[name] { // what one that is down has said last is no more than that
+		if name != s.Self && !up[name] { // the last report of a node that is down is outdated
 			continue
 		}
 		if f.Trouble != "" {
@@ -242,14 +242,14 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 	}
 }
 
-// own is what a node has to say of itself alone.
+// own finds the problems that only this node reports about itself.
 func (s *Situation) own(add adder) {
 	o, f := s.Own, s.Facts[s.Self]
 	closed := slices.Concat(f.Damaged, o.Closed)
 	switch {
 	case o.Unready != "":
 		add(notReady, s.Self, nil, o.Unready, "")
-	case f.Trouble != "": // that is why
+	case f.Trouble != "": // already reported as the reason
 	case slices.ContainsFunc(s.Leaders, func(l api.StoreLeader) bool { return l.Store == api.ConfigStore && l.Leader == "" }):
 		add(notReady, s.Self, nil, "the config store has no leader: too few members are up", "")
 	case len(closed) > 0:
@@ -291,7 +291,7 @@ func (s *Situation) reasons(stores []string) (all []Detail) {
 	return all
 }
 
-// watched is what only the node that watches can tell.
+// watched finds the problems that only the watcher can detect.
 func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 	versions, leads := make(map[string]bool), make(map[string]int)
 	for _, n := range s.Nodes {
@@ -313,7 +313,7 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 			counted++
 		}
 	}
-	for store, leaders := range s.Watched.Moved { // also of those that sleep by now
+	for store, leaders := range s.Watched.Moved { // including stores that have fallen asleep since
 		if float64(leaders) >= s.Limits[api.AlertMigration] {
 			moving = append(moving, store)
 		}
@@ -334,7 +334,7 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 	}
 }
 
-// owed names some of the stores of which another node says that this one has yet to catch up.
+// owed returns some of the stores in which, according to another node, the given node has yet to catch up.
 func (s *Situation) owed(node string) []string {
 	for _, n := range s.Nodes {
 		if owed := s.Facts[n.Name].Owed[node]; n.Up && len(owed) > 0 {
@@ -378,8 +378,8 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 	}
 }
 
-// debts finds the stores in which an erasure has been owed for too long. The problem is not exact:
-// after a restore, a view owes old erasures for a moment.
+// unackedErasures finds the stores in which an erasure has gone unacknowledged for too long. The problem is
+// not marked exact, because after a restore a view has old erasures unacknowledged for a moment.
 func (s *Situation) debts(add adder) {
 	var late []Debt
 	for _, n := range s.Nodes {
@@ -409,7 +409,8 @@ func (s *Situation) debts(add adder) {
 // patrols finds the nodes with a replica that has gone unverified for too long.
 func (s *Situation) patrols(add adder, measured func(*Problem, float64)) {
 	for _, n := range s.Nodes {
-		age, every := s.Now.Sub(n.Verified)-sureAfter, time.Duration(n.VerifyEveryMS)*time.Millisecond // the news takes a moment
+		// Allow a moment for the node's report to arrive.
+		age, every := s.Now.Sub(n.Verified)-sureAfter, time.Duration(n.VerifyEveryMS)*time.Millisecond
 		if intervals := float64(age) / float64(every); n.Up && every > 0 && intervals >= s.Limits[api.AlertVerification] {
 			text := fmt.Sprintf("a replica there has not been verified since %s UTC: the node was down for long, or its patrol cannot keep up with --verify-every. To catch up:", n.Verified.UTC().Format(time.DateTime))
 			measured(add(api.AlertVerification, n.Name, nil, text, "quorate verify --all"), intervals)
@@ -417,8 +418,8 @@ func (s *Situation) patrols(add adder, measured func(*Problem, float64)) {
 	}
 }
 
-// clocksOff says how far each node's clock is ahead of that of most: of two nobody can tell which
-// is right, and one is named.
+// clocksOff returns how far each node's clock is ahead of the median. With two clocks there is no way to know
+// which is right, so one of them is blamed arbitrarily.
 func (s *Situation) clocksOff() map[string]time.Duration {
 	if len(s.Clocks) == 0 {
 		return nil
@@ -432,7 +433,7 @@ func (s *Situation) clocksOff() map[string]time.Duration {
 	return all
 }
 
-// nextEnd returns the certificate that ends first, and how long it holds.
+// nextEnd returns the certificate that expires first, and how long it remains valid.
 func (f *Facts) nextEnd(now time.Time) (first Certificate, left time.Duration) {
 	left = 1<<63 - 1
 	for _, c := range f.Certificates {

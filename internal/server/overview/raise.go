@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// raise looks what is wrong. Other nodes have the news before they are published: the next one that
-// watches then tells nothing twice, and forgets nothing.
+// raise checks for problems, and raises and clears alerts. Other nodes get the changes before they are
+// published, so the next watcher neither repeats nor misses an alert.
 func (s *Service) raise(at *Situation, spread func(), publish bool) {
 	s.mu.Lock()
 	if publish {

@@ -13,8 +13,8 @@ const (
 	// redirectAfter is how long a node may lack room before its replicas go elsewhere. It deletes
 	// replicas that have moved away in the meantime, and that may be enough.
 	redirectAfter = 20 * time.Second
-	// refusalHolds is how long a store is not sent back to a node that had no room for it. A node that is
-	// rid of the store reports room again, so one that fits nowhere would go round for ever.
+	// refusalHolds is how long a store is not sent back to a node that had no room for it. A node that is rid
+	// of the store reports room again, so one that fits nowhere would be moved in circles forever.
 	refusalHolds = time.Hour
 )
 
@@ -54,8 +54,8 @@ func (m *mover) redirect(ctx context.Context) {
 	}
 }
 
-// overdue returns, by node, stores that it has no room for, if it has lacked room for long enough. It also
-// forgets old refusals.
+// overdue returns, by node, the stores for which the node has no room, if it has lacked room for long enough.
+// It also forgets old refusals.
 func (m *mover) overdue() map[string][]string {
 	now, nodes := m.s.cfg.Now(), Voters(m.s.cfg.Nodes())
 	m.w.mu.Lock()

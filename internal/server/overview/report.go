@@ -13,37 +13,39 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// Claim is what a node says of a store that it leads.
+// Claim is a node's statement that it leads a store.
 type Claim struct {
 	Store       string    `json:"store"`
 	Incarnation uint64    `json:"incarnation"`
 	Term        uint64    `json:"term"`
 	Since       time.Time `json:"since"`
-	Previous    string    `json:"previous,omitempty"` // node that led before, as this one knew
+	Previous    string    `json:"previous,omitempty"` // the previous leader, as far as this node knew
 	Reason      string    `json:"reason,omitempty"`
-	Over        bool      `json:"over,omitempty"` // it leads the store no longer
+	Over        bool      `json:"over,omitempty"` // the node has stopped leading the store
 }
 
 func (c *Claim) asleep() bool { return c.Over && c.Reason == api.ReasonAsleep }
 
-// Facts are how a node is.
+// Facts describe the state of a node.
 type Facts struct {
 	Started time.Time `json:"started"`
-	Free    uint64    `json:"free"`              // bytes of the data disk
-	Total   uint64    `json:"total"`             // of the same
+	Free    uint64    `json:"free"`              // free bytes of the data disk
+	Total   uint64    `json:"total"`             // total bytes of the data disk
 	Damaged []string  `json:"damaged,omitempty"` // stores whose replicas are set aside there
-	Behind  []string  `json:"behind,omitempty"`  // stores whose replicas there miss much
-	Copying int       `json:"copying,omitempty"` // replicas on their way to it
+	Behind  []string  `json:"behind,omitempty"`  // stores whose replicas there lag
+	Copying int       `json:"copying,omitempty"` // replicas being copied to it
 
-	Owed         map[string][]string `json:"owed,omitempty"`          // by node: stores that slept without it, and have yet to wake
-	Full         bool                `json:"full,omitempty"`          // the data disk is below its reserve
-	Differing    []string            `json:"differing,omitempty"`     // stores whose replicas differ, and no majority agrees
-	DamagedAlone []string            `json:"damaged_alone,omitempty"` // those of them that have one replica, which stays open
-	Trouble      string              `json:"trouble,omitempty"`       // what keeps it from serving
-	Certificates []Certificate       `json:"certificates,omitempty"`  // that it shows others, or trusts
-	Hub          string              `json:"hub,omitempty"`           // why it has no connection to the hub
-	HubSince     time.Time           `json:"hub_since,omitzero"`
-	Debts        []Debt              `json:"debts,omitempty"` // the oldest of its stores
+	// Owed lists, by node, stores that fell asleep while that node was down, and have yet to wake.
+	Owed      map[string][]string `json:"owed,omitempty"`
+	Full      bool                `json:"full,omitempty"`      // the data disk is below its reserve
+	Differing []string            `json:"differing,omitempty"` // stores whose replicas differ, and no majority agrees
+	// DamagedAlone lists the stores in Differing that have only one replica, which stays open.
+	DamagedAlone []string      `json:"damaged_alone,omitempty"`
+	Trouble      string        `json:"trouble,omitempty"`      // what keeps it from serving
+	Certificates []Certificate `json:"certificates,omitempty"` // that it presents or trusts
+	Hub          string        `json:"hub,omitempty"`          // why it has no connection to the hub
+	HubSince     time.Time     `json:"hub_since,omitzero"`
+	Debts        []Debt        `json:"debts,omitempty"` // the oldest ones
 	// Refused names some of the stores that are assigned to the node and do not fit on its disk.
 	Refused []string `json:"refused,omitempty"`
 }
@@ -51,29 +53,29 @@ type Facts struct {
 // used returns how full the data disk is, in per cent; 0 if that is not known.
 func (f *Facts) used() float64 { return datadisk.Used(f.Free, f.Total) }
 
-// Debt names the follower that has owed an erasure for longest in its store.
+// UnackedErasure identifies the follower with the oldest unacknowledged erasure in a store.
 type Debt struct {
 	Store        string    `json:"store"`
 	Subscription string    `json:"subscription"`
 	Since        time.Time `json:"since"`
 }
 
-// Certificate is one that ends.
+// Certificate is a certificate with an expiry time.
 type Certificate struct {
 	Name  string    `json:"name"`
 	Until time.Time `json:"until"`
 }
 
-// Report is what a node answers the one that watches.
+// Report is a node's answer to the watcher.
 type Report struct {
-	Process uint64  `json:"process"` // another number after a restart
+	Process uint64  `json:"process"` // changes with each restart
 	Seq     uint64  `json:"seq"`     // of the newest change in Leads
-	Whole   bool    `json:"whole"`   // Leads is all that the node leads; else what has changed, oldest first
+	Whole   bool    `json:"whole"`   // Leads is all that the node leads; otherwise the changes, oldest first
 	Leads   []Claim `json:"leads"`
 	Facts   Facts   `json:"facts"`
 
-	Unled  *Unled  `json:"unled,omitempty"`  // nil: as it was said last
-	Asleep []Claim `json:"asleep,omitempty"` // those of Unsure that sleep there, without a term
+	Unled  *Unled  `json:"unled,omitempty"`  // nil if unchanged since the last report
+	Asleep []Claim `json:"asleep,omitempty"` // stores from Unsure that sleep there; Term is not set
 }
 
 // Unled are the stores that neither sleep at a node nor have a leader there.
@@ -84,20 +86,20 @@ type Unled struct {
 
 // reportQuestion asks for a report.
 type reportQuestion struct {
-	Process uint64 `json:"process"` // as the last report said; 0: there was none
+	Process uint64 `json:"process"` // from the last report; 0 if there was none
 	Seq     uint64 `json:"seq"`
-	// Unsure are stores whose leader is gone, while no node says that it waits for one.
+	// Unsure lists stores whose leader is gone, although no node reports waiting for a leader.
 	Unsure []string `json:"unsure,omitempty"`
 }
 
 const (
-	// factsHold is how long reports repeat the same facts. These take a look at each store that is
-	// awake, and there may be hundreds of reports a second.
+	// factsHold is how long reports reuse the same facts. Collecting facts visits every awake store, and
+	// there may be hundreds of reports a second.
 	factsHold = 250 * time.Millisecond
 	wakeTime  = 500 * time.Millisecond // a store that has had no leader for longer is reported
 )
 
-// ownReport waits for a change after what was asked for, until ctx is done, and reports.
+// ownReport returns this node's report. It first waits for a change after q.Seq, until ctx is done.
 func (s *Service) ownReport(ctx context.Context, q reportQuestion) Report {
 	r := s.ledger.report(ctx, q)
 	for _, store := range q.Unsure {
@@ -129,14 +131,14 @@ type ledger struct {
 	seq     uint64
 	leads   map[string]Claim // by store
 	last    []Claim          // the changes up to seq
-	changed watch.Signal     // seq grows
+	changed watch.Signal     // notified when seq grows
 }
 
 func newLedger() *ledger {
 	return &ledger{process: rand.Uint64() | 1, leads: make(map[string]Claim)}
 }
 
-// note takes a change of what this node leads.
+// note records a change of what this node leads.
 func (l *ledger) note(c Claim) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -156,7 +158,7 @@ func (l *ledger) note(c Claim) {
 	l.changed.Notify()
 }
 
-// report waits for a change after what was asked for, until ctx is done, and returns it.
+// report waits for a change after q.Seq, until ctx is done, and returns the changes.
 func (l *ledger) report(ctx context.Context, q reportQuestion) Report {
 	for {
 		l.mu.Lock()
@@ -172,7 +174,7 @@ func (l *ledger) report(ctx context.Context, q reportQuestion) Report {
 		}
 		missed := l.seq - q.Seq
 		r := Report{Process: l.process, Seq: l.seq, Whole: q.Process != l.process || missed > uint64(len(l.last))}
-		if r.Whole { // who asks may take those for awake that have just fallen asleep
+		if r.Whole { // the caller may still consider stores awake that have just fallen asleep
 			r.Leads = slices.DeleteFunc(slices.Clone(l.last), func(c Claim) bool { return !c.asleep() })
 			r.Leads = slices.AppendSeq(r.Leads, maps.Values(l.leads))
 		} else {

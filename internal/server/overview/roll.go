@@ -20,11 +20,11 @@ type roll struct {
 type disk struct {
 	id  string // the server id
 	up  bool
-	fit bool // to lead: it serves, is not drained, and has room
+	fit bool // fit to lead: it serves, is not drained, and has room
 	*inventory
 	voters  []votersOf
 	behind  bool     // any record may have changed since the inventory was taken
-	changed []string // or these have, in name order
+	changed []string // otherwise, the records that have changed, in name order
 }
 
 // votersOf is an entry of Holdings.Voters.
@@ -72,9 +72,9 @@ func (d *disk) replicaOf(r *api.StoreRecord) (replica, []string) {
 // suspects reports whether the disk's replica of a store may be damaged, though it votes.
 func (d *disk) suspects(r *api.StoreRecord) bool { return includes(d.Suspect, r.ID) }
 
-// voters returns the voters of a store as its replicas on the disks that are asked name them.
-// Replicas move towards the record, so of several answers the one closest to it is the newest.
-// Without an answer it returns the members of the record.
+// voters returns the voters of a store according to its replicas on the disks that asked accepts. Replicas
+// move towards the record, so of several answers the one closest to it is the newest. Without an answer it
+// returns the members of the record.
 func (c *roll) voters(r *api.StoreRecord, asked func(*disk) bool) (ids []string, named bool) {
 	ids, closest := r.Members, 0
 	for i := range c.disks {
@@ -96,7 +96,7 @@ func (c *roll) voters(r *api.StoreRecord, asked func(*disk) bool) (ids []string,
 	return ids, named
 }
 
-// tally counts the disks among the voters that are accepted.
+// tally counts the voters' disks for which accept returns true.
 func (c *roll) tally(r *api.StoreRecord, voters []string, accept func(*disk, replica) bool) (n int) {
 	for i := range c.disks {
 		if d := &c.disks[i]; slices.Contains(voters, d.id) {
@@ -120,8 +120,8 @@ func (c *roll) anyDisk(r *api.StoreRecord, accept func(*disk, replica) bool) boo
 // standing is how many of a store's voters are available.
 type standing struct {
 	voters    int
-	available int  // they are up and have a sound replica
-	up        int  // whatever they have
+	available int  // voters that are up and have a sound replica
+	up        int  // voters that are up, with or without a replica
 	lost      bool // starting nodes or repairing replicas cannot bring the majority back
 }
 
@@ -154,7 +154,7 @@ func (c *roll) standing(r *api.StoreRecord, closed ...string) standing {
 	return s
 }
 
-// reason says why a store has no majority.
+// reason returns why a store has no majority.
 func (s standing) reason() string {
 	switch {
 	case s.lost:

@@ -20,35 +20,39 @@ type Config struct {
 	Self    string                                       // this node's name
 	Nodes   func() []api.NodeInfo                        // the cluster's nodes
 	Records func(after string) iter.Seq[api.StoreRecord] // in name order
-	Count   func() int                                   // of the records
+	Count   func() int                                   // the number of records
 	Record  func(store string) (api.StoreRecord, bool)
-	Version func() uint64                            // another number after each change of the records
-	Config  func() (leader string, term uint64)      // server id of the node that leads the store config, as far as is known
-	Moved   func(ctx context.Context, leader string) // returns when another node leads it, or with ctx
-	Server  string                                   // this node's server id
-	Facts   func() Facts                             // how this node is
-	Own     func() Own                               // what it alone tells of itself
-	// Changed names the records that have changed since a Version, up to another; ok: that is known.
+	Version func() uint64 // changes with each change of the records
+	// Config returns the server id of the config store's leader, as far as it is known, and its term.
+	Config func() (leader string, term uint64)
+	Moved  func(ctx context.Context, leader string) // returns when config has another leader, or with ctx
+	Server string                                   // this node's server id
+	Facts  func() Facts                             // this node's state
+	Own    func() Own                               // what only this node reports
+	// Changed returns the stores whose records have changed after a Version, and the Version up to which that
+	// holds. ok is false if the changes are unknown.
 	Changed func(after uint64) (stores []string, version uint64, ok bool)
 	Asleep  func(store string) (since time.Time, ok bool) // whether this node has a replica that sleeps
-	Awake   func(led bool) []api.StoreLeader              // on this node without a leader, by name; led: the others too
-	Closed  func() []string                               // stores whose replicas cannot be opened on this node
+	// Awake returns this node's awake stores without a leader, sorted by name. With led it includes the
+	// others.
+	Awake  func(led bool) []api.StoreLeader
+	Closed func() []string // stores whose replicas cannot be opened on this node
 	// Holdings returns this node's holdings, and the Version of the records that it has carried out.
 	Holdings func() (Holdings, uint64)
-	WasOn    func(store, node string) bool  // whether the record has named the node, see configsvc
+	WasOn    func(store, node string) bool  // whether the record ever named the node; see configsvc
 	Remnants func(stores []uint64) Remnants // this node's, of the stores with these record IDs
 	Lost     func(serverID string) bool     // whether a recovery has declared the disk lost
-	Short    func(serverID string) bool     // whether the disk is below its reserve; nil: none is
+	Short    func(serverID string) bool     // whether the disk is below its reserve; may be nil
 	// Turns orders the members of the store with the ID as elections do among equals.
 	Turns func(members []string, id uint64) []string
-	// Survey says who leads the stores that are awake on the nodes that this one reaches.
+	// Survey returns the leaders of the stores that are awake on the nodes that this node reaches.
 	Survey       func(ctx context.Context) []api.StoreLeader
-	Clocks       func() map[string]time.Duration // by member: how far its clock is ahead of this node's; nil: not known
-	Certificates func() []Certificate            // that this node shows others, or trusts; nil: none
-	Backups      func() []api.BackupStatus       // of the stores that have one; nil: none
+	Clocks       func() map[string]time.Duration // by member: how far its clock is ahead of this node's; may be nil
+	Certificates func() []Certificate            // those that this node presents or trusts; may be nil
+	Backups      func() []api.BackupStatus       // of the stores that have a backup; may be nil
 	Ask          func(ctx context.Context, serverID, what string, question []byte) ([]byte, error)
-	Publish      func(subject []string, event any)     // tokens behind the prefix
-	Move         func(context.Context, api.Move) error // a leadership, if the node is close behind
+	Publish      func(subject []string, event any)     // subject has the tokens after the prefix
+	Move         func(context.Context, api.Move) error // moves a leadership, if the target lags little
 	Placer       Placer
 	// Settings are what the cluster has set; zero values are the defaults.
 	Settings func() api.ClusterSettings
@@ -58,23 +62,26 @@ type Config struct {
 
 // Questions between nodes.
 const (
-	AskReport   = "report"   // what do you lead, and how are you?
-	AskView     = "overview" // what has changed in the view?
+	AskReport   = "report"   // what do you lead, and what is your state?
+	AskView     = "overview" // what has changed in the leadership table?
 	AskAlerts   = "alerts"   // which alerts do you know of?
 	AskHomes    = "homes"    // which stores are assigned to which nodes? Or: assign this one
-	AskRemnants = "remnants" // what else than replicas do you have of these stores?
+	AskRemnants = "remnants" // which copies of these stores do you have, other than replicas?
 	AskHoldings = "holdings" // which of your replicas differ from the records? Answered before Start, too
 )
 
 const (
-	reportWait  = 2 * time.Second        // a report comes at the latest then, with new facts
-	askWithin   = 2 * reportWait         // for the answer
-	askAgain    = 200 * time.Millisecond // after an error
-	gatherWakes = 100 * time.Millisecond // after news of wakes and sleeps alone, so that every node does not ask after each
-	staleAfter  = 5 * time.Second        // a copy that has heard nothing for so long is old
+	reportWait = 2 * time.Second        // the longest wait before a report is sent, with new facts
+	askWithin  = 2 * reportWait         // for the answer
+	askAgain   = 200 * time.Millisecond // after an error
+	// gatherWakes is the pause after changes that are only wakes and sleeps, so that not every node asks
+	// after each one.
+	gatherWakes = 100 * time.Millisecond
+	staleAfter  = 5 * time.Second // a copy of the table that has had no update for this long is stale
 )
 
-// Service has the view, on every node. The one that leads the store config makes it.
+// Service holds the leadership table on every node. The watcher, which is the node that leads the config
+// store, builds the table; the other nodes copy it.
 type Service struct {
 	Homes Homes
 
@@ -97,13 +104,13 @@ type Service struct {
 
 	mu      sync.Mutex   // guards what follows
 	alarms  alarms       // as they were published
-	private *alarms      // what this node has found while none watches and another one publishes, or nil
-	heard   time.Time    // when the copy was known to be new last
-	by      string       // the node that watches
-	watch   *watcher     // nil unless this node does
+	private *alarms      // this node's findings while there is no watcher and another node publishes, or nil
+	heard   time.Time    // when the copy of the table was last known to be current
+	by      string       // the watcher's name
+	watch   *watcher     // nil unless this node is the watcher
 	other   watch.Signal // alerts or assignments have changed
-	spoke   bool         // it has published alerts then; run's own, too
-	looked  time.Time    // when the node looked for itself last, as none watches; run's own
+	spoke   bool         // this node has published alerts while there was no watcher; used only by run
+	looked  time.Time    // when lookAlone last ran; used only by run
 }
 
 // New returns a service that Start starts. Leads may be called before.
@@ -122,7 +129,7 @@ func (s *Service) Start(cfg Config) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	s.cfg, s.looked = cfg, cfg.Now().Add(staleAfter) // one that watches is found by then
+	s.cfg, s.looked = cfg, cfg.Now().Add(staleAfter) // a watcher should be known by then
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	own, position := cfg.Holdings() // so that the first count knows this node's replicas
@@ -140,7 +147,7 @@ func (s *Service) Close() {
 	s.wg.Wait()
 }
 
-// Leads notes that this node leads a store, or does no longer.
+// Leads records that this node has started or stopped leading a store.
 func (s *Service) Leads(c Claim) { s.ledger.note(c) }
 
 func (s *Service) run(ctx context.Context) {
@@ -157,7 +164,7 @@ func (s *Service) run(ctx context.Context) {
 	}
 }
 
-// await returns when something has happened, after so long, or with ctx.
+// await returns when happened is signalled, after atMost, or when ctx is done.
 func await(ctx context.Context, happened <-chan struct{}, atMost time.Duration) {
 	timer := time.NewTimer(atMost)
 	defer timer.Stop()
@@ -168,29 +175,29 @@ func await(ctx context.Context, happened <-chan struct{}, atMost time.Duration) 
 	}
 }
 
-// viewQuestion asks for what has changed.
+// tableQuestion asks for the changes of the leadership table.
 type viewQuestion struct {
 	After *api.Revision `json:"after,omitempty"`
-	// Who asks, and which alerts it has.
+	// The asking node, and the version of its alerts.
 	From   string  `json:"from,omitempty"`
 	Alarms uint64  `json:"alarms,omitempty"`
 	Homes  *uint64 `json:"homes,omitempty"` // the version of its assignments.
-	// Told is what the node has published while none watched. The one that watches goes on from there:
-	// it may have been started a moment ago, and know nothing of it.
+	// Published is what the node published while there was no watcher. The watcher continues from there,
+	// since it may have just started and know nothing of those alerts.
 	Told *alarms `json:"told,omitempty"`
 }
 
-// viewAnswer is the copy that a node takes.
+// tableAnswer is the copy that a node gets from the watcher.
 type viewAnswer struct {
 	Leaders *api.LeadersResponse `json:"leaders"`
 	Alarms  alarms               `json:"alarms"`
 	By      string               `json:"by"`
-	Homes   *assignments         `json:"homes,omitempty"` // nil: the node has them
+	Homes   *assignments         `json:"homes,omitempty"` // nil if the node already has them
 
 	Spreading *api.Spreading `json:"spreading,omitempty"`
 }
 
-// follow copies what has changed at the node that watches.
+// follow copies the changes from the watcher.
 func (s *Service) follow(ctx context.Context, leader string) {
 	s.view.mu.Lock()
 	now := s.view.revision
@@ -208,7 +215,7 @@ func (s *Service) follow(ctx context.Context, leader string) {
 		ask, cancel := context.WithTimeout(ctx, askWithin)
 		s.wg.Go(func() { // ends with ask
 			s.cfg.Moved(ask, leader)
-			cancel() // one that has died answers nothing
+			cancel() // a dead leader never answers
 		})
 		raw, err = s.cfg.Ask(ask, leader, AskView, question)
 		cancel()
@@ -217,7 +224,7 @@ func (s *Service) follow(ctx context.Context, leader string) {
 			err = json.Unmarshal(raw, &a)
 		}
 		if err == nil && a.Leaders != nil {
-			if a.Homes != nil { // first: the view's change has clients ask for them
+			if a.Homes != nil { // first, because the table's change makes clients ask for homes
 				s.Homes.assigned.Store(a.Homes)
 			}
 			s.view.copyFrom(a.Leaders)
@@ -310,22 +317,22 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 	return viewAnswer{Leaders: res, Alarms: s.alarms, By: s.cfg.Self, Homes: assigned, Spreading: s.spreading.Load()}, nil
 }
 
-// watcher returns nil unless this node watches.
+// watcher returns nil unless this node is the watcher.
 func (s *Service) watcher() *watcher {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.watch
 }
 
-// fresh reports whether this node has heard lately of the one that watches, or is it.
+// fresh reports whether this node is the watcher, or has recently had an answer from the watcher.
 func (s *Service) fresh() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.watch != nil && s.watch.whole() || !s.heard.IsZero() && s.cfg.Now().Sub(s.heard) < staleAfter
 }
 
-// Leaders returns the view, or what has changed since a revision. fresh is false when this node has
-// no copy, or has not heard of the one that watches for a while. Complete makes a reply of it.
+// Leaders returns the leadership table, or what has changed since a revision. fresh is false if this node has
+// no copy, or has had no answer from the watcher for a while. Complete turns the result into a reply.
 func (s *Service) Leaders(ctx context.Context, r api.LeadersRequest) (res *api.LeadersResponse, fresh bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(min(r.WaitMS, api.MaxWait))*time.Millisecond)
 	defer cancel()
@@ -345,7 +352,7 @@ func (s *Service) Leaders(ctx context.Context, r api.LeadersRequest) (res *api.L
 	return res, fresh
 }
 
-// facts are how this node is.
+// facts returns this node's state.
 func (s *Service) facts() Facts {
 	f := s.cfg.Facts()
 	if s.cfg.Certificates != nil {
@@ -376,7 +383,7 @@ func (s *Service) situation() Situation {
 	return at
 }
 
-// Alerts returns what is raised now.
+// Alerts returns the alerts that are currently raised.
 func (s *Service) Alerts() *api.AlertsResponse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -390,7 +397,7 @@ func (s *Service) Alerts() *api.AlertsResponse {
 	return res
 }
 
-// limits returns the thresholds that hold.
+// limits returns the thresholds in effect.
 func (s *Service) limits() map[string]float64 {
 	limits := make(map[string]float64, len(Thresholds))
 	for kind, value := range Thresholds {

@@ -222,7 +222,7 @@ func TestNobodyWatches(t *testing.T) {
 			}
 		}
 		c.all["n5"].Leads(Claim{Store: api.ConfigStore, Term: 100})
-		c.kill("", "n5") // nobody dies, and it leads
+		c.kill("", "n5") // no node dies, and it leads
 		if e := c.await("cleared", api.AlertNoLeader); e.By != "n5" {
 			t.Errorf("cleared %+v", e)
 		}
@@ -248,7 +248,7 @@ func TestWhatWasToldAloneGoesOn(t *testing.T) {
 		anew.Leads(Claim{Store: api.ConfigStore, Term: 100})
 		anew.mu.Lock()
 		anew.alarms = alarms{}
-		c.kill("", "n3") // nobody dies, and it leads
+		c.kill("", "n3") // no node dies, and it leads
 		anew.mu.Unlock()
 		c.await("cleared", api.AlertNoLeader)
 		c.tell("n2", Facts{Copying: 1})

@@ -10,12 +10,11 @@ import (
 	"github.com/quorate/quorate/internal/base/english"
 )
 
-// NamedStores is how many things of a kind are named where people read; of the others only the
-// number is told.
+// NamedStores is how many items of a kind are listed by name in text for people. The rest are only counted.
 const NamedStores = 10
 
-// titles are what problems of a kind are called together, in the order in which people are told. *
-// stands for the number of stores, % for the nodes.
+// titles has the heading for each kind of problem, in the order of display. * stands for the number of
+// stores, % for the nodes.
 var titles = []struct{ kind, text string }{
 	{api.AlertNodeLost, ""},
 	{notReady, "% is not ready"},
@@ -46,7 +45,7 @@ var titles = []struct{ kind, text string }{
 	{strangers, "Connected and not in the cluster: %"},
 }
 
-// rank is a kind's place among the titles; kinds of later builds come last.
+// rank is a kind's index in titles. Unknown kinds, as from a later release, come last.
 func rank(kind string) int {
 	for i, t := range titles {
 		if t.kind == kind {
@@ -56,20 +55,20 @@ func rank(kind string) int {
 	return len(titles)
 }
 
-// Told is problems of one kind, as people are told of them.
+// Summary groups the problems of one kind for display.
 type Told struct {
 	Kind, Title string
-	Do          string   // what it means and what to do; empty: the details say it
+	Do          string   // what it means and what to do; empty if that is in the details
 	Run         string   // the command for it, if there is one
-	Nodes       []string // that it is about
+	Nodes       []string // the nodes that it is about
 	Details     []Detail
 	More        int // details that are not shown
 }
 
-// Calm reports whether it needs nobody, or can wait.
+// Calm reports whether the problems need no action, or can wait.
 func (t *Told) Calm() bool { return t.Kind == copying || t.Kind == strangers }
 
-// Tell puts the problems of a kind together, the worst first.
+// Summarize groups the problems by kind, the worst first.
 func Tell(problems []Problem, nodes int) (all []Told) {
 	problems = slices.Clone(problems)
 	slices.SortStableFunc(problems, func(a, b Problem) int {
@@ -95,12 +94,12 @@ func together(problems []Problem, nodes int) Told {
 	var names []string
 	stores := 0
 	for _, p := range problems {
-		stores += max(len(p.Stores), int(p.Value)*min(len(p.Stores), 1)) // an alert names the first ones
+		stores += max(len(p.Stores), int(p.Value)*min(len(p.Stores), 1)) // an alert names only the first stores
 		if !aboutStores(p.Kind) {
 			names = append(names, p.Subject)
 		}
 		details := p.Details
-		if t.Do == "" { // each has something else to say
+		if t.Do == "" { // the advice differs between the problems
 			details = append([]Detail{{p.Subject, strings.TrimSpace(advice(p) + " " + p.Run), p.Since}}, slices.DeleteFunc(slices.Clone(details), func(d Detail) bool { return d.Name == p.Subject })...)
 		}
 		if len(details) == 0 {
@@ -132,7 +131,7 @@ func together(problems []Problem, nodes int) Told {
 
 func advice(p Problem) string { return strings.TrimSpace(strings.TrimSuffix(p.Text, p.Run)) }
 
-// line says it in one line.
+// line returns the summary as one line.
 func (t *Told) line() string {
 	var names, notes []string
 	for _, d := range t.Details {
@@ -151,7 +150,7 @@ func (t *Told) line() string {
 		return t.Title
 	case t.Kind == notReady, t.Kind == misfit:
 		return cmp.Or(t.Do, strings.Join(notes, "; "))
-	case len(names) > 0 && !strings.HasSuffix(t.Title, strings.Join(names, ", ")): // else they are said
+	case len(names) > 0 && !strings.HasSuffix(t.Title, strings.Join(names, ", ")): // unless the title has the names
 		return t.Title + ": " + strings.Join(names, ", ")
 	}
 	return t.Title + ": " + strings.TrimSpace(cmp.Or(t.Do, strings.Join(notes, "; "))+" "+t.Run)
@@ -165,7 +164,7 @@ func Some(stores []string) string {
 	return strings.Join(stores, ", ")
 }
 
-// Notes says in a few words what is wrong with a node that is up.
+// Notes returns a few words for each problem of a node that is up.
 func Notes(problems []Problem, node string) (notes []string) {
 	for _, p := range problems {
 		if p.Subject == node && !slices.Contains([]string{api.AlertNodeLost, exposed, copying, strangers}, p.Kind) {
@@ -175,14 +174,14 @@ func Notes(problems []Problem, node string) (notes []string) {
 	return notes
 }
 
-// statuses are what programs know problems of single stores by.
+// statuses maps kinds of problems to the status codes that programs see for single stores.
 var statuses = map[string]string{api.AlertNoLeader: "no_leader", api.AlertDamaged: "damaged", notOpen: "not_open", copying: "copying"}
 
-// mostStores bounds the stores of each status that an answer names: in an outage of a hundred thousand
-// it would be too large for a message, just then.
+// mostStores bounds the stores of each status that a reply lists. Otherwise an outage of a hundred thousand
+// stores would make the reply too large for a message, just when it is needed.
 const mostStores = 10000
 
-// Health is what a node answers who asks whether it is well.
+// Health returns the node's reply to a health request.
 func (s *Situation) Health() *api.HealthResponse {
 	h := &api.HealthResponse{Reply: api.Reply{Type: api.TypeHealth}, Node: s.Self, Ready: true}
 	problems := s.Problems()
@@ -216,7 +215,7 @@ func (s *Situation) Health() *api.HealthResponse {
 	return h
 }
 
-// Short returns the same with at most NamedStores stores: the sums count them all.
+// Short returns a copy of h with at most NamedStores stores. The totals still count all of them.
 func Short(h *api.HealthResponse) *api.HealthResponse {
 	short := *h
 	short.Stores = h.Stores[:min(len(h.Stores), NamedStores)]

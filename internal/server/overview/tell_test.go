@@ -86,7 +86,7 @@ func TestTell(t *testing.T) {
 	}
 }
 
-// TestClocks: of several clocks the one is named that is off, whoever looks.
+// TestClocks: of several clocks the one is named that is off, whichever node checks.
 func TestClocks(t *testing.T) {
 	s := calm()
 	for self, clocks := range map[string]map[string]time.Duration{

@@ -11,16 +11,16 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// view is who leads what, with a number for each change.
+// leadershipTable lists the leader of each store, and numbers each change.
 type view struct {
 	mu       sync.Mutex // guards what follows
 	revision api.Revision
 	stores   map[string]viewEntry
-	gone     int               // how many of them are dropped or asleep
+	gone     int               // how many entries in stores are dropped or asleep
 	leads    map[string]int    // how many each node leads, by name
-	listed   []api.StoreLeader // those that are awake, in name order; nil: as nobody has asked since the last change
-	order    []viewChange      // the changes that made the stores as they are, oldest first, and some that are over
-	// Of the stores that were dropped or fell asleep up to this change nothing is remembered.
+	listed   []api.StoreLeader // the awake stores in name order; nil after a change, until it is needed
+	order    []viewChange      // each store's latest change, oldest first, and some superseded ones
+	// Stores that were dropped or fell asleep up to this change have been forgotten.
 	forgotten uint64
 	changed   watch.Signal
 }
@@ -32,20 +32,20 @@ type viewChange struct {
 
 type viewEntry struct {
 	api.StoreLeader
-	n uint64 // the change that made it so
+	n uint64 // the number of the entry's latest change
 }
 
 func (e *viewEntry) gone() bool { return e.Dropped || e.Asleep }
 
-// remembered is how many stores that are gone a view tells those of that have missed it, and how
-// many changes a ledger does.
+// remembered is how many dropped or sleeping stores a leadershipTable keeps for followers that have missed
+// the change, and how many changes a ledger keeps.
 const remembered = 2000
 
 func newView() *view {
 	return &view{stores: make(map[string]viewEntry), leads: make(map[string]int)}
 }
 
-// put takes a store in, by the newest change; mu is held, as for what follows.
+// put stores an entry as the newest change. It needs mu held, as do count, forget and since.
 func (v *view) put(e viewEntry) {
 	v.count(v.stores[e.Store], -1)
 	v.count(e, 1)
@@ -83,7 +83,7 @@ func (v *view) since(n uint64) (list []api.StoreLeader) {
 	return list
 }
 
-// begin has this node number the changes from now on.
+// begin makes this node number the changes, starting a new term.
 func (v *view) begin(term uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -103,7 +103,8 @@ func (v *view) begin(term uint64) {
 	v.announce()
 }
 
-// skip has all who follow take the whole view, as changes have happened that it was not told of.
+// skip makes all followers fetch the whole table, because changes have happened that the table did not
+// record.
 func (v *view) skip() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -117,7 +118,7 @@ func (v *view) announce() {
 	v.changed.Notify()
 }
 
-// set notes how a store is. It returns the change's revision, or false when nothing has changed.
+// set records a store's entry. It returns the change's revision, or false if nothing has changed.
 func (v *view) set(l api.StoreLeader) (api.StoreLeader, api.Revision, bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -128,7 +129,7 @@ func (v *view) set(l api.StoreLeader) (api.StoreLeader, api.Revision, bool) {
 			l.Elections++
 		}
 		switch {
-		case old.Asleep || l.Reason == api.ReasonWake: // who leads after a wake has taken it from nobody
+		case old.Asleep || l.Reason == api.ReasonWake: // the first leader after a wake has no predecessor
 		case l.Leader != old.Leader && old.Leader != "":
 			l.Previous = old.Leader
 		case l.Leader == old.Leader || old.Previous != l.Leader:
@@ -154,7 +155,7 @@ func same(a, b api.StoreLeader) bool {
 	return a.Leader == b.Leader && a.Term == b.Term && a.Dropped == b.Dropped && a.Asleep == b.Asleep && slices.Equal(a.Members, b.Members)
 }
 
-// prune forgets the oldest stores that are gone when there are many.
+// prune forgets the oldest stores that are dropped or asleep when there are many.
 func (v *view) prune() {
 	if v.gone <= 2*remembered {
 		return
@@ -172,7 +173,7 @@ func (v *view) prune() {
 	}
 }
 
-// get returns the whole view, or what has changed since a revision that is known.
+// get returns the whole table, or what has changed since a revision that is known.
 func (v *view) get(after *api.Revision) *api.LeadersResponse {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -189,14 +190,14 @@ func (v *view) get(after *api.Revision) *api.LeadersResponse {
 
 func byName(a, b api.StoreLeader) int { return strings.Compare(a.Store, b.Store) }
 
-// awake counts the stores that are.
+// awake counts the stores that are awake.
 func (v *view) awake() int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return len(v.stores) - v.gone
 }
 
-// list returns the stores that are awake, in name order. The list is not the caller's to change.
+// list returns the stores that are awake, in name order. The caller must not modify the list.
 func (v *view) list() []api.StoreLeader {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -222,7 +223,7 @@ func (v *view) wait(ctx context.Context, after *api.Revision) *api.LeadersRespon
 		v.mu.Lock()
 		now, changed := v.revision, v.changed.Next()
 		v.mu.Unlock()
-		// Who was at another node may have seen more than this one has.
+		// A client that comes from another node may have seen a later revision than this node has.
 		if after == nil || after.Term < now.Term || after.Term == now.Term && after.N < now.N {
 			return v.get(after)
 		}
@@ -234,7 +235,7 @@ func (v *view) wait(ctx context.Context, after *api.Revision) *api.LeadersRespon
 	}
 }
 
-// copyFrom makes this view the copy of another node's.
+// copyFrom updates this table from another node's.
 func (v *view) copyFrom(res *api.LeadersResponse) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -263,7 +264,7 @@ func (v *view) leaderOf(store string) (api.StoreLeader, bool) {
 	return e.StoreLeader, ok && !e.Dropped
 }
 
-// sums says what each node leads.
+// sums returns how many stores each node leads.
 func (v *view) sums(nodes []api.NodeInfo) []api.NodeLeads {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -12,27 +12,27 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// errNotWatching is what a node answers that does not lead the store config any more, or not yet.
+// errNotWatching is the answer of a node that does not lead the config store.
 var errNotWatching = errors.New("this node does not watch the cluster")
 
 const (
-	lookEvery = time.Second // at alerts and the balance
-	// settleFor is how long the one that begins to watch waits for a node's first report before it
-	// takes what the node led for lost.
+	lookEvery = time.Second // interval between checks of alerts and the balance
+	// settleFor is how long a new watcher waits for a node's first report before it considers that node's
+	// leaderships lost.
 	settleFor = 3 * time.Second
-	// spreadWithin is how long others may take to hear of alerts before these are published.
+	// spreadWithin is how long others may take to receive alerts before these are published.
 	spreadWithin = time.Second
 )
 
-// watcher is what the node that watches knows beyond the view.
+// watcher is the state of the node that watches the cluster, besides the leadership table.
 type watcher struct {
 	began    time.Time
 	balancer *balancer
 	mover    *mover
 	settled  atomic.Bool                 // each node that is up has reported once
 	heir     chan struct{}               // closed when the alerts are inherited; until then followers keep theirs
-	position uint64                      // up to which changes of the records are merged; lead's own
-	fitness  struct{ seen, told string } // see announceHomes; lead's own
+	position uint64                      // changes of the records are merged up to here; used only by lead
+	fitness  struct{ seen, told string } // see announceHomes; used only by lead
 
 	mu     sync.Mutex // guards what follows
 	nodes  map[string]*watched
@@ -41,17 +41,16 @@ type watcher struct {
 	moved  map[string]moves       // by store
 	starts map[string][]time.Time // by node: when it was started, within an hour
 	alarms map[string]uint64      // by node: the version of the alerts that it has
-	told   chan struct{}          // has room for one; filled when alarms changes
+	told   chan struct{}          // capacity 1; signalled when alarms changes
 }
 
-// moves is when a store's leader changed, within migrationWithin. One that was recreated is another
-// one.
+// moves lists when a store's leader changed, within migrationWithin. A recreated store starts a new list.
 type moves struct {
 	incarnation uint64
 	times       []time.Time
 }
 
-// has notes which alerts a node has.
+// has records which alerts a node has.
 func (w *watcher) has(node string, version uint64) {
 	w.mu.Lock()
 	w.alarms[node] = version
@@ -70,7 +69,7 @@ type watched struct {
 	facts   Facts
 }
 
-// unled is how a store is among a node's Unled.
+// unled identifies the list of a node's Unled that a store is in.
 type unled int
 
 const (
@@ -78,7 +77,7 @@ const (
 	closed
 )
 
-// touch has all stores looked at of which the node has said something. w.mu is held.
+// touch marks all stores that the node has reported for the next merge. w.mu must be held.
 func (n *watched) touch(w *watcher) {
 	for store := range n.leads {
 		w.touch(store, false)
@@ -88,7 +87,7 @@ func (n *watched) touch(w *watcher) {
 	}
 }
 
-// whole reports whether the first reports are there, or were waited for long enough.
+// hasReports reports whether all first reports have arrived, or were awaited for long enough.
 func (w *watcher) whole() bool { return w.settled.Load() || time.Since(w.began) > settleFor }
 
 func newWatcher() *watcher {
@@ -124,7 +123,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 		defer close(w.heir)
 		var homes sync.WaitGroup
 		defer homes.Wait()
-		homes.Go(func() { s.Homes.inherit(ctx) }) // the same
+		homes.Go(func() { s.Homes.inherit(ctx) }) // ends after gatherWithin
 		s.inherit(ctx)
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -135,7 +134,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
 	wg.Go(func() { w.balancer.run(ctx) }) // ends with ctx
-	wg.Go(func() { w.mover.run(ctx) })    // the same
+	wg.Go(func() { w.mover.run(ctx) })    // ends with ctx
 	before := ""                          // which nodes were up when all stores were merged last
 	for {
 		nodes := s.cfg.Nodes()
@@ -172,8 +171,8 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	}
 }
 
-// announceHomes has clients that follow the view take all of it when homes have changed with the
-// nodes. It waits until the next tick, by which the other nodes have noticed the same.
+// announceHomes makes clients that follow the leadership table fetch all of it when a change of the nodes has
+// changed homes. It waits until the next tick, by which the other nodes have noticed that change too.
 func (s *Service) announceHomes(w *watcher, nodes []api.NodeInfo) {
 	replicas, _ := s.count(nodes)
 	now := replicas.fitness()
@@ -206,7 +205,7 @@ func (s *Service) pull(ctx context.Context, w *watcher, name, serverID string) {
 	}
 }
 
-// unsure returns the node's stores that may have fallen asleep without a word of their leader.
+// unsure returns the node's stores that may have fallen asleep without a report from their leader.
 func (s *Service) unsure(w *watcher, node string) (stores []string) {
 	awake, nodes := s.view.list(), s.cfg.Nodes()
 	up := upOf(nodes)
@@ -240,7 +239,7 @@ func (s *Service) report(ctx context.Context, serverID string, q reportQuestion)
 func (w *watcher) noteReport(name string, r Report, now time.Time) {
 	w.mu.Lock()
 	n := w.nodes[name]
-	if n != nil && r.Whole { // what it led before it was started anew
+	if n != nil && r.Whole { // recheck what the node led before, since it may have restarted
 		n.touch(w)
 	}
 	if n == nil || r.Whole {
@@ -275,7 +274,7 @@ func (w *watcher) noteReport(name string, r Report, now time.Time) {
 	}
 }
 
-// noteUnled replaces what a node has said last. mu is held.
+// noteUnled replaces the node's previously reported Unled. w.mu must be held.
 func (w *watcher) noteUnled(n *watched, u *Unled) {
 	now := make(map[string]unled)
 	for how, stores := range [...][]string{waiting: u.Waiting, closed: u.Closed} {
