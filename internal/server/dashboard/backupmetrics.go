@@ -16,7 +16,7 @@ var (
 	descBackupEvery = describe("store_backup_every_seconds", "How often a backup of the store is expected.", "store")
 )
 
-// collectBackups gives series of their own to the stores whose backups are latest.
+// collectBackups emits the backup totals, and per-store series for the stores whose backups are most overdue.
 func collectBackups(out sink, list []api.BackupStatus, now time.Time) {
 	var expected, oldest float64
 	for _, b := range list {

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	shownStores  = 240 // on the map; when there are more, only those that have moved last
-	latestStores = 12  // of each node then
+	shownStores  = 240 // stores on the map; if there are more, it shows only those that moved last
+	latestStores = 12  // stores per node in that case
 )
 
 // column is a node on the map, with the stores that it leads.
@@ -20,22 +20,22 @@ type column struct {
 	Name, State, Version string
 	Zone                 string
 	Up                   bool
-	Lag                  string   // of a reader; empty: it is none
-	Notes                []string // what else there is to say; empty: nothing is wrong with it
-	Leads, Of            int      // of all stores
+	Lag                  string   // a reader's lag; empty for other nodes
+	Notes                []string // its problems; empty if it has none
+	Leads, Of            int      // it leads Leads out of Of stores
 	Asleep               int      // among Leads
 	Replicas             int
 	Stores               []api.StoreLeader
-	Latest               bool // only those stores that have moved last
+	Latest               bool // Stores has only the stores that moved last
 }
 
-// Share is the width of a bar that is 100 wide.
+// Share is the width of the node's bar, in per cent.
 func (c column) Share() int {
 	return 100 * c.Leads / max(c.Of, 1)
 }
 
-// columns puts the stores to the nodes that lead them. One that is electing a leader stays where it
-// was; the others without a leader have a column of their own.
+// columns assigns the stores to the nodes that lead them. A store that is electing a leader stays with its
+// previous leader; the other stores without a leader get their own column.
 func columns(members []api.NodeInfo, problems []overview.Problem, stores map[string]api.StoreLeader, now time.Time) (nodes []column, lost column) {
 	at := map[string]int{}
 	add := func(name string) int {
@@ -69,7 +69,7 @@ func columns(members []api.NodeInfo, problems []overview.Problem, stores map[str
 			}
 		} else {
 			i, known := at[s.Leader]
-			if !known { // the members are not known yet, or it has just left
+			if !known { // the members are not known yet, or the leader has just left
 				i = add(s.Leader)
 			}
 			c = &nodes[i]
@@ -85,7 +85,7 @@ func columns(members []api.NodeInfo, problems []overview.Problem, stores map[str
 	return nodes, lost
 }
 
-// countHomes has the columns count the sleeping stores too, as the sums do.
+// countHomes adds the sleeping stores to the columns' counts, to match sums.
 func countHomes(nodes []column, sums []api.NodeLeads, stores int) {
 	for i := range nodes {
 		c := &nodes[i]
@@ -96,14 +96,14 @@ func countHomes(nodes []column, sums []api.NodeLeads, stores int) {
 	}
 }
 
-// put adds a store; of many the column keeps only the latest.
+// put adds a store. If Latest is set, the column keeps only the stores that moved last.
 func (c *column) put(s api.StoreLeader) {
 	if !c.Latest {
 		c.Stores = append(c.Stores, s)
 		return
 	}
 	if full := len(c.Stores) == latestStores; full && latestFirst(s, c.Stores[latestStores-1]) > 0 {
-		return // so it is with most
+		return // the common case
 	} else if full {
 		c.Stores = c.Stores[:latestStores-1]
 	}

@@ -15,24 +15,24 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// Source is where the dashboard reads.
+// Source is the node, as the dashboard reads it.
 type Source interface {
 	Name() string
 	Health() *api.HealthResponse
-	Situation() overview.Situation // all that the node knows to be wrong follows from it
+	Situation() overview.Situation // all problems that the node knows of are derived from this
 	Directory() *cluster.Directory
 	OpenStores() []*stores.Store
 	LogStats() map[string]float64
 	TransportStats() map[string]float64
 	AuthRequired() bool
-	// Guarded reports whether a user is needed to look, and Presents who comes with a token and what
-	// this user may see of the cluster: the role is Monitor, ClusterAdmin, or none.
+	// Guarded reports whether visitors need a user. Presents returns the user of a token, and that user's
+	// role for the cluster: Monitor, ClusterAdmin, or none.
 	Guarded() bool
 	Presents(user, token string) (name string, role api.Role)
 	Forbidden() map[string]uint64 // by user
 	Vitals() Vitals
-	// Leaders returns who leads what, or what has changed of it since r.After, and waits r.WaitMS for
-	// a change.
+	// Leaders returns the leadership table, or its changes since r.After. It waits up to r.WaitMS for a
+	// change.
 	Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse
 	Alerts() *api.AlertsResponse
 	Backups() []api.BackupStatus
@@ -50,7 +50,7 @@ type Dashboard struct {
 	done chan struct{} // closed when following has ended
 }
 
-// New begins to follow who leads what, until Close. withPprof adds /debug/pprof/.
+// New returns a Dashboard that follows the leadership table until Close. withPprof adds /debug/pprof/.
 func New(s Source, withPprof bool) *Dashboard {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &collector{source: s})

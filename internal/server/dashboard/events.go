@@ -12,23 +12,23 @@ import (
 	"time"
 )
 
-// events tells open pages which parts have changed, as server-sent events.
+// events sends open pages the parts that have changed, as server-sent events.
 //
-// It keeps nothing for a reader but the number of the state that it has. So one that is slow skips
-// states and sees the last one, and one that comes back gets what has changed meanwhile.
+// For each client it keeps only the number of the state that the client has. So a slow client skips states
+// and sees the latest, and a client that reconnects gets what has changed meanwhile.
 type events struct {
 	screen *screen
-	boot   string // names this process: its states are numbered anew
-	build  string // names the page's program
+	boot   string // identifies this process, since state numbers restart with each process
+	build  string // identifies the page's script and templates
 	open   atomic.Int64
 	pacing
 }
 
 // pacing is how often an open page is served.
 type pacing struct {
-	look time.Duration // between looks for what has changed
-	beat time.Duration // a page that hears nothing for longer than two of them is not live: page.js
-	send time.Duration // a reader that does not take what it is sent for so long is dropped
+	look time.Duration // interval between checks for changes
+	beat time.Duration // heartbeat interval; after two missed beats, page.js shows the page as not live
+	send time.Duration // a client that accepts no data for this long is dropped
 }
 
 var usualPacing = pacing{look: 250 * time.Millisecond, beat: 5 * time.Second, send: 10 * time.Second}
@@ -44,7 +44,7 @@ func (e *events) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer e.open.Add(-1)
 	w.Header().Set("Content-Type", "text/event-stream")
-	w.Header().Set("X-Accel-Buffering", "no") // proxies pass it on at once
+	w.Header().Set("X-Accel-Buffering", "no") // so that proxies do not buffer
 	have := e.known(cmp.Or(r.Header.Get("Last-Event-ID"), r.FormValue("after")))
 	out := http.NewResponseController(w)
 	tick := time.NewTicker(e.look)
@@ -53,7 +53,7 @@ func (e *events) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for {
 		parts, seq, err := e.screen.look()
 		if err != nil {
-			return // the page says that it is not live
+			return // the page then shows that it is not live
 		}
 		var message bytes.Buffer
 		if now := time.Now(); now.Sub(last) >= e.beat {
@@ -83,10 +83,10 @@ func (e *events) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// id names a state in a way that a later process does not take for one of its own.
+// id returns an event id for a state, which a later process will not mistake for its own.
 func (e *events) id(seq uint64) string { return e.boot + "." + strconv.FormatUint(seq, 10) }
 
-// known returns the number of the state that a page says it has; 0: none that is known here.
+// known returns the state number in an event id from a page, or 0 if this process did not issue the id.
 func (e *events) known(id string) uint64 {
 	boot, number, _ := strings.Cut(id, ".")
 	seq, err := strconv.ParseUint(number, 10, 64)
@@ -106,6 +106,6 @@ func encodeNewer(to *bytes.Buffer, parts []part, since uint64) {
 	}
 	enc := json.NewEncoder(to)
 	enc.SetEscapeHTML(false)
-	enc.Encode(newer) // strings in a buffer: it cannot fail
+	enc.Encode(newer) // cannot fail: it writes strings to a buffer
 	to.Truncate(to.Len() - 1)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// guard lets in who may see what a path shows. Where the cluster requires users, and others than this
-// machine's can come, that takes a user's token: as the password of Basic, or as Bearer.
+// guard checks that a visitor may see a path. If the cluster requires users and the port is reachable from
+// other machines, the visitor needs a user's token, as the Basic password or as a Bearer token.
 type guard struct {
 	source Source
 	next   http.Handler
@@ -32,7 +32,7 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case role == api.ClusterAdmin || role == need:
 		g.next.ServeHTTP(w, r)
-	case r.URL.Path == "/readyz": // whoever balances load or restarts containers has no token
+	case r.URL.Path == "/readyz": // load balancers and container supervisors have no token
 		answerReady(w, &api.HealthResponse{Reply: api.Reply{Type: api.TypeHealth}, Node: g.source.Name(), Ready: readiness(g.source, r).Ready})
 	case name != "":
 		http.Error(w, "user "+name+" may not see this: it needs the role "+string(need), http.StatusForbidden)
@@ -42,8 +42,8 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// readiness returns what /readyz answers. With exclude=replicas it is for a load balancer, from which
-// one store that is damaged everywhere must not take all nodes.
+// readiness returns what /readyz answers. The parameter exclude=replicas is for load balancers: one store
+// that is damaged everywhere must not take all nodes out of rotation.
 func readiness(s Source, r *http.Request) *api.HealthResponse {
 	if r.URL.Query().Get("exclude") != "replicas" {
 		return s.Health()

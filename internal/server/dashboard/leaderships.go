@@ -12,25 +12,25 @@ import (
 )
 
 const (
-	followPause    = 100 * time.Millisecond // between two questions, so that what moves together is shown together
-	followRetry    = time.Second            // after a question that was refused
-	followWait     = 2000                   // ms that a question waits: the number of stores that sleep has no revision
-	searchedAsleep = 1000                   // of more stores that sleep, a search finds those whose names begin with its text
+	followPause    = 100 * time.Millisecond // between requests, so that simultaneous moves are shown together
+	followRetry    = time.Second            // after a refused request
+	followWait     = 2000                   // ms that a request waits; the count of sleeping stores has no revision
+	searchedAsleep = 1000                   // with more sleeping stores, a search matches only name prefixes
 )
 
-// leaderships is who leads what, and what has moved. It is followed whether or not a page is open:
-// who opens one at night asks what happened an hour ago.
+// leaderships is the dashboard's copy of the leadership table, with a timeline of moves. It is followed even
+// while no page is open, since an operator who opens one at night wants to know what happened an hour ago.
 type leaderships struct {
 	ask func(context.Context, api.LeadersRequest) *api.LeadersResponse
 
 	mu               sync.Mutex                 // guards what follows
-	stores           map[string]api.StoreLeader // that are awake
+	stores           map[string]api.StoreLeader // the awake stores
 	asleep, stranded int
 	nodes            []api.NodeLeads
-	others           []api.StoreLeader // the stores that these count, while all stores fit on the map
+	others           []api.StoreLeader // the asleep and stranded stores, as long as all stores fit on the map
 	moves            moves
 	changes          uint64 // counts the answers that changed something
-	refusal          string // why the view is not known now; empty: it is
+	refusal          string // why the table is unavailable; empty if it is available
 }
 
 // follow asks for what changes until ctx is done.
@@ -66,7 +66,7 @@ func (l *leaderships) nameOthers(ctx context.Context) {
 	l.others = others
 }
 
-// notAwake asks for stores, and returns those that are not followed.
+// notAwake sends the request, and returns the listed stores that are not awake.
 func (l *leaderships) notAwake(ctx context.Context, r api.LeadersRequest) (others []api.StoreLeader) {
 	all := l.ask(ctx, r).Stores
 	l.mu.Lock()
@@ -79,7 +79,7 @@ func (l *leaderships) notAwake(ctx context.Context, r api.LeadersRequest) (other
 	return others
 }
 
-// update brings the view up to date with an answer.
+// update applies an answer to the copy of the table.
 func (l *leaderships) update(res *api.LeadersResponse) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -107,7 +107,7 @@ func (l *leaderships) update(res *api.LeadersResponse) error {
 		}
 		was, known := old[now.Store]
 		if now.Previous == "" && known && now.Reason != api.ReasonWake {
-			now.Previous = was.Previous // as when there was no leader for a while
+			now.Previous = was.Previous // for example, if there was no leader for a while
 			if was.Leader != "" && was.Leader != now.Leader {
 				now.Previous = was.Leader
 			}
@@ -127,8 +127,8 @@ func (l *leaderships) changed() uint64 {
 	return l.changes
 }
 
-// findAsleep returns stores that are not awake and have the text in their names, and whether these
-// are all. Of many it does not look at each.
+// findAsleep returns stores that are not awake and have the text in their names, and whether the list is
+// complete. If many stores sleep, it finds only names that begin with the text.
 func (l *leaderships) findAsleep(ctx context.Context, text string, limit int) (found []api.StoreLeader, all bool) {
 	l.mu.Lock()
 	count := l.asleep + l.stranded
@@ -142,8 +142,9 @@ func (l *leaderships) findAsleep(ctx context.Context, text string, limit int) (f
 	return slices.DeleteFunc(found, func(s api.StoreLeader) bool { return !strings.Contains(strings.ToLower(s.Store), text) }), count <= searchedAsleep
 }
 
-// find returns the stores whose names contain the text, at most limit of them, and how many there
-// are. The one of that name comes first, then those that begin so. asleep are found already.
+// find returns the stores whose names contain the text, at most limit of them, and how many there are. An
+// exact match comes first, then names that begin with the text. asleep has the matches among the sleeping
+// stores.
 func (l *leaderships) find(text string, limit int, asleep ...api.StoreLeader) (found []api.StoreLeader, total int) {
 	text, found = strings.ToLower(text), asleep
 	rank := func(s api.StoreLeader) int {

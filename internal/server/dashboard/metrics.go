@@ -37,8 +37,8 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 }
 
 // One metric for each thing that is counted: the sum over a metric's labels has to mean something
-// (Prometheus, "Metric and label naming"). That of quorate_log_total and quorate_transport_total
-// does not; they stay for those who have them in their dashboards.
+// (Prometheus, "Metric and label naming"). The sums of quorate_log_total and quorate_transport_total do not;
+// those two remain for existing dashboards.
 var (
 	logCounters = map[string]*prometheus.Desc{
 		"syncs":    describe("log_syncs_total", "Syncs of the shared Raft log since start."),
@@ -105,7 +105,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	counts(out, c.source.TransportStats(), descTransport, transportCounters)
 }
 
-// collectFacts gives out what a node knows to be wrong with itself.
+// collectFacts emits the problems that a node knows of itself.
 func collectFacts(out sink, at *overview.Situation) {
 	own := at.Facts[at.Self]
 	out.gauge(descFull, flag(own.Full))
@@ -124,7 +124,7 @@ func collectFacts(out sink, at *overview.Situation) {
 	}
 }
 
-// counts gives out each counter under a name of its own, and as a label of the metric of them all.
+// counts emits each counter under its own name, and as a label value of the combined metric.
 func counts(out sink, stats map[string]float64, all *prometheus.Desc, each map[string]*prometheus.Desc) {
 	for what, v := range stats {
 		out.counter(all, v, what)

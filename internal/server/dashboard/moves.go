@@ -8,16 +8,16 @@ import (
 )
 
 const (
-	keptMoves     = 100              // of the timeline
-	movedTogether = 10 * time.Second // what moves the same way so soon after another store is one line with it
-	namedStores   = 5                // of one line; of the others only the number is told
+	keptMoves     = 100              // entries in the timeline
+	movedTogether = 10 * time.Second // equal moves within this time of each other share one line
+	namedStores   = 5                // stores named in one line; the rest are only counted
 )
 
-// move is leaderships that went the same way for the same reason, one soon after the other.
+// move is a group of leaderships that moved between the same nodes for the same reason, in quick succession.
 type move struct {
-	At, last         time.Time // when the first and the last of them did
+	At, last         time.Time // when the first and the last of them moved
 	From, To, Reason string
-	Stores           []string // the first of them
+	Stores           []string // the first namedStores of them
 	Count            int
 }
 
@@ -48,11 +48,11 @@ func (m *moves) add(s api.StoreLeader) {
 	*m = append(*m, move{At: s.Since, last: s.Since, From: s.Previous, To: s.Leader, Reason: s.Reason, Stores: []string{s.Store}, Count: 1})
 }
 
-// newest returns the last ones, the newest first.
+// newest returns up to limit of the latest moves, newest first.
 func (m moves) newest(limit int) []move {
 	out := slices.Clone(m[max(0, len(m)-limit):])
 	for i := range out {
-		out[i].Stores = slices.Clone(out[i].Stores) // add goes on with it
+		out[i].Stores = slices.Clone(out[i].Stores) // add may still append to the original
 	}
 	slices.Reverse(out)
 	return out

@@ -29,7 +29,7 @@ var (
 	}()
 )
 
-// whole is what the template of the page reads.
+// pageData is the input of the page's template.
 type whole struct {
 	Node, Cluster, Version string
 	Now                    time.Time
@@ -38,23 +38,23 @@ type whole struct {
 	Found                  found
 }
 
-// Header is what the site's header reads. Who may see this page has a role for the cluster.
+// Header is what the site's header reads. A visitor who may see this page has a role for the cluster.
 func (p whole) Header() site.Header {
 	return site.Header{Node: p.Node, Console: "console/", Root: "./", Current: "leaderships", Stores: true, Cluster: true}
 }
 
 const shownFound = 20
 
-// found is what a search gives.
+// searchResult is the result of a search for stores.
 type found struct {
 	Query  string
 	Stores []api.StoreLeader
 	Total  int
-	Partly bool // not all stores that sleep were looked at
+	Partly bool // not all sleeping stores were searched
 	Now    time.Time
 }
 
-// addPage adds the page at / and what it asks for.
+// addPage adds the handlers for the page at / and for the requests that the page sends.
 func addPage(mux *http.ServeMux, r reader, led *leaderships, pace pacing) {
 	s := &screen{reader: r, led: led, now: time.Now}
 	e := &events{screen: s, boot: strconv.FormatInt(time.Now().UnixNano(), 36), build: build, pacing: pace}
@@ -102,7 +102,7 @@ func answer(w http.ResponseWriter, name string, data any) {
 	w.Write(out.Bytes())
 }
 
-// protect tells the browser what may not happen with an answer.
+// protect sets the security and caching headers of a response.
 func protect(w http.ResponseWriter) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", policy)

@@ -81,7 +81,7 @@ func TestAnElectionIsNoProblem(t *testing.T) {
 	countAll(t, look(), map[string]int{"All is well.</b>": 0, "1 store without a leader</h2>": 1, "No leader": 1, `data-store="s1"`: 1})
 }
 
-// TestOpenToAll: the page says that nobody needs a user, where that may not be meant.
+// TestOpenToAll: the page says that clients need no user, where that may not be meant.
 func TestOpenToAll(t *testing.T) {
 	f := newFake(3, 3)
 	f.own.Exposed = true

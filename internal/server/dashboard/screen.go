@@ -18,8 +18,8 @@ import (
 
 const (
 	shownMoves  = 50
-	lookAgain   = time.Second            // so old may be what a page shows of nodes and problems
-	lookAtMoves = 200 * time.Millisecond // and so old what it shows of leaderships
+	lookAgain   = time.Second            // the maximum age of the nodes and problems that a page shows
+	lookAtMoves = 200 * time.Millisecond // the maximum age of the leaderships that it shows
 )
 
 //go:embed page.html
@@ -36,10 +36,10 @@ var page = template.Must(pageLook.Templates().Funcs(template.FuncMap{
 	"at": func(t, now time.Time) moment { return moment{t.UTC(), now.UTC()} },
 }).Parse(pageText))
 
-// moment is a time that is read at another one.
+// moment is a time to display, together with the current time.
 type moment struct{ time, now time.Time }
 
-// Short leaves the day out when it is that of the reader.
+// Short omits the date if it is today.
 func (m moment) Short() string {
 	if m.time.Format(time.DateOnly) == m.now.Format(time.DateOnly) {
 		return m.time.Format("15:04:05")
@@ -47,13 +47,13 @@ func (m moment) Short() string {
 	return m.time.Format("Jan 2 15:04")
 }
 
-// Full is for those who look closer, and for machines.
+// Full is the complete timestamp, for closer inspection and for programs.
 func (m moment) Full() string { return m.time.Format("2006-01-02T15:04:05Z") }
 
 // MS is for page.js.
 func (m moment) MS() int64 { return m.time.UnixMilli() }
 
-// Known is false for a time that nobody has said.
+// Known is false if the time is not set.
 func (m moment) Known() bool { return m.time.Unix() > 0 }
 
 // reader is what the page reads of a node.
@@ -71,9 +71,9 @@ type screen struct {
 	now func() time.Time
 
 	mu      sync.Mutex // guards what follows
-	at      time.Time  // of the last look
-	changes uint64     // of leaderships then
-	seq     uint64     // counts the looks that found something else
+	at      time.Time  // when the parts were last rendered
+	changes uint64     // leaderships.changes at that time
+	seq     uint64     // counts the renderings that changed a part
 	parts   []part
 }
 
@@ -81,27 +81,27 @@ type screen struct {
 type part struct {
 	ID   string        `json:"id"`
 	HTML template.HTML `json:"html"`
-	seq  uint64        // of the look that found it so
+	seq  uint64        // screen.seq when the part last changed
 }
 
 // partNames are the templates of the parts, which are also their ids.
 var partNames = []string{"state", "map", "moves"}
 
-// view is what the templates of the parts read.
+// screenData is the input of the parts' templates.
 type view struct {
 	Now      time.Time
 	Node     string
 	Wrong    []overview.Told
-	UnderWay []overview.Told // needs nobody, or can wait
+	UnderWay []overview.Told // problems that need no action, or can wait
 	Nodes    []column
 	Lost     column // stores without a leader
 	Asleep   int
-	Electing int // stores that will have one in a moment
+	Electing int // stores that will have a leader in a moment
 	Stores   int
 	Moves    []move
 }
 
-// Sign is the state in a few words, for the tab of the browser and for those who listen.
+// Sign is the state in a few words, for the browser's tab and for screen readers.
 func (v view) Sign() string {
 	titles := make([]string, len(v.Wrong))
 	for i, p := range v.Wrong {
@@ -110,7 +110,7 @@ func (v view) Sign() string {
 	return strings.Join(titles, "; ")
 }
 
-// Up counts the nodes that are.
+// Up counts the nodes that are up.
 func (v view) Up() (n int) {
 	for _, c := range v.Nodes {
 		if c.Up {
@@ -144,7 +144,7 @@ func (s *screen) look() ([]part, uint64, error) {
 	if slices.ContainsFunc(next, func(p part) bool { return p.seq > s.seq }) {
 		s.seq++
 	}
-	s.parts, s.at, s.changes = next, now, changes // readers keep the old ones
+	s.parts, s.at, s.changes = next, now, changes // callers may keep the old slice
 	return s.parts, s.seq, nil
 }
 
@@ -200,7 +200,7 @@ func remedies(t overview.Told) (all []console.Remedy) {
 	return all
 }
 
-// sentence makes one of what comes after a colon elsewhere.
+// sentence capitalizes the text, and ends it with a period unless it has closing punctuation.
 func sentence(text string) string {
 	if text == "" {
 		return ""

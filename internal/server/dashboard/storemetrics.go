@@ -14,9 +14,9 @@ import (
 	"github.com/quorate/quorate/stores/delivery"
 )
 
-// A node may have very many stores, and each series costs memory in Prometheus. So only
-// maxStores stores have series of their own, and maxSubscriptions subscriptions: those with a
-// problem, then the busiest. The totals are of all, also of those that sleep.
+// A node may have very many stores, and each series costs memory in Prometheus. So only maxStores stores have
+// series of their own, and maxSubscriptions subscriptions: those with a problem, then the busiest. The totals
+// cover all stores, including those that sleep.
 const (
 	maxStores        = 1000
 	maxSubscriptions = 1000
@@ -55,14 +55,14 @@ var (
 	descInFlight  = describe("subscription_in_flight_events", "Events that consumers have and have not acknowledged, on the node that leads the store.", "store", "subscription")
 )
 
-// storeView is what a scrape knows of a store.
+// scrapedStore is what a scrape knows of a store.
 type storeView struct {
 	store      *stores.Store
 	name       string
 	leadership raftnode.Leadership
 	elections  uint64
 	uses       uint64 // see stores.Store.Uses
-	known      bool   // the next two are
+	known      bool   // position and disk are known
 	position   uint64
 	disk       int64
 	activity   float64
@@ -74,12 +74,13 @@ type backlog struct {
 	delivery.Backlog
 }
 
-// between reports whether a store has no leader as it wakes or falls asleep just now.
+// between reports whether a store lacks a leader only because it is waking or falling asleep.
 func between(l raftnode.Leadership, now time.Time) bool {
 	return l.Leader == "" && (l.Reason == raftnode.ReasonAsleep || l.Changes == 0 && now.Sub(l.Since) < overview.ElectionTime)
 }
 
-// collectStores gets the first of the stores that cannot wake, and their number.
+// collectStores emits the metrics of stores. stranded names the first of the strandedCount stores that cannot
+// wake.
 func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals, stranded []string, strandedCount int) {
 	views, now := make([]storeView, 0, len(open)), time.Now()
 	var backlogs []backlog
@@ -98,7 +99,7 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 			events += float64(position)
 			disk += float64(bytes)
 		}
-		list, _ := s.Backlogs() // a state that cannot be read is told of as a damaged replica
+		list, _ := s.Backlogs() // an unreadable state is reported as a damaged replica
 		for _, b := range list {
 			backlogs = append(backlogs, backlog{s.Name(), b})
 		}
@@ -116,10 +117,10 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 	collectBacklogs(out, backlogs, collectSleepers(out, views, vitals.Sleepers, stranded), vitals.Sleeping, now)
 }
 
-// collectSleepers gives stores that sleep the series that are left, first those that cannot wake. It
+// collectSleepers uses the remaining series for sleeping stores, starting with those that cannot wake. It
 // returns their subscriptions.
 func collectSleepers(out sink, awake []storeView, sleepers []Sleeper, stranded []string) (backlogs []backlog) {
-	told := make(map[string]bool, len(awake)) // one may fall asleep during the scrape
+	told := make(map[string]bool, len(awake)) // a store may fall asleep during the scrape
 	for _, v := range awake {
 		told[v.name] = true
 	}
@@ -208,7 +209,8 @@ func (b *backlog) owedFor(now time.Time) time.Duration {
 	return max(now.Sub(time.UnixMicro(b.OwedSince)), 0)
 }
 
-// worstFirst returns the first n of the list in the order of compare, or all when there are no more.
+// worstFirst returns the first n of the list in the order of compare, or the unsorted list if it has no more
+// than n.
 func worstFirst[T any](list []T, n int, compare func(a, b T) int) []T {
 	if len(list) <= n {
 		return list
@@ -237,15 +239,15 @@ func compareBacklogs(a, b backlog) int {
 	)
 }
 
-// activityHalves is after how long a use of a store counts half. It is long, so that the busiest
-// stores are the same ones from scrape to scrape.
+// activityHalves is the half-life of a store's activity score. It is long, so that the busiest stores are the
+// same from scrape to scrape.
 const activityHalves = 10 * time.Minute
 
 // history is what the collector remembers from one scrape to the next.
 type history struct {
 	at      time.Time
-	stores  map[weak.Pointer[stores.Store]]past // it keeps none in memory that has fallen asleep
-	changes float64                             // of leaders, of stores that were closed since too
+	stores  map[weak.Pointer[stores.Store]]past // weak, so that it keeps no sleeping store in memory
+	changes float64                             // leader changes, including those of stores that have closed since
 }
 
 type past struct {
@@ -253,7 +255,7 @@ type past struct {
 	activity      float64
 }
 
-// update fills in how busy the stores are, and returns how many leaders there were.
+// update fills in how busy the stores are, and returns the total number of leader changes.
 func (h *history) update(views []storeView, now time.Time) (changes float64) {
 	fades := math.Exp2(-float64(now.Sub(h.at)) / float64(activityHalves))
 	next := make(map[weak.Pointer[stores.Store]]past, len(views))

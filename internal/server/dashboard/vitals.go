@@ -13,15 +13,15 @@ import (
 // Vitals is what a node counts and measures of itself. What is not known yet is zero.
 type Vitals struct {
 	Serving  bool              // it answers requests
-	Revision string            // of the source that it was built from
+	Revision string            // the source revision that it was built from
 	Replicas map[string]int    // of stores, by state
 	Requests map[string]uint64 // of clients, by kind
-	Errors   map[string]uint64 // that clients were answered, by name
+	Errors   map[string]uint64 // error replies to clients, by name
 
-	Asleep        int        // replicas
+	Asleep        int        // the number of sleeping replicas
 	Sleeping      stores.Sum // what they hold
-	Homes         int        // those of them whose home this node is
-	Sleepers      []Sleeper  // some of them
+	Homes         int        // sleeping replicas whose home is this node
+	Sleepers      []Sleeper  // some of the sleeping replicas
 	Wakes, Sleeps uint64     // of replicas
 
 	Patrol stores.PatrolStats
