@@ -19,11 +19,11 @@ const (
 	sessionsPerUser = 64
 )
 
-// admit refuses what no page may answer.
+// admit applies the checks that all pages share, before next is called.
 func (c *console) admit(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		protect(w.Header())
-		conn, until := http.NewResponseController(w), time.Now().Add(time.Minute) // for a browser that stands still
+		conn, until := http.NewResponseController(w), time.Now().Add(time.Minute) // in case the browser stalls
 		conn.SetReadDeadline(until)
 		conn.SetWriteDeadline(until)
 		r.Body = http.MaxBytesReader(w, r.Body, maxRequest)
@@ -42,13 +42,13 @@ func (c *console) admit(next http.Handler) http.HandlerFunc {
 	}
 }
 
-// cookieName differs between nodes on one host, since cookies know no ports.
+// cookieName differs between nodes on one host, since cookies are not scoped by port.
 func (v *visit) cookieName() string {
 	sum := sha256.Sum256([]byte(v.Node + " " + v.r.Host))
 	return fmt.Sprintf("quorate-%x", sum[:4])
 }
 
-// secret returns that of the visitor's session, if the browser has sent one.
+// secret returns the secret of the visitor's session, if the browser has sent one.
 func (v *visit) secret() string {
 	if cookie, err := v.r.Cookie(v.cookieName()); err == nil {
 		return cookie.Value
@@ -106,9 +106,9 @@ func (c *console) signIn(w http.ResponseWriter, r *http.Request) {
 	if !ownPage.MatchString(form.Next) {
 		form.Next = ""
 	}
-	// A ticket works at once only if the browser says that the visitor has opened the address. Else
-	// it takes a click, so that no other site signs the visitor in, and no preview uses the ticket
-	// up.
+	// A ticket works at once only if the browser reports that the visitor opened the address directly.
+	// Otherwise it requires a click, so that no other site can sign the visitor in, and no link preview uses
+	// up the ticket.
 	opened := form.Ticket != "" && r.Header.Get("Sec-Fetch-Site") == "none" && r.Header.Get("Sec-Purpose") == ""
 	if r.Method != http.MethodPost && !opened {
 		v.showSignIn(http.StatusOK, form)
@@ -135,7 +135,7 @@ func (c *console) signOut(w http.ResponseWriter, r *http.Request) {
 // In reports whether the visitor was let in.
 func (v *visit) In() bool { return v.who != nil }
 
-// User is the visitor's name; empty: there is none.
+// User is the visitor's name, or "" if there is none.
 func (v *visit) User() string {
 	if v.who == nil {
 		return ""
@@ -143,7 +143,8 @@ func (v *visit) User() string {
 	return v.who.User
 }
 
-// May reports whether a link to a request such as read.info is of use. The cluster decides.
+// May reports whether the visitor's roles allow a request such as read.info. It only selects the links to
+// show; the cluster enforces the rights.
 func (v *visit) May(store, request string) bool {
 	class, verb, _ := strings.Cut(request, ".")
 	return v.who != nil && (v.who.User == "" || api.May(v.who.Grants, api.Subject{Store: store, Class: class, Verb: verb}))

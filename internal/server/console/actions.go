@@ -7,14 +7,14 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// action is a change that the address names. GET asks whether it is meant, and POST to the same
-// address carries it out. None writes or changes an event.
+// action is a change that the URL names. GET asks for confirmation, and POST to the same URL carries it out.
+// No action writes or changes an event.
 type action struct {
 	Question, Effect, Button string
-	Final                    bool // it cannot be taken back
+	Final                    bool // it cannot be undone
 	Command                  *command
 	Back                     string   // the page that it belongs to
-	Steps                    []string // what the cluster says that it would do
+	Steps                    []string // the cluster's plan for the action
 
 	plan func() ([]string, error) // may be nil
 	run  func() (note string, err error)

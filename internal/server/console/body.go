@@ -46,7 +46,8 @@ func bodyOf(name string, json, raw []byte, download string) *body {
 	return b
 }
 
-// textOf returns the start of data of the size as text, if it is. A character may be cut in two.
+// textOf returns start as a string, and whether it is text. start is a prefix of data of the given size, so
+// its last character may be cut in two.
 func textOf(start []byte, size int) (string, bool) {
 	for i := 1; i < utf8.UTFMax && 0 < len(start) && len(start) < size && !utf8.Valid(start); i++ {
 		start = start[:len(start)-1]
@@ -54,7 +55,7 @@ func textOf(start []byte, size int) (string, bool) {
 	return string(start), utf8.Valid(start) && !bytes.ContainsFunc(start, func(r rune) bool { return r < ' ' && hidden(r) })
 }
 
-// kindOf names bytes by how they begin.
+// kindOf guesses the content type from the first bytes.
 func kindOf(raw []byte) string {
 	if kind := http.DetectContentType(raw); kind != "application/octet-stream" && !strings.HasSuffix(kind, "utf-8") {
 		return kind

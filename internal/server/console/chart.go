@@ -71,10 +71,10 @@ type line struct {
 	of   measure
 }
 
-// Minutes says how far back the chart goes.
+// Minutes is how far back the chart goes.
 func (c chart) Minutes() int64 { return c.Seconds / 60 }
 
-// measure is a number of each step. known is false where there was nothing to measure.
+// measure extracts a value from a step. known is false where there was nothing to measure.
 type measure func(api.Activity) (value float32, known bool)
 
 // plot has what the charts of a node or store share.
@@ -114,7 +114,7 @@ func charts(steps []api.Activity, step int64, now time.Time, disk, diskLine stri
 	}
 }
 
-// draw takes one line, or an upper and a lower one.
+// draw draws a chart with one line, or with an upper and a lower line.
 func (p plot) draw(title, class string, u unit, lines ...line) chart {
 	c := chart{Title: title, Class: class, Seconds: p.width, Scale: [3]string{2: "0"}}
 	var top float32

@@ -6,20 +6,20 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// clusterState is whether the cluster is well, for a visitor who may know.
+// clusterState is the cluster's health, for a visitor who may see it.
 type clusterState struct {
 	Nodes   int
-	Summary string      // what this node knows to be wrong, at once
+	Summary string      // the problems that this node knows of, without an alert's delay
 	Alerts  []api.Alert // what else the cluster has raised, the worst first
-	More    int         // alerts
+	More    int         // the number of further alerts
 	Exposed bool
 }
 
 // Well reports whether nothing is wrong.
 func (s *clusterState) Well() bool { return s.Summary == "" && len(s.Alerts) == 0 && !s.Exposed }
 
-// readClusterState returns nil for a visitor without a role for the cluster. The node answers these
-// requests by itself, also without a majority.
+// readClusterState returns nil for a visitor without a role for the cluster. The node answers these requests
+// locally, even without a majority.
 func readClusterState(v *visit) (*clusterState, error) {
 	if !v.May(api.ClusterStore, "read.health") {
 		return nil, nil

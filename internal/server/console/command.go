@@ -15,7 +15,7 @@ type command struct {
 	args, flags []string
 }
 
-// Command begins one. Empty arguments are left out.
+// Command starts a command line. Empty arguments are left out.
 func (v *visit) Command(name string, args ...string) *command {
 	c := &command{name: name, args: slices.DeleteFunc(args, func(arg string) bool { return arg == "" })}
 	if v.console.Prefix != api.DefaultPrefix {
@@ -42,7 +42,7 @@ func (c *command) On(flag string) *command {
 	return c
 }
 
-// Parts are what spaces separate. A line should not break within one.
+// Parts returns the pieces of the command line. A line should not break within a piece.
 func (c *command) Parts() []string {
 	words, args := []string{"quorate", c.name}, make([]string, len(c.args))
 	for i, arg := range c.args {
@@ -56,7 +56,7 @@ func (c *command) Parts() []string {
 
 var harmless = regexp.MustCompile(`^[A-Za-z0-9_.,:/@+-]+$`)
 
-// quote makes one word for a POSIX shell. What cannot be seen is written as bytes.
+// quote quotes a word for a POSIX shell. Invisible characters are written as byte escapes.
 func quote(word string) string {
 	if harmless.MatchString(word) {
 		return word

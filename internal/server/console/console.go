@@ -21,8 +21,8 @@ import (
 // Path is where a node serves the console.
 const Path = "/console/"
 
-// Login makes a connection with one visitor's rights. Its error is nats.ErrAuthorization once the
-// visitor is not let in any more.
+// Login opens a connection with one visitor's rights. It returns nats.ErrAuthorization once the visitor has
+// lost access.
 type Login func() (*nats.Conn, error)
 
 // Node is what the console needs of its node. The other methods are called only while it serves.
@@ -31,8 +31,8 @@ type Node interface {
 	AuthRequired() bool
 	// Anonymous is the Login of a client without credentials.
 	Anonymous() (*nats.Conn, error)
-	// SignIn returns the user of a token, or of a ticket, which it uses up. login is nil if there
-	// is none.
+	// SignIn returns the user of a token, or of a ticket, which it uses up. login is nil if there is no such
+	// user.
 	SignIn(ctx context.Context, token, ticket string) (user string, login Login)
 }
 
@@ -40,7 +40,7 @@ type Node interface {
 type Config struct {
 	Node         Node
 	Name, Prefix string                   // of the node, and of subjects
-	Hosts        hosts.Open               // under which it answers without users, beyond loopback
+	Hosts        hosts.Open               // host names, besides loopback, at which it answers without users
 	Secured      func(*http.Request) bool // whether a request came with TLS
 }
 
@@ -52,7 +52,7 @@ const (
 
 // The console's budgets. Each is divided among stores, see budget.Shares.
 const (
-	maxVisits = 32 // pages that are made at once; others wait
+	maxVisits = 32 // pages that are built at once; others wait
 	maxLists  = 4  // lists of subscriptions that are read at once; one may have several megabytes
 	// maxUnsent bounds the bytes of pages and downloads that browsers have not received yet.
 	maxUnsent = 64 << 20
@@ -66,10 +66,10 @@ type console struct {
 	visits, lists, unsent *budget.Shares
 }
 
-// page returns what its template reads.
+// page loads a page, and returns the input of its template.
 type page func(*visit) (any, error)
 
-// errAnswered says that a page has sent an answer of its own.
+// errAnswered means that a page has already written its own response.
 var errAnswered = errors.New("answered")
 
 // New returns the handler of all addresses under Path. It starts nothing.
@@ -100,18 +100,18 @@ type visit struct {
 	r       *http.Request
 	ctx     context.Context
 	client  *client.Client
-	who     *api.WhoamiResponse // nil: the visitor is not in
+	who     *api.WhoamiResponse // nil if the visitor was not let in
 	turn    *budget.Turn        // held from the page's first request until the answer is ready
 
 	Node, Page, Title, Note string
 	Now                     time.Time
-	Every                   int // seconds after which a live page is loaded again; 0: it is not live
+	Every                   int // seconds after which a live page is reloaded; 0 if it is not live
 	Data                    any
 
-	// Of pages about a store.
+	// For pages about a store.
 	Store   string
-	Info    *api.StoreInfoResponse // nil: not known
-	Stale   bool                   // no leader has said how new this node's replica is
+	Info    *api.StoreInfoResponse // nil if not known
+	Stale   bool                   // no leader has confirmed that this node's replica is up to date
 	store   *client.Store
 	options api.ReadOptions
 }
@@ -141,8 +141,8 @@ func (c *console) serve(name string, p page) http.HandlerFunc {
 	}
 }
 
-// load connects as the visitor for as long as the page asks. So a right that is taken away is gone
-// with the next page, and an open tab holds nothing.
+// load connects as the visitor only while the page loads. So a revoked right takes effect with the next page,
+// and an open tab holds no connection.
 func (v *visit) load(p page) error {
 	var cancel context.CancelFunc
 	v.ctx, cancel = context.WithTimeout(v.ctx, pageWait)
@@ -210,7 +210,7 @@ func (v *visit) openStore() error {
 	return nil
 }
 
-// subscriptions lists those of the page's store.
+// subscriptions lists the subscriptions of the page's store.
 func (v *visit) subscriptions() ([]api.SubscriptionInfo, error) {
 	turn := v.console.lists.Turn(v.Store, 1, 0)
 	if err := turn.Take(v.ctx); err != nil {
@@ -223,7 +223,7 @@ func (v *visit) subscriptions() ([]api.SubscriptionInfo, error) {
 // Param returns a value of the address or the form.
 func (v *visit) Param(name string) string { return v.r.Form.Get(name) }
 
-// number returns a Param that is a number; nil: it is left out.
+// number returns a Param that is a number, or nil if it is absent.
 func (v *visit) number(name string) (*uint64, error) {
 	if v.Param(name) == "" {
 		return nil, nil
@@ -252,7 +252,7 @@ func (v *visit) Here(pairs ...any) string {
 	return "?" + values.Encode()
 }
 
-// address returns that of a page, from pairs of names and values. Empty values are left out.
+// address returns the URL of a page, from pairs of names and values. Empty values are left out.
 func address(page string, pairs ...any) string {
 	sign := "?"
 	for i := 0; i < len(pairs); i += 2 {

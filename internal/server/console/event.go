@@ -13,9 +13,9 @@ type eventData struct {
 	api.Event
 	Content, Meta              *body
 	By, Causation, Correlation string
-	Cause                      *api.Event // nil: the index of ids does not have it
+	Cause                      *api.Event // nil if the index of ids does not have it
 	Deliveries                 []api.Delivery
-	More                       int // deliveries
+	More                       int // the number of further deliveries
 	FromLeader                 bool
 }
 
@@ -46,7 +46,7 @@ func eventPage(v *visit) (any, error) {
 		return nil, err
 	}
 	ask := api.OutcomesRequest{Position: e.Position}
-	if v.Stale { // else the leader answers, which knows what is in flight
+	if v.Stale { // otherwise the leader answers, since it knows what is in flight
 		ask.ReadOptions = v.options
 	}
 	res, err := v.store.Outcomes(v.ctx, ask)
@@ -63,13 +63,13 @@ func eventPage(v *visit) (any, error) {
 	return d, nil
 }
 
-// trace reads in the metadata who has appended the event and why.
+// trace reads the event's user, causation and correlation from its metadata.
 func (d *eventData) trace(v *visit) error {
 	var metadata map[string]json.RawMessage
 	json.Unmarshal(d.Metadata, &metadata) // there may be none
 	text := func(key string) (s string) {
 		if len(metadata[key]) <= api.MaxSearchText { // a longer one is shown with the metadata
-			json.Unmarshal(metadata[key], &s) // so is what is no text
+			json.Unmarshal(metadata[key], &s) // as is a value that is not a string
 		}
 		return s
 	}
@@ -84,7 +84,7 @@ func (d *eventData) trace(v *visit) error {
 	return err
 }
 
-// file is an answer that no browser shows or runs.
+// file is a response that the browser downloads, and never shows or runs.
 type file []byte
 
 // download returns data as a file.

@@ -10,9 +10,9 @@ import (
 
 type eventsData struct {
 	Search                       *search
-	List                         *listing // nil: see Problem
+	List                         *listing // nil if Problem is set
 	Problem                      string
-	Streams                      []api.StreamInfo // that a pattern matches, when their events are further away
+	Streams                      []api.StreamInfo // streams matching a pattern, if the search stopped early
 	Types                        []string
 	Subscriptions                []api.SubscriptionInfo
 	MoreTypes, MoreSubscriptions int

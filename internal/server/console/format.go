@@ -13,7 +13,7 @@ import (
 
 func plain(v any) string { return fmt.Sprint(v) }
 
-// number writes the thousands of a whole number apart.
+// number formats an integer with thousands separators.
 func number(n any) string {
 	if p, ok := n.(*int); ok {
 		if p == nil {
@@ -68,7 +68,7 @@ func (v *visit) Time(t time.Time) template.HTML {
 	return template.HTML(fmt.Sprintf(`<time datetime="%s">%s</time>`, t.Format(time.RFC3339), t.Format(form)))
 }
 
-// Ago says about how far a time is from now.
+// Ago returns roughly how far a time is from the present.
 func (v *visit) Ago(t time.Time) string {
 	d := v.Now.Sub(t).Abs()
 	var text string
@@ -90,7 +90,7 @@ func (v *visit) Ago(t time.Time) string {
 	return text + " ago"
 }
 
-// sentence makes one of the cluster's words.
+// sentence capitalizes a message from the cluster.
 func sentence(text string) string {
 	if text != "" && text[0] >= 'a' && text[0] <= 'z' {
 		text = strings.ToUpper(text[:1]) + text[1:]
@@ -98,8 +98,8 @@ func sentence(text string) string {
 	return text
 }
 
-// hidden reports whether a character shows nothing, or turns other text around. Joiners are a part
-// of scripts and emoji.
+// hidden reports whether a character is invisible, or changes the direction of other text. Joiners are
+// exempt, since scripts and emoji need them.
 func hidden(r rune) bool {
 	if r < 0x7f {
 		return r < ' ' && r != '\n' && r != '\t' && r != '\r'

@@ -26,16 +26,16 @@ func activityPage(v *visit) (any, error) {
 type nodesData struct {
 	Nodes     []nodeData
 	Alerts    []api.Alert
-	Asleep    int // stores
+	Asleep    int // the number of sleeping stores
 	Spreading *api.Spreading
 	Upgrade   *api.Upgrade
-	Risks     []api.ZoneRisk // that are no alerts
+	Risks     []api.ZoneRisk // only if there is no alert about them
 }
 
 type nodeData struct {
 	api.NodeInfo
 	Leads  int
-	Charts []chart // none: it has not answered
+	Charts []chart // empty if the node has not answered
 }
 
 func nodesPage(v *visit) (any, error) {

@@ -51,7 +51,7 @@ func (v *visit) TabTitle() string {
 	return v.Title + " · " + v.Store
 }
 
-// protect tells the browser what may not happen with an answer.
+// protect sets the security and caching headers of a response.
 func protect(h http.Header) {
 	h.Set("Content-Security-Policy", policy)
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -90,7 +90,7 @@ func (v *visit) send(status int, body []byte) {
 	v.w.Write(body)
 }
 
-// fail answers with a page that says why there is no other.
+// fail answers with an error page.
 func (v *visit) fail(err error) {
 	e := api.AsError(err)
 	if !errors.As(err, &e) && errors.Is(err, context.DeadlineExceeded) {

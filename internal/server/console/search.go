@@ -12,16 +12,16 @@ import (
 type search struct {
 	visit   *visit
 	types   *api.TypesResponse
-	alone   bool // there is one word
+	alone   bool // the search has a single word
 	request api.SearchRequest
 	ago     string           // request.FromTime as it was typed, if that was a length of time
 	one     api.EventRequest // of a search that names one event
 
 	Meanings []meaning
-	AsText   string // the same search for a text, where the one word was taken for something else
+	AsText   string // the same search as plain text, if the single word was taken for something else
 }
 
-// meaning tells people how a word was understood.
+// meaning shows the visitor how a word was understood.
 type meaning struct{ Kind, Text string }
 
 func (s *search) understand(typed string) error {
@@ -49,7 +49,7 @@ func (s *search) understand(typed string) error {
 	return nil
 }
 
-// guess asks the store's indexes what a word is. What none of them knows is a text.
+// guess asks the store's indexes what a word is. A word that no index has is searched as text.
 func (s *search) guess(w word) (kind string, err error) {
 	if w.quoted {
 		return "text", nil
@@ -59,7 +59,7 @@ func (s *search) guess(w word) (kind string, err error) {
 		if first == "" && slices.ContainsFunc(s.types.Types, func(t string) bool { return strings.HasPrefix(t, prefix) }) {
 			return "type", err
 		}
-		if first == "" && strings.Contains(prefix, ":") { // no index has the beginnings of tags
+		if first == "" && strings.Contains(prefix, ":") { // no index supports prefixes of tags
 			return "text", err
 		}
 		return "stream", err
@@ -208,10 +208,10 @@ type listing struct {
 	Command  *command
 	Backward bool
 	First    bool   // it begins at an end of the store or stream
-	Looked   string // what was read for it
+	Looked   string // describes which events were searched
 }
 
-// Full reports whether it has ended for its size, and not for the work that it took.
+// Full reports whether the page ended because it is full, and not at the limit on a search's work.
 func (l *listing) Full() bool { return len(l.Events) == pageSize }
 
 // run reads the page of the search that the address names.
@@ -250,7 +250,7 @@ func (s *search) runOne() (*listing, error) {
 	return l, err
 }
 
-// looked says which events a page was chosen from.
+// looked describes which events a page was chosen from.
 func looked(r *api.SearchRequest, res *api.SearchResponse) string {
 	switch {
 	case r.From == nil && res.End && r.Stream != "":

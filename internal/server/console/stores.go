@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// How much stands beside the main thing of a page.
+// How many items the side lists of a page show.
 const (
 	fewAlerts        = 3
 	fewBusiest       = 5
@@ -23,14 +23,14 @@ const (
 const usageWait = 4 * time.Second
 
 type storesData struct {
-	Stores   []api.StoreUsage // only names and descriptions without Totals
+	Stores   []api.StoreUsage // only names and descriptions if Totals is nil
 	Next     string
-	Totals   *api.UsageTotals // nil: see NoUsage
+	Totals   *api.UsageTotals // nil if NoUsage is set
 	NoUsage  string           // why the usage is not known
 	Silent   int              // nodes that have not reported usage
 	Columns  []column
 	Sort     api.UsageSort
-	Cluster  *clusterState // nil: the visitor may not know
+	Cluster  *clusterState // nil if the visitor may not see it
 	Searched bool
 
 	Busiest       []api.StoreActivity
@@ -40,7 +40,7 @@ type storesData struct {
 // column is a heading of the table, by which it can be sorted.
 type column struct {
 	Title, Address string
-	Order          string // as aria-sort has it; empty: the table is not sorted by this column
+	Order          string // the value of aria-sort; empty unless the table is sorted by this column
 	Number         bool
 }
 
@@ -66,7 +66,7 @@ func storesPage(v *visit) (any, error) {
 	return d, nil
 }
 
-// usageRequest reads the address.
+// usageRequest builds the request from the URL's parameters.
 func usageRequest(v *visit) api.UsageRequest {
 	r := api.UsageRequest{
 		Sort: api.UsageSort(v.Param("sort")), Reverse: v.Param("reverse") != "", After: v.Param("after"),
@@ -114,7 +114,7 @@ func (d *storesData) list(v *visit, r api.UsageRequest) error {
 	return nil
 }
 
-// columns returns the headings. That by which the table is sorted reverses the order.
+// columns returns the headings. The link of the current sort column reverses the order.
 func columns(v *visit, r api.UsageRequest) (all []column) {
 	for _, c := range []struct {
 		title string
@@ -137,7 +137,7 @@ func columns(v *visit, r api.UsageRequest) (all []column) {
 	return all
 }
 
-// troubleWords name each kind: of one store, and after a number of stores.
+// troubleWords has two phrases for each kind: one for a single store, and one to follow a number of stores.
 var troubleWords = map[api.TroubleKind]struct{ one, many string }{
 	api.TroubleNoMajority: {"no majority", "without a majority"},
 	api.TroubleNoLeader:   {"no leader", "without a leader"},
@@ -149,7 +149,7 @@ var troubleWords = map[api.TroubleKind]struct{ one, many string }{
 	api.TroubleStalled:    {"stalled", "with a stalled subscription"},
 }
 
-// Troubles says how many stores have each kind, the worst first.
+// Troubles returns how many stores have each kind of trouble, the worst first.
 func (d *storesData) Troubles() (all []string) {
 	for _, kind := range api.TroubleKinds {
 		if n := d.Totals.Troubles[kind]; n > 0 {
@@ -162,8 +162,8 @@ func (d *storesData) Troubles() (all []string) {
 // troubleLink is a trouble as the table shows it.
 type troubleLink struct {
 	Words, Subscription string
-	Address             string // where it can be looked into; empty: the visitor may not
-	Mild                bool   // it may pass by itself
+	Address             string // the page with details; empty if the visitor may not see it
+	Mild                bool   // it may clear without intervention
 }
 
 // Trouble describes one of a store's troubles.
@@ -182,8 +182,8 @@ func (v *visit) Trouble(store string, t api.Trouble) troubleLink {
 	return l
 }
 
-// ToSubscription returns the address of a subscription, or without a name that of all. It is empty
-// if the visitor may not look.
+// ToSubscription returns the address of a subscription, or of the list of subscriptions if name is empty. It
+// is empty if the visitor may not look.
 func (v *visit) ToSubscription(store, name string) string {
 	switch {
 	case !v.May(store, "read.subscription"):

@@ -45,7 +45,8 @@ func streamPage(v *visit) (_ any, err error) {
 		return nil, err
 	}
 	d.Custom = bodyOf("Metadata", d.State.Custom, nil, "")
-	if kept, err := v.store.Snapshots(v.ctx, name); err != nil || len(kept) == 0 { // to ask for none would count as an error
+	// List first, since asking for a snapshot that does not exist would count as an error.
+	if kept, err := v.store.Snapshots(v.ctx, name); err != nil || len(kept) == 0 {
 		return d, err
 	}
 	if d.Snapshot, err = v.store.Snapshot(v.ctx, name); err != nil {

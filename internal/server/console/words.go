@@ -12,15 +12,15 @@ import (
 
 // word is a part of what was typed into the search box.
 type word struct {
-	kind   string // what stood before the colon; empty: the store has to tell
+	kind   string // the prefix before the colon; if empty, search.guess decides
 	text   string
-	quoted bool // a star in it is no pattern
+	quoted bool // a star in it is not a wildcard
 }
 
 const maxWords = 8
 
 var (
-	// kindFirst matches what says of a word what it is.
+	// kindFirst matches the prefix that gives a word's kind, such as "tag:".
 	kindFirst = regexp.MustCompile(`^(?i)(?:(type|tag|stream|id|position|text|since):\s*|(since|tag)\s+)`)
 	// timeApart matches times that have a space in them.
 	timeApart  = regexp.MustCompile(`^(?i)(?:\d{4}-\d\d-\d\d \d\d:\S+|\d+ ?(?:second|minute|min|hour|day|week)s?\b(?: ago)?)`)
@@ -63,7 +63,7 @@ func (w *word) read(typed string) (rest string) {
 	return typed[len(w.text):]
 }
 
-// term writes a word that split takes for exactly that.
+// term formats a word so that split parses it back to exactly this kind and text.
 func term(kind, text string) string {
 	if !harmless.MatchString(text) {
 		text = strconv.Quote(text)
@@ -80,8 +80,8 @@ func positionOf(text string) uint64 {
 	return n
 }
 
-// since returns the time that the text means. ago is the same for --since, if it is a length of
-// time.
+// since returns the time that the text means. If the text is a duration, ago is its form for the flag
+// --since.
 func since(text string, now time.Time) (from time.Time, ago string, _ error) {
 	today := now.UTC().Truncate(24 * time.Hour)
 	switch strings.ToLower(text) {
