@@ -13,10 +13,10 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// caller is who has sent a request.
+// caller identifies the sender of a request.
 type caller struct {
-	user  *configsvc.User // nil: a client without credentials
-	token *signing.Claims // of a signed token; nil: the caller has all of the user's rights
+	user  *configsvc.User // nil for a client without credentials
+	token *signing.Claims // the claims of a signed token; nil if the caller has all of the user's rights
 }
 
 func (c caller) name() string {
@@ -46,7 +46,7 @@ func (c caller) authorize(s api.Subject) *api.Error {
 	return nil
 }
 
-// identify returns who has sent the request. inURL is the token among its parameters, if any.
+// identify returns the sender of the request. inURL is the token among its parameters, if any.
 func (s *Server) identify(r *http.Request, users *configsvc.Users, inURL string) (caller, *api.Error) {
 	name, secret, err := credentials(r, inURL)
 	if err != nil {

@@ -17,14 +17,14 @@ func follows(s api.Subject) bool {
 	return verb.Scope == api.ScopeStore && s.Class == api.ClassRead && (s.Verb == "all" || s.Verb == "query" || s.Verb == "stream")
 }
 
-// cursor is how far a stream is. An event's id is its store's incarnation and its position, or its
-// version if one stream of the store is followed.
+// cursor is the progress of a stream of server-sent events. An event's id is its store's incarnation and its
+// position, or its version if one stream of the store is followed.
 type cursor struct {
 	byVersion bool
 	request   api.ReadStreamRequest // From is the next version, or the last position
 }
 
-// newCursor begins where the payload says, or after the event with the id, if one is given.
+// newCursor begins at the start given in the payload, or after the event with the id, if one is given.
 func newCursor(s api.Subject, payload []byte, lastID string) (*cursor, *api.Error) {
 	if !follows(s) {
 		return nil, api.ErrBadRequest.With("only read.all, read.query and read.stream of a store can be followed; ask %s.%s without Accept: %s", s.Class, s.Verb, eventStream)
@@ -56,7 +56,7 @@ func newCursor(s api.Subject, payload []byte, lastID string) (*cursor, *api.Erro
 	return c, nil
 }
 
-// resumeAfter also takes a bare position or version.
+// resumeAfter moves the cursor after the event with the id. It also accepts a bare position or version.
 func (c *cursor) resumeAfter(id string) *api.Error {
 	first, second, paired := strings.Cut(strings.TrimSpace(id), "-")
 	number, err := strconv.ParseUint(first, 10, 64)

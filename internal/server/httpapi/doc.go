@@ -1,4 +1,4 @@
-// Package httpapi translates HTTP requests into the NATS requests that they are. The path is the
+// Package httpapi translates HTTP requests into the equivalent NATS requests. The path is the
 // subject and the body is the payload, so subjects.md is the only contract.
 //
 // Each user has one NATS connection inside the process (links.go), and is a client like any other
@@ -10,7 +10,7 @@
 //
 // A stream (stream.go) reads page after page. Every page names the incarnation and the position
 // that it continues, so a client resumes at any node. An idle stream is one small goroutine: its
-// connection is taken over from net/http, and the node's table of heads says when to read again
+// connection is taken over from net/http, and the node's table of heads signals when to read again
 // (news.go).
 //
 // Rejected: a read with wait_ms for each stream, as in package client. That takes 53 KB for a

@@ -28,16 +28,16 @@ const (
 type exchange struct {
 	server  *Server
 	subject string
-	asked   api.Subject // the same, parsed
+	asked   api.Subject // subject, parsed
 	header  nats.Header
 	caller  caller
 
-	// What it holds until end.
+	// The resources that it holds until end is called.
 	link              *link
 	body, reply, slot holding
 }
 
-// holding is what an exchange has of one budget.
+// holding is an exchange's use of one budget.
 type holding struct {
 	of    *budget.Shares
 	share string
@@ -73,8 +73,8 @@ func (x *exchange) disconnect() {
 	}
 }
 
-// connect identifies the caller, and finds its NATS connection. A later change of the user closes
-// that connection. One that came in between has not, so the caller is then identified again.
+// connect identifies the caller, and finds its NATS connection. A later change of the user closes that
+// connection. A change between the two steps would not, so in that case the caller is identified again.
 func (x *exchange) connect(r *http.Request, inURL string) (refused *api.Error) {
 	s := x.server
 	for users := s.cfg.Node.Users(); users != nil; {
@@ -137,8 +137,9 @@ func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (*nats.M
 	return reply, nil
 }
 
-// send gives a fetch an inbox of its own, so that the leader notices when the client has gone. It
-// cannot see a user's inbox, so a user's fetch is seen to its end.
+// send gives a fetch an inbox of its own, so that the leader notices when the client has gone. The leader
+// cannot see a user's inbox, so if a user's client goes away, send waits for the reply in the background and
+// gives its events back.
 func (x *exchange) send(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
 	if x.asked.Verb != verbFetch {
 		return x.link.nc.RequestMsgWithContext(ctx, m)
@@ -175,7 +176,7 @@ func (x *exchange) changesNothing() bool {
 	return x.asked.Class == api.ClassRead || x.asked.Verb == verbFetch
 }
 
-// unanswered says what is known of a request that got no reply.
+// unanswered returns the error for a request that got no reply.
 func (x *exchange) unanswered(ctx context.Context, err error) *api.Error {
 	if ended, is := errors.AsType[*api.Error](context.Cause(ctx)); is {
 		return ended

@@ -66,7 +66,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	}
 	inURL, resume := take(parameters, tokenParameter), take(parameters, resumeParameter)
 	if err := x.connect(r, inURL); err != nil {
-		w.Header().Set("Connection", "close") // a stranger keeps no connection
+		w.Header().Set("Connection", "close") // an unidentified client keeps no connection
 		return err
 	}
 	if err := x.caller.authorize(x.asked); err != nil {

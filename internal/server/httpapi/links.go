@@ -14,8 +14,8 @@ import (
 // sweepEvery is how often links are closed that no request has used since the last time.
 const sweepEvery = 10 * time.Second
 
-// links keeps one NATS connection for each user that has requests. The node closes it when the user
-// loses a right or a proof, which ends the user's streams.
+// links keeps one NATS connection for each user that has requests. The node closes it when the user loses a
+// right or a credential, which ends the user's streams.
 type links struct {
 	connect func(user string) (*nats.Conn, error)
 
@@ -25,7 +25,7 @@ type links struct {
 }
 
 type link struct {
-	connect func() error // only the first call does
+	connect func() error // only the first call connects
 	nc      *nats.Conn
 	open    context.Context // done when nc is closed
 

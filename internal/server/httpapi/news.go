@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	headsWait = 10_000 // milliseconds, after which a node that is cut off says so
-	// newsEvery lies between two looks at the heads, or at a store, so that busy stores share them.
+	headsWait = 10_000 // milliseconds, after which a node that is cut off returns an error
+	// newsEvery is the pause between two reads of the heads, or of a store, so that one read covers many
+	// changes.
 	newsEvery = 10 * time.Millisecond
-	// Without heads, all streams are woken after so long, and so much more for each of them.
+	// While heads are unavailable, all streams are woken every pollEvery, plus pollEach for each stream.
 	pollEvery, pollEach = 250 * time.Millisecond, 500 * time.Microsecond
-	// fewStreams of a store are all woken by each change. For more, it pays to read the new events once
-	// and wake only those that select one.
+	// If a store has at most fewStreams, each change wakes all of them. With more, it pays to read the new
+	// events once, and wake only the streams that select one.
 	fewStreams = 8
 )
 
@@ -35,14 +36,14 @@ type news struct {
 	mu        sync.Mutex // guards what follows, and the audiences
 	of        map[string]*audience
 	listening bool
-	after     string // the mark among the heads; only listen uses it
+	after     string // the cursor in the table of heads; only listen uses it
 }
 
 // audience is the streams of one store.
 type audience struct {
-	byName     map[string]map[*stream]struct{} // the name of the store's stream that they follow; "": the whole store
+	byName     map[string]map[*stream]struct{} // by the event stream that they follow; "" for the whole store
 	count      int
-	told, head reach // up to told, the streams were woken
+	told, head reach // the streams have been woken for events up to notified
 	telling    bool
 }
 
@@ -96,7 +97,7 @@ func (n *news) listen() {
 			for _, h := range res.Heads {
 				n.raiseLocked(h)
 			}
-		} else { // the node is cut off. Each stream finds out what that means for it
+		} else { // the node is cut off, so each stream must read to find out its state
 			pause = pollEvery
 			for _, a := range n.of {
 				pause += time.Duration(a.count) * pollEach
@@ -123,7 +124,8 @@ func (n *news) raiseLocked(h api.Head) {
 	}
 }
 
-// tell wakes the streams that what has happened since told concerns, until nothing more has.
+// notify wakes the streams that are affected by the events after a.notified, until it has caught up with
+// a.head.
 func (n *news) tell(a *audience) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -27,8 +27,8 @@ func newOrigins(sites []string) (o origins) {
 
 // admit refuses the request of a page whose site is not listed, and lets other pages read the reply.
 //
-// A browser names the origin in every POST and in every request whose reply a page can read. For
-// others, such as that of an image, it only says that they come from another site.
+// A browser names the origin in every POST and in every request whose reply a page can read. For others, such
+// as that of an image, it only indicates that they come from another site.
 func (o origins) admit(r *http.Request, reply http.Header) *api.Error {
 	origin, site := r.Header.Get("Origin"), r.Header.Get("Sec-Fetch-Site")
 	switch _, host, _ := strings.Cut(origin, "://"); {
@@ -48,7 +48,7 @@ func preflight(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Allow", "GET, POST, OPTIONS")
 	h.Set("Access-Control-Allow-Methods", "GET, POST")
-	h["Access-Control-Allow-Headers"] = r.Header["Access-Control-Request-Headers"] // those that mean nothing are dropped later
+	h["Access-Control-Allow-Headers"] = r.Header["Access-Control-Request-Headers"] // unknown headers are dropped later
 	h.Set("Access-Control-Max-Age", "7200")
 	w.WriteHeader(http.StatusNoContent)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// The parameters that are no fields of a request.
+// The parameters that are not fields of a request.
 const (
 	tokenParameter  = "access_token"  // RFC 6750, 2.3
 	resumeParameter = "last_event_id" // for a new EventSource, which cannot set the header

@@ -25,7 +25,7 @@ import (
 const (
 	maxStreams     = 24_000
 	maxConnections = 8_000 // that are not streams
-	spare          = 64    // connections beyond those, which are only told that there are too many
+	spare          = 64    // further connections, which only get an error that there are too many
 	maxHeaderBytes = 16 << 10
 	maxBodyBytes   = 128 << 20 // of all requests that are under way
 	maxReplyBytes  = 256 << 20 // that clients have not received yet
@@ -50,7 +50,7 @@ type Node interface {
 	// Heads answers cluster.read.heads for all stores. Head is what the node knows of one at present.
 	Heads(ctx context.Context, q api.HeadsRequest) (*api.HeadsResponse, *api.Error)
 	Head(store string) api.Head
-	// NoteForbidden counts and logs a request that the API has refused by itself.
+	// NoteForbidden counts and logs a request that the API has refused without asking a node.
 	NoteForbidden(user string, s api.Subject)
 }
 
@@ -59,11 +59,11 @@ type Config struct {
 	Node        Node
 	Name        string // of the node
 	Prefix      string
-	Hosts       hosts.Open  // under which it answers without a user, besides loopback
+	Hosts       hosts.Open  // host names, besides loopback, at which it answers without a user
 	Origins     []string    // of other sites whose pages may use it
-	TLS         *tls.Config // nil: plain HTTP
+	TLS         *tls.Config // nil for plain HTTP
 	OptionalTLS bool
-	Descriptors uint64 // how many the process may have; streams take at most five eighths, other connections one
+	Descriptors uint64 // the process's limit; streams take at most 5/8, other connections 1/8
 	Logger      *slog.Logger
 }
 
@@ -79,11 +79,11 @@ type Server struct {
 
 	bodies, replies              *budget.Shares // divided among callers
 	streams                      *budget.Shares // among stores
-	mostStreams, mostConnections int64          // for which there are descriptors
+	mostStreams, mostConnections int64          // the limits that the descriptors allow
 
 	serving context.Context // done when the server begins to stop
 	drain   func()          // may be called again
-	drained atomic.Int64    // when, in Unix nanoseconds
+	drained atomic.Int64    // when drain was first called, in Unix nanoseconds
 	work    watch.Tasks     // of streams
 
 	connections, following atomic.Int64

@@ -98,7 +98,8 @@ func (st *stream) begin(ctx context.Context, h http.Header) ([]byte, *api.Error)
 	if s.following.Load() >= s.mostStreams || !st.slot.grow(s.streams, st.asked.Store, 1) { // only for a store that the caller may read
 		return nil, api.ErrOverloaded.With("node %s has no room for another stream of store %s; close some, or use another node", s.cfg.Name, st.asked.Store)
 	}
-	text := bytes.NewBufferString("HTTP/1.1 200 OK\r\nContent-Type: " + eventStream + "\r\nConnection: close\r\nX-Accel-Buffering: no\r\n") // the last is for nginx
+	// X-Accel-Buffering is for nginx.
+	text := bytes.NewBufferString("HTTP/1.1 200 OK\r\nContent-Type: " + eventStream + "\r\nConnection: close\r\nX-Accel-Buffering: no\r\n")
 	h.Write(text)
 	text.WriteString("\r\n" + streamBegins)
 	return st.advance(text.Bytes(), page)
@@ -114,11 +115,12 @@ func (st *stream) wake() {
 	}
 }
 
-// run returns what the client is to be told at the end; nil if it has gone.
+// run sends events until the stream ends. It returns the error to send to the client, or nil if the client
+// has gone.
 func (st *stream) run(ctx context.Context) *api.Error {
 	conn, beat := *st.conn.Load(), time.Now().Add(beatEvery)
 	for ignored := make([]byte, 2); ; {
-		conn.SetReadDeadline(beat) // before due is looked at, or it could undo a wake
+		conn.SetReadDeadline(beat) // before due is read, or this could undo a wake
 		due := st.due.Swap(false)
 		if ctx.Err() != nil {
 			return api.AsError(context.Cause(ctx))
@@ -141,8 +143,8 @@ func (st *stream) run(ctx context.Context) *api.Error {
 	}
 }
 
-// sendPage returns the error with which the stream ends. One that may pass ends it too: the client then
-// resumes, perhaps at a node that is better off.
+// sendPage returns the error with which the stream ends. A temporary error ends it too: the client then
+// resumes, perhaps at a node that is healthier.
 func (st *stream) sendPage(ctx context.Context) *api.Error {
 	page, err := st.read(ctx)
 	switch {

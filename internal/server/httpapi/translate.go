@@ -51,8 +51,8 @@ func subjectOf(subjects api.Subjects, path string) (string, api.Subject, *api.Er
 	return subject, s, nil
 }
 
-// passed are the headers that keep their meaning, besides the attributes of a CloudEvent. No other
-// one gets through: the NATS server says in a header who asks.
+// passed are the headers that keep their meaning, besides the attributes of a CloudEvent. No other header
+// gets through, because the NATS server identifies the requesting user in a header.
 var passed = append([]string{"expected-version", "tags", "nats-msg-id"}, api.TraceHeaders[:]...)
 
 // headersOf returns the NATS headers of a request, or nil if it has none.
@@ -87,7 +87,7 @@ func headersOf(h http.Header, body []byte) (out nats.Header, _ *api.Error) {
 	}
 	contentType := h.Get("Content-Type")
 	switch lower := strings.ToLower(contentType); {
-	case lower == "application/x-www-form-urlencoded" && json.Valid(body): // what curl -d says of any body
+	case lower == "application/x-www-form-urlencoded" && json.Valid(body): // curl -d sends this type for any body
 	case attributes && contentType != "", strings.HasPrefix(lower, "application/cloudevents"):
 		if out == nil {
 			out = nats.Header{}
@@ -97,7 +97,7 @@ func headersOf(h http.Header, body []byte) (out nats.Header, _ *api.Error) {
 	return out, nil
 }
 
-// decodeAttribute reads the value of a ce- header as CloudEvents' HTTP binding 1.0.2 says (3.1.3.2).
+// decodeAttribute reads the value of a ce- header as CloudEvents' HTTP binding 1.0.2 specifies (3.1.3.2).
 // Some SDKs do not encode values, so one that does not decode to UTF-8 is taken as it is.
 func decodeAttribute(value string) string {
 	value = unquote(value)
