@@ -1,8 +1,8 @@
 // Package site is what the pages of the console and the leadership page share: one header, one
 // style sheet, and the policy that lets a browser run nothing else.
 //
-// A page is one file, with its style and its program inside. So it can be saved, and needs no second
-// request of a node in trouble.
+// A page is one file, with its style and its script inline. So it can be saved, and needs no second request
+// of a node in trouble.
 package site
 
 import (
@@ -25,15 +25,15 @@ type Header struct {
 	// Console and Root lead from the page to the console's folder and to the leadership page. They
 	// are relative, so a proxy may serve the site under any path.
 	Console, Root string
-	Current       string // stores, nodes or leaderships; empty: none of them
-	// Stores and Cluster say which links are of use to the visitor.
+	Current       string // stores, nodes or leaderships; empty for any other page
+	// Stores and Cluster select the links that are of use to the visitor.
 	Stores, Cluster bool
 }
 
-// Look is the style and the program of a set of pages.
+// Look is the style and the script of a set of pages.
 type Look struct{ style, script string }
 
-// NewLook returns the common style with a style and a program of the pages' own.
+// NewLook returns a Look with the common style, plus the pages' own style and script.
 func NewLook(style, script string) Look { return Look{common + style, script} }
 
 // Templates returns the templates "head", which reads a title, "header" and "script". The pages add
@@ -45,17 +45,16 @@ func (l Look) Templates() *template.Template {
 	}).Parse(frame))
 }
 
-// Policy is a Content-Security-Policy that allows the style and the program by their hashes, and
-// nothing else.
+// Policy is a Content-Security-Policy that allows the style and the script by their hashes, and nothing else.
 func (l Look) Policy() string {
 	return "default-src 'none'; style-src " + Hash(l.style) + "; script-src " + Hash(l.script) +
 		"; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 }
 
-// Source is all that the look consists of. It differs between builds whose pages do.
+// Source returns the look's entire source text. It differs between builds whose pages differ.
 func (l Look) Source() string { return frame + l.style + l.script }
 
-// Hash names a style or a program in a policy.
+// Hash returns the source expression that allows a style or a script in a Content-Security-Policy.
 func Hash(text string) string {
 	sum := sha256.Sum256([]byte(text))
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
