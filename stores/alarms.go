@@ -29,7 +29,7 @@ func newWakeConditions() wakeConditions {
 	return wakeConditions{absent: map[string]map[*slot]bool{}, owed: map[string]map[*slot]bool{}, listeners: map[*slot][]string{}}
 }
 
-func (w *wakeConditions) set(sl *slot, n *note) {
+func (w *wakeConditions) set(sl *slot, n *sleepRecord) {
 	sl.alarm = sooner(n.Due, n.Scrub)
 	for _, id := range n.Absent {
 		if w.absent[id] == nil {
@@ -55,65 +55,65 @@ func (w *wakeConditions) clear(sl *slot) {
 }
 
 // setAlarms caches in memory what the node must know about a sleeping replica. n is the result of
-// readSleepRecord for spec. A replica that has no sleep record, or has a finding, is woken when the node has
+// read for spec. A replica that has no sleep record, or has a finding, is woken when the node has
 // time.
-func (ns notes) setAlarms(sl *slot, spec replica.Spec, n *note) {
-	voters := ns.unexpectedAsleep(spec, n)
+func (rs sleepRecords) setAlarms(sl *slot, spec replica.Spec, n *sleepRecord) {
+	voters := rs.unexpectedAsleep(spec, n)
 	if n != nil {
-		ns.heads.Raise(n.row())
+		rs.heads.Raise(n.row())
 	}
-	ns.mu.Lock()
-	defer ns.mu.Unlock()
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
 	if !sl.phase.sleeps() || !sl.spec.SamePlaces(spec) { // follow sets the alarms for the new placement
 		return
 	}
-	ns.waking.clear(sl)
-	ns.tally.setVoters(sl, voters)
-	if n == nil || ns.findings.has(spec.Group()) {
+	rs.waking.clear(sl)
+	rs.tally.setVoters(sl, voters)
+	if n == nil || rs.findings.has(spec.Group()) {
 		sl.wants |= wakeLater
 	}
 	if n == nil {
-		ns.tally.unnoted[sl] = true
+		rs.tally.noSleepRecord[sl] = true
 	} else {
-		ns.waking.set(sl, n)
-		ns.tally.add(sl, n)
+		rs.waking.set(sl, n)
+		rs.tally.add(sl, n)
 	}
-	ns.planLocked(sl)
+	rs.planLocked(sl)
 }
 
 // ringAlarms queues a wake for the stores whose absent member is back, or that have gained a listener.
-func (ns notes) ringAlarms() {
+func (rs sleepRecords) ringAlarms() {
 	type listened struct {
 		slot     *slot
 		store    string
 		subjects []string
 	}
 	var heard []listened
-	w := &ns.waking
-	ns.mu.Lock()
+	w := &rs.waking
+	rs.mu.Lock()
 	for sl, subjects := range w.listeners { // map order varies, so every slot is reached eventually
 		if heard = append(heard, listened{sl, sl.spec.Name, subjects}); len(heard) == maxListened {
 			break
 		}
 	}
 	back := slices.Collect(maps.Keys(w.absent))
-	ns.mu.Unlock()
-	heard = slices.DeleteFunc(heard, func(l listened) bool { return !ns.listens(l.store, l.subjects) })
-	back = slices.DeleteFunc(back, func(id string) bool { return !ns.canCatchUp(id) })
+	rs.mu.Unlock()
+	heard = slices.DeleteFunc(heard, func(l listened) bool { return !rs.listens(l.store, l.subjects) })
+	back = slices.DeleteFunc(back, func(id string) bool { return !rs.canCatchUp(id) })
 
-	ns.mu.Lock()
-	defer ns.mu.Unlock()
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
 	for _, l := range heard {
 		if w.listeners[l.slot] != nil {
 			delete(w.listeners, l.slot)
 			l.slot.alarm = 1 // a time long past, so it is due at once
-			ns.planLocked(l.slot)
+			rs.planLocked(l.slot)
 		}
 	}
 	for _, id := range back {
 		if slots := w.absent[id]; slots != nil {
 			for sl := range slots {
-				ns.wantLocked(sl, wakeLater)
+				rs.wantLocked(sl, wakeLater)
 			}
 			maps.Copy(slots, w.owed[id])
 			w.owed[id] = slots
@@ -139,25 +139,25 @@ func (m *Manager) Owed() map[string][]string {
 	return owed
 }
 
-func (ns notes) listens(store string, subjects []string) bool {
-	return ns.cfg.Push != nil && slices.ContainsFunc(subjects, func(subject string) bool { return ns.cfg.Push.Wanted(store, subject) })
+func (rs sleepRecords) listens(store string, subjects []string) bool {
+	return rs.cfg.Push != nil && slices.ContainsFunc(subjects, func(subject string) bool { return rs.cfg.Push.Wanted(store, subject) })
 }
 
 // isDue reports whether the store will have to be awake within the given time.
-func (ns notes) isDue(store string, sum *summary, within time.Duration) bool {
+func (rs sleepRecords) isDue(store string, sum *summary, within time.Duration) bool {
 	at := sooner(sum.Due, sum.Scrub)
-	return at != 0 && at <= ns.cfg.Stamp().Add(wakeAhead+within).UnixMicro() || ns.listens(store, sum.Pushes)
+	return at != 0 && at <= rs.cfg.Stamp().Add(wakeAhead+within).UnixMicro() || rs.listens(store, sum.Pushes)
 }
 
 // canCatchUp reports whether another node is in reach, and has room for the entries that it missed.
-func (ns notes) canCatchUp(serverID string) bool {
-	return ns.cfg.Node.Reaches(serverID) && (ns.cfg.Disk == nil || !ns.cfg.Disk(serverID).Spent())
+func (rs sleepRecords) canCatchUp(serverID string) bool {
+	return rs.cfg.Node.Reaches(serverID) && (rs.cfg.Disk == nil || !rs.cfg.Disk(serverID).Spent())
 }
 
-func (ns notes) policy() sleepPolicy { return sleepPolicy{ns.cfg.SleepAfter, !ns.many.Load()} }
+func (rs sleepRecords) policy() sleepPolicy { return sleepPolicy{rs.cfg.SleepAfter, !rs.many.Load()} }
 
 // mustWake reports whether a replica has to wake although its sleep record is valid.
-func (ns notes) mustWake(n *note) bool {
-	return ns.policy().keepsAwake() || ns.findings.has(n.spec.Group()) || !n.files.areIn(ns.folders.of(n.spec.Group())) ||
-		ns.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, ns.canCatchUp)
+func (rs sleepRecords) mustWake(n *sleepRecord) bool {
+	return rs.policy().keepsAwake() || rs.findings.has(n.spec.Group()) || !n.files.areIn(rs.folders.of(n.spec.Group())) ||
+		rs.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, rs.canCatchUp)
 }

@@ -31,8 +31,8 @@ func appendDiffering(t *testing.T, leader *Store, stream string, odd *Store) {
 	}
 }
 
-// copiedAnew waits until another replica with the four events is open in the place of the old one.
-func copiedAnew(t *testing.T, m *Manager, old *Store) {
+// recopied waits until another replica with the four events is open in the place of the old one.
+func recopied(t *testing.T, m *Manager, old *Store) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
@@ -76,7 +76,7 @@ func TestTwoReplicasThatDiffer(t *testing.T) {
 			replicas[a].Doubt(raftnode.Place{At: 2})
 			replicas[b].Doubt(raftnode.Place{At: 3})
 			for _, at := range []int{a, b} {
-				copiedAnew(t, managers[at], replicas[at])
+				recopied(t, managers[at], replicas[at])
 			}
 		})
 	}

@@ -108,7 +108,7 @@ func damageEvent(t *testing.T, leader, at *Store, whole bool) {
 }
 
 // repaired waits until the store can be read at the manager's node.
-func mended(t *testing.T, m *Manager) *Store {
+func repaired(t *testing.T, m *Manager) *Store {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
@@ -136,7 +136,7 @@ func TestADamagedEventIsHealed(t *testing.T) {
 		if _, err := s.ReadAll(t.Context(), api.ReadAllRequest{}); !errors.Is(err, api.ErrReplicaDamaged) {
 			t.Errorf("answered %v", err)
 		}
-		if mended(t, managers[(leads+1)%3]) != s {
+		if repaired(t, managers[(leads+1)%3]) != s {
 			t.Error("the replica was closed")
 		}
 	})
@@ -145,7 +145,7 @@ func TestADamagedEventIsHealed(t *testing.T) {
 		damageEvent(t, replicas[leads], replicas[leads], false)
 		for !replicas[leads].CompareRest() {
 		}
-		if mended(t, managers[leads]) != replicas[leads] {
+		if repaired(t, managers[leads]) != replicas[leads] {
 			t.Error("the replica was closed")
 		}
 	})
@@ -158,7 +158,7 @@ func TestADamagedEventIsHealed(t *testing.T) {
 		if _, err := replicas[leads].ReadAll(t.Context(), api.ReadAllRequest{}); !errors.Is(err, api.ErrReplicaDamaged) {
 			t.Errorf("answered %v", err)
 		}
-		mended(t, managers[leads])
+		repaired(t, managers[leads])
 	})
 }
 
@@ -188,7 +188,7 @@ func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
 	}
 	for !leader.CompareRest() {
 	}
-	if mended(t, managers[odd]) == s {
+	if repaired(t, managers[odd]) == s {
 		t.Error("the same replica is open")
 	}
 }

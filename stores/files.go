@@ -50,18 +50,18 @@ const checkStep = 1000
 // checkFiles schedules a wake for the replicas whose files are missing or truncated. Opening such a replica
 // replays the log if that is enough, and reports damage if not. checkFiles pauses for most of the time, so
 // that it does not slow down the node's start.
-func (ns notes) checkFiles(all []unchecked) {
+func (rs sleepRecords) checkFiles(all []unchecked) {
 	began := time.Now()
 	for i, u := range all {
-		if !u.files.areIn(ns.folders.of(u.group)) {
-			ns.mu.Lock()
+		if !u.files.areIn(rs.folders.of(u.group)) {
+			rs.mu.Lock()
 			if u.slot.sleeps() {
-				ns.wantLocked(u.slot, wakeLater)
+				rs.wantLocked(u.slot, wakeLater)
 			}
-			ns.mu.Unlock()
+			rs.mu.Unlock()
 		}
 		if i%checkStep == checkStep-1 {
-			if watch.Pause(ns.ctx, 4*time.Since(began)) != nil {
+			if watch.Pause(rs.ctx, 4*time.Since(began)) != nil {
 				return
 			}
 			began = time.Now()

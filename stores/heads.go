@@ -45,7 +45,7 @@ func (s headSource) Row() (heads.Row, bool) {
 }
 
 // row describes the sleeping store.
-func (n *note) row() heads.Row {
+func (n *sleepRecord) row() heads.Row {
 	row := heads.Row{
 		Store: n.spec.Name, Incarnation: n.spec.Incarnation, Applied: n.Applied, Position: n.Position, Erasures: n.Erasures,
 		Bytes: cmp.Or(n.Used, n.Bytes), Written: n.Written, Restoring: n.Restoring, History: n.History,
@@ -81,7 +81,7 @@ func (m *Manager) Standing() (st heads.Standing) {
 	for sl := range m.inLocked(closing, expected, joining, failed, damaged) {
 		st.Other = append(st.Other, sl.spec.ID)
 	}
-	for sl := range m.tally.unnoted {
+	for sl := range m.tally.noSleepRecord {
 		st.Other = append(st.Other, sl.spec.ID)
 	}
 	m.mu.Unlock()

@@ -37,7 +37,7 @@ func (m *Manager) Holdings() Holdings {
 		h.Failed = append(h.Failed, sl.spec.ID)
 	}
 	for sl, voters := range m.tally.voters {
-		if sl.phase != dozing {
+		if sl.phase != readOnly {
 			h.Voters[voters.Value()] = append(h.Voters[voters.Value()], sl.spec.ID)
 		}
 	}
@@ -46,10 +46,10 @@ func (m *Manager) Holdings() Holdings {
 			h.Suspect = append(h.Suspect, id.Store)
 		}
 	}
-	open := m.openInLocked(dozing, awake)
+	open := m.openInLocked(readOnly, awake)
 	m.mu.Unlock()
 	for _, s := range open {
-		if voters := m.notes.unexpected(s.Placed(), s.Members()); voters != "" && s.Name() != api.ConfigStore {
+		if voters := m.sleepRecords.unexpected(s.Placed(), s.Members()); voters != "" && s.Name() != api.ConfigStore {
 			h.Voters[voters] = append(h.Voters[voters], s.Spec().ID)
 		}
 	}
@@ -105,27 +105,27 @@ func (m *Manager) Remnants(stores []uint64) Remnants {
 }
 
 // unexpected returns the key of a sound replica in Holdings.Voters, or "" if it is not listed there.
-func (ns notes) unexpected(spec replica.Spec, voters []string) string {
+func (rs sleepRecords) unexpected(spec replica.Spec, voters []string) string {
 	wanted := spec.Voters()
 	unwanted := func(id string) bool { return !slices.Contains(wanted, id) }
-	if len(voters) == len(wanted) && !slices.ContainsFunc(voters, unwanted) && slices.Contains(spec.Holders(), ns.cfg.Node.ServerID()) {
+	if len(voters) == len(wanted) && !slices.ContainsFunc(voters, unwanted) && slices.Contains(spec.Holders(), rs.cfg.Node.ServerID()) {
 		return ""
 	}
 	return strings.Join(slices.Sorted(slices.Values(voters)), " ")
 }
 
-// unexpectedAsleep is like unexpected for a closed replica. n is the result of readSleepRecord.
-func (ns notes) unexpectedAsleep(spec replica.Spec, n *note) string {
+// unexpectedAsleep is like unexpected for a closed replica. n is the result of sleepRecords.read.
+func (rs sleepRecords) unexpectedAsleep(spec replica.Spec, n *sleepRecord) string {
 	var voters []string
 	if n != nil {
 		voters = n.Voters
-	} else if moved := ns.cfg.Node.Note(spec.Group()); moved != nil {
+	} else if moved := rs.cfg.Node.Note(spec.Group()); moved != nil {
 		voters = moved.Voters
-	} else if ns.cfg.Peers != nil { // a recovery voids the sleep record, and removes the lost disks
-		left := ns.cfg.Peers()
+	} else if rs.cfg.Peers != nil { // a recovery voids the sleep record, and removes the lost disks
+		left := rs.cfg.Peers()
 		voters = slices.DeleteFunc(slices.Clone(spec.Voters()), func(id string) bool { return !slices.Contains(left, id) })
 	}
-	return ns.unexpected(spec, voters)
+	return rs.unexpected(spec, voters)
 }
 
 // hasEntries reports whether the state file in the folder has applied any entry.

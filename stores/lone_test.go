@@ -46,7 +46,7 @@ func TestDamageThatIsMetBeforeAStoreIsListed(t *testing.T) {
 	release := holdBack(m, records)
 	followed := make(chan struct{})
 	go func() { m.Follow([]replica.Spec{spec}, nil); close(followed) }() // ends when the replica has failed
-	storetest.ComesTrue(t, func() bool { return m.notes.sleeps("other") && !slotOf(m, "other").busy })
+	storetest.ComesTrue(t, func() bool { return m.sleepRecords.sleeps("other") && !slotOf(m, "other").busy })
 	m.mu.Lock()
 	sl := m.slots["other"]
 	m.mu.Unlock()

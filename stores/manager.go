@@ -34,13 +34,13 @@ type Manager struct {
 	findings *findings
 	leaders  leaders
 
-	notes    notes
-	sleeper  sleeper
-	intake   intake
-	repairer repairer
-	room     room
-	debts    debts
-	scrubber *scrub.Scrubber
+	sleepRecords sleepRecords
+	sleeper      sleeper
+	intake       intake
+	repairer     repairer
+	room         room
+	unacked      unackedErasures
+	scrubber     *scrub.Scrubber
 
 	files      atomic.Int64 // how many files the process may have open
 	background atomic.Int64 // see load
@@ -75,20 +75,20 @@ func NewManager(cfg Config) *Manager {
 	m.sleeper, m.intake, m.repairer = sleeper{m}, intake{m}, repairer{m}
 	m.Patrol = &Patrol{m: m, kick: make(chan struct{}, 1)}
 	m.Verifications = &Verifications{m: m, turns: make(chan struct{}, checksAtOnce), runs: map[runKey]*verification{}}
-	m.notes = notes{table: m.table, cfg: &m.cfg, folders: m.folders, findings: m.findings, heads: m.Heads}
+	m.sleepRecords = sleepRecords{table: m.table, cfg: &m.cfg, folders: m.folders, findings: m.findings, heads: m.Heads}
 	m.room = room{table: m.table, space: m.DataDisk, leaders: m.leaders}
 	cfg.Node.SetRoom(raftnode.Room{Tight: m.DataDisk.Tight, Entry: m.room.admitEntry, State: m.room.admitState, OutOfRoom: cfg.OutOfRoom})
 	if err := m.folders.finishCopies(); err != nil {
 		cfg.Logger.Error("copies of replicas stay where they are", "error", err)
 	}
 	m.scrubber = scrub.New(scrub.Config{Host: scrubHost{m}, Node: cfg.Node, Dir: cfg.Dir, KeepMoved: cmp.Or(cfg.KeepMoved, scrub.KeepMoved), Now: cfg.Now, Logger: cfg.Logger})
-	m.debts.m = m
+	m.unacked.m = m
 	m.folders.onAside = m.scrubber.LookDeleted
 	m.wg.Go(func() { m.scrubber.Run(ctx) }) // ends with Close
 	m.wg.Go(m.dispatch)                     // ends with Close
 	m.wg.Go(m.sleeper.run)                  // ends with Close
 	m.wg.Go(m.maintain)                     // ends with Close
-	m.wg.Go(m.debts.run)                    // ends with Close
+	m.wg.Go(m.unacked.run)                  // ends with Close
 	cfg.Node.SetSleeper(m.sleeper)
 	return m
 }
@@ -174,7 +174,7 @@ func (m *Manager) All() []*Store {
 
 // EndWaits calls Store.EndWaits on every open store.
 func (m *Manager) EndWaits() {
-	for _, s := range m.openIn(dozing, awake) {
+	for _, s := range m.openIn(readOnly, awake) {
 		s.EndWaits()
 	}
 }
@@ -209,7 +209,7 @@ func (m *Manager) Close() error {
 	m.cancel() // under mu, so that no step starts afterwards
 	m.mu.Unlock()
 	m.wg.Wait()
-	open := slices.DeleteFunc(m.openIn(dozing, awake, joining, damaged), func(s *Store) bool { return s.Name() == api.ConfigStore })
+	open := slices.DeleteFunc(m.openIn(readOnly, awake, joining, damaged), func(s *Store) bool { return s.Name() == api.ConfigStore })
 	errs, began := make([]error, len(open)), time.Now()
 	inParallel(open, func(i int, s *Store) { errs[i] = m.shutDown(s, time.Since(began) <= flushAtClose) })
 	return errors.Join(errs...)

@@ -48,8 +48,8 @@ func (m *Manager) OpenOrCopy(ctx context.Context, spec replica.Spec) (*Store, er
 
 // open opens the slot's replica, and enters the resulting phase. With mayOpenReadOnly it does not wake a
 // sleeping store. It returns nil after a failure.
-func (m *Manager) open(sl *slot, spec replica.Spec, mayDoze bool) *Store {
-	s, err := openStore(m, sl, spec, mayDoze)
+func (m *Manager) open(sl *slot, spec replica.Spec, mayOpenReadOnly bool) *Store {
+	s, err := openStore(m, sl, spec, mayOpenReadOnly)
 	return m.list(sl, spec, s, err)
 }
 
@@ -69,7 +69,7 @@ func (m *Manager) list(sl *slot, spec replica.Spec, s *Store, err error) *Store 
 	case s.silent.Load():
 		m.enterLocked(sl, joining)
 	case s.Asleep():
-		m.enterLocked(sl, dozing)
+		m.enterLocked(sl, readOnly)
 	default:
 		if s.woke {
 			m.stats.Wakes++
@@ -93,7 +93,7 @@ func (m *Manager) placeLocked(sl *slot) {
 		s.Place(sl.spec)
 	}
 	switch {
-	case moved && sl.phase == dozing:
+	case moved && sl.phase == readOnly:
 		m.wantLocked(sl, wakeForMember|unconfirmed)
 	case moved, sl.phase == awake && sl.spec.MayHaveLeft(m.cfg.Node.ServerID()): // the placement may have changed twice
 		m.wantLocked(sl, unconfirmed)

@@ -5,9 +5,9 @@ type phase uint8
 
 const (
 	absent   phase = iota // the node has no replica, or has not looked for it yet
-	dormant               // its store sleeps; it is opened when it is needed
+	closed                // its store sleeps; it is opened when it is needed
 	opening               // being opened after it was closed
-	dozing                // open for reads, while its store sleeps
+	readOnly              // open for reads, while its store sleeps
 	awake                 // open, and takes part in its group
 	closing               // about to be closed
 	expected              // waiting to be copied from other nodes
@@ -19,10 +19,10 @@ const (
 )
 
 // sleeps reports whether the store sleeps, as far as this node knows.
-func (p phase) sleeps() bool { return p == dormant || p == opening || p == dozing || p == closing }
+func (p phase) sleeps() bool { return p == closed || p == opening || p == readOnly || p == closing }
 
 // serves reports whether requests may use the replica.
-func (p phase) serves() bool { return p == dozing || p == awake }
+func (p phase) serves() bool { return p == readOnly || p == awake }
 
 // demand is a set of pending requests for a replica to change its state.
 type demand uint16
@@ -52,22 +52,22 @@ func (d demand) has(oneOf demand) bool { return d&oneOf != 0 }
 type step uint8
 
 const (
-	rest      step = iota
-	locate         // look on the disk for the replica
-	doze           // open it for reads
-	wake           // open it if it is closed, and find a leader
-	sleep          // close it; the leader closes all replicas
-	admit          // let an expected replica start to be copied
-	receive        // open an empty replica, if the disk has room
-	join           // ask the leader to add this node, and wait for the whole state
-	confirm        // make sure that the replica is still a member
-	catchUp        // get every write that the store has acknowledged
-	leave          // remove the replica, once the leader has taken it out
-	retry          // open it again after a failure, unless it can leave
-	setAside       // close a damaged replica
-	repair         // recopy a damaged replica, unless it can leave
-	drop           // remove what the node has of a deleted store
-	forgetLog      // remove the log of a store that has left; only the scrubber runs it
+	rest         step = iota
+	locate            // look on the disk for the replica
+	openReadOnly      // open it for reads
+	wake              // open it if it is closed, and find a leader
+	sleep             // close it; the leader closes all replicas
+	admit             // let an expected replica start to be copied
+	receive           // open an empty replica, if the disk has room
+	join              // ask the leader to add this node, and wait for the whole state
+	confirm           // make sure that the replica is still a member
+	catchUp           // get every write that the store has acknowledged
+	leave             // remove the replica, once the leader has taken it out
+	retry             // open it again after a failure, unless it can leave
+	setAside          // close a damaged replica
+	repair            // recopy a damaged replica, unless it can leave
+	drop              // remove what the node has of a deleted store
+	forgetLog         // remove the log of a store that has left; only the scrubber runs it
 )
 
 // facts are all that next needs to know of a replica.
@@ -92,7 +92,7 @@ func next(f facts) (step, class) {
 		if f.here {
 			return locate, records
 		}
-	case dormant, dozing:
+	case closed, readOnly:
 		return nextAsleep(f)
 	case awake:
 		switch {
@@ -139,9 +139,9 @@ func nextAsleep(f facts) (step, class) {
 	case f.wants.has(wakeForRecord):
 		return wake, records
 	case !f.open && f.wants.has(readForScrub):
-		return doze, members
+		return openReadOnly, members
 	case !f.open && f.wants.has(readForClient):
-		return doze, reads
+		return openReadOnly, reads
 	case !f.open && f.wants.has(wakeForClient):
 		return wake, writes
 	case f.wants.has(wakeForClient):

@@ -14,20 +14,20 @@ func TestNext(t *testing.T) {
 	}{
 		"another node's store":               {facts{phase: absent, wants: asked}, rest, none},
 		"a new store":                        {facts{phase: absent, here: true}, locate, records},
-		"a sleeping store":                   {facts{phase: dormant, here: true}, rest, none},
-		"a read":                             {facts{phase: dormant, here: true, wants: readForClient}, doze, reads},
-		"a read of an open replica":          {facts{phase: dozing, here: true, open: true, wants: readForClient}, rest, none},
-		"a write":                            {facts{phase: dormant, here: true, wants: wakeForClient}, wake, writes},
-		"a read waits for no write's turn":   {facts{phase: dormant, here: true, wants: asked}, doze, reads},
-		"a member waits for no client":       {facts{phase: dormant, here: true, wants: asked | wakeForMember}, wake, members},
-		"the scrubber waits for no file":     {facts{phase: dormant, here: true, wants: asked | readForScrub}, doze, members},
-		"a client overtakes the backlog":     {facts{phase: dormant, here: true, wants: wakeLater | wakeForClient}, wake, writes},
-		"a store that was just created":      {facts{phase: dormant, here: true, wants: wakeLater | wakeForRecord}, wake, records},
-		"something is due":                   {facts{phase: dormant, here: true, wants: wakeForAlarm}, wake, alarms},
-		"a later alarm delays no backlog":    {facts{phase: dormant, here: true, wants: wakeForAlarm | wakeLater}, wake, backlog},
-		"an old disk wakes its stores":       {facts{phase: dormant, here: true, wants: stale}, wake, backlog},
-		"an idle replica frees its file":     {facts{phase: dozing, here: true, open: true, wants: idle | wakeLater}, sleep, closes},
-		"a write waits for no close or file": {facts{phase: dozing, here: true, open: true, wants: idle | wakeForClient}, wake, writesToOpen},
+		"a sleeping store":                   {facts{phase: closed, here: true}, rest, none},
+		"a read":                             {facts{phase: closed, here: true, wants: readForClient}, openReadOnly, reads},
+		"a read of an open replica":          {facts{phase: readOnly, here: true, open: true, wants: readForClient}, rest, none},
+		"a write":                            {facts{phase: closed, here: true, wants: wakeForClient}, wake, writes},
+		"a read waits for no write's turn":   {facts{phase: closed, here: true, wants: asked}, openReadOnly, reads},
+		"a member waits for no client":       {facts{phase: closed, here: true, wants: asked | wakeForMember}, wake, members},
+		"the scrubber waits for no file":     {facts{phase: closed, here: true, wants: asked | readForScrub}, openReadOnly, members},
+		"a client overtakes the backlog":     {facts{phase: closed, here: true, wants: wakeLater | wakeForClient}, wake, writes},
+		"a store that was just created":      {facts{phase: closed, here: true, wants: wakeLater | wakeForRecord}, wake, records},
+		"something is due":                   {facts{phase: closed, here: true, wants: wakeForAlarm}, wake, alarms},
+		"a later alarm delays no backlog":    {facts{phase: closed, here: true, wants: wakeForAlarm | wakeLater}, wake, backlog},
+		"an old disk wakes its stores":       {facts{phase: closed, here: true, wants: stale}, wake, backlog},
+		"an idle replica frees its file":     {facts{phase: readOnly, here: true, open: true, wants: idle | wakeLater}, sleep, closes},
+		"a write waits for no close or file": {facts{phase: readOnly, here: true, open: true, wants: idle | wakeForClient}, wake, writesToOpen},
 		"no copy is to be had":               {facts{phase: damaged, here: true, lasts: true}, repair, retries},
 		"a store in use":                     {facts{phase: awake, here: true, open: true, wants: asked}, rest, none},
 		"an unused store":                    {facts{phase: awake, here: true, open: true, wants: idle}, sleep, sleeps},
@@ -43,7 +43,7 @@ func TestNext(t *testing.T) {
 		"a failure that lasts":               {facts{phase: failed, here: true, lasts: true, wants: asked}, rest, none},
 		"damage closes the replica":          {facts{phase: damaged, here: true, open: true}, setAside, urgent},
 		"and then it is copied":              {facts{phase: damaged, here: true}, repair, moves},
-		"a deleted store is not woken":       {facts{phase: dormant, here: true, wants: dropped | wakeForMember}, drop, records},
+		"a deleted store is not woken":       {facts{phase: closed, here: true, wants: dropped | wakeForMember}, drop, records},
 		"a deleted store is not repaired":    {facts{phase: damaged, here: true, wants: dropped}, drop, records},
 		"a deleted store is not opened anew": {facts{phase: absent, here: true, wants: dropped}, rest, none},
 	} {
@@ -74,7 +74,7 @@ func TestNextForAllFacts(t *testing.T) {
 					t.Fatalf("%+v: a write waits for a file that its replica has", f)
 				case step == leave && f.here:
 					t.Fatalf("%+v: a replica leaves that is to stay", f)
-				case (p == dormant || p == dozing) && wants.has(wakeForMember) && (b.file || b.leader || b.background > 0):
+				case (p == closed || p == readOnly) && wants.has(wakeForMember) && (b.file || b.leader || b.background > 0):
 					t.Fatalf("%+v: two nodes may wait for each other in class %d", f, class)
 				}
 			}
@@ -84,5 +84,5 @@ func TestNextForAllFacts(t *testing.T) {
 
 var (
 	onOpenReplica   = []step{sleep, join, confirm, catchUp, leave, setAside}
-	onClosedReplica = []step{locate, doze, admit, receive, retry, repair}
+	onClosedReplica = []step{locate, openReadOnly, admit, receive, retry, repair}
 )

@@ -44,9 +44,9 @@ func (m *Manager) Read(ctx, waits context.Context, r Read) {
 		}
 	}
 	for {
-		if r.All != nil && m.notes.sleeps(r.Store) {
+		if r.All != nil && m.sleepRecords.sleeps(r.Store) {
 			var res *api.ReadResponse
-			if without(func(wait context.Context) { res = m.notes.readAtEnd(ctx, wait, r.Store, r.All) }); res != nil {
+			if without(func(wait context.Context) { res = m.sleepRecords.readAtEnd(ctx, wait, r.Store, r.All) }); res != nil {
 				r.Reply(res)
 				return
 			}
@@ -62,7 +62,7 @@ func (m *Manager) Read(ctx, waits context.Context, r Read) {
 		case err == nil:
 			return
 		case err == replica.ErrFellAsleep:
-			without(func(wait context.Context) { m.notes.awaitWake(wait, r.Store, s.Applied()) })
+			without(func(wait context.Context) { m.sleepRecords.awaitWake(wait, r.Store, s.Applied()) })
 		case errors.Is(err, api.ErrShuttingDown) && s.Slept() && ctx.Err() == nil:
 			without(func(context.Context) {})
 		default:
@@ -72,35 +72,35 @@ func (m *Manager) Read(ctx, waits context.Context, r Read) {
 	}
 }
 
-func (ns notes) sleeps(name string) bool {
-	ns.mu.Lock()
-	defer ns.mu.Unlock()
-	return ns.slots[name].sleeps()
+func (rs sleepRecords) sleeps(name string) bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.slots[name].sleeps()
 }
 
 // awaitWake blocks while the store sleeps with applied as its last applied index. It returns nil, or ctx's
 // error.
-func (ns notes) awaitWake(ctx context.Context, name string, applied uint64) error {
-	ns.mu.Lock()
-	sl := ns.slots[name]
+func (rs sleepRecords) awaitWake(ctx context.Context, name string, applied uint64) error {
+	rs.mu.Lock()
+	sl := rs.slots[name]
 	if !sl.sleeps() {
-		ns.mu.Unlock()
+		rs.mu.Unlock()
 		return nil
 	}
 	wakes := sl.wakes // the store may wake and sleep again before this goroutine runs
-	ns.mu.Unlock()
-	if n := ns.noteOf(name); n == nil || n.Applied != applied {
+	rs.mu.Unlock()
+	if n := rs.byName(name); n == nil || n.Applied != applied {
 		return nil
 	}
-	ns.mu.Lock()
-	defer ns.mu.Unlock()
-	return ns.awaitLocked(ctx, sl, func() bool { return sl.wakes != wakes })
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.awaitLocked(ctx, sl, func() bool { return sl.wakes != wakes })
 }
 
 // readAtEnd answers a read at the end of a sleeping store from its sleep record. It waits until wait is done.
 // It returns nil for any other read, and when the store wakes.
-func (ns notes) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAllRequest) *api.ReadResponse {
-	n, after := ns.noteOf(name), uint64(0)
+func (rs sleepRecords) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAllRequest) *api.ReadResponse {
+	n, after := rs.byName(name), uint64(0)
 	if r.After != nil {
 		after = *r.After
 	}
@@ -110,9 +110,9 @@ func (ns notes) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAll
 	if _, err := replica.CheckPage(r.Limit, r.WaitMS, false); err != nil || r.Query != nil && r.Query.Check("query") != nil {
 		return nil
 	}
-	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && ns.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
+	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && rs.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
 	waits := r.Erasures == nil || *r.Erasures >= n.Erasures
-	if !fresh || waits && ns.awaitWake(wait, name, n.Applied) == nil {
+	if !fresh || waits && rs.awaitWake(wait, name, n.Applied) == nil {
 		return nil
 	}
 	res := &api.ReadResponse{
@@ -128,7 +128,7 @@ func (ns notes) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAll
 // FetchAtEnd answers a fetch from the sleep record, if the store sleeps and has nothing to deliver until wait
 // is done. Otherwise it returns nil, as soon as the fetch needs a leader.
 func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription string) *api.SubscriptionFetchResponse {
-	n := m.notes.noteOf(name)
+	n := m.sleepRecords.byName(name)
 	if n == nil {
 		return nil
 	}
@@ -146,7 +146,7 @@ func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription strin
 		due, cancel = context.WithTimeout(wait, left)
 		defer cancel()
 	}
-	if m.notes.awaitWake(due, name, n.Applied) == nil || wait.Err() == nil {
+	if m.sleepRecords.awaitWake(due, name, n.Applied) == nil || wait.Err() == nil {
 		return nil
 	}
 	return &api.SubscriptionFetchResponse{

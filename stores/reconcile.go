@@ -96,7 +96,7 @@ func (m *Manager) follow(changed []replica.Spec, gone []string, onDisk func(wal.
 	}
 	m.mu.Unlock()
 	for _, sl := range moved {
-		m.notes.setAlarms(sl, sl.spec, m.notes.readNote(sl.spec))
+		m.sleepRecords.setAlarms(sl, sl.spec, m.sleepRecords.read(sl.spec))
 	}
 	m.locateAll(claimed, onDisk)
 	m.raiseHeads(changed, drops)
@@ -105,7 +105,7 @@ func (m *Manager) follow(changed []replica.Spec, gone []string, onDisk func(wal.
 // countStoresLocked wakes all stores once the cluster has so few stores that none should sleep.
 func (m *Manager) countStoresLocked() {
 	many := len(m.byID) > fewStores
-	if m.many.Swap(many) && m.notes.policy().keepsAwake() {
+	if m.many.Swap(many) && m.sleepRecords.policy().keepsAwake() {
 		for _, sl := range m.byID {
 			if sl.sleeps() {
 				m.wantLocked(sl, wakeLater)
@@ -123,10 +123,10 @@ func (m *Manager) locateAll(claimed []*slot, onDisk func(wal.GroupID) bool) {
 	var toOpen []*slot
 	var asleep []unchecked
 	for _, sl := range claimed {
-		var n *note
+		var n *sleepRecord
 		found := onDisk != nil && onDisk(sl.spec.Group())
-		if found && sl.here && !m.notes.policy().keepsAwake() {
-			n = m.notes.readNote(sl.spec)
+		if found && sl.here && !m.sleepRecords.policy().keepsAwake() {
+			n = m.sleepRecords.read(sl.spec)
 		}
 		if (sl.here || found) && !m.closed() {
 			m.locate(sl, sl.spec, n)
@@ -154,7 +154,7 @@ func (m *Manager) locateAll(claimed []*slot, onDisk func(wal.GroupID) bool) {
 		m.releaseLocked(sl)
 	}
 	if len(asleep) > 0 && !m.closed() {
-		m.wg.Go(func() { m.notes.checkFiles(asleep) }) // ends with the last replica, or with Close
+		m.wg.Go(func() { m.sleepRecords.checkFiles(asleep) }) // ends with the last replica, or with Close
 	}
 	for _, sl := range first {
 		m.awaitLocked(context.Background(), sl, func() bool { return !sl.wants.has(wakeForRecord) })
@@ -163,15 +163,15 @@ func (m *Manager) locateAll(claimed []*slot, onDisk func(wal.GroupID) bool) {
 
 // locate moves an absent replica to the phase closed, or to expected if it has to be copied from other nodes.
 // A replica without a sleep record opens when the node has time.
-func (m *Manager) locate(sl *slot, spec replica.Spec, n *note) {
-	p := dormant
+func (m *Manager) locate(sl *slot, spec replica.Spec, n *sleepRecord) {
+	p := closed
 	if n == nil && m.folders.joins(spec, m.cfg.Node.ServerID()) {
 		p = expected
 	}
 	m.mu.Lock()
 	m.enterLocked(sl, p)
 	m.mu.Unlock()
-	m.notes.setAlarms(sl, spec, n)
+	m.sleepRecords.setAlarms(sl, spec, n)
 }
 
 // locateLate runs the locate step for a slot whose replica was still leaving when its new record arrived.

@@ -85,7 +85,7 @@ func (r repairer) repair(ctx context.Context, t task) {
 		err = m.cfg.Node.FetchState(ctx, id, to, m.leaders.peers(spec), replica.Verifier(spec, nil))
 	}
 	if errors.Is(err, raftnode.ErrVotesLost) {
-		err = r.beginAnew(ctx, spec, to)
+		err = r.startEmpty(ctx, spec, to)
 	}
 	if err == nil {
 		err = m.folders.putInPlace(id, f.Err)
@@ -104,7 +104,7 @@ func (r repairer) repair(ctx context.Context, t task) {
 
 // startEmpty prepares the folder of an empty replica, for when the log has lost this replica's votes. The
 // store's leader must first have revoked this node's vote.
-func (r repairer) beginAnew(ctx context.Context, spec replica.Spec, to string) error {
+func (r repairer) startEmpty(ctx context.Context, spec replica.Spec, to string) error {
 	st, err := r.m.leaders.ask(ctx, spec, raftnode.Resign)
 	switch {
 	case err != nil:

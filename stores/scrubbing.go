@@ -83,16 +83,16 @@ func (h scrubHost) Replica(store scrub.Store) *scrub.Replica {
 		return nil
 	}
 	m.awaitLocked(context.Background(), sl, func() bool {
-		closed := sl.sleeps() && sl.phase != dozing
-		if closed {
+		isClosed := sl.sleeps() && sl.phase != readOnly
+		if isClosed {
 			m.wantLocked(sl, readForScrub)
 		}
-		return !closed
+		return !isClosed
 	})
 	if sl.wants &^= readForScrub; !sl.phase.serves() {
 		return nil
 	}
-	if sl.phase == dozing {
+	if sl.phase == readOnly {
 		sl.open.Use()
 	}
 	return sl.open.ForScrubbing(func() { m.wakeAsync(sl) })
@@ -173,7 +173,7 @@ func (h scrubHost) Cut(id wal.GroupID) (cut, known bool) {
 	if open != nil {
 		return open.Machine.Gone().Last() > 0, true
 	}
-	if n := m.notes.readNote(spec); n != nil && n.Cut != nil {
+	if n := m.sleepRecords.read(spec); n != nil && n.Cut != nil {
 		return *n.Cut, true
 	}
 	r := h.Replica(scrubbed(spec))

@@ -60,17 +60,17 @@ func (z sleeper) run() {
 		if pause = every; z.sweep() {
 			pause = min(every, inTheWayAfter)
 		}
-		z.m.notes.ringAlarms()
+		z.m.sleepRecords.ringAlarms()
 	}
 }
 
 // sweep queues the stores that are due to sleep. It reports whether the node is short of files.
 func (z sleeper) sweep() (short bool) {
-	m, now, policy := z.m, clocks{stamp: z.m.cfg.Stamp()}, z.m.notes.policy()
+	m, now, policy := z.m, clocks{stamp: z.m.cfg.Stamp()}, z.m.sleepRecords.policy()
 	m.mu.Lock()
 	now.uptime = m.uptimeLocked()
 	crowded := (m.queue.isDue(alarms, now) || m.queue.isDue(backlog, now)) && m.background.Load() >= maxBackground/2
-	open := slices.DeleteFunc(m.openInLocked(dozing, awake), func(s *Store) bool { return s.Name() == api.ConfigStore })
+	open := slices.DeleteFunc(m.openInLocked(readOnly, awake), func(s *Store) bool { return s.Name() == api.ConfigStore })
 	surplus := policy.surplus(m.countLocked(awake))
 	m.mu.Unlock()
 	for _, s := range open {
@@ -83,7 +83,7 @@ func (z sleeper) sweep() (short bool) {
 	for i, s := range open {
 		usual, early := policy.usual(), never // early is set if this node wants it to sleep sooner
 		if s.Asleep() {
-			usual = dozeFor
+			usual = readOnlyFor
 		} else if surplus--; surplus >= 0 {
 			early = sleepEarly
 		}
@@ -150,14 +150,14 @@ func (z sleeper) putToSleep(ctx context.Context, s *Store, unused time.Duration)
 	if err != nil {
 		return err
 	}
-	if m.notes.isDue(s.Name(), sum, unused) {
+	if m.sleepRecords.isDue(s.Name(), sum, unused) {
 		return errors.New("something is due soon")
 	}
-	note, err := s.Group.AskSleep(ctx, unused)
+	record, err := s.Group.AskSleep(ctx, unused)
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}
-	note.Owner = sum.encode()
+	record.Owner = sum.encode()
 	if m.cfg.Withdraw != nil {
 		undo, err := m.cfg.Withdraw(s)
 		defer undo()
@@ -166,7 +166,7 @@ func (z sleeper) putToSleep(ctx context.Context, s *Store, unused time.Duration)
 		}
 	}
 	if !z.close(s, false, func() bool {
-		return note.Applied == applied && s.Unused() >= unused && s.Quiet() && s.Group.FallAsleep(note)
+		return record.Applied == applied && s.Unused() >= unused && s.Quiet() && s.Group.FallAsleep(record)
 	}) {
 		return errUsed
 	}
@@ -198,7 +198,7 @@ func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
 	m, sl := z.m, s.slot
 	resume := s.PauseWrites()
 	m.mu.Lock()
-	ok := sl.open == s && !m.closed() && (sl.phase == dozing || sl.phase == awake && sl.writes == 0 && !sl.unsettled()) && may()
+	ok := sl.open == s && !m.closed() && (sl.phase == readOnly || sl.phase == awake && sl.writes == 0 && !sl.unsettled()) && may()
 	if ok {
 		if sl.phase == awake {
 			m.stats.Sleeps++
@@ -215,7 +215,7 @@ func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
 	m.beginClose(s, replica.Sleeping)
 	s.Group.Close() // first, so that writes that arrived meanwhile are refused and wake the store
 	resume()
-	completed := m.notes.completed(s)
+	completed := m.sleepRecords.completed(s)
 	err := s.close(true)
 	if err == nil && completed != nil {
 		err = m.cfg.Node.AmendNote(s.Spec().Group(), completed)
@@ -230,11 +230,11 @@ func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
 		m.mu.Lock()
 		spec := sl.spec
 		m.mu.Unlock()
-		m.notes.setAlarms(sl, spec, m.notes.readNote(spec))
+		m.sleepRecords.setAlarms(sl, spec, m.sleepRecords.read(spec))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.enterLocked(sl, dormant)
+	m.enterLocked(sl, closed)
 	return true
 }
 
@@ -258,7 +258,7 @@ func (z sleeper) Doze(ctx context.Context, id wal.GroupID) (done func()) {
 	z.m.mu.Lock()
 	defer z.m.mu.Unlock()
 	if sl := z.m.groupLocked(id); sl != nil {
-		if s, _ := z.m.openLocked(ctx, sl); s != nil && sl.phase == dozing {
+		if s, _ := z.m.openLocked(ctx, sl); s != nil && sl.phase == readOnly {
 			return s.KeepAwake()
 		}
 	}
@@ -274,16 +274,16 @@ func (z sleeper) Ready(id wal.GroupID, unused time.Duration) error {
 	return z.ready(s, unused/2)
 }
 
-func (z sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
+func (z sleeper) Sleep(id wal.GroupID, record *raftnode.Note) {
 	sl, s := z.find(id)
-	sum, err := decodeSummary(note.Owner)
+	sum, err := decodeSummary(record.Owner)
 	if s == nil || err != nil {
 		return
 	}
 	z.m.runNow(z.m.ctx, sl, sleep, func(context.Context) {
 		switch {
 		case z.ready(s, 0) != nil:
-		case slices.Contains(note.Absent, z.m.cfg.Node.ServerID()):
+		case slices.Contains(record.Absent, z.m.cfg.Node.ServerID()):
 			if z.Spent() {
 				z.close(s, true, func() bool { return true })
 			}
@@ -293,8 +293,8 @@ func (z sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
 			if sum.History == "" { // Compat 0.4.0: its leaders send none
 				s.glance(sum)
 			}
-			note.Owner = sum.encode()
-			z.close(s, false, func() bool { return s.Group.FallAsleep(note) })
+			record.Owner = sum.encode()
+			z.close(s, false, func() bool { return s.Group.FallAsleep(record) })
 		}
 	})
 }

@@ -153,7 +153,7 @@ func (c *sleepers) sleep() {
 				if open {
 					s.Maintain(nil)
 				}
-				asleep = asleep && !open && (!slotOf(m, spec.Name).here || m.notes.noteOf(spec.Name) != nil)
+				asleep = asleep && !open && (!slotOf(m, spec.Name).here || m.sleepRecords.byName(spec.Name) != nil)
 			}
 		}
 		return asleep
@@ -238,8 +238,8 @@ func TestSleepEndsForMaxAge(t *testing.T) {
 	c.ahead.Add(int64(601 * time.Second))
 	s := c.woken(0, 1)
 	c.sleep()
-	if events, _ := s.Scavenged(); events != 1 || m.notes.noteOf("orders").Due != 0 {
-		t.Errorf("%d events are scavenged, and the note says %+v", events, m.notes.noteOf("orders").summary)
+	if events, _ := s.Scavenged(); events != 1 || m.sleepRecords.byName("orders").Due != 0 {
+		t.Errorf("%d events are scavenged, and the note says %+v", events, m.sleepRecords.byName("orders").summary)
 	}
 }
 
@@ -271,7 +271,7 @@ func TestSleepEndsForARoutineScrub(t *testing.T) {
 	c.ahead.Add(int64(scrub.PassEvery))
 	c.woken(0, 2)
 	c.sleep()
-	if files, due := filesWith(m, "GONE"), m.notes.noteOf("orders").Scrub; len(files) > 0 || due != 0 {
+	if files, due := filesWith(m, "GONE"), m.sleepRecords.byName("orders").Scrub; len(files) > 0 || due != 0 {
 		t.Errorf("the event is in %v, and a scrub is due at %d", files, due)
 	}
 }
@@ -330,7 +330,7 @@ func TestSleepComesSoonWhenFilesAreShort(t *testing.T) {
 	m.files.Store(8)
 	for _, spec := range c.specs {
 		c.write(spec.Name, "more")
-		if open := len(m.openIn(dozing, awake)); open > 6 {
+		if open := len(m.openIn(readOnly, awake)); open > 6 {
 			t.Fatalf("%d replicas are open with 8 files", open)
 		}
 	}
@@ -342,8 +342,8 @@ func TestSleepEndsWithADrop(t *testing.T) {
 	setMetadata(t, c.woken(0, 1), "s", api.StreamMetadataRequest{MaxAge: 600})
 	c.sleep()
 	m, old := c.nodes[0], c.specs[0]
-	applied, ended := m.notes.noteOf("orders").Applied, make(chan error)
-	go func() { ended <- m.notes.awaitWake(t.Context(), "orders", applied) }()
+	applied, ended := m.sleepRecords.byName("orders").Applied, make(chan error)
+	go func() { ended <- m.sleepRecords.awaitWake(t.Context(), "orders", applied) }()
 	c.await("a request waits", func() bool { return slotOf(m, "orders").changed != nil })
 	m.Reconcile(nil)
 	storetest.Want(t, "the end of the wait", <-ended, nil)
@@ -417,7 +417,7 @@ func TestSleepChangesNoAnswerAtTheEnd(t *testing.T) {
 	}
 	c.sleep()
 	for r, awake := range reads {
-		if got := m.notes.readAtEnd(t.Context(), over, "orders", r); !reflect.DeepEqual(got, awake) {
+		if got := m.sleepRecords.readAtEnd(t.Context(), over, "orders", r); !reflect.DeepEqual(got, awake) {
 			t.Errorf("%+v: got %+v, want %+v", r, got, awake)
 		}
 	}
@@ -463,12 +463,12 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 
 func TestATallyNamesTheWorstSleepers(t *testing.T) {
 	all, worst := newTally(), new(slot)
-	all.add(worst, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}}})
+	all.add(worst, &sleepRecord{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}}})
 	owing, failing := new(slot), new(slot)
-	all.add(owing, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{OwedSince: 1}}}})
-	all.add(failing, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Failing: 1}}}})
+	all.add(owing, &sleepRecord{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{OwedSince: 1}}}})
+	all.add(failing, &sleepRecord{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Failing: 1}}}})
 	for range 5 * maxSleepers {
-		all.add(new(slot), &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}}})
+		all.add(new(slot), &sleepRecord{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}}})
 	}
 	if all.named[worst].Parked != 1 || all.named[owing].Backlogs == nil || all.named[failing].Failing != 1 || len(all.named) >= 2*maxSleepers {
 		t.Errorf("%d are named, among them %+v", len(all.named), all.named[worst])
@@ -480,8 +480,8 @@ func TestSleepersAreOwedToANodeUntilTheyWake(t *testing.T) {
 	c.sleep()
 	m, self := c.nodes[0], c.specs[0].Members[0]
 	holdBack(m, backlog)
-	m.notes.setAlarms(m.slots["orders"], c.specs[0], &note{Note: &raftnode.Note{Absent: []string{self, "n2~down"}}, summary: new(summary)})
-	m.notes.ringAlarms()
+	m.sleepRecords.setAlarms(m.slots["orders"], c.specs[0], &sleepRecord{Note: &raftnode.Note{Absent: []string{self, "n2~down"}}, summary: new(summary)})
+	m.sleepRecords.ringAlarms()
 	storetest.Want(t, "owed", fmt.Sprint(m.Owed()), "map[n1:[orders]]")
 	c.write("orders", "second")
 	storetest.Want(t, "owed after the wake", len(m.Owed()), 0)

@@ -14,7 +14,7 @@ const (
 	mostAwake  = 1000
 	sleepEarly = 10 * time.Second
 
-	dozeFor       = time.Second            // how long a read-only replica stays open after its last read
+	readOnlyFor   = time.Second            // how long a read-only replica stays open after its last read
 	inTheWayAfter = 100 * time.Millisecond // idle time for a replica whose file or background turn is needed
 	never         = time.Duration(math.MaxInt64)
 )

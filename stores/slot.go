@@ -142,7 +142,7 @@ func newTable(ctx context.Context, files int) *table {
 		stale: map[*slot]bool{}, queue: queue{bounds: bounds(files)}, waking: newWakeConditions(), tally: newTally(),
 	}
 	for p := range phases {
-		if p != absent && p != dormant {
+		if p != absent && p != closed {
 			t.byPhase[p] = map[*slot]bool{}
 		}
 	}

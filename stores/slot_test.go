@@ -45,7 +45,7 @@ func checkTable(t *testing.T, m *Manager) {
 			t.Errorf("%s has no step that ends its phase: %+v", name, sl)
 		case sl.phase != damaged && (sl.open != nil) != (sl.phase.serves() || sl.phase == joining):
 			t.Errorf("the replica of %s does not fit its phase: %+v", name, sl)
-		case sl.phase.serves() && sl.open.Asleep() != (sl.phase == dozing):
+		case sl.phase.serves() && sl.open.Asleep() != (sl.phase == readOnly):
 			t.Errorf("the group of %s does not fit its phase: %+v", name, sl)
 		}
 	}
@@ -85,7 +85,7 @@ func TestAnAlarmOvertakesTheBacklog(t *testing.T) {
 	all := newTable(t.Context(), mostFiles)
 	for id, alarm := range []int64{0, 2000, 1000} {
 		sl := all.addLocked(replica.Spec{Name: fmt.Sprint(id), ID: uint64(id)})
-		all.enterLocked(sl, dormant)
+		all.enterLocked(sl, closed)
 		all.wantLocked(sl, wakeLater)
 		sl.alarm = alarm
 		all.planLocked(sl)
@@ -183,6 +183,6 @@ func TestAlarmsOfAnOldRecordAreIgnored(t *testing.T) {
 	moved := old
 	moved.Wanted, moved.Moved = old.Members[:2], true
 	m.Follow([]replica.Spec{moved}, nil)
-	m.notes.setAlarms(m.slots["orders"], old, m.notes.readNote(old))
+	m.sleepRecords.setAlarms(m.slots["orders"], old, m.sleepRecords.read(old))
 	storetest.Want(t, "sets of unexpected voters", len(m.Holdings().Voters), 1)
 }

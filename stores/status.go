@@ -42,7 +42,7 @@ func (m *Manager) Copying() (names []string) {
 func (m *Manager) Replicas() (here, copying int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	here, copying = m.countLocked(dormant, opening, dozing, awake, closing), m.count[expected]+m.count[joining]
+	here, copying = m.countLocked(closed, opening, readOnly, awake, closing), m.count[expected]+m.count[joining]
 	for sl := range m.inLocked(failed, damaged) {
 		if sl.failure.joining {
 			copying++
@@ -64,7 +64,7 @@ func (m *Manager) Reopening() int {
 	if !m.cfg.Node.WasClosed() || m.uptimeLocked() >= reopenWait {
 		return 0
 	}
-	return len(m.tally.unnoted)
+	return len(m.tally.noSleepRecord)
 }
 
 // Lagging names the stores whose replicas here have missed entries for a while, and some of those
@@ -92,7 +92,7 @@ const laggingAfter = 5 * time.Second
 // Differing returns the stores whose open replicas here differ or are damaged, and for which no majority
 // agrees. alone lists those among them that have no other replica to compare with.
 func (m *Manager) Differing() (names, alone []string) {
-	for _, s := range m.openIn(dozing, awake, joining) {
+	for _, s := range m.openIn(readOnly, awake, joining) {
 		if !s.Differs() {
 			continue
 		}
@@ -118,7 +118,7 @@ func (m *Manager) Sleep() SleepStats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	st := m.stats
-	st.Awake, st.Asleep = m.countLocked(awake), m.countLocked(dormant, opening, dozing, closing)
+	st.Awake, st.Asleep = m.countLocked(awake), m.countLocked(closed, opening, readOnly, closing)
 	return st
 }
 

@@ -57,7 +57,7 @@ func (m *Manager) loadLocked() load {
 // initiative. Such replicas may use up to three quarters of the file descriptors. Above one half, the least
 // recently used ones fall asleep. The rest is for connections, the log, and replicas that other nodes wake.
 func (m *Manager) hasFilesLocked(more int) bool {
-	open := m.count[opening] + m.count[dozing] + m.count[awake] + m.count[closing]
+	open := m.count[opening] + m.count[readOnly] + m.count[awake] + m.count[closing]
 	return open+more <= int(m.files.Load())*3/4 || !m.cfg.maySleep()
 }
 
@@ -69,11 +69,11 @@ func (m *Manager) startLocked(sl *slot, now clocks) {
 	ctx, cancel := context.WithCancel(m.ctx)
 	sl.busy, sl.cancel = true, cancel
 	switch t.step { // a demand that arrives after this point needs another step
-	case doze, wake:
+	case openReadOnly, wake:
 		if t.class == backlog {
 			sl.wants &^= wakeLater
 		}
-		if sl.phase == dormant {
+		if sl.phase == closed {
 			m.enterLocked(sl, opening)
 		}
 	case sleep:
@@ -102,7 +102,7 @@ func (m *Manager) run(ctx context.Context, t task) (woken *Store) {
 	switch t.step {
 	case locate:
 		m.locateLate(t)
-	case doze:
+	case openReadOnly:
 		m.open(t.slot, t.spec, true)
 	case wake:
 		return m.wake(t)

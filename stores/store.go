@@ -31,13 +31,13 @@ type Store struct {
 }
 
 // openStore opens the replica in its folder. With mayOpenReadOnly it does not wake a sleeping store.
-func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, error) {
+func openStore(m *Manager, sl *slot, spec replica.Spec, mayOpenReadOnly bool) (*Store, error) {
 	cfg, dir := &m.cfg, m.folders.of(spec.Group())
 	if err := m.folders.create(dir); err != nil {
 		return nil, err
 	}
 	s := &Store{slot: sl, dir: dir, heads: m.Heads}
-	n := m.notes.readNote(spec)
+	n := m.sleepRecords.read(spec)
 	if n != nil {
 		s.woke = true
 		s.heads.Raise(n.row()) // startup reads no sleep records if no store should sleep, and a wake applies no entry
@@ -46,7 +46,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 	}
 	s.silent.Store(exists(filepath.Join(dir, joinFile)))
 	c := replica.Config{
-		Spec: spec, Dir: dir, Join: s.silent.Load(), Doze: doze && s.woke,
+		Spec: spec, Dir: dir, Join: s.silent.Load(), Doze: mayOpenReadOnly && s.woke,
 		Finding: m.findings.of(spec.Group()), OnFinding: func(f replica.Finding) { m.findings.set(spec.Group(), f) },
 		OnLeadership: func(l raftnode.Leadership) {
 			s.Leads(l)

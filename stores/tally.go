@@ -27,28 +27,28 @@ const maxSleepers = 1000
 // tally keeps the figures of sleeping stores for metrics and alerts, so that subscription backlogs stay
 // visible while their store sleeps. The table's mu guards it.
 type tally struct {
-	named map[*slot]Sleeper // ranked by unacknowledged erasures, parked events, failing events, lag
-	debts map[*slot]Debt    // for every store that has an unacknowledged erasure
+	named   map[*slot]Sleeper        // ranked by unacknowledged erasures, parked events, failing events, lag
+	unacked map[*slot]UnackedErasure // for every store that has an unacknowledged erasure
 
-	unnoted map[*slot]bool                  // slots without a sleep record; see Manager.Standing
-	voters  map[*slot]unique.Handle[string] // those that Holdings.Voters lists, with their keys
+	noSleepRecord map[*slot]bool                  // slots without a sleep record; see Manager.Standing
+	voters        map[*slot]unique.Handle[string] // those that Holdings.Voters lists, with their keys
 }
 
 func newTally() tally {
-	return tally{named: map[*slot]Sleeper{}, debts: map[*slot]Debt{}, unnoted: map[*slot]bool{}, voters: map[*slot]unique.Handle[string]{}}
+	return tally{named: map[*slot]Sleeper{}, unacked: map[*slot]UnackedErasure{}, noSleepRecord: map[*slot]bool{}, voters: map[*slot]unique.Handle[string]{}}
 }
 
-func (t *tally) add(sl *slot, n *note) {
+func (t *tally) add(sl *slot, n *sleepRecord) {
 	sl.sum = Sum{Events: int64(n.Position), DiskBytes: n.Bytes, Subscriptions: int64(len(n.Backlogs))}
 	for _, b := range n.Backlogs {
 		sl.sum.Lag += int64(b.Lag)
 		sl.sum.Parked += int64(b.Parked)
 		sl.sum.Failing += int64(b.Failing)
 	}
-	delete(t.unnoted, sl)
-	delete(t.debts, sl)
-	if debt := debtOf(n.spec.Name, n.Backlogs); debt != (Debt{}) {
-		t.debts[sl] = debt
+	delete(t.noSleepRecord, sl)
+	delete(t.unacked, sl)
+	if erasure := unackedErasureOf(n.spec.Name, n.Backlogs); erasure != (UnackedErasure{}) {
+		t.unacked[sl] = erasure
 	}
 	t.named[sl] = Sleeper{n.spec.Name, n.spec.ID, n.Term, sl.sum, n.Backlogs}
 	if len(t.named) < 2*maxSleepers {
@@ -62,8 +62,8 @@ func (t *tally) add(sl *slot, n *note) {
 	ranks := make([]rank, 0, len(t.named))
 	for sl, s := range t.named {
 		r := rank{sl, math.MaxInt64, s.Sum}
-		if debt, owes := t.debts[sl]; owes {
-			r.owedSince = debt.Since.UnixMicro()
+		if erasure, owes := t.unacked[sl]; owes {
+			r.owedSince = erasure.Since.UnixMicro()
 		}
 		ranks = append(ranks, r)
 	}
@@ -84,8 +84,8 @@ func (t *tally) setVoters(sl *slot, key string) {
 func (t *tally) remove(sl *slot) {
 	sl.sum = Sum{}
 	delete(t.named, sl)
-	delete(t.unnoted, sl)
-	delete(t.debts, sl)
+	delete(t.noSleepRecord, sl)
+	delete(t.unacked, sl)
 	delete(t.voters, sl)
 }
 

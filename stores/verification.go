@@ -38,13 +38,13 @@ type verification struct {
 }
 
 const (
-	checksAtOnce = 8
-	mostRuns     = 20_000           // the most runs that a node remembers
-	forgetAfter  = time.Minute      // without a request
-	forgetSound  = 10 * time.Second // sound results are many, and repeating such a run loses nothing
-	catchUpWait  = 5 * time.Second
-	repairLook   = 50 * time.Millisecond
-	triesInVain  = 6 // failed repairs, copies or checks after which the run gives up
+	checksAtOnce   = 8
+	mostRuns       = 20_000           // the most runs that a node remembers
+	forgetAfter    = time.Minute      // without a request
+	forgetSound    = 10 * time.Second // sound results are many, and repeating such a run loses nothing
+	catchUpWait    = 5 * time.Second
+	repairLook     = 50 * time.Millisecond
+	maxFailedTries = 6 // failed repairs, copies or checks after which the run gives up
 )
 
 // Ask begins the run on this node's replica of a store, unless it has begun. It returns the result, or the
@@ -114,12 +114,12 @@ func (vs *Verifications) begin(key runKey) *verification {
 	m.wg.Go(func() { // ends with ctx at the latest
 		defer close(v.done)
 		defer cancel()
-		tell := func(r api.VerifiedReplica) {
+		publish := func(r api.VerifiedReplica) {
 			vs.mu.Lock()
 			defer vs.mu.Unlock()
 			v.report = r
 		}
-		tell(vs.verify(ctx, key.slot, tell))
+		publish(vs.verify(ctx, key.slot, publish))
 	})
 	return v
 }
@@ -157,7 +157,7 @@ func (vs *Verifications) verify(ctx context.Context, sl *slot, repairing func(ap
 		case isDamage(err) && r.Problem == "":
 			r.Problem, problem, damaged = err.Error(), err, s
 		}
-		if tries == triesInVain {
+		if tries == maxFailedTries {
 			return end(err)
 		}
 		if isDamage(err) || errors.Is(err, ErrElsewhere) {
@@ -238,7 +238,7 @@ func (vs *Verifications) awaitRepair(ctx context.Context, sl *slot) error {
 func (vs *Verifications) look(sl *slot) (_ *Store, busy bool, hindrance error) {
 	vs.m.mu.Lock()
 	defer vs.m.mu.Unlock()
-	inVain := sl.repeats >= triesInVain
+	exhausted := sl.repeats >= maxFailedTries
 	switch {
 	case sl.wants.has(dropped) || !sl.here:
 		return nil, false, errors.New("the store was deleted or moved meanwhile")
@@ -246,9 +246,9 @@ func (vs *Verifications) look(sl *slot) (_ *Store, busy bool, hindrance error) {
 		return sl.open, false, nil
 	case sl.phase == failed:
 		return nil, false, sl.failure.Err
-	case sl.phase == damaged && (sl.failure.irreparable || inVain) && sl.failure.Note != "":
+	case sl.phase == damaged && (sl.failure.irreparable || exhausted) && sl.failure.Note != "":
 		return nil, false, errors.New(sl.failure.Note)
-	case sl.arrival != nil && inVain:
+	case sl.arrival != nil && exhausted:
 		return nil, false, errors.New("its copy does not arrive; see quorate cluster info and quorate cluster alerts")
 	}
 	return nil, !sl.phase.sleeps(), nil

@@ -47,19 +47,19 @@ func (m *Manager) wakeAsync(sl *slot) bool {
 	m.mu.Lock()
 	p, s := sl.phase, sl.open
 	switch p {
-	case dozing:
+	case readOnly:
 		s.Group.Wake()
 		s.Use()
 		m.stats.Wakes++
 		m.enterLocked(sl, awake)
 		m.placeLocked(sl)
-	case dormant, opening, closing:
+	case closed, opening, closing:
 		m.wantLocked(sl, wakeForMember)
 	case expected:
 		m.wantLocked(sl, admitted)
 	}
 	m.mu.Unlock()
-	if p == dozing && m.cfg.OnArrived != nil {
+	if p == readOnly && m.cfg.OnArrived != nil {
 		m.cfg.OnArrived(s)
 	}
 	// A closed manager opens nothing, and the members must not delay their election for it.
@@ -70,13 +70,13 @@ func (m *Manager) wakeAsync(sl *slot) bool {
 func (m *Manager) wake(t task) *Store {
 	background := t.class == alarms || t.class == backlog
 	if background && !t.wants.has(stale) {
-		if n := m.notes.readNote(t.spec); n != nil && !m.notes.mustWake(n) { // another node has already done the work
+		if n := m.sleepRecords.read(t.spec); n != nil && !m.sleepRecords.mustWake(n) { // another node has already done the work
 			m.mu.Lock()
 			if t.slot.phase == opening {
-				m.enterLocked(t.slot, dormant)
+				m.enterLocked(t.slot, closed)
 			}
 			m.mu.Unlock()
-			m.notes.setAlarms(t.slot, t.spec, n)
+			m.sleepRecords.setAlarms(t.slot, t.spec, n)
 			return nil
 		}
 	}
@@ -86,7 +86,7 @@ func (m *Manager) wake(t task) *Store {
 	} else if !m.wakeAsync(t.slot) {
 		return nil
 	}
-	if s != nil && background && !m.notes.policy().keepsAwake() && !s.usage.background.Swap(true) {
+	if s != nil && background && !m.sleepRecords.policy().keepsAwake() && !s.usage.background.Swap(true) {
 		m.background.Add(1)
 	}
 	return s

@@ -62,21 +62,21 @@ type answer struct {
 
 // Ask sends q to each of the nodes, and returns their answers in the same order.
 func (s *Scrubber) Ask(ctx context.Context, nodes []api.NodeInfo, q Question) []api.ErasureNode {
-	ids, said := make([]string, len(nodes)), make([]api.ErasureNode, len(nodes))
+	ids, states := make([]string, len(nodes)), make([]api.ErasureNode, len(nodes))
 	for i := range nodes {
 		ids[i] = nodes[i].ServerID
 	}
 	for i, a := range s.askAll(ctx, ids, q) {
-		switch said[i] = a.Node; {
+		switch states[i] = a.Node; {
 		case !nodes[i].Up: // a node that is refused as too old may answer, but does not understand the question
-			said[i] = api.ErasureNode{State: api.ErasureDown, Since: nodes[i].Seen}
+			states[i] = api.ErasureNode{State: api.ErasureDown, Since: nodes[i].Seen}
 		case a.err == nil:
 		default:
-			said[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it does not answer"}
+			states[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it does not answer"}
 		}
-		said[i].Name = nodes[i].Name
+		states[i].Name = nodes[i].Name
 	}
-	return said
+	return states
 }
 
 // Listing is a page of a deleted store's erasures.
@@ -93,7 +93,7 @@ type Listing struct {
 func (s *Scrubber) ListDeleted(ctx context.Context, store Store, voters []string, q fsm.ErasureQuery) Listing {
 	for began := time.Now(); ; {
 		var l Listing
-		peers, whole, busy := s.Host.Peers(), 0, false
+		peers, complete, busy := s.Host.Peers(), 0, false
 		for i, a := range s.askAll(ctx, peers, Question{Store: store, List: &q}) {
 			if a.Open && a.Last >= l.Last {
 				l = Listing{Erasures: a.Erasures, Last: a.Last, Found: true}
@@ -102,10 +102,10 @@ func (s *Scrubber) ListDeleted(ctx context.Context, store Store, voters []string
 				continue
 			}
 			if busy = busy || a.Busy; a.Open && !a.Partial && !a.Busy {
-				whole++
+				complete++
 			}
 		}
-		l.Complete = whole > len(voters)/2
+		l.Complete = complete > len(voters)/2
 		if l.Complete || !busy || time.Since(began) > askWithin || watch.Pause(ctx, roundPause) != nil {
 			return l
 		}
@@ -156,7 +156,7 @@ func (s *Scrubber) onCall(body []byte) ([]byte, error) {
 		return json.Marshal(answer{Found: all})
 	case q.Deleted:
 		kept, left := s.leftOfDeleted(q)
-		return json.Marshal(answer{Deleted: true, Node: s.says(Store{Group: q.Group}, s.Now().UTC(), kept, left)})
+		return json.Marshal(answer{Deleted: true, Node: s.describe(Store{Group: q.Group}, s.Now().UTC(), kept, left)})
 	}
 	r := s.Host.Replica(q.Store)
 	a := answer{Open: r != nil, Cut: r != nil && r.Machine.Gone().Last() > 0}
@@ -199,12 +199,12 @@ func (s *Scrubber) state(q Question, r *Replica) api.ErasureNode {
 	if left == nil {
 		kept, left = s.kept(q)
 	}
-	return s.says(q.Store, since, kept, left)
+	return s.describe(q.Store, since, kept, left)
 }
 
 // describe builds this node's answer. If work is left, it schedules the work and reports the reason.
 // Otherwise it lists the kept folders, if any.
-func (s *Scrubber) says(store Store, since time.Time, kept []string, left error) api.ErasureNode {
+func (s *Scrubber) describe(store Store, since time.Time, kept []string, left error) api.ErasureNode {
 	switch {
 	case left != nil:
 		s.Look(store)

@@ -246,7 +246,7 @@ func (s *Scrubber) stateOfErased(name string, position uint64) api.ErasureNode {
 	case known < position:
 		return api.ErasureNode{State: api.ErasurePending, Reason: "it is catching up with the configuration"}
 	case done.Position < position:
-		return s.says(allErased, done.Time, nil, errAtWork)
+		return s.describe(allErased, done.Time, nil, errAtWork)
 	}
 	for _, id := range groups { // checked first, because the folder moves from there to removed/
 		if s.has(storesDir, id.String()) {
@@ -258,7 +258,7 @@ func (s *Scrubber) stateOfErased(name string, position uint64) api.ErasureNode {
 	for _, id := range groups {
 		for _, folder := range folders[id] {
 			if refused[folder] == nil {
-				return s.says(allErased, done.Time, nil, errAtWork)
+				return s.describe(allErased, done.Time, nil, errAtWork)
 			}
 			kept = api.ErasureNode{State: api.ErasureKept, Reason: fmt.Sprintf("%s cannot be deleted (%v); delete it by hand", folder, refused[folder])}
 		}
@@ -266,5 +266,5 @@ func (s *Scrubber) stateOfErased(name string, position uint64) api.ErasureNode {
 	if kept.State != "" {
 		return kept
 	}
-	return s.says(allErased, done.Time, nil, err)
+	return s.describe(allErased, done.Time, nil, err)
 }

@@ -38,10 +38,10 @@ var allMoved = Store{Name: "(moved replicas)"}
 // folders that are due, to verify them.
 type movedAway struct {
 	*Scrubber
-	proof chan struct{} // closed when prove has ended; nil before it starts
-	due   []movedFolder // owned by prove until proof is closed, as are the fields below
-	again time.Time     // when to retry the folders that prove has left; zero if there are none
-	vain  time.Duration // time spent on stores that failed verification
+	proof  chan struct{} // closed when prove has ended; nil before it starts
+	due    []movedFolder // owned by prove until proof is closed, as are the fields below
+	again  time.Time     // when to retry the folders that prove has left; zero if there are none
+	wasted time.Duration // time spent on stores that failed verification
 }
 
 // Moved is a replica that has moved away.
@@ -108,7 +108,7 @@ func (m *movedAway) prepare(ctx context.Context, _ bool) error {
 	default:
 		return errMore
 	}
-	m.proveAgain = time.Now().Add(4 * m.vain)
+	m.proveAgain = time.Now().Add(4 * m.wasted)
 	if !m.again.IsZero() && m.again.Before(m.movedDue) {
 		m.movedDue = m.again
 	}
@@ -174,7 +174,7 @@ func (m *movedAway) prove(ctx context.Context, folders []movedFolder) {
 		if sound, replicas := m.Host.Verify(ctx, f.store); sound > 0 && (f.cut || sound == replicas) {
 			m.due = append(m.due, f)
 		} else {
-			m.again, m.vain = m.Now().Add(min(m.KeepMoved, proveFor)), m.vain+time.Since(began)
+			m.again, m.wasted = m.Now().Add(min(m.KeepMoved, proveFor)), m.wasted+time.Since(began)
 		}
 		watch.Pause(ctx, min(time.Since(began), time.Second))
 	}

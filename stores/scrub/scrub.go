@@ -293,7 +293,7 @@ func (s *Scrubber) workFor(store Store, p pace) work {
 		return nil
 	}
 	r.Wake()
-	return &present{Scrubber: s, Replica: r, store: store, tells: p == urgent}
+	return &present{Scrubber: s, Replica: r, store: store, notifies: p == urgent}
 }
 
 // round advances the jobs of pace p, at most atOnce at a time.

@@ -17,9 +17,9 @@ import (
 type present struct {
 	*Scrubber
 	*Replica
-	store Store
-	tells bool // the work is for an erasure, so nodes that may have had a replica are notified
-	scrub *fsm.Scrub
+	store    Store
+	notifies bool // the work is for an erasure, so nodes that may have had a replica are notified
+	scrub    *fsm.Scrub
 }
 
 func (p *present) closed() bool {
@@ -65,7 +65,7 @@ func (p *present) cutLog(ctx context.Context, upTo uint64, impatient bool) error
 			return fmt.Errorf("it waits a moment for %s to catch up", strings.Join(behind, " and "))
 		}
 	}
-	p.tell(ctx) // once more, for nodes that missed the first notification
+	p.notify(ctx) // once more, for nodes that missed the first notification
 	return p.Group.CutLog(upTo)
 }
 
@@ -78,13 +78,13 @@ func (p *present) begin(ctx context.Context) error {
 		return errors.New("it waits for a majority of the store's replicas")
 	}
 	p.scrub = p.Machine.Scrub()
-	p.tell(ctx)
+	p.notify(ctx)
 	return nil
 }
 
 // notify notifies the nodes without a replica of an erasure.
-func (p *present) tell(ctx context.Context) {
-	if p.tells {
+func (p *present) notify(ctx context.Context) {
+	if p.notifies {
 		ctx, cancel := context.WithTimeout(ctx, askWithin)
 		defer cancel()
 		others := slices.DeleteFunc(slices.Clone(p.Host.Peers()), func(id string) bool { return slices.Contains(p.Group.Replicas(), id) })
@@ -121,11 +121,11 @@ func (p *present) finish() error {
 	if p.closed() {
 		return errOver
 	}
-	if err := p.emptyAside(p.store, p.tells); err != nil {
+	if err := p.emptyAside(p.store, p.notifies); err != nil {
 		return err
 	}
 	err := p.scrub.Finish(p.Now())
-	if err == nil && p.tells {
+	if err == nil && p.notifies {
 		p.Logger.Info("erased streams are scrubbed from the replica and the log", "store", p.store.Name, "erasures", p.scrub.Erasures)
 	}
 	return err

@@ -80,13 +80,13 @@ type Directory struct {
 	stop  context.CancelFunc
 	done  chan struct{} // closed when run has ended
 
-	trouble atomic.Pointer[trouble]           // nil until look is called
-	sent    atomic.Pointer[configsvc.DiskUse] // the use of the data disk in the last hello that was sent
-	news    chan struct{}                     // capacity 1; signalled by Announce
-	reached chan struct{}                     // capacity 1; signalled by Look
-	telling sync.Mutex                        // held while OnMember is called, so that changes are reported in order
-	keeping sync.Mutex                        // held while pastFile is written
-	looked  time.Time                         // when recoveredLocked was first called; guarded by mu
+	trouble   atomic.Pointer[trouble]           // nil until look is called
+	sent      atomic.Pointer[configsvc.DiskUse] // the use of the data disk in the last hello that was sent
+	news      chan struct{}                     // capacity 1; signalled by Announce
+	reached   chan struct{}                     // capacity 1; signalled by Look
+	reporting sync.Mutex                        // held while OnMember is called, so that changes are reported in order
+	keeping   sync.Mutex                        // held while pastFile is written
+	looked    time.Time                         // when recoveredLocked was first called; guarded by mu
 
 	mu     sync.Mutex // guards what follows
 	disk   clusterState
@@ -98,12 +98,12 @@ type Directory struct {
 }
 
 type seen struct {
-	hello Hello
-	at    time.Time
-	up    bool // its hellos are arriving
-	left  bool // its last hello had Leaving set
-	told  told
-	ahead []time.Duration // see compared
+	hello    Hello
+	at       time.Time
+	up       bool // its hellos are arriving
+	left     bool // its last hello had Leaving set
+	reported reported
+	ahead    []time.Duration // see compared
 
 	refusal error // why the node is too old; it is not up then
 }

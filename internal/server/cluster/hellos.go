@@ -124,7 +124,7 @@ func (d *Directory) waitHello(ctx context.Context, joined <-chan struct{}, pace 
 		case <-pause.C:
 			return true
 		case <-d.reached:
-			d.tell()
+			d.reportChanges()
 		case <-ctx.Done():
 			return false
 		}
@@ -168,7 +168,7 @@ func (d *Directory) hear(h Hello) bool {
 	if !old.up {
 		old.ahead = nil
 	}
-	d.seen[h.ServerID] = seen{hello: h, at: now, up: old.up, told: old.told, ahead: compared(old.ahead, h, now)}
+	d.seen[h.ServerID] = seen{hello: h, at: now, up: old.up, reported: old.reported, ahead: compared(old.ahead, h, now)}
 	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster {
 		d.adoptLocked(*h.Roster)
 	}
@@ -193,7 +193,7 @@ func (d *Directory) setUp(serverID string, up, left bool) {
 	if !member {
 		d.cfg.Logger.Info("node seen", "node", s.hello.Name, "server_id", serverID, "up", up)
 	}
-	d.tell()
+	d.reportChanges()
 }
 
 // age marks nodes that have fallen silent.
@@ -209,7 +209,7 @@ func (d *Directory) age() {
 	for _, id := range gone {
 		d.setUp(id, false, false)
 	}
-	d.tell()
+	d.reportChanges()
 }
 
 func (d *Directory) hello() Hello {
@@ -250,7 +250,7 @@ func (d *Directory) hello() Hello {
 
 func (d *Directory) send(h Hello) {
 	h.Clock = d.cfg.Now().UTC()
-	d.tellPast(&h)
+	d.addPast(&h)
 	raw, err := json.Marshal(h)
 	if err == nil {
 		err = d.peers.SendHello(raw)

@@ -63,8 +63,8 @@ type verdict struct {
 // example after all machines were restored from snapshots, staying apart would stop the cluster. Then only as
 // many such disks take part as are needed, in name order: more of them could elect a leader without the nodes
 // that forgot nothing.
-func verdictOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration, told string, readers ...string) (s verdict) {
-	s.past = told
+func verdictOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration, witness string, readers ...string) (s verdict) {
+	s.past = witness
 	for _, id := range slices.Concat(members, readers) { // a reader is a witness too
 		i := slices.IndexFunc(others, func(h Hello) bool { return h.ServerID == id })
 		if s.past == "" && id != self && i >= 0 && began.lacks(others[i].Remembers[self]) {
@@ -160,7 +160,7 @@ func (d *Directory) logEnd() LogEnd {
 }
 
 // addPast fills in the fields of a hello that describe the history of disks.
-func (d *Directory) tellPast(h *Hello) {
+func (d *Directory) addPast(h *Hello) {
 	end := d.logEnd()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -233,11 +233,11 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 	if !p.heard.IsZero() {
 		heard = d.cfg.Now().Sub(p.heard)
 	}
-	told := p.back.Witness
+	witness := p.back.Witness
 	if p.back.TakesPart { // it has voted since; only a newer loss keeps it apart again
-		told = ""
+		witness = ""
 	}
-	s := verdictOf(self.ServerID, p.began, members, others, heard, told, d.roster.Readers()...)
+	s := verdictOf(self.ServerID, p.began, members, others, heard, witness, d.roster.Readers()...)
 	if s.past != "" && (p.apart || d.twinLocked() == nil) {
 		d.keepGoneBackLocked(goneBack{Witness: s.past, TakesPart: s.joins || !p.apart})
 	}

@@ -24,7 +24,7 @@ type Change struct {
 }
 
 // reported is the last state of a member that was reported to OnMember.
-type told struct {
+type reported struct {
 	up   bool
 	when time.Time // zero if nothing was reported yet
 }
@@ -93,9 +93,9 @@ func presenceOf(hellos bool, r raftnode.Reach, self string, members int) (up boo
 }
 
 // reportChanges calls OnMember for the members that have come up or gone down since the last call.
-func (d *Directory) tell() {
-	d.telling.Lock()
-	defer d.telling.Unlock()
+func (d *Directory) reportChanges() {
+	d.reporting.Lock()
+	defer d.reporting.Unlock()
 	d.mu.Lock()
 	var changes []Change
 	for _, id := range slices.Sorted(slices.Values(d.membersLocked())) {
@@ -104,16 +104,16 @@ func (d *Directory) tell() {
 			continue
 		}
 		up, last, note := d.presence(id, s)
-		if up == s.told.up {
+		if up == s.reported.up {
 			continue
 		}
 		now := d.cfg.Now()
-		c := Change{Name: s.hello.Name, Up: up, First: s.told.when.IsZero(), Left: s.left, Last: last, Note: note}
+		c := Change{Name: s.hello.Name, Up: up, First: s.reported.when.IsZero(), Left: s.left, Last: last, Note: note}
 		if !c.First {
-			c.After = now.Sub(s.told.when)
+			c.After = now.Sub(s.reported.when)
 		}
 		changes = append(changes, c)
-		s.told = told{up: up, when: now}
+		s.reported = reported{up: up, when: now}
 		d.seen[id] = s
 	}
 	d.mu.Unlock()

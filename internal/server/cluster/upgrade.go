@@ -88,7 +88,7 @@ func (d *Directory) refuse(h Hello) bool {
 	d.mu.Lock()
 	refusal, old := d.refusalLocked(h), d.seen[h.ServerID]
 	if refusal != nil {
-		d.seen[h.ServerID] = seen{hello: h, at: d.cfg.Now(), told: old.told, refusal: refusal}
+		d.seen[h.ServerID] = seen{hello: h, at: d.cfg.Now(), reported: old.reported, refusal: refusal}
 	}
 	d.mu.Unlock()
 	if refusal == nil {
@@ -98,6 +98,6 @@ func (d *Directory) refuse(h Hello) bool {
 		first := old.refusal == nil || processOf(h) != processOf(old.hello)
 		d.cfg.OnRefused(h.ServerID, refusal, first)
 	}
-	d.tell()
+	d.reportChanges()
 	return true
 }

@@ -12,9 +12,9 @@ import (
 func TestMoves(t *testing.T) {
 	at := func(s int) time.Time { return began.Add(time.Duration(s) * time.Second) }
 	l := &leaderships{}
-	take := func(whole bool, stores ...api.StoreLeader) {
+	take := func(pageData bool, stores ...api.StoreLeader) {
 		t.Helper()
-		if err := l.update(&api.LeadersResponse{Stores: stores, Changes: !whole}); err != nil {
+		if err := l.update(&api.LeadersResponse{Stores: stores, Changes: !pageData}); err != nil {
 			t.Fatal(err)
 		}
 	}

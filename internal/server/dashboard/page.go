@@ -30,23 +30,23 @@ var (
 )
 
 // pageData is the input of the page's template.
-type whole struct {
+type pageData struct {
 	Node, Cluster, Version string
 	Now                    time.Time
 	Build, Event           string
 	Parts                  map[string]template.HTML
-	Found                  found
+	Found                  searchResult
 }
 
 // Header is what the site's header reads. A visitor who may see this page has a role for the cluster.
-func (p whole) Header() site.Header {
+func (p pageData) Header() site.Header {
 	return site.Header{Node: p.Node, Console: "console/", Root: "./", Current: "leaderships", Stores: true, Cluster: true}
 }
 
 const shownFound = 20
 
 // searchResult is the result of a search for stores.
-type found struct {
+type searchResult struct {
 	Query  string
 	Stores []api.StoreLeader
 	Total  int
@@ -58,8 +58,8 @@ type found struct {
 func addPage(mux *http.ServeMux, r reader, led *leaderships, pace pacing) {
 	s := &screen{reader: r, led: led, now: time.Now}
 	e := &events{screen: s, boot: strconv.FormatInt(time.Now().UnixNano(), 36), build: build, pacing: pace}
-	find := func(r *http.Request) found {
-		f := found{Query: strings.TrimSpace(r.FormValue("q")), Now: time.Now()}
+	find := func(r *http.Request) searchResult {
+		f := searchResult{Query: strings.TrimSpace(r.FormValue("q")), Now: time.Now()}
 		if len(f.Query) > api.MaxStoreName {
 			f.Query = strings.ToValidUTF8(f.Query[:api.MaxStoreName], "") // no store has a longer name
 		}
@@ -76,7 +76,7 @@ func addPage(mux *http.ServeMux, r reader, led *leaderships, pace pacing) {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
-		p := whole{
+		p := pageData{
 			Node: r.Name(), Cluster: r.Cluster(), Version: api.Version, Now: s.now(), Build: build, Event: e.id(seq), Found: find(req), Parts: map[string]template.HTML{},
 		}
 		for _, part := range parts {

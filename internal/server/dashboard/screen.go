@@ -27,9 +27,9 @@ var pageText string
 
 var page = template.Must(pageLook.Templates().Funcs(template.FuncMap{
 	"n": english.Grouped, "plural": english.GroupedCount, "sentence": sentence, "remedies": remedies, "words": func(code string) string { return strings.ReplaceAll(code, "_", " ") },
-	"about": func(p overview.Told, now time.Time) any {
+	"about": func(p overview.Summary, now time.Time) any {
 		return struct {
-			P   overview.Told
+			P   overview.Summary
 			Now time.Time
 		}{p, now}
 	},
@@ -88,11 +88,11 @@ type part struct {
 var partNames = []string{"state", "map", "moves"}
 
 // screenData is the input of the parts' templates.
-type view struct {
+type screenData struct {
 	Now      time.Time
 	Node     string
-	Wrong    []overview.Told
-	UnderWay []overview.Told // problems that need no action, or can wait
+	Wrong    []overview.Summary
+	UnderWay []overview.Summary // problems that need no action, or can wait
 	Nodes    []column
 	Lost     column // stores without a leader
 	Asleep   int
@@ -102,7 +102,7 @@ type view struct {
 }
 
 // Sign is the state in a few words, for the browser's tab and for screen readers.
-func (v view) Sign() string {
+func (v screenData) Sign() string {
 	titles := make([]string, len(v.Wrong))
 	for i, p := range v.Wrong {
 		titles[i] = p.Title
@@ -111,7 +111,7 @@ func (v view) Sign() string {
 }
 
 // Up counts the nodes that are up.
-func (v view) Up() (n int) {
+func (v screenData) Up() (n int) {
 	for _, c := range v.Nodes {
 		if c.Up {
 			n++
@@ -129,7 +129,7 @@ func (s *screen) look() ([]part, uint64, error) {
 	if s.parts != nil && age < lookAgain && (changes == s.changes || age < lookAtMoves) {
 		return s.parts, s.seq, nil
 	}
-	v := s.view(now)
+	v := s.data(now)
 	next := make([]part, len(partNames))
 	for i, name := range partNames {
 		var out bytes.Buffer
@@ -148,8 +148,8 @@ func (s *screen) look() ([]part, uint64, error) {
 	return s.parts, s.seq, nil
 }
 
-func (s *screen) view(now time.Time) view {
-	v := view{Now: now, Node: s.Name()}
+func (s *screen) data(now time.Time) screenData {
+	v := screenData{Now: now, Node: s.Name()}
 	at := s.Situation()
 	at.Now, at.Raised, at.Leaders, at.OnlyHere = now, s.Alerts().Alerts, nil, false
 	s.led.mu.Lock()
@@ -180,7 +180,7 @@ func (s *screen) view(now time.Time) view {
 			v.Lost.put(l)
 		}
 	}
-	for _, t := range overview.Tell(problems, len(at.Nodes)) {
+	for _, t := range overview.Summarize(problems, len(at.Nodes)) {
 		if t.Calm() {
 			v.UnderWay = append(v.UnderWay, t)
 		} else {
@@ -191,7 +191,7 @@ func (s *screen) view(now time.Time) view {
 }
 
 // remedies are the actions of the console that help with the problems.
-func remedies(t overview.Told) (all []console.Remedy) {
+func remedies(t overview.Summary) (all []console.Remedy) {
 	for _, node := range t.Nodes {
 		if r := console.RemedyOf(t.Kind, node); r != nil && !slices.Contains(all, *r) {
 			all = append(all, *r)

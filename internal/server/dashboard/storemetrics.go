@@ -56,7 +56,7 @@ var (
 )
 
 // scrapedStore is what a scrape knows of a store.
-type storeView struct {
+type scrapedStore struct {
 	store      *stores.Store
 	name       string
 	leadership raftnode.Leadership
@@ -82,7 +82,7 @@ func between(l raftnode.Leadership, now time.Time) bool {
 // collectStores emits the metrics of stores. stranded names the first of the strandedCount stores that cannot
 // wake.
 func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals, stranded []string, strandedCount int) {
-	views, now := make([]storeView, 0, len(open)), time.Now()
+	scraped, now := make([]scrapedStore, 0, len(open)), time.Now()
 	var backlogs []backlog
 	var led, lost, events, disk float64
 	for _, s := range open {
@@ -90,8 +90,8 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 		if between(seen, now) {
 			continue
 		}
-		views = append(views, storeView{store: s, name: s.Name(), leadership: seen, elections: s.Elections(seen), uses: s.Uses()})
-		v := &views[len(views)-1]
+		scraped = append(scraped, scrapedStore{store: s, name: s.Name(), leadership: seen, elections: s.Elections(seen), uses: s.Uses()})
+		v := &scraped[len(scraped)-1]
 		led += flag(v.leadership.Role == raftnode.Serving)
 		lost += flag(v.leadership.Leader == "")
 		if position, bytes, err := s.Size(); err == nil {
@@ -110,23 +110,23 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 	out.gauge(descLost, lost+float64(strandedCount))
 	out.gauge(descAllEvents, events+float64(vitals.Sleeping.Events))
 	out.gauge(descAllDisk, disk+float64(vitals.Sleeping.DiskBytes))
-	out.counter(descChanges, c.history.update(views, now))
-	for _, v := range worstFirst(views, maxStores, compareStores) {
+	out.counter(descChanges, c.history.update(scraped, now))
+	for _, v := range worstFirst(scraped, maxStores, compareStores) {
 		v.collect(out)
 	}
-	collectBacklogs(out, backlogs, collectSleepers(out, views, vitals.Sleepers, stranded), vitals.Sleeping, now)
+	collectBacklogs(out, backlogs, collectSleepers(out, scraped, vitals.Sleepers, stranded), vitals.Sleeping, now)
 }
 
 // collectSleepers uses the remaining series for sleeping stores, starting with those that cannot wake. It
 // returns their subscriptions.
-func collectSleepers(out sink, awake []storeView, sleepers []Sleeper, stranded []string) (backlogs []backlog) {
-	told := make(map[string]bool, len(awake)) // a store may fall asleep during the scrape
+func collectSleepers(out sink, awake []scrapedStore, sleepers []Sleeper, stranded []string) (backlogs []backlog) {
+	emitted := make(map[string]bool, len(awake)) // a store may fall asleep during the scrape
 	for _, v := range awake {
-		told[v.name] = true
+		emitted[v.name] = true
 	}
 	lost := make(map[string]bool, len(stranded))
 	for _, name := range stranded {
-		if lost[name] = !told[name]; lost[name] {
+		if lost[name] = !emitted[name]; lost[name] {
 			out.gauge(descHasLeader, 0, name)
 			out.gauge(descLeads, 0, name)
 		}
@@ -134,10 +134,10 @@ func collectSleepers(out sink, awake []storeView, sleepers []Sleeper, stranded [
 	room := maxStores - len(awake) - len(stranded)
 	slices.SortFunc(sleepers, func(a, b Sleeper) int { return strings.Compare(a.Name, b.Name) })
 	for _, s := range sleepers {
-		if told[s.Name] {
+		if emitted[s.Name] {
 			continue
 		}
-		told[s.Name] = true
+		emitted[s.Name] = true
 		if !lost[s.Name] && room > 0 {
 			out.gauge(descHasLeader, 1, s.Name)
 			out.gauge(descLeads, flag(s.Home), s.Name)
@@ -158,7 +158,7 @@ func collectSleepers(out sink, awake []storeView, sleepers []Sleeper, stranded [
 	return backlogs
 }
 
-func (v *storeView) collect(out sink) {
+func (v *scrapedStore) collect(out sink) {
 	name := v.name
 	out.gauge(descLeads, flag(v.leadership.Role == raftnode.Serving), name)
 	out.gauge(descHasLeader, flag(v.leadership.Leader != ""), name)
@@ -220,7 +220,7 @@ func worstFirst[T any](list []T, n int, compare func(a, b T) int) []T {
 }
 
 // compareStores puts stores without a leader first, then the busiest.
-func compareStores(a, b storeView) int {
+func compareStores(a, b scrapedStore) int {
 	return cmp.Or(
 		cmp.Compare(flag(a.leadership.Leader != ""), flag(b.leadership.Leader != "")),
 		cmp.Compare(b.activity, a.activity),
@@ -256,11 +256,11 @@ type past struct {
 }
 
 // update fills in how busy the stores are, and returns the total number of leader changes.
-func (h *history) update(views []storeView, now time.Time) (changes float64) {
+func (h *history) update(scraped []scrapedStore, now time.Time) (changes float64) {
 	fades := math.Exp2(-float64(now.Sub(h.at)) / float64(activityHalves))
-	next := make(map[weak.Pointer[stores.Store]]past, len(views))
-	for i := range views {
-		v := &views[i]
+	next := make(map[weak.Pointer[stores.Store]]past, len(scraped))
+	for i := range scraped {
+		v := &scraped[i]
 		key := weak.Make(v.store)
 		before := h.stores[key]
 		p := past{uses: v.uses, changes: v.elections}

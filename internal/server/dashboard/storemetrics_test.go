@@ -13,18 +13,18 @@ import (
 
 // Of more stores than may have series, those without a leader come first, then the busiest of the last minutes. Leaders count once, also those of stores that are gone.
 func TestWorstFirst(t *testing.T) {
-	views := make([]storeView, 10)
-	for i := range views {
-		views[i] = storeView{store: new(stores.Store), name: fmt.Sprint("s", i), uses: 1, leadership: raftnode.Leadership{Leader: "n1"}, elections: 2}
+	scraped := make([]scrapedStore, 10)
+	for i := range scraped {
+		scraped[i] = scrapedStore{store: new(stores.Store), name: fmt.Sprint("s", i), uses: 1, leadership: raftnode.Leadership{Leader: "n1"}, elections: 2}
 	}
 	var h history
 	now := time.Now()
 	scrape := func(after time.Duration, want ...string) {
 		t.Helper()
 		now = now.Add(after)
-		h.update(views, now)
+		h.update(scraped, now)
 		var got []string
-		for _, v := range worstFirst(slices.Clone(views), 4, compareStores) {
+		for _, v := range worstFirst(slices.Clone(scraped), 4, compareStores) {
 			got = append(got, v.name)
 		}
 		if !slices.Equal(got, want) {
@@ -32,22 +32,22 @@ func TestWorstFirst(t *testing.T) {
 		}
 	}
 	scrape(0, "s0", "s1", "s2", "s3")
-	views[9].uses += 100
-	views[7].leadership.Leader = ""
+	scraped[9].uses += 100
+	scraped[7].leadership.Leader = ""
 	scrape(time.Minute, "s7", "s9", "s0", "s1")
-	views[8].uses += 30
+	scraped[8].uses += 30
 	scrape(time.Minute, "s7", "s9", "s8", "s0")
 	scrape(3*activityHalves, "s7", "s9", "s8", "s0")
-	views[8].uses += 30
+	scraped[8].uses += 30
 	scrape(time.Minute, "s7", "s8", "s9", "s0")
-	views[8].elections++
-	if got := h.update(views[8:], now); got != 21 {
+	scraped[8].elections++
+	if got := h.update(scraped[8:], now); got != 21 {
 		t.Errorf("%v leaders, want 21", got)
 	}
 	if got := h.update(nil, now); got != 21 {
 		t.Errorf("%v leaders when all stores are gone, want 21", got)
 	}
-	if got := worstFirst(views, 10, compareStores); got[0].name != "s0" {
+	if got := worstFirst(scraped, 10, compareStores); got[0].name != "s0" {
 		t.Errorf("a list that is short enough is sorted: %s is first", got[0].name)
 	}
 }

@@ -41,10 +41,10 @@ type news struct {
 
 // audience is the streams of one store.
 type audience struct {
-	byName     map[string]map[*stream]struct{} // by the event stream that they follow; "" for the whole store
-	count      int
-	told, head reach // the streams have been woken for events up to notified
-	telling    bool
+	byName         map[string]map[*stream]struct{} // by the event stream that they follow; "" for the whole store
+	count          int
+	notified, head reach // the streams have been woken for events up to notified
+	notifying      bool
 }
 
 // reach is how far a store is.
@@ -61,7 +61,7 @@ func (n *news) join(st *stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.of[store] == nil {
-		n.of[store] = &audience{byName: map[string]map[*stream]struct{}{}, told: now, head: now}
+		n.of[store] = &audience{byName: map[string]map[*stream]struct{}{}, notified: now, head: now}
 	}
 	a := n.of[store]
 	if a.count++; a.byName[st.asked.Name] == nil {
@@ -118,22 +118,22 @@ func (n *news) raiseLocked(h api.Head) {
 	if a == nil {
 		return
 	}
-	if a.head = reachOf(h); a.head != a.told && !a.telling {
-		a.telling = true
-		n.work.Go(func() { n.tell(a) })
+	if a.head = reachOf(h); a.head != a.notified && !a.notifying {
+		a.notifying = true
+		n.work.Go(func() { n.notify(a) })
 	}
 }
 
 // notify wakes the streams that are affected by the events after a.notified, until it has caught up with
 // a.head.
-func (n *news) tell(a *audience) {
+func (n *news) notify(a *audience) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for a.told != a.head && n.ctx.Err() == nil {
-		from, to := a.told, a.head
+	for a.notified != a.head && n.ctx.Err() == nil {
+		from, to := a.notified, a.head
 		if a.count <= fewStreams || to.dropped || to.incarnation != from.incarnation || to.position < from.position {
 			a.wakeAll()
-			a.told = to
+			a.notified = to
 			break
 		}
 		scout := a.scout(from)
@@ -141,12 +141,12 @@ func (n *news) tell(a *audience) {
 		page, err := scout.read(n.ctx)
 		scout.reply.free()
 		n.mu.Lock()
-		if a.told = to; err != nil {
+		if a.notified = to; err != nil {
 			a.wakeAll()
 			continue
 		}
 		if !page.End {
-			a.told.position = min(page.Next, to.position)
+			a.notified.position = min(page.Next, to.position)
 		}
 		streams := a.following(page.Events)
 		n.mu.Unlock()
@@ -160,7 +160,7 @@ func (n *news) tell(a *audience) {
 		}
 		n.mu.Lock()
 	}
-	a.telling = false
+	a.notifying = false
 }
 
 // scout returns a reader of all events after from, with the rights of one of the streams. A user

@@ -56,12 +56,12 @@ func (l *lines) count(what line) int {
 	defer l.mu.Unlock()
 	l.counts[what]++
 	if l.counts[what] == 1 {
-		time.AfterFunc(foldFor, func() { l.tell(what) })
+		time.AfterFunc(foldFor, func() { l.reportSuppressed(what) })
 	}
 	return l.counts[what]
 }
 
-func (l *lines) tell(what line) {
+func (l *lines) reportSuppressed(what line) {
 	l.mu.Lock()
 	more := l.counts[what] - overview.NamedStores
 	delete(l.counts, what)

@@ -44,7 +44,7 @@ func (c *Config) joinsItself(ctx context.Context, find lookup, own []netip.Addr)
 	if err != nil || len(c.Join) == 0 {
 		return false
 	}
-	told, _ := advertised(c.ClusterAdvertise, c.ClusterListen) // empty if the host has no name
+	self, _ := advertised(c.ClusterAdvertise, c.ClusterListen) // empty if the host has no name
 	ctx, cancel := context.WithTimeout(ctx, lookupTime)
 	defer cancel()
 	listens, err := find(ctx, host)
@@ -60,7 +60,7 @@ func (c *Config) joinsItself(ctx context.Context, find lookup, own []netip.Addr)
 		if _, rest, isURL := strings.Cut(addr, "://"); isURL {
 			addr = rest[strings.LastIndex(rest, "@")+1:]
 		}
-		if addr == told {
+		if addr == self {
 			continue
 		}
 		host, at, err := net.SplitHostPort(addr)

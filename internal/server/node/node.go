@@ -44,7 +44,7 @@ type Node struct {
 	apart     atomic.Bool                    // the node's stores are open, but it may not serve yet
 	serving   atomic.Bool
 	stopping  atomic.Bool
-	whole     atomic.Bool        // the node has had all its replicas at some time since it started
+	complete  atomic.Bool        // the node has had all its replicas at some time since it started
 	epoch     atomic.Uint64      // the roster epoch for which the members of stores were last checked
 	undrain   context.CancelFunc // ends drain; nil before the node serves
 
@@ -125,7 +125,7 @@ func (n *Node) listen() (err error) {
 	n.directory, err = cluster.Load(cluster.Config{
 		Dir: cfg.Data, Name: cfg.Name, Zone: cfg.Zone, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Logger: cfg.Logger,
 		OnMember: n.memberSeen, Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds, Patrol: n.patrol, Disk: n.shortDisk, Now: cfg.Now,
-		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.tellsGuarded, OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
+		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.reportsGuarded, OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
 		OnRefused: n.refused,
 		Lags:      func() map[string]time.Duration { return n.raft.ReaderLags() },
 		Log:       func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },

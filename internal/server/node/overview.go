@@ -53,8 +53,8 @@ func (n *Node) startOverview() error {
 			f := overview.Facts{Started: started, Behind: n.stores.Lagging(), Trouble: n.directory.Trouble(), Full: n.stores.DataDisk.Full()}
 			f.Owed, f.Refused = n.stores.Owed(), n.refusedStores()
 			f.Differing, f.DamagedAlone = n.stores.Differing()
-			for _, debt := range n.stores.Debts() {
-				f.Debts = append(f.Debts, overview.Debt(debt))
+			for _, erasure := range n.stores.UnackedErasures() {
+				f.Unacked = append(f.Unacked, overview.UnackedErasure(erasure))
 			}
 			f.Hub, f.HubSince = n.bus.Hub.Lost()
 			f.Free, f.Total = n.stores.Space()
@@ -76,7 +76,7 @@ func (n *Node) startOverview() error {
 		Settings: func() api.ClusterSettings { return n.config.Load().Roster().Settings },
 		Logger:   n.cfg.Logger,
 	})
-	return n.answer(overview.AskReport, overview.AskView, overview.AskAlerts, overview.AskHomes, overview.AskRemnants)
+	return n.answer(overview.AskReport, overview.AskTable, overview.AskAlerts, overview.AskHomes, overview.AskRemnants)
 }
 
 // answer has the overview answer these questions of other nodes.
@@ -203,7 +203,7 @@ func (n *Node) waits() string {
 		}
 		return "the node is opening its stores"
 	}
-	if n.whole.Load() { // replicas that arrive later are moving here from other nodes
+	if n.complete.Load() { // replicas that arrive later are moving here from other nodes
 		return ""
 	}
 	nodes, _ := n.overview.Census()
@@ -219,7 +219,7 @@ func (n *Node) waits() string {
 	if closed := n.stores.Reopening(); closed > 0 {
 		return fmt.Sprintf("the node is opening its stores: %d to go", closed)
 	}
-	n.whole.Store(true)
+	n.complete.Store(true)
 	return ""
 }
 

@@ -81,7 +81,7 @@ func (n *Node) isGuarded() bool {
 
 // reportsGuarded reports whether this node's hellos announce that clients need a user. Until the
 // configuration is open, they do so only for a cluster that is about to form.
-func (n *Node) tellsGuarded() bool {
+func (n *Node) reportsGuarded() bool {
 	return n.agreed.Load() || n.forming && !n.directory.IsFormed()
 }
 

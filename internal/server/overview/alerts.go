@@ -161,9 +161,9 @@ func (a *alarms) without(others []api.Alert) (left []api.Alert) {
 // expected to have reported: it has sent no report since it came up, or is down only briefly, as during a
 // restart.
 func (s *Situation) silent(kind, node string) bool {
-	_, told := s.Facts[node]
+	_, reported := s.Facts[node]
 	return !slices.Contains([]string{api.AlertNodeLost, api.AlertConcentration, api.AlertClocks}, kind) && slices.ContainsFunc(s.Nodes, func(n api.NodeInfo) bool {
-		return n.Name == node && (n.Up && !told || !n.Up && s.Now.Sub(n.Seen).Seconds() < s.Limits[api.AlertNodeLost])
+		return n.Name == node && (n.Up && !reported || !n.Up && s.Now.Sub(n.Seen).Seconds() < s.Limits[api.AlertNodeLost])
 	})
 }
 

@@ -62,8 +62,8 @@ func TestAlerts(t *testing.T) {
 			}
 		}, 0, "store orders has had no good backup"},
 		api.AlertErasure: {func(s *Situation) {
-			s.Facts["n1"] = Facts{Debts: []Debt{{"orders", "crm", noon.Add(-2 * time.Hour)}, {"young", "crm", noon.Add(-time.Minute)}}}
-			s.Facts["n2"] = Facts{Debts: []Debt{{"orders", "crm", noon.Add(-2 * time.Hour)}}}
+			s.Facts["n1"] = Facts{Unacked: []UnackedErasure{{"orders", "crm", noon.Add(-2 * time.Hour)}, {"young", "crm", noon.Add(-time.Minute)}}}
+			s.Facts["n2"] = Facts{Unacked: []UnackedErasure{{"orders", "crm", noon.Add(-2 * time.Hour)}}}
 		}, sureAfter, "crm of store orders has owed an erasure"},
 		api.AlertVerification: {func(s *Situation) {
 			const day = 86400_000
@@ -103,7 +103,7 @@ func TestAlerts(t *testing.T) {
 			if len(raised) != 1 || raised[0].Kind != kind || !strings.Contains(raised[0].Text, r.says) || raised[0].Subject == "" || raised[0].Threshold == 0 || raised[0].Value == 0 {
 				t.Fatalf("raised %+v", raised)
 			}
-			if told := Tell([]Problem{{Alert: raised[0]}}, 3); len(told) != 1 || told[0].Title == strings.ReplaceAll(kind, "_", " ") || !strings.HasSuffix(raised[0].Text, told[0].Run) {
+			if told := Summarize([]Problem{{Alert: raised[0]}}, 3); len(told) != 1 || told[0].Title == strings.ReplaceAll(kind, "_", " ") || !strings.HasSuffix(raised[0].Text, told[0].Run) {
 				t.Errorf("people are told %+v", told)
 			}
 			next := alarms{Since: a.Since, Raised: slices.Clone(a.Raised)} // another node watches from here on
@@ -174,7 +174,7 @@ func TestADiskThatWasDeclaredLostIsToBeReplaced(t *testing.T) {
 // TestView: a copy that is told of changes is like one that is told all, and a revision that is not
 // known any more gives the whole view.
 func TestView(t *testing.T) {
-	v, copied := newView(), newView()
+	v, copied := newLeadershipTable(), newLeadershipTable()
 	v.begin(3)
 	var last api.Revision
 	for i := range 50 {

@@ -31,7 +31,7 @@ func (b *balancer) run(ctx context.Context) {
 	var looked homeLook
 	for ctx.Err() == nil {
 		watch.Pause(ctx, lookEvery)
-		if !b.w.whole() || b.s.cfg.Settings().Balance == api.BalanceOff && !b.asked.Load() {
+		if !b.w.hasReports() || b.s.cfg.Settings().Balance == api.BalanceOff && !b.asked.Load() {
 			continue
 		}
 		for {
@@ -72,7 +72,7 @@ func (b *balancer) move(ctx context.Context, moves []api.Move, count int) bool {
 		if i-refused == count || refused == mostRefused || ctx.Err() != nil {
 			break
 		}
-		if l, _ := b.s.view.leaderOf(m.Store); l.Leader == "" { // it may have fallen asleep, and a move would wake it
+		if l, _ := b.s.table.leaderOf(m.Store); l.Leader == "" { // it may have fallen asleep, and a move would wake it
 			continue
 		}
 		move, cancel := context.WithTimeout(ctx, askWithin)
@@ -99,7 +99,7 @@ func (b *balancer) moveHomes(moves []api.Move) {
 // passing returns how long a store must be awake to count for a node's share, which is 0 while no store
 // sleeps.
 func (s *Service) passing() time.Duration {
-	if s.notAmong(s.view.awake()) <= 0 {
+	if s.notAmong(s.table.awake()) <= 0 {
 		return 0
 	}
 	return restTimes * s.cfg.Settings().BalanceAfter()
@@ -154,7 +154,7 @@ func (b *balancer) plan(at bool) (moves []api.Move, reason string) {
 	nodes, hindrance := b.nodeStates(at)
 	var stores []storeState
 	passing := b.s.passing()
-	for _, l := range b.s.view.list() {
+	for _, l := range b.s.table.list() {
 		if l.Store != api.ConfigStore && (at || !passes(l, passing, now)) {
 			r, _ := b.s.cfg.Record(l.Store)
 			stores = append(stores, storeState{StoreLeader: l, prefer: r.Options.Leaders.List(), rests: !at && rests(l, after, now)})
@@ -178,7 +178,7 @@ const mostHomesListed = 1000
 // can.
 func (s *Service) Balance(plan bool) (*api.BalanceResponse, *api.Error) {
 	w := s.watcher()
-	if w == nil || !w.whole() {
+	if w == nil || !w.hasReports() {
 		return nil, api.ErrNotReady.With("node %s has just begun to watch the cluster; retry in a moment", s.cfg.Self)
 	}
 	res := w.balancer.balance(plan)

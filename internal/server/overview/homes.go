@@ -137,7 +137,7 @@ func (h *Homes) addLeads(res *api.LeadersResponse, replicas *roll) {
 	if !res.Changes || woken == nil || woken.of != c || !began.Before(woken.next) {
 		awake := res.Stores
 		if res.Changes {
-			awake = h.s.view.list()
+			awake = h.s.table.list()
 		}
 		woken = &wokenCount{of: c, byNode: make(map[string]int)}
 		for _, l := range awake {
@@ -220,7 +220,7 @@ func (h *Homes) move(moves []api.Move, asleep bool) {
 	next := assigned.with(changes)
 	if asleep {
 		next.Spreads++
-		defer h.s.view.skip() // there are too many stores to publish a change for each
+		defer h.s.table.skip() // there are too many stores to publish a change for each
 	}
 	h.assigned.Store(next)
 	h.s.other.Notify()
@@ -278,7 +278,7 @@ type homeLook struct {
 // only once in a while, and only after they have changed.
 func (h *Homes) look(nodes []nodeState, last *homeLook) []api.Move {
 	same := slices.Equal(last.nodes, nodes)
-	if same && time.Since(last.at) < min(seldomLook, h.s.cfg.Settings().BalanceAfter()) || h.s.notAmong(h.s.view.awake()) <= 0 {
+	if same && time.Since(last.at) < min(seldomLook, h.s.cfg.Settings().BalanceAfter()) || h.s.notAmong(h.s.table.awake()) <= 0 {
 		return nil
 	}
 	replicas, _ := h.s.count(h.s.cfg.Nodes())
@@ -296,7 +296,7 @@ func (h *Homes) look(nodes []nodeState, last *homeLook) []api.Move {
 // plan returns the sleeping stores that are to get other homes. Stores that are awake count at their homes,
 // and stay there; final is set if no awake store has limited the plan.
 func (h *Homes) plan(nodes []nodeState) (moves []api.Move, final bool) {
-	if h.s.notAmong(h.s.view.awake()) <= 0 {
+	if h.s.notAmong(h.s.table.awake()) <= 0 {
 		return nil, true
 	}
 	replicas, _ := h.s.count(h.s.cfg.Nodes())
@@ -310,11 +310,11 @@ func (h *Homes) plan(nodes []nodeState) (moves []api.Move, final bool) {
 		if assigned.of(r.ID) != "" { // a store with an assignment moves last
 			l.Since = now
 		}
-		seen, known := h.s.view.leaderOf(r.Store)
+		seen, known := h.s.table.leaderOf(r.Store)
 		prefer := r.Options.Leaders.List()
 		stores = append(stores, storeState{StoreLeader: l, rests: known && !seen.Asleep || slices.Contains(prefer, l.Leader)})
 	}
-	return balance(nodes, stores, homeSlack), h.s.view.awake() <= 1
+	return balance(nodes, stores, homeSlack), h.s.table.awake() <= 1
 }
 
 // isEven reports whether balance would find no move.

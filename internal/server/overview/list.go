@@ -47,8 +47,8 @@ func (s *Service) Complete(res *api.LeadersResponse, r api.LeadersRequest) {
 func (s *Service) notAwake(res *api.LeadersResponse, noMajority []string) (asleep, lost int) {
 	list, awake := res.Stores, len(res.Stores)
 	if res.Changes {
-		if awake = s.view.awake(); len(noMajority) > 0 {
-			list = s.view.list()
+		if awake = s.table.awake(); len(noMajority) > 0 {
+			list = s.table.list()
 		}
 	}
 	_, lost = stranded(noMajority, list, 0)
@@ -90,7 +90,7 @@ func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, replicas
 // describe returns the entry for a store that no node reports as awake.
 func (s *Service) describe(r *api.StoreRecord, replicas *roll, dated bool) api.StoreLeader {
 	l := api.StoreLeader{Store: r.Store, Members: names(r.Members)}
-	last, _ := s.view.leaderOf(r.Store)
+	last, _ := s.table.leaderOf(r.Store)
 	switch st := replicas.standing(r); {
 	case !st.majority():
 		l.Reason = st.reason()

@@ -26,9 +26,9 @@ func (w *watcher) touch(store string, record bool) {
 func (s *Service) touchChanged(w *watcher) (position uint64) {
 	changed, position, known := s.cfg.Changed(w.position)
 	if !known {
-		w.position = s.cfg.Version()        // too many changes are unknown; most of those stores sleep by now
-		if s.notAmong(s.view.awake()) > 0 { // some that slept may have been dropped
-			s.view.skip()
+		w.position = s.cfg.Version()         // too many changes are unknown; most of those stores sleep by now
+		if s.notAmong(s.table.awake()) > 0 { // some that slept may have been dropped
+			s.table.skip()
 		}
 		s.touchAll(w)
 		return w.position
@@ -45,7 +45,7 @@ func (s *Service) touchChanged(w *watcher) (position uint64) {
 func (s *Service) touchAll(w *watcher) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, l := range s.view.list() {
+	for _, l := range s.table.list() {
 		w.touch(l.Store, true)
 	}
 	for _, n := range w.nodes {
@@ -75,12 +75,12 @@ func (s *Service) merge(w *watcher) {
 		if store == api.ConfigStore {
 			r, exists = api.StoreRecord{Store: store, Members: serverIDs(Voters(nodes))}, true
 		}
-		old, known := s.view.leaderOf(store)
+		old, known := s.table.leaderOf(store)
 		if !exists {
 			if what.record { // otherwise a node has learned of the store before this one
 				old.Store, old.Dropped, old.Asleep, old.Leader, old.Since = store, true, false, "", now
 				old.Members = append([]string{}, old.Members...)
-				s.tell(w, old, 0, now)
+				s.setLeader(w, old, 0, now)
 				delete(w.moved, store)
 			}
 			continue
@@ -93,10 +93,10 @@ func (s *Service) merge(w *watcher) {
 				l.Since, l.Reason = old.Since, old.Reason
 			}
 			switch {
-			case known && silent && !w.whole(): // its leader may be a node that has not reported yet
+			case known && silent && !w.hasReports(): // its leader may be a node that has not reported yet
 				w.dirty[store] = what
 				continue
-			case store == api.ConfigStore || w.orphan(&r, up, replicas):
+			case store == api.ConfigStore || w.leaderless(&r, up, replicas):
 			case !awake:
 				continue
 			default:
@@ -105,7 +105,7 @@ func (s *Service) merge(w *watcher) {
 				}
 			}
 		}
-		s.tell(w, l, r.Incarnation, now)
+		s.setLeader(w, l, r.Incarnation, now)
 	}
 }
 
@@ -123,7 +123,7 @@ func (w *watcher) leaderOf(r *api.StoreRecord, up map[string]bool) api.StoreLead
 
 // leaderless reports whether a member is waiting for a leader of the store, or replicas that cannot be opened
 // leave it without a majority. w.mu must be held.
-func (w *watcher) orphan(r *api.StoreRecord, up map[string]bool, replicas *roll) bool {
+func (w *watcher) leaderless(r *api.StoreRecord, up map[string]bool, replicas *roll) bool {
 	var failed []string
 	for _, name := range names(r.Members) {
 		switch n := w.nodes[name]; {
@@ -148,9 +148,9 @@ func (s *Service) slept(r *api.StoreRecord, said *Claim, term uint64) (since tim
 
 // setLeader puts a store into the leadership table, and publishes the entry if it has changed. w.mu must be
 // held.
-func (s *Service) tell(w *watcher, l api.StoreLeader, incarnation uint64, now time.Time) {
-	old, known := s.view.leaderOf(l.Store)
-	l, revision, changed := s.view.set(l)
+func (s *Service) setLeader(w *watcher, l api.StoreLeader, incarnation uint64, now time.Time) {
+	old, known := s.table.leaderOf(l.Store)
+	l, revision, changed := s.table.set(l)
 	if !changed {
 		return
 	}

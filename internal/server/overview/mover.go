@@ -64,7 +64,7 @@ func (m *mover) run(ctx context.Context) {
 			m.redirect(ctx)
 		}
 		var progress *api.Spreading
-		if wanted, epoch := m.s.cfg.Placer.Wanted(); wanted && m.w.whole() && m.s.counted.Load() {
+		if wanted, epoch := m.s.cfg.Placer.Wanted(); wanted && m.w.hasReports() && m.s.counted.Load() {
 			progress = m.step(ctx, epoch)
 		} else if wanted {
 			progress = m.s.spreading.Load() // as the previous watcher left it

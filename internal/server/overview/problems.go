@@ -96,7 +96,7 @@ func (s *Situation) Problems() (all []Problem) {
 	measured := func(p *Problem, value float64) { p.Value, p.lasts = value, 0 }
 	s.down(add)
 	s.leaderless(add)
-	s.told(add, measured)
+	s.reported(add, measured)
 	if s.Own != nil {
 		s.own(add)
 	}
@@ -104,7 +104,7 @@ func (s *Situation) Problems() (all []Problem) {
 		s.watched(add, measured)
 		s.backups(add, measured)
 		s.zones(add)
-		s.debts(add)
+		s.unackedErasures(add)
 		s.patrols(add, measured)
 	}
 	for _, a := range s.Raised {
@@ -198,7 +198,7 @@ func (s *Situation) leaderless(add adder) {
 }
 
 // reported finds the problems that nodes report about themselves, and wrong clocks.
-func (s *Situation) told(add adder, measured func(*Problem, float64)) {
+func (s *Situation) reported(add adder, measured func(*Problem, float64)) {
 	up := upOf(s.Nodes)
 	off := s.clocksOff()
 	var differing []string
@@ -380,10 +380,10 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 
 // unackedErasures finds the stores in which an erasure has gone unacknowledged for too long. The problem is
 // not marked exact, because after a restore a view has old erasures unacknowledged for a moment.
-func (s *Situation) debts(add adder) {
-	var late []Debt
+func (s *Situation) unackedErasures(add adder) {
+	var late []UnackedErasure
 	for _, n := range s.Nodes {
-		for _, d := range s.Facts[n.Name].Debts {
+		for _, d := range s.Facts[n.Name].Unacked {
 			if n.Up && s.Now.Sub(d.Since).Seconds() >= s.Limits[api.AlertErasure] {
 				late = append(late, d)
 			}
@@ -392,7 +392,7 @@ func (s *Situation) debts(add adder) {
 	if len(late) == 0 {
 		return
 	}
-	slices.SortFunc(late, func(a, b Debt) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Store, b.Store)) })
+	slices.SortFunc(late, func(a, b UnackedErasure) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Store, b.Store)) })
 	var stores []string
 	for _, d := range late {
 		if !slices.Contains(stores, d.Store) {

@@ -79,6 +79,6 @@ func (s *Service) spread(ctx context.Context, w *watcher) {
 		if !missing {
 			return
 		}
-		await(ctx, w.told, spreadWithin)
+		await(ctx, w.announced, spreadWithin)
 	}
 }

@@ -40,12 +40,12 @@ type Facts struct {
 	Full      bool                `json:"full,omitempty"`      // the data disk is below its reserve
 	Differing []string            `json:"differing,omitempty"` // stores whose replicas differ, and no majority agrees
 	// DamagedAlone lists the stores in Differing that have only one replica, which stays open.
-	DamagedAlone []string      `json:"damaged_alone,omitempty"`
-	Trouble      string        `json:"trouble,omitempty"`      // what keeps it from serving
-	Certificates []Certificate `json:"certificates,omitempty"` // that it presents or trusts
-	Hub          string        `json:"hub,omitempty"`          // why it has no connection to the hub
-	HubSince     time.Time     `json:"hub_since,omitzero"`
-	Debts        []Debt        `json:"debts,omitempty"` // the oldest ones
+	DamagedAlone []string         `json:"damaged_alone,omitempty"`
+	Trouble      string           `json:"trouble,omitempty"`      // what keeps it from serving
+	Certificates []Certificate    `json:"certificates,omitempty"` // that it presents or trusts
+	Hub          string           `json:"hub,omitempty"`          // why it has no connection to the hub
+	HubSince     time.Time        `json:"hub_since,omitzero"`
+	Unacked      []UnackedErasure `json:"debts,omitempty"` // the oldest ones
 	// Refused names some of the stores that are assigned to the node and do not fit on its disk.
 	Refused []string `json:"refused,omitempty"`
 }
@@ -54,7 +54,7 @@ type Facts struct {
 func (f *Facts) used() float64 { return datadisk.Used(f.Free, f.Total) }
 
 // UnackedErasure identifies the follower with the oldest unacknowledged erasure in a store.
-type Debt struct {
+type UnackedErasure struct {
 	Store        string    `json:"store"`
 	Subscription string    `json:"subscription"`
 	Since        time.Time `json:"since"`

@@ -63,7 +63,7 @@ type Config struct {
 // Questions between nodes.
 const (
 	AskReport   = "report"   // what do you lead, and what is your state?
-	AskView     = "overview" // what has changed in the leadership table?
+	AskTable    = "overview" // what has changed in the leadership table?
 	AskAlerts   = "alerts"   // which alerts do you know of?
 	AskHomes    = "homes"    // which stores are assigned to which nodes? Or: assign this one
 	AskRemnants = "remnants" // which copies of these stores do you have, other than replicas?
@@ -87,7 +87,7 @@ type Service struct {
 
 	cfg    Config
 	ledger *ledger
-	view   *view
+	table  *leadershipTable
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
@@ -115,7 +115,7 @@ type Service struct {
 
 // New returns a service that Start starts. Leads may be called before.
 func New() *Service {
-	s := &Service{ledger: newLedger(), view: newView()}
+	s := &Service{ledger: newLedger(), table: newLeadershipTable()}
 	s.Homes.s = s
 	s.Homes.assigned.Store(new(assignments))
 	return s
@@ -176,7 +176,7 @@ func await(ctx context.Context, happened <-chan struct{}, atMost time.Duration) 
 }
 
 // tableQuestion asks for the changes of the leadership table.
-type viewQuestion struct {
+type tableQuestion struct {
 	After *api.Revision `json:"after,omitempty"`
 	// The asking node, and the version of its alerts.
 	From   string  `json:"from,omitempty"`
@@ -184,11 +184,11 @@ type viewQuestion struct {
 	Homes  *uint64 `json:"homes,omitempty"` // the version of its assignments.
 	// Published is what the node published while there was no watcher. The watcher continues from there,
 	// since it may have just started and know nothing of those alerts.
-	Told *alarms `json:"told,omitempty"`
+	Published *alarms `json:"told,omitempty"`
 }
 
 // tableAnswer is the copy that a node gets from the watcher.
-type viewAnswer struct {
+type tableAnswer struct {
 	Leaders *api.LeadersResponse `json:"leaders"`
 	Alarms  alarms               `json:"alarms"`
 	By      string               `json:"by"`
@@ -199,15 +199,15 @@ type viewAnswer struct {
 
 // follow copies the changes from the watcher.
 func (s *Service) follow(ctx context.Context, leader string) {
-	s.view.mu.Lock()
-	now := s.view.revision
-	s.view.mu.Unlock()
+	s.table.mu.Lock()
+	now := s.table.revision
+	s.table.mu.Unlock()
 	s.mu.Lock()
 	has := s.alarms
 	s.mu.Unlock()
-	q := viewQuestion{After: &now, From: s.cfg.Self, Alarms: has.Version, Homes: &s.Homes.assigned.Load().Version}
+	q := tableQuestion{After: &now, From: s.cfg.Self, Alarms: has.Version, Homes: &s.Homes.assigned.Load().Version}
 	if s.spoke {
-		q.Told = &has
+		q.Published = &has
 	}
 	question, err := json.Marshal(q)
 	if err == nil {
@@ -217,9 +217,9 @@ func (s *Service) follow(ctx context.Context, leader string) {
 			s.cfg.Moved(ask, leader)
 			cancel() // a dead leader never answers
 		})
-		raw, err = s.cfg.Ask(ask, leader, AskView, question)
+		raw, err = s.cfg.Ask(ask, leader, AskTable, question)
 		cancel()
-		var a viewAnswer
+		var a tableAnswer
 		if err == nil {
 			err = json.Unmarshal(raw, &a)
 		}
@@ -227,7 +227,7 @@ func (s *Service) follow(ctx context.Context, leader string) {
 			if a.Homes != nil { // first, because the table's change makes clients ask for homes
 				s.Homes.assigned.Store(a.Homes)
 			}
-			s.view.copyFrom(a.Leaders)
+			s.table.copyFrom(a.Leaders)
 			s.spreading.Store(a.Spreading)
 			s.mu.Lock()
 			s.alarms, s.private, s.heard, s.by = a.Alarms, nil, s.cfg.Now(), a.By
@@ -282,7 +282,7 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 		}
 		return s.ownReport(ctx, q), nil
 	}
-	var q viewQuestion
+	var q tableQuestion
 	if err := json.Unmarshal(question, &q); err != nil {
 		return nil, err
 	}
@@ -292,8 +292,8 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 	}
 	<-w.heir
 	s.mu.Lock()
-	if q.Told != nil {
-		s.alarms.add(q.Told)
+	if q.Published != nil {
+		s.alarms.add(q.Published)
 	}
 	other, now := s.other.Next(), s.alarms.Version
 	s.mu.Unlock()
@@ -307,14 +307,14 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 			cancel()
 		}()
 	}
-	res := s.view.wait(ctx, q.After)
+	res := s.table.wait(ctx, q.After)
 	assigned := s.Homes.assigned.Load()
 	if q.Homes == nil || *q.Homes == assigned.Version {
 		assigned = nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return viewAnswer{Leaders: res, Alarms: s.alarms, By: s.cfg.Self, Homes: assigned, Spreading: s.spreading.Load()}, nil
+	return tableAnswer{Leaders: res, Alarms: s.alarms, By: s.cfg.Self, Homes: assigned, Spreading: s.spreading.Load()}, nil
 }
 
 // watcher returns nil unless this node is the watcher.
@@ -328,7 +328,7 @@ func (s *Service) watcher() *watcher {
 func (s *Service) fresh() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.watch != nil && s.watch.whole() || !s.heard.IsZero() && s.cfg.Now().Sub(s.heard) < staleAfter
+	return s.watch != nil && s.watch.hasReports() || !s.heard.IsZero() && s.cfg.Now().Sub(s.heard) < staleAfter
 }
 
 // Leaders returns the leadership table, or what has changed since a revision. fresh is false if this node has
@@ -338,17 +338,17 @@ func (s *Service) Leaders(ctx context.Context, r api.LeadersRequest) (res *api.L
 	defer cancel()
 	for {
 		if fresh = s.fresh(); !fresh || r.WaitMS == 0 || r.After == nil {
-			res = s.view.get(r.After)
+			res = s.table.get(r.After)
 			break
 		}
 		step, done := context.WithTimeout(ctx, staleAfter) // the copy may grow old meanwhile
-		res = s.view.wait(step, r.After)
+		res = s.table.wait(step, r.After)
 		done()
 		if res.Revision != *r.After || ctx.Err() != nil {
 			break
 		}
 	}
-	res.Nodes = s.view.sums(s.cfg.Nodes())
+	res.Nodes = s.table.sums(s.cfg.Nodes())
 	return res, fresh
 }
 

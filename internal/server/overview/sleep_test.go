@@ -243,8 +243,8 @@ func TestStoresThatSleepCostNothing(t *testing.T) {
 		}
 		settle()
 		for name, s := range c.all {
-			if len(s.view.stores) > 2*remembered+1 || len(s.ledger.leads) > 1 || len(s.ledger.last) > 2*remembered {
-				t.Errorf("%s keeps %d stores, %d claims and %d changes", name, len(s.view.stores), len(s.ledger.leads), len(s.ledger.last))
+			if len(s.table.stores) > 2*remembered+1 || len(s.ledger.leads) > 1 || len(s.ledger.last) > 2*remembered {
+				t.Errorf("%s keeps %d stores, %d claims and %d changes", name, len(s.table.stores), len(s.ledger.leads), len(s.ledger.last))
 			}
 		}
 		if r := c.all["n3"].ledger.report(t.Context(), reportQuestion{Process: first.Process, Seq: first.Seq}); !r.Whole || c.read != read {

@@ -241,15 +241,15 @@ func TestWhatWasToldAloneGoesOn(t *testing.T) {
 		c.await("raised", api.AlertNoLeader)
 		c.tell("n2", Facts{Full: true})
 		raised := c.await("raised", api.AlertFull)
-		anew := c.all["n3"]
+		restarted := c.all["n3"]
 		c.mu.Lock()
 		c.nodes[2].Up = true
 		c.mu.Unlock()
-		anew.Leads(Claim{Store: api.ConfigStore, Term: 100})
-		anew.mu.Lock()
-		anew.alarms = alarms{}
+		restarted.Leads(Claim{Store: api.ConfigStore, Term: 100})
+		restarted.mu.Lock()
+		restarted.alarms = alarms{}
 		c.kill("", "n3") // no node dies, and it leads
-		anew.mu.Unlock()
+		restarted.mu.Unlock()
 		c.await("cleared", api.AlertNoLeader)
 		c.tell("n2", Facts{Copying: 1})
 		if e := c.await("cleared", api.AlertFull); e.By != "n3" || !e.Since.Equal(raised.Since) {
@@ -315,16 +315,16 @@ func TestARestartRaisesNoAlertTwice(t *testing.T) {
 func TestAStoreMadeAnewHasNotMoved(t *testing.T) {
 	nodes := []api.NodeInfo{{Name: "n1", Up: true}, {Name: "n2", Up: true}}
 	for name, row := range map[string]struct {
-		anew, dropped bool
-		moves         int
+		recreated, dropped bool
+		moves              int
 	}{"one store": {false, false, 7}, "another one each time": {true, false, 1}, "dropped in between": {true, true, 0}} {
 		s, w, stores := New(), newWatcher(), newShelf(0)
 		s.cfg = stores.into(Config{Now: time.Now, Nodes: func() []api.NodeInfo { return nodes }, Publish: func([]string, any) {}})
-		s.view.begin(1)
+		s.table.begin(1)
 		w.nodes["n1"], w.nodes["n2"] = &watched{}, &watched{}
 		for i := range 8 {
 			r := api.StoreRecord{Store: "orders", Incarnation: 1, Members: []string{"n1~a", "n2~b"}}
-			if row.anew {
+			if row.recreated {
 				r.Incarnation = uint64(i + 1)
 			}
 			claim := map[string]Claim{"orders": {Store: "orders", Incarnation: r.Incarnation, Term: uint64(i + 1), Previous: "n1"}}

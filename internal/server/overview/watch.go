@@ -29,19 +29,19 @@ type watcher struct {
 	began    time.Time
 	balancer *balancer
 	mover    *mover
-	settled  atomic.Bool                 // each node that is up has reported once
-	heir     chan struct{}               // closed when the alerts are inherited; until then followers keep theirs
-	position uint64                      // changes of the records are merged up to here; used only by lead
-	fitness  struct{ seen, told string } // see announceHomes; used only by lead
+	settled  atomic.Bool                      // each node that is up has reported once
+	heir     chan struct{}                    // closed when the alerts are inherited; until then followers keep theirs
+	position uint64                           // changes of the records are merged up to here; used only by lead
+	fitness  struct{ seen, announced string } // see announceHomes; used only by lead
 
-	mu     sync.Mutex // guards what follows
-	nodes  map[string]*watched
-	dirty  map[string]news // by store, for the next merge
-	kick   chan struct{}
-	moved  map[string]moves       // by store
-	starts map[string][]time.Time // by node: when it was started, within an hour
-	alarms map[string]uint64      // by node: the version of the alerts that it has
-	told   chan struct{}          // capacity 1; signalled when alarms changes
+	mu        sync.Mutex // guards what follows
+	nodes     map[string]*watched
+	dirty     map[string]news // by store, for the next merge
+	kick      chan struct{}
+	moved     map[string]moves       // by store
+	starts    map[string][]time.Time // by node: when it was started, within an hour
+	alarms    map[string]uint64      // by node: the version of the alerts that it has
+	announced chan struct{}          // capacity 1; signalled when alarms changes
 }
 
 // moves lists when a store's leader changed, within migrationWithin. A recreated store starts a new list.
@@ -56,7 +56,7 @@ func (w *watcher) has(node string, version uint64) {
 	w.alarms[node] = version
 	w.mu.Unlock()
 	select {
-	case w.told <- struct{}{}:
+	case w.announced <- struct{}{}:
 	default:
 	}
 }
@@ -88,12 +88,12 @@ func (n *watched) touch(w *watcher) {
 }
 
 // hasReports reports whether all first reports have arrived, or were awaited for long enough.
-func (w *watcher) whole() bool { return w.settled.Load() || time.Since(w.began) > settleFor }
+func (w *watcher) hasReports() bool { return w.settled.Load() || time.Since(w.began) > settleFor }
 
 func newWatcher() *watcher {
 	return &watcher{
 		began: time.Now(), nodes: make(map[string]*watched), dirty: make(map[string]news),
-		moved: make(map[string]moves), alarms: make(map[string]uint64), told: make(chan struct{}, 1), starts: make(map[string][]time.Time),
+		moved: make(map[string]moves), alarms: make(map[string]uint64), announced: make(chan struct{}, 1), starts: make(map[string][]time.Time),
 		heir: make(chan struct{}), kick: make(chan struct{}, 1),
 	}
 }
@@ -102,7 +102,7 @@ func newWatcher() *watcher {
 func (s *Service) lead(ctx context.Context, term uint64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	s.view.begin(term)
+	s.table.begin(term)
 	s.spoke = false
 	w := newWatcher()
 	w.balancer = &balancer{s: s, w: w, wish: make(chan struct{}, 1)}
@@ -176,12 +176,12 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 func (s *Service) announceHomes(w *watcher, nodes []api.NodeInfo) {
 	replicas, _ := s.count(nodes)
 	now := replicas.fitness()
-	if w.fitness.told == "" {
-		w.fitness.told = now
+	if w.fitness.announced == "" {
+		w.fitness.announced = now
 	}
-	if now == w.fitness.seen && now != w.fitness.told {
-		if w.fitness.told = now; s.notAmong(s.view.awake()) > 0 {
-			s.view.skip()
+	if now == w.fitness.seen && now != w.fitness.announced {
+		if w.fitness.announced = now; s.notAmong(s.table.awake()) > 0 {
+			s.table.skip()
 		}
 	}
 	w.fitness.seen = now
@@ -207,7 +207,7 @@ func (s *Service) pull(ctx context.Context, w *watcher, name, serverID string) {
 
 // unsure returns the node's stores that may have fallen asleep without a report from their leader.
 func (s *Service) unsure(w *watcher, node string) (stores []string) {
-	awake, nodes := s.view.list(), s.cfg.Nodes()
+	awake, nodes := s.table.list(), s.cfg.Nodes()
 	up := upOf(nodes)
 	replicas, _ := s.count(nodes)
 	w.mu.Lock()
@@ -216,7 +216,7 @@ func (s *Service) unsure(w *watcher, node string) (stores []string) {
 		if l.Leader != "" || !slices.Contains(l.Members, node) {
 			continue
 		}
-		if r, ok := s.cfg.Record(l.Store); ok && !w.orphan(&r, up, replicas) {
+		if r, ok := s.cfg.Record(l.Store); ok && !w.leaderless(&r, up, replicas) {
 			stores = append(stores, l.Store)
 		}
 	}
@@ -298,12 +298,12 @@ func within(times []time.Time, now time.Time, d time.Duration) []time.Time {
 
 // alert raises and clears alerts.
 func (s *Service) alert(ctx context.Context, w *watcher) {
-	if !w.whole() || !s.counted.Load() {
+	if !w.hasReports() || !s.counted.Load() {
 		return
 	}
 	<-w.heir
 	at := s.situation()
-	at.Watched, at.Leaders = s.watched(), s.view.list()
+	at.Watched, at.Leaders = s.watched(), s.table.list()
 	w.mu.Lock()
 	for name, n := range w.nodes {
 		at.Facts[name] = n.facts

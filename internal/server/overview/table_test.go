@@ -14,7 +14,7 @@ import (
 func TestViewKeepsCount(t *testing.T) {
 	for seed := range uint64(50) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		v, copied := newView(), newView()
+		v, copied := newLeadershipTable(), newLeadershipTable()
 		nodes := []api.NodeInfo{{Name: "n1"}, {Name: "n2"}, {Name: "n3"}}
 		v.begin(1)
 		for step := range 2000 {

@@ -56,7 +56,7 @@ func rank(kind string) int {
 }
 
 // Summary groups the problems of one kind for display.
-type Told struct {
+type Summary struct {
 	Kind, Title string
 	Do          string   // what it means and what to do; empty if that is in the details
 	Run         string   // the command for it, if there is one
@@ -66,10 +66,10 @@ type Told struct {
 }
 
 // Calm reports whether the problems need no action, or can wait.
-func (t *Told) Calm() bool { return t.Kind == copying || t.Kind == strangers }
+func (t *Summary) Calm() bool { return t.Kind == copying || t.Kind == strangers }
 
 // Summarize groups the problems by kind, the worst first.
-func Tell(problems []Problem, nodes int) (all []Told) {
+func Summarize(problems []Problem, nodes int) (all []Summary) {
 	problems = slices.Clone(problems)
 	slices.SortStableFunc(problems, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(rank(a.Kind), rank(b.Kind)), cmp.Compare(a.Kind, b.Kind))
@@ -85,9 +85,9 @@ func Tell(problems []Problem, nodes int) (all []Told) {
 	return all
 }
 
-func together(problems []Problem, nodes int) Told {
+func together(problems []Problem, nodes int) Summary {
 	first := problems[0]
-	t := Told{Kind: first.Kind, Do: advice(first), Run: first.Run}
+	t := Summary{Kind: first.Kind, Do: advice(first), Run: first.Run}
 	if slices.ContainsFunc(problems, func(p Problem) bool { return advice(p) != t.Do }) {
 		t.Do, t.Run = "", ""
 	}
@@ -132,7 +132,7 @@ func together(problems []Problem, nodes int) Told {
 func advice(p Problem) string { return strings.TrimSpace(strings.TrimSuffix(p.Text, p.Run)) }
 
 // line returns the summary as one line.
-func (t *Told) line() string {
+func (t *Summary) line() string {
 	var names, notes []string
 	for _, d := range t.Details {
 		names = append(names, d.Name)
@@ -206,7 +206,7 @@ func (s *Situation) Health() *api.HealthResponse {
 		}
 	}
 	var say []string
-	for _, t := range Tell(problems, len(s.Nodes)) {
+	for _, t := range Summarize(problems, len(s.Nodes)) {
 		if !t.Calm() && t.Kind != exposed {
 			say = append(say, t.line())
 		}

@@ -42,7 +42,7 @@ type drained struct {
 }
 
 // sleepRecord is everything that the log records about a sleeping store.
-type note struct {
+type sleepRecord struct {
 	*raftnode.Note
 	*summary
 	spec replica.Spec
@@ -114,7 +114,7 @@ func (s *Store) glance(sum *summary) {
 
 // sleepRecords answers requests from the sleep records of stores, and uses the records to decide when a store
 // has to wake. It opens no replica.
-type notes struct {
+type sleepRecords struct {
 	*table
 	cfg      *Config
 	folders  *folders
@@ -122,10 +122,10 @@ type notes struct {
 	heads    *heads.Table
 }
 
-// readSleepRecord returns the replica's sleep record, or nil if there is no valid record or the store's
+// read returns the replica's sleep record, or nil if there is no valid record or the store's
 // placement has changed since it was written.
-func (ns notes) readNote(spec replica.Spec) *note {
-	n := ns.cfg.Node.Note(spec.Group())
+func (rs sleepRecords) read(spec replica.Spec) *sleepRecord {
+	n := rs.cfg.Node.Note(spec.Group())
 	if n == nil {
 		return nil
 	}
@@ -133,14 +133,14 @@ func (ns notes) readNote(spec replica.Spec) *note {
 	if err != nil || sum.Places != places(spec) {
 		return nil
 	}
-	return &note{n, sum, spec}
+	return &sleepRecord{n, sum, spec}
 }
 
 // completed returns the sleep record of a read-only replica with its missing history filled in, or nil if
 // there is nothing to add. Data of 0.4.0: without the history, every backup would open the store until its
 // next write.
-func (ns notes) completed(s *Store) *raftnode.Note {
-	n := ns.readNote(s.Placed())
+func (rs sleepRecords) completed(s *Store) *raftnode.Note {
+	n := rs.read(s.Placed())
 	if n == nil || n.History != "" || n.Applied != s.Applied() {
 		return nil
 	}
@@ -149,25 +149,25 @@ func (ns notes) completed(s *Store) *raftnode.Note {
 	return n.Note
 }
 
-// sleepRecordOf returns the store's sleep record, or nil unless the store sleeps as far as this node knows.
-func (ns notes) noteOf(name string) *note {
-	ns.mu.Lock()
-	sl := ns.slots[name]
+// byName returns the store's sleep record, or nil unless the store sleeps as far as this node knows.
+func (rs sleepRecords) byName(name string) *sleepRecord {
+	rs.mu.Lock()
+	sl := rs.slots[name]
 	if sl != nil { // a closing replica has yet to write its sleep record
-		ns.awaitLocked(context.Background(), sl, func() bool { return sl.phase != closing })
+		rs.awaitLocked(context.Background(), sl, func() bool { return sl.phase != closing })
 	}
 	if !sl.sleeps() {
-		ns.mu.Unlock()
+		rs.mu.Unlock()
 		return nil
 	}
 	spec := sl.spec
-	ns.mu.Unlock()
-	return ns.readNote(spec)
+	rs.mu.Unlock()
+	return rs.read(spec)
 }
 
 // Asleep returns the time at which the store fell asleep, if it sleeps and this node has a replica.
 func (m *Manager) Asleep(name string) (since time.Time, ok bool) {
-	if n := m.notes.noteOf(name); n != nil {
+	if n := m.sleepRecords.byName(name); n != nil {
 		return n.Since, true
 	}
 	return time.Time{}, false
