@@ -49,7 +49,9 @@ func recopied(t *testing.T, m *Manager, old *Store) {
 	}
 }
 
-// Two of three replicas may each differ in an event that the two others have. They are recopied one after the other: if both started over at once, no majority would be left that could let them in again. It may be one of
+// Two of three replicas may each differ in an event that the two others have. They are recopied one after the
+// other: if both started over at once, no majority would be left that could let them in again. It may be one
+// of
 // them that leads.
 func TestTwoReplicasThatDiffer(t *testing.T) {
 	t.Parallel()

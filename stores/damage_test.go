@@ -61,7 +61,8 @@ func awaitElections(t *testing.T, replicas ...*Store) (leads int) {
 // marked is the data of the second of the three events that damageEvent appends.
 var marked = bytes.Repeat([]byte{0xA5, 0x5A, 0xC3, 0x3C}, 16)
 
-// damageEvent appends three events at the leader, and flips bits of the second in the replica's file, which stays open. With whole, nothing is left by which another replica's event could be recognised.
+// damageEvent appends three events at the leader, and flips bits of the second in the replica's file, which
+// stays open. With whole, nothing is left by which another replica's event could be recognised.
 func damageEvent(t *testing.T, leader, at *Store, whole bool) {
 	t.Helper()
 	for i := range 3 {
@@ -126,7 +127,8 @@ func repaired(t *testing.T, m *Manager) *Store {
 	}
 }
 
-// A damaged event is taken from another replica, whether a reader meets the damage or the leader when it compares. Nothing is closed for that, and no majority needed: two of three may each have a damaged event.
+// A damaged event is taken from another replica, whether a reader meets the damage or the leader when it
+// compares. Nothing is closed for that, and no majority needed: two of three may each have a damaged event.
 func TestADamagedEventIsHealed(t *testing.T) {
 	t.Parallel()
 	t.Run("a reader meets it", func(t *testing.T) {
@@ -162,7 +164,8 @@ func TestADamagedEventIsHealed(t *testing.T) {
 	})
 }
 
-// A replica that has another event than the two others is set aside, and recopied, log and all. Its log need not contradict theirs: here it has applied something else under the same number.
+// A replica that has another event than the two others is set aside, and recopied, log and all. Its log need
+// not contradict theirs: here it has applied something else under the same number.
 func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
 	t.Parallel()
 	managers, replicas, leads := openThree(t)
@@ -193,7 +196,9 @@ func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
 	}
 }
 
-// A reader that meets damage that cannot be healed is told so. Once a majority says that it has the event, the replica is closed and stays so, as after damage that is met while applying, and the others continue, with a leader of
+// A reader that meets damage that cannot be healed is told so. Once a majority says that it has the event,
+// the replica is closed and stays so, as after damage that is met while applying, and the others continue,
+// with a leader of
 // their own.
 func TestDamageThatAReaderMeets(t *testing.T) {
 	for _, r := range []struct {
@@ -254,7 +259,8 @@ func TestDamageEndsReadsThatWait(t *testing.T) {
 	}
 }
 
-// No other node has what a lone replica holds, so it stays open for what is sound in it. A replica of several stays too when a reader only panicked: it may be the request.
+// No other node has what a lone replica holds, so it stays open for what is sound in it. A replica of several
+// stays too when a reader only panicked: it may be the request.
 func TestDamageThatSetsNothingAside(t *testing.T) {
 	t.Parallel()
 	m, lone := openLone(t, Config{})

@@ -30,7 +30,8 @@ func (d *testDisk) fill(m *Manager, free uint64) {
 	m.DataDisk.Measure()
 }
 
-// TestReserve: below the reserve a store takes nothing that makes it larger, and everything that frees space; a retry of what was written is recognised; with room it accepts writes again.
+// TestReserve: below the reserve a store takes nothing that makes it larger, and everything that frees space;
+// a retry of what was written is recognised; with room it accepts writes again.
 func TestReserve(t *testing.T) {
 	const reserve = 1 << 20
 	d := newDisk(10<<20, 20<<20)

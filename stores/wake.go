@@ -70,7 +70,8 @@ func (m *Manager) wakeAsync(sl *slot) bool {
 func (m *Manager) wake(t task) *Store {
 	background := t.class == alarms || t.class == backlog
 	if background && !t.wants.has(stale) {
-		if n := m.sleepRecords.read(t.spec); n != nil && !m.sleepRecords.mustWake(n) { // another node has already done the work
+		// Another node may have done the work already.
+		if n := m.sleepRecords.read(t.spec); n != nil && !m.sleepRecords.mustWake(n) {
 			m.mu.Lock()
 			if t.slot.phase == opening {
 				m.enterLocked(t.slot, closed)

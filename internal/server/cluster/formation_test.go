@@ -183,7 +183,8 @@ func (w *world) check() {
 	}
 }
 
-// Hellos are lost, nodes crash and come back at any step, and disks are swapped before the first node has formed. No node ever disagrees with a formed one; when
+// Hellos are lost, nodes crash and come back at any step, and disks are swapped before the first node has
+// formed. No node ever disagrees with a formed one; when
 // all are up and hellos arrive, every disk that is in the plan ends formed.
 func TestFormationUnderFaults(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {

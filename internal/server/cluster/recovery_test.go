@@ -103,7 +103,8 @@ func TestRecoverOnDisk(t *testing.T) {
 	}
 }
 
-// TestALostDiskRemembers: a node that learns at its start that its disk was declared lost refuses forever, also when no node reports it any more. A node that has served for a while may be right, and then continues.
+// TestALostDiskRemembers: a node that learns at its start that its disk was declared lost refuses forever,
+// also when no node reports it any more. A node that has served for a while may be right, and then continues.
 func TestALostDiskRemembers(t *testing.T) {
 	for name, late := range map[string]bool{"at its start": false, "later": true} {
 		t.Run(name, func(t *testing.T) {

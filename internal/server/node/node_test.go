@@ -171,7 +171,8 @@ type operation struct {
 	read   bool
 }
 
-// streamModel is a stream to a client: a counter that an append increases by one. A result of unknown stands for an append whose outcome the client never learnt.
+// streamModel is a stream to a client: a counter that an append increases by one. A result of unknown stands
+// for an append whose outcome the client never learnt.
 const unknown = int64(-99)
 
 var streamModel = porcupine.NondeterministicModel{

@@ -27,7 +27,9 @@ func (c *cluster) startAs(t *testing.T, i int, cfg node.Config) {
 	c.nodes[i] = n
 }
 
-// Two clusters that were formed apart are one to NATS when a node is told by mistake to join a node of the other. The one that is started so serves no client, and says why. The one that served continues, and says who is connected.
+// Two clusters that were formed apart are one to NATS when a node is told by mistake to join a node of the
+// other. The one that is started so serves no client, and says why. The one that served continues, and says
+// who is connected.
 func TestTwoClustersThatAreConnected(t *testing.T) {
 	a, b := start(t, 1), start(t, 1, func(cfg *node.Config) { cfg.Name = "m1" })
 	for _, c := range []*cluster{a, b} {

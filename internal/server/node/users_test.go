@@ -30,7 +30,9 @@ func userKey(t *testing.T) (string, nats.Option) {
 	return key, nats.Nkey(key, pair.Sign)
 }
 
-// TestManyUsersAtOnce has users come for the first time at every node at once, while others are added and removed. A current user is let in and answered, and a removed user is not, however its login and its end fall together.
+// TestManyUsersAtOnce has users come for the first time at every node at once, while others are added and
+// removed. A current user is let in and answered, and a removed user is not, however its login and its end
+// fall together.
 func TestManyUsersAtOnce(t *testing.T) {
 	root, admin := userKey(t)
 	c := start(t, 3, func(cfg *node.Config) { cfg.Admins = []string{root} })
