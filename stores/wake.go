@@ -11,8 +11,8 @@ import (
 // wakeAtMost is how long a wake counts against the bound of its class.
 const wakeAtMost = 2 * time.Second
 
-// Wake wakes a store when it is its turn, and reports whether it slept. It does not wait for a
-// leader. ErrElsewhere: this node has no replica that could wake.
+// Wake wakes a store when it is its turn, and reports whether it slept. It does not wait for a leader. It
+// returns ErrElsewhere if this node has no replica that could wake.
 func (m *Manager) Wake(ctx context.Context, name string) (slept bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -34,8 +34,8 @@ func (m *Manager) Wake(ctx context.Context, name string) (slept bool, err error)
 	return slept, nil
 }
 
-// WakeAsync wakes a replica in the background, out of turn: its store is awake elsewhere. It reports
-// whether the replica is awake or will be soon. A replica that dozes is awake when WakeAsync returns.
+// WakeAsync wakes a replica in the background, out of turn, because its store is awake elsewhere. It reports
+// whether the replica is awake or will be soon. A read-only replica is awake when WakeAsync returns.
 func (m *Manager) WakeAsync(name string) bool {
 	m.mu.Lock()
 	sl := m.slots[name]
@@ -47,36 +47,37 @@ func (m *Manager) wakeAsync(sl *slot) bool {
 	m.mu.Lock()
 	p, s := sl.phase, sl.open
 	switch p {
-	case dozing:
+	case readOnly:
 		s.Group.Wake()
 		s.Use()
 		m.stats.Wakes++
 		m.enterLocked(sl, awake)
 		m.placeLocked(sl)
-	case dormant, opening, closing:
+	case closed, opening, closing:
 		m.wantLocked(sl, wakeForMember)
 	case expected:
 		m.wantLocked(sl, admitted)
 	}
 	m.mu.Unlock()
-	if p == dozing && m.cfg.OnArrived != nil {
+	if p == readOnly && m.cfg.OnArrived != nil {
 		m.cfg.OnArrived(s)
 	}
 	// A closed manager opens nothing, and the members must not delay their election for it.
 	return p == awake || p.sleeps() && !m.closed()
 }
 
-// wake is the step. It returns nil if the replica has failed, or need not wake after all.
+// wake runs the wake step. It returns nil if the replica has failed, or need not wake after all.
 func (m *Manager) wake(t task) *Store {
 	background := t.class == alarms || t.class == backlog
 	if background && !t.wants.has(stale) {
-		if n := m.notes.readNote(t.spec); n != nil && !m.notes.mustWake(n) { // another node has seen to it
+		// Another node may have done the work already.
+		if n := m.sleepRecords.read(t.spec); n != nil && !m.sleepRecords.mustWake(n) {
 			m.mu.Lock()
 			if t.slot.phase == opening {
-				m.enterLocked(t.slot, dormant)
+				m.enterLocked(t.slot, closed)
 			}
 			m.mu.Unlock()
-			m.notes.setAlarms(t.slot, t.spec, n)
+			m.sleepRecords.setAlarms(t.slot, t.spec, n)
 			return nil
 		}
 	}
@@ -86,7 +87,7 @@ func (m *Manager) wake(t task) *Store {
 	} else if !m.wakeAsync(t.slot) {
 		return nil
 	}
-	if s != nil && background && !m.notes.policy().keepsAwake() && !s.usage.background.Swap(true) {
+	if s != nil && background && !m.sleepRecords.policy().keepsAwake() && !s.usage.background.Swap(true) {
 		m.background.Add(1)
 	}
 	return s

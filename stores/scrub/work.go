@@ -17,9 +17,9 @@ import (
 type present struct {
 	*Scrubber
 	*Replica
-	store Store
-	tells bool // nodes without a replica, which may have had one
-	scrub *fsm.Scrub
+	store    Store
+	notifies bool // the work is for an erasure, so nodes that may have had a replica are notified
+	scrub    *fsm.Scrub
 }
 
 func (p *present) closed() bool {
@@ -49,7 +49,8 @@ func (p *present) prepare(ctx context.Context, impatient bool) error {
 	}
 	if applied, _ := p.Machine.Applied(); applied <= p.scrub.Last() {
 		var err error
-		if p.Host.Full() && p.Group.Logs(applied-1) { // a leader with room adds no entry before its next pass
+		// A leader that has room adds no entry before its next pass.
+		if p.Host.Full() && p.Group.Logs(applied-1) {
 			err = p.cutLog(ctx, applied-1, impatient)
 		}
 		return cmp.Or(err, errors.New("it waits for the store's leader"))
@@ -57,18 +58,18 @@ func (p *present) prepare(ctx context.Context, impatient bool) error {
 	return p.cutLog(ctx, p.scrub.Last(), impatient)
 }
 
-// cutLog cuts the log up to an entry, once no member needs it or patience is over.
+// cutLog cuts the log up to an entry, once no member needs it or impatient is set.
 func (p *present) cutLog(ctx context.Context, upTo uint64, impatient bool) error {
 	if !impatient && p.Group.Logs(upTo) {
 		if behind := p.Group.Behind(ctx, upTo+1); len(behind) > 0 {
 			return fmt.Errorf("it waits a moment for %s to catch up", strings.Join(behind, " and "))
 		}
 	}
-	p.tell(ctx) // once more, for those that have missed it
+	p.notify(ctx) // once more, for nodes that missed the first notification
 	return p.Group.CutLog(upTo)
 }
 
-// begin makes sure that a majority has the store, and this replica all of it. Then the replicas that
+// begin makes sure that a majority has the store, and that this replica has caught up. Then the replicas that
 // were set aside are not needed.
 func (p *present) begin(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
@@ -77,13 +78,13 @@ func (p *present) begin(ctx context.Context) error {
 		return errors.New("it waits for a majority of the store's replicas")
 	}
 	p.scrub = p.Machine.Scrub()
-	p.tell(ctx)
+	p.notify(ctx)
 	return nil
 }
 
-// tell tells nodes without a replica of an erasure.
-func (p *present) tell(ctx context.Context) {
-	if p.tells {
+// notify notifies the nodes without a replica of an erasure.
+func (p *present) notify(ctx context.Context) {
+	if p.notifies {
 		ctx, cancel := context.WithTimeout(ctx, askWithin)
 		defer cancel()
 		others := slices.DeleteFunc(slices.Clone(p.Host.Peers()), func(id string) bool { return slices.Contains(p.Group.Replicas(), id) })
@@ -91,7 +92,8 @@ func (p *present) tell(ctx context.Context) {
 	}
 }
 
-// addEntry has the leader append an entry without commands if need be: a log keeps its last one.
+// addEntry has the leader append an entry without commands if necessary, because a log always keeps its last
+// entry.
 //
 // Data of 0.2.0: a leader that had to guess its last cut may be one entry short of its followers.
 func (p *present) addEntry() error {
@@ -119,11 +121,11 @@ func (p *present) finish() error {
 	if p.closed() {
 		return errOver
 	}
-	if err := p.emptyAside(p.store, p.tells); err != nil {
+	if err := p.emptyAside(p.store, p.notifies); err != nil {
 		return err
 	}
 	err := p.scrub.Finish(p.Now())
-	if err == nil && p.tells {
+	if err == nil && p.notifies {
 		p.Logger.Info("erased streams are scrubbed from the replica and the log", "store", p.store.Name, "erasures", p.scrub.Erasures)
 	}
 	return err
@@ -134,7 +136,7 @@ type former struct {
 	*Scrubber
 	store  Store
 	erases bool // the work is for an erasure
-	sure   bool // that something has gone from the store
+	sure   bool // the store is known to have deleted events
 }
 
 func (f *former) prepare(ctx context.Context, impatient bool) error {
@@ -155,7 +157,7 @@ func (f *former) prepare(ctx context.Context, impatient bool) error {
 	return f.Host.Leave(ctx, f.store)
 }
 
-// finish comes last, since after a crash only the folder tells that something is to be done.
+// finish deletes the folders. That comes last, since after a crash only a folder shows that work is left.
 func (f *former) finish() error {
 	if !f.Host.Elsewhere(f.store) {
 		return errOver

@@ -29,37 +29,37 @@ var (
 	}()
 )
 
-// whole is what the template of the page reads.
-type whole struct {
+// pageData is the input of the page's template.
+type pageData struct {
 	Node, Cluster, Version string
 	Now                    time.Time
 	Build, Event           string
 	Parts                  map[string]template.HTML
-	Found                  found
+	Found                  searchResult
 }
 
-// Header is what the site's header reads. Who may see this page has a role for the cluster.
-func (p whole) Header() site.Header {
+// Header is what the site's header reads. A visitor who may see this page has a role for the cluster.
+func (p pageData) Header() site.Header {
 	return site.Header{Node: p.Node, Console: "console/", Root: "./", Current: "leaderships", Stores: true, Cluster: true}
 }
 
 const shownFound = 20
 
-// found is what a search gives.
-type found struct {
+// searchResult is the result of a search for stores.
+type searchResult struct {
 	Query  string
 	Stores []api.StoreLeader
 	Total  int
-	Partly bool // not all stores that sleep were looked at
+	Partly bool // not all sleeping stores were searched
 	Now    time.Time
 }
 
-// addPage adds the page at / and what it asks for.
+// addPage adds the handlers for the page at / and for the requests that the page sends.
 func addPage(mux *http.ServeMux, r reader, led *leaderships, pace pacing) {
 	s := &screen{reader: r, led: led, now: time.Now}
 	e := &events{screen: s, boot: strconv.FormatInt(time.Now().UnixNano(), 36), build: build, pacing: pace}
-	find := func(r *http.Request) found {
-		f := found{Query: strings.TrimSpace(r.FormValue("q")), Now: time.Now()}
+	find := func(r *http.Request) searchResult {
+		f := searchResult{Query: strings.TrimSpace(r.FormValue("q")), Now: time.Now()}
 		if len(f.Query) > api.MaxStoreName {
 			f.Query = strings.ToValidUTF8(f.Query[:api.MaxStoreName], "") // no store has a longer name
 		}
@@ -76,7 +76,7 @@ func addPage(mux *http.ServeMux, r reader, led *leaderships, pace pacing) {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
-		p := whole{
+		p := pageData{
 			Node: r.Name(), Cluster: r.Cluster(), Version: api.Version, Now: s.now(), Build: build, Event: e.id(seq), Found: find(req), Parts: map[string]template.HTML{},
 		}
 		for _, part := range parts {
@@ -102,7 +102,7 @@ func answer(w http.ResponseWriter, name string, data any) {
 	w.Write(out.Bytes())
 }
 
-// protect tells the browser what may not happen with an answer.
+// protect sets the security and caching headers of a response.
 func protect(w http.ResponseWriter) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", policy)

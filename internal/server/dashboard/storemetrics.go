@@ -14,9 +14,9 @@ import (
 	"github.com/quorate/quorate/stores/delivery"
 )
 
-// A node may have very many stores, and each series costs memory in Prometheus. So only
-// maxStores stores have series of their own, and maxSubscriptions subscriptions: those with a
-// problem, then the busiest. The totals are of all, also of those that sleep.
+// A node may have very many stores, and each series costs memory in Prometheus. So only maxStores stores have
+// series of their own, and maxSubscriptions subscriptions: those with a problem, then the busiest. The totals
+// cover all stores, including those that sleep.
 const (
 	maxStores        = 1000
 	maxSubscriptions = 1000
@@ -55,14 +55,14 @@ var (
 	descInFlight  = describe("subscription_in_flight_events", "Events that consumers have and have not acknowledged, on the node that leads the store.", "store", "subscription")
 )
 
-// storeView is what a scrape knows of a store.
-type storeView struct {
+// scrapedStore is what a scrape knows of a store.
+type scrapedStore struct {
 	store      *stores.Store
 	name       string
 	leadership raftnode.Leadership
 	elections  uint64
 	uses       uint64 // see stores.Store.Uses
-	known      bool   // the next two are
+	known      bool   // position and disk are known
 	position   uint64
 	disk       int64
 	activity   float64
@@ -74,14 +74,15 @@ type backlog struct {
 	delivery.Backlog
 }
 
-// between reports whether a store has no leader as it wakes or falls asleep just now.
+// between reports whether a store lacks a leader only because it is waking or falling asleep.
 func between(l raftnode.Leadership, now time.Time) bool {
 	return l.Leader == "" && (l.Reason == raftnode.ReasonAsleep || l.Changes == 0 && now.Sub(l.Since) < overview.ElectionTime)
 }
 
-// collectStores gets the first of the stores that cannot wake, and their number.
+// collectStores emits the metrics of stores. stranded names the first of the strandedCount stores that cannot
+// wake.
 func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals, stranded []string, strandedCount int) {
-	views, now := make([]storeView, 0, len(open)), time.Now()
+	scraped, now := make([]scrapedStore, 0, len(open)), time.Now()
 	var backlogs []backlog
 	var led, lost, events, disk float64
 	for _, s := range open {
@@ -89,8 +90,8 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 		if between(seen, now) {
 			continue
 		}
-		views = append(views, storeView{store: s, name: s.Name(), leadership: seen, elections: s.Elections(seen), uses: s.Uses()})
-		v := &views[len(views)-1]
+		scraped = append(scraped, scrapedStore{store: s, name: s.Name(), leadership: seen, elections: s.Elections(seen), uses: s.Uses()})
+		v := &scraped[len(scraped)-1]
 		led += flag(v.leadership.Role == raftnode.Serving)
 		lost += flag(v.leadership.Leader == "")
 		if position, bytes, err := s.Size(); err == nil {
@@ -98,7 +99,7 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 			events += float64(position)
 			disk += float64(bytes)
 		}
-		list, _ := s.Backlogs() // a state that cannot be read is told of as a damaged replica
+		list, _ := s.Backlogs() // an unreadable state is reported as a damaged replica
 		for _, b := range list {
 			backlogs = append(backlogs, backlog{s.Name(), b})
 		}
@@ -109,23 +110,23 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 	out.gauge(descLost, lost+float64(strandedCount))
 	out.gauge(descAllEvents, events+float64(vitals.Sleeping.Events))
 	out.gauge(descAllDisk, disk+float64(vitals.Sleeping.DiskBytes))
-	out.counter(descChanges, c.history.update(views, now))
-	for _, v := range worstFirst(views, maxStores, compareStores) {
+	out.counter(descChanges, c.history.update(scraped, now))
+	for _, v := range worstFirst(scraped, maxStores, compareStores) {
 		v.collect(out)
 	}
-	collectBacklogs(out, backlogs, collectSleepers(out, views, vitals.Sleepers, stranded), vitals.Sleeping, now)
+	collectBacklogs(out, backlogs, collectSleepers(out, scraped, vitals.Sleepers, stranded), vitals.Sleeping, now)
 }
 
-// collectSleepers gives stores that sleep the series that are left, first those that cannot wake. It
+// collectSleepers uses the remaining series for sleeping stores, starting with those that cannot wake. It
 // returns their subscriptions.
-func collectSleepers(out sink, awake []storeView, sleepers []Sleeper, stranded []string) (backlogs []backlog) {
-	told := make(map[string]bool, len(awake)) // one may fall asleep during the scrape
+func collectSleepers(out sink, awake []scrapedStore, sleepers []Sleeper, stranded []string) (backlogs []backlog) {
+	emitted := make(map[string]bool, len(awake)) // a store may fall asleep during the scrape
 	for _, v := range awake {
-		told[v.name] = true
+		emitted[v.name] = true
 	}
 	lost := make(map[string]bool, len(stranded))
 	for _, name := range stranded {
-		if lost[name] = !told[name]; lost[name] {
+		if lost[name] = !emitted[name]; lost[name] {
 			out.gauge(descHasLeader, 0, name)
 			out.gauge(descLeads, 0, name)
 		}
@@ -133,10 +134,10 @@ func collectSleepers(out sink, awake []storeView, sleepers []Sleeper, stranded [
 	room := maxStores - len(awake) - len(stranded)
 	slices.SortFunc(sleepers, func(a, b Sleeper) int { return strings.Compare(a.Name, b.Name) })
 	for _, s := range sleepers {
-		if told[s.Name] {
+		if emitted[s.Name] {
 			continue
 		}
-		told[s.Name] = true
+		emitted[s.Name] = true
 		if !lost[s.Name] && room > 0 {
 			out.gauge(descHasLeader, 1, s.Name)
 			out.gauge(descLeads, flag(s.Home), s.Name)
@@ -157,7 +158,7 @@ func collectSleepers(out sink, awake []storeView, sleepers []Sleeper, stranded [
 	return backlogs
 }
 
-func (v *storeView) collect(out sink) {
+func (v *scrapedStore) collect(out sink) {
 	name := v.name
 	out.gauge(descLeads, flag(v.leadership.Role == raftnode.Serving), name)
 	out.gauge(descHasLeader, flag(v.leadership.Leader != ""), name)
@@ -208,7 +209,8 @@ func (b *backlog) owedFor(now time.Time) time.Duration {
 	return max(now.Sub(time.UnixMicro(b.OwedSince)), 0)
 }
 
-// worstFirst returns the first n of the list in the order of compare, or all when there are no more.
+// worstFirst returns the first n of the list in the order of compare, or the unsorted list if it has no more
+// than n.
 func worstFirst[T any](list []T, n int, compare func(a, b T) int) []T {
 	if len(list) <= n {
 		return list
@@ -218,7 +220,7 @@ func worstFirst[T any](list []T, n int, compare func(a, b T) int) []T {
 }
 
 // compareStores puts stores without a leader first, then the busiest.
-func compareStores(a, b storeView) int {
+func compareStores(a, b scrapedStore) int {
 	return cmp.Or(
 		cmp.Compare(flag(a.leadership.Leader != ""), flag(b.leadership.Leader != "")),
 		cmp.Compare(b.activity, a.activity),
@@ -237,15 +239,15 @@ func compareBacklogs(a, b backlog) int {
 	)
 }
 
-// activityHalves is after how long a use of a store counts half. It is long, so that the busiest
-// stores are the same ones from scrape to scrape.
+// activityHalves is the half-life of a store's activity score. It is long, so that the busiest stores are the
+// same from scrape to scrape.
 const activityHalves = 10 * time.Minute
 
 // history is what the collector remembers from one scrape to the next.
 type history struct {
 	at      time.Time
-	stores  map[weak.Pointer[stores.Store]]past // it keeps none in memory that has fallen asleep
-	changes float64                             // of leaders, of stores that were closed since too
+	stores  map[weak.Pointer[stores.Store]]past // weak, so that it keeps no sleeping store in memory
+	changes float64                             // leader changes, including those of stores that have closed since
 }
 
 type past struct {
@@ -253,12 +255,12 @@ type past struct {
 	activity      float64
 }
 
-// update fills in how busy the stores are, and returns how many leaders there were.
-func (h *history) update(views []storeView, now time.Time) (changes float64) {
+// update fills in how busy the stores are, and returns the total number of leader changes.
+func (h *history) update(scraped []scrapedStore, now time.Time) (changes float64) {
 	fades := math.Exp2(-float64(now.Sub(h.at)) / float64(activityHalves))
-	next := make(map[weak.Pointer[stores.Store]]past, len(views))
-	for i := range views {
-		v := &views[i]
+	next := make(map[weak.Pointer[stores.Store]]past, len(scraped))
+	for i := range scraped {
+		v := &scraped[i]
 		key := weak.Make(v.store)
 		before := h.stores[key]
 		p := past{uses: v.uses, changes: v.elections}

@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	headsWait = 10_000 // milliseconds, after which a node that is cut off says so
-	// newsEvery lies between two looks at the heads, or at a store, so that busy stores share them.
+	headsWait = 10_000 // milliseconds, after which a node that is cut off returns an error
+	// newsEvery is the pause between two reads of the heads, or of a store, so that one read covers many
+	// changes.
 	newsEvery = 10 * time.Millisecond
-	// Without heads, all streams are woken after so long, and so much more for each of them.
+	// While heads are unavailable, all streams are woken every pollEvery, plus pollEach for each stream.
 	pollEvery, pollEach = 250 * time.Millisecond, 500 * time.Microsecond
-	// fewStreams of a store are all woken by each change. For more, it pays to read the new events once
-	// and wake only those that select one.
+	// If a store has at most fewStreams, each change wakes all of them. With more, it pays to read the new
+	// events once, and wake only the streams that select one.
 	fewStreams = 8
 )
 
@@ -35,15 +36,15 @@ type news struct {
 	mu        sync.Mutex // guards what follows, and the audiences
 	of        map[string]*audience
 	listening bool
-	after     string // the mark among the heads; only listen uses it
+	after     string // the cursor in the table of heads; only listen uses it
 }
 
 // audience is the streams of one store.
 type audience struct {
-	byName     map[string]map[*stream]struct{} // the name of the store's stream that they follow; "": the whole store
-	count      int
-	told, head reach // up to told, the streams were woken
-	telling    bool
+	byName         map[string]map[*stream]struct{} // by the event stream that they follow; "" for the whole store
+	count          int
+	notified, head reach // the streams have been woken for events up to notified
+	notifying      bool
 }
 
 // reach is how far a store is.
@@ -60,7 +61,7 @@ func (n *news) join(st *stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.of[store] == nil {
-		n.of[store] = &audience{byName: map[string]map[*stream]struct{}{}, told: now, head: now}
+		n.of[store] = &audience{byName: map[string]map[*stream]struct{}{}, notified: now, head: now}
 	}
 	a := n.of[store]
 	if a.count++; a.byName[st.asked.Name] == nil {
@@ -96,7 +97,7 @@ func (n *news) listen() {
 			for _, h := range res.Heads {
 				n.raiseLocked(h)
 			}
-		} else { // the node is cut off. Each stream finds out what that means for it
+		} else { // the node is cut off, so each stream must read to find out its state
 			pause = pollEvery
 			for _, a := range n.of {
 				pause += time.Duration(a.count) * pollEach
@@ -117,21 +118,22 @@ func (n *news) raiseLocked(h api.Head) {
 	if a == nil {
 		return
 	}
-	if a.head = reachOf(h); a.head != a.told && !a.telling {
-		a.telling = true
-		n.work.Go(func() { n.tell(a) })
+	if a.head = reachOf(h); a.head != a.notified && !a.notifying {
+		a.notifying = true
+		n.work.Go(func() { n.notify(a) })
 	}
 }
 
-// tell wakes the streams that what has happened since told concerns, until nothing more has.
-func (n *news) tell(a *audience) {
+// notify wakes the streams that are affected by the events after a.notified, until it has caught up with
+// a.head.
+func (n *news) notify(a *audience) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for a.told != a.head && n.ctx.Err() == nil {
-		from, to := a.told, a.head
+	for a.notified != a.head && n.ctx.Err() == nil {
+		from, to := a.notified, a.head
 		if a.count <= fewStreams || to.dropped || to.incarnation != from.incarnation || to.position < from.position {
 			a.wakeAll()
-			a.told = to
+			a.notified = to
 			break
 		}
 		scout := a.scout(from)
@@ -139,12 +141,12 @@ func (n *news) tell(a *audience) {
 		page, err := scout.read(n.ctx)
 		scout.reply.free()
 		n.mu.Lock()
-		if a.told = to; err != nil {
+		if a.notified = to; err != nil {
 			a.wakeAll()
 			continue
 		}
 		if !page.End {
-			a.told.position = min(page.Next, to.position)
+			a.notified.position = min(page.Next, to.position)
 		}
 		streams := a.following(page.Events)
 		n.mu.Unlock()
@@ -158,7 +160,7 @@ func (n *news) tell(a *audience) {
 		}
 		n.mu.Lock()
 	}
-	a.telling = false
+	a.notifying = false
 }
 
 // scout returns a reader of all events after from, with the rights of one of the streams. A user
