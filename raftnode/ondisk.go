@@ -55,6 +55,7 @@ type ReplicaOnDisk struct {
 	Last     EntryID  // the end of its log, or of its state if the log has no later entry
 	Voters   []string // server ids, by the newest configuration here, committed or not
 	Learners []string
+	WholeLog bool // the log has every entry, so the state can be rebuilt from it
 	// Before is the entry before the last one, if RecoverOnDisk has written the last one. Otherwise it is zero.
 	Before EntryID
 }
@@ -63,6 +64,17 @@ type ReplicaOnDisk struct {
 // reads the whole log, as a start does, and changes nothing. It returns the zero value if the disk lacks the
 // group, and ErrDamaged or wal.ErrCorrupt if a node could not open the replica.
 func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*ReplicaOnDisk, error) {
+	return readOnDisk(log, id, dir, func(store wal.Store, m *marker) error {
+		return (&Group{store: store, machine: appliedOnDisk{index: applied}, snapshots: &snapshotStore{last: m}}).checkDisk()
+	})
+}
+
+// ReadLogOnDisk is ReadOnDisk for a replica whose state cannot be used.
+func ReadLogOnDisk(log wal.Log, id wal.GroupID, dir string) (*ReplicaOnDisk, error) {
+	return readOnDisk(log, id, dir, func(wal.Store, *marker) error { return nil })
+}
+
+func readOnDisk(log wal.Log, id wal.GroupID, dir string, check func(wal.Store, *marker) error) (*ReplicaOnDisk, error) {
 	store, err := log.Open(id)
 	if err != nil {
 		return nil, err
@@ -72,10 +84,10 @@ func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*Repli
 	if err != nil {
 		return nil, err
 	}
-	if err := (&Group{store: store, machine: appliedOnDisk{index: applied}, snapshots: &snapshotStore{last: m}}).checkDisk(); err != nil {
+	if err := check(store, m); err != nil {
 		return nil, err
 	}
-	r := new(ReplicaOnDisk)
+	r := &ReplicaOnDisk{WholeLog: isWholeLog(store, m)}
 	if r.Term, err = store.GetUint64([]byte(currentTerm)); err != nil {
 		return nil, err
 	}
@@ -100,6 +112,23 @@ func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*Repli
 	})
 	r.Partial = !reaches(r.Last.Index, storedNeeds(store))
 	return r, err
+}
+
+// isWholeLog reports whether the log begins at entry 1, and includes the end of the snapshot, if there is one.
+func isWholeLog(store wal.Store, m *marker) bool {
+	if first, err := store.FirstIndex(); err != nil || first != 1 {
+		return false
+	}
+	var e raft.Log
+	return m == nil || m.Incoming == "" && store.GetLog(m.Index, &e) == nil && e.Term == m.Term
+}
+
+// ForgetSnapshotOnDisk makes a replica with a whole log apply it from the beginning. Its state must be gone.
+func ForgetSnapshotOnDisk(dir string) error {
+	if err := os.Remove(filepath.Join(dir, markerFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return disk.SyncDir(dir)
 }
 
 func (r *ReplicaOnDisk) members(c raft.Configuration) {

@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"context"
 	"errors"
 	"io"
 	"io/fs"
@@ -18,17 +19,17 @@ import (
 	"github.com/quorate/quorate/stores/scrub"
 )
 
-// This file looks at the stores of a node that does not run.
+// This file reads and changes the replicas of a stopped node.
 
 // ReplicaOnDisk is a store's replica in the data directory of a stopped node.
 type ReplicaOnDisk struct {
 	raftnode.ReplicaOnDisk
-	Marked   string // why the node has set it aside; empty: it has not
-	Broken   string // why no node could open it; empty: one can
-	Unmarked bool   // a recovery has let it open although it was set aside
-	Suspect  bool   // it stays open although it may be damaged
-	Joining  bool   // it was being copied to the node
-	Written  int64  // see fsm.Extent
+	Marked   string     // why the node has marked it as damaged, or empty
+	Broken   string     // why it cannot be opened, or empty
+	Unmarked bool       // a recovery has removed such a mark
+	Suspect  bool       // it stays open although it may be damaged
+	Joining  bool       // it was being copied to the node
+	State    fsm.Extent // zero if the state cannot be read
 }
 
 // FoldersOnDisk lists the groups that have a folder in the data directory.
@@ -70,16 +71,50 @@ func ReadOnDisk(dir string, log wal.Log, id wal.GroupID) (*ReplicaOnDisk, error)
 	if err == nil {
 		var found *raftnode.ReplicaOnDisk
 		if found, err = raftnode.ReadOnDisk(log, id, folder, state.Applied); err == nil {
-			r.ReplicaOnDisk, r.Written = *found, state.Written
+			r.ReplicaOnDisk, r.State = *found, state
 		}
 	}
-	if lasts(err) {
-		r.Broken, err = err.Error(), nil
+	if !lasts(err) {
+		return r, err
 	}
-	return r, err
+	r.Broken = err.Error()
+	found, err := raftnode.ReadLogOnDisk(log, id, folder)
+	if err == nil {
+		r.ReplicaOnDisk = *found
+	} else if !lasts(err) {
+		return nil, err
+	}
+	return r, nil
 }
 
-// UnmarkOnDisk lets a node open a replica again that it has set aside as damaged.
+// RebuildOnDisk moves the state of a replica with a whole log to removed/, so that its node applies the log
+// from the beginning. After a crash it must be repeated.
+func RebuildOnDisk(dir string, id wal.GroupID) error {
+	f := &folders{data: dir, now: time.Now}
+	from, to := f.of(id), f.asidePath(id.String())
+	if state := filepath.Join(from, replica.StateFile); exists(state) {
+		if err := os.MkdirAll(to, 0o750); err != nil {
+			return err
+		}
+		if err := os.WriteFile(filepath.Join(to, replica.DamagedFile), []byte("a recovery has rebuilt it\n"), 0o640); err != nil {
+			return err
+		}
+		if err := os.Rename(state, filepath.Join(to, replica.StateFile)); err != nil {
+			return err
+		}
+		if err := errors.Join(disk.SyncDir(to), disk.SyncDir(filepath.Dir(to)), disk.SyncDir(from)); err != nil {
+			return err
+		}
+	}
+	for _, mark := range []string{findingsIn(dir).path(id), filepath.Join(from, replica.DamagedFile)} {
+		if err := os.Remove(mark); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return raftnode.ForgetSnapshotOnDisk(from)
+}
+
+// UnmarkOnDisk lets a node open a replica that it has marked as damaged.
 func UnmarkOnDisk(dir string, id wal.GroupID) error {
 	folder := folderOnDisk(dir, id)
 	err := os.Rename(filepath.Join(folder, replica.DamagedFile), filepath.Join(folder, "was-"+replica.DamagedFile))
@@ -107,37 +142,68 @@ func RecoverOnDisk(dir string, log wal.Log, id wal.GroupID, self string, entry r
 // MovedOnDisk is a replica that has moved away from a stopped node.
 type MovedOnDisk struct {
 	scrub.Moved
-	Last     raftnode.EntryID // it was committed
+	Last     raftnode.EntryID // its last entry, which was committed
 	Position uint64           // of its last event
-	Written  int64            // see fsm.Extent
+	Written  int64            // when that event was accepted, in Unix microseconds; 0 if it is unknown
+	Damaged  bool             // it opens, but fails verification
 }
 
 // ListMovedOnDisk returns the replicas that have moved away, except those that are empty or cannot be
-// opened. It changes nothing.
+// opened. It verifies each one, and changes nothing.
 func ListMovedOnDisk(dir string) (all []MovedOnDisk, _ error) {
 	moved, err := scrub.ListMoved(dir)
 	if err != nil {
 		return nil, err
 	}
 	for _, m := range moved {
-		folder, found := filepath.Join(dir, m.Folder), MovedOnDisk{Moved: m}
-		state, err := fsm.ExtentOnDisk(filepath.Join(folder, replica.StateFile), m.Group.Store, m.Group.Incarnation)
-		if err == nil {
-			found.Last, err = raftnode.EndOnDisk(folder, raftnode.EntryID{Index: state.Applied, Term: state.Term})
-		}
+		found, err := readMoved(dir, m)
 		if err != nil && !lasts(err) {
 			return nil, err
 		}
-		if err == nil && state.Applied > 0 {
-			found.Position, found.Written = state.Position, state.Written
-			all = append(all, found)
+		if err == nil && found != nil {
+			all = append(all, *found)
 		}
 	}
 	return all, nil
 }
 
+// readMoved returns nil if the replica is empty.
+func readMoved(dir string, m scrub.Moved) (*MovedOnDisk, error) {
+	folder := filepath.Join(dir, m.Folder)
+	path := filepath.Join(folder, replica.StateFile)
+	state, err := fsm.ExtentOnDisk(path, m.Group.Store, m.Group.Incarnation)
+	if err != nil || state.Applied == 0 {
+		return nil, err
+	}
+	found := &MovedOnDisk{Moved: m, Position: state.Position}
+	if state.Readable == state.Position {
+		found.Written = state.Written
+	}
+	if found.Last, err = raftnode.EndOnDisk(folder, raftnode.EntryID{Index: state.Applied, Term: state.Term}); err != nil {
+		return nil, err
+	}
+	if err := fsm.VerifyFile(context.Background(), path, m.Group.Store, m.Group.Incarnation); lasts(err) {
+		found.Damaged = true
+	} else if err != nil {
+		return nil, err
+	}
+	return found, nil
+}
+
+// DisownMovedOnDisk keeps the replicas of stores with an id above last from counting as moved ones. The
+// configuration has forgotten those stores, so new stores will get their ids. Nothing is deleted.
+func DisownMovedOnDisk(dir string, last uint64) error {
+	moved, err := scrub.ListMoved(dir)
+	for _, m := range moved {
+		if path := filepath.Join(dir, m.Folder); m.Group.Store > last {
+			err = errors.Join(err, os.Rename(path, strings.TrimSuffix(path, scrub.MovedSuffix)), disk.SyncDir(filepath.Dir(path)))
+		}
+	}
+	return err
+}
+
 // SetAsideOnDisk moves a replica to removed/ and forgets its log, so that the node gets a new one from the
-// others. After a crash it is to be done again.
+// others. After a crash it must be repeated.
 //
 // The folder stays, and is marked first: a first member without one would begin an empty store.
 func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
@@ -167,7 +233,7 @@ func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
 			}
 		}
 	}
-	if err := move(replica.DamagedFile); err != nil && !errors.Is(err, fs.ErrNotExist) { // last: it warns of the others
+	if err := move(replica.DamagedFile); err != nil && !errors.Is(err, fs.ErrNotExist) { // last, since it marks the other files as damaged
 		return err
 	}
 	return errors.Join(disk.SyncDir(to), disk.SyncDir(filepath.Dir(to)), disk.SyncDir(from))
@@ -196,9 +262,9 @@ func BringBackOnDisk(dir string, log wal.Log, id wal.GroupID, moved, self string
 	return errors.Join(disk.SyncDir(filepath.Dir(to)), disk.SyncDir(filepath.Dir(from)))
 }
 
-// ConfigOnDisk returns the events of the store config that a stopped node's disk has, committed or
-// not. It works on a copy of the state file.
-func ConfigOnDisk(dir string, log wal.Log) (events []api.Event, err error) {
+// ConfigOnDisk returns the events of the config store on a stopped node's disk, committed or not. It works on a
+// copy of the state file. With fromLog it ignores that file, and needs a whole log.
+func ConfigOnDisk(dir string, log wal.Log, fromLog bool) (events []api.Event, err error) {
 	id := wal.GroupID{Store: 0, Incarnation: 1}
 	folder := folderOnDisk(dir, id)
 	copied, err := os.MkdirTemp("", "quorate-config-")
@@ -207,7 +273,9 @@ func ConfigOnDisk(dir string, log wal.Log) (events []api.Event, err error) {
 	}
 	defer os.RemoveAll(copied)
 	path := filepath.Join(copied, replica.StateFile)
-	if err := copyFile(path, filepath.Join(folder, replica.StateFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if fromLog {
+		folder = copied // it has no snapshot marker
+	} else if err := copyFile(path, filepath.Join(folder, replica.StateFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
 	var failed error

@@ -111,7 +111,7 @@ func printLoss(w io.Writer, d *recovery.Decision) {
 		{d.Gone, "no disk that is left has it: delete it, and restore a backup"},
 		{d.Damaged, "it continues with a damaged replica, since no sound one has as much: run quorate verify afterwards"},
 		{d.Partial, "it continues with a replica that was still being copied, and may lack any number of events"},
-		{d.Newer, "a damaged replica, which is left out and goes to removed/, has newer entries, and those are gone"},
+		{d.Newer, "a damaged replica, which is left out and goes to removed/, may have newer entries, and those are gone"},
 		{d.Forked, "a replica that has moved away has other events, from before an earlier recovery, and is left out; " +
 			"--bring-back would continue with that one instead"},
 	} {
@@ -119,8 +119,14 @@ func printLoss(w io.Writer, d *recovery.Decision) {
 			fmt.Fprintf(w, "- Store %s: %s.\n", store, l.words)
 		}
 	}
+	for _, u := range d.Unlisted {
+		fmt.Fprintf(w, "- The store with the id %s on %s is newer than every usable replica of config, so the cluster forgets it. "+
+			"Its folder is kept in removed/; restore a backup.\n", u.Group, nodeNames([]string{u.On}))
+	}
 	for _, c := range d.Changes {
 		switch {
+		case c.Rebuild:
+			fmt.Fprintf(w, "- Store %s: its damaged state on %s is rebuilt from the log, which has all of its events.\n", c.Name, nodeNames([]string{c.On}))
 		case c.From != nil:
 			fmt.Fprintf(w, "- Store %s: it continues at position %d, with the replica that had moved away from %s. Later writes are gone. "+
 				"Restore a backup instead if it is newer. Otherwise repeat later deletes and erasures.\n", c.Name, c.From.Position, nodeNames([]string{c.On}))

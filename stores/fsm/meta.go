@@ -150,8 +150,13 @@ func check(tx *bolt.Tx, store, incarnation uint64) error {
 type Extent struct {
 	Applied, Term uint64 // of the last entry whose effects it has
 	Position      uint64 // of its last event
-	Written       int64  // when that event was accepted, in Unix microseconds; 0 if it is unknown
+	// Readable is the position of the last event that can be read, and Written is when that was accepted, in
+	// Unix microseconds. Both are 0 if none of the last extentTries events can be read.
+	Readable uint64
+	Written  int64
 }
+
+const extentTries = 1000
 
 // ExtentOnDisk returns the extent of a state file that is not open, or the zero value if there is no file.
 // It changes nothing. The errors are those of Open.
@@ -177,10 +182,18 @@ func ExtentOnDisk(path string, store, incarnation uint64) (e Extent, err error) 
 			return err
 		}
 		d, err := openDisk(tx)
-		if err == nil {
-			e = Extent{d.st.applied, d.st.term, d.st.position, (&readTx{st: d.st, disk: d}).accepted(d.st.position)}
+		if err != nil {
+			return err
 		}
-		return err
+		e = Extent{Applied: d.st.applied, Term: d.st.term, Position: d.st.position}
+		v := readTx{st: d.st, disk: d}
+		for back := range min(e.Position, extentTries) {
+			if at := v.accepted(e.Position - back); at > 0 {
+				e.Readable, e.Written = e.Position-back, at
+				break
+			}
+		}
+		return nil
 	})
 	if err != nil {
 		return Extent{}, fmt.Errorf("%s: %w", path, err)

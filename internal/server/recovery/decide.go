@@ -26,7 +26,15 @@ type Decision struct {
 	Partial  []string         // of those that continue with a replica that was still being copied
 	Forked   []string         // of those whose replica that has moved away is left out, although it has other events
 	WentBack []string         // of those that were to be brought back, and have gone back before
+	Position uint64           // of the last event in the replica of config with which the cluster continues
+	Unlisted []Unlisted       // replicas of stores that were created after that
 	Done     bool             // this disk has its part of it already; set by Disk.Decide
+}
+
+// Unlisted is a replica of a store that the cluster forgets, because no usable replica of config has its record.
+type Unlisted struct {
+	Group wal.GroupID
+	On    string // the disk
 }
 
 // Change gives a store that has lost its majority its new members.
@@ -38,6 +46,7 @@ type Change struct {
 	Voters   []string
 	Learners []string
 	Unmark   bool     // the replica was set aside as damaged, and has entries that no other has
+	Rebuild  bool     // the replica's state is damaged, and is rebuilt from its log
 	From     *Moved   // the replica has moved away, and comes back; nil: it is in its place
 	SetAside []string // disks whose replicas are left out
 }
@@ -80,6 +89,7 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 	for _, v := range verdicts {
 		d.record(v)
 	}
+	d.findUnlisted(from.Position)
 	for _, store := range bringBack {
 		switch {
 		case slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == store && c.From != nil }):
@@ -115,6 +125,25 @@ func (d *decider) add(s *Survey) error {
 		d.gone[id] = true
 	}
 	return nil
+}
+
+// findUnlisted looks for replicas of stores that were created after the position. A store's id is the position of
+// its first record.
+func (d *decider) findUnlisted(position uint64) {
+	d.Position = position
+	for _, id := range d.Left {
+		s := d.surveys[id]
+		for _, r := range s.Replicas {
+			if r.Group.Store > position {
+				d.Unlisted = append(d.Unlisted, Unlisted{r.Group, id})
+			}
+		}
+		for _, m := range s.Moved {
+			if m.Group.Store > position && s.replica(m.Group) == nil {
+				d.Unlisted = append(d.Unlisted, Unlisted{m.Group, id})
+			}
+		}
+	}
 }
 
 // name finds the disks that are meant by names or server ids.

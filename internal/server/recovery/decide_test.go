@@ -21,7 +21,7 @@ var five = []string{"n1~a", "n2~b", "n3~c", "n4~d", "n5~e"}
 
 // has is a disk whose replicas have the logs that end with these entries: first that of config, then those of the stores s1, s2 and so on; a zero one is not there.
 func has(disk string, members []string, ends ...raftnode.EntryID) *Survey {
-	s := &Survey{Format: surveyFormat, Disk: disk, Plan: cluster.Plan{Cluster: "c", Members: members}}
+	s := &Survey{Format: surveyFormat, Disk: disk, Plan: cluster.Plan{Cluster: "c", Members: members}, Position: uint64(len(ends) - 1)}
 	for i, end := range ends {
 		group := wal.GroupID{Store: uint64(i), Incarnation: 1}
 		if i > 0 {
@@ -68,6 +68,18 @@ func TestDecide(t *testing.T) {
 			}
 		}
 	}
+	cutShort := func(wholeLog bool) func(*Survey) {
+		return func(s *Survey) { s.Replicas[1].Broken, s.Replicas[1].WholeLog = "its state is cut short", wholeLog }
+	}
+	events := func(position uint64, damaged bool) func(*Survey) { // of s1
+		return func(s *Survey) {
+			if len(s.Moved) > 0 {
+				s.Moved[0].Position, s.Moved[0].Damaged = position, damaged
+			} else {
+				s.Replicas[1].Position = position
+			}
+		}
+	}
 	three := five[2:]
 	old := func(disk string) *Survey {
 		return with(has(disk, five, at(2, 9)), func(s *Survey) { s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: five[2:]} })
@@ -85,7 +97,7 @@ func TestDecide(t *testing.T) {
 		{"a store that has its majority is left alone", []*Survey{has("n1~a", five, at(2, 9), at(2, 9)), with(has("n2~b", five, at(2, 9), at(2, 9)), of(1, "n1~a", "n2~b", "n3~c"))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n1~a 10/3 n1~a n2~b"},
 		{"by the best log's members", []*Survey{with(has("n1~a", five, at(2, 9), at(2, 9)), of(1, "n1~a", "n2~b", "n3~c")), has("n2~b", five, at(2, 9), at(2, 8))}, three, "config: n1~a 10/3 n1~a n2~b; kept 1"},
 		{"a member that has nothing of a store yet", []*Survey{has("n1~a", five, at(2, 9), at(2, 9)), has("n2~b", five, at(2, 9))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n1~a 10/3 n1~a n2~b"},
-		{"config says which stores there are", []*Survey{has("n1~a", five, at(2, 9), at(2, 9)), has("n2~b", five, at(3, 9))}, three, "config: n2~b 10/4 n1~a n2~b"},
+		{"config says which stores there are", []*Survey{has("n1~a", five, at(2, 9), at(2, 9)), has("n2~b", five, at(3, 9))}, three, "config: n2~b 10/4 n1~a n2~b; unlisted 1-1 on n1~a"},
 		{"a store without a replica", []*Survey{has("n1~a", five, at(2, 9), at(0, 0), at(1, 1))}, five[1:], "config: n1~a 10/3 n1~a; s2: n1~a 2/2 n1~a; gone s1"},
 		{"one that its members are about to open", []*Survey{with(has("n1~a", five, at(2, 9), at(0, 0)), func(s *Survey) { s.Stores[0].Members = five[:3] }), has("n2~b", five, at(2, 9))}, three, "config: n1~a 10/3 n1~a n2~b; kept 1"},
 		{"a damaged replica is none", []*Survey{has("n1~a", five, at(2, 9), at(2, 9)), with(has("n2~b", five, at(2, 9), at(2, 9)), mark(1))}, three,
@@ -120,7 +132,25 @@ func TestDecide(t *testing.T) {
 		}, five[2:3], "s1: n2~b 9/4 n2~b from removed/1; kept 1"},
 		{"it replaces one that cannot be opened", []*Survey{
 			with(with(has("n1~a", five[:2], at(2, 9), at(0, 0)), movedFrom("n1~a")), left(at(2, 7))), with(has("n2~b", five[:2], at(2, 9), at(2, 8)), wreck(1)),
-		}, nil, "s1: n1~a 8/3 n1~a from removed/1 aside: n2~b; kept 1"},
+		}, nil, "s1: n1~a 8/3 n1~a from removed/1 aside: n2~b; kept 1; newer s1"},
+		{"a state that cannot be opened is rebuilt from a whole log", []*Survey{
+			has("n1~a", five, at(2, 9), at(2, 5)), with(has("n2~b", five, at(2, 9), at(2, 9)), cutShort(true)),
+		}, three, "config: n1~a 10/3 n1~a n2~b; s1: n2~b 10/3 n1~a n2~b rebuilt"},
+		{"without one, the loss is named", []*Survey{
+			has("n1~a", five, at(2, 9), at(2, 5)), with(has("n2~b", five, at(2, 9), at(2, 9)), cutShort(false)),
+		}, three, "config: n1~a 10/3 n1~a n2~b; s1: n1~a 6/3 n1~a aside: n2~b; newer s1"},
+		{"a damaged replica that has moved away loses to one with the same events", []*Survey{
+			with(with(with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom(five[:3]...)), left(at(2, 9))), events(5, true)),
+			with(has("n2~b", five[:3], at(2, 9), at(2, 7)), events(5, false)),
+		}, five[2:3], "s1: n2~b 8/3 n2~b; kept 1"},
+		{"also if that has moved away too", []*Survey{
+			with(with(with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom("n3~c")), left(at(3, 9))), events(5, true)),
+			with(with(has("n2~b", five[:3], at(2, 9), at(0, 0)), left(at(2, 7))), events(5, false)),
+		}, five[2:3], "s1: n2~b 8/3 n2~b from removed/1; kept 1"},
+		{"with more events it is the only voter", []*Survey{
+			with(with(with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom(five[:3]...)), left(at(2, 9))), events(6, true)),
+			with(has("n2~b", five[:3], at(2, 9), at(2, 7)), events(5, false)),
+		}, five[2:3], "s1: n1~a 10/3 n1~a learns: n2~b from removed/1; kept 1; damaged s1"},
 		{"a disk that has left the cluster is lost", []*Survey{with(with(has("n1~a", five[:1], at(2, 9), at(2, 9)), of(1, "n1~a", "n2~b")), func(s *Survey) { s.Gone = five[1:2] })}, nil,
 			"s1: n1~a 10/3 n1~a; kept 1"},
 		{"and its name does not mean its successor", []*Survey{
@@ -130,7 +160,7 @@ func TestDecide(t *testing.T) {
 		{"the only lost store is named", []*Survey{with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom("n3~c")), has("n2~b", five[:3], at(2, 9))}, five[2:3], "has a copy of s1"},
 		{"two damaged replicas", []*Survey{with(has("n1~a", five, at(2, 9), at(2, 5)), mark(1)), with(has("n2~b", five, at(2, 9), at(2, 9)), mark(1))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n2~b 10/3 n2~b aside: n1~a; damaged s1"},
 		{"one that cannot be opened never is", []*Survey{with(has("n1~a", five, at(2, 9), at(2, 5)), wreck(1)), with(has("n2~b", five, at(2, 9), at(2, 9)), wreck(1))}, three, "config: n1~a 10/3 n1~a n2~b; gone s1"},
-		{"damage alone takes a majority", []*Survey{has("n1~a", five[:3], at(2, 9), at(2, 9)), with(has("n2~b", five[:3], at(2, 9), at(2, 9)), mark(1)), with(has("n3~c", five[:3], at(2, 9), at(2, 9)), wreck(1))}, nil, "s1: n1~a 10/3 n1~a aside: n2~b n3~c; kept 1"},
+		{"damage alone takes a majority", []*Survey{has("n1~a", five[:3], at(2, 9), at(2, 9)), with(has("n2~b", five[:3], at(2, 9), at(2, 9)), mark(1)), with(has("n3~c", five[:3], at(2, 9), at(2, 9)), wreck(1))}, nil, "s1: n1~a 10/3 n1~a aside: n2~b n3~c; kept 1; newer s1"},
 		{"learners stay learners", []*Survey{learn(has("n1~a", five, at(2, 9))), has("n2~b", five, at(2, 8))}, three, "config: n1~a 10/3 n1~a learns: n2~b"},
 		{"but for the one with the best log", []*Survey{learn(has("n1~a", five, at(2, 8))), learn(has("n2~b", five, at(2, 9)))}, three, "config: n2~b 10/3 n1~a n2~b"},
 		{"an entry of a recovery with an old survey does not count", []*Survey{has("n1~a", five, at(2, 12)), with(has("n2~b", five, at(3, 10)), func(s *Survey) {
@@ -178,6 +208,9 @@ func say(d *Decision) string {
 		if len(c.Learners) > 0 {
 			all[len(all)-1] += " learns: " + strings.Join(c.Learners, " ")
 		}
+		if c.Rebuild {
+			all[len(all)-1] += " rebuilt"
+		}
 		if c.From != nil {
 			all[len(all)-1] += " from " + c.From.Folder
 		}
@@ -192,6 +225,9 @@ func say(d *Decision) string {
 		if len(stores) > 0 {
 			all = append(all, what+strings.Join(stores, " "))
 		}
+	}
+	for _, u := range d.Unlisted {
+		all = append(all, fmt.Sprint("unlisted ", u.Group, " on ", u.On))
 	}
 	if d.Recovery.Count > 1 {
 		all = append(all, fmt.Sprint("knows ", d.Recovery.Count, " ", d.Recovery.Lost))

@@ -80,26 +80,44 @@ func (d *Disk) Survey() (s *Survey, err error) {
 		s.Replicas = append(s.Replicas, Replica{
 			Group: id, Term: r.Term, Last: r.Last, Before: r.Before, Voters: r.Voters, Learners: r.Learners,
 			Marked: r.Marked, Broken: r.Broken, Unmarked: r.Unmarked, Suspect: r.Suspect, Joining: r.Joining,
-			Partial: r.Joining && r.Partial, Written: r.Written,
+			Partial: r.Joining && r.Partial, WholeLog: r.WholeLog, Position: r.State.Position, Written: r.State.Written,
 		})
 	}
-	if config := s.replica(configGroup); config != nil && config.Broken == "" {
-		if err := d.readConfig(log, s); err != nil {
-			config.Broken = fmt.Sprintf("its records cannot be read: %v", err)
-		}
+	if config := s.replica(configGroup); config != nil {
+		d.surveyConfig(log, s, config)
 	}
 	s.Moved, err = d.moved()
 	return s, err
 }
 
-// readConfig adds what the store config says to the survey.
-func (d *Disk) readConfig(log wal.Log, s *Survey) error {
-	events, err := stores.ConfigOnDisk(d.identity.Dir(), log)
+// surveyConfig reads the records of the config store, from its log alone if its state is damaged.
+func (d *Disk) surveyConfig(log wal.Log, s *Survey, config *Replica) {
+	if config.Broken == "" && !config.rebuildable() {
+		err := d.readConfig(log, s, false)
+		if err == nil {
+			return
+		}
+		config.Broken = fmt.Sprintf("its records cannot be read: %v", err)
+	}
+	if !config.WholeLog {
+		return
+	}
+	if err := d.readConfig(log, s, true); err != nil {
+		config.Broken, config.WholeLog = fmt.Sprintf("its log cannot be applied: %v", err), false
+	}
+}
+
+// readConfig adds the records of the config store to the survey.
+func (d *Disk) readConfig(log wal.Log, s *Survey, fromLog bool) error {
+	events, err := stores.ConfigOnDisk(d.identity.Dir(), log, fromLog)
 	if err != nil {
 		return err
 	}
 	roster, specs, err := configsvc.Replay(d.plan.Members, events)
 	s.Gone = roster.Gone
+	if len(events) > 0 {
+		s.Position = events[len(events)-1].Position
+	}
 	for _, spec := range specs {
 		store := Store{Name: spec.Name, Group: spec.Group(), Members: spec.Members, Moved: spec.Moved}
 		for _, id := range spec.Members {
@@ -117,7 +135,7 @@ func (d *Disk) moved() (best []Moved, _ error) {
 	all, err := stores.ListMovedOnDisk(d.identity.Dir())
 	slices.SortStableFunc(all, func(a, b stores.MovedOnDisk) int { return compareGroups(a.Group, b.Group) })
 	for _, found := range all {
-		m := Moved{Group: found.Group, Folder: found.Folder, Last: found.Last, Position: found.Position, Written: found.Written}
+		m := Moved{Group: found.Group, Folder: found.Folder, Last: found.Last, Position: found.Position, Written: found.Written, Damaged: found.Damaged}
 		if last := len(best) - 1; last < 0 || best[last].Group != m.Group {
 			best = append(best, m)
 		} else if m.better(&best[last]) {
@@ -145,7 +163,8 @@ func (d *Disk) Decide(surveys []*Survey, lost []string, bringBack ...string) (*D
 	if !decision.fits(surveys[own], now) {
 		return nil, fmt.Errorf("the survey of %s is not what its disk has now: its node was started since. Stop all nodes that are left, write the surveys of all of them again, and start none until every disk is recovered", now.Disk)
 	}
-	decision.Done = now.Plan.Recovery.Equal(decision.Recovery) && !slices.ContainsFunc(decision.Changes, func(c Change) bool { return !c.isDone(now) })
+	decision.Done = now.Plan.Recovery.Equal(decision.Recovery) && !slices.ContainsFunc(decision.Changes, func(c Change) bool { return !c.isDone(now) }) &&
+		!slices.ContainsFunc(now.Moved, func(m Moved) bool { return m.Group.Store > decision.Position })
 	return decision, nil
 }
 
@@ -182,6 +201,9 @@ func (d *Decision) fits(survey, now *Survey) bool {
 		if c.Unmark && is.Marked == "" {
 			was.Marked = ""
 		}
+		if c.Rebuild {
+			was.Marked, was.Broken = is.Marked, is.Broken
+		}
 		if is.Term == c.Entry.Term {
 			was.Term = is.Term
 		}
@@ -214,6 +236,9 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 				return fmt.Errorf("store %s: %w", c.Name, err)
 			}
 		}
+	}
+	if err := stores.DisownMovedOnDisk(dir, decision.Position); err != nil {
+		return err
 	}
 	if !d.plan.Recovery.Equal(decision.Recovery) {
 		if err := cluster.RecoverOnDisk(dir, self, decision.Recovery); err != nil {
@@ -261,6 +286,10 @@ func (d *Disk) write(log wal.Log, c Change) error {
 	switch {
 	case c.From != nil && c.From.isIn(dir):
 		return stores.BringBackOnDisk(dir, log, c.Group, c.From.Folder, self, c.Entry, c.Voters, c.Learners)
+	case c.Rebuild:
+		if err := stores.RebuildOnDisk(dir, c.Group); err != nil {
+			return err
+		}
 	case c.Unmark:
 		if err := stores.UnmarkOnDisk(dir, c.Group); err != nil {
 			return err

@@ -296,28 +296,79 @@ func TestAReplicaThatIsSetAsideIsMarkedFirst(t *testing.T) {
 	}
 }
 
+// The last disk has damage in the state of a store or of config.
 func TestRecoverADamagedReplica(t *testing.T) {
-	dirs := disksOf(t, 3)
-	d := open(t, dirs[0])
-	s := survey(t, d)
-	i := slices.IndexFunc(s.Stores, func(s Store) bool { return s.Name == "orders" })
-	folder := filepath.Join(dirs[0], "stores", s.Stores[i].Group.String())
-	if err := os.WriteFile(filepath.Join(folder, "damaged.txt"), []byte("a bit is wrong\n"), 0o600); err != nil {
+	mark := func(folder string) error {
+		return os.WriteFile(filepath.Join(folder, "damaged.txt"), []byte("a bit is wrong\n"), 0o600)
+	}
+	cutShort := func(folder string) error { return os.Truncate(filepath.Join(folder, "store.db"), 5000) }
+	for name, row := range map[string]struct {
+		store    string
+		harm     func(folder string) error
+		wholeLog bool
+	}{
+		"marked":                   {"orders", mark, false},
+		"marked, with a whole log": {"orders", mark, true},
+		"cut short":                {"orders", cutShort, true},
+		"config cut short":         {api.ConfigStore, cutShort, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := disksOf(t, 3)[0]
+			d, group := open(t, dir), configGroup
+			for _, store := range survey(t, d).Stores {
+				if store.Name == row.store {
+					group = store.Group
+				}
+			}
+			if err := row.harm(filepath.Join(dir, "stores", group.String())); err != nil {
+				t.Fatal(err)
+			}
+			s := survey(t, d)
+			if r := s.replica(group); !r.WholeLog {
+				t.Fatalf("the survey has %+v", r)
+			}
+			s.replica(group).WholeLog = row.wholeLog
+			for _, done := range []bool{false, true} {
+				decision, err := d.Decide([]*Survey{s}, []string{"n2", "n3"})
+				if err != nil || decision.Done != done || slices.Contains(decision.Damaged, row.store) == row.wholeLog {
+					t.Fatalf("decided %+v: %v", decision, err)
+				}
+				if err := d.Recover(decision); err != nil {
+					t.Fatal(err)
+				}
+			}
+			d.Close()
+			continuesAfterItsEvent(t, dir)
+		})
+	}
+}
+
+// The config store has gone back, and the next store will get the id of one that has moved away.
+func TestAForgottenStoreLeavesNoMovedReplica(t *testing.T) {
+	dir := disksOf(t, 3)[0]
+	d := open(t, dir)
+	forgotten := filepath.Join(dir, "removed", fmt.Sprint(survey(t, d).Position+1, "-1-20270101T000000.000000000"))
+	if err := os.MkdirAll(forgotten+".moved", 0o750); err != nil {
 		t.Fatal(err)
 	}
-	for _, done := range []bool{false, true} {
-		decision, err := d.Decide(nil, []string{"n2", "n3"})
-		if err != nil || decision.Done != done || !done && !slices.Equal(decision.Damaged, []string{"orders"}) {
-			t.Fatalf("decided %+v: %v", decision, err)
-		}
-		if err := d.Recover(decision); err != nil {
-			t.Fatal(err)
-		}
+	decision, err := d.Decide(nil, []string{"n2", "n3"})
+	if err != nil {
+		t.Fatal(err)
 	}
-	d.Close()
+	if err := d.Recover(decision); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(forgotten); err != nil {
+		t.Errorf("its folder has not been renamed: %v", err)
+	}
+}
+
+// continuesAfterItsEvent starts the node, and appends to orders if that has exactly its first event.
+func continuesAfterItsEvent(t *testing.T, dir string) {
+	t.Helper()
 	ports := testcluster.FreePorts(t, 3)
 	addr := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", ports[i]) }
-	n, err := node.Start(t.Context(), node.Config{Name: "n1", Data: dirs[0], Listen: addr(0), ClusterListen: addr(1), RaftListen: addr(2), OnFatal: func(err error) { t.Error(err) }})
+	n, err := node.Start(t.Context(), node.Config{Name: "n1", Data: dir, Listen: addr(0), ClusterListen: addr(1), RaftListen: addr(2), OnFatal: func(err error) { t.Error(err) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -334,6 +385,6 @@ func TestRecoverADamagedReplica(t *testing.T) {
 	}
 	defer nc.Close()
 	if _, err := client.New(nc).Store("orders").Append(t.Context(), "s", []api.NewEvent{{Type: "B"}}, 0); err != nil {
-		t.Errorf("the store goes on behind its event: %v", err)
+		t.Errorf("append: %v", err)
 	}
 }

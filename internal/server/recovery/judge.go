@@ -65,7 +65,7 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 	}
 	v.safe = back == nil && !returns && j.abandoned == nil && j.isSafe(members)
 	if back != nil {
-		v.change = back
+		v.change, v.damaged = back, back.From.Damaged
 		return v, backOn
 	}
 	if !returns && j.hasMajority(members) && (best == nil || best.sound()) { // without a log it is new, and its members begin it
@@ -79,24 +79,31 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 	}
 	moved, on := j.moved, j.movedFrom
 	further := moved != nil && (best == nil || moved.beyond(best.end()))
+	if further && moved.Damaged && best != nil && moved.Position <= best.Position {
+		further = false // its further entries have no events
+	}
 	v.forked = further && best != nil && moved.predates(best.Written)
 	switch {
+	case further && !v.forked && moved.Damaged: // the others could not receive its state, so they must not vote
+		v.change = j.change(on, moved.Last, nil, slices.Concat(members, learners))
+		v.change.From, v.damaged = moved, true
 	case further && !v.forked:
 		v.change = j.change(on, moved.Last, members, learners)
 		v.change.From = moved
 	case best == nil:
 		v.gone = true
 		return v, nil
-	case best.sound():
+	case best.sound() || best.rebuildable():
 		v.change, on = j.change(best.on, best.Last, members, learners), best.on
+		v.change.Rebuild = best.rebuildable()
 		v.partial = best.Partial || best.Joining && !slices.Contains(members, on.Disk)
-		v.damaged = best.Suspect && j.best(func(r *Replica) bool { return r.sound() && !r.Suspect && !best.better(r) }) == nil
+		v.damaged = best.Suspect && !v.change.Rebuild && j.best(func(r *Replica) bool { return r.sound() && !r.Suspect && !best.better(r) }) == nil
 	default: // the others vote again once they have its entries
 		v.change, on = j.change(best.on, best.Last, nil, slices.Concat(members, learners)), best.on
 		v.change.Unmark, v.damaged = true, true
 	}
 	v.newer = slices.ContainsFunc(j.replicas, func(r held) bool {
-		return !r.sound() && r.on != on && r.Last.Index >= v.change.Entry.Index
+		return !r.sound() && r.on != on && (r.Last.Index >= v.change.Entry.Index || r.Broken != "" && r.Last.Index == 0)
 	})
 	return v, on
 }
@@ -111,9 +118,12 @@ func (j *judgement) best(accept func(*Replica) bool) (best *held) {
 	return best
 }
 
-// bestOfAll prefers a damaged replica to the best sound one, which may be nil, if it has more entries. That
-// is tried once: one that was set aside again counts only if there is no other.
+// bestOfAll prefers a damaged replica to the best sound one, which may be nil, if it has more entries. One that can
+// be rebuilt counts as sound. Any other is tried once: if it is marked again, it counts only as the last resort.
 func (j *judgement) bestOfAll(sound *held) *held {
+	if whole := j.best((*Replica).rebuildable); whole != nil && (sound == nil || whole.better(sound.Replica)) {
+		sound = whole
+	}
 	marked := j.best(func(r *Replica) bool { return r.Marked != "" && r.Broken == "" && (sound == nil || !r.Unmarked) })
 	if marked != nil && (sound == nil || marked.better(sound.Replica)) {
 		return marked

@@ -21,7 +21,8 @@ type Survey struct {
 	Format   int          `json:"format"`
 	Disk     string       `json:"disk"` // server id
 	Plan     cluster.Plan `json:"plan"`
-	Stores   []Store      `json:"stores"`          // as the store config is here
+	Stores   []Store      `json:"stores"`          // according to this disk's replica of config
+	Position uint64       `json:"position"`        // of the last event in that replica
 	Replicas []Replica    `json:"replicas"`        // by group
 	Moved    []Moved      `json:"moved,omitempty"` // by group: the last replica of each that has left the disk
 	Gone     []string     `json:"gone,omitempty"`  // server ids of the disks that have left the cluster
@@ -34,6 +35,7 @@ type Moved struct {
 	Last     raftnode.EntryID `json:"last"`              // it was committed
 	Position uint64           `json:"position"`          // of its last event
 	Written  int64            `json:"written,omitempty"` // when that event was accepted, in Unix microseconds; 0 if it is unknown
+	Damaged  bool             `json:"damaged,omitempty"`
 }
 
 // beyond reports whether the moved replica has entries that a log with this end lacks. A shorter log of a
@@ -52,9 +54,18 @@ func (m *Moved) predates(written int64) bool {
 	return m.Written > 0 && written > m.Written+maxClockSkew.Microseconds()
 }
 
-// better reports whether a store should continue with m rather than with other.
+// better reports whether a store should continue with m rather than with other. A damaged replica needs more
+// events than a sound one.
 func (m *Moved) better(other *Moved) bool {
-	return other.predates(m.Written) || m.beyond(other.Last) && !m.predates(other.Written)
+	switch {
+	case m.predates(other.Written) || other.predates(m.Written):
+		return other.predates(m.Written)
+	case m.Damaged && !other.Damaged:
+		return m.beyond(other.Last) && m.Position > other.Position
+	case other.Damaged && !m.Damaged:
+		return !other.better(m)
+	}
+	return m.beyond(other.Last)
 }
 
 // Store is a store's record.
@@ -74,17 +85,22 @@ type Replica struct {
 	Before   raftnode.EntryID `json:"before,omitzero"` // see raftnode.ReplicaOnDisk
 	Voters   []string         `json:"voters"`
 	Learners []string         `json:"learners,omitempty"`
-	Marked   string           `json:"marked,omitempty"`   // why the node has set it aside as damaged
-	Broken   string           `json:"broken,omitempty"`   // why no node could open it
-	Unmarked bool             `json:"unmarked,omitempty"` // an earlier recovery has let it open although it was set aside
-	Suspect  bool             `json:"suspect,omitempty"`  // it is open although it may be damaged
-	Joining  bool             `json:"joining,omitempty"`  // it was being copied to the disk
-	Partial  bool             `json:"partial,omitempty"`  // so little has arrived that its voters may be those of long ago
-	Written  int64            `json:"written,omitempty"`  // see Moved; only the state file counts
+	Marked   string           `json:"marked,omitempty"`    // why the node has set it aside as damaged
+	Broken   string           `json:"broken,omitempty"`    // why no node could open it
+	Unmarked bool             `json:"unmarked,omitempty"`  // an earlier recovery has let it open although it was set aside
+	Suspect  bool             `json:"suspect,omitempty"`   // it is open although it may be damaged
+	Joining  bool             `json:"joining,omitempty"`   // it was being copied to the disk
+	Partial  bool             `json:"partial,omitempty"`   // so little has arrived that its voters may be those of long ago
+	WholeLog bool             `json:"whole_log,omitempty"` // its state can be rebuilt from its log
+	Position uint64           `json:"position,omitempty"`  // of the last event in its state file
+	Written  int64            `json:"written,omitempty"`   // when the last readable event there was accepted
 }
 
 // sound reports whether a node would open the replica.
 func (r *Replica) sound() bool { return r.Marked == "" && r.Broken == "" }
+
+// rebuildable reports whether the replica's state is or may be damaged, while its log has every entry.
+func (r *Replica) rebuildable() bool { return r.WholeLog && (!r.sound() || r.Suspect) }
 
 // better reports whether the log has more than the other's. An entry that only a recovery has given
 // does not count: it may have been decided with an old survey, and nobody has gone on from there.

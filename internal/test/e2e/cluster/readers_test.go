@@ -197,7 +197,10 @@ func TestRecoverFromAReader(t *testing.T) {
 func TestAnOldReleaseRefusesAReadersData(t *testing.T) {
 	t.Parallel()
 	old := testcluster.Released(t, testcluster.OldRelease)
-	c := testcluster.Start(t, 1)
+	c := testcluster.New(t, 1)
+	c.Use(testcluster.Released(t, testcluster.LastRelease)) // so that the upgrade is unfinished
+	c.StartAll()
+	e2e.NewSleepers(t, c).UpgradeAtOnce()
 	r := &withReader{Cluster: c, t: t, cl: c.Client(), far: c.Add()}
 	r.far.Start()
 	reader := true
