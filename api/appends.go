@@ -60,7 +60,8 @@ func (r *AppendsRequest) decode(payload []byte) bool {
 	if !s.fields(func(name []byte) bool { return string(name) == "appends" && s.raws(&got.Appends) }) {
 		return false
 	}
-	if s.space(); s.at < len(payload) {
+	s.space()
+	if s.at < len(payload) {
 		return false
 	}
 	*r = got
@@ -105,7 +106,8 @@ func (a *OneAppend) decode(payload []byte) bool {
 	}) {
 		return false
 	}
-	if s.space(); s.at < len(payload) {
+	s.space()
+	if s.at < len(payload) {
 		return false
 	}
 	*a = got
@@ -156,7 +158,8 @@ func (r *AppendsResponse) decodeReply(data []byte) bool {
 	}) {
 		return false
 	}
-	if s.space(); s.at < len(data) {
+	s.space()
+	if s.at < len(data) {
 		return false
 	}
 	*r = got

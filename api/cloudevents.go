@@ -43,7 +43,8 @@ func FitTracestate(value string) string {
 	var entries []string
 	size := -1 // no comma follows the last entry
 	for _, entry := range strings.Split(value, ",") {
-		if entry = strings.Trim(entry, " \t"); entry != "" && checkText(HeaderTracestate, entry) == nil {
+		entry = strings.Trim(entry, " \t")
+		if entry != "" && checkText(HeaderTracestate, entry) == nil {
 			entries = append(entries, entry)
 			size += len(entry) + 1
 		}

@@ -27,7 +27,8 @@ func (r *AppendRequest) decode(payload []byte) bool {
 	if !s.fields(func(name []byte) bool { return s.appendField(name, &got) }) {
 		return false
 	}
-	if s.space(); s.at < len(payload) {
+	s.space()
+	if s.at < len(payload) {
 		return false
 	}
 	*r = got
@@ -234,7 +235,8 @@ func (s *scanner) descend(offset int, path *[]byte) (found bool) {
 		if !s.value(maxScanDepth) {
 			return false
 		}
-		if found = offset > at && offset <= s.at; !found {
+		found = offset > at && offset <= s.at
+		if !found {
 			return true
 		}
 		s.at = at

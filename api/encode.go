@@ -111,7 +111,8 @@ func (r *AppendResponse) decodeReply(data []byte) bool {
 	}) {
 		return false
 	}
-	if s.space(); s.at < len(data) {
+	s.space()
+	if s.at < len(data) {
 		return false
 	}
 	*r = got

@@ -399,7 +399,8 @@ func (s *pageScanner) skip() bool {
 			if depth == 0 {
 				return s.at > start // after a number or a literal
 			}
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				s.at++
 				return true
 			}

@@ -33,7 +33,8 @@ func ParseTime(text string, here *time.Location) (time.Time, bool) {
 		if rest, small := strings.CutSuffix(text, "z"); small {
 			text = rest + "Z"
 		}
-		if leap = len(text) >= 19 && text[16:19] == ":60"; leap {
+		leap = len(text) >= 19 && text[16:19] == ":60"
+		if leap {
 			text = text[:16] + ":59" + strings.TrimLeft(text[19:], ".,0123456789") // what is left is the zone
 		}
 	}

@@ -169,7 +169,8 @@ func (s *scanner) string() bool {
 			case '"', '\\', '/', 'b', 'f', 'n', 'r', 't':
 			case 'u':
 				for range 4 {
-					if i++; i == len(s.text) || !isHex(s.text[i]) {
+					i++
+					if i == len(s.text) || !isHex(s.text[i]) {
 						return false
 					}
 				}

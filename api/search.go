@@ -134,7 +134,8 @@ func Containing(texts []string) func(*Event) bool {
 		}
 		all = all[:0]
 		for _, content := range [][]byte{e.Body(), e.Metadata} {
-			if add(content); bytes.IndexByte(content, '\\') >= 0 {
+			add(content)
+			if bytes.IndexByte(content, '\\') >= 0 {
 				decoded = appendUnescaped(decoded[:0], content)
 				add(decoded)
 			}
@@ -166,7 +167,8 @@ func appendFolded(b, text []byte) []byte {
 			continue
 		}
 		r, n := utf8.DecodeRune(text[i:])
-		switch r = unicode.ToLower(unicode.ToUpper(r)); r { // by way of upper case, ς becomes σ
+		r = unicode.ToLower(unicode.ToUpper(r))
+		switch r { // by way of upper case, ς becomes σ
 		case utf8.RuneError:
 			b = append(b, text[i:i+n]...)
 		case 'ß': // its upper case is SS
@@ -192,7 +194,8 @@ func appendUnescaped(b, text []byte) []byte {
 			r, n = rune("\"\\/\b\f\n\r\t"[i]), 2
 		} else if first, ok := codeUnit(text); ok {
 			second, _ := codeUnit(text[6:])
-			if r, n = utf16.DecodeRune(first, second), 12; r == utf8.RuneError { // no surrogate pair
+			r, n = utf16.DecodeRune(first, second), 12
+			if r == utf8.RuneError { // no surrogate pair
 				r, n = first, 6
 			}
 		}

@@ -24,7 +24,8 @@ func ReadJSON(raw []byte) (value json.RawMessage, flaw string) {
 	if !ok {
 		return nil, "it is marked as UTF-16 and is not that; save it as UTF-8"
 	}
-	if flaw = flawOf(text); flaw != "" {
+	flaw = flawOf(text)
+	if flaw != "" {
 		return nil, flaw
 	}
 	return bytes.Trim(text, " \t\r\n"), ""
@@ -61,7 +62,8 @@ func closesAtEnd(text []byte, quoted bool) bool {
 		case c == text[0]:
 			depth++
 		case c == text[0]+2:
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return i == len(text)-1
 			}
 		}

@@ -112,7 +112,8 @@ func findClocks(t reflect.Type, within []reflect.Type, sent bool) *clocks {
 			if name == "" {
 				name = f.Name
 			}
-			if delete(c.members, name); found != nil {
+			delete(c.members, name)
+			if found != nil {
 				c.members[name] = found
 			}
 		}

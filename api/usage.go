@@ -174,7 +174,8 @@ func (t *UsageTotals) Add(u *StoreUsage) {
 	if len(u.Troubles) == 0 {
 		return
 	}
-	if t.InTrouble++; t.Troubles == nil {
+	t.InTrouble++
+	if t.Troubles == nil {
 		t.Troubles = map[TroubleKind]int{}
 	}
 	for _, trouble := range u.Troubles {

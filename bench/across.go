@@ -168,7 +168,8 @@ func (r *acrossRun) startView(ctx context.Context) (float64, error) {
 		if status, _ := get(ctx, "http://"+r.view.addr(0, 0)+"/readyz"); strings.Contains(string(status), `"following"`) {
 			break
 		}
-		if wait(ctx, 20*time.Millisecond); time.Since(began) > time.Minute+time.Duration(r.stores)*20*time.Millisecond || ctx.Err() != nil {
+		wait(ctx, 20*time.Millisecond)
+		if time.Since(began) > time.Minute+time.Duration(r.stores)*20*time.Millisecond || ctx.Err() != nil {
 			err = errors.New("the view has not caught up")
 		}
 	}

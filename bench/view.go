@@ -99,7 +99,8 @@ func (q *quorate) startWithOrders(ctx context.Context) (rows []byte, err error) 
 		e := quorateclient.Event("OrderPlaced", map[string]any{"customer": customer, "total": i, "note": strings.Repeat("x", 212)})
 		e.Stream = fmt.Sprint("order-", i)
 		rows = fmt.Appendf(rows, "%s\t%s\t%d\tplaced\n", e.Stream, customer, i)
-		if events = append(events, e); len(events) == 100 {
+		events = append(events, e)
+		if len(events) == 100 {
 			_, err = q.reader.Store("b0").AppendSeveral(ctx, events)
 			events = nil
 		}

@@ -52,7 +52,8 @@ func (a *Across) Heads(ctx context.Context) (map[string]api.Head, error) {
 			all = make(map[string]api.Head, len(page.Heads))
 		}
 		for _, h := range page.Heads {
-			if all[h.Store] = h; h.Dropped {
+			all[h.Store] = h
+			if h.Dropped {
 				delete(all, h.Store)
 			}
 		}
@@ -78,11 +79,15 @@ func (a *Across) pages(ctx context.Context, subscription string, patience time.D
 			if !yield(page, err) {
 				return
 			}
-			if r.WaitMS = 0; err != nil {
+			r.WaitMS = 0
+			if err != nil {
 				watch.Pause(ctx, staleAgain)
-			} else if r.After = page.Next; page.End {
-				r.WaitMS = int(followWait.Milliseconds())
-				watch.Pause(ctx, headsGap-time.Since(began))
+			} else {
+				r.After = page.Next
+				if page.End {
+					r.WaitMS = int(followWait.Milliseconds())
+					watch.Pause(ctx, headsGap-time.Since(began))
+				}
 			}
 		}
 	}

@@ -330,7 +330,8 @@ func TestDecide(t *testing.T) {
 		Query: client.Select(api.QueryItem{Types: []string{"Added"}}), Stream: "a",
 		Evolve: func(n int, e api.Event) (int, error) { seen++; return n + 1, nil },
 		Decide: func(n int) ([]api.NewEvent, error) {
-			if decided++; decided < 3 { // another writer is faster twice
+			decided++
+			if decided < 3 { // another writer is faster twice
 				if _, err := st.Append(ctx, "b", []api.NewEvent{client.Event("Added", 1)}, client.Any); err != nil {
 					return nil, err
 				}
@@ -366,7 +367,8 @@ func TestDecideRecreated(t *testing.T) {
 		Query: client.Select(api.QueryItem{Types: []string{"Counted"}}), Stream: "b",
 		Evolve: func(n int, e api.Event) (int, error) { return n + 1, nil },
 		Decide: func(n int) ([]api.NewEvent, error) {
-			if decided++; decided > 1 {
+			decided++
+			if decided > 1 {
 				t.Errorf("decided on %d events of two stores", n)
 				return nil, nil
 			}

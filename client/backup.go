@@ -133,7 +133,8 @@ func (j *backupJob) run(ctx context.Context) error {
 		if err := j.near(ctx); err != nil {
 			return err
 		}
-		if why = j.set(ctx); !errors.Is(why, errSetLost) && !errors.Is(why, errSetOld) {
+		why = j.set(ctx)
+		if !errors.Is(why, errSetLost) && !errors.Is(why, errSetOld) {
 			return why
 		}
 	}

@@ -126,7 +126,8 @@ func (c BackupChain) Events() iter.Seq2[*api.BackupEvent, error] {
 					return
 				}
 				if e.Position > last.Position {
-					if last = e; !yield(e, nil) {
+					last = e
+					if !yield(e, nil) {
 						return
 					}
 				}
@@ -204,7 +205,8 @@ func (c BackupChain) emitEvents(position uint64, emit func(backupPage) error) er
 		if err != nil {
 			return err
 		}
-		if page.Add(e); e.Position == position {
+		page.Add(e)
+		if e.Position == position {
 			break
 		}
 	}

@@ -22,7 +22,8 @@ func (c BackupChain) Keys() iter.Seq2[api.BackupKey, error] {
 			if err == nil && k.Value == nil {
 				continue
 			}
-			if got = digests.Key(got, &k); !yield(k, err) || err != nil {
+			got = digests.Key(got, &k)
+			if !yield(k, err) || err != nil {
 				return
 			}
 		}

@@ -56,7 +56,8 @@ func ReadBackupFiles(name string, file io.ReaderAt, size int64) (BackupChain, er
 			return nil, f.notBackup(err)
 		}
 		chain = append(chain, f)
-		if size -= f.file.Size(); size == 0 {
+		size -= f.file.Size()
+		if size == 0 {
 			slices.Reverse(chain)
 			return chain, nil
 		}
@@ -153,7 +154,8 @@ func (f *BackupFile) readTrailer() (t backupTrailer, err error) {
 	if _, err := fmt.Sscanf(string(end), backupEnd+"%08d %64s\n", &length, &f.SHA256); err != nil || string(end) != endOf(length, f.SHA256) {
 		return t, errCut
 	}
-	if f.stop = endAt - length; length <= 0 || f.stop < f.start {
+	f.stop = endAt - length
+	if length <= 0 || f.stop < f.start {
 		return t, errCut
 	}
 	if err := json.NewDecoder(io.NewSectionReader(f.file, f.stop, length)).Decode(&t); err != nil {
@@ -178,7 +180,8 @@ func (f *BackupFile) check(got BackupSummary) error {
 	if f.IsPart() { // checking its keys also needs the earlier files
 		want = want.ofEvents()
 	}
-	if got.Time = want.Time; got != want {
+	got.Time = want.Time
+	if got != want {
 		return fmt.Errorf("it holds %d events and %d keys with digests %x and %x, and its trailer says %d, %d, %x and %x", got.Events, got.Keys, got.EventsDigest, got.KeysDigest,
 			want.Events, want.Keys, want.EventsDigest, want.KeysDigest)
 	}

@@ -78,7 +78,8 @@ func BenchmarkMessages(b *testing.B) {
 		if err := m.Ack(); err != nil {
 			b.Fatal(err)
 		}
-		if n++; n == b.N {
+		n++
+		if n == b.N {
 			break
 		}
 	}

@@ -126,7 +126,8 @@ func call[T any, P interface {
 		return nil, fmt.Errorf("%s: %w", r.subject, api.ErrTooLarge.With("the request has %d bytes; at most %d are allowed; split it", len(payload), limit))
 	}
 	if r.try == 0 {
-		if r.try = c.try; r.retry() != api.RetryNever && !r.inbox && r.try > firstTry {
+		r.try = c.try
+		if r.retry() != api.RetryNever && !r.inbox && r.try > firstTry {
 			r.first = firstTry + r.wait
 		}
 	}
@@ -161,7 +162,8 @@ func call[T any, P interface {
 		var first error
 		select {
 		case a := <-early:
-			if v, first = understood[T, P](a.data, a.err); first == nil {
+			v, first = understood[T, P](a.data, a.err)
+			if first == nil {
 				return v, nil
 			}
 			_, maybe := retryable(first)

@@ -93,7 +93,8 @@ func (c *Client) Stores(ctx context.Context) ([]api.StoreRecord, error) {
 		if err != nil {
 			return nil, err
 		}
-		if all = append(all, res.Stores...); res.Next == "" {
+		all = append(all, res.Stores...)
+		if res.Next == "" {
 			return all, nil
 		}
 		r.After = res.Next

@@ -211,7 +211,8 @@ func TestRead(t *testing.T) {
 	}
 	read := 0
 	for range st.ReadStream(ctx, "s-0", client.ReadOptions{PageSize: 2}) { // ending early is fine
-		if read++; read == 5 {
+		read++
+		if read == 5 {
 			break
 		}
 	}

@@ -82,7 +82,8 @@ func TestDCBQueriesAndConditions(t *testing.T) {
 		for _, beyond := range []uint64{0, 100} { // after may be higher than the last match
 			after := slices.Max(append(c.want, 0)) + beyond
 			res, err := st.AppendSeveral(ctx, dcbEvents("New", "New"), client.NothingNew(c.query, after))
-			if last += 2; err != nil || res.Position != last {
+			last += 2
+			if err != nil || res.Position != last {
 				t.Fatalf("%s after %d, as a condition: %+v, %v", c.rule, after, res, err)
 			}
 		}

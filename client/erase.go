@@ -50,11 +50,13 @@ func (s *Store) erasures(ctx context.Context, from api.ErasedRequest, incarnatio
 				return
 			}
 			for _, e := range page.Erasures {
-				if r.After = e.Number; !yield(e, nil) {
+				r.After = e.Number
+				if !yield(e, nil) {
 					return
 				}
 			}
-			if of = page.Incarnation; r.After >= page.Last {
+			of = page.Incarnation
+			if r.After >= page.Last {
 				if r.Deleted > 0 && !page.Complete {
 					yield(api.Erasure{}, errFewReplicas)
 				}

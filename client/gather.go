@@ -138,7 +138,8 @@ func (g *gatherer) once(ctx context.Context, r request, limit time.Duration, pay
 func (g *gatherer) leave(a *gathered) (sent bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if a.left = true; a.waking {
+	a.left = true
+	if a.waking {
 		g.waking--
 		g.send()
 	}
@@ -159,7 +160,8 @@ func (g *gatherer) wake(group []*gathered) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, a := range group {
-		if a.waking = !a.left; a.waking {
+		a.waking = !a.left
+		if a.waking {
 			g.waking++
 		}
 	}
@@ -254,7 +256,8 @@ func (g *gatherer) nextBatch() []*gathered {
 	}
 	group := g.waiting[:n:n]
 	g.bytes -= size
-	if g.waiting = g.waiting[n:]; len(g.waiting) == 0 {
+	g.waiting = g.waiting[n:]
+	if len(g.waiting) == 0 {
 		g.waiting = nil // releases the array
 	}
 	return group

@@ -232,7 +232,8 @@ func TestGatherIsRefused(t *testing.T) {
 			})
 		}
 		calls.Wait()
-		if version += 32; most.Load() != version {
+		version += 32
+		if most.Load() != version {
 			t.Errorf("the stream is at version %d, want %d: each append is written once", most.Load(), version)
 		}
 	}

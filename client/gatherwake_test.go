@@ -8,10 +8,12 @@ func TestGathererAwaitsWhoWakes(t *testing.T) {
 	first, second, gone := &gathered{sent: true}, &gathered{sent: true}, &gathered{sent: true}
 	g.leave(gone)
 	g.wake([]*gathered{first, gone, second})
-	if g.leave(first); g.free() {
+	g.leave(first)
+	if g.free() {
 		t.Error("a request may go before the second caller has woken")
 	}
-	if g.leave(second); !g.free() {
+	g.leave(second)
+	if !g.free() {
 		t.Error("no request may go, though all have woken")
 	}
 }

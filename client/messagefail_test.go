@@ -20,7 +20,8 @@ func TestFailGivesAReason(t *testing.T) {
 	noError(t, err)
 	for m, err := range sub.Messages(ctx, client.ConsumeOptions{}) {
 		noError(t, err)
-		if noError(t, m.Fail(0, reasons[m.Position-1])); int(m.Position) == len(reasons) {
+		noError(t, m.Fail(0, reasons[m.Position-1]))
+		if int(m.Position) == len(reasons) {
 			break
 		}
 	}

@@ -109,7 +109,8 @@ func TestFollowersOfARestoredStore(t *testing.T) {
 		if n, _ := client.Data[int](e); err != nil || n != next {
 			t.Fatalf("event %d: %+v, %v", next, e, err)
 		}
-		if next++; next > 5 {
+		next++
+		if next > 5 {
 			break
 		}
 	}

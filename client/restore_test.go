@@ -83,7 +83,8 @@ func TestRestoreWithAnotherClustersPlacement(t *testing.T) {
 			t.Fatalf("with %+v: %v", c.had, err)
 		}
 		record, err := cl.StoreRecord(ctx, name)
-		if slices.Sort(dropped); err != nil || record.Options != c.want || !slices.Equal(dropped, c.dropped) {
+		slices.Sort(dropped)
+		if err != nil || record.Options != c.want || !slices.Equal(dropped, c.dropped) {
 			t.Errorf("with %+v: dropped %v, and the record is %+v (%v)", c.had, dropped, record, err)
 		}
 	}

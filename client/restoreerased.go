@@ -112,11 +112,13 @@ func (c *Client) heirsOf(ctx context.Context, h *BackupHeader) (deleted []uint64
 			return nil, false, fmt.Errorf("the history of store %s cannot be read (%w)", h.Store, err)
 		}
 		for _, change := range page.Changes {
-			if lives = change.Kind != "deleted"; !lives && change.Incarnation >= h.Incarnation {
+			lives = change.Kind != "deleted"
+			if !lives && change.Incarnation >= h.Incarnation {
 				deleted = append(deleted, change.Incarnation)
 			}
 		}
-		if q.From = &page.Next; page.End {
+		q.From = &page.Next
+		if page.End {
 			return slices.Compact(deleted), lives, nil // an erasure repeats a deletion
 		}
 	}

@@ -48,7 +48,8 @@ func (c *Client) FollowStoreErasures(ctx context.Context, pattern, follower stri
 				watch.Pause(ctx, longestAbsence)
 				continue
 			}
-			if r.After = page.Next; page.End && len(page.Erasures) == 0 {
+			r.After = page.Next
+			if page.End && len(page.Erasures) == 0 {
 				r.After = 0
 			}
 			for _, e := range page.Erasures {

@@ -53,7 +53,8 @@ func TestSubscription(t *testing.T) {
 	}
 	parked := 0
 	for e, err := range sub.Parked(ctx) {
-		if parked++; err != nil || e.Position != 2 || e.Reason != "no address" {
+		parked++
+		if err != nil || e.Position != 2 || e.Reason != "no address" {
 			t.Errorf("parked: %+v, %v", e, err)
 		}
 	}
@@ -230,7 +231,8 @@ func TestRefusedVerdict(t *testing.T) {
 	})
 	var ended error
 	for m, err := range refuses.Subscription("loop").Messages(ctx, client.ConsumeOptions{}) {
-		if ended = err; err != nil {
+		ended = err
+		if err != nil {
 			break
 		}
 		if err := m.Park(strings.Repeat("why ", 100)); !errors.Is(err, api.ErrTooLarge) {
@@ -262,7 +264,8 @@ func TestRefusedVerdict(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		if n++; n == 5 {
+		n++
+		if n == 5 {
 			break
 		}
 	}
@@ -351,7 +354,8 @@ func TestNackOfOneDelivery(t *testing.T) {
 		if !strings.Contains(m.Subject, ".nack.") {
 			return answer
 		}
-		if nacks++; nacks > 1 {
+		nacks++
+		if nacks > 1 {
 			return answer
 		}
 		if res, err := sub.Fetch(ctx, 1, 3*time.Second); err != nil || len(res.Events) != 1 || res.Events[0].Attempt != 2 { // the second consumer has it

@@ -86,7 +86,8 @@ func TestSubscriptionsFollowAPattern(t *testing.T) {
 		t.Errorf("an acknowledgement after the loop: %v", err)
 	}
 	in = consumeAll(t, across.Subscription("mail", api.SubscriptionConfig{MaxAttempts: 3}))
-	if m = in.next(late, "6"); m.Due.IsZero() {
+	m = in.next(late, "6")
+	if m.Due.IsZero() {
 		t.Error("the postponed event has no due time")
 	}
 	for st, want := range map[*client.Store]int{late: 3, all[0]: 10} {

@@ -77,7 +77,8 @@ func (j *consumeJob) yieldErasedStore(ctx context.Context, v *visit[consumed]) (
 	var overtaken, busy bool
 	j.t.change(func() {
 		// The consumer has events of a later store, or of a backup of this one, and would wrongly delete them.
-		if overtaken = h.Incarnation > e.Incarnation && h.Backlog != nil; overtaken {
+		overtaken = h.Incarnation > e.Incarnation && h.Backlog != nil
+		if overtaken {
 			forget()
 		} else if v.st.erased == nil && v.erased == nil {
 			v.st.erased = e
@@ -109,7 +110,8 @@ func (j *consumeJob) owedErasure(ctx context.Context, v *visit[consumed]) (owed 
 			if n := len(page.Erasures); n > 0 {
 				owed = &page.Erasures[n-1]
 			}
-			if r.After = page.Next; page.End {
+			r.After = page.Next
+			if page.End {
 				return nil
 			}
 		}

@@ -47,7 +47,8 @@ func newConsumeJob(run context.Context, p *Subscriptions, o ConsumeOptions) *con
 	j := &consumeJob{Subscriptions: p, o: o, messages: make(chan *Message)}
 	j.through, j.stop = outlive(run, finalAckTimeout)
 	j.t = newTracker(p.across, j, consumeWorkers, p.OnStuck)
-	if j.t.subscription = p.name; p.Erasures {
+	j.t.subscription = p.name
+	if p.Erasures {
 		j.t.follower = p.name
 	}
 	return j
@@ -95,10 +96,12 @@ func (j *consumeJob) plan(st *tracked[consumed], now time.Time) time.Time {
 func (j *consumeJob) visit(ctx context.Context, v *visit[consumed]) (err error) {
 	s := &v.st.state
 	j.t.change(func() {
-		if s.poll = min(2*s.poll, longestPoll); s.fetched != headMarkOf(&v.head) || s.poll == 0 {
+		s.poll = min(2*s.poll, longestPoll)
+		if s.fetched != headMarkOf(&v.head) || s.poll == 0 {
 			s.poll = firstPoll
 		}
-		if s.fetched, s.visited = headMarkOf(&v.head), time.Now(); s.out != nil {
+		s.fetched, s.visited = headMarkOf(&v.head), time.Now()
+		if s.out != nil {
 			err, s.out.failed = s.out.failed, nil
 		}
 	})
@@ -238,7 +241,8 @@ func (o *outbox) queue(v verdict) error {
 	if j.ended {
 		return ErrConsumerEnded
 	}
-	if o.queued, o.open = append(o.queued, v), max(o.open-1, 0); !o.sending {
+	o.queued, o.open = append(o.queued, v), max(o.open-1, 0)
+	if !o.sending {
 		o.sending = true
 		j.sending.Go(o.send) // ends when nothing is left
 	}
@@ -256,7 +260,8 @@ func (o *outbox) send() {
 		cancel()
 		j.t.change(func() {
 			more = len(o.queued) > 0
-			if o.sending = more; err != nil && !errors.Is(err, api.ErrStoreNotFound) {
+			o.sending = more
+			if err != nil && !errors.Is(err, api.ErrStoreNotFound) {
 				o.failed = err
 			}
 			j.revisitLocked(o.st)

@@ -151,7 +151,8 @@ func (t *tracker[S]) listen(ctx context.Context, follow bool) error {
 			t.change(func() { t.status.Err = err })
 			continue
 		}
-		if t.change(func() { t.takeLocked(page) }); page.End && !follow {
+		t.change(func() { t.takeLocked(page) })
+		if page.End && !follow {
 			break
 		}
 	}
@@ -237,7 +238,8 @@ func (t *tracker[S]) listenForErasures(ctx context.Context) {
 			if st.erased != nil && st.erased.Incarnation >= e.Incarnation {
 				return
 			}
-			if st.erased = &e; st.head.Incarnation <= e.Incarnation {
+			st.erased = &e
+			if st.head.Incarnation <= e.Incarnation {
 				st.head = api.Head{Store: st.head.Store, Incarnation: e.Incarnation, Dropped: true}
 			}
 			if st.stuck != nil {
@@ -407,7 +409,8 @@ func (v *visit[S]) ask(ctx context.Context, do func(context.Context) error) erro
 func (v *visit[S]) exists(ctx context.Context) (exists bool, err error) {
 	err = v.ask(ctx, func(ctx context.Context) error {
 		_, err := v.across.client.StoreRecord(ctx, v.head.Store)
-		if exists = err == nil; errors.Is(err, api.ErrConfigNotFound) {
+		exists = err == nil
+		if errors.Is(err, api.ErrConfigNotFound) {
 			return nil
 		}
 		return err

@@ -102,7 +102,8 @@ func (q *turns[S]) take() (*tracked[S], *turn) {
 	for _, l := range order {
 		for len(q.queues[l]) > 0 {
 			st := q.queues[l][0]
-			if q.queues[l][0], q.queues[l] = nil, q.queues[l][1:]; st.lane == l {
+			q.queues[l][0], q.queues[l] = nil, q.queues[l][1:]
+			if st.lane == l {
 				st.lane, st.busy = noLane, true
 				q.running[l]++
 				return st, &turn{lane: l}
@@ -122,7 +123,8 @@ func (q *turns[S]) lend(t *turn) {
 }
 
 func (q *turns[S]) release(t *turn) {
-	if t.over = true; t.lent {
+	t.over = true
+	if t.lent {
 		q.lent--
 	} else {
 		q.running[t.lane]--

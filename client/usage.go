@@ -17,7 +17,8 @@ func (c *Client) UsagePage(ctx context.Context, r api.UsageRequest) (*api.UsageR
 func (c *Client) Usage(ctx context.Context, r api.UsageRequest) (*api.UsageResponse, error) {
 	r.After = ""
 	page := r
-	if page.Limit = min(r.Limit, api.MaxUsage); page.Limit != 0 && r.Limit <= api.MaxUsage {
+	page.Limit = min(r.Limit, api.MaxUsage)
+	if page.Limit != 0 && r.Limit <= api.MaxUsage {
 		res, err := c.UsagePage(ctx, page)
 		if err != nil {
 			return nil, err
@@ -34,7 +35,8 @@ func (c *Client) Usage(ctx context.Context, r api.UsageRequest) (*api.UsageRespo
 	if err != nil {
 		return nil, err
 	}
-	if slices.SortFunc(all.Stores, r.Compare); r.Limit > 0 {
+	slices.SortFunc(all.Stores, r.Compare)
+	if r.Limit > 0 {
 		all.Stores = all.Stores[:min(len(all.Stores), r.Limit)]
 	}
 	return all, nil
@@ -54,7 +56,8 @@ func (c *Client) usageByName(ctx context.Context, r api.UsageRequest) (*api.Usag
 		}
 		all.Stores = append(slices.Grow(all.Stores, max(res.Totals.Stores-len(all.Stores), 0)), res.Stores...)
 		all.Missing = slices.Compact(slices.Sorted(slices.Values(append(all.Missing, res.Missing...))))
-		if r.After = res.Next; r.After == "" {
+		r.After = res.Next
+		if r.After == "" {
 			return all, nil
 		}
 	}

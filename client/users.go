@@ -29,7 +29,8 @@ func (c *Client) Users(ctx context.Context) (*api.UsersResponse, error) {
 		if err != nil {
 			return nil, err
 		}
-		if all = append(all, res.Users...); res.Next == "" {
+		all = append(all, res.Users...)
+		if res.Next == "" {
 			res.Users = all
 			return res, nil
 		}

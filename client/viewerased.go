@@ -66,7 +66,8 @@ func (v *viewEraser) next(ctx context.Context, after ErasureMark, position uint6
 		if err != nil {
 			return nil, err
 		}
-		if v.due = e.Position; v.due > position || len(ready) == erasuresAtOnce {
+		v.due = e.Position
+		if v.due > position || len(ready) == erasuresAtOnce {
 			break
 		}
 		ready = append(ready, e)

@@ -77,7 +77,8 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	}
 	ctx, cancel := context.WithTimeout(running, limit)
 	defer cancel()
-	if r.asked, r.askedOf = time.Now(), followed.Incarnation; same {
+	r.asked, r.askedOf = time.Now(), followed.Incarnation
+	if same {
 		has, err := v.Store.Subscription(v.Name).Info(ctx)
 		if err == nil && has.Cursor == now.Position && has.Parked == now.Parked && !r.mustAck(now.followed, has.Erasures) {
 			return

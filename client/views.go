@@ -104,7 +104,8 @@ func (v *Views) CatchUp(ctx context.Context) error { return v.run(ctx, false) }
 
 func (v *Views) run(ctx context.Context, follow bool) (err error) {
 	var busy bool
-	if v.change(func() { busy, v.running = v.running, true }); busy {
+	v.change(func() { busy, v.running = v.running, true })
+	if busy {
 		return errors.New("the view runs already")
 	}
 	defer func() { v.change(func() { v.running, v.ended = false, err }) }()
@@ -213,7 +214,8 @@ func (v *Views) await(ctx context.Context, reached func(*tracker[viewed]) bool) 
 			t.mu.Lock()
 			done := reached(t)
 			moved = t.changed.Next()
-			if t.mu.Unlock(); done {
+			t.mu.Unlock()
+			if done {
 				return nil
 			}
 		}

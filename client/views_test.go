@@ -82,7 +82,8 @@ func (m *sums) apply(_ context.Context, b client.StoreBatch) error {
 		m.of[b.Store] += n
 	}
 	kept.Checkpoint = b.To
-	if m.kept[b.Store] = kept; m.unsure {
+	m.kept[b.Store] = kept
+	if m.unsure {
 		m.unsure = false
 		return errModel
 	}
@@ -113,7 +114,8 @@ func runViews(t *testing.T, v *client.Views) (stop func()) {
 	ended := make(chan error, 1)
 	go func() { ended <- v.Run(ctx) }()
 	stop = sync.OnceFunc(func() {
-		if cancel(); !errors.Is(<-ended, context.Canceled) {
+		cancel()
+		if !errors.Is(<-ended, context.Canceled) {
 			t.Errorf("Run has ended by itself: %v", v.Status().Err)
 		}
 	})
@@ -159,7 +161,8 @@ func TestAStuckStoreHoldsUpNoOther(t *testing.T) {
 	if !is || len(stuck.Stores) != 1 || stuck.Stores[0].Store != m.refuses || !errors.Is(stuck, errModel) {
 		t.Fatalf("CatchUp returns %v", stuck)
 	}
-	if noError(t, m.are(all, -1, 2)); len(m.erased) == 0 {
+	noError(t, m.are(all, -1, 2))
+	if len(m.erased) == 0 {
 		t.Error("the stuck store's erasure was not followed")
 	}
 
@@ -182,7 +185,8 @@ func TestViewsLoadAgainAfterACommitThatSeemedToFail(t *testing.T) {
 	m.with(func() { m.unsure = true })
 	appendTo(t, all[0], counts(1)...)
 	noError(t, v.WaitFor(ctxFor(t), all[0].Name(), appendTo(t, all[0], counts(2)...)), m.are(all, 3))
-	if m.with(func() {}); m.loads != 2 {
+	m.with(func() {})
+	if m.loads != 2 {
 		t.Errorf("the checkpoints were loaded %d times", m.loads)
 	}
 }

@@ -52,7 +52,8 @@ type viewJob struct {
 func newViewJob(v *Views, loaded map[string]Progress, reload context.CancelCauseFunc) *tracker[viewed] {
 	j := &viewJob{Views: v, reload: reload, kept: map[string]Progress{}}
 	j.t = newTracker(v.Stores, j, viewWorkers, v.OnStuck)
-	if j.t.subscription = v.Name; v.Drop != nil {
+	j.t.subscription = v.Name
+	if v.Drop != nil {
 		j.t.follower = v.Name
 	}
 	for store, p := range loaded {
@@ -298,7 +299,8 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit[viewed]) error
 		return err
 	}
 	v.change(func() {
-		if j.t.status.ReportErr = err; v.st.erased == e {
+		j.t.status.ReportErr = err
+		if v.st.erased == e {
 			v.st.erased = nil
 		}
 	})

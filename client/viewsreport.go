@@ -95,7 +95,8 @@ func (j *viewJob) sendReport(ctx context.Context, v *visit[viewed]) {
 	}
 	passes := ctx.Err() != nil || errors.Is(err, api.ErrStoreNotFound) || errors.Is(err, api.ErrPositionUnknown) || errors.Is(err, api.ErrRestoring)
 	j.t.change(func() {
-		if v.st.state.lastSent = lastSent; !passes {
+		v.st.state.lastSent = lastSent
+		if !passes {
 			j.t.status.ReportErr = err
 		}
 	})

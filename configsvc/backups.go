@@ -142,7 +142,8 @@ func backupStatus(record *api.StoreRecord, noted []byte) (status api.BackupStatu
 	if noted != nil {
 		err = json.Unmarshal(noted, &status)
 	}
-	if status.Store = record.Store; status.Last != nil && status.Last.Incarnation == record.Incarnation {
+	status.Store = record.Store
+	if status.Last != nil && status.Last.Incarnation == record.Incarnation {
 		if status.Current {
 			status.Since = time.Now().UTC()
 		} else if status.Since.Before(status.Last.Time) { // Data of 0.3.0: it has no such time

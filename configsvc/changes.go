@@ -49,7 +49,8 @@ func (s *Service) Changes(ctx, waits context.Context, user string, r api.ConfigC
 		}
 		res.End, res.Applied = page.End && found.next >= page.Next, page.Applied
 		read.ReadOptions, read.Limit = api.ReadOptions{Consistency: api.Local}, scanPage
-		if scanned += max(len(page.Events), 1); found.open > 0 && len(page.Events) > 0 {
+		scanned += max(len(page.Events), 1)
+		if found.open > 0 && len(page.Events) > 0 {
 			// The rest is available, since a transaction is committed as a whole.
 			read.Limit = found.open
 			continue
@@ -59,7 +60,8 @@ func (s *Service) Changes(ctx, waits context.Context, user string, r api.ConfigC
 		}
 		if page.End {
 			var news bool
-			if found.next, news = s.awaitChange(ctx, waits, user, found.next); !news {
+			found.next, news = s.awaitChange(ctx, waits, user, found.next)
+			if !news {
 				break
 			}
 			scanned, read.Limit = 0, limit
@@ -154,7 +156,8 @@ type changePage struct {
 func (p *changePage) take(page *api.ReadResponse, grants []api.Grant) *api.Error {
 	for _, e := range page.Events {
 		if p.open == 0 {
-			if p.begin = len(p.changes); p.begin >= p.limit {
+			p.begin = len(p.changes)
+			if p.begin >= p.limit {
 				return nil
 			}
 		}

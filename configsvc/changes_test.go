@@ -29,7 +29,8 @@ func TestTransactionsAreFiltered(t *testing.T) {
 			for _, c := range p.changes {
 				got += fmt.Sprintf("%s+%d ", c.Store, c.More)
 			}
-			if got += fmt.Sprint("until ", p.next); got != want {
+			got += fmt.Sprint("until ", p.next)
+			if got != want {
 				t.Errorf("pages of %d, limit %d: got %s, want %s", size, limit, got, want)
 			}
 		}
@@ -53,7 +54,8 @@ func TestAChangeWakesOnlyItsWatchers(t *testing.T) {
 		ws.wake(&api.Event{Position: uint64(i + 2), Stream: stream})
 	}
 	for i, want := range []uint64{5, 6, 0, 21, 5} {
-		if ws.remove(all[i]); all[i].at != want {
+		ws.remove(all[i])
+		if all[i].at != want {
 			t.Errorf("watcher %d is woken at %d, want %d", i, all[i].at, want)
 		}
 	}

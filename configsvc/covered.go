@@ -115,7 +115,8 @@ func (c *covered) follow(e *entry, o *order) (changed []string) {
 		switch i, found := slices.BinarySearch(names, e.name); {
 		case found && e.deleted:
 			full, last := len(names) == MaxCovered, names[len(names)-1]
-			if names = slices.Concat(names[:i], names[i+1:]); full {
+			names = slices.Concat(names[:i], names[i+1:])
+			if full {
 				names = fillUp(names, pattern, last, o)
 			}
 		case !found && !e.deleted && i < MaxCovered:

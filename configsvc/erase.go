@@ -34,24 +34,28 @@ func (x *Eraser) Erase(ctx context.Context, name string, r api.StoreEraseRequest
 			return "", change{}, err
 		}
 		c := change{Incarnation: old.incarnation, On: old.on, Options: old.options(), Erased: last}
-		if res.Deleted = exists && last == old.incarnation; exists && !res.Deleted {
+		res.Deleted = exists && last == old.incarnation
+		if exists && !res.Deleted {
 			c.Members = old.first
 			return eventUpdated, c, nil
 		}
 		return eventDeleted, c, nil
 	}}})
-	if res.Changed = err == nil; res.Changed {
+	res.Changed = err == nil
+	if res.Changed {
 		err = s.waitFor(ctx, func() bool { return s.state.position >= done.Position })
 	}
 	if err != nil && err != errErasedBefore {
 		return nil, nil, err
 	}
-	if res.Deleted = res.Deleted && res.Changed; res.Deleted {
+	res.Deleted = res.Deleted && res.Changed
+	if res.Deleted {
 		deletion = done
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if res.Erasure, _ = s.state.erasures.of(name); res.Changed { // a later one may have been recorded since
+	res.Erasure, _ = s.state.erasures.of(name)
+	if res.Changed { // a later one may have been recorded since
 		res.Erasure = s.state.erasures.after(done.Position - 1)[0].StoreErasure
 	}
 	return res, deletion, nil
@@ -95,7 +99,8 @@ func (x *Eraser) Newest(ctx context.Context, name string, o api.ReadOptions) (*a
 		res.Later, res.Exists = e.incarnation, !e.deleted
 	}
 	x.s.mu.Unlock()
-	if res.Erasure = record; !erased {
+	res.Erasure = record
+	if !erased {
 		return nil, notErased(name)
 	}
 	acks, refused := x.acks(name)
@@ -170,12 +175,14 @@ func (x *Eraser) page(r api.StoreErasuresRequest, sees func(store string) bool) 
 		if len(res.Erasures) == r.Limit || lookedUp == mostLookedUp {
 			return res, nil
 		}
-		if res.Next = e.Position; r.Follower != "" {
+		res.Next = e.Position
+		if r.Follower != "" {
 			acks, err := x.acks(e.Store)
 			if err != nil {
 				return nil, err
 			}
-			if lookedUp++; acks.Followers[r.Follower] >= e.Incarnation {
+			lookedUp++
+			if acks.Followers[r.Follower] >= e.Incarnation {
 				continue
 			}
 		}

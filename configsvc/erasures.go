@@ -46,7 +46,8 @@ func (x *erasures) erase(record api.StoreErasure) {
 		return
 	}
 	x.newest[record.Store], x.list = len(x.list), append(x.list, erasure{record, left[:n:n]})
-	if x.left[record.Store] = left[n:]; n == len(left) {
+	x.left[record.Store] = left[n:]
+	if n == len(left) {
 		delete(x.left, record.Store)
 	}
 }

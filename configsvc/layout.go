@@ -58,7 +58,8 @@ func (r *Roster) risks(stores iter.Seq2[string, nodeSet]) []api.ZoneRisk {
 			names = append(names, n.Zone)
 		}
 	}
-	if slices.Sort(names); names == nil {
+	slices.Sort(names)
+	if names == nil {
 		return nil
 	}
 	names = slices.Compact(names)
@@ -72,7 +73,8 @@ func (r *Roster) risks(stores iter.Seq2[string, nodeSet]) []api.ZoneRisk {
 	for store, on := range stores {
 		for i, zone := range zones {
 			if risk := &risks[i]; stops(on, zone) {
-				if risk.Stores++; risk.Stores <= namedAtRisk {
+				risk.Stores++
+				if risk.Stores <= namedAtRisk {
 					risk.First = append(risk.First, store)
 				}
 			}

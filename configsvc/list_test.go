@@ -29,7 +29,8 @@ func TestListsFollowChanges(t *testing.T) {
 		before, touched := p.position, make(map[string]bool)
 		for range 1000 {
 			name, typ := fmt.Sprint("s", r.IntN(10000)), eventCreated
-			if touched[name] = true; exist[name] {
+			touched[name] = true
+			if exist[name] {
 				typ = eventDeleted
 				delete(exist, name)
 			} else {
@@ -60,13 +61,15 @@ func TestListsFollowChanges(t *testing.T) {
 		if !slices.Equal(listed, shown) || s.Count() != len(exist) {
 			t.Fatalf("round %d: %d of %d are listed, want %d of %d", round, len(listed), s.Count(), len(shown), len(exist))
 		}
-		if s.announceUsers(); !slices.Equal(s.Users().Stores(grants), covered) {
+		s.announceUsers()
+		if !slices.Equal(s.Users().Stores(grants), covered) {
 			t.Fatalf("round %d: %d are covered, want %d", round, len(s.Users().Stores(grants)), len(covered))
 		}
 	}
 	users := s.Users()
 	next(t, p, "sz", eventCreated, change{Members: three})
-	if s.announceUsers(); s.Users() != users {
+	s.announceUsers()
+	if s.Users() != users {
 		t.Error("users are announced for a store that is written out for none")
 	}
 	if _, _, ok := s.Changed(0); ok {

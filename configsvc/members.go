@@ -33,7 +33,8 @@ type touched struct {
 }
 
 func (t *touched) add(name string) {
-	if t.many = t.many || len(t.names) == maxTouched; !t.many {
+	t.many = t.many || len(t.names) == maxTouched
+	if !t.many {
 		t.names = append(t.names, name)
 	}
 }
@@ -115,7 +116,8 @@ func (m *members) follow(e *entry, o *order) {
 	for _, pattern := range m.covered.follow(e, o) {
 		m.changed = true
 		for name := range m.covered.holders[pattern] {
-			if m.touched.add(name); m.touched.many {
+			m.touched.add(name)
+			if m.touched.many {
 				break
 			}
 		}

@@ -138,7 +138,8 @@ func TestUsersFollowChanges(t *testing.T) {
 					}
 				}
 				slices.Sort(covered)
-				if want = fmt.Sprint(c.Keys, c.Grants, covered); c.Grants[0].Role == api.ClusterAdmin {
+				want = fmt.Sprint(c.Keys, c.Grants, covered)
+				if c.Grants[0].Role == api.ClusterAdmin {
 					admins++
 				}
 				if now.WithKey(c.Keys[0]) != now.Named(name) {

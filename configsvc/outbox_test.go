@@ -162,7 +162,8 @@ func TestOutboxRuns(t *testing.T) {
 	go func() { // ends with ctx
 		defer close(ended)
 		b.Run(ctx, func(_ context.Context, s Submission) *api.Error {
-			if tried = append(tried, s.ID); len(tried) == 2 {
+			tried = append(tried, s.ID)
+			if len(tried) == 2 {
 				return api.ErrNoLeader
 			}
 			return nil

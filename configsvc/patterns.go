@@ -45,7 +45,8 @@ func (x *patternIndex) remove(pattern string) {
 		return
 	}
 	delete(x.anchorOf, pattern)
-	if delete(x.under[anchor], pattern); len(x.under[anchor]) == 0 {
+	delete(x.under[anchor], pattern)
+	if len(x.under[anchor]) == 0 {
 		delete(x.under, anchor)
 	}
 	x.lengths[len(anchor)]--

@@ -205,7 +205,8 @@ func (s *Service) complete(r *Roster) {
 func (p *Placer) Settle(ctx context.Context) *api.Error {
 	now := p.s.Roster()
 	next := now.Clone()
-	if p.s.complete(&next); reflect.DeepEqual(now, next) {
+	p.s.complete(&next)
+	if reflect.DeepEqual(now, next) {
 		return nil
 	}
 	for i, n := range next.Nodes {

@@ -109,7 +109,8 @@ func (p *projection) apply(e api.Event) error {
 	if c.Erased > 0 {
 		p.erasures.erase(api.StoreErasure{Store: now.name, Incarnation: c.Erased, Position: e.Position, Time: e.Time})
 	}
-	if now.deleted = e.Type == eventDeleted; !now.deleted {
+	now.deleted = e.Type == eventDeleted
+	if !now.deleted {
 		now.setOptions(c.Options)
 		c.On = now.on // so that the request's result shares the slice
 	}

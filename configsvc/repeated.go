@@ -23,7 +23,8 @@ func (s *Service) checkSame(ctx context.Context, id string, done *Result, wishes
 	same := len(done.Changes) == len(wishes)
 	for i := 0; same && i < len(wishes); i++ {
 		made, asked := &done.Changes[i], &wishes[i].asked
-		if same = made.Store == asked.Store && asked.Delete == (made.Kind == Deleted); !same || asked.Delete {
+		same = made.Store == asked.Store && asked.Delete == (made.Kind == Deleted)
+		if !same || asked.Delete {
 			continue
 		}
 		page, err := s.cfg.Store.ReadStream(ctx, made.Store, api.ReadStreamRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, From: &made.Version, Limit: 1})

@@ -189,7 +189,8 @@ func (s *Service) CanLeave(next Roster, node string) *api.Error {
 	moved := make(map[string]bool)
 	var bound []string
 	for _, m := range s.state.moves(s.state.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next)) {
-		if moved[m.store] = true; slices.Contains(m.on, node) {
+		moved[m.store] = true
+		if slices.Contains(m.on, node) {
 			bound = append(bound, m.store)
 		}
 	}

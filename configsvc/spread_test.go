@@ -139,7 +139,8 @@ func TestSpreadEnds(t *testing.T) {
 		random, free := rand.New(rand.NewPCG(seed, 2)), seed%2 == 0 // free: everything may move everywhere
 		var names []string
 		for i, zones := range slices.Repeat([]int{1 + random.IntN(6)}, 1+random.IntN(api.MaxNodes)) {
-			if names = append(names, fmt.Sprint(string("anbcde"[random.IntN(zones)]), i)); !free && random.IntN(8) == 0 {
+			names = append(names, fmt.Sprint(string("anbcde"[random.IntN(zones)]), i))
+			if !free && random.IntN(8) == 0 {
 				names[i] += "-"
 			}
 		}

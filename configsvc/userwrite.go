@@ -35,7 +35,8 @@ func (s *Service) PutUser(ctx context.Context, name string, r api.UserPutRequest
 			return "", nil, err
 		}
 		c := userChange{By: by}
-		if res.Created = old == nil; old != nil {
+		res.Created = old == nil
+		if old != nil {
 			c.Keys, c.Tokens, c.Certificates, c.Grants = old.Keys, old.Tokens, old.Certificates, old.Grants
 		}
 		for _, key := range r.Keys {
@@ -53,7 +54,8 @@ func (s *Service) PutUser(ctx context.Context, name string, r api.UserPutRequest
 				return "", nil, api.ErrBadRequest.With("certificates with the name %s are user %s's; each user has names of its own", cert, other.Name)
 			}
 		}
-		if c.Signer = r.Signer; r.Signer != nil && len(r.Signer.Keys) > 0 {
+		c.Signer = r.Signer
+		if r.Signer != nil && len(r.Signer.Keys) > 0 {
 			c.Signer = &api.Signer{Issuer: r.Signer.Issuer, Audience: cmp.Or(r.Signer.Audience, api.DefaultAudience), Keys: r.Signer.Keys}
 			if other := now.WithSigner(c.Signer.Issuer, c.Signer.Audience); other != nil && other.Name != name {
 				return "", nil, api.ErrBadRequest.With("user %s has the signer with the issuer %q and the audience %q; choose another issuer or audience", other.Name, c.Signer.Issuer, c.Signer.Audience)

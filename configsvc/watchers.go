@@ -43,7 +43,8 @@ func (sets *watcherSets) add(key string, w *watcher) {
 
 // remove reports whether the key has no watcher left.
 func (sets watcherSets) remove(key string, w *watcher) (last bool) {
-	if delete(sets[key], w); len(sets[key]) > 0 {
+	delete(sets[key], w)
+	if len(sets[key]) > 0 {
 		return false
 	}
 	delete(sets, key)

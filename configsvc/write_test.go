@@ -95,7 +95,8 @@ func TestDecideTogether(t *testing.T) {
 			var old []entry
 			for _, c := range r.changes {
 				e, ok := s.state.entries[c.Store]
-				if last = append(last, 0); !ok {
+				last = append(last, 0)
+				if !ok {
 					last[len(last)-1], e = -1, &entry{}
 				}
 				old = append(old, *e)

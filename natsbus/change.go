@@ -25,7 +25,8 @@ func change(raw []byte) *write {
 
 // of sets the write's retry rule from the decoded request.
 func (w *write) of(q api.WriteRequest) *write {
-	if w.Repeatable = q.Retry() != api.RetryNever; q.Retry() == api.RetryGuarded {
+	w.Repeatable = q.Retry() != api.RetryNever
+	if q.Retry() == api.RetryGuarded {
 		w.proves = provesNothing
 	}
 	return w

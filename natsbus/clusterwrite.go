@@ -166,7 +166,8 @@ func (w *memberWrite) outlook(res *api.MemberResponse, after configsvc.Roster) {
 	moves, res.ZoneRisks = w.backend.Load().Config.Placer.Outlook(after)
 	here, when := 0, fmt.Sprintf("once every node has been up for %v; quorate cluster balance does not wait", after.Settings.BalanceAfter())
 	for _, m := range moves {
-		if res.Spreads += len(m.To); slices.Contains(m.To, w.name) {
+		res.Spreads += len(m.To)
+		if slices.Contains(m.To, w.name) {
 			here++
 		}
 	}

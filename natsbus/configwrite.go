@@ -125,7 +125,8 @@ func (w *configWrite) decodeTxn(r *request) *api.Error {
 			return err
 		}
 	}
-	if w.txn.RequestID = r.asker.RequestKey(cmp.Or(key, nuid.Next())); w.txn.RequestID == key {
+	w.txn.RequestID = r.asker.RequestKey(cmp.Or(key, nuid.Next()))
+	if w.txn.RequestID == key {
 		return nil
 	}
 	var err error

@@ -108,7 +108,8 @@ func (rs *reads) deletedStores(ctx context.Context, name, consistency string) (a
 				last.voters = c.On
 			}
 		}
-		if ask.From = &page.Next; page.End {
+		ask.From = &page.Next
+		if page.End {
 			return all, nil
 		}
 	}

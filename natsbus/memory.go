@@ -68,7 +68,8 @@ func (r *request) spawn(fn func()) {
 
 func (r *request) trySpawn(fn func()) *api.Error {
 	q, store := r.at, r.subject.Store
-	if r.share = r.shareOf(); store != api.ConfigStore && store != api.ClusterStore && !q.backend.Load().Config.Has(store) {
+	r.share = r.shareOf()
+	if store != api.ConfigStore && store != api.ClusterStore && !q.backend.Load().Config.Has(store) {
 		r.share = "" // nonexistent stores use one share, or random names would each get their own
 	}
 	slots := q.slots
@@ -98,7 +99,8 @@ func (r *request) acquireWrite() *api.Error {
 		return r.acquire(r.msg.Size() + writeOverhead)
 	}
 	used, ok := r.at.waiting.Acquire(r.share, 1)
-	if r.waitSlot = ok; !ok {
+	r.waitSlot = ok
+	if !ok {
 		return route.NoSlot(r.at.name, r.subject.Store, used)
 	}
 	return r.acquire(r.msg.Size())

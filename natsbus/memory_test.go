@@ -59,7 +59,8 @@ func TestEveryVerbIsWithinTheBudgets(t *testing.T) {
 		var wg sync.WaitGroup
 		for _, v := range api.Verbs {
 			subject, payload := strings.Replace(v.Subject(), api.ScopeStore, "a", 1), ""
-			if subject, _, _ = strings.Cut(subject, "<"); v.Name != "" {
+			subject, _, _ = strings.Cut(subject, "<")
+			if v.Name != "" {
 				subject += "b"
 			}
 			if v.Verb == "subscription.create" { // not the one that is fetched: that would wait for its turn

@@ -82,7 +82,8 @@ func fit(verb string, answer any, raw []byte, most int) []byte {
 		n = min(n-1, max(1, n*most/len(raw))) // about as many as fit, if all are of one size
 		last, first := &short.Events[n-1], &short.Events[n]
 		short.Events = short.Events[:n]
-		if short.Next = last.Position; verb == "stream" { // pages of a stream continue from a version
+		short.Next = last.Position
+		if verb == "stream" { // pages of a stream continue from a version
 			short.Next = first.Version
 		}
 		if short.Scanned != nil {

@@ -50,7 +50,8 @@ func (rs *reads) readInfo(r *request) {
 	plainRead(func(s *stores.Store, ctx context.Context, q api.InfoRequest) (*api.StoreInfoResponse, *api.Error) {
 		v, err := s.Info(ctx, q)
 		if err == nil {
-			if v.Node = rs.name; v.Asleep {
+			v.Node = rs.name
+			if v.Asleep {
 				v.Leader = rs.home(s.Name())
 				v.Asleep = v.Leader != ""
 			}
@@ -141,7 +142,8 @@ func (rs *reads) openRead(ctx context.Context, r *request, limit time.Duration) 
 	if errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded {
 		answered := false
 		rs.askForAMoment(func() bool {
-			if answered = rs.forwardToMembers(r, askRead, limit); !answered { // the store may have moved here meanwhile
+			answered = rs.forwardToMembers(r, askRead, limit)
+			if !answered { // the store may have moved here meanwhile
 				s, _ = rs.backend.Load().Stores.Wait(ctx, r.subject.Store, 0)
 			}
 			return answered || s != nil

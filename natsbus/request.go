@@ -86,7 +86,8 @@ func (q *requests) check(r *request) *api.Error {
 	if err != nil {
 		return err
 	}
-	if r.subject, r.verb = subject, verbOf(subject); r.forwarded {
+	r.subject, r.verb = subject, verbOf(subject)
+	if r.forwarded {
 		return nil
 	}
 	if r.asker, r.fromHub, err = q.server.Identify(r.msg.Header); err == nil {

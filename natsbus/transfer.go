@@ -91,7 +91,8 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	defer stop()
 	leadership, err := s.WaitLeadership(hold, route.Known)
 	for err == nil && leadership.Leader == target && !stillLeads(hold, s, leadership) { // the target only seems to lead
-		if err = hold.Err(); s.IsClosing() { // the leadership will not change, and each read fails at once
+		err = hold.Err()
+		if s.IsClosing() { // the leadership will not change, and each read fails at once
 			err = raftnode.ErrClosed
 		} else if err == nil {
 			leadership, err = s.WaitLeadership(hold, route.Known)

@@ -114,7 +114,8 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	}
 	nodes := be.Directory.Voters()
 	done := w.carriedOut(ctx, w.others(), position) // readers too: they let clients in
-	if done = slices.DeleteFunc(done, func(id string) bool { return !slices.Contains(nodes, id) }); len(done) <= len(nodes)/2 {
+	done = slices.DeleteFunc(done, func(id string) bool { return !slices.Contains(nodes, id) })
+	if len(done) <= len(nodes)/2 {
 		return nil, api.ErrTimeout.With("it is written, and every node will follow, but %d of the %d nodes have; until a node has, it lets clients in as before", len(done), len(nodes))
 	}
 	return res, nil

@@ -112,7 +112,8 @@ func TestAnUnknownOutcomeIsRemembered(t *testing.T) {
 		raw, _ := form.Failure(first.subject, row.refusal)
 		for _, o := range []route.Outcome{{}, {Doubt: unknown}, {Remote: &nats.Msg{Data: raw}}, {Remote: &nats.Msg{Data: raw}, Doubt: unknown}} {
 			want := row.refusal
-			if o.Err = want; o.Doubt != nil && !row.passes {
+			o.Err = want
+			if o.Doubt != nil && !row.passes {
 				want = unknown
 			}
 			r, reply := asked(t, b, first.asked, "")

@@ -70,7 +70,8 @@ func (c *Cluster) Leader(store string) (name string) {
 		if err != nil {
 			return err
 		}
-		if name = info.Leader; name == "" || c.member(name).node == nil {
+		name = info.Leader
+		if name == "" || c.member(name).node == nil {
 			return errors.New("no node that runs leads it")
 		}
 		return nil

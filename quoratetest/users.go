@@ -55,7 +55,8 @@ func (c *Cluster) user(name string) *user {
 	c.t.Helper()
 	var names []string
 	for _, u := range c.users {
-		if names = append(names, u.name); u.name == name {
+		names = append(names, u.name)
+		if u.name == name {
 			return u
 		}
 	}

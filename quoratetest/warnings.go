@@ -23,7 +23,8 @@ func (w *warnings) of(node string) *slog.Logger {
 func (w *warnings) Write(line []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.lines = append(w.lines, string(line)); len(w.lines) > keptWarnings {
+	w.lines = append(w.lines, string(line))
+	if len(w.lines) > keptWarnings {
 		w.lines = w.lines[1:]
 	}
 	return len(line), nil

@@ -27,7 +27,8 @@ func TestALeaderThatClosedUnheardIsReplaced(t *testing.T) {
 	}
 	eventually(t, "another one leads", func() bool {
 		for _, m := range c.followers(leader) {
-			if m.node.askLeaders(); m.group.Leadership().Role == Serving {
+			m.node.askLeaders()
+			if m.group.Leadership().Role == Serving {
 				return true
 			}
 		}

@@ -108,11 +108,13 @@ func TestTheRuleEnds(t *testing.T) {
 			}
 			if leader == "" || !canLead(leader) || r.IntN(8) == 0 {
 				pending = nil
-				if leader = leads(); leader == "" {
+				leader = leads()
+				if leader == "" {
 					for _, p := range all { // everybody that is down comes back, as operators see to
 						p.down = false
 					}
-					if leader = leads(); leader == "" {
+					leader = leads()
+					if leader == "" {
 						t.Fatalf("seed %d: the majority is lost: voters %v\n%v", seed, voters, trace)
 					}
 				}
@@ -197,7 +199,8 @@ func TestWhoResignsIsNotPromoted(t *testing.T) {
 	if c := next(s); c != nil {
 		t.Errorf("%v", c)
 	}
-	if s.resigns = no; !slices.Equal(next(s), []change{{promote, "n3"}}) {
+	s.resigns = no
+	if !slices.Equal(next(s), []change{{promote, "n3"}}) {
 		t.Errorf("%v, once it asks to be let in", next(s))
 	}
 }

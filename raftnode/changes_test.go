@@ -402,7 +402,8 @@ func TestCopyTheStateOfAnIdleGroup(t *testing.T) {
 			}
 			dir := filepath.Join(damaged.dir, "group")
 			err := errors.Join(damaged.group.Close(), os.RemoveAll(dir), os.Mkdir(dir, 0o750))
-			if damaged.group = nil; err == nil {
+			damaged.group = nil
+			if err == nil {
 				err = errors.Join(damaged.node.FetchState(testContext(t), testGroup, dir, c.ids, Verifier{}), damaged.open())
 			}
 			if err != nil {

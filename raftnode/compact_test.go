@@ -95,7 +95,8 @@ func TestASnapshotIsTakenWhenTheLogHasGrown(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if waiting = append(waiting, p); len(waiting) == 64 || i == entries-1 {
+			waiting = append(waiting, p)
+			if len(waiting) == 64 || i == entries-1 {
 				for _, p := range waiting {
 					if _, err := p.Wait(); err != nil {
 						t.Fatal(err)

@@ -381,7 +381,8 @@ func (c *Comparison) heal(ctx context.Context, p Place, answers []memberSums) bo
 func (c *Comparison) fetchItem(ctx context.Context, member string, position uint64) (item []byte, err error) {
 	for {
 		part := c.askSums(ctx, []string{member}, sumsQuestion{flags: flagItem, after: position - 1, from: uint64(len(item))})[0]
-		if item = append(item, part.rest...); part.err != nil || len(part.rest) < itemPart {
+		item = append(item, part.rest...)
+		if part.err != nil || len(part.rest) < itemPart {
 			return item, part.err
 		}
 	}

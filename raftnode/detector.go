@@ -121,7 +121,8 @@ func (d *detector) wasLate(by time.Duration) {
 			}
 		}
 	}
-	if d.late = max(by, d.late*9/10); d.late < lateEnough {
+	d.late = max(by, d.late*9/10)
+	if d.late < lateEnough {
 		d.late = 0
 	}
 }
@@ -176,7 +177,8 @@ func (d *detector) unwatch(members []string) {
 	defer d.mu.Unlock()
 	for _, id := range members {
 		if p := d.peers[id]; p != nil {
-			if p.groups--; p.groups == 0 {
+			p.groups--
+			if p.groups == 0 {
 				delete(d.peers, id)
 			}
 		}

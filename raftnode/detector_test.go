@@ -34,7 +34,8 @@ func TestAPauseIsNoHangingDisk(t *testing.T) {
 	} {
 		log.took = step.took
 		d.wasLate(step.late)
-		if d.lookAtDiskLocked(); d.hangs != step.hangs {
+		d.lookAtDiskLocked()
+		if d.hangs != step.hangs {
 			t.Errorf("%s: hangs is %v", step.what, d.hangs)
 		}
 	}

@@ -287,7 +287,8 @@ func (m *member) loseNotices() (told func(index uint64), heal func() (more bool)
 		mu.Lock()
 		defer mu.Unlock()
 		for _, c := range list {
-			if times[peer]++; c.index > lost[peer] {
+			times[peer]++
+			if c.index > lost[peer] {
 				lost[peer], times[peer] = c.index, 1
 			}
 		}

@@ -153,7 +153,8 @@ func (c *logCache) forget() {
 	if !c.written && c.low <= c.high {
 		e := *c.entries[c.high%cachedEntries]
 		c.drop(c.low, c.high)
-		if e.Data, e.Extensions = bytes.Clone(e.Data), bytes.Clone(e.Extensions); entryBytes(&e) <= restingBytes {
+		e.Data, e.Extensions = bytes.Clone(e.Data), bytes.Clone(e.Extensions)
+		if entryBytes(&e) <= restingBytes {
 			c.add(&e)
 		}
 	}

@@ -121,7 +121,8 @@ func TestWhatIsWrittenIsNotForgottenAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, want := range []int{1 + row.newest, row.rests, row.rests} {
-			if c.forget(); c.bytes != want {
+			c.forget()
+			if c.bytes != want {
 				t.Errorf("the newest entry has %d bytes: %d are kept, wanted %d", row.newest, c.bytes, want)
 			}
 		}

@@ -82,7 +82,8 @@ func (g *Group) readDisk() (err error) {
 			return err
 		}
 	}
-	if g.sleep.last = g.node.SleepRecord(g.cfg.ID); g.sleep.last != nil && g.cfg.ReadOnly {
+	g.sleep.last = g.node.SleepRecord(g.cfg.ID)
+	if g.sleep.last != nil && g.cfg.ReadOnly {
 		applied, _ := g.machine.Applied()
 		g.sleep.readOnly.Store(applied == g.sleep.last.Applied)
 	}

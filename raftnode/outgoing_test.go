@@ -37,7 +37,8 @@ func TestOutgoingVoterHasTheBestLog(t *testing.T) {
 			}
 			// It can end an election of its own, as it must to try again.
 			term := outgoing.group.raft.CurrentTerm()
-			if outgoing.group.stepDown(""); outgoing.group.raft.CurrentTerm() == term {
+			outgoing.group.stepDown("")
+			if outgoing.group.raft.CurrentTerm() == term {
 				t.Error("a replica without a vote cannot step down")
 			}
 		})

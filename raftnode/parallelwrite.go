@@ -136,7 +136,8 @@ func (l *parallelLog) DeleteRange(first, last uint64) error {
 		if m := l.group.snapshots.current(); m != nil {
 			last = min(last, m.Index-1)
 		}
-		if last = l.group.retention.cut(last, end, time.Now()); last < first {
+		last = l.group.retention.cut(last, end, time.Now())
+		if last < first {
 			return nil
 		}
 	} else if m := l.group.snapshots.current(); m != nil && first <= m.Index && m.Index <= last {
@@ -147,7 +148,8 @@ func (l *parallelLog) DeleteRange(first, last uint64) error {
 		var e raft.Log
 		// A compaction: it deletes only a prefix of the log, and nothing that conflicts with the snapshot.
 		if last < end && l.Store.GetLog(m.Index, &e) == nil && e.Term == m.Term {
-			if last = m.Index - 1; last < first {
+			last = m.Index - 1
+			if last < first {
 				return nil
 			}
 		}

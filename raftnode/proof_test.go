@@ -87,7 +87,8 @@ func TestASlowProofIsMadeAgain(t *testing.T) {
 	rounds := 0
 	confirmed := g.answers.ask
 	g.answers.ask = func(ctx context.Context) (uint64, error) {
-		if rounds++; rounds == 1 {
+		rounds++
+		if rounds == 1 {
 			time.Sleep(stoodStill + time.Millisecond) // the process stands still
 		}
 		return confirmed(ctx)

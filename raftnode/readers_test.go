@@ -54,7 +54,8 @@ func TestAReaderThatIsAway(t *testing.T) {
 	})
 	for term, want := range map[uint64]uint64{g.Term(): last - 1, g.Term() - 1: maxAppendEntries} {
 		req := raft.AppendEntriesRequest{Term: term, LeaderCommitIndex: last - 1, Entries: slices.Repeat([]*raft.Log{{}}, maxAppendEntries)}
-		if g.sender.extend(id, &req); uint64(len(req.Entries)) != want {
+		g.sender.extend(id, &req)
+		if uint64(len(req.Entries)) != want {
 			t.Errorf("a request of term %d has %d entries, want %d", term, len(req.Entries), want)
 		}
 	}

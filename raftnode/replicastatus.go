@@ -165,7 +165,8 @@ func (g *Group) status() replicaStatus {
 		s.term = view.Term
 	}
 	if owner := g.node.sleeper.Load(); owner != nil && g.wakes() {
-		if s.will = Shy; !g.node.stops.Load() {
+		s.will = Shy
+		if !g.node.stops.Load() {
 			s.will = (*owner).Will(g.cfg.ID)
 		}
 	}

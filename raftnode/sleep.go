@@ -86,7 +86,8 @@ func (n *Node) wake(key string) bool {
 // wanted returns the group that a peer asks for, and wakes it. If the group is closed, g is nil and waking
 // reports whether it is being opened.
 func (n *Node) wanted(key string) (g *Group, waking bool) {
-	if g = n.group(key); g != nil && g.IsReadOnly() {
+	g = n.group(key)
+	if g != nil && g.IsReadOnly() {
 		n.wake(key)
 	}
 	if g == nil || g.IsReadOnly() || g.sleep.falling.Load() != nil {
@@ -102,7 +103,8 @@ func (n *Node) awaitAwake(ctx context.Context, key string) (g *Group) {
 	defer cancel()
 	watch.Poll(ctx, roundGap, func() bool {
 		var waking bool
-		if g, waking = n.wanted(key); g == nil {
+		g, waking = n.wanted(key)
+		if g == nil {
 			return !waking
 		}
 		view := g.Leadership()
@@ -223,7 +225,8 @@ func (n *Node) answerSleep(from string, method byte, body []byte) error {
 	case g == nil || owner == nil:
 		return fmt.Errorf("group %q is not open here", key)
 	case method == methodAsleep:
-		if (*owner).Sleep(g.cfg.ID, note); g.ctx.Err() == nil && g.raft.CurrentTerm() == note.Term {
+		(*owner).Sleep(g.cfg.ID, note)
+		if g.ctx.Err() == nil && g.raft.CurrentTerm() == note.Term {
 			g.leaderResigned(from) // this replica stays awake, and will wake the others
 		}
 		return nil

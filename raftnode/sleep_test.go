@@ -44,7 +44,8 @@ func (o *owner) replica(readOnly bool) (*Group, *lines) {
 	if o.off {
 		return nil, nil
 	}
-	if o.readOnly = readOnly; o.group == nil {
+	o.readOnly = readOnly
+	if o.group == nil {
 		if err := o.open(); err != nil {
 			o.t.Error(err)
 		}
@@ -92,7 +93,8 @@ func (o *owner) boot() {
 	o.listen()
 	o.off = false
 	o.alone.Unlock()
-	if o.own(); o.node.SleepRecord(testGroup) == nil {
+	o.own()
+	if o.node.SleepRecord(testGroup) == nil {
 		o.replica(false)
 	}
 }
@@ -144,7 +146,8 @@ func (all owners) agree(t *testing.T) (note *SleepRecord) {
 		for i, o := range all {
 			g, _ := o.replica(false)
 			g.Want(o.cluster.ids)
-			if note, _ = g.AskSleep(t.Context(), 0); note != nil {
+			note, _ = g.AskSleep(t.Context(), 0)
+			if note != nil {
 				all[0], all[i] = o, all[0]
 				return true
 			}
@@ -157,7 +160,8 @@ func (all owners) agree(t *testing.T) (note *SleepRecord) {
 // sleep has the leader close, and so many of the members in all. The others are not told.
 func (all owners) sleep(t *testing.T, closed int) (note *SleepRecord) {
 	eventually(t, "the members have their notes", func() bool {
-		if note = all.agree(t); closed == 0 {
+		note = all.agree(t)
+		if closed == 0 {
 			return true
 		}
 		for _, o := range all[closed:] {
@@ -226,7 +230,8 @@ func TestSleepWithAFaultAtEachStep(t *testing.T) {
 			late, closed := all[2], all[0].node.SleepRecord(testGroup) != nil
 			late.cluster.isolate(late.member, true)
 			all[:2].take(t, "b")
-			if late.hear(methodReady, note); closed {
+			late.hear(methodReady, note)
+			if closed {
 				late.hear(methodAsleep, note)
 				all[1].hear(methodAsleep, note)
 			}

@@ -306,7 +306,8 @@ func TestNoSyncOfASnapshotCanBeLeftOut(t *testing.T) {
 		harm := false
 		for at := first; !harm; at++ {
 			_, over, err := cutAt(t, at, false, func(sync int) bool { return sync == left })
-			if harm = err != nil; !over {
+			harm = err != nil
+			if !over {
 				break
 			}
 		}

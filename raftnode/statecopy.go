@@ -71,7 +71,8 @@ func (n *Node) FetchState(ctx context.Context, id wal.GroupID, dir string, serve
 			last = err
 			continue
 		}
-		if last = r.await(ctx); last == nil {
+		last = r.await(ctx)
+		if last == nil {
 			return nil
 		}
 	}
@@ -262,7 +263,8 @@ func (n *Node) answerState(from string, body []byte) ([]byte, error) {
 func (g *Group) canSend(atLeast uint64) error {
 	snapshot := g.snapshots.current()
 	applied, _ := g.machine.Applied()
-	if applied, _ = g.stateReaches(snapshot, applied, 0, atLeast); applied < atLeast {
+	applied, _ = g.stateReaches(snapshot, applied, 0, atLeast)
+	if applied < atLeast {
 		return fmt.Errorf("%s has applied entry %d, and entry %d is needed", ServerName(g.node.ServerID()), applied, atLeast)
 	}
 	return g.verified.damage()

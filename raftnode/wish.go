@@ -120,7 +120,8 @@ const (
 func decodeStanding(raw []byte) (st Standing, leader string, err error) {
 	d := newDecoder(raw)
 	if d.Uvarint() == 0 {
-		if leader = d.Text(); leader == "" {
+		leader = d.Text()
+		if leader == "" {
 			leader = noServer
 		}
 		return st, leader, d.End()

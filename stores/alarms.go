@@ -46,7 +46,8 @@ func (w *wakeConditions) clear(sl *slot) {
 	sl.alarm = 0
 	for _, by := range []map[string]map[*slot]bool{w.absent, w.owed} {
 		for id, slots := range by {
-			if delete(slots, sl); len(slots) == 0 {
+			delete(slots, sl)
+			if len(slots) == 0 {
 				delete(by, id)
 			}
 		}
@@ -92,7 +93,8 @@ func (rs sleepRecords) ringAlarms() {
 	w := &rs.waking
 	rs.mu.Lock()
 	for sl, subjects := range w.listeners { // map order varies, so every slot is reached eventually
-		if heard = append(heard, listened{sl, sl.spec.Name, subjects}); len(heard) == maxListened {
+		heard = append(heard, listened{sl, sl.spec.Name, subjects})
+		if len(heard) == maxListened {
 			break
 		}
 	}
@@ -131,7 +133,8 @@ func (m *Manager) Owed() map[string][]string {
 	for id, slots := range m.waking.owed {
 		node := raftnode.ServerName(id)
 		for sl := range slots {
-			if owed[node] = append(owed[node], sl.spec.Name); len(owed[node]) == maxOwed {
+			owed[node] = append(owed[node], sl.spec.Name)
+			if len(owed[node]) == maxOwed {
 				break
 			}
 		}

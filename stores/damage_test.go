@@ -47,7 +47,8 @@ func awaitElections(t *testing.T, replicas ...*Store) (leads int) {
 	looks := 0
 	err := watch.Poll(ctx, 5*time.Millisecond, func() bool {
 		leads = slices.IndexFunc(replicas, func(s *Store) bool { return s.Leadership().Role == raftnode.Serving })
-		if looks++; leads < 0 || slices.ContainsFunc(replicas, func(s *Store) bool { return s.Leadership().Leader != last.Leader || s.Leadership().Term != last.Term }) {
+		looks++
+		if leads < 0 || slices.ContainsFunc(replicas, func(s *Store) bool { return s.Leadership().Leader != last.Leader || s.Leadership().Term != last.Term }) {
 			looks, last = 0, replicas[0].Leadership()
 		}
 		return looks == 40

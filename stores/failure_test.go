@@ -30,7 +30,8 @@ func TestAStoreThatCouldNotBeOpenedIsTriedAgain(t *testing.T) {
 	for _, wait := range []time.Duration{retryAfter, 2 * retryAfter, 4 * retryAfter, 8 * retryAfter, retryAtMost, retryAtMost} {
 		var sl slot
 		storetest.ComesTrue(t, func() bool { sl = slotOf(m, "other"); return sl.failure != last && !sl.busy })
-		if last = sl.failure; sl.step != retry || last.wait != wait || time.Duration(sl.due) < wait {
+		last = sl.failure
+		if sl.step != retry || last.wait != wait || time.Duration(sl.due) < wait {
 			t.Fatalf("after %v comes step %d at %v, with a pause of %v; want %v", last.Err, sl.step, time.Duration(sl.due), last.wait, wait)
 		}
 		hurry(m, "other")

@@ -184,7 +184,8 @@ func (p *Patrol) takeTurns(ctx context.Context, due []turn, at time.Time) {
 		if err != nil && !isDamage(err) {
 			p.timetable.Missed[turn.id] = turn.verified
 		}
-		if p.timetable.Through = turn.at; time.Since(p.saved) >= patrolLook {
+		p.timetable.Through = turn.at
+		if time.Since(p.saved) >= patrolLook {
 			p.save()
 			p.survey(p.now())
 		}

@@ -36,7 +36,8 @@ func (m *Manager) Read(ctx, waits context.Context, r Read) {
 	without := func(wait func(context.Context)) {
 		ctx, cancel := context.WithDeadline(waits, until)
 		defer cancel()
-		if wait(ctx); waits.Err() != nil {
+		wait(ctx)
+		if waits.Err() != nil {
 			until = time.Now()
 		}
 		if asked > 0 && asked <= api.MaxWait {
@@ -46,7 +47,8 @@ func (m *Manager) Read(ctx, waits context.Context, r Read) {
 	for {
 		if r.All != nil && m.sleepRecords.sleeps(r.Store) {
 			var res *api.ReadResponse
-			if without(func(wait context.Context) { res = m.sleepRecords.readAtEnd(ctx, wait, r.Store, r.All) }); res != nil {
+			without(func(wait context.Context) { res = m.sleepRecords.readAtEnd(ctx, wait, r.Store, r.All) })
+			if res != nil {
 				r.Reply(res)
 				return
 			}

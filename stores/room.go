@@ -93,7 +93,8 @@ func (r room) claim(ctx context.Context, sl *slot, spec replica.Spec) bool {
 	r.table.mu.Lock()
 	defer r.table.mu.Unlock()
 	a := sl.arrival
-	if a.needs = size + d.Reserve + r.table.claimed - a.claimed; d.Free < a.needs {
+	a.needs = size + d.Reserve + r.table.claimed - a.claimed
+	if d.Free < a.needs {
 		return false
 	}
 	r.table.claimed += size - a.claimed
@@ -114,7 +115,8 @@ func (r room) misses(id wal.GroupID, needs uint64) (comes bool) {
 	r.table.mu.Lock()
 	defer r.table.mu.Unlock()
 	sl := r.table.groupLocked(id)
-	if comes = sl != nil && sl.arrival != nil; comes {
+	comes = sl != nil && sl.arrival != nil
+	if comes {
 		sl.arrival.needs = needs
 	}
 	return comes

@@ -63,7 +63,8 @@ func (h scrubHost) Awake() (all []scrub.Store) {
 func (h scrubHost) find(id wal.GroupID) (sl *slot, spec replica.Spec, here bool) {
 	h.m.mu.Lock()
 	defer h.m.mu.Unlock()
-	if sl = h.m.groupLocked(id); sl == nil {
+	sl = h.m.groupLocked(id)
+	if sl == nil {
 		return nil, spec, false
 	}
 	return sl, sl.spec, sl.here
@@ -89,7 +90,8 @@ func (h scrubHost) Replica(store scrub.Store) *scrub.Replica {
 		}
 		return !isClosed
 	})
-	if sl.wants &^= readForScrub; !sl.phase.serves() {
+	sl.wants &^= readForScrub
+	if !sl.phase.serves() {
 		return nil
 	}
 	if sl.phase == readOnly {

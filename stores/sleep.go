@@ -57,7 +57,8 @@ var _ raftnode.Sleeper = sleeper{}
 func (z sleeper) run() {
 	every := z.m.sweepEvery()
 	for pause := every; watch.Pause(z.m.ctx, pause) == nil; {
-		if pause = every; z.sweep() {
+		pause = every
+		if z.sweep() {
 			pause = min(every, inTheWayAfter)
 		}
 		z.m.sleepRecords.ringAlarms()
@@ -84,8 +85,11 @@ func (z sleeper) sweep() (short bool) {
 		usual, early := policy.usual(), never // early is set if this node wants it to sleep sooner
 		if s.Asleep() {
 			usual = readOnlyFor
-		} else if surplus--; surplus >= 0 {
-			early = sleepEarly
+		} else {
+			surplus--
+			if surplus >= 0 {
+				early = sleepEarly
+			}
 		}
 		if i < tooMany || crowded && s.usage.background.Load() && s.Unused() >= sweepEvery {
 			early = inTheWayAfter
@@ -109,7 +113,8 @@ func (z sleeper) sweep() (short bool) {
 
 // noticeWrites counts entries applied since the last call as a use, and returns the applied index.
 func (z sleeper) noticeWrites(s *Store) (applied uint64) {
-	if applied = s.Applied(); s.usage.applied.Swap(applied) != applied {
+	applied = s.Applied()
+	if s.usage.applied.Swap(applied) != applied {
 		s.Use()
 		if s.Machine.LastPosition() != s.OpenedAt.Position { // background work writes entries, but no events
 			z.m.endBackground(s)

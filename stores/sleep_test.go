@@ -131,7 +131,8 @@ func (c *sleepers) write(store, id string) (s *Store) {
 	c.await(store+" takes a write", func() bool {
 		c.running()[0].Wake(c.t.Context(), store)
 		return slices.ContainsFunc(c.running(), func(m *Manager) bool {
-			if s, _ = m.Get(store); s == nil {
+			s, _ = m.Get(store)
+			if s == nil {
 				return false
 			}
 			return s.Delivers() && appendTo(s, "s", id, 10) == nil
@@ -456,7 +457,8 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 		t.Errorf("asleep: %+v", b)
 	}
 	c.write("orders", "second")
-	if named = c.nodes[0].Sleepers(func(_ uint64, s Sum) { t.Errorf("awake: %+v", s) }); len(named) > 0 {
+	named = c.nodes[0].Sleepers(func(_ uint64, s Sum) { t.Errorf("awake: %+v", s) })
+	if len(named) > 0 {
 		t.Errorf("awake: %+v", named)
 	}
 }

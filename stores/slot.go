@@ -154,7 +154,8 @@ func (t *table) closed() bool { return t.ctx.Err() != nil }
 // addLocked returns a slot for a new store.
 func (t *table) addLocked(spec replica.Spec) *slot {
 	sl := &slot{spec: spec}
-	if t.slots[spec.Name] = sl; !sl.isConfig() {
+	t.slots[spec.Name] = sl
+	if !sl.isConfig() {
 		t.byID[spec.ID] = sl
 	}
 	return sl
@@ -183,13 +184,15 @@ func (t *table) enterLocked(sl *slot, p phase) {
 	t.count[old]--
 	t.count[p]++
 	delete(t.byPhase[old], sl)
-	if sl.phase = p; t.byPhase[p] != nil {
+	sl.phase = p
+	if t.byPhase[p] != nil {
 		t.byPhase[p][sl] = true
 	}
 	if old == awake || p == awake {
 		t.listed = nil
 	}
-	if sl.wants &^= idle | admitted; !p.sleeps() {
+	sl.wants &^= idle | admitted
+	if !p.sleeps() {
 		sl.wants &^= wakeDemands
 		sl.wakes++
 		t.waking.clear(sl)

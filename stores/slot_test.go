@@ -52,7 +52,8 @@ func checkTable(t *testing.T, m *Manager) {
 	for _, waiting := range m.queue.waiting {
 		queued -= len(waiting)
 	}
-	if count[absent] = m.count[absent]; count != m.count || queued != 0 || staleSlots != len(m.stale) {
+	count[absent] = m.count[absent]
+	if count != m.count || queued != 0 || staleSlots != len(m.stale) {
 		t.Errorf("counted %v, not %v; %d more wait than are queued; %d are stale, not %d", count, m.count, queued, staleSlots, len(m.stale))
 	}
 }

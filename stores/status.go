@@ -72,7 +72,8 @@ func (m *Manager) Reopening() int {
 func (m *Manager) Lagging() (names []string) {
 	m.mu.Lock()
 	for sl := range m.stale {
-		if names = append(names, sl.spec.Name); len(names) == maxOwed {
+		names = append(names, sl.spec.Name)
+		if len(names) == maxOwed {
 			break
 		}
 	}

@@ -76,7 +76,8 @@ func (t *tally) add(sl *slot, n *sleepRecord) {
 }
 
 func (t *tally) setVoters(sl *slot, key string) {
-	if delete(t.voters, sl); key != "" {
+	delete(t.voters, sl)
+	if key != "" {
 		t.voters[sl] = unique.Make(key)
 	}
 }

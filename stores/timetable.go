@@ -61,7 +61,8 @@ func (t *timetable) follow(every time.Duration, now time.Time) (changed bool) {
 	if t.Every == every && !t.Through.IsZero() && !t.Through.After(now.Add(clockSlack)) {
 		return false
 	}
-	if t.Before = t.oldest(); t.Before.IsZero() || t.Before.After(now) {
+	t.Before = t.oldest()
+	if t.Before.IsZero() || t.Before.After(now) {
 		t.Before = now
 	}
 	t.Every, t.Since, t.Through = every, now, now

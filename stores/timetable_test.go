@@ -43,7 +43,8 @@ func TestATimetableNeverOverstates(t *testing.T) {
 		{"the clock is corrected", 10, 101, 101, 101, 101},
 	} {
 		table.follow(time.Duration(step.every)*time.Hour, at(step.now))
-		if table.Through = at(step.through); !table.oldest().Equal(at(step.oldest)) {
+		table.Through = at(step.through)
+		if !table.oldest().Equal(at(step.oldest)) {
 			t.Errorf("%s: the oldest is %v", step.what, table.oldest())
 		}
 		for id := range uint64(100) {

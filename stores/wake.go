@@ -17,7 +17,8 @@ func (m *Manager) Wake(ctx context.Context, name string) (slept bool, err error)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	sl := m.slots[name]
-	if slept = sl.sleeps(); slept {
+	slept = sl.sleeps()
+	if slept {
 		sl.writes++
 		m.planLocked(sl)
 		err = m.awaitLocked(ctx, sl, func() bool { return !sl.sleeps() })

@@ -79,7 +79,8 @@ func (s *site) open(paths ...string) (*client.Backup, error) {
 func (s *site) wantHeld(store string, got client.BackupSummary) {
 	s.t.Helper()
 	want := *must(s.Client.Store(store).Backup(s.t.Context(), new(bytes.Buffer), client.BackupOptions{}))
-	if want.Time = got.Time; got != want {
+	want.Time = got.Time
+	if got != want {
 		s.t.Errorf("the files hold %+v, and store %s has %+v", got, store, want)
 	}
 }

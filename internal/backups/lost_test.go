@@ -231,7 +231,8 @@ func TestABackupThatIsDatedLaterIsNamed(t *testing.T) {
 	first := must(s.all(t.Context(), Run{}))[0].File
 	ahead := filepath.Join(filepath.Dir(first), time.Now().UTC().Add(time.Hour).Format(fullLayout))
 	check(os.Rename(first, ahead))
-	if must(s.all(t.Context(), Run{})); !strings.HasPrefix(warned, ahead+" is dated after") {
+	must(s.all(t.Context(), Run{}))
+	if !strings.HasPrefix(warned, ahead+" is dated after") {
 		t.Errorf("the warnings are %q", warned)
 	}
 }

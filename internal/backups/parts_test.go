@@ -113,7 +113,8 @@ func TestDamagedPart(t *testing.T) {
 	}
 	check(open(raw))
 	for i := len(full) + 1; i < len(raw); i++ {
-		if raw[i] ^= 1; open(raw) == nil || open(raw[:i]) == nil {
+		raw[i] ^= 1
+		if open(raw) == nil || open(raw[:i]) == nil {
 			t.Errorf("it opens with byte %d changed, or cut there", i)
 		}
 		raw[i] ^= 1

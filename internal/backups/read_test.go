@@ -37,7 +37,8 @@ func TestInFolder(t *testing.T) {
 		for _, f := range must(r.InFolder(t.Context(), s.dir, "a", point)) {
 			got = append(got, f.Summary.Position)
 		}
-		if r.Close(); !slices.Equal(got, want) {
+		r.Close()
+		if !slices.Equal(got, want) {
 			t.Errorf("%+v: files that end at %v, want %v", point, got, want)
 		}
 	}
@@ -48,7 +49,8 @@ func TestDamagedFilesInAFolder(t *testing.T) {
 	s.register("a", "person")
 	paths := make(map[uint64]string)
 	for i := range 9 { // full backups at 2, 8 and 14, each with two parts
-		if s.add("a", min(i+1, 2), 300); i == 4 {
+		s.add("a", min(i+1, 2), 300)
+		if i == 4 {
 			s.erase("a", "person")
 		}
 		w := must(s.all(ctx, Run{Continue: i%3 > 0}))[0]
@@ -94,7 +96,8 @@ func TestDamagedFilesInAFolder(t *testing.T) {
 				}
 				got, erased = fmt.Sprint(ends), len(must(r.LaterErasures(ctx, s.dir, "a", &b.Header)))
 			}
-			if r.Close(); got != row.want || erased < row.erased {
+			r.Close()
+			if got != row.want || erased < row.erased {
 				t.Errorf("%+v, %s: files that end at %s, %d erasures, %v", row, name, got, erased, err)
 			}
 			for path, raw := range sound {

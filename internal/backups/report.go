@@ -50,7 +50,8 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 		q.Last.History = ""
 		_, err = r.Client.ReportBackup(ctx, store, q)
 	}
-	if r.silent++; ctx.Err() == nil {
+	r.silent++
+	if ctx.Err() == nil {
 		r.silent = 0
 	}
 	if r.err == nil && err != nil {

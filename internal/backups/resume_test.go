@@ -60,7 +60,8 @@ func (s *site) holds(stream string, paths ...string) bool {
 		var r Reader
 		defer r.Close()
 		for e, err := range must(r.read(s.t.Context(), path)).Events() {
-			if check(err); e.Stream == stream {
+			check(err)
+			if e.Stream == stream {
 				return true
 			}
 		}

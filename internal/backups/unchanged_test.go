@@ -56,7 +56,8 @@ func TestContinuePassesOverWhatHasNotChanged(t *testing.T) {
 	} {
 		step.do()
 		run, written := Run{Continue: true}, []string{}
-		if s.reported = nil; step.every > 0 {
+		s.reported = nil
+		if step.every > 0 {
 			run.Every = &step.every
 		}
 		for _, w := range must(s.all(ctx, run)) {

@@ -95,7 +95,8 @@ func (w *Writer) Continue(ctx context.Context, path string) (*Written, error) {
 			err = fmt.Errorf(startOver, err)
 		}
 	}
-	if r.Close(); err != nil {
+	r.Close()
+	if err != nil {
 		return nil, err
 	}
 	written, err := w.addPart(ctx, path)

@@ -14,7 +14,8 @@ func TestTarget(t *testing.T) {
 	for _, row := range []struct{ there, force bool }{{false, false}, {true, false}, {true, true}} {
 		tmp := filepath.Join(t.TempDir(), "tmp")
 		to, refused := Target{tmp + ".backup", row.force}, row.there && !row.force
-		if check(os.WriteFile(tmp, []byte("backup"), 0o600)); row.there {
+		check(os.WriteFile(tmp, []byte("backup"), 0o600))
+		if row.there {
 			check(os.WriteFile(to.Path, []byte("other"), 0o600))
 		}
 		before, meanwhile := to.Check(), to.place(tmp)

@@ -91,7 +91,8 @@ func (c *appendCmd) Run(e *env) error {
 func (c *appendCmd) event(e *env) (api.NewEvent, error) {
 	event := api.NewEvent{ID: leftOut(e, "--id", c.ID), Type: c.Type}
 	for _, tag := range c.Tag {
-		if tag = leftOut(e, "--tag", &tag); tag != "" {
+		tag = leftOut(e, "--tag", &tag)
+		if tag != "" {
 			event.Tags = append(event.Tags, tag)
 		}
 	}

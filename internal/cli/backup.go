@@ -45,7 +45,8 @@ func (c *backupCmd) Run(e *env) error {
 	}}
 	reports := &backups.Reporter{Client: cl, Timeout: c.Timeout, Every: c.ExpectEvery}
 	storeDone := func(store string, written *backups.Written, err error) {
-		if show.end(); err != nil {
+		show.end()
+		if err != nil {
 			w.Warn("store %s: %v", store, explainSilence(err))
 		}
 		if written != nil {
@@ -119,7 +120,8 @@ func (c *backupCmd) pipe(e *env, w *backups.Writer, done func()) error {
 		return err
 	}
 	sum, err := store.Backup(e.ctx, e.stdout, client.BackupOptions{Progress: w.Progress})
-	if done(); err == nil {
+	done()
+	if err == nil {
 		fmt.Fprintf(e.stderr, "%s is backed up: %s, %s\n", c.Store, english.Count(sum.Events, "event"), english.Count(sum.Keys, "key"))
 	}
 	return err

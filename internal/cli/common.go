@@ -35,7 +35,8 @@ func flagAt(any *kong.Node, words []string) (f *kong.Flag, n int) {
 	if len(name) > 2 && name[0] == '-' && name[1] != '-' { // -sURL
 		name, valued = name[:2], true
 	}
-	if f = flagOf(any, name); f != nil && !valued && !f.IsBool() {
+	f = flagOf(any, name)
+	if f != nil && !valued && !f.IsBool() {
 		return f, min(2, len(words))
 	}
 	return f, 1
@@ -124,7 +125,8 @@ func warnOfMistyped(w io.Writer, ctx *kong.Context, environ []string) {
 	kong.Visit(ctx.Model, func(node kong.Visitable, next kong.Next) error {
 		if v, ok := node.(*kong.Value); ok {
 			names := append([]string{prefix + strings.ToUpper(strings.ReplaceAll(v.Name, "-", "_"))}, v.Tag.Envs...)
-			if known = append(known, names...); v.Flag != nil && !typedOnly(v.Flag) {
+			known = append(known, names...)
+			if v.Flag != nil && !typedOnly(v.Flag) {
 				read = append(read, names...)
 			}
 		}

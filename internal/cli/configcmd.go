@@ -131,7 +131,8 @@ func (c *configChangesCmd) Run(e *env) error {
 						return err
 					}
 				}
-				if after = page.Next; page.End {
+				after = page.Next
+				if page.End {
 					return nil
 				}
 			}

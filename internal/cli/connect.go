@@ -124,7 +124,8 @@ func patiently[T any](e *env, limit time.Duration, read func(ctx context.Context
 		wait := func(now bool) {
 			mu.Lock()
 			defer mu.Unlock()
-			if waiting = now; now {
+			waiting = now
+			if now {
 				timer.Reset(limit)
 			} else {
 				timer.Stop()

@@ -49,7 +49,8 @@ func (c *devCmd) Run(e *env) error {
 			Name: fmt.Sprintf("n%d", i+1), Data: filepath.Join(c.Data, fmt.Sprintf("n%d", i+1)),
 			Listen: addr(4222, i), ClusterListen: addr(6222, i), RaftListen: addr(7222, i), HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(),
 		}
-		if cfg.APIListen, cfg.Origins = addr(devAPIPort, i), c.APIOrigin; isBusy(cfg.APIListen) {
+		cfg.APIListen, cfg.Origins = addr(devAPIPort, i), c.APIOrigin
+		if isBusy(cfg.APIListen) {
 			fmt.Fprintf(e.stderr, "quorate: %s is in use, so node %s has no HTTP API; --port-offset chooses other ports\n", cfg.APIListen, cfg.Name)
 			cfg.APIListen = ""
 		}
@@ -120,7 +121,8 @@ func (c *devCmd) stop(nodes []*node.Node) error {
 func (c *devCmd) welcome(e *env, nodes []*node.Node, urls []string, file string) {
 	var pages, apis []string
 	for _, n := range nodes {
-		if pages = append(pages, "http://"+n.HTTPAddr()); n.APIAddr() != "" {
+		pages = append(pages, "http://"+n.HTTPAddr())
+		if n.APIAddr() != "" {
 			apis = append(apis, "http://"+n.APIAddr())
 		}
 	}

@@ -28,7 +28,8 @@ func (c *devCmd) choosePorts(e *env) error {
 	}
 	free := c.PortOffset + portStep
 	for c.busyPort(free) != 0 {
-		if free += portStep; free > 50_000 {
+		free += portStep
+		if free > 50_000 {
 			return fmt.Errorf("port %d is in use, and there are no free ones", taken)
 		}
 	}

@@ -97,7 +97,8 @@ func (f *clientFlags) target(e *env) (*target, error) {
 		opts, err := c.options(e.ctx)
 		if err == nil && servers == "" {
 			remark := ""
-			if servers, remark, err = c.servers(e.ctx); remark != "" {
+			servers, remark, err = c.servers(e.ctx)
+			if remark != "" {
 				fmt.Fprintln(e.stderr, "quorate:", remark)
 			}
 		}

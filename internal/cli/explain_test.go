@@ -129,7 +129,8 @@ func TestSilenceIsExplained(t *testing.T) {
 			t.Fatal(err)
 		}
 		var said strings.Builder
-		if report(&said, new(env).explain(ctx, row.err)); !strings.Contains(said.String(), row.want) {
+		report(&said, new(env).explain(ctx, row.err))
+		if !strings.Contains(said.String(), row.want) {
 			t.Errorf("%s: %s", row.command, &said)
 		}
 	}

@@ -75,7 +75,8 @@ func askAny(ctx context.Context, urls []string) (*readiness, error) {
 		done[i].Go(func() { answers[i], failures[i] = askReady(ctx, at) })
 	}
 	for i := range urls {
-		if done[i].Wait(); answers[i] != nil && answers[i].ofQuorate() {
+		done[i].Wait()
+		if answers[i] != nil && answers[i].ofQuorate() {
 			return answers[i], nil
 		}
 	}
@@ -195,7 +196,8 @@ func readyURL(at string) (string, error) {
 		if ip != nil && ip.To4() == nil {
 			own = "[::1]"
 		}
-		if u.Host = own; port != "" {
+		u.Host = own
+		if port != "" {
 			u.Host += ":" + port
 		}
 	}

@@ -41,7 +41,8 @@ func (f *placeFlags) change(o *api.StoreOptions) {
 		o.Replicas, o.Nodes = *f.Replicas, ""
 	}
 	if f.Nodes != nil {
-		if o.Nodes = typedNodes(*f.Nodes); f.Replicas == nil {
+		o.Nodes = typedNodes(*f.Nodes)
+		if f.Replicas == nil {
 			o.Replicas = 0
 		}
 	}

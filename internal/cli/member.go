@@ -135,7 +135,8 @@ func (f *memberFlags) finish(ctx context.Context, e *env, cl *client.Client, res
 		case err != nil: // the next answer may come from another node
 			calm = 0
 		case text == "":
-			if calm++; calm == 3 {
+			calm++
+			if calm == 3 {
 				progress.end()
 				fmt.Fprintln(e.stderr, outcome(e.ctx, cl))
 				return nil

@@ -148,7 +148,8 @@ func (c *natsContext) servers(ctx context.Context) (urls, remark string, err err
 		if err != nil {
 			return "", "", err
 		}
-		if urls = strings.Join(profile.Operator.Service, ","); urls == "" {
+		urls = strings.Join(profile.Operator.Service, ",")
+		if urls == "" {
 			return "", "", fmt.Errorf("neither the context nor nsc knows a server of %s; say it with --server beside --context", reference)
 		}
 	}

@@ -142,7 +142,8 @@ func TestContextFields(t *testing.T) {
 			if signs := row.want.NKey != "" || row.want.JWT != "" && row.name != "a bearer's jwt"; signs != (got.Sig != "") {
 				t.Errorf("it signs with %q", got.Sig)
 			}
-			if got.Sig = ""; got != row.want {
+			got.Sig = ""
+			if got != row.want {
 				t.Errorf("the client is %+v, wanted %+v", got, row.want)
 			}
 		})

@@ -129,7 +129,8 @@ func (s *objects) object() ([]byte, error) {
 			case c == '{', c == '[':
 				depth++
 			case c == '}', c == ']':
-				if depth--; depth == 0 {
+				depth--
+				if depth == 0 {
 					return s.consume(i + 1), nil
 				}
 			}

@@ -64,7 +64,8 @@ func printReplicaMoves(w io.Writer, res *api.BalanceResponse) {
 	more := res.Replicas
 	for _, m := range res.ReplicaMoves[:min(len(res.ReplicaMoves), listedMoves)] {
 		why := "to even out the nodes"
-		if more -= len(m.To); m.Zones {
+		more -= len(m.To)
+		if m.Zones {
 			why = "too many are in one zone"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.Store, strings.Join(m.From, ","), strings.Join(m.To, ","), why)

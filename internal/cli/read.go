@@ -159,7 +159,8 @@ func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions) error {
 		if err := c.show(e, &event); err != nil {
 			return err
 		}
-		if shown++; shown == c.Limit {
+		shown++
+		if shown == c.Limit {
 			return nil
 		}
 	}

@@ -123,7 +123,8 @@ func (r *patternRead) start(ctx context.Context, heads map[string]api.Head) map[
 	for _, h := range heads {
 		switch {
 		case r.FromEnd:
-			if after(h, h.Position); h.Unsure {
+			after(h, h.Position)
+			if h.Unsure {
 				r.unsure[h.Store] = true
 			}
 		case !r.since.IsZero() && h.Position > patternPage && !h.Unsure:
@@ -159,7 +160,8 @@ func (r *patternRead) print(_ context.Context, b client.StoreBatch) error {
 			continue
 		}
 		err := r.showOf(b.Store, event)
-		if r.shown++; err == nil && r.shown == r.Limit {
+		r.shown++
+		if err == nil && r.shown == r.Limit {
 			err = errEnough
 		}
 		if err != nil {

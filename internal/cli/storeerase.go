@@ -87,13 +87,15 @@ func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) 
 		return r, nil
 	}
 	record, err := cl.StoreRecord(ctx, c.Name)
-	if r.Deleted = errors.Is(err, api.ErrConfigNotFound) || errors.Is(err, api.ErrForbidden); r.Deleted {
+	r.Deleted = errors.Is(err, api.ErrConfigNotFound) || errors.Is(err, api.ErrForbidden)
+	if r.Deleted {
 		// If forbidden, let the erasure fail: its error names the missing role.
 		return r, nil
 	} else if err != nil {
 		return r, remarkf(err, "nothing was erased")
 	}
-	if r.Incarnation = cmp.Or(r.Incarnation, record.Incarnation); r.Incarnation != record.Incarnation || c.Yes || !e.typed {
+	r.Incarnation = cmp.Or(r.Incarnation, record.Incarnation)
+	if r.Incarnation != record.Incarnation || c.Yes || !e.typed {
 		return r, nil
 	}
 	fmt.Fprintf(e.stderr, "Store %s exists (incarnation %d, created %s). No node will keep a copy of it.\n"+

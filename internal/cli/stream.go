@@ -59,7 +59,8 @@ func (c *streamListCmd) Run(e *env) error {
 		} else {
 			_, err = fmt.Fprintf(e.stdout, "%s  %s, version %d\n", s.Name, english.Count(s.Events, "event"), s.Version)
 		}
-		if n++; err != nil || n == c.Limit {
+		n++
+		if err != nil || n == c.Limit {
 			return err
 		}
 	}

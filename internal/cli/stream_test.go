@@ -13,7 +13,8 @@ func TestLongMaxAgesArePrintedAsTheyAre(t *testing.T) {
 		var out strings.Builder
 		w := tabwriter.NewWriter(&out, 0, 0, 1, ' ', 0)
 		printStream(w, &api.StreamState{MaxAge: seconds})
-		if w.Flush(); !strings.Contains(out.String(), want) {
+		w.Flush()
+		if !strings.Contains(out.String(), want) {
 			t.Errorf("%d seconds: want %q in\n%s", seconds, want, &out)
 		}
 	}

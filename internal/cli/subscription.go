@@ -144,7 +144,8 @@ func (c *subscriptionUpdateCmd) request() (r api.SubscriptionUpdateRequest, err 
 		MaxInFlight: c.MaxInFlight, MaxAttempts: c.MaxAttempts, Ordered: c.Ordered, DeliverSubject: c.DeliverSubject, Description: c.Description,
 	}
 	if c.NoAck != nil {
-		if r.Ack = new(api.AckExplicit); *c.NoAck {
+		r.Ack = new(api.AckExplicit)
+		if *c.NoAck {
 			r.Ack = new(api.AckNone)
 		}
 	}

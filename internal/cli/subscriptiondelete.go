@@ -48,7 +48,8 @@ func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 	for _, store := range stores {
 		ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 		_, failed := cl.Store(store).Subscription(c.Name).Delete(ctx)
-		switch cancel(); {
+		cancel()
+		switch {
 		case failed == nil:
 			deleted = append(deleted, store)
 		case e.ctx.Err() != nil:
@@ -79,7 +80,8 @@ func storesWith(ctx context.Context, cl *client.Client, pattern, name string, ti
 				stores = append(stores, h.Store)
 			}
 		}
-		if r.After = page.Next; page.End {
+		r.After = page.Next
+		if page.End {
 			slices.Sort(stores)
 			return slices.Compact(stores), nil
 		}

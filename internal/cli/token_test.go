@@ -39,7 +39,8 @@ func TestTokenAsTheCommandSays(t *testing.T) {
 	}
 	admin := filepath.Join(dir, "admin.creds")
 	key, code := quorate("auth", "init", "--out", admin)
-	if key = regexp.MustCompile(`\bU[A-Z0-9]{55}\b`).FindString(key); code != exitDone || key == "" {
+	key = regexp.MustCompile(`\bU[A-Z0-9]{55}\b`).FindString(key)
+	if code != exitDone || key == "" {
 		t.Fatalf("exit code %d, %s", code, key)
 	}
 	start(key)

@@ -52,7 +52,8 @@ func (c *verifyCmd) Run(e *env) error {
 	var wg sync.WaitGroup
 	turns := make(chan struct{}, verifiesAtOnce)
 	for _, name := range names {
-		if turns <- struct{}{}; ctx.Err() != nil {
+		turns <- struct{}{}
+		if ctx.Err() != nil {
 			break
 		}
 		wg.Go(func() { // ends with ctx
@@ -85,7 +86,8 @@ func (c *verifyCmd) names(e *env, cl *client.Client) ([]string, error) {
 		if err != nil {
 			_, err = cl.StoreRecord(try, name) // the store may be too new for this node
 		}
-		if cancel(); errors.Is(err, api.ErrConfigNotFound) {
+		cancel()
+		if errors.Is(err, api.ErrConfigNotFound) {
 			return nil, api.ErrStoreNotFound.With("there is no store %s%s", name, e.suggest(e.stores, name))
 		} else if err != nil {
 			return nil, err
@@ -110,13 +112,15 @@ func (c *verifyCmd) list(ctx context.Context, cl *client.Client, consistency str
 	for q := (api.ConfigListRequest{ReadOptions: api.ReadOptions{Consistency: consistency}, Limit: 1000}); ; {
 		try, cancel := context.WithTimeout(ctx, c.Timeout)
 		page, err := cl.StoresPage(try, q)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return nil, err
 		}
 		for _, r := range page.Stores {
 			names = append(names, r.Store)
 		}
-		if q.After = page.Next; q.After == "" {
+		q.After = page.Next
+		if q.After == "" {
 			return names, nil
 		}
 	}
@@ -130,7 +134,8 @@ func (c *verifyCmd) verify(ctx context.Context, cl *client.Client, store string,
 		if err != nil {
 			return err
 		}
-		if report.add(res); res.Done {
+		report.add(res)
+		if res.Done {
 			return nil
 		}
 	}
@@ -152,7 +157,8 @@ func (r *verifyReport) add(res *api.VerifyResponse) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if res.Done {
-		if r.done++; r.replicas == nil {
+		r.done++
+		if r.replicas == nil {
 			r.replicas = make(map[string]int)
 		}
 		for _, replica := range res.Replicas {

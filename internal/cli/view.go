@@ -249,7 +249,8 @@ func (c *viewDeleteCmd) Run(e *env) error {
 // listedIn returns the stores that may list the view. A store has only one entry for each view name, so
 // stores that another of the sources also covers are left out.
 func (c *viewDeleteCmd) listedIn(ctx context.Context, cl *client.Client, sources []string) (stores []string, err error) {
-	if stores = []string{c.Store}; api.IsPattern(c.Store) {
+	stores = []string{c.Store}
+	if api.IsPattern(c.Store) {
 		stores, err = storesWith(ctx, cl, c.Store, c.Name, c.Timeout)
 	}
 	return slices.DeleteFunc(stores, func(store string) bool {
@@ -281,7 +282,8 @@ func (c *viewDeleteCmd) unlist(ctx context.Context, cl *client.Client, stores []
 	for _, store := range stores {
 		asking, cancel := context.WithTimeout(ctx, c.Timeout)
 		err := unlistView(asking, cl.Store(store).Subscription(c.Name))
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			first, left = cmp.Or(first, err), append(left, store)
 		}
 	}

@@ -43,7 +43,8 @@ func (m *Monitor) OnStuck(store string, err error) {
 	if time.Since(m.namedSince) >= remindEvery {
 		m.named, m.namedSince = 0, time.Now()
 	}
-	switch m.named++; {
+	m.named++
+	switch {
 	case m.named == mostNamed+1:
 		m.Log.Warn("more stores get stuck or continue; they are not logged for a minute")
 	case m.named > mostNamed:

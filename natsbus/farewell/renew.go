@@ -74,7 +74,8 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 	})
 	ending.Store(&conns)
 	f.awaitDelivered(f.serving)
-	if f.server.Disconnect(f.serving, conns); f.serving.Err() != nil { // the node is disconnecting all its clients
+	f.server.Disconnect(f.serving, conns)
+	if f.serving.Err() != nil { // the node is disconnecting all its clients
 		return
 	}
 	if err == nil {
@@ -110,7 +111,8 @@ func (f *Farewell) awaitTurn(account string) (u *userConn, err error) {
 		if u, err = f.join(account); err != nil || late {
 			return u, err
 		}
-		if watch.Pause(f.serving, turnSeen); u.Interest(heldMark) == 1 {
+		watch.Pause(f.serving, turnSeen)
+		if u.Interest(heldMark) == 1 {
 			return u, nil
 		}
 		u.Close() // another node has begun at the same time

@@ -47,7 +47,8 @@ func traceOf(h map[string]string) map[string]string {
 		}
 		trace[api.HeaderTraceparent] = parent
 	}
-	if state = api.FitTracestate(state); state != "" {
+	state = api.FitTracestate(state)
+	if state != "" {
 		trace[api.HeaderTracestate] = state
 	}
 	return trace
@@ -98,7 +99,8 @@ func addTraces(events []api.NewEvent, trace map[string]string, sent int, limits 
 	}
 	for i := range events {
 		with := events[i]
-		if addTrace(&with, trace); size(&with) <= room {
+		addTrace(&with, trace)
+		if size(&with) <= room {
 			added += len(with.Metadata) - len(events[i].Metadata)
 			events[i] = with
 		}

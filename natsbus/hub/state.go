@@ -26,7 +26,8 @@ func (h *Hub) setLost(lost string) {
 	if (lost == "") != (h.lost == "") {
 		h.since = time.Now()
 	}
-	if h.lost = lost; lost == "" {
+	h.lost = lost
+	if lost == "" {
 		h.since = time.Time{}
 	}
 }

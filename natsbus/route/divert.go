@@ -129,7 +129,8 @@ func (g *gates) chooseHost() {
 		return
 	}
 	for _, link := range srv.Links() {
-		if g.host = link.Node; rr.cfg.Peers.Knows(g.host, askHost) && srv.DivertWrites(g.host) == nil {
+		g.host = link.Node
+		if rr.cfg.Peers.Knows(g.host, askHost) && srv.DivertWrites(g.host) == nil {
 			return
 		}
 	}

@@ -172,7 +172,8 @@ func (r *Route) handOver(ctx context.Context, leadership raftnode.Leadership, cl
 	}
 	if q.First {
 		var all bool
-		if nodes, all = r.divertEverywhere(q); !all { // the hand-over is retried; live events do not wait for that
+		nodes, all = r.divertEverywhere(q)
+		if !all { // the hand-over is retried; live events do not wait for that
 			r.announce(leadership, true)
 			return
 		}
@@ -266,7 +267,8 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 func (r *Route) unmarkAfterMissed(q question) {
 	rr := r.router
 	missed := slices.DeleteFunc(q.Missed, func(node string) bool { return node == rr.cfg.Self || !rr.cfg.Peers.Knows(node, askDivert) })
-	if q.Missed = nil; len(missed) == 0 {
+	q.Missed = nil
+	if len(missed) == 0 {
 		r.sub.unmark()
 		return
 	}

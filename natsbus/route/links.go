@@ -94,7 +94,8 @@ func (l *links) greet(id server.Link) {
 	for pause := time.Millisecond; slices.Contains(rr.cfg.Server.Links(), id); pause = min(2*pause, greetWait) {
 		ctx, cancel := context.WithTimeout(rr.ctx, roundWait)
 		_, err := rr.cfg.Peers.Ask(ctx, id.Node, askLinked, stageUpdate{})
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			l.advance(stageUpdate{id.Node, greeted})
 			return
 		}
@@ -155,7 +156,8 @@ func (l *links) onLinked(raw []byte) (any, error) {
 	}
 	g := &l.router.gates
 	g.chooseHost()
-	if l.look(); n.Stage == stopping {
+	l.look()
+	if n.Stage == stopping {
 		l.advance(n)
 		g.divertAll(becauseNeighbour)
 	}

@@ -85,7 +85,8 @@ func (rr *Router) AwaitLeader(ctx context.Context, store Store) (leader string, 
 		r := rr.Find(store.Name) // closes the route that lingers for an earlier store of the name
 		if r != nil && r.store.Incarnation >= store.Incarnation {
 			changed = r.changed.Next()
-			if leader = rr.Leader(ctx, store); leader != "" {
+			leader = rr.Leader(ctx, store)
+			if leader != "" {
 				return leader, nil
 			}
 			if r.Replica() == nil {

@@ -74,7 +74,8 @@ func (q *queue) enter(w *Write) {
 		q.reply(w, Outcome{Err: api.ErrOverloaded.With("store %s has %d writes under way; slow down and retry", q.route.store.Name, maxInflight)})
 	default: // the common case
 		q.to, q.failed = target{leadership: leadership, replica: replica}, time.Time{}
-		if q.try(w); len(q.waiting) > 0 {
+		q.try(w)
+		if len(q.waiting) > 0 {
 			q.pump()
 		}
 	}
@@ -123,7 +124,8 @@ func (q *queue) pump() {
 			}
 			return
 		}
-		if q.waiting = q.waiting[1:]; late {
+		q.waiting = q.waiting[1:]
+		if late {
 			q.giveUp(w, q.whyLate(w))
 		} else {
 			q.try(w)
@@ -219,7 +221,8 @@ func (q *queue) try(w *Write) {
 func (q *queue) done(w *Write, o Outcome) {
 	q.route.inflight.Add(-w.Weight)
 	if !w.mayRetry(o) {
-		if q.conclude(w, o); q.waits.Load() {
+		q.conclude(w, o)
+		if q.waits.Load() {
 			q.kick()
 		}
 		return

@@ -37,7 +37,8 @@ func (rr *Router) watchReach() {
 	w := reach{Router: rr, cut: make(map[string]bool), silent: make(map[string]time.Time)}
 	for {
 		tick := rr.cfg.Server.Tick()
-		if rr.gates.chooseHost(); rr.serving.Load() {
+		rr.gates.chooseHost()
+		if rr.serving.Load() {
 			w.look()
 		}
 		select {

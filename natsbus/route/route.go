@@ -93,7 +93,8 @@ func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
 	}
 	r.replica.Store(&replica)
 	r.setLeadershipLocked(now())
-	if r.reported = (raftnode.Leadership{}); r.leadership.Leader != "" || replica == nil {
+	r.reported = (raftnode.Leadership{})
+	if r.leadership.Leader != "" || replica == nil {
 		r.vacant = time.Time{}
 	} else if r.vacant.IsZero() {
 		r.vacant = time.Now()
@@ -105,7 +106,8 @@ func (r *Route) setLeadershipLocked(leadership raftnode.Leadership) {
 	if r.leadership.Role != raftnode.Follower && leadership.Role == raftnode.Follower && r.announced == r.leadership.Term {
 		r.router.cfg.Handler.Announce(api.LeaderLost, r.store.Name, raftnode.Leadership{Term: r.leadership.Term, Reason: leadership.Reason})
 	}
-	if r.leadership = leadership; leadership.Role == raftnode.Follower {
+	r.leadership = leadership
+	if leadership.Role == raftnode.Follower {
 		r.demand.Store(0)
 	}
 }
@@ -204,7 +206,8 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	f.gate, f.sub = r.gate.state, r.subStateLocked()
 	f.leads = r.leadership.Role == raftnode.Serving && !r.withdrawn && !r.gate.outdates(r.leadership.Term)
 	f.quiet = r.leadership.Reason == raftnode.ReasonWake && r.publishes == r.leadership.Term && r.demand.Load() < SubscribeAfter
-	if f.lapsed = time.Since(r.gate.since) > heldAtMost; f.gate == held {
+	f.lapsed = time.Since(r.gate.since) > heldAtMost
+	if f.gate == held {
 		// While a former leader is still subscribed it may have earlier writes, and the next leader opens
 		// the gate after them.
 		abandoned := !f.elsewhere && f.sub == unsubscribed && !rr.cfg.Peers.Knows(r.gate.closer, askOpen)

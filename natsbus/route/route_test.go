@@ -267,7 +267,8 @@ func (c *writer) check() {
 	var want []string
 	for i := range c.sent {
 		m, err := c.replies.NextMsg(time.Minute)
-		if w.must(err); string(m.Data) != "{}" {
+		w.must(err)
+		if string(m.Data) != "{}" {
 			w.t.Fatalf("a client of %s was told %s", c.at.id, m.Data)
 		}
 		want = append(want, fmt.Sprint(c.at.id, i))

@@ -210,7 +210,8 @@ func (rr *Router) ensure(store Store, opens bool) *Route {
 	r.used = time.Now()
 	rr.mu.Unlock()
 	if old != nil && old != r {
-		if old.drop(); old.sub.exists() {
+		old.drop()
+		if old.sub.exists() {
 			// Stay subscribed as a former leader, so that there is always an interest marker.
 			r.sub.subscribe()
 			defer r.look()

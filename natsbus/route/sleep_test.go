@@ -157,7 +157,8 @@ func TestCopiesOfALeaderThatDiedAreNotTaken(t *testing.T) {
 	resume()
 	for range client.sent {
 		m, err := client.replies.NextMsg(time.Minute)
-		if w.must(err); !errors.Is(form.ErrorOf(m.Data), api.ErrOutcomeUnknown) {
+		w.must(err)
+		if !errors.Is(form.ErrorOf(m.Data), api.ErrOutcomeUnknown) {
 			t.Fatalf("a copy is answered with %s", m.Data)
 		}
 	}
@@ -268,7 +269,8 @@ func TestARunEndsAtAStoreThatSleeps(t *testing.T) {
 	for _, name := range []string{"first", "second"} {
 		header := nats.Header{peer.HeaderSubject: {"es.orders.write.x"}, headerRun: {"one"}}
 		m, err := w.all[1].cfg.Peers.AskMsg(t.Context(), "a", AskWrite, []byte(name), header)
-		if w.must(err); !errors.Is(form.ErrorOf(m.Data), api.ErrNotLeader) {
+		w.must(err)
+		if !errors.Is(form.ErrorOf(m.Data), api.ErrNotLeader) {
 			t.Errorf("the %s is answered with %s", name, m.Data)
 		}
 		w.all[0].Wake(t.Context(), orders.Name)

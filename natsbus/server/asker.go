@@ -108,7 +108,8 @@ func askerOf(info []string, users *configsvc.Users) *Asker {
 // userOf returns the user in whose account a request was made: the user's own, or that of the
 // clients of a hub who have the user's rights.
 func userOf(account string) (name string, isUser bool) {
-	if name, isUser = strings.CutPrefix(account, userAccount); !isUser {
+	name, isUser = strings.CutPrefix(account, userAccount)
+	if !isUser {
 		name, isUser = strings.CutPrefix(account, leafAccount)
 	}
 	return name, isUser

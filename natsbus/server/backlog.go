@@ -80,7 +80,8 @@ func (s *Server) checkBacklog(recheck bool) {
 			t.users = append(t.users, user)
 		}
 	}
-	if t.full = total > maxBacklog; !t.full && len(t.users)+len(t.inboxes) == 0 {
+	t.full = total > maxBacklog
+	if !t.full && len(t.users)+len(t.inboxes) == 0 {
 		t = nil
 	}
 	b.trouble.Store(t)

@@ -33,7 +33,8 @@ func TestDisconnectLeavesNoSubscription(t *testing.T) {
 		if s.Clients.Interest("_INBOX.0") != 1 {
 			t.Fatal("the client is not subscribed")
 		}
-		if s.DisconnectAll(t.Context()); s.Clients.Interest("_INBOX.0") != 0 {
+		s.DisconnectAll(t.Context())
+		if s.Clients.Interest("_INBOX.0") != 0 {
 			t.Fatal("the connection has ended, and its subscription is still there")
 		}
 	}

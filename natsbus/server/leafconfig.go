@@ -116,7 +116,8 @@ func hubURL(text string) (*url.URL, error) {
 	case u.Hostname() == "" || u.Path != "" && u.Path != "/" || u.RawQuery != "":
 		return nil, fmt.Errorf("--leaf-remote %s is not the address of a server; %s", u.Redacted(), forms)
 	}
-	if u.Path = ""; u.Port() == "" {
+	u.Path = ""
+	if u.Port() == "" {
 		u.Host += ":" + hubPort
 	}
 	return u, nil
@@ -167,7 +168,8 @@ func (c *LeafConfig) join(opts *natsd.Options, subjects api.Subjects) error {
 		opts.Accounts = append(opts.Accounts, natsd.NewAccount(r.LocalAccount))
 		r.DenyImports = []string{deniedImport(subjects)}
 	}
-	if opts.LeafNode.Remotes = remotes; len(remotes) > 0 {
+	opts.LeafNode.Remotes = remotes
+	if len(remotes) > 0 {
 		opts.PingInterval = hubPing
 	}
 	return nil

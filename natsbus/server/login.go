@@ -161,7 +161,8 @@ func (l *login) own(o *natsd.ClientOpts) *natsd.User {
 	case peerUser:
 		account = peerAccount
 	default:
-		if user.Account = l.accountNamed(o.Username); user.Account == nil {
+		user.Account = l.accountNamed(o.Username)
+		if user.Account == nil {
 			return nil
 		}
 		return user
@@ -203,7 +204,8 @@ func (l *login) identify(c natsd.ClientAuthentication, o *natsd.ClientOpts, user
 		return p.holder(users), until
 	}
 	if key := l.keyOf(c, o, users); key != "" {
-		if u = users.WithKey(key); u == nil {
+		u = users.WithKey(key)
+		if u == nil {
 			u, until = l.signer(c, o, key, users)
 		}
 	}

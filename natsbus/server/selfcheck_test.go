@@ -16,7 +16,8 @@ func TestAStartChecksThatCopiesStay(t *testing.T) {
 		t.Errorf("a server that ignores the rule: %v", err)
 	}
 	copiesChecked.Store(false)
-	if start(t, Config{Name: "n1"}); !copiesChecked.Load() {
+	start(t, Config{Name: "n1"})
+	if !copiesChecked.Load() {
 		t.Error("a server has started without the check")
 	}
 }

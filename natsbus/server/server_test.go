@@ -44,7 +44,8 @@ func TestAnOldPeerIsReported(t *testing.T) {
 		if !nodeJoins {
 			s = start(t, cfg)
 			start(t, Config{Name: "n2", Routes: []string{s.NATS.ClusterAddr().String()}})
-			if await(t, "the nodes are linked", func() bool { return len(s.Links()) == 1 }); s.MetOldPeer() {
+			await(t, "the nodes are linked", func() bool { return len(s.Links()) == 1 })
+			if s.MetOldPeer() {
 				t.Fatal("a node of this build counts as old")
 			}
 			opts.Routes = natsd.RoutesFromStr("nats-route://" + s.NATS.ClusterAddr().String())

@@ -35,7 +35,8 @@ func TestPipelinedRequestsAreServedInOrder(t *testing.T) {
 			t.Fatalf("got entry %d, want %d", got, want)
 		}
 		rpc.Respond(&raft.AppendEntriesResponse{LastLog: want}, nil)
-		if <-e.done; e.err != nil || e.resp.(*raft.AppendEntriesResponse).LastLog != want {
+		<-e.done
+		if e.err != nil || e.resp.(*raft.AppendEntriesResponse).LastLog != want {
 			t.Fatalf("answer %d: %+v, %v", want, e.resp, e.err)
 		}
 	}

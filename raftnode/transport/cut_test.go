@@ -137,7 +137,8 @@ func TestACutConnectionNeverDeliversAPart(t *testing.T) {
 					}
 					var resp raft.AppendEntriesResponse
 					if err := g.AppendEntries("n2~b", "n2~b", appendOf("n1~a", index, checked(index, size)), &resp); err == nil {
-						if done.Add(1); !resp.Success || resp.LastLog != index-1 {
+						done.Add(1)
+						if !resp.Success || resp.LastLog != index-1 {
 							t.Errorf("append %d got the answer %+v", index, resp)
 						}
 					}

@@ -123,7 +123,8 @@ func (f *frames) frame() (in incoming, whole bool, err error) {
 	case frameQuestion, frameNote:
 		to = make([]byte, size)
 	case framePiece:
-		if p = f.parts[in.exchange]; p == nil || size == 0 || p.got+size > p.total {
+		p = f.parts[in.exchange]
+		if p == nil || size == 0 || p.got+size > p.total {
 			return in, false, fmt.Errorf("a piece of %d bytes continues nothing", size)
 		}
 		if p.buf != nil {
@@ -153,7 +154,8 @@ func (f *frames) frame() (in incoming, whole bool, err error) {
 	case frameBegin:
 		return in, false, f.begin(in.exchange, to)
 	case framePiece:
-		if p.got += size; p.got < p.total {
+		p.got += size
+		if p.got < p.total {
 			return in, false, nil
 		}
 		delete(f.parts, in.exchange)

@@ -99,7 +99,8 @@ func isHeartbeat(m *raft.AppendEntriesRequest) bool {
 func (g *Group) admit(r request, size int) error {
 	box := g.votes
 	if m, ok := r.cmd.(*raft.AppendEntriesRequest); ok {
-		if box = g.log; isHeartbeat(m) {
+		box = g.log
+		if isHeartbeat(m) {
 			box = g.beats
 		}
 	}
@@ -187,7 +188,8 @@ func (g *Group) acknowledged(peer string, req *raft.AppendEntriesRequest) {
 func split(req *raft.AppendEntriesRequest) (part, rest *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range req.Entries {
-		if size += entryBytes(e); size <= splitBytes || i == 0 {
+		size += entryBytes(e)
+		if size <= splitBytes || i == 0 {
 			continue
 		}
 		first, second := *req, *req
@@ -235,7 +237,8 @@ func (g *Group) ask(to string, kind byte, lane string, req, resp any) error {
 		case <-e.done:
 			err = e.err
 		case <-g.done:
-			if err = ErrClosed; !c.forget(id) {
+			err = ErrClosed
+			if !c.forget(id) {
 				<-e.done
 			}
 		}
@@ -266,7 +269,8 @@ func (g *Group) question(req any) (m *message, size int, err error) {
 	if m.payload, err = appendQuestion(m.payload, g.transport.cfg.LocalID, g.key, req); err != nil {
 		return nil, 0, err
 	}
-	if size = len(m.payload); size > maxMessage {
+	size = len(m.payload)
+	if size > maxMessage {
 		return nil, 0, fmt.Errorf("a message of %d bytes, at most %d are allowed", size, maxMessage)
 	}
 	return m, size, nil

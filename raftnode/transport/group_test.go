@@ -48,7 +48,8 @@ func withTimeout(t *testing.T, run func(timeout time.Duration) error) {
 		if err == nil {
 			return
 		}
-		if t.Logf("with a time-out of %v: %v", timeout, err); timeout > 10*time.Second {
+		t.Logf("with a time-out of %v: %v", timeout, err)
+		if timeout > 10*time.Second {
 			t.FailNow()
 		}
 	}

@@ -155,7 +155,8 @@ func (q *fifo[T]) pop() (v T, ok bool) {
 	}
 	var zero T
 	v, q.items[q.head] = q.items[q.head], zero
-	if q.head++; q.head == len(q.items) {
+	q.head++
+	if q.head == len(q.items) {
 		q.items, q.head = q.items[:0], 0
 	}
 	return v, true

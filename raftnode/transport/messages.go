@@ -199,7 +199,8 @@ func (d *decoder) entries(index, term uint64) []*raft.Log {
 		e.Term = d.Uvarint() + term
 		e.Data = d.bytes()
 		if has&entryExtensions != 0 {
-			if e.Extensions = d.bytes(); e.Extensions == nil {
+			e.Extensions = d.bytes()
+			if e.Extensions == nil {
 				d.fail("an entry's extensions are empty")
 			}
 		}

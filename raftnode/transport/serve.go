@@ -112,7 +112,8 @@ func (s *served) box(d *decoder) (op byte, g *Group, box room, err error) {
 	if d.Err() != nil {
 		return op, nil, nil, d.Err()
 	}
-	if g = s.transport.group(key); g == nil {
+	g = s.transport.group(key)
+	if g == nil {
 		if onClosed := s.transport.cfg.OnClosed; onClosed != nil {
 			onClosed(string(key))
 		}
@@ -221,7 +222,8 @@ func (t *Transport) welcome(nc net.Conn) {
 		t.cfg.Logger.Debug("a connection to the raft listener is refused", "remote", nc.RemoteAddr(), "error", err)
 		return
 	default:
-		if reason = t.judge(h); reason != "" {
+		reason = t.judge(h)
+		if reason != "" {
 			break
 		}
 		if err := nodetls.SpeaksFor(nc, t.cfg.Named(h.from)); err != nil {

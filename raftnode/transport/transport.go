@@ -255,7 +255,8 @@ func (t *Transport) link(to string, kind byte) *link {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if l = t.links[key]; l == nil {
+	l = t.links[key]
+	if l == nil {
 		l = &link{transport: t, to: to, kind: kind}
 		t.links[key] = l
 	}

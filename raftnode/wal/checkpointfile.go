@@ -99,7 +99,8 @@ func checkFile(db *bolt.DB, cfg Config) (groups int, err error) {
 			k, _ := tx.Cursor().First()
 			// We may die between creating the file and its header: an empty
 			// file is a new one, but not where there was a log before.
-			if empty = k == nil && !cfg.MustExist; !empty {
+			empty = k == nil && !cfg.MustExist
+			if !empty {
 				return &CorruptError{Item: "file", Detail: "wanted a file header, found none"}
 			}
 			return nil
@@ -325,7 +326,8 @@ func (l *checkpointFile) value(id GroupID, key []byte) (val []byte, err error) {
 	err = l.view(func(tx *bolt.Tx) error {
 		var v []byte
 		if b := tx.Bucket(id.bytes()); b != nil {
-			if b = b.Bucket(stableBucket); b != nil {
+			b = b.Bucket(stableBucket)
+			if b != nil {
 				v = b.Get(key)
 			}
 		}

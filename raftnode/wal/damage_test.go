@@ -269,7 +269,8 @@ func TestFailedCommit(t *testing.T) {
 				}
 				l, s = openTest(t, cfg)
 				l.file.failpoint = func() error {
-					if commits++; commits > dieAt {
+					commits++
+					if commits > dieAt {
 						return boom
 					}
 					return nil

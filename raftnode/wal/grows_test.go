@@ -38,7 +38,8 @@ func TestWhereTheLogIsOnlyGrows(t *testing.T) {
 			}
 			at = l.Stats()
 		}
-		if before = l.Stats(); start%2 == 0 {
+		before = l.Stats()
+		if start%2 == 0 {
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}

@@ -121,7 +121,8 @@ func (l *SegmentLog) endsEarly(reqs []*segmentRequest) (ends bool, err error) {
 	if !ends || p == nil {
 		return ends, nil
 	}
-	if <-p.done; p.err != nil || !p.seg.reused {
+	<-p.done
+	if p.err != nil || !p.seg.reused {
 		return true, nil
 	}
 	l.prepared = nil
@@ -162,7 +163,8 @@ func (l *SegmentLog) trim() error {
 		if g.plan(empty) == nil {
 			continue
 		}
-		if empty.groups[g] = true; len(empty.groups) == trimGroups {
+		empty.groups[g] = true
+		if len(empty.groups) == trimGroups {
 			if err := errors.Join(l.moveOut(empty), l.file.wipe()); err != nil {
 				return err
 			}

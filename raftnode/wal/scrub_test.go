@@ -24,7 +24,8 @@ func TestPowerCutInScrub(t *testing.T) {
 	t.Parallel()
 	var steps []crashStep
 	for i, s := range crashScenario()[:48] {
-		if steps = append(steps, s); i%12 == 11 {
+		steps = append(steps, s)
+		if i%12 == 11 {
 			steps = append(steps, crashStep{s.group, func(l *SegmentLog, _ Store) error { return l.Scrub() }, func(*content) {}})
 		} else {
 			steps = append(steps, crashStep{s.group, func(l *SegmentLog, _ Store) error { return l.Trim() }, func(*content) {}})
@@ -151,7 +152,8 @@ func TestScrubLeavesNothing(t *testing.T) {
 		} else {
 			succeed(t, secret.DeleteRange(1, 100))
 		}
-		if kindsWith(dir, "SECRET", seen); !l.Traces(id) {
+		kindsWith(dir, "SECRET", seen)
+		if !l.Traces(id) {
 			t.Errorf("round %d: it says that there is no trace before the scrub", round)
 		}
 		succeed(t, l.Scrub())

@@ -287,7 +287,8 @@ func (s *segment) allZero(from int64) (bool, error) {
 		if !bytes.Equal(buf[:n], zero[:n]) {
 			return false, nil
 		}
-		if at += int64(n); err == io.EOF || err == nil && n == 0 {
+		at += int64(n)
+		if err == io.EOF || err == nil && n == 0 {
 			return true, nil
 		}
 		if err != nil {

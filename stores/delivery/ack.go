@@ -86,7 +86,8 @@ func (d *delivery) nack(now time.Time, r *api.SubscriptionNackRequest, done func
 		if it == nil || it.state != itemFlies || len(r.Attempts) > 0 && r.Attempts[i] != it.tries+1 {
 			continue
 		}
-		switch n++; {
+		n++
+		switch {
 		case r.Unseen:
 			d.redeliver(it, now, 0)
 		case len(r.LaterMS) == 0:

@@ -194,7 +194,8 @@ func TestFetchWithASmallWindow(t *testing.T) {
 	w.fill(1, slices.Repeat([]string{strings.Repeat("t", api.MaxTag)}, api.MaxTags)...)
 	behind := func() (got string) {
 		w.d.fetch(&fetch{limit: 10, until: w.now, window: func() int { return api.MaxTag * api.MaxTags }, done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
-			if got = fmt.Sprint(len(events), " events"); err != nil {
+			got = fmt.Sprint(len(events), " events")
+			if err != nil {
 				got = err.Name
 			}
 		}})

@@ -222,7 +222,8 @@ func (d *delivery) deliverPage(now time.Time, limit, window int) ([]api.Delivere
 			d.markDone(it)
 			continue
 		}
-		if size += replica.EventBytes(e); size > window || size > api.MaxPageBytes && len(events) > 0 {
+		size += replica.EventBytes(e)
+		if size > window || size > api.MaxPageBytes && len(events) > 0 {
 			break
 		}
 		d.ready.remove(it)
@@ -295,11 +296,13 @@ func (d *delivery) markDone(it *item) {
 // when that was the last attempt.
 func (d *delivery) failed(it *item, now time.Time, delay time.Duration, park bool, reason string) {
 	it.tries++
-	if park = park || d.cfg.MaxAttempts > 0 && it.tries >= d.cfg.MaxAttempts; park && d.full() {
+	park = park || d.cfg.MaxAttempts > 0 && it.tries >= d.cfg.MaxAttempts
+	if park && d.full() {
 		park, delay = false, fullDelay
 	}
 	if park {
-		if it.reason = reason; reason == "" {
+		it.reason = reason
+		if reason == "" {
 			it.reason = "not acknowledged"
 		}
 		d.markDone(it)

@@ -137,7 +137,8 @@ func (w *world) fetch(limit int) string {
 func (w *world) wait(limit int, wait time.Duration) *string {
 	answer := "waits"
 	w.d.fetch(&fetch{limit: limit, until: w.now.Add(wait), done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
-		if answer = ""; err != nil {
+		answer = ""
+		if err != nil {
 			answer = err.Name
 		}
 		for _, e := range events {

@@ -149,7 +149,8 @@ func (x *dispatcher) endWaits() {
 func (x *dispatcher) quiet() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.sweepLocked(); x.sweeping {
+	x.sweepLocked()
+	if x.sweeping {
 		return false
 	}
 	for _, w := range x.workers {

@@ -49,7 +49,8 @@ func (x *dispatcher) sweepLocked() {
 		_ = watch.Pause(ctx, rest)
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		if x.sweeping = false; again {
+		x.sweeping = false
+		if again {
 			x.swept = 0
 		}
 		x.sweepLocked()
@@ -82,10 +83,12 @@ func (s *Service) forgetGone(ctx context.Context) (searched time.Duration, err e
 		for after := uint64(0); ctx.Err() == nil; {
 			began := time.Now()
 			gone, next, err := s.replica.Machine.GoneAside(sub.Name, postponed, after)
-			if searched += time.Since(began); len(gone) > 0 && err == nil {
+			searched += time.Since(began)
+			if len(gone) > 0 && err == nil {
 				err = s.forgetAside(ctx, sub, postponed, gone)
 			}
-			if after = next; next == 0 || err != nil {
+			after = next
+			if next == 0 || err != nil {
 				return err
 			}
 		}

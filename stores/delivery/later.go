@@ -57,7 +57,8 @@ func (d *delivery) resume() error {
 		return err
 	}
 	for i, e := range list {
-		if p.next = e; i == limit || !d.overdue() {
+		p.next = e
+		if i == limit || !d.overdue() {
 			return nil
 		}
 		if d.items[e.Position] != nil {

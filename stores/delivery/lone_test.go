@@ -31,7 +31,8 @@ func openLone(t *testing.T, o options) *store {
 	t.Helper()
 	nodes, ids := storetest.Nodes(t, 1)
 	s := &store{host: replica.NewHost(nodes[0].Node, func() (free, total uint64) { return 0, 0 }, 0)}
-	if s.host.OnFatal = func(err error) { t.Error(err) }; o.Now != nil {
+	s.host.OnFatal = func(err error) { t.Error(err) }
+	if o.Now != nil {
 		s.host.Now, s.host.Stamp = o.Now, o.Now
 	}
 	s.Replica = replica.New(s.host, replica.Config{

@@ -392,7 +392,8 @@ func (s *Service) Parked(ctx context.Context, name string, r api.ParkedRequest) 
 			continue
 		}
 		e := api.ParkedEvent{Event: page.Events[0], Attempts: p.N, Reason: p.Reason, ParkedAt: p.Time}
-		if size += replica.EventBytes(&e.Event) + len(p.Reason); size > api.MaxPageBytes && len(res.Events) > 0 {
+		size += replica.EventBytes(&e.Event) + len(p.Reason)
+		if size > api.MaxPageBytes && len(res.Events) > 0 {
 			res.End = false
 			break
 		}

@@ -180,7 +180,8 @@ func (a *applier) reset() {
 	}
 	clear(a.heads)
 	a.aliases = nil
-	if a.decoder.reset(); cap(a.decoder.events) > 2*keepHeads {
+	a.decoder.reset()
+	if cap(a.decoder.events) > 2*keepHeads {
 		a.decoder = decoder{}
 	}
 	if cap(a.hashes) > keepHeads {

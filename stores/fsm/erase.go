@@ -291,7 +291,8 @@ func (a *applier) refuseErased(command any) (*api.Error, error) {
 	case *SubscriptionProgress:
 		for i := 0; i < len(c.Parked) && err == nil; i++ {
 			var erased bool
-			if erased, err = v.erasedAt(c.Parked[i].Position); erased && c.Parked[i].Reason != "" {
+			erased, err = v.erasedAt(c.Parked[i].Position)
+			if erased && c.Parked[i].Reason != "" {
 				c.Parked[i].Reason, named = "", true
 			}
 		}
@@ -406,7 +407,8 @@ func (f *FSM) EraseMissed(erasures []api.Erasure) error {
 		var missed erasureNotes
 		for i := 0; i < len(erasures) && err == nil; i++ {
 			var known bool
-			if known, err = v.erased(aliasFor(erasures[i].Hash)); !known {
+			known, err = v.erased(aliasFor(erasures[i].Hash))
+			if !known {
 				missed.erasures = append(missed.erasures, erasures[i])
 			}
 		}

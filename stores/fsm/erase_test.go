@@ -146,7 +146,8 @@ func restoreErased(t *testing.T, events, rest []*RestoreChange, flush bool) (has
 		if err := c.Check(); err != nil {
 			t.Fatal(err)
 		}
-		if carry(t, f, c); flush {
+		carry(t, f, c)
+		if flush {
 			scavenge(t, f)
 			succeed(t, f.Flush())
 		}

@@ -191,7 +191,8 @@ func (a *applier) erasureNotes() (n erasureNotes, err error) {
 	err = a.scanKeys(string(rune(keyRestore)), noteKey, func(key string, sealed []byte) (bool, error) {
 		value, err := unseal([]byte(key), sealed)
 		e, _ := api.BackupKey{Key: append([]byte{keyErasure}, u64(0)...), Value: value}.Erasure()
-		if n.keys = append(n.keys, key); !seen[e.Hash] {
+		n.keys = append(n.keys, key)
+		if !seen[e.Hash] {
 			n.erasures, seen[e.Hash] = append(n.erasures, e), true
 		}
 		if strings.HasPrefix(key, noteKey) {
@@ -225,7 +226,8 @@ func (n *erasureNotes) carryOut(a *applier) error {
 		if err != nil {
 			return err
 		}
-		if reached = max(reached, min(e.Position, a.st.position)); h.count > 0 {
+		reached = max(reached, min(e.Position, a.st.position))
+		if h.count > 0 {
 			reached = max(reached, h.path[0])
 		}
 		streams[h.number], e.Position = true, reached

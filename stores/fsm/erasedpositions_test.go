@@ -20,7 +20,8 @@ func TestErasedPositions(t *testing.T) {
 			if i%3 == 2 {
 				stream, want = person, append(want, uint64(i))
 			}
-			if mustApply(t, f, cmd(stream, api.ExpectAny, fmt.Sprint("id", i))); i == flushAt {
+			mustApply(t, f, cmd(stream, api.ExpectAny, fmt.Sprint("id", i)))
+			if i == flushAt {
 				succeed(t, f.Flush())
 			}
 		}

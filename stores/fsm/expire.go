@@ -168,7 +168,8 @@ func (f *FSM) agedStreams(from string, limit int, now int64) (some []aged, next 
 	err = f.read(func(v *readTx) error {
 		return v.scan(streamKey(""), streamKey(from), func(key string, sealed []byte) (bool, error) {
 			name := key[len(streamKey("")):]
-			if looked++; looked > expireKeys || len(some) == limit {
+			looked++
+			if looked > expireKeys || len(some) == limit {
 				next = name
 				return false, nil
 			}

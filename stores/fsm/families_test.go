@@ -57,7 +57,8 @@ func TestEveryFamilyIsRestored(t *testing.T) {
 		eraseOf("s2"), &ErasedAck{Name: "mail", UpTo: 1})
 	want, used := keysOf(t, f), map[*family]bool{}
 	for key := range want {
-		if used[familyOf(key)] = true; familyOf(key) == &noFamily {
+		used[familyOf(key)] = true
+		if familyOf(key) == &noFamily {
 			t.Errorf("the key %q has no family", key)
 		}
 	}

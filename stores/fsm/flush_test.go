@@ -157,7 +157,8 @@ func TestFlushAndCrash(t *testing.T) {
 				after := rapid.IntRange(0, 2).Draw(t, "after")
 				lazy.hookStep = func(step string) error {
 					if step == at {
-						if after--; after < 0 {
+						after--
+						if after < 0 {
 							return errCrash
 						}
 					}

@@ -188,7 +188,8 @@ func openFile(path string, cfg Config) (file stateFile, err error) {
 	}
 	empty := false
 	err = within(db, false, func(tx *bolt.Tx) error {
-		if empty = tx.Bucket(bucketMeta) == nil; empty {
+		empty = tx.Bucket(bucketMeta) == nil
+		if empty {
 			return nil
 		}
 		if err := check(tx, cfg.Store, cfg.Incarnation); err != nil {

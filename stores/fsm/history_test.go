@@ -73,7 +73,8 @@ func TestTheHistoryOfEventsOutlivesThem(t *testing.T) {
 	}
 	for scavenged := 0; scavenged < len(events); {
 		did, err := f.Scavenge()
-		if scavenged += did.Events; err != nil || did.Events == 0 && !did.More {
+		scavenged += did.Events
+		if err != nil || did.Events == 0 && !did.More {
 			t.Fatalf("%+v, %v", did, err)
 		}
 	}

@@ -221,7 +221,8 @@ func (d *disk) verifyKeys() error {
 	cursor := d.keys.Cursor()
 	var last []byte
 	for k, sealed := cursor.First(); k != nil && err == nil; k, sealed = cursor.Next() {
-		if n++; last != nil && bytes.Compare(last, k) >= 0 {
+		n++
+		if last != nil && bytes.Compare(last, k) >= 0 {
 			return fmt.Errorf("%w: keys: %q comes after %q", ErrDamaged, k, last)
 		}
 		last = bytes.Clone(k)

@@ -174,7 +174,8 @@ func (m *machine) drawConditions(t *rapid.T, c Append) Append {
 			c.Of[i+1] = at
 		}
 		c.Expected = api.ExpectAny
-		if c.Others = streams[1:]; len(c.Others) == 0 {
+		c.Others = streams[1:]
+		if len(c.Others) == 0 {
 			c.Others, c.Of = nil, nil
 		}
 	}

@@ -34,7 +34,8 @@ func (m *machine) restore(t *rapid.T) {
 			end.Events += uint64(len(events))
 			steps = append(steps, &RestoreChange{Op: RestoreEvents, Restore: "r", Page: page.Page})
 		}
-		if after = page.Next; page.End {
+		after = page.Next
+		if page.End {
 			break
 		}
 	}
@@ -90,7 +91,8 @@ func TestModelWithRestore(t *testing.T) {
 			"append": m.Append, "append ": m.Append, "append  ": m.Append, "query": m.Query, "query ": m.Query,
 			"flush": m.Flush, "sweep": m.Sweep, "sweep ": m.Sweep, "replay": m.Replay, "rebuild": m.Rebuild, "reopen": m.Reopen, "move": m.Move,
 			"restore": func(t *rapid.T) {
-				if restores++; restores > 6 {
+				restores++
+				if restores > 6 {
 					t.Skip("enough")
 				}
 				m.restore(t)

@@ -145,7 +145,8 @@ func (d *decoder) origin(body []byte) (kind byte, err error) {
 	}
 	d.origins = true
 	defer func() { d.origins = false }()
-	switch kind, body = body[0], body[1:]; kind {
+	kind, body = body[0], body[1:]
+	switch kind {
 	case kindAppend:
 		err = d.append(body)
 	case kindSeveral:

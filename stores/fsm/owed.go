@@ -78,7 +78,8 @@ func (v *readTx) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, 
 		return f, err
 	}
 	oldest, err := v.erasure(f.UpTo + 1)
-	if f.State, f.Since = api.FollowerOwing, oldest.Time; s.Created.After(f.Since) {
+	f.State, f.Since = api.FollowerOwing, oldest.Time
+	if s.Created.After(f.Since) {
 		f.Since = s.Created
 	}
 	return f, err

@@ -52,7 +52,8 @@ func TestReadsPassOverWhatIsGone(t *testing.T) {
 				if err != nil || !page.End && page.Next == q.After && !q.FromEnd {
 					t.Fatalf("after %d: %+v, %v", q.After, page, err)
 				}
-				if got += len(page.Events); page.End {
+				got += len(page.Events)
+				if page.End {
 					break
 				}
 				q.After, q.FromEnd = page.Next, false
@@ -66,7 +67,8 @@ func TestReadsPassOverWhatIsGone(t *testing.T) {
 				if err != nil || !page.End && page.Next == q.From && !q.FromEnd {
 					t.Fatalf("from %d: %+v, %v", q.From, page, err)
 				}
-				if got += len(page.Events); page.End {
+				got += len(page.Events)
+				if page.End {
 					break
 				}
 				q.From, q.FromEnd = page.Next, false

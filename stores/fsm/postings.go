@@ -255,7 +255,8 @@ func (s *postings) backward(position uint64) (uint64, error) {
 		above uint64
 	}{{s.v.upperTags, s.v.lowerEnd()}, {s.v.lowerTags, s.v.diskEnd()}} {
 		if position > o.above {
-			if s.chunk = o.terms.of(s.hash, max(o.above+1, s.path.low), position); len(s.chunk) > 0 {
+			s.chunk = o.terms.of(s.hash, max(o.above+1, s.path.low), position)
+			if len(s.chunk) > 0 {
 				return s.chunk[len(s.chunk)-1], nil
 			}
 		}
@@ -322,7 +323,8 @@ func (v *readTx) typesWith(prefix string, limit int) (types []string, more bool,
 	for _, r := range v.disk.runs.Of(runs.Types) {
 		it, err := v.disk.runs.Iterate(r, []byte(prefix))
 		for ; err == nil && it.OK && bytes.HasPrefix(it.Key, []byte(prefix)); err = it.Next() {
-			if known[string(it.Key)] = true; len(known) > limit {
+			known[string(it.Key)] = true
+			if len(known) > limit {
 				return nil, true, nil
 			}
 		}

@@ -106,7 +106,8 @@ func (k *postponements) add(p Postponed) {
 
 // remove returns when the event was due, or 0 if it was not postponed.
 func (k *postponements) remove(position uint64) (due int64) {
-	if due = int64(k.get(postponedKey(k.name, position))); due != 0 {
+	due = int64(k.get(postponedKey(k.name, position)))
+	if due != 0 {
 		k.drop(postponedKey(k.name, position))
 		k.drop(dueKey(k.name, due, position))
 		k.count -= min(k.count, 1)
@@ -118,7 +119,8 @@ func (k *postponements) remove(position uint64) (due int64) {
 // acknowledges or parks are moved to p.Again, so that the rest of the command treats them as open.
 func (c *SubscriptionProgress) applyPostponed(a *applier, p *Progress) error {
 	k := postponements{a: a, name: c.Name}
-	if k.count = k.get(postponedCountKey(c.Name)); k.count == 0 && len(c.Postponed) == 0 {
+	k.count = k.get(postponedCountKey(c.Name))
+	if k.count == 0 && len(c.Postponed) == 0 {
 		return k.err
 	}
 	var added positions

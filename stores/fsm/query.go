@@ -54,7 +54,8 @@ func (v *readTx) search(it *api.QueryItem, p *path, w *work, types *int, see *vi
 			if err != nil {
 				return nil, err
 			}
-			if many = many || more; more {
+			many = many || more
+			if more {
 				continue
 			}
 			*types -= len(found)
@@ -96,7 +97,8 @@ func (s *search) next(step, stop uint64) error {
 		s.reached = at
 		if err == nil && at < stop && at <= s.path.n {
 			var is bool
-			if is, err = s.is(at); is {
+			is, err = s.is(at)
+			if is {
 				s.at = at
 				return nil
 			}

@@ -354,7 +354,8 @@ func (rec *record) checkRestored() *api.Error {
 		return err
 	}
 	n := api.NewEvent{ID: e.ID, Type: e.Type, Tags: e.Tags, Metadata: e.Metadata}
-	if n.DataBase64 = e.Data; e.JSON {
+	n.DataBase64 = e.Data
+	if e.JSON {
 		n.Data, n.DataBase64 = e.Data, nil
 	}
 	switch {

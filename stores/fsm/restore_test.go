@@ -41,7 +41,8 @@ func backUp(t *testing.T, f *FSM, id string, pageBytes int) (b backedUp) {
 			b.end.Events += uint64(len(events))
 			b.events = append(b.events, &RestoreChange{Op: RestoreEvents, Restore: id, Page: page.Page})
 		}
-		if after = page.Next; page.End {
+		after = page.Next
+		if page.End {
 			break
 		}
 	}
@@ -375,7 +376,8 @@ func TestRestoreScavenged(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if n += did.Events; !did.More {
+			n += did.Events
+			if !did.More {
 				return n
 			}
 		}

@@ -116,7 +116,8 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 		f.fail(err)
 		return did, err
 	}
-	if f.sweep.after = after; after == "" {
+	f.sweep.after = after
+	if after == "" {
 		f.sweep.done = f.sweep.round + 1
 	}
 	did.More = after != ""
@@ -172,7 +173,8 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 	thorough := until > 0 && f.sweep.done <= until
 	err = v.scan(streamKey(""), streamKey(f.sweep.after), func(key string, sealed []byte) (bool, error) {
 		name := key[len(streamKey("")):]
-		if looked++; looked > sweepKeys {
+		looked++
+		if looked > sweepKeys {
 			after = last
 			return false, nil
 		}

@@ -99,7 +99,8 @@ func TestCrashInScavenge(t *testing.T) {
 				hash, left := hashOf(t, f), nth
 				f.hookStep = func(step string) error {
 					if step == at {
-						if left--; left < 0 {
+						left--
+						if left < 0 {
 							return errCrash
 						}
 					}

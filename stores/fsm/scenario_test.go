@@ -303,7 +303,8 @@ func parseCondition(t *testing.T, word string) (c api.Condition) {
 		return api.Condition{Stream: stream, Version: &version}
 	}
 	query, after, given := strings.Cut(word, ">")
-	if c.Query = parseQuery(t, query); given {
+	c.Query = parseQuery(t, query)
+	if given {
 		var err error
 		if c.After, err = strconv.ParseUint(after, 10, 64); err != nil {
 			t.Fatal(err)

@@ -271,7 +271,8 @@ func (s *Scrub) wipe() error {
 	if f.db != nil {
 		_, err = f.pagesPending()
 	}
-	if unlock(); err != nil {
+	unlock()
+	if err != nil {
 		return err
 	}
 	return s.wipeUnread()

@@ -121,13 +121,15 @@ func TestCrashInScrub(t *testing.T) {
 				t.Fatal(err)
 			}
 			crash(t, f)
-			if f = openAgainWith(t, f.cfg); f.Scrubbed() != (Scrubbed{}) || f.Gone().Urgent() == 0 {
+			f = openAgainWith(t, f.cfg)
+			if f.Scrubbed() != (Scrubbed{}) || f.Gone().Urgent() == 0 {
 				t.Fatalf("after the crash it says %+v of %+v", f.Scrubbed(), f.Gone())
 			}
 			succeed(t, f.Verify(context.Background()))
 			wantErased(t, f)
 			crash(t, f)
-			if f = openAgainWith(t, f.cfg); f.Scrubbed().Entry != f.Gone().Last() || hashOf(t, f) != hash {
+			f = openAgainWith(t, f.cfg)
+			if f.Scrubbed().Entry != f.Gone().Last() || hashOf(t, f) != hash {
 				t.Errorf("it says %+v of %+v, or is another state", f.Scrubbed(), f.Gone())
 			}
 		})
@@ -147,7 +149,8 @@ func TestScrubAndStatesThatTravel(t *testing.T) {
 	wantErased(t, a)
 	_, _, _, stream, err = a.OpenSnapshot()
 	succeed(t, err)
-	if succeed(t, errors.Join(b.Restore(stream), stream.Close())); b.Scrubbed() != (Scrubbed{}) {
+	succeed(t, errors.Join(b.Restore(stream), stream.Close()))
+	if b.Scrubbed() != (Scrubbed{}) {
 		t.Error("another disk's scrub counts for this one")
 	}
 	s := a.Scrub()

@@ -26,7 +26,8 @@ func TestScavengeGivesSpaceBack(t *testing.T) {
 			changeStream(t, f, &StreamChange{Op: StreamDelete, Stream: "gone", Expected: api.ExpectAny})
 			hash := hashOf(t, f)
 			events, given := scavenge(t, f)
-			if n = (n + 199) / 200 * 200; events != n {
+			n = (n + 199) / 200 * 200
+			if events != n {
 				t.Errorf("%d records were scavenged, want %d", events, n)
 			}
 			if hashOf(t, f) != hash {

@@ -72,7 +72,8 @@ func decodeStreamChange(r *reader) *StreamChange {
 	c := &StreamChange{
 		Op: r.Byte(), Stream: r.text(), Expected: r.Varint(), Time: r.Varint(), Before: r.Uvarint(), MaxAge: r.Uvarint(), MaxCount: r.Uvarint(),
 	}
-	if c.Custom = r.Bytes(); len(c.Custom) == 0 {
+	c.Custom = r.Bytes()
+	if len(c.Custom) == 0 {
 		c.Custom = nil
 	}
 	if c.Op < StreamDelete || c.Op > StreamErase {
@@ -113,7 +114,8 @@ func (s *streamState) encode(b []byte) []byte {
 	b = binary.AppendUvarint(b, s.first)
 	b = binary.AppendUvarint(b, s.maxAge)
 	b = binary.AppendUvarint(b, s.maxCount)
-	if b = appendBytes(b, s.custom); s.erasure > 0 {
+	b = appendBytes(b, s.custom)
+	if s.erasure > 0 {
 		b = binary.AppendUvarint(b, s.erasure)
 	}
 	return b

@@ -16,7 +16,8 @@ import (
 func (f *FSM) Stream(name string) (info api.StreamInfo, exists bool, err error) {
 	err = f.readWithHead(name, func(v *readTx, h head) error {
 		s, err := v.streamState(name)
-		if exists = s.there(h.count); exists && err == nil {
+		exists = s.there(h.count)
+		if exists && err == nil {
 			info = streamInfo(name, &h, &s)
 		}
 		return err
@@ -79,7 +80,8 @@ func (f *FSM) Streams(prefix, after string, limit int) (page []api.StreamInfo, n
 			if err != nil {
 				return err
 			}
-			if next = name; s.there(h.count) {
+			next = name
+			if s.there(h.count) {
 				page = append(page, streamInfo(name, &h, &s))
 			} else {
 				passed++

@@ -391,7 +391,8 @@ func (a *applier) nextSubscription() (uint64, error) {
 	id := uint64(0)
 	if value != nil {
 		r := newReader(value)
-		if id = r.Uvarint(); r.End() != nil {
+		id = r.Uvarint()
+		if r.End() != nil {
 			return 0, fmt.Errorf("%w: ids of subscriptions: %w", ErrDamaged, r.End())
 		}
 	}

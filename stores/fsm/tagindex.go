@@ -88,7 +88,8 @@ func (t *tagIndex) add(position uint64, e *EventRecord) (cost uint64) {
 }
 
 func (t *tagIndex) posted(hash uint64) (p *posted, cost uint64) {
-	if p = t.byHash[hash]; p != nil {
+	p = t.byHash[hash]
+	if p != nil {
 		return p, 0
 	}
 	p = &posted{}
@@ -146,7 +147,8 @@ func (t *tagIndex) undo(last uint64) {
 		for n > 0 && p.positions[n-1] > last {
 			n--
 		}
-		if p.positions = p.positions[:n:n]; n == 0 {
+		p.positions = p.positions[:n:n]
+		if n == 0 {
 			t.types = slices.DeleteFunc(slices.Clone(t.types), func(typ string) bool { return slices.Contains(p.types, typ) })
 			delete(t.byHash, hash)
 			for _, typ := range p.types {

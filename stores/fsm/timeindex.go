@@ -164,7 +164,8 @@ func (t *times) skip(position uint64, backward, late bool) (uint64, error) {
 
 // next returns the first range of candidate positions above after. low is beyond the last event if there is none.
 func (t *times) next(after uint64) (low, high uint64, err error) {
-	if low = after + 1; low < t.from {
+	low = after + 1
+	if low < t.from {
 		if low, err = t.v.sinceLeaders(t.since-clocksInStep, low, t.from); low < t.from || err != nil {
 			return low, t.from - 1, err
 		}
@@ -178,7 +179,8 @@ func (t *times) next(after uint64) (low, high uint64, err error) {
 
 // before returns the last range of candidate positions below end. high is 0 if there is none.
 func (t *times) before(end uint64) (low, high uint64, err error) {
-	if high = max(end, 1) - 1; high > t.to {
+	high = max(end, 1) - 1
+	if high > t.to {
 		return t.to + 1, high, nil
 	}
 	if high, err = t.skip(high, true, false); err != nil {
@@ -188,7 +190,8 @@ func (t *times) before(end uint64) (low, high uint64, err error) {
 		below, err := t.skip(high, true, true)
 		return below + 1, high, err
 	}
-	if low, err = t.v.sinceLeaders(t.since-clocksInStep, 1, high+1); low > high {
+	low, err = t.v.sinceLeaders(t.since-clocksInStep, 1, high+1)
+	if low > high {
 		return 0, 0, err
 	}
 	return low, high, err
@@ -308,7 +311,8 @@ func (v *readTx) firstSince(h *head, q *StreamQuery, first uint64) (uint64, erro
 	}
 	after := uint64(0)
 	if !q.Backward {
-		if first = max(first, q.From); first >= h.count {
+		first = max(first, q.From)
+		if first >= h.count {
 			return first, nil
 		}
 		if first > 0 {

@@ -25,7 +25,8 @@ func TestSince(t *testing.T) {
 			if i == 100 { // a sensor whose clock is ahead
 				e.Timed, e.Happened = true, testTime+(n-100)*second
 			}
-			if c.Events = append(c.Events, e); len(c.Events) == 100 {
+			c.Events = append(c.Events, e)
+			if len(c.Events) == 100 {
 				mustApply(t, f, c)
 				c.Events = nil
 			}

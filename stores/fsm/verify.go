@@ -34,7 +34,8 @@ func (f *FSM) Hash() ([]byte, error) {
 				value, err = appendStub(nil, position, value)
 			}
 			if gone && err == nil {
-				if gone, err = v.erasedAt(position); gone {
+				gone, err = v.erasedAt(position)
+				if gone {
 					value, err = erasedStub(position, value)
 				}
 			}
@@ -159,7 +160,8 @@ func (f *FSM) interrupted(ctx context.Context) func() error {
 func seldom(fn func() error) func() error {
 	var calls uint8
 	return func() error {
-		if calls++; calls != 1 {
+		calls++
+		if calls != 1 {
 			return nil
 		}
 		return fn()

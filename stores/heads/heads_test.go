@@ -62,7 +62,8 @@ func TestPagesMissNoChange(t *testing.T) {
 			table.Raise(Row{Store: fmt.Sprint(random.IntN(100)), Incarnation: 1, Applied: applied})
 		}
 		page := table.Since(q)
-		if q.After, end = page.Next, page.End; len(page.Rows) > q.Limit {
+		q.After, end = page.Next, page.End
+		if len(page.Rows) > q.Limit {
 			t.Fatalf("a page has %d rows", len(page.Rows))
 		}
 		for _, r := range page.Rows {

@@ -236,7 +236,8 @@ func (t *Table) Since(q Query) Page {
 				p.End = false
 				return false
 			}
-			if p.Rows, room = append(p.Rows, r), room-1; q.Weight != nil {
+			p.Rows, room = append(p.Rows, r), room-1
+			if q.Weight != nil {
 				room -= q.Weight(r) - 1
 			}
 		}
@@ -255,7 +256,8 @@ func (t *Table) Await(ctx context.Context, q Query) Page {
 	for pause := time.Duration(0); ; pause = lookAgain {
 		changed := t.changed.Next()
 		p := t.Since(q)
-		if q.After = p.Next; len(p.Rows) > 0 || p.Whole || watch.Pause(ctx, pause) != nil {
+		q.After = p.Next
+		if len(p.Rows) > 0 || p.Whole || watch.Pause(ctx, pause) != nil {
 			return p
 		}
 		select {

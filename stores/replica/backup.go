@@ -95,7 +95,8 @@ func (s *reader) newKeySet() (res *api.BackupKeysResponse, err error) {
 	var keys uint64
 	moment := sync.OnceValue(s.host.Stamp) // as soon as the state is fixed
 	flush := func() error {
-		if page = b.Encode(); first == nil {
+		page = b.Encode()
+		if first == nil {
 			first = page
 		}
 		b = api.BackupKeys{First: keys}

@@ -178,7 +178,8 @@ func (b *batcher) proposeLocked(now timing.Moment) entry {
 	b.size -= size
 	e := entry{number: b.proposed, batch: b.waiting[:n:n], proposed: now}
 	b.proposed++
-	if b.waiting = b.waiting[n:]; len(b.waiting) == 0 {
+	b.waiting = b.waiting[n:]
+	if len(b.waiting) == 0 {
 		b.waiting = nil // releases the array
 	}
 	bodies := make([]fsm.Body, n)

@@ -64,7 +64,8 @@ func hasExactly(t *testing.T, when string, s *Replica, ids []string) {
 		for _, e := range page.Events {
 			got = append(got, e.ID)
 		}
-		if after = page.Next; page.End {
+		after = page.Next
+		if page.End {
 			break
 		}
 	}

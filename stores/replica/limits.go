@@ -189,7 +189,8 @@ func (s *writer) openStreams(a *Append, l *api.Limits) (release func(), refused 
 		s.limiter.mu.Lock()
 		defer s.limiter.mu.Unlock()
 		for _, name := range names {
-			if opening[name]--; opening[name] == 0 {
+			opening[name]--
+			if opening[name] == 0 {
 				delete(opening, name)
 			}
 		}

@@ -82,7 +82,8 @@ func (s *reader) ReadStream(ctx context.Context, stream string, r api.ReadStream
 			q.From = page.Next // do not scan these events again
 		}
 		found = len(page.Events) > 0 || err == nil && !page.End
-		if dropped = waits && !found && page.Snapshot != nil; dropped {
+		dropped = waits && !found && page.Snapshot != nil
+		if dropped {
 			page.Snapshot = nil // a read that waits holds no data
 		}
 		return found, err
@@ -408,7 +409,8 @@ func (s *reader) Search(ctx context.Context, r api.SearchRequest) (*api.SearchRe
 		for i := range page.Events {
 			e := &page.Events[i]
 			if len(res.Events) == limit {
-				if res.Next, res.End = page.Events[i-1].Position, false; r.Stream != "" {
+				res.Next, res.End = page.Events[i-1].Position, false
+				if r.Stream != "" {
 					res.Next = e.Version
 				}
 				break

@@ -179,7 +179,8 @@ func (s *Replica) Open() error {
 		Quiesce: s.batcher.pause, OnDoubt: s.Doubt, OnSuspect: s.Examine, Verifier: Verifier(s.spec, s.Machine),
 		Prompt: isConfig, // the node's readiness depends on this store having a leader
 		OnLeadership: func(l raftnode.Leadership) {
-			if <-opened; s.Group != nil {
+			<-opened
+			if s.Group != nil {
 				s.feed.leads(l)
 				s.cfg.OnLeadership(l)
 			}

@@ -192,7 +192,8 @@ func (s *Space) Receive(bytes, others uint64) (done func(), needs uint64) {
 	defer s.mu.Unlock()
 	s.at = time.Time{}
 	d := s.excludingLocked(0)
-	if needs = bytes + others + s.coming + d.Reserve; s.total > 0 && d.Free < needs {
+	needs = bytes + others + s.coming + d.Reserve
+	if s.total > 0 && d.Free < needs {
 		return nil, needs
 	}
 	s.coming += bytes
@@ -317,14 +318,16 @@ func (s *writer) judgeDisks(bytes int64, diskOf func(serverID string) Disk) (v v
 		if !d.Up {
 			down = id
 		}
-		if others = append(others, d); d.Up && d.Short() && !short.Short() {
+		others = append(others, d)
+		if d.Up && d.Short() && !short.Short() {
 			short, node = d, id
 		}
 	}
 	if !short.Short() {
 		return grows, ""
 	}
-	if description = short.Describe(raftnode.ServerName(node)); down != "" {
+	description = short.Describe(raftnode.ServerName(node))
+	if down != "" {
 		description += "; node " + raftnode.ServerName(down) + " is down"
 	}
 	return judge(own, others), description

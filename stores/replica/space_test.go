@@ -124,7 +124,8 @@ func TestEachShortageIsReportedOnce(t *testing.T) {
 		want int
 	}{{100, 0}, {99, 1}, {10, 1}, {105, 1}, {99, 1}, {200, 1}, {99, 2}} {
 		free = step.free
-		if s.Measure(); reports != step.want {
+		s.Measure()
+		if reports != step.want {
 			t.Fatalf("with %d bytes free: %d reports, want %d", free, reports, step.want)
 		}
 	}

@@ -110,10 +110,12 @@ func (s *core) Examine() { s.examiner.begin() }
 func (e *examiner) begin() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.again = true; !e.running {
+	e.again = true
+	if !e.running {
 		done := e.store.KeepAwake()
 		// ends when the replica is sound or closed
-		if e.running = e.store.checks.start(func() { e.run(); done() }); !e.running {
+		e.running = e.store.checks.start(func() { e.run(); done() })
+		if !e.running {
 			done()
 		}
 	}

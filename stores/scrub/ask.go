@@ -67,7 +67,8 @@ func (s *Scrubber) Ask(ctx context.Context, nodes []api.NodeInfo, q Question) []
 		ids[i] = nodes[i].ServerID
 	}
 	for i, a := range s.askAll(ctx, ids, q) {
-		switch states[i] = a.Node; {
+		states[i] = a.Node
+		switch {
 		case !nodes[i].Up: // a node that is refused as too old may answer, but does not understand the question
 			states[i] = api.ErasureNode{State: api.ErasureDown, Since: nodes[i].Seen}
 		case a.err == nil:
@@ -101,7 +102,8 @@ func (s *Scrubber) ListDeleted(ctx context.Context, store Store, voters []string
 			if !slices.Contains(voters, raftnode.ServerName(peers[i])) {
 				continue
 			}
-			if busy = busy || a.Busy; a.Open && !a.Partial && !a.Busy {
+			busy = busy || a.Busy
+			if a.Open && !a.Partial && !a.Busy {
 				complete++
 			}
 		}
@@ -185,7 +187,8 @@ func (s *Scrubber) listIn(folders []string, q fsm.ErasureQuery) answer {
 		if err != nil {
 			continue
 		}
-		if a.Partial = a.Partial && (s.has(folder, damagedFile) || s.has(folder, joinFile)); last >= a.Last {
+		a.Partial = a.Partial && (s.has(folder, damagedFile) || s.has(folder, joinFile))
+		if last >= a.Last {
 			a.Open, a.Erasures, a.Last = true, list, last
 		}
 	}

@@ -192,10 +192,12 @@ func (v *survey) prepare(ctx context.Context, impatient bool) error {
 		v.surveyed[id] = all && len(due) == 0
 		v.mu.Unlock()
 	}
-	if v.left = v.left[n:]; len(v.left) > 0 {
+	v.left = v.left[n:]
+	if len(v.left) > 0 {
 		return errMore
 	}
-	if v.left, v.again = v.again, nil; len(v.left) > 0 {
+	v.left, v.again = v.again, nil
+	if len(v.left) > 0 {
 		return errors.New("it waits for the other nodes")
 	}
 	return errOver
@@ -218,12 +220,14 @@ func (d *deleted) prepare(ctx context.Context, impatient bool) error {
 	d.erasures = nil
 	for {
 		page := d.ListDeleted(ctx, Store{Group: d.group}, nil, fsm.ErasureQuery{After: uint64(len(d.erasures)), Limit: api.MaxErasures})
-		if d.erasures = append(d.erasures, page.Erasures...); len(page.Erasures) == 0 || uint64(len(d.erasures)) >= page.Last {
+		d.erasures = append(d.erasures, page.Erasures...)
+		if len(page.Erasures) == 0 || uint64(len(d.erasures)) >= page.Last {
 			break
 		}
 	}
 	all, err := d.aside(func(id wal.GroupID) bool { return id == d.group })
-	if d.folders, _ = d.unclean(all[d.group], uint64(len(d.erasures))); err == nil && len(d.folders) == 0 {
+	d.folders, _ = d.unclean(all[d.group], uint64(len(d.erasures)))
+	if err == nil && len(d.folders) == 0 {
 		return errOver
 	}
 	logged, lerr := d.Node.LoggedGroups()

@@ -137,7 +137,8 @@ func (s *Scrubber) newErasing() work {
 		return nil
 	}
 	folders, err := s.foldersOf(func(id wal.GroupID) bool { at := e.position(id); return at > 0 && at <= done })
-	if w.upTo, w.others = known, slices.Collect(maps.Keys(folders)); err == nil && len(w.fresh)+len(w.others) == 0 {
+	w.upTo, w.others = known, slices.Collect(maps.Keys(folders))
+	if err == nil && len(w.fresh)+len(w.others) == 0 {
 		return nil
 	}
 	return w
@@ -227,7 +228,8 @@ func (w *erasing) deleteFolder(folder string) bool {
 	e := &w.erased
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if delete(e.refused, folder); err != nil {
+	delete(e.refused, folder)
+	if err != nil {
 		e.refused[folder] = err
 		w.Logger.Warn("a folder of an erased store cannot be deleted; delete it by hand", "folder", folder, "error", err)
 	}

@@ -190,7 +190,8 @@ func (m *movedAway) finish() (err error) {
 			deleted++
 		}
 	}
-	if m.due = nil; deleted == 0 {
+	m.due = nil
+	if deleted == 0 {
 		return nil
 	}
 	m.Logger.Info("replicas that have moved to other nodes are deleted", "replicas", deleted)

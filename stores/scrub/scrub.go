@@ -180,7 +180,8 @@ func (s *Scrubber) Busy(store Store) bool {
 func (s *Scrubber) look(store Store, p pace) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.busy[store] = true; s.looks[store] != urgent {
+	s.busy[store] = true
+	if s.looks[store] != urgent {
 		s.looks[store] = p
 	}
 	s.rouse()
@@ -304,7 +305,8 @@ func (s *Scrubber) round(ctx context.Context, p pace, atOnce int) {
 		if j.pace != p || began.Before(j.again) || j.logScrub > s.logScrubs {
 			continue
 		}
-		if slots <- struct{}{}; time.Since(began) > roundTime || ctx.Err() != nil {
+		slots <- struct{}{}
+		if time.Since(began) > roundTime || ctx.Err() != nil {
 			break
 		}
 		wg.Go(func() { // ends with the step
@@ -330,7 +332,8 @@ func (s *Scrubber) advance(ctx context.Context, store Store, j *job) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch delete(s.why, store); err {
+	delete(s.why, store)
+	switch err {
 	case nil, errMore:
 	case errOver:
 		j.over = true

@@ -110,7 +110,8 @@ func (p *present) addEntry() error {
 func (p *present) scrubState(ctx context.Context) error {
 	for began := time.Now(); time.Since(began) < roundTime && ctx.Err() == nil; {
 		did, err := p.scrub.Step()
-		if p.Scavenged.Add(uint64(did.Events)); err != nil || !did.More {
+		p.Scavenged.Add(uint64(did.Events))
+		if err != nil || !did.More {
 			return err
 		}
 	}
@@ -150,7 +151,8 @@ func (f *former) prepare(ctx context.Context, impatient bool) error {
 		if !slices.ContainsFunc(answers, func(a answer) bool { return a.Open }) {
 			return errors.New("no node with a replica of the store answers")
 		}
-		if f.sure = slices.ContainsFunc(answers, func(a answer) bool { return a.Cut }); !f.sure {
+		f.sure = slices.ContainsFunc(answers, func(a answer) bool { return a.Cut })
+		if !f.sure {
 			return errOver
 		}
 	}

@@ -109,11 +109,13 @@ func (q *Query) Page(c Cluster) *api.UsageResponse {
 		if q.After != "" && q.compare(at, q.after) <= 0 || cut && q.compare(at, best[q.Limit-1].place) > 0 {
 			continue
 		}
-		if best = append(best, candidate{at, row}); len(best) == 2*q.Limit {
+		best = append(best, candidate{at, row})
+		if len(best) == 2*q.Limit {
 			trim()
 		}
 	}
-	if trim(); cut {
+	trim()
+	if cut {
 		res.Next = q.next(best[q.Limit-1].place)
 	}
 	res.Stores = make([]api.StoreUsage, len(best))

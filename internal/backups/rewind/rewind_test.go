@@ -119,7 +119,8 @@ func exactOrNamed(t *testing.T, random *rand.Rand) {
 			if strings.Contains(seen(t, h.Store, stream), "Tombstoned:true") {
 				continue
 			}
-			if note(h.add(stream, 1+random.IntN(2))); !changed[stream] && random.IntN(2) == 0 {
+			note(h.add(stream, 1+random.IntN(2)))
+			if !changed[stream] && random.IntN(2) == 0 {
 				h.change(random, stream)
 				changed[stream] = true
 			}

@@ -27,7 +27,8 @@ type stubs struct {
 }
 
 func (s *stream) add(e *api.BackupEvent, inEarlier, upToPoint bool) {
-	if s.countAfter = e.Version + 1; s.countAfter == s.after.FirstVersion {
+	s.countAfter = e.Version + 1
+	if s.countAfter == s.after.FirstVersion {
 		s.lastGone = e.Time
 	}
 	if inEarlier {
@@ -36,7 +37,8 @@ func (s *stream) add(e *api.BackupEvent, inEarlier, upToPoint bool) {
 	if !upToPoint {
 		return
 	}
-	if s.count = s.countAfter; !e.Scavenged() {
+	s.count = s.countAfter
+	if !e.Scavenged() {
 		return
 	}
 	if n := len(s.stubs); n > 0 && s.stubs[n-1].to == e.Version {
@@ -55,7 +57,8 @@ func (r *rewinder) settleStreams() (differs bool) {
 		}
 		undone := s.settle(r.after.Last().Moment.UnixMicro())
 		s.lost = s.cutStubs(r.time)
-		if s.then.Stream = name; s.lost > 0 {
+		s.then.Stream = name
+		if s.lost > 0 {
 			r.report.Lost = append(r.report.Lost, Loss{name, s.lost})
 		}
 		for _, kind := range undone {

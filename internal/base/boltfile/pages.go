@@ -25,7 +25,8 @@ type Pages struct {
 func PagesOf(tx *bolt.Tx) (*Pages, error) {
 	info := tx.DB().Info()
 	p := &Pages{data: unsafe.Slice(*(**byte)(unsafe.Pointer(&info.Data)), tx.Size()), root: uint64(tx.Cursor().Bucket().Root())}
-	if p.meta = lastMeta(bytes.NewReader(p.data)); p.meta.txid != uint64(tx.ID()) {
+	p.meta = lastMeta(bytes.NewReader(p.data))
+	if p.meta.txid != uint64(tx.ID()) {
 		return nil, fmt.Errorf("%w: wanted commit %d, found %d", ErrPages, tx.ID(), p.meta.txid)
 	}
 	return p, nil
@@ -172,7 +173,8 @@ func elementsOf(page []byte) (all []element, ok bool) {
 		at, e := headerSize+uint64(i)*elementSize, &all[i]
 		word := func(n uint64) uint64 { return uint64(order.Uint32(page[at+4*n:])) }
 		kind, offset, key, value := word(0), word(1), word(2), word(3)
-		if e.branch = flags == flagBranch; e.branch {
+		e.branch = flags == flagBranch
+		if e.branch {
 			kind, offset, key, value, e.child = 0, word(0), word(1), 0, order.Uint64(page[at+8:])
 		}
 		if at+offset != end || end+key+value > uint64(len(page)) || kind > flagBucket || kind == flagBucket && value < 16 {

@@ -107,7 +107,8 @@ func freePages(file io.ReaderAt, m meta) ([]int64, error) {
 		return nil, err
 	}
 	count := uint64(order.Uint16(head[10:]))
-	if at += metaBegin; count == manyFree {
+	at += metaBegin
+	if count == manyFree {
 		count, at = order.Uint64(head[metaBegin:]), at+8
 	}
 	if order.Uint16(head[8:]) != flagFreeList || count > uint64(m.pages) {

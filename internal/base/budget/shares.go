@@ -81,7 +81,8 @@ func (s *Shares) Release(store string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.free += n
-	if s.used[store] -= n; s.used[store] == 0 {
+	s.used[store] -= n
+	if s.used[store] == 0 {
 		delete(s.used, store)
 	}
 	s.grantLocked()
@@ -129,7 +130,8 @@ func (s *Shares) grantLocked() {
 }
 
 func (s *Shares) removeLocked(q *queue, place *list.Element) {
-	if q.waiters.Remove(place); q.waiters.Len() == 0 {
+	q.waiters.Remove(place)
+	if q.waiters.Len() == 0 {
 		s.order.Remove(q.place)
 		delete(s.queues, q.store)
 	}

@@ -28,7 +28,8 @@ func (t *Turn) Take(ctx context.Context) *api.Error {
 	if t == nil || t.held {
 		return nil
 	}
-	if _, t.held = t.shares.Acquire(t.store, t.bytes); t.held {
+	_, t.held = t.shares.Acquire(t.store, t.bytes)
+	if t.held {
 		return nil
 	}
 	if t.patience > 0 {
@@ -36,7 +37,8 @@ func (t *Turn) Take(ctx context.Context) *api.Error {
 		ctx, cancel = context.WithTimeout(ctx, t.patience)
 		defer cancel()
 	}
-	if t.held = t.shares.Await(ctx, t.store, t.bytes) == nil; !t.held {
+	t.held = t.shares.Await(ctx, t.store, t.bytes) == nil
+	if !t.held {
 		return api.ErrOverloaded.With("this node is busy with earlier requests, and has no memory free for this one; slow down and retry, or use another node")
 	}
 	return nil

@@ -25,7 +25,8 @@ func TestAdmits(t *testing.T) {
 	} {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.RemoteAddr, r.Host = row.peer, row.host
-		if r.Header.Set(row.header, "x"); row.header == "HTTP/1.0" {
+		r.Header.Set(row.header, "x")
+		if row.header == "HTTP/1.0" {
 			r.ProtoMinor = 0
 		}
 		if open.Admits(r) != row.want {

@@ -99,7 +99,8 @@ func (p *Pair) Now() *tls.Certificate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Since(p.looked) >= lookEvery {
-		if p.looked = time.Now(); p.written() != p.seen {
+		p.looked = time.Now()
+		if p.written() != p.seen {
 			p.renew()
 		}
 	}

@@ -101,7 +101,8 @@ func (e *either) start() {
 }
 
 func (e *either) Read(p []byte) (int, error) {
-	if e.begin.Do(e.start); e.err != nil {
+	e.begin.Do(e.start)
+	if e.err != nil {
 		return 0, e.err
 	}
 	return (*e.above.Load()).Read(p)

@@ -41,7 +41,8 @@ func (t *Table[V]) Add(user string, value V, now time.Time) (secret string) {
 		if !now.Before(e.until) {
 			delete(t.entries, key)
 		} else if e.user == user {
-			if own++; own == 1 || e.until.Before(t.entries[oldest].until) {
+			own++
+			if own == 1 || e.until.Before(t.entries[oldest].until) {
 				oldest = key
 			}
 		}

@@ -24,7 +24,8 @@ func TestEntriesEnd(t *testing.T) {
 			t.Errorf("taken: %v, want %v", found, want)
 		}
 	}
-	if table.Add("shop", 0, now.Add(2*time.Hour)); len(table.entries) != 1 {
+	table.Add("shop", 0, now.Add(2*time.Hour))
+	if len(table.entries) != 1 {
 		t.Errorf("%d entries are kept", len(table.entries))
 	}
 }

@@ -95,7 +95,8 @@ func ServerURL(text string) (string, error) {
 	if !found {
 		scheme, rest = "nats", text
 	}
-	switch scheme = strings.ToLower(scheme); scheme {
+	scheme = strings.ToLower(scheme)
+	switch scheme {
 	case "nats", "tls":
 	case "ws", "wss": // these have their own ports and paths
 		return text, nil

@@ -209,7 +209,8 @@ func (r *utf16Reader) decode(n int) {
 			if i+4 > n {
 				break
 			}
-			if c = utf16.DecodeRune(c, rune(r.order.Uint16(r.raw[i+2:]))); c == utf8.RuneError {
+			c = utf16.DecodeRune(c, rune(r.order.Uint16(r.raw[i+2:])))
+			if c == utf8.RuneError {
 				r.err = errors.New("the UTF-16 text is damaged: it has half a character")
 				break
 			}

@@ -37,7 +37,8 @@ func (t *Tasks) Done(task uint64) {
 	t.open--
 	t.drains = slices.DeleteFunc(t.drains, func(d *drain) bool {
 		if task <= d.last {
-			if d.open--; d.open == 0 {
+			d.open--
+			if d.open == 0 {
 				close(d.done)
 			}
 		}

@@ -26,7 +26,8 @@ func TestOnlyACompleteMessageIsAccepted(t *testing.T) {
 	}
 	for cut := range len(sample) {
 		d := NewDecoder(sample[:cut], errBad)
-		if readSample(&d); d.Err() != errBad || d.End() != errBad {
+		readSample(&d)
+		if d.Err() != errBad || d.End() != errBad {
 			t.Errorf("first %d bytes: Err is %v, End is %v", cut, d.Err(), d.End())
 		}
 	}
@@ -49,7 +50,8 @@ func TestTheFirstErrorSticks(t *testing.T) {
 	}
 	d = NewDecoder(sample, errBad)
 	d.Fail()
-	if d.FailWith(other); d.Err() != errBad {
+	d.FailWith(other)
+	if d.Err() != errBad {
 		t.Errorf("Err is %v, want %v", d.Err(), errBad)
 	}
 }

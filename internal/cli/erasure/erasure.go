@@ -80,7 +80,8 @@ func await(ctx context.Context, s *client.Store, r api.ErasedRequest, p Patience
 		if !working && nodesDone.IsZero() {
 			nodesDone = time.Now()
 		}
-		if working = working || p.awaits(res) && time.Since(nodesDone) < p.Followers; !working || time.Now().After(end) || watch.Pause(ctx, askAgain) != nil {
+		working = working || p.awaits(res) && time.Since(nodesDone) < p.Followers
+		if !working || time.Now().After(end) || watch.Pause(ctx, askAgain) != nil {
 			res.Erasures = slices.Insert(res.Erasures, 0, before...)
 			return res, nil
 		}

@@ -42,7 +42,8 @@ func (c cloudEvent) read(raw []byte, o Options) (api.NewEvent, error) {
 		}
 		e.Time = timed.Time
 	}
-	if e.Stream = o.Stream; e.Stream == "" {
+	e.Stream = o.Stream
+	if e.Stream == "" {
 		if e.Stream, err = c.stream(cmp.Or(o.StreamAttribute, "subject")); err != nil {
 			return api.NewEvent{}, err
 		}

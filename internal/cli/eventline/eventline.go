@@ -51,7 +51,8 @@ func Read(line int, raw []byte, o Options) (api.NewEvent, error) {
 	if err := api.Unmarshal(raw, into); err != nil {
 		if field, unknown := strings.CutPrefix(err.Description, "unknown field "); unknown {
 			var page struct{ Events []json.RawMessage }
-			if json.Unmarshal(raw, &page); len(page.Events) > 0 {
+			json.Unmarshal(raw, &page)
+			if len(page.Events) > 0 {
 				return api.NewEvent{}, err.With("this is an answer or a request with events inside, not an event; take them out first: jq -c '.events[]'")
 			}
 			field, _, _ = strings.Cut(field, ";")

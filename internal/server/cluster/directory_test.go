@@ -301,7 +301,8 @@ func TestWhoCanBeReached(t *testing.T) {
 	}{{hello("b~1"), 0, 1}, {hello("b~1"), 0, 1}, {moved, 0, 2}, {moved, downAfter + 1, 3}} {
 		now = now.Add(step.later)
 		d.age()
-		if d.hear(step.hello); heard != step.want {
+		d.hear(step.hello)
+		if heard != step.want {
 			t.Errorf("after hello %d it was told %d times, want %d", i, heard, step.want)
 		}
 	}

@@ -223,7 +223,8 @@ func besideFormed(self Hello, others []Hello) (s step, is bool) {
 		if slices.Contains(names(h.members()), self.Name) {
 			let = "replace"
 		}
-		if reason = of + fmt.Sprintf(" is new to it, and waits; let it in: quorate cluster %s %s", let, self.Name); promised {
+		reason = of + fmt.Sprintf(" is new to it, and waits; let it in: quorate cluster %s %s", let, self.Name)
+		if promised {
 			reason = fmt.Sprintf("%s has promised since to be in cluster %s, which may be formed too, and joins this one when a majority is in it without it; "+
 				"if that other one has no node, nothing has been written: move the data directories of all nodes away and start over", of, self.Plan.Cluster)
 		}

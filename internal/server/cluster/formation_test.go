@@ -108,10 +108,12 @@ func TestTwoClustersAreNotFormed(t *testing.T) {
 	if a1.State != Formed || a2.State != Formed || b.State != Formed || !b.Plan.equal(a2.Plan) {
 		t.Fatalf("the story is another one: %+v, %+v, %+v", a1, a2, b)
 	}
-	if move(&c, a1); c.State != Prepared {
+	move(&c, a1)
+	if c.State != Prepared {
 		t.Errorf("c is %s in %v when it hears %s", c.State, c.Plan, a1.ServerID)
 	}
-	if move(&c, a1, a2, b); c.State != Formed || !c.Plan.equal(a2.Plan) {
+	move(&c, a1, a2, b)
+	if c.State != Formed || !c.Plan.equal(a2.Plan) {
 		t.Errorf("c is %s in %v when it hears all", c.State, c.Plan)
 	}
 }

@@ -244,10 +244,12 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 	if !p.apart {
 		return false
 	}
-	if p.reason = ""; !s.joins && s.past != "" {
+	p.reason = ""
+	if !s.joins && s.past != "" {
 		p.reason = d.staysApart()
 	}
-	if p.apart = !s.joins; s.joins {
+	p.apart = !s.joins
+	if s.joins {
 		p.since = d.cfg.Now()
 		close(p.joined)
 	}
@@ -323,7 +325,8 @@ func (d *Directory) passOn(h Hello) {
 	if h.Relayed || h.SameDisk == "" && h.Twin == 0 && !another {
 		return
 	}
-	if h.Relayed = true; h.SameDisk == "" {
+	h.Relayed = true
+	if h.SameDisk == "" {
 		h.ServerID, h.SameDisk = "", h.ServerID
 	}
 	if raw, err := json.Marshal(h); err == nil {

@@ -202,7 +202,8 @@ func TestLastWordsThatAreLate(t *testing.T) {
 	logs[2].start(t, c, b)
 	for range 3 {
 		c.meet(before)
-		if c.look(); c.Trouble() != "" || len(c.Warnings()) > 0 {
+		c.look()
+		if c.Trouble() != "" || len(c.Warnings()) > 0 {
 			t.Fatalf("%q, %q", c.Trouble(), c.Warnings())
 		}
 	}

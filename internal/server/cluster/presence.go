@@ -45,7 +45,8 @@ const firstAnswerTime = time.Second
 // presence returns whether a member is up, the time of its last sign of life, and further detail for display.
 // d.mu must be held.
 func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note string) {
-	if note = d.disk.Plan.Recovery.note(id, ""); note != "" {
+	note = d.disk.Plan.Recovery.note(id, "")
+	if note != "" {
 		return false, s.at, note
 	}
 	if s.refusal != nil {
@@ -61,7 +62,8 @@ func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note s
 	if r.Last.IsZero() && d.cfg.Now().Sub(d.past.since) < firstAnswerTime {
 		return s.up, s.at, ""
 	}
-	if last = s.at; r.Last.After(last) {
+	last = s.at
+	if r.Last.After(last) {
 		last = r.Last
 	}
 	r.Missed = slices.DeleteFunc(slices.Clone(r.Missed), func(by string) bool { return by != d.cfg.ServerID && d.isReaderLocked(by) })
@@ -149,7 +151,8 @@ func (d *Directory) Nodes() (members, unlisted []api.NodeInfo) {
 		} else {
 			info.Note = d.disk.Plan.Recovery.note(id, "not heard since "+self.Name+" was started")
 		}
-		if info.Reader = d.isReaderLocked(id); info.Reader {
+		info.Reader = d.isReaderLocked(id)
+		if info.Reader {
 			info.LagMS = d.lagLocked(id, self).Milliseconds()
 		}
 		members = append(members, info)

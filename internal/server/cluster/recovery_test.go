@@ -135,7 +135,8 @@ func TestALostDiskRemembers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if again.look(); again.Foreign() == "" || !again.IsFormed() {
+			again.look()
+			if again.Foreign() == "" || !again.IsFormed() {
 				t.Error("after a restart it has forgotten it")
 			}
 		})

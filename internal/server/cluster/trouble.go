@@ -84,7 +84,8 @@ func strength(of Hello, heard []Hello) []int {
 		if i < 0 {
 			continue
 		}
-		if up++; !all[i].Waits {
+		up++
+		if !all[i].Waits {
 			serves = 1
 		}
 	}

@@ -118,15 +118,18 @@ func TestTroubleEnds(t *testing.T) {
 		if d.Foreign() == "" || d.Trouble() != d.Foreign() {
 			t.Errorf("%s: a node of another cluster is heard, and there is %q, %q", name, d.Trouble(), d.Foreign())
 		}
-		if end(); d.Trouble() != "" || d.Foreign() != "" {
+		end()
+		if d.Trouble() != "" || d.Foreign() != "" {
 			t.Errorf("%s: then there is still %q", name, d.Trouble())
 		}
 	}
 	d.hear(hello("b~1", in(Formed, planOf(threeIDs)), uses("events")))
-	if d.cfg.Prefix = "es"; d.Trouble() != "" {
+	d.cfg.Prefix = "es"
+	if d.Trouble() != "" {
 		t.Error("a node that does not say its prefix has another")
 	}
-	if d.look(); d.Trouble() == "" || d.Foreign() != "" {
+	d.look()
+	if d.Trouble() == "" || d.Foreign() != "" {
 		t.Errorf("another prefix: %q, %q", d.Trouble(), d.Foreign())
 	}
 }

@@ -116,7 +116,8 @@ func (c *console) signIn(w http.ResponseWriter, r *http.Request) {
 	}
 	user, login := c.Node.SignIn(v.ctx, strings.Trim(r.PostForm.Get("token"), " \t\r\n\"'\ufeff"), form.Ticket)
 	if login == nil {
-		if form.Problem = "No user has this token."; form.Ticket != "" {
+		form.Problem = "No user has this token."
+		if form.Ticket != "" {
 			form.Problem, form.Ticket = "This address was used already, or is too old. Run quorate console again.", ""
 		}
 		v.showSignIn(http.StatusUnauthorized, form)

@@ -39,7 +39,8 @@ func actionPage(v *visit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if v.Title = a.Question; a.plan != nil {
+	v.Title = a.Question
+	if a.plan != nil {
 		a.Steps, err = a.plan()
 	}
 	if steps, more := first(a.Steps, pageSize); more > 0 {
@@ -89,7 +90,8 @@ func (v *visit) parkedAction(do string) (*action, error) {
 		send = func() (*api.SubscriptionAckResponse, error) {
 			return sub.Drop(v.ctx, api.SubscriptionDropRequest{Positions: positions, All: positions == nil})
 		}
-		if done = "Dropped %s."; positions == nil {
+		done = "Dropped %s."
+		if positions == nil {
 			a.Command.On("all")
 		}
 	} else if positions == nil {

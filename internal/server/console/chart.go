@@ -122,20 +122,23 @@ func (p plot) draw(title, class string, u unit, lines ...line) chart {
 		now := "–"
 		for _, s := range p.steps {
 			value, known := l.of(s)
-			if top = max(top, value); known && s.At >= p.from+p.width-p.step {
+			top = max(top, value)
+			if known && s.At >= p.from+p.width-p.step {
 				now = u.write(value)
 			}
 		}
 		c.Legend = append(c.Legend, series{l.name, now, i > 0})
 	}
 	end := float32(1)
-	if c.Top = u.write(top); top > 0 {
+	c.Top = u.write(top)
+	if top > 0 {
 		end = float32(u.end(float64(top)))
 		c.Scale[0], c.Scale[1] = u.write(end), u.write(end/2)
 	} else {
 		c.Class = "none"
 	}
-	if c.Line, c.Area = p.paths(lines[0].of, end); len(lines) > 1 {
+	c.Line, c.Area = p.paths(lines[0].of, end)
+	if len(lines) > 1 {
 		c.Low, _ = p.paths(lines[1].of, end)
 	}
 	return c

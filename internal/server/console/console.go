@@ -245,7 +245,8 @@ func (v *visit) Here(pairs ...any) string {
 	values := v.r.URL.Query()
 	values.Del("note")
 	for i := 0; i < len(pairs); i += 2 {
-		if values.Del(plain(pairs[i])); plain(pairs[i+1]) != "" {
+		values.Del(plain(pairs[i]))
+		if plain(pairs[i+1]) != "" {
 			values.Set(plain(pairs[i]), plain(pairs[i+1]))
 		}
 	}

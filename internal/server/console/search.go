@@ -135,7 +135,8 @@ func (s *search) typesLike(text string) (types []string) {
 func (s *search) add(w word) error {
 	r := &s.request
 	prefix, pattern := strings.CutSuffix(w.text, "*")
-	switch pattern = pattern && !w.quoted; {
+	pattern = pattern && !w.quoted
+	switch {
 	case pattern && prefix == "": // everything
 		s.AsText = ""
 		return nil
@@ -195,8 +196,11 @@ func (s *search) addOne(w word) error {
 			return s.add(word{"text", w.text, true})
 		}
 		s.one.ID = w.text
-	} else if s.one.Position = positionOf(w.text); s.one.Position == 0 || !s.alone {
-		return api.ErrBadRequest.With("a position is a whole number from 1, and goes with no other word")
+	} else {
+		s.one.Position = positionOf(w.text)
+		if s.one.Position == 0 || !s.alone {
+			return api.ErrBadRequest.With("a position is a whole number from 1, and goes with no other word")
+		}
 	}
 	s.Meanings = append(s.Meanings, meaning{w.kind, w.text})
 	return nil
@@ -229,7 +233,8 @@ func (s *search) run() (_ *listing, err error) {
 		return nil, err
 	}
 	if r.From == nil && r.Backward {
-		if v.Every = 1; len(r.Contains)+len(r.StreamPrefixes) > 0 { // no index answers it
+		v.Every = 1
+		if len(r.Contains)+len(r.StreamPrefixes) > 0 { // no index answers it
 			v.Every = 5
 		}
 	}

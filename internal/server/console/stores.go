@@ -60,7 +60,8 @@ func storesPage(v *visit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d.Busiest, d.Missing = busy.Busiest, busy.Missing; v.Param("busiest") == "" {
+	d.Busiest, d.Missing = busy.Busiest, busy.Missing
+	if v.Param("busiest") == "" {
 		d.Busiest, d.More = first(d.Busiest, fewBusiest)
 	}
 	return d, nil
@@ -97,7 +98,8 @@ func (d *storesData) list(v *visit, r api.UsageRequest) error {
 	default:
 		d.NoUsage = "The nodes have not reported usage and trouble in time."
 	}
-	if d.Sort = api.SortName; r.Sort != api.SortName || r.Reverse {
+	d.Sort = api.SortName
+	if r.Sort != api.SortName || r.Reverse {
 		r.After = ""
 	}
 	part, _, _ := strings.Cut(strings.Trim(v.Param("q"), " *"), "*")
@@ -125,7 +127,8 @@ func columns(v *visit, r api.UsageRequest) (all []column) {
 	} {
 		order, reverse := "", ""
 		if c.sort == r.Sort {
-			if order = "descending"; r.Reverse != (c.sort == api.SortName) {
+			order = "descending"
+			if r.Reverse != (c.sort == api.SortName) {
 				order = "ascending"
 			}
 			if !r.Reverse {
@@ -173,7 +176,8 @@ func (v *visit) Trouble(store string, t api.Trouble) troubleLink {
 		Mild: t.Kind == api.TroubleFailing || t.Kind == api.TroubleFarBehind || t.Kind == api.TroubleStalled,
 	}
 	if slices.Contains([]api.TroubleKind{api.TroubleNoMajority, api.TroubleNoLeader}, t.Kind) {
-		if l.Address = ""; v.May(api.ClusterStore, "read.info") {
+		l.Address = ""
+		if v.May(api.ClusterStore, "read.info") {
 			l.Address = "nodes"
 		}
 	} else if t.Kind == api.TroubleRestoring {

@@ -41,7 +41,8 @@ func split(typed string) (words []word, _ error) {
 		if w.text == "" {
 			return nil, api.ErrBadRequest.With("something is missing after a colon or between quotes; write tag:vip or since:1h, for example")
 		}
-		if words = append(words, w); len(words) > maxWords {
+		words = append(words, w)
+		if len(words) > maxWords {
 			return nil, api.ErrBadRequest.With("a search has at most %d words; put a longer text in quotes", maxWords)
 		}
 	}
@@ -57,7 +58,8 @@ func (w *word) read(typed string) (rest string) {
 		}
 		return typed[len(m[0]):]
 	}
-	if w.text = timeApart.FindString(typed); w.kind != "since" || w.text == "" {
+	w.text = timeApart.FindString(typed)
+	if w.kind != "since" || w.text == "" {
 		w.text = typed[:strings.IndexFunc(typed+" ", unicode.IsSpace)]
 	}
 	return typed[len(w.text):]

@@ -46,7 +46,8 @@ func columns(members []api.NodeInfo, problems []overview.Problem, stores map[str
 	for _, m := range members {
 		c := &nodes[add(m.Name)]
 		c.State, c.Version, c.Up, c.Replicas = m.State, m.Version, m.Up, m.Replicas
-		if c.Zone = m.Zone; m.Reader {
+		c.Zone = m.Zone
+		if m.Reader {
 			c.Lag = m.LagText()
 		}
 		if m.Note != "" {
@@ -62,7 +63,8 @@ func columns(members []api.NodeInfo, problems []overview.Problem, stores map[str
 		c := &lost
 		if s.Leader == "" {
 			if was, known := at[s.Previous]; known && overview.Electing(s, now) {
-				if c = &nodes[was]; !c.Latest {
+				c = &nodes[was]
+				if !c.Latest {
 					c.put(s)
 				}
 				continue

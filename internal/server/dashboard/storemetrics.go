@@ -126,7 +126,8 @@ func collectSleepers(out sink, awake []scrapedStore, sleepers []Sleeper, strande
 	}
 	lost := make(map[string]bool, len(stranded))
 	for _, name := range stranded {
-		if lost[name] = !emitted[name]; lost[name] {
+		lost[name] = !emitted[name]
+		if lost[name] {
 			out.gauge(descHasLeader, 0, name)
 			out.gauge(descLeads, 0, name)
 		}

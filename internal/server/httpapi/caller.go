@@ -80,8 +80,11 @@ func credentials(r *http.Request, inURL string) (name, secret string, _ *api.Err
 	}
 	if scheme, rest, _ := strings.Cut(header[0], " "); strings.EqualFold(scheme, "Bearer") {
 		secret = strings.Trim(rest, " \t\"'\ufeff")
-	} else if name, secret, _ = r.BasicAuth(); secret == "" {
-		name, secret = "", name // curl -u TOKEN:
+	} else {
+		name, secret, _ = r.BasicAuth()
+		if secret == "" {
+			name, secret = "", name // curl -u TOKEN:
+		}
 	}
 	if secret == "" {
 		return "", "", api.ErrUnauthorized.With("the header Authorization has no token; write Bearer TOKEN")

@@ -83,7 +83,8 @@ func (x *exchange) connect(r *http.Request, inURL string) (refused *api.Error) {
 		}
 		var err error
 		x.link, err = s.links.get(x.caller.name())
-		if users = s.cfg.Node.Users(); users != nil && users.Named(x.caller.name()) == x.caller.user {
+		users = s.cfg.Node.Users()
+		if users != nil && users.Named(x.caller.name()) == x.caller.user {
 			if err != nil {
 				break
 			}

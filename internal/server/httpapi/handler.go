@@ -167,7 +167,8 @@ func (x *exchange) readBody(r *http.Request) (body []byte, _ *api.Error) {
 			body = append(make([]byte, 0, size), body...)
 		}
 		n, err := r.Body.Read(body[len(body):cap(body)])
-		switch body = body[:len(body)+n]; {
+		body = body[:len(body)+n]
+		switch {
 		case err == io.EOF && len(body) <= api.MaxAppendRequest:
 			return body, nil
 		case errors.Is(err, os.ErrDeadlineExceeded):

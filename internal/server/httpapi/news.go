@@ -64,7 +64,8 @@ func (n *news) join(st *stream) {
 		n.of[store] = &audience{byName: map[string]map[*stream]struct{}{}, notified: now, head: now}
 	}
 	a := n.of[store]
-	if a.count++; a.byName[st.asked.Name] == nil {
+	a.count++
+	if a.byName[st.asked.Name] == nil {
 		a.byName[st.asked.Name] = map[*stream]struct{}{}
 	}
 	a.byName[st.asked.Name][st] = struct{}{}
@@ -78,10 +79,12 @@ func (n *news) leave(st *stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	a := n.of[st.asked.Store]
-	if delete(a.byName[st.asked.Name], st); len(a.byName[st.asked.Name]) == 0 {
+	delete(a.byName[st.asked.Name], st)
+	if len(a.byName[st.asked.Name]) == 0 {
 		delete(a.byName, st.asked.Name)
 	}
-	if a.count--; a.count == 0 {
+	a.count--
+	if a.count == 0 {
 		delete(n.of, st.asked.Store)
 	}
 }
@@ -118,7 +121,8 @@ func (n *news) raiseLocked(h api.Head) {
 	if a == nil {
 		return
 	}
-	if a.head = reachOf(h); a.head != a.notified && !a.notifying {
+	a.head = reachOf(h)
+	if a.head != a.notified && !a.notifying {
 		a.notifying = true
 		n.work.Go(func() { n.notify(a) })
 	}
@@ -141,7 +145,8 @@ func (n *news) notify(a *audience) {
 		page, err := scout.read(n.ctx)
 		scout.reply.free()
 		n.mu.Lock()
-		if a.notified = to; err != nil {
+		a.notified = to
+		if err != nil {
 			a.wakeAll()
 			continue
 		}

@@ -92,7 +92,8 @@ type Server struct {
 // Serve answers on the listener until Close.
 func Serve(l net.Listener, cfg Config) *Server {
 	mostStreams, mostConnections := int64(min(maxStreams, cfg.Descriptors/8*5)), int64(min(maxConnections, cfg.Descriptors/8))
-	if l = netutil.LimitListener(l, int(mostStreams+mostConnections)+spare); cfg.TLS != nil {
+	l = netutil.LimitListener(l, int(mostStreams+mostConnections)+spare)
+	if cfg.TLS != nil {
 		l = nodetls.Listen(l, cfg.TLS, cfg.OptionalTLS)
 	}
 	s := &Server{

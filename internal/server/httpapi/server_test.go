@@ -176,7 +176,8 @@ func TestAnEventWakesOnlyItsStreams(t *testing.T) {
 	answer := func(subject, reply string) {
 		t.Helper()
 		asked := <-m.asked
-		if asked.Respond([]byte(reply)); asked.Subject != "es.s.read."+subject {
+		asked.Respond([]byte(reply))
+		if asked.Subject != "es.s.read."+subject {
 			t.Fatalf("%s is asked, want %s", asked.Subject, subject)
 		}
 	}

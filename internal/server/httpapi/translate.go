@@ -64,7 +64,8 @@ func headersOf(h http.Header, body []byte) (out nats.Header, _ *api.Error) {
 		if !attribute && key != "idempotency-key" && !slices.Contains(passed, key) {
 			continue
 		}
-		if attributes = attributes || attribute; out == nil {
+		attributes = attributes || attribute
+		if out == nil {
 			out = nats.Header{}
 		}
 		for _, value := range values {

@@ -28,7 +28,8 @@ func (c *agreedClock) Now() time.Time {
 	at := time.Now().UnixNano()
 	if due := c.look.Load(); at >= due && c.look.CompareAndSwap(due, at+int64(clockLookAgain)) {
 		others := c.others()
-		if c.wrong.Store(int64(behind(others))); len(others) >= 2 {
+		c.wrong.Store(int64(behind(others)))
+		if len(others) >= 2 {
 			c.look.Store(at + int64(clockLook))
 		}
 	}

@@ -32,7 +32,8 @@ var tuneGC = sync.OnceFunc(func() {
 		allocated := int64(0)
 		for range time.Tick(quietFor) {
 			before := allocated
-			if allocated = bytesOf("/gc/heap/allocs"); givesBack(allocated-before, scannedBytes(), unusedBytes()) {
+			allocated = bytesOf("/gc/heap/allocs")
+			if givesBack(allocated-before, scannedBytes(), unusedBytes()) {
 				debug.FreeOSMemory()
 			}
 		}
@@ -76,7 +77,8 @@ func unusedBytes() int64 {
 // bytesOf returns a metric of the runtime, or 0 if it is unknown.
 func bytesOf(metric string) int64 {
 	s := []metrics.Sample{{Name: metric + ":bytes"}}
-	if metrics.Read(s); s[0].Value.Kind() != metrics.KindUint64 {
+	metrics.Read(s)
+	if s[0].Value.Kind() != metrics.KindUint64 {
 		return 0
 	}
 	return int64(s[0].Value.Uint64())

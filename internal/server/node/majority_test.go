@@ -117,7 +117,8 @@ func TestADiskThatStoresDependOn(t *testing.T) {
 	}()
 	testcluster.Eventually(t, "replace is refused", func() error { return refuses("replace", api.MemberRequest{}) })
 	res, err = cl.ChangeMember(ctx, "replace", "n3", api.MemberRequest{AcceptLoss: true})
-	if <-started; err != nil || res.Ends != 2 || res.Replicas != 1 {
+	<-started
+	if err != nil || res.Ends != 2 || res.Replicas != 1 {
 		t.Fatalf("replace: %+v, %v", res, err)
 	}
 	testcluster.Eventually(t, "the new node is ready, and waits for nothing", func() error {

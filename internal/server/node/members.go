@@ -72,7 +72,8 @@ func (n *Node) logMember(c cluster.Change, when time.Time) {
 			return
 		}
 		before, began := m, time.Now()
-		if m = movesOf(n.leaderships(), c, when); m != before {
+		m = movesOf(n.leaderships(), c, when)
+		if m != before {
 			last = time.Now()
 		}
 		took = time.Since(began)

@@ -304,7 +304,8 @@ func firstFault(ops []porcupine.Operation) string {
 			}
 		}
 		if !op.Input.(operation).read {
-			if spare -= int(version(op) - version(last) - 1); spare < 0 || version(op) == version(last) {
+			spare -= int(version(op) - version(last) - 1)
+			if spare < 0 || version(op) == version(last) {
 				return fmt.Sprintf("(%s) does not follow (%s)", describe(op), describe(last))
 			}
 			last = op

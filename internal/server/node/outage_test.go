@@ -110,7 +110,8 @@ func TestClientsAreToldWhereToGo(t *testing.T) {
 	}
 	testcluster.Eventually(t, "both are told", func() error {
 		got := nc.DiscoveredServers()
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			return errors.New(strings.Join(got, ", "))
 		}
 		return nil

@@ -143,7 +143,8 @@ func (n *Node) own() (o overview.Own) {
 		if f.Note != "" {
 			why += "; " + f.Note
 		}
-		if o.Why[f.Spec.Name] = why; !f.Lasts() {
+		o.Why[f.Spec.Name] = why
+		if !f.Lasts() {
 			o.Closed = append(o.Closed, f.Spec.Name)
 		}
 	}

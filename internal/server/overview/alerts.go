@@ -85,7 +85,8 @@ func (a *alarms) look(s *Situation) (raised, cleared []api.Alert) {
 		alert := p.Alert
 		alert.Text, alert.Threshold, alert.Since = strings.TrimSpace(p.Text+" "+p.Run), s.Limits[p.Kind], began.UTC()
 		if alert.Value == 0 {
-			if alert.Value = float64(len(p.Stores)); alert.Value == 0 {
+			alert.Value = float64(len(p.Stores))
+			if alert.Value == 0 {
 				alert.Value = s.Now.Sub(began).Round(time.Second).Seconds()
 			}
 		}

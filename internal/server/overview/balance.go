@@ -37,7 +37,8 @@ func balance(nodes []nodeState, stores []storeState, slack float64) (moves []api
 	unfit := make(map[string]bool)
 	for _, n := range nodes {
 		leads[n.name] = 0
-		if unfit[n.name] = n.unfit != ""; !unfit[n.name] {
+		unfit[n.name] = n.unfit != ""
+		if !unfit[n.name] {
 			fit++
 		}
 	}

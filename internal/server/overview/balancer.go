@@ -160,7 +160,8 @@ func (b *balancer) plan(at bool) (moves []api.Move, reason string) {
 			stores = append(stores, storeState{StoreLeader: l, prefer: r.Options.Leaders.List(), rests: !at && rests(l, after, now)})
 		}
 	}
-	if moves = balance(nodes, stores, slack); len(moves) > 0 {
+	moves = balance(nodes, stores, slack)
+	if len(moves) > 0 {
 		reason = hindrance
 	}
 	b.s.mu.Lock()

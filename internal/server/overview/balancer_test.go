@@ -24,7 +24,8 @@ func TestBalanceIsNotWaitedFor(t *testing.T) {
 	if _, err := s.Balance(false); err != nil {
 		t.Fatal(err)
 	}
-	if await(ctx, w.balancer.wish, time.Hour); ctx.Err() != nil {
+	await(ctx, w.balancer.wish, time.Hour)
+	if ctx.Err() != nil {
 		t.Error("it is waited for")
 	}
 }

@@ -112,7 +112,8 @@ func (s *Service) shortage(c *roll, nodes []api.NodeInfo) Shortage {
 		here := slices.Contains(r.Members, s.cfg.Server) || slices.Contains(r.Readers, s.cfg.Server)
 		for _, d := range c.disks {
 			has, _ := d.replicaOf(&r)
-			if here = here || d.id == s.cfg.Server && has == sound; st.lost && has == joining {
+			here = here || d.id == s.cfg.Server && has == sound
+			if st.lost && has == joining {
 				found.awaited[d.id]++
 			}
 		}

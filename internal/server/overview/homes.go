@@ -73,7 +73,8 @@ func (h *Homes) firstInLine(r *api.StoreRecord, replicas *roll, assigned string)
 // name sets the leader of a table entry to the store's home, if the store sleeps.
 func (h *Homes) name(l api.StoreLeader) api.StoreLeader {
 	if l.Asleep {
-		if l.Leader = h.Of(l.Store); l.Previous == l.Leader {
+		l.Leader = h.Of(l.Store)
+		if l.Previous == l.Leader {
 			l.Previous = ""
 		}
 	}
@@ -283,11 +284,13 @@ func (h *Homes) look(nodes []nodeState, last *homeLook) []api.Move {
 	}
 	replicas, _ := h.s.count(h.s.cfg.Nodes())
 	c := h.counted(replicas)
-	if last.at, last.nodes = time.Now(), nodes; same && last.even == c {
+	last.at, last.nodes = time.Now(), nodes
+	if same && last.even == c {
 		return nil
 	}
 	moves, final := h.plan(nodes)
-	if last.even = nil; final && len(moves) == 0 {
+	last.even = nil
+	if final && len(moves) == 0 {
 		last.even = c
 	}
 	return moves
@@ -321,7 +324,8 @@ func (h *Homes) plan(nodes []nodeState) (moves []api.Move, final bool) {
 func (c *homeCount) isEven(nodes []nodeState) bool {
 	all, fit := 0, 0
 	for _, n := range nodes {
-		if all += c.byNode[n.name]; n.unfit == "" {
+		all += c.byNode[n.name]
+		if n.unfit == "" {
 			fit++
 		}
 	}

@@ -47,7 +47,8 @@ func (s *Service) Complete(res *api.LeadersResponse, r api.LeadersRequest) {
 func (s *Service) notAwake(res *api.LeadersResponse, noMajority []string) (asleep, lost int) {
 	list, awake := res.Stores, len(res.Stores)
 	if res.Changes {
-		if awake = s.table.awake(); len(noMajority) > 0 {
+		awake = s.table.awake()
+		if len(noMajority) > 0 {
 			list = s.table.list()
 		}
 	}
@@ -76,7 +77,8 @@ func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, replicas
 				if i < len(awake) && awake[i].Store == r.Store {
 					continue
 				}
-				if others++; !yield(s.describe(&r, replicas, others <= mostDated)) {
+				others++
+				if !yield(s.describe(&r, replicas, others <= mostDated)) {
 					return
 				}
 			}
@@ -101,7 +103,8 @@ func (s *Service) describe(r *api.StoreRecord, replicas *roll, dated bool) api.S
 		l.Since = r.Created
 	default:
 		l.Leader = s.Homes.firstInLine(r, replicas, s.Homes.assigned.Load().of(r.ID))
-		if l.Asleep, l.Reason = true, api.ReasonAsleep; dated {
+		l.Asleep, l.Reason = true, api.ReasonAsleep
+		if dated {
 			if since, ok := s.cfg.Asleep(r.Store); ok {
 				l.Since = since.UTC()
 			}

@@ -120,7 +120,8 @@ func (m *mover) replan(of string, takes []string, t transit) {
 		return
 	}
 	m.plan, m.of, m.version = m.s.cfg.Placer.Plan(takes, m.staying(t)), of, version
-	if m.next = began.Add(censusShare * time.Since(began)); len(t.unsettled) > 0 {
+	m.next = began.Add(censusShare * time.Since(began))
+	if len(t.unsettled) > 0 {
 		m.version = 0
 	}
 }
@@ -233,7 +234,8 @@ func (s *Service) transit(written uint64) transit {
 		}
 		t.known, joining = t.known && has.Position >= written, append(joining, has.Joining...)
 		for _, id := range has.Joining {
-			if t.unsettled[id] = true; n.Note != "" { // for example, that it has no room
+			t.unsettled[id] = true
+			if n.Note != "" { // for example, that it has no room
 				stuck[id] = true
 			}
 		}

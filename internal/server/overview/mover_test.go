@@ -29,12 +29,14 @@ func TestBalanceCoversANodeThatHasYetToReport(t *testing.T) {
 		_, hindrance := m.targets(false)
 		return strings.Contains(hindrance, "they begin in")
 	}
-	if m.balance(&api.BalanceResponse{Planned: true}); !waits(-time.Second) {
+	m.balance(&api.BalanceResponse{Planned: true})
+	if !waits(-time.Second) {
 		t.Error("a plan has ended the waiting time")
 	}
 	settings.Balance = api.BalanceOff
 	m.balance(&api.BalanceResponse{})
-	if settings.Balance = api.BalanceOn; !waits(-time.Second) {
+	settings.Balance = api.BalanceOn
+	if !waits(-time.Second) {
 		t.Error("a request while balancing was off has ended the waiting time")
 	}
 	clear(m.w.nodes)

@@ -237,7 +237,8 @@ func (s *Situation) reported(add adder, measured func(*Problem, float64)) {
 			measured(add(api.AlertCertificate, name, nil, fmt.Sprintf("its certificate %s ends at %s, and is refused from then on: renew it, see docs/tls.md", c.Name, c.Until.UTC().Format(time.DateTime)), ""), left.Seconds())
 		}
 	}
-	if slices.Sort(differing); len(differing) > 0 {
+	slices.Sort(differing)
+	if len(differing) > 0 {
 		add(api.AlertDiffering, "", slices.Compact(differing), "no majority of their replicas agrees, or none is sound: stop writing to them, and see docs/verifying.md#replicas-that-differ", "")
 	}
 }
@@ -302,7 +303,8 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 			add(api.AlertBehind, n.Name, owed, "stores that slept while it was down are still catching up there: stop no other node until this ends", "")
 		}
 	}
-	if delete(versions, ""); len(versions) > 1 {
+	delete(versions, "")
+	if len(versions) > 1 {
 		add(api.AlertVersions, "", nil, fmt.Sprintf("nodes run %s; finish the upgrade", strings.Join(slices.Sorted(maps.Keys(versions)), " and ")), "")
 	}
 	var moving []string
@@ -366,7 +368,8 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 	var worst api.BackupStatus
 	for _, b := range s.Watched.Backups {
 		if n := b.Intervals(s.Now); n >= s.Limits[api.AlertBackup] {
-			if late = append(late, b.Store); n > worst.Intervals(s.Now) {
+			late = append(late, b.Store)
+			if n > worst.Intervals(s.Now) {
 				worst = b
 			}
 		}

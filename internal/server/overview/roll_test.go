@@ -132,7 +132,8 @@ func TestAnEmptyDiskClearsNoAlert(t *testing.T) {
 		var before, after int
 		c.with(func() { before = c.read })
 		time.Sleep(time.Minute)
-		if c.with(func() { after = c.read }); after != before {
+		c.with(func() { after = c.read })
+		if after != before {
 			t.Errorf("%d records were read again", after-before)
 		}
 		for len(c.events) > 0 {

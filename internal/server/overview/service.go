@@ -232,7 +232,8 @@ func (s *Service) follow(ctx context.Context, leader string) {
 			s.mu.Lock()
 			s.alarms, s.private, s.heard, s.by = a.Alarms, nil, s.cfg.Now(), a.By
 			s.mu.Unlock()
-			if s.spoke = false; onlySleepAndWake(a.Leaders) {
+			s.spoke = false
+			if onlySleepAndWake(a.Leaders) {
 				watch.Pause(ctx, gatherWakes)
 			}
 			return
@@ -337,7 +338,8 @@ func (s *Service) Leaders(ctx context.Context, r api.LeadersRequest) (res *api.L
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(min(r.WaitMS, api.MaxWait))*time.Millisecond)
 	defer cancel()
 	for {
-		if fresh = s.fresh(); !fresh || r.WaitMS == 0 || r.After == nil {
+		fresh = s.fresh()
+		if !fresh || r.WaitMS == 0 || r.After == nil {
 			res = s.table.get(r.After)
 			break
 		}

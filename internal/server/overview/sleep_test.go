@@ -71,7 +71,8 @@ func (s *shelf) into(c Config) Config {
 	c.Records = func(after string) iter.Seq[api.StoreRecord] {
 		return func(yield func(api.StoreRecord) bool) {
 			for _, r := range s.listed() {
-				if s.with(func() { s.read++ }); r.Store > after && !yield(r) {
+				s.with(func() { s.read++ })
+				if r.Store > after && !yield(r) {
 					return
 				}
 			}
@@ -222,7 +223,8 @@ func TestStoresThatCannotWake(t *testing.T) {
 		synctest.Wait()
 		got := map[string]float64{}
 		for _, a := range c.all["n1"].Alerts().Alerts {
-			if got[a.Kind] = a.Value; a.Kind == api.AlertNoLeader && a.Subject != "30 stores" {
+			got[a.Kind] = a.Value
+			if a.Kind == api.AlertNoLeader && a.Subject != "30 stores" {
 				t.Errorf("it is about %s", a.Subject)
 			}
 		}
@@ -268,7 +270,8 @@ func TestPagesHaveEveryStore(t *testing.T) {
 			for next := ""; got == nil || next != ""; {
 				res := c.list(api.LeadersRequest{AfterStore: next, Limit: limit})
 				for _, l := range res.Stores {
-					if got = append(got, l.Store); l.Leader == "" {
+					got = append(got, l.Store)
+					if l.Leader == "" {
 						t.Errorf("a store must have a leader or a home: %+v", l)
 					}
 				}
@@ -314,7 +317,8 @@ func TestMigrationOutlastsSleep(t *testing.T) {
 		}
 		c.await("raised", api.AlertMigration)
 		c.sleep("n3", "s00000", 6)
-		if time.Sleep(migrationWithin / 2); len(c.events) > 0 {
+		time.Sleep(migrationWithin / 2)
+		if len(c.events) > 0 {
 			t.Errorf("got %+v", <-c.events)
 		}
 	})
@@ -341,7 +345,8 @@ func TestHomesAreSpreadWhateverTheIDs(t *testing.T) {
 		})
 		c.kill("n3", "n1")
 		settle()
-		if res = c.list(api.LeadersRequest{After: &res.Revision, Awake: true}); res.Changes || res.Nodes[2].Leads > 1 {
+		res = c.list(api.LeadersRequest{After: &res.Revision, Awake: true})
+		if res.Changes || res.Nodes[2].Leads > 1 {
 			t.Errorf("a client that follows is not told that homes have changed: %+v", res)
 		}
 	})

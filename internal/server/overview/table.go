@@ -61,7 +61,8 @@ func (t *leadershipTable) count(e tableEntry, times int) {
 		t.gone += times
 	}
 	if e.Leader != "" {
-		if t.leads[e.Leader] += times; t.leads[e.Leader] == 0 {
+		t.leads[e.Leader] += times
+		if t.leads[e.Leader] == 0 {
 			delete(t.leads, e.Leader)
 		}
 	}

@@ -216,7 +216,8 @@ func TestNobodyWatches(t *testing.T) {
 				if now := node.Alerts(); now.By == "" && len(now.Alerts) == 2 {
 					break
 				}
-				if await(t.Context(), other, time.Minute); t.Context().Err() != nil {
+				await(t.Context(), other, time.Minute)
+				if t.Context().Err() != nil {
 					t.Fatalf("%s has %+v", name, node.Alerts())
 				}
 			}
@@ -282,12 +283,14 @@ func TestARestartRaisesNoAlertTwice(t *testing.T) {
 				}
 				return events
 			}
-			if count(); open[api.AlertNodeLost] != 1 || open[api.AlertFull] != 1 {
+			count()
+			if open[api.AlertNodeLost] != 1 || open[api.AlertFull] != 1 {
 				t.Fatalf("raised: %v", open)
 			}
 			if next != "" {
 				time.Sleep(2 * time.Hour)
-				if count(); open[api.AlertNoLeader] != 1 {
+				count()
+				if open[api.AlertNoLeader] != 1 {
 					t.Fatalf("raised: %v", open)
 				}
 			}

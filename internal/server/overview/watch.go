@@ -180,7 +180,8 @@ func (s *Service) announceHomes(w *watcher, nodes []api.NodeInfo) {
 		w.fitness.announced = now
 	}
 	if now == w.fitness.seen && now != w.fitness.announced {
-		if w.fitness.announced = now; s.notAmong(s.table.awake()) > 0 {
+		w.fitness.announced = now
+		if s.notAmong(s.table.awake()) > 0 {
 			s.table.skip()
 		}
 	}
@@ -279,7 +280,8 @@ func (w *watcher) noteUnled(n *watched, u *Unled) {
 	now := make(map[string]unled)
 	for how, stores := range [...][]string{waiting: u.Waiting, closed: u.Closed} {
 		for _, store := range stores {
-			if now[store] = unled(how); n.unled[store] != now[store] {
+			now[store] = unled(how)
+			if n.unled[store] != now[store] {
 				w.touch(store, false)
 			}
 		}
@@ -309,7 +311,8 @@ func (s *Service) alert(ctx context.Context, w *watcher) {
 		at.Facts[name] = n.facts
 	}
 	for store, m := range w.moved {
-		if m.times = within(m.times, at.Now, migrationWithin); len(m.times) == 0 {
+		m.times = within(m.times, at.Now, migrationWithin)
+		if len(m.times) == 0 {
 			delete(w.moved, store)
 			continue
 		}

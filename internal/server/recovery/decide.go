@@ -201,7 +201,8 @@ func (d *decider) earlier() error {
 	if len(old) > 0 && len(old) < len(d.Left) {
 		return fmt.Errorf("%s was declared lost in an earlier recovery, and its data is outdated: leave its survey out", old[0])
 	}
-	if d.revived = len(old) > 0; d.revived {
+	d.revived = len(old) > 0
+	if d.revived {
 		d.known.Lost = nil
 	}
 	return nil

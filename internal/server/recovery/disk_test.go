@@ -239,7 +239,8 @@ func TestRecoverDiesAtEveryWrite(t *testing.T) {
 		left.Store(step)
 		d.hookLog = func(l wal.Log) wal.Log { return dyingLog{l, left} }
 		err := d.Recover(decision)
-		if died = errors.Is(err, errDied); !died && err != nil {
+		died = errors.Is(err, errDied)
+		if !died && err != nil {
 			t.Fatal(err)
 		}
 		d.Close()

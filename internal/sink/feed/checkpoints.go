@@ -90,7 +90,8 @@ func (c *checkpoints) moved(store string, to client.Checkpoint) {
 
 func (c *checkpoints) followed(store string, to client.ErasureMark, kept bool) {
 	c.change(store, func(at *checkpoint) {
-		if at.keeps = at.keeps || kept; !at.keeps {
+		at.keeps = at.keeps || kept
+		if !at.keeps {
 			at.Erased = to
 		}
 	})

@@ -24,7 +24,8 @@ func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.Eras
 	case err != nil:
 		return err
 	case keeps || kept:
-		if s.passed = &to; keeps {
+		s.passed = &to
+		if keeps {
 			return nil
 		}
 		return errKeeps
@@ -108,7 +109,8 @@ func (f *JetStream) positionsOf(ctx context.Context, e api.Erasure, from, upTo u
 			return nil, f.unread(fmt.Errorf("erasure %d has changed", e.Number))
 		}
 		for _, position := range page.Positions {
-			if upTo = position - 1; position >= from {
+			upTo = position - 1
+			if position >= from {
 				all = append(all, position)
 			}
 		}

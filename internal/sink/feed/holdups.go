@@ -45,7 +45,8 @@ func (h *holdUps) ifSlow(reason string) (done func()) {
 func (h *holdUps) change(do func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if do(); len(h.reasons) > 0 {
+	do()
+	if len(h.reasons) > 0 {
 		h.monitor.HeldUp(h.reasons[0])
 	} else {
 		h.monitor.HeldUp("")

@@ -66,7 +66,8 @@ func (q *lanes[M]) add(store string, m M, now time.Time) {
 		l = &lane[M]{store: store}
 		q.byStore[store] = l
 	}
-	if l.messages, l.used = append(l.messages, waiting[M]{m, now}), now; !l.inTurns {
+	l.messages, l.used = append(l.messages, waiting[M]{m, now}), now
+	if !l.inTurns {
 		q.turns, l.inTurns = append(q.turns, l), true
 	}
 	q.waiting++
@@ -98,7 +99,8 @@ func (q *lanes[M]) next(now time.Time) *request[M] {
 	l := q.turns[i]
 	r := &request[M]{l.messages[0].message, l, now}
 	l.messages, q.turns = slices.Delete(l.messages, 0, 1), slices.Delete(q.turns, i, i+1)
-	if l.inTurns = len(l.messages) > 0; l.inTurns {
+	l.inTurns = len(l.messages) > 0
+	if l.inTurns {
 		q.turns = append(q.turns, l)
 	}
 	q.running, q.waiting = append(q.running, r), q.waiting-1

@@ -52,7 +52,8 @@ func TestAStoreGetsItsShareOnceItIsAnswered(t *testing.T) {
 	r.begin("abab")
 	r.answer("aabb", 0)
 	r.begin("a")
-	if r.answer("a", 0); !r.idle() || r.waiting != 0 {
+	r.answer("a", 0)
+	if !r.idle() || r.waiting != 0 {
 		t.Errorf("left over: %v", r.byStore)
 	}
 }

@@ -62,7 +62,8 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 		}
 	}
 	for failed == nil {
-		if rest = p.unsent(rest); len(rest) == 0 {
+		rest = p.unsent(rest)
+		if len(rest) == 0 {
 			break
 		} else if ctx.Err() != nil {
 			return context.Cause(ctx)

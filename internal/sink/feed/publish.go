@@ -70,7 +70,8 @@ func (p *publisher) publish(ctx context.Context, events []api.Event, upTo uint64
 	if err := cmp.Or(context.Cause(ctx), p.checkResults(ctx, results), unsent); err != nil {
 		return nil, err
 	}
-	if p.position = upTo; filled {
+	p.position = upTo
+	if filled {
 		return rest, p.purgePlaceholders(ctx)
 	}
 	return rest, nil

@@ -67,7 +67,8 @@ func (p *purger) byPositions(ctx context.Context, e api.Erasure) error {
 		m, err := p.messageFor(ctx, position)
 		switch {
 		case errors.Is(err, errUnreadable):
-			if unread++; unread == maxUnread {
+			unread++
+			if unread == maxUnread {
 				return p.giveUp(e.Number)
 			}
 		case err != nil:
@@ -79,7 +80,8 @@ func (p *purger) byPositions(ctx context.Context, e api.Erasure) error {
 			if err != nil {
 				return err
 			}
-			if purged, unread = purged-min(purged, uint64(unread)), 0; purged >= uint64(len(positions)-i) {
+			purged, unread = purged-min(purged, uint64(unread)), 0
+			if purged >= uint64(len(positions)-i) {
 				return p.purgeRenamed(ctx, renamed)
 			}
 		case api.StreamHash(m.header.Get(headerSubject)) == e.Hash:
@@ -120,7 +122,8 @@ func (p *purger) messageFor(ctx context.Context, position uint64) (*message, err
 		q.Sequence = last
 	}
 	for q.Sequence <= last {
-		if q.NextOf = ""; q.Sequence < last {
+		q.NextOf = ""
+		if q.Sequence < last {
 			q.NextOf = ">"
 		}
 		m, err := p.message(ctx, q)

@@ -35,7 +35,8 @@ func TestErasuresWithoutPositions(t *testing.T) {
 		var positions []uint64
 		var erased []api.Erasure
 		for position := uint64(1); position <= 50; position++ {
-			if positions = append(positions, position); position != 7 && position != 33 {
+			positions = append(positions, position)
+			if position != 7 && position != 33 {
 				erased = append(erased, api.Erasure{Number: position, Hash: api.StreamHash("s" + decimal(position))})
 			}
 		}

@@ -241,7 +241,8 @@ func (s *stream) note(ctx context.Context, keys map[string]string) error {
 			return s.explain("write the metadata of", err)
 		}
 	}
-	if s.config = info.Config; s.config.Metadata[keyStore] == "" {
+	s.config = info.Config
+	if s.config.Metadata[keyStore] == "" {
 		return fmt.Errorf("the server of stream %s keeps no metadata; a feed needs NATS 2.10 or later", s.Stream)
 	}
 	return nil

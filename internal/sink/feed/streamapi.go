@@ -94,7 +94,8 @@ func (a streamAPI) subjects(ctx context.Context, filter string) (all []string, _
 		if err != nil {
 			return nil, err
 		}
-		if all = slices.AppendSeq(all, maps.Keys(info.State.Subjects)); len(info.State.Subjects) < maxListed {
+		all = slices.AppendSeq(all, maps.Keys(info.State.Subjects))
+		if len(info.State.Subjects) < maxListed {
 			return all, nil
 		}
 	}

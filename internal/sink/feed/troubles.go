@@ -48,7 +48,8 @@ func (t *troubles) note(store string, why error, position uint64, until time.Tim
 func (t *troubles) succeeded(store string, position uint64) {
 	t.mu.Lock()
 	was, ends := t.stores[store]
-	if ends = ends && (was.position == position || was.position == 0 || position == 0); ends {
+	ends = ends && (was.position == position || was.position == 0 || position == 0)
+	if ends {
 		delete(t.stores, store)
 	}
 	t.mu.Unlock()

@@ -19,7 +19,8 @@ func (w *storeWebhook) postErasures(ctx context.Context) {
 	for pause, failures := time.Duration(0), 0; watch.Pause(ctx, pause) == nil; {
 		more, err := w.postNextErasure(ctx)
 		previous := release
-		if release = func() {}; errors.As(err, new(*failure)) {
+		release = func() {}
+		if errors.As(err, new(*failure)) {
 			release = w.holdUps.hold("an erasure is not sent yet: " + err.Error())
 		}
 		previous()

@@ -128,7 +128,8 @@ func (w *patternWebhook) dispatch(ctx context.Context, messages <-chan *client.M
 		case <-tending:
 			w.tend(time.Now())
 		case now := <-expire:
-			if w.troubles.expire(now); now.After(w.away) {
+			w.troubles.expire(now)
+			if now.After(w.away) {
 				w.reached()
 			}
 		case <-ctx.Done():
@@ -168,7 +169,8 @@ func (w *patternWebhook) settle(a answer) {
 	if f == nil {
 		m.Ack()
 		w.Monitor.Count(1, 0)
-		if w.lanes.end(a.request, 0, now); !a.lane.slow {
+		w.lanes.end(a.request, 0, now)
+		if !a.lane.slow {
 			w.troubles.succeeded(a.lane.store, m.Position)
 		}
 		return

@@ -44,7 +44,8 @@ func (r refusedEvent) Error() string {
 func (s *session) apply(ctx context.Context, l ledger, b client.StoreBatch, size int) (client.Checkpoint, error) {
 	for most := s.File.mostAtOnce(); b.From != b.To; {
 		part := b
-		if size = min(size, most); size < len(b.Events) {
+		size = min(size, most)
+		if size < len(b.Events) {
 			part.Events, part.To.Position = b.Events[:size], b.Events[size-1].Position
 		}
 		n := len(part.Events)
@@ -123,7 +124,8 @@ func (s *session) write(ctx context.Context, batches ...client.StoreBatch) error
 	if events == 0 {
 		return nil
 	}
-	if s.planned += events; s.planned >= replanAfter {
+	s.planned += events
+	if s.planned >= replanAfter {
 		s.planned = 0
 		if err := s.db.exec(ctx, `discard plans`); err != nil {
 			return err

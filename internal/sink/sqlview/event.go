@@ -50,7 +50,8 @@ func appendJSONB(b, text []byte) (_ []byte, changed bool) {
 			case utf16.DecodeRune(r, escaped(text[i+6:])) != '\ufffd':
 				end = i + 12
 			default:
-				if end = i + 6; r == 0 || utf16.IsSurrogate(r) {
+				end = i + 6
+				if r == 0 || utf16.IsSurrogate(r) {
 					replace(i, end, `\ufffd`)
 				}
 			}

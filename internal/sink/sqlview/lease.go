@@ -82,7 +82,8 @@ func (l lease) vacant(ctx context.Context) (is bool, err error) {
 	free := `select case when exists (select from quorate.views v where (store, name, rebuilding) = ($1, $2, $3) and worker <> $4 and ` + leased + `)
 		then false else pg_try_advisory_xact_lock($5::bigint) end`
 	for range 2 { // the second query sees what was committed before we got the lock
-		if err = l.db.QueryRow(ctx, free, l.store, l.view, l.rebuilding, l.worker, int64(l.lock())).Scan(&is); !is {
+		err = l.db.QueryRow(ctx, free, l.store, l.view, l.rebuilding, l.worker, int64(l.lock())).Scan(&is)
+		if !is {
 			break
 		}
 	}

@@ -112,7 +112,8 @@ func (m *manyStores) explainGaps(ctx context.Context, used *record, still bool) 
 			why = errNotAsked
 		default:
 			var open bool
-			if open, why = m.askAbout(ctx, g); errors.Is(why, context.DeadlineExceeded) {
+			open, why = m.askAbout(ctx, g)
+			if errors.Is(why, context.DeadlineExceeded) {
 				unanswered++
 			}
 			if open && still {

@@ -298,12 +298,14 @@ func (m *manyStores) applyAll(ctx context.Context, batches []client.StoreBatch) 
 			return err
 		}
 		for _, b := range batches {
-			if alone = m.failing[b.Store] != nil; alone { // its failure would roll back the other stores' work
+			alone = m.failing[b.Store] != nil
+			if alone { // its failure would roll back the other stores' work
 				return nil
 			}
 		}
 		err := m.commit(ctx, func() error { return m.write(ctx, batches...) }, batches...)
-		if alone = m.splits(err, events); alone {
+		alone = m.splits(err, events)
+		if alone {
 			return nil
 		}
 		if err == nil {
@@ -372,7 +374,8 @@ func (m *manyStores) verify(ctx context.Context, batches ...client.StoreBatch) e
 	}
 	reads.Wait()
 	for i, store := range stores {
-		if m.verified[store] = found[i] == nil; errors.Is(found[i], client.ErrStoreRecreated) {
+		m.verified[store] = found[i] == nil
+		if errors.Is(found[i], client.ErrStoreRecreated) {
 			m.failing[store] = errOtherCluster
 		} else if found[i] == nil && m.failing[store] == errOtherCluster {
 			delete(m.failing, store)

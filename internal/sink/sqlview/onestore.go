@@ -130,7 +130,8 @@ func (o *oneStore) applyBatch(ctx context.Context, b client.Batch) error {
 		return err
 	}
 	_, err := o.apply(ctx, o, client.StoreBatch{Store: o.Store, Batch: b}, len(b.Events))
-	if o.applied = time.Now(); errors.As(err, new(refusedEvent)) {
+	o.applied = time.Now()
+	if errors.As(err, new(refusedEvent)) {
 		return fmt.Errorf("view %s %w", o.Name, err)
 	}
 	return err
@@ -139,7 +140,8 @@ func (o *oneStore) applyBatch(ctx context.Context, b client.Batch) error {
 func (o *oneStore) commit(ctx context.Context, write func() error, batches ...client.StoreBatch) error {
 	next := *o.record
 	for _, b := range batches {
-		if next.Incarnation, next.Position = b.To.Incarnation, b.To.Position; len(b.Events) > 0 {
+		next.Incarnation, next.Position = b.To.Incarnation, b.To.Position
+		if len(b.Events) > 0 {
 			next.lastEvent = lastOf(b.Events)
 		}
 	}
@@ -186,7 +188,8 @@ func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to 
 		func() (err error) { unparked, err = o.writeErasures(ctx, o.Store, erased); return err },
 		func() error { return o.mark(ctx, &next, erased[len(erased)-1].Number) },
 	)
-	if o.applied = time.Now(); err == nil {
+	o.applied = time.Now()
+	if err == nil {
 		o.parked.Add(-unparked)
 	}
 	return err

@@ -173,7 +173,8 @@ func (p *parser) endStatement() error {
 		return nil
 	case setup:
 		s.grants = s.begins("grant") || s.begins("revoke")
-		if s.sets = s.isSetting() && why == ""; s.sets {
+		s.sets = s.isSetting() && why == ""
+		if s.sets {
 			s.makeLocal()
 		}
 		p.setup = append(p.setup, s)

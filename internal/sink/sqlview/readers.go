@@ -71,7 +71,8 @@ func (s *snapshots) check(ctx context.Context, db *conn) (err error) {
 		where locktype = 'virtualxid' and mode = 'ExclusiveLock' and pid <> pg_backend_pid() and datname = current_database()
 		and backend_xmin is not null and usesysid is not null and application_name <> 'quorate view'
 		and (not $1 or virtualxid = any($2::text[]))`, s.taken, s.open)
-	if s.taken = err == nil; len(s.open) > 0 {
+	s.taken = err == nil
+	if len(s.open) > 0 {
 		return errInUse
 	}
 	return err

@@ -31,7 +31,8 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 			return err
 		}
 		return s.db.transact(ctx, func() (err error) {
-			if r, err = s.find(ctx, false); r != nil {
+			r, err = s.find(ctx, false)
+			if r != nil {
 				built, err = r.status(ctx, s.db, s.Store)
 			}
 			return err

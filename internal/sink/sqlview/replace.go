@@ -15,7 +15,8 @@ func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 	err := s.db.transact(ctx,
 		func() error { return s.lease().renew(ctx, s.record) },
 		func() (err error) {
-			if used, err = s.find(ctx, false); used != nil {
+			used, err = s.find(ctx, false)
+			if used != nil {
 				err = used.holdStill(ctx, s.db)
 			}
 			return err

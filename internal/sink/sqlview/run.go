@@ -46,7 +46,8 @@ func (s *session) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.known, s.record.Rebuilding = s.record.ID, false; created {
+	s.known, s.record.Rebuilding = s.record.ID, false
+	if created {
 		s.Monitor.Log.Info("tables are created", "schema", schema)
 	}
 	r, err := s.newReader(ctx)

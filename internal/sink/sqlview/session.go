@@ -64,7 +64,8 @@ func (s *session) acquire(ctx context.Context, steps ...func() error) error {
 			if err != nil {
 				return err
 			}
-			if s.Monitor.HeldUp(""); holder == "" {
+			s.Monitor.HeldUp("")
+			if holder == "" {
 				stuckSince = time.Now()
 			} else if time.Since(stuckSince) > silentAfter {
 				s.Monitor.HeldUp("the view is held by " + holder + ", which makes no progress and which this user may not end")
@@ -72,7 +73,8 @@ func (s *session) acquire(ctx context.Context, steps ...func() error) error {
 		}
 		vacant := false
 		err := s.db.transact(ctx, func() (err error) {
-			if vacant, err = s.lease().vacant(ctx); vacant {
+			vacant, err = s.lease().vacant(ctx)
+			if vacant {
 				err = s.db.transact(ctx, steps...)
 			} else if err == nil && !s.rebuilds && s.known == 0 { // the other process is creating the view
 				err = s.adopt(ctx)

@@ -27,7 +27,8 @@ func (s *statement) isSetting() bool {
 
 // makeLocal rewrites a SET or a RESET so that its effect ends with the transaction.
 func (s *statement) makeLocal() {
-	if s.text = settingVerb.ReplaceAllString(s.text, "set local"); s.begins("reset", "time", "zone") {
+	s.text = settingVerb.ReplaceAllString(s.text, "set local")
+	if s.begins("reset", "time", "zone") {
 		s.text += " default"
 	} else if s.begins("reset") {
 		s.text += " to default"

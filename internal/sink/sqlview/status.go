@@ -67,8 +67,10 @@ func (d *Database) Views(ctx context.Context, cl *client.Client, name string) ([
 	}
 	for i, r := range records {
 		s := &list[i]
-		if s.Lag = info.LastPosition - min(s.Position, info.LastPosition); r.outdated(ctx, store) {
-			if s.Lag = info.LastPosition; !r.followsDrops() {
+		s.Lag = info.LastPosition - min(s.Position, info.LastPosition)
+		if r.outdated(ctx, store) {
+			s.Lag = info.LastPosition
+			if !r.followsDrops() {
 				s.State, s.Error = "failed", r.errOutdated(name).Error()
 			}
 		}
@@ -93,7 +95,8 @@ func (d *Database) Sources(ctx context.Context, name string) (list []string, err
 // lagOf sums the lag over all stores. If a store's incarnation has changed, all its events count.
 func lagOf(kept map[string]client.Progress, heads map[string]api.Head) (lag uint64) {
 	for store, h := range heads {
-		if lag += h.Position; kept[store].Incarnation == h.Incarnation {
+		lag += h.Position
+		if kept[store].Incarnation == h.Incarnation {
 			lag -= min(kept[store].Position, h.Position)
 		}
 	}

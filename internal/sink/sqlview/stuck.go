@@ -43,7 +43,8 @@ func (t *stuckTable) update(ctx context.Context, stuck []client.StuckStore) erro
 	t.reasons, t.updated = make(map[string]string, len(stuck)), time.Now()
 	var changed []client.StuckStore
 	for _, s := range stuck {
-		if t.reasons[s.Store] = s.Err.Error(); t.reasons[s.Store] != gone[s.Store] {
+		t.reasons[s.Store] = s.Err.Error()
+		if t.reasons[s.Store] != gone[s.Store] {
 			changed = append(changed, s)
 		}
 		delete(gone, s.Store)

@@ -44,7 +44,8 @@ func blockComment(sql string) (string, error) {
 		case "/*":
 			depth, i = depth+1, i+1
 		case "*/":
-			if depth, i = depth-1, i+1; depth == 0 {
+			depth, i = depth-1, i+1
+			if depth == 0 {
 				return sql[:i+1], nil
 			}
 		}

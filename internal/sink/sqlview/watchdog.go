@@ -64,16 +64,19 @@ func (w *watchdog) run(ctx context.Context) {
 		by, lost := silent+"; if it is a pool, it may have no free connection", time.Since(began) > silentAfter
 		if b := w.backend.Load(); b != nil {
 			var err error
-			if by, err = w.probe(ctx, b); ctx.Err() != nil {
+			by, err = w.probe(ctx, b)
+			if ctx.Err() != nil {
 				return
 			}
-			if lost = errors.Is(err, pgx.ErrNoRows); lost {
+			lost = errors.Is(err, pgx.ErrNoRows)
+			if lost {
 				by = silent
 			} else if err != nil {
 				by = fmt.Sprintf("a transaction takes long, and a second connection cannot find out why: %v", err)
 			}
 		}
-		if strikes++; !lost {
+		strikes++
+		if !lost {
 			strikes = 0
 		}
 		if strikes == 2 { // after the first strike, the answer may still be on its way

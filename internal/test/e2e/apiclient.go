@@ -78,7 +78,8 @@ func (c Caller) Ask(path, body string) (a Answer) {
 	if err := cmp.Or(err, json.Unmarshal(raw, &a.Reply)); err != nil {
 		c.t.Fatalf("%s: %s, %v: %s", path, res.Status, err, raw)
 	}
-	if a.Status, a.Header, a.Body = res.StatusCode, res.Header, string(raw); a.Error != nil && a.Error.Code != a.Status {
+	a.Status, a.Header, a.Body = res.StatusCode, res.Header, string(raw)
+	if a.Error != nil && a.Error.Code != a.Status {
 		c.t.Errorf("%s has the status %d: %s", path, a.Status, raw)
 	}
 	return a

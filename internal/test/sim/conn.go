@@ -142,7 +142,8 @@ func (p *pipe) take(b []byte) (n int) {
 	for n < len(b) && len(p.packets) > 0 && p.packets[0].data != nil && expired(p.packets[0].due) {
 		first := &p.packets[0]
 		copied := copy(b[n:], first.data)
-		if n, first.data = n+copied, first.data[copied:]; len(first.data) == 0 {
+		n, first.data = n+copied, first.data[copied:]
+		if len(first.data) == 0 {
 			first.data, p.packets = nil, p.packets[1:]
 		}
 	}
@@ -183,7 +184,8 @@ func (c *conn) send(data []byte) {
 		c.net.tap(c.local, c.remote, data)
 	}
 	p.packets = append(p.packets, packet{time.Now().Add(c.net.delay(p.link)), data})
-	if p.unread += len(data); len(p.packets) == 1 { // otherwise the reader waits for an earlier packet
+	p.unread += len(data)
+	if len(p.packets) == 1 { // otherwise the reader waits for an earlier packet
 		notify(p.readable)
 	}
 }

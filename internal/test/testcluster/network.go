@@ -122,7 +122,8 @@ func (nw *Network) Lose(part float64) { nw.fabric.lose(part) }
 func (nw *Network) WaitDropped(least int) (dropped int) {
 	nw.t.Helper()
 	Eventually(nw.t, fmt.Sprintf("%d packets are dropped", least), func() error {
-		if dropped = nw.fabric.dropped(); dropped < least {
+		dropped = nw.fabric.dropped()
+		if dropped < least {
 			return fmt.Errorf("%d are", dropped)
 		}
 		return nil

@@ -43,7 +43,8 @@ min_pool_size = %[5]d
 	}
 	t.Cleanup(func() {
 		pool.Process.Kill()
-		if pool.Wait(); strings.Contains(log.String(), "cancel") {
+		pool.Wait()
+		if strings.Contains(log.String(), "cancel") {
 			t.Error("a client has sent a cancel request, which can crash PgBouncer 1.18")
 		}
 		if t.Failed() {

@@ -98,7 +98,8 @@ func (p *Postgres) initialize() error {
 func (p *Postgres) command(program string, args ...string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(p.programs, program), args...)
 	cmd.Dir, cmd.Env = p.data, []string{"LC_ALL=C", "TZ=UTC", "PATH=" + os.Getenv("PATH")}
-	if cmd.SysProcAttr = withTest(); p.owner != nil && cmd.SysProcAttr != nil {
+	cmd.SysProcAttr = withTest()
+	if p.owner != nil && cmd.SysProcAttr != nil {
 		cmd.SysProcAttr.Credential = p.owner
 	}
 	return cmd

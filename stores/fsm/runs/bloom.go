@@ -55,7 +55,8 @@ func (s *Set) MayHold(r *Run, hash uint64) (bool, error) {
 	}
 	c := r.chunks[chunk]
 	if c == nil {
-		if c = s.filters.Get(filterKey(r.ID, chunk)); c == nil {
+		c = s.filters.Get(filterKey(r.ID, chunk))
+		if c == nil {
 			return false, fmt.Errorf("%w: filter of run %d: chunk %d is missing", ErrDamaged, r.ID, chunk)
 		}
 		r.chunks[chunk] = c

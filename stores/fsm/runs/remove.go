@@ -79,7 +79,8 @@ func (s *Set) rewrite(tx *bolt.Tx, it *Iterator, names []string) (end []byte, er
 				}
 			}
 		}
-		if end = it.block.end; !goes(end) {
+		end = it.block.end
+		if !goes(end) {
 			return end, w.put(end)
 		}
 		if err := it.open(it.cursor.Next()); err != nil {

@@ -313,10 +313,14 @@ func TestHTTPThroughARollingRestart(t *testing.T) {
 					continue
 				}
 				body, _ := io.ReadAll(res.Body)
-				if res.Body.Close(); res.StatusCode == 200 {
+				res.Body.Close()
+				if res.StatusCode == 200 {
 					acknowledged.Add(1)
-				} else if node++; !strings.Contains(string(body), "is starting") {
-					t.Errorf("%s %s", res.Status, body)
+				} else {
+					node++
+					if !strings.Contains(string(body), "is starting") {
+						t.Errorf("%s %s", res.Status, body)
+					}
 				}
 			}
 		})
@@ -375,7 +379,8 @@ func TestCloudEventsSDKOverHTTP(t *testing.T) {
 				}
 			}
 			want = append(want, fmt.Sprint(e.ID(), e.Type(), e.Source(), "celsius", media, data, when))
-			if e.SetType("Other"); !cloudevents.IsNACK(sender.Send(ctx, e)) {
+			e.SetType("Other")
+			if !cloudevents.IsNACK(sender.Send(ctx, e)) {
 				t.Errorf("%s is acknowledged with another type", e.ID())
 			}
 		}

@@ -60,7 +60,8 @@ func TestConsoleSearch(t *testing.T) {
 			page := v.Sees("events" + next[0])
 			all, next = append(all, captures(shownRows, page)...), captures(nextPage, page)
 		}
-		if slices.Sort(all); len(all) != want || len(slices.Compact(all)) != want {
+		slices.Sort(all)
+		if len(all) != want || len(slices.Compact(all)) != want {
 			t.Errorf("%s: all pages have %d events, want %d different ones", query, len(all), want)
 		}
 	}

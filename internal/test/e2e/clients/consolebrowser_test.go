@@ -59,7 +59,8 @@ func TestConsoleInABrowser(t *testing.T) {
 	b.says(".events", "order-1")
 	b.enters("[name=q]", "sencha")
 	b.says("#looked", "No match in the newest 20,000 of")
-	if b.enters("[rel=next]", ""); e2e.Soaking {
+	b.enters("[rel=next]", "")
+	if e2e.Soaking {
 		b.says("#looked", "The rest is not read yet")
 		b.enters(".order a:last-child", "")
 	}
@@ -119,7 +120,8 @@ func staysTextAndFits(b *tab, at string) {
 		"", "nodes", "events?store=shop&q=" + url.QueryEscape(markup), "event?store=shop&position=7", "streams?store=shop",
 		"stream?store=shop&name=" + url.QueryEscape(markup), "subscriptions?store=shop", "subscription?store=shop&name=mailer",
 	} {
-		if b.do(chromedp.Navigate(at + page)); strings.Contains(page, "shop") {
+		b.do(chromedp.Navigate(at + page))
+		if strings.Contains(page, "shop") {
 			b.says("main", strings.ReplaceAll(markup, "\u202e", `\u202e`))
 		}
 		if b.number(`document.querySelectorAll('img, main script').length + document.documentElement.outerHTML.includes('\u202e')`) > 0 {

@@ -338,8 +338,11 @@ func TestDCBRaces(t *testing.T) {
 			for i, b := range bodies {
 				if all[i].Type != "ProductsOrdered" {
 					holds = b.Price
-				} else if orders++; b.Items[0].Price != holds {
-					t.Errorf("position %d: ordered at %d, the price is %d", all[i].Position, b.Items[0].Price, holds)
+				} else {
+					orders++
+					if b.Items[0].Price != holds {
+						t.Errorf("position %d: ordered at %d, the price is %d", all[i].Position, b.Items[0].Price, holds)
+					}
 				}
 			}
 			if orders == 0 {

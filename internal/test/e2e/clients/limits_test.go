@@ -56,7 +56,8 @@ func limits(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	limited := false
 	testcluster.Eventually(t, "the new limits hold at the leader", func() error {
 		_, failed := e2e.Request[api.Reply](t, nc, "es.limited.write.append.c", `{"events":[{"type":"T","data":123456}]}`)
-		if limited = failed != nil && failed.ErrCode == api.ErrRateLimited.ErrCode && failed.RetryAfterMS > 0; limited {
+		limited = failed != nil && failed.ErrCode == api.ErrRateLimited.ErrCode && failed.RetryAfterMS > 0
+		if limited {
 			return nil
 		}
 		return fmt.Errorf("the answer is %v", failed)

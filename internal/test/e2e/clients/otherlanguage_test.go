@@ -43,7 +43,8 @@ func TestAClientInAnotherLanguage(t *testing.T) {
 			if err == nil {
 				return string(out), nil
 			}
-			if unsignedLogins++; !unsigned.Load() || unsignedLogins > 4 {
+			unsignedLogins++
+			if !unsigned.Load() || unsignedLogins > 4 {
 				return string(out), fmt.Errorf("%w\n%s", err, out)
 			}
 		}

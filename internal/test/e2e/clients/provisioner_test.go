@@ -143,10 +143,12 @@ func TestUsersFollowTheirStores(t *testing.T) {
 		}
 		var watched []string
 		for c, err := range cl.WatchStores(ctx, 0) {
-			if must(nil, err); len(watched) == 2 {
+			must(nil, err)
+			if len(watched) == 2 {
 				must(g.Admin.DeleteStore(ctx, "a-1", api.ConfigDeleteRequest{}))
 			}
-			if watched = append(watched, c.Store); c.Kind == "deleted" {
+			watched = append(watched, c.Store)
+			if c.Kind == "deleted" {
 				break
 			}
 		}
@@ -171,7 +173,8 @@ func checkPagesOfUsers(ctx context.Context, t *testing.T, cl *client.Client) {
 		for _, u := range res.Users {
 			got += u.User + " "
 		}
-		if got += "next " + res.Next; got != want {
+		got += "next " + res.Next
+		if got != want {
 			t.Errorf("%+v: got %q, want %q", r, got, want)
 		}
 	}

@@ -220,7 +220,8 @@ func (k *consumers) run(nc *nats.Conn) {
 				if e.Version > k.next[e.Stream] {
 					k.wrong = append(k.wrong, fmt.Sprintf("version %d of %s was delivered before %d was acknowledged", e.Version, e.Stream, k.next[e.Stream]))
 				}
-				if k.rounds++; k.rounds%20 == 0 { // not processed
+				k.rounds++
+				if k.rounds%20 == 0 { // not processed
 					refuse = append(refuse, e.Position)
 					continue
 				}

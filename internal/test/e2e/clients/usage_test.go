@@ -124,7 +124,8 @@ func TestUsageOfUsers(t *testing.T) {
 			})
 			ok(m, err)
 			var res api.UsageResponse
-			if ok(nil, json.Unmarshal(m.Data, &res)); res.Totals.Stores != 11 || len(res.Stores) == 11 || len(m.Data) > most {
+			ok(nil, json.Unmarshal(m.Data, &res))
+			if res.Totals.Stores != 11 || len(res.Stores) == 11 || len(m.Data) > most {
 				t.Fatalf("the reply is %s", m.Data)
 			}
 			seen, after = seen+len(res.Stores), res.Next

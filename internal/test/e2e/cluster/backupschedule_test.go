@@ -132,7 +132,8 @@ func TestRecipesForSchedules(t *testing.T) {
 	c := testcluster.Start(t, 1)
 	cl, sh := c.Client(), e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL(), "REMOTE="+t.TempDir())
 	sh.Paste("quorate store create parcels; quorate append parcels p T 1\n" + e2e.Recipe(t, page, "objects"))
-	if e2e.WantStored(t, cl.Store("parcels-fetched"), "p T 1"); lastBackup(t, cl, "parcels").IsZero() {
+	e2e.WantStored(t, cl.Store("parcels-fetched"), "p T 1")
+	if lastBackup(t, cl, "parcels").IsZero() {
 		t.Error("the backup is not noted")
 	}
 	for line := range strings.Lines(e2e.ManualPage(t, page)) {

@@ -329,7 +329,8 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 		x.limitAge()
 		for range epoch {
 			x.step(steps, clients)
-			if steps++; over() {
+			steps++
+			if over() {
 				break
 			}
 		}

@@ -56,7 +56,8 @@ func (x *chaos) startQuiet(seed uint64) (stop func()) {
 		random := rand.New(rand.NewPCG(seed, uint64(2+i)))
 		wg.Go(func() { // ends with stop
 			for n := 0; watch.Pause(ctx, time.Duration(random.Int64N(int64(8*quietSleepAfter)))) == nil; n++ { // the pause is the load
-				if q.write(ctx, fmt.Sprint(n)); random.IntN(12) == 0 {
+				q.write(ctx, fmt.Sprint(n))
+				if random.IntN(12) == 0 {
 					q.erase(ctx, fmt.Sprint(n))
 				}
 			}
@@ -79,7 +80,8 @@ func (q *quietStore) write(ctx context.Context, number string) error {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.acked = append(q.acked, id); asleep {
+	q.acked = append(q.acked, id)
+	if asleep {
 		q.naps++
 	}
 	return nil

@@ -43,7 +43,8 @@ func (r *headsReader) next(waitMS int) *api.HeadsResponse {
 		for _, h := range page.Heads {
 			r.heads[h.Store] = h
 		}
-		if r.ask.After = page.Next; page.End {
+		r.ask.After = page.Next
+		if page.End {
 			return page
 		}
 	}
@@ -63,7 +64,8 @@ func (r *headsReader) String() string {
 // has wants the heads after a request that does not wait.
 func (r *headsReader) has(want string) {
 	r.t.Helper()
-	if r.next(0); r.String() != want {
+	r.next(0)
+	if r.String() != want {
 		r.t.Fatalf("the heads are %s, want %s", r, want)
 	}
 }
@@ -72,7 +74,8 @@ func (r *headsReader) has(want string) {
 func (r *headsReader) comesTo(want string) {
 	r.t.Helper()
 	testcluster.Eventually(r.t, "the heads", func() error {
-		if r.next(1000); r.String() != want {
+		r.next(1000)
+		if r.String() != want {
 			return fmt.Errorf("they are %s, want %s", r, want)
 		}
 		return nil
@@ -101,7 +104,8 @@ func TestHeads(t *testing.T) {
 		s.Write(alone, "other")
 		r.comesTo("t-0=1 t-1=1 t-2=1 t-alone=2")
 		for i := range 20 { // a request that does not wait sees every acknowledged write
-			if s.Write(alone); r.next(0) != nil && r.heads[alone].Position != uint64(3+i) {
+			s.Write(alone)
+			if r.next(0) != nil && r.heads[alone].Position != uint64(3+i) {
 				t.Fatalf("after append %d: %s", 3+i, r)
 			}
 		}
@@ -109,7 +113,8 @@ func TestHeads(t *testing.T) {
 		s.Must(s.Cl.Store("t-2").EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
 		s.Create("t-3", api.StoreOptions{})
 		r.comesTo("t-0=1 t-2=1 t-3=1 t-alone=22")
-		if r.next(0); !r.heads["t-1"].Dropped || r.heads["t-2"].Erasures != 1 || r.lists != 1 {
+		r.next(0)
+		if !r.heads["t-1"].Dropped || r.heads["t-2"].Erasures != 1 || r.lists != 1 {
 			t.Errorf("after %d lists the heads are %+v", r.lists, r.heads)
 		}
 

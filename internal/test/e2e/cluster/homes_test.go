@@ -58,7 +58,8 @@ func (s *sleepers) wakeAtHome(homes map[string]string) {
 				s.Write(store)
 			}
 			info, err := s.Cl.Store(store).Info(e2e.Patiently(s.T))
-			if s.Must(info, err); info.Leader != home || info.Asleep == awake {
+			s.Must(info, err)
+			if info.Leader != home || info.Asleep == awake {
 				s.T.Fatalf("the home of %s is %s: %+v", store, home, info)
 			}
 		}
@@ -94,7 +95,8 @@ func TestHomes(t *testing.T) {
 		s.wakeAtHome(s.homes(map[string]int{"n1": 12}, stores...))
 		s.SleepThrough("a balance", func() {
 			res, err := s.Cl.Balance(e2e.Patiently(t), api.BalanceRequest{})
-			if s.Must(res, err); res.Homes != 8 || len(res.Moves) != 8 || res.Reason != "" {
+			s.Must(res, err)
+			if res.Homes != 8 || len(res.Moves) != 8 || res.Reason != "" {
 				t.Errorf("balance: %+v", res)
 			}
 		}, stores...)
@@ -138,7 +140,8 @@ func TestAWakeIsNoElection(t *testing.T) {
 				Elections            *uint64
 			}
 			s.Must(nil, json.Unmarshal(m.Data, &e))
-			if reasons[e.Reason]++; e.Leader+e.Node != "n3" || e.Elections != nil && *e.Elections != elections {
+			reasons[e.Reason]++
+			if e.Leader+e.Node != "n3" || e.Elections != nil && *e.Elections != elections {
 				t.Errorf("%s: %s", m.Subject, m.Data)
 			}
 		}
@@ -186,7 +189,8 @@ func TestSleepOnlyWhereItPays(t *testing.T) {
 		create := func(from, to int) {
 			var changes []api.StoreChange
 			for i := from; i < to; i++ {
-				if changes = append(changes, api.StoreChange{Store: fmt.Sprint("t", i), Put: &api.StorePut{}}); len(changes) == 100 || i == to-1 {
+				changes = append(changes, api.StoreChange{Store: fmt.Sprint("t", i), Put: &api.StorePut{}})
+				if len(changes) == 100 || i == to-1 {
 					s.Must(s.Cl.ChangeStores(e2e.Patiently(t), changes...))
 					changes = nil
 				}

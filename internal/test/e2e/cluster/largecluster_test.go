@@ -29,7 +29,8 @@ func (s *sleepers) oneInEachZone(stores []string) map[string]int {
 			in = append(in, zones[name])
 			replicas[name]++
 		}
-		if slices.Sort(in); !slices.Equal(in, []string{"a", "b", "c"}) {
+		slices.Sort(in)
+		if !slices.Equal(in, []string{"a", "b", "c"}) {
 			s.T.Errorf("%s is on %s, in the zones %v", store, places[store], in)
 		}
 	}
@@ -239,7 +240,8 @@ func (c *countedCluster) sent() (sum chatter) {
 func (c *countedCluster) during(d time.Duration, do func()) chatter {
 	c.T.Helper()
 	end, before := time.Now().Add(d), c.sent()
-	if do(); time.Now().After(end) {
+	do()
+	if time.Now().After(end) {
 		c.T.Fatalf("what is counted took %v longer than %v", time.Since(end), d)
 	}
 	time.Sleep(time.Until(end)) // of virtual time

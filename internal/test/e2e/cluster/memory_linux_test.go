@@ -298,7 +298,8 @@ func (f *flooded) floodPage(address string) {
 				} else if ctx.Err() == nil {
 					replies[err.Error()]++
 				}
-				if answered++; answered == 10 && !e2e.Soaking {
+				answered++
+				if answered == 10 && !e2e.Soaking {
 					leave()
 				}
 			})

@@ -38,7 +38,8 @@ func TestMetrics(t *testing.T) {
 			`quorate_client_connections 1`, `quorate_cluster_nodes 1`, `quorate_cluster_nodes_up 1`, `quorate_serving 1`, `quorate_replicas{state="open"} 1`, `quorate_stores_led 2`, `quorate_alerts{kind="no_leader"} 0`,
 		} {
 			testcluster.Eventually(t, "the metrics have "+line, func() error {
-				if body = e2e.Scrape(t, c.Nodes[0]); !bytes.Contains(body, []byte("\n"+line+"\n")) {
+				body = e2e.Scrape(t, c.Nodes[0])
+				if !bytes.Contains(body, []byte("\n"+line+"\n")) {
 					return errors.New("they have not")
 				}
 				return nil

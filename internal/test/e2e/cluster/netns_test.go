@@ -91,7 +91,8 @@ func leadsElsewhere(at map[string]*client.Client, not string) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		res, err := cl.Leaders(ctx)
 		cancel()
-		if last = err; err != nil {
+		last = err
+		if err != nil {
 			continue
 		}
 		for _, s := range res.Stores {

@@ -70,7 +70,8 @@ func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 			twice := 0
 			for subject, list := range answers {
 				if len(list) > 1 {
-					if twice++; twice <= 3 {
+					twice++
+					if twice <= 3 {
 						t.Errorf("request %s has %d answers: %s", subject, len(list), strings.Join(list, "\n   "))
 					}
 				}
@@ -110,7 +111,8 @@ func TestARefusalIsTrue(t *testing.T) {
 					name := "no reply" // says nothing
 					if err == nil {
 						var reply api.AppendResponse
-						if name = "acknowledged"; json.Unmarshal(m.Data, &reply) != nil {
+						name = "acknowledged"
+						if json.Unmarshal(m.Data, &reply) != nil {
 							name = string(m.Data)
 						} else if reply.Error != nil {
 							name = reply.Error.Name

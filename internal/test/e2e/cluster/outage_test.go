@@ -84,7 +84,8 @@ func TestOutage(t *testing.T) {
 func leaderSince(c *testcluster.Cluster, cl *client.Client, store string, term uint64) (now api.StoreLeader) {
 	c.T.Helper()
 	testcluster.Eventually(c.T, fmt.Sprintf("term %d of %s is listed", term, store), func() error {
-		if now = c.Leader(cl, store); now.Term < term {
+		now = c.Leader(cl, store)
+		if now.Term < term {
 			return fmt.Errorf("the list has %+v", now)
 		}
 		return nil

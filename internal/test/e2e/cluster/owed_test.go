@@ -50,7 +50,8 @@ func (s *sleepers) nextAlert(alerts *nats.Subscription, within time.Duration, st
 	s.T.Helper()
 	m, err := alerts.NextMsg(within)
 	s.Must(m, err)
-	if s.Must(nil, json.Unmarshal(m.Data, &e)); e.State != state {
+	s.Must(nil, json.Unmarshal(m.Data, &e))
+	if e.State != state {
 		s.T.Fatalf("got %s, want it %s", m.Data, state)
 	}
 	return e
@@ -197,7 +198,8 @@ func TestWhoSeesFollowers(t *testing.T) {
 					t.Errorf("a %s registers at %s: %v", role, n.Name, err)
 				}
 				res, err := st.Erased(e2e.Patiently(t), api.ErasedRequest{})
-				if ok(res, err); (len(res.Followers) == 1) != (role != api.Consumer) {
+				ok(res, err)
+				if (len(res.Followers) == 1) != (role != api.Consumer) {
 					t.Errorf("a %s sees %+v at %s", role, res.Followers, n.Name)
 				}
 			}
@@ -213,7 +215,8 @@ func TestAnErasureBetweenTwoReads(t *testing.T) {
 		nc := s.Connect()
 		read := func() {
 			m, err := nc.Request("es.people.read.all", []byte(`{"after":1,"wait_ms":60000,"erasures":0}`), testcluster.Patience)
-			if s.Must(nil, err); !strings.Contains(string(m.Data), `"erasures":1`) {
+			s.Must(nil, err)
+			if !strings.Contains(string(m.Data), `"erasures":1`) {
 				t.Errorf("got %s", m.Data)
 			}
 		}

@@ -38,7 +38,8 @@ func TestFollowersThroughAnUpgrade(t *testing.T) {
 	s.RestartEach(c.Nodes[1:], func(*testcluster.Node) {})
 	for _, n := range c.Nodes {
 		res, err := client.New(n.Connect()).Store("people").Erased(e2e.Patiently(t), api.ErasedRequest{})
-		if s.Must(res, err); len(res.Followers) != 2 || res.Followers[0].State != api.FollowerOwing || res.Followers[1].State != api.FollowerDone {
+		s.Must(res, err)
+		if len(res.Followers) != 2 || res.Followers[0].State != api.FollowerOwing || res.Followers[1].State != api.FollowerDone {
 			t.Errorf("%s lists %+v", n.Name, res.Followers)
 		}
 	}

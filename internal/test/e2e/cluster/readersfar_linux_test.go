@@ -56,7 +56,8 @@ func TestAFarReader(t *testing.T) {
 		asFast("a create", 31, with, without, create)
 		asFast("a local read, far against near", 1000, far, with, read)
 		slow, _ := mediansInTurns(5, far, with, func(nc *nats.Conn, _ int) { ask(nc, "es.orders.read.all", `{"limit":1}`) })
-		if t.Logf("a linearizable read at the reader takes %v", slow); slow < roundTrip {
+		t.Logf("a linearizable read at the reader takes %v", slow)
+		if slow < roundTrip {
 			t.Error("the link is not delayed")
 		}
 		ask(with, "es.config.write.put.fresh", `{"options":{"readers":["n4"]}}`) // the reader has not heard of it yet

@@ -85,7 +85,8 @@ func (f replicaFiles) events(n *testcluster.Node) (events []api.Event, err error
 	defer machine.Close()
 	for after := uint64(0); ; {
 		page, err := machine.ReadAll(fsm.AllQuery{After: after, Limit: 1000, MaxBytes: api.MaxPageBytes})
-		if events, after = append(events, page.Events...), page.Next; err != nil || page.End {
+		events, after = append(events, page.Events...), page.Next
+		if err != nil || page.End {
 			return events, err
 		}
 	}

@@ -62,7 +62,8 @@ func TestSmallDisksOfAllNodes(t *testing.T) {
 	fill := func(store string, most int) {
 		var full *api.Error
 		for i := 0; full == nil; i++ {
-			if full = bigAppend(t, nc, store); i > most {
+			full = bigAppend(t, nc, store)
+			if i > most {
 				t.Fatalf("on a disk of 48 MB, store %s takes more than %d MB", store, most/5)
 			}
 		}

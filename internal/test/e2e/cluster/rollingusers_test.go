@@ -60,7 +60,8 @@ func TestRequestsOfUsersOfANodeThatStops(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%d of %d requests were answered: %v", len(got), requests, err)
 			}
-			if got[m.Subject]++; got[m.Subject] > 1 {
+			got[m.Subject]++
+			if got[m.Subject] > 1 {
 				t.Errorf("%s was answered twice", m.Subject)
 			}
 		}

@@ -55,7 +55,8 @@ func randomFaults(t *testing.T, seed uint64) {
 		time.Sleep(upTo(200 * time.Millisecond))
 		victim := random.IntN(len(c.Nodes))
 		ends := []func(){begin(victim)}
-		if time.Sleep(upTo(2 * time.Second)); random.IntN(3) == 0 {
+		time.Sleep(upTo(2 * time.Second))
+		if random.IntN(3) == 0 {
 			ends = append(ends, begin((victim+1)%len(c.Nodes)))
 			time.Sleep(upTo(2 * time.Second))
 		}

@@ -66,14 +66,16 @@ func TestSimulatedSignals(t *testing.T) {
 			ticks  int32
 		}{{syscall.SIGHUP, 3}, {syscall.SIGSTOP, 3}, {syscall.SIGCONT, 6}, {syscall.SIGKILL, 6}, {syscall.SIGCONT, 6}} {
 			p.Signal(step.signal)
-			if time.Sleep(2500 * time.Millisecond); ticks.Load() != step.ticks {
+			time.Sleep(2500 * time.Millisecond)
+			if ticks.Load() != step.ticks {
 				t.Errorf("after %v there are %d ticks, want %d", step.signal, ticks.Load(), step.ticks)
 			}
 			if locked := lock() != nil; step.signal == syscall.SIGSTOP && !locked || step.signal == syscall.SIGKILL && locked {
 				t.Errorf("after %v the file is locked: %v", step.signal, locked)
 			}
 		}
-		if <-p.Exited(); p.ExitCode() != -1 || deferred.Load() != 0 {
+		<-p.Exited()
+		if p.ExitCode() != -1 || deferred.Load() != 0 {
 			t.Errorf("a killed process has exit code %d, and has run %d deferred calls", p.ExitCode(), deferred.Load())
 		}
 	})

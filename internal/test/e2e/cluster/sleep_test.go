@@ -210,7 +210,8 @@ func postponeAsleep(s *sleepers, st *client.Store) {
 		all = append(all, s.begin(n, fetch, `{"wait_ms":60000}`))
 	}
 	for _, gets := range all {
-		if gets(1); time.Since(began) < dueIn {
+		gets(1)
+		if time.Since(began) < dueIn {
 			s.T.Error("the event has come before it was due")
 		}
 	}

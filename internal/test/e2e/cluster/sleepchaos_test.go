@@ -92,7 +92,8 @@ func TestSleepChaos(t *testing.T) {
 			_, acked := all.state()
 			written += int(acked)
 		}
-		if t.Logf("%d events, %d reads", written, load.reads.Load()); written < 500 || load.reads.Load() < 200 {
+		t.Logf("%d events, %d reads", written, load.reads.Load())
+		if written < 500 || load.reads.Load() < 200 {
 			t.Error("they are too few to show anything")
 		}
 	})

@@ -92,7 +92,8 @@ func (s *sleepers) keepVisiting(stores []string, nc *nats.Conn) (stopAndJudge fu
 		defer close(done)
 		for began := time.Now(); ctx.Err() == nil; {
 			all := of[int(time.Since(began)/e2e.SleepAfter)%len(of)]
-			if all.send(1, 0); !all.await() {
+			all.send(1, 0)
+			if !all.await() {
 				return
 			}
 		}

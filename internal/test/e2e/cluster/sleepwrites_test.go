@@ -54,7 +54,8 @@ func (b *burster) onAnswer(m *nats.Msg) {
 	i, _ := strconv.Atoi(m.Subject[len(b.inbox):]) // publish has written it
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.writes[i].answers = append(b.writes[i].answers, res); len(b.writes[i].answers) == 1 {
+	b.writes[i].answers = append(b.writes[i].answers, res)
+	if len(b.writes[i].answers) == 1 {
 		b.answered++
 	}
 	b.acked = max(b.acked, res.Position)
@@ -165,7 +166,8 @@ func (s *sleepers) keepBursting(stores []string, conns []*nats.Conn) (stopAndJud
 		of = append(of, all)
 		wg.Go(func() { // ends with done
 			for round := i; ; round++ {
-				if all.send(20, 0); round%2 == 0 {
+				all.send(20, 0)
+				if round%2 == 0 {
 					all.send(60, 4*time.Millisecond)
 				}
 				if !all.await() {

@@ -164,7 +164,8 @@ func sweep(t *testing.T, step lifeStep, part int, faults []string) {
 		tr.run(at, lead, func() func() { return nodeFaults[fault](nw.Hosts[victim], c.Nodes[victim]) })
 		trials++
 	}
-	if t.Logf("QUORATE_SEED=%d: the step takes %v; %d trials", seed(), length, trials); trials == 0 {
+	t.Logf("QUORATE_SEED=%d: the step takes %v; %d trials", seed(), length, trials)
+	if trials == 0 {
 		t.Error("there was no trial")
 	}
 }
@@ -211,7 +212,8 @@ func (tr *trial) eachProbe(do func(*probe)) {
 	for _, p := range tr.probes {
 		wg.Go(func() { do(p) })
 	}
-	if wg.Wait(); tr.T.Failed() {
+	wg.Wait()
+	if tr.T.Failed() {
 		tr.T.FailNow()
 	}
 }

@@ -253,7 +253,8 @@ func plainCall[T any](nc *nats.Conn, c *trafficCall, subject string, body any) (
 				res := new(T)
 				return res, json.Unmarshal(m.Data, res)
 			}
-			if err = head.Error; !head.Error.Retryable() {
+			err = head.Error
+			if !head.Error.Retryable() {
 				return nil, err
 			}
 		}
@@ -375,7 +376,8 @@ func (tr *traffic) checkStore(at *client.Client, node, store string) int {
 			tr.t.Errorf("%s: %v", node, err)
 			return n
 		}
-		if n++; e.Position != uint64(n) {
+		n++
+		if e.Position != uint64(n) {
 			tr.t.Errorf("%s, %s: position %d where %d belongs", node, store, e.Position, n)
 		}
 		streams[e.Stream] = append(streams[e.Stream], e)

@@ -116,7 +116,8 @@ func TestVerifyAnOpenFileThatGoesBack(t *testing.T) {
 				t.Fatalf("%s is not damaged", store)
 			}
 			out, errs, code := s.Run(t, "", "verify", store)
-			if repaired += strings.Count(out, "on n2: repaired"); code != 0 {
+			repaired += strings.Count(out, "on n2: repaired")
+			if code != 0 {
 				t.Fatalf("exit code %d\n%s%s", code, out, errs)
 			}
 			s.have(2, store)
@@ -155,7 +156,8 @@ func TestVerifyFails(t *testing.T) {
 		s.SleepThrough("a verification", func() { s.verifies("--all", 0, "4 stores, 10 replicas: 10 sound") }, "lone", "shared", "orders")
 		var res api.VerifyResponse
 		out, _, _ := s.Run(t, "", "verify", "--json", "orders")
-		if s.Must(nil, json.Unmarshal([]byte(out), &res)); !res.Sound || res.Replicas[2] != (api.VerifiedReplica{Node: "n3", State: "sound", Events: 2, Compared: 2}) {
+		s.Must(nil, json.Unmarshal([]byte(out), &res))
+		if !res.Sound || res.Replicas[2] != (api.VerifiedReplica{Node: "n3", State: "sound", Events: 2, Compared: 2}) {
 			t.Errorf("got %s", out)
 		}
 		s.verifies("", 2, "--all")
@@ -233,7 +235,8 @@ func TestAYearAsleep(t *testing.T) {
 		var stores []string
 		for i := range count {
 			stores = append(stores, fmt.Sprint("tenant-", i))
-			if files = append(files, s.marked(stores[i], api.StoreOptions{})); i < victims {
+			files = append(files, s.marked(stores[i], api.StoreOptions{}))
+			if i < victims {
 				s.cutLog(s.Cl.Store(stores[i]))
 			}
 		}
@@ -305,7 +308,8 @@ func TestThePatrolResumes(t *testing.T) {
 			m, err := alerts.NextMsg(testcluster.Patience)
 			s.Must(m, err)
 			var e api.AlertEvent
-			if s.Must(nil, json.Unmarshal(m.Data, &e)); e.State != state || e.Subject != n.Name {
+			s.Must(nil, json.Unmarshal(m.Data, &e))
+			if e.State != state || e.Subject != n.Name {
 				t.Fatalf("got %s, want it %s", m.Data, state)
 			}
 			s.WaitReady()

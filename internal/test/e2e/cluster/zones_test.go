@@ -82,7 +82,8 @@ func (s *sleepers) awaitReason(text string) *api.Spreading {
 	s.T.Helper()
 	var p *api.Spreading
 	testcluster.Eventually(s.T, "the reason is "+text, func() error {
-		if p = s.Info().Spreading; p == nil || !strings.Contains(p.Reason, text) {
+		p = s.Info().Spreading
+		if p == nil || !strings.Contains(p.Reason, text) {
 			return fmt.Errorf("%+v", p)
 		}
 		return nil
@@ -142,7 +143,8 @@ func (s *sleepers) keepWriting(stores []string, pause time.Duration) *tenantWrit
 				began := time.Now()
 				try, cancel := context.WithTimeout(context.Background(), testcluster.Patience) // one that has begun is seen through
 				_, err := clients[i%len(clients)].Store(store).Append(try, "w", []api.NewEvent{{ID: fmt.Sprint("e", n), Type: "T"}}, int64(n-1))
-				if cancel(); err != nil {
+				cancel()
+				if err != nil {
 					s.T.Errorf("append %d to %s: %v", n, store, err)
 					return
 				}
@@ -186,14 +188,16 @@ func (w *tenantWriters) judge() (events int) {
 	for store, acked := range w.acked {
 		n := 0
 		for e, err := range w.s.Cl.Store(store).ReadAll(e2e.Patiently(w.s.T), client.ReadOptions{}) {
-			if w.s.Must(e, err); e.Stream == "w" {
+			w.s.Must(e, err)
+			if e.Stream == "w" {
 				if e.ID != fmt.Sprint("e", n) {
 					w.s.T.Errorf("%s has %s as its event %d", store, e.ID, n)
 				}
 				n++
 			}
 		}
-		if events += n; n != acked {
+		events += n
+		if n != acked {
 			w.s.T.Errorf("%s has %d of %d acknowledged events", store, n, acked)
 		}
 	}

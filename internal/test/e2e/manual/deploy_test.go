@@ -78,7 +78,8 @@ func TestDeployNamesWhatExists(t *testing.T) {
 	}
 	histogram := regexp.MustCompile(`_seconds_(bucket|sum|count)$`)
 	for _, name := range exists {
-		if name = histogram.ReplaceAllString(name, "_seconds"); ours(name) && !strings.Contains(manual, "`"+name+"`") {
+		name = histogram.ReplaceAllString(name, "_seconds")
+		if ours(name) && !strings.Contains(manual, "`"+name+"`") {
 			t.Errorf("docs/metrics.md lacks %s", name)
 		}
 	}

@@ -79,7 +79,8 @@ func TestExamples(t *testing.T) {
 		const script = "../../../../examples/javascript/example.mjs"
 		run(t, nil, "node", "--check", script)
 		probe := exec.Command("node", "-e", `require.resolve("@nats-io/transport-node")`)
-		if probe.Dir = filepath.Dir(script); probe.Run() != nil {
+		probe.Dir = filepath.Dir(script)
+		if probe.Run() != nil {
 			t.Skip("NOT RUN, only parsed: node has no NATS library; npm install --prefix examples/javascript")
 		}
 		const want = `version 0

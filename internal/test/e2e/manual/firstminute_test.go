@@ -89,7 +89,8 @@ func TestFirstMinute(t *testing.T) {
 	var curl string
 	testcluster.Eventually(t, "the nodes say where they are", func() error {
 		text, err := os.ReadFile(welcome.Name())
-		if curl = regexp.MustCompile(`curl http.*`).FindString(string(text)); err == nil && curl == "" {
+		curl = regexp.MustCompile(`curl http.*`).FindString(string(text))
+		if err == nil && curl == "" {
 			err = fmt.Errorf("they say %q", text)
 		}
 		return err

@@ -289,7 +289,8 @@ func (k *kubeOperator) startWriting() (stop func() int64) {
 				k.t.Errorf("append %d: %v", written, err)
 				return
 			}
-			if written++; last {
+			written++
+			if last {
 				return
 			}
 		}

@@ -145,7 +145,8 @@ func (r *tutorialReader) leaveRunning(commands string, up func() bool) (interrup
 	go func() { cmd.Wait(); close(ended) }() // ends with the process
 	r.T.Cleanup(func() {
 		kill()
-		if <-ended; r.T.Failed() {
+		<-ended
+		if r.T.Failed() {
 			r.T.Logf("%s%s", commands, &said)
 		}
 	})

@@ -54,7 +54,8 @@ func feedHeaders(s *feedShop) {
 		s.must(err)
 		got, err := s.stream().GetMsg(s.Context(), sequence+1)
 		s.must(err)
-		if got.Header.Del(jetstream.ExpectedLastSeqHeader); !reflect.DeepEqual(got.Header, want.Header) {
+		got.Header.Del(jetstream.ExpectedLastSeqHeader)
+		if !reflect.DeepEqual(got.Header, want.Header) {
 			s.Errorf("got %v\nlive %v", got.Header, want.Header)
 		}
 	}

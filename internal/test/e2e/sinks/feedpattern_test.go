@@ -201,7 +201,8 @@ func patternWebhooksWait(s *feedShop) {
 	}
 	r.Close()
 	s.tenant("b", "x A 1")
-	if run.Says("trying again", "refused"); strings.Contains(run.Output(), "stuck="+s.name+"-b") {
+	run.Says("trying again", "refused")
+	if strings.Contains(run.Output(), "stuck="+s.name+"-b") {
 		s.Errorf("a store is blamed:\n%s", run.Output())
 	}
 }
@@ -504,7 +505,8 @@ func patternRead(s *feedShop) {
 
 	run := s.quorate("read", s.all().name, "--follow", "--from-end")
 	testcluster.Eventually(s.T, "the command follows", func() error {
-		if a.add("z New 5"); !strings.Contains(run.Output(), "New  5") {
+		a.add("z New 5")
+		if !strings.Contains(run.Output(), "New  5") {
 			return fmt.Errorf("it has printed %q", run.Output())
 		}
 		return nil
@@ -513,7 +515,8 @@ func patternRead(s *feedShop) {
 	s.tenant("a", "x New 6")
 	s.tenant("later", "x New 7")
 	run.Says(a.name+" was deleted", a.name+"         1  ", "x@0  New  6", s.name+"-later         1  ")
-	if run.Signal(syscall.SIGINT); strings.Contains(run.Ends(0).Output(), "  A  ") {
+	run.Signal(syscall.SIGINT)
+	if strings.Contains(run.Ends(0).Output(), "  A  ") {
 		s.Errorf("old events are printed:\n%s", run.Output())
 	}
 }

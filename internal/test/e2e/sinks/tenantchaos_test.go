@@ -305,7 +305,8 @@ func (k *tenantChaos) check() (summary string) {
 	testcluster.Eventually(k.T, "every event is consumed", func() error {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		if ids = slices.DeleteFunc(ids, func(id string) bool { return k.consumed[strings.Fields(id)[0]] }); len(ids) > 0 {
+		ids = slices.DeleteFunc(ids, func(id string) bool { return k.consumed[strings.Fields(id)[0]] })
+		if len(ids) > 0 {
 			return fmt.Errorf("%d are not, such as %s", len(ids), ids[0])
 		}
 		return nil

@@ -23,7 +23,8 @@ func TestTheTenantsPage(t *testing.T) {
 	t.Parallel()
 	s := newViewShop(t, testcluster.Start(t, 3), testcluster.StartPostgres(t), "payroll")
 	source, err := os.ReadFile("../../../../examples/tenants/main.go")
-	if s.must(err); strings.Count(string(source), "\n") >= 150 {
+	s.must(err)
+	if strings.Count(string(source), "\n") >= 150 {
 		t.Error("the program is meant to have less than 150 lines")
 	}
 	sh := e2e.NewReaderShell(t, "NATS_URL="+s.c.Nodes[0].URL(), "QUORATE_DATABASE="+s.url)
