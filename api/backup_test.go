@@ -7,11 +7,18 @@ import (
 	"testing"
 )
 
-// TestBackupPages: what is put on a page comes back, whatever else stands on it; digests do not depend on how events are cut into pages, and on everything else.
+// TestBackupPages: what is put on a page comes back, whatever else stands on it;
+// digests do not depend on how events are cut into pages, and on everything else.
 func TestBackupPages(t *testing.T) {
 	var events []BackupEvent
 	for i := range 50 {
-		events = append(events, BackupEvent{Position: uint64(i + 7), Stream: fmt.Sprint("s", i%3), Version: uint64(i / 3), Time: int64(i) - 20, Body: bytes.Repeat([]byte{byte(i)}, i)})
+		events = append(events, BackupEvent{
+			Position: uint64(i + 7),
+			Stream:   fmt.Sprint("s", i%3),
+			Version:  uint64(i / 3),
+			Time:     int64(i) - 20,
+			Body:     bytes.Repeat([]byte{byte(i)}, i),
+		})
 	}
 	digest := func(perPage int) (d Digest) {
 		t.Helper()
@@ -41,8 +48,9 @@ func TestBackupPages(t *testing.T) {
 	var h Digester
 	one := events[9]
 	for name, alter := range map[string]func(*BackupEvent){
-		"position": func(e *BackupEvent) { e.Position++ }, "stream": func(e *BackupEvent) { e.Stream += "x" }, "version": func(e *BackupEvent) { e.Version++ },
-		"time": func(e *BackupEvent) { e.Time++ }, "body": func(e *BackupEvent) { e.Body = append(bytes.Clone(e.Body), 0) },
+		"position": func(e *BackupEvent) { e.Position++ }, "stream": func(e *BackupEvent) { e.Stream += "x" },
+		"version": func(e *BackupEvent) { e.Version++ }, "time": func(e *BackupEvent) { e.Time++ },
+		"body": func(e *BackupEvent) { e.Body = append(bytes.Clone(e.Body), 0) },
 	} {
 		other := one
 		alter(&other)

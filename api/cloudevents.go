@@ -77,7 +77,8 @@ func (e *Event) CloudAttributes(source string) map[string]string {
 		_ = json.Unmarshal(e.Metadata, &metadata) // it was checked when it was appended
 		for key, value := range metadata {
 			text, ok := value.(string)
-			if !ok || strings.ContainsAny(text, "\r\n\x00") { // metadata that came as JSON may hold anything; headers may not
+			// metadata that came as JSON may hold anything; headers may not
+			if !ok || strings.ContainsAny(text, "\r\n\x00") {
 				continue
 			}
 			name, ok := strings.CutPrefix(key, "ce-")

@@ -10,10 +10,11 @@ import (
 func TestFitTracestate(t *testing.T) {
 	entry := func(key string, n int) string { return key + "=" + strings.Repeat("v", n-len(key)-1) }
 	for name, row := range map[string]struct{ value, want string }{
-		"none":                     {"", ""},
-		"as it was sent":           {"a=1, b=2,,c=3", "a=1, b=2,,c=3"},
-		"at the limit":             {entry("a", 128) + "," + entry("b", 383), entry("a", 128) + "," + entry("b", 383)},
-		"of the long ones, last":   {entry("a", 256) + "," + entry("b", 129) + "," + entry("c", 128) + ",d=1", entry("a", 256) + "," + entry("c", 128) + ",d=1"},
+		"none":           {"", ""},
+		"as it was sent": {"a=1, b=2,,c=3", "a=1, b=2,,c=3"},
+		"at the limit":   {entry("a", 128) + "," + entry("b", 383), entry("a", 128) + "," + entry("b", 383)},
+		"of the long ones, last": {entry("a", 256) + "," + entry("b", 129) + "," + entry("c", 128) + ",d=1",
+			entry("a", 256) + "," + entry("c", 128) + ",d=1"},
 		"nothing but a long one":   {entry("a", 600), ""},
 		"what no header may hold":  {"a=1,b=\x01,c=\xff,d=4", "a=1,d=4"},
 		"a great number of commas": {strings.Repeat(",", 1<<20) + "a=1", "a=1"},
@@ -24,13 +25,16 @@ func TestFitTracestate(t *testing.T) {
 	}
 }
 
-// Names of attributes are in lower case (CloudEvents 1.0.2, "Attribute Naming Convention"), and what is said twice is the same each time.
+// Names of attributes are in lower case (CloudEvents 1.0.2, "Attribute Naming Convention"), and what is said twice
+// is the same each time.
 func TestCloudAttributesNames(t *testing.T) {
 	e := Event{ID: "i", Type: "T", Data: json.RawMessage("1"), Metadata: json.RawMessage(
-		`{"ce-Region":"eu","ce-shop":"a","ce-Shop":"b","ce-Time":"never","ce-my-ext":"x","ce-datacontenttype":"text/a","content-type":"text/b","correlation-id":"` + strings.Repeat("c", 600) + `"}`)}
+		`{"ce-Region":"eu","ce-shop":"a","ce-Shop":"b","ce-Time":"never","ce-my-ext":"x","ce-datacontenttype":"text/a","content-type":"text/b","correlation-id":"` +
+			strings.Repeat("c", 600) + `"}`)}
 	for range 20 { // maps have no order
 		a := e.CloudAttributes("/s")
-		if a["region"] != "eu" || a["shop"] != "a" || a["time"] == "never" || a["datacontenttype"] != "text/b" || len(a["correlationid"]) != 600 {
+		if a["region"] != "eu" || a["shop"] != "a" || a["time"] == "never" || a["datacontenttype"] != "text/b" ||
+			len(a["correlationid"]) != 600 {
 			t.Fatalf("%v", a)
 		}
 		for name := range a {
@@ -43,10 +47,15 @@ func TestCloudAttributesNames(t *testing.T) {
 
 // Attributes that may not be empty are not (CloudEvents 1.0.2, "source", "dataschema", "time").
 func TestCloudAttributesThatAreEmpty(t *testing.T) {
-	e := Event{ID: "i", Type: "T", Metadata: json.RawMessage(`{"ce-source":"","ce-dataschema":"","ce-time":"","ce-region":"","content-type":""}`)}
+	e := Event{
+		ID:       "i",
+		Type:     "T",
+		Metadata: json.RawMessage(`{"ce-source":"","ce-dataschema":"","ce-time":"","ce-region":"","content-type":""}`),
+	}
 	a := e.CloudAttributes("/s")
 	_, schema := a["dataschema"]
-	if region, ok := a["region"]; a["source"] != "/s" || schema || a["time"] == "" || a["datacontenttype"] == "" || !ok || region != "" {
+	if region, ok := a["region"]; a["source"] != "/s" || schema || a["time"] == "" ||
+		a["datacontenttype"] == "" || !ok || region != "" {
 		t.Errorf("%v", a)
 	}
 }
@@ -60,8 +69,14 @@ func TestCloudEventData(t *testing.T) {
 		{"text/plain", `"a"`, `"data":"a"`},
 		{"text/plain", `{"a":1}`, `"data_base64":"eyJhIjoxfQ=="`},
 	} {
-		e := Event{ID: "i", Type: "T", Data: json.RawMessage(row.data), Metadata: json.RawMessage(`{"content-type":"` + row.contentType + `"}`)}
-		if got, err := e.CloudEvent("/s"); err != nil || !strings.Contains(string(got), row.want) || strings.Count(string(got), `"data`) != 2 {
+		e := Event{
+			ID:       "i",
+			Type:     "T",
+			Data:     json.RawMessage(row.data),
+			Metadata: json.RawMessage(`{"content-type":"` + row.contentType + `"}`),
+		}
+		if got, err := e.CloudEvent("/s"); err != nil || !strings.Contains(string(got), row.want) ||
+			strings.Count(string(got), `"data`) != 2 {
 			t.Errorf("%s: %s: %s (%v)", row.contentType, row.data, got, err)
 		}
 	}

@@ -39,11 +39,13 @@ const (
 
 func checkSameAs(same []SameAs) *Error {
 	if len(same) > MaxSameAs {
-		return ErrTooLarge.With("same_as names %d incarnations; at most %d are allowed; leave the oldest out", len(same), MaxSameAs)
+		return ErrTooLarge.With("same_as names %d incarnations; at most %d are allowed; leave the oldest out",
+			len(same), MaxSameAs)
 	}
 	for i, s := range same {
 		if s.Incarnation == 0 || s.Incarnation >= maxIncarnation {
-			return ErrBadRequest.With("same_as[%d]: incarnation %d is out of range; 1 to %d", i, s.Incarnation, maxIncarnation-1)
+			return ErrBadRequest.With("same_as[%d]: incarnation %d is out of range; 1 to %d",
+				i, s.Incarnation, maxIncarnation-1)
 		}
 	}
 	return nil
@@ -80,10 +82,12 @@ type ConfigTxnRequest struct {
 // Check returns what is wrong with the request.
 func (r *ConfigTxnRequest) Check() *Error {
 	if len(r.Changes) == 0 {
-		return ErrBadRequest.With("changes is empty; a transaction needs at least one: {\"changes\":[{\"store\":\"orders\",\"put\":{}}]}")
+		return ErrBadRequest.With("changes is empty; a transaction needs at least one: " +
+			"{\"changes\":[{\"store\":\"orders\",\"put\":{}}]}")
 	}
 	if len(r.Changes) > MaxStoreChanges {
-		return ErrTooLarge.With("%d changes; at most %d go into one transaction; split it", len(r.Changes), MaxStoreChanges)
+		return ErrTooLarge.With("%d changes; at most %d go into one transaction; split it",
+			len(r.Changes), MaxStoreChanges)
 	}
 	stores := make(map[string]int, len(r.Changes))
 	for i := range r.Changes {
@@ -92,7 +96,8 @@ func (r *ConfigTxnRequest) Check() *Error {
 			return err.With("changes[%d]: %s", i, err.Description)
 		}
 		if first, twice := stores[c.Store]; twice {
-			return ErrBadRequest.With("changes[%d]: store %s is in changes[%d] already; a transaction changes a store once", i, c.Store, first)
+			return ErrBadRequest.With("changes[%d]: store %s is in changes[%d] already; "+
+				"a transaction changes a store once", i, c.Store, first)
 		}
 		stores[c.Store] = i
 	}

@@ -16,16 +16,20 @@ func TestTransactionsAreChecked(t *testing.T) {
 		want          *Error
 		says          string
 	}{
-		{"both kinds", `{"changes":[{"store":"a","put":{}},{"store":"b","delete":true,"expected_version":3}]}`, nil, ""},
-		{"with options and an id", `{"request_id":"r-1","changes":[{"store":"a","put":{"options":{"replicas":1}}}]}`, nil, ""},
+		{"both kinds",
+			`{"changes":[{"store":"a","put":{}},{"store":"b","delete":true,"expected_version":3}]}`, nil, ""},
+		{"with options and an id",
+			`{"request_id":"r-1","changes":[{"store":"a","put":{"options":{"replicas":1}}}]}`, nil, ""},
 		{"no changes", `{}`, ErrBadRequest, "at least one"},
 		{"too many", `{"changes":[` + many + `]}`, ErrTooLarge, "128"},
 		{"neither put nor delete", `{"changes":[{"store":"a","put":{}},{"store":"b"}]}`, ErrBadRequest, "changes[1]"},
 		{"both", `{"changes":[{"store":"a","put":{},"delete":true}]}`, ErrBadRequest, "changes[0]"},
-		{"a store twice", `{"changes":[{"store":"a","put":{}},{"store":"a","delete":true}]}`, ErrBadRequest, "changes[0] already"},
+		{"a store twice", `{"changes":[{"store":"a","put":{}},{"store":"a","delete":true}]}`,
+			ErrBadRequest, "changes[0] already"},
 		{"no store", `{"changes":[{"put":{}}]}`, ErrBadName, "changes[0]"},
 		{"the cluster itself", `{"changes":[{"store":"config","delete":true}]}`, ErrReservedName, "changes[0]"},
-		{"bad options", `{"changes":[{"store":"a","put":{"options":{"replicas":99}}}]}`, ErrBadRequest, "options.replicas"},
+		{"bad options", `{"changes":[{"store":"a","put":{"options":{"replicas":99}}}]}`,
+			ErrBadRequest, "options.replicas"},
 		{"a bad id", `{"request_id":"a.b","changes":[{"store":"a","put":{}}]}`, ErrBadName, "request_id"},
 	}
 	for _, r := range rows {

@@ -8,18 +8,27 @@ import (
 )
 
 var appendSeeds = []string{
-	``, `{}`, ` { } `, `null`, `{"events":[]}`, `{"events":null}`, `{"events":[{}]}`, `{"events":[null]}`, `{"events":[{"type":"T","data": [1, 2]}],"expected_version":3}`,
+	``, `{}`, ` { } `, `null`, `{"events":[]}`, `{"events":null}`, `{"events":[{}]}`, `{"events":[null]}`,
+	`{"events":[{"type":"T","data": [1, 2]}],"expected_version":3}`,
 	`{"expected_version": -1 , "events" : [ { "id" : "i" , "type" : "T" , "data" : {"a":[1,2.5e-3,"x \" \u00e9"]} , "metadata" : { } , "tags" : ["a" , "b"] } ] } `,
-	`{"events":[{"type":"T","data":null,"metadata":null,"tags":null}]}`, `{"events":[{"type":"T","tags":[]},{"type":"U","stream":"s","data_base64":"/w=="}]}`,
-	`{"events":[{"type":"T","type":"U"}]}`, `{"events":[{"Type":"T"}]}`, `{"events":[{"type":"T\n"}]}`, `{"events":[{"type":"T\\n\ud800"}]}`, "{\"events\":[{\"type\":\"\xff\"}]}",
-	`{"events":[{"type":"ö"}],"events":[]}`, `{"expected_version":1.0}`, `{"expected_version":01}`, `{"expected_version":-}`, `{"expected_version":9223372036854775808}`, `{"expected_version":null}`,
-	`{"events":[{"type":"T","data_base64":"%"}]}`, `{"events":[{"type":"T","data_base64":""}]}`, `{"events":[{"type":"T","dta":1}]}`, `{"events":[{"type":7}]}`, `{"events":[{"data":tru}]}`,
-	`{"events":[{"type":"T"}],"conditions":[{"stream":"a","version":3},{"query":{"items":[{"types":["A"]}]},"after":7}]}`, `{"conditions":[]}`, `{"conditions":null}`, `{"conditions":[{"x":1}]}`,
-	`{"events":[{"type":"T","time":"2015-01-02T03:04:05.5+01:00"}]}`, `{"events":[{"type":"T","time":"2015-01-02"}]}`, `{"events":[{"type":"T","time":null}]}`, `{"events":[{"time":"2015-01-02T03:04:05Z","time":""}]}`,
-	`{"conditions":[],"conditions":[{"stream":"a"}]}`, `{} x`, `{}{}`, `{"events":[{"data":"\u12g4"}]}`, `{"events":[{"type":"T",}]}`, `{"events":[{"type":"T"},]}`, `{,}`, `{"a"}`, `[1]`,
+	`{"events":[{"type":"T","data":null,"metadata":null,"tags":null}]}`,
+	`{"events":[{"type":"T","tags":[]},{"type":"U","stream":"s","data_base64":"/w=="}]}`,
+	`{"events":[{"type":"T","type":"U"}]}`, `{"events":[{"Type":"T"}]}`, `{"events":[{"type":"T\n"}]}`,
+	`{"events":[{"type":"T\\n\ud800"}]}`, "{\"events\":[{\"type\":\"\xff\"}]}",
+	`{"events":[{"type":"ö"}],"events":[]}`, `{"expected_version":1.0}`, `{"expected_version":01}`,
+	`{"expected_version":-}`, `{"expected_version":9223372036854775808}`, `{"expected_version":null}`,
+	`{"events":[{"type":"T","data_base64":"%"}]}`, `{"events":[{"type":"T","data_base64":""}]}`,
+	`{"events":[{"type":"T","dta":1}]}`, `{"events":[{"type":7}]}`, `{"events":[{"data":tru}]}`,
+	`{"events":[{"type":"T"}],"conditions":[{"stream":"a","version":3},{"query":{"items":[{"types":["A"]}]},"after":7}]}`,
+	`{"conditions":[]}`, `{"conditions":null}`, `{"conditions":[{"x":1}]}`,
+	`{"events":[{"type":"T","time":"2015-01-02T03:04:05.5+01:00"}]}`, `{"events":[{"type":"T","time":"2015-01-02"}]}`,
+	`{"events":[{"type":"T","time":null}]}`, `{"events":[{"time":"2015-01-02T03:04:05Z","time":""}]}`,
+	`{"conditions":[],"conditions":[{"stream":"a"}]}`, `{} x`, `{}{}`, `{"events":[{"data":"\u12g4"}]}`,
+	`{"events":[{"type":"T",}]}`, `{"events":[{"type":"T"},]}`, `{,}`, `{"a"}`, `[1]`,
 }
 
-// Whatever the request's own decoder accepts, encoding/json decodes to the same; what it does not accept is encoding/json's.
+// Whatever the request's own decoder accepts, encoding/json decodes to the same;
+// what it does not accept is encoding/json's.
 func FuzzDecodeAppendRequest(f *testing.F) {
 	for _, s := range appendSeeds {
 		f.Add([]byte(s))
@@ -77,7 +86,8 @@ func FuzzScan(f *testing.F) {
 }
 
 func BenchmarkDecodeAppendRequest(b *testing.B) {
-	payload := []byte(`{"events":[{"id":"7NUQ2GZQYP2GQX2QZQYP2G","type":"Placed","data":"` + string(bytes.Repeat([]byte("payload "), 31)) + `"}],"expected_version":-2}`)
+	payload := []byte(`{"events":[{"id":"7NUQ2GZQYP2GQX2QZQYP2G","type":"Placed","data":"` +
+		string(bytes.Repeat([]byte("payload "), 31)) + `"}],"expected_version":-2}`)
 	for _, way := range []struct {
 		name   string
 		decode func([]byte, any) *Error

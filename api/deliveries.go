@@ -19,7 +19,8 @@ const (
 
 // DeliveryStates lists all states, beginning with those that most need attention.
 var DeliveryStates = []string{
-	DeliveryParked, DeliveryInFlight, DeliveryDelayed, DeliveryPostponed, DeliveryWaiting, DeliveryDone, DeliveryBeforeStart, DeliveryNotSelected,
+	DeliveryParked, DeliveryInFlight, DeliveryDelayed, DeliveryPostponed, DeliveryWaiting,
+	DeliveryDone, DeliveryBeforeStart, DeliveryNotSelected,
 }
 
 // Delivery is the state of one event in one subscription.

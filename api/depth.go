@@ -35,9 +35,11 @@ func TooDeep(raw json.RawMessage) bool {
 func checkDepth(data, metadata json.RawMessage) *Error {
 	switch {
 	case TooDeep(data):
-		return ErrBadRequest.With("data is nested more than %d levels deep, which readers cannot decode; flatten it, or send it as bytes", MaxDepth)
+		return ErrBadRequest.With("data is nested more than %d levels deep, which readers cannot decode; "+
+			"flatten it, or send it as bytes", MaxDepth)
 	case TooDeep(metadata):
-		return ErrBadRequest.With("metadata is nested more than %d levels deep, which readers cannot decode; flatten it", MaxDepth)
+		return ErrBadRequest.With("metadata is nested more than %d levels deep, "+
+			"which readers cannot decode; flatten it", MaxDepth)
 	}
 	return nil
 }

@@ -126,7 +126,9 @@ const erasureKey = 'e'
 // Key returns the erasure as a store and a backup keep it.
 func (e *Erasure) Key() BackupKey {
 	value := binary.AppendVarint(append([]byte(nil), e.Hash[:]...), e.Time.UnixMicro())
-	return BackupKey{binary.BigEndian.AppendUint64([]byte{erasureKey}, e.Number), binary.AppendUvarint(value, e.Position)}
+	return BackupKey{
+		binary.BigEndian.AppendUint64([]byte{erasureKey}, e.Number), binary.AppendUvarint(value, e.Position),
+	}
 }
 
 // Erasure returns the erasure that the key holds, if it is one.
@@ -135,7 +137,12 @@ func (k BackupKey) Erasure() (e Erasure, ok bool) {
 		return e, false
 	}
 	r := pageReader{rest: k.Value[len(e.Hash):]}
-	e = Erasure{Number: binary.BigEndian.Uint64(k.Key[1:]), Hash: Digest(k.Value), Time: time.UnixMicro(r.varint()).UTC(), Position: r.uvarint()}
+	e = Erasure{
+		Number:   binary.BigEndian.Uint64(k.Key[1:]),
+		Hash:     Digest(k.Value),
+		Time:     time.UnixMicro(r.varint()).UTC(),
+		Position: r.uvarint(),
+	}
 	return e, r.end() == nil && e.Time.Year() >= 0 && e.Time.Year() <= 9999
 }
 

@@ -32,12 +32,13 @@ type NewEvent struct {
 
 // Event is a committed event.
 type Event struct {
-	Position   uint64          `json:"position"` // in the store's total order, from 1 without gaps
-	Stream     string          `json:"stream"`
-	Version    uint64          `json:"version"` // in its stream, from 0 without gaps
-	ID         string          `json:"id"`
-	Type       string          `json:"type"`
-	Time       time.Time       `json:"time"`           // when it happened; NewEvent.Time, or when the leader accepted it
+	Position uint64 `json:"position"` // in the store's total order, from 1 without gaps
+	Stream   string `json:"stream"`
+	Version  uint64 `json:"version"` // in its stream, from 0 without gaps
+	ID       string `json:"id"`
+	Type     string `json:"type"`
+	// when it happened; NewEvent.Time, or when the leader accepted it
+	Time       time.Time       `json:"time"`
 	Taken      time.Time       `json:"taken,omitzero"` // when the leader accepted it; set only if NewEvent.Time was
 	Data       json.RawMessage `json:"data,omitempty"`
 	DataBase64 []byte          `json:"data_base64,omitempty"`
@@ -60,7 +61,8 @@ func (e *NewEvent) Check(i int) *Error {
 	}
 	// One such event would make every page that contains it invalid JSON.
 	if what := notText(e.Data, e.Metadata); what != "" {
-		return ErrBadRequest.With("events[%d]: %s is not valid UTF-8, and so not JSON; send bytes as data_base64", i, what)
+		return ErrBadRequest.With("events[%d]: %s is not valid UTF-8, and so not JSON; send bytes as data_base64",
+			i, what)
 	}
 	if err := checkDepth(e.Data, e.Metadata); err != nil {
 		return err.With("events[%d]: %s", i, err.Description)
@@ -90,11 +92,13 @@ func CheckEventTime(t, now time.Time) *Error {
 	case year < 1 || year > 9999:
 		why = fmt.Sprintf("lies in the year %d; 1 to 9999 are possible", year)
 	case t.After(now.Add(MaxAhead)):
-		why = fmt.Sprintf("%s lies more than a day ahead of the clock of the store's leader, which shows %s", FormatTime(t), FormatTime(now))
+		why = fmt.Sprintf("%s lies more than a day ahead of the clock of the store's leader, which shows %s",
+			FormatTime(t), FormatTime(now))
 	default:
 		return nil
 	}
-	return ErrBadRequest.With("time %s; send when the event happened, or leave it out for the time at which the store takes it", why)
+	return ErrBadRequest.With("time %s; send when the event happened, "+
+		"or leave it out for the time at which the store takes it", why)
 }
 
 // CheckKept is like Check, for an event that a store has already accepted, such as one in a backup. It allows
@@ -124,7 +128,8 @@ func (e *NewEvent) CheckKept(i int) *Error {
 		return ErrBadRequest.With("events[%d]: metadata must be a JSON object", i)
 	}
 	if n := e.Size(); n > MaxEventData {
-		return ErrTooLarge.With("events[%d]: data and metadata have %d bytes; at most %d are allowed; keep large bodies elsewhere and append a reference", i, n, MaxEventData)
+		return ErrTooLarge.With("events[%d]: data and metadata have %d bytes; at most %d are allowed; "+
+			"keep large bodies elsewhere and append a reference", i, n, MaxEventData)
 	}
 	return nil
 }

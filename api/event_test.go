@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// What is JSON to encoding/json, and is no text, would make every page it is on something else than JSON. Whichever way a request is decoded, it is refused.
+// What is JSON to encoding/json, and is no text, would make every page it is on something else than JSON.
+// Whichever way a request is decoded, it is refused.
 func TestJSONIsText(t *testing.T) {
 	for _, r := range []struct {
 		name, data, metadata string
@@ -19,7 +20,8 @@ func TestJSONIsText(t *testing.T) {
 	} {
 		for _, more := range []string{"", `,"tags":null`} { // the second is left to encoding/json
 			var a AppendRequest
-			if err := Unmarshal([]byte(`{"events":[{"type":"T","data":`+r.data+`,"metadata":`+r.metadata+more+`}]}`), &a); err != nil {
+			if err := Unmarshal([]byte(`{"events":[{"type":"T","data":`+r.data+`,"metadata":`+r.metadata+more+`}]}`),
+				&a); err != nil {
 				t.Fatal(r.name, err)
 			}
 			err := a.Events[0].Check(0)

@@ -98,7 +98,8 @@ func CheckPattern(s string) *Error {
 	if CheckStoreName(s) == nil || IsPattern(s) && checkStoreToken(strings.ReplaceAll(s, "*", "x")) == nil {
 		return nil
 	}
-	return ErrBadName.With("%.100q names no stores; a name or pattern has 1 to %d of A-Z a-z 0-9 _ - and *, and is not reserved", s, MaxStoreName)
+	return ErrBadName.With("%.100q names no stores; "+
+		"a name or pattern has 1 to %d of A-Z a-z 0-9 _ - and *, and is not reserved", s, MaxStoreName)
 }
 
 // MatchStore reports whether a pattern covers the store. No pattern covers the cluster's own stores.

@@ -106,7 +106,8 @@ func explain(payload []byte, err error) string {
 	var syn *json.SyntaxError
 	switch {
 	case errors.As(err, &typ):
-		return "field " + quote(fieldAt(payload, int(typ.Offset))) + " cannot be a JSON " + typ.Value + "; it needs " + need(typ.Type.String())
+		return "field " + quote(fieldAt(payload, int(typ.Offset))) + " cannot be a JSON " + typ.Value +
+			"; it needs " + need(typ.Type.String())
 	case errors.As(err, &syn), errors.Is(err, io.ErrUnexpectedEOF):
 		return "the payload is not valid JSON: " + flawOf(payload)
 	}

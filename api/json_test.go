@@ -25,15 +25,23 @@ func TestUnmarshal(t *testing.T) {
 		{"null", `null`, &AppendRequest{}, `it begins with 'n'`},
 		{"unknown field", `{"event":[]}`, &AppendRequest{}, `unknown field "event"; subjects.md lists the fields`},
 		{"unknown field inside", `{"events":[{"type":"T","dta":1}]}`, &AppendRequest{}, `unknown field "dta"`},
-		{"text for a number", `{"expected_version":"1"}`, &AppendRequest{}, `field "expected_version" cannot be a JSON string; it needs a whole number`},
-		{"fraction", `{"expected_version":1.5}`, &AppendRequest{}, `field "expected_version" cannot be a JSON number 1.5; it needs a whole number`},
+		{"text for a number", `{"expected_version":"1"}`, &AppendRequest{},
+			`field "expected_version" cannot be a JSON string; it needs a whole number`},
+		{"fraction", `{"expected_version":1.5}`, &AppendRequest{},
+			`field "expected_version" cannot be a JSON number 1.5; it needs a whole number`},
 		{"too large a number", `{"expected_version":9223372036854775808}`, &AppendRequest{}, `needs a whole number`},
-		{"negative position", `{"from":-1}`, &ReadStreamRequest{}, `field "from" cannot be a JSON number -1; it needs a whole number from 0`},
-		{"number for a bool", `{"backward":1}`, &ReadStreamRequest{}, `field "backward" cannot be a JSON number; it needs true or false`},
-		{"object for an array", `{"events":{}}`, &AppendRequest{}, `field "events" cannot be a JSON object; it needs an array`},
-		{"number for a text", `{"events":[{"type":7}]}`, &AppendRequest{}, `type" cannot be a JSON number; it needs a text`},
-		{"number for base64", `{"events":[{"data_base64":7}]}`, &AppendRequest{}, `data_base64" cannot be a JSON number; it needs base64 text`},
-		{"array for an object", `{"options":[]}`, &ConfigPutRequest{}, `field "options" cannot be a JSON array; it needs an object`},
+		{"negative position", `{"from":-1}`, &ReadStreamRequest{},
+			`field "from" cannot be a JSON number -1; it needs a whole number from 0`},
+		{"number for a bool", `{"backward":1}`, &ReadStreamRequest{},
+			`field "backward" cannot be a JSON number; it needs true or false`},
+		{"object for an array", `{"events":{}}`, &AppendRequest{},
+			`field "events" cannot be a JSON object; it needs an array`},
+		{"number for a text", `{"events":[{"type":7}]}`, &AppendRequest{},
+			`type" cannot be a JSON number; it needs a text`},
+		{"number for base64", `{"events":[{"data_base64":7}]}`, &AppendRequest{},
+			`data_base64" cannot be a JSON number; it needs base64 text`},
+		{"array for an object", `{"options":[]}`, &ConfigPutRequest{},
+			`field "options" cannot be a JSON array; it needs an object`},
 		{"not base64", `{"events":[{"data_base64":"%"}]}`, &AppendRequest{}, "base64"},
 		{"cut off", `{"limit":`, &ReadStreamRequest{}, "not valid JSON"},
 		{"cut off in a text", `{"consistency":"lo`, &ReadStreamRequest{}, "not valid JSON"},
@@ -61,8 +69,8 @@ func TestUnmarshal(t *testing.T) {
 	}
 }
 
-// Found by a test: the sentence said "ReadOptions.consistency", a name that no request has. The options every read takes are embedded in Go; to a
-// client they are ordinary fields of the request.
+// Found by a test: the sentence said "ReadOptions.consistency", a name that no request has.
+// The options every read takes are embedded in Go; to a client they are ordinary fields of the request.
 func TestUnmarshalNamesEmbeddedFieldsAsTheClientDoes(t *testing.T) {
 	err := Unmarshal([]byte(`{"consistency":7}`), &ReadStreamRequest{})
 	if want := `field "consistency" cannot be a JSON number; it needs a text`; err == nil || err.Description != want {
@@ -92,10 +100,12 @@ func TestEventDataComesBackByteForByte(t *testing.T) {
 	}
 }
 
-// Whatever arrives, it is decoded or refused as a bad request with a sentence; what is decoded can be sent on and decoded again.
+// Whatever arrives, it is decoded or refused as a bad request with a sentence;
+// what is decoded can be sent on and decoded again.
 func FuzzUnmarshal(f *testing.F) {
 	for _, s := range []string{
-		`{"events":[{"type":"T","data":{"a":1},"tags":["x"],"metadata":{}}],"expected_version":-1}`, `{"events":[{"type":"T","data_base64":"aGk="}]}`,
+		`{"events":[{"type":"T","data":{"a":1},"tags":["x"],"metadata":{}}],"expected_version":-1}`,
+		`{"events":[{"type":"T","data_base64":"aGk="}]}`,
 		``, `{}`, `{"a":1}`, `[`, `{} {}`, `{"expected_version":1e3}`, "\xff",
 	} {
 		f.Add([]byte(s))

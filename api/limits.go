@@ -35,9 +35,11 @@ func (l *Limits) Check() *Error {
 	} {
 		switch {
 		case f.value < 0:
-			return ErrBadRequest.With("options.limits.%s is %d; it needs a whole number from 1, or 0 for no limit of the store's own", f.name, f.value)
+			return ErrBadRequest.With("options.limits.%s is %d; "+
+				"it needs a whole number from 1, or 0 for no limit of the store's own", f.name, f.value)
 		case f.max > 0 && f.value > f.max:
-			return ErrBadRequest.With("options.limits.%s is %d; the cluster-wide limit is %d, and a store's own can only be lower", f.name, f.value, f.max)
+			return ErrBadRequest.With("options.limits.%s is %d; "+
+				"the cluster-wide limit is %d, and a store's own can only be lower", f.name, f.value, f.max)
 		}
 	}
 	return nil
@@ -46,20 +48,24 @@ func (l *Limits) Check() *Error {
 // Check returns what is wrong with the options.
 func (o *StoreOptions) Check() *Error {
 	if len(o.Description) > MaxDescription {
-		return ErrTooLarge.With("options.description has %d bytes; at most %d are allowed", len(o.Description), MaxDescription)
+		return ErrTooLarge.With("options.description has %d bytes; at most %d are allowed",
+			len(o.Description), MaxDescription)
 	}
 	if o.Replicas < 0 || o.Replicas > MaxReplicas {
-		return ErrBadRequest.With("options.replicas is %d; a store has 1 to %d replicas, and 0 leaves it to the cluster", o.Replicas, MaxReplicas)
+		return ErrBadRequest.With("options.replicas is %d; "+
+			"a store has 1 to %d replicas, and 0 leaves it to the cluster", o.Replicas, MaxReplicas)
 	}
 	nodes := o.Nodes.List()
 	if err := cmp.Or(checkNodes("nodes", nodes), checkNodes("readers", o.Readers.List())); err != nil {
 		return err
 	}
 	if len(nodes) > MaxReplicas {
-		return ErrBadRequest.With("options.nodes names %d nodes; a store has at most %d replicas", len(nodes), MaxReplicas)
+		return ErrBadRequest.With("options.nodes names %d nodes; a store has at most %d replicas",
+			len(nodes), MaxReplicas)
 	}
 	if len(nodes) > 0 && o.Replicas > 0 && o.Replicas != len(nodes) {
-		return ErrBadRequest.With("options.replicas is %d, and options.nodes names another number of nodes, %d; leave one of the two out", o.Replicas, len(nodes))
+		return ErrBadRequest.With("options.replicas is %d, and options.nodes names another number of nodes, %d; "+
+			"leave one of the two out", o.Replicas, len(nodes))
 	}
 	return o.Limits.Check()
 }

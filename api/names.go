@@ -7,22 +7,23 @@ import (
 
 // Limits of names and requests. They apply to every store; per-store limits can only be lower.
 const (
-	MaxStoreName          = 64              // bytes
-	MaxStreamName         = 512             // bytes
-	MaxEventID            = 256             // bytes
-	MaxEventType          = 256             // bytes
-	MaxTags               = 64              // tags per event
-	MaxTag                = 256             // bytes
-	MaxEventData          = 1 << 20         // bytes of data and metadata of one event
-	MaxAppendEvents       = 10_000          // events in one append
-	MaxAppendRequest      = 4 << 20         // bytes of one append request as it arrives
-	MaxPayload            = 8 << 20         // bytes that NATS accepts; higher, so other limits can send an error
-	MaxReadLimit          = 10_000          // events asked for in one read
-	MaxPageBytes          = 1 << 20         // bytes of data that end a page early; it has at least one event
-	MaxWait               = 60_000          // milliseconds a read may wait for more
-	MaxQueryItems         = 32              // items of one query
-	MaxItemTerms          = 64              // types, type prefixes or stream prefixes of one item; see MaxTags
-	MaxQueryTerms         = 512             // types, tags and prefixes of one query, and of all conditions of an append together
+	MaxStoreName     = 64      // bytes
+	MaxStreamName    = 512     // bytes
+	MaxEventID       = 256     // bytes
+	MaxEventType     = 256     // bytes
+	MaxTags          = 64      // tags per event
+	MaxTag           = 256     // bytes
+	MaxEventData     = 1 << 20 // bytes of data and metadata of one event
+	MaxAppendEvents  = 10_000  // events in one append
+	MaxAppendRequest = 4 << 20 // bytes of one append request as it arrives
+	MaxPayload       = 8 << 20 // bytes that NATS accepts; higher, so other limits can send an error
+	MaxReadLimit     = 10_000  // events asked for in one read
+	MaxPageBytes     = 1 << 20 // bytes of data that end a page early; it has at least one event
+	MaxWait          = 60_000  // milliseconds a read may wait for more
+	MaxQueryItems    = 32      // items of one query
+	MaxItemTerms     = 64      // types, type prefixes or stream prefixes of one item; see MaxTags
+	// types, tags and prefixes of one query, and of all conditions of an append together
+	MaxQueryTerms         = 512
 	MaxConditions         = 128             // of one append
 	MaxSnapshots          = 1000            // kept per stream; the oldest is dropped
 	MaxFetch              = 1000            // events in one fetch of a subscription, and positions in one ack
@@ -77,7 +78,8 @@ func checkStoreToken(name string) *Error {
 // separated by single dots, none of them empty, with no wildcard (* >), space or control character.
 func CheckStreamName(name string) *Error {
 	if name == "" {
-		return ErrBadName.With("the stream name is missing; put it after the verb, as in es.orders.read.stream.order-42 or es.orders.write.append.order-42")
+		return ErrBadName.With("the stream name is missing; " +
+			"put it after the verb, as in es.orders.read.stream.order-42 or es.orders.write.append.order-42")
 	}
 	if len(name) > MaxStreamName {
 		return ErrBadName.With("stream name has %d bytes; at most %d are allowed", len(name), MaxStreamName)
@@ -88,9 +90,11 @@ func CheckStreamName(name string) *Error {
 	for token := range strings.SplitSeq(name, ".") {
 		switch {
 		case token == "":
-			return ErrBadName.With("stream name %q has an empty token; dots separate tokens and may not begin, end or follow one another", name)
+			return ErrBadName.With("stream name %q has an empty token; "+
+				"dots separate tokens and may not begin, end or follow one another", name)
 		case strings.ContainsAny(token, "*>"):
-			return ErrBadName.With("stream name %q holds a wildcard (* or >); a write or read names exactly one stream", name)
+			return ErrBadName.With("stream name %q holds a wildcard (* or >); a write or read names exactly one stream",
+				name)
 		case strings.Contains(token, " "):
 			return ErrBadName.With("stream name %q holds a space; use - or _", name)
 		}
@@ -101,7 +105,8 @@ func CheckStreamName(name string) *Error {
 // CheckSubscriptionName returns nil if name is valid for a subscription. The rules are those of store names.
 func CheckSubscriptionName(name string) *Error {
 	if name == "" {
-		return ErrBadName.With("the subscription's name is missing; put it after the verb, as in es.orders.write.subscription.fetch.mail")
+		return ErrBadName.With("the subscription's name is missing; " +
+			"put it after the verb, as in es.orders.write.subscription.fetch.mail")
 	}
 	if err := checkStoreToken(name); err != nil {
 		return ErrBadName.With("subscription name %q: needs 1 to %d of A-Z a-z 0-9 _ -", name, MaxStoreName)

@@ -9,7 +9,8 @@ import (
 func TestNames(t *testing.T) {
 	long := strings.Repeat
 	checks := map[string]func(string) *Error{
-		"store": CheckStoreName, "node": CheckNodeName, "stream": CheckStreamName, "id": CheckEventID, "type": CheckEventType, "tag": CheckTag, "prefix": CheckPrefix,
+		"store": CheckStoreName, "node": CheckNodeName, "stream": CheckStreamName, "id": CheckEventID,
+		"type": CheckEventType, "tag": CheckTag, "prefix": CheckPrefix,
 	}
 	rows := []struct {
 		name, check, in string
@@ -119,7 +120,8 @@ func TestNewEventCheck(t *testing.T) {
 		{"without id", ok(func(e *NewEvent) { e.ID = "" }), nil, ""},
 		{"without data", ok(func(e *NewEvent) { e.Data = nil }), nil, ""},
 		{"base64 only", ok(func(e *NewEvent) { e.Data, e.DataBase64 = nil, []byte{1} }), nil, ""},
-		{"both forms of data", ok(func(e *NewEvent) { e.DataBase64 = []byte{1} }), ErrBadRequest, "data and data_base64"},
+		{"both forms of data", ok(func(e *NewEvent) { e.DataBase64 = []byte{1} }),
+			ErrBadRequest, "data and data_base64"},
 		{"without type", ok(func(e *NewEvent) { e.Type = "" }), ErrBadName, "event type"},
 		{"bad id", ok(func(e *NewEvent) { e.ID = "\n" }), ErrBadName, "event id"},
 		{"most tags", ok(func(e *NewEvent) { e.Tags = tags(MaxTags) }), nil, ""},
@@ -129,7 +131,9 @@ func TestNewEventCheck(t *testing.T) {
 		{"metadata array", ok(func(e *NewEvent) { e.Metadata = []byte("[]") }), ErrBadRequest, "metadata"},
 		{"metadata text", ok(func(e *NewEvent) { e.Metadata = []byte(`"x"`) }), ErrBadRequest, "metadata"},
 		{"largest data", ok(func(e *NewEvent) { e.Data = make([]byte, MaxEventData) }), nil, ""},
-		{"data and metadata count together", ok(func(e *NewEvent) { e.Data, e.Metadata = make([]byte, MaxEventData-1), []byte("{}") }), ErrTooLarge, "1048577 bytes"},
+		{"data and metadata count together",
+			ok(func(e *NewEvent) { e.Data, e.Metadata = make([]byte, MaxEventData-1), []byte("{}") }),
+			ErrTooLarge, "1048577 bytes"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {

@@ -34,14 +34,15 @@ func appendFetch(r *SubscriptionFetchResponse) ([]byte, error) {
 	rest := *r
 	rest.Events = []DeliveredEvent{}
 	at := 0
-	return spliceEvents(&rest, len(r.Events), func(i int) *Event { at = i; return &r.Events[i].Event }, func(b []byte, e *Event) []byte {
-		b = appendEvent(b, e)
-		b = strconv.AppendInt(append(b[:len(b)-1], `,"attempt":`...), int64(r.Events[at].Attempt), 10)
-		if due := r.Events[at].Due; !due.IsZero() { // such a page is read by encoding/json
-			b = append(appendTime(append(b, `,"due":"`...), due), '"')
-		}
-		return append(b, '}')
-	})
+	return spliceEvents(&rest, len(r.Events),
+		func(i int) *Event { at = i; return &r.Events[i].Event }, func(b []byte, e *Event) []byte {
+			b = appendEvent(b, e)
+			b = strconv.AppendInt(append(b[:len(b)-1], `,"attempt":`...), int64(r.Events[at].Attempt), 10)
+			if due := r.Events[at].Due; !due.IsZero() { // such a page is read by encoding/json
+				b = append(appendTime(append(b, `,"due":"`...), due), '"')
+			}
+			return append(b, '}')
+		})
 }
 
 // spliceEvents encodes rest, a page without events, with encoding/json, and inserts n events.
@@ -54,7 +55,8 @@ func spliceEvents(rest any, n int, event func(i int) *Event, write func([]byte, 
 	size := len(head)
 	for i := range n {
 		e := event(i)
-		size += 180 + len(e.Stream) + len(e.ID) + len(e.Type) + len(e.Data) + len(e.DataBase64)*4/3 + len(e.Metadata) + 16*len(e.Tags)
+		size += 180 + len(e.Stream) + len(e.ID) + len(e.Type) + len(e.Data) + len(e.DataBase64)*4/3 +
+			len(e.Metadata) + 16*len(e.Tags)
 	}
 	b := append(make([]byte, 0, size), head[:at]...)
 	for i := range n {
@@ -126,7 +128,10 @@ func UnmarshalReply(data []byte, v any) error {
 	case *ReadResponse:
 		var rest ReadResponse
 		var events []Event
-		ok := readPage(data, &rest, func(s *pageScanner) (ok bool) { events, ok = readEvents(s, (*pageScanner).readEvent); return ok })
+		ok := readPage(data, &rest, func(s *pageScanner) (ok bool) {
+			events, ok = readEvents(s, (*pageScanner).readEvent)
+			return ok
+		})
 		if ok && rest.Events == nil {
 			*page = rest
 			page.Events = events
@@ -135,7 +140,10 @@ func UnmarshalReply(data []byte, v any) error {
 	case *SubscriptionFetchResponse:
 		var rest SubscriptionFetchResponse
 		var events []DeliveredEvent
-		ok := readPage(data, &rest, func(s *pageScanner) (ok bool) { events, ok = readEvents(s, (*pageScanner).readDelivered); return ok })
+		ok := readPage(data, &rest, func(s *pageScanner) (ok bool) {
+			events, ok = readEvents(s, (*pageScanner).readDelivered)
+			return ok
+		})
 		if ok && rest.Events == nil {
 			*page = rest
 			page.Events = events

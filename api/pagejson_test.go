@@ -11,15 +11,31 @@ func somePage() *ReadResponse {
 	scanned, version := uint64(9), int64(3)
 	at := time.Date(2026, 3, 4, 5, 6, 7, 8000, time.UTC)
 	return &ReadResponse{
-		Reply: Reply{Type: TypeRead}, Store: "orders", Stream: "s", Next: 7, End: true, Scanned: &scanned, LastVersion: &version, LastPosition: 12, Applied: 13,
-		Snapshot: &Snapshot{Version: 2, Type: "T", Time: at, Data: json.RawMessage(`{"events":[],"x":"\"events\":[]"}`)},
+		Reply: Reply{Type: TypeRead}, Store: "orders", Stream: "s", Next: 7, End: true, Scanned: &scanned,
+		LastVersion: &version, LastPosition: 12, Applied: 13,
+		Snapshot: &Snapshot{
+			Version: 2, Type: "T", Time: at, Data: json.RawMessage(`{"events":[],"x":"\"events\":[]"}`),
+		},
 		Events: []Event{
-			{Position: 1, Stream: "s", ID: "a", Type: "T", Time: at, Data: json.RawMessage(`{"total":12,"deep":[{"a":"]}"},[]]}`), Metadata: json.RawMessage(`{"by":"\\\""}`), Tags: []string{"x", "y:ü"}},
-			{Position: 18446744073709551, Stream: "s", Version: 1, ID: `b"\`, Type: "T<&>", Time: at.Add(time.Hour), Tags: []string{"x"}},
-			{Position: 3, Stream: "other", Version: 0, ID: "c\u2028", Type: "", Time: time.Time{}, DataBase64: []byte{0, 255}, Data: nil},
+			{
+				Position: 1, Stream: "s", ID: "a", Type: "T",
+				Time: at, Data: json.RawMessage(`{"total":12,"deep":[{"a":"]}"},[]]}`),
+				Metadata: json.RawMessage(`{"by":"\\\""}`), Tags: []string{"x", "y:ü"},
+			},
+			{
+				Position: 18446744073709551, Stream: "s", Version: 1, ID: `b"\`, Type: "T<&>",
+				Time: at.Add(time.Hour), Tags: []string{"x"},
+			},
+			{
+				Position: 3, Stream: "other", Version: 0, ID: "c\u2028", Type: "",
+				Time: time.Time{}, DataBase64: []byte{0, 255}, Data: nil,
+			},
 			{Position: 4, Stream: "other", Version: 10, ID: "d", Type: "U", Time: at, Data: json.RawMessage(`null`)},
 			{Position: 5, Stream: "other", Version: 11, ID: "e", Type: "U", Time: at, Data: json.RawMessage(`-1.5e3`)},
-			{Position: 6, Stream: "other", Version: 12, ID: "f", Type: "U", Time: at, Taken: at.Add(time.Hour), Data: json.RawMessage(`"text, \" and [ {"`)},
+			{
+				Position: 6, Stream: "other", Version: 12, ID: "f", Type: "U", Time: at, Taken: at.Add(time.Hour),
+				Data: json.RawMessage(`"text, \" and [ {"`),
+			},
 		},
 	}
 }
@@ -27,7 +43,10 @@ func somePage() *ReadResponse {
 // byHand reports whether a page is read without encoding/json, and reads it.
 func byHand(data []byte, page *ReadResponse) bool {
 	var rest ReadResponse
-	ok := readPage(data, &rest, func(s *pageScanner) bool { _, ok := readEvents(s, (*pageScanner).readEvent); return ok })
+	ok := readPage(data, &rest, func(s *pageScanner) bool {
+		_, ok := readEvents(s, (*pageScanner).readEvent)
+		return ok
+	})
 	return ok && UnmarshalReply(data, page) == nil
 }
 
@@ -37,7 +56,12 @@ func TestPages(t *testing.T) {
 	one.Events, one.Snapshot, one.Scanned, one.LastVersion = one.Events[:1], nil, nil, nil
 	none := *somePage()
 	none.Events = []Event{}
-	for name, page := range map[string]*ReadResponse{"full": somePage(), "one event": &one, "no events": &none, "an error": {Reply: Reply{Type: TypeRead, Error: ErrNoLeader}, Events: []Event{}}} {
+	for name, page := range map[string]*ReadResponse{
+		"full":      somePage(),
+		"one event": &one,
+		"no events": &none,
+		"an error":  {Reply: Reply{Type: TypeRead, Error: ErrNoLeader}, Events: []Event{}},
+	} {
 		got, err := Marshal(page)
 		if err != nil {
 			t.Fatal(err)
@@ -59,16 +83,20 @@ func TestPages(t *testing.T) {
 		{},
 		{{Event: somePage().Events[0], Attempt: 1, Due: somePage().Events[0].Time}},
 		{{Event: somePage().Events[0], Attempt: 1}},
-		{{Event: somePage().Events[0], Attempt: 1}, {Event: somePage().Events[1], Attempt: 12}, {Event: somePage().Events[2], Attempt: 0}},
+		{{Event: somePage().Events[0], Attempt: 1}, {Event: somePage().Events[1], Attempt: 12},
+			{Event: somePage().Events[2], Attempt: 0}},
 	} {
-		fetch := &SubscriptionFetchResponse{Reply: Reply{Type: TypeRead}, Store: "orders", Subscription: `"events":[]`, Events: events, Lag: 4}
+		fetch := &SubscriptionFetchResponse{
+			Reply: Reply{Type: TypeRead}, Store: "orders", Subscription: `"events":[]`, Events: events, Lag: 4,
+		}
 		got, err := Marshal(fetch)
 		want, werr := marshalAny(fetch)
 		if err != nil || werr != nil || string(got) != string(want) {
 			t.Errorf("got\n%s (%v)\nwant\n%s", got, err, want)
 		}
 		var back, plain SubscriptionFetchResponse
-		if err := UnmarshalReply(got, &back); err != nil || json.Unmarshal(got, &plain) != nil || !reflect.DeepEqual(back, plain) {
+		if err := UnmarshalReply(got, &back); err != nil || json.Unmarshal(got, &plain) != nil ||
+			!reflect.DeepEqual(back, plain) {
 			t.Errorf("got\n%+v (%v)\nwant\n%+v", back, err, plain)
 		}
 	}
@@ -76,7 +104,8 @@ func TestPages(t *testing.T) {
 	spaced := &ReadResponse{Events: []Event{{Data: json.RawMessage("[1, 2,\n 3]"), Metadata: json.RawMessage(`{ }`)}}}
 	raw, err := Marshal(spaced)
 	var back ReadResponse
-	if err != nil || UnmarshalReply(raw, &back) != nil || string(back.Events[0].Data) != "[1, 2,\n 3]" || string(back.Events[0].Metadata) != "{ }" {
+	if err != nil || UnmarshalReply(raw, &back) != nil || string(back.Events[0].Data) != "[1, 2,\n 3]" ||
+		string(back.Events[0].Metadata) != "{ }" {
 		t.Errorf("got %s (%v)", raw, err)
 	}
 	// A field that is added to Event has to be added to appendEvent and event.
@@ -88,8 +117,10 @@ func TestPages(t *testing.T) {
 // TestOddPages: what does not look as we write it is read all the same.
 func TestOddPages(t *testing.T) {
 	for _, text := range []string{
-		`{ "events": [ {"position": 1} ] }`, `{"events":[{"Position":1}]}`, `{"events":[{"position":1,"new":{"a":[1]}}],"newer":true}`, `{"events":null}`, `{}`,
-		`{"events":[{"position":1,"position":2}]}`, `{"events":[{"id":null,"tags":null}]}`, `{"events":[{"tags":[]}],"events":[{"position":3}]}`, `{"events":[{"data_base64":""}]}`,
+		`{ "events": [ {"position": 1} ] }`, `{"events":[{"Position":1}]}`,
+		`{"events":[{"position":1,"new":{"a":[1]}}],"newer":true}`, `{"events":null}`, `{}`,
+		`{"events":[{"position":1,"position":2}]}`, `{"events":[{"id":null,"tags":null}]}`,
+		`{"events":[{"tags":[]}],"events":[{"position":3}]}`, `{"events":[{"data_base64":""}]}`,
 	} {
 		var got, want ReadResponse
 		err := UnmarshalReply([]byte(text), &got)
@@ -97,7 +128,10 @@ func TestOddPages(t *testing.T) {
 			t.Errorf("%s: got %+v (%v), want %+v (%v)", text, got, err, want, werr)
 		}
 	}
-	for _, text := range []string{``, `{`, `{"events":[`, `{"events":[{}`, `{"events":[{"position":-1}]}`, `{"events":[{"position":1.5}]}`, `{"events":[]}x`, `[]`, `{"next":x,"events":[]}`, `{"events":[{"time":"x"}]}`} {
+	for _, text := range []string{
+		``, `{`, `{"events":[`, `{"events":[{}`, `{"events":[{"position":-1}]}`, `{"events":[{"position":1.5}]}`,
+		`{"events":[]}x`, `[]`, `{"next":x,"events":[]}`, `{"events":[{"time":"x"}]}`,
+	} {
 		var got ReadResponse
 		if err := UnmarshalReply([]byte(text), &got); err == nil {
 			t.Errorf("%s is taken: %+v", text, got)
@@ -136,7 +170,10 @@ func BenchmarkPages(b *testing.B) {
 	page := &ReadResponse{Reply: Reply{Type: TypeRead}}
 	body := json.RawMessage(`{"total":12,"note":"aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"}`)
 	for i := range 1000 {
-		page.Events = append(page.Events, Event{Position: uint64(i), Stream: "order-42", Version: uint64(i), ID: "wXkz1N4cU7T3dYkY1a2b3c", Type: "OrderPlaced", Time: time.Now().UTC(), Data: body})
+		page.Events = append(page.Events, Event{
+			Position: uint64(i), Stream: "order-42", Version: uint64(i), ID: "wXkz1N4cU7T3dYkY1a2b3c",
+			Type: "OrderPlaced", Time: time.Now().UTC(), Data: body,
+		})
 	}
 	raw, _ := Marshal(page)
 	for name, fn := range map[string]func(){

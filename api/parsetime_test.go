@@ -57,12 +57,15 @@ func TestParseTime(t *testing.T) {
 func TestTimesOfRequests(t *testing.T) {
 	const text, want = "2019-08-07 06:05:04.5+02", "2019-08-07T04:05:04.5Z"
 	var a AppendRequest
-	err := Unmarshal([]byte(`{"events": [{"type":"T","time":"`+text+`","data":{"time":"`+text+`"}}, {"type":"T","time":"2016-12-31T23:59:60Z"}]}`), &a)
-	if err != nil || a.Events[0].Time.UTC().Format(time.RFC3339Nano) != want || string(a.Events[0].Data) != `{"time":"`+text+`"}` || a.Events[1].Time.Year() != 2016 {
+	err := Unmarshal([]byte(`{"events": [{"type":"T","time":"`+text+`","data":{"time":"`+text+
+		`"}}, {"type":"T","time":"2016-12-31T23:59:60Z"}]}`), &a)
+	if err != nil || a.Events[0].Time.UTC().Format(time.RFC3339Nano) != want ||
+		string(a.Events[0].Data) != `{"time":"`+text+`"}` || a.Events[1].Time.Year() != 2016 {
 		t.Errorf("append: %+v, %v", a, err)
 	}
 	var r ReadAllRequest
-	if err := Unmarshal([]byte(`{"from_time":"`+text+`"}`), &r); err != nil || r.FromTime.UTC().Format(time.RFC3339Nano) != want {
+	if err := Unmarshal([]byte(`{"from_time":"`+text+`"}`), &r); err != nil ||
+		r.FromTime.UTC().Format(time.RFC3339Nano) != want {
 		t.Errorf("read: %+v, %v", r, err)
 	}
 	for _, wrong := range []string{`{"from_time":"2019-08-07"}`, `{"from_time":"` + text + `","colour":1}`} {

@@ -72,7 +72,8 @@ func (it *QueryItem) check() *Error {
 		{"stream_prefixes", it.StreamPrefixes, MaxItemTerms, checkStreamPrefix},
 	} {
 		if len(field.texts) > field.limit {
-			return ErrTooLarge.With("%s has %d texts; at most %d are allowed", field.name, len(field.texts), field.limit)
+			return ErrTooLarge.With("%s has %d texts; at most %d are allowed",
+				field.name, len(field.texts), field.limit)
 		}
 		for i, text := range field.texts {
 			if err := field.check(text); err != nil {
@@ -115,7 +116,8 @@ func (it *QueryItem) Matches(typ string, tags []string, stream string) bool {
 	begins := func(s string) func(string) bool {
 		return func(prefix string) bool { return strings.HasPrefix(s, prefix) }
 	}
-	if len(it.Types)+len(it.TypePrefixes) > 0 && !slices.Contains(it.Types, typ) && !slices.ContainsFunc(it.TypePrefixes, begins(typ)) {
+	if len(it.Types)+len(it.TypePrefixes) > 0 && !slices.Contains(it.Types, typ) &&
+		!slices.ContainsFunc(it.TypePrefixes, begins(typ)) {
 		return false
 	}
 	for _, tag := range it.Tags {
@@ -143,7 +145,8 @@ func CheckConditions(conditions []Condition) *Error {
 		}
 	}
 	if terms > MaxQueryTerms {
-		return ErrTooLarge.With("the conditions name %d types, tags and prefixes together; at most %d are allowed", terms, MaxQueryTerms)
+		return ErrTooLarge.With("the conditions name %d types, tags and prefixes together; at most %d are allowed",
+			terms, MaxQueryTerms)
 	}
 	return nil
 }
@@ -158,7 +161,8 @@ func (c *Condition) check() *Error {
 		}
 		for i := range c.Query.Items {
 			if it := &c.Query.Items[i]; len(it.Types)+len(it.TypePrefixes)+len(it.Tags) == 0 {
-				return ErrBadRequest.With("query.items[%d]: stream_prefixes alone would look at every event; add types, type_prefixes or tags, or use conditions with stream and version", i)
+				return ErrBadRequest.With("query.items[%d]: stream_prefixes alone would look at every event; "+
+					"add types, type_prefixes or tags, or use conditions with stream and version", i)
 			}
 		}
 		return nil
@@ -169,9 +173,11 @@ func (c *Condition) check() *Error {
 	case c.Version == nil:
 		return ErrBadRequest.With("version is missing; use n, -1 (must not exist) or -4 (must exist)")
 	case *c.Version == ExpectAny:
-		return ErrBadRequest.With("version -2 (any) always holds; leave the condition out, or use n, -1 (must not exist) or -4 (must exist)")
+		return ErrBadRequest.With("version -2 (any) always holds; " +
+			"leave the condition out, or use n, -1 (must not exist) or -4 (must exist)")
 	case *c.Version < ExpectAny && *c.Version != ExpectExists:
-		return ErrBadRequest.With("version %d is not a version; use n, -1 (must not exist) or -4 (must exist)", *c.Version)
+		return ErrBadRequest.With("version %d is not a version; use n, -1 (must not exist) or -4 (must exist)",
+			*c.Version)
 	}
 	return CheckStreamName(c.Stream)
 }

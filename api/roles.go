@@ -95,8 +95,10 @@ func (g Grant) Check() *Error {
 		return ErrBadRequest.With("role %s is about the whole cluster; leave the stores out", g.Role)
 	}
 	for _, s := range g.Stores {
-		if name := strings.ReplaceAll(s, "*", "x"); CheckStoreName(s) != nil && (name == s || checkStoreToken(name) != nil) {
-			return ErrBadName.With("%q names no stores; a name or pattern has 1 to %d of A-Z a-z 0-9 _ - and *, and is not reserved", s, MaxStoreName)
+		if name := strings.ReplaceAll(s, "*", "x"); CheckStoreName(s) != nil &&
+			(name == s || checkStoreToken(name) != nil) {
+			return ErrBadName.With("%q names no stores; "+
+				"a name or pattern has 1 to %d of A-Z a-z 0-9 _ - and *, and is not reserved", s, MaxStoreName)
 		}
 	}
 	return nil

@@ -18,10 +18,14 @@ func TestListens(t *testing.T) {
 		{"a store that is not there yet", []api.Grant{reader("later")}, []string{"later"}, nil},
 		{"a pattern", []api.Grant{reader("tenant-*")}, []string{"tenant-a"}, nil},
 		{"all stores", []api.Grant{reader("*")}, []string{"*"}, []string{"config", "cluster"}},
-		{"all stores, and one more time", []api.Grant{reader("orders"), reader("*")}, []string{"*", "orders"}, []string{"config", "cluster"}},
-		{"all stores, who looks at the cluster", []api.Grant{reader("*"), {Role: api.Monitor}}, []string{"*", "config", "cluster"}, nil},
-		{"another role for all stores", []api.Grant{reader("orders"), {Role: api.Consumer, Stores: []string{"*"}}}, []string{"orders"}, nil},
-		{"a cluster admin", []api.Grant{reader("*"), {Role: api.ClusterAdmin}}, []string{"*", "config", "cluster"}, nil},
+		{"all stores, and one more time", []api.Grant{reader("orders"), reader("*")},
+			[]string{"*", "orders"}, []string{"config", "cluster"}},
+		{"all stores, who looks at the cluster", []api.Grant{reader("*"), {Role: api.Monitor}},
+			[]string{"*", "config", "cluster"}, nil},
+		{"another role for all stores", []api.Grant{reader("orders"), {Role: api.Consumer, Stores: []string{"*"}}},
+			[]string{"orders"}, nil},
+		{"a cluster admin", []api.Grant{reader("*"), {Role: api.ClusterAdmin}},
+			[]string{"*", "config", "cluster"}, nil},
 		{"a reserved name", []api.Grant{reader("config", "cluster")}, nil, nil},
 	} {
 		allow, deny := api.Subjects{}.Listens(c.grants, stores)

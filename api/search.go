@@ -115,7 +115,9 @@ type EventSummary struct {
 // Summary returns a summary of the event, which shares the event's memory.
 func (e *Event) Summary() EventSummary {
 	body := e.Body()
-	return EventSummary{e.Position, e.Stream, e.Version, e.ID, e.Type, e.Time, e.Tags, len(body), body[:min(len(body), MaxPreview)]}
+	return EventSummary{
+		e.Position, e.Stream, e.Version, e.ID, e.Type, e.Time, e.Tags, len(body), body[:min(len(body), MaxPreview)],
+	}
 }
 
 // Containing returns a function that reports whether each of the texts occurs somewhere in an event: in its

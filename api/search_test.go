@@ -34,7 +34,9 @@ func TestContaining(t *testing.T) {
 		{`\u12 \uzzzz \x`, `\u12 \uzzzz \x`, true},
 	} {
 		raw := json.RawMessage(row.data)
-		for where, e := range map[string]Event{"data": {Data: raw}, "bytes": {DataBase64: raw}, "metadata": {Metadata: raw}} {
+		for where, e := range map[string]Event{
+			"data": {Data: raw}, "bytes": {DataBase64: raw}, "metadata": {Metadata: raw},
+		} {
 			if got := Containing([]string{row.text})(&e); got != row.found {
 				t.Errorf("%q in the %s %s: found is %v", row.text, where, row.data, got)
 			}

@@ -31,7 +31,9 @@ const TokenRoles Roles = "RWCA"
 func (s *Signer) Check() *Error {
 	if len(s.Keys) == 0 {
 		if s.Issuer+s.Audience != "" {
-			return ErrBadRequest.With(`signer.keys is empty; add a public key, or send "signer":{} to remove the signer`)
+			return ErrBadRequest.With(
+				`signer.keys is empty; add a public key, or send "signer":{} to remove the signer`,
+			)
 		}
 		return nil
 	}
@@ -48,7 +50,8 @@ func (s *Signer) Check() *Error {
 		err = checkField("signer.audience", s.Audience, maxSignerName)
 	}
 	if err == nil && (strings.TrimSpace(s.Issuer) != s.Issuer || strings.TrimSpace(s.Audience) != s.Audience) {
-		return ErrBadName.With("the signer's issuer or audience begins or ends with a space; write them exactly as its tokens do")
+		return ErrBadName.With("the signer's issuer or audience begins or ends with a space; " +
+			"write them exactly as its tokens do")
 	}
 	return err
 }

@@ -120,7 +120,8 @@ func (r *SnapshotPutRequest) Check() *Error {
 		}
 	}
 	if n := len(r.Data) + len(r.DataBase64) + len(r.Metadata); n > MaxEventData {
-		return ErrTooLarge.With("data and metadata of the snapshot have %d bytes; at most %d are allowed; keep large states elsewhere and a reference here", n, MaxEventData)
+		return ErrTooLarge.With("data and metadata of the snapshot have %d bytes; at most %d are allowed; "+
+			"keep large states elsewhere and a reference here", n, MaxEventData)
 	}
 	return nil
 }

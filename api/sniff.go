@@ -42,7 +42,8 @@ func MeantAsJSON(raw []byte) bool {
 	if !ok || len(text) < 2 || text[0] != '{' && text[0] != '[' || text[len(text)-1] != text[0]+2 {
 		return false
 	}
-	if !utf8.Valid(text) && slices.ContainsFunc(text, func(c byte) bool { return c < ' ' && c != '\t' && c != '\n' && c != '\r' }) {
+	if !utf8.Valid(text) &&
+		slices.ContainsFunc(text, func(c byte) bool { return c < ' ' && c != '\t' && c != '\n' && c != '\r' }) {
 		return false
 	}
 	return closesAtEnd(text, true) || closesAtEnd(text, false) || severalValues(text)
@@ -188,5 +189,6 @@ func remedy(text []byte, at int, problem string) string {
 			return word + " is not JSON, which has true, false, null and numbers"
 		}
 	}
-	return "names and strings belong in double quotes; on a command line, the shell may have removed them, as Windows PowerShell does unless each is written \\\""
+	return "names and strings belong in double quotes; " +
+		"on a command line, the shell may have removed them, as Windows PowerShell does unless each is written \\\""
 }

@@ -31,10 +31,12 @@ func TestReadJSON(t *testing.T) {
 		{"UTF-16, big-endian", asUTF16(binary.BigEndian, "[1]"), `[1]`, "", true},
 		{"a number", "12\n", "12", "", false},
 
-		{"PowerShell took the quotes", `{total:12}`, "", `it breaks at character 2, at "total:12}": names and strings belong in double quotes; on a command line, the shell may have removed them`, true},
+		{"PowerShell took the quotes", `{total:12}`, "",
+			`it breaks at character 2, at "total:12}": names and strings belong in double quotes; on a command line, the shell may have removed them`, true},
 		{"and those of a value", `{"city":Bern}`, "", `character 9, at "Bern}": names and strings`, true},
 		{"a comma too many", `{"total":12,}`, "", "a comma before }; remove it", true},
-		{"a comma too many in an array", "[1,\n2,\n]", "", `line 3, character 1, at "]": there is a comma before ]`, true},
+		{"a comma too many in an array", "[1,\n2,\n]", "",
+			`line 3, character 1, at "]": there is a comma before ]`, true},
 		{"a missing value", `{"total":}`, "", "a value is missing", true},
 		{"an unset variable", `{"total": ,"a":1}`, "", "a value is missing", true},
 		{"single quotes", `{'total':12}`, "", "not in single ones", true},
@@ -53,7 +55,8 @@ func TestReadJSON(t *testing.T) {
 		{"Latin-1", "{\"name\":\"J\xfcrg\"}", "", `at "\xfcrg\"}": byte 0xfc is not UTF-8`, true},
 		{"Latin-1, and broken", "{name:\"J\xfcrg\"}", "", "double quotes", true},
 		{"UTF-16 that is broken", asUTF16(binary.LittleEndian, `{a:1}`), "", `character 2, at "a:1}"`, true},
-		{"UTF-16 with half a character", asUTF16(binary.LittleEndian, `{"a":"`) + "\x00\xd8\"\x00}\x00", "", "marked as UTF-16", false},
+		{"UTF-16 with half a character", asUTF16(binary.LittleEndian, `{"a":"`) + "\x00\xd8\"\x00}\x00",
+			"", "marked as UTF-16", false},
 
 		{"a line of a log", "[12:01] started\n", "", "breaks", false},
 		{"one with more brackets", "[12:01] started [worker 3]", "", "breaks", false},
@@ -81,7 +84,8 @@ func TestReadJSON(t *testing.T) {
 
 // Whatever comes, it is JSON in UTF-8 or there is a sentence, which is text itself.
 func FuzzReadJSON(f *testing.F) {
-	for _, s := range append(appendSeeds, "\xff\xfe{\x00}\x00", "\xfe\xff\x00", "\xef\xbb\xbf[1]", "{\"\xff", "{“a”}", "{\n\n a") {
+	for _, s := range append(appendSeeds, "\xff\xfe{\x00}\x00", "\xfe\xff\x00", "\xef\xbb\xbf[1]",
+		"{\"\xff", "{“a”}", "{\n\n a") {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, raw []byte) {
@@ -105,11 +109,14 @@ func TestFieldNames(t *testing.T) {
 		want    string
 	}{
 		{`{"stream":"o","type":"T","id":17}`, &line{}, `field "id" cannot be a JSON number; it needs a text`},
-		{`{"events":[{"type":"T","data":{"id":1}},{"type":"T","tags":["a",7]}]}`, &AppendRequest{}, `field "events[1].tags[1]" cannot`},
-		{`{"conditions":[{"query":{"items":[{"types":[{}]}]}}]}`, &AppendRequest{}, `field "conditions[0].query.items[0].types[0]" cannot be a JSON object; it needs a text`},
+		{`{"events":[{"type":"T","data":{"id":1}},{"type":"T","tags":["a",7]}]}`,
+			&AppendRequest{}, `field "events[1].tags[1]" cannot`},
+		{`{"conditions":[{"query":{"items":[{"types":[{}]}]}}]}`, &AppendRequest{},
+			`field "conditions[0].query.items[0].types[0]" cannot be a JSON object; it needs a text`},
 		{`{"options":{"limits":{"max_bytes":"1GB"}}}`, &ConfigPutRequest{}, `field "options.limits.max_bytes" cannot`},
 		{` {"min_position" : -1 }`, &StreamsRequest{}, `field "min_position" cannot`},
-		{`{"query":{"items":{}}}`, &SubscriptionConfig{}, `field "query.items" cannot be a JSON object; it needs an array`},
+		{`{"query":{"items":{}}}`, &SubscriptionConfig{},
+			`field "query.items" cannot be a JSON object; it needs an array`},
 	} {
 		if err := Unmarshal([]byte(row.payload), row.into); err == nil || !strings.Contains(err.Description, row.want) {
 			t.Errorf("%s: %v, want %s", row.payload, err, row.want)

@@ -27,7 +27,8 @@ type StoreErasure struct {
 // Event returns the erasure as consumers and webhooks receive it. Its stream is the store's name.
 func (e *StoreErasure) Event() Event {
 	return Event{
-		Type: DroppedType, Stream: e.Store, ID: fmt.Sprintf("%s/%s/%d", DroppedType, e.Store, e.Incarnation), Time: e.Time,
+		Type: DroppedType, Stream: e.Store,
+		ID: fmt.Sprintf("%s/%s/%d", DroppedType, e.Store, e.Incarnation), Time: e.Time,
 		Data: fmt.Appendf(nil, `{"incarnation":%d}`, e.Incarnation),
 	}
 }

@@ -68,11 +68,13 @@ func (r *TruncateStreamRequest) Check() *Error { return checkWritten(r.ExpectedV
 func (r *StreamMetadataRequest) Check() *Error {
 	switch {
 	case r.MaxAge > MaxMaxAge:
-		return ErrBadRequest.With("max_age is %d seconds; at most %d are possible; leave it out for no limit", r.MaxAge, int64(MaxMaxAge))
+		return ErrBadRequest.With("max_age is %d seconds; at most %d are possible; leave it out for no limit",
+			r.MaxAge, int64(MaxMaxAge))
 	case len(r.Custom) > 0 && !isObject(r.Custom):
 		return ErrBadRequest.With("custom must be a JSON object")
 	case len(r.Custom) > MaxStreamMetadata:
-		return ErrTooLarge.With("custom has %d bytes; at most %d are allowed; keep large things in events", len(r.Custom), MaxStreamMetadata)
+		return ErrTooLarge.With("custom has %d bytes; at most %d are allowed; keep large things in events",
+			len(r.Custom), MaxStreamMetadata)
 	}
 	return CheckExpected(r.ExpectedVersion)
 }
@@ -80,7 +82,8 @@ func (r *StreamMetadataRequest) Check() *Error {
 // CheckExpected refuses a value that is not a valid expected version. nil means any version.
 func CheckExpected(expected *int64) *Error {
 	if expected != nil && *expected < ExpectAny && *expected != ExpectExists {
-		return ErrBadRequest.With("expected_version %d is not a version; use n, -1 (must not exist), -2 (any) or -4 (must exist)", *expected)
+		return ErrBadRequest.With("expected_version %d is not a version; "+
+			"use n, -1 (must not exist), -2 (any) or -4 (must exist)", *expected)
 	}
 	return nil
 }
@@ -88,7 +91,8 @@ func CheckExpected(expected *int64) *Error {
 // checkWritten is CheckExpected for requests that need an existing stream.
 func checkWritten(expected *int64) *Error {
 	if expected != nil && *expected == ExpectNoStream {
-		return ErrBadRequest.With("expected_version -1 (must not exist) cannot be used here, because the stream must exist; use n, -2 (any) or -4 (must exist)")
+		return ErrBadRequest.With("expected_version -1 (must not exist) cannot be used here, " +
+			"because the stream must exist; use n, -2 (any) or -4 (must exist)")
 	}
 	return CheckExpected(expected)
 }

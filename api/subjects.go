@@ -110,7 +110,8 @@ func (s Subjects) Parse(subject string) (Subject, *Error) {
 	}
 	parts := strings.SplitN(rest, ".", 4)
 	if len(parts) < 3 || parts[2] == "" {
-		return Subject{}, ErrBadSubject.With("subject %q is too short; the grammar is %s.<store>.<class>.<verb>[.<name>]", subject, s.prefix())
+		return Subject{}, ErrBadSubject.With("subject %q is too short; "+
+			"the grammar is %s.<store>.<class>.<verb>[.<name>]", subject, s.prefix())
 	}
 	p := Subject{Store: parts[0], Class: parts[1], Verb: parts[2]}
 	if len(parts) == 4 {

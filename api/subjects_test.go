@@ -15,17 +15,21 @@ func TestParse(t *testing.T) {
 	}{
 		{"with a name", "", "es.orders.write.append.order-42", Subject{"orders", "write", "append", "order-42"}, nil},
 		{"name with dots", "", "es.orders.read.stream.a.b.c", Subject{"orders", "read", "stream", "a.b.c"}, nil},
-		{"a verb of two tokens", "", "es.orders.write.subscription.create.mail", Subject{"orders", "write", "subscription.create", "mail"}, nil},
-		{"the same without a name", "", "es.orders.write.subscription.fetch", Subject{"orders", "write", "subscription.fetch", ""}, nil},
+		{"a verb of two tokens", "", "es.orders.write.subscription.create.mail",
+			Subject{"orders", "write", "subscription.create", "mail"}, nil},
+		{"the same without a name", "", "es.orders.write.subscription.fetch",
+			Subject{"orders", "write", "subscription.fetch", ""}, nil},
 		{"half of it", "", "es.orders.write.subscription", Subject{"orders", "write", "subscription", ""}, nil},
 		{"its second token is no verb", "", "es.orders.write.subscription.*.mail", Subject{}, ErrBadSubject},
 		{"a trailing dot behind it", "", "es.orders.write.subscription.fetch.", Subject{}, ErrBadSubject},
-		{"read has no such verbs", "", "es.orders.read.subscription.mail", Subject{"orders", "read", "subscription", "mail"}, nil},
+		{"read has no such verbs", "", "es.orders.read.subscription.mail",
+			Subject{"orders", "read", "subscription", "mail"}, nil},
 		{"without a name", "", "es.cluster.read.info", Subject{"cluster", "read", "info", ""}, nil},
 		{"for later", "", "es.config.submit.put.orders", Subject{"config", "submit", "put", "orders"}, nil},
 		{"event", "", "es.orders.event.order-42", Subject{"orders", "event", "order-42", ""}, nil},
 		{"prefix of two tokens", "prod.es", "prod.es.orders.read.info", Subject{"orders", "read", "info", ""}, nil},
-		{"the name is for the handler to check", "", "es.orders.write.append.a..*", Subject{"orders", "write", "append", "a..*"}, nil},
+		{"the name is for the handler to check", "", "es.orders.write.append.a..*",
+			Subject{"orders", "write", "append", "a..*"}, nil},
 		{"another prefix", "", "ex.orders.read.info", Subject{}, ErrBadSubject},
 		{"prefix without its dot", "", "esx.orders.read.info", Subject{}, ErrBadSubject},
 		{"empty", "", "", Subject{}, ErrBadSubject},
@@ -77,7 +81,10 @@ func TestSubjectsAreMadeAsTheyAreParsed(t *testing.T) {
 
 // A subject that is accepted names one store, one class and one verb, and is what the same tokens make again.
 func FuzzParse(f *testing.F) {
-	for _, s := range []string{"es.orders.write.append.order-42", "es.cluster.read.info", "es.*.write.append.x", "es.>", "es..x", "es.a.read.b.", ""} {
+	for _, s := range []string{
+		"es.orders.write.append.order-42", "es.cluster.read.info",
+		"es.*.write.append.x", "es.>", "es..x", "es.a.read.b.", "",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, subject string) {

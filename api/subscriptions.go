@@ -63,10 +63,11 @@ type SubscriptionInfo struct {
 	ID      uint64             `json:"id,omitempty"` // unique in the store and never reused, even for the same name
 	Config  SubscriptionConfig `json:"config"`
 	Created time.Time          `json:"created"`
-	Cursor  uint64             `json:"cursor"` // everything up to this position is acknowledged, parked, postponed or not selected
-	Lag     uint64             `json:"lag"`    // positions between the cursor and the store's last position
-	Parked  uint64             `json:"parked"` // events that were given up; see replay
-	Acked   uint64             `json:"acked"`  // events acknowledged since it was created
+	// everything up to this position is acknowledged, parked, postponed or not selected
+	Cursor uint64 `json:"cursor"`
+	Lag    uint64 `json:"lag"`    // positions between the cursor and the store's last position
+	Parked uint64 `json:"parked"` // events that were given up; see replay
+	Acked  uint64 `json:"acked"`  // events acknowledged since it was created
 
 	Postponed uint64    `json:"postponed,omitempty"` // postponed events that are not done
 	NextDue   time.Time `json:"next_due,omitzero"`   // of the first postponed event
@@ -113,12 +114,13 @@ type DeliveredEvent struct {
 // SubscriptionFetchResponse is the result of a fetch. Events may be empty.
 type SubscriptionFetchResponse struct {
 	Reply
-	Store        string           `json:"store,omitempty"`
-	Subscription string           `json:"subscription,omitempty"`
-	ID           uint64           `json:"id,omitempty"`          // of the subscription that delivers; see SubscriptionAckRequest
-	Incarnation  uint64           `json:"incarnation,omitempty"` // of the store, likewise
-	Events       []DeliveredEvent `json:"events"`
-	Lag          uint64           `json:"lag"`
+	Store        string `json:"store,omitempty"`
+	Subscription string `json:"subscription,omitempty"`
+	// of the subscription that delivers; see SubscriptionAckRequest
+	ID          uint64           `json:"id,omitempty"`
+	Incarnation uint64           `json:"incarnation,omitempty"` // of the store, likewise
+	Events      []DeliveredEvent `json:"events"`
+	Lag         uint64           `json:"lag"`
 }
 
 // SubscriptionAckRequest acknowledges events by position.
@@ -298,15 +300,20 @@ func (c *SubscriptionConfig) Check() *Error {
 	case c.FromEnd && c.After != 0:
 		return ErrBadRequest.With("after and from_end are both given; a subscription begins at one place")
 	case c.AckWaitMS < 1 || c.AckWaitMS > MaxAckWait:
-		return ErrBadRequest.With("ack_wait_ms %d is out of range; 1 to %d, or leave it out for %d", c.AckWaitMS, MaxAckWait, defaultAckWait)
+		return ErrBadRequest.With("ack_wait_ms %d is out of range; 1 to %d, or leave it out for %d",
+			c.AckWaitMS, MaxAckWait, defaultAckWait)
 	case c.MaxInFlight < 1 || c.MaxInFlight > MaxInFlight:
-		return ErrBadRequest.With("max_in_flight %d is out of range; 1 to %d, or leave it out for %d", c.MaxInFlight, MaxInFlight, defaultMaxInFlight)
+		return ErrBadRequest.With("max_in_flight %d is out of range; 1 to %d, or leave it out for %d",
+			c.MaxInFlight, MaxInFlight, defaultMaxInFlight)
 	case c.MaxAttempts < -1 || c.MaxAttempts > 1<<20:
-		return ErrBadRequest.With("max_attempts %d is out of range; 1 to %d, -1 for any number, or leave it out for %d", c.MaxAttempts, 1<<20, defaultMaxAttempts)
+		return ErrBadRequest.With("max_attempts %d is out of range; 1 to %d, -1 for any number, or leave it out for %d",
+			c.MaxAttempts, 1<<20, defaultMaxAttempts)
 	case c.BackoffMS < 0 || c.BackoffMS > MaxBackoff:
-		return ErrBadRequest.With("backoff_ms %d is out of range; 1 to %d, or leave it out for no pause", c.BackoffMS, MaxBackoff)
+		return ErrBadRequest.With("backoff_ms %d is out of range; 1 to %d, or leave it out for no pause",
+			c.BackoffMS, MaxBackoff)
 	case c.MaxBackoffMS != 0 && (c.MaxBackoffMS < c.BackoffMS || c.MaxBackoffMS > MaxBackoff):
-		return ErrBadRequest.With("max_backoff_ms %d is out of range; backoff_ms (%d) to %d, or leave it out for an hour", c.MaxBackoffMS, c.BackoffMS, MaxBackoff)
+		return ErrBadRequest.With("max_backoff_ms %d is out of range; "+
+			"backoff_ms (%d) to %d, or leave it out for an hour", c.MaxBackoffMS, c.BackoffMS, MaxBackoff)
 	case c.Ack != AckExplicit && c.Ack != AckNone:
 		return ErrBadRequest.With("ack %q is not known; use %q (default) or %q", c.Ack, AckExplicit, AckNone)
 	case len(c.Description) > MaxReason:
@@ -322,16 +329,20 @@ func (c *SubscriptionConfig) Check() *Error {
 // cluster itself, those of the NATS server, and the inboxes of other clients.
 func CheckDeliverSubject(subject, prefix string) *Error {
 	if err := CheckStreamName(subject); err != nil {
-		return ErrBadRequest.With("deliver_subject %q is not a subject to publish on: tokens separated by single dots, no wildcards, spaces or control characters, at most %d bytes", subject, MaxStreamName)
+		return ErrBadRequest.With("deliver_subject %q is not a subject to publish on: "+
+			"tokens separated by single dots, no wildcards, spaces or control characters, at most %d bytes",
+			subject, MaxStreamName)
 	}
 	first, _, _ := strings.Cut(subject, ".")
 	own := Subjects{Prefix: prefix}.prefix()
 	switch rest, under := strings.CutPrefix(subject, own+"."); {
 	case under && isPush(rest):
 	case subject == own || under:
-		return ErrBadRequest.With("deliver_subject %q lies under %s., which is the cluster's own; choose another, or one under %s.<store>.push.", subject, own, own)
+		return ErrBadRequest.With("deliver_subject %q lies under %s., which is the cluster's own; "+
+			"choose another, or one under %s.<store>.push.", subject, own, own)
 	case strings.HasPrefix(first, "$"), strings.HasPrefix(first, "_"):
-		return ErrBadRequest.With("deliver_subject %q begins as subjects of the NATS server and inboxes do ($ and _); choose another", subject)
+		return ErrBadRequest.With("deliver_subject %q begins as subjects of the NATS server and inboxes do ($ and _); "+
+			"choose another", subject)
 	}
 	return nil
 }
@@ -350,7 +361,8 @@ func (r *SubscriptionFetchRequest) Check() *Error {
 	}
 	switch {
 	case r.Limit < 1 || r.Limit > MaxFetch:
-		return ErrBadRequest.With("limit %d is out of range; 1 to %d, or leave it out for %d", r.Limit, MaxFetch, defaultFetch)
+		return ErrBadRequest.With("limit %d is out of range; 1 to %d, or leave it out for %d",
+			r.Limit, MaxFetch, defaultFetch)
 	case r.WaitMS < 0 || r.WaitMS > MaxWait:
 		return ErrBadRequest.With("wait_ms %d is out of range; 0 to %d", r.WaitMS, MaxWait)
 	}
@@ -371,23 +383,30 @@ func (r *SubscriptionNackRequest) Check() *Error {
 	case len(r.Positions) == 0:
 		return ErrBadRequest.With("positions is empty; name the events that were not processed")
 	case r.DelayMS < 0 || r.DelayMS > MaxNackDelay:
-		return ErrBadRequest.With("delay_ms %d is out of range; 0 to %d; later_ms postpones events for longer", r.DelayMS, MaxNackDelay)
+		return ErrBadRequest.With("delay_ms %d is out of range; 0 to %d; later_ms postpones events for longer",
+			r.DelayMS, MaxNackDelay)
 	case r.Park && r.DelayMS != 0:
-		return ErrBadRequest.With("park and delay_ms do not go together: a parked event is not delivered again before it is replayed")
+		return ErrBadRequest.With("park and delay_ms do not go together: " +
+			"a parked event is not delivered again before it is replayed")
 	case len(r.Attempts) != 0 && len(r.Attempts) != len(r.Positions):
-		return ErrBadRequest.With("there are %d attempts for %d positions; one for each, or none", len(r.Attempts), len(r.Positions))
+		return ErrBadRequest.With("there are %d attempts for %d positions; one for each, or none",
+			len(r.Attempts), len(r.Positions))
 	case r.Unseen && (r.Park || r.DelayMS != 0 || r.Reason != ""):
-		return ErrBadRequest.With("unseen cannot be combined with park, delay_ms or reason: it means that nothing was tried")
+		return ErrBadRequest.With("unseen cannot be combined with park, delay_ms or reason: " +
+			"it means that nothing was tried")
 	case len(r.Reason) > MaxReason:
 		return ErrTooLarge.With("reason has %d bytes; at most %d are allowed", len(r.Reason), MaxReason)
 	case len(r.LaterMS) > 0 && (r.Park || r.Unseen || r.DelayMS != 0 || r.Reason != ""):
-		return ErrBadRequest.With("later_ms cannot be combined with park, unseen, delay_ms or reason: it means that it is too early for the events")
+		return ErrBadRequest.With("later_ms cannot be combined with park, unseen, delay_ms or reason: " +
+			"it means that it is too early for the events")
 	case len(r.LaterMS) > 1 && len(r.LaterMS) != len(r.Positions):
-		return ErrBadRequest.With("later_ms has %d delays for %d positions; one for each, or one for all", len(r.LaterMS), len(r.Positions))
+		return ErrBadRequest.With("later_ms has %d delays for %d positions; one for each, or one for all",
+			len(r.LaterMS), len(r.Positions))
 	}
 	for _, ms := range r.LaterMS {
 		if ms < 0 || ms > MaxLater {
-			return ErrBadRequest.With("later_ms %d is out of range; 0 to %d; an event can be postponed again when it is due", ms, int64(MaxLater))
+			return ErrBadRequest.With("later_ms %d is out of range; 0 to %d; "+
+				"an event can be postponed again when it is due", ms, int64(MaxLater))
 		}
 	}
 	return checkPositions(r.Positions)

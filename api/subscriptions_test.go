@@ -15,7 +15,10 @@ func TestSubscriptionConfig(t *testing.T) {
 		want   *Error
 	}{
 		{"nothing", "", SubscriptionConfig{}, nil},
-		{"everything", "", SubscriptionConfig{After: 7, Query: query, AckWaitMS: 1, MaxInFlight: MaxInFlight, MaxAttempts: -1, Ordered: true, DeliverSubject: "mail.out", Ack: AckNone, Description: "x"}, nil},
+		{"everything", "", SubscriptionConfig{
+			After: 7, Query: query, AckWaitMS: 1, MaxInFlight: MaxInFlight, MaxAttempts: -1, Ordered: true,
+			DeliverSubject: "mail.out", Ack: AckNone, Description: "x",
+		}, nil},
 		{"two beginnings", "", SubscriptionConfig{After: 7, FromEnd: true}, ErrBadRequest},
 		{"a query of nothing", "", SubscriptionConfig{Query: &Query{}}, ErrBadRequest},
 		{"no time", "", SubscriptionConfig{AckWaitMS: -1}, ErrBadRequest},
@@ -27,11 +30,13 @@ func TestSubscriptionConfig(t *testing.T) {
 		{"long description", "", SubscriptionConfig{Description: strings.Repeat("x", MaxReason+1)}, ErrTooLarge},
 		{"to the cluster", "", SubscriptionConfig{DeliverSubject: "es.orders.write.append.x"}, ErrBadRequest},
 		{"to the prefix itself", "", SubscriptionConfig{DeliverSubject: "es"}, ErrBadRequest},
-		{"to a cluster of another prefix", "prod.es", SubscriptionConfig{DeliverSubject: "prod.es.orders.event.x"}, ErrBadRequest},
+		{"to a cluster of another prefix",
+			"prod.es", SubscriptionConfig{DeliverSubject: "prod.es.orders.event.x"}, ErrBadRequest},
 		{"beside it", "prod.es", SubscriptionConfig{DeliverSubject: "prod.essay"}, nil},
 		{"to the server", "", SubscriptionConfig{DeliverSubject: "$JS.API.x"}, ErrBadRequest},
 		{"to an inbox", "", SubscriptionConfig{DeliverSubject: "_INBOX.x.y"}, ErrBadRequest},
-		{"to nodes' own", "", SubscriptionConfig{DeliverSubject: "_QUORATE_READ.n1.es.orders.read.info"}, ErrBadRequest},
+		{"to nodes' own", "",
+			SubscriptionConfig{DeliverSubject: "_QUORATE_READ.n1.es.orders.read.info"}, ErrBadRequest},
 		{"to a wildcard", "", SubscriptionConfig{DeliverSubject: "mail.>"}, ErrBadRequest},
 		{"an empty token", "", SubscriptionConfig{DeliverSubject: "mail..out"}, ErrBadRequest},
 		{"a space", "", SubscriptionConfig{DeliverSubject: "mail out"}, ErrBadRequest},

@@ -83,7 +83,8 @@ func findClocks(t reflect.Type, within []reflect.Type, sent bool) *clocks {
 		}
 		return &clocks{here: true}
 	}
-	if t.PkgPath() != apiPackage && t.PkgPath() != clientPackage && !sent || t.Implements(jsonMarshaler) || t.Implements(textMarshaler) {
+	if t.PkgPath() != apiPackage && t.PkgPath() != clientPackage && !sent || t.Implements(jsonMarshaler) ||
+		t.Implements(textMarshaler) {
 		return nil
 	}
 	for _, outer := range within {

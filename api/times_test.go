@@ -41,8 +41,10 @@ func fill(v reflect.Value, at time.Time) (n int) {
 func TestTimesHaveOneLength(t *testing.T) {
 	form := regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z$`)
 	for _, of := range []any{
-		&Event{}, &ReadResponse{}, &SubscriptionFetchResponse{}, &DeliveredEvent{}, &ParkedResponse{}, &SubscriptionResponse{}, &SubscriptionsResponse{},
-		&SnapshotResponse{}, &SnapshotsResponse{}, &StoreRecord{}, &ConfigGetResponse{}, &ConfigListResponse{}, &ConfigEvent{}, &ClusterInfoResponse{}, &LeadersResponse{}, &LeaderEvent{}, &MemberEvent{},
+		&Event{}, &ReadResponse{}, &SubscriptionFetchResponse{}, &DeliveredEvent{}, &ParkedResponse{},
+		&SubscriptionResponse{}, &SubscriptionsResponse{},
+		&SnapshotResponse{}, &SnapshotsResponse{}, &StoreRecord{}, &ConfigGetResponse{}, &ConfigListResponse{},
+		&ConfigEvent{}, &ClusterInfoResponse{}, &LeadersResponse{}, &LeaderEvent{}, &MemberEvent{},
 	} {
 		for _, micro := range []int{0, 100_000, 120, 999_999} {
 			v := reflect.New(reflect.TypeOf(of).Elem())
@@ -76,9 +78,12 @@ func TestTimesHaveOneLength(t *testing.T) {
 func TestEventTimes(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for text, says := range map[string]string{
-		`"2015-01-02T03:04:05Z"`: "", `"2015-01-02T03:04:05.123456789+01:00"`: "", `"1970-01-01T00:00:00Z"`: "", `"0001-01-02T00:00:00Z"`: "", `null`: "", `"2026-03-05T05:06:07Z"`: "",
-		`"0001-01-01T00:00:00Z"`: "a missing time", `"0000-12-31T00:00:00Z"`: "year 0", `"9999-12-31T23:59:59-02:00"`: "year 10000", `"2026-03-05T05:06:08Z"`: "a day ahead of the clock",
-		`"yesterday"`: "yesterday is not a time; times are RFC 3339", `"2015-01-02"`: "2015-01-02 is not a time", `"2015-01-02T03:04:05"`: "zone", `1420167845`: "must be a string", `""`: "RFC 3339",
+		`"2015-01-02T03:04:05Z"`: "", `"2015-01-02T03:04:05.123456789+01:00"`: "", `"1970-01-01T00:00:00Z"`: "",
+		`"0001-01-02T00:00:00Z"`: "", `null`: "", `"2026-03-05T05:06:07Z"`: "",
+		`"0001-01-01T00:00:00Z"`: "a missing time", `"0000-12-31T00:00:00Z"`: "year 0",
+		`"9999-12-31T23:59:59-02:00"`: "year 10000", `"2026-03-05T05:06:08Z"`: "a day ahead of the clock",
+		`"yesterday"`: "yesterday is not a time; times are RFC 3339", `"2015-01-02"`: "2015-01-02 is not a time",
+		`"2015-01-02T03:04:05"`: "zone", `1420167845`: "must be a string", `""`: "RFC 3339",
 	} {
 		for _, more := range []string{"", `,"tags":null`} { // the second is left to encoding/json
 			var r AppendRequest

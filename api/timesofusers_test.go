@@ -16,22 +16,28 @@ func TestTimesOfUsersStay(t *testing.T) {
 		Event  api.Event `json:"event"`
 	}
 	at := time.Date(2026, 3, 4, 5, 6, 7, 123_456_789, time.UTC)
-	for _, v := range []any{at, []time.Time{at}, map[string]time.Time{"at": at}, order{at, api.Event{Time: at}}, &order{at, api.Event{}}} {
+	for _, v := range []any{
+		at, []time.Time{at}, map[string]time.Time{"at": at}, order{at, api.Event{Time: at}}, &order{at, api.Event{}},
+	} {
 		want, _ := json.Marshal(v)
 		if got, err := api.Marshal(v); err != nil || string(got) != string(want) {
 			t.Errorf("got %s (%v), want %s", got, err, want)
 		}
 	}
-	record := api.ConfigGetResponse{StoreRecord: &api.StoreRecord{Options: api.StoreOptions{Description: `"created":"2026-03-04T05:06:07Z" <&>`}, Created: at}}
+	record := api.ConfigGetResponse{StoreRecord: &api.StoreRecord{
+		Options: api.StoreOptions{Description: `"created":"2026-03-04T05:06:07Z" <&>`}, Created: at,
+	}}
 	raw, err := api.Marshal(record)
-	if err != nil || !strings.Contains(string(raw), `\"created\":\"2026-03-04T05:06:07Z\" <&>"`) || !strings.Contains(string(raw), `"created":"2026-03-04T05:06:07.123456Z"`) {
+	if err != nil || !strings.Contains(string(raw), `\"created\":\"2026-03-04T05:06:07Z\" <&>"`) ||
+		!strings.Contains(string(raw), `"created":"2026-03-04T05:06:07.123456Z"`) {
 		t.Errorf("%s, %v", raw, err)
 	}
 	if raw, err := api.Marshal(api.ConfigGetResponse{}); err != nil || string(raw) != `{"type":"","applied":0}` {
 		t.Errorf("%s, %v", raw, err)
 	}
 	// The time of a subscription's creation is hidden by whether it was created.
-	if raw, err := api.Marshal(api.SubscriptionCreateResponse{Created: true}); err != nil || !strings.Contains(string(raw), `"created":true`) {
+	if raw, err := api.Marshal(api.SubscriptionCreateResponse{Created: true}); err != nil ||
+		!strings.Contains(string(raw), `"created":true`) {
 		t.Errorf("%s, %v", raw, err)
 	}
 }

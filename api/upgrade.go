@@ -33,5 +33,6 @@ func (u *Upgrade) Advice() string {
 
 // Text describes the upgrade for people.
 func (u *Upgrade) Text() string {
-	return "the upgrade is unfinished, so new features are off and the nodes can still go back; to finish it, " + u.Advice()
+	return "the upgrade is unfinished, so new features are off and the nodes can still go back; to finish it, " +
+		u.Advice()
 }

@@ -39,7 +39,10 @@ const (
 )
 
 // TroubleKinds are all kinds, the worst first.
-var TroubleKinds = []TroubleKind{TroubleNoMajority, TroubleNoLeader, TroubleRestoring, TroubleErasure, TroubleParked, TroubleFailing, TroubleFarBehind, TroubleStalled}
+var TroubleKinds = []TroubleKind{
+	TroubleNoMajority, TroubleNoLeader, TroubleRestoring, TroubleErasure, TroubleParked,
+	TroubleFailing, TroubleFarBehind, TroubleStalled,
+}
 
 // Trouble is one thing that is wrong with a store.
 type Trouble struct {
@@ -132,7 +135,9 @@ func (r *UsageRequest) Check() *Error {
 	switch {
 	case r.Limit < 0 || r.Limit > MaxUsage:
 		return ErrBadRequest.With("limit is %d; give 1 to %d, or leave it out", r.Limit, MaxUsage)
-	case !slices.Contains([]UsageSort{"", SortName, SortEvents, SortBytes, SortLastWrite, SortLag, SortParked, SortTrouble}, r.Sort):
+	case !slices.Contains([]UsageSort{
+		"", SortName, SortEvents, SortBytes, SortLastWrite, SortLag, SortParked, SortTrouble,
+	}, r.Sort):
 		return ErrBadRequest.With("sort is %.40q; give name, events, bytes, last_write, lag, parked or trouble", r.Sort)
 	case r.Consistency != "" && r.Consistency != Linearizable && r.Consistency != Local:
 		return ErrBadRequest.With("consistency is %.40q; give %s or %s", r.Consistency, Linearizable, Local)

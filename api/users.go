@@ -33,12 +33,15 @@ func (e *NewEvent) Size() int {
 
 // UserPutRequest creates a user or changes it. Omitted fields keep their values.
 type UserPutRequest struct {
-	Keys            []string `json:"keys,omitzero"`              // public keys of NATS users (U…), and of accounts (A…) that sign users
-	Tokens          []string `json:"tokens,omitzero"`            // SHA-256 of tokens, in hexadecimal
-	Certificates    []string `json:"certificates,omitzero"`      // names in certificates of clients, where nodes have --tls-client-ca
-	Grants          []Grant  `json:"grants,omitzero"`            // replaces all grants; [] removes every role
-	Signer          *Signer  `json:"signer,omitempty"`           // replaces the user's signer; one without keys removes it
-	ExpectedVersion *int64   `json:"expected_version,omitempty"` // of the user's record; -1: there must be no such user
+	// public keys of NATS users (U…), and of accounts (A…) that sign users
+	Keys   []string `json:"keys,omitzero"`
+	Tokens []string `json:"tokens,omitzero"` // SHA-256 of tokens, in hexadecimal
+	// names in certificates of clients, where nodes have --tls-client-ca
+	Certificates []string `json:"certificates,omitzero"`
+	Grants       []Grant  `json:"grants,omitzero"` // replaces all grants; [] removes every role
+	// replaces the user's signer; one without keys removes it
+	Signer          *Signer `json:"signer,omitempty"`
+	ExpectedVersion *int64  `json:"expected_version,omitempty"` // of the user's record; -1: there must be no such user
 }
 
 // UserDeleteRequest removes a user, and ends its connections.
@@ -143,7 +146,8 @@ func (r *UserPutRequest) Check() *Error {
 	}
 	for _, name := range r.Certificates {
 		if name == "" || len(name) > maxCertificateName || strings.TrimSpace(name) != name {
-			return ErrBadRequest.With("certificates holds %.100q; needs a name from a certificate, of at most %d characters", name, maxCertificateName)
+			return ErrBadRequest.With("certificates holds %.100q; "+
+				"needs a name from a certificate, of at most %d characters", name, maxCertificateName)
 		}
 	}
 	if len(r.Grants) > MaxUserGrants {
@@ -161,7 +165,8 @@ func (r *UserPutRequest) Check() *Error {
 	}
 	for i, g := range r.Grants {
 		if len(g.Stores) > MaxGrantNames {
-			return ErrBadRequest.With("grants[%d] names %d stores; at most %d are possible; a pattern such as tenant-* names many", i, len(g.Stores), MaxGrantNames)
+			return ErrBadRequest.With("grants[%d] names %d stores; at most %d are possible; "+
+				"a pattern such as tenant-* names many", i, len(g.Stores), MaxGrantNames)
 		}
 		if err := g.Check(); err != nil {
 			return err.With("grants[%d]: %s", i, err.Description)

@@ -103,7 +103,11 @@ var Verbs = []Verb{
 }
 
 // Published is every kind of subject the cluster publishes on, behind the prefix.
-var Published = []string{"<store>.event.<stream>", "<store>.cloudevent.<stream>", "<store>.push.<name>", "config.event.<store>", "cluster.event.leader.<store>", "cluster.event.leadership.<store>", "cluster.event.alert.<kind>", "cluster.event.member.<node>"}
+var Published = []string{
+	"<store>.event.<stream>", "<store>.cloudevent.<stream>",
+	"<store>.push.<name>", "config.event.<store>", "cluster.event.leader.<store>", "cluster.event.leadership.<store>",
+	"cluster.event.alert.<kind>", "cluster.event.member.<node>",
+}
 
 // Subject returns the verb's subject behind the prefix, as subjects.md writes it.
 func (v Verb) Subject() string {
@@ -139,9 +143,11 @@ func UnknownVerb(s Subject) *Error {
 		}
 	}
 	if len(known) == 0 {
-		return ErrUnknownVerb.With("%s.%s.%s is not a verb of this version; %s has no requests of the class %s", s.Store, s.Class, s.Verb, s.Store, s.Class)
+		return ErrUnknownVerb.With("%s.%s.%s is not a verb of this version; %s has no requests of the class %s",
+			s.Store, s.Class, s.Verb, s.Store, s.Class)
 	}
-	return ErrUnknownVerb.With("%s.%s.%s is not a verb of this version; %s knows: %s", s.Store, s.Class, s.Verb, s.Class, strings.Join(known, ", "))
+	return ErrUnknownVerb.With("%s.%s.%s is not a verb of this version; %s knows: %s",
+		s.Store, s.Class, s.Verb, s.Class, strings.Join(known, ", "))
 }
 
 func scopeOf(store string) string {

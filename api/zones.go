@@ -14,7 +14,8 @@ var zoneName = regexp.MustCompile(`^[a-z0-9][a-z0-9._/-]{0,62}$`)
 // CheckZoneName returns nil when name may name a zone.
 func CheckZoneName(name string) *Error {
 	if !zoneName.MatchString(name) {
-		return ErrBadName.With("zone name %.80q: needs 1 to 63 of a-z 0-9 . _ / -, and begins with a letter or a digit, as in eu-west-1a", name)
+		return ErrBadName.With("zone name %.80q: needs 1 to 63 of a-z 0-9 . "+
+			"_ / -, and begins with a letter or a digit, as in eu-west-1a", name)
 	}
 	return nil
 }
@@ -74,7 +75,8 @@ func (s *Spreading) Text() string {
 	case s.Reason != "":
 		return left + "; " + s.Reason
 	case s.LeftMS > 0:
-		return fmt.Sprintf("%s, %d moved, about %v left", left, s.Moved, (time.Duration(s.LeftMS)*time.Millisecond + time.Second).Truncate(time.Second))
+		return fmt.Sprintf("%s, %d moved, about %v left",
+			left, s.Moved, (time.Duration(s.LeftMS)*time.Millisecond + time.Second).Truncate(time.Second))
 	}
 	return left
 }

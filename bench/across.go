@@ -43,13 +43,16 @@ func newAcrossRows(stores int) acrossRows {
 	}
 	none := goal{AtMost: 1, Strict: true}
 	return acrossRows{
-		stores:  stores,
-		build:   row("a view is built", "s").note("two events a store; all stores sleep"),
-		idle:    row("a view and a consumer at rest", "cores").goal(atMost(0.01)).note("both processes and the three nodes, less the nodes without them"),
-		awake:   row("awake meanwhile", "stores").goal(none),
-		median:  row("from an acknowledged append to its row, median", "ms").goal(atMost(50)).note("one append at a time, to 100 awake stores in turn"),
-		most:    row("the same, 99 %", "ms").goal(atMost(250)),
-		restart: row("the view restarts and has caught up", "s").goal(atMost(5)).note("100 stores have changed meanwhile"),
+		stores: stores,
+		build:  row("a view is built", "s").note("two events a store; all stores sleep"),
+		idle: row("a view and a consumer at rest", "cores").goal(atMost(0.01)).
+			note("both processes and the three nodes, less the nodes without them"),
+		awake: row("awake meanwhile", "stores").goal(none),
+		median: row("from an acknowledged append to its row, median", "ms").goal(atMost(50)).
+			note("one append at a time, to 100 awake stores in turn"),
+		most: row("the same, 99 %", "ms").goal(atMost(250)),
+		restart: row("the view restarts and has caught up", "s").goal(atMost(5)).
+			note("100 stores have changed meanwhile"),
 		opened:  row("unchanged stores that are opened for that", "stores").goal(none),
 		memory:  row("the view's highest resident memory", "MB").goal(atMost(200)),
 		backup:  row("backup --all --continue", "s").goal(atMost(10)).note("100 stores have changed"),
@@ -59,7 +62,9 @@ func newAcrossRows(stores int) acrossRows {
 }
 
 func (r acrossRows) all() []*result {
-	return []*result{r.build, r.idle, r.awake, r.median, r.most, r.restart, r.opened, r.memory, r.backup, r.usage, r.console}
+	return []*result{
+		r.build, r.idle, r.awake, r.median, r.most, r.restart, r.opened, r.memory, r.backup, r.usage, r.console,
+	}
 }
 
 // across measures views, consumers, backups and lists of all stores.
@@ -68,12 +73,19 @@ func (b *bench) across(ctx context.Context, stores int) {
 	if stores == 0 || ctx.Err() != nil || !b.wanted(rows.all()...) || b.late(rows.all()...) {
 		return
 	}
-	q := &quorate{processes: processes{dir: filepath.Join(b.dir, "across")}, binary: b.quorate, title: nameQuorate, sleepsSoon: true}
+	q := &quorate{
+		processes:  processes{dir: filepath.Join(b.dir, "across")},
+		binary:     b.quorate,
+		title:      nameQuorate,
+		sleepsSoon: true,
+	}
 	defer q.stop()
 	r := &acrossRun{bench: b, acrossRows: rows, q: q, view: processes{dir: filepath.Join(q.dir, "view"), size: 1}}
 	defer r.view.stop()
 	if err := r.run(ctx); err != nil {
-		fail(ctx, q, err, slices.DeleteFunc(rows.all(), func(row *result) bool { return len(row.Values[q.name()]) > 0 })...)
+		fail(ctx, q, err, slices.DeleteFunc(rows.all(), func(row *result) bool {
+			return len(row.Values[q.name()]) > 0
+		})...)
 	}
 	b.add(ctx, rows.all()...)
 }
@@ -125,7 +137,8 @@ func (r *acrossRun) makeTenants(ctx context.Context) error {
 		if (i+1)%10_000 == 0 {
 			r.bench.progress("%s made", count(i+1, "store"))
 		}
-		return eventually(ctx, "the store is made", func() error { return r.q.tenant(ctx, i, `{"after":2}`) }, func(error) bool { return true })
+		return eventually(ctx, "the store is made", func() error { return r.q.tenant(ctx, i, `{"after":2}`) },
+			func(error) bool { return true })
 	})
 	return errors.Join(err, r.q.awaitSleep(ctx))
 }
@@ -162,10 +175,12 @@ func (r *acrossRun) startView(ctx context.Context) (float64, error) {
 	file, began := filepath.Join(r.q.dir, "counts.sql"), time.Now()
 	err := os.WriteFile(file, []byte(tenantsSQL), 0o600)
 	if err == nil {
-		err = r.view.run(0, r.q.binary, "view", "run", "b*", file, "--database", r.database, "--server", r.q.natsURLs(), "--http", r.view.addr(0, 0))
+		err = r.view.run(0, r.q.binary, "view", "run", "b*", file, "--database", r.database, "--server", r.q.natsURLs(),
+			"--http", r.view.addr(0, 0))
 	}
 	for err == nil {
-		if status, _ := get(ctx, "http://"+r.view.addr(0, 0)+"/readyz"); strings.Contains(string(status), `"following"`) {
+		if status, _ := get(ctx, "http://"+r.view.addr(0, 0)+"/readyz"); strings.Contains(string(status),
+			`"following"`) {
 			break
 		}
 		wait(ctx, 20*time.Millisecond)
@@ -219,7 +234,8 @@ func (r *acrossRun) measureFollowers(ctx context.Context) error {
 	defer consumer.Wait()
 	defer stop()
 	consumer.Go(func() {
-		for m, err := range r.q.reader.Across("b*").Subscription("mail", api.SubscriptionConfig{}).Messages(consuming, quorateclient.ConsumeOptions{}) {
+		for m, err := range r.q.reader.Across("b*").Subscription("mail", api.SubscriptionConfig{}).
+			Messages(consuming, quorateclient.ConsumeOptions{}) {
 			if err == nil {
 				m.Ack()
 			}

@@ -11,7 +11,8 @@ const busy = 64
 
 // appendRow is a row about throughput.
 func appendRow(topic string, clients, stores, size int) *result {
-	r := newResult(topic, fmt.Sprintf("%s, %s, %s", count(clients, "client"), count(stores, "store"), bytesOf(size)), "acknowledged appends/s")
+	r := newResult(topic, fmt.Sprintf("%s, %s, %s", count(clients, "client"), count(stores, "store"), bytesOf(size)),
+		"acknowledged appends/s")
 	switch {
 	case size != 256:
 	case clients == 1 && stores == 1:
@@ -52,7 +53,10 @@ func thousands(n int) string {
 var appendCases = []struct {
 	clients, stores, size int
 	quick                 bool
-}{{1, 1, 256, true}, {16, 1, 256, false}, {64, 1, 256, true}, {256, 1, 256, false}, {64, busy, 256, true}, {64, 1, 4096, false}, {64, busy, 4096, false}}
+}{
+	{1, 1, 256, true}, {16, 1, 256, false}, {64, 1, 256, true}, {256, 1, 256, false}, {64, busy, 256, true},
+	{64, 1, 4096, false}, {64, busy, 4096, false},
+}
 
 // together measures the rows that need all systems at once: one is loaded, the others idle.
 func (b *bench) together(ctx context.Context) {
@@ -83,7 +87,9 @@ func (b *bench) together(ctx context.Context) {
 	for i, k := range appendCases {
 		if !b.quick || k.quick {
 			b.measure(ctx, b.systems, rows[i], func(s system) (float64, error) {
-				return load(ctx, s, rows[i], workload{clients: k.clients, stores: k.stores, size: k.size, half: k.stores == 1 && k.size == 256}, b.slice)
+				return load(ctx, s, rows[i], workload{
+					clients: k.clients, stores: k.stores, size: k.size, half: k.stores == 1 && k.size == 256,
+				}, b.slice)
 			})
 		}
 	}
@@ -118,7 +124,8 @@ var serviceCases = []struct {
 // serviceRow is a row about callers that share a process and a connection.
 func serviceRow(callers int) *result {
 	r := newResult(topicAppends, fmt.Sprintf("a service with %s", count(callers, "caller")), "acknowledged appends/s").
-		note("256 bytes, one store. Each system's own Go client connects to another node in each round; Quorate's client batches concurrent appends")
+		note("256 bytes, one store. Each system's own Go client connects to another node in each round; " +
+			"Quorate's client batches concurrent appends")
 	if callers >= 64 {
 		r.goal(atLeast(2, nameAlways), atLeast(1, nameDefault))
 	}
@@ -144,7 +151,8 @@ func (b *bench) service(ctx context.Context, row *result, callers int) {
 
 // floorRow is a row about what an append cannot be cheaper than.
 func floorRow(clients int) *result {
-	return newResult(topicAppends, fmt.Sprintf("%s, a bare request to another node", count(clients, "client")), "answers/s").
+	return newResult(topicAppends,
+		fmt.Sprintf("%s, a bare request to another node", count(clients, "client")), "answers/s").
 		note("a PING of 256 bytes, which shows what NATS alone costs when the leader is on another node")
 }
 
@@ -153,7 +161,8 @@ var nearCases = []struct{ clients, stores int }{{1, 1}, {64, 1}, {64, busy}}
 
 // nearRow is a row about what a client would gain that knows who leads.
 func nearRow(clients, stores int) *result {
-	return newResult(topicAppends, fmt.Sprintf("%s, %s, at the leader's node", count(clients, "client"), count(stores, "store")), "acknowledged appends/s").
+	return newResult(topicAppends, fmt.Sprintf("%s, %s, at the leader's node",
+		count(clients, "client"), count(stores, "store")), "acknowledged appends/s").
 		note("256 bytes. Each client connects to the node that leads its store")
 }
 

@@ -53,7 +53,9 @@ func (b *bench) progress(format string, args ...any) {
 
 // wanted reports whether any of the rows is to be measured. If none is, they need not be prepared.
 func (b *bench) wanted(rows ...*result) bool {
-	return slices.ContainsFunc(rows, func(r *result) bool { return b.rows.MatchString(r.Topic) || b.rows.MatchString(r.Name) })
+	return slices.ContainsFunc(rows, func(r *result) bool {
+		return b.rows.MatchString(r.Topic) || b.rows.MatchString(r.Name)
+	})
 }
 
 // late says that the time for the run is over; what is therefore not measured is told in the

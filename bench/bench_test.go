@@ -19,12 +19,14 @@ func TestFigures(t *testing.T) {
 	for _, c := range []struct{ name, got, want string }{
 		{"median of three", fmt.Sprint(median([]float64{5, 1, 3})), "3"},
 		{"median of four", fmt.Sprint(median([]float64{4, 1, 3, 2})), "2.5"},
-		{"ratios are of pairs, not of the medians", ratios([]float64{2, 9, 8}, []float64{1, 3, 2}), "×2.00 / ×3.00 / ×4.00"},
+		{"ratios are of pairs, not of the medians",
+			ratios([]float64{2, 9, 8}, []float64{1, 3, 2}), "×2.00 / ×3.00 / ×4.00"},
 		{"a pair that is missing is left out", ratios([]float64{2, 9}, []float64{1}), "×2.00"},
 		{"no division by nothing", ratios([]float64{2}, []float64{0}), "?"},
 		{"spread", spread([]float64{123.4, 12.34, 1.234}), "1.23 / 12.3 / 123"},
 		{"spread of one", spread([]float64{0.125}), "0.12"},
-		{"thousands", strings.Join([]string{thousands(1), thousands(999), thousands(1000), thousands(10_000_000)}, " "), "1 999 1,000 10,000,000"},
+		{"thousands", strings.Join([]string{thousands(1), thousands(999), thousands(1000), thousands(10_000_000)}, " "),
+			"1 999 1,000 10,000,000"},
 		{"sizes", bytesOf(256) + " " + bytesOf(4096), "256 B 4 KiB"},
 		{"payload", fmt.Sprint(len(payloadOf(256)), len(payloadOf(4096))), "256 4096"},
 	} {
@@ -112,8 +114,14 @@ func TestMarkers(t *testing.T) {
 
 // sample is a report with everything that a report can have.
 func sample() *report {
-	r := &report{Machine: "a machine", Command: "bench -x", Date: "2026-01-02", Systems: []string{nameQuorate, nameAlways, nameEtcd},
-		Skipped: []string{"late row: no time"}, Failed: map[string]string{nameDefault: "no port"}}
+	r := &report{
+		Machine: "a machine",
+		Command: "bench -x",
+		Date:    "2026-01-02",
+		Systems: []string{nameQuorate, nameAlways, nameEtcd},
+		Skipped: []string{"late row: no time"},
+		Failed:  map[string]string{nameDefault: "no port"},
+	}
 	a := newResult(topicAppends, "a < b", "x/s").goal(atLeast(2, nameAlways), atLeast(100, ""))
 	a.Values = map[string][]float64{nameQuorate: {4, 6}, nameAlways: {2, 3}}
 	a.Costs[nameQuorate] = []cost{{100, 40}, {120, 44}, {300, 45}}
@@ -135,7 +143,8 @@ func TestTables(t *testing.T) {
 		"### Appends\n\n![Appends, as bars](bench-appends.svg)\n",
 		"| a &lt; b | x/s | 5.00 | 2.50 (×2.00) **2 errors** | **failed** |\n",
 		"| a &lt; b | 120 + 44 | – | – |\n",
-		"| | Quorate | JetStream, sync always | etcd |\n|---|---|---|---|\n| a &lt; b | 2.00 / 5.00 | – | – |\n| a &lt; b, half the rate | 0.50 / 2.00 | – | – |\n",
+		"| | Quorate | JetStream, sync always | etcd |\n|---|---|---|---|\n| a &lt; b | 2.00 / 5.00 | – | – |\n" +
+			"| a &lt; b, half the rate | 0.50 / 2.00 | – | – |\n",
 		"| time | s | 0.50 | 8.00 (×16.00) |\n\n| | unit | Quorate |\n|---|---|---|\n| own | s | 3.00 |\n",
 		"- *a &lt; b*: etcd failed: it \\| broke\n",
 		"- *time*: tried often.\n- *time*: etcd is left out: one group.\n",
@@ -164,13 +173,15 @@ func TestTables(t *testing.T) {
 			row.LeftOut[nameAlways] = "here"
 		}
 	}
-	if got := strings.Join(leftOutOf(both), "\n"); got != "*one* and *two*: JetStream, sync always is left out: here.\netcd is left out: everywhere." {
+	if got := strings.Join(leftOutOf(both),
+		"\n"); got != "*one* and *two*: JetStream, sync always is left out: here.\netcd is left out: everywhere." {
 		t.Errorf("left out: %s", got)
 	}
 	if lines := sample().verdicts(); lines[len(lines)-1] != "2 of 3 goals met" {
 		t.Errorf("%q", lines)
 	}
-	if text := sample().Rows[0].text(sample().Systems); !strings.Contains(text, "FAILED: it | broke") || !strings.Contains(text, "2 errors") {
+	if text := sample().Rows[0].text(sample().Systems); !strings.Contains(text, "FAILED: it | broke") ||
+		!strings.Contains(text, "2 errors") {
 		t.Errorf("%s", text)
 	}
 }
@@ -232,7 +243,9 @@ func TestPictures(t *testing.T) {
 	if ratio := widths["s0"] / widths["s1"]; ratio < 1.98 || ratio > 2.02 {
 		t.Errorf("a figure twice as big has a bar %v times as long", ratio)
 	}
-	for _, want := range []string{"a < b", nameQuorate, nameAlways, nameEtcd, "failed", "5.00", "2.50", "x/s; more is better"} {
+	for _, want := range []string{
+		"a < b", nameQuorate, nameAlways, nameEtcd, "failed", "5.00", "2.50", "x/s; more is better",
+	} {
 		if !slices.Contains(texts, want) {
 			t.Errorf("no text %q in %q", want, texts)
 		}
@@ -244,7 +257,10 @@ func TestPictures(t *testing.T) {
 
 // TestTextsFit: no figure is so long that its text leaves the picture. A letter is taken to be 7 wide, a bold one 7.5.
 func TestTextsFit(t *testing.T) {
-	for _, rows := range [][]*result{newManyRows(1000).all(), newSleepRows(100_000, 16).all(), newCycleRows().all(), newGrowRows(20_000).all(), newBigRows(10_000_000).all(), newReadRows(300_000).all(), {appendRow(topicAppends, 64, 64, 256)}} {
+	for _, rows := range [][]*result{
+		newManyRows(1000).all(), newSleepRows(100_000, 16).all(), newCycleRows().all(), newGrowRows(20_000).all(),
+		newBigRows(10_000_000).all(), newReadRows(300_000).all(), {appendRow(topicAppends, 64, 64, 256)},
+	} {
 		r := &report{Systems: []string{nameQuorate, nameAlways, nameDefault, nameEtcd}}
 		for _, row := range rows {
 			for i, s := range r.Systems {
@@ -290,20 +306,22 @@ func TestMeasure(t *testing.T) {
 	b.config.rounds, b.limit, b.rows = 3, time.Hour, regexp.MustCompile(".")
 	var order []string
 	row := newResult(topicAppends, "row", "x")
-	b.measure(t.Context(), []system{named{title: "A"}, named{title: "B"}, named{title: "C"}}, row, func(s system) (float64, error) {
-		order = append(order, s.name())
-		switch {
-		case s.name() == "B" && len(order) > 3:
-			return 0, errors.New("no\nmore")
-		case s.name() == "C":
-			return 0, fmt.Errorf("wrapped: %w", leftOut("no sense"))
-		}
-		return float64(len(order)), nil
-	})
+	b.measure(t.Context(), []system{named{title: "A"}, named{title: "B"}, named{title: "C"}},
+		row, func(s system) (float64, error) {
+			order = append(order, s.name())
+			switch {
+			case s.name() == "B" && len(order) > 3:
+				return 0, errors.New("no\nmore")
+			case s.name() == "C":
+				return 0, fmt.Errorf("wrapped: %w", leftOut("no sense"))
+			}
+			return float64(len(order)), nil
+		})
 	if got := strings.Join(order, ""); got != "ABCBAA" {
 		t.Errorf("measured in the order %s", got)
 	}
-	if fmt.Sprint(row.Values) != "map[A:[1 5 6] B:[2]]" || row.Failed["B"] != "no more" || row.LeftOut["C"] != "no sense" || len(row.Failed) != 1 || len(b.report.Rows) != 1 {
+	if fmt.Sprint(row.Values) != "map[A:[1 5 6] B:[2]]" || row.Failed["B"] != "no more" ||
+		row.LeftOut["C"] != "no sense" || len(row.Failed) != 1 || len(b.report.Rows) != 1 {
 		t.Errorf("%+v", row)
 	}
 	b.limit = 0
@@ -314,7 +332,10 @@ func TestMeasure(t *testing.T) {
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	b.limit = time.Hour
-	b.measure(over, []system{named{title: "A"}}, row, func(system) (float64, error) { t.Error("measured after an interrupt"); return 0, nil })
+	b.measure(over, []system{named{title: "A"}}, row, func(system) (float64, error) {
+		t.Error("measured after an interrupt")
+		return 0, nil
+	})
 }
 
 // flaky fails its first appends; one is kept waiting forever.
@@ -336,7 +357,8 @@ func (f flaky) append(ctx context.Context, _, _ int, _ []byte) error {
 	return nil
 }
 
-// TestInsist: a try that hangs is given up after half a second, one that is refused is repeated, and the context ends it all.
+// TestInsist: a try that hangs is given up after half a second, one that is refused is repeated, and the
+// context ends it all.
 func TestInsist(t *testing.T) {
 	f := flaky{tries: make(chan int, 1)}
 	f.tries <- 0
@@ -384,7 +406,8 @@ func (m muteClient) append(ctx context.Context, _, _ int, _ []byte) error {
 func TestLoad(t *testing.T) {
 	row := newResult(topicAppends, "row", "x")
 	for _, err := range []error{nil, errors.New("refused")} {
-		_, got := load(t.Context(), mute{named{title: "A"}, err}, row, workload{clients: 2, stores: 1, size: 256}, 20*time.Millisecond)
+		_, got := load(t.Context(), mute{named{title: "A"}, err}, row,
+			workload{clients: 2, stores: 1, size: 256}, 20*time.Millisecond)
 		want := "no answer"
 		if err != nil {
 			want = "refused"

@@ -18,11 +18,14 @@ func newBigRows(events int) bigRows {
 	n := thousands(events) + " events in a store: "
 	return bigRows{
 		fill: newResult(topicBig, n+"writing them", "events/s").
-			note("Quorate: a thousand events an append, fsynced. JetStream, default: asynchronous publishing, not fsynced"),
-		disk:  newResult(topicBig, n+"disk per event and node, settled", "bytes").lower().goal(atMost(512)).note("log and state; 256 bytes of payload"),
+			note("Quorate: a thousand events an append, fsynced. " +
+				"JetStream, default: asynchronous publishing, not fsynced"),
+		disk: newResult(topicBig, n+"disk per event and node, settled", "bytes").lower().goal(atMost(512)).
+			note("log and state; 256 bytes of payload"),
 		state: newResult(topicBig, n+"disk per event and node, without the log", "bytes").lower(),
 		full:  newResult(topicBig, n+"64 clients append to it", "acknowledged appends/s"),
-		empty: newResult(topicBig, n+"64 clients append to an empty store beside it", "acknowledged appends/s").note("in turn with the appends to the big one"),
+		empty: newResult(topicBig, n+"64 clients append to an empty store beside it",
+			"acknowledged appends/s").note("in turn with the appends to the big one"),
 		against: newResult(topicBig, n+"append rate, as a share of the empty store's", "ratio").goal(atLeast(0.9, "")).
 			note("of consecutive measurements"),
 		ready:    newResult(topicBig, n+"kill -9 and start of a node: ready", "s").lower().goal(atMost(2)),
@@ -82,7 +85,8 @@ func (b *bench) bigOf(ctx context.Context, s system, r bigRows) error {
 		var rates [2]float64
 		for store, row := range []*result{full: r.full, empty: r.empty} {
 			var err error
-			if rates[store], err = load(ctx, s, row, workload{clients: 64, first: store, stores: 1, size: 256}, b.slice); err != nil {
+			if rates[store], err = load(ctx, s, row, workload{clients: 64, first: store, stores: 1, size: 256},
+				b.slice); err != nil {
 				return err
 			}
 			row.took(ctx, s, rates[store], nil)

@@ -51,8 +51,9 @@ func (e *etcd) restart(i int) error {
 		members = append(members, fmt.Sprintf("n%d=%s", j+1, url(j, 1)))
 	}
 	return e.run(i, e.binary, "--name", fmt.Sprintf("n%d", i+1), "--data-dir", e.data(i), "--log-level", "error",
-		"--listen-client-urls", url(i, 0), "--advertise-client-urls", url(i, 0), "--listen-peer-urls", url(i, 1), "--initial-advertise-peer-urls", url(i, 1),
-		"--initial-cluster", strings.Join(members, ","), "--initial-cluster-state", "new", "--quota-backend-bytes", "8589934592")
+		"--listen-client-urls", url(i, 0), "--advertise-client-urls", url(i, 0), "--listen-peer-urls", url(i, 1),
+		"--initial-advertise-peer-urls", url(i, 1), "--initial-cluster", strings.Join(members, ","),
+		"--initial-cluster-state", "new", "--quota-backend-bytes", "8589934592")
 }
 
 func (e *etcd) ready(ctx context.Context, node int) error {

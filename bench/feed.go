@@ -18,7 +18,8 @@ import (
 // feed measures quorate feed beside a publisher that has the same messages in memory.
 func (b *bench) feed(ctx context.Context) {
 	feed := newResult(topicOut, "feed: "+thousands(viewEvents)+" events into a stream of JetStream", "events/s").
-		note("quorate feed from its start to the last message; 256 bytes and one subject per event; three replicas, with JetStream's default settings")
+		note("quorate feed from its start to the last message; 256 bytes and one subject per event; " +
+			"three replicas, with JetStream's default settings")
 	limit := newResult(topicOut, "feed: its limit, a plain publisher of the finished messages", "events/s")
 	if ctx.Err() != nil || !b.wanted(feed, limit) || b.late(feed, limit) {
 		return
@@ -47,7 +48,8 @@ func (b *bench) feedOf(ctx context.Context, q *quorate, feed, limit *result) err
 	b.progress("%s: %d rounds", feed.Name, b.rounds)
 	for range b.rounds {
 		rate, err := j.rateOf(ctx, func(ctx context.Context, url string) error {
-			out, err := exec.CommandContext(ctx, q.binary, "feed", "b0", "--to", url, "--stream", "b0", "--server", q.natsURLs()).CombinedOutput()
+			out, err := exec.CommandContext(ctx, q.binary, "feed", "b0", "--to", url, "--stream", "b0",
+				"--server", q.natsURLs()).CombinedOutput()
 			return fmt.Errorf("%v: %s", err, out)
 		})
 		feed.took(ctx, q, rate, err)
@@ -63,7 +65,9 @@ func (q *quorate) messages(ctx context.Context) (messages []*nats.Msg, err error
 		if err != nil {
 			return nil, err
 		}
-		m := &nats.Msg{Subject: "b0." + e.Stream, Data: e.Body(), Header: nats.Header{"content-type": {"application/json"}}}
+		m := &nats.Msg{
+			Subject: "b0." + e.Stream, Data: e.Body(), Header: nats.Header{"content-type": {"application/json"}},
+		}
 		for name, value := range e.CloudAttributes(q.reader.Subjects().Source("b0")) {
 			m.Header.Set("ce-"+name, value)
 		}

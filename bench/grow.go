@@ -24,8 +24,10 @@ func newGrowRows(stores int) growRows {
 	return growRows{
 		time: newResult(topicStores, name+"until the replicas are spread", "s").lower().
 			note(fmt.Sprintf("%d clients append to as many stores as fast as they can; the others sleep", growClients)),
-		cpu:     newResult(topicStores, name+"processor time per move", "ms").lower().goal(atMost(15)).note("of all nodes for one replica, beyond what the appends take"),
-		latency: newResult(topicStores, name+"99 % of appends take", "times as long").lower().goal(atMost(2)).note("as on average before the moves and after them"),
+		cpu: newResult(topicStores, name+"processor time per move", "ms").lower().goal(atMost(15)).
+			note("of all nodes for one replica, beyond what the appends take"),
+		latency: newResult(topicStores, name+"99 % of appends take", "times as long").lower().goal(atMost(2)).
+			note("as on average before the moves and after them"),
 		refused: newResult(topicStores, name+"appends that fail", "appends").lower(),
 		freed:   newResult(topicStores, name+"freed on the first three", "MB").note("with --keep-moved 30s"),
 	}
@@ -39,7 +41,10 @@ func (b *bench) grow(ctx context.Context, stores int) {
 	if stores < growClients || ctx.Err() != nil || !b.wanted(r.all()...) {
 		return
 	}
-	q := &quorate{processes: processes{dir: filepath.Join(b.dir, "grow"), size: 6}, binary: b.quorate, title: nameQuorate, sleepsSoon: true, founders: 3}
+	q := &quorate{
+		processes: processes{dir: filepath.Join(b.dir, "grow"), size: 6}, binary: b.quorate,
+		title: nameQuorate, sleepsSoon: true, founders: 3,
+	}
 	defer q.stop()
 	if err := b.growOf(ctx, q, stores, r); err != nil {
 		fail(ctx, q, err, r.all()...)
@@ -97,7 +102,8 @@ func (b *bench) growOf(ctx context.Context, q *quorate, stores int, r growRows) 
 	r.cpu.took(ctx, q, (during.cost.Nodes-(before.cost.Nodes+after.cost.Nodes)/2)*appends/1000/float64(moves), nil)
 	r.latency.took(ctx, q, 2*during.delay.Most/(before.delay.Most+after.delay.Most), nil)
 	r.refused.took(ctx, q, float64(during.failed), nil)
-	b.progress("%d replicas have moved; appends before, meanwhile and after: %+v, %+v, %+v", moves, before, during, after)
+	b.progress("%d replicas have moved; appends before, meanwhile and after: %+v, %+v, %+v",
+		moves, before, during, after)
 	err = eventually(ctx, "the old replicas are deleted", func() error {
 		if left := q.disk(func(path string) bool { return strings.Contains(path, "/removed/") }); left > 0 {
 			wait(ctx, time.Second)

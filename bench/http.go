@@ -28,12 +28,18 @@ func newHTTPRows() httpRows {
 	idle := fmt.Sprintf("HTTP: %d idle streams at one node", idleStreams)
 	beside := fmt.Sprintf("%d NATS clients, 256 bytes, one store; medians of %d pairs", httpClients, idlePairs)
 	return httpRows{
-		rate: newResult(topicAppends, fmt.Sprintf("HTTP: appends/s of %d clients", httpClients), "times those over NATS").goal(goal{AtLeast: 0.7}).
-			note(fmt.Sprintf("256 bytes, one store, Go's net/http with a connection for each client; medians of %d pairs", httpPairs)),
-		memory: newResult(topicAppends, idle+": its memory grows by", "MB").lower().goal(atMost(300)).note("the highest resident memory during a minute"),
-		cores:  newResult(topicAppends, idle+": all nodes use", "cores").lower().note(fmt.Sprintf("they follow %d stores", idleStores)),
-		others: newResult(topicAppends, idle+": appends/s to another store", "times those without streams").goal(goal{AtLeast: 0.95}).note(beside),
-		same:   newResult(topicAppends, idle+": appends/s to their store", "times those without streams").goal(goal{AtLeast: 0.95}).note(beside + "; each follows a stream that gets no event"),
+		rate: newResult(topicAppends, fmt.Sprintf("HTTP: appends/s of %d clients", httpClients),
+			"times those over NATS").goal(goal{AtLeast: 0.7}).
+			note(fmt.Sprintf("256 bytes, one store, Go's net/http with a connection for each client; "+
+				"medians of %d pairs", httpPairs)),
+		memory: newResult(topicAppends, idle+": its memory grows by", "MB").lower().goal(atMost(300)).
+			note("the highest resident memory during a minute"),
+		cores: newResult(topicAppends, idle+": all nodes use", "cores").lower().
+			note(fmt.Sprintf("they follow %d stores", idleStores)),
+		others: newResult(topicAppends, idle+": appends/s to another store", "times those without streams").
+			goal(goal{AtLeast: 0.95}).note(beside),
+		same: newResult(topicAppends, idle+": appends/s to their store", "times those without streams").
+			goal(goal{AtLeast: 0.95}).note(beside + "; each follows a stream that gets no event"),
 	}
 }
 
@@ -43,7 +49,9 @@ func (b *bench) http(ctx context.Context) {
 	if ctx.Err() != nil || !b.wanted(all...) || b.late(all...) {
 		return
 	}
-	q := &quorate{processes: processes{dir: filepath.Join(b.dir, "http")}, binary: b.quorate, title: nameQuorate, api: true}
+	q := &quorate{
+		processes: processes{dir: filepath.Join(b.dir, "http")}, binary: b.quorate, title: nameQuorate, api: true,
+	}
 	defer q.stop()
 	if err := b.httpOf(ctx, q, rows); err != nil {
 		fail(ctx, q, err, all...)
@@ -69,7 +77,8 @@ func (b *bench) httpOf(ctx context.Context, q *quorate, rows httpRows) error {
 			return err
 		}
 		cores := q.cores(ctx, time.Minute)
-		rows.cores.Values[nameQuorate], rows.memory.Values[nameQuorate] = []float64{cores}, []float64{q.memory(highest)[0] - before}
+		rows.cores.Values[nameQuorate], rows.memory.Values[nameQuorate] = []float64{cores},
+			[]float64{q.memory(highest)[0] - before}
 		end()
 	}
 	withStreams := func(path func(int) string) func() (float64, error) {
@@ -162,7 +171,8 @@ type httpClient struct {
 func (c httpClient) close() { c.CloseIdleConnections() }
 
 func (c httpClient) append(ctx context.Context, store, writer int, payload []byte) error {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("%s/v1/b%d.write.append.w%d", c.url, store, writer), bytes.NewReader(payload))
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost,
+		fmt.Sprintf("%s/v1/b%d.write.append.w%d", c.url, store, writer), bytes.NewReader(payload))
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,8 @@ func (j *jetStream) start(ctx context.Context) error {
 		if j.always {
 			sync = "sync_interval: always"
 		}
-		conf := fmt.Sprintf("server_name: n%d\nlisten: %q\nhttp: %q\njetstream { store_dir: %q\nmax_file_store: 100GB\nmax_memory_store: 1GB\n%s }\ncluster { name: bench\nlisten: %q\nroutes: [%s] }\n",
+		conf := fmt.Sprintf("server_name: n%d\nlisten: %q\nhttp: %q\njetstream { store_dir: %q\n"+
+			"max_file_store: 100GB\nmax_memory_store: 1GB\n%s }\ncluster { name: bench\nlisten: %q\nroutes: [%s] }\n",
 			i+1, j.addr(i, 0), j.addr(i, 2), j.data(i), sync, j.addr(i, 1), strings.Join(routes, ", "))
 		if err := os.WriteFile(j.data(i)+".conf", []byte(conf), 0o644); err != nil {
 			return err
@@ -56,7 +57,8 @@ func (j *jetStream) start(ctx context.Context) error {
 		if j.js, err = jetstream.New(j.nc); err == nil {
 			short, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			_, err = j.js.CreateOrUpdateStream(short, jetstream.StreamConfig{Name: "ready", Subjects: []string{"ready"}, Replicas: 3})
+			_, err = j.js.CreateOrUpdateStream(short,
+				jetstream.StreamConfig{Name: "ready", Subjects: []string{"ready"}, Replicas: 3})
 		}
 		return err
 	})
@@ -86,9 +88,11 @@ func (j *jetStream) stop() {
 }
 
 func (j *jetStream) store(ctx context.Context, n int) error {
-	return eventually(ctx, "the stream is made", func() error { // a cluster that has just started has no place for it at first
+	// a cluster that has just started has no place for it at first
+	return eventually(ctx, "the stream is made", func() error {
 		_, err := j.js.CreateStream(ctx, jetstream.StreamConfig{
-			Name: fmt.Sprintf("b%d", n), Subjects: []string{fmt.Sprintf("b%d.>", n)}, Replicas: 3, Storage: jetstream.FileStorage,
+			Name: fmt.Sprintf("b%d", n), Subjects: []string{fmt.Sprintf("b%d.>", n)},
+			Replicas: 3, Storage: jetstream.FileStorage,
 		})
 		return err
 	})
@@ -137,12 +141,15 @@ func (j *jetStream) fill(ctx context.Context, store, events int, payload []byte)
 		defer nc.Close()
 		var failed atomic.Pointer[error]
 		js, err := jetstream.New(nc, jetstream.WithPublishAsyncMaxPending(under),
-			jetstream.WithPublishAsyncErrHandler(func(_ jetstream.JetStream, _ *nats.Msg, err error) { failed.CompareAndSwap(nil, &err) }))
+			jetstream.WithPublishAsyncErrHandler(func(_ jetstream.JetStream, _ *nats.Msg, err error) {
+				failed.CompareAndSwap(nil, &err)
+			}))
 		if err != nil {
 			return err
 		}
 		for n := i; n < events && ctx.Err() == nil && failed.Load() == nil; n += 3 {
-			_, err = js.PublishAsync(fmt.Sprintf("b%d.w%d", store, n/1000%streams), payload, jetstream.WithStallWait(time.Minute))
+			_, err = js.PublishAsync(fmt.Sprintf("b%d.w%d", store, n/1000%streams), payload,
+				jetstream.WithStallWait(time.Minute))
 			if err != nil {
 				return err
 			}
@@ -159,7 +166,9 @@ func (j *jetStream) fill(ctx context.Context, store, events int, payload []byte)
 }
 
 // consume reads with an ordered consumer, which is JetStream's way to catch up.
-func (j *jetStream) consume(ctx context.Context, store int, cfg jetstream.OrderedConsumerConfig, limit int) (int, error) {
+func (j *jetStream) consume(
+	ctx context.Context, store int, cfg jetstream.OrderedConsumerConfig, limit int,
+) (int, error) {
 	st, err := j.js.Stream(ctx, fmt.Sprintf("b%d", store))
 	if err != nil {
 		return 0, err
@@ -188,11 +197,14 @@ func (j *jetStream) consume(ctx context.Context, store int, cfg jetstream.Ordere
 }
 
 func (j *jetStream) readStream(ctx context.Context, store, writer int) (int, error) {
-	return j.consume(ctx, store, jetstream.OrderedConsumerConfig{FilterSubjects: []string{fmt.Sprintf("b%d.w%d", store, writer)}}, 0)
+	return j.consume(ctx, store,
+		jetstream.OrderedConsumerConfig{FilterSubjects: []string{fmt.Sprintf("b%d.w%d", store, writer)}}, 0)
 }
 
 func (j *jetStream) readAll(ctx context.Context, store, after, limit int) (int, error) {
-	return j.consume(ctx, store, jetstream.OrderedConsumerConfig{DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: uint64(after) + 1}, limit)
+	return j.consume(ctx, store, jetstream.OrderedConsumerConfig{
+		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: uint64(after) + 1,
+	}, limit)
 }
 
 func (j *jetStream) leaderOfMost(ctx context.Context) (int, float64, error) {

@@ -86,7 +86,9 @@ func (w workload) connect(s system) (conns []client, err error) {
 
 // run has all clients append for as long as length. With a rate they do so many together in a second,
 // if they can, and otherwise as many as they can.
-func (w workload) run(ctx context.Context, s system, conns []client, length time.Duration, rate float64) (m measured, err error) {
+func (w workload) run(
+	ctx context.Context, s system, conns []client, length time.Duration, rate float64,
+) (m measured, err error) {
 	payload := payloadOf(w.size)
 	var failed atomic.Int64
 	var lastErr atomic.Pointer[error]

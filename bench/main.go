@@ -54,7 +54,8 @@ type config struct {
 
 func main() {
 	var c config
-	only := flag.String("systems", ".", "regular expression of the systems to measure; Quorate is always one of them, and so is its other build")
+	only := flag.String("systems", ".",
+		"regular expression of the systems to measure; Quorate is always one of them, and so is its other build")
 	rows := flag.String("rows", ".", "regular expression of the rows to measure, by topic or name")
 	flag.StringVar(&c.quorate, "quorate", "../bin/quorate", "the quorate binary")
 	flag.StringVar(&c.other, "other", "", "another quorate binary, measured as one more system: what a change is worth")
@@ -65,21 +66,29 @@ func main() {
 	flag.DurationVar(&c.slice, "slice", 2*time.Second, "length of one measurement")
 	flag.IntVar(&c.events, "events", 300_000, "events in the rows about reading and disk")
 	flag.IntVar(&c.stores, "stores", 1000, "stores in the rows about many stores")
-	flag.IntVar(&c.most, "most", 10_000, "stores in the rows about sleeping stores, of which only Quorate is measured; 0: none")
+	flag.IntVar(&c.most, "most", 10_000,
+		"stores in the rows about sleeping stores, of which only Quorate is measured; 0: none")
 	flag.IntVar(&c.makers, "makers", 16, "how many of those are made at once")
-	flag.BoolVar(&c.onlySleeping, "sleeping", false, "only the rows about sleeping stores; needs neither nats-server nor etcd")
-	flag.DurationVar(&c.rest, "rest", 30*time.Second, "how long many stores are left alone before their idle cost is measured")
+	flag.BoolVar(&c.onlySleeping, "sleeping", false,
+		"only the rows about sleeping stores; needs neither nats-server nor etcd")
+	flag.DurationVar(&c.rest, "rest", 30*time.Second,
+		"how long many stores are left alone before their idle cost is measured")
 	flag.DurationVar(&c.idle, "idle", 20*time.Second, "how long their idle cost is measured")
-	flag.IntVar(&c.big, "big", 10_000_000, "events in the rows about a big store; 0: none. Needs about 1.5 GB of disk a million")
-	flag.DurationVar(&c.limit, "limit", 3*time.Hour, "start no row after this time, except those about a big store and a cluster that grows")
-	flag.BoolVar(&c.quick, "quick", false, "only the essential rows, three rounds, 60,000 events, none begun after four minutes")
+	flag.IntVar(&c.big, "big", 10_000_000,
+		"events in the rows about a big store; 0: none. Needs about 1.5 GB of disk a million")
+	flag.DurationVar(&c.limit, "limit", 3*time.Hour,
+		"start no row after this time, except those about a big store and a cluster that grows")
+	flag.BoolVar(&c.quick, "quick", false,
+		"only the essential rows, three rounds, 60,000 events, none begun after four minutes")
 	flag.StringVar(&c.out, "json", "", "write the raw results here")
 	flag.StringVar(&c.markdown, "markdown", "", "put the tables between the markers in this file")
 	flag.StringVar(&c.svg, "svg", "", "draw bar charts into this directory")
-	flag.StringVar(&c.command, "command", "bench "+strings.Join(os.Args[1:], " "), "what the report says that it was made with")
+	flag.StringVar(&c.command, "command", "bench "+strings.Join(os.Args[1:], " "),
+		"what the report says that it was made with")
 	flag.Parse()
 	if c.most < 0 || c.makers < 1 || c.onlySleeping && (c.most == 0 || c.quick) {
-		fmt.Fprintln(os.Stderr, "bench: -makers must be positive and -most not negative; -sleeping needs stores, and excludes -quick")
+		fmt.Fprintln(os.Stderr,
+			"bench: -makers must be positive and -most not negative; -sleeping needs stores, and excludes -quick")
 		os.Exit(2)
 	}
 	c.rows, c.systems = regexp.MustCompile(*rows), regexp.MustCompile(*only)
@@ -126,7 +135,8 @@ func run(ctx context.Context, c config) error {
 		b.across(ctx, b.most)
 		b.grow(ctx, 2*b.most)
 	case c.quick:
-		fmt.Println("\nleft out by -quick: 16 and 256 clients, a service of 1, 16 and 64 callers, 4 KiB, what users cost, HTTP, a view, a feed, many stores (idle cost, failover, restart), a big store")
+		fmt.Println("\nleft out by -quick: 16 and 256 clients, a service of 1, 16 and 64 callers, 4 KiB, " +
+			"what users cost, HTTP, a view, a feed, many stores (idle cost, failover, restart), a big store")
 	default:
 		b.users(ctx)
 		b.http(ctx)
@@ -195,6 +205,9 @@ func machine(c config) string {
 		line, _, _ := strings.Cut(strings.TrimSpace(string(b)), "\n")
 		return line
 	}
-	return strings.Join([]string{fmt.Sprintf("%d cores (%s)", runtime.NumCPU(), model), memory, "Linux " + out("uname", "-r"), out("stat", "-f", "-c", "%T", c.dir),
-		runtime.Version(), out(c.quorate, "--version"), out(c.nats, "--version"), out(c.etcd, "--version")}, ", ")
+	return strings.Join([]string{
+		fmt.Sprintf("%d cores (%s)", runtime.NumCPU(), model), memory, "Linux " + out("uname", "-r"),
+		out("stat", "-f", "-c", "%T", c.dir), runtime.Version(), out(c.quorate, "--version"),
+		out(c.nats, "--version"), out(c.etcd, "--version"),
+	}, ", ")
 }

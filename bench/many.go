@@ -27,15 +27,19 @@ func newManyRows(stores int) manyRows {
 		stores: stores,
 		create: newResult(topicStores, n+": creating them, 16 at once", "stores/s"),
 		idle:   newResult(topicStores, n+", idle: all three nodes", "cores").lower().note("after one append to each"),
-		memory: newResult(topicStores, n+", idle: resident memory of each node", "MB").lower().note("the median of the three nodes"),
-		load:   appendRow(topicAppends, 64, stores, 256).note("each client writes to the stores in turn, and no other system runs"),
-		half:   newResult(topicFailover, killed+"half accept writes", "s").lower(),
+		memory: newResult(topicStores, n+", idle: resident memory of each node", "MB").lower().
+			note("the median of the three nodes"),
+		load: appendRow(topicAppends, 64, stores, 256).
+			note("each client writes to the stores in turn, and no other system runs"),
+		half: newResult(topicFailover, killed+"half accept writes", "s").lower(),
 		most: newResult(topicFailover, killed+"99 % accept writes", "s").lower().
-			note("three kills, each of the node that leads the most stores. A restarted node leads few, so the later kills hit half of the stores"),
+			note("three kills, each of the node that leads the most stores. " +
+				"A restarted node leads few, so the later kills hit half of the stores"),
 		last:  newResult(topicFailover, killed+"all accept writes", "s").lower(),
 		ready: newResult(topicFailover, back+"ready", "s").lower().note("it has missed a write to every store"),
 		caughtUp: newResult(topicFailover, back+"all its replicas have caught up", "s").lower().
-			note("Quorate: every store was read there, linearizably. JetStream: /healthz succeeds. etcd: a linearizable read"),
+			note("Quorate: every store was read there, linearizably. JetStream: /healthz succeeds. " +
+				"etcd: a linearizable read"),
 		whole: newResult(topicFailover, n+", all nodes are killed and restart: ready", "s").lower(),
 	}
 	m.idle.goal(atMost(0.05))

@@ -47,7 +47,8 @@ func tables(r *report) string {
 	b.WriteString("\n" + wrap(fmt.Sprintf("Measured on %s.", cell(r.Machine)), ""))
 	fmt.Fprintf(&b, "\nCommand: `%s`\n\n", r.Command)
 	b.WriteString(wrap("Figures are medians; the pictures also show the range. "+
-		"Brackets have Quorate's lead over that system, as the ratio of the medians. Above 1, Quorate is better: ×2 means twice the rate, or half the time or size.", ""))
+		"Brackets have Quorate's lead over that system, as the ratio of the medians. Above 1, Quorate is better: "+
+		"×2 means twice the rate, or half the time or size.", ""))
 	for _, t := range topics {
 		rows := r.of(t.id)
 		if len(rows) == 0 {
@@ -66,7 +67,9 @@ func tables(r *report) string {
 		costly := slices.DeleteFunc(slices.Clone(rows), func(row *result) bool { return len(row.Costs) == 0 })
 		if len(costly) > 0 {
 			b.WriteString("\nProcessor time per append, in microseconds, of the three nodes + of the clients:\n\n")
-			tableOf(&b, costly, r.Systems, "", func(row *result, system string) string { return cmp.Or(row.costs(system), "–") })
+			tableOf(&b, costly, r.Systems, "", func(row *result, system string) string {
+				return cmp.Or(row.costs(system), "–")
+			})
 		}
 		b.WriteString(delayTable(rows, r.Systems))
 		remarks := remarksOn(rows)
@@ -98,14 +101,17 @@ func delayTable(rows []*result, systems []string) string {
 		return ""
 	}
 	var b strings.Builder
-	b.WriteString("\n" + wrap("Latency of an append in milliseconds, as the median / the 99th percentile, at the highest rate and at half of it:", "") + "\n")
+	b.WriteString("\n" + wrap("Latency of an append in milliseconds, as the median / the 99th percentile, "+
+		"at the highest rate and at half of it:", "") + "\n")
 	var both []*result
 	for _, row := range rows {
 		half := *row
 		half.Name, half.Full = row.Name+", half the rate", row.Half
 		both = append(both, row, &half)
 	}
-	tableOf(&b, both, systems, "", func(row *result, system string) string { return cmp.Or(delays(row.Full[system]), "–") })
+	tableOf(&b, both, systems, "", func(row *result, system string) string {
+		return cmp.Or(delays(row.Full[system]), "–")
+	})
 	return b.String()
 }
 
@@ -137,7 +143,8 @@ func wrap(text, mark string) string {
 	var b strings.Builder
 	line := mark
 	for word := range strings.FieldsSeq(text) {
-		if len(strings.TrimSpace(line)) > len(strings.TrimSpace(mark)) && utf8.RuneCountInString(line)+utf8.RuneCountInString(word) > columns {
+		if len(strings.TrimSpace(line)) > len(strings.TrimSpace(mark)) &&
+			utf8.RuneCountInString(line)+utf8.RuneCountInString(word) > columns {
 			b.WriteString(strings.TrimRight(line, " ") + "\n")
 			line = strings.Repeat(" ", len(mark))
 		}

@@ -27,7 +27,8 @@ var parts = []struct {
 	name string
 	has  *regexp.Regexp
 }{
-	{"garbage collection", regexp.MustCompile(`runtime\.(gcBgMark|gcDrain|bgsweep|bgscavenge|gcAssist|gcStart|gcMarkDone)`)},
+	{"garbage collection",
+		regexp.MustCompile(`runtime\.(gcBgMark|gcDrain|bgsweep|bgscavenge|gcAssist|gcStart|gcMarkDone)`)},
 	{"state files: flush to bbolt", regexp.MustCompile(`fsm\.\(\*FSM\)\.([fF]lush|commit)`)},
 	{"log: pwrite and fdatasync", regexp.MustCompile(`syscall\.(Fdatasync|Pwrite|pwrite)`)},
 	{"state machine: apply", regexp.MustCompile(`quorate/stores/fsm\.`)},
@@ -38,7 +39,8 @@ var parts = []struct {
 	{"requests: decode, gather, answer", regexp.MustCompile(`quorate/(natsbus(/\w+)?|stores|api)\.`)},
 	{"nats.go in the nodes", regexp.MustCompile(`nats-io/nats(\.go|%2ego)`)},
 	{"nats-server", regexp.MustCompile(`nats-io/nats-server/`)},
-	{"Go's scheduler", regexp.MustCompile(`runtime\.(schedule|findRunnable|park_m|mcall|mstart|goexit0|sysmon|gosched)`)},
+	{"Go's scheduler",
+		regexp.MustCompile(`runtime\.(schedule|findRunnable|park_m|mcall|mstart|goexit0|sysmon|gosched)`)},
 }
 
 const otherPart = "the rest"
@@ -108,7 +110,8 @@ func (b *bench) profileOf(ctx context.Context, q *quorate, row *result) error {
 				return err
 			})
 		}()
-		rate, err := load(ctx, from, row, workload{clients: k.clients, shared: k.service, stores: k.stores, size: 256}, profileLength+2*time.Second)
+		rate, err := load(ctx, from, row, workload{clients: k.clients, shared: k.service, stores: k.stores, size: 256},
+			profileLength+2*time.Second)
 		if serr := <-sampled; err == nil {
 			err = serr
 		}
@@ -158,8 +161,10 @@ func profileTable(profiles []profiled) string {
 		return ""
 	}
 	var b strings.Builder
-	b.WriteString("\n### Where Quorate's processor time goes\n\n" + wrap("Microseconds per append, of all three nodes together, by what is on the stack. "+
-		"These are CPU profiles of the nodes under load (`quorate server --pprof`), without the clients' own time.", "") + "\n| |")
+	b.WriteString("\n### Where Quorate's processor time goes\n\n" +
+		wrap("Microseconds per append, of all three nodes together, by what is on the stack. "+
+			"These are CPU profiles of the nodes under load (`quorate server --pprof`), without the clients' own time.",
+			"") + "\n| |")
 	var names []string
 	for _, p := range profiles {
 		fmt.Fprintf(&b, " %s |", p.Load)

@@ -37,7 +37,8 @@ type quorate struct {
 func (q *quorate) name() string { return q.title }
 
 func connect(urls string, more ...nats.Option) (*nats.Conn, error) {
-	return nats.Connect(urls, append(more, nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.Timeout(5*time.Second))...)
+	return nats.Connect(urls, append(more, nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond),
+		nats.Timeout(5*time.Second))...)
 }
 
 func (p *processes) natsURLs() string {
@@ -68,8 +69,10 @@ func (q *quorate) start(ctx context.Context) error {
 }
 
 func (q *quorate) restart(i int) error {
-	args := []string{"server", "--name", fmt.Sprintf("n%d", i+1), "--data", q.data(i), "--listen", q.addr(i, 0), "--cluster-listen", q.addr(i, 1),
-		"--raft-listen", q.addr(i, 2), "--http", q.addr(i, 3), "--log-level", "warn"}
+	args := []string{
+		"server", "--name", fmt.Sprintf("n%d", i+1), "--data", q.data(i), "--listen", q.addr(i, 0),
+		"--cluster-listen", q.addr(i, 1), "--raft-listen", q.addr(i, 2), "--http", q.addr(i, 3), "--log-level", "warn",
+	}
 	if founders := cmp.Or(q.founders, len(q.cmds)); i < founders {
 		args = append(args, "--expect", fmt.Sprint(founders))
 	}
@@ -327,11 +330,13 @@ func (q *quorate) fill(ctx context.Context, store, events int, payload []byte) e
 }
 
 func (q *quorate) readStream(ctx context.Context, store, writer int) (int, error) {
-	return countEvents(q.reader.Store(fmt.Sprintf("b%d", store)).ReadStream(ctx, fmt.Sprintf("w%d", writer), quorateclient.ReadOptions{}))
+	return countEvents(q.reader.Store(fmt.Sprintf("b%d", store)).ReadStream(ctx, fmt.Sprintf("w%d", writer),
+		quorateclient.ReadOptions{}))
 }
 
 func (q *quorate) readAll(ctx context.Context, store, after, limit int) (int, error) {
-	return countEvents(q.reader.Store(fmt.Sprintf("b%d", store)).ReadAll(ctx, quorateclient.ReadOptions{From: uint64(after), Limit: limit}))
+	return countEvents(q.reader.Store(fmt.Sprintf("b%d", store)).
+		ReadAll(ctx, quorateclient.ReadOptions{From: uint64(after), Limit: limit}))
 }
 
 // countEvents looks at every event.

@@ -24,8 +24,10 @@ func newReadRows(events int) readRows {
 		note(n + " events, each an append of its own; log and state. Log segments have a fixed size")
 	r.state = newResult(topicRead, "disk per 256 B event and node, without the log", "bytes").lower()
 	r.stream = newResult(topicRead, "read a stream of "+thousands(r.inStream)+" events, 1 client", "events/s")
-	r.whole = newResult(topicRead, "catch up with a store of "+n+" events, 1 client", "events/s").goal(atLeast(1, nameDefault)).
-		note("JetStream: an ordered consumer. etcd: ranges of keys; the events of a stream are in order, those of a store are not")
+	r.whole = newResult(topicRead, "catch up with a store of "+n+" events, 1 client", "events/s").
+		goal(atLeast(1, nameDefault)).
+		note("JetStream: an ordered consumer. etcd: ranges of keys; " +
+			"the events of a stream are in order, those of a store are not")
 	return r
 }
 

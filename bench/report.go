@@ -93,7 +93,11 @@ var topics = []struct{ id, title string }{
 }
 
 func newResult(topic, name, unit string) *result {
-	return &result{Topic: topic, Name: name, Unit: unit, Values: map[string][]float64{}, Costs: map[string][]cost{}, Full: map[string][]delay{}, Half: map[string][]delay{}, Errors: map[string]int64{}, Failed: map[string]string{}, LeftOut: map[string]string{}}
+	return &result{
+		Topic: topic, Name: name, Unit: unit, Values: map[string][]float64{},
+		Costs: map[string][]cost{}, Full: map[string][]delay{}, Half: map[string][]delay{}, Errors: map[string]int64{},
+		Failed: map[string]string{}, LeftOut: map[string]string{},
+	}
 }
 
 func (r *result) lower() *result { r.LowerBetter = true; return r }

@@ -38,27 +38,36 @@ func newSleepRows(stores, makers int) sleepRows {
 	}
 	asleep := func(name, unit string) *result { return newResult(topicStores, n+", asleep: "+name, unit).lower() }
 	first := func(request string) latencyRows {
-		return latencyRows{asleep("the first "+request+", median", "ms").note("one store after the other"), asleep("the first "+request+", 99 %", "ms")}
+		return latencyRows{
+			asleep("the first "+request+", median", "ms").note("one store after the other"),
+			asleep("the first "+request+", 99 %", "ms"),
+		}
 	}
-	const beyond = "beyond that of a node without stores. It includes memory that Go keeps from when the stores were awake"
+	const beyond = "beyond that of a node without stores. " +
+		"It includes memory that Go keeps from when the stores were awake"
 	atOnce, used := thousands(inUse)+" are written to at once, ", n+", "+thousands(inUse)+" in use, "
 	r := sleepRows{
 		stores: stores, inUse: inUse, early: making("first"), late: making("last"),
 		more: newResult(topicStores, n+": creating more, empty, 16 at once", "stores/s"),
 		idle: asleep("all three nodes", "cores").goal(atMost(0.05)),
 		disk: asleep("disk per store and node", "KB").note("with the log"),
-		made: memoryRows{asleep("resident memory per store and node", "KB").note(beyond), asleep("the same without mapped files", "KB")},
+		made: memoryRows{
+			asleep("resident memory per store and node", "KB").note(beyond),
+			asleep("the same without mapped files", "KB"),
+		},
 		restarted: memoryRows{
-			asleep("resident memory per store and node, after a restart", "KB"), asleep("the same without mapped files, after a restart", "KB"),
+			asleep("resident memory per store and node, after a restart", "KB"),
+			asleep("the same without mapped files, after a restart", "KB"),
 		},
 		appends: first("append"), reads: first("read"),
-		burst:   asleep(atOnce+"the last answer", "s").goal(atMost(10)),
-		refused: asleep(atOnce+"refused or unanswered", "appends").goal(goal{AtMost: 1, Strict: true}).note("none is retried"),
-		load:    newResult(topicStores, used+"64 clients", "acknowledged appends/s"),
-		busy:    newResult(topicStores, used+"resident memory of each node", "MB").lower(),
-		killed:  newResult(topicFailover, used+"kill -9 of a node: 99 % accept writes", "s").lower().goal(atMost(1)),
-		whole:   newResult(topicFailover, used+"all nodes are killed and restart: ready", "s").lower().goal(atMost(7)),
-		quiet:   newResult(topicFailover, n+", asleep, all nodes are killed and restart: ready", "s").lower(),
+		burst: asleep(atOnce+"the last answer", "s").goal(atMost(10)),
+		refused: asleep(atOnce+"refused or unanswered", "appends").goal(goal{AtMost: 1, Strict: true}).
+			note("none is retried"),
+		load:   newResult(topicStores, used+"64 clients", "acknowledged appends/s"),
+		busy:   newResult(topicStores, used+"resident memory of each node", "MB").lower(),
+		killed: newResult(topicFailover, used+"kill -9 of a node: 99 % accept writes", "s").lower().goal(atMost(1)),
+		whole:  newResult(topicFailover, used+"all nodes are killed and restart: ready", "s").lower().goal(atMost(7)),
+		quiet:  newResult(topicFailover, n+", asleep, all nodes are killed and restart: ready", "s").lower(),
 	}
 	r.appends.median.goal(atMost(30))
 	r.appends.most.goal(atMost(100))
@@ -70,8 +79,10 @@ func newSleepRows(stores, makers int) sleepRows {
 
 func (r sleepRows) all() []*result {
 	return []*result{
-		r.early, r.late, r.idle, r.made.resident, r.made.anonymous, r.disk, r.appends.median, r.appends.most, r.reads.median, r.reads.most,
-		r.burst, r.refused, r.load, r.busy, r.killed, r.whole, r.quiet, r.restarted.resident, r.restarted.anonymous, r.more,
+		r.early, r.late, r.idle, r.made.resident, r.made.anonymous, r.disk, r.appends.median,
+		r.appends.most, r.reads.median, r.reads.most,
+		r.burst, r.refused, r.load, r.busy, r.killed, r.whole, r.quiet,
+		r.restarted.resident, r.restarted.anonymous, r.more,
 	}
 }
 
@@ -133,7 +144,9 @@ func (r *sleepRun) makeTenants(ctx context.Context) error {
 	for from, tenth := 0, (r.stores+9)/10; from < r.stores; from += tenth {
 		n, began := min(tenth, r.stores-from), time.Now()
 		err := all(n, b.makers, func(i int) error {
-			return eventually(ctx, "the store is made", func() error { return q.tenant(ctx, from+i, "{}") }, func(err error) bool {
+			return eventually(ctx, "the store is made", func() error {
+				return q.tenant(ctx, from+i, "{}")
+			}, func(err error) bool {
 				if retries.Add(1) <= 3 {
 					b.progress("%s: store b%d is tried again: %v", q.name(), from+i, err)
 				}
@@ -266,10 +279,12 @@ func (q *quorate) tenant(ctx context.Context, n int, subscription string) error 
 		return fmt.Errorf("make it: %w", err)
 	}
 	const events = `{"events":[{"id":"a","type":"Benchmarked","data":%[1]s},{"id":"b","type":"Benchmarked","data":%[1]s}]}`
-	if err := ask(ctx, q.admin, fmt.Sprintf("es.b%d.write.append.w0", n), fmt.Appendf(nil, events, payloadOf(256)), nil); err != nil {
+	if err := ask(ctx, q.admin, fmt.Sprintf("es.b%d.write.append.w0", n),
+		fmt.Appendf(nil, events, payloadOf(256)), nil); err != nil {
 		return fmt.Errorf("append: %w", err)
 	}
-	if err := ask(ctx, q.admin, fmt.Sprintf("es.b%d.write.subscription.create.mail", n), []byte(subscription), nil); err != nil {
+	if err := ask(ctx, q.admin, fmt.Sprintf("es.b%d.write.subscription.create.mail", n),
+		[]byte(subscription), nil); err != nil {
 		return fmt.Errorf("make its subscription: %w", err)
 	}
 	return nil
@@ -300,7 +315,9 @@ func readOnce(ctx context.Context, conn client, store int) error {
 
 // askSleeping waits until all stores sleep, and sends one request each to some that are spread over
 // them. It returns how many seconds each request took, sorted, and how many failed.
-func (q *quorate) askSleeping(ctx context.Context, send request, stores, some, atOnce int) (took []float64, failed int64, err error) {
+func (q *quorate) askSleeping(
+	ctx context.Context, send request, stores, some, atOnce int,
+) (took []float64, failed int64, err error) {
 	if err := q.awaitSleep(ctx); err != nil {
 		return nil, 0, err
 	}

@@ -29,7 +29,8 @@ func draw(dir string, r *report) error {
 	}
 	for _, t := range topics {
 		if rows, _ := splitByPeers(r.of(t.id)); len(rows) > 0 {
-			if err := os.WriteFile(filepath.Join(dir, pictureName(t.id)), []byte(picture(t.title, r, rows)), 0o644); err != nil {
+			if err := os.WriteFile(filepath.Join(dir, pictureName(t.id)),
+				[]byte(picture(t.title, r, rows)), 0o644); err != nil {
 				return err
 			}
 		}
@@ -58,7 +59,8 @@ func picture(title string, r *report, rows []*result) string {
 	height := y - rowGap + margin
 	head := fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="system-ui,sans-serif" font-size="13" role="img" aria-label="%s">`+"\n%s"+
 		`<rect class="card" width="%d" height="%d" rx="8"/><text class="text" x="%d" y="32" font-size="17" font-weight="bold">%s</text><text class="soft" x="%d" y="32" text-anchor="end">bar: median; line: min to max</text>`+"\n",
-		pictureWidth, height, html.EscapeString(title), style, pictureWidth, height, margin, html.EscapeString(title), pictureWidth-margin)
+		pictureWidth, height, html.EscapeString(title), style, pictureWidth, height, margin,
+		html.EscapeString(title), pictureWidth-margin)
 	return head + b.String() + "</svg>\n"
 }
 
@@ -84,16 +86,19 @@ func (r *result) bars(b *strings.Builder, systems []string, y int) int {
 		}
 		v := r.Values[s]
 		base := y + barHeight - 4
-		fmt.Fprintf(b, `<text class="text" x="%d" y="%d" text-anchor="end">%s</text>`, barLeft-8, base, html.EscapeString(s))
+		fmt.Fprintf(b, `<text class="text" x="%d" y="%d" text-anchor="end">%s</text>`,
+			barLeft-8, base, html.EscapeString(s))
 		if len(v) == 0 {
 			fmt.Fprintf(b, `<text class="soft" x="%d" y="%d">failed</text>`+"\n", barLeft, base)
 			y += barStep
 			continue
 		}
 		end, mid := x(slices.Max(v)), y+barHeight/2
-		fmt.Fprintf(b, `<rect class="s%d" x="%d" y="%d" width="%.1f" height="%d" rx="2"/>`, i%5, barLeft, y, max(x(median(v))-barLeft, 1), barHeight)
+		fmt.Fprintf(b, `<rect class="s%d" x="%d" y="%d" width="%.1f" height="%d" rx="2"/>`,
+			i%5, barLeft, y, max(x(median(v))-barLeft, 1), barHeight)
 		if len(v) > 1 {
-			fmt.Fprintf(b, `<line class="line" x1="%.1f" y1="%d" x2="%.1f" y2="%d" stroke-width="1.5"/>`, x(slices.Min(v)), mid, end, mid)
+			fmt.Fprintf(b, `<line class="line" x1="%.1f" y1="%d" x2="%.1f" y2="%d" stroke-width="1.5"/>`,
+				x(slices.Min(v)), mid, end, mid)
 		}
 		fmt.Fprintf(b, `<text class="text" x="%.1f" y="%d">%s</text>`+"\n", end+7, base, figure(median(v)))
 		y += barStep

@@ -21,10 +21,13 @@ const (
 type userRows struct{ rate, time *result }
 
 func newUserRows() userRows {
-	note := fmt.Sprintf("256 bytes, one store; a cluster that requires users, and names them in the events, beside one without users; medians of %d pairs", userPairs)
+	note := fmt.Sprintf("256 bytes, one store; a cluster that requires users, and names them in the events, "+
+		"beside one without users; medians of %d pairs", userPairs)
 	return userRows{
-		rate: newResult(topicAppends, fmt.Sprintf("%d clients as users: their appends/s", userClients), "times those without users").goal(goal{AtLeast: 0.9}).note(note),
-		time: newResult(topicAppends, fmt.Sprintf("%d clients as users: the nodes' processor time for an append", userClients), "times that without users").
+		rate: newResult(topicAppends, fmt.Sprintf("%d clients as users: their appends/s", userClients),
+			"times those without users").goal(goal{AtLeast: 0.9}).note(note),
+		time: newResult(topicAppends, fmt.Sprintf("%d clients as users: the nodes' processor time for an append",
+			userClients), "times that without users").
 			lower().goal(atMost(1.1)).note(note),
 	}
 }
@@ -59,7 +62,9 @@ func (b *bench) usersOf(ctx context.Context, rows userRows) error {
 	if err != nil {
 		return err
 	}
-	guarded := &quorate{processes: processes{dir: filepath.Join(b.dir, "users")}, binary: b.quorate, title: nameQuorate, boss: boss}
+	guarded := &quorate{
+		processes: processes{dir: filepath.Join(b.dir, "users")}, binary: b.quorate, title: nameQuorate, boss: boss,
+	}
 	open := &quorate{processes: processes{dir: filepath.Join(b.dir, "no-users")}, binary: b.quorate, title: nameQuorate}
 	for _, q := range []*quorate{open, guarded} {
 		defer q.stop()
@@ -79,7 +84,8 @@ func (b *bench) usersOf(ctx context.Context, rows userRows) error {
 		for i := range 2 {
 			which := (pair + i) % 2
 			scratch := newResult("", "", "")
-			v, err := load(ctx, []*quorate{open, guarded}[which], scratch, workload{clients: userClients, stores: 1, size: 256}, userSlice)
+			v, err := load(ctx, []*quorate{open, guarded}[which], scratch,
+				workload{clients: userClients, stores: 1, size: 256}, userSlice)
 			if err != nil {
 				return err
 			}
@@ -99,7 +105,10 @@ func (q *quorate) addWriter(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	body, err := json.Marshal(map[string]any{"keys": []string{writer.key}, "grants": []map[string]any{{"role": "writer", "stores": []string{"b0"}}}})
+	body, err := json.Marshal(map[string]any{
+		"keys":   []string{writer.key},
+		"grants": []map[string]any{{"role": "writer", "stores": []string{"b0"}}},
+	})
 	if err != nil {
 		return err
 	}

@@ -29,8 +29,10 @@ insert into orders select stream, data->>'customer', (data->>'total')::numeric, 
 
 // view measures quorate view beside a COPY of the rows that it makes.
 func (b *bench) view(ctx context.Context) {
-	view := newResult(topicOut, "view: "+thousands(viewEvents)+" events into a table of PostgreSQL", "s").lower().goal(atMost(5)).
-		note("quorate view rebuild from its start to its end; 256 bytes and one insert per event; PostgreSQL with its default settings")
+	view := newResult(topicOut, "view: "+thousands(viewEvents)+" events into a table of PostgreSQL", "s").
+		lower().goal(atMost(5)).
+		note("quorate view rebuild from its start to its end; 256 bytes and one insert per event; " +
+			"PostgreSQL with its default settings")
 	limit := newResult(topicOut, "view: its limit, a plain COPY of the finished rows", "s").lower()
 	if ctx.Err() != nil || !b.wanted(view, limit) || b.late(view, limit) {
 		return
@@ -60,7 +62,8 @@ func (b *bench) viewOf(ctx context.Context, q *quorate, view, limit *result) err
 	b.progress("%s: %d rounds", view.Name, b.rounds)
 	for range b.rounds {
 		began := time.Now()
-		if out, err := exec.CommandContext(ctx, q.binary, "view", "rebuild", "b0", file, "--database", pg.URL, "--server", q.natsURLs()).CombinedOutput(); err != nil {
+		if out, err := exec.CommandContext(ctx, q.binary, "view", "rebuild", "b0", file, "--database", pg.URL,
+			"--server", q.natsURLs()).CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		took := time.Since(began)
@@ -96,7 +99,8 @@ func (q *quorate) startWithOrders(ctx context.Context) (rows []byte, err error) 
 	var events []api.NewEvent
 	for i := 1; i <= viewEvents && err == nil; i++ {
 		customer := fmt.Sprint("c-", i%1000)
-		e := quorateclient.Event("OrderPlaced", map[string]any{"customer": customer, "total": i, "note": strings.Repeat("x", 212)})
+		e := quorateclient.Event("OrderPlaced",
+			map[string]any{"customer": customer, "total": i, "note": strings.Repeat("x", 212)})
 		e.Stream = fmt.Sprint("order-", i)
 		rows = fmt.Appendf(rows, "%s\t%s\t%d\tplaced\n", e.Stream, customer, i)
 		events = append(events, e)
@@ -117,11 +121,13 @@ func copyAndCompare(ctx context.Context, url string, rows []byte) (time.Duration
 	}
 	defer db.Close(ctx)
 	began := time.Now()
-	if _, err := db.CopyFrom(ctx, bytes.NewReader(rows), "create table copied "+viewColumns+"; copy copied from stdin"); err != nil {
+	if _, err := db.CopyFrom(ctx, bytes.NewReader(rows),
+		"create table copied "+viewColumns+"; copy copied from stdin"); err != nil {
 		return 0, err
 	}
 	took := time.Since(began)
-	results, err := db.Exec(ctx, "(table copied except table orders) union all (table orders except table copied); drop table copied").ReadAll()
+	results, err := db.Exec(ctx,
+		"(table copied except table orders) union all (table orders except table copied); drop table copied").ReadAll()
 	if err == nil && len(results[0].Rows) > 0 {
 		err = fmt.Errorf("%d rows of the view are wrong", len(results[0].Rows))
 	}

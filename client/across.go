@@ -70,7 +70,9 @@ const headsGap = 5 * time.Millisecond
 
 // pages yields a list of all stores, and then their changes, until the caller stops. After an error it
 // continues where it was. patience bounds each request, in addition to its wait. If it is 0, only ctx does.
-func (a *Across) pages(ctx context.Context, subscription string, patience time.Duration) iter.Seq2[*api.HeadsResponse, error] {
+func (a *Across) pages(
+	ctx context.Context, subscription string, patience time.Duration,
+) iter.Seq2[*api.HeadsResponse, error] {
 	return func(yield func(*api.HeadsResponse, error) bool) {
 		r := api.HeadsRequest{Stores: a.pattern, Subscription: subscription, Limit: api.MaxHeads}
 		for {

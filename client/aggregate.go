@@ -66,7 +66,8 @@ func (a *Aggregates[S]) Load(ctx context.Context, stream string) (*Aggregate[S],
 			return g, err
 		}
 		if attempt == loadAttempts {
-			return nil, fmt.Errorf("aggregate %s: %w, %d times in a row; load it again when it is not being truncated", stream, err, attempt)
+			return nil, fmt.Errorf("aggregate %s: %w, %d times in a row; load it again when it is not being truncated",
+				stream, err, attempt)
 		}
 		giveWay(ctx, attempt)
 	}
@@ -95,7 +96,8 @@ func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S],
 		}
 		next, incarnation := res.Next, res.Incarnation
 		res, err = call[api.ReadResponse](ctx, a.Store.client, request{
-			subject: a.Store.client.subjects.Read(a.Store.name, "stream", stream), body: api.ReadStreamRequest{From: &next, Limit: defaultPageSize},
+			subject: a.Store.client.subjects.Read(a.Store.name, "stream", stream),
+			body:    api.ReadStreamRequest{From: &next, Limit: defaultPageSize},
 		})
 		if errors.Is(err, api.ErrStreamNotFound) {
 			return nil, errCut
@@ -103,7 +105,8 @@ func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S],
 		if err != nil {
 			return nil, err
 		}
-		if res.Incarnation != incarnation && res.Incarnation > 0 && incarnation > 0 || g.Version != NoStream && begins(res) != next {
+		if res.Incarnation != incarnation && res.Incarnation > 0 && incarnation > 0 ||
+			g.Version != NoStream && begins(res) != next {
 			return nil, errCut
 		}
 	}
@@ -132,7 +135,8 @@ func (a *Aggregates[S]) firstPage(ctx context.Context, stream string) (*Aggregat
 			continue
 		}
 		if err == nil {
-			err = fmt.Errorf("after the snapshot of version %d events are gone up to version %d; the events are read instead; keep a snapshot before events are cut", version, begins(res))
+			err = fmt.Errorf("after the snapshot of version %d events are gone up to version %d; "+
+				"the events are read instead; keep a snapshot before events are cut", version, begins(res))
 		}
 		a.snapshotFailed(stream, err)
 		break
@@ -175,12 +179,16 @@ func (a *Aggregates[S]) evolve(g *Aggregate[S], events []api.Event) error {
 // It fails with api.ErrWrongVersion if another client has written to the stream since g was loaded. Events
 // whose ids are already in the stream, such as those of a repeated command, are not written twice, even if
 // others have written to the stream since. g is then updated with them, unless it already includes them.
-func (a *Aggregates[S]) Save(ctx context.Context, g *Aggregate[S], events ...api.NewEvent) (*api.AppendResponse, error) {
+func (a *Aggregates[S]) Save(
+	ctx context.Context, g *Aggregate[S], events ...api.NewEvent,
+) (*api.AppendResponse, error) {
 	return a.SaveIf(ctx, g, nil, events...)
 }
 
 // SaveIf is like Save, with additional conditions on other streams or on queries.
-func (a *Aggregates[S]) SaveIf(ctx context.Context, g *Aggregate[S], conditions []api.Condition, events ...api.NewEvent) (*api.AppendResponse, error) {
+func (a *Aggregates[S]) SaveIf(
+	ctx context.Context, g *Aggregate[S], conditions []api.Condition, events ...api.NewEvent,
+) (*api.AppendResponse, error) {
 	if len(events) == 0 {
 		return nil, nil
 	}
@@ -202,7 +210,9 @@ func (a *Aggregates[S]) SaveIf(ctx context.Context, g *Aggregate[S], conditions 
 
 // follow updates g with the events that res reports as written. If res is a duplicate, the same events were
 // sent earlier, possibly long ago.
-func (a *Aggregates[S]) follow(ctx context.Context, g *Aggregate[S], events []api.NewEvent, res *api.AppendResponse) error {
+func (a *Aggregates[S]) follow(
+	ctx context.Context, g *Aggregate[S], events []api.NewEvent, res *api.AppendResponse,
+) error {
 	switch {
 	case res.Duplicate && int64(res.Version) <= g.Version:
 		return nil // they are in the state
@@ -217,7 +227,8 @@ func (a *Aggregates[S]) follow(ctx context.Context, g *Aggregate[S], events []ap
 	for i, e := range events {
 		written[i] = api.Event{
 			Position: res.FirstPosition + uint64(i), Stream: g.Stream, Version: res.FirstVersion + uint64(i),
-			ID: e.ID, Type: e.Type, Time: now, Data: e.Data, DataBase64: e.DataBase64, Metadata: e.Metadata, Tags: e.Tags,
+			ID: e.ID, Type: e.Type, Time: now, Data: e.Data,
+			DataBase64: e.DataBase64, Metadata: e.Metadata, Tags: e.Tags,
 		}
 	}
 	return a.evolve(g, written)
@@ -226,7 +237,9 @@ func (a *Aggregates[S]) follow(ctx context.Context, g *Aggregate[S], events []ap
 // Update loads the aggregate, calls decide to choose the events, and saves them. If another client wrote to
 // the stream meanwhile, it starts over. It returns the aggregate with the events applied. decide may be
 // called several times, and must have no side effects. Its error is returned unchanged.
-func (a *Aggregates[S]) Update(ctx context.Context, stream string, decide func(S) ([]api.NewEvent, error)) (*Aggregate[S], error) {
+func (a *Aggregates[S]) Update(
+	ctx context.Context, stream string, decide func(S) ([]api.NewEvent, error),
+) (*Aggregate[S], error) {
 	attempts := a.Attempts
 	if attempts <= 0 {
 		attempts = defaultAttempts
@@ -244,7 +257,8 @@ func (a *Aggregates[S]) Update(ctx context.Context, stream string, decide func(S
 			return g, err
 		}
 		if attempt == attempts {
-			return nil, fmt.Errorf("gave up after %d tries, because another client wrote to the stream each time: %w", attempts, err)
+			return nil, fmt.Errorf("gave up after %d tries, because another client wrote to the stream each time: %w",
+				attempts, err)
 		}
 		giveWay(ctx, attempt)
 	}
@@ -277,7 +291,8 @@ func (a *Aggregates[S]) snapshot(ctx context.Context, stream string) error {
 func (a *Aggregates[S]) decode(snap *api.Snapshot) (S, error) {
 	state := a.fresh()
 	if snap.Type != a.SnapshotType {
-		return state, fmt.Errorf("the snapshot of version %d has type %q, wanted %q; the events are read instead", snap.Version, snap.Type, a.SnapshotType)
+		return state, fmt.Errorf("the snapshot of version %d has type %q, wanted %q; the events are read instead",
+			snap.Version, snap.Type, a.SnapshotType)
 	}
 	if a.Decode != nil {
 		return a.Decode(snap.Body())

@@ -31,7 +31,8 @@ func tallies(st *client.Store) *client.Aggregates[tally] {
 	}
 }
 
-// TestAggregates: a state is the same whether it was made of events alone, of a snapshot and events, or of what was saved.
+// TestAggregates: a state is the same whether it was made of events alone, of a snapshot and events,
+// or of what was saved.
 func TestAggregates(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "aggregates")
 	kind := tallies(st)
@@ -49,7 +50,8 @@ func TestAggregates(t *testing.T) {
 		fromEvents.SnapshotEvery = 0
 		for name, k := range map[string]*client.Aggregates[tally]{"with snapshots": kind, "of events": &fromEvents} {
 			loaded, err := k.Load(ctx, "a")
-			if err != nil || loaded.State.Sum != sum || loaded.Version != int64(2*i+1) || len(loaded.State.Seen) != 2*i+2 {
+			if err != nil || loaded.State.Sum != sum || loaded.Version != int64(2*i+1) ||
+				len(loaded.State.Seen) != 2*i+2 {
 				t.Fatalf("%s: got %+v, %v; want the sum %d at version %d", name, loaded, err, sum, 2*i+1)
 			}
 		}
@@ -70,7 +72,9 @@ func TestAggregates(t *testing.T) {
 		last = e
 	}
 	snap, err := st.Snapshot(ctx, "a")
-	if err != nil || string(snap.Data) != fmt.Sprintf(`{"sum":%d,"seen":[0,1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19],"last":%d}`, sum, last.Time.UnixNano()) {
+	if err != nil || string(snap.Data) != fmt.Sprintf(
+		`{"sum":%d,"seen":[0,1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19],"last":%d}`, sum, last.Time.UnixNano(),
+	) {
 		t.Errorf("got %s, %v", snap.Data, err)
 	}
 
@@ -78,15 +82,18 @@ func TestAggregates(t *testing.T) {
 	var told error
 	next := tallies(st)
 	next.SnapshotType, next.SnapshotFailed = "tally/2", func(_ string, err error) { told = err }
-	if loaded, err := next.Load(ctx, "a"); err != nil || told == nil || loaded.State.Sum != sum || loaded.Version != 19 {
+	if loaded, err := next.Load(ctx, "a"); err != nil || told == nil ||
+		loaded.State.Sum != sum || loaded.Version != 19 {
 		t.Errorf("got %+v, %v; told %v", loaded, err, told)
 	}
 	// Who was elsewhere is refused, and keeps what it had.
 	stale := &client.Aggregate[tally]{Stream: "a", Version: 3}
-	if _, err := kind.Save(ctx, stale, client.Event("Added", 1)); !errors.Is(err, api.ErrWrongVersion) || stale.Version != 3 {
+	if _, err := kind.Save(ctx, stale, client.Event("Added", 1)); !errors.Is(err, api.ErrWrongVersion) ||
+		stale.Version != 3 {
 		t.Errorf("got %v, %+v", err, stale)
 	}
-	if _, err := kind.SaveIf(ctx, g, []api.Condition{client.StreamAt("gate", client.Exists)}, client.Event("Added", 1)); !errors.Is(err, api.ErrCondition) {
+	if _, err := kind.SaveIf(ctx, g, []api.Condition{client.StreamAt("gate", client.Exists)},
+		client.Event("Added", 1)); !errors.Is(err, api.ErrCondition) {
 		t.Errorf("got %v", err)
 	}
 	// What cannot be evolved is an error that names the event.
@@ -114,7 +121,9 @@ func TestUpdate(t *testing.T) {
 	for range writers {
 		wg.Go(func() { // ends after its updates
 			for range each {
-				if _, err := kind.Update(ctx, "a", func(s tally) ([]api.NewEvent, error) { return []api.NewEvent{client.Event("Added", s.Sum+1)}, nil }); err != nil {
+				if _, err := kind.Update(ctx, "a", func(s tally) ([]api.NewEvent, error) {
+					return []api.NewEvent{client.Event("Added", s.Sum+1)}, nil
+				}); err != nil {
 					t.Error(err)
 				}
 			}
@@ -123,7 +132,8 @@ func TestUpdate(t *testing.T) {
 	wg.Wait()
 	refused := errors.New("no")
 	g, err := kind.Update(ctx, "a", func(tally) ([]api.NewEvent, error) { return nil, refused })
-	if err != refused || g.Version != writers*each-1 || g.State.Sum != 1<<(writers*each)-1 { // every event adds what was there, and one
+	// every event adds what was there, and one
+	if err != refused || g.Version != writers*each-1 || g.State.Sum != 1<<(writers*each)-1 {
 		t.Errorf("got %+v, %v", g, err)
 	}
 	kind.Attempts = 2
@@ -136,7 +146,8 @@ func TestUpdate(t *testing.T) {
 	}
 }
 
-// TestDuplicates: a command that is carried out twice, with the event id that belongs to it, is in the state once, and the state is the stream's at its version.
+// TestDuplicates: a command that is carried out twice, with the event id that belongs to it, is in the state once, and
+// the state is the stream's at its version.
 func TestDuplicates(t *testing.T) {
 	ctx := ctxFor(t)
 	command := func() api.NewEvent {
@@ -155,43 +166,48 @@ func TestDuplicates(t *testing.T) {
 			}
 			return kind.Update(ctx, "a", func(tally) ([]api.NewEvent, error) { return []api.NewEvent{command()}, nil })
 		}},
-		{"another worker was faster", func(st *client.Store, kind *client.Aggregates[tally]) (*client.Aggregate[tally], error) {
-			if _, err := st.Append(ctx, "a", numbered(0, 1), client.NoStream); err != nil {
-				return nil, err
-			}
-			slow, err := kind.Load(ctx, "a")
-			if err != nil {
-				return nil, err
-			}
-			if _, err := st.Append(ctx, "a", []api.NewEvent{command()}, 0); err != nil {
-				return nil, err
-			}
-			_, err = kind.Save(ctx, slow, command())
-			return slow, err
-		}},
-		{"and somebody else between", func(st *client.Store, kind *client.Aggregates[tally]) (*client.Aggregate[tally], error) {
-			slow, err := kind.Load(ctx, "a")
-			if err != nil {
-				return nil, err
-			}
-			if _, err := st.Append(ctx, "a", []api.NewEvent{other, command()}, client.NoStream); err != nil {
-				return nil, err
-			}
-			if _, err := st.Append(ctx, "a", []api.NewEvent{client.Event("Added", 1)}, 1); err != nil {
-				return nil, err
-			}
-			_, err = kind.Save(ctx, slow, command())
-			return slow, err
-		}},
-		{"the stream was deleted since", func(st *client.Store, kind *client.Aggregates[tally]) (*client.Aggregate[tally], error) {
-			if _, err := st.Append(ctx, "a", []api.NewEvent{command()}, client.NoStream); err != nil {
-				return nil, err
-			}
-			if _, err := st.DeleteStream(ctx, "a", api.DeleteStreamRequest{}); err != nil {
-				return nil, err
-			}
-			return kind.Update(ctx, "a", func(tally) ([]api.NewEvent, error) { return []api.NewEvent{command()}, nil })
-		}},
+		{"another worker was faster",
+			func(st *client.Store, kind *client.Aggregates[tally]) (*client.Aggregate[tally], error) {
+				if _, err := st.Append(ctx, "a", numbered(0, 1), client.NoStream); err != nil {
+					return nil, err
+				}
+				slow, err := kind.Load(ctx, "a")
+				if err != nil {
+					return nil, err
+				}
+				if _, err := st.Append(ctx, "a", []api.NewEvent{command()}, 0); err != nil {
+					return nil, err
+				}
+				_, err = kind.Save(ctx, slow, command())
+				return slow, err
+			}},
+		{"and somebody else between",
+			func(st *client.Store, kind *client.Aggregates[tally]) (*client.Aggregate[tally], error) {
+				slow, err := kind.Load(ctx, "a")
+				if err != nil {
+					return nil, err
+				}
+				if _, err := st.Append(ctx, "a", []api.NewEvent{other, command()}, client.NoStream); err != nil {
+					return nil, err
+				}
+				if _, err := st.Append(ctx, "a", []api.NewEvent{client.Event("Added", 1)}, 1); err != nil {
+					return nil, err
+				}
+				_, err = kind.Save(ctx, slow, command())
+				return slow, err
+			}},
+		{"the stream was deleted since",
+			func(st *client.Store, kind *client.Aggregates[tally]) (*client.Aggregate[tally], error) {
+				if _, err := st.Append(ctx, "a", []api.NewEvent{command()}, client.NoStream); err != nil {
+					return nil, err
+				}
+				if _, err := st.DeleteStream(ctx, "a", api.DeleteStreamRequest{}); err != nil {
+					return nil, err
+				}
+				return kind.Update(ctx, "a", func(tally) ([]api.NewEvent, error) {
+					return []api.NewEvent{command()}, nil
+				})
+			}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			st := newStore(t, "duplicates")
@@ -203,13 +219,15 @@ func TestDuplicates(t *testing.T) {
 			}
 			want, err := kind.Load(ctx, "a")
 			if err != nil || got.Version != want.Version || got.State.Sum != want.State.Sum {
-				t.Errorf("got version %d with the sum %d; the stream has version %d with the sum %d (%v)", got.Version, got.State.Sum, want.Version, want.State.Sum, err)
+				t.Errorf("got version %d with the sum %d; the stream has version %d with the sum %d (%v)",
+					got.Version, got.State.Sum, want.Version, want.State.Sum, err)
 			}
 		})
 	}
 }
 
-// TestLoadIsOneState: what is cut off or deleted while an aggregate is loaded page by page is not mixed with what comes later.
+// TestLoadIsOneState: what is cut off or deleted while an aggregate is loaded page by page is not mixed
+// with what comes later.
 func TestLoadIsOneState(t *testing.T) {
 	big := func(n int) (events []api.NewEvent) { // one of them fills more than half a page
 		for range n {
@@ -220,7 +238,8 @@ func TestLoadIsOneState(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change func(ctx context.Context, st *client.Store) error // between the first page and the second
-		want   int                                               // a thousand for each event that was there before, and one for each that came
+		// a thousand for each event that was there before, and one for each that came
+		want int
 	}{
 		{"deleted and back", func(ctx context.Context, st *client.Store) error {
 			_, err := st.DeleteStream(ctx, "a", api.DeleteStreamRequest{})
@@ -241,7 +260,8 @@ func TestLoadIsOneState(t *testing.T) {
 			_, err := st.TruncateStream(ctx, "a", api.TruncateStreamRequest{Before: 1})
 			return err
 		}, 3000},
-		{"of another store", func(ctx context.Context, st *client.Store) error { return recreate(ctx, st, numbered(0, 5)) }, 5},
+		{"of another store",
+			func(ctx context.Context, st *client.Store) error { return recreate(ctx, st, numbered(0, 5)) }, 5},
 		{"appended to", func(ctx context.Context, st *client.Store) error {
 			_, err := st.Append(ctx, "a", numbered(0, 1), 2)
 			return err
@@ -267,13 +287,15 @@ func TestLoadIsOneState(t *testing.T) {
 			}
 			now, err := (&client.Aggregates[int]{Store: st, Evolve: count}).Load(ctx, "a")
 			if err != nil || got.Version != now.Version || got.State != row.want {
-				t.Errorf("loaded the state %d at version %d, want %d at %d (%v)", got.State, got.Version, row.want, now.Version, err)
+				t.Errorf("loaded the state %d at version %d, want %d at %d (%v)",
+					got.State, got.Version, row.want, now.Version, err)
 			}
 		})
 	}
 }
 
-// TestLoadGivesUp: a stream that is cut again and again is an error, not a state of events that do not follow one another.
+// TestLoadGivesUp: a stream that is cut again and again is an error, not a state of events that do
+// not follow one another.
 func TestLoadGivesUp(t *testing.T) {
 	cl := answered(t, "cut-again", func(_ *nats.Conn, m *nats.Msg) []byte {
 		var r api.ReadStreamRequest
@@ -284,15 +306,21 @@ func TestLoadGivesUp(t *testing.T) {
 		if r.From != nil {
 			e.Version = *r.From + 1 // the one that was asked for is gone
 		}
-		return reply(t, &api.ReadResponse{Reply: api.Reply{Type: api.TypeRead}, Incarnation: 1, Stream: "a", Events: []api.Event{e}, Next: e.Version + 1, LastVersion: &last})
+		return reply(t, &api.ReadResponse{
+			Reply: api.Reply{Type: api.TypeRead}, Incarnation: 1, Stream: "a", Events: []api.Event{e},
+			Next: e.Version + 1, LastVersion: &last,
+		})
 	})
-	kind := &client.Aggregates[int]{Store: cl.Store("s"), Evolve: func(n int, _ api.Event) (int, error) { return n + 1, nil }}
+	kind := &client.Aggregates[int]{
+		Store: cl.Store("s"), Evolve: func(n int, _ api.Event) (int, error) { return n + 1, nil },
+	}
 	if g, err := kind.Load(ctxFor(t), "a"); err == nil || !strings.Contains(err.Error(), "cut off or deleted") {
 		t.Errorf("got %+v, %v", g, err)
 	}
 }
 
-// TestSnapshotBehindACut: a snapshot that the events do not follow any more is not used, which is told; one that was kept before the cut is.
+// TestSnapshotBehindACut: a snapshot that the events do not follow any more is not used, which is told;
+// one that was kept before the cut is.
 func TestSnapshotBehindACut(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "behind-a-cut")
 	kind := tallies(st)
@@ -305,10 +333,14 @@ func TestSnapshotBehindACut(t *testing.T) {
 		told    bool
 	}{{0, 1, 114, false}, {0, 2, 12, true}, {1, 2, 112, false}, {1, 4, 0, true}, {3, 4, 100, false}} {
 		stream := fmt.Sprint("a", i)
-		if _, err := st.Append(ctx, stream, []api.NewEvent{client.Event("Added", 1), client.Event("Added", 2), client.Event("Added", 4), client.Event("Added", 8)}, client.NoStream); err != nil {
+		if _, err := st.Append(ctx, stream, []api.NewEvent{
+			client.Event("Added", 1), client.Event("Added", 2), client.Event("Added", 4), client.Event("Added", 8),
+		}, client.NoStream); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := st.PutSnapshot(ctx, stream, api.SnapshotPutRequest{Version: row.version, Type: kind.SnapshotType, Data: []byte(fmt.Sprintf(`{"sum":%d}`, 100))}); err != nil {
+		if _, err := st.PutSnapshot(ctx, stream, api.SnapshotPutRequest{
+			Version: row.version, Type: kind.SnapshotType, Data: []byte(fmt.Sprintf(`{"sum":%d}`, 100)),
+		}); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := st.TruncateStream(ctx, stream, api.TruncateStreamRequest{Before: row.before}); err != nil {
@@ -317,7 +349,8 @@ func TestSnapshotBehindACut(t *testing.T) {
 		told = nil
 		g, err := kind.Load(ctx, stream)
 		if err != nil || g.State.Sum != row.sum || g.Version != 3 || (told != nil) != row.told {
-			t.Errorf("a snapshot of version %d and events from %d: got %+v, %v; told %v", row.version, row.before, g, err, told)
+			t.Errorf("a snapshot of version %d and events from %d: got %+v, %v; told %v",
+				row.version, row.before, g, err, told)
 		}
 	}
 }
@@ -339,11 +372,13 @@ func TestDecide(t *testing.T) {
 			return []api.NewEvent{client.Event("Added", n), {Type: "Told", Stream: "log"}}, nil
 		},
 	}
-	if _, err := st.Append(ctx, "b", numbered(0, 3), client.Any); err != nil { // what the query does not select is no matter
+	// what the query does not select is no matter
+	if _, err := st.Append(ctx, "b", numbered(0, 3), client.Any); err != nil {
 		t.Fatal(err)
 	}
 	n, res, err := client.Decide(ctx, st, d)
-	if err != nil || n != 2 || seen != 2 || decided != 3 || len(res.Results) != 2 || res.Results[0].Stream != "a" || res.Results[1].Stream != "log" {
+	if err != nil || n != 2 || seen != 2 || decided != 3 || len(res.Results) != 2 || res.Results[0].Stream != "a" ||
+		res.Results[1].Stream != "log" {
 		t.Errorf("got %d, %+v, %v; %d seen, %d decided", n, res, err, seen, decided)
 	}
 	seen, decided, d.Attempts = 0, 0, 2

@@ -32,17 +32,22 @@ func (s *Store) Name() string { return s.name }
 // Match errors with errors.Is: api.ErrWrongVersion (the stream is at another version), api.ErrCondition (the
 // *api.Error lists all failed conditions), ErrOutcomeUnknown (no reply arrived in time; append the same
 // events again to learn the outcome), and the other errors of package api.
-func (s *Store) Append(ctx context.Context, stream string, events []api.NewEvent, expected int64, conditions ...api.Condition) (*api.AppendResponse, error) {
+func (s *Store) Append(
+	ctx context.Context, stream string, events []api.NewEvent, expected int64, conditions ...api.Condition,
+) (*api.AppendResponse, error) {
 	stamp(events)
 	return call[api.AppendResponse](ctx, s.client, request{
 		subject: s.client.subjects.Write(s.name, "append", stream), header: traceHeader(ctx),
-		body: api.AppendRequest{Events: events, ExpectedVersion: &expected, Conditions: conditions}, with: s.client.gathererOf(s.name), stream: stream,
+		body: api.AppendRequest{Events: events, ExpectedVersion: &expected, Conditions: conditions},
+		with: s.client.gathererOf(s.name), stream: stream,
 	})
 }
 
 // AppendSeveral appends each event to the stream named in its Stream field, all or none, if all conditions
 // hold. Ids, retries and errors are as with Append.
-func (s *Store) AppendSeveral(ctx context.Context, events []api.NewEvent, conditions ...api.Condition) (*api.AppendSeveralResponse, error) {
+func (s *Store) AppendSeveral(
+	ctx context.Context, events []api.NewEvent, conditions ...api.Condition,
+) (*api.AppendSeveralResponse, error) {
 	stamp(events)
 	return call[api.AppendSeveralResponse](ctx, s.client, request{
 		subject: s.client.subjects.Write(s.name, "append", ""), header: traceHeader(ctx),

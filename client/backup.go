@@ -76,7 +76,8 @@ func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHe
 		return nil, err
 	}
 	h := &BackupHeader{
-		Format: backupFormat, Store: s.name, Incarnation: record.Incarnation, Cluster: cluster, Version: api.Version, Time: time.Now().UTC(), Options: record.Options, SameAs: record.SameAs,
+		Format: backupFormat, Store: s.name, Incarnation: record.Incarnation, Cluster: cluster, Version: api.Version,
+		Time: time.Now().UTC(), Options: record.Options, SameAs: record.SameAs,
 	}
 	if len(before) == 0 {
 		return h, s.markErasures(ctx, h)
@@ -124,7 +125,8 @@ const (
 // Reasons why a set of keys is unusable.
 var (
 	errSetLost = errors.New("the node that kept the store's keys lost them")
-	errSetOld  = errors.New("the store's keys were older than its events, of which some were deleted and scavenged meanwhile")
+	errSetOld  = errors.New("the store's keys were older than its events, " +
+		"of which some were deleted and scavenged meanwhile")
 )
 
 func (j *backupJob) run(ctx context.Context) error {
@@ -199,7 +201,8 @@ func (j *backupJob) set(ctx context.Context) error {
 }
 
 func (j *backupJob) page(ctx context.Context, r api.BackupKeysRequest) (*api.BackupKeysResponse, error) {
-	return ask[api.BackupKeysResponse](ctx, j.store, request{subject: j.store.client.subjects.Read(j.store.name, "backup_keys", ""), body: r})
+	return ask[api.BackupKeysResponse](ctx, j.store,
+		request{subject: j.store.client.subjects.Read(j.store.name, "backup_keys", ""), body: r})
 }
 
 func (j *backupJob) same(incarnation uint64) error {
@@ -282,7 +285,10 @@ func (s *Store) backupPages(ctx context.Context, after, upTo uint64, fn func(*ap
 	go func() { // ends with the last page, the first error, or ctx, which is done when fn's caller returns
 		defer close(pages)
 		for {
-			res, err := ask[api.BackupResponse](ctx, s, request{subject: s.client.subjects.Read(s.name, "backup", ""), body: api.BackupRequest{After: after, UpTo: upTo}})
+			res, err := ask[api.BackupResponse](ctx, s, request{
+				subject: s.client.subjects.Read(s.name, "backup", ""),
+				body:    api.BackupRequest{After: after, UpTo: upTo},
+			})
 			select {
 			case pages <- result{res, err}:
 			case <-ctx.Done():

@@ -49,14 +49,19 @@ func (n *backedUp) answer(_ *nats.Conn, m *nats.Msg) []byte {
 		for i := r.After; i < last && (r.UpTo == 0 || i < r.UpTo); i++ {
 			page.Add(&n.events[i])
 		}
-		return reply(n.t, &api.BackupResponse{Incarnation: 1, Page: page.Encode(), Events: page.Count(), Next: r.After + uint64(page.Count()), End: true, LastPosition: last, Applied: n.at})
+		return reply(n.t, &api.BackupResponse{
+			Incarnation: 1, Page: page.Encode(), Events: page.Count(), Next: r.After + uint64(page.Count()),
+			End: true, LastPosition: last, Applied: n.at,
+		})
 	case "backup_keys":
 		set := n.sets[min(n.asked, len(n.sets)-1)]
 		n.asked++
 		value, position, applied := set()
 		var page api.BackupKeys
 		page.Add([]byte(cmp.Or(n.key, "k")), []byte(value))
-		return reply(n.t, &api.BackupKeysResponse{Incarnation: 1, Pages: 1, Page: page.Encode(), Keys: 1, Position: position, Applied: applied})
+		return reply(n.t, &api.BackupKeysResponse{
+			Incarnation: 1, Pages: 1, Page: page.Encode(), Keys: 1, Position: position, Applied: applied,
+		})
 	}
 	n.t.Errorf("a request to %s", m.Subject)
 	return nil
@@ -65,7 +70,9 @@ func (n *backedUp) answer(_ *nats.Conn, m *nats.Msg) []byte {
 // append appends an event and returns its position.
 func (n *backedUp) append(body string) uint64 {
 	n.at++
-	n.events = append(n.events, api.BackupEvent{Position: uint64(len(n.events) + 1), Stream: "a", Version: uint64(len(n.events)), Body: []byte(body)})
+	n.events = append(n.events, api.BackupEvent{
+		Position: uint64(len(n.events) + 1), Stream: "a", Version: uint64(len(n.events)), Body: []byte(body),
+	})
 	return uint64(len(n.events))
 }
 
@@ -82,7 +89,9 @@ func TestBackupIsOneState(t *testing.T) {
 			return []func() (string, uint64, uint64){func() (string, uint64, uint64) { return "first", 2, n.at }}
 		}, "first", 1},
 		{"events came before the keys", func(n *backedUp) []func() (string, uint64, uint64) {
-			return []func() (string, uint64, uint64){func() (string, uint64, uint64) { return "first", n.append(whole), n.at }}
+			return []func() (string, uint64, uint64){func() (string, uint64, uint64) {
+				return "first", n.append(whole), n.at
+			}}
 		}, "first", 1},
 		{"and were scavenged after them", func(n *backedUp) []func() (string, uint64, uint64) {
 			return []func() (string, uint64, uint64){
@@ -96,7 +105,9 @@ func TestBackupIsOneState(t *testing.T) {
 			}
 		}, "second", 2},
 		{"and were scavenged before them", func(n *backedUp) []func() (string, uint64, uint64) {
-			return []func() (string, uint64, uint64){func() (string, uint64, uint64) { return "first", n.append(scavenged), n.at }}
+			return []func() (string, uint64, uint64){func() (string, uint64, uint64) {
+				return "first", n.append(scavenged), n.at
+			}}
 		}, "first", 1},
 		{"the keys are of a node that is behind", func(n *backedUp) []func() (string, uint64, uint64) {
 			n.events[1].Body = []byte(whole)
@@ -136,7 +147,9 @@ func TestBackupIsOneState(t *testing.T) {
 				t.Fatal(err)
 			}
 			var d api.Digester
-			if want := d.Key(api.Digest{}, &api.BackupKey{Key: []byte("k"), Value: []byte(row.want)}); sum.KeysDigest != want || sum.Keys != 1 || sum.Position != uint64(len(n.events)) {
+			if want := d.Key(api.Digest{},
+				&api.BackupKey{Key: []byte("k"), Value: []byte(row.want)}); sum.KeysDigest != want || sum.Keys != 1 ||
+				sum.Position != uint64(len(n.events)) {
 				t.Errorf("got %+v, want the keys %q and %d events", sum, row.want, len(n.events))
 			}
 			if _, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len())); err != nil {

@@ -96,9 +96,11 @@ func (c BackupChain) linked() error {
 	for i, f := range c[1:] {
 		switch before := c[i]; {
 		case f.IsPart() && f.Header.Continues != before.SHA256:
-			return f.notBackup(fmt.Errorf("it does not continue %s: a part between them is missing, or one of them is of another backup", before.Name))
+			return f.notBackup(fmt.Errorf("it does not continue %s: "+
+				"a part between them is missing, or one of them is of another backup", before.Name))
 		case !f.Header.SameStore(&before.Header):
-			return fmt.Errorf("%s is of %s, and %s of %s; give backups of one store", before.Name, before.Header.store(), f.Name, f.Header.store())
+			return fmt.Errorf("%s is of %s, and %s of %s; give backups of one store",
+				before.Name, before.Header.store(), f.Name, f.Header.store())
 		case f.Summary.Position < before.Summary.Position,
 			f.Summary.Position == before.Summary.Position && f.endsWith().Differs(before.endsWith()):
 			return diverged(before, f)
@@ -108,7 +110,8 @@ func (c BackupChain) linked() error {
 }
 
 func diverged(before, f *BackupFile) error {
-	return fmt.Errorf("%s does not have event %d of %s, as after a recovery; give only one of the two backups", f.Name, before.Summary.Position, before.Name)
+	return fmt.Errorf("%s does not have event %d of %s, as after a recovery; give only one of the two backups",
+		f.Name, before.Summary.Position, before.Name)
 }
 
 // Events yields all events in order. It takes each from the first file that has it, since a later file may
@@ -159,7 +162,12 @@ func (b *Backup) Cut(position uint64, keys iter.Seq2[api.BackupKey, error]) (*Ba
 	if position > b.Summary.Position {
 		return nil, fmt.Errorf("the backup ends at position %d, before %d", b.Summary.Position, position)
 	}
-	cut := &Backup{Header: b.Header, Summary: BackupSummary{Time: b.Summary.Time}, Files: b.Files, pages: b.Files.pages(position, keys)}
+	cut := &Backup{
+		Header:  b.Header,
+		Summary: BackupSummary{Time: b.Summary.Time},
+		Files:   b.Files,
+		pages:   b.Files.pages(position, keys),
+	}
 	if err := cut.Summary.addPages(cut.pages); err != nil {
 		return nil, err
 	}

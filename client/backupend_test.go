@@ -25,7 +25,8 @@ func TestLastLineOfABackup(t *testing.T) {
 	for i := bytes.LastIndex(raw, []byte("QUORATE-END ")); i < len(raw); i++ {
 		for bit := range 8 {
 			raw[i] ^= 1 << bit
-			if _, err := client.OpenBackup(bytes.NewReader(raw), int64(len(raw))); !errors.Is(err, client.ErrNotBackup) {
+			if _, err := client.OpenBackup(bytes.NewReader(raw),
+				int64(len(raw))); !errors.Is(err, client.ErrNotBackup) {
 				t.Errorf("with bit %d of byte %d flipped: %q, %v", bit, i, raw[len(raw)-86:], err)
 			}
 			raw[i] ^= 1 << bit

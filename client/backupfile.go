@@ -119,7 +119,8 @@ func newBackupWriter(w io.Writer, before BackupChain) (b *backupWriter, err erro
 			return nil, err
 		}
 	}
-	b.frames, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true), zstd.WithWindowSize(1<<20))
+	b.frames, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true),
+		zstd.WithWindowSize(1<<20))
 	return b, err
 }
 

@@ -28,7 +28,8 @@ func (c BackupChain) Keys() iter.Seq2[api.BackupKey, error] {
 			}
 		}
 		if f := c.Last(); got != f.Summary.KeysDigest {
-			yield(api.BackupKey{}, f.notBackup(fmt.Errorf("its keys have the digest %x, and its trailer says %x", got, f.Summary.KeysDigest)))
+			yield(api.BackupKey{}, f.notBackup(fmt.Errorf("its keys have the digest %x, and its trailer says %x",
+				got, f.Summary.KeysDigest)))
 		}
 	}
 }

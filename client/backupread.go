@@ -131,7 +131,8 @@ func (f *BackupFile) readHeader() error {
 	err = json.Unmarshal(raw, &f.Header)
 	switch h := &f.Header; {
 	case h.Format > partFormat:
-		return fmt.Errorf("it has format %d, and is newer than this version, which knows those up to %d; use the version that wrote it (%s)", h.Format, partFormat, h.Version)
+		return fmt.Errorf("it has format %d, and is newer than this version, which knows those up to %d; "+
+			"use the version that wrote it (%s)", h.Format, partFormat, h.Version)
 	case err != nil:
 		return fmt.Errorf("its header cannot be read: %w", err)
 	case h.Format < backupFormat || f.IsPart() && h.Format != partFormat:
@@ -151,7 +152,8 @@ func (f *BackupFile) readTrailer() (t backupTrailer, err error) {
 	}
 	var length int64
 	// Sscanf accepts more forms than endOf writes.
-	if _, err := fmt.Sscanf(string(end), backupEnd+"%08d %64s\n", &length, &f.SHA256); err != nil || string(end) != endOf(length, f.SHA256) {
+	if _, err := fmt.Sscanf(string(end), backupEnd+"%08d %64s\n", &length, &f.SHA256); err != nil ||
+		string(end) != endOf(length, f.SHA256) {
 		return t, errCut
 	}
 	f.stop = endAt - length
@@ -182,8 +184,10 @@ func (f *BackupFile) check(got BackupSummary) error {
 	}
 	got.Time = want.Time
 	if got != want {
-		return fmt.Errorf("it holds %d events and %d keys with digests %x and %x, and its trailer says %d, %d, %x and %x", got.Events, got.Keys, got.EventsDigest, got.KeysDigest,
-			want.Events, want.Keys, want.EventsDigest, want.KeysDigest)
+		return fmt.Errorf("it holds %d events and %d keys with digests %x and %x, "+
+			"and its trailer says %d, %d, %x and %x",
+			got.Events, got.Keys, got.EventsDigest, got.KeysDigest, want.Events, want.Keys,
+			want.EventsDigest, want.KeysDigest)
 	}
 	return nil
 }
@@ -215,7 +219,8 @@ type backupPage struct {
 // pages yields the pages from an offset in the file onwards. It ends with the first error.
 func (f *BackupFile) pages(from int64) iter.Seq2[backupPage, error] {
 	return func(yield func(backupPage, error) bool) {
-		frames, err := zstd.NewReader(bufio.NewReader(io.NewSectionReader(f.file, from, max(0, f.stop-from))), zstd.WithDecoderConcurrency(1))
+		frames, err := zstd.NewReader(bufio.NewReader(io.NewSectionReader(f.file, from, max(0, f.stop-from))),
+			zstd.WithDecoderConcurrency(1))
 		if err != nil {
 			yield(backupPage{}, err)
 			return

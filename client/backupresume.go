@@ -76,7 +76,9 @@ func (a adoptedStubs) confirm(keys []api.BackupKey) {
 
 // resumed returns a writer that continues after the file's last intact page of events, or nil if the file has
 // nothing usable.
-func (s *Store) resumed(ctx context.Context, file *os.File, h *BackupHeader, before BackupChain) (*backupWriter, error) {
+func (s *Store) resumed(
+	ctx context.Context, file *os.File, h *BackupHeader, before BackupChain,
+) (*backupWriter, error) {
 	f := &BackupFile{file: io.NewSectionReader(file, 0, math.MaxInt64)}
 	if was := &f.Header; f.readHeader() != nil || !was.SameStore(h) || was.Continues != h.Continues ||
 		was.Format != h.Format || was.Version != h.Version || was.Options != h.Options {

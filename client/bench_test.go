@@ -56,7 +56,8 @@ func BenchmarkCatchUp(b *testing.B) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "events/s")
 }
 
-// BenchmarkMessages consumes a durable subscription and acknowledges every event; an operation is an event, of which there are as many as the store has at most.
+// BenchmarkMessages consumes a durable subscription and acknowledges every event;
+// an operation is an event, of which there are as many as the store has at most.
 func BenchmarkMessages(b *testing.B) {
 	ctx := context.Background()
 	cl, done := connect()

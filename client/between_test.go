@@ -15,7 +15,9 @@ import (
 
 // answered returns a client whose requests answer answers instead of a cluster, each in a goroutine of its
 // own; with nil, they get no answer.
-func answered(t *testing.T, prefix string, answer func(nc *nats.Conn, m *nats.Msg) []byte, opts ...client.Option) *client.Client {
+func answered(
+	t *testing.T, prefix string, answer func(nc *nats.Conn, m *nats.Msg) []byte, opts ...client.Option,
+) *client.Client {
 	t.Helper()
 	nc, err := nats.Connect(serverURL)
 	if err != nil {
@@ -37,13 +39,18 @@ func answered(t *testing.T, prefix string, answer func(nc *nats.Conn, m *nats.Ms
 	return client.New(nc, append(opts, client.WithPrefix(prefix))...)
 }
 
-// between returns a handle on the store through which every request goes to pass, which sends it on to the cluster when and if it calls send.
-func between(t *testing.T, st *client.Store, pass func(m *nats.Msg, send func() []byte) []byte, opts ...client.Option) *client.Store {
+// between returns a handle on the store through which every request goes to pass, which sends it on to the cluster when
+// and if it calls send.
+func between(
+	t *testing.T, st *client.Store, pass func(m *nats.Msg, send func() []byte) []byte, opts ...client.Option,
+) *client.Store {
 	t.Helper()
 	prefix := "between-" + st.Name()
 	return answered(t, prefix, func(nc *nats.Conn, m *nats.Msg) []byte {
 		return pass(m, func() []byte {
-			res, err := nc.RequestMsg(&nats.Msg{Subject: api.DefaultPrefix + strings.TrimPrefix(m.Subject, prefix), Data: m.Data, Header: m.Header}, 10*time.Second)
+			res, err := nc.RequestMsg(&nats.Msg{
+				Subject: api.DefaultPrefix + strings.TrimPrefix(m.Subject, prefix), Data: m.Data, Header: m.Header,
+			}, 10*time.Second)
 			if err != nil {
 				return nil
 			}
@@ -52,7 +59,8 @@ func between(t *testing.T, st *client.Store, pass func(m *nats.Msg, send func() 
 	}, opts...).Store(st.Name())
 }
 
-// betweenPages returns a handle on the store with which something happens, once, when the first page is read and none behind it is.
+// betweenPages returns a handle on the store with which something happens, once, when the first page is read
+// and none behind it is.
 func betweenPages(t *testing.T, st *client.Store, something func() error) *client.Store {
 	t.Helper()
 	var once sync.Once

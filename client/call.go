@@ -123,7 +123,8 @@ func call[T any, P interface {
 		return nil, fmt.Errorf("%s: %w", r.subject, err)
 	}
 	if limit := c.nc.MaxPayload(); limit > 0 && int64(len(payload)) > limit {
-		return nil, fmt.Errorf("%s: %w", r.subject, api.ErrTooLarge.With("the request has %d bytes; at most %d are allowed; split it", len(payload), limit))
+		return nil, fmt.Errorf("%s: %w", r.subject,
+			api.ErrTooLarge.With("the request has %d bytes; at most %d are allowed; split it", len(payload), limit))
 	}
 	if r.try == 0 {
 		r.try = c.try
@@ -177,7 +178,8 @@ func call[T any, P interface {
 			last = first
 		}
 		// A refusal is more informative than a timeout.
-		if isAnswer(err) || last == nil || ctx.Err() == nil && !(isAnswer(last) && errors.Is(err, context.DeadlineExceeded)) {
+		if isAnswer(err) || last == nil ||
+			ctx.Err() == nil && !(isAnswer(last) && errors.Is(err, context.DeadlineExceeded)) {
 			last = err
 		}
 		if !again || maybe && r.retry() == api.RetryNever {
@@ -240,7 +242,8 @@ func (c *Client) check(subject string) error {
 func (c *Client) once(ctx context.Context, r request, limit time.Duration, payload []byte) ([]byte, error) {
 	if r.first > 0 {
 		got := make(chan answer, 1)
-		c.replies.ask(&nats.Msg{Subject: r.subject, Data: payload, Header: r.header}, limit, func(data []byte, err error) { got <- answer{data, err} })
+		c.replies.ask(&nats.Msg{Subject: r.subject, Data: payload, Header: r.header}, limit,
+			func(data []byte, err error) { got <- answer{data, err} })
 		return r.await(ctx, got)
 	}
 	try, cancel := context.WithTimeout(ctx, limit)
@@ -302,7 +305,8 @@ func retryable(err error) (again, maybe bool) {
 		return true, false
 	case errors.Is(err, nats.ErrConnectionClosed):
 		return false, true
-	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), errors.Is(err, nats.ErrTimeout), errors.Is(err, errLost),
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), errors.Is(err, nats.ErrTimeout),
+		errors.Is(err, errLost),
 		errors.Is(err, nats.ErrDisconnected), errors.Is(err, nats.ErrConnectionReconnecting), failedToWrite(err):
 		return true, true
 	}
@@ -330,7 +334,8 @@ func retryAfter(err error) time.Duration {
 // both ended and the cluster's last answer.
 func explain(r request, ended, last error, unknown bool) error {
 	if errors.Is(last, nats.ErrNoResponders) {
-		last = fmt.Errorf("%w: no node answers on %q; is this a Quorate cluster, and is it up? If it is still forming, quorate health shows what it is waiting for", last, r.subject)
+		last = fmt.Errorf("%w: no node answers on %q; is this a Quorate cluster, "+
+			"and is it up? If it is still forming, quorate health shows what it is waiting for", last, r.subject)
 	}
 	// The leader returns this for a fetch that it did not finish, but the caller has no outcome to be unsure of.
 	if r.reads() && errors.Is(last, api.ErrOutcomeUnknown) {

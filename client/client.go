@@ -65,17 +65,22 @@ const adminTry = 12 * time.Second
 // CreateStore creates the store, or changes its options if it exists. With an ExpectedVersion of NoStream, it
 // fails if the store exists. It returns once a leader serves the store.
 func (c *Client) CreateStore(ctx context.Context, name string, r api.ConfigPutRequest) (*api.ConfigPutResponse, error) {
-	return call[api.ConfigPutResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "put", name), body: r, try: adminTry})
+	return call[api.ConfigPutResponse](ctx, c,
+		request{subject: c.subjects.Write(api.ConfigStore, "put", name), body: r, try: adminTry})
 }
 
 // DeleteStore drops the store. Its files are moved aside on every node.
-func (c *Client) DeleteStore(ctx context.Context, name string, r api.ConfigDeleteRequest) (*api.ConfigPutResponse, error) {
-	return call[api.ConfigPutResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "delete", name), body: r, try: adminTry})
+func (c *Client) DeleteStore(
+	ctx context.Context, name string, r api.ConfigDeleteRequest,
+) (*api.ConfigPutResponse, error) {
+	return call[api.ConfigPutResponse](ctx, c,
+		request{subject: c.subjects.Write(api.ConfigStore, "delete", name), body: r, try: adminTry})
 }
 
 // StoreRecord returns the store's record in the configuration.
 func (c *Client) StoreRecord(ctx context.Context, name string) (*api.StoreRecord, error) {
-	res, err := call[api.ConfigGetResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "get", name), body: api.ReadOptions{}})
+	res, err := call[api.ConfigGetResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ConfigStore, "get", name), body: api.ReadOptions{}})
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +108,8 @@ func (c *Client) Stores(ctx context.Context) ([]api.StoreRecord, error) {
 
 // ClusterInfo describes the cluster and its nodes.
 func (c *Client) ClusterInfo(ctx context.Context) (*api.ClusterInfoResponse, error) {
-	return call[api.ClusterInfoResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "info", ""), body: struct{}{}})
+	return call[api.ClusterInfoResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ClusterStore, "info", ""), body: struct{}{}})
 }
 
 // Leaders returns the leader of each store.
@@ -113,45 +119,55 @@ func (c *Client) Leaders(ctx context.Context) (*api.LeadersResponse, error) {
 
 // ChangeMember changes a node's membership in the cluster. verb is add, replace, remove, drain or undrain.
 // The change continues after the call returns, and ClusterInfo reports its progress.
-func (c *Client) ChangeMember(ctx context.Context, verb, node string, r api.MemberRequest) (*api.MemberResponse, error) {
-	return call[api.MemberResponse](ctx, c, request{subject: c.subjects.Write(api.ClusterStore, verb, node), body: r, try: adminTry})
+func (c *Client) ChangeMember(
+	ctx context.Context, verb, node string, r api.MemberRequest,
+) (*api.MemberResponse, error) {
+	return call[api.MemberResponse](ctx, c,
+		request{subject: c.subjects.Write(api.ClusterStore, verb, node), body: r, try: adminTry})
 }
 
 // SetCluster changes cluster-wide settings.
 func (c *Client) SetCluster(ctx context.Context, r api.ClusterSetRequest) (*api.MemberResponse, error) {
-	return call[api.MemberResponse](ctx, c, request{subject: c.subjects.Write(api.ClusterStore, "set", ""), body: r, try: adminTry})
+	return call[api.MemberResponse](ctx, c,
+		request{subject: c.subjects.Write(api.ClusterStore, "set", ""), body: r, try: adminTry})
 }
 
 // Health returns the problems that the answering node knows of.
 func (c *Client) Health(ctx context.Context) (*api.HealthResponse, error) {
-	return call[api.HealthResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "health", ""), body: struct{}{}})
+	return call[api.HealthResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ClusterStore, "health", ""), body: struct{}{}})
 }
 
 // Alerts returns the alerts that are currently raised.
 func (c *Client) Alerts(ctx context.Context) (*api.AlertsResponse, error) {
-	return call[api.AlertsResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "alerts", ""), body: struct{}{}})
+	return call[api.AlertsResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ClusterStore, "alerts", ""), body: struct{}{}})
 }
 
 // Activity returns the stores that are currently busy, and the activity of the last hour.
 func (c *Client) Activity(ctx context.Context, r api.ActivityRequest) (*api.ActivityResponse, error) {
-	return call[api.ActivityResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "activity", ""), body: r})
+	return call[api.ActivityResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ClusterStore, "activity", ""), body: r})
 }
 
 // Balance spreads leaderships over the nodes now, or reports which would move.
 func (c *Client) Balance(ctx context.Context, r api.BalanceRequest) (*api.BalanceResponse, error) {
-	return call[api.BalanceResponse](ctx, c, request{subject: c.subjects.Write(api.ClusterStore, "balance", ""), body: r, try: adminTry})
+	return call[api.BalanceResponse](ctx, c,
+		request{subject: c.subjects.Write(api.ClusterStore, "balance", ""), body: r, try: adminTry})
 }
 
 // LeadersSince returns the changes of leadership since a revision, and waits for a change if asked to. With
 // an empty request it is equivalent to Leaders.
 func (c *Client) LeadersSince(ctx context.Context, r api.LeadersRequest) (*api.LeadersResponse, error) {
 	subject := c.subjects.Read(api.ClusterStore, "leaders", "")
-	res, err := call[api.LeadersResponse](ctx, c, request{subject: subject, body: r, wait: time.Duration(r.WaitMS) * time.Millisecond})
+	res, err := call[api.LeadersResponse](ctx, c,
+		request{subject: subject, body: r, wait: time.Duration(r.WaitMS) * time.Millisecond})
 	if err != nil || r.Limit > 0 {
 		return res, err
 	}
 	for res.Next != "" { // changes made meanwhile have later revisions than the first page
-		more, err := call[api.LeadersResponse](ctx, c, request{subject: subject, body: api.LeadersRequest{AfterStore: res.Next, Awake: r.Awake}})
+		more, err := call[api.LeadersResponse](ctx, c,
+			request{subject: subject, body: api.LeadersRequest{AfterStore: res.Next, Awake: r.Awake}})
 		if err != nil {
 			return nil, err
 		}
@@ -163,11 +179,16 @@ func (c *Client) LeadersSince(ctx context.Context, r api.LeadersRequest) (*api.L
 // Transfer moves the store's leadership to the node to, or to the best follower if to is empty, and returns
 // the resulting leader.
 func (c *Client) Transfer(ctx context.Context, store, to string) (*api.TransferResponse, error) {
-	return call[api.TransferResponse](ctx, c, request{subject: c.subjects.Write(api.ClusterStore, "transfer", store), body: api.TransferRequest{To: to}, try: adminTry})
+	return call[api.TransferResponse](ctx, c, request{
+		subject: c.subjects.Write(api.ClusterStore, "transfer", store),
+		body:    api.TransferRequest{To: to},
+		try:     adminTry,
+	})
 }
 
 // Verify verifies every replica of the store, and repairs those that are damaged. It returns within seconds:
 // repeat it with the reply's Run until the reply is Done.
 func (c *Client) Verify(ctx context.Context, store string, r api.VerifyRequest) (*api.VerifyResponse, error) {
-	return call[api.VerifyResponse](ctx, c, request{subject: c.subjects.Write(api.ClusterStore, "verify", store), body: r, try: adminTry})
+	return call[api.VerifyResponse](ctx, c,
+		request{subject: c.subjects.Write(api.ClusterStore, "verify", store), body: r, try: adminTry})
 }

@@ -46,13 +46,15 @@ func TestAppend(t *testing.T) {
 	}
 	_, err = st.Append(ctx, "a", numbered(3, 1), 7)
 	var failure *api.Error
-	if !errors.Is(err, api.ErrWrongVersion) || !errors.As(err, &failure) || failure.ActualVersion == nil || *failure.ActualVersion != 2 {
+	if !errors.Is(err, api.ErrWrongVersion) || !errors.As(err, &failure) || failure.ActualVersion == nil ||
+		*failure.ActualVersion != 2 {
 		t.Errorf("got %v, want %s with the actual version", err, api.ErrWrongVersion.Name)
 	}
 	if _, err = st.Append(ctx, "a", numbered(3, 1), 2, client.StreamAt("b", client.NoStream)); err != nil {
 		t.Error(err)
 	}
-	_, err = st.Append(ctx, "a", numbered(4, 1), 3, client.StreamAt("b", client.Exists), client.NothingNew(client.Select(api.QueryItem{Types: []string{"Counted"}}), 3))
+	_, err = st.Append(ctx, "a", numbered(4, 1), 3, client.StreamAt("b", client.Exists),
+		client.NothingNew(client.Select(api.QueryItem{Types: []string{"Counted"}}), 3))
 	if !errors.Is(err, api.ErrCondition) || !errors.As(err, &failure) || len(failure.Failed) != 2 {
 		t.Errorf("got %v, want %s with both conditions", err, api.ErrCondition.Name)
 	}
@@ -62,12 +64,14 @@ func TestAppend(t *testing.T) {
 	if err != nil || len(res.Results) != 2 || res.Position != 6 {
 		t.Errorf("got %+v, %v", res, err)
 	}
-	if _, err := st.Append(ctx, "a b", numbered(0, 1), client.Any); !errors.Is(err, api.ErrBadName) && !errors.Is(err, nats.ErrBadSubject) {
+	if _, err := st.Append(ctx, "a b", numbered(0, 1), client.Any); !errors.Is(err, api.ErrBadName) &&
+		!errors.Is(err, nats.ErrBadSubject) {
 		t.Errorf("got %v", err)
 	}
 }
 
-// TestOutcomeUnknown: a write whose answer did not come is unknown, one that never left or was refused is not, and a read never is.
+// TestOutcomeUnknown: a write whose answer did not come is unknown, one that never left or was refused is not,
+// and a read never is.
 func TestOutcomeUnknown(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "unknown")
 	nc, err := nats.Connect(serverURL)
@@ -98,10 +102,12 @@ func TestOutcomeUnknown(t *testing.T) {
 	if n := tries.Load(); n < 2 {
 		t.Errorf("it was tried %d times", n)
 	}
-	if _, err = nobody.Info(soon); err == nil || errors.Is(err, client.ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
+	if _, err = nobody.Info(soon); err == nil || errors.Is(err, client.ErrOutcomeUnknown) ||
+		!errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("a read that nobody answered is %v", err)
 	}
-	if _, err = st.Append(soon, "a", numbered(0, 1), client.Any); err == nil || errors.Is(err, client.ErrOutcomeUnknown) {
+	if _, err = st.Append(soon, "a", numbered(0, 1), client.Any); err == nil ||
+		errors.Is(err, client.ErrOutcomeUnknown) {
 		t.Errorf("an append that was never sent is %v", err)
 	}
 	absent := client.New(nc, client.WithPrefix("absent")).Store("s")
@@ -109,11 +115,13 @@ func TestOutcomeUnknown(t *testing.T) {
 		soon, cancel := context.WithTimeout(ctx, 300*time.Millisecond<<try)
 		_, err = absent.Append(soon, "a", numbered(0, 1), client.Any)
 		cancel()
-		if errors.Is(err, nats.ErrNoResponders) && !errors.Is(err, client.ErrOutcomeUnknown) || try == 5 { // else time was up before an answer
+		// else time was up before an answer
+		if errors.Is(err, nats.ErrNoResponders) && !errors.Is(err, client.ErrOutcomeUnknown) || try == 5 {
 			break
 		}
 	}
-	if !errors.Is(err, nats.ErrNoResponders) || errors.Is(err, client.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "absent.s.write.append.a") {
+	if !errors.Is(err, nats.ErrNoResponders) || errors.Is(err, client.ErrOutcomeUnknown) ||
+		!strings.Contains(err.Error(), "absent.s.write.append.a") {
 		t.Errorf("an append that reached nobody is %v", err)
 	}
 	closed, err := nats.Connect(serverURL)
@@ -189,9 +197,11 @@ func TestRead(t *testing.T) {
 			{"behind a position", client.ReadOptions{From: 40}, []uint64{41, n}, n - 40},
 			{"limit", client.ReadOptions{From: 3, Limit: 20}, []uint64{4, 23}, 20},
 			{"backward", client.ReadOptions{Backward: true, FromEnd: true}, []uint64{n, 1}, n},
-			{"backward from a position, limit", client.ReadOptions{Backward: true, From: 30, Limit: 5}, []uint64{29, 25}, 5},
+			{"backward from a position, limit",
+				client.ReadOptions{Backward: true, From: 30, Limit: 5}, []uint64{29, 25}, 5},
 			{"local, own writes", client.ReadOptions{Consistency: api.Local, MinPosition: n}, []uint64{1, n}, n},
-			{"query", client.ReadOptions{Query: &api.Query{Items: []api.QueryItem{{Types: []string{"Counted"}}}}}, []uint64{1, n}, n},
+			{"query", client.ReadOptions{Query: &api.Query{Items: []api.QueryItem{{Types: []string{"Counted"}}}}},
+				[]uint64{1, n}, n},
 		} {
 			row.o.PageSize = size
 			var got []uint64
@@ -324,7 +334,8 @@ func TestTrace(t *testing.T) {
 	if tr := client.TraceOf(got[0]); tr != (client.Trace{Parent: parent, Correlation: "c-1"}) {
 		t.Errorf("got %+v", tr)
 	}
-	if tr := client.TraceOf(got[1]); tr != (client.Trace{Parent: parent, Correlation: "mine"}) || !strings.Contains(string(got[1].Metadata), `"by":"web"`) {
+	if tr := client.TraceOf(got[1]); tr != (client.Trace{Parent: parent, Correlation: "mine"}) ||
+		!strings.Contains(string(got[1].Metadata), `"by":"web"`) {
 		t.Errorf("got %+v, %s", tr, got[1].Metadata)
 	}
 	res, err := st.Append(client.CausedBy(ctx, got[0]), "b", []api.NewEvent{client.Event("Paid", 1)}, client.Any)
@@ -332,12 +343,15 @@ func TestTrace(t *testing.T) {
 		t.Fatal(err)
 	}
 	for e, err := range st.ReadAll(ctx, client.ReadOptions{From: res.Position - 1}) {
-		if tr := client.TraceOf(e); err != nil || tr != (client.Trace{Parent: parent, Correlation: "c-1", Causation: got[0].ID}) {
+		if tr := client.TraceOf(e); err != nil ||
+			tr != (client.Trace{Parent: parent, Correlation: "c-1", Causation: got[0].ID}) {
 			t.Errorf("got %+v, %v", tr, err)
 		}
 	}
 	// Metadata may hold what no append takes; what is done because of the event begins a conversation of its own then.
-	for key, value := range map[string]string{api.HeaderCorrelation: strings.Repeat("x", 600), api.HeaderTracestate: "a\nb", api.HeaderTraceparent: "\x80"} {
+	for key, value := range map[string]string{
+		api.HeaderCorrelation: strings.Repeat("x", 600), api.HeaderTracestate: "a\nb", api.HeaderTraceparent: "\x80",
+	} {
 		e := api.Event{ID: "e-1", Metadata: []byte(fmt.Sprintf(`{"traceparent":%q,%q:%q}`, parent, key, value))}
 		want := client.Trace{Parent: parent, Correlation: "e-1", Causation: "e-1"}
 		if key == api.HeaderTraceparent {
@@ -355,15 +369,22 @@ func TestTrace(t *testing.T) {
 // Trace context that is too long refuses no append, and a state stays with its parent.
 func TestTraceThatIsTooLong(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "longtrace")
-	const parent, other = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
-	with := client.WithTrace(ctx, client.Trace{Parent: parent, State: "a=1," + strings.Repeat("b", 600) + "=2", Correlation: strings.Repeat("c", 600)})
+	const parent, other = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
+		"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+	with := client.WithTrace(ctx, client.Trace{
+		Parent: parent, State: "a=1," + strings.Repeat("b", 600) + "=2", Correlation: strings.Repeat("c", 600),
+	})
 	if _, err := st.Append(with, "a", numbered(0, 1), client.Any); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := st.Append(client.WithTrace(with, client.Trace{Parent: other}), "a", numbered(1, 1), client.Any); err != nil {
+	if _, err := st.Append(client.WithTrace(with, client.Trace{Parent: other}),
+		"a", numbered(1, 1), client.Any); err != nil {
 		t.Fatal(err)
 	}
-	want := []client.Trace{{Parent: parent, State: "a=1", Correlation: strings.Repeat("c", 600)}, {Parent: other, Correlation: strings.Repeat("c", 600)}}
+	want := []client.Trace{
+		{Parent: parent, State: "a=1", Correlation: strings.Repeat("c", 600)},
+		{Parent: other, Correlation: strings.Repeat("c", 600)},
+	}
 	for e, err := range st.ReadStream(ctx, "a", client.ReadOptions{}) {
 		if err != nil {
 			t.Fatal(err)
@@ -417,7 +438,9 @@ func TestNothingIsLeft(t *testing.T) {
 			t.Fatal(err)
 		}
 		own := client.New(nc).Store(st.Name())
-		for _, o := range []client.ReadOptions{{PageSize: 2}, {PageSize: 2, Follow: true}, {Follow: true}, {PageSize: 2, Backward: true, FromEnd: true}} {
+		for _, o := range []client.ReadOptions{
+			{PageSize: 2}, {PageSize: 2, Follow: true}, {Follow: true}, {PageSize: 2, Backward: true, FromEnd: true},
+		} {
 			for _, err := range own.ReadAll(ctx, o) {
 				if err != nil {
 					t.Fatal(err)
@@ -449,7 +472,8 @@ func TestAReadKeepsTheLastRefusal(t *testing.T) {
 		ctx, stop := context.WithCancel(ctxFor(t))
 		cancel.Store(&stop)
 		asked.Store(0)
-		if _, err := first(ctx, cl.Store("s"), client.ReadOptions{}); !errors.Is(err, api.ErrReplicaDamaged) || !errors.Is(err, context.Canceled) {
+		if _, err := first(ctx, cl.Store("s"), client.ReadOptions{}); !errors.Is(err, api.ErrReplicaDamaged) ||
+			!errors.Is(err, context.Canceled) {
 			t.Fatal(err)
 		}
 	}

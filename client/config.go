@@ -32,7 +32,9 @@ func (c *Client) ChangeStoresOnce(ctx context.Context, r api.ConfigTxnRequest) (
 // SubmitStore hands a put of the store's record to a node, which writes it as soon as the configuration has a
 // leader. It returns once that node has the request on its disk. Set ExpectedVersion unless the put may
 // overwrite changes that others make meanwhile. Submission reports its state.
-func (c *Client) SubmitStore(ctx context.Context, name string, r api.ConfigSubmitPutRequest) (*api.SubmissionResponse, error) {
+func (c *Client) SubmitStore(
+	ctx context.Context, name string, r api.ConfigSubmitPutRequest,
+) (*api.SubmissionResponse, error) {
 	if r.RequestID == "" {
 		r.RequestID = nuid.Next()
 	}
@@ -40,7 +42,9 @@ func (c *Client) SubmitStore(ctx context.Context, name string, r api.ConfigSubmi
 }
 
 // SubmitDeleteStore is like SubmitStore, for the deletion of a store.
-func (c *Client) SubmitDeleteStore(ctx context.Context, name string, r api.ConfigSubmitDeleteRequest) (*api.SubmissionResponse, error) {
+func (c *Client) SubmitDeleteStore(
+	ctx context.Context, name string, r api.ConfigSubmitDeleteRequest,
+) (*api.SubmissionResponse, error) {
 	if r.RequestID == "" {
 		r.RequestID = nuid.Next()
 	}
@@ -49,13 +53,15 @@ func (c *Client) SubmitDeleteStore(ctx context.Context, name string, r api.Confi
 
 // Submission reports the state of a submission, or whether a transaction was written.
 func (c *Client) Submission(ctx context.Context, id string) (*api.SubmissionResponse, error) {
-	return call[api.SubmissionResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "submission", id), body: struct{}{}})
+	return call[api.SubmissionResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ConfigStore, "submission", id), body: struct{}{}})
 }
 
 // LocalStoreRecord returns the store's record as the connected node knows it. It works without a leader, and
 // the record may be stale.
 func (c *Client) LocalStoreRecord(ctx context.Context, name string) (*api.StoreRecord, error) {
-	res, err := call[api.ConfigGetResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "get", name), body: api.ReadOptions{Consistency: api.Local}})
+	res, err := call[api.ConfigGetResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ConfigStore, "get", name), body: api.ReadOptions{Consistency: api.Local}})
 	if err != nil {
 		return nil, err
 	}
@@ -63,15 +69,19 @@ func (c *Client) LocalStoreRecord(ctx context.Context, name string) (*api.StoreR
 }
 
 // StoreHistory reads a page of the changes of a store's record, even if the store is deleted.
-func (c *Client) StoreHistory(ctx context.Context, name string, r api.ConfigHistoryRequest) (*api.ConfigHistoryResponse, error) {
-	return call[api.ConfigHistoryResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "history", name), body: r})
+func (c *Client) StoreHistory(
+	ctx context.Context, name string, r api.ConfigHistoryRequest,
+) (*api.ConfigHistoryResponse, error) {
+	return call[api.ConfigHistoryResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ConfigStore, "history", name), body: r})
 }
 
 // StoreChanges reads a page of the changes of the stores that the user has a role for. A page may
 // be empty although End is false: continue after its Next.
 func (c *Client) StoreChanges(ctx context.Context, r api.ConfigChangesRequest) (*api.ConfigChangesResponse, error) {
 	return call[api.ConfigChangesResponse](ctx, c, request{
-		subject: c.subjects.Read(api.ConfigStore, "changes", ""), body: r, wait: time.Duration(r.WaitMS) * time.Millisecond,
+		subject: c.subjects.Read(api.ConfigStore, "changes", ""), body: r,
+		wait: time.Duration(r.WaitMS) * time.Millisecond,
 	})
 }
 
@@ -86,7 +96,8 @@ func (c *Client) WatchStores(ctx context.Context, after uint64) iter.Seq2[api.Co
 		for wait := 0; ; wait = int(followWait / time.Millisecond) { // no wait at first, to detect a bad position
 			// A node has only committed changes, so this read needs no leader.
 			page, err := c.StoreChanges(ctx, api.ConfigChangesRequest{
-				ReadOptions: api.ReadOptions{Consistency: api.Local}, After: after, Limit: defaultPageSize, WaitMS: wait,
+				ReadOptions: api.ReadOptions{Consistency: api.Local},
+				After:       after, Limit: defaultPageSize, WaitMS: wait,
 			})
 			if err != nil {
 				yield(api.ConfigEvent{}, err)
@@ -103,11 +114,15 @@ func (c *Client) WatchStores(ctx context.Context, after uint64) iter.Seq2[api.Co
 }
 
 // ReportBackup reports a good backup of the store to the cluster, or sets how often a backup is expected.
-func (c *Client) ReportBackup(ctx context.Context, store string, r api.BackupReportRequest) (*api.BackupStatusResponse, error) {
-	return call[api.BackupStatusResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "backup", store), body: r})
+func (c *Client) ReportBackup(
+	ctx context.Context, store string, r api.BackupReportRequest,
+) (*api.BackupStatusResponse, error) {
+	return call[api.BackupStatusResponse](ctx, c,
+		request{subject: c.subjects.Write(api.ConfigStore, "backup", store), body: r})
 }
 
 // BackupStatus returns what has been reported to the cluster about the store's backups.
 func (c *Client) BackupStatus(ctx context.Context, store string, o api.ReadOptions) (*api.BackupStatusResponse, error) {
-	return call[api.BackupStatusResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "backup", store), body: o})
+	return call[api.BackupStatusResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ConfigStore, "backup", store), body: o})
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestIDOfAnotherChange: an id belongs to one request. Sent again, that one is answered with its first result; another one is refused, and changes nothing.
+// TestIDOfAnotherChange: an id belongs to one request. Sent again, that one is answered with its first result;
+// another one is refused, and changes nothing.
 func TestIDOfAnotherChange(t *testing.T) {
 	ctx, cl := ctxFor(t), cluster.Client()
 	kept := newStore(t, "kept").Name()
@@ -24,14 +25,17 @@ func TestIDOfAnotherChange(t *testing.T) {
 		t.Errorf("the same again: %+v, %v", again, err)
 	}
 	for what, changes := range map[string][]api.StoreChange{
-		"a deletion": {{Store: kept, Delete: true}}, "other options": {put("pots")}, "one more store": {put("tea"), {Store: kept + "-2", Put: &api.StorePut{}}}, "another store": {{Store: kept + "-2", Put: &api.StorePut{}}},
+		"a deletion":    {{Store: kept, Delete: true}},
+		"other options": {put("pots")}, "one more store": {put("tea"), {Store: kept + "-2", Put: &api.StorePut{}}},
+		"another store": {{Store: kept + "-2", Put: &api.StorePut{}}},
 	} {
 		request.Changes = changes
 		if res, err := cl.ChangeStoresOnce(ctx, request); !errors.Is(err, api.ErrEventIDConflict) {
 			t.Errorf("%s under the same id: %+v, %v", what, res, err)
 		}
 	}
-	if res, err := cl.SubmitDeleteStore(ctx, kept, api.ConfigSubmitDeleteRequest{RequestID: request.RequestID}); !errors.Is(err, api.ErrEventIDConflict) {
+	if res, err := cl.SubmitDeleteStore(ctx, kept,
+		api.ConfigSubmitDeleteRequest{RequestID: request.RequestID}); !errors.Is(err, api.ErrEventIDConflict) {
 		t.Errorf("a submission under the same id: %+v, %v", res, err)
 	}
 	if record, err := cl.StoreRecord(ctx, kept); err != nil || record.Options.Description != "tea" {

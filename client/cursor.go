@@ -115,7 +115,8 @@ func (c *cursor) fetchOnce(ctx context.Context) (*api.ReadResponse, error) {
 	if err != nil || res.Incarnation == c.incarnation {
 		return res, err
 	}
-	return c.store.continued(ctx, c.incarnation, c.demand.Consistency != api.Local, c.request(api.ReadOptions{}, c.incarnation, false))
+	return c.store.continued(ctx, c.incarnation, c.demand.Consistency != api.Local,
+		c.request(api.ReadOptions{}, c.incarnation, false))
 }
 
 // advance moves the cursor past the page, and calls the caller's hooks.
@@ -173,9 +174,13 @@ func beyond(page *api.ReadResponse, next uint64) error {
 	switch {
 	case len(page.Events) > 0 || !page.End:
 	case page.LastVersion != nil && int64(next) > *page.LastVersion+1:
-		return api.ErrPositionUnknown.With("the read was to resume at version %d, but the last event of stream %s has version %d; if the store was recreated or restored since, read from the beginning, or resume after a version that you know it has", next, page.Stream, *page.LastVersion)
+		return api.ErrPositionUnknown.With("the read was to resume at version %d, but the last event of stream %s "+
+			"has version %d; if the store was recreated or restored since, read from the beginning, "+
+			"or resume after a version that you know it has", next, page.Stream, *page.LastVersion)
 	case page.LastVersion == nil && next > page.LastPosition:
-		return api.ErrPositionUnknown.With("position %d is beyond the end of store %s, whose last event has position %d; if the store was recreated or restored since you saved it, read from the beginning, or resume after a position that you know it has", next, page.Store, page.LastPosition)
+		return api.ErrPositionUnknown.With("position %d is beyond the end of store %s, whose last event "+
+			"has position %d; if the store was recreated or restored since you saved it, read from the beginning, "+
+			"or resume after a position that you know it has", next, page.Store, page.LastPosition)
 	}
 	return nil
 }

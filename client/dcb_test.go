@@ -24,7 +24,8 @@ var dcbExample = client.Select(
 func dcbEvents(texts ...string) (events []api.NewEvent) {
 	for i, text := range texts {
 		words := strings.Fields(text)
-		events = append(events, api.NewEvent{Stream: fmt.Sprint("s", i%3), Type: words[0], Tags: words[1:], DataBase64: []byte(text)})
+		events = append(events,
+			api.NewEvent{Stream: fmt.Sprint("s", i%3), Type: words[0], Tags: words[1:], DataBase64: []byte(text)})
 	}
 	return events
 }
@@ -61,7 +62,8 @@ func TestDCBQueriesAndConditions(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if text := stored[e.Position-1]; string(e.Body()) != text || !slices.Equal(append([]string{e.Type}, e.Tags...), strings.Fields(text)) {
+				if text := stored[e.Position-1]; string(e.Body()) != text ||
+					!slices.Equal(append([]string{e.Type}, e.Tags...), strings.Fields(text)) {
 					t.Errorf("%q is read as %+v", text, e)
 				}
 				got = append(got, e.Position)
@@ -72,7 +74,8 @@ func TestDCBQueriesAndConditions(t *testing.T) {
 			if len(want) == 0 {
 				continue
 			}
-			if _, err := st.AppendSeveral(ctx, dcbEvents("New", "New"), client.NothingNew(c.query, after)); !errors.Is(err, api.ErrCondition) {
+			if _, err := st.AppendSeveral(ctx, dcbEvents("New", "New"),
+				client.NothingNew(c.query, after)); !errors.Is(err, api.ErrCondition) {
 				t.Fatalf("%s after %d, as a condition: %v", c.rule, after, err)
 			}
 		}
@@ -89,7 +92,8 @@ func TestDCBQueriesAndConditions(t *testing.T) {
 		}
 	}
 	for _, bad := range []api.Query{{}, {All: true, Items: dcbExample.Items}} {
-		if _, err := st.AppendSeveral(ctx, dcbEvents("New"), client.NothingNew(bad, last)); !errors.Is(err, api.ErrBadRequest) {
+		if _, err := st.AppendSeveral(ctx, dcbEvents("New"),
+			client.NothingNew(bad, last)); !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("the query %+v: %v", bad, err)
 		}
 	}

@@ -66,7 +66,8 @@ func Decide[S any](ctx context.Context, s *Store, d Decision[S]) (S, *api.Append
 			return known.state, res, err
 		}
 		if attempt == attempts {
-			return known.state, nil, fmt.Errorf("gave up after %d tries, because a matching event was written each time: %w", attempts, err)
+			return known.state, nil,
+				fmt.Errorf("gave up after %d tries, because a matching event was written each time: %w", attempts, err)
 		}
 		giveWay(ctx, attempt)
 	}
@@ -94,7 +95,8 @@ type decided[S any] struct {
 func (k *decided[S]) fold(ctx context.Context, s *Store, d *Decision[S]) error {
 	for {
 		r := request{
-			subject: s.client.subjects.Read(s.name, "query", ""), body: api.ReadAllRequest{After: &k.after, Limit: defaultPageSize, Query: &d.Query},
+			subject: s.client.subjects.Read(s.name, "query", ""),
+			body:    api.ReadAllRequest{After: &k.after, Limit: defaultPageSize, Query: &d.Query},
 		}
 		res, err := call[api.ReadResponse](ctx, s.client, r)
 		if err != nil {

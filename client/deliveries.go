@@ -22,5 +22,6 @@ func (p *Subscription) Drop(ctx context.Context, r api.SubscriptionDropRequest) 
 
 // Outcomes returns the state of an event in each subscription of the store.
 func (s *Store) Outcomes(ctx context.Context, r api.OutcomesRequest) (*api.DeliveriesResponse, error) {
-	return call[api.DeliveriesResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "outcomes", ""), body: r})
+	return call[api.DeliveriesResponse](ctx, s.client,
+		request{subject: s.client.subjects.Read(s.name, "outcomes", ""), body: r})
 }

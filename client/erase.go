@@ -12,19 +12,24 @@ import (
 // name from all files. It returns once the stream cannot be read any more; Erased reports on the files. It is
 // safe to call again.
 func (s *Store) EraseStream(ctx context.Context, stream string, r api.EraseRequest) (*api.EraseResponse, error) {
-	return call[api.EraseResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erase", stream), body: r})
+	return call[api.EraseResponse](ctx, s.client,
+		request{subject: s.client.subjects.Write(s.name, "erase", stream), body: r})
 }
 
 // Erased returns a page of the store's erasures, and the progress of each node and each follower with them.
 func (s *Store) Erased(ctx context.Context, r api.ErasedRequest) (*api.ErasedResponse, error) {
-	return call[api.ErasedResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "erased", ""), body: r})
+	return call[api.ErasedResponse](ctx, s.client,
+		request{subject: s.client.subjects.Read(s.name, "erased", ""), body: r})
 }
 
 // AckErased records that the subscription's consumers have processed the erasures up to a number. Erased
 // omits those erasures when its request names the subscription. Call AckErased with UpTo 0 when a consumer
 // starts, so that the subscription is listed as a follower before its first erasure.
-func (s *Store) AckErased(ctx context.Context, subscription string, r api.ErasedAckRequest) (*api.ErasedAckResponse, error) {
-	return call[api.ErasedAckResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erased_ack", subscription), body: r})
+func (s *Store) AckErased(
+	ctx context.Context, subscription string, r api.ErasedAckRequest,
+) (*api.ErasedAckResponse, error) {
+	return call[api.ErasedAckResponse](ctx, s.client,
+		request{subject: s.client.subjects.Write(s.name, "erased_ack", subscription), body: r})
 }
 
 // Erasures yields, in order, the store's erasures with a number greater than after.
@@ -36,7 +41,9 @@ func (s *Store) Erasures(ctx context.Context, after uint64) iter.Seq2[api.Erasur
 var errFewReplicas = errors.New("too few of its replicas are left in removed/, and those may have missed some")
 
 // erasures fails unless all pages come from the given incarnation, or from that of the first page if it is 0.
-func (s *Store) erasures(ctx context.Context, from api.ErasedRequest, incarnation uint64) iter.Seq2[api.Erasure, error] {
+func (s *Store) erasures(
+	ctx context.Context, from api.ErasedRequest, incarnation uint64,
+) iter.Seq2[api.Erasure, error] {
 	return func(yield func(api.Erasure, error) bool) {
 		r, of := from, incarnation
 		r.ListOnly, r.Limit = true, api.MaxErasures

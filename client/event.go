@@ -22,7 +22,8 @@ func Event(typ string, v any, tags ...string) api.NewEvent {
 func Data[T any](e api.Event) (T, error) {
 	var v T
 	if err := json.Unmarshal(e.Body(), &v); err != nil {
-		return v, fmt.Errorf("event %d, %s of stream %s: its data is not a %T: %w", e.Position, e.Type, e.Stream, v, err)
+		return v, fmt.Errorf("event %d, %s of stream %s: its data is not a %T: %w",
+			e.Position, e.Type, e.Stream, v, err)
 	}
 	return v, nil
 }

@@ -71,7 +71,8 @@ func ExampleStore_AppendSeveral() {
 	}
 	out, in := client.Event("Withdrawn", 5), client.Event("Deposited", 5)
 	out.Stream, in.Stream = "account-1", "account-2"
-	res, err := cl.Store("bank").AppendSeveral(ctx, []api.NewEvent{out, in}, client.StreamAt("account-1", client.NoStream))
+	res, err := cl.Store("bank").AppendSeveral(ctx, []api.NewEvent{out, in},
+		client.StreamAt("account-1", client.NoStream))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -95,7 +96,8 @@ func ExampleStore_ReadAll() {
 		log.Fatal(err)
 	}
 	st := cl.Store("projected")
-	if _, err := st.Append(ctx, "counter", []api.NewEvent{client.Event("Added", 1), client.Event("Added", 2)}, client.Any); err != nil {
+	if _, err := st.Append(ctx, "counter", []api.NewEvent{client.Event("Added", 1), client.Event("Added", 2)},
+		client.Any); err != nil {
 		log.Fatal(err)
 	}
 	sum, position := 0, uint64(0)
@@ -216,14 +218,16 @@ func ExampleCausedBy() {
 	}
 	st := cl.Store("caused")
 	began := client.WithTrace(ctx, client.Trace{Correlation: "checkout-5"})
-	if _, err := st.Append(began, "order-1", []api.NewEvent{{ID: "e-1", Type: "OrderPlaced"}}, client.NoStream); err != nil {
+	if _, err := st.Append(began, "order-1", []api.NewEvent{{ID: "e-1", Type: "OrderPlaced"}},
+		client.NoStream); err != nil {
 		log.Fatal(err)
 	}
 	for e, err := range st.ReadStream(ctx, "order-1", client.ReadOptions{}) {
 		if err != nil {
 			log.Fatal(err)
 		}
-		if _, err := st.Append(client.CausedBy(ctx, e), "invoice-1", []api.NewEvent{{Type: "InvoiceSent"}}, client.NoStream); err != nil {
+		if _, err := st.Append(client.CausedBy(ctx, e), "invoice-1", []api.NewEvent{{Type: "InvoiceSent"}},
+			client.NoStream); err != nil {
 			log.Fatal(err)
 		}
 	}
@@ -274,7 +278,9 @@ func ExampleSubscription_Messages() {
 		log.Fatal(err)
 	}
 	st := cl.Store("mailed")
-	if _, err := st.Append(ctx, "order-1", []api.NewEvent{client.Event("Placed", 1), client.Event("Paid", 2), client.Event("Sent", 3)}, client.Any); err != nil {
+	if _, err := st.Append(ctx, "order-1", []api.NewEvent{
+		client.Event("Placed", 1), client.Event("Paid", 2), client.Event("Sent", 3),
+	}, client.Any); err != nil {
 		log.Fatal(err)
 	}
 	mail := st.Subscription("mail")

@@ -118,7 +118,10 @@ func (g *gatherer) once(ctx context.Context, r request, limit time.Duration, pay
 		defer g.answered(turn, 0)
 		return g.client.once(ctx, r, limit, payload)
 	}
-	a := &gathered{request: r, payload: payload, among: r.among(payload), limit: limit, came: time.Now(), answer: make(chan answer, 1)}
+	a := &gathered{
+		request: r, payload: payload, among: r.among(payload), limit: limit,
+		came: time.Now(), answer: make(chan answer, 1),
+	}
 	g.waiting = append(g.waiting, a)
 	g.bytes += len(a.among)
 	g.send()
@@ -353,7 +356,8 @@ func (g *gatherer) mayGather() bool {
 }
 
 func (g *gatherer) find() {
-	data, err := g.client.once(context.Background(), request{subject: g.subject()}, g.client.try, []byte(`{"appends":[]}`))
+	data, err := g.client.once(context.Background(), request{subject: g.subject()},
+		g.client.try, []byte(`{"appends":[]}`))
 	var res api.AppendsResponse
 	if err == nil {
 		err = api.UnmarshalReply(data, &res)

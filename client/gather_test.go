@@ -30,7 +30,8 @@ type held struct {
 	alone    int
 }
 
-// hold returns a handle on the store that gathers what waits: its leader has said that it takes several appends in a request.
+// hold returns a handle on the store that gathers what waits: its leader has said that it takes several
+// appends in a request.
 func hold(t *testing.T, st *client.Store) *held {
 	t.Helper()
 	h := &held{gate: make(chan struct{})}
@@ -99,7 +100,8 @@ func gathers(t *testing.T, ctx context.Context, h *held) {
 	released.Wait()
 }
 
-// TestGather: what comes while requests are under way goes together, and each append has its own result, trace and context.
+// TestGather: what comes while requests are under way goes together, and each append has its own
+// result, trace and context.
 func TestGather(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "gather")
 	h := hold(t, st)
@@ -132,7 +134,8 @@ func TestGather(t *testing.T) {
 			case 2:
 				events := numbered(i, 2)
 				events[0].Stream, events[1].Stream = fmt.Sprint("s-", i), fmt.Sprint("t-", i)
-				_, results[i] = h.AppendSeveral(own, events, client.StreamAt("first-0", client.NoStream), client.StreamAt("s-x", client.NoStream))
+				_, results[i] = h.AppendSeveral(own, events, client.StreamAt("first-0", client.NoStream),
+					client.StreamAt("s-x", client.NoStream))
 			}
 		})
 	}
@@ -264,7 +267,8 @@ type attempt struct {
 	err      error
 }
 
-// TestGatheredAppendsAreSerial: random appends of many goroutines of one connection, while the leader moves and dies, are what some order of them one after the other would have written.
+// TestGatheredAppendsAreSerial: random appends of many goroutines of one connection, while the leader moves and dies,
+// are what some order of them one after the other would have written.
 func TestGatheredAppendsAreSerial(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -378,18 +382,22 @@ func TestGatheredAppendsAreSerial(t *testing.T) {
 			continue
 		}
 		for i, id := range a.ids {
-			if e := events[id]; e.Position != first.Position+uint64(i) || e.Version != first.Version+uint64(i) || e.Stream != a.stream {
-				t.Errorf("event %d of an append to %s is at %s %d, position %d", i, a.stream, e.Stream, e.Version, e.Position)
+			if e := events[id]; e.Position != first.Position+uint64(i) ||
+				e.Version != first.Version+uint64(i) || e.Stream != a.stream {
+				t.Errorf("event %d of an append to %s is at %s %d, position %d",
+					i, a.stream, e.Stream, e.Version, e.Position)
 			}
 		}
 		if a.res.FirstPosition != first.Position || a.res.FirstVersion != first.Version {
 			t.Errorf("an append is at %d, and was acknowledged at %d", first.Position, a.res.FirstPosition)
 		}
 		if a.expected != client.Any && versionBefore(a.stream, first.Position) != a.expected {
-			t.Errorf("%s was at %d, the append expected %d", a.stream, versionBefore(a.stream, first.Position), a.expected)
+			t.Errorf("%s was at %d, the append expected %d",
+				a.stream, versionBefore(a.stream, first.Position), a.expected)
 		}
 		if a.other != "" && versionBefore(a.other, first.Position) != a.version {
-			t.Errorf("%s was at %d, the append had the condition %d", a.other, versionBefore(a.other, first.Position), a.version)
+			t.Errorf("%s was at %d, the append had the condition %d",
+				a.other, versionBefore(a.other, first.Position), a.version)
 		}
 	}
 	if written < callers || refused < callers {

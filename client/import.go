@@ -140,7 +140,9 @@ func (im *Importer) flush(ctx context.Context, n int) error {
 
 // append appends the events, in parts when it has to. It calls done for each part in order, with the
 // events that were sent, the number of those that were skipped, and the answer.
-func (im *Importer) append(ctx context.Context, events []api.NewEvent, done func([]api.NewEvent, int, *api.AppendSeveralResponse) error) error {
+func (im *Importer) append(
+	ctx context.Context, events []api.NewEvent, done func([]api.NewEvent, int, *api.AppendSeveralResponse) error,
+) error {
 	batch := events
 	if len(im.final) > 0 {
 		batch = slices.DeleteFunc(slices.Clone(events), func(e api.NewEvent) bool { return im.final[e.Stream] })
@@ -154,7 +156,8 @@ func (im *Importer) append(ctx context.Context, events []api.NewEvent, done func
 	}
 	try, cancel := context.WithTimeout(ctx, patience)
 	res, err := call[api.AppendSeveralResponse](try, im.store.client, request{
-		subject: im.store.client.subjects.Write(im.store.name, "append", ""), header: im.trace.header(), body: api.AppendRequest{Events: batch},
+		subject: im.store.client.subjects.Write(im.store.name, "append", ""), header: im.trace.header(),
+		body: api.AppendRequest{Events: batch},
 	})
 	cancel()
 	half, final := middle(events), errors.Is(err, api.ErrStreamDeleted)
@@ -193,7 +196,9 @@ func middle(batch []api.NewEvent) int {
 
 // deleted handles a batch whose events were all appended before. It counts those that cannot be read any
 // more, and writes again those that may be undeleted.
-func (im *Importer) deleted(ctx context.Context, batch []api.NewEvent, results []api.StreamResult) (deleted, undeleted int, err error) {
+func (im *Importer) deleted(
+	ctx context.Context, batch []api.NewEvent, results []api.StreamResult,
+) (deleted, undeleted int, err error) {
 	if err := im.look(ctx, results); err != nil {
 		return 0, 0, err
 	}

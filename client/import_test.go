@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestImporterKeeps: what could not be appended is appended by the next Flush, and an event that Add did not take is not.
+// TestImporterKeeps: what could not be appended is appended by the next Flush, and an event that Add
+// did not take is not.
 func TestImporterKeeps(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "importing")
 	im := st.Import()
@@ -47,7 +48,8 @@ func TestImporterKeeps(t *testing.T) {
 	}
 }
 
-// TestImporterCountsOnce: of a batch that is appended in parts, what was appended before an error is not appended and counted again.
+// TestImporterCountsOnce: of a batch that is appended in parts, what was appended before an error is not
+// appended and counted again.
 func TestImporterCountsOnce(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "importing-parts")
 	used := client.Event("Counted", 100)
@@ -112,7 +114,8 @@ func TestImportDeleted(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := im.Flush(ctx); err != nil || im.Events != len(events) || im.Duplicates != duplicates || im.Deleted != deleted || im.Undeleted != undeleted {
+		if err := im.Flush(ctx); err != nil || im.Events != len(events) || im.Duplicates != duplicates ||
+			im.Deleted != deleted || im.Undeleted != undeleted {
 			t.Fatalf("%v, %+v", err, im)
 		}
 	}
@@ -177,7 +180,8 @@ func TestImportSkipsStreamsThatAreGoneForEver(t *testing.T) {
 		t.Fatal(erasing, err)
 	}
 	for _, there := range []int{2, 6} {
-		if im := run(12); im.Events != 12 || im.Deleted != 6 || im.Duplicates+im.Skipped-im.Deleted != there || im.Position != 8 {
+		if im := run(12); im.Events != 12 || im.Deleted != 6 ||
+			im.Duplicates+im.Skipped-im.Deleted != there || im.Position != 8 {
 			t.Errorf("with %d events in the store: %+v", there, im)
 		}
 	}

@@ -16,7 +16,9 @@ func streams(names string) (batch []api.NewEvent) {
 
 // An append of an import ends, and is parted, between two streams where it can.
 func TestImportParts(t *testing.T) {
-	for names, want := range map[string]int{"a": 0, "aa": 1, "ab": 1, "aaaa": 2, "abbb": 1, "aaab": 3, "aabbbb": 2, "aaaabb": 4, "abcd": 2, "abbbbbbc": 1} {
+	for names, want := range map[string]int{
+		"a": 0, "aa": 1, "ab": 1, "aaaa": 2, "abbb": 1, "aaab": 3, "aabbbb": 2, "aaaabb": 4, "abcd": 2, "abbbbbbc": 1,
+	} {
 		if got := middle(streams(names)); got != want {
 			t.Errorf("%s is parted at %d, want %d", names, got, want)
 		}

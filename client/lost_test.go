@@ -27,11 +27,13 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	return c, err
 }
 
-// TestAnswerByTheNextConnection: a node that stops answers by way of the connection that the client has then. A request that must not be sent twice waits for that.
+// TestAnswerByTheNextConnection: a node that stops answers by way of the connection that the client has then.
+// A request that must not be sent twice waits for that.
 func TestAnswerByTheNextConnection(t *testing.T) {
 	ctx := ctxFor(t)
 	d, back := &dialer{}, make(chan struct{}, 1)
-	nc, err := nats.Connect(serverURL, nats.SetCustomDialer(d), nats.ReconnectWait(time.Millisecond), nats.IgnoreDiscoveredServers(), nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }))
+	nc, err := nats.Connect(serverURL, nats.SetCustomDialer(d), nats.ReconnectWait(time.Millisecond),
+		nats.IgnoreDiscoveredServers(), nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +48,8 @@ func TestAnswerByTheNextConnection(t *testing.T) {
 		}
 		return reply(t, api.ConfigPutResponse{Reply: api.Reply{Type: api.TypeError}})
 	})
-	if _, err := client.New(nc, client.WithPrefix("next-connection")).DeleteStore(ctx, "orders", api.ConfigDeleteRequest{}); err != nil {
+	if _, err := client.New(nc, client.WithPrefix("next-connection")).DeleteStore(ctx, "orders",
+		api.ConfigDeleteRequest{}); err != nil {
 		t.Error(err)
 	}
 	if n := asked.Load(); n != 1 {
@@ -67,7 +70,8 @@ func TestAFetchThatIsGivenUpGetsNothing(t *testing.T) {
 		_, err := sub.Fetch(fetching, 1, 20*time.Second)
 		over <- err
 	}()
-	leader := client.New(cluster.Node(cluster.Leader(cluster.Client(), st.Name()).Leader).Connect()).Store(st.Name()) // it knows who waits
+	// it knows who waits
+	leader := client.New(cluster.Node(cluster.Leader(cluster.Client(), st.Name()).Leader).Connect()).Store(st.Name())
 	testcluster.Eventually(t, "the fetch waits", func() error {
 		info, err := leader.Subscription("all").Info(ctx)
 		if err == nil && (info.Waiting == nil || *info.Waiting == 0) {
@@ -144,5 +148,7 @@ func TestALargeRequestMeetsABrokenConnection(t *testing.T) {
 	})
 	backup := backupOf(t, st)
 	restored := st.Name() + "-restored"
-	survives("a restore", restored, 2, func() error { return cl.Restore(ctx, restored, backup, client.RestoreOptions{}) })
+	survives("a restore", restored, 2, func() error {
+		return cl.Restore(ctx, restored, backup, client.RestoreOptions{})
+	})
 }

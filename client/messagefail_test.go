@@ -12,7 +12,9 @@ import (
 
 func TestFailGivesAReason(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "fail")
-	reasons := []error{errors.New("no such address"), errors.New("x" + strings.Repeat("é", api.MaxReason)), errors.New("a\xffb"), nil}
+	reasons := []error{
+		errors.New("no such address"), errors.New("x" + strings.Repeat("é", api.MaxReason)), errors.New("a\xffb"), nil,
+	}
 	want := []string{"no such address", "x" + strings.Repeat("é", api.MaxReason/2-1), "a\uFFFDb", "not acknowledged"}
 	appendTo(t, st, numbered(1, len(reasons))...)
 	sub := st.Subscription("s")

@@ -75,7 +75,8 @@ func (m *Message) Fail(delay time.Duration, reason error) error {
 	how := api.SubscriptionNackRequest{DelayMS: int(delay / time.Millisecond)}
 	if reason != nil {
 		text := strings.ToValidUTF8(reason.Error(), "\uFFFD")
-		how.Reason = strings.ToValidUTF8(text[:min(len(text), api.MaxReason)], "") // drops a rune that the cut has split
+		// drops a rune that the cut has split
+		how.Reason = strings.ToValidUTF8(text[:min(len(text), api.MaxReason)], "")
 	}
 	return m.nack(how)
 }
@@ -226,7 +227,10 @@ func outlive(ctx context.Context, by time.Duration) (context.Context, context.Ca
 func (p *Subscription) giveBack(ctx context.Context, b batch) {
 	var queued []verdict
 	for _, e := range b.events {
-		queued = append(queued, verdict{from: b.from, position: e.Position, attempt: e.Attempt, nack: true, how: api.SubscriptionNackRequest{Unseen: true}})
+		queued = append(queued, verdict{
+			from: b.from, position: e.Position, attempt: e.Attempt, nack: true,
+			how: api.SubscriptionNackRequest{Unseen: true},
+		})
 	}
 	_, _ = p.flush(ctx, queued) // if this fails, the events are redelivered later
 }
@@ -312,7 +316,8 @@ func (p *Subscription) flush(ctx context.Context, queued []verdict) (left []verd
 		}
 		var err error
 		if nack {
-			how.Positions, how.Attempts, how.LaterMS, how.ID, how.Incarnation = positions, attempts, later, from.id, from.incarnation
+			how.Positions, how.Attempts, how.LaterMS, how.ID, how.Incarnation = positions, attempts,
+				later, from.id, from.incarnation
 			_, err = p.Nack(ctx, how)
 		} else {
 			_, err = p.ack(ctx, from, positions)
@@ -325,7 +330,8 @@ func (p *Subscription) flush(ctx context.Context, queued []verdict) (left []verd
 			if first == nil {
 				first = err
 			}
-			if again, maybe := retryable(err); (again || maybe) && !errors.Is(err, api.ErrFeature) { // ctx is done, or the connection closed
+			// ctx is done, or the connection closed
+			if again, maybe := retryable(err); (again || maybe) && !errors.Is(err, api.ErrFeature) {
 				return queued, first
 			}
 		}

@@ -47,7 +47,8 @@ const (
 	defaultPageSize = 3000
 	staleAgain      = 250 * time.Millisecond // pause before asking again a node that knows only an older store
 	theEnd          = math.MaxInt64          // as a position or version, stands for the last one
-	pagesAhead      = 1                      // besides the page that the caller works on and the one that is being fetched
+	// besides the page that the caller works on and the one that is being fetched
+	pagesAhead = 1
 )
 
 // ErrStoreRecreated matches the error of a read or a backup that finds another store under the name than the
@@ -62,7 +63,8 @@ var ErrStoreRecreated = errors.New("the store was dropped and created again")
 
 // recreated is ErrStoreRecreated with both incarnations.
 func recreated(now, before uint64) error {
-	return fmt.Errorf("%w meanwhile: this is incarnation %d, and it began with %d, whose positions and versions no longer apply; start over", ErrStoreRecreated, now, before)
+	return fmt.Errorf("%w meanwhile: this is incarnation %d, and it began with %d, "+
+		"whose positions and versions no longer apply; start over", ErrStoreRecreated, now, before)
 }
 
 // ReadStream yields the stream's events. It ends with the first error. A stream that does not exist is an
@@ -74,7 +76,8 @@ func (s *Store) ReadStream(ctx context.Context, stream string, o ReadOptions) it
 		return request{
 			subject: s.client.subjects.Read(s.name, "stream", stream), wait: time.Duration(waitMS) * time.Millisecond,
 			body: api.ReadStreamRequest{
-				ReadOptions: ro, From: next, Limit: limit, Backward: o.Backward, WaitMS: waitMS, Query: o.Query, FromTime: o.fromTime(), Incarnation: of,
+				ReadOptions: ro, From: next, Limit: limit, Backward: o.Backward, WaitMS: waitMS,
+				Query: o.Query, FromTime: o.fromTime(), Incarnation: of,
 			},
 		}
 	})
@@ -92,7 +95,8 @@ func (s *Store) ReadAll(ctx context.Context, o ReadOptions) iter.Seq2[api.Event,
 		return request{
 			subject: s.client.subjects.Read(s.name, verb, ""), wait: time.Duration(waitMS) * time.Millisecond,
 			body: api.ReadAllRequest{
-				ReadOptions: ro, After: next, Limit: limit, Backward: o.Backward, WaitMS: waitMS, Query: o.Query, FromTime: o.fromTime(), Incarnation: of,
+				ReadOptions: ro, After: next, Limit: limit, Backward: o.Backward, WaitMS: waitMS,
+				Query: o.Query, FromTime: o.fromTime(), Incarnation: of,
 			},
 		}
 	})
@@ -197,7 +201,8 @@ func (s *Store) Streams(ctx context.Context, prefix string) iter.Seq2[api.Stream
 
 // Info describes the store.
 func (s *Store) Info(ctx context.Context) (*api.StoreInfoResponse, error) {
-	return call[api.StoreInfoResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "info", ""), body: api.InfoRequest{}})
+	return call[api.StoreInfoResponse](ctx, s.client,
+		request{subject: s.client.subjects.Read(s.name, "info", ""), body: api.InfoRequest{}})
 }
 
 // HistoryAt identifies the store's events up to the position, even if they have since been deleted. A reader
@@ -217,5 +222,6 @@ func (s *Store) HistoryAt(ctx context.Context, position uint64) (api.History, er
 
 // LocalInfo describes the store as one replica has it. It works without a leader, and may be stale.
 func (s *Store) LocalInfo(ctx context.Context) (*api.StoreInfoResponse, error) {
-	return call[api.StoreInfoResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "info", ""), body: api.ReadOptions{Consistency: api.Local}})
+	return call[api.StoreInfoResponse](ctx, s.client,
+		request{subject: s.client.subjects.Read(s.name, "info", ""), body: api.ReadOptions{Consistency: api.Local}})
 }

@@ -66,7 +66,8 @@ func TestRecreated(t *testing.T) {
 	}
 }
 
-// TestRecreatedShorter: a store that was created again may never get to the position that the first page knew of. That is told too, and not waited for.
+// TestRecreatedShorter: a store that was created again may never get to the position that the first page knew of.
+// That is told too, and not waited for.
 func TestRecreatedShorter(t *testing.T) {
 	for _, follow := range []bool{false, true} {
 		cl := answered(t, fmt.Sprintf("shorter-%t", follow), func(_ *nats.Conn, m *nats.Msg) []byte {
@@ -75,7 +76,8 @@ func TestRecreatedShorter(t *testing.T) {
 				t.Error(err)
 			}
 			first := &api.ReadResponse{
-				Reply: api.Reply{Type: api.TypeRead}, Incarnation: 1, Events: []api.Event{{Position: 1, Stream: "a", ID: "x", Type: "Counted"}}, Next: 1, LastPosition: 5,
+				Reply: api.Reply{Type: api.TypeRead}, Incarnation: 1,
+				Events: []api.Event{{Position: 1, Stream: "a", ID: "x", Type: "Counted"}}, Next: 1, LastPosition: 5,
 			}
 			switch {
 			case *r.After == 0:
@@ -86,7 +88,9 @@ func TestRecreatedShorter(t *testing.T) {
 				}
 				return refusal(t, api.ErrPositionAhead)
 			}
-			return reply(t, &api.ReadResponse{Reply: api.Reply{Type: api.TypeRead}, Incarnation: 2, Events: []api.Event{}, Next: 1, End: true})
+			return reply(t, &api.ReadResponse{
+				Reply: api.Reply{Type: api.TypeRead}, Incarnation: 2, Events: []api.Event{}, Next: 1, End: true,
+			})
 		})
 		var err error
 		for _, err = range cl.Store("s").ReadAll(ctxFor(t), client.ReadOptions{Follow: follow}) {
@@ -97,7 +101,8 @@ func TestRecreatedShorter(t *testing.T) {
 	}
 }
 
-// TestNodeOfAnOlderStore: a node that came back answers for a while from the store that was dropped. It is asked again, and its events are not taken.
+// TestNodeOfAnOlderStore: a node that came back answers for a while from the store that was dropped.
+// It is asked again, and its events are not taken.
 func TestNodeOfAnOlderStore(t *testing.T) {
 	var behind atomic.Int64
 	cl := answered(t, "older-store", func(_ *nats.Conn, m *nats.Msg) []byte {
@@ -106,7 +111,8 @@ func TestNodeOfAnOlderStore(t *testing.T) {
 			t.Error(err)
 		}
 		page := &api.ReadResponse{
-			Reply: api.Reply{Type: api.TypeRead}, Incarnation: 2, Events: []api.Event{{Position: *r.After + 1, Stream: "new", ID: "x", Type: "Counted"}},
+			Reply:       api.Reply{Type: api.TypeRead},
+			Incarnation: 2, Events: []api.Event{{Position: *r.After + 1, Stream: "new", ID: "x", Type: "Counted"}},
 			Next: *r.After + 1, End: *r.After == 1, LastPosition: 2,
 		}
 		if *r.After == 1 && behind.Add(1) < 3 {
@@ -126,7 +132,8 @@ func TestNodeOfAnOlderStore(t *testing.T) {
 	}
 }
 
-// TestNodeBehind: a page that a node has not got far enough for is asked of the leader, and the end is not told before all is there that the first page knew of.
+// TestNodeBehind: a page that a node has not got far enough for is asked of the leader, and the end is not told before
+// all is there that the first page knew of.
 func TestNodeBehind(t *testing.T) {
 	cl := answered(t, "behind", func(_ *nats.Conn, m *nats.Msg) []byte {
 		var r api.ReadAllRequest
@@ -140,7 +147,10 @@ func TestNodeBehind(t *testing.T) {
 			t.Errorf("a page behind the first was asked of the node without what it needs: %s", m.Data)
 		}
 		e := api.Event{Position: *r.After + 1, Stream: "a", ID: "x", Type: "Counted"}
-		return reply(t, &api.ReadResponse{Reply: api.Reply{Type: api.TypeRead}, Incarnation: 1, Events: []api.Event{e}, Next: e.Position, End: e.Position == 3, LastPosition: 3})
+		return reply(t, &api.ReadResponse{
+			Reply: api.Reply{Type: api.TypeRead}, Incarnation: 1, Events: []api.Event{e},
+			Next: e.Position, End: e.Position == 3, LastPosition: 3,
+		})
 	})
 	var got []uint64
 	for e, err := range cl.Store("s").ReadAll(ctxFor(t), client.ReadOptions{}) {

@@ -41,11 +41,17 @@ func TestReadersOfARestoredStore(t *testing.T) {
 	if err := cl.Restore(ctx, st.Name(), backup, client.RestoreOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := first(ctx, st, client.ReadOptions{}); n != 1 || err != nil { // from here on, local reads see the whole restore too
+	// from here on, local reads see the whole restore too
+	if n, err := first(ctx, st, client.ReadOptions{}); n != 1 || err != nil {
 		t.Fatalf("the restored store begins with %d, %v", n, err)
 	}
 	before, follow := client.ReadOptions{From: 5, Incarnation: 1}, client.ReadOptions{From: 5, Follow: true}
-	for what, o := range map[string]client.ReadOptions{"a reader": {From: 5}, "a follower": follow, "a local follower": {From: 5, Follow: true, Consistency: api.Local}, "one that knows the store": before} {
+	for what, o := range map[string]client.ReadOptions{
+		"a reader":                 {From: 5},
+		"a follower":               follow,
+		"a local follower":         {From: 5, Follow: true, Consistency: api.Local},
+		"one that knows the store": before,
+	} {
 		if n, err := first(ctx, st, o); !errors.Is(err, client.ErrStoreRecreated) {
 			t.Errorf("%s behind the end: %d, %v", what, n, err)
 		}
@@ -55,7 +61,8 @@ func TestReadersOfARestoredStore(t *testing.T) {
 		t.Errorf("who had read lost events goes on with %d, %v", n, err)
 	}
 	for _, follow := range []bool{false, true} {
-		if n, err := first(ctx, st, client.ReadOptions{From: 3, Incarnation: 1, Follow: follow}); n != 14 || err != nil {
+		if n, err := first(ctx, st, client.ReadOptions{From: 3, Incarnation: 1, Follow: follow}); n != 14 ||
+			err != nil {
 			t.Errorf("who had read what is in the backup goes on with %d, %v; follow: %t", n, err, follow)
 		}
 	}
@@ -78,7 +85,8 @@ func TestReadersOfARestoredStore(t *testing.T) {
 		if err != nil || now.Incarnation < 2 || was != nil && now.Incarnation <= was.Incarnation || now.Events != 3 {
 			t.Errorf("%s: before %+v, restored %+v, %v", into.Name(), was, now, err)
 		}
-		if n, err := first(ctx, into, client.ReadOptions{From: 2, Incarnation: 1}); !errors.Is(err, client.ErrStoreRecreated) {
+		if n, err := first(ctx, into,
+			client.ReadOptions{From: 2, Incarnation: 1}); !errors.Is(err, client.ErrStoreRecreated) {
 			t.Errorf("a reader of the old %s goes on with %d, %v", into.Name(), n, err)
 		}
 	}
@@ -128,7 +136,8 @@ func TestChangesOfAnotherCluster(t *testing.T) {
 		}
 		break
 	}
-	if _, err := cl.StoreChanges(ctx, api.ConfigChangesRequest{After: 1_000_000}); !errors.Is(err, api.ErrPositionUnknown) {
+	if _, err := cl.StoreChanges(ctx, api.ConfigChangesRequest{After: 1_000_000}); !errors.Is(err,
+		api.ErrPositionUnknown) {
 		t.Errorf("a page behind the end: %v", err)
 	}
 }

@@ -58,7 +58,8 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 		err = c.renew(first, record, b, o)
 	}
 	if errors.Is(err, api.ErrForbidden) {
-		return api.ErrForbidden.With("a restore needs the role admin of store %s, which must exist and be empty, or the role provisioner as well, which creates it", store)
+		return api.ErrForbidden.With("a restore needs the role admin of store %s, which must exist and be empty, "+
+			"or the role provisioner as well, which creates it", store)
 	}
 	if err != nil {
 		return err
@@ -71,7 +72,9 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 
 // createFor creates the store such that readers of the original store can distinguish the two, and can resume
 // at any position up to which both are equal.
-func (c *Client) createFor(ctx context.Context, store string, b *Backup, options api.StoreOptions, o RestoreOptions) error {
+func (c *Client) createFor(
+	ctx context.Context, store string, b *Backup, options api.StoreOptions, o RestoreOptions,
+) error {
 	same, err := c.sameAs(ctx, store, b)
 	if err != nil {
 		return err
@@ -195,7 +198,10 @@ func (s *Store) restore(ctx context.Context, b *Backup, o RestoreOptions) error 
 		return err
 	}
 	sum := &b.Summary
-	_, err = r.step(ctx, api.RestoreRequest{Step: api.RestoreEnd, Events: sum.Events, Keys: sum.Keys, EventsDigest: sum.EventsDigest, KeysDigest: sum.KeysDigest})
+	_, err = r.step(ctx, api.RestoreRequest{
+		Step: api.RestoreEnd, Events: sum.Events, Keys: sum.Keys,
+		EventsDigest: sum.EventsDigest, KeysDigest: sum.KeysDigest,
+	})
 	return err
 }
 
@@ -218,7 +224,8 @@ const restoreWindow = 5
 
 func (r *restorer) step(ctx context.Context, q api.RestoreRequest) (*api.RestoreResponse, error) {
 	q.Restore = r.backup.SHA256
-	return ask[api.RestoreResponse](ctx, r.store, request{subject: r.store.client.subjects.Write(r.store.name, "restore", ""), body: q})
+	return ask[api.RestoreResponse](ctx, r.store,
+		request{subject: r.store.client.subjects.Write(r.store.name, "restore", ""), body: q})
 }
 
 // fill reads pages of the kind until the queue is full. It skips pages that the store already has.
@@ -267,7 +274,9 @@ func (r *restorer) acknowledged(at *api.RestoreResponse) (n int) {
 
 func (r *restorer) reportProgress(events uint64, check bool) {
 	if r.options.Progress != nil {
-		r.options.Progress(BackupProgress{Events: events, Target: r.backup.Summary.Events, Keys: r.at.Keys, Check: check})
+		r.options.Progress(BackupProgress{
+			Events: events, Target: r.backup.Summary.Events, Keys: r.at.Keys, Check: check,
+		})
 	}
 }
 
@@ -291,7 +300,8 @@ func (r *restorer) send(ctx context.Context, kind byte) error {
 		case <-timer.C:
 		case <-ctx.Done():
 			timer.Stop()
-			return fmt.Errorf("%w (last: %w); the restore is at position %d; run it again to resume", ctx.Err(), err, r.at.Position)
+			return fmt.Errorf("%w (last: %w); the restore is at position %d; run it again to resume",
+				ctx.Err(), err, r.at.Position)
 		}
 		at, err := r.step(ctx, api.RestoreRequest{Step: api.RestoreBegin})
 		if err != nil {
@@ -387,7 +397,8 @@ func (r *restorer) verify(ctx context.Context) error {
 		}
 	}
 	if got.Events != want.Events || got.Position != want.Position || got.EventsDigest != want.EventsDigest {
-		return fmt.Errorf("the store has %d events up to position %d with the digest %x, the backup has %d up to %d with %x; delete the store and restore again",
+		return fmt.Errorf("the store has %d events up to position %d with the digest %x, "+
+			"the backup has %d up to %d with %x; delete the store and restore again",
 			got.Events, got.Position, got.EventsDigest, want.Events, want.Position, want.EventsDigest)
 	}
 	return nil

@@ -46,7 +46,8 @@ func TestRestoreAgain(t *testing.T) {
 	cl, backup := readyToRestore(t, st)
 	name, before := st.Name()+"-copy", 0
 	for i := range 2 {
-		if err := cl.Restore(ctx, name, backup, client.RestoreOptions{RestoredBefore: func() { before++ }}); err != nil || before != i {
+		if err := cl.Restore(ctx, name, backup,
+			client.RestoreOptions{RestoredBefore: func() { before++ }}); err != nil || before != i {
 			t.Errorf("restore %d: %v, it was told %d times that it was restored before", i, err, before)
 		}
 		if _, err := cl.Store(name).TruncateStream(ctx, "a", api.TruncateStreamRequest{Before: 5}); err != nil {
@@ -78,7 +79,9 @@ func TestRestoreWithAnotherClustersPlacement(t *testing.T) {
 		var dropped []string
 		name := fmt.Sprint(st.Name(), "-", i)
 		backup.Header.Options = c.had
-		o := client.RestoreOptions{OptionDropped: func(option string, _ *api.Error) { dropped = append(dropped, option) }}
+		o := client.RestoreOptions{OptionDropped: func(option string, _ *api.Error) {
+			dropped = append(dropped, option)
+		}}
 		if err := cl.Restore(ctx, name, backup, o); err != nil {
 			t.Fatalf("with %+v: %v", c.had, err)
 		}

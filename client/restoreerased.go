@@ -84,7 +84,9 @@ func (r *restorer) erasedSince(ctx context.Context) (found []api.Erasure, unknow
 	local := api.ReadOptions{Consistency: api.Local}
 	for _, incarnation := range deleted {
 		if err := list(api.ErasedRequest{ReadOptions: local, Deleted: incarnation}); err != nil {
-			unknown = append(unknown, fmt.Sprintf("store %s was deleted, and not all erasures of incarnation %d are known (%v)", h.Store, incarnation, err))
+			unknown = append(unknown,
+				fmt.Sprintf("store %s was deleted, and not all erasures of incarnation %d are known (%v)",
+					h.Store, incarnation, err))
 		}
 	}
 	if lives && h.Store != r.store.name {

@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestASlowRefusalIsHeard: nodes without a majority take longer to refuse a write than the client waits before it tries again. When all tries are refused nothing was written, and the caller is told so, and why.
+// TestASlowRefusalIsHeard: nodes without a majority take longer to refuse a write than the client waits before it tries
+// again. When all tries are refused nothing was written, and the caller is told so, and why.
 func TestASlowRefusalIsHeard(t *testing.T) {
 	refused := api.ErrNoLeader.With("n2 and n3 are down")
 	for _, r := range []struct {
@@ -57,7 +58,8 @@ func TestASlowRefusalIsHeard(t *testing.T) {
 			switch {
 			case r.want == nil && (err != nil || res.Position != 7):
 				t.Errorf("%+v, %v", res, err)
-			case !errors.Is(err, r.want), !errors.Is(r.want, client.ErrOutcomeUnknown) && errors.Is(err, client.ErrOutcomeUnknown):
+			case !errors.Is(err, r.want),
+				!errors.Is(r.want, client.ErrOutcomeUnknown) && errors.Is(err, client.ErrOutcomeUnknown):
 				t.Errorf("got %v, want %v", err, r.want)
 			}
 		})

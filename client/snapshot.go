@@ -8,8 +8,11 @@ import (
 )
 
 // PutSnapshot stores a state of the stream's aggregate. r.Version is the version of the last event in that state.
-func (s *Store) PutSnapshot(ctx context.Context, stream string, r api.SnapshotPutRequest) (*api.SnapshotPutResponse, error) {
-	return call[api.SnapshotPutResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "snapshot", stream), body: r})
+func (s *Store) PutSnapshot(
+	ctx context.Context, stream string, r api.SnapshotPutRequest,
+) (*api.SnapshotPutResponse, error) {
+	return call[api.SnapshotPutResponse](ctx, s.client,
+		request{subject: s.client.subjects.Write(s.name, "snapshot", stream), body: r})
 }
 
 // Snapshot returns the stream's newest snapshot. The error matches api.ErrSnapshotNotFound if there is none.
@@ -23,7 +26,8 @@ func (s *Store) SnapshotAt(ctx context.Context, stream string, version uint64) (
 }
 
 func (s *Store) snapshot(ctx context.Context, stream string, at *uint64) (*api.Snapshot, error) {
-	res, err := call[api.SnapshotResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "snapshot", stream), body: api.SnapshotRequest{At: at}})
+	res, err := call[api.SnapshotResponse](ctx, s.client,
+		request{subject: s.client.subjects.Read(s.name, "snapshot", stream), body: api.SnapshotRequest{At: at}})
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +36,8 @@ func (s *Store) snapshot(ctx context.Context, stream string, at *uint64) (*api.S
 
 // Snapshots lists the stream's snapshots, newest first, without their data.
 func (s *Store) Snapshots(ctx context.Context, stream string) ([]api.SnapshotInfo, error) {
-	res, err := call[api.SnapshotsResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "snapshots", stream), body: api.SnapshotsRequest{}})
+	res, err := call[api.SnapshotsResponse](ctx, s.client,
+		request{subject: s.client.subjects.Read(s.name, "snapshots", stream), body: api.SnapshotsRequest{}})
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +48,8 @@ func (s *Store) Snapshots(ctx context.Context, stream string) ([]api.SnapshotInf
 // After a retry, the count may be too low. The zero request is not retried after a timeout, because it might
 // drop a snapshot stored since. The error is then ErrOutcomeUnknown.
 func (s *Store) DeleteSnapshots(ctx context.Context, stream string, r api.SnapshotDeleteRequest) (int, error) {
-	res, err := call[api.SnapshotDeleteResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "snapshot_delete", stream), body: r})
+	res, err := call[api.SnapshotDeleteResponse](ctx, s.client,
+		request{subject: s.client.subjects.Write(s.name, "snapshot_delete", stream), body: r})
 	if err != nil {
 		return 0, err
 	}
@@ -53,7 +59,8 @@ func (s *Store) DeleteSnapshots(ctx context.Context, stream string, r api.Snapsh
 // readAggregate reads a first page of the stream: its newest snapshot and the events after it.
 func (s *Store) readAggregate(ctx context.Context, stream string, withSnapshot bool) (*api.ReadResponse, error) {
 	return call[api.ReadResponse](ctx, s.client, request{
-		subject: s.client.subjects.Read(s.name, "stream", stream), body: api.ReadStreamRequest{Snapshot: withSnapshot, Limit: defaultPageSize},
+		subject: s.client.subjects.Read(s.name, "stream", stream),
+		body:    api.ReadStreamRequest{Snapshot: withSnapshot, Limit: defaultPageSize},
 	})
 }
 

@@ -13,20 +13,28 @@ import (
 // name from its files. It returns when the erasure is recorded; StoreErased reports on the files. With
 // Incarnation or Deleted the request cannot reach a store that is created later, and is repeated if an answer
 // is lost.
-func (c *Client) EraseStore(ctx context.Context, name string, r api.StoreEraseRequest) (*api.StoreEraseResponse, error) {
-	return call[api.StoreEraseResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "erase", name), body: r, try: adminTry, final: api.ErrFeature})
+func (c *Client) EraseStore(
+	ctx context.Context, name string, r api.StoreEraseRequest,
+) (*api.StoreEraseResponse, error) {
+	return call[api.StoreEraseResponse](ctx, c, request{
+		subject: c.subjects.Write(api.ConfigStore, "erase", name), body: r, try: adminTry, final: api.ErrFeature,
+	})
 }
 
 // StoreErased returns the newest erasure of the name, and each node's progress with it. The error matches
 // api.ErrConfigNotFound if no store of the name was erased.
-func (c *Client) StoreErased(ctx context.Context, name string, r api.StoreErasedRequest) (*api.StoreErasedResponse, error) {
-	return call[api.StoreErasedResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "erased", name), body: r, try: adminTry})
+func (c *Client) StoreErased(
+	ctx context.Context, name string, r api.StoreErasedRequest,
+) (*api.StoreErasedResponse, error) {
+	return call[api.StoreErasedResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ConfigStore, "erased", name), body: r, try: adminTry})
 }
 
 // StoreErasures returns a page of the erasures of stores, in their order. Continue with Next as After.
 func (c *Client) StoreErasures(ctx context.Context, r api.StoreErasuresRequest) (*api.StoreErasuresResponse, error) {
 	return call[api.StoreErasuresResponse](ctx, c, request{
-		subject: c.subjects.Read(api.ConfigStore, "erasures", ""), body: r, wait: time.Duration(r.WaitMS) * time.Millisecond,
+		subject: c.subjects.Read(api.ConfigStore, "erasures", ""), body: r,
+		wait: time.Duration(r.WaitMS) * time.Millisecond,
 	})
 }
 
@@ -40,7 +48,9 @@ const erasuresAgain = 20 * time.Second
 // of stores for which the user has been granted a role meanwhile.
 func (c *Client) FollowStoreErasures(ctx context.Context, pattern, follower string) iter.Seq[api.StoreErasure] {
 	return func(yield func(api.StoreErasure) bool) {
-		r := api.StoreErasuresRequest{Stores: pattern, Follower: follower, Limit: api.MaxErasures, WaitMS: int(erasuresAgain.Milliseconds())}
+		r := api.StoreErasuresRequest{
+			Stores: pattern, Follower: follower, Limit: api.MaxErasures, WaitMS: int(erasuresAgain.Milliseconds()),
+		}
 		for ctx.Err() == nil {
 			page, err := c.StoreErasures(ctx, r)
 			if err != nil {
@@ -63,6 +73,9 @@ func (c *Client) FollowStoreErasures(ctx context.Context, pattern, follower stri
 
 // AckStoreErased records that a follower has processed the store's erasures up to an incarnation.
 // StoreErasures omits those erasures when its request names the follower, and StoreErased lists the follower.
-func (c *Client) AckStoreErased(ctx context.Context, store string, r api.StoreErasedAckRequest) (*api.StoreErasedAckResponse, error) {
-	return call[api.StoreErasedAckResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "erased_ack", store), body: r})
+func (c *Client) AckStoreErased(
+	ctx context.Context, store string, r api.StoreErasedAckRequest,
+) (*api.StoreErasedAckResponse, error) {
+	return call[api.StoreErasedAckResponse](ctx, c,
+		request{subject: c.subjects.Write(api.ConfigStore, "erased_ack", store), body: r})
 }

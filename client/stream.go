@@ -12,13 +12,17 @@ import (
 // has appended meanwhile, so the error after a timeout is ErrOutcomeUnknown. The error is also
 // ErrOutcomeUnknown if a retry after a timeout is refused, because another client may have recreated the
 // stream after the first try deleted it. StreamState reports the current state.
-func (s *Store) DeleteStream(ctx context.Context, stream string, r api.DeleteStreamRequest) (*api.StreamStateResponse, error) {
+func (s *Store) DeleteStream(
+	ctx context.Context, stream string, r api.DeleteStreamRequest,
+) (*api.StreamStateResponse, error) {
 	return s.changeStream(ctx, "delete", stream, r)
 }
 
 // TruncateStream deletes the oldest events of the stream; Before is the first version to keep. If the stream
 // uses snapshots, first store one of version Before-1 or later.
-func (s *Store) TruncateStream(ctx context.Context, stream string, r api.TruncateStreamRequest) (*api.StreamStateResponse, error) {
+func (s *Store) TruncateStream(
+	ctx context.Context, stream string, r api.TruncateStreamRequest,
+) (*api.StreamStateResponse, error) {
 	return s.changeStream(ctx, "truncate", stream, r)
 }
 
@@ -26,20 +30,26 @@ func (s *Store) TruncateStream(ctx context.Context, stream string, r api.Truncat
 // JSON object. It is not retried after a timeout, and the error is then ErrOutcomeUnknown. A retry might
 // overwrite what another client has set since, even with an ExpectedVersion, because metadata does not change
 // the version.
-func (s *Store) SetStreamMetadata(ctx context.Context, stream string, r api.StreamMetadataRequest) (*api.StreamStateResponse, error) {
+func (s *Store) SetStreamMetadata(
+	ctx context.Context, stream string, r api.StreamMetadataRequest,
+) (*api.StreamStateResponse, error) {
 	return s.changeStream(ctx, "metadata", stream, r)
 }
 
 // changeStream sends a change. If the stream is already in the requested state, the reply reports that,
 // whatever the expected version is.
-func (s *Store) changeStream(ctx context.Context, verb, stream string, r api.WriteRequest) (*api.StreamStateResponse, error) {
-	return call[api.StreamStateResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, verb, stream), body: r})
+func (s *Store) changeStream(
+	ctx context.Context, verb, stream string, r api.WriteRequest,
+) (*api.StreamStateResponse, error) {
+	return call[api.StreamStateResponse](ctx, s.client,
+		request{subject: s.client.subjects.Write(s.name, verb, stream), body: r})
 }
 
 // StreamState returns the state of the stream apart from its events: its metadata, its first and last
 // version, and whether it is deleted.
 func (s *Store) StreamState(ctx context.Context, stream string) (*api.StreamState, error) {
-	res, err := call[api.StreamStateResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "metadata", stream), body: api.ReadOptions{}})
+	res, err := call[api.StreamStateResponse](ctx, s.client,
+		request{subject: s.client.subjects.Read(s.name, "metadata", stream), body: api.ReadOptions{}})
 	if err != nil {
 		return nil, err
 	}

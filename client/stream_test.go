@@ -29,32 +29,38 @@ func TestStreams(t *testing.T) {
 	if _, err := st.Append(ctx, "a", numbered(0, 10), client.NoStream); err != nil {
 		t.Fatal(err)
 	}
-	state, err := st.SetStreamMetadata(ctx, "a", api.StreamMetadataRequest{MaxCount: 6, Custom: []byte(`{"owner":"shop"}`)})
+	state, err := st.SetStreamMetadata(ctx, "a",
+		api.StreamMetadataRequest{MaxCount: 6, Custom: []byte(`{"owner":"shop"}`)})
 	if err != nil || !state.Changed || state.FirstVersion != 4 || state.Version != 9 {
 		t.Errorf("metadata: %+v, %v", state, err)
 	}
-	if state, err = st.TruncateStream(ctx, "a", api.TruncateStreamRequest{Before: 7}); err != nil || !state.Changed || state.FirstVersion != 7 {
+	if state, err = st.TruncateStream(ctx, "a", api.TruncateStreamRequest{Before: 7}); err != nil ||
+		!state.Changed || state.FirstVersion != 7 {
 		t.Errorf("truncate: %+v, %v", state, err)
 	}
 	for _, size := range []int{0, 1, 2} {
 		if got, err := read("a", client.ReadOptions{PageSize: size}); err != nil || len(got) != 3 || got[0] != 7 {
 			t.Errorf("read %v, %v", got, err)
 		}
-		if got, err := read("a", client.ReadOptions{PageSize: size, Backward: true, FromEnd: true}); err != nil || len(got) != 3 || got[0] != 9 {
+		if got, err := read("a", client.ReadOptions{PageSize: size, Backward: true, FromEnd: true}); err != nil ||
+			len(got) != 3 || got[0] != 9 {
 			t.Errorf("read backward %v, %v", got, err)
 		}
 	}
 	now, err := st.StreamState(ctx, "a")
-	if err != nil || now.FirstVersion != 7 || now.MaxCount != 6 || string(now.Custom) != `{"owner":"shop"}` || now.Deleted {
+	if err != nil || now.FirstVersion != 7 || now.MaxCount != 6 ||
+		string(now.Custom) != `{"owner":"shop"}` || now.Deleted {
 		t.Errorf("state: %+v, %v", now, err)
 	}
 
 	old, last := int64(3), int64(9)
-	if _, err = st.DeleteStream(ctx, "a", api.DeleteStreamRequest{ExpectedVersion: &old}); !errors.Is(err, api.ErrWrongVersion) {
+	if _, err = st.DeleteStream(ctx, "a",
+		api.DeleteStreamRequest{ExpectedVersion: &old}); !errors.Is(err, api.ErrWrongVersion) {
 		t.Errorf("delete at an old version: %v", err)
 	}
 	for try, changed := range []bool{true, false} {
-		if state, err = st.DeleteStream(ctx, "a", api.DeleteStreamRequest{ExpectedVersion: &last}); err != nil || !state.Deleted || state.Changed != changed {
+		if state, err = st.DeleteStream(ctx, "a", api.DeleteStreamRequest{ExpectedVersion: &last}); err != nil ||
+			!state.Deleted || state.Changed != changed {
 			t.Errorf("delete, try %d: %+v, %v", try, state, err)
 		}
 	}
@@ -68,7 +74,8 @@ func TestStreams(t *testing.T) {
 	if err != nil || g.Version != client.NoStream {
 		t.Fatalf("got %+v, %v", g, err)
 	}
-	if _, err := kind.Save(ctx, g, client.Event("Added", 5), client.Event("Added", 6), client.Event("Added", 7)); err != nil || g.Version != 12 || g.State.Sum != 18 {
+	if _, err := kind.Save(ctx, g, client.Event("Added", 5), client.Event("Added", 6),
+		client.Event("Added", 7)); err != nil || g.Version != 12 || g.State.Sum != 18 {
 		t.Errorf("got %+v, %v", g, err)
 	}
 	// One whose head was cut continues from a snapshot.
@@ -103,7 +110,8 @@ func TestStreams(t *testing.T) {
 	}
 }
 
-// lossy returns a handle on the store whose first write is carried out and not answered. Then meanwhile happens, and happened is closed, before another one is sent.
+// lossy returns a handle on the store whose first write is carried out and not answered.
+// Then meanwhile happens, and happened is closed, before another one is sent.
 func lossy(t *testing.T, st *client.Store, meanwhile func()) (lost *client.Store, happened <-chan struct{}) {
 	t.Helper()
 	var writes atomic.Int32
@@ -133,8 +141,11 @@ func TestDeleteRetried(t *testing.T) {
 		request   func(last int64) api.DeleteStreamRequest
 		want      error
 	}{
-		{"nothing happens", false, func(last int64) api.DeleteStreamRequest { return api.DeleteStreamRequest{ExpectedVersion: &last} }, nil},
-		{"it comes back", true, func(last int64) api.DeleteStreamRequest { return api.DeleteStreamRequest{ExpectedVersion: &last} }, client.ErrOutcomeUnknown},
+		{"nothing happens", false,
+			func(last int64) api.DeleteStreamRequest { return api.DeleteStreamRequest{ExpectedVersion: &last} }, nil},
+		{"it comes back", true,
+			func(last int64) api.DeleteStreamRequest { return api.DeleteStreamRequest{ExpectedVersion: &last} },
+			client.ErrOutcomeUnknown},
 		{"whatever version", true, func(int64) api.DeleteStreamRequest {
 			v := client.Exists
 			return api.DeleteStreamRequest{ExpectedVersion: &v}
@@ -150,7 +161,8 @@ func TestDeleteRetried(t *testing.T) {
 			}
 			lost, happened := lossy(t, st, func() {
 				if row.meanwhile {
-					_, _ = st.Append(ctx, "a", numbered(6, 1), client.Any) // a stream that is deleted forever takes none
+					// a stream that is deleted forever takes none
+					_, _ = st.Append(ctx, "a", numbered(6, 1), client.Any)
 				}
 			})
 			if _, err := lost.DeleteStream(ctx, "a", row.request(5)); !errors.Is(err, row.want) {

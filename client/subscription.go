@@ -20,7 +20,8 @@ func (s *Store) Subscription(name string) *Subscription { return &Subscription{s
 
 // Subscriptions lists the store's subscriptions in name order.
 func (s *Store) Subscriptions(ctx context.Context) ([]api.SubscriptionInfo, error) {
-	res, err := call[api.SubscriptionsResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "subscriptions", ""), body: api.ReadOptions{}})
+	res, err := call[api.SubscriptionsResponse](ctx, s.client,
+		request{subject: s.client.subjects.Read(s.name, "subscriptions", ""), body: api.ReadOptions{}})
 	if err != nil {
 		return nil, err
 	}
@@ -40,13 +41,17 @@ func (p *Subscription) read(verb string, body any) request {
 
 // Create creates the subscription. One that exists with the same config is left as it is, so every
 // consumer may create it when it starts.
-func (p *Subscription) Create(ctx context.Context, config api.SubscriptionConfig) (*api.SubscriptionCreateResponse, error) {
+func (p *Subscription) Create(
+	ctx context.Context, config api.SubscriptionConfig,
+) (*api.SubscriptionCreateResponse, error) {
 	return call[api.SubscriptionCreateResponse](ctx, p.store.client, p.write("create", config))
 }
 
 // Update changes the filter and the settings that the request names. The subscription keeps its position, and
 // its consumers keep running.
-func (p *Subscription) Update(ctx context.Context, r api.SubscriptionUpdateRequest) (*api.SubscriptionUpdateResponse, error) {
+func (p *Subscription) Update(
+	ctx context.Context, r api.SubscriptionUpdateRequest,
+) (*api.SubscriptionUpdateResponse, error) {
 	return call[api.SubscriptionUpdateResponse](ctx, p.store.client, p.write("update", r))
 }
 
@@ -63,7 +68,9 @@ func (p *Subscription) Delete(ctx context.Context) (*api.SubscriptionDeleteRespo
 
 // Fetch gets up to limit events, waiting for at least one. They are delivered again unless they are
 // acknowledged in time. The events of a lost reply are delivered again too.
-func (p *Subscription) Fetch(ctx context.Context, limit int, wait time.Duration) (*api.SubscriptionFetchResponse, error) {
+func (p *Subscription) Fetch(
+	ctx context.Context, limit int, wait time.Duration,
+) (*api.SubscriptionFetchResponse, error) {
 	r := p.write("fetch", api.SubscriptionFetchRequest{Limit: limit, WaitMS: int(wait / time.Millisecond)})
 	r.wait, r.inbox = wait, true
 	return call[api.SubscriptionFetchResponse](ctx, p.store.client, r)
@@ -77,12 +84,17 @@ func (p *Subscription) Ack(ctx context.Context, positions ...uint64) (*api.Subsc
 
 // AckFetched is Ack for events of a fetch. If the subscription or its store was replaced since, it
 // fails with api.ErrSubscriptionNotFound, where Ack would acknowledge the new one's events.
-func (p *Subscription) AckFetched(ctx context.Context, fetched *api.SubscriptionFetchResponse, positions ...uint64) (*api.SubscriptionAckResponse, error) {
+func (p *Subscription) AckFetched(
+	ctx context.Context, fetched *api.SubscriptionFetchResponse, positions ...uint64,
+) (*api.SubscriptionAckResponse, error) {
 	return p.ack(ctx, delivererOf(fetched), positions)
 }
 
-func (p *Subscription) ack(ctx context.Context, from deliverer, positions []uint64) (*api.SubscriptionAckResponse, error) {
-	return p.report(ctx, "ack", api.SubscriptionAckRequest{Positions: positions, ID: from.id, Incarnation: from.incarnation})
+func (p *Subscription) ack(
+	ctx context.Context, from deliverer, positions []uint64,
+) (*api.SubscriptionAckResponse, error) {
+	return p.report(ctx, "ack",
+		api.SubscriptionAckRequest{Positions: positions, ID: from.id, Incarnation: from.incarnation})
 }
 
 // AckUpTo reports that every event in flight up to the position was processed.
@@ -105,7 +117,9 @@ func (p *Subscription) Replay(ctx context.Context, positions ...uint64) (*api.Su
 	return p.report(ctx, "replay", api.SubscriptionReplayRequest{Positions: positions})
 }
 
-func (p *Subscription) report(ctx context.Context, verb string, body api.WriteRequest) (*api.SubscriptionAckResponse, error) {
+func (p *Subscription) report(
+	ctx context.Context, verb string, body api.WriteRequest,
+) (*api.SubscriptionAckResponse, error) {
 	return call[api.SubscriptionAckResponse](ctx, p.store.client, p.write(verb, body))
 }
 
@@ -133,5 +147,6 @@ func (p *Subscription) Parked(ctx context.Context) iter.Seq2[api.ParkedEvent, er
 
 // ParkedPage returns up to limit parked events after the position.
 func (p *Subscription) ParkedPage(ctx context.Context, after uint64, limit int) (*api.ParkedResponse, error) {
-	return call[api.ParkedResponse](ctx, p.store.client, p.read("parked", api.ParkedRequest{After: after, Limit: limit}))
+	return call[api.ParkedResponse](ctx, p.store.client,
+		p.read("parked", api.ParkedRequest{After: after, Limit: limit}))
 }

@@ -45,7 +45,9 @@ func TestSubscription(t *testing.T) {
 	if res, err := sub.Ack(ctx, 1, 3); err != nil || res.Done != 2 {
 		t.Errorf("ack: %+v, %v", res, err)
 	}
-	if res, err := sub.Nack(ctx, api.SubscriptionNackRequest{Positions: []uint64{2}, Park: true, Reason: "no address"}); err != nil || res.Done != 1 {
+	if res, err := sub.Nack(ctx, api.SubscriptionNackRequest{
+		Positions: []uint64{2}, Park: true, Reason: "no address",
+	}); err != nil || res.Done != 1 {
 		t.Errorf("park: %+v, %v", res, err)
 	}
 	if res, err := sub.Nack(ctx, api.SubscriptionNackRequest{Positions: []uint64{4}}); err != nil || res.Done != 1 {
@@ -94,7 +96,8 @@ func TestSubscription(t *testing.T) {
 	}
 }
 
-// TestMessages: consumers who come and go share the events; what was not acknowledged is delivered again, and nothing is lost.
+// TestMessages: consumers who come and go share the events; what was not acknowledged is delivered again,
+// and nothing is lost.
 func TestMessages(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "consumed")
 	sub := st.Subscription("work")
@@ -212,7 +215,8 @@ func TestMessagesEnded(t *testing.T) {
 	}
 }
 
-// TestRefusedVerdict: what is refused holds back nothing else, and ends the loop with its error; what cannot be said is refused at once, and is not queued.
+// TestRefusedVerdict: what is refused holds back nothing else, and ends the loop with its error;
+// what cannot be said is refused at once, and is not queued.
 func TestRefusedVerdict(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "verdicts")
 	for _, name := range []string{"loop", "end"} {
@@ -249,7 +253,8 @@ func TestRefusedVerdict(t *testing.T) {
 		t.Errorf("the loop ended with %v", ended)
 	}
 	n := 0
-	for m, err := range refuses.Subscription("end").Messages(ctx, client.ConsumeOptions{AckDelay: time.Hour}) { // all is said at the end
+	// all is said at the end
+	for m, err := range refuses.Subscription("end").Messages(ctx, client.ConsumeOptions{AckDelay: time.Hour}) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -274,7 +279,8 @@ func TestRefusedVerdict(t *testing.T) {
 	}
 }
 
-// TestMessagesOfAnotherSubscription: an acknowledgement for a subscription that was deleted does nothing to the one that was created under its name.
+// TestMessagesOfAnotherSubscription: an acknowledgement for a subscription that was deleted does nothing to the one
+// that was created under its name.
 func TestMessagesOfAnotherSubscription(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "consumed-anew")
 	sub := st.Subscription("work")
@@ -338,7 +344,8 @@ func TestLoopsThatEnd(t *testing.T) {
 	}
 }
 
-// TestNackOfOneDelivery: the answer to a nack is lost, and the event is at another consumer when it is sent again. That one's delivery does not fail for it.
+// TestNackOfOneDelivery: the answer to a nack is lost, and the event is at another consumer when it is sent again.
+// That one's delivery does not fail for it.
 func TestNackOfOneDelivery(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "nacks")
 	sub := st.Subscription("work")
@@ -358,7 +365,9 @@ func TestNackOfOneDelivery(t *testing.T) {
 		if nacks > 1 {
 			return answer
 		}
-		if res, err := sub.Fetch(ctx, 1, 3*time.Second); err != nil || len(res.Events) != 1 || res.Events[0].Attempt != 2 { // the second consumer has it
+		// the second consumer has it
+		if res, err := sub.Fetch(ctx, 1, 3*time.Second); err != nil || len(res.Events) != 1 ||
+			res.Events[0].Attempt != 2 {
 			t.Errorf("the second consumer got %+v, %v", res, err)
 		}
 		return refusal(t, api.ErrOutcomeUnknown.With("the answer is lost"))
@@ -367,7 +376,8 @@ func TestNackOfOneDelivery(t *testing.T) {
 	if err != nil || len(res.Events) != 1 {
 		t.Fatalf("got %+v, %v", res, err)
 	}
-	if _, err := first.Nack(ctx, api.SubscriptionNackRequest{Positions: []uint64{1}, Attempts: []int{1}}); err != nil || nacks != 2 {
+	if _, err := first.Nack(ctx, api.SubscriptionNackRequest{Positions: []uint64{1}, Attempts: []int{1}}); err != nil ||
+		nacks != 2 {
 		t.Errorf("sent %d times: %v", nacks, err)
 	}
 	if res, err := sub.Ack(ctx, 1); err != nil || res.Done != 1 {

@@ -94,7 +94,8 @@ func (p *Subscriptions) check() error {
 		return err
 	}
 	if c.After > 0 || c.FromEnd || c.DeliverSubject != "" {
-		return api.ErrBadRequest.With("a subscription for a pattern of stores cannot have after, from_end or deliver_subject; to leave out old events, give it from_time")
+		return api.ErrBadRequest.With("a subscription for a pattern of stores cannot have after, " +
+			"from_end or deliver_subject; to leave out old events, give it from_time")
 	}
 	if err := c.Complete(p.across.client.subjects.Prefix); err != nil {
 		return err
@@ -116,8 +117,9 @@ func (p *Subscriptions) prepare(ctx context.Context, store *Store) error {
 		c.Query = &api.Query{All: true}
 	}
 	_, err = sub.Update(ctx, api.SubscriptionUpdateRequest{
-		Query: c.Query, AckWaitMS: &c.AckWaitMS, MaxInFlight: &c.MaxInFlight, MaxAttempts: &c.MaxAttempts, BackoffMS: &c.BackoffMS,
-		MaxBackoffMS: &c.MaxBackoffMS, Ordered: &c.Ordered, Ack: &c.Ack, Description: &c.Description,
+		Query: c.Query, AckWaitMS: &c.AckWaitMS, MaxInFlight: &c.MaxInFlight,
+		MaxAttempts: &c.MaxAttempts, BackoffMS: &c.BackoffMS, MaxBackoffMS: &c.MaxBackoffMS, Ordered: &c.Ordered,
+		Ack: &c.Ack, Description: &c.Description,
 	})
 	return err
 }

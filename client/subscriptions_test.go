@@ -125,7 +125,8 @@ func TestSubscriptionsYieldErasures(t *testing.T) {
 	_, err = cl.EraseStore(ctxFor(t), st.Name(), api.StoreEraseRequest{})
 	noError(t, err, in.next(st, `{"incarnation":2}`).Ack())
 	in.stop()
-	if proof, err := cl.StoreErased(ctxFor(t), st.Name(), api.StoreErasedRequest{ListOnly: true}); err != nil || fmt.Sprint(proof.Followers) != "[mail]" {
+	if proof, err := cl.StoreErased(ctxFor(t), st.Name(), api.StoreErasedRequest{ListOnly: true}); err != nil ||
+		fmt.Sprint(proof.Followers) != "[mail]" {
 		t.Errorf("the proof is %+v, %v", proof, err)
 	}
 }
@@ -149,7 +150,9 @@ func TestAStoreThatRefusesItsSubscriptionIsNamed(t *testing.T) {
 
 func TestSubscriptionsRefuseWhatAPatternCannotHave(t *testing.T) {
 	_, across, _ := tenants(t, 0)
-	for _, config := range []api.SubscriptionConfig{{FromEnd: true}, {After: 1}, {DeliverSubject: "x"}, {MaxInFlight: -5}} {
+	for _, config := range []api.SubscriptionConfig{
+		{FromEnd: true}, {After: 1}, {DeliverSubject: "x"}, {MaxInFlight: -5},
+	} {
 		for _, err := range across.Subscription("mail", config).Messages(ctxFor(t), client.ConsumeOptions{}) {
 			if !errors.Is(err, api.ErrBadRequest) {
 				t.Errorf("%+v: %v", config, err)

@@ -42,7 +42,8 @@ func (j *consumeJob) yieldErasure(ctx context.Context, v *visit[consumed]) error
 		}
 		sub, err := v.store.Subscription(j.name).Info(ctx)
 		// An event of the stream that was fetched earlier must not reach the caller after the erasure.
-		if err == nil && (sub.InFlight != nil && *sub.InFlight == 0 || time.Since(page.Erasures[0].Time).Milliseconds() >= int64(sub.Config.AckWaitMS)) {
+		if err == nil && (sub.InFlight != nil && *sub.InFlight == 0 ||
+			time.Since(page.Erasures[0].Time).Milliseconds() >= int64(sub.Config.AckWaitMS)) {
 			next = page
 		}
 		return err
@@ -61,7 +62,8 @@ func (j *consumeJob) yieldErasure(ctx context.Context, v *visit[consumed]) error
 // current store must wait until the erasure is acknowledged.
 func (j *consumeJob) yieldErasedStore(ctx context.Context, v *visit[consumed]) (waits bool, err error) {
 	e, h := v.erased, &v.head
-	if e == nil && j.Erasures && !h.Dropped && h.Incarnation > 1 && h.Backlog == nil && v.st.state.prepared != h.Incarnation {
+	if e == nil && j.Erasures && !h.Dropped && h.Incarnation > 1 && h.Backlog == nil &&
+		v.st.state.prepared != h.Incarnation {
 		if e, err = j.owedErasure(ctx, v); err != nil { // the new store's head may have come first
 			return false, err
 		}
@@ -90,7 +92,8 @@ func (j *consumeJob) yieldErasedStore(ctx context.Context, v *visit[consumed]) (
 		return !overtaken, nil
 	}
 	return true, j.notify(ctx, v, e.Event(), func(ctx context.Context) error {
-		_, err := j.across.client.AckStoreErased(ctx, e.Store, api.StoreErasedAckRequest{Follower: j.name, Incarnation: e.Incarnation})
+		_, err := j.across.client.AckStoreErased(ctx, e.Store,
+			api.StoreErasedAckRequest{Follower: j.name, Incarnation: e.Incarnation})
 		if err == nil {
 			j.t.change(forget)
 		}
@@ -120,7 +123,9 @@ func (j *consumeJob) owedErasure(ctx context.Context, v *visit[consumed]) (owed 
 }
 
 // notify yields the event, unless the caller still has it or has asked for a delay.
-func (j *consumeJob) notify(ctx context.Context, v *visit[consumed], e api.Event, ack func(context.Context) error) error {
+func (j *consumeJob) notify(
+	ctx context.Context, v *visit[consumed], e api.Event, ack func(context.Context) error,
+) error {
 	var m *Message
 	j.t.change(func() {
 		s := &v.st.state

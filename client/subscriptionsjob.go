@@ -122,7 +122,10 @@ func (j *consumeJob) work(ctx context.Context, v *visit[consumed]) error {
 	}
 	if v.head.Position == 0 { // The head is unsure. A store that is about to be restored must stay empty.
 		var info *api.StoreInfoResponse
-		if err := v.ask(ctx, func(ctx context.Context) (err error) { info, err = v.store.Info(ctx); return err }); err != nil || info.LastPosition == 0 {
+		if err := v.ask(ctx, func(ctx context.Context) (err error) {
+			info, err = v.store.Info(ctx)
+			return err
+		}); err != nil || info.LastPosition == 0 {
 			return err
 		}
 	}
@@ -179,7 +182,10 @@ func (j *consumeJob) fetch(ctx context.Context, v *visit[consumed]) error {
 		return context.Cause(ctx)
 	}
 	var res *api.SubscriptionFetchResponse
-	if err := v.ask(j.through, func(ctx context.Context) (err error) { res, err = sub.Fetch(ctx, limit, 0); return err }); err != nil {
+	if err := v.ask(j.through, func(ctx context.Context) (err error) {
+		res, err = sub.Fetch(ctx, limit, 0)
+		return err
+	}); err != nil {
 		return err
 	}
 	var out *outbox
@@ -190,7 +196,8 @@ func (j *consumeJob) fetch(ctx context.Context, v *visit[consumed]) error {
 		} else {
 			j.t.caughtUpWithLocked(v.st)
 		}
-		if res.Lag == 0 && len(res.Events) == 0 && b != nil && b.Erasures != api.FollowerOwing && (b.NextDue.IsZero() || b.NextDue.After(s.visited)) {
+		if res.Lag == 0 && len(res.Events) == 0 && b != nil && b.Erasures != api.FollowerOwing &&
+			(b.NextDue.IsZero() || b.NextDue.After(s.visited)) {
 			s.poll = max(s.poll, cursorLater)
 		}
 		if len(res.Events) > 0 {

@@ -29,7 +29,8 @@ func WithTrace(ctx context.Context, t Trace) context.Context {
 		old.State = ""
 	}
 	for _, f := range []struct{ got, was *string }{
-		{&t.Parent, &old.Parent}, {&t.State, &old.State}, {&t.Correlation, &old.Correlation}, {&t.Causation, &old.Causation},
+		{&t.Parent, &old.Parent}, {&t.State, &old.State},
+		{&t.Correlation, &old.Correlation}, {&t.Causation, &old.Causation},
 	} {
 		if *f.got == "" {
 			*f.got = *f.was
@@ -51,7 +52,9 @@ func TraceOf(e api.Event) Trace {
 		return Trace{}
 	}
 	text := func(key string) string { s, _ := m[key].(string); return s }
-	return Trace{text(api.HeaderTraceparent), text(api.HeaderTracestate), text(api.HeaderCorrelation), text(api.HeaderCausation)}
+	return Trace{
+		text(api.HeaderTraceparent), text(api.HeaderTracestate), text(api.HeaderCorrelation), text(api.HeaderCausation),
+	}
 }
 
 // CausedBy returns a context for writes that the event causes. The context continues the event's trace, and
@@ -59,7 +62,8 @@ func TraceOf(e api.Event) Trace {
 // has none. A correlation of more than 512 bytes is treated as missing.
 func CausedBy(ctx context.Context, e api.Event) context.Context {
 	t := TraceOf(e).sound()
-	if api.CheckTraceHeader(api.HeaderCorrelation, t.Correlation) != nil { // metadata that came with an event may hold anything
+	// metadata that came with an event may hold anything
+	if api.CheckTraceHeader(api.HeaderCorrelation, t.Correlation) != nil {
 		t.Correlation = ""
 	}
 	t.Causation = e.ID

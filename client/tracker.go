@@ -87,7 +87,10 @@ func newTracker[S any](a *Across, j job[S], workers int, onStuck func(string, er
 	if onStuck == nil {
 		onStuck = logStuck
 	}
-	return &tracker[S]{across: a, job: j, onStuck: onStuck, stores: map[string]*tracked[S]{}, stuck: map[string]*stuck{}, turns: newTurns[S](workers)}
+	return &tracker[S]{
+		across: a, job: j, onStuck: onStuck, stores: map[string]*tracked[S]{},
+		stuck: map[string]*stuck{}, turns: newTurns[S](workers),
+	}
 }
 
 func logStuck(store string, err error) {
@@ -202,7 +205,8 @@ func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
 		st.awaited = true
 		t.awaited++
 	}
-	if st.stuck != nil && (changedBeyondEvents(&was, &h) || !st.stuck.held && (h.Applied != was.Applied || h.Unsure != was.Unsure)) {
+	if st.stuck != nil &&
+		(changedBeyondEvents(&was, &h) || !st.stuck.held && (h.Applied != was.Applied || h.Unsure != was.Unsure)) {
 		st.stuck.tries = 0
 	}
 	t.planLocked(st)

@@ -58,7 +58,8 @@ func (q *turns[S]) put(st *tracked[S], at, now time.Time) {
 	switch {
 	case at.IsZero():
 	case at.After(now):
-		st.at = int64(now.Sub(q.began) + at.Sub(now)) // a node's time has no monotonic reading, and the clock may have been set
+		// a node's time has no monotonic reading, and the clock may have been set
+		st.at = int64(now.Sub(q.began) + at.Sub(now))
 		heap.Push(&q.later, st)
 	case st.news && st.stuck == nil:
 		to = freshLane

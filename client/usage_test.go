@@ -16,14 +16,22 @@ import (
 // so that no write can move a store from one page to another.
 func TestUsageOfSeveralPages(t *testing.T) {
 	t.Parallel()
-	stores := []api.StoreUsage{{Store: "a", Events: 2}, {Store: "b", Events: 9}, {Store: "c", Events: 1}, {Store: "d", Events: 5}, {Store: "e", Events: 5}}
+	stores := []api.StoreUsage{
+		{Store: "a", Events: 2}, {Store: "b", Events: 9}, {Store: "c", Events: 1},
+		{Store: "d", Events: 5}, {Store: "e", Events: 5},
+	}
 	cl := answered(t, "usage-pages", func(_ *nats.Conn, m *nats.Msg) []byte {
 		var r api.UsageRequest
-		if err := json.Unmarshal(m.Data, &r); err != nil || r.Check() != nil || r.After != "" && (r.Sort != api.SortName || r.Reverse) {
+		if err := json.Unmarshal(m.Data, &r); err != nil || r.Check() != nil ||
+			r.After != "" && (r.Sort != api.SortName || r.Reverse) {
 			t.Errorf("the request is %s", m.Data)
 		}
-		rest := slices.DeleteFunc(slices.SortedFunc(slices.Values(stores), r.Compare), func(u api.StoreUsage) bool { return u.Store <= r.After })
-		res := api.UsageResponse{Stores: rest[:min(len(rest), r.Limit, 2)], Totals: api.UsageTotals{Stores: 5, Events: 22}}
+		rest := slices.DeleteFunc(slices.SortedFunc(slices.Values(stores), r.Compare), func(u api.StoreUsage) bool {
+			return u.Store <= r.After
+		})
+		res := api.UsageResponse{
+			Stores: rest[:min(len(rest), r.Limit, 2)], Totals: api.UsageTotals{Stores: 5, Events: 22},
+		}
 		if n := len(res.Stores); n < len(rest) {
 			res.Next = rest[n-1].Store
 		}
@@ -31,7 +39,8 @@ func TestUsageOfSeveralPages(t *testing.T) {
 	})
 	for r, want := range map[api.UsageRequest]string{
 		{}: "abcde", {Sort: api.SortEvents}: "bdeac", {Sort: api.SortEvents, Reverse: true}: "caedb",
-		{Sort: api.SortEvents, Limit: 2}: "bd", {Sort: api.SortEvents, Limit: 4}: "bdea", {Limit: api.MaxUsage + 1}: "abcde",
+		{Sort: api.SortEvents, Limit: 2}: "bd", {Sort: api.SortEvents, Limit: 4}: "bdea",
+		{Limit: api.MaxUsage + 1}: "abcde",
 	} {
 		res, err := cl.Usage(t.Context(), r)
 		if err != nil {

@@ -8,17 +8,21 @@ import (
 
 // PutUser creates a user or changes it. It returns once the nodes that are up have the change.
 func (c *Client) PutUser(ctx context.Context, name string, r api.UserPutRequest) (*api.UserResponse, error) {
-	return call[api.UserResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "user_put", name), body: r, try: adminTry, final: api.ErrFeature})
+	return call[api.UserResponse](ctx, c, request{
+		subject: c.subjects.Write(api.ConfigStore, "user_put", name), body: r, try: adminTry, final: api.ErrFeature,
+	})
 }
 
 // DeleteUser removes a user. It returns once the nodes that are up have closed its connections.
 func (c *Client) DeleteUser(ctx context.Context, name string, r api.UserDeleteRequest) (*api.UserResponse, error) {
-	return call[api.UserResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "user_delete", name), body: r, try: adminTry})
+	return call[api.UserResponse](ctx, c,
+		request{subject: c.subjects.Write(api.ConfigStore, "user_delete", name), body: r, try: adminTry})
 }
 
 // SetAuth sets whether clients must authenticate as a user.
 func (c *Client) SetAuth(ctx context.Context, r api.AuthRequest) (*api.AuthResponse, error) {
-	return call[api.AuthResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "auth", ""), body: r, try: adminTry})
+	return call[api.AuthResponse](ctx, c,
+		request{subject: c.subjects.Write(api.ConfigStore, "auth", ""), body: r, try: adminTry})
 }
 
 // Users lists all users, in as many requests as that takes, and reports whether authentication is required.
@@ -45,7 +49,8 @@ func (c *Client) UsersPage(ctx context.Context, r api.UsersRequest) (*api.UsersR
 
 // Whoami returns the user of the connection, and that user's grants.
 func (c *Client) Whoami(ctx context.Context) (*api.WhoamiResponse, error) {
-	return call[api.WhoamiResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "whoami", ""), body: api.ReadOptions{}})
+	return call[api.WhoamiResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ConfigStore, "whoami", ""), body: api.ReadOptions{}})
 }
 
 // mayNot reports whether the user is known to lack the role for the request.
@@ -56,7 +61,8 @@ func (c *Client) mayNot(ctx context.Context, s api.Subject) bool {
 
 // Ticket returns the address of the console, and a secret that signs the user in there once.
 func (c *Client) Ticket(ctx context.Context) (*api.TicketResponse, error) {
-	return call[api.TicketResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "ticket", ""), body: struct{}{}})
+	return call[api.TicketResponse](ctx, c,
+		request{subject: c.subjects.Read(api.ConfigStore, "ticket", ""), body: struct{}{}})
 }
 
 // clusterID returns the id of the cluster. Every user that may back up a store may call whoami, but not

@@ -124,7 +124,8 @@ func TestViewOfAStoreThatIsMadeAnew(t *testing.T) {
 	v, without := m.view(st), stops.view(st)
 	without.Reset = nil
 	runView(t, v)
-	noError(t, v.WaitFor(ctx, appendTo(t, st, numbered(1, 2)...)), without.CatchUp(ctx), recreate(ctx, st, numbered(11, 3)))
+	noError(t, v.WaitFor(ctx, appendTo(t, st, numbered(1, 2)...)), without.CatchUp(ctx),
+		recreate(ctx, st, numbered(11, 3)))
 	noError(t, v.WaitFor(ctx, 3), m.is("[11 12 13] at {2 3}, 1 resets"))
 	for _, err := range []error{without.Run(ctx), without.WaitFor(ctx, 1)} {
 		if !errors.Is(err, client.ErrStoreRecreated) {
@@ -163,7 +164,9 @@ func TestViewOfARestoredStore(t *testing.T) {
 func TestAggregateHasThePositionToWaitFor(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "view")
 	appendTo(t, st, numbered(1, 3)...)
-	counts := &client.Aggregates[int]{Store: st, SnapshotEvery: 2, Evolve: func(n int, _ api.Event) (int, error) { return n + 1, nil }}
+	counts := &client.Aggregates[int]{
+		Store: st, SnapshotEvery: 2, Evolve: func(n int, _ api.Event) (int, error) { return n + 1, nil },
+	}
 	for want := uint64(4); want <= 6; want++ { // the second is loaded from its snapshot alone
 		saved, err := counts.Update(ctx, "b", func(int) ([]api.NewEvent, error) { return numbered(int(want), 1), nil })
 		noError(t, err)

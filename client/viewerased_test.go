@@ -49,7 +49,8 @@ func followersAre(t *testing.T, st *client.Store, want string) error {
 
 func TestViewReportsErasures(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "viewerased")
-	follows, keeps, without, taken := follower(st, "follows"), follower(st, "keeps"), follower(st, "without"), follower(st, "taken")
+	follows, keeps, without, taken := follower(st, "follows"), follower(st, "keeps"),
+		follower(st, "without"), follower(st, "taken")
 	keeps.KeepsErased, without.Erase = true, nil
 	noError(t, follows.CatchUp(ctx), followersAre(t, st, ""))
 	appendTo(t, st, numbered(1, 1)...)
@@ -103,7 +104,8 @@ func TestAStoppedViewFollowsErasures(t *testing.T) {
 		calls = append(calls, fmt.Sprint(len(erased), to))
 		return eraseFails
 	}
-	if err := v.Run(ctx); !errors.Is(err, errModel) || errors.Is(err, errErase) || !strings.Contains(err.Error(), errErase.Error()) {
+	if err := v.Run(ctx); !errors.Is(err, errModel) || errors.Is(err, errErase) ||
+		!strings.Contains(err.Error(), errErase.Error()) {
 		t.Errorf("when Erase fails too: %v", err)
 	}
 	noError(t, followersAre(t, st, "v owing 0"))

@@ -71,7 +71,9 @@ func (v *View) newReader(ctx context.Context, at Checkpoint) (r *viewReader, err
 }
 
 func (r *viewReader) request(ro api.ReadOptions, of uint64, after *uint64, limit, waitMS int) request {
-	verb, body := "all", api.ReadAllRequest{ReadOptions: ro, After: after, Limit: limit, WaitMS: waitMS, Incarnation: of, Erasures: r.erasures}
+	verb, body := "all", api.ReadAllRequest{
+		ReadOptions: ro, After: after, Limit: limit, WaitMS: waitMS, Incarnation: of, Erasures: r.erasures,
+	}
 	switch {
 	case r.quiet:
 		body.Consistency = api.Linearizable // a node that is cut off would be quiet too
@@ -79,7 +81,11 @@ func (r *viewReader) request(ro api.ReadOptions, of uint64, after *uint64, limit
 		verb, body.Query, body.WaitMS = "query", r.view.Query, min(waitMS, int(passOver.Milliseconds()))
 	}
 	s := r.view.Store
-	return request{subject: s.client.subjects.Read(s.name, verb, ""), body: body, wait: time.Duration(body.WaitMS) * time.Millisecond}
+	return request{
+		subject: s.client.subjects.Read(s.name, verb, ""),
+		body:    body,
+		wait:    time.Duration(body.WaitMS) * time.Millisecond,
+	}
 }
 
 func (r *viewReader) next(ctx context.Context) (*api.ReadResponse, error) {
@@ -93,7 +99,9 @@ func (r *viewReader) next(ctx context.Context) (*api.ReadResponse, error) {
 	}
 	r.cursor.advance(page)
 	if q := r.view.Query; q != nil && r.quiet {
-		page.Events = slices.DeleteFunc(page.Events, func(e api.Event) bool { return !q.Matches(e.Type, e.Tags, e.Stream) })
+		page.Events = slices.DeleteFunc(page.Events, func(e api.Event) bool {
+			return !q.Matches(e.Type, e.Tags, e.Stream)
+		})
 	}
 	r.quiet = page.Next == after
 	// The remaining events may be erased ones. A waiting read would block after them, and delay their erasure.

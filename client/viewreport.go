@@ -19,7 +19,8 @@ const (
 // ReportView reports a view's position to the store. A [View] with a Name does this automatically. The store
 // lists the view among its subscriptions, until Subscription(name).Delete removes it.
 func (s *Store) ReportView(ctx context.Context, name string, r api.ViewRequest) (*api.ViewResponse, error) {
-	return call[api.ViewResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "view", name), body: r, final: api.ErrFeature})
+	return call[api.ViewResponse](ctx, s.client,
+		request{subject: s.client.subjects.Write(s.name, "view", name), body: r, final: api.ErrFeature})
 }
 
 // viewReporter reports to the store during one run of a view.
@@ -80,7 +81,8 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	r.asked, r.askedOf = time.Now(), followed.Incarnation
 	if same {
 		has, err := v.Store.Subscription(v.Name).Info(ctx)
-		if err == nil && has.Cursor == now.Position && has.Parked == now.Parked && !r.mustAck(now.followed, has.Erasures) {
+		if err == nil && has.Cursor == now.Position && has.Parked == now.Parked &&
+			!r.mustAck(now.followed, has.Erasures) {
 			return
 		}
 	}
@@ -109,7 +111,8 @@ func (r *viewReporter) mustAck(followed ErasureMark, state string) bool {
 }
 
 func (r *viewReporter) ack(ctx context.Context, followed ErasureMark) error {
-	_, err := r.view.Store.AckErased(ctx, r.view.Name, api.ErasedAckRequest{UpTo: followed.Number, Incarnation: followed.Incarnation})
+	_, err := r.view.Store.AckErased(ctx, r.view.Name,
+		api.ErasedAckRequest{UpTo: followed.Number, Incarnation: followed.Incarnation})
 	switch {
 	case err == nil:
 		r.acked = followed

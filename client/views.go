@@ -192,7 +192,8 @@ func (v *Views) Stuck() []StuckStore { return v.current().Stuck() }
 func (v *Views) WaitFor(ctx context.Context, store string, position uint64) error {
 	return v.await(ctx, func(t *tracker[viewed]) bool {
 		st := t.stores[store]
-		return position == 0 || st != nil && !st.head.Dropped && st.state.Incarnation == st.head.Incarnation && st.state.Position >= position
+		return position == 0 || st != nil && !st.head.Dropped && st.state.Incarnation == st.head.Incarnation &&
+			st.state.Position >= position
 	})
 }
 

@@ -218,7 +218,9 @@ func TestViewsReportToStoresAndFollowErasures(t *testing.T) {
 	v.Name = "sums"
 	stop := runViews(t, v)
 	appendAndErase(t, all[0], "person-1")
-	testcluster.Eventually(t, "the erasure is acknowledged", func() error { return followersAre(t, all[0], "sums done 1") })
+	testcluster.Eventually(t, "the erasure is acknowledged", func() error {
+		return followersAre(t, all[0], "sums done 1")
+	})
 	if subs, err := all[1].Subscriptions(ctxFor(t)); err != nil || len(subs) > 0 {
 		t.Errorf("a store that has not changed was told: %v, %v", subs, err)
 	}
@@ -272,7 +274,8 @@ func TestViewsDropNothingInAnotherCluster(t *testing.T) {
 	_, across, _ := tenants(t, 0)
 	m, store := newSums(), strings.Replace(across.Pattern(), "*", "never", 1)
 	m.of[store], m.kept[store] = 5, client.Progress{Checkpoint: client.Checkpoint{Incarnation: 1, Position: 2}}
-	if err := m.views(across).CatchUp(ctxFor(t)); !strings.Contains(fmt.Sprint(err), "another cluster") || m.of[store] != 5 {
+	if err := m.views(across).CatchUp(ctxFor(t)); !strings.Contains(fmt.Sprint(err), "another cluster") ||
+		m.of[store] != 5 {
 		t.Errorf("CatchUp returns %v, and leaves %v", err, m.of)
 	}
 }

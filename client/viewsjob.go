@@ -161,7 +161,9 @@ func (j *viewJob) advance(ctx context.Context, v *visit[viewed]) error {
 			return j.deleted(ctx, v)
 		}
 	case errors.Is(err, ErrStoreRecreated):
-		if failed := v.ask(ctx, func(ctx context.Context) error { return v.store.checkRestore(ctx, at) }); failed != nil {
+		if failed := v.ask(ctx, func(ctx context.Context) error {
+			return v.store.checkRestore(ctx, at)
+		}); failed != nil {
 			return failed
 		}
 		if j.Drop != nil {
@@ -196,7 +198,8 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 		_, followed, _ := one.state.progress()
 		v.change(func() { s.followed = max(s.followed, followed.Number) })
 	}()
-	if to != at && (to.Position > 0 || at != Checkpoint{}) { // an empty store needs no checkpoint, and may yet be restored into
+	// an empty store needs no checkpoint, and may yet be restored into
+	if to != at && (to.Position > 0 || at != Checkpoint{}) {
 		if err := j.apply(ctx, StoreBatch{v.head.Store, Batch{Events: page.Events, From: at, To: to}}); err != nil {
 			if errors.Is(err, ErrCheckpointMoved) {
 				return err
@@ -211,7 +214,9 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 			j.t.status.Events += uint64(len(page.Events))
 		})
 	}
-	if err := v.ask(ctx, func(ctx context.Context) error { return errors.Join(erasures.follow(ctx, to, page.Erasures)) }); err != nil {
+	if err := v.ask(ctx, func(ctx context.Context) error {
+		return errors.Join(erasures.follow(ctx, to, page.Erasures))
+	}); err != nil {
 		return err
 	}
 	v.change(func() {
@@ -252,7 +257,9 @@ func (j *viewJob) deleted(ctx context.Context, v *visit[viewed]) error {
 	switch {
 	case s.Progress == Progress{}:
 	case j.Drop != nil:
-		if err := v.ask(ctx, func(ctx context.Context) error { return v.store.checkHad(ctx, s.Incarnation) }); err != nil {
+		if err := v.ask(ctx, func(ctx context.Context) error {
+			return v.store.checkHad(ctx, s.Incarnation)
+		}); err != nil {
 			return err
 		}
 		return j.drop(ctx, v)
@@ -266,8 +273,10 @@ func (j *viewJob) deleted(ctx context.Context, v *visit[viewed]) error {
 // conclude that all of its stores were deleted.
 func (s *Store) checkHad(ctx context.Context, incarnation uint64) error {
 	last, err := s.client.StoreHistory(ctx, s.name, api.ConfigHistoryRequest{Backward: true, Limit: 1})
-	if errors.Is(err, api.ErrConfigNotFound) || err == nil && (len(last.Changes) == 0 || last.Changes[0].Incarnation < incarnation) {
-		return errors.New("the read model has events of it, and the cluster has never had it, so this may be another cluster; if it is the right one, rebuild the model")
+	if errors.Is(err, api.ErrConfigNotFound) ||
+		err == nil && (len(last.Changes) == 0 || last.Changes[0].Incarnation < incarnation) {
+		return errors.New("the read model has events of it, and the cluster has never had it, " +
+			"so this may be another cluster; if it is the right one, rebuild the model")
 	}
 	return err
 }
@@ -292,7 +301,8 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit[viewed]) error
 		}
 	}
 	err := v.ask(ctx, func(ctx context.Context) error {
-		_, err := j.Stores.client.AckStoreErased(ctx, e.Store, api.StoreErasedAckRequest{Follower: j.Name, Incarnation: e.Incarnation})
+		_, err := j.Stores.client.AckStoreErased(ctx, e.Store,
+			api.StoreErasedAckRequest{Follower: j.Name, Incarnation: e.Incarnation})
 		return err
 	})
 	if again, _ := retryable(err); again {

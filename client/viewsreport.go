@@ -53,7 +53,8 @@ func (j *viewJob) reportDue(st *tracked[viewed], now time.Time) time.Time {
 	switch {
 	case b == nil && !st.news && (st.stuck == nil || len(j.t.stuck) > fewStuck) && (!follows || h.Erasures == 0):
 		return time.Time{}
-	case b != nil && h.Position-b.Lag == p.Position && b.Parked == p.Parked && (!follows || b.Erasures == api.FollowerDone):
+	case b != nil && h.Position-b.Lag == p.Position && b.Parked == p.Parked &&
+		(!follows || b.Erasures == api.FollowerDone):
 		return time.Time{}
 	case s.lastSent == nil:
 		return now
@@ -93,7 +94,8 @@ func (j *viewJob) sendReport(ctx context.Context, v *visit[viewed]) {
 	} else if err != nil {
 		lastSent.outcome = refused
 	}
-	passes := ctx.Err() != nil || errors.Is(err, api.ErrStoreNotFound) || errors.Is(err, api.ErrPositionUnknown) || errors.Is(err, api.ErrRestoring)
+	passes := ctx.Err() != nil || errors.Is(err, api.ErrStoreNotFound) || errors.Is(err, api.ErrPositionUnknown) ||
+		errors.Is(err, api.ErrRestoring)
 	j.t.change(func() {
 		v.st.state.lastSent = lastSent
 		if !passes {

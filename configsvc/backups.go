@@ -35,7 +35,9 @@ type backupList struct {
 const rereadAfter = 500 * time.Microsecond
 
 // ReportBackup records a client's report of a store's backups. This node must lead the config store.
-func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupReportRequest) (*api.BackupStatusResponse, *api.Error) {
+func (s *Service) ReportBackup(
+	ctx context.Context, store string, r api.BackupReportRequest,
+) (*api.BackupStatusResponse, *api.Error) {
 	s.backups.turn.Lock()
 	defer s.backups.turn.Unlock()
 	res, err := s.BackupStatus(ctx, store, api.ReadOptions{})
@@ -47,7 +49,8 @@ func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupRe
 	}
 	if last := r.Last; last != nil {
 		if record, _ := s.Record(store); last.Incarnation != record.Incarnation {
-			return nil, api.ErrBadRequest.With("the backup is of incarnation %d of store %s, which is incarnation %d; make a new one", last.Incarnation, store, record.Incarnation)
+			return nil, api.ErrBadRequest.With("the backup is of incarnation %d of store %s, which is incarnation %d; "+
+				"make a new one", last.Incarnation, store, record.Incarnation)
 		}
 		now := time.Now().UTC()
 		if last.Time.After(now) { // a future time would suppress the alert
@@ -65,7 +68,8 @@ func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupRe
 			s.backups.reported[store] = true
 		}
 	}
-	return res, s.putBackupStatus(store, api.BackupStatus{Last: res.Last, EveryMS: res.EveryMS, Current: res.Current, Since: res.Since})
+	return res, s.putBackupStatus(store,
+		api.BackupStatus{Last: res.Last, EveryMS: res.EveryMS, Current: res.Current, Since: res.Since})
 }
 
 // replaces reports whether a backup is later than the known one, or is a more complete report of the same backup.
@@ -80,14 +84,17 @@ func (s *Service) putBackupStatus(store string, status api.BackupStatus) *api.Er
 		return api.AsError(err)
 	}
 	done := make(chan *api.Error, 1)
-	if err := s.cfg.Store.PutSnapshot(store, api.SnapshotPutRequest{Data: data}, func(_ any, err *api.Error) { done <- err }); err != nil {
+	if err := s.cfg.Store.PutSnapshot(store, api.SnapshotPutRequest{Data: data},
+		func(_ any, err *api.Error) { done <- err }); err != nil {
 		return err
 	}
 	return <-done
 }
 
 // BackupStatus returns what is known of a store's backups.
-func (s *Service) BackupStatus(ctx context.Context, store string, o api.ReadOptions) (*api.BackupStatusResponse, *api.Error) {
+func (s *Service) BackupStatus(
+	ctx context.Context, store string, o api.ReadOptions,
+) (*api.BackupStatusResponse, *api.Error) {
 	record, refused := s.Get(ctx, store, o)
 	if refused != nil {
 		return nil, refused
@@ -97,7 +104,9 @@ func (s *Service) BackupStatus(ctx context.Context, store string, o api.ReadOpti
 		return nil, api.AsError(err)
 	}
 	status, err := backupStatus(record.StoreRecord, noted[store])
-	return &api.BackupStatusResponse{Reply: api.Reply{Type: api.TypeBackupStatus}, BackupStatus: status}, api.AsError(err)
+	return &api.BackupStatusResponse{
+		Reply: api.Reply{Type: api.TypeBackupStatus}, BackupStatus: status,
+	}, api.AsError(err)
 }
 
 // Backups returns, from this node's copy of the configuration, the stores that have a good backup or are
@@ -115,7 +124,8 @@ func (s *Service) Backups() []api.BackupStatus {
 			s.cfg.Logger.Warn("the ages of backups cannot be read", "error", err)
 			list = b.list
 		}
-		b.list, b.applied, b.records, b.next = list, applied, records, time.Now().Add(time.Duration(len(list))*rereadAfter)
+		b.list, b.applied, b.records, b.next = list, applied, records,
+			time.Now().Add(time.Duration(len(list))*rereadAfter)
 	}
 	return b.list
 }

@@ -149,7 +149,8 @@ func (w *backupWatch) compare(ctx context.Context, row *heads.Row, since time.Ti
 	if !behind && !differs(row, status.Last) {
 		return nil
 	}
-	if err := s.putBackupStatus(row.Store, api.BackupStatus{Last: status.Last, EveryMS: status.EveryMS, Since: since}); err != nil {
+	if err := s.putBackupStatus(row.Store,
+		api.BackupStatus{Last: status.Last, EveryMS: status.EveryMS, Since: since}); err != nil {
 		return err
 	}
 	return nil

@@ -22,7 +22,9 @@ const (
 //
 // The user's grants are taken from a copy of the configuration that is at least as new as the changes. So a
 // user who is granted a store while it waits misses no later change of that store.
-func (s *Service) Changes(ctx, waits context.Context, user string, r api.ConfigChangesRequest) (*api.ConfigChangesResponse, *api.Error) {
+func (s *Service) Changes(
+	ctx, waits context.Context, user string, r api.ConfigChangesRequest,
+) (*api.ConfigChangesResponse, *api.Error) {
 	limit, err := replica.CheckPage(r.Limit, r.WaitMS, false)
 	if err != nil {
 		return nil, err
@@ -162,7 +164,8 @@ func (p *changePage) take(page *api.ReadResponse, grants []api.Grant) *api.Error
 			}
 		}
 		p.next, p.open = e.Position, max(p.open-1, 0)
-		if !aboutAStore(e.Stream) || !slices.ContainsFunc(grants, func(g api.Grant) bool { return g.Covers(e.Stream) }) {
+		if !aboutAStore(e.Stream) ||
+			!slices.ContainsFunc(grants, func(g api.Grant) bool { return g.Covers(e.Stream) }) {
 			continue
 		}
 		c, err := describe(e)

@@ -13,15 +13,19 @@ func TestTransactionsAreFiltered(t *testing.T) {
 	var events []api.Event
 	for _, txn := range [][]string{{"x"}, {"x", "a1", "x", "a2", "x"}, {"x", "x"}, {"a3"}, {"a4", "a5"}} {
 		for i, store := range txn {
-			events = append(events, event(uint64(len(events)+1), 0, store, eventCreated, change{More: len(txn) - 1 - i}))
+			events = append(events, event(uint64(len(events)+1), 0, store, eventCreated,
+				change{More: len(txn) - 1 - i}))
 		}
 	}
 	for size := 1; size <= len(events); size++ {
-		for limit, want := range map[int]string{1: "a1+1 a2+0 until 6", 3: "a1+1 a2+0 a3+0 until 9", 4: "a1+1 a2+0 a3+0 a4+1 a5+0 until 11"} {
+		for limit, want := range map[int]string{
+			1: "a1+1 a2+0 until 6", 3: "a1+1 a2+0 a3+0 until 9", 4: "a1+1 a2+0 a3+0 a4+1 a5+0 until 11",
+		} {
 			p := changePage{limit: limit}
 			for int(p.next) < len(events) && (len(p.changes) < limit || p.open > 0) {
 				end := min(int(p.next)+size, len(events))
-				if err := p.take(&api.ReadResponse{Events: events[p.next:end], Next: uint64(end)}, readerOf("a*")); err != nil {
+				if err := p.take(&api.ReadResponse{Events: events[p.next:end], Next: uint64(end)},
+					readerOf("a*")); err != nil {
 					t.Fatal(err)
 				}
 			}

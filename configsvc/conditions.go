@@ -47,7 +47,8 @@ type condition struct {
 func (s *Service) conditions(r *Roster) map[string]condition {
 	all := make(map[string]condition, len(r.Nodes))
 	nearlyFull := cmp.Or(r.Settings.Thresholds[api.AlertDisk], s.cfg.NearlyFull)
-	if s.cfg.Disk != nil && slices.ContainsFunc(r.Nodes, func(n RosterNode) bool { return s.withholdsUse(n.ServerID) }) {
+	if s.cfg.Disk != nil &&
+		slices.ContainsFunc(r.Nodes, func(n RosterNode) bool { return s.withholdsUse(n.ServerID) }) {
 		nearlyFull = math.Inf(1)
 	}
 	for _, n := range r.Nodes {

@@ -36,7 +36,10 @@ func TestPlaceLooksAtDisks(t *testing.T) {
 		{name: "what is there stays", nodes: five, on: "n1 n2 n3", full: "n1", want: "n1 n2 n3"},
 		{name: "a copy does not wait", nodes: five, on: "n1 n2", down: "n4 n5", tight: "n3", want: "n1 n2 n3"},
 		{name: "named nodes", nodes: five, full: "n5", options: api.StoreOptions{Nodes: "n4,n5"}, want: "n4 n5"},
-		{name: "preferred leaders", nodes: five, full: "n1", options: api.StoreOptions{Leaders: "n1"}, want: "n3 n4 n5"},
+		{
+			name: "preferred leaders", nodes: five, full: "n1",
+			options: api.StoreOptions{Leaders: "n1"}, want: "n3 n4 n5",
+		},
 		{name: "another node of the zone", nodes: zoned, tight: "a1", want: "a2 b2 c1"},
 		{name: "a whole zone is short", nodes: zoned, tight: "c1", want: "a1 a2 b2"},
 		{name: "all are short: zones count", nodes: zoned, tight: zoned, want: "a1 b2 c1"},

@@ -30,7 +30,8 @@ func writtenOut(grants []api.Grant) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for _, g := range grants {
 			for _, pattern := range g.Stores {
-				if g.Role != api.Provisioner && strings.Contains(pattern, "*") && strings.Trim(pattern, "*") != "" && !yield(pattern) {
+				if g.Role != api.Provisioner && strings.Contains(pattern, "*") &&
+					strings.Trim(pattern, "*") != "" && !yield(pattern) {
 					return
 				}
 			}

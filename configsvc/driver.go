@@ -99,12 +99,16 @@ var errOvertaken = api.ErrWrongVersion.With("the store was changed or dropped me
 func (s *Service) move(ctx context.Context, m move) (written bool) {
 	try, cancel := context.WithTimeout(ctx, tidyTimeout)
 	defer cancel()
-	res, err := s.write(try, "", []wish{{store: m.store, decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
-		if !exists || !m.holds(&old) {
-			return "", change{}, errOvertaken
-		}
-		return eventUpdated, change{Incarnation: old.incarnation, Members: old.first, On: m.on, Options: old.options()}, nil
-	}}})
+	res, err := s.write(try, "", []wish{
+		{store: m.store, decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
+			if !exists || !m.holds(&old) {
+				return "", change{}, errOvertaken
+			}
+			return eventUpdated, change{
+				Incarnation: old.incarnation, Members: old.first, On: m.on, Options: old.options(),
+			}, nil
+		}},
+	})
 	if err == nil {
 		err = s.waitFor(try, func() bool { return s.state.position >= res.Position })
 	}
@@ -156,10 +160,12 @@ func (s *Service) place(store string, c *change, exists bool, load map[string]in
 		r = &left
 	}
 	if n := c.Options.Replicas; n > len(r.Voters()) {
-		return api.ErrBadRequest.With("options.replicas: %d replicas need as many nodes, and the cluster has %d", n, len(r.Voters()))
+		return api.ErrBadRequest.With("options.replicas: %d replicas need as many nodes, and the cluster has %d",
+			n, len(r.Voters()))
 	}
 	if len(r.Readers()) > 0 && len(r.Voters()) == 0 { // see promoteSurvivors
-		return api.ErrNotReady.With("the cluster was recovered from a reader, which is about to become a voter; retry shortly")
+		return api.ErrNotReady.With("the cluster was recovered from a reader, " +
+			"which is about to become a voter; retry shortly")
 	}
 	// Data of 0.1.0: at level 0 a record names no places, and every member has a replica.
 	if r.Level == 0 {
@@ -176,7 +182,8 @@ func (s *Service) place(store string, c *change, exists bool, load map[string]in
 		load[name]++
 	}
 	if !exists && len(c.On) == 0 {
-		return api.ErrBadRequest.With("every node that votes is drained or leaves, so the store has no place; quorate cluster undrain NODE")
+		return api.ErrBadRequest.With("every node that votes is drained or leaves, so the store has no place; " +
+			"quorate cluster undrain NODE")
 	}
 	if !exists {
 		c.Members = r.IDsOf(c.On)

@@ -101,7 +101,8 @@ type places struct {
 
 func (at *places) follow(r *Roster) {
 	at.set = r.setOf(at.on)
-	at.voters, at.readers = slices.Clip(r.IDsOf(at.on)), slices.Clip(r.readersOf(api.StoreOptions{Readers: at.readerNames}, at.on))
+	at.voters, at.readers = slices.Clip(r.IDsOf(at.on)),
+		slices.Clip(r.readersOf(api.StoreOptions{Readers: at.readerNames}, at.on))
 }
 
 // placesOf returns the shared value for these places. Nodes are few, so these values are never freed.

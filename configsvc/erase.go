@@ -26,21 +26,27 @@ var errErasedBefore = api.ErrBadRequest.With("it was erased before")
 
 // Erase records an erasure. This node must lead the config store. deletion is set if the erasure has also
 // deleted the store.
-func (x *Eraser) Erase(ctx context.Context, name string, r api.StoreEraseRequest) (_ *api.StoreEraseResponse, deletion *Result, _ *api.Error) {
+func (x *Eraser) Erase(
+	ctx context.Context, name string, r api.StoreEraseRequest,
+) (_ *api.StoreEraseResponse, deletion *Result, _ *api.Error) {
 	s, res := x.s, &api.StoreEraseResponse{Reply: api.Reply{Type: api.TypeStoreErase}}
-	done, err := s.write(ctx, "", []wish{{store: name, expected: r.ExpectedVersion, decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
-		last, err := x.lastToErase(name, r, old, exists)
-		if err != nil {
-			return "", change{}, err
-		}
-		c := change{Incarnation: old.incarnation, On: old.on, Options: old.options(), Erased: last}
-		res.Deleted = exists && last == old.incarnation
-		if exists && !res.Deleted {
-			c.Members = old.first
-			return eventUpdated, c, nil
-		}
-		return eventDeleted, c, nil
-	}}})
+	done, err := s.write(ctx, "", []wish{{
+		store:    name,
+		expected: r.ExpectedVersion,
+		decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
+			last, err := x.lastToErase(name, r, old, exists)
+			if err != nil {
+				return "", change{}, err
+			}
+			c := change{Incarnation: old.incarnation, On: old.on, Options: old.options(), Erased: last}
+			res.Deleted = exists && last == old.incarnation
+			if exists && !res.Deleted {
+				c.Members = old.first
+				return eventUpdated, c, nil
+			}
+			return eventDeleted, c, nil
+		},
+	}})
 	res.Changed = err == nil
 	if res.Changed {
 		err = s.waitFor(ctx, func() bool { return s.state.position >= done.Position })
@@ -68,7 +74,8 @@ func (x *Eraser) lastToErase(name string, r api.StoreEraseRequest, old entry, ex
 	case old.incarnation == 0:
 		return 0, api.ErrConfigNotFound.With("there never was a store %q; nothing was erased; check the name", name)
 	case limit > old.incarnation:
-		return 0, api.ErrBadRequest.With("store %s has had no incarnation %d; its newest is %d; nothing was erased", name, limit, old.incarnation)
+		return 0, api.ErrBadRequest.With("store %s has had no incarnation %d; its newest is %d; nothing was erased",
+			name, limit, old.incarnation)
 	case exists && limit == old.incarnation && !r.Deleted:
 		return limit, nil
 	}
@@ -81,7 +88,8 @@ func (x *Eraser) lastToErase(name string, r api.StoreEraseRequest, old entry, ex
 	if _, erased := x.s.state.erasures.of(name); erased {
 		return 0, errErasedBefore
 	}
-	return 0, api.ErrConfigNotFound.With("there is no deleted store %q up to incarnation %d; nothing was erased; the store's history lists its incarnations", name, limit)
+	return 0, api.ErrConfigNotFound.With("there is no deleted store %q up to incarnation %d; nothing was erased; "+
+		"the store's history lists its incarnations", name, limit)
 }
 
 // Newest returns what the configuration knows of the name's newest erasure. It asks no node.
@@ -129,7 +137,9 @@ func notErased(name string) *api.Error {
 }
 
 // List returns a page of the erasures of the stores that the asker sees.
-func (x *Eraser) List(ctx context.Context, r api.StoreErasuresRequest, sees func(store string) bool) (*api.StoreErasuresResponse, *api.Error) {
+func (x *Eraser) List(
+	ctx context.Context, r api.StoreErasuresRequest, sees func(store string) bool,
+) (*api.StoreErasuresResponse, *api.Error) {
 	s, began := x.s, time.Now()
 	limit, err := replica.CheckPage(r.Limit, r.WaitMS, false)
 	if err = cmp.Or(err, r.Check()); err == nil {
@@ -149,7 +159,9 @@ func (x *Eraser) List(ctx context.Context, r api.StoreErasuresRequest, sees func
 		}
 		// The store's own wait ends when the node stops, and yields the request's memory.
 		r.After = res.Next
-		news, err := s.cfg.Store.ReadAll(ctx, api.ReadAllRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, After: &r.After, Limit: 1, WaitMS: wait})
+		news, err := s.cfg.Store.ReadAll(ctx, api.ReadAllRequest{
+			ReadOptions: api.ReadOptions{Consistency: api.Local}, After: &r.After, Limit: 1, WaitMS: wait,
+		})
 		if err != nil || len(news.Events) == 0 {
 			return res, err
 		}
@@ -162,7 +174,9 @@ func (x *Eraser) List(ctx context.Context, r api.StoreErasuresRequest, sees func
 // mostLookedUp bounds the stores whose followers are read for one page.
 const mostLookedUp = 10_000
 
-func (x *Eraser) page(r api.StoreErasuresRequest, sees func(store string) bool) (*api.StoreErasuresResponse, *api.Error) {
+func (x *Eraser) page(
+	r api.StoreErasuresRequest, sees func(store string) bool,
+) (*api.StoreErasuresResponse, *api.Error) {
 	x.s.mu.Lock()
 	list, position := x.s.state.erasures.after(r.After), x.s.state.position
 	x.s.mu.Unlock()
@@ -208,7 +222,9 @@ func (x *Eraser) acks(name string) (acks, *api.Error) {
 
 // Ack records up to which incarnation a follower has carried out the name's erasures. This node must lead
 // the config store.
-func (x *Eraser) Ack(ctx context.Context, name string, r api.StoreErasedAckRequest) (*api.StoreErasedAckResponse, *api.Error) {
+func (x *Eraser) Ack(
+	ctx context.Context, name string, r api.StoreErasedAckRequest,
+) (*api.StoreErasedAckResponse, *api.Error) {
 	x.turn.Lock()
 	defer x.turn.Unlock()
 	s := x.s
@@ -220,18 +236,25 @@ func (x *Eraser) Ack(ctx context.Context, name string, r api.StoreErasedAckReque
 	s.mu.Unlock()
 	a, refused := x.acks(name)
 	had := a.Followers[r.Follower]
-	res := &api.StoreErasedAckResponse{Reply: api.Reply{Type: api.TypeStoreErasedAck}, Store: name, Follower: r.Follower, Incarnation: max(had, r.Incarnation)}
+	res := &api.StoreErasedAckResponse{
+		Reply:       api.Reply{Type: api.TypeStoreErasedAck},
+		Store:       name,
+		Follower:    r.Follower,
+		Incarnation: max(had, r.Incarnation),
+	}
 	switch {
 	case refused != nil:
 		return nil, refused
 	case !erased:
 		return nil, notErased(name)
 	case r.Incarnation > record.Incarnation:
-		return nil, api.ErrBadRequest.With("store %s is erased up to incarnation %d, not %d; acknowledge what config.read.erasures lists", name, record.Incarnation, r.Incarnation)
+		return nil, api.ErrBadRequest.With("store %s is erased up to incarnation %d, not %d; "+
+			"acknowledge what config.read.erasures lists", name, record.Incarnation, r.Incarnation)
 	case r.Incarnation <= had:
 		return res, nil
 	case had == 0 && len(a.Followers) >= api.MaxStoreErasureFollowers:
-		return nil, api.ErrTooLarge.With("%d followers have acknowledged erasures of store %s, and no more may; use one of their names", len(a.Followers), name)
+		return nil, api.ErrTooLarge.With("%d followers have acknowledged erasures of store %s, and no more may; "+
+			"use one of their names", len(a.Followers), name)
 	}
 	a.Followers[r.Follower] = r.Incarnation
 	custom, err := json.Marshal(a)

@@ -70,7 +70,9 @@ func (x *erasures) of(name string) (api.StoreErasure, bool) {
 
 // after returns the erasures after the position.
 func (x *erasures) after(position uint64) []erasure {
-	i, found := slices.BinarySearchFunc(x.list, position, func(e erasure, p uint64) int { return cmp.Compare(e.Position, p) })
+	i, found := slices.BinarySearchFunc(x.list, position, func(e erasure, p uint64) int {
+		return cmp.Compare(e.Position, p)
+	})
 	if found {
 		i++
 	}
@@ -81,7 +83,9 @@ func (x *erasures) after(position uint64) []erasure {
 func (x *erasures) forManager(position uint64) (all []stores.Erased) {
 	for _, e := range x.after(position) {
 		for _, l := range e.lives {
-			all = append(all, stores.Erased{Group: replica.Spec{ID: l.id, Incarnation: l.incarnation}.Group(), Name: e.Store, Position: e.Position})
+			all = append(all, stores.Erased{
+				Group: replica.Spec{ID: l.id, Incarnation: l.incarnation}.Group(), Name: e.Store, Position: e.Position,
+			})
 		}
 	}
 	return all

@@ -8,11 +8,14 @@ import (
 )
 
 // History reads the changes of one store's record.
-func (s *Service) History(ctx context.Context, store string, r api.ConfigHistoryRequest) (*api.ConfigHistoryResponse, *api.Error) {
+func (s *Service) History(
+	ctx context.Context, store string, r api.ConfigHistoryRequest,
+) (*api.ConfigHistoryResponse, *api.Error) {
 	if err := api.CheckStoreName(store); err != nil {
 		return nil, err
 	}
-	page, err := s.cfg.Store.ReadStream(ctx, store, api.ReadStreamRequest{ReadOptions: r.ReadOptions, From: r.From, Limit: r.Limit, Backward: r.Backward})
+	page, err := s.cfg.Store.ReadStream(ctx, store,
+		api.ReadStreamRequest{ReadOptions: r.ReadOptions, From: r.From, Limit: r.Limit, Backward: r.Backward})
 	if errors.Is(err, api.ErrStreamNotFound) {
 		return nil, api.ErrConfigNotFound.With("there never was a store %q", store)
 	}
@@ -24,7 +27,8 @@ func (s *Service) History(ctx context.Context, store string, r api.ConfigHistory
 		return nil, err
 	}
 	return &api.ConfigHistoryResponse{
-		Reply: api.Reply{Type: api.TypeConfigHistory}, Store: store, Changes: changes, Next: page.Next, End: page.End, Applied: page.Applied,
+		Reply: api.Reply{Type: api.TypeConfigHistory}, Store: store, Changes: changes,
+		Next: page.Next, End: page.End, Applied: page.Applied,
 	}, nil
 }
 

@@ -15,7 +15,9 @@ import (
 type order struct{ sorted, come []*entry }
 
 func search(sorted []*entry, name string) int {
-	i, _ := slices.BinarySearchFunc(sorted, name, func(e *entry, name string) int { return strings.Compare(e.name, name) })
+	i, _ := slices.BinarySearchFunc(sorted, name, func(e *entry, name string) int {
+		return strings.Compare(e.name, name)
+	})
 	return i
 }
 
@@ -66,7 +68,9 @@ func (p *projection) specs() (specs []replica.Spec) {
 	return specs
 }
 
-func (p *projection) page(after string, limit int, shows func(store string) bool) (page []api.StoreRecord, next string) {
+func (p *projection) page(
+	after string, limit int, shows func(store string) bool,
+) (page []api.StoreRecord, next string) {
 	page = []api.StoreRecord{}
 	for e := range p.order.from(after) {
 		if e.name == after || !shows(e.name) {
@@ -81,14 +85,18 @@ func (p *projection) page(after string, limit int, shows func(store string) bool
 }
 
 // List returns a page of the records that the asker sees. The limit must be 1 or more.
-func (s *Service) List(ctx context.Context, q api.ConfigListRequest, sees func(store string) bool) (*api.ConfigListResponse, *api.Error) {
+func (s *Service) List(
+	ctx context.Context, q api.ConfigListRequest, sees func(store string) bool,
+) (*api.ConfigListResponse, *api.Error) {
 	if err := s.Catchup(ctx, q.ReadOptions); err != nil {
 		return nil, err
 	}
 	part := strings.ToLower(q.Contains)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	res := &api.ConfigListResponse{Reply: api.Reply{Type: api.TypeConfigList}, Applied: s.cfg.Store.Applied(), Position: s.state.position}
+	res := &api.ConfigListResponse{
+		Reply: api.Reply{Type: api.TypeConfigList}, Applied: s.cfg.Store.Applied(), Position: s.state.position,
+	}
 	res.Stores, res.Next = s.state.page(q.After, q.Limit, func(store string) bool {
 		return strings.Contains(strings.ToLower(store), part) && sees(store)
 	})

@@ -38,7 +38,8 @@ func TestListsFollowChanges(t *testing.T) {
 			}
 			next(t, p, name, typ, change{Members: three})
 		}
-		if got, position, ok := s.Changed(before); !ok || position != p.position || !slices.Equal(got, slices.Sorted(maps.Keys(touched))) {
+		if got, position, ok := s.Changed(before); !ok || position != p.position ||
+			!slices.Equal(got, slices.Sorted(maps.Keys(touched))) {
 			t.Fatalf("round %d: %d have changed, %v; want %d", round, len(got), ok, len(touched))
 		}
 		shows := func(store string) bool { return !strings.HasSuffix(store, "7") }
@@ -59,7 +60,8 @@ func TestListsFollowChanges(t *testing.T) {
 			}
 		}
 		if !slices.Equal(listed, shown) || s.Count() != len(exist) {
-			t.Fatalf("round %d: %d of %d are listed, want %d of %d", round, len(listed), s.Count(), len(shown), len(exist))
+			t.Fatalf("round %d: %d of %d are listed, want %d of %d",
+				round, len(listed), s.Count(), len(shown), len(exist))
 		}
 		s.announceUsers()
 		if !slices.Equal(s.Users().Stores(grants), covered) {

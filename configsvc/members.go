@@ -47,7 +47,10 @@ func (m *members) apply(e api.Event) error {
 	case eventUserChanged:
 		var c userChange
 		err = json.Unmarshal(e.Data, &c)
-		m.replace(name, &User{Name: name, Version: e.Version, Keys: c.Keys, Tokens: c.Tokens, Certificates: c.Certificates, Signer: m.signerAfter(name, c.Signer), Grants: c.Grants, By: c.By, Updated: e.Time})
+		m.replace(name, &User{
+			Name: name, Version: e.Version, Keys: c.Keys, Tokens: c.Tokens, Certificates: c.Certificates,
+			Signer: m.signerAfter(name, c.Signer), Grants: c.Grants, By: c.By, Updated: e.Time,
+		})
 	case eventUserDeleted:
 		m.replace(name, nil)
 	case eventAuthChanged:

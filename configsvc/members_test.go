@@ -70,13 +70,15 @@ func TestOneMoreUserCostsTheSame(t *testing.T) {
 			signUp(t, s)
 		}
 		runtime.ReadMemStats(&after)
-		return (after.TotalAlloc - before.TotalAlloc) / 100, len(slices.Collect(s.state.members.covered.index.candidates("eu-x-t7")))
+		return (after.TotalAlloc - before.TotalAlloc) / 100,
+			len(slices.Collect(s.state.members.covered.index.candidates("eu-x-t7")))
 	}
 	few, _ := cost(10)
 	many, tried := cost(20_000)
 	t.Logf("a sign-up allocates %d bytes with 10 users, and %d with 20,000", few, many)
 	if many > few+128<<10 || tried > 2 { // one pointer for each user would be more
-		t.Errorf("a sign-up allocates %d bytes with 10 users, and %d with 20,000; a store is tried against %d patterns", few, many, tried)
+		t.Errorf("a sign-up allocates %d bytes with 10 users, and %d with 20,000; a store is tried against %d patterns",
+			few, many, tried)
 	}
 }
 
@@ -114,7 +116,10 @@ func TestUsersFollowChanges(t *testing.T) {
 				delete(users, name)
 				putUser(t, s.state, name, nil)
 			case 1, 2:
-				c := &userChange{Keys: []string{name + "-" + word()}, Grants: readerOf(word()+"*", "*"+word(), word()+"*"+word(), "*"+word()+"*")}
+				c := &userChange{
+					Keys:   []string{name + "-" + word()},
+					Grants: readerOf(word()+"*", "*"+word(), word()+"*"+word(), "*"+word()+"*"),
+				}
 				if r.IntN(4) == 0 {
 					c.Grants = []api.Grant{{Role: api.ClusterAdmin}}
 				}
@@ -122,7 +127,8 @@ func TestUsersFollowChanges(t *testing.T) {
 				putUser(t, s.state, name, c)
 			default:
 				stores[store] = !stores[store]
-				next(t, s.state, store, map[bool]string{true: eventCreated, false: eventDeleted}[stores[store]], change{Members: three})
+				next(t, s.state, store, map[bool]string{true: eventCreated, false: eventDeleted}[stores[store]],
+					change{Members: three})
 			}
 		}
 		s.announceUsers()
@@ -133,7 +139,10 @@ func TestUsersFollowChanges(t *testing.T) {
 			if c := users[name]; c != nil {
 				var covered []string
 				for store, exists := range stores {
-					if exists && slices.ContainsFunc(c.Grants[0].Stores, func(pattern string) bool { ok, _ := path.Match(pattern, store); return ok }) {
+					if exists && slices.ContainsFunc(c.Grants[0].Stores, func(pattern string) bool {
+						ok, _ := path.Match(pattern, store)
+						return ok
+					}) {
 						covered = append(covered, store)
 					}
 				}
@@ -147,14 +156,16 @@ func TestUsersFollowChanges(t *testing.T) {
 				}
 			}
 			if got := describe(now, name); got != want || describe(old, name) != was {
-				t.Fatalf("round %d: %s is %s, want %s; it was %s, want %s", round, name, got, want, describe(old, name), was)
+				t.Fatalf("round %d: %s is %s, want %s; it was %s, want %s",
+					round, name, got, want, describe(old, name), was)
 			}
 			if want != was && known && !slices.Contains(touched, name) {
 				t.Fatalf("round %d: %s has changed, and is not among %v", round, name, touched)
 			}
 		}
 		if keys := slices.Collect(now.Keys()); len(keys) != len(users) || now.admins != admins {
-			t.Fatalf("round %d: %d keys and %d admins, want %d and %d", round, len(keys), now.admins, len(users), admins)
+			t.Fatalf("round %d: %d keys and %d admins, want %d and %d",
+				round, len(keys), now.admins, len(users), admins)
 		}
 	}
 }
@@ -181,7 +192,9 @@ func TestSinceKnowsItsLimits(t *testing.T) {
 
 func TestPagesOfUsers(t *testing.T) {
 	u := serviceOf(t, 100).Users()
-	for _, c := range []struct{ limit, bytes, pages int }{{0, 1 << 20, 1}, {100, 1 << 20, 1}, {30, 1 << 20, 4}, {0, 0, 100}} {
+	for _, c := range []struct{ limit, bytes, pages int }{
+		{0, 1 << 20, 1}, {100, 1 << 20, 1}, {30, 1 << 20, 4}, {0, 0, 100},
+	} {
 		var names []string
 		pages := 0
 		for q := (api.UsersRequest{Limit: c.limit}); pages == 0 || q.After != ""; pages++ {

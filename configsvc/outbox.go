@@ -102,7 +102,8 @@ func OpenOutbox(dir string, now func() time.Time, log *slog.Logger) (*Outbox, er
 		}
 		if err != nil {
 			path := filepath.Join(dir, f.Name())
-			log.Error("a submission cannot be read and is not delivered; its file is set aside", "file", path+damagedSuffix, "error", err)
+			log.Error("a submission cannot be read and is not delivered; its file is set aside",
+				"file", path+damagedSuffix, "error", err)
 			if err := os.Rename(path, path+damagedSuffix); err != nil {
 				return nil, err
 			}
@@ -143,7 +144,8 @@ func (o *Outbox) Add(id string, c api.StoreChange) (Submission, *api.Error) {
 	defer o.disk.Unlock()
 	if s, ok := o.Get(id); ok {
 		if !reflect.DeepEqual(s.Change, c) {
-			return s, api.ErrEventIDConflict.With("request_id %q was used before, for another change of store %s; give a new request a new one", RequestID(id), s.Change.Store)
+			return s, api.ErrEventIDConflict.With("request_id %q was used before, for another change of store %s; "+
+				"give a new request a new one", RequestID(id), s.Change.Store)
 		}
 		return s, nil
 	}
@@ -152,14 +154,16 @@ func (o *Outbox) Add(id string, c api.StoreChange) (Submission, *api.Error) {
 	o.next++ // a file that may have been left half done is not touched again
 	o.mu.Unlock()
 	if waiting >= maxWaiting {
-		return Submission{}, api.ErrOverloaded.With("%d submissions wait at this node, as many as it keeps; nothing was accepted; retry when the store config has a leader", waiting)
+		return Submission{}, api.ErrOverloaded.With("%d submissions wait at this node, as many as it keeps; "+
+			"nothing was accepted; retry when the store config has a leader", waiting)
 	}
 	s := &Submission{ID: id, Accepted: o.now().UTC(), Change: c, n: n}
 	if err := disk.WriteJSON(o.path(n), s); err != nil {
 		if rerr := os.Remove(o.path(n)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
 			err = errors.Join(err, rerr)
 		}
-		return Submission{}, api.ErrOutcomeUnknown.With("the submission may not have reached this node's disk (%v); send it again with the same request_id, here or at another node", err)
+		return Submission{}, api.ErrOutcomeUnknown.With("the submission may not have reached this node's disk (%v); "+
+			"send it again with the same request_id, here or at another node", err)
 	}
 	accepted := *s // a copy, because delivery records its outcome in s
 	o.mu.Lock()
@@ -270,7 +274,8 @@ func (o *Outbox) finish(s Submission, refused *api.Error) *api.Error {
 	if refused != nil { // save the refusal first, so that it still holds after a crash
 		s.Refused, s.Decided = refused, o.now().UTC()
 		if err := disk.WriteJSON(o.path(s.n), &s); err != nil {
-			return api.ErrNotReady.With("the submission is refused (%s), and that cannot be kept on the disk: %v", refused.Name, err)
+			return api.ErrNotReady.With("the submission is refused (%s), and that cannot be kept on the disk: %v",
+				refused.Name, err)
 		}
 	} else if err := os.Remove(o.path(s.n)); err != nil {
 		// If the file reappears after a crash, the config store shows that it is done.

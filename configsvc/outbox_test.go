@@ -74,7 +74,8 @@ func TestOutboxDeliversInOrder(t *testing.T) {
 		if _, ok := b.Get("a"); ok {
 			t.Error("a is written, and still there")
 		}
-		if s, ok := b.Get("b"); !ok || !errors.Is(s.Reason(), api.ErrWrongVersion) || s.Refused == nil || !s.Decided.Equal(noon) {
+		if s, ok := b.Get("b"); !ok || !errors.Is(s.Reason(), api.ErrWrongVersion) ||
+			s.Refused == nil || !s.Decided.Equal(noon) {
 			t.Errorf("b was refused: %+v", s)
 		}
 		if s, ok := b.Get("c"); !ok || s.Refused != nil {
@@ -82,7 +83,8 @@ func TestOutboxDeliversInOrder(t *testing.T) {
 		}
 		b.reopen()
 	}
-	if tried := b.deliver(api.ErrInternal, nil); !slices.Equal(tried, []string{"c", "c"}) { // a bug or a disk decides nothing
+	// a bug or a disk decides nothing
+	if tried := b.deliver(api.ErrInternal, nil); !slices.Equal(tried, []string{"c", "c"}) {
 		t.Errorf("tried %v", tried)
 	}
 }

@@ -28,7 +28,8 @@ func (x *patternIndex) add(pattern string) {
 	anchor := ""
 	for piece := range strings.SplitSeq(pattern, "*") {
 		piece = piece[:min(len(piece), api.MaxStoreName)]
-		if fewer := len(x.under[anchor]) - len(x.under[piece]); piece != "" && (anchor == "" || fewer > 0 || fewer == 0 && len(piece) > len(anchor)) {
+		if fewer := len(x.under[anchor]) - len(x.under[piece]); piece != "" &&
+			(anchor == "" || fewer > 0 || fewer == 0 && len(piece) > len(anchor)) {
 			anchor = piece
 		}
 	}

@@ -84,7 +84,8 @@ func place(
 		}
 		return []int{
 			count(!slices.Contains(named, name)), count(n.down && (len(on) > 0 || 2*downs >= want)),
-			int(lacks), together, count(n.down), int(n.short), count(!slices.Contains(leaders, name)), load[name], r.tie(store, name),
+			int(lacks), together, count(n.down), int(n.short), count(!slices.Contains(leaders, name)),
+			load[name], r.tie(store, name),
 		}
 	}
 	for _, from := range [][]string{stay, spare} {

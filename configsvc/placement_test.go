@@ -33,7 +33,8 @@ func TestPlace(t *testing.T) {
 		{"a new store goes to the emptiest nodes", "n1 n2 n3 n4 n5", "", api.StoreOptions{}, 3, "n3 n4 n5"},
 		{"and to its preferred leaders", "n1 n2 n3 n4 n5", "", api.StoreOptions{Leaders: "n1"}, 3, "n1 n4 n5"},
 		{"what is there stays", "n1 n2 n3 n4 n5", "n1 n2 n3", api.StoreOptions{}, 3, "n1 n2 n3"},
-		{"five founders have five replicas", "n1 n2 n3 n4 n5", "n1 n2 n3 n4 n5", api.StoreOptions{}, 5, "n1 n2 n3 n4 n5"},
+		{"five founders have five replicas", "n1 n2 n3 n4 n5",
+			"n1 n2 n3 n4 n5", api.StoreOptions{}, 5, "n1 n2 n3 n4 n5"},
 		{"one node grows to three", "n1 n2 n3", "n1", api.StoreOptions{}, 1, "n1 n2 n3"},
 		{"more replicas than nodes", "n1 n2", "n1 n2", api.StoreOptions{}, 3, "n1 n2"},
 		{"fewer are wanted: the fullest node goes", "n1 n2 n3", "n1 n2 n3", api.StoreOptions{Replicas: 2}, 3, "n2 n3"},
@@ -94,7 +95,8 @@ func TestPlacementEnds(t *testing.T) {
 			want := p.roster.replicas(api.StoreOptions{}, 3)
 			for name, e := range p.entries {
 				if len(e.on) > want || len(e.on) < min(want, stay) {
-					t.Fatalf("seed %d: %s has its replicas on %v, wanted %d of %v", seed, name, e.on, want, p.roster.Nodes)
+					t.Fatalf("seed %d: %s has its replicas on %v, wanted %d of %v",
+						seed, name, e.on, want, p.roster.Nodes)
 				}
 				for _, n := range p.roster.Nodes {
 					if n.Leaving && stay >= want && slices.Contains(e.on, n.Name) {
@@ -122,13 +124,15 @@ func TestRosterEvents(t *testing.T) {
 		}
 	}
 	s := p.specs()[0]
-	if want := []string{"n1~a", "n2~b", "n3~new"}; !slices.Equal(s.Wanted, want) || s.Moved || !slices.Equal(s.Members, three) {
+	if want := []string{"n1~a", "n2~b", "n3~new"}; !slices.Equal(s.Wanted, want) || s.Moved ||
+		!slices.Equal(s.Members, three) {
 		t.Errorf("got %+v, want %v", s, want)
 	}
 	if p.roster.Epoch != 1 || !slices.Contains(p.roster.Gone, "n3~c") {
 		t.Errorf("the roster is %+v", p.roster)
 	}
-	if err := p.apply(event(3, 1, rosterStream, "ClusterRenamed", change{})); err == nil || !strings.Contains(err.Error(), "newer version") {
+	if err := p.apply(event(3, 1, rosterStream, "ClusterRenamed", change{})); err == nil ||
+		!strings.Contains(err.Error(), "newer version") {
 		t.Errorf("an unknown event: %v", err)
 	}
 }

@@ -123,7 +123,8 @@ func (p *Placer) Move(ctx context.Context, m api.ReplicaMove) {
 	slices.Sort(on)
 	p.s.move(ctx, move{m.Store, on, func(e *entry) bool {
 		o := e.options()
-		return slices.Equal(slices.Sorted(slices.Values(e.on)), m.On) && o.Nodes == "" && !slices.ContainsFunc(o.Leaders.List(), leaves)
+		return slices.Equal(slices.Sorted(slices.Values(e.on)), m.On) && o.Nodes == "" &&
+			!slices.ContainsFunc(o.Leaders.List(), leaves)
 	}})
 }
 
@@ -211,7 +212,8 @@ func (p *Placer) Settle(ctx context.Context) *api.Error {
 	}
 	for i, n := range next.Nodes {
 		if was := now.Nodes[i].Zone; was != "" && was != n.Zone {
-			p.s.cfg.Logger.Warn("a node was started in another zone, so replicas may move", "node", n.Name, "zone", n.Zone, "was", was)
+			p.s.cfg.Logger.Warn("a node was started in another zone, so replicas may move",
+				"node", n.Name, "zone", n.Zone, "was", was)
 		}
 	}
 	_, err := p.s.ChangeRoster(ctx, "set", "", func(*Roster) *api.Error { return nil })

@@ -48,9 +48,11 @@ func (r *Roster) readersOf(o api.StoreOptions, on []string) (ids []string) {
 func (n *RosterNode) checkRole(field string) *api.Error {
 	switch reads := field == "readers"; {
 	case reads && !n.Reader:
-		return api.ErrBadRequest.With("options.readers: node %s votes in the cluster, so writes may wait for it; make it a reader first: quorate cluster add %s --reader", n.Name, n.Name)
+		return api.ErrBadRequest.With("options.readers: node %s votes in the cluster, so writes may wait for it; "+
+			"make it a reader first: quorate cluster add %s --reader", n.Name, n.Name)
 	case !reads && n.Reader:
-		return api.ErrBadRequest.With("options.%s: node %s is a reader, which neither votes nor leads; name it in readers, or give it a vote: quorate cluster add %s --voter", field, n.Name, n.Name)
+		return api.ErrBadRequest.With("options.%s: node %s is a reader, which neither votes nor leads; "+
+			"name it in readers, or give it a vote: quorate cluster add %s --voter", field, n.Name, n.Name)
 	}
 	return nil
 }
@@ -59,7 +61,8 @@ func (n *RosterNode) checkRole(field string) *api.Error {
 // if all other voters are lost. New stores would have no place otherwise.
 func (s *Service) promoteSurvivors(ctx context.Context) {
 	noneLeft := func(r Roster) bool {
-		return s.cfg.Lost != nil && len(r.Readers()) > 0 && !slices.ContainsFunc(r.Voters(), func(id string) bool { return !s.cfg.Lost(id) })
+		return s.cfg.Lost != nil && len(r.Readers()) > 0 &&
+			!slices.ContainsFunc(r.Voters(), func(id string) bool { return !s.cfg.Lost(id) })
 	}
 	if !noneLeft(s.Roster()) {
 		return

@@ -63,7 +63,8 @@ type projection struct {
 
 func newProjection(founders []string) *projection {
 	return &projection{
-		entries: make(map[string]*entry), places: make(map[string]*places), replicas: make(map[string]int), requests: make(map[string]Result), roster: FoundersRoster(founders),
+		entries: make(map[string]*entry), places: make(map[string]*places), replicas: make(map[string]int),
+		requests: make(map[string]Result), roster: FoundersRoster(founders),
 	}
 }
 
@@ -85,7 +86,8 @@ func (p *projection) apply(e api.Event) error {
 	now := p.entries[e.Stream]
 	switch {
 	case e.Type != eventCreated && e.Type != eventUpdated && e.Type != eventDeleted:
-		return fmt.Errorf("config event %d of %s has the unknown type %q: this node needs a newer version", e.Position, e.Stream, e.Type)
+		return fmt.Errorf("config event %d of %s has the unknown type %q: this node needs a newer version",
+			e.Position, e.Stream, e.Type)
 	case now != nil:
 		p.count(now, -1)
 	case e.Type != eventCreated:
@@ -192,8 +194,9 @@ func describe(e api.Event) (*api.ConfigEvent, error) {
 		return nil, err
 	}
 	event := &api.ConfigEvent{
-		Type: api.TypeConfigEvent, ID: e.ID, Time: e.Time, Kind: kindOf(e.Type), Store: e.Stream, Version: e.Version, Incarnation: c.Incarnation,
-		Position: e.Position, RequestID: RequestID(c.Request), More: c.More, Erased: c.Erased,
+		Type: api.TypeConfigEvent, ID: e.ID, Time: e.Time,
+		Kind: kindOf(e.Type), Store: e.Stream, Version: e.Version, Incarnation: c.Incarnation, Position: e.Position,
+		RequestID: RequestID(c.Request), More: c.More, Erased: c.Erased,
 	}
 	if e.Type != eventDeleted {
 		event.Options, event.On = &c.Options, c.nodes()

@@ -19,7 +19,10 @@ func event(position, version uint64, store, typ string, c change) api.Event {
 	if err != nil {
 		panic(err)
 	}
-	return api.Event{Position: position, Stream: store, Version: version, Type: typ, Data: data, Time: noon.Add(time.Duration(position) * time.Hour)}
+	return api.Event{
+		Position: position, Stream: store, Version: version, Type: typ, Data: data,
+		Time: noon.Add(time.Duration(position) * time.Hour),
+	}
 }
 
 var three, two = []string{"n1~a", "n2~b", "n3~c"}, []string{"n1~a", "n2~b"}
@@ -27,8 +30,10 @@ var three, two = []string{"n1~a", "n2~b", "n3~c"}, []string{"n1~a", "n2~b"}
 func at(position int) time.Time { return noon.Add(time.Duration(position) * time.Hour) }
 
 func TestProjection(t *testing.T) {
-	created := event(1, 0, "orders", eventCreated, change{Incarnation: 1, Members: three, Options: api.StoreOptions{Description: "d"}})
-	updated := event(2, 1, "orders", eventUpdated, change{Incarnation: 1, Members: two, Options: api.StoreOptions{Description: "e"}})
+	created := event(1, 0, "orders", eventCreated,
+		change{Incarnation: 1, Members: three, Options: api.StoreOptions{Description: "d"}})
+	updated := event(2, 1, "orders", eventUpdated,
+		change{Incarnation: 1, Members: two, Options: api.StoreOptions{Description: "e"}})
 	deleted := event(3, 2, "orders", eventDeleted, change{Incarnation: 1})
 	again := event(4, 3, "orders", eventCreated, change{Incarnation: 2, Members: three})
 	rows := []struct {
@@ -40,23 +45,37 @@ func TestProjection(t *testing.T) {
 	}{
 		{"nothing", nil, []api.StoreRecord{}, nil, nil},
 		{"created", []api.Event{created},
-			[]api.StoreRecord{{Store: "orders", ID: 1, Version: 0, Incarnation: 1, Options: api.StoreOptions{Description: "d"}, Members: three, Created: at(1), Updated: at(1)}},
+			[]api.StoreRecord{{
+				Store: "orders", ID: 1, Version: 0, Incarnation: 1, Options: api.StoreOptions{Description: "d"},
+				Members: three, Created: at(1), Updated: at(1),
+			}},
 			nil, []replica.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: three}}},
 		{"an update keeps id, incarnation and time of creation", []api.Event{created, updated},
-			[]api.StoreRecord{{Store: "orders", ID: 1, Version: 1, Incarnation: 1, Options: api.StoreOptions{Description: "e"}, Members: two, Created: at(1), Updated: at(2)}},
-			nil, []replica.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: two, Moved: true, Stayed: 0b011}}},
+			[]api.StoreRecord{{
+				Store: "orders", ID: 1, Version: 1, Incarnation: 1, Options: api.StoreOptions{Description: "e"},
+				Members: two, Created: at(1), Updated: at(2),
+			}},
+			nil, []replica.Spec{{
+				Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: two, Moved: true, Stayed: 0b011,
+			}}},
 		{"deleted", []api.Event{created, updated, deleted}, []api.StoreRecord{},
-			&api.StoreRecord{Store: "orders", ID: 1, Version: 2, Incarnation: 1, Options: api.StoreOptions{Description: "e"}, Members: two, Created: at(1), Updated: at(3)}, nil},
-		{"created again: another id, the next incarnation, the version goes on", []api.Event{created, updated, deleted, again},
-			[]api.StoreRecord{{Store: "orders", ID: 4, Version: 3, Incarnation: 2, Members: three, Created: at(4), Updated: at(4)}},
-			nil, []replica.Spec{{Name: "orders", ID: 4, Incarnation: 2, Members: three, Wanted: three}}},
+			&api.StoreRecord{
+				Store: "orders", ID: 1, Version: 2, Incarnation: 1, Options: api.StoreOptions{Description: "e"},
+				Members: two, Created: at(1), Updated: at(3),
+			}, nil},
+		{"created again: another id, the next incarnation, the version goes on",
+			[]api.Event{created, updated, deleted, again}, []api.StoreRecord{{
+				Store: "orders", ID: 4, Version: 3, Incarnation: 2, Members: three, Created: at(4), Updated: at(4),
+			}}, nil, []replica.Spec{{Name: "orders", ID: 4, Incarnation: 2, Members: three, Wanted: three}}},
 		{"in name order", []api.Event{
-			event(1, 0, "b", eventCreated, change{Incarnation: 1, Members: three}), event(2, 0, "a", eventCreated, change{Incarnation: 1, Members: three}),
+			event(1, 0, "b", eventCreated, change{Incarnation: 1, Members: three}),
+			event(2, 0, "a", eventCreated, change{Incarnation: 1, Members: three}),
 		}, []api.StoreRecord{
 			{Store: "a", ID: 2, Incarnation: 1, Members: three, Created: at(2), Updated: at(2)},
 			{Store: "b", ID: 1, Incarnation: 1, Members: three, Created: at(1), Updated: at(1)},
 		}, nil, []replica.Spec{
-			{Name: "a", ID: 2, Incarnation: 1, Members: three, Wanted: three}, {Name: "b", ID: 1, Incarnation: 1, Members: three, Wanted: three},
+			{Name: "a", ID: 2, Incarnation: 1, Members: three, Wanted: three},
+			{Name: "b", ID: 1, Incarnation: 1, Members: three, Wanted: three},
 		}},
 	}
 	for _, r := range rows {
@@ -95,8 +114,9 @@ func TestProjectionRefusesWhatItDoesNotUnderstand(t *testing.T) {
 		want  string
 	}{
 		"a type of a newer version": {event(2, 1, "orders", "StoreRenamed", change{}), `unknown type "StoreRenamed"`},
-		"data that is not JSON":     {api.Event{Position: 2, Stream: "orders", Type: eventUpdated, Data: []byte("{")}, "config event 2 of orders"},
-		"no data":                   {api.Event{Position: 2, Stream: "orders", Type: eventDeleted}, "config event 2 of orders"},
+		"data that is not JSON": {api.Event{Position: 2, Stream: "orders", Type: eventUpdated, Data: []byte("{")},
+			"config event 2 of orders"},
+		"no data": {api.Event{Position: 2, Stream: "orders", Type: eventDeleted}, "config event 2 of orders"},
 	}
 	for name, r := range rows {
 		t.Run(name, func(t *testing.T) {
@@ -116,13 +136,17 @@ func TestProjectionRefusesWhatItDoesNotUnderstand(t *testing.T) {
 }
 
 func TestDescribe(t *testing.T) {
-	for typ, kind := range map[string]string{eventCreated: "created", eventUpdated: "updated", eventDeleted: "deleted"} {
-		e := event(5, 2, "orders", typ, change{Incarnation: 3, Members: two, Options: api.StoreOptions{Description: "d"}, Request: "r", More: 4})
+	for typ, kind := range map[string]string{
+		eventCreated: "created", eventUpdated: "updated", eventDeleted: "deleted",
+	} {
+		e := event(5, 2, "orders", typ,
+			change{Incarnation: 3, Members: two, Options: api.StoreOptions{Description: "d"}, Request: "r", More: 4})
 		e.ID = "id"
 		got, err := Describe(e)
 		want := &api.ConfigEvent{
 			Type: api.TypeConfigEvent, ID: "id", Time: at(5), Kind: kind, Store: "orders", Version: 2, Incarnation: 3,
-			Position: 5, RequestID: "r", More: 4, Options: &api.StoreOptions{Description: "d"}, On: []string{"n1", "n2"},
+			Position: 5, RequestID: "r", More: 4,
+			Options: &api.StoreOptions{Description: "d"}, On: []string{"n1", "n2"},
 		}
 		if typ == eventDeleted {
 			want.Options, want.On = nil, nil
@@ -164,7 +188,8 @@ func TestCheckExpected(t *testing.T) {
 				}
 				return
 			}
-			if err == nil || err.ErrCode != api.ErrWrongVersion.ErrCode || err.ActualVersion == nil || *err.ActualVersion != r.actual {
+			if err == nil || err.ErrCode != api.ErrWrongVersion.ErrCode || err.ActualVersion == nil ||
+				*err.ActualVersion != r.actual {
 				t.Fatalf("got %+v, want wrong_expected_version at %d", err, r.actual)
 			}
 		})
@@ -176,5 +201,7 @@ func rosterEvent(position, version uint64, c rosterChange) api.Event {
 	if err != nil {
 		panic(err)
 	}
-	return api.Event{Position: position, Stream: rosterStream, Version: version, Type: eventCluster, Data: data, Time: noon}
+	return api.Event{
+		Position: position, Stream: rosterStream, Version: version, Type: eventCluster, Data: data, Time: noon,
+	}
 }

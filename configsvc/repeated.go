@@ -10,7 +10,9 @@ import (
 
 // Repeated returns the result of the submission or transaction with the id, if this node has applied it. It
 // returns an error if the id was used for different changes.
-func (s *Service) Repeated(ctx context.Context, id string, changes ...api.StoreChange) (done Result, ok bool, _ *api.Error) {
+func (s *Service) Repeated(
+	ctx context.Context, id string, changes ...api.StoreChange,
+) (done Result, ok bool, _ *api.Error) {
 	if done, ok = s.Request(id); !ok {
 		return done, false, nil
 	}
@@ -27,7 +29,8 @@ func (s *Service) checkSame(ctx context.Context, id string, done *Result, wishes
 		if !same || asked.Delete {
 			continue
 		}
-		page, err := s.cfg.Store.ReadStream(ctx, made.Store, api.ReadStreamRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, From: &made.Version, Limit: 1})
+		page, err := s.cfg.Store.ReadStream(ctx, made.Store,
+			api.ReadStreamRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, From: &made.Version, Limit: 1})
 		if err != nil {
 			return err
 		}
@@ -40,7 +43,8 @@ func (s *Service) checkSame(ctx context.Context, id string, done *Result, wishes
 	if same {
 		return nil
 	}
-	return api.ErrEventIDConflict.With("request_id %q was used before, for another change of store %s; nothing was written; give a new request a new one", RequestID(id), done.Changes[0].Store)
+	return api.ErrEventIDConflict.With("request_id %q was used before, for another change of store %s; "+
+		"nothing was written; give a new request a new one", RequestID(id), done.Changes[0].Store)
 }
 
 // madeBy reports whether the put can have produced this change. A put without options leaves an existing
@@ -50,5 +54,6 @@ func (c *change) madeBy(kind string, p *api.StorePut) bool {
 	if p.Options != nil {
 		options = *p.Options
 	}
-	return (c.Options == options || kind == Updated && p.Options == nil) && (len(p.SameAs) == 0 || slices.Equal(c.SameAs, p.SameAs))
+	return (c.Options == options || kind == Updated && p.Options == nil) &&
+		(len(p.SameAs) == 0 || slices.Equal(c.SameAs, p.SameAs))
 }

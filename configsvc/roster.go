@@ -73,7 +73,8 @@ func (r *Roster) sort() {
 
 // Clone returns a roster that can be changed.
 func (r Roster) Clone() Roster {
-	r.Nodes, r.Gone, r.Settings.Thresholds = slices.Clone(r.Nodes), slices.Clone(r.Gone), maps.Clone(r.Settings.Thresholds)
+	r.Nodes, r.Gone, r.Settings.Thresholds = slices.Clone(r.Nodes), slices.Clone(r.Gone),
+		maps.Clone(r.Settings.Thresholds)
 	return r
 }
 
@@ -125,14 +126,16 @@ func (r *Roster) IDsOf(names []string) []string {
 // applyRoster is the projection's step for an event of the roster's stream.
 func (p *projection) applyRoster(e api.Event) error {
 	if e.Type != eventCluster && e.Type != eventReaders {
-		return fmt.Errorf("config event %d has the unknown type %q: this node needs a newer version", e.Position, e.Type)
+		return fmt.Errorf("config event %d has the unknown type %q: this node needs a newer version",
+			e.Position, e.Type)
 	}
 	var c rosterChange
 	if err := json.Unmarshal(e.Data, &c); err != nil {
 		return fmt.Errorf("config event %d of %s: %w", e.Position, e.Stream, err)
 	}
 	if c.Roster.Level > Level {
-		return fmt.Errorf("config event %d finishes an upgrade to a later release: this node needs a newer version", e.Position)
+		return fmt.Errorf("config event %d finishes an upgrade to a later release: this node needs a newer version",
+			e.Position)
 	}
 	c.Roster.Epoch = e.Version + 1
 	p.roster, p.position = c.Roster, e.Position
@@ -151,7 +154,9 @@ func (s *Service) Roster() Roster {
 
 // ChangeRoster lets decide modify the newest roster, and writes the result. This node must lead the config
 // store. If decide changes nothing, nothing is written. ChangeRoster returns the resulting roster.
-func (s *Service) ChangeRoster(ctx context.Context, change, node string, decide func(r *Roster) *api.Error) (Roster, *api.Error) {
+func (s *Service) ChangeRoster(
+	ctx context.Context, change, node string, decide func(r *Roster) *api.Error,
+) (Roster, *api.Error) {
 	for {
 		if err := s.Catchup(ctx, api.ReadOptions{}); err != nil { // proves leadership, and sees earlier writes
 			return Roster{}, err
@@ -170,7 +175,11 @@ func (s *Service) ChangeRoster(ctx context.Context, change, node string, decide 
 		if err != nil {
 			return now, api.AsError(err)
 		}
-		res, aerr := s.cfg.Store.Append(&replica.Append{Stream: rosterStream, Expected: int64(now.Epoch) - 1, Events: []api.NewEvent{{Type: next.eventType(), Data: data}}})
+		res, aerr := s.cfg.Store.Append(&replica.Append{
+			Stream:   rosterStream,
+			Expected: int64(now.Epoch) - 1,
+			Events:   []api.NewEvent{{Type: next.eventType(), Data: data}},
+		})
 		switch {
 		case aerr == nil:
 			err := s.waitFor(ctx, func() bool { return s.state.roster.Epoch > res.Version })
@@ -207,7 +216,9 @@ func (s *Service) CanLeave(next Roster, node string) *api.Error {
 	if len(bound) > 1 {
 		stores = fmt.Sprintf("%d stores, %s for instance, have", len(bound), bound[0])
 	}
-	return api.ErrBadRequest.With("%s more replicas than there are nodes without %s; let another node in first (quorate cluster add), or have fewer replicas (quorate cluster set --replicas, quorate store update --replicas)", stores, node)
+	return api.ErrBadRequest.With("%s more replicas than there are nodes without %s; "+
+		"let another node in first (quorate cluster add), "+
+		"or have fewer replicas (quorate cluster set --replicas, quorate store update --replicas)", stores, node)
 }
 
 // Copies returns how many replicas of stores would be copied if next became the roster. The stores in

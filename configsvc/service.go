@@ -328,9 +328,12 @@ func (s *Service) Get(ctx context.Context, name string, o api.ReadOptions) (*api
 	defer s.mu.Unlock()
 	r, ok := s.state.get(name)
 	if !ok {
-		return nil, api.ErrConfigNotFound.With("there is no store %q; create it with a request to config.write.put.%s", name, name)
+		return nil, api.ErrConfigNotFound.With("there is no store %q; create it with a request to config.write.put.%s",
+			name, name)
 	}
-	return &api.ConfigGetResponse{Reply: api.Reply{Type: api.TypeConfigGet}, StoreRecord: &r, Applied: s.cfg.Store.Applied()}, nil
+	return &api.ConfigGetResponse{
+		Reply: api.Reply{Type: api.TypeConfigGet}, StoreRecord: &r, Applied: s.cfg.Store.Applied(),
+	}, nil
 }
 
 // Describe turns an event of the config store into what is published about it.

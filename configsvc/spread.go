@@ -53,7 +53,10 @@ func spread(r *Roster, stores []placed, takes nodeSet) (moves []api.ReplicaMove)
 			before = len(moves)
 			for i := range stores {
 				if s, was := &stores[i], stores[i].on; p.visit(s, forZones) {
-					moves = append(moves, api.ReplicaMove{Store: s.store, On: names(was), From: names(was &^ s.on), To: names(s.on &^ was), Zones: forZones})
+					moves = append(moves, api.ReplicaMove{
+						Store: s.store, On: names(was), From: names(was &^ s.on),
+						To: names(s.on &^ was), Zones: forZones,
+					})
 				}
 			}
 		}
@@ -90,7 +93,8 @@ func (p *planner) best(s *placed, forZones bool) (from, to int, found bool) {
 		for b := range (p.takes &^ s.on).all {
 			apart, even := (others&p.zones[a]).len()-(others&p.zones[b]).len(), p.load[a]-p.load[b]
 			fuller := even >= 2 && float64(even) > spreadSlack*float64(p.load[b])
-			if worth := apart > 0 || apart == 0 && fuller && !forZones; worth && (!found || cmp.Or(apart-mostApart, even-mostEven) > 0) {
+			if worth := apart > 0 || apart == 0 && fuller && !forZones; worth &&
+				(!found || cmp.Or(apart-mostApart, even-mostEven) > 0) {
 				from, to, found, mostApart, mostEven = a, b, true, apart, even
 			}
 		}

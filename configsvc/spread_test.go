@@ -89,7 +89,8 @@ func TestPlaceInZones(t *testing.T) {
 		{"nodes without a zone do not share one", "a1 a2 n1 n2", "", "", 3, "a1 n1 n2"},
 	} {
 		down := conditionsOf(r.down, "", "")
-		if got := place(zonedRoster(r.nodes), "s", api.StoreOptions{Replicas: r.replicas}, 3, strings.Fields(r.on), load, down); strings.Join(got, " ") != r.want {
+		if got := place(zonedRoster(r.nodes), "s", api.StoreOptions{Replicas: r.replicas}, 3,
+			strings.Fields(r.on), load, down); strings.Join(got, " ") != r.want {
 			t.Errorf("%s: got %v, want %s", r.name, got, r.want)
 		}
 	}
@@ -109,7 +110,8 @@ func TestNewStoresMixManyNodes(t *testing.T) {
 func TestSpreadMovesLittle(t *testing.T) {
 	for _, row := range []struct{ before, added string }{
 		{"n1 n2 n3", "n4"}, {"n1 n2 n3", "n4 n5 n6"}, {"n1 n2 n3 n4 n5 n6", "n7"},
-		{"a1 b1 c1", "a2 b2 c2"}, {"a1 a2 b1 b2 c1 c2", "a3 b3 c3"}, {"a1 a2 b1 b2 c1 c2", "d1 d2"}, {"a1 b1 c1", "a2 a3 a4 a5 b2 b3 b4 b5 c2 c3 c4 c5"},
+		{"a1 b1 c1", "a2 b2 c2"}, {"a1 a2 b1 b2 c1 c2", "a3 b3 c3"}, {"a1 a2 b1 b2 c1 c2", "d1 d2"},
+		{"a1 b1 c1", "a2 a3 a4 a5 b2 b3 b4 b5 c2 c3 c4 c5"},
 	} {
 		for _, count := range []int{200, 20_000} {
 			before, r := zonedRoster(row.before), zonedRoster(row.before+" "+row.added)
@@ -211,7 +213,8 @@ func TestRisks(t *testing.T) {
 	for _, row := range []struct{ nodes, stores, want string }{
 		{"n1 n2 n3", "n1", ""},
 		{"a1 a2 b1 b2 c1 c2", "a1 b1 c2,a1 a2 b1 b2 c1", ""},
-		{"a1 a2 b1 b2 c1 c2", "a1 b1 c2,a1 a2 b1,c1,a1 a2 b1 c1", "a would stop 2 stores (s1, s3); c would stop 1 store (s2)"},
+		{"a1 a2 b1 b2 c1 c2", "a1 b1 c2,a1 a2 b1,c1,a1 a2 b1 c1",
+			"a would stop 2 stores (s1, s3); c would stop 1 store (s2)"},
 		{"a1 a2 a3 b1 b2 c1", "a1 b1 c1", "a would stop all changes of the configuration"},
 		{"a1 a2 b1", "a1 a2 b1", "a would stop 1 store (s0) and all changes of the configuration"},
 	} {

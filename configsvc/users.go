@@ -71,7 +71,8 @@ func (u *User) canAdminister() bool { return u.IsAdmin() && len(u.Keys)+len(u.To
 // record returns the part of the user's record that clients may see.
 func (u *User) record() api.UserRecord {
 	return api.UserRecord{
-		User: u.Name, Version: u.Version, Keys: u.Keys, Tokens: len(u.Tokens), Certificates: u.Certificates, Signer: u.Signer, Grants: append([]api.Grant{}, u.Grants...), By: u.By, Updated: u.Updated,
+		User: u.Name, Version: u.Version, Keys: u.Keys, Tokens: len(u.Tokens), Certificates: u.Certificates,
+		Signer: u.Signer, Grants: append([]api.Grant{}, u.Grants...), By: u.By, Updated: u.Updated,
 	}
 }
 
@@ -84,7 +85,10 @@ type userTables struct {
 }
 
 func (t *userTables) copy() userTables {
-	return userTables{*t.names.Copy(), *t.keys.Copy(), *t.tokens.Copy(), *t.certificates.Copy(), *t.signers.Copy(), *t.versions.Copy(), t.admins}
+	return userTables{
+		*t.names.Copy(), *t.keys.Copy(), *t.tokens.Copy(), *t.certificates.Copy(),
+		*t.signers.Copy(), *t.versions.Copy(), t.admins,
+	}
 }
 
 // Users is an immutable table of the cluster's users at one position of the config store.

@@ -27,7 +27,9 @@ func (s *Service) announceUsers() {
 
 // PutUser creates or changes a user on behalf of the user by. This node must lead the config store. PutUser
 // returns when the change is committed, with its position in the config store.
-func (s *Service) PutUser(ctx context.Context, name string, r api.UserPutRequest, by string) (_ *api.UserResponse, position uint64, _ *api.Error) {
+func (s *Service) PutUser(
+	ctx context.Context, name string, r api.UserPutRequest, by string,
+) (_ *api.UserResponse, position uint64, _ *api.Error) {
 	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name}
 	position, err := s.changeUsers(ctx, userStream+name, &res.Version, func(now *Users) (string, any, *api.Error) {
 		old := now.Named(name)
@@ -41,24 +43,30 @@ func (s *Service) PutUser(ctx context.Context, name string, r api.UserPutRequest
 		}
 		for _, key := range r.Keys {
 			if other := now.WithKey(key); other != nil && other.Name != name {
-				return "", nil, api.ErrBadRequest.With("the key %s is that of user %s; each user has keys of its own", key, other.Name)
+				return "", nil, api.ErrBadRequest.With("the key %s is that of user %s; each user has keys of its own",
+					key, other.Name)
 			}
 		}
 		for _, hash := range r.Tokens {
 			if other := userIn(&now.tokens, hash); other != nil && other.Name != name {
-				return "", nil, api.ErrBadRequest.With("one of the tokens is that of user %s; each user has tokens of its own", other.Name)
+				return "", nil, api.ErrBadRequest.With("one of the tokens is that of user %s; "+
+					"each user has tokens of its own", other.Name)
 			}
 		}
 		for _, cert := range r.Certificates {
 			if other := userIn(&now.certificates, cert); other != nil && other.Name != name {
-				return "", nil, api.ErrBadRequest.With("certificates with the name %s are user %s's; each user has names of its own", cert, other.Name)
+				return "", nil, api.ErrBadRequest.With("certificates with the name %s are user %s's; "+
+					"each user has names of its own", cert, other.Name)
 			}
 		}
 		c.Signer = r.Signer
 		if r.Signer != nil && len(r.Signer.Keys) > 0 {
-			c.Signer = &api.Signer{Issuer: r.Signer.Issuer, Audience: cmp.Or(r.Signer.Audience, api.DefaultAudience), Keys: r.Signer.Keys}
+			c.Signer = &api.Signer{
+				Issuer: r.Signer.Issuer, Audience: cmp.Or(r.Signer.Audience, api.DefaultAudience), Keys: r.Signer.Keys,
+			}
 			if other := now.WithSigner(c.Signer.Issuer, c.Signer.Audience); other != nil && other.Name != name {
-				return "", nil, api.ErrBadRequest.With("user %s has the signer with the issuer %q and the audience %q; choose another issuer or audience", other.Name, c.Signer.Issuer, c.Signer.Audience)
+				return "", nil, api.ErrBadRequest.With("user %s has the signer with the issuer %q and the audience "+
+					"%q; choose another issuer or audience", other.Name, c.Signer.Issuer, c.Signer.Audience)
 			}
 		}
 		if r.Certificates != nil {
@@ -79,7 +87,9 @@ func (s *Service) PutUser(ctx context.Context, name string, r api.UserPutRequest
 }
 
 // DeleteUser removes a user on behalf of the user by.
-func (s *Service) DeleteUser(ctx context.Context, name string, r api.UserDeleteRequest, by string) (_ *api.UserResponse, position uint64, _ *api.Error) {
+func (s *Service) DeleteUser(
+	ctx context.Context, name string, r api.UserDeleteRequest, by string,
+) (_ *api.UserResponse, position uint64, _ *api.Error) {
 	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name, Deleted: true}
 	position, err := s.changeUsers(ctx, userStream+name, &res.Version, func(now *Users) (string, any, *api.Error) {
 		old := now.Named(name)
@@ -95,7 +105,9 @@ func (s *Service) DeleteUser(ctx context.Context, name string, r api.UserDeleteR
 }
 
 // SetAuth sets whether clients need a user, on behalf of the user by.
-func (s *Service) SetAuth(ctx context.Context, r api.AuthRequest, by string) (_ *api.AuthResponse, position uint64, _ *api.Error) {
+func (s *Service) SetAuth(
+	ctx context.Context, r api.AuthRequest, by string,
+) (_ *api.AuthResponse, position uint64, _ *api.Error) {
 	res := &api.AuthResponse{Reply: api.Reply{Type: api.TypeAuth}}
 	var version uint64
 	position, err := s.changeUsers(ctx, authStream, &version, func(now *Users) (string, any, *api.Error) {
@@ -107,7 +119,8 @@ func (s *Service) SetAuth(ctx context.Context, r api.AuthRequest, by string) (_ 
 			res.NameUsers = *r.NameUsers
 		}
 		if res.Required && !s.cfg.HasAdmin && now.admins == 0 {
-			return "", nil, api.ErrBadRequest.With("no user could change anything afterwards: there is no cluster admin with a key; add one first: quorate auth add NAME --role cluster-admin")
+			return "", nil, api.ErrBadRequest.With("no user could change anything afterwards: " +
+				"there is no cluster admin with a key; add one first: quorate auth add NAME --role cluster-admin")
 		}
 		return eventAuthChanged, authChange{Required: res.Required, Unnamed: !res.NameUsers, By: by}, nil
 	})
@@ -117,10 +130,12 @@ func (s *Service) SetAuth(ctx context.Context, r api.AuthRequest, by string) (_ 
 // stillReachable refuses a change of a user that would leave no cluster admin while clients need a user.
 func (s *Service) stillReachable(now *Users, name string, next *User) *api.Error {
 	old := now.Named(name)
-	if last := now.admins == 1 && old != nil && old.canAdminister(); !now.Required || s.cfg.HasAdmin || !last || next.canAdminister() {
+	if last := now.admins == 1 && old != nil && old.canAdminister(); !now.Required || s.cfg.HasAdmin ||
+		!last || next.canAdminister() {
 		return nil
 	}
-	return api.ErrBadRequest.With("%s is the last cluster admin with a key, and clients need a user; add another one first", name)
+	return api.ErrBadRequest.With("%s is the last cluster admin with a key, and clients need a user; "+
+		"add another one first", name)
 }
 
 func checkUserVersion(name string, old *User, expected *int64) *api.Error {
@@ -128,10 +143,12 @@ func checkUserVersion(name string, old *User, expected *int64) *api.Error {
 	if old != nil {
 		actual = int64(old.Version)
 	}
-	if expected == nil || *expected == actual || *expected == api.ExpectAny || *expected == api.ExpectExists && old != nil {
+	if expected == nil || *expected == actual || *expected == api.ExpectAny ||
+		*expected == api.ExpectExists && old != nil {
 		return nil
 	}
-	e := api.ErrWrongVersion.With("the record of user %s is at version %d, not %d; -1 means that it does not exist", name, actual, *expected)
+	e := api.ErrWrongVersion.With("the record of user %s is at version %d, not %d; -1 means that it does not exist",
+		name, actual, *expected)
 	e.ActualVersion = &actual
 	return e
 }
@@ -139,7 +156,9 @@ func checkUserVersion(name string, old *User, expected *int64) *api.Error {
 // changeUsers calls decide with the newest users, and appends the resulting event to the stream. Changes
 // are serialized, since whether one is allowed depends on other streams too. A mutex is enough because only
 // one node leads the config store.
-func (s *Service) changeUsers(ctx context.Context, stream string, version *uint64, decide func(now *Users) (string, any, *api.Error)) (position uint64, _ *api.Error) {
+func (s *Service) changeUsers(
+	ctx context.Context, stream string, version *uint64, decide func(now *Users) (string, any, *api.Error),
+) (position uint64, _ *api.Error) {
 	s.userTurn.Lock()
 	defer s.userTurn.Unlock()
 	for {
@@ -159,7 +178,9 @@ func (s *Service) changeUsers(ctx context.Context, stream string, version *uint6
 		if merr != nil {
 			return 0, api.AsError(merr)
 		}
-		res, aerr := s.cfg.Store.Append(&replica.Append{Stream: stream, Expected: expected, Events: []api.NewEvent{{Type: typ, Data: data}}})
+		res, aerr := s.cfg.Store.Append(&replica.Append{
+			Stream: stream, Expected: expected, Events: []api.NewEvent{{Type: typ, Data: data}},
+		})
 		switch {
 		case aerr == nil:
 			*version = res.Version

@@ -20,7 +20,8 @@ type Result struct {
 }
 
 func (r *Result) add(store, typ string, version uint64, c *change) {
-	r.Changes = append(r.Changes, api.ChangedStore{Store: store, Kind: kindOf(typ), Version: version, Incarnation: c.Incarnation})
+	r.Changes = append(r.Changes,
+		api.ChangedStore{Store: store, Kind: kindOf(typ), Version: version, Incarnation: c.Incarnation})
 	r.On = append(r.On, c.nodes())
 }
 
@@ -51,27 +52,34 @@ func (s *Service) Write(ctx context.Context, id string, changes []api.StoreChang
 func (s *Service) wishes(changes []api.StoreChange) []wish {
 	wishes := make([]wish, len(changes))
 	for i, c := range changes {
-		wishes[i] = wish{c.Store, c.ExpectedVersion, func(old entry, exists bool, load map[string]int) (string, change, *api.Error) {
-			if c.Delete {
-				return drop(c.Store, old, exists, load)
-			}
-			return s.put(c.Store, c.Put, old, exists, load)
-		}, c}
+		wishes[i] = wish{
+			c.Store, c.ExpectedVersion, func(old entry, exists bool, load map[string]int) (string, change, *api.Error) {
+				if c.Delete {
+					return drop(c.Store, old, exists, load)
+				}
+				return s.put(c.Store, c.Put, old, exists, load)
+			}, c,
+		}
 	}
 	return wishes
 }
 
-func (s *Service) put(store string, p *api.StorePut, old entry, exists bool, load map[string]int) (string, change, *api.Error) {
+func (s *Service) put(
+	store string, p *api.StorePut, old entry, exists bool, load map[string]int,
+) (string, change, *api.Error) {
 	options := p.Options
 	if err := s.checkNames(options, old, exists); err != nil {
 		return "", change{}, err
 	}
 	if exists && len(p.SameAs) > 0 && !slices.Equal(p.SameAs, old.sameAs) {
-		return "", change{}, api.ErrBadRequest.With("same_as applies to a new store, and this one exists; delete it first, or leave same_as out")
+		return "", change{}, api.ErrBadRequest.With("same_as applies to a new store, and this one exists; " +
+			"delete it first, or leave same_as out")
 	}
 	typ, c := eventCreated, change{Incarnation: old.incarnation + 1, SameAs: p.SameAs}
 	if exists {
-		typ, c = eventUpdated, change{Incarnation: old.incarnation, Members: old.first, On: old.on, Options: old.options()}
+		typ, c = eventUpdated, change{
+			Incarnation: old.incarnation, Members: old.first, On: old.on, Options: old.options(),
+		}
 	} else {
 		for _, same := range p.SameAs { // a client that remembers one of these must not mistake this store for it
 			c.Incarnation = max(c.Incarnation, same.Incarnation+1)
@@ -100,14 +108,16 @@ func (s *Service) checkNames(options *api.StoreOptions, old entry, exists bool) 
 	for _, o := range []struct {
 		field       string
 		given, kept api.NodeNames
-	}{{"nodes", options.Nodes, has.Nodes}, {"leaders", options.Leaders, has.Leaders}, {"readers", options.Readers, has.Readers}} {
+	}{{"nodes", options.Nodes, has.Nodes}, {"leaders", options.Leaders, has.Leaders}, {"readers",
+		options.Readers, has.Readers}} {
 		for _, name := range o.given.List() {
 			if slices.Contains(o.kept.List(), name) {
 				continue
 			}
 			n := r.Find(name)
 			if n == nil {
-				return api.ErrUnknownNode.With("options.%s: %q is not a node of this cluster; its nodes are %s", o.field, name, strings.Join(r.Names(), ", "))
+				return api.ErrUnknownNode.With("options.%s: %q is not a node of this cluster; its nodes are %s",
+					o.field, name, strings.Join(r.Names(), ", "))
 			}
 			if err := n.checkRole(o.field); err != nil {
 				return err
@@ -214,7 +224,9 @@ func (s *Service) decide(id string, wishes []wish, last []int64, old []entry) ([
 		exists := last[i] >= 0 && !old[i].deleted
 		refused := checkExpected(w.store, w.expected, last[i], exists)
 		if refused != nil && len(wishes) > 1 {
-			wrong = append(wrong, api.FailedCondition{Index: i, Stream: w.store, ExpectedVersion: w.expected, ActualVersion: refused.ActualVersion})
+			wrong = append(wrong, api.FailedCondition{
+				Index: i, Stream: w.store, ExpectedVersion: w.expected, ActualVersion: refused.ActualVersion,
+			})
 			continue
 		}
 		var typ string
@@ -236,7 +248,8 @@ func (s *Service) decide(id string, wishes []wish, last []int64, old []entry) ([
 		events[i] = api.NewEvent{Stream: w.store, Type: typ, Data: data}
 	}
 	if len(wrong) > 0 {
-		refused := api.ErrCondition.With("%d of %d records are not at their expected version, that of store %s for one; nothing was written", len(wrong), len(wishes), wrong[0].Stream)
+		refused := api.ErrCondition.With("%d of %d records are not at their expected version, "+
+			"that of store %s for one; nothing was written", len(wrong), len(wishes), wrong[0].Stream)
 		refused.Failed = wrong
 		return nil, refused
 	}
@@ -302,7 +315,8 @@ func checkExpected(name string, expected *int64, last int64, exists bool) *api.E
 	if ok {
 		return nil
 	}
-	e := api.ErrWrongVersion.With("the record of store %s is at version %d, not %d; -1 means that it does not exist", name, actual, want)
+	e := api.ErrWrongVersion.With("the record of store %s is at version %d, not %d; -1 means that it does not exist",
+		name, actual, want)
 	e.ActualVersion = &actual
 	return e
 }

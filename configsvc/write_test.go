@@ -52,9 +52,19 @@ func TestRequestsAreRemembered(t *testing.T) {
 		}
 	}
 	want := map[string]Result{
-		"r": {Position: 3, Changes: []api.ChangedStore{{Store: "a", Kind: Deleted, Version: 1, Incarnation: 1}, {Store: "b", Kind: Created, Incarnation: 1}},
-			On: [][]string{{"n1", "n2"}, {"n1", "n2", "n3"}}},
-		"s": {Position: 4, Changes: []api.ChangedStore{{Store: "a", Kind: Created, Version: 2, Incarnation: 2}}, On: [][]string{{"n1", "n2", "n3"}}},
+		"r": {
+			Position: 3,
+			Changes: []api.ChangedStore{
+				{Store: "a", Kind: Deleted, Version: 1, Incarnation: 1},
+				{Store: "b", Kind: Created, Incarnation: 1},
+			},
+			On: [][]string{{"n1", "n2"}, {"n1", "n2", "n3"}},
+		},
+		"s": {
+			Position: 4,
+			Changes:  []api.ChangedStore{{Store: "a", Kind: Created, Version: 2, Incarnation: 2}},
+			On:       [][]string{{"n1", "n2", "n3"}},
+		},
 	}
 	if !reflect.DeepEqual(p.requests, want) {
 		t.Errorf("got  %+v\nwant %+v", p.requests, want)
@@ -76,16 +86,22 @@ func TestDecideTogether(t *testing.T) {
 		refused *api.Error
 		failed  []int // places of changes whose version is wrong
 	}{
-		{"all as expected", []api.StoreChange{put("a", version(0)), drop("b", nil), put("new", version(-1))}, []string{eventUpdated, eventDeleted, eventCreated}, nil, nil},
+		{"all as expected", []api.StoreChange{put("a", version(0)), drop("b", nil), put("new", version(-1))},
+			[]string{eventUpdated, eventDeleted, eventCreated}, nil, nil},
 		{"one alone", []api.StoreChange{put("a", version(3))}, nil, api.ErrWrongVersion, nil},
 		{"one of several", []api.StoreChange{put("a", version(3)), put("b", nil)}, nil, api.ErrCondition, []int{0}},
-		{"all that are wrong are named", []api.StoreChange{put("a", version(3)), put("b", nil), drop("new", version(0))}, nil, api.ErrCondition, []int{0, 2}},
-		{"a store that is not there is deleted", []api.StoreChange{put("a", nil), drop("new", nil)}, nil, api.ErrConfigNotFound, nil},
-		{"wrong versions are told first", []api.StoreChange{put("a", version(3)), drop("new", nil)}, nil, api.ErrCondition, []int{0}},
+		{"all that are wrong are named",
+			[]api.StoreChange{put("a", version(3)), put("b", nil), drop("new", version(0))},
+			nil, api.ErrCondition, []int{0, 2}},
+		{"a store that is not there is deleted", []api.StoreChange{put("a", nil), drop("new", nil)},
+			nil, api.ErrConfigNotFound, nil},
+		{"wrong versions are told first", []api.StoreChange{put("a", version(3)), drop("new", nil)},
+			nil, api.ErrCondition, []int{0}},
 	}
 	s := &Service{cfg: Config{Founders: three}, state: newProjection(three)}
 	for i, store := range []string{"a", "b"} {
-		if err := s.state.apply(event(uint64(i+1), 0, store, eventCreated, change{Incarnation: 1, Members: three})); err != nil {
+		if err := s.state.apply(event(uint64(i+1), 0, store, eventCreated,
+			change{Incarnation: 1, Members: three})); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -107,7 +123,8 @@ func TestDecideTogether(t *testing.T) {
 					t.Fatalf("got %+v, want %s", err, r.refused.Name)
 				}
 				for i, f := range err.Failed {
-					if f.Index != r.failed[i] || f.Stream != r.changes[f.Index].Store || *f.ActualVersion != last[f.Index] {
+					if f.Index != r.failed[i] || f.Stream != r.changes[f.Index].Store ||
+						*f.ActualVersion != last[f.Index] {
 						t.Errorf("failed[%d] is %+v", i, f)
 					}
 				}
@@ -130,13 +147,17 @@ func TestPlacedTogether(t *testing.T) {
 	s := &Service{cfg: Config{Founders: founders}, state: newProjection(founders)}
 	s.state.roster.Level = 1
 	one := &api.StorePut{Options: &api.StoreOptions{Replicas: 1}}
-	changes := []api.StoreChange{{Store: "a", Put: one}, {Store: "b", Put: one}, {Store: "c", Put: one}, {Store: "d", Put: one}}
+	changes := []api.StoreChange{
+		{Store: "a", Put: one}, {Store: "b", Put: one}, {Store: "c", Put: one}, {Store: "d", Put: one},
+	}
 	events, err := s.decide("", s.wishes(changes), []int64{-1, -1, -1, -1}, make([]entry, 4))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i, e := range events {
-		if err := s.state.apply(api.Event{Position: uint64(i + 1), Stream: e.Stream, Type: e.Type, Data: e.Data}); err != nil {
+		if err := s.state.apply(api.Event{
+			Position: uint64(i + 1), Stream: e.Stream, Type: e.Type, Data: e.Data,
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -37,7 +37,8 @@ func (r *request) activityOf(took time.Duration, failed *api.Error) activity.Req
 
 // turnActivity advances the activity ring at the end of each step, until the node closes.
 func (n *node) turnActivity() {
-	for watch.Pause(n.ctx, time.Until(time.Now().Truncate(activity.Step).Add(activity.Step+10*time.Millisecond))) == nil {
+	for watch.Pause(n.ctx, time.Until(time.Now().Truncate(activity.Step).
+		Add(activity.Step+10*time.Millisecond))) == nil {
 		n.requests.activity.Turn(time.Now())
 	}
 }
@@ -66,7 +67,8 @@ func (n *node) onActivity(question []byte) (any, error) {
 // readActivity replies with what all nodes have counted.
 func (rs *reads) readActivity(r *request, q api.ActivityRequest) {
 	if q.Nodes && !r.asker.Sees(api.ClusterStore) || q.Store != "" && !r.asker.Sees(q.Store) {
-		r.fail(api.ErrForbidden.With("user %s may ask for the activity of its own stores only; a cluster admin can allow more: quorate auth grant", r.asker.Name))
+		r.fail(api.ErrForbidden.With("user %s may ask for the activity of its own stores only; "+
+			"a cluster admin can allow more: quorate auth grant", r.asker.Name))
 		return
 	}
 	others := rs.others()

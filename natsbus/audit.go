@@ -71,10 +71,12 @@ func (a *audit) note(r *request, failed *api.Error) {
 	outcome := "done"
 	if failed != nil {
 		outcome = failed.Name
-	} else if asked := (struct{ Plan bool }{}); r.subject.Store == api.ClusterStore && json.Unmarshal(r.msg.Data, &asked) == nil && asked.Plan {
+	} else if asked := (struct{ Plan bool }{}); r.subject.Store == api.ClusterStore &&
+		json.Unmarshal(r.msg.Data, &asked) == nil && asked.Plan {
 		outcome = "planned" // the console requests a plan before each action
 	}
-	r.at.log.Info("audit", "user", r.asker.Name, "asks", r.subject.Store+"."+r.subject.Class+"."+r.subject.Verb, "name", auditedName(r.subject), "outcome", outcome)
+	r.at.log.Info("audit", "user", r.asker.Name, "asks", r.subject.Store+"."+r.subject.Class+"."+r.subject.Verb,
+		"name", auditedName(r.subject), "outcome", outcome)
 }
 
 // auditedName returns the subject's name as it appears in the log. An erased stream's name is hashed.

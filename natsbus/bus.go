@@ -104,7 +104,9 @@ func Start(cfg Config) (_ *Bus, err error) {
 	if n.server, err = server.Start(cfg.Server); err != nil {
 		return nil, err
 	}
-	b := &Bus{Server: n.server, node: n, Publisher: &Publisher{n}, Leaderships: &Leaderships{n}, config: &configurator{n}}
+	b := &Bus{
+		Server: n.server, node: n, Publisher: &Publisher{n}, Leaderships: &Leaderships{n}, config: &configurator{n},
+	}
 	n.ctx, b.cancel = context.WithCancel(context.Background())
 	n.polls, b.endPolls = context.WithCancel(n.ctx)
 	if n.peers, err = peer.New(n.ctx, n.server, cfg.ServerID, &n.work); err == nil {
@@ -117,7 +119,8 @@ func Start(cfg Config) (_ *Bus, err error) {
 	b.Peers, b.Hub = n.peers, n.hub
 	n.requests = &requests{
 		node: n, slots: budget.NewShares(maxSlots), waiting: budget.NewShares(maxWaiting),
-		memory: budget.NewShares(maxRequestBytes), working: budget.NewShares(maxWorkBytes), ahead: budget.NewShares(maxAheadBytes),
+		memory: budget.NewShares(maxRequestBytes), working: budget.NewShares(maxWorkBytes),
+		ahead: budget.NewShares(maxAheadBytes),
 	}
 	n.requests.activity = activity.NewRing(time.Now(), n.diskBytes)
 	n.tickets = secrets.NewTable[*server.Pass](ticketLife, ticketsPerUser)
@@ -125,8 +128,8 @@ func Start(cfg Config) (_ *Bus, err error) {
 	b.reads = &reads{n, b.Leaderships, b.submissions, &headsService{node: n}}
 	b.writes = &writes{n, b.config, b.Leaderships, b.Publisher}
 	n.routes = route.New(n.ctx, route.Config{
-		Self: cfg.ServerID, Server: n.server, Peers: n.peers, Handler: b.writes, Slots: n.requests.slots, Work: &n.work, Log: n.log,
-		CutOff: cfg.CutOff, Replaced: cfg.Replaced, IsReader: cfg.IsReader,
+		Self: cfg.ServerID, Server: n.server, Peers: n.peers, Handler: b.writes, Slots: n.requests.slots, Work: &n.work,
+		Log: n.log, CutOff: cfg.CutOff, Replaced: cfg.Replaced, IsReader: cfg.IsReader,
 	})
 	n.farewell = farewell.New(n.ctx, n.server, n.routes, &n.work, n.log)
 	if err := n.routes.Listen(); err != nil {

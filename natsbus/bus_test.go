@@ -24,7 +24,12 @@ func alone(t *testing.T) *Bus { return startAs(t, "n1~a") }
 
 func startAs(t *testing.T, serverID string) *Bus {
 	t.Helper()
-	b, err := Start(Config{Server: server.Config{Name: "n1", ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1", Prefix: "es"}, ServerID: serverID})
+	b, err := Start(Config{
+		Server: server.Config{
+			Name: "n1", ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1", Prefix: "es",
+		},
+		ServerID: serverID,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,21 +54,23 @@ func asked(t *testing.T, b *Bus, subject, data string) (*request, func() *nats.M
 	if err != nil {
 		t.Fatal(err)
 	}
-	return b.writes.admit(&nats.Msg{Subject: subject, Reply: sub.Subject, Sub: sub, Data: []byte(data)}, false), func() *nats.Msg {
-		t.Helper()
-		m, err := sub.NextMsg(time.Minute)
-		if err != nil {
-			t.Fatal(err)
+	return b.writes.admit(&nats.Msg{Subject: subject, Reply: sub.Subject, Sub: sub, Data: []byte(data)},
+			false), func() *nats.Msg {
+			t.Helper()
+			m, err := sub.NextMsg(time.Minute)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return m
 		}
-		return m
-	}
 }
 
 func owns(b *Bus, store route.Store) bool {
 	return b.node.routes.Owns(b.node.ctx, b.node.cfg.ServerID, store)
 }
 
-// lone is a bus of a node that leads all of its stores: open opens one, and returns when it serves and has its write subscription.
+// lone is a bus of a node that leads all of its stores: open opens one, and returns when it serves and has
+// its write subscription.
 func lone(t *testing.T) (b *Bus, m *stores.Manager, open func(name string, id uint64) *stores.Store) {
 	t.Helper()
 	dir := t.TempDir()
@@ -81,7 +88,13 @@ func lone(t *testing.T) (b *Bus, m *stores.Manager, open func(name string, id ui
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { node.Close() })
-	m = stores.NewManager(stores.Config{Node: node, Dir: dir, OnLeadership: b.OnLeadership, OnClosing: b.OnClosing, OnFatal: func(err error) { t.Error(err) }})
+	m = stores.NewManager(stores.Config{
+		Node:         node,
+		Dir:          dir,
+		OnLeadership: b.OnLeadership,
+		OnClosing:    b.OnClosing,
+		OnFatal:      func(err error) { t.Error(err) },
+	})
 	t.Cleanup(func() { m.Close(); m.CloseConfig() })
 	b.node.backend.Store(&Backend{Stores: m})
 	if err := b.node.routes.Serve(nothing{identity.ServerID()}, nothing{}, func() {}); err != nil {
@@ -93,7 +106,9 @@ func lone(t *testing.T) (b *Bus, m *stores.Manager, open func(name string, id ui
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.WaitLeadership(t.Context(), func(l raftnode.Leadership) bool { return l.Role == raftnode.Serving }); err != nil {
+		if _, err := s.WaitLeadership(t.Context(), func(l raftnode.Leadership) bool {
+			return l.Role == raftnode.Serving
+		}); err != nil {
 			t.Fatal(err)
 		}
 		await(t, func() bool { return owns(b, storeOf(s)) }, "a serving store gets no route")
@@ -151,7 +166,8 @@ func TestQuestionsDoNotKeepANodeFromStopping(t *testing.T) {
 	}
 }
 
-// The server may cut the node's own connections, as it does with any client that is too far behind. Each comes back with all that was subscribed on it, and requests are answered as before.
+// The server may cut the node's own connections, as it does with any client that is too far behind.
+// Each comes back with all that was subscribed on it, and requests are answered as before.
 func TestACutConnectionComesBack(t *testing.T) {
 	b, _, open := lone(t)
 	const stores = 20
@@ -175,7 +191,8 @@ func TestACutConnectionComesBack(t *testing.T) {
 				return len(b.node.routes.Subscriptions()) == stores && b.Server.Flush(t.Context()) == nil
 			}, "a store is out of reach")
 			for i := range stores {
-				m, err := nc.Request(b.node.subjects.Write(fmt.Sprint("s", i), "append", "a"), []byte(`{"events":[{"type":"T"}]}`), 10*time.Second)
+				m, err := nc.Request(b.node.subjects.Write(fmt.Sprint("s", i), "append", "a"),
+					[]byte(`{"events":[{"type":"T"}]}`), 10*time.Second)
 				if err != nil || strings.Contains(string(m.Data), `"error"`) {
 					t.Fatalf("store %d, when the connection of %s was cut %d times: %v %v", i, user, round+1, err, m)
 				}

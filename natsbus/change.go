@@ -34,7 +34,9 @@ func (w *write) of(q api.WriteRequest) *write {
 
 // changeWrite returns a verb that changes a store and is not an append. checkName runs before the request
 // is decoded, and prepare after that. Both may be nil.
-func changeWrite[Q api.WriteRequest](checkName func(*request) *api.Error, do changeFunc[Q], prepare func(*request, *write, *Q) *api.Error) verb {
+func changeWrite[Q api.WriteRequest](
+	checkName func(*request) *api.Error, do changeFunc[Q], prepare func(*request, *write, *Q) *api.Error,
+) verb {
 	return verb{write: func(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 		if checkName != nil {
 			if err := checkName(r); err != nil {

@@ -12,7 +12,8 @@ func TestWhichWritesANodeRepeats(t *testing.T) {
 	b, _, open := lone(t)
 	open("orders", 1)
 	to := b.node.routes.Get("orders")
-	tried := map[string]bool{"cluster.transfer": true, "cluster.verify": true} // they take no route, and no node repeats them
+	// they take no route, and no node repeats them
+	tried := map[string]bool{"cluster.transfer": true, "cluster.verify": true}
 	for _, row := range []struct {
 		subject, body string
 		repeats       bool

@@ -53,7 +53,10 @@ type memberWrite struct {
 }
 
 // rosterChanges maps each verb to the name that events use for the change.
-var rosterChanges = map[string]string{"add": "added", "replace": "replaced", "remove": "leaving", "drain": "drained", "undrain": "undrained", "set": "set", "balance": "balance"}
+var rosterChanges = map[string]string{
+	"add": "added", "replace": "replaced", "remove": "leaving", "drain": "drained",
+	"undrain": "undrained", "set": "set", "balance": "balance",
+}
 
 func (w *memberWrite) decode(r *request) *api.Error {
 	switch {
@@ -117,11 +120,13 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 			applySettings(r, &w.set)
 			r.Raise()
 			if w.set.Replicas > len(r.Voters()) {
-				err = api.ErrBadRequest.With("%d replicas need as many nodes, and the cluster has %d", w.set.Replicas, len(r.Voters()))
+				err = api.ErrBadRequest.With("%d replicas need as many nodes, and the cluster has %d",
+					w.set.Replicas, len(r.Voters()))
 			}
 		} else {
 			err = be.Directory.Decide(r, w.verb, w.name, w.member)
-			if old, now := before.Find(w.name), r.Find(w.name); err == nil && old != nil && now != nil && (now.Leaving && !old.Leaving || now.Reader && !old.Reader) {
+			if old, now := before.Find(w.name), r.Find(w.name); err == nil && old != nil && now != nil &&
+				(now.Leaving && !old.Leaving || now.Reader && !old.Reader) {
 				err = be.Config.CanLeave(*r, w.name)
 			}
 		}
@@ -151,8 +156,9 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		return nil, err
 	}
 	res := &api.MemberResponse{
-		Reply: api.Reply{Type: api.TypeMember}, Node: w.name, Planned: plan, Replicas: effect.copies, Steps: w.steps(&before, &after, effect),
-		Ends: len(effect.loss.Stores), Ended: effect.loss.Stores[:len(effect.loss.Copies)], Copies: effect.loss.Copies,
+		Reply: api.Reply{Type: api.TypeMember}, Node: w.name,
+		Planned: plan, Replicas: effect.copies, Steps: w.steps(&before, &after, effect), Ends: len(effect.loss.Stores),
+		Ended: effect.loss.Stores[:len(effect.loss.Copies)], Copies: effect.loss.Copies,
 	}
 	if w.verb != "drain" && (w.verb != "set" || w.set.Replicas > 0 || w.set.Balance == api.BalanceOn) {
 		w.outlook(res, after)
@@ -164,7 +170,8 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 func (w *memberWrite) outlook(res *api.MemberResponse, after configsvc.Roster) {
 	var moves []api.ReplicaMove
 	moves, res.ZoneRisks = w.backend.Load().Config.Placer.Outlook(after)
-	here, when := 0, fmt.Sprintf("once every node has been up for %v; quorate cluster balance does not wait", after.Settings.BalanceAfter())
+	here, when := 0, fmt.Sprintf("once every node has been up for %v; quorate cluster balance does not wait",
+		after.Settings.BalanceAfter())
 	for _, m := range moves {
 		res.Spreads += len(m.To)
 		if slices.Contains(m.To, w.name) {
@@ -178,7 +185,8 @@ func (w *memberWrite) outlook(res *api.MemberResponse, after configsvc.Roster) {
 	case here > 0 && here == res.Spreads:
 		res.Steps = append(res.Steps, fmt.Sprintf("%s will move to node %s %s", replicas, w.name, when))
 	case here > 0:
-		res.Steps = append(res.Steps, fmt.Sprintf("%s will move, %d of them to node %s, %s", replicas, here, w.name, when))
+		res.Steps = append(res.Steps, fmt.Sprintf("%s will move, %d of them to node %s, %s",
+			replicas, here, w.name, when))
 	case res.Spreads > 0 && res.Replicas > 0:
 		res.Steps = append(res.Steps, fmt.Sprintf("to even out the nodes, %s will also move %s", replicas, when))
 	case res.Spreads > 0:
@@ -235,7 +243,8 @@ func (w *memberWrite) checkAbsent(ctx context.Context) *api.Error {
 	if len(w.awaitNodes(ctx, []string{member.ServerID}, askConverged, convergedQuestion{})) > 0 {
 		return nil
 	}
-	return api.ErrNotReady.With("the disk %s of node %s does not answer, but does not count as down yet; retry shortly", member.ServerID, w.name)
+	return api.ErrNotReady.With("the disk %s of node %s does not answer, but does not count as down yet; retry shortly",
+		member.ServerID, w.name)
 }
 
 // steps describes the effects of the change for the operator.
@@ -252,17 +261,20 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 		case after.Settings.Balance == api.BalanceOff:
 			say("balancing is off: leaderships and replicas stay where they are")
 		default:
-			say("balancing is on: a node gets leaderships and replicas when it has been up for %v", after.Settings.BalanceAfter())
+			say("balancing is on: a node gets leaderships and replicas when it has been up for %v",
+				after.Settings.BalanceAfter())
 		}
 		for _, kind := range slices.Sorted(maps.Keys(w.set.Thresholds)) {
 			say("the threshold of the alert %s is %s", kind, decimal(w.set.Thresholds[kind]))
 		}
 	case w.verb == "replace" && old.ServerID == now.ServerID:
-		say("node %s has its new disk (%s) already; if that one is lost too, first start the node with an empty --data", w.name, now.ServerID)
+		say("node %s has its new disk (%s) already; if that one is lost too, first start the node with an empty --data",
+			w.name, now.ServerID)
 	case w.verb == "remove" && old == nil:
 		say("node %s has left the cluster already", w.name)
 	case w.verb == "remove" && old.Leaving && !w.member.Lost:
-		say("node %s leaves the cluster already, as soon as other nodes have its replicas; to keep it: quorate cluster add %s", w.name, w.name)
+		say("node %s leaves the cluster already, as soon as other nodes have its replicas; "+
+			"to keep it: quorate cluster add %s", w.name, w.name)
 	case w.verb == "add" && now.Reader && (old == nil || !old.Reader):
 		say("node %s (%s) becomes a reader, which never votes", w.name, now.ServerID)
 		say("to give it a store: quorate store update STORE --readers %s", w.name)
@@ -273,7 +285,8 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 	case w.verb == "add" && old != nil:
 		say("%s is a node of the cluster already", w.name)
 	case w.verb == "add" && now.Zone != "":
-		say("node %s (%s) becomes a member in zone %s; the cluster then has %d nodes", w.name, now.ServerID, now.Zone, len(after.Nodes))
+		say("node %s (%s) becomes a member in zone %s; the cluster then has %d nodes",
+			w.name, now.ServerID, now.Zone, len(after.Nodes))
 	case w.verb == "add":
 		say("node %s (%s) becomes a member; the cluster then has %d nodes", w.name, now.ServerID, len(after.Nodes))
 	case w.verb == "replace":
@@ -297,13 +310,17 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 	}
 	steps = append(steps, e.loss.steps(w.member.AcceptLoss)...)
 	if len(e.stops) > 0 {
-		say("while node %s is down, %s will have no majority and take no writes: %s; for more replicas: quorate store update STORE --replicas 3", w.name, english.GroupedCount(len(e.stops), "store"), overview.Some(e.stops))
+		say("while node %s is down, %s will have no majority and take no writes: %s; "+
+			"for more replicas: quorate store update STORE --replicas 3",
+			w.name, english.GroupedCount(len(e.stops), "store"), overview.Some(e.stops))
 	}
 	if len(e.fragile) > 0 {
-		say("do not stop node %s yet: other replicas are down or damaged, so %s would have no majority: %s", w.name, english.GroupedCount(len(e.fragile), "store"), overview.Some(e.fragile))
+		say("do not stop node %s yet: other replicas are down or damaged, so %s would have no majority: %s",
+			w.name, english.GroupedCount(len(e.fragile), "store"), overview.Some(e.fragile))
 	}
 	if len(e.stuck) > 0 {
-		say("no replica is copied or moved for %s without a majority: %s", english.GroupedCount(len(e.stuck), "store"), overview.Some(e.stuck))
+		say("no replica is copied or moved for %s without a majority: %s",
+			english.GroupedCount(len(e.stuck), "store"), overview.Some(e.stuck))
 	}
 	return steps
 }
@@ -312,7 +329,8 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 func checkSettings(q *api.ClusterSetRequest) *api.Error {
 	switch {
 	case q.Replicas == 0 && q.Balance == "" && q.BalanceAfterMS == 0 && len(q.Thresholds) == 0:
-		return api.ErrBadRequest.With("there is nothing to set; give replicas (1 to %d), balance, balance_after_ms (above 0) or thresholds", api.MaxReplicas)
+		return api.ErrBadRequest.With("there is nothing to set; "+
+			"give replicas (1 to %d), balance, balance_after_ms (above 0) or thresholds", api.MaxReplicas)
 	case q.Replicas < 0 || q.Replicas > api.MaxReplicas:
 		return api.ErrBadRequest.With("replicas is %d; stores can have 1 to %d", q.Replicas, api.MaxReplicas)
 	case q.Balance != "" && q.Balance != api.BalanceOn && q.Balance != api.BalanceOff:
@@ -322,7 +340,8 @@ func checkSettings(q *api.ClusterSetRequest) *api.Error {
 	}
 	for kind, value := range q.Thresholds {
 		if _, known := overview.Thresholds[kind]; !known {
-			return api.ErrBadRequest.With("thresholds: there is no alert %q; there are %s", kind, strings.Join(slices.Sorted(maps.Keys(overview.Thresholds)), ", "))
+			return api.ErrBadRequest.With("thresholds: there is no alert %q; there are %s",
+				kind, strings.Join(slices.Sorted(maps.Keys(overview.Thresholds)), ", "))
 		}
 		if !(value > 0) {
 			return api.ErrBadRequest.With("thresholds: %s is %s; give a number above 0", kind, decimal(value))

@@ -12,7 +12,9 @@ import (
 const leastRecord = 128
 
 func (rs *reads) listStores(r *request) {
-	configRead(nameless(func(s *configsvc.Service, ctx context.Context, q api.ConfigListRequest) (*api.ConfigListResponse, *api.Error) {
+	configRead(nameless(func(
+		s *configsvc.Service, ctx context.Context, q api.ConfigListRequest,
+	) (*api.ConfigListResponse, *api.Error) {
 		if err := checkPage(q.Limit); err != nil {
 			return nil, err
 		}
@@ -24,7 +26,9 @@ func (rs *reads) listStores(r *request) {
 }
 
 func (rs *reads) listUsers(r *request) {
-	configRead(nameless(func(s *configsvc.Service, ctx context.Context, q api.UsersRequest) (*api.UsersResponse, *api.Error) {
+	configRead(nameless(func(
+		s *configsvc.Service, ctx context.Context, q api.UsersRequest,
+	) (*api.UsersResponse, *api.Error) {
 		if err := checkPage(q.Limit); err != nil {
 			return nil, err
 		}
@@ -43,13 +47,17 @@ func (rs *reads) readChanges(r *request) {
 	if r.asker.Sees(api.ClusterStore) { // and so all stores
 		user = ""
 	}
-	configRead(nameless(func(s *configsvc.Service, ctx context.Context, q api.ConfigChangesRequest) (*api.ConfigChangesResponse, *api.Error) {
+	configRead(nameless(func(
+		s *configsvc.Service, ctx context.Context, q api.ConfigChangesRequest,
+	) (*api.ConfigChangesResponse, *api.Error) {
 		return s.Changes(ctx, rs.polls, user, q)
 	}), func(q *api.ConfigChangesRequest) int { return q.WaitMS }).read(rs, r)
 }
 
 func (rs *reads) readSubmission(r *request) {
-	configRead(func(_ *configsvc.Service, ctx context.Context, id string, _ struct{}) (*api.SubmissionResponse, *api.Error) {
+	configRead(func(
+		_ *configsvc.Service, ctx context.Context, id string, _ struct{},
+	) (*api.SubmissionResponse, *api.Error) {
 		return rs.submissions.submissionOf(ctx, r.asker, id)
 	}, nil).read(rs, r)
 }
@@ -62,7 +70,9 @@ func (rs *reads) readWhoami(r *request) {
 
 // configRead returns a verb that reads the configuration. waitMS is how long the request asks to wait; it
 // is nil for a verb that cannot wait.
-func configRead[Q, V any](read func(*configsvc.Service, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) int) verb {
+func configRead[Q, V any](
+	read func(*configsvc.Service, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) int,
+) verb {
 	return verb{read: func(rs *reads, r *request) {
 		var q Q
 		if !r.decode(&q) {
@@ -79,6 +89,8 @@ func configRead[Q, V any](read func(*configsvc.Service, context.Context, string,
 	}}
 }
 
-func nameless[Q, V any](read func(*configsvc.Service, context.Context, Q) (V, *api.Error)) func(*configsvc.Service, context.Context, string, Q) (V, *api.Error) {
+func nameless[Q, V any](
+	read func(*configsvc.Service, context.Context, Q) (V, *api.Error),
+) func(*configsvc.Service, context.Context, string, Q) (V, *api.Error) {
 	return func(s *configsvc.Service, ctx context.Context, _ string, q Q) (V, *api.Error) { return read(s, ctx, q) }
 }

@@ -46,7 +46,8 @@ func (co *configurator) backupWrite(r *request) (*write, *api.Error) {
 	w := co.slowWrite(r.msg.Data, func(ctx context.Context) (any, *api.Error) {
 		be := co.backend.Load()
 		if id := be.Directory.ClusterID(); q.Cluster != "" && q.Cluster != id {
-			return nil, api.ErrBadRequest.With("the backup is of cluster %.80q, and this is %s; report it to that one", q.Cluster, id)
+			return nil, api.ErrBadRequest.With("the backup is of cluster %.80q, and this is %s; report it to that one",
+				q.Cluster, id)
 		}
 		return be.Config.ReportBackup(ctx, store, q)
 	})
@@ -142,9 +143,15 @@ func (w *configWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	leaders, late := w.followed(ctx, res)
 	if w.verb == "txn" {
 		if late != nil {
-			return nil, late.With("the transaction is written (position %d), and not every node has followed yet: %s", res.Position, late.Description)
+			return nil, late.With("the transaction is written (position %d), and not every node has followed yet: %s",
+				res.Position, late.Description)
 		}
-		return &api.ConfigTxnResponse{Reply: api.Reply{Type: api.TypeConfigTxn}, RequestID: configsvc.RequestID(w.txn.RequestID), Position: res.Position, Changes: res.Changes}, nil
+		return &api.ConfigTxnResponse{
+			Reply:     api.Reply{Type: api.TypeConfigTxn},
+			RequestID: configsvc.RequestID(w.txn.RequestID),
+			Position:  res.Position,
+			Changes:   res.Changes,
+		}, nil
 	}
 	if late != nil {
 		return nil, late
@@ -161,15 +168,19 @@ func (w *configWrite) carryOut(ctx context.Context) (any, *api.Error) {
 }
 
 // writeConfig changes the configuration. This node must lead the store config.
-func (co *configurator) writeConfig(ctx context.Context, id string, changes []api.StoreChange) (*configsvc.Result, *api.Error) {
+func (co *configurator) writeConfig(
+	ctx context.Context, id string, changes []api.StoreChange,
+) (*configsvc.Result, *api.Error) {
 	be := co.backend.Load()
 	needs := false // whether the roster must be at level 1, at which records name the replicas' nodes
 	for _, c := range changes {
 		if c.Put != nil && c.Put.Options != nil && (c.Put.Options.Replicas > 0 || c.Put.Options.Nodes != "") {
 			needs = true
 			why, lost := co.noMajority(c.Store)
-			if old, _ := be.Config.Record(c.Store); lost && (old.Options.Nodes != c.Put.Options.Nodes || old.Options.Replicas != c.Put.Options.Replicas) {
-				return nil, api.ErrBadRequest.With("nothing was written: store %s cannot be moved, because %s", c.Store, why)
+			if old, _ := be.Config.Record(c.Store); lost &&
+				(old.Options.Nodes != c.Put.Options.Nodes || old.Options.Replicas != c.Put.Options.Replicas) {
+				return nil, api.ErrBadRequest.With("nothing was written: store %s cannot be moved, because %s",
+					c.Store, why)
 			}
 		}
 	}

@@ -160,7 +160,8 @@ func (co *configurator) followed(ctx context.Context, res *configsvc.Result) (le
 		if i, err := co.awaitDropped(ctx, res); err != nil {
 			c := res.Changes[i]
 			mu.Lock()
-			late = api.ErrTimeout.With("store %s is dropped (version %d), but %v; until a majority has, it may take writes, which are gone with it", c.Store, c.Version, err)
+			late = api.ErrTimeout.With("store %s is dropped (version %d), but %v; "+
+				"until a majority has, it may take writes, which are gone with it", c.Store, c.Version, err)
 			mu.Unlock()
 		}
 	}
@@ -175,7 +176,8 @@ func (co *configurator) opened(ctx context.Context, c api.ChangedStore) (leader 
 	// Also for an existing store: an earlier try of this request, whose reply was lost, may have created it.
 	id, err := co.awaitServing(ctx, q)
 	if err != nil {
-		return "", api.ErrTimeout.With("the record of store %s is written (version %d), but no leader serves the store yet: %v; it will be there shortly", c.Store, c.Version, err)
+		return "", api.ErrTimeout.With("the record of store %s is written (version %d), "+
+			"but no leader serves the store yet: %v; it will be there shortly", c.Store, c.Version, err)
 	}
 	if c.Kind == configsvc.Created {
 		co.awaitNodes(ctx, co.otherVoters(), askReaches, q) // a reader looks the store up on demand

@@ -15,7 +15,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Where a name was dropped and created again, the old store answers no question about the new one, and the new one answers.
+// Where a name was dropped and created again, the old store answers no question about the new one, and
+// the new one answers.
 func TestAnOldStoreDoesNotStandForANewOne(t *testing.T) {
 	b, m, open := lone(t)
 	first := open("orders", 1)
@@ -31,7 +32,8 @@ func TestAnOldStoreDoesNotStandForANewOne(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(long, 3*askAgain)
 	defer cancel()
-	if _, err := b.config.awaitServing(ctx, route.Store{Name: "orders", Incarnation: 2}); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := b.config.awaitServing(ctx, route.Store{Name: "orders", Incarnation: 2}); !errors.Is(err,
+		context.DeadlineExceeded) {
 		t.Errorf("incarnation 2 is said to serve before it is there: %v", err)
 	}
 	serves := make(chan error, 1)
@@ -56,12 +58,14 @@ func TestAnOldStoreDoesNotStandForANewOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	if version, err := second.LastVersion("a"); err != nil || version != 0 {
-		t.Errorf("incarnation 2 serves, and has not taken the append: version %d, %v; the reply is %s", version, err, reply.Data)
+		t.Errorf("incarnation 2 serves, and has not taken the append: version %d, %v; the reply is %s",
+			version, err, reply.Data)
 	}
 	await(t, func() bool { return owns(b, storeOf(second)) }, "incarnation 2 never gets the write subscription")
 }
 
-// A write that came to the write subscription of a store that was dropped is not written to a later store of the name: another node may have answered it as one for a store that does not exist.
+// A write that came to the write subscription of a store that was dropped is not written to a later store of the name:
+// another node may have answered it as one for a store that does not exist.
 func TestAWriteToADroppedStoreIsNotForTheNext(t *testing.T) {
 	b, m, open := lone(t)
 	old := open(api.ConfigStore, 1) // known to exist without a configuration
@@ -82,7 +86,10 @@ func TestAWriteToADroppedStoreIsNotForTheNext(t *testing.T) {
 // is left out.
 func TestAwaitNodes(t *testing.T) {
 	b := alone(t)
-	answers := map[string][]string{"ready": {"yes"}, "slow": {"later", "later", "yes"}, "damaged": {"later", "the disk is broken", "yes"}, "hangs": nil, "hangs-too": nil}
+	answers := map[string][]string{
+		"ready": {"yes"}, "slow": {"later", "later", "yes"}, "damaged": {"later", "the disk is broken", "yes"},
+		"hangs": nil, "hangs-too": nil,
+	}
 	for id, texts := range answers {
 		if _, err := b.Server.Peers.Subscribe("node."+id+"."+askReaches, func(m *nats.Msg) {
 			if len(texts) > 0 {
@@ -96,7 +103,8 @@ func TestAwaitNodes(t *testing.T) {
 	if err := b.Server.Peers.Flush(t.Context()); err != nil { // or a node looks gone
 		t.Fatal(err)
 	}
-	yes := b.config.awaitNodes(t.Context(), []string{"hangs", "hangs-too", "absent", "damaged", "slow", "ready"}, askReaches, route.Store{})
+	yes := b.config.awaitNodes(t.Context(), []string{"hangs", "hangs-too", "absent", "damaged", "slow", "ready"},
+		askReaches, route.Store{})
 	if !slices.Equal(yes, []string{"slow", "ready"}) {
 		t.Errorf("%v have said yes", yes)
 	}
@@ -107,7 +115,8 @@ func TestOrLater(t *testing.T) {
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	answer, damaged := orLater(func(_ context.Context, result error) error { return result }), errors.New("damaged")
-	if late, refused, yes := answer(over, over.Err()), answer(t.Context(), damaged), answer(over, nil); late != errLater || refused != damaged || yes != nil {
+	if late, refused, yes := answer(over, over.Err()), answer(t.Context(), damaged),
+		answer(over, nil); late != errLater || refused != damaged || yes != nil {
 		t.Errorf("answered %v, %v and %v", late, refused, yes)
 	}
 	if laterAfter+time.Second/2 > silentFor {

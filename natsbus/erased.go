@@ -46,7 +46,8 @@ func (r *request) hidesFollowers() bool {
 	if r.forwarded {
 		return r.msg.Header.Get(headerNoFollowers) != ""
 	}
-	return r.subject.Verb == "erased" && r.asker.Authorize(api.Subject{Store: r.subject.Store, Class: api.ClassRead, Verb: "subscriptions"}) != nil
+	return r.subject.Verb == "erased" &&
+		r.asker.Authorize(api.Subject{Store: r.subject.Store, Class: api.ClassRead, Verb: "subscriptions"}) != nil
 }
 
 // erased reports the progress of erasures on all nodes, including in deleted stores of the same name.
@@ -68,7 +69,9 @@ func (rs *reads) erased(s *stores.Store, ctx context.Context, q api.ErasedReques
 	return be.Stores.Erased(ctx, s, q, nodes, earlier)
 }
 
-func (rs *reads) erasedOfDeleted(ctx context.Context, store string, q api.ErasedRequest) (*api.ErasedResponse, *api.Error) {
+func (rs *reads) erasedOfDeleted(
+	ctx context.Context, store string, q api.ErasedRequest,
+) (*api.ErasedResponse, *api.Error) {
 	be := rs.backend.Load()
 	for _, consistency := range []string{api.Local, api.Linearizable} { // it may just have been deleted
 		all, err := rs.deletedStores(ctx, store, consistency)
@@ -80,7 +83,8 @@ func (rs *reads) erasedOfDeleted(ctx context.Context, store string, q api.Erased
 			return be.Stores.ErasedOfDeleted(ctx, all[i].Spec, all[i].voters, q, nodes)
 		}
 	}
-	return nil, api.ErrStoreNotFound.With("there is no deleted store %s of incarnation %d; the store's history lists them", store, q.Deleted)
+	return nil, api.ErrStoreNotFound.With("there is no deleted store %s of incarnation %d; "+
+		"the store's history lists them", store, q.Deleted)
 }
 
 type deletedStore struct {

@@ -142,7 +142,8 @@ func (f *fetch) hold(pause time.Duration) {
 		}
 		if res != nil {
 			f.reply(res, nil)
-		} else if to := n.routes.Find(f.subject.Store); to != nil && !to.Dropped() && n.backend.Load().Config.Has(f.subject.Store) {
+		} else if to := n.routes.Find(f.subject.Store); to != nil && !to.Dropped() &&
+			n.backend.Load().Config.Has(f.subject.Store) {
 			f.toLeader(to)
 		} else if n.polls.Err() != nil {
 			f.fail(api.ErrShuttingDown.With("node %s is stopping; retry to reach another node", n.name))
@@ -189,7 +190,8 @@ func (f *fetch) awaitWork(wait context.Context) (res *api.SubscriptionFetchRespo
 // empty is the reply to a fetch that ends early. It does not imply that there are no events.
 func (f *fetch) empty() *api.SubscriptionFetchResponse {
 	return &api.SubscriptionFetchResponse{
-		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: f.subject.Store, Subscription: f.subject.Name, Events: []api.DeliveredEvent{},
+		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: f.subject.Store,
+		Subscription: f.subject.Name, Events: []api.DeliveredEvent{},
 	}
 }
 

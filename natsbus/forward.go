@@ -66,7 +66,8 @@ func (n *node) forwardFromFullDisk(r *request, limit time.Duration) bool {
 func (n *node) forwardToAny(r *request, nodes []candidate, what string, limit time.Duration) (answered bool) {
 	for _, node := range nodes {
 		answer, failed, err := n.forwardTo(r, node.serverID, what, limit)
-		if err != nil || failed != nil && (errors.Is(failed, api.ErrReplicaDamaged) || errors.Is(failed, api.ErrShuttingDown)) {
+		if err != nil ||
+			failed != nil && (errors.Is(failed, api.ErrReplicaDamaged) || errors.Is(failed, api.ErrShuttingDown)) {
 			continue // a read changes nothing: the next member may be asked
 		}
 		r.passOn(answer, failed)
@@ -79,7 +80,9 @@ func (n *node) forwardToAny(r *request, nodes []candidate, what string, limit ti
 const replyTravels = 500 * time.Millisecond
 
 // forwardTo sends the request to the member. failed is the member's refusal.
-func (n *node) forwardTo(r *request, serverID, what string, limit time.Duration) (answer *nats.Msg, failed *api.Error, err error) {
+func (n *node) forwardTo(
+	r *request, serverID, what string, limit time.Duration,
+) (answer *nats.Msg, failed *api.Error, err error) {
 	ctx, cancel := context.WithTimeout(n.ctx, limit+replyTravels)
 	defer cancel()
 	header := nats.Header{peer.HeaderSubject: {r.asked}}
@@ -97,7 +100,8 @@ func (n *node) forwardTo(r *request, serverID, what string, limit time.Duration)
 func (r *request) passOn(answer *nats.Msg, failed *api.Error) {
 	if size := len(answer.Data); size >= largeReply {
 		if _, ok := r.at.memory.Acquire(r.share, size); !ok {
-			r.fail(api.ErrOverloaded.With("node %s has too many replies from store %s to pass on; slow down and retry", r.at.name, r.subject.Store))
+			r.fail(api.ErrOverloaded.With("node %s has too many replies from store %s to pass on; slow down and retry",
+				r.at.name, r.subject.Store))
 			return
 		}
 		defer r.at.memory.Release(r.share, size)
@@ -122,7 +126,8 @@ func (n *node) forwardToLeader(r *request, s *stores.Store) bool {
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, leaderWait)
 	defer cancel()
-	answer, err := n.peers.AskMsg(ctx, leader, askRead, r.msg.Data, nats.Header{peer.HeaderSubject: {r.asked}, headerLast: {"yes"}})
+	answer, err := n.peers.AskMsg(ctx, leader, askRead, r.msg.Data,
+		nats.Header{peer.HeaderSubject: {r.asked}, headerLast: {"yes"}})
 	if err != nil || answer.Header.Get(api.HeaderError) != "" {
 		return false
 	}

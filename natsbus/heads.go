@@ -30,7 +30,8 @@ type headsService struct {
 // serve begins to answer the other nodes.
 func (h *headsService) serve(b *Bus, be *Backend) error {
 	h.table = be.Stores.Heads
-	h.gatherer = heads.NewGatherer(h.ctx, heads.Config{Table: h.table, Standing: be.Stores.Standing, Voters: h.voters, Ask: h.ask})
+	h.gatherer = heads.NewGatherer(h.ctx,
+		heads.Config{Table: h.table, Standing: be.Stores.Standing, Voters: h.voters, Ask: h.ask})
 	if err := b.OnQuestion(askHeads, h.onQuestion); err != nil {
 		return err
 	}
@@ -86,7 +87,8 @@ func (h *headsService) Confirm(ctx context.Context) (unsure func(*heads.Row) boo
 func (h *headsService) gather(ctx context.Context, strict bool) (got heads.Gathered, _ *api.Error) {
 	got, err := h.gatherer.Gather(ctx, strict)
 	if err != nil {
-		return got, api.ErrNotReady.With("node %s is still asking the other nodes how far their stores are; retry shortly", h.name)
+		return got, api.ErrNotReady.With("node %s is still asking the other nodes how far their stores are; "+
+			"retry shortly", h.name)
 	}
 	return got, nil
 }
@@ -97,7 +99,8 @@ func (h *headsService) checkReach(missing []string) *api.Error {
 	if !mostOf(h.backend.Load().Directory.Voters(), missing) {
 		return nil
 	}
-	return api.ErrNotReady.With("node %s does not hear %s, and so cannot know which stores have changed; retry, or ask another node", h.name, strings.Join(names(missing), ", "))
+	return api.ErrNotReady.With("node %s does not hear %s, and so cannot know which stores have changed; "+
+		"retry, or ask another node", h.name, strings.Join(names(missing), ", "))
 }
 
 // mostOf reports whether the voters have no majority without the missing ones.
@@ -210,7 +213,9 @@ func (h *headsService) onForwarded(ctx context.Context, raw []byte) (any, error)
 // answer takes the context's turn once it has nothing more to wait for.
 func (h *headsService) answer(ctx context.Context, q headsQuestion) (*api.HeadsResponse, *api.Error) {
 	after, _ := q.after()
-	query := heads.Query{After: after, Limit: q.Limit, Wanted: func(r *heads.Row) bool { return api.MatchStore(q.Stores, r.Store) && q.Asker.Sees(r.Store) }}
+	query := heads.Query{After: after, Limit: q.Limit, Wanted: func(r *heads.Row) bool {
+		return api.MatchStore(q.Stores, r.Store) && q.Asker.Sees(r.Store)
+	}}
 	var page heads.Page
 	var missing []string
 	var err *api.Error
@@ -238,7 +243,9 @@ func (h *headsService) answer(ctx context.Context, q headsQuestion) (*api.HeadsR
 }
 
 // await waits for a change.
-func (h *headsService) await(ctx context.Context, q heads.Query, wait time.Duration) (page heads.Page, missing []string, _ *api.Error) {
+func (h *headsService) await(
+	ctx context.Context, q heads.Query, wait time.Duration,
+) (page heads.Page, missing []string, _ *api.Error) {
 	defer h.gatherer.Follow()()
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()

@@ -24,14 +24,16 @@ func (n *node) knows(ctx context.Context, store string) (bool, *api.Error) {
 }
 
 func (n *node) storeNotFound(store string) *api.Error {
-	return api.ErrStoreNotFound.With("there is no store %q; create it: nats req %s ''", store, n.subjects.Write(api.ConfigStore, "put", store))
+	return api.ErrStoreNotFound.With("there is no store %q; create it: nats req %s ''",
+		store, n.subjects.Write(api.ConfigStore, "put", store))
 }
 
 // checkStoreOf checks the store's name in es.cluster.write.<verb>.<store>, which may be config.
 func (n *node) checkStoreOf(verb, store string) *api.Error {
 	switch store {
 	case "":
-		return api.ErrBadName.With("the store name is missing; put it after the verb: %s.<store>", n.subjects.Write(api.ClusterStore, verb, ""))
+		return api.ErrBadName.With("the store name is missing; put it after the verb: %s.<store>",
+			n.subjects.Write(api.ClusterStore, verb, ""))
 	case api.ConfigStore:
 		return nil
 	}
@@ -56,11 +58,13 @@ func (n *node) store(ctx context.Context, name string) (*stores.Store, *api.Erro
 	case err == nil:
 		return s, nil
 	case errors.Is(err, stores.ErrElsewhere):
-		return nil, api.ErrReplicaDamaged.With("node %s has no replica of store %s; ask again to reach another node", n.name, name)
+		return nil, api.ErrReplicaDamaged.With("node %s has no replica of store %s; ask again to reach another node",
+			n.name, name)
 	case errors.Is(err, context.DeadlineExceeded):
 		return nil, api.ErrNotReady.With("store %s is not open on node %s yet; retry shortly", name, n.name)
 	}
-	return nil, api.ErrReplicaDamaged.With("node %s cannot open its replica of store %s (%v); ask again to reach another node", n.name, name, err)
+	return nil, api.ErrReplicaDamaged.With("node %s cannot open its replica of store %s (%v); "+
+		"ask again to reach another node", n.name, name, err)
 }
 
 // noMajority calls overview.Service.NoMajority. It is safe to call before the node serves.
@@ -80,7 +84,8 @@ func (n *node) explain(store string, err *api.Error) *api.Error {
 		return err
 	}
 	if why, _ := n.noMajority(store); why != "" {
-		what := strings.TrimSuffix(strings.TrimSuffix(err.Description, "; retry shortly"), "; ask again to reach another node")
+		what := strings.TrimSuffix(strings.TrimSuffix(err.Description, "; retry shortly"),
+			"; ask again to reach another node")
 		return err.With("%s. The store has no majority: %s", what, why)
 	}
 	return err
@@ -125,12 +130,14 @@ func (n *node) foreign() string {
 // a cluster with another prefix, or from an unknown source.
 func (n *node) mayPush(store, subject string) *api.Error {
 	if slices.ContainsFunc(n.server.Inboxes(), func(prefix string) bool { return strings.HasPrefix(subject, prefix) }) {
-		return api.ErrBadRequest.With("deliver_subject %q is an inbox, where only the one who asked may be answered; choose another", subject)
+		return api.ErrBadRequest.With("deliver_subject %q is an inbox, where only the one who asked may be answered; "+
+			"choose another", subject)
 	}
 	if err := api.CheckDeliverSubject(subject, n.cfg.Server.Prefix); err != nil {
 		return err
 	}
-	if own := n.subjects.Push(store, ""); strings.HasPrefix(subject, n.subjects.Of("")) && !strings.HasPrefix(subject, own) {
+	if own := n.subjects.Push(store, ""); strings.HasPrefix(subject, n.subjects.Of("")) &&
+		!strings.HasPrefix(subject, own) {
 		return api.ErrBadRequest.With("deliver_subject %q is another store's; choose one under %s", subject, own)
 	}
 	return nil

@@ -52,27 +52,32 @@ func (l lossReport) steps(accepted bool) []string {
 
 func (l lossReport) headline() string {
 	if l.Stopped == 0 {
-		return fmt.Sprintf("without the disk of node %s, %s would depend on damaged replicas", l.node, english.GroupedCount(len(l.Stores), "store"))
+		return fmt.Sprintf("without the disk of node %s, %s would depend on damaged replicas",
+			l.node, english.GroupedCount(len(l.Stores), "store"))
 	}
 	others := ""
 	if slices.ContainsFunc(l.Copies, func(c api.StoreCopies) bool { return len(c.Unknown)+len(c.Damaged) > 0 }) {
 		others = ", unless other replicas return or are repaired"
 	}
-	return fmt.Sprintf("without the disk of node %s, %s can never have a majority of replicas again%s", l.node, english.GroupedCount(len(l.Stores), "store"), others)
+	return fmt.Sprintf("without the disk of node %s, %s can never have a majority of replicas again%s",
+		l.node, english.GroupedCount(len(l.Stores), "store"), others)
 }
 
 // remedies returns the operator's options, starting with the one that loses least.
 func (l lossReport) remedies() []string {
 	all := []string{
-		"if the disk can be read, start the node with it and move these stores first (quorate store update STORE --nodes)",
+		"if the disk can be read, " +
+			"start the node with it and move these stores first (quorate store update STORE --nodes)",
 		"if nodes that may have a copy are down, start them; if replicas are being copied or repaired, wait for them",
 	}
 	if l.Recoverable {
 		all = append(all, fmt.Sprintf("if the disk is gone, the stores can continue with the copies that are left: "+
-			"stop all nodes, and run quorate recover --data DIR --lost %s, see docs/recovering.md#stores-that-are-lost", l.node))
+			"stop all nodes, and run quorate recover --data DIR --lost %s, see docs/recovering.md#stores-that-are-lost",
+			l.node))
 	}
 	if l.Stopped == 0 {
-		return append(all, "if the disk is gone, add --accept-loss: the stores continue, see docs/verifying.md#if-no-replica-is-sound")
+		return append(all,
+			"if the disk is gone, add --accept-loss: the stores continue, see docs/verifying.md#if-no-replica-is-sound")
 	}
 	return append(all, "only to give these stores up, add --accept-loss")
 }

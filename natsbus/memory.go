@@ -110,7 +110,8 @@ func (r *request) acquireWrite() *api.Error {
 func (r *request) acquireDecoded() (int, *api.Error) {
 	n := form.DecodedSize(r.msg, r.subject)
 	if len(r.msg.Data)+n > maxRequestBytes/2 {
-		return 0, api.ErrTooLarge.With("the request has more objects and list elements than any request may have; nothing was written; split it")
+		return 0, api.ErrTooLarge.With("the request has more objects and list elements than any request may have; " +
+			"nothing was written; split it")
 	}
 	return n, r.acquire(n)
 }
@@ -120,7 +121,8 @@ func (r *request) acquireDecoded() (int, *api.Error) {
 func (r *request) checkAdminSize() *api.Error {
 	const most = 64 << 10
 	if n := len(r.msg.Data); n > most {
-		return api.ErrTooLarge.With("the request has %d bytes; %s.%s takes at most %d; subjects.md lists its fields", n, r.subject.Store, r.subject.Class, most)
+		return api.ErrTooLarge.With("the request has %d bytes; %s.%s takes at most %d; subjects.md lists its fields",
+			n, r.subject.Store, r.subject.Class, most)
 	}
 	return nil
 }
@@ -131,7 +133,8 @@ func (r *request) acquire(bytes int) *api.Error {
 		return nil
 	}
 	if used, ok := r.at.memory.Acquire(r.share, bytes); !ok {
-		return api.ErrOverloaded.With("node %s has requests to store %s with %d bytes under way, which is its share; slow down and retry", r.at.name, r.subject.Store, used)
+		return api.ErrOverloaded.With("node %s has requests to store %s with %d bytes under way, which is its share; "+
+			"slow down and retry", r.at.name, r.subject.Store, used)
 	}
 	r.acquired += bytes
 	return nil
@@ -175,8 +178,10 @@ func (p *Publisher) Memory(store string) delivery.Memory {
 
 // admitReply refuses a large reply to a read whose client is not keeping up with what it is sent.
 func (r *request) admitReply(bytes int) *api.Error {
-	if bytes < largeReply || r.subject.Class != api.ClassRead || r.forwarded || !r.at.server.Behind(r.asker, r.msg.Reply) {
+	if bytes < largeReply || r.subject.Class != api.ClassRead || r.forwarded ||
+		!r.at.server.Behind(r.asker, r.msg.Reply) {
 		return nil
 	}
-	return api.ErrOverloaded.With("node %s has too many replies that clients have not received yet; send fewer requests at once, and retry", r.at.name)
+	return api.ErrOverloaded.With("node %s has too many replies that clients have not received yet; "+
+		"send fewer requests at once, and retry", r.at.name)
 }

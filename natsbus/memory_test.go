@@ -27,7 +27,8 @@ func TestEveryVerbIsWithinTheBudgets(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
 	defer cancel()
 	n, err := node.Start(ctx, node.Config{
-		Name: "n1", Data: t.TempDir(), Listen: addr(0), ClusterListen: addr(1), RaftListen: addr(2), Expect: 1, Embedded: true,
+		Name: "n1", Data: t.TempDir(), Listen: addr(0), ClusterListen: addr(1),
+		RaftListen: addr(2), Expect: 1, Embedded: true,
 		OnFatal: func(err error) { t.Error(err) },
 	})
 	if err != nil {

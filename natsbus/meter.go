@@ -104,7 +104,12 @@ type Meters struct {
 }
 
 func (m *meter) snapshot() Meters {
-	out := Meters{Requests: make(map[string]uint64), Errors: make(map[string]uint64), Appends: m.appends.Snapshot(), Reads: m.reads.Snapshot()}
+	out := Meters{
+		Requests: make(map[string]uint64),
+		Errors:   make(map[string]uint64),
+		Appends:  m.appends.Snapshot(),
+		Reads:    m.reads.Snapshot(),
+	}
 	for k, name := range kinds {
 		out.Requests[name] = m.requests[k].Load()
 	}

@@ -27,7 +27,12 @@ func TestMeter(t *testing.T) {
 		}
 	}
 	var b requests
-	r := &request{at: &b, subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"}, verb: verb{traits: appends}, tally: &b.writes}
+	r := &request{
+		at:      &b,
+		subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"},
+		verb:    verb{traits: appends},
+		tally:   &b.writes,
+	}
 	r.count(nil)
 	r.count(api.ErrNoLeader)
 	r.count(&api.Error{Name: "of_a_newer_node"})
@@ -47,7 +52,12 @@ func TestMeter(t *testing.T) {
 // BenchmarkCount is what it costs an append to be counted when it is answered.
 func BenchmarkCount(b *testing.B) {
 	var bus requests
-	r := &request{at: &bus, subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"}, verb: verb{traits: appends}, tally: &bus.writes}
+	r := &request{
+		at:      &bus,
+		subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"},
+		verb:    verb{traits: appends},
+		tally:   &bus.writes,
+	}
 	for b.Loop() {
 		r.count(nil)
 	}

@@ -33,7 +33,8 @@ func TestPagesOfAllStores(t *testing.T) {
 			}
 			got, after = append(got, page.Stores...), page.Next
 		}
-		if !slices.EqualFunc(got, all, func(a, b api.StoreRecord) bool { return a.Store == b.Store }) || c.pages > 0 && pages != c.pages {
+		if !slices.EqualFunc(got, all, func(a, b api.StoreRecord) bool { return a.Store == b.Store }) ||
+			c.pages > 0 && pages != c.pages {
 			t.Errorf("%+v: %d stores on %d pages", c, len(got), pages)
 		}
 	}

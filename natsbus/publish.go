@@ -18,7 +18,8 @@ func (p *Publisher) AwaitTurn(s *stores.Store, term uint64) { p.routes.AwaitHand
 // Listens reports whether the stream's live events have a subscriber. Most of the time they have
 // none.
 func (p *Publisher) Listens(s *stores.Store, stream string) bool {
-	return s.Name() == api.ConfigStore || p.wanted(p.subjects.Event(s.Name(), stream)) || p.wanted(p.subjects.CloudEvent(s.Name(), stream))
+	return s.Name() == api.ConfigStore || p.wanted(p.subjects.Event(s.Name(), stream)) ||
+		p.wanted(p.subjects.CloudEvent(s.Name(), stream))
 }
 
 func (p *Publisher) wanted(subject string) bool {
@@ -44,7 +45,9 @@ func (p *Publisher) Committed(s *stores.Store, events []api.Event) {
 			continue
 		}
 		if subject := p.subjects.Event(s.Name(), e.Stream); p.wanted(subject) {
-			p.publishLive(s, e, &nats.Msg{Subject: subject, Data: e.Body(), Header: form.EventHeaders(p.subjects, s.Name(), e)})
+			p.publishLive(s, e, &nats.Msg{
+				Subject: subject, Data: e.Body(), Header: form.EventHeaders(p.subjects, s.Name(), e),
+			})
 		}
 		if subject := p.subjects.CloudEvent(s.Name(), e.Stream); p.wanted(subject) {
 			body, err := e.CloudEvent(p.subjects.Source(s.Name()))
@@ -52,7 +55,9 @@ func (p *Publisher) Committed(s *stores.Store, events []api.Event) {
 				p.log.Warn("a live event is no CloudEvent", "store", s.Name(), "position", e.Position, "error", err)
 				continue
 			}
-			p.publishLive(s, e, &nats.Msg{Subject: subject, Data: body, Header: nats.Header{"content-type": {form.StructuredMode}}})
+			p.publishLive(s, e, &nats.Msg{
+				Subject: subject, Data: body, Header: nats.Header{"content-type": {form.StructuredMode}},
+			})
 		}
 	}
 }
@@ -60,7 +65,8 @@ func (p *Publisher) Committed(s *stores.Store, events []api.Event) {
 func (p *Publisher) publishLive(s *stores.Store, e *api.Event, m *nats.Msg) {
 	p.hub.Publish(m)
 	if err := p.server.Clients.PublishMsg(m); err != nil {
-		p.log.Warn("a live event was not published", "store", s.Name(), "subject", m.Subject, "position", e.Position, "error", err)
+		p.log.Warn("a live event was not published",
+			"store", s.Name(), "subject", m.Subject, "position", e.Position, "error", err)
 	}
 }
 
@@ -82,5 +88,6 @@ func (p *Publisher) publishMember(e api.Event) {
 	if err != nil || node == "" {
 		return
 	}
-	p.Publish(p.subjects.MemberEvent(node), &api.MemberEvent{Type: api.TypeMemberEvent, ID: e.ID, Time: e.Time, Kind: change, Node: node, By: p.name})
+	p.Publish(p.subjects.MemberEvent(node),
+		&api.MemberEvent{Type: api.TypeMemberEvent, ID: e.ID, Time: e.Time, Kind: change, Node: node, By: p.name})
 }

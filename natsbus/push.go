@@ -38,18 +38,24 @@ func (p *Publisher) Wanted(store, subject string) bool {
 	if p.foreign() != "" { // its acknowledgement would be refused, or go to the other cluster
 		return false
 	}
-	return p.mayPush(store, subject) == nil && (p.server.Clients.Interest(subject) > 0 || p.hub.WantsPush(store, subject))
+	return p.mayPush(store, subject) == nil &&
+		(p.server.Clients.Interest(subject) > 0 || p.hub.WantsPush(store, subject))
 }
 
 // Push implements delivery.Pusher.
-func (p *Publisher) Push(s *replica.Replica, subscription string, id uint64, config *api.SubscriptionConfig, e *api.DeliveredEvent) error {
-	m := &nats.Msg{Subject: config.DeliverSubject, Data: e.Body(), Header: form.EventHeaders(p.subjects, s.Name(), &e.Event)}
+func (p *Publisher) Push(
+	s *replica.Replica, subscription string, id uint64, config *api.SubscriptionConfig, e *api.DeliveredEvent,
+) error {
+	m := &nats.Msg{
+		Subject: config.DeliverSubject, Data: e.Body(), Header: form.EventHeaders(p.subjects, s.Name(), &e.Event),
+	}
 	m.Header[headerAttempt] = []string{strconv.Itoa(e.Attempt)}
 	if !e.Due.IsZero() {
 		m.Header[headerDue] = []string{api.FormatTime(e.Due)}
 	}
 	if config.Ack != api.AckNone {
-		m.Reply = p.subjects.Write(s.Name(), "subscription.ack", fmt.Sprintf("%s.%d.%d.%d", subscription, e.Position, id, e.Attempt))
+		m.Reply = p.subjects.Write(s.Name(), "subscription.ack", fmt.Sprintf("%s.%d.%d.%d",
+			subscription, e.Position, id, e.Attempt))
 	}
 	if p.hub.Push(s.Name(), m) {
 		return nil
@@ -67,7 +73,9 @@ func newPushAck(r *request) (*write, *api.Error) {
 	for i, token := range strings.Split(last, ".") {
 		n, err := strconv.ParseUint(token, 10, 63)
 		if err != nil || i == len(of) {
-			return nil, api.ErrBadSubject.With("%q is not a position, with or without a subscription's id and an attempt; a subject that acknowledges one event is …write.subscription.ack.<name>.<position>.<id>.<attempt>", last)
+			return nil, api.ErrBadSubject.With("%q is not a position, "+
+				"with or without a subscription's id and an attempt; a subject that acknowledges one event is "+
+				"…write.subscription.ack.<name>.<position>.<id>.<attempt>", last)
 		}
 		of[i] = n
 	}
@@ -134,7 +142,8 @@ func (r *request) mayHavePushed(subject string) *api.Error {
 	err := r.at.mayPush(r.subject.Store, subject)
 	own := r.at.subjects.Push(r.subject.Store, "")
 	if err == nil && (r.fromHub || r.asker != server.NoUser) && !strings.HasPrefix(subject, own) {
-		return api.ErrBadRequest.With("deliver_subject %q cannot be received by any user or by any client of a hub; choose one under %s, as in %smail", subject, own, own)
+		return api.ErrBadRequest.With("deliver_subject %q cannot be received by any user or by any client of a hub; "+
+			"choose one under %s, as in %smail", subject, own, own)
 	}
 	return err
 }

@@ -29,7 +29,8 @@ func TestPushedEventAnswersWithAnError(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		raw, _ := w.Payload()
-		if got := strings.HasPrefix(string(raw), wordNak) && strings.Contains(string(raw), "no paper"); got != row.nack {
+		if got := strings.HasPrefix(string(raw), wordNak) &&
+			strings.Contains(string(raw), "no paper"); got != row.nack {
 			t.Errorf("%s: it is forwarded as %s", name, raw)
 		}
 	}

@@ -63,11 +63,15 @@ func (rs *reads) readInfo(r *request) {
 // plainRead answers a verb that takes no name. waitMS is how long the request asks to wait; it is
 // nil for a verb that cannot wait.
 func plainRead[Q, V any](read func(*stores.Store, context.Context, Q) (V, *api.Error), waitMS func(*Q) *int) verb {
-	return namedRead(func(s *stores.Store, ctx context.Context, _ string, q Q) (V, *api.Error) { return read(s, ctx, q) }, waitMS)
+	return namedRead(func(s *stores.Store, ctx context.Context, _ string, q Q) (V, *api.Error) {
+		return read(s, ctx, q)
+	}, waitMS)
 }
 
 // namedRead answers a verb that is followed by a name.
-func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) *int) verb {
+func namedRead[Q, V any](
+	read func(*stores.Store, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) *int,
+) verb {
 	return verb{read: func(rs *reads, r *request) {
 		var q Q
 		if !r.decode(&q) {
@@ -128,7 +132,8 @@ func (rs *reads) whileClosing(ctx context.Context, store string, gone *api.Error
 	case err != nil:
 		return err
 	case known:
-		return api.ErrNotReady.With("store %s was dropped and created again, and node %s is about to open the new one; retry shortly", store, rs.name)
+		return api.ErrNotReady.With("store %s was dropped and created again, "+
+			"and node %s is about to open the new one; retry shortly", store, rs.name)
 	}
 	return gone
 }

@@ -63,7 +63,10 @@ type request struct {
 // the request. A request without a tally was forwarded: the client's node has authorized it, and
 // counts it.
 func (q *requests) admit(m *nats.Msg, counted *tally) *request {
-	r := &request{at: q, msg: m, asked: server.Asked(m.Subject), asker: server.NoUser, forwarded: counted == nil, began: time.Now(), tally: counted}
+	r := &request{
+		at: q, msg: m, asked: server.Asked(m.Subject), asker: server.NoUser,
+		forwarded: counted == nil, began: time.Now(), tally: counted,
+	}
 	if r.forwarded {
 		r.asked = m.Header.Get(peer.HeaderSubject)
 	}

@@ -39,15 +39,18 @@ func TestHeadersThatCannotBeRead(t *testing.T) {
 		"NATS/1.0\r\nExpected-Version:-1\r\n\r\n": true,  // no space behind it
 		"NATS/1.0\r\n\r\n":                        true,
 	} {
-		fmt.Fprintf(conn, "HPUB es.orders.write.append.s %d %d\r\n%s%s\r\n", len(block), len(block)+len(data), block, data)
+		fmt.Fprintf(conn, "HPUB es.orders.write.append.s %d %d\r\n%s%s\r\n",
+			len(block), len(block)+len(data), block, data)
 		m := <-got
-		if _, err := decodeAppend(b.writes.admit(m, false)); ok != (err == nil) || !ok && !errors.Is(err, api.ErrBadRequest) {
+		if _, err := decodeAppend(b.writes.admit(m, false)); ok != (err == nil) ||
+			!ok && !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("%q: %v", block, err)
 		}
 	}
 }
 
-// An error is one line of text in its header, whatever the request held that it repeats (NATS' ADR-32, "Error Handling").
+// An error is one line of text in its header, whatever the request held that it repeats (NATS'
+// ADR-32, "Error Handling").
 func TestErrorHeaders(t *testing.T) {
 	b := alone(t)
 	inbox := b.Server.Clients.NewInbox()
@@ -66,7 +69,8 @@ func TestErrorHeaders(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(got.Header) != 2 || got.Header.Get(api.HeaderErrorCode) != "400" || got.Header.Get(api.HeaderError) != "bad_request: "+want {
+		if len(got.Header) != 2 || got.Header.Get(api.HeaderErrorCode) != "400" ||
+			got.Header.Get(api.HeaderError) != "bad_request: "+want {
 			t.Errorf("%.50q: %.200q", text, got.Header)
 		}
 	}

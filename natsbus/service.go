@@ -62,7 +62,9 @@ func startService(n *node, cluster string, onRead, onSubmit func(*nats.Msg, *tal
 		node: n, started: time.Now().UTC(),
 		identity: micro.ServiceIdentity{
 			Name: api.ServiceName, ID: nuid.Next(), Version: api.Version,
-			Metadata: map[string]string{"node": n.name, "server_id": n.cfg.ServerID, "cluster": cluster, "prefix": n.cfg.Server.Prefix},
+			Metadata: map[string]string{
+				"node": n.name, "server_id": n.cfg.ServerID, "cluster": cluster, "prefix": n.cfg.Server.Prefix,
+			},
 		},
 	}
 	for _, e := range []struct {
@@ -74,7 +76,8 @@ func startService(n *node, cluster string, onRead, onSubmit func(*nats.Msg, *tal
 		{"read-near", n.server.Diverted(api.ClassRead, n.subjects.Of("*", api.ClassRead, ">")), onRead, new(tally)},
 		{"write", n.subjects.Of("*", api.ClassWrite, ">"), nil, &n.requests.writes},
 		{"submit", n.subjects.Of("*", api.ClassSubmit, ">"), onSubmit, new(tally)},
-		{"submit-near", n.server.Diverted(api.ClassSubmit, n.subjects.Of("*", api.ClassSubmit, ">")), onSubmit, new(tally)},
+		{"submit-near", n.server.Diverted(api.ClassSubmit, n.subjects.Of("*", api.ClassSubmit, ">")),
+			onSubmit, new(tally)},
 	} {
 		if e.handle == nil { // package route receives them
 			s.endpoints = append(s.endpoints, &endpoint{e.name, e.subject, server.OwnGroup + n.name, nil, e.tally})
@@ -98,7 +101,8 @@ func startService(n *node, cluster string, onRead, onSubmit func(*nats.Msg, *tal
 	// NATS does not prefer nearby members of a queue group, so these requests are diverted to this node. A
 	// local read is about the node that the client chose, any other read saves a hop there, and one node
 	// has to order a client's submissions.
-	return s, errors.Join(n.server.Flush(n.ctx), n.server.Divert(server.AllStores, api.ClassRead), n.server.Divert(server.AllStores, api.ClassSubmit))
+	return s, errors.Join(n.server.Flush(n.ctx), n.server.Divert(server.AllStores, api.ClassRead),
+		n.server.Divert(server.AllStores, api.ClassSubmit))
 }
 
 // answer subscribes to a verb's three subjects: for all services, for our service name, and for this instance.
@@ -134,13 +138,16 @@ func (s *service) info() micro.Info {
 		Description: "event stores; one instance a node; https://github.com/quorate/quorate",
 	}
 	for _, e := range s.endpoints {
-		i.Endpoints = append(i.Endpoints, micro.EndpointInfo{Name: e.name, Subject: e.subject, QueueGroup: e.group, Metadata: map[string]string{}})
+		i.Endpoints = append(i.Endpoints,
+			micro.EndpointInfo{Name: e.name, Subject: e.subject, QueueGroup: e.group, Metadata: map[string]string{}})
 	}
 	return i
 }
 
 func (s *service) stats() micro.Stats {
-	data, err := json.Marshal(map[string]any{"node": s.name, "leads": s.leading(), "refused_reply_subjects": s.server.RefusedReplies()})
+	data, err := json.Marshal(map[string]any{
+		"node": s.name, "leads": s.leading(), "refused_reply_subjects": s.server.RefusedReplies(),
+	})
 	if err != nil {
 		s.log.Warn("statistics of the service", "error", err)
 	}

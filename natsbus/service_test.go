@@ -41,9 +41,13 @@ func TestServiceAnswersAsMicroDoes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	theirs, err := micro.AddService(b.Server.Clients.Conn, micro.Config{Name: "theirs", Version: api.Version, StatsHandler: func(*micro.Endpoint) any { return map[string]any{} }}) // it checks the version, too
+	// it checks the version, too
+	theirs, err := micro.AddService(b.Server.Clients.Conn, micro.Config{
+		Name: "theirs", Version: api.Version, StatsHandler: func(*micro.Endpoint) any { return map[string]any{} },
+	})
 	if err == nil {
-		err = theirs.AddEndpoint("read", micro.HandlerFunc(func(micro.Request) {}), micro.WithEndpointMetadata(map[string]string{}))
+		err = theirs.AddEndpoint("read", micro.HandlerFunc(func(micro.Request) {}),
+			micro.WithEndpointMetadata(map[string]string{}))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -67,13 +71,15 @@ func TestServiceAnswersAsMicroDoes(t *testing.T) {
 		want := ask(".theirs")
 		for _, of := range []string{".quorate", ".quorate." + own.identity.ID} {
 			if got := ask(of); !maps.Equal(got, want) {
-				t.Errorf("%s%s:\ngot  %v\nwant %v", verb, of, slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want)))
+				t.Errorf("%s%s:\ngot  %v\nwant %v",
+					verb, of, slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want)))
 			}
 		}
 		ask("") // answered by whichever node is first
 	}
 	read := own.stats().Endpoints[0]
-	if read.NumRequests != 2 || read.NumErrors != 1 || read.ProcessingTime != 4*time.Millisecond || read.AverageProcessingTime != 2*time.Millisecond ||
+	if read.NumRequests != 2 || read.NumErrors != 1 ||
+		read.ProcessingTime != 4*time.Millisecond || read.AverageProcessingTime != 2*time.Millisecond ||
 		!strings.HasPrefix(read.LastError, "404:stream_not_found: ") {
 		t.Errorf("%+v", read)
 	}

@@ -37,14 +37,18 @@ func (co *configurator) erasedAckWrite(r *request) (*write, *api.Error) {
 
 // readStoreErased answers with the proof of a store's erasure.
 func (rs *reads) readStoreErased(r *request) {
-	configRead(func(s *configsvc.Service, ctx context.Context, store string, q api.StoreErasedRequest) (*api.StoreErasedResponse, *api.Error) {
+	configRead(func(
+		s *configsvc.Service, ctx context.Context, store string, q api.StoreErasedRequest,
+	) (*api.StoreErasedResponse, *api.Error) {
 		res, err := s.Eraser.Newest(ctx, store, q.ReadOptions)
 		if err != nil {
 			return nil, err
 		}
 		// Followers are named after subscriptions, see hidesFollowers.
 		if r.asker.Authorize(api.Subject{Store: store, Class: api.ClassRead, Verb: "subscriptions"}) != nil &&
-			r.asker.Authorize(api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "erase", Name: store}) != nil {
+			r.asker.Authorize(api.Subject{
+				Store: api.ConfigStore, Class: api.ClassWrite, Verb: "erase", Name: store,
+			}) != nil {
 			res.Followers = nil
 		}
 		if be := rs.backend.Load(); !q.ListOnly {
@@ -56,7 +60,9 @@ func (rs *reads) readStoreErased(r *request) {
 }
 
 func (rs *reads) readStoreErasures(r *request) {
-	configRead(nameless(func(s *configsvc.Service, ctx context.Context, q api.StoreErasuresRequest) (*api.StoreErasuresResponse, *api.Error) {
+	configRead(nameless(func(
+		s *configsvc.Service, ctx context.Context, q api.StoreErasuresRequest,
+	) (*api.StoreErasuresResponse, *api.Error) {
 		r.waits = q.WaitMS > 0
 		return s.Eraser.List(ctx, q, r.asker.Sees)
 	}), func(q *api.StoreErasuresRequest) int { return q.WaitMS }).read(rs, r)

@@ -51,7 +51,8 @@ func (ss *submissions) onSubmit(m *nats.Msg, counted *tally) {
 		return
 	}
 	if _, queued, err := m.Sub.Pending(); err == nil && queued > maxSubmitted {
-		r.fail(api.ErrOverloaded.With("node %s has more than %d MiB of submissions queued; nothing was accepted; slow down and retry", ss.name, maxSubmitted>>20))
+		r.fail(api.ErrOverloaded.With("node %s has more than %d MiB of submissions queued; "+
+			"nothing was accepted; slow down and retry", ss.name, maxSubmitted>>20))
 		return
 	}
 	if err := r.acquireWrite(); err != nil {
@@ -65,7 +66,8 @@ func (ss *submissions) onSubmit(m *nats.Msg, counted *tally) {
 	}
 	be := ss.backend.Load()
 	if be.Directory.IsGone(ss.cfg.ServerID) {
-		r.fail(api.ErrShuttingDown.With("node %s was taken out of the cluster; nothing was accepted; retry to reach another node", ss.name))
+		r.fail(api.ErrShuttingDown.With("node %s was taken out of the cluster; nothing was accepted; "+
+			"retry to reach another node", ss.name))
 		return
 	}
 	if done, ok, err := be.Config.Repeated(ss.ctx, id, change); ok {
@@ -79,7 +81,11 @@ func (ss *submissions) onSubmit(m *nats.Msg, counted *tally) {
 func submittedPut(r *request) (string, api.StoreChange, *api.Error) {
 	var q api.ConfigSubmitPutRequest
 	_, err := decodeExpecting(r, r.msg.Data, &q, &q.ExpectedVersion)
-	return q.RequestID, api.StoreChange{Store: r.subject.Name, Put: &api.StorePut{Options: q.Options, SameAs: q.SameAs}, ExpectedVersion: q.ExpectedVersion}, err
+	return q.RequestID, api.StoreChange{
+		Store:           r.subject.Name,
+		Put:             &api.StorePut{Options: q.Options, SameAs: q.SameAs},
+		ExpectedVersion: q.ExpectedVersion,
+	}, err
 }
 
 func submittedDelete(r *request) (string, api.StoreChange, *api.Error) {
@@ -91,7 +97,8 @@ func submittedDelete(r *request) (string, api.StoreChange, *api.Error) {
 // submitted decodes a request of the class submit. The id is a configsvc.RequestKey.
 func submitted(r *request) (id string, change api.StoreChange, err *api.Error) {
 	if r.subject.Store != api.ConfigStore {
-		return "", change, api.ErrUnknownVerb.With("%s.submit is not known; only changes of the configuration are accepted for later: config.submit.put.<store> and config.submit.delete.<store>", r.subject.Store)
+		return "", change, api.ErrUnknownVerb.With("%s.submit is not known; only changes of the configuration are "+
+			"accepted for later: config.submit.put.<store> and config.submit.delete.<store>", r.subject.Store)
 	}
 	if r.verb.submit == nil {
 		return "", change, api.UnknownVerb(r.subject)
@@ -117,12 +124,18 @@ func (ss *submissions) pendingSubmission(s *configsvc.Submission) *api.Submissio
 		state = api.SubmissionRefused
 	}
 	return &api.SubmissionResponse{
-		Reply: api.Reply{Type: api.TypeSubmission}, Submission: configsvc.RequestID(s.ID), State: state, Store: s.Change.Store, Node: ss.name, Accepted: s.Accepted, Reason: s.Reason(),
+		Reply: api.Reply{Type: api.TypeSubmission}, Submission: configsvc.RequestID(s.ID), State: state,
+		Store: s.Change.Store, Node: ss.name, Accepted: s.Accepted, Reason: s.Reason(),
 	}
 }
 
 func doneSubmission(id string, done *configsvc.Result) *api.SubmissionResponse {
-	res := &api.SubmissionResponse{Reply: api.Reply{Type: api.TypeSubmission}, Submission: configsvc.RequestID(id), State: api.SubmissionDone, Position: done.Position}
+	res := &api.SubmissionResponse{
+		Reply:      api.Reply{Type: api.TypeSubmission},
+		Submission: configsvc.RequestID(id),
+		State:      api.SubmissionDone,
+		Position:   done.Position,
+	}
 	if len(done.Changes) > 1 {
 		res.Changes = done.Changes
 		return res
@@ -144,7 +157,8 @@ func (ss *submissions) deliver(ctx context.Context, s configsvc.Submission) *api
 	leadership, err := store.WaitLeadership(hold, route.Known)
 	stop()
 	if err != nil {
-		return api.ErrNoLeader.With("the store config has no leader that a majority follows; this is delivered when it has one")
+		return api.ErrNoLeader.With("the store config has no leader that a majority follows; " +
+			"this is delivered when it has one")
 	}
 	try, cancel := context.WithTimeout(ctx, route.ForwardWait)
 	defer cancel()
@@ -166,7 +180,9 @@ func (ss *submissions) stop(ctx context.Context) {
 	ss.end()
 }
 
-func (ss *submissions) deliverTo(ctx context.Context, leadership raftnode.Leadership, s configsvc.Submission) *api.Error {
+func (ss *submissions) deliverTo(
+	ctx context.Context, leadership raftnode.Leadership, s configsvc.Submission,
+) *api.Error {
 	if leadership.Role == raftnode.Serving {
 		_, err := ss.config.writeConfig(ctx, s.ID, []api.StoreChange{s.Change})
 		return err
@@ -198,9 +214,12 @@ func (ss *submissions) onDeliver(raw []byte) (any, error) {
 
 // submissionOf returns the state of one of the asker's submissions or transactions. A user with a role
 // for the cluster also finds those of cluster admins, and a provisioner's as <user>.<id>.
-func (ss *submissions) submissionOf(ctx context.Context, asker *server.Asker, id string) (*api.SubmissionResponse, *api.Error) {
+func (ss *submissions) submissionOf(
+	ctx context.Context, asker *server.Asker, id string,
+) (*api.SubmissionResponse, *api.Error) {
 	if id == "" {
-		return nil, api.ErrBadName.With("the submission's id is missing; put it after the verb: %s.<id>", ss.subjects.Read(api.ConfigStore, "submission", ""))
+		return nil, api.ErrBadName.With("the submission's id is missing; put it after the verb: %s.<id>",
+			ss.subjects.Read(api.ConfigStore, "submission", ""))
 	}
 	seesAll, invalid := asker.Sees(api.ClusterStore), api.CheckRequestID(id)
 	if invalid != nil && (!seesAll || configsvc.CheckRequestKey(id) != nil) {
@@ -226,13 +245,15 @@ func (ss *submissions) submission(ctx context.Context, key string) (*api.Submiss
 		return found, nil
 	}
 	if err := ss.backend.Load().Config.Catchup(ctx, api.ReadOptions{}); err != nil {
-		return nil, err.With("no node that answers has submission %s, and whether it is written cannot be determined now: %s", id, err.Description)
+		return nil, err.With("no node that answers has submission %s, "+
+			"and whether it is written cannot be determined now: %s", id, err.Description)
 	}
 	if found := ss.submissionHere(key); found != nil { // it was delivered while we asked
 		return found, nil
 	}
 	if len(silent) > 0 {
-		return nil, api.ErrNotReady.With("submission %s is not written, and no node that answers has it; %s may have it and does not answer", id, strings.Join(silent, ", "))
+		return nil, api.ErrNotReady.With("submission %s is not written, and no node that answers has it; "+
+			"%s may have it and does not answer", id, strings.Join(silent, ", "))
 	}
 	return nil, api.ErrSubmissionNotFound.With("no node knows a submission or transaction %s", id)
 }

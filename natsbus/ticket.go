@@ -51,7 +51,8 @@ func (b *Bus) Redeem(ctx context.Context, ticket string) (pass *server.Pass) {
 		if m.Name != issuer {
 			continue
 		}
-		if raw, err := b.Peers.Ask(ctx, m.ServerID, askTicket, []byte(secret)); err == nil && json.Unmarshal(raw, &pass) == nil {
+		if raw, err := b.Peers.Ask(ctx, m.ServerID, askTicket, []byte(secret)); err == nil &&
+			json.Unmarshal(raw, &pass) == nil {
 			return pass
 		}
 	}

@@ -61,7 +61,9 @@ func (ls *Leaderships) moveElsewhere(ctx context.Context, m api.Move) *api.Error
 }
 
 // transferTo moves a leadership, and returns once the new leader owns the write subscription.
-func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bool) (*api.TransferResponse, *api.Error) {
+func (ls *Leaderships) transferTo(
+	ctx context.Context, store, to string, near bool,
+) (*api.TransferResponse, *api.Error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	if err := ls.checkStoreOf("transfer", store); err != nil {
@@ -83,7 +85,8 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	if to != "" {
 		i := slices.IndexFunc(s.Members(), func(id string) bool { return raftnode.ServerName(id) == to })
 		if i < 0 {
-			return nil, api.ErrUnknownNode.With("node %q has no voting replica of store %s, and cannot lead it; its members are %v", to, store, names(s.Members()))
+			return nil, api.ErrUnknownNode.With("node %q has no voting replica of store %s, and cannot lead it; "+
+				"its members are %v", to, store, names(s.Members()))
 		}
 		target = s.Members()[i]
 	}
@@ -103,14 +106,19 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	}
 	from := leadership.Leader
 	if target != from {
-		if aerr := ls.transferToFit(ctx, s, leadership, transferMessage{Store: store, To: target, Near: near}); aerr != nil {
+		if aerr := ls.transferToFit(ctx, s, leadership,
+			transferMessage{Store: store, To: target, Near: near}); aerr != nil {
 			return nil, aerr
 		}
 	}
 	for {
-		leadership, err = s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" && (l.Leader != from || target == from) })
+		leadership, err = s.WaitLeadership(ctx, func(l raftnode.Leadership) bool {
+			return l.Leader != "" && (l.Leader != from || target == from)
+		})
 		if err != nil {
-			return nil, api.ErrOutcomeUnknown.With("%s gave up store %s, but no new leader is known yet; it will be shortly; check cluster.read.leaders before you transfer again", raftnode.ServerName(from), store)
+			return nil, api.ErrOutcomeUnknown.With("%s gave up store %s, but no new leader is known yet; "+
+				"it will be shortly; check cluster.read.leaders before you transfer again",
+				raftnode.ServerName(from), store)
 		}
 		if target == from && leadership.Leader != target { // it was falling asleep, and has woken at its home
 			return ls.transferTo(ctx, store, to, near)
@@ -122,12 +130,14 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 		s.WaitLeadership(again, func(l raftnode.Leadership) bool { return l != leadership })
 		stop()
 		if ctx.Err() != nil || s.IsClosing() {
-			return nil, api.ErrOutcomeUnknown.With("store %s is led by %s now, which does not take its requests yet; check cluster.read.leaders before you transfer again", store, raftnode.ServerName(leadership.Leader))
+			return nil, api.ErrOutcomeUnknown.With("store %s is led by %s now, which does not take its requests yet; "+
+				"check cluster.read.leaders before you transfer again", store, raftnode.ServerName(leadership.Leader))
 		}
 	}
 	ls.backend.Load().Overview.Homes.Assign(ctx, store, raftnode.ServerName(leadership.Leader))
 	return &api.TransferResponse{
-		Reply: api.Reply{Type: api.TypeTransfer}, Store: store, From: raftnode.ServerName(from), Leader: raftnode.ServerName(leadership.Leader), Term: leadership.Term,
+		Reply: api.Reply{Type: api.TypeTransfer}, Store: store, From: raftnode.ServerName(from),
+		Leader: raftnode.ServerName(leadership.Leader), Term: leadership.Term,
 	}, nil
 }
 
@@ -181,7 +191,9 @@ func stillLeads(ctx context.Context, s *stores.Store, leadership raftnode.Leader
 }
 
 // transferFrom makes the leader, which may be this node or another, transfer the leadership.
-func (ls *Leaderships) transferFrom(ctx context.Context, s *stores.Store, leadership raftnode.Leadership, t transferMessage) *api.Error {
+func (ls *Leaderships) transferFrom(
+	ctx context.Context, s *stores.Store, leadership raftnode.Leadership, t transferMessage,
+) *api.Error {
 	if leadership.Leader == ls.cfg.ServerID {
 		return transferHere(s, t)
 	}
@@ -191,7 +203,8 @@ func (ls *Leaderships) transferFrom(ctx context.Context, s *stores.Store, leader
 func (ls *Leaderships) askLeader(ctx context.Context, leader string, t transferMessage) *api.Error {
 	raw, err := ls.peers.Ask(ctx, leader, askTransfer, t)
 	if err != nil {
-		return api.ErrTransferFailed.With("%s, which leads store %s, did not answer: %v", raftnode.ServerName(leader), t.Store, err)
+		return api.ErrTransferFailed.With("%s, which leads store %s, did not answer: %v",
+			raftnode.ServerName(leader), t.Store, err)
 	}
 	return form.ErrorOf(raw)
 }
@@ -207,9 +220,11 @@ func transferHere(s *stores.Store, t transferMessage) *api.Error {
 	case err == nil:
 		return nil
 	case errors.Is(err, raftnode.ErrNotLeader):
-		return api.ErrNotLeader.With("leadership of store %s moved by itself meanwhile; check cluster.read.leaders and try again", t.Store)
+		return api.ErrNotLeader.With("leadership of store %s moved by itself meanwhile; "+
+			"check cluster.read.leaders and try again", t.Store)
 	}
-	return api.ErrTransferFailed.With("store %s stays where it is: %v; is the new leader up and in touch?", t.Store, err)
+	return api.ErrTransferFailed.With("store %s stays where it is: %v; is the new leader up and in touch?",
+		t.Store, err)
 }
 
 func (ls *Leaderships) onTransfer(raw []byte) (any, error) {

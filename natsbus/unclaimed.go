@@ -15,7 +15,9 @@ func (ws *writes) Doubt(m *nats.Msg) {
 		return
 	}
 	doubt := func(r *request) {
-		r.fail(api.ErrOutcomeUnknown.With("a node came or went as this request arrived; if it led store %s, the request may take effect; retry an append with the same event ids, and read before you repeat a delete", r.subject.Store))
+		r.fail(api.ErrOutcomeUnknown.With("a node came or went as this request arrived; if it led store %s, "+
+			"the request may take effect; retry an append with the same event ids, and read before you repeat a delete",
+			r.subject.Store))
 	}
 	if r.trySpawn(func() { ws.lookUp(r, doubt) }) != nil {
 		doubt(r) // ErrOverloaded would imply that nothing was written
@@ -43,7 +45,8 @@ func (ws *writes) lookUp(r *request, then func(*request)) {
 
 // refuseDropped refuses a write that came to a dropped store, whose name exists again.
 func (ws *writes) refuseDropped(r *request) {
-	r.fail(api.ErrNotReady.With("store %s was dropped when this request came, and is created again by now; nothing was written; retry shortly", r.subject.Store))
+	r.fail(api.ErrNotReady.With("store %s was dropped when this request came, and is created again by now; "+
+		"nothing was written; retry shortly", r.subject.Store))
 }
 
 // writeNew carries out a write to a store that this node has only just learned of.
@@ -52,5 +55,6 @@ func (ws *writes) writeNew(r *request) {
 		ws.write(r, to)
 		return
 	}
-	r.fail(api.ErrNotReady.With("store %s is just being created or dropped; nothing was written; retry shortly", r.subject.Store))
+	r.fail(api.ErrNotReady.With("store %s is just being created or dropped; nothing was written; retry shortly",
+		r.subject.Store))
 }

@@ -17,7 +17,9 @@ func (co *configurator) finishUpgradeWrite(r *request) (*write, *api.Error) {
 }
 
 // finishUpgrade raises the roster to the level of this release. It runs on the config store's leader.
-func (co *configurator) finishUpgrade(ctx context.Context, q api.FinishUpgradeRequest) (*api.MemberResponse, *api.Error) {
+func (co *configurator) finishUpgrade(
+	ctx context.Context, q api.FinishUpgradeRequest,
+) (*api.MemberResponse, *api.Error) {
 	be := co.backend.Load()
 	res := &api.MemberResponse{Reply: api.Reply{Type: api.TypeMember}, Planned: q.Plan}
 	_, err := be.Config.ChangeRoster(ctx, "upgraded", "", func(r *configsvc.Roster) *api.Error {
@@ -28,7 +30,9 @@ func (co *configurator) finishUpgrade(ctx context.Context, q api.FinishUpgradeRe
 		if u := be.Directory.UpgradeOf(r.ServerIDs()); !u.Ready() {
 			return api.ErrFeature.With("the upgrade cannot be finished yet; %s; nothing was written", u.Advice())
 		}
-		res.Steps = []string{"the features of " + api.Version + " are turned on, and no node can go back to an earlier release"}
+		res.Steps = []string{
+			"the features of " + api.Version + " are turned on, and no node can go back to an earlier release",
+		}
 		if !q.Plan {
 			r.Level = configsvc.Level
 		}

@@ -73,7 +73,8 @@ func (us usageReads) answer(ctx context.Context, q *usage.Query, asker *server.A
 // knowsSubscriptions reports whether the asker may learn the names of a store's subscriptions
 // elsewhere: from their list, or as a monitor from the metrics.
 func knowsSubscriptions(a *server.Asker, store string) bool {
-	return a.Sees(api.ClusterStore) || api.May(a.Grants, api.Subject{Store: store, Class: api.ClassRead, Verb: "subscriptions"})
+	return a.Sees(api.ClusterStore) ||
+		api.May(a.Grants, api.Subject{Store: store, Class: api.ClassRead, Verb: "subscriptions"})
 }
 
 // gather brings the table of heads up to date. missing has server ids.

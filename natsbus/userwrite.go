@@ -36,7 +36,9 @@ type userOrder struct {
 
 // userWrite decodes a change of users.
 func (co *configurator) userWrite(r *request) (*write, *api.Error) {
-	u := &userWrite{configurator: co, verb: r.subject.Verb, name: r.subject.Name, userOrder: userOrder{Request: r.msg.Data, By: r.asker.Name}}
+	u := &userWrite{configurator: co, verb: r.subject.Verb, name: r.subject.Name, userOrder: userOrder{
+		Request: r.msg.Data, By: r.asker.Name,
+	}}
 	w := co.slowWrite(nil, u.carryOut)
 	w.Payload = func() ([]byte, error) {
 		raw := bytes.TrimSpace(bytes.TrimPrefix(u.Request, []byte("\ufeff"))) // it becomes a JSON value
@@ -82,7 +84,8 @@ func (w *userWrite) decode(r *request) (err *api.Error) {
 	}
 	for _, key := range w.put.Keys {
 		if !nkeys.IsValidPublicUserKey(key) && !nkeys.IsValidPublicAccountKey(key) {
-			return api.ErrBadRequest.With("%.80q is not the public key of a NATS user or account; such a key begins with U or A, and the secret one never leaves its owner", key)
+			return api.ErrBadRequest.With("%.80q is not the public key of a NATS user or account; "+
+				"such a key begins with U or A, and the secret one never leaves its owner", key)
 		}
 	}
 	if err := w.put.Check(); err != nil || w.put.Signer == nil {
@@ -116,7 +119,8 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	done := w.carriedOut(ctx, w.others(), position) // readers too: they let clients in
 	done = slices.DeleteFunc(done, func(id string) bool { return !slices.Contains(nodes, id) })
 	if len(done) <= len(nodes)/2 {
-		return nil, api.ErrTimeout.With("it is written, and every node will follow, but %d of the %d nodes have; until a node has, it lets clients in as before", len(done), len(nodes))
+		return nil, api.ErrTimeout.With("it is written, and every node will follow, but %d of the %d nodes have; "+
+			"until a node has, it lets clients in as before", len(done), len(nodes))
 	}
 	return res, nil
 }
@@ -124,7 +128,13 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 // whoami describes the user who sent the request.
 func (r *request) whoami() *api.WhoamiResponse {
 	be := r.at.backend.Load()
-	who := &api.WhoamiResponse{Reply: api.Reply{Type: api.TypeWhoami}, User: r.asker.Name, Grants: []api.Grant{}, Required: be.Config.Users().Required, Cluster: be.Directory.ClusterID()}
+	who := &api.WhoamiResponse{
+		Reply:    api.Reply{Type: api.TypeWhoami},
+		User:     r.asker.Name,
+		Grants:   []api.Grant{},
+		Required: be.Config.Users().Required,
+		Cluster:  be.Directory.ClusterID(),
+	}
 	if r.asker != server.NoUser {
 		who.Grants = append(who.Grants, r.asker.Grants...)
 	}
@@ -134,9 +144,15 @@ func (r *request) whoami() *api.WhoamiResponse {
 // requireUsers is Bus.RequireUsers.
 func (co *configurator) requireUsers(ctx context.Context) error {
 	be, required := co.backend.Load(), true
-	w := &userWrite{configurator: co, verb: "auth", userOrder: userOrder{By: api.AdminUser}, auth: api.AuthRequest{Required: &required}}
+	w := &userWrite{
+		configurator: co,
+		verb:         "auth",
+		userOrder:    userOrder{By: api.AdminUser},
+		auth:         api.AuthRequest{Required: &required},
+	}
 	return watch.Poll(ctx, 250*time.Millisecond, func() bool {
-		if s, open := be.Stores.Get(api.ConfigStore); open && s.Leadership().Role == raftnode.Serving && !be.Config.Users().Decided {
+		if s, open := be.Stores.Get(api.ConfigStore); open && s.Leadership().Role == raftnode.Serving &&
+			!be.Config.Users().Decided {
 			try, cancel := context.WithTimeout(ctx, writeTimeout)
 			defer cancel()
 			if _, err := w.carryOut(try); err != nil && !errors.Is(err, api.ErrTimeout) {

@@ -80,16 +80,25 @@ func init() {
 		{store, w, "appends"}:         appendWrite(severalAppends),
 		{store, w, "snapshot"}:        streamWrite((*open).PutSnapshot, nil),
 		{store, w, "snapshot_delete"}: streamWrite((*open).DeleteSnapshots, nil),
-		{store, w, "delete"}:          streamWrite((*open).DeleteStream, func(q *api.DeleteStreamRequest) **int64 { return &q.ExpectedVersion }),
-		{store, w, "erase"}:           streamWrite((*open).EraseStream, func(q *api.EraseRequest) **int64 { return &q.ExpectedVersion }),
-		{store, w, "truncate"}:        streamWrite((*open).TruncateStream, func(q *api.TruncateStreamRequest) **int64 { return &q.ExpectedVersion }),
-		{store, w, "metadata"}:        streamWrite((*open).PutStreamMetadata, func(q *api.StreamMetadataRequest) **int64 { return &q.ExpectedVersion }),
-		{store, w, "restore"}:         changeWrite((*request).checkNoName, restore, nil),
-		{store, w, "erased_ack"}:      changeWrite(nil, (*open).AckErased, nil),
-		{store, w, "view"}:            changeWrite(nil, (*open).ReportView, nil),
+		{store, w, "delete"}: streamWrite((*open).DeleteStream, func(q *api.DeleteStreamRequest) **int64 {
+			return &q.ExpectedVersion
+		}),
+		{store, w, "erase"}: streamWrite((*open).EraseStream, func(q *api.EraseRequest) **int64 {
+			return &q.ExpectedVersion
+		}),
+		{store, w, "truncate"}: streamWrite((*open).TruncateStream, func(q *api.TruncateStreamRequest) **int64 {
+			return &q.ExpectedVersion
+		}),
+		{store, w, "metadata"}: streamWrite((*open).PutStreamMetadata,
+			func(q *api.StreamMetadataRequest) **int64 { return &q.ExpectedVersion }),
+		{store, w, "restore"}:    changeWrite((*request).checkNoName, restore, nil),
+		{store, w, "erased_ack"}: changeWrite(nil, (*open).AckErased, nil),
+		{store, w, "view"}:       changeWrite(nil, (*open).ReportView, nil),
 
-		{store, w, "subscription.create"}: subscriptionWrite((*open).CreateSubscription, completeSubscription).with(audited),
-		{store, w, "subscription.update"}: subscriptionWrite((*open).UpdateSubscription, checkSubscriptionUpdate).with(audited),
+		{store, w, "subscription.create"}: subscriptionWrite((*open).CreateSubscription,
+			completeSubscription).with(audited),
+		{store, w, "subscription.update"}: subscriptionWrite((*open).UpdateSubscription,
+			checkSubscriptionUpdate).with(audited),
 		{store, w, "subscription.fetch"}:  {write: decodeFetch, traits: fetchesEvents},
 		{store, w, "subscription.ack"}:    orPushAck(subscriptionWrite((*open).AckSubscription, nil)).with(settles),
 		{store, w, "subscription.nack"}:   subscriptionWrite((*open).NackSubscription, nil).with(settles),
@@ -97,7 +106,9 @@ func init() {
 		{store, w, "subscription.drop"}:   subscriptionWrite((*open).DropParked, nil),
 		{store, w, "subscription.delete"}: subscriptionWrite(deleteSubscription, nil),
 
-		{store, r, "stream"}:        namedRead((*open).ReadStream, func(q *api.ReadStreamRequest) *int { return &q.WaitMS }).with(readsEvents),
+		{store, r, "stream"}: namedRead((*open).ReadStream, func(q *api.ReadStreamRequest) *int {
+			return &q.WaitMS
+		}).with(readsEvents),
 		{store, r, "all"}:           readAll,
 		{store, r, "query"}:         readAll,
 		{store, r, "event"}:         plainRead((*open).Event, nil),
@@ -154,12 +165,14 @@ func init() {
 
 		{cluster, w, "finish_upgrade"}: configures((*configurator).finishUpgradeWrite),
 
-		{cluster, r, "info"}:     clusterRead((*reads).clusterInfo),
-		{cluster, r, "leaders"}:  clusterRead((*reads).readLeaders).needs(longList),
-		{cluster, r, "activity"}: clusterRead(func(rs *reads, _ context.Context, r *request, q api.ActivityRequest) { rs.readActivity(r, q) }).needs(asksAll),
-		{cluster, r, "heads"}:    clusterRead((*reads).readHeads),
-		{cluster, r, "alerts"}:   clusterRead((*reads).readAlerts),
-		{cluster, r, "usage"}:    clusterRead(readUsage).needs(longList),
-		{cluster, r, "health"}:   clusterRead((*reads).readHealth),
+		{cluster, r, "info"}:    clusterRead((*reads).clusterInfo),
+		{cluster, r, "leaders"}: clusterRead((*reads).readLeaders).needs(longList),
+		{cluster, r, "activity"}: clusterRead(func(rs *reads, _ context.Context, r *request, q api.ActivityRequest) {
+			rs.readActivity(r, q)
+		}).needs(asksAll),
+		{cluster, r, "heads"}:  clusterRead((*reads).readHeads),
+		{cluster, r, "alerts"}: clusterRead((*reads).readAlerts),
+		{cluster, r, "usage"}:  clusterRead(readUsage).needs(longList),
+		{cluster, r, "health"}: clusterRead((*reads).readHealth),
 	}
 }

@@ -14,7 +14,8 @@ func TestEveryVerbHasOneRow(t *testing.T) {
 		delete(unlisted, key)
 		row := verbs[key]
 		for class, handled := range map[string]bool{
-			api.ClassRead: row.read != nil, api.ClassWrite: row.write != nil || row.unrouted != nil, api.ClassSubmit: row.submit != nil,
+			api.ClassRead: row.read != nil, api.ClassWrite: row.write != nil || row.unrouted != nil,
+			api.ClassSubmit: row.submit != nil,
 		} {
 			if handled != (class == v.Class) {
 				t.Errorf("%s has a handler of the class %s: %v", v.Subject(), class, handled)

@@ -57,7 +57,8 @@ func (b *Bus) Verify(ctx context.Context, store string) []api.VerifiedReplica {
 
 func (n *node) verify(ctx context.Context, store string, q api.VerifyRequest) (*api.VerifyResponse, *api.Error) {
 	if len(q.Run) > maxRunName {
-		return nil, api.ErrBadRequest.With("run has %d bytes, and may have %d; leave it out, or send that of the last reply", len(q.Run), maxRunName)
+		return nil, api.ErrBadRequest.With("run has %d bytes, and may have %d; "+
+			"leave it out, or send that of the last reply", len(q.Run), maxRunName)
 	}
 	if err := n.checkStoreOf("verify", store); err != nil {
 		return nil, err
@@ -74,7 +75,8 @@ func (n *node) verify(ctx context.Context, store string, q api.VerifyRequest) (*
 	}
 	holders := slices.Sorted(slices.Values(slices.Concat(record.Members, record.Readers)))
 	res := &api.VerifyResponse{
-		Reply: api.Reply{Type: api.TypeVerify}, Store: store, Run: cmp.Or(q.Run, nuid.Next()), Replicas: make([]api.VerifiedReplica, len(holders)),
+		Reply: api.Reply{Type: api.TypeVerify}, Store: store, Run: cmp.Or(q.Run, nuid.Next()),
+		Replicas: make([]api.VerifiedReplica, len(holders)),
 	}
 	var wg sync.WaitGroup
 	for i, id := range holders {
@@ -85,7 +87,8 @@ func (n *node) verify(ctx context.Context, store string, q api.VerifyRequest) (*
 	}
 	wg.Wait()
 	res.Done = !slices.ContainsFunc(res.Replicas, func(r api.VerifiedReplica) bool { return !r.Done() })
-	res.Sound = len(holders) > 0 && !slices.ContainsFunc(res.Replicas, func(r api.VerifiedReplica) bool { return !r.Sound() })
+	res.Sound = len(holders) > 0 &&
+		!slices.ContainsFunc(res.Replicas, func(r api.VerifiedReplica) bool { return !r.Sound() })
 	return res, nil
 }
 
@@ -101,7 +104,10 @@ func (n *node) askVerify(ctx context.Context, serverID string, q verifyQuestion)
 		err = json.Unmarshal(raw, &found)
 	}
 	if err != nil {
-		return api.VerifiedReplica{State: api.ReplicaUnknown, Problem: fmt.Sprintf("the node did not answer (%v); it may be starting or stopping", err)}
+		return api.VerifiedReplica{
+			State:   api.ReplicaUnknown,
+			Problem: fmt.Sprintf("the node did not answer (%v); it may be starting or stopping", err),
+		}
 	}
 	return found
 }

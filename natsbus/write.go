@@ -73,7 +73,8 @@ func (ws *writes) Write(m *nats.Msg, forwarded bool, to *route.Route) {
 		}
 	case to == nil && forwarded:
 		ws.backend.Load().Stores.WakeAsync(r.subject.Store) // the other node does not know that the store sleeps
-		r.fail(api.ErrNotLeader.With("node %s has not opened store %s; nothing was written; retry", ws.name, r.subject.Store))
+		r.fail(api.ErrNotLeader.With("node %s has not opened store %s; nothing was written; retry",
+			ws.name, r.subject.Store))
 	case to == nil:
 		ws.ifExists(r, ws.writeNew)
 	case to.Dropped():
@@ -102,7 +103,8 @@ func (ws *writes) Wake(ctx context.Context, store string) (bool, error) {
 
 // Announce implements route.Handler.
 func (ws *writes) Announce(kind, store string, leadership raftnode.Leadership) {
-	ws.publisher.Publish(ws.subjects.LeaderEvent(store), cluster.NewLeaderEvent(kind, store, ws.name, leadership, time.Now()))
+	ws.publisher.Publish(ws.subjects.LeaderEvent(store),
+		cluster.NewLeaderEvent(kind, store, ws.name, leadership, time.Now()))
 	if kind == api.LeaderElected && leadership.Reason != raftnode.ReasonWake {
 		ws.log.Info("this node leads the store", "store", store, "term", leadership.Term, "reason", leadership.Reason)
 	}
@@ -195,7 +197,9 @@ func severalAppends(q form.Request, w *write) *api.Error {
 
 // configures returns a verb that the leader of config carries out.
 func configures(decode func(*configurator, *request) (*write, *api.Error)) verb {
-	return verb{write: func(ws *writes, r *request, _ *route.Route) (*write, *api.Error) { return decode(ws.config, r) }}
+	return verb{write: func(ws *writes, r *request, _ *route.Route) (*write, *api.Error) {
+		return decode(ws.config, r)
+	}}
 }
 
 // conclude replies with the outcome of the write's last try. If an earlier try may have taken effect, the

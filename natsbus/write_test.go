@@ -16,7 +16,8 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// A store that is dropped, or closed for another reason, leaves nothing behind at the bus, and its last changes of leadership bring nothing back.
+// A store that is dropped, or closed for another reason, leaves nothing behind at the bus, and its last changes of
+// leadership bring nothing back.
 func TestAClosedStoreIsForgotten(t *testing.T) {
 	b, m, open := lone(t)
 	known := func(name string) bool { return b.node.routes.Get(name) != nil }
@@ -70,12 +71,14 @@ func TestFetchOfWhoHasGone(t *testing.T) {
 	request("subscription.create", ``)
 	inbox, err := nc.SubscribeSync(nc.NewInbox())
 	if err == nil {
-		err = nc.PublishRequest(b.node.subjects.Write("orders", "subscription.fetch", "w"), inbox.Subject, []byte(`{"wait_ms":60000}`))
+		err = nc.PublishRequest(b.node.subjects.Write("orders", "subscription.fetch", "w"), inbox.Subject,
+			[]byte(`{"wait_ms":60000}`))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	request("subscription.ack", `{"positions":[7]}`) // comes to the subscription behind the fetch, which therefore waits
+	// comes to the subscription behind the fetch, which therefore waits
+	request("subscription.ack", `{"positions":[7]}`)
 	if m, err := inbox.NextMsg(time.Millisecond); err == nil {
 		t.Fatalf("the fetch does not wait: %s", m.Data)
 	}
@@ -103,14 +106,19 @@ func TestAnUnknownOutcomeIsRemembered(t *testing.T) {
 		w       *write
 		passes  bool // it tells what became of the first try
 	}{
-		{api.ErrOverloaded, appends, false}, {api.ErrRateLimited, appends, false}, {api.ErrDiskBehind, appends, false}, {api.ErrFeature, appends, false},
-		{api.ErrWrongVersion, appends, true}, {api.ErrEventIDConflict, appends, true}, {api.ErrStoreFull, appends, true}, // its ids were looked for first
+		{api.ErrOverloaded, appends, false}, {api.ErrRateLimited, appends, false}, {api.ErrDiskBehind, appends, false},
+		{api.ErrFeature, appends, false},
+		// its ids were looked for first
+		{api.ErrWrongVersion, appends, true}, {api.ErrEventIDConflict, appends, true},
+		{api.ErrStoreFull, appends, true},
 		{api.ErrOverloaded, change(nil), false}, {api.ErrStreamNotFound, change(nil), true},
 		{api.ErrWrongVersion, change(nil), false}, // a delete that took effect, and an append since
 		{api.ErrStoreFull, change(nil), false},    // a snapshot that was stored, and filled the store
 	} {
 		raw, _ := form.Failure(first.subject, row.refusal)
-		for _, o := range []route.Outcome{{}, {Doubt: unknown}, {Remote: &nats.Msg{Data: raw}}, {Remote: &nats.Msg{Data: raw}, Doubt: unknown}} {
+		for _, o := range []route.Outcome{
+			{}, {Doubt: unknown}, {Remote: &nats.Msg{Data: raw}}, {Remote: &nats.Msg{Data: raw}, Doubt: unknown},
+		} {
 			want := row.refusal
 			o.Err = want
 			if o.Doubt != nil && !row.passes {
@@ -133,14 +141,20 @@ func TestAppendsInDoubt(t *testing.T) {
 		all.Results = append(all.Results, raw)
 	}
 	raw, _ := api.Marshal(&all)
-	for doubt, limited := range map[*api.Error]*api.Error{nil: api.ErrRateLimited, api.ErrOutcomeUnknown: api.ErrOutcomeUnknown} {
-		for where, o := range map[string]route.Outcome{"here": {Value: form.ResultsOf(raw)}, "there": {Remote: &nats.Msg{Data: raw}}} {
+	for doubt, limited := range map[*api.Error]*api.Error{
+		nil: api.ErrRateLimited, api.ErrOutcomeUnknown: api.ErrOutcomeUnknown,
+	} {
+		for where, o := range map[string]route.Outcome{
+			"here":  {Value: form.ResultsOf(raw)},
+			"there": {Remote: &nats.Msg{Data: raw}},
+		} {
 			b := alone(t)
 			r, reply := asked(t, b, "es.orders.write.appends", "")
 			o.Doubt = doubt
 			r.conclude(&write{}, o)
 			got := form.ResultsOf(reply().Data)
-			if got == nil || len(got.Raw) != 3 || len(got.Failed) != 2 || !errors.Is(got.Failed[1], limited) || !errors.Is(got.Failed[2], api.ErrWrongVersion) {
+			if got == nil || len(got.Raw) != 3 || len(got.Failed) != 2 || !errors.Is(got.Failed[1], limited) ||
+				!errors.Is(got.Failed[2], api.ErrWrongVersion) {
 				t.Errorf("%s, after %v: %+v", where, doubt, got)
 			}
 			if m := b.Meters(); m.Requests["append"] != 3 || m.Appends.Count != 1 || m.Errors[limited.Name] != 1 {

@@ -59,7 +59,8 @@ func (c *Cluster) Nodes() (names []string) {
 func (c *Cluster) Leader(store string) (name string) {
 	c.t.Helper()
 	if !c.hasMajority() {
-		c.t.Fatalf("quoratetest: only %d of %d nodes run, which is no majority; restart one before you ask for a leader", len(c.running()), len(c.members))
+		c.t.Fatalf("quoratetest: only %d of %d nodes run, which is no majority; "+
+			"restart one before you ask for a leader", len(c.running()), len(c.members))
 	}
 	c.await("store "+store+" has a leader", func(ctx context.Context) error {
 		c.t.Helper()

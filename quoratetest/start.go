@@ -53,7 +53,8 @@ func StartCluster(t testing.TB, nodes int, options ...Option) *Cluster {
 		t.Fatal("quoratetest: a node does not run on Windows; run the tests in WSL, or the node in a container")
 	}
 	if nodes < 1 || nodes > api.MaxNodes {
-		t.Fatalf("quoratetest: %d nodes were asked for; a cluster has 1 to %d, and 3 survive the death of one", nodes, api.MaxNodes)
+		t.Fatalf("quoratetest: %d nodes were asked for; a cluster has 1 to %d, and 3 survive the death of one",
+			nodes, api.MaxNodes)
 	}
 	s := settings{prefix: api.DefaultPrefix}
 	for _, option := range options {
@@ -117,7 +118,9 @@ func (c *Cluster) connect(login ...nats.Option) *client.Client {
 	c.t.Helper()
 	nc, err := nats.Connect(c.URL(), append(login, nats.Name("quoratetest"), nats.Timeout(patience),
 		nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.ReconnectJitter(0, 0),
-		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { c.log.of("client").Warn(err.Error()) }))...)
+		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
+			c.log.of("client").Warn(err.Error())
+		}))...)
 	if err != nil {
 		c.t.Fatalf("quoratetest: connect: %v", err)
 	}

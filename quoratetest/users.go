@@ -102,7 +102,8 @@ func (c *Cluster) createUser(u *user) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	if _, err := c.client.PutUser(ctx, u.name, api.UserPutRequest{Keys: []string{u.key}, Grants: u.grants}); err != nil {
+	if _, err := c.client.PutUser(ctx, u.name,
+		api.UserPutRequest{Keys: []string{u.key}, Grants: u.grants}); err != nil {
 		c.t.Fatalf("quoratetest: create user %s: %v", u.name, err)
 	}
 }

@@ -14,7 +14,8 @@ import (
 )
 
 func TestUsersOutliveARestart(t *testing.T) {
-	c := quoratetest.StartCluster(t, 3, quoratetest.WithPrefix("x"), quoratetest.WithStores("shop"), quoratetest.WithUser("till", quoratetest.Grant(api.Writer, "shop")))
+	c := quoratetest.StartCluster(t, 3, quoratetest.WithPrefix("x"), quoratetest.WithStores("shop"),
+		quoratetest.WithUser("till", quoratetest.Grant(api.Writer, "shop")))
 	appendAt(t, c.As("till").Store("shop"), 0)
 	c.Restart(c.Nodes()...)
 	appendAt(t, c.As("till").Store("shop"), 1)
@@ -26,7 +27,9 @@ func TestUsersOutliveARestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	for want, cl := range map[string]*client.Client{"till": client.New(nc, client.WithPrefix("x")), api.AdminUser: c.Client()} {
+	for want, cl := range map[string]*client.Client{
+		"till": client.New(nc, client.WithPrefix("x")), api.AdminUser: c.Client(),
+	} {
 		if who, err := cl.Whoami(t.Context()); err != nil || who.User != want || !who.Required {
 			t.Errorf("%s is %+v, %v", want, who, err)
 		}
@@ -39,7 +42,8 @@ func TestTheManualShowsTestWalls(t *testing.T) {
 	if err := errors.Join(err, merr); err != nil {
 		t.Fatal(err)
 	}
-	if test := string(source[strings.Index(string(source), "func TestWalls"):]); !strings.Contains(string(manual), test) {
+	if test := string(source[strings.Index(string(source),
+		"func TestWalls"):]); !strings.Contains(string(manual), test) {
 		t.Error("docs/testing-your-program.md does not show TestWalls as it is")
 	}
 }

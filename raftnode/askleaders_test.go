@@ -47,7 +47,8 @@ func TestALeaderThatIsAskedStays(t *testing.T) {
 		m.node.askLeaders()
 	}
 	eventually(t, "the follower has asked, and follows as before", func() bool {
-		return m.group.election.followed.Load() == m.node.detector.processOf(leader.node.ServerID()) && m.group.Leadership().Leader == leader.node.ServerID()
+		return m.group.election.followed.Load() == m.node.detector.processOf(leader.node.ServerID()) &&
+			m.group.Leadership().Leader == leader.node.ServerID()
 	})
 	leader.mustWrite("y")
 	if got := leader.group.Leadership(); got.Role != Serving || got.Term != term {
@@ -91,7 +92,8 @@ func TestALeaderThatIsAskedTellsOfCommits(t *testing.T) {
 func TestAFollowerThatHasAgreedToSleepAsksARoundLater(t *testing.T) {
 	sideBySide(t)
 	all := newOwners(t)
-	eventually(t, "the leader is not asked after the agreement", func() bool { // a round of the node's own may come between
+	// a round of the node's own may come between
+	eventually(t, "the leader is not asked after the agreement", func() bool {
 		all.agree(t)
 		all[1].node.askLeaders() // it notes where the log ends
 		all.agree(t)

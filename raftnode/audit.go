@@ -79,7 +79,8 @@ func (c *Comparison) Ahead(ctx context.Context) string {
 	if !ok {
 		return ""
 	}
-	for _, a := range c.askSums(ctx, c.reachable(), sumsQuestion{flags: flagReadOnly, after: m.LastPosition(), limit: 1}) {
+	for _, a := range c.askSums(ctx, c.reachable(),
+		sumsQuestion{flags: flagReadOnly, after: m.LastPosition(), limit: 1}) {
 		if a.err == nil && len(a.rest) > 0 {
 			return a.id
 		}
@@ -89,7 +90,9 @@ func (c *Comparison) Ahead(ctx context.Context) string {
 
 // reachable returns the other voters that answer this node.
 func (c *Comparison) reachable() []string {
-	return slices.DeleteFunc(c.group.others(c.group.Members()), func(id string) bool { return !c.group.node.detector.reachable(id) })
+	return slices.DeleteFunc(c.group.others(c.group.Members()), func(id string) bool {
+		return !c.group.node.detector.reachable(id)
+	})
 }
 
 // disputed reports whether some member has a different checksum at index i and no majority has this replica's.

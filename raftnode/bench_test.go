@@ -89,8 +89,8 @@ func (c *testCluster) costs() (syncs, writes, frames uint64) {
 	return syncs, writes, frames
 }
 
-// BenchmarkCommit commits entries of 256 bytes on three nodes of one process, each client with one under way. What a commit costs all three together in processor
-// time says more on a busy machine than how many there are a second.
+// BenchmarkCommit commits entries of 256 bytes on three nodes of one process, each client with one under way. What a
+// commit costs all three together in processor time says more on a busy machine than how many there are a second.
 func BenchmarkCommit(b *testing.B) {
 	for _, load := range []struct{ groups, clients int }{{1, 1}, {1, 64}, {64, 64}, {1000, 64}} {
 		b.Run(fmt.Sprintf("groups=%d/clients=%d", load.groups, load.clients), func(b *testing.B) {
@@ -105,7 +105,8 @@ func BenchmarkCommit(b *testing.B) {
 				for _, m := range c.members {
 					dir := filepath.Join(m.dir, fmt.Sprint(i))
 					g, err := m.node.OpenGroup(GroupConfig{
-						ID: wal.GroupID{Store: uint64(i + 1), Incarnation: 1}, Name: dir, Dir: b.TempDir(), Machine: new(counter), Bootstrap: c.ids,
+						ID: wal.GroupID{Store: uint64(i + 1), Incarnation: 1}, Name: dir,
+						Dir: b.TempDir(), Machine: new(counter), Bootstrap: c.ids,
 					})
 					if err != nil {
 						b.Fatal(err)

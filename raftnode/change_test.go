@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// A group whose leader follows the rule comes to what is wanted, whatever happens between two steps, and an acknowledged entry never has too few copies that vote.
+// A group whose leader follows the rule comes to what is wanted, whatever happens between two steps, and an
+// acknowledged entry never has too few copies that vote.
 func TestTheRuleEnds(t *testing.T) {
 	type replica struct{ has, down, damaged bool } // has: everything that is committed
 	steps, worst := 0, 0
@@ -72,7 +73,8 @@ func TestTheRuleEnds(t *testing.T) {
 		faults := r.IntN(4)
 		for n := 0; ; n++ {
 			if n > 200 {
-				t.Fatalf("seed %d does not end: want %v, voters %v, learners %v\n%v", seed, wanted(), voters, learners, trace)
+				t.Fatalf("seed %d does not end: want %v, voters %v, learners %v\n%v",
+					seed, wanted(), voters, learners, trace)
 			}
 			if faults > 0 && r.IntN(4) == 0 { // something happens, but never so that the majority is lost
 				faults--
@@ -120,7 +122,8 @@ func TestTheRuleEnds(t *testing.T) {
 				}
 			}
 			decided := next(situation{
-				zone: zone, self: leader, voters: voters, learners: learners, wanted: wanted(), gone: func(id string) bool { return gone[id] },
+				zone: zone, self: leader, voters: voters, learners: learners, wanted: wanted(),
+				gone:    func(id string) bool { return gone[id] },
 				resigns: func(id string) bool { return !gone[id] && !all[id].down && all[id].damaged },
 				asks:    func(id string) bool { return !gone[id] && !all[id].down && !all[id].damaged },
 				sound:   func(id string) bool { return alive(id) && all[id].has },
@@ -176,7 +179,8 @@ func TestTheRuleEnds(t *testing.T) {
 			w := wanted()
 			slices.Sort(w)
 			v := slices.Sorted(slices.Values(voters))
-			if slices.Equal(w, v) && len(learners) == 0 && faults == 0 && !slices.ContainsFunc(v, func(id string) bool { return all[id].damaged }) {
+			if slices.Equal(w, v) && len(learners) == 0 && faults == 0 &&
+				!slices.ContainsFunc(v, func(id string) bool { return all[id].damaged }) {
 				worst = max(worst, n)
 				break
 			}
@@ -188,14 +192,24 @@ func TestTheRuleEnds(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d steps, %d at most for one group; %d hand-overs, %d demotions, %d times it had to wait", steps, worst, handovers, demotions, refused)
+	t.Logf("%d steps, %d at most for one group; %d hand-overs, %d demotions, %d times it had to wait",
+		steps, worst, handovers, demotions, refused)
 }
 
 // A replica that gives up its vote may be open, and have all there is, until it is told that it has none.
 func TestWhoResignsIsNotPromoted(t *testing.T) {
 	all := []string{"n1", "n2", "n3"}
 	yes, no := func(string) bool { return true }, func(string) bool { return false }
-	s := situation{self: "n1", voters: all[:2], learners: all[2:], wanted: all, gone: no, asks: no, resigns: func(id string) bool { return id == "n3" }, sound: yes}
+	s := situation{
+		self:     "n1",
+		voters:   all[:2],
+		learners: all[2:],
+		wanted:   all,
+		gone:     no,
+		asks:     no,
+		resigns:  func(id string) bool { return id == "n3" },
+		sound:    yes,
+	}
 	if c := next(s); c != nil {
 		t.Errorf("%v", c)
 	}
@@ -211,7 +225,8 @@ func TestAZoneGivesUpItsSecondVoter(t *testing.T) {
 	for self, want := range map[string]change{"c1": {remove, "b1"}, "a1": {remove, "b1"}, "b1": {yield, "c1"}} {
 		got := next(situation{
 			self: self, voters: []string{"a1", "b1", "c1", "b2"}, wanted: []string{"a2", "b2", "c1"},
-			gone: no, resigns: no, asks: no, sound: func(string) bool { return true }, zone: func(id string) string { return id[:1] },
+			gone: no, resigns: no, asks: no, sound: func(string) bool { return true },
+			zone: func(id string) string { return id[:1] },
 		})
 		if !slices.Equal(got, []change{want}) {
 			t.Errorf("at %s: %v, want %v", self, got, want)
@@ -255,7 +270,8 @@ func TestAMoveKeepsEveryZoneDispensable(t *testing.T) {
 		}
 		first, m := pick(), new(mover)
 		m.situation = situation{
-			self: first[0], voters: first, wanted: pick(), gone: no, resigns: no, zone: func(id string) string { return id[:1] },
+			self: first[0], voters: first, wanted: pick(), gone: no, resigns: no,
+			zone:  func(id string) string { return id[:1] },
 			asks:  func(string) bool { return true },
 			sound: func(id string) bool { return slices.Contains(first, id) || slices.Contains(m.copied, id) },
 		}
@@ -273,7 +289,8 @@ func TestAMoveKeepsEveryZoneDispensable(t *testing.T) {
 				m.apply(c)
 				zone := exposed()
 				if zone != "" && (i == len(steps)-1 || m.self[:1] == zone) {
-					t.Fatalf("from %v to %v: after %v, the voters %v of leader %s need zone %s", first, m.wanted, steps[:i+1], m.voters, m.self, zone)
+					t.Fatalf("from %v to %v: after %v, the voters %v of leader %s need zone %s",
+						first, m.wanted, steps[:i+1], m.voters, m.self, zone)
 				}
 				if zone != "" {
 					windows++
@@ -301,20 +318,27 @@ func TestTheOrderOfChanges(t *testing.T) {
 		want                                 []change
 		converged                            bool
 	}{
-		"the leader that is to go hands over first": {"a1", "a1 b1 c1", "a2", "a2 b1 c1", "", []change{{yield, "b1"}}, false},
-		"its successor exchanges the votes":         {"b1", "a1 b1 c1", "a2", "a2 b1 c1", "", []change{{promote, "a2"}, {remove, "a1"}}, false},
-		"a silent voter of another zone stays":      {"c1", "a1 b1 c1", "a2", "a2 b2 c1", "b1", []change{{promote, "a2"}, {remove, "a1"}}, false},
-		"the only replica hands over at once":       {"a1", "a1", "b1", "b1", "", []change{{promote, "b1"}, {yield, "b1"}}, false},
-		"one replica does not become two of three":  {"a1", "a1", "b1", "a1 b1 c1", "c1", nil, true},
-		"unless the third disk is lost":             {"a1", "a1", "b1", "a1 b1 lost", "lost", []change{{promote, "b1"}}, false},
-		"a lost learner makes room":                 {"a1", "a1 b1", "lost", "b1 c1 lost", "lost", []change{{remove, "lost"}}, false},
-		"one replica becomes three":                 {"a1", "a1", "b1 c1", "a1 b1 c1", "", []change{{promote, "b1"}, {promote, "c1"}}, false},
-		"three replicas wait for their successor":   {"a1", "a1 b1 c1", "", "d1", "d1", nil, true},
+		"the leader that is to go hands over first": {"a1", "a1 b1 c1", "a2",
+			"a2 b1 c1", "", []change{{yield, "b1"}}, false},
+		"its successor exchanges the votes": {"b1", "a1 b1 c1", "a2", "a2 b1 c1",
+			"", []change{{promote, "a2"}, {remove, "a1"}}, false},
+		"a silent voter of another zone stays": {"c1", "a1 b1 c1", "a2", "a2 b2 c1",
+			"b1", []change{{promote, "a2"}, {remove, "a1"}}, false},
+		"the only replica hands over at once": {"a1", "a1", "b1", "b1",
+			"", []change{{promote, "b1"}, {yield, "b1"}}, false},
+		"one replica does not become two of three": {"a1", "a1", "b1", "a1 b1 c1", "c1", nil, true},
+		"unless the third disk is lost": {"a1", "a1", "b1",
+			"a1 b1 lost", "lost", []change{{promote, "b1"}}, false},
+		"a lost learner makes room": {"a1", "a1 b1", "lost", "b1 c1 lost", "lost", []change{{remove, "lost"}}, false},
+		"one replica becomes three": {"a1", "a1", "b1 c1", "a1 b1 c1",
+			"", []change{{promote, "b1"}, {promote, "c1"}}, false},
+		"three replicas wait for their successor": {"a1", "a1 b1 c1", "", "d1", "d1", nil, true},
 	} {
 		no, up := func(string) bool { return false }, func(id string) bool { return id != c.down }
 		s := situation{
-			self: c.self, voters: strings.Fields(c.voters), learners: strings.Fields(c.learners), wanted: strings.Fields(c.wanted),
-			gone: no, resigns: no, asks: up, sound: up, zone: func(id string) string { return id[:1] },
+			self: c.self, voters: strings.Fields(c.voters), learners: strings.Fields(c.learners),
+			wanted: strings.Fields(c.wanted), gone: no, resigns: no, asks: up, sound: up,
+			zone: func(id string) string { return id[:1] },
 			lost: func(id string) bool { return id == "lost" },
 		}
 		if got := next(s); !slices.Equal(got, c.want) || s.converged() != c.converged {

@@ -192,7 +192,8 @@ func (c *changes) step(g *Group, answers []replicaStatus) {
 func soundOf(self string, term, committed uint64, answers []replicaStatus) func(id string) bool {
 	return func(id string) bool {
 		i := slices.IndexFunc(answers, func(a replicaStatus) bool { return a.member == id })
-		return id == self || i >= 0 && answers[i].open && answers[i].lastTerm == term && answers[i].lastIndex >= committed
+		return id == self ||
+			i >= 0 && answers[i].open && answers[i].lastTerm == term && answers[i].lastIndex >= committed
 	}
 }
 

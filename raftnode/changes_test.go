@@ -63,7 +63,8 @@ func (c *testCluster) want(t testing.TB, wanted ...*member) {
 		})
 	}
 	eventually(t, "the members are as wanted", func() bool {
-		return slices.Equal(slices.Sorted(slices.Values(c.leader(t).group.Replicas())), slices.Sorted(slices.Values(ids)))
+		return slices.Equal(slices.Sorted(slices.Values(c.leader(t).group.Replicas())),
+			slices.Sorted(slices.Values(ids)))
 	})
 }
 
@@ -267,7 +268,9 @@ func TestAPromotedMemberIsElected(t *testing.T) {
 	}
 	done := make(chan struct{})
 	go func() { defer close(done); p.Wait() }() // ends when the leader stops
-	eventually(t, "the new member is ahead", func() bool { return fresh.group.raft.LastIndex() > near.group.raft.LastIndex() })
+	eventually(t, "the new member is ahead", func() bool {
+		return fresh.group.raft.LastIndex() > near.group.raft.LastIndex()
+	})
 	leader.stop()
 	<-done
 	c.isolate(near, false)
@@ -302,7 +305,8 @@ func TestCopyTheState(t *testing.T) {
 		}
 	}
 	for _, m := range damaged {
-		if err := m.node.FetchState(testContext(t), testGroup, filepath.Join(m.dir, "group"), c.ids, Verifier{}); err != nil {
+		if err := m.node.FetchState(testContext(t), testGroup, filepath.Join(m.dir, "group"),
+			c.ids, Verifier{}); err != nil {
 			t.Fatal(err)
 		}
 		if err := m.open(); err != nil {
@@ -311,7 +315,9 @@ func TestCopyTheState(t *testing.T) {
 	}
 	c.leader(t).mustWrite("after")
 	for _, m := range c.members {
-		eventually(t, m.name+" has all", func() bool { return slices.Equal(m.machine.all(), append(slices.Clone(want), "after")) })
+		eventually(t, m.name+" has all", func() bool {
+			return slices.Equal(m.machine.all(), append(slices.Clone(want), "after"))
+		})
 	}
 }
 
@@ -329,7 +335,8 @@ func TestAForgottenVote(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.group = nil
-	if err := m.node.FetchState(testContext(t), testGroup, t.TempDir(), c.ids, Verifier{}); !errors.Is(err, ErrVotesLost) {
+	if err := m.node.FetchState(testContext(t), testGroup, t.TempDir(),
+		c.ids, Verifier{}); !errors.Is(err, ErrVotesLost) {
 		t.Errorf("got %v, want ErrVotesLost", err)
 	}
 	eventually(t, "its vote is taken", func() bool {
@@ -391,7 +398,9 @@ func TestCopyTheStateOfAnIdleGroup(t *testing.T) {
 					}
 					leader.group.raft.Barrier(0).Error() // tells the followers what is committed
 					eventually(t, "no member needs a state from the leader", func() bool {
-						return !slices.ContainsFunc(c.members, func(o *member) bool { return o.group.raft.LastIndex() < leader.group.raft.LastIndex() })
+						return !slices.ContainsFunc(c.members, func(o *member) bool {
+							return o.group.raft.LastIndex() < leader.group.raft.LastIndex()
+						})
 					})
 					if len(m.machine.all()) > 0 {
 						compact(t, m, 5)
@@ -404,13 +413,16 @@ func TestCopyTheStateOfAnIdleGroup(t *testing.T) {
 			err := errors.Join(damaged.group.Close(), os.RemoveAll(dir), os.Mkdir(dir, 0o750))
 			damaged.group = nil
 			if err == nil {
-				err = errors.Join(damaged.node.FetchState(testContext(t), testGroup, dir, c.ids, Verifier{}), damaged.open())
+				err = errors.Join(damaged.node.FetchState(testContext(t), testGroup, dir, c.ids, Verifier{}),
+					damaged.open())
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
 			c.leader(t).mustWrite("after")
-			eventually(t, "it has all", func() bool { return slices.Equal(damaged.machine.all(), []string{"line", "after"}) })
+			eventually(t, "it has all", func() bool {
+				return slices.Equal(damaged.machine.all(), []string{"line", "after"})
+			})
 		})
 	}
 }

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// What is committed comes with the answer about what to wait for, so a reader at a follower need not wait for a notice, which may be lost.
+// What is committed comes with the answer about what to wait for, so a reader at a follower need not wait for a
+// notice, which may be lost.
 func TestAReadIndexTellsOfCommits(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -24,7 +25,8 @@ func TestAReadIndexTellsOfCommits(t *testing.T) {
 	}
 }
 
-// The next entry says that the one before is committed; no notice does so again, but the echo, in case that entry was lost.
+// The next entry says that the one before is committed; no notice does so again, but the echo, in case
+// that entry was lost.
 func TestWhatAnEntryToldIsNotNoticed(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()

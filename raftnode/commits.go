@@ -171,7 +171,8 @@ func (k *commits) deliver(n notice) (done bool) {
 	id := raft.ServerID(k.group.node.ServerID())
 	req := &raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{
-			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.from), Addr: k.group.trans.EncodePeer(raft.ServerID(n.from), raft.ServerAddress(n.from)),
+			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.from),
+			Addr: k.group.trans.EncodePeer(raft.ServerID(n.from), raft.ServerAddress(n.from)),
 		},
 		Term: n.c.term, PrevLogEntry: n.c.index, PrevLogTerm: n.c.entryTerm, LeaderCommitIndex: n.c.index,
 	}

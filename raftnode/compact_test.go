@@ -118,7 +118,8 @@ func TestASnapshotIsTakenWhenTheLogHasGrown(t *testing.T) {
 	plan.Reset(0)
 	eventually(t, "the snapshot is taken, and the next is due when the log has grown again", func() bool {
 		marker := m.group.snapshots.current()
-		return marker != nil && marker.Index >= snapshotThreshold && m.group.growth.snapshotDue.Load() == marker.Index+snapshotThreshold
+		return marker != nil && marker.Index >= snapshotThreshold &&
+			m.group.growth.snapshotDue.Load() == marker.Index+snapshotThreshold
 	})
 
 	write(snapshotThreshold - 1)

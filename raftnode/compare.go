@@ -118,7 +118,9 @@ const (
 // answerSums is the handler of methodSums.
 func (n *Node) answerSums(ctx context.Context, body []byte) ([]byte, error) {
 	d := newDecoder(body)
-	q := sumsQuestion{key: d.Text(), flags: d.Uvarint(), after: d.Uvarint(), limit: d.Uvarint(), from: d.Uvarint(), to: d.Uvarint()}
+	q := sumsQuestion{
+		key: d.Text(), flags: d.Uvarint(), after: d.Uvarint(), limit: d.Uvarint(), from: d.Uvarint(), to: d.Uvarint(),
+	}
 	if err := d.End(); err != nil {
 		return nil, err
 	}
@@ -280,7 +282,8 @@ func (c *Comparison) Compare(ctx context.Context, limit int) (differs *Place, mo
 		return nil, false, err
 	}
 	same := len(own)
-	for _, a := range c.askSums(ctx, c.peers(), sumsQuestion{after: after, limit: uint64(len(own)), from: from, to: after}) {
+	for _, a := range c.askSums(ctx, c.peers(),
+		sumsQuestion{after: after, limit: uint64(len(own)), from: from, to: after}) {
 		if a.err != nil {
 			return nil, false, fmt.Errorf("compare with %s: %w", ServerName(a.id), a.err)
 		}
@@ -357,7 +360,8 @@ func (c *Comparison) Heal(ctx context.Context, position uint64) bool {
 		return false
 	}
 	defer c.group.inflight.Done()
-	return c.heal(ctx, Place{At: position}, c.askSums(ctx, c.group.others(c.group.Replicas()), sumsQuestion{after: position - 1, limit: 1}))
+	return c.heal(ctx, Place{At: position},
+		c.askSums(ctx, c.group.others(c.group.Replicas()), sumsQuestion{after: position - 1, limit: 1}))
 }
 
 func (c *Comparison) heal(ctx context.Context, p Place, answers []memberSums) bool {
@@ -370,17 +374,20 @@ func (c *Comparison) heal(ctx context.Context, p Place, answers []memberSums) bo
 			err = c.group.machine.(Comparable).Heal(p.At, item)
 		}
 		if err == nil {
-			c.group.log.Warn("a damaged event was taken from another replica", "position", p.At, "from", ServerName(answers[i].id))
+			c.group.log.Warn("a damaged event was taken from another replica",
+				"position", p.At, "from", ServerName(answers[i].id))
 			return true
 		}
-		c.group.log.Warn("a damaged event could not be taken from another replica", "position", p.At, "from", ServerName(answers[i].id), "error", err)
+		c.group.log.Warn("a damaged event could not be taken from another replica",
+			"position", p.At, "from", ServerName(answers[i].id), "error", err)
 	}
 	return false
 }
 
 func (c *Comparison) fetchItem(ctx context.Context, member string, position uint64) (item []byte, err error) {
 	for {
-		part := c.askSums(ctx, []string{member}, sumsQuestion{flags: flagItem, after: position - 1, from: uint64(len(item))})[0]
+		part := c.askSums(ctx, []string{member},
+			sumsQuestion{flags: flagItem, after: position - 1, from: uint64(len(item))})[0]
 		item = append(item, part.rest...)
 		if part.err != nil || len(part.rest) < itemPart {
 			return item, part.err
@@ -452,5 +459,7 @@ func (c *compared) note(from, to uint64) uint64 {
 // comparison after its return.
 func (c *Comparison) peers() []string {
 	g := c.group
-	return slices.DeleteFunc(g.others(g.Replicas()), func(id string) bool { return g.isReader(id) && !g.node.detector.reachable(id) })
+	return slices.DeleteFunc(g.others(g.Replicas()), func(id string) bool {
+		return g.isReader(id) && !g.node.detector.reachable(id)
+	})
 }

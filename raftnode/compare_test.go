@@ -188,7 +188,8 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-// A replica that is behind, or has cut an entry off, may be told to look there. It has nothing that others could contradict.
+// A replica that is behind, or has cut an entry off, may be told to look there.
+// It has nothing that others could contradict.
 func TestWhoHasNothingIsNotWrong(t *testing.T) {
 	c := newComparableCluster(t)
 	for _, line := range []string{"one", "two", "three"} {
@@ -216,7 +217,10 @@ func TestADeposedLeaderRaisesNoDoubt(t *testing.T) {
 	f := c.followers(leader)[0]
 	send := func(term uint64) (res raft.AppendEntriesResponse, err error) {
 		other := &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: []byte("other")}
-		req := &raft.AppendEntriesRequest{RPCHeader: leader.group.header(), Term: term, PrevLogEntry: index - 1, PrevLogTerm: term, Entries: []*raft.Log{other}}
+		req := &raft.AppendEntriesRequest{
+			RPCHeader: leader.group.header(), Term: term, PrevLogEntry: index - 1,
+			PrevLogTerm: term, Entries: []*raft.Log{other},
+		}
 		err = leader.group.trans.AppendEntries("", f.group.trans.LocalAddr(), req, &res)
 		return res, err
 	}

@@ -45,7 +45,8 @@ func (m *member) damage(text string) {
 	}
 }
 
-// An old entry of the leader's log is damaged. A follower that misses it is sent the state, which contains it; raft would send it nothing, for good.
+// An old entry of the leader's log is damaged. A follower that misses it is sent the state, which contains it;
+// raft would send it nothing, for good.
 func TestAFollowerGetsTheStateForADamagedEntry(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -70,7 +71,8 @@ func TestAFollowerGetsTheStateForADamagedEntry(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 3 {
-		if err := leader.group.logs.GetLog(index, new(raft.Log)); err != raft.ErrLogNotFound { // raft compares it with ==
+		// raft compares it with ==
+		if err := leader.group.logs.GetLog(index, new(raft.Log)); err != raft.ErrLogNotFound {
 			t.Errorf("a damaged entry that the snapshot contains: %v", err)
 		}
 	}

@@ -67,7 +67,10 @@ const (
 func newDetector(n *Node, changed func()) *detector {
 	var b [8]byte
 	rand.Read(b[:])
-	return &detector{node: n, process: binary.BigEndian.Uint64(b[:]) | 1, changed: changed, poke: make(chan struct{}, 1), peers: make(map[string]*peerState)}
+	return &detector{
+		node: n, process: binary.BigEndian.Uint64(b[:]) | 1, changed: changed,
+		poke: make(chan struct{}, 1), peers: make(map[string]*peerState),
+	}
 }
 
 // run ends with ctx.
@@ -229,7 +232,8 @@ func (d *detector) lookAtDiskLocked() (changed bool) {
 	if hangs := took > d.node.cfg.Timing.Hang; hangs != d.hangs {
 		d.hangs, changed = hangs, true
 		if hangs {
-			d.node.cfg.Logger.Error("the disk of the raft log hangs: a write has not ended; others lead what this node led, where they are a majority", "after", took)
+			d.node.cfg.Logger.Error("the disk of the raft log hangs: a write has not ended; "+
+				"others lead what this node led, where they are a majority", "after", took)
 		} else {
 			d.node.cfg.Logger.Warn("the disk of the raft log responds again")
 		}

@@ -13,7 +13,8 @@ import (
 
 var errCut = errors.New("the power is gone")
 
-// testDisk is where a member's log keeps its segments: syncs can be held up, and what was not synced is lost when the power goes.
+// testDisk is where a member's log keeps its segments: syncs can be held up, and what was not synced is lost
+// when the power goes.
 type testDisk struct {
 	mu    sync.Mutex // guards what follows, and the files
 	files map[string]*diskFile

@@ -15,7 +15,8 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// A peer that refuses a probe because too much is asked of it lives. Once it counted like one whose process refuses connections, and was gone after refusedFor.
+// A peer that refuses a probe because too much is asked of it lives.
+// Once it counted like one whose process refuses connections, and was gone after refusedFor.
 func TestWhatComesOfAProbe(t *testing.T) {
 	sent := time.Now().Add(-refusedFor)
 	for _, row := range []struct {
@@ -103,7 +104,8 @@ func TestMessagesAboutManyGroupsFit(t *testing.T) {
 	if n := maxTermChecks * (len(appendText(nil, key)) + binary.MaxVarintLen64); n > limit {
 		t.Errorf("a question about %d terms has %d bytes", maxTermChecks, n)
 	}
-	standing := appendStatus(nil, key, replicaStatus{term: math.MaxUint64, lastTerm: math.MaxUint64, lastIndex: math.MaxUint64})
+	standing := appendStatus(nil, key,
+		replicaStatus{term: math.MaxUint64, lastTerm: math.MaxUint64, lastIndex: math.MaxUint64})
 	if n := maxStatuses * len(standing); n > limit {
 		t.Errorf("a question about %d groups has %d bytes", maxStatuses, n)
 	}
@@ -124,17 +126,32 @@ func TestAgreement(t *testing.T) {
 		{name: "all is well"},
 		{name: "one opinion", gone: []string{"e"}},
 		{name: "two of five", gone: []string{"e"}, views: map[string][]string{"b": {"e"}}},
-		{name: "three of five", gone: []string{"e"}, views: map[string][]string{"b": {"e"}, "c": {"d", "e"}}, agreed: true},
-		{name: "three, one of them long ago", gone: []string{"e"}, views: map[string][]string{"b": {"e"}, "c": {"e"}}, stale: []string{"c"}},
+		{
+			name:   "three of five",
+			gone:   []string{"e"},
+			views:  map[string][]string{"b": {"e"}, "c": {"d", "e"}},
+			agreed: true,
+		},
+		{
+			name:  "three, one of them long ago",
+			gone:  []string{"e"},
+			views: map[string][]string{"b": {"e"}, "c": {"e"}},
+			stale: []string{"c"},
+		},
 		{name: "without one's own", views: map[string][]string{"b": {"e"}, "c": {"e"}, "d": {"e"}}, agreed: true},
 		{name: "the judged one has no say", gone: []string{"e"}, views: map[string][]string{"b": {"e"}, "e": {"e"}}},
 		{name: "cut off", gone: []string{"c", "d", "e"}, isolated: true},
 	} {
-		d := &detector{node: &Node{cfg: Config{Identity: &Identity{Name: "a"}, Timing: testTiming}}, peers: map[string]*peerState{}}
+		d := &detector{
+			node:  &Node{cfg: Config{Identity: &Identity{Name: "a"}, Timing: testTiming}},
+			peers: map[string]*peerState{},
+		}
 		self := d.node.ServerID()
 		list := append([]string{self}, members[1:]...)
 		for _, id := range members[1:] {
-			p := &peerState{gone: slices.Contains(row.gone, id), heard: now.Add(-time.Minute), view: row.views[id], viewed: now}
+			p := &peerState{
+				gone: slices.Contains(row.gone, id), heard: now.Add(-time.Minute), view: row.views[id], viewed: now,
+			}
 			if slices.Contains(row.stale, id) {
 				p.viewed = now.Add(-time.Minute)
 			}
@@ -149,7 +166,8 @@ func TestAgreement(t *testing.T) {
 	}
 }
 
-// A follower that misses what was committed while it was cut off gets it without a new write, and a linearizable read there sees it.
+// A follower that misses what was committed while it was cut off gets it without a new write, and a
+// linearizable read there sees it.
 func TestAFollowerThatMissedEntriesIsSentThem(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -158,7 +176,9 @@ func TestAFollowerThatMissedEntriesIsSentThem(t *testing.T) {
 	away := c.followers(leader)[0]
 	c.isolate(away, true)
 	index := leader.mustWrite("missed")
-	eventually(t, "the leader misses the follower", func() bool { return !leader.node.detector.reachable(away.node.ServerID()) })
+	eventually(t, "the leader misses the follower", func() bool {
+		return !leader.node.detector.reachable(away.node.ServerID())
+	})
 	c.isolate(away, false)
 	if err := away.machine.WaitApplied(testContext(t), index); err != nil {
 		t.Fatal(err)
@@ -201,7 +221,9 @@ func TestAMemberThatIsBackCanLead(t *testing.T) {
 	}
 	back.start()
 	for _, m := range []*member{leader, other} {
-		eventually(t, m.name+" hears "+back.name+", and that nobody misses it", func() bool { return m.node.detector.view().quiet() })
+		eventually(t, m.name+" hears "+back.name+", and that nobody misses it", func() bool {
+			return m.node.detector.view().quiet()
+		})
 	}
 	c.moveTo(t, back)
 	term := back.group.Leadership().Term
@@ -278,8 +300,9 @@ func TestCommitNotices(t *testing.T) {
 	}
 }
 
-// loseNotices makes every message about commits that the member sends get lost. told waits until each of the others would have heard of the entry; heal ends it, and reports
-// whether a follower would have been notified of the last one more than once: then its echo is lost too.
+// loseNotices makes every message about commits that the member sends get lost. told waits until each of the others
+// would have heard of the entry; heal ends it, and reports whether a follower would have been notified of the last one
+// more than once: then its echo is lost too.
 func (m *member) loseNotices() (told func(index uint64), heal func() (more bool)) {
 	var mu sync.Mutex // guards lost and times
 	lost, times := map[string]uint64{}, map[string]int{}
@@ -338,7 +361,8 @@ func TestALostCommitNoticeIsRepeated(t *testing.T) {
 	}
 }
 
-// A follower was told of a commit before it had the entry, gave up telling its raft, and got the entry then: it is behind until it knows the commit too.
+// A follower was told of a commit before it had the entry, gave up telling its raft, and got the entry then:
+// it is behind until it knows the commit too.
 func TestAnEntryThatComesLateIsCommittedToo(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -366,7 +390,8 @@ func TestAnEntryThatComesLateIsCommittedToo(t *testing.T) {
 	eventually(t, "the follower knows the commit", func() bool { return late.raft.CommitIndex() >= index })
 }
 
-// A leader whose followers closed their replicas closes too, though a write is under way that no majority will ever take.
+// A leader whose followers closed their replicas closes too, though a write is under way that no
+// majority will ever take.
 func TestALeaderWithoutFollowersCloses(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -439,17 +464,23 @@ func TestATransferThatIsNotTakenEnds(t *testing.T) {
 	c.mustTake(t, "b")
 }
 
-// A replica has stood several times, and another one leads and says so: that one is believed, whatever time this replica's own election still has.
+// A replica has stood several times, and another one leads and says so:
+// that one is believed, whatever time this replica's own election still has.
 func TestALeaderIsBelievedSoon(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "a")
 	g := c.followers(leader)[0].group
 	e := newElections(g.node)
-	answers := []replicaStatus{{member: g.node.ServerID(), open: true, term: 1}, {member: leader.node.ServerID(), open: true, leads: true, campaigns: true, term: g.raft.CurrentTerm()}}
+	answers := []replicaStatus{
+		{member: g.node.ServerID(), open: true, term: 1},
+		{member: leader.node.ServerID(), open: true, leads: true, campaigns: true, term: g.raft.CurrentTerm()},
+	}
 	for _, tries := range []int{1, 3, 6} {
 		now := time.Now()
-		e.leaderless[g] = &leaderlessGroup{since: now.Add(-time.Minute), campaigned: now.Add(-campaignAgain), tries: tries}
+		e.leaderless[g] = &leaderlessGroup{
+			since: now.Add(-time.Minute), campaigned: now.Add(-campaignAgain), tries: tries,
+		}
 		g.election.followed.Store(resigned)
 		e.decide(now, []*Group{g}, map[*Group][]replicaStatus{g: answers})
 		if g.election.followed.Load() == resigned {
@@ -478,7 +509,8 @@ func TestARestartedReplicaAwaitsAllMembers(t *testing.T) {
 		{time.Minute + askStatusWithin/2, chosen, 2, true},
 		{time.Minute + askStatusWithin, chosen, 2, false},
 	} {
-		if got := e.incomplete(m.group, make([]replicaStatus, step.answered)) && o.awaitsRest(step.v, began.Add(step.after)); got != step.waits {
+		if got := e.incomplete(m.group, make([]replicaStatus, step.answered)) &&
+			o.awaitsRest(step.v, began.Add(step.after)); got != step.waits {
 			t.Errorf("%+v: %v", step, got)
 		}
 	}

@@ -10,8 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// F has an entry that was never committed, then receives a snapshot that covers it. raft would keep F's old log below the snapshot, and F, once it leads, would send it to a member that is
-// far behind, with a commit index beyond it: that member would apply the entry, and nothing would ever repair it.
+// F has an entry that was never committed, then receives a snapshot that covers it. raft would keep F's old log below
+// the snapshot, and F, once it leads, would send it to a member that is far behind, with a commit index beyond it: that
+// member would apply the entry, and nothing would ever repair it.
 func TestWhatASnapshotCoversIsNotSentToOthers(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 5).start()
@@ -101,7 +102,8 @@ func TestDiscardForeign(t *testing.T) {
 	}
 }
 
-// The process dies between the two writes of raft.BootstrapCluster: the term is on the disk, and maybe a vote in a later one, and entry 1 is not.
+// The process dies between the two writes of raft.BootstrapCluster:
+// the term is on the disk, and maybe a vote in a later one, and entry 1 is not.
 func TestBootstrapThatWasCutOff(t *testing.T) {
 	sideBySide(t)
 	for _, term := range []uint64{1, 4} {
@@ -139,8 +141,8 @@ func TestOnlyALeaderStepsDown(t *testing.T) {
 	leader.mustWrite("b")
 }
 
-// A leader hands over to a member that hangs, steps down meanwhile, and is elected again while raft still waits for that member and refuses everything else. It asks for its barrier
-// until it gets it.
+// A leader hands over to a member that hangs, steps down meanwhile, and is elected again while raft still waits for
+// that member and refuses everything else. It asks for its barrier until it gets it.
 func TestALeaderThatIsElectedAgainDuringATransferServes(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -148,7 +150,8 @@ func TestALeaderThatIsElectedAgainDuringATransferServes(t *testing.T) {
 	to := c.followers(leader)[0]
 	c.isolate(to, true) // swallows what is sent, without an error
 	id := raft.ServerID(to.node.ServerID())
-	leader.group.raft.LeadershipTransferToServer(id, raft.ServerAddress(id)) // what Group.Transfer does once successor has answered
+	// what Group.Transfer does once successor has answered
+	leader.group.raft.LeadershipTransferToServer(id, raft.ServerAddress(id))
 	eventually(t, "raft hands over", func() bool {
 		return errors.Is(leader.group.raft.Barrier(0).Error(), raft.ErrLeadershipTransferInProgress)
 	})
@@ -161,7 +164,9 @@ func TestALeaderThatIsElectedAgainDuringATransferServes(t *testing.T) {
 		return leader.group.raft.State() == raft.Leader && leader.group.raft.CurrentTerm() > was
 	})
 	c.isolate(to, false)
-	if _, err := leader.group.WaitLeadership(testContext(t), func(l Leadership) bool { return l.Role == Serving && l.Term > was }); err != nil {
+	if _, err := leader.group.WaitLeadership(testContext(t), func(l Leadership) bool {
+		return l.Role == Serving && l.Term > was
+	}); err != nil {
 		t.Errorf("%v; its view is %+v", err, leader.group.Leadership())
 	}
 }

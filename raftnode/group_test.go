@@ -21,7 +21,8 @@ func TestThreeMembersElectReplicateAndRead(t *testing.T) {
 	leader := c.leader(t)
 	for i := range 20 {
 		leader.mustWrite(fmt.Sprint(i))
-		for _, f := range c.followers(leader) { // every acknowledged write is seen by a read that begins after it, on every member
+		// every acknowledged write is seen by a read that begins after it, on every member
+		for _, f := range c.followers(leader) {
 			if err := f.group.LinearizableRead(ctx); err != nil {
 				t.Fatal(err)
 			}
@@ -34,7 +35,8 @@ func TestThreeMembersElectReplicateAndRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, m := range c.members {
-		if got := m.group.Members(); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(c.ids))) {
+		if got := m.group.Members(); !slices.Equal(slices.Sorted(slices.Values(got)),
+			slices.Sorted(slices.Values(c.ids))) {
 			t.Errorf("%s knows the members %v, want %v", m.name, got, c.ids)
 		}
 		if m != leader {
@@ -84,7 +86,8 @@ func TestLeadershipChangesInOrder(t *testing.T) {
 	}
 }
 
-// A new leader has the acknowledged entries of the old one in its log, but perhaps not in its state yet: it serves only when it has.
+// A new leader has the acknowledged entries of the old one in its log, but perhaps not in its state yet:
+// it serves only when it has.
 func TestANewLeaderServesWithEverythingAcknowledged(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -113,10 +116,13 @@ func TestTransfer(t *testing.T) {
 	if err := old.group.Transfer(to.node.ServerID()); err != nil {
 		t.Fatal(err)
 	}
-	if view, err := to.group.WaitLeadership(ctx, func(l Leadership) bool { return l.Role == Serving }); err != nil || view.Reason != "transfer" {
+	if view, err := to.group.WaitLeadership(ctx, func(l Leadership) bool { return l.Role == Serving }); err != nil ||
+		view.Reason != "transfer" {
 		t.Fatalf("%+v, %v", view, err)
 	}
-	view, err := old.group.WaitLeadership(ctx, func(l Leadership) bool { return l.Role == Follower && l.Leader == to.node.ServerID() })
+	view, err := old.group.WaitLeadership(ctx, func(l Leadership) bool {
+		return l.Role == Follower && l.Leader == to.node.ServerID()
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -199,8 +205,8 @@ func TestEverythingAcknowledgedSurvivesARestartOfAll(t *testing.T) {
 	}
 }
 
-// The leader is cut off and does not know it: its lease is long. The others have elected another and acknowledged a write. A read at the old leader that began
-// after that must not be answered from its old state.
+// The leader is cut off and does not know it: its lease is long. The others have elected another and acknowledged a
+// write. A read at the old leader that began after that must not be answered from its old state.
 func TestAStaleLeaderDoesNotAnswerReads(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -281,8 +287,9 @@ func TestAWriteWithoutAMajorityIsUnknown(t *testing.T) {
 	c.isolate(leader, false)
 }
 
-// Reads at followers follow leadership as it moves. FAILS when two members wait for each other: a leader that is asked answers through its own readers' rounds, and
-// these ask the next leader when leadership is lost, whose round is the one that asked.
+// Reads at followers follow leadership as it moves. FAILS when two members wait for each other: a leader that is
+// asked answers through its own readers' rounds, and these ask the next leader when leadership is lost, whose round
+// is the one that asked.
 func TestReadsGoOnWhileLeadershipMoves(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -359,7 +366,8 @@ func TestAWipedDiskHasNoVoteOfTheOldOne(t *testing.T) {
 		t.Fatalf("the wiped disk opens the group: %v, want ErrNotMember", err)
 	}
 	wiped.group = nil
-	eventually(t, "a call to the old id is refused and told the new one", func() bool { // the attempt before was cut off by the restart
+	// the attempt before was cut off by the restart
+	eventually(t, "a call to the old id is refused and told the new one", func() bool {
 		_, err := leader.node.transport.Call(testContext(t), oldID, methodReadIndex, []byte(testGroup.String()))
 		return errors.Is(err, transport.ErrRefused) && strings.Contains(err.Error(), newID)
 	})
@@ -377,7 +385,9 @@ func TestAGroupIsOpenOnce(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 1).start()
 	m := c.leader(t)
-	_, err := m.node.OpenGroup(GroupConfig{ID: testGroup, Name: "orders", Dir: t.TempDir(), Machine: openLines(t, ""), Bootstrap: c.ids})
+	_, err := m.node.OpenGroup(GroupConfig{
+		ID: testGroup, Name: "orders", Dir: t.TempDir(), Machine: openLines(t, ""), Bootstrap: c.ids,
+	})
 	if err == nil || !strings.Contains(err.Error(), "open already") {
 		t.Fatalf("got %v", err)
 	}
@@ -418,7 +428,9 @@ func TestAFollowerThatWasAwayGetsASnapshot(t *testing.T) {
 		t.Fatalf("got %v, want %v", got, want)
 	}
 	dir := filepath.Join(away.dir, "group")
-	eventually(t, "the received snapshot is a marker", func() bool { return exists(dir, markerFile) && !exists(dir, incomingPattern) })
+	eventually(t, "the received snapshot is a marker", func() bool {
+		return exists(dir, markerFile) && !exists(dir, incomingPattern)
+	})
 	away.stop()
 	away.start()
 	c.moveTo(t, away)
@@ -441,7 +453,9 @@ func TestNobodyHandsOverToWhoStops(t *testing.T) {
 	leader.mustWrite("a")
 	followers := c.followers(leader)
 	for _, f := range followers {
-		if _, err := f.group.WaitLeadership(testContext(t), func(l Leadership) bool { return l.Leader == leader.node.ServerID() }); err != nil {
+		if _, err := f.group.WaitLeadership(testContext(t), func(l Leadership) bool {
+			return l.Leader == leader.node.ServerID()
+		}); err != nil {
 			t.Fatal(err)
 		}
 		f.node.Retire()
@@ -450,8 +464,11 @@ func TestNobodyHandsOverToWhoStops(t *testing.T) {
 		t.Errorf("all others stop: %v", err)
 	}
 	followers[1].node.stops.Store(false)
-	eventually(t, "the leader hands over", func() bool { return leader.group.Transfer("") == nil }) // once it is connected to the one that stays
-	if _, err := followers[1].group.WaitLeadership(testContext(t), func(l Leadership) bool { return l.Role == Serving }); err != nil {
+	// once it is connected to the one that stays
+	eventually(t, "the leader hands over", func() bool { return leader.group.Transfer("") == nil })
+	if _, err := followers[1].group.WaitLeadership(testContext(t), func(l Leadership) bool {
+		return l.Role == Serving
+	}); err != nil {
 		t.Errorf("the one that stays does not lead: %v", err)
 	}
 }

@@ -72,8 +72,10 @@ func TestDisksWhosePartsContradictEachOther(t *testing.T) {
 		{"nothing happened", true, func(t *testing.T, m *member) {}, ""},
 		{"state lost, whole log there", false, func(t *testing.T, m *member) { remove(t, group(m, "state")) }, ""},
 		{"log lost", false, func(t *testing.T, m *member) { m.removeLog() }, "the log was lost"},
-		{"state lost behind a snapshot", true, func(t *testing.T, m *member) { remove(t, group(m, "state")) }, "the state file was lost or is older"},
-		{"marker lost", true, func(t *testing.T, m *member) { remove(t, group(m, markerFile)) }, "there is no snapshot marker"},
+		{"state lost behind a snapshot", true, func(t *testing.T, m *member) { remove(t, group(m, "state")) },
+			"the state file was lost or is older"},
+		{"marker lost", true, func(t *testing.T, m *member) { remove(t, group(m, markerFile)) },
+			"there is no snapshot marker"},
 		{"marker from an old backup", true, func(t *testing.T, m *member) {
 			raw, err := os.ReadFile(group(m, markerFile))
 			if err != nil {
@@ -152,7 +154,9 @@ func TestALostLogFileIsNotABlankDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.identify()
-	_, err := Open(Config{Identity: m.identity, Listen: "127.0.0.1:0", ClusterID: func() string { return "c1" }, HasData: true})
+	_, err := Open(Config{
+		Identity: m.identity, Listen: "127.0.0.1:0", ClusterID: func() string { return "c1" }, HasData: true,
+	})
 	if err == nil || !strings.Contains(err.Error(), "is gone") {
 		t.Fatalf("got %v, want the missing log named", err)
 	}

@@ -19,8 +19,9 @@ func hanging(t *testing.T) (c *testCluster, leader *member) {
 	return c, leader
 }
 
-// The leader's disk takes nothing any more and returns no error either, as network storage does that has lost its other end. The others, which are a majority and well, elect another one, and this one's owner
-// hears that it leads no longer, though raft's main loop waits for the disk. When the disk resumes, it follows.
+// The leader's disk takes nothing any more and returns no error either, as network storage does that has lost its other
+// end. The others, which are a majority and well, elect another one, and this one's owner hears that it leads no
+// longer, though raft's main loop waits for the disk. When the disk resumes, it follows.
 func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	sideBySide(t)
 	c, leader := hanging(t)

@@ -57,7 +57,8 @@ func OpenIdentity(dir, name string, now time.Time) (*Identity, error) {
 		id, err = drawIdentity(dir, name, now)
 	}
 	if err == nil && id.Name != name {
-		err = fmt.Errorf("data directory %s belongs to node %q, not %q: start with --name %s or another --data", dir, id.Name, name, id.Name)
+		err = fmt.Errorf("data directory %s belongs to node %q, not %q: start with --name %s or another --data",
+			dir, id.Name, name, id.Name)
 	}
 	if err != nil {
 		lock.Close()
@@ -113,7 +114,8 @@ func lockDir(dir string) (*os.File, error) {
 	if err := disk.TryLock(f); err != nil {
 		f.Close()
 		if errors.Is(err, disk.ErrLocked) {
-			return nil, fmt.Errorf("data directory %s is in use by another quorate process: stop it, or choose another --data", dir)
+			return nil, fmt.Errorf("data directory %s is in use by another quorate process: "+
+				"stop it, or choose another --data", dir)
 		}
 		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
 	}
@@ -127,14 +129,16 @@ func readIdentity(dir string) (*Identity, error) {
 	}
 	var id Identity
 	if err := json.Unmarshal(raw, &id); err != nil {
-		return nil, fmt.Errorf("%s is damaged (%v): restore it or move the directory away; the node then joins as a new member", filepath.Join(dir, identityFile), err)
+		return nil, fmt.Errorf("%s is damaged (%v): restore it or move the directory away; "+
+			"the node then joins as a new member", filepath.Join(dir, identityFile), err)
 	}
 	if id.Format != identityFormat && id.Format != upgradedFormat {
 		return nil, fmt.Errorf("%s has format %d, this program reads up to %d: start the node with a newer release",
 			filepath.Join(dir, identityFile), id.Format, upgradedFormat)
 	}
 	if id.Name == "" || len(id.DiskID) != 16 {
-		return nil, fmt.Errorf("%s is damaged: name %q, disk id %q", filepath.Join(dir, identityFile), id.Name, id.DiskID)
+		return nil, fmt.Errorf("%s is damaged: name %q, disk id %q",
+			filepath.Join(dir, identityFile), id.Name, id.DiskID)
 	}
 	return &id, nil
 }
@@ -146,7 +150,8 @@ func drawIdentity(dir, name string, now time.Time) (*Identity, error) {
 	}
 	for _, e := range entries {
 		if e.Name() != lockFile && e.Name() != "lost+found" && !strings.HasSuffix(e.Name(), disk.TmpSuffix) {
-			return nil, fmt.Errorf("data directory %s holds %s but no %s: it is not a blank disk and not a node's; move it away or choose another --data", dir, e.Name(), identityFile)
+			return nil, fmt.Errorf("data directory %s holds %s but no %s: it is not a blank disk and not a node's; "+
+				"move it away or choose another --data", dir, e.Name(), identityFile)
 		}
 	}
 	var raw [8]byte

@@ -19,7 +19,8 @@ func TestIdentityStaysWithItsDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !regexp.MustCompile(`^n1~[0-9a-f]{16}$`).MatchString(id.ServerID()) || id.Dir() != dir || !id.Created.Equal(epoch) {
+	if !regexp.MustCompile(`^n1~[0-9a-f]{16}$`).MatchString(id.ServerID()) || id.Dir() != dir ||
+		!id.Created.Equal(epoch) {
 		t.Fatalf("got %s in %s of %s", id.ServerID(), id.Dir(), id.Created)
 	}
 	id.Close()
@@ -69,7 +70,8 @@ func TestIdentityRefusals(t *testing.T) {
 		{"a new file system", map[string]string{"lost+found": ""}, ""},
 		{"the first start was cut off while writing", map[string]string{identityFile + disk.TmpSuffix: `{"form`}, ""},
 		{"used before", map[string]string{identityFile: valid, "raft.db": "x"}, ""},
-		{"another node's", map[string]string{identityFile: strings.Replace(valid, "n1", "n2", 1)}, `belongs to node "n2", not "n1"`},
+		{"another node's", map[string]string{identityFile: strings.Replace(valid, "n1", "n2", 1)},
+			`belongs to node "n2", not "n1"`},
 		{"data without an identity", map[string]string{"raft.db": "x"}, "holds raft.db but no node.json"},
 		{"a home directory", map[string]string{".bashrc": "x"}, "not a blank disk"},
 		{"cut off", map[string]string{identityFile: valid[:20]}, "is damaged"},
@@ -114,7 +116,8 @@ func TestADirectoryHasOneProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := OpenIdentity(dir, "n1", epoch); err == nil || !strings.Contains(err.Error(), "in use by another quorate process") {
+	if _, err := OpenIdentity(dir, "n1", epoch); err == nil ||
+		!strings.Contains(err.Error(), "in use by another quorate process") {
 		t.Fatalf("got %v, want the lock refused", err)
 	}
 	id.Close()

@@ -74,7 +74,8 @@ func checkEntries(req *raft.AppendEntriesRequest) error {
 	term := uint64(0)
 	for i, e := range req.Entries {
 		if e.Term < term || e.Term > req.Term {
-			return fmt.Errorf("%w: entry %d of term %d in term %d, behind one of term %d", errForeign, e.Index, e.Term, req.Term, term)
+			return fmt.Errorf("%w: entry %d of term %d in term %d, behind one of term %d",
+				errForeign, e.Index, e.Term, req.Term, term)
 		}
 		term = e.Term
 		if want := req.PrevLogEntry + uint64(i) + 1; e.Index != want {
@@ -113,7 +114,8 @@ func checkSnapshot(req *raft.InstallSnapshotRequest) error {
 		return fmt.Errorf("%w: a state of %d bytes", errForeign, req.Size)
 	}
 	if req.SnapshotVersion < 1 {
-		return fmt.Errorf("%w: a snapshot of version %d, whose members are not in its configuration", errForeign, req.SnapshotVersion)
+		return fmt.Errorf("%w: a snapshot of version %d, whose members are not in its configuration",
+			errForeign, req.SnapshotVersion)
 	}
 	return checkConfiguration(req.Configuration)
 }
@@ -222,7 +224,8 @@ const knownAgain = time.Second
 // a damaged replica: raft would roll the machine back and apply nothing until the next commit.
 func (l *parallelLog) knownSnapshot(req *raft.InstallSnapshotRequest) (answer any, err error) {
 	r, m := l.raft.Load(), l.group.snapshots.current()
-	if r == nil || m == nil || m.Incoming != "" || req.LastLogIndex >= max(m.Index, r.CommitIndex()) || req.Term < r.CurrentTerm() {
+	if r == nil || m == nil || m.Incoming != "" || req.LastLogIndex >= max(m.Index, r.CommitIndex()) ||
+		req.Term < r.CurrentTerm() {
 		return nil, nil
 	}
 	last, err := l.LastIndex()
@@ -248,7 +251,8 @@ func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
 			return 0
 		}
 		var own raft.Log
-		if l.Store.GetLog(e.Index, &own) == nil && (own.Term != e.Term || own.Type != e.Type || !bytes.Equal(own.Data, e.Data)) {
+		if l.Store.GetLog(e.Index, &own) == nil &&
+			(own.Term != e.Term || own.Type != e.Type || !bytes.Equal(own.Data, e.Data)) {
 			return e.Index
 		}
 	}

@@ -18,7 +18,8 @@ func entriesOf(from uint64, terms ...uint64) []*raft.Log {
 	return logs
 }
 
-// A log that was cut off behind what a request names as its predecessor, and a snapshot that ends in entry 56 of term 3.
+// A log that was cut off behind what a request names as its predecessor, and a snapshot that ends
+// in entry 56 of term 3.
 func TestWhatIsKnownIsSkipped(t *testing.T) {
 	for _, row := range []struct {
 		name        string
@@ -29,20 +30,28 @@ func TestWhatIsKnownIsSkipped(t *testing.T) {
 		want        []uint64 // indexes of entries
 	}{
 		{"it begins before the log", 57, 59, 55, []uint64{3, 3, 3, 3, 3}, 57, []uint64{58, 59, 60}},
-		{"it begins at the snapshot's end, and the log behind it", 57, 59, 56, []uint64{3, 3, 3, 3}, 57, []uint64{58, 59, 60}},
-		{"the log begins before the snapshot's end", 54, 59, 51, []uint64{2, 2, 3, 3, 3, 3, 3, 4}, 54, []uint64{55, 56, 57, 58, 59}},
+		{"it begins at the snapshot's end, and the log behind it", 57, 59,
+			56, []uint64{3, 3, 3, 3}, 57, []uint64{58, 59, 60}},
+		{"the log begins before the snapshot's end", 54, 59, 51, []uint64{2, 2, 3, 3, 3, 3, 3, 4},
+			54, []uint64{55, 56, 57, 58, 59}},
 		{"the log ends with the snapshot", 54, 56, 51, []uint64{2, 2, 3, 3, 3, 3}, 54, []uint64{55, 56, 57}},
 		{"the log is empty", 0, 0, 54, []uint64{3, 3, 3, 3}, 56, []uint64{57, 58}},
 		{"the log ends before the snapshot", 40, 50, 30, slices.Repeat([]uint64{3}, 27), 56, []uint64{57}},
 		{"it begins with the first entry ever", 0, 0, 0, slices.Repeat([]uint64{3}, 57), 56, []uint64{57}},
 		{"nothing is new", 56, 59, 53, []uint64{2, 3}, 0, nil},
-		{"nothing is new, and the log behind it may be another leader's", 57, 59, 53, []uint64{2, 3}, 53, []uint64{54, 55}},
+		{"nothing is new, and the log behind it may be another leader's",
+			57, 59, 53, []uint64{2, 3}, 53, []uint64{54, 55}},
 		{"nothing is new, to an empty log", 0, 0, 53, []uint64{2, 3}, 0, nil},
 		{"its last entry is the log's first", 57, 59, 55, []uint64{3, 3}, 57, []uint64{}},
 		{"the log's first entry is another leader's", 57, 59, 55, []uint64{3, 4, 4}, 55, []uint64{56, 57, 58}},
 		{"it begins at the end of an empty log", 0, 0, 56, []uint64{4}, 56, []uint64{57}},
 	} {
-		req := &raft.AppendEntriesRequest{PrevLogEntry: row.prev, PrevLogTerm: 1, LeaderCommitIndex: row.prev, Entries: entriesOf(row.prev+1, row.terms...)}
+		req := &raft.AppendEntriesRequest{
+			PrevLogEntry:      row.prev,
+			PrevLogTerm:       1,
+			LeaderCommitIndex: row.prev,
+			Entries:           entriesOf(row.prev+1, row.terms...),
+		}
 		skipTo(req, &marker{Index: 56, Term: 3}, row.first, row.last, func(index uint64) (uint64, error) {
 			if index < row.first || index > row.last || row.first == 0 {
 				t.Errorf("%s: entry %d is read, which the log has not", row.name, index)
@@ -54,16 +63,19 @@ func TestWhatIsKnownIsSkipped(t *testing.T) {
 			got = append(got, e.Index)
 		}
 		if req.PrevLogEntry != row.wantPrev || !slices.Equal(got, row.want) {
-			t.Errorf("%s: got %v after entry %d, want %v after %d", row.name, got, req.PrevLogEntry, row.want, row.wantPrev)
+			t.Errorf("%s: got %v after entry %d, want %v after %d",
+				row.name, got, req.PrevLogEntry, row.want, row.wantPrev)
 		}
-		if changed := req.PrevLogEntry != row.prev; changed && (req.PrevLogTerm != 3 && req.PrevLogEntry != 0 || req.PrevLogEntry == 0 && (req.PrevLogTerm != 0 || req.LeaderCommitIndex != 0)) {
+		if changed := req.PrevLogEntry != row.prev; changed && (req.PrevLogTerm != 3 && req.PrevLogEntry != 0 ||
+			req.PrevLogEntry == 0 && (req.PrevLogTerm != 0 || req.LeaderCommitIndex != 0)) {
 			t.Errorf("%s: got %+v", row.name, req)
 		}
 	}
 }
 
-// A follower takes entries, and its answers are lost. It cuts its log as ever, behind what the leader believes it has. Then the third member goes. The two that are left have everything, and take writes: once
-// the state was sent and refused again and again.
+// A follower takes entries, and its answers are lost. It cuts its log as ever, behind what the leader believes it has.
+// Then the third member goes. The two that are left have everything, and take writes: once the state was sent and
+// refused again and again.
 func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 	sideBySide(t)
 	for _, row := range []struct {
@@ -89,7 +101,10 @@ func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 			// The follower gets them all in a request of which the leader knows no answer.
 			eventually(t, "the third has all", func() bool { return third.group.raft.LastIndex() >= last })
 			term := leader.group.Term()
-			req := &raft.AppendEntriesRequest{RPCHeader: leader.group.header(), Term: term, PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: last}
+			req := &raft.AppendEntriesRequest{
+				RPCHeader: leader.group.header(), Term: term, PrevLogEntry: index,
+				PrevLogTerm: term, LeaderCommitIndex: last,
+			}
 			for i := index + 1; i <= last; i++ {
 				e := new(raft.Log)
 				if err := third.group.store.GetLog(i, e); err != nil {
@@ -97,7 +112,8 @@ func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 				}
 				req.Entries = append(req.Entries, e)
 			}
-			if err := f.group.trans.AppendEntries("", f.group.trans.LocalAddr(), req, new(raft.AppendEntriesResponse)); err != nil {
+			if err := f.group.trans.AppendEntries("", f.group.trans.LocalAddr(), req,
+				new(raft.AppendEntriesResponse)); err != nil {
 				t.Fatal(err)
 			}
 			c.heard(t, leader, last)
@@ -120,7 +136,9 @@ func TestAKnownStateIsCalledKnownNowAndThen(t *testing.T) {
 	f := c.followers(leader)[0]
 	compact(t, f, trailingLogs)
 	l := f.group.logs.LogStore.(*parallelLog)
-	req := &raft.InstallSnapshotRequest{Term: f.group.raft.CurrentTerm(), LastLogIndex: f.group.snapshots.current().Index - 1}
+	req := &raft.InstallSnapshotRequest{
+		Term: f.group.raft.CurrentTerm(), LastLogIndex: f.group.snapshots.current().Index - 1,
+	}
 	ask := func(ago time.Duration, want bool) {
 		t.Helper()
 		said := time.Now().Add(-ago).UnixNano()

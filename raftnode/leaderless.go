@@ -147,7 +147,11 @@ func (e *elections) unmarkLeaderless(g *Group) {
 // markLeaderless records the group as leaderless, and reports whether it is time to ask its members.
 func (e *elections) markLeaderless(now time.Time, g *Group, noLeader bool) (ask bool) {
 	if e.leaderless[g] == nil {
-		e.leaderless[g] = &leaderlessGroup{since: now, rival: g.election.rival.Load(), restarted: g.Leadership().Changes == 0 && g.raft.CurrentTerm() > 1}
+		e.leaderless[g] = &leaderlessGroup{
+			since:     now,
+			rival:     g.election.rival.Load(),
+			restarted: g.Leadership().Changes == 0 && g.raft.CurrentTerm() > 1,
+		}
 		if noLeader && g.raft.State() == raft.Candidate { // it was told to campaign, and has just begun
 			e.leaderless[g].begin(now)
 		}
@@ -191,7 +195,9 @@ func (n *Node) askLeaders() {
 			asked[g] = view
 		}
 	}
-	answers, _ := n.askStatusOf(n.ctx, slices.Collect(maps.Keys(asked)), func(g *Group) []string { return []string{asked[g].Leader} }, askAtMost)
+	answers, _ := n.askStatusOf(n.ctx, slices.Collect(maps.Keys(asked)), func(g *Group) []string {
+		return []string{asked[g].Leader}
+	}, askAtMost)
 	for g, all := range answers {
 		for _, a := range all {
 			if !a.leads && g.Leadership() == asked[g] {

@@ -11,7 +11,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestLogCache: with and without the newest entries in memory a log says the same, and what is in memory keeps to its bounds.
+// TestLogCache: with and without the newest entries in memory a log says the same, and what is in memory
+// keeps to its bounds.
 func TestLogCache(t *testing.T) {
 	hits := 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -41,8 +42,10 @@ func TestLogCache(t *testing.T) {
 			for i := max(first, 2) - 1; i <= last+1; i++ {
 				var got, want raft.Log
 				gotErr, wantErr := c.GetLog(i, &got), store.GetLog(i, &want)
-				if !errors.Is(gotErr, wantErr) || got.Index != want.Index || got.Term != want.Term || !bytes.Equal(got.Data, want.Data) {
-					t.Fatalf("entry %d: %v of term %d, %v; want %v of term %d, %v", i, got.Index, got.Term, gotErr, want.Index, want.Term, wantErr)
+				if !errors.Is(gotErr, wantErr) || got.Index != want.Index || got.Term != want.Term ||
+					!bytes.Equal(got.Data, want.Data) {
+					t.Fatalf("entry %d: %v of term %d, %v; want %v of term %d, %v",
+						i, got.Index, got.Term, gotErr, want.Index, want.Term, wantErr)
 				}
 			}
 		}
@@ -117,7 +120,10 @@ func TestLogCache(t *testing.T) {
 func TestWhatIsWrittenIsNotForgottenAtOnce(t *testing.T) {
 	for _, row := range []struct{ newest, rests int }{{restingBytes, restingBytes}, {restingBytes + 1, 0}} {
 		c := newLogCache(raft.NewInmemStore())
-		if err := c.StoreLogs([]*raft.Log{{Index: 1, Data: []byte("x")}, {Index: 2, Data: make([]byte, row.newest)}}); err != nil {
+		if err := c.StoreLogs([]*raft.Log{
+			{Index: 1, Data: []byte("x")},
+			{Index: 2, Data: make([]byte, row.newest)},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		for _, want := range []int{1 + row.newest, row.rests, row.rests} {
@@ -129,7 +135,8 @@ func TestWhatIsWrittenIsNotForgottenAtOnce(t *testing.T) {
 	}
 }
 
-// An entry that was received is a part of its message, and is kept without it where the rest of the message is not kept.
+// An entry that was received is a part of its message, and is kept without it where the rest of the
+// message is not kept.
 func TestLogCacheKeepsNoMessages(t *testing.T) {
 	for _, row := range []struct {
 		name           string
@@ -146,13 +153,16 @@ func TestLogCacheKeepsNoMessages(t *testing.T) {
 		var logs []*raft.Log
 		for i := range 3 {
 			part := message[i*row.size:]
-			logs = append(logs, &raft.Log{Index: 7 + uint64(i), Data: part[:row.size-10], Extensions: part[row.size-10 : row.size]})
+			logs = append(logs, &raft.Log{
+				Index: 7 + uint64(i), Data: part[:row.size-10], Extensions: part[row.size-10 : row.size],
+			})
 		}
 		if err := c.StoreLogs(logs); err != nil {
 			t.Fatal(err)
 		}
 		e := c.entries[9]
-		if inPlace := &e.Data[0] == &message[2*row.size]; inPlace != row.inPlace || inPlace != (&e.Extensions[0] == &message[3*row.size-10]) {
+		if inPlace := &e.Data[0] == &message[2*row.size]; inPlace != row.inPlace ||
+			inPlace != (&e.Extensions[0] == &message[3*row.size-10]) {
 			t.Errorf("%s: in place %t", row.name, inPlace)
 		}
 	}

@@ -116,10 +116,12 @@ func (r *logRetention) cut(want, last uint64, now time.Time) uint64 {
 		case !h.sending && h.acked >= want+(last-want)/2:
 			r.drop(peer)
 		case !h.sending && now.Sub(h.heard) > retainPatience:
-			r.log.Info("a peer that was sent the state takes no entries: the log is no longer kept for it", "peer", peer, "at", h.acked, "last", last)
+			r.log.Info("a peer that was sent the state takes no entries: the log is no longer kept for it",
+				"peer", peer, "at", h.acked, "last", last)
 			r.drop(peer)
 		case kept > h.limit:
-			r.log.Warn("so much was written since a peer was sent the state that it will be sent again", "peer", peer, "bytes", kept, "limit", h.limit)
+			r.log.Warn("so much was written since a peer was sent the state that it will be sent again",
+				"peer", peer, "bytes", kept, "limit", h.limit)
 			r.drop(peer)
 		default:
 			upTo = min(upTo, h.acked-1)

@@ -109,7 +109,8 @@ func TestAReplicaOfABusyGroupCatchesUp(t *testing.T) {
 	}
 }
 
-// Else a state whose snapshot took so long that as many entries were written as a cut leaves could not be followed up from.
+// Else a state whose snapshot took so long that as many entries were written as a cut leaves could not
+// be followed up from.
 func TestALeaderKeepsItsSnapshotsLastEntry(t *testing.T) {
 	sideBySide(t)
 	m := newCluster(t, 1).start().leader(t)
@@ -132,7 +133,8 @@ func TestAFollowerKeepsItsSnapshotsLastEntry(t *testing.T) {
 	compact(t, f, trailingLogs) // cuts nothing
 	marker := f.group.snapshots.current()
 	c.heard(t, leader, leader.mustWrite("1"))
-	if err := f.group.logs.DeleteRange(1, marker.Index); err != nil { // as raft does when many entries are written while the snapshot is taken
+	// as raft does when many entries are written while the snapshot is taken
+	if err := f.group.logs.DeleteRange(1, marker.Index); err != nil {
 		t.Fatal(err)
 	}
 	if first, _ := f.group.store.FirstIndex(); first != marker.Index {
@@ -165,15 +167,32 @@ func TestWhatIsHeldForPeers(t *testing.T) {
 		{name: "for hours", after: 9 * time.Hour, cut: sent - 1, goesOn: true},
 		{name: "it did not arrive", failed: true, cut: 1900},
 		{name: "it has arrived", arrived: true, cut: sent - 1, goesOn: true},
-		{name: "the peer takes what follows", arrived: true, acked: 1500, after: retainPatience - time.Second, cut: 1499, goesOn: true},
+		{
+			name: "the peer takes what follows", arrived: true, acked: 1500,
+			after: retainPatience - time.Second, cut: 1499, goesOn: true,
+		},
 		{name: "it has what is to go, and is far from the end", arrived: true, acked: 1920, cut: 1900, goesOn: true},
 		{name: "it is near the end", arrived: true, acked: 1950, cut: 1900},
 		{name: "it takes nothing any more", arrived: true, acked: 1500, after: retainPatience + time.Second, cut: 1900},
-		{name: "as much as may be held is written", bytes: retainBytes/1000 - 2*retainEntry, cut: sent - 1, goesOn: true},
+		{
+			name:   "as much as may be held is written",
+			bytes:  retainBytes/1000 - 2*retainEntry,
+			cut:    sent - 1,
+			goesOn: true,
+		},
 		{name: "more is written", bytes: retainBytes / 1000, cut: 1900},
-		{name: "more is written, and the peer has most of it", bytes: retainBytes / 1000, arrived: true, acked: 1700, cut: 1699, goesOn: true},
-		{name: "half as much, and as many barriers", bytes: retainBytes/500 - 4*retainEntry, entries: 500, cut: sent - 1, goesOn: true},
-		{name: "more is written behind a larger state", state: 2 * retainBytes, bytes: retainBytes / 1000, cut: sent - 1, goesOn: true},
+		{
+			name: "more is written, and the peer has most of it", bytes: retainBytes / 1000,
+			arrived: true, acked: 1700, cut: 1699, goesOn: true,
+		},
+		{
+			name: "half as much, and as many barriers", bytes: retainBytes/500 - 4*retainEntry,
+			entries: 500, cut: sent - 1, goesOn: true,
+		},
+		{
+			name: "more is written behind a larger state", state: 2 * retainBytes,
+			bytes: retainBytes / 1000, cut: sent - 1, goesOn: true,
+		},
 	} {
 		t.Run(r.name, func(t *testing.T) {
 			var w growth

@@ -36,7 +36,8 @@ func newReturning(t *testing.T) *returning {
 	c.mustTake(t, "a line that only home has")
 	m := r.newcomer
 	m.join = true
-	err := errors.Join(m.group.Close(), m.node.RemoveLog(testGroup), os.RemoveAll(filepath.Join(m.dir, "group")), m.open())
+	err := errors.Join(m.group.Close(), m.node.RemoveLog(testGroup),
+		os.RemoveAll(filepath.Join(m.dir, "group")), m.open())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +134,9 @@ func TestAPartialCopyDoesNotVote(t *testing.T) {
 	r.join()
 	r.copyStartOfHome()
 	for _, when := range []string{"at first", "after a restart"} {
-		req := &raft.RequestVoteRequest{RPCHeader: r.home.group.header(), Term: 100, LastLogTerm: r.staleTerm, LastLogIndex: 1e6}
+		req := &raft.RequestVoteRequest{
+			RPCHeader: r.home.group.header(), Term: 100, LastLogTerm: r.staleTerm, LastLogIndex: 1e6,
+		}
 		logs := &parallelLog{Store: r.newcomer.group.store, group: r.newcomer.group}
 		if _, err := logs.arrives(req); !errors.Is(err, errNewcomer) {
 			t.Errorf("%s, a request for its vote: %v", when, err)

@@ -140,19 +140,23 @@ func Open(cfg Config) (*Node, error) {
 		Path:      filepath.Join(cfg.Identity.Dir(), "raft.db"),
 		NodeID:    cfg.Identity.DiskID,
 		MustExist: cfg.HasData,
-		Segments:  cfg.segments, SegmentSize: cfg.Segment, Tight: func() bool { r := room.Load(); return r != nil && r.Tight() },
+		Segments:  cfg.segments, SegmentSize: cfg.Segment,
+		Tight:   func() bool { r := room.Load(); return r != nil && r.Tight() },
 		Writes:  logWrites,
 		OnFatal: cfg.OnFatal,
 		Logger:  cfg.Logger,
 	})
 	if errors.Is(err, fs.ErrNotExist) && cfg.HasData {
-		return nil, fmt.Errorf("raft.db is gone from %s: this disk has forgotten its votes and entries; move the directory away, the node then comes back as a new member (%w)",
-			cfg.Identity.Dir(), err)
+		return nil, fmt.Errorf("raft.db is gone from %s: this disk has forgotten its votes and entries; "+
+			"move the directory away, the node then comes back as a new member (%w)", cfg.Identity.Dir(), err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("raft log: %w", err)
 	}
-	n := &Node{cfg: cfg, log: log, logWrites: logWrites, room: room, groups: make(map[string]*Group), verifies: make(chan struct{}, verifiesAtOnce)}
+	n := &Node{
+		cfg: cfg, log: log, logWrites: logWrites, room: room, groups: make(map[string]*Group),
+		verifies: make(chan struct{}, verifiesAtOnce),
+	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.elections, n.notices, n.terms = newElections(n), newNotices(n), newTermChecks(n)
 	n.changes = newChanges(n)
@@ -170,7 +174,8 @@ func Open(cfg Config) (*Node, error) {
 		Refusal:   cfg.Refusal,
 		Handler:   n.handleCall,
 		Waits: func(method byte) bool {
-			return method == methodReadIndex || method == methodWish || method == methodSums || method == methodReady || method == methodAsleep || method == methodVerify
+			return method == methodReadIndex || method == methodWish || method == methodSums || method == methodReady ||
+				method == methodAsleep || method == methodVerify
 		}, // these wait for members' terms or for a disk
 		OnMessage: n.handleMessage,
 		OnBroken:  func(string) { n.detector.probeAll() },

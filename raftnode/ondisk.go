@@ -23,7 +23,8 @@ import (
 func OpenStopped(dir string) (*Identity, error) {
 	id, err := readIdentity(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s holds no node's data: there is no %s in it; name the directory that the node was started with", dir, identityFile)
+		return nil, fmt.Errorf("%s holds no node's data: there is no %s in it; "+
+			"name the directory that the node was started with", dir, identityFile)
 	}
 	if err != nil {
 		return nil, err
@@ -65,7 +66,9 @@ type ReplicaOnDisk struct {
 // group, and ErrDamaged or wal.ErrCorrupt if a node could not open the replica.
 func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*ReplicaOnDisk, error) {
 	return readOnDisk(log, id, dir, func(store wal.Store, m *marker) error {
-		return (&Group{store: store, machine: appliedOnDisk{index: applied}, snapshots: &snapshotStore{last: m}}).checkDisk()
+		return (&Group{
+			store: store, machine: appliedOnDisk{index: applied}, snapshots: &snapshotStore{last: m},
+		}).checkDisk()
 	})
 }
 
@@ -197,16 +200,19 @@ func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID,
 	case last == entry:
 		return nil
 	case last.Index+1 != entry.Index || last.Term >= entry.Term:
-		return fmt.Errorf("group %s: the log ends with entry %d of term %d, and is to get entry %d of term %d", id, last.Index, last.Term, entry.Index, entry.Term)
+		return fmt.Errorf("group %s: the log ends with entry %d of term %d, and is to get entry %d of term %d",
+			id, last.Index, last.Term, entry.Index, entry.Term)
 	}
-	if err := discardForeign(store, m); err != nil { // a start would do this too, and discard the new entry with the rest
+	// a start would do this too, and discard the new entry with the rest
+	if err := discardForeign(store, m); err != nil {
 		return err
 	}
 	if err := store.SetUint64([]byte(currentTerm), entry.Term); err != nil {
 		return err
 	}
 	vote := &votes{StableStore: store}
-	if err := errors.Join(vote.SetUint64([]byte(lastVoteTerm), entry.Term), vote.Set([]byte(lastVoteCand), []byte(self))); err != nil {
+	if err := errors.Join(vote.SetUint64([]byte(lastVoteTerm), entry.Term),
+		vote.Set([]byte(lastVoteCand), []byte(self))); err != nil {
 		return err
 	}
 	members := raft.EncodeConfiguration(configurationOf(voters, learners))
@@ -245,7 +251,8 @@ func configurationOf(voters, learners []string) (c raft.Configuration) {
 		c.Servers = append(c.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
 	}
 	for _, id := range learners {
-		c.Servers = append(c.Servers, raft.Server{Suffrage: raft.Nonvoter, ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
+		c.Servers = append(c.Servers,
+			raft.Server{Suffrage: raft.Nonvoter, ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
 	}
 	return c
 }

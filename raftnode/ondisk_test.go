@@ -16,7 +16,9 @@ import (
 func openOnDisk(t *testing.T, m *member, readOnly bool) wal.Log {
 	t.Helper()
 	m.identify()
-	log, err := wal.OpenSegments(wal.Config{Path: filepath.Join(m.dir, "raft.db"), NodeID: m.identity.DiskID, MustExist: true, ReadOnly: readOnly})
+	log, err := wal.OpenSegments(wal.Config{
+		Path: filepath.Join(m.dir, "raft.db"), NodeID: m.identity.DiskID, MustExist: true, ReadOnly: readOnly,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,13 +90,19 @@ func (s dyingStore) SetUint64(key []byte, val uint64) error {
 	return s.Store.SetUint64(key, val)
 }
 
-// TestRecoverOnDisk: of five members one or two are left. The one with the better log gets a configuration of them, and dies at every write on the way. Then they serve with all that it has.
+// TestRecoverOnDisk: of five members one or two are left. The one with the better log gets a configuration of them, and
+// dies at every write on the way. Then they serve with all that it has.
 func TestRecoverOnDisk(t *testing.T) {
 	sideBySide(t)
 	for name, row := range map[string]struct {
 		left int
 		cut  bool // the logs: they begin behind a snapshot
-	}{"one is left": {1, false}, "one, with a cut log": {1, true}, "two are left": {2, false}, "two, with cut logs": {2, true}} {
+	}{
+		"one is left":         {1, false},
+		"one, with a cut log": {1, true},
+		"two are left":        {2, false},
+		"two, with cut logs":  {2, true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 5).start()
 			for range 20 {
@@ -111,7 +119,9 @@ func TestRecoverOnDisk(t *testing.T) {
 			if row.left == 2 { // the other one misses something
 				c.isolate(left[1], true)
 				leader.mustWrite("not everywhere")
-				eventually(t, "the better one has it", func() bool { return best.group.raft.LastIndex() == leader.group.raft.LastIndex() })
+				eventually(t, "the better one has it", func() bool {
+					return best.group.raft.LastIndex() == leader.group.raft.LastIndex()
+				})
 			}
 			var ids []string
 			for _, m := range left {
@@ -127,7 +137,8 @@ func TestRecoverOnDisk(t *testing.T) {
 			if len(before.Voters) != 5 || before.Before != (EntryID{}) {
 				t.Errorf("read %+v", before)
 			}
-			if err := RecoverOnDisk(log, testGroup, filepath.Join(best.dir, "group"), ids[0], EntryID{before.Last.Index + 1, before.Term + 1}, ids, nil); !errors.Is(err, wal.ErrReadOnly) {
+			if err := RecoverOnDisk(log, testGroup, filepath.Join(best.dir, "group"), ids[0],
+				EntryID{before.Last.Index + 1, before.Term + 1}, ids, nil); !errors.Is(err, wal.ErrReadOnly) {
 				t.Errorf("a log that is open for reading: %v", err)
 			}
 			log.Close()
@@ -138,13 +149,15 @@ func TestRecoverOnDisk(t *testing.T) {
 			recoverOn := func(log wal.Log, entry EntryID) error {
 				return RecoverOnDisk(log, testGroup, filepath.Join(best.dir, "group"), ids[0], entry, ids, nil)
 			}
-			if err := recoverOn(log, EntryID{entry.Index + 1, entry.Term}); err == nil || !strings.Contains(err.Error(), "the log ends with entry") {
+			if err := recoverOn(log, EntryID{entry.Index + 1, entry.Term}); err == nil ||
+				!strings.Contains(err.Error(), "the log ends with entry") {
 				t.Errorf("an entry behind a gap: %v", err)
 			}
 			steps := 0
 			for errors.Is(recoverOn(&dyingLog{log, steps}, entry), errDied) {
 				steps++
-				if now := readOnDisk(t, best, log); now.Last != before.Last || !slices.Equal(now.Voters, before.Voters) {
+				if now := readOnDisk(t, best, log); now.Last != before.Last ||
+					!slices.Equal(now.Voters, before.Voters) {
 					t.Fatalf("after %d writes: %+v, before %+v", steps-1, now, before)
 				}
 			}
@@ -154,7 +167,8 @@ func TestRecoverOnDisk(t *testing.T) {
 			if err := recoverOn(&dyingLog{log, 0}, entry); err != nil {
 				t.Errorf("a second time: %v", err)
 			}
-			if now := readOnDisk(t, best, log); now.Last != entry || now.Before != before.Last || now.Term != entry.Term || !slices.Equal(now.Voters, ids) {
+			if now := readOnDisk(t, best, log); now.Last != entry || now.Before != before.Last ||
+				now.Term != entry.Term || !slices.Equal(now.Voters, ids) {
 				t.Errorf("recovered: %+v, before %+v", now, before)
 			}
 			log.Close()
@@ -211,7 +225,8 @@ func TestReadOnDiskAfterAForeignEnd(t *testing.T) {
 				t.Fatal(err)
 			}
 			dir := t.TempDir()
-			if err := disk.WriteJSON(filepath.Join(dir, markerFile), marker{Format: 1, Index: row.marker.Index, Term: row.marker.Term, Configuration: members}); err != nil {
+			if err := disk.WriteJSON(filepath.Join(dir, markerFile),
+				marker{Format: 1, Index: row.marker.Index, Term: row.marker.Term, Configuration: members}); err != nil {
 				t.Fatal(err)
 			}
 			r, err := ReadOnDisk(log, testGroup, dir, row.marker.Index)
@@ -224,7 +239,8 @@ func TestReadOnDiskAfterAForeignEnd(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if r, err = ReadOnDisk(log, testGroup, dir, row.marker.Index); err != nil || r.Last != entry || !slices.Equal(r.Voters, []string{"n1~a"}) || len(r.Learners) > 0 {
+			if r, err = ReadOnDisk(log, testGroup, dir, row.marker.Index); err != nil || r.Last != entry ||
+				!slices.Equal(r.Voters, []string{"n1~a"}) || len(r.Learners) > 0 {
 				t.Errorf("recovered: %+v %v", r, err)
 			}
 		})

@@ -34,7 +34,9 @@ func (n *Node) OpenGroup(cfg GroupConfig) (*Group, error) {
 
 // newGroup creates all parts of a group that need no disk. raft calls them as soon as it is created.
 func newGroup(n *Node, cfg GroupConfig) *Group {
-	g := &Group{node: n, cfg: cfg, key: cfg.ID.String(), machine: cfg.Machine, log: n.cfg.Logger.With("store", cfg.Name)}
+	g := &Group{
+		node: n, cfg: cfg, key: cfg.ID.String(), machine: cfg.Machine, log: n.cfg.Logger.With("store", cfg.Name),
+	}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	g.leadership = newLeadership(g)
 	g.commits.group, g.comparison.group = g, g
@@ -113,7 +115,8 @@ func (g *Group) startRaft() (err error) {
 	if err := g.bootstrap(conf); err != nil {
 		return err
 	}
-	g.raft, err = newRaft(conf, g.applying, g.logs, &votes{StableStore: g.store}, sentSnapshots{g.snapshots, g.sender}, g.sender)
+	g.raft, err = newRaft(conf, g.applying, g.logs, &votes{StableStore: g.store},
+		sentSnapshots{g.snapshots, g.sender}, g.sender)
 	logs.raft.Store(g.raft)
 	if err == nil && g.cfg.Join { // the log may have become complete before logs.raft was set
 		err = g.reload(g.raft, nil)
@@ -169,15 +172,19 @@ func (g *Group) checkDisk() error {
 	}
 	switch {
 	case term == 0 && (marker != nil || applied > 0):
-		return fmt.Errorf("%w: there is a state (applied entry %d) but the log is empty: the log was lost, and with it this replica's votes", ErrDamaged, applied)
+		return fmt.Errorf("%w: there is a state (applied entry %d) but the log is empty: "+
+			"the log was lost, and with it this replica's votes", ErrDamaged, applied)
 	case first == 0 && marker == nil && applied > 0:
-		return fmt.Errorf("%w: the state has applied entry %d but the log is empty: the log was lost, and with it this replica's votes", ErrDamaged, applied)
+		return fmt.Errorf("%w: the state has applied entry %d but the log is empty: "+
+			"the log was lost, and with it this replica's votes", ErrDamaged, applied)
 	case marker != nil && applied < marker.Machine:
-		return fmt.Errorf("%w: the state has applied entry %d, the snapshot marker says %d: the state file was lost or is older", ErrDamaged, applied, marker.Machine)
+		return fmt.Errorf("%w: the state has applied entry %d, the snapshot marker says %d: "+
+			"the state file was lost or is older", ErrDamaged, applied, marker.Machine)
 	case first > 1 && marker == nil:
 		return fmt.Errorf("%w: the log begins at entry %d and there is no snapshot marker", ErrDamaged, first)
 	case first > 1 && first > marker.Index+1:
-		return fmt.Errorf("%w: the log begins at entry %d, the snapshot marker ends at %d", ErrDamaged, first, marker.Index)
+		return fmt.Errorf("%w: the log begins at entry %d, the snapshot marker ends at %d",
+			ErrDamaged, first, marker.Index)
 	}
 	return nil
 }
@@ -207,10 +214,13 @@ func (g *Group) bootstrap(conf *raft.Config) error {
 		listed = listed || id == g.node.ServerID()
 	}
 	if !listed {
-		return fmt.Errorf("%w: %s is not among the group's members %v", ErrNotMember, g.node.ServerID(), g.cfg.Bootstrap)
+		return fmt.Errorf("%w: %s is not among the group's members %v",
+			ErrNotMember, g.node.ServerID(), g.cfg.Bootstrap)
 	}
 	if has {
-		return g.store.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(members)})
+		return g.store.StoreLog(&raft.Log{
+			Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(members),
+		})
 	}
 	return raft.BootstrapCluster(conf, g.store, g.store, g.snapshots, g.trans, members)
 }
@@ -218,7 +228,10 @@ func (g *Group) bootstrap(conf *raft.Config) error {
 // newRaft wraps raft.NewRaft, which panics on an unreadable or missing entry or an invalid configuration, and
 // does not report why it cannot read the last entry. newRaft returns ErrDamaged in these cases, because only
 // this replica is damaged, not the node's others.
-func newRaft(conf *raft.Config, machine raft.FSM, logs raft.LogStore, stable raft.StableStore, snapshots raft.SnapshotStore, trans raft.Transport) (r *raft.Raft, err error) {
+func newRaft(
+	conf *raft.Config, machine raft.FSM, logs raft.LogStore, stable raft.StableStore,
+	snapshots raft.SnapshotStore, trans raft.Transport,
+) (r *raft.Raft, err error) {
 	defer func() {
 		p := recover()
 		if p == nil {

@@ -24,7 +24,9 @@ func TestOutgoingVoterHasTheBestLog(t *testing.T) {
 			}
 			id, views := outgoing.identity.ServerID(), len(outgoing.seen())
 			takeVote(leader.group.raft, raft.ServerID(id))
-			eventually(t, "the replica has lost its vote", func() bool { return !slices.Contains(outgoing.group.Members(), id) })
+			eventually(t, "the replica has lost its vote", func() bool {
+				return !slices.Contains(outgoing.group.Members(), id)
+			})
 			c.isolate(leader, true)
 			leader.stop()
 

@@ -80,7 +80,8 @@ func (l *parallelLog) storeLogs(logs []*raft.Log) error {
 			l.command.Store(e.Index)
 		}
 	}
-	if r.AppliedIndex()+1 < logs[0].Index || slices.ContainsFunc(logs, func(e *raft.Log) bool { return e.Type != raft.LogCommand }) {
+	if r.AppliedIndex()+1 < logs[0].Index ||
+		slices.ContainsFunc(logs, func(e *raft.Log) bool { return e.Type != raft.LogCommand }) {
 		return l.Store.StoreLogs(logs)
 	}
 	return l.Store.Begin(logs)
@@ -109,8 +110,10 @@ func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 		return err
 	}
 	now := time.Now().UnixNano()
-	if last := l.damageLogged.Load(); (last == 0 || now-last >= int64(damageAgain)) && l.damageLogged.CompareAndSwap(last, now) {
-		l.group.log.Warn("an entry of the log is damaged; followers that miss it are sent the state, which contains it", "index", index, "error", err)
+	if last := l.damageLogged.Load(); (last == 0 || now-last >= int64(damageAgain)) &&
+		l.damageLogged.CompareAndSwap(last, now) {
+		l.group.log.Warn("an entry of the log is damaged; followers that miss it are sent the state, which contains it",
+			"index", index, "error", err)
 	}
 	return raft.ErrLogNotFound
 }
@@ -201,7 +204,9 @@ func (t *boundedTransport) bound(to raft.ServerAddress, req *raft.AppendEntriesR
 }
 
 // AppendEntries implements raft.Transport.
-func (t *boundedTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *boundedTransport) AppendEntries(
+	id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	t.extend(string(to), req)
 	t.bound(to, req)
 	send := func() error { return t.Group.AppendEntries(id, to, req, resp) }
@@ -217,7 +222,10 @@ func (t *boundedTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress
 }
 
 // InstallSnapshot implements raft.Transport.
-func (t *boundedTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *boundedTransport) InstallSnapshot(
+	id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	h := t.group.retention.begin(string(to), req.LastLogIndex, req.Size)
 	state := &sentState{Reader: data}
 	err := t.Group.InstallSnapshot(id, to, req, resp, state)

@@ -32,9 +32,11 @@ type written struct {
 	err   error
 }
 
-// writeHeldUp writes a line while the leader's disk is held up, and returns when raft there takes it for committed: one follower has it, and the other is cut
-// off.
-func (c *testCluster) writeHeldUp(t *testing.T, leader, near, far *member, line string) (index uint64, answer chan written) {
+// writeHeldUp writes a line while the leader's disk is held up, and returns when raft there takes it for committed:
+// one follower has it, and the other is cut off.
+func (c *testCluster) writeHeldUp(
+	t *testing.T, leader, near, far *member, line string,
+) (index uint64, answer chan written) {
 	t.Helper()
 	c.isolate(far, true)
 	index = leader.group.raft.LastIndex() + 1
@@ -53,7 +55,9 @@ func (c *testCluster) writeHeldUp(t *testing.T, leader, near, far *member, line 
 	}
 	// Several rounds in which raft says to the follower that the entry is committed.
 	frames := near.node.transport.Stats().FramesIn
-	eventually(t, "the follower has heard of commits", func() bool { return near.node.transport.Stats().FramesIn > frames+100 })
+	eventually(t, "the follower has heard of commits", func() bool {
+		return near.node.transport.Stats().FramesIn > frames+100
+	})
 	for _, m := range []*member{leader, near} {
 		if applied, _ := m.machine.Applied(); applied >= index {
 			t.Fatalf("%s has applied entry %d, which is not on a majority's disks", m.name, applied)
@@ -120,7 +124,9 @@ func TestAnAcknowledgedWriteSurvivesThePowerCut(t *testing.T) {
 	leader.start()
 	c.mustTake(t, "b")
 	for _, m := range []*member{leader, far} {
-		eventually(t, m.name+" has everything", func() bool { return slices.Equal(m.machine.all(), []string{"a", "kept", "b"}) })
+		eventually(t, m.name+" has everything", func() bool {
+			return slices.Equal(m.machine.all(), []string{"a", "kept", "b"})
+		})
 	}
 }
 
@@ -173,7 +179,9 @@ func TestANewTermFindsTheOldOnesEntriesOnTheDisk(t *testing.T) {
 	c.isolate(far, false)
 	c.mustTake(t, "b")
 	for _, m := range c.members {
-		eventually(t, m.name+" has everything", func() bool { return slices.Equal(m.machine.all(), []string{"a", "a later term", "b"}) })
+		eventually(t, m.name+" has everything", func() bool {
+			return slices.Equal(m.machine.all(), []string{"a", "a later term", "b"})
+		})
 	}
 }
 
@@ -185,9 +193,13 @@ func TestNoFollowerAppliesBeforeItsLeader(t *testing.T) {
 	defer release()
 	index := leader.group.raft.LastIndex() + 1
 	answer := leader.begin("b")
-	eventually(t, "the entry is committed", func() bool { return leader.group.raft.CommitIndex() >= index && leader.group.store.Pending() == 0 })
+	eventually(t, "the entry is committed", func() bool {
+		return leader.group.raft.CommitIndex() >= index && leader.group.store.Pending() == 0
+	})
 	frames := near.node.transport.Stats().FramesIn
-	eventually(t, "the follower has heard of commits", func() bool { return near.node.transport.Stats().FramesIn > frames+100 })
+	eventually(t, "the follower has heard of commits", func() bool {
+		return near.node.transport.Stats().FramesIn > frames+100
+	})
 	if got := near.group.raft.CommitIndex(); got >= index {
 		t.Errorf("the follower may apply entry %d, which reads at the leader do not show", got)
 	}
@@ -196,7 +208,8 @@ func TestNoFollowerAppliesBeforeItsLeader(t *testing.T) {
 	c.heard(t, leader, index)
 }
 
-// What a leader says is committed has no command that it has not applied, and nothing that the request does not show the follower to have.
+// What a leader says is committed has no command that it has not applied, and nothing that the request does not show
+// the follower to have.
 func TestWhatARequestSaysOfCommits(t *testing.T) {
 	const applied = 6
 	entries := func(n int) []*raft.Log { return make([]*raft.Log, n) }
@@ -207,11 +220,16 @@ func TestWhatARequestSaysOfCommits(t *testing.T) {
 		want    uint64
 	}{
 		{"as it is", 0, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 8}, 8},
-		{"up to the last entry", applied, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 9}, 9},
-		{"not applied", 8, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 9}, applied},
-		{"applied since raft looked", 8, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 5}, 5},
-		{"beyond the entries that are sent", 0, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 12}, 9},
-		{"beyond the one that the follower must have", 0, raft.AppendEntriesRequest{PrevLogEntry: 100, LeaderCommitIndex: 101}, 100},
+		{"up to the last entry", applied,
+			raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 9}, 9},
+		{"not applied", 8,
+			raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 9}, applied},
+		{"applied since raft looked", 8,
+			raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 5}, 5},
+		{"beyond the entries that are sent", 0,
+			raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 12}, 9},
+		{"beyond the one that the follower must have", 0,
+			raft.AppendEntriesRequest{PrevLogEntry: 100, LeaderCommitIndex: 101}, 100},
 		{"a heartbeat", 8, raft.AppendEntriesRequest{}, 0},
 	} {
 		b := &boundedTransport{group: &Group{machine: &lines{state: linesState{Index: applied}}}, logs: &parallelLog{}}

@@ -62,7 +62,9 @@ func (v peerView) quiet() bool {
 
 // agreed reports whether a majority of the members thinks that the node is gone.
 func (v peerView) agreed(id string, members []string) bool {
-	n := v.count(members, func(p peerFacts) bool { return p.id != id && p.age < v.silence && slices.Contains(p.misses, id) })
+	n := v.count(members, func(p peerFacts) bool {
+		return p.id != id && p.age < v.silence && slices.Contains(p.misses, id)
+	})
 	if v.of(id).missed && slices.Contains(members, v.self) {
 		n++
 	}

@@ -20,7 +20,12 @@ func TestEntriesThatNoLeaderSendsAreRefused(t *testing.T) {
 		entries []*raft.Log
 		ok      bool
 	}{
-		{"entries of all kinds", 4, []*raft.Log{{Index: 5}, {Index: 6, Type: raft.LogNoop}, {Index: 7, Type: raft.LogBarrier}, {Index: 8, Type: raft.LogConfiguration, Data: good}}, true},
+		{"entries of all kinds", 4, []*raft.Log{
+			{Index: 5},
+			{Index: 6, Type: raft.LogNoop},
+			{Index: 7, Type: raft.LogBarrier},
+			{Index: 8, Type: raft.LogConfiguration, Data: good},
+		}, true},
 		{"the first entry", 0, []*raft.Log{{Index: 1, Type: raft.LogConfiguration, Data: good}}, true},
 		{"a gap", 4, []*raft.Log{{Index: 5}, {Index: 7}}, false},
 		{"a gap at the beginning", 4, []*raft.Log{{Index: 6}}, false},
@@ -28,10 +33,14 @@ func TestEntriesThatNoLeaderSendsAreRefused(t *testing.T) {
 		{"indexes that begin anew", math.MaxUint64, []*raft.Log{{Index: 0}}, false},
 		{"an unknown type", 4, []*raft.Log{{Index: 5, Type: 6}}, false},
 		{"a deprecated type", 4, []*raft.Log{{Index: 5, Type: raft.LogAddPeerDeprecated, Data: good}}, false},
-		{"the other deprecated type", 4, []*raft.Log{{Index: 5, Type: raft.LogRemovePeerDeprecated, Data: good}}, false},
-		{"a configuration that cannot be read", 4, []*raft.Log{{Index: 5, Type: raft.LogConfiguration, Data: []byte("not msgpack")}}, false},
+		{"the other deprecated type", 4,
+			[]*raft.Log{{Index: 5, Type: raft.LogRemovePeerDeprecated, Data: good}}, false},
+		{"a configuration that cannot be read", 4,
+			[]*raft.Log{{Index: 5, Type: raft.LogConfiguration, Data: []byte("not msgpack")}}, false},
 		{"an empty configuration", 4, []*raft.Log{{Index: 5, Type: raft.LogConfiguration}}, false},
-		{"a configuration without members", 4, []*raft.Log{{Index: 5, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{})}}, false},
+		{"a configuration without members", 4, []*raft.Log{{
+			Index: 5, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{}),
+		}}, false},
 	} {
 		err := checkEntries(&raft.AppendEntriesRequest{PrevLogEntry: row.prev, Entries: row.entries})
 		if (err == nil) != row.ok || err != nil && !errors.Is(err, errForeign) {
@@ -40,7 +49,8 @@ func TestEntriesThatNoLeaderSendsAreRefused(t *testing.T) {
 	}
 }
 
-// A member that has gone mad sends another one what no leader sends. It is refused before raft sees it, and nothing is stored.
+// A member that has gone mad sends another one what no leader sends.
+// It is refused before raft sees it, and nothing is stored.
 func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -57,11 +67,16 @@ func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
 	}
 	for what, e := range map[string]*raft.Log{
 		"an entry of an unknown type": {Index: last + 1, Term: term, Type: 99},
-		"a configuration":             {Index: last + 1, Term: term, Type: raft.LogConfiguration, Data: []byte("not msgpack")},
-		"a gap":                       {Index: last + 2, Term: term},
+		"a configuration": {
+			Index: last + 1, Term: term, Type: raft.LogConfiguration, Data: []byte("not msgpack"),
+		},
+		"a gap": {Index: last + 2, Term: term},
 	} {
-		req := &raft.AppendEntriesRequest{RPCHeader: mad.header(), Term: term, PrevLogEntry: last, PrevLogTerm: term, Entries: []*raft.Log{e}}
-		refused(what, mad.trans.AppendEntries(raft.ServerID(id), raft.ServerAddress(id), req, new(raft.AppendEntriesResponse)))
+		req := &raft.AppendEntriesRequest{
+			RPCHeader: mad.header(), Term: term, PrevLogEntry: last, PrevLogTerm: term, Entries: []*raft.Log{e},
+		}
+		refused(what, mad.trans.AppendEntries(raft.ServerID(id), raft.ServerAddress(id), req,
+			new(raft.AppendEntriesResponse)))
 	}
 	for what, s := range map[string]raft.InstallSnapshotRequest{
 		"an empty state":            {SnapshotVersion: 1, Configuration: raft.EncodeConfiguration(threeMembers)},
@@ -69,9 +84,11 @@ func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
 		"a state of an old version": {SnapshotVersion: 0, Size: 3},
 	} {
 		s.RPCHeader, s.Term, s.LastLogIndex, s.LastLogTerm = mad.header(), term, last+5, term
-		refused(what, mad.trans.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &s, new(raft.InstallSnapshotResponse), bytes.NewReader(make([]byte, s.Size))))
+		refused(what, mad.trans.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &s,
+			new(raft.InstallSnapshotResponse), bytes.NewReader(make([]byte, s.Size))))
 	}
-	for index := last + 1; index <= victim.group.raft.LastIndex(); index++ { // a lagging member may have asked for a barrier
+	// a lagging member may have asked for a barrier
+	for index := last + 1; index <= victim.group.raft.LastIndex(); index++ {
 		var e raft.Log
 		if err := victim.group.store.GetLog(index, &e); err != nil || e.Type != raft.LogBarrier {
 			t.Errorf("entry %d was stored: %+v, %v", index, e, err)
@@ -93,7 +110,8 @@ func TestEntriesOverWhichRaftPanicsDamageTheReplica(t *testing.T) {
 		name string
 		bad  *raft.Log
 	}{
-		{"a configuration", &raft.Log{Index: last + 1, Term: 2, Type: raft.LogConfiguration, Data: []byte("not msgpack")}},
+		{"a configuration",
+			&raft.Log{Index: last + 1, Term: 2, Type: raft.LogConfiguration, Data: []byte("not msgpack")}},
 		{"a gap", &raft.Log{Index: last + 50, Term: 2}},
 	} {
 		m.stop()

@@ -54,7 +54,8 @@ func (g *Group) servesIn(term uint64) error {
 		return fmt.Errorf("%w: %w", ErrNotLeader, ErrClosed)
 	}
 	if view := g.Leadership(); view.Role != Serving || view.Term != term {
-		return fmt.Errorf("%w in term %d; in term %d it is a %v and follows %q", ErrNotLeader, term, view.Term, view.Role, view.Leader)
+		return fmt.Errorf("%w in term %d; in term %d it is a %v and follows %q",
+			ErrNotLeader, term, view.Term, view.Role, view.Leader)
 	}
 	return nil
 }

@@ -20,18 +20,24 @@ func TestReach(t *testing.T) {
 		b, c *peerState // what a knows of them
 		want Reach      // of b
 	}{
-		"all reach it":               {answers(), answers(), Reach{Known: true, Heard: []string{"a", "c"}}},
-		"dead":                       {silent(), answers("b"), Reach{Known: true, Missed: []string{"a", "c"}}},
-		"only this node misses it":   {silent(), answers(), Reach{Known: true, Missed: []string{"a"}, Heard: []string{"c"}}},
-		"only another misses it":     {answers(), answers("b"), Reach{Known: true, Missed: []string{"c"}, Heard: []string{"a"}}},
-		"this node reaches nobody":   {silent(), silent("b"), Reach{Known: true, Missed: []string{"a"}}},
-		"its disk hangs":             {&peerState{heard: now, viewed: now, view: []string{"b"}, gone: true}, answers("b"), Reach{Known: true, Hangs: true, Missed: []string{"a", "c"}}},
+		"all reach it": {answers(), answers(), Reach{Known: true, Heard: []string{"a", "c"}}},
+		"dead":         {silent(), answers("b"), Reach{Known: true, Missed: []string{"a", "c"}}},
+		"only this node misses it": {silent(), answers(),
+			Reach{Known: true, Missed: []string{"a"}, Heard: []string{"c"}}},
+		"only another misses it": {answers(), answers("b"),
+			Reach{Known: true, Missed: []string{"c"}, Heard: []string{"a"}}},
+		"this node reaches nobody": {silent(), silent("b"), Reach{Known: true, Missed: []string{"a"}}},
+		"its disk hangs": {&peerState{heard: now, viewed: now, view: []string{"b"}, gone: true},
+			answers("b"), Reach{Known: true, Hangs: true, Missed: []string{"a", "c"}}},
 		"it is asked the first time": {&peerState{since: now, gone: true}, answers(), Reach{}},
 		"nobody watches it":          {nil, answers(), Reach{}},
 	}
 	for name, row := range rows {
 		t.Run(name, func(t *testing.T) {
-			d := &detector{node: &Node{cfg: Config{Identity: &Identity{Name: "a"}, Timing: DefaultTiming}}, peers: map[string]*peerState{"c": row.c}}
+			d := &detector{
+				node:  &Node{cfg: Config{Identity: &Identity{Name: "a"}, Timing: DefaultTiming}},
+				peers: map[string]*peerState{"c": row.c},
+			}
 			if row.b != nil {
 				d.peers["b"] = row.b
 			}
@@ -44,7 +50,8 @@ func TestReach(t *testing.T) {
 				return ids
 			}
 			got := d.view().reach("b")
-			if got.Known != row.want.Known || got.Hangs != row.want.Hangs || !slices.Equal(trim(got.Missed), row.want.Missed) || !slices.Equal(trim(got.Heard), row.want.Heard) {
+			if got.Known != row.want.Known || got.Hangs != row.want.Hangs ||
+				!slices.Equal(trim(got.Missed), row.want.Missed) || !slices.Equal(trim(got.Heard), row.want.Heard) {
 				t.Errorf("got %+v, want %+v", got, row.want)
 			}
 		})
@@ -74,7 +81,9 @@ func TestReachIsTold(t *testing.T) {
 func awaitCutOff(t *testing.T, m *member) {
 	t.Helper()
 	eventually(t, "the leader is cut off", m.group.CutOff)
-	if _, err := m.group.WaitLeadership(testContext(t), func(l Leadership) bool { return l.Role == Follower }); err != nil {
+	if _, err := m.group.WaitLeadership(testContext(t), func(l Leadership) bool {
+		return l.Role == Follower
+	}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -97,13 +106,15 @@ func TestAnOutageCostsAnIdleGroupNothing(t *testing.T) {
 			c.isolate(f, false)
 			// Otherwise the next one, if it reaches this one first, makes a majority that misses the leader.
 			eventually(t, "it and the leader reach one another", func() bool {
-				return f.node.detector.reachable(leader.node.ServerID()) && leader.node.detector.reachable(f.node.ServerID())
+				return f.node.detector.reachable(leader.node.ServerID()) &&
+					leader.node.detector.reachable(f.node.ServerID())
 			})
 		}
 	}
 	outage(func() { // all groups are looked at, and this one is left alone
 		seen := leader.group.Seen()
-		if seen.Leader != "" || seen.Role != Follower || seen.Previous != before.Leader || seen.Since.Before(before.Since) || seen.Since.After(time.Now()) {
+		if seen.Leader != "" || seen.Role != Follower || seen.Previous != before.Leader ||
+			seen.Since.Before(before.Since) || seen.Since.After(time.Now()) {
 			t.Errorf("who looks during the outage sees %+v", seen)
 		}
 		if missed := leader.node.Missed(); len(missed) != 2 {

@@ -24,8 +24,8 @@ func TestTheRuleForReaders(t *testing.T) {
 	} {
 		yes, no := func(string) bool { return true }, func(string) bool { return false }
 		s := situation{
-			self: row.voters[:1], voters: strings.Fields(row.voters), reading: strings.Fields(row.reading), wanted: strings.Fields(row.wanted),
-			readers: []string{"r"}, gone: no, resigns: no, asks: yes, sound: yes,
+			self: row.voters[:1], voters: strings.Fields(row.voters), reading: strings.Fields(row.reading),
+			wanted: strings.Fields(row.wanted), readers: []string{"r"}, gone: no, resigns: no, asks: yes, sound: yes,
 		}
 		if got := append(next(s), change{})[0]; got != row.want || s.converged() != (got == change{}) {
 			t.Errorf("%s: got %v, converged %v; want %v", row.name, got, s.converged(), row.want)
@@ -53,7 +53,9 @@ func TestAReaderThatIsAway(t *testing.T) {
 		return leader.node.ReaderLags()[id] > 0 && !leader.node.detector.reachable(id) && g.comparison.Complete()
 	})
 	for term, want := range map[uint64]uint64{g.Term(): last - 1, g.Term() - 1: maxAppendEntries} {
-		req := raft.AppendEntriesRequest{Term: term, LeaderCommitIndex: last - 1, Entries: slices.Repeat([]*raft.Log{{}}, maxAppendEntries)}
+		req := raft.AppendEntriesRequest{
+			Term: term, LeaderCommitIndex: last - 1, Entries: slices.Repeat([]*raft.Log{{}}, maxAppendEntries),
+		}
 		g.sender.extend(id, &req)
 		if uint64(len(req.Entries)) != want {
 			t.Errorf("a request of term %d has %d entries, want %d", term, len(req.Entries), want)

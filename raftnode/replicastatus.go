@@ -80,8 +80,16 @@ func decodeStatuses(raw []byte) ([]keyedStatus, error) {
 		var k keyedStatus
 		k.key = d.Text()
 		flags := d.Uvarint()
-		k.s = replicaStatus{open: flags&flagOpen != 0, leads: flags&flagLeads != 0, campaigns: flags&flagCampaigns != 0, queued: flags&flagQueued != 0, candidate: flags&flagCandidate != 0,
-			term: d.Uvarint(), lastTerm: d.Uvarint(), lastIndex: d.Uvarint()}
+		k.s = replicaStatus{
+			open:      flags&flagOpen != 0,
+			leads:     flags&flagLeads != 0,
+			campaigns: flags&flagCampaigns != 0,
+			queued:    flags&flagQueued != 0,
+			candidate: flags&flagCandidate != 0,
+			term:      d.Uvarint(),
+			lastTerm:  d.Uvarint(),
+			lastIndex: d.Uvarint(),
+		}
 		switch {
 		case !k.s.open:
 			k.s.waking = flags&flagEager != 0
@@ -160,7 +168,8 @@ func (g *Group) status() replicaStatus {
 	asked := g.election.asked.Load() // a candidate that tries again is a follower for one sync
 	state := g.raft.State()
 	s := replicaStatus{member: g.node.ServerID(), open: true, leads: view.Role != Follower, rival: rival,
-		campaigns: asked || state == raft.Candidate || state == raft.Leader, candidate: state == raft.Candidate, queued: g.election.queued.Load(), term: g.raft.CurrentTerm(), lastIndex: g.raft.LastIndex()}
+		campaigns: asked || state == raft.Candidate || state == raft.Leader, candidate: state == raft.Candidate,
+		queued: g.election.queued.Load(), term: g.raft.CurrentTerm(), lastIndex: g.raft.LastIndex()}
 	if s.leads {
 		s.term = view.Term
 	}
@@ -190,7 +199,9 @@ func (g *Group) entryTerm(index uint64) uint64 {
 
 // askStatusOf asks the groups' reachable servers for their status, with one request per server for all
 // groups, and adds this node's own status. late reports that some server did not answer in time.
-func (n *Node) askStatusOf(ctx context.Context, groups []*Group, servers func(*Group) []string, within time.Duration) (all map[*Group][]replicaStatus, late bool) {
+func (n *Node) askStatusOf(
+	ctx context.Context, groups []*Group, servers func(*Group) []string, within time.Duration,
+) (all map[*Group][]replicaStatus, late bool) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	own := make(map[*Group]replicaStatus, len(groups))

@@ -75,8 +75,8 @@ func mustAnswer(t *testing.T, answer chan error) {
 	}
 }
 
-// One member of three is down, and the connection over which the leader sends its entries to the other one breaks with an entry on it. It is there again at once, and the entry is sent again, though no
-// other one follows.
+// One member of three is down, and the connection over which the leader sends its entries to the other one breaks with
+// an entry on it. It is there again at once, and the entry is sent again, though no other one follows.
 func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -94,8 +94,8 @@ func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
 	mustAnswer(t, answer)
 }
 
-// All members are up, and the followers' disks stand still until the leader has given their answers up, as on a storage that hiccups. Both have the entry then, and the leader
-// does not know it.
+// All members are up, and the followers' disks stand still until the leader has given their answers up, as on a storage
+// that hiccups. Both have the entry then, and the leader does not know it.
 func TestAnEntryThatWasAnsweredLateIsSentAgain(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -165,7 +165,8 @@ func sentAgain(to *member) string {
 	return "a request to a follower is sent again peer=" + to.node.ServerID()
 }
 
-// Raft counts a follower's failures and waits the longer before it asks again. It is told of none, so that a follower that is back gets its entries at once.
+// Raft counts a follower's failures and waits the longer before it asks again.
+// It is told of none, so that a follower that is back gets its entries at once.
 func TestRaftDoesNotWaitForAFollowerThatWasAway(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -270,7 +271,9 @@ func (m *unsendable) OpenSnapshot() (index, term uint64, size int64, rc io.ReadC
 // an entry needs that follower for its majority.
 func TestAStateThatDidNotArriveIsSentAgain(t *testing.T) {
 	t.Parallel()
-	for name, row := range map[string]struct{ opens, asks bool }{"not opened": {}, "broken off": {opens: true}, "asked for": {asks: true}} {
+	for name, row := range map[string]struct{ opens, asks bool }{
+		"not opened": {}, "broken off": {opens: true}, "asked for": {asks: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			sideBySide(t)
 			c := newCluster(t, 3)

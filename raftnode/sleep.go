@@ -161,7 +161,9 @@ func (n *Node) onRequestSleep(message string) {
 // caller fills in the record's Owner.
 func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*SleepRecord, error) {
 	view, s := g.Leadership(), g.situation(nil)
-	note := &SleepRecord{Term: view.Term, Index: g.raft.LastIndex(), Since: time.Now(), Leader: s.self, Voters: s.voters}
+	note := &SleepRecord{
+		Term: view.Term, Index: g.raft.LastIndex(), Since: time.Now(), Leader: s.self, Voters: s.voters,
+	}
 	note.Applied, _ = g.machine.Applied()
 	switch {
 	case view.Role != Serving:
@@ -174,7 +176,8 @@ func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*SleepRecor
 		return nil, ErrNoLeader
 	}
 	var present []string
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(g.others(slices.Concat(g.Replicas(), s.wanted, s.readers))))) {
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(g.others(slices.Concat(g.Replicas(), s.wanted,
+		s.readers))))) {
 		// A lost disk is not among the detector's peers.
 		if p := peers.of(id); p.missed || p.id == "" && !slices.Contains(g.Replicas(), id) {
 			note.Absent = append(note.Absent, id)
@@ -199,7 +202,9 @@ func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*SleepRecor
 }
 
 // callAll calls the servers concurrently. The request is: key (text) · milliseconds unused (number) · sleep record.
-func (g *Group) callAll(ctx context.Context, servers []string, method byte, note *SleepRecord, unused time.Duration) []error {
+func (g *Group) callAll(
+	ctx context.Context, servers []string, method byte, note *SleepRecord, unused time.Duration,
+) []error {
 	ctx, cancel := context.WithTimeout(ctx, sleepWait)
 	defer cancel()
 	body := note.append(binary.AppendUvarint(appendText(nil, g.key), uint64(unused.Milliseconds())))
@@ -249,7 +254,8 @@ func (n *Node) answerSleep(from string, method byte, body []byte) error {
 // isAt reports whether this replica has applied exactly the entries that the sleep record names, and has no others.
 func (g *Group) isAt(note *SleepRecord) bool {
 	applied, _ := g.machine.Applied()
-	return g.raft.CurrentTerm() == note.Term && g.raft.LastIndex() == note.Index && g.entryTerm(note.Index) == note.Term && applied == note.Applied
+	return g.raft.CurrentTerm() == note.Term && g.raft.LastIndex() == note.Index &&
+		g.entryTerm(note.Index) == note.Term && applied == note.Applied
 }
 
 // mark takes a snapshot, unless the newest one is close to the end of the log. Failure is harmless: the next

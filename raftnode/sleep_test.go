@@ -168,7 +168,9 @@ func (all owners) sleep(t *testing.T, closed int) (note *SleepRecord) {
 			note.Absent = append(note.Absent, o.node.ServerID())
 		}
 		all[0].Sleep(testGroup, note)
-		return !slices.ContainsFunc(all[:closed], func(o *owner) bool { return o.current() != nil || o.node.SleepRecord(testGroup) == nil })
+		return !slices.ContainsFunc(all[:closed], func(o *owner) bool {
+			return o.current() != nil || o.node.SleepRecord(testGroup) == nil
+		})
 	})
 	return note
 }
@@ -268,7 +270,9 @@ func TestSleepGoesOnDuringReads(t *testing.T) {
 	all := newOwners(t)
 	eventually(t, "all have read, and readOnly", func() bool { // a late message may wake them
 		all.sleep(t, 3)
-		return !slices.ContainsFunc(all, func(o *owner) bool { return !o.reads(patience, "a") || !o.current().IsReadOnly() })
+		return !slices.ContainsFunc(all, func(o *owner) bool {
+			return !o.reads(patience, "a") || !o.current().IsReadOnly()
+		})
 	})
 }
 

@@ -53,7 +53,8 @@ func TestSomebodyIsElectedOnSlowDisks(t *testing.T) {
 	c.leader(t).mustWrite("second")
 }
 
-// The same without disks and without waiting: two replicas that are as good as each other stand by what turn says, each election takes so long, and one that begins ends the one before.
+// The same without disks and without waiting: two replicas that are as good as each other stand by what turn says, each
+// election takes so long, and one that begins ends the one before.
 func TestALongElectionEnds(t *testing.T) {
 	members := []string{"a", "b"}
 	for _, row := range []struct{ election, within time.Duration }{
@@ -72,7 +73,10 @@ func TestALongElectionEnds(t *testing.T) {
 				break
 			}
 			for i, self := range members {
-				answers := []replicaStatus{{member: "a", open: true, term: term, campaigns: stands[0], candidate: stands[0]}, {member: "b", open: true, term: term, campaigns: stands[1], candidate: stands[1]}}
+				answers := []replicaStatus{
+					{member: "a", open: true, term: term, campaigns: stands[0], candidate: stands[0]},
+					{member: "b", open: true, term: term, campaigns: stands[1], candidate: stands[1]},
+				}
 				o := replicas[i]
 				if !o.turn(choose(members, 0, self, answers), self, now) {
 					continue

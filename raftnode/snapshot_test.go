@@ -11,7 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-var threeMembers = raft.Configuration{Servers: []raft.Server{{ID: "n1~a", Address: "n1~a"}, {ID: "n2~b", Address: "n2~b"}, {ID: "n3~c", Address: "n3~c"}}}
+var threeMembers = raft.Configuration{
+	Servers: []raft.Server{{ID: "n1~a", Address: "n1~a"}, {ID: "n2~b", Address: "n2~b"}, {ID: "n3~c", Address: "n3~c"}},
+}
 
 func openStore(t *testing.T, dir string, m Machine) *snapshotStore {
 	t.Helper()
@@ -44,7 +46,10 @@ func TestASnapshotOfOurOwnIsAMarker(t *testing.T) {
 	if list, err := s.List(); err != nil || len(list) != 0 {
 		t.Fatalf("got %v, %v, want no snapshot", list, err)
 	}
-	if _, err := (&groupMachine{restored: func(*marker) {}, Machine: m, logs: raft.NewInmemStore(), snapshots: s}).Snapshot(); err != nil { // as raft does before it asks for the marker
+	// as raft does before it asks for the marker
+	if _, err := (&groupMachine{
+		restored: func(*marker) {}, Machine: m, logs: raft.NewInmemStore(), snapshots: s,
+	}).Snapshot(); err != nil {
 		t.Fatal(err)
 	}
 	if err := createSink(t, s, 9, 3).Close(); err != nil {
@@ -53,7 +58,8 @@ func TestASnapshotOfOurOwnIsAMarker(t *testing.T) {
 	for name, s := range map[string]*snapshotStore{"at once": s, "after a restart": openStore(t, dir, m)} {
 		t.Run(name, func(t *testing.T) {
 			list, err := s.List()
-			if err != nil || len(list) != 1 || list[0].Index != 9 || list[0].Term != 3 || len(list[0].Configuration.Servers) != 3 || list[0].ConfigurationIndex != 1 {
+			if err != nil || len(list) != 1 || list[0].Index != 9 || list[0].Term != 3 ||
+				len(list[0].Configuration.Servers) != 3 || list[0].ConfigurationIndex != 1 {
 				t.Fatalf("got %+v, %v", list, err)
 			}
 			if got := s.current(); got.Machine != 7 || got.Incoming != "" {
@@ -94,7 +100,9 @@ func TestAReceivedSnapshotBecomesAMarkerOnceRestored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := (&groupMachine{restored: func(*marker) {}, Machine: m, logs: raft.NewInmemStore(), snapshots: s}).Restore(rc); err != nil {
+	if err := (&groupMachine{
+		restored: func(*marker) {}, Machine: m, logs: raft.NewInmemStore(), snapshots: s,
+	}).Restore(rc); err != nil {
 		t.Fatal(err)
 	}
 	if got := s.current(); got.Incoming != "" || got.Machine != 20 || got.Index != 21 {
@@ -118,8 +126,11 @@ func TestSnapshotCrashPoints(t *testing.T) {
 		index   uint64 // of the marker; 0: none
 		restore int    // how often the machine restored at open
 	}{
-		{"while the bytes arrive", func(t *testing.T, s *snapshotStore, dir string) { createSink(t, s, 21, 4, raw[:10]) }, []string{"old"}, 0, 0},
-		{"after the last byte, before the marker", func(t *testing.T, s *snapshotStore, dir string) { createSink(t, s, 21, 4, raw) }, []string{"old"}, 0, 0},
+		{"while the bytes arrive",
+			func(t *testing.T, s *snapshotStore, dir string) { createSink(t, s, 21, 4, raw[:10]) },
+			[]string{"old"}, 0, 0},
+		{"after the last byte, before the marker",
+			func(t *testing.T, s *snapshotStore, dir string) { createSink(t, s, 21, 4, raw) }, []string{"old"}, 0, 0},
 		{"after the marker, before the restore", func(t *testing.T, s *snapshotStore, dir string) {
 			if err := createSink(t, s, 21, 4, raw).Close(); err != nil {
 				t.Fatal(err)
@@ -135,7 +146,13 @@ func TestSnapshotCrashPoints(t *testing.T) {
 			}
 			closing := make(chan struct{})
 			close(closing)
-			if err := (&groupMachine{restored: func(*marker) {}, Machine: s.machine, logs: raft.NewInmemStore(), snapshots: s, closing: closing}).Restore(f); !errors.Is(err, ErrClosed) {
+			if err := (&groupMachine{
+				restored:  func(*marker) {},
+				Machine:   s.machine,
+				logs:      raft.NewInmemStore(),
+				snapshots: s,
+				closing:   closing,
+			}).Restore(f); !errors.Is(err, ErrClosed) {
 				t.Fatalf("got %v", err)
 			}
 		}, []string{"new"}, 21, 1},
@@ -151,21 +168,24 @@ func TestSnapshotCrashPoints(t *testing.T) {
 				t.Fatal(err)
 			}
 		}, []string{"new"}, 21, 1},
-		{"after the second marker, before the received file is removed", func(t *testing.T, s *snapshotStore, dir string) {
-			if err := createSink(t, s, 21, 4, raw).Close(); err != nil {
-				t.Fatal(err)
-			}
-			f, err := os.Open(incoming(t, dir))
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := (&groupMachine{restored: func(*marker) {}, Machine: s.machine, logs: raft.NewInmemStore(), snapshots: s}).Restore(f); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(filepath.Join(dir, "incoming-7.snap"), raw, 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}, []string{"new"}, 21, 0},
+		{"after the second marker, before the received file is removed",
+			func(t *testing.T, s *snapshotStore, dir string) {
+				if err := createSink(t, s, 21, 4, raw).Close(); err != nil {
+					t.Fatal(err)
+				}
+				f, err := os.Open(incoming(t, dir))
+				if err != nil {
+					t.Fatal(err)
+				}
+				if err := (&groupMachine{
+					restored: func(*marker) {}, Machine: s.machine, logs: raft.NewInmemStore(), snapshots: s,
+				}).Restore(f); err != nil {
+					t.Fatal(err)
+				}
+				if err := os.WriteFile(filepath.Join(dir, "incoming-7.snap"), raw, 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}, []string{"new"}, 21, 0},
 		{"cancelled", func(t *testing.T, s *snapshotStore, dir string) {
 			if err := createSink(t, s, 21, 4, raw).Cancel(); err != nil {
 				t.Fatal(err)
@@ -197,7 +217,8 @@ func TestSnapshotCrashPoints(t *testing.T) {
 					t.Error("the marker still says incoming")
 				}
 			}
-			if index != r.index || m.restored() != r.restore || !slices.Equal(m.all(), r.lines) || exists(dir, incomingPattern) {
+			if index != r.index || m.restored() != r.restore || !slices.Equal(m.all(), r.lines) ||
+				exists(dir, incomingPattern) {
 				t.Fatalf("got marker %d, %d restores, %v, incoming %v; want %d, %d, %v, false",
 					index, m.restored(), m.all(), exists(dir, incomingPattern), r.index, r.restore, r.lines)
 			}
@@ -225,9 +246,9 @@ func TestDamagedMarkersAreRefused(t *testing.T) {
 	}
 }
 
-// Found by a test: a second transfer wrote into the file that the marker of the first one names, so that a crash (or a Cancel) left
-// a marker that points to half of another snapshot, and the replica never opens again. It happens when the restore of the first one
-// failed (disk full) and the leader sends again.
+// Found by a test: a second transfer wrote into the file that the marker of the first one names, so that a crash (or a
+// Cancel) left a marker that points to half of another snapshot, and the replica never opens again. It happens when the
+// restore of the first one failed (disk full) and the leader sends again.
 func TestASecondTransferSparesTheFirstThatIsNotRestoredYet(t *testing.T) {
 	for _, how := range []string{"crash", "cancel"} {
 		t.Run(how, func(t *testing.T) {
@@ -242,7 +263,9 @@ func TestASecondTransferSparesTheFirstThatIsNotRestoredYet(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := (&groupMachine{restored: func(*marker) {}, Machine: m, logs: raft.NewInmemStore(), snapshots: s}).Restore(f); !errors.Is(err, m.refuse) {
+			if err := (&groupMachine{
+				restored: func(*marker) {}, Machine: m, logs: raft.NewInmemStore(), snapshots: s,
+			}).Restore(f); !errors.Is(err, m.refuse) {
 				t.Fatalf("got %v", err)
 			}
 			second := createSink(t, s, 31, 4, streamOf(t, 30, 4, "first", "second")[:20])

@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/test/disktest"
 )
 
-// savedLines is a machine in a disktest.Folder that keeps to a Machine's contract and to no more: what it applies is in memory until a snapshot is persisted, and on the disk when
-// Restore returns.
+// savedLines is a machine in a disktest.Folder that keeps to a Machine's contract and to no more:
+// what it applies is in memory until a snapshot is persisted, and on the disk when Restore returns.
 type savedLines struct {
 	*lines
 	dir *disktest.Folder
@@ -98,7 +98,10 @@ func begin(t testing.TB, dir *disktest.Folder, acked, tried uint64) (*life, erro
 	if err != nil {
 		return nil, err
 	}
-	return &life{dir, m, s, &groupMachine{restored: func(*marker) {}, Machine: m, logs: raft.NewInmemStore(), snapshots: s}, t, acked, tried}, nil
+	return &life{
+		dir, m, s, &groupMachine{restored: func(*marker) {}, Machine: m, logs: raft.NewInmemStore(), snapshots: s},
+		t, acked, tried,
+	}, nil
 }
 
 // own takes a snapshot that ends at index, which is no command, and applies two more entries before it is written.
@@ -204,7 +207,8 @@ func (l *life) sound() error {
 	case applied < m.Machine:
 		return fmt.Errorf("the machine has applied %d, the marker says %d", applied, m.Machine)
 	case applied+1 < m.Index:
-		return fmt.Errorf("the machine has applied %d, the marker ends at %d, and the log may begin behind it", applied, m.Index)
+		return fmt.Errorf("the machine has applied %d, the marker ends at %d, and the log may begin behind it",
+			applied, m.Index)
 	case !slices.Equal(l.machine.all(), upTo(applied)):
 		return fmt.Errorf("the machine's state is not that of entry %d: %q", applied, l.machine.all())
 	case m.Incoming != "":
@@ -227,7 +231,8 @@ func (l *life) again(f disktest.Fate) (*life, error) {
 	return next, next.sound()
 }
 
-// survives says what is wrong with what comes after the life, which has ended: with the next one, with the one that follows when that is cut off while it begins, and with its work.
+// survives says what is wrong with what comes after the life, which has ended:
+// with the next one, with the one that follows when that is cut off while it begins, and with its work.
 func (l *life) survives(thrice bool) error {
 	for i, f := range l.dir.Fates() {
 		next, err := l.again(f)
@@ -242,7 +247,8 @@ func (l *life) survives(thrice bool) error {
 			}
 			for _, g := range dir.Fates() {
 				if _, err := (&life{dir: dir, t: l.t, acked: l.acked, tried: l.tried}).again(g); err != nil {
-					return fmt.Errorf("%s, and cut again at operation %d of the start, %s: %w", f.Name, second, g.Name, err)
+					return fmt.Errorf("%s, and cut again at operation %d of the start, %s: %w",
+						f.Name, second, g.Name, err)
 				}
 			}
 		}
@@ -259,7 +265,8 @@ func (l *life) survives(thrice bool) error {
 	return nil
 }
 
-// cutAt goes through the scenario until the power goes at an operation, and says what is wrong with what is left. over is false when the scenario has fewer.
+// cutAt goes through the scenario until the power goes at an operation, and says what is wrong with what is left.
+// over is false when the scenario has fewer.
 func cutAt(t testing.TB, at int, thrice bool, deaf func(int) bool) (l *life, over bool, err error) {
 	dir := disktest.New()
 	dir.At, dir.Power, dir.Deaf = at, true, deaf
@@ -296,7 +303,8 @@ func TestPowerCutAtEveryStepOfASnapshot(t *testing.T) {
 	}
 }
 
-// Every sync of the scenario is needed: without any one of them, a power cut at some operation does harm. So the test above finds it when one is forgotten.
+// Every sync of the scenario is needed: without any one of them, a power cut at some operation does harm.
+// So the test above finds it when one is forgotten.
 func TestNoSyncOfASnapshotCanBeLeftOut(t *testing.T) {
 	whole, _, err := cutAt(t, -1, false, nil)
 	if err != nil {
@@ -320,7 +328,8 @@ func TestNoSyncOfASnapshotCanBeLeftOut(t *testing.T) {
 	}
 }
 
-// An operation fails, each in turn, and the process lives: what raft was told of stays, also when the process dies next, and what failed can be done once more.
+// An operation fails, each in turn, and the process lives: what raft was told of stays, also when the process dies
+// next, and what failed can be done once more.
 func TestEveryStepOfASnapshotMayFail(t *testing.T) {
 	for at := 0; ; at++ {
 		dir := disktest.New()
@@ -350,7 +359,8 @@ func TestEveryStepOfASnapshotMayFail(t *testing.T) {
 	}
 }
 
-// A snapshot of our own was begun before one was received, and is written after it. Were it the newest, it would end before the log begins, and raft would not start again.
+// A snapshot of our own was begun before one was received, and is written after it.
+// Were it the newest, it would end before the log begins, and raft would not start again.
 func TestAnOlderSnapshotDoesNotReplaceAReceivedOne(t *testing.T) {
 	l, err := begin(t, disktest.New(), 0, 0)
 	if err != nil {

@@ -6,8 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Found by TestChaos: a snapshot ended in the entries of an election, which the machine does not count. Commands were applied before raft asked for the marker, and the marker
-// said that the machine had synced as much as the snapshot's index. A power cut then made a sound replica look as if its state had been lost, and it was set aside.
+// Found by TestChaos: a snapshot ended in the entries of an election, which the machine does not count. Commands were
+// applied before raft asked for the marker, and the marker said that the machine had synced as much as the snapshot's
+// index. A power cut then made a sound replica look as if its state had been lost, and it was set aside.
 func TestAMarkerCountsWhatWasSynced(t *testing.T) {
 	m := openLines(t, "")
 	s, err := openSnapshots(t.TempDir(), m)
@@ -32,6 +33,7 @@ func TestAMarkerCountsWhatWasSynced(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := s.current(); got.Index != 9 || got.Machine != 7 {
-		t.Errorf("the marker of a snapshot up to entry 9 says that the machine has synced entry %d, it has synced 7", got.Machine)
+		t.Errorf("the marker of a snapshot up to entry 9 says that the machine has synced entry %d, it has synced 7",
+			got.Machine)
 	}
 }

@@ -13,12 +13,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A leader that was deposed and does not know it is asked for a read. On the wire to it is a follower's answer to a heartbeat of before: raft's VerifyLeader takes it for a
-// proof that it leads now, and the read that trusts it misses a write acknowledged before it began. The read index is asked at the same replica in the same instant, and
+// A leader that was deposed and does not know it is asked for a read. On the wire to it is a follower's answer to a
+// heartbeat of before: raft's VerifyLeader takes it for a proof that it leads now, and the read that trusts it misses a
+// write acknowledged before it began. The read index is asked at the same replica in the same instant, and
 // gets the same bytes.
 //
-// Both halves are here so that the test shows that it bites: when VerifyLeader does not fall for it, the situation did not come about. With VerifyLeader planted in place of
-// confirm (readindex.go) the test fails.
+// Both halves are here so that the test shows that it bites: when VerifyLeader does not fall for it, the situation did
+// not come about. With VerifyLeader planted in place of confirm (readindex.go) the test fails.
 func TestADeposedLeaderAnswersNoStaleRead(t *testing.T) {
 	sideBySide(t)
 	for range 10 { // raft may hear of the new term before it has counted the old answer
@@ -64,7 +65,9 @@ func deposedLeaderIsDeceived(t *testing.T) bool {
 	}
 	asked := time.Now()
 	earlier := old.group.raft.VerifyLeader() // an earlier read; it makes the heartbeat
-	eventually(t, "the follower has answered a heartbeat", func() bool { return held.group.raft.LastContact().After(asked) })
+	eventually(t, "the follower has answered a heartbeat", func() bool {
+		return held.group.raft.LastContact().After(asked)
+	})
 	if err := held.group.campaign(); err != nil {
 		t.Fatal(err)
 	}
@@ -104,15 +107,16 @@ func deposedLeaderIsDeceived(t *testing.T) bool {
 	return true
 }
 
-// mainLoop returns when raft's main loop has taken what was put into its queues before. It takes from queues that are ready at random, so it is made to go round many
-// times; the request is one that a group that has members refuses.
+// mainLoop returns when raft's main loop has taken what was put into its queues before. It takes from queues that are
+// ready at random, so it is made to go round many times; the request is one that a group that has members refuses.
 func mainLoop(r *raft.Raft) {
 	for range 64 {
 		r.BootstrapCluster(raft.Configuration{}).Error()
 	}
 }
 
-// holder forwards connections. What comes back it can hold for a while, and then gives on, all of it and in order: a slow network, not a cut.
+// holder forwards connections. What comes back it can hold for a while, and then gives on, all of it and in order:
+// a slow network, not a cut.
 type holder struct {
 	listener net.Listener
 	target   func() string

@@ -60,7 +60,9 @@ func (n *Node) FetchState(ctx context.Context, id wal.GroupID, dir string, serve
 	defer trans.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	snapshots.verifyWith(ctx, v)
-	r := &stateReceiver{snapshots: snapshots, atLeast: atLeast, begun: make(chan struct{}, 1), ended: make(chan error, 1)}
+	r := &stateReceiver{
+		snapshots: snapshots, atLeast: atLeast, begun: make(chan struct{}, 1), ended: make(chan error, 1),
+	}
 	var wg sync.WaitGroup
 	defer func() { cancel(); trans.EndSnapshots(); wg.Wait() }()
 	wg.Go(func() { r.run(ctx, trans) }) // ends with ctx
@@ -122,7 +124,8 @@ func (r *stateReceiver) receive(req *raft.InstallSnapshotRequest, data io.Reader
 	if req.LastLogIndex < r.atLeast {
 		return fmt.Errorf("the state ends with entry %d; this replica needs entry %d", req.LastLogIndex, r.atLeast)
 	}
-	sink, err := r.snapshots.Create(req.SnapshotVersion, req.LastLogIndex, req.LastLogTerm, raft.DecodeConfiguration(req.Configuration), req.ConfigurationIndex, nil)
+	sink, err := r.snapshots.Create(req.SnapshotVersion, req.LastLogIndex, req.LastLogTerm,
+		raft.DecodeConfiguration(req.Configuration), req.ConfigurationIndex, nil)
 	if err != nil {
 		return err
 	}
@@ -265,7 +268,8 @@ func (g *Group) canSend(atLeast uint64) error {
 	applied, _ := g.machine.Applied()
 	applied, _ = g.stateReaches(snapshot, applied, 0, atLeast)
 	if applied < atLeast {
-		return fmt.Errorf("%s has applied entry %d, and entry %d is needed", ServerName(g.node.ServerID()), applied, atLeast)
+		return fmt.Errorf("%s has applied entry %d, and entry %d is needed",
+			ServerName(g.node.ServerID()), applied, atLeast)
 	}
 	return g.verified.damage()
 }
@@ -303,9 +307,11 @@ func (g *Group) sendState(to string, atLeast uint64) error {
 		return fmt.Errorf("the state reaches to entry %d, and entry %d is needed", index, atLeast)
 	}
 	req := &raft.InstallSnapshotRequest{
-		RPCHeader: g.header(), SnapshotVersion: raft.SnapshotVersionMax, Term: max(g.raft.CurrentTerm(), 1), Leader: []byte(g.node.ServerID()),
-		LastLogIndex: index, LastLogTerm: term, Configuration: members.encode(), ConfigurationIndex: members.index, Size: size,
+		RPCHeader: g.header(), SnapshotVersion: raft.SnapshotVersionMax, Term: max(g.raft.CurrentTerm(), 1),
+		Leader: []byte(g.node.ServerID()), LastLogIndex: index, LastLogTerm: term, Configuration: members.encode(),
+		ConfigurationIndex: members.index, Size: size,
 	}
 	g.log.Info("a damaged replica is sent this one's state", "server", ServerName(to), "bytes", size)
-	return g.sender.InstallSnapshot(raft.ServerID(to), raft.ServerAddress(to), req, &raft.InstallSnapshotResponse{}, data)
+	return g.sender.InstallSnapshot(raft.ServerID(to), raft.ServerAddress(to), req,
+		&raft.InstallSnapshotResponse{}, data)
 }

@@ -43,7 +43,8 @@ func (s *fewWrites) SetUint64(key []byte, val uint64) error {
 	return s.StableStore.SetUint64(key, val)
 }
 
-// A vote that is cut off anywhere never leaves a term beside the candidate of an earlier one: raft takes that candidate's request in that term for a duplicate, and grants it without looking at its log.
+// A vote that is cut off anywhere never leaves a term beside the candidate of an earlier one:
+// raft takes that candidate's request in that term for a duplicate, and grants it without looking at its log.
 func TestAVoteThatIsCutOff(t *testing.T) {
 	for writes := range 3 {
 		t.Run(fmt.Sprint("after writes: ", writes), func(t *testing.T) {
@@ -71,7 +72,8 @@ func TestAVoteThatIsCutOff(t *testing.T) {
 	}
 }
 
-// The real raft's votes are on the disk when an election is over: raft writes the term and then the candidate, which votes goes by.
+// The real raft's votes are on the disk when an election is over: raft writes the term and then the candidate,
+// which votes goes by.
 func TestVotesAreWritten(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -105,7 +107,9 @@ func damagedAtTheStart(t *testing.T, which func(last uint64) uint64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := wal.Config{Path: filepath.Join(m.dir, "raft.db"), NodeID: id.DiskID, MustExist: true, SegmentSize: 64 << 10, Resting: 1}
+	cfg := wal.Config{
+		Path: filepath.Join(m.dir, "raft.db"), NodeID: id.DiskID, MustExist: true, SegmentSize: 64 << 10, Resting: 1,
+	}
 	if err := id.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +117,8 @@ func damagedAtTheStart(t *testing.T, which func(last uint64) uint64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	busy, err := log.Open(wal.GroupID{Store: 99, Incarnation: 1}) // another store is written to, so this one's entries are checkpointed
+	// another store is written to, so this one's entries are checkpointed
+	busy, err := log.Open(wal.GroupID{Store: 99, Incarnation: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,7 +15,12 @@ import (
 )
 
 func someProgram(arch string, modules ...string) *program {
-	p := &program{platform: platform{"linux", arch}, path: "quorate", content: []byte(arch), info: &debug.BuildInfo{GoVersion: "go1.26.1"}}
+	p := &program{
+		platform: platform{"linux", arch},
+		path:     "quorate",
+		content:  []byte(arch),
+		info:     &debug.BuildInfo{GoVersion: "go1.26.1"},
+	}
 	for _, m := range modules {
 		p.info.Deps = append(p.info.Deps, &debug.Module{Path: m, Version: "v1.0.0"})
 	}
@@ -64,14 +69,18 @@ func TestImageForBothProcessors(t *testing.T) {
 			index.Manifests[i].Platform.Architecture, config.Architecture, string(contents(t, layer)["quorate"]),
 			config.Config.Labels[oci.AnnotationVersion], config.Config.User, config.RootFS.DiffIDs[0].String(),
 		}
-		if want := []string{arch, arch, arch, "1.2.0", "10001:10001", digest.FromBytes(layer).String()}; !slices.Equal(got, want) {
+		if want := []string{
+			arch, arch, arch, "1.2.0", "10001:10001", digest.FromBytes(layer).String(),
+		}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
 func TestImageNames(t *testing.T) {
-	for name, want := range map[string]string{"mine": "mine:latest", "localhost:5000/a/b:c": "localhost:5000/a/b:c", "My Image": ""} {
+	for name, want := range map[string]string{
+		"mine": "mine:latest", "localhost:5000/a/b:c": "localhost:5000/a/b:c", "My Image": "",
+	} {
 		archive, err := (&source{time: committed}).imageArchive(name, someProgram("amd64"))
 		if (err != nil) != (want == "") {
 			t.Errorf("%s: %v", name, err)
@@ -93,10 +102,13 @@ func TestSBOM(t *testing.T) {
 			got = append(got, c.Name+" "+(*c.Licenses)[0].Expression)
 		}
 	}
-	if want := []string{raft + " MPL-2.0", yaml + " Apache-2.0 AND MIT", "stdlib BSD-3-Clause"}; !slices.Equal(got, want) {
+	if want := []string{
+		raft + " MPL-2.0", yaml + " Apache-2.0 AND MIT", "stdlib BSD-3-Clause",
+	}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got := *(*bom.Dependencies)[0].Dependencies; !slices.Equal(got, []string{"pkg:golang/stdlib@1.26.1", "pkg:golang/" + raft + "@v1.0.0"}) {
+	if got := *(*bom.Dependencies)[0].Dependencies; !slices.Equal(got,
+		[]string{"pkg:golang/stdlib@1.26.1", "pkg:golang/" + raft + "@v1.0.0"}) {
 		t.Errorf("the first program has %q", got)
 	}
 	if _, err := s.sbom([]*program{someProgram("amd64", "example.org/unknown")}); err == nil {

@@ -47,7 +47,8 @@ func (s *source) imageArchive(name string, programs ...*program) ([]byte, error)
 		d.Platform = &on
 		manifests = append(manifests, d)
 		if len(programs) == 1 {
-			l.addFile("manifest.json", []dockerManifest{{blobName(m.Config), []string{name}, []string{blobName(m.Layers[0])}}})
+			l.addFile("manifest.json",
+				[]dockerManifest{{blobName(m.Config), []string{name}, []string{blobName(m.Layers[0])}}})
 		}
 	}
 	top := manifests[0]

@@ -20,7 +20,8 @@ func (s *source) notes() ([]byte, error) {
 	final, _, _ := strings.Cut(s.version, "-")
 	text := cmp.Or(section(string(changelog), s.version), section(string(changelog), final))
 	if text == "" {
-		return nil, fmt.Errorf("CHANGELOG.md says nothing of %s; write it below the heading \"## %s\"", s.version, final)
+		return nil, fmt.Errorf("CHANGELOG.md says nothing of %s; write it below the heading \"## %s\"",
+			s.version, final)
 	}
 	text = strings.ReplaceAll(text, "](#", "](CHANGELOG.md#")
 	text = relativeLink.ReplaceAllString(text, "]("+s.url("$1")+")")

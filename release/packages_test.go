@@ -36,8 +36,9 @@ func startContainer(t *testing.T, args ...string) (id string) {
 func (r *trial) boot(t *testing.T) *machine {
 	// systemd needs to mount: the container's own control groups, and what confines the unit.
 	m := &machine{t, startContainer(t, "--cap-add=SYS_ADMIN", "--cgroupns=private",
-		"--tmpfs=/run", "--env=container=docker", "--hostname=localhost", "--volume="+r.dist+":/dist:ro", "--workdir=/srv", r.root,
-		"sh", "-ec", "mount -t tmpfs none /sys/fs/cgroup; mount -t cgroup2 none /sys/fs/cgroup; exec /lib/systemd/systemd --unit=basic.target")}
+		"--tmpfs=/run", "--env=container=docker", "--hostname=localhost",
+		"--volume="+r.dist+":/dist:ro", "--workdir=/srv", r.root, "sh", "-ec", "mount -t tmpfs none /sys/fs/cgroup; "+
+			"mount -t cgroup2 none /sys/fs/cgroup; exec /lib/systemd/systemd --unit=basic.target")}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(m.sh("journalctl -n 40"))
@@ -74,7 +75,8 @@ func (r *trial) packEarlier(t *testing.T) {
 	for format := range managers {
 		content, err := packages.pack(t.Context(), format, s, p)
 		check(t, err)
-		check(t, writeFiles(filepath.Join(r.dist, "earlier"), []file{plain(s.fileName(host.String()+"."+format), content)}))
+		check(t, writeFiles(filepath.Join(r.dist, "earlier"),
+			[]file{plain(s.fileName(host.String()+"."+format), content)}))
 	}
 }
 
@@ -84,7 +86,8 @@ func (r *trial) lifeOfAPackage(t *testing.T, with manager) {
 	m := r.boot(t)
 	says(t, m.sh("cd earlier; "+with.install), "Nothing was started", "systemctl enable --now quorate")
 	says(t, m.unit("ActiveState,UnitFileState"), "=inactive", "=disabled")
-	says(t, m.sh("stat -c '%U:%G %a' /var/lib/quorate /etc/quorate.yaml | xargs"), "quorate:quorate 700 root:quorate 640")
+	says(t, m.sh("stat -c '%U:%G %a' /var/lib/quorate /etc/quorate.yaml | xargs"),
+		"quorate:quorate 700 root:quorate 640")
 	m.sh("sed -i 's/^name: .*/name: edited/' /etc/quorate.yaml; systemctl enable --now quorate")
 	m.await("quorate health")
 	m.sh("quorate store create orders; quorate append orders order-1 Placed '{}'")
@@ -113,11 +116,13 @@ func (r *trial) lifeOfAPackage(t *testing.T, with manager) {
 	says(t, m.sh("quorate read orders order-1"), "Placed", "Paid")
 	m.sh("systemctl kill --signal=ABRT quorate") // a crash
 	m.await("systemctl show quorate | grep -x NRestarts=1 >/dev/null && quorate health")
-	m.sh(`sed -E 's/^#([a-z])/\1/' /etc/quorate.yaml > all.yaml; quorate version --config all.yaml`) // each key is a flag
+	// each key is a flag
+	m.sh(`sed -E 's/^#([a-z])/\1/' /etc/quorate.yaml > all.yaml; quorate version --config all.yaml`)
 }
 
 func (m *machine) checkConfined() {
-	m.sh("systemd-analyze verify quorate.service; systemd-analyze security --offline=true --threshold=20 /usr/lib/systemd/system/quorate.service")
+	m.sh("systemd-analyze verify quorate.service; " +
+		"systemd-analyze security --offline=true --threshold=20 /usr/lib/systemd/system/quorate.service")
 	got := m.sh(m.unit("MainPID") + "; cd /proc/$MainPID; stat -c user=%U .; cat status mountinfo")
 	says(m.t, got, "user=quorate", "NoNewPrivs:\t1", "CapBnd:\t0000000000000000", " / / ro,", " /var/lib/quorate rw,")
 }
@@ -130,8 +135,10 @@ func (r *trial) readme(t *testing.T) {
 	install := strings.ReplaceAll(sh(t, r.clone, "grep '^sudo apt install' docs/installing.md"), "amd64", host.arch)
 	// The reader goes to another terminal when the nodes say what to try.
 	script := install + "\nquorate dev > dev.log 2>&1 & until grep -qs 'dev-data/env' dev.log; do sleep 0.1; done\n"
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(sh(t, r.clone, "cat README.md"), -1) {
-		if forAClone := strings.HasPrefix(block[1], "make "); !forAClone && !strings.Contains(script, "quorate append") {
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").
+		FindAllStringSubmatch(sh(t, r.clone, "cat README.md"), -1) {
+		if forAClone := strings.HasPrefix(block[1], "make "); !forAClone &&
+			!strings.Contains(script, "quorate append") {
 			script += block[1]
 		}
 	}

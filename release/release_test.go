@@ -50,7 +50,8 @@ func TestRelease(t *testing.T) {
 // isThis checks what quorate version has printed.
 func (r *trial) isThis(t *testing.T, printed string) {
 	t.Helper()
-	says(t, strings.Join(strings.Fields(printed), " "), fmt.Sprintf("quorate %s tag v%[1]s commit %s built with", r.version, r.commit))
+	says(t, strings.Join(strings.Fields(printed), " "), fmt.Sprintf("quorate %s tag v%[1]s commit %s built with",
+		r.version, r.commit))
 }
 
 // again makes the release in another folder, with another user id, host name, umask and settings,
@@ -60,7 +61,8 @@ func (r *trial) again(t *testing.T) {
 	sh(t, ".", `umask 077; git clone --config core.autocrlf=input --config tar.umask=0077 "$1" "$2"; cd "$2"
 		echo 'not Go' > cmd/quorate/stray.go
 		export USER=other TZ=EAST-14 GOFLAGS=-tags=other GOARM64=v8.1 SOURCE_DATE_EPOCH=1
-		unshare --map-root-user --uts sh -ec 'hostname other; unshare --map-user=4242 --map-group=4242 make release'`, r.clone, other)
+		unshare --map-root-user --uts sh -ec 'hostname other; unshare --map-user=4242 --map-group=4242 make release'`,
+		r.clone, other)
 	sh(t, ".", `diff -r "$1" "$2/dist"`, r.dist, other)
 }
 
@@ -84,7 +86,8 @@ func (r *trial) archives(t *testing.T) {
 		info, err := buildinfo.ReadFile(program)
 		check(t, err)
 		says(t, info.String(), "GOOS="+on.os, "GOARCH="+on.arch, "CGO_ENABLED=0")
-		sh(t, dir, `grep -qF "v$2-0-g$3" "$1"; grep -q 'Mozilla Public License' licences/modules.txt`, program, r.version, r.commit)
+		sh(t, dir, `grep -qF "v$2-0-g$3" "$1"; grep -q 'Mozilla Public License' licences/modules.txt`,
+			program, r.version, r.commit)
 		says(t, sbom, sh(t, dir, `sha256sum "$1" | cut -c-64`, program))
 		if on == host {
 			r.isThis(t, sh(t, dir, "./quorate version"))
@@ -104,7 +107,8 @@ func (r *trial) goInstall(t *testing.T) {
 		`GOMODCACHE=$PWD/proxy GONOPROXY=none GOPROXY=file://$PWD/git/cache/download go install "$1/cmd/quorate@latest"`,
 	} {
 		sh(t, dir, settings+install, module, r.version, r.clone, modules)
-		says(t, sh(t, dir, "bin/quorate version | xargs; rm bin/quorate"), fmt.Sprintf("quorate %s tag v%[1]s built with", r.version))
+		says(t, sh(t, dir, "bin/quorate version | xargs; rm bin/quorate"),
+			fmt.Sprintf("quorate %s tag v%[1]s built with", r.version))
 	}
 }
 
@@ -112,7 +116,8 @@ func (r *trial) image(t *testing.T) {
 	name := "quorate:" + r.version
 	sh(t, r.dist, `docker load --input quorate_*_image_$1.tar`, host.arch)
 	t.Cleanup(func() { sh(t, ".", `docker rmi "$1"`, name) })
-	says(t, sh(t, ".", `docker inspect --format '{{.Config.Labels}}' "$1"`, name), "version:"+r.version, "revision:"+r.commit)
+	says(t, sh(t, ".", `docker inspect --format '{{.Config.Labels}}' "$1"`, name),
+		"version:"+r.version, "revision:"+r.commit)
 	id := startContainer(t, name)
 	r.isThis(t, sh(t, ".", `docker exec "$1" /quorate version`, id))
 	sh(t, ".", `q="docker exec $1 /quorate"; timeout 120 sh -c "until $q health; do sleep 0.2; done"

@@ -51,7 +51,9 @@ func (s *source) sbom(programs []*program) ([]byte, error) {
 
 	bom := cdx.NewBOM()
 	bom.Metadata = &cdx.Metadata{Timestamp: s.time.Format(time.RFC3339), Component: &product}
-	sorted := slices.SortedFunc(maps.Values(components), func(a, b cdx.Component) int { return strings.Compare(a.BOMRef, b.BOMRef) })
+	sorted := slices.SortedFunc(maps.Values(components), func(a, b cdx.Component) int {
+		return strings.Compare(a.BOMRef, b.BOMRef)
+	})
 	bom.Components, bom.Dependencies = &sorted, &graph
 	var out bytes.Buffer
 	err = cdx.NewBOMEncoder(&out, cdx.BOMFileFormatJSON).SetPretty(true).EncodeVersion(bom, cdx.SpecVersion1_6)

@@ -45,13 +45,22 @@ func TestCheckedOut(t *testing.T) {
 	for _, row := range []struct{ name, before, given, version, tag, refusal string }{
 		{name: "as it is", version: "1.2.0"},
 		{name: "a tag", before: "git tag v1.2.0", version: "1.2.0", tag: "v1.2.0"},
-		{name: "several tags", before: "git tag v1.1.0; git tag -am x v1.2.0; git tag very", version: "1.2.0", tag: "v1.2.0"},
+		{
+			name:    "several tags",
+			before:  "git tag v1.1.0; git tag -am x v1.2.0; git tag very",
+			version: "1.2.0",
+			tag:     "v1.2.0",
+		},
 		{name: "given", given: " v1.3.0-rc.1 ", version: "1.3.0-rc.1"},
 		{name: "given beside a tag", before: "git tag v1.2.0", given: "1.2.1", version: "1.2.1"},
 		{name: "line ends of Windows", before: "git config core.autocrlf true", version: "1.2.0"},
 		{name: "a stray file", before: "touch stray", version: "1.2.0"},
 		{name: "a tag that the sources deny", before: "git tag v1.3.0", refusal: "api/doc.go says 1.2.0"},
-		{name: "behind the tag", before: "git tag v1.2.0; git commit --allow-empty -m more", refusal: "git checkout v1.2.0"},
+		{
+			name:    "behind the tag",
+			before:  "git tag v1.2.0; git commit --allow-empty -m more",
+			refusal: "git checkout v1.2.0",
+		},
 		{name: "changes", before: "echo >> api/doc.go", refusal: "commit or undo"},
 		{name: "two numbers", given: "1.2", refusal: "no version"},
 		{name: "a path", given: "1.2.0-../x", refusal: "no version"},
@@ -59,7 +68,9 @@ func TestCheckedOut(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			repository := t.TempDir()
-			sh(t, repository, `git init; mkdir api; echo 'const Version = "1.2.0"' > api/doc.go; git add .; git commit -m first; `+row.before)
+			sh(t, repository,
+				`git init; mkdir api; echo 'const Version = "1.2.0"' > api/doc.go; git add .; git commit -m first; `+
+					row.before)
 			s, err := checkedOut(t.Context(), repository, t.TempDir(), row.given)
 			if row.refusal != "" {
 				if err == nil {
@@ -69,7 +80,9 @@ func TestCheckedOut(t *testing.T) {
 				return
 			}
 			check(t, err)
-			if want := (source{s.dir, row.version, sh(t, repository, "git rev-parse HEAD"), row.tag, committed}); *s != want {
+			if want := (source{
+				s.dir, row.version, sh(t, repository, "git rev-parse HEAD"), row.tag, committed,
+			}); *s != want {
 				t.Errorf("got %+v, want %+v", *s, want)
 			}
 			if text, _ := s.read(versionFile); string(text) != `const Version = "`+row.version+"\"\n" {
@@ -86,8 +99,11 @@ func TestNotes(t *testing.T) {
 	s := &source{dir: t.TempDir(), commit: "abc"}
 	check(t, writeFiles(s.dir, []file{plain("CHANGELOG.md", []byte("# Changelog\n\n## 1.3.0\n\n## 1.2.10\n\nten\n\n"+
 		"## 1.2.1 (spring)\n\n### New\n\n[a](docs/a.md#b) [b](#old) [c](https://example.org)\n\n## 1.2.0\n\nzero\n"))}))
-	one := "### New\n\n[a](" + homepage + "/blob/abc/docs/a.md#b) [b](" + homepage + "/blob/abc/CHANGELOG.md#old) [c](https://example.org)"
-	for version, want := range map[string]string{"1.2.1": one, "1.2.1-rc.1": one, "1.2.0": "zero", "1.3.0": "", "2.0.0": ""} {
+	one := "### New\n\n[a](" + homepage + "/blob/abc/docs/a.md#b) [b](" + homepage +
+		"/blob/abc/CHANGELOG.md#old) [c](https://example.org)"
+	for version, want := range map[string]string{
+		"1.2.1": one, "1.2.1-rc.1": one, "1.2.0": "zero", "1.3.0": "", "2.0.0": "",
+	} {
 		s.version = version
 		notes, err := s.notes()
 		if (err != nil) != (want == "") {

@@ -26,7 +26,11 @@ type wakeConditions struct {
 }
 
 func newWakeConditions() wakeConditions {
-	return wakeConditions{absent: map[string]map[*slot]bool{}, owed: map[string]map[*slot]bool{}, listeners: map[*slot][]string{}}
+	return wakeConditions{
+		absent:    map[string]map[*slot]bool{},
+		owed:      map[string]map[*slot]bool{},
+		listeners: map[*slot][]string{},
+	}
 }
 
 func (w *wakeConditions) set(sl *slot, n *sleepRecord) {
@@ -143,7 +147,8 @@ func (m *Manager) Owed() map[string][]string {
 }
 
 func (rs sleepRecords) listens(store string, subjects []string) bool {
-	return rs.cfg.Push != nil && slices.ContainsFunc(subjects, func(subject string) bool { return rs.cfg.Push.Wanted(store, subject) })
+	return rs.cfg.Push != nil &&
+		slices.ContainsFunc(subjects, func(subject string) bool { return rs.cfg.Push.Wanted(store, subject) })
 }
 
 // isDue reports whether the store will have to be awake within the given time.
@@ -161,6 +166,7 @@ func (rs sleepRecords) policy() sleepPolicy { return sleepPolicy{rs.cfg.SleepAft
 
 // mustWake reports whether a replica has to wake although its sleep record is valid.
 func (rs sleepRecords) mustWake(n *sleepRecord) bool {
-	return rs.policy().keepsAwake() || rs.findings.has(n.spec.Group()) || !n.files.areIn(rs.folders.of(n.spec.Group())) ||
-		rs.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, rs.canCatchUp)
+	return rs.policy().keepsAwake() || rs.findings.has(n.spec.Group()) ||
+		!n.files.areIn(rs.folders.of(n.spec.Group())) || rs.isDue(n.spec.Name, n.summary, 0) ||
+		slices.ContainsFunc(n.Absent, rs.canCatchUp)
 }

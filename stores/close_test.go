@@ -11,8 +11,11 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// waitingRead begins a read that waits for long, and returns when it has looked for the first time. wait returns its answer.
-func waitingRead(t *testing.T, s *Store, read func() (*api.ReadResponse, *api.Error)) (wait func() (*api.ReadResponse, *api.Error)) {
+// waitingRead begins a read that waits for long, and returns when it has looked for the first time.
+// wait returns its answer.
+func waitingRead(
+	t *testing.T, s *Store, read func() (*api.ReadResponse, *api.Error),
+) (wait func() (*api.ReadResponse, *api.Error)) {
 	t.Helper()
 	type answer struct {
 		res *api.ReadResponse
@@ -51,7 +54,9 @@ func TestEndWaitsEndsReads(t *testing.T) {
 	first, second := waitingRead(t, s, all), waitingRead(t, s, stream)
 	createSubscription(t, s, api.SubscriptionConfig{})
 	s.EndWaits()
-	for what, wait := range map[string]func() (*api.ReadResponse, *api.Error){"one that waited": first, "one that comes": waitingRead(t, s, all)} {
+	for what, wait := range map[string]func() (*api.ReadResponse, *api.Error){
+		"one that waited": first, "one that comes": waitingRead(t, s, all),
+	} {
 		if res, err := wait(); err != nil || len(res.Events) > 0 || !res.End {
 			t.Errorf("%s: %+v, %v", what, res, err)
 		}
@@ -68,22 +73,27 @@ func TestEndWaitsEndsReads(t *testing.T) {
 	s.EndWaits()
 }
 
-// Reads of a store that is closed here are told so at once, also those that wait; of one that was dropped they are told that there is none.
+// Reads of a store that is closed here are told so at once, also those that wait;
+// of one that was dropped they are told that there is none.
 func TestReadsOfAStoreThatCloses(t *testing.T) {
 	for _, r := range []struct {
 		name  string
 		close func(*Manager, *Store) error
 		want  *api.Error
 	}{
-		{"dropped", func(m *Manager, s *Store) error { m.Follow(nil, []string{s.Name()}); return nil }, api.ErrStoreNotFound},
+		{"dropped", func(m *Manager, s *Store) error { m.Follow(nil, []string{s.Name()}); return nil },
+			api.ErrStoreNotFound},
 		{"the node stops", func(m *Manager, _ *Store) error { return m.Close() }, api.ErrShuttingDown},
 	} {
 		t.Run(r.name, func(t *testing.T) {
 			m, s := openLone(t, Config{})
 			read := func(c string, wait int) (*api.ReadResponse, *api.Error) {
-				return s.ReadAll(t.Context(), api.ReadAllRequest{WaitMS: wait, ReadOptions: api.ReadOptions{Consistency: c}})
+				return s.ReadAll(t.Context(),
+					api.ReadAllRequest{WaitMS: wait, ReadOptions: api.ReadOptions{Consistency: c}})
 			}
-			waited := waitingRead(t, s, func() (*api.ReadResponse, *api.Error) { return read(api.Linearizable, api.MaxWait) })
+			waited := waitingRead(t, s, func() (*api.ReadResponse, *api.Error) {
+				return read(api.Linearizable, api.MaxWait)
+			})
 			if err := r.close(m, s); err != nil {
 				t.Fatal(err)
 			}
@@ -95,7 +105,8 @@ func TestReadsOfAStoreThatCloses(t *testing.T) {
 					t.Errorf("one that comes, %s: %v", c, err)
 				}
 			}
-			if _, err := s.Info(t.Context(), api.InfoRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}}); !errors.Is(err, r.want) {
+			if _, err := s.Info(t.Context(),
+				api.InfoRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}}); !errors.Is(err, r.want) {
 				t.Errorf("info: %v", err)
 			}
 		})

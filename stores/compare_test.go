@@ -23,10 +23,14 @@ func appendDiffering(t *testing.T, leader *Store, stream string, odd *Store) {
 			t.Fatal(err)
 		}
 		index, term := odd.Machine.Applied()
-		other := fsm.Encode(fsm.Append{Time: 1, Stream: stream, Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: "x", Type: "T", Data: []byte("another")}}})
+		other := fsm.Encode(fsm.Append{Time: 1, Stream: stream, Expected: api.ExpectAny, Events: []fsm.EventRecord{{
+			ID: "x", Type: "T", Data: []byte("another"),
+		}}})
 		odd.Machine.ApplyBatch([]*raft.Log{{Index: index + 1, Term: term, Type: raft.LogCommand, Data: other}})
 	}
-	if _, err := leader.Append(&replica.Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: marked}}}); err != nil {
+	if _, err := leader.Append(&replica.Append{
+		Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: marked}},
+	}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -39,7 +43,9 @@ func recopied(t *testing.T, m *Manager, old *Store) {
 	for deadline := time.Now().Add(30 * time.Second); ; <-tick.C {
 		if s, open := m.Get("orders"); open && s != old {
 			page, err := s.Machine.ReadAll(fsm.AllQuery{Limit: 9, MaxBytes: 1 << 20})
-			if err == nil && len(page.Events) == 4 && !slices.ContainsFunc(page.Events, func(e api.Event) bool { return !bytes.Equal(e.DataBase64, marked) }) {
+			if err == nil && len(page.Events) == 4 && !slices.ContainsFunc(page.Events, func(e api.Event) bool {
+				return !bytes.Equal(e.DataBase64, marked)
+			}) {
 				return
 			}
 		}
@@ -71,7 +77,9 @@ func TestTwoReplicasThatDiffer(t *testing.T) {
 				if err := replicas[leads].HandOver(t.Context(), managers[a].cfg.Node.ServerID()); err != nil {
 					t.Fatal(err)
 				}
-				if _, err := replicas[a].WaitLeadership(t.Context(), func(l raftnode.Leadership) bool { return l.Role == raftnode.Serving }); err != nil {
+				if _, err := replicas[a].WaitLeadership(t.Context(), func(l raftnode.Leadership) bool {
+					return l.Role == raftnode.Serving
+				}); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -21,16 +21,21 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// openThree opens a store of three replicas, each with a node and a manager of its own, and returns which of them leads it once it serves.
+// openThree opens a store of three replicas, each with a node and a manager of its own, and returns which of them
+// leads it once it serves.
 func openThree(t *testing.T) (managers [3]*Manager, replicas [3]*Store, leads int) {
 	t.Helper()
 	nodes, ids := storetest.Nodes(t, 3)
 	for i, node := range nodes {
 		// Maintenance compares the replicas, and could repair damage before the test meets it.
-		managers[i] = NewManager(Config{Node: node.Node, Dir: node.Dir, maintainEvery: time.Hour, OnFatal: func(err error) { t.Error(err) }})
+		managers[i] = NewManager(Config{
+			Node: node.Node, Dir: node.Dir, maintainEvery: time.Hour, OnFatal: func(err error) { t.Error(err) },
+		})
 		var err error
 		t.Cleanup(func() { managers[i].Close() })
-		if replicas[i], err = managers[i].Open(replica.Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids}); err != nil {
+		if replicas[i], err = managers[i].Open(replica.Spec{
+			Name: "orders", ID: 1, Incarnation: 1, Members: ids,
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -48,7 +53,9 @@ func awaitElections(t *testing.T, replicas ...*Store) (leads int) {
 	err := watch.Poll(ctx, 5*time.Millisecond, func() bool {
 		leads = slices.IndexFunc(replicas, func(s *Store) bool { return s.Leadership().Role == raftnode.Serving })
 		looks++
-		if leads < 0 || slices.ContainsFunc(replicas, func(s *Store) bool { return s.Leadership().Leader != last.Leader || s.Leadership().Term != last.Term }) {
+		if leads < 0 || slices.ContainsFunc(replicas, func(s *Store) bool {
+			return s.Leadership().Leader != last.Leader || s.Leadership().Term != last.Term
+		}) {
 			looks, last = 0, replicas[0].Leadership()
 		}
 		return looks == 40
@@ -71,7 +78,9 @@ func damageEvent(t *testing.T, leader, at *Store, whole bool) {
 		if i == 1 {
 			data = marked
 		}
-		if _, err := leader.Append(&replica.Append{Stream: fmt.Sprint("s", i), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: data}}}); err != nil {
+		if _, err := leader.Append(&replica.Append{
+			Stream: fmt.Sprint("s", i), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: data}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -117,7 +126,8 @@ func repaired(t *testing.T, m *Manager) *Store {
 	for deadline := time.Now().Add(time.Minute); ; <-tick.C {
 		s, open := m.Get("orders")
 		if open {
-			page, err := s.ReadAll(t.Context(), api.ReadAllRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}})
+			page, err := s.ReadAll(t.Context(),
+				api.ReadAllRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}})
 			if err == nil && len(page.Events) == 3 && bytes.Equal(page.Events[1].DataBase64, marked) {
 				return s
 			}
@@ -158,7 +168,8 @@ func TestADamagedEventIsHealed(t *testing.T) {
 		if err := managers[(leads+1)%3].Close(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := replicas[leads].ReadAll(t.Context(), api.ReadAllRequest{}); !errors.Is(err, api.ErrReplicaDamaged) {
+		if _, err := replicas[leads].ReadAll(t.Context(),
+			api.ReadAllRequest{}); !errors.Is(err, api.ErrReplicaDamaged) {
 			t.Errorf("answered %v", err)
 		}
 		repaired(t, managers[leads])
@@ -178,10 +189,14 @@ func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
 				t.Fatal(err)
 			}
 			index, term := s.Machine.Applied()
-			other := fsm.Encode(fsm.Append{Time: 1, Stream: "s1", Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: "x", Type: "T", Data: []byte("another")}}})
+			other := fsm.Encode(fsm.Append{Time: 1, Stream: "s1", Expected: api.ExpectAny, Events: []fsm.EventRecord{{
+				ID: "x", Type: "T", Data: []byte("another"),
+			}}})
 			s.Machine.ApplyBatch([]*raft.Log{{Index: index + 1, Term: term, Type: raft.LogCommand, Data: other}})
 		}
-		if _, err := leader.Append(&replica.Append{Stream: fmt.Sprint("s", i), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: data}}}); err != nil {
+		if _, err := leader.Append(&replica.Append{
+			Stream: fmt.Sprint("s", i), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: data}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -240,7 +255,8 @@ func TestDamageThatAReaderMeets(t *testing.T) {
 			others := []*Store{replicas[(leads+1)%3], replicas[(leads+2)%3]}
 			other := others[awaitElections(t, others...)]
 			release()
-			if page, err := other.ReadAll(t.Context(), api.ReadAllRequest{}); err != nil || len(page.Events) != 3 || !bytes.Equal(page.Events[1].DataBase64, marked) {
+			if page, err := other.ReadAll(t.Context(), api.ReadAllRequest{}); err != nil || len(page.Events) != 3 ||
+				!bytes.Equal(page.Events[1].DataBase64, marked) {
 				t.Errorf("at another node: %+v, %v", page, err)
 			}
 		})
@@ -252,7 +268,8 @@ func TestDamageEndsReadsThatWait(t *testing.T) {
 	_, replicas, leads := openThree(t)
 	s := replicas[(leads+1)%3]
 	wait := waitingRead(t, s, func() (*api.ReadResponse, *api.Error) {
-		return s.ReadAll(t.Context(), api.ReadAllRequest{WaitMS: api.MaxWait, ReadOptions: api.ReadOptions{Consistency: api.Local}})
+		return s.ReadAll(t.Context(),
+			api.ReadAllRequest{WaitMS: api.MaxWait, ReadOptions: api.ReadOptions{Consistency: api.Local}})
 	})
 	s.SetAside(fsm.ErrDamaged)
 	if _, err := wait(); !errors.Is(err, api.ErrReplicaDamaged) {
@@ -274,7 +291,8 @@ func TestDamageThatSetsNothingAside(t *testing.T) {
 		t.Errorf("a sound stream: %+v, %v", page, err)
 	}
 	managers, replicas, leads := openThree(t)
-	if err := replicas[leads].APIError(fmt.Errorf("read: %w: index out of range", fsm.ErrPanic)); !errors.Is(err, api.ErrReplicaDamaged) {
+	if err := replicas[leads].APIError(fmt.Errorf("read: %w: index out of range",
+		fsm.ErrPanic)); !errors.Is(err, api.ErrReplicaDamaged) {
 		t.Errorf("a panic is answered %v", err)
 	}
 	examined(t, replicas[leads])

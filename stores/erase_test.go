@@ -36,7 +36,9 @@ func TestAPassScrubsWhatIsGoneWithoutAppends(t *testing.T) {
 	appendTexts(t, s, "truncated", "GONE-2", "stays")
 	appendTexts(t, s, "counted", "GONE-3", "stays", "stays")
 	appendTexts(t, s, "aged", "GONE-4")
-	storetest.MustChange(t, func(done replica.Done) *api.Error { return s.DeleteStream("deleted", api.DeleteStreamRequest{}, done) })
+	storetest.MustChange(t, func(done replica.Done) *api.Error {
+		return s.DeleteStream("deleted", api.DeleteStreamRequest{}, done)
+	})
 	storetest.MustChange(t, func(done replica.Done) *api.Error {
 		return s.TruncateStream("truncated", api.TruncateStreamRequest{Before: 1}, done)
 	})
@@ -48,7 +50,8 @@ func TestAPassScrubsWhatIsGoneWithoutAppends(t *testing.T) {
 		t.Fatalf("it is in %v, wanted the log and the state file; %v", filesWith(m, "GONE-"), err)
 	}
 	m.scrubber.Pass()
-	if !storetest.ComesTrue(t, func() bool { return s.Machine.Scrubbed().Entry > 0 }) || len(filesWith(m, "GONE-")) > 0 {
+	if !storetest.ComesTrue(t, func() bool { return s.Machine.Scrubbed().Entry > 0 }) ||
+		len(filesWith(m, "GONE-")) > 0 {
 		t.Errorf("it is left in %v", filesWith(m, "GONE-"))
 	}
 	if page, err := s.ReadAll(t.Context(), api.ReadAllRequest{}); err != nil || len(page.Events) != 3 {
@@ -60,7 +63,8 @@ func TestANodeSaysGoneOnlyWhileItIs(t *testing.T) {
 	t.Parallel()
 	m, s := openLone(t, Config{})
 	says := func() api.ErasureNode {
-		res, err := m.Erased(t.Context(), s, api.ErasedRequest{}, []api.NodeInfo{{ServerID: m.cfg.Node.ServerID(), Up: true}}, []replica.Spec{{ID: 9, Incarnation: 9}})
+		res, err := m.Erased(t.Context(), s, api.ErasedRequest{},
+			[]api.NodeInfo{{ServerID: m.cfg.Node.ServerID(), Up: true}}, []replica.Spec{{ID: 9, Incarnation: 9}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,14 +72,19 @@ func TestANodeSaysGoneOnlyWhileItIs(t *testing.T) {
 	}
 	gone := func() {
 		t.Helper()
-		if !storetest.ComesTrue(t, func() bool { return says().State == api.ErasureGone }) || len(filesWith(m, "SECRET")) > 0 {
+		if !storetest.ComesTrue(t, func() bool { return says().State == api.ErasureGone }) ||
+			len(filesWith(m, "SECRET")) > 0 {
 			t.Fatalf("it says %+v, and %v have it", says(), filesWith(m, "SECRET"))
 		}
 	}
 	appendTexts(t, s, "SECRET", "SECRET")
-	storetest.MustChange(t, func(done replica.Done) *api.Error { return s.EraseStream("SECRET", api.EraseRequest{}, done) })
+	storetest.MustChange(t, func(done replica.Done) *api.Error {
+		return s.EraseStream("SECRET", api.EraseRequest{}, done)
+	})
 	gone()
-	late := fsm.Append{Time: s.Stamp(), Stream: "SECRET", Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: "late", Type: "T"}}}
+	late := fsm.Append{
+		Time: s.Stamp(), Stream: "SECRET", Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: "late", Type: "T"}},
+	}
 	entry, err := s.Group.Propose(fsm.Encode(late)) // it had passed the leader's check before the erasure
 	if err == nil {
 		_, err = entry.Wait()
@@ -85,7 +94,8 @@ func TestANodeSaysGoneOnlyWhileItIs(t *testing.T) {
 	}
 	gone()
 	other := scrub.Question{Store: scrubbed(s.Spec()), Erasures: 1, Hash: api.StreamHash("another")}
-	if got := m.scrubber.Ask(t.Context(), []api.NodeInfo{{ServerID: m.cfg.Node.ServerID()}}, other); got[0].State != api.ErasurePending {
+	if got := m.scrubber.Ask(t.Context(),
+		[]api.NodeInfo{{ServerID: m.cfg.Node.ServerID()}}, other); got[0].State != api.ErasurePending {
 		t.Errorf("of an erasure that it has not had it says %+v", got)
 	}
 	for file, want := range map[string]string{
@@ -98,7 +108,8 @@ func TestANodeSaysGoneOnlyWhileItIs(t *testing.T) {
 		path := filepath.Join(m.cfg.Dir, file)
 		os.MkdirAll(filepath.Dir(path), 0o750)
 		os.WriteFile(path, []byte(replica.ErrDiffers.Error()), 0o600)
-		if got := says(); got.State != want || want == api.ErasureKept && !strings.Contains(got.Reason, filepath.Dir(file)) {
+		if got := says(); got.State != want ||
+			want == api.ErasureKept && !strings.Contains(got.Reason, filepath.Dir(file)) {
 			t.Errorf("with %s it says %+v, want %s", file, got, want)
 		}
 		if err := os.Remove(path); err != nil {

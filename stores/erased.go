@@ -13,7 +13,9 @@ import (
 
 // Erased lists the store's erasures and their followers, and asks the nodes for their progress. earlier lists
 // the deleted stores that had the same name.
-func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nodes []api.NodeInfo, earlier []replica.Spec) (*api.ErasedResponse, *api.Error) {
+func (m *Manager) Erased(
+	ctx context.Context, s *Store, r api.ErasedRequest, nodes []api.NodeInfo, earlier []replica.Spec,
+) (*api.ErasedResponse, *api.Error) {
 	query, refused := erasureQuery(r)
 	if refused == nil {
 		refused = s.Catchup(ctx, r.ReadOptions)
@@ -32,7 +34,8 @@ func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nod
 	if r.PositionsUpTo > 0 {
 		res.Positions = []uint64{}
 		if len(list) > 0 {
-			if res.Positions, err = s.Machine.ErasedPositions(list[0], r.PositionsUpTo, api.MaxErasedPositions); err != nil {
+			if res.Positions, err = s.Machine.ErasedPositions(list[0], r.PositionsUpTo,
+				api.MaxErasedPositions); err != nil {
 				return nil, s.APIError(err)
 			}
 		}
@@ -60,7 +63,9 @@ func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nod
 
 // ErasedOfDeleted is like Erased for a deleted store, and reads the nodes' folders in removed/. voters names
 // the nodes that had a vote when the store was deleted.
-func (m *Manager) ErasedOfDeleted(ctx context.Context, spec replica.Spec, voters []string, r api.ErasedRequest, nodes []api.NodeInfo) (*api.ErasedResponse, *api.Error) {
+func (m *Manager) ErasedOfDeleted(
+	ctx context.Context, spec replica.Spec, voters []string, r api.ErasedRequest, nodes []api.NodeInfo,
+) (*api.ErasedResponse, *api.Error) {
 	query, refused := erasureQuery(r)
 	if refused != nil {
 		return nil, refused
@@ -69,7 +74,9 @@ func (m *Manager) ErasedOfDeleted(ctx context.Context, spec replica.Spec, voters
 	missing := r.Stream != "" && len(l.Erasures) == 0
 	switch {
 	case !l.Found:
-		return nil, api.ErrStoreNotFound.With("no node that answers has a deleted store %s of incarnation %d in removed/", spec.Name, spec.Incarnation)
+		return nil, api.ErrStoreNotFound.With(
+			"no node that answers has a deleted store %s of incarnation %d in removed/", spec.Name, spec.Incarnation,
+		)
 	case missing && (l.Complete || r.ListOnly):
 		return nil, notErased(r.Stream, spec.Name)
 	}
@@ -92,11 +99,14 @@ func erasureQuery(r api.ErasedRequest) (fsm.ErasureQuery, *api.Error) {
 	if refused == nil && r.Subscription != "" {
 		refused = api.CheckSubscriptionName(r.Subscription)
 	}
-	return fsm.ErasureQuery{Subscription: r.Subscription, Stream: r.Stream, After: r.After, Limit: min(limit, api.MaxErasures)}, refused
+	return fsm.ErasureQuery{
+		Subscription: r.Subscription, Stream: r.Stream, After: r.After, Limit: min(limit, api.MaxErasures),
+	}, refused
 }
 
 func notErased(stream, store string) *api.Error {
-	return api.ErrStreamNotFound.With("stream %s was not erased from store %s; check the name, or erase it", stream, store)
+	return api.ErrStreamNotFound.With("stream %s was not erased from store %s; check the name, or erase it",
+		stream, store)
 }
 
 // erasedPage returns the reply with a page of erasures, and what to ask the nodes about it.
@@ -107,7 +117,10 @@ func erasedPage(spec replica.Spec, list []api.Erasure, last uint64) (*api.Erased
 	} else {
 		list = []api.Erasure{}
 	}
-	return &api.ErasedResponse{Reply: api.Reply{Type: api.TypeErased}, Store: spec.Name, Incarnation: spec.Incarnation, Erasures: list, Last: last}, q
+	return &api.ErasedResponse{
+		Reply: api.Reply{Type: api.TypeErased}, Store: spec.Name,
+		Incarnation: spec.Incarnation, Erasures: list, Last: last,
+	}, q
 }
 
 func withNodes(res *api.ErasedResponse, nodes []api.ErasureNode) *api.ErasedResponse {

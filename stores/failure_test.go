@@ -27,12 +27,15 @@ func TestAStoreThatCouldNotBeOpenedIsTriedAgain(t *testing.T) {
 	}
 	m.Reconcile([]replica.Spec{first.Spec(), spec})
 	var last *Failure
-	for _, wait := range []time.Duration{retryAfter, 2 * retryAfter, 4 * retryAfter, 8 * retryAfter, retryAtMost, retryAtMost} {
+	for _, wait := range []time.Duration{
+		retryAfter, 2 * retryAfter, 4 * retryAfter, 8 * retryAfter, retryAtMost, retryAtMost,
+	} {
 		var sl slot
 		storetest.ComesTrue(t, func() bool { sl = slotOf(m, "other"); return sl.failure != last && !sl.busy })
 		last = sl.failure
 		if sl.step != retry || last.wait != wait || time.Duration(sl.due) < wait {
-			t.Fatalf("after %v comes step %d at %v, with a pause of %v; want %v", last.Err, sl.step, time.Duration(sl.due), last.wait, wait)
+			t.Fatalf("after %v comes step %d at %v, with a pause of %v; want %v",
+				last.Err, sl.step, time.Duration(sl.due), last.wait, wait)
 		}
 		hurry(m, "other")
 	}
@@ -48,7 +51,8 @@ func TestAStoreThatCouldNotBeOpenedIsTriedAgain(t *testing.T) {
 	}
 }
 
-// Damage does not pass: a replica that is damaged is not opened again while the node runs, even if that could not be written down.
+// Damage does not pass: a replica that is damaged is not opened again while the node runs, even if that could
+// not be written down.
 func TestADamagedReplicaIsNotTriedAgain(t *testing.T) {
 	m, first := openLone(t, Config{})
 	spec := other(first, 2)
@@ -61,7 +65,11 @@ func TestADamagedReplicaIsNotTriedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.Reconcile([]replica.Spec{first.Spec(), spec})
-	storetest.ComesTrue(t, func() bool { hurry(m, "other"); sl := slotOf(m, "other"); return sl.repeats > 2 || sl.phase != damaged })
+	storetest.ComesTrue(t, func() bool {
+		hurry(m, "other")
+		sl := slotOf(m, "other")
+		return sl.repeats > 2 || sl.phase != damaged
+	})
 	if f := m.Failures(); len(f) != 1 || !f[0].Lasts() || !errors.Is(f[0].Err, fsm.ErrDamaged) {
 		t.Errorf("it is open, or tried again: %v", f)
 	}

@@ -57,7 +57,9 @@ func (f *folders) create(dir string) error {
 	}
 	err := os.MkdirAll(dir, 0o750)
 	if err == nil {
-		_, err = f.syncs.Await(context.Background(), func() (struct{}, error) { return struct{}{}, disk.SyncDir(filepath.Dir(dir)) })
+		_, err = f.syncs.Await(context.Background(), func() (struct{}, error) {
+			return struct{}{}, disk.SyncDir(filepath.Dir(dir))
+		})
 	}
 	f.synced.Store(err == nil)
 	return err
@@ -155,7 +157,8 @@ func (f *folders) asidePath(folder string) string {
 func (f *folders) putInPlace(id wal.GroupID, damage error) error {
 	// The file is missing if the damage was found on opening, or if the whole folder is missing.
 	if why := filepath.Join(f.of(id), replica.DamagedFile); !exists(why) {
-		if err := errors.Join(os.MkdirAll(f.of(id), 0o750), os.WriteFile(why, []byte(damage.Error()), 0o640)); err != nil {
+		if err := errors.Join(os.MkdirAll(f.of(id), 0o750),
+			os.WriteFile(why, []byte(damage.Error()), 0o640)); err != nil {
 			return err
 		}
 	}

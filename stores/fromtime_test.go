@@ -36,10 +36,13 @@ func TestSubscribeFromTime(t *testing.T) {
 			}); err != nil {
 				t.Fatal(err)
 			}
-			if res := <-done; res == nil || res.Created != created || res.Cursor != c.after || res.Config.After != c.after || !res.Config.FromTime.Equal(*c.from) {
+			if res := <-done; res == nil || res.Created != created || res.Cursor != c.after ||
+				res.Config.After != c.after || !res.Config.FromTime.Equal(*c.from) {
 				t.Errorf("%s: %+v, want created %v", name, res, created)
 			}
-			if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Time: day(0)}}}); err != nil {
+			if _, err := s.Append(&replica.Append{
+				Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Time: day(0)}},
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -50,12 +53,17 @@ func TestSubscribeFromTime(t *testing.T) {
 	}
 }
 
-// TestSubscribersGetNoOlderHistory: of a subscription from a time on nothing is delivered that happened before, also when it came later.
+// TestSubscribersGetNoOlderHistory: of a subscription from a time on nothing is delivered that happened before,
+// also when it came later.
 func TestSubscribersGetNoOlderHistory(t *testing.T) {
 	_, s := openLone(t, Config{})
 	day := history(t, s) // with a late event of the first day
 	createSubscription(t, s, api.SubscriptionConfig{FromTime: day(7)})
-	if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "older", Type: "A", Time: day(6)}, {ID: "newer", Type: "A", Time: day(11)}}}); err != nil {
+	if _, err := s.Append(&replica.Append{
+		Stream:   "s",
+		Expected: api.ExpectAny,
+		Events:   []api.NewEvent{{ID: "older", Type: "A", Time: day(6)}, {ID: "newer", Type: "A", Time: day(11)}},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	var got []string
@@ -73,12 +81,17 @@ func TestSubscribersGetNoOlderHistory(t *testing.T) {
 	}
 }
 
-// TestSubscribersGetWhatASlowClockTimed: who creates a subscription may have a clock that is ahead of the leader's, and misses nothing by that.
+// TestSubscribersGetWhatASlowClockTimed: who creates a subscription may have a clock that is ahead of the leader's, and
+// misses nothing by that.
 func TestSubscribersGetWhatASlowClockTimed(t *testing.T) {
 	_, s := openLone(t, Config{})
 	ahead := time.Now().Add(time.Minute)
 	createSubscription(t, s, api.SubscriptionConfig{FromTime: &ahead})
-	if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "new", Type: "A"}, {ID: "newer", Type: "A", Time: &ahead}}}); err != nil {
+	if _, err := s.Append(&replica.Append{
+		Stream:   "s",
+		Expected: api.ExpectAny,
+		Events:   []api.NewEvent{{ID: "new", Type: "A"}, {ID: "newer", Type: "A", Time: &ahead}},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if res, err := fetchAll(s); err != nil || len(res.Events) == 0 || res.Events[0].ID != "new" {
@@ -96,7 +109,8 @@ func history(t *testing.T, s *Store) (day func(n int) *time.Time) {
 	}
 	a := &replica.Append{Stream: "s", Expected: api.ExpectAny}
 	for i := range 10 {
-		a.Events = append(a.Events, api.NewEvent{ID: fmt.Sprint(i), Type: string(rune('A' + i%2)), Time: day(i), Tags: []string{"x"}})
+		a.Events = append(a.Events,
+			api.NewEvent{ID: fmt.Sprint(i), Type: string(rune('A' + i%2)), Time: day(i), Tags: []string{"x"}})
 	}
 	a.Events = append(a.Events, api.NewEvent{ID: "late", Type: "A", Time: day(0)})
 	if _, err := s.Append(a); err != nil {
@@ -125,31 +139,38 @@ func TestFromTime(t *testing.T) {
 		backward bool
 		want     string
 	}{
-		{day(7), nil, false, "7 8 9"}, {day(7), nil, true, "9 8 7"}, {&just, nil, false, "8 9"}, {day(6), ofA, false, "6 8"}, {day(6), ofA, true, "8 6"},
-		{day(0), ofA, true, "late 8 6 4 2 0"}, {day(10), nil, false, ""}, {day(10), ofA, true, ""}, {nil, ofA, false, "0 2 4 6 8 late"},
+		{day(7), nil, false, "7 8 9"}, {day(7), nil, true, "9 8 7"}, {&just, nil, false, "8 9"},
+		{day(6), ofA, false, "6 8"}, {day(6), ofA, true, "8 6"},
+		{day(0), ofA, true, "late 8 6 4 2 0"}, {day(10), nil, false, ""},
+		{day(10), ofA, true, ""}, {nil, ofA, false, "0 2 4 6 8 late"},
 	} {
 		var all, stream []api.Event
 		var after, from *uint64
 		for end := false; !end; {
-			page, err := s.ReadAll(t.Context(), api.ReadAllRequest{FromTime: c.from, Query: c.query, Backward: c.backward, Limit: 2, After: after})
+			page, err := s.ReadAll(t.Context(),
+				api.ReadAllRequest{FromTime: c.from, Query: c.query, Backward: c.backward, Limit: 2, After: after})
 			if err != nil {
 				t.Fatal(err)
 			}
 			all, after, end = append(all, page.Events...), &page.Next, page.End
 		}
 		for end := false; !end; {
-			page, err := s.ReadStream(t.Context(), "s", api.ReadStreamRequest{FromTime: c.from, Query: c.query, Backward: c.backward, Limit: 2, From: from})
+			page, err := s.ReadStream(t.Context(), "s",
+				api.ReadStreamRequest{FromTime: c.from, Query: c.query, Backward: c.backward, Limit: 2, From: from})
 			if err != nil || (page.Scanned != nil) != (c.query != nil) {
 				t.Fatalf("%+v, %v", page, err)
 			}
 			stream, from, end = append(stream, page.Events...), &page.Next, page.End
 		}
 		if ids(all) != c.want || ids(stream) != c.want {
-			t.Errorf("from %v, backward %v, %+v: the store gives %q, the stream %q, want %q", c.from, c.backward, c.query, ids(all), ids(stream), c.want)
+			t.Errorf("from %v, backward %v, %+v: the store gives %q, the stream %q, want %q",
+				c.from, c.backward, c.query, ids(all), ids(stream), c.want)
 		}
 	}
 	prefixed := &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"s"}}}}
-	if _, err := s.ReadStream(t.Context(), "s", api.ReadStreamRequest{Query: prefixed}); !errors.Is(err, api.ErrBadRequest) || !strings.Contains(err.Description, "make no sense within one stream") {
+	if _, err := s.ReadStream(t.Context(), "s",
+		api.ReadStreamRequest{Query: prefixed}); !errors.Is(err, api.ErrBadRequest) ||
+		!strings.Contains(err.Description, "make no sense within one stream") {
 		t.Errorf("stream prefixes within a stream: %v", err)
 	}
 	// Who waits gets what is selected, and nothing else ends the wait.
@@ -157,7 +178,9 @@ func TestFromTime(t *testing.T) {
 		return s.ReadStream(t.Context(), "s", api.ReadStreamRequest{Query: ofA, FromTime: day(10), WaitMS: api.MaxWait})
 	})
 	for _, typ := range []string{"B", "A"} {
-		if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "new " + typ, Type: typ}}}); err != nil {
+		if _, err := s.Append(&replica.Append{
+			Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "new " + typ, Type: typ}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}

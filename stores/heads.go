@@ -29,16 +29,17 @@ func (s headSource) Row() (heads.Row, bool) {
 	}
 	g, err := s.Machine.Glance(s.Stamp())
 	row := heads.Row{
-		Store: s.Name(), Incarnation: s.Spec().Incarnation, Applied: g.Applied, Position: g.Position, Erasures: g.Erasures,
-		Bytes: g.Bytes, Written: g.Written, Restoring: g.Restoring, History: g.History,
+		Store: s.Name(), Incarnation: s.Spec().Incarnation, Applied: g.Applied, Position: g.Position,
+		Erasures: g.Erasures, Bytes: g.Bytes, Written: g.Written, Restoring: g.Restoring, History: g.History,
 	}
 	if err != nil { // an earlier row must not be mistaken for the current one
 		row.Applied, row.Position, row.Unsure = s.Applied(), s.Machine.LastPosition(), true
 	}
 	for _, b := range g.Backlogs {
 		row.Backlogs = append(row.Backlogs, heads.Backlog{
-			Name: b.Name, Lag: g.Position - min(b.Floor, g.Position), Parked: b.Parked, Failing: b.Failing, Oldest: b.Oldest, NextDue: b.NextDue,
-			Pending: !b.View && (b.Floor < g.Position || b.Replayed), Follows: b.Follows, Owes: !b.OwedSince.IsZero(), View: b.View,
+			Name: b.Name, Lag: g.Position - min(b.Floor, g.Position), Parked: b.Parked, Failing: b.Failing,
+			Oldest: b.Oldest, NextDue: b.NextDue, Pending: !b.View && (b.Floor < g.Position || b.Replayed),
+			Follows: b.Follows, Owes: !b.OwedSince.IsZero(), View: b.View,
 		})
 	}
 	return row, !errors.Is(err, fsm.ErrClosed)
@@ -47,14 +48,15 @@ func (s headSource) Row() (heads.Row, bool) {
 // row describes the sleeping store.
 func (n *sleepRecord) row() heads.Row {
 	row := heads.Row{
-		Store: n.spec.Name, Incarnation: n.spec.Incarnation, Applied: n.Applied, Position: n.Position, Erasures: n.Erasures,
-		Bytes: cmp.Or(n.Used, n.Bytes), Written: n.Written, Restoring: n.Restoring, History: n.History,
+		Store: n.spec.Name, Incarnation: n.spec.Incarnation, Applied: n.Applied,
+		Position: n.Position, Erasures: n.Erasures, Bytes: cmp.Or(n.Used, n.Bytes), Written: n.Written,
+		Restoring: n.Restoring, History: n.History,
 	}
 	for _, b := range n.Backlogs {
 		rest, drained := n.Drained[b.Subscription]
 		row.Backlogs = append(row.Backlogs, heads.Backlog{
-			Name: b.Subscription, Lag: b.Lag, Parked: b.Parked, Failing: b.Failing, Oldest: b.Oldest, NextDue: rest.Until,
-			Pending: !b.View && !drained, Follows: b.Follows, Owes: b.OwedSince != 0, View: b.View,
+			Name: b.Subscription, Lag: b.Lag, Parked: b.Parked, Failing: b.Failing, Oldest: b.Oldest,
+			NextDue: rest.Until, Pending: !b.View && !drained, Follows: b.Follows, Owes: b.OwedSince != 0, View: b.View,
 		})
 	}
 	return row

@@ -14,7 +14,9 @@ import (
 
 // appendTo appends an event with so many bytes of data; id may be empty.
 func appendTo(s *Store, stream, id string, bytes int) *api.Error {
-	_, err := s.Append(&replica.Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{ID: id, Type: "T", DataBase64: make([]byte, bytes)}}})
+	_, err := s.Append(&replica.Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{
+		ID: id, Type: "T", DataBase64: make([]byte, bytes),
+	}}})
 	return err
 }
 
@@ -32,7 +34,9 @@ func setMetadata(t *testing.T, s *Store, stream string, r api.StreamMetadataRequ
 func appendTexts(t *testing.T, s *Store, stream string, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
-		if _, err := s.Append(&replica.Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: []byte(text)}}}); err != nil {
+		if _, err := s.Append(&replica.Append{
+			Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: []byte(text)}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -45,7 +49,9 @@ func createSubscription(t *testing.T, s *Store, config api.SubscriptionConfig) *
 		t.Fatal(err)
 	}
 	var a storetest.Answers
-	res, err := storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error { return s.CreateSubscription("mail", config, done) })
+	res, err := storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error {
+		return s.CreateSubscription("mail", config, done)
+	})
 	if err != nil || !res.Created {
 		t.Fatalf("create: %+v, %v", res, err)
 	}

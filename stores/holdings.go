@@ -108,7 +108,8 @@ func (m *Manager) Remnants(stores []uint64) Remnants {
 func (rs sleepRecords) unexpected(spec replica.Spec, voters []string) string {
 	wanted := spec.Voters()
 	unwanted := func(id string) bool { return !slices.Contains(wanted, id) }
-	if len(voters) == len(wanted) && !slices.ContainsFunc(voters, unwanted) && slices.Contains(spec.Holders(), rs.cfg.Node.ServerID()) {
+	if len(voters) == len(wanted) && !slices.ContainsFunc(voters, unwanted) &&
+		slices.Contains(spec.Holders(), rs.cfg.Node.ServerID()) {
 		return ""
 	}
 	return strings.Join(slices.Sorted(slices.Values(voters)), " ")
@@ -123,7 +124,9 @@ func (rs sleepRecords) unexpectedAsleep(spec replica.Spec, n *sleepRecord) strin
 		voters = moved.Voters
 	} else if rs.cfg.Peers != nil { // a recovery voids the sleep record, and removes the lost disks
 		left := rs.cfg.Peers()
-		voters = slices.DeleteFunc(slices.Clone(spec.Voters()), func(id string) bool { return !slices.Contains(left, id) })
+		voters = slices.DeleteFunc(slices.Clone(spec.Voters()), func(id string) bool {
+			return !slices.Contains(left, id)
+		})
 	}
 	return rs.unexpected(spec, voters)
 }

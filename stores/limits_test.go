@@ -9,8 +9,9 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// TestChangesThatAreThereInAFullStore: what is not an append is held against the limits only when it would write something. Every consumer may create its subscription when it starts, and
-// a client that lost an answer may send its change again.
+// TestChangesThatAreThereInAFullStore: what is not an append is held against the limits only when it would write
+// something. Every consumer may create its subscription when it starts, and a client that lost an answer may
+// send its change again.
 func TestChangesThatAreThereInAFullStore(t *testing.T) {
 	_, s := openLone(t, Config{})
 	if err := appendTo(s, "cart", "", 1); err != nil {
@@ -21,7 +22,9 @@ func TestChangesThatAreThereInAFullStore(t *testing.T) {
 		if err := config.Complete(""); err != nil {
 			t.Fatal(err)
 		}
-		return storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error { return s.CreateSubscription("mail", config, done) })
+		return storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error {
+			return s.CreateSubscription("mail", config, done)
+		})
 	}
 	metadata := func(custom string) (*api.StreamStateResponse, *api.Error) {
 		return storetest.Ask[api.StreamStateResponse](&a, func(done replica.Done) *api.Error {
@@ -29,7 +32,9 @@ func TestChangesThatAreThereInAFullStore(t *testing.T) {
 		})
 	}
 	snapshot := func(r api.SnapshotPutRequest) (*api.SnapshotPutResponse, *api.Error) {
-		return storetest.Ask[api.SnapshotPutResponse](&a, func(done replica.Done) *api.Error { return s.PutSnapshot("cart", r, done) })
+		return storetest.Ask[api.SnapshotPutResponse](&a, func(done replica.Done) *api.Error {
+			return s.PutSnapshot("cart", r, done)
+		})
 	}
 	first := func(what string, err *api.Error) {
 		t.Helper()
@@ -59,7 +64,12 @@ func TestChangesThatAreThereInAFullStore(t *testing.T) {
 	if _, err := metadata(`{"a":2}`); !errors.Is(err, api.ErrStoreFull) {
 		t.Errorf("other metadata: %v", err)
 	}
-	for _, r := range []api.SnapshotPutRequest{{Data: []byte("2")}, {DataBase64: []byte("1")}, {Data: []byte("1"), Type: "T"}, {Data: []byte("1"), Metadata: []byte(`{}`)}} {
+	for _, r := range []api.SnapshotPutRequest{
+		{Data: []byte("2")},
+		{DataBase64: []byte("1")},
+		{Data: []byte("1"), Type: "T"},
+		{Data: []byte("1"), Metadata: []byte(`{}`)},
+	} {
 		if _, err := snapshot(r); !errors.Is(err, api.ErrStoreFull) {
 			t.Errorf("another snapshot, %+v: %v", r, err)
 		}

@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// openLone opens a store of one replica, which serves when it returns. cfg says what the manager needs beside a node and a folder.
+// openLone opens a store of one replica, which serves when it returns.
+// cfg says what the manager needs beside a node and a folder.
 func openLone(t *testing.T, cfg Config) (*Manager, *Store) {
 	t.Helper()
 	nodes, ids := storetest.Nodes(t, 1)
@@ -38,7 +39,8 @@ func openLone(t *testing.T, cfg Config) (*Manager, *Store) {
 	return m, s
 }
 
-// The entries that a replica applies while it is opened may show damage before the manager has listed it. It is closed, and not left open with a machine that has failed.
+// The entries that a replica applies while it is opened may show damage before the manager has listed it.
+// It is closed, and not left open with a machine that has failed.
 func TestDamageThatIsMetBeforeAStoreIsListed(t *testing.T) {
 	var closing []string
 	m, first := openLone(t, Config{OnClosing: func(s *Store, dropped bool) { closing = append(closing, s.Name()) }})

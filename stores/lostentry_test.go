@@ -104,8 +104,9 @@ func (w *way) heal() {
 	w.conns = nil
 }
 
-// One node of three is down, and the connection between the two others breaks for a moment with an append on it. The batcher makes no entry while that one is under way, so nothing would have raft send
-// it again; and it is sent again, and what came meanwhile is taken, with the times that are used in production.
+// One node of three is down, and the connection between the two others breaks for a moment with an append on it. The
+// batcher makes no entry while that one is under way, so nothing would have raft send it again; and it is sent again,
+// and what came meanwhile is taken, with the times that are used in production.
 func TestAStoreTakesWritesAfterAConnectionBroke(t *testing.T) {
 	const n = 3
 	var mu sync.Mutex // guards addrs

@@ -77,11 +77,16 @@ func NewManager(cfg Config) *Manager {
 	m.Verifications = &Verifications{m: m, turns: make(chan struct{}, checksAtOnce), runs: map[runKey]*verification{}}
 	m.sleepRecords = sleepRecords{table: m.table, cfg: &m.cfg, folders: m.folders, findings: m.findings, heads: m.Heads}
 	m.room = room{table: m.table, space: m.DataDisk, leaders: m.leaders}
-	cfg.Node.SetRoom(raftnode.Room{Tight: m.DataDisk.Tight, Entry: m.room.admitEntry, State: m.room.admitState, OutOfRoom: cfg.OutOfRoom})
+	cfg.Node.SetRoom(raftnode.Room{
+		Tight: m.DataDisk.Tight, Entry: m.room.admitEntry, State: m.room.admitState, OutOfRoom: cfg.OutOfRoom,
+	})
 	if err := m.folders.finishCopies(); err != nil {
 		cfg.Logger.Error("copies of replicas stay where they are", "error", err)
 	}
-	m.scrubber = scrub.New(scrub.Config{Host: scrubHost{m}, Node: cfg.Node, Dir: cfg.Dir, KeepMoved: cmp.Or(cfg.KeepMoved, scrub.KeepMoved), Now: cfg.Now, Logger: cfg.Logger})
+	m.scrubber = scrub.New(scrub.Config{
+		Host: scrubHost{m}, Node: cfg.Node, Dir: cfg.Dir, KeepMoved: cmp.Or(cfg.KeepMoved, scrub.KeepMoved),
+		Now: cfg.Now, Logger: cfg.Logger,
+	})
 	m.unacked.m = m
 	m.folders.onAside = m.scrubber.LookDeleted
 	m.wg.Go(func() { m.scrubber.Run(ctx) }) // ends with Close
@@ -209,7 +214,9 @@ func (m *Manager) Close() error {
 	m.cancel() // under mu, so that no step starts afterwards
 	m.mu.Unlock()
 	m.wg.Wait()
-	open := slices.DeleteFunc(m.openIn(readOnly, awake, joining, damaged), func(s *Store) bool { return s.Name() == api.ConfigStore })
+	open := slices.DeleteFunc(m.openIn(readOnly, awake, joining, damaged), func(s *Store) bool {
+		return s.Name() == api.ConfigStore
+	})
 	errs, began := make([]error, len(open)), time.Now()
 	inParallel(open, func(i int, s *Store) { errs[i] = m.shutDown(s, time.Since(began) <= flushAtClose) })
 	return errors.Join(errs...)

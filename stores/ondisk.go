@@ -55,8 +55,9 @@ func folderOnDisk(dir string, id wal.GroupID) string {
 func ReadOnDisk(dir string, log wal.Log, id wal.GroupID) (*ReplicaOnDisk, error) {
 	folder := folderOnDisk(dir, id)
 	r := &ReplicaOnDisk{
-		Unmarked: exists(filepath.Join(folder, "was-"+replica.DamagedFile)), Joining: exists(filepath.Join(folder, joinFile)),
-		Suspect: exists(findingsIn(dir).path(id)),
+		Unmarked: exists(filepath.Join(folder, "was-"+replica.DamagedFile)),
+		Joining:  exists(filepath.Join(folder, joinFile)),
+		Suspect:  exists(findingsIn(dir).path(id)),
 	}
 	reason, err := os.ReadFile(filepath.Join(folder, replica.DamagedFile))
 	if err == nil {
@@ -96,7 +97,8 @@ func RebuildOnDisk(dir string, id wal.GroupID) error {
 		if err := os.MkdirAll(to, 0o750); err != nil {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(to, replica.DamagedFile), []byte("a recovery has rebuilt it\n"), 0o640); err != nil {
+		if err := os.WriteFile(filepath.Join(to, replica.DamagedFile),
+			[]byte("a recovery has rebuilt it\n"), 0o640); err != nil {
 			return err
 		}
 		if err := os.Rename(state, filepath.Join(to, replica.StateFile)); err != nil {
@@ -128,7 +130,9 @@ func UnmarkOnDisk(dir string, id wal.GroupID) error {
 }
 
 // RecoverOnDisk is raftnode.RecoverOnDisk for a store.
-func RecoverOnDisk(dir string, log wal.Log, id wal.GroupID, self string, entry raftnode.EntryID, voters, learners []string) error {
+func RecoverOnDisk(
+	dir string, log wal.Log, id wal.GroupID, self string, entry raftnode.EntryID, voters, learners []string,
+) error {
 	folder := folderOnDisk(dir, id)
 	if err := raftnode.RecoverOnDisk(log, id, folder, self, entry, voters, learners); err != nil {
 		return err
@@ -179,7 +183,8 @@ func readMoved(dir string, m scrub.Moved) (*MovedOnDisk, error) {
 	if state.Readable == state.Position {
 		found.Written = state.Written
 	}
-	if found.Last, err = raftnode.EndOnDisk(folder, raftnode.EntryID{Index: state.Applied, Term: state.Term}); err != nil {
+	if found.Last, err = raftnode.EndOnDisk(folder,
+		raftnode.EntryID{Index: state.Applied, Term: state.Term}); err != nil {
 		return nil, err
 	}
 	if err := fsm.VerifyFile(context.Background(), path, m.Group.Store, m.Group.Incarnation); lasts(err) {
@@ -196,7 +201,8 @@ func DisownMovedOnDisk(dir string, last uint64) error {
 	moved, err := scrub.ListMoved(dir)
 	for _, m := range moved {
 		if path := filepath.Join(dir, m.Folder); m.Group.Store > last {
-			err = errors.Join(err, os.Rename(path, strings.TrimSuffix(path, scrub.MovedSuffix)), disk.SyncDir(filepath.Dir(path)))
+			err = errors.Join(err, os.Rename(path, strings.TrimSuffix(path, scrub.MovedSuffix)),
+				disk.SyncDir(filepath.Dir(path)))
 		}
 	}
 	return err
@@ -233,7 +239,8 @@ func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
 			}
 		}
 	}
-	if err := move(replica.DamagedFile); err != nil && !errors.Is(err, fs.ErrNotExist) { // last, since it marks the other files as damaged
+	// last, since it marks the other files as damaged
+	if err := move(replica.DamagedFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return errors.Join(disk.SyncDir(to), disk.SyncDir(filepath.Dir(to)), disk.SyncDir(from))
@@ -241,7 +248,9 @@ func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
 
 // BringBackOnDisk is RecoverOnDisk for a replica that has moved away, and makes it the node's own again.
 // moved is its folder within dir, which is renamed last. SetAsideOnDisk comes first, also after a crash.
-func BringBackOnDisk(dir string, log wal.Log, id wal.GroupID, moved, self string, entry raftnode.EntryID, voters, learners []string) error {
+func BringBackOnDisk(
+	dir string, log wal.Log, id wal.GroupID, moved, self string, entry raftnode.EntryID, voters, learners []string,
+) error {
 	from, to := filepath.Join(dir, moved), folderOnDisk(dir, id)
 	state, err := fsm.ExtentOnDisk(filepath.Join(from, replica.StateFile), id.Store, id.Incarnation)
 	if err != nil {
@@ -275,11 +284,18 @@ func ConfigOnDisk(dir string, log wal.Log, fromLog bool) (events []api.Event, er
 	path := filepath.Join(copied, replica.StateFile)
 	if fromLog {
 		folder = copied // it has no snapshot marker
-	} else if err := copyFile(path, filepath.Join(folder, replica.StateFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	} else if err := copyFile(path, filepath.Join(folder, replica.StateFile)); err != nil &&
+		!errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
 	var failed error
-	machine, err := fsm.Open(fsm.Config{Path: path, Store: id.Store, Incarnation: id.Incarnation, OnFatal: func(err error) { failed = err }, OnDirty: func() {}})
+	machine, err := fsm.Open(fsm.Config{
+		Path:        path,
+		Store:       id.Store,
+		Incarnation: id.Incarnation,
+		OnFatal:     func(err error) { failed = err },
+		OnDirty:     func() {},
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -98,7 +98,8 @@ func (p *Patrol) load() {
 		p.timetable = timetable{}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		p.m.cfg.Logger.Warn("the patrol begins a new round, since its file cannot be read", "file", p.path(), "error", err)
+		p.m.cfg.Logger.Warn("the patrol begins a new round, since its file cannot be read",
+			"file", p.path(), "error", err)
 	}
 	h := fnv.New64a()
 	h.Write([]byte(p.m.cfg.Node.ServerID()))

@@ -106,13 +106,16 @@ func (rs sleepRecords) readAtEnd(ctx, wait context.Context, name string, r *api.
 	if r.After != nil {
 		after = *r.After
 	}
-	if n == nil || after != n.Position || r.MinPosition > after || r.Backward || r.Incarnation != 0 && r.Incarnation != n.spec.Incarnation {
+	if n == nil || after != n.Position || r.MinPosition > after || r.Backward ||
+		r.Incarnation != 0 && r.Incarnation != n.spec.Incarnation {
 		return nil
 	}
-	if _, err := replica.CheckPage(r.Limit, r.WaitMS, false); err != nil || r.Query != nil && r.Query.Check("query") != nil {
+	if _, err := replica.CheckPage(r.Limit, r.WaitMS, false); err != nil ||
+		r.Query != nil && r.Query.Check("query") != nil {
 		return nil
 	}
-	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && rs.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.SleepRecord)
+	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) &&
+		rs.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.SleepRecord)
 	waits := r.Erasures == nil || *r.Erasures >= n.Erasures
 	if !fresh || waits && rs.awaitWake(wait, name, n.Applied) == nil {
 		return nil

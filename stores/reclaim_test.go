@@ -16,7 +16,9 @@ func TestAFullDiskScrubsItsLogWhenItCanAffordTo(t *testing.T) {
 	m, s := openLone(t, Config{Space: d.measure, Reserve: 100 << 20})
 	m.Reconcile([]replica.Spec{s.Spec()})
 	remove := func(stream string) {
-		storetest.MustChange(t, func(done replica.Done) *api.Error { return s.DeleteStream(stream, api.DeleteStreamRequest{}, done) })
+		storetest.MustChange(t, func(done replica.Done) *api.Error {
+			return s.DeleteStream(stream, api.DeleteStreamRequest{}, done)
+		})
 	}
 	appendTexts(t, s, "small", "GONE")
 	remove("small")
@@ -50,8 +52,11 @@ func TestAFullDiskTrimsALogThatItCannotScrub(t *testing.T) {
 		t.Fatalf("the event is in no file (%v)", err)
 	}
 	d.fill(m, 20<<20)
-	storetest.MustChange(t, func(done replica.Done) *api.Error { return s.DeleteStream("old", api.DeleteStreamRequest{}, done) })
-	if !storetest.ComesTrue(t, func() bool { return len(filesWith(m, "GONE")) == 0 }) || s.Machine.Scrubbed().Entry > 0 {
+	storetest.MustChange(t, func(done replica.Done) *api.Error {
+		return s.DeleteStream("old", api.DeleteStreamRequest{}, done)
+	})
+	if !storetest.ComesTrue(t, func() bool { return len(filesWith(m, "GONE")) == 0 }) ||
+		s.Machine.Scrubbed().Entry > 0 {
 		t.Errorf("the event is left in %v; scrubbed: %+v", filesWith(m, "GONE"), s.Machine.Scrubbed())
 	}
 }

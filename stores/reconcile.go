@@ -35,7 +35,9 @@ func (m *Manager) Reconcile(want []replica.Spec) {
 	}
 	m.reconciled = true
 	names, err := m.folders.names() // one directory listing for all stores
-	m.follow(want, gone, func(id wal.GroupID) bool { return names[id.String()] || err != nil && exists(m.folders.of(id)) })
+	m.follow(want, gone, func(id wal.GroupID) bool {
+		return names[id.String()] || err != nil && exists(m.folders.of(id))
+	})
 	m.scrubber.LookAside() // streams may have been erased while this node was down
 	m.mu.Lock()
 	defer m.mu.Unlock()

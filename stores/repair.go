@@ -97,7 +97,8 @@ func (r repairer) repair(ctx context.Context, t task) {
 		return
 	}
 	m.findings.forget(id)
-	m.cfg.Logger.Warn("a damaged replica was recopied from another node; the damaged copy is in removed/", "store", spec.Name)
+	m.cfg.Logger.Warn("a damaged replica was recopied from another node; the damaged copy is in removed/",
+		"store", spec.Name)
 	m.want(t.slot, unconfirmed)
 	m.reopen(t.slot, spec)
 }
@@ -134,8 +135,10 @@ func (r repairer) irreparable(spec replica.Spec) string {
 		return fmt.Sprintf("it was recopied %d times in a day; check the disk, then restart the node", repairs)
 	}
 	if free, total := disk.Space(r.m.cfg.Dir); total > 0 {
-		if info, err := os.Stat(filepath.Join(r.m.folders.of(spec.Group()), replica.StateFile)); err == nil && free < repairRoom*uint64(info.Size()) {
-			return fmt.Sprintf("the disk has %d MB free, and it needs %d MB; free space, see docs/failures.md#a-full-disk", free>>20, repairRoom*info.Size()>>20)
+		if info, err := os.Stat(filepath.Join(r.m.folders.of(spec.Group()), replica.StateFile)); err == nil &&
+			free < repairRoom*uint64(info.Size()) {
+			return fmt.Sprintf("the disk has %d MB free, and it needs %d MB; "+
+				"free space, see docs/failures.md#a-full-disk", free>>20, repairRoom*info.Size()>>20)
 		}
 	}
 	return ""

@@ -46,7 +46,8 @@ func TestReserve(t *testing.T) {
 		t.Error("the disk does not count as full")
 	}
 	var a storetest.Answers
-	if err := appendTo(s, "cart", "", 1); !errors.Is(err, api.ErrStoreFull) || !strings.Contains(err.Description, "node n1 has 0.3 MB free") {
+	if err := appendTo(s, "cart", "", 1); !errors.Is(err, api.ErrStoreFull) ||
+		!strings.Contains(err.Description, "node n1 has 0.3 MB free") {
 		t.Errorf("an append: %v", err)
 	}
 	if _, err := storetest.Ask[api.SnapshotPutResponse](&a, func(done replica.Done) *api.Error {
@@ -73,14 +74,16 @@ func TestReserve(t *testing.T) {
 	}
 }
 
-// TestWhatAFullFollowerTakes: a follower without room refuses entries that make a store larger, and takes those that free space, and those of the config store.
+// TestWhatAFullFollowerTakes: a follower without room refuses entries that make a store larger, and takes those that
+// free space, and those of the config store.
 func TestWhatAFullFollowerTakes(t *testing.T) {
 	const reserve = 1 << 20
 	d := newDisk(10<<20, 20<<20)
 	m, s := openLone(t, Config{Space: d.measure, Reserve: reserve})
 	entry := func(b fsm.Body) []byte { return fsm.EncodeBodies([]fsm.Body{b}) }
 	event := fsm.Append{Stream: "a", Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: "e", Type: "T"}}}
-	grows, frees := entry(event.Body()), entry(fsm.ChangeBody(&fsm.StreamChange{Op: fsm.StreamDelete, Stream: "a", Expected: api.ExpectAny}))
+	grows, frees := entry(event.Body()),
+		entry(fsm.ChangeBody(&fsm.StreamChange{Op: fsm.StreamDelete, Stream: "a", Expected: api.ExpectAny}))
 	id, config := s.Spec().Group(), replica.Spec{Name: api.ConfigStore, Incarnation: 1}.Group()
 	if err := m.room.admitEntry(id, grows, 0, false); err != nil {
 		t.Errorf("with room: %v", err)
@@ -92,7 +95,8 @@ func TestWhatAFullFollowerTakes(t *testing.T) {
 	if err := m.room.admitEntry(id, grows, 0, false); err == nil {
 		t.Error("an append is taken without room")
 	}
-	if err := errors.Join(m.room.admitEntry(id, frees, 0, false), m.room.admitEntry(config, grows, 0, false)); err != nil {
+	if err := errors.Join(m.room.admitEntry(id, frees, 0, false),
+		m.room.admitEntry(config, grows, 0, false)); err != nil {
 		t.Errorf("without room: %v", err)
 	}
 	if err := m.room.admitEntry(id, grows, 0, true); err != nil {

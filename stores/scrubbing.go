@@ -109,8 +109,10 @@ func (h scrubHost) Elsewhere(store scrub.Store) bool {
 func (h scrubHost) Leave(ctx context.Context, store scrub.Store) error {
 	err := errors.New("the store's leader has yet to confirm that it needs nothing of this node")
 	if sl, spec, _ := h.find(store.Group); sl != nil {
-		h.m.runNow(ctx, sl, forgetLog, func(ctx context.Context) { // so no replica opens between the answer and the removal
-			if st, refused := h.m.leaders.ask(ctx, spec, raftnode.Leave); refused == nil && !st.Member && !st.Votes && h.Elsewhere(store) {
+		// so no replica opens between the answer and the removal
+		h.m.runNow(ctx, sl, forgetLog, func(ctx context.Context) {
+			if st, refused := h.m.leaders.ask(ctx, spec, raftnode.Leave); refused == nil && !st.Member &&
+				!st.Votes && h.Elsewhere(store) {
 				err = h.m.cfg.Node.RemoveLog(store.Group)
 			}
 		})

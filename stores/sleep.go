@@ -71,7 +71,9 @@ func (z sleeper) sweep() (short bool) {
 	m.mu.Lock()
 	now.uptime = m.uptimeLocked()
 	crowded := (m.queue.isDue(alarms, now) || m.queue.isDue(backlog, now)) && m.background.Load() >= maxBackground/2
-	open := slices.DeleteFunc(m.openInLocked(readOnly, awake), func(s *Store) bool { return s.Name() == api.ConfigStore })
+	open := slices.DeleteFunc(m.openInLocked(readOnly, awake), func(s *Store) bool {
+		return s.Name() == api.ConfigStore
+	})
 	surplus := policy.surplus(m.countLocked(awake))
 	m.mu.Unlock()
 	for _, s := range open {
@@ -203,7 +205,8 @@ func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
 	m, sl := z.m, s.slot
 	resume := s.PauseWrites()
 	m.mu.Lock()
-	ok := sl.open == s && !m.closed() && (sl.phase == readOnly || sl.phase == awake && sl.writes == 0 && !sl.unsettled()) && may()
+	ok := sl.open == s && !m.closed() &&
+		(sl.phase == readOnly || sl.phase == awake && sl.writes == 0 && !sl.unsettled()) && may()
 	if ok {
 		if sl.phase == awake {
 			m.stats.Sleeps++

@@ -66,7 +66,8 @@ func (c *sleepers) start(i int) *Manager {
 	id := c.disks[i].ServerID()
 	_, again := c.addrs.Load(id)
 	node, err := raftnode.Open(raftnode.Config{
-		Identity: c.disks[i], Listen: "127.0.0.1:0", ClusterID: func() string { return "c" }, HasData: again, Segment: 1 << 20,
+		Identity: c.disks[i], Listen: "127.0.0.1:0", ClusterID: func() string { return "c" },
+		HasData: again, Segment: 1 << 20,
 		Resolve: func(id string) (string, error) {
 			if addr, ok := c.addrs.Load(id); ok {
 				return addr.(string), nil
@@ -114,7 +115,8 @@ func (c *sleepers) reconcile() {
 func (c *sleepers) add(n int) {
 	for range n {
 		id := uint64(len(c.specs) + 1)
-		c.specs = append(c.specs, replica.Spec{Name: fmt.Sprint("s", id), ID: id, Incarnation: 1, Members: c.specs[0].Members})
+		c.specs = append(c.specs,
+			replica.Spec{Name: fmt.Sprint("s", id), ID: id, Incarnation: 1, Members: c.specs[0].Members})
 	}
 	c.reconcile()
 }
@@ -177,7 +179,10 @@ func (c *sleepers) restart() *Manager {
 	c.stop(0)
 	m := c.start(0)
 	m.want(m.slots["orders"], wakeLater)
-	c.await("the note is looked at", func() bool { sl := slotOf(m, "orders"); return !sl.busy && !sl.wants.has(wakeLater) })
+	c.await("the note is looked at", func() bool {
+		sl := slotOf(m, "orders")
+		return !sl.busy && !sl.wants.has(wakeLater)
+	})
 	if _, open := m.Get("orders"); open {
 		c.t.Fatal("the store is open after a start")
 	}
@@ -254,7 +259,8 @@ func TestSleepEndsForAListenerAndAPostponedPush(t *testing.T) {
 	p.listens.Store(true)
 	c.await("the event is pushed", func() bool { return len(p.events) == 1 })
 	storetest.MustChange(t, func(done replica.Done) *api.Error {
-		return c.woken(0, 1).NackSubscription("mail", api.SubscriptionNackRequest{Positions: []uint64{1}, LaterMS: api.Delays{time.Hour.Milliseconds()}}, done)
+		return c.woken(0, 1).NackSubscription("mail",
+			api.SubscriptionNackRequest{Positions: []uint64{1}, LaterMS: api.Delays{time.Hour.Milliseconds()}}, done)
 	})
 	c.sleep()
 	c.ahead.Add(int64(time.Hour))
@@ -266,7 +272,9 @@ func TestSleepEndsForARoutineScrub(t *testing.T) {
 	c := newSleepers(t, 1, Config{})
 	s := c.woken(0, 1)
 	appendTexts(t, s, "deleted", "GONE")
-	storetest.MustChange(t, func(done replica.Done) *api.Error { return s.DeleteStream("deleted", api.DeleteStreamRequest{}, done) })
+	storetest.MustChange(t, func(done replica.Done) *api.Error {
+		return s.DeleteStream("deleted", api.DeleteStreamRequest{}, done)
+	})
 	c.sleep()
 	m := c.restart()
 	c.ahead.Add(int64(scrub.PassEvery))
@@ -296,7 +304,9 @@ func TestSleepEndsForOtherPlaces(t *testing.T) {
 	spec := &c.specs[0]
 	spec.Wanted, spec.Moved = spec.Members[:1], true
 	c.reconcile()
-	c.await("two replicas have left", func() bool { return !exists(dirOf(c.nodes[1], *spec)) && !exists(dirOf(c.nodes[2], *spec)) })
+	c.await("two replicas have left", func() bool {
+		return !exists(dirOf(c.nodes[1], *spec)) && !exists(dirOf(c.nodes[2], *spec))
+	})
 	c.sleep()
 	spec.Wanted = spec.Members
 	c.reconcile()
@@ -349,7 +359,8 @@ func TestSleepEndsWithADrop(t *testing.T) {
 	m.Reconcile(nil)
 	storetest.Want(t, "the end of the wait", <-ended, nil)
 	groups, err := m.cfg.Node.LoggedGroups()
-	if st := m.Sleep(); err != nil || slices.Contains(groups, old.Group()) || exists(dirOf(m, old)) || st.Asleep > 0 || st.Wakes > 0 {
+	if st := m.Sleep(); err != nil || slices.Contains(groups, old.Group()) || exists(dirOf(m, old)) ||
+		st.Asleep > 0 || st.Wakes > 0 {
 		t.Errorf("it woke, or something is left: %v, %v, %+v", groups, err, st)
 	}
 	m.mu.Lock()
@@ -360,7 +371,8 @@ func TestSleepEndsWithADrop(t *testing.T) {
 		c.specs[0].ID++
 		c.specs[0].Incarnation++
 		c.reconcile()
-		storetest.Want(t, "events of the new store", c.write("orders", fmt.Sprint(c.specs[0].ID)).Machine.LastPosition(), 1)
+		storetest.Want(t, "events of the new store",
+			c.write("orders", fmt.Sprint(c.specs[0].ID)).Machine.LastPosition(), 1)
 		c.sleep()
 	}
 	storetest.Want(t, "stores asleep", m.Sleep().Asleep, 1)
@@ -409,8 +421,12 @@ func TestSleepChangesNoAnswerAtTheEnd(t *testing.T) {
 		return s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, done)
 	})
 	fetched, _ := fetchAll(s)
-	reads := map[*api.ReadAllRequest]*api.ReadResponse{{}: nil, {After: &end, Backward: true}: nil, {After: &end, Incarnation: 9}: nil, {After: &end, Limit: -1}: nil}
-	for _, r := range []api.ReadAllRequest{{After: &end}, {After: &end, Incarnation: 1}, {After: &end, Query: &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"s"}}}}}} {
+	reads := map[*api.ReadAllRequest]*api.ReadResponse{
+		{}: nil, {After: &end, Backward: true}: nil, {After: &end, Incarnation: 9}: nil, {After: &end, Limit: -1}: nil,
+	}
+	for _, r := range []api.ReadAllRequest{{After: &end}, {After: &end, Incarnation: 1}, {
+		After: &end, Query: &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"s"}}}},
+	}} {
 		var err *api.Error
 		if reads[&r], err = s.ReadAll(t.Context(), r); err != nil {
 			t.Fatal(err)
@@ -453,7 +469,8 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 	if sum.Events != 1 || sum.Lag != 1 || sum.DiskBytes == 0 || len(named) != 1 || len(named[0].Backlogs) != 1 {
 		t.Fatalf("asleep: %+v, %+v", sum, named)
 	}
-	if b := named[0].Backlogs[0]; b != (delivery.Backlog{Subscription: "mail", Lag: 1, Oldest: b.Oldest}) || b.Oldest == 0 {
+	if b := named[0].Backlogs[0]; b != (delivery.Backlog{Subscription: "mail", Lag: 1, Oldest: b.Oldest}) ||
+		b.Oldest == 0 {
 		t.Errorf("asleep: %+v", b)
 	}
 	c.write("orders", "second")
@@ -465,14 +482,23 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 
 func TestATallyNamesTheWorstSleepers(t *testing.T) {
 	all, worst := newTally(), new(slot)
-	all.add(worst, &sleepRecord{SleepRecord: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}}})
+	all.add(worst, &sleepRecord{
+		SleepRecord: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}},
+	})
 	owing, failing := new(slot), new(slot)
-	all.add(owing, &sleepRecord{SleepRecord: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{OwedSince: 1}}}})
-	all.add(failing, &sleepRecord{SleepRecord: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{Failing: 1}}}})
+	all.add(owing, &sleepRecord{
+		SleepRecord: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{OwedSince: 1}}},
+	})
+	all.add(failing, &sleepRecord{
+		SleepRecord: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{Failing: 1}}},
+	})
 	for range 5 * maxSleepers {
-		all.add(new(slot), &sleepRecord{SleepRecord: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}}})
+		all.add(new(slot), &sleepRecord{
+			SleepRecord: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}},
+		})
 	}
-	if all.named[worst].Parked != 1 || all.named[owing].Backlogs == nil || all.named[failing].Failing != 1 || len(all.named) >= 2*maxSleepers {
+	if all.named[worst].Parked != 1 || all.named[owing].Backlogs == nil || all.named[failing].Failing != 1 ||
+		len(all.named) >= 2*maxSleepers {
 		t.Errorf("%d are named, among them %+v", len(all.named), all.named[worst])
 	}
 }
@@ -482,7 +508,8 @@ func TestSleepersAreOwedToANodeUntilTheyWake(t *testing.T) {
 	c.sleep()
 	m, self := c.nodes[0], c.specs[0].Members[0]
 	holdBack(m, backlog)
-	m.sleepRecords.setAlarms(m.slots["orders"], c.specs[0], &sleepRecord{SleepRecord: &raftnode.SleepRecord{Absent: []string{self, "n2~down"}}, summary: new(summary)})
+	m.sleepRecords.setAlarms(m.slots["orders"], c.specs[0],
+		&sleepRecord{SleepRecord: &raftnode.SleepRecord{Absent: []string{self, "n2~down"}}, summary: new(summary)})
 	m.sleepRecords.ringAlarms()
 	storetest.Want(t, "owed", fmt.Sprint(m.Owed()), "map[n1:[orders]]")
 	c.write("orders", "second")

@@ -138,8 +138,9 @@ type table struct {
 
 func newTable(ctx context.Context, files int) *table {
 	t := &table{
-		ctx: ctx, started: time.Now(), kick: make(chan struct{}, 1), slots: map[string]*slot{}, byID: map[uint64]*slot{},
-		stale: map[*slot]bool{}, queue: queue{bounds: bounds(files)}, waking: newWakeConditions(), tally: newTally(),
+		ctx: ctx, started: time.Now(), kick: make(chan struct{}, 1), slots: map[string]*slot{},
+		byID: map[uint64]*slot{}, stale: map[*slot]bool{}, queue: queue{bounds: bounds(files)},
+		waking: newWakeConditions(), tally: newTally(),
 	}
 	for p := range phases {
 		if p != absent && p != closed {

@@ -54,7 +54,8 @@ func checkTable(t *testing.T, m *Manager) {
 	}
 	count[absent] = m.count[absent]
 	if count != m.count || queued != 0 || staleSlots != len(m.stale) {
-		t.Errorf("counted %v, not %v; %d more wait than are queued; %d are stale, not %d", count, m.count, queued, staleSlots, len(m.stale))
+		t.Errorf("counted %v, not %v; %d more wait than are queued; %d are stale, not %d",
+			count, m.count, queued, staleSlots, len(m.stale))
 	}
 }
 

@@ -80,7 +80,8 @@ func (m *Manager) Lagging() (names []string) {
 	m.mu.Unlock()
 	listed := len(names)
 	for _, s := range m.All() {
-		if since := s.Group.MissesSince(); !since.IsZero() && time.Since(since) > laggingAfter && !slices.Contains(names[:listed], s.Name()) {
+		if since := s.Group.MissesSince(); !since.IsZero() && time.Since(since) > laggingAfter &&
+			!slices.Contains(names[:listed], s.Name()) {
 			names = append(names, s.Name())
 		}
 	}

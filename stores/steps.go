@@ -62,7 +62,10 @@ func (m *Manager) hasFilesLocked(more int) bool {
 }
 
 func (m *Manager) startLocked(sl *slot, now clocks) {
-	t := task{slot: sl, spec: sl.spec, store: sl.open, wants: sl.wants, here: sl.here, step: sl.step, class: sl.class, since: time.Now()}
+	t := task{
+		slot: sl, spec: sl.spec, store: sl.open, wants: sl.wants, here: sl.here,
+		step: sl.step, class: sl.class, since: time.Now(),
+	}
 	if t.class == writes || t.class == writesToOpen {
 		t.since = t.since.Add(time.Duration(sl.due) - now.uptime)
 	}

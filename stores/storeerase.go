@@ -18,7 +18,9 @@ type Erased = scrub.Erased
 func (m *Manager) Erase(stores []Erased) { m.scrubber.Erase(stores) }
 
 // StoreErased asks the nodes for their progress with the erasure of a store.
-func (m *Manager) StoreErased(ctx context.Context, e api.StoreErasure, nodes []api.NodeInfo) (_ []api.ErasureNode, gone bool) {
+func (m *Manager) StoreErased(
+	ctx context.Context, e api.StoreErasure, nodes []api.NodeInfo,
+) (_ []api.ErasureNode, gone bool) {
 	states := m.scrubber.Ask(ctx, nodes, scrub.Question{Store: scrub.Store{Name: e.Store}, ErasedAt: e.Position})
 	return states, allGone(states)
 }

@@ -22,7 +22,8 @@ func openWithConfig(t *testing.T, cfg Config) (*Manager, *Store) {
 }
 
 func saysOfErased(t *testing.T, m *Manager, store string, position uint64) api.ErasureNode {
-	nodes, _ := m.StoreErased(t.Context(), api.StoreErasure{Store: store, Position: position}, []api.NodeInfo{{ServerID: m.cfg.Node.ServerID(), Up: true}})
+	nodes, _ := m.StoreErased(t.Context(), api.StoreErasure{Store: store, Position: position},
+		[]api.NodeInfo{{ServerID: m.cfg.Node.ServerID(), Up: true}})
 	return nodes[0]
 }
 
@@ -46,11 +47,13 @@ func TestErasingStoresMakesRoom(t *testing.T) {
 			left, _ := os.ReadDir(filepath.Join(m.cfg.Dir, "removed"))
 			return len(left) == 1-i && strings.Contains(saysOfErased(t, m, store.Name(), position).Reason, "too full")
 		}) {
-			t.Fatalf("of %s it says %+v, and %v have it", store.Name(), saysOfErased(t, m, store.Name(), position), filesWith(m, "SECRET"))
+			t.Fatalf("of %s it says %+v, and %v have it",
+				store.Name(), saysOfErased(t, m, store.Name(), position), filesWith(m, "SECRET"))
 		}
 	}
 	d.fill(m, 10<<20)
-	if !storetest.ComesTrue(t, func() bool { return saysOfErased(t, m, s.Name(), 8).State == api.ErasureGone }) || len(filesWith(m, "SECRET")) > 0 {
+	if !storetest.ComesTrue(t, func() bool { return saysOfErased(t, m, s.Name(), 8).State == api.ErasureGone }) ||
+		len(filesWith(m, "SECRET")) > 0 {
 		t.Errorf("with room it says %+v, and %v have it", saysOfErased(t, m, s.Name(), 8), filesWith(m, "SECRET"))
 	}
 }
@@ -63,7 +66,8 @@ func TestAnErasedStoreLeavesNoFolder(t *testing.T) {
 	says := func() api.ErasureNode { return saysOfErased(t, m, spec.Name, 7) }
 	gone := func() {
 		t.Helper()
-		if !storetest.ComesTrue(t, func() bool { return says().State == api.ErasureGone }) || len(filesWith(m, "SECRET")) > 0 {
+		if !storetest.ComesTrue(t, func() bool { return says().State == api.ErasureGone }) ||
+			len(filesWith(m, "SECRET")) > 0 {
 			t.Fatalf("it says %+v, and %v have it", says(), filesWith(m, "SECRET"))
 		}
 	}

@@ -35,7 +35,12 @@ type tally struct {
 }
 
 func newTally() tally {
-	return tally{named: map[*slot]Sleeper{}, unacked: map[*slot]UnackedErasure{}, noSleepRecord: map[*slot]bool{}, voters: map[*slot]unique.Handle[string]{}}
+	return tally{
+		named:         map[*slot]Sleeper{},
+		unacked:       map[*slot]UnackedErasure{},
+		noSleepRecord: map[*slot]bool{},
+		voters:        map[*slot]unique.Handle[string]{},
+	}
 }
 
 func (t *tally) add(sl *slot, n *sleepRecord) {
@@ -68,7 +73,8 @@ func (t *tally) add(sl *slot, n *sleepRecord) {
 		ranks = append(ranks, r)
 	}
 	slices.SortFunc(ranks, func(a, b rank) int {
-		return cmp.Or(cmp.Compare(a.owedSince, b.owedSince), cmp.Compare(b.Parked, a.Parked), cmp.Compare(b.Failing, a.Failing), cmp.Compare(b.Lag, a.Lag))
+		return cmp.Or(cmp.Compare(a.owedSince, b.owedSince), cmp.Compare(b.Parked, a.Parked),
+			cmp.Compare(b.Failing, a.Failing), cmp.Compare(b.Lag, a.Lag))
 	})
 	for _, r := range ranks[maxSleepers:] {
 		delete(t.named, r.slot)

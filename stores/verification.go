@@ -52,7 +52,9 @@ const (
 func (vs *Verifications) Ask(ctx context.Context, store string, id uint64, run string) api.VerifiedReplica {
 	sl := vs.await(ctx, store, id)
 	if sl == nil {
-		return api.VerifiedReplica{State: api.ReplicaUnknown, Problem: "the node does not know yet that it has a replica"}
+		return api.VerifiedReplica{
+			State: api.ReplicaUnknown, Problem: "the node does not know yet that it has a replica",
+		}
 	}
 	v := vs.begin(runKey{sl, run})
 	if v == nil { // the client asks again
@@ -126,7 +128,9 @@ func (vs *Verifications) begin(key runKey) *verification {
 
 // verify checks the replica until it is sound, or nothing more can be done. It calls repairing before it
 // waits for a repair.
-func (vs *Verifications) verify(ctx context.Context, sl *slot, repairing func(api.VerifiedReplica)) (r api.VerifiedReplica) {
+func (vs *Verifications) verify(
+	ctx context.Context, sl *slot, repairing func(api.VerifiedReplica),
+) (r api.VerifiedReplica) {
 	var problem error
 	var damaged *Store // the replica in which damage was found; nil if it could not be opened
 	end := func(why error) api.VerifiedReplica {
@@ -207,7 +211,8 @@ func (vs *Verifications) catchUp(ctx context.Context, sl *slot) error {
 	}
 	for _, id := range s.Members() {
 		if !slices.Contains(s.Placed().Holders(), id) { // no verification covers that node
-			return fmt.Errorf("it has no leader, and the replica that is leaving node %s may have more", raftnode.ServerName(id))
+			return fmt.Errorf("it has no leader, and the replica that is leaving node %s may have more",
+				raftnode.ServerName(id))
 		}
 	}
 	if ahead := s.Group.Comparison().Ahead(ctx); ahead != "" {

@@ -25,10 +25,13 @@ func TestVerifyFindsAStateThatDiffers(t *testing.T) {
 	}
 	s := c.woken(odd, 2)
 	index, term := s.Machine.Applied()
-	other := fsm.EncodeBodies([]fsm.Body{fsm.ChangeBody(&fsm.SnapshotChange{Op: fsm.SnapshotPut, Stream: "s", Version: 1, Time: 1, Data: []byte("another")})})
+	other := fsm.EncodeBodies([]fsm.Body{fsm.ChangeBody(&fsm.SnapshotChange{
+		Op: fsm.SnapshotPut, Stream: "s", Version: 1, Time: 1, Data: []byte("another"),
+	})})
 	s.Machine.ApplyBatch([]*raft.Log{{Index: index + 1, Term: term, Type: raft.LogCommand, Data: other}})
 	done := make(chan *api.Error, 1)
-	if err := leader.PutSnapshot("s", api.SnapshotPutRequest{DataBase64: []byte("right")}, func(_ any, err *api.Error) { done <- err }); err != nil || <-done != nil {
+	if err := leader.PutSnapshot("s", api.SnapshotPutRequest{DataBase64: []byte("right")},
+		func(_ any, err *api.Error) { done <- err }); err != nil || <-done != nil {
 		t.Fatal("the snapshot is refused", err)
 	}
 	for i := range c.nodes {

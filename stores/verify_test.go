@@ -94,7 +94,8 @@ func TestOneReadHasAllDamageRepaired(t *testing.T) {
 			for i, n := range row.damaged {
 				flip(t, replicas[(leads+i)%3], 40*i, 40*i+n)
 			}
-			if _, err := replicas[leads].ReadAll(t.Context(), api.ReadAllRequest{}); !errors.Is(err, api.ErrReplicaDamaged) {
+			if _, err := replicas[leads].ReadAll(t.Context(),
+				api.ReadAllRequest{}); !errors.Is(err, api.ErrReplicaDamaged) {
 				t.Fatalf("the read answers %v", err)
 			}
 			now := sound(t, managers[leads])
@@ -104,7 +105,8 @@ func TestOneReadHasAllDamageRepaired(t *testing.T) {
 			if err := now.Machine.WaitPosition(t.Context(), 120); err != nil {
 				t.Fatal(err)
 			}
-			if page, err := now.Machine.ReadAll(fsm.AllQuery{Limit: 200, MaxBytes: 1 << 20}); err != nil || len(page.Events) != 120 {
+			if page, err := now.Machine.ReadAll(fsm.AllQuery{Limit: 200, MaxBytes: 1 << 20}); err != nil ||
+				len(page.Events) != 120 {
 				t.Errorf("%d events, %v", len(page.Events), err)
 			}
 		})
@@ -144,7 +146,8 @@ func TestDeletingADamagedEvent(t *testing.T) {
 				flip(t, s, 1, 2)
 			}
 			deleted := make(chan *api.Error, 1)
-			if err := replicas[leads].DeleteStream("s", api.DeleteStreamRequest{}, func(_ any, err *api.Error) { deleted <- err }); err != nil {
+			if err := replicas[leads].DeleteStream("s", api.DeleteStreamRequest{},
+				func(_ any, err *api.Error) { deleted <- err }); err != nil {
 				t.Fatal(err)
 			}
 			if err := <-deleted; err != nil {

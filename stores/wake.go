@@ -98,7 +98,9 @@ func (m *Manager) wake(t task) *Store {
 func (m *Manager) awaitLeader(s *Store, since time.Time) {
 	ctx, cancel := context.WithTimeout(m.ctx, wakeAtMost)
 	defer cancel()
-	if view, _ := s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" || s.CutOff() }); view.Leader != "" {
+	if view, _ := s.WaitLeadership(ctx, func(l raftnode.Leadership) bool {
+		return l.Leader != "" || s.CutOff()
+	}); view.Leader != "" {
 		m.stats.WakeTimes.Observe(time.Since(since))
 	}
 }

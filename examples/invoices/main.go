@@ -72,7 +72,8 @@ var allInvoices = client.Select(api.QueryItem{Types: []string{"InvoiceCreated"}}
 func create(ctx context.Context, store *client.Store, customer string, amount int) (int, error) {
 	for {
 		last, position := 0, uint64(0)
-		for e, err := range store.ReadAll(ctx, client.ReadOptions{Query: &allInvoices, Backward: true, FromEnd: true, Limit: 1}) {
+		for e, err := range store.ReadAll(ctx,
+			client.ReadOptions{Query: &allInvoices, Backward: true, FromEnd: true, Limit: 1}) {
 			if err != nil {
 				return 0, err
 			}
@@ -84,7 +85,8 @@ func create(ctx context.Context, store *client.Store, customer string, amount in
 		}
 		next := invoice{Number: last + 1, Customer: customer, Amount: amount}
 		event := client.Event("InvoiceCreated", next, "customer:"+customer)
-		_, err := store.Append(ctx, "invoices-"+customer, []api.NewEvent{event}, client.Any, client.NothingNew(allInvoices, position))
+		_, err := store.Append(ctx, "invoices-"+customer, []api.NewEvent{event}, client.Any,
+			client.NothingNew(allInvoices, position))
 		if errors.Is(err, api.ErrCondition) {
 			continue // another writer took that number, so try the next one
 		}

@@ -66,11 +66,13 @@ func run(ctx context.Context, command, tenant string) error {
 // signUp may be repeated after a crash: neither step does anything a second time.
 func signUp(ctx context.Context, cl *client.Client, store string) error {
 	free := api.StoreOptions{Limits: api.Limits{MaxBytes: 1e9, MaxAppendsPerSecond: 100}}
-	_, err := cl.CreateStore(ctx, store, api.ConfigPutRequest{Options: &free, ExpectedVersion: new(int64(api.ExpectNoStream))})
+	_, err := cl.CreateStore(ctx, store,
+		api.ConfigPutRequest{Options: &free, ExpectedVersion: new(int64(api.ExpectNoStream))})
 	if err != nil && !errors.Is(err, api.ErrWrongVersion) { // one that exists keeps its limits
 		return err
 	}
-	if _, err := cl.Store(store).Append(ctx, "account", []api.NewEvent{{ID: "signup", Type: "SignedUp"}}, client.Any); err != nil {
+	if _, err := cl.Store(store).Append(ctx, "account", []api.NewEvent{{ID: "signup", Type: "SignedUp"}},
+		client.Any); err != nil {
 		return err
 	}
 	fmt.Println(store, "has signed up")

@@ -198,7 +198,8 @@ func (w *Writer) continueNewest(ctx context.Context, dir, store string) (*Writte
 	}
 	written, err := w.addPart(ctx, fulls[0])
 	switch {
-	case errors.Is(err, client.ErrBackupDiverged) || errors.As(err, new(*client.BackupFileError)) || errors.Is(err, errManyParts):
+	case errors.Is(err, client.ErrBackupDiverged) || errors.As(err, new(*client.BackupFileError)) ||
+		errors.Is(err, errManyParts):
 		w.Warn(getsFull, store, err)
 		return nil, nil
 	case err != nil:

@@ -33,7 +33,10 @@ type site struct {
 }
 
 func newSite(t *testing.T, stores ...string) *site {
-	return &site{Writer{Client: quoratetest.Start(t, quoratetest.WithStores(stores...)), Timeout: time.Minute, Warn: t.Logf}, t, t.TempDir(), nil}
+	return &site{
+		Writer{Client: quoratetest.Start(t, quoratetest.WithStores(stores...)), Timeout: time.Minute, Warn: t.Logf},
+		t, t.TempDir(), nil,
+	}
 }
 
 func noise(size int) []byte {
@@ -47,7 +50,8 @@ const pageful = 330 << 10
 
 func (s *site) add(store string, n, size int) {
 	for range n {
-		must(s.Client.Store(store).Append(s.t.Context(), "x", []api.NewEvent{{Type: "T", DataBase64: noise(size)}}, client.Any))
+		must(s.Client.Store(store).Append(s.t.Context(), "x",
+			[]api.NewEvent{{Type: "T", DataBase64: noise(size)}}, client.Any))
 	}
 }
 

@@ -29,7 +29,8 @@ func (w *Writer) prune(ctx context.Context, newest *Written, keep int) error {
 	for _, path := range fulls {
 		switch f := peek(path); {
 		case path == newest.File:
-		case f == nil || f.IsPart() || fullName(f) != filepath.Base(path) || f.Header.Store != newest.Store || f.Header.Cluster != newest.Backup.Header.Cluster:
+		case f == nil || f.IsPart() || fullName(f) != filepath.Base(path) || f.Header.Store != newest.Store ||
+			f.Header.Cluster != newest.Backup.Header.Cluster:
 			w.Warn("%s stays: it is damaged, or not a backup that --all wrote of this store in this cluster", path)
 			continue
 		case !f.Header.SameStore(store): // the last backup of a deleted store of the same name

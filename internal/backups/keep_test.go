@@ -31,8 +31,9 @@ func TestKeep(t *testing.T) {
 	}
 	ours := must(os.ReadFile(goes[0]))
 	for name, content := range map[string][]byte{
-		"notes.txt": nil, "20010101T000000.000Z.backup": []byte("no backup"), "20020101T000000.000Z.backup": ours, "copy.backup": ours,
-		filepath.Base(goes[0]) + ".gz": ours, filepath.Base(last[1].File): must(os.ReadFile(last[1].File)), filepath.Base(partName(stay[1], 2)): nil,
+		"notes.txt": nil, "20010101T000000.000Z.backup": []byte("no backup"),
+		"20020101T000000.000Z.backup": ours, "copy.backup": ours, filepath.Base(goes[0]) + ".gz": ours,
+		filepath.Base(last[1].File): must(os.ReadFile(last[1].File)), filepath.Base(partName(stay[1], 2)): nil,
 	} {
 		if path := filepath.Join(s.dir, "a", name); path != last[0].File {
 			stay = append(stay, path)
@@ -42,12 +43,14 @@ func TestKeep(t *testing.T) {
 	check(os.Link(last[0].File, filepath.Join(s.dir, "a", unfinished))) // its writer died before it took this name away
 	check(os.Mkdir(filepath.Join(s.dir, "b", unfinished), 0o700))       // so b fails
 	written, err := s.all(ctx, Run{Keep: 2})
-	if len(written) != 1 || fmt.Sprint(err) != "1 of 2 stores failed" || len(must(fullsIn(filepath.Join(s.dir, "b")))) != 4 {
+	if len(written) != 1 || fmt.Sprint(err) != "1 of 2 stores failed" ||
+		len(must(fullsIn(filepath.Join(s.dir, "b")))) != 4 {
 		t.Fatalf("%+v, %v", written, err)
 	}
 	slices.Reverse(goes)
 	want := slices.Sorted(slices.Values(append(stay, written[0].File)))
-	if got := must(filepath.Glob(filepath.Join(s.dir, "a", "*"))); !slices.Equal(got, want) || !slices.Equal(written[0].Deleted, goes) {
+	if got := must(filepath.Glob(filepath.Join(s.dir, "a", "*"))); !slices.Equal(got, want) ||
+		!slices.Equal(written[0].Deleted, goes) {
 		t.Errorf("there are\n%q, want\n%q; deleted %q", got, want, written[0].Deleted)
 	}
 	must(s.open(last[0].File))

@@ -26,7 +26,9 @@ type machine struct {
 func newMachine(t *testing.T, stores ...string) *machine {
 	c, dir := quoratetest.StartCluster(t, 1, quoratetest.WithStores(stores...)), t.TempDir()
 	data := must(filepath.Glob(filepath.Join(dir, "..", "*", "n1")))[0] // in another TempDir of the test
-	return &machine{&site{Writer: Writer{Client: c.Client(), Timeout: time.Minute, Warn: t.Logf}, t: t, dir: dir}, c, data}
+	return &machine{
+		&site{Writer: Writer{Client: c.Client(), Timeout: time.Minute, Warn: t.Logf}, t: t, dir: dir}, c, data,
+	}
 }
 
 // snapshot copies the disk. The function that it returns puts the copy back.
@@ -71,7 +73,8 @@ func (s *site) chosenOf(store string, point rewind.Point) string {
 }
 
 func TestABackupThatLacksWhatIsBackIsNotContinued(t *testing.T) {
-	m, ctx := newMachine(t, "deleted", "truncated", "erased", "other-erased", "deleted-again", "erased-since"), t.Context()
+	m, ctx := newMachine(t, "deleted", "truncated", "erased", "other-erased", "deleted-again",
+		"erased-since"), t.Context()
 	stores := must(m.stores(ctx))
 	for _, r := range stores {
 		for _, stream := range []string{"p", "p", "p", "q"} {

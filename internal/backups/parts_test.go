@@ -41,7 +41,8 @@ func TestParts(t *testing.T) {
 
 	check(os.Remove(partName(file, 3)))
 	_, restoring := s.open(file)
-	if _, continuing := s.Continue(ctx, file); !errors.Is(restoring, client.ErrNotBackup) || !errors.Is(continuing, client.ErrNotBackup) {
+	if _, continuing := s.Continue(ctx, file); !errors.Is(restoring, client.ErrNotBackup) ||
+		!errors.Is(continuing, client.ErrNotBackup) {
 		t.Errorf("with a part missing: %v, and %v", restoring, continuing)
 	}
 	if got := must(s.open(partName(file, 2))).Summary.Position; got != 9 {
@@ -73,14 +74,16 @@ func TestADamagedBackupIsNotContinued(t *testing.T) {
 		raw[len(raw)/2] ^= 1
 		check(os.WriteFile(files[row.damaged], raw, 0o600))
 		_, err := s.Continue(ctx, files[0])
-		if bad, _ := errors.AsType[*client.BackupFileError](err); bad == nil || bad.Name != files[row.damaged] || !strings.Contains(err.Error(), "make a full backup") {
+		if bad, _ := errors.AsType[*client.BackupFileError](err); bad == nil || bad.Name != files[row.damaged] ||
+			!strings.Contains(err.Error(), "make a full backup") {
 			t.Errorf("%+v: %v", row, err)
 		}
 		if parts := must(Parts(files[0])); len(parts) != row.parts {
 			t.Errorf("%+v: the parts are %v", row, parts)
 		}
 		var r Reader
-		if _, err := r.Open(ctx, "a", files[:1], nil); !errors.Is(err, client.ErrNotBackup) || !strings.Contains(err.Error(), row.advice) {
+		if _, err := r.Open(ctx, "a", files[:1], nil); !errors.Is(err, client.ErrNotBackup) ||
+			!strings.Contains(err.Error(), row.advice) {
 			t.Errorf("%+v: a restore says %v", row, err)
 		}
 		r.Close()
@@ -119,7 +122,8 @@ func TestDamagedPart(t *testing.T) {
 		}
 		raw[i] ^= 1
 	}
-	if err := open(bytes.Replace(full, []byte(`"format":1`), []byte(`"format":3`), 1)); !strings.Contains(fmt.Sprint(err), "newer") {
+	if err := open(bytes.Replace(full, []byte(`"format":1`),
+		[]byte(`"format":3`), 1)); !strings.Contains(fmt.Sprint(err), "newer") {
 		t.Errorf("a later format: %v", err)
 	}
 }

@@ -77,7 +77,9 @@ func instead(err error) string {
 	return ""
 }
 
-func (r *Reader) choose(ctx context.Context, store string, paths []string, point *rewind.Point) (_ *client.Backup, err error) {
+func (r *Reader) choose(
+	ctx context.Context, store string, paths []string, point *rewind.Point,
+) (_ *client.Backup, err error) {
 	var chain client.BackupChain
 	if len(paths) == 1 && IsFolder(paths[0]) {
 		chain, err = r.InFolder(ctx, paths[0], store, point)
@@ -119,7 +121,9 @@ func (r *Reader) skipped(path string) error {
 
 // LaterErasures returns the erasures recorded in a folder: those in the newest intact backup of the store
 // that h describes, and of each later store of the same name.
-func (r *Reader) LaterErasures(ctx context.Context, dir, store string, h *client.BackupHeader) (all []api.Erasure, _ error) {
+func (r *Reader) LaterErasures(
+	ctx context.Context, dir, store string, h *client.BackupHeader,
+) (all []api.Erasure, _ error) {
 	fulls, err := fullsOf(dir, store)
 	if err != nil {
 		return nil, err
@@ -154,7 +158,8 @@ func (r *Reader) Named(ctx context.Context, paths ...string) (client.BackupChain
 			continue
 		}
 		others, err := belonging(path)
-		if i := slices.IndexFunc(others, func(p string) bool { return r.skipped(p) != nil }); i >= 0 && partOf(path) == 0 {
+		if i := slices.IndexFunc(others, func(p string) bool { return r.skipped(p) != nil }); i >= 0 &&
+			partOf(path) == 0 {
 			others = others[:i]
 		}
 		for _, path := range append([]string{path}, others...) {
@@ -238,7 +243,10 @@ func fullsOf(dir, store string) ([]string, error) {
 		return nil, err
 	}
 	if len(fulls) == 0 {
-		return nil, UsageError{fmt.Errorf("%s is not a regular file, and has no backup of %s that --all wrote; name a file, or the folder of the store that was backed up", dir, store)}
+		return nil, UsageError{
+			fmt.Errorf("%s is not a regular file, and has no backup of %s that --all wrote; "+
+				"name a file, or the folder of the store that was backed up", dir, store),
+		}
 	}
 	return fulls, nil
 }
@@ -279,7 +287,10 @@ func (r *Reader) around(
 			return chain, err
 		}
 		if !later.Header.SameStore(&chain[0].Header) {
-			return nil, UsageError{fmt.Errorf("the store was recreated or restored around that time; name %s for the store before, or %s for the one after", path, later.Name)}
+			return nil, UsageError{
+				fmt.Errorf("the store was recreated or restored around that time; "+
+					"name %s for the store before, or %s for the one after", path, later.Name),
+			}
 		}
 		return append(chain, later), nil
 	}
@@ -334,7 +345,10 @@ func (r *Reader) open(ctx context.Context, path string) (*os.File, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, UsageError{errors.New("it is not a regular file; a backup is read more than once: give a file, or - and send it to standard input")}
+		return nil, UsageError{
+			errors.New("it is not a regular file; a backup is read more than once: " +
+				"give a file, or - and send it to standard input"),
+		}
 	}
 	file, err := os.Open(path)
 	if err != nil {
@@ -385,7 +399,8 @@ func notBackup(file io.ReaderAt) string {
 	json := bytes.TrimLeft(bytes.TrimPrefix(bytes.Trim(text, "\xff\xfe"), []byte("\xef\xbb\xbf")), " \t\r\n")
 	switch {
 	case len(text) < len(head) && bytes.Contains(text, []byte("QUORATE-BACKUP")):
-		return "; a shell has rewritten it as text, as Windows PowerShell does with > and |: give quorate backup the FILE"
+		return "; a shell has rewritten it as text, as Windows PowerShell does with > and |: " +
+			"give quorate backup the FILE"
 	case bytes.HasPrefix(json, []byte("{")), bytes.HasPrefix(json, []byte("[")):
 		return "; it looks like JSON, which quorate import reads"
 	}

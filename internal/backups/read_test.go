@@ -17,9 +17,12 @@ import (
 )
 
 func TestAShortFileIsNamedAsSuch(t *testing.T) {
-	for start, want := range map[string]string{"": "it is empty", `QUORATE-BACKUP {"format":1,`: "truncated", "a,b\n": "does not begin with"} {
+	for start, want := range map[string]string{
+		"": "it is empty", `QUORATE-BACKUP {"format":1,`: "truncated", "a,b\n": "does not begin with",
+	} {
 		r := Reader{Stdin: strings.NewReader(start)}
-		if _, err := r.Named(t.Context(), "-"); !errors.Is(err, client.ErrNotBackup) || !strings.Contains(err.Error(), want) {
+		if _, err := r.Named(t.Context(), "-"); !errors.Is(err, client.ErrNotBackup) ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v", start, err)
 		}
 	}
@@ -31,7 +34,9 @@ func TestInFolder(t *testing.T) {
 		s.add("a", 2, 1)
 		must(s.all(t.Context(), Run{Continue: i%2 == 1}))
 	}
-	for point, want := range map[*rewind.Point][]uint64{nil: {10, 12}, {Position: 1}: {2}, {Position: 3}: {2, 4}, {Position: 5}: {2, 4, 6}, {Position: 11}: {10, 12}} {
+	for point, want := range map[*rewind.Point][]uint64{
+		nil: {10, 12}, {Position: 1}: {2}, {Position: 3}: {2, 4}, {Position: 5}: {2, 4, 6}, {Position: 11}: {10, 12},
+	} {
 		var r Reader
 		var got []uint64
 		for _, f := range must(r.InFolder(t.Context(), s.dir, "a", point)) {

@@ -96,7 +96,8 @@ func TestAResumedBackupLeavesOutWhatWasErasedMeanwhile(t *testing.T) {
 		var fetched []uint64
 		s.Progress = func(p client.BackupProgress) { fetched = append(fetched, p.Events) }
 		written := must(s.all(t.Context(), run))[0]
-		if s.holds(person, written.File) || written.Backup.Header.Format != 2 || written.Backup.IsPart() != run.Continue {
+		if s.holds(person, written.File) || written.Backup.Header.Format != 2 ||
+			written.Backup.IsPart() != run.Continue {
 			t.Errorf("run %d has written %+v; it has the person: %t", i, written.Backup, s.holds(person, written.File))
 		}
 		if i > 0 && fetched[0] != start+3 {

@@ -59,7 +59,8 @@ func (w *Writer) survey(ctx context.Context, run Run) (*survey, error) {
 		return nil, err
 	}
 	s.heads, s.next.Cluster = heads, who.Cluster
-	if raw, err := os.ReadFile(filepath.Join(run.Dir, indexFile)); err != nil || json.Unmarshal(raw, &s.old) != nil || s.old.Cluster != who.Cluster {
+	if raw, err := os.ReadFile(filepath.Join(run.Dir, indexFile)); err != nil || json.Unmarshal(raw, &s.old) != nil ||
+		s.old.Cluster != who.Cluster {
 		s.old = index{}
 	}
 	return s, nil
@@ -90,7 +91,8 @@ func (s *survey) isAt(store string, incarnation, applied uint64) bool {
 // damage reads all of the store's newest backup, unless its files still match the index. It returns the error
 // of a damaged file, or nil.
 func (s *survey) damage(ctx context.Context, store string) *client.BackupFileError {
-	if was, known := s.old.Stores[store]; s.heads == nil || !s.run.Continue || known && was.Stamp == s.stamp(store, was.File) {
+	if was, known := s.old.Stores[store]; s.heads == nil || !s.run.Continue ||
+		known && was.Stamp == s.stamp(store, was.File) {
 		return nil
 	}
 	fulls, _ := fullsIn(filepath.Join(s.run.Dir, store))
@@ -122,7 +124,8 @@ func (s *survey) current(ctx context.Context, record *api.StoreRecord) *Written 
 		return nil
 	}
 	last := chain.Last()
-	if h := &last.Header; h.Store != store || h.Cluster != s.next.Cluster || h.Options != record.Options || !s.isAt(store, h.Incarnation, last.Applied) || chain.Check(len(chain)) != nil {
+	if h := &last.Header; h.Store != store || h.Cluster != s.next.Cluster || h.Options != record.Options ||
+		!s.isAt(store, h.Incarnation, last.Applied) || chain.Check(len(chain)) != nil {
 		return nil
 	}
 	head := s.heads[store].History

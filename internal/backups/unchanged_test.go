@@ -37,11 +37,14 @@ func TestContinuePassesOverWhatHasNotChanged(t *testing.T) {
 	}{
 		{"nothing", func() {}, 0, "", ""},
 		{"an event", func() { s.add("b", 1, 1) }, 0, "b 1", "b"},
-		{"a snapshot", func() { must(s.Client.Store("a").PutSnapshot(ctx, "x", api.SnapshotPutRequest{Data: []byte("1")})) }, 0, "a 1", "a"},
+		{"a snapshot", func() {
+			must(s.Client.Store("a").PutSnapshot(ctx, "x", api.SnapshotPutRequest{Data: []byte("1")}))
+		}, 0, "a 1", "a"},
 		{"options", func() {
 			must(s.Client.CreateStore(ctx, "a", api.ConfigPutRequest{Options: &api.StoreOptions{Description: "paid"}}))
 		}, 0, "a 2", "a"},
-		{"a damaged index", func() { check(os.WriteFile(filepath.Join(s.dir, indexFile), []byte("{"), 0o600)) }, 0, "", "a b empty"},
+		{"a damaged index", func() { check(os.WriteFile(filepath.Join(s.dir, indexFile), []byte("{"), 0o600)) },
+			0, "", "a b empty"},
 		{"another interval", func() {}, time.Hour, "", "a b empty"},
 		{"the same interval", func() {}, time.Hour, "", ""},
 		{"a lost full backup", func() { check(os.Remove(first[1].File)) }, 0, "b 0", "b"},
@@ -64,7 +67,8 @@ func TestContinuePassesOverWhatHasNotChanged(t *testing.T) {
 			written = append(written, w.Store, fmt.Sprint(w.Part))
 		}
 		if got := strings.Join(written, " "); got != step.written || strings.Join(s.reported, " ") != step.reported {
-			t.Errorf("after %s: %q is written and %q reported, want %q and %q", step.what, got, s.reported, step.written, step.reported)
+			t.Errorf("after %s: %q is written and %q reported, want %q and %q",
+				step.what, got, s.reported, step.written, step.reported)
 		}
 	}
 }

@@ -72,12 +72,14 @@ const temporary = ".quorate-tmp"
 func dropAbandoned(dir string) {
 	entries, _ := os.ReadDir(dir) // the backup itself reports problems with the folder
 	for _, entry := range entries {
-		if !entry.Type().IsRegular() || !strings.HasPrefix(entry.Name(), ".") || !strings.HasSuffix(entry.Name(), temporary) {
+		if !entry.Type().IsRegular() || !strings.HasPrefix(entry.Name(), ".") ||
+			!strings.HasSuffix(entry.Name(), temporary) {
 			continue
 		}
 		path := filepath.Join(dir, entry.Name())
 		if file, err := os.Open(path); err == nil {
-			if info, err := file.Stat(); err == nil && info.Size() > 0 && disk.TryLock(file) == nil && peek(path) == nil {
+			if info, err := file.Stat(); err == nil && info.Size() > 0 &&
+				disk.TryLock(file) == nil && peek(path) == nil {
 				os.Remove(path)
 			}
 			file.Close()
@@ -196,7 +198,8 @@ func dropIfFinished(path string) error {
 
 // write fills the file, makes it durable, reads it back and closes it.
 func (w *Writer) write(ctx context.Context, store string, file *os.File, before client.BackupChain) (*Written, error) {
-	_, err := w.Client.Store(store).ResumeBackup(ctx, file, client.BackupOptions{Progress: w.Progress, Continue: before})
+	_, err := w.Client.Store(store).ResumeBackup(ctx, file,
+		client.BackupOptions{Progress: w.Progress, Continue: before})
 	if err == nil {
 		err = file.Sync()
 	}
@@ -258,7 +261,10 @@ type Target struct {
 // depend on it.
 func (t Target) Check() error {
 	if parts, _ := Parts(t.Path); len(parts) > 0 {
-		return UsageError{fmt.Errorf("%s continues a backup of that name, and would not fit a new one; give another name, or delete the parts", parts[0])}
+		return UsageError{
+			fmt.Errorf("%s continues a backup of that name, and would not fit a new one; "+
+				"give another name, or delete the parts", parts[0]),
+		}
 	}
 	return t.free()
 }
@@ -273,7 +279,9 @@ func (t Target) free() error {
 	case err != nil:
 		return err
 	case !info.Mode().IsRegular():
-		return UsageError{fmt.Errorf("%s is not a regular file; give another name, or - and send standard output there", t.Path)}
+		return UsageError{
+			fmt.Errorf("%s is not a regular file; give another name, or - and send standard output there", t.Path),
+		}
 	case !t.Force:
 		return UsageError{fmt.Errorf("%s exists already; give another name, or --force", t.Path)}
 	}

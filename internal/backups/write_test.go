@@ -20,7 +20,11 @@ func TestTarget(t *testing.T) {
 		}
 		before, meanwhile := to.Check(), to.place(tmp)
 		_, gone := os.Stat(tmp)
-		got := []bool{before != nil, meanwhile != nil, strings.Contains(fmt.Sprint(meanwhile), "the backup is complete, and is in "+tmp), gone == nil, string(must(os.ReadFile(to.Path))) == "other"}
+		got := []bool{
+			before != nil, meanwhile != nil,
+			strings.Contains(fmt.Sprint(meanwhile), "the backup is complete, and is in "+tmp), gone == nil,
+			string(must(os.ReadFile(to.Path))) == "other",
+		}
 		if slices.Contains(got, !refused) {
 			t.Errorf("%+v: %v, %v, %v", row, before, meanwhile, got)
 		}

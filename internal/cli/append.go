@@ -35,7 +35,8 @@ func (c *appendCmd) Run(e *env) error {
 			return usagef("with --ndjson every line has its own type; leave TYPE and DATA out")
 		}
 		if c.ID != nil || c.Metadata != nil || len(c.Tag) > 0 || c.Bytes {
-			return usagef("with --ndjson every line has its own id, metadata and tags; leave --id, --metadata, --tag and --bytes out")
+			return usagef("with --ndjson every line has its own id, metadata and tags; " +
+				"leave --id, --metadata, --tag and --bytes out")
 		}
 		if len(c.Condition) > 0 {
 			return usagef("--condition applies to one append, and --ndjson sends many")
@@ -49,7 +50,8 @@ func (c *appendCmd) Run(e *env) error {
 		return usagef("the event's TYPE is missing: quorate append %s %s TYPE DATA", c.Store, c.Stream)
 	}
 	if c.Data == nil && api.MeantAsJSON([]byte(c.Type)) {
-		return usagef("TYPE is %s, which looks like DATA; an argument before it may be missing, such as a variable that is not set", c.Type)
+		return usagef("TYPE is %s, which looks like DATA; "+
+			"an argument before it may be missing, such as a variable that is not set", c.Type)
 	}
 	event, err := c.event(e)
 	if err != nil {
@@ -70,7 +72,8 @@ func (c *appendCmd) Run(e *env) error {
 		events := []api.NewEvent{event}
 		res, err := cl.Store(c.Store).Append(ctx, c.Stream, events, c.ExpectedVersion, conditions...)
 		if errors.Is(err, client.ErrOutcomeUnknown) {
-			return remarkf(err, "the event's id is %s: run it again with --id %s, and it is written once", events[0].ID, events[0].ID)
+			return remarkf(err, "the event's id is %s: run it again with --id %s, and it is written once",
+				events[0].ID, events[0].ID)
 		}
 		if err != nil {
 			return err
@@ -83,7 +86,8 @@ func (c *appendCmd) Run(e *env) error {
 			case event.Data == nil && len(event.DataBase64) == 0:
 				remark = " (without data)"
 			}
-			fmt.Fprintf(w, "%s/%s version %d, position %d%s\n", res.Store, res.Stream, res.Version, res.Position, remark)
+			fmt.Fprintf(w, "%s/%s version %d, position %d%s\n",
+				res.Store, res.Stream, res.Version, res.Position, remark)
 		})
 	})
 }
@@ -134,7 +138,9 @@ func (c *appendCmd) appendLines(e *env) error {
 		return err
 	}
 	defer done()
-	l := &expecting{ingest: newIngest(cl.Store(c.Store), c.importFlags), cmd: c, to: cl.Store(c.Store), streams: map[string]bool{}}
+	l := &expecting{
+		ingest: newIngest(cl.Store(c.Store), c.importFlags), cmd: c, to: cl.Store(c.Store), streams: map[string]bool{},
+	}
 	l.Patience = c.Timeout
 	if err = eachObject(e.stdin, func(line int, raw []byte) error { return l.line(e.ctx, line, raw) }); err == nil {
 		if err = l.begin(e.ctx); err == nil {
@@ -150,7 +156,8 @@ func (c *appendCmd) appendLines(e *env) error {
 	summary := l.summary()
 	summary["events"], summary["streams"], summary["position"] = l.events(), len(l.streams), max(l.Position, l.position)
 	return c.print(e, summary, func(w *tabwriter.Writer) {
-		fmt.Fprintf(w, "%s in %s appended to %s%s; the last has position %d\n", english.Count(l.events()-l.Deleted, "event"), english.Count(len(l.streams), "stream"), c.Store,
+		fmt.Fprintf(w, "%s in %s appended to %s%s; the last has position %d\n",
+			english.Count(l.events()-l.Deleted, "event"), english.Count(len(l.streams), "stream"), c.Store,
 			l.already(l.events()), max(l.Position, l.position))
 		l.explainDeleted(w)
 	})
@@ -186,12 +193,14 @@ func (l *expecting) line(ctx context.Context, line int, raw []byte) error {
 	}
 	if stream := l.cmd.Stream; stream != "-" {
 		if event.Stream != "" && event.Stream != stream {
-			return remarkf(api.ErrBadRequest.With("the line is for stream %s, the command for %s; give - as the stream to let every line name its own", event.Stream, stream), "line %d", line)
+			return remarkf(api.ErrBadRequest.With("the line is for stream %s, the command for %s; "+
+				"give - as the stream to let every line name its own", event.Stream, stream), "line %d", line)
 		}
 		event.Stream = stream
 	}
 	isNew := !l.streams[event.Stream]
-	if len(l.first) > 0 && (event.Stream != l.first[0].Stream || len(l.first) == expectingEvents || l.bytes+len(raw) > expectingBytes) {
+	if len(l.first) > 0 &&
+		(event.Stream != l.first[0].Stream || len(l.first) == expectingEvents || l.bytes+len(raw) > expectingBytes) {
 		if err := l.begin(ctx); err != nil {
 			return err
 		}
@@ -206,7 +215,8 @@ func (l *expecting) line(ctx context.Context, line int, raw []byte) error {
 	if err := checkEvent(&event); err != nil {
 		return remarkf(err, "line %d", line)
 	}
-	l.first, l.lines, l.bytes = append(l.first, event), append(l.lines, textLine{line, event.ID != ""}), l.bytes+len(raw)
+	l.first, l.lines, l.bytes = append(l.first, event),
+		append(l.lines, textLine{line, event.ID != ""}), l.bytes+len(raw)
 	return nil
 }
 

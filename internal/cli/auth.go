@@ -60,7 +60,8 @@ func (c *authInitCmd) Run(e *env) error {
 		s.discard()
 		return fmt.Errorf("the public key cannot be printed, so no key is created: %w", err)
 	}
-	fmt.Fprintf(e.stderr, "the admin's credentials are in %s: keep that file safe, and do not share it\nstart every node with --admin and the public key that is printed\n", c.Out)
+	fmt.Fprintf(e.stderr, "the admin's credentials are in %s: keep that file safe, and do not share it\n"+
+		"start every node with --admin and the public key that is printed\n", c.Out)
 	return nil
 }
 
@@ -163,7 +164,8 @@ func (c *authAddCmd) Run(e *env) error {
 				return
 			}
 			if who, err := cl.Whoami(ctx); err != nil || !who.Required {
-				fmt.Fprintln(w, "a node that was started before there were users does not take such credentials: restart the nodes, one after the other, before quorate auth require")
+				fmt.Fprintln(w, "a node that was started before there were users does not take such credentials: "+
+					"restart the nodes, one after the other, before quorate auth require")
 			}
 		}))
 	})
@@ -171,7 +173,8 @@ func (c *authAddCmd) Run(e *env) error {
 
 func (c *authAddCmd) explainExists(err error) error {
 	if errors.Is(err, api.ErrWrongVersion) {
-		return fmt.Errorf("user %s exists; quorate auth grant gives it other roles, and quorate auth rotate another key", c.Name)
+		return fmt.Errorf("user %s exists; quorate auth grant gives it other roles, "+
+			"and quorate auth rotate another key", c.Name)
 	}
 	return err
 }
@@ -217,7 +220,9 @@ func (c *authGrantCmd) Run(e *env) error {
 		if err != nil {
 			return err
 		}
-		return c.print(e, res, func(w *tabwriter.Writer) { fmt.Fprintf(w, "user %s is %s\n", c.Name, inGrants(grants)) })
+		return c.print(e, res, func(w *tabwriter.Writer) {
+			fmt.Fprintf(w, "user %s is %s\n", c.Name, inGrants(grants))
+		})
 	})
 }
 
@@ -266,7 +271,8 @@ type authRotateCmd struct {
 
 func (c *authRotateCmd) Run(e *env) error {
 	if (c.DropOld || c.DropSigner) && (c.Token || c.Out != "" || c.signs()) {
-		return usagef("--drop-old and --drop-signer create nothing; leave out --token, --signer, --new-signer and --out")
+		return usagef("--drop-old and --drop-signer create nothing; " +
+			"leave out --token, --signer, --new-signer and --out")
 	}
 	if err := c.signerFlags.check(c.Out); err != nil {
 		return err
@@ -284,7 +290,8 @@ func (c *authRotateCmd) Run(e *env) error {
 		case c.signs():
 			return c.put(ctx, e, &c.clientFlags, cl, c.Name, c.Out, user.Signer, put)
 		case user.Signer != nil && len(user.Keys)+user.Tokens == 0 && !c.Token && c.Out == "":
-			return usagef("user %s has only a signer; give --new-signer or --signer to change its keys, or --out FILE to create NATS credentials too", c.Name)
+			return usagef("user %s has only a signer; give --new-signer or --signer to change its keys, "+
+				"or --out FILE to create NATS credentials too", c.Name)
 		}
 		if c.Out == "" {
 			c.Out = freeName(c.Name, "-", ".creds")
@@ -312,7 +319,9 @@ func (c *authRotateCmd) Run(e *env) error {
 }
 
 // drop removes the user's old keys, or its signer.
-func (c *authRotateCmd) drop(ctx context.Context, e *env, cl *client.Client, user *api.UserRecord, put api.UserPutRequest) error {
+func (c *authRotateCmd) drop(
+	ctx context.Context, e *env, cl *client.Client, user *api.UserRecord, put api.UserPutRequest,
+) error {
 	signer, done := cmp.Or(user.Signer, &api.Signer{}), "has its newest key only"
 	if n := len(user.Keys); c.DropOld && n > 1 {
 		put.Keys = user.Keys[n-1:]
@@ -327,11 +336,14 @@ func (c *authRotateCmd) drop(ctx context.Context, e *env, cl *client.Client, use
 	case n > 1 && put.Keys != nil:
 		done = fmt.Sprintf("has its newest NATS key only; its signer keeps all %d keys", n)
 	case n > 1:
-		return fmt.Errorf("user %s has no old key: its signer's %d keys were given together; quorate auth rotate %[1]s --signer FILE replaces them", c.Name, n)
+		return fmt.Errorf("user %s has no old key: its signer's %d keys were given together; "+
+			"quorate auth rotate %[1]s --signer FILE replaces them", c.Name, n)
 	case n == 1 && put.Keys == nil:
-		return fmt.Errorf("user %s has no old key; quorate auth rotate %[1]s --new-signer adds a key to its signer, and --signer FILE replaces the signer's key", c.Name)
+		return fmt.Errorf("user %s has no old key; quorate auth rotate %[1]s --new-signer adds a key to its signer, "+
+			"and --signer FILE replaces the signer's key", c.Name)
 	case put.Keys == nil:
-		return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s creates another", c.Name, english.Count(len(user.Keys), "key"))
+		return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s creates another",
+			c.Name, english.Count(len(user.Keys), "key"))
 	}
 	res, err := cl.PutUser(ctx, c.Name, put)
 	if err != nil {
@@ -351,7 +363,8 @@ func (c *authListCmd) Run(e *env) error {
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			fmt.Fprintln(w, "USER\tIS\tKEYS\tTOKENS\tCHANGED\tBY")
 			for _, u := range res.Users {
-				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", u.User, inGrants(u.Grants), len(u.Keys), u.Tokens, u.Updated.Format(time.DateTime), u.By)
+				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n",
+					u.User, inGrants(u.Grants), len(u.Keys), u.Tokens, u.Updated.Format(time.DateTime), u.By)
 			}
 			gap := "\n"
 			for _, u := range res.Users {
@@ -405,7 +418,8 @@ func (c *authRequireCmd) Run(e *env) error {
 			case !res.Required:
 				fmt.Fprintln(w, "clients without credentials may do everything")
 			case res.NameUsers:
-				fmt.Fprintf(w, "clients need a user; events say in metadata %s who has appended them\n", api.MetadataUser)
+				fmt.Fprintf(w, "clients need a user; events say in metadata %s who has appended them\n",
+					api.MetadataUser)
 			default:
 				fmt.Fprintln(w, "clients need a user; events do not say who has appended them")
 			}
@@ -419,7 +433,8 @@ func (c *authRequireCmd) stillIn(ctx context.Context, cl *client.Client) error {
 	if err != nil || me.User != "" {
 		return err
 	}
-	return errors.New("you are not logged in, and would be locked out; connect as a cluster admin, with --creds: quorate auth add NAME --role cluster-admin creates one")
+	return errors.New("you are not logged in, and would be locked out; connect as a cluster admin, with --creds: " +
+		"quorate auth add NAME --role cluster-admin creates one")
 }
 
 type authWhoamiCmd struct{ clientFlags }

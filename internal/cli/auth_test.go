@@ -21,7 +21,8 @@ func authAtNode(t *testing.T) func(code int, want, args string, more ...string) 
 	t.Chdir(dir)
 	at := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", ports[i]) }
 	n, err := node.Start(t.Context(), node.Config{
-		Data: t.TempDir(), Listen: at(0), ClusterListen: at(1), RaftListen: at(2), OnFatal: func(err error) { t.Errorf("fatal: %v", err) },
+		Data: t.TempDir(), Listen: at(0), ClusterListen: at(1), RaftListen: at(2),
+		OnFatal: func(err error) { t.Errorf("fatal: %v", err) },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +32,8 @@ func authAtNode(t *testing.T) func(code int, want, args string, more ...string) 
 	return func(code int, want, args string, more ...string) string {
 		t.Helper()
 		var out bytes.Buffer
-		got := run(&env{ctx: t.Context(), stdin: strings.NewReader(""), stdout: &out, stderr: &out}, append(strings.Fields("auth "+args), more...))
+		got := run(&env{ctx: t.Context(), stdin: strings.NewReader(""), stdout: &out, stderr: &out},
+			append(strings.Fields("auth "+args), more...))
 		if got != code || !strings.Contains(out.String(), want) {
 			t.Errorf("auth %s: exit code %d, %s\nwant %d and %q", args, got, &out, code, want)
 		}
@@ -78,10 +80,12 @@ func TestDropOldKeepsTheKeysOfAFile(t *testing.T) {
 func TestSignerReportsKeysThatItCannotUse(t *testing.T) {
 	auth := authAtNode(t)
 	writeKeys(t, "mixed.pem", 1, "-----BEGIN ENCRYPTED PRIVATE KEY-----\n-----END ENCRYPTED PRIVATE KEY-----\n")
-	auth(exitDone, "mixed.pem: skipping key 2 (line 4): the key is encrypted", "add web --role reader --store a --signer mixed.pem")
+	auth(exitDone, "mixed.pem: skipping key 2 (line 4): the key is encrypted",
+		"add web --role reader --store a --signer mixed.pem")
 	key := writeKeys(t, "cut.pem", 1, "-----BEGIN PUBLIC KEY-----\nMCow")
 	auth(exitUsage, "line 4 is cut off", "rotate web --signer cut.pem")
-	if said := auth(exitUsage, "instead of the name of its file", "rotate web", "--signer="+key); strings.Contains(said, strings.Split(key, "\n")[1]) {
+	if said := auth(exitUsage, "instead of the name of its file",
+		"rotate web", "--signer="+key); strings.Contains(said, strings.Split(key, "\n")[1]) {
 		t.Errorf("the error has the private key: %s", said)
 	}
 }
@@ -90,8 +94,10 @@ func TestSignerReportsKeysThatItCannotUse(t *testing.T) {
 func TestTokenInTheVariableOfTheSwitch(t *testing.T) {
 	auth := authAtNode(t)
 	t.Setenv("QUORATE_TOKEN", "qt_secret")
-	said := auth(exitDone, "shop.creds", "add shop --role reader --store a") + auth(exitDone, "shop-2.creds", "rotate shop") +
-		auth(exitDone, "its token", "rotate shop --token") + auth(exitDone, "web.key", "add web --role reader --store a --new-signer")
+	said := auth(exitDone, "shop.creds", "add shop --role reader --store a") +
+		auth(exitDone, "shop-2.creds", "rotate shop") +
+		auth(exitDone, "its token", "rotate shop --token") +
+		auth(exitDone, "web.key", "add web --role reader --store a --new-signer")
 	if strings.Contains(said, "qt_secret") || strings.Contains(said, "QUORATE_TOKEN") {
 		t.Errorf("the variable is not ignored: %s", said)
 	}

@@ -39,10 +39,15 @@ func (c *backupCmd) Run(e *env) error {
 	}
 	defer done()
 	show := newBackupShown(e, c.Quiet, "backed up")
-	w := &backups.Writer{Client: cl, Timeout: c.Timeout, Progress: show.progress, Warn: func(format string, args ...any) {
-		show.end()
-		fmt.Fprintf(e.stderr, "quorate: "+format+"\n", args...)
-	}}
+	w := &backups.Writer{
+		Client:   cl,
+		Timeout:  c.Timeout,
+		Progress: show.progress,
+		Warn: func(format string, args ...any) {
+			show.end()
+			fmt.Fprintf(e.stderr, "quorate: "+format+"\n", args...)
+		},
+	}
 	reports := &backups.Reporter{Client: cl, Timeout: c.Timeout, Every: c.ExpectEvery}
 	storeDone := func(store string, written *backups.Written, err error) {
 		show.end()
@@ -54,7 +59,9 @@ func (c *backupCmd) Run(e *env) error {
 		}
 	}
 	report := func(store string, f *client.BackupFile) bool { return reports.Report(e.ctx, store, f) }
-	err = c.write(e, w, backups.Run{Dir: c.All, Continue: c.Continue != "", Every: c.ExpectEvery, Done: storeDone, Report: report})
+	err = c.write(e, w, backups.Run{
+		Dir: c.All, Continue: c.Continue != "", Every: c.ExpectEvery, Done: storeDone, Report: report,
+	})
 	show.end()
 	switch unnoted := reports.Err(); {
 	case err == nil && c.ExpectEvery != nil:
@@ -71,7 +78,8 @@ func (c *backupCmd) check() error {
 	switch {
 	case c.Keep != nil && (c.All == "" || *c.Keep < 1):
 		return usagef("--keep goes with --all DIR, and is 1 or more")
-	case c.ExpectEvery != nil && *c.ExpectEvery != 0 && (*c.ExpectEvery < time.Second || *c.ExpectEvery > api.MaxBackupEvery):
+	case c.ExpectEvery != nil && *c.ExpectEvery != 0 &&
+		(*c.ExpectEvery < time.Second || *c.ExpectEvery > api.MaxBackupEvery):
 		return usagef("--expect-every is 0, or from 1s to %s", shell.Days(api.MaxBackupEvery))
 	case one && (c.Store == "" || c.File == "" && c.ExpectEvery == nil), !one && c.Store != "", c.All == "-",
 		c.Continue != "" && (c.Continue == "-") != (c.All != ""):
@@ -122,7 +130,8 @@ func (c *backupCmd) pipe(e *env, w *backups.Writer, done func()) error {
 	sum, err := store.Backup(e.ctx, e.stdout, client.BackupOptions{Progress: w.Progress})
 	done()
 	if err == nil {
-		fmt.Fprintf(e.stderr, "%s is backed up: %s, %s\n", c.Store, english.Count(sum.Events, "event"), english.Count(sum.Keys, "key"))
+		fmt.Fprintf(e.stderr, "%s is backed up: %s, %s\n",
+			c.Store, english.Count(sum.Events, "event"), english.Count(sum.Keys, "key"))
 	}
 	return err
 }
@@ -199,7 +208,9 @@ func (c *restoreCmd) Run(e *env) error {
 	if err != nil {
 		return asUsage(err)
 	}
-	what := map[string]any{"header": backup.Header, "summary": backup.Summary, "sha256": backup.SHA256, "files": backup.Files}
+	what := map[string]any{
+		"header": backup.Header, "summary": backup.Summary, "sha256": backup.SHA256, "files": backup.Files,
+	}
 	if rewound != nil {
 		what["up_to"] = rewound
 	}
@@ -223,12 +234,14 @@ func (c *restoreCmd) Run(e *env) error {
 	}
 	return c.print(e, what, func(w *tabwriter.Writer) {
 		if before {
-			fmt.Fprintf(w, "%s was restored from this backup before, so nothing was changed: later appends, deletes and truncations remain; to get the backup's state, restore into another store\n", c.Store)
+			fmt.Fprintf(w, "%s was restored from this backup before, so nothing was changed: later appends, "+
+				"deletes and truncations remain; to get the backup's state, restore into another store\n", c.Store)
 			return
 		}
 		c.printSummary(w, verdict, backup, rewound)
 		if c.Check && len(o.Erased) > 0 {
-			fmt.Fprintf(w, "A restore would leave out %s that --erased or later backups list.\n", english.Count(erasure.CountStreams(o.Erased), "erased stream"))
+			fmt.Fprintf(w, "A restore would leave out %s that --erased or later backups list.\n",
+				english.Count(erasure.CountStreams(o.Erased), "erased stream"))
 		}
 		erasure.PrintLeftOut(w, &leftOut, backup.Files.Last().Moment)
 	})
@@ -239,7 +252,8 @@ func (c *restoreCmd) printSummary(w *tabwriter.Writer, verdict string, b *client
 	if rewound == nil {
 		of = ", of " + b.Files.Last().Moment.Format(time.RFC3339)
 	}
-	fmt.Fprintf(w, "%s store %s of cluster %s at position %d%s: %s, %s\n", verdict, h.Store, h.Cluster, sum.Position, of, english.Count(sum.Events, "event"), english.Count(sum.Keys, "key"))
+	fmt.Fprintf(w, "%s store %s of cluster %s at position %d%s: %s, %s\n", verdict, h.Store, h.Cluster, sum.Position,
+		of, english.Count(sum.Events, "event"), english.Count(sum.Keys, "key"))
 	switch {
 	case rewound != nil:
 		rewound.Print(w)
@@ -294,7 +308,8 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 	show := newBackupShown(e, c.Quiet, "restored")
 	o.Progress, o.NoVerify, o.RestoredBefore = show.progress, c.NoVerify, func() { before = true }
 	o.OptionDropped = func(option string, why *api.Error) {
-		fmt.Fprintf(e.stderr, "quorate: created %s without --%s (%s); set it with quorate store update\n", c.Store, option, why.Description)
+		fmt.Fprintf(e.stderr, "quorate: created %s without --%s (%s); set it with quorate store update\n",
+			c.Store, option, why.Description)
 	}
 	err = cl.Restore(e.ctx, c.Store, backup, o)
 	show.end()
@@ -314,7 +329,9 @@ func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 	defer cancel()
 	proof, err := cl.StoreErased(ctx, b.Header.Store, api.StoreErasedRequest{ListOnly: true})
 	if err == nil && proof.Erasure.Incarnation >= b.Header.Incarnation && proof.Erasure.Time.After(b.Header.Time) {
-		fmt.Fprintf(e.stderr, "quorate: note: the restore has succeeded, and has brought back the events of store %s, which was erased at %s. Consumers and webhooks that have dropped its data resume from their positions in the backup; delete their subscriptions to have all events delivered again\n",
+		fmt.Fprintf(e.stderr, "quorate: note: the restore has succeeded, and has brought back the events of store %s, "+
+			"which was erased at %s. Consumers and webhooks that have dropped its data resume from "+
+			"their positions in the backup; delete their subscriptions to have all events delivered again\n",
 			b.Header.Store, rewind.Stamp(proof.Erasure.Time.Truncate(time.Second)))
 	}
 }
@@ -328,11 +345,14 @@ func (c *restoreCmd) noteSharedPushes(e *env, cl *client.Client, original string
 	defer cancel()
 	subs, err := cl.Store(c.Store).Subscriptions(ctx)
 	if err != nil {
-		fmt.Fprintf(e.stderr, "quorate: note: the restore has succeeded, but its subscriptions could not be listed (%v); check whether they push to the consumers of store %s\n", err, original)
+		fmt.Fprintf(e.stderr, "quorate: note: the restore has succeeded, but its subscriptions could not be listed "+
+			"(%v); check whether they push to the consumers of store %s\n", err, original)
 	}
 	for _, s := range subs {
 		if subject := s.Config.DeliverSubject; subject != "" {
-			fmt.Fprintf(e.stderr, "quorate: note: subscription %s pushes to %s, as it did in store %s, so consumers there may get events again; to stop that, run quorate subscription delete %s %[1]s\n", s.Name, subject, original, c.Store)
+			fmt.Fprintf(e.stderr, "quorate: note: subscription %s pushes to %s, as it did in store %s, "+
+				"so consumers there may get events again; to stop that, run quorate subscription delete %s %[1]s\n",
+				s.Name, subject, original, c.Store)
 		}
 	}
 }

@@ -24,9 +24,15 @@ func TestBackupOfNoFile(t *testing.T) {
 	if err := os.Symlink("nowhere", link); err != nil {
 		t.Fatal(err)
 	}
-	for _, args := range [][]string{{"backup", "orders", os.DevNull, "--force"}, {"backup", "orders", link, "--force"}, {"backup", "orders", t.TempDir(), "--force"}, {"restore", "orders", os.DevNull}} {
+	for _, args := range [][]string{
+		{"backup", "orders", os.DevNull, "--force"},
+		{"backup", "orders", link, "--force"},
+		{"backup", "orders", t.TempDir(), "--force"},
+		{"restore", "orders", os.DevNull},
+	} {
 		var errs bytes.Buffer
-		if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, args); code != exitUsage || !strings.Contains(errs.String(), "not a regular file") {
+		if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, args); code != exitUsage ||
+			!strings.Contains(errs.String(), "not a regular file") {
 			t.Errorf("%v: exit code %d, %s", args, code, &errs)
 		}
 	}
@@ -34,14 +40,17 @@ func TestBackupOfNoFile(t *testing.T) {
 
 func TestBackupUsage(t *testing.T) {
 	for line, want := range map[string]string{
-		"backup": "STORE FILE", "backup orders": "STORE FILE", "backup --continue -q": "STORE FILE", "backup orders --all d": "STORE FILE",
-		"backup --all d --continue f": "STORE FILE", "backup --continue .": "is a folder", "backup --all d --keep 0": "1 or more",
+		"backup": "STORE FILE", "backup orders": "STORE FILE", "backup --continue -q": "STORE FILE",
+		"backup orders --all d": "STORE FILE", "backup --all d --continue f": "STORE FILE",
+		"backup --continue .": "is a folder", "backup --all d --keep 0": "1 or more",
 		"backup orders f --keep 2": "goes with --all", "backup orders --expect-every -1h": "from 1s",
-		"restore orders f --up-to 0": "neither", "restore orders f --up-to 03/04/2026": "neither", "restore orders f --report": "goes with --check",
+		"restore orders f --up-to 0": "neither", "restore orders f --up-to 03/04/2026": "neither",
+		"restore orders f --report": "goes with --check",
 	} {
 		var errs bytes.Buffer
 		args := append(strings.Fields(line), "--server", "127.0.0.1:1")
-		if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, args); code != exitUsage || !strings.Contains(errs.String(), want) {
+		if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, args); code != exitUsage ||
+			!strings.Contains(errs.String(), want) {
 			t.Errorf("%s: exit code %d, %s", line, code, &errs)
 		}
 	}
@@ -67,7 +76,8 @@ func TestRestoreNamesSharedPushes(t *testing.T) {
 	command := func(args ...string) string {
 		t.Helper()
 		var errs bytes.Buffer
-		if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, append(args, "--server", c.URL())); code != 0 {
+		if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs},
+			append(args, "--server", c.URL())); code != 0 {
 			t.Fatalf("%v: exit code %d, %s", args, code, &errs)
 		}
 		return errs.String()
@@ -76,7 +86,8 @@ func TestRestoreNamesSharedPushes(t *testing.T) {
 	command("subscription", "create", "shop", "fetched")
 	command("backup", "shop", file)
 	said := command("restore", "copy", file)
-	if !strings.Contains(said, "subscription mail pushes to mailer, as it did in store shop") || !strings.Contains(said, "quorate subscription delete copy mail\n") || strings.Contains(said, "fetched") {
+	if !strings.Contains(said, "subscription mail pushes to mailer, as it did in store shop") ||
+		!strings.Contains(said, "quorate subscription delete copy mail\n") || strings.Contains(said, "fetched") {
 		t.Errorf("under another name: %s", said)
 	}
 	command("store", "delete", "shop")

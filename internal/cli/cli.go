@@ -98,7 +98,14 @@ func run(e *env, args []string) int {
 	defer end()
 	out := &printed{Writer: e.stdout}
 	in, isFile := e.stdin.(*os.File)
-	e = &env{ctx: running, stdin: &interruptible{ctx: running, from: e.stdin}, typed: isFile && isTerminal(in), stdout: escaping{out}, stderr: escaping{e.stderr}, hangups: e.hangups}
+	e = &env{
+		ctx:     running,
+		stdin:   &interruptible{ctx: running, from: e.stdin},
+		typed:   isFile && isTerminal(in),
+		stdout:  escaping{out},
+		stderr:  escaping{e.stderr},
+		hangups: e.hangups,
+	}
 	if len(args) > 0 && args[0] == completeVerb {
 		return complete(e, args[1:])
 	}
@@ -143,7 +150,8 @@ func run(e *env, args []string) int {
 		return exitDone
 	}
 	code = report(e.stderr, e.explain(ctx, err))
-	if advice := unquoted(ctx); advice != "" && (errors.Is(err, api.ErrBadName) || errors.Is(err, api.ErrStoreNotFound)) {
+	if advice := unquoted(ctx); advice != "" &&
+		(errors.Is(err, api.ErrBadName) || errors.Is(err, api.ErrStoreNotFound)) {
 		fmt.Fprintln(e.stderr, advice)
 	}
 	return code
@@ -166,7 +174,9 @@ func newParser(c *commandLine, options ...kong.Option) (*kong.Kong, error) {
 		kong.Vars{"version": "quorate " + api.Version},
 		kong.WithHyphenPrefixedParameters(true), // --expected-version -1
 		kong.UsageOnError(),
-		kong.ExplicitGroups([]kong.Group{{Key: commonGroup, Title: "Connection flags, which may also come before the command:"}}),
+		kong.ExplicitGroups([]kong.Group{{
+			Key: commonGroup, Title: "Connection flags, which may also come before the command:",
+		}}),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
 	}, options...)...)
 }
@@ -184,7 +194,8 @@ func parse(parser *kong.Kong, args []string, exited *int) (ctx *kong.Context, co
 			ctx, code = nil, *exited
 		}
 	}()
-	ctx, err := parser.Parse(emptyLeftOut(parser.Stderr, parser.Model.Node, commonAfterCommand(parser.Model.Node, args)))
+	ctx, err := parser.Parse(emptyLeftOut(parser.Stderr, parser.Model.Node,
+		commonAfterCommand(parser.Model.Node, args)))
 	if err == nil {
 		err = refuseEmpty(ctx)
 	}

@@ -38,7 +38,8 @@ func parseInto(t *testing.T, c *commandLine, args ...string) error {
 
 // TestThreeWaysToSayIt: flags, environment and file agree.
 func TestThreeWaysToSayIt(t *testing.T) {
-	byFlags, err := parseServer(t, "--name", "n7", "--data", "/d", "--cluster-listen", "1.2.3.4:6", "--join", "a:1", "--join", "b:2", "--expect", "3", "--pprof", "--http", "")
+	byFlags, err := parseServer(t, "--name", "n7", "--data", "/d", "--cluster-listen", "1.2.3.4:6", "--join", "a:1",
+		"--join", "b:2", "--expect", "3", "--pprof", "--http", "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +55,10 @@ func TestThreeWaysToSayIt(t *testing.T) {
 	if !reflect.DeepEqual(byFile, byFlags) {
 		t.Errorf("by file  %+v\nby flags %+v", byFile, byFlags)
 	}
-	for k, v := range map[string]string{"NAME": "n7", "DATA": "/d", "CLUSTER_LISTEN": "1.2.3.4:6", "JOIN": "a:1,b:2", "EXPECT": "3", "PPROF": "true", "HTTP": ""} {
+	for k, v := range map[string]string{
+		"NAME": "n7", "DATA": "/d", "CLUSTER_LISTEN": "1.2.3.4:6", "JOIN": "a:1,b:2",
+		"EXPECT": "3", "PPROF": "true", "HTTP": "",
+	} {
 		t.Setenv("QUORATE_"+k, v)
 	}
 	byEnv, err := parseServer(t)
@@ -75,7 +79,10 @@ func TestThreeWaysToSayIt(t *testing.T) {
 }
 
 func TestBadFiles(t *testing.T) {
-	for text, says := range map[string]string{"nmae: x": "nmae", "name: {a: b}": "section", "- a": "YAML", "name: [": "YAML", "name: n1\n---\nexpect: 3": "second document"} {
+	for text, says := range map[string]string{
+		"nmae: x": "nmae", "name: {a: b}": "section",
+		"- a": "YAML", "name: [": "YAML", "name: n1\n---\nexpect: 3": "second document",
+	} {
 		file := filepath.Join(t.TempDir(), "q.yaml")
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -86,9 +93,11 @@ func TestBadFiles(t *testing.T) {
 	}
 }
 
-// TestReport: the error's name and description first, as scripts look for them, and what the command knows beside it behind.
+// TestReport: the error's name and description first, as scripts look for them, and what the command
+// knows beside it behind.
 func TestReport(t *testing.T) {
-	refused := fmt.Errorf("es.orders.write.append.s: %w", api.ErrBadRequest.With("unknown field")) // as package client says it
+	// as package client says it
+	refused := fmt.Errorf("es.orders.write.append.s: %w", api.ErrBadRequest.With("unknown field"))
 	for _, row := range []struct {
 		err  error
 		code int
@@ -96,10 +105,13 @@ func TestReport(t *testing.T) {
 	}{
 		{refused, exitRefused, "bad_request: unknown field\n"},
 		{remarkf(refused, "line %d", 8), exitRefused, "bad_request: unknown field (line 8)\n"},
-		{remarkf(remarkf(refused, "line 8"), "7 events were appended before"), exitRefused, "bad_request: unknown field (line 8; 7 events were appended before)\n"},
+		{remarkf(remarkf(refused, "line 8"), "7 events were appended before"), exitRefused,
+			"bad_request: unknown field (line 8; 7 events were appended before)\n"},
 		{fmt.Errorf("standard input: %w", context.Canceled), exitRefused, "quorate: interrupted before it was done\n"},
-		{remarkf(context.Canceled, "go on with --after 7"), exitRefused, "quorate: interrupted before it was done (go on with --after 7)\n"},
-		{remarkf(errors.New("no space left"), "7 events were written"), exitRefused, "quorate: no space left (7 events were written)\n"},
+		{remarkf(context.Canceled, "go on with --after 7"), exitRefused,
+			"quorate: interrupted before it was done (go on with --after 7)\n"},
+		{remarkf(errors.New("no space left"), "7 events were written"), exitRefused,
+			"quorate: no space left (7 events were written)\n"},
 		{usagef("--limit -1"), exitUsage, "quorate: --limit -1\n"},
 	} {
 		var errs bytes.Buffer
@@ -109,7 +121,8 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// A variable that is set and empty, as compose files have it, says nothing; the next one that means the same is asked, and the file. QUORATE_HTTP= is no HTTP.
+// A variable that is set and empty, as compose files have it, says nothing;
+// the next one that means the same is asked, and the file. QUORATE_HTTP= is no HTTP.
 func TestEmptyVariables(t *testing.T) {
 	dir := t.TempDir()
 	creds, file := filepath.Join(dir, "creds"), filepath.Join(dir, "q.yaml")
@@ -118,32 +131,42 @@ func TestEmptyVariables(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, name := range []string{"QUORATE_CONFIG", "QUORATE_CREDS", "QUORATE_TLSCA", "NATS_CA", "QUORATE_TIMEOUT", "QUORATE_JSON", "QUORATE_PREFIX", "QUORATE_EXPECT", "QUORATE_JOIN", "QUORATE_NAME", "QUORATE_HTTP"} {
+	for _, name := range []string{
+		"QUORATE_CONFIG", "QUORATE_CREDS", "QUORATE_TLSCA", "NATS_CA", "QUORATE_TIMEOUT", "QUORATE_JSON",
+		"QUORATE_PREFIX", "QUORATE_EXPECT", "QUORATE_JOIN", "QUORATE_NAME", "QUORATE_HTTP",
+	} {
 		t.Setenv(name, "")
 	}
 	t.Setenv("NATS_CREDS", creds)
 	var c commandLine
-	if err := parseInto(t, &c, "store", "list"); err != nil || c.Store.List.Creds != creds || c.Store.List.TLSCA != "" || c.Store.List.Timeout == 0 || c.Store.List.Prefix != "es" {
+	if err := parseInto(t, &c, "store", "list"); err != nil || c.Store.List.Creds != creds ||
+		c.Store.List.TLSCA != "" || c.Store.List.Timeout == 0 || c.Store.List.Prefix != "es" {
 		t.Errorf("%v, %+v", err, c.Store.List)
 	}
-	if got, err := parseServer(t, "--config", file); err != nil || got.Name != "n7" || got.Expect != 0 || got.Join != nil || got.HTTP != "" {
+	if got, err := parseServer(t, "--config", file); err != nil || got.Name != "n7" || got.Expect != 0 ||
+		got.Join != nil || got.HTTP != "" {
 		t.Errorf("%v, %+v", err, got)
 	}
 }
 
 // TestHealth: the node may be named as its --http has it.
 func TestHealth(t *testing.T) {
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.Path) }))
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, r.URL.Path)
+	}))
 	defer node.Close()
 	for _, at := range []string{node.URL, node.URL + "/", strings.TrimPrefix(node.URL, "http://")} {
 		var out, errs bytes.Buffer
-		if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs}, []string{"health", at}); code != exitDone || out.String() != "/readyz" {
+		if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs}, []string{"health", at}); code != exitDone ||
+			out.String() != "/readyz" {
 			t.Errorf("%s: exit code %d, %s%s", at, code, &out, &errs)
 		}
 	}
-	t.Setenv("QUORATE_HTTP", strings.TrimPrefix(node.URL, "http://")) // as in a container, whose health check has no arguments
+	// as in a container, whose health check has no arguments
+	t.Setenv("QUORATE_HTTP", strings.TrimPrefix(node.URL, "http://"))
 	var out, errs bytes.Buffer
-	if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs}, []string{"health"}); code != exitDone || out.String() != "/readyz" {
+	if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs}, []string{"health"}); code != exitDone ||
+		out.String() != "/readyz" {
 		t.Errorf("by the environment: exit code %d, %s%s", code, &out, &errs)
 	}
 }

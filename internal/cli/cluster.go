@@ -43,7 +43,8 @@ func (c *clusterInfoCmd) Run(e *env) error {
 		if err != nil {
 			return err
 		}
-		zoned := slices.ContainsFunc(slices.Concat(info.Nodes, info.Unlisted), func(n api.NodeInfo) bool { return n.Zone != "" })
+		zoned := slices.ContainsFunc(slices.Concat(info.Nodes, info.Unlisted),
+			func(n api.NodeInfo) bool { return n.Zone != "" })
 		zone := func(name string) string { // the last column, omitted in a cluster without zones
 			if !zoned {
 				return ""
@@ -51,7 +52,8 @@ func (c *clusterInfoCmd) Run(e *env) error {
 			return "\t" + cmp.Or(name, "-")
 		}
 		return c.print(e, info, func(w *tabwriter.Writer) {
-			fmt.Fprintf(w, "cluster %s, %s, as %s sees it\n\nNODE\tUP\tVERSION\tRAFT\tMEMBER\tREPLICAS%s\n", info.Cluster, english.Count(info.Stores, "store"), info.Node, zone("ZONE"))
+			fmt.Fprintf(w, "cluster %s, %s, as %s sees it\n\nNODE\tUP\tVERSION\tRAFT\tMEMBER\tREPLICAS%s\n",
+				info.Cluster, english.Count(info.Stores, "store"), info.Node, zone("ZONE"))
 			for _, n := range info.Nodes {
 				replicas, state := fmt.Sprint(n.Replicas), ""
 				if n.Copying > n.Lost {
@@ -70,14 +72,16 @@ func (c *clusterInfoCmd) Run(e *env) error {
 					state += ", reader"
 					replicas += ", " + n.LagText()
 				}
-				fmt.Fprintf(w, "%s\t%v\t%s\t%s\t%s%s\t%s%s\n", n.Name, n.Up, n.Version, n.Raft, n.ServerID, state, replicas, zone(n.Zone))
+				fmt.Fprintf(w, "%s\t%v\t%s\t%s\t%s%s\t%s%s\n",
+					n.Name, n.Up, n.Version, n.Raft, n.ServerID, state, replicas, zone(n.Zone))
 			}
 			for _, n := range info.Unlisted {
 				rest := zone(n.Zone)
 				if zoned {
 					rest = "\t" + rest
 				}
-				fmt.Fprintf(w, "%s\t%v\t%s\t%s\tnot a member (%s)%s\n", n.Name, n.Up, n.Version, n.Raft, n.ServerID, rest)
+				fmt.Fprintf(w, "%s\t%v\t%s\t%s\tnot a member (%s)%s\n",
+					n.Name, n.Up, n.Version, n.Raft, n.ServerID, rest)
 			}
 			before := "\n"
 			for _, n := range info.Nodes {
@@ -103,7 +107,9 @@ func (c *clusterInfoCmd) Run(e *env) error {
 				before = ""
 			}
 			if info.Exposed {
-				fmt.Fprintf(w, "%sWARNING: anyone who reaches %s may do everything: clients need no user. %s explains users;\nstart nodes with --insecure if this is intended\n", before, info.Node, documentURL("docs/users.md"))
+				fmt.Fprintf(w, "%sWARNING: anyone who reaches %s may do everything: clients need no user. "+
+					"%s explains users;\nstart nodes with --insecure if this is intended\n",
+					before, info.Node, documentURL("docs/users.md"))
 			}
 		})
 	})
@@ -159,11 +165,13 @@ func (c *clusterLeadersCmd) Run(e *env) error {
 				return
 			}
 			if others := res.Asleep + res.Stranded; !c.All && others > listedAsleep {
-				fmt.Fprintf(w, "and %s that are not awake: name one, or list them with --all\n", english.Count(others, "store"))
+				fmt.Fprintf(w, "and %s that are not awake: name one, or list them with --all\n",
+					english.Count(others, "store"))
 				none += res.Stranded
 			}
 			if res.Asleep > 0 {
-				fmt.Fprintf(w, "%s asleep; each counts at the node where it will wake\n", english.Count(res.Asleep, "store"))
+				fmt.Fprintf(w, "%s asleep; each counts at the node where it will wake\n",
+					english.Count(res.Asleep, "store"))
 			}
 			fmt.Fprintln(w, "\nNODE\tUP\tLEADS")
 			for _, n := range res.Nodes {
@@ -212,13 +220,15 @@ func (c *watchLeadersCmd) Run(e *env) error {
 		var l api.LeaderEvent
 		json.Unmarshal(raw, &l)
 		if l.Reason == api.ReasonAsleep {
-			return fmt.Sprintf("%s  %s  asleep, led last by %s, term %d", l.Time.Format(time.RFC3339), l.Store, l.Node, l.Term)
+			return fmt.Sprintf("%s  %s  asleep, led last by %s, term %d",
+				l.Time.Format(time.RFC3339), l.Store, l.Node, l.Term)
 		}
 		previous := ""
 		if l.Previous != "" {
 			previous = ", before: " + l.Previous
 		}
-		return fmt.Sprintf("%s  %s  %s by %s, term %d (%s%s)", l.Time.Format(time.RFC3339), l.Store, l.Kind, l.Node, l.Term, l.Reason, previous)
+		return fmt.Sprintf("%s  %s  %s by %s, term %d (%s%s)",
+			l.Time.Format(time.RFC3339), l.Store, l.Kind, l.Node, l.Term, l.Reason, previous)
 	})
 }
 
@@ -238,7 +248,8 @@ func (c *watchConfigCmd) Run(e *env) error {
 	return c.watch(e, api.ConfigStore+".event.>", func(raw []byte) string {
 		var v api.ConfigEvent
 		json.Unmarshal(raw, &v)
-		return fmt.Sprintf("%s  %s %s (version %d, incarnation %d)", v.Time.Format(time.RFC3339), v.Store, v.Kind, v.Version, v.Incarnation)
+		return fmt.Sprintf("%s  %s %s (version %d, incarnation %d)",
+			v.Time.Format(time.RFC3339), v.Store, v.Kind, v.Version, v.Incarnation)
 	})
 }
 
@@ -278,7 +289,9 @@ type clusterSetCmd struct {
 }
 
 func (c *clusterSetCmd) Run(e *env) error {
-	r := api.ClusterSetRequest{Plan: c.Plan, Replicas: c.Replicas, Balance: c.Balance, BalanceAfterMS: c.BalanceAfter.Milliseconds()}
+	r := api.ClusterSetRequest{
+		Plan: c.Plan, Replicas: c.Replicas, Balance: c.Balance, BalanceAfterMS: c.BalanceAfter.Milliseconds(),
+	}
 	if on, err := shell.ParseBool(c.Balance); err == nil {
 		r.Balance = map[bool]string{true: api.BalanceOn, false: api.BalanceOff}[on]
 	}
@@ -308,7 +321,8 @@ func threshold(typed string) (kind string, value float64, err error) {
 		return "", 0, fmt.Errorf("%q has no value; write ALERT=VALUE, as in disk_nearly_full=80", typed)
 	}
 	kind, text = strings.ReplaceAll(strings.ToLower(strings.TrimSpace(kind)), "-", "_"), strings.TrimSpace(text)
-	if value, err = strconv.ParseFloat(strings.TrimSpace(strings.TrimSuffix(text, "%")), 64); err == nil && !math.IsNaN(value) && !math.IsInf(value, 0) {
+	if value, err = strconv.ParseFloat(strings.TrimSpace(strings.TrimSuffix(text, "%")), 64); err == nil &&
+		!math.IsNaN(value) && !math.IsInf(value, 0) {
 		return kind, value, nil
 	}
 	d, err := shell.ParseDuration(text)

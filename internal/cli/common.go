@@ -63,7 +63,9 @@ func commonAfterCommand(app *kong.Node, args []string) []string {
 	any, node, end := anyCommon(app), app, 0
 	for end < len(args) && len(node.Children) > 0 {
 		_, n := flagAt(any, args[end:])
-		if i := slices.IndexFunc(node.Children, func(c *kong.Node) bool { return c.Name == args[end] || slices.Contains(c.Aliases, args[end]) }); i >= 0 {
+		if i := slices.IndexFunc(node.Children, func(c *kong.Node) bool {
+			return c.Name == args[end] || slices.Contains(c.Aliases, args[end])
+		}); i >= 0 {
 			node = node.Children[i]
 		}
 		end += n
@@ -112,7 +114,8 @@ func printOrigins(w io.Writer, ctx *kong.Context) {
 		}
 		if path, ok := flag.Target.Interface().(string); ok && flag.Tag.Type == "path" && strings.HasPrefix(path, "~") {
 			meant, _ := shell.ExpandPath(path)
-			fmt.Fprintf(w, "quorate: --%s is the directory named %q here, as for earlier versions; move it to %s, which the name stands for\n", flag.Name, path, meant)
+			fmt.Fprintf(w, "quorate: --%s is the directory named %q here, as for earlier versions; "+
+				"move it to %s, which the name stands for\n", flag.Name, path, meant)
 		}
 	}
 }

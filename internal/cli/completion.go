@@ -173,7 +173,8 @@ func propose(e *env, app *kong.Node, words []string) []proposal {
 		}
 	}
 	if n := len(common); n > 0 && open == nil {
-		if f := flagOf(anyCommon(app), common[n-1]); f != nil && !f.IsBool() && len(words) > 1 && words[len(words)-2] == common[n-1] {
+		if f := flagOf(anyCommon(app), common[n-1]); f != nil && !f.IsBool() && len(words) > 1 &&
+			words[len(words)-2] == common[n-1] {
 			open, common = f, common[:n-1]
 		}
 	}
@@ -216,13 +217,16 @@ func propose(e *env, app *kong.Node, words []string) []proposal {
 }
 
 func beginning(typed string, all []proposal) []proposal {
-	return slices.DeleteFunc(slices.Clone(all), func(p proposal) bool { return !strings.HasPrefix(p.text, typed) && !strings.HasPrefix(p.text, ":") })
+	return slices.DeleteFunc(slices.Clone(all), func(p proposal) bool {
+		return !strings.HasPrefix(p.text, typed) && !strings.HasPrefix(p.text, ":")
+	})
 }
 
 func flagOf(node *kong.Node, name string) *kong.Flag {
 	for _, group := range node.AllFlags(false) {
 		for _, f := range group {
-			if name == "--"+f.Name || f.Short != 0 && name == "-"+string(f.Short) || slices.Contains(f.Aliases, strings.TrimPrefix(name, "--")) {
+			if name == "--"+f.Name || f.Short != 0 && name == "-"+string(f.Short) ||
+				slices.Contains(f.Aliases, strings.TrimPrefix(name, "--")) {
 				return f
 			}
 		}

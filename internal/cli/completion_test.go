@@ -13,7 +13,8 @@ import (
 func completed(t *testing.T, how string, words ...string) []string {
 	t.Helper()
 	var out bytes.Buffer
-	if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &out}, append([]string{completeVerb, how}, words...)); code != exitDone {
+	if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &out},
+		append([]string{completeVerb, how}, words...)); code != exitDone {
 		t.Fatalf("exit code %d: %s", code, &out)
 	}
 	var got []string
@@ -63,12 +64,14 @@ func TestCompletion(t *testing.T) {
 			t.Errorf("%q: %q, wanted %q", row.line, got, row.has)
 		}
 	}
-	if got := completed(t, "words", "read", "orders", "--consistency=lo"); !slices.Equal(got, []string{"--consistency=local"}) {
+	if got := completed(t, "words", "read", "orders",
+		"--consistency=lo"); !slices.Equal(got, []string{"--consistency=local"}) {
 		t.Errorf("%q", got)
 	}
 	for shell := range scripts {
 		var out, errs bytes.Buffer
-		if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs}, []string{"completion", shell}); code != exitDone || !strings.Contains(out.String(), completeVerb) {
+		if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs},
+			[]string{"completion", shell}); code != exitDone || !strings.Contains(out.String(), completeVerb) {
 			t.Errorf("%s: %d, %s%s", shell, code, &out, &errs)
 		}
 	}

@@ -76,7 +76,10 @@ func emptyIsUnset(k *kong.Kong) error {
 				}
 			}
 			if !f.Tag.Has("emptyisvalue") && !f.Tag.Has("protects") {
-				f.Envs = slices.DeleteFunc(f.Envs, func(name string) bool { v, set := os.LookupEnv(name); return set && shell.Unquoted(v) == "" })
+				f.Envs = slices.DeleteFunc(f.Envs, func(name string) bool {
+					v, set := os.LookupEnv(name)
+					return set && shell.Unquoted(v) == ""
+				})
 			}
 			f.Tag.Envs = f.Envs
 		}
@@ -106,7 +109,8 @@ func (c fileConfig) Validate(app *kong.Application) error {
 	})
 	for _, name := range slices.Sorted(maps.Keys(c.keys)) {
 		if !known[name] {
-			return fmt.Errorf("%s has the key %q, which no flag has%s; see quorate server --help", c.file, c.keys[name], shell.DidYouMean(name, slices.Collect(maps.Keys(known))))
+			return fmt.Errorf("%s has the key %q, which no flag has%s; see quorate server --help",
+				c.file, c.keys[name], shell.DidYouMean(name, slices.Collect(maps.Keys(known))))
 		}
 	}
 	return nil
@@ -114,7 +118,8 @@ func (c fileConfig) Validate(app *kong.Application) error {
 
 // Resolve returns the flag's value in the file.
 func (c fileConfig) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
-	if typedOnly(flag) || slices.ContainsFunc(flag.Envs, func(name string) bool { _, set := os.LookupEnv(name); return set }) {
+	if typedOnly(flag) ||
+		slices.ContainsFunc(flag.Envs, func(name string) bool { _, set := os.LookupEnv(name); return set }) {
 		return nil, nil
 	}
 	for _, name := range append([]string{flag.Name}, flag.Aliases...) {

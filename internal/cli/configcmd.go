@@ -37,7 +37,8 @@ func (c *configApplyCmd) Run(e *env) error {
 		return err
 	}
 	if raw == nil {
-		return usagef("%q is neither a file nor a JSON array of changes; - reads one from standard input", shorten(string(text)))
+		return usagef("%q is neither a file nor a JSON array of changes; - reads one from standard input",
+			shorten(string(text)))
 	}
 	if strings.HasPrefix(string(raw), "[") { // wrap a bare array; a complete request is accepted as it is
 		raw = json.RawMessage(`{"changes":` + string(raw) + `}`)
@@ -65,7 +66,8 @@ func (c *configApplyCmd) Run(e *env) error {
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			for _, s := range res.Changes {
-				fmt.Fprintf(w, "store %s is %s (version %d, incarnation %d)\n", s.Store, s.Kind, s.Version, s.Incarnation)
+				fmt.Fprintf(w, "store %s is %s (version %d, incarnation %d)\n",
+					s.Store, s.Kind, s.Version, s.Incarnation)
 			}
 		})
 	})
@@ -95,7 +97,8 @@ func (c *configHistoryCmd) Run(e *env) error {
 		return c.print(e, res.Changes, func(w *tabwriter.Writer) {
 			fmt.Fprintln(w, "VERSION\tTIME\tCHANGE\tINCARNATION\tREPLICAS ON\tOPTIONS")
 			for _, s := range res.Changes {
-				fmt.Fprintf(w, "%d\t%s\t%s\t%d\t%s\t%s\n", s.Version, s.Time.Format(time.DateTime), changeText(&s), s.Incarnation, strings.Join(s.On, ","), optionsText(s.Options))
+				fmt.Fprintf(w, "%d\t%s\t%s\t%d\t%s\t%s\n", s.Version, s.Time.Format(time.DateTime), changeText(&s),
+					s.Incarnation, strings.Join(s.On, ","), optionsText(s.Options))
 			}
 		})
 	})
@@ -169,7 +172,8 @@ func (c *configChangesCmd) say(e *env, change *api.ConfigEvent) error {
 	if c.JSON {
 		return printJSON(e, change)
 	}
-	_, err := fmt.Fprintf(e.stdout, "%d  %s  %s %s (version %d, incarnation %d)\n", change.Position, change.Time.Format(time.RFC3339), change.Store, changeText(change), change.Version, change.Incarnation)
+	_, err := fmt.Fprintf(e.stdout, "%d  %s  %s %s (version %d, incarnation %d)\n", change.Position,
+		change.Time.Format(time.RFC3339), change.Store, changeText(change), change.Version, change.Incarnation)
 	return err
 }
 
@@ -191,7 +195,8 @@ func (c *configSubmissionCmd) Run(e *env) error {
 				if res.Reason != nil {
 					why = ": " + res.Reason.Error()
 				}
-				fmt.Fprintf(w, "%s (store %s, on node %s since %s)%s\n", res.State, res.Store, res.Node, res.Accepted.Format(time.DateTime), why)
+				fmt.Fprintf(w, "%s (store %s, on node %s since %s)%s\n",
+					res.State, res.Store, res.Node, res.Accepted.Format(time.DateTime), why)
 			case res.Version != nil:
 				fmt.Fprintf(w, "done: store %s is at version %d\n", res.Store, *res.Version)
 			default:
@@ -212,6 +217,7 @@ func (f *clientFlags) left(e *env, res *api.SubmissionResponse, err error) error
 		return err
 	}
 	return f.print(e, res, func(w *tabwriter.Writer) {
-		fmt.Fprintf(w, "node %s has saved it; to see its state: quorate config submission %s\n", res.Node, res.Submission)
+		fmt.Fprintf(w, "node %s has saved it; to see its state: quorate config submission %s\n",
+			res.Node, res.Submission)
 	})
 }

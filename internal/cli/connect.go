@@ -113,7 +113,9 @@ func (u unanswered) Is(target error) bool {
 // patiently yields the items of read, and gives up if the limit passes without progress. Progress is either
 // an item or an empty reply, which read signals by calling answered. The time that the caller spends on an
 // item does not count, since a pager may block indefinitely.
-func patiently[T any](e *env, limit time.Duration, read func(ctx context.Context, answered func()) iter.Seq2[T, error]) iter.Seq2[T, error] {
+func patiently[T any](
+	e *env, limit time.Duration, read func(ctx context.Context, answered func()) iter.Seq2[T, error],
+) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		ctx, cancel := context.WithCancelCause(e.ctx)
 		defer cancel(nil)

@@ -40,7 +40,8 @@ func TestContexts(t *testing.T) {
 		{"named", "", "staging", "production", []string{elsewhere, "context staging "}},
 		{"a file is named", "", "DIR/nats/context/staging.json", "production", []string{elsewhere}},
 		{"named, and a server too", "nats://" + third, "staging", "production", []string{third, "context staging "}},
-		{"named, and not there", "", "prodution", "staging", []string{"no context prodution", "did you mean production?"}},
+		{"named, and not there", "", "prodution",
+			"staging", []string{"no context prodution", "did you mean production?"}},
 		{"a server is said", "nats://" + third, "", "production", []string{"nats://" + third + ":"}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -141,7 +142,8 @@ func TestPatiently(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			for _, err := range patiently(&env{ctx: t.Context()}, limit, read(time.Hour, 1)) {
-				if err == nil || errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "no answer within 15s") {
+				if err == nil || errors.Is(err, context.Canceled) ||
+					!strings.Contains(err.Error(), "no answer within 15s") {
 					t.Error(err)
 				}
 			}

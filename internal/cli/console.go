@@ -30,7 +30,8 @@ func (c *consoleCmd) Run(e *env) error {
 			return err
 		}
 		if res.Ticket != "" {
-			fmt.Fprintf(e.stderr, "this address signs you in as %s, once, within %.0f minutes; do not share it\n", res.User, (time.Duration(res.ValidMS) * time.Millisecond).Minutes())
+			fmt.Fprintf(e.stderr, "this address signs you in as %s, once, within %.0f minutes; do not share it\n",
+				res.User, (time.Duration(res.ValidMS) * time.Millisecond).Minutes())
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) { fmt.Fprintln(w, res.URL) })
 	})
@@ -48,9 +49,11 @@ func consoleURL(at string, t *api.TicketResponse, connected string) (string, err
 	}
 	u, err := url.Parse(base)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return "", usagef("--page is not the address of a web page; write it as localhost:8222 or https://quorate.internal/")
+		return "", usagef("--page is not the address of a web page; " +
+			"write it as localhost:8222 or https://quorate.internal/")
 	}
-	if node, err := url.Parse(connected); err == nil && (u.Hostname() == "" || net.ParseIP(u.Hostname()).IsUnspecified()) {
+	if node, err := url.Parse(connected); err == nil &&
+		(u.Hostname() == "" || net.ParseIP(u.Hostname()).IsUnspecified()) {
 		u.Host = net.JoinHostPort(node.Hostname(), u.Port())
 	}
 	folder, _, _ := strings.Cut(u.Path+"/", console.Path) // the URL may have been copied from the browser

@@ -22,14 +22,16 @@ func TestCredentials(t *testing.T) {
 		t.Fatal(err)
 	}
 	raw := string(content)
-	blocks := strings.Join(strings.SplitAfter(raw, "------\n")[:2], "") + raw[strings.Index(raw, "-----BEGIN USER NKEY"):strings.LastIndex(raw, "------\n")+6]
+	blocks := strings.Join(strings.SplitAfter(raw, "------\n")[:2], "") +
+		raw[strings.Index(raw, "-----BEGIN USER NKEY"):strings.LastIndex(raw, "------\n")+6]
 	public, err := nkeys.FromPublicKey(made.public)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{
-		"as it is": raw, "a byte-order mark": "\ufeff" + raw, "line ends of Windows": strings.ReplaceAll(raw, "\n", "\r\n"),
-		"nothing but the blocks": blocks, "the same on Windows": strings.ReplaceAll(blocks, "\n", "\r\n"),
+		"as it is": raw, "a byte-order mark": "\ufeff" + raw,
+		"line ends of Windows": strings.ReplaceAll(raw, "\n", "\r\n"), "nothing but the blocks": blocks,
+		"the same on Windows": strings.ReplaceAll(blocks, "\n", "\r\n"),
 	} {
 		write(t, file, text)
 		var o nats.Options
@@ -54,7 +56,8 @@ func TestAnotherFileAsCredentials(t *testing.T) {
 	if err := credentials(file)(&o); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := o.SignatureCB([]byte("nonce")); err == nil || !strings.Contains(err.Error(), file+" is not a credentials file") {
+	if _, err := o.SignatureCB([]byte("nonce")); err == nil ||
+		!strings.Contains(err.Error(), file+" is not a credentials file") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -70,13 +73,15 @@ func TestWhoAsks(t *testing.T) {
 		args        []string
 		want        string
 	}{
-		{"", "till", nil, "till"}, {file, "till", nil, file}, {file, "", []string{"--user", "till"}, "till"}, {"", "till", []string{"--creds", file}, file},
+		{"", "till", nil, "till"}, {file, "till", nil, file}, {file, "", []string{"--user", "till"}, "till"},
+		{"", "till", []string{"--creds", file}, file},
 		{"", "", []string{"--creds", file, "--user", "till"}, file},
 	} {
 		t.Setenv("NATS_CREDS", row.creds)
 		t.Setenv("NATS_USER", row.user)
 		var c commandLine
-		if err := parseInto(t, &c, append([]string{"store", "list"}, row.args...)...); err != nil || c.Store.List.Creds+c.Store.List.User != row.want {
+		if err := parseInto(t, &c, append([]string{"store", "list"}, row.args...)...); err != nil ||
+			c.Store.List.Creds+c.Store.List.User != row.want {
 			t.Errorf("%+v: %v, %+v", row, err, c.Store.List)
 		}
 	}

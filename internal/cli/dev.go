@@ -47,11 +47,15 @@ func (c *devCmd) Run(e *env) error {
 	for i := range nodes {
 		cfg := node.Config{
 			Name: fmt.Sprintf("n%d", i+1), Data: filepath.Join(c.Data, fmt.Sprintf("n%d", i+1)),
-			Listen: addr(4222, i), ClusterListen: addr(6222, i), RaftListen: addr(7222, i), HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(),
+			Listen: addr(4222, i), ClusterListen: addr(6222, i), RaftListen: addr(7222, i),
+			HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(),
+			SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(),
 		}
 		cfg.APIListen, cfg.Origins = addr(devAPIPort, i), c.APIOrigin
 		if isBusy(cfg.APIListen) {
-			fmt.Fprintf(e.stderr, "quorate: %s is in use, so node %s has no HTTP API; --port-offset chooses other ports\n", cfg.APIListen, cfg.Name)
+			fmt.Fprintf(e.stderr,
+				"quorate: %s is in use, so node %s has no HTTP API; --port-offset chooses other ports\n",
+				cfg.APIListen, cfg.Name)
 			cfg.APIListen = ""
 		}
 		for j := range nodes {
@@ -162,5 +166,6 @@ or any NATS client:
   nats sub 'es.orders.event.>'
 %s
 Ctrl-C stops all nodes.
-`, english.Are(len(nodes), "node"), c.Data, pages[0], strings.Join(pages, "  "), listed, strings.Join(urls, ","), file, curl)
+`, english.Are(len(nodes), "node"), c.Data, pages[0], strings.Join(pages, "  "), listed,
+		strings.Join(urls, ","), file, curl)
 }

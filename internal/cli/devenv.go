@@ -37,7 +37,8 @@ func (c *devCmd) choosePorts(e *env) error {
 		return fmt.Errorf("port %d is in use; --port-offset %d is free", taken, free)
 	}
 	c.PortOffset = free
-	fmt.Fprintf(e.stderr, "quorate: port %d is in use, so all ports are %d higher; --port-offset chooses others\n", taken, free)
+	fmt.Fprintf(e.stderr, "quorate: port %d is in use, so all ports are %d higher; --port-offset chooses others\n",
+		taken, free)
 	return nil
 }
 
@@ -83,10 +84,13 @@ func writeDevEnv(dir, urls string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text := fmt.Sprintf("export NATS_URL=%s\nexport NATS_CONTEXT=%s\nunset %s\n", urls, quoted(context), strings.Join([]string{
-		"QUORATE_SERVER", "QUORATE_CONTEXT", "QUORATE_CREDS", "QUORATE_USER", "QUORATE_PASSWORD", "QUORATE_TLSCA", "QUORATE_TLSCERT", "QUORATE_TLSKEY", "QUORATE_PREFIX", "QUORATE_SUBJECT_PREFIX",
-		"NATS_CREDS", "NATS_NKEY", "NATS_JWT", "NATS_SEED", "NATS_USER", "NATS_PASSWORD", "NATS_TOKEN", "NATS_CA", "NATS_CERT", "NATS_KEY", "NATS_SOCKS_PROXY",
-	}, " "))
+	text := fmt.Sprintf("export NATS_URL=%s\nexport NATS_CONTEXT=%s\nunset %s\n",
+		urls, quoted(context), strings.Join([]string{
+			"QUORATE_SERVER", "QUORATE_CONTEXT", "QUORATE_CREDS", "QUORATE_USER", "QUORATE_PASSWORD", "QUORATE_TLSCA",
+			"QUORATE_TLSCERT", "QUORATE_TLSKEY", "QUORATE_PREFIX", "QUORATE_SUBJECT_PREFIX",
+			"NATS_CREDS", "NATS_NKEY", "NATS_JWT", "NATS_SEED", "NATS_USER", "NATS_PASSWORD", "NATS_TOKEN",
+			"NATS_CA", "NATS_CERT", "NATS_KEY", "NATS_SOCKS_PROXY",
+		}, " "))
 	text += pathToProgram()
 	file := filepath.Join(dir, devEnv)
 	if !strings.ContainsRune(file, filepath.Separator) { // otherwise the shell would search PATH for the script

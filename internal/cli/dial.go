@@ -79,8 +79,11 @@ func (f *clientFlags) connect(e *env) (*client.Client, func(), error) {
 // cluster because the intended one is unreachable.
 func (f *clientFlags) target(e *env) (*target, error) {
 	t := &target{context: f.Context, opts: []nats.Option{
-		nats.Name("quorate CLI"), nats.MaxReconnects(-1), nats.ReconnectWait(200 * time.Millisecond), nats.Timeout(connectTimeout),
-		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { fmt.Fprintln(e.stderr, "quorate:", err) }),
+		nats.Name("quorate CLI"), nats.MaxReconnects(-1),
+		nats.ReconnectWait(200 * time.Millisecond), nats.Timeout(connectTimeout),
+		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
+			fmt.Fprintln(e.stderr, "quorate:", err)
+		}),
 	}}
 	if f.Server == "" && f.Context == "" {
 		var err error
@@ -140,7 +143,8 @@ func (f *clientFlags) dial(e *env, t *target) (*client.Client, error) {
 		return client.New(nc, client.WithPrefix(f.Prefix)), nil
 	}
 	if errors.Is(err, nats.ErrAuthorization) {
-		how := "this cluster requires a user: give your credentials with --creds or NATS_CREDS, or a token with --user and --password"
+		how := "this cluster requires a user: " +
+			"give your credentials with --creds or NATS_CREDS, or a token with --user and --password"
 		switch {
 		case f.Creds != "":
 			how = "the cluster does not know the user of " + f.Creds + ", or not any more"
@@ -162,12 +166,14 @@ func (f *clientFlags) dial(e *env, t *target) (*client.Client, error) {
 		}
 		seen = before.Seen
 		for _, address := range others(hostPort(named), before.Servers) {
-			if slices.Contains(tried, address) || slices.ContainsFunc(t.urls, func(u string) bool { return hostPort(u) == address }) {
+			if slices.Contains(tried, address) ||
+				slices.ContainsFunc(t.urls, func(u string) bool { return hostPort(u) == address }) {
 				continue
 			}
 			tried = append(tried, address)
 			if cl := f.dialKnown(e, t, named, address, before.ID); cl != nil {
-				fmt.Fprintf(e.stderr, "quorate: %s does not answer; %s is asked, which belongs to the same cluster\n", t, address)
+				fmt.Fprintf(e.stderr, "quorate: %s does not answer; %s is asked, which belongs to the same cluster\n",
+					t, address)
 				return cl, nil
 			}
 		}
@@ -180,12 +186,13 @@ func (f *clientFlags) dial(e *env, t *target) (*client.Client, error) {
 func (t *target) absent(err error, tried []string, seen time.Time) error {
 	switch {
 	case len(tried) > 0:
-		return fmt.Errorf("connect to %s: %w; nor does another of its nodes answer, %s; the cluster was there at %s: is the network up, and do its nodes run?",
-			t, err, strings.Join(tried, ", "), seen.Format(time.DateTime))
+		return fmt.Errorf("connect to %s: %w; nor does another of its nodes answer, %s; the cluster was there at %s: "+
+			"is the network up, and do its nodes run?", t, err, strings.Join(tried, ", "), seen.Format(time.DateTime))
 	case !seen.IsZero():
 		return fmt.Errorf("connect to %s: %w; a node was there at %s: does it run?", t, err, seen.Format(time.DateTime))
 	case t.def && knownFile() != "":
-		return fmt.Errorf("connect to %s: %w; is a node up there? Choose another with --server; to try things: quorate dev", t, err)
+		return fmt.Errorf("connect to %s: %w; is a node up there? Choose another with --server; "+
+			"to try things: quorate dev", t, err)
 	}
 	return fmt.Errorf("connect to %s: %w; is a node up there? Choose another with --server or --context", t, err)
 }
@@ -193,7 +200,8 @@ func (t *target) absent(err error, tried []string, seen time.Time) error {
 // isAbsence reports whether err means that no server answered, as opposed to a server refusing the connection.
 func isAbsence(err error) bool {
 	var network net.Error
-	return errors.Is(err, nats.ErrNoServers) || errors.Is(err, nats.ErrTimeout) || errors.Is(err, io.EOF) || errors.As(err, &network)
+	return errors.Is(err, nats.ErrNoServers) || errors.Is(err, nats.ErrTimeout) ||
+		errors.Is(err, io.EOF) || errors.As(err, &network)
 }
 
 // dialKnown connects to a cached address of the cluster that was once reached at the named address. The

@@ -22,13 +22,15 @@ func TestEmptyProtection(t *testing.T) {
 	}
 	refused := func(t *testing.T, names string, args ...string) {
 		t.Helper()
-		if _, err := parser.Parse(append([]string{"server"}, args...)); err == nil || !strings.HasPrefix(blame(err), names) {
+		if _, err := parser.Parse(append([]string{"server"}, args...)); err == nil ||
+			!strings.HasPrefix(blame(err), names) {
 			t.Errorf("%q: %v", args, err)
 		}
 	}
 	file := filepath.Join(t.TempDir(), "q.yaml")
 	for _, flag := range []string{
-		"admin", "cluster-secret", "node-tls-cert", "node-tls-key", "node-tls-ca", "raft-tls-cert", "raft-tls-key", "raft-tls-ca",
+		"admin", "cluster-secret", "node-tls-cert", "node-tls-key", "node-tls-ca",
+		"raft-tls-cert", "raft-tls-key", "raft-tls-ca",
 		"tls-cert", "tls-key", "tls-client-ca", "leaf-creds", "leaf-user", "leaf-ca",
 	} {
 		for _, empty := range []string{"", " ", `""`, "\r"} {
@@ -44,7 +46,8 @@ func TestEmptyProtection(t *testing.T) {
 		t.Run(flag, func(t *testing.T) {
 			variable := "QUORATE_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 			t.Setenv(variable, "")
-			own, err := newParser(new(commandLine), kong.Writers(io.Discard, io.Discard), kong.Bind(&env{})) // it reads the variables
+			// it reads the variables
+			own, err := newParser(new(commandLine), kong.Writers(io.Discard, io.Discard), kong.Bind(&env{}))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -64,8 +67,12 @@ func TestEmptyProtection(t *testing.T) {
 // the flag is empty, and the command says so.
 func TestEmptyServer(t *testing.T) {
 	t.Setenv("NATS_URL", "nats://n7:4222")
-	for _, args := range [][]string{{"-s", ""}, {"--server="}, {"--server", " "}, {"--context", "", "--creds=", "--tlsca", "", "--prefix", ""}} {
-		for _, words := range [][]string{slices.Concat([]string{"store", "list"}, args), slices.Concat(args, []string{"store", "list"})} {
+	for _, args := range [][]string{
+		{"-s", ""}, {"--server="}, {"--server", " "}, {"--context", "", "--creds=", "--tlsca", "", "--prefix", ""},
+	} {
+		for _, words := range [][]string{
+			slices.Concat([]string{"store", "list"}, args), slices.Concat(args, []string{"store", "list"}),
+		} {
 			var c commandLine
 			var errs strings.Builder
 			parser, err := newParser(&c, kong.Writers(io.Discard, &errs), kong.Bind(&env{}))
@@ -73,7 +80,8 @@ func TestEmptyServer(t *testing.T) {
 				t.Fatal(err)
 			}
 			ctx, _ := parse(parser, words, new(int))
-			if got := c.Store.List; ctx == nil || got.Server != "nats://n7:4222" || got.Prefix != "es" || !strings.Contains(errs.String(), "is empty") {
+			if got := c.Store.List; ctx == nil || got.Server != "nats://n7:4222" || got.Prefix != "es" ||
+				!strings.Contains(errs.String(), "is empty") {
 				t.Errorf("%q: %+v, %s", words, got, &errs)
 			}
 		}

@@ -32,7 +32,8 @@ func TestUsersTextCannotControlATerminal(t *testing.T) {
 	runTo := func(stdout io.Writer, want int, args ...string) string {
 		t.Helper()
 		var stderr bytes.Buffer
-		if code := run(&env{ctx: t.Context(), stdin: strings.NewReader(""), stdout: stdout, stderr: &stderr}, args); code != want {
+		if code := run(&env{ctx: t.Context(), stdin: strings.NewReader(""), stdout: stdout, stderr: &stderr},
+			args); code != want {
 			t.Fatalf("%q: exit code %d: %s", args, code, &stderr)
 		}
 		return stderr.String()
@@ -77,10 +78,12 @@ func TestUsersTextCannotControlATerminal(t *testing.T) {
 		}
 	}
 	var event struct{ Stream, Data string }
-	if err := json.Unmarshal([]byte(quorate("read", "s", "--json")), &event); err != nil || event.Stream != reversed || event.Data != hostile {
+	if err := json.Unmarshal([]byte(quorate("read", "s", "--json")), &event); err != nil ||
+		event.Stream != reversed || event.Data != hostile {
 		t.Errorf("JSON has changed its value to %+q, %v", event, err)
 	}
-	if said := runTo(io.Discard, exitRefused, "restore", "t", filepath.Join(t.TempDir(), hostile, "f")); hasControls(said) {
+	if said := runTo(io.Discard, exitRefused, "restore",
+		"t", filepath.Join(t.TempDir(), hostile, "f")); hasControls(said) {
 		t.Errorf("an error reads %q", said)
 	}
 
@@ -88,7 +91,8 @@ func TestUsersTextCannotControlATerminal(t *testing.T) {
 		if out := quorate(args...); !strings.Contains(out, data) {
 			t.Errorf("%q changes the data for a pipe: %q", args, out)
 		}
-		if out := onTerminal(t, func(w io.Writer) { runTo(w, exitDone, args...) }); hasControls(out) || !strings.Contains(out, `\u009b`) {
+		if out := onTerminal(t, func(w io.Writer) { runTo(w, exitDone, args...) }); hasControls(out) ||
+			!strings.Contains(out, `\u009b`) {
 			t.Errorf("%q prints %q on a terminal", args, out)
 		}
 	}

@@ -76,7 +76,8 @@ func addExamples(k *kong.Kong) error {
 // helpOf returns the help of a flag or an argument, with its default where nothing else shows it.
 func helpOf(v *kong.Value) string {
 	shown := *v
-	if v.HasDefault && v.Default != "" && (v.Flag == nil || v.Tag.PlaceHolder != "") && !strings.Contains(v.Help, "Default:") && !strings.Contains(v.Help, "left out") {
+	if v.HasDefault && v.Default != "" && (v.Flag == nil || v.Tag.PlaceHolder != "") &&
+		!strings.Contains(v.Help, "Default:") && !strings.Contains(v.Help, "left out") {
 		shown.Help = fmt.Sprintf("%s Default: %s.", v.Help, v.Default)
 	}
 	return kong.DefaultHelpValueFormatter(&shown)

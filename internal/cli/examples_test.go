@@ -37,7 +37,8 @@ func TestExamplesOfHelp(t *testing.T) {
 			for i := range words {
 				words[i] = strings.Trim(words[i], "'")
 			}
-			parser, err := newParser(new(commandLine), kong.Bind(&env{})) // a parser remembers the flags that it has seen
+			// a parser remembers the flags that it has seen
+			parser, err := newParser(new(commandLine), kong.Bind(&env{}))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -59,7 +60,8 @@ func TestHelp(t *testing.T) {
 		"Create, list, describe, change and delete st": {"help", "store"},
 	} {
 		var out, errs bytes.Buffer
-		if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs}, args); code != exitDone || !strings.Contains(out.String(), want) {
+		if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs}, args); code != exitDone ||
+			!strings.Contains(out.String(), want) {
 			t.Errorf("%q: exit code %d, %s%s", args, code, &out, &errs)
 		}
 	}
@@ -90,15 +92,19 @@ func TestWhatPeopleType(t *testing.T) {
 	}
 	var c commandLine
 	for word, want := range map[string]int64{"none": -1, "Any": -2, "exists": -4, "-4": -4, "7": 7} {
-		if err := parseInto(t, &c, "append", "orders", "s", "T", "1", "--expected-version", word); err != nil || c.Append.ExpectedVersion != want {
+		if err := parseInto(t, &c, "append", "orders", "s", "T", "1", "--expected-version", word); err != nil ||
+			c.Append.ExpectedVersion != want {
 			t.Errorf("%s: %v, %d", word, err, c.Append.ExpectedVersion)
 		}
 	}
-	if err := parseInto(t, &c, "read", "orders", "--since", "2026-12-24"); err == nil || !strings.Contains(err.Error(), "--from-time") {
+	if err := parseInto(t, &c, "read", "orders", "--since", "2026-12-24"); err == nil ||
+		!strings.Contains(err.Error(), "--from-time") {
 		t.Errorf("%v", err)
 	}
 	var errs bytes.Buffer
-	if code := run(&env{ctx: t.Context(), stdin: os.Stdin, stdout: &errs, stderr: &errs}, []string{"store", "create", "my shop"}); code != exitRefused || !strings.Contains(errs.String(), `store name "my shop"`) {
+	if code := run(&env{ctx: t.Context(), stdin: os.Stdin, stdout: &errs, stderr: &errs},
+		[]string{"store", "create", "my shop"}); code != exitRefused ||
+		!strings.Contains(errs.String(), `store name "my shop"`) {
 		t.Errorf("exit code %d, %s", code, &errs)
 	}
 }

@@ -54,9 +54,11 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 	if errors.Is(known, api.ErrForbidden) {
 		words = sink.WhatIsMissing(known.Description)
 	}
-	if known.Description == api.ErrOutcomeUnknown.Description && commandOf(ctx) != "append" && commandOf(ctx) != "import" {
+	if known.Description == api.ErrOutcomeUnknown.Description && commandOf(ctx) != "append" &&
+		commandOf(ctx) != "import" {
 		// The original text refers to event ids.
-		words = "there was no answer in time, so the change may or may not take effect; check its result before you repeat it"
+		words = "there was no answer in time, so the change may or may not take effect; " +
+			"check its result before you repeat it"
 	}
 	if e.client != nil {
 		switch {
@@ -108,13 +110,15 @@ func checkStore(ctx *kong.Context) error {
 
 // explainSilence adds an explanation to the error of a request that timed out.
 func explainSilence(err error) error {
-	if !errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(*api.Error)) || errors.Is(err, nats.ErrNoResponders) {
+	if !errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(*api.Error)) ||
+		errors.Is(err, nats.ErrNoResponders) {
 		return err
 	}
 	if remarked, has := errors.AsType[*remark](err); has { // so that both remarks share the brackets
 		err = remarked
 	}
-	return remarkf(err, "the cluster has not answered within --timeout and may have no majority; quorate cluster info shows which nodes are up")
+	return remarkf(err, "the cluster has not answered within --timeout and may have no majority; "+
+		"quorate cluster info shows which nodes are up")
 }
 
 // explainOther is like explain, for an error that is not a reply from the cluster.
@@ -127,7 +131,8 @@ func (e *env) explainOther(err error) error {
 		return err
 	}
 	ours := e.client.Subjects().Prefix
-	said := fmt.Errorf("there is a NATS server at %s, and no Quorate node answers there: is this a Quorate cluster, and is it up? If it is still forming, quorate health shows what it is waiting for", e.target)
+	said := fmt.Errorf("there is a NATS server at %s, and no Quorate node answers there: is this a Quorate cluster, "+
+		"and is it up? If it is still forming, quorate health shows what it is waiting for", e.target)
 	if real := prefixOf(e.client.Conn()); real != "" && real != ours {
 		said = otherPrefix(real, ours)
 	}
@@ -159,10 +164,13 @@ var advice = []struct {
 }{
 	{api.ErrStoreNotFound, "config.write.put.", "; create it: quorate store create NAME"},
 	{api.ErrConfigNotFound, "config.write.put.", "; create it with quorate store create NAME"},
-	{api.ErrSubscriptionNotFound, "write.subscription.create.", "; create it with quorate subscription create STORE NAME"},
-	{api.ErrSubscriptionExists, "subscription.update", "; choose another name, or change it with quorate subscription update"},
+	{api.ErrSubscriptionNotFound, "write.subscription.create.",
+		"; create it with quorate subscription create STORE NAME"},
+	{api.ErrSubscriptionExists, "subscription.update",
+		"; choose another name, or change it with quorate subscription update"},
 	{api.ErrSnapshotNotFound, "write.snapshot.", "; keep one with quorate snapshot put STORE NAME"},
-	{api.ErrRestoring, "read.info", "; ask quorate store info STORE how far it is, or delete the store if it was given up"},
+	{api.ErrRestoring, "read.info",
+		"; ask quorate store info STORE how far it is, or delete the store if it was given up"},
 	{api.ErrOutcomeUnknown, "cluster.read.leaders", "; check quorate cluster leaders before you transfer again"},
 	{api.ErrNotLeader, "cluster.read.leaders", "; check quorate cluster leaders and try again"},
 	{api.ErrBadName, "write.append.", "; give every event its stream"},
@@ -174,7 +182,9 @@ var (
 	numbers   = regexp.MustCompile(`\b\d+\b`)
 	// fieldNames matches names such as ack_wait_ms at the start of a text, names such as
 	// options.limits.max_bytes anywhere, and two fields that the cluster's advice mentions.
-	fieldNames = regexp.MustCompile(`^[a-z]+(?:_[a-z]+)+\b|\b(?:options\.limits|options|config)\.[a-z_]+|\b(?:from_end|later_ms)\b`)
+	fieldNames = regexp.MustCompile(
+		`^[a-z]+(?:_[a-z]+)+\b|\b(?:options\.limits|options|config)\.[a-z_]+|\b(?:from_end|later_ms)\b`,
+	)
 )
 
 // inWords rewords an error from the cluster, replacing subjects, fields and files with commands, flags and URLs.
@@ -188,7 +198,8 @@ func inWords(err *api.Error, store, name string, flags []*kong.Flag) string {
 func withAdvice(err *api.Error, store string) string {
 	last := strings.LastIndex(err.Description, "; ")
 	for _, a := range advice {
-		if _, after, found := strings.Cut(err.Description[last+1:], a.subject); found && last > 0 && errors.Is(err, a.err) {
+		if _, after, found := strings.Cut(err.Description[last+1:], a.subject); found &&
+			last > 0 && errors.Is(err, a.err) {
 			name, _, _ := strings.Cut(after, " ")
 			return err.Description[:last] + strings.NewReplacer("STORE", store, "NAME", name).Replace(a.sentence)
 		}

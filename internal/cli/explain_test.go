@@ -25,22 +25,45 @@ func TestInWords(t *testing.T) {
 		err                 *api.Error
 		command, text, want string
 	}{
-		{api.ErrStoreNotFound, "append shop s T", `there is no store "shop"; create it: nats req es.config.write.put.shop ''`, `there is no store "shop"; create it: quorate store create shop`},
-		{api.ErrStoreNotFound, "read shop", api.ErrStoreNotFound.Description, "no such store; create it: quorate store create shop"},
-		{api.ErrStoreNotFound, "read shop", "it is gone; in other words, ask x.config.write.put.shop for it", "it is gone; create it: quorate store create shop"},
-		{api.ErrSubscriptionNotFound, "subscription info shop mail", api.ErrSubscriptionNotFound.Description, "the store has no subscription of that name; create it with quorate subscription create shop mail"},
-		{api.ErrSubscriptionNotFound, "subscription info shop mail", "store shop has no subscription mail; create it with write.subscription.create.mail", "store shop has no subscription mail; create it with quorate subscription create shop mail"},
-		{api.ErrSnapshotNotFound, "snapshot get shop s", "stream s has no snapshot; keep one with write.snapshot.s", "stream s has no snapshot; keep one with quorate snapshot put shop s"},
-		{api.ErrBadRequest, "store create shop", "options.limits.max_bytes is 1; 0 or 1048576 and more", "--max-bytes is 1; 0 or 1048576 and more"},
-		{api.ErrBadRequest, "subscription create shop mail", "ack_wait_ms 3456000000 is out of range; 1 to 86400000, or leave it out for 30000", "--ack-wait 40d is out of range; 1ms to 1d, or leave it out for 30s"},
-		{api.ErrBadRequest, "subscription nack shop mail 1", (&api.SubscriptionNackRequest{Positions: []uint64{1}, LaterMS: api.Delays{8_640_000_000}}).Check().Description, "--postpone 100d is out of range; 0s to 90d; an event can be postponed again when it is due"},
-		{api.ErrBadRequest, "subscription create shop mail", "after is 9, and the last position is 2; use from_end to begin with new events", "after is 9, and the last position is 2; use --from-end to begin with new events"},
-		{api.ErrSubscriptionExists, "subscription create shop mail", api.ErrSubscriptionExists.Description, "there is a subscription of that name with another config; choose another name, or change it with quorate subscription update"},
-		{api.ErrBadRequest, "subscription create shop mail", "max_in_flight 7 is out of range", "--max-in-flight 7 is out of range"},
-		{api.ErrBadRequest, "append shop s T", "events[0]: event id has 300 bytes; it needs 1 to 256", "event id has 300 bytes; it needs 1 to 256"},
-		{api.ErrBadRequest, "append shop s T", "unknown field; subjects.md lists the fields", "unknown field; https://github.com/quorate/quorate/blob/main/subjects.md lists the fields"},
-		{api.ErrSnapshotNotFound, "snapshot get shop s", "stream write.snapshot.s has none at version 3", "stream write.snapshot.s has none at version 3"},
-		{api.ErrBadName, "import shop -", api.CheckStreamName("").Description, "the stream name is missing; give every event its stream"},
+		{api.ErrStoreNotFound, "append shop s T",
+			`there is no store "shop"; create it: nats req es.config.write.put.shop ''`,
+			`there is no store "shop"; create it: quorate store create shop`},
+		{api.ErrStoreNotFound, "read shop", api.ErrStoreNotFound.Description,
+			"no such store; create it: quorate store create shop"},
+		{api.ErrStoreNotFound, "read shop", "it is gone; in other words, ask x.config.write.put.shop for it",
+			"it is gone; create it: quorate store create shop"},
+		{api.ErrSubscriptionNotFound, "subscription info shop mail", api.ErrSubscriptionNotFound.Description,
+			"the store has no subscription of that name; create it with quorate subscription create shop mail"},
+		{api.ErrSubscriptionNotFound, "subscription info shop mail",
+			"store shop has no subscription mail; create it with write.subscription.create.mail",
+			"store shop has no subscription mail; create it with quorate subscription create shop mail"},
+		{api.ErrSnapshotNotFound, "snapshot get shop s", "stream s has no snapshot; keep one with write.snapshot.s",
+			"stream s has no snapshot; keep one with quorate snapshot put shop s"},
+		{api.ErrBadRequest, "store create shop", "options.limits.max_bytes is 1; 0 or 1048576 and more",
+			"--max-bytes is 1; 0 or 1048576 and more"},
+		{api.ErrBadRequest, "subscription create shop mail",
+			"ack_wait_ms 3456000000 is out of range; 1 to 86400000, or leave it out for 30000",
+			"--ack-wait 40d is out of range; 1ms to 1d, or leave it out for 30s"},
+		{api.ErrBadRequest, "subscription nack shop mail 1", (&api.SubscriptionNackRequest{
+			Positions: []uint64{1}, LaterMS: api.Delays{8_640_000_000},
+		}).Check().Description,
+			"--postpone 100d is out of range; 0s to 90d; an event can be postponed again when it is due"},
+		{api.ErrBadRequest, "subscription create shop mail",
+			"after is 9, and the last position is 2; use from_end to begin with new events",
+			"after is 9, and the last position is 2; use --from-end to begin with new events"},
+		{api.ErrSubscriptionExists, "subscription create shop mail", api.ErrSubscriptionExists.Description,
+			"there is a subscription of that name with another config; " +
+				"choose another name, or change it with quorate subscription update"},
+		{api.ErrBadRequest, "subscription create shop mail", "max_in_flight 7 is out of range",
+			"--max-in-flight 7 is out of range"},
+		{api.ErrBadRequest, "append shop s T", "events[0]: event id has 300 bytes; it needs 1 to 256",
+			"event id has 300 bytes; it needs 1 to 256"},
+		{api.ErrBadRequest, "append shop s T", "unknown field; subjects.md lists the fields",
+			"unknown field; https://github.com/quorate/quorate/blob/main/subjects.md lists the fields"},
+		{api.ErrSnapshotNotFound, "snapshot get shop s", "stream write.snapshot.s has none at version 3",
+			"stream write.snapshot.s has none at version 3"},
+		{api.ErrBadName, "import shop -", api.CheckStreamName("").Description,
+			"the stream name is missing; give every event its stream"},
 		{api.ErrStreamNotFound, "read shop notes.md", "stream notes.md has no events", "stream notes.md has no events"},
 	} {
 		ctx, err := parser.Parse(strings.Fields(row.command))
@@ -80,8 +103,13 @@ func TestWhatIsMissing(t *testing.T) {
 }
 
 func TestHowMany(t *testing.T) {
-	for n, want := range map[int]string{0: "0 stores, 0 stores are, 0 stores were", 1: "1 store, 1 store is, 1 store was, which was there already", 2: "2 stores, 2 stores are, 2 stores were, 2 of them were there already"} {
-		if got := english.Count(n, "store") + ", " + english.Are(n, "store") + ", " + english.Were(n, "store") + english.Already(n, n); got != want {
+	for n, want := range map[int]string{
+		0: "0 stores, 0 stores are, 0 stores were",
+		1: "1 store, 1 store is, 1 store was, which was there already",
+		2: "2 stores, 2 stores are, 2 stores were, 2 of them were there already",
+	} {
+		if got := english.Count(n, "store") + ", " + english.Are(n, "store") + ", " + english.Were(n, "store") +
+			english.Already(n, n); got != want {
 			t.Errorf("%d: %s", n, got)
 		}
 	}
@@ -95,7 +123,8 @@ func TestMistakesAreNamed(t *testing.T) {
 		"store erase shop --incarnation -1":                            "numbered from 1",
 	} {
 		var said strings.Builder
-		code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &said}, append(strings.Fields(line), "-s", "127.0.0.1:1"))
+		code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &said},
+			append(strings.Fields(line), "-s", "127.0.0.1:1"))
 		if code == exitDone || !strings.Contains(said.String(), want) {
 			t.Errorf("%s: exit code %d: %s", line, code, &said)
 		}
@@ -104,7 +133,8 @@ func TestMistakesAreNamed(t *testing.T) {
 
 // "No responders" does not imply a lost majority: a node without a majority answers no_leader.
 func TestNoRespondersIsNoSilence(t *testing.T) {
-	if err := explainSilence(errors.Join(nats.ErrNoResponders, context.DeadlineExceeded)); strings.Contains(err.Error(), "majority") {
+	if err := explainSilence(errors.Join(nats.ErrNoResponders,
+		context.DeadlineExceeded)); strings.Contains(err.Error(), "majority") {
 		t.Error(err)
 	}
 }
@@ -120,7 +150,8 @@ func TestSilenceIsExplained(t *testing.T) {
 		want    string
 	}{
 		{"backup --all dir", context.DeadlineExceeded, "no majority"},
-		{"store erase shop", errors.Join(remarkf(context.DeadlineExceeded, "nothing was erased")), "nothing was erased; the cluster has not answered"},
+		{"store erase shop", errors.Join(remarkf(context.DeadlineExceeded, "nothing was erased")),
+			"nothing was erased; the cluster has not answered"},
 		{"store create shop", api.ErrOutcomeUnknown, "check its result"},
 		{"append shop s T", api.ErrOutcomeUnknown, "event ids"},
 	} {

@@ -48,7 +48,9 @@ func (c *exportCmd) Run(e *env) (err error) {
 	w := bufio.NewWriterSize(out, 1<<20)
 	n, position := 0, c.After
 	events := patiently(e, c.Timeout, func(ctx context.Context, answered func()) iter.Seq2[api.Event, error] {
-		return st.ReadAll(ctx, client.ReadOptions{From: c.After, PageSize: 2000, OnPage: answered, Incarnation: c.Incarnation})
+		return st.ReadAll(ctx, client.ReadOptions{
+			From: c.After, PageSize: 2000, OnPage: answered, Incarnation: c.Incarnation,
+		})
 	})
 	for event, err := range events {
 		if err != nil {
@@ -77,8 +79,11 @@ func (c *exportCmd) Run(e *env) (err error) {
 		if err := errors.Join(file.Sync(), backups.SyncFolder(filepath.Dir(c.File))); err != nil {
 			return c.unwritten(err)
 		}
-		return c.print(e, map[string]any{"store": c.Store, "events": n, "position": position}, func(w *tabwriter.Writer) {
-			fmt.Fprintf(w, "%s of %s written to %s, up to position %d\n", english.Count(n, "event"), c.Store, c.File, position)
+		return c.print(e, map[string]any{
+			"store": c.Store, "events": n, "position": position,
+		}, func(w *tabwriter.Writer) {
+			fmt.Fprintf(w, "%s of %s written to %s, up to position %d\n",
+				english.Count(n, "event"), c.Store, c.File, position)
 		})
 	}
 	return nil
@@ -97,7 +102,8 @@ func (c *exportCmd) unwritten(err error) error {
 func (c *exportCmd) cutOff(err error, n int, position uint64) error {
 	switch {
 	case n > 0 && c.File != "-":
-		return remarkf(err, "%s written; resume with: quorate export %s --after %d >> %s", english.Were(n, "event"), c.Store, position, c.File)
+		return remarkf(err, "%s written; resume with: quorate export %s --after %d >> %s",
+			english.Were(n, "event"), c.Store, position, c.File)
 	case n > 0:
 		return remarkf(err, "%s written; resume with --after %d", english.Were(n, "event"), position)
 	case c.File != "-":

@@ -30,7 +30,8 @@ func TestExportCutOff(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := (&exportCmd{Store: "orders", File: row.file}).cutOff(api.ErrNoLeader, row.events, 9)
-		if !errors.Is(err, api.ErrNoLeader) || !strings.Contains(err.Error(), row.says) || row.says == "" && err != error(api.ErrNoLeader) {
+		if !errors.Is(err, api.ErrNoLeader) || !strings.Contains(err.Error(), row.says) ||
+			row.says == "" && err != error(api.ErrNoLeader) {
 			t.Errorf("%s, %d events: %v", row.file, row.events, err)
 		}
 		if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) == row.stays {

@@ -127,15 +127,19 @@ func (c *feedCmd) follow(e *env, name string, work func(context.Context, *client
 func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 	switch own, _, _ := strings.Cut(c.Prefix, "."); {
 	case api.CheckSubscriptionName(c.Stream) != nil:
-		return usagef("name the stream of JetStream with 1 to %d of A-Z a-z 0-9 _ -, such as --stream %s", api.MaxStoreName, cmp.Or(strings.ToUpper(strings.Trim(strings.ReplaceAll(c.Store, "*", ""), "-_")), "EVENTS"))
+		return usagef("name the stream of JetStream with 1 to %d of A-Z a-z 0-9 _ -, such as --stream %s",
+			api.MaxStoreName,
+			cmp.Or(strings.ToUpper(strings.Trim(strings.ReplaceAll(c.Store, "*", ""), "-_")), "EVENTS"))
 	case c.Stream == own || strings.HasPrefix(c.Stream, "_"):
-		return usagef("a stream with the subjects %s.> could take requests or replies away from others; give another --stream", c.Stream)
+		return usagef("a stream with the subjects %s.> could take requests or replies away from others; "+
+			"give another --stream", c.Stream)
 	case c.Replicas < 1 || c.Replicas > 5:
 		return usagef("--replicas: a stream of JetStream has 1 to 5")
 	case (c.ToUser == "") != (c.ToPassword == ""):
 		return usagef("--to-user and --to-password go together")
 	case c.NoReport && api.IsPattern(c.Store):
-		return usagef("--no-report does not go with a pattern: each store keeps the feed's position; leave it out, and give the feed's user the roles reader and consumer")
+		return usagef("--no-report does not go with a pattern: each store keeps the feed's position; " +
+			"leave it out, and give the feed's user the roles reader and consumer")
 	}
 	t, err := c.destination(e)
 	if err != nil {
@@ -148,7 +152,8 @@ func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 		options := slices.Concat(t.opts, feed.ConnectOptions(), []nats.Option{nats.Name("quorate feed " + c.Store)})
 		nc, err := nats.Connect(strings.Join(t.urls, ","), options...)
 		if errors.Is(err, nats.ErrAuthorization) {
-			err = fmt.Errorf("%w; give its credentials with --to-creds, --to-context, or --to-user and --to-password", err)
+			err = fmt.Errorf("%w; give its credentials with --to-creds, --to-context, or --to-user and --to-password",
+				err)
 		}
 		if err != nil {
 			return fmt.Errorf("connect to JetStream at %s: %w", t, err)
@@ -227,7 +232,8 @@ func (c *feedCmd) toWebhook(e *env, secure *tls.Config) error {
 	case c.FromEnd && c.FromTime != "":
 		return usagef("--from-end and --from-time do not go together")
 	case c.FromEnd && api.IsPattern(c.Store):
-		return usagef("--from-end does not go with a pattern: a store that is created later would lose its first events; give --from-time %s, and keep that time for later starts", time.Now().UTC().Format(time.RFC3339))
+		return usagef("--from-end does not go with a pattern: a store that is created later would lose its first "+
+			"events; give --from-time %s, and keep that time for later starts", time.Now().UTC().Format(time.RFC3339))
 	case concurrency < 1 || concurrency > feed.MaxConcurrency:
 		return usagef("--concurrency is 1 to %d", feed.MaxConcurrency)
 	case c.RequestTimeout < time.Millisecond || c.RequestTimeout > time.Hour:
@@ -239,7 +245,10 @@ func (c *feedCmd) toWebhook(e *env, secure *tls.Config) error {
 	if err != nil {
 		return err
 	}
-	w := &feed.Webhook{Stores: c.Store, Name: c.Name, FromEnd: c.FromEnd, Erasures: c.Erasures, Concurrency: concurrency, Timeout: c.Timeout}
+	w := &feed.Webhook{
+		Stores: c.Store, Name: c.Name, FromEnd: c.FromEnd, Erasures: c.Erasures,
+		Concurrency: concurrency, Timeout: c.Timeout,
+	}
 	if w.FromTime, err = (&whenFlags{FromTime: c.FromTime}).from(time.Now()); err != nil {
 		return err
 	}
@@ -252,7 +261,9 @@ func (c *feedCmd) toWebhook(e *env, secure *tls.Config) error {
 	if err := feed.CheckAttempts(c.MaxAttempts); err != nil {
 		return err
 	}
-	return c.follow(e, cmp.Or(c.Name, feed.DefaultName), func(ctx context.Context, cl *client.Client, m *sink.Monitor) error {
+	return c.follow(e, cmp.Or(c.Name, feed.DefaultName), func(
+		ctx context.Context, cl *client.Client, m *sink.Monitor,
+	) error {
 		w.Client, w.Monitor = cl, m
 		return w.Run(ctx)
 	})
@@ -262,7 +273,8 @@ func (f *webhookFlags) secrets() (secrets feed.Secrets, err error) {
 	flag := "--secret"
 	switch {
 	case (f.Secret == "") == (f.SecretFile == ""):
-		return nil, usagef("webhooks are signed: give a secret, either by --secret-file or by QUORATE_WEBHOOK_SECRET; %s", feed.HowToMakeASecret)
+		return nil, usagef("webhooks are signed: "+
+			"give a secret, either by --secret-file or by QUORATE_WEBHOOK_SECRET; %s", feed.HowToMakeASecret)
 	case f.Secret != "":
 		secrets, err = feed.ParseSecrets(f.Secret)
 	default:

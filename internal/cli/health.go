@@ -70,7 +70,8 @@ func (r *readiness) ofQuorate() bool {
 func askAny(ctx context.Context, urls []string) (*readiness, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	answers, failures, done := make([]*readiness, len(urls)), make([]error, len(urls)), make([]sync.WaitGroup, len(urls))
+	answers, failures, done := make([]*readiness, len(urls)), make([]error, len(urls)),
+		make([]sync.WaitGroup, len(urls))
 	for i, at := range urls {
 		done[i].Go(func() { answers[i], failures[i] = askReady(ctx, at) })
 	}
@@ -91,7 +92,9 @@ func askReady(ctx context.Context, at string) (*readiness, error) {
 	if err != nil {
 		return nil, err
 	}
-	transport := &http.Transport{Proxy: unlessHere(http.ProxyFromEnvironment), DialContext: dialWriteFirst, ForceAttemptHTTP2: true}
+	transport := &http.Transport{
+		Proxy: unlessHere(http.ProxyFromEnvironment), DialContext: dialWriteFirst, ForceAttemptHTTP2: true,
+	}
 	res, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil && strings.Contains(err.Error(), "server_id") { // the greeting of a NATS server, in place of a status
 		return nil, fmt.Errorf("%s is a NATS port; give the node's --http address, such as %s", req.URL.Host, usualHTTP)
@@ -189,7 +192,8 @@ func readyURL(at string) (string, error) {
 		return "", err
 	}
 	if u.Scheme != "http" && u.Scheme != "https" {
-		return "", fmt.Errorf("health needs HTTP, not %s://; give the node's --http address, such as %s", u.Scheme, usualHTTP)
+		return "", fmt.Errorf("health needs HTTP, not %s://; give the node's --http address, such as %s",
+			u.Scheme, usualHTTP)
 	}
 	if ip, port := net.ParseIP(u.Hostname()), u.Port(); u.Hostname() == "" || ip != nil && ip.IsUnspecified() {
 		own := "127.0.0.1"

@@ -53,7 +53,8 @@ func TestHealthTakesWhatTheNodeTakes(t *testing.T) {
 		"https://n1.example": "https://n1.example",
 	} {
 		urls, err := readyURLs(given)
-		if got := strings.NewReplacer("http://", "", "/readyz", "").Replace(strings.Join(urls, " ")); got != want || err != nil {
+		if got := strings.NewReplacer("http://", "", "/readyz", "").Replace(strings.Join(urls, " ")); got != want ||
+			err != nil {
 			t.Errorf("%q: got %q, %v, want %q", given, got, err, want)
 		}
 	}
@@ -61,13 +62,17 @@ func TestHealthTakesWhatTheNodeTakes(t *testing.T) {
 
 func TestHealthPrefersTheAnswerOfQuorate(t *testing.T) {
 	serve := func(body string) string {
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) }))
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			io.WriteString(w, body)
+		}))
 		t.Cleanup(server.Close)
 		return server.URL
 	}
 	const ofNode, ofView = `{"node":"n1","ready":false}`, `{"ready":true}`
 	node, view, other, unusable := serve(ofNode), serve(ofView), serve("hello"), "http://a b"
-	for want, urls := range map[string][]string{ofNode: {node, view}, ofView: {other, unusable, view}, "hello": {other, unusable}} {
+	for want, urls := range map[string][]string{
+		ofNode: {node, view}, ofView: {other, unusable, view}, "hello": {other, unusable},
+	} {
 		if got, err := askAny(t.Context(), urls); err != nil || string(got.body) != want {
 			t.Errorf("got %+v, %v, want %s", got, err, want)
 		}
@@ -81,8 +86,14 @@ func TestHealthPrefersTheAnswerOfQuorate(t *testing.T) {
 func TestHealthAsksNoProxyForThisMachine(t *testing.T) {
 	proxy := &url.URL{Scheme: "http", Host: "proxy.invalid:3128"}
 	choose := unlessHere(func(*http.Request) (*url.URL, error) { return proxy, nil })
-	for at, want := range map[string]*url.URL{"http://127.0.0.1:8222/": nil, "http://localhost:8222/": nil, "http://[::1]:8222/": nil, "http://192.0.2.1:8222/": proxy} {
-		if got, err := choose(httptest.NewRequestWithContext(t.Context(), http.MethodGet, at, nil)); got != want || err != nil {
+	for at, want := range map[string]*url.URL{
+		"http://127.0.0.1:8222/": nil,
+		"http://localhost:8222/": nil,
+		"http://[::1]:8222/":     nil,
+		"http://192.0.2.1:8222/": proxy,
+	} {
+		if got, err := choose(httptest.NewRequestWithContext(t.Context(), http.MethodGet, at, nil)); got != want ||
+			err != nil {
 			t.Errorf("%s: got %v, %v, want %v", at, got, err, want)
 		}
 	}
@@ -108,7 +119,8 @@ func TestHealthExits0Or1(t *testing.T) {
 		t.Errorf("ready: %d, %q, %q", code, out, errs)
 	}
 	ready = false
-	if code, out, errs := health(node.URL); code != 1 || !json.Valid([]byte(out)) || errs != "quorate: n1 is not ready: 2 of 3 nodes are down: n2, n3\n" {
+	if code, out, errs := health(node.URL); code != 1 || !json.Valid([]byte(out)) ||
+		errs != "quorate: n1 is not ready: 2 of 3 nodes are down: n2, n3\n" {
 		t.Errorf("not ready: %d, %q, %q", code, out, errs)
 	}
 	node.Close()
@@ -129,7 +141,8 @@ func TestHealthOfASilentNode(t *testing.T) {
 	defer cancel()
 	var errs bytes.Buffer
 	code := run(&env{ctx: ctx, stdout: io.Discard, stderr: &errs}, []string{"health", "127.0.0.1:1"})
-	if said := errs.String(); code != 1 || !strings.Contains(said, "the node does not answer") || strings.Contains(said, "majority") {
+	if said := errs.String(); code != 1 || !strings.Contains(said, "the node does not answer") ||
+		strings.Contains(said, "majority") {
 		t.Errorf("exit code %d, %s", code, said)
 	}
 }
@@ -145,10 +158,14 @@ func TestHealthAtTheNATSPort(t *testing.T) {
 		}
 		nc.Close()
 	}
-	for name, trace := range map[string]*httptrace.ClientTrace{"prompt request": {}, "late request": {GotConn: awaitGreeting}} {
+	for name, trace := range map[string]*httptrace.ClientTrace{
+		"prompt request": {},
+		"late request":   {GotConn: awaitGreeting},
+	} {
 		var errs bytes.Buffer
 		e := &env{ctx: httptrace.WithClientTrace(t.Context(), trace), stdout: io.Discard, stderr: &errs}
-		if code := run(e, []string{"health", address}); code != 1 || !strings.Contains(errs.String(), "is a NATS port") {
+		if code := run(e, []string{"health", address}); code != 1 ||
+			!strings.Contains(errs.String(), "is a NATS port") {
 			t.Errorf("%s: exit code %d, %s", name, code, &errs)
 		}
 	}

@@ -29,7 +29,8 @@ func (c fileConfig) ignoredBy(flags []*kong.Flag) ignoredKeys {
 
 func (k ignoredKeys) warn(log *slog.Logger) {
 	for _, name := range k.names {
-		log.Warn("this command ignores a key of the settings file that only other commands have", "key", k.keys[name], "file", k.file)
+		log.Warn("this command ignores a key of the settings file that only other commands have",
+			"key", k.keys[name], "file", k.file)
 	}
 }
 
@@ -47,7 +48,8 @@ var protections = []struct {
 	{
 		[]string{"user", "password", "creds", "token"},
 		(*node.Config).RequiresUsers,
-		"accept clients without a user", "Set admin for a new cluster, or require users in an existing one (docs/users.md)",
+		"accept clients without a user",
+		"Set admin for a new cluster, or require users in an existing one (docs/users.md)",
 	},
 	{
 		[]string{"secret", "secret-file"},
@@ -61,8 +63,8 @@ func (k ignoredKeys) refuseUnprotected(cfg *node.Config) error {
 	for _, p := range protections {
 		for _, name := range k.names {
 			if slices.Contains(p.keys, name) && !k.isEmpty(name) && !p.inEffect(cfg) {
-				return usagef("%s has the key %q, which only other commands use: this node would %s. %s, or move the key to a file for those commands",
-					k.file, k.keys[name], p.risk, p.cure)
+				return usagef("%s has the key %q, which only other commands use: this node would %s. "+
+					"%s, or move the key to a file for those commands", k.file, k.keys[name], p.risk, p.cure)
 			}
 		}
 	}
@@ -75,7 +77,8 @@ func warnOfVariables(cfg *node.Config, log *slog.Logger) {
 	for _, p := range protections {
 		for _, name := range p.keys {
 			if os.Getenv(variableOf(name)) != "" && !p.inEffect(cfg) {
-				log.Warn("the server ignores a variable, and will "+p.risk, "variable", variableOf(name), "hint", p.cure)
+				log.Warn("the server ignores a variable, and will "+p.risk,
+					"variable", variableOf(name), "hint", p.cure)
 			}
 		}
 	}

@@ -41,7 +41,8 @@ func serveWith(t *testing.T, data, settings string) (code int, log string) {
 	}
 	args := []string{"server", "--config", file, "--data", data, "--http", "none"}
 	for i, port := range testports.Free(t, 3) {
-		args = append(args, []string{"--listen", "--cluster-listen", "--raft-listen"}[i], fmt.Sprint("127.0.0.1:", port))
+		args = append(args, []string{"--listen", "--cluster-listen", "--raft-listen"}[i],
+			fmt.Sprint("127.0.0.1:", port))
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -75,10 +76,12 @@ func TestKeysOfOtherCommands(t *testing.T) {
 		{"a client's authority", open, admin + "TLSCA: ca.pem", exitUsage, []string{"TLSCA"}},
 		{"a password", open, tls + "password: hush", exitUsage, []string{"password"}},
 		{"a feed's secret", open, "secret_file: s", exitUsage, []string{"secret_file"}},
-		{"no protection", open, "timeout: 5s\npassword:\nsubject-prefix: es", exitDone, []string{"timeout", "password"}},
+		{"no protection", open, "timeout: 5s\npassword:\nsubject-prefix: es",
+			exitDone, []string{"timeout", "password"}},
 		{"TLS is on", open, tls + "tlsca: ca.pem", exitDone, []string{"tlsca"}},
 		{"an admin does not close a cluster that exists", open, admin + "creds: a.creds", exitUsage, []string{"creds"}},
-		{"a new cluster with an admin", guarded, admin + "user: me\npassword: hush", exitDone, []string{"user", "password"}},
+		{"a new cluster with an admin", guarded, admin + "user: me\npassword: hush",
+			exitDone, []string{"user", "password"}},
 		{"a cluster that requires users", guarded, admin + "creds: a.creds", exitDone, []string{"creds"}},
 	} {
 		code, log := serveWith(t, row.data, row.settings)

@@ -72,7 +72,8 @@ func (c *importCmd) Run(e *env) error {
 			if size > 0 {
 				part = fmt.Sprintf(", %d %% of %s read", 100*from.n/size, c.File)
 			}
-			return fmt.Sprintf("%s imported, %.0f/s%s", english.Count(im.Events, "event"), show.rate(uint64(im.Events)), part)
+			return fmt.Sprintf("%s imported, %.0f/s%s",
+				english.Count(im.Events, "event"), show.rate(uint64(im.Events)), part)
 		})
 	}
 	err = eachObject(from, func(line int, raw []byte) error { return im.add(e.ctx, line, raw) })
@@ -88,7 +89,8 @@ func (c *importCmd) Run(e *env) error {
 			fmt.Fprintf(w, "the input has no events; nothing was written to %s\n", c.Store)
 			return
 		}
-		fmt.Fprintf(w, "%s in %s%s; the last has position %d\n", english.Are(im.Events-im.Deleted, "event"), c.Store, im.already(im.Events), im.Position)
+		fmt.Fprintf(w, "%s in %s%s; the last has position %d\n",
+			english.Are(im.Events-im.Deleted, "event"), c.Store, im.already(im.Events), im.Position)
 		im.explainDeleted(w)
 	})
 }
@@ -177,7 +179,8 @@ func (im *ingest) howToResume(err error) string {
 	if im.unnamed == 0 {
 		return "import again to resume"
 	}
-	return fmt.Sprintf("%d without an id would be written twice, so remove the first %d from the input before you import again", im.unnamed, im.Events)
+	return fmt.Sprintf("%d without an id would be written twice, "+
+		"so remove the first %d from the input before you import again", im.unnamed, im.Events)
 }
 
 func countUnnamed(lines []textLine) (n int) {
@@ -192,8 +195,11 @@ func countUnnamed(lines []textLine) (n int) {
 // aboutLines annotates the error of a failed append with its line numbers, and warns about lines without an id.
 func aboutLines(err error, lines []textLine) error {
 	if unnamed := countUnnamed(lines); unnamed > 0 && errors.Is(err, client.ErrOutcomeUnknown) {
-		err = explained{err, api.ErrOutcomeUnknown.With("the write may or may not take effect")} // there are no ids to retry with
-		err = remarkf(err, "%d of these lines have no id and may be written twice when they are sent again; check their streams first", unnamed)
+		// there are no ids to retry with
+		err = explained{err, api.ErrOutcomeUnknown.With("the write may or may not take effect")}
+		err = remarkf(err,
+			"%d of these lines have no id and may be written twice when they are sent again; check their streams first",
+			unnamed)
 	}
 	if len(lines) == 1 {
 		return remarkf(err, "line %d", lines[0].number)
@@ -226,12 +232,14 @@ func (im *ingest) explainDeleted(w io.Writer) {
 		fmt.Fprintf(w, "%s written again with a new id\n", english.Were(im.Undeleted, "deleted event"))
 	}
 	if im.Skipped > 0 {
-		fmt.Fprintf(w, "%s NOT written: an erased or hard-deleted stream accepts no events\n", english.Were(im.Skipped, "event"))
+		fmt.Fprintf(w, "%s NOT written: an erased or hard-deleted stream accepts no events\n",
+			english.Were(im.Skipped, "event"))
 	}
 	if im.Deleted == im.Skipped {
 		return
 	}
-	fmt.Fprintf(w, "%s NOT written again: the store remembers the ids of deleted and truncated events, so that a retry cannot bring them back\n", english.Were(im.Deleted-im.Skipped, "event"))
+	fmt.Fprintf(w, "%s NOT written again: the store remembers the ids of deleted and truncated events, "+
+		"so that a retry cannot bring them back\n", english.Were(im.Deleted-im.Skipped, "event"))
 	if !im.flags.Undelete {
 		fmt.Fprintln(w, "to write the events of deleted streams again with new ids, repeat the command with --undelete")
 		return

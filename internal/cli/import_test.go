@@ -67,14 +67,17 @@ func TestFilesOfPeople(t *testing.T) {
 		{"no line end behind the last", a + "\n" + b, "1a 2b", ""},
 		{"empty lines", "\n" + a + "\n\n  \n" + b + "\n\n", "2a 5b", ""},
 		{"Notepad", "\xef\xbb\xbf" + a + "\r\n" + b + "\r\n", "1a 2b", ""},
-		{"two files of Notepad, one behind the other", "\xef\xbb\xbf" + a + "\r\n\xef\xbb\xbf" + b + "\r\n", "1a 2b", ""},
+		{"two files of Notepad, one behind the other",
+			"\xef\xbb\xbf" + a + "\r\n\xef\xbb\xbf" + b + "\r\n", "1a 2b", ""},
 		{"carriage returns only", a + "\r" + b + "\r", "1a 2b", ""},
 		{"Windows PowerShell", utf16Text(binary.LittleEndian, true, two), "1a 2b", ""},
 		{"UTF-16, big-endian", utf16Text(binary.BigEndian, true, two), "1a 2b", ""},
 		{"UTF-16 without a mark", utf16Text(binary.LittleEndian, false, two), "1a 2b", ""},
 		{"UTF-16, big-endian, without a mark", utf16Text(binary.BigEndian, false, two), "1a 2b", ""},
 		{"an array", "[" + a + ",\n " + b + "]\n", "1a 2b", ""},
-		{"an array, pretty", "[\n  {\n    \"stream\": \"s\",\n    \"type\": \"T\",\n    \"id\": \"a\"\n  },\n  " + b + "\n]", "2a 7b", ""},
+		{"an array, pretty",
+			"[\n  {\n    \"stream\": \"s\",\n    \"type\": \"T\",\n    \"id\": \"a\"\n  },\n  " + b + "\n]",
+			"2a 7b", ""},
 		{"an empty array", "[]", "", ""},
 		{"jq --seq", "\x1e" + a + "\n\x1e" + b + "\n", "1a 2b", ""},
 		{"gzip", packed(t, gzipped, two), "1a 2b", ""},
@@ -89,8 +92,10 @@ func TestFilesOfPeople(t *testing.T) {
 		{"zeros in the middle", a + "\n\x00\x00\x00" + b, "1a", "zero bytes or Ctrl-Z in the middle of the text"},
 		{"an array that is cut off", "[" + a + ",\n", "1a", "ends within an array"},
 		{"an object that is cut off", a + "\n" + b[:30], "1a", "this is not valid JSON: it ends too early"},
-		{"a bracket that is missing", a + "\n" + `{"stream":"s","data":{"x":1}` + "\n" + b, "1a", `line 3, character 1, at "{\"stream\":\"s\",\"type\":\"B`},
-		{"a quotation mark that is missing", a + "\n" + `{"stream":"s,"type":"T"}` + "\n" + b, "1a", "line 2, character 15"},
+		{"a bracket that is missing", a + "\n" + `{"stream":"s","data":{"x":1}` + "\n" + b, "1a",
+			`line 3, character 1, at "{\"stream\":\"s\",\"type\":\"B`},
+		{"a quotation mark that is missing", a + "\n" + `{"stream":"s,"type":"T"}` + "\n" + b,
+			"1a", "line 2, character 15"},
 		{"a text that is not closed", a + "\n" + `{"stream":"s","type":"T}` + "\n" + b, "1a", "a text is not closed"},
 		{"Python's repr", `{'stream': 's', 'type': 'T'}`, "", "not in single ones"},
 		{"Latin-1", a + "\n{\"stream\":\"s\",\"type\":\"J\xfcrg\"}\n", "1a", "byte 0xfc is not UTF-8"},
@@ -101,10 +106,13 @@ func TestFilesOfPeople(t *testing.T) {
 		{"a backup", "QUORATE-BACKUP {}\n", "", "quorate restore reads it"},
 		{"gzip that is cut off", packed(t, gzipped, two)[:60], "1a", "the gzip file is cut off"},
 		{"UTF-16 that is cut off", utf16Text(binary.LittleEndian, true, a+"\n") + "{", "1a", "cut off"},
-		{"too much for an event", a + "\n" + `{"data":"` + strings.Repeat("x", maxObject) + `"}`, "1a", "an object has more than"},
+		{"too much for an event", a + "\n" + `{"data":"` + strings.Repeat("x", maxObject) + `"}`,
+			"1a", "an object has more than"},
 		{"a number as id", `{"stream":"s","type":"T","id":17}`, "", `field "id" cannot be a JSON number`},
-		{"another store's export", `{"eventId":"1","eventType":"T","streamId":"s"}`, "", `unknown field "eventId"; an event has stream, type`},
-		{"the answer of a read", `{"type":"io.quorate.v1.read_response","store":"a","events":[{"stream":"s"}]}`, "", "jq -c '.events[]'"},
+		{"another store's export", `{"eventId":"1","eventType":"T","streamId":"s"}`, "",
+			`unknown field "eventId"; an event has stream, type`},
+		{"the answer of a read", `{"type":"io.quorate.v1.read_response","store":"a","events":[{"stream":"s"}]}`,
+			"", "jq -c '.events[]'"},
 		{"no stream", `{"type":"T"}`, "", "stream"},
 		{"no time", `{"stream":"s","type":"T","time":1420167845}`, "", "RFC 3339"},
 	} {
@@ -121,7 +129,8 @@ func TestFilesOfPeople(t *testing.T) {
 					}
 					return err
 				})
-				if strings.Join(got, " ") != row.want || (err == nil) != (row.says == "") || err != nil && !strings.Contains(err.Error(), row.says) {
+				if strings.Join(got, " ") != row.want || (err == nil) != (row.says == "") ||
+					err != nil && !strings.Contains(err.Error(), row.says) {
 					t.Errorf("got %q and %v, want %q and %q", got, err, row.want, row.says)
 				}
 				if err != nil && strings.Contains(err.Error(), "events[0]") {
@@ -130,7 +139,8 @@ func TestFilesOfPeople(t *testing.T) {
 			}
 		})
 	}
-	err := eachObject(io.MultiReader(strings.NewReader(a+"\n"+b[:20]), iotest.ErrReader(broken)), func(line int, _ []byte) error {
+	err := eachObject(io.MultiReader(strings.NewReader(a+"\n"+b[:20]),
+		iotest.ErrReader(broken)), func(line int, _ []byte) error {
 		if line > 1 {
 			t.Error("half an object was taken")
 		}
@@ -144,7 +154,10 @@ func TestFilesOfPeople(t *testing.T) {
 // Whatever a file holds, it is read to its end or refused, and what it holds of text between
 // objects is not lost without a word.
 func FuzzEachObject(f *testing.F) {
-	for _, s := range []string{"{}\n{}", "[{},{}]", "\xff\xfe{\x00}\x00", "\x1f\x8b", "{\"a\":\"\\\"}", "\xef\xbb\xbf{}\r\r\n\x1a", "[[{}]]", "{]{}"} {
+	for _, s := range []string{
+		"{}\n{}", "[{},{}]", "\xff\xfe{\x00}\x00", "\x1f\x8b", "{\"a\":\"\\\"}",
+		"\xef\xbb\xbf{}\r\r\n\x1a", "[[{}]]", "{]{}",
+	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, raw []byte) {
@@ -165,8 +178,11 @@ func FuzzEachObject(f *testing.F) {
 
 func TestCounts(t *testing.T) {
 	for want, got := range map[string]string{
-		"0 events": english.Count(0, "event"), "1 event": english.Count(1, "event"), "2 events are": english.Are(2, "event"), "1 stream is": english.Are(1, "stream"), "1 event was": english.Were(1, "event"),
-		"3 keys were": english.Were(uint64(3), "key"), "": english.Already(0, 3), ", which was there already": english.Already(1, 1), ", 1 of them was there already": english.Already(1, 3), ", 2 of them were there already": english.Already(2, 2),
+		"0 events": english.Count(0, "event"), "1 event": english.Count(1, "event"),
+		"2 events are": english.Are(2, "event"), "1 stream is": english.Are(1, "stream"),
+		"1 event was": english.Were(1, "event"), "3 keys were": english.Were(uint64(3), "key"),
+		"": english.Already(0, 3), ", which was there already": english.Already(1, 1),
+		", 1 of them was there already": english.Already(1, 3), ", 2 of them were there already": english.Already(2, 2),
 	} {
 		if got != want {
 			t.Errorf("%q, want %q", got, want)
@@ -180,7 +196,8 @@ func TestImportWithoutTimes(t *testing.T) {
 	if _, err := eventline.Read(1, []byte(line), eventline.Options{}); err == nil {
 		t.Error("yesterday is a time")
 	}
-	if e, err := eventline.Read(1, []byte(line), eventline.Options{NoTimes: true}); err != nil || e.Time != nil || e.Stream != "s" || string(e.Data) != "1" {
+	if e, err := eventline.Read(1, []byte(line), eventline.Options{NoTimes: true}); err != nil || e.Time != nil ||
+		e.Stream != "s" || string(e.Data) != "1" {
 		t.Errorf("%+v, %v", e, err)
 	}
 }
@@ -192,8 +209,9 @@ func TestAdviceAfterAFailedImport(t *testing.T) {
 		unnamedLine int
 		want        string
 	}{
-		"named":   {1200, "1000 events imported so far; import again to resume"},
-		"unnamed": {7, "1000 events imported so far; 1 without an id would be written twice, so remove the first 1000 from the input"},
+		"named": {1200, "1000 events imported so far; import again to resume"},
+		"unnamed": {7, "1000 events imported so far; " +
+			"1 without an id would be written twice, so remove the first 1000 from the input"},
 	} {
 		var input, errs bytes.Buffer
 		for line := 1; line < 1500; line++ {
@@ -204,7 +222,8 @@ func TestAdviceAfterAFailedImport(t *testing.T) {
 			}
 		}
 		fmt.Fprintln(&input, `{"stream":"s","typ":"T"}`)
-		code := run(&env{ctx: t.Context(), stdin: &input, stdout: io.Discard, stderr: &errs}, []string{"import", store, "--server", c.URL()})
+		code := run(&env{ctx: t.Context(), stdin: &input, stdout: io.Discard, stderr: &errs},
+			[]string{"import", store, "--server", c.URL()})
 		if code != exitRefused || !strings.Contains(errs.String(), row.want) {
 			t.Errorf("%s: exit code %d, %s", store, code, &errs)
 		}
@@ -224,11 +243,17 @@ func TestAdviceAfterAnUnknownOutcome(t *testing.T) {
 		{4000, 1, true, "remove the first 4000 from the input"},
 		{4000, 0, true, "import again to resume"},
 	} {
-		im := &ingest{Importer: &client.Importer{Events: row.imported}, counted: row.imported, unnamed: row.unnamed, waiting: []textLine{{4001, true}, {4002, row.named}}}
+		im := &ingest{
+			Importer: &client.Importer{Events: row.imported},
+			counted:  row.imported,
+			unnamed:  row.unnamed,
+			waiting:  []textLine{{4001, true}, {4002, row.named}},
+		}
 		err := im.forgetAppended(client.ErrOutcomeUnknown)
 		var said strings.Builder
 		report(&said, remarkf(err, "%s", im.howToResume(err)))
-		if got := said.String(); !strings.HasPrefix(got, "outcome_unknown: ") || !strings.Contains(got, row.want) || strings.Contains(got, "same event ids") != row.named {
+		if got := said.String(); !strings.HasPrefix(got, "outcome_unknown: ") || !strings.Contains(got, row.want) ||
+			strings.Contains(got, "same event ids") != row.named {
 			t.Errorf("%+v: %s", row, got)
 		}
 	}
@@ -240,8 +265,11 @@ func TestImportNamesTheLineOfAConflict(t *testing.T) {
 	for line := 1; line <= 100; line++ {
 		fmt.Fprintf(&input, `{"stream":"s","type":"T","id":"%d"}`+"\n", line)
 	}
-	for want, in := range []io.Reader{exitDone: strings.NewReader(`{"stream":"other","type":"T","id":"37"}`), exitRefused: &input} {
-		if code := run(&env{ctx: t.Context(), stdin: in, stdout: io.Discard, stderr: &errs}, []string{"import", "shop", "--server", c.URL()}); code != want {
+	for want, in := range []io.Reader{
+		exitDone: strings.NewReader(`{"stream":"other","type":"T","id":"37"}`), exitRefused: &input,
+	} {
+		if code := run(&env{ctx: t.Context(), stdin: in, stdout: io.Discard, stderr: &errs},
+			[]string{"import", "shop", "--server", c.URL()}); code != want {
 			t.Fatalf("exit code %d, %s", code, &errs)
 		}
 	}

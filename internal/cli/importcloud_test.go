@@ -33,7 +33,8 @@ func TestImportCloudEvents(t *testing.T) {
 		{"another version", `"subject":"a","specversion":"0.3"`, options{}, "1.0 is known"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			e, err := eventline.Read(1, []byte(`{"specversion":"1.0","id":"1","source":"/till","type":"T",`+row.members+`}`), row.options)
+			e, err := eventline.Read(1,
+				[]byte(`{"specversion":"1.0","id":"1","source":"/till","type":"T",`+row.members+`}`), row.options)
 			raw, _ := api.Marshal(e)
 			if got := fmt.Sprint(string(raw), err); !strings.Contains(got, row.want) {
 				t.Errorf("got %s, want %s", got, row.want)

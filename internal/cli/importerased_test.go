@@ -21,10 +21,13 @@ func TestEveryImportGoesPastAnErasedStream(t *testing.T) {
 	const person = `{"stream":"person","id":"p","type":"T"}` + "\n"
 	command("import s", person)
 	command("stream erase s person --wait 0s", "")
-	for i, form := range []string{"import s", "import s --undelete", "append s - --ndjson", "append s - --ndjson --expected-version=-1"} {
+	for i, form := range []string{
+		"import s", "import s --undelete", "append s - --ndjson", "append s - --ndjson --expected-version=-1",
+	} {
 		var got struct{ Deleted, Skipped, Position int }
 		code, out := command(form, person+`{"stream":"other-`+string(rune('a'+i))+`","type":"T"}`)
-		if err := json.Unmarshal([]byte(out), &got); err != nil || code != 0 || got.Deleted != 1 || got.Skipped != 1 || got.Position != i+2 {
+		if err := json.Unmarshal([]byte(out), &got); err != nil || code != 0 || got.Deleted != 1 ||
+			got.Skipped != 1 || got.Position != i+2 {
 			t.Errorf("%s: exit code %d, %s", form, code, out)
 		}
 	}

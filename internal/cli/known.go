@@ -64,7 +64,9 @@ func (k known) find(address string) (cluster, bool) {
 // save replaces the file atomically, so that a concurrent command reads either the old or the new content.
 func (k known) save() {
 	if len(k) > maxKnown {
-		byAge := slices.SortedFunc(maps.Keys(k), func(a, b string) int { return cmp.Or(k[a].Seen.Compare(k[b].Seen), cmp.Compare(a, b)) })
+		byAge := slices.SortedFunc(maps.Keys(k), func(a, b string) int {
+			return cmp.Or(k[a].Seen.Compare(k[b].Seen), cmp.Compare(a, b))
+		})
 		for _, address := range byAge[:len(k)-maxKnown] {
 			delete(k, address)
 		}

@@ -14,17 +14,20 @@ func TestLeafFlags(t *testing.T) {
 	dir := t.TempDir()
 	web, post, file := filepath.Join(dir, "web.creds"), filepath.Join(dir, "post.creds"), filepath.Join(dir, "q.yaml")
 	for name, text := range map[string]string{
-		web: "", post: "", file: "leaf-remote: nats-leaf://10.0.0.9:7422\nleaf-creds: [" + web + ", " + post + "]\nleaf-user: [shop, mailer]\nleaf-max-payload: 8MiB\n",
+		web: "", post: "", file: "leaf-remote: nats-leaf://10.0.0.9:7422\nleaf-creds: [" + web + ", " + post +
+			"]\nleaf-user: [shop, mailer]\nleaf-max-payload: 8MiB\n",
 	} {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	var want node.Config
-	want.Leaf.Remotes, want.Leaf.Creds, want.Leaf.Users, want.Leaf.MaxPayload = []string{"nats-leaf://10.0.0.9:7422"}, []string{web, post}, []string{"shop", "mailer"}, 8<<20
+	want.Leaf.Remotes, want.Leaf.Creds, want.Leaf.Users, want.Leaf.MaxPayload = []string{"nats-leaf://10.0.0.9:7422"},
+		[]string{web, post}, []string{"shop", "mailer"}, 8<<20
 	for how, args := range map[string][]string{
 		"a file": {"--config", file},
-		"flags":  {"--leaf-remote", "nats-leaf://10.0.0.9:7422", "--leaf-creds", web, "--leaf-user", "shop", "--leaf-creds", post, "--leaf-user", "mailer", "--leaf-max-payload", "8MiB"},
+		"flags": {"--leaf-remote", "nats-leaf://10.0.0.9:7422", "--leaf-creds", web, "--leaf-user", "shop",
+			"--leaf-creds", post, "--leaf-user", "mailer", "--leaf-max-payload", "8MiB"},
 	} {
 		c, err := parseServer(t, args...)
 		var got node.Config

@@ -79,7 +79,8 @@ func printLimits(w *tabwriter.Writer, l *api.Limits) {
 		what  string
 		value int
 	}{
-		{"max event bytes", l.MaxEventBytes}, {"max append bytes", l.MaxAppendBytes}, {"max append events", l.MaxAppendEvents}, {"max appends/s", l.MaxAppendsPerSecond},
+		{"max event bytes", l.MaxEventBytes}, {"max append bytes", l.MaxAppendBytes},
+		{"max append events", l.MaxAppendEvents}, {"max appends/s", l.MaxAppendsPerSecond},
 	} {
 		if row.value > 0 {
 			fmt.Fprintf(w, "%s\t%d\n", row.what, row.value)

@@ -21,7 +21,8 @@ func (c *serverCmd) explainListen(err error) error {
 	var flags []string
 	for flag, value := range map[string]string{
 		"--listen": c.Listen, "--cluster-listen": c.ClusterListen, "--raft-listen": c.RaftListen,
-		"--http": c.HTTP, "--api-listen": c.APIListen, "--leaf-listen": c.LeafListen, "--websocket-listen": c.WebsocketListen,
+		"--http": c.HTTP, "--api-listen": c.APIListen, "--leaf-listen": c.LeafListen,
+		"--websocket-listen": c.WebsocketListen,
 	} {
 		if strings.HasSuffix(value, address[strings.LastIndexByte(address, ':'):]) {
 			// Compare only ports, since a host name has been resolved.

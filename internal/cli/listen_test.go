@@ -17,7 +17,9 @@ func TestAnAddressThatCannotBeListenedOn(t *testing.T) {
 	defer taken.Close()
 	flags := []string{"--listen", "--cluster-listen", "--raft-listen", "--http", "--api-listen"}
 	for _, bad := range flags {
-		for address, advice := range map[string]string{taken.Addr().String(): "stop the process", "192.0.2.1:4711": "an address of this machine"} {
+		for address, advice := range map[string]string{
+			taken.Addr().String(): "stop the process", "192.0.2.1:4711": "an address of this machine",
+		} {
 			args := []string{"server", "--data", t.TempDir(), "--insecure", "--log-level", "error"}
 			for _, flag := range flags {
 				value := "127.0.0.1:0"
@@ -28,7 +30,9 @@ func TestAnAddressThatCannotBeListenedOn(t *testing.T) {
 			}
 			var errs bytes.Buffer
 			code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, args)
-			if said := errs.String(); code != exitRefused || !strings.Contains(said, "quorate: "+bad+": cannot listen on "+address) || !strings.Contains(said, advice) {
+			if said := errs.String(); code != exitRefused ||
+				!strings.Contains(said, "quorate: "+bad+": cannot listen on "+address) ||
+				!strings.Contains(said, advice) {
 				t.Errorf("%s %s: exit code %d, %s", bad, address, code, said)
 			}
 		}

@@ -106,7 +106,10 @@ func (f *memberFlags) change(e *env, verb, node string, r api.MemberRequest) err
 
 // finish prints the steps of the change, and waits until they are done. left describes the remaining work,
 // and returns "" if there is none.
-func (f *memberFlags) finish(ctx context.Context, e *env, cl *client.Client, res *api.MemberResponse, left func(context.Context, *client.Client) (string, error)) error {
+func (f *memberFlags) finish(
+	ctx context.Context, e *env, cl *client.Client, res *api.MemberResponse,
+	left func(context.Context, *client.Client) (string, error),
+) error {
 	if err := f.print(e, res, func(w *tabwriter.Writer) {
 		if res.Planned {
 			fmt.Fprintln(w, "this would be done:")
@@ -149,7 +152,8 @@ func (f *memberFlags) finish(ctx context.Context, e *env, cl *client.Client, res
 		select {
 		case <-tick.C:
 		case <-e.ctx.Done():
-			return fmt.Errorf("no longer waiting; the cluster continues in the background, and quorate cluster info shows its progress")
+			return fmt.Errorf("no longer waiting; the cluster continues in the background, " +
+				"and quorate cluster info shows its progress")
 		}
 	}
 }
@@ -205,13 +209,15 @@ func isThere(ctx context.Context, cl *client.Client, node string) (string, error
 	case i < 0:
 		return "", fmt.Errorf("node %s is not in the cluster: it was removed meanwhile", node)
 	case !info.Nodes[i].Up:
-		return "", fmt.Errorf("node %s is down; start it, and it gets its replicas. If its disk is lost: quorate cluster remove %s --lost", node, node)
+		return "", fmt.Errorf("node %s is down; start it, and it gets its replicas. "+
+			"If its disk is lost: quorate cluster remove %s --lost", node, node)
 	}
 	has, missing, err := replicasOf(ctx, cl, info.Nodes[i:i+1])
 	if err != nil || missing == 0 {
 		return "", err
 	}
-	return fmt.Sprintf("%d of %s copied to node %s", has, english.Count(has+missing, "replica"), node) + waitsFor(ctx, cl, info.Nodes[i:i+1], info.Nodes), nil
+	return fmt.Sprintf("%d of %s copied to node %s", has, english.Count(has+missing, "replica"), node) +
+		waitsFor(ctx, cl, info.Nodes[i:i+1], info.Nodes), nil
 }
 
 // waitsFor describes what is blocking the nodes' new replicas, if that is known. all lists the cluster's nodes.
@@ -223,15 +229,18 @@ func waitsFor(ctx context.Context, cl *client.Client, nodes, all []api.NodeInfo)
 	}
 	why := ""
 	if res, err := cl.LeadersSince(ctx, api.LeadersRequest{Awake: true}); err == nil {
-		stranded := res.Stranded + len(slices.DeleteFunc(res.Stores, func(s api.StoreLeader) bool { return s.Leader != "" }))
+		stranded := res.Stranded +
+			len(slices.DeleteFunc(res.Stores, func(s api.StoreLeader) bool { return s.Leader != "" }))
 		if stranded > 0 {
-			why = "; nothing can be copied of " + english.Count(stranded, "store") + " without a leader, see quorate cluster alerts"
+			why = "; nothing can be copied of " + english.Count(stranded, "store") +
+				" without a leader, see quorate cluster alerts"
 		}
 	}
 	if res, err := cl.Alerts(ctx); err == nil && why == "" {
 		unsound := func(a api.Alert) bool { return a.Kind == api.AlertDiffering || a.Kind == api.AlertDamaged }
 		if i := slices.IndexFunc(res.Alerts, unsound); i >= 0 {
-			why = "; there may be no sound replica to copy of " + strings.Join(res.Alerts[i].Stores, ", ") + ", see docs/verifying.md#if-no-replica-is-sound"
+			why = "; there may be no sound replica to copy of " + strings.Join(res.Alerts[i].Stores, ", ") +
+				", see docs/verifying.md#if-no-replica-is-sound"
 		}
 	}
 	for _, n := range all {
@@ -251,11 +260,13 @@ func isAway(ctx context.Context, cl *client.Client, node string) (string, error)
 		switch {
 		case n.Name != node:
 		case !n.Up:
-			return "", fmt.Errorf("node %s is down; start it, and it is removed. To keep it: quorate cluster add %s. If its disk is lost: quorate cluster remove %s --lost", node, node, node)
+			return "", fmt.Errorf("node %s is down; start it, and it is removed. To keep it: quorate cluster add %s. "+
+				"If its disk is lost: quorate cluster remove %s --lost", node, node, node)
 		case n.State != api.NodeLeaving:
 			return "", fmt.Errorf("node %s stays in the cluster: its removal was taken back", node)
 		default:
-			return fmt.Sprintf("node %s still has %s", node, english.Count(n.Replicas, "replica")) + waitsFor(ctx, cl, info.Nodes, info.Nodes), nil
+			return fmt.Sprintf("node %s still has %s", node, english.Count(n.Replicas, "replica")) +
+				waitsFor(ctx, cl, info.Nodes, info.Nodes), nil
 		}
 	}
 	return nothingCopied(ctx, cl) // a lost node's replicas are recreated on other nodes

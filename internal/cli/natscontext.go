@@ -102,7 +102,8 @@ func loadContext(name string) (*natsContext, error) {
 	}
 	raw, err := os.ReadFile(c.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("the nats CLI has no context %s%s (%s is not there)", name, shell.DidYouMean(name, knownContexts()), c.path)
+		return nil, fmt.Errorf("the nats CLI has no context %s%s (%s is not there)",
+			name, shell.DidYouMean(name, knownContexts()), c.path)
 	}
 	if err != nil {
 		return nil, err
@@ -113,7 +114,8 @@ func loadContext(name string) (*natsContext, error) {
 	}
 	c.unknown = unknownFields(raw)
 	if c.WindowsCertStore != "" {
-		return nil, fmt.Errorf("%s wants a certificate of Windows' store, which this program cannot use; save it as files and give --tlscert and --tlskey", c.path)
+		return nil, fmt.Errorf("%s wants a certificate of Windows' store, which this program cannot use; "+
+			"save it as files and give --tlscert and --tlskey", c.path)
 	}
 	return c, nil
 }
@@ -150,14 +152,17 @@ func (c *natsContext) servers(ctx context.Context) (urls, remark string, err err
 		}
 		urls = strings.Join(profile.Operator.Service, ",")
 		if urls == "" {
-			return "", "", fmt.Errorf("neither the context nor nsc knows a server of %s; say it with --server beside --context", reference)
+			return "", "", fmt.Errorf("neither the context nor nsc knows a server of %s; "+
+				"say it with --server beside --context", reference)
 		}
 	}
 	if urls == "" && len(c.unknown) > 0 { // an unknown field may hold the cluster's address
-		return "", "", fmt.Errorf("it names no server, and has the setting %s, which this program does not know; add --server", strings.Join(c.unknown, ", "))
+		return "", "", fmt.Errorf("it names no server, and has the setting %s, "+
+			"which this program does not know; add --server", strings.Join(c.unknown, ", "))
 	}
 	if urls == "" {
-		return shell.DefaultURL, fmt.Sprintf("the context %s names no server; as for the nats CLI that is %s", c.name, shell.DefaultURL), nil
+		return shell.DefaultURL, fmt.Sprintf("the context %s names no server; as for the nats CLI that is %s",
+			c.name, shell.DefaultURL), nil
 	}
 	for i, text := range strings.FieldsFunc(urls, separates) {
 		server, err := shell.ServerURL(text)
@@ -231,7 +236,9 @@ func (c *natsContext) options(ctx context.Context) (opts []nats.Option, err erro
 		opts = append(opts, nats.UserJWTAndSeed(secret("user_jwt", c.UserJWT), secret("user_seed", c.UserSeed)))
 	case c.UserJWT != "": // a bearer token, which needs no signature
 		jwt := secret("user_jwt", c.UserJWT)
-		opts = append(opts, nats.UserJWT(func() (string, error) { return jwt, nil }, func([]byte) ([]byte, error) { return nil, nil }))
+		opts = append(opts, nats.UserJWT(func() (string, error) { return jwt, nil }, func([]byte) ([]byte, error) {
+			return nil, nil
+		}))
 	}
 	if c.Token != "" {
 		opts = append(opts, nats.Token(secret("token", c.Token)))

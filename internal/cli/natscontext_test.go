@@ -74,12 +74,15 @@ func TestContextFields(t *testing.T) {
 	seed, _ := pair.Seed()
 	public, _ := pair.PublicKey()
 	const jwt = "header.payload.signature"
-	creds := "-----BEGIN NATS USER JWT-----\n" + jwt + "\n------END NATS USER JWT------\n\n-----BEGIN USER NKEY SEED-----\n" + string(seed) + "\n------END USER NKEY SEED------\n"
+	creds := "-----BEGIN NATS USER JWT-----\n" +
+		jwt + "\n------END NATS USER JWT------\n\n-----BEGIN USER NKEY SEED-----\n" +
+		string(seed) + "\n------END USER NKEY SEED------\n"
 	write(t, filepath.Join(dir, "me.creds"), creds)
 	write(t, filepath.Join(dir, "me.nk"), string(seed))
 	for name, script := range map[string]string{
-		"nsc": `[ "$*" = "generate profile nsc://op/shop/me" ] && echo '{"user_creds":"` + dir + `/me.creds","operator":{"service":["nats://` + address + `"]}}'`,
-		"op":  `[ "$*" = "read op://vault/nats/token" ] && echo t0ken`,
+		"nsc": `[ "$*" = "generate profile nsc://op/shop/me" ] && echo '{"user_creds":"` + dir +
+			`/me.creds","operator":{"service":["nats://` + address + `"]}}'`,
+		"op": `[ "$*" = "read op://vault/nats/token" ] && echo t0ken`,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
 			t.Fatal(err)
@@ -99,16 +102,36 @@ func TestContextFields(t *testing.T) {
 	}{
 		{name: "address only", text: `{` + url + `,"description":"","color_scheme":"blue","jetstream_domain":"x"}`},
 		{name: "user", text: `{` + url + `,"user":"me","password":"pw"}`, want: greeting{User: "me", Pass: "pw"}},
-		{name: "a password in a variable", text: `{` + url + `,"user":"me","password":"env://SECRET"}`, want: greeting{User: "me", Pass: "s3cret"}},
-		{name: "a variable that is not set", text: `{` + url + `,"user":"me","password":"env://NOSUCH"}`, refused: "NOSUCH is not set"},
+		{
+			name: "a password in a variable",
+			text: `{` + url + `,"user":"me","password":"env://SECRET"}`,
+			want: greeting{User: "me", Pass: "s3cret"},
+		},
+		{
+			name:    "a variable that is not set",
+			text:    `{` + url + `,"user":"me","password":"env://NOSUCH"}`,
+			refused: "NOSUCH is not set",
+		},
 		{name: "token", text: `{` + url + `,"token":"t"}`, want: greeting{Token: "t"}},
 		{name: "1Password", text: `{` + url + `,"token":"op://vault/nats/token"}`, want: greeting{Token: "t0ken"}},
-		{name: "1Password does not know it", text: `{` + url + `,"token":"op://vault/nats/nosuch"}`, refused: "op read"},
+		{
+			name:    "1Password does not know it",
+			text:    `{` + url + `,"token":"op://vault/nats/nosuch"}`,
+			refused: "op read",
+		},
 		{name: "credentials", text: `{` + url + `,"creds":"~/me.creds"}`, want: greeting{JWT: jwt}},
 		{name: "credentials by a variable", text: `{` + url + `,"creds":"$KEYS/me.creds"}`, want: greeting{JWT: jwt}},
-		{name: "credentials in it", text: `{` + url + `,"creds":"data:;base64,` + base64.StdEncoding.EncodeToString([]byte(creds)) + `"}`, want: greeting{JWT: jwt}},
+		{
+			name: "credentials in it",
+			text: `{` + url + `,"creds":"data:;base64,` + base64.StdEncoding.EncodeToString([]byte(creds)) + `"}`,
+			want: greeting{JWT: jwt},
+		},
 		{name: "nkey", text: `{` + url + `,"nkey":"` + dir + `/me.nk"}`, want: greeting{NKey: public}},
-		{name: "jwt and seed", text: `{` + url + `,"user_jwt":"` + jwt + `","user_seed":"` + string(seed) + `"}`, want: greeting{JWT: jwt}},
+		{
+			name: "jwt and seed",
+			text: `{` + url + `,"user_jwt":"` + jwt + `","user_seed":"` + string(seed) + `"}`,
+			want: greeting{JWT: jwt},
+		},
 		{name: "a bearer's jwt", text: `{` + url + `,"user_jwt":"` + jwt + `"}`, want: greeting{JWT: jwt}},
 		{name: "nsc, as older ones have it", text: `{"nsc":"nsc://op/shop/me"}`, want: greeting{JWT: jwt}},
 		{name: "nsc", text: `{"creds":"nsc://op/shop/me"}`, want: greeting{JWT: jwt}},
@@ -139,7 +162,8 @@ func TestContextFields(t *testing.T) {
 			}
 			defer e.client.Conn().Close()
 			got := <-greetings
-			if signs := row.want.NKey != "" || row.want.JWT != "" && row.name != "a bearer's jwt"; signs != (got.Sig != "") {
+			if signs := row.want.NKey != "" ||
+				row.want.JWT != "" && row.name != "a bearer's jwt"; signs != (got.Sig != "") {
 				t.Errorf("it signs with %q", got.Sig)
 			}
 			got.Sig = ""

@@ -66,7 +66,8 @@ func (s *objects) skip() (more bool, err error) {
 		c, err := s.in.ReadByte()
 		switch {
 		case errors.Is(err, io.EOF) && s.array:
-			return false, api.ErrBadRequest.With("the text ends within an array: its last ] is missing, or the rest was cut off")
+			return false, api.ErrBadRequest.With("the text ends within an array: " +
+				"its last ] is missing, or the rest was cut off")
 		case errors.Is(err, io.EOF):
 			return false, nil
 		case err != nil:
@@ -78,7 +79,8 @@ func (s *objects) skip() (more bool, err error) {
 			s.padding = true
 			continue
 		case s.padding:
-			return false, api.ErrBadRequest.With("there are zero bytes or Ctrl-Z in the middle of the text: the file is damaged, as after a crash, or no text")
+			return false, api.ErrBadRequest.With("there are zero bytes or Ctrl-Z in the middle of the text: " +
+				"the file is damaged, as after a crash, or no text")
 		case c == '[' && !s.array, c == ']' && s.array:
 			s.array = !s.array
 			continue
@@ -101,7 +103,8 @@ func (s *objects) noObject() error {
 	for !utf8.Valid(begin) && len(begin) > 37 { // a character was cut in two
 		begin = begin[:len(begin)-1]
 	}
-	return api.ErrBadRequest.With("there is %q where an event should begin; events are JSON objects, a line each or in an array, such as %s; CSV and other tables are not read", begin, exampleEvent)
+	return api.ErrBadRequest.With("there is %q where an event should begin; events are JSON objects, "+
+		"a line each or in an array, such as %s; CSV and other tables are not read", begin, exampleEvent)
 }
 
 const exampleEvent = `{"stream":"order-1","type":"Placed","data":{"total":12}}`

@@ -23,10 +23,12 @@ func TestLostOutput(t *testing.T) {
 	dir := t.TempDir()
 	creds := filepath.Join(dir, "admin.creds")
 	for _, args := range [][]string{
-		{"auth", "secret"}, {"auth", "init", "--out", creds}, {"version"}, {"version", "--json"}, {"--version"}, {"--help"}, {"store", "--help"}, {"completion", "bash"},
+		{"auth", "secret"}, {"auth", "init", "--out", creds}, {"version"}, {"version", "--json"}, {"--version"},
+		{"--help"}, {"store", "--help"}, {"completion", "bash"},
 	} {
 		var errs bytes.Buffer
-		if code := run(&env{ctx: t.Context(), stdin: strings.NewReader(""), stdout: full{}, stderr: &errs}, args); code != exitRefused || !strings.Contains(errs.String(), "no space left") {
+		if code := run(&env{ctx: t.Context(), stdin: strings.NewReader(""), stdout: full{}, stderr: &errs},
+			args); code != exitRefused || !strings.Contains(errs.String(), "no space left") {
 			t.Errorf("%q: exit code %d, %s", args, code, &errs)
 		}
 	}

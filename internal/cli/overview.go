@@ -42,7 +42,8 @@ func (c *clusterBalanceCmd) Run(e *env) error {
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.Store, m.From, m.To, m.Why)
 			}
 			if res.Homes > 0 {
-				fmt.Fprintf(w, "\nanother home for %s in all; none of them wakes\n", english.Count(res.Homes, "sleeping store"))
+				fmt.Fprintf(w, "\nanother home for %s in all; none of them wakes\n",
+					english.Count(res.Homes, "sleeping store"))
 			}
 			if res.Reason != "" {
 				fmt.Fprintf(w, "\nnone moves now: %s\n", res.Reason)
@@ -103,7 +104,8 @@ func (c *clusterAlertsCmd) Run(e *env) error {
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			if res.By == "" {
-				fmt.Fprintln(w, "no node is monitoring the cluster, because the store config has no leader; this is only what the answering node knows, and quorate health shows which nodes are down")
+				fmt.Fprintln(w, "no node is monitoring the cluster, because the store config has no leader; "+
+					"this is only what the answering node knows, and quorate health shows which nodes are down")
 			}
 			if len(res.Alerts) == 0 {
 				fmt.Fprintln(w, "there are no alerts")

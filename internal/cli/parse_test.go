@@ -21,11 +21,24 @@ func TestExitCodes(t *testing.T) {
 	for _, row := range []struct {
 		args []string
 		code int
-	}{{[]string{"--version"}, 0}, {[]string{"--help"}, 0}, {[]string{"server", "--help"}, 0}, {nil, 2}, {[]string{"nosuch"}, 2}, {[]string{"append"}, 2},
-		{[]string{"append", "--version"}, 0}, {[]string{"append", "s", "o", "T", "--version", "1"}, 2},
-		{[]string{"append", "orders", "-", "--ndjson", "--tag", "vip"}, 2}, {[]string{"read", "orders", "--from-end"}, 2}, {[]string{"read", "orders", "--follow", "--from-end", "--from", "3"}, 2},
-		{[]string{"store", "update", "orders"}, 2}, {[]string{"dev", "--nodes", "0"}, 2}, {[]string{"server", "--data", t.TempDir(), "--listen", "foo:bar"}, 2}, {[]string{"server", "--data", t.TempDir(), "--raft-advertise", "foo bar"}, 2},
-		{[]string{"server", "--data", t.TempDir(), "--join", "n2:x"}, 2}} {
+	}{
+		{[]string{"--version"}, 0},
+		{[]string{"--help"}, 0},
+		{[]string{"server", "--help"}, 0},
+		{nil, 2},
+		{[]string{"nosuch"}, 2},
+		{[]string{"append"}, 2},
+		{[]string{"append", "--version"}, 0},
+		{[]string{"append", "s", "o", "T", "--version", "1"}, 2},
+		{[]string{"append", "orders", "-", "--ndjson", "--tag", "vip"}, 2},
+		{[]string{"read", "orders", "--from-end"}, 2},
+		{[]string{"read", "orders", "--follow", "--from-end", "--from", "3"}, 2},
+		{[]string{"store", "update", "orders"}, 2},
+		{[]string{"dev", "--nodes", "0"}, 2},
+		{[]string{"server", "--data", t.TempDir(), "--listen", "foo:bar"}, 2},
+		{[]string{"server", "--data", t.TempDir(), "--raft-advertise", "foo bar"}, 2},
+		{[]string{"server", "--data", t.TempDir(), "--join", "n2:x"}, 2},
+	} {
 		var out, errs bytes.Buffer
 		if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs}, row.args); code != row.code {
 			t.Errorf("%v: exit code %d, wanted %d\n%s%s", row.args, code, row.code, &out, &errs)
@@ -44,16 +57,20 @@ func TestCommas(t *testing.T) {
 	}
 	for _, args := range [][]string{{"--type", "Moved,twice", "--type", "Left"}, {"--config", file}} {
 		var c commandLine
-		if err := parseInto(t, &c, append([]string{"read", "orders"}, args...)...); err != nil || !slices.Equal(c.Read.Type, []string{"Moved,twice", "Left"}) {
+		if err := parseInto(t, &c, append([]string{"read", "orders"}, args...)...); err != nil ||
+			!slices.Equal(c.Read.Type, []string{"Moved,twice", "Left"}) {
 			t.Errorf("%v: %q, %v", args, c.Read.Type, err)
 		}
 	}
 	var c commandLine
-	err := parseInto(t, &c, "subscription", "create", "orders", "mail", "--stream-prefix", "a,b", "--tag", "c,d", "--type", "e,f")
-	if got := c.Subscription.Create; err != nil || !slices.Equal(slices.Concat(got.StreamPrefix, got.Tag, got.Type), []string{"a,b", "c,d", "e,f"}) {
+	err := parseInto(t, &c, "subscription", "create", "orders", "mail", "--stream-prefix", "a,b",
+		"--tag", "c,d", "--type", "e,f")
+	if got := c.Subscription.Create; err != nil ||
+		!slices.Equal(slices.Concat(got.StreamPrefix, got.Tag, got.Type), []string{"a,b", "c,d", "e,f"}) {
 		t.Errorf("%v, %+v", err, got)
 	}
-	if err := parseInto(t, &c, "append", "orders", "s", "T", "--tag", "a,b"); err != nil || !slices.Equal(c.Append.Tag, []string{"a,b"}) {
+	if err := parseInto(t, &c, "append", "orders", "s", "T", "--tag", "a,b"); err != nil ||
+		!slices.Equal(c.Append.Tag, []string{"a,b"}) {
 		t.Errorf("%v, %q", err, c.Append.Tag)
 	}
 }
@@ -89,7 +106,8 @@ func TestEmptyArguments(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx, code := parse(parser, row.args, new(int))
-		if (ctx == nil) != (row.says != "") || ctx == nil && code != exitUsage || !strings.Contains(errs.String(), row.says) {
+		if (ctx == nil) != (row.says != "") || ctx == nil && code != exitUsage ||
+			!strings.Contains(errs.String(), row.says) {
 			t.Errorf("%q: exit code %d, %s", row.args, code, &errs)
 		}
 	}
@@ -101,19 +119,26 @@ func TestCommonFlagsAnywhere(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "q.yaml")
 	write(t, file, "")
 	for _, args := range []string{
-		"--server n1 --json store list", "-s n1 store --json list", "-sn1 --json store list", "--server=n1 store list --json", "--config " + file + " --server n1 --json store list", "store list --server n1 --json",
+		"--server n1 --json store list",
+		"-s n1 store --json list", "-sn1 --json store list", "--server=n1 store list --json",
+		"--config " + file + " --server n1 --json store list", "store list --server n1 --json",
 		"--context append --server n1 --json store list",
 	} {
 		var c commandLine
-		if err := parseInto(t, &c, strings.Fields(args)...); err != nil || c.Store.List.Server != "nats://n1:4222" || !c.Store.List.JSON {
+		if err := parseInto(t, &c, strings.Fields(args)...); err != nil ||
+			c.Store.List.Server != "nats://n1:4222" || !c.Store.List.JSON {
 			t.Errorf("%s: %v, %+v", args, err, c.Store.List)
 		}
 	}
 	var c commandLine
-	if err := parseInto(t, &c, "--server", "n1", "stream", "truncate", "orders", "s", "--", "5"); err != nil || c.Stream.Truncate.Before != 5 || c.Stream.Truncate.Server == "" {
+	if err := parseInto(t, &c, "--server", "n1", "stream", "truncate", "orders", "s", "--", "5"); err != nil ||
+		c.Stream.Truncate.Before != 5 || c.Stream.Truncate.Server == "" {
 		t.Errorf("%v, %+v", err, c.Stream.Truncate)
 	}
-	for _, args := range []string{"--server", "--server n1", "--server n1 nosuch", "--nosuch store list", "--server n1 dev", "server --data --expect 3"} {
+	for _, args := range []string{
+		"--server", "--server n1", "--server n1 nosuch", "--nosuch store list",
+		"--server n1 dev", "server --data --expect 3",
+	} {
 		if err := parseInto(t, &c, strings.Fields(args)...); err == nil {
 			t.Errorf("%s: no error", args)
 		}

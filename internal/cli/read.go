@@ -81,7 +81,8 @@ func (c *readCmd) Run(e *env) error {
 		return c.pattern(e, cl, from)
 	}
 	o := client.ReadOptions{
-		Backward: c.Backward, FromEnd: c.FromEnd || c.Backward && c.From == nil, Follow: c.Follow, Consistency: c.Consistency, Limit: c.Limit, FromTime: from, Incarnation: c.Incarnation,
+		Backward: c.Backward, FromEnd: c.FromEnd || c.Backward && c.From == nil, Follow: c.Follow,
+		Consistency: c.Consistency, Limit: c.Limit, FromTime: from, Incarnation: c.Incarnation,
 		Query: c.query(),
 	}
 	if c.From != nil {
@@ -102,15 +103,24 @@ func (c *readCmd) query() *api.Query {
 	if len(c.Type)+len(c.Tag)+len(c.TypePrefix)+len(c.StreamPrefix) == 0 {
 		return nil
 	}
-	return &api.Query{Items: []api.QueryItem{{Types: c.Type, TypePrefixes: c.TypePrefix, Tags: c.Tag, StreamPrefixes: c.StreamPrefix}}}
+	return &api.Query{Items: []api.QueryItem{{
+		Types: c.Type, TypePrefixes: c.TypePrefix, Tags: c.Tag, StreamPrefixes: c.StreamPrefix,
+	}}}
 }
 
 // one prints the event that --position or --event-id names.
 func (c *readCmd) one(e *env) error {
-	if c.Stream != "" || c.From != nil || c.Follow || c.Incarnation != 0 || c.whenFlags != (whenFlags{}) || len(slices.Concat(c.Type, c.Tag, c.TypePrefix, c.StreamPrefix, c.Contains)) > 0 {
-		return usagef("--position and --event-id name one event of the store; leave out STREAM and all else that selects")
+	if c.Stream != "" || c.From != nil || c.Follow || c.Incarnation != 0 || c.whenFlags != (whenFlags{}) ||
+		len(slices.Concat(c.Type, c.Tag, c.TypePrefix, c.StreamPrefix, c.Contains)) > 0 {
+		return usagef("--position and --event-id name one event of the store; " +
+			"leave out STREAM and all else that selects")
 	}
-	r := api.EventRequest{ReadOptions: api.ReadOptions{Consistency: c.Consistency}, Position: *cmp.Or(c.Position, new(uint64)), ID: *cmp.Or(c.EventID, new(string)), Source: c.EventSource}
+	r := api.EventRequest{
+		ReadOptions: api.ReadOptions{Consistency: c.Consistency},
+		Position:    *cmp.Or(c.Position, new(uint64)),
+		ID:          *cmp.Or(c.EventID, new(string)),
+		Source:      c.EventSource,
+	}
 	if err := r.Check(); err != nil {
 		return usagef("%s", err.Description)
 	}
@@ -122,7 +132,8 @@ func (c *readCmd) one(e *env) error {
 		case found:
 			return c.show(e, &event)
 		case r.ID != "":
-			return fmt.Errorf("store %s has no event with the id %q; to find a CloudEvent, add --event-source, or search with --contains", c.Store, r.ID)
+			return fmt.Errorf("store %s has no event with the id %q; "+
+				"to find a CloudEvent, add --event-source, or search with --contains", c.Store, r.ID)
 		}
 		return fmt.Errorf("store %s has no event at position %d", c.Store, r.Position)
 	})
@@ -195,7 +206,8 @@ func eventLine(event *api.Event) string {
 		raw, _ := json.Marshal(event.DataBase64)
 		data = "base64 " + string(raw)
 	}
-	return fmt.Sprintf("%8d  %s  %s@%d  %s  %s", event.Position, event.Time.Format(time.RFC3339), event.Stream, event.Version, event.Type, data)
+	return fmt.Sprintf("%8d  %s  %s@%d  %s  %s",
+		event.Position, event.Time.Format(time.RFC3339), event.Stream, event.Version, event.Type, data)
 }
 
 // readable formats data as one line, if it is text. Trailing line breaks are dropped and others are shown as
@@ -233,11 +245,14 @@ func (w *whenFlags) from(now time.Time) (time.Time, error) {
 	}
 	t, ok := api.ParseTime(w.FromTime, now.Location())
 	if !ok {
-		return t, usagef("--from-time %q is not a time; write it as %s", w.FromTime, fmt.Sprintf("2026-03-04, %q or 2026-03-04T05:06:07Z", "2026-03-04 05:06"))
+		return t, usagef("--from-time %q is not a time; write it as %s",
+			w.FromTime, fmt.Sprintf("2026-03-04, %q or 2026-03-04T05:06:07Z", "2026-03-04 05:06"))
 	}
 	if _, zoned := api.ParseTime(w.FromTime, nil); !zoned {
 		if tz := os.Getenv("TZ"); unknownZone(tz, now.Location()) {
-			return t, usagef("--from-time %q names no zone, and the one of this machine, TZ=%s, is unknown; write a zone after the time, such as 2026-03-04T05:06:07+01:00, or name one in TZ, such as Europe/Paris", w.FromTime, tz)
+			return t, usagef("--from-time %q names no zone, and the one of this machine, TZ=%s, is unknown; write "+
+				"a zone after the time, such as 2026-03-04T05:06:07+01:00, or name one in TZ, such as Europe/Paris",
+				w.FromTime, tz)
 		}
 	}
 	return t, nil

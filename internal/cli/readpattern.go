@@ -44,13 +44,17 @@ type patternRead struct {
 func (c *readCmd) checkPattern() error {
 	switch {
 	case c.Position != nil || c.EventID != nil || c.EventSource != "":
-		return usagef("--position and --event-id name an event of one store; name that store, or search all with --contains")
+		return usagef("--position and --event-id name an event of one store; " +
+			"name that store, or search all with --contains")
 	case c.From != nil || c.Incarnation != 0:
-		return usagef("--from and --incarnation are about one store, since each has its own positions; for a pattern give --since, --from-time, or --follow --from-end")
+		return usagef("--from and --incarnation are about one store, since each has its own positions; " +
+			"for a pattern give --since, --from-time, or --follow --from-end")
 	case c.Backward:
-		return usagef("--backward needs one store, since there is no order between stores; for the newest events of a pattern give --since")
+		return usagef("--backward needs one store, since there is no order between stores; " +
+			"for the newest events of a pattern give --since")
 	case c.Consistency == api.Local:
-		return usagef("--consistency local needs one store; leave it out for a pattern, where a store without a leader holds up no other")
+		return usagef("--consistency local needs one store; " +
+			"leave it out for a pattern, where a store without a leader holds up no other")
 	}
 	if c.Stream != "" {
 		if err := api.CheckStreamName(c.Stream); err != nil {
@@ -63,7 +67,10 @@ func (c *readCmd) checkPattern() error {
 func (c *readCmd) pattern(e *env, cl *client.Client, since time.Time) error {
 	ctx, stop := context.WithCancelCause(e.ctx)
 	defer stop(nil)
-	r := &patternRead{readCmd: c, env: e, stores: cl.Across(c.Store), since: since, contains: api.Containing(c.Contains), stop: stop, began: time.Now()}
+	r := &patternRead{
+		readCmd: c, env: e, stores: cl.Across(c.Store), since: since,
+		contains: api.Containing(c.Contains), stop: stop, began: time.Now(),
+	}
 	switch err := r.run(ctx); {
 	case errors.Is(context.Cause(ctx), errEnough), c.Follow && e.ctx.Err() != nil:
 		return nil
@@ -94,7 +101,9 @@ func (r *patternRead) run(ctx context.Context) error {
 		},
 	}
 	if r.Stream != "" { // print drops streams that merely have this prefix
-		views.Query = &api.Query{Items: []api.QueryItem{{Types: r.Type, TypePrefixes: r.TypePrefix, Tags: r.Tag, StreamPrefixes: []string{r.Stream}}}}
+		views.Query = &api.Query{Items: []api.QueryItem{{
+			Types: r.Type, TypePrefixes: r.TypePrefix, Tags: r.Tag, StreamPrefixes: []string{r.Stream},
+		}}}
 	}
 	if r.Follow {
 		return views.Run(ctx)
@@ -114,7 +123,9 @@ func (r *patternRead) start(ctx context.Context, heads map[string]api.Head) map[
 		mu.Lock()
 		defer mu.Unlock()
 		if position > 0 {
-			start[h.Store] = client.Progress{Checkpoint: client.Checkpoint{Incarnation: h.Incarnation, Position: position}}
+			start[h.Store] = client.Progress{Checkpoint: client.Checkpoint{
+				Incarnation: h.Incarnation, Position: position,
+			}}
 		}
 	}
 	r.unsure = map[string]bool{}
@@ -155,8 +166,8 @@ func (r *patternRead) seek(ctx context.Context, h api.Head) uint64 {
 func (r *patternRead) print(_ context.Context, b client.StoreBatch) error {
 	for i := range b.Events {
 		event := &b.Events[i]
-		if r.Stream != "" && event.Stream != r.Stream || !r.since.IsZero() && event.Time.Before(r.since) || !r.contains(event) ||
-			r.unsure[b.Store] && cmp.Or(event.Taken, event.Time).Before(r.began) {
+		if r.Stream != "" && event.Stream != r.Stream || !r.since.IsZero() && event.Time.Before(r.since) ||
+			!r.contains(event) || r.unsure[b.Store] && cmp.Or(event.Taken, event.Time).Before(r.began) {
 			continue
 		}
 		err := r.showOf(b.Store, event)

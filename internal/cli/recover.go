@@ -22,14 +22,16 @@ type recoverCmd struct {
 
 // Help adds to the help of the flags.
 func (c *recoverCmd) Help() string {
-	return "It is needed only for stores that have lost the majority of their replicas. See " + documentURL("docs/recovering.md") + "."
+	return "It is needed only for stores that have lost the majority of their replicas. See " +
+		documentURL("docs/recovering.md") + "."
 }
 
 // Run works on a stopped node's disk, and asks no cluster.
 func (c *recoverCmd) Run(e *env) error {
 	write := slices.Contains(c.Survey, "-")
 	if write && (len(c.Survey) > 1 || len(c.Lost)+len(c.BringBack) > 0 || c.AcceptLoss) {
-		return usagef("--survey without a file prints what this disk has, and takes no other flags than --data; to recover, name the files: --survey n1.json")
+		return usagef("--survey without a file prints what this disk has, and takes no other flags than --data; " +
+			"to recover, name the files: --survey n1.json")
 	}
 	disk, err := recovery.Open(c.Data)
 	if err != nil {
@@ -64,7 +66,8 @@ func (c *recoverCmd) Run(e *env) error {
 	}
 	printLoss(e.stdout, decision)
 	if !c.AcceptLoss {
-		fmt.Fprintf(e.stdout, "\nNothing was changed. To do it, run the same command with --accept-loss on %s.\n", nodeNames(decision.Left))
+		fmt.Fprintf(e.stdout, "\nNothing was changed. To do it, run the same command with --accept-loss on %s.\n",
+			nodeNames(decision.Left))
 		return nil
 	}
 	if err := disk.Recover(decision); err != nil {
@@ -99,43 +102,54 @@ func printLoss(w io.Writer, d *recovery.Decision) {
 		without = ", without the lost disks of " + lostNames(d)
 	}
 	fmt.Fprintf(w, "The cluster continues with %s%s. This cannot be undone:\n\n", nodeNames(d.Left), without)
-	if len(d.LostDisks()) > 0 || slices.ContainsFunc(d.Changes, func(c recovery.Change) bool { return c.On != "" && c.From == nil }) {
-		fmt.Fprintln(w, "- Writes that were acknowledged are gone if only lost disks had them. So are deletes and erasures: repeat them.")
+	if len(d.LostDisks()) > 0 ||
+		slices.ContainsFunc(d.Changes, func(c recovery.Change) bool { return c.On != "" && c.From == nil }) {
+		fmt.Fprintln(w, "- Writes that were acknowledged are gone if only lost disks had them. "+
+			"So are deletes and erasures: repeat them.")
 		fmt.Fprintln(w, "- Writes that were never acknowledged may appear.")
-		fmt.Fprintln(w, "- The lost disks must never be started with their data again. Their nodes refuse to serve when they hear of this.")
+		fmt.Fprintln(w, "- The lost disks must never be started with their data again. "+
+			"Their nodes refuse to serve when they hear of this.")
 	}
 	for _, l := range []struct {
 		stores []string
 		words  string
 	}{
 		{d.Gone, "no disk that is left has it: delete it, and restore a backup"},
-		{d.Damaged, "it continues with a damaged replica, since no sound one has as much: run quorate verify afterwards"},
+		{d.Damaged,
+			"it continues with a damaged replica, since no sound one has as much: run quorate verify afterwards"},
 		{d.Partial, "it continues with a replica that was still being copied, and may lack any number of events"},
-		{d.Newer, "a damaged replica, which is left out and goes to removed/, may have newer entries, and those are gone"},
-		{d.Forked, "a replica that has moved away has other events, from before an earlier recovery, and is left out; " +
-			"--bring-back would continue with that one instead"},
+		{d.Newer,
+			"a damaged replica, which is left out and goes to removed/, may have newer entries, and those are gone"},
+		{d.Forked, "a replica that has moved away has other events, from before an earlier recovery, " +
+			"and is left out; --bring-back would continue with that one instead"},
 	} {
 		for _, store := range l.stores {
 			fmt.Fprintf(w, "- Store %s: %s.\n", store, l.words)
 		}
 	}
 	for _, u := range d.Unlisted {
-		fmt.Fprintf(w, "- The store with the id %s on %s is newer than every usable replica of config, so the cluster forgets it. "+
-			"Its folder is kept in removed/; restore a backup.\n", u.Group, nodeNames([]string{u.On}))
+		fmt.Fprintf(w, "- The store with the id %s on %s is newer than every usable replica of config, so the cluster "+
+			"forgets it. Its folder is kept in removed/; restore a backup.\n", u.Group, nodeNames([]string{u.On}))
 	}
 	for _, c := range d.Changes {
 		switch {
 		case c.Rebuild:
-			fmt.Fprintf(w, "- Store %s: its damaged state on %s is rebuilt from the log, which has all of its events.\n", c.Name, nodeNames([]string{c.On}))
+			fmt.Fprintf(w,
+				"- Store %s: its damaged state on %s is rebuilt from the log, which has all of its events.\n",
+				c.Name, nodeNames([]string{c.On}))
 		case c.From != nil:
-			fmt.Fprintf(w, "- Store %s: it continues at position %d, with the replica that had moved away from %s. Later writes are gone. "+
-				"Restore a backup instead if it is newer. Otherwise repeat later deletes and erasures.\n", c.Name, c.From.Position, nodeNames([]string{c.On}))
+			fmt.Fprintf(w, "- Store %s: it continues at position %d, with the replica that had moved away from %s. "+
+				"Later writes are gone. Restore a backup instead if it is newer. "+
+				"Otherwise repeat later deletes and erasures.\n", c.Name, c.From.Position, nodeNames([]string{c.On}))
 		case c.On == "" && len(c.SetAside) > 0:
-			fmt.Fprintf(w, "- Store %s: it has gone back to an old replica, so that of %s goes to removed/.\n", c.Name, nodeNames(c.SetAside))
+			fmt.Fprintf(w, "- Store %s: it has gone back to an old replica, so that of %s goes to removed/.\n",
+				c.Name, nodeNames(c.SetAside))
 		}
 	}
 	fmt.Fprintln(w)
-	changes := slices.DeleteFunc(slices.Clone(d.Changes), func(c recovery.Change) bool { return c.On == "" || c.From != nil })
+	changes := slices.DeleteFunc(slices.Clone(d.Changes), func(c recovery.Change) bool {
+		return c.On == "" || c.From != nil
+	})
 	if len(changes) > 0 {
 		best := map[string]int{}
 		for _, c := range changes {
@@ -147,7 +161,8 @@ func printLoss(w io.Writer, d *recovery.Decision) {
 				where = append(where, fmt.Sprintf("%d on %s", n, nodeNames([]string{id})))
 			}
 		}
-		fmt.Fprintf(w, "%s without a majority. Each continues with the newest log that is left: %s.\n", english.Are(len(changes), "store"), strings.Join(where, ", "))
+		fmt.Fprintf(w, "%s without a majority. Each continues with the newest log that is left: %s.\n",
+			english.Are(len(changes), "store"), strings.Join(where, ", "))
 		for some := range slices.Chunk(changes, namesInALine) {
 			var names []string
 			for _, c := range some {
@@ -165,7 +180,8 @@ func whatNext(d *recovery.Decision) string {
 	if len(d.Left) == 1 {
 		return "Start its node as usual."
 	}
-	return fmt.Sprintf("Start the nodes as usual once the command has been run on %s, each time with that disk's --data.", nodeNames(d.Left))
+	return fmt.Sprintf("Start the nodes as usual once the command has been run on %s, "+
+		"each time with that disk's --data.", nodeNames(d.Left))
 }
 
 // lostNames lists the lost disks by node name, or by id if the node has a new disk.

@@ -78,7 +78,8 @@ func newToken() (*secret, error) {
 func writeSecret(file string, content []byte) error {
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s exists, and may be the only copy of a key; move it away, or name another file with --out", file)
+		return fmt.Errorf("%s exists, and may be the only copy of a key; move it away, or name another file with --out",
+			file)
 	}
 	if err != nil {
 		return err
@@ -123,7 +124,8 @@ func (s *secret) unshown(user string, err error) error {
 // hint explains how to use the secret.
 func (s *secret) hint(user string) string {
 	if s.token != "" {
-		return fmt.Sprintf("its token, which is not shown again: %s\nto use it: --user %s --password TOKEN", s.token, user)
+		return fmt.Sprintf("its token, which is not shown again: %s\nto use it: --user %s --password TOKEN",
+			s.token, user)
 	}
 	return fmt.Sprintf("its credentials are in %s; to use them: --creds %[1]s, or NATS_CREDS=%[1]s", s.file)
 }
@@ -147,7 +149,8 @@ func checkAdminKey(key string) error {
 	case nkeys.IsValidPublicUserKey(key):
 		return nil
 	case strings.HasPrefix(key, "S"):
-		return usagef("--admin takes a public key, which begins with U; what it was given looks like a secret one: it must not be on a command line, so create a new pair with quorate auth init")
+		return usagef("--admin takes a public key, which begins with U; what it was given looks like a secret one: " +
+			"it must not be on a command line, so create a new pair with quorate auth init")
 	}
 	return usagef("--admin %q is not the public key of a NATS user; quorate auth init creates one and prints it", key)
 }

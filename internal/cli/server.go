@@ -130,9 +130,12 @@ type advertiseFlags struct {
 
 func (c *serverCmd) config(log *slog.Logger) node.Config {
 	return node.Config{
-		Revision: revision(), Name: c.Name, Zone: c.Zone, KeepMoved: c.keepMoved(), Data: c.Data, Listen: c.Listen, ClusterListen: c.ClusterListen, RaftListen: c.RaftListen, RaftAdvertise: c.RaftAdvertise,
-		HTTP: c.HTTP, ConsoleHosts: c.ConsoleHost, APIListen: c.APIListen, APIHosts: c.APIHost, Join: c.Join, Expect: c.Expect, ClusterName: c.ClusterName, Prefix: c.Prefix, Inboxes: c.InboxPrefix, Pprof: c.Pprof, Logger: log,
-		Admins: c.Admin, Insecure: c.Insecure, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(), ClientAdvertise: c.ClientAdvertise, ClusterAdvertise: c.ClusterAdvertise,
+		Revision: revision(), Name: c.Name, Zone: c.Zone, KeepMoved: c.keepMoved(), Data: c.Data, Listen: c.Listen,
+		ClusterListen: c.ClusterListen, RaftListen: c.RaftListen, RaftAdvertise: c.RaftAdvertise, HTTP: c.HTTP,
+		ConsoleHosts: c.ConsoleHost, APIListen: c.APIListen, APIHosts: c.APIHost, Join: c.Join, Expect: c.Expect,
+		ClusterName: c.ClusterName, Prefix: c.Prefix, Inboxes: c.InboxPrefix, Pprof: c.Pprof, Logger: log,
+		Admins: c.Admin, Insecure: c.Insecure, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(),
+		VerifyEvery: c.verifyEvery(), ClientAdvertise: c.ClientAdvertise, ClusterAdvertise: c.ClusterAdvertise,
 	}
 }
 

@@ -17,7 +17,8 @@ func TestAdvertise(t *testing.T) {
 	}
 	check("flags", "--client-advertise", want.ClientAdvertise, "--cluster-advertise", want.ClusterAdvertise)
 	file := filepath.Join(t.TempDir(), "q.yaml")
-	if err := os.WriteFile(file, []byte("client-advertise: db.example:14222\ncluster-advertise: db.example\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("client-advertise: db.example:14222\ncluster-advertise: db.example\n"),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	check("a file", "--config", file)

@@ -32,7 +32,8 @@ func (e *env) begin(cl *client.Client, t *target) {
 	go func() { // ends with the answer, or with the session
 		defer close(info)
 		who, err := cl.Whoami(ctx)
-		if err == nil && who.User != "" && !api.May(who.Grants, api.Subject{Store: api.ClusterStore, Class: api.ClassRead, Verb: "info"}) {
+		if err == nil && who.User != "" &&
+			!api.May(who.Grants, api.Subject{Store: api.ClusterStore, Class: api.ClassRead, Verb: "info"}) {
 			return // a forbidden request would look like an attempt to gain access
 		}
 		if res, err := cl.ClusterInfo(ctx); err == nil {
@@ -104,7 +105,8 @@ func (e *env) noStreams(store string) error {
 	if real == "" || real == ours.Prefix {
 		return nil
 	}
-	return fmt.Errorf("%w; streams whose names begin with %s are listed with: quorate stream list %s --begin %s", otherPrefix(real, ours.Prefix), ours.Prefix, store, ours.Prefix)
+	return fmt.Errorf("%w; streams whose names begin with %s are listed with: quorate stream list %s --begin %s",
+		otherPrefix(real, ours.Prefix), ours.Prefix, store, ours.Prefix)
 }
 
 func otherPrefix(real, given string) error {
@@ -112,7 +114,8 @@ func otherPrefix(real, given string) error {
 	if real == api.DefaultPrefix {
 		do = "leave --prefix out"
 	}
-	return fmt.Errorf("no node answers, since the subjects of this cluster begin with %s, not with %s: %s", real, given, do)
+	return fmt.Errorf("no node answers, since the subjects of this cluster begin with %s, not with %s: %s",
+		real, given, do)
 }
 
 // prefixOf returns the cluster's subject prefix, which its nodes publish through NATS service discovery, or "".

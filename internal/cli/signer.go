@@ -63,7 +63,10 @@ func (f *signerFlags) keys(e *env, user, out string) ([]json.RawMessage, *secret
 }
 
 // put writes the user with its signer. old is the signer that it has, or nil.
-func (f *signerFlags) put(ctx context.Context, e *env, flags *clientFlags, cl *client.Client, user, out string, old *api.Signer, put api.UserPutRequest) error {
+func (f *signerFlags) put(
+	ctx context.Context, e *env, flags *clientFlags, cl *client.Client, user, out string,
+	old *api.Signer, put api.UserPutRequest,
+) error {
 	keys, made, err := f.keys(e, user, out)
 	if err != nil {
 		return err
@@ -176,7 +179,13 @@ func (c *authSignCmd) Run(e *env) error {
 		return usagef("--for %v: a token is valid for 1s to 24h", c.For)
 	}
 	now := time.Now()
-	claims := signing.Claims{Issuer: cmp.Or(c.Issuer, issuerOf(c.Key)), Audience: c.Audience, Store: c.Store, Role: api.Role(c.Role), Expires: now.Add(c.For).Round(time.Second)}
+	claims := signing.Claims{
+		Issuer:   cmp.Or(c.Issuer, issuerOf(c.Key)),
+		Audience: c.Audience,
+		Store:    c.Store,
+		Role:     api.Role(c.Role),
+		Expires:  now.Add(c.For).Round(time.Second),
+	}
 	if err := claims.Check(now); err != nil {
 		return usagef("no node would accept the token: %w", err)
 	}

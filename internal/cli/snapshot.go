@@ -128,10 +128,13 @@ func (c *snapshotDeleteCmd) Run(e *env) error {
 		return usagef("say which: --at N, --up-to N or --all")
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
-		n, err := cl.Store(c.Store).DeleteSnapshots(ctx, c.Stream, api.SnapshotDeleteRequest{Version: c.At, UpTo: c.UpTo})
+		n, err := cl.Store(c.Store).DeleteSnapshots(ctx, c.Stream,
+			api.SnapshotDeleteRequest{Version: c.At, UpTo: c.UpTo})
 		if err != nil {
 			return err
 		}
-		return c.print(e, map[string]int{"deleted": n}, func(w *tabwriter.Writer) { fmt.Fprintf(w, "snapshots dropped: %d\n", n) })
+		return c.print(e, map[string]int{"deleted": n}, func(w *tabwriter.Writer) {
+			fmt.Fprintf(w, "snapshots dropped: %d\n", n)
+		})
 	})
 }

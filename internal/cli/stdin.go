@@ -48,7 +48,8 @@ func payload(e *env, arg string, wantBytes bool) (asJSON json.RawMessage, asByte
 			return nil, nil, fmt.Errorf("standard input: %w", err)
 		}
 		if len(data) > api.MaxPayload {
-			return nil, nil, api.ErrTooLarge.With("standard input has more than %d bytes; at most %d are allowed as data", api.MaxPayload, api.MaxEventData)
+			return nil, nil, api.ErrTooLarge.With("standard input has more than %d bytes; "+
+				"at most %d are allowed as data", api.MaxPayload, api.MaxEventData)
 		}
 	}
 	if wantBytes {
@@ -59,9 +60,11 @@ func payload(e *env, arg string, wantBytes bool) (asJSON json.RawMessage, asByte
 	case flaw == "":
 		return value, nil, nil
 	case api.MeantAsJSON(data):
-		return nil, nil, usagef("%s looks like JSON and is not valid: %s; to keep it as it is, give --bytes", what, flaw)
+		return nil, nil, usagef("%s looks like JSON and is not valid: %s; to keep it as it is, give --bytes",
+			what, flaw)
 	case beginsLikeJSON.Match(data):
-		fmt.Fprintf(e.stderr, "quorate: note: %s begins like JSON and is not valid (%s), so it is treated as text\n", what, flaw)
+		fmt.Fprintf(e.stderr, "quorate: note: %s begins like JSON and is not valid (%s), so it is treated as text\n",
+			what, flaw)
 	}
 	return nil, data, nil
 }
@@ -107,10 +110,12 @@ func nothingPiped(e *env) error {
 		some, open = shell.LookForInput(file)
 	}
 	if some {
-		return usagef("there is something on standard input, and DATA is missing: give - as DATA to append it, or '' for an event without data")
+		return usagef("there is something on standard input, and DATA is missing: " +
+			"give - as DATA to append it, or '' for an event without data")
 	}
 	if open {
-		fmt.Fprintln(e.stderr, "quorate: nothing came through standard input yet, so the event has no data; give - as DATA to wait for it, or '' to say that there is none")
+		fmt.Fprintln(e.stderr, "quorate: nothing came through standard input yet, so the event has no data; "+
+			"give - as DATA to wait for it, or '' to say that there is none")
 	}
 	return nil
 }

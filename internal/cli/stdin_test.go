@@ -30,9 +30,14 @@ func (r *terminal) Read(p []byte) (int, error) {
 	return r.typed.Read(p)
 }
 
-// TestInterruptedWhileReading: signals end a command's context; one that waits for standard input then ends as well, as any that is interrupted.
+// TestInterruptedWhileReading: signals end a command's context; one that waits for standard input then ends as well, as
+// any that is interrupted.
 func TestInterruptedWhileReading(t *testing.T) {
-	for _, args := range [][]string{{"append", "orders", "s", "T", "-"}, {"snapshot", "put", "orders", "s", "1", "-"}, {"restore", "orders", "-"}} {
+	for _, args := range [][]string{
+		{"append", "orders", "s", "T", "-"},
+		{"snapshot", "put", "orders", "s", "1", "-"},
+		{"restore", "orders", "-"},
+	} {
 		t.Run(args[0], func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			stdin := newTerminal(t)
@@ -66,21 +71,26 @@ func TestPayload(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			for _, from := range []struct{ arg, stdin string }{{row.in, ""}, {"-", row.in}} {
-				asJSON, asBytes, err := payload(&env{stdin: strings.NewReader(from.stdin), stderr: io.Discard}, from.arg, false)
+				asJSON, asBytes, err := payload(&env{stdin: strings.NewReader(from.stdin), stderr: io.Discard},
+					from.arg, false)
 				if row.refused != "" {
-					if err == nil || !strings.Contains(err.Error(), row.refused) || !strings.Contains(err.Error(), "--bytes") {
+					if err == nil || !strings.Contains(err.Error(), row.refused) ||
+						!strings.Contains(err.Error(), "--bytes") {
 						t.Errorf("%q: %v", from.arg, err)
 					}
-				} else if err != nil || string(asJSON) != row.json || row.json == "" && string(asBytes) != row.in || row.json != "" && asBytes != nil {
+				} else if err != nil || string(asJSON) != row.json || row.json == "" && string(asBytes) != row.in ||
+					row.json != "" && asBytes != nil {
 					t.Errorf("%q: JSON %q, bytes %q, %v", from.arg, asJSON, asBytes, err)
 				}
-				if asJSON, asBytes, err := payload(&env{stdin: strings.NewReader(from.stdin), stderr: io.Discard}, from.arg, true); err != nil || asJSON != nil || string(asBytes) != row.in {
+				if asJSON, asBytes, err := payload(&env{stdin: strings.NewReader(from.stdin), stderr: io.Discard},
+					from.arg, true); err != nil || asJSON != nil || string(asBytes) != row.in {
 					t.Errorf("%q with --bytes: JSON %q, bytes %q, %v", from.arg, asJSON, asBytes, err)
 				}
 			}
 		})
 	}
-	if _, _, err := payload(&env{stdin: strings.NewReader(strings.Repeat(" ", api.MaxPayload+1))}, "-", false); !errors.Is(err, api.ErrTooLarge) {
+	if _, _, err := payload(&env{stdin: strings.NewReader(strings.Repeat(" ", api.MaxPayload+1))},
+		"-", false); !errors.Is(err, api.ErrTooLarge) {
 		t.Errorf("too much: %v", err)
 	}
 }
@@ -133,7 +143,8 @@ func TestNothingPiped(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			var errs bytes.Buffer
 			err := nothingPiped(&env{stdin: &interruptible{ctx: t.Context(), from: row.in}, stderr: &errs})
-			if (err != nil) != row.refused || err != nil && !strings.Contains(err.Error(), "give - as DATA") || !strings.Contains(errs.String(), row.says) || row.says == "" && errs.Len() > 0 {
+			if (err != nil) != row.refused || err != nil && !strings.Contains(err.Error(), "give - as DATA") ||
+				!strings.Contains(errs.String(), row.says) || row.says == "" && errs.Len() > 0 {
 				t.Errorf("%v, %s", err, &errs)
 			}
 			if row.left != "" {
@@ -151,14 +162,17 @@ func TestLeftOut(t *testing.T) {
 	empty, data := "", "1"
 	c := &appendCmd{Type: "T", Data: &data, ID: &empty, Tag: []string{"", "vip"}, Metadata: &empty}
 	event, err := c.event(&env{stderr: &errs})
-	if err != nil || event.ID != "" || len(event.Tags) != 1 || event.Tags[0] != "vip" || event.Metadata != nil || strings.Count(errs.String(), "\n") != 3 {
+	if err != nil || event.ID != "" || len(event.Tags) != 1 || event.Tags[0] != "vip" || event.Metadata != nil ||
+		strings.Count(errs.String(), "\n") != 3 {
 		t.Errorf("%+v, %v, %s", event, err, &errs)
 	}
 }
 
 // Text that begins like JSON is accepted, since it may be meant as text. It is probably a typo, though.
 func TestBrokenJSONGetsANote(t *testing.T) {
-	for data, want := range map[string]bool{`{"total":12`: true, `{"a":1}}`: true, `{"a":1},`: true, `[1,2`: true, `[12:01] started`: false, `plain`: false} {
+	for data, want := range map[string]bool{
+		`{"total":12`: true, `{"a":1}}`: true, `{"a":1},`: true, `[1,2`: true, `[12:01] started`: false, `plain`: false,
+	} {
 		var note strings.Builder
 		_, text, err := payload(&env{stderr: &note}, data, false)
 		if err != nil || string(text) != data || (note.Len() > 0) != want {

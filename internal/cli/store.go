@@ -39,7 +39,8 @@ type storeCreateCmd struct {
 
 func (c *storeCreateCmd) Run(e *env) error {
 	if c.Later && c.IfMissing {
-		return usagef("--if-missing asks whether the store exists, which --later does not wait for; leave one of them out")
+		return usagef("--if-missing asks whether the store exists, which --later does not wait for; " +
+			"leave one of them out")
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		absent := client.NoStream
@@ -56,7 +57,8 @@ func (c *storeCreateCmd) Run(e *env) error {
 			return c.exists(ctx, e, cl, options, err)
 		}
 		if errors.Is(err, api.ErrOutcomeUnknown) {
-			return remarkf(err, "the store may exist, and have no leader until most of its nodes are up; check quorate store list and quorate cluster info")
+			return remarkf(err, "the store may exist, and have no leader until most of its nodes are up; "+
+				"check quorate store list and quorate cluster info")
 		}
 		if err != nil {
 			return err
@@ -68,9 +70,12 @@ func (c *storeCreateCmd) Run(e *env) error {
 }
 
 // exists handles a store that exists already, which is an error unless --if-missing is given.
-func (c *storeCreateCmd) exists(ctx context.Context, e *env, cl *client.Client, wanted api.StoreOptions, refused error) error {
+func (c *storeCreateCmd) exists(
+	ctx context.Context, e *env, cl *client.Client, wanted api.StoreOptions, refused error,
+) error {
 	if !c.IfMissing {
-		return fmt.Errorf("store %s exists; use --if-missing to ignore that, or quorate store update to change it (%s)", c.Name, api.ErrWrongVersion.Name)
+		return fmt.Errorf("store %s exists; use --if-missing to ignore that, or quorate store update to change it (%s)",
+			c.Name, api.ErrWrongVersion.Name)
 	}
 	record, err := cl.StoreRecord(ctx, c.Name)
 	if errors.Is(err, api.ErrConfigNotFound) { // it was deleted meanwhile
@@ -80,9 +85,16 @@ func (c *storeCreateCmd) exists(ctx context.Context, e *env, cl *client.Client, 
 		return err
 	}
 	if wanted != (api.StoreOptions{}) && wanted != record.Options {
-		fmt.Fprintf(e.stderr, "quorate: store %s has other options than these, and keeps them; to change them: quorate store update %s\n", c.Name, c.Name)
+		fmt.Fprintf(e.stderr,
+			"quorate: store %s has other options than these, and keeps them; to change them: quorate store update %s\n",
+			c.Name, c.Name)
 	}
-	res := api.ConfigPutResponse{Reply: api.Reply{Type: api.TypeConfigPut}, Store: c.Name, Version: record.Version, Incarnation: record.Incarnation}
+	res := api.ConfigPutResponse{
+		Reply:       api.Reply{Type: api.TypeConfigPut},
+		Store:       c.Name,
+		Version:     record.Version,
+		Incarnation: record.Incarnation,
+	}
 	return c.print(e, res, func(w *tabwriter.Writer) { fmt.Fprintf(w, "store %s exists\n", c.Name) })
 }
 
@@ -103,7 +115,8 @@ func (c *storeListCmd) Run(e *env, line *kong.Context) error {
 		return c.print(e, list, func(w *tabwriter.Writer) {
 			fmt.Fprintln(w, "STORE\tINCARNATION\tVERSION\tMEMBERS\tCREATED\tDESCRIPTION")
 			for _, r := range list {
-				fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\n", r.Store, r.Incarnation, r.Version, memberNames(r.Members), r.Created.Format(time.DateTime), shell.Cell(r.Options.Description))
+				fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\n", r.Store, r.Incarnation, r.Version, memberNames(r.Members),
+					r.Created.Format(time.DateTime), shell.Cell(r.Options.Description))
 			}
 		})
 	})
@@ -148,7 +161,8 @@ func (c *storeInfoCmd) Run(e *env) error {
 			fmt.Fprintf(w, "events\t%d\n", info.Events)
 			fmt.Fprintf(w, "in use\t%d%s bytes on %s\n", info.Bytes, ofLimit(l.MaxBytes), info.Node)
 			fmt.Fprintf(w, "disk\t%s on %s\n", english.Count(info.DiskBytes, "byte"), info.Node)
-			if b, err := cl.BackupStatus(ctx, c.Name, api.ReadOptions{Consistency: api.Local}); err == nil && (b.Last != nil || b.EveryMS > 0) {
+			if b, err := cl.BackupStatus(ctx, c.Name, api.ReadOptions{Consistency: api.Local}); err == nil &&
+				(b.Last != nil || b.EveryMS > 0) {
 				fmt.Fprintf(w, "last backup\t%s\n", backupStatus(&b.BackupStatus))
 			}
 			printLimits(w, &l)
@@ -189,7 +203,12 @@ func (c *storeUpdateCmd) Run(e *env) error {
 			expected = *c.ExpectedVersion
 		}
 		if options == record.Options && expected == int64(record.Version) { // a new version would imply a change
-			res := api.ConfigPutResponse{Reply: api.Reply{Type: api.TypeConfigPut}, Store: c.Name, Version: record.Version, Incarnation: record.Incarnation}
+			res := api.ConfigPutResponse{
+				Reply:       api.Reply{Type: api.TypeConfigPut},
+				Store:       c.Name,
+				Version:     record.Version,
+				Incarnation: record.Incarnation,
+			}
 			return c.print(e, res, func(w *tabwriter.Writer) {
 				fmt.Fprintf(w, "store %s is at version %d; nothing has changed\n", res.Store, res.Version)
 			})
@@ -203,7 +222,9 @@ func (c *storeUpdateCmd) Run(e *env) error {
 		if err != nil {
 			return err
 		}
-		return c.print(e, res, func(w *tabwriter.Writer) { fmt.Fprintf(w, "store %s is at version %d\n", res.Store, res.Version) })
+		return c.print(e, res, func(w *tabwriter.Writer) {
+			fmt.Fprintf(w, "store %s is at version %d\n", res.Store, res.Version)
+		})
 	})
 }
 

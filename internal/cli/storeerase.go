@@ -34,7 +34,8 @@ func (c *storeEraseCmd) Run(e *env) error {
 	case c.Wait == 0 && len(c.Follower) > 0:
 		return usagef("--follower needs time to wait; leave out --wait 0")
 	case c.Incarnation != nil && *c.Incarnation < 1: // the request would take 0 for "all"
-		return usagef("--incarnation %d: incarnations are numbered from 1; quorate config history lists them", *c.Incarnation)
+		return usagef("--incarnation %d: incarnations are numbered from 1; quorate config history lists them",
+			*c.Incarnation)
 	}
 	if err := checkFollowers(c.Follower); err != nil {
 		return err
@@ -53,9 +54,11 @@ func (c *storeEraseCmd) Run(e *env) error {
 		if !c.JSON {
 			erasure.PrintStoreErasure(e.stdout, erased.Erasure)
 		}
-		report, err := erasure.AwaitStore(e.ctx, cl, c.Name, erasure.StoreWait{Wait: c.Wait, Followers: c.Follower, ListOnly: c.Wait == 0, Timeout: c.Timeout})
+		report, err := erasure.AwaitStore(e.ctx, cl, c.Name,
+			erasure.StoreWait{Wait: c.Wait, Followers: c.Follower, ListOnly: c.Wait == 0, Timeout: c.Timeout})
 		if err != nil {
-			return fmt.Errorf("the erasure is recorded, and the nodes continue; look again with %s: %w", erasure.WaitCommand(c.Name, c.Follower), err)
+			return fmt.Errorf("the erasure is recorded, and the nodes continue; look again with %s: %w",
+				erasure.WaitCommand(c.Name, c.Follower), err)
 		}
 		res := struct {
 			*erasure.StoreReport
@@ -99,7 +102,8 @@ func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) 
 		return r, nil
 	}
 	fmt.Fprintf(e.stderr, "Store %s exists (incarnation %d, created %s). No node will keep a copy of it.\n"+
-		"Its list of erased streams goes too. If you keep backups, first save: quorate stream erased %s --json\nTo erase it, type its name: ",
+		"Its list of erased streams goes too. If you keep backups, first save: quorate stream erased %s --json\n"+
+		"To erase it, type its name: ",
 		c.Name, record.Incarnation, record.Created.Local().Format(time.DateTime), erasure.Argument(c.Name))
 	answer, err := bufio.NewReader(e.stdin).ReadString('\n')
 	if err != nil && err != io.EOF {
@@ -133,7 +137,8 @@ func (c *storeErasedCmd) Run(e *env) error {
 		if c.Name == "" {
 			return c.list(ctx, e, cl)
 		}
-		report, err := erasure.AwaitStore(e.ctx, cl, c.Name, erasure.StoreWait{Wait: c.Wait, Followers: c.Follower, Down: true, Timeout: c.Timeout})
+		report, err := erasure.AwaitStore(e.ctx, cl, c.Name,
+			erasure.StoreWait{Wait: c.Wait, Followers: c.Follower, Down: true, Timeout: c.Timeout})
 		if err != nil {
 			return err
 		}
@@ -152,7 +157,8 @@ func (c *storeErasedCmd) list(ctx context.Context, e *env, cl *client.Client) er
 	all := []api.StoreErasure{}
 	for page := (&api.StoreErasuresResponse{}); !page.End; {
 		var err error
-		if page, err = cl.StoreErasures(ctx, api.StoreErasuresRequest{After: page.Next, Limit: api.MaxErasures}); err != nil {
+		if page, err = cl.StoreErasures(ctx,
+			api.StoreErasuresRequest{After: page.Next, Limit: api.MaxErasures}); err != nil {
 			return err
 		}
 		all = append(all, page.Erasures...)
@@ -168,5 +174,6 @@ func (c *storeErasedCmd) list(ctx context.Context, e *env, cl *client.Client) er
 // hintAtErasure prints what remains of a deleted store. The command that it suggests is safe to run at any
 // later time, because it never touches a store that exists.
 func hintAtErasure(e *env, store string) {
-	fmt.Fprintf(e.stderr, "quorate: its events stay in removed/ and in the log of its nodes; to take them out of every file: quorate store erase --deleted %s\n", erasure.Argument(store))
+	fmt.Fprintf(e.stderr, "quorate: its events stay in removed/ and in the log of its nodes; "+
+		"to take them out of every file: quorate store erase --deleted %s\n", erasure.Argument(store))
 }

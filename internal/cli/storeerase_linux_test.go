@@ -40,7 +40,8 @@ func TestStoreEraseAsksOnlyATerminal(t *testing.T) {
 		args := strings.Fields("store erase " + row.command + " --wait 0s --server " + c.URL())
 		code := run(&env{ctx: t.Context(), stdin: stdin, stdout: io.Discard, stderr: &said}, args)
 		_, err := c.Client().StoreRecord(t.Context(), args[2])
-		if code != row.code || strings.Contains(said.String(), "type its name") != row.asks || errors.Is(err, api.ErrConfigNotFound) != row.erased {
+		if code != row.code || strings.Contains(said.String(), "type its name") != row.asks ||
+			errors.Is(err, api.ErrConfigNotFound) != row.erased {
 			t.Errorf("%+v: exit code %d, the record: %v\n%s", row, code, err, &said)
 		}
 	}

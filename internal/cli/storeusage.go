@@ -57,14 +57,20 @@ func (f *storeUsageFlags) listUsage(e *env, line *kong.Context, common *clientFl
 	case f.Limit < 0:
 		return usagef("--limit is %d; give 1 or more, or leave it out", f.Limit)
 	}
-	r := api.UsageRequest{Stores: f.Pattern, Sort: api.UsageSort(strings.ReplaceAll(f.Sort, "-", "_")), Reverse: f.Reverse, Limit: f.Limit}
+	r := api.UsageRequest{
+		Stores:  f.Pattern,
+		Sort:    api.UsageSort(strings.ReplaceAll(f.Sort, "-", "_")),
+		Reverse: f.Reverse,
+		Limit:   f.Limit,
+	}
 	return common.with(e, func(ctx context.Context, cl *client.Client) error {
 		res, err := cl.Usage(ctx, r)
 		if err != nil {
 			return err
 		}
 		if n := res.Totals.Unsure; n > 0 {
-			fmt.Fprintf(e.stderr, "quorate: the figures of %s may be out of date, for lack of a leader or of replicas that answer; they are marked unsure\n", english.Count(n, "store"))
+			fmt.Fprintf(e.stderr, "quorate: the figures of %s may be out of date, "+
+				"for lack of a leader or of replicas that answer; they are marked unsure\n", english.Count(n, "store"))
 		}
 		switch {
 		case common.JSON:
@@ -102,17 +108,21 @@ func writeUsageTable(out io.Writer, res *api.UsageResponse) {
 		if !u.LastWrite.IsZero() {
 			written = u.LastWrite.UTC().Format(time.DateTime)
 		}
-		fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%d\t%d\t%s\n", u.Store, u.Events, u.Bytes, written, u.Lag, u.Parked, cmp.Or(shell.Cell(strings.Join(troublesOf(u), ", ")), "-"))
+		fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%d\t%d\t%s\n", u.Store, u.Events, u.Bytes, written, u.Lag, u.Parked,
+			cmp.Or(shell.Cell(strings.Join(troublesOf(u), ", ")), "-"))
 	}
 	w.Flush() // out.Flush returns any error
 	t := res.Totals
-	fmt.Fprintf(out, "\n%s, %s, %s; %d in trouble\n", english.Count(t.Stores, "store"), english.Count(t.Events, "event"), english.Count(t.Bytes, "byte"), t.InTrouble)
+	fmt.Fprintf(out, "\n%s, %s, %s; %d in trouble\n",
+		english.Count(t.Stores, "store"), english.Count(t.Events, "event"), english.Count(t.Bytes, "byte"), t.InTrouble)
 }
 
 func writeUsageCSV(out io.Writer, stores []api.StoreUsage) error {
 	w := csv.NewWriter(out)
 	// w.Error, below, returns any error of these writes.
-	w.Write([]string{"store", "events", "bytes", "last_write", "lag", "lag_of", "parked", "failing", "troubles", "unsure"})
+	w.Write([]string{
+		"store", "events", "bytes", "last_write", "lag", "lag_of", "parked", "failing", "troubles", "unsure",
+	})
 	for _, u := range stores {
 		written, kinds := "", make([]string, len(u.Troubles))
 		if !u.LastWrite.IsZero() {
@@ -122,8 +132,10 @@ func writeUsageCSV(out io.Writer, stores []api.StoreUsage) error {
 			kinds[i] = string(t.Kind)
 		}
 		w.Write([]string{
-			asText(u.Store), strconv.FormatUint(u.Events, 10), strconv.FormatInt(u.Bytes, 10), written, strconv.FormatUint(u.Lag, 10), asText(u.LagOf),
-			strconv.FormatUint(u.Parked, 10), strconv.FormatUint(u.Failing, 10), strings.Join(kinds, " "), strconv.FormatBool(u.Unsure),
+			asText(u.Store), strconv.FormatUint(u.Events, 10), strconv.FormatInt(u.Bytes, 10), written,
+			strconv.FormatUint(u.Lag, 10), asText(u.LagOf),
+			strconv.FormatUint(u.Parked, 10), strconv.FormatUint(u.Failing, 10),
+			strings.Join(kinds, " "), strconv.FormatBool(u.Unsure),
 		})
 	}
 	w.Flush()

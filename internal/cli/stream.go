@@ -75,7 +75,9 @@ type streamFlags struct {
 }
 
 // change sends a change and prints the stream's resulting state.
-func (f *streamFlags) change(e *env, send func(ctx context.Context, s *client.Store) (*api.StreamStateResponse, error)) error {
+func (f *streamFlags) change(
+	e *env, send func(ctx context.Context, s *client.Store) (*api.StreamStateResponse, error),
+) error {
 	return f.with(e, func(ctx context.Context, cl *client.Client) error {
 		res, err := send(ctx, cl.Store(f.Store))
 		if err != nil {
@@ -188,7 +190,9 @@ func (c *streamEraseCmd) Run(e *env) error {
 		subs, _ := s.Subscriptions(ctx) // a hint only
 		for _, sub := range subs {
 			if erasure.Mentions(sub, c.Stream) {
-				fmt.Fprintf(e.stderr, "quorate: the subscription %s has the stream's name in its own name or config, which stay\n", sub.Name)
+				fmt.Fprintf(e.stderr,
+					"quorate: the subscription %s has the stream's name in its own name or config, which stay\n",
+					sub.Name)
 			}
 		}
 		if c.Wait == 0 {
@@ -254,7 +258,8 @@ type streamTruncateCmd struct {
 
 func (c *streamTruncateCmd) Run(e *env) error {
 	return c.change(e, func(ctx context.Context, s *client.Store) (*api.StreamStateResponse, error) {
-		return s.TruncateStream(ctx, c.Stream, api.TruncateStreamRequest{Before: c.Before, ExpectedVersion: c.ExpectedVersion})
+		return s.TruncateStream(ctx, c.Stream,
+			api.TruncateStreamRequest{Before: c.Before, ExpectedVersion: c.ExpectedVersion})
 	})
 }
 
@@ -270,7 +275,9 @@ func (c *streamMetadataCmd) Run(e *env) error {
 	if c.MaxAge < 0 || c.MaxAge%time.Second != 0 {
 		return usagef("--max-age %s: it needs whole seconds", c.MaxAge)
 	}
-	r := api.StreamMetadataRequest{MaxAge: uint64(c.MaxAge / time.Second), MaxCount: c.MaxCount, ExpectedVersion: c.ExpectedVersion}
+	r := api.StreamMetadataRequest{
+		MaxAge: uint64(c.MaxAge / time.Second), MaxCount: c.MaxCount, ExpectedVersion: c.ExpectedVersion,
+	}
 	if c.Custom != "" {
 		var err error
 		if r.Custom, err = jsonFlag("--custom", c.Custom); err != nil {

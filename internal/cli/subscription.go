@@ -89,8 +89,8 @@ func (c *subscriptionCreateCmd) Run(e *env) error {
 		return err
 	}
 	config := api.SubscriptionConfig{
-		After: c.After, FromEnd: c.FromEnd, AckWaitMS: int(c.AckWait.Milliseconds()), MaxInFlight: c.MaxInFlight, MaxAttempts: c.MaxAttempts,
-		Ordered: c.Ordered, DeliverSubject: c.DeliverSubject, Description: c.Description,
+		After: c.After, FromEnd: c.FromEnd, AckWaitMS: int(c.AckWait.Milliseconds()), MaxInFlight: c.MaxInFlight,
+		MaxAttempts: c.MaxAttempts, Ordered: c.Ordered, DeliverSubject: c.DeliverSubject, Description: c.Description,
 		BackoffMS: int(c.Backoff.Milliseconds()), MaxBackoffMS: int(c.MaxBackoff.Milliseconds()),
 	}
 	if !from.IsZero() {
@@ -112,7 +112,8 @@ func (c *subscriptionCreateCmd) Run(e *env) error {
 			if !res.Created {
 				did = "was there already"
 			}
-			fmt.Fprintf(w, "subscription %s %s; it begins after position %d, with a lag of %d\n", res.Name, did, res.Cursor, res.Lag)
+			fmt.Fprintf(w, "subscription %s %s; it begins after position %d, with a lag of %d\n",
+				res.Name, did, res.Cursor, res.Lag)
 		})
 	})
 }
@@ -141,7 +142,8 @@ func (c *subscriptionUpdateCmd) request() (r api.SubscriptionUpdateRequest, err 
 	}
 	r = api.SubscriptionUpdateRequest{
 		AckWaitMS: ms(c.AckWait), BackoffMS: ms(c.Backoff), MaxBackoffMS: ms(c.MaxBackoff),
-		MaxInFlight: c.MaxInFlight, MaxAttempts: c.MaxAttempts, Ordered: c.Ordered, DeliverSubject: c.DeliverSubject, Description: c.Description,
+		MaxInFlight: c.MaxInFlight, MaxAttempts: c.MaxAttempts, Ordered: c.Ordered,
+		DeliverSubject: c.DeliverSubject, Description: c.Description,
 	}
 	if c.NoAck != nil {
 		r.Ack = new(api.AckExplicit)
@@ -194,10 +196,11 @@ func (c *subscriptionListCmd) Run(e *env) error {
 			return err
 		}
 		return c.print(e, list, func(w *tabwriter.Writer) {
-			fmt.Fprintln(w, "SUBSCRIPTION\tCURSOR\tLAG\tACKED\tPARKED\tFAILING\tERASURES OWED\tDELIVERS TO\tDESCRIPTION")
+			fmt.Fprintln(w,
+				"SUBSCRIPTION\tCURSOR\tLAG\tACKED\tPARKED\tFAILING\tERASURES OWED\tDELIVERS TO\tDESCRIPTION")
 			for _, s := range list {
-				fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\n", s.Name, s.Cursor, s.Lag, s.Acked, s.Parked, s.Failing, erasuresOwed(&s),
-					shell.Cell(s.Config.DeliverSubject), shell.Cell(s.Config.Description))
+				fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\n", s.Name, s.Cursor, s.Lag, s.Acked, s.Parked,
+					s.Failing, erasuresOwed(&s), shell.Cell(s.Config.DeliverSubject), shell.Cell(s.Config.Description))
 			}
 		})
 	})
@@ -235,7 +238,8 @@ func (c *subscriptionInfoCmd) Run(e *env) error {
 
 func showSubscription(w *tabwriter.Writer, res *api.SubscriptionResponse) {
 	if res.Config.View {
-		fmt.Fprintf(w, "view\t%s of %s\ncursor\t%d\nlag\t%d\nparked\t%d\n", res.Name, res.Store, res.Cursor, res.Lag, res.Parked)
+		fmt.Fprintf(w, "view\t%s of %s\ncursor\t%d\nlag\t%d\nparked\t%d\n",
+			res.Name, res.Store, res.Cursor, res.Lag, res.Parked)
 		showErasuresOwed(w, &res.SubscriptionInfo)
 		return
 	}
@@ -315,7 +319,9 @@ func (c *subscriptionAckCmd) Run(e *env) error {
 	if len(c.Positions) == 0 && c.UpTo == 0 {
 		return usagef("give the positions to acknowledge, or --up-to")
 	}
-	return c.report(e, "acknowledged", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
+	return c.report(e, "acknowledged", func(
+		ctx context.Context, p *client.Subscription,
+	) (*api.SubscriptionAckResponse, error) {
 		before := 0
 		if c.UpTo > 0 {
 			res, err := p.AckUpTo(ctx, c.UpTo)
@@ -334,13 +340,17 @@ func (c *subscriptionAckCmd) Run(e *env) error {
 }
 
 // report carries out an ack, nack or replay, and prints the resulting cursor.
-func (c *subscriptionFlags) report(e *env, did string, send func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error)) error {
+func (c *subscriptionFlags) report(
+	e *env, did string, send func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error),
+) error {
 	return c.on(e, func(ctx context.Context, p *client.Subscription) error {
 		res, err := send(ctx, p)
 		if err != nil {
 			return err
 		}
-		return c.print(e, res, func(w *tabwriter.Writer) { fmt.Fprintf(w, "%d %s; the cursor is at %d\n", res.Done, did, res.Cursor) })
+		return c.print(e, res, func(w *tabwriter.Writer) {
+			fmt.Fprintf(w, "%d %s; the cursor is at %d\n", res.Done, did, res.Cursor)
+		})
 	})
 }
 
@@ -354,7 +364,9 @@ type subscriptionNackCmd struct {
 }
 
 func (c *subscriptionNackCmd) Run(e *env) error {
-	request := api.SubscriptionNackRequest{Positions: c.Positions, DelayMS: int(c.Delay.Milliseconds()), Park: c.Park, Reason: c.Reason}
+	request := api.SubscriptionNackRequest{
+		Positions: c.Positions, DelayMS: int(c.Delay.Milliseconds()), Park: c.Park, Reason: c.Reason,
+	}
 	did := "rejected"
 	if c.Park {
 		did = "parked"
@@ -382,7 +394,8 @@ func (c *subscriptionParkedCmd) Run(e *env) error {
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			fmt.Fprintln(w, "POSITION\tSTREAM\tVERSION\tTYPE\tATTEMPTS\tPARKED\tREASON")
 			for _, p := range res.Events {
-				fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%d\t%s\t%s\n", p.Position, p.Stream, p.Version, p.Type, p.Attempts, p.ParkedAt.Format(time.DateTime), shell.Cell(p.Reason))
+				fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%d\t%s\t%s\n", p.Position, p.Stream, p.Version, p.Type, p.Attempts,
+					p.ParkedAt.Format(time.DateTime), shell.Cell(p.Reason))
 			}
 			if !res.End {
 				fmt.Fprintf(w, "more: --after %d\n", res.Next)
@@ -397,7 +410,9 @@ type subscriptionReplayCmd struct {
 }
 
 func (c *subscriptionReplayCmd) Run(e *env) error {
-	return c.report(e, "to be delivered again", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
+	return c.report(e, "to be delivered again", func(
+		ctx context.Context, p *client.Subscription,
+	) (*api.SubscriptionAckResponse, error) {
 		return p.Replay(ctx, c.Positions...)
 	})
 }
@@ -412,7 +427,9 @@ func (c *subscriptionDropCmd) Run(e *env) error {
 	if c.All == (len(c.Positions) > 0) {
 		return usagef("give the positions to drop, or --all")
 	}
-	return c.report(e, "dropped", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
+	return c.report(e, "dropped", func(
+		ctx context.Context, p *client.Subscription,
+	) (*api.SubscriptionAckResponse, error) {
 		return p.Drop(ctx, api.SubscriptionDropRequest{Positions: c.Positions, All: c.All})
 	})
 }

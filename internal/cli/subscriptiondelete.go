@@ -59,7 +59,8 @@ func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 		}
 	}
 	if err != nil {
-		return remarkf(err, "it is deleted in %d of %s; run the command again for the others", len(deleted), english.Count(len(stores), "store"))
+		return remarkf(err, "it is deleted in %d of %s; run the command again for the others",
+			len(deleted), english.Count(len(stores), "store"))
 	}
 	return c.print(e, map[string][]string{"deleted_in": deleted}, func(w *tabwriter.Writer) {
 		fmt.Fprintf(w, "subscription %s is deleted in %s\n", c.Name, english.Count(len(deleted), "store"))
@@ -67,7 +68,9 @@ func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 }
 
 // storesWith returns the stores of the pattern that have a subscription or a view of the name.
-func storesWith(ctx context.Context, cl *client.Client, pattern, name string, timeout time.Duration) (stores []string, err error) {
+func storesWith(
+	ctx context.Context, cl *client.Client, pattern, name string, timeout time.Duration,
+) (stores []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for r := (api.HeadsRequest{Stores: pattern, Subscription: name, Limit: api.MaxHeads}); ; {

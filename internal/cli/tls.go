@@ -55,7 +55,8 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 			return err
 		}
 	case own == nil && f.NodeTLSOptional:
-		return usagef("--node-tls-optional makes TLS between nodes optional; give --cluster-secret or --node-tls-cert as well")
+		return usagef("--node-tls-optional makes TLS between nodes optional; " +
+			"give --cluster-secret or --node-tls-cert as well")
 	}
 	if own != nil {
 		cfg.Nodes = &nodetls.Link{TLS: own, Optional: f.NodeTLSOptional}
@@ -70,14 +71,16 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 	}
 	cfg.Websocket, cfg.Origins, cfg.WebsocketAdvertise = f.WebsocketListen, f.WebsocketOrigin, f.WebsocketAdvertise
 	if f.WebsocketListen == "" && cfg.APIListen == "" && len(f.WebsocketOrigin) > 0 {
-		return usagef("--websocket-origin (--api-origin) says which pages may use --websocket-listen and --api-listen, and neither is given")
+		return usagef("--websocket-origin (--api-origin) says which pages may use --websocket-listen and " +
+			"--api-listen, and neither is given")
 	}
 	if err := checkOrigins("--websocket-origin (--api-origin)", f.WebsocketOrigin); err != nil {
 		return err
 	}
 	if f.TLSCert == "" && f.TLSKey == "" {
 		if f.TLSOptional || f.TLSClientCA != "" {
-			return usagef("--tls-optional and --tls-client-ca are about TLS for clients; give --tls-cert and --tls-key as well")
+			return usagef("--tls-optional and --tls-client-ca are about TLS for clients; " +
+				"give --tls-cert and --tls-key as well")
 		}
 		return nil
 	}
@@ -101,8 +104,10 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 
 func checkOrigins(flag string, origins []string) error {
 	for _, origin := range origins {
-		if u, err := url.Parse(origin); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "" {
-			return usagef("%s %q is not a web site; write it as the browser does, like https://shop.example", flag, origin)
+		if u, err := url.Parse(origin); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" ||
+			strings.Trim(u.Path, "/") != "" {
+			return usagef("%s %q is not a web site; write it as the browser does, like https://shop.example",
+				flag, origin)
 		}
 	}
 	return nil

@@ -28,8 +28,9 @@ func certificate(t *testing.T) (cert, key string) {
 		t.Fatal(err)
 	}
 	tmpl := &x509.Certificate{
-		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}
 	raw, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, &k.PublicKey, k)
 	if err != nil {
@@ -67,14 +68,18 @@ func TestTLSFlags(t *testing.T) {
 		{tlsFlags{ClusterSecret: secret}, "nodes raft -"},
 		{tlsFlags{NodeTLSCert: cert, NodeTLSKey: key, NodeTLSCA: cert}, "nodes raft -"},
 		{tlsFlags{RaftTLSCert: cert, RaftTLSKey: key, RaftTLSCA: cert}, "- raft -"},
-		{tlsFlags{TLSCert: cert, TLSKey: key, TLSClientCA: cert, WebsocketListen: ":8443", WebsocketOrigin: []string{"https://shop.example"}}, "- - clients"},
+		{tlsFlags{
+			TLSCert: cert, TLSKey: key, TLSClientCA: cert, WebsocketListen: ":8443",
+			WebsocketOrigin: []string{"https://shop.example"},
+		}, "- - clients"},
 
 		{tlsFlags{ClusterSecret: key, NodeTLSCert: cert, NodeTLSKey: key, NodeTLSCA: cert}, "give one of them"},
 		{tlsFlags{ClusterSecret: "nowhere"}, "--cluster-secret"},
 		{tlsFlags{ClusterSecret: cert}, "--cluster-secret"},
 		{tlsFlags{NodeTLSOptional: true}, "give --cluster-secret or --node-tls-cert"},
 		{tlsFlags{NodeTLSCert: cert}, "--node-tls-cert, --node-tls-key and --node-tls-ca belong together"},
-		{tlsFlags{RaftTLSCert: cert, RaftTLSKey: key}, "--raft-tls-cert, --raft-tls-key and --raft-tls-ca belong together"},
+		{tlsFlags{RaftTLSCert: cert, RaftTLSKey: key},
+			"--raft-tls-cert, --raft-tls-key and --raft-tls-ca belong together"},
 		{tlsFlags{RaftTLSCA: cert}, "belong together"},
 		{tlsFlags{RaftTLSCert: cert, RaftTLSKey: cert, RaftTLSCA: cert}, "--raft-tls-key"},
 		{tlsFlags{RaftTLSCert: cert, RaftTLSKey: key, RaftTLSCA: key}, "no PEM certificate"},

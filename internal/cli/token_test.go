@@ -29,7 +29,8 @@ func TestTokenAsTheCommandSays(t *testing.T) {
 		ports := testcluster.FreePorts(t, 3)
 		at := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", ports[i]) }
 		n, err := node.Start(t.Context(), node.Config{
-			Data: t.TempDir(), Listen: at(0), ClusterListen: at(1), RaftListen: at(2), Admins: admins, OnFatal: func(err error) { t.Errorf("fatal: %v", err) },
+			Data: t.TempDir(), Listen: at(0), ClusterListen: at(1), RaftListen: at(2), Admins: admins,
+			OnFatal: func(err error) { t.Errorf("fatal: %v", err) },
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -56,7 +57,8 @@ func TestTokenAsTheCommandSays(t *testing.T) {
 		t.Fatalf("exit code %d, %s", code, said)
 	}
 	flags := strings.Fields(strings.ReplaceAll(use, "TOKEN", token))
-	if said, code := quorate(append([]string{"auth", "whoami"}, flags...)...); code != exitDone || !strings.HasPrefix(said, "till, reader of bills") {
+	if said, code := quorate(append([]string{"auth", "whoami"}, flags...)...); code != exitDone ||
+		!strings.HasPrefix(said, "till, reader of bills") {
 		t.Errorf("by flags: exit code %d, %s", code, said)
 	}
 	t.Setenv("NATS_USER", "till")
@@ -64,7 +66,8 @@ func TestTokenAsTheCommandSays(t *testing.T) {
 	if said, code := quorate("auth", "whoami"); code != exitDone || !strings.HasPrefix(said, "till, reader of bills") {
 		t.Errorf("by variables: exit code %d, %s", code, said)
 	}
-	if said, code := quorate("read", "orders"); code != exitRefused || !strings.HasPrefix(said, "forbidden: ") || !strings.Contains(said, "quorate auth grant till --role reader --store orders") {
+	if said, code := quorate("read", "orders"); code != exitRefused || !strings.HasPrefix(said, "forbidden: ") ||
+		!strings.Contains(said, "quorate auth grant till --role reader --store orders") {
 		t.Errorf("exit code %d, %s", code, said)
 	}
 

@@ -56,7 +56,9 @@ func unheardOf(ctx context.Context, cl *client.Client, store string) (found []st
 	heard := cl.Subjects().Push(store, "")
 	for _, s := range subs {
 		if s.Config.DeliverSubject != "" && !strings.HasPrefix(s.Config.DeliverSubject, heard) {
-			found = append(found, fmt.Sprintf("subscription %s of store %s pushes to %s, where no user can receive it; run quorate subscription update %[2]s %[1]s --deliver-subject %[4]s%[1]s", s.Name, store, s.Config.DeliverSubject, heard))
+			found = append(found, fmt.Sprintf("subscription %s of store %s pushes to %s, where "+
+				"no user can receive it; run quorate subscription update %[2]s %[1]s --deliver-subject %[4]s%[1]s",
+				s.Name, store, s.Config.DeliverSubject, heard))
 		}
 	}
 	return found, err

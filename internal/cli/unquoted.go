@@ -10,7 +10,8 @@ import (
 // takesPattern reports whether the command's argument for a store has the tag pattern.
 func takesPattern(ctx *kong.Context) bool {
 	node := ctx.Selected()
-	return node != nil && slices.ContainsFunc(node.Positional, func(p *kong.Positional) bool { return p.Tag.Has("pattern") })
+	return node != nil &&
+		slices.ContainsFunc(node.Positional, func(p *kong.Positional) bool { return p.Tag.Has("pattern") })
 }
 
 // unquoted returns advice if the store argument is the name of a file, as when a shell has expanded a

@@ -28,7 +28,8 @@ func TestPatternsThatAreRefused(t *testing.T) {
 		var said strings.Builder
 		args := append(strings.Fields(row.args), "--database", "postgres://127.0.0.1:1/none", "-s", "127.0.0.1:1")
 		code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &said}, args)
-		if code == exitDone || !strings.Contains(said.String(), row.want) || strings.Contains(said.String(), "use quotes") != row.quotes {
+		if code == exitDone || !strings.Contains(said.String(), row.want) ||
+			strings.Contains(said.String(), "use quotes") != row.quotes {
 			t.Errorf("%s: exit code %d: %s", row.args, code, said.String())
 		}
 	}

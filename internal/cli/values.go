@@ -66,7 +66,8 @@ func (m meaning) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 	if m.isBool && ctx.Scan.Peek().Type != kong.FlagValueToken { // a bare --flag is true and consumes no token
 		return m.set(v, []string{"true"}, target)
 	}
-	if next := ctx.Scan.Peek(); v.Tag.Has("alone") && (next.IsEOL() || next.Type == kong.UntypedToken && strings.HasPrefix(next.String(), "-") && next.String() != "-") {
+	if next := ctx.Scan.Peek(); v.Tag.Has("alone") && (next.IsEOL() ||
+		next.Type == kong.UntypedToken && strings.HasPrefix(next.String(), "-") && next.String() != "-") {
 		return m.set(v, []string{v.Tag.Get("alone")}, target)
 	}
 	tokens := []kong.Token{}
@@ -80,8 +81,10 @@ func (m meaning) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 		if token.IsEOL() {
 			return errors.New("needs a value")
 		}
-		if next, _, _ := strings.Cut(token.String(), "="); v.Flag != nil && token.Type == kong.UntypedToken && m.flags[next] {
-			return fmt.Errorf("needs a value, and %s is a flag; if it is meant as the value: --%s=%s", next, v.Name, token)
+		if next, _, _ := strings.Cut(token.String(), "="); v.Flag != nil &&
+			token.Type == kong.UntypedToken && m.flags[next] {
+			return fmt.Errorf("needs a value, and %s is a flag; if it is meant as the value: --%s=%s",
+				next, v.Name, token)
 		}
 		tokens = append(tokens, token)
 	}
@@ -213,7 +216,8 @@ func textFor(v *kong.Value, text string) (string, error) {
 	case "existingfile":
 		return shell.ExistingFile(text)
 	case "address":
-		if v.Tag.Has("emptyisvalue") && slices.Contains([]string{"none", "off", "no", "false"}, strings.ToLower(plain)) {
+		if v.Tag.Has("emptyisvalue") &&
+			slices.Contains([]string{"none", "off", "no", "false"}, strings.ToLower(plain)) {
 			return "", nil
 		}
 		usual := v.Default
@@ -241,7 +245,8 @@ func textFor(v *kong.Value, text string) (string, error) {
 var ofVariable = regexp.MustCompile(`(?s)^--\S+: (.*) \(from envar (\w+)=.*\)$`)
 
 // secretText finds a user's token, a signed token or a private key.
-var secretText = regexp.MustCompile(`(?s)\b` + tokenPrefix + `[\w-]{20,}|\beyJ[\w-]+\.[\w-]+\.[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*-----`)
+var secretText = regexp.MustCompile(`(?s)\b` + tokenPrefix +
+	`[\w-]{20,}|\beyJ[\w-]+\.[\w-]+\.[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*-----`)
 
 // blame rewords a parse error to name the variable that the user set, rather than its flag. It redacts any
 // secret that was typed in the wrong place.
@@ -282,7 +287,8 @@ func refuseUnprotected(v *kong.Value, texts []string) error {
 	if !v.Tag.Has("protects") && v.Name != "config" || len(texts) > 0 && !slices.ContainsFunc(texts, isEmpty) {
 		return nil
 	}
-	return errors.New("is empty, which does not switch it off: is a file missing, or a variable not set? Leave it out altogether if you mean none")
+	return errors.New("is empty, which does not switch it off: " +
+		"is a file missing, or a variable not set? Leave it out altogether if you mean none")
 }
 
 // refuseEmpty rejects an argument or flag that is given but empty, such as "$STREAM" when STREAM is unset.

@@ -35,17 +35,24 @@ func TestOneMeaning(t *testing.T) {
 		value   func(*commandLine) any
 		want    any // nil: refused
 	}{
-		{[]string{"server"}, "data", "~/q", "", func(c *commandLine) any { return c.Server.Data }, filepath.Join(home, "q")},
+		{[]string{"server"}, "data", "~/q",
+			"", func(c *commandLine) any { return c.Server.Data }, filepath.Join(home, "q")},
 		{[]string{"server"}, "data", "~", "", func(c *commandLine) any { return c.Server.Data }, home},
 		{[]string{"server"}, "name", "007", "", func(c *commandLine) any { return c.Server.Name }, "007"},
 		{[]string{"server"}, "name", " n1 ", `" n1 "`, func(c *commandLine) any { return c.Server.Name }, "n1"},
-		{[]string{"server"}, "cluster-name", "2026-01-02", "", func(c *commandLine) any { return c.Server.ClusterName }, "2026-01-02"},
-		{[]string{"server"}, "join", "a:1, b:2,", "", func(c *commandLine) any { return c.Server.Join }, []string{"a:1", "b:2"}},
-		{[]string{"server"}, "join", "a b:2", "[a, 'b:2']", func(c *commandLine) any { return c.Server.Join }, []string{"a:6222", "b:2"}},
-		{[]string{"server"}, "join", "nats://a,[::1]", `"nats://a,[::1]"`, func(c *commandLine) any { return c.Server.Join }, []string{"a:6222", "[::1]:6222"}},
+		{[]string{"server"}, "cluster-name", "2026-01-02",
+			"", func(c *commandLine) any { return c.Server.ClusterName }, "2026-01-02"},
+		{[]string{"server"}, "join", "a:1, b:2,",
+			"", func(c *commandLine) any { return c.Server.Join }, []string{"a:1", "b:2"}},
+		{[]string{"server"}, "join", "a b:2", "[a, 'b:2']",
+			func(c *commandLine) any { return c.Server.Join }, []string{"a:6222", "b:2"}},
+		{[]string{"server"}, "join", "nats://a,[::1]", `"nats://a,[::1]"`,
+			func(c *commandLine) any { return c.Server.Join }, []string{"a:6222", "[::1]:6222"}},
 		{[]string{"server"}, "listen", ":4222", "", func(c *commandLine) any { return c.Server.Listen }, ":4222"},
-		{[]string{"server"}, "listen", "4223", "", func(c *commandLine) any { return c.Server.Listen }, "127.0.0.1:4223"},
-		{[]string{"server"}, "raft-listen", "localhost", "", func(c *commandLine) any { return c.Server.RaftListen }, "localhost:7222"},
+		{[]string{"server"}, "listen", "4223",
+			"", func(c *commandLine) any { return c.Server.Listen }, "127.0.0.1:4223"},
+		{[]string{"server"}, "raft-listen", "localhost",
+			"", func(c *commandLine) any { return c.Server.RaftListen }, "localhost:7222"},
 		{[]string{"server"}, "http", "off", "", func(c *commandLine) any { return c.Server.HTTP }, ""},
 		{[]string{"server"}, "pprof", "on", "", func(c *commandLine) any { return c.Server.Pprof }, true},
 		{[]string{"server"}, "pprof", "No", "", func(c *commandLine) any { return c.Server.Pprof }, false},
@@ -54,16 +61,25 @@ func TestOneMeaning(t *testing.T) {
 		{[]string{"server"}, "log-level", "loud", "", func(c *commandLine) any { return c.Server.LogLevel }, nil},
 		{[]string{"server"}, "expect", "three", "", func(c *commandLine) any { return c.Server.Expect }, nil},
 		{[]string{"server"}, "subject-prefix", "shop", "", func(c *commandLine) any { return c.Server.Prefix }, "shop"},
-		{[]string{"store", "list"}, "timeout", "1 min", "", func(c *commandLine) any { return c.Store.List.Timeout }, time.Minute},
+		{[]string{"store", "list"}, "timeout", "1 min",
+			"", func(c *commandLine) any { return c.Store.List.Timeout }, time.Minute},
 		{[]string{"store", "list"}, "timeout", "15", "", func(c *commandLine) any { return c.Store.List.Timeout }, nil},
-		{[]string{"store", "list"}, "server", "n1, n2:5", "[n1, 'n2:5']", func(c *commandLine) any { return c.Store.List.Server }, "nats://n1:4222,nats://n2:5"},
-		{[]string{"store", "list"}, "subject-prefix", "shop", "", func(c *commandLine) any { return c.Store.List.Prefix }, "shop"},
-		{[]string{"store", "create", " x"}, "max-bytes", "10GB", "", func(c *commandLine) any { return *c.Store.Create.MaxBytes }, int64(10e9)},
-		{[]string{"store", "create", "x"}, "max-streams", "1_000", "", func(c *commandLine) any { return *c.Store.Create.MaxStreams }, int64(1000)},
-		{[]string{"store", "create", "x"}, "max-event-bytes", "99999999999 GB", "", func(c *commandLine) any { return 0 }, nil},
-		{[]string{"store", "create", "x"}, "description", ` "of tea" `, `' "of tea" '`, func(c *commandLine) any { return c.Store.Create.Description }, ` "of tea" `},
-		{[]string{"stream", "metadata", "x", "s"}, "max-age", "90 days", "", func(c *commandLine) any { return c.Stream.Metadata.MaxAge }, 90 * day},
-		{[]string{"append", "x", "s", "T"}, "tag", "a, b", "", func(c *commandLine) any { return c.Append.Tag }, []string{"a, b"}},
+		{[]string{"store", "list"}, "server", "n1, n2:5", "[n1, 'n2:5']",
+			func(c *commandLine) any { return c.Store.List.Server }, "nats://n1:4222,nats://n2:5"},
+		{[]string{"store", "list"}, "subject-prefix", "shop",
+			"", func(c *commandLine) any { return c.Store.List.Prefix }, "shop"},
+		{[]string{"store", "create", " x"}, "max-bytes", "10GB",
+			"", func(c *commandLine) any { return *c.Store.Create.MaxBytes }, int64(10e9)},
+		{[]string{"store", "create", "x"}, "max-streams", "1_000",
+			"", func(c *commandLine) any { return *c.Store.Create.MaxStreams }, int64(1000)},
+		{[]string{"store", "create", "x"}, "max-event-bytes", "99999999999 GB",
+			"", func(c *commandLine) any { return 0 }, nil},
+		{[]string{"store", "create", "x"}, "description", ` "of tea" `, `' "of tea" '`,
+			func(c *commandLine) any { return c.Store.Create.Description }, ` "of tea" `},
+		{[]string{"stream", "metadata", "x", "s"}, "max-age", "90 days",
+			"", func(c *commandLine) any { return c.Stream.Metadata.MaxAge }, 90 * day},
+		{[]string{"append", "x", "s", "T"}, "tag", "a, b",
+			"", func(c *commandLine) any { return c.Append.Tag }, []string{"a, b"}},
 		{[]string{"read", "x"}, "from", "1_000", "", func(c *commandLine) any { return *c.Read.From }, uint64(1000)},
 		{[]string{"read", "x"}, "from", "-1", "", func(c *commandLine) any { return 0 }, nil},
 	} {
@@ -91,7 +107,8 @@ func TestOneMeaning(t *testing.T) {
 					if err == nil {
 						t.Fatalf("it is taken as %v", row.value(&c))
 					}
-					if !strings.Contains(blame(err), way.names) && row.flag != "log-level" { // what is possible there, kong says
+					// what is possible there, kong says
+					if !strings.Contains(blame(err), way.names) && row.flag != "log-level" {
 						t.Errorf("the error does not name %s: %s", way.names, blame(err))
 					}
 					return
@@ -114,7 +131,8 @@ func TestFlagsWin(t *testing.T) {
 	creds := filepath.Join(t.TempDir(), "creds")
 	write(t, creds, "")
 	var c commandLine
-	if err := parseInto(t, &c, "store", "list", "--timeout", "5s", "--creds", creds); err != nil || c.Store.List.Timeout != 5*time.Second || c.Store.List.Creds != creds {
+	if err := parseInto(t, &c, "store", "list", "--timeout", "5s", "--creds", creds); err != nil ||
+		c.Store.List.Timeout != 5*time.Second || c.Store.List.Creds != creds {
 		t.Errorf("%v %+v", err, c.Store.List)
 	}
 }
@@ -148,7 +166,9 @@ func TestLeftVariables(t *testing.T) {
 	} {
 		var errs bytes.Buffer
 		run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, strings.Fields(row.args))
-		if !strings.Contains(errs.String(), row.says) || strings.Contains(errs.String(), "applies") != (row.says != "") || strings.Contains(errs.String(), "QUORATE_SERVER") {
+		if !strings.Contains(errs.String(), row.says) ||
+			strings.Contains(errs.String(), "applies") != (row.says != "") ||
+			strings.Contains(errs.String(), "QUORATE_SERVER") {
 			t.Errorf("%s: %s", row.args, &errs)
 		}
 	}
@@ -166,8 +186,10 @@ func TestMistypedVariables(t *testing.T) {
 		t.Fatal(err)
 	}
 	for variable, meant := range map[string]string{
-		"QUORATE_EXPCET": "QUORATE_EXPECT", "QUORATE_CLUSTERLISTEN": "QUORATE_CLUSTER_LISTEN", "QUORATE_EXPECT": "", "QUORATE_HTTP": "", "QUORATE_NOACK": "QUORATE_NO_ACK",
-		"QUORATE_PORT": "", "QUORATE_SERVICE_HOST": "", "QUORATE_SERVICE_PORT": "", "QUORATE_PORT_4222_TCP": "", "QUORATE_PORT_4222_TCP_ADDR": "", "QUORATE_SERVICE_PORT_HTTP": "", "EXPCET": "",
+		"QUORATE_EXPCET": "QUORATE_EXPECT", "QUORATE_CLUSTERLISTEN": "QUORATE_CLUSTER_LISTEN", "QUORATE_EXPECT": "",
+		"QUORATE_HTTP": "", "QUORATE_NOACK": "QUORATE_NO_ACK", "QUORATE_PORT": "", "QUORATE_SERVICE_HOST": "",
+		"QUORATE_SERVICE_PORT": "", "QUORATE_PORT_4222_TCP": "", "QUORATE_PORT_4222_TCP_ADDR": "",
+		"QUORATE_SERVICE_PORT_HTTP": "", "EXPCET": "",
 	} {
 		var said bytes.Buffer
 		warnOfMistyped(&said, ctx, []string{variable + "=3"})
@@ -200,7 +222,8 @@ func TestOneNameOneMeaning(t *testing.T) {
 	write(t, file, "nodes: 5\n")
 	for _, command := range []string{"create", "update"} {
 		var c commandLine
-		if err := parseInto(t, &c, "store", command, "orders", "--config", file); err != nil || c.Store.Create.Nodes != nil || c.Store.Update.Nodes != nil {
+		if err := parseInto(t, &c, "store", command, "orders", "--config", file); err != nil ||
+			c.Store.Create.Nodes != nil || c.Store.Update.Nodes != nil {
 			t.Errorf("store %s: %v", command, err)
 		}
 	}

@@ -176,7 +176,9 @@ func (r *verifyReport) add(res *api.VerifyResponse) {
 }
 
 func (r *verifyReport) print(res *api.VerifyResponse) {
-	flawed := slices.DeleteFunc(slices.Clone(res.Replicas), func(r api.VerifiedReplica) bool { return r.State == api.ReplicaSound })
+	flawed := slices.DeleteFunc(slices.Clone(res.Replicas), func(r api.VerifiedReplica) bool {
+		return r.State == api.ReplicaSound
+	})
 	if len(flawed) == 0 && r.cmd.Quiet {
 		return
 	}
@@ -186,10 +188,12 @@ func (r *verifyReport) print(res *api.VerifyResponse) {
 		return
 	}
 	if len(flawed) == 0 && res.Sound {
-		fmt.Fprintf(r.env.stdout, "%s: sound; %s, %s\n", res.Store, english.Count(len(res.Replicas), "replica"), english.Count(res.Replicas[0].Events, "event"))
+		fmt.Fprintf(r.env.stdout, "%s: sound; %s, %s\n",
+			res.Store, english.Count(len(res.Replicas), "replica"), english.Count(res.Replicas[0].Events, "event"))
 	}
 	for _, replica := range flawed {
-		fmt.Fprintf(r.env.stdout, "%s on %s: %s\n  problem: %s\n", res.Store, replica.Node, replica.State, shell.Cell(replica.Problem))
+		fmt.Fprintf(r.env.stdout, "%s on %s: %s\n  problem: %s\n",
+			res.Store, replica.Node, replica.State, shell.Cell(replica.Problem))
 		if replica.Action != "" {
 			fmt.Fprintf(r.env.stdout, "  action: %s\n", shell.Cell(replica.Action))
 		}
@@ -202,10 +206,12 @@ func (r *verifyReport) end() error {
 	damaged, unknown := r.replicas[api.ReplicaDamaged], r.replicas[api.ReplicaUnknown]
 	if !r.cmd.JSON {
 		fmt.Fprintf(r.env.stdout, "%s, %s: %d sound, %d repaired, %d damaged, %d unknown\n",
-			english.Count(r.done, "store"), english.Count(sound+repaired+damaged+unknown, "replica"), sound, repaired, damaged, unknown)
+			english.Count(r.done, "store"), english.Count(sound+repaired+damaged+unknown, "replica"),
+			sound, repaired, damaged, unknown)
 	}
 	if damaged+unknown > 0 {
-		return fmt.Errorf("%s not known to be sound; see %s", english.Count(damaged+unknown, "replica"), documentURL("docs/verifying.md"))
+		return fmt.Errorf("%s not known to be sound; see %s",
+			english.Count(damaged+unknown, "replica"), documentURL("docs/verifying.md"))
 	}
 	return nil
 }

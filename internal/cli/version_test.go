@@ -20,8 +20,11 @@ func TestBuild(t *testing.T) {
 		{"make without tags, with changes", "623023c-dirty", "(devel)", nil, "", "623023c", true},
 		{"make without git", "", "(devel)", nil, "", "", false},
 		{"go install of a tag", "", "v0.2.0", nil, "v0.2.0", "", false},
-		{"go install of a commit", "", "v0.2.1-0.20261218030000-623023c0a1b2", nil, "", "v0.2.1-0.20261218030000-623023c0a1b2", false},
-		{"go build", "", "v0.2.0", []debug.BuildSetting{{Key: "vcs.revision", Value: "623023c0"}, {Key: "vcs.modified", Value: "false"}}, "v0.2.0", "623023c0", false},
+		{"go install of a commit", "", "v0.2.1-0.20261218030000-623023c0a1b2", nil,
+			"", "v0.2.1-0.20261218030000-623023c0a1b2", false},
+		{"go build", "", "v0.2.0",
+			[]debug.BuildSetting{{Key: "vcs.revision", Value: "623023c0"}, {Key: "vcs.modified", Value: "false"}},
+			"v0.2.0", "623023c0", false},
 	} {
 		commit = row.described
 		b := thisBuild(&debug.BuildInfo{Main: debug.Module{Version: row.module}, Settings: row.settings})

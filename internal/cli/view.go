@@ -59,7 +59,10 @@ type viewJobFlags struct {
 
 func (f *viewJobFlags) job(e *env) (j *sqlview.Job, err error) {
 	name := cmp.Or(f.Name, strings.TrimSuffix(filepath.Base(f.SQL), filepath.Ext(f.SQL)))
-	j = &sqlview.Job{Store: f.Store, Name: name, Schema: f.Schema, Park: f.OnError == "park", Report: !f.NoReport, Timeout: f.Timeout}
+	j = &sqlview.Job{
+		Store: f.Store, Name: name, Schema: f.Schema, Park: f.OnError == "park",
+		Report: !f.NoReport, Timeout: f.Timeout,
+	}
 	if j.File, err = sqlview.ReadFile(f.SQL); err != nil {
 		return nil, err
 	}
@@ -69,7 +72,8 @@ func (f *viewJobFlags) job(e *env) (j *sqlview.Job, err error) {
 		}
 	}
 	if api.CheckSubscriptionName(name) != nil {
-		return nil, usagef("%q cannot be the name of a view; give --name with 1 to %d of A-Z a-z 0-9 _ -", name, api.MaxStoreName)
+		return nil, usagef("%q cannot be the name of a view; give --name with 1 to %d of A-Z a-z 0-9 _ -",
+			name, api.MaxStoreName)
 	}
 	if err := sqlview.CheckSchema(f.Schema); err != nil {
 		return nil, usagef("--schema: %v", err)
@@ -82,7 +86,9 @@ func (f *viewJobFlags) job(e *env) (j *sqlview.Job, err error) {
 		return nil, err
 	}
 	j.Client = cl
-	j.Monitor = &sink.Monitor{Kind: "view", Store: f.Store, Name: name, Log: f.logger(e).With("store", f.Store, "view", name)}
+	j.Monitor = &sink.Monitor{
+		Kind: "view", Store: f.Store, Name: name, Log: f.logger(e).With("store", f.Store, "view", name),
+	}
 	return j, nil
 }
 
@@ -149,11 +155,14 @@ func (c *viewStatusCmd) Run(e *env) error {
 		return c.print(e, list, func(w *tabwriter.Writer) {
 			heading, reach := "POSITION", func(s sqlview.Status) string { return fmt.Sprint(s.Position) }
 			if api.IsPattern(c.Store) {
-				heading, reach = "STORES\tSTUCK", func(s sqlview.Status) string { return fmt.Sprint(s.Stores, "\t", len(s.Stuck)) }
+				heading, reach = "STORES\tSTUCK", func(s sqlview.Status) string {
+					return fmt.Sprint(s.Stores, "\t", len(s.Stuck))
+				}
 			}
 			fmt.Fprintf(w, "VIEW\tSTATE\t%s\tLAG\tPARKED\tSCHEMA\tUPDATED\n", heading)
 			for _, s := range list {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", viewTitle(s), s.State, reach(s), s.Lag, s.Parked, shell.Cell(s.Schema), s.Updated.Format(time.DateTime))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", viewTitle(s), s.State, reach(s), s.Lag, s.Parked,
+					shell.Cell(s.Schema), s.Updated.Format(time.DateTime))
 			}
 			showViewTroubles(w, list...)
 		})
@@ -164,10 +173,12 @@ func (c *viewStatusCmd) Run(e *env) error {
 func (c *viewStatusCmd) hintAtOthers(ctx context.Context, e *env, db *sqlview.Database) {
 	sources, _ := db.Sources(ctx, "") // it is only a hint
 	sources = slices.DeleteFunc(sources, func(other string) bool {
-		return !api.MatchStore(other, c.Store) && !api.MatchStore(c.Store, other) && !(api.IsPattern(other) && api.IsPattern(c.Store))
+		return !api.MatchStore(other, c.Store) && !api.MatchStore(c.Store, other) &&
+			!(api.IsPattern(other) && api.IsPattern(c.Store))
 	})
 	if len(sources) > 0 {
-		fmt.Fprintf(e.stderr, "quorate: a view belongs to its store or pattern as that was written, and %s has none in this database; try quorate view status with '%s'\n",
+		fmt.Fprintf(e.stderr, "quorate: a view belongs to its store or pattern as that was written, "+
+			"and %s has none in this database; try quorate view status with '%s'\n",
 			c.Store, strings.Join(sources[:min(len(sources), mostStuckShown)], "', '"))
 	}
 }
@@ -198,7 +209,8 @@ func showViewTroubles(w *tabwriter.Writer, list ...sqlview.Status) {
 			show(s.Name, s.Error)
 		}
 		for _, stuck := range s.Stuck[:min(len(s.Stuck), mostStuckShown)] {
-			show(fmt.Sprintf("%s: store %s is stuck since %s", s.Name, shell.Cell(stuck.Store), stuck.Since.Format(time.DateTime)), stuck.Reason)
+			show(fmt.Sprintf("%s: store %s is stuck since %s",
+				s.Name, shell.Cell(stuck.Store), stuck.Since.Format(time.DateTime)), stuck.Reason)
 		}
 		if len(s.Stuck) > mostStuckShown {
 			show(s.Name, english.Are(len(s.Stuck), "store")+" stuck; --json and the table quorate.stuck list all")
@@ -221,7 +233,8 @@ func (c *viewDeleteCmd) Run(e *env) error {
 		if err != nil {
 			return err
 		}
-		missing := fmt.Errorf("this database has no view %s of store %s; quorate view status lists those that it has", c.Name, c.Store)
+		missing := fmt.Errorf("this database has no view %s of store %s; quorate view status lists those that it has",
+			c.Name, c.Store)
 		if !slices.Contains(sources, c.Store) {
 			return missing
 		}
@@ -248,13 +261,17 @@ func (c *viewDeleteCmd) Run(e *env) error {
 
 // listedIn returns the stores that may list the view. A store has only one entry for each view name, so
 // stores that another of the sources also covers are left out.
-func (c *viewDeleteCmd) listedIn(ctx context.Context, cl *client.Client, sources []string) (stores []string, err error) {
+func (c *viewDeleteCmd) listedIn(
+	ctx context.Context, cl *client.Client, sources []string,
+) (stores []string, err error) {
 	stores = []string{c.Store}
 	if api.IsPattern(c.Store) {
 		stores, err = storesWith(ctx, cl, c.Store, c.Name, c.Timeout)
 	}
 	return slices.DeleteFunc(stores, func(store string) bool {
-		return slices.ContainsFunc(sources, func(other string) bool { return other != c.Store && api.MatchStore(other, store) })
+		return slices.ContainsFunc(sources, func(other string) bool {
+			return other != c.Store && api.MatchStore(other, store)
+		})
 	}), err
 }
 
@@ -265,11 +282,15 @@ func (c *viewDeleteCmd) mayUnlist(ctx context.Context, cl *client.Client, stores
 		return nil
 	}
 	for _, store := range stores {
-		if api.May(who.Grants, api.Subject{Store: store, Class: api.ClassWrite, Verb: "subscription.delete", Name: c.Name}) {
+		if api.May(who.Grants,
+			api.Subject{Store: store, Class: api.ClassWrite, Verb: "subscription.delete", Name: c.Name}) {
 			continue
 		}
-		if info, err := cl.Store(store).Subscription(c.Name).Info(ctx); err == nil && info.Config.View || errors.Is(err, api.ErrForbidden) {
-			return api.ErrForbidden.With("user %s may not remove the view from the list of store %s; a cluster admin allows it with: quorate auth grant %[1]s --role admin --store '%[3]s'", who.User, store, c.Store)
+		if info, err := cl.Store(store).Subscription(c.Name).Info(ctx); err == nil && info.Config.View ||
+			errors.Is(err, api.ErrForbidden) {
+			return api.ErrForbidden.With("user %s may not remove the view from the list of store %s; "+
+				"a cluster admin allows it with: quorate auth grant %[1]s --role admin --store '%[3]s'",
+				who.User, store, c.Store)
 		}
 	}
 	return nil
@@ -291,9 +312,12 @@ func (c *viewDeleteCmd) unlist(ctx context.Context, cl *client.Client, stores []
 	case 0:
 		return nil
 	case 1:
-		return remarkf(first, "the tables are dropped; the store lists the view until: quorate subscription delete %s %s", left[0], c.Name)
+		return remarkf(first,
+			"the tables are dropped; the store lists the view until: quorate subscription delete %s %s",
+			left[0], c.Name)
 	}
-	return remarkf(first, "the tables are dropped; %d stores list the view until: quorate subscription delete STORE %s; the first are %s",
+	return remarkf(first,
+		"the tables are dropped; %d stores list the view until: quorate subscription delete STORE %s; the first are %s",
 		len(left), c.Name, strings.Join(left[:min(len(left), mostStuckShown)], ", "))
 }
 

@@ -26,7 +26,9 @@ const mostNamed = 100
 func (m *Monitor) WorksAcross(source Across) {
 	m.Works(func() client.ViewStatus {
 		s := source.Status()
-		return client.ViewStatus{LastPosition: s.Lag, Heard: s.Heard, CaughtUp: s.CaughtUp, Err: s.Err, ReportErr: s.ReportErr}
+		return client.ViewStatus{
+			LastPosition: s.Lag, Heard: s.Heard, CaughtUp: s.CaughtUp, Err: s.Err, ReportErr: s.ReportErr,
+		}
 	})
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -50,12 +50,14 @@ func (m *Monitor) metrics() *prometheus.Registry {
 
 func (m *Monitor) collect(out chan<- prometheus.Metric) {
 	give := func(kind prometheus.ValueType, name, help string, value uint64) {
-		desc := prometheus.NewDesc("quorate_"+m.Kind+"_"+name, help, nil, prometheus.Labels{"store": m.Store, m.Kind: m.Name})
+		desc := prometheus.NewDesc("quorate_"+m.Kind+"_"+name, help, nil,
+			prometheus.Labels{"store": m.Store, m.Kind: m.Name})
 		out <- prometheus.MustNewConstMetric(desc, kind, float64(value))
 	}
 	s, one := m.Status(), map[bool]uint64{true: 1}
 	give(prometheus.GaugeValue, "ready", "1 if the process has caught up or stands by.", one[s.Ready])
-	give(prometheus.GaugeValue, "active", "1 if this process does the work.", one[s.State == Following || s.State == CatchingUp])
+	give(prometheus.GaugeValue, "active", "1 if this process does the work.",
+		one[s.State == Following || s.State == CatchingUp])
 	give(prometheus.GaugeValue, "position", "Up to where the events are done; 0 while it stands by.", s.Position)
 	give(prometheus.GaugeValue, "lag_events", "Positions between that and the store's last.", s.Lag)
 	give(prometheus.CounterValue, "events_total", "Events that this process has done.", s.Events)
@@ -66,7 +68,8 @@ func (m *Monitor) collect(out chan<- prometheus.Metric) {
 	}
 	give(prometheus.GaugeValue, "stores", "Stores of the pattern that are followed.", uint64(s.Stores))
 	give(prometheus.GaugeValue, "stuck_stores", "Stores of the pattern whose last try has failed.", uint64(s.Stuck))
-	stuck := prometheus.NewDesc("quorate_"+m.Kind+"_stuck", "1 for each of the first 100 stuck stores.", []string{"store"}, prometheus.Labels{m.Kind: m.Name})
+	stuck := prometheus.NewDesc("quorate_"+m.Kind+"_stuck", "1 for each of the first 100 stuck stores.",
+		[]string{"store"}, prometheus.Labels{m.Kind: m.Name})
 	for _, s := range m.stuck() {
 		out <- prometheus.MustNewConstMetric(stuck, prometheus.GaugeValue, 1, s.Store)
 	}

@@ -114,10 +114,12 @@ func (m *Monitor) Reported(err error) {
 	defer m.mu.Unlock()
 	if err != nil && !m.unlisted {
 		advice := "that needs a name of its own, and the role consumer or writer"
-		if refusal, refused := errors.AsType[*api.Error](err); !refused || refusal.Retryable() || errors.Is(err, context.DeadlineExceeded) {
+		if refusal, refused := errors.AsType[*api.Error](err); !refused || refusal.Retryable() ||
+			errors.Is(err, context.DeadlineExceeded) {
 			advice = "the store cannot take the report at present, as when it has no majority"
 		}
-		m.Log.Warn("the work continues, but the store shows neither its lag nor which erasures it has followed; "+advice, "reason", WithRole(err))
+		m.Log.Warn("the work continues, but the store shows neither its lag nor which erasures it has followed; "+
+			advice, "reason", WithRole(err))
 	}
 	m.unlisted = err != nil
 }
@@ -159,9 +161,12 @@ func (m *Monitor) Status() Status {
 	case read.Err != nil:
 		s.State, s.Reason = Waiting, read.Err.Error()
 	case m.source != nil && read.Heard.IsZero() && time.Since(m.since) > askFor:
-		s.State, s.Reason = Waiting, fmt.Sprintf("store %s does not answer: it has no leader, or cannot be reached", m.Store)
+		s.State, s.Reason = Waiting, fmt.Sprintf("store %s does not answer: it has no leader, or cannot be reached",
+			m.Store)
 	case !read.Heard.IsZero() && time.Since(read.Heard) > SilentAfter:
-		s.State, s.Reason = Waiting, fmt.Sprintf("nothing was read from store %s for more than %v: it has no leader, or cannot be reached", m.Store, SilentAfter)
+		s.State, s.Reason = Waiting,
+			fmt.Sprintf("nothing was read from store %s for more than %v: it has no leader, or cannot be reached",
+				m.Store, SilentAfter)
 	case read.CaughtUp:
 		s.State, s.Ready = Following, true
 	case !read.Heard.IsZero():
@@ -213,7 +218,8 @@ func (m *Monitor) logChanges(logged, s Status, since time.Duration) bool {
 	case s.State == CatchingUp && since >= progressEvery && s.Position > logged.Position:
 		rate := float64(s.Position-logged.Position) / since.Seconds()
 		left := time.Duration(float64(s.Lag)/rate+1) * time.Second
-		m.Log.Info("catching up", "position", s.Position, "of", s.Position+s.Lag, "per_second", int(rate), "left", left.String())
+		m.Log.Info("catching up",
+			"position", s.Position, "of", s.Position+s.Lag, "per_second", int(rate), "left", left.String())
 	case s.State == Waiting && changed && s.Failures > logged.Failures: // Failed has logged it
 	case s.State == Waiting && (changed || since >= remindEvery):
 		m.Log.Warn("waiting", "reason", s.Reason)

@@ -34,7 +34,9 @@ func TestReadyMeansProgress(t *testing.T) {
 }
 
 func TestOnlyARefusedReportBlamesTheRole(t *testing.T) {
-	for err, blames := range map[error]bool{api.ErrForbidden: true, api.ErrOutcomeUnknown: false, api.ErrNotLeader: false, context.DeadlineExceeded: false} {
+	for err, blames := range map[error]bool{
+		api.ErrForbidden: true, api.ErrOutcomeUnknown: false, api.ErrNotLeader: false, context.DeadlineExceeded: false,
+	} {
 		var log strings.Builder
 		(&Monitor{Log: slog.New(slog.NewTextHandler(&log, nil))}).Reported(err)
 		if strings.Contains(log.String(), "the role consumer") != blames {

@@ -11,7 +11,9 @@ import (
 )
 
 // mayNot matches the cluster's error message for a request that the user is not allowed to make.
-var mayNot = regexp.MustCompile(`^user (\S+) may not ask (?:(config|cluster)\.)?(\w+)\.([\w.]+)(?: (?:about|of store) (\S+))?;`)
+var mayNot = regexp.MustCompile(
+	`^user (\S+) may not ask (?:(config|cluster)\.)?(\w+)\.([\w.]+)(?: (?:about|of store) (\S+))?;`,
+)
 
 // WhatIsMissing rewords a permission error to state which role the user needs, and how to grant it.
 func WhatIsMissing(refusal string) string {
@@ -39,7 +41,8 @@ func WhatIsMissing(refusal string) string {
 	} else if role.OfStores() {
 		of, grant = " of the stores", grant+" --store STORE"
 	}
-	return fmt.Sprintf("user %s may not do this: it needs the role %s%s; a cluster admin gives it with: %s", user, role, of, grant)
+	return fmt.Sprintf("user %s may not do this: it needs the role %s%s; a cluster admin gives it with: %s",
+		user, role, of, grant)
 }
 
 // WithRole rewords a permission error in err with WhatIsMissing. It is for the errors of individual stores of

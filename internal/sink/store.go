@@ -35,7 +35,8 @@ func (m *Monitor) await(ctx context.Context, whom string, ask func(context.Conte
 		unanswered := asking.Err() != nil
 		cancel()
 		refusal, refused := errors.AsType[*api.Error](err)
-		if err == nil || ctx.Err() != nil || errors.Is(err, api.ErrFeature) || !unanswered && !(refused && refusal.Retryable()) {
+		if err == nil || ctx.Err() != nil || errors.Is(err, api.ErrFeature) ||
+			!unanswered && !(refused && refusal.Retryable()) {
 			return err
 		}
 		m.Failed(fmt.Errorf("%s does not answer: %w", whom, err))
@@ -54,7 +55,9 @@ func (m *Monitor) Await(ctx context.Context, cl *client.Client) error {
 	return m.await(ctx, "the cluster", func(ctx context.Context) error {
 		page, err := cl.Heads(ctx, api.HeadsRequest{Stores: m.Store, Limit: 1})
 		if err == nil && len(page.Heads) == 0 && page.End {
-			m.unmatched.Do(func() { m.Log.Warn("no store matches the pattern so far, or this user has no role for any") })
+			m.unmatched.Do(func() {
+				m.Log.Warn("no store matches the pattern so far, or this user has no role for any")
+			})
 		}
 		return err
 	})

@@ -71,7 +71,9 @@ type held struct {
 
 // New returns a Farewell that works until ctx is done.
 func New(ctx context.Context, srv *server.Server, writes Writes, work *watch.Tasks, log *slog.Logger) *Farewell {
-	f := &Farewell{ctx: ctx, server: srv, writes: writes, work: work, log: log, renewals: make(map[string][]*natsd.ConnInfo)}
+	f := &Farewell{
+		ctx: ctx, server: srv, writes: writes, work: work, log: log, renewals: make(map[string][]*natsd.ConnInfo),
+	}
 	f.serving, f.stopServing = context.WithCancel(ctx)
 	srv.OnRenew(f.Renew)
 	return f
@@ -128,7 +130,8 @@ func (f *Farewell) HoldFetch(m *nats.Msg) bool {
 	}
 	f.Asked()
 	asked := server.Asked(m.Subject)
-	if subject, err := f.server.Subjects.Parse(asked); err != nil || subject.Verb != verbFetch || !f.server.IsInbox(m.Reply) {
+	if subject, err := f.server.Subjects.Parse(asked); err != nil || subject.Verb != verbFetch ||
+		!f.server.IsInbox(m.Reply) {
 		return false
 	}
 	return f.hold(m.Reply, fetchWait, nil, func(to *replyPath) {

@@ -17,7 +17,8 @@ var discard = slog.New(slog.DiscardHandler)
 func start(t *testing.T, name string, routes ...string) *server.Server {
 	t.Helper()
 	s, err := server.Start(server.Config{
-		Name: name, ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1", Routes: routes, Prefix: "es", Logger: discard,
+		Name: name, ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1",
+		Routes: routes, Prefix: "es", Logger: discard,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +52,8 @@ func TestClientsHaveTimeAfterTheLastDirectReply(t *testing.T) {
 		t.Fatal("the nodes are not linked")
 	}
 	ended := make(chan time.Time, 1)
-	nc, err := nats.Connect(s.NATS.ClientURL(), nats.NoReconnect(), nats.ClosedHandler(func(*nats.Conn) { ended <- time.Now() }))
+	nc, err := nats.Connect(s.NATS.ClientURL(), nats.NoReconnect(),
+		nats.ClosedHandler(func(*nats.Conn) { ended <- time.Now() }))
 	if err != nil {
 		t.Fatal(err)
 	}

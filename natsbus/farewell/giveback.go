@@ -39,6 +39,7 @@ func (f *Farewell) giveBack(answer []byte) {
 		err = failed
 	}
 	if err != nil {
-		f.log.Info("events that no client has received are redelivered after their time-out", "subject", subject, "error", err)
+		f.log.Info("events that no client has received are redelivered after their time-out",
+			"subject", subject, "error", err)
 	}
 }

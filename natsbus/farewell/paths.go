@@ -99,7 +99,9 @@ func (f *Farewell) awaitDelivered(ctx context.Context) {
 // recordReplyPaths returns the reply paths of all unanswered requests of the held accounts, keyed by the reply
 // subjects that the server has generated. The departing clients must be gone by then. Replies to them from
 // other nodes are forwarded for as long as the subscription late exists.
-func (f *Farewell) recordReplyPaths(ctx context.Context, held map[string]*userConn) (paths map[string]*replyPath, late *nats.Subscription) {
+func (f *Farewell) recordReplyPaths(
+	ctx context.Context, held map[string]*userConn,
+) (paths map[string]*replyPath, late *nats.Subscription) {
 	if len(held) == 0 {
 		return nil, nil
 	}

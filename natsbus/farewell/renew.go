@@ -69,7 +69,9 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 	} else {
 		defer u.Close()
 	}
-	conns = slices.DeleteFunc(f.server.ClientConns(natsd.ConnzOptions{Account: account, Subscriptions: true}), func(c *natsd.ConnInfo) bool {
+	conns = slices.DeleteFunc(f.server.ClientConns(natsd.ConnzOptions{Account: account, Subscriptions: true}), func(
+		c *natsd.ConnInfo,
+	) bool {
 		return !slices.ContainsFunc(conns, func(x *natsd.ConnInfo) bool { return x.Cid == c.Cid })
 	})
 	ending.Store(&conns)

@@ -89,12 +89,14 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		}
 		a.Expected = *expected
 	}
-	structured := mediaType == StructuredMode || !hasAttributes(h) && (mediaType == anyFormat || mediaType == "" && isStructured(m.Data))
+	structured := mediaType == StructuredMode ||
+		!hasAttributes(h) && (mediaType == anyFormat || mediaType == "" && isStructured(m.Data))
 	formatted := structured || strings.HasPrefix(mediaType, anyFormat) && !hasAttributes(h)
 	isCloudEvent := formatted || hasAttributes(h)
 	switch {
 	case isCloudEvent && stream == "":
-		return nil, 0, api.ErrBadName.With("the stream name is missing; a CloudEvent goes to the one stream that the subject names: append to %s.<stream>", r.Asked)
+		return nil, 0, api.ErrBadName.With("the stream name is missing; "+
+			"a CloudEvent goes to the one stream that the subject names: append to %s.<stream>", r.Asked)
 	case structured:
 		e, err := StructuredEvent(m.Data)
 		if err != nil {
@@ -112,7 +114,8 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 			return nil, 0, err
 		}
 	case formatted:
-		return nil, 0, api.ErrBadRequest.With("content-type is %s; of the formats of CloudEvents, JSON is known: send %s or %s, or the attributes in ce- headers", mediaType, StructuredMode, batchedMode)
+		return nil, 0, api.ErrBadRequest.With("content-type is %s; of the formats of CloudEvents, JSON is known: "+
+			"send %s or %s, or the attributes in ce- headers", mediaType, StructuredMode, batchedMode)
 	default:
 		var r api.AppendRequest
 		if err := api.Unmarshal(m.Data, &r); err != nil {
@@ -151,4 +154,6 @@ func fill(a *replica.Append, r *api.AppendRequest) *api.Error {
 
 // errNoStreamToExpect refuses an expected version without a stream. It refuses -2 (any) too: a
 // client that sends it means a stream.
-var errNoStreamToExpect = api.ErrBadRequest.With(`expected_version is about one stream, and the subject names none; use conditions: [{"stream":…,"version":…}]`)
+var errNoStreamToExpect = api.ErrBadRequest.With(
+	`expected_version is about one stream, and the subject names none; use conditions: [{"stream":…,"version":…}]`,
+)

@@ -22,7 +22,8 @@ type Appends struct {
 // Appends decodes a request of several appends.
 func (r *Request) Appends() (*Appends, *api.Error) {
 	if r.Subject.Name != "" {
-		return nil, api.ErrBadSubject.With("write.appends takes no name after it: each of appends names its stream; leave %q out", r.Subject.Name)
+		return nil, api.ErrBadSubject.With("write.appends takes no name after it: "+
+			"each of appends names its stream; leave %q out", r.Subject.Name)
 	}
 	trace, err := headersOfAppends(r)
 	if err != nil {
@@ -33,7 +34,8 @@ func (r *Request) Appends() (*Appends, *api.Error) {
 		return nil, err
 	}
 	if n := len(q.Appends); n > api.MaxAppends {
-		return nil, api.ErrTooLarge.With("%d appends; at most %d go into one request; split it; nothing was written", n, api.MaxAppends)
+		return nil, api.ErrTooLarge.With("%d appends; at most %d go into one request; split it; nothing was written",
+			n, api.MaxAppends)
 	}
 	w := &Appends{appends: make([]*replica.Append, len(q.Appends)), refused: make([]*api.Error, len(q.Appends))}
 	answer := 0
@@ -47,7 +49,8 @@ func (r *Request) Appends() (*Appends, *api.Error) {
 		answer += answerSize(w.appends[i])
 	}
 	if answer > api.MaxPayload {
-		return nil, api.ErrTooLarge.With("the answer may have %d bytes, and a message has at most %d; split the request; nothing was written", answer, api.MaxPayload)
+		return nil, api.ErrTooLarge.With("the answer may have %d bytes, and a message has at most %d; "+
+			"split the request; nothing was written", answer, api.MaxPayload)
 	}
 	return w, nil
 }
@@ -63,7 +66,8 @@ func headersOfAppends(r *Request) (map[string]string, *api.Error) {
 	}
 	for name := range h {
 		if name == "expected-version" || name == "nats-msg-id" || name == "tags" || strings.HasPrefix(name, "ce-") {
-			return nil, api.ErrBadRequest.With("header %s is about one append, and write.appends carries several; say it in each of appends, or use write.append; nothing was written", name)
+			return nil, api.ErrBadRequest.With("header %s is about one append, and write.appends carries several; "+
+				"say it in each of appends, or use write.append; nothing was written", name)
 		}
 	}
 	return traceOf(h), nil
@@ -81,7 +85,8 @@ func readOne(r *Request, raw json.RawMessage, trace map[string]string) (*replica
 	}
 	if t := one.Trace; t != nil {
 		trace = traceOf(map[string]string{
-			api.HeaderTraceparent: t.Parent, api.HeaderTracestate: t.State, api.HeaderCorrelation: t.Correlation, api.HeaderCausation: t.Causation,
+			api.HeaderTraceparent: t.Parent, api.HeaderTracestate: t.State, api.HeaderCorrelation: t.Correlation,
+			api.HeaderCausation: t.Causation,
 		})
 	}
 	return a, r.complete(a, addTraces(a.Events, trace, len(r.Msg.Data)+r.Added, r.Limits))
@@ -175,7 +180,8 @@ func (w *Appends) together(all []outcome) (any, *api.Error) {
 			written = true
 		case errors.Is(o.err, api.ErrOutcomeUnknown):
 			unknown = o.err
-		case errors.Is(o.err, api.ErrNotLeader), errors.Is(o.err, api.ErrNoLeader), errors.Is(o.err, api.ErrShuttingDown):
+		case errors.Is(o.err, api.ErrNotLeader), errors.Is(o.err, api.ErrNoLeader),
+			errors.Is(o.err, api.ErrShuttingDown):
 			moved = o.err
 		}
 	}
@@ -183,7 +189,8 @@ func (w *Appends) together(all []outcome) (any, *api.Error) {
 	case unknown != nil:
 		return nil, unknown
 	case moved != nil && written:
-		return nil, api.ErrOutcomeUnknown.With("the leadership of the store moved when some of the appends were written; send them again with the same event ids to find out")
+		return nil, api.ErrOutcomeUnknown.With("the leadership of the store moved when some of the appends were " +
+			"written; send them again with the same event ids to find out")
 	case moved != nil:
 		return nil, moved
 	}

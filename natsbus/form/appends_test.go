@@ -15,18 +15,24 @@ import (
 
 // severalAppends is a request of several appends, by the user.
 func severalAppends(user string, header nats.Header, appends ...string) *Request {
-	m := &nats.Msg{Subject: "es.orders.write.appends", Header: header, Data: []byte(`{"appends":[` + strings.Join(appends, ",") + `]}`)}
+	m := &nats.Msg{
+		Subject: "es.orders.write.appends",
+		Header:  header,
+		Data:    []byte(`{"appends":[` + strings.Join(appends, ",") + `]}`),
+	}
 	return &Request{User: user, Msg: m, Subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "appends"}}
 }
 
-// One append that is refused harms no other, and stays refused when another node carries the rest out: that one does not know who asks.
+// One append that is refused harms no other, and stays refused when another node carries the rest out:
+// that one does not know who asks.
 func TestAppendsAreReadOneByOne(t *testing.T) {
 	rows := []struct {
 		append   string
 		refused  *api.Error
 		metadata string // of its first event
 	}{
-		{`{"stream":"a","events":[{"type":"T"}],"expected_version":3}`, nil, `{"quorate-user":"alice","correlation-id":"all"}`},
+		{`{"stream":"a","events":[{"type":"T"}],"expected_version":3}`, nil,
+			`{"quorate-user":"alice","correlation-id":"all"}`},
 		{`{"stream":"a","evnts":[]}`, api.ErrBadRequest, ""},
 		{`{"stream":"a","events":[]}`, api.ErrBadRequest, ""},
 		{`7`, api.ErrBadRequest, ""},
@@ -35,9 +41,11 @@ func TestAppendsAreReadOneByOne(t *testing.T) {
 		{`{"stream":"a..b","events":[{"type":"T"}]}`, api.ErrBadName, ""},
 		{`{"stream":"a","events":[{"type":"T","metadata":{"quorate-user":"bob"}}]}`, api.ErrForbidden, ""},
 		{`{"refused":{"code":400}}`, api.ErrBadRequest, ""}, // which only nodes send
-		{`{"stream":"a","trace":{"correlation-id":"own"},"events":[{"type":"T","metadata":{"a":1}}]}`, nil, `{"quorate-user":"alice","a":1,"correlation-id":"own"}`},
+		{`{"stream":"a","trace":{"correlation-id":"own"},"events":[{"type":"T","metadata":{"a":1}}]}`, nil,
+			`{"quorate-user":"alice","a":1,"correlation-id":"own"}`},
 		{`{"stream":"a","trace":{},"events":[{"type":"T"}]}`, nil, `{"quorate-user":"alice"}`},
-		{`{"events":[{"type":"T","stream":"a"},{"type":"T","stream":"b"}],"conditions":[{"stream":"c","version":4}]}`, nil, `{"quorate-user":"alice","correlation-id":"all"}`},
+		{`{"events":[{"type":"T","stream":"a"},{"type":"T","stream":"b"}],"conditions":[{"stream":"c","version":4}]}`,
+			nil, `{"quorate-user":"alice","correlation-id":"all"}`},
 	}
 	var appends []string
 	for _, row := range rows {
@@ -101,10 +109,12 @@ func TestAppendsThatAreTooMany(t *testing.T) {
 		"none":                        {severalAppends("", nil), nil},
 		"an answer of most a message": {severalAppends("", nil, wide), api.ErrTooLarge},
 		"no list":                     {severalAppends("", nil, `]`), api.ErrBadRequest},
-		"a version for all":           {severalAppends("", nats.Header{"Expected-Version": {"3"}}, one), api.ErrBadRequest},
-		"an id for all":               {severalAppends("", nats.Header{"Nats-Msg-Id": {"x"}}, one), api.ErrBadRequest},
-		"a CloudEvent":                {severalAppends("", nats.Header{"ce-type": {"x"}}, one), api.ErrBadRequest},
-		"another store":               {severalAppends("", nats.Header{"Nats-Expected-Stream": {"tea"}}, one), api.ErrBadRequest},
+		"a version for all": {severalAppends("", nats.Header{"Expected-Version": {"3"}}, one),
+			api.ErrBadRequest},
+		"an id for all": {severalAppends("", nats.Header{"Nats-Msg-Id": {"x"}}, one), api.ErrBadRequest},
+		"a CloudEvent":  {severalAppends("", nats.Header{"ce-type": {"x"}}, one), api.ErrBadRequest},
+		"another store": {severalAppends("", nats.Header{"Nats-Expected-Stream": {"tea"}}, one),
+			api.ErrBadRequest},
 	} {
 		_, err := row.r.Appends()
 		if row.want == nil && err != nil || row.want != nil && !errors.Is(err, row.want) {
@@ -126,18 +136,32 @@ func TestAnswerSize(t *testing.T) {
 	sent, err := severalAppends("", nil,
 		`{"stream":"`+strings.Repeat("a", api.MaxStreamName)+`","events":[{"type":"T"}]}`,
 		`{"events":[{"type":"T","stream":"`+strings.Repeat("a", api.MaxStreamName)+`"}]}`,
-		`{"stream":"a","events":[{"type":"T"}],"expected_version":1,"conditions":[{"stream":"`+strings.Repeat("a", api.MaxStreamName)+`","version":1}]}`).Appends()
+		`{"stream":"a","events":[{"type":"T"}],"expected_version":1,"conditions":[{"stream":"`+
+			strings.Repeat("a", api.MaxStreamName)+`","version":1}]}`).Appends()
 	if err != nil {
 		t.Fatal(err)
 	}
 	common := api.Reply{Type: api.TypeAppend}
 	store := strings.Repeat("s", api.MaxStoreName)
 	failure := api.ErrCondition.With("%s", strings.Repeat(`"`, 3*resultText))
-	failure.Failed = []api.FailedCondition{{Index: 100, Stream: name, ExpectedVersion: &version, ActualVersion: &version}}
+	failure.Failed = []api.FailedCondition{{
+		Index: 100, Stream: name, ExpectedVersion: &version, ActualVersion: &version,
+	}}
 	failure.Leader, failure.ActualVersion, failure.RetryAfterMS = store, &version, 1<<62
 	all := []outcome{
-		{reply: &api.AppendResponse{Reply: common, Store: store, Stream: name, FirstVersion: last, Version: last, FirstPosition: last, Position: last}},
-		{reply: &api.AppendSeveralResponse{Reply: common, Store: store, FirstPosition: last, Position: last, Results: []api.StreamResult{{Stream: name, FirstVersion: last, Version: last, FirstPosition: last, Position: last}}}},
+		{reply: &api.AppendResponse{
+			Reply: common, Store: store, Stream: name, FirstVersion: last,
+			Version: last, FirstPosition: last, Position: last,
+		}},
+		{reply: &api.AppendSeveralResponse{
+			Reply:         common,
+			Store:         store,
+			FirstPosition: last,
+			Position:      last,
+			Results: []api.StreamResult{{
+				Stream: name, FirstVersion: last, Version: last, FirstPosition: last, Position: last,
+			}},
+		}},
 		{err: failure},
 	}
 	v, refused := sent.together(all)

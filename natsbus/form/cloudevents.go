@@ -89,7 +89,8 @@ func isStructured(payload []byte) bool {
 		SpecVersion *string         `json:"specversion"`
 		Events      json.RawMessage `json:"events"`
 	}
-	return json.Unmarshal(bytes.TrimPrefix(payload, []byte("\xef\xbb\xbf")), &probe) == nil && probe.SpecVersion != nil && probe.Events == nil
+	return json.Unmarshal(bytes.TrimPrefix(payload, []byte("\xef\xbb\xbf")), &probe) == nil &&
+		probe.SpecVersion != nil && probe.Events == nil
 }
 
 // setBody stores a JSON body as JSON. It refuses invalid JSON if the content type declares JSON, or if
@@ -107,9 +108,11 @@ func setBody(e *api.NewEvent, mediaType string, body []byte) *api.Error {
 			e.Data = value
 			return nil
 		case mediaType != "":
-			return api.ErrBadRequest.With("the body is not JSON, and its content type %s says that it is: %s; send bytes with a content type of their own, such as application/octet-stream", mediaType, flaw)
+			return api.ErrBadRequest.With("the body is not JSON, and its content type %s says that it is: %s; "+
+				"send bytes with a content type of their own, such as application/octet-stream", mediaType, flaw)
 		case api.MeantAsJSON(body):
-			return api.ErrBadRequest.With("the body looks like JSON and is not valid: %s; if bytes are meant, send them with a content type such as application/octet-stream or text/plain", flaw)
+			return api.ErrBadRequest.With("the body looks like JSON and is not valid: %s; if bytes are meant, "+
+				"send them with a content type such as application/octet-stream or text/plain", flaw)
 		}
 	}
 	e.DataBase64 = body
@@ -163,7 +166,8 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 	}
 	var attributes map[string]json.RawMessage
 	if json.Unmarshal(payload, &attributes) != nil {
-		return nil, api.ErrBadRequest.With("the payload is not a CloudEvent as JSON, which is one object; send an array of them as %s", batchedMode)
+		return nil, api.ErrBadRequest.With("the payload is not a CloudEvent as JSON, which is one object; "+
+			"send an array of them as %s", batchedMode)
 	}
 	e := &api.NewEvent{}
 	metadata, trace := map[string]string{}, map[string]string{}
@@ -226,7 +230,8 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 		e.DataBase64 = []byte(text) // the text itself, without JSON's quoting
 	case data != nil:
 		e.Data = data
-	case contentType == "" && !(api.ValidJSON(encoded) && utf8.Valid(encoded) && bytes.Equal(api.CompactJSON(encoded), encoded)):
+	case contentType == "" &&
+		!(api.ValidJSON(encoded) && utf8.Valid(encoded) && bytes.Equal(api.CompactJSON(encoded), encoded)):
 		e.DataBase64 = encoded // data_base64 means bytes, which may be stored as JSON only if that changes none of them
 	default:
 		if err := setBody(e, mediaTypeOf(contentType), encoded); err != nil {
@@ -263,12 +268,15 @@ func batchedEvents(payload []byte) ([]api.NewEvent, *api.Error) {
 	var batch []json.RawMessage
 	if err := json.Unmarshal(payload, &batch); err != nil {
 		if _, other := errors.AsType[*json.UnmarshalTypeError](err); other {
-			return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is; send a single one as %s", batchedMode, StructuredMode)
+			return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is; "+
+				"send a single one as %s", batchedMode, StructuredMode)
 		}
-		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is: %v", batchedMode, err)
+		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is: %v",
+			batchedMode, err)
 	}
 	if len(batch) > api.MaxAppendEvents {
-		return nil, api.ErrTooLarge.With("%d events; at most %d go into one append; split it", len(batch), api.MaxAppendEvents)
+		return nil, api.ErrTooLarge.With("%d events; at most %d go into one append; split it",
+			len(batch), api.MaxAppendEvents)
 	}
 	events := make([]api.NewEvent, 0, len(batch))
 	for i, raw := range batch {

@@ -34,78 +34,166 @@ func TestDecodeAppend(t *testing.T) {
 		want   *replica.Append
 		err    *api.Error
 	}{
-		{"JSON", nil, `{"events":[{"type":"T","data": [1, 2]}],"expected_version":3}`, one(3, api.NewEvent{Type: "T", Data: json.RawMessage("[1, 2]")}), nil},
+		{"JSON", nil, `{"events":[{"type":"T","data": [1, 2]}],"expected_version":3}`,
+			one(3, api.NewEvent{Type: "T", Data: json.RawMessage("[1, 2]")}), nil},
 		{"JSON without expectation", nil, `{"events":[{"type":"T"}]}`, one(-2, api.NewEvent{Type: "T"}), nil},
-		{"JSON, data null", nil, `{"events":[{"type":"T","data":null,"metadata":null}]}`, one(-2, api.NewEvent{Type: "T", Data: json.RawMessage("null")}), nil},
-		{"expectation in the header", nats.Header{"Expected-Version": {"-1"}}, `{"events":[{"type":"T"}]}`, one(-1, api.NewEvent{Type: "T"}), nil},
-		{"two expectations", nats.Header{"Expected-Version": {"-1"}}, `{"events":[{"type":"T"}],"expected_version":2}`, nil, api.ErrBadRequest},
-		{"Nats-Msg-Id", nats.Header{"Nats-Msg-Id": {"m1"}}, `{"events":[{"type":"T"}]}`, one(-2, api.NewEvent{ID: "m1", Type: "T"}), nil},
-		{"Nats-Msg-Id and an id", nats.Header{"Nats-Msg-Id": {"m1"}}, `{"events":[{"id":"i","type":"T"}]}`, one(-2, api.NewEvent{ID: "i", Type: "T"}), nil},
+		{"JSON, data null", nil, `{"events":[{"type":"T","data":null,"metadata":null}]}`,
+			one(-2, api.NewEvent{Type: "T", Data: json.RawMessage("null")}), nil},
+		{"expectation in the header", nats.Header{"Expected-Version": {"-1"}}, `{"events":[{"type":"T"}]}`,
+			one(-1, api.NewEvent{Type: "T"}), nil},
+		{"two expectations", nats.Header{"Expected-Version": {"-1"}},
+			`{"events":[{"type":"T"}],"expected_version":2}`, nil, api.ErrBadRequest},
+		{"Nats-Msg-Id", nats.Header{"Nats-Msg-Id": {"m1"}}, `{"events":[{"type":"T"}]}`,
+			one(-2, api.NewEvent{ID: "m1", Type: "T"}), nil},
+		{"Nats-Msg-Id and an id", nats.Header{"Nats-Msg-Id": {"m1"}}, `{"events":[{"id":"i","type":"T"}]}`,
+			one(-2, api.NewEvent{ID: "i", Type: "T"}), nil},
 		{"tags in several headers", nats.Header{"ce-type": {"T"}, "ce-id": {"i"}, "Tags": {"a", "b, c"}}, `{"x":1}`,
-			one(-2, api.NewEvent{ID: "i", Type: "T", Data: json.RawMessage(`{"x":1}`), Tags: []string{"a", "b", "c"}}), nil},
-		{"binary", nats.Header{"ce-type": {"T"}, "ce-id": {"i"}, "ce-specversion": {"1.0"}, "ce-source": {"/s"}, "Tags": {"a, b"}}, `{"x":1}`,
-			one(-2, api.NewEvent{ID: "i", Type: "T", Data: json.RawMessage(`{"x":1}`), Tags: []string{"a", "b"}, Metadata: json.RawMessage(`{"ce-source":"/s"}`)}), nil},
+			one(-2, api.NewEvent{ID: "i", Type: "T", Data: json.RawMessage(`{"x":1}`), Tags: []string{"a", "b", "c"}}),
+			nil},
+		{"binary", nats.Header{
+			"ce-type": {"T"}, "ce-id": {"i"}, "ce-specversion": {"1.0"}, "ce-source": {"/s"}, "Tags": {"a, b"},
+		}, `{"x":1}`,
+			one(-2, api.NewEvent{
+				ID: "i", Type: "T", Data: json.RawMessage(`{"x":1}`), Tags: []string{"a", "b"},
+				Metadata: json.RawMessage(`{"ce-source":"/s"}`),
+			}), nil},
 		{"binary, any case", nats.Header{"Ce-Type": {"T"}}, ``, one(-2, api.NewEvent{Type: "T"}), nil},
-		{"binary, bytes", nats.Header{"ce-type": {"T"}}, "\xff", one(-2, api.NewEvent{Type: "T", DataBase64: []byte("\xff")}), nil},
-		{"binary, text", nats.Header{"ce-type": {"T"}}, "tea [2]", one(-2, api.NewEvent{Type: "T", DataBase64: []byte("tea [2]")}), nil},
-		{"binary, bytes that begin like JSON", nats.Header{"ce-type": {"T"}}, "[\x00\x00\x00\xff", one(-2, api.NewEvent{Type: "T", DataBase64: []byte("[\x00\x00\x00\xff")}), nil},
-		{"binary, with a byte-order mark", nats.Header{"ce-type": {"T"}}, "\xef\xbb\xbf{\"a\":1}\r\n", one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`{"a":1}`)}), nil},
+		{"binary, bytes", nats.Header{"ce-type": {"T"}},
+			"\xff", one(-2, api.NewEvent{Type: "T", DataBase64: []byte("\xff")}), nil},
+		{"binary, text", nats.Header{"ce-type": {"T"}}, "tea [2]",
+			one(-2, api.NewEvent{Type: "T", DataBase64: []byte("tea [2]")}), nil},
+		{"binary, bytes that begin like JSON", nats.Header{"ce-type": {"T"}}, "[\x00\x00\x00\xff",
+			one(-2, api.NewEvent{Type: "T", DataBase64: []byte("[\x00\x00\x00\xff")}), nil},
+		{"binary, with a byte-order mark", nats.Header{"ce-type": {"T"}}, "\xef\xbb\xbf{\"a\":1}\r\n",
+			one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`{"a":1}`)}), nil},
 		{"binary, meant as JSON", nats.Header{"ce-type": {"T"}}, "{total:12}", nil, api.ErrBadRequest},
-		{"binary, said to be JSON", nats.Header{"ce-type": {"T"}, "content-type": {"application/json; charset=utf-8"}}, "tea", nil, api.ErrBadRequest},
-		{"binary, said to be some JSON", nats.Header{"ce-type": {"T"}, "content-type": {"application/vnd.shop+json"}}, `{"a":1,}`, nil, api.ErrBadRequest},
+		{"binary, said to be JSON", nats.Header{"ce-type": {"T"}, "content-type": {"application/json; charset=utf-8"}},
+			"tea", nil, api.ErrBadRequest},
+		{"binary, said to be some JSON", nats.Header{"ce-type": {"T"}, "content-type": {"application/vnd.shop+json"}},
+			`{"a":1,}`, nil, api.ErrBadRequest},
 		{"binary, said to be text", nats.Header{"ce-type": {"T"}, "content-type": {"text/plain"}}, "{total:12}",
-			one(-2, api.NewEvent{Type: "T", DataBase64: []byte("{total:12}"), Metadata: json.RawMessage(`{"content-type":"text/plain"}`)}), nil},
-		{"structured, bytes that look like JSON", nil, `{"specversion":"1.0","type":"T","data_base64":"e2E6MX0="}`, one(-2, api.NewEvent{Type: "T", DataBase64: []byte("{a:1}")}), nil},
-		{"structured, bytes that are JSON", nil, `{"specversion":"1.0","type":"T","data_base64":"eyJhIjoxfQ=="}`, one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`{"a":1}`)}), nil},
-		{"structured, bytes that would change as JSON", nil, `{"specversion":"1.0","type":"T","data_base64":"eyJhIjogMX0K"}`, one(-2, api.NewEvent{Type: "T", DataBase64: []byte("{\"a\": 1}\n")}), nil},
-		{"structured, bytes said to be JSON", nil, `{"specversion":"1.0","type":"T","datacontenttype":"application/json","data_base64":"e2E6MX0="}`, nil, api.ErrBadRequest},
-		{"structured, with a byte-order mark", nil, "\xef\xbb\xbf" + `{"specversion":"1.0","type":"T","data":1}`, one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`1`)}), nil},
+			one(-2, api.NewEvent{
+				Type: "T", DataBase64: []byte("{total:12}"), Metadata: json.RawMessage(`{"content-type":"text/plain"}`),
+			}), nil},
+		{"structured, bytes that look like JSON", nil, `{"specversion":"1.0","type":"T","data_base64":"e2E6MX0="}`,
+			one(-2, api.NewEvent{Type: "T", DataBase64: []byte("{a:1}")}), nil},
+		{"structured, bytes that are JSON", nil, `{"specversion":"1.0","type":"T","data_base64":"eyJhIjoxfQ=="}`,
+			one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`{"a":1}`)}), nil},
+		{"structured, bytes that would change as JSON",
+			nil, `{"specversion":"1.0","type":"T","data_base64":"eyJhIjogMX0K"}`,
+			one(-2, api.NewEvent{Type: "T", DataBase64: []byte("{\"a\": 1}\n")}), nil},
+		{"structured, bytes said to be JSON",
+			nil, `{"specversion":"1.0","type":"T","datacontenttype":"application/json","data_base64":"e2E6MX0="}`,
+			nil, api.ErrBadRequest},
+		{"structured, with a byte-order mark", nil, "\xef\xbb\xbf" + `{"specversion":"1.0","type":"T","data":1}`,
+			one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`1`)}), nil},
 		{"binary, JSON that is text", nats.Header{"ce-type": {"T"}, "content-type": {"text/plain"}}, "12",
-			one(-2, api.NewEvent{Type: "T", DataBase64: []byte("12"), Metadata: json.RawMessage(`{"content-type":"text/plain"}`)}), nil},
-		{"binary, the media type as an attribute", nats.Header{"ce-type": {"T"}, "ce-datacontenttype": {"text/plain"}}, "[1,   2]",
-			one(-2, api.NewEvent{Type: "T", DataBase64: []byte("[1,   2]"), Metadata: json.RawMessage(`{"content-type":"text/plain"}`)}), nil},
-		{"structured, what is null is not there", nil, `{"specversion":"1.0","type":"T","id":"i","time":null,"dataschema":null,"tags":null,"data":{"x":1},"data_base64":null}`,
+			one(-2, api.NewEvent{
+				Type: "T", DataBase64: []byte("12"), Metadata: json.RawMessage(`{"content-type":"text/plain"}`),
+			}), nil},
+		{"binary, the media type as an attribute",
+			nats.Header{"ce-type": {"T"}, "ce-datacontenttype": {"text/plain"}}, "[1,   2]",
+			one(-2, api.NewEvent{
+				Type: "T", DataBase64: []byte("[1,   2]"), Metadata: json.RawMessage(`{"content-type":"text/plain"}`),
+			}), nil},
+		{"structured, what is null is not there", nil,
+			`{"specversion":"1.0","type":"T","id":"i","time":null,"dataschema":null,"tags":null,"data":{"x":1},"data_base64":null}`,
 			one(-2, api.NewEvent{ID: "i", Type: "T", Data: json.RawMessage(`{"x":1}`)}), nil},
 		{"structured, the type is null", nil, `{"specversion":"1.0","type":null}`, nil, api.ErrBadRequest},
 		{"binary without a type", nats.Header{"ce-id": {"i"}}, ``, nil, api.ErrBadRequest},
 		{"structured", nats.Header{"content-type": {"application/cloudevents+json; charset=UTF-8"}},
 			`{"specversion":"1.0","type":"T","id":"i","source":"/s","data":{"x":1}}`,
-			one(-2, api.NewEvent{ID: "i", Type: "T", Data: json.RawMessage(`{"x":1}`), Metadata: json.RawMessage(`{"ce-source":"/s"}`)}), nil},
-		{"structured, bytes", nats.Header{"content-type": {StructuredMode}}, `{"specversion":"1.0","type":"T","data_base64":"/w=="}`, one(-2, api.NewEvent{Type: "T", DataBase64: []byte("\xff")}), nil},
-		{"what caused it", nats.Header{"Traceparent": {"00-a-b-01"}, "Correlation-Id": {"c1"}}, `{"events":[{"type":"T"},{"type":"T","metadata": {"by":"x","correlation-id":7} }]}`,
+			one(-2, api.NewEvent{
+				ID: "i", Type: "T", Data: json.RawMessage(`{"x":1}`), Metadata: json.RawMessage(`{"ce-source":"/s"}`),
+			}), nil},
+		{"structured, bytes", nats.Header{"content-type": {StructuredMode}},
+			`{"specversion":"1.0","type":"T","data_base64":"/w=="}`,
+			one(-2, api.NewEvent{Type: "T", DataBase64: []byte("\xff")}), nil},
+		{"what caused it", nats.Header{"Traceparent": {"00-a-b-01"}, "Correlation-Id": {"c1"}},
+			`{"events":[{"type":"T"},{"type":"T","metadata": {"by":"x","correlation-id":7} }]}`,
 			&replica.Append{Stream: "s", Expected: -2, Events: []api.NewEvent{
 				{Type: "T", Metadata: json.RawMessage(`{"traceparent":"00-a-b-01","correlation-id":"c1"}`)},
-				{Type: "T", Metadata: json.RawMessage(`{"by":"x","correlation-id":7,"traceparent":"00-a-b-01"}`)}}}, nil},
-		{"binary, what caused it", nats.Header{"ce-type": {"T"}, "ce-traceparent": {"00-a-b-01"}, "traceparent": {"00-c-d-01"}, "ce-causationid": {"i0"}, "ce-tags": {"a"}}, ``,
-			one(-2, api.NewEvent{Type: "T", Tags: []string{"a"}, Metadata: json.RawMessage(`{"traceparent":"00-a-b-01","causation-id":"i0"}`)}), nil},
-		{"what caused it is too long", nats.Header{"tracestate": {strings.Repeat("x", api.MaxTraceHeader+1)}}, `{"events":[{"type":"T"}]}`, one(-2, api.NewEvent{Type: "T"}), nil},
-		{"what caused it, no object", nats.Header{"traceparent": {"t"}}, `{"events":[{"type":"T","metadata":[1]}]}`, one(-2, api.NewEvent{Type: "T", Metadata: json.RawMessage("[1]")}), nil},
-		{"structured without a header", nil, ` {"specversion":"1.0","type":"T","id":"i","correlationid":"c1","tags":"a, b","other":5}`,
-			one(-2, api.NewEvent{ID: "i", Type: "T", Tags: []string{"a", "b"}, Metadata: json.RawMessage(`{"ce-other":"5","correlation-id":"c1"}`)}), nil},
-		{"JSON that mentions it", nil, `{"events":[{"type":"T","data":{"specversion":"1.0"}}]}`, one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`{"specversion":"1.0"}`)}), nil},
-		{"structured, text", nats.Header{"content-type": {StructuredMode}}, `{"specversion":"1.0","type":"T","datacontenttype":"text/plain","data":"a \"b\""}`,
-			one(-2, api.NewEvent{Type: "T", DataBase64: []byte(`a "b"`), Metadata: json.RawMessage(`{"content-type":"text/plain"}`)}), nil},
-		{"structured, a JSON string of another JSON type (JSON format 1.0.2, 3.1.1)", nil, `{"specversion":"1.0","type":"T","datacontenttype":"text/json","data":"a"}`,
-			one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`"a"`), Metadata: json.RawMessage(`{"content-type":"text/json"}`)}), nil},
-		{"structured, as the NATS binding 1.0.3 has it (3)", nats.Header{"Content-Type": {"Application/CloudEvents"}}, `{"specversion":"1.0","type":"T"}`, one(-2, api.NewEvent{Type: "T"}), nil},
-		{"batched (JSON format 1.0.2, 4)", nats.Header{"content-type": {batchedMode + "; charset=utf-8"}}, `[{"specversion":"1.0","type":"T","id":"a","data":1},{"specversion":"1.0","type":"U","id":"b","region":"eu"}]`,
+				{Type: "T", Metadata: json.RawMessage(`{"by":"x","correlation-id":7,"traceparent":"00-a-b-01"}`)}}},
+			nil},
+		{"binary, what caused it", nats.Header{
+			"ce-type": {"T"}, "ce-traceparent": {"00-a-b-01"}, "traceparent": {"00-c-d-01"},
+			"ce-causationid": {"i0"}, "ce-tags": {"a"},
+		}, ``,
+			one(-2, api.NewEvent{
+				Type:     "T",
+				Tags:     []string{"a"},
+				Metadata: json.RawMessage(`{"traceparent":"00-a-b-01","causation-id":"i0"}`),
+			}), nil},
+		{"what caused it is too long", nats.Header{"tracestate": {strings.Repeat("x", api.MaxTraceHeader+1)}},
+			`{"events":[{"type":"T"}]}`, one(-2, api.NewEvent{Type: "T"}), nil},
+		{"what caused it, no object", nats.Header{"traceparent": {"t"}}, `{"events":[{"type":"T","metadata":[1]}]}`,
+			one(-2, api.NewEvent{Type: "T", Metadata: json.RawMessage("[1]")}), nil},
+		{"structured without a header", nil,
+			` {"specversion":"1.0","type":"T","id":"i","correlationid":"c1","tags":"a, b","other":5}`,
+			one(-2, api.NewEvent{
+				ID:       "i",
+				Type:     "T",
+				Tags:     []string{"a", "b"},
+				Metadata: json.RawMessage(`{"ce-other":"5","correlation-id":"c1"}`),
+			}), nil},
+		{"JSON that mentions it", nil, `{"events":[{"type":"T","data":{"specversion":"1.0"}}]}`,
+			one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`{"specversion":"1.0"}`)}), nil},
+		{"structured, text", nats.Header{"content-type": {StructuredMode}},
+			`{"specversion":"1.0","type":"T","datacontenttype":"text/plain","data":"a \"b\""}`,
+			one(-2, api.NewEvent{
+				Type: "T", DataBase64: []byte(`a "b"`), Metadata: json.RawMessage(`{"content-type":"text/plain"}`),
+			}), nil},
+		{"structured, a JSON string of another JSON type (JSON format 1.0.2, 3.1.1)", nil,
+			`{"specversion":"1.0","type":"T","datacontenttype":"text/json","data":"a"}`,
+			one(-2, api.NewEvent{
+				Type: "T", Data: json.RawMessage(`"a"`), Metadata: json.RawMessage(`{"content-type":"text/json"}`),
+			}), nil},
+		{"structured, as the NATS binding 1.0.3 has it (3)", nats.Header{"Content-Type": {"Application/CloudEvents"}},
+			`{"specversion":"1.0","type":"T"}`, one(-2, api.NewEvent{Type: "T"}), nil},
+		{"batched (JSON format 1.0.2, 4)", nats.Header{"content-type": {batchedMode + "; charset=utf-8"}},
+			`[{"specversion":"1.0","type":"T","id":"a","data":1},{"specversion":"1.0","type":"U","id":"b","region":"eu"}]`,
 			&replica.Append{Stream: "s", Expected: -2, Events: []api.NewEvent{
-				{ID: "a", Type: "T", Data: json.RawMessage("1")}, {ID: "b", Type: "U", Metadata: json.RawMessage(`{"ce-region":"eu"}`)}}}, nil},
-		{"batched, no array", nats.Header{"content-type": {batchedMode}}, `{"specversion":"1.0","type":"T"}`, nil, api.ErrBadRequest},
-		{"batched, one has no type", nats.Header{"content-type": {batchedMode}}, `[{"specversion":"1.0","type":"T"},{"specversion":"1.0"}]`, nil, api.ErrBadRequest},
+				{ID: "a", Type: "T", Data: json.RawMessage("1")},
+				{ID: "b", Type: "U", Metadata: json.RawMessage(`{"ce-region":"eu"}`)}}}, nil},
+		{"batched, no array", nats.Header{"content-type": {batchedMode}},
+			`{"specversion":"1.0","type":"T"}`, nil, api.ErrBadRequest},
+		{"batched, one has no type", nats.Header{"content-type": {batchedMode}},
+			`[{"specversion":"1.0","type":"T"},{"specversion":"1.0"}]`, nil, api.ErrBadRequest},
 		{"another format", nats.Header{"content-type": {"application/cloudevents+avro"}}, `x`, nil, api.ErrBadRequest},
-		{"binary, a CloudEvent of another format as data", nats.Header{"ce-type": {"T"}, "content-type": {"application/cloudevents+avro"}}, "x",
-			one(-2, api.NewEvent{Type: "T", DataBase64: []byte("x"), Metadata: json.RawMessage(`{"content-type":"application/cloudevents+avro"}`)}), nil},
-		{"binary, media type in upper case (RFC 2045, 5.1)", nats.Header{"ce-type": {"T"}, "content-type": {"APPLICATION/JSON"}}, `{"x":1}`,
-			one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`{"x":1}`), Metadata: json.RawMessage(`{"content-type":"APPLICATION/JSON"}`)}), nil},
-		{"binary, a parameter that is none: kept as it was sent", nats.Header{"ce-type": {"T"}, "content-type": {"application/json; charset"}}, `{"x":1}`,
-			one(-2, api.NewEvent{Type: "T", DataBase64: []byte(`{"x":1}`), Metadata: json.RawMessage(`{"content-type":"application/json; charset"}`)}), nil},
-		{"structured, a parameter that is none", nats.Header{"content-type": {StructuredMode + "; charset"}}, `{"specversion":"1.0","type":"T"}`, one(-2, api.NewEvent{Type: "T"}), nil},
-		{"binary, values are as they were sent", nats.Header{"ce-type": {"T"}, "ce-a": {"100%"}, "ce-b": {"a%20b"}, "ce-c": {`ü "x" y`}}, ``,
-			one(-2, api.NewEvent{Type: "T", Metadata: json.RawMessage(`{"ce-a":"100%","ce-b":"a%20b","ce-c":"ü \"x\" y"}`)}), nil},
-		{"structured, data twice", nats.Header{"content-type": {StructuredMode}}, `{"specversion":"1.0","type":"T","data":1,"data_base64":"/w=="}`, nil, api.ErrBadRequest},
-		{"structured, another version", nats.Header{"content-type": {StructuredMode}}, `{"specversion":"0.3","type":"T"}`, nil, api.ErrBadRequest},
-		{"structured, no type", nats.Header{"content-type": {StructuredMode}}, `{"specversion":"1.0"}`, nil, api.ErrBadRequest},
+		{"binary, a CloudEvent of another format as data",
+			nats.Header{"ce-type": {"T"}, "content-type": {"application/cloudevents+avro"}}, "x",
+			one(-2, api.NewEvent{
+				Type:       "T",
+				DataBase64: []byte("x"),
+				Metadata:   json.RawMessage(`{"content-type":"application/cloudevents+avro"}`),
+			}), nil},
+		{"binary, media type in upper case (RFC 2045, 5.1)",
+			nats.Header{"ce-type": {"T"}, "content-type": {"APPLICATION/JSON"}}, `{"x":1}`,
+			one(-2, api.NewEvent{
+				Type:     "T",
+				Data:     json.RawMessage(`{"x":1}`),
+				Metadata: json.RawMessage(`{"content-type":"APPLICATION/JSON"}`),
+			}), nil},
+		{"binary, a parameter that is none: kept as it was sent",
+			nats.Header{"ce-type": {"T"}, "content-type": {"application/json; charset"}}, `{"x":1}`,
+			one(-2, api.NewEvent{
+				Type:       "T",
+				DataBase64: []byte(`{"x":1}`),
+				Metadata:   json.RawMessage(`{"content-type":"application/json; charset"}`),
+			}), nil},
+		{"structured, a parameter that is none", nats.Header{"content-type": {StructuredMode + "; charset"}},
+			`{"specversion":"1.0","type":"T"}`, one(-2, api.NewEvent{Type: "T"}), nil},
+		{"binary, values are as they were sent",
+			nats.Header{"ce-type": {"T"}, "ce-a": {"100%"}, "ce-b": {"a%20b"}, "ce-c": {`ü "x" y`}}, ``,
+			one(-2, api.NewEvent{
+				Type: "T", Metadata: json.RawMessage(`{"ce-a":"100%","ce-b":"a%20b","ce-c":"ü \"x\" y"}`),
+			}), nil},
+		{"structured, data twice", nats.Header{"content-type": {StructuredMode}},
+			`{"specversion":"1.0","type":"T","data":1,"data_base64":"/w=="}`, nil, api.ErrBadRequest},
+		{"structured, another version", nats.Header{"content-type": {StructuredMode}},
+			`{"specversion":"0.3","type":"T"}`, nil, api.ErrBadRequest},
+		{"structured, no type", nats.Header{"content-type": {StructuredMode}},
+			`{"specversion":"1.0"}`, nil, api.ErrBadRequest},
 		{"structured, no JSON", nats.Header{"content-type": {StructuredMode}}, `x`, nil, api.ErrBadRequest},
 	} {
 		got, _, err := decodeAppend(received(row.header, row.data), "s")
@@ -123,7 +211,10 @@ func TestDecodeAppendWithoutAStream(t *testing.T) {
 	n := int64(4)
 	want := &replica.Append{
 		Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Stream: "a"}},
-		Conditions: []api.Condition{{Stream: "b", Version: &n}, {Query: &api.Query{Items: []api.QueryItem{{Tags: []string{"x"}}}}, After: 7}},
+		Conditions: []api.Condition{
+			{Stream: "b", Version: &n},
+			{Query: &api.Query{Items: []api.QueryItem{{Tags: []string{"x"}}}}, After: 7},
+		},
 	}
 	got, _, err := decodeAppend(received(nil, `{"events":[{"type":"T","stream":"a"}],"conditions":[{"stream":"b","version":4},{"query":{"items":[{"tags":["x"]}]},"after":7}]}`), "")
 	if err != nil || !reflect.DeepEqual(got, want) {
@@ -144,9 +235,11 @@ func TestDecodeAppendWithoutAStream(t *testing.T) {
 		want   *api.Error
 	}{
 		{"expected version", nil, `{"events":[{"type":"T","stream":"a"}],"expected_version":-2}`, api.ErrBadRequest},
-		{"expected version in the header", nats.Header{"Expected-Version": {"1"}}, `{"events":[{"type":"T","stream":"a"}]}`, api.ErrBadRequest},
+		{"expected version in the header", nats.Header{"Expected-Version": {"1"}},
+			`{"events":[{"type":"T","stream":"a"}]}`, api.ErrBadRequest},
 		{"CloudEvent", nats.Header{"ce-type": {"T"}}, `1`, api.ErrBadName},
-		{"structured CloudEvent", nats.Header{"content-type": {StructuredMode}}, `{"specversion":"1.0","type":"T"}`, api.ErrBadName},
+		{"structured CloudEvent", nats.Header{"content-type": {StructuredMode}},
+			`{"specversion":"1.0","type":"T"}`, api.ErrBadName},
 	} {
 		if _, _, err := decodeAppend(received(row.header, row.data), ""); !errors.Is(err, row.want) {
 			t.Errorf("%s: got %v, want %s", row.name, err, row.want.Name)
@@ -157,7 +250,9 @@ func TestDecodeAppendWithoutAStream(t *testing.T) {
 // TestForwardedCloudEvents: source and time of a CloudEvent are in what one node sends another, in
 // fields that the node knows also when it runs the first version.
 func TestForwardedCloudEvents(t *testing.T) {
-	a, _, err := decodeAppend(received(nats.Header{"ce-type": {"T"}, "ce-id": {"1"}, "ce-source": {"/a"}, "ce-time": {"2015-01-02T03:04:05Z"}}, `20`), "s")
+	a, _, err := decodeAppend(received(nats.Header{
+		"ce-type": {"T"}, "ce-id": {"1"}, "ce-source": {"/a"}, "ce-time": {"2015-01-02T03:04:05Z"},
+	}, `20`), "s")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,11 +269,13 @@ func TestLiveHeaders(t *testing.T) {
 		Metadata: json.RawMessage(`{"ce-source":"/shop","ce-subject":"x","ce-position":"77","ce-bad":"a\r\nNats-Msg-Id: 1","other":"y","ce-n":5,"ce-Region":"eu","ce-ID":"x","ce-my_ext":"x","traceparent":"00-a-b-01","correlation-id":"c1","causation-id":"a\r\nb"}`),
 	})
 	want := nats.Header{
-		"ce-specversion": {"1.0"}, "ce-id": {"i"}, "ce-type": {"T"}, "ce-time": {"0001-01-01T00:00:00.000000Z"}, "ce-source": {"/shop"}, "ce-subject": {"s"},
-		"ce-version": {"3"}, "ce-position": {"9"}, "ce-tags": {"a,b"},
-		"ce-datacontenttype": {"application/json"}, "content-type": {"application/json"}, // NATS binding 1.0.3, 3.1.3.1, and HTTP's
+		"ce-specversion": {"1.0"}, "ce-id": {"i"}, "ce-type": {"T"}, "ce-time": {"0001-01-01T00:00:00.000000Z"},
+		"ce-source": {"/shop"}, "ce-subject": {"s"}, "ce-version": {"3"}, "ce-position": {"9"}, "ce-tags": {"a,b"},
+		// NATS binding 1.0.3, 3.1.3.1, and HTTP's
+		"ce-datacontenttype": {"application/json"}, "content-type": {"application/json"},
 		"ce-region":      {"eu"},
-		"ce-traceparent": {"00-a-b-01"}, "traceparent": {"00-a-b-01"}, "ce-correlationid": {"c1"}, "correlation-id": {"c1"},
+		"ce-traceparent": {"00-a-b-01"}, "traceparent": {"00-a-b-01"},
+		"ce-correlationid": {"c1"}, "correlation-id": {"c1"},
 	}
 	if !reflect.DeepEqual(h, want) {
 		t.Errorf("got  %v\nwant %v", h, want)
@@ -192,7 +289,9 @@ func FuzzDecodeAppend(f *testing.F) {
 	f.Add("", StructuredMode, "", `{"specversion":"1.0","type":"T","data_base64":"AA=="}`)
 	f.Fuzz(func(t *testing.T, ceType, contentType, expected, data string) {
 		h := nats.Header{}
-		for k, v := range map[string]string{"ce-type": ceType, "content-type": contentType, "Expected-Version": expected} {
+		for k, v := range map[string]string{
+			"ce-type": ceType, "content-type": contentType, "Expected-Version": expected,
+		} {
 			if v != "" {
 				h.Set(k, v)
 			}
@@ -220,7 +319,8 @@ func FuzzDecodeAppend(f *testing.F) {
 			t.Fatalf("%v: %+v became %+v", err, a, again)
 		}
 		for i := range a.Events {
-			if again.Events[i].ID != a.Events[i].ID || again.Events[i].Type != a.Events[i].Type || string(again.Events[i].DataBase64) != string(a.Events[i].DataBase64) {
+			if again.Events[i].ID != a.Events[i].ID || again.Events[i].Type != a.Events[i].Type ||
+				string(again.Events[i].DataBase64) != string(a.Events[i].DataBase64) {
 				t.Fatalf("%+v became %+v", a.Events[i], again.Events[i])
 			}
 		}

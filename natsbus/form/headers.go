@@ -63,7 +63,8 @@ func Readable(m *nats.Msg) *api.Error {
 	if m.Header != nil || m.Size() <= len(m.Subject)+len(m.Reply)+len(m.Data) {
 		return nil
 	}
-	return api.ErrBadRequest.With("the headers cannot be read, and nothing was written; each is a line of a name, a colon and a value")
+	return api.ErrBadRequest.With("the headers cannot be read, and nothing was written; " +
+		"each is a line of a name, a colon and a value")
 }
 
 // ExpectedVersion returns the version that the message expects of its stream or record: inPayload, or else
@@ -81,7 +82,8 @@ func ExpectedVersion(m *nats.Msg, inPayload *int64) (*int64, *api.Error) {
 
 func sameVersion(inPayload, inHeader *int64) *api.Error {
 	if inPayload != nil && inHeader != nil && *inPayload != *inHeader {
-		return api.ErrBadRequest.With("expected_version is %d in the payload and %d in the header; send one", *inPayload, *inHeader)
+		return api.ErrBadRequest.With("expected_version is %d in the payload and %d in the header; send one",
+			*inPayload, *inHeader)
 	}
 	return nil
 }
@@ -94,7 +96,8 @@ func expectedVersion(values []string) (*int64, *api.Error) {
 	for i, text := range values {
 		v, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
 		if err != nil {
-			return nil, api.ErrBadRequest.With("header Expected-Version %q is not a whole number; use n, -1 (must not exist), -2 (any) or -4 (must exist)", text)
+			return nil, api.ErrBadRequest.With("header Expected-Version %q is not a whole number; "+
+				"use n, -1 (must not exist), -2 (any) or -4 (must exist)", text)
 		}
 		if i > 0 && v != version {
 			return nil, api.ErrBadRequest.With("header Expected-Version is given as %d and as %d; send one", version, v)

@@ -71,11 +71,14 @@ func TestHeadersForJetStream(t *testing.T) {
 		{"Nats-Trace-Dest", "trace", true}, // the server's
 	} {
 		a, _, err := decodeAppend(received(nats.Header{row.name: {row.value}}, two), "s")
-		if row.ok && (err != nil || a.Expected != api.ExpectAny) || !row.ok && (!errors.Is(err, api.ErrBadRequest) || !strings.Contains(err.Description, "nothing was written")) {
+		if row.ok && (err != nil || a.Expected != api.ExpectAny) || !row.ok &&
+			(!errors.Is(err, api.ErrBadRequest) || !strings.Contains(err.Description, "nothing was written")) {
 			t.Errorf("%s: %s: %+v (%v)", row.name, row.value, a, err)
 		}
 		// JetStream hands its messages on with the headers that they were stored with.
-		if _, _, err := decodeAppend(received(nats.Header{row.name: {row.value}, "Nats-Stream": {"O"}, "Nats-Sequence": {"9"}}, two), "s"); err != nil {
+		if _, _, err := decodeAppend(received(nats.Header{
+			row.name: {row.value}, "Nats-Stream": {"O"}, "Nats-Sequence": {"9"},
+		}, two), "s"); err != nil {
 			t.Errorf("%s, republished: %v", row.name, err)
 		}
 	}
@@ -90,8 +93,10 @@ func TestHeadersForJetStream(t *testing.T) {
 	}
 
 	for _, id := range []string{"m1", strings.Repeat("m", api.MaxEventID)} {
-		a, _, err := decodeAppend(received(nats.Header{"Nats-Msg-Id": {id}}, `{"events":[{"type":"T"},{"type":"T","id":"own"},{"type":"T"}]}`), "s")
-		if err != nil || a.Check() != nil || a.Events[0].ID == "" || a.Events[1].ID != "own" || a.Events[0].ID == a.Events[2].ID {
+		a, _, err := decodeAppend(received(nats.Header{"Nats-Msg-Id": {id}},
+			`{"events":[{"type":"T"},{"type":"T","id":"own"},{"type":"T"}]}`), "s")
+		if err != nil || a.Check() != nil || a.Events[0].ID == "" || a.Events[1].ID != "own" ||
+			a.Events[0].ID == a.Events[2].ID {
 			t.Fatalf("%+v (%v)", a, err)
 		}
 		again, _, _ := decodeAppend(received(nats.Header{"Nats-Msg-Id": {id}}, two), "s")

@@ -23,7 +23,8 @@ const (
 
 // instead suggests alternatives for headers that have no equivalent, by name prefix.
 var instead = []struct{ prefix, hint string }{
-	{headerExpectedSubject, "versions count inside a stream here: send Expected-Version with the version that the last append or read answered"},
+	{headerExpectedSubject, "versions count inside a stream here: " +
+		"send Expected-Version with the version that the last append or read answered"},
 	{"nats-expected-last-", "send Expected-Version, or conditions"},
 	{headerTTL, "set max_age with write.metadata.<stream>"},
 	{"nats-rollup", "remove older events with write.truncate.<stream>, or keep a snapshot"},
@@ -45,14 +46,18 @@ func forJetStream(h map[string]string, to api.Subject, expected *int64) (*int64,
 		switch name {
 		case headerExpectedStream: // a JetStream stream corresponds to a store, but our stream's name is accepted too
 			if value != to.Store && value != to.Name {
-				return nil, api.ErrBadRequest.With("header Nats-Expected-Stream is %q, and the append goes to store %s; nothing was written", value, to.Store)
+				return nil, api.ErrBadRequest.With("header Nats-Expected-Stream is %q, "+
+					"and the append goes to store %s; nothing was written", value, to.Store)
 			}
 			continue
 		case headerExpectedSubject:
-			if n, err := strconv.ParseUint(value, 10, 64); err == nil && n == 0 && to.Name != "" && h[headerExpectedSubject+"-subject"] == "" {
+			if n, err := strconv.ParseUint(value, 10, 64); err == nil && n == 0 && to.Name != "" &&
+				h[headerExpectedSubject+"-subject"] == "" {
 				none := api.ExpectNoStream
 				if expected != nil && *expected != none {
-					return nil, api.ErrBadRequest.With("header Expected-Version is %d, and Nats-Expected-Last-Subject-Sequence 0 says that the stream must not exist; send one", *expected)
+					return nil, api.ErrBadRequest.With("header Expected-Version is %d, "+
+						"and Nats-Expected-Last-Subject-Sequence 0 says that the stream must not exist; send one",
+						*expected)
 				}
 				expected = &none
 				continue
@@ -64,7 +69,8 @@ func forJetStream(h map[string]string, to api.Subject, expected *int64) (*int64,
 		}
 		for _, i := range instead {
 			if strings.HasPrefix(name, i.prefix) && (i.prefix != headerSchedule || name == headerSchedule) {
-				return nil, api.ErrBadRequest.With("header %s is for JetStream, and has no equivalent in an append; nothing was written; %s", name, i.hint)
+				return nil, api.ErrBadRequest.With("header %s is for JetStream, and has no equivalent in an append; "+
+					"nothing was written; %s", name, i.hint)
 			}
 		}
 	}

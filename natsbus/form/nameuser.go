@@ -18,7 +18,8 @@ func (r *Request) nameUser(events []api.NewEvent) (added int, _ *api.Error) {
 		e := &events[i]
 		if namesUser(e.Metadata) {
 			if !r.Imports {
-				return 0, api.ErrForbidden.With("events[%d]: metadata %q is written by the cluster; leave it out; admins of the store may send it, to import events", i, api.MetadataUser)
+				return 0, api.ErrForbidden.With("events[%d]: metadata %q is written by the cluster; leave it out; "+
+					"admins of the store may send it, to import events", i, api.MetadataUser)
 			}
 			continue
 		}

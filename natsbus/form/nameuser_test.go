@@ -35,11 +35,14 @@ func TestNameUser(t *testing.T) {
 			}
 			continue
 		}
-		if before := len(row.metadata); row.by == writer && row.want != row.metadata && strings.HasPrefix(row.metadata, `{"`) && events[0].Size() != before {
-			t.Errorf("%s by %s: limits are about %d bytes, and %d were sent", row.metadata, row.by.User, events[0].Size(), before)
+		if before := len(row.metadata); row.by == writer && row.want != row.metadata &&
+			strings.HasPrefix(row.metadata, `{"`) && events[0].Size() != before {
+			t.Errorf("%s by %s: limits are about %d bytes, and %d were sent",
+				row.metadata, row.by.User, events[0].Size(), before)
 		}
 		if got := string(events[0].Metadata); err != nil || got != row.want || added != len(got)-len(row.metadata) {
-			t.Errorf("%s by %s: got %s, %d bytes more, %v; want %s", row.metadata, row.by.User, got, added, err, row.want)
+			t.Errorf("%s by %s: got %s, %d bytes more, %v; want %s",
+				row.metadata, row.by.User, got, added, err, row.want)
 		}
 	}
 }

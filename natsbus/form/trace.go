@@ -90,7 +90,8 @@ func addTraces(events []api.NewEvent, trace map[string]string, sent int, limits 
 	if limits.MaxAppendBytes > 0 && total+most > limits.MaxAppendBytes {
 		return 0
 	}
-	if all := most * len(events); sent+all > api.MaxAppendRequest || limits.MaxAppendBytes > 0 && total+all > limits.MaxAppendBytes {
+	if all := most * len(events); sent+all > api.MaxAppendRequest ||
+		limits.MaxAppendBytes > 0 && total+all > limits.MaxAppendBytes {
 		events = events[:1]
 	}
 	room := api.MaxEventData

@@ -31,25 +31,40 @@ func metadataOf(t *testing.T, e api.NewEvent) map[string]string {
 
 // Whatever the trace headers hold, the event is written (W3C Trace Context, "Processing Model").
 func TestTraceHeadersRefuseNothing(t *testing.T) {
-	long, entry := strings.Repeat("c", 600), func(key string, n int) string { return key + "=" + strings.Repeat("v", n-len(key)-1) }
-	fits := strings.Join([]string{entry("a", 100), entry("b", 100), entry("c", 100), entry("d", 100), entry("e", 100)}, ",")
+	long, entry := strings.Repeat("c", 600), func(key string, n int) string {
+		return key + "=" + strings.Repeat("v", n-len(key)-1)
+	}
+	fits := strings.Join([]string{
+		entry("a", 100), entry("b", 100), entry("c", 100), entry("d", 100), entry("e", 100),
+	}, ",")
 	for name, row := range map[string]struct{ header, want map[string][]string }{
 		"repeated tracestate, in its order (RFC 9110, 5.3)": {
-			map[string][]string{"traceparent": {parent}, "tracestate": {"a=1,b=2", "c=3"}}, map[string][]string{"traceparent": {parent}, "tracestate": {"a=1,b=2,c=3"}}},
+			map[string][]string{"traceparent": {parent}, "tracestate": {"a=1,b=2", "c=3"}},
+			map[string][]string{"traceparent": {parent}, "tracestate": {"a=1,b=2,c=3"}}},
 		"long entries go first (tracestate Limits)": {
-			map[string][]string{"traceparent": {parent}, "tracestate": {entry("x", 129), fits}}, map[string][]string{"traceparent": {parent}, "tracestate": {fits}}},
+			map[string][]string{"traceparent": {parent}, "tracestate": {entry("x", 129), fits}},
+			map[string][]string{"traceparent": {parent}, "tracestate": {fits}}},
 		"then those at the end (tracestate Limits)": {
-			map[string][]string{"traceparent": {parent}, "tracestate": {entry("z", 100), fits}}, map[string][]string{"traceparent": {parent}, "tracestate": {entry("z", 100) + "," + fits[:403]}}},
-		"tabs around entries (OWS)":     {map[string][]string{"tracestate": {"a=1,\tb=2"}}, map[string][]string{"tracestate": {"a=1,b=2"}}},
+			map[string][]string{"traceparent": {parent}, "tracestate": {entry("z", 100), fits}},
+			map[string][]string{"traceparent": {parent}, "tracestate": {entry("z", 100) + "," + fits[:403]}}},
+		"tabs around entries (OWS)": {map[string][]string{"tracestate": {"a=1,\tb=2"}},
+			map[string][]string{"tracestate": {"a=1,b=2"}}},
 		"a traceparent as long as none": {map[string][]string{"traceparent": {long}, "tracestate": {"a=1"}}, nil},
 		"a later version, which may be longer (Versioning of traceparent)": {
-			map[string][]string{"traceparent": {"01" + parent[2:] + "-more"}}, map[string][]string{"traceparent": {"01" + parent[2:] + "-more"}}},
-		"two parents":                      {map[string][]string{"traceparent": {parent, other}, "tracestate": {"a=1"}}, nil},
-		"the same parent twice":            {map[string][]string{"traceparent": {parent}, "Traceparent": {parent}}, map[string][]string{"traceparent": {parent}}},
-		"a state of another parent":        {map[string][]string{"ce-traceparent": {parent}, "ce-type": {"T"}, "traceparent": {other}, "tracestate": {"a=1"}}, map[string][]string{"traceparent": {parent}}},
-		"correlation is kept whole":        {map[string][]string{"correlation-id": {long}, "causation-id": {"a\tb"}}, map[string][]string{"correlation-id": {long}, "causation-id": {"a\tb"}}},
-		"correlation that is no UTF-8":     {map[string][]string{"correlation-id": {"\xfc"}}, nil},
-		"what is empty is as if not there": {map[string][]string{"traceparent": {""}, "tracestate": {""}, "correlation-id": {""}}, nil},
+			map[string][]string{"traceparent": {"01" + parent[2:] + "-more"}},
+			map[string][]string{"traceparent": {"01" + parent[2:] + "-more"}}},
+		"two parents": {map[string][]string{"traceparent": {parent, other}, "tracestate": {"a=1"}}, nil},
+		"the same parent twice": {map[string][]string{"traceparent": {parent}, "Traceparent": {parent}},
+			map[string][]string{"traceparent": {parent}}},
+		"a state of another parent": {map[string][]string{
+			"ce-traceparent": {parent}, "ce-type": {"T"}, "traceparent": {other}, "tracestate": {"a=1"},
+		}, map[string][]string{"traceparent": {parent}}},
+		"correlation is kept whole": {map[string][]string{"correlation-id": {long}, "causation-id": {"a\tb"}},
+			map[string][]string{"correlation-id": {long}, "causation-id": {"a\tb"}}},
+		"correlation that is no UTF-8": {map[string][]string{"correlation-id": {"\xfc"}}, nil},
+		"what is empty is as if not there": {
+			map[string][]string{"traceparent": {""}, "tracestate": {""}, "correlation-id": {""}}, nil,
+		},
 	} {
 		data := `{"events":[{"type":"T"}]}`
 		if row.header["ce-type"] != nil {
@@ -90,7 +105,9 @@ func TestTraceHeadersKeepToLimits(t *testing.T) {
 		{"the store's appends are small", events(3), api.Limits{MaxAppendBytes: 1000}, []int{1, 0, 0}},
 		{"and smaller still", events(3), api.Limits{MaxAppendBytes: 400}, []int{0, 0, 0}},
 	} {
-		a, added, err := (&Request{Msg: received(header, row.data), Subject: api.Subject{Store: "orders", Name: "s"}, Limits: row.limits}).readAppend()
+		a, added, err := (&Request{
+			Msg: received(header, row.data), Subject: api.Subject{Store: "orders", Name: "s"}, Limits: row.limits,
+		}).readAppend()
 		if err == nil {
 			err = a.Check()
 		}

@@ -61,7 +61,8 @@ func (l *leaf) fits(m *nats.Msg) bool {
 		return true
 	}
 	if count := l.refused.Add(1); count == 1 || count%1000 == 0 {
-		l.log.Warn("an event is too large for the hub, and its clients do not hear of it", "subject", m.Subject, "bytes", n, "allowed", l.most, "so_far", count,
+		l.log.Warn("an event is too large for the hub, and its clients do not hear of it",
+			"subject", m.Subject, "bytes", n, "allowed", l.most, "so_far", count,
 			"hint", "raise max_payload of the hub's servers, and --leaf-max-payload")
 	}
 	return false

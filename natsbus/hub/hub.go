@@ -62,7 +62,8 @@ const weight = 16
 func (h *Hub) Serve(ctx context.Context, nodes int) error {
 	served := server.Served(h.server.Subjects)
 	for _, l := range h.leaves {
-		err := l.subscribe(&l.subs, append(served, "$SRV.*", "$SRV.*."+api.ServiceName, "$SRV.*."+api.ServiceName+".*")...)
+		err := l.subscribe(&l.subs,
+			append(served, "$SRV.*", "$SRV.*."+api.ServiceName, "$SRV.*."+api.ServiceName+".*")...)
 		for i := 1; i < weight && nodes > 1; i++ {
 			err = errors.Join(err, l.subscribe(&l.weights, served...))
 		}

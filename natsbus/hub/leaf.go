@@ -67,7 +67,8 @@ func (l *leaf) withdraw(ctx context.Context, subs []*nats.Subscription) {
 
 // onLate handles a request that the hub sent before it learned that this node had withdrawn.
 func (l *leaf) onLate(m *nats.Msg) {
-	if s, err := l.server.Subjects.Parse(m.Subject); err != nil || !slices.Contains(server.Served(l.server.Subjects), l.server.Subjects.Of("*", s.Class, ">")) {
+	if s, err := l.server.Subjects.Parse(m.Subject); err != nil ||
+		!slices.Contains(server.Served(l.server.Subjects), l.server.Subjects.Of("*", s.Class, ">")) {
 		return // what the cluster publishes arrives here too
 	}
 	l.onRequest(m)
@@ -102,7 +103,9 @@ func (l *leaf) onRequest(m *nats.Msg) {
 		}
 	}
 	if err := l.ask.PublishMsg(question); err != nil {
-		l.fail(m.Subject, m.Reply, api.ErrNotReady.With("node %s could not pass the request on, and nothing was written: %v; retry", l.node, err))
+		l.fail(m.Subject, m.Reply,
+			api.ErrNotReady.With("node %s could not pass the request on, and nothing was written: %v; retry",
+				l.node, err))
 	}
 }
 
@@ -111,11 +114,14 @@ func (l *leaf) refusal() *api.Error {
 	users := l.server.Users()
 	switch {
 	case users == nil || !l.server.KnowsUsers():
-		return api.ErrNotReady.With("node %s does not know yet who may use the cluster; nothing was written; retry shortly", l.node)
+		return api.ErrNotReady.With("node %s does not know yet who may use the cluster; "+
+			"nothing was written; retry shortly", l.node)
 	case l.user == "" && users.Required:
-		return api.ErrForbidden.With("this cluster requires a user, and clients of this NATS system have none; start the nodes with --leaf-user NAME, the user whose rights they should have")
+		return api.ErrForbidden.With("this cluster requires a user, and clients of this NATS system have none; " +
+			"start the nodes with --leaf-user NAME, the user whose rights they should have")
 	case l.user != "" && users.Named(l.user) == nil:
-		return api.ErrForbidden.With("clients of this NATS system should have the rights of user %s, who does not exist; a cluster admin can create it: quorate auth add %s", l.user, l.user)
+		return api.ErrForbidden.With("clients of this NATS system should have the rights of user %s, "+
+			"who does not exist; a cluster admin can create it: quorate auth add %s", l.user, l.user)
 	}
 	return nil
 }
@@ -134,7 +140,8 @@ func (l *leaf) onReply(m *nats.Msg) {
 		return
 	}
 	if n := sizeOf(m); n > l.most {
-		l.fail("", to, api.ErrTooLarge.With("the answer has %d bytes, and the NATS system that you are connected to takes %d; ask for less with limit, or ask a node of the cluster", n, l.most))
+		l.fail("", to, api.ErrTooLarge.With("the answer has %d bytes, and the NATS system that you are connected to "+
+			"takes %d; ask for less with limit, or ask a node of the cluster", n, l.most))
 		return
 	}
 	l.send(&nats.Msg{Subject: to, Header: m.Header, Data: m.Data})

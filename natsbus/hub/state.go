@@ -39,7 +39,8 @@ var hubHints = []struct{ words, hint string }{
 	{"Maximum Payload", "--leaf-max-payload must not be more than max_payload of the hub's servers"},
 	{"maximum payload", "max_payload of the hub's servers must not be more than 8 MB"},
 	{"certificate", "--leaf-ca names the authority that signed the hub's certificate"},
-	{"TLS Handshake Failure", "write tls:// in --leaf-remote where the hub requires TLS, and nats-leaf:// where it does not"},
+	{"TLS Handshake Failure",
+		"write tls:// in --leaf-remote where the hub requires TLS, and nats-leaf:// where it does not"},
 	{"wrong port", "--leaf-remote is where the hub listens for leaf nodes, port 7422 as a rule, and not for clients"},
 }
 
@@ -77,7 +78,8 @@ func (h *Hub) watch(ctx context.Context) {
 				h.log.Info("clients of the hub are served", "hub", z.Leafs[0].Name, "user", l.user)
 				continue
 			}
-			h.log.Warn("there is no connection to the hub; its clients are not served by this node", "user", l.user, "error", state, "hint", hubHint(state))
+			h.log.Warn("there is no connection to the hub; its clients are not served by this node",
+				"user", l.user, "error", state, "hint", hubHint(state))
 		}
 		lost := ""
 		for _, state := range logged {

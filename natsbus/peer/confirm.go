@@ -110,7 +110,8 @@ func (p *Peers) sendBatch(node, what string, before, b *batch) {
 	b.questions = nil // the batch takes no more questions
 	p.mu.Unlock()
 	var raw []byte
-	if raw, b.err = p.Ask(ctx, node, askMany, q); b.err == nil && (json.Unmarshal(raw, &b.answers) != nil || len(b.answers) != len(q.About)) {
+	if raw, b.err = p.Ask(ctx, node, askMany, q); b.err == nil &&
+		(json.Unmarshal(raw, &b.answers) != nil || len(b.answers) != len(q.About)) {
 		b.err = fmt.Errorf("%d answers to %d questions: %s", len(b.answers), len(q.About), raw)
 	}
 }

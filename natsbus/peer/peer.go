@@ -81,7 +81,9 @@ func (p *Peers) Knows(node, what string) bool { return p.conn.Interest(subjectOf
 
 // Send asks without waiting. done is called once, from another goroutine, and must not wait for
 // another answer.
-func (p *Peers) Send(ctx context.Context, node, what string, data []byte, header nats.Header, done func(*nats.Msg, error)) {
+func (p *Peers) Send(
+	ctx context.Context, node, what string, data []byte, header nats.Header, done func(*nats.Msg, error),
+) {
 	m := &nats.Msg{Subject: subjectOf(node, what), Data: data, Header: header}
 	p.mu.Lock()
 	p.last++
@@ -98,7 +100,9 @@ func (p *Peers) Send(ctx context.Context, node, what string, data []byte, header
 }
 
 // AskMsg is like Send, but waits for the answer.
-func (p *Peers) AskMsg(ctx context.Context, node, what string, data []byte, header nats.Header) (answer *nats.Msg, err error) {
+func (p *Peers) AskMsg(
+	ctx context.Context, node, what string, data []byte, header nats.Header,
+) (answer *nats.Msg, err error) {
 	done := make(chan struct{})
 	p.Send(ctx, node, what, data, header, func(m *nats.Msg, failed error) {
 		answer, err = m, failed
@@ -129,7 +133,9 @@ func encode(v any) ([]byte, error) {
 }
 
 // Each calls ask for the nodes concurrently, within limit. It returns those for which ask returned nil.
-func Each(ctx context.Context, nodes []string, limit time.Duration, ask func(ctx context.Context, node string) error) []string {
+func Each(
+	ctx context.Context, nodes []string, limit time.Duration, ask func(ctx context.Context, node string) error,
+) []string {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	agreed := make([]string, len(nodes))

@@ -21,7 +21,10 @@ func pair(t *testing.T) (a, b *Peers, last *server.Server) {
 	t.Helper()
 	var routes []string
 	start := func(name string) *Peers {
-		srv, err := server.Start(server.Config{Name: name, ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1", Prefix: "es", Routes: routes, Logger: slog.New(slog.DiscardHandler)})
+		srv, err := server.Start(server.Config{
+			Name: name, ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1", Prefix: "es",
+			Routes: routes, Logger: slog.New(slog.DiscardHandler),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,7 +90,8 @@ func TestEachQuestionOfABatchGetsItsAnswer(t *testing.T) {
 	var wg sync.WaitGroup
 	for n := range batchMost + 100 {
 		wg.Go(func() {
-			if err := a.ConfirmBatched(t.Context(), "b", "even", n); n%2 == 0 && err != nil || n%2 == 1 && err != Refusal(strconv.Itoa(n)) {
+			if err := a.ConfirmBatched(t.Context(), "b", "even", n); n%2 == 0 && err != nil ||
+				n%2 == 1 && err != Refusal(strconv.Itoa(n)) {
 				t.Errorf("%d: %v", n, err)
 			}
 		})

@@ -97,7 +97,8 @@ func (g *gates) serve(acceptForwarded func() error) error {
 		g.host = ""
 	}
 	var errs [2]error
-	g.copies, errs[0] = srv.Clients.ChanQueueSubscribe(srv.Subjects.Of("*", api.ClassWrite, ">"), server.OwnGroup+srv.Name(), g.in)
+	g.copies, errs[0] = srv.Clients.ChanQueueSubscribe(srv.Subjects.Of("*", api.ClassWrite, ">"),
+		server.OwnGroup+srv.Name(), g.in)
 	g.hosts, errs[1] = rr.cfg.Peers.AnswerAs(srv.Name(), askHost, func([]byte) (any, error) {
 		ctx, cancel := context.WithTimeout(rr.ctx, repliedWait)
 		defer cancel()

@@ -70,7 +70,9 @@ const errNo = peer.Refusal("no")
 func (rr *Router) answerLeaders() error {
 	// If this node has no route for this incarnation of the store, nothing here obstructs the leader. But a
 	// node that has not learned of the store yet will still receive copies.
-	on := func(what string, find func(string) *Route, without error, do func(*Route, context.Context, question) error) error {
+	on := func(
+		what string, find func(string) *Route, without error, do func(*Route, context.Context, question) error,
+	) error {
 		limit := roundWait
 		if what == askWake {
 			limit = wakeWait
@@ -85,15 +87,23 @@ func (rr *Router) answerLeaders() error {
 	return errors.Join(
 		peer.OnConfirm(rr.cfg.Peers, askReplied, repliedWait, rr.onReplied),
 		on(askClaim, rr.Get, errNo, (*Route).onClaim),
-		peer.OnConfirm(rr.cfg.Peers, askOwns, askWait, func(ctx context.Context, q question) error { return yesIf(rr.confirms(ctx, rr.cfg.Self, q)) }),
-		on(askClose, rr.Find, nil, func(r *Route, ctx context.Context, q question) error { return r.onClose(ctx, q, held) }),
-		on(askDivert, rr.Find, errNo, func(r *Route, ctx context.Context, q question) error { return r.onClose(ctx, q, diverted) }),
+		peer.OnConfirm(rr.cfg.Peers, askOwns, askWait, func(ctx context.Context, q question) error {
+			return yesIf(rr.confirms(ctx, rr.cfg.Self, q))
+		}),
+		on(askClose, rr.Find, nil, func(r *Route, ctx context.Context, q question) error {
+			return r.onClose(ctx, q, held)
+		}),
+		on(askDivert, rr.Find, errNo, func(r *Route, ctx context.Context, q question) error {
+			return r.onClose(ctx, q, diverted)
+		}),
 		on(askUndivert, rr.Get, nil, (*Route).onUndivert),
 		on(askWake, rr.Find, errNo, (*Route).onWake),
 		on(askRelieve, rr.Get, nil, (*Route).onRelieve),
 		on(askOpen, rr.Get, nil, (*Route).onOpen),
 		on(askLate, rr.Get, nil, (*Route).onLate),
-		on(askSubscribed, rr.Get, errNo, func(r *Route, _ context.Context, _ question) error { return yesIf(r.sub.exists()) }),
+		on(askSubscribed, rr.Get, errNo, func(r *Route, _ context.Context, _ question) error {
+			return yesIf(r.sub.exists())
+		}),
 	)
 }
 
@@ -121,7 +131,8 @@ func (rr *Router) round(nodes []string, what string, q question) []string {
 	return peer.Each(rr.ctx, nodes, roundWait, func(ctx context.Context, node string) error {
 		err := rr.cfg.Peers.Confirm(ctx, node, what, q)
 		if errors.Is(err, context.DeadlineExceeded) {
-			rr.cfg.Log.Info("a node does not answer in a hand-over; writes of its clients may change their order", "store", q.Name, "node", raftnode.ServerName(node), "question", what)
+			rr.cfg.Log.Info("a node does not answer in a hand-over; writes of its clients may change their order",
+				"store", q.Name, "node", raftnode.ServerName(node), "question", what)
 		}
 		return err
 	})
@@ -193,7 +204,9 @@ func (r *Route) handOver(ctx context.Context, leadership raftnode.Leadership, cl
 	}
 	if subscribed && relieves {
 		relieve := q
-		relieve.Missed = slices.DeleteFunc(rr.withoutReaders(rr.memberIDs()), func(node string) bool { return slices.Contains(nodes, node) })
+		relieve.Missed = slices.DeleteFunc(rr.withoutReaders(rr.memberIDs()), func(node string) bool {
+			return slices.Contains(nodes, node)
+		})
 		rr.round(nodes, askRelieve, relieve)
 	}
 	r.direct.release(r.outlet(&r.direct))
@@ -266,7 +279,9 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 // before they learn of the next one, and carry a write out again. r.turn must be held.
 func (r *Route) unmarkAfterMissed(q question) {
 	rr := r.router
-	missed := slices.DeleteFunc(q.Missed, func(node string) bool { return node == rr.cfg.Self || !rr.cfg.Peers.Knows(node, askDivert) })
+	missed := slices.DeleteFunc(q.Missed, func(node string) bool {
+		return node == rr.cfg.Self || !rr.cfg.Peers.Knows(node, askDivert)
+	})
 	q.Missed = nil
 	if len(missed) == 0 {
 		r.sub.unmark()

@@ -140,6 +140,6 @@ func (r *Route) put(l *lane, m *nats.Msg) {
 }
 
 func (rr *Router) refuseFlood(m *nats.Msg, forwarded bool, store string) {
-	rr.cfg.Handler.Refuse(m, forwarded, api.ErrOverloaded.With("node %s has more than %d MiB of requests to store %s queued; nothing was written; slow down and retry",
-		raftnode.ServerName(rr.cfg.Self), laneBytes>>20, store))
+	rr.cfg.Handler.Refuse(m, forwarded, api.ErrOverloaded.With("node %s has more than %d MiB of requests to store %s "+
+		"queued; nothing was written; slow down and retry", raftnode.ServerName(rr.cfg.Self), laneBytes>>20, store))
 }

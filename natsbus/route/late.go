@@ -32,9 +32,10 @@ func (r *Route) awaitLate() {
 		return
 	}
 	rr := r.router
-	peer.Each(rr.ctx, rr.withoutReaders(rr.nodes()), time.Until(*r.lateUntil.Load()), func(ctx context.Context, node string) error {
-		return rr.cfg.Peers.Confirm(ctx, node, askLate, question{Store: r.store, Leader: rr.cfg.Self})
-	})
+	peer.Each(rr.ctx, rr.withoutReaders(rr.nodes()),
+		time.Until(*r.lateUntil.Load()), func(ctx context.Context, node string) error {
+			return rr.cfg.Peers.Confirm(ctx, node, askLate, question{Store: r.store, Leader: rr.cfg.Self})
+		})
 }
 
 // onLate returns when the leader has this node's late writes. It does not wait for other writes, because

@@ -57,7 +57,8 @@ type target struct {
 }
 
 func (t *target) is(leadership raftnode.Leadership) bool {
-	return t.leadership.Role == leadership.Role && t.leadership.Leader == leadership.Leader && t.leadership.Term == leadership.Term
+	return t.leadership.Role == leadership.Role && t.leadership.Leader == leadership.Leader &&
+		t.leadership.Term == leadership.Term
 }
 
 func (q *queue) enter(w *Write) {
@@ -67,11 +68,15 @@ func (q *queue) enter(w *Write) {
 	w.place = q.writes.Add()
 	leadership, replica := q.route.leader()
 	switch {
-	case len(q.waiting) > 0 || leadership.Role != raftnode.Serving || q.out.Load() > 0 && (!q.failed.IsZero() || !q.to.is(leadership)):
+	case len(q.waiting) > 0 || leadership.Role != raftnode.Serving ||
+		q.out.Load() > 0 && (!q.failed.IsZero() || !q.to.is(leadership)):
 		q.insert(w)
 		q.pump()
 	case w.Weight > 0 && q.route.inflight.Load() >= maxInflight:
-		q.reply(w, Outcome{Err: api.ErrOverloaded.With("store %s has %d writes under way; slow down and retry", q.route.store.Name, maxInflight)})
+		q.reply(w, Outcome{
+			Err: api.ErrOverloaded.With("store %s has %d writes under way; slow down and retry",
+				q.route.store.Name, maxInflight),
+		})
 	default: // the common case
 		q.to, q.failed = target{leadership: leadership, replica: replica}, time.Time{}
 		q.try(w)
@@ -92,7 +97,9 @@ func (q *queue) insert(w *Write) {
 		}
 		w.slot, w.until = true, time.Now().Add(min(LeaderWait, refuseAfter-q.route.leaderless()))
 	}
-	at, _ := slices.BinarySearchFunc(q.waiting, w.place, func(w *Write, place uint64) int { return cmp.Compare(w.place, place) })
+	at, _ := slices.BinarySearchFunc(q.waiting, w.place, func(w *Write, place uint64) int {
+		return cmp.Compare(w.place, place)
+	})
 	q.waiting = slices.Insert(q.waiting, at, w)
 	q.waits.Store(true) // set before pump reads out; done updates out first, so one of them sees the other's change
 }
@@ -184,9 +191,11 @@ func (q *queue) whyLate(w *Write) *api.Error {
 		return w.last
 	}
 	if leadership, _ := q.route.leader(); q.out.Load() > 0 && q.to.is(leadership) {
-		return api.ErrOverloaded.With("store %s has had too many writes under way for %v; nothing was written; slow down and retry", store, LeaderWait)
+		return api.ErrOverloaded.With("store %s has had too many writes under way for %v; "+
+			"nothing was written; slow down and retry", store, LeaderWait)
 	}
-	return api.ErrNoLeader.With("store %s has no leader that a majority follows; nothing was written; retry shortly", store)
+	return api.ErrNoLeader.With("store %s has no leader that a majority follows; nothing was written; retry shortly",
+		store)
 }
 
 // try hands the write to the target.
@@ -200,12 +209,15 @@ func (q *queue) try(w *Write) {
 	case q.to.leadership.Role == raftnode.Serving:
 		r.addDemand(1)
 		r.inflight.Add(w.Weight)
-		if err = w.Begin(q.to.replica, func(v any, err *api.Error) { q.done(w, Outcome{Value: v, Err: err}) }); err != nil {
+		if err = w.Begin(q.to.replica, func(v any, err *api.Error) {
+			q.done(w, Outcome{Value: v, Err: err})
+		}); err != nil {
 			r.inflight.Add(-w.Weight)
 		}
 	case w.Forwarded:
 		leader := raftnode.ServerName(q.to.leadership.Leader)
-		err = api.ErrNotLeader.With("store %s is led by %s; nothing was written; retry to reach it", r.store.Name, leader)
+		err = api.ErrNotLeader.With("store %s is led by %s; nothing was written; retry to reach it",
+			r.store.Name, leader)
 		err.Leader = leader
 	default:
 		if err = r.forward(w, q.to.leadership.Leader, q.to.run, func(o Outcome) { q.forwarded(w, o) }); err == nil {
@@ -287,5 +299,6 @@ func (q *queue) reply(w *Write, o Outcome) {
 
 // NoSlot refuses a request of a store that has used up its share of a node's slots.
 func NoSlot(node, store string, used int) *api.Error {
-	return api.ErrOverloaded.With("node %s has %d requests of store %s under way, which is its share; retry, or reach another node", node, used, store)
+	return api.ErrOverloaded.With("node %s has %d requests of store %s under way, which is its share; "+
+		"retry, or reach another node", node, used, store)
 }

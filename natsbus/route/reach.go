@@ -107,7 +107,8 @@ func (w *reach) cutSilent() {
 
 func (w *reach) cutRoute(id string, then time.Time) {
 	if err := w.cfg.Server.CutRoute(raftnode.ServerName(id), then); err != nil {
-		w.cfg.Log.Info("a route is not cut; the server notices later that it is silent", "node", raftnode.ServerName(id), "error", err)
+		w.cfg.Log.Info("a route is not cut; the server notices later that it is silent",
+			"node", raftnode.ServerName(id), "error", err)
 	}
 }
 
@@ -139,7 +140,8 @@ func (w *reach) setCutOff(cutOff bool) {
 	case cutOff == w.cutOff.Swap(cutOff):
 	case cutOff:
 		w.gates.divertAll(becauseCutOff)
-		w.cfg.Log.Warn("this node reaches no majority of the cluster; it keeps writes for a moment, and then refuses them")
+		w.cfg.Log.Warn("this node reaches no majority of the cluster; " +
+			"it keeps writes for a moment, and then refuses them")
 	default:
 		w.gates.undivertAll(becauseCutOff)
 		w.cfg.Log.Info("this node reaches a majority of the cluster again")

@@ -103,8 +103,10 @@ func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
 }
 
 func (r *Route) setLeadershipLocked(leadership raftnode.Leadership) {
-	if r.leadership.Role != raftnode.Follower && leadership.Role == raftnode.Follower && r.announced == r.leadership.Term {
-		r.router.cfg.Handler.Announce(api.LeaderLost, r.store.Name, raftnode.Leadership{Term: r.leadership.Term, Reason: leadership.Reason})
+	if r.leadership.Role != raftnode.Follower && leadership.Role == raftnode.Follower &&
+		r.announced == r.leadership.Term {
+		r.router.cfg.Handler.Announce(api.LeaderLost, r.store.Name,
+			raftnode.Leadership{Term: r.leadership.Term, Reason: leadership.Reason})
 	}
 	r.leadership = leadership
 	if leadership.Role == raftnode.Follower {
@@ -195,7 +197,11 @@ func (r *Route) subStateLocked() subState {
 
 func (r *Route) facts() (facts, raftnode.Leadership) {
 	rr := r.router
-	f := facts{over: r.closed.Load() || r.Dropped() || rr.ctx.Err() != nil, elsewhere: r.sub.others() > 0, allDiverted: rr.gates.all.Load() != 0}
+	f := facts{
+		over:        r.closed.Load() || r.Dropped() || rr.ctx.Err() != nil,
+		elsewhere:   r.sub.others() > 0,
+		allDiverted: rr.gates.all.Load() != 0,
+	}
 	if r.Replica() == nil {
 		record, known := rr.records.Record(r.store.Name)
 		f.vanished = r.store.Name != api.ConfigStore && (!known || record.Incarnation > r.store.Incarnation)
@@ -205,7 +211,8 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	defer r.mu.Unlock()
 	f.gate, f.sub = r.gate.state, r.subStateLocked()
 	f.leads = r.leadership.Role == raftnode.Serving && !r.withdrawn && !r.gate.outdates(r.leadership.Term)
-	f.quiet = r.leadership.Reason == raftnode.ReasonWake && r.publishes == r.leadership.Term && r.demand.Load() < SubscribeAfter
+	f.quiet = r.leadership.Reason == raftnode.ReasonWake && r.publishes == r.leadership.Term &&
+		r.demand.Load() < SubscribeAfter
 	f.lapsed = time.Since(r.gate.since) > heldAtMost
 	if f.gate == held {
 		// While a former leader is still subscribed it may have earlier writes, and the next leader opens

@@ -72,7 +72,10 @@ func (w *world) start(id string) *member {
 		routes = append(routes, m.cfg.Server.NATS.ClusterAddr().String())
 	}
 	log, work := slog.New(slog.DiscardHandler), new(watch.Tasks)
-	srv, err := server.Start(server.Config{Name: id, ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1", Prefix: "es", Routes: routes, Logger: log})
+	srv, err := server.Start(server.Config{
+		Name: id, ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1",
+		Prefix: "es", Routes: routes, Logger: log,
+	})
 	w.must(err)
 	ctx, cancel := context.WithCancel(w.t.Context())
 	m := &member{world: w, id: id, kill: func() { cancel(); srv.Close() }}
@@ -275,7 +278,9 @@ func (c *writer) check() {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if got := slices.DeleteFunc(slices.Clone(w.written), func(s string) bool { return s[:1] != c.at.id }); !slices.Equal(got, want) {
+	if got := slices.DeleteFunc(slices.Clone(w.written), func(s string) bool {
+		return s[:1] != c.at.id
+	}); !slices.Equal(got, want) {
 		w.t.Errorf("written: %v", got)
 	}
 }
@@ -411,7 +416,8 @@ func TestWhatIsTriedAgain(t *testing.T) {
 			w.mu.Lock()
 			w.refusal = row.first
 			w.mu.Unlock()
-			if o := try(m, []byte("x"), row.repeatable); (o.Err == nil) != row.again || (o.Doubt != nil) != row.doubts || !row.again && !errors.Is(o.Err, row.first) {
+			if o := try(m, []byte("x"), row.repeatable); (o.Err == nil) != row.again ||
+				(o.Doubt != nil) != row.doubts || !row.again && !errors.Is(o.Err, row.first) {
 				t.Errorf("at %s, %+v: %+v", m.id, row, o)
 			}
 		}
@@ -466,7 +472,9 @@ func TestALateWriteStaysBehindTheRelay(t *testing.T) {
 	w.elect("b")
 	sub := &b.Get(orders.Name).sub
 	w.await("the new leader subscribes", sub.exists)
-	sub.receive(&nats.Msg{Sub: sub.writes.Load(), Reply: client.replies.Subject, Data: fmt.Append(nil, c.id, client.sent)})
+	sub.receive(&nats.Msg{
+		Sub: sub.writes.Load(), Reply: client.replies.Subject, Data: fmt.Append(nil, c.id, client.sent),
+	})
 	client.sent++
 	client.send()
 	a.turn.Unlock()

@@ -111,7 +111,10 @@ type Router struct {
 
 // New returns a Router that works until ctx is done. It has no routes before Serve.
 func New(ctx context.Context, cfg Config) *Router {
-	rr := &Router{cfg: cfg, ctx: ctx, moves: make(chan struct{}, movesAtOnce), diverts: make(chan struct{}, divertsAtOnce), routes: make(map[string]*Route)}
+	rr := &Router{
+		cfg: cfg, ctx: ctx, moves: make(chan struct{}, movesAtOnce), diverts: make(chan struct{}, divertsAtOnce),
+		routes: make(map[string]*Route),
+	}
 	rr.gates.router = rr
 	rr.links = links{router: rr, known: make(map[server.Link]*link)}
 	return rr

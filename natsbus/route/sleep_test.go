@@ -120,7 +120,8 @@ func TestWritesWhileTheSubscriptionGoesAndComes(t *testing.T) {
 		client := m.connect()
 		wg.Go(func() {
 			watch.Poll(busy, 5*time.Millisecond, func() bool {
-				if answered, _, _ := client.replies.Pending(); client.sent-answered <= 20 { // no flood on a slow machine
+				// no flood on a slow machine
+				if answered, _, _ := client.replies.Pending(); client.sent-answered <= 20 {
 					client.send()
 				}
 				return client.sent == 20_000
@@ -188,7 +189,9 @@ func TestARelayKeepsItsMarkerForANodeThatWasMissed(t *testing.T) {
 	client.check()
 	w.cDown.Store(true)
 	w.elect("b")
-	w.await("the relay is relieved", func() bool { return b.Owns(t.Context(), b.id, orders) && !a.Get(orders.Name).sub.exists() })
+	w.await("the relay is relieved", func() bool {
+		return b.Owns(t.Context(), b.id, orders) && !a.Get(orders.Name).sub.exists()
+	})
 	if b.Get(orders.Name).sub.others() != 1 {
 		t.Error("the relay's marker went before the copies were looked at")
 	}
@@ -244,7 +247,8 @@ func TestANodeThatStartsTakesWritesAtOnce(t *testing.T) {
 	w.mu.Unlock()
 	a, replied := w.all[0], make(chan []byte, 1)
 	_, err := a.cfg.Peers.AnswerAs("busy", askHost, func([]byte) (any, error) {
-		m, err := a.cfg.Peers.AskMsg(t.Context(), d.id, AskWrite, []byte("x"), nats.Header{peer.HeaderSubject: {"es.orders.write.x"}})
+		m, err := a.cfg.Peers.AskMsg(t.Context(), d.id, AskWrite, []byte("x"),
+			nats.Header{peer.HeaderSubject: {"es.orders.write.x"}})
 		if err != nil {
 			m = &nats.Msg{Data: []byte(err.Error())}
 		}

@@ -45,9 +45,11 @@ func TestNextOfAllFacts(t *testing.T) {
 		bit := func(i int) bool { return n>>i&1 == 1 }
 		f := facts{
 			gate: gateState(n >> 7 / 3), sub: subState(n >> 7 % 3),
-			vanished: bit(0), leads: bit(1), elsewhere: bit(2), allDiverted: bit(3), lapsed: bit(4), seeking: bit(5), quiet: bit(6),
+			vanished: bit(0), leads: bit(1), elsewhere: bit(2), allDiverted: bit(3),
+			lapsed: bit(4), seeking: bit(5), quiet: bit(6),
 		}
-		stuck := f.gate == held || f.sub == formerLeader || f.seeking || f.leads && f.sub != owner && (!f.quiet || f.elsewhere || f.gate == diverted)
+		stuck := f.gate == held || f.sub == formerLeader || f.seeking ||
+			f.leads && f.sub != owner && (!f.quiet || f.elsewhere || f.gate == diverted)
 		if step := next(f); step == handOver && !f.leads || step == rest && stuck {
 			t.Errorf("%+v: step %d", f, step)
 		}

@@ -20,7 +20,8 @@ func (rr *Router) AwaitRelieved(ctx context.Context) {
 		r.changed.Wait(ctx, func() bool {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			return !r.sub.exists() && r.gate.state != held || r.leadership.Role != raftnode.Follower || r.leadership.Leader == ""
+			return !r.sub.exists() && r.gate.state != held || r.leadership.Role != raftnode.Follower ||
+				r.leadership.Leader == ""
 		})
 	}
 }
@@ -49,7 +50,8 @@ func (rr *Router) onReplied(ctx context.Context, _ struct{}) error {
 	for _, r := range rr.list() {
 		err = cmp.Or(err, r.direct.drain(ctx, true))
 		drains = append(drains, r.queue.writes.Mark())
-		if replica := r.Replica(); replica != nil && !r.fetches.Idle() && replica.Leadership().Role == raftnode.Serving {
+		if replica := r.Replica(); replica != nil && !r.fetches.Idle() &&
+			replica.Leadership().Role == raftnode.Serving {
 			drains = append(drains, r.fetches.Mark())
 			replica.EndFetches()
 		}

@@ -43,7 +43,8 @@ func (rr *Router) Subscriptions() (subs []*nats.Subscription) {
 // once. The interest markers stay: without them, nodes would take copies of writes that were carried out.
 func (rr *Router) onCut(_ *nats.Conn, err error) {
 	if rr.ctx.Err() == nil {
-		rr.cfg.Log.Error("the node's own connection to its NATS server was cut; requests that were on their way are not answered", "error", err)
+		rr.cfg.Log.Error("the node's own connection to its NATS server was cut; "+
+			"requests that were on their way are not answered", "error", err)
 	}
 }
 
@@ -76,11 +77,13 @@ func (s *subscription) subscribe() bool {
 	}
 	var err error
 	if s.interestMarker == nil { // it receives no messages, and without a handler it costs no goroutine
-		s.interestMarker, err = srv.InterestMarkers.ChanSubscribe(server.InterestMarkerPrefix+r.store.Name, make(chan *nats.Msg, 1))
+		s.interestMarker, err = srv.InterestMarkers.ChanSubscribe(server.InterestMarkerPrefix+r.store.Name,
+			make(chan *nats.Msg, 1))
 	}
 	if err = cmp.Or(err, srv.InterestMarkers.Flush(rr.ctx)); err == nil {
 		var sub *nats.Subscription
-		sub, err = srv.Clients.Listen(srv.Subjects.Of(r.store.Name, api.ClassWrite, ">"), server.WriteGroup+r.store.Name, s.receive)
+		sub, err = srv.Clients.Listen(srv.Subjects.Of(r.store.Name, api.ClassWrite, ">"),
+			server.WriteGroup+r.store.Name, s.receive)
 		s.writes.Store(sub)
 	}
 	if err = cmp.Or(err, srv.Clients.Flush(rr.ctx)); err != nil && rr.ctx.Err() == nil {

@@ -90,8 +90,9 @@ func (w *Write) mayRetry(o Outcome) bool {
 	if o.Err == nil {
 		return false
 	}
-	return errors.Is(o.Err, api.ErrNotLeader) || errors.Is(o.Err, api.ErrNoLeader) || errors.Is(o.Err, api.ErrShuttingDown) ||
-		errors.Is(o.Err, api.ErrNotReady) && o.Remote != nil || errors.Is(o.Err, api.ErrOutcomeUnknown) && w.Repeatable
+	return errors.Is(o.Err, api.ErrNotLeader) || errors.Is(o.Err, api.ErrNoLeader) ||
+		errors.Is(o.Err, api.ErrShuttingDown) || errors.Is(o.Err, api.ErrNotReady) && o.Remote != nil ||
+		errors.Is(o.Err, api.ErrOutcomeUnknown) && w.Repeatable
 }
 
 // forward sends the write to the leader without waiting. Writes arrive in the order of the calls.
@@ -112,13 +113,21 @@ func (r *Route) forward(w *Write, leader, run string, done func(Outcome)) *api.E
 		case err == nil:
 			done(Outcome{Remote: m, Err: form.RefusalIn(m)})
 		case errors.Is(err, nats.ErrNoResponders):
-			e := api.ErrNoLeader.With("store %s is led by %s, which cannot be reached; nothing was written; retry shortly", r.store.Name, name)
+			e := api.ErrNoLeader.With("store %s is led by %s, which cannot be reached; "+
+				"nothing was written; retry shortly", r.store.Name, name)
 			e.Leader = name
 			done(Outcome{Err: e})
 		case errors.Is(err, nats.ErrMaxPayload):
-			done(Outcome{Err: cmp.Or(w.doubt, api.ErrTooLarge.With("the request has more bytes as nodes send it to one another than the %d that are allowed; nothing was written; split it", api.MaxPayload))})
+			done(Outcome{
+				Err: cmp.Or(w.doubt, api.ErrTooLarge.With("the request has more bytes as nodes send it to one another "+
+					"than the %d that are allowed; nothing was written; split it", api.MaxPayload)),
+			})
 		default:
-			done(Outcome{Err: api.ErrOutcomeUnknown.With("the request was forwarded to %s, which leads store %s, and no answer came (%v); retry an append with the same event ids, and read before you repeat a delete", name, r.store.Name, err)})
+			done(Outcome{
+				Err: api.ErrOutcomeUnknown.With("the request was forwarded to %s, which leads store %s, and "+
+					"no answer came (%v); retry an append with the same event ids, and read before you repeat a delete",
+					name, r.store.Name, err),
+			})
 		}
 	})
 	return nil

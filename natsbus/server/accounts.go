@@ -51,7 +51,8 @@ func (l *login) accountNamed(name string) *natsd.Account {
 		if account, err := l.server.LookupAccount(name); err == nil {
 			return account
 		}
-	case strings.HasPrefix(name, leafAccount), name == anyLeafAccount, strings.HasPrefix(name, userAccount), name == adminAccount:
+	case strings.HasPrefix(name, leafAccount), name == anyLeafAccount,
+		strings.HasPrefix(name, userAccount), name == adminAccount:
 		return l.account(name)
 	}
 	return nil
@@ -83,7 +84,9 @@ const InterestMarkerPrefix = "$QUORATE.post."
 // two such clients it would bounce between the servers forever.
 func clientPermissions(prefix string) *natsd.Permissions {
 	return &natsd.Permissions{
-		Publish:   &natsd.SubjectPermission{Deny: []string{InterestMarkerPrefix + ">", prefix + ".*.event.>", prefix + ".*.cloudevent.>"}},
+		Publish: &natsd.SubjectPermission{Deny: []string{
+			InterestMarkerPrefix + ">", prefix + ".*.event.>", prefix + ".*.cloudevent.>",
+		}},
 		Subscribe: &natsd.SubjectPermission{Deny: []string{InterestMarkerPrefix + ">", "> " + groupPrefix + ">"}},
 	}
 }

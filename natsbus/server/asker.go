@@ -42,7 +42,8 @@ func (s *Server) Identify(header nats.Header) (_ *Asker, fromHub bool, _ *api.Er
 	delete(header, HeaderInfo)
 	if len(info) == 0 {
 		if users.Required {
-			return NoUser, false, api.ErrForbidden.With("this cluster requires a user, and the sender is unknown; connect with credentials")
+			return NoUser, false, api.ErrForbidden.With("this cluster requires a user, and the sender is unknown; " +
+				"connect with credentials")
 		}
 		return NoUser, false, nil
 	}
@@ -53,7 +54,8 @@ func (s *Server) Identify(header nats.Header) (_ *Asker, fromHub bool, _ *api.Er
 		return a, fromHub, nil
 	}
 	if _, isUser := userOf(accountOf(info[0])); isUser && len(info) == 1 { // added or removed a moment ago
-		return NoUser, false, api.ErrNotReady.With("node %s does not know the user who asks yet, or not any more; nothing was written; retry shortly", s.cfg.Name)
+		return NoUser, false, api.ErrNotReady.With("node %s does not know the user who asks yet, or not any more; "+
+			"nothing was written; retry shortly", s.cfg.Name)
 	}
 	return NoUser, false, api.ErrForbidden.With("the sender is unknown") // a reply that was sent where requests go
 }
@@ -73,7 +75,8 @@ func (a *Asker) Authorize(s api.Subject) *api.Error {
 	if _, known := api.FindVerb(s); !known {
 		return api.UnknownVerb(s)
 	}
-	return api.ErrForbidden.With("user %s may not %s; a cluster admin can allow it: quorate auth grant", a.Name, describeRequest(s))
+	return api.ErrForbidden.With("user %s may not %s; a cluster admin can allow it: quorate auth grant",
+		a.Name, describeRequest(s))
 }
 
 // MaySeeServices reports whether the sender of a request about the micro service may see the cluster.

@@ -90,7 +90,9 @@ func (s *Server) checkBacklog(recheck bool) {
 func (s *Server) inboxesOf(cid uint64) (inboxes []string) {
 	for _, c := range connections(s.NATS, natsd.ConnzOptions{CID: cid, Subscriptions: true}) {
 		inboxes = slices.DeleteFunc(c.Subs, func(subject string) bool {
-			return !slices.ContainsFunc(s.Inboxes(), func(prefix string) bool { return strings.HasPrefix(subject, prefix) })
+			return !slices.ContainsFunc(s.Inboxes(), func(prefix string) bool {
+				return strings.HasPrefix(subject, prefix)
+			})
 		})
 	}
 	return inboxes

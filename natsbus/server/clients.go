@@ -81,7 +81,11 @@ type Traffic struct {
 
 // Traffic looks at the server's connections, and at the subscriptions on which requests come.
 func (s *Server) Traffic(requests []*nats.Subscription) Traffic {
-	t := Traffic{SlowConsumers: s.NATS.NumSlowConsumersClients(), Routes: s.NATS.NumRoutes(), Users: map[string]int{Anonymous: 0}}
+	t := Traffic{
+		SlowConsumers: s.NATS.NumSlowConsumersClients(),
+		Routes:        s.NATS.NumRoutes(),
+		Users:         map[string]int{Anonymous: 0},
+	}
 	for _, c := range connections(s.NATS, natsd.ConnzOptions{}) {
 		if user, isClient := s.login.clientOf(c); isClient {
 			t.Clients++

@@ -30,8 +30,10 @@ type Conn struct {
 // Connect opens a connection as one of the node's own users, or in the account of that name. The connection
 // is closed with the server at the latest.
 func (s *Server) Connect(user, name string) (*Conn, error) {
-	nc, err := nats.Connect("", nats.InProcessServer(s.NATS), nats.UserInfo(user, s.login.password), nats.Name(name+" "+s.cfg.Name),
-		nats.MaxReconnects(-1), nats.ReconnectWait(time.Millisecond), nats.ReconnectJitter(0, 0), nats.IgnoreAuthErrorAbort(), nats.Timeout(startTimeout),
+	nc, err := nats.Connect("", nats.InProcessServer(s.NATS), nats.UserInfo(user, s.login.password),
+		nats.Name(name+" "+s.cfg.Name),
+		nats.MaxReconnects(-1), nats.ReconnectWait(time.Millisecond), nats.ReconnectJitter(0, 0),
+		nats.IgnoreAuthErrorAbort(), nats.Timeout(startTimeout),
 		nats.ClosedHandler(func(nc *nats.Conn) { s.conns.Delete(nc) }),
 		nats.ErrorHandler(func(_ *nats.Conn, sub *nats.Subscription, err error) {
 			subject := ""

@@ -24,7 +24,8 @@ func (d *gatedDialer) InProcessConn() (net.Conn, error) {
 	return d.Server.InProcessConn()
 }
 
-// TestDrainWhileTheConnectionIsLost: a subscription that is withdrawn while the connection is made again is gone at the server, too.
+// TestDrainWhileTheConnectionIsLost: a subscription that is withdrawn while the connection is made again is
+// gone at the server, too.
 func TestDrainWhileTheConnectionIsLost(t *testing.T) {
 	srv, err := natsd.NewServer(&natsd.Options{Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true})
 	if err != nil {
@@ -38,7 +39,8 @@ func TestDrainWhileTheConnectionIsLost(t *testing.T) {
 	dialer := &gatedDialer{Server: srv}
 	dialer.open.Store(true)
 	lost := make(chan struct{}, 10)
-	nc, err := nats.Connect("", nats.InProcessServer(dialer), nats.MaxReconnects(-1), nats.ReconnectWait(time.Millisecond), nats.ReconnectJitter(0, 0),
+	nc, err := nats.Connect("", nats.InProcessServer(dialer), nats.MaxReconnects(-1),
+		nats.ReconnectWait(time.Millisecond), nats.ReconnectJitter(0, 0),
 		nats.DisconnectErrHandler(func(*nats.Conn, error) { lost <- struct{}{} }))
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +72,8 @@ func TestDrainWhileTheConnectionIsLost(t *testing.T) {
 	case <-time.After(startTimeout):
 		t.Fatal("the subscription is not drained")
 	}
-	for until := time.Now().Add(startTimeout); srv.GlobalAccount().Interest("orders") > 0 || nc.FlushTimeout(startTimeout) != nil; {
+	for until := time.Now().Add(startTimeout); srv.GlobalAccount().Interest("orders") > 0 ||
+		nc.FlushTimeout(startTimeout) != nil; {
 		if time.Now().After(until) {
 			t.Fatal("the server still sends messages to a subscription that nobody serves")
 		}

@@ -84,7 +84,8 @@ func remotesOf(conns []*natsd.ConnInfo) map[netip.AddrPort]bool {
 // The client must have logged in: during a TLS handshake, the server relies on the socket's type.
 func mute(srv *natsd.Server, cid uint64) bool {
 	client := connection(srv, cid)
-	mu, conn, pending := field[sync.RWMutex](client, "mu"), field[net.Conn](client, "nc"), field[int64](client, "out", "pb")
+	mu, conn, pending := field[sync.RWMutex](client, "mu"), field[net.Conn](client, "nc"),
+		field[int64](client, "out", "pb")
 	if mu == nil || conn == nil || pending == nil {
 		return true
 	}

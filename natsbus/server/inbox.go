@@ -16,9 +16,12 @@ func inboxes(more []string, prefix string) ([]string, error) {
 		inbox = strings.TrimSuffix(inbox, ".") + "."
 		// An inbox above the subject prefix is as bad as one below it: a reply to acme.es.orders.event.a
 		// would be mistaken for an event.
-		if strings.HasPrefix(inbox, ".") || strings.Contains(inbox, "..") || strings.ContainsAny(inbox, "*> \t\r\n") || strings.HasPrefix(inbox, "$") ||
-			strings.HasPrefix(inbox, prefix+".") || strings.HasPrefix(prefix+".", inbox) {
-			return nil, fmt.Errorf("--inbox-prefix %q is not a prefix for replies; give what your clients' inboxes begin with, as in _INBOX_acme: tokens without wildcards, neither under %s nor above it, and not beginning with $", strings.TrimSuffix(inbox, "."), prefix)
+		if strings.HasPrefix(inbox, ".") || strings.Contains(inbox, "..") || strings.ContainsAny(inbox, "*> \t\r\n") ||
+			strings.HasPrefix(inbox, "$") || strings.HasPrefix(inbox, prefix+".") ||
+			strings.HasPrefix(prefix+".", inbox) {
+			return nil, fmt.Errorf("--inbox-prefix %q is not a prefix for replies; "+
+				"give what your clients' inboxes begin with, as in _INBOX_acme: tokens without wildcards, "+
+				"neither under %s nor above it, and not beginning with $", strings.TrimSuffix(inbox, "."), prefix)
 		}
 		all = append(all, inbox)
 	}
@@ -43,7 +46,8 @@ func (s *Server) MayReply(subject, reply string) bool {
 		return true
 	}
 	if n := s.refused.Add(1); n == 1 || n%1000 == 0 {
-		s.cfg.Logger.Warn("a request was refused: its reply subject is not an inbox", "subject", subject, "reply", reply, "refused", n,
+		s.cfg.Logger.Warn("a request was refused: its reply subject is not an inbox",
+			"subject", subject, "reply", reply, "refused", n,
 			"hint", "use your client's request call, or start the server with --inbox-prefix")
 	}
 	return false

@@ -60,15 +60,18 @@ func (c *LeafConfig) Accounts() int {
 func (c *LeafConfig) remotes() ([]*natsd.RemoteLeafOpts, error) {
 	if len(c.Remotes) == 0 {
 		if len(c.Creds)+len(c.Users) > 0 || c.CA != "" || c.MaxPayload != 0 {
-			return nil, errors.New("--leaf-creds, --leaf-user, --leaf-ca and --leaf-max-payload are about a hub; say with --leaf-remote where it is")
+			return nil, errors.New("--leaf-creds, --leaf-user, --leaf-ca and --leaf-max-payload are about a hub; " +
+				"say with --leaf-remote where it is")
 		}
 		return nil, nil
 	}
 	if len(c.Users) != 0 && len(c.Users) != c.Accounts() {
-		return nil, fmt.Errorf("--leaf-user is given %d times and --leaf-creds %d times; give one user for each credentials file, in the same order, or none", len(c.Users), len(c.Creds))
+		return nil, fmt.Errorf("--leaf-user is given %d times and --leaf-creds %d times; "+
+			"give one user for each credentials file, in the same order, or none", len(c.Users), len(c.Creds))
 	}
 	if c.MaxPayload < 0 {
-		return nil, fmt.Errorf("--leaf-max-payload %d: give the max_payload of the hub's servers, in bytes", c.MaxPayload)
+		return nil, fmt.Errorf("--leaf-max-payload %d: give the max_payload of the hub's servers, in bytes",
+			c.MaxPayload)
 	}
 	var urls []*url.URL
 	for _, remote := range c.Remotes {
@@ -91,7 +94,8 @@ func (c *LeafConfig) remotes() ([]*natsd.RemoteLeafOpts, error) {
 				return nil, fmt.Errorf("--leaf-creds %s: %w", c.Creds[i], err)
 			}
 			if slices.Contains(c.Creds[:i], c.Creds[i]) {
-				return nil, fmt.Errorf("--leaf-creds %s is given twice; the clients of one account of the hub act as one user", c.Creds[i])
+				return nil, fmt.Errorf("--leaf-creds %s is given twice; "+
+					"the clients of one account of the hub act as one user", c.Creds[i])
 			}
 			r.Credentials = c.Creds[i]
 		}
@@ -108,7 +112,8 @@ func hubURL(text string) (*url.URL, error) {
 	}
 	u, err := url.Parse(text)
 	if err != nil {
-		return nil, errors.New("--leaf-remote is not a URL; write special characters in a user's name or password as %XX; " + forms)
+		return nil, errors.New("--leaf-remote is not a URL; " +
+			"write special characters in a user's name or password as %XX; " + forms)
 	}
 	switch {
 	case u.Scheme != "nats-leaf" && u.Scheme != "nats" && u.Scheme != "tls":

@@ -65,7 +65,12 @@ func TestLeafConfig(t *testing.T) {
 	}{
 		{"none", LeafConfig{}, ""},
 		{"a host", LeafConfig{Remotes: []string{"hub"}}, ""},
-		{"all", LeafConfig{Remotes: []string{"tls://me:pw@hub1", "tls://hub2:7433"}, Creds: []string{web, post}, Users: []string{"shop", "mailer"}, MaxPayload: 8 << 20}, ""},
+		{"all", LeafConfig{
+			Remotes:    []string{"tls://me:pw@hub1", "tls://hub2:7433"},
+			Creds:      []string{web, post},
+			Users:      []string{"shop", "mailer"},
+			MaxPayload: 8 << 20,
+		}, ""},
 		{"one account without a file", LeafConfig{Remotes: hub, Users: []string{"shop"}}, ""},
 		{"no hub", LeafConfig{Creds: []string{web}}, "--leaf-remote"},
 		{"a web page", LeafConfig{Remotes: []string{"https://hub"}}, "nats-leaf://HOST:7422"},
@@ -74,22 +79,29 @@ func TestLeafConfig(t *testing.T) {
 		{"a password with a slash", LeafConfig{Remotes: []string{"nats://me:secret/%zz@hub"}}, "%XX"},
 		{"a password and a web page", LeafConfig{Remotes: []string{"http://me:secret@hub"}}, "nats-leaf://HOST:7422"},
 		{"no file", LeafConfig{Remotes: hub, Creds: []string{web + ".gone"}}, "no such file"},
-		{"no credentials", LeafConfig{Remotes: hub, Creds: []string{written(t, "a.conf", "port: 4222\n")}}, "nsc generate creds"},
+		{"no credentials", LeafConfig{Remotes: hub, Creds: []string{written(t, "a.conf", "port: 4222\n")}},
+			"nsc generate creds"},
 		{"no seed", LeafConfig{Remotes: hub, Creds: []string{written(t, "half.creds", half)}}, "seed"},
 		{"a file twice", LeafConfig{Remotes: hub, Creds: []string{web, web}}, "twice"},
-		{"a user too few", LeafConfig{Remotes: hub, Creds: []string{web, post}, Users: []string{"shop"}}, "one user for each"},
+		{"a user too few", LeafConfig{Remotes: hub, Creds: []string{web, post}, Users: []string{"shop"}},
+			"one user for each"},
 		{"no authority", LeafConfig{Remotes: hub, CA: web}, "--leaf-ca"},
 		{"a negative size", LeafConfig{Remotes: hub, MaxPayload: -1}, "max_payload"},
 	} {
 		switch err := row.c.Check(); {
 		case row.says == "" && err != nil:
 			t.Errorf("%s: %v", row.name, err)
-		case row.says != "" && (err == nil || !strings.Contains(err.Error(), row.says) || strings.Contains(err.Error(), "secret")):
+		case row.says != "" &&
+			(err == nil || !strings.Contains(err.Error(), row.says) || strings.Contains(err.Error(), "secret")):
 			t.Errorf("%s: the error is %v; it should mention %q and no secret", row.name, err, row.says)
 		}
 	}
-	remotes, err := (&LeafConfig{Remotes: []string{"tls://hub1", "nats-leaf://hub2:7433"}, Creds: []string{web, post}}).remotes()
-	if err != nil || len(remotes) != 2 || !remotes[0].TLS || remotes[1].URLs[0].Host != "hub1:7422" || remotes[1].Credentials != post {
+	remotes, err := (&LeafConfig{
+		Remotes: []string{"tls://hub1", "nats-leaf://hub2:7433"},
+		Creds:   []string{web, post},
+	}).remotes()
+	if err != nil || len(remotes) != 2 || !remotes[0].TLS || remotes[1].URLs[0].Host != "hub1:7422" ||
+		remotes[1].Credentials != post {
 		t.Errorf("%v, %+v", err, remotes)
 	}
 }
@@ -104,13 +116,18 @@ func TestHubTrouble(t *testing.T) {
 		reason  string
 	}{
 		{`127.0.0.1:6222 - rid:7 - Route connection created`, false, false, ""},
-		{`Error trying to connect as leafnode to remote server "hub:7422" (attempt 1): refused`, true, true, `Error trying to connect as leafnode to remote server "hub:7422": refused`},
-		{`Error trying to connect as leafnode to remote server "hub:7422" (attempt 2): refused`, true, true, `Error trying to connect as leafnode to remote server "hub:7422": refused`},
+		{`Error trying to connect as leafnode to remote server "hub:7422" (attempt 1): refused`, true, true,
+			`Error trying to connect as leafnode to remote server "hub:7422": refused`},
+		{`Error trying to connect as leafnode to remote server "hub:7422" (attempt 2): refused`, true, true,
+			`Error trying to connect as leafnode to remote server "hub:7422": refused`},
 		{`10.0.0.1:7422 - lid:8 - Leafnode connection created for account: A`, false, true, ""},
-		{`10.0.0.1:7422 - lid:8 - Leafnode Error 'Authorization Violation'`, true, true, "Leafnode Error 'Authorization Violation'"},
-		{`10.0.0.1:7422 - lid:8 - Leafnode connection closed: Parse Error`, false, true, "Leafnode Error 'Authorization Violation'"},
+		{`10.0.0.1:7422 - lid:8 - Leafnode Error 'Authorization Violation'`, true,
+			true, "Leafnode Error 'Authorization Violation'"},
+		{`10.0.0.1:7422 - lid:8 - Leafnode connection closed: Parse Error`, false,
+			true, "Leafnode Error 'Authorization Violation'"},
 		{`10.0.0.1:7422 - lid:9 - Leafnode connection created for account: A`, false, true, ""},
-		{`10.0.0.1:7422 - lid:9 - Leafnode connection closed: TLS Handshake Failure`, false, true, "Leafnode connection closed: TLS Handshake Failure"},
+		{`10.0.0.1:7422 - lid:9 - Leafnode connection closed: TLS Handshake Failure`, false, true,
+			"Leafnode connection closed: TLS Handshake Failure"},
 	} {
 		if takes := trouble.note(row.line, row.isError); takes != row.takes || trouble.reason() != row.reason {
 			t.Errorf("%s: takes %v, reason %q", row.line, takes, trouble.reason())

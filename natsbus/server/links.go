@@ -45,7 +45,8 @@ func (s *Server) Links() []Link {
 		old := r.Export == nil || !slices.Contains(r.Export.Deny, denyOwn)
 		if old && !s.metOldPeer.Swap(true) && s.cfg.OnOldPeer != nil {
 			s.cfg.OnOldPeer(fmt.Errorf("node %s runs release 0.2.0 or earlier, or is another NATS server, so %w; "+
-				"upgrade every node to 0.3.0 and then to 0.4.0 first, or stop all older nodes before you start this one", r.RemoteName, ErrOldPeer))
+				"upgrade every node to 0.3.0 and then to 0.4.0 first, "+
+				"or stop all older nodes before you start this one", r.RemoteName, ErrOldPeer))
 		}
 	}
 	return links

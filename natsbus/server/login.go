@@ -55,11 +55,16 @@ var _ natsd.Authentication = (*login)(nil)
 // As long as there are no users, the options name a default user for clients without credentials. The
 // server then advertises that no credentials are needed, and clients may even omit CONNECT.
 func newLogin(cfg Config, opts *natsd.Options, password string) (*login, error) {
-	l := &login{prefix: cfg.Prefix, password: password, inboxes: cfg.inboxes, admins: cfg.Admins, log: cfg.Logger, known: make(chan struct{})}
+	l := &login{
+		prefix: cfg.Prefix, password: password, inboxes: cfg.inboxes, admins: cfg.Admins,
+		log: cfg.Logger, known: make(chan struct{}),
+	}
 	opts.AlwaysEnableNonce = true
 	if !cfg.Guarded {
 		l.letIn.Do(func() { close(l.known) })
-		opts.Users, opts.NoAuthUser = []*natsd.User{{Username: clientUser, Account: opts.Accounts[0], Permissions: clientPermissions(cfg.Prefix)}}, clientUser
+		opts.Users, opts.NoAuthUser = []*natsd.User{{
+			Username: clientUser, Account: opts.Accounts[0], Permissions: clientPermissions(cfg.Prefix),
+		}}, clientUser
 		return l, nil
 	}
 	// The server drops the tokens of credentials files unless it trusts an operator. This operator signs
@@ -102,7 +107,8 @@ func (l *login) Check(c natsd.ClientAuthentication) bool {
 			return true
 		}
 	}
-	if key := l.keyOf(c, o, l.users.Load()); key != "" && slices.Contains(l.admins, key) || l.passOf(c).isAdmin(l.admins) {
+	if key := l.keyOf(c, o, l.users.Load()); key != "" && slices.Contains(l.admins, key) ||
+		l.passOf(c).isAdmin(l.admins) {
 		// An admin who repairs the cluster cannot wait for the cluster.
 		c.RegisterUser(l.as(adminAccount, api.AdminUser, adminGrants, nil))
 		return l.stays(c)
@@ -199,7 +205,9 @@ func (l *login) whois(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 }
 
 // identify returns the user that the client proves to be, or nil, and when the proof expires, if it does.
-func (l *login) identify(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *configsvc.Users) (u *configsvc.User, until time.Time) {
+func (l *login) identify(
+	c natsd.ClientAuthentication, o *natsd.ClientOpts, users *configsvc.Users,
+) (u *configsvc.User, until time.Time) {
 	if p := l.passOf(c); p != nil {
 		return p.holder(users), until
 	}

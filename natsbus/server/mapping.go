@@ -40,12 +40,14 @@ func (s *Server) Divert(store, class string) error {
 	if store == AllStores {
 		to = "{{wildcard(1)}}"
 	}
-	return s.Clients.account.AddMapping(s.Subjects.Of(store, class, ">"), s.Diverted(class, s.Subjects.Of(to, class, ">")))
+	return s.Clients.account.AddMapping(s.Subjects.Of(store, class, ">"),
+		s.Diverted(class, s.Subjects.Of(to, class, ">")))
 }
 
 // DivertWrites has another node receive the writes of this node's clients, in place of a Divert of all stores.
 func (s *Server) DivertWrites(node string) error {
-	return s.Clients.account.AddMapping(s.Subjects.Of(AllStores, api.ClassWrite, ">"), writePrefix+node+"."+s.Subjects.Of("{{wildcard(1)}}", api.ClassWrite, ">"))
+	return s.Clients.account.AddMapping(s.Subjects.Of(AllStores, api.ClassWrite, ">"),
+		writePrefix+node+"."+s.Subjects.Of("{{wildcard(1)}}", api.ClassWrite, ">"))
 }
 
 // Undivert ends a Divert with the same arguments.

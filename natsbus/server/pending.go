@@ -51,7 +51,8 @@ func connection(srv *natsd.Server, cid uint64) reflect.Value {
 // missingFields names the private fields that this package uses, and that the given server type lacks.
 func missingFields(server reflect.Type) (missing []string) {
 	srv, client := reflect.New(server).Elem(), reflect.Value{}
-	if f, ok := server.FieldByName("clients"); ok && f.Type.Kind() == reflect.Map && f.Type.Elem().Kind() == reflect.Pointer {
+	if f, ok := server.FieldByName("clients"); ok && f.Type.Kind() == reflect.Map &&
+		f.Type.Elem().Kind() == reflect.Pointer {
 		client = reflect.New(f.Type.Elem().Elem()).Elem()
 	}
 	for name, found := range map[string]bool{

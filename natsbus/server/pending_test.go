@@ -20,7 +20,8 @@ func TestTheNodesOwnConnectionMayBeFarBehind(t *testing.T) {
 	if _, err := bufio.NewReader(conn).ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}
-	fmt.Fprintf(conn, `CONNECT {"user":%q,"pass":%q,"verbose":false}`+"\r\nSUB flood 1\r\n", serviceUser, s.login.password)
+	fmt.Fprintf(conn, `CONNECT {"user":%q,"pass":%q,"verbose":false}`+"\r\nSUB flood 1\r\n",
+		serviceUser, s.login.password)
 	await(t, "the connection is subscribed", func() bool { return s.Clients.Interest("flood") == 1 })
 	payload, begun := make([]byte, 1<<20), time.Now()
 	for range maxPending/len(payload) + 8 {

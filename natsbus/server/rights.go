@@ -27,7 +27,11 @@ func retainsRights(before, now *configsvc.User) bool {
 	if before.Version == now.Version {
 		return true
 	}
-	for _, proofs := range [][2][]string{{before.Keys, now.Keys}, {before.Tokens, now.Tokens}, {before.Certificates, now.Certificates}} {
+	for _, proofs := range [][2][]string{
+		{before.Keys, now.Keys},
+		{before.Tokens, now.Tokens},
+		{before.Certificates, now.Certificates},
+	} {
 		if !includes(proofs[1], proofs[0]) {
 			return false
 		}
@@ -36,7 +40,9 @@ func retainsRights(before, now *configsvc.User) bool {
 		return false
 	}
 	return now.IsAdmin() || !slices.ContainsFunc(before.Grants, func(old api.Grant) bool {
-		return !slices.ContainsFunc(now.Grants, func(g api.Grant) bool { return g.Role == old.Role && includes(g.Stores, old.Stores) })
+		return !slices.ContainsFunc(now.Grants, func(g api.Grant) bool {
+			return g.Role == old.Role && includes(g.Stores, old.Stores)
+		})
 	})
 }
 
@@ -44,9 +50,10 @@ func retainsSigner(before, now *api.Signer) bool {
 	if before == nil || now == nil {
 		return before == nil
 	}
-	return before.Issuer == now.Issuer && before.Audience == now.Audience && !slices.ContainsFunc(before.Keys, func(old json.RawMessage) bool {
-		return !slices.ContainsFunc(now.Keys, func(key json.RawMessage) bool { return bytes.Equal(key, old) })
-	})
+	return before.Issuer == now.Issuer && before.Audience == now.Audience &&
+		!slices.ContainsFunc(before.Keys, func(old json.RawMessage) bool {
+			return !slices.ContainsFunc(now.Keys, func(key json.RawMessage) bool { return bytes.Equal(key, old) })
+		})
 }
 
 func includes(all, some []string) bool {
@@ -69,7 +76,8 @@ func mayReceiveMore(before, now *configsvc.User, old, next []string) bool {
 //     the next subscription on;
 //   - a client that was refused a subscription that is allowed by the change, since it does not retry.
 func (l *login) listen(c *natsd.ConnInfo, before, now *natsd.Permissions) {
-	if slices.Equal(before.Subscribe.Allow, now.Subscribe.Allow) && slices.Equal(before.Subscribe.Deny, now.Subscribe.Deny) {
+	if slices.Equal(before.Subscribe.Allow, now.Subscribe.Allow) &&
+		slices.Equal(before.Subscribe.Deny, now.Subscribe.Deny) {
 		return
 	}
 	client := l.server.GetClient(c.Cid)
@@ -126,7 +134,9 @@ func (r *refusals) allowed(id uint64, patterns []string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.ContainsFunc(r.of[id], func(subject string) bool {
-		return slices.ContainsFunc(patterns, func(pattern string) bool { return natsd.SubjectMatchesFilter(subject, pattern) })
+		return slices.ContainsFunc(patterns, func(pattern string) bool {
+			return natsd.SubjectMatchesFilter(subject, pattern)
+		})
 	})
 }
 
@@ -197,7 +207,8 @@ func (l *login) setUsers(next *configsvc.Users) {
 			}
 			hears, done := heard[now]
 			if !done { // with many stores it takes a while, and a user may have many connections
-				if had, has := old.Stores(before.Grants), next.Stores(now.Grants); mayReceiveMore(before, now, had, has) {
+				if had, has := old.Stores(before.Grants),
+					next.Stores(now.Grants); mayReceiveMore(before, now, had, has) {
 					hears = []*natsd.Permissions{l.permissions(before.Grants, had), l.permissions(now.Grants, has)}
 				}
 				heard[now] = hears

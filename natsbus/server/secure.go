@@ -44,7 +44,8 @@ func (s *Secure) apply(opts *natsd.Options, log *slog.Logger) (*routeFront, erro
 			return nil, fmt.Errorf("--websocket-listen: %w", err)
 		}
 		opts.Websocket = natsd.WebsocketOpts{
-			Host: host, Port: port, Advertise: s.WebsocketAdvertise, TLSConfig: s.Clients, NoTLS: s.Clients == nil, AllowedOrigins: s.Origins, SameOrigin: len(s.Origins) == 0,
+			Host: host, Port: port, Advertise: s.WebsocketAdvertise, TLSConfig: s.Clients, NoTLS: s.Clients == nil,
+			AllowedOrigins: s.Origins, SameOrigin: len(s.Origins) == 0,
 		}
 	}
 	if s.LeafListen != "" {
@@ -52,7 +53,8 @@ func (s *Secure) apply(opts *natsd.Options, log *slog.Logger) (*routeFront, erro
 		if err != nil {
 			return nil, fmt.Errorf("--leaf-listen: %w", err)
 		}
-		opts.LeafNode.Host, opts.LeafNode.Port, opts.LeafNode.TLSConfig, opts.LeafNode.TLSTimeout = host, port, s.Clients, tlsTimeout
+		opts.LeafNode.Host, opts.LeafNode.Port, opts.LeafNode.TLSConfig, opts.LeafNode.TLSTimeout = host,
+			port, s.Clients, tlsTimeout
 		opts.LeafNode.Advertise = s.LeafAdvertise
 	}
 	if !s.Nodes.Secures() {

@@ -21,8 +21,9 @@ import (
 // quoratetest does, may be built with a newer server than our tests have seen, so a start
 // checks them.
 
-var errCopiesTravel = errors.New("nats-server " + natsd.VERSION + " does not honour the rule that keeps copies of writes at their node, " +
-	"so a write could be carried out twice; build with the version of nats-server that Quorate's go.mod names")
+var errCopiesTravel = errors.New("nats-server " + natsd.VERSION +
+	" does not honour the rule that keeps copies of writes at their node, so a write could be carried out twice; " +
+	"build with the version of nats-server that Quorate's go.mod names")
 
 // copiesChecked is set once this process has verified that copies stay at their node.
 var copiesChecked atomic.Bool
@@ -31,7 +32,8 @@ var copiesChecked atomic.Bool
 // affect correctness, or a check that cannot be carried out, as on a machine without loopback.
 func checkServer(log *slog.Logger) error {
 	if missing := missingFields(reflect.TypeFor[natsd.Server]()); len(missing) > 0 {
-		log.Warn("this version of nats-server lacks fields that the node uses; requests may be lost, and a flood may take too much memory",
+		log.Warn("this version of nats-server lacks fields that the node uses; "+
+			"requests may be lost, and a flood may take too much memory",
 			"version", natsd.VERSION, "fields", missing, "hint", "build with the version that Quorate's go.mod names")
 	}
 	if copiesChecked.Load() {
@@ -59,8 +61,11 @@ func tryCopies(rule func(*natsd.Options)) error {
 	var routes []*url.URL
 	for i := range servers {
 		opts := &natsd.Options{
-			ServerName: fmt.Sprint("check", i), Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true, Authorization: secret, Routes: routes,
-			Cluster: natsd.ClusterOpts{Name: "check", Host: "127.0.0.1", Port: -1, Username: "check", Password: secret, PoolSize: -1},
+			ServerName: fmt.Sprint("check", i), Host: "127.0.0.1", Port: -1, NoSigs: true,
+			NoLog: true, Authorization: secret, Routes: routes,
+			Cluster: natsd.ClusterOpts{
+				Name: "check", Host: "127.0.0.1", Port: -1, Username: "check", Password: secret, PoolSize: -1,
+			},
 		}
 		srv, err := natsd.NewServer(opts)
 		if err != nil {
@@ -74,11 +79,14 @@ func tryCopies(rule func(*natsd.Options)) error {
 		if err := awaitListening(srv, logger.fatal); err != nil {
 			return err
 		}
-		if conns[i], err = nats.Connect("", nats.InProcessServer(srv), nats.Token(secret), nats.Timeout(startTimeout)); err != nil {
+		if conns[i], err = nats.Connect("", nats.InProcessServer(srv), nats.Token(secret),
+			nats.Timeout(startTimeout)); err != nil {
 			return err
 		}
 		defer conns[i].Close()
-		servers[i], routes = srv, []*url.URL{{Scheme: "nats-route", User: url.UserPassword("check", secret), Host: srv.ClusterAddr().String()}}
+		servers[i], routes = srv, []*url.URL{{
+			Scheme: "nats-route", User: url.UserPassword("check", secret), Host: srv.ClusterAddr().String(),
+		}}
 	}
 	// Subscriptions and messages keep their order, so "last" comes after a copy, if one comes.
 	got := make(chan *nats.Msg, 2)

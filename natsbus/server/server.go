@@ -129,7 +129,8 @@ func Start(cfg Config) (_ *Server, err error) {
 		LameDuckGracePeriod: time.Hour, LameDuckDuration: 2 * time.Hour,
 		Routes: routes,
 		Cluster: natsd.ClusterOpts{
-			Name: cfg.ClusterName, Host: clusterHost, Port: clusterPort, PingInterval: routePing, MaxPingsOut: routePingsOut,
+			Name: cfg.ClusterName, Host: clusterHost, Port: clusterPort,
+			PingInterval: routePing, MaxPingsOut: routePingsOut,
 			// One connection for all accounts, so that other servers learn of subscriptions in order even
 			// across accounts; see InterestMarkerPrefix.
 			PoolSize: -1,
@@ -168,7 +169,10 @@ func Start(cfg Config) (_ *Server, err error) {
 		srv.WaitForShutdown()
 		return nil, fmt.Errorf("the NATS server did not start: %w", err)
 	}
-	s := &Server{NATS: srv, Subjects: api.Subjects{Prefix: cfg.Prefix}, cfg: cfg, front: front, login: l, logged: logger.logged, trouble: logger.trouble, closed: make(chan struct{})}
+	s := &Server{
+		NATS: srv, Subjects: api.Subjects{Prefix: cfg.Prefix}, cfg: cfg, front: front, login: l, logged: logger.logged,
+		trouble: logger.trouble, closed: make(chan struct{}),
+	}
 	front.serve(srv.ClusterAddr())
 	s.ports = s.clientPorts()
 	go s.tick()

@@ -37,8 +37,9 @@ func TestAnOldPeerIsReported(t *testing.T) {
 		reports := make(chan error, 2)
 		cfg := Config{Name: "n1", OnOldPeer: func(err error) { reports <- err }}
 		opts := &natsd.Options{
-			ServerName: "old", Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true, Accounts: []*natsd.Account{natsd.NewAccount(ClientAccount)},
-			Cluster: natsd.ClusterOpts{Name: "c", Host: "127.0.0.1", Port: -1, PoolSize: -1},
+			ServerName: "old", Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true,
+			Accounts: []*natsd.Account{natsd.NewAccount(ClientAccount)},
+			Cluster:  natsd.ClusterOpts{Name: "c", Host: "127.0.0.1", Port: -1, PoolSize: -1},
 		}
 		var s *Server
 		if !nodeJoins {
@@ -65,7 +66,8 @@ func TestAnOldPeerIsReported(t *testing.T) {
 		}
 		await(t, "the peer is reported", func() bool { return len(reports) > 0 })
 		s.Links()
-		if err := <-reports; !errors.Is(err, ErrOldPeer) || !strings.Contains(err.Error(), "node old ") || len(reports) > 0 || !s.MetOldPeer() {
+		if err := <-reports; !errors.Is(err, ErrOldPeer) || !strings.Contains(err.Error(), "node old ") ||
+			len(reports) > 0 || !s.MetOldPeer() {
 			t.Errorf("the report is %q, and %d more follow", err, len(reports))
 		}
 	}
@@ -91,7 +93,9 @@ func (c *closedRoutes) Write(line []byte) (int, error) {
 // The server writes to its log when a route is lost: that is what makes it tick fast.
 func TestTheServerSaysThatARouteIsLost(t *testing.T) {
 	var said closedRoutes
-	a := start(t, Config{Name: "a", Logger: slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelDebug}))})
+	a := start(t, Config{
+		Name: "a", Logger: slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelDebug})),
+	})
 	b := start(t, Config{Name: "b", Routes: []string{a.NATS.ClusterAddr().String()}})
 	await(t, "there is a route", func() bool { return a.NATS.NumRoutes() == 1 })
 	before, tick := said.Load(), a.Tick()
@@ -102,7 +106,10 @@ func TestTheServerSaysThatARouteIsLost(t *testing.T) {
 
 // HiddenFromHub rests on the inside of nats-server, so a new version of it may end this.
 func TestASubscriptionHiddenFromTheHub(t *testing.T) {
-	opts := &natsd.Options{Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true, LeafNode: natsd.LeafNodeOpts{Host: "127.0.0.1", Port: -1}}
+	opts := &natsd.Options{
+		Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true,
+		LeafNode: natsd.LeafNodeOpts{Host: "127.0.0.1", Port: -1},
+	}
 	other, err := natsd.NewServer(opts)
 	if err != nil {
 		t.Fatal(err)
@@ -139,10 +146,14 @@ func TestAPortInUse(t *testing.T) {
 	}
 	defer taken.Close()
 	const free = "127.0.0.1:-1"
-	for _, row := range []struct{ listen, cluster string }{{taken.Addr().String(), free}, {free, taken.Addr().String()}} {
+	for _, row := range []struct{ listen, cluster string }{
+		{taken.Addr().String(), free},
+		{free, taken.Addr().String()},
+	} {
 		began := time.Now()
 		e, err := Start(Config{
-			Name: "a", ClusterName: "c", Listen: row.listen, ClusterListen: row.cluster, Prefix: "es", Logger: slog.New(slog.DiscardHandler),
+			Name: "a", ClusterName: "c", Listen: row.listen, ClusterListen: row.cluster,
+			Prefix: "es", Logger: slog.New(slog.DiscardHandler),
 		})
 		if err == nil {
 			e.Close()

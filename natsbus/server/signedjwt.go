@@ -16,7 +16,9 @@ import (
 //
 // A JWT that limits its owner is refused: this server does not enforce such limits, and would let the owner
 // do more than the signer intended.
-func (l *login) signer(c natsd.ClientAuthentication, o *natsd.ClientOpts, key string, users *configsvc.Users) (*configsvc.User, time.Time) {
+func (l *login) signer(
+	c natsd.ClientAuthentication, o *natsd.ClientOpts, key string, users *configsvc.Users,
+) (*configsvc.User, time.Time) {
 	if o.JWT == "" {
 		return nil, time.Time{}
 	}
@@ -29,7 +31,8 @@ func (l *login) signer(c natsd.ClientAuthentication, o *natsd.ClientOpts, key st
 		return nil, time.Time{}
 	}
 	if why := unfit(claims, time.Now()); why != "" {
-		l.log.Warn("a client's credentials are refused", "user", user.Name, "key", key, "remote", c.RemoteAddress(), "reason", why)
+		l.log.Warn("a client's credentials are refused",
+			"user", user.Name, "key", key, "remote", c.RemoteAddress(), "reason", why)
 		return nil, time.Time{}
 	}
 	if claims.Expires == 0 {
@@ -53,7 +56,8 @@ func unfit(claims *jwt.UserClaims, now time.Time) string {
 		return limited
 	}
 	p, limits := claims.Permissions, claims.NatsLimits
-	lists := slices.Concat(p.Pub.Allow, p.Pub.Deny, p.Sub.Allow, p.Sub.Deny, claims.AllowedConnectionTypes, jwt.StringList(claims.Src))
+	lists := slices.Concat(p.Pub.Allow, p.Pub.Deny, p.Sub.Allow, p.Sub.Deny, claims.AllowedConnectionTypes,
+		jwt.StringList(claims.Src))
 	free := jwt.NatsLimits{Subs: jwt.NoLimit, Data: jwt.NoLimit, Payload: jwt.NoLimit}
 	if len(lists) > 0 || p.Resp != nil || len(claims.Times) > 0 || limits != free {
 		return limited
@@ -61,4 +65,5 @@ func unfit(claims *jwt.UserClaims, now time.Time) string {
 	return ""
 }
 
-const limited = "the JWT has limits or permissions of its own, which this cluster does not keep to; for such a user, connect a leaf node"
+const limited = "the JWT has limits or permissions of its own, which this cluster does not keep to; " +
+	"for such a user, connect a leaf node"

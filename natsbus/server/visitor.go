@@ -49,7 +49,9 @@ func (s *Server) PassWith(token string) *Pass {
 // Visit opens an in-process connection that sends requests like any other client: as the user of the pass,
 // or without credentials if p is nil. The error is nats.ErrAuthorization if the pass is not valid.
 func (s *Server) Visit(p *Pass) (*nats.Conn, error) {
-	options := []nats.Option{nats.InProcessServer(s.NATS), nats.Name("visitor"), nats.NoReconnect(), nats.Timeout(startTimeout)}
+	options := []nats.Option{
+		nats.InProcessServer(s.NATS), nats.Name("visitor"), nats.NoReconnect(), nats.Timeout(startTimeout),
+	}
 	if p != nil {
 		if !p.isAdmin(s.login.admins) && p.holder(s.Users()) == nil { // the login would just close the pipe
 			return nil, nats.ErrAuthorization
@@ -80,7 +82,8 @@ func (p *Pass) holder(users *configsvc.Users) *configsvc.User {
 	if users == nil {
 		return nil
 	}
-	if u := users.Named(p.User); u != nil && includes(u.Keys, p.Keys) && includes(u.Tokens, p.Tokens) && includes(u.Certificates, p.Certificates) {
+	if u := users.Named(p.User); u != nil && includes(u.Keys, p.Keys) && includes(u.Tokens, p.Tokens) &&
+		includes(u.Certificates, p.Certificates) {
 		return u
 	}
 	return nil

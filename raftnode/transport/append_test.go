@@ -92,7 +92,8 @@ func TestABrokenConnectionEndsEverythingAtOnce(t *testing.T) {
 	single, vote := make(chan error, 1), make(chan error, 1)
 	go func() { single <- appendOne(from, 2) }() // end with the connection
 	go func() {
-		vote <- from.RequestVote("n2~b", "n2~b", &raft.RequestVoteRequest{RPCHeader: ownHeader()}, new(raft.RequestVoteResponse))
+		vote <- from.RequestVote("n2~b", "n2~b", &raft.RequestVoteRequest{RPCHeader: ownHeader()},
+			new(raft.RequestVoteResponse))
 	}()
 	eventually(t, "all are there", func() bool { return y.Stats().FramesIn == 2 })
 	y.mu.Lock()

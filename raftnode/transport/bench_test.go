@@ -73,7 +73,8 @@ func BenchmarkAppendsOf64Groups(b *testing.B) {
 		}
 		wg.Go(func() {
 			for k := range n {
-				if err := from.AppendEntries("n2~b", "n2~b", appendOf("n1~a", uint64(k+1), data), new(raft.AppendEntriesResponse)); err != nil {
+				if err := from.AppendEntries("n2~b", "n2~b", appendOf("n1~a", uint64(k+1), data),
+					new(raft.AppendEntriesResponse)); err != nil {
 					b.Error(err)
 					return
 				}
@@ -103,20 +104,23 @@ func BenchmarkLoneAppend(b *testing.B) {
 	data := make([]byte, 256)
 	b.ReportAllocs()
 	for i := range b.N {
-		if err := from.AppendEntries("n2~b", "n2~b", appendOf("n1~a", uint64(i+1), data), new(raft.AppendEntriesResponse)); err != nil {
+		if err := from.AppendEntries("n2~b", "n2~b", appendOf("n1~a", uint64(i+1), data),
+			new(raft.AppendEntriesResponse)); err != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
-// One operation is an entry of 256 bytes committed and applied by the leader of one of 64 groups of three nodes, 4 writers a group, logs in memory.
+// One operation is an entry of 256 bytes committed and applied by the leader of one of 64 groups of three nodes, 4
+// writers a group, logs in memory.
 func BenchmarkCommitsOf64Groups(b *testing.B) {
 	const groups, writers = 64, 4
 	var bk book
 	ts := []*Transport{listen(b, &bk, "n1~a", nil), listen(b, &bk, "n2~b", nil), listen(b, &bk, "n3~c", nil)}
 	var members raft.Configuration
 	for _, tr := range ts {
-		members.Servers = append(members.Servers, raft.Server{ID: raft.ServerID(tr.cfg.LocalID), Address: raft.ServerAddress(tr.cfg.LocalID)})
+		members.Servers = append(members.Servers,
+			raft.Server{ID: raft.ServerID(tr.cfg.LocalID), Address: raft.ServerAddress(tr.cfg.LocalID)})
 	}
 	leaders := make([]*raft.Raft, groups)
 	var elected sync.WaitGroup

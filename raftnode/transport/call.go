@@ -95,7 +95,12 @@ type callBox struct {
 }
 
 func (t *Transport) newCalls(lane string, workers int) callBox {
-	return callBox{&inbox[call]{handle: t.answerCall, workers: workers, maxItems: maxCallsWaiting, maxBytes: laneBytes, all: &t.inbound, wg: &t.wg}, lane}
+	return callBox{
+		&inbox[call]{
+			handle: t.answerCall, workers: workers, maxItems: maxCallsWaiting,
+			maxBytes: laneBytes, all: &t.inbound, wg: &t.wg,
+		}, lane,
+	}
 }
 
 // callsOf returns the box of a method's calls.
@@ -136,11 +141,18 @@ type note struct {
 }
 
 func (t *Transport) newNotes() *inbox[note] {
-	return &inbox[note]{workers: 1, maxItems: maxNotesWaiting, maxBytes: 8 << 20, all: &t.inbound, wg: &t.wg, handle: func(n note) {
-		if t.cfg.OnMessage != nil && t.ctx.Err() == nil {
-			t.cfg.OnMessage(n.from, n.body[0], n.body[1:])
-		}
-	}}
+	return &inbox[note]{
+		workers:  1,
+		maxItems: maxNotesWaiting,
+		maxBytes: 8 << 20,
+		all:      &t.inbound,
+		wg:       &t.wg,
+		handle: func(n note) {
+			if t.cfg.OnMessage != nil && t.ctx.Err() == nil {
+				t.cfg.OnMessage(n.from, n.body[0], n.body[1:])
+			}
+		},
+	}
 }
 
 // Send delivers a message to the server's OnMessage at most once, without confirmation. body is at most 1

@@ -76,8 +76,8 @@ func isWhole(e *raft.Log) bool {
 	return n >= 0 && bytes.Equal(e.Data, checked(e.Index, n))
 }
 
-// Connections are cut at every offset of the first frames, and here and there in the chunks of longer messages. What reaches raft is whole, and of two groups that
-// share the connection each gets its own.
+// Connections are cut at every offset of the first frames, and here and there in the chunks of longer messages.
+// What reaches raft is whole, and of two groups that share the connection each gets its own.
 func TestACutConnectionNeverDeliversAPart(t *testing.T) {
 	var b book
 	x := listen(t, &b, "n1~a", nil)
@@ -99,7 +99,8 @@ func TestACutConnectionNeverDeliversAPart(t *testing.T) {
 					m := rpc.Command.(*raft.AppendEntriesRequest)
 					for _, e := range m.Entries {
 						if !isWhole(e) || e.Index%2 != uint64(i) {
-							t.Errorf("group %s got entry %d with %d bytes, whole: %v", key, e.Index, len(e.Data), isWhole(e))
+							t.Errorf("group %s got entry %d with %d bytes, whole: %v",
+								key, e.Index, len(e.Data), isWhole(e))
 						}
 						arrived.Add(1)
 					}
@@ -136,7 +137,8 @@ func TestACutConnectionNeverDeliversAPart(t *testing.T) {
 						size = 3 + rounds%40
 					}
 					var resp raft.AppendEntriesResponse
-					if err := g.AppendEntries("n2~b", "n2~b", appendOf("n1~a", index, checked(index, size)), &resp); err == nil {
+					if err := g.AppendEntries("n2~b", "n2~b",
+						appendOf("n1~a", index, checked(index, size)), &resp); err == nil {
 						done.Add(1)
 						if !resp.Success || resp.LastLog != index-1 {
 							t.Errorf("append %d got the answer %+v", index, resp)
@@ -169,7 +171,8 @@ func TestACutSnapshotIsAnError(t *testing.T) {
 	got := installing(t, openGroup(t, y, "1-1"))
 	data := randomBytes(150 << 10)
 	cut.after.Store(1 << 30)
-	if err := from.InstallSnapshot("n2~b", "n2~b", snapshotOf(len(data)), new(raft.InstallSnapshotResponse), bytes.NewReader(data)); err != nil {
+	if err := from.InstallSnapshot("n2~b", "n2~b", snapshotOf(len(data)), new(raft.InstallSnapshotResponse),
+		bytes.NewReader(data)); err != nil {
 		t.Fatal(err)
 	}
 	if r := <-got; r.err != nil {
@@ -182,7 +185,8 @@ func TestACutSnapshotIsAnError(t *testing.T) {
 	whole := begins + len(data) + 4*frame // three of data and the end
 	var offsets []int
 	for at := 1; at < whole; at++ {
-		if in := (at - begins) % (pieceBytes + frame); at < begins+40 || in < 20 || in > pieceBytes+frame-4 || at > whole-40 || at%4001 == 0 {
+		if in := (at - begins) % (pieceBytes + frame); at < begins+40 || in < 20 || in > pieceBytes+frame-4 ||
+			at > whole-40 || at%4001 == 0 {
 			offsets = append(offsets, at)
 		}
 	}

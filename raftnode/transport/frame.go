@@ -108,7 +108,8 @@ func (f *frames) frame() (in incoming, whole bool, err error) {
 	}
 	n := binary.BigEndian.Uint32(head)
 	if n < frameFixed || n > frameFixed+beginFixed+pieceBytes {
-		return in, false, fmt.Errorf("frame of %d bytes, wanted %d to %d", n, frameFixed, frameFixed+beginFixed+pieceBytes)
+		return in, false, fmt.Errorf("frame of %d bytes, wanted %d to %d",
+			n, frameFixed, frameFixed+beginFixed+pieceBytes)
 	}
 	want := binary.BigEndian.Uint32(head[4:])
 	sum := crc32.Checksum(head[frameHead:], castagnoli)

@@ -74,7 +74,9 @@ func readAll(raw []byte) (got []sent, err error) {
 func stream(t testing.TB) (raw []byte, want []sent) {
 	o := newOutbox(new(counters), 0)
 	rnd := rand.New(rand.NewPCG(1, 2))
-	for i, size := range []int{0, 1, 100, pieceBytes - 1, pieceBytes, pieceBytes + 1, 3*pieceBytes + 7, 12, 2 * pieceBytes, 40} {
+	for i, size := range []int{
+		0, 1, 100, pieceBytes - 1, pieceBytes, pieceBytes + 1, 3*pieceBytes + 7, 12, 2 * pieceBytes, 40,
+	} {
 		payload := make([]byte, size)
 		for k := range payload {
 			payload[k] = byte(rnd.Uint32())
@@ -118,7 +120,8 @@ func TestABitThatFlipsEndsTheConnection(t *testing.T) {
 
 func TestFramesThatAreRefused(t *testing.T) {
 	begin := func(kind byte, total, piece int) []byte {
-		return append([]byte{kind, byte(total >> 24), byte(total >> 16), byte(total >> 8), byte(total)}, make([]byte, piece)...)
+		return append([]byte{kind, byte(total >> 24), byte(total >> 16), byte(total >> 8), byte(total)},
+			make([]byte, piece)...)
 	}
 	frame := func(kind byte, exchange uint64, payload []byte) []byte {
 		return appendFrame(nil, kind, exchange, nil, payload)
@@ -128,18 +131,21 @@ func TestFramesThatAreRefused(t *testing.T) {
 		raw  []byte
 		want string
 	}{
-		"shorter than its fixed part": {append([]byte{0, 0, 0, frameFixed - 1}, make([]byte, 64)...), "frame of 8 bytes"},
-		"nothing":                     {make([]byte, 64), "frame of 0 bytes"},
-		"too long":                    {append([]byte{0xff, 0xff, 0xff, 0xff}, make([]byte, 64)...), "frame of 4294967295"},
-		"unknown kind":                {frame(99, 1, nil), "unknown kind 99"},
-		"a piece of nothing":          {frame(framePiece, 1, []byte("x")), "continues nothing"},
-		"an empty piece":              {append(bytes.Clone(good), frame(framePiece, 1, nil)...), "continues nothing"},
-		"more pieces than announced":  {append(bytes.Clone(good), frame(framePiece, 1, make([]byte, 91))...), "continues nothing"},
-		"begins twice":                {append(bytes.Clone(good), good...), "begins twice"},
-		"longer than is allowed":      {frame(frameBegin, 1, begin(frameQuestion, maxMessage+1, 10)), "a long message of"},
-		"ends with its first piece":   {frame(frameBegin, 1, begin(frameQuestion, 10, 10)), "a long message of"},
-		"begins with nothing":         {frame(frameBegin, 1, begin(frameQuestion, 10, 0)), "the beginning of a message"},
-		"a long ping":                 {frame(frameBegin, 1, begin(framePing, 100, 10)), "a long message of kind"},
+		"shorter than its fixed part": {append([]byte{0, 0, 0, frameFixed - 1}, make([]byte, 64)...),
+			"frame of 8 bytes"},
+		"nothing":            {make([]byte, 64), "frame of 0 bytes"},
+		"too long":           {append([]byte{0xff, 0xff, 0xff, 0xff}, make([]byte, 64)...), "frame of 4294967295"},
+		"unknown kind":       {frame(99, 1, nil), "unknown kind 99"},
+		"a piece of nothing": {frame(framePiece, 1, []byte("x")), "continues nothing"},
+		"an empty piece":     {append(bytes.Clone(good), frame(framePiece, 1, nil)...), "continues nothing"},
+		"more pieces than announced": {append(bytes.Clone(good), frame(framePiece, 1, make([]byte, 91))...),
+			"continues nothing"},
+		"begins twice": {append(bytes.Clone(good), good...), "begins twice"},
+		"longer than is allowed": {frame(frameBegin, 1, begin(frameQuestion, maxMessage+1, 10)),
+			"a long message of"},
+		"ends with its first piece": {frame(frameBegin, 1, begin(frameQuestion, 10, 10)), "a long message of"},
+		"begins with nothing":       {frame(frameBegin, 1, begin(frameQuestion, 10, 0)), "the beginning of a message"},
+		"a long ping":               {frame(frameBegin, 1, begin(framePing, 100, 10)), "a long message of kind"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got, err := readAll(r.raw); len(got) != 0 || err == nil || !strings.Contains(err.Error(), r.want) {

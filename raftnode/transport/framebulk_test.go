@@ -37,7 +37,8 @@ func TestALaneIsBounded(t *testing.T) {
 	for i := range laneItems {
 		putMessage(t, o, "a", frameNote, uint64(i), []byte("x"))
 	}
-	if err := o.put("a", &message{payload: []byte("x")}); err == nil || !strings.Contains(err.Error(), "4096 messages") {
+	if err := o.put("a", &message{payload: []byte("x")}); err == nil ||
+		!strings.Contains(err.Error(), "4096 messages") {
 		t.Fatalf("got %v, want the lane full", err)
 	}
 	putMessage(t, o, "b", frameNote, 1, make([]byte, laneBytes+1)) // alone, whatever its size

@@ -146,7 +146,8 @@ func (g *Group) inspected(req any) (answer any, err error) {
 	}
 	answer, err = g.inspect(req)
 	now := time.Now().UnixNano()
-	if last := g.refusalLogged.Load(); err != nil && now-last >= int64(refusalAgain) && g.refusalLogged.CompareAndSwap(last, now) {
+	if last := g.refusalLogged.Load(); err != nil && now-last >= int64(refusalAgain) &&
+		g.refusalLogged.CompareAndSwap(last, now) {
 		g.transport.cfg.Logger.Warn("a peer's request is refused", "group", g.key, "error", err)
 	}
 	return answer, err
@@ -154,7 +155,9 @@ func (g *Group) inspected(req any) (answer any, err error) {
 
 // AppendEntries sends a heartbeat over the control connection, anything else over the log
 // connection. Entries of more than 8 MiB go as several requests one after the other.
-func (g *Group) AppendEntries(_ raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (g *Group) AppendEntries(
+	_ raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if isHeartbeat(req) {
 		return g.ask(string(to), kindControl, patientLane, req, resp)
 	}
@@ -201,17 +204,23 @@ func split(req *raft.AppendEntriesRequest) (part, rest *raft.AppendEntriesReques
 }
 
 // RequestVote asks for a vote.
-func (g *Group) RequestVote(_ raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (g *Group) RequestVote(
+	_ raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	return g.ask(string(to), kindControl, urgentLane, req, resp)
 }
 
 // RequestPreVote asks whether there would be a vote.
-func (g *Group) RequestPreVote(_ raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (g *Group) RequestPreVote(
+	_ raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	return g.ask(string(to), kindControl, urgentLane, req, resp)
 }
 
 // TimeoutNow tells the server, which may be this one, to campaign at once.
-func (g *Group) TimeoutNow(_ raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (g *Group) TimeoutNow(
+	_ raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
+) error {
 	return g.ask(string(to), kindControl, urgentLane, req, resp)
 }
 
@@ -376,6 +385,9 @@ func (g *Group) Close() error {
 // It fails when the peer is silent for an IOTimeout, when EndSnapshots is called, or when an overall deadline
 // passes. That deadline allows an IOTimeout for each 256 KiB of the snapshot, plus the time that the rate
 // limit requires.
-func (g *Group) InstallSnapshot(_ raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (g *Group) InstallSnapshot(
+	_ raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	return g.wrapNil(string(to), g.sendSnapshot(string(to), req, resp, data))
 }

@@ -79,36 +79,45 @@ func TestEachMessageReachesRaftAndItsAnswerComesBack(t *testing.T) {
 			return &raft.RequestVoteResponse{Term: m.Term, Granted: m.LeadershipTransfer && string(m.ID) == "n1~a"}
 		})
 		var resp raft.RequestVoteResponse
-		if err := from.RequestVote("n2~b", "n2~b", &raft.RequestVoteRequest{RPCHeader: h, Term: 5, LeadershipTransfer: true}, &resp); err != nil || resp.Term != 5 || !resp.Granted {
+		if err := from.RequestVote("n2~b", "n2~b",
+			&raft.RequestVoteRequest{RPCHeader: h, Term: 5, LeadershipTransfer: true}, &resp); err != nil ||
+			resp.Term != 5 || !resp.Granted {
 			t.Fatalf("got %+v, %v", resp, err)
 		}
 	})
 	t.Run("RequestPreVote", func(t *testing.T) {
 		answer(func(rpc raft.RPC) any {
-			return &raft.RequestPreVoteResponse{Term: rpc.Command.(*raft.RequestPreVoteRequest).LastLogIndex, Granted: true}
+			return &raft.RequestPreVoteResponse{
+				Term: rpc.Command.(*raft.RequestPreVoteRequest).LastLogIndex, Granted: true,
+			}
 		})
 		var resp raft.RequestPreVoteResponse
-		if err := from.RequestPreVote("n2~b", "n2~b", &raft.RequestPreVoteRequest{RPCHeader: h, LastLogIndex: 6}, &resp); err != nil || resp.Term != 6 || !resp.Granted {
+		if err := from.RequestPreVote("n2~b", "n2~b", &raft.RequestPreVoteRequest{RPCHeader: h, LastLogIndex: 6},
+			&resp); err != nil || resp.Term != 6 || !resp.Granted {
 			t.Fatalf("got %+v, %v", resp, err)
 		}
 	})
 	t.Run("TimeoutNow", func(t *testing.T) {
 		answer(func(raft.RPC) any { return &raft.TimeoutNowResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: 3}} })
 		var resp raft.TimeoutNowResponse
-		if err := from.TimeoutNow("n2~b", "n2~b", &raft.TimeoutNowRequest{RPCHeader: h}, &resp); err != nil || resp.ProtocolVersion != 3 {
+		if err := from.TimeoutNow("n2~b", "n2~b", &raft.TimeoutNowRequest{RPCHeader: h}, &resp); err != nil ||
+			resp.ProtocolVersion != 3 {
 			t.Fatalf("got %+v, %v", resp, err)
 		}
 	})
 	t.Run("TimeoutNow to itself", func(t *testing.T) {
 		answer(func(rpc raft.RPC) any { return &raft.TimeoutNowResponse{} })
-		if err := to.TimeoutNow("n2~b", "n2~b", &raft.TimeoutNowRequest{RPCHeader: h}, &raft.TimeoutNowResponse{}); err != nil {
+		if err := to.TimeoutNow("n2~b", "n2~b", &raft.TimeoutNowRequest{RPCHeader: h},
+			&raft.TimeoutNowResponse{}); err != nil {
 			t.Fatal(err)
 		}
 	})
 	t.Run("AppendEntries", func(t *testing.T) {
 		answer(func(rpc raft.RPC) any {
 			m := rpc.Command.(*raft.AppendEntriesRequest)
-			return &raft.AppendEntriesResponse{LastLog: m.Entries[0].Index, Success: string(m.Entries[0].Data) == "data"}
+			return &raft.AppendEntriesResponse{
+				LastLog: m.Entries[0].Index, Success: string(m.Entries[0].Data) == "data",
+			}
 		})
 		if err := appendOne(from, 9); err != nil {
 			t.Fatal(err)
@@ -164,7 +173,8 @@ func TestHeartbeatsDoNotWaitForEntries(t *testing.T) {
 	<-held
 	for range 100 {
 		var resp raft.AppendEntriesResponse
-		if err := from.AppendEntries("n2~b", "n2~b", &raft.AppendEntriesRequest{RPCHeader: ownHeader(), Term: 3}, &resp); err != nil || !resp.Success {
+		if err := from.AppendEntries("n2~b", "n2~b",
+			&raft.AppendEntriesRequest{RPCHeader: ownHeader(), Term: 3}, &resp); err != nil || !resp.Success {
 			t.Fatalf("got %+v, %v", resp, err)
 		}
 	}
@@ -290,7 +300,8 @@ func TestAPeerThatHangsCostsTimeoutsOnly(t *testing.T) {
 		})
 		wg.Go(func() {
 			within("vote", func() error {
-				return from.RequestVote("n2~b", "n2~b", &raft.RequestVoteRequest{RPCHeader: ownHeader()}, new(raft.RequestVoteResponse))
+				return from.RequestVote("n2~b", "n2~b", &raft.RequestVoteRequest{RPCHeader: ownHeader()},
+					new(raft.RequestVoteResponse))
 			})
 		})
 		wg.Go(func() {
@@ -299,7 +310,8 @@ func TestAPeerThatHangsCostsTimeoutsOnly(t *testing.T) {
 				errs, data := make([]error, 16), make([]byte, 1<<20)
 				for i := range errs {
 					all.Go(func() {
-						errs[i] = other.AppendEntries("n2~b", "n2~b", appendOf("n1~a", 1, data), new(raft.AppendEntriesResponse))
+						errs[i] = other.AppendEntries("n2~b", "n2~b", appendOf("n1~a", 1, data),
+							new(raft.AppendEntriesResponse))
 					})
 				}
 				all.Wait()
@@ -318,7 +330,8 @@ func TestAPeerThatHangsCostsTimeoutsOnly(t *testing.T) {
 		wg.Go(func() {
 			for i := range 100 {
 				start := time.Now()
-				if err := other.AppendEntries("n3~c", "n3~c", appendOf("n1~a", uint64(i+1), nil), new(raft.AppendEntriesResponse)); err != nil || time.Since(start) > x.cfg.IOTimeout {
+				if err := other.AppendEntries("n3~c", "n3~c", appendOf("n1~a", uint64(i+1), nil),
+					new(raft.AppendEntriesResponse)); err != nil || time.Since(start) > x.cfg.IOTimeout {
 					wrong <- fmt.Errorf("the peer that is well: %v after %v", err, time.Since(start))
 				}
 			}
@@ -387,7 +400,8 @@ func TestManyLargeEntriesGoAsSeveralRequests(t *testing.T) {
 	}
 	for i, e := range got {
 		if want := req.Entries[i]; e.Index != want.Index || e.Term != want.Term || !bytes.Equal(e.Data, want.Data) {
-			t.Fatalf("entry %d of %d bytes came as entry %d of %d bytes", want.Index, len(want.Data), e.Index, len(e.Data))
+			t.Fatalf("entry %d of %d bytes came as entry %d of %d bytes",
+				want.Index, len(want.Data), e.Index, len(e.Data))
 		}
 	}
 }
@@ -458,7 +472,8 @@ func TestSend(t *testing.T) {
 	}
 }
 
-// What raft has answered reaches the peer although the group and the transport close at once: a leader that misses it would go wrong (lastWords).
+// What raft has answered reaches the peer although the group and the transport close at once:
+// a leader that misses it would go wrong (lastWords).
 func TestAnswersOutliveClose(t *testing.T) {
 	var b book
 	x := listen(t, &b, "n1~a", nil)

@@ -61,7 +61,8 @@ func readHandshake(r *bufio.Reader) (h handshake, err error) {
 		return h, fmt.Errorf("the first bytes are %x, wanted %q", head[:4], magic)
 	}
 	if head[4] != protocolVersion {
-		return h, fmt.Errorf("%w: this node speaks version %d of the protocol, not %d", errVersion, protocolVersion, head[4])
+		return h, fmt.Errorf("%w: this node speaks version %d of the protocol, not %d",
+			errVersion, protocolVersion, head[4])
 	}
 	h.kind = head[5]
 	for _, s := range []*string{&h.cluster, &h.from, &h.to} {
@@ -94,7 +95,8 @@ func encodeAnswer(reason string) []byte {
 func readAnswer(r *bufio.Reader) error {
 	status, err := r.ReadByte()
 	if err == io.EOF {
-		return fmt.Errorf("it hung up without an answer; it may speak another version than %d, or wants TLS: %w", protocolVersion, err)
+		return fmt.Errorf("it hung up without an answer; it may speak another version than %d, or wants TLS: %w",
+			protocolVersion, err)
 	}
 	if err != nil {
 		return err

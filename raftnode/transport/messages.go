@@ -79,7 +79,8 @@ func appendQuestion(b []byte, self, group string, req any) ([]byte, error) {
 	num := binary.AppendUvarint
 	switch m := req.(type) {
 	case *raft.AppendEntriesRequest:
-		b = num(num(num(num(appendHeader(b, self, &m.RPCHeader), m.Term), m.PrevLogEntry), m.PrevLogTerm), m.LeaderCommitIndex)
+		b = num(num(num(num(appendHeader(b, self, &m.RPCHeader), m.Term), m.PrevLogEntry), m.PrevLogTerm),
+			m.LeaderCommitIndex)
 		b = num(b, uint64(len(m.Entries)))
 		index, term := m.PrevLogEntry, m.PrevLogTerm
 		for _, e := range m.Entries {
@@ -87,7 +88,8 @@ func appendQuestion(b []byte, self, group string, req any) ([]byte, error) {
 			index, term = e.Index, e.Term
 		}
 	case *raft.RequestVoteRequest:
-		b = appendFlag(num(num(num(appendHeader(b, self, &m.RPCHeader), m.Term), m.LastLogIndex), m.LastLogTerm), m.LeadershipTransfer)
+		b = appendFlag(num(num(num(appendHeader(b, self, &m.RPCHeader), m.Term), m.LastLogIndex), m.LastLogTerm),
+			m.LeadershipTransfer)
 	case *raft.RequestPreVoteRequest:
 		b = num(num(num(appendHeader(b, self, &m.RPCHeader), m.Term), m.LastLogIndex), m.LastLogTerm)
 	case *raft.TimeoutNowRequest:
@@ -151,22 +153,27 @@ func (d *decoder) request(op byte) (any, error) {
 	switch op {
 	case opAppendEntries:
 		m := &raft.AppendEntriesRequest{
-			RPCHeader: d.header(), Term: d.Uvarint(), PrevLogEntry: d.Uvarint(), PrevLogTerm: d.Uvarint(), LeaderCommitIndex: d.Uvarint(),
+			RPCHeader: d.header(), Term: d.Uvarint(), PrevLogEntry: d.Uvarint(),
+			PrevLogTerm: d.Uvarint(), LeaderCommitIndex: d.Uvarint(),
 		}
 		m.Entries = d.entries(m.PrevLogEntry, m.PrevLogTerm)
 		req = m
 	case opRequestVote:
 		req = &raft.RequestVoteRequest{
-			RPCHeader: d.header(), Term: d.Uvarint(), LastLogIndex: d.Uvarint(), LastLogTerm: d.Uvarint(), LeadershipTransfer: d.flag(),
+			RPCHeader: d.header(), Term: d.Uvarint(), LastLogIndex: d.Uvarint(),
+			LastLogTerm: d.Uvarint(), LeadershipTransfer: d.flag(),
 		}
 	case opRequestPreVote:
-		req = &raft.RequestPreVoteRequest{RPCHeader: d.header(), Term: d.Uvarint(), LastLogIndex: d.Uvarint(), LastLogTerm: d.Uvarint()}
+		req = &raft.RequestPreVoteRequest{
+			RPCHeader: d.header(), Term: d.Uvarint(), LastLogIndex: d.Uvarint(), LastLogTerm: d.Uvarint(),
+		}
 	case opTimeoutNow:
 		req = &raft.TimeoutNowRequest{RPCHeader: d.header()}
 	case opInstallSnapshot:
 		req = &raft.InstallSnapshotRequest{
-			RPCHeader: d.header(), SnapshotVersion: raft.SnapshotVersion(d.int()), Term: d.Uvarint(), Leader: d.ident(), LastLogIndex: d.Uvarint(), LastLogTerm: d.Uvarint(),
-			Peers: d.bytes(), Configuration: d.bytes(), ConfigurationIndex: d.Uvarint(), Size: int64(d.int()),
+			RPCHeader: d.header(), SnapshotVersion: raft.SnapshotVersion(d.int()), Term: d.Uvarint(), Leader: d.ident(),
+			LastLogIndex: d.Uvarint(), LastLogTerm: d.Uvarint(), Peers: d.bytes(), Configuration: d.bytes(),
+			ConfigurationIndex: d.Uvarint(), Size: int64(d.int()),
 		}
 	default:
 		return nil, fmt.Errorf("%w: no question is of kind %d", errMessage, op)
@@ -259,10 +266,15 @@ func (d *decoder) reply(resp any) error {
 	}
 	switch m := resp.(type) {
 	case *raft.AppendEntriesResponse:
-		v := raft.AppendEntriesResponse{RPCHeader: d.ownHeader(), Term: d.Uvarint(), LastLog: d.Uvarint(), Success: d.flag(), NoRetryBackoff: d.flag()}
+		v := raft.AppendEntriesResponse{
+			RPCHeader: d.ownHeader(), Term: d.Uvarint(), LastLog: d.Uvarint(),
+			Success: d.flag(), NoRetryBackoff: d.flag(),
+		}
 		return put(d, m, v)
 	case *raft.RequestVoteResponse:
-		v := raft.RequestVoteResponse{RPCHeader: d.ownHeader(), Term: d.Uvarint(), Peers: clone(d.bytes()), Granted: d.flag()}
+		v := raft.RequestVoteResponse{
+			RPCHeader: d.ownHeader(), Term: d.Uvarint(), Peers: clone(d.bytes()), Granted: d.flag(),
+		}
 		return put(d, m, v)
 	case *raft.RequestPreVoteResponse:
 		v := raft.RequestPreVoteResponse{RPCHeader: d.ownHeader(), Term: d.Uvarint(), Granted: d.flag()}

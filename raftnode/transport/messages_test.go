@@ -29,22 +29,32 @@ func requests() map[string]any {
 			Entries: []*raft.Log{
 				{Index: 42, Term: 6, Data: []byte("one"), AppendedAt: time.Unix(1700000000, 123456789)},
 				{Index: 43, Term: 7, Type: raft.LogNoop},
-				{Index: 44, Term: 7, Type: raft.LogConfiguration, Data: []byte("two"), Extensions: []byte("ext"), AppendedAt: time.Unix(-5, 7)},
+				{
+					Index: 44, Term: 7, Type: raft.LogConfiguration, Data: []byte("two"),
+					Extensions: []byte("ext"), AppendedAt: time.Unix(-5, 7),
+				},
 			},
 		},
 		"gaps, falling terms and the largest numbers": &raft.AppendEntriesRequest{
-			RPCHeader: odd, Term: math.MaxUint64, PrevLogEntry: math.MaxUint64, PrevLogTerm: math.MaxUint64, LeaderCommitIndex: math.MaxUint64,
-			Entries: []*raft.Log{{Index: 9, Term: 3, Type: 255}, {Index: math.MaxUint64, Term: 1, Data: make([]byte, 70000)}},
+			RPCHeader: odd, Term: math.MaxUint64, PrevLogEntry: math.MaxUint64,
+			PrevLogTerm: math.MaxUint64, LeaderCommitIndex: math.MaxUint64,
+			Entries: []*raft.Log{
+				{Index: 9, Term: 3, Type: 255},
+				{Index: math.MaxUint64, Term: 1, Data: make([]byte, 70000)},
+			},
 		},
-		"empty append":  &raft.AppendEntriesRequest{},
-		"vote":          &raft.RequestVoteRequest{RPCHeader: ownHeader(), Term: 8, LastLogIndex: 44, LastLogTerm: 7, LeadershipTransfer: true},
+		"empty append": &raft.AppendEntriesRequest{},
+		"vote": &raft.RequestVoteRequest{
+			RPCHeader: ownHeader(), Term: 8, LastLogIndex: 44, LastLogTerm: 7, LeadershipTransfer: true,
+		},
 		"empty vote":    &raft.RequestVoteRequest{},
 		"pre-vote":      &raft.RequestPreVoteRequest{RPCHeader: ownHeader(), Term: 8, LastLogIndex: 44, LastLogTerm: 7},
 		"timeout now":   &raft.TimeoutNowRequest{RPCHeader: odd},
 		"empty timeout": &raft.TimeoutNowRequest{},
 		"snapshot": &raft.InstallSnapshotRequest{
-			RPCHeader: ownHeader(), SnapshotVersion: 1, Term: 9, Leader: []byte(sender), LastLogIndex: 100, LastLogTerm: 9, Peers: []byte("p"),
-			Configuration: []byte("conf"), ConfigurationIndex: 3, Size: math.MaxInt64,
+			RPCHeader: ownHeader(), SnapshotVersion: 1, Term: 9, Leader: []byte(sender),
+			LastLogIndex: 100, LastLogTerm: 9, Peers: []byte("p"), Configuration: []byte("conf"),
+			ConfigurationIndex: 3, Size: math.MaxInt64,
 		},
 	}
 }
@@ -52,9 +62,13 @@ func requests() map[string]any {
 func replies() map[string]any {
 	h := ownHeader()
 	return map[string]any{
-		"append": &raft.AppendEntriesResponse{RPCHeader: h, Term: 9, LastLog: 8, Success: true, NoRetryBackoff: true},
-		"vote":   &raft.RequestVoteResponse{RPCHeader: h, Term: 9, Peers: []byte("p"), Granted: true}, "pre-vote": &raft.RequestPreVoteResponse{Term: 9, Granted: true},
-		"timeout now": &raft.TimeoutNowResponse{RPCHeader: h}, "snapshot": &raft.InstallSnapshotResponse{RPCHeader: h, Term: math.MaxUint64, Success: true},
+		"append": &raft.AppendEntriesResponse{
+			RPCHeader: h, Term: 9, LastLog: 8, Success: true, NoRetryBackoff: true,
+		},
+		"vote":        &raft.RequestVoteResponse{RPCHeader: h, Term: 9, Peers: []byte("p"), Granted: true},
+		"pre-vote":    &raft.RequestPreVoteResponse{Term: 9, Granted: true},
+		"timeout now": &raft.TimeoutNowResponse{RPCHeader: h},
+		"snapshot":    &raft.InstallSnapshotResponse{RPCHeader: h, Term: math.MaxUint64, Success: true},
 	}
 }
 
@@ -111,7 +125,8 @@ func TestRepliesComeBackAsTheyWere(t *testing.T) {
 			untouched := reflect.New(reflect.TypeOf(want).Elem()).Interface()
 			raw := appendReply(nil, sender, want, nil)
 			for cut := range raw {
-				if err := newDecoder(raw[:cut:cut], []byte(sender)).reply(got); !errors.Is(err, errMessage) || !reflect.DeepEqual(got, untouched) {
+				if err := newDecoder(raw[:cut:cut], []byte(sender)).reply(got); !errors.Is(err, errMessage) ||
+					!reflect.DeepEqual(got, untouched) {
 					t.Fatalf("cut off after %d bytes: got %+v, %v", cut, got, err)
 				}
 			}
@@ -126,7 +141,8 @@ func TestRepliesComeBackAsTheyWere(t *testing.T) {
 		})
 	}
 	raw := appendReply([]byte("before"), sender, nil, nil)
-	if err := newDecoder(raw[6:], nil).reply(new(raft.TimeoutNowResponse)); err == nil || !strings.Contains(err.Error(), "cannot be sent") {
+	if err := newDecoder(raw[6:], nil).reply(new(raft.TimeoutNowResponse)); err == nil ||
+		!strings.Contains(err.Error(), "cannot be sent") {
 		t.Fatalf("raft answers nothing: %v", err)
 	}
 }
@@ -139,7 +155,8 @@ func TestTheHeartbeatIsShort(t *testing.T) {
 	}
 }
 
-// A small message cannot make the receiver allocate without bounds: an entry takes some twenty times as much memory as the smallest takes here.
+// A small message cannot make the receiver allocate without bounds:
+// an entry takes some twenty times as much memory as the smallest takes here.
 func TestMoreEntriesThanRaftSends(t *testing.T) {
 	for n, ok := range map[int]bool{maxEntries: true, maxEntries + 1: false} {
 		m := &raft.AppendEntriesRequest{RPCHeader: ownHeader(), Term: 7}
@@ -178,7 +195,10 @@ func FuzzQuestion(f *testing.F) {
 }
 
 func FuzzReply(f *testing.F) {
-	kinds := []any{new(raft.AppendEntriesResponse), new(raft.RequestVoteResponse), new(raft.RequestPreVoteResponse), new(raft.TimeoutNowResponse), new(raft.InstallSnapshotResponse)}
+	kinds := []any{
+		new(raft.AppendEntriesResponse), new(raft.RequestVoteResponse), new(raft.RequestPreVoteResponse),
+		new(raft.TimeoutNowResponse), new(raft.InstallSnapshotResponse),
+	}
 	for _, r := range replies() {
 		for i, k := range kinds {
 			if reflect.TypeOf(k) == reflect.TypeOf(r) {

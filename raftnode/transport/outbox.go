@@ -328,7 +328,8 @@ func (s *slice) append(b []byte) []byte {
 		return appendFrame(b, m.kind, m.exchange, nil, m.payload)
 	case s.from == 0:
 		n := len(m.payload)
-		return appendFrame(b, frameBegin, m.exchange, []byte{m.kind, byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}, m.payload[:s.to])
+		return appendFrame(b, frameBegin, m.exchange,
+			[]byte{m.kind, byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}, m.payload[:s.to])
 	}
 	return appendFrame(b, framePiece, m.exchange, nil, m.payload[s.from:s.to])
 }

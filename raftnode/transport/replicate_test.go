@@ -69,7 +69,8 @@ func replicate(t *testing.T, ts []*Transport, key string, entries int) {
 		}
 		conf := raft.DefaultConfig()
 		conf.LocalID = raft.ServerID(tr.cfg.LocalID)
-		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = 10*time.Minute, 10*time.Minute, 10*time.Minute
+		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = 10*time.Minute,
+			10*time.Minute, 10*time.Minute
 		conf.CommitTimeout = 5 * time.Millisecond
 		conf.LogOutput = io.Discard
 		if leader == nil {
@@ -92,7 +93,8 @@ func replicate(t *testing.T, ts []*Transport, key string, entries int) {
 	}
 	first := ts[0].cfg.LocalID
 	stand := &raft.TimeoutNowRequest{RPCHeader: ownHeader()}
-	if err := ts[0].group([]byte(key)).TimeoutNow(raft.ServerID(first), raft.ServerAddress(first), stand, new(raft.TimeoutNowResponse)); err != nil {
+	if err := ts[0].group([]byte(key)).TimeoutNow(raft.ServerID(first), raft.ServerAddress(first), stand,
+		new(raft.TimeoutNowResponse)); err != nil {
 		t.Fatal(err)
 	}
 	select {

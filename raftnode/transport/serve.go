@@ -91,7 +91,8 @@ func (t *Transport) serve(nc net.Conn, r *bufio.Reader, from string, out *outbox
 			s.answer(urgentLane, 0, newMessage(framePong))
 			continue
 		}
-		t.cfg.Logger.Warn("raft connection", "from", from, "error", fmt.Sprintf("a frame of kind %d where questions are expected", m.kind))
+		t.cfg.Logger.Warn("raft connection",
+			"from", from, "error", fmt.Sprintf("a frame of kind %d where questions are expected", m.kind))
 		break
 	}
 	in.drop()
@@ -228,7 +229,8 @@ func (t *Transport) welcome(nc net.Conn) {
 		}
 		if err := nodetls.SpeaksFor(nc, t.cfg.Named(h.from)); err != nil {
 			t.strangers.Add(1)
-			t.cfg.Logger.Warn("a connection to the raft listener is refused", "remote", nc.RemoteAddr(), "from", h.from, "error", err)
+			t.cfg.Logger.Warn("a connection to the raft listener is refused",
+				"remote", nc.RemoteAddr(), "from", h.from, "error", err)
 			reason = err.Error()
 		}
 	}

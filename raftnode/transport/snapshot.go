@@ -31,7 +31,9 @@ func snapshotPiece(rate int, timeout time.Duration) int {
 	return int(min(max(each, 1), pieceBytes))
 }
 
-func (g *Group) sendSnapshot(to string, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (g *Group) sendSnapshot(
+	to string, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	t := g.transport
 	if to == t.cfg.LocalID {
 		return errors.New("a snapshot is not sent to oneself")
@@ -56,7 +58,8 @@ func (g *Group) sendSnapshot(to string, req *raft.InstallSnapshotRequest, resp *
 	if err != nil {
 		return err
 	}
-	timeout := t.cfg.IOTimeout*time.Duration(2+req.Size/(256<<10)) + time.Duration(float64(req.Size)/float64(t.cfg.SnapshotRate)*float64(cap(t.outgoing)+1)*float64(time.Second))
+	timeout := t.cfg.IOTimeout*time.Duration(2+req.Size/(256<<10)) +
+		time.Duration(float64(req.Size)/float64(t.cfg.SnapshotRate)*float64(cap(t.outgoing)+1)*float64(time.Second))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithTimeout(g.transfers, timeout)
@@ -193,7 +196,8 @@ func (t *Transport) serveSnapshot(nc net.Conn, r *bufio.Reader, from string) {
 	close(stop)
 	<-stopped
 	nc.SetWriteDeadline(time.Now().Add(t.cfg.IOTimeout))
-	if _, err := nc.Write(appendFrame(nil, frameAnswer, 0, nil, appendReply(nil, t.cfg.LocalID, resp, err))); err != nil {
+	if _, err := nc.Write(appendFrame(nil, frameAnswer, 0, nil,
+		appendReply(nil, t.cfg.LocalID, resp, err))); err != nil {
 		return
 	}
 	// Wait until the peer has read the answer and hangs up. Closing with unread bytes could discard the answer.
@@ -337,7 +341,8 @@ func (s *snapshotReader) next() error {
 	case m.kind == frameEnd && m.exchange == uint64(s.size) && s.got == s.size:
 		return io.EOF
 	case m.kind != frameData || m.exchange != uint64(s.got) || s.got+int64(len(m.payload)) > s.size:
-		return fmt.Errorf("snapshot, after %d of %d bytes: a frame of kind %d for offset %d", s.got, s.size, m.kind, m.exchange)
+		return fmt.Errorf("snapshot, after %d of %d bytes: a frame of kind %d for offset %d",
+			s.got, s.size, m.kind, m.exchange)
 	}
 	s.rest = m.payload
 	s.got += int64(len(m.payload))

@@ -16,10 +16,14 @@ import (
 )
 
 func snapshotOf(size int) *raft.InstallSnapshotRequest {
-	return &raft.InstallSnapshotRequest{RPCHeader: ownHeader(), SnapshotVersion: 1, Term: 4, LastLogIndex: 100, LastLogTerm: 4, Configuration: []byte("conf"), Size: int64(size)}
+	return &raft.InstallSnapshotRequest{
+		RPCHeader: ownHeader(), SnapshotVersion: 1, Term: 4, LastLogIndex: 100, LastLogTerm: 4,
+		Configuration: []byte("conf"), Size: int64(size),
+	}
 }
 
-// installing gives the group's requests the answers of a follower; snapshots come out of the channel with the error that ended them.
+// installing gives the group's requests the answers of a follower; snapshots come out of the channel with the
+// error that ended them.
 func installing(t testing.TB, g *Group) <-chan received {
 	out, done := make(chan received, 16), make(chan struct{})
 	var wg sync.WaitGroup
@@ -27,7 +31,8 @@ func installing(t testing.TB, g *Group) <-chan received {
 		for {
 			select {
 			case rpc := <-g.Consumer():
-				into := bytes.NewBuffer(make([]byte, 0, rpc.Command.(*raft.InstallSnapshotRequest).Size+bytes.MinRead)) // never grows: the race detector makes that slow
+				// never grows: the race detector makes that slow
+				into := bytes.NewBuffer(make([]byte, 0, rpc.Command.(*raft.InstallSnapshotRequest).Size+bytes.MinRead))
 				_, err := into.ReadFrom(rpc.Reader)
 				data := into.Bytes()
 				rpc.Respond(&raft.InstallSnapshotResponse{Term: 4, Success: err == nil}, err)
@@ -57,7 +62,8 @@ func randomBytes(n int) []byte {
 type traffic struct{ *Group }
 
 func (g traffic) Write(p []byte) (int, error) {
-	err := g.AppendEntries("n2~b", "n2~b", appendOf("n1~a", 1, make([]byte, 2*calmBytes)), new(raft.AppendEntriesResponse))
+	err := g.AppendEntries("n2~b", "n2~b", appendOf("n1~a", 1, make([]byte, 2*calmBytes)),
+		new(raft.AppendEntriesResponse))
 	return len(p), errors.Join(err, appendOne(g.Group, 2)) // by its answer the first is counted
 }
 
@@ -74,7 +80,8 @@ func TestASnapshotDelaysNoEntries(t *testing.T) {
 	var resp raft.InstallSnapshotResponse
 	began := time.Now()
 	go func() {
-		done <- from.InstallSnapshot("n2~b", "n2~b", snapshotOf(size), &resp, io.TeeReader(bytes.NewReader(data), traffic{other}))
+		done <- from.InstallSnapshot("n2~b", "n2~b", snapshotOf(size), &resp,
+			io.TeeReader(bytes.NewReader(data), traffic{other}))
 	}() // ends with the snapshot
 	rpc := <-receiver.Consumer()
 	got := make([]byte, size)
@@ -108,13 +115,14 @@ func TestASnapshotIsWholeOrAnError(t *testing.T) {
 		size int
 		want string // what the sender is told; empty: all is well
 	}{
-		"whole":                     {bytes.NewReader(data), size, ""},
-		"empty":                     {bytes.NewReader(nil), 0, ""},
-		"one byte":                  {bytes.NewReader(data), 1, "more than"},
-		"one byte less":             {bytes.NewReader(data[:size-1]), size, "307199 bytes, 307200 were announced"},
-		"nothing":                   {bytes.NewReader(nil), size, "0 bytes, 307200 were announced"},
-		"one byte more":             {bytes.NewReader(data), size - 1, "more than"},
-		"a disk that fails":         {io.MultiReader(bytes.NewReader(data[:100000]), failing{}), size, "the platter is bent"},
+		"whole":         {bytes.NewReader(data), size, ""},
+		"empty":         {bytes.NewReader(nil), 0, ""},
+		"one byte":      {bytes.NewReader(data), 1, "more than"},
+		"one byte less": {bytes.NewReader(data[:size-1]), size, "307199 bytes, 307200 were announced"},
+		"nothing":       {bytes.NewReader(nil), size, "0 bytes, 307200 were announced"},
+		"one byte more": {bytes.NewReader(data), size - 1, "more than"},
+		"a disk that fails": {io.MultiReader(bytes.NewReader(data[:100000]), failing{}),
+			size, "the platter is bent"},
 		"a disk that fails at once": {failing{}, size, "the platter is bent"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -157,7 +165,8 @@ func TestSnapshotsAtOnceAreBounded(t *testing.T) {
 		case err := <-first:
 			return fmt.Errorf("before it arrived: %v", err)
 		}
-		if err := send(bytes.NewReader(make([]byte, 1000))); err == nil || !strings.Contains(err.Error(), "1 snapshots are coming in") {
+		if err := send(bytes.NewReader(make([]byte, 1000))); err == nil ||
+			!strings.Contains(err.Error(), "1 snapshots are coming in") {
 			return fmt.Errorf("a second one is taken: %v", err)
 		}
 		x.outgoing <- struct{}{}
@@ -191,7 +200,8 @@ func TestAnInstallMayTakeLong(t *testing.T) {
 		data := randomBytes(8 << 20)
 		done := make(chan error, 1)
 		go func() {
-			done <- from.InstallSnapshot("n2~b", "n2~b", snapshotOf(len(data)), new(raft.InstallSnapshotResponse), bytes.NewReader(data))
+			done <- from.InstallSnapshot("n2~b", "n2~b", snapshotOf(len(data)),
+				new(raft.InstallSnapshotResponse), bytes.NewReader(data))
 		}() // ends with the snapshot
 		var rpc raft.RPC
 		select {
@@ -229,7 +239,8 @@ func TestSnapshotsAreEndedByEitherSide(t *testing.T) {
 		t.Run(who, func(t *testing.T) {
 			x, y, from, to := pair(t, "1-1", nil)
 			send := func() error {
-				return from.InstallSnapshot("n2~b", "n2~b", snapshotOf(size), new(raft.InstallSnapshotResponse), zeroes{})
+				return from.InstallSnapshot("n2~b", "n2~b", snapshotOf(size),
+					new(raft.InstallSnapshotResponse), zeroes{})
 			}
 			sent, read := make(chan error, 1), make(chan error, 1)
 			go func() { sent <- send() }() // ends with the snapshot
@@ -242,7 +253,8 @@ func TestSnapshotsAreEndedByEitherSide(t *testing.T) {
 			ends := map[string]*Group{"the sender": from, "the receiver": to}[who]
 			ends.EndSnapshots()
 			sender, receiver := <-sent, <-read
-			if sender == nil || !strings.Contains(sender.Error(), ErrClosed.Error()) { // the receiver's answer, if it was that
+			// the receiver's answer, if it was that
+			if sender == nil || !strings.Contains(sender.Error(), ErrClosed.Error()) {
 				t.Errorf("the sender got %v", sender)
 			}
 			if receiver == nil || ends == to && !errors.Is(receiver, ErrClosed) {

@@ -31,8 +31,8 @@ func newAuthority(t testing.TB, name string) *authority {
 		t.Fatal(err)
 	}
 	tmpl := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	raw, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, &key.PublicKey, key)
 	if err != nil {
@@ -55,8 +55,9 @@ func (a *authority) mutual(t testing.TB, trust *authority) *tls.Config {
 		t.Fatal(err)
 	}
 	tmpl := &x509.Certificate{
-		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "node"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "node"}, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter: time.Now().Add(time.Hour), KeyUsage: x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}
 	raw, err := x509.CreateCertificate(rand.Reader, tmpl, a.cert, &key.PublicKey, a.key)
@@ -65,7 +66,8 @@ func (a *authority) mutual(t testing.TB, trust *authority) *tls.Config {
 	}
 	return &tls.Config{
 		Certificates: []tls.Certificate{{Certificate: [][]byte{raw}, PrivateKey: key}},
-		RootCAs:      trust.pool, ClientCAs: trust.pool, ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS13,
+		RootCAs:      trust.pool, ClientCAs: trust.pool,
+		ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS13,
 	}
 }
 
@@ -83,11 +85,14 @@ func TestMutualTLS(t *testing.T) {
 	})
 	t.Run("group", func(t *testing.T) { replicate(t, ts, "1-1", 20) })
 	for name, change := range map[string]func(*Config){
-		"plain text is refused":               nil,
-		"a certificate of another CA":         func(c *Config) { c.Link = link(theirs.mutual(t, ours)) },
-		"we do not speak to another CA's":     func(c *Config) { c.Link = link(ours.mutual(t, theirs)) },
-		"no certificate is refused":           nil,
-		"a certificate for another host name": func(c *Config) { c.Link = link(ours.mutual(t, ours)); c.Link.TLS.ServerName = "elsewhere" },
+		"plain text is refused":           nil,
+		"a certificate of another CA":     func(c *Config) { c.Link = link(theirs.mutual(t, ours)) },
+		"we do not speak to another CA's": func(c *Config) { c.Link = link(ours.mutual(t, theirs)) },
+		"no certificate is refused":       nil,
+		"a certificate for another host name": func(c *Config) {
+			c.Link = link(ours.mutual(t, ours))
+			c.Link.TLS.ServerName = "elsewhere"
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			short := func(c *Config) {
@@ -121,7 +126,8 @@ func TestMutualTLS(t *testing.T) {
 	}
 }
 
-// TestSharedSecret: servers that share a secret speak with each other, with no files beside it. A certificate that names a server speaks for no other one.
+// TestSharedSecret: servers that share a secret speak with each other, with no files beside it.
+// A certificate that names a server speaks for no other one.
 func TestSharedSecret(t *testing.T) {
 	secret, err := nodetls.NewSecret()
 	if err != nil {
@@ -145,16 +151,19 @@ func TestSharedSecret(t *testing.T) {
 	}
 	before := n2.Stats().Strangers
 	liar := listen(t, &b, "n3~c", as("n4"))
-	if _, err := liar.Call(ctx, "n2~b", 1, nil); err == nil || !strings.Contains(err.Error(), "certificate is that of node n4, not of n3") {
+	if _, err := liar.Call(ctx, "n2~b", 1, nil); err == nil ||
+		!strings.Contains(err.Error(), "certificate is that of node n4, not of n3") {
 		t.Errorf("a server with another's certificate asks: got %v", err)
 	}
-	if _, err := n1.Call(ctx, "n3~c", 1, nil); err == nil || !strings.Contains(err.Error(), "certificate is that of node n4, not of n3") {
+	if _, err := n1.Call(ctx, "n3~c", 1, nil); err == nil ||
+		!strings.Contains(err.Error(), "certificate is that of node n4, not of n3") {
 		t.Errorf("a server with another's certificate is asked: got %v", err)
 	}
 	eventually(t, "the stranger is counted", func() bool { return n2.Stats().Strangers > before })
 }
 
-// TestOptionalTLS: while a cluster changes over, servers with TLS, without it and with both speak with each other, except the first with the second.
+// TestOptionalTLS: while a cluster changes over, servers with TLS, without it and with both speak with each other,
+// except the first with the second.
 func TestOptionalTLS(t *testing.T) {
 	ours := newAuthority(t, "ours")
 	var b book
@@ -167,7 +176,8 @@ func TestOptionalTLS(t *testing.T) {
 		to   string
 		ok   bool
 	}{
-		{plain, "half", true}, {half, "plain", true}, {half, "other", true}, {other, "half", true}, {half, "secure", true}, {secure, "half", true},
+		{plain, "half", true}, {half, "plain", true}, {half, "other", true}, {other, "half", true},
+		{half, "secure", true}, {secure, "half", true},
 		{plain, "secure", false}, {secure, "plain", false},
 	} {
 		if _, err := c.from.Call(ctx, c.to, 1, nil); (err == nil) != c.ok {

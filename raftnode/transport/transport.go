@@ -209,8 +209,9 @@ type Stats struct {
 func (t *Transport) Stats() Stats {
 	c := &t.counts
 	return Stats{
-		Connections: c.connections.Load(), Snapshots: c.snapshots.Load(), Frames: c.frames.Load(), Writes: c.writes.Load(), BytesOut: c.bytesOut.Load(),
-		FramesIn: c.framesIn.Load(), BytesIn: c.bytesIn.Load(), Dropped: c.dropped.Load(), Broken: c.broken.Load(), Inbound: t.inbound.Load(),
+		Connections: c.connections.Load(), Snapshots: c.snapshots.Load(), Frames: c.frames.Load(),
+		Writes: c.writes.Load(), BytesOut: c.bytesOut.Load(), FramesIn: c.framesIn.Load(), BytesIn: c.bytesIn.Load(),
+		Dropped: c.dropped.Load(), Broken: c.broken.Load(), Inbound: t.inbound.Load(),
 		Strangers: t.strangers.Load(),
 	}
 }

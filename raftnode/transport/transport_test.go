@@ -106,10 +106,12 @@ func TestHandshakeRefusals(t *testing.T) {
 		{"another cluster", formed, func(h *handshake) { h.cluster = "c2" }, "in cluster c1, not c2"},
 		{"no cluster", formed, func(h *handshake) { h.cluster = "" }, "in cluster c1, not"},
 		{"another disk of the same name", formed, func(h *handshake) { h.to = "n2~old" }, "this is n2~b, not n2~old"},
-		{"control to another disk", formed, func(h *handshake) { h.kind, h.to = kindControl, "n2~old" }, "this is n2~b"},
+		{"control to another disk", formed,
+			func(h *handshake) { h.kind, h.to = kindControl, "n2~old" }, "this is n2~b"},
 		{"its own id", formed, func(h *handshake) { h.from = "n2~b" }, "two servers have one id"},
 		{"unknown kind", formed, func(h *handshake) { h.kind = 9 }, "kind 9 is not known"},
-		{"before the cluster is formed", blank, func(h *handshake) { h.cluster, h.to = "", "n3~c" }, "not in a cluster yet"},
+		{"before the cluster is formed", blank,
+			func(h *handshake) { h.cluster, h.to = "", "n3~c" }, "not in a cluster yet"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -153,7 +155,8 @@ func TestAnotherVersionIsToldWhy(t *testing.T) {
 		raw[4] = version
 		nc := rawDial(t, tr)
 		nc.Write(raw)
-		if err := readAnswer(bufio.NewReader(nc)); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), fmt.Sprintf("speaks version 2 of the protocol, not %d", version)) {
+		if err := readAnswer(bufio.NewReader(nc)); !errors.Is(err, ErrRefused) ||
+			!strings.Contains(err.Error(), fmt.Sprintf("speaks version 2 of the protocol, not %d", version)) {
 			t.Errorf("version %d is told %v", version, err)
 		}
 	}
@@ -174,7 +177,8 @@ func TestAnotherVersionIsToldWhy(t *testing.T) {
 			nc.Close()
 		}
 	}()
-	if _, err := tr.Call(testContext(t), "n2~b", 1, nil); err == nil || !strings.Contains(err.Error(), "another version than 2") {
+	if _, err := tr.Call(testContext(t), "n2~b", 1, nil); err == nil ||
+		!strings.Contains(err.Error(), "another version than 2") {
 		t.Errorf("at the other end: %v", err)
 	}
 }
@@ -427,12 +431,15 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 	var b book
 	ts := []*Transport{listen(t, &b, "n1~a", nil), listen(t, &b, "n2~b", nil), listen(t, &b, "n3~c", nil)}
 	replicate(t, ts, "1-1", 10)
-	left, hold := openGroup(t, ts[0], "2-1"), openGroup(t, ts[1], "2-1") // not closed by anybody, with something in flight
-	go appendOne(left, 1)                                                // ends with the transport
+	// not closed by anybody, with something in flight
+	left, hold := openGroup(t, ts[0], "2-1"), openGroup(t, ts[1], "2-1")
+	go appendOne(left, 1) // ends with the transport
 	eventually(t, "it has arrived", func() bool { return ts[1].Stats().Inbound > 0 })
 	sent := make(chan error, 1)
 	go func() { // ends with the transport
-		sent <- left.InstallSnapshot("n2~b", "n2~b", &raft.InstallSnapshotRequest{RPCHeader: ownHeader(), Size: 1 << 30}, new(raft.InstallSnapshotResponse), zeros(1<<30))
+		sent <- left.InstallSnapshot("n2~b", "n2~b",
+			&raft.InstallSnapshotRequest{RPCHeader: ownHeader(), Size: 1 << 30},
+			new(raft.InstallSnapshotResponse), zeros(1<<30))
 	}()
 	snapshot := <-hold.Consumer()
 	if snapshot.Reader == nil {

@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// Calls whose handler waits for other calls once took all the workers of those: with more of them under way at each of two nodes than there are workers, every one waited for
-// one that had no worker, and so did the probes that tell that a node lives.
+// Calls whose handler waits for other calls once took all the workers of those: with more of them under way at
+// each of two nodes than there are workers, every one waited for one that had no worker, and so did the probes
+// that tell that a node lives.
 func TestCallsThatWaitLeaveRoomForThoseTheyWaitFor(t *testing.T) {
 	const waits, quick, n = 1, 2, maxCalls + 44
 	var b book

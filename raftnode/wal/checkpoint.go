@@ -128,7 +128,8 @@ func (l *SegmentLog) moveOut(s *segment) error {
 		damaged := g.damaged
 		l.mu.Unlock()
 		if damaged != nil { // the group is set aside, so adding records to it is pointless
-			l.cfg.Logger.Warn("a damaged group's newest records are not kept", "group", g.id.String(), "damage", damaged)
+			l.cfg.Logger.Warn("a damaged group's newest records are not kept",
+				"group", g.id.String(), "damage", damaged)
 			continue
 		}
 		if m := g.plan(s); m != nil {

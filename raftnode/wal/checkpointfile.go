@@ -74,8 +74,13 @@ func openFile(cfg Config) (db *bolt.DB, err error) {
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, ErrLocked
 	}
-	if errors.Is(err, boltfile.ErrShort) || errors.Is(err, bolterrors.ErrInvalid) || errors.Is(err, bolterrors.ErrChecksum) {
-		return nil, &CorruptError{Item: "file", Detail: fmt.Sprintf("%v; this disk has forgotten how it voted, in every store, and must not vote again: treat it as a lost disk, and move the data directory away", err)}
+	if errors.Is(err, boltfile.ErrShort) || errors.Is(err, bolterrors.ErrInvalid) ||
+		errors.Is(err, bolterrors.ErrChecksum) {
+		return nil, &CorruptError{
+			Item: "file",
+			Detail: fmt.Sprintf("%v; this disk has forgotten how it voted, in every store, and must not vote again: "+
+				"treat it as a lost disk, and move the data directory away", err),
+		}
 	}
 	if err != nil {
 		return nil, err
@@ -168,7 +173,11 @@ func checkGroup(tx *bolt.Tx, id GroupID) (head, error) {
 	var got head
 	got.first, got.last = bounds(log)
 	if got.first != want.first || got.last != want.last {
-		return head{}, &CorruptError{Group: id, Item: "bounds", Detail: fmt.Sprintf("wanted entries %d to %d, found %d to %d", want.first, want.last, got.first, got.last)}
+		return head{}, &CorruptError{
+			Group:  id,
+			Item:   "bounds",
+			Detail: fmt.Sprintf("wanted entries %d to %d, found %d to %d", want.first, want.last, got.first, got.last),
+		}
 	}
 	err = stable.ForEach(func(k, v []byte) error {
 		got.stable++
@@ -176,7 +185,9 @@ func checkGroup(tx *bolt.Tx, id GroupID) (head, error) {
 		return err
 	})
 	if err == nil && got.stable != want.stable {
-		err = &CorruptError{Group: id, Item: "stable values", Detail: fmt.Sprintf("wanted %d, found %d", want.stable, got.stable)}
+		err = &CorruptError{
+			Group: id, Item: "stable values", Detail: fmt.Sprintf("wanted %d, found %d", want.stable, got.stable),
+		}
 	}
 	return want, err
 }
@@ -218,7 +229,9 @@ func (l *checkpointFile) update(fn func(b *checkpointTx) error) error {
 		return l.db.Update(func(tx *bolt.Tx) error {
 			// Writing would regrow a truncated file, with zeros in place of the lost data.
 			if info, err := os.Stat(l.db.Path()); err != nil || info.Size() < tx.Size() {
-				return errors.Join(err, &CorruptError{Item: "file", Detail: boltfile.ErrShort.Error(), unreadable: true})
+				return errors.Join(err, &CorruptError{
+					Item: "file", Detail: boltfile.ErrShort.Error(), unreadable: true,
+				})
 			}
 			b.tx = tx
 			if err := fn(b); err != nil {
@@ -311,7 +324,10 @@ func (s *checkpointedGroup) get(index uint64, out *raft.Log) error {
 			return err
 		}
 		if h.has(index) && h.dense() {
-			return &CorruptError{Group: s.id, Index: index, Item: itemName(domainLog, indexKey(index)), Detail: "wanted a record, found none"}
+			return &CorruptError{
+				Group: s.id, Index: index, Item: itemName(domainLog, indexKey(index)),
+				Detail: "wanted a record, found none",
+			}
 		}
 		return raft.ErrLogNotFound
 	})

@@ -185,7 +185,9 @@ func metaUint64(tx *bolt.Tx, key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(v) != 8 {
-		return 0, &CorruptError{Item: itemName(domainMeta, key), Detail: fmt.Sprintf("wanted 8 bytes, found %d", len(v))}
+		return 0, &CorruptError{
+			Item: itemName(domainMeta, key), Detail: fmt.Sprintf("wanted 8 bytes, found %d", len(v)),
+		}
 	}
 	return binary.BigEndian.Uint64(v), nil
 }

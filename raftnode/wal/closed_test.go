@@ -29,7 +29,8 @@ func TestClosedGroupsLeaveMemory(t *testing.T) {
 			t.Fatal(when, err, lerr)
 		}
 		got, err := l.Value(testID, key)
-		if string(got) != value || (err == ErrKeyNotFound) != (value == "") || slices.Contains(ids, testID) != (value != "") {
+		if string(got) != value || (err == ErrKeyNotFound) != (value == "") ||
+			slices.Contains(ids, testID) != (value != "") {
 			t.Fatalf("%s: got %q, %v, groups %v; want %q", when, got, err, ids, value)
 		}
 		if _, err := l.Value(testID, []byte("other")); err != ErrKeyNotFound {
@@ -78,8 +79,10 @@ func TestGroupsComeAndGoDuringCheckpoints(t *testing.T) {
 				if (i+n)%5 == 0 {
 					err = errors.Join(err, l.Scrub())
 				}
-				if got, verr := l.Value(id, key); err != nil || first != i-1 || last != i-1 || !bytes.Equal(got, indexKey(i)) {
-					t.Errorf("group %s, round %d: entries %d to %d, value %x, %v, %v", id, i, first, last, got, err, verr)
+				if got, verr := l.Value(id, key); err != nil || first != i-1 || last != i-1 ||
+					!bytes.Equal(got, indexKey(i)) {
+					t.Errorf("group %s, round %d: entries %d to %d, value %x, %v, %v",
+						id, i, first, last, got, err, verr)
 					return
 				}
 			}

@@ -18,7 +18,12 @@ var testID = GroupID{Store: 7, Incarnation: 1}
 
 // smallConfig is of a log whose segments cost little to make.
 func smallConfig(t *testing.T) Config {
-	return Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk", SegmentSize: 2 * segmentHead, OnFatal: func(error) {}}
+	return Config{
+		Path:        filepath.Join(t.TempDir(), "raft.db"),
+		NodeID:      "disk",
+		SegmentSize: 2 * segmentHead,
+		OnFatal:     func(error) {},
+	}
 }
 
 // checkpointAll moves all that the closed log has in segments to the bbolt file.
@@ -71,7 +76,8 @@ func fill(t *testing.T) Config {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(s.StoreLogs(testEntries(1, 9)), s.SetUint64([]byte("LastVoteTerm"), 4), s.Set([]byte("LastVoteCand"), []byte("n1"))); err != nil {
+		if err := errors.Join(s.StoreLogs(testEntries(1, 9)), s.SetUint64([]byte("LastVoteTerm"), 4),
+			s.Set([]byte("LastVoteCand"), []byte("n1"))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -133,13 +139,17 @@ func TestDamageIsAnError(t *testing.T) {
 		{"last entry gone", func(tx *bolt.Tx) error { return group(tx).Bucket(logBucket).Delete(indexKey(9)) }, 0},
 		{"first entry gone", func(tx *bolt.Tx) error { return group(tx).Bucket(logBucket).Delete(indexKey(1)) }, 0},
 		{"middle entry gone", func(tx *bolt.Tx) error { return group(tx).Bucket(logBucket).Delete(indexKey(5)) }, 5},
-		{"entry under another index", func(tx *bolt.Tx) error { return rename(group(tx).Bucket(logBucket), indexKey(5), indexKey(6)) }, 5},
+		{"entry under another index",
+			func(tx *bolt.Tx) error { return rename(group(tx).Bucket(logBucket), indexKey(5), indexKey(6)) }, 5},
 		{"entry of another group", func(tx *bolt.Tx) error {
 			other := tx.Bucket(GroupID{Store: 8, Incarnation: 1}.bytes())
-			return group(tx).Bucket(logBucket).Put(indexKey(3), append([]byte(nil), other.Bucket(logBucket).Get(indexKey(3))...))
+			return group(tx).Bucket(logBucket).
+				Put(indexKey(3), append([]byte(nil), other.Bucket(logBucket).Get(indexKey(3))...))
 		}, 3},
-		{"record cut short", func(tx *bolt.Tx) error { return group(tx).Bucket(logBucket).Put(indexKey(2), []byte("ab")) }, 2},
-		{"vote gone", func(tx *bolt.Tx) error { return group(tx).Bucket(stableBucket).Delete([]byte("LastVoteTerm")) }, 0},
+		{"record cut short",
+			func(tx *bolt.Tx) error { return group(tx).Bucket(logBucket).Put(indexKey(2), []byte("ab")) }, 2},
+		{"vote gone",
+			func(tx *bolt.Tx) error { return group(tx).Bucket(stableBucket).Delete([]byte("LastVoteTerm")) }, 0},
 		{"vote under another key", func(tx *bolt.Tx) error {
 			return rename(group(tx).Bucket(stableBucket), []byte("LastVoteTerm"), []byte("LastVoteTerl"))
 		}, 0},
@@ -229,7 +239,8 @@ func TestFlippedFileIsNeverReadWrong(t *testing.T) {
 		}
 		if err := readAll(cfg); err != nil {
 			errs++
-			if strings.Contains(err.Error(), "silently") || errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, errVote) {
+			if strings.Contains(err.Error(), "silently") || errors.Is(err, raft.ErrLogNotFound) ||
+				errors.Is(err, errVote) {
 				t.Errorf("byte %d: %v", used[i], err)
 			}
 		}
@@ -283,8 +294,9 @@ func TestFailedCommit(t *testing.T) {
 				_, openErr := l.Open(GroupID{1, 1})
 				_, groupsErr := l.Groups()
 				for name, err := range map[string]error{
-					"store": s.StoreLogs(testEntries(1, 1)), "set": s.SetUint64([]byte("k"), 1), "last": lastErr, "get": getErr,
-					"log": s.GetLog(1, new(raft.Log)), "open": openErr, "groups": groupsErr, "remove": l.Remove(GroupID{1, 1}),
+					"store": s.StoreLogs(testEntries(1, 1)), "set": s.SetUint64([]byte("k"), 1),
+					"last": lastErr, "get": getErr, "log": s.GetLog(1, new(raft.Log)), "open": openErr,
+					"groups": groupsErr, "remove": l.Remove(GroupID{1, 1}),
 				} {
 					if !errors.Is(err, boom) {
 						t.Errorf("%s after the failure: got %v", name, err)
@@ -313,7 +325,8 @@ func TestFailedCommit(t *testing.T) {
 }
 
 func FuzzDecodeEntry(f *testing.F) {
-	good, err := appendEntry(nil, testID, &raft.Log{Index: 9, Term: 3, Type: raft.LogNoop, Data: []byte("data"), Extensions: []byte("ext")})
+	good, err := appendEntry(nil, testID,
+		&raft.Log{Index: 9, Term: 3, Type: raft.LogNoop, Data: []byte("data"), Extensions: []byte("ext")})
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -25,7 +25,8 @@ func eachGroup(tx *bolt.Tx, f func(GroupID) error) error {
 			continue
 		}
 		if len(name) != groupIDSize || bytes.Compare(before, name) >= 0 {
-			return damagedDirectory("wanted names of %d bytes in order, found %.32x behind %x", groupIDSize, name, before)
+			return damagedDirectory("wanted names of %d bytes in order, found %.32x behind %x",
+				groupIDSize, name, before)
 		}
 		if err := f(groupIDFrom(name)); err != nil {
 			return err

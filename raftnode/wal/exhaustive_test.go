@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The power goes at every single operation on the segments, in turn. What was acknowledged is there afterwards, what was not is there whole or not at all, and
-// the log works on.
+// The power goes at every single operation on the segments, in turn.
+// What was acknowledged is there afterwards, what was not is there whole or not at all, and the log works on.
 func TestPowerCutAtEveryStep(t *testing.T) {
 	t.Parallel()
 	steps := crashScenario()
@@ -23,7 +23,14 @@ func TestPowerCutAtEveryStep(t *testing.T) {
 		checkpointed, cuts := 0, 0
 		for at := 0; ; at++ {
 			dir := &memFolder{left: at, files: map[string]*memFile{}}
-			cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk", SegmentSize: segmentHead + 3000, Resting: 2, Segments: dir, OnFatal: func(error) {}}
+			cfg := Config{
+				Path:        filepath.Join(t.TempDir(), "raft.db"),
+				NodeID:      "disk",
+				SegmentSize: segmentHead + 3000,
+				Resting:     2,
+				Segments:    dir,
+				OnFatal:     func(error) {},
+			}
 			rng := rand.New(rand.NewPCG(uint64(at), 7))
 			acked, torn, after := map[GroupID]content{}, GroupID{}, content{}
 			l, err := OpenSegments(cfg)
@@ -50,7 +57,8 @@ func TestPowerCutAtEveryStep(t *testing.T) {
 			for id, want := range acked {
 				got := holds(t, l, id)
 				if !same(got, want) && !(id == torn && same(got, after)) {
-					t.Fatalf("power cut at operation %d (lossy: %v): group %s has %v, wanted %v", at, lossy, id, got, want)
+					t.Fatalf("power cut at operation %d (lossy: %v): group %s has %v, wanted %v",
+						at, lossy, id, got, want)
 				}
 			}
 			s, err := l.Open(GroupID{9, 9})
@@ -82,13 +90,15 @@ func TestPowerCutAtEveryStep(t *testing.T) {
 			}
 		}
 		if cuts < 150 || checkpointed < 50 {
-			t.Errorf("%d cuts, %d of them after a segment was checkpointed: the test has seen too little", cuts, checkpointed)
+			t.Errorf("%d cuts, %d of them after a segment was checkpointed: the test has seen too little",
+				cuts, checkpointed)
 		}
 	}
 }
 
-// Every single bit of the written part is flipped, one at a time (every byte, one bit of it). After a clean close nothing may be missing without an error; after a
-// crash the last batch may, since it looks like one that was never finished; TestWhatACrashHides has more.
+// Every single bit of the written part is flipped, one at a time (every byte, one bit of it). After a clean close
+// nothing may be missing without an error; after a crash the last batch may, since it looks like one that was never
+// finished; TestWhatACrashHides has more.
 func TestFlippedBits(t *testing.T) {
 	t.Parallel()
 	const n = 6
@@ -117,7 +127,8 @@ func TestFlippedBits(t *testing.T) {
 			dir := t.TempDir()
 			again := cfg
 			again.Path = filepath.Join(dir, "raft.db")
-			if err := errors.Join(os.WriteFile(segmentFile(again, 1), damaged, 0o600), os.WriteFile(again.Path, meta, 0o600)); err != nil {
+			if err := errors.Join(os.WriteFile(segmentFile(again, 1), damaged, 0o600),
+				os.WriteFile(again.Path, meta, 0o600)); err != nil {
 				t.Fatal(err)
 			}
 			what := fmt.Sprintf("bit of byte %d flipped (clean: %v)", at, clean)

@@ -22,7 +22,8 @@ func TestWhereTheLogIsOnlyGrows(t *testing.T) {
 		}
 		at := l.Stats()
 		if at.Segment <= before.Segment || at.Next < before.Next {
-			t.Fatalf("start %d begins at segment %d, batch %d; the log was at %d, %d", start, at.Segment, at.Next, before.Segment, before.Next)
+			t.Fatalf("start %d begins at segment %d, batch %d; the log was at %d, %d",
+				start, at.Segment, at.Next, before.Segment, before.Next)
 		}
 		s, err := l.Open(wal.GroupID{Store: 1, Incarnation: 1})
 		if err != nil {

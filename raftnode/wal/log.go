@@ -25,7 +25,8 @@ func (id GroupID) MarshalText() ([]byte, error) { return []byte(id.String()), ni
 // UnmarshalText reads what String returns, and nothing else.
 func (id *GroupID) UnmarshalText(text []byte) error {
 	var read GroupID
-	if n, _ := fmt.Sscanf(string(text), "%d-%d", &read.Store, &read.Incarnation); n != 2 || read.String() != string(text) {
+	if n, _ := fmt.Sscanf(string(text), "%d-%d", &read.Store, &read.Incarnation); n != 2 ||
+		read.String() != string(text) {
 		return fmt.Errorf("%q is no group: wanted a store and an incarnation, as in 7-1", text)
 	}
 	*id = read

@@ -101,7 +101,8 @@ func (m *model) store(t *rapid.T) {
 			Type:       raft.LogType(rapid.Byte().Draw(t, "type")),
 			Data:       data.Draw(t, "data"),
 			Extensions: data.Draw(t, "extensions"),
-			AppendedAt: time.Unix(rapid.Int64Range(-1<<33, 1<<33).Draw(t, "s"), rapid.Int64Range(0, 1e9-1).Draw(t, "ns")),
+			AppendedAt: time.Unix(rapid.Int64Range(-1<<33, 1<<33).Draw(t, "s"),
+				rapid.Int64Range(0, 1e9-1).Draw(t, "ns")),
 		}
 		logs = append(logs, l)
 	}

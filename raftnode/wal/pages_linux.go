@@ -16,7 +16,8 @@ func readSingly(tx *bolt.Tx) error { return advise(tx, syscall.MADV_RANDOM) }
 
 // advise needs the transaction: while one is open, bbolt does not move its mapping.
 func advise(tx *bolt.Tx, advice uintptr) error {
-	if _, _, errno := syscall.Syscall(syscall.SYS_MADVISE, tx.DB().Info().Data, uintptr(tx.Size()), advice); errno != 0 {
+	if _, _, errno := syscall.Syscall(syscall.SYS_MADVISE, tx.DB().Info().Data,
+		uintptr(tx.Size()), advice); errno != 0 {
 		return errno
 	}
 	return nil

@@ -31,7 +31,8 @@ func TestReadOnly(t *testing.T) {
 				}
 				return files
 			}
-			if err := os.WriteFile(filepath.Join(dir, segmentName(1)+spareSuffix), []byte("left behind"), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(dir, segmentName(1)+spareSuffix),
+				[]byte("left behind"), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			before := content()
@@ -50,7 +51,8 @@ func TestReadOnly(t *testing.T) {
 			}
 			entry := []*raft.Log{{Index: n + 1, Term: 3}}
 			for what, err := range map[string]error{
-				"StoreLogs": s.StoreLogs(entry), "Begin": s.Begin(entry), "DeleteRange": s.DeleteRange(1, 2), "Set": s.Set([]byte("k"), nil),
+				"StoreLogs": s.StoreLogs(entry), "Begin": s.Begin(entry),
+				"DeleteRange": s.DeleteRange(1, 2), "Set": s.Set([]byte("k"), nil),
 				"Close": errors.Join(s.Close(), l.Remove(GroupID{1, 1})),
 			} {
 				if !errors.Is(err, ErrReadOnly) {

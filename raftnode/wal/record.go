@@ -77,7 +77,11 @@ func seal(domain byte, id GroupID, key, b []byte) []byte {
 // its Index.
 func unseal(domain byte, id GroupID, key, b []byte) ([]byte, error) {
 	if len(b) < sealSize {
-		return nil, &CorruptError{Group: id, Item: itemName(domain, key), Detail: fmt.Sprintf("wanted at least %d bytes, found %d", sealSize, len(b))}
+		return nil, &CorruptError{
+			Group:  id,
+			Item:   itemName(domain, key),
+			Detail: fmt.Sprintf("wanted at least %d bytes, found %d", sealSize, len(b)),
+		}
 	}
 	want, got := binary.BigEndian.Uint32(b), checksum(domain, id, key, b[sealSize:])
 	if want != got {
@@ -138,7 +142,9 @@ func decodeEntry(id GroupID, index uint64, b []byte, out *raft.Log) error {
 		return err
 	}
 	corrupt := func(format string, args ...any) error {
-		return &CorruptError{Group: id, Index: index, Item: itemName(domainLog, key), Detail: fmt.Sprintf(format, args...)}
+		return &CorruptError{
+			Group: id, Index: index, Item: itemName(domainLog, key), Detail: fmt.Sprintf(format, args...),
+		}
 	}
 	if len(p) < recordHeader {
 		return corrupt("wanted at least %d bytes, found %d", recordHeader, len(p))
@@ -206,7 +212,11 @@ func decodeHead(id GroupID, b []byte) (head, error) {
 		return head{}, err
 	}
 	if len(p) != headSize {
-		return head{}, &CorruptError{Group: id, Item: itemName(domainHead, headKey), Detail: fmt.Sprintf("wanted %d bytes, found %d", headSize, len(p))}
+		return head{}, &CorruptError{
+			Group:  id,
+			Item:   itemName(domainHead, headKey),
+			Detail: fmt.Sprintf("wanted %d bytes, found %d", headSize, len(p)),
+		}
 	}
 	n := func(at int) uint64 { return binary.BigEndian.Uint64(p[at:]) }
 	return head{first: n(0), last: n(8), entries: n(16), stable: n(24)}, nil

@@ -26,15 +26,26 @@ func TestPowerCutInScrub(t *testing.T) {
 	for i, s := range crashScenario()[:48] {
 		steps = append(steps, s)
 		if i%12 == 11 {
-			steps = append(steps, crashStep{s.group, func(l *SegmentLog, _ Store) error { return l.Scrub() }, func(*content) {}})
+			steps = append(steps, crashStep{
+				s.group, func(l *SegmentLog, _ Store) error { return l.Scrub() }, func(*content) {},
+			})
 		} else {
-			steps = append(steps, crashStep{s.group, func(l *SegmentLog, _ Store) error { return l.Trim() }, func(*content) {}})
+			steps = append(steps, crashStep{
+				s.group, func(l *SegmentLog, _ Store) error { return l.Trim() }, func(*content) {},
+			})
 		}
 	}
 	at := 0
 	for cut := true; cut; at++ {
 		dir := &memFolder{left: at, files: map[string]*memFile{}}
-		cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk", SegmentSize: segmentHead + 3000, Resting: 1, Segments: dir, OnFatal: func(error) {}}
+		cfg := Config{
+			Path:        filepath.Join(t.TempDir(), "raft.db"),
+			NodeID:      "disk",
+			SegmentSize: segmentHead + 3000,
+			Resting:     1,
+			Segments:    dir,
+			OnFatal:     func(error) {},
+		}
 		acked, torn, after := map[GroupID]content{}, GroupID{}, content{}
 		if l, err := OpenSegments(cfg); err == nil {
 			l.file.failpoint = func() error {
@@ -111,13 +122,17 @@ func TestTrimFreesTheFileAndMovesNothing(t *testing.T) {
 	}
 	succeed(t, l.Trim())
 	if inFile("DELETED") || inFile("newest") || !l.Traces(removedID) {
-		t.Errorf("deleted entries stay: %v; the newest was moved: %v; traces: %v", inFile("DELETED"), inFile("newest"), l.Traces(removedID))
+		t.Errorf("deleted entries stay: %v; the newest was moved: %v; traces: %v",
+			inFile("DELETED"), inFile("newest"), l.Traces(removedID))
 	}
 	succeed(t, l.Close())
 	l, err = OpenSegments(cfg)
 	succeed(t, err)
 	defer l.Close()
-	for id, want := range map[GroupID]content{cutID: {entries: map[uint64]string{2: "older", 3: "newest"}}, removedID: {}} {
+	for id, want := range map[GroupID]content{
+		cutID:     {entries: map[uint64]string{2: "older", 3: "newest"}},
+		removedID: {},
+	} {
 		if got := holds(t, l, id); !same(got, want) {
 			t.Errorf("group %s has %v, want %v", id, got, want)
 		}
@@ -128,7 +143,13 @@ func TestTrimFreesTheFileAndMovesNothing(t *testing.T) {
 func TestScrubLeavesNothing(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	l, err := OpenSegments(Config{Path: filepath.Join(dir, "raft.db"), NodeID: "n", SegmentSize: segmentHead + 8<<10, Resting: 1, OnFatal: func(err error) { t.Error(err) }})
+	l, err := OpenSegments(Config{
+		Path:        filepath.Join(dir, "raft.db"),
+		NodeID:      "n",
+		SegmentSize: segmentHead + 8<<10,
+		Resting:     1,
+		OnFatal:     func(err error) { t.Error(err) },
+	})
 	succeed(t, err)
 	defer l.Close()
 	other, err := l.Open(GroupID{99, 1})

@@ -256,7 +256,8 @@ func (s *segment) readHead(node string) (unused bool, err error) {
 		return false, s.corrupt(0, "head: wanted CRC %08x, found %08x", want, got)
 	}
 	if format := binary.BigEndian.Uint32(b[4:]); format != segmentFormat {
-		return false, fmt.Errorf("%s: wanted format %d, found %d: written by another version", s.name, segmentFormat, format)
+		return false, fmt.Errorf("%s: wanted format %d, found %d: written by another version",
+			s.name, segmentFormat, format)
 	}
 	if id := string(b[fixed : fixed+idLen]); id != node {
 		return false, fmt.Errorf("%s: %w: wanted %q, found %q", s.name, ErrWrongNode, node, id)
@@ -274,7 +275,8 @@ func (s *segment) readHead(node string) (unused bool, err error) {
 		return false, err
 	}
 	if number, at, found := s.nextWhole(data, s.end); found {
-		return false, s.corrupt(0, "wanted a head, found the mark of a segment that is not begun, but its batch %d at byte %d: the head is lost", number, at)
+		return false, s.corrupt(0, "wanted a head, found the mark of a segment that is not begun, "+
+			"but its batch %d at byte %d: the head is lost", number, at)
 	}
 	return true, nil
 }
@@ -365,7 +367,8 @@ func (s *segment) scan(apply func(at int64, payload []byte) error) (next uint64,
 		s.end += batchHead + int64(len(payload))
 	}
 	if number, at, found := s.nextWhole(data, s.end); found {
-		return 0, s.corrupt(s.end, "wanted batch %d, found none, but batch %d at byte %d: a part in the middle is damaged", next, number, at)
+		return 0, s.corrupt(s.end,
+			"wanted batch %d, found none, but batch %d at byte %d: a part in the middle is damaged", next, number, at)
 	}
 	return next, nil
 }

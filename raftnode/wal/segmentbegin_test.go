@@ -12,7 +12,8 @@ import (
 func openHeld(t *testing.T, dir *memFolder) *SegmentLog {
 	t.Helper()
 	l, err := OpenSegments(Config{
-		Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk", SegmentSize: segmentHead + 3000, Resting: 2, Segments: dir, OnFatal: func(error) {},
+		Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk", SegmentSize: segmentHead + 3000,
+		Resting: 2, Segments: dir, OnFatal: func(error) {},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -32,7 +33,8 @@ func entry(index uint64, data string) *raft.Log {
 	return &raft.Log{Index: index, Term: 1, Data: []byte(data)}
 }
 
-// What is begun can be read at once, is pending until the disk has it, and reaches the disk before anything that is written later.
+// What is begun can be read at once, is pending until the disk has it, and reaches the disk before anything
+// that is written later.
 func TestBegunEntries(t *testing.T) {
 	dir := &memFolder{left: -1, files: map[string]*memFile{}}
 	l := openHeld(t, dir)

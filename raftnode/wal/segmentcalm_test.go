@@ -11,7 +11,13 @@ import (
 // anybody writing.
 func TestSegmentsAreCheckpointedWhenItIsCalm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, err := OpenSegments(Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "n", SegmentSize: segmentHead + 8<<10, Resting: 6, OnFatal: func(err error) { t.Error(err) }})
+		l, err := OpenSegments(Config{
+			Path:        filepath.Join(t.TempDir(), "raft.db"),
+			NodeID:      "n",
+			SegmentSize: segmentHead + 8<<10,
+			Resting:     6,
+			OnFatal:     func(err error) { t.Error(err) },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

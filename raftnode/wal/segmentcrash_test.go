@@ -17,7 +17,8 @@ import (
 
 var errCut = errors.New("the power is gone")
 
-// memFolder is a folder that loses what was not synced. After so many operations the power is gone: nothing succeeds any more until restart.
+// memFolder is a folder that loses what was not synced. After so many operations the power is gone:
+// nothing succeeds any more until restart.
 type memFolder struct {
 	mu    sync.Mutex
 	left  int // operations until the power goes; negative: it stays
@@ -217,7 +218,9 @@ func crashScenario() (steps []crashStep) {
 		for range n {
 			next[id]++
 			serial++
-			logs = append(logs, &raft.Log{Index: next[id], Term: 1, Data: fmt.Appendf(nil, "%d-%0*d", serial, size, serial)})
+			logs = append(logs, &raft.Log{
+				Index: next[id], Term: 1, Data: fmt.Appendf(nil, "%d-%0*d", serial, size, serial),
+			})
 		}
 		write := func(_ *SegmentLog, s Store) error { return s.StoreLogs(logs) }
 		if serial%2 == 0 {
@@ -236,12 +239,17 @@ func crashScenario() (steps []crashStep) {
 		}})
 	}
 	cut := func(id GroupID, lo, hi uint64) {
-		steps = append(steps, crashStep{id, func(_ *SegmentLog, s Store) error { return s.DeleteRange(lo, hi) }, func(c *content) {
-			maps.DeleteFunc(c.entries, func(i uint64, _ string) bool { return lo <= i && i <= hi })
-		}})
+		steps = append(steps, crashStep{
+			id, func(_ *SegmentLog, s Store) error { return s.DeleteRange(lo, hi) }, func(c *content) {
+				maps.DeleteFunc(c.entries, func(i uint64, _ string) bool { return lo <= i && i <= hi })
+			},
+		})
 	}
 	term := func(id GroupID, n uint64) {
-		steps = append(steps, crashStep{id, func(_ *SegmentLog, s Store) error { return s.SetUint64([]byte("CurrentTerm"), n) }, func(c *content) { c.term = n }})
+		steps = append(steps, crashStep{
+			id, func(_ *SegmentLog, s Store) error { return s.SetUint64([]byte("CurrentTerm"), n) },
+			func(c *content) { c.term = n },
+		})
 	}
 	for round := range uint64(6) {
 		for i, id := range groups {
@@ -265,7 +273,8 @@ func crashScenario() (steps []crashStep) {
 	return steps
 }
 
-// run carries out the scenario until the power goes. It returns what each group holds, and what it would if the last step took effect as well.
+// run carries out the scenario until the power goes. It returns what each group holds, and what it would if the last
+// step took effect as well.
 func runCrash(t *testing.T, l *SegmentLog, steps []crashStep) (acked map[GroupID]content, torn GroupID, after content) {
 	t.Helper()
 	acked = map[GroupID]content{}

@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// TestWhatACrashHides holds DESIGN.md's section on damage to its word: after a crash, what is damaged at the end of the log is taken for what the crash left, whatever it was; everything else is
-// refused, and after a clean close that is too.
+// TestWhatACrashHides holds DESIGN.md's section on damage to its word: after a crash, what is damaged at the
+// end of the log is taken for what the crash left, whatever it was; everything else is refused, and after a
+// clean close that is too.
 func TestWhatACrashHides(t *testing.T) {
 	const n = 200 // the second segment is not half full, so the third is not prepared
 	cut := func(clean bool) (cfg Config, ends [3][]int64) {
@@ -25,14 +26,19 @@ func TestWhatACrashHides(t *testing.T) {
 				t.Fatal(unused, err)
 			}
 			ends[number] = append(ends[number], s.end)
-			if _, err := s.scan(func(int64, []byte) error { ends[number] = append(ends[number], s.end); return nil }); err != nil {
+			if _, err := s.scan(func(int64, []byte) error {
+				ends[number] = append(ends[number], s.end)
+				return nil
+			}); err != nil {
 				t.Fatal(err)
 			}
-			ends[number] = append(ends[number][1:], s.end) // of each batch the place where it begins, and the end of the last one
+			// of each batch the place where it begins, and the end of the last one
+			ends[number] = append(ends[number][1:], s.end)
 			file.Close()
 		}
 		if len(ends[2])-1 < 4 || len(ends[1])+len(ends[2])-2 != n {
-			t.Fatalf("the segments have %d and %d batches: choose another number of entries", len(ends[1])-1, len(ends[2])-1)
+			t.Fatalf("the segments have %d and %d batches: choose another number of entries",
+				len(ends[1])-1, len(ends[2])-1)
 		}
 		if _, err := os.Stat(segmentFile(cfg, 3)); !os.IsNotExist(err) {
 			t.Fatalf("segment 3 is there already: %v", err)
@@ -72,15 +78,18 @@ func TestWhatACrashHides(t *testing.T) {
 			at, _ := batch(3)
 			return raw[:at]
 		}, 3},
-		{"all batches of the newest segment are zeroes, and its head is not", 2, func(raw []byte, _ func(int) (int64, int64)) []byte {
-			clear(raw[segmentHead:])
-			return raw
-		}, newest},
+		{"all batches of the newest segment are zeroes, and its head is not",
+			2, func(raw []byte, _ func(int) (int64, int64)) []byte {
+				clear(raw[segmentHead:])
+				return raw
+			}, newest},
 		{"the newest segment is zeroes", 2, all, newest},
 		{"the newest segment is gone", 2, gone, newest},
 		{"the third last batch is zeroes", 2, zero(3, 3), 0},
-		{"the newest segment's head is damaged", 2, func(raw []byte, _ func(int) (int64, int64)) []byte { raw[20] ^= 1; return raw }, 0},
-		{"the newest segment's head is zeroes", 2, func(raw []byte, _ func(int) (int64, int64)) []byte { clear(raw[:segmentHead]); return raw }, 0},
+		{"the newest segment's head is damaged", 2,
+			func(raw []byte, _ func(int) (int64, int64)) []byte { raw[20] ^= 1; return raw }, 0},
+		{"the newest segment's head is zeroes", 2,
+			func(raw []byte, _ func(int) (int64, int64)) []byte { clear(raw[:segmentHead]); return raw }, 0},
 		{"the last batch of the segment before is zeroes", 1, zero(1, 1), 0},
 		{"the segment before is zeroes", 1, all, 0},
 		{"the segment before is gone", 1, gone, 0},
@@ -93,7 +102,9 @@ func TestWhatACrashHides(t *testing.T) {
 				t.Fatal(err)
 			}
 			at := ends[row.segment]
-			harmed := row.harm(slices.Clone(raw), func(back int) (int64, int64) { return at[len(at)-1-back], at[len(at)-back] })
+			harmed := row.harm(slices.Clone(raw), func(back int) (int64, int64) {
+				return at[len(at)-1-back], at[len(at)-back]
+			})
 			if bytes.Equal(harmed, raw) {
 				t.Fatalf("%s: nothing is harmed", row.name)
 			}
@@ -110,15 +121,18 @@ func TestWhatACrashHides(t *testing.T) {
 				lost = len(ends[2]) - 1
 			}
 			got, err := survey(t, cfg, row.name)
-			if refused := clean || lost == 0; refused && !errors.Is(err, ErrCorrupt) || !refused && (err != nil || got != n-lost) {
-				t.Errorf("%s (clean close: %v): %d of %d entries, %v; want %d missing, or a refusal if that is 0 or the close was clean", row.name, clean, got, n, err, lost)
+			if refused := clean || lost == 0; refused && !errors.Is(err, ErrCorrupt) ||
+				!refused && (err != nil || got != n-lost) {
+				t.Errorf("%s (clean close: %v): %d of %d entries, %v; want %d missing, "+
+					"or a refusal if that is 0 or the close was clean", row.name, clean, got, n, err, lost)
 			}
 		}
 	}
 	// A segment that was prepared behind the newest says that it was begun.
 	cfg, ends := cut(false)
 	zeroes := make([]byte, cfg.SegmentSize)
-	if err := errors.Join(os.WriteFile(segmentFile(cfg, 2), zeroes, 0o600), os.WriteFile(segmentFile(cfg, 3), zeroes, 0o600)); err != nil {
+	if err := errors.Join(os.WriteFile(segmentFile(cfg, 2), zeroes, 0o600),
+		os.WriteFile(segmentFile(cfg, 3), zeroes, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := survey(t, cfg, "the newest but a prepared one is zeroes"); !errors.Is(err, ErrCorrupt) {
@@ -138,7 +152,8 @@ func TestWhatACrashHides(t *testing.T) {
 	if got, err := survey(t, long, "all segments but the first are gone"); err != nil || got != len(ends[1])-1 {
 		t.Errorf("all segments but the first are gone: %d entries, %v; want its %d", got, err, len(ends[1])-1)
 	}
-	// Once the log was opened again, its new segment says where the one before ends, and nothing is hidden there any more.
+	// Once the log was opened again, its new segment says where the one before ends, and nothing is
+	// hidden there any more.
 	cfg, ends = cut(false)
 	if got, err := survey(t, cfg, "after the crash"); got != n || err != nil {
 		t.Fatalf("%d entries, %v", got, err)

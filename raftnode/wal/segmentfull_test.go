@@ -40,14 +40,15 @@ func (l *SegmentLog) checkpointedTo(n int) int {
 	return len(l.full)
 }
 
-// Found by TestChaos: a node whose disk was full while it prepared a segment ended when it needed that segment, although there was room again by then, and
-// then it was one of two that were down.
+// Found by TestChaos: a node whose disk was full while it prepared a segment ended when it needed that segment,
+// although there was room again by then, and then it was one of two that were down.
 func TestASegmentThatCouldNotBePreparedIsTriedAgain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	dir := &fullFolder{Folder: osFolder(filepath.Dir(path))}
 	var fatal atomic.Pointer[error]
 	l, err := OpenSegments(Config{
-		Path: path, Segments: dir, NodeID: "disk", SegmentSize: segmentHead + 8<<10, Resting: 2, OnFatal: func(err error) { fatal.Store(&err) },
+		Path: path, Segments: dir, NodeID: "disk", SegmentSize: segmentHead + 8<<10, Resting: 2,
+		OnFatal: func(err error) { fatal.Store(&err) },
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -27,7 +27,14 @@ func TestFilesOfCheckpointedSegmentsAreUsedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "raft.db")
 		dir := &countingFolder{Folder: osFolder(filepath.Dir(path))}
-		cfg := Config{Path: path, Segments: dir, NodeID: "n", SegmentSize: segmentHead + 8<<10, Resting: 2, OnFatal: func(err error) { t.Error(err) }}
+		cfg := Config{
+			Path:        path,
+			Segments:    dir,
+			NodeID:      "n",
+			SegmentSize: segmentHead + 8<<10,
+			Resting:     2,
+			OnFatal:     func(err error) { t.Error(err) },
+		}
 		l, err := OpenSegments(cfg)
 		if err != nil {
 			t.Fatal(err)
@@ -81,7 +88,8 @@ func TestFilesOfCheckpointedSegmentsAreUsedAgain(t *testing.T) {
 	})
 }
 
-// A segment whose head is gone, so that the mark of the time before it was begun is back, is not taken for one that was never begun.
+// A segment whose head is gone, so that the mark of the time before it was begun is back, is not taken for one
+// that was never begun.
 func TestALostHeadOfAUsedFile(t *testing.T) {
 	for _, row := range []struct {
 		name    string
@@ -127,7 +135,8 @@ func TestALostHeadOfAUsedFile(t *testing.T) {
 				t.Fatalf("with its head: unused %v, first batch %d, %v", unused, got.first, err)
 			}
 			if next, err := got.scan(func(int64, []byte) error { return nil }); err != nil || next != 40+row.batches {
-				t.Fatalf("with its head: the next batch is %d, %v; what the file held before is not this segment's", next, err)
+				t.Fatalf("with its head: the next batch is %d, %v; what the file held before is not this segment's",
+					next, err)
 			}
 			if _, err := f.WriteAt(mark, 0); err != nil {
 				t.Fatal(err)

@@ -7,12 +7,20 @@ import (
 	"testing/synctest"
 )
 
-// On a disk with little room, segments rest whose entries are needed: the bbolt file would grow by more than they take. What is needed no more goes.
+// On a disk with little room, segments rest whose entries are needed: the bbolt file would grow by more than they take.
+// What is needed no more goes.
 func TestSegmentsThatAreNeededRestWhenRoomIsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var tight atomic.Bool
 		tight.Store(true)
-		l, err := OpenSegments(Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "n", SegmentSize: segmentHead + 8<<10, Resting: 6, Tight: tight.Load, OnFatal: func(err error) { t.Error(err) }})
+		l, err := OpenSegments(Config{
+			Path:        filepath.Join(t.TempDir(), "raft.db"),
+			NodeID:      "n",
+			SegmentSize: segmentHead + 8<<10,
+			Resting:     6,
+			Tight:       tight.Load,
+			OnFatal:     func(err error) { t.Error(err) },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

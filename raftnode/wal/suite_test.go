@@ -138,7 +138,8 @@ func testRoundTrip(t *testing.T, open opener) {
 		log  raft.Log
 	}{
 		{"all zero", raft.Log{}},
-		{"command", raft.Log{Term: 5, Type: raft.LogCommand, Data: []byte("data"), Extensions: []byte("ext"), AppendedAt: at}},
+		{"command",
+			raft.Log{Term: 5, Type: raft.LogCommand, Data: []byte("data"), Extensions: []byte("ext"), AppendedAt: at}},
 		{"only extensions", raft.Log{Term: 1<<64 - 1, Extensions: []byte{0}}},
 		{"configuration", raft.Log{Term: 1, Type: raft.LogConfiguration, Data: bytes.Repeat([]byte{0xff}, 70_000)}},
 		{"unknown type", raft.Log{Type: 255, AppendedAt: time.Unix(-1, 1).UTC()}},
@@ -179,8 +180,9 @@ func testRoundTrip(t *testing.T, open opener) {
 
 // differ says how two entries differ, or nothing.
 func differ(got, want *raft.Log) string {
-	if got.Index != want.Index || got.Term != want.Term || got.Type != want.Type || !got.AppendedAt.Equal(want.AppendedAt) ||
-		!bytes.Equal(got.Data, want.Data) || !bytes.Equal(got.Extensions, want.Extensions) {
+	if got.Index != want.Index || got.Term != want.Term ||
+		got.Type != want.Type || !got.AppendedAt.Equal(want.AppendedAt) || !bytes.Equal(got.Data, want.Data) ||
+		!bytes.Equal(got.Extensions, want.Extensions) {
 		return fmt.Sprintf("got %+v, want %+v", got, want)
 	}
 	return ""

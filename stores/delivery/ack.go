@@ -22,7 +22,8 @@ func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor ui
 	// events that an earlier leader delivered never exceed this: they are at most max_in_flight, within its
 	// look-ahead
 	if early > 0 && len(d.order)+len(d.skip)+early > fsm.MaxDone {
-		done(0, 0, api.ErrOverloaded.With("%d events above the cursor of subscription %s are acknowledged or wait, and %d of the positions were not delivered; acknowledge only delivered events; nothing was written",
+		done(0, 0, api.ErrOverloaded.With("%d events above the cursor of subscription %s are acknowledged or wait, "+
+			"and %d of the positions were not delivered; acknowledge only delivered events; nothing was written",
 			len(d.order)+len(d.skip), d.name, early))
 		return nil
 	}
@@ -79,7 +80,9 @@ func (d *delivery) inFlight(upTo uint64) []*item {
 }
 
 // nack marks deliveries as failed, or postpones their events. done is called when the change is committed.
-func (d *delivery) nack(now time.Time, r *api.SubscriptionNackRequest, done func(n int, cursor uint64, err *api.Error)) {
+func (d *delivery) nack(
+	now time.Time, r *api.SubscriptionNackRequest, done func(n int, cursor uint64, err *api.Error),
+) {
 	n, refused := 0, 0
 	for i, position := range r.Positions {
 		it := d.items[position]
@@ -98,7 +101,9 @@ func (d *delivery) nack(now time.Time, r *api.SubscriptionNackRequest, done func
 	}
 	var full *api.Error
 	if refused > 0 {
-		full = api.ErrTooLarge.With("subscription %s has %d postponed events, and no more are possible; %d of this request are delivered again in a minute; divide the events among several subscriptions", d.name, api.MaxPostponed, refused)
+		full = api.ErrTooLarge.With("subscription %s has %d postponed events, and no more are possible; "+
+			"%d of this request are delivered again in a minute; divide the events among several subscriptions",
+			d.name, api.MaxPostponed, refused)
 	}
 	d.await(func(cursor uint64, err *api.Error) { done(n, cursor, cmp.Or(err, full)) })
 }
@@ -122,7 +127,9 @@ func (d *delivery) next() *fsm.SubscriptionProgress {
 		return nil
 	}
 	p := &fsm.SubscriptionProgress{Name: d.name, ID: d.id, Floor: d.scanned, Acked: c.acked, Postponed: c.postponed}
-	if i := slices.IndexFunc(d.order, func(it *item) bool { return it.state != itemSettles && it.state != itemDone }); i >= 0 {
+	if i := slices.IndexFunc(d.order, func(it *item) bool {
+		return it.state != itemSettles && it.state != itemDone
+	}); i >= 0 {
 		p.Floor = d.order[i].position - 1
 	}
 	// an earlier change already wrote this floor
@@ -137,7 +144,8 @@ func (d *delivery) next() *fsm.SubscriptionProgress {
 	}
 	slices.SortFunc(p.Attempts, func(a, b fsm.Attempt) int { return cmp.Compare(a.Position, b.Position) })
 	for _, it := range c.parked {
-		p.Parked = append(p.Parked, fsm.Park{Attempt: fsm.Attempt{Position: it.position, N: it.tries}, Reason: it.reason})
+		p.Parked = append(p.Parked,
+			fsm.Park{Attempt: fsm.Attempt{Position: it.position, N: it.tries}, Reason: it.reason})
 	}
 	slices.SortFunc(p.Parked, func(a, b fsm.Park) int { return cmp.Compare(a.Position, b.Position) })
 	taken := *c

@@ -26,7 +26,10 @@ func (s *Service) Backlogs() ([]Backlog, error) {
 	}
 	list := make([]Backlog, len(found))
 	for i, b := range found {
-		list[i] = Backlog{Subscription: b.Name, Lag: last - min(b.Floor, last), Parked: b.Parked, Postponed: b.Postponed, Failing: b.Failing, Oldest: b.Oldest, Follows: b.Follows, View: b.View}
+		list[i] = Backlog{
+			Subscription: b.Name, Lag: last - min(b.Floor, last), Parked: b.Parked, Postponed: b.Postponed,
+			Failing: b.Failing, Oldest: b.Oldest, Follows: b.Follows, View: b.View,
+		}
 		if !b.OwedSince.IsZero() {
 			list[i].OwedSince = b.OwedSince.UnixMicro()
 		}

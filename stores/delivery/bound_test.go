@@ -27,7 +27,9 @@ func (w *world) fill(n int, tags ...string) {
 // take fetches, and returns what it gets.
 func (w *world) take(limit int) (got []api.DeliveredEvent) {
 	w.t.Helper()
-	w.d.fetch(&fetch{limit: limit, until: w.now, done: func(events []api.DeliveredEvent, _ uint64, _ *api.Error) { got = events }})
+	w.d.fetch(&fetch{
+		limit: limit, until: w.now, done: func(events []api.DeliveredEvent, _ uint64, _ *api.Error) { got = events },
+	})
 	w.turn()
 	return got
 }
@@ -59,7 +61,8 @@ func (w *world) work(stuck ...uint64) {
 	}
 }
 
-// What was acknowledged is not delivered again, however much the leader that is gone had delivered, and however much of it is done.
+// What was acknowledged is not delivered again, however much the leader that is gone had delivered, and
+// however much of it is done.
 func TestNextLeaderTakesEveryAcknowledgement(t *testing.T) {
 	t.Run("many are in flight", func(t *testing.T) {
 		w := newWorld(t, api.SubscriptionConfig{MaxInFlight: api.MaxInFlight})
@@ -85,7 +88,8 @@ func TestNextLeaderTakesEveryAcknowledgement(t *testing.T) {
 	})
 }
 
-// A stuck event holds up what lies too far behind it, and nothing nearer: not at the next leader either, which finds all of it done but for what is in flight.
+// A stuck event holds up what lies too far behind it, and nothing nearer:
+// not at the next leader either, which finds all of it done but for what is in flight.
 func TestStuckEventHoldsUpNothingNearer(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 10, MaxAttempts: -1})
 	const room = 10 + lookAhead
@@ -100,7 +104,8 @@ func TestStuckEventHoldsUpNothingNearer(t *testing.T) {
 	}
 }
 
-// What is done and then gone from the store still counts in the replicated state: it is not forgotten before the floor is above it, and not kept for longer.
+// What is done and then gone from the store still counts in the replicated state:
+// it is not forgotten before the floor is above it, and not kept for longer.
 func TestDoneEventsThatAreGone(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 10, MaxAttempts: -1})
 	w.append("a", "s", "a")
@@ -129,7 +134,8 @@ func TestAcknowledgementsAheadAreBounded(t *testing.T) {
 	w.fill(14_000)
 	var refused *api.Error
 	acked := 0
-	for position := uint64(2); refused == nil && position < 34_000; position += api.MaxFetch { // the first holds the floor
+	// the first holds the floor
+	for position := uint64(2); refused == nil && position < 34_000; position += api.MaxFetch {
 		r := api.SubscriptionAckRequest{}
 		for i := range uint64(api.MaxFetch) {
 			r.Positions = append(r.Positions, position+i)
@@ -163,7 +169,8 @@ func TestLagIsOfNow(t *testing.T) {
 	storetest.Want(t, "lag", lag(), 800)
 }
 
-// Events that come back are no more on a page than events that are read: with their tags, also such as take twice the bytes on it.
+// Events that come back are no more on a page than events that are read:
+// with their tags, also such as take twice the bytes on it.
 func TestPageCountsTags(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{AckWaitMS: 1000})
 	tags := make([]string, api.MaxTags)
@@ -193,12 +200,17 @@ func TestFetchWithASmallWindow(t *testing.T) {
 	w.fill(2)
 	w.fill(1, slices.Repeat([]string{strings.Repeat("t", api.MaxTag)}, api.MaxTags)...)
 	behind := func() (got string) {
-		w.d.fetch(&fetch{limit: 10, until: w.now, window: func() int { return api.MaxTag * api.MaxTags }, done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
-			got = fmt.Sprint(len(events), " events")
-			if err != nil {
-				got = err.Name
-			}
-		}})
+		w.d.fetch(&fetch{
+			limit:  10,
+			until:  w.now,
+			window: func() int { return api.MaxTag * api.MaxTags },
+			done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
+				got = fmt.Sprint(len(events), " events")
+				if err != nil {
+					got = err.Name
+				}
+			},
+		})
 		w.turn()
 		return got
 	}

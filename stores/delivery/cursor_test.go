@@ -49,7 +49,8 @@ func TestCursorFollowsManyAcksAtANewLeader(t *testing.T) {
 			positions = append(positions, e.Position)
 		}
 		w.fail()
-		if err := w.d.ack(&api.SubscriptionAckRequest{Positions: positions}, func(int, uint64, *api.Error) {}); err != nil {
+		if err := w.d.ack(&api.SubscriptionAckRequest{Positions: positions},
+			func(int, uint64, *api.Error) {}); err != nil {
 			t.Fatal(err)
 		}
 		for w.d.readable() { // like the worker, which writes after each page

@@ -122,8 +122,10 @@ const timedOut = "not acknowledged in time"
 func newDelivery(s *fsm.Subscription, events source) *delivery {
 	d := &delivery{
 		name: s.Name, id: s.ID, cfg: s.Config, events: events, floor: s.Floor, scanned: s.Floor, parked: s.Parked,
-		cachedAt: events.stateMachine().Gone().Last(), encoded: s.Encoded, postponed: postponed{count: int(s.Postponed), next: fsm.Postponed{Due: s.NextDue}},
-		items: make(map[uint64]*item), skip: make(map[uint64]bool), attempts: make(map[uint64]int), lanes: make(map[string]*lane), tried: make(map[uint64]int),
+		cachedAt: events.stateMachine().Gone().Last(),
+		encoded:  s.Encoded, postponed: postponed{count: int(s.Postponed), next: fsm.Postponed{Due: s.NextDue}},
+		items: make(map[uint64]*item), skip: make(map[uint64]bool), attempts: make(map[uint64]int),
+		lanes: make(map[string]*lane), tried: make(map[uint64]int),
 		ready:  itemHeap{slot: 0, less: func(a, b *item) bool { return a.position < b.position }},
 		timers: itemHeap{slot: 1, less: func(a, b *item) bool { return a.at.Before(b.at) }},
 	}
@@ -284,7 +286,8 @@ func (d *delivery) markDone(it *item) {
 	case it.reason != "":
 		d.pending.parked = append(d.pending.parked, it)
 	case it.until != 0:
-		d.pending.postponed = append(d.pending.postponed, fsm.Postponed{Attempt: fsm.Attempt{Position: it.position, N: it.tries}, Due: it.until})
+		d.pending.postponed = append(d.pending.postponed,
+			fsm.Postponed{Attempt: fsm.Attempt{Position: it.position, N: it.tries}, Due: it.until})
 	default:
 		d.pending.acked = append(d.pending.acked, it.position)
 	}
@@ -361,5 +364,6 @@ func (d *delivery) fail(err *api.Error) {
 // idle reports whether discarding the delivery would lose only its fetches. The scan position does not
 // count as a loss, as long as all selected events are done.
 func (d *delivery) idle() bool {
-	return d.flying == 0 && d.timers.Len() == 0 && d.underway == nil && len(d.pending.items)+len(d.pending.acked)+len(d.pending.waits)+len(d.tried) == 0 && d.lazyAt.IsZero()
+	return d.flying == 0 && d.timers.Len() == 0 && d.underway == nil &&
+		len(d.pending.items)+len(d.pending.acked)+len(d.pending.waits)+len(d.tried) == 0 && d.lazyAt.IsZero()
 }

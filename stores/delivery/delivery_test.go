@@ -82,7 +82,9 @@ func (w *world) stamp() int64           { return w.now.UnixMicro() }
 func (w *world) apply(b fsm.Body) any {
 	w.t.Helper()
 	w.index++
-	r := w.machine.Apply(&raft.Log{Index: w.index, Term: 1, Type: raft.LogCommand, Data: fsm.EncodeBodies([]fsm.Body{b})}).(fsm.Result).Append[0]
+	r := w.machine.Apply(&raft.Log{
+		Index: w.index, Term: 1, Type: raft.LogCommand, Data: fsm.EncodeBodies([]fsm.Body{b}),
+	}).(fsm.Result).Append[0]
 	if r.Err != nil {
 		w.t.Fatalf("apply: %v", r.Err)
 	}
@@ -93,7 +95,9 @@ func (w *world) apply(b fsm.Body) any {
 func (w *world) append(streams ...string) {
 	for _, stream := range streams {
 		w.events++
-		a := fsm.Append{Stream: stream, Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: fmt.Sprint(w.events), Type: "T"}}}
+		a := fsm.Append{
+			Stream: stream, Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: fmt.Sprint(w.events), Type: "T"}},
+		}
 		w.apply(a.Body())
 	}
 	w.d.end = false
@@ -136,15 +140,19 @@ func (w *world) fetch(limit int) string {
 // wait begins a fetch. Its answer is there once it is answered; before it is "waits".
 func (w *world) wait(limit int, wait time.Duration) *string {
 	answer := "waits"
-	w.d.fetch(&fetch{limit: limit, until: w.now.Add(wait), done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
-		answer = ""
-		if err != nil {
-			answer = err.Name
-		}
-		for _, e := range events {
-			answer += fmt.Sprintf("%d/%d ", e.Position, e.Attempt)
-		}
-	}})
+	w.d.fetch(&fetch{
+		limit: limit,
+		until: w.now.Add(wait),
+		done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
+			answer = ""
+			if err != nil {
+				answer = err.Name
+			}
+			for _, e := range events {
+				answer += fmt.Sprintf("%d/%d ", e.Position, e.Attempt)
+			}
+		},
+	})
 	return &answer
 }
 
@@ -238,7 +246,8 @@ func TestNotAcknowledgedIsDeliveredAgain(t *testing.T) {
 	storetest.Want(t, "nothing but the next", w.fetch(9), "2/1 ")
 	w.pass(time.Millisecond)
 	storetest.Want(t, "again", w.fetch(9), "1/2 ")
-	storetest.Want(t, "nack it with a delay", w.nack(api.SubscriptionNackRequest{Positions: []uint64{1, 7}, DelayMS: 500}), 1)
+	storetest.Want(t, "nack it with a delay",
+		w.nack(api.SubscriptionNackRequest{Positions: []uint64{1, 7}, DelayMS: 500}), 1)
 	storetest.Want(t, "not yet", w.fetch(9), "")
 	storetest.Want(t, "the delay", w.d.wake().Sub(w.now), 500*time.Millisecond)
 	w.pass(500 * time.Millisecond)
@@ -252,7 +261,8 @@ func TestNotAcknowledgedIsDeliveredAgain(t *testing.T) {
 	storetest.Want(t, "replayed", w.fetch(9), "1/1 ")
 	w.fail()
 	storetest.Want(t, "replayed, at the next leader too", w.fetch(9), "1/1 ")
-	storetest.Want(t, "park it", w.nack(api.SubscriptionNackRequest{Positions: []uint64{1}, Park: true, Reason: "no"}), 1)
+	storetest.Want(t, "park it",
+		w.nack(api.SubscriptionNackRequest{Positions: []uint64{1}, Park: true, Reason: "no"}), 1)
 	storetest.Want(t, "parked again", fmt.Sprint(w.parked()), "[1/1 no]")
 	w.replay(1)
 	w.fetch(1)
@@ -276,7 +286,8 @@ func TestExtend(t *testing.T) {
 }
 
 // When no more events can be parked, those that should be are tried again later.
-// Events that a consumer gives back without a look are delivered again as if they had not been: however often, nothing is parked.
+// Events that a consumer gives back without a look are delivered again as if they had not been:
+// however often, nothing is parked.
 func TestUnseenIsNoAttempt(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxAttempts: 2})
 	w.append("s", "s")
@@ -307,9 +318,14 @@ func TestFetchOfWhoHasGone(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{})
 	var told []api.DeliveredEvent
 	answered := false
-	w.d.fetch(&fetch{limit: 1, until: w.now.Add(time.Minute), window: func() int { return 0 }, done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
-		told, answered = events, err == nil
-	}})
+	w.d.fetch(&fetch{
+		limit:  1,
+		until:  w.now.Add(time.Minute),
+		window: func() int { return 0 },
+		done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
+			told, answered = events, err == nil
+		},
+	})
 	stays := w.wait(1, time.Minute)
 	w.turn()
 	storetest.Want(t, "answered before there are events", answered, false)
@@ -440,7 +456,8 @@ func TestFailAnswersEverybodyElse(t *testing.T) {
 	fetching := w.wait(1, time.Minute)
 	refused := make([]*api.Error, 2)
 	for position := range uint64(2) {
-		if err := w.d.ack(&api.SubscriptionAckRequest{Positions: []uint64{position + 1}}, func(_ int, _ uint64, err *api.Error) { refused[position] = err }); err != nil {
+		if err := w.d.ack(&api.SubscriptionAckRequest{Positions: []uint64{position + 1}},
+			func(_ int, _ uint64, err *api.Error) { refused[position] = err }); err != nil {
 			t.Fatal(err)
 		}
 		if position == 0 && w.d.next() == nil {

@@ -44,7 +44,9 @@ type Pusher interface {
 	// Push publishes an event of the subscription, which has the id, to its subject. The client
 	// that gets the event can acknowledge it, unless the config counts delivered events as
 	// acknowledged.
-	Push(s *replica.Replica, subscription string, id uint64, config *api.SubscriptionConfig, e *api.DeliveredEvent) error
+	Push(
+		s *replica.Replica, subscription string, id uint64, config *api.SubscriptionConfig, e *api.DeliveredEvent,
+	) error
 	// Memory returns the budgets of one subscription of the store, whether it pushes or is fetched.
 	Memory(store string) Memory
 }

@@ -26,7 +26,9 @@ func TestConsumersShareAStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	create := func(name string) *api.Error {
-		_, err := storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error { return s.CreateSubscription(name, config, done) })
+		_, err := storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error {
+			return s.CreateSubscription(name, config, done)
+		})
 		return err
 	}
 	if err := create("work"); err != nil {
@@ -38,7 +40,11 @@ func TestConsumersShareAStore(t *testing.T) {
 	for w := range 4 {
 		wg.Go(func() {
 			for i := range events / 4 {
-				if _, err := s.Append(&replica.Append{Stream: fmt.Sprint("s", w), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", ID: fmt.Sprintf("%d-%d", w, i)}}}); err != nil {
+				if _, err := s.Append(&replica.Append{
+					Stream:   fmt.Sprint("s", w),
+					Expected: api.ExpectAny,
+					Events:   []api.NewEvent{{Type: "T", ID: fmt.Sprintf("%d-%d", w, i)}},
+				}); err != nil {
 					t.Error(err)
 				}
 			}
@@ -48,7 +54,8 @@ func TestConsumersShareAStore(t *testing.T) {
 		wg.Go(func() {
 			for acked.Load() < events {
 				page, err := storetest.Ask[api.SubscriptionFetchResponse](&a, func(done replica.Done) *api.Error {
-					return s.FetchSubscription("work", api.SubscriptionFetchRequest{Limit: 5}, time.Now().Add(20*time.Millisecond), nil, done)
+					return s.FetchSubscription("work", api.SubscriptionFetchRequest{Limit: 5},
+						time.Now().Add(20*time.Millisecond), nil, done)
 				})
 				if err != nil {
 					t.Error(err)
@@ -57,12 +64,16 @@ func TestConsumersShareAStore(t *testing.T) {
 				for n, e := range page.Events {
 					if i == 0 && n == 0 && e.Attempt == 1 { // one of them does not succeed at once
 						_, err = storetest.Ask[api.SubscriptionAckResponse](&a, func(done replica.Done) *api.Error {
-							return s.NackSubscription("work", api.SubscriptionNackRequest{Positions: []uint64{e.Position}, DelayMS: 1}, done)
+							return s.NackSubscription("work",
+								api.SubscriptionNackRequest{Positions: []uint64{e.Position}, DelayMS: 1}, done)
 						})
 					} else {
 						var res *api.SubscriptionAckResponse
-						if res, err = storetest.Ask[api.SubscriptionAckResponse](&a, func(done replica.Done) *api.Error {
-							return s.AckSubscription("work", api.SubscriptionAckRequest{Positions: []uint64{e.Position}}, done)
+						if res, err = storetest.Ask[api.SubscriptionAckResponse](&a, func(
+							done replica.Done,
+						) *api.Error {
+							return s.AckSubscription("work",
+								api.SubscriptionAckRequest{Positions: []uint64{e.Position}}, done)
 						}); err == nil {
 							acked.Add(int64(res.Done))
 						}
@@ -84,7 +95,9 @@ func TestConsumersShareAStore(t *testing.T) {
 			}); err != nil {
 				t.Error(err)
 			}
-			if _, err := storetest.Ask[api.SubscriptionDeleteResponse](&a, func(done replica.Done) *api.Error { return s.DeleteSubscription("other", done) }); err != nil {
+			if _, err := storetest.Ask[api.SubscriptionDeleteResponse](&a, func(done replica.Done) *api.Error {
+				return s.DeleteSubscription("other", done)
+			}); err != nil {
 				t.Error(err)
 			}
 		}
@@ -96,7 +109,8 @@ func TestConsumersShareAStore(t *testing.T) {
 	}
 	// A fetch that waits when the store closes is answered as well.
 	waits := make(chan *api.Error, 1)
-	if err := s.FetchSubscription("work", api.SubscriptionFetchRequest{}, time.Now().Add(time.Hour), nil, func(_ any, err *api.Error) { waits <- err }); err != nil {
+	if err := s.FetchSubscription("work", api.SubscriptionFetchRequest{}, time.Now().Add(time.Hour), nil,
+		func(_ any, err *api.Error) { waits <- err }); err != nil {
 		t.Fatal(err)
 	}
 	s.close()
@@ -140,10 +154,14 @@ func TestPushWaitsForSomebody(t *testing.T) {
 	if err := config.Complete(""); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error { return s.CreateSubscription("work", config, done) }); err != nil {
+	if _, err := storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error {
+		return s.CreateSubscription("work", config, done)
+	}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}}}); err != nil {
+	if _, err := s.Append(&replica.Append{
+		Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Machine.Flush(); err != nil { // which would use the file a little later
@@ -165,7 +183,8 @@ func TestPushWaitsForSomebody(t *testing.T) {
 	}
 }
 
-// lateLook has the next worker of a subscription stop when it has looked for the subscription and before it does anything about it, until the test calls proceed.
+// lateLook has the next worker of a subscription stop when it has looked for the subscription and before it does
+// anything about it, until the test calls proceed.
 func lateLook(s *store) (looked <-chan struct{}, proceed func()) {
 	x, is, on := &s.dispatcher, make(chan struct{}), make(chan struct{})
 	var once sync.Once
@@ -180,13 +199,15 @@ func lateLook(s *store) (looked <-chan struct{}, proceed func()) {
 	return is, func() { close(on) }
 }
 
-// A worker that found no subscription refuses what came before it looked. What comes later may come behind the create's answer, and finds the subscription.
+// A worker that found no subscription refuses what came before it looked.
+// What comes later may come behind the create's answer, and finds the subscription.
 func TestRequestBehindACreateFindsTheSubscription(t *testing.T) {
 	s := openLone(t, options{})
 	looked, proceed := lateLook(s)
 	results := make(chan *api.Error, 2)
 	fetch := func() {
-		if err := s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now(), nil, func(_ any, err *api.Error) { results <- err }); err != nil {
+		if err := s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now(), nil,
+			func(_ any, err *api.Error) { results <- err }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -213,7 +234,8 @@ func TestPushBeginsBehindACreate(t *testing.T) {
 		t.Fatal(err)
 	}
 	looked, proceed := lateLook(s)
-	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, func(any, *api.Error) {}); err != nil {
+	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}},
+		func(any, *api.Error) {}); err != nil {
 		t.Fatal(err)
 	}
 	<-looked
@@ -226,7 +248,8 @@ func TestPushBeginsBehindACreate(t *testing.T) {
 	}
 }
 
-// The same once a backup is restored: a worker may have looked just before the restore ended, and the subscription begins with it.
+// The same once a backup is restored: a worker may have looked just before the restore ended, and the
+// subscription begins with it.
 func TestPushBeginsBehindARestore(t *testing.T) {
 	from := openLone(t, options{})
 	if err := appendTo(from, "a", "", 1); err != nil {
@@ -260,13 +283,16 @@ func TestPushBeginsBehindARestore(t *testing.T) {
 	step := func(r api.RestoreRequest) {
 		t.Helper()
 		r.Restore = "r"
-		if _, err := storetest.Ask[api.RestoreResponse](&a, func(done replica.Done) *api.Error { return s.Restore(r, done) }); err != nil {
+		if _, err := storetest.Ask[api.RestoreResponse](&a, func(done replica.Done) *api.Error {
+			return s.Restore(r, done)
+		}); err != nil {
 			t.Fatal(r.Step, err)
 		}
 	}
 	looked, proceed := lateLook(s)
 	step(api.RestoreRequest{Step: api.RestoreBegin})
-	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, func(any, *api.Error) {}); err != nil {
+	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}},
+		func(any, *api.Error) {}); err != nil {
 		t.Fatal(err)
 	}
 	<-looked
@@ -301,7 +327,9 @@ func TestAckNamesItsSubscription(t *testing.T) {
 	if err != nil || len(old.Events) != 3 || old.ID != created.ID || old.ID == 0 {
 		t.Fatalf("%+v of %d, %v", old, created.ID, err)
 	}
-	if _, err := storetest.Ask[api.SubscriptionDeleteResponse](&a, func(done replica.Done) *api.Error { return s.DeleteSubscription("mail", done) }); err != nil {
+	if _, err := storetest.Ask[api.SubscriptionDeleteResponse](&a, func(done replica.Done) *api.Error {
+		return s.DeleteSubscription("mail", done)
+	}); err != nil {
 		t.Fatal(err)
 	}
 	createSubscription(t, s, api.SubscriptionConfig{})
@@ -321,7 +349,8 @@ func TestAckNamesItsSubscription(t *testing.T) {
 		t.Errorf("the ack meant for the deleted one, of what is in flight: %+v, %v", res, err)
 	}
 	if res, err := storetest.Ask[api.SubscriptionAckResponse](&a, func(done replica.Done) *api.Error {
-		return s.NackSubscription("mail", api.SubscriptionNackRequest{ID: old.ID, Positions: []uint64{1}, Park: true}, done)
+		return s.NackSubscription("mail",
+			api.SubscriptionNackRequest{ID: old.ID, Positions: []uint64{1}, Park: true}, done)
 	}); !errors.Is(err, api.ErrSubscriptionNotFound) {
 		t.Errorf("a nack meant for the deleted one: %+v, %v", res, err)
 	}
@@ -330,7 +359,8 @@ func TestAckNamesItsSubscription(t *testing.T) {
 	}
 }
 
-// An acknowledgement whose change is in the log when the term ends is answered with what comes of the change, and not that nothing was written.
+// An acknowledgement whose change is in the log when the term ends is answered with what comes of the change, and not
+// that nothing was written.
 func TestAckUnderWayIsAnsweredWithItsOutcome(t *testing.T) {
 	for _, r := range []struct {
 		name      string
@@ -361,7 +391,8 @@ func TestAckUnderWayIsAnsweredWithItsOutcome(t *testing.T) {
 				close(proposed)
 			}
 			answer := make(chan *api.Error, 1)
-			if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, func(_ any, err *api.Error) { answer <- err }); err != nil {
+			if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}},
+				func(_ any, err *api.Error) { answer <- err }); err != nil {
 				t.Fatal(err)
 			}
 			<-proposed

@@ -52,7 +52,8 @@ func (d *delivery) serve(now time.Time) error {
 			f.done(events, d.lag(), nil)
 		case d.servable(): // the next event does not fit
 			d.fetches = d.fetches[1:]
-			f.done(nil, 0, api.ErrOverloaded.With("too many replies have not been received yet, so subscription %s has delivered nothing; send fewer requests at once, and retry", d.name))
+			f.done(nil, 0, api.ErrOverloaded.With("too many replies have not been received yet, "+
+				"so subscription %s has delivered nothing; send fewer requests at once, and retry", d.name))
 		}
 	}
 	return nil

@@ -22,19 +22,25 @@ func TestSubscriptionsDeliverNothingThatWentAfterTheyReadAhead(t *testing.T) {
 	next := func(want string) {
 		t.Helper()
 		res, err := replica.Await(func(done replica.Done) *api.Error {
-			return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now().Add(time.Minute), nil, done)
+			return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1},
+				time.Now().Add(time.Minute), nil, done)
 		})
-		if got, _ := res.(*api.SubscriptionFetchResponse); err != nil || len(got.Events) != 1 || got.Events[0].Stream != want {
+		if got, _ := res.(*api.SubscriptionFetchResponse); err != nil || len(got.Events) != 1 ||
+			got.Events[0].Stream != want {
 			t.Fatalf("got %+v, %v; want %s", got, err, want)
 		}
 	}
 	next("first")
-	storetest.MustChange(t, func(done replica.Done) *api.Error { return s.EraseStream("erased", api.EraseRequest{}, done) })
+	storetest.MustChange(t, func(done replica.Done) *api.Error {
+		return s.EraseStream("erased", api.EraseRequest{}, done)
+	})
 	next("second")
 	appendTexts(t, s, "cut", "x", "x")
 	appendTexts(t, s, "third", "x")
 	next("cut")
-	storetest.MustChange(t, func(done replica.Done) *api.Error { return s.DeleteStream("cut", api.DeleteStreamRequest{}, done) })
+	storetest.MustChange(t, func(done replica.Done) *api.Error {
+		return s.DeleteStream("cut", api.DeleteStreamRequest{}, done)
+	})
 	next("third")
 }
 
@@ -42,7 +48,9 @@ func TestSubscriptionsDeliverNothingThatWentAfterTheyReadAhead(t *testing.T) {
 func removals(t *testing.T, s *store, ahead *atomic.Int64) map[string]func() {
 	return map[string]func(){
 		"delete": func() {
-			storetest.MustChange(t, func(done replica.Done) *api.Error { return s.DeleteStream("s", api.DeleteStreamRequest{}, done) })
+			storetest.MustChange(t, func(done replica.Done) *api.Error {
+				return s.DeleteStream("s", api.DeleteStreamRequest{}, done)
+			})
 		},
 		"truncate": func() {
 			storetest.MustChange(t, func(done replica.Done) *api.Error {
@@ -50,7 +58,9 @@ func removals(t *testing.T, s *store, ahead *atomic.Int64) map[string]func() {
 			})
 		},
 		"erase": func() {
-			storetest.MustChange(t, func(done replica.Done) *api.Error { return s.EraseStream("s", api.EraseRequest{}, done) })
+			storetest.MustChange(t, func(done replica.Done) *api.Error {
+				return s.EraseStream("s", api.EraseRequest{}, done)
+			})
 		},
 		"max_count": func() { appendTexts(t, s, "s", "x") },
 		"max_age": func() {
@@ -74,7 +84,8 @@ func TestEventsThatAreGoneLeaveTheirSubscriptions(t *testing.T) {
 				createSubscription(t, s, api.SubscriptionConfig{AckWaitMS: 600_000})
 				fetch := func(limit int) []api.DeliveredEvent {
 					res, err := replica.Await(func(done replica.Done) *api.Error {
-						return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: limit}, s.Now().Add(time.Minute), nil, done)
+						return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: limit},
+							s.Now().Add(time.Minute), nil, done)
 					})
 					if err != nil {
 						t.Fatal(err)
@@ -91,12 +102,16 @@ func TestEventsThatAreGoneLeaveTheirSubscriptions(t *testing.T) {
 					}
 					return
 				}
-				nack, want := api.SubscriptionNackRequest{Positions: []uint64{1, 2}, Park: true, Reason: "why"}, [2]uint64{1, 0}
+				nack, want := api.SubscriptionNackRequest{Positions: []uint64{1, 2}, Park: true, Reason: "why"},
+					[2]uint64{1, 0}
 				if strings.HasPrefix(order, "postponed") {
-					nack, want = api.SubscriptionNackRequest{Positions: nack.Positions, LaterMS: []int64{86_400_000}}, [2]uint64{0, 1}
+					nack, want = api.SubscriptionNackRequest{Positions: nack.Positions, LaterMS: []int64{86_400_000}},
+						[2]uint64{0, 1}
 				}
 				steps := []func(){func() {
-					storetest.MustChange(t, func(done replica.Done) *api.Error { return s.NackSubscription("mail", nack, done) })
+					storetest.MustChange(t, func(done replica.Done) *api.Error {
+						return s.NackSubscription("mail", nack, done)
+					})
 				}, remove}
 				if strings.HasSuffix(order, "late") {
 					slices.Reverse(steps)
@@ -106,10 +121,12 @@ func TestEventsThatAreGoneLeaveTheirSubscriptions(t *testing.T) {
 					step()
 					storetest.ComesTrue(t, func() bool { s.Maintain(nil); return !sweeping(s) })
 				}
-				if list, err := s.Parked(t.Context(), "mail", api.ParkedRequest{}); err != nil || len(list.Events) != int(want[0]) {
+				if list, err := s.Parked(t.Context(), "mail", api.ParkedRequest{}); err != nil ||
+					len(list.Events) != int(want[0]) {
 					t.Errorf("parked: %+v, %v", list, err)
 				}
-				if sub, _, err := s.Machine.Subscription("mail"); err != nil || [2]uint64{sub.Parked, sub.Postponed} != want {
+				if sub, _, err := s.Machine.Subscription("mail"); err != nil ||
+					[2]uint64{sub.Parked, sub.Postponed} != want {
 					t.Errorf("got %+v, %v; want %v parked and postponed", sub, err, want)
 				}
 			})

@@ -26,7 +26,9 @@ func (s *Service) Outcomes(ctx context.Context, r api.OutcomesRequest) (*api.Del
 	}
 	for _, o := range list {
 		if o.State == api.DeliveryWaiting || o.State == api.DeliveryPostponed {
-			now, refused := s.underWay(ctx, o.Subscription, func(d *delivery) []*item { return []*item{d.items[r.Position]} })
+			now, refused := s.underWay(ctx, o.Subscription, func(d *delivery) []*item {
+				return []*item{d.items[r.Position]}
+			})
 			if refused != nil {
 				return nil, refused
 			} else if len(now) > 0 {
@@ -39,9 +41,12 @@ func (s *Service) Outcomes(ctx context.Context, r api.OutcomesRequest) (*api.Del
 }
 
 // Deliveries lists the events of a subscription that are in flight or delayed, the longest first.
-func (s *Service) Deliveries(ctx context.Context, name string, r api.DeliveriesRequest) (*api.DeliveriesResponse, *api.Error) {
+func (s *Service) Deliveries(
+	ctx context.Context, name string, r api.DeliveriesRequest,
+) (*api.DeliveriesResponse, *api.Error) {
 	if r.Limit < 0 || r.Limit > api.MaxFetch {
-		return nil, api.ErrBadRequest.With("limit %d is out of range; 1 to %d, or leave it out for %d", r.Limit, api.MaxFetch, replica.DefaultLimit)
+		return nil, api.ErrBadRequest.With("limit %d is out of range; 1 to %d, or leave it out for %d",
+			r.Limit, api.MaxFetch, replica.DefaultLimit)
 	}
 	if _, err := s.Subscription(ctx, name, r.ReadOptions); err != nil {
 		return nil, err
@@ -56,19 +61,29 @@ func (s *Service) Deliveries(ctx context.Context, name string, r api.DeliveriesR
 }
 
 func (s *Service) deliveriesResponse() *api.DeliveriesResponse {
-	return &api.DeliveriesResponse{Reply: api.Reply{Type: api.TypeDeliveries}, Store: s.replica.Name(), Deliveries: []api.Delivery{}, FromLeader: s.Delivers()}
+	return &api.DeliveriesResponse{
+		Reply:      api.Reply{Type: api.TypeDeliveries},
+		Store:      s.replica.Name(),
+		Deliveries: []api.Delivery{},
+		FromLeader: s.Delivers(),
+	}
 }
 
 // underWay asks the subscription's worker which of the chosen items are in flight or delayed. It starts no
 // worker: without a worker, no event is in flight or delayed.
-func (s *Service) underWay(ctx context.Context, name string, choose func(*delivery) []*item) ([]api.Delivery, *api.Error) {
+func (s *Service) underWay(
+	ctx context.Context, name string, choose func(*delivery) []*item,
+) ([]api.Delivery, *api.Error) {
 	answer := make(chan []api.Delivery, 1)
 	states := map[itemState]string{itemFlies: api.DeliveryInFlight, itemDelayed: api.DeliveryDelayed}
 	question := message{fail: func(*api.Error) { answer <- nil }, do: func(d *delivery, _ time.Time) *api.Error {
 		var list []api.Delivery
 		for _, it := range choose(d) {
 			if it != nil && states[it.state] != "" {
-				list = append(list, api.Delivery{Subscription: name, Position: it.position, Stream: it.stream, State: states[it.state], Attempts: it.tries, Since: it.since, Until: it.at})
+				list = append(list, api.Delivery{
+					Subscription: name, Position: it.position, Stream: it.stream, State: states[it.state],
+					Attempts: it.tries, Since: it.since, Until: it.at,
+				})
 			}
 		}
 		answer <- list

@@ -77,7 +77,8 @@ func TestAnAckOvertakesAPostponement(t *testing.T) {
 			w.d.committed(w.apply(fsm.ChangeBody(first)).(uint64))
 		}
 		storetest.Want(t, "fetches", w.fetch(1)+w.fetch(1), "")
-		storetest.Want(t, "acknowledged, postponed", fmt.Sprint(w.state().Acked, w.state().Postponed, w.d.postponed.count), "1 0 0")
+		storetest.Want(t, "acknowledged, postponed",
+			fmt.Sprint(w.state().Acked, w.state().Postponed, w.d.postponed.count), "1 0 0")
 	}
 }
 
@@ -109,7 +110,8 @@ func TestNoMoreCanBePostponed(t *testing.T) {
 	w.fetch(2)
 	w.d.postponed.count = api.MaxPostponed - 1
 	var refused error
-	w.d.nack(w.now, &api.SubscriptionNackRequest{Positions: []uint64{1, 2}, LaterMS: api.Delays{api.MaxLater}}, func(_ int, _ uint64, err *api.Error) { refused = err })
+	w.d.nack(w.now, &api.SubscriptionNackRequest{Positions: []uint64{1, 2}, LaterMS: api.Delays{api.MaxLater}},
+		func(_ int, _ uint64, err *api.Error) { refused = err })
 	w.pass(fullDelay)
 	storetest.Want(t, "refused", errors.Is(refused, api.ErrTooLarge), true)
 	storetest.Want(t, "what found no room", w.fetch(2), "2/1 ")

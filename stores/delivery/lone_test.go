@@ -36,8 +36,9 @@ func openLone(t *testing.T, o options) *store {
 		s.host.Now, s.host.Stamp = o.Now, o.Now
 	}
 	s.Replica = replica.New(s.host, replica.Config{
-		Spec: replica.Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids}, Dir: nodes[0].Dir, OnErasure: func() {},
-		OnLeadership: func(l raftnode.Leadership) { s.Leads(l) }, OnGone: func() { s.SweepGone() }, OnRestored: func() { s.Restored() },
+		Spec: replica.Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids},
+		Dir:  nodes[0].Dir, OnErasure: func() {}, OnLeadership: func(l raftnode.Leadership) { s.Leads(l) },
+		OnGone: func() { s.SweepGone() }, OnRestored: func() { s.Restored() },
 	})
 	s.Service = New(s.Replica, o.Push, &s.host.Times.Fetches)
 	if err := s.Open(); err != nil {
@@ -59,7 +60,9 @@ func openLone(t *testing.T, o options) *store {
 
 // appendTo appends an event with so many bytes of data; id may be empty.
 func appendTo(s *store, stream, id string, bytes int) *api.Error {
-	_, err := s.Append(&replica.Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{ID: id, Type: "T", DataBase64: make([]byte, bytes)}}})
+	_, err := s.Append(&replica.Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{
+		ID: id, Type: "T", DataBase64: make([]byte, bytes),
+	}}})
 	return err
 }
 
@@ -77,7 +80,9 @@ func setMetadata(t *testing.T, s *store, stream string, r api.StreamMetadataRequ
 func appendTexts(t *testing.T, s *store, stream string, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
-		if _, err := s.Append(&replica.Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: []byte(text)}}}); err != nil {
+		if _, err := s.Append(&replica.Append{
+			Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: []byte(text)}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -90,7 +95,9 @@ func createSubscription(t *testing.T, s *store, config api.SubscriptionConfig) *
 		t.Fatal(err)
 	}
 	var a storetest.Answers
-	res, err := storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error { return s.CreateSubscription("mail", config, done) })
+	res, err := storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error {
+		return s.CreateSubscription("mail", config, done)
+	})
 	if err != nil || !res.Created {
 		t.Fatalf("create: %+v, %v", res, err)
 	}

@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestDeliveryModel does random things to a subscription and holds what is delivered against what must hold whatever happens.
+// TestDeliveryModel does random things to a subscription and holds what is delivered against what must
+// hold whatever happens.
 func TestDeliveryModel(t *testing.T) {
 	t.Parallel()
 	dir, runs := t.TempDir(), 0
@@ -23,14 +24,18 @@ func TestDeliveryModel(t *testing.T) {
 		w.t = rt
 		defer w.machine.Close()
 		config := api.SubscriptionConfig{
-			MaxInFlight: rapid.IntRange(1, 6).Draw(rt, "in flight"), MaxAttempts: rapid.SampledFrom([]int{-1, 1, 3}).Draw(rt, "attempts"), AckWaitMS: 1000,
+			MaxInFlight: rapid.IntRange(1, 6).Draw(rt, "in flight"),
+			MaxAttempts: rapid.SampledFrom([]int{-1, 1, 3}).Draw(rt, "attempts"), AckWaitMS: 1000,
 			Ordered: rapid.Bool().Draw(rt, "ordered"),
 		}
 		if rapid.Bool().Draw(rt, "filter") {
 			config.Query = &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"a", "b"}}}}
 		}
 		w.subscribe(config)
-		m := &deliveryModel{world: w, config: config, flying: map[uint64]time.Time{}, done: map[uint64]bool{}, stream: map[uint64]string{}, due: map[uint64]time.Time{}}
+		m := &deliveryModel{
+			world: w, config: config, flying: map[uint64]time.Time{}, done: map[uint64]bool{},
+			stream: map[uint64]string{}, due: map[uint64]time.Time{},
+		}
 		for range rapid.IntRange(5, 60).Draw(rt, "steps") {
 			m.step(rt)
 			m.check(rt)
@@ -72,7 +77,10 @@ func (m *deliveryModel) selected(stream string) bool {
 }
 
 func (m *deliveryModel) step(t *rapid.T) {
-	switch rapid.SampledFrom([]string{"append", "append", "fetch", "fetch", "ack", "ack", "nack", "pass", "fail", "replay", "late", "postpone", "postpone", "reorder"}).Draw(t, "step") {
+	switch rapid.SampledFrom([]string{
+		"append", "append", "fetch", "fetch", "ack", "ack", "nack", "pass", "fail",
+		"replay", "late", "postpone", "postpone", "reorder",
+	}).Draw(t, "step") {
 	case "append":
 		stream := rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "stream")
 		m.append(stream)
@@ -86,7 +94,11 @@ func (m *deliveryModel) step(t *rapid.T) {
 	case "nack":
 		if position := m.draw(t); position > 0 {
 			delete(m.flying, position) // it may be in flight again when this returns
-			m.nack(api.SubscriptionNackRequest{Positions: []uint64{position}, DelayMS: rapid.SampledFrom([]int{0, 300}).Draw(t, "delay"), Park: rapid.Bool().Draw(t, "park")})
+			m.nack(api.SubscriptionNackRequest{
+				Positions: []uint64{position},
+				DelayMS:   rapid.SampledFrom([]int{0, 300}).Draw(t, "delay"),
+				Park:      rapid.Bool().Draw(t, "park"),
+			})
 		}
 	case "postpone":
 		if position := m.draw(t); position > 0 {
@@ -171,7 +183,8 @@ func (m *deliveryModel) fetch(t *rapid.T, limit int) {
 			case m.parked[e.Position]:
 				t.Fatalf("event %d is delivered again: it is parked", e.Position)
 			case !e.Due.Equal(m.due[e.Position]) || e.Due.After(m.now):
-				t.Fatalf("event %d is due at %v, and delivered at %v as due at %v", e.Position, m.due[e.Position], m.now, e.Due)
+				t.Fatalf("event %d is due at %v, and delivered at %v as due at %v",
+					e.Position, m.due[e.Position], m.now, e.Due)
 			case flies:
 				t.Fatalf("event %d is in flight twice", e.Position)
 			case !m.selected(e.Stream):
@@ -197,7 +210,8 @@ func (m *deliveryModel) inOrder(t *rapid.T, position uint64) {
 		if stream != m.stream[position] {
 			continue
 		}
-		if _, flies := m.flying[other]; flies || other < position && !m.done[other] && !m.parked[other] && m.due[other].IsZero() {
+		if _, flies := m.flying[other]; flies ||
+			other < position && !m.done[other] && !m.parked[other] && m.due[other].IsZero() {
 			t.Fatalf("event %d is delivered while event %d of the same stream is not done", position, other)
 		}
 	}
@@ -225,7 +239,8 @@ func (m *deliveryModel) check(t *rapid.T) {
 	}
 	m.floor = s.Floor
 	for position := uint64(1); position <= s.Floor; position++ {
-		if m.selected(m.stream[position]) && !m.done[position] && !m.parked[position] && m.due[position].IsZero() && !slices.Contains(s.Again, position) {
+		if m.selected(m.stream[position]) && !m.done[position] && !m.parked[position] && m.due[position].IsZero() &&
+			!slices.Contains(s.Again, position) {
 			t.Fatalf("the floor is %d and event %d is not done", s.Floor, position)
 		}
 	}

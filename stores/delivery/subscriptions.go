@@ -30,14 +30,17 @@ func (s *Service) CreateSubscription(name string, config api.SubscriptionConfig,
 			return s.replica.Refuse(leadership, err, done)
 		}
 	}
-	return s.replica.Change(&fsm.SubscriptionCreate{Name: name, Time: s.replica.Stamp(), Config: raw}, func(value any) any {
+	return s.replica.Change(&fsm.SubscriptionCreate{
+		Name: name, Time: s.replica.Stamp(), Config: raw,
+	}, func(value any) any {
 		v := value.(fsm.SubscriptionCreated)
 		if config.DeliverSubject != "" {
 			s.dispatcher.start(name)
 		}
 		info, _ := s.subscriptionInfo(&v.Subscription) // the change is committed even if this read fails
 		return &api.SubscriptionCreateResponse{
-			Reply: api.Reply{Type: api.TypeSubscriptionCreate}, Store: s.replica.Name(), Created: v.Created, SubscriptionInfo: info,
+			Reply: api.Reply{Type: api.TypeSubscriptionCreate}, Store: s.replica.Name(),
+			Created: v.Created, SubscriptionInfo: info,
 		}
 	}, done)
 }
@@ -93,7 +96,8 @@ func (s *Service) UpdateSubscription(name string, r api.SubscriptionUpdateReques
 		}
 		info, _ := s.subscriptionInfo(&v.Subscription) // the change is committed even if this read fails
 		return &api.SubscriptionUpdateResponse{
-			Reply: api.Reply{Type: api.TypeSubscriptionUpdate}, Store: s.replica.Name(), Changed: v.Changed, SubscriptionInfo: info,
+			Reply: api.Reply{Type: api.TypeSubscriptionUpdate}, Store: s.replica.Name(),
+			Changed: v.Changed, SubscriptionInfo: info,
 		}
 	}, done)
 }
@@ -109,7 +113,12 @@ func (s *Service) DeleteSubscription(name string, done replica.Done) *api.Error 
 			}
 			return api.ErrSubscriptionNotFound.With("subscription %s of store %s was deleted", name, s.replica.Name())
 		})
-		return &api.SubscriptionDeleteResponse{Reply: api.Reply{Type: api.TypeSubscriptionDelete}, Store: s.replica.Name(), Subscription: name, Deleted: value.(bool)}
+		return &api.SubscriptionDeleteResponse{
+			Reply:        api.Reply{Type: api.TypeSubscriptionDelete},
+			Store:        s.replica.Name(),
+			Subscription: name,
+			Deleted:      value.(bool),
+		}
 	}, done)
 }
 
@@ -167,7 +176,9 @@ func (s *Service) notifyWorker(name string, do func(*delivery) *api.Error) {
 // FetchSubscription asks for events. If there are none, it waits for one until the given time. done
 // is called once, with an *api.SubscriptionFetchResponse, when there are events or the wait is
 // over. FetchSubscription writes nothing.
-func (s *Service) FetchSubscription(name string, r api.SubscriptionFetchRequest, until time.Time, window Window, done replica.Done) *api.Error {
+func (s *Service) FetchSubscription(
+	name string, r api.SubscriptionFetchRequest, until time.Time, window Window, done replica.Done,
+) *api.Error {
 	if err := r.Check(); err != nil {
 		return err
 	}
@@ -224,7 +235,8 @@ func (s *Service) AckSubscription(name string, r api.SubscriptionAckRequest, don
 	if err := r.Check(); err != nil {
 		return err
 	}
-	return s.sendAck(name, r.ID, r.Incarnation, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error { return d.ack(&r, done) })
+	return s.sendAck(name, r.ID, r.Incarnation, done,
+		func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error { return d.ack(&r, done) })
 }
 
 // NackSubscription reports that events were not processed. When that is committed, the result is an
@@ -233,10 +245,11 @@ func (s *Service) NackSubscription(name string, r api.SubscriptionNackRequest, d
 	if err := r.Check(); err != nil {
 		return err
 	}
-	return s.sendAck(name, r.ID, r.Incarnation, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
-		d.nack(now, &r, done)
-		return nil
-	})
+	return s.sendAck(name, r.ID, r.Incarnation,
+		done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
+			d.nack(now, &r, done)
+			return nil
+		})
 }
 
 // ExtendSubscription gives the consumer of an event in flight more time. id is as in
@@ -254,20 +267,28 @@ func (s *Service) ExtendSubscription(name string, id, position uint64, done repl
 func (s *Service) checkDeliverer(d *delivery, id, incarnation uint64) *api.Error {
 	switch present := s.replica.Spec().Incarnation; {
 	case incarnation != 0 && incarnation != present:
-		return api.ErrSubscriptionNotFound.With("store %s was restored or recreated: it is incarnation %d, and the events came from incarnation %d; nothing was done; fetch from subscription %s again", s.replica.Name(), present, incarnation, d.name)
+		return api.ErrSubscriptionNotFound.With("store %s was restored or recreated: it is incarnation %d, "+
+			"and the events came from incarnation %d; nothing was done; fetch from subscription %s again",
+			s.replica.Name(), present, incarnation, d.name)
 	case id != 0 && id != d.id:
-		return api.ErrSubscriptionNotFound.With("the subscription %s of store %s that has the id %d was deleted, and the one that was created under its name has the id %d; nothing was done", d.name, s.replica.Name(), id, d.id)
+		return api.ErrSubscriptionNotFound.With("the subscription %s of store %s that has the id %d was deleted, "+
+			"and the one that was created under its name has the id %d; nothing was done",
+			d.name, s.replica.Name(), id, d.id)
 	}
 	return nil
 }
 
 // sendAck passes an acknowledgement to the subscription's worker, unless checkDeliverer refuses it.
-func (s *Service) sendAck(name string, id, incarnation uint64, answer replica.Done, do func(d *delivery, now time.Time, done func(n int, cursor uint64, err *api.Error)) error) *api.Error {
+func (s *Service) sendAck(
+	name string, id, incarnation uint64, answer replica.Done,
+	do func(d *delivery, now time.Time, done func(n int, cursor uint64, err *api.Error)) error,
+) *api.Error {
 	done, refused := answer, func() {}
 	if w, _ := s.dispatcher.find(name); w != nil {
 		if w.acks.Add(1) > maxAcks {
 			w.acks.Add(-1)
-			return api.ErrOverloaded.With("%d acknowledgements are not written yet at subscription %s; slow down and retry", maxAcks, name)
+			return api.ErrOverloaded.With("%d acknowledgements are not written yet at subscription %s; "+
+				"slow down and retry", maxAcks, name)
 		}
 		done = func(reply any, err *api.Error) {
 			w.acks.Add(-1)
@@ -302,14 +323,18 @@ func (s *Service) sendAck(name string, id, incarnation uint64, answer replica.Do
 }
 
 func (s *Service) ackResponse(name string, n int, cursor uint64) *api.SubscriptionAckResponse {
-	return &api.SubscriptionAckResponse{Reply: api.Reply{Type: api.TypeSubscriptionAck}, Store: s.replica.Name(), Subscription: name, Done: n, Cursor: cursor}
+	return &api.SubscriptionAckResponse{
+		Reply: api.Reply{Type: api.TypeSubscriptionAck}, Store: s.replica.Name(),
+		Subscription: name, Done: n, Cursor: cursor,
+	}
 }
 
 // subscriptionInfo describes the subscription. With an error, only the fields from fsm.Owed are missing.
 func (s *Service) subscriptionInfo(sub *fsm.Subscription) (api.SubscriptionInfo, error) {
 	owed, err := s.replica.Machine.Owed(sub.Name, s.replica.Stamp())
 	info := api.SubscriptionInfo{
-		Name: sub.Name, ID: sub.ID, Config: sub.Config, Created: sub.Created, Cursor: sub.Floor, Lag: sub.LastPosition - min(sub.Floor, sub.LastPosition), Parked: sub.Parked, Acked: sub.Acked,
+		Name: sub.Name, ID: sub.ID, Config: sub.Config, Created: sub.Created, Cursor: sub.Floor,
+		Lag: sub.LastPosition - min(sub.Floor, sub.LastPosition), Parked: sub.Parked, Acked: sub.Acked,
 		Postponed: sub.Postponed, NextDue: dueTime(sub.NextDue), Failing: owed.Failing,
 		Erasures: owed.Follower.State, ErasuresOwed: owed.Erasures, ErasuresOwedSince: owed.Follower.Since,
 	}
@@ -323,7 +348,9 @@ func (s *Service) subscriptionInfo(sub *fsm.Subscription) (api.SubscriptionInfo,
 }
 
 // Subscription describes one subscription.
-func (s *Service) Subscription(ctx context.Context, name string, o api.ReadOptions) (*api.SubscriptionResponse, *api.Error) {
+func (s *Service) Subscription(
+	ctx context.Context, name string, o api.ReadOptions,
+) (*api.SubscriptionResponse, *api.Error) {
 	if err := s.replica.Catchup(ctx, o); err != nil {
 		return nil, err
 	}
@@ -332,13 +359,16 @@ func (s *Service) Subscription(ctx context.Context, name string, o api.ReadOptio
 		return nil, s.replica.APIError(err)
 	}
 	if sub == nil {
-		return nil, api.ErrSubscriptionNotFound.With("store %s has no subscription %s; create it with write.subscription.create.%s", s.replica.Name(), name, name)
+		return nil, api.ErrSubscriptionNotFound.With("store %s has no subscription %s; "+
+			"create it with write.subscription.create.%s", s.replica.Name(), name, name)
 	}
 	info, err := s.subscriptionInfo(sub)
 	if err != nil {
 		return nil, s.replica.APIError(err)
 	}
-	return &api.SubscriptionResponse{Reply: api.Reply{Type: api.TypeSubscription}, Store: s.replica.Name(), SubscriptionInfo: info, Applied: applied}, nil
+	return &api.SubscriptionResponse{
+		Reply: api.Reply{Type: api.TypeSubscription}, Store: s.replica.Name(), SubscriptionInfo: info, Applied: applied,
+	}, nil
 }
 
 // Subscriptions lists the subscriptions in name order.
@@ -350,7 +380,12 @@ func (s *Service) Subscriptions(ctx context.Context, o api.ReadOptions) (*api.Su
 	if err != nil {
 		return nil, s.replica.APIError(err)
 	}
-	res := &api.SubscriptionsResponse{Reply: api.Reply{Type: api.TypeSubscriptions}, Store: s.replica.Name(), Subscriptions: []api.SubscriptionInfo{}, Applied: applied}
+	res := &api.SubscriptionsResponse{
+		Reply:         api.Reply{Type: api.TypeSubscriptions},
+		Store:         s.replica.Name(),
+		Subscriptions: []api.SubscriptionInfo{},
+		Applied:       applied,
+	}
 	for i := range list {
 		info, err := s.subscriptionInfo(&list[i])
 		if err != nil {
@@ -366,7 +401,8 @@ func (s *Service) Subscriptions(ctx context.Context, o api.ReadOptions) (*api.Su
 func (s *Service) Parked(ctx context.Context, name string, r api.ParkedRequest) (*api.ParkedResponse, *api.Error) {
 	limit, aerr := replica.CheckPage(r.Limit, 0, false)
 	if aerr == nil && limit > api.MaxFetch {
-		aerr = api.ErrBadRequest.With("limit %d is out of range; 1 to %d, or leave it out for %d", limit, api.MaxFetch, replica.DefaultLimit)
+		aerr = api.ErrBadRequest.With("limit %d is out of range; 1 to %d, or leave it out for %d",
+			limit, api.MaxFetch, replica.DefaultLimit)
 	}
 	if aerr == nil {
 		aerr = s.replica.Catchup(ctx, r.ReadOptions)
@@ -379,7 +415,8 @@ func (s *Service) Parked(ctx context.Context, name string, r api.ParkedRequest) 
 		return nil, s.replica.APIError(err)
 	}
 	res := &api.ParkedResponse{
-		Reply: api.Reply{Type: api.TypeParked}, Store: s.replica.Name(), Subscription: name, Events: []api.ParkedEvent{}, Next: r.After, End: end, Applied: applied,
+		Reply: api.Reply{Type: api.TypeParked}, Store: s.replica.Name(), Subscription: name,
+		Events: []api.ParkedEvent{}, Next: r.After, End: end, Applied: applied,
 	}
 	size := 0
 	for _, p := range list {

@@ -17,12 +17,16 @@ func (s slowly) page(after, _ uint64, limit int, q *api.Query) (fsm.AllPage, err
 	return page, err
 }
 
-// A consumer that asks now and then and does not wait gets to an event that is rare: each time it is looked at what lies behind the last look, also by a new delivery, since how far it was is
-// written although the end was not reached. Nothing is idle until it is.
+// A consumer that asks now and then and does not wait gets to an event that is rare: each time it is looked at what
+// lies behind the last look, also by a new delivery, since how far it was is written although the end was not reached.
+// Nothing is idle until it is.
 func TestEachLookGoesOnBehindTheLast(t *testing.T) {
-	w := newWorld(t, api.SubscriptionConfig{Query: &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"rare-"}}}}})
+	w := newWorld(t, api.SubscriptionConfig{
+		Query: &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"rare-"}}}},
+	})
 	w.append("a", "a", "a", "rare-1")
-	poll := func() (answer string) { // as long as a fetch is given that does not want to wait, which here is time for one look
+	// as long as a fetch is given that does not want to wait, which here is time for one look
+	poll := func() (answer string) {
 		t.Helper()
 		w.fail()
 		w.d.events = slowly{w}
@@ -37,7 +41,8 @@ func TestEachLookGoesOnBehindTheLast(t *testing.T) {
 		w.d.expire(w.now)
 		w.commit()
 		if len(w.d.fetches) > 0 || w.d.idle() {
-			t.Fatalf("%d fetches wait, and what was looked at is lost with an idle delivery: %v", len(w.d.fetches), w.d.idle())
+			t.Fatalf("%d fetches wait, and what was looked at is lost with an idle delivery: %v",
+				len(w.d.fetches), w.d.idle())
 		}
 		w.now = w.now.Add(lazyAfter)
 		w.d.tick(w.now)

@@ -15,12 +15,15 @@ func TestTimes(t *testing.T) {
 	s := openLone(t, options{})
 	events := []api.NewEvent{{Type: "T"}}
 	for range 3 {
-		if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: events, Came: timing.Now()}); err != nil {
+		if _, err := s.Append(&replica.Append{
+			Stream: "s", Expected: api.ExpectAny, Events: events, Came: timing.Now(),
+		}); err != nil {
 			t.Fatal(err)
 		}
 		events = []api.NewEvent{{Type: "T"}}
 	}
-	if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: events}); err != nil { // the node's own
+	// the node's own
+	if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: events}); err != nil {
 		t.Fatal(err)
 	}
 	var config api.SubscriptionConfig
@@ -28,7 +31,9 @@ func TestTimes(t *testing.T) {
 		t.Fatal(err)
 	}
 	var a storetest.Answers
-	if _, err := storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error { return s.CreateSubscription("mail", config, done) }); err != nil {
+	if _, err := storetest.Ask[api.SubscriptionCreateResponse](&a, func(done replica.Done) *api.Error {
+		return s.CreateSubscription("mail", config, done)
+	}); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []int{4, 0} { // the second one waits in vain
@@ -44,13 +49,15 @@ func TestTimes(t *testing.T) {
 	if err != nil || len(backlogs) != 1 {
 		t.Fatalf("backlogs %+v, %v", backlogs, err)
 	}
-	if want := (Backlog{Subscription: "mail", Lag: 4, InFlight: 4, Oldest: backlogs[0].Oldest}); backlogs[0] != want || want.Oldest == 0 {
+	if want := (Backlog{Subscription: "mail", Lag: 4, InFlight: 4, Oldest: backlogs[0].Oldest}); backlogs[0] != want ||
+		want.Oldest == 0 {
 		t.Errorf("backlog %+v, want %+v with the time of its oldest event", backlogs[0], want)
 	}
 	waited := make(chan int, 1)
-	if err := s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now().Add(time.Minute), nil, func(reply any, _ *api.Error) {
-		waited <- len(reply.(*api.SubscriptionFetchResponse).Events)
-	}); err != nil {
+	if err := s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now().Add(time.Minute),
+		nil, func(reply any, _ *api.Error) {
+			waited <- len(reply.(*api.SubscriptionFetchResponse).Events)
+		}); err != nil {
 		t.Fatal(err)
 	}
 	for waits := false; !waits; { // the worker is asked, since its gauge may still count the last fetch
@@ -61,7 +68,9 @@ func TestTimes(t *testing.T) {
 		})
 		waits = <-answer
 	}
-	if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}}}); err != nil {
+	if _, err := s.Append(&replica.Append{
+		Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if n := <-waited; n != 1 {

@@ -214,7 +214,8 @@ func (w *worker) refuse(first []message, err error) {
 	if err != nil {
 		refused = w.in.store.APIError(err)
 	} else if refused = w.confirm(); refused == nil { // another leader may have created it
-		refused = api.ErrSubscriptionNotFound.With("store %s has no subscription %s; create it with write.subscription.create.%s", w.in.store.Name(), w.name, w.name)
+		refused = api.ErrSubscriptionNotFound.With("store %s has no subscription %s; "+
+			"create it with write.subscription.create.%s", w.in.store.Name(), w.name, w.name)
 	}
 	for _, m := range first {
 		m.fail(refused)
@@ -306,7 +307,8 @@ func (w *worker) push(d *delivery, last replica.Proof) error {
 			last.At = time.Now()
 		}
 		if err := w.in.pusher.Push(w.in.store, w.name, d.id, &d.cfg, &events[i]); err != nil {
-			w.in.store.Log.Warn("an event was not pushed; unless the subscription acknowledges what is delivered, it is delivered again later", "subscription", w.name, "position", events[i].Position, "error", err)
+			w.in.store.Log.Warn("an event was not pushed; unless the subscription acknowledges what is delivered, "+
+				"it is delivered again later", "subscription", w.name, "position", events[i].Position, "error", err)
 		}
 	}
 	return err

@@ -12,8 +12,10 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// ackUnderWay has the acknowledgement of an event on its way when the delivery that took it ends in the middle of the term, as it does when a round of the read index takes too long, and the
-// next worker of the subscription wait for it. answer is the acknowledgement's, told is what the next worker makes of a request, and proceed has the acknowledgement's entry proposed.
+// ackUnderWay has the acknowledgement of an event on its way when the delivery that took it ends in the middle of the
+// term, as it does when a round of the read index takes too long, and the next worker of the subscription wait for it.
+// answer is the acknowledgement's, told is what the next worker makes of a request, and proceed has the
+// acknowledgement's entry proposed.
 func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, proceed func()) {
 	t.Helper()
 	s = openLone(t, options{})
@@ -36,7 +38,8 @@ func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, procee
 		}()
 	}
 	answers, next := make(chan *api.Error, 1), make(chan *api.Error, 1)
-	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, func(_ any, err *api.Error) { answers <- err }); err != nil {
+	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}},
+		func(_ any, err *api.Error) { answers <- err }); err != nil {
 		t.Fatal(err)
 	}
 	<-proposed
@@ -45,9 +48,14 @@ func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, procee
 	x.mu.Unlock()
 	old, _ := x.find("mail")
 	ended := make(chan struct{})
-	old.enqueue(message{do: func(*delivery, time.Time) *api.Error { return old.gone() }, fail: func(*api.Error) { close(ended) }})
+	old.enqueue(message{
+		do: func(*delivery, time.Time) *api.Error { return old.gone() }, fail: func(*api.Error) { close(ended) },
+	})
 	<-ended
-	tell := message{do: func(d *delivery, _ time.Time) *api.Error { next <- nil; return nil }, fail: func(err *api.Error) { next <- err }}
+	tell := message{
+		do:   func(d *delivery, _ time.Time) *api.Error { next <- nil; return nil },
+		fail: func(err *api.Error) { next <- err },
+	}
 	// any message for the subscription: another ack, or one that pushes and starts over
 	if err := x.send("mail", tell); err != nil {
 		t.Fatal(err)
@@ -60,7 +68,8 @@ func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, procee
 	return s, answers, next, proceed
 }
 
-// A worker does not look for its subscription before it is known what became of the change of the worker before it: what that acknowledges would be delivered again.
+// A worker does not look for its subscription before it is known what became of the change of the worker before it:
+// what that acknowledges would be delivered again.
 func TestAWorkerWaitsForTheChangeOfTheOneBefore(t *testing.T) {
 	s, answer, told, proceed := ackUnderWay(t)
 	proceed()

@@ -120,13 +120,15 @@ func (c *SnapshotChange) apply(a *applier) (any, *api.Error, error) {
 		return nil, tombstoned(c.Stream), nil
 	}
 	if h.count == 0 {
-		return nil, api.ErrStreamNotFound.With("stream %s has no events; a snapshot is the state after one of them", c.Stream), nil
+		return nil, api.ErrStreamNotFound.With("stream %s has no events; a snapshot is the state after one of them",
+			c.Stream), nil
 	}
 	if refused := missing(c.Stream, &s, h.count); refused != nil {
 		return nil, refused, nil
 	}
 	if last := int64(h.count) - 1; c.Version >= h.count {
-		e := api.ErrWrongVersion.With("the snapshot is of version %d and stream %s is at version %d; append the events first", c.Version, c.Stream, last)
+		e := api.ErrWrongVersion.With("the snapshot is of version %d and stream %s is at version %d; "+
+			"append the events first", c.Version, c.Stream, last)
 		e.ActualVersion = &last
 		return nil, e, nil
 	}
@@ -217,7 +219,12 @@ func decodeSnapshot(key string, sealed []byte) (*api.Snapshot, error) {
 	if err := r.End(); err != nil {
 		return nil, fmt.Errorf("%w: a snapshot: %w", ErrDamaged, err)
 	}
-	s := &api.Snapshot{Version: ^binary.BigEndian.Uint64([]byte(key[len(key)-8:])), Type: c.Type, Time: time.UnixMicro(at).UTC(), Metadata: c.Metadata}
+	s := &api.Snapshot{
+		Version:  ^binary.BigEndian.Uint64([]byte(key[len(key)-8:])),
+		Type:     c.Type,
+		Time:     time.UnixMicro(at).UTC(),
+		Metadata: c.Metadata,
+	}
 	if c.JSON {
 		s.Data = c.Data
 	} else {
@@ -236,7 +243,9 @@ func (f *FSM) AggregateSnapshots(stream string) (list []api.SnapshotInfo, applie
 		return v.scan(snapshotPrefix(stream), "", func(key string, sealed []byte) (bool, error) {
 			s, err := decodeSnapshot(key, sealed)
 			if err == nil {
-				list = append(list, api.SnapshotInfo{Version: s.Version, Type: s.Type, Time: s.Time, Bytes: len(s.Body())})
+				list = append(list, api.SnapshotInfo{
+					Version: s.Version, Type: s.Type, Time: s.Time, Bytes: len(s.Body()),
+				})
 			}
 			return true, err
 		})

@@ -7,7 +7,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A read with a snapshot gives the snapshot and the events of one state, whatever happens meanwhile: else there is a gap between them when a newer snapshot is put and the stream cut behind it.
+// A read with a snapshot gives the snapshot and the events of one state, whatever happens meanwhile:
+// else there is a gap between them when a newer snapshot is put and the stream cut behind it.
 func TestSnapshotAndEventsAreOfOneState(t *testing.T) {
 	f := openNew(t)
 	add := func(from, to int) {

@@ -115,7 +115,8 @@ func (a *applier) write(c *Append, i int, h *head, raw []byte) {
 // merged into one span.
 func (a *applier) recordAppended(stream string) {
 	p := a.st.position
-	if n := len(a.appended); n > 0 && a.appended[n-1].last == p-1 && a.appended[n-1].term == a.term && a.appended[n-1].stream == stream {
+	if n := len(a.appended); n > 0 && a.appended[n-1].last == p-1 && a.appended[n-1].term == a.term &&
+		a.appended[n-1].stream == stream {
 		a.appended[n-1].last = p
 		return
 	}
@@ -189,7 +190,8 @@ func (a *applier) lookup(want *identity, hash uint64) (position uint64, rec reco
 			return false, nil
 		}
 		if has.hash() != hash {
-			return false, fmt.Errorf("%w: ids: wanted %q at position %d, found %q", ErrDamaged, want.id, p, found.event.ID)
+			return false, fmt.Errorf("%w: ids: wanted %q at position %d, found %q",
+				ErrDamaged, want.id, p, found.event.ID)
 		}
 		return true, nil
 	}

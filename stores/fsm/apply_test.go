@@ -62,7 +62,8 @@ func TestExpectedVersion(t *testing.T) {
 			got := apply(t, f, cmd("s", c.expected, "new 1", "new 2"))[0]
 			if c.want == nil {
 				want := AppendResult{
-					FirstVersion: uint64(c.events), Version: uint64(c.events) + 1, FirstPosition: uint64(c.events) + 1, Position: uint64(c.events) + 2,
+					FirstVersion: uint64(c.events), Version: uint64(c.events) + 1,
+					FirstPosition: uint64(c.events) + 1, Position: uint64(c.events) + 2,
 				}
 				if !reflect.DeepEqual(got, want) {
 					t.Errorf("got %+v, want %+v", got, want)
@@ -89,9 +90,13 @@ func TestEventIDs(t *testing.T) {
 	noData := cmd("s", -2, "b")
 	noData.Events[0].JSON, noData.Events[0].Data = false, nil
 	redecorated := cmd("s", -2, "b")
-	redecorated.Time, redecorated.Events[0].Metadata, redecorated.Events[0].Tags = testTime+5, []byte(`{"try":2}`), []string{"again"}
+	redecorated.Time, redecorated.Events[0].Metadata, redecorated.Events[0].Tags = testTime+5,
+		[]byte(`{"try":2}`), []string{"again"}
 	dup := func(version, position, n uint64) AppendResult {
-		return AppendResult{FirstVersion: version, Version: version + n - 1, FirstPosition: position, Position: position + n - 1, Duplicate: true}
+		return AppendResult{
+			FirstVersion: version, Version: version + n - 1, FirstPosition: position,
+			Position: position + n - 1, Duplicate: true,
+		}
 	}
 	// Before each row: s has a b c (positions 1 2 4), other has x (position 3), twin has y z (positions 5 6).
 	for _, c := range []struct {
@@ -183,8 +188,11 @@ func TestRefusedAppends(t *testing.T) {
 // Commands of one entry see what the ones before them did, and a refused one does not undo the others.
 func TestCommandsOfOneEntry(t *testing.T) {
 	f := openNew(t)
-	got := apply(t, f, cmd("s", -1, "a"), cmd("s", -1, "b"), cmd("s", 0, "c", "d"), cmd("s", -1, "a"), cmd("other", -2, "c"), cmd("other", -1, "e"))
-	want := []string{"0-0 at 1-1", "wrong_expected_version", "1-2 at 2-3", "0-0 at 1-1 duplicate", "event_id_conflict", "0-0 at 4-4"}
+	got := apply(t, f, cmd("s", -1, "a"), cmd("s", -1, "b"), cmd("s", 0, "c", "d"), cmd("s", -1, "a"),
+		cmd("other", -2, "c"), cmd("other", -1, "e"))
+	want := []string{
+		"0-0 at 1-1", "wrong_expected_version", "1-2 at 2-3", "0-0 at 1-1 duplicate", "event_id_conflict", "0-0 at 4-4",
+	}
 	for i, r := range got {
 		if s := describe(r); s != want[i] {
 			t.Errorf("command %d: got %s, want %s", i+1, s, want[i])
@@ -224,7 +232,9 @@ func TestUnreadableEntryChangesOnlyTheAppliedIndex(t *testing.T) {
 	}{
 		{"newer format", []byte{formatVersion + 1, 1, 2, 3}, api.ErrUnknownFormat},
 		{"newer kind", []byte{formatVersion, 1, Kinds + 1, 0}, api.ErrUnknownFormat},
-		{"newer kind behind an append", append(append([]byte{formatVersion, 2}, Encode(cmd("s", -2, "new"))[2:]...), Kinds+1, 0), api.ErrUnknownFormat},
+		{"newer kind behind an append",
+			append(append([]byte{formatVersion, 2}, Encode(cmd("s", -2, "new"))[2:]...), Kinds+1, 0),
+			api.ErrUnknownFormat},
 		{"malformed", []byte{formatVersion, 9}, api.ErrBadRequest},
 		{"empty", nil, api.ErrBadRequest},
 	} {
@@ -232,7 +242,9 @@ func TestUnreadableEntryChangesOnlyTheAppliedIndex(t *testing.T) {
 			f := openNew(t)
 			mustApply(t, f, cmd("s", -2, "a"))
 			before := bucketDump(t, f)
-			results := f.ApplyBatch([]*raft.Log{{Index: 8, Term: 4, Type: raft.LogCommand, Data: c.data}, entry(9, cmd("s", 0, "b"))})
+			results := f.ApplyBatch([]*raft.Log{
+				{Index: 8, Term: 4, Type: raft.LogCommand, Data: c.data}, entry(9, cmd("s", 0, "b")),
+			})
 			got := results[0].(Result).Append
 			if len(got) != 1 || !refusedAs(got[0].Err, c.want) {
 				t.Errorf("got %+v, want one result with %v", got, c.want)
@@ -255,7 +267,9 @@ func TestUnreadableEntryChangesOnlyTheAppliedIndex(t *testing.T) {
 
 func TestEntriesWithoutCommands(t *testing.T) {
 	f := openNew(t)
-	got := f.ApplyBatch([]*raft.Log{{Index: 3, Term: 2, Type: raft.LogConfiguration, Data: []byte("not a command")}, entry(4, cmd("s", -2, "a"))})
+	got := f.ApplyBatch([]*raft.Log{
+		{Index: 3, Term: 2, Type: raft.LogConfiguration, Data: []byte("not a command")}, entry(4, cmd("s", -2, "a")),
+	})
 	if got[0] != nil {
 		t.Errorf("a configuration entry has the result %v", got[0])
 	}
@@ -349,7 +363,8 @@ func TestFailedApply(t *testing.T) {
 	t.Run("has no result", func(t *testing.T) {
 		for i, r := range results {
 			if r != nil {
-				t.Errorf("entry %d of the batch that was rolled back has the result %+v; a leader would acknowledge it", i, r)
+				t.Errorf("entry %d of the batch that was rolled back has the result %+v; a leader would acknowledge it",
+					i, r)
 			}
 		}
 	})

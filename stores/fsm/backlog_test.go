@@ -16,7 +16,9 @@ func TestBacklogs(t *testing.T) {
 	}
 	f.ApplyBatch([]*raft.Log{
 		entry(1, cmd("s", -2, "a")), entry(2, cmd("s", -2, "b")),
-		{Index: 3, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(&SubscriptionCreate{Name: "mail", Time: testTime, Config: []byte(`{"after":1}`)})})},
+		{Index: 3, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(&SubscriptionCreate{
+			Name: "mail", Time: testTime, Config: []byte(`{"after":1}`),
+		})})},
 	})
 	want := []Backlog{{Name: "mail", Floor: 1, Oldest: testTime}}
 	uses := f.Uses()

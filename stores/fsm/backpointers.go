@@ -123,7 +123,8 @@ func (v *readTx) seek(h *head, version uint64) (uint64, error) {
 			return 0, err
 		}
 		if front.stream != h.number || front.version != at {
-			return 0, fmt.Errorf("%w: pointers of stream number %d version %d lead to event %d, which is version %d of stream number %d", ErrDamaged, h.number, at, position, front.version, front.stream)
+			return 0, fmt.Errorf("%w: pointers of stream number %d version %d lead to event %d, which is "+
+				"version %d of stream number %d", ErrDamaged, h.number, at, position, front.version, front.stream)
 		}
 		level, step = 0, 1
 		for l, s := 1, uint64(stride); l < front.n && at-version >= s; l, s = l+1, s*stride {

@@ -12,12 +12,14 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// applyBytes applies an event with so many bytes of data as the machine's next entry, and reports whether it was applied.
+// applyBytes applies an event with so many bytes of data as the machine's next entry, and reports
+// whether it was applied.
 func applyBytes(f *FSM, n int) bool {
 	applied, _ := f.Applied()
 	index := applied + 1
 	got := f.Apply(&raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: Encode(Append{
-		Stream: "s", Expected: api.ExpectAny, Events: []EventRecord{{ID: fmt.Sprint(index), Type: "T", Data: make([]byte, n)}},
+		Stream: "s", Expected: api.ExpectAny,
+		Events: []EventRecord{{ID: fmt.Sprint(index), Type: "T", Data: make([]byte, n)}},
 	})})
 	r, ok := got.(Result)
 	return ok && r.Append[0].Err == nil
@@ -161,10 +163,13 @@ func TestFailureEndsTheWaitForTheNodesRoom(t *testing.T) {
 	}
 }
 
-// TestFlushIsDue: OnDirty is told once for each time there is something new to sync, and much of it is synced without being asked.
+// TestFlushIsDue: OnDirty is told once for each time there is something new to sync, and much of it is synced
+// without being asked.
 func TestFlushIsDue(t *testing.T) {
 	told := 0
-	f, err := Open(Config{Path: filepath.Join(t.TempDir(), "state.db"), Store: 1, Incarnation: 1, OnDirty: func() { told++ }})
+	f, err := Open(Config{
+		Path: filepath.Join(t.TempDir(), "state.db"), Store: 1, Incarnation: 1, OnDirty: func() { told++ },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +177,11 @@ func TestFlushIsDue(t *testing.T) {
 	index := uint64(0)
 	appendBytes := func(n int) {
 		index++
-		f.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: Encode(Append{Stream: "s", Expected: api.ExpectAny, Events: []EventRecord{{ID: fmt.Sprint(index), Type: "T", Data: make([]byte, n)}}})})
+		f.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: Encode(Append{
+			Stream:   "s",
+			Expected: api.ExpectAny,
+			Events:   []EventRecord{{ID: fmt.Sprint(index), Type: "T", Data: make([]byte, n)}},
+		})})
 	}
 	appendBytes(10)
 	appendBytes(10)
@@ -209,7 +218,8 @@ func openMany(t *testing.T, shared *Shared, n int) (machines []*FSM, dir string)
 	t.Helper()
 	dir = t.TempDir()
 	for i := range n {
-		machines = append(machines, openShared(t, shared, func(cfg *Config) { cfg.Path = filepath.Join(dir, fmt.Sprintf("%d.db", i)) }))
+		machines = append(machines,
+			openShared(t, shared, func(cfg *Config) { cfg.Path = filepath.Join(dir, fmt.Sprintf("%d.db", i)) }))
 	}
 	return machines, dir
 }

@@ -172,7 +172,8 @@ func describeSetAside(key string, _ []byte) (KeyFacts, error) {
 // StreamKey returns the key that holds a stream's state. It returns false if the state needs no key.
 func StreamKey(state api.StreamState) (api.BackupKey, bool) {
 	s := streamState{
-		first: state.FirstVersion, deleted: state.Deleted, tombstoned: state.Tombstoned, maxAge: state.MaxAge, maxCount: state.MaxCount, custom: state.Custom,
+		first: state.FirstVersion, deleted: state.Deleted, tombstoned: state.Tombstoned, maxAge: state.MaxAge,
+		maxCount: state.MaxCount, custom: state.Custom,
 	}
 	return api.BackupKey{Key: []byte(streamKey(state.Stream)), Value: s.encode(nil)}, !s.zero()
 }

@@ -23,7 +23,9 @@ func TestScavengedIsSeen(t *testing.T) {
 	}
 	for i, data := range [][]byte{
 		fsm.Encode(fsm.Append{Stream: "a", Expected: api.ExpectAny, Events: []fsm.EventRecord{event("1"), event("2")}}),
-		fsm.EncodeBodies([]fsm.Body{fsm.ChangeBody(&fsm.StreamChange{Op: fsm.StreamTruncate, Stream: "a", Expected: api.ExpectAny, Before: 1})}),
+		fsm.EncodeBodies([]fsm.Body{fsm.ChangeBody(&fsm.StreamChange{
+			Op: fsm.StreamTruncate, Stream: "a", Expected: api.ExpectAny, Before: 1,
+		})}),
 	} {
 		machine.Apply(&raft.Log{Index: uint64(i + 1), Term: 1, Type: raft.LogCommand, Data: data})
 	}

@@ -43,8 +43,11 @@ func (l *load) batch(n int) []*raft.Log {
 			tags = append(tags, fmt.Sprint("tag", t, ":", l.rnd.IntN(100_000)))
 		}
 		logs[i] = &raft.Log{Index: l.index, Term: 1, Type: raft.LogCommand, Data: Encode(Append{
-			Time: testTime + int64(l.index), Stream: fmt.Sprint("order-", l.rnd.IntN(l.streams)), Expected: api.ExpectAny,
-			Events: []EventRecord{{ID: fmt.Sprintf("%022x", l.rnd.Uint64()), Type: "OrderPlaced", Data: l.data, JSON: true, Tags: tags}},
+			Time:   testTime + int64(l.index),
+			Stream: fmt.Sprint("order-", l.rnd.IntN(l.streams)), Expected: api.ExpectAny,
+			Events: []EventRecord{{
+				ID: fmt.Sprintf("%022x", l.rnd.Uint64()), Type: "OrderPlaced", Data: l.data, JSON: true, Tags: tags,
+			}},
 		})}
 	}
 	return logs
@@ -53,7 +56,9 @@ func (l *load) batch(n int) []*raft.Log {
 // openLazy opens an FSM that is flushed a second after it became dirty, as stores.Store does.
 func openLazy(t testing.TB, path string) *FSM {
 	var f *FSM
-	f, err := Open(Config{Path: path, Store: testStore, Incarnation: testIncarnation, OnDirty: func() { time.AfterFunc(time.Second, func() { f.Flush() }) }})
+	f, err := Open(Config{Path: path, Store: testStore, Incarnation: testIncarnation, OnDirty: func() {
+		time.AfterFunc(time.Second, func() { f.Flush() })
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +103,8 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
-// TestSoak fills a store with QUORATE_FSM_SOAK events of QUORATE_FSM_TAGS tags each over QUORATE_FSM_STREAMS streams and prints, for every tenth, how fast, and how big it is.
+// TestSoak fills a store with QUORATE_FSM_SOAK events of QUORATE_FSM_TAGS tags each over QUORATE_FSM_STREAMS streams
+// and prints, for every tenth, how fast, and how big it is.
 func TestSoak(t *testing.T) {
 	total, _ := strconv.Atoi(os.Getenv("QUORATE_FSM_SOAK"))
 	if total == 0 {
@@ -128,7 +134,10 @@ func TestSoak(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Logf("%9d events: %8.0f events/s, %.2f µs of processor an event with making it, longest batch %v, %5.0f bytes on disk an event", info.Events, float64(total/10)/spent.Seconds(), float64((cpuUsed(t)-cpu).Nanoseconds())/1000/float64(total/10), longest.Round(time.Millisecond/10), float64(diskUsed(t, path))/float64(info.Events))
+		t.Logf("%9d events: %8.0f events/s, %.2f µs of processor an event with making it, "+
+			"longest batch %v, %5.0f bytes on disk an event", info.Events, float64(total/10)/spent.Seconds(),
+			float64((cpuUsed(t)-cpu).Nanoseconds())/1000/float64(total/10), longest.Round(time.Millisecond/10),
+			float64(diskUsed(t, path))/float64(info.Events))
 	}
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
@@ -143,7 +152,8 @@ func TestSoak(t *testing.T) {
 	runtime.GC()
 	runtime.GC()
 	runtime.ReadMemStats(&after)
-	t.Logf("opened in %v, %d KB heap", opened.Round(time.Millisecond/10), (int64(after.HeapAlloc)-int64(before.HeapAlloc))/1024)
+	t.Logf("opened in %v, %d KB heap",
+		opened.Round(time.Millisecond/10), (int64(after.HeapAlloc)-int64(before.HeapAlloc))/1024)
 	start = time.Now()
 	f.ApplyBatch(l.batch(64))
 	t.Logf("first batch after opening: %v", time.Since(start).Round(time.Millisecond/10))
@@ -196,7 +206,9 @@ func BenchmarkReadStream(b *testing.B) {
 	for _, backward := range []bool{false, true} {
 		b.Run(fmt.Sprint("backward=", backward), func(b *testing.B) {
 			for b.Loop() {
-				page, err := f.ReadStream(fmt.Sprint("order-", l.rnd.IntN(10)), StreamQuery{From: 200 + uint64(l.rnd.IntN(28_000)), Limit: 100, MaxBytes: noLimit, Backward: backward})
+				page, err := f.ReadStream(fmt.Sprint("order-", l.rnd.IntN(10)), StreamQuery{
+					From: 200 + uint64(l.rnd.IntN(28_000)), Limit: 100, MaxBytes: noLimit, Backward: backward,
+				})
 				if err != nil || len(page.Events) != 100 {
 					b.Fatal(len(page.Events), err)
 				}
@@ -205,7 +217,8 @@ func BenchmarkReadStream(b *testing.B) {
 	}
 }
 
-// BenchmarkConditions applies 256-byte events, 64 entries a batch, each on the condition that no event of its type and tag came in the last 1,000.
+// BenchmarkConditions applies 256-byte events, 64 entries a batch, each on the condition that no event of its type and
+// tag came in the last 1,000.
 func BenchmarkConditions(b *testing.B) {
 	f := openLazy(b, filepath.Join(b.TempDir(), "state.db"))
 	defer f.Close()
@@ -223,7 +236,10 @@ func BenchmarkConditions(b *testing.B) {
 				b.Fatal(err)
 			}
 			c := &cmds[0]
-			c.Conditions = []api.Condition{{Query: &api.Query{Items: []api.QueryItem{{Types: []string{c.Events[0].Type}, Tags: c.Events[0].Tags}}}, After: l.index - 1000}}
+			c.Conditions = []api.Condition{{
+				Query: &api.Query{Items: []api.QueryItem{{Types: []string{c.Events[0].Type}, Tags: c.Events[0].Tags}}},
+				After: l.index - 1000,
+			}}
 			e.Data = Encode(cmds...)
 		}
 		b.StartTimer()
@@ -254,10 +270,17 @@ func BenchmarkQuery(b *testing.B) {
 	if err := f.Flush(); err != nil {
 		b.Fatal(err)
 	}
-	for name, it := range map[string]api.QueryItem{"tag": {Tags: []string{"a:7"}}, "tags": {Tags: []string{"a:7", "b:3"}}, "type": {Types: []string{"T"}}} {
+	for name, it := range map[string]api.QueryItem{
+		"tag":  {Tags: []string{"a:7"}},
+		"tags": {Tags: []string{"a:7", "b:3"}},
+		"type": {Types: []string{"T"}},
+	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				page, err := f.ReadAll(AllQuery{FromEnd: true, Backward: true, Limit: 100, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{it}}})
+				page, err := f.ReadAll(AllQuery{
+					FromEnd: true, Backward: true, Limit: 100, MaxBytes: noLimit,
+					Query: &api.Query{Items: []api.QueryItem{it}},
+				})
 				if err != nil || len(page.Events) != 100 {
 					b.Fatal(len(page.Events), err)
 				}

@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// BenchmarkLifecycle is BenchmarkApply where streams have states: none has one, only others do, and each keeps its last ten events. Then what reading a page of 100 costs.
+// BenchmarkLifecycle is BenchmarkApply where streams have states: none has one, only others do, and each keeps its last
+// ten events. Then what reading a page of 100 costs.
 func BenchmarkLifecycle(b *testing.B) {
 	for _, streams := range []int{10, 10_000} {
 		for _, kind := range []string{"no state", "others have one", "counted"} {
@@ -20,9 +21,11 @@ func BenchmarkLifecycle(b *testing.B) {
 			preload(b, f, l, 100_000)
 			set := func(stream string) {
 				l.index++
-				f.Apply(&raft.Log{Index: l.index, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(&StreamChange{
-					Op: StreamMetadata, Stream: stream, Expected: api.ExpectAny, MaxCount: 10,
-				})})})
+				f.Apply(&raft.Log{Index: l.index, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{
+					ChangeBody(&StreamChange{
+						Op: StreamMetadata, Stream: stream, Expected: api.ExpectAny, MaxCount: 10,
+					}),
+				})})
 			}
 			for i := range map[string]int{"no state": 0, "others have one": 1, "counted": streams}[kind] {
 				set(map[bool]string{true: "another", false: fmt.Sprint("order-", i)}[kind == "others have one"])
@@ -42,7 +45,9 @@ func BenchmarkLifecycle(b *testing.B) {
 			})
 			b.Run(fmt.Sprintf("read/streams=%d/%s", streams, kind), func(b *testing.B) {
 				for b.Loop() {
-					if _, err := f.ReadAll(AllQuery{FromEnd: true, Backward: true, Limit: 100, MaxBytes: noLimit, Now: testTime}); err != nil {
+					if _, err := f.ReadAll(AllQuery{
+						FromEnd: true, Backward: true, Limit: 100, MaxBytes: noLimit, Now: testTime,
+					}); err != nil {
 						b.Fatal(err)
 					}
 				}

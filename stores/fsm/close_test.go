@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A flush that found something to write, and comes to write it when the machine is closed, finds that Close has written it: nothing has failed.
+// A flush that found something to write, and comes to write it when the machine is closed, finds that Close has written
+// it: nothing has failed.
 func TestAFlushThatComesAfterClose(t *testing.T) {
 	f := openNew(t)
 	f.cfg.OnDirty = func() {}

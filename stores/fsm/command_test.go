@@ -19,21 +19,54 @@ var commandCases = []struct {
 	{"no command", []Append{}},
 	{"append without events", []Append{{Stream: "s", Events: []EventRecord{}}}},
 	{"one event", []Append{cmd("s", -2, "a")}},
-	{"every expectation", []Append{cmd("s", -1, "a"), cmd("s", -2, "b"), cmd("s", -4, "c"), cmd("s", 0, "d"), cmd("s", math.MaxInt64, "e"), cmd("s", math.MinInt64, "f")}},
-	{"extreme times", []Append{{Time: math.MinInt64, Stream: "s", Events: evs("a")}, {Time: math.MaxInt64, Stream: "s", Events: evs("b")}}},
+	{"every expectation", []Append{
+		cmd("s", -1, "a"), cmd("s", -2, "b"), cmd("s", -4, "c"), cmd("s", 0, "d"),
+		cmd("s", math.MaxInt64, "e"), cmd("s", math.MinInt64, "f"),
+	}},
+	{"extreme times", []Append{
+		{Time: math.MinInt64, Stream: "s", Events: evs("a")},
+		{Time: math.MaxInt64, Stream: "s", Events: evs("b")},
+	}},
 	{"no data", []Append{{Stream: "s", Events: []EventRecord{{ID: "a", Type: "t"}}}}},
 	{"empty data is not no data", []Append{{Stream: "s", Events: []EventRecord{{ID: "a", Type: "t", Data: []byte{}}}}}},
 	{"binary data", []Append{{Stream: "s", Events: []EventRecord{{ID: "a", Type: "t", Data: []byte{0, 255, 10}}}}}},
-	{"JSON, metadata and tags", []Append{{Stream: "s", Events: []EventRecord{{ID: "a", Type: "t", JSON: true, Data: []byte(`{"n":1}`), Metadata: []byte(`{}`), Tags: []string{"x", "", "ü"}}}}}},
+	{"JSON, metadata and tags", []Append{{Stream: "s", Events: []EventRecord{{
+		ID: "a", Type: "t", JSON: true, Data: []byte(`{"n":1}`), Metadata: []byte(`{}`), Tags: []string{"x", "", "ü"},
+	}}}}},
 	{"texts that a decoder must not check", []Append{{Stream: "", Events: []EventRecord{{}}}}},
-	{"long values", []Append{{Stream: strings.Repeat("s", 512), Events: []EventRecord{{ID: strings.Repeat("i", 256), Type: "t", Data: bytes.Repeat([]byte{7}, 1<<20)}}}}},
+	{"long values", []Append{{
+		Stream: strings.Repeat("s", 512),
+		Events: []EventRecord{{ID: strings.Repeat("i", 256), Type: "t", Data: bytes.Repeat([]byte{7}, 1<<20)}},
+	}}},
 	{"many events", []Append{{Stream: "s", Events: make([]EventRecord, 300)}}},
-	{"several streams", []Append{{Time: 3, Stream: "a", Expected: -2, Others: []string{"b", "c"}, Of: []int{0, 1, 0, 2, 1}, Events: evs("1", "2", "3", "4", "5")}, cmd("s", 0, "z")}},
-	{"conditions", []Append{{Time: 3, Stream: "a", Expected: 7, Events: evs("1"), Conditions: someConditions}, cmd("s", 0, "z")}},
-	{"conditions and several streams", []Append{cmd("s", 0, "z"), {Stream: "a", Expected: -2, Others: []string{"b"}, Of: []int{0, 1}, Events: evs("1", "2"), Conditions: someConditions}}},
-	{"a time of its own", []Append{{Time: 3, Stream: "a", Expected: -2, Events: []EventRecord{{ID: "1", Type: "t"}, {ID: "2", Type: "t", Timed: true, Happened: -7}}}, cmd("s", 0, "z")}},
-	{"a source, several streams and conditions", []Append{{Stream: "a", Expected: -2, Others: []string{"b"}, Of: []int{0, 1}, Conditions: someConditions, Events: []EventRecord{
-		{ID: "1", Type: "t", Sourced: true, Metadata: []byte(`{"ce-source":"/x"}`)}, {ID: "1", Type: "t", Sourced: true, Timed: true, Happened: math.MinInt64}}}}},
+	{"several streams", []Append{
+		{
+			Time: 3, Stream: "a", Expected: -2, Others: []string{"b", "c"},
+			Of: []int{0, 1, 0, 2, 1}, Events: evs("1", "2", "3", "4", "5"),
+		}, cmd("s", 0, "z"),
+	}},
+	{"conditions",
+		[]Append{{Time: 3, Stream: "a", Expected: 7, Events: evs("1"), Conditions: someConditions}, cmd("s", 0, "z")}},
+	{"conditions and several streams", []Append{cmd("s", 0, "z"), {
+		Stream: "a", Expected: -2, Others: []string{"b"}, Of: []int{0, 1},
+		Events: evs("1", "2"), Conditions: someConditions,
+	}}},
+	{"a time of its own", []Append{
+		{Time: 3, Stream: "a", Expected: -2, Events: []EventRecord{
+			{ID: "1", Type: "t"},
+			{ID: "2", Type: "t", Timed: true, Happened: -7},
+		}}, cmd("s", 0, "z"),
+	}},
+	{"a source, several streams and conditions", []Append{{
+		Stream:     "a",
+		Expected:   -2,
+		Others:     []string{"b"},
+		Of:         []int{0, 1},
+		Conditions: someConditions,
+		Events: []EventRecord{
+			{ID: "1", Type: "t", Sourced: true, Metadata: []byte(`{"ce-source":"/x"}`)},
+			{ID: "1", Type: "t", Sourced: true, Timed: true, Happened: math.MinInt64}},
+	}}},
 	{"conditions and no events", []Append{{Stream: "a", Events: []EventRecord{}, Conditions: someConditions[:1]}}},
 }
 
@@ -42,7 +75,14 @@ var minusOne = int64(-1)
 var someConditions = []api.Condition{
 	{Stream: "x", Version: &minusOne},
 	{Query: &api.Query{Items: []api.QueryItem{}, All: true}},
-	{Query: &api.Query{Items: []api.QueryItem{{Types: []string{"t", ""}}, {TypePrefixes: []string{"p"}, Tags: []string{"a", "b"}, StreamPrefixes: []string{"s"}}, {}}}, After: math.MaxUint64},
+	{
+		Query: &api.Query{Items: []api.QueryItem{
+			{Types: []string{"t", ""}},
+			{TypePrefixes: []string{"p"}, Tags: []string{"a", "b"}, StreamPrefixes: []string{"s"}},
+			{},
+		}},
+		After: math.MaxUint64,
+	},
 }
 
 func TestEncodeDecode(t *testing.T) {
@@ -96,15 +136,18 @@ func TestDecodeRefuses(t *testing.T) {
 		{"several: a stream without an event", several([]string{"a", "b"}, []int{0, 0}, 0), errMalformed},
 		{"several: streams not in the order of events", several([]string{"a", "b"}, []int{1, 0}, 0), errMalformed},
 		{"several: a stream that is not listed", several([]string{"a", "b"}, []int{0, 1, 2}, 0), errMalformed},
-		{"several: a stream far beyond the list", several([]string{"a"}, []int{0, 1 << 40}, 1, conditionStream, 1, 'x', 1), errMalformed},
+		{"several: a stream far beyond the list",
+			several([]string{"a"}, []int{0, 1 << 40}, 1, conditionStream, 1, 'x', 1), errMalformed},
 		{"several: unknown condition", several([]string{"a"}, []int{0}, 1, 9, 0, 0), errMalformed},
 		{"several: forged count of conditions", several([]string{"a"}, []int{0}, 0xff, 0xff, 0x7f), errMalformed},
-		{"several: forged count of items", several([]string{"a"}, []int{0}, 1, conditionQuery, 0, 0xff, 0xff, 0x7f), errMalformed},
+		{"several: forged count of items",
+			several([]string{"a"}, []int{0}, 1, conditionQuery, 0, 0xff, 0xff, 0x7f), errMalformed},
 		{"nothing", nil, errMalformed},
 		{"format 0", []byte{0, 0}, errUnknownFormat},
 		{"format 2", []byte{2, 1, 2, 3}, errUnknownFormat},
 		{"unknown kind", []byte{formatVersion, 1, 9, 2, 'x', 'y'}, errUnknownFormat},
-		{"known kind, then unknown kind", append(append(bytes.Clone(whole[:1]), 3), append(bytes.Clone(whole[2:]), 9, 0)...), errUnknownFormat},
+		{"known kind, then unknown kind",
+			append(append(bytes.Clone(whole[:1]), 3), append(bytes.Clone(whole[2:]), 9, 0)...), errUnknownFormat},
 		{"unknown kind longer than the entry", []byte{formatVersion, 1, 9, 200}, errMalformed},
 		{"a byte too many", append(bytes.Clone(whole), 0), errMalformed},
 		{"forged count", []byte{formatVersion, 0xff, 0xff, 0xff, 0xff, 0xff, 0x0f}, errMalformed},
@@ -113,9 +156,12 @@ func TestDecodeRefuses(t *testing.T) {
 		{"a time where older members read it", event(flagTimed, ""), errMalformed},
 		{"a source where older members read it", event(flagSourced, ""), errMalformed},
 		{"origin of nothing", []byte{formatVersion, 1, KindOrigin, 0}, errMalformed},
-		{"origin: an append that says none", append([]byte{formatVersion, 1, KindOrigin}, appendBytes(nil, append([]byte{kindAppend}, Encode(cmd("s", -1, "a"))[4:]...))...), errMalformed},
+		{"origin: an append that says none", append([]byte{formatVersion, 1, KindOrigin},
+			appendBytes(nil, append([]byte{kindAppend}, Encode(cmd("s", -1, "a"))[4:]...))...), errMalformed},
 		{"origin of an origin", []byte{formatVersion, 1, KindOrigin, 2, KindOrigin, kindAppend}, errMalformed},
-		{"origin of a change of a stream", append([]byte{formatVersion, 1, KindOrigin}, appendBytes(nil, append([]byte{kindStream}, (&StreamChange{Op: StreamDelete, Stream: "s"}).encode(nil)...))...), errMalformed},
+		{"origin of a change of a stream",
+			append([]byte{formatVersion, 1, KindOrigin}, appendBytes(nil, append([]byte{kindStream},
+				(&StreamChange{Op: StreamDelete, Stream: "s"}).encode(nil)...))...), errMalformed},
 		{"JSON without data", event(flagJSON, ""), errMalformed},
 		{"data without its flag", event(0, "x"), errMalformed},
 	} {
@@ -244,7 +290,8 @@ func FuzzRecord(f *testing.F) {
 			t.Fatal(err)
 		}
 		stub, err := decodeRecord(position, b)
-		if err != nil || !stub.stub || stub.event.ID != rec.event.ID || stub.time != rec.time || stub.stream != rec.stream || stub.version != rec.version {
+		if err != nil || !stub.stub || stub.event.ID != rec.event.ID || stub.time != rec.time ||
+			stub.stream != rec.stream || stub.version != rec.version {
 			t.Fatalf("the stub of %+v is %+v, %v", rec, stub, err)
 		}
 		if !stub.same(&rec.event, true) != (rec.stub && rec.sum != rec.event.sum()) {
@@ -262,10 +309,13 @@ func FuzzRecord(f *testing.F) {
 
 func FuzzStreamChange(f *testing.F) {
 	for _, c := range []StreamChange{
-		{Op: StreamDelete, Stream: "s", Expected: 4}, {Op: StreamTruncate, Stream: "a.b", Expected: -2, Before: 1 << 40, Time: testTime},
+		{Op: StreamDelete, Stream: "s", Expected: 4},
+		{Op: StreamTruncate, Stream: "a.b", Expected: -2, Before: 1 << 40, Time: testTime},
 		{Op: StreamMetadata, Stream: "s", Expected: -1, MaxAge: 5, MaxCount: 7, Custom: []byte(`{}`)},
 	} {
-		f.Add(c.encode(nil), (&streamState{first: c.Before, maxAge: c.MaxAge, custom: c.Custom, deleted: c.Op == StreamDelete}).encode(nil))
+		f.Add(c.encode(nil), (&streamState{
+			first: c.Before, maxAge: c.MaxAge, custom: c.Custom, deleted: c.Op == StreamDelete,
+		}).encode(nil))
 	}
 	f.Fuzz(func(t *testing.T, command, state []byte) {
 		r := newReader(command)

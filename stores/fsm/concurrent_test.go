@@ -18,7 +18,8 @@ import (
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
-// Readers see whole, consistent states while entries are applied and flushed: no event is missing, none is there twice, and streams and store agree.
+// Readers see whole, consistent states while entries are applied and flushed:
+// no event is missing, none is there twice, and streams and store agree.
 func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 	f := openLazy(t, filepath.Join(t.TempDir(), "state.db"))
 	defer f.Close()
@@ -39,8 +40,10 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 				}
 				after := last - min(last, 50)
 				page, err := f.ReadAll(AllQuery{After: after, Limit: noLimit, MaxBytes: noLimit})
-				if err != nil || page.LastPosition < last || uint64(len(page.Events)) != page.LastPosition-after || page.LastPosition != 2*page.Applied {
-					t.Errorf("after %d: %d events, last %d of entry %d, %v", after, len(page.Events), page.LastPosition, page.Applied, err)
+				if err != nil || page.LastPosition < last || uint64(len(page.Events)) != page.LastPosition-after ||
+					page.LastPosition != 2*page.Applied {
+					t.Errorf("after %d: %d events, last %d of entry %d, %v",
+						after, len(page.Events), page.LastPosition, page.Applied, err)
 					return
 				}
 				last = page.LastPosition
@@ -50,12 +53,17 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 						return
 					}
 				}
-				stream, err := f.ReadStream("all", StreamQuery{FromEnd: true, Backward: r%2 == 0, From: last / 2, Limit: 60, MaxBytes: noLimit})
-				if last > 0 && (err != nil || uint64(stream.LastVersion)+1 != stream.Applied || r%2 == 0 && len(stream.Events) < int(min(60, stream.Applied))) {
-					t.Errorf("stream at version %d of entry %d, %d events, %v", stream.LastVersion, stream.Applied, len(stream.Events), err)
+				stream, err := f.ReadStream("all",
+					StreamQuery{FromEnd: true, Backward: r%2 == 0, From: last / 2, Limit: 60, MaxBytes: noLimit})
+				if last > 0 && (err != nil || uint64(stream.LastVersion)+1 != stream.Applied ||
+					r%2 == 0 && len(stream.Events) < int(min(60, stream.Applied))) {
+					t.Errorf("stream at version %d of entry %d, %d events, %v",
+						stream.LastVersion, stream.Applied, len(stream.Events), err)
 					return
 				}
-				chosen, err := f.ReadAll(AllQuery{After: after, Limit: 40, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{{Types: []string{"t"}}}}})
+				chosen, err := f.ReadAll(AllQuery{After: after, Limit: 40, MaxBytes: noLimit, Query: &api.Query{
+					Items: []api.QueryItem{{Types: []string{"t"}}},
+				}})
 				if err != nil || len(chosen.Events) < int(min(40, last-after)) {
 					t.Errorf("query after %d: %d events, %v", after, len(chosen.Events), err)
 					return
@@ -66,7 +74,10 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 						return
 					}
 				}
-				newest, err := f.ReadAll(AllQuery{FromEnd: true, Backward: true, Limit: 5, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{{TypePrefixes: []string{"t"}}}}})
+				newest, err := f.ReadAll(AllQuery{
+					FromEnd: true, Backward: true, Limit: 5, MaxBytes: noLimit,
+					Query: &api.Query{Items: []api.QueryItem{{TypePrefixes: []string{"t"}}}},
+				})
 				for i, e := range newest.Events {
 					if e.Position != newest.LastPosition-uint64(i) {
 						t.Errorf("query backward: position %d, the last one is %d", e.Position, newest.LastPosition)
@@ -103,7 +114,8 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 		return slices.ContainsFunc([]int{0, 1, 2, 3}, func(r int) bool { return reads[r].Load() < enough })
 	}
 	for i := uint64(1); i <= 1500 || slow() && i < 30_000 && !t.Failed(); i++ {
-		r := f.Apply(entry(i, cmd("all", int64(i)-2, fmt.Sprint("a", i)), cmd(fmt.Sprint("s", i%200), -2, fmt.Sprint("b", i)))).(Result)
+		r := f.Apply(entry(i, cmd("all", int64(i)-2, fmt.Sprint("a", i)),
+			cmd(fmt.Sprint("s", i%200), -2, fmt.Sprint("b", i)))).(Result)
 		if r.Append[0].Err != nil || r.Append[1].Err != nil {
 			t.Fatalf("entry %d: %+v", i, r)
 		}
@@ -178,7 +190,9 @@ func TestFullMemtables(t *testing.T) {
 // A flush that fails while applying waits for room lets it go, with no result.
 func TestFailedFlushEndsTheWait(t *testing.T) {
 	fatal := make(chan error, 1)
-	f, err := Open(Config{Path: filepath.Join(t.TempDir(), "state.db"), OnDirty: func() {}, OnFatal: func(err error) { fatal <- err }})
+	f, err := Open(Config{
+		Path: filepath.Join(t.TempDir(), "state.db"), OnDirty: func() {}, OnFatal: func(err error) { fatal <- err },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,8 @@ import (
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
-// damaged returns an FSM with a: a1 x1 a2 b1 (positions 1 to 4; x1 in another stream) that was altered by fn behind its back.
+// damaged returns an FSM with a: a1 x1 a2 b1 (positions 1 to 4; x1 in another stream) that was altered
+// by fn behind its back.
 func damaged(t *testing.T, fn func(tx *bolt.Tx) error) *FSM {
 	t.Helper()
 	f := openAt(t, filepath.Join(t.TempDir(), "state.db"))
@@ -225,7 +226,8 @@ func TestVerify(t *testing.T) {
 		{"head too much", goodHeads(func(m map[string]head) { m["never"] = head{9, 1, []uint64{9}} })},
 		{"stream is not listed", putRun(runs.List, listOf(map[string]uint64{"a": 1, "x": 2})...)},
 		{"stream is listed as another", putRun(runs.List, listOf(map[string]uint64{"a": 1, "x": 2, "b": 2})...)},
-		{"stream is listed that is not there", putRun(runs.List, listOf(map[string]uint64{"a": 1, "x": 2, "b": 3, "never": 9})...)},
+		{"stream is listed that is not there",
+			putRun(runs.List, listOf(map[string]uint64{"a": 1, "x": 2, "b": 3, "never": 9})...)},
 		{"name missing", del(bucketNames, u64(1))},
 		{"name of another stream", put(bucketNames, u64(1), seal(u64(1), []byte("x")))},
 		{"name too much", put(bucketNames, u64(9), seal(u64(9), []byte("never")))},
@@ -237,9 +239,11 @@ func TestVerify(t *testing.T) {
 		{"posting of another term", goodTerms(func(p map[uint64][]uint64) {
 			p[hashTag(kindType, "t")], p[hashTag(kindTag, "t")] = []uint64{1, 2, 4}, []uint64{3}
 		})},
-		{"posting behind the run", goodTerms(func(p map[uint64][]uint64) { p[hashTag(kindType, "t")] = []uint64{1, 2, 3, 5} })},
+		{"posting behind the run",
+			goodTerms(func(p map[uint64][]uint64) { p[hashTag(kindType, "t")] = []uint64{1, 2, 3, 5} })},
 		{"type is not listed", putRun(runs.Types, [2][]byte{[]byte("u"), nil})},
-		{"type is listed that is not there", putRun(runs.Types, [2][]byte{[]byte("t"), nil}, [2][]byte{[]byte("u"), nil})},
+		{"type is listed that is not there",
+			putRun(runs.Types, [2][]byte{[]byte("t"), nil}, [2][]byte{[]byte("u"), nil})},
 		{"block of no run", put(runs.BucketBlocks, append(u64(999), 1), []byte("x"))},
 		{"filter of no run", put(runs.BucketFilters, append(u64(999), u64(0)...), []byte("x"))},
 	} {
@@ -247,7 +251,8 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// A flipped bit anywhere in the tables beside the events is an error wherever it matters, never another answer: not "no such stream", not an id that is taken for new.
+// A flipped bit anywhere in the tables beside the events is an error wherever it matters, never another answer:
+// not "no such stream", not an id that is taken for new.
 func TestFlippedBytesBesideTheEvents(t *testing.T) {
 	type at struct {
 		bucket, key []byte
@@ -259,7 +264,8 @@ func TestFlippedBytesBesideTheEvents(t *testing.T) {
 	if err := f.db.View(func(tx *bolt.Tx) error {
 		for _, name := range [][]byte{bucketMeta, bucketNames, runs.BucketBlocks, runs.BucketFilters} {
 			err := tx.Bucket(name).ForEach(func(k, v []byte) error {
-				if string(k) != string(keyFormat) && string(k) != string(keyStore) && string(k) != string(keyIncarnation) {
+				if string(k) != string(keyFormat) && string(k) != string(keyStore) &&
+					string(k) != string(keyIncarnation) {
 					places = append(places, at{name, bytes.Clone(k), len(v)})
 				}
 				return nil
@@ -274,9 +280,11 @@ func TestFlippedBytesBesideTheEvents(t *testing.T) {
 	}
 	guarded := cmd("a", 2, "a4")
 	guarded.Conditions = []api.Condition{
-		{Query: &api.Query{Items: []api.QueryItem{{Types: []string{"t"}, StreamPrefixes: []string{"b"}}}}}, {Query: &api.Query{Items: []api.QueryItem{{TypePrefixes: []string{"t"}}}}, After: 2},
+		{Query: &api.Query{Items: []api.QueryItem{{Types: []string{"t"}, StreamPrefixes: []string{"b"}}}}},
+		{Query: &api.Query{Items: []api.QueryItem{{TypePrefixes: []string{"t"}}}}, After: 2},
 	}
-	retry := entry(2, cmd("a", -1, "a1"), cmd("x", -2, "x1"), cmd("a", -2, "a2"), cmd("b", -2, "b1"), cmd("a", 1, "a3"), guarded)
+	retry := entry(2, cmd("a", -1, "a1"), cmd("x", -2, "x1"), cmd("a", -2, "a2"), cmd("b", -2, "b1"),
+		cmd("a", 1, "a3"), guarded)
 	outcome := func(result any) (s string) {
 		if r, ok := result.(Result); ok {
 			for _, a := range r.Append {
@@ -295,7 +303,13 @@ func TestFlippedBytesBesideTheEvents(t *testing.T) {
 			s += fmt.Sprint(page.Events)
 		}
 		for _, backward := range []bool{false, true} {
-			page, err := f.ReadAll(AllQuery{Limit: 9, MaxBytes: noLimit, FromEnd: backward, Backward: backward, Query: &api.Query{Items: []api.QueryItem{{Types: []string{"t"}}, {TypePrefixes: []string{"t"}}}}})
+			page, err := f.ReadAll(AllQuery{
+				Limit:    9,
+				MaxBytes: noLimit,
+				FromEnd:  backward,
+				Backward: backward,
+				Query:    &api.Query{Items: []api.QueryItem{{Types: []string{"t"}}, {TypePrefixes: []string{"t"}}}},
+			})
 			if err != nil && !errors.Is(err, ErrDamaged) {
 				t.Errorf("query: %v", err)
 			}
@@ -360,13 +374,15 @@ func TestReadStreamComparesHeadAndRecord(t *testing.T) {
 		name string
 		fn   func(*bolt.Tx) error
 	}{
-		{"head leads to another stream's event", goodHeads(func(m map[string]head) { m["a"] = head{1, 2, []uint64{2, 1}} })},
+		{"head leads to another stream's event",
+			goodHeads(func(m map[string]head) { m["a"] = head{1, 2, []uint64{2, 1}} })},
 		{"head leads to another version", goodHeads(func(m map[string]head) { m["a"] = head{1, 2, []uint64{1, 1}} })},
 		{"head has another's number", goodHeads(func(m map[string]head) { m["a"] = head{2, 1, []uint64{2}} })},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, backward := range []bool{false, true} {
-				page, err := damaged(t, c.fn).ReadStream("a", StreamQuery{FromEnd: true, Backward: backward, Limit: 9, MaxBytes: noLimit})
+				page, err := damaged(t, c.fn).ReadStream("a",
+					StreamQuery{FromEnd: true, Backward: backward, Limit: 9, MaxBytes: noLimit})
 				if err == nil || errors.Is(err, api.ErrStreamNotFound) && c.name != "head has another's number" {
 					t.Errorf("backward %v: %v, want %v; it gave out %+v", backward, err, ErrDamaged, page.Events)
 				}

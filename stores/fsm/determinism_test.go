@@ -12,7 +12,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Replicas see the same log in other batches, and some begin with a snapshot or crash between. All end in the same state, having given the same answers.
+// Replicas see the same log in other batches, and some begin with a snapshot or crash between.
+// All end in the same state, having given the same answers.
 func TestBatchesDoNotMatter(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -79,9 +80,12 @@ func TestBatchesDoNotMatter(t *testing.T) {
 func TestHashBites(t *testing.T) {
 	base, seen := cmd("s", -2, "a"), make(map[string]string)
 	for name, change := range map[string]func(*Append){
-		"none": func(*Append) {}, "time": func(a *Append) { a.Time++ }, "stream": func(a *Append) { a.Stream = "z" }, "id": func(a *Append) { a.Events[0].ID = "b" },
-		"type": func(a *Append) { a.Events[0].Type = "u" }, "data": func(a *Append) { a.Events[0].Data = []byte("1") }, "json": func(a *Append) { a.Events[0].JSON = false },
-		"metadata": func(a *Append) { a.Events[0].Metadata = []byte("{}") }, "tags": func(a *Append) { a.Events[0].Tags = []string{"x"} },
+		"none": func(*Append) {}, "time": func(a *Append) { a.Time++ },
+		"stream": func(a *Append) { a.Stream = "z" }, "id": func(a *Append) { a.Events[0].ID = "b" },
+		"type": func(a *Append) { a.Events[0].Type = "u" }, "data": func(a *Append) { a.Events[0].Data = []byte("1") },
+		"json":     func(a *Append) { a.Events[0].JSON = false },
+		"metadata": func(a *Append) { a.Events[0].Metadata = []byte("{}") },
+		"tags":     func(a *Append) { a.Events[0].Tags = []string{"x"} },
 	} {
 		a := base
 		a.Events = evs("a")

@@ -16,7 +16,8 @@ func diskUsed(t testing.TB, path string) int64 {
 	return st.Blocks * 512
 }
 
-// cpuUsed returns the processor time that this process has taken: on a machine that others use too it says more than the clock.
+// cpuUsed returns the processor time that this process has taken: on a machine that others use too it says
+// more than the clock.
 func cpuUsed(t testing.TB) time.Duration {
 	t.Helper()
 	var u syscall.Rusage

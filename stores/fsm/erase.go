@@ -99,7 +99,8 @@ func (c *StreamChange) erase(a *applier) (any, *api.Error, error) {
 	case err != nil:
 		return nil, nil, err
 	case h.count == 0 && old.zero():
-		return nil, api.ErrStreamNotFound.With("stream %s has neither events nor metadata; nothing was erased; check the name", c.Stream), nil
+		return nil, api.ErrStreamNotFound.With("stream %s has neither events nor metadata; "+
+			"nothing was erased; check the name", c.Stream), nil
 	// after a hard delete, the old last version is accepted too
 	case !old.meets(c.Expected, h.count) && c.Expected != int64(h.count)-1:
 		return nil, c.unexpected(&old, h.count), nil
@@ -248,7 +249,8 @@ func (v *readTx) refuseErased(streams []string) (*api.Error, error) {
 		if erased, err := v.erased(stream); err != nil {
 			return nil, err
 		} else if erased {
-			return api.ErrStreamDeleted.With("stream %s was erased, and no write may name it; nothing was written; use another name", stream), nil
+			return api.ErrStreamDeleted.With("stream %s was erased, and no write may name it; "+
+				"nothing was written; use another name", stream), nil
 		}
 	}
 	return nil, nil

@@ -38,9 +38,12 @@ func TestScrubbedOrNotAnswersTheSame(t *testing.T) {
 		"its source and id": {sourced.Body(), api.ErrEventIDConflict},
 		"a condition":       {guarded.Body(), api.ErrStreamDeleted},
 		"a snapshot":        {ChangeBody(&SnapshotChange{Op: SnapshotDropAll, Stream: person}), api.ErrStreamDeleted},
-		"a hard delete":     {ChangeBody(&StreamChange{Op: StreamTombstone, Stream: person, Expected: api.ExpectAny}), api.ErrStreamDeleted},
-		"the erasure":       {ChangeBody(eraseOf(person)), nil},
-		"a reason":          {ChangeBody(&SubscriptionProgress{Name: "mail", ID: 1, Parked: []Park{{Attempt{5, 1}, "SECRET_late_"}}}), nil},
+		"a hard delete": {ChangeBody(&StreamChange{Op: StreamTombstone, Stream: person, Expected: api.ExpectAny}),
+			api.ErrStreamDeleted},
+		"the erasure": {ChangeBody(eraseOf(person)), nil},
+		"a reason": {ChangeBody(&SubscriptionProgress{
+			Name: "mail", ID: 1, Parked: []Park{{Attempt{5, 1}, "SECRET_late_"}},
+		}), nil},
 	} {
 		applied, _ := not.Applied()
 		l := &raft.Log{Index: applied + 1, Term: 9, Data: EncodeBodies([]Body{c.body})}
@@ -52,7 +55,8 @@ func TestScrubbedOrNotAnswersTheSame(t *testing.T) {
 			t.Errorf("%s makes no scrub due", name)
 		}
 	}
-	if hashOf(t, scrubbed) != hashOf(t, not) || !reflect.DeepEqual(backUp(t, scrubbed, "r", 99), backUp(t, not, "r", 99)) {
+	if hashOf(t, scrubbed) != hashOf(t, not) ||
+		!reflect.DeepEqual(backUp(t, scrubbed, "r", 99), backUp(t, not, "r", 99)) {
 		t.Error("their states or their backups differ")
 	}
 	a, _ := scrubbed.Sums(0, 9)
@@ -96,7 +100,8 @@ func TestErasedNamesLeaveTheList(t *testing.T) {
 			t.Fatalf("round %d: a name is left", round)
 		}
 		page, _, _, err := f.Streams("", "", noLimit)
-		if err != nil || !slices.EqualFunc(page, live, func(s api.StreamInfo, name string) bool { return s.Name == name }) {
+		if err != nil ||
+			!slices.EqualFunc(page, live, func(s api.StreamInfo, name string) bool { return s.Name == name }) {
 			t.Fatalf("round %d: %d of %d streams are listed, %v", round, len(page), len(live), err)
 		}
 	}
@@ -153,7 +158,8 @@ func restoreErased(t *testing.T, events, rest []*RestoreChange, flush bool) (has
 		}
 		if c.Op == RestoreEvents { // a client reads them again
 			sent, _ := api.DecodeBackupEvents(c.Page)
-			if got, err := f.BackupEvents(sent[0].Position-1, noLimit, noLimit); err != nil || !bytes.Equal(got.Page, c.Page) {
+			if got, err := f.BackupEvents(sent[0].Position-1, noLimit, noLimit); err != nil ||
+				!bytes.Equal(got.Page, c.Page) {
 				t.Fatalf("event %d is read again as another, %v", sent[0].Position, err)
 			}
 		}
@@ -167,12 +173,16 @@ func restoreErased(t *testing.T, events, rest []*RestoreChange, flush bool) (has
 
 func TestMissedErasures(t *testing.T) {
 	f := withPerson(t)
-	missed := []api.Erasure{{Number: 1, Hash: api.StreamHash(person)}, {Number: 2, Hash: api.StreamHash("it came later")}}
+	missed := []api.Erasure{
+		{Number: 1, Hash: api.StreamHash(person)},
+		{Number: 2, Hash: api.StreamHash("it came later")},
+	}
 	succeed(t, f.EraseMissed(missed[:1]))
 	wantErased(t, f)
 	succeed(t, f.EraseMissed(missed))
 	succeed(t, f.Verify(t.Context()))
-	if got, last, err := f.Erasures(ErasureQuery{Stream: "it came later"}); err != nil || last != 2 || len(got) != 1 || got[0].Number != 2 {
+	if got, last, err := f.Erasures(ErasureQuery{Stream: "it came later"}); err != nil || last != 2 ||
+		len(got) != 1 || got[0].Number != 2 {
 		t.Errorf("got %+v of %d, %v", got, last, err)
 	}
 }

@@ -79,7 +79,8 @@ func (n *restoredNames) of(e *api.BackupEvent) (name string, refused *api.Error,
 	}
 	noted, err := a.key(noteEvent + alias[1:])
 	if _, here := n.aliased[alias]; here || noted != nil || erasedBody(e.Body) {
-		return "", api.ErrRestoreRefused.With("event %d is of an erased stream, and is not erased; this is not the backup of a single store", e.Position), err
+		return "", api.ErrRestoreRefused.With("event %d is of an erased stream, and is not erased; "+
+			"this is not the backup of a single store", e.Position), err
 	}
 	return e.Stream, n.check(e.Stream), err
 }

@@ -65,7 +65,8 @@ func (v *readTx) earlier(position, stream, upTo uint64) (uint64, error) {
 		return 0, err
 	}
 	if f.stream != stream {
-		return 0, fmt.Errorf("%w: pointers of stream number %d lead to event %d, which is of stream number %d", ErrDamaged, stream, position, f.stream)
+		return 0, fmt.Errorf("%w: pointers of stream number %d lead to event %d, which is of stream number %d",
+			ErrDamaged, stream, position, f.stream)
 	}
 	if f.version == 0 {
 		return 0, nil

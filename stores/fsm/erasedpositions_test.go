@@ -38,13 +38,15 @@ func TestErasedPositions(t *testing.T) {
 					t.Fatalf("%s, flushed at %d, up to %d: got %v, %v", when, flushAt, upTo, got, err)
 				}
 			}
-			if got, err := f.ErasedPositions(api.Erasure{Hash: api.StreamHash("none"), Position: events}, events, 40); len(got) > 0 || err != nil {
+			if got, err := f.ErasedPositions(api.Erasure{Hash: api.StreamHash("none"), Position: events}, events,
+				40); len(got) > 0 || err != nil {
 				t.Fatalf("%s: a stream without events has %v, %v", when, got, err)
 			}
 		}
 		check("erased", f)
 		b, restored := backUp(t, f, "r", 100), openOnDisk(t, "b")
-		for _, c := range slices.Concat([]*RestoreChange{{Op: RestoreBegin, Restore: "r"}}, b.events, b.keys, []*RestoreChange{&b.end}) {
+		for _, c := range slices.Concat([]*RestoreChange{{Op: RestoreBegin, Restore: "r"}}, b.events,
+			b.keys, []*RestoreChange{&b.end}) {
 			if err := c.Check(); err != nil {
 				t.Fatal(err)
 			}

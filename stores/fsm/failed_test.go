@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A flush that fails ends the machine before another one can begin: that one would drop what is not written, and commit what came later.
+// A flush that fails ends the machine before another one can begin:
+// that one would drop what is not written, and commit what came later.
 func TestNoFlushFollowsAFailedOne(t *testing.T) {
 	cfg := testConfig(filepath.Join(t.TempDir(), "state.db"))
 	var fatal []error

@@ -48,13 +48,14 @@ func TestEveryPrefixHasAFamily(t *testing.T) {
 	}
 }
 
-// TestEveryFamilyIsRestored: a store that uses every feature has keys of all families and no others. A restore of its backup brings them back, except
-// for how far subscriptions have followed erasures.
+// TestEveryFamilyIsRestored: a store that uses every feature has keys of all families and no others.
+// A restore of its backup brings them back, except for how far subscriptions have followed erasures.
 func TestEveryFamilyIsRestored(t *testing.T) {
 	f := openNew(t)
 	restoreInto(t, f, backUp(t, filledWithAll(t), "first", 500))
-	carry(t, f, &SubscriptionProgress{Name: "mail", ID: 1, Time: testTime, Postponed: []Postponed{{Attempt{5, 1}, testTime}}},
-		eraseOf("s2"), &ErasedAck{Name: "mail", UpTo: 1})
+	carry(t, f, &SubscriptionProgress{
+		Name: "mail", ID: 1, Time: testTime, Postponed: []Postponed{{Attempt{5, 1}, testTime}},
+	}, eraseOf("s2"), &ErasedAck{Name: "mail", UpTo: 1})
 	want, used := keysOf(t, f), map[*family]bool{}
 	for key := range want {
 		used[familyOf(key)] = true
@@ -85,8 +86,10 @@ func TestRestoreRefusesKeysOfNoBackup(t *testing.T) {
 		var page api.BackupKeys
 		page.Add(k.Key, k.Value)
 		f := openNew(t)
-		carry(t, f, &RestoreChange{Op: RestoreBegin, Restore: "r"}, &RestoreChange{Op: RestoreKeys, Restore: "r", Page: page.Encode()})
-		_, refused := take(t, f, &RestoreChange{Op: RestoreEnd, Restore: "r", Keys: 1, KeysDigest: new(api.Digester).Key(api.Digest{}, &k)})
+		carry(t, f, &RestoreChange{Op: RestoreBegin, Restore: "r"},
+			&RestoreChange{Op: RestoreKeys, Restore: "r", Page: page.Encode()})
+		_, refused := take(t, f,
+			&RestoreChange{Op: RestoreEnd, Restore: "r", Keys: 1, KeysDigest: new(api.Digester).Key(api.Digest{}, &k)})
 		if refused == nil || refused.Description != unreadable(k.Key).Description {
 			t.Errorf("%q: %v", key, refused)
 		}

@@ -176,7 +176,9 @@ func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest) error {
 			return err
 		}
 	}
-	for tree, entries := range [runs.Trees]func(add func(key, value []byte) error) (int, error){m.writeIDs, m.writeHeads, m.writeList, m.writeTags, m.writeTypes} {
+	for tree, entries := range [runs.Trees]func(add func(key, value []byte) error) (int, error){
+		m.writeIDs, m.writeHeads, m.writeList, m.writeTags, m.writeTypes,
+	} {
 		if err := manifest.Add(tx, uint8(tree), m.base.position+uint64(len(m.events)), entries); err != nil {
 			return err
 		}
@@ -241,7 +243,9 @@ func (m *memtable) writeList(add func(key, value []byte) error) (int, error) {
 		func(e entry) (key, value []byte) { return []byte(e.name), binary.AppendUvarint(nil, e.number) })
 }
 
-func addSorted[E any](all []E, add func(key, value []byte) error, order func(a, b E) int, split func(E) (key, value []byte)) error {
+func addSorted[E any](
+	all []E, add func(key, value []byte) error, order func(a, b E) int, split func(E) (key, value []byte),
+) error {
 	slices.SortFunc(all, order)
 	for _, e := range all {
 		if err := add(split(e)); err != nil {

@@ -20,8 +20,9 @@ import (
 // tight makes merges of a few entries take many flushes.
 var tight = runs.Bounds{MergeBase: 2, MergeRate: 1, DropBase: 1}
 
-// TestFlushAndCrash: whenever the state is synced, and whenever the power is cut, the machine together with its log is the one that syncs every
-// batch; what was not synced yet is read as if it were; and a snapshot never lets the log forget what the file does not have.
+// TestFlushAndCrash: whenever the state is synced, and whenever the power is cut, the machine together with its log is
+// the one that syncs every batch; what was not synced yet is read as if it were; and a snapshot never lets the log
+// forget what the file does not have.
 func TestFlushAndCrash(t *testing.T) {
 	t.Parallel()
 	tb := t
@@ -29,11 +30,17 @@ func TestFlushAndCrash(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "lazy.db")
 		dirty := 0
 		open := func() *FSM {
-			f, err := Open(Config{Path: path, Store: 1, Incarnation: 1, OnDirty: func() { dirty++ }, OnFatal: func(err error) {
-				if !errors.Is(err, errCrash) {
-					rt.Errorf("OnFatal: %v", err)
-				}
-			}})
+			f, err := Open(Config{
+				Path:        path,
+				Store:       1,
+				Incarnation: 1,
+				OnDirty:     func() { dirty++ },
+				OnFatal: func(err error) {
+					if !errors.Is(err, errCrash) {
+						rt.Errorf("OnFatal: %v", err)
+					}
+				},
+			})
 			if err != nil {
 				rt.Fatal(err)
 			}
@@ -67,7 +74,8 @@ func TestFlushAndCrash(t *testing.T) {
 				if rapid.IntRange(0, 4).Draw(t, "change") == 0 {
 					data = EncodeBodies([]Body{ChangeBody(&StreamChange{
 						Op:     rapid.SampledFrom([]byte{StreamDelete, StreamTruncate, StreamMetadata}).Draw(t, "op"),
-						Stream: stream, Expected: -2, Before: rapid.Uint64Range(0, 9).Draw(t, "before"), MaxCount: rapid.SampledFrom([]uint64{0, 2}).Draw(t, "count"),
+						Stream: stream, Expected: -2, Before: rapid.Uint64Range(0, 9).Draw(t, "before"),
+						MaxCount: rapid.SampledFrom([]uint64{0, 2}).Draw(t, "count"),
 					})})
 				}
 				l := &raft.Log{Index: uint64(len(log) + 1), Term: 1, Type: raft.LogCommand, Data: data}
@@ -91,7 +99,12 @@ func TestFlushAndCrash(t *testing.T) {
 				t.Fatal("the states differ")
 			}
 			for _, stream := range []string{"a", "b", "c", "none"} {
-				q := StreamQuery{From: uint64(rapid.IntRange(0, 20).Draw(t, "from")), Limit: 30, MaxBytes: 1 << 20, Backward: rapid.Bool().Draw(t, "backward")}
+				q := StreamQuery{
+					From:     uint64(rapid.IntRange(0, 20).Draw(t, "from")),
+					Limit:    30,
+					MaxBytes: 1 << 20,
+					Backward: rapid.Bool().Draw(t, "backward"),
+				}
 				got, gerr := lazy.ReadStream(stream, q)
 				want, werr := eager.ReadStream(stream, q)
 				if !reflect.DeepEqual(got, want) || fmt.Sprint(gerr) != fmt.Sprint(werr) {
@@ -108,7 +121,8 @@ func TestFlushAndCrash(t *testing.T) {
 			"append": append1, "append ": append1,
 			// Only one of the two scavenges.
 			"scavenge": func(t *rapid.T) {
-				at := rapid.SampledFrom([]string{"", "swept", "swept and committed", "punch", "punched"}).Draw(t, "crash at")
+				at := rapid.SampledFrom([]string{"", "swept", "swept and committed", "punch", "punched"}).
+					Draw(t, "crash at")
 				lazy.hookStep = func(step string) error {
 					if step == at {
 						return errCrash

@@ -129,7 +129,12 @@ func Open(cfg Config) (*FSM, error) {
 	if err := os.Remove(cfg.Path + restoreSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	f := &FSM{cfg: cfg, folder: fsys.Dir(filepath.Dir(cfg.Path)), bounds: runs.UsualBounds, streams: make(map[*snapshotStream]struct{})}
+	f := &FSM{
+		cfg:     cfg,
+		folder:  fsys.Dir(filepath.Dir(cfg.Path)),
+		bounds:  runs.UsualBounds,
+		streams: make(map[*snapshotStream]struct{}),
+	}
 	f.room = sync.NewCond(&f.mu)
 	f.sweep.limit, f.sweep.least = sweepEvents, holesAt
 	file, err := openFile(cfg.Path, cfg)
@@ -180,7 +185,8 @@ func openFile(path string, cfg Config) (file stateFile, err error) {
 		return err
 	}
 	file.reserved = reserve(path)
-	for err = open(file.reserved); errors.Is(err, syscall.ENOMEM) && file.reserved > leastReserve; err = open(file.reserved) {
+	for err = open(file.reserved); errors.Is(err, syscall.ENOMEM) &&
+		file.reserved > leastReserve; err = open(file.reserved) {
 		file.reserved /= 2 // a limit on address space
 	}
 	if err != nil {

@@ -21,7 +21,13 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 	}
 	defer release()
 	err = f.readAcquired(nil, func(v *readTx, _ overlaid) (err error) {
-		g = Glance{Applied: v.st.applied, Position: v.st.position, Erasures: v.st.gone.Erasures, Bytes: f.used(v.disk.tx), Written: v.accepted(v.st.position)}
+		g = Glance{
+			Applied:  v.st.applied,
+			Position: v.st.position,
+			Erasures: v.st.gone.Erasures,
+			Bytes:    f.used(v.disk.tx),
+			Written:  v.accepted(v.st.position),
+		}
 		g.History = v.history()
 		if g.Restoring, err = v.isRestoring(); err == nil && v.st.kinds >= kindSubscription {
 			g.Backlogs, err = v.backlogs(now)

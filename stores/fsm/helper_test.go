@@ -180,7 +180,9 @@ func blockedIn(method string) func() bool {
 func take(t *testing.T, f *FSM, c Change) (RestoreResult, *api.Error) {
 	t.Helper()
 	applied, _ := f.Applied()
-	res, ok := f.Apply(&raft.Log{Index: applied + 1, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(c)})}).(Result)
+	res, ok := f.Apply(&raft.Log{
+		Index: applied + 1, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(c)}),
+	}).(Result)
 	if !ok {
 		t.Fatalf("entry %d has no result", applied+1)
 	}

@@ -15,7 +15,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// keysMachine drives keys of an FSM beside a Go map. It works below entries: keys are put by an applier, published or undone, and flushed, as ApplyBatch does.
+// keysMachine drives keys of an FSM beside a Go map. It works below entries:
+// keys are put by an applier, published or undone, and flushed, as ApplyBatch does.
 type keysMachine struct {
 	path  string
 	f     *FSM
@@ -90,7 +91,8 @@ func (m *keysMachine) Change(t *rapid.T) {
 				}
 				delete(inside, key)
 			case 1:
-				prefix, keep := rapid.SampledFrom([]string{"X", "Y", "XX"}).Draw(t, "dropped prefix"), rapid.IntRange(0, 2).Draw(t, "keep")
+				prefix, keep := rapid.SampledFrom([]string{"X", "Y", "XX"}).Draw(t, "dropped prefix"),
+					rapid.IntRange(0, 2).Draw(t, "keep")
 				n, err := a.dropKeys(prefix, "", keep)
 				want := matching(inside, prefix, "")
 				want = want[min(keep, len(want)):]
@@ -140,7 +142,8 @@ func (m *keysMachine) compare(t *rapid.T, v *readTx, model map[string]string) {
 			t.Fatalf("key %q is %q, %v; want %q, %v", key, got, err, want, there)
 		}
 	}
-	prefix, limit := rapid.SampledFrom([]string{"", "X", "Y", "Y\xff", "Z1", "W"}).Draw(t, "prefix"), rapid.SampledFrom([]int{1, 3, 1000}).Draw(t, "limit")
+	prefix, limit := rapid.SampledFrom([]string{"", "X", "Y", "Y\xff", "Z1", "W"}).Draw(t, "prefix"),
+		rapid.SampledFrom([]int{1, 3, 1000}).Draw(t, "limit")
 	from := ""
 	if rapid.Bool().Draw(t, "from there") {
 		from = drawKey(t)
@@ -241,7 +244,8 @@ func TestKeysModel(t *testing.T) {
 			os.Remove(m.path)
 		}()
 		t.Repeat(map[string]func(*rapid.T){
-			"change": m.Change, "change ": m.Change, "look": m.Look, "flush": m.Flush, "old view": m.OldView, "reopen": m.Reopen,
+			"change": m.Change, "change ": m.Change, "look": m.Look, "flush": m.Flush,
+			"old view": m.OldView, "reopen": m.Reopen,
 		})
 	})
 }

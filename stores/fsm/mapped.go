@@ -42,7 +42,9 @@ func openBolt(path string, opts *bolt.Options) (db *bolt.DB, err error) {
 		db, err = bolt.Open(path, 0o640, opts)
 		return err
 	})
-	for _, flaw := range []error{boltfile.ErrShort, berrors.ErrInvalid, berrors.ErrVersionMismatch, berrors.ErrChecksum} {
+	for _, flaw := range []error{
+		boltfile.ErrShort, berrors.ErrInvalid, berrors.ErrVersionMismatch, berrors.ErrChecksum,
+	} {
 		if errors.Is(err, flaw) {
 			return nil, fmt.Errorf("%w: open %s: %w", ErrDamaged, path, err)
 		}
@@ -99,7 +101,8 @@ func checkLength(path string, tx *bolt.Tx) error {
 		return err
 	}
 	if info.Size() < tx.Size() {
-		return fmt.Errorf("%w: %w: it has %d bytes, and its last commit %d", ErrDamaged, boltfile.ErrShort, info.Size(), tx.Size())
+		return fmt.Errorf("%w: %w: it has %d bytes, and its last commit %d",
+			ErrDamaged, boltfile.ErrShort, info.Size(), tx.Size())
 	}
 	return nil
 }

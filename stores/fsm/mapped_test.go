@@ -41,7 +41,9 @@ func manyEvents(t *testing.T, f *FSM) (used int64) {
 // lengths are where a file of so many bytes is cut.
 func lengths(size int64) []int64 {
 	page := int64(os.Getpagesize())
-	return []int64{1, page - 1, page, page + 100, 2 * page, 3 * page, size / 4, size / 2, size/2 + 100, size - 5*page, size - 1}
+	return []int64{
+		1, page - 1, page, page + 100, 2 * page, 3 * page, size / 4, size / 2, size/2 + 100, size - 5*page, size - 1,
+	}
 }
 
 // A file that is cut short while it is closed is refused, at every length, and once and
@@ -117,14 +119,20 @@ func TestAFileCutShortInUse(t *testing.T) {
 			return f.Flush()
 		},
 	}
-	reads := []string{"ReadAll", "ReadQuery", "Hash", "Verify", "Backup", "OpenSnapshot", "apply and flush"} // they look at all pages, or at the length
+	// they look at all pages, or at the length
+	reads := []string{"ReadAll", "ReadQuery", "Hash", "Verify", "Backup", "OpenSnapshot", "apply and flush"}
 	dir := t.TempDir()
 	source := filepath.Join(dir, "whole.db")
 	f := openAt(t, source)
 	used := manyEvents(t, f)
 	applied, _ := f.Applied()
-	gone := EncodeBodies([]Body{ChangeBody(&StreamChange{Op: StreamDelete, Stream: "s2", Expected: -2, Time: testTime})})
-	if res := f.Apply(&raft.Log{Index: applied + 1, Term: 100, Type: raft.LogCommand, Data: gone}).(Result); res.Append[0].Err != nil { // there is something to scavenge
+	gone := EncodeBodies([]Body{ChangeBody(&StreamChange{
+		Op: StreamDelete, Stream: "s2", Expected: -2, Time: testTime,
+	})})
+	// there is something to scavenge
+	if res := f.Apply(&raft.Log{
+		Index: applied + 1, Term: 100, Type: raft.LogCommand, Data: gone,
+	}).(Result); res.Append[0].Err != nil {
 		t.Fatal(res.Append[0].Err)
 	}
 	if err := f.Close(); err != nil {

@@ -17,7 +17,9 @@ var (
 	bucketEvents = []byte("events")
 	bucketNames  = []byte("names")
 
-	buckets = [][]byte{bucketMeta, bucketEvents, bucketNames, runs.BucketBlocks, runs.BucketFilters, bucketKeys, bucketSwept}
+	buckets = [][]byte{
+		bucketMeta, bucketEvents, bucketNames, runs.BucketBlocks, runs.BucketFilters, bucketKeys, bucketSwept,
+	}
 )
 
 // diskFormat is raised when a file that this program writes could be read wrongly by one that knows only
@@ -128,7 +130,8 @@ func create(tx *bolt.Tx, store, incarnation uint64) error {
 func check(tx *bolt.Tx, store, incarnation uint64) error {
 	meta := tx.Bucket(bucketMeta)
 	if got := parseU64(meta.Get(keyFormat)); got != diskFormat && got != extendedFormat {
-		return fmt.Errorf("%w: the file has format %d, this program reads and writes formats %d and %d only; move the file away, and the replica is recopied", ErrFormat, got, diskFormat, extendedFormat)
+		return fmt.Errorf("%w: the file has format %d, this program reads and writes formats %d and %d only; "+
+			"move the file away, and the replica is recopied", ErrFormat, got, diskFormat, extendedFormat)
 	}
 	for _, name := range buckets {
 		if tx.Bucket(name) == nil {

@@ -76,7 +76,8 @@ func modelSource(metadata []byte) string {
 	return m.Source
 }
 
-// append returns what the FSM must answer. loose: a duplicate made of several appends, of which only that it writes nothing is certain.
+// append returns what the FSM must answer. loose: a duplicate made of several appends, of which only that it
+// writes nothing is certain.
 func (m *model) append(c Append) (want AppendResult, refused *api.Error, loose bool) {
 	ids := make(map[string]bool)
 	key := func(e EventRecord) string {
@@ -101,7 +102,8 @@ func (m *model) append(c Append) (want AppendResult, refused *api.Error, loose b
 		}
 		for i, old := range known {
 			e := c.Events[i]
-			if old.Stream != c.Stream || old.Type != e.Type || string(old.Body()) != string(e.Data) || e.JSON != (old.Data != nil) {
+			if old.Stream != c.Stream || old.Type != e.Type || string(old.Body()) != string(e.Data) ||
+				e.JSON != (old.Data != nil) {
 				return want, api.ErrEventIDConflict, false
 			}
 			if old.Version != known[0].Version+uint64(i) {
@@ -110,7 +112,10 @@ func (m *model) append(c Append) (want AppendResult, refused *api.Error, loose b
 			loose = loose || old.Position != known[0].Position+uint64(i)
 		}
 		first, last := known[0], known[len(known)-1]
-		return AppendResult{FirstVersion: first.Version, Version: last.Version, FirstPosition: first.Position, Position: last.Position, Duplicate: true}, nil, loose
+		return AppendResult{
+			FirstVersion: first.Version, Version: last.Version, FirstPosition: first.Position,
+			Position: last.Position, Duplicate: true,
+		}, nil, loose
 	}
 	if m.streams[c.Stream].tombstoned {
 		return want, api.ErrStreamDeleted, false
@@ -119,7 +124,9 @@ func (m *model) append(c Append) (want AppendResult, refused *api.Error, loose b
 	if failed := m.failed(c.Conditions, c.Time); len(failed) > 0 {
 		if !ok {
 			last := m.last(c.Stream)
-			failed = append([]api.FailedCondition{{Index: -1, Stream: c.Stream, ExpectedVersion: &c.Expected, ActualVersion: &last}}, failed...)
+			failed = append([]api.FailedCondition{{
+				Index: -1, Stream: c.Stream, ExpectedVersion: &c.Expected, ActualVersion: &last,
+			}}, failed...)
 		}
 		e := *api.ErrCondition
 		e.Failed = failed
@@ -237,7 +244,8 @@ func drawAppend(t *rapid.T) Append {
 			e.Sourced = of < 4 // else a leader wrote it that does not know sources
 		}
 		if rapid.IntRange(0, 7).Draw(t, "timed") == 0 {
-			e.Timed, e.Happened = true, testTime+rapid.SampledFrom([]int64{-5_000_000, -1, 0, 2_000_000, 2 * clocksDiffer}).Draw(t, "happened")
+			e.Timed, e.Happened = true,
+				testTime+rapid.SampledFrom([]int64{-5_000_000, -1, 0, 2_000_000, 2 * clocksDiffer}).Draw(t, "happened")
 		}
 		c.Events = append(c.Events, e)
 	}
@@ -423,7 +431,8 @@ func (m *machine) check(t *rapid.T) {
 		streams[e.Stream] = true
 	}
 	n := uint64(len(m.model.events))
-	if err != nil || info.Events != n || info.LastPosition != n || info.Streams != uint64(len(streams)) || info.Applied != m.model.applied {
+	if err != nil || info.Events != n || info.LastPosition != n || info.Streams != uint64(len(streams)) ||
+		info.Applied != m.model.applied {
 		t.Fatalf("info %+v, %v; want %d events in %d streams", info, err, n, len(streams))
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -503,8 +512,9 @@ func TestModel(t *testing.T) {
 		}()
 		t.Repeat(map[string]func(*rapid.T){
 			"append": m.Append, "append ": m.Append, "append  ": m.Append, "query": m.Query, "query ": m.Query,
-			"flush": m.Flush, "sweep": m.Sweep, "expire": m.Expire, "replay": m.Replay, "rebuild": m.Rebuild, "reopen": m.Reopen, "move": m.Move,
-			"read stream": m.ReadStream, "read all": m.ReadAll, "streams": m.Streams,
+			"flush": m.Flush, "sweep": m.Sweep, "expire": m.Expire,
+			"replay": m.Replay, "rebuild": m.Rebuild, "reopen": m.Reopen, "move": m.Move, "read stream": m.ReadStream,
+			"read all": m.ReadAll, "streams": m.Streams,
 			"": m.check,
 		})
 	})

@@ -48,8 +48,8 @@ func (m *model) store(c Append, i int) {
 		stream = c.Others[c.Of[i]-1]
 	}
 	stored := api.Event{
-		Position: uint64(len(m.events)) + 1, Stream: stream, Version: uint64(len(m.stream(stream))), ID: e.ID, Type: e.Type,
-		Time: time.UnixMicro(c.Time).UTC(), Metadata: e.Metadata, Tags: e.Tags,
+		Position: uint64(len(m.events)) + 1, Stream: stream, Version: uint64(len(m.stream(stream))), ID: e.ID,
+		Type: e.Type, Time: time.UnixMicro(c.Time).UTC(), Metadata: e.Metadata, Tags: e.Tags,
 	}
 	if e.Timed {
 		stored.Time, stored.Taken = time.UnixMicro(e.Happened).UTC(), stored.Time
@@ -69,7 +69,8 @@ func (m *model) failed(conditions []api.Condition, now int64) (failed []api.Fail
 		if c.Query == nil {
 			last := m.last(c.Stream)
 			if !m.meets(c.Stream, *c.Version) {
-				failed = append(failed, api.FailedCondition{Index: i, Stream: c.Stream, ExpectedVersion: c.Version, ActualVersion: &last})
+				failed = append(failed,
+					api.FailedCondition{Index: i, Stream: c.Stream, ExpectedVersion: c.Version, ActualVersion: &last})
 			}
 			continue
 		}
@@ -94,7 +95,8 @@ func (m *model) appendSeveral(c Append, known []*api.Event) (want AppendResult, 
 	}
 	for i, old := range known {
 		e := c.Events[i]
-		if old.Stream != name(i) || old.Type != e.Type || string(old.Body()) != string(e.Data) || e.JSON != (old.Data != nil) || old.Position != known[0].Position+uint64(i) {
+		if old.Stream != name(i) || old.Type != e.Type || string(old.Body()) != string(e.Data) ||
+			e.JSON != (old.Data != nil) || old.Position != known[0].Position+uint64(i) {
 			return want, api.ErrEventIDConflict, false
 		}
 	}
@@ -145,7 +147,8 @@ func drawQuery(t *rapid.T, condition bool) *api.Query {
 		}
 		it.Types, it.Tags = some("types", append(modelTypes, "none")...), some("tags", "x", "y", "n:0", "n:3", "none")
 		if rapid.Bool().Draw(t, "prefixes") {
-			it.TypePrefixes, it.StreamPrefixes = some("type prefixes", "order", "order.", "c", "z"), some("stream prefixes", "a", "a.", "b", "z")
+			it.TypePrefixes, it.StreamPrefixes = some("type prefixes", "order", "order.", "c", "z"),
+				some("stream prefixes", "a", "a.", "b", "z")
 		}
 		if len(it.Types)+len(it.TypePrefixes)+len(it.Tags) == 0 && (condition || len(it.StreamPrefixes) == 0) {
 			it.Tags = []string{"x"}
@@ -202,11 +205,13 @@ func (m *machine) Query(t *rapid.T) {
 	n := uint64(len(m.model.events))
 	q := AllQuery{
 		After: uint64(rapid.IntRange(0, int(n)+3).Draw(t, "after")), Limit: rapid.IntRange(1, 9).Draw(t, "limit"),
-		MaxBytes: rapid.SampledFrom([]int{1, 100, noLimit}).Draw(t, "bytes"), Backward: rapid.Bool().Draw(t, "backward"), Query: drawQuery(t, false), Now: drawNow(t), Since: drawSince(t),
+		MaxBytes: rapid.SampledFrom([]int{1, 100, noLimit}).Draw(t, "bytes"),
+		Backward: rapid.Bool().Draw(t, "backward"), Query: drawQuery(t, false), Now: drawNow(t), Since: drawSince(t),
 	}
 	var want []api.Event
 	for _, e := range m.model.events {
-		if matches(q.Query, &e) && after(&e, q.Since) && m.model.shows(&e, q.Now) && (q.Backward && e.Position < q.After || !q.Backward && e.Position > q.After) {
+		if matches(q.Query, &e) && after(&e, q.Since) && m.model.shows(&e, q.Now) &&
+			(q.Backward && e.Position < q.After || !q.Backward && e.Position > q.After) {
 			want = append(want, e)
 		}
 	}
@@ -217,7 +222,8 @@ func (m *machine) Query(t *rapid.T) {
 	for {
 		page := m.readAll(t, q)
 		if len(page.Events) > q.Limit || !page.End && page.Next == q.After {
-			t.Fatalf("a page of %d events with limit %d, end %v, from %d to %d", len(page.Events), q.Limit, page.End, q.After, page.Next)
+			t.Fatalf("a page of %d events with limit %d, end %v, from %d to %d",
+				len(page.Events), q.Limit, page.End, q.After, page.Next)
 		}
 		got = append(got, page.Events...)
 		for _, e := range want[:len(got)] { // what is given was looked at
@@ -236,7 +242,8 @@ func (m *machine) Query(t *rapid.T) {
 	compareEvents(t, got, want)
 }
 
-// TestQueryPagesEndWhenWorkIsDone: a query that matches nearly nothing gives pages without events that get on, and finds what there is.
+// TestQueryPagesEndWhenWorkIsDone: a query that matches nearly nothing gives pages without events that get on, and
+// finds what there is.
 func TestQueryPagesEndWhenWorkIsDone(t *testing.T) {
 	t.Parallel()
 	f := openNew(t)
@@ -244,7 +251,9 @@ func TestQueryPagesEndWhenWorkIsDone(t *testing.T) {
 	for i := 0; i < n; {
 		c := Append{Time: testTime, Stream: fmt.Sprint("s", i%7), Expected: api.ExpectAny}
 		for range 5000 {
-			e := EventRecord{ID: fmt.Sprint(i), Type: "t", Tags: []string{fmt.Sprint("half:", i%2), fmt.Sprint("other:", (i+1)%2)}}
+			e := EventRecord{
+				ID: fmt.Sprint(i), Type: "t", Tags: []string{fmt.Sprint("half:", i%2), fmt.Sprint("other:", (i+1)%2)},
+			}
 			if i == 500 || i == n-500 {
 				e.Tags = []string{"half:0", "other:0"}
 			}
@@ -255,10 +264,16 @@ func TestQueryPagesEndWhenWorkIsDone(t *testing.T) {
 	for name, it := range map[string]api.QueryItem{
 		"tags that never meet": {Tags: []string{"half:0", "other:0"}},
 		"stream prefix":        {Tags: []string{"half:0", "other:0"}, StreamPrefixes: []string{"s"}},
-		"of everything":        {TypePrefixes: []string{"t"}, Tags: []string{"half:0", "other:0"}, StreamPrefixes: []string{"s"}},
+		"of everything": {
+			TypePrefixes:   []string{"t"},
+			Tags:           []string{"half:0", "other:0"},
+			StreamPrefixes: []string{"s"},
+		},
 	} {
 		for _, backward := range []bool{false, true} {
-			q := AllQuery{Limit: 100, MaxBytes: noLimit, Backward: backward, FromEnd: backward, Query: &api.Query{Items: []api.QueryItem{it, {Types: []string{"none"}}}}}
+			q := AllQuery{Limit: 100, MaxBytes: noLimit, Backward: backward, FromEnd: backward, Query: &api.Query{
+				Items: []api.QueryItem{it, {Types: []string{"none"}}},
+			}}
 			var got []uint64
 			pages := 0
 			for {
@@ -280,7 +295,8 @@ func TestQueryPagesEndWhenWorkIsDone(t *testing.T) {
 			}
 			slices.Sort(got)
 			if fmt.Sprint(got) != fmt.Sprint([]uint64{501, n - 499}) || pages < 3 {
-				t.Errorf("%s, backward %v: found %d in %d pages, want events 501 and %d in several", name, backward, got, pages, n-499)
+				t.Errorf("%s, backward %v: found %d in %d pages, want events 501 and %d in several",
+					name, backward, got, pages, n-499)
 			}
 		}
 	}
@@ -288,7 +304,8 @@ func TestQueryPagesEndWhenWorkIsDone(t *testing.T) {
 	broad.Query.Items[0].Tags = []string{"half:1", "other:1"}
 	c := cmd("x", -2, "new")
 	c.Conditions = []api.Condition{broad}
-	if r := apply(t, f, c)[0]; !refusedAs(r.Err, api.ErrBadRequest) || !strings.Contains(r.Err.Description, "conditions[0]: too many events") {
+	if r := apply(t, f, c)[0]; !refusedAs(r.Err, api.ErrBadRequest) ||
+		!strings.Contains(r.Err.Description, "conditions[0]: too many events") {
 		t.Errorf("a condition that would look at everything got %+v, want bad_request", r)
 	}
 	c.Conditions[0].After = n - 1000

@@ -20,7 +20,8 @@ func (m *machine) ReadStream(t *rapid.T) {
 	n, now := len(m.model.stream(name)), drawNow(t)
 	q := StreamQuery{
 		From: uint64(rapid.IntRange(0, n+2).Draw(t, "from")), Limit: rapid.IntRange(1, 6).Draw(t, "limit"), Now: now,
-		MaxBytes: rapid.SampledFrom([]int{1, 100, noLimit}).Draw(t, "bytes"), Backward: rapid.Bool().Draw(t, "backward"),
+		MaxBytes: rapid.SampledFrom([]int{1, 100, noLimit}).Draw(t, "bytes"),
+		Backward: rapid.Bool().Draw(t, "backward"),
 	}
 	q.FromEnd = q.Backward && rapid.Bool().Draw(t, "from end")
 	q.Since = drawSince(t)
@@ -36,7 +37,8 @@ func (m *machine) ReadStream(t *rapid.T) {
 	last := int64(n) - 1
 	var want []api.Event
 	for _, e := range m.model.stream(name) {
-		if m.model.shows(&e, now) && after(&e, q.Since) && (q.Query == nil || matches(q.Query, &e)) && (q.FromEnd || q.Backward && e.Version <= q.From || !q.Backward && e.Version >= q.From) {
+		if m.model.shows(&e, now) && after(&e, q.Since) && (q.Query == nil || matches(q.Query, &e)) &&
+			(q.FromEnd || q.Backward && e.Version <= q.From || !q.Backward && e.Version >= q.From) {
 			want = append(want, e)
 		}
 	}
@@ -49,7 +51,8 @@ func (m *machine) ReadStream(t *rapid.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if page.LastVersion != last || page.LastPosition != uint64(len(m.model.events)) || page.Applied != m.model.applied {
+		if page.LastVersion != last || page.LastPosition != uint64(len(m.model.events)) ||
+			page.Applied != m.model.applied {
 			t.Fatalf("page at version %d, position %d, entry %d", page.LastVersion, page.LastPosition, page.Applied)
 		}
 		if len(page.Events) > q.Limit || len(page.Events) == 0 && !page.End {
@@ -57,7 +60,8 @@ func (m *machine) ReadStream(t *rapid.T) {
 		}
 		got = append(got, page.Events...)
 		if q.Query != nil && len(page.Events) > 0 { // what was given was looked at, and what follows was not
-			if p := page.Events[len(page.Events)-1].Position; q.Backward && page.Scanned > p || !q.Backward && page.Scanned < p {
+			if p := page.Events[len(page.Events)-1].Position; q.Backward && page.Scanned > p ||
+				!q.Backward && page.Scanned < p {
 				t.Fatalf("event %d was given, and it was looked as far as %d", p, page.Scanned)
 			}
 			if len(want) > len(got) {
@@ -79,7 +83,8 @@ func (m *machine) ReadStream(t *rapid.T) {
 
 // drawSince returns a time at which events of the model happen, or nil.
 func drawSince(t *rapid.T) *int64 {
-	at := testTime + rapid.SampledFrom([]int64{1, 1, 1, -1 << 50, -5_000_000, 0, 1_000_000, 2_000_001, 1 << 50}).Draw(t, "since")
+	at := testTime +
+		rapid.SampledFrom([]int64{1, 1, 1, -1 << 50, -5_000_000, 0, 1_000_000, 2_000_001, 1 << 50}).Draw(t, "since")
 	if at == testTime+1 {
 		return nil
 	}
@@ -105,13 +110,15 @@ func (m *machine) ReadAll(t *rapid.T) {
 	n := uint64(len(m.model.events))
 	q := AllQuery{
 		After: uint64(rapid.IntRange(0, int(n)+3).Draw(t, "after")), Limit: rapid.IntRange(1, 9).Draw(t, "limit"),
-		MaxBytes: rapid.SampledFrom([]int{1, 100, noLimit}).Draw(t, "bytes"), Backward: rapid.Bool().Draw(t, "backward"), Now: drawNow(t),
+		MaxBytes: rapid.SampledFrom([]int{1, 100, noLimit}).Draw(t, "bytes"),
+		Backward: rapid.Bool().Draw(t, "backward"), Now: drawNow(t),
 	}
 	q.FromEnd = q.Backward && rapid.Bool().Draw(t, "from end")
 	q.Since = drawSince(t)
 	var want []api.Event
 	for _, e := range m.model.events {
-		if m.model.shows(&e, q.Now) && after(&e, q.Since) && (q.FromEnd || q.Backward && e.Position < q.After || !q.Backward && e.Position > q.After) {
+		if m.model.shows(&e, q.Now) && after(&e, q.Since) &&
+			(q.FromEnd || q.Backward && e.Position < q.After || !q.Backward && e.Position > q.After) {
 			want = append(want, e)
 		}
 	}
@@ -199,16 +206,20 @@ func TestReadsBeyondTheEnd(t *testing.T) {
 		if err != nil || len(page.Events) != 0 || !page.End || page.Next != from {
 			t.Errorf("ReadStream from %d: %+v, %v; want an empty last page", from, page, err)
 		}
-		if page, err := f.ReadStream("s", StreamQuery{From: from, Backward: true, Limit: 5, MaxBytes: noLimit}); err != nil || len(page.Events) != 2 || !page.End {
+		if page, err := f.ReadStream("s", StreamQuery{
+			From: from, Backward: true, Limit: 5, MaxBytes: noLimit,
+		}); err != nil || len(page.Events) != 2 || !page.End {
 			t.Errorf("ReadStream backward from %d: %+v, %v; want both events", from, page, err)
 		}
-		if page, err := f.ReadAll(AllQuery{After: from, Backward: true, Limit: 5, MaxBytes: noLimit}); err != nil || uint64(len(page.Events)) != min(from-1, 2) || !page.End {
+		if page, err := f.ReadAll(AllQuery{After: from, Backward: true, Limit: 5, MaxBytes: noLimit}); err != nil ||
+			uint64(len(page.Events)) != min(from-1, 2) || !page.End {
 			t.Errorf("ReadAll backward from %d: %+v, %v", from, page, err)
 		}
 		if from == math.MaxUint64 {
 			continue
 		}
-		if page, err := f.ReadAll(AllQuery{After: from, Limit: 5, MaxBytes: noLimit}); err != nil || len(page.Events) != 0 || !page.End || page.Next != from {
+		if page, err := f.ReadAll(AllQuery{After: from, Limit: 5, MaxBytes: noLimit}); err != nil ||
+			len(page.Events) != 0 || !page.End || page.Next != from {
 			t.Errorf("ReadAll after %d: %+v, %v; want an empty last page", from, page, err)
 		}
 	}

@@ -89,7 +89,8 @@ func TestModelWithRestore(t *testing.T) {
 		restores := 0
 		t.Repeat(map[string]func(*rapid.T){
 			"append": m.Append, "append ": m.Append, "append  ": m.Append, "query": m.Query, "query ": m.Query,
-			"flush": m.Flush, "sweep": m.Sweep, "sweep ": m.Sweep, "replay": m.Replay, "rebuild": m.Rebuild, "reopen": m.Reopen, "move": m.Move,
+			"flush": m.Flush, "sweep": m.Sweep, "sweep ": m.Sweep, "replay": m.Replay,
+			"rebuild": m.Rebuild, "reopen": m.Reopen, "move": m.Move,
 			"restore": func(t *rapid.T) {
 				restores++
 				if restores > 6 {

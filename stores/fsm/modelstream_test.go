@@ -101,7 +101,9 @@ func drawNow(t *rapid.T) int64 {
 
 func (m *machine) drawChange(t *rapid.T) *StreamChange {
 	c := &StreamChange{
-		Op:       rapid.SampledFrom([]byte{StreamDelete, StreamTruncate, StreamTruncate, StreamMetadata, StreamMetadata, StreamExpire, StreamExpire}).Draw(t, "change"),
+		Op: rapid.SampledFrom([]byte{
+			StreamDelete, StreamTruncate, StreamTruncate, StreamMetadata, StreamMetadata, StreamExpire, StreamExpire,
+		}).Draw(t, "change"),
 		Stream:   rapid.SampledFrom(modelStreams).Draw(t, "changed stream"),
 		Expected: rapid.SampledFrom([]int64{-2, -2, -2, -4, 2}).Draw(t, "change expects"),
 		Time:     max(drawNow(t), testTime),
@@ -142,7 +144,8 @@ func (m *machine) compareChange(t *rapid.T, c *StreamChange, got AppendResult) {
 func (m *model) state(stream string) api.StreamState {
 	s := m.streams[stream]
 	state := api.StreamState{
-		Stream: stream, FirstVersion: s.first, Version: int64(len(m.stream(stream))) - 1, Deleted: s.deleted, Tombstoned: s.tombstoned, MaxAge: s.maxAge, MaxCount: s.maxCount,
+		Stream: stream, FirstVersion: s.first, Version: int64(len(m.stream(stream))) - 1, Deleted: s.deleted,
+		Tombstoned: s.tombstoned, MaxAge: s.maxAge, MaxCount: s.maxCount,
 	}
 	if s.custom != "" {
 		state.Custom = []byte(s.custom)
@@ -153,7 +156,8 @@ func (m *model) state(stream string) api.StreamState {
 func (m *machine) compareState(t *rapid.T, stream string) {
 	got, exists, applied, err := m.f.StreamState(stream)
 	want := m.model.state(stream)
-	if err != nil || applied != m.model.applied || !reflect.DeepEqual(got, want) || exists != (want.Version >= 0 || m.model.streams[stream] != modelStream{}) {
+	if err != nil || applied != m.model.applied || !reflect.DeepEqual(got, want) ||
+		exists != (want.Version >= 0 || m.model.streams[stream] != modelStream{}) {
 		t.Fatalf("the state of %s: %+v, %v, %v; want %+v", stream, got, exists, err, want)
 	}
 }
@@ -171,10 +175,13 @@ func encodeAll(of []any) []byte {
 	return EncodeBodies(bodies)
 }
 
-// Sweep scavenges, a step or all of them, and gives space back; what a step finds in the middle of it is what it finds before and after. Its state is as before.
+// Sweep scavenges, a step or all of them, and gives space back; what a step finds in the middle of it is what it finds
+// before and after. Its state is as before.
 func (m *machine) Sweep(t *rapid.T) {
 	before := m.hash(t)
-	at := rapid.SampledFrom([]string{"", "frozen", "swept", "swept and committed", "punch", "punched"}).Draw(t, "read at")
+	at := rapid.SampledFrom([]string{
+		"", "frozen", "swept", "swept and committed", "punch", "punched",
+	}).Draw(t, "read at")
 	m.f.hookStep = func(step string) error {
 		if step == at {
 			m.ReadStream(t)
@@ -207,7 +214,8 @@ func (m *machine) Sweep(t *rapid.T) {
 	}
 }
 
-// Expire looks for streams with events that are too old, and finds none beside those; all of them once it has looked at all streams.
+// Expire looks for streams with events that are too old, and finds none beside those;
+// all of them once it has looked at all streams.
 func (m *machine) Expire(t *rapid.T) {
 	now, limit := max(drawNow(t), testTime), rapid.IntRange(1, 5).Draw(t, "limit")
 	for range 2 * len(modelStreams) {
@@ -226,7 +234,8 @@ func (m *machine) Expire(t *rapid.T) {
 		if m.f.sweep.agedDone == m.f.sweep.cuts.Load()+1 && now < m.f.sweep.due {
 			for _, name := range modelStreams {
 				if m.model.due(name, now) {
-					t.Fatalf("stream %s has old events at %d, and it is said that none has before %d", name, now, m.f.sweep.due)
+					t.Fatalf("stream %s has old events at %d, and it is said that none has before %d",
+						name, now, m.f.sweep.due)
 				}
 			}
 		}

@@ -59,7 +59,8 @@ func (e *EventRecord) Source() string { return member(e.Metadata, metadataSource
 // NamesOrigins reports whether the metadata of any event may contain a source or a time.
 func (a *Append) NamesOrigins() bool {
 	for i := range a.Events {
-		if m := a.Events[i].Metadata; bytes.Contains(m, []byte(metadataSource)) || bytes.Contains(m, []byte(metadataTime)) {
+		if m := a.Events[i].Metadata; bytes.Contains(m, []byte(metadataSource)) ||
+			bytes.Contains(m, []byte(metadataTime)) {
 			return true
 		}
 	}

@@ -15,7 +15,10 @@ import (
 // cloudEvent is an append of an event of the source, as a leader makes it whose members all know
 // sources, or not.
 func cloudEvent(id, source, data string, sourced bool) Append {
-	e := EventRecord{ID: id, Type: "Reading", JSON: true, Data: []byte(data), Metadata: []byte(fmt.Sprintf(`{"ce-source":%q}`, source))}
+	e := EventRecord{
+		ID: id, Type: "Reading", JSON: true, Data: []byte(data),
+		Metadata: []byte(fmt.Sprintf(`{"ce-source":%q}`, source)),
+	}
 	c := Append{Time: testTime, Stream: "readings", Expected: api.ExpectAny, Events: []EventRecord{e}}
 	if sourced {
 		c.SetOrigins()
@@ -64,7 +67,8 @@ func TestSourcesAreTold(t *testing.T) {
 	for _, at := range []string{"deleted", "scavenged", "restored"} {
 		switch at {
 		case "deleted":
-			if _, err := take(t, f, &StreamChange{Op: StreamDelete, Stream: "readings", Expected: api.ExpectAny}); err != nil {
+			if _, err := take(t, f,
+				&StreamChange{Op: StreamDelete, Stream: "readings", Expected: api.ExpectAny}); err != nil {
 				t.Fatal(err)
 			}
 		case "scavenged":
@@ -74,7 +78,8 @@ func TestSourcesAreTold(t *testing.T) {
 		case "restored":
 			b := backUp(t, f, "r", 100)
 			f = openNew(t)
-			for _, c := range append(append([]*RestoreChange{{Op: RestoreBegin, Restore: "r"}}, append(b.events, b.keys...)...), &b.end) {
+			for _, c := range append(append([]*RestoreChange{{Op: RestoreBegin, Restore: "r"}},
+				append(b.events, b.keys...)...), &b.end) {
 				if err := c.Check(); err != nil {
 					t.Fatal(err)
 				}
@@ -88,10 +93,12 @@ func TestSourcesAreTold(t *testing.T) {
 		conflicts(at+": with other data", cloudEvent("1", "/b", `21`, true))
 		is(at+": two sources in one append", cloudEvent("9", "/b", `1`, true), 6, true)
 	}
-	is("a third source that says the same as the old one did, of which only a sum is left", cloudEvent("1", "/c", `20`, true), 1, true)
+	is("a third source that says the same as the old one did, of which only a sum is left",
+		cloudEvent("1", "/c", `20`, true), 1, true)
 	later := cloudEvent("1", "/c", `20`, false)
 	later.Time += 3 * clocksDiffer
-	later.Events[0].Metadata = []byte(fmt.Sprintf(`{"ce-source":"/c","ce-time":%q}`, api.FormatTime(time.UnixMicro(testTime+2*clocksDiffer))))
+	later.Events[0].Metadata = []byte(fmt.Sprintf(`{"ce-source":"/c","ce-time":%q}`,
+		api.FormatTime(time.UnixMicro(testTime+2*clocksDiffer))))
 	later.SetOrigins()
 	is("the same, and it happened when the old one was there already", later, 7, false)
 	is("a third source that says something else", cloudEvent("1", "/d", `22`, true), 8, false)
@@ -106,14 +113,21 @@ func TestTimesOfTheirOwn(t *testing.T) {
 		return EventRecord{ID: text, Type: "t", Metadata: []byte(fmt.Sprintf(`{"ce-time":%q}`, text))}
 	}
 	c := Append{Time: testTime, Stream: "s", Expected: -2, Events: []EventRecord{
-		{ID: "own", Type: "t", Timed: true, Happened: testTime - 24*365*hour, Metadata: []byte(`{"ce-time":"2001-01-01T00:00:00Z"}`)},
+		{
+			ID: "own", Type: "t", Timed: true, Happened: testTime - 24*365*hour,
+			Metadata: []byte(`{"ce-time":"2001-01-01T00:00:00Z"}`),
+		},
 		happened("1970-01-01T00:00:00Z"), happened("2015-01-02T03:04:05.123456789+01:00"),
-		happened("yesterday"), happened("2999-01-01T00:00:00Z"), happened("0000-01-01T00:00:00Z"), {ID: "none", Type: "t"},
+		happened("yesterday"), happened("2999-01-01T00:00:00Z"),
+		happened("0000-01-01T00:00:00Z"), {ID: "none", Type: "t"},
 	}}
 	c.SetOrigins()
 	mustApply(t, f, c)
 	arrived := time.UnixMicro(testTime).UTC()
-	want := []time.Time{arrived.Add(-24 * 365 * time.Hour), time.Unix(0, 0).UTC(), time.Date(2015, 1, 2, 2, 4, 5, 123_456_000, time.UTC), arrived, arrived, arrived, arrived}
+	want := []time.Time{
+		arrived.Add(-24 * 365 * time.Hour), time.Unix(0, 0).UTC(),
+		time.Date(2015, 1, 2, 2, 4, 5, 123_456_000, time.UTC), arrived, arrived, arrived, arrived,
+	}
 	for i, e := range readAll(t, f) {
 		if !e.Time.Equal(want[i]) || i > 0 && i < 6 && string(e.Metadata) != fmt.Sprintf(`{"ce-time":%q}`, e.ID) {
 			t.Errorf("%s happened at %v, want %v; its metadata are %s", e.ID, e.Time, want[i], e.Metadata)
@@ -123,7 +137,8 @@ func TestTimesOfTheirOwn(t *testing.T) {
 		t.Fatal(err)
 	}
 	for now, want := range map[int64]int{testTime + hour: 7, testTime + hour + 1: 0} {
-		if page, err := f.ReadStream("s", StreamQuery{Limit: 10, MaxBytes: noLimit, Now: now}); err != nil || len(page.Events) != want {
+		if page, err := f.ReadStream("s", StreamQuery{Limit: 10, MaxBytes: noLimit, Now: now}); err != nil ||
+			len(page.Events) != want {
 			t.Errorf("%d µs later there are %d events, want %d (%v)", now-testTime, len(page.Events), want, err)
 		}
 	}
@@ -147,7 +162,8 @@ func TestOldMembersRefuseOrigins(t *testing.T) {
 	if _, err := take(t, f, b.events[0]); err != nil {
 		t.Error(err)
 	}
-	if _, err := take(t, f, b.events[1]); !errors.Is(err, api.ErrRestoreRefused) || !strings.Contains(err.Description, "cannot be read") {
+	if _, err := take(t, f, b.events[1]); !errors.Is(err, api.ErrRestoreRefused) ||
+		!strings.Contains(err.Description, "cannot be read") {
 		t.Errorf("a page with a source in a command that old members read: %v", err)
 	}
 	if err := b.events[0].Check(); err != nil || b.events[0].Kind() != kindRestore {

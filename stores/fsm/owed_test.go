@@ -74,7 +74,9 @@ func TestFailing(t *testing.T) {
 	want(99, 1)
 	want(100, 2) // 2 was never attempted
 	want(200, 3)
-	carry(t, f, &SubscriptionProgress{Name: "mail", ID: 1, Acked: []uint64{1}, Attempts: []Attempt{{3, 2}}, Parked: []Park{{Attempt{4, 2}, "no"}}})
+	carry(t, f, &SubscriptionProgress{
+		Name: "mail", ID: 1, Acked: []uint64{1}, Attempts: []Attempt{{3, 2}}, Parked: []Park{{Attempt{4, 2}, "no"}},
+	})
 	succeed(t, f.Flush())
 	want(200, 1)
 	rest := &SubscriptionProgress{Name: "mail", ID: 1}

@@ -39,7 +39,9 @@ func TestReadsPassOverWhatIsGone(t *testing.T) {
 					}
 					break
 				}
-				changeStream(t, f, &StreamChange{Op: StreamExpire, Stream: names[0], Expected: api.ExpectAny, Time: later(50)})
+				changeStream(t, f, &StreamChange{
+					Op: StreamExpire, Stream: names[0], Expected: api.ExpectAny, Time: later(50),
+				})
 			}
 			if events, _ := scavenge(t, f); events != n {
 				t.Errorf("%d records were scavenged, want %d", events, n)
@@ -47,7 +49,9 @@ func TestReadsPassOverWhatIsGone(t *testing.T) {
 		}
 		for _, backward := range []bool{false, true} {
 			pages, got := 0, 0
-			for q := (AllQuery{Limit: 10, MaxBytes: noLimit, Backward: backward, FromEnd: backward, Now: later(50)}); ; pages++ {
+			for q := (AllQuery{
+				Limit: 10, MaxBytes: noLimit, Backward: backward, FromEnd: backward, Now: later(50),
+			}); ; pages++ {
 				page, err := f.ReadAll(q)
 				if err != nil || !page.End && page.Next == q.After && !q.FromEnd {
 					t.Fatalf("after %d: %+v, %v", q.After, page, err)
@@ -62,7 +66,9 @@ func TestReadsPassOverWhatIsGone(t *testing.T) {
 				t.Errorf("cut %v, backward %v: all: %d events in %d pages", cut, backward, got, pages)
 			}
 			pages, got = 0, 0
-			for q := (StreamQuery{Limit: 10, MaxBytes: noLimit, Backward: backward, FromEnd: backward, Now: later(50)}); ; pages++ {
+			for q := (StreamQuery{
+				Limit: 10, MaxBytes: noLimit, Backward: backward, FromEnd: backward, Now: later(50),
+			}); ; pages++ {
 				page, err := f.ReadStream("a", q)
 				if err != nil || !page.End && page.Next == q.From && !q.FromEnd {
 					t.Fatalf("from %d: %+v, %v", q.From, page, err)

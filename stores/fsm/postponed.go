@@ -140,7 +140,9 @@ func (c *SubscriptionProgress) applyPostponed(a *applier, p *Progress) error {
 	for _, e := range c.Parked {
 		done = append(done, e.Position)
 	}
-	p.Again = positions(p.Again).with(slices.DeleteFunc(done, func(position uint64) bool { return k.remove(position) == 0 }))
+	p.Again = positions(p.Again).with(slices.DeleteFunc(done, func(position uint64) bool {
+		return k.remove(position) == 0
+	}))
 	if k.count == 0 {
 		k.drop(postponedCountKey(c.Name))
 	} else {
@@ -168,7 +170,9 @@ func (v *readTx) postponed(name string, from Postponed, limit int) (list []Postp
 			return false, fmt.Errorf("%w: %q is no key of a postponed event", ErrDamaged, key)
 		}
 		n, err := v.counter(key)
-		list = append(list, Postponed{Attempt{parkedPosition(key), int(n)}, int64(binary.BigEndian.Uint64([]byte(key[len(prefix):])))})
+		list = append(list, Postponed{
+			Attempt{parkedPosition(key), int(n)}, int64(binary.BigEndian.Uint64([]byte(key[len(prefix):]))),
+		})
 		return len(list) < limit, err
 	})
 	return list, err

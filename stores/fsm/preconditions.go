@@ -18,10 +18,12 @@ func checkAppend(c *Append, ids []identity) *api.Error {
 		return api.ErrBadRequest.With("an append needs at least one event")
 	}
 	if c.Expected < api.ExpectAny && c.Expected != api.ExpectExists {
-		return api.ErrBadRequest.With("expected_version %d is not a version; use n, -1 (must not exist), -2 (any) or -4 (must exist)", c.Expected)
+		return api.ErrBadRequest.With("expected_version %d is not a version; "+
+			"use n, -1 (must not exist), -2 (any) or -4 (must exist)", c.Expected)
 	}
 	if len(c.Others) > 0 && c.Expected != api.ExpectAny {
-		return api.ErrBadRequest.With("expected_version is about one stream and the append writes several; use conditions with stream and version")
+		return api.ErrBadRequest.With("expected_version is about one stream and the append writes several; " +
+			"use conditions with stream and version")
 	}
 	if len(c.Others) > 0 {
 		listed := map[string]bool{c.Stream: true}
@@ -95,12 +97,14 @@ func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, e
 		switch {
 		case s.erasure > 0: // some replicas have already scrubbed the stream's name
 			a.st.gone.NamedAt = a.index
-			return nil, api.ErrEventIDConflict.With("%s is that of an erased event; nothing was written; give new events new ids", e.called()), nil
+			return nil, api.ErrEventIDConflict.With("%s is that of an erased event; nothing was written; "+
+				"give new events new ids", e.called()), nil
 		case known != i+1:
 			return nil, conflict(e, stream, rec.version, "but others of this append are new"), nil
 		case stream != want:
 			return nil, conflict(e, stream, rec.version, "and not in "+want), nil
-		case results == nil && rec.version != first.version+uint64(i), results != nil && position != firstPosition+uint64(i):
+		case results == nil && rec.version != first.version+uint64(i),
+			results != nil && position != firstPosition+uint64(i):
 			return nil, conflict(e, stream, rec.version, "which does not follow the event before it"), nil
 		case !rec.same(e, rec.version < s.first):
 			return nil, conflict(e, stream, rec.version, "with another type or other data"), nil
@@ -114,16 +118,20 @@ func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, e
 		return nil, conflict(&c.Events[0], c.Stream, first.version, "but others of this append are new"), nil
 	}
 	if results != nil {
-		return &AppendResult{FirstPosition: firstPosition, Position: lastPosition, Duplicate: true, Streams: results}, nil, nil
+		return &AppendResult{
+			FirstPosition: firstPosition, Position: lastPosition, Duplicate: true, Streams: results,
+		}, nil, nil
 	}
 	n := uint64(len(c.Events))
 	return &AppendResult{
-		FirstVersion: first.version, Version: first.version + n - 1, FirstPosition: firstPosition, Position: lastPosition, Duplicate: true,
+		FirstVersion: first.version, Version: first.version + n - 1, FirstPosition: firstPosition,
+		Position: lastPosition, Duplicate: true,
 	}, nil, nil
 }
 
 func conflict(e *EventRecord, stream string, version uint64, what string) *api.Error {
-	return api.ErrEventIDConflict.With("%s is in stream %s already, at version %d, %s; nothing was written; give new events new ids", e.called(), stream, version, what)
+	return api.ErrEventIDConflict.With("%s is in stream %s already, at version %d, %s; nothing was written; "+
+		"give new events new ids", e.called(), stream, version, what)
 }
 
 // expect checks the append's expected version and conditions against the state before it. It evaluates all
@@ -147,7 +155,9 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 			}
 			if !ok {
 				want := *cond.Version
-				failed = append(failed, api.FailedCondition{Index: i, Stream: strings.Clone(cond.Stream), ExpectedVersion: &want, ActualVersion: &last})
+				failed = append(failed, api.FailedCondition{
+					Index: i, Stream: strings.Clone(cond.Stream), ExpectedVersion: &want, ActualVersion: &last,
+				})
 			}
 			continue
 		}
@@ -158,10 +168,12 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 		position, err := v.last(cond.Query, cond.After, c.Time, &w, &types)
 		switch {
 		case errors.Is(err, errSpent):
-			return api.ErrBadRequest.With("conditions[%d]: too many events after position %d have some of the types and tags and not all; "+
-				"read what you decide on, and give the position it was read at as after; nothing was written", i, cond.After), nil
+			return api.ErrBadRequest.With("conditions[%d]: too many events after position %d have some of the "+
+				"types and tags and not all; read what you decide on, and give the position it was read at as after; "+
+				"nothing was written", i, cond.After), nil
 		case errors.Is(err, errManyTypes):
-			return api.ErrBadRequest.With("conditions[%d]: its type_prefixes stand for more types than the %d that an append may ask for; name types, or use longer prefixes; nothing was written", i, maxTypes), nil
+			return api.ErrBadRequest.With("conditions[%d]: its type_prefixes stand for more types than the %d that an "+
+				"append may ask for; name types, or use longer prefixes; nothing was written", i, maxTypes), nil
 		case err != nil:
 			return nil, err
 		case position > 0:
@@ -177,7 +189,9 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 		want := c.Expected
 		e.Description = refused.Description + "; and " + e.Description
 		e.ActualVersion = refused.ActualVersion
-		failed = append([]api.FailedCondition{{Index: -1, Stream: strings.Clone(c.Stream), ExpectedVersion: &want, ActualVersion: refused.ActualVersion}}, failed...)
+		failed = append([]api.FailedCondition{{
+			Index: -1, Stream: strings.Clone(c.Stream), ExpectedVersion: &want, ActualVersion: refused.ActualVersion,
+		}}, failed...)
 	}
 	e.Failed = failed
 	return e, nil
@@ -188,9 +202,11 @@ func describeFailed(failed []api.FailedCondition) string {
 	f := &failed[0]
 	var what string
 	if f.After != nil {
-		what = fmt.Sprintf("conditions[%d] does not hold: the event at position %d matches its query, after position %d", f.Index, f.Position, *f.After)
+		what = fmt.Sprintf("conditions[%d] does not hold: "+
+			"the event at position %d matches its query, after position %d", f.Index, f.Position, *f.After)
 	} else {
-		what = fmt.Sprintf("conditions[%d] does not hold: stream %s %s; expected %s", f.Index, f.Stream, describeVersion(*f.ActualVersion), wanted(*f.ExpectedVersion))
+		what = fmt.Sprintf("conditions[%d] does not hold: stream %s %s; expected %s",
+			f.Index, f.Stream, describeVersion(*f.ActualVersion), wanted(*f.ExpectedVersion))
 	}
 	if n := len(failed) - 1; n > 0 {
 		what += fmt.Sprintf("; %d more do not hold either, see failed", n)
@@ -246,7 +262,8 @@ func (a *applier) expectVersion(c *Append) (*api.Error, error) {
 	if ok || err != nil {
 		return nil, err
 	}
-	e := api.ErrWrongVersion.With("stream %s %s; the append expected %s; read the stream and decide again", c.Stream, describeVersion(last), wanted(c.Expected))
+	e := api.ErrWrongVersion.With("stream %s %s; the append expected %s; read the stream and decide again",
+		c.Stream, describeVersion(last), wanted(c.Expected))
 	e.ActualVersion = &last
 	return e, nil
 }

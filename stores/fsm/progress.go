@@ -19,8 +19,10 @@ func (c *SubscriptionProgress) apply(a *applier) (any, *api.Error, error) {
 	if id != c.ID {
 		return nil, api.ErrSubscriptionNotFound.With("subscription %s was deleted and created again", c.Name), nil
 	}
-	if n := len(p.Done) + len(p.Attempts) + len(c.Acked) + len(c.Parked) + len(c.Attempts) + len(c.Postponed); n > 2*MaxDone {
-		return nil, api.ErrTooLarge.With("subscription %s has %d events above its floor; at most %d are possible", c.Name, n, 2*MaxDone), nil
+	if n := len(p.Done) + len(p.Attempts) + len(c.Acked) + len(c.Parked) + len(c.Attempts) +
+		len(c.Postponed); n > 2*MaxDone {
+		return nil, api.ErrTooLarge.With("subscription %s has %d events above its floor; at most %d are possible",
+			c.Name, n, 2*MaxDone), nil
 	}
 	if err := c.applyPostponed(a, p); err != nil {
 		return nil, nil, err
@@ -56,7 +58,8 @@ func (c *SubscriptionProgress) apply(a *applier) (any, *api.Error, error) {
 func (p *Progress) open(of []uint64, last uint64) positions {
 	var open positions
 	for _, position := range of {
-		if positions(p.Again).has(position) || position > p.Floor && position <= last && !positions(p.Done).has(position) {
+		if positions(p.Again).has(position) ||
+			position > p.Floor && position <= last && !positions(p.Done).has(position) {
 			open = append(open, position)
 		}
 	}
@@ -79,7 +82,9 @@ func (p *Progress) tried(attempts []Attempt, last uint64) {
 		if len(p.open([]uint64{a.Position}, last)) == 0 {
 			continue
 		}
-		i, found := slices.BinarySearchFunc(p.Attempts, a.Position, func(a Attempt, position uint64) int { return cmp.Compare(a.Position, position) })
+		i, found := slices.BinarySearchFunc(p.Attempts, a.Position, func(a Attempt, position uint64) int {
+			return cmp.Compare(a.Position, position)
+		})
 		if found {
 			p.Attempts[i].N = a.N
 		} else {
@@ -95,7 +100,9 @@ func (p *Progress) rise(floor uint64) {
 	}
 	p.Floor = floor
 	p.Done = positions(p.Done).above(floor)
-	p.Attempts = slices.DeleteFunc(p.Attempts, func(a Attempt) bool { return a.Position <= floor && !positions(p.Again).has(a.Position) })
+	p.Attempts = slices.DeleteFunc(p.Attempts, func(a Attempt) bool {
+		return a.Position <= floor && !positions(p.Again).has(a.Position)
+	})
 }
 
 func (c *SubscriptionReplay) apply(a *applier) (any, *api.Error, error) {
@@ -110,7 +117,9 @@ func (c *SubscriptionReplay) apply(a *applier) (any, *api.Error, error) {
 	}
 	if c.Drop || len(p.Again) < api.MaxFetch {
 		if c.Positions == nil {
-			err = a.scanKeys(parkedPrefix(c.Name), "", func(key string, _ []byte) (bool, error) { return take(parkedPosition(key)), nil })
+			err = a.scanKeys(parkedPrefix(c.Name), "", func(key string, _ []byte) (bool, error) {
+				return take(parkedPosition(key)), nil
+			})
 		} else {
 			err = a.parkedAmong(c, take)
 		}
@@ -161,7 +170,8 @@ func (a *applier) progress(name string) (id uint64, p *Progress, refused *api.Er
 }
 
 func noSubscription(name string) *api.Error {
-	return api.ErrSubscriptionNotFound.With("there is no subscription %s; create it with write.subscription.create.%s", name, name)
+	return api.ErrSubscriptionNotFound.With("there is no subscription %s; create it with write.subscription.create.%s",
+		name, name)
 }
 
 func (a *applier) putProgress(name string, id uint64, p *Progress) error {

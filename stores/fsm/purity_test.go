@@ -57,7 +57,8 @@ func TestPurity(t *testing.T) {
 
 func TestPurityBites(t *testing.T) {
 	for _, src := range []string{
-		`import "time"; var x = time.Now()`, `import clock "time"; var x = clock.Now`, `import . "time"`, `import "net"`, `import "net/http"`, `import _ "math/rand/v2"`, `import "crypto/rand"`,
+		`import "time"; var x = time.Now()`, `import clock "time"; var x = clock.Now`, `import . "time"`,
+		`import "net"`, `import "net/http"`, `import _ "math/rand/v2"`, `import "crypto/rand"`,
 	} {
 		if got := impurities(t, "x.go", "package x\n"+src); len(got) != 1 {
 			t.Errorf("%s: found %v, want one", src, got)

@@ -127,7 +127,9 @@ func (v *readTx) scannedTo(h *head, q *StreamQuery, page *StreamPage) (uint64, e
 
 // backward follows the pointers from one event to the one before it, down to the version first. It
 // returns the next page's From.
-func (v *readTx) backward(h *head, stream string, q *StreamQuery, first uint64, see *visibility, p *pager) (next uint64, err error) {
+func (v *readTx) backward(
+	h *head, stream string, q *StreamQuery, first uint64, see *visibility, p *pager,
+) (next uint64, err error) {
 	version := q.From
 	if q.FromEnd || version > h.count-1 {
 		version = h.count - 1
@@ -200,7 +202,9 @@ func (v *readTx) positions(h *head, version, n uint64) ([]uint64, error) {
 
 // addVersion adds the event that pointers led to, unless it is hidden, and checks that it has the expected
 // stream and version.
-func (v *readTx) addVersion(h *head, stream string, version, position uint64, see *visibility, p *pager) (f front, full bool, err error) {
+func (v *readTx) addVersion(
+	h *head, stream string, version, position uint64, see *visibility, p *pager,
+) (f front, full bool, err error) {
 	if p.full() || p.spent(see) {
 		return front{}, true, nil
 	}
@@ -219,7 +223,8 @@ func (v *readTx) addVersion(h *head, stream string, version, position uint64, se
 	}
 	full, err = p.add(position, value, func(rec *record) (string, error) {
 		if rec.stream != h.number || rec.version != version {
-			return "", fmt.Errorf("%w: pointers of %q version %d lead to event %d, which is version %d of stream number %d", ErrDamaged, stream, version, position, rec.version, rec.stream)
+			return "", fmt.Errorf("%w: pointers of %q version %d lead to event %d, which is "+
+				"version %d of stream number %d", ErrDamaged, stream, version, position, rec.version, rec.stream)
 		}
 		return stream, nil
 	})
@@ -384,7 +389,8 @@ func (f *FSM) Info() (info Info, err error) {
 	st := f.state
 	f.mu.RUnlock()
 	info.Bytes, info.Restoring, err = f.measure()
-	info.Streams, info.Events, info.LastPosition, info.Applied, info.Term = st.streams, st.position, st.position, st.applied, st.term
+	info.Streams, info.Events, info.LastPosition, info.Applied, info.Term = st.streams, st.position,
+		st.position, st.applied, st.term
 	if fi, serr := os.Stat(f.cfg.Path); serr == nil {
 		info.DiskBytes = fsys.Allocated(fi)
 	}

@@ -108,7 +108,8 @@ func (f *FSM) readWithHeads(prefix, after string, fn func(v *readTx, o overlaid)
 				continue
 			}
 			for name := range l.heads {
-				if _, known := o[name]; !known && !isAlias(name) && strings.HasPrefix(name, prefix) && (after == "" || name > after) {
+				if _, known := o[name]; !known && !isAlias(name) && strings.HasPrefix(name, prefix) &&
+					(after == "" || name > after) {
 					o.add(name, l)
 				}
 			}

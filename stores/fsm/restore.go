@@ -183,7 +183,8 @@ func (a *applier) refuseRestoring() (*api.Error, error) {
 		a.f.restoring.Store(now)
 	}
 	if a.f.restoring.Load() == restoringYes {
-		return api.ErrRestoring.With("a backup is being restored into the store; nothing was written; wait until it is done, or delete the store if it was given up"), nil
+		return api.ErrRestoring.With("a backup is being restored into the store; nothing was written; " +
+			"wait until it is done, or delete the store if it was given up"), nil
 	}
 	return nil, nil
 }
@@ -197,7 +198,8 @@ func (v *readTx) checkNotRestoring() error {
 	if p, err := v.restore(); p == nil || p.done || err != nil {
 		return err
 	}
-	return api.ErrRestoring.With("a backup is being restored into the store, at position %d; ask read.info how far it is, or delete the store if it was given up", v.st.position)
+	return api.ErrRestoring.With("a backup is being restored into the store, at position %d; "+
+		"ask read.info how far it is, or delete the store if it was given up", v.st.position)
 }
 
 func (c *RestoreChange) apply(a *applier) (any, *api.Error, error) {
@@ -212,7 +214,8 @@ func (c *RestoreChange) apply(a *applier) (any, *api.Error, error) {
 	case c.Op == RestoreBegin && !same:
 		p, refused, err = c.begin(a, p)
 	case !same:
-		refused = api.ErrRestoreRefused.With("restore %s was not begun in this store; send the step begin first", c.Restore)
+		refused = api.ErrRestoreRefused.With("restore %s was not begun in this store; send the step begin first",
+			c.Restore)
 	case c.Op == RestoreEvents:
 		refused, err = c.events(a, p)
 	case c.Op == RestoreKeys:
@@ -233,14 +236,17 @@ func (c *RestoreChange) begin(a *applier, last *restoreState) (*restoreState, *a
 	if last != nil {
 		own = 1
 		if !last.done {
-			return nil, api.ErrRestoring.With("another restore (%s) is under way in the store, at position %d; finish it, or delete the store and recreate it", last.id, a.st.position), nil
+			return nil, api.ErrRestoring.With("another restore (%s) is under way in the store, at position %d; "+
+				"finish it, or delete the store and recreate it", last.id, a.st.position), nil
 		}
 	}
 	if a.st.position == 0 && a.st.keys > own {
-		return nil, api.ErrStoreNotEmpty.With("the store has no events, but other records such as subscriptions or stream metadata; a backup can be restored only into an empty store; create another one"), nil
+		return nil, api.ErrStoreNotEmpty.With("the store has no events, but other records such as subscriptions or " +
+			"stream metadata; a backup can be restored only into an empty store; create another one"), nil
 	}
 	if a.st.position > 0 {
-		return nil, api.ErrStoreNotEmpty.With("the store has events up to position %d; a backup can be restored only into an empty store; create another one", a.st.position), nil
+		return nil, api.ErrStoreNotEmpty.With("the store has events up to position %d; "+
+			"a backup can be restored only into an empty store; create another one", a.st.position), nil
 	}
 	p := &restoreState{id: strings.Clone(c.Restore)}
 	a.f.restoring.Store(restoringUnknown)
@@ -269,7 +275,8 @@ func (c *RestoreChange) events(a *applier, p *restoreState) (*api.Error, error) 
 	case first > a.st.position+1 || last <= a.st.position:
 		return nil, nil
 	case first <= a.st.position:
-		return api.ErrRestoreRefused.With("the page has the events %d to %d, and the store is at %d; send pages as the backup has them", first, last, a.st.position), nil
+		return api.ErrRestoreRefused.With("the page has the events %d to %d, and the store is at %d; "+
+			"send pages as the backup has them", first, last, a.st.position), nil
 	}
 	writes, refused, err := a.checkRestored(page, c.Origins)
 	if refused != nil || err != nil {
@@ -295,7 +302,9 @@ func (c *RestoreChange) events(a *applier, p *restoreState) (*api.Error, error) 
 }
 
 // checkRestored checks every event of the page against its stream before anything is written.
-func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []restored, refused *api.Error, err error) {
+func (a *applier) checkRestored(
+	page []api.BackupEvent, origins bool,
+) (writes []restored, refused *api.Error, err error) {
 	counts := make(map[string]uint64)
 	names := restoredNames{a, counts, make(map[string]int64)}
 	writes = make([]restored, len(page))
@@ -320,7 +329,8 @@ func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []
 			count = h.count
 		}
 		if e.Version != count {
-			return nil, api.ErrRestoreRefused.With("event %d is version %d of stream %s, which has %d events before it", e.Position, e.Version, e.Stream, count), nil
+			return nil, api.ErrRestoreRefused.With("event %d is version %d of stream %s, which has %d events before it",
+				e.Position, e.Version, e.Stream, count), nil
 		}
 		counts[name] = count + 1
 		start := len(trial)
@@ -333,7 +343,8 @@ func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []
 			return nil, api.ErrRestoreRefused.With("event %d cannot be read: %v", e.Position, err), nil
 		}
 		if err := rec.checkRestored(); err != nil && !isAlias(e.Stream) {
-			return nil, api.ErrRestoreRefused.With("event %d is not acceptable to this cluster: %s", e.Position, err.Description), nil
+			return nil, api.ErrRestoreRefused.With("event %d is not acceptable to this cluster: %s",
+				e.Position, err.Description), nil
 		}
 		writes[i] = restored{BackupEvent: e, record: rec, name: name}
 	}
@@ -377,7 +388,8 @@ func (c *RestoreChange) keys(a *applier, p *restoreState) (*api.Error, error) {
 	case first > p.keys || first+uint64(len(page)) <= p.keys:
 		return nil, nil
 	case first < p.keys:
-		return api.ErrRestoreRefused.With("the page has the keys %d to %d, and the store has %d; send pages as the backup has them", first, first+uint64(len(page)), p.keys), nil
+		return api.ErrRestoreRefused.With("the page has the keys %d to %d, and the store has %d; "+
+			"send pages as the backup has them", first, first+uint64(len(page)), p.keys), nil
 	}
 	for i := range page {
 		if refused, err := a.admitKey(&page[i]); refused != nil || err != nil {
@@ -401,15 +413,20 @@ func (c *RestoreChange) end(a *applier, p *restoreState) (*api.Error, error) {
 	case err != nil:
 		return nil, err
 	case c.Events != a.st.position:
-		return api.ErrRestoreRefused.With("the store has %d events, the backup has %d; resume at position %d", a.st.position, c.Events, a.st.position+1), nil
+		return api.ErrRestoreRefused.With("the store has %d events, the backup has %d; resume at position %d",
+			a.st.position, c.Events, a.st.position+1), nil
 	case c.Keys != p.keys:
-		return api.ErrRestoreRefused.With("the store has %d keys, the backup has %d; resume with key %d", p.keys, c.Keys, p.keys), nil
+		return api.ErrRestoreRefused.With("the store has %d keys, the backup has %d; resume with key %d",
+			p.keys, c.Keys, p.keys), nil
 	case c.Keys != a.st.keys-1-notes.extra:
-		return api.ErrRestoreRefused.With("the backup has keys twice: the store has %d of %d; the backup is not one, delete the store", a.st.keys-1-notes.extra, c.Keys), nil
+		return api.ErrRestoreRefused.With("the backup has keys twice: the store has %d of %d; "+
+			"the backup is not one, delete the store", a.st.keys-1-notes.extra, c.Keys), nil
 	case c.EventsDigest != p.eventsDigest:
-		return api.ErrRestoreRefused.With("the events have the digest %x, the backup's are %x; the restored data differs from the backup; delete the store", p.eventsDigest, c.EventsDigest), nil
+		return api.ErrRestoreRefused.With("the events have the digest %x, the backup's are %x; "+
+			"the restored data differs from the backup; delete the store", p.eventsDigest, c.EventsDigest), nil
 	case c.KeysDigest != p.keysDigest:
-		return api.ErrRestoreRefused.With("the keys have the digest %x, the backup's are %x; the restored data differs from the backup; delete the store", p.keysDigest, c.KeysDigest), nil
+		return api.ErrRestoreRefused.With("the keys have the digest %x, the backup's are %x; "+
+			"the restored data differs from the backup; delete the store", p.keysDigest, c.KeysDigest), nil
 	}
 	if refused, err := a.checkRestoredKeys(); refused != nil || err != nil {
 		return refused, err
@@ -443,7 +460,8 @@ func (c *RestoreChange) Check() *api.Error {
 			c.Origins = c.Origins || !plainBody(page[i].Body)
 			c.Extended = c.Extended || isAlias(page[i].Stream)
 			if !writable(page[i].Time) {
-				return api.ErrRestoreRefused.With("event %d has a time that no clock of a cluster shows: %d µs from 1970 on; this is not the backup of a single store", page[i].Position, page[i].Time)
+				return api.ErrRestoreRefused.With("event %d has a time that no clock of a cluster shows: "+
+					"%d µs from 1970 on; this is not the backup of a single store", page[i].Position, page[i].Time)
 			}
 		}
 	case RestoreKeys:

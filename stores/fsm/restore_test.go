@@ -88,10 +88,22 @@ func filled(t *testing.T) *FSM {
 	f := openNew(t)
 	for i := range 200 {
 		id := fmt.Sprint("e", i)
-		c := Append{Time: testTime + int64(i), Stream: fmt.Sprint("s", i%7), Expected: api.ExpectAny, Events: []EventRecord{
-			{ID: id, Type: fmt.Sprint("T", i%3), Data: []byte(fmt.Sprintf(`{"n":%d}`, i)), JSON: true, Tags: []string{"even", fmt.Sprint("t", i%5)}, Metadata: []byte(`{"by":"x"}`)},
-			{ID: id + "b", Type: "B", Data: []byte{0, 1, 255}},
-		}}
+		c := Append{
+			Time:     testTime + int64(i),
+			Stream:   fmt.Sprint("s", i%7),
+			Expected: api.ExpectAny,
+			Events: []EventRecord{
+				{
+					ID:       id,
+					Type:     fmt.Sprint("T", i%3),
+					Data:     []byte(fmt.Sprintf(`{"n":%d}`, i)),
+					JSON:     true,
+					Tags:     []string{"even", fmt.Sprint("t", i%5)},
+					Metadata: []byte(`{"by":"x"}`),
+				},
+				{ID: id + "b", Type: "B", Data: []byte{0, 1, 255}},
+			},
+		}
 		mustApply(t, f, c)
 		if i == 120 {
 			if err := f.Flush(); err != nil {
@@ -100,7 +112,10 @@ func filled(t *testing.T) *FSM {
 		}
 	}
 	for i := range 20 {
-		c := &SnapshotChange{Op: SnapshotPut, Stream: fmt.Sprint("s", i%7), Version: uint64(i), Time: testTime, Data: []byte(strings.Repeat("x", 50+i))}
+		c := &SnapshotChange{
+			Op: SnapshotPut, Stream: fmt.Sprint("s", i%7), Version: uint64(i),
+			Time: testTime, Data: []byte(strings.Repeat("x", 50+i)),
+		}
 		if _, err := take(t, f, c); err != nil {
 			t.Fatal(err)
 		}
@@ -114,7 +129,10 @@ func TestNobodyReadsAPart(t *testing.T) {
 	f := openNew(t)
 	b := backUp(t, filled(t), "r1", 500)
 	reads := map[string]func() error{
-		"stream":        func() error { _, err := f.ReadStream("s1", StreamQuery{Limit: 1, MaxBytes: noLimit}); return err },
+		"stream": func() error {
+			_, err := f.ReadStream("s1", StreamQuery{Limit: 1, MaxBytes: noLimit})
+			return err
+		},
 		"all":           func() error { _, err := f.ReadAll(AllQuery{Limit: 1, MaxBytes: noLimit}); return err },
 		"streams":       func() error { _, _, _, err := f.Streams("", "", 1); return err },
 		"metadata":      func() error { _, _, _, err := f.StreamState("s1"); return err },
@@ -125,7 +143,9 @@ func TestNobodyReadsAPart(t *testing.T) {
 		"parked":        func() error { _, _, _, err := f.Parked("x", 0, 1); return err },
 		"backup_keys":   func() error { _, err := f.BackupKeys(func(_, _ []byte) error { return nil }); return err },
 		"query": func() error {
-			_, err := f.ReadAll(AllQuery{Limit: 1, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{{Types: []string{"B"}}}}})
+			_, err := f.ReadAll(AllQuery{
+				Limit: 1, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{{Types: []string{"B"}}}},
+			})
 			return err
 		},
 	}
@@ -147,8 +167,9 @@ func TestNobodyReadsAPart(t *testing.T) {
 	step(&b.end, false)
 }
 
-// TestRestoredBackup: a store that was restored from a backup, whatever the pages, is the one that was backed up: events, streams, keys, and what is looked up by id, type and tag. Steps
-// that are sent twice or too early change nothing, nothing else is taken meanwhile, and all replicas are the same.
+// TestRestoredBackup: a store that was restored from a backup, whatever the pages, is the one that was backed up:
+// events, streams, keys, and what is looked up by id, type and tag. Steps that are sent twice or too early change
+// nothing, nothing else is taken meanwhile, and all replicas are the same.
 func TestRestoredBackup(t *testing.T) {
 	t.Parallel()
 	from := filled(t)
@@ -242,7 +263,8 @@ func TestRestoredBackup(t *testing.T) {
 			t.Errorf("pages of %d bytes: what was restored is not what was backed up", pageBytes)
 		}
 		again := backUp(t, to, "r1", pageBytes)
-		if again.end.EventsDigest != b.end.EventsDigest || again.end.KeysDigest != b.end.KeysDigest || again.end.Keys != b.end.Keys {
+		if again.end.EventsDigest != b.end.EventsDigest || again.end.KeysDigest != b.end.KeysDigest ||
+			again.end.Keys != b.end.Keys {
 			t.Errorf("pages of %d bytes: a backup of what was restored has other digests", pageBytes)
 		}
 		query := &api.Query{Items: []api.QueryItem{{Types: []string{"T1"}, Tags: []string{"even", "t2"}}}}
@@ -306,9 +328,14 @@ func filledWithAll(t *testing.T) *FSM {
 		t.Fatal(err)
 	}
 	for _, c := range []Change{
-		&StreamChange{Op: StreamMetadata, Stream: "s1", Expected: api.ExpectAny, Time: testTime, MaxCount: 10, Custom: []byte(`{"a":1}`)},
+		&StreamChange{
+			Op: StreamMetadata, Stream: "s1", Expected: api.ExpectAny,
+			Time: testTime, MaxCount: 10, Custom: []byte(`{"a":1}`),
+		},
 		&SubscriptionCreate{Name: "mail", Time: testTime, Config: raw},
-		&SubscriptionProgress{Name: "mail", ID: 1, Time: testTime, Acked: []uint64{2}, Parked: []Park{{Attempt: Attempt{Position: 1, N: 3}, Reason: "why"}}},
+		&SubscriptionProgress{Name: "mail", ID: 1, Time: testTime, Acked: []uint64{2}, Parked: []Park{{
+			Attempt: Attempt{Position: 1, N: 3}, Reason: "why",
+		}}},
 	} {
 		if _, err := take(t, f, c); err != nil {
 			t.Fatal(err)
@@ -317,13 +344,16 @@ func filledWithAll(t *testing.T) *FSM {
 	return f
 }
 
-// A backup may hold stubs whose stream's state it does not: of events that were scavenged while it was made. A stub is no event, also where no stream has a state and nothing else is hidden.
+// A backup may hold stubs whose stream's state it does not: of events that were scavenged while it was made.
+// A stub is no event, also where no stream has a state and nothing else is hidden.
 func TestStubsAreHiddenWhereNoStreamHasAState(t *testing.T) {
 	from := openNew(t)
 	for i := range 100 {
 		mustApply(t, from, cmd("s", api.ExpectAny, fmt.Sprint("e", i)))
 	}
-	if _, err := take(t, from, &StreamChange{Op: StreamTruncate, Stream: "s", Before: 90, Expected: api.ExpectAny, Time: testTime}); err != nil {
+	if _, err := take(t, from, &StreamChange{
+		Op: StreamTruncate, Stream: "s", Before: 90, Expected: api.ExpectAny, Time: testTime,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	for more := true; more; {
@@ -349,16 +379,25 @@ func TestStubsAreHiddenWhereNoStreamHasAState(t *testing.T) {
 		}
 	}
 	for _, backward := range []bool{false, true} {
-		stream, err := to.ReadStream("s", StreamQuery{Limit: noLimit, MaxBytes: noLimit, Backward: backward, FromEnd: backward})
+		stream, err := to.ReadStream("s", StreamQuery{
+			Limit: noLimit, MaxBytes: noLimit, Backward: backward, FromEnd: backward,
+		})
 		check("the stream", stream.Events, err)
 		all, err := to.ReadAll(AllQuery{Limit: noLimit, MaxBytes: noLimit, Backward: backward, FromEnd: backward})
 		check("the store", all.Events, err)
-		found, err := to.ReadAll(AllQuery{Limit: noLimit, MaxBytes: noLimit, Backward: backward, FromEnd: backward, Query: &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"s"}}}}})
+		found, err := to.ReadAll(AllQuery{
+			Limit:    noLimit,
+			MaxBytes: noLimit,
+			Backward: backward,
+			FromEnd:  backward,
+			Query:    &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"s"}}}},
+		})
 		check("a query", found.Events, err)
 	}
 }
 
-// TestRestoreScavenged: what was scavenged before a backup comes back as it is: gone, its id still known, and whole to Verify, whether it is scavenged again or not.
+// TestRestoreScavenged: what was scavenged before a backup comes back as it is:
+// gone, its id still known, and whole to Verify, whether it is scavenged again or not.
 func TestRestoreScavenged(t *testing.T) {
 	from := filled(t)
 	change := func(c *StreamChange) {
@@ -389,7 +428,8 @@ func TestRestoreScavenged(t *testing.T) {
 	change(&StreamChange{Op: StreamTruncate, Stream: "s3", Before: 20}) // not scavenged yet
 	b := backUp(t, from, "r1", 5000)
 	to := openNew(t)
-	for _, c := range append(append(append([]*RestoreChange{{Op: RestoreBegin, Restore: "r1"}}, b.events...), b.keys...), &b.end) {
+	for _, c := range append(append(append([]*RestoreChange{{Op: RestoreBegin, Restore: "r1"}}, b.events...),
+		b.keys...), &b.end) {
 		if _, err := take(t, to, c); err != nil {
 			t.Fatal(err)
 		}
@@ -401,7 +441,10 @@ func TestRestoreScavenged(t *testing.T) {
 		if err := to.Verify(context.Background()); err != nil {
 			t.Error(err)
 		}
-		gone := Append{Time: testTime, Stream: "s1", Expected: api.ExpectAny, Events: []EventRecord{{ID: "e1", Type: "T1", Data: []byte(`{"n":1}`), JSON: true}, {ID: "e1b", Type: "B", Data: []byte{0, 1, 255}}}}
+		gone := Append{Time: testTime, Stream: "s1", Expected: api.ExpectAny, Events: []EventRecord{
+			{ID: "e1", Type: "T1", Data: []byte(`{"n":1}`), JSON: true},
+			{ID: "e1b", Type: "B", Data: []byte{0, 1, 255}},
+		}}
 		if res := mustApply(t, to, gone); !res[0].Duplicate || res[0].Version != 1 {
 			t.Errorf("a retry of what is gone: %+v", res[0])
 		}
@@ -414,8 +457,17 @@ func BenchmarkRestore(b *testing.B) {
 	page := func(first, n int) []byte {
 		var p api.BackupEvents
 		for i := first; i < first+n; i++ {
-			e := EventRecord{ID: fmt.Sprintf("m%020d", i), Type: "OrderPlaced", JSON: true, Data: []byte(fmt.Sprintf(`{"n":%d,"text":"%0200d"}`, i, i)), Tags: []string{fmt.Sprint("c:", i%1000)}}
-			p.Add(&api.BackupEvent{Position: uint64(i + 1), Stream: fmt.Sprint("s-", i%1000), Version: uint64(i / 1000), Time: testTime, Body: e.encode(nil)})
+			e := EventRecord{
+				ID:   fmt.Sprintf("m%020d", i),
+				Type: "OrderPlaced",
+				JSON: true,
+				Data: []byte(fmt.Sprintf(`{"n":%d,"text":"%0200d"}`, i, i)),
+				Tags: []string{fmt.Sprint("c:", i%1000)},
+			}
+			p.Add(&api.BackupEvent{
+				Position: uint64(i + 1), Stream: fmt.Sprint("s-", i%1000),
+				Version: uint64(i / 1000), Time: testTime, Body: e.encode(nil),
+			})
 		}
 		return p.Encode()
 	}
@@ -425,7 +477,9 @@ func BenchmarkRestore(b *testing.B) {
 	step := func(c *RestoreChange) {
 		index++
 		c.Restore = "r"
-		res := f.Apply(&raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(c)})}).(Result)
+		res := f.Apply(&raft.Log{
+			Index: index, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(c)}),
+		}).(Result)
 		if err := res.Append[0].Err; err != nil {
 			b.Fatal(err)
 		}

@@ -44,7 +44,8 @@ type mirrored struct {
 
 func (f mirrored) Close() error { return f.in.copyOut(f.Name()) }
 
-// restoreCut restores a state of twenty entries over one of five, in a folder in which the operation at fails, and the power goes with it or not. It returns what is wrong.
+// restoreCut restores a state of twenty entries over one of five, in a folder in which the operation at fails, and the
+// power goes with it or not. It returns what is wrong.
 func restoreCut(t *testing.T, snapshot []byte, at, deaf int, power bool) (c *disktest.Folder, tried int, wrong error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "state.db")
@@ -86,7 +87,8 @@ func restoreCut(t *testing.T, snapshot []byte, at, deaf int, power bool) (c *dis
 	return c, tried, nil
 }
 
-// checkImage opens the image as the next process does: it must hold the old state or the new one, whole; the new one when the restore was acknowledged; and be able to be restored.
+// checkImage opens the image as the next process does: it must hold the old state or the new one, whole;
+// the new one when the restore was acknowledged; and be able to be restored.
 func checkImage(image *disktest.Folder, snapshot []byte, acknowledged bool) error {
 	dir, err := os.MkdirTemp("", "image")
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestRestoreRefusesForgedPages: what no store can have written is refused, the same on every replica, and changes nothing.
+// TestRestoreRefusesForgedPages: what no store can have written is refused, the same on every replica,
+// and changes nothing.
 func TestRestoreRefusesForgedPages(t *testing.T) {
 	f := openNew(t)
 	if _, err := take(t, f, &RestoreChange{Op: RestoreBegin, Restore: "r"}); err != nil {
@@ -40,7 +41,9 @@ func TestRestoreRefusesForgedPages(t *testing.T) {
 	}
 	before := dumpWithKeys(t, f)
 	for name, c := range map[string]*RestoreChange{
-		"version":       {Op: RestoreEvents, Page: page(api.BackupEvent{Stream: "s", Body: body("a")}, api.BackupEvent{Stream: "s", Version: 2, Body: body("b")})},
+		"version": {Op: RestoreEvents, Page: page(api.BackupEvent{Stream: "s", Body: body("a")}, api.BackupEvent{
+			Stream: "s", Version: 2, Body: body("b"),
+		})},
 		"stream":        {Op: RestoreEvents, Page: page(api.BackupEvent{Stream: "s t", Body: body("a")})},
 		"body":          {Op: RestoreEvents, Page: page(api.BackupEvent{Stream: "s", Body: body("a")[1:]})},
 		"cut off":       {Op: RestoreEvents, Page: whole[:len(whole)-1]},
@@ -61,7 +64,8 @@ func TestRestoreRefusesForgedPages(t *testing.T) {
 	if dumpWithKeys(t, f) != before {
 		t.Error("something was written")
 	}
-	if r, err := take(t, f, &RestoreChange{Op: RestoreEvents, Restore: "r", Page: whole}); err != nil || r.Position != 1 {
+	if r, err := take(t, f, &RestoreChange{Op: RestoreEvents, Restore: "r", Page: whole}); err != nil ||
+		r.Position != 1 {
 		t.Errorf("the whole page: %+v, %v", r, err)
 	}
 }
@@ -70,14 +74,17 @@ func TestRestoreRefusesForgedPages(t *testing.T) {
 // is written; a type of 40,000 bytes ended every replica with the
 // flush, and again after each start.
 func TestRestoreRefusesEventsThatNobodyCouldAppend(t *testing.T) {
-	good := EventRecord{ID: "id", Type: "T", Tags: []string{"a:b"}, JSON: true, Data: []byte(`{"x":1}`), Metadata: []byte(`{"m":1}`)}
+	good := EventRecord{
+		ID: "id", Type: "T", Tags: []string{"a:b"}, JSON: true, Data: []byte(`{"x":1}`), Metadata: []byte(`{"m":1}`),
+	}
 	for _, row := range []struct {
 		name  string
 		spoil func(e *EventRecord)
 		fine  bool
 	}{
 		{"as it should be", func(*EventRecord) {}, true},
-		{"bytes that are not JSON and do not say so", func(e *EventRecord) { e.JSON, e.Data = false, []byte{0, 1} }, true},
+		{"bytes that are not JSON and do not say so",
+			func(e *EventRecord) { e.JSON, e.Data = false, []byte{0, 1} }, true},
 		{"no data", func(e *EventRecord) { e.JSON, e.Data, e.Metadata = false, nil, nil }, true},
 		{"a type that is too long for a key", func(e *EventRecord) { e.Type = strings.Repeat("x", 40_000) }, false},
 		{"no type", func(e *EventRecord) { e.Type = "" }, false},
@@ -107,7 +114,8 @@ func TestRestoreRefusesEventsThatNobodyCouldAppend(t *testing.T) {
 	}
 }
 
-// What apply lets pass, the leader refuses before it proposes: keys that end every replica when they are needed, and what makes pages that cannot be read. Whatever a store may have passes.
+// What apply lets pass, the leader refuses before it proposes: keys that end every replica when they are needed, and
+// what makes pages that cannot be read. Whatever a store may have passes.
 func TestLeaderRefusesForgedPages(t *testing.T) {
 	const late = 1 << 60 // µs, far behind the year 9999
 	event := func(time int64) *RestoreChange {
@@ -147,9 +155,11 @@ func TestLeaderRefusesForgedPages(t *testing.T) {
 		{"one that cannot be read", key(parkedKey("mail", 1), []byte{0x80}), false},
 		{"one parked far in the future", key(parkedKey("mail", 1), parked(late)), false},
 		{"one without a position", key("pmail\x00", parked(testTime)), false},
-		{"a snapshot", key(snapshotKey("s", 1), snapshot(testTime, SnapshotChange{JSON: true, Data: []byte(`{}`)})), true},
+		{"a snapshot",
+			key(snapshotKey("s", 1), snapshot(testTime, SnapshotChange{JSON: true, Data: []byte(`{}`)})), true},
 		{"one that is bytes", key(snapshotKey("s", 1), snapshot(testTime, SnapshotChange{Data: []byte{0}})), true},
-		{"one that is not the JSON it says it is", key(snapshotKey("s", 1), snapshot(testTime, SnapshotChange{JSON: true, Data: []byte{0}})), false},
+		{"one that is not the JSON it says it is",
+			key(snapshotKey("s", 1), snapshot(testTime, SnapshotChange{JSON: true, Data: []byte{0}})), false},
 		{"one of far in the future", key(snapshotKey("s", 1), snapshot(late, SnapshotChange{})), false},
 		{"one of no stream", key(snapshotKey("", 1), snapshot(testTime, SnapshotChange{})), false},
 		{"metadata of a stream", key(streamKey("s"), custom(`{"a":1}`)), true},
@@ -168,12 +178,17 @@ func TestLeaderRefusesForgedPages(t *testing.T) {
 	}
 }
 
-// FuzzRestoreChange: a step is read as it was written, and nothing that cannot be read ends the program, also as a page.
+// FuzzRestoreChange: a step is read as it was written, and nothing that cannot be read ends the
+// program, also as a page.
 func FuzzRestoreChange(f *testing.F) {
 	var events api.BackupEvents
 	e := ev("a")
 	events.Add(&api.BackupEvent{Position: 1, Stream: "s", Time: testTime, Body: e.encode(nil)})
-	for _, c := range []*RestoreChange{{Op: RestoreBegin, Restore: "r"}, {Op: RestoreEvents, Restore: "r", Page: events.Encode()}, {Op: RestoreEnd, Restore: "r", Events: 1, Keys: 300, KeysDigest: api.Digest{7}}} {
+	for _, c := range []*RestoreChange{
+		{Op: RestoreBegin, Restore: "r"},
+		{Op: RestoreEvents, Restore: "r", Page: events.Encode()},
+		{Op: RestoreEnd, Restore: "r", Events: 1, Keys: 300, KeysDigest: api.Digest{7}},
+	} {
 		f.Add(c.encode(nil))
 	}
 	machine := openNew(f)
@@ -184,11 +199,14 @@ func FuzzRestoreChange(f *testing.F) {
 			return
 		}
 		again := newReader(c.encode(nil))
-		if back := decodeRestoreChange(&again); again.End() != nil || fmt.Sprintf("%+v", back) != fmt.Sprintf("%+v", c) {
+		if back := decodeRestoreChange(&again); again.End() != nil ||
+			fmt.Sprintf("%+v", back) != fmt.Sprintf("%+v", c) {
 			t.Fatalf("%+v became %+v", c, back)
 		}
 		applied, _ := machine.Applied()
-		if res, ok := machine.Apply(&raft.Log{Index: applied + 1, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{{kindRestore, body}})}).(Result); !ok || len(res.Append) != 1 {
+		if res, ok := machine.Apply(&raft.Log{
+			Index: applied + 1, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{{kindRestore, body}}),
+		}).(Result); !ok || len(res.Append) != 1 {
 			t.Fatalf("a step is answered %+v", res)
 		}
 	})

@@ -10,7 +10,8 @@ import (
 // families.go says which check applies to which key.
 
 func unreadable(key []byte) *api.Error {
-	return api.ErrRestoreRefused.With("the backup's key %.40q cannot be read; was it made by a newer version? upgrade this cluster, delete the store and restore again", key)
+	return api.ErrRestoreRefused.With("the backup's key %.40q cannot be read; "+
+		"was it made by a newer version? upgrade this cluster, delete the store and restore again", key)
 }
 
 // sound reports whether a store may have the key and the value, judged by these two alone. It does
@@ -42,7 +43,8 @@ func soundSnapshot(key string, value []byte) bool {
 	at := r.Varint()
 	var c SnapshotChange
 	c.decodeBody(&r)
-	return r.End() == nil && writable(at) && (!c.JSON || json.Valid(c.Data)) && (len(c.Metadata) == 0 || json.Valid(c.Metadata))
+	return r.End() == nil && writable(at) && (!c.JSON || json.Valid(c.Data)) &&
+		(len(c.Metadata) == 0 || json.Valid(c.Metadata))
 }
 
 // maxSubscriptionID is higher than any id that a store can reach.
@@ -53,7 +55,8 @@ func soundSubscription(key string, value []byte) bool {
 	if key == subscriptionKey("") {
 		return r.Uvarint() < maxSubscriptionID && r.End() == nil
 	}
-	return r.Uvarint() < maxSubscriptionID && writable(r.Varint()) && r.Err() == nil && api.CheckSubscriptionName(key[1:]) == nil
+	return r.Uvarint() < maxSubscriptionID && writable(r.Varint()) && r.Err() == nil &&
+		api.CheckSubscriptionName(key[1:]) == nil
 }
 
 func soundProgress(key string, _ []byte) bool { return api.CheckSubscriptionName(key[1:]) == nil }
@@ -94,7 +97,8 @@ func (a *applier) admitStream(k *api.BackupKey) (*api.Error, error) {
 		return nil, err
 	}
 	if s.first > h.count || (s.deleted || s.tombstoned) && s.first != h.count {
-		return api.ErrRestoreRefused.With("stream %s has %d events, and its first one is said to be version %d; this is not the backup of a single store, delete the store", name, h.count, s.first), nil
+		return api.ErrRestoreRefused.With("stream %s has %d events, and its first one is said to be version %d; "+
+			"this is not the backup of a single store, delete the store", name, h.count, s.first), nil
 	}
 	return nil, nil
 }

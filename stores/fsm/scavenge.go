@@ -220,13 +220,16 @@ func (s *streamState) worth(swept uint64, thorough bool) bool {
 
 // cuts appends stubs for the stream's versions in [from, first), until the step is full. to is the first
 // version that it did not reach.
-func (v *readTx) cuts(name string, from, first uint64, limit int, cuts []cut, did *Scavenged) (_ []cut, to uint64, err error) {
+func (v *readTx) cuts(
+	name string, from, first uint64, limit int, cuts []cut, did *Scavenged,
+) (_ []cut, to uint64, err error) {
 	h, err := v.disk.head(name)
 	if err != nil {
 		return cuts, from, err
 	}
 	if h.count < first {
-		return cuts, from, fmt.Errorf("%w: stream %q has %d events, and its first one is said to be version %d", ErrDamaged, name, h.count, first)
+		return cuts, from, fmt.Errorf("%w: stream %q has %d events, and its first one is said to be version %d",
+			ErrDamaged, name, h.count, first)
 	}
 	for to = from; to < first && did.Events < limit && did.Bytes < sweepBytes; {
 		positions, err := v.positions(&h, to, min(lastStretch, uint64(limit-did.Events), first-to))
@@ -357,7 +360,8 @@ func (v *readTx) verifyGone(heads []head) error {
 		swept[number] = max(swept[number], again)
 		s, count := &states[number], heads[number].count
 		if s.first > count || (s.deleted || s.tombstoned) && s.first != count || swept[number] > s.first {
-			return fmt.Errorf("%w: stream %q has %d events, its state is %+v, and it is swept up to version %d", ErrDamaged, name, count, *s, swept[number])
+			return fmt.Errorf("%w: stream %q has %d events, its state is %+v, and it is swept up to version %d",
+				ErrDamaged, name, count, *s, swept[number])
 		}
 	}
 	err := v.scan(streamKey(""), "", func(string, []byte) (bool, error) {
@@ -381,7 +385,8 @@ func (v *readTx) verifyGone(heads []head) error {
 			return true, err
 		}
 		if err == nil && rec.stub != (rec.version < below) {
-			err = fmt.Errorf("%w: event %d, version %d of stream number %d: stub %v, and it is swept up to version %d", ErrDamaged, position, rec.version, rec.stream, rec.stub, swept[rec.stream])
+			err = fmt.Errorf("%w: event %d, version %d of stream number %d: stub %v, and it is swept up to version %d",
+				ErrDamaged, position, rec.version, rec.stream, rec.stub, swept[rec.stream])
 		}
 		return err == nil, err
 	})

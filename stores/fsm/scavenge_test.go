@@ -19,7 +19,9 @@ import (
 func changeStream(t testing.TB, f *FSM, c *StreamChange) StreamResult {
 	t.Helper()
 	applied, _ := f.Applied()
-	r := f.Apply(&raft.Log{Index: applied + 1, Term: 1 + (applied+1)/5, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(c)})}).(Result).Append[0]
+	r := f.Apply(&raft.Log{
+		Index: applied + 1, Term: 1 + (applied+1)/5, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(c)}),
+	}).(Result).Append[0]
 	if r.Err != nil {
 		t.Fatal(r.Err)
 	}
@@ -54,7 +56,10 @@ func scavenge(t testing.TB, f *FSM) (events int, given int64) {
 func bigEvents(stream string, from, n, size int) Append {
 	c := Append{Time: testTime, Stream: stream, Expected: api.ExpectAny}
 	for i := from; i < from+n; i++ {
-		c.Events = append(c.Events, EventRecord{ID: fmt.Sprint(stream, "-", i), Type: "Big", Tags: []string{"big"}, Data: bytes.Repeat([]byte{byte(i)}, size)})
+		c.Events = append(c.Events, EventRecord{
+			ID: fmt.Sprint(stream, "-", i), Type: "Big", Tags: []string{"big"},
+			Data: bytes.Repeat([]byte{byte(i)}, size),
+		})
 	}
 	return c
 }
@@ -68,7 +73,8 @@ func readStream(t testing.TB, f *FSM, stream string) []api.Event {
 	return page.Events
 }
 
-// TestCrashInScavenge: wherever the power is cut, the state is the one it was, and the next scavenging ends what was begun.
+// TestCrashInScavenge: wherever the power is cut, the state is the one it was, and the next scavenging
+// ends what was begun.
 func TestCrashInScavenge(t *testing.T) {
 	for _, at := range []string{"swept", "swept and committed", "punch", "punched"} {
 		for nth := range 4 {
@@ -94,7 +100,9 @@ func TestCrashInScavenge(t *testing.T) {
 				}
 				truncate(t, f, "a", 390)
 				for i := range 15 {
-					changeStream(t, f, &StreamChange{Op: StreamTombstone, Stream: fmt.Sprint("b", i), Expected: api.ExpectAny})
+					changeStream(t, f, &StreamChange{
+						Op: StreamTombstone, Stream: fmt.Sprint("b", i), Expected: api.ExpectAny,
+					})
 				}
 				hash, left := hashOf(t, f), nth
 				f.hookStep = func(step string) error {
@@ -148,7 +156,8 @@ func TestCrashInScavenge(t *testing.T) {
 	}
 }
 
-// TestScavengedOrNotAnswersTheSame: what a replica has scavenged must make no difference to what it answers, nor to when a condition has looked at too much.
+// TestScavengedOrNotAnswersTheSame: what a replica has scavenged must make no difference to what it answers, nor to
+// when a condition has looked at too much.
 func TestScavengedOrNotAnswersTheSame(t *testing.T) {
 	early, late := openNew(t), openNew(t)
 	both := func(cmds ...Append) []string {
@@ -181,7 +190,8 @@ func TestScavengedOrNotAnswersTheSame(t *testing.T) {
 	// 50 events of 123 steps each, in seven conditions: too many, if what is gone were counted by its size.
 	c := cmd("c", -1, "c0")
 	for range 7 {
-		c.Conditions = append(c.Conditions, api.Condition{Query: &api.Query{Items: []api.QueryItem{{Types: []string{"Big"}, Tags: []string{"big"}}}}})
+		c.Conditions = append(c.Conditions,
+			api.Condition{Query: &api.Query{Items: []api.QueryItem{{Types: []string{"Big"}, Tags: []string{"big"}}}}})
 	}
 	if got := both(c)[0]; got != "0-0 at 53-53" {
 		t.Errorf("a condition on what is gone: %s", got)
@@ -190,8 +200,13 @@ func TestScavengedOrNotAnswersTheSame(t *testing.T) {
 	other.Events[0].Data[7]++
 	typed := cmd("b", -2, "b0")
 	typed.Events[0].Type = "other"
-	for i, got := range []string{both(retry)[0], both(other)[0], both(typed)[0], both(cmd("b", -2, "b0", "b1"))[0], both(cmd("a", -2, "b0"))[0]} {
-		if want := []string{"3-3 at 4-4 duplicate", "event_id_conflict", "event_id_conflict", "0-1 at 51-52 duplicate", "event_id_conflict"}[i]; got != want {
+	for i, got := range []string{
+		both(retry)[0], both(other)[0], both(typed)[0], both(cmd("b", -2, "b0", "b1"))[0], both(cmd("a", -2, "b0"))[0],
+	} {
+		if want := []string{
+			"3-3 at 4-4 duplicate", "event_id_conflict", "event_id_conflict",
+			"0-1 at 51-52 duplicate", "event_id_conflict",
+		}[i]; got != want {
 			t.Errorf("retry %d of what is gone: %s, want %s", i, got, want)
 		}
 	}
@@ -232,11 +247,13 @@ func TestDamagedStub(t *testing.T) {
 			}
 			return b.Put(u64(5), stub)
 		},
-		"a mark that is too high":  put(bucketSwept, []byte("a"), seal([]byte("a"), []byte{3})),
-		"a mark that is flipped":   put(bucketSwept, []byte("a"), []byte{2, 0, 0, 0, 0}),
-		"a state behind the end":   put(bucketKeys, []byte("sa"), seal([]byte("sa"), (&streamState{first: 5}).encode(nil))),
-		"a state of another flag":  put(bucketKeys, []byte("sa"), seal([]byte("sa"), []byte{4, 2, 0, 0, 0})),
-		"a state that is not said": put(bucketKeys, []byte("sb"), seal([]byte("sb"), (&streamState{maxAge: 5}).encode(nil))),
+		"a mark that is too high": put(bucketSwept, []byte("a"), seal([]byte("a"), []byte{3})),
+		"a mark that is flipped":  put(bucketSwept, []byte("a"), []byte{2, 0, 0, 0, 0}),
+		"a state behind the end": put(bucketKeys, []byte("sa"),
+			seal([]byte("sa"), (&streamState{first: 5}).encode(nil))),
+		"a state of another flag": put(bucketKeys, []byte("sa"), seal([]byte("sa"), []byte{4, 2, 0, 0, 0})),
+		"a state that is not said": put(bucketKeys, []byte("sb"),
+			seal([]byte("sb"), (&streamState{maxAge: 5}).encode(nil))),
 	} {
 		f := swept()
 		if err := f.db.Update(alter); err != nil {
@@ -340,7 +357,9 @@ func TestScavengeUnderLoad(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		all, err := f.ReadAll(AllQuery{Limit: 500, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{{Tags: []string{"big"}, StreamPrefixes: []string{"c"}}}}})
+		all, err := f.ReadAll(AllQuery{Limit: 500, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{{
+			Tags: []string{"big"}, StreamPrefixes: []string{"c"},
+		}}}})
 		if err == nil && len(all.Events) > 50 {
 			err = fmt.Errorf("a query found %d events", len(all.Events))
 		}
@@ -355,7 +374,8 @@ func TestScavengeUnderLoad(t *testing.T) {
 	// there is one
 	_, rest := scavenge(t, f)
 	if swept == 0 || given+rest == 0 {
-		t.Errorf("%d records were scavenged under load, %d bytes given back under it and %d behind it", swept, given, rest)
+		t.Errorf("%d records were scavenged under load, %d bytes given back under it and %d behind it",
+			swept, given, rest)
 	}
 	if err := f.Verify(context.Background()); err != nil {
 		t.Error(err)

@@ -28,7 +28,10 @@ func parseChange(t *testing.T, words []string, opts map[string]string, number fu
 	t.Helper()
 	switch words[0] {
 	case "snapshot":
-		c := &SnapshotChange{Op: SnapshotPut, Stream: words[1], Time: testTime, Keep: int(number("keep", 0)), Type: opts["type"], Data: []byte(opts["data"]), JSON: true}
+		c := &SnapshotChange{
+			Op: SnapshotPut, Stream: words[1], Time: testTime, Keep: int(number("keep", 0)),
+			Type: opts["type"], Data: []byte(opts["data"]), JSON: true,
+		}
 		if _, err := fmt.Sscan(words[2], &c.Version); err != nil {
 			t.Fatal(err)
 		}
@@ -43,12 +46,18 @@ func parseChange(t *testing.T, words []string, opts map[string]string, number fu
 		}
 		return c
 	}
-	ops := map[string]byte{"delete": StreamDelete, "tombstone": StreamTombstone, "truncate": StreamTruncate, "metadata": StreamMetadata, "expire": StreamExpire}
+	ops := map[string]byte{
+		"delete": StreamDelete, "tombstone": StreamTombstone, "truncate": StreamTruncate,
+		"metadata": StreamMetadata, "expire": StreamExpire,
+	}
 	op, known := ops[words[0]]
 	if !known {
 		return parseSubscription(t, words, opts, number)
 	}
-	c := &StreamChange{Op: op, Stream: words[1], Expected: api.ExpectAny, Time: later(number("now", 0)), MaxAge: number("age", 0), MaxCount: number("count", 0), Custom: []byte(opts["custom"])}
+	c := &StreamChange{
+		Op: op, Stream: words[1], Expected: api.ExpectAny, Time: later(number("now", 0)), MaxAge: number("age", 0),
+		MaxCount: number("count", 0), Custom: []byte(opts["custom"]),
+	}
 	if e, given := opts["expect"]; given {
 		c.Expected = expectation(t, e)
 	}

@@ -19,7 +19,9 @@ import (
 //	parked NAME [after=N] [limit=N]
 
 // parseSubscription returns nil when the words are no change of a subscription.
-func parseSubscription(t *testing.T, words []string, opts map[string]string, number func(string, uint64) uint64) Change {
+func parseSubscription(
+	t *testing.T, words []string, opts map[string]string, number func(string, uint64) uint64,
+) Change {
 	t.Helper()
 	num := func(s string) uint64 {
 		n, err := strconv.ParseUint(s, 10, 64)
@@ -51,7 +53,10 @@ func parseSubscription(t *testing.T, words []string, opts map[string]string, num
 	case "unsubscribe":
 		return &SubscriptionDelete{Name: words[1]}
 	case "progress":
-		c := &SubscriptionProgress{Name: words[1], ID: num(words[2]), Time: testTime, Floor: number("floor", 0), Acked: positionsOf(opts["acked"])}
+		c := &SubscriptionProgress{
+			Name: words[1], ID: num(words[2]), Time: testTime,
+			Floor: number("floor", 0), Acked: positionsOf(opts["acked"]),
+		}
 		for _, w := range list(opts["tried"]) {
 			a, _ := attempt(w)
 			c.Attempts = append(c.Attempts, a)
@@ -109,5 +114,6 @@ func (s *scenario) lookSubscription(words []string, number func(string, uint64) 
 }
 
 func describeSubscription(s *Subscription) string {
-	return fmt.Sprintf("%s is %d, floor %d of %d, acked %d, parked %d, done %v, again %v, tried %v", s.Name, s.ID, s.Floor, s.LastPosition, s.Acked, s.Parked, s.Done, s.Again, s.Attempts)
+	return fmt.Sprintf("%s is %d, floor %d of %d, acked %d, parked %d, done %v, again %v, tried %v",
+		s.Name, s.ID, s.Floor, s.LastPosition, s.Acked, s.Parked, s.Done, s.Again, s.Attempts)
 }

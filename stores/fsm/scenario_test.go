@@ -18,8 +18,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected output in testdata/*.txt")
 
-// TestScenarios runs testdata/*.txt. A block is commands, a line ----, and what they answer; blocks are separated by empty lines, and # begins a
-// comment. Everything in a file happens to one FSM. The commands:
+// TestScenarios runs testdata/*.txt. A block is commands, a line ----, and what they answer;
+// blocks are separated by empty lines, and # begins a comment. Everything in a file happens to one FSM. The commands:
 //
 //	append STREAM EXPECTED EVENT… [when CONDITION…]   an entry of one append; EXPECTED is n, none, any or exists
 //	several STREAM:EVENT… [when CONDITION…]           the same over several streams
@@ -37,8 +37,8 @@ var update = flag.Bool("update", false, "rewrite the expected output in testdata
 //
 // and the changes and looks of scenario_change_test.go.
 //
-// EVENT is ID[/TYPE][#TAG]…[=DATA], DATA JSON without spaces. CONDITION is STREAM@EXPECTED or QUERY[>AFTER]. QUERY is ?ITEM[|ITEM]…, and an ITEM
-// types=T,T&tags=T&prefixes=P&streams=P, of which all but one may be left out.
+// EVENT is ID[/TYPE][#TAG]…[=DATA], DATA JSON without spaces. CONDITION is STREAM@EXPECTED or QUERY[>AFTER].
+// QUERY is ?ITEM[|ITEM]…, and an ITEM types=T,T&tags=T&prefixes=P&streams=P, of which all but one may be left out.
 func TestScenarios(t *testing.T) {
 	paths, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(paths) == 0 {
@@ -166,14 +166,18 @@ func (s *scenario) command(t *testing.T, line string) string {
 		return fmt.Sprintf("%d entries, %d results\n", len(s.log), n)
 	case "read":
 		_, given := opts["from"]
-		q := StreamQuery{From: number("from", 0), FromEnd: !given, Limit: limit, MaxBytes: noLimit, Backward: backward, Now: later(number("now", 0))}
+		q := StreamQuery{
+			From: number("from", 0), FromEnd: !given, Limit: limit, MaxBytes: noLimit,
+			Backward: backward, Now: later(number("now", 0)),
+		}
 		var out string
 		for {
 			page, err := s.f.ReadStream(words[1], q)
 			if err != nil {
 				return api.AsError(err).Name + "\n"
 			}
-			out += printEvents(page.Events) + fmt.Sprintf("next %d, end %v, last version %d\n", page.Next, page.End, page.LastVersion)
+			out += printEvents(page.Events) + fmt.Sprintf("next %d, end %v, last version %d\n",
+				page.Next, page.End, page.LastVersion)
 			if !all || page.End {
 				return out
 			}
@@ -181,7 +185,10 @@ func (s *scenario) command(t *testing.T, line string) string {
 		}
 	case "all", "query":
 		_, given := opts["after"]
-		q := AllQuery{After: number("after", 0), FromEnd: !given, Limit: limit, MaxBytes: noLimit, Backward: backward, Now: later(number("now", 0))}
+		q := AllQuery{
+			After: number("after", 0), FromEnd: !given, Limit: limit, MaxBytes: noLimit,
+			Backward: backward, Now: later(number("now", 0)),
+		}
 		if words[0] == "query" {
 			q.Query = parseQuery(t, words[1])
 		}
@@ -191,7 +198,8 @@ func (s *scenario) command(t *testing.T, line string) string {
 			if err != nil {
 				return api.AsError(err).Error() + "\n"
 			}
-			out += printEvents(page.Events) + fmt.Sprintf("next %d, end %v, last position %d\n", page.Next, page.End, page.LastPosition)
+			out += printEvents(page.Events) + fmt.Sprintf("next %d, end %v, last position %d\n",
+				page.Next, page.End, page.LastPosition)
 			if !all || page.End {
 				return out
 			}
@@ -319,7 +327,9 @@ func parseQuery(t *testing.T, word string) *api.Query {
 		var it api.QueryItem
 		for _, part := range strings.Split(item, "&") {
 			name, texts, _ := strings.Cut(part, "=")
-			into, ok := map[string]*[]string{"types": &it.Types, "tags": &it.Tags, "prefixes": &it.TypePrefixes, "streams": &it.StreamPrefixes}[name]
+			into, ok := map[string]*[]string{
+				"types": &it.Types, "tags": &it.Tags, "prefixes": &it.TypePrefixes, "streams": &it.StreamPrefixes,
+			}[name]
 			if !ok {
 				t.Fatalf("query %s: unknown part %q", word, name)
 			}
@@ -370,7 +380,8 @@ func describeRest(a *AppendResult) (out string) {
 		if c.After != nil {
 			out += fmt.Sprintf("\n  [%d] %d matches behind %d", c.Index, c.Position, *c.After)
 		} else {
-			out += fmt.Sprintf("\n  [%d] %s is at %d, wanted %d", c.Index, c.Stream, *c.ActualVersion, *c.ExpectedVersion)
+			out += fmt.Sprintf("\n  [%d] %s is at %d, wanted %d",
+				c.Index, c.Stream, *c.ActualVersion, *c.ExpectedVersion)
 		}
 	}
 	return out

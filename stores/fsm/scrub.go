@@ -249,7 +249,8 @@ func (d *disk) unname(tx *bolt.Tx, alias string) (string, error) {
 		return alias, err
 	}
 	key := u64(h.number)
-	return name, errors.Join(tx.Bucket(bucketNames).Put(key, seal(key, []byte(alias))), tx.Bucket(bucketSwept).Delete([]byte(name)))
+	return name, errors.Join(tx.Bucket(bucketNames).Put(key, seal(key, []byte(alias))),
+		tx.Bucket(bucketSwept).Delete([]byte(name)))
 }
 
 // wipe zeroes all free pages. Flushes wait for it.

@@ -69,13 +69,20 @@ func scrubAll(s *Scrub) error {
 func secretsIn(t *testing.T, f *FSM) []string {
 	b, err := os.ReadFile(f.cfg.Path)
 	succeed(t, err)
-	return slices.Compact(slices.Sorted(slices.Values(regexp.MustCompile(`SECRET_[a-z]+_`).FindAllString(string(b), -1))))
+	return slices.Compact(slices.Sorted(slices.Values(regexp.MustCompile(`SECRET_[a-z]+_`).
+		FindAllString(string(b), -1))))
 }
 
 const person = "SECRET_name_"
 
 func personEvents(n int) Append {
-	e := EventRecord{ID: fmt.Sprint("SECRET_id_", n), Type: "T", Tags: []string{"SECRET_tag_"}, Data: []byte("SECRET_data_"), Metadata: []byte(`{"m":"SECRET_meta_"}`)}
+	e := EventRecord{
+		ID:       fmt.Sprint("SECRET_id_", n),
+		Type:     "T",
+		Tags:     []string{"SECRET_tag_"},
+		Data:     []byte("SECRET_data_"),
+		Metadata: []byte(`{"m":"SECRET_meta_"}`),
+	}
 	sourced := e
 	sourced.Metadata, sourced.Sourced = []byte(`{"ce-source":"SECRET_source_"}`), true
 	return Append{Time: testTime, Stream: person, Expected: api.ExpectAny, Events: []EventRecord{e, sourced}}
@@ -85,10 +92,19 @@ func personEvents(n int) Append {
 func withPerson(t *testing.T) *FSM {
 	f := openOnDisk(t, "a")
 	mustApply(t, f, cmd("other", api.ExpectAny, "o"), personEvents(1), personEvents(2))
-	carry(t, f, &StreamChange{Op: StreamMetadata, Stream: person, Expected: api.ExpectAny, Custom: []byte(`{"c":"SECRET_custom_"}`)},
+	carry(t, f, &StreamChange{
+		Op: StreamMetadata, Stream: person, Expected: api.ExpectAny, Custom: []byte(`{"c":"SECRET_custom_"}`),
+	},
 		&SnapshotChange{Op: SnapshotPut, Stream: person, Version: 3, Data: []byte("SECRET_snapshot_")},
-		&SubscriptionCreate{Name: "mail", Config: []byte(`{"ack_wait_ms":30000,"max_in_flight":9,"max_attempts":9,"ack":"explicit"}`)},
-		&SubscriptionProgress{Name: "mail", ID: 1, Parked: []Park{{Attempt{1, 1}, "stays"}, {Attempt{3, 1}, "SECRET_reason_"}}, Postponed: []Postponed{{Attempt{5, 1}, testTime}}})
+		&SubscriptionCreate{
+			Name: "mail", Config: []byte(`{"ack_wait_ms":30000,"max_in_flight":9,"max_attempts":9,"ack":"explicit"}`),
+		},
+		&SubscriptionProgress{
+			Name:      "mail",
+			ID:        1,
+			Parked:    []Park{{Attempt{1, 1}, "stays"}, {Attempt{3, 1}, "SECRET_reason_"}},
+			Postponed: []Postponed{{Attempt{5, 1}, testTime}},
+		})
 	truncate(t, f, person, 1)
 	scavenge(t, f)
 	if found := secretsIn(t, f); len(found) != 9 {
@@ -102,10 +118,12 @@ func wantErased(t *testing.T, f *FSM) {
 	succeed(t, scrubAll(f.Scrub()))
 	succeed(t, f.Verify(context.Background()))
 	list, last, err := f.Erasures(ErasureQuery{Stream: person})
-	if left := secretsIn(t, f); len(left) > 0 || err != nil || last != 1 || len(list) != 1 || list[0].Hash != api.StreamHash(person) {
+	if left := secretsIn(t, f); len(left) > 0 || err != nil || last != 1 || len(list) != 1 ||
+		list[0].Hash != api.StreamHash(person) {
 		t.Errorf("%v are left; the erasures are %v, %v", left, list, err)
 	}
-	if parked, _, _, err := f.Parked("mail", 0, 9); err != nil || parked[0].Reason != "stays" || len(readAll(t, f)) != 1 {
+	if parked, _, _, err := f.Parked("mail", 0, 9); err != nil || parked[0].Reason != "stays" ||
+		len(readAll(t, f)) != 1 {
 		t.Errorf("the other stream has suffered: %+v, %v", parked, err)
 	}
 }

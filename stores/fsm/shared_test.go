@@ -160,7 +160,8 @@ func TestWaitingForASlotHoldsNothing(t *testing.T) {
 	}
 }
 
-// A flush that fails gives its slot back, and so does one that finds, when it has its slot, that the machine has failed.
+// A flush that fails gives its slot back, and so does one that finds, when it has its slot, that
+// the machine has failed.
 func TestAFailedFlushGivesItsSlotBack(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 1, Unflushed: 1 << 30})
 	failing := openShared(t, shared, func(cfg *Config) { cfg.OnFatal = func(error) {} })

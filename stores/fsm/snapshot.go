@@ -256,7 +256,8 @@ func (f *FSM) restore(take func(tmp string) error) error {
 		return fmt.Errorf("restore: %w", err)
 	}
 	if own, _ := f.Applied(); received.st.applied < own {
-		f.cfg.Logger.Info("a received state is older than the present one and is ignored", "received", received.st.applied, "present", own)
+		f.cfg.Logger.Info("a received state is older than the present one and is ignored",
+			"received", received.st.applied, "present", own)
 		return nil
 	}
 	if err := f.hook("received"); err != nil {

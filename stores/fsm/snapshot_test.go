@@ -35,7 +35,8 @@ func snapshotOf(t testing.TB, f *FSM) []byte {
 		t.Fatal(err)
 	}
 	if wantIndex, wantTerm := f.Applied(); index != wantIndex || term != wantTerm || int64(len(b)) != size {
-		t.Fatalf("snapshot at %d of term %d with %d bytes, want %d of %d with %d", index, term, len(b), wantIndex, wantTerm, size)
+		t.Fatalf("snapshot at %d of term %d with %d bytes, want %d of %d with %d",
+			index, term, len(b), wantIndex, wantTerm, size)
 	}
 	return b
 }
@@ -135,7 +136,8 @@ func TestRestoreRefuses(t *testing.T) {
 		{"without its last byte", bytes.NewReader(good[:len(good)-1]), ErrDamaged},
 		{"without its trailer", bytes.NewReader(good[:len(good)-trailerSize]), ErrDamaged},
 		{"half", bytes.NewReader(good[:len(good)/2]), ErrDamaged},
-		{"a page missing in the middle", io.MultiReader(bytes.NewReader(good[:4096]), bytes.NewReader(good[8192:])), ErrDamaged},
+		{"a page missing in the middle",
+			io.MultiReader(bytes.NewReader(good[:4096]), bytes.NewReader(good[8192:])), ErrDamaged},
 		{"a byte too many", bytes.NewReader(append(bytes.Clone(good), 0)), ErrDamaged},
 		{"first byte flipped", bytes.NewReader(flipped(0)), ErrDamaged},
 		{"a bit in the middle flipped", bytes.NewReader(flipped(len(good) / 2)), ErrDamaged},

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestScavengeGivesSpaceBack: the blocks of events that are gone go back to the file system while events are appended; a copy of the file is the same state, and so is what the whole log
-// makes.
+// TestScavengeGivesSpaceBack: the blocks of events that are gone go back to the file system while events are appended;
+// a copy of the file is the same state, and so is what the whole log makes.
 func TestScavengeGivesSpaceBack(t *testing.T) {
 	t.Parallel()
 	for name, size := range map[string]int{"usual events": 300, "events of several pages": 20_000} {
@@ -48,7 +48,8 @@ func TestScavengeGivesSpaceBack(t *testing.T) {
 			if got := readStream(t, f, "gone"); len(got) != 5 || got[0].Version != uint64(n) {
 				t.Errorf("the stream that came back has %d events from %+v on", len(got), got[0])
 			}
-			if got := readStream(t, f, "stays"); len(got) != len(before)+5 || got[7].Position != before[7].Position || string(got[7].DataBase64) != string(before[7].DataBase64) {
+			if got := readStream(t, f, "stays"); len(got) != len(before)+5 || got[7].Position != before[7].Position ||
+				string(got[7].DataBase64) != string(before[7].DataBase64) {
 				t.Error("what was not deleted has changed")
 			}
 			copied := openNew(t)

@@ -70,7 +70,8 @@ func (c *StreamChange) encode(b []byte) []byte {
 
 func decodeStreamChange(r *reader) *StreamChange {
 	c := &StreamChange{
-		Op: r.Byte(), Stream: r.text(), Expected: r.Varint(), Time: r.Varint(), Before: r.Uvarint(), MaxAge: r.Uvarint(), MaxCount: r.Uvarint(),
+		Op: r.Byte(), Stream: r.text(), Expected: r.Varint(), Time: r.Varint(), Before: r.Uvarint(),
+		MaxAge: r.Uvarint(), MaxCount: r.Uvarint(),
 	}
 	c.Custom = r.Bytes()
 	if len(c.Custom) == 0 {
@@ -191,8 +192,9 @@ func (s *streamState) api(stream string, count uint64) api.StreamState {
 		count = s.first
 	}
 	return api.StreamState{
-		Stream: strings.Clone(stream), FirstVersion: s.first, Version: int64(count) - 1, Deleted: s.deleted, Tombstoned: s.tombstoned,
-		Erased: s.erasure > 0, MaxAge: s.maxAge, MaxCount: s.maxCount, Custom: bytes.Clone(s.custom),
+		Stream: strings.Clone(stream), FirstVersion: s.first, Version: int64(count) - 1,
+		Deleted: s.deleted, Tombstoned: s.tombstoned, Erased: s.erasure > 0, MaxAge: s.maxAge,
+		MaxCount: s.maxCount, Custom: bytes.Clone(s.custom),
 	}
 }
 
@@ -269,7 +271,8 @@ func (a *applier) tombstoned(c *Append) (*api.Error, error) {
 }
 
 func tombstoned(stream string) *api.Error {
-	return api.ErrStreamDeleted.With("stream %s was deleted forever by a hard delete; nothing was written; use another name", stream)
+	return api.ErrStreamDeleted.With("stream %s was deleted forever by a hard delete; "+
+		"nothing was written; use another name", stream)
 }
 
 // missing returns the reason why readers cannot see the stream, or nil if they can.
@@ -282,7 +285,8 @@ func missing(stream string, s *streamState, count uint64) *api.Error {
 	case count == 0:
 		return api.ErrStreamNotFound.With("stream %s has no events; append one, or check the name", stream)
 	case s.deleted:
-		return api.ErrStreamNotFound.With("stream %s is deleted; an append brings it back, at version %d", stream, count)
+		return api.ErrStreamNotFound.With("stream %s is deleted; an append brings it back, at version %d",
+			stream, count)
 	}
 	return nil
 }
@@ -292,7 +296,9 @@ func (c *StreamChange) check() *api.Error {
 		return err
 	}
 	if c.Op == StreamMetadata {
-		return (&api.StreamMetadataRequest{MaxAge: c.MaxAge, MaxCount: c.MaxCount, Custom: c.Custom, ExpectedVersion: &c.Expected}).Check()
+		return (&api.StreamMetadataRequest{
+			MaxAge: c.MaxAge, MaxCount: c.MaxCount, Custom: c.Custom, ExpectedVersion: &c.Expected,
+		}).Check()
 	}
 	return (&api.DeleteStreamRequest{ExpectedVersion: &c.Expected}).Check()
 }
@@ -339,13 +345,15 @@ func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 // unexpected returns the error for a stream with count events that is not at the expected version.
 func (c *StreamChange) unexpected(s *streamState, count uint64) *api.Error {
 	last := s.last(count)
-	e := api.ErrWrongVersion.With("stream %s %s; the request expected %s; nothing was changed; read the stream and decide again", c.Stream, describeVersion(last), wanted(c.Expected))
+	e := api.ErrWrongVersion.With("stream %s %s; the request expected %s; nothing was changed; "+
+		"read the stream and decide again", c.Stream, describeVersion(last), wanted(c.Expected))
 	e.ActualVersion = &last
 	return e
 }
 
 func (s *streamState) equal(o *streamState) bool {
-	return s.first == o.first && s.deleted == o.deleted && s.tombstoned == o.tombstoned && s.maxAge == o.maxAge && s.maxCount == o.maxCount && bytes.Equal(s.custom, o.custom)
+	return s.first == o.first && s.deleted == o.deleted && s.tombstoned == o.tombstoned && s.maxAge == o.maxAge &&
+		s.maxCount == o.maxCount && bytes.Equal(s.custom, o.custom)
 }
 
 // change returns the state as the change would leave it.
@@ -378,7 +386,8 @@ func (c *StreamChange) change(a *applier, h *head, s streamState) (streamState, 
 			return s, refused, nil
 		}
 		if last := int64(h.count) - 1; c.Before > h.count {
-			e := api.ErrWrongVersion.With("stream %s is at version %d, so before can be %d at most; nothing was changed", c.Stream, last, h.count)
+			e := api.ErrWrongVersion.With("stream %s is at version %d, so before can be %d at most; "+
+				"nothing was changed", c.Stream, last, h.count)
 			e.ActualVersion = &last
 			return s, e, nil
 		}
@@ -430,7 +439,8 @@ func (a *applier) expired(h *head, s *streamState, now int64) (uint64, error) {
 
 // misled returns the error for pointers that led to the wrong event.
 func misled(h *head, version, position, stream, found uint64) error {
-	return fmt.Errorf("%w: pointers of stream number %d version %d lead to event %d, which is version %d of stream number %d", ErrDamaged, h.number, version, position, found, stream)
+	return fmt.Errorf("%w: pointers of stream number %d version %d lead to event %d, "+
+		"which is version %d of stream number %d", ErrDamaged, h.number, version, position, found, stream)
 }
 
 // StreamState returns a stream's state, and the index of the last applied entry. A stream that was never

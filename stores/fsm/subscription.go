@@ -246,7 +246,10 @@ func decodeSubscriptionChange(r *reader) Change {
 	case opUpdate:
 		return &SubscriptionUpdate{Name: name, Changes: r.Bytes()}
 	case opProgress, opPostpone:
-		c := &SubscriptionProgress{Name: name, ID: r.Uvarint(), Time: r.Varint(), Floor: r.Uvarint(), Acked: r.positions(), Attempts: r.attempts()}
+		c := &SubscriptionProgress{
+			Name: name, ID: r.Uvarint(), Time: r.Varint(), Floor: r.Uvarint(),
+			Acked: r.positions(), Attempts: r.attempts(),
+		}
 		before := uint64(0)
 		for range r.Count(3) {
 			p := Park{Attempt: r.attempt(before), Reason: r.text()}
@@ -292,7 +295,8 @@ func (c *SubscriptionCreate) apply(a *applier) (any, *api.Error, error) {
 			return nil, api.ErrSubscriptionExists.With("there is a view %s; choose another name", c.Name), nil
 		}
 		if !bytes.Equal(there.Encoded, c.Config) {
-			return nil, api.ErrSubscriptionExists.With("there is a subscription %s with another config; choose another name, or change it with subscription.update", c.Name), nil
+			return nil, api.ErrSubscriptionExists.With("there is a subscription %s with another config; "+
+				"choose another name, or change it with subscription.update", c.Name), nil
 		}
 		return SubscriptionCreated{Subscription: *there}, nil, nil
 	}
@@ -301,7 +305,8 @@ func (c *SubscriptionCreate) apply(a *applier) (any, *api.Error, error) {
 		floor = a.st.position
 	}
 	if floor > a.st.position {
-		return nil, api.ErrBadRequest.With("after is %d, and the store's last event has position %d; use from_end to begin with new events", floor, a.st.position), nil
+		return nil, api.ErrBadRequest.With("after is %d, and the store's last event has position %d; "+
+			"use from_end to begin with new events", floor, a.st.position), nil
 	}
 	n := 0
 	err = a.scanKeys(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
@@ -323,7 +328,10 @@ func (c *SubscriptionCreate) apply(a *applier) (any, *api.Error, error) {
 	if err := a.putSubscription(c.Name, id, c.Time, c.Config); err != nil {
 		return nil, nil, err
 	}
-	s := Subscription{Name: string([]byte(c.Name)), ID: id, Created: time.UnixMicro(c.Time).UTC(), Config: config, Encoded: bytes.Clone(c.Config), Progress: Progress{Floor: floor}, LastPosition: a.st.position}
+	s := Subscription{
+		Name: string([]byte(c.Name)), ID: id, Created: time.UnixMicro(c.Time).UTC(), Config: config,
+		Encoded: bytes.Clone(c.Config), Progress: Progress{Floor: floor}, LastPosition: a.st.position,
+	}
 	return SubscriptionCreated{Created: true, Subscription: s}, nil, a.putProgress(c.Name, id, &s.Progress)
 }
 
@@ -339,7 +347,8 @@ func EncodeConfig(config any) ([]byte, *api.Error) {
 		return nil, api.ErrInternal.With("encode the config: %v", err)
 	}
 	if len(raw) > api.MaxSubscriptionConfig {
-		return nil, api.ErrTooLarge.With("the config has %d bytes; at most %d are allowed; use a shorter query, with prefixes for instance", len(raw), api.MaxSubscriptionConfig)
+		return nil, api.ErrTooLarge.With("the config has %d bytes; at most %d are allowed; "+
+			"use a shorter query, with prefixes for instance", len(raw), api.MaxSubscriptionConfig)
 	}
 	return raw, nil
 }

@@ -23,28 +23,36 @@ func drawPositions(t *rapid.T, name string) []uint64 {
 
 func drawSubscriptionChange(t *rapid.T) Change {
 	name := rapid.SampledFrom([]string{"a", "b", "ab"}).Draw(t, "name")
-	switch rapid.SampledFrom([]string{"create", "delete", "progress", "progress", "progress", "progress", "replay"}).Draw(t, "change") {
+	switch rapid.SampledFrom([]string{"create", "delete", "progress", "progress", "progress", "progress", "replay"}).
+		Draw(t, "change") {
 	case "create":
 		config := rapid.SampledFrom([]string{`{}`, `{"after":2}`, `{"from_end":true}`}).Draw(t, "config")
 		return &SubscriptionCreate{Name: name, Time: testTime, Config: []byte(config)}
 	case "delete":
 		return &SubscriptionDelete{Name: name}
 	case "replay":
-		return &SubscriptionReplay{Name: name, Positions: drawPositions(t, "positions"), Drop: rapid.Bool().Draw(t, "drop")}
+		return &SubscriptionReplay{
+			Name: name, Positions: drawPositions(t, "positions"), Drop: rapid.Bool().Draw(t, "drop"),
+		}
 	}
 	c := &SubscriptionProgress{
-		Name: name, ID: rapid.Uint64Range(1, 4).Draw(t, "id"), Time: testTime, Floor: rapid.Uint64Range(0, 12).Draw(t, "floor"), Acked: drawPositions(t, "acked"),
+		Name: name, ID: rapid.Uint64Range(1, 4).Draw(t, "id"), Time: testTime,
+		Floor: rapid.Uint64Range(0, 12).Draw(t, "floor"), Acked: drawPositions(t, "acked"),
 	}
 	for _, p := range drawPositions(t, "tried") {
 		c.Attempts = append(c.Attempts, Attempt{p, rapid.IntRange(1, 9).Draw(t, "attempts")})
 	}
 	for _, p := range drawPositions(t, "parked") {
-		c.Parked = append(c.Parked, Park{Attempt{p, rapid.IntRange(1, 9).Draw(t, "attempts")}, rapid.SampledFrom([]string{"", "broken"}).Draw(t, "reason")})
+		c.Parked = append(c.Parked, Park{
+			Attempt{p, rapid.IntRange(1, 9).Draw(t, "attempts")},
+			rapid.SampledFrom([]string{"", "broken"}).Draw(t, "reason"),
+		})
 	}
 	return c
 }
 
-// Changes of subscriptions between appends, in other batches and over restarts: all replicas end in the same state and have given the same answers.
+// Changes of subscriptions between appends, in other batches and over restarts:
+// all replicas end in the same state and have given the same answers.
 func TestSubscriptionBatchesDoNotMatter(t *testing.T) {
 	dir, run := t.TempDir(), 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -59,7 +67,9 @@ func TestSubscriptionBatchesDoNotMatter(t *testing.T) {
 					bodies = append(bodies, ChangeBody(drawSubscriptionChange(t)))
 				}
 			}
-			log = append(log, &raft.Log{Index: uint64(i) + 1, Term: 1, Type: raft.LogCommand, Data: EncodeBodies(bodies)})
+			log = append(log, &raft.Log{
+				Index: uint64(i) + 1, Term: 1, Type: raft.LogCommand, Data: EncodeBodies(bodies),
+			})
 		}
 		var wantHash []byte
 		var wantResults []any
@@ -113,7 +123,8 @@ func TestSubscriptionBatchesDoNotMatter(t *testing.T) {
 	})
 }
 
-// Progress that is written twice, because its outcome was unknown, changes nothing the second time; and nothing that is done waits again.
+// Progress that is written twice, because its outcome was unknown, changes nothing the second time;
+// and nothing that is done waits again.
 func TestProgressTwiceChangesNothing(t *testing.T) {
 	dir, run := t.TempDir(), 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -182,8 +193,12 @@ func TestProgressTwiceChangesNothing(t *testing.T) {
 
 func FuzzSubscriptionChange(f *testing.F) {
 	for _, c := range []Change{
-		&SubscriptionCreate{Name: "a", Time: testTime, Config: []byte(`{}`)}, &SubscriptionDelete{Name: "a"}, &SubscriptionReplay{Name: "a", Positions: []uint64{1, 9}},
-		&SubscriptionProgress{Name: "a", ID: 1, Floor: 3, Acked: []uint64{4, 6}, Attempts: []Attempt{{5, 1}}, Parked: []Park{{Attempt{7, 2}, "x"}}},
+		&SubscriptionCreate{Name: "a", Time: testTime, Config: []byte(`{}`)}, &SubscriptionDelete{Name: "a"},
+		&SubscriptionReplay{Name: "a", Positions: []uint64{1, 9}},
+		&SubscriptionProgress{
+			Name: "a", ID: 1, Floor: 3, Acked: []uint64{4, 6}, Attempts: []Attempt{{5, 1}},
+			Parked: []Park{{Attempt{7, 2}, "x"}},
+		},
 	} {
 		f.Add(c.encode(nil))
 	}

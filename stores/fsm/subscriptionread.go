@@ -19,7 +19,12 @@ func (v *readTx) subscription(name string) (*Subscription, error) {
 		return nil, err
 	}
 	r := newReader(bytes.Clone(value))
-	s := &Subscription{Name: string([]byte(name)), ID: r.Uvarint(), Created: time.UnixMicro(r.Varint()).UTC(), LastPosition: v.st.position}
+	s := &Subscription{
+		Name:         string([]byte(name)),
+		ID:           r.Uvarint(),
+		Created:      time.UnixMicro(r.Varint()).UTC(),
+		LastPosition: v.st.position,
+	}
 	s.Encoded = r.Bytes()
 	err = r.End()
 	if err == nil {
@@ -134,7 +139,10 @@ func (f *FSM) Parked(name string, after uint64, limit int) (list []ParkedEvent, 
 // decodeParked decodes a parked event. The result does not share value's memory.
 func decodeParked(key string, value []byte) (ParkedEvent, error) {
 	r := newReader(value)
-	p := ParkedEvent{Park: Park{Attempt: Attempt{Position: parkedPosition(key), N: int(r.Uvarint())}}, Time: time.UnixMicro(r.Varint()).UTC()}
+	p := ParkedEvent{
+		Park: Park{Attempt: Attempt{Position: parkedPosition(key), N: int(r.Uvarint())}},
+		Time: time.UnixMicro(r.Varint()).UTC(),
+	}
 	p.Reason = r.text()
 	if err := r.End(); err != nil {
 		return p, fmt.Errorf("%w: a parked event: %w", ErrDamaged, err)
@@ -184,8 +192,9 @@ func (v *readTx) backlogs(now int64) (list []Backlog, err error) {
 		}
 		owed, err := v.owed(s, now)
 		list = append(list, Backlog{
-			Name: s.Name, Floor: s.Floor, Parked: s.Parked, Postponed: s.Postponed, Failing: owed.Failing, OwedSince: owed.Follower.Since,
-			Oldest: v.accepted(s.Floor + 1), NextDue: s.NextDue, Replayed: len(s.Again) > 0, View: s.Config.View,
+			Name: s.Name, Floor: s.Floor, Parked: s.Parked, Postponed: s.Postponed,
+			Failing: owed.Failing, OwedSince: owed.Follower.Since, Oldest: v.accepted(s.Floor + 1), NextDue: s.NextDue,
+			Replayed: len(s.Again) > 0, View: s.Config.View,
 			Follows: owed.Follower.State == api.FollowerDone || owed.Follower.State == api.FollowerOwing,
 		})
 		return true, err
@@ -210,7 +219,9 @@ func (f *FSM) Outcomes(e *api.Event) (list []api.Delivery, err error) {
 }
 
 func (v *readTx) outcome(s *Subscription, e *api.Event) (api.Delivery, error) {
-	d := api.Delivery{Subscription: s.Name, Position: e.Position, Stream: e.Stream, State: s.stateOf(e), View: s.Config.View}
+	d := api.Delivery{
+		Subscription: s.Name, Position: e.Position, Stream: e.Stream, State: s.stateOf(e), View: s.Config.View,
+	}
 	if d.View && d.State == api.DeliveryDone {
 		d.ViewParked = s.Parked
 	}

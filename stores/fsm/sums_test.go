@@ -27,7 +27,8 @@ func TestSums(t *testing.T) {
 		return sums
 	}
 	all := sums(a, 0, 9)
-	if len(all) != 3 || slices.Contains(all, 0) || !slices.Equal(all, sums(b, 0, 9)) || !slices.Equal(all[1:2], sums(b, 1, 1)) || len(sums(b, 3, 9)) != 0 {
+	if len(all) != 3 || slices.Contains(all, 0) || !slices.Equal(all, sums(b, 0, 9)) ||
+		!slices.Equal(all[1:2], sums(b, 1, 1)) || len(sums(b, 3, 9)) != 0 {
 		t.Errorf("sums %x and %x", all, sums(b, 0, 9))
 	}
 	for _, f := range []*FSM{a, b} {

@@ -149,7 +149,9 @@ func (t *tagIndex) undo(last uint64) {
 		}
 		p.positions = p.positions[:n:n]
 		if n == 0 {
-			t.types = slices.DeleteFunc(slices.Clone(t.types), func(typ string) bool { return slices.Contains(p.types, typ) })
+			t.types = slices.DeleteFunc(slices.Clone(t.types), func(typ string) bool {
+				return slices.Contains(p.types, typ)
+			})
 			delete(t.byHash, hash)
 			for _, typ := range p.types {
 				delete(t.byType, typ)
@@ -230,5 +232,6 @@ func (m *memtable) writeTypes(add func(key, value []byte) error) (int, error) {
 	if add == nil {
 		return len(m.tags.types), nil
 	}
-	return len(m.tags.types), addSorted(slices.Clone(m.tags.types), add, strings.Compare, func(typ string) (key, value []byte) { return []byte(typ), nil })
+	return len(m.tags.types), addSorted(slices.Clone(m.tags.types), add, strings.Compare,
+		func(typ string) (key, value []byte) { return []byte(typ), nil })
 }

@@ -58,13 +58,15 @@ func FuzzChunk(f *testing.F) {
 			return
 		}
 		again := chunk{hash, positions}
-		if _, got, err := decodeChunk(again.key(), again.encode(), nil); err != nil || !slices.Equal(got, positions) || !slices.IsSorted(positions) {
+		if _, got, err := decodeChunk(again.key(), again.encode(), nil); err != nil || !slices.Equal(got, positions) ||
+			!slices.IsSorted(positions) {
 			t.Errorf("%d became %d, %v", positions, got, err)
 		}
 	})
 }
 
-// TestUndoneBatchLeavesNoPosting: what a batch adds before it meets damage is gone from the index, and what was published before is there.
+// TestUndoneBatchLeavesNoPosting: what a batch adds before it meets damage is gone from the index, and what was
+// published before is there.
 func TestUndoneBatchLeavesNoPosting(t *testing.T) {
 	var fatal error
 	cfg := testConfig(filepath.Join(t.TempDir(), "state.db"))
@@ -105,7 +107,10 @@ func TestUndoneBatchLeavesNoPosting(t *testing.T) {
 		t.Errorf("postings %v of types %q, want %v of %q", after, f.active.tags.types, before, types)
 	}
 	for _, backward := range []bool{false, true} {
-		page, err := f.ReadAll(AllQuery{FromEnd: true, Backward: backward, Limit: 9, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{{Tags: []string{"x"}}}}})
+		page, err := f.ReadAll(AllQuery{
+			FromEnd: true, Backward: backward, Limit: 9, MaxBytes: noLimit,
+			Query: &api.Query{Items: []api.QueryItem{{Tags: []string{"x"}}}},
+		})
 		if err != nil || len(page.Events) != 1 || page.Events[0].ID != "kept" {
 			t.Errorf("backward %v: %+v, %v; want the one event", backward, page.Events, err)
 		}
@@ -125,7 +130,9 @@ func TestConditionCost(t *testing.T) {
 			c := Append{Time: testTime, Stream: fmt.Sprint("s", i%100), Expected: api.ExpectAny}
 			for range 500 {
 				tags := []string{fmt.Sprint("course:", i%20), fmt.Sprint("student:", i%33)}
-				c.Events, i = append(c.Events, EventRecord{ID: fmt.Sprint(i), Type: fmt.Sprint("T", i%3), Tags: tags}), i+1
+				c.Events, i = append(c.Events, EventRecord{
+					ID: fmt.Sprint(i), Type: fmt.Sprint("T", i%3), Tags: tags,
+				}), i+1
 			}
 			mustApply(t, f, c)
 		}
@@ -149,11 +156,15 @@ func TestConditionCost(t *testing.T) {
 		back  uint64
 		most  cost
 	}{
-		"nothing new":                {[]api.QueryItem{none}, 5, cost{5, 8}},
-		"a tag that is nowhere":      {[]api.QueryItem{none}, math.MaxUint64, cost{3, 1}},
-		"few new ones, no match":     {[]api.QueryItem{both}, 100, cost{20, 12}},
-		"a type and a tag":           {[]api.QueryItem{{Types: []string{"T1"}, Tags: []string{"course:7"}}}, 50, cost{12, 8}},
-		"a prefix that stands for 3": {[]api.QueryItem{{TypePrefixes: []string{"T"}, Tags: []string{"student:4"}}}, 60, cost{8, 8}},
+		"nothing new":            {[]api.QueryItem{none}, 5, cost{5, 8}},
+		"a tag that is nowhere":  {[]api.QueryItem{none}, math.MaxUint64, cost{3, 1}},
+		"few new ones, no match": {[]api.QueryItem{both}, 100, cost{20, 12}},
+		"a type and a tag": {
+			[]api.QueryItem{{Types: []string{"T1"}, Tags: []string{"course:7"}}}, 50, cost{12, 8},
+		},
+		"a prefix that stands for 3": {
+			[]api.QueryItem{{TypePrefixes: []string{"T"}, Tags: []string{"student:4"}}}, 60, cost{8, 8},
+		},
 	} {
 		for size, f := range map[string]*FSM{"small": small, "large": large} {
 			back := row.back
@@ -175,7 +186,8 @@ func TestConditionCost(t *testing.T) {
 	}
 }
 
-// TestPrefixesOfManyTypes: a condition that asks for more types than it may is refused, the same at whatever flush; a read goes through the events instead.
+// TestPrefixesOfManyTypes: a condition that asks for more types than it may is refused, the same at whatever flush;
+// a read goes through the events instead.
 func TestPrefixesOfManyTypes(t *testing.T) {
 	f := openNew(t)
 	c := Append{Time: testTime, Stream: "s", Expected: api.ExpectAny}
@@ -187,20 +199,27 @@ func TestPrefixesOfManyTypes(t *testing.T) {
 	guarded := cmd("s", -2, "g1")
 	guarded.Conditions = []api.Condition{{Query: q}}
 	mustApply(t, f, guarded)
-	mustApply(t, f, Append{Time: testTime, Stream: "s", Expected: api.ExpectAny, Events: []EventRecord{{ID: "more", Type: "many.more", Tags: []string{"x"}}}})
+	mustApply(t, f, Append{Time: testTime, Stream: "s", Expected: api.ExpectAny, Events: []EventRecord{{
+		ID: "more", Type: "many.more", Tags: []string{"x"},
+	}}})
 	guarded.Events = evs("g2")
 	if r := apply(t, f, guarded)[0]; !refusedAs(r.Err, api.ErrBadRequest) {
 		t.Errorf("got %+v, want bad_request", r)
 	}
-	for _, item := range []api.QueryItem{q.Items[0], {TypePrefixes: []string{"many.m"}}, {TypePrefixes: []string{"many."}, StreamPrefixes: []string{"s"}, Tags: []string{"x"}}} {
+	for _, item := range []api.QueryItem{q.Items[0], {TypePrefixes: []string{"many.m"}}, {
+		TypePrefixes: []string{"many."}, StreamPrefixes: []string{"s"}, Tags: []string{"x"},
+	}} {
 		page, err := f.ReadAll(AllQuery{Limit: 9, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{item}}})
 		if err != nil || len(page.Events) != 1 || page.Events[0].ID != "more" {
 			t.Errorf("%+v: %+v, %v; want the one event", item, page.Events, err)
 		}
 	}
-	page, err := f.ReadAll(AllQuery{Limit: 1000, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{{TypePrefixes: []string{"many."}}}}})
+	page, err := f.ReadAll(AllQuery{
+		Limit: 1000, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{{TypePrefixes: []string{"many."}}}},
+	})
 	if err != nil || len(page.Events) != maxTypes+1 || !page.End {
-		t.Errorf("%d events of more types than are looked for one by one, %v; want %d", len(page.Events), err, maxTypes+1)
+		t.Errorf("%d events of more types than are looked for one by one, %v; want %d",
+			len(page.Events), err, maxTypes+1)
 	}
 }
 

@@ -19,7 +19,9 @@ import (
 // TestRetriesInEveryTier: whatever merges are done, half done or waiting, an id is recognised and a stream is found.
 func TestRetriesInEveryTier(t *testing.T) {
 	t.Parallel()
-	for name, b := range map[string]runs.Bounds{"usual": runs.UsualBounds, "tight": {MergeBase: 100, MergeRate: 2, DropBase: 2}} {
+	for name, b := range map[string]runs.Bounds{
+		"usual": runs.UsualBounds, "tight": {MergeBase: 100, MergeRate: 2, DropBase: 2},
+	} {
 		t.Run(name, func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(5, 5))
 			path := filepath.Join(t.TempDir(), "state.db")
@@ -83,7 +85,8 @@ func TestRetriesInEveryTier(t *testing.T) {
 				}
 			}
 			if len(tiers) < 3 || blocks < 10 || name == "tight" && partial < 20 {
-				t.Errorf("tiers %v, %d blocks in the largest run, %d merges seen half done; that shows little", tiers, blocks, partial)
+				t.Errorf("tiers %v, %d blocks in the largest run, %d merges seen half done; that shows little",
+					tiers, blocks, partial)
 			}
 			seen := 0
 			for after, end := "", false; !end; {
@@ -146,16 +149,19 @@ func TestLongStream(t *testing.T) {
 	}
 }
 
-// TestFlushingDoesNotMatter: a replica that flushes after every entry and one that never does give the same answers and have the same hash.
+// TestFlushingDoesNotMatter: a replica that flushes after every entry and one that never does give the same answers
+// and have the same hash.
 func TestFlushingDoesNotMatter(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(9, 9))
-	eager, lazy := openLazy(t, filepath.Join(t.TempDir(), "eager.db")), openLazy(t, filepath.Join(t.TempDir(), "lazy.db"))
+	eager, lazy := openLazy(t, filepath.Join(t.TempDir(), "eager.db")),
+		openLazy(t, filepath.Join(t.TempDir(), "lazy.db"))
 	defer eager.Close()
 	defer lazy.Close()
 	for index := uint64(1); index <= 700; index++ {
 		var cmds []Append
 		for range 1 + rnd.IntN(3) {
-			cmds = append(cmds, cmd(fmt.Sprint("s", rnd.IntN(40)), []int64{-2, -2, -2, -1, 3}[rnd.IntN(5)], fmt.Sprint("e", rnd.IntN(900)), fmt.Sprint("f", rnd.IntN(900))))
+			cmds = append(cmds, cmd(fmt.Sprint("s", rnd.IntN(40)), []int64{-2, -2, -2, -1, 3}[rnd.IntN(5)],
+				fmt.Sprint("e", rnd.IntN(900)), fmt.Sprint("f", rnd.IntN(900))))
 		}
 		l := entry(index, cmds...)
 		a, b := eager.Apply(l), lazy.Apply(l)
@@ -182,7 +188,9 @@ func TestFlushingDoesNotMatter(t *testing.T) {
 // Two ids with one hash cannot be had; entries of the same hash can.
 func TestHashesThatMeet(t *testing.T) {
 	f := damaged(t, func(tx *bolt.Tx) error {
-		return putRun(runs.IDs, append([][2][]byte{{idEntry{0, 1}.key(), nil}, {idEntry{0, 2}.key(), nil}, {idEntry{0, 300}.key(), nil}}, IDsOf(map[string]uint64{"a1": 1})...)...)(tx)
+		return putRun(runs.IDs, append([][2][]byte{
+			{idEntry{0, 1}.key(), nil}, {idEntry{0, 2}.key(), nil}, {idEntry{0, 300}.key(), nil},
+		}, IDsOf(map[string]uint64{"a1": 1})...)...)(tx)
 	})
 	var got []uint64
 	err := f.read(func(v *readTx) error {
@@ -202,7 +210,8 @@ func TestHashesThatMeet(t *testing.T) {
 	m.undo()
 	m.addEvent(m.room(1), 7, 2)
 	got = nil
-	if _, err := m.candidates(7, func(p uint64) (bool, error) { got = append(got, p); return true, nil }); err != nil || !reflect.DeepEqual(got, []uint64{1, 2}) {
+	if _, err := m.candidates(7, func(p uint64) (bool, error) { got = append(got, p); return true, nil }); err != nil ||
+		!reflect.DeepEqual(got, []uint64{1, 2}) {
 		t.Errorf("memtable: candidates %v, %v", got, err)
 	}
 }

@@ -366,7 +366,8 @@ func (d *disk) verifyTimes() error {
 			return err
 		}
 		if !rec.stub && (!known || rec.happened() > latest) { // a stub does not keep the event's own time
-			return fmt.Errorf("%w: times: event %d happened at %d, the latest around it is said to have at %d", ErrDamaged, position, rec.happened(), latest)
+			return fmt.Errorf("%w: times: event %d happened at %d, the latest around it is said to have at %d",
+				ErrDamaged, position, rec.happened(), latest)
 		}
 	}
 	return nil

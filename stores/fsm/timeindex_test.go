@@ -69,16 +69,25 @@ func TestSince(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, backward := range []bool{false, true} {
-			all, err := f.ReadAll(AllQuery{Since: &since, Limit: 1000, MaxBytes: noLimit, Backward: backward, FromEnd: backward})
+			all, err := f.ReadAll(AllQuery{
+				Since: &since, Limit: 1000, MaxBytes: noLimit, Backward: backward, FromEnd: backward,
+			})
 			if err != nil || len(all.Events) != want {
-				t.Errorf("%s, backward %v: %d events of the store, want %d (%v)", what, backward, len(all.Events), want, err)
+				t.Errorf("%s, backward %v: %d events of the store, want %d (%v)",
+					what, backward, len(all.Events), want, err)
 			}
-			if _, err := f.ReadStream("s", StreamQuery{Since: &since, Limit: 1000, MaxBytes: noLimit, Backward: backward, FromEnd: backward}); err != nil {
+			if _, err := f.ReadStream("s", StreamQuery{
+				Since: &since, Limit: 1000, MaxBytes: noLimit, Backward: backward, FromEnd: backward,
+			}); err != nil {
 				t.Error(err)
 			}
-			q := AllQuery{Since: &since, Limit: 1000, MaxBytes: noLimit, Backward: backward, FromEnd: backward, Query: &api.Query{Items: []api.QueryItem{{Types: []string{"t"}}}}}
+			q := AllQuery{
+				Since: &since, Limit: 1000, MaxBytes: noLimit, Backward: backward, FromEnd: backward,
+				Query: &api.Query{Items: []api.QueryItem{{Types: []string{"t"}}}},
+			}
 			if all, err := f.ReadAll(q); err != nil || len(all.Events) != want {
-				t.Errorf("%s, backward %v: %d events of a query, want %d (%v)", what, backward, len(all.Events), want, err)
+				t.Errorf("%s, backward %v: %d events of a query, want %d (%v)",
+					what, backward, len(all.Events), want, err)
 			}
 		}
 	}

@@ -24,7 +24,10 @@ import (
 func (f *FSM) Hash() ([]byte, error) {
 	h := sha256.New()
 	err := f.read(func(v *readTx) error {
-		for _, n := range []uint64{f.cfg.Store, f.cfg.Incarnation, v.st.applied, v.st.term, v.st.position, v.st.streams, v.st.kinds, v.st.keys, v.st.trimmed} {
+		for _, n := range []uint64{
+			f.cfg.Store, f.cfg.Incarnation, v.st.applied, v.st.term, v.st.position,
+			v.st.streams, v.st.kinds, v.st.keys, v.st.trimmed,
+		} {
 			h.Write(u64(n))
 		}
 		see := v.visibility(0, v.names())
@@ -140,7 +143,8 @@ func (st *state) checkEnd(flushed state) error {
 	if st.position == flushed.position && st.streams == flushed.streams {
 		return nil
 	}
-	return fmt.Errorf("%w: the file ends at event %d of %d streams, and had %d of %d", ErrDamaged, st.position, st.streams, flushed.position, flushed.streams)
+	return fmt.Errorf("%w: the file ends at event %d of %d streams, and had %d of %d",
+		ErrDamaged, st.position, st.streams, flushed.position, flushed.streams)
 }
 
 // interrupted returns a function that a long read of the file polls; it returns an error when the read
@@ -272,14 +276,16 @@ func (d *disk) verifyEvents(stop func() error) ([]head, error) {
 			heads = append(heads, head{number: rec.stream})
 		}
 		if rec.stream == 0 || rec.stream > uint64(len(heads)) {
-			return fmt.Errorf("%w: event %d: stream number %d, and there are %d so far", ErrDamaged, position, rec.stream, len(heads)-1)
+			return fmt.Errorf("%w: event %d: stream number %d, and there are %d so far",
+				ErrDamaged, position, rec.stream, len(heads)-1)
 		}
 		h := &heads[rec.stream]
 		if rec.version != h.count {
 			return fmt.Errorf("%w: event %d: wanted version %d, found %d", ErrDamaged, position, h.count, rec.version)
 		}
 		if n := pointers(rec.version); !slices.Equal(front.back[:n], h.path[:n]) {
-			return fmt.Errorf("%w: event %d: wanted pointers to %d, found %d", ErrDamaged, position, h.path[:n], front.back[:n])
+			return fmt.Errorf("%w: event %d: wanted pointers to %d, found %d",
+				ErrDamaged, position, h.path[:n], front.back[:n])
 		}
 		h.push(position)
 		found, is := 0, rec.identity()
@@ -295,7 +301,8 @@ func (d *disk) verifyEvents(stop func() error) ([]head, error) {
 		return err
 	})
 	if err == nil && (position != d.st.position || uint64(len(heads)) != d.st.streams+1) {
-		err = fmt.Errorf("%w: wanted %d events in %d streams, found %d in %d", ErrDamaged, d.st.position, d.st.streams, position, len(heads)-1)
+		err = fmt.Errorf("%w: wanted %d events in %d streams, found %d in %d",
+			ErrDamaged, d.st.position, d.st.streams, position, len(heads)-1)
 	}
 	return heads, err
 }
@@ -410,7 +417,8 @@ func (d *disk) verifyTerms(stop func() error) error {
 	after := uint64(0)
 	for _, r := range slices.Backward(d.runs.Of(runs.Tags)) { // the oldest first
 		if r.Last <= after || r.Last > d.st.position {
-			return fmt.Errorf("%w: terms: run %d ends at position %d; the one before it ends at %d, the last event is %d", ErrDamaged, r.ID, r.Last, after, d.st.position)
+			return fmt.Errorf("%w: terms: run %d ends at position %d; "+
+				"the one before it ends at %d, the last event is %d", ErrDamaged, r.ID, r.Last, after, d.st.position)
 		}
 		it, err := d.runs.Iterate(r, nil)
 		var positions []uint64
@@ -421,7 +429,8 @@ func (d *disk) verifyTerms(stop func() error) error {
 			}
 			for i, p := range positions {
 				if p <= after || p > r.Last || i > 0 && p <= positions[i-1] {
-					return fmt.Errorf("%w: terms: run %d is about positions %d to %d and holds %d", ErrDamaged, r.ID, after+1, r.Last, p)
+					return fmt.Errorf("%w: terms: run %d is about positions %d to %d and holds %d",
+						ErrDamaged, r.ID, after+1, r.Last, p)
 				}
 				if !stub(p) {
 					got.add(hash, p)
@@ -437,7 +446,8 @@ func (d *disk) verifyTerms(stop func() error) error {
 		after = r.Last
 	}
 	if want != got {
-		return fmt.Errorf("%w: terms: wanted %d postings (%x), found %d (%x)", ErrDamaged, want.n, want.sum, got.n, got.sum)
+		return fmt.Errorf("%w: terms: wanted %d postings (%x), found %d (%x)",
+			ErrDamaged, want.n, want.sum, got.n, got.sum)
 	}
 	listed := make(map[string]bool)
 	for _, r := range d.runs.Of(runs.Types) {

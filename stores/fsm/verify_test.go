@@ -38,7 +38,9 @@ func variedState(t *testing.T) *FSM {
 		mustApply(t, f, cmds...)
 	}
 	for i := range 40 {
-		mustChange(t, f, &SnapshotChange{Op: SnapshotPut, Stream: fmt.Sprint("s", i), Version: 2, Data: bytes.Repeat([]byte{'x'}, 150)})
+		mustChange(t, f, &SnapshotChange{
+			Op: SnapshotPut, Stream: fmt.Sprint("s", i), Version: 2, Data: bytes.Repeat([]byte{'x'}, 150),
+		})
 	}
 	mustChange(t, f, &StreamChange{Op: StreamDelete, Stream: "s3", Expected: api.ExpectAny})
 	for more := true; more; {

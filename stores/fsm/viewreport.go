@@ -30,7 +30,8 @@ func (c *ViewReport) encode(b []byte) []byte {
 
 func (c *ViewReport) apply(a *applier) (any, *api.Error, error) {
 	if c.Position > a.st.position {
-		return nil, api.ErrPositionUnknown.With("position is %d, and the store's last event has position %d; if the store was recreated or restored, rebuild the view", c.Position, a.st.position), nil
+		return nil, api.ErrPositionUnknown.With("position is %d, and the store's last event has position %d; "+
+			"if the store was recreated or restored, rebuild the view", c.Position, a.st.position), nil
 	}
 	if a.st.position == 0 { // keep the store empty, so that a restore remains possible
 		return uint64(0), nil, nil
@@ -42,7 +43,8 @@ func (c *ViewReport) apply(a *applier) (any, *api.Error, error) {
 	if refused != nil || err != nil {
 		return nil, refused, err
 	}
-	return a.st.position - c.Position, nil, a.putProgress(c.Name, created.(SubscriptionCreated).ID, &Progress{Floor: c.Position, Parked: c.Parked})
+	return a.st.position - c.Position, nil, a.putProgress(c.Name, created.(SubscriptionCreated).ID,
+		&Progress{Floor: c.Position, Parked: c.Parked})
 }
 
 // RefuseView returns an error if s represents a view. It guards operations that need a subscription that
@@ -51,5 +53,6 @@ func (s *Subscription) RefuseView() *api.Error {
 	if s == nil || !s.Config.View {
 		return nil
 	}
-	return api.ErrBadRequest.With("%s is a view, which keeps its position and its parked events itself; here it can only be inspected and deleted", s.Name)
+	return api.ErrBadRequest.With("%s is a view, which keeps its position and its parked events itself; "+
+		"here it can only be inspected and deleted", s.Name)
 }

@@ -22,7 +22,8 @@ func (r *replica) Row() (Row, bool) {
 
 func TestOnlyLaterRowsCount(t *testing.T) {
 	rising := []Row{
-		{Incarnation: 1}, {Incarnation: 1, Applied: 3}, {Incarnation: 1, Applied: 3, Written: 9}, {Incarnation: 1, Applied: 4},
+		{Incarnation: 1}, {Incarnation: 1, Applied: 3},
+		{Incarnation: 1, Applied: 3, Written: 9}, {Incarnation: 1, Applied: 4},
 		{Incarnation: 1, Dropped: true}, {Incarnation: 2}, {Incarnation: 2, Applied: 1},
 	}
 	for i, first := range rising {
@@ -39,7 +40,8 @@ func TestOnlyLaterRowsCount(t *testing.T) {
 }
 
 func TestASourceIsAskedOnlyWhenTheTableIsRead(t *testing.T) {
-	table, open, closed := NewTable(), &replica{row: Row{Store: "a", Incarnation: 1}}, &replica{row: Row{Store: "b", Incarnation: 1}}
+	table, open, closed := NewTable(), &replica{row: Row{Store: "a", Incarnation: 1}},
+		&replica{row: Row{Store: "b", Incarnation: 1}}
 	for open.row.Applied < 5 {
 		open.row.Applied++
 		table.Touch(open)
@@ -79,7 +81,9 @@ func TestPagesMissNoChange(t *testing.T) {
 
 func TestIdleStoresShareTheirBacklogs(t *testing.T) {
 	table := NewTable()
-	for store, b := range map[string]Backlog{"a": {Name: "x"}, "b": {Name: "x"}, "follows": {Name: "x", Follows: true}, "lags": {Name: "x", Lag: 1}} {
+	for store, b := range map[string]Backlog{
+		"a": {Name: "x"}, "b": {Name: "x"}, "follows": {Name: "x", Follows: true}, "lags": {Name: "x", Lag: 1},
+	} {
 		table.Raise(Row{Store: store, Incarnation: 1, Backlogs: []Backlog{b}})
 	}
 	of := func(store string) *Backlog { return &table.Find(store).Backlogs[0] }
@@ -90,7 +94,10 @@ func TestIdleStoresShareTheirBacklogs(t *testing.T) {
 
 func TestGather(t *testing.T) {
 	nodes := map[string]*Gatherer{}
-	for id, standing := range map[string]Standing{"n1": {Other: []uint64{1, 2}}, "n2": {Led: []uint64{1}, Other: []uint64{3}}} {
+	for id, standing := range map[string]Standing{
+		"n1": {Other: []uint64{1, 2}},
+		"n2": {Led: []uint64{1}, Other: []uint64{3}},
+	} {
 		nodes[id] = NewGatherer(t.Context(), Config{
 			Table: NewTable(), Standing: func() Standing { return standing },
 			Voters: func() (up, down []string) { return []string{"n2", "silent"}, []string{"down"} },
@@ -107,14 +114,16 @@ func TestGather(t *testing.T) {
 		there.Raise(Row{Store: fmt.Sprint(i), Incarnation: 1})
 	}
 	got, err := here.Gather(t.Context(), true)
-	if rows := len(slices.Collect(here.cfg.Table.All())); err != nil || fmt.Sprint(got) != "{[down silent] map[2:true 3:true]}" || rows != 2*pageWeight+1 {
+	if rows := len(slices.Collect(here.cfg.Table.All())); err != nil ||
+		fmt.Sprint(got) != "{[down silent] map[2:true 3:true]}" || rows != 2*pageWeight+1 {
 		t.Fatalf("%v with %d rows, %v", got, rows, err)
 	}
 
 	defer here.Follow()()
 	mark := here.cfg.Table.Since(Query{Limit: 3 * pageWeight}).Next
 	there.Touch(&replica{row: Row{Store: "7", Incarnation: 1, Applied: 2}})
-	if page := here.cfg.Table.Await(t.Context(), Query{After: mark, Limit: 5}); len(page.Rows) != 1 || page.Rows[0].Applied != 2 {
+	if page := here.cfg.Table.Await(t.Context(), Query{After: mark, Limit: 5}); len(page.Rows) != 1 ||
+		page.Rows[0].Applied != 2 {
 		t.Errorf("a waiting reader gets %+v", page)
 	}
 }

@@ -94,7 +94,10 @@ func (r *Row) sameHead(o *Row) bool {
 
 // Head returns the row as clients see it, with the backlog of one subscription.
 func (r *Row) Head(subscription string) api.Head {
-	h := api.Head{Store: r.Store, Incarnation: r.Incarnation, Applied: r.Applied, Position: r.Position, Erasures: r.Erasures, Dropped: r.Dropped}
+	h := api.Head{
+		Store: r.Store, Incarnation: r.Incarnation, Applied: r.Applied, Position: r.Position,
+		Erasures: r.Erasures, Dropped: r.Dropped,
+	}
 	h.History = r.History
 	i := slices.IndexFunc(r.Backlogs, func(b Backlog) bool { return b.Name == subscription })
 	if i < 0 {

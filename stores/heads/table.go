@@ -113,7 +113,8 @@ func (t *Table) share(list []Backlog) []Backlog {
 		if !list[i].idle() {
 			return list
 		}
-		key = strconv.AppendBool(strconv.AppendBool(append(append(key, list[i].Name...), ' '), list[i].Follows), list[i].View)
+		key = strconv.AppendBool(strconv.AppendBool(append(append(key, list[i].Name...), ' '), list[i].Follows),
+			list[i].View)
 	}
 	if same, known := t.shared[string(key)]; known {
 		return same

@@ -28,16 +28,19 @@ func (a *Append) Check() *api.Error {
 			return err
 		}
 	} else if a.Expected != api.ExpectAny {
-		return api.ErrBadRequest.With("expected_version is about one stream, and the subject names none; use conditions: [{\"stream\":…,\"version\":%d}]", a.Expected)
+		return api.ErrBadRequest.With("expected_version is about one stream, and the subject names none; "+
+			"use conditions: [{\"stream\":…,\"version\":%d}]", a.Expected)
 	}
 	if len(a.Events) == 0 {
 		return api.ErrBadRequest.With("events is empty; an append needs at least one event")
 	}
 	if len(a.Events) > api.MaxAppendEvents {
-		return api.ErrTooLarge.With("%d events; at most %d go into one append; split it", len(a.Events), api.MaxAppendEvents)
+		return api.ErrTooLarge.With("%d events; at most %d go into one append; split it",
+			len(a.Events), api.MaxAppendEvents)
 	}
 	if a.Expected < api.ExpectAny && a.Expected != api.ExpectExists {
-		return api.ErrBadRequest.With("expected_version %d is not a version; use n, -1 (must not exist), -2 (any) or -4 (must exist)", a.Expected)
+		return api.ErrBadRequest.With("expected_version %d is not a version; "+
+			"use n, -1 (must not exist), -2 (any) or -4 (must exist)", a.Expected)
 	}
 	for i := range a.Events {
 		if err := a.checkStream(i); err != nil {
@@ -66,13 +69,15 @@ func (a *Append) checkStream(i int) *api.Error {
 	stream := a.Events[i].Stream
 	switch {
 	case a.Stream == "" && stream == "":
-		return api.ErrBadName.With("events[%d]: the stream is missing; give every event its stream, or name one stream after the verb, as in es.orders.write.append.order-42", i)
+		return api.ErrBadName.With("events[%d]: the stream is missing; "+
+			"give every event its stream, or name one stream after the verb, as in es.orders.write.append.order-42", i)
 	case a.Stream == "":
 		if err := api.CheckStreamName(stream); err != nil {
 			return err.With("events[%d]: %s", i, err.Description)
 		}
 	case stream != "" && stream != a.Stream:
-		return api.ErrBadRequest.With("events[%d]: stream is %q, and the subject names %q; leave it out, or append to several streams without one in the subject", i, stream, a.Stream)
+		return api.ErrBadRequest.With("events[%d]: stream is %q, and the subject names %q; "+
+			"leave it out, or append to several streams without one in the subject", i, stream, a.Stream)
 	}
 	return nil
 }
@@ -197,7 +202,8 @@ func (s *writer) writable() *api.Error {
 		return s.NotLeader(l)
 	}
 	if s.Machine.Pressure() > maxPressure {
-		return api.ErrDiskBehind.With("the node that leads store %s has applied more than its disk has written; nothing was written; slow down and retry", s.Name())
+		return api.ErrDiskBehind.With("the node that leads store %s has applied more than its disk has written; "+
+			"nothing was written; slow down and retry", s.Name())
 	}
 	return nil
 }
@@ -247,7 +253,10 @@ func (s *writer) checkKind(kind int) *api.Error {
 
 func (s *writer) command(a *Append) fsm.Append {
 	StampIDs(a)
-	cmd := fsm.Append{Time: s.Stamp(), Stream: a.Stream, Expected: a.Expected, Events: make([]fsm.EventRecord, len(a.Events)), Conditions: a.Conditions}
+	cmd := fsm.Append{
+		Time: s.Stamp(), Stream: a.Stream, Expected: a.Expected,
+		Events: make([]fsm.EventRecord, len(a.Events)), Conditions: a.Conditions,
+	}
 	if a.Stream == "" {
 		cmd.Stream, cmd.Others, cmd.Of = spread(a.Events)
 	}
@@ -299,16 +308,19 @@ func (s *writer) reply(p *pending, a *fsm.AppendResult) any {
 	if !p.lists {
 		return &api.AppendResponse{
 			Reply: common, Store: s.Name(), Stream: p.stream,
-			FirstVersion: a.FirstVersion, Version: a.Version, FirstPosition: a.FirstPosition, Position: a.Position, Duplicate: a.Duplicate,
+			FirstVersion: a.FirstVersion, Version: a.Version, FirstPosition: a.FirstPosition,
+			Position: a.Position, Duplicate: a.Duplicate,
 		}
 	}
 	results := a.Streams
 	if results == nil {
 		results = []api.StreamResult{{
-			Stream: p.stream, FirstVersion: a.FirstVersion, Version: a.Version, FirstPosition: a.FirstPosition, Position: a.Position,
+			Stream: p.stream, FirstVersion: a.FirstVersion, Version: a.Version,
+			FirstPosition: a.FirstPosition, Position: a.Position,
 		}}
 	}
 	return &api.AppendSeveralResponse{
-		Reply: common, Store: s.Name(), FirstPosition: a.FirstPosition, Position: a.Position, Duplicate: a.Duplicate, Results: results,
+		Reply: common, Store: s.Name(), FirstPosition: a.FirstPosition, Position: a.Position,
+		Duplicate: a.Duplicate, Results: results,
 	}
 }

@@ -43,7 +43,8 @@ func (s *reader) BackupEvents(ctx context.Context, r api.BackupRequest) (*api.Ba
 	}
 	return &api.BackupResponse{
 		Reply: api.Reply{Type: api.TypeBackup}, Store: s.Name(), Incarnation: s.spec.Incarnation,
-		Page: page.Page, Events: page.Events, Next: page.Next, End: page.End, LastPosition: page.LastPosition, Applied: page.Applied,
+		Page: page.Page, Events: page.Events, Next: page.Next, End: page.End,
+		LastPosition: page.LastPosition, Applied: page.Applied,
 		Follows: page.Follows,
 	}, nil
 }
@@ -52,7 +53,8 @@ func (s *reader) BackupEvents(ctx context.Context, r api.BackupRequest) (*api.Ba
 func (s *reader) BackupKeys(ctx context.Context, r api.BackupKeysRequest) (*api.BackupKeysResponse, *api.Error) {
 	if r.Set == "" {
 		if r.Page != 0 {
-			return nil, api.ErrBadRequest.With("page %d of no set; ask without page and set first, the reply names the set", r.Page)
+			return nil, api.ErrBadRequest.With("page %d of no set; ask without page and set first, "+
+				"the reply names the set", r.Page)
 		}
 		if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 			return nil, err
@@ -68,14 +70,17 @@ func (s *reader) BackupKeys(ctx context.Context, r api.BackupKeysRequest) (*api.
 	}
 	set := s.keySets.find(r.Set)
 	if set == nil {
-		return nil, api.ErrBackupSetGone.With("this node does not keep the set %q; it is kept for %v after its last use, by the node that gave it; start over without set", r.Set, keySetLife)
+		return nil, api.ErrBackupSetGone.With("this node does not keep the set %q; "+
+			"it is kept for %v after its last use, by the node that gave it; start over without set", r.Set, keySetLife)
 	}
 	if r.Page < 0 || r.Page >= len(set.ends) {
-		return nil, api.ErrBadRequest.With("page %d is out of range; the set has %d pages, from 0", r.Page, len(set.ends))
+		return nil, api.ErrBadRequest.With("page %d is out of range; the set has %d pages, from 0",
+			r.Page, len(set.ends))
 	}
 	page, err := set.page(r.Page)
 	if err != nil {
-		return nil, api.ErrBackupSetGone.With("page %d of the set %q cannot be read (%v); start over without set", r.Page, r.Set, err)
+		return nil, api.ErrBackupSetGone.With("page %d of the set %q cannot be read (%v); start over without set",
+			r.Page, r.Set, err)
 	}
 	res := set.head
 	res.Page = page
@@ -101,7 +106,8 @@ func (s *reader) newKeySet() (res *api.BackupKeysResponse, err error) {
 		}
 		b = api.BackupKeys{First: keys}
 		if d := s.host.Space.Now(); d.Spent() {
-			return api.ErrNotReady.With("%s: a backup's keys would need more; free space there, or ask again to reach another node", d.Describe(raftnode.ServerName(s.self)))
+			return api.ErrNotReady.With("%s: a backup's keys would need more; "+
+				"free space there, or ask again to reach another node", d.Describe(raftnode.ServerName(s.self)))
 		}
 		return set.add(s.cfg.Dir, page)
 	}

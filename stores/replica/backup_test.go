@@ -11,7 +11,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestKeySets: keys that do not fit on one page are kept as of one moment, in a file that has no name, until the set's time is over, there are too many sets or the store is closed.
+// TestKeySets: keys that do not fit on one page are kept as of one moment, in a file that has no name, until the set's
+// time is over, there are too many sets or the store is closed.
 func TestKeySets(t *testing.T) {
 	s := openLone(t, options{})
 	put := func(n int, text string) {
@@ -33,13 +34,15 @@ func TestKeySets(t *testing.T) {
 		t.Errorf("of an empty store: %+v, %v", first, err)
 	}
 	put(0, "a")
-	if first, err = s.BackupKeys(t.Context(), api.BackupKeysRequest{}); err != nil || first.Set != "" || first.Pages != 1 || first.Keys != 1 || first.Position != 1 {
+	if first, err = s.BackupKeys(t.Context(), api.BackupKeysRequest{}); err != nil || first.Set != "" ||
+		first.Pages != 1 || first.Keys != 1 || first.Position != 1 {
 		t.Errorf("one page: %+v, %v", first, err)
 	}
 	for n := 1; n < 8; n++ {
 		put(n, "b")
 	}
-	if first, err = s.BackupKeys(t.Context(), api.BackupKeysRequest{}); err != nil || first.Set == "" || first.Pages < 3 || first.Keys != 8 || first.Position != 8 {
+	if first, err = s.BackupKeys(t.Context(), api.BackupKeysRequest{}); err != nil || first.Set == "" ||
+		first.Pages < 3 || first.Keys != 8 || first.Position != 8 {
 		t.Fatalf("several pages: %d of %d keys, %v", first.Pages, first.Keys, err)
 	}
 	put(8, "later")
@@ -62,7 +65,8 @@ func TestKeySets(t *testing.T) {
 		t.Errorf("the pages have %d keys, announced were %d", keys, first.Keys)
 	}
 	for _, page := range []int{-1, first.Pages} {
-		if _, err := s.BackupKeys(t.Context(), api.BackupKeysRequest{Set: first.Set, Page: page}); !errors.Is(err, api.ErrBadRequest) {
+		if _, err := s.BackupKeys(t.Context(),
+			api.BackupKeysRequest{Set: first.Set, Page: page}); !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("page %d: %v", page, err)
 		}
 	}
@@ -82,7 +86,8 @@ func TestKeySets(t *testing.T) {
 	}
 	gone := func(why string) {
 		t.Helper()
-		if _, err := s.BackupKeys(t.Context(), api.BackupKeysRequest{Set: first.Set}); !errors.Is(err, api.ErrBackupSetGone) {
+		if _, err := s.BackupKeys(t.Context(),
+			api.BackupKeysRequest{Set: first.Set}); !errors.Is(err, api.ErrBackupSetGone) {
 			t.Errorf("%s: %v", why, err)
 		}
 	}

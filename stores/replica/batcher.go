@@ -128,7 +128,8 @@ func (b *batcher) idleLocked() bool {
 }
 
 func (b *batcher) refused() *api.Error {
-	return api.ErrNoLeader.With("the leadership of store %s is moving; nothing was written; retry shortly", b.store.Name())
+	return api.ErrNoLeader.With("the leadership of store %s is moving; nothing was written; retry shortly",
+		b.store.Name())
 }
 
 // pause returns when no entry is in flight any more, or after pauseWait. Appends that come later
@@ -248,7 +249,8 @@ func (b *batcher) answer(took *stages, result any, err error) {
 		case err != nil:
 			p.done(nil, s.APIError(err))
 		case !ok: // committed, but this replica could not apply it
-			p.done(nil, api.ErrOutcomeUnknown.With("store %s failed on this node while the write was under way; send an append again with the same event ids, and read before you repeat a delete", s.Name()))
+			p.done(nil, api.ErrOutcomeUnknown.With("store %s failed on this node while the write was under way; "+
+				"send an append again with the same event ids, and read before you repeat a delete", s.Name()))
 		case r.Append[i].Err != nil:
 			p.done(nil, r.Append[i].Err)
 		case p.answer != nil:

@@ -35,7 +35,9 @@ type heldBatcher struct {
 
 func newHeldBatcher() *heldBatcher {
 	d := &heldBatcher{entries: make(chan *heldEntry, 64)}
-	d.batcher = newBatcher(&writer{core: &core{spec: Spec{Name: "orders"}, host: new(Host)}}, func(raw []byte) (proposal, error) {
+	d.batcher = newBatcher(&writer{core: &core{spec: Spec{Name: "orders"}, host: new(Host)}}, func(
+		raw []byte,
+	) (proposal, error) {
 		cmds, err := fsm.Decode(raw)
 		if err != nil {
 			return nil, err
@@ -52,7 +54,9 @@ func (d *heldBatcher) come(t *testing.T, first, n, size int) {
 	t.Helper()
 	d.answered.Add(n)
 	for i := first; i < first+n; i++ {
-		cmd := fsm.Append{Stream: "s", Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: fmt.Sprint(i), Type: "T", Data: make([]byte, size)}}}
+		cmd := fsm.Append{Stream: "s", Expected: api.ExpectAny, Events: []fsm.EventRecord{{
+			ID: fmt.Sprint(i), Type: "T", Data: make([]byte, size),
+		}}}
 		d.add(&pending{body: cmd.Body(), stream: "s", done: func(_ any, err *api.Error) {
 			if err != nil {
 				t.Error(err)
@@ -155,7 +159,8 @@ func (d *heldBatcher) left() int {
 	return len(d.waiting)
 }
 
-// Who is told of a change has been told of those before it: a subscription's progress is with its worker before what rests on it, though another goroutine answers.
+// Who is told of a change has been told of those before it: a subscription's progress is with its worker before what
+// rests on it, though another goroutine answers.
 func TestBatcherAnswersInOrder(t *testing.T) {
 	d := newHeldBatcher()
 	d.come(t, 0, 1, 1)

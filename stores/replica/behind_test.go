@@ -25,7 +25,8 @@ func holdFlushes(h *Host) (release func()) {
 	}
 }
 
-// appendUntil appends events of so many bytes, one after the other, until one is refused, and returns the ids of those that were acknowledged.
+// appendUntil appends events of so many bytes, one after the other, until one is refused, and returns the ids of those
+// that were acknowledged.
 func appendUntil(t *testing.T, s *Replica, bytes, atMost int) (ids []string, refused *api.Error) {
 	t.Helper()
 	for i := range atMost {
@@ -38,7 +39,8 @@ func appendUntil(t *testing.T, s *Replica, bytes, atMost int) (ids []string, ref
 	return ids, nil
 }
 
-// appendAgain appends until the store takes the event, and fails the test when it refuses it for another reason than before.
+// appendAgain appends until the store takes the event, and fails the test when it refuses it for
+// another reason than before.
 func appendAgain(t *testing.T, s *Replica, id string) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; runtime.Gosched() {
@@ -76,7 +78,8 @@ func hasExactly(t *testing.T, when string, s *Replica, ids []string) {
 
 // TestDiskBehind: while nothing can be flushed, appends continue until the store holds too much that is not
 // on disk, and are then refused with disk_behind and
-// not written. What was acknowledged is there, before the flush and after it, and when the disk takes something again, so does the store.
+// not written. What was acknowledged is there, before the flush and after it, and when the disk takes something
+// again, so does the store.
 func TestDiskBehind(t *testing.T) {
 	s := openLone(t, options{})
 	release := holdFlushes(s.host)
@@ -88,7 +91,8 @@ func TestDiskBehind(t *testing.T) {
 	if refused.Code != 503 || len(ids) < 16 || len(ids) > 64 {
 		t.Errorf("refused after %d MiB with %+v", len(ids), refused)
 	}
-	if err := s.Change(&fsm.StreamChange{Op: fsm.StreamDelete, Stream: "a", Expected: api.ExpectAny}, func(v any) any { return v }, nil); !errors.Is(err, api.ErrDiskBehind) {
+	if err := s.Change(&fsm.StreamChange{Op: fsm.StreamDelete, Stream: "a", Expected: api.ExpectAny},
+		func(v any) any { return v }, nil); !errors.Is(err, api.ErrDiskBehind) {
 		t.Errorf("a delete: got %v, want disk_behind", err)
 	}
 	hasExactly(t, "before the flush", s, ids)

@@ -8,7 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestMisdatedEvents: an event that a wrong clock has dated years ahead goes when it is too old, by what came behind it, and keeps no later one. What is young stays.
+// TestMisdatedEvents: an event that a wrong clock has dated years ahead goes when it is too old, by what came behind
+// it, and keeps no later one. What is young stays.
 func TestMisdatedEvents(t *testing.T) {
 	now, stamps := &clock{at: time.Unix(1_800_000_000, 0)}, &clock{at: time.Unix(1_800_000_000, 0)}
 	s := openLone(t, options{Now: now.now, Stamp: stamps.now})
@@ -34,7 +35,8 @@ func TestMisdatedEvents(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(read.Events) > 0 && read.Events[0].Version != state.FirstVersion {
-			t.Errorf("events from version %d on are kept, and those from %d on are shown", state.FirstVersion, read.Events[0].Version)
+			t.Errorf("events from version %d on are kept, and those from %d on are shown",
+				state.FirstVersion, read.Events[0].Version)
 		}
 		return ids(read.Events)
 	}

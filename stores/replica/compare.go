@@ -135,7 +135,8 @@ func (d *doubts) resolve(p raftnode.Place) bool {
 	lasts := d.asked == doubtLasts
 	d.mu.Unlock()
 	if lasts {
-		s.Log.Error("the store's replicas differ, and no majority has the same; nothing is changed. See docs/verifying.md#replicas-that-differ", "place", p, "error", damage)
+		s.Log.Error("the store's replicas differ, and no majority has the same; nothing is changed. "+
+			"See docs/verifying.md#replicas-that-differ", "place", p, "error", damage)
 	}
 	return false
 }

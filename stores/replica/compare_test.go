@@ -16,7 +16,8 @@ func TestWhatCannotBeReadNowIsNotDamaged(t *testing.T) {
 	nodes, ids := storetest.Nodes(t, 3)
 	var replicas []*Replica
 	for _, node := range nodes {
-		replicas = append(replicas, openAt(t, newHost(t, node, options{}), Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids}, nil))
+		replicas = append(replicas,
+			openAt(t, newHost(t, node, options{}), Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids}, nil))
 	}
 	if !storetest.ComesTrue(t, func() bool {
 		return slices.ContainsFunc(replicas, func(s *Replica) bool { return appendTo(s, "s", "e1", 1) == nil })

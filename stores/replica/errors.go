@@ -17,10 +17,12 @@ var ErrFellAsleep = api.ErrTimeout.With("the store has fallen asleep; ask again"
 // closed is what readers are told whom the store's closing overtook.
 func (s *core) closed() *api.Error {
 	if s.closeReason() == Dropped {
-		return api.ErrStoreNotFound.With("there is no store %q any more: it was dropped; create it with config.write.put.%s", s.Name(), s.Name())
+		return api.ErrStoreNotFound.With("there is no store %q any more: it was dropped; "+
+			"create it with config.write.put.%s", s.Name(), s.Name())
 	}
 	if s.Damage() != nil {
-		return api.ErrReplicaDamaged.With("this node's replica of store %s is damaged and set aside; ask again to reach another node", s.Name())
+		return api.ErrReplicaDamaged.With("this node's replica of store %s is damaged and set aside; "+
+			"ask again to reach another node", s.Name())
 	}
 	return s.shuttingDown()
 }
@@ -32,9 +34,11 @@ func (s *core) shuttingDown() *api.Error {
 // NotLeader is the refusal of a write by a replica that has this view of the leadership.
 func (s *core) NotLeader(l raftnode.Leadership) *api.Error {
 	if l.Leader == "" || l.Role != raftnode.Follower {
-		return api.ErrNoLeader.With("store %s has no leader at the moment; nothing was written; retry shortly", s.Name())
+		return api.ErrNoLeader.With("store %s has no leader at the moment; nothing was written; retry shortly",
+			s.Name())
 	}
-	err := api.ErrNotLeader.With("store %s is led by %s; nothing was written; retry to reach it", s.Name(), raftnode.ServerName(l.Leader))
+	err := api.ErrNotLeader.With("store %s is led by %s; nothing was written; retry to reach it",
+		s.Name(), raftnode.ServerName(l.Leader))
 	err.Leader = raftnode.ServerName(l.Leader)
 	return err
 }
@@ -46,7 +50,8 @@ func (s *core) APIError(err error) *api.Error {
 	case errors.As(err, &known):
 		return known
 	case errors.Is(err, raftnode.ErrOutcomeUnknown):
-		return api.ErrOutcomeUnknown.With("store %s lost its leader while the write was under way; send an append again with the same event ids, and read before you repeat a delete", s.Name())
+		return api.ErrOutcomeUnknown.With("store %s lost its leader while the write was under way; "+
+			"send an append again with the same event ids, and read before you repeat a delete", s.Name())
 	case errors.Is(err, raftnode.ErrNoLeader):
 		return api.ErrNoLeader.With("store %s has no leader that a majority follows; retry shortly", s.Name())
 	case errors.Is(err, raftnode.ErrClosed):
@@ -56,7 +61,8 @@ func (s *core) APIError(err error) *api.Error {
 	case errors.Is(err, raftnode.ErrNotLeader):
 		return s.NotLeader(s.Group.Leadership())
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return api.ErrTimeout.With("store %s did not answer in time; check that a majority of its nodes is up", s.Name())
+		return api.ErrTimeout.With("store %s did not answer in time; check that a majority of its nodes is up",
+			s.Name())
 	}
 	s.Log.Error("request failed", "error", err)
 	if errors.Is(err, fsm.ErrDamaged) {
@@ -70,7 +76,8 @@ func (s *core) APIError(err error) *api.Error {
 func (s *core) LeaderError(err error) *api.Error {
 	e := s.APIError(err)
 	if errors.Is(e, api.ErrReplicaDamaged) {
-		return api.ErrInternal.With("the replica that leads store %s is damaged (%v); have another one lead it: quorate cluster transfer %s", s.Name(), err, s.Name())
+		return api.ErrInternal.With("the replica that leads store %s is damaged (%v); have another one lead it: "+
+			"quorate cluster transfer %s", s.Name(), err, s.Name())
 	}
 	return e
 }
@@ -81,12 +88,14 @@ func (s *core) LeaderError(err error) *api.Error {
 func (s *core) metDamage(err error) *api.Error {
 	if s.Lone() {
 		s.Examine() // a replica that has moved away may have the event
-		return api.ErrInternal.With("store %s has no other replica than this damaged one (%v); what can still be read is left as it is; "+
-			"run quorate verify %[1]s, and if it stays damaged, see docs/verifying.md#if-no-replica-is-sound", s.Name(), err)
+		return api.ErrInternal.With("store %s has no other replica than this damaged one (%v); "+
+			"what can still be read is left as it is; run quorate verify %[1]s, and if it stays damaged, "+
+			"see docs/verifying.md#if-no-replica-is-sound", s.Name(), err)
 	}
 	if event, ok := errors.AsType[*fsm.DamagedEvent](err); ok { // another replica's may do, sooner than all is read
 		s.Doubt(raftnode.Place{At: event.Position})
 	}
 	s.Examine()
-	return api.ErrReplicaDamaged.With("this node's replica of store %s is damaged (%v); ask again to reach another node", s.Name(), err)
+	return api.ErrReplicaDamaged.With("this node's replica of store %s is damaged (%v); "+
+		"ask again to reach another node", s.Name(), err)
 }

@@ -35,11 +35,14 @@ func TestOrigins(t *testing.T) {
 	s := openLone(t, options{})
 	from := func(source string) *Append {
 		return &Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{
-			ID: "1", Type: "T", Data: json.RawMessage(`20`), Metadata: json.RawMessage(`{"ce-source":"` + source + `","ce-time":"2001-02-03T04:05:06Z"}`),
+			ID: "1", Type: "T", Data: json.RawMessage(`20`),
+			Metadata: json.RawMessage(`{"ce-source":"` + source + `","ce-time":"2001-02-03T04:05:06Z"}`),
 		}}}
 	}
 	happened := time.Date(2015, 1, 2, 3, 4, 5, 6000, time.FixedZone("", 3600))
-	history := &Append{Stream: "h", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "h", Type: "T", Time: &happened}}}
+	history := &Append{
+		Stream: "h", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "h", Type: "T", Time: &happened}},
+	}
 	take := func(a *Append, version uint64, duplicate bool) {
 		t.Helper()
 		if res, err := s.Append(a); err != nil || res.Version != version || res.Duplicate != duplicate {
@@ -55,7 +58,8 @@ func TestOrigins(t *testing.T) {
 	if err != nil || len(page.Events) != 4 {
 		t.Fatalf("%+v, %v", page, err)
 	}
-	if e := page.Events[1]; !e.Time.Equal(time.Date(2001, 2, 3, 4, 5, 6, 0, time.UTC)) || !strings.Contains(string(e.Metadata), `"ce-time":"2001-02-03T04:05:06Z"`) {
+	if e := page.Events[1]; !e.Time.Equal(time.Date(2001, 2, 3, 4, 5, 6, 0, time.UTC)) ||
+		!strings.Contains(string(e.Metadata), `"ce-time":"2001-02-03T04:05:06Z"`) {
 		t.Errorf("a CloudEvent happened at %v, its metadata are %s", e.Time, e.Metadata)
 	}
 	if e := page.Events[2]; !e.Time.Equal(happened) {
@@ -63,7 +67,8 @@ func TestOrigins(t *testing.T) {
 	}
 	tomorrow := time.Now().Add(api.MaxAhead + time.Hour)
 	history.Events = append(history.Events, api.NewEvent{Type: "T", Time: &tomorrow})
-	if _, err := s.Append(history); !errors.Is(err, api.ErrBadRequest) || !strings.Contains(err.Description, "events[1]: time") {
+	if _, err := s.Append(history); !errors.Is(err, api.ErrBadRequest) ||
+		!strings.Contains(err.Description, "events[1]: time") {
 		t.Errorf("an event that has not happened yet: %v", err)
 	}
 }

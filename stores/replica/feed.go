@@ -28,7 +28,9 @@ func (s *reader) Feed(after uint64) *Feed { return &Feed{store: s, after: after}
 func (f *Feed) Next(ctx context.Context) ([]api.Event, error) {
 	for {
 		changed := f.store.Machine.Changed()
-		page, err := f.store.Machine.ReadAll(fsm.AllQuery{After: f.after, Limit: feedPage, MaxBytes: api.MaxPageBytes, Now: f.store.AgedBy()})
+		page, err := f.store.Machine.ReadAll(fsm.AllQuery{
+			After: f.after, Limit: feedPage, MaxBytes: api.MaxPageBytes, Now: f.store.AgedBy(),
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -151,7 +153,8 @@ func (f *liveFeed) run() {
 			f.store.cfg.AwaitTurn(todo.term)
 		}
 		page, err := f.store.Machine.ReadAll(fsm.AllQuery{
-			After: todo.next - 1, Limit: int(min(todo.last-todo.next+1, feedPage)), MaxBytes: api.MaxPageBytes, Gone: true,
+			After: todo.next - 1, Limit: int(min(todo.last-todo.next+1, feedPage)),
+			MaxBytes: api.MaxPageBytes, Gone: true,
 		})
 		events := upTo(page.Events, todo.last)
 		if err != nil || len(events) == 0 {
@@ -161,7 +164,8 @@ func (f *liveFeed) run() {
 		}
 		for i := range events {
 			if !f.proven(todo.term) { // checked for each event, because this process may be paused at any time
-				f.store.Log.Info("events are not published live: this node led when they were appended, but another node has taken over since", "from", events[i].Position, "to", todo.last)
+				f.store.Log.Info("events are not published live: this node led when they were appended, "+
+					"but another node has taken over since", "from", events[i].Position, "to", todo.last)
 				f.advance(todo.last)
 				break
 			}

@@ -6,12 +6,14 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// However often a store's state file is flushed by something else than its timer, and the store written to again, no more than one timed flush of it is due.
+// However often a store's state file is flushed by something else than its timer, and the store written to again, no
+// more than one timed flush of it is due.
 func TestTimedFlushesDoNotPileUp(t *testing.T) {
 	s := openLone(t, options{})
 	for i := range 200 {
 		done := make(chan *api.Error, 1)
-		if err := s.Begin(&Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}}}, func(_ any, err *api.Error) { done <- err }); err != nil {
+		if err := s.Begin(&Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}}},
+			func(_ any, err *api.Error) { done <- err }); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-done; err != nil {

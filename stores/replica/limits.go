@@ -93,20 +93,24 @@ func (s *writer) admit(a *Append, bytes int64) (release func(), refused *api.Err
 
 func (s *writer) tooLarge(a *Append, l *api.Limits) *api.Error {
 	if l.MaxAppendEvents > 0 && len(a.Events) > l.MaxAppendEvents {
-		return api.ErrTooLarge.With("%d events; the limit max_append_events of store %s is %d; split the append; nothing was written", len(a.Events), s.Name(), l.MaxAppendEvents)
+		return api.ErrTooLarge.With("%d events; the limit max_append_events of store %s is %d; "+
+			"split the append; nothing was written", len(a.Events), s.Name(), l.MaxAppendEvents)
 	}
 	sum := 0
 	for i := range a.Events {
 		e := &a.Events[i]
 		n := e.Size()
 		if l.MaxEventBytes > 0 && n > l.MaxEventBytes {
-			return api.ErrTooLarge.With("events[%d]: data and metadata have %d bytes; the limit max_event_bytes of store %s is %d; keep large bodies elsewhere and append a reference; nothing was written",
+			return api.ErrTooLarge.With("events[%d]: data and metadata have %d bytes; the limit max_event_bytes "+
+				"of store %s is %d; keep large bodies elsewhere and append a reference; nothing was written",
 				i, n, s.Name(), l.MaxEventBytes)
 		}
 		sum += n
 	}
 	if l.MaxAppendBytes > 0 && sum > l.MaxAppendBytes {
-		return api.ErrTooLarge.With("data and metadata of all events have %d bytes; the limit max_append_bytes of store %s is %d; split the append; nothing was written", sum, s.Name(), l.MaxAppendBytes)
+		return api.ErrTooLarge.With("data and metadata of all events have %d bytes; "+
+			"the limit max_append_bytes of store %s is %d; split the append; nothing was written",
+			sum, s.Name(), l.MaxAppendBytes)
 	}
 	return nil
 }
@@ -119,12 +123,13 @@ func (s *writer) tooFull(l *api.Limits) *api.Error {
 	case n < l.MaxBytes:
 		return nil
 	case s.batcher.busy(): // an earlier attempt of this append may be in flight
-		e := api.ErrRateLimited.With("store %s has %d bytes, its limit max_bytes is %d, and appends are under way; nothing was written; ask again to learn whether it is full", s.Name(), n, l.MaxBytes)
+		e := api.ErrRateLimited.With("store %s has %d bytes, its limit max_bytes is %d, and appends are under way; "+
+			"nothing was written; ask again to learn whether it is full", s.Name(), n, l.MaxBytes)
 		e.RetryAfterMS = 10
 		return e
 	}
-	return api.ErrStoreFull.With("store %s has %d bytes, and its limit max_bytes is %d; nothing was written; raise the limit (%s), or use another store",
-		s.Name(), n, l.MaxBytes, s.raise("max-bytes"))
+	return api.ErrStoreFull.With("store %s has %d bytes, and its limit max_bytes is %d; nothing was written; "+
+		"raise the limit (%s), or use another store", s.Name(), n, l.MaxBytes, s.raise("max-bytes"))
 }
 
 // AdmitBytes refuses a write other than an append when the store or a disk is full. The caller must then
@@ -174,7 +179,8 @@ func (s *writer) openStreams(a *Append, l *api.Limits) (release func(), refused 
 			return nil, s.APIError(err)
 		}
 		if ours > 0 && streams+uint64(missing) > uint64(l.MaxStreams) {
-			return nil, api.ErrStoreFull.With("store %s has %d streams, and its limit max_streams is %d; nothing was written; append to an existing stream, or raise the limit (%s)",
+			return nil, api.ErrStoreFull.With("store %s has %d streams, and its limit max_streams is %d; "+
+				"nothing was written; append to an existing stream, or raise the limit (%s)",
 				s.Name(), streams, l.MaxStreams, s.raise("max-streams"))
 		}
 	}
@@ -211,7 +217,8 @@ func (s *writer) tooOften() *api.Error {
 	}
 	r.CancelAt(now)
 	wait = max(wait.Round(time.Millisecond), time.Millisecond)
-	e := api.ErrRateLimited.With("the limit max_appends_per_second of store %s is %d; nothing was written; retry after %v, put several events into one append, or raise the limit (%s)",
+	e := api.ErrRateLimited.With("the limit max_appends_per_second of store %s is %d; "+
+		"nothing was written; retry after %v, put several events into one append, or raise the limit (%s)",
 		s.Name(), limit, wait, s.raise("max-appends-per-second"))
 	e.RetryAfterMS = wait.Milliseconds()
 	return e

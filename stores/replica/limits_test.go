@@ -29,11 +29,16 @@ func (c *clock) move(d time.Duration) {
 	c.at = c.at.Add(d)
 }
 
-// TestLimits: every limit refuses what is beyond it with an error that names it, its value and what to do, takes what is within it, and writes nothing of what it refuses.
+// TestLimits: every limit refuses what is beyond it with an error that names it, its value and what to do, takes what
+// is within it, and writes nothing of what it refuses.
 func TestLimits(t *testing.T) {
 	s := openLone(t, options{})
 	three := func() *api.Error {
-		_, err := s.Append(&Append{Stream: "a", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Data: []byte("11")}, {Type: "T", Data: []byte("22")}, {Type: "T", Data: []byte("33")}}})
+		_, err := s.Append(&Append{Stream: "a", Expected: api.ExpectAny, Events: []api.NewEvent{
+			{Type: "T", Data: []byte("11")},
+			{Type: "T", Data: []byte("22")},
+			{Type: "T", Data: []byte("33")},
+		}})
 		return err
 	}
 	for _, row := range []struct {
@@ -43,20 +48,29 @@ func TestLimits(t *testing.T) {
 		want           *api.Error
 		description    string
 	}{
-		{"event bytes", api.Limits{MaxEventBytes: 10}, func() *api.Error { return appendTo(s, "a", "", 11) }, func() *api.Error { return appendTo(s, "a", "", 10) }, api.ErrTooLarge, "max_event_bytes of store orders is 10"},
-		{"append bytes", api.Limits{MaxAppendBytes: 5}, three, func() *api.Error { return appendTo(s, "a", "", 5) }, api.ErrTooLarge, "max_append_bytes of store orders is 5"},
-		{"events", api.Limits{MaxAppendEvents: 2}, three, func() *api.Error { return appendTo(s, "a", "", 1) }, api.ErrTooLarge, "max_append_events of store orders is 2"},
-		{"streams", api.Limits{MaxStreams: 1}, func() *api.Error { return appendTo(s, "b", "", 1) }, three, api.ErrStoreFull, "max_streams is 1"},
-		{"bytes", api.Limits{MaxBytes: 1}, func() *api.Error { return appendTo(s, "a", "", 1) }, nil, api.ErrStoreFull, "max_bytes is 1"},
+		{"event bytes", api.Limits{MaxEventBytes: 10}, func() *api.Error { return appendTo(s, "a", "", 11) },
+			func() *api.Error { return appendTo(s, "a", "", 10) },
+			api.ErrTooLarge, "max_event_bytes of store orders is 10"},
+		{"append bytes", api.Limits{MaxAppendBytes: 5}, three, func() *api.Error { return appendTo(s, "a", "", 5) },
+			api.ErrTooLarge, "max_append_bytes of store orders is 5"},
+		{"events", api.Limits{MaxAppendEvents: 2}, three, func() *api.Error { return appendTo(s, "a", "", 1) },
+			api.ErrTooLarge, "max_append_events of store orders is 2"},
+		{"streams", api.Limits{MaxStreams: 1}, func() *api.Error { return appendTo(s, "b", "", 1) },
+			three, api.ErrStoreFull, "max_streams is 1"},
+		{"bytes", api.Limits{MaxBytes: 1}, func() *api.Error { return appendTo(s, "a", "", 1) },
+			nil, api.ErrStoreFull, "max_bytes is 1"},
 	} {
 		s.SetLimits(row.limits)
 		before, _ := s.Info(t.Context(), api.InfoRequest{})
 		err := row.beyond()
-		if !errors.Is(err, row.want) || !strings.Contains(err.Description, row.description) || !strings.Contains(err.Description, "nothing was written") || err.Retryable() {
+		if !errors.Is(err, row.want) || !strings.Contains(err.Description, row.description) ||
+			!strings.Contains(err.Description, "nothing was written") || err.Retryable() {
 			t.Errorf("%s: beyond: got %v, want %s that says %q", row.name, err, row.want.Name, row.description)
 		}
-		if after, _ := s.Info(t.Context(), api.InfoRequest{}); after.Events != before.Events || after.Limits != row.limits {
-			t.Errorf("%s: there were %d events and are %d; limits %+v", row.name, before.Events, after.Events, after.Limits)
+		if after, _ := s.Info(t.Context(), api.InfoRequest{}); after.Events != before.Events ||
+			after.Limits != row.limits {
+			t.Errorf("%s: there were %d events and are %d; limits %+v",
+				row.name, before.Events, after.Events, after.Limits)
 		}
 		if row.within == nil {
 			s.SetLimits(api.Limits{})
@@ -68,7 +82,8 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// TestLimitsAndRetries: an append that was taken is still answered with its first result when it comes again after the store became full, or its limits lower.
+// TestLimitsAndRetries: an append that was taken is still answered with its first result when it comes again after the
+// store became full, or its limits lower.
 func TestLimitsAndRetries(t *testing.T) {
 	s := openLone(t, options{})
 	if err := appendTo(s, "a", "id-1", 100); err != nil {
@@ -76,14 +91,17 @@ func TestLimitsAndRetries(t *testing.T) {
 	}
 	for _, l := range []api.Limits{{MaxBytes: 1}, {MaxEventBytes: 1}, {MaxStreams: 1}} {
 		s.SetLimits(l)
-		res, err := s.Append(&Append{Stream: "a", Expected: api.ExpectNoStream, Events: []api.NewEvent{{ID: "id-1", Type: "T", DataBase64: make([]byte, 100)}}})
+		res, err := s.Append(&Append{Stream: "a", Expected: api.ExpectNoStream, Events: []api.NewEvent{{
+			ID: "id-1", Type: "T", DataBase64: make([]byte, 100),
+		}}})
 		if err != nil || !res.Duplicate {
 			t.Errorf("%+v: the retry: %+v, %v", l, res, err)
 		}
 	}
 }
 
-// TestStreamLimitIsExact: of many appends at once, each to a stream of its own, exactly as many succeed as the limit has room for; those to one stream count once.
+// TestStreamLimitIsExact: of many appends at once, each to a stream of its own, exactly as many succeed as the limit
+// has room for; those to one stream count once.
 func TestStreamLimitIsExact(t *testing.T) {
 	s := openLone(t, options{})
 	s.SetLimits(api.Limits{MaxStreams: 20})
@@ -127,7 +145,8 @@ func TestRate(t *testing.T) {
 			}
 		}
 		err := appendTo(s, "a", "", 1)
-		if !errors.Is(err, api.ErrRateLimited) || !err.Retryable() || err.RetryAfterMS != 200 || !strings.Contains(err.Description, "max_appends_per_second of store orders is 5") {
+		if !errors.Is(err, api.ErrRateLimited) || !err.Retryable() || err.RetryAfterMS != 200 ||
+			!strings.Contains(err.Description, "max_appends_per_second of store orders is 5") {
 			t.Fatalf("round %d: got %v, retry_after_ms %d", round, err, err.RetryAfterMS)
 		}
 		c.move(time.Duration(err.RetryAfterMS) * time.Millisecond)

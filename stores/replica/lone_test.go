@@ -44,7 +44,8 @@ func openAt(t *testing.T, h *Host, spec Spec, onCommitted func([]api.Event)) *Re
 	serves := make(chan struct{})
 	served, nothing := sync.OnceFunc(func() { close(serves) }), func() {}
 	s := New(h, Config{
-		Spec: spec, Dir: t.TempDir(), OnCommitted: onCommitted, OnGone: nothing, OnErasure: nothing, OnRestored: nothing, OnDamage: nothing,
+		Spec: spec, Dir: t.TempDir(), OnCommitted: onCommitted, OnGone: nothing,
+		OnErasure: nothing, OnRestored: nothing, OnDamage: nothing,
 		OnLeadership: func(l raftnode.Leadership) {
 			if l.Role == raftnode.Serving {
 				served()
@@ -70,7 +71,9 @@ func openLone(t *testing.T, o options) *Replica {
 
 // appendTo appends an event with so many bytes of data; id may be empty.
 func appendTo(s *Replica, stream, id string, bytes int) *api.Error {
-	_, err := s.Append(&Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{ID: id, Type: "T", DataBase64: make([]byte, bytes)}}})
+	_, err := s.Append(&Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{
+		ID: id, Type: "T", DataBase64: make([]byte, bytes),
+	}}})
 	return err
 }
 

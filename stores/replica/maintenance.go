@@ -120,14 +120,17 @@ func (s *Replica) giveBack() (more bool) {
 	case err != nil:
 		s.Log.Error("space was not given back", "error", err)
 	case n > 0:
-		s.Log.Info("space of events that are gone was given back", "bytes", n, "in_all", s.givenBack.Load(), "events_scavenged", s.scavenged.Load())
+		s.Log.Info("space of events that are gone was given back",
+			"bytes", n, "in_all", s.givenBack.Load(), "events_scavenged", s.scavenged.Load())
 	}
 	return more && err == nil
 }
 
 // ForScrubbing returns what package scrub needs of the replica. wake wakes its store.
 func (s *Replica) ForScrubbing(wake func()) *scrub.Replica {
-	return &scrub.Replica{Group: s.Group, Machine: s.Machine, Scavenged: &s.scavenged, EndBackups: s.keySets.endBefore, Wake: wake}
+	return &scrub.Replica{
+		Group: s.Group, Machine: s.Machine, Scavenged: &s.scavenged, EndBackups: s.keySets.endBefore, Wake: wake,
+	}
 }
 
 // Scavenged returns how many events this replica has scavenged since it was opened, and how many

@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestTend: events that are too old are gone for readers at once, then for good by the leader's expiry, and then their space is given back; what is not too old stays.
+// TestTend: events that are too old are gone for readers at once, then for good by the leader's expiry, and then their
+// space is given back; what is not too old stays.
 func TestTend(t *testing.T) {
 	var clock atomic.Int64
 	clock.Store(1_800_000_000)
@@ -22,7 +23,9 @@ func TestTend(t *testing.T) {
 	set("a", api.StreamMetadataRequest{MaxAge: 60})
 	for i := range 40 { // so many streams that their expiries take several rounds
 		set(fmt.Sprint("b", i), api.StreamMetadataRequest{MaxAge: 60})
-		if _, err := s.Append(&Append{Stream: fmt.Sprint("b", i), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}}}); err != nil {
+		if _, err := s.Append(&Append{
+			Stream: fmt.Sprint("b", i), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -74,18 +77,21 @@ func TestTend(t *testing.T) {
 	}
 	events, bytes := s.Scavenged()
 	if events != 2540 || bytes < 5<<20 || info().DiskBytes > before/2 {
-		t.Errorf("%d events were scavenged, %d bytes given back; the disk holds %d of %d", events, bytes, info().DiskBytes, before)
+		t.Errorf("%d events were scavenged, %d bytes given back; the disk holds %d of %d",
+			events, bytes, info().DiskBytes, before)
 	}
 	set("a", api.StreamMetadataRequest{MaxAge: 1_000_000})
 	if n := count(); n != 3 {
 		t.Errorf("with a higher age there are %d events, want 3", n)
 	}
-	if r, err := s.ReadAll(t.Context(), api.ReadAllRequest{}); err != nil || len(r.Events) != 3 || r.Events[0].Position != 2541 {
+	if r, err := s.ReadAll(t.Context(), api.ReadAllRequest{}); err != nil || len(r.Events) != 3 ||
+		r.Events[0].Position != 2541 {
 		t.Errorf("the store has %d events, the first at %d, %v", len(r.Events), r.Events[0].Position, err)
 	}
 }
 
-// TestLiveEventsAreThoseAppended: what an append itself makes gone, by a maximal count, is published all the same, each event once.
+// TestLiveEventsAreThoseAppended: what an append itself makes gone, by a maximal count, is published all the
+// same, each event once.
 func TestLiveEventsAreThoseAppended(t *testing.T) {
 	published := make(chan api.Event, 100)
 	s := openLone(t, options{OnCommitted: func(events []api.Event) {
@@ -96,7 +102,9 @@ func TestLiveEventsAreThoseAppended(t *testing.T) {
 	setMetadata(t, s, "last", api.StreamMetadataRequest{MaxCount: 1})
 	const n = 30
 	for i := 0; i < n; i += 3 {
-		if _, err := s.Append(&Append{Stream: "last", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "A"}, {Type: "B"}, {Type: "C"}}}); err != nil {
+		if _, err := s.Append(&Append{
+			Stream: "last", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "A"}, {Type: "B"}, {Type: "C"}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -110,7 +118,8 @@ func TestLiveEventsAreThoseAppended(t *testing.T) {
 			t.Fatalf("%d of %d events were published", i, n)
 		}
 	}
-	if r, err := s.ReadStream(t.Context(), "last", api.ReadStreamRequest{}); err != nil || len(r.Events) != 1 || r.Events[0].Version != n-1 {
+	if r, err := s.ReadStream(t.Context(), "last", api.ReadStreamRequest{}); err != nil || len(r.Events) != 1 ||
+		r.Events[0].Version != n-1 {
 		t.Errorf("%+v, %v; want only version %d", r, err, n-1)
 	}
 	if len(published) > 0 {

@@ -24,7 +24,8 @@ func (s *core) Prove(ctx context.Context, term uint64) *api.Error {
 	case errors.Is(err, raftnode.ErrNotLeader) && l.Role == raftnode.Follower && l.Leader != "":
 		return s.NotLeader(l)
 	}
-	return api.ErrNoLeader.With("store %s has no leader that a majority follows; nothing was written; retry shortly", s.Name())
+	return api.ErrNoLeader.With("store %s has no leader that a majority follows; nothing was written; retry shortly",
+		s.Name())
 }
 
 // Refuse delivers a refusal that is based on this replica's state, which the caller read after obtaining

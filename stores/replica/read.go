@@ -31,7 +31,8 @@ func (s *reader) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 		}
 	case api.Local:
 	default:
-		return api.ErrBadRequest.With("consistency %q is not known; use %q (default) or %q", o.Consistency, api.Linearizable, api.Local)
+		return api.ErrBadRequest.With("consistency %q is not known; use %q (default) or %q",
+			o.Consistency, api.Linearizable, api.Local)
 	}
 	if o.MinPosition > 0 && o.MinPosition > s.Machine.LastPosition() {
 		turn.Yield()
@@ -41,14 +42,17 @@ func (s *reader) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 		if err := s.Machine.WaitPosition(ctx, o.MinPosition); err != nil && s.IsClosing() {
 			return s.closed()
 		} else if err != nil {
-			return api.ErrPositionAhead.With("store %s has not reached position %d on this node; retry, or ask for a lower min_position", s.Name(), o.MinPosition)
+			return api.ErrPositionAhead.With("store %s has not reached position %d on this node; "+
+				"retry, or ask for a lower min_position", s.Name(), o.MinPosition)
 		}
 	}
 	return turn.Take(ctx)
 }
 
 // ReadStream reads a page of one stream. With WaitMS it waits for a first event.
-func (s *reader) ReadStream(ctx context.Context, stream string, r api.ReadStreamRequest) (*api.ReadResponse, *api.Error) {
+func (s *reader) ReadStream(
+	ctx context.Context, stream string, r api.ReadStreamRequest,
+) (*api.ReadResponse, *api.Error) {
 	if err := api.CheckStreamName(stream); err != nil {
 		return nil, err
 	}
@@ -59,7 +63,10 @@ func (s *reader) ReadStream(ctx context.Context, stream string, r api.ReadStream
 	if err := checkStreamQuery(r.Query); err != nil {
 		return nil, err
 	}
-	q := fsm.StreamQuery{Limit: limit, MaxBytes: api.MaxPageBytes, Backward: r.Backward, FromEnd: r.Backward && r.From == nil, Now: s.AgedBy()}
+	q := fsm.StreamQuery{
+		Limit: limit, MaxBytes: api.MaxPageBytes, Backward: r.Backward,
+		FromEnd: r.Backward && r.From == nil, Now: s.AgedBy(),
+	}
 	q.Since, q.Query = Micros(r.FromTime), r.Query
 	if r.From != nil {
 		q.From = *r.From
@@ -70,7 +77,9 @@ func (s *reader) ReadStream(ctx context.Context, stream string, r api.ReadStream
 	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err
 	}
-	other, err := s.continues(ctx, r.Consistency, r.Incarnation, r.Backward, func() (uint64, error) { return s.Machine.LastRead(stream, q.From) })
+	other, err := s.continues(ctx, r.Consistency, r.Incarnation, r.Backward, func() (uint64, error) {
+		return s.Machine.LastRead(stream, q.From)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -98,8 +107,9 @@ func (s *reader) ReadStream(ctx context.Context, stream string, r api.ReadStream
 	}
 	last := page.LastVersion
 	res := &api.ReadResponse{
-		Reply: api.Reply{Type: api.TypeRead}, Store: s.Name(), Incarnation: s.spec.Incarnation, Continues: other, Stream: stream, Snapshot: page.Snapshot, Events: notNil(page.Events),
-		Next: page.Next, End: page.End, LastVersion: &last, LastPosition: page.LastPosition, Applied: page.Applied,
+		Reply: api.Reply{Type: api.TypeRead}, Store: s.Name(), Incarnation: s.spec.Incarnation, Continues: other,
+		Stream: stream, Snapshot: page.Snapshot, Events: notNil(page.Events), Next: page.Next, End: page.End,
+		LastVersion: &last, LastPosition: page.LastPosition, Applied: page.Applied,
 	}
 	if r.Query != nil {
 		res.Scanned = &page.Scanned
@@ -114,7 +124,8 @@ func checkStreamQuery(q *api.Query) *api.Error {
 	}
 	for i := range q.Items {
 		if len(q.Items[i].StreamPrefixes) > 0 {
-			return api.ErrBadRequest.With("query.items[%d]: stream_prefixes make no sense within one stream; leave them out, or read several streams with read.query", i)
+			return api.ErrBadRequest.With("query.items[%d]: stream_prefixes make no sense within one stream; "+
+				"leave them out, or read several streams with read.query", i)
 		}
 	}
 	return q.Check("query")
@@ -140,7 +151,10 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 	if err != nil {
 		return nil, err
 	}
-	q := fsm.AllQuery{Limit: limit, MaxBytes: api.MaxPageBytes, Backward: r.Backward, FromEnd: r.Backward && r.After == nil, Query: r.Query, Now: s.AgedBy()}
+	q := fsm.AllQuery{
+		Limit: limit, MaxBytes: api.MaxPageBytes, Backward: r.Backward, FromEnd: r.Backward && r.After == nil,
+		Query: r.Query, Now: s.AgedBy(),
+	}
 	q.Since = Micros(r.FromTime)
 	if r.After != nil {
 		q.After = *r.After
@@ -149,7 +163,8 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 		return nil, err
 	}
 	after := q.After
-	other, err := s.continues(ctx, r.Consistency, r.Incarnation, r.Backward, func() (uint64, error) { return after, nil })
+	other, err := s.continues(ctx, r.Consistency, r.Incarnation, r.Backward,
+		func() (uint64, error) { return after, nil })
 	if err != nil {
 		return nil, err
 	}
@@ -174,8 +189,9 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 		return nil, err
 	}
 	res := &api.ReadResponse{
-		Reply: api.Reply{Type: api.TypeRead}, Store: s.Name(), Incarnation: s.spec.Incarnation, Continues: other, Events: notNil(page.Events),
-		Next: page.Next, End: page.End, LastPosition: page.LastPosition, Erasures: page.Erasures, Applied: page.Applied,
+		Reply: api.Reply{Type: api.TypeRead}, Store: s.Name(), Incarnation: s.spec.Incarnation,
+		Continues: other, Events: notNil(page.Events), Next: page.Next, End: page.End, LastPosition: page.LastPosition,
+		Erasures: page.Erasures, Applied: page.Applied,
 	}
 	if r.Query != nil {
 		res.Scanned = &page.Next
@@ -244,7 +260,8 @@ func isNotFound(err error) bool { return api.AsError(err).ErrCode == api.ErrStre
 func CheckPage(limit, waitMS int, backward bool) (int, *api.Error) {
 	switch {
 	case limit < 0 || limit > api.MaxReadLimit:
-		return 0, api.ErrBadRequest.With("limit %d is out of range; 1 to %d, or leave it out for %d", limit, api.MaxReadLimit, DefaultLimit)
+		return 0, api.ErrBadRequest.With("limit %d is out of range; 1 to %d, or leave it out for %d",
+			limit, api.MaxReadLimit, DefaultLimit)
 	case waitMS < 0 || waitMS > api.MaxWait:
 		return 0, api.ErrBadRequest.With("wait_ms %d is out of range; 0 to %d", waitMS, api.MaxWait)
 	case waitMS > 0 && backward:
@@ -277,7 +294,9 @@ func (s *reader) Streams(ctx context.Context, r api.StreamsRequest) (*api.Stream
 	if err != nil {
 		return nil, s.APIError(err)
 	}
-	res := &api.StreamsResponse{Reply: api.Reply{Type: api.TypeStreams}, Store: s.Name(), Streams: page, End: end, Applied: applied}
+	res := &api.StreamsResponse{
+		Reply: api.Reply{Type: api.TypeStreams}, Store: s.Name(), Streams: page, End: end, Applied: applied,
+	}
 	if page == nil {
 		res.Streams = []api.StreamInfo{}
 	}
@@ -307,7 +326,8 @@ func (s *Replica) Info(ctx context.Context, r api.InfoRequest) (*api.StoreInfoRe
 	res := &api.StoreInfoResponse{
 		Reply: api.Reply{Type: api.TypeStoreInfo}, Store: s.Name(), Incarnation: s.spec.Incarnation,
 		Leader: raftnode.ServerName(l.Leader), Term: l.Term, Asleep: s.Asleep(), History: history,
-		Streams: info.Streams, Events: info.Events, LastPosition: info.LastPosition, DiskBytes: info.DiskBytes, Bytes: info.Bytes, Limits: s.Limits(), Restoring: info.Restoring, Applied: info.Applied,
+		Streams: info.Streams, Events: info.Events, LastPosition: info.LastPosition, DiskBytes: info.DiskBytes,
+		Bytes: info.Bytes, Limits: s.Limits(), Restoring: info.Restoring, Applied: info.Applied,
 	}
 	if res.Asleep {
 		res.Term = s.Group.Term()
@@ -364,8 +384,9 @@ func (s *reader) Event(ctx context.Context, r api.EventRequest) (*api.ReadRespon
 		return nil, s.APIError(err)
 	}
 	return &api.ReadResponse{
-		Reply: api.Reply{Type: api.TypeRead}, Store: s.Name(), Incarnation: s.spec.Incarnation, Events: notNil(page.Events),
-		Next: r.Position, End: true, LastPosition: s.Machine.LastPosition(), Applied: s.Applied(),
+		Reply: api.Reply{Type: api.TypeRead},
+		Store: s.Name(), Incarnation: s.spec.Incarnation, Events: notNil(page.Events), Next: r.Position, End: true,
+		LastPosition: s.Machine.LastPosition(), Applied: s.Applied(),
 	}, nil
 }
 
@@ -430,7 +451,10 @@ func (s *reader) Search(ctx context.Context, r api.SearchRequest) (*api.SearchRe
 
 // candidates reads a page of what the indexes select for a search.
 func (s *reader) candidates(r *api.SearchRequest, limit, maxBytes int) (fsm.AllPage, error) {
-	q := fsm.AllQuery{Limit: limit, MaxBytes: maxBytes, Backward: r.Backward, FromEnd: r.Backward && r.From == nil, Now: s.AgedBy(), Since: Micros(r.FromTime)}
+	q := fsm.AllQuery{
+		Limit: limit, MaxBytes: maxBytes, Backward: r.Backward, FromEnd: r.Backward && r.From == nil,
+		Now: s.AgedBy(), Since: Micros(r.FromTime),
+	}
 	if r.From != nil {
 		q.After = *r.From
 	}
@@ -441,7 +465,8 @@ func (s *reader) candidates(r *api.SearchRequest, limit, maxBytes int) (fsm.AllP
 		return s.Machine.ReadAll(q)
 	}
 	page, err := s.Machine.ReadStream(r.Stream, fsm.StreamQuery{
-		From: q.After, FromEnd: q.FromEnd, Limit: limit, MaxBytes: maxBytes, Backward: q.Backward, Now: q.Now, Since: q.Since, Query: q.Query,
+		From: q.After, FromEnd: q.FromEnd, Limit: limit, MaxBytes: maxBytes, Backward: q.Backward,
+		Now: q.Now, Since: q.Since, Query: q.Query,
 	})
 	return fsm.AllPage{Events: page.Events, Next: page.Next, End: page.End, LastPosition: page.LastPosition}, err
 }
@@ -449,7 +474,9 @@ func (s *reader) candidates(r *api.SearchRequest, limit, maxBytes int) (fsm.AllP
 // Page reads up to limit events that the query selects, after one position and up to another, which
 // may be 0. It does not catch up.
 func (s *reader) Page(after, upTo uint64, limit int, q *api.Query) (fsm.AllPage, error) {
-	return s.Machine.ReadAll(fsm.AllQuery{After: after, UpTo: upTo, Limit: limit, MaxBytes: api.MaxPageBytes, Query: q, Now: s.AgedBy()})
+	return s.Machine.ReadAll(fsm.AllQuery{
+		After: after, UpTo: upTo, Limit: limit, MaxBytes: api.MaxPageBytes, Query: q, Now: s.AgedBy(),
+	})
 }
 
 // EventBytes returns the approximate size of an event. On a page, its strings may take up to twice as many

@@ -17,7 +17,9 @@ import (
 // in this store. read returns the position of the last event that the client read. other is the incarnation
 // if it is not this store's. A replica that may be lagging asks the leader before it refuses. A backward
 // read accepts any position, treating one beyond the end as the end, but no other incarnation.
-func (s *reader) continues(ctx context.Context, consistency string, incarnation uint64, backward bool, read func() (uint64, error)) (other uint64, _ *api.Error) {
+func (s *reader) continues(
+	ctx context.Context, consistency string, incarnation uint64, backward bool, read func() (uint64, error),
+) (other uint64, _ *api.Error) {
 	switch {
 	case incarnation == 0 || backward && incarnation == s.spec.Incarnation:
 		return 0, nil
@@ -64,7 +66,8 @@ func (s *core) sameUpTo(incarnation uint64) uint64 {
 // Beyond refuses a position that the store has not reached. A lagging replica asks the leader first.
 // Without a majority the position cannot be checked, and is accepted.
 func (s *reader) Beyond(ctx context.Context, position uint64) *api.Error {
-	if position <= s.Machine.LastPosition() || s.Catchup(ctx, api.ReadOptions{}) != nil || position <= s.Machine.LastPosition() {
+	if position <= s.Machine.LastPosition() || s.Catchup(ctx, api.ReadOptions{}) != nil ||
+		position <= s.Machine.LastPosition() {
 		return nil
 	}
 	return s.unknownPosition(position, 0)
@@ -80,9 +83,15 @@ func (s *core) unknownPosition(position, incarnation uint64) *api.Error {
 		if position == math.MaxUint64 {
 			what = "the version"
 		}
-		return api.ErrPositionUnknown.With("%s is beyond the end of store %s, whose last event has position %d; if the store was recreated or restored since you saved it, read from the beginning, or resume after a position that you know it has", what, s.Name(), last)
+		return api.ErrPositionUnknown.With("%s is beyond the end of store %s, whose last event has position %d; "+
+			"if the store was recreated or restored since you saved it, read from the beginning, "+
+			"or resume after a position that you know it has", what, s.Name(), last)
 	case same > 0:
-		return api.ErrPositionUnknown.With("store %s is a restored one, incarnation %d, and has the events of incarnation %d up to position %d only; resume after that position and undo the effects of later events, or read from the beginning", s.Name(), now, incarnation, same)
+		return api.ErrPositionUnknown.With("store %s is a restored one, "+
+			"incarnation %d, and has the events of incarnation %d up to position %d only; "+
+			"resume after that position and undo the effects of later events, or read from the beginning",
+			s.Name(), now, incarnation, same)
 	}
-	return api.ErrPositionUnknown.With("store %s was recreated since: it is incarnation %d, and positions and versions of incarnation %d do not apply to it; read from the beginning", s.Name(), now, incarnation)
+	return api.ErrPositionUnknown.With("store %s was recreated since: it is incarnation %d, and positions and "+
+		"versions of incarnation %d do not apply to it; read from the beginning", s.Name(), now, incarnation)
 }

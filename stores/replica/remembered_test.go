@@ -46,15 +46,20 @@ func TestRememberedPositions(t *testing.T) {
 			o := api.ReadOptions{Consistency: consistency}
 			check := func(what string, res *api.ReadResponse, err *api.Error) {
 				t.Helper()
-				if r.refused != errors.Is(err, api.ErrPositionUnknown) || !r.refused && (err != nil || res.Continues != r.continues) {
+				if r.refused != errors.Is(err, api.ErrPositionUnknown) ||
+					!r.refused && (err != nil || res.Continues != r.continues) {
 					t.Errorf("%s, %s, %s: %+v, %v", r.name, what, consistency, res, err)
 				}
 			}
-			res, err := s.ReadAll(t.Context(), api.ReadAllRequest{ReadOptions: o, After: &r.after, Incarnation: r.incarnation, WaitMS: r.wait, Backward: r.backward})
+			res, err := s.ReadAll(t.Context(), api.ReadAllRequest{
+				ReadOptions: o, After: &r.after, Incarnation: r.incarnation, WaitMS: r.wait, Backward: r.backward,
+			})
 			check("all", res, err)
 			// version n is event n+1, so a reader that resumes with version n has read up to position n
 			if r.incarnation > 0 {
-				res, err = s.ReadStream(t.Context(), "a", api.ReadStreamRequest{ReadOptions: o, From: at(r.after), Incarnation: r.incarnation, WaitMS: r.wait, Backward: r.backward})
+				res, err = s.ReadStream(t.Context(), "a", api.ReadStreamRequest{
+					ReadOptions: o, From: at(r.after), Incarnation: r.incarnation, WaitMS: r.wait, Backward: r.backward,
+				})
 				check("stream", res, err)
 			}
 		}

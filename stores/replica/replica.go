@@ -149,7 +149,9 @@ type writer struct {
 // New returns a replica that is not open yet. The functions of cfg are called only once Open is called, so
 // the owner can first set up what they refer to.
 func New(host *Host, cfg Config) *Replica {
-	c := &core{Log: host.Logger.With("store", cfg.Spec.Name), host: host, cfg: cfg, spec: cfg.Spec, self: host.Node.ServerID()}
+	c := &core{
+		Log: host.Logger.With("store", cfg.Spec.Name), host: host, cfg: cfg, spec: cfg.Spec, self: host.Node.ServerID(),
+	}
 	c.lifetime.begin()
 	c.examiner.store, c.doubts.store = c, c
 	c.finding.now = cfg.Finding
@@ -175,8 +177,9 @@ func (s *Replica) Open() error {
 	isConfig := s.Name() == api.ConfigStore
 	var err error
 	s.Group, err = s.host.Node.OpenGroup(raftnode.GroupConfig{
-		ID: s.spec.Group(), Name: s.Name(), Dir: s.cfg.Dir, Machine: s.Machine, Bootstrap: s.spec.Members, Join: s.cfg.Join, ReadOnly: s.cfg.ReadOnly,
-		Quiesce: s.batcher.pause, OnDoubt: s.Doubt, OnSuspect: s.Examine, Verifier: Verifier(s.spec, s.Machine),
+		ID: s.spec.Group(), Name: s.Name(), Dir: s.cfg.Dir, Machine: s.Machine, Bootstrap: s.spec.Members,
+		Join: s.cfg.Join, ReadOnly: s.cfg.ReadOnly, Quiesce: s.batcher.pause, OnDoubt: s.Doubt,
+		OnSuspect: s.Examine, Verifier: Verifier(s.spec, s.Machine),
 		Prompt: isConfig, // the node's readiness depends on this store having a leader
 		OnLeadership: func(l raftnode.Leadership) {
 			<-opened
@@ -213,7 +216,8 @@ func (s *Replica) openMachine() (err error) {
 	}
 	s.Machine, err = fsm.Open(fsm.Config{
 		Path: filepath.Join(s.cfg.Dir, StateFile), Store: s.spec.ID, Incarnation: s.spec.Incarnation, Disk: s.self,
-		Logger: s.Log, OnDirty: onDirty, Shared: s.host.Shared, Prior: prior, OnErasure: s.cfg.OnErasure, OnApplied: s.cfg.OnApplied,
+		Logger: s.Log, OnDirty: onDirty, Shared: s.host.Shared, Prior: prior,
+		OnErasure: s.cfg.OnErasure, OnApplied: s.cfg.OnApplied,
 		OnFatal: func(err error) {
 			if errors.Is(err, fsm.ErrDamaged) {
 				s.SetAside(err)

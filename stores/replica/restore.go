@@ -11,9 +11,13 @@ import (
 // The result is an *api.RestoreResponse.
 func (s *writer) Restore(r api.RestoreRequest, done Done) *api.Error {
 	if err := api.CheckStoreName(r.Restore); err != nil {
-		return api.ErrBadRequest.With("restore %q names no restore; it needs 1 to %d of A-Z a-z 0-9 _ -, the same in all steps", r.Restore, api.MaxStoreName)
+		return api.ErrBadRequest.With("restore %q names no restore; "+
+			"it needs 1 to %d of A-Z a-z 0-9 _ -, the same in all steps", r.Restore, api.MaxStoreName)
 	}
-	c := &fsm.RestoreChange{Restore: r.Restore, Page: r.Page, Events: r.Events, Keys: r.Keys, EventsDigest: r.EventsDigest, KeysDigest: r.KeysDigest}
+	c := &fsm.RestoreChange{
+		Restore: r.Restore, Page: r.Page, Events: r.Events, Keys: r.Keys,
+		EventsDigest: r.EventsDigest, KeysDigest: r.KeysDigest,
+	}
 	switch r.Step {
 	case api.RestoreBegin:
 		c.Op = fsm.RestoreBegin
@@ -37,7 +41,9 @@ func (s *writer) Restore(r api.RestoreRequest, done Done) *api.Error {
 	case api.RestoreEnd:
 		c.Op = fsm.RestoreEnd
 	default:
-		return api.ErrBadRequest.With("step %q is not known; there are %s", r.Step, strings.Join([]string{api.RestoreBegin, api.RestoreEvents, api.RestoreKeys, api.RestoreErased, api.RestoreEnd}, ", "))
+		return api.ErrBadRequest.With("step %q is not known; there are %s", r.Step, strings.Join([]string{
+			api.RestoreBegin, api.RestoreEvents, api.RestoreKeys, api.RestoreErased, api.RestoreEnd,
+		}, ", "))
 	}
 	if err := c.Check(); err != nil {
 		return err
@@ -53,6 +59,8 @@ func (s *writer) Restore(r api.RestoreRequest, done Done) *api.Error {
 		if v.Done {
 			s.cfg.OnRestored()
 		}
-		return &api.RestoreResponse{Reply: api.Reply{Type: api.TypeRestore}, Store: s.Name(), Position: v.Position, Keys: v.Keys, Done: v.Done}
+		return &api.RestoreResponse{
+			Reply: api.Reply{Type: api.TypeRestore}, Store: s.Name(), Position: v.Position, Keys: v.Keys, Done: v.Done,
+		}
 	}, done)
 }

@@ -16,7 +16,8 @@ func (s *writer) PutSnapshot(stream string, r api.SnapshotPutRequest, done Done)
 		return err
 	}
 	c := &fsm.SnapshotChange{
-		Op: fsm.SnapshotPut, Stream: stream, Version: r.Version, Time: s.Stamp(), Keep: r.Keep, Type: r.Type, Data: r.DataBase64, Metadata: api.CompactJSON(r.Metadata),
+		Op: fsm.SnapshotPut, Stream: stream, Version: r.Version, Time: s.Stamp(), Keep: r.Keep, Type: r.Type,
+		Data: r.DataBase64, Metadata: api.CompactJSON(r.Metadata),
 	}
 	if r.Data != nil {
 		c.Data, c.JSON = api.CompactJSON(r.Data), true
@@ -28,7 +29,8 @@ func (s *writer) PutSnapshot(stream string, r api.SnapshotPutRequest, done Done)
 	return s.Change(c, func(value any) any {
 		v := value.(fsm.SnapshotResult)
 		return &api.SnapshotPutResponse{
-			Reply: api.Reply{Type: api.TypeSnapshotPut}, Store: s.Name(), Stream: stream, Version: r.Version, Replaced: v.Replaced, Dropped: v.Dropped,
+			Reply: api.Reply{Type: api.TypeSnapshotPut}, Store: s.Name(), Stream: stream, Version: r.Version,
+			Replaced: v.Replaced, Dropped: v.Dropped,
 		}
 	}, done)
 }
@@ -51,14 +53,17 @@ func (s *writer) admitSnapshot(c *fsm.SnapshotChange) *api.Error {
 		case c.Version >= state.FirstVersion || state.Deleted || state.Tombstoned:
 			return nil
 		}
-		refused = api.ErrWrongVersion.With("the snapshot is of version %d, and of stream %s there are the versions %d to %d: its events are gone; base it on a version that exists", c.Version, c.Stream, state.FirstVersion, state.Version)
+		refused = api.ErrWrongVersion.With("the snapshot is of version %d, "+
+			"and of stream %s there are the versions %d to %d: its events are gone; base it on a version that exists",
+			c.Version, c.Stream, state.FirstVersion, state.Version)
 		refused.ActualVersion = &state.Version
 	}
 	there, _, err := s.Machine.AggregateSnapshot(c.Stream, c.Version)
 	switch {
 	case err != nil:
 		return s.APIError(err)
-	case there == nil || there.Version != c.Version || there.Type != c.Type || (there.Data != nil) != c.JSON || !bytes.Equal(there.Body(), c.Data) || !bytes.Equal(there.Metadata, c.Metadata):
+	case there == nil || there.Version != c.Version || there.Type != c.Type || (there.Data != nil) != c.JSON ||
+		!bytes.Equal(there.Body(), c.Data) || !bytes.Equal(there.Metadata, c.Metadata):
 		return refused
 	}
 	return nil
@@ -69,19 +74,27 @@ func (s *writer) DeleteSnapshots(stream string, r api.SnapshotDeleteRequest, don
 	c := &fsm.SnapshotChange{Op: fsm.SnapshotDropAll, Stream: stream}
 	switch {
 	case r.Version != nil && r.UpTo != nil:
-		return api.ErrBadRequest.With("version and up_to are both given; send one of them, or none to drop all snapshots of the stream")
+		return api.ErrBadRequest.With("version and up_to are both given; " +
+			"send one of them, or none to drop all snapshots of the stream")
 	case r.Version != nil:
 		c.Op, c.Version = fsm.SnapshotDrop, *r.Version
 	case r.UpTo != nil:
 		c.Op, c.Version = fsm.SnapshotDropUpTo, *r.UpTo
 	}
 	return s.Change(c, func(value any) any {
-		return &api.SnapshotDeleteResponse{Reply: api.Reply{Type: api.TypeSnapshotDelete}, Store: s.Name(), Stream: stream, Deleted: value.(fsm.SnapshotResult).Dropped}
+		return &api.SnapshotDeleteResponse{
+			Reply:   api.Reply{Type: api.TypeSnapshotDelete},
+			Store:   s.Name(),
+			Stream:  stream,
+			Deleted: value.(fsm.SnapshotResult).Dropped,
+		}
 	}, done)
 }
 
 // Snapshot reads the newest snapshot of the stream, or the newest that is not above a version.
-func (s *reader) Snapshot(ctx context.Context, stream string, r api.SnapshotRequest) (*api.SnapshotResponse, *api.Error) {
+func (s *reader) Snapshot(
+	ctx context.Context, stream string, r api.SnapshotRequest,
+) (*api.SnapshotResponse, *api.Error) {
 	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err
 	}
@@ -92,13 +105,18 @@ func (s *reader) Snapshot(ctx context.Context, stream string, r api.SnapshotRequ
 	case found == nil && r.At != nil:
 		return nil, api.ErrSnapshotNotFound.With("stream %s has no snapshot at version %d or below", stream, *r.At)
 	case found == nil:
-		return nil, api.ErrSnapshotNotFound.With("stream %s has no snapshot; keep one with write.snapshot.%s", stream, stream)
+		return nil, api.ErrSnapshotNotFound.With("stream %s has no snapshot; keep one with write.snapshot.%s",
+			stream, stream)
 	}
-	return &api.SnapshotResponse{Reply: api.Reply{Type: api.TypeSnapshot}, Store: s.Name(), Stream: stream, Snapshot: found, Applied: applied}, nil
+	return &api.SnapshotResponse{
+		Reply: api.Reply{Type: api.TypeSnapshot}, Store: s.Name(), Stream: stream, Snapshot: found, Applied: applied,
+	}, nil
 }
 
 // Snapshots lists the snapshots of the stream, newest first.
-func (s *reader) Snapshots(ctx context.Context, stream string, r api.SnapshotsRequest) (*api.SnapshotsResponse, *api.Error) {
+func (s *reader) Snapshots(
+	ctx context.Context, stream string, r api.SnapshotsRequest,
+) (*api.SnapshotsResponse, *api.Error) {
 	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err
 	}
@@ -109,7 +127,9 @@ func (s *reader) Snapshots(ctx context.Context, stream string, r api.SnapshotsRe
 	if list == nil {
 		list = []api.SnapshotInfo{}
 	}
-	return &api.SnapshotsResponse{Reply: api.Reply{Type: api.TypeSnapshots}, Store: s.Name(), Stream: stream, Snapshots: list, Applied: applied}, nil
+	return &api.SnapshotsResponse{
+		Reply: api.Reply{Type: api.TypeSnapshots}, Store: s.Name(), Stream: stream, Snapshots: list, Applied: applied,
+	}, nil
 }
 
 // withSnapshot copies a stream read's snapshot options into the query. The events begin after the snapshot,
@@ -119,7 +139,8 @@ func withSnapshot(r *api.ReadStreamRequest, q *fsm.StreamQuery) *api.Error {
 	case r.SnapshotAt != nil && !r.Snapshot:
 		return api.ErrBadRequest.With("snapshot_at goes with \"snapshot\":true")
 	case r.Snapshot && r.Backward:
-		return api.ErrBadRequest.With("snapshot and backward do not go together: the events after a snapshot are read forward")
+		return api.ErrBadRequest.With("snapshot and backward do not go together: " +
+			"the events after a snapshot are read forward")
 	}
 	q.Snapshot, q.SnapshotAt, q.Behind = r.Snapshot, atMost(r.SnapshotAt), r.From == nil
 	return nil

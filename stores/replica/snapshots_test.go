@@ -8,7 +8,8 @@ import (
 	"github.com/quorate/quorate/stores/internal/storetest"
 )
 
-// TestSnapshotOfAFormerLife: both deletes drop a stream's snapshots, also one that was made before the delete and arrives when the stream is back. One that is there may be sent again.
+// TestSnapshotOfAFormerLife: both deletes drop a stream's snapshots, also one that was made before the delete and
+// arrives when the stream is back. One that is there may be sent again.
 func TestSnapshotOfAFormerLife(t *testing.T) {
 	s := openLone(t, options{})
 	var a storetest.Answers
@@ -27,7 +28,9 @@ func TestSnapshotOfAFormerLife(t *testing.T) {
 		}
 	}
 	add("s", 3)
-	if _, err := storetest.Ask[api.StreamStateResponse](&a, func(done Done) *api.Error { return s.DeleteStream("s", api.DeleteStreamRequest{}, done) }); err != nil {
+	if _, err := storetest.Ask[api.StreamStateResponse](&a, func(done Done) *api.Error {
+		return s.DeleteStream("s", api.DeleteStreamRequest{}, done)
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if err := put("s", 2); !errors.Is(err, api.ErrStreamNotFound) {

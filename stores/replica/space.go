@@ -66,7 +66,8 @@ func (d Disk) Spent() bool { return d.Free < d.Reserve/2 }
 
 // Describe returns a human-readable description of the free space on the node's disk.
 func (d Disk) Describe(node string) string {
-	return fmt.Sprintf("the data disk of node %s has %s free, and must keep %s free", node, Megabytes(d.Free), Megabytes(d.Reserve))
+	return fmt.Sprintf("the data disk of node %s has %s free, and must keep %s free",
+		node, Megabytes(d.Free), Megabytes(d.Reserve))
 }
 
 // Megabytes formats a number of bytes for people.
@@ -291,14 +292,17 @@ func (s *writer) tooShort(bytes int64) *api.Error {
 		return nil
 	case moves: // with this error the write waits in its place for the next leader
 		s.host.Space.pressed.Notify()
-		return api.ErrNoLeader.With("%s; another node is about to lead store %s; nothing was written; retry", description, s.Name())
+		return api.ErrNoLeader.With("%s; another node is about to lead store %s; nothing was written; retry",
+			description, s.Name())
 	}
 	if s.batcher.busy() { // an earlier attempt of this append may be in flight
-		e := api.ErrRateLimited.With("%s, and writes to store %s are under way; nothing was written; ask again to learn whether it takes more", description, s.Name())
+		e := api.ErrRateLimited.With("%s, and writes to store %s are under way; nothing was written; "+
+			"ask again to learn whether it takes more", description, s.Name())
 		e.RetryAfterMS = 10
 		return e
 	}
-	return api.ErrStoreFull.With("%s; nothing was written; free space on the full disk: delete events or stores, or enlarge it (see docs/failures.md#a-full-disk); store %s then continues automatically", description, s.Name())
+	return api.ErrStoreFull.With("%s; nothing was written; free space on the full disk: delete events or stores, or "+
+		"enlarge it (see docs/failures.md#a-full-disk); store %s then continues automatically", description, s.Name())
 }
 
 // judgeDisks applies judge to the disks of the store's voters, and describes one that is short.

@@ -9,7 +9,8 @@ import (
 )
 
 func TestJudge(t *testing.T) {
-	room, short, spent := Disk{Up: true, Free: 100, Reserve: 100}, Disk{Up: true, Free: 99, Reserve: 100}, Disk{Up: true, Free: 49, Reserve: 100}
+	room, short, spent := Disk{Up: true, Free: 100, Reserve: 100}, Disk{Up: true, Free: 99, Reserve: 100},
+		Disk{Up: true, Free: 49, Reserve: 100}
 	old, down := Disk{Up: true}, Disk{} // a node that says nothing of its disk has room
 	for _, row := range []struct {
 		what   string
@@ -49,7 +50,11 @@ func TestAppendsTogetherKeepTheReserve(t *testing.T) {
 	resume := s.batcher.pause()
 	answers := make(chan *api.Error, sent)
 	for range sent {
-		a := &Append{Stream: "cart", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: make([]byte, each)}}}
+		a := &Append{
+			Stream:   "cart",
+			Expected: api.ExpectAny,
+			Events:   []api.NewEvent{{Type: "T", DataBase64: make([]byte, each)}},
+		}
 		if err := s.Begin(a, func(_ any, err *api.Error) { answers <- err }); err != nil {
 			answers <- err
 		}

@@ -27,7 +27,9 @@ func (s *writer) TruncateStream(stream string, r api.TruncateStreamRequest, done
 	if err := r.Check(); err != nil {
 		return err
 	}
-	return s.changeStream(&fsm.StreamChange{Op: fsm.StreamTruncate, Stream: stream, Expected: orAny(r.ExpectedVersion), Before: r.Before}, done)
+	return s.changeStream(&fsm.StreamChange{
+		Op: fsm.StreamTruncate, Stream: stream, Expected: orAny(r.ExpectedVersion), Before: r.Before,
+	}, done)
 }
 
 // PutStreamMetadata replaces the metadata of a stream.
@@ -39,7 +41,8 @@ func (s *writer) PutStreamMetadata(stream string, r api.StreamMetadataRequest, d
 		return api.ErrBadRequest.With("custom is not valid UTF-8, and so not JSON")
 	}
 	c := &fsm.StreamChange{
-		Op: fsm.StreamMetadata, Stream: stream, Expected: orAny(r.ExpectedVersion), MaxAge: r.MaxAge, MaxCount: r.MaxCount, Custom: api.CompactJSON(r.Custom),
+		Op: fsm.StreamMetadata, Stream: stream, Expected: orAny(r.ExpectedVersion), MaxAge: r.MaxAge,
+		MaxCount: r.MaxCount, Custom: api.CompactJSON(r.Custom),
 	}
 	if len(c.Custom) > 0 {
 		leadership := s.Leadership()
@@ -71,12 +74,16 @@ func (s *writer) changeStream(c *fsm.StreamChange, done Done) *api.Error {
 	return s.Change(c, func(value any) any {
 		v := value.(fsm.StreamResult)
 		s.cfg.OnGone()
-		return &api.StreamStateResponse{Reply: api.Reply{Type: api.TypeStreamState}, Store: s.Name(), StreamState: v.State, Changed: v.Changed}
+		return &api.StreamStateResponse{
+			Reply: api.Reply{Type: api.TypeStreamState}, Store: s.Name(), StreamState: v.State, Changed: v.Changed,
+		}
 	}, done)
 }
 
 // StreamState returns a stream's deletion state and metadata.
-func (s *reader) StreamState(ctx context.Context, stream string, r api.StreamStateRequest) (*api.StreamStateResponse, *api.Error) {
+func (s *reader) StreamState(
+	ctx context.Context, stream string, r api.StreamStateRequest,
+) (*api.StreamStateResponse, *api.Error) {
 	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err
 	}
@@ -87,7 +94,9 @@ func (s *reader) StreamState(ctx context.Context, stream string, r api.StreamSta
 	case !exists:
 		return nil, api.ErrStreamNotFound.With("stream %s has neither events nor metadata; check the name", stream)
 	}
-	return &api.StreamStateResponse{Reply: api.Reply{Type: api.TypeStreamState}, Store: s.Name(), StreamState: state, Applied: applied}, nil
+	return &api.StreamStateResponse{
+		Reply: api.Reply{Type: api.TypeStreamState}, Store: s.Name(), StreamState: state, Applied: applied,
+	}, nil
 }
 
 func orAny(expected *int64) int64 {
@@ -111,7 +120,9 @@ func (s *writer) EraseStream(stream string, r api.EraseRequest, done Done) *api.
 	return s.propose(c, func(value any) any {
 		v := value.(fsm.EraseResult)
 		s.cfg.OnGone()
-		return &api.EraseResponse{Reply: api.Reply{Type: api.TypeErase}, Store: s.Name(), Erasure: v.Erasure, Changed: v.Changed}
+		return &api.EraseResponse{
+			Reply: api.Reply{Type: api.TypeErase}, Store: s.Name(), Erasure: v.Erasure, Changed: v.Changed,
+		}
 	}, done)
 }
 
@@ -122,7 +133,8 @@ func (s *writer) AckErased(name string, r api.ErasedAckRequest, done Done) *api.
 	}
 	leadership := s.Leadership()
 	if last := s.Machine.Gone().Erasures; r.UpTo > last || r.Incarnation != 0 && r.Incarnation != s.spec.Incarnation {
-		return s.Refuse(leadership, api.ErrBadRequest.With("store %s is incarnation %d and has %d erasures; give up_to the number of one that read.erased lists, or 0", s.Name(), s.spec.Incarnation, last), done)
+		return s.Refuse(leadership, api.ErrBadRequest.With("store %s is incarnation %d and has %d erasures; "+
+			"give up_to the number of one that read.erased lists, or 0", s.Name(), s.spec.Incarnation, last), done)
 	}
 	return s.Change(&fsm.ErasedAck{Name: name, UpTo: r.UpTo}, func(upTo any) any {
 		return &api.ErasedAckResponse{Reply: api.Reply{Type: api.TypeErasedAck}, Store: s.Name(), UpTo: upTo.(uint64)}

@@ -21,7 +21,8 @@ type Times struct {
 // Stages returns how long appends were in each stage, by its name.
 func (t *Times) Stages() map[string]timing.Snapshot {
 	return map[string]timing.Snapshot{
-		"queue": t.Queue.Snapshot(), "batch": t.Batch.Snapshot(), "majority": t.Majority.Snapshot(), "apply": t.Apply.Snapshot(), "answer": t.Answer.Snapshot(),
+		"queue": t.Queue.Snapshot(), "batch": t.Batch.Snapshot(), "majority": t.Majority.Snapshot(),
+		"apply": t.Apply.Snapshot(), "answer": t.Answer.Snapshot(),
 	}
 }
 

@@ -65,7 +65,9 @@ func TestBatcherTakesAllOrNone(t *testing.T) {
 	group := func() (ps []*pending) {
 		for range 3 {
 			cmd := fsm.Append{Stream: "s", Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: "1", Type: "T"}}}
-			ps = append(ps, &pending{body: cmd.Body(), stream: "s", done: func(_ any, err *api.Error) { outcomes <- err }})
+			ps = append(ps, &pending{
+				body: cmd.Body(), stream: "s", done: func(_ any, err *api.Error) { outcomes <- err },
+			})
 		}
 		return ps
 	}

@@ -213,12 +213,18 @@ func (s *Scrubber) describe(store Store, since time.Time, kept []string, left er
 		s.Look(store)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return api.ErasureNode{State: api.ErasurePending, Reason: cmp.Or(s.why[store], cmp.Or(s.logError, left).Error())}
+		return api.ErasureNode{
+			State: api.ErasurePending, Reason: cmp.Or(s.why[store], cmp.Or(s.logError, left).Error()),
+		}
 	case len(kept) > 0:
 		if len(kept) > 3 {
 			kept = append(kept[:3], fmt.Sprint(len(kept)-3, " more"))
 		}
-		return api.ErasureNode{State: api.ErasureKept, Reason: strings.Join(kept, ", ") + " may have it, beside events that are nowhere else; delete that by hand, or if the store was deleted, use quorate store erase --deleted"}
+		return api.ErasureNode{
+			State: api.ErasureKept,
+			Reason: strings.Join(kept, ", ") + " may have it, beside events that are nowhere else; " +
+				"delete that by hand, or if the store was deleted, use quorate store erase --deleted",
+		}
 	}
 	return api.ErasureNode{State: api.ErasureGone, Since: since}
 }

@@ -186,7 +186,8 @@ func (v *survey) prepare(ctx context.Context, impatient bool) error {
 			continue
 		}
 		for _, folder := range kept {
-			v.Logger.Warn("a folder of a deleted store may have erased streams, and cannot be scrubbed; delete it by hand", "folder", folder)
+			v.Logger.Warn("a folder of a deleted store may have erased streams, and cannot be scrubbed; "+
+				"delete it by hand", "folder", folder)
 		}
 		v.mu.Lock()
 		v.surveyed[id] = all && len(due) == 0
@@ -219,7 +220,8 @@ type deleted struct {
 func (d *deleted) prepare(ctx context.Context, impatient bool) error {
 	d.erasures = nil
 	for {
-		page := d.ListDeleted(ctx, Store{Group: d.group}, nil, fsm.ErasureQuery{After: uint64(len(d.erasures)), Limit: api.MaxErasures})
+		page := d.ListDeleted(ctx, Store{Group: d.group}, nil,
+			fsm.ErasureQuery{After: uint64(len(d.erasures)), Limit: api.MaxErasures})
 		d.erasures = append(d.erasures, page.Erasures...)
 		if len(page.Erasures) == 0 || uint64(len(d.erasures)) >= page.Last {
 			break
@@ -260,9 +262,11 @@ func (d *deleted) finish() error {
 		case erased:
 		case err != nil:
 			d.stuck[folder] = true
-			d.Logger.Warn("erased streams cannot be scrubbed from a folder of a deleted store; delete it by hand", "folder", folder, "error", err)
+			d.Logger.Warn("erased streams cannot be scrubbed from a folder of a deleted store; delete it by hand",
+				"folder", folder, "error", err)
 		default:
-			d.Logger.Info("erased streams are scrubbed from a folder of a deleted store", "folder", folder, "erasures", len(d.erasures))
+			d.Logger.Info("erased streams are scrubbed from a folder of a deleted store",
+				"folder", folder, "erasures", len(d.erasures))
 		}
 		d.files.Unlock()
 		d.folders, d.machine, d.scrub = d.folders[1:], nil, nil

@@ -82,7 +82,8 @@ func (s *Scrubber) Erase(stores []Erased) {
 	e := &s.erased
 	e.mu.Lock()
 	for _, store := range stores {
-		e.groups[store.Group], e.byName[store.Name], e.known = store.Position, append(e.byName[store.Name], store.Group), store.Position
+		e.groups[store.Group], e.byName[store.Name], e.known = store.Position,
+			append(e.byName[store.Name], store.Group), store.Position
 		if store.Position > e.done.Position {
 			e.fresh = append(e.fresh, store)
 		}
@@ -231,7 +232,8 @@ func (w *erasing) deleteFolder(folder string) bool {
 	delete(e.refused, folder)
 	if err != nil {
 		e.refused[folder] = err
-		w.Logger.Warn("a folder of an erased store cannot be deleted; delete it by hand", "folder", folder, "error", err)
+		w.Logger.Warn("a folder of an erased store cannot be deleted; delete it by hand",
+			"folder", folder, "error", err)
 	}
 	return true
 }
@@ -242,7 +244,9 @@ func (s *Scrubber) stateOfErased(name string, position uint64) api.ErasureNode {
 	e := &s.erased
 	e.mu.Lock()
 	known, done, refused := e.known, e.done, maps.Clone(e.refused)
-	groups := slices.DeleteFunc(slices.Clone(e.byName[name]), func(id wal.GroupID) bool { return e.groups[id] > position })
+	groups := slices.DeleteFunc(slices.Clone(e.byName[name]), func(id wal.GroupID) bool {
+		return e.groups[id] > position
+	})
 	e.mu.Unlock()
 	switch {
 	case known < position:
@@ -252,7 +256,9 @@ func (s *Scrubber) stateOfErased(name string, position uint64) api.ErasureNode {
 	}
 	for _, id := range groups { // checked first, because the folder moves from there to removed/
 		if s.has(storesDir, id.String()) {
-			return api.ErasureNode{State: api.ErasurePending, Reason: "it has yet to set aside " + filepath.Join(storesDir, id.String())}
+			return api.ErasureNode{
+				State: api.ErasurePending, Reason: "it has yet to set aside " + filepath.Join(storesDir, id.String()),
+			}
 		}
 	}
 	folders, err := s.foldersOf(func(id wal.GroupID) bool { return slices.Contains(groups, id) })
@@ -262,7 +268,10 @@ func (s *Scrubber) stateOfErased(name string, position uint64) api.ErasureNode {
 			if refused[folder] == nil {
 				return s.describe(allErased, done.Time, nil, errAtWork)
 			}
-			kept = api.ErasureNode{State: api.ErasureKept, Reason: fmt.Sprintf("%s cannot be deleted (%v); delete it by hand", folder, refused[folder])}
+			kept = api.ErasureNode{
+				State:  api.ErasureKept,
+				Reason: fmt.Sprintf("%s cannot be deleted (%v); delete it by hand", folder, refused[folder]),
+			}
 		}
 	}
 	if kept.State != "" {

@@ -95,7 +95,9 @@ func (s *Scrubber) LookAside() {
 		s.Logger.Error("replicas that were set aside are not scrubbed", "error", err)
 	}
 	for id := range folders {
-		if store, ok := s.Host.Store(id); ok && slices.ContainsFunc(folders[store.Group], func(f string) bool { return !s.Host.Differed(filepath.Join(s.Dir, f)) }) {
+		if store, ok := s.Host.Store(id); ok && slices.ContainsFunc(folders[store.Group], func(f string) bool {
+			return !s.Host.Differed(filepath.Join(s.Dir, f))
+		}) {
 			s.look(store, routine)
 		}
 	}
@@ -111,7 +113,8 @@ func (s *Scrubber) emptyAside(store Store, erases bool) error {
 			s.look(allMoved, routine)
 			continue
 		}
-		s.Logger.Info("a replica that was set aside is deleted: it may hold data that was deleted from its store", "store", store.Name, "folder", folder)
+		s.Logger.Info("a replica that was set aside is deleted: it may hold data that was deleted from its store",
+			"store", store.Name, "folder", folder)
 		err = errors.Join(err, empty(filepath.Join(s.Dir, folder)))
 	}
 	// A recovery keeps the description of a replica's damage, which may name a stream.

@@ -151,7 +151,8 @@ func (m *movedAway) selectDue(ctx context.Context) (due []movedFolder, _ error) 
 		}
 		switch {
 		case !f.cut && (now.Sub(f.Since) < m.KeepMoved && !short || !m.Host.Whole(f.store)):
-		case inLog[f.Group] && m.Host.Elsewhere(f.store) && m.Host.Leave(ctx, f.store) != nil: // a crash has left its log
+		case inLog[f.Group] && m.Host.Elsewhere(f.store) && m.Host.Leave(ctx, f.store) != nil:
+			// a crash has left its log
 		default:
 			due = append(due, f)
 		}

@@ -155,7 +155,10 @@ var (
 
 // New returns a Scrubber that answers other nodes at once. It scrubs only while Run is running.
 func New(cfg Config) *Scrubber {
-	s := &Scrubber{Config: cfg, wake: make(chan struct{}, 1), jobs: map[Store]*job{}, looks: map[Store]pace{}, why: map[Store]string{}, busy: map[Store]bool{}}
+	s := &Scrubber{
+		Config: cfg, wake: make(chan struct{}, 1), jobs: map[Store]*job{}, looks: map[Store]pace{},
+		why: map[Store]string{}, busy: map[Store]bool{},
+	}
 	s.opened, s.stuck, s.surveyed = map[string]*fsm.FSM{}, map[string]bool{}, map[wal.GroupID]bool{}
 	if err := s.erased.load(cfg.Dir); err != nil {
 		cfg.Logger.Warn("the log is scrubbed of erased stores again, since "+erasedFile+" cannot be read", "error", err)
@@ -239,7 +242,9 @@ func (s *Scrubber) Run(ctx context.Context) {
 		s.round(ctx, routine, 1)
 		s.scrubLog()
 		s.mu.Lock()
-		maps.DeleteFunc(s.busy, func(store Store, _ bool) bool { return s.jobs[store] == nil && s.looks[store] == pace{} })
+		maps.DeleteFunc(s.busy, func(store Store, _ bool) bool {
+			return s.jobs[store] == nil && s.looks[store] == pace{}
+		})
 		s.mu.Unlock()
 		if len(s.jobs) > 0 {
 			s.rouse()

@@ -25,11 +25,13 @@ const itemPart = 512 << 10
 // reports whether a node has such a replica at all.
 func (s *Scrubber) MovedItems(ctx context.Context, group wal.GroupID, position uint64) (items [][]byte, exists bool) {
 	peers := s.Host.Peers()
-	for i, a := range s.askAll(ctx, peers, Question{Store: Store{Group: group}, Item: &itemQuestion{Position: position}}) {
+	for i, a := range s.askAll(ctx, peers,
+		Question{Store: Store{Group: group}, Item: &itemQuestion{Position: position}}) {
 		exists = exists || a.Moved
 		item := a.Item
 		for len(a.Item) == itemPart {
-			a = s.askAll(ctx, peers[i:i+1], Question{Store: Store{Group: group}, Item: &itemQuestion{position, len(item)}})[0]
+			a = s.askAll(ctx, peers[i:i+1],
+				Question{Store: Store{Group: group}, Item: &itemQuestion{position, len(item)}})[0]
 			item = append(item, a.Item...)
 		}
 		if a.err == nil && len(item) > 0 {

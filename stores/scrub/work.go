@@ -87,7 +87,9 @@ func (p *present) notify(ctx context.Context) {
 	if p.notifies {
 		ctx, cancel := context.WithTimeout(ctx, askWithin)
 		defer cancel()
-		others := slices.DeleteFunc(slices.Clone(p.Host.Peers()), func(id string) bool { return slices.Contains(p.Group.Replicas(), id) })
+		others := slices.DeleteFunc(slices.Clone(p.Host.Peers()), func(id string) bool {
+			return slices.Contains(p.Group.Replicas(), id)
+		})
 		p.askAll(ctx, others, Question{Store: p.store, Erasures: p.scrub.Erasures})
 	}
 }
@@ -127,7 +129,8 @@ func (p *present) finish() error {
 	}
 	err := p.scrub.Finish(p.Now())
 	if err == nil && p.notifies {
-		p.Logger.Info("erased streams are scrubbed from the replica and the log", "store", p.store.Name, "erasures", p.scrub.Erasures)
+		p.Logger.Info("erased streams are scrubbed from the replica and the log",
+			"store", p.store.Name, "erasures", p.scrub.Erasures)
 	}
 	return err
 }

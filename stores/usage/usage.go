@@ -51,7 +51,8 @@ func Parse(r api.UsageRequest) (*Query, *api.Error) {
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	r.Sort, r.Limit, r.Contains = cmp.Or(r.Sort, api.SortName), cmp.Or(r.Limit, api.DefaultUsage), strings.ToLower(r.Contains)
+	r.Sort, r.Limit, r.Contains = cmp.Or(r.Sort, api.SortName), cmp.Or(r.Limit, api.DefaultUsage),
+		strings.ToLower(r.Contains)
 	q := &Query{r, place{store: r.After}}
 	if r.After == "" || r.Sort == api.SortName {
 		return q, nil
@@ -59,7 +60,8 @@ func Parse(r api.UsageRequest) (*Query, *api.Error) {
 	rank, store, found := strings.Cut(r.After, ":")
 	n, err := strconv.ParseUint(rank, 10, 64)
 	if !found || err != nil {
-		return nil, api.ErrBadRequest.With("after is %.100q; give the next of a reply with the same sort, or leave it out", r.After)
+		return nil, api.ErrBadRequest.With("after is %.100q; "+
+			"give the next of a reply with the same sort, or leave it out", r.After)
 	}
 	q.after = place{n, store}
 	return q, nil
@@ -84,7 +86,8 @@ func (q *Query) compare(a, b place) int {
 }
 
 func (q *Query) selects(store string) bool {
-	return (q.Stores == "" || api.MatchStore(q.Stores, store)) && (q.Contains == "" || strings.Contains(strings.ToLower(store), q.Contains))
+	return (q.Stores == "" || api.MatchStore(q.Stores, store)) &&
+		(q.Contains == "" || strings.Contains(strings.ToLower(store), q.Contains))
 }
 
 // Page answers the query.

@@ -58,15 +58,20 @@ func namesOf(stores []api.StoreUsage) (names []string) {
 
 func TestPagesTogetherAreTheSortedList(t *testing.T) {
 	rows := randomRows(120)
-	for _, sort := range []api.UsageSort{"", api.SortEvents, api.SortBytes, api.SortLastWrite, api.SortLag, api.SortParked, api.SortTrouble} {
-		for _, r := range []api.UsageRequest{{Limit: 1}, {Limit: 7}, {Limit: 7, Reverse: true}, {Limit: 60}, {Limit: 120}} {
+	for _, sort := range []api.UsageSort{
+		"", api.SortEvents, api.SortBytes, api.SortLastWrite, api.SortLag, api.SortParked, api.SortTrouble,
+	} {
+		for _, r := range []api.UsageRequest{
+			{Limit: 1}, {Limit: 7}, {Limit: 7, Reverse: true}, {Limit: 60}, {Limit: 120},
+		} {
 			r.Sort = sort
 			all := ask(t, rows, api.UsageRequest{})
 			slices.SortFunc(all.Stores, r.Compare)
 			var got []api.StoreUsage
 			for more := true; more; more = r.After != "" {
 				page := ask(t, rows, r)
-				if len(page.Stores) != min(r.Limit, 120-len(got)) || len(page.Stores) == 0 || !reflect.DeepEqual(page.Totals, all.Totals) {
+				if len(page.Stores) != min(r.Limit, 120-len(got)) || len(page.Stores) == 0 ||
+					!reflect.DeepEqual(page.Totals, all.Totals) {
 					t.Fatalf("%+v: %d stores after %d, totals %+v", r, len(page.Stores), len(got), page.Totals)
 				}
 				got, r.After = append(got, page.Stores...), page.Next
@@ -79,10 +84,17 @@ func TestPagesTogetherAreTheSortedList(t *testing.T) {
 }
 
 var some = []*heads.Row{
-	{Store: "calm", Position: 9000, Bytes: 1, Written: 5, Backlogs: []heads.Backlog{{Name: "a", Lag: api.FarBehind - 1}}},
+	{
+		Store: "calm", Position: 9000, Bytes: 1, Written: 5,
+		Backlogs: []heads.Backlog{{Name: "a", Lag: api.FarBehind - 1}},
+	},
 	{Store: "Slow", Position: 1, Bytes: 20, Written: 4, Backlogs: []heads.Backlog{{Name: "a", Lag: api.FarBehind}}},
 	{Store: "few", Position: 2, Bytes: 300, Written: 6, Backlogs: []heads.Backlog{{Name: "a", Parked: 1}}},
-	{Store: "many", Position: 3, Backlogs: []heads.Backlog{{Name: "a", Parked: 2, Lag: 1, Failing: 4}, {Name: "b", Parked: 5, Failing: 1}, {Name: "c", Lag: 3}}},
+	{Store: "many", Position: 3, Backlogs: []heads.Backlog{
+		{Name: "a", Parked: 2, Lag: 1, Failing: 4},
+		{Name: "b", Parked: 5, Failing: 1},
+		{Name: "c", Lag: 3},
+	}},
 	{Store: "owes", Backlogs: []heads.Backlog{{Name: "a", Follows: true}, {Name: "b", Owes: true}}},
 	{Store: "s7"},
 	{Store: "x", Position: 1e6, Backlogs: []heads.Backlog{{Name: "a", Parked: 1}}},
@@ -111,16 +123,29 @@ func TestOrdersAndFilters(t *testing.T) {
 func TestFiguresAndTotals(t *testing.T) {
 	res := ask(t, some, api.UsageRequest{After: "calm", Limit: 3})
 	want := []api.StoreUsage{
-		{Store: "few", Events: 2, Bytes: 300, LastWrite: time.UnixMicro(6).UTC(), Parked: 1, Troubles: []api.Trouble{{Kind: api.TroubleParked, Subscription: "a"}}},
-		{Store: "many", Events: 3, Lag: 3, LagOf: "c", Parked: 7, Failing: 5, Troubles: []api.Trouble{{Kind: api.TroubleParked, Subscription: "b"}, {Kind: api.TroubleFailing, Subscription: "a"}}},
+		{Store: "few", Events: 2, Bytes: 300, LastWrite: time.UnixMicro(6).UTC(), Parked: 1, Troubles: []api.Trouble{{
+			Kind: api.TroubleParked, Subscription: "a",
+		}}},
+		{Store: "many", Events: 3, Lag: 3, LagOf: "c", Parked: 7, Failing: 5, Troubles: []api.Trouble{
+			{Kind: api.TroubleParked, Subscription: "b"},
+			{Kind: api.TroubleFailing, Subscription: "a"},
+		}},
 		{Store: "owes", Troubles: []api.Trouble{{Kind: api.TroubleErasure, Subscription: "b"}}},
 	}
 	if !reflect.DeepEqual(res.Stores, want) {
 		t.Errorf("got %+v\nwant %+v", res.Stores, want)
 	}
-	totals := api.UsageTotals{Stores: 6, Events: 9006, Bytes: 321, InTrouble: 5, Unsure: 1, Troubles: map[api.TroubleKind]int{
-		api.TroubleNoLeader: 1, api.TroubleErasure: 1, api.TroubleParked: 2, api.TroubleFailing: 1, api.TroubleFarBehind: 1,
-	}}
+	totals := api.UsageTotals{
+		Stores:    6,
+		Events:    9006,
+		Bytes:     321,
+		InTrouble: 5,
+		Unsure:    1,
+		Troubles: map[api.TroubleKind]int{
+			api.TroubleNoLeader: 1, api.TroubleErasure: 1, api.TroubleParked: 2,
+			api.TroubleFailing: 1, api.TroubleFarBehind: 1,
+		},
+	}
 	if !reflect.DeepEqual(res.Totals, totals) {
 		t.Errorf("the totals are %+v", res.Totals)
 	}
@@ -128,7 +153,8 @@ func TestFiguresAndTotals(t *testing.T) {
 
 func TestBadRequests(t *testing.T) {
 	for _, r := range []api.UsageRequest{
-		{Limit: -1}, {Limit: api.MaxUsage + 1}, {Sort: "size"}, {Consistency: "any"}, {Stores: "a.*"}, {Sort: api.SortLag, After: "a"}, {Sort: api.SortLag, After: "-1:a"},
+		{Limit: -1}, {Limit: api.MaxUsage + 1}, {Sort: "size"}, {Consistency: "any"}, {Stores: "a.*"},
+		{Sort: api.SortLag, After: "a"}, {Sort: api.SortLag, After: "-1:a"},
 	} {
 		if _, err := Parse(r); err == nil || !errors.Is(err, api.ErrBadRequest) && !errors.Is(err, api.ErrBadName) {
 			t.Errorf("%+v: %v", r, err)
@@ -138,7 +164,10 @@ func TestBadRequests(t *testing.T) {
 
 func BenchmarkPage(b *testing.B) {
 	rows := randomRows(100_000)
-	for _, r := range []api.UsageRequest{{Sort: api.SortTrouble, Limit: 50}, {Sort: api.SortName, Limit: api.MaxUsage}} {
+	for _, r := range []api.UsageRequest{
+		{Sort: api.SortTrouble, Limit: 50},
+		{Sort: api.SortName, Limit: api.MaxUsage},
+	} {
 		b.Run(string(r.Sort), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
@@ -155,7 +184,8 @@ func TestAnEventThatWaitsLongIsATrouble(t *testing.T) {
 		c.Now = now
 		var u api.StoreUsage
 		c.describe(&u, &heads.Row{Store: "a", Backlogs: []heads.Backlog{
-			{Name: "mail", Lag: 5, Oldest: now.UnixMicro()}, {Name: "billing", Lag: 2, Oldest: now.Add(-waited).UnixMicro()}, {Name: "idle"},
+			{Name: "mail", Lag: 5, Oldest: now.UnixMicro()},
+			{Name: "billing", Lag: 2, Oldest: now.Add(-waited).UnixMicro()}, {Name: "idle"},
 		}})
 		if got := fmt.Sprint(u.Troubles); got != want {
 			t.Errorf("after %v: %s", waited, got)

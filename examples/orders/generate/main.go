@@ -27,8 +27,10 @@ var (
 		sku, name string
 		cents     int
 	}{
-		{"TEA-ASSAM-100", "Assam, 100 g", 690}, {"TEA-SENCHA-50", "Sencha, 50 g", 1240}, {"POT-STEEL-1L", "Teapot, steel, 1 l", 3490},
-		{"CUP-GLASS-2", "Two glass cups", 1590}, {"FILTER-PAPER-100", "Paper filters, 100", 390}, {"KETTLE-0.8", "Gooseneck kettle, 0.8 l", 6900},
+		{"TEA-ASSAM-100", "Assam, 100 g", 690}, {"TEA-SENCHA-50", "Sencha, 50 g", 1240},
+		{"POT-STEEL-1L", "Teapot, steel, 1 l", 3490},
+		{"CUP-GLASS-2", "Two glass cups", 1590}, {"FILTER-PAPER-100", "Paper filters, 100", 390},
+		{"KETTLE-0.8", "Gooseneck kettle, 0.8 l", 6900},
 		{"HONEY-LIME-250", "Lime honey, 250 g", 850}, {"TEA-EARLGREY-100", "Earl Grey, 100 g", 720},
 	}
 	cities   = []string{"Gent", "Antwerpen", "Łódź", "København", "Málaga", "Zürich", "Graz", "Tartu"}
@@ -41,7 +43,8 @@ func main() {
 	start := time.Date(2026, 9, 1, 6, 0, 0, 0, time.UTC)
 	var lines []line
 	for n := range 520 {
-		lines = append(lines, order(r, 10001+n, start.Add(time.Duration(n)*7*time.Minute+time.Duration(r.IntN(300))*time.Second))...)
+		lines = append(lines,
+			order(r, 10001+n, start.Add(time.Duration(n)*7*time.Minute+time.Duration(r.IntN(300))*time.Second))...)
 	}
 	// Orders overlap in time, as they do in a shop: sort by time, stable within an order.
 	for i := 1; i < len(lines); i++ {
@@ -89,7 +92,8 @@ func order(r *rand.Rand, number int, at time.Time) []line {
 		add("OrderCancelled", map[string]any{"order": number, "reason": reasons[r.IntN(2)]})
 		return out
 	}
-	add("PaymentAuthorized", map[string]any{"order": number, "cents": total, "method": []string{"card", "sepa", "paypal"}[r.IntN(3)]})
+	add("PaymentAuthorized",
+		map[string]any{"order": number, "cents": total, "method": []string{"card", "sepa", "paypal"}[r.IntN(3)]})
 	if r.IntN(20) == 0 {
 		add("OrderCancelled", map[string]any{"order": number, "reason": reasons[2]})
 		add("RefundIssued", map[string]any{"order": number, "cents": total})
@@ -97,11 +101,14 @@ func order(r *rand.Rand, number int, at time.Time) []line {
 	}
 	add("OrderPacked", map[string]any{"order": number, "parcels": 1 + r.IntN(2), "grams": 200 + r.IntN(4000)})
 	add("PaymentCaptured", map[string]any{"order": number, "cents": total})
-	add("OrderShipped", map[string]any{"order": number, "carrier": carriers[r.IntN(len(carriers))], "tracking": fmt.Sprintf("Q%011d", r.Int64N(1e11))})
+	add("OrderShipped", map[string]any{
+		"order": number, "carrier": carriers[r.IntN(len(carriers))], "tracking": fmt.Sprintf("Q%011d", r.Int64N(1e11)),
+	})
 	if r.IntN(40) == 0 {
 		add("DeliveryFailed", map[string]any{"order": number, "reason": reasons[3]})
 	}
-	add("OrderDelivered", map[string]any{"order": number, "signed_by": []string{"customer", "neighbour", "locker"}[r.IntN(3)]})
+	add("OrderDelivered",
+		map[string]any{"order": number, "signed_by": []string{"customer", "neighbour", "locker"}[r.IntN(3)]})
 	if r.IntN(15) == 0 {
 		add("ReturnRequested", map[string]any{"order": number, "sku": items[0]["sku"], "quantity": 1})
 		add("RefundIssued", map[string]any{"order": number, "cents": items[0]["unit_cents"]})

@@ -55,21 +55,28 @@ func (r *Report) Print(w io.Writer) {
 	case r.After.IsZero():
 		fmt.Fprintf(w, "Everything is as in the backup of %s.\n", Stamp(r.Before))
 	case r.Before.IsZero():
-		fmt.Fprintf(w, "NOT EXACT: no backup before that point was given. Streams' metadata, subscriptions and snapshots\n"+
-			"are those of %s, cut back to position %d. Give an earlier backup too, or their folder.\n", Stamp(r.After), r.Position)
+		fmt.Fprintf(
+			w, "NOT EXACT: no backup before that point was given. Streams' metadata, subscriptions and snapshots\n"+
+				"are those of %s, cut back to position %d. Give an earlier backup too, or their folder.\n",
+			Stamp(r.After), r.Position,
+		)
 	default:
 		fmt.Fprintf(w, "Subscriptions and snapshots are as in the backup of %s.\n", Stamp(r.Before))
 	}
-	list(w, r.Undone, "NOT EXACT: these changes were made by "+Stamp(r.After)+", and no file says when.\nThey are undone; repeat those that were intended:",
+	list(w, r.Undone, "NOT EXACT: these changes were made by "+Stamp(r.After)+
+		", and no file says when.\nThey are undone; repeat those that were intended:",
 		func(c Change) string { return c.Stream + "\t" + c.Kind })
 	list(w, r.Lost, "NOT EXACT: these events were gone before one of the files could take them, and are missing:",
 		func(l Loss) string { return l.Stream + "\t" + english.Count(l.Events, "event") })
-	list(w, r.Aging, "These streams have a max_age, and lose the events that have expired by today:", func(name string) string { return name })
+	list(w, r.Aging, "These streams have a max_age, and lose the events that have expired by today:",
+		func(name string) string { return name })
 	if r.Misdated > 0 {
-		fmt.Fprintf(w, "NOT EXACT: times are out of order there: %s left out, though stamped earlier.\n", english.Are(r.Misdated, "later event"))
+		fmt.Fprintf(w, "NOT EXACT: times are out of order there: %s left out, though stamped earlier.\n",
+			english.Are(r.Misdated, "later event"))
 	}
 	if r.Parted {
-		fmt.Fprintf(w, "Events %d and %d have the same time: the position may lie within an append.\n", r.Position, r.Position+1)
+		fmt.Fprintf(w, "Events %d and %d have the same time: the position may lie within an append.\n",
+			r.Position, r.Position+1)
 	}
 }
 

@@ -33,7 +33,8 @@ func ParsePoint(text string, here *time.Location) (Point, error) {
 	if t, ok := api.ParseTime(text, here); ok {
 		return Point{Time: t}, nil
 	}
-	return Point{}, fmt.Errorf("%q is neither a position, from 1, nor a time; write 4711, %q or 2026-03-04T05:06:07Z", text, "2026-03-04 05:06")
+	return Point{}, fmt.Errorf("%q is neither a position, from 1, nor a time; write 4711, %q or 2026-03-04T05:06:07Z",
+		text, "2026-03-04 05:06")
 }
 
 // Follows reports whether everything in the file precedes the point. That is not the case for a file that
@@ -51,7 +52,8 @@ func To(b *client.Backup, p Point) (*client.Backup, *Report, error) {
 	next := slices.IndexFunc(b.Files, func(f *client.BackupFile) bool { return !p.Follows(f) })
 	switch {
 	case next < 0 && p.Position > 0:
-		return nil, nil, fmt.Errorf("the backup ends at position %d, before %d; continue it first, or give a later one", b.Summary.Position, p.Position)
+		return nil, nil, fmt.Errorf("the backup ends at position %d, before %d; continue it first, or give a later one",
+			b.Summary.Position, p.Position)
 	case next < 0:
 		return r.asOf(b, b.Files)
 	case next > 0 && b.Files[next-1].Moment.Equal(p.Time):
@@ -127,7 +129,8 @@ func (r *rewinder) readEvents() error {
 		}
 	}
 	if report.Position == 0 && len(r.before) == 0 {
-		return fmt.Errorf("the backup has no event up to %s: it begins at %s; the time refers to when the store accepted an event", Stamp(r.point.Time), Stamp(first))
+		return fmt.Errorf("the backup has no event up to %s: it begins at %s; "+
+			"the time refers to when the store accepted an event", Stamp(r.point.Time), Stamp(first))
 	}
 	return nil
 }

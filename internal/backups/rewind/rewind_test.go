@@ -84,9 +84,12 @@ func (h *history) change(random *rand.Rand, stream string) {
 	state := must(h.StreamState(ctx, stream))
 	switch n := random.IntN(7); {
 	case state.MaxCount > 0 || n < 2: // a limit would cut what a delete has cut, and hide it
-		must(h.SetStreamMetadata(ctx, stream, api.StreamMetadataRequest{MaxCount: random.Uint64N(4), Custom: fmt.Appendf(nil, `{"n":%d}`, random.Int32())}))
+		must(h.SetStreamMetadata(ctx, stream, api.StreamMetadataRequest{
+			MaxCount: random.Uint64N(4), Custom: fmt.Appendf(nil, `{"n":%d}`, random.Int32()),
+		}))
 	case n < 4:
-		must(h.TruncateStream(ctx, stream, api.TruncateStreamRequest{Before: 1 + random.Uint64N(uint64(state.Version)+1)}))
+		must(h.TruncateStream(ctx, stream,
+			api.TruncateStreamRequest{Before: 1 + random.Uint64N(uint64(state.Version)+1)}))
 	default:
 		must(h.DeleteStream(ctx, stream, api.DeleteStreamRequest{Hard: n == 6}))
 	}
@@ -134,7 +137,8 @@ func exactOrNamed(t *testing.T, random *rand.Rand) {
 	for p, want := range was {
 		s, report := h.restore(p)
 		for i, stream := range streams {
-			if slices.ContainsFunc(report.Undone, func(c Change) bool { return c.Stream == stream }) || slices.ContainsFunc(report.Lost, func(l Loss) bool { return l.Stream == stream }) {
+			if slices.ContainsFunc(report.Undone, func(c Change) bool { return c.Stream == stream }) ||
+				slices.ContainsFunc(report.Lost, func(l Loss) bool { return l.Stream == stream }) {
 				named++
 			} else if got := seen(t, s, stream); got != want[i] {
 				t.Errorf("up to %+v:\n got %s\nwant %s\n%+v", p, got, want[i], report)
@@ -182,12 +186,14 @@ func TestSubscriptionsAndSnapshots(t *testing.T) {
 		s, report := h.restore(Point{Position: row.position})
 		all := must(s.Subscriptions(ctx))
 		m := all[len(all)-1]
-		got := fmt.Sprintf("%d subscriptions, at %d, %d parked, %d postponed, %d snapshots", len(all), m.Cursor, m.Parked, m.Postponed, len(must(s.Snapshots(ctx, "a"))))
+		got := fmt.Sprintf("%d subscriptions, at %d, %d parked, %d postponed, %d snapshots",
+			len(all), m.Cursor, m.Parked, m.Postponed, len(must(s.Snapshots(ctx, "a"))))
 		if got != row.want || report.Parted != (row.position != 9) || report.Before.IsZero() != (len(row.files) == 1) {
 			t.Errorf("%s: got %s, want %s; %+v", row.name, got, row.want, report)
 		}
 		must(s.Append(ctx, "a", []api.NewEvent{{Type: "New"}}, int64(row.position)-1))
-		if next := must(s.Subscription("mail").Fetch(ctx, 1, 30*time.Second)).Events; len(next) != 1 || next[0].Position != m.Cursor+1 {
+		if next := must(s.Subscription("mail").Fetch(ctx, 1, 30*time.Second)).Events; len(next) != 1 ||
+			next[0].Position != m.Cursor+1 {
 			t.Errorf("%s: behind %d comes %+v", row.name, m.Cursor, next)
 		}
 	}
@@ -197,7 +203,11 @@ func TestPointsOutside(t *testing.T) {
 	h := newHistory(t)
 	h.add("a", 2)
 	at := h.backUp(nil).Moment
-	for want, p := range map[string]Point{"ends at position 2": {Position: 3}, "has no event up to": {Time: at.AddDate(0, 0, -1)}, "ends earlier": {Time: at.Add(time.Hour)}} {
+	for want, p := range map[string]Point{
+		"ends at position 2": {Position: 3},
+		"has no event up to": {Time: at.AddDate(0, 0, -1)},
+		"ends earlier":       {Time: at.Add(time.Hour)},
+	} {
 		var said strings.Builder
 		if _, report, err := To(must(h.files.Open()), p); err != nil {
 			said.WriteString(err.Error())
@@ -227,21 +237,28 @@ func TestSettle(t *testing.T) {
 		{"one that came later", "ee||s", state{}, state{FirstVersion: 3, Tombstoned: true}, state{}, nil, 0},
 		{"stubs leave a gap", "ee|ss|", state{}, state{FirstVersion: 4, Deleted: true}, state{}, []string{Deleted}, 2},
 		{"stubs at the head", "|sse|", state{}, state{FirstVersion: 2}, state{FirstVersion: 2}, []string{Truncated}, 2},
-		{"nothing comes back", "|ss|", state{}, state{FirstVersion: 2, Tombstoned: true}, state{FirstVersion: 2, Tombstoned: true}, []string{Deleted}, 2},
-		{"deleted before, and back", "ss|e|", state{FirstVersion: 2, Deleted: true}, state{FirstVersion: 2}, state{FirstVersion: 2}, nil, 0},
-		{"expired", "|ooe|", state{MaxAge: 1}, state{FirstVersion: 2, MaxAge: 1}, state{FirstVersion: 2, MaxAge: 1}, nil, 0},
-		{"young and truncated", "ee||", state{MaxAge: 1}, state{FirstVersion: 1, MaxAge: 1}, state{MaxAge: 1}, []string{Truncated}, 0},
+		{"nothing comes back", "|ss|", state{}, state{FirstVersion: 2, Tombstoned: true},
+			state{FirstVersion: 2, Tombstoned: true}, []string{Deleted}, 2},
+		{"deleted before, and back", "ss|e|", state{FirstVersion: 2, Deleted: true},
+			state{FirstVersion: 2}, state{FirstVersion: 2}, nil, 0},
+		{"expired", "|ooe|", state{MaxAge: 1}, state{FirstVersion: 2, MaxAge: 1},
+			state{FirstVersion: 2, MaxAge: 1}, nil, 0},
+		{"young and truncated", "ee||", state{MaxAge: 1}, state{FirstVersion: 1, MaxAge: 1},
+			state{MaxAge: 1}, []string{Truncated}, 0},
 	} {
 		const now = 1e9
 		s := stream{before: row.before, after: row.after}
 		for i, events := range strings.Split(row.events, "|") {
 			for _, kind := range events {
-				e := map[rune]api.BackupEvent{'e': {Time: now}, 's': {Time: now, Body: []byte{4}}, 'o': {Body: []byte{4}}}[kind]
+				e := map[rune]api.BackupEvent{
+					'e': {Time: now}, 's': {Time: now, Body: []byte{4}}, 'o': {Body: []byte{4}},
+				}[kind]
 				e.Version = s.countAfter
 				s.add(&e, i == 0, i < 2)
 			}
 		}
-		if undone, lost := s.settle(now), s.cutStubs(now); !same(s.then, row.want) || !slices.Equal(undone, row.undone) || lost != row.lost {
+		if undone, lost := s.settle(now), s.cutStubs(now); !same(s.then, row.want) ||
+			!slices.Equal(undone, row.undone) || lost != row.lost {
 			t.Errorf("%s: %+v, undone %v, %d lost", row.name, s.then, undone, lost)
 		}
 	}

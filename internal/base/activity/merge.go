@@ -50,6 +50,7 @@ func sum(a, b api.Activity) api.Activity {
 	return api.Activity{
 		At: a.At, Appends: a.Appends + b.Appends, Reads: a.Reads + b.Reads, Errors: a.Errors + b.Errors,
 		AppendP50: max(a.AppendP50, b.AppendP50), AppendP99: max(a.AppendP99, b.AppendP99),
-		ReadP50: max(a.ReadP50, b.ReadP50), ReadP99: max(a.ReadP99, b.ReadP99), DiskBytes: max(a.DiskBytes, b.DiskBytes),
+		ReadP50: max(a.ReadP50, b.ReadP50), ReadP99: max(a.ReadP99, b.ReadP99),
+		DiskBytes: max(a.DiskBytes, b.DiskBytes),
 	}
 }

@@ -90,7 +90,8 @@ func (c *counts) over(seconds float32) api.Activity {
 	ms := func(t *timing.Tally, q float64) float32 { return float32(t.Quantile(q).Microseconds()) / 1000 }
 	return api.Activity{
 		Appends: float32(c.appends) / seconds, Reads: float32(c.reads) / seconds, Errors: float32(c.errors) / seconds,
-		AppendP50: ms(&c.appendTook, .5), AppendP99: ms(&c.appendTook, .99), ReadP50: ms(&c.readTook, .5), ReadP99: ms(&c.readTook, .99),
+		AppendP50: ms(&c.appendTook, .5), AppendP99: ms(&c.appendTook, .99),
+		ReadP50: ms(&c.readTook, .5), ReadP99: ms(&c.readTook, .99),
 	}
 }
 
@@ -122,7 +123,8 @@ func (r *Ring) open(now time.Time, end bool) step {
 	}
 	r.mu.Unlock()
 	slices.SortFunc(all, func(a, b named) int {
-		return cmp.Or(cmp.Compare(b.appends+b.reads+b.errors, a.appends+a.reads+a.errors), cmp.Compare(a.store, b.store))
+		return cmp.Or(cmp.Compare(b.appends+b.reads+b.errors, a.appends+a.reads+a.errors),
+			cmp.Compare(a.store, b.store))
 	})
 	s := step{seconds: float32(max(now.Sub(began), time.Second).Seconds())}
 	s.node = node.over(s.seconds)

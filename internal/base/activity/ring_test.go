@@ -22,7 +22,8 @@ func TestRatesAndTimesOfSeveralNodes(t *testing.T) {
 		reports = append(reports, r.Report("n", start.Add(2*Step), api.ActivityRequest{Store: "orders"}))
 	}
 	res := Merge(reports, func(store string) bool { return store != "hidden" })
-	if b := res.Busiest; len(b) != 2 || b[0].Store != "mail" || b[0].Appends != 40 || b[1].Appends != 20 || res.Missing != 1 || res.Nodes != nil {
+	if b := res.Busiest; len(b) != 2 || b[0].Store != "mail" || b[0].Appends != 40 || b[1].Appends != 20 ||
+		res.Missing != 1 || res.Nodes != nil {
 		t.Errorf("%+v", res)
 	}
 	s := res.Steps[0]

@@ -120,13 +120,19 @@ func readMeta(f io.ReaderAt, at int64) (m meta, ok bool) {
 		return meta{}, false
 	}
 	order := binary.NativeEndian
-	return meta{pageSize: int64(order.Uint32(b[24:])), freeList: int64(order.Uint64(b[48:])), pages: int64(order.Uint64(b[56:])), txid: order.Uint64(b[64:])}, true
+	return meta{
+		pageSize: int64(order.Uint32(b[24:])),
+		freeList: int64(order.Uint64(b[48:])),
+		pages:    int64(order.Uint64(b[56:])),
+		txid:     order.Uint64(b[64:]),
+	}, true
 }
 
 func isMeta(page []byte) bool {
 	sum := fnv.New64a()
 	sum.Write(page[metaBegin:metaSum])
-	return binary.NativeEndian.Uint32(page[metaBegin:]) == metaMagic && binary.NativeEndian.Uint64(page[metaSum:]) == sum.Sum64()
+	return binary.NativeEndian.Uint32(page[metaBegin:]) == metaMagic &&
+		binary.NativeEndian.Uint64(page[metaSum:]) == sum.Sum64()
 }
 
 // ErrHeader means that both meta pages are damaged.

@@ -50,7 +50,9 @@ func TestOpen(t *testing.T) {
 		for _, row := range []struct {
 			bytes int64
 			want  error
-		}{{0, nil}, {used, nil}, {int64(len(whole)), nil}, {used - 1, ErrShort}, {used / 2, ErrShort}, {int64(2 * os.Getpagesize()), ErrShort}} {
+		}{{0, nil}, {used, nil}, {int64(len(whole)), nil}, {used - 1, ErrShort}, {used / 2, ErrShort}, {
+			int64(2 * os.Getpagesize()), ErrShort,
+		}} {
 			if err := os.WriteFile(copied, whole[:row.bytes], 0o600); err != nil {
 				t.Fatal(err)
 			}

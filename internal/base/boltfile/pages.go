@@ -24,7 +24,9 @@ type Pages struct {
 // must be called in Guard.
 func PagesOf(tx *bolt.Tx) (*Pages, error) {
 	info := tx.DB().Info()
-	p := &Pages{data: unsafe.Slice(*(**byte)(unsafe.Pointer(&info.Data)), tx.Size()), root: uint64(tx.Cursor().Bucket().Root())}
+	p := &Pages{
+		data: unsafe.Slice(*(**byte)(unsafe.Pointer(&info.Data)), tx.Size()), root: uint64(tx.Cursor().Bucket().Root()),
+	}
 	p.meta = lastMeta(bytes.NewReader(p.data))
 	if p.meta.txid != uint64(tx.ID()) {
 		return nil, fmt.Errorf("%w: wanted commit %d, found %d", ErrPages, tx.ID(), p.meta.txid)
@@ -177,7 +179,8 @@ func elementsOf(page []byte) (all []element, ok bool) {
 		if e.branch {
 			kind, offset, key, value, e.child = 0, word(0), word(1), 0, order.Uint64(page[at+8:])
 		}
-		if at+offset != end || end+key+value > uint64(len(page)) || kind > flagBucket || kind == flagBucket && value < 16 {
+		if at+offset != end || end+key+value > uint64(len(page)) || kind > flagBucket ||
+			kind == flagBucket && value < 16 {
 			return nil, false
 		}
 		e.key = page[end : end+key]

@@ -70,7 +70,8 @@ func whole(t *testing.T, of string) {
 			err = errors.Join(err, flaw)
 		}
 		for i := range 500 {
-			if key := fmt.Appendf(nil, "%04d-other", i); !bytes.Equal(tx.Bucket([]byte("b")).Get(key), bytes.Repeat(key, 20)) {
+			if key := fmt.Appendf(nil, "%04d-other", i); !bytes.Equal(tx.Bucket([]byte("b")).Get(key),
+				bytes.Repeat(key, 20)) {
 				return fmt.Errorf("%s is lost", key)
 			}
 		}
@@ -88,7 +89,8 @@ func TestWipeLeavesOnlyTheLastCommit(t *testing.T) {
 			tx, err := db.Begin(true)
 			must(t, err)
 			defer tx.Rollback()
-			if b := contentOf(t, db.Path()); !bytes.Contains(b[:tx.Size()], secret) || !bytes.Contains(b[tx.Size():], secret) {
+			if b := contentOf(t, db.Path()); !bytes.Contains(b[:tx.Size()], secret) ||
+				!bytes.Contains(b[tx.Size():], secret) {
 				t.Fatal("the test looks for what is not there")
 			}
 			file, err := os.OpenFile(db.Path(), os.O_RDWR, 0)

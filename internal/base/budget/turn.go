@@ -39,7 +39,8 @@ func (t *Turn) Take(ctx context.Context) *api.Error {
 	}
 	t.held = t.shares.Await(ctx, t.store, t.bytes) == nil
 	if !t.held {
-		return api.ErrOverloaded.With("this node is busy with earlier requests, and has no memory free for this one; slow down and retry, or use another node")
+		return api.ErrOverloaded.With("this node is busy with earlier requests, and has no memory free for this one; " +
+			"slow down and retry, or use another node")
 	}
 	return nil
 }

@@ -16,7 +16,9 @@ import (
 
 // The folder for tests behaves as the operating system's does, where nothing fails.
 func TestFolders(t *testing.T) {
-	for name, dir := range map[string]disk.Folder{"of the operating system": disk.Dir(t.TempDir()), "of the tests": disktest.New()} {
+	for name, dir := range map[string]disk.Folder{
+		"of the operating system": disk.Dir(t.TempDir()), "of the tests": disktest.New(),
+	} {
 		t.Run(name, func(t *testing.T) {
 			put := func(f disk.File, err error, text string) string {
 				t.Helper()
@@ -43,7 +45,8 @@ func TestFolders(t *testing.T) {
 			if first == second || !strings.HasPrefix(first, "in-") || !strings.HasSuffix(second, ".x") {
 				t.Errorf("got %s and %s", first, second)
 			}
-			if err := errors.Join(dir.Rename(first, "b"), dir.Rename("a", "b"), dir.Remove(second), dir.Sync()); err != nil {
+			if err := errors.Join(dir.Rename(first, "b"), dir.Rename("a", "b"),
+				dir.Remove(second), dir.Sync()); err != nil {
 				t.Fatal(err)
 			}
 			if raw, err := disk.ReadFile(dir, "b"); err != nil || !bytes.Equal(raw, []byte("short")) {
@@ -53,7 +56,9 @@ func TestFolders(t *testing.T) {
 				t.Errorf("got %v, %v", names, err)
 			}
 			_, openErr := dir.Open("a")
-			for what, err := range map[string]error{"open": openErr, "remove": dir.Remove("a"), "rename": dir.Rename("a", "c")} {
+			for what, err := range map[string]error{
+				"open": openErr, "remove": dir.Remove("a"), "rename": dir.Rename("a", "c"),
+			} {
 				if !errors.Is(err, fs.ErrNotExist) {
 					t.Errorf("%s: got %v, want fs.ErrNotExist", what, err)
 				}

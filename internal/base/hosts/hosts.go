@@ -25,7 +25,8 @@ func (o Open) Admits(r *http.Request) bool {
 	if slices.ContainsFunc(o, func(named string) bool { return Of(named) == host }) {
 		return true
 	}
-	proxied := !r.ProtoAtLeast(1, 1) || slices.ContainsFunc(proxyHeaders, func(name string) bool { return r.Header[name] != nil })
+	proxied := !r.ProtoAtLeast(1, 1) ||
+		slices.ContainsFunc(proxyHeaders, func(name string) bool { return r.Header[name] != nil })
 	return !proxied && isLoopback(Of(r.RemoteAddr)) && isLoopback(host)
 }
 
@@ -35,7 +36,8 @@ var hostName = regexp.MustCompile(`^[a-z0-9_.:-]+$`)
 func (o Open) Check() error {
 	for _, host := range o {
 		if !hostName.MatchString(Of(host)) {
-			return fmt.Errorf("%q is not one host; write it as in the browser's address, such as quorate.internal or 10.0.0.1", host)
+			return fmt.Errorf("%q is not one host; write it as in the browser's address, "+
+				"such as quorate.internal or 10.0.0.1", host)
 		}
 	}
 	return nil

@@ -110,7 +110,8 @@ func (p *Pair) Now() *tls.Certificate {
 func (p *Pair) renew() {
 	before := p.pair
 	if err := p.read(); err != nil {
-		p.files.log.Warn("a new certificate cannot be used, so the previous one stays in use", "cert", p.cert, "key", p.key, "error", err)
+		p.files.log.Warn("a new certificate cannot be used, so the previous one stays in use",
+			"cert", p.cert, "key", p.key, "error", err)
 		return
 	}
 	if !slices.EqualFunc(before.Certificate, p.pair.Certificate, slices.Equal) {
@@ -146,7 +147,8 @@ func (p *Pair) Mutual(authorities string) (*tls.Config, error) {
 		return nil, err
 	}
 	cfg := p.Server()
-	cfg.MinVersion, cfg.RootCAs, cfg.ClientCAs, cfg.ClientAuth = tls.VersionTLS13, trusted, trusted, tls.RequireAndVerifyClientCert
+	cfg.MinVersion, cfg.RootCAs, cfg.ClientCAs, cfg.ClientAuth = tls.VersionTLS13, trusted, trusted,
+		tls.RequireAndVerifyClientCert
 	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return p.Now(), nil }
 	return cfg, nil
 }
@@ -245,16 +247,21 @@ func (f *Files) InUse() (all []Certificate) {
 		p.mu.Unlock()
 	}
 	all = append(all, f.authorities...)
-	slices.SortFunc(all, func(a, b Certificate) int { return cmp.Or(a.Until.Compare(b.Until), cmp.Compare(a.Name, b.Name)) })
+	slices.SortFunc(all, func(a, b Certificate) int {
+		return cmp.Or(a.Until.Compare(b.Until), cmp.Compare(a.Name, b.Name))
+	})
 	all = slices.Compact(all) // one file may serve several purposes
 	if now := time.Now(); now.Sub(f.warned) >= warnEvery {
 		f.warned = now
 		for _, c := range all {
 			switch left := c.Until.Sub(now); {
 			case left <= 0:
-				f.log.Error("a certificate of this node has expired: clients and nodes that check it refuse to connect; replace its file", "certificate", c.Name, "until", c.Until.UTC())
+				f.log.Error("a certificate of this node has expired: "+
+					"clients and nodes that check it refuse to connect; replace its file",
+					"certificate", c.Name, "until", c.Until.UTC())
 			case left < endsSoon:
-				f.log.Warn("a certificate of this node expires soon; replace its file", "certificate", c.Name, "until", c.Until.UTC(), "days_left", int(left/(24*time.Hour)))
+				f.log.Warn("a certificate of this node expires soon; replace its file",
+					"certificate", c.Name, "until", c.Until.UTC(), "days_left", int(left/(24*time.Hour)))
 			}
 		}
 	}

@@ -27,7 +27,10 @@ func issued(t *testing.T, name string, until time.Time) (cert, key []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: until.Add(-time.Hour), NotAfter: until, IsCA: true, BasicConstraintsValid: true}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: until.Add(-time.Hour),
+		NotAfter: until, IsCA: true, BasicConstraintsValid: true,
+	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, k.Public(), k)
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +39,8 @@ func issued(t *testing.T, name string, until time.Time) (cert, key []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})
 }
 
 // save writes a file, and returns its name.
@@ -150,7 +154,8 @@ func TestCertificatesEnd(t *testing.T) {
 		told("old in")
 		time.Sleep(day)
 		told("old in", "node in")
-		if all := files.InUse(); len(all) != 3 || time.Until(all[1].Until) > 30*day || !strings.HasPrefix(all[1].Name, "node in ") {
+		if all := files.InUse(); len(all) != 3 || time.Until(all[1].Until) > 30*day ||
+			!strings.HasPrefix(all[1].Name, "node in ") {
 			t.Errorf("%v", all)
 		}
 		ofNode(time.Now().Add(365 * day))

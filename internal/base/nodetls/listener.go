@@ -81,7 +81,8 @@ func ClientNames(state *tls.ConnectionState) []string {
 }
 
 // refusal is the answer to a browser or a program that does not begin with TLS.
-const refusal = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nthis address speaks TLS: use https://\n"
+const refusal = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n" +
+	"this address speaks TLS: use https://\n"
 
 func (e *either) start() {
 	first := make([]byte, 1)

@@ -127,9 +127,13 @@ func TestListen(t *testing.T) {
 		if c.far {
 			from = far{l}
 		}
-		srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "hello") })}
+		srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			io.WriteString(w, "hello")
+		})}
 		go srv.Serve(Listen(from, public, c.optional)) // ends with Close
-		client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: cfg.RootCAs, ServerName: cfg.ServerName}}}
+		client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{
+			RootCAs: cfg.RootCAs, ServerName: cfg.ServerName,
+		}}}
 		res, err := client.Get(c.scheme + "://" + l.Addr().String())
 		if err != nil {
 			t.Errorf("%+v: %v", c, err)
@@ -227,7 +231,10 @@ func writePair(t *testing.T, name, cert, key string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for file, block := range map[string]*pem.Block{cert: {Type: "CERTIFICATE", Bytes: cfg.Certificates[0].Certificate[0]}, key: {Type: "PRIVATE KEY", Bytes: der}} {
+	for file, block := range map[string]*pem.Block{
+		cert: {Type: "CERTIFICATE", Bytes: cfg.Certificates[0].Certificate[0]},
+		key:  {Type: "PRIVATE KEY", Bytes: der},
+	} {
 		if err := os.WriteFile(file, pem.EncodeToMemory(block), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -52,7 +52,8 @@ func ReadSecrets(file string) ([]string, error) {
 		return nil, err
 	}
 	if info.Size() > mostSecrets*(mostSecret+2) {
-		return nil, fmt.Errorf("%s has %d bytes; it must have one secret, or two while one replaces the other", file, info.Size())
+		return nil, fmt.Errorf("%s has %d bytes; it must have one secret, or two while one replaces the other",
+			file, info.Size())
 	}
 	raw, err := os.ReadFile(file)
 	if err != nil {
@@ -62,7 +63,8 @@ func ReadSecrets(file string) ([]string, error) {
 		return nil, fmt.Errorf("%s is not text; save it as UTF-8", file)
 	}
 	if bytes.Contains(raw, []byte("-----BEGIN ")) {
-		return nil, fmt.Errorf("%s holds a certificate or a key; those go into --node-tls-cert, --node-tls-key and --node-tls-ca", file)
+		return nil, fmt.Errorf("%s holds a certificate or a key; "+
+			"those go into --node-tls-cert, --node-tls-key and --node-tls-ca", file)
 	}
 	var secrets []string
 	lines := bufio.NewScanner(bytes.NewReader(bytes.TrimPrefix(raw, []byte("\ufeff"))))
@@ -72,7 +74,8 @@ func ReadSecrets(file string) ([]string, error) {
 			continue
 		}
 		if len(s) < leastSecret || len(s) > mostSecret {
-			return nil, fmt.Errorf("line %d of %s has %d characters; a secret has %d or more, and must be random: quorate auth secret prints one", n, file, len(s), leastSecret)
+			return nil, fmt.Errorf("line %d of %s has %d characters; a secret has %d or more, and must be random: "+
+				"quorate auth secret prints one", n, file, len(s), leastSecret)
 		}
 		secrets = append(secrets, s)
 	}
@@ -80,7 +83,8 @@ func ReadSecrets(file string) ([]string, error) {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	if len(secrets) > mostSecrets {
-		return nil, fmt.Errorf("%s has %d secrets; it must have one, or two while one replaces the other", file, len(secrets))
+		return nil, fmt.Errorf("%s has %d secrets; it must have one, or two while one replaces the other",
+			file, len(secrets))
 	}
 	if len(secrets) == 0 {
 		return nil, fmt.Errorf("there is no secret in %s; quorate auth secret prints one", file)
@@ -109,8 +113,8 @@ func OfSecrets(node string, secrets ...string) (*tls.Config, error) {
 		}
 	}
 	return &tls.Config{
-		Certificates: []tls.Certificate{*cert}, RootCAs: trusted, ClientCAs: trusted, ClientAuth: tls.RequireAndVerifyClientCert,
-		MinVersion: tls.VersionTLS13, ServerName: secretHost,
+		Certificates: []tls.Certificate{*cert}, RootCAs: trusted, ClientCAs: trusted,
+		ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS13, ServerName: secretHost,
 	}, nil
 }
 
@@ -137,9 +141,12 @@ func issue(node string, authority *x509.Certificate, key ed25519.PrivateKey) (*t
 		return nil, err
 	}
 	cert, err := sign(&x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: node}, DNSNames: []string{secretHost},
-		URIs: []*url.URL{{Scheme: "quorate", Opaque: strings.TrimPrefix(NodeURI, "quorate:") + node}}, KeyUsage: x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}, NotBefore: always, NotAfter: ever,
+		SerialNumber: big.NewInt(time.Now().UnixNano()),
+		Subject:      pkix.Name{CommonName: node}, DNSNames: []string{secretHost},
+		URIs:        []*url.URL{{Scheme: "quorate", Opaque: strings.TrimPrefix(NodeURI, "quorate:") + node}},
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		NotBefore:   always, NotAfter: ever,
 	}, authority, own.Public(), key)
 	if err != nil {
 		return nil, err

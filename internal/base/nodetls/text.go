@@ -14,7 +14,9 @@ const mark = "\ufeff"
 // parsers expect. It handles any line endings, concatenated files that lacked a final newline, and UTF-16,
 // which some Windows shells write.
 func Text(raw []byte) []byte {
-	for begin, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
+	for begin, order := range map[string]binary.ByteOrder{
+		"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian,
+	} {
 		if bytes.HasPrefix(raw, []byte(begin)) && len(raw)%2 == 0 {
 			units := make([]uint16, len(raw)/2)
 			binary.Decode(raw, order, units) // cannot fail, since the lengths match

@@ -13,7 +13,8 @@ import (
 // DefaultURL is where commands look for a node by default.
 const DefaultURL = "nats://127.0.0.1:4222"
 
-const addressForms = "write HOST:PORT, such as 10.0.0.1:4222, n1:4222 or [::1]:4222; :4222 is every address of this machine"
+const addressForms = "write HOST:PORT, such as 10.0.0.1:4222, n1:4222 or [::1]:4222; " +
+	":4222 is every address of this machine"
 
 var hostName = regexp.MustCompile(`^[\pL\pN._-]+$`)
 
@@ -118,7 +119,8 @@ func ServerURL(text string) (string, error) {
 	}
 	server := scheme + "://" + user + address
 	if _, err := url.Parse(server); err != nil {
-		return "", fmt.Errorf("the address of %s is not a URL; write special characters in a user's name or password as %%XX", address)
+		return "", fmt.Errorf("the address of %s is not a URL; "+
+			"write special characters in a user's name or password as %%XX", address)
 	}
 	return server, nil
 }

@@ -33,7 +33,8 @@ func ExpandPath(text string) (string, error) {
 	if m := leadingVariable.FindStringSubmatch(text); m != nil {
 		value := os.Getenv(m[1] + m[2])
 		if value == "" {
-			return "", fmt.Errorf("%s: there is no variable %s; a name that begins with $ is written ./%s", text, m[1]+m[2], text)
+			return "", fmt.Errorf("%s: there is no variable %s; a name that begins with $ is written ./%s",
+				text, m[1]+m[2], text)
 		}
 		return value + text[len(m[0]):], nil
 	}
@@ -52,7 +53,8 @@ func ExpandPath(text string) (string, error) {
 		}
 	}
 	if err != nil || home == "" {
-		return "", fmt.Errorf("%s: that user's home directory is unknown; write the whole path, or ./%s for a name that begins with ~", text, text)
+		return "", fmt.Errorf("%s: that user's home directory is unknown; "+
+			"write the whole path, or ./%s for a name that begins with ~", text, text)
 	}
 	return filepath.Join(home, rest), nil
 }

@@ -21,7 +21,8 @@ func LookForInput(f *os.File) (some, open bool) {
 		return false, err == nil
 	}
 	some = fds[0].Revents&unix.POLLIN != 0
-	if n, _, err := unix.Recvfrom(int(f.Fd()), make([]byte, 1), unix.MSG_PEEK); err == nil && n == 0 { // a socket that was closed is readable too
+	// a socket that was closed is readable too
+	if n, _, err := unix.Recvfrom(int(f.Fd()), make([]byte, 1), unix.MSG_PEEK); err == nil && n == 0 {
 		some = false
 	}
 	return some, false

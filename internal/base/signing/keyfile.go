@@ -28,7 +28,8 @@ var (
 	partOfKey  = regexp.MustCompile(`--\s*(BEG|END)|KEY--|"kty"|[A-Za-z0-9+/]{64}\r?\n[A-Za-z0-9+/]`)
 	openSSHKey = regexp.MustCompile(`\b(ssh|ecdsa)-\S+ AAAA|BEGIN SSH2 |PuTTY-User-Key-File`)
 
-	errOpenSSH = errors.New("it is an SSH key; ssh-keygen -e -m PKCS8 -f FILE converts an RSA or ECDSA public key to PEM, and openssl genpkey -algorithm ed25519 creates a new key")
+	errOpenSSH = errors.New("it is an SSH key; ssh-keygen -e -m PKCS8 -f FILE converts an RSA or ECDSA public key to " +
+		"PEM, and openssl genpkey -algorithm ed25519 creates a new key")
 )
 
 // keysIn returns the usable keys of a file, and the reason for each key that it leaves out. It fails if
@@ -71,7 +72,8 @@ func entriesIn(file string) ([]entry, error) {
 	for _, der := range [][]byte{[]byte(file), bare} {
 		if rest, err := asn1.Unmarshal(der, new([]asn1.RawValue)); err == nil {
 			if len(rest) > 0 {
-				return nil, errors.New("it is DER with more data after its first value; put several keys into one file as PEM")
+				return nil, errors.New("it is DER with more data after its first value; " +
+					"put several keys into one file as PEM")
 			}
 			return derEntry(der)
 		}
@@ -100,12 +102,15 @@ var parsers = map[string]func([]byte) (any, error){
 
 func derEntry(der []byte) ([]entry, error) {
 	// An RSA private key in PKCS #1 begins like a public one, so the order matters.
-	for _, kind := range []string{"PUBLIC KEY", "PRIVATE KEY", "CERTIFICATE", "EC PRIVATE KEY", "RSA PRIVATE KEY", "RSA PUBLIC KEY"} {
+	for _, kind := range []string{
+		"PUBLIC KEY", "PRIVATE KEY", "CERTIFICATE", "EC PRIVATE KEY", "RSA PRIVATE KEY", "RSA PUBLIC KEY",
+	} {
 		if key, err := parsers[kind](der); err == nil {
 			return []entry{{key: jose.JSONWebKey{Key: key}}}, nil
 		}
 	}
-	return nil, errors.New("it is DER, but encrypted, a PKCS #12 file or another kind of key; openssl pkey -inform DER -in FILE or openssl pkcs12 -nodes -in FILE converts it to PEM")
+	return nil, errors.New("it is DER, but encrypted, a PKCS #12 file or another kind of key; " +
+		"openssl pkey -inform DER -in FILE or openssl pkcs12 -nodes -in FILE converts it to PEM")
 }
 
 // pemEntries does not use pem.Decode, which skips a block that it cannot read. It accepts PEM as it appears
@@ -125,18 +130,24 @@ func pemEntries(file string) (entries []entry, _ error) {
 			return nil, errOpenSSH
 		}
 		if found := partOfKey.FindStringIndex(file[at:next]); found != nil {
-			return nil, fmt.Errorf(`line %d has a key that is neither a complete PEM block nor in a JWK set, {"keys":[…]}`, line(at+found[0]))
+			return nil, fmt.Errorf(
+				`line %d has a key that is neither a complete PEM block nor in a JWK set, {"keys":[…]}`,
+				line(at+found[0]),
+			)
 		}
 		if len(markers) == 0 {
 			return entries, nil
 		}
 		begin, kind := markers[0], file[markers[0][4]:markers[0][5]]
-		if len(markers) < 2 || file[begin[2]:begin[3]] != "BEGIN" || file[markers[1][0]:markers[1][1]] != "-----END "+kind+"-----" {
-			return nil, fmt.Errorf("the PEM block at line %d is cut off: it needs both a BEGIN and an END line", line(next))
+		if len(markers) < 2 || file[begin[2]:begin[3]] != "BEGIN" ||
+			file[markers[1][0]:markers[1][1]] != "-----END "+kind+"-----" {
+			return nil, fmt.Errorf("the PEM block at line %d is cut off: it needs both a BEGIN and an END line",
+				line(next))
 		}
 		if kind != "EC PARAMETERS" { // openssl ecparam writes them before the key
 			key, err := pemKey(kind, file[begin[1]:markers[1][0]])
-			entries = append(entries, entry{fmt.Sprintf("key %d (line %d)", len(entries)+1, line(next)), jose.JSONWebKey{Key: key}, err})
+			entries = append(entries,
+				entry{fmt.Sprintf("key %d (line %d)", len(entries)+1, line(next)), jose.JSONWebKey{Key: key}, err})
 		}
 		at = markers[1][1]
 	}
@@ -149,7 +160,10 @@ func pemKey(kind, body string) (any, error) {
 	case kind == "OPENSSH PRIVATE KEY":
 		return nil, unsuitable{errOpenSSH}
 	case parsers[kind] == nil:
-		return nil, unsuitable{fmt.Errorf("its PEM block is of the type %.40q; openssl genpkey -algorithm ed25519 creates a suitable key", kind)}
+		return nil, unsuitable{
+			fmt.Errorf("its PEM block is of the type %.40q; openssl genpkey -algorithm ed25519 creates a suitable key",
+				kind),
+		}
 	}
 	body = strings.NewReplacer(`\n`, "", `\r`, "", `\/`, "/").Replace(body)
 	der, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(body), ""))

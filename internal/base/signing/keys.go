@@ -17,7 +17,8 @@ import (
 
 const leastRSABits, mostRSABits = 2048, 8192
 
-var errKeyType = fmt.Errorf("use an Ed25519 key, a P-256 key, or an RSA key of %d to %d bits", leastRSABits, mostRSABits)
+var errKeyType = fmt.Errorf("use an Ed25519 key, a P-256 key, or an RSA key of %d to %d bits",
+	leastRSABits, mostRSABits)
 
 func algorithmOf(key crypto.PublicKey) (jose.SignatureAlgorithm, error) {
 	switch key := key.(type) {
@@ -43,7 +44,8 @@ func usable(k *jose.JSONWebKey) (jose.SignatureAlgorithm, error) {
 		return "", err
 	case k.Use != "" && k.Use != "sig":
 		return "", fmt.Errorf("the key's use is %.20q; it must be one for signatures", k.Use)
-	case k.Algorithm != "" && k.Algorithm != string(algorithm) && (algorithm != jose.EdDSA || k.Algorithm != string(ed25519Algorithm)):
+	case k.Algorithm != "" && k.Algorithm != string(algorithm) &&
+		(algorithm != jose.EdDSA || k.Algorithm != string(ed25519Algorithm)):
 		return "", fmt.Errorf("the key's algorithm is %.20q; tokens are signed with EdDSA, ES256 or RS256", k.Algorithm)
 	}
 	return algorithm, nil

@@ -78,12 +78,14 @@ func BenchmarkVerify(b *testing.B) {
 }
 
 func keyFiles() map[string]string {
-	ec, p384 := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
+	ec, p384 := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)),
+		must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
 	jwk := func(k jose.JSONWebKey) string { return string(must(k.MarshalJSON())) }
 	private, forEncryption := jwk(jose.JSONWebKey{Key: edKey}), jwk(jose.JSONWebKey{Key: ec.Public(), Use: "enc"})
 	ed, rs := publicPEM(edKey), must(rsa.GenerateKey(rand.Reader, 2048))
 	der := must(x509.MarshalPKIXPublicKey(edKey.Public()))
-	padded := fmt.Sprintf(`{"kty":"RSA","e":"AQAB","n":%q,"x5t":%q}`, base64.StdEncoding.EncodeToString(rs.N.Bytes()), base64.StdEncoding.EncodeToString(make([]byte, 20)))
+	padded := fmt.Sprintf(`{"kty":"RSA","e":"AQAB","n":%q,"x5t":%q}`,
+		base64.StdEncoding.EncodeToString(rs.N.Bytes()), base64.StdEncoding.EncodeToString(make([]byte, 20)))
 	return map[string]string{
 		"\ufeff" + ed + "\ufeff" + publicPEM(ec):                       "2 <nil> []",
 		"key: |\n  " + strings.ReplaceAll(publicPEM(rs), "\n", "\n  "): "1 <nil> []",
@@ -107,12 +109,14 @@ func keyFiles() map[string]string {
 		"ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 me@host\n":           "0 it is an SSH key",
 		ed + "ssh-rsa AAAAB3NzaC1yc2E me@host\n":               "0 line 4: it is an SSH key",
 		inPEM("OPENSSH PRIVATE KEY", nil):                      "0 it is an SSH key",
-		`{"keys":[{"kty":"RSA","kid":"a","e":"AQAB","n":"!"},` + forEncryption + "]}": `0 key 1 (kid "a"): the JWK is damaged`,
+		`{"keys":[{"kty":"RSA","kid":"a","e":"AQAB","n":"!"},` +
+			forEncryption + "]}": `0 key 1 (kid "a"): the JWK is damaged`,
 		must(NewKey()): "1 <nil>",
 		private:        "1 <nil>",
-		strings.ReplaceAll("a note\n"+publicPEM(edKey)+publicPEM(ec), "\n", "\r\n"):                     "2 <nil>",
-		inPEM("EC PARAMETERS", nil) + inPEM("EC PRIVATE KEY", must(x509.MarshalECPrivateKey(ec))):       "1 <nil>",
-		`{"keys":[` + forEncryption + `,{"kty":"new"},` + jwk(jose.JSONWebKey{Key: ec.Public()}) + "]}": `1 <nil> [key 1: the key's use is "enc"; it must be one for signatures key 2: use an`,
+		strings.ReplaceAll("a note\n"+publicPEM(edKey)+publicPEM(ec), "\n", "\r\n"):               "2 <nil>",
+		inPEM("EC PARAMETERS", nil) + inPEM("EC PRIVATE KEY", must(x509.MarshalECPrivateKey(ec))): "1 <nil>",
+		`{"keys":[` + forEncryption + `,{"kty":"new"},` + jwk(jose.JSONWebKey{Key: ec.Public()}) +
+			"]}": `1 <nil> [key 1: the key's use is "enc"; it must be one for signatures key 2: use an`,
 		forEncryption:   "0 the key's use",
 		publicPEM(p384): "0 use an Ed25519",
 		publicPEM(must(rsa.GenerateKey(rand.Reader, 1024))): "0 use an Ed25519",
@@ -125,7 +129,8 @@ func keyFiles() map[string]string {
 
 func TestKeyFiles(t *testing.T) {
 	for file, want := range keyFiles() {
-		if keys, err := PublicKeys(file); !strings.HasPrefix(fmt.Sprint(len(keys), " ", err, " ", Skipped(file)), want) {
+		if keys, err := PublicKeys(file); !strings.HasPrefix(fmt.Sprint(len(keys), " ",
+			err, " ", Skipped(file)), want) {
 			t.Errorf("%q: %s, %v, %v; want %s", file, keys, err, Skipped(file), want)
 		}
 	}

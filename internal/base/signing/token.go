@@ -67,11 +67,15 @@ func Sign(key crypto.Signer, c Claims) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: key}, new(jose.SignerOptions).WithType("JWT"))
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: key},
+		new(jose.SignerOptions).WithType("JWT"))
 	if err != nil {
 		return "", err
 	}
-	return jwt.Signed(signer).Claims(payload{Issuer: c.Issuer, Audience: jwt.Audience{c.Audience}, Expiry: jwt.NewNumericDate(c.Expires), Store: c.Store, Role: c.Role}).Serialize()
+	return jwt.Signed(signer).Claims(payload{
+		Issuer: c.Issuer, Audience: jwt.Audience{c.Audience},
+		Expiry: jwt.NewNumericDate(c.Expires), Store: c.Store, Role: c.Role,
+	}).Serialize()
 }
 
 // Verify returns the claims of a token that is valid at the time. find returns the signer with the
@@ -89,7 +93,8 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	}
 	var p payload
 	if parsed.UnsafeClaimsWithoutVerification(&p) != nil {
-		return Claims{}, errors.New("its claims cannot be read; iss, aud, store and role are strings, and exp and nbf are numbers")
+		return Claims{}, errors.New("its claims cannot be read; " +
+			"iss, aud, store and role are strings, and exp and nbf are numbers")
 	}
 	c := Claims{Issuer: p.Issuer, Store: p.Store, Role: p.Role}
 	var signer *api.Signer
@@ -98,7 +103,8 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	}
 	switch {
 	case signer == nil:
-		return Claims{}, fmt.Errorf("no user has a signer with the issuer %.80q and the audience %.80q; quorate auth list shows the signers", p.Issuer, strings.Join(p.Audience, ", "))
+		return Claims{}, fmt.Errorf("no user has a signer with the issuer %.80q and the audience %.80q; "+
+			"quorate auth list shows the signers", p.Issuer, strings.Join(p.Audience, ", "))
 	case !signedBy(parsed, signer):
 		return Claims{}, fmt.Errorf("no key of the issuer %q has signed it", p.Issuer)
 	case p.Expiry == nil:

@@ -8,7 +8,9 @@ import (
 
 func TestHistogram(t *testing.T) {
 	var h Histogram
-	for _, d := range []time.Duration{-time.Second, 100 * time.Microsecond, 100*time.Microsecond + 1, 10 * time.Second, time.Minute} {
+	for _, d := range []time.Duration{
+		-time.Second, 100 * time.Microsecond, 100*time.Microsecond + 1, 10 * time.Second, time.Minute,
+	} {
 		h.Observe(d)
 	}
 	h.ObserveMany(2*time.Millisecond, 2)

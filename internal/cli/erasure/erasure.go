@@ -36,7 +36,9 @@ func Await(ctx context.Context, s *client.Store, stream string, p Patience) (*ap
 
 // AwaitDeleted is like Await, for the newest deleted store of that name that has such an erasure, or else for
 // one that may have had it. It returns nil if the nodes know of no such store.
-func AwaitDeleted(ctx context.Context, cl *client.Client, store, stream string, p Patience) (found *api.ErasedResponse) {
+func AwaitDeleted(
+	ctx context.Context, cl *client.Client, store, stream string, p Patience,
+) (found *api.ErasedResponse) {
 	ask, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
 	history, err := cl.StoreHistory(ask, store, api.ConfigHistoryRequest{Backward: true})
@@ -108,7 +110,8 @@ func notGone(nodes []api.ErasureNode) (names []string) {
 // PrintList prints a store's erasures, and the progress of nodes and followers.
 func PrintList(w io.Writer, res *api.ErasedResponse, deleted bool) {
 	if deleted {
-		fmt.Fprintf(w, "Incarnation %d of %s is deleted. Its files are in removed/ of the nodes.\n", res.Incarnation, res.Store)
+		fmt.Fprintf(w, "Incarnation %d of %s is deleted. Its files are in removed/ of the nodes.\n",
+			res.Incarnation, res.Store)
 		if !res.Complete {
 			fmt.Fprintln(w, "Too few of them are left to know all its erasures.")
 		}
@@ -156,7 +159,8 @@ func since(t, now time.Time) string {
 
 // PrintBackups prints which backups still contain the erased data. The time is rounded up.
 func PrintBackups(w io.Writer, e api.Erasure) {
-	fmt.Fprintf(w, "Backups that were made before %s still have it.\n", e.Time.Add(time.Minute).Local().Format(toMinute))
+	fmt.Fprintf(w, "Backups that were made before %s still have it.\n",
+		e.Time.Add(time.Minute).Local().Format(toMinute))
 }
 
 // Unfinished returns an error unless every node is done.
@@ -165,7 +169,8 @@ func Unfinished(res *api.ErasedResponse, stream string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return fmt.Errorf("not gone yet from the files of %s; check again with: quorate stream erased %s", strings.Join(names, ", "), strings.TrimSpace(res.Store+" "+stream))
+	return fmt.Errorf("not gone yet from the files of %s; check again with: quorate stream erased %s",
+		strings.Join(names, ", "), strings.TrimSpace(res.Store+" "+stream))
 }
 
 // Mentions reports whether a subscription's name or config has the stream's name in it.
@@ -174,5 +179,6 @@ func Mentions(sub api.SubscriptionInfo, stream string) bool {
 	name, _ := json.Marshal(stream)
 	text := regexp.QuoteMeta(string(name[1 : len(name)-1]))
 	// Match neither a part of a longer word nor the name of a field.
-	return regexp.MustCompile(`[^\pL\pN_]` + text + `([^\pL\pN_"]|"[^:])`).MatchString(" " + sub.Name + " " + string(config))
+	return regexp.MustCompile(`[^\pL\pN_]` + text + `([^\pL\pN_"]|"[^:])`).
+		MatchString(" " + sub.Name + " " + string(config))
 }

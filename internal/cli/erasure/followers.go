@@ -51,14 +51,16 @@ func WarnOfUnlisted(ctx context.Context, w io.Writer, s *client.Store, timeout t
 		}
 	}
 	if len(names) > 0 {
-		fmt.Fprintf(w, "quorate: not checked, since they have not registered as followers of erasures: %s\n", strings.Join(names, ", "))
+		fmt.Fprintf(w, "quorate: not checked, since they have not registered as followers of erasures: %s\n",
+			strings.Join(names, ", "))
 	}
 }
 
 // Unfollowed returns an error unless every follower is known to be done.
 func Unfollowed(res *api.ErasedResponse) error {
 	if res.Followers == nil {
-		return errors.New("the reply does not list the followers: the store is deleted, or the user may not list subscriptions")
+		return errors.New("the reply does not list the followers: " +
+			"the store is deleted, or the user may not list subscriptions")
 	}
 	var names []string
 	for _, f := range res.Followers {
@@ -69,5 +71,6 @@ func Unfollowed(res *api.ErasedResponse) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return fmt.Errorf("not followed by %s; start or repair them, or remove one that is out of use: quorate subscription delete %s NAME", strings.Join(names, ", "), res.Store)
+	return fmt.Errorf("not followed by %s; start or repair them, or remove one that is out of use: "+
+		"quorate subscription delete %s NAME", strings.Join(names, ", "), res.Store)
 }

@@ -44,7 +44,8 @@ func ReadFile(path string, stores ...string) (all []api.Erasure, _ error) {
 		case one.Type != api.TypeErased && one.Type != api.TypeErase:
 			return nil, fmt.Errorf("%s is not what quorate stream erased STORE --json prints", path)
 		case !slices.Contains(stores, one.Store):
-			return nil, fmt.Errorf("%s has the erasures of store %s, and the backup is of %s", path, one.Store, stores[0])
+			return nil, fmt.Errorf("%s has the erasures of store %s, and the backup is of %s",
+				path, one.Store, stores[0])
 		case one.Erasure != nil:
 			all = append(all, *one.Erasure)
 		}
@@ -64,10 +65,13 @@ func CountStreams(erasures []api.Erasure) int {
 // PrintLeftOut prints how a restore has handled erasures. made is the time of the newest backup file.
 func PrintLeftOut(w io.Writer, l *client.LeftOut, made time.Time) {
 	if n := l.InBackup + l.Since; n > 0 {
-		fmt.Fprintf(w, "The restore left out %s, %d of them erased since the backup.\n", english.Count(n, "erased stream"), l.Since)
+		fmt.Fprintf(w, "The restore left out %s, %d of them erased since the backup.\n",
+			english.Count(n, "erased stream"), l.Since)
 	}
 	if len(l.Unknown) > 0 {
-		fmt.Fprintf(w, "Streams that were erased after %s may be back: %s.\n", made.Local().Format(toMinute), strings.Join(l.Unknown, "; "))
-		fmt.Fprintln(w, "If you erased streams after this backup and did not list them with --erased, erase them again.")
+		fmt.Fprintf(w, "Streams that were erased after %s may be back: %s.\n",
+			made.Local().Format(toMinute), strings.Join(l.Unknown, "; "))
+		fmt.Fprintln(w,
+			"If you erased streams after this backup and did not list them with --erased, erase them again.")
 	}
 }

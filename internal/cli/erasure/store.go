@@ -61,7 +61,9 @@ func (r *StoreReport) findUsers(ctx context.Context, cl *client.Client, timeout 
 	default:
 		r.Users = []string{}
 		for _, u := range list.Users {
-			if slices.ContainsFunc(u.Grants, func(g api.Grant) bool { return slices.Contains(g.Stores, r.Erasure.Store) }) {
+			if slices.ContainsFunc(u.Grants, func(g api.Grant) bool {
+				return slices.Contains(g.Stores, r.Erasure.Store)
+			}) {
 				r.Users = append(r.Users, u.User)
 			}
 		}
@@ -70,7 +72,9 @@ func (r *StoreReport) findUsers(ctx context.Context, cl *client.Client, timeout 
 
 // missing returns those of the followers that have not acknowledged.
 func (r *StoreReport) missing(followers []string) []string {
-	return slices.DeleteFunc(slices.Clone(followers), func(name string) bool { return slices.Contains(r.Followers, name) })
+	return slices.DeleteFunc(slices.Clone(followers), func(name string) bool {
+		return slices.Contains(r.Followers, name)
+	})
 }
 
 // PrintStoreErasure prints what is erased.
@@ -102,7 +106,8 @@ func (r *StoreReport) Print(w io.Writer) {
 	}
 	PrintBackups(w, api.Erasure{Time: r.Erasure.Time})
 	if b := r.Backup; b != nil {
-		fmt.Fprintf(w, "The last one that was reported is of %s, at position %d.\n", b.Time.Local().Format(toMinute), b.Position)
+		fmt.Fprintf(w, "The last one that was reported is of %s, at position %d.\n",
+			b.Time.Local().Format(toMinute), b.Position)
 	} else if r.Later == 0 { // a later store's backup report replaces the earlier one
 		fmt.Fprintln(w, "The cluster knows of no backup.")
 	}
@@ -115,11 +120,15 @@ func (r *StoreReport) Unfinished(followers []string) error {
 	case len(nodes) > 0:
 		return fmt.Errorf("not gone yet from the files of %s; %s", strings.Join(nodes, ", "), again)
 	case len(missing) > 0 && r.Followers == nil:
-		return errors.New("the reply does not list the followers: the user may neither erase the store nor list its subscriptions")
+		return errors.New("the reply does not list the followers: " +
+			"the user may neither erase the store nor list its subscriptions")
 	case len(missing) > 0 && r.Exists:
-		return fmt.Errorf("not acknowledged by %s; check the spelling, and that it runs; if it is a consumer that already reads the later store, it is not told of this erasure, and keeps the earlier store's data until you remove it", strings.Join(missing, ", "))
+		return fmt.Errorf("not acknowledged by %s; check the spelling, and that it runs; "+
+			"if it is a consumer that already reads the later store, it is not told of this erasure, "+
+			"and keeps the earlier store's data until you remove it", strings.Join(missing, ", "))
 	case len(missing) > 0:
-		return fmt.Errorf("not acknowledged yet by %s; check the spelling, and that it runs; %s", strings.Join(missing, ", "), again)
+		return fmt.Errorf("not acknowledged yet by %s; check the spelling, and that it runs; %s",
+			strings.Join(missing, ", "), again)
 	}
 	return nil
 }

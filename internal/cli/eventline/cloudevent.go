@@ -53,7 +53,8 @@ func (c cloudEvent) read(raw []byte, o Options) (api.NewEvent, error) {
 
 // stream returns the stream name in the attribute, which may be a string or a number.
 func (c cloudEvent) stream(attribute string) (string, *api.Error) {
-	const instead = "name another attribute, as in --stream-attribute source, or put all into one stream with quorate append STORE STREAM --ndjson"
+	const instead = "name another attribute, as in --stream-attribute source, " +
+		"or put all into one stream with quorate append STORE STREAM --ndjson"
 	var name string
 	var number json.Number
 	if json.Unmarshal(c[attribute], &name) != nil && json.Unmarshal(c[attribute], &number) == nil {

@@ -53,10 +53,13 @@ func Read(line int, raw []byte, o Options) (api.NewEvent, error) {
 			var page struct{ Events []json.RawMessage }
 			json.Unmarshal(raw, &page)
 			if len(page.Events) > 0 {
-				return api.NewEvent{}, err.With("this is an answer or a request with events inside, not an event; take them out first: jq -c '.events[]'")
+				return api.NewEvent{}, err.With("this is an answer or a request with events inside, not an event; " +
+					"take them out first: jq -c '.events[]'")
 			}
 			field, _, _ = strings.Cut(field, ";")
-			err = err.With("unknown field %s; an event has stream, type, data or data_base64, id, time, tags and metadata: rename other fields to these, with jq for instance, and put the rest into data or metadata; a CloudEvent needs its specversion", field)
+			err = err.With("unknown field %s; an event has stream, type, data or data_base64, "+
+				"id, time, tags and metadata: rename other fields to these, with jq for instance, "+
+				"and put the rest into data or metadata; a CloudEvent needs its specversion", field)
 		}
 		return api.NewEvent{}, err
 	}

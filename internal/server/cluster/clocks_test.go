@@ -21,7 +21,9 @@ func TestClocks(t *testing.T) {
 		says("c~1", -time.Minute, underWay)
 		says("x~1", -time.Hour, underWay) // no member
 	}
-	if got, want := d.Clocks(), map[string]time.Duration{"b": 2*time.Hour - time.Millisecond, "c": -time.Minute - time.Millisecond}; !maps.Equal(got, want) {
+	if got, want := d.Clocks(), map[string]time.Duration{
+		"b": 2*time.Hour - time.Millisecond, "c": -time.Minute - time.Millisecond,
+	}; !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	for _, r := range []struct {

@@ -116,7 +116,14 @@ func Load(cfg Config) (*Directory, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &Directory{cfg: cfg, seen: make(map[string]seen), formed: make(chan struct{}), news: make(chan struct{}, 1), reached: make(chan struct{}, 1), disk: clusterState{Format: 1, State: Blank}}
+	d := &Directory{
+		cfg:     cfg,
+		seen:    make(map[string]seen),
+		formed:  make(chan struct{}),
+		news:    make(chan struct{}, 1),
+		reached: make(chan struct{}, 1),
+		disk:    clusterState{Format: 1, State: Blank},
+	}
 	d.sent.Store(new(configsvc.DiskUse))
 	path := filepath.Join(cfg.Dir, clusterFile)
 	raw, err := os.ReadFile(path)
@@ -128,13 +135,16 @@ func Load(cfg Config) (*Directory, error) {
 		err = json.Unmarshal(raw, &d.disk)
 	}
 	if err != nil || d.disk.Format != 1 || d.disk.State != Prepared && d.disk.State != Formed {
-		return nil, fmt.Errorf("%s is damaged (format %d, state %q, %v): restore it from another member's copy", path, d.disk.Format, d.disk.State, err)
+		return nil, fmt.Errorf("%s is damaged (format %d, state %q, %v): restore it from another member's copy",
+			path, d.disk.Format, d.disk.State, err)
 	}
 	if want := planOf(d.disk.Plan.Members); !d.disk.Plan.equal(want) {
-		return nil, fmt.Errorf("%s is damaged: cluster %s of %v, whose id is %s: restore it from another member's copy", path, d.disk.Plan.Cluster, d.disk.Plan.Members, want.Cluster)
+		return nil, fmt.Errorf("%s is damaged: cluster %s of %v, whose id is %s: restore it from another member's copy",
+			path, d.disk.Plan.Cluster, d.disk.Plan.Members, want.Cluster)
 	}
 	if slices.Contains(d.disk.Plan.Members, cfg.ServerID) == d.disk.Joined {
-		return nil, fmt.Errorf("%s lists %v, not this disk %s: the file is another node's", path, d.disk.Plan.Members, cfg.ServerID)
+		return nil, fmt.Errorf("%s lists %v, not this disk %s: the file is another node's",
+			path, d.disk.Plan.Members, cfg.ServerID)
 	}
 	if d.disk.State == Formed {
 		close(d.formed)
@@ -176,7 +186,9 @@ func (d *Directory) decide() {
 		d.mu.Unlock()
 		return
 	}
-	to := clusterState{Format: 1, State: st.state, Plan: st.plan, Joined: !slices.Contains(st.plan.Members, d.cfg.ServerID)}
+	to := clusterState{
+		Format: 1, State: st.state, Plan: st.plan, Joined: !slices.Contains(st.plan.Members, d.cfg.ServerID),
+	}
 	if err := disk.WriteJSON(filepath.Join(d.cfg.Dir, clusterFile), to); err != nil {
 		d.cfg.Logger.Error("formation cannot be written down", "error", err)
 		return

@@ -98,7 +98,8 @@ type station struct {
 func newStation(t testing.TB, serverID string, expect int) *station {
 	s := &station{members: make(chan string, 64)}
 	s.cfg = Config{
-		Dir: t.TempDir(), Name: raftnode.ServerName(serverID), ServerID: serverID, Raft: serverID + ":7000", Expect: expect,
+		Dir: t.TempDir(), Name: raftnode.ServerName(serverID), ServerID: serverID,
+		Raft: serverID + ":7000", Expect: expect,
 		OnMember: func(c Change) {
 			if c.Up {
 				s.members <- "+" + c.Name
@@ -209,7 +210,9 @@ func TestAWipedDiskDoesNotJoin(t *testing.T) {
 	stations[2].stop()
 	wiped := newStation(t, "c~2", 3)
 	wiped.start(t, b)
-	eventually(t, "the wiped disk says why it waits", func() bool { return strings.Contains(wiped.Reason(), "let it in: quorate cluster replace c") })
+	eventually(t, "the wiped disk says why it waits", func() bool {
+		return strings.Contains(wiped.Reason(), "let it in: quorate cluster replace c")
+	})
 	eventually(t, "the others list it apart", func() bool {
 		_, unlisted := stations[0].Nodes()
 		return len(unlisted) == 1 && unlisted[0].ServerID == "c~2"
@@ -219,7 +222,8 @@ func TestAWipedDiskDoesNotJoin(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if err := wiped.WaitFormed(ctx); err == nil || !strings.Contains(err.Error(), "is formed already") || !errors.Is(err, context.Canceled) {
+	if err := wiped.WaitFormed(ctx); err == nil || !strings.Contains(err.Error(), "is formed already") ||
+		!errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want the reason", err)
 	}
 	if _, err := os.Stat(filepath.Join(wiped.cfg.Dir, clusterFile)); err == nil {
@@ -344,7 +348,9 @@ func TestClusterFilesThatAreRefused(t *testing.T) {
 		{"of a newer program", strings.Replace(valid, `"format":1`, `"format":2`, 1), "format 2"},
 		{"unknown state", strings.Replace(valid, "formed", "married", 1), `state "married"`},
 		{"blank is no state of a file", strings.Replace(valid, "formed", "blank", 1), `state "blank"`},
-		{"another node's", strings.NewReplacer(p.Cluster, others.Cluster, `"a~1","b~1","c~1"`, `"b~1","c~1","d~1"`).Replace(valid), "another node's"},
+		{"another node's",
+			strings.NewReplacer(p.Cluster, others.Cluster, `"a~1","b~1","c~1"`, `"b~1","c~1","d~1"`).Replace(valid),
+			"another node's"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -360,8 +366,8 @@ func TestClusterFilesThatAreRefused(t *testing.T) {
 	}
 }
 
-// Found by a test: the cluster's id is a digest of its members, and Load did not compare them. One flipped bit in either, and the node is in a
-// cluster of its own, or counts a member that does not exist.
+// Found by a test: the cluster's id is a digest of its members, and Load did not compare them.
+// One flipped bit in either, and the node is in a cluster of its own, or counts a member that does not exist.
 func TestAClusterFileWhoseIDIsNotItsMembersIsDamaged(t *testing.T) {
 	s := newStation(t, "a~1", 3)
 	text := `{"format":1,"state":"formed","plan":{"cluster":"0000000000000000","members":["a~1","b~1","c~1"]}}`
@@ -375,7 +381,11 @@ func TestAClusterFileWhoseIDIsNotItsMembersIsDamaged(t *testing.T) {
 
 func TestHellosAreSlowerWhenAllMembersAreHeard(t *testing.T) {
 	members := []string{"n1:a", "n2:b", "n3:c"}
-	d := &Directory{cfg: Config{ServerID: "n1:a", Now: time.Now, Logger: slog.New(slog.DiscardHandler)}, seen: make(map[string]seen), formed: make(chan struct{})}
+	d := &Directory{
+		cfg:    Config{ServerID: "n1:a", Now: time.Now, Logger: slog.New(slog.DiscardHandler)},
+		seen:   make(map[string]seen),
+		formed: make(chan struct{}),
+	}
 	if got := d.pace(); got != helloForming {
 		t.Errorf("while the cluster forms: %v", got)
 	}

@@ -140,7 +140,10 @@ func next(self Hello, others []Hello) step {
 		return s
 	}
 	if self.Expect == 0 {
-		return step{wait: fmt.Sprintf("has not reached a node of a cluster yet; once it has, quorate cluster add %s lets it in; if this lasts, %s; to form a new cluster, start the nodes with --expect", self.Name, checkJoin)}
+		return step{
+			wait: fmt.Sprintf("has not reached a node of a cluster yet; once it has, quorate cluster add %s lets it "+
+				"in; if this lasts, %s; to form a new cluster, start the nodes with --expect", self.Name, checkJoin),
+		}
 	}
 	all, aside := []Hello{self}, ""
 	for _, h := range others {
@@ -155,20 +158,35 @@ func next(self Hello, others []Hello) step {
 	for i, h := range all {
 		ids[i] = h.ServerID
 		if i > 0 && all[i-1].Name == h.Name {
-			return step{wait: fmt.Sprintf("two nodes are named %s (%s and %s); every node needs its own --name", h.Name, all[i-1].ServerID, h.ServerID)}
+			return step{
+				wait: fmt.Sprintf("two nodes are named %s (%s and %s); every node needs its own --name",
+					h.Name, all[i-1].ServerID, h.ServerID),
+			}
 		}
 		if h.Expect != self.Expect {
-			return step{wait: fmt.Sprintf("%s expects %d nodes and %s expects %d; start all with the same --expect", h.Name, h.Expect, self.Name, self.Expect)}
+			return step{
+				wait: fmt.Sprintf("%s expects %d nodes and %s expects %d; start all with the same --expect",
+					h.Name, h.Expect, self.Name, self.Expect),
+			}
 		}
 		if otherPrefix(h, self) {
-			return step{wait: fmt.Sprintf("%s uses --prefix %s and %s uses %s; start all with the same --prefix", h.Name, h.Prefix, self.Name, self.Prefix)}
+			return step{
+				wait: fmt.Sprintf("%s uses --prefix %s and %s uses %s; start all with the same --prefix",
+					h.Name, h.Prefix, self.Name, self.Prefix),
+			}
 		}
 	}
 	switch {
 	case len(all) < self.Expect:
-		return step{wait: fmt.Sprintf("sees %d of %d nodes: %s%s", len(all), self.Expect, strings.Join(names(ids), ", "), cmp.Or(aside, "; if the others are running, "+checkJoin))}
+		return step{
+			wait: fmt.Sprintf("sees %d of %d nodes: %s%s", len(all), self.Expect, strings.Join(names(ids), ", "),
+				cmp.Or(aside, "; if the others are running, "+checkJoin)),
+		}
 	case len(all) > self.Expect:
-		return step{wait: fmt.Sprintf("sees %d nodes (%s) where --expect says %d", len(all), strings.Join(names(ids), ", "), self.Expect)}
+		return step{
+			wait: fmt.Sprintf("sees %d nodes (%s) where --expect says %d",
+				len(all), strings.Join(names(ids), ", "), self.Expect),
+		}
 	}
 	plan := planOf(ids)
 	coordinator := all[0]
@@ -218,15 +236,17 @@ func besideFormed(self Hello, others []Hello) (s step, is bool) {
 		if reason != "" {
 			continue
 		}
-		of := fmt.Sprintf("cluster %s is formed already, of %s; the disk of this node (%s)", h.Plan.Cluster, strings.Join(names(h.members()), ", "), self.ServerID)
+		of := fmt.Sprintf("cluster %s is formed already, of %s; the disk of this node (%s)",
+			h.Plan.Cluster, strings.Join(names(h.members()), ", "), self.ServerID)
 		let := "add"
 		if slices.Contains(names(h.members()), self.Name) {
 			let = "replace"
 		}
 		reason = of + fmt.Sprintf(" is new to it, and waits; let it in: quorate cluster %s %s", let, self.Name)
 		if promised {
-			reason = fmt.Sprintf("%s has promised since to be in cluster %s, which may be formed too, and joins this one when a majority is in it without it; "+
-				"if that other one has no node, nothing has been written: move the data directories of all nodes away and start over", of, self.Plan.Cluster)
+			reason = fmt.Sprintf("%s has promised since to be in cluster %s, which may be formed too, and joins this "+
+				"one when a majority is in it without it; if that other one has no node, nothing has been written: "+
+				"move the data directories of all nodes away and start over", of, self.Plan.Cluster)
 		}
 	}
 	return step{wait: reason}, reason != ""
@@ -252,4 +272,5 @@ func names(ids []string) []string {
 
 // checkJoin has the usual reasons why running nodes do not receive each other's hellos. NATS refuses a route
 // between two servers of the same name.
-const checkJoin = "check that --join has another node's --cluster-listen address, and that no two nodes have the same --name"
+const checkJoin = "check that --join has another node's --cluster-listen address, " +
+	"and that no two nodes have the same --name"

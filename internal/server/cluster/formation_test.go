@@ -35,60 +35,95 @@ func TestNext(t *testing.T) {
 	}{
 		{"alone", hello("a~1"), nil, "", Plan{}, "sees 1 of 3 nodes: a; if the others are running, check that --join"},
 		{"one is missing", hello("b~1"), []Hello{hello("a~1")}, "", Plan{}, "sees 2 of 3 nodes: a, b"},
-		{"too many", hello("a~1"), []Hello{hello("b~1"), hello("c~1"), hello("d~1")}, "", Plan{}, "sees 4 nodes (a, b, c, d) where --expect says 3"},
+		{"too many", hello("a~1"), []Hello{hello("b~1"), hello("c~1"), hello("d~1")}, "", Plan{},
+			"sees 4 nodes (a, b, c, d) where --expect says 3"},
 		{"two of one name", hello("a~1"), []Hello{hello("b~1"), hello("b~2")}, "", Plan{}, "two nodes are named b (b~"},
-		{"another has our name", hello("a~1"), []Hello{hello("a~2"), hello("c~1")}, "", Plan{}, "two nodes are named a"},
-		{"another expects more", hello("a~1"), []Hello{hello("b~1", expects(5)), hello("c~1")}, "", Plan{}, "b expects 5 nodes and a expects 3"},
-		{"another uses another prefix", hello("a~1", uses("es")), []Hello{hello("b~1"), hello("c~1", uses("events"))}, "", Plan{}, "c uses --prefix events and a uses es"},
+		{"another has our name", hello("a~1"), []Hello{hello("a~2"), hello("c~1")},
+			"", Plan{}, "two nodes are named a"},
+		{"another expects more", hello("a~1"), []Hello{hello("b~1", expects(5)), hello("c~1")},
+			"", Plan{}, "b expects 5 nodes and a expects 3"},
+		{"another uses another prefix", hello("a~1", uses("es")), []Hello{hello("b~1"), hello("c~1", uses("events"))},
+			"", Plan{}, "c uses --prefix events and a uses es"},
 
 		{"the coordinator prepares first", hello("a~1"), []Hello{hello("b~1"), hello("c~1")}, Prepared, p, ""},
 		{"the order of hellos does not matter", hello("a~1"), []Hello{hello("c~1"), hello("b~1")}, Prepared, p, ""},
-		{"the others wait for it", hello("b~1"), []Hello{hello("a~1"), hello("c~1")}, "", Plan{}, "waits for the coordinator a"},
-		{"another's promise is not the coordinator's", hello("c~1"), []Hello{hello("a~1"), hello("b~1", in(Prepared, p))}, "", Plan{}, "waits for the coordinator a"},
+		{"the others wait for it", hello("b~1"), []Hello{hello("a~1"), hello("c~1")},
+			"", Plan{}, "waits for the coordinator a"},
+		{"another's promise is not the coordinator's", hello("c~1"),
+			[]Hello{hello("a~1"), hello("b~1", in(Prepared, p))}, "", Plan{}, "waits for the coordinator a"},
 		{"the others follow", hello("c~1"), []Hello{hello("a~1", in(Prepared, p)), hello("b~1")}, Prepared, p, ""},
-		{"not a plan of other disks", hello("c~1"), []Hello{hello("a~1", in(Prepared, swapped)), hello("b~1")}, "", Plan{}, "waits for the coordinator a"},
-		{"one that has promised waits", hello("b~1", in(Prepared, p)), []Hello{hello("a~1", in(Prepared, p)), hello("c~1", in(Prepared, p))}, "", Plan{}, "waits for the coordinator a"},
-		{"the coordinator waits for promises", hello("a~1", in(Prepared, p)), []Hello{hello("b~1", in(Prepared, p)), hello("c~1")}, "", Plan{}, "waits for the promise of c"},
-		{"a promise of another plan is none", hello("a~1", in(Prepared, p)), []Hello{hello("b~1", in(Prepared, p)), hello("c~1", in(Prepared, swapped))}, "", Plan{}, "waits for the promise of c"},
-		{"all promises: the coordinator forms", hello("a~1", in(Prepared, p)), []Hello{hello("b~1", in(Prepared, p)), hello("c~1", in(Prepared, p))}, Formed, p, ""},
-		{"not while one is away", hello("a~1", in(Prepared, p)), []Hello{hello("b~1", in(Prepared, p))}, "", Plan{}, "sees 2 of 3"},
-		{"the others form behind it", hello("b~1", in(Prepared, p)), []Hello{hello("a~1", in(Formed, p)), hello("c~1", in(Prepared, p))}, Formed, p, ""},
-		{"one formed peer is enough", hello("b~1", in(Prepared, p)), []Hello{hello("c~1", in(Formed, p))}, Formed, p, ""},
+		{"not a plan of other disks", hello("c~1"), []Hello{hello("a~1", in(Prepared, swapped)), hello("b~1")},
+			"", Plan{}, "waits for the coordinator a"},
+		{"one that has promised waits",
+			hello("b~1", in(Prepared, p)), []Hello{hello("a~1", in(Prepared, p)), hello("c~1", in(Prepared, p))},
+			"", Plan{}, "waits for the coordinator a"},
+		{"the coordinator waits for promises", hello("a~1", in(Prepared, p)),
+			[]Hello{hello("b~1", in(Prepared, p)), hello("c~1")}, "", Plan{}, "waits for the promise of c"},
+		{"a promise of another plan is none",
+			hello("a~1", in(Prepared, p)), []Hello{hello("b~1", in(Prepared, p)), hello("c~1", in(Prepared, swapped))},
+			"", Plan{}, "waits for the promise of c"},
+		{"all promises: the coordinator forms", hello("a~1", in(Prepared, p)),
+			[]Hello{hello("b~1", in(Prepared, p)), hello("c~1", in(Prepared, p))}, Formed, p, ""},
+		{"not while one is away", hello("a~1", in(Prepared, p)),
+			[]Hello{hello("b~1", in(Prepared, p))}, "", Plan{}, "sees 2 of 3"},
+		{"the others form behind it", hello("b~1", in(Prepared, p)),
+			[]Hello{hello("a~1", in(Formed, p)), hello("c~1", in(Prepared, p))}, Formed, p, ""},
+		{"one formed peer is enough", hello("b~1", in(Prepared, p)),
+			[]Hello{hello("c~1", in(Formed, p))}, Formed, p, ""},
 
-		{"a disk was swapped: the coordinator promises anew", hello("a~1", in(Prepared, p)), []Hello{hello("b~1", in(Prepared, p)), hello("c~2")}, Prepared, swapped, ""},
-		{"and the others follow", hello("b~1", in(Prepared, p)), []Hello{hello("a~1", in(Prepared, swapped)), hello("c~2")}, Prepared, swapped, ""},
-		{"both disks are seen for a moment", hello("a~1", in(Prepared, p)), []Hello{hello("b~1"), hello("c~1", in(Prepared, p)), hello("c~2")}, "", Plan{}, "two nodes are named c"},
+		{"a disk was swapped: the coordinator promises anew", hello("a~1", in(Prepared, p)),
+			[]Hello{hello("b~1", in(Prepared, p)), hello("c~2")}, Prepared, swapped, ""},
+		{"and the others follow", hello("b~1", in(Prepared, p)),
+			[]Hello{hello("a~1", in(Prepared, swapped)), hello("c~2")}, Prepared, swapped, ""},
+		{"both disks are seen for a moment", hello("a~1", in(Prepared, p)),
+			[]Hello{hello("b~1"), hello("c~1", in(Prepared, p)), hello("c~2")}, "", Plan{}, "two nodes are named c"},
 
 		{"formed stays formed", hello("a~1", in(Formed, p)), nil, Formed, p, ""},
-		{"whatever it sees", hello("a~1", in(Formed, p)), []Hello{hello("a~2"), hello("c~2", in(Formed, swapped)), hello("d~1", expects(9))}, Formed, p, ""},
-		{"a blank disk does not join a formed cluster", hello("c~2"), []Hello{hello("a~1", in(Formed, p)), hello("b~1", in(Formed, p))}, "", Plan{}, "of a, b, c; the disk of this node (c~2) is new to it"},
-		{"nor one that promised another plan", hello("c~2", in(Prepared, swapped)), []Hello{hello("a~1", in(Formed, p))}, "", Plan{}, "is formed already"},
+		{"whatever it sees", hello("a~1", in(Formed, p)),
+			[]Hello{hello("a~2"), hello("c~2", in(Formed, swapped)), hello("d~1", expects(9))}, Formed, p, ""},
+		{"a blank disk does not join a formed cluster", hello("c~2"),
+			[]Hello{hello("a~1", in(Formed, p)), hello("b~1", in(Formed, p))}, "", Plan{},
+			"of a, b, c; the disk of this node (c~2) is new to it"},
+		{"nor one that promised another plan", hello("c~2", in(Prepared, swapped)),
+			[]Hello{hello("a~1", in(Formed, p))}, "", Plan{}, "is formed already"},
 
-		{"nor one that promised another plan since, for one disk that it hears", hello("b~1", in(Prepared, swapped)), []Hello{hello("a~1", in(Formed, p)), hello("c~2", in(Prepared, swapped))}, "", Plan{}, "which may be formed too"},
-		{"a majority without it cannot be outvoted by that other plan", hello("b~1", in(Prepared, swapped)), []Hello{hello("a~1", in(Formed, p)), hello("c~1", in(Formed, p))}, Formed, p, ""},
-		{"its own promise goes before", hello("b~1", in(Prepared, swapped)), []Hello{hello("a~1", in(Formed, p)), hello("c~2", in(Formed, swapped))}, Formed, swapped, ""},
+		{"nor one that promised another plan since, for one disk that it hears", hello("b~1", in(Prepared, swapped)),
+			[]Hello{hello("a~1", in(Formed, p)), hello("c~2", in(Prepared, swapped))},
+			"", Plan{}, "which may be formed too"},
+		{"a majority without it cannot be outvoted by that other plan", hello("b~1", in(Prepared, swapped)),
+			[]Hello{hello("a~1", in(Formed, p)), hello("c~1", in(Formed, p))}, Formed, p, ""},
+		{"its own promise goes before", hello("b~1", in(Prepared, swapped)),
+			[]Hello{hello("a~1", in(Formed, p)), hello("c~2", in(Formed, swapped))}, Formed, swapped, ""},
 
-		{"one waits to be let in: the others form", hello("a~1"), []Hello{hello("b~1"), hello("c~1"), hello("d~1", expects(0))}, Prepared, p, ""},
-		{"and follow", hello("b~1"), []Hello{hello("a~1", in(Prepared, p)), hello("c~1"), hello("d~1", expects(0))}, Prepared, p, ""},
-		{"also when it comes first by name", hello("b~1", in(Prepared, p)), []Hello{hello("a~1", in(Formed, p)), hello("a~0", expects(0)), hello("c~1")}, Formed, p, ""},
-		{"it does not count for one that is missing", hello("a~1"), []Hello{hello("b~1"), hello("d~1", expects(0))}, "", Plan{}, "sees 2 of 3 nodes: a, b; d was started without --expect"},
-		{"and waits itself", hello("d~1", expects(0)), []Hello{hello("a~1"), hello("b~1"), hello("c~1")}, "", Plan{}, "quorate cluster add d"},
+		{"one waits to be let in: the others form", hello("a~1"),
+			[]Hello{hello("b~1"), hello("c~1"), hello("d~1", expects(0))}, Prepared, p, ""},
+		{"and follow", hello("b~1"),
+			[]Hello{hello("a~1", in(Prepared, p)), hello("c~1"), hello("d~1", expects(0))}, Prepared, p, ""},
+		{"also when it comes first by name", hello("b~1", in(Prepared, p)),
+			[]Hello{hello("a~1", in(Formed, p)), hello("a~0", expects(0)), hello("c~1")}, Formed, p, ""},
+		{"it does not count for one that is missing", hello("a~1"), []Hello{hello("b~1"), hello("d~1", expects(0))},
+			"", Plan{}, "sees 2 of 3 nodes: a, b; d was started without --expect"},
+		{"and waits itself", hello("d~1", expects(0)), []Hello{hello("a~1"), hello("b~1"), hello("c~1")},
+			"", Plan{}, "quorate cluster add d"},
 
 		{"one node alone prepares", hello("a~1", expects(1)), nil, Prepared, planOf([]string{"a~1"}), ""},
-		{"and forms", hello("a~1", expects(1), in(Prepared, planOf([]string{"a~1"}))), nil, Formed, planOf([]string{"a~1"}), ""},
+		{"and forms", hello("a~1", expects(1), in(Prepared, planOf([]string{"a~1"}))),
+			nil, Formed, planOf([]string{"a~1"}), ""},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			got := next(r.self, r.others)
-			if got.state != r.state || !got.plan.equal(r.plan) || (got.wait == "") != (r.wait == "") || !strings.Contains(got.wait, r.wait) {
+			if got.state != r.state || !got.plan.equal(r.plan) || (got.wait == "") != (r.wait == "") ||
+				!strings.Contains(got.wait, r.wait) {
 				t.Fatalf("got %+v\nwant state %q, plan %v, wait %q", got, r.state, r.plan, r.wait)
 			}
 		})
 	}
 }
 
-// The coordinator's disk has formed the cluster and is lost before anybody hears of it; a new disk in its place forms another one with the same others. One of those has promised and is away. When it comes
-// back it hears the old disk, which was put in again. Once two clusters had a majority of their members then.
+// The coordinator's disk has formed the cluster and is lost before anybody hears of it; a new disk in its place forms
+// another one with the same others. One of those has promised and is away. When it comes back it hears the old disk,
+// which was put in again. Once two clusters had a majority of their members then.
 func TestTwoClustersAreNotFormed(t *testing.T) {
 	a1, a2, b, c := hello("a~1"), hello("a~2"), hello("b~1"), hello("c~1")
 	move := func(self *Hello, others ...Hello) {
@@ -200,7 +235,9 @@ func TestFormationUnderFaults(t *testing.T) {
 		node := rapid.IntRange(0, n-1)
 		for range rapid.IntRange(0, 150).Draw(t, "steps") {
 			i := node.Draw(t, "node")
-			switch rapid.SampledFrom([]string{"send", "send", "send", "step", "step", "round", "crash", "start", "silence", "swap"}).Draw(t, "what") {
+			switch rapid.SampledFrom([]string{
+				"send", "send", "send", "step", "step", "round", "crash", "start", "silence", "swap",
+			}).Draw(t, "what") {
 			case "send":
 				w.send(i, node.Draw(t, "to"))
 			case "step":
@@ -233,7 +270,9 @@ func TestFormationUnderFaults(t *testing.T) {
 			w.round()
 		}
 		for _, d := range w.disks {
-			listed := true // a disk that was put in after the last promise was heard belongs to no cluster: the others count it as lost
+			// a disk that was put in after the last promise was heard belongs to no cluster:
+			// the others count it as lost
+			listed := true
 			for _, p := range w.formed {
 				listed = slices.Contains(p.Members, d.ServerID)
 			}

@@ -41,7 +41,8 @@ func (d *Directory) keepGoneBackLocked(g goneBack) {
 		return
 	}
 	if err := disk.WriteJSON(filepath.Join(d.cfg.Dir, goneBackFile), g); err != nil {
-		d.cfg.Logger.Error("that this disk has gone back in time could not be saved; do not restart the node with it", "error", err)
+		d.cfg.Logger.Error("that this disk has gone back in time could not be saved; do not restart the node with it",
+			"error", err)
 	}
 	select {
 	case <-d.past.behind:
@@ -86,5 +87,6 @@ func (d *Directory) catchingUpLocked() string {
 	if d.past.left > 0 {
 		count = fmt.Sprintf("its stores (%d left)", d.past.left)
 	}
-	return fmt.Sprintf("node %s is catching up with %s, because its disk went back in time: keep the other nodes running until it has", d.cfg.Name, count)
+	return fmt.Sprintf("node %s is catching up with %s, because its disk went back in time: "+
+		"keep the other nodes running until it has", d.cfg.Name, count)
 }

@@ -173,13 +173,15 @@ func (d *Directory) hear(h Hello) bool {
 		d.adoptLocked(*h.Roster)
 	}
 	d.mu.Unlock()
-	if d.cfg.OnHeard != nil && (!known || !old.up || another || old.hello.Apart && !h.Apart || old.hello.Raft != h.Raft) {
+	if d.cfg.OnHeard != nil &&
+		(!known || !old.up || another || old.hello.Apart && !h.Apart || old.hello.Raft != h.Raft) {
 		d.cfg.OnHeard(h.ServerID)
 	}
 	if !known || !old.up {
 		d.setUp(h.ServerID, true, false)
 	}
-	return !known || !old.up || h.Apart && !d.isApart() || old.hello.State != h.State || !old.hello.Plan.equal(h.Plan) || epochOf(old.hello) != epochOf(h)
+	return !known || !old.up || h.Apart && !d.isApart() || old.hello.State != h.State ||
+		!old.hello.Plan.equal(h.Plan) || epochOf(old.hello) != epochOf(h)
 }
 
 // setUp records whether a node's hellos are arriving. left is set if the node has announced that it stops.

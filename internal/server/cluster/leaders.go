@@ -21,7 +21,8 @@ type Led interface {
 func LeaderOf(s Led) api.StoreLeader {
 	l := s.Seen()
 	return api.StoreLeader{
-		Store: s.Name(), Leader: raftnode.ServerName(l.Leader), Term: l.Term, Since: l.Since.UTC(), Members: names(s.Members()), Elections: s.Elections(l),
+		Store: s.Name(), Leader: raftnode.ServerName(l.Leader), Term: l.Term, Since: l.Since.UTC(),
+		Members: names(s.Members()), Elections: s.Elections(l),
 	}
 }
 
@@ -44,7 +45,8 @@ func (d *Directory) Leaders(stores []api.StoreLeader) *api.LeadersResponse {
 // NewLeaderEvent describes a gain or loss of leadership by the node concerned.
 func NewLeaderEvent(kind, store, node string, l raftnode.Leadership, now time.Time) *api.LeaderEvent {
 	e := &api.LeaderEvent{
-		Type: api.TypeLeaderEvent, ID: nuid.Next(), Time: now.UTC(), Kind: kind, Store: store, Node: node, Term: l.Term, Reason: l.Reason,
+		Type: api.TypeLeaderEvent, ID: nuid.Next(), Time: now.UTC(), Kind: kind,
+		Store: store, Node: node, Term: l.Term, Reason: l.Reason,
 	}
 	if kind == api.LeaderElected && l.Reason != raftnode.ReasonWake {
 		e.Reason = "election" // also after a transfer, which only the leadership table can distinguish

@@ -48,7 +48,8 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 	case member == nil && verb == "remove" && hadDisk(r, name):
 		return nil // it was removed before
 	case member == nil && verb != "add":
-		return api.ErrUnknownNode.With("%s is not a node of this cluster; its nodes are %s", name, strings.Join(r.Names(), ", "))
+		return api.ErrUnknownNode.With("%s is not a node of this cluster; its nodes are %s",
+			name, strings.Join(r.Names(), ", "))
 	}
 	r.Raise()
 	switch verb {
@@ -59,7 +60,8 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 			if _, err := blank(name, r, self, heard); err != nil && hadDisk(r, name) {
 				return nil // it was replaced before
 			}
-			return api.ErrBadRequest.With("the disk that node %s has (%s) is up; there is nothing to replace. To discard it, stop the node, and start it with an empty --data", name, member.ServerID)
+			return api.ErrBadRequest.With("the disk that node %s has (%s) is up; there is nothing to replace. "+
+				"To discard it, stop the node, and start it with an empty --data", name, member.ServerID)
 		}
 		fresh, err := blank(name, r, self, heard)
 		if err != nil {
@@ -74,8 +76,11 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 	case "remove":
 		return leave(r, member, lost, self, heard)
 	case "drain":
-		if !member.Drained && !slices.ContainsFunc(r.Nodes, func(n configsvc.RosterNode) bool { return n.Name != name && !n.Drained && !n.Leaving && !n.Reader }) {
-			return api.ErrBadRequest.With("no other node could lead the stores of node %s; undrain one first, or add one", name)
+		if !member.Drained && !slices.ContainsFunc(r.Nodes, func(n configsvc.RosterNode) bool {
+			return n.Name != name && !n.Drained && !n.Leaving && !n.Reader
+		}) {
+			return api.ErrBadRequest.With("no other node could lead the stores of node %s; "+
+				"undrain one first, or add one", name)
 		}
 		member.Drained = true
 	case "undrain":
@@ -92,13 +97,15 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 func add(r *configsvc.Roster, name string, self Hello, heard map[string]seen) *api.Error {
 	if member := r.Find(name); member != nil {
 		if fresh, err := blank(name, r, self, heard); err == nil {
-			return api.ErrBadRequest.With("%s is a node of the cluster with the disk %s; to let its new one in (%s) instead: quorate cluster replace %s", name, member.ServerID, fresh, name)
+			return api.ErrBadRequest.With("%s is a node of the cluster with the disk %s; "+
+				"to let its new one in (%s) instead: quorate cluster replace %s", name, member.ServerID, fresh, name)
 		}
 		member.Leaving = false // it was added before; cancel any pending removal
 		return nil
 	}
 	if len(r.Nodes) >= api.MaxNodes {
-		return api.ErrBadRequest.With("the cluster has %d nodes, which is the limit; docs/sizing.md says when to run a second cluster", len(r.Nodes))
+		return api.ErrBadRequest.With("the cluster has %d nodes, which is the limit; "+
+			"docs/sizing.md says when to run a second cluster", len(r.Nodes))
 	}
 	fresh, err := blank(name, r, self, heard)
 	if err != nil {
@@ -124,13 +131,17 @@ func blank(name string, r *configsvc.Roster, self Hello, heard map[string]seen) 
 	}
 	switch {
 	case len(found) == 0:
-		return "", api.ErrUnknownNode.With("no new node %s is connected; start it with an empty --data, --name %s and --join of a node of this cluster", name, name)
+		return "", api.ErrUnknownNode.With("no new node %s is connected; "+
+			"start it with an empty --data, --name %s and --join of a node of this cluster", name, name)
 	case len(found) > 1:
-		return "", api.ErrBadRequest.With("two new nodes are named %s (%s and %s); stop one of them, or give it another --name", name, found[0].ServerID, found[1].ServerID)
+		return "", api.ErrBadRequest.With("two new nodes are named %s (%s and %s); "+
+			"stop one of them, or give it another --name", name, found[0].ServerID, found[1].ServerID)
 	case otherPrefix(found[0], self):
-		return "", api.ErrBadRequest.With("node %s uses --prefix %s, and this cluster %s; restart it with the same", name, found[0].Prefix, self.Prefix)
+		return "", api.ErrBadRequest.With("node %s uses --prefix %s, and this cluster %s; restart it with the same",
+			name, found[0].Prefix, self.Prefix)
 	case found[0].Level < r.Level:
-		return "", api.ErrBadRequest.With("node %s runs %s, which is too old for this cluster; start it with %s", name, found[0].Version, self.Version)
+		return "", api.ErrBadRequest.With("node %s runs %s, which is too old for this cluster; start it with %s",
+			name, found[0].Version, self.Version)
 	}
 	return found[0].ServerID, nil
 }
@@ -144,12 +155,14 @@ func leave(r *configsvc.Roster, member *configsvc.RosterNode, lost bool, self He
 	case len(r.Nodes) == 1:
 		return api.ErrBadRequest.With("%s is the only node", name)
 	case lost && up:
-		return api.ErrBadRequest.With("node %s is up, so it is not lost; without --lost its replicas are copied to other nodes first", name)
+		return api.ErrBadRequest.With("node %s is up, so it is not lost; "+
+			"without --lost its replicas are copied to other nodes first", name)
 	case lost:
 		r.Remove(name)
 	case member.Leaving: // it is removed automatically, even while it is down if the other nodes have what is needed
 	case !up:
-		return api.ErrBadRequest.With("node %s is down; start it, so that its replicas are available while they are copied, or, if its disk is gone forever: quorate cluster remove %s --lost", name, name)
+		return api.ErrBadRequest.With("node %s is down; start it, so that its replicas are available while they are "+
+			"copied, or, if its disk is gone forever: quorate cluster remove %s --lost", name, name)
 	default:
 		member.Leaving = true
 	}

@@ -40,12 +40,15 @@ func TestDecide(t *testing.T) {
 		{"nobody waits", as, []Hello{b, c}, "add", "d", false, "no new node d is connected; start it"},
 		{"it is there", as, []Hello{b, c}, "add", "c", false, "a~1 b~1 c~1"},
 		{"a removal is taken back", cLeaves, []Hello{b, c}, "add", "c", false, "a~1 b~1 c~1"},
-		{"two of one name", as, []Hello{b, c, fresh, hello("d~2", able)}, "add", "d", false, "two new nodes are named d"},
+		{"two of one name", as, []Hello{b, c, fresh, hello("d~2", able)},
+			"add", "d", false, "two new nodes are named d"},
 		{"an old build", as, []Hello{b, c, hello("d~1", old)}, "add", "d", false, "too old"},
-		{"a roster of level 0, and a member is down", with(func(r *configsvc.Roster) { r.Level = 0 }), []Hello{b, fresh}, "add", "d", false, "a~1 b~1 c~1 d~1"},
+		{"a roster of level 0, and a member is down", with(func(r *configsvc.Roster) { r.Level = 0 }),
+			[]Hello{b, fresh}, "add", "d", false, "a~1 b~1 c~1 d~1"},
 		{"a new disk, added", as, []Hello{b, hello("c~2", able)}, "add", "c", false, "quorate cluster replace c"},
 		{"a new disk", as, []Hello{b, hello("c~2", able)}, "replace", "c", false, "a~1 b~1 c~2"},
-		{"the old disk is up", as, []Hello{b, c, hello("c~2", able)}, "replace", "c", false, "is up; there is nothing to replace"},
+		{"the old disk is up", as, []Hello{b, c, hello("c~2", able)}, "replace",
+			"c", false, "is up; there is nothing to replace"},
 		{"it was replaced", replaced, []Hello{b, member("c~2")}, "replace", "c", false, "a~1 b~1 c~2"},
 		{"an unknown node", as, []Hello{b, c}, "replace", "d", false, "its nodes are a, b, c"},
 		{"a node that is up", as, []Hello{b, c}, "remove", "c", false, "a~1 b~1 c~1 leaving"},
@@ -53,17 +56,21 @@ func TestDecide(t *testing.T) {
 		{"a node that is down and leaves already", cLeaves, []Hello{b}, "remove", "c", false, "a~1 b~1 c~1 leaving"},
 		{"it is kept", cLeaves, []Hello{b}, "add", "c", false, "a~1 b~1 c~1"},
 		{"it is lost", cLeaves, []Hello{b}, "remove", "c", true, "a~1 b~1"},
-		{"it was replaced, and is down", replaced, []Hello{b}, "replace", "c", false, "no new node c is connected"}, // its next disk may just be starting
-		{"a new disk during maintenance", with(func(r *configsvc.Roster) { r.Find("c").Drained = true }), []Hello{b, hello("c~2", able)}, "replace", "c", false, "a~1 b~1 c~2 drained"},
+		// its next disk may just be starting
+		{"it was replaced, and is down", replaced, []Hello{b}, "replace", "c", false, "no new node c is connected"},
+		{"a new disk during maintenance", with(func(r *configsvc.Roster) { r.Find("c").Drained = true }),
+			[]Hello{b, hello("c~2", able)}, "replace", "c", false, "a~1 b~1 c~2 drained"},
 		{"maintenance that has begun, and nobody else could lead", with(func(r *configsvc.Roster) {
 			r.Find("a").Drained, r.Find("b").Leaving, r.Find("c").Drained = true, true, true
 		}), []Hello{b, c}, "drain", "c", false, "a~1 drained b~1 leaving c~1 drained"},
 		{"a lost disk", as, []Hello{b}, "remove", "c", true, "a~1 b~1"},
 		{"not lost", as, []Hello{b, c}, "remove", "c", true, "is up, so it is not lost"},
-		{"it was removed", with(func(r *configsvc.Roster) { r.Remove("c") }), []Hello{b}, "remove", "c", false, "a~1 b~1"},
+		{"it was removed", with(func(r *configsvc.Roster) { r.Remove("c") }),
+			[]Hello{b}, "remove", "c", false, "a~1 b~1"},
 		{"maintenance", as, []Hello{b, c}, "drain", "c", false, "a~1 b~1 c~1 drained"},
 		{"maintenance of all", drained, []Hello{b, c}, "drain", "b", false, "a~1 drained b~1 drained c~1"},
-		{"of the last one", with(func(r *configsvc.Roster) { r.Find("a").Drained, r.Find("b").Leaving = true, true }), []Hello{b, c}, "drain", "c", false, "no other node could lead"},
+		{"of the last one", with(func(r *configsvc.Roster) { r.Find("a").Drained, r.Find("b").Leaving = true, true }),
+			[]Hello{b, c}, "drain", "c", false, "no other node could lead"},
 		{"the end of it", drained, []Hello{b, c}, "undrain", "a", false, "a~1 b~1 c~1"},
 		{"not of a removal", cLeaves, []Hello{b, c}, "undrain", "c", false, "to keep it: quorate cluster add c"},
 		{"another verb", as, []Hello{b, c}, "paint", "c", false, "cluster.write.paint"},
@@ -153,8 +160,10 @@ func TestDecideTwice(t *testing.T) {
 							}
 						}
 						again := r.Clone()
-						if err := decide(&again, verb, "c", lost, member("a~1").hello, heard); err != nil || !reflect.DeepEqual(again, r) {
-							t.Errorf("%s %v of a node that is %s (up: %v, a new disk waits: %v), asked again when it is %s: %v\n%+v\n%+v", verb, lost, state, up, waiting, then, err, r, again)
+						if err := decide(&again, verb, "c", lost, member("a~1").hello, heard); err != nil ||
+							!reflect.DeepEqual(again, r) {
+							t.Errorf("%s %v of a node that is %s (up: %v, a new disk waits: %v), asked again "+
+								"when it is %s: %v\n%+v\n%+v", verb, lost, state, up, waiting, then, err, r, again)
 						}
 					}
 				}

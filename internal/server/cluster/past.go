@@ -32,7 +32,8 @@ type LogEnd struct {
 // lacks reports whether a log that ended at began when its process started lacks something that another node
 // remembers from an earlier process.
 func (began LogEnd) lacks(remembered LogEnd) bool {
-	return began.Segment > 0 && remembered.Process != began.Process && (remembered.Segment >= began.Segment || remembered.Batch > began.Batch)
+	return began.Segment > 0 && remembered.Process != began.Process &&
+		(remembered.Segment >= began.Segment || remembered.Batch > began.Batch)
 }
 
 const (
@@ -63,7 +64,9 @@ type verdict struct {
 // example after all machines were restored from snapshots, staying apart would stop the cluster. Then only as
 // many such disks take part as are needed, in name order: more of them could elect a leader without the nodes
 // that forgot nothing.
-func verdictOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration, witness string, readers ...string) (s verdict) {
+func verdictOf(
+	self string, began LogEnd, members []string, others []Hello, heard time.Duration, witness string, readers ...string,
+) (s verdict) {
 	s.past = witness
 	for _, id := range slices.Concat(members, readers) { // a reader is a witness too
 		i := slices.IndexFunc(others, func(h Hello) bool { return h.ServerID == id })
@@ -130,7 +133,8 @@ func (d *Directory) loadPast() {
 	d.past.joined = make(chan struct{})
 	// A disk that has yet to be formed has no past, and no node exchanges Raft messages with a disk that was
 	// declared lost.
-	d.past.apart = d.cfg.Log != nil && d.disk.State == Formed && !slices.Contains(d.disk.Plan.Recovery.Lost, d.cfg.ServerID)
+	d.past.apart = d.cfg.Log != nil && d.disk.State == Formed &&
+		!slices.Contains(d.disk.Plan.Recovery.Lost, d.cfg.ServerID)
 	if !d.past.apart {
 		close(d.past.joined)
 	}
@@ -226,7 +230,8 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 		return false
 	}
 	members := d.votersLocked()
-	if p.heard.IsZero() && slices.ContainsFunc(others, func(h Hello) bool { return slices.Contains(members, h.ServerID) }) {
+	if p.heard.IsZero() &&
+		slices.ContainsFunc(others, func(h Hello) bool { return slices.Contains(members, h.ServerID) }) {
 		p.heard = d.cfg.Now()
 	}
 	var heard time.Duration
@@ -258,7 +263,9 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 
 // staysApart returns the message that explains why a disk that has gone back takes no part.
 func (d *Directory) staysApart() string {
-	return fmt.Sprintf("the disk of this node, %s, has gone back in time, as %s remembers. It is an old copy or snapshot, and lacks what the node has acknowledged since: "+replaceDisk, d.cfg.ServerID, d.past.back.Witness, d.cfg.Name)
+	return fmt.Sprintf("the disk of this node, %s, has gone back in time, as %s remembers. "+
+		"It is an old copy or snapshot, and lacks what the node has acknowledged since: "+replaceDisk,
+		d.cfg.ServerID, d.past.back.Witness, d.cfg.Name)
 }
 
 // WaitJoined returns once the node may answer requests: either it may take part, or it has heard from no
@@ -304,7 +311,9 @@ func (d *Directory) meet(h Hello) (news bool) {
 	late := false
 	if h.Twin == p.process && h.Disk.Process < p.process && !p.copied {
 		p.copied, late = true, !p.apart || p.alone
-		p.apart, p.reason = true, fmt.Sprintf("this node runs twice: another process with its disk, %s, was started before this one and is reached at %s. Stop this one, and never start a copy of a data directory: a new node needs an empty one, and a --name of its own", d.cfg.ServerID, h.Raft)
+		p.apart, p.reason = true, fmt.Sprintf("this node runs twice: another process with its disk, %s, was "+
+			"started before this one and is reached at %s. Stop this one, and never start a copy of a data directory: "+
+			"a new node needs an empty one, and a --name of its own", d.cfg.ServerID, h.Raft)
 	}
 	reason := p.reason
 	d.mu.Unlock()
@@ -346,10 +355,13 @@ func (d *Directory) twinLocked() *Hello {
 func (d *Directory) pastLocked() trouble {
 	t := trouble{reason: d.past.reason, foreign: d.past.reason != ""}
 	if d.past.back.TakesPart {
-		t.warning = fmt.Sprintf("the disk of this node, %s, went back in time before the node was started, as %s remembers: what was acknowledged since may be lost. An old copy or snapshot of a data directory must not be started", d.cfg.ServerID, d.past.back.Witness)
+		t.warning = fmt.Sprintf("the disk of this node, %s, "+
+			"went back in time before the node was started, as %s remembers: what was acknowledged since may be lost. "+
+			"An old copy or snapshot of a data directory must not be started", d.cfg.ServerID, d.past.back.Witness)
 	}
 	if twin := d.twinLocked(); twin != nil && twin.Twin == d.past.process && !d.past.copied {
-		t.warning = fmt.Sprintf("node %s runs twice: a copy of its disk, %s, was started later and is reached at %s. It takes no part; stop it", d.cfg.Name, d.cfg.ServerID, twin.Raft)
+		t.warning = fmt.Sprintf("node %s runs twice: a copy of its disk, %s, was started later and is reached at %s. "+
+			"It takes no part; stop it", d.cfg.Name, d.cfg.ServerID, twin.Raft)
 	}
 	return t
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// Of disks that have gone back no more take part than are needed beside those that have not. Two of three could elect a leader that lacks what the third has.
+// Of disks that have gone back no more take part than are needed beside those that have not.
+// Two of three could elect a leader that lacks what the third has.
 func TestNoMoreGoOnThanAreNeeded(t *testing.T) {
 	for back, want := range []int{0, 0, 1, 2} { // the first so many of three have gone back
 		joined := 0
@@ -60,18 +61,23 @@ func TestStandingOf(t *testing.T) {
 		{"hears nobody", threeIDs, nil, 0, false, ""},
 		{"hears only a stranger", threeIDs, []Hello{says("x~1", lost)}, 0, false, ""},
 		{"killed and started again", threeIDs, []Hello{says("b~1", same), says("c~1", same)}, twinTime, true, ""},
-		{"a copy of it may answer still", threeIDs, []Hello{says("b~1", same), says("c~1", same)}, twinTime - 1, false, ""},
+		{"a copy of it may answer still", threeIDs,
+			[]Hello{says("b~1", same), says("c~1", same)}, twinTime - 1, false, ""},
 		{"others were down for a while", threeIDs, []Hello{says("b~1", less), says("c~1", same)}, twinTime, true, ""},
 		{"others run an earlier build", threeIDs, []Hello{says("b~1"), says("c~1")}, twinTime, true, ""},
 		{"one is down", threeIDs, []Hello{says("b~1", same)}, twinTime, false, ""},
 		{"one stays down", threeIDs, []Hello{says("b~1", same)}, othersTime, true, ""},
-		{"they have heard it already", threeIDs, []Hello{says("b~1", LogEnd{2, 5, 99}), says("c~1", LogEnd{2, 6, 400})}, twinTime, true, ""},
+		{"they have heard it already", threeIDs,
+			[]Hello{says("b~1", LogEnd{2, 5, 99}), says("c~1", LogEnd{2, 6, 400})}, twinTime, true, ""},
 		{"writes are gone", threeIDs, []Hello{says("b~1", lost), says("c~1", same)}, time.Hour, false, "b"},
 		{"a start is gone", threeIDs, []Hello{says("b~1", less), says("c~1", started)}, time.Hour, false, "c"},
 		{"and a member is down", threeIDs, []Hello{says("c~1", lost)}, time.Hour, false, "c"},
-		{"all snapshots were put back: two of three have gone back", threeIDs, []Hello{back(says("b~1", lost)), says("c~1", lost)}, 0, true, "b"},
-		{"two of five", five, []Hello{back(says("b~1")), says("c~1"), says("d~1", lost), says("e~1")}, time.Hour, false, "d"},
-		{"three of five", five, []Hello{back(says("b~1")), back(says("c~1")), says("d~1", lost), says("e~1")}, 0, true, "d"},
+		{"all snapshots were put back: two of three have gone back", threeIDs,
+			[]Hello{back(says("b~1", lost)), says("c~1", lost)}, 0, true, "b"},
+		{"two of five", five, []Hello{back(says("b~1")), says("c~1"), says("d~1", lost), says("e~1")},
+			time.Hour, false, "d"},
+		{"three of five", five,
+			[]Hello{back(says("b~1")), back(says("c~1")), says("d~1", lost), says("e~1")}, 0, true, "d"},
 		{"of two, neither goes on alone", threeIDs[:2], []Hello{says("b~1", lost)}, 0, true, "b"},
 	}
 	for _, r := range rows {
@@ -136,7 +142,8 @@ func TestADiskThatWentBackInTime(t *testing.T) {
 	logs[2].start(t, c, b)
 	logs[0].start(t, a, b)
 	eventually(t, "c refuses", func() bool {
-		return strings.Contains(c.Trouble(), "as a remembers") && strings.Contains(c.Trouble(), "quorate cluster replace c")
+		return strings.Contains(c.Trouble(), "as a remembers") &&
+			strings.Contains(c.Trouble(), "quorate cluster replace c")
 	})
 	eventually(t, "a says why c is down", func() bool {
 		members, _ := a.Nodes()
@@ -149,7 +156,9 @@ func TestADiskThatWentBackInTime(t *testing.T) {
 	a.stop()
 	c.stop()
 	logs[2].start(t, c, b)
-	eventually(t, "c knows it without a witness", func() bool { return strings.Contains(c.Trouble(), "as a remembers") })
+	eventually(t, "c knows it without a witness", func() bool {
+		return strings.Contains(c.Trouble(), "as a remembers")
+	})
 	logs[0].start(t, a, b)
 	c.stop()
 	if err := os.Remove(filepath.Join(c.cfg.Dir, goneBackFile)); err != nil { // it is on the old disk only
@@ -157,7 +166,9 @@ func TestADiskThatWentBackInTime(t *testing.T) {
 	}
 	logs[2].batch.Store(old + 7)
 	logs[2].start(t, c, b)
-	eventually(t, "the disk as it was takes part", func() bool { return c.HandshakeID() == c.ClusterID() && c.Trouble() == "" })
+	eventually(t, "the disk as it was takes part", func() bool {
+		return c.HandshakeID() == c.ClusterID() && c.Trouble() == ""
+	})
 }
 
 // A copy of a running node's disk is started. It takes no part, both say that the other is there, and the
@@ -170,16 +181,20 @@ func TestTwoProcessesWithOneDisk(t *testing.T) {
 	its.batch.Store(logs[2].batch.Load())
 	twin.cfg.Raft = "elsewhere:1"
 	twin.cfg.OnFatal = func(err error) { t.Error(err) }
-	if err := disk.WriteJSON(twin.cfg.Dir+"/"+clusterFile, clusterState{Format: 1, State: Formed, Plan: planOf(threeIDs)}); err != nil {
+	if err := disk.WriteJSON(twin.cfg.Dir+"/"+clusterFile,
+		clusterState{Format: 1, State: Formed, Plan: planOf(threeIDs)}); err != nil {
 		t.Fatal(err)
 	}
 	its.start(t, twin, b)
-	eventually(t, "the copy stands back, and says where the other is", func() bool { return strings.Contains(twin.Trouble(), "c~1:7000") })
+	eventually(t, "the copy stands back, and says where the other is", func() bool {
+		return strings.Contains(twin.Trouble(), "c~1:7000")
+	})
 	eventually(t, "the node says where the copy is", func() bool {
 		return strings.Contains(strings.Join(c.Warnings(), " "), "elsewhere:1")
 	})
 	if c.Trouble() != "" || c.HandshakeID() != c.ClusterID() || twin.HandshakeID() != "" {
-		t.Errorf("the node: %q, and speaks Raft as %q; its copy as %q", c.Trouble(), c.HandshakeID(), twin.HandshakeID())
+		t.Errorf("the node: %q, and speaks Raft as %q; its copy as %q",
+			c.Trouble(), c.HandshakeID(), twin.HandshakeID())
 	}
 	if addr, err := a.Resolve("c~1"); err != nil || addr != "c~1:7000" {
 		t.Errorf("others find the node at %q, %v", addr, err)
@@ -195,7 +210,9 @@ func TestLastWordsThatAreLate(t *testing.T) {
 	b, stations, logs := startLogs(t)
 	c := stations[2]
 	c.mu.Lock()
-	before := Hello{ServerID: "c~1", State: Formed, Plan: c.disk.Plan, Disk: &LogEnd{Process: c.past.process, Segment: 1}}
+	before := Hello{
+		ServerID: "c~1", State: Formed, Plan: c.disk.Plan, Disk: &LogEnd{Process: c.past.process, Segment: 1},
+	}
 	c.mu.Unlock()
 	c.stop()
 	c.cfg.OnFatal = func(err error) { t.Error(errors.Join(errors.New("it ends"), err)) }

@@ -66,7 +66,9 @@ func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note s
 	if r.Last.After(last) {
 		last = r.Last
 	}
-	r.Missed = slices.DeleteFunc(slices.Clone(r.Missed), func(by string) bool { return by != d.cfg.ServerID && d.isReaderLocked(by) })
+	r.Missed = slices.DeleteFunc(slices.Clone(r.Missed), func(by string) bool {
+		return by != d.cfg.ServerID && d.isReaderLocked(by)
+	})
 	up, note = presenceOf(s.up, r, d.cfg.ServerID, len(d.membersLocked())-len(d.roster.Readers()))
 	return up, last, note
 }
@@ -87,7 +89,8 @@ func presenceOf(hellos bool, r raftnode.Reach, self string, members int) (up boo
 	case len(r.Missed) == 0:
 		return false, fmt.Sprintf("its NATS route is silent; its Raft port answers %s", heard)
 	case len(r.Heard) > 0:
-		return hellos && len(r.Missed) <= members/2, fmt.Sprintf("its Raft port does not answer %s; it answers %s", missed, heard)
+		return hellos && len(r.Missed) <= members/2, fmt.Sprintf("its Raft port does not answer %s; it answers %s",
+			missed, heard)
 	case len(r.Missed) == 1 && members > 2:
 		return false, fmt.Sprintf("reported only by %s, which reaches no other node", raftnode.ServerName(self))
 	}
@@ -159,7 +162,10 @@ func (d *Directory) Nodes() (members, unlisted []api.NodeInfo) {
 	}
 	for id, s := range d.seen {
 		if !slices.Contains(d.membersLocked(), id) && s.up {
-			unlisted = append(unlisted, api.NodeInfo{Name: s.hello.Name, ServerID: id, Zone: s.hello.Zone, Raft: s.hello.Raft, Version: s.hello.Version, Up: s.up, Seen: s.at.UTC()})
+			unlisted = append(unlisted, api.NodeInfo{
+				Name: s.hello.Name, ServerID: id, Zone: s.hello.Zone, Raft: s.hello.Raft,
+				Version: s.hello.Version, Up: s.up, Seen: s.at.UTC(),
+			})
 		}
 	}
 	sort.Slice(unlisted, func(i, j int) bool { return unlisted[i].ServerID < unlisted[j].ServerID })

@@ -28,11 +28,13 @@ func TestPresence(t *testing.T) {
 		{"dead", false, reach("a~1 c~1", ""), 3, false, ""},
 		{"dead, of two", false, reach("a~1", ""), 2, false, ""},
 		{"only this node misses it", true, reach("a~1", "c~1"), 3, true, "does not answer a; it answers c"},
-		{"only this node misses it, on both ways", false, reach("a~1", "c~1"), 3, false, "does not answer a; it answers c"},
+		{"only this node misses it, on both ways", false, reach("a~1", "c~1"),
+			3, false, "does not answer a; it answers c"},
 		{"a majority misses it", true, reach("a~1 c~1 d~1", "e~1"), 5, false, "does not answer a, c, d; it answers e"},
 		{"this node reaches nobody", false, reach("a~1", ""), 3, false, "reported only by a"},
 		{"its route is cut", false, reach("", "a~1 c~1"), 3, false, "NATS route is silent"},
-		{"its disk hangs", true, raftnode.Reach{Known: true, Hangs: true, Missed: []string{"a~1", "c~1"}}, 3, true, "disk hangs"},
+		{"its disk hangs", true, raftnode.Reach{Known: true, Hangs: true, Missed: []string{"a~1", "c~1"}},
+			3, true, "disk hangs"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {

@@ -77,5 +77,6 @@ func keepsAVoter(r *configsvc.Roster, name string, self Hello) *api.Error {
 			return nil
 		}
 	}
-	return api.ErrBadRequest.With("without %s no node would vote; let another one in first, or give a reader a vote: quorate cluster add NODE --voter", name)
+	return api.ErrBadRequest.With("without %s no node would vote; let another one in first, or give a reader a vote: "+
+		"quorate cluster add NODE --voter", name)
 }

@@ -110,7 +110,8 @@ func (d *Directory) learnLocked(self *Hello, others []Hello) {
 		d.looked = now
 	}
 	i := slices.IndexFunc(others, func(h Hello) bool { return declares(h, *self) })
-	if i < 0 || self.State != Formed || now.Sub(d.looked) > learnFor || slices.Contains(self.Plan.Recovery.Lost, self.ServerID) {
+	if i < 0 || self.State != Formed || now.Sub(d.looked) > learnFor ||
+		slices.Contains(self.Plan.Recovery.Lost, self.ServerID) {
 		return
 	}
 	self.Plan.Recovery = others[i].Plan.Recovery
@@ -121,7 +122,8 @@ func (d *Directory) learnLocked(self *Hello, others []Hello) {
 }
 
 // replaceDisk is what to do with a disk that must not come back; it has a place for the node's name.
-const replaceDisk = "its data is outdated. Stop this node, move its data directory away, start it with an empty one, and let the new disk in with quorate cluster replace %s"
+const replaceDisk = "its data is outdated. Stop this node, move its data directory away, start it with an empty one, " +
+	"and let the new disk in with quorate cluster replace %s"
 
 // recoveryTrouble is like troubleOf, for a cluster that was recovered. A node that was declared lost, or was
 // not recovered with the others, must not serve: it has an old state, or waits for a majority that is gone.
@@ -134,7 +136,8 @@ func recoveryTrouble(self Hello, others []Hello) (t trouble) {
 		return trouble{foreign: true, reason: fmt.Sprintf(format, args...)}
 	}
 	if slices.Contains(ours.Lost, self.ServerID) {
-		return refuse("the cluster was recovered without the disk of this node, %s, which was declared lost: "+replaceDisk, self.ServerID, name)
+		return refuse("the cluster was recovered without the disk of this node, %s, which was declared lost: "+
+			replaceDisk, self.ServerID, name)
 	}
 	for _, h := range others {
 		if h.State != Formed || h.Plan.Cluster != self.Plan.Cluster {
@@ -143,16 +146,26 @@ func recoveryTrouble(self Hello, others []Hello) (t trouble) {
 		theirs, lost := h.Plan.Recovery, slices.Contains(ours.Lost, h.ServerID)
 		switch {
 		case declares(h, self):
-			return refuse("the cluster was recovered without the disk of this node, %s, which was declared lost, says %s: "+replaceDisk+". If that was a mistake, stop %s, and this node continues", self.ServerID, h.Name, name, h.Name)
+			return refuse("the cluster was recovered without the disk of this node, %s, which "+
+				"was declared lost, says %s: "+replaceDisk+". If that was a mistake, stop %s, and this node continues",
+				self.ServerID, h.Name, name, h.Name)
 		case slices.Contains(theirs.Lost, self.ServerID) && theirs.Count == ours.Count:
-			return refuse("%s and %s were each recovered without the other, and both have continued: stop the one that should not", name, h.Name)
+			return refuse("%s and %s were each recovered without the other, and both have continued: "+
+				"stop the one that should not", name, h.Name)
 		case theirs.Count > ours.Count:
-			return refuse("the cluster was recovered from the loss of most disks, says %s, and the disk of this node, %s, was not recovered with it: stop this node, and run the same quorate recover … --accept-loss on its data directory", h.Name, self.ServerID)
+			return refuse("the cluster was recovered from the loss of most disks, "+
+				"says %s, and the disk of this node, %s, was not recovered with it: stop this node, "+
+				"and run the same quorate recover … --accept-loss on its data directory", h.Name, self.ServerID)
 		case t.warning != "":
 		case lost:
-			t.warning = fmt.Sprintf("node %s runs with the disk %s, which was declared lost when the cluster was recovered: stop it, move its data directory away, start it with an empty one, and let the new disk in with quorate cluster replace %s", h.Name, h.ServerID, h.Name)
+			t.warning = fmt.Sprintf("node %s runs with the disk %s, which was declared lost "+
+				"when the cluster was recovered: stop it, move its data directory away, start it with an empty one, "+
+				"and let the new disk in with quorate cluster replace %s", h.Name, h.ServerID, h.Name)
 		case theirs.Count < ours.Count:
-			t.warning = fmt.Sprintf("node %s does not know that the cluster was recovered from the loss of most disks: stop it, and run the same quorate recover … --accept-loss on its data directory, with this release", h.Name)
+			t.warning = fmt.Sprintf(
+				"node %s does not know that the cluster was recovered from the loss of most disks: stop it, "+
+					"and run the same quorate recover … --accept-loss on its data directory, with this release", h.Name,
+			)
 		}
 	}
 	return t

@@ -28,21 +28,32 @@ func TestTroubleAfterARecovery(t *testing.T) {
 		reason, warning string // a part; empty: there is none
 	}{
 		{"both know", hello("a~1", in(Formed, without(p, "c~1"))), hello("b~1", in(Formed, without(p, "c~1"))), "", ""},
-		{"a lost disk comes back", hello("c~1", in(Formed, p)), hello("a~1", in(Formed, without(p, "c~1"))), "start it with an empty one, and let the new disk in with quorate cluster replace c", ""},
-		{"… and is heard", hello("a~1", in(Formed, without(p, "c~1"))), hello("c~1", in(Formed, p)), "", "node c runs with the disk c~1, which was declared lost"},
-		{"… and has learnt it", hello("a~1", in(Formed, without(p, "c~1"))), hello("c~1", in(Formed, without(p, "c~1"))), "", "node c runs with the disk c~1"},
-		{"it knows without being told", hello("c~1", in(Formed, without(p, "c~1"))), hello("d~1"), "c~1, which was declared lost: its data is outdated", ""},
-		{"a disk on which the command was not run", hello("b~1", in(Formed, p)), hello("a~1", in(Formed, without(p, "c~1"))), "run the same quorate recover … --accept-loss on its data directory", ""},
-		{"… and is heard", hello("a~1", in(Formed, without(p, "c~1"))), hello("b~1", in(Formed, p)), "", "node b does not know that the cluster was recovered"},
-		{"each without the other", hello("a~1", in(Formed, without(p, "b~1", "c~1"))), hello("b~1", in(Formed, without(p, "a~1", "c~1"))), "a and b were each recovered without the other", ""},
-		{"a later recovery is right", hello("a~1", in(Formed, without(p, "b~1", "c~1"))), hello("b~1", in(Formed, again)), "a~1, which was declared lost, says b", ""},
-		{"and goes on", hello("b~1", in(Formed, again)), hello("a~1", in(Formed, without(p, "b~1", "c~1"))), "", "node a runs with the disk a~1"},
+		{"a lost disk comes back", hello("c~1", in(Formed, p)), hello("a~1", in(Formed, without(p, "c~1"))),
+			"start it with an empty one, and let the new disk in with quorate cluster replace c", ""},
+		{"… and is heard", hello("a~1", in(Formed, without(p, "c~1"))), hello("c~1", in(Formed, p)), "",
+			"node c runs with the disk c~1, which was declared lost"},
+		{"… and has learnt it", hello("a~1", in(Formed, without(p, "c~1"))),
+			hello("c~1", in(Formed, without(p, "c~1"))), "", "node c runs with the disk c~1"},
+		{"it knows without being told", hello("c~1", in(Formed, without(p, "c~1"))), hello("d~1"),
+			"c~1, which was declared lost: its data is outdated", ""},
+		{"a disk on which the command was not run",
+			hello("b~1", in(Formed, p)), hello("a~1", in(Formed, without(p, "c~1"))),
+			"run the same quorate recover … --accept-loss on its data directory", ""},
+		{"… and is heard", hello("a~1", in(Formed, without(p, "c~1"))), hello("b~1", in(Formed, p)), "",
+			"node b does not know that the cluster was recovered"},
+		{"each without the other", hello("a~1", in(Formed, without(p, "b~1", "c~1"))),
+			hello("b~1", in(Formed, without(p, "a~1", "c~1"))), "a and b were each recovered without the other", ""},
+		{"a later recovery is right", hello("a~1", in(Formed, without(p, "b~1", "c~1"))),
+			hello("b~1", in(Formed, again)), "a~1, which was declared lost, says b", ""},
+		{"and goes on", hello("b~1", in(Formed, again)), hello("a~1", in(Formed, without(p, "b~1", "c~1"))),
+			"", "node a runs with the disk a~1"},
 		{"the new disk of a lost node", hello("a~1", in(Formed, without(p, "c~1"))), hello("c~2"), "", ""},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			got := recoveryTrouble(r.self, []Hello{r.other})
-			if (got.reason == "") != (r.reason == "") || !strings.Contains(got.reason, r.reason) || (got.warning == "") != (r.warning == "") || !strings.Contains(got.warning, r.warning) {
+			if (got.reason == "") != (r.reason == "") || !strings.Contains(got.reason, r.reason) ||
+				(got.warning == "") != (r.warning == "") || !strings.Contains(got.warning, r.warning) {
 				t.Fatalf("got %+v\nwant %q, and the warning %q", got, r.reason, r.warning)
 			}
 			if got.foreign != (r.reason != "") {
@@ -59,10 +70,12 @@ func TestRecoverOnDisk(t *testing.T) {
 	if _, err := PlanOnDisk(dir, "a~1"); err == nil || !strings.Contains(err.Error(), "belongs to no cluster yet") {
 		t.Errorf("a blank disk: %v", err)
 	}
-	if err := disk.WriteJSON(filepath.Join(dir, clusterFile), clusterState{Format: 1, State: Formed, Plan: p}); err != nil {
+	if err := disk.WriteJSON(filepath.Join(dir, clusterFile),
+		clusterState{Format: 1, State: Formed, Plan: p}); err != nil {
 		t.Fatal(err)
 	}
-	if raw, err := os.ReadFile(filepath.Join(dir, clusterFile)); err != nil || strings.Contains(string(raw), "recovery") {
+	if raw, err := os.ReadFile(filepath.Join(dir, clusterFile)); err != nil ||
+		strings.Contains(string(raw), "recovery") {
 		t.Errorf("a cluster that was never recovered says %s", raw)
 	}
 	load := func() *Directory {
@@ -84,8 +97,10 @@ func TestRecoverOnDisk(t *testing.T) {
 	if !slices.Equal(d.Members(), []string{"a~1", "b~1"}) || len(before.Members()) != 3 {
 		t.Errorf("the members are %v, before %v", d.Members(), before.Members())
 	}
-	if d.ClusterID() != before.ClusterID() || before.HandshakeID() != before.ClusterID() || d.HandshakeID() == before.HandshakeID() {
-		t.Errorf("cluster %s, in the handshake %s; before %s and %s", d.ClusterID(), d.HandshakeID(), before.ClusterID(), before.HandshakeID())
+	if d.ClusterID() != before.ClusterID() || before.HandshakeID() != before.ClusterID() ||
+		d.HandshakeID() == before.HandshakeID() {
+		t.Errorf("cluster %s, in the handshake %s; before %s and %s",
+			d.ClusterID(), d.HandshakeID(), before.ClusterID(), before.HandshakeID())
 	}
 	raw, err := json.Marshal(d.hello())
 	var told Hello

@@ -34,15 +34,23 @@ func troubleOf(self Hello, others []Hello) trouble {
 		return trouble{} // formation reports its own reason for waiting
 	}
 	if self.Roster != nil && slices.Contains(self.Roster.Gone, self.ServerID) {
-		return trouble{reason: fmt.Sprintf("the disk of this node, %s, was taken out of the cluster, which continues without it; stop the node. To bring the machine back, move its data directory away, start it, and let it in: quorate cluster add %s (or replace, if the node is a member with another disk)", self.Name, self.Name)}
+		return trouble{
+			reason: fmt.Sprintf("the disk of this node, %s, was taken out of the cluster, which continues without it; "+
+				"stop the node. To bring the machine back, move its data directory away, start it, and let it in: "+
+				"quorate cluster add %s (or replace, if the node is a member with another disk)", self.Name, self.Name),
+		}
 	}
 	t := trouble{admins: otherAdmins(self, others)}
 	for _, h := range others {
 		if h.State != Formed || h.Plan.Cluster == self.Plan.Cluster {
 			continue
 		}
-		what := fmt.Sprintf("node %s (%s) of the cluster %s (%s) is connected to this one, %s (%s): a --join of one names a node of the other; remove it and restart that node, or, if its disk is a left-over, move its data directory away. Until then the cluster with fewer connected nodes refuses requests, or both do if they have the same number; clusters that share a network should each have a --cluster-name",
-			h.Name, h.Raft, h.Plan.Cluster, strings.Join(names(h.members()), ", "), self.Plan.Cluster, strings.Join(names(self.members()), ", "))
+		what := fmt.Sprintf("node %s (%s) of the cluster %s (%s) is connected to this one, %s (%s): a --join "+
+			"of one names a node of the other; remove it and restart that node, or, if its disk is a left-over, "+
+			"move its data directory away. Until then the cluster with fewer connected nodes refuses requests, "+
+			"or both do if they have the same number; clusters that share a network should each have a --cluster-name",
+			h.Name, h.Raft, h.Plan.Cluster, strings.Join(names(h.members()), ", "), self.Plan.Cluster,
+			strings.Join(names(self.members()), ", "))
 		if slices.Compare(strength(self, others), strength(h, append([]Hello{self}, others...))) <= 0 {
 			return trouble{foreign: true, stray: true, reason: what, admins: t.admins}
 		}
@@ -61,7 +69,9 @@ func troubleOf(self Hello, others []Hello) trouble {
 	}
 	for _, h := range others {
 		if otherPrefix(self, h) && slices.Contains(members, h.ServerID) {
-			what := fmt.Sprintf("node %s uses --prefix %s and this node, %s, uses %s: writes to stores that the other leads get no answer; restart the one that is wrong with the same --prefix as the others", h.Name, h.Prefix, self.Name, self.Prefix)
+			what := fmt.Sprintf("node %s uses --prefix %s and this node, %s, uses %s: writes to stores that "+
+				"the other leads get no answer; restart the one that is wrong with the same --prefix as the others",
+				h.Name, h.Prefix, self.Name, self.Prefix)
 			if agree <= len(voters)/2 {
 				return trouble{warning: t.warning, reason: what, admins: t.admins}
 			}
@@ -113,14 +123,16 @@ func AdminsMark(keys []string) string {
 func otherAdmins(self Hello, others []Hello) string {
 	var nodes []string
 	for _, h := range others {
-		if h.Admins != "" && self.Admins != "" && h.Admins != self.Admins && slices.Contains(self.members(), h.ServerID) {
+		if h.Admins != "" && self.Admins != "" && h.Admins != self.Admins &&
+			slices.Contains(self.members(), h.ServerID) {
 			nodes = append(nodes, h.Name)
 		}
 	}
 	if len(nodes) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the --admin keys of %s are not those of %s, so an admin can be refused there; start all nodes with the same", strings.Join(nodes, ", "), self.Name)
+	return fmt.Sprintf("the --admin keys of %s are not those of %s, so an admin can be refused there; "+
+		"start all nodes with the same", strings.Join(nodes, ", "), self.Name)
 }
 
 // look re-evaluates whether there is trouble, and logs any change.
@@ -154,9 +166,11 @@ func (d *Directory) look() {
 	case now.reason != "":
 		d.cfg.Logger.Error("the node is not ready", "node", self.Name, "reason", now.reason)
 	case now.warning != "":
-		d.cfg.Logger.Error("a node does not fit in, and what it should answer is refused or not answered", "node", self.Name, "reason", now.warning)
+		d.cfg.Logger.Error("a node does not fit in, and what it should answer is refused or not answered",
+			"node", self.Name, "reason", now.warning)
 	default:
-		d.cfg.Logger.Info("the trouble is over", "node", self.Name, "reason", before.reason+before.warning+before.admins)
+		d.cfg.Logger.Info("the trouble is over",
+			"node", self.Name, "reason", before.reason+before.warning+before.admins)
 	}
 }
 

@@ -20,28 +20,47 @@ func TestTroubleOf(t *testing.T) {
 		reason  string // a part of it; empty: there is no trouble
 	}{
 		{"alone", self, nil, false, ""},
-		{"its own cluster", self, []Hello{hello("b~1", in(Formed, p), uses("es")), hello("c~1", in(Formed, p), uses("es"))}, false, ""},
+		{"its own cluster", self,
+			[]Hello{hello("b~1", in(Formed, p), uses("es")), hello("c~1", in(Formed, p), uses("es"))}, false, ""},
 		{"members that are behind", self, []Hello{hello("b~1", in(Prepared, p))}, false, ""},
 		{"a new disk", self, []Hello{hello("c~2", uses("events"))}, false, ""},
 		{"a promise to another cluster is none yet", self, []Hello{hello("d~1", in(Prepared, other))}, false, ""},
-		{"another cluster", self, []Hello{hello("b~1", in(Formed, p)), hello("d~1", in(Formed, other)), hello("e~1", in(Formed, other))}, true, "node d () of the cluster " + other.Cluster + " (d, e, f) is connected to this one, " + p.Cluster + " (a, b, c)"},
-		{"a smaller part of another, such as a left-over disk", self, []Hello{hello("b~1", in(Formed, p)), hello("d~1", in(Formed, other))}, false, ""},
-		{"to which this one is the left-over", self, []Hello{hello("d~1", in(Formed, other)), hello("e~1", in(Formed, other))}, true, "move its data directory away"},
-		{"a larger one", self, []Hello{hello("d~1", in(Formed, large))}, true, "node d () of the cluster " + large.Cluster},
+		{"another cluster", self,
+			[]Hello{hello("b~1", in(Formed, p)), hello("d~1", in(Formed, other)), hello("e~1", in(Formed, other))},
+			true, "node d () of the cluster " + other.Cluster + " (d, e, f) is connected to this one, " +
+				p.Cluster + " (a, b, c)"},
+		{"a smaller part of another, such as a left-over disk", self,
+			[]Hello{hello("b~1", in(Formed, p)), hello("d~1", in(Formed, other))}, false, ""},
+		{"to which this one is the left-over", self,
+			[]Hello{hello("d~1", in(Formed, other)), hello("e~1", in(Formed, other))},
+			true, "move its data directory away"},
+		{"a larger one", self, []Hello{hello("d~1", in(Formed, large))},
+			true, "node d () of the cluster " + large.Cluster},
 		{"a smaller one, which refuses requests itself", self, []Hello{hello("d~1", in(Formed, small))}, false, ""},
-		{"a smaller one and another", self, []Hello{hello("d~1", in(Formed, small)), hello("e~1", in(Formed, other))}, true, "node e () of the cluster " + other.Cluster},
-		{"a smaller one, and another prefix", self, []Hello{hello("b~1", in(Formed, p), uses("events")), hello("d~1", in(Formed, small))}, false, "node b uses --prefix events"},
-		{"of nodes of the same names", self, []Hello{hello("a~2", in(Formed, planOf([]string{"a~2", "b~2", "c~2"})))}, true, "node a () of the cluster"},
-		{"a node that is not formed waits instead", hello("a~1", in(Prepared, p)), []Hello{hello("d~1", in(Formed, other))}, false, ""},
-		{"another prefix", self, []Hello{hello("b~1", in(Formed, p), uses("events"))}, false, "node b uses --prefix events and this node, a, uses es"},
-		{"another prefix, of a smaller part", self, []Hello{hello("b~1", in(Formed, p), uses("events")), hello("c~1", in(Formed, p), uses("es"))}, false, ""},
+		{"a smaller one and another", self, []Hello{hello("d~1", in(Formed, small)), hello("e~1", in(Formed, other))},
+			true, "node e () of the cluster " + other.Cluster},
+		{"a smaller one, and another prefix",
+			self, []Hello{hello("b~1", in(Formed, p), uses("events")), hello("d~1", in(Formed, small))},
+			false, "node b uses --prefix events"},
+		{"of nodes of the same names", self, []Hello{hello("a~2", in(Formed, planOf([]string{"a~2", "b~2", "c~2"})))},
+			true, "node a () of the cluster"},
+		{"a node that is not formed waits instead", hello("a~1", in(Prepared, p)),
+			[]Hello{hello("d~1", in(Formed, other))}, false, ""},
+		{"another prefix", self, []Hello{hello("b~1", in(Formed, p), uses("events"))}, false,
+			"node b uses --prefix events and this node, a, uses es"},
+		{"another prefix, of a smaller part", self,
+			[]Hello{hello("b~1", in(Formed, p), uses("events")), hello("c~1", in(Formed, p), uses("es"))}, false, ""},
 		{"a node that does not say its prefix", self, []Hello{hello("b~1", in(Formed, p))}, false, ""},
-		{"both: the worse", self, []Hello{hello("b~1", in(Formed, p), uses("events")), hello("d~1", in(Formed, other)), hello("e~1", in(Formed, other))}, true, "is connected"},
+		{"both: the worse", self, []Hello{
+			hello("b~1", in(Formed, p), uses("events")),
+			hello("d~1", in(Formed, other)), hello("e~1", in(Formed, other)),
+		}, true, "is connected"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			got := troubleOf(r.self, r.others)
-			if got.foreign != r.foreign || (got.reason == "") != (r.reason == "") || !strings.Contains(got.reason, r.reason) {
+			if got.foreign != r.foreign || (got.reason == "") != (r.reason == "") ||
+				!strings.Contains(got.reason, r.reason) {
 				t.Fatalf("got %+v\nwant %q, of another cluster: %v", got, r.reason, r.foreign)
 			}
 			if smaller := strings.Contains(r.name, "smaller") && !r.foreign; (got.warning != "") != smaller {
@@ -55,7 +74,8 @@ func TestNodesWithOtherAdmins(t *testing.T) {
 	admins := func(keys ...string) func(*Hello) { return func(h *Hello) { h.Admins = AdminsMark(keys) } }
 	p := planOf([]string{"a~1", "b~1", "c~1", "d~1"})
 	self := hello("a~1", in(Formed, p), admins("UA", "UB"))
-	same, none, older := hello("b~1", in(Formed, p), admins("UB", "UA", "UA")), hello("c~1", in(Formed, p), admins()), hello("d~1", in(Formed, p))
+	same, none, older := hello("b~1", in(Formed, p), admins("UB", "UA", "UA")), hello("c~1", in(Formed, p), admins()),
+		hello("d~1", in(Formed, p))
 	if got := troubleOf(self, []Hello{same, older, hello("x~1", admins("UX"))}); got != (trouble{}) {
 		t.Errorf("with the same keys, an older build and a stranger: %+v", got)
 	}
@@ -100,7 +120,8 @@ func TestOneOfTwoClustersGoesOn(t *testing.T) {
 	}
 }
 
-// TestTroubleEnds: with the goodbye of the node that causes it, or when that is not heard for so long that it counts as gone.
+// TestTroubleEnds: with the goodbye of the node that causes it, or when that is not heard for so long
+// that it counts as gone.
 func TestTroubleEnds(t *testing.T) {
 	now := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	_, d := formedAt(t, &now)

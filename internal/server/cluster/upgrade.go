@@ -30,7 +30,8 @@ func (d *Directory) IsUpgraded() bool {
 // before it writes anything that this release's predecessor cannot read.
 func (d *Directory) CheckUpgraded(feature string) *api.Error {
 	if u := d.Upgrade(); u != nil {
-		return api.ErrFeature.With("%s is unavailable until the upgrade is finished; %s; nothing was written", feature, u.Advice())
+		return api.ErrFeature.With("%s is unavailable until the upgrade is finished; %s; nothing was written",
+			feature, u.Advice())
 	}
 	return nil
 }

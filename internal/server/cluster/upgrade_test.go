@@ -12,7 +12,9 @@ import (
 
 // ofRelease returns the hello of a formed member of threeIDs.
 func ofRelease(serverID, version string, level int) Hello {
-	return Hello{Name: serverID[:1], ServerID: serverID, Version: version, Level: level, State: Formed, Plan: planOf(threeIDs)}
+	return Hello{
+		Name: serverID[:1], ServerID: serverID, Version: version, Level: level, State: Formed, Plan: planOf(threeIDs),
+	}
 }
 
 // upgraded returns the directory of a~1 in a cluster that an earlier release has formed, and a function that
@@ -67,7 +69,8 @@ func TestNewFeaturesWaitForTheEndOfAnUpgrade(t *testing.T) {
 		if u := d.Upgrade(); u == nil || !slices.Equal(u.Old, old) || !slices.Equal(u.Down, down) {
 			t.Fatalf("the upgrade is %+v; want %v old and %v down", u, old, down)
 		}
-		if err := d.CheckUpgraded("it"); !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Description, "quorate cluster upgrade finish") {
+		if err := d.CheckUpgraded("it"); !errors.Is(err, api.ErrFeature) ||
+			!strings.Contains(err.Description, "quorate cluster upgrade finish") {
 			t.Errorf("a new feature: %v", err)
 		}
 	}
@@ -105,7 +108,8 @@ func TestPeersThatAreTooOld(t *testing.T) {
 			t.Helper()
 			members, _ := d.Nodes()
 			_, err := d.Resolve("b~1")
-			if b := members[1]; b.Up == refused || (b.Note != "") != refused || (err != nil) != refused || (d.Refusal("b~1") != nil) != refused {
+			if b := members[1]; b.Up == refused || (b.Note != "") != refused || (err != nil) != refused ||
+				(d.Refusal("b~1") != nil) != refused {
 				t.Errorf("%+v: the node is %+v, and its address: %v", row, b, err)
 			}
 		}

@@ -30,7 +30,8 @@ func (c *console) admit(next http.Handler) http.HandlerFunc {
 		v := c.newVisit(w, r, "")
 		switch {
 		case !c.Node.Serves():
-			v.fail(api.ErrNotReady.With("node %s is starting or stopping; try again in a moment, or use another node", c.Name))
+			v.fail(api.ErrNotReady.With("node %s is starting or stopping; try again in a moment, or use another node",
+				c.Name))
 		case !c.Node.AuthRequired() && !c.Hosts.Admits(r):
 			v.Title, v.Data = "Not from here", hosts.Of(r.Host)
 			v.render(http.StatusForbidden, "closed")
@@ -61,7 +62,8 @@ func (v *visit) secret() string {
 func (v *visit) replaceSession(secret string) {
 	v.console.sessions.Take(v.secret(), v.Now)
 	cookie := &http.Cookie{Name: v.cookieName(), Value: secret, HttpOnly: true, SameSite: http.SameSiteLaxMode}
-	cookie.Secure = v.console.Secured(v.r) || v.r.Header.Get("X-Forwarded-Proto") == "https" || strings.HasPrefix(v.r.Header.Get("Origin"), "https:")
+	cookie.Secure = v.console.Secured(v.r) || v.r.Header.Get("X-Forwarded-Proto") == "https" ||
+		strings.HasPrefix(v.r.Header.Get("Origin"), "https:")
 	if secret == "" {
 		cookie.MaxAge = -1
 	}
@@ -148,5 +150,6 @@ func (v *visit) User() string {
 // show; the cluster enforces the rights.
 func (v *visit) May(store, request string) bool {
 	class, verb, _ := strings.Cut(request, ".")
-	return v.who != nil && (v.who.User == "" || api.May(v.who.Grants, api.Subject{Store: store, Class: class, Verb: verb}))
+	return v.who != nil &&
+		(v.who.User == "" || api.May(v.who.Grants, api.Subject{Store: store, Class: class, Verb: verb}))
 }

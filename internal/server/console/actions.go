@@ -31,7 +31,8 @@ func (v *visit) action() (*action, error) {
 	case "balance":
 		return v.balanceAction(), nil
 	}
-	return nil, api.ErrBadRequest.With("the address names no action; there are replay, drop, transfer, balance, drain and undrain")
+	return nil, api.ErrBadRequest.With("the address names no action; " +
+		"there are replay, drop, transfer, balance, drain and undrain")
 }
 
 func actionPage(v *visit) (any, error) {
@@ -80,7 +81,8 @@ func (v *visit) parkedAction(do string) (*action, error) {
 	a := &action{
 		Question: "Deliver " + which + " to " + name + " again?", Button: "Deliver again",
 		Effect:  "The count of attempts starts over. What fails as often as before is parked again.",
-		Command: v.Command("subscription "+do, v.Store, name, v.Param("position")), Back: v.To("subscription", "name", name),
+		Command: v.Command("subscription "+do, v.Store, name, v.Param("position")),
+		Back:    v.To("subscription", "name", name),
 	}
 	sub, done := v.store.Subscription(name), "%s will be delivered again."
 	send := func() (*api.SubscriptionAckResponse, error) { return sub.Replay(v.ctx, positions...) }
@@ -103,7 +105,8 @@ func (v *visit) parkedAction(do string) (*action, error) {
 		case err != nil:
 			return "", err
 		case res.Done == 0 && do == "replay":
-			return "Nothing has changed: it is not parked any more, or " + count(api.MaxFetch, "event") + " wait to be delivered again already.", nil
+			return "Nothing has changed: it is not parked any more, or " + count(api.MaxFetch, "event") +
+				" wait to be delivered again already.", nil
 		}
 		return fmt.Sprintf(done, count(res.Done, "event")), nil
 	}
@@ -119,7 +122,8 @@ func (v *visit) transferAction() (*action, error) {
 		return nil, err
 	}
 	a := &action{
-		Question: "Have " + to + " lead " + store + "?", Button: "Move the leadership", Effect: "Writes to the store wait for a moment. None is lost.",
+		Question: "Have " + to + " lead " + store + "?",
+		Button:   "Move the leadership", Effect: "Writes to the store wait for a moment. None is lost.",
 		Command: v.Command("cluster transfer", store).With("to", to), Back: v.Home(store),
 	}
 	if store == api.ConfigStore {
@@ -137,7 +141,12 @@ func (v *visit) drainAction(do string) (*action, error) {
 	if err := api.CheckNodeName(node); err != nil {
 		return nil, err
 	}
-	a := &action{Question: sentence(do) + " " + node + "?", Button: sentence(do), Command: v.Command("cluster "+do, node), Back: "nodes"}
+	a := &action{
+		Question: sentence(do) + " " + node + "?",
+		Button:   sentence(do),
+		Command:  v.Command("cluster "+do, node),
+		Back:     "nodes",
+	}
 	a.plan = func() ([]string, error) {
 		res, err := v.client.ChangeMember(v.ctx, do, node, api.MemberRequest{Plan: true})
 		if err != nil {
@@ -156,7 +165,12 @@ func (v *visit) drainAction(do string) (*action, error) {
 }
 
 func (v *visit) balanceAction() *action {
-	a := &action{Question: "Spread leaderships and replicas over the nodes now?", Button: "Balance", Command: v.Command("cluster balance"), Back: "nodes"}
+	a := &action{
+		Question: "Spread leaderships and replicas over the nodes now?",
+		Button:   "Balance",
+		Command:  v.Command("cluster balance"),
+		Back:     "nodes",
+	}
 	a.plan = func() (steps []string, err error) {
 		res, err := v.client.Balance(v.ctx, api.BalanceRequest{Plan: true})
 		if err != nil {
@@ -166,7 +180,8 @@ func (v *visit) balanceAction() *action {
 			steps = append(steps, m.Store+" from "+m.From+" to "+m.To)
 		}
 		for _, m := range res.ReplicaMoves {
-			steps = append(steps, "replicas of "+m.Store+" from "+strings.Join(m.From, ", ")+" to "+strings.Join(m.To, ", "))
+			steps = append(steps,
+				"replicas of "+m.Store+" from "+strings.Join(m.From, ", ")+" to "+strings.Join(m.To, ", "))
 		}
 		a.Effect = moving(len(res.Moves), res.Replicas) + " would move."
 		return steps, nil

@@ -52,7 +52,8 @@ func textOf(start []byte, size int) (string, bool) {
 	for i := 1; i < utf8.UTFMax && 0 < len(start) && len(start) < size && !utf8.Valid(start); i++ {
 		start = start[:len(start)-1]
 	}
-	return string(start), utf8.Valid(start) && !bytes.ContainsFunc(start, func(r rune) bool { return r < ' ' && hidden(r) })
+	return string(start), utf8.Valid(start) &&
+		!bytes.ContainsFunc(start, func(r rune) bool { return r < ' ' && hidden(r) })
 }
 
 // kindOf guesses the content type from the first bytes.

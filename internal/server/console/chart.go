@@ -53,7 +53,9 @@ type unit struct {
 var (
 	perSecond    = unit{rate, roundDecimal}
 	milliseconds = unit{millis, roundDecimal}
-	diskBytes    = unit{func(n float32) string { return size(n) }, func(top float64) float64 { return math.Exp2(math.Ceil(math.Log2(top))) }}
+	diskBytes    = unit{func(n float32) string { return size(n) }, func(top float64) float64 {
+		return math.Exp2(math.Ceil(math.Log2(top)))
+	}}
 )
 
 // roundDecimal returns the next round number whose half is round too.
@@ -87,7 +89,9 @@ type plot struct {
 func charts(steps []api.Activity, step int64, now time.Time, disk, diskLine string) []chart {
 	const hour, least = 3600, 300
 	end := now.Unix() / step * step
-	p := plot{steps: slices.DeleteFunc(steps, func(a api.Activity) bool { return a.At < end-hour }), step: step, width: least}
+	p := plot{
+		steps: slices.DeleteFunc(steps, func(a api.Activity) bool { return a.At < end-hour }), step: step, width: least,
+	}
 	if len(p.steps) > 0 {
 		p.width = max((end-p.steps[0].At+least-1)/least*least, least)
 	}
@@ -106,10 +110,12 @@ func charts(steps []api.Activity, step int64, now time.Time, disk, diskLine stri
 	}
 	return []chart{
 		p.draw("Appends a second", "", perSecond, counted("appends", func(s a) float32 { return s.Appends })),
-		p.draw("Append time", "", milliseconds, measured("99 %", func(s a) float32 { return s.AppendP99 }), measured("median", func(s a) float32 { return s.AppendP50 })),
+		p.draw("Append time", "", milliseconds, measured("99 %", func(s a) float32 { return s.AppendP99 }),
+			measured("median", func(s a) float32 { return s.AppendP50 })),
 		p.draw("Errors a second", "errors", perSecond, counted("errors", func(s a) float32 { return s.Errors })),
 		p.draw("Reads a second", "reads", perSecond, counted("reads", func(s a) float32 { return s.Reads })),
-		p.draw("Read time", "reads", milliseconds, measured("99 %", func(s a) float32 { return s.ReadP99 }), measured("median", func(s a) float32 { return s.ReadP50 })),
+		p.draw("Read time", "reads", milliseconds, measured("99 %", func(s a) float32 { return s.ReadP99 }),
+			measured("median", func(s a) float32 { return s.ReadP50 })),
 		p.draw(disk, "disk", diskBytes, measured(diskLine, func(s a) float32 { return float32(s.DiskBytes) })),
 	}
 }

@@ -38,7 +38,8 @@ func readClusterState(v *visit) (*clusterState, error) {
 	}
 	s := &clusterState{Nodes: len(info.Nodes), Summary: health.Summary, Exposed: info.Exposed}
 	s.Alerts, s.More = first(slices.DeleteFunc(raised.Alerts, func(a api.Alert) bool { // the summary has these
-		return a.Kind == api.AlertNodeLost && slices.Contains(health.Down, a.Subject) || a.Kind == api.AlertNoLeader && health.Problems[a.Kind] > 0
+		return a.Kind == api.AlertNodeLost && slices.Contains(health.Down, a.Subject) ||
+			a.Kind == api.AlertNoLeader && health.Problems[a.Kind] > 0
 	}), fewAlerts)
 	return s, nil
 }

@@ -75,13 +75,15 @@ var errAnswered = errors.New("answered")
 // New returns the handler of all addresses under Path. It starts nothing.
 func New(cfg Config) http.Handler {
 	c := &console{
-		Config: cfg, visits: budget.NewShares(maxVisits), lists: budget.NewShares(maxLists), unsent: budget.NewShares(maxUnsent),
-		sessions: secrets.NewTable[Login](sessionLife, sessionsPerUser), notes: secrets.NewTable[string](time.Minute, sessionsPerUser),
+		Config: cfg, visits: budget.NewShares(maxVisits), lists: budget.NewShares(maxLists),
+		unsent: budget.NewShares(maxUnsent), sessions: secrets.NewTable[Login](sessionLife, sessionsPerUser),
+		notes: secrets.NewTable[string](time.Minute, sessionsPerUser),
 	}
 	mux := http.NewServeMux()
 	for name, p := range map[string]page{
 		"events": eventsPage, "event": eventPage, "download": download, "streams": streamsPage, "stream": streamPage,
-		"subscriptions": subscriptionsPage, "subscription": subscriptionPage, "activity": activityPage, "nodes": nodesPage, "action": actionPage,
+		"subscriptions": subscriptionsPage, "subscription": subscriptionPage, "activity": activityPage,
+		"nodes": nodesPage, "action": actionPage,
 	} {
 		mux.Handle("GET "+Path+name, c.serve(name, p))
 	}

@@ -14,7 +14,10 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-var awkward = []string{"plain", "two words", `it's "so"`, "$(id) `id` $HOME !x", `back\slash\`, "a\u202eb\U000e0041", "star*", "since:1h", "Łódź", "~", "a\nb"}
+var awkward = []string{
+	"plain", "two words", `it's "so"`, "$(id) `id` $HOME !x", `back\slash\`, "a\u202eb\U000e0041",
+	"star*", "since:1h", "Łódź", "~", "a\nb",
+}
 
 func TestSplit(t *testing.T) {
 	for typed, want := range map[string][]word{
@@ -42,8 +45,8 @@ func TestSplit(t *testing.T) {
 func TestSince(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 0, 0, time.UTC)
 	for text, want := range map[string]string{
-		"Yesterday": "03-03 00:00 ", "1h30m": "03-04 03:36 1h30m", "2 days ago": "03-02 05:06 2d", "2026-03-01T12:00+02:00": "03-01 10:00 ",
-		"0h": "", "-1h": "", "1M": "", "5": "", "99999999w": "",
+		"Yesterday": "03-03 00:00 ", "1h30m": "03-04 03:36 1h30m", "2 days ago": "03-02 05:06 2d",
+		"2026-03-01T12:00+02:00": "03-01 10:00 ", "0h": "", "-1h": "", "1M": "", "5": "", "99999999w": "",
 	} {
 		from, ago, err := since(text, now)
 		if got := from.Format("01-02 15:04 ") + ago; (err != nil) != (want == "") || err == nil && got != want {
@@ -74,7 +77,8 @@ func FuzzLayOut(f *testing.F) {
 		shown := ownMarks.ReplaceAllString(string(layOut(text)), "")
 		var got, want bytes.Buffer
 		json.Compact(&got, []byte(html.UnescapeString(shown)))
-		if strings.ContainsAny(shown, "<>") || json.Compact(&want, []byte(text)) == nil && got.String() != want.String() {
+		if strings.ContainsAny(shown, "<>") ||
+			json.Compact(&want, []byte(text)) == nil && got.String() != want.String() {
 			t.Errorf("%q is shown as %q", text, shown)
 		}
 	})
@@ -82,7 +86,8 @@ func FuzzLayOut(f *testing.F) {
 
 func TestBody(t *testing.T) {
 	for data, want := range map[string]string{
-		"tea\r\n": "text", strings.Repeat("€", 300_000): "text", "\x89PNG\r\n\x1a\n\x00": "image/png", "\x08\x96\x01": "bytes", "caf\xe9": "bytes",
+		"tea\r\n": "text", strings.Repeat("€", 300_000): "text", "\x89PNG\r\n\x1a\n\x00": "image/png",
+		"\x08\x96\x01": "bytes", "caf\xe9": "bytes",
 	} {
 		if b := bodyOf("", nil, []byte(data), ""); b.Kind != want || len(b.HTML) > shownText {
 			t.Errorf("%.20q: %d bytes of %s, want %s", data, len(b.HTML), b.Kind, want)
@@ -94,18 +99,27 @@ func TestBody(t *testing.T) {
 }
 
 func TestChartsHaveGapsWhereNothingIsKnown(t *testing.T) {
-	all := charts([]api.Activity{{At: 9000, Appends: 10, AppendP99: 3.3, DiskBytes: 3072}, {At: 9015, Appends: 20}, {At: 9300, Appends: 5}}, 15, time.Unix(9301, 0), "", "free")
+	all := charts([]api.Activity{
+		{At: 9000, Appends: 10, AppendP99: 3.3, DiskBytes: 3072},
+		{At: 9015, Appends: 20},
+		{At: 9300, Appends: 5},
+	}, 15, time.Unix(9301, 0), "", "free")
 	if c := all[0]; c.Line != "M0,50 15,0 h0M300,75 h0" || c.Legend[0].Now != "5" || c.Top != "20" || c.Minutes() != 5 {
 		t.Errorf("appends: %+v", c)
 	}
-	if took, disk := all[1], all[5]; took.Legend[0].Now != "–" || took.Top != "3.3 ms" || disk.Legend[0] != (series{"free", "3 KiB", false}) {
+	if took, disk := all[1], all[5]; took.Legend[0].Now != "–" || took.Top != "3.3 ms" ||
+		disk.Legend[0] != (series{"free", "3 KiB", false}) {
 		t.Errorf("%+v\n%+v", took, disk)
 	}
 }
 
 func TestAxesAreRoundAndMatchTheLines(t *testing.T) {
-	all := charts([]api.Activity{{At: 8415, Appends: 0.07, AppendP99: 1500, AppendP50: 500, Reads: 100, DiskBytes: 3 << 30}}, 15, time.Unix(9000, 0), "", "")
-	for i, want := range []string{"0.08 0.04 0 M15,12", "2 s 1 s 0 M15,25", "  0 M15,100", "100 50 0 M15,0", "  0 ", "4 GiB 2 GiB 0 M15,25"} {
+	all := charts([]api.Activity{{
+		At: 8415, Appends: 0.07, AppendP99: 1500, AppendP50: 500, Reads: 100, DiskBytes: 3 << 30,
+	}}, 15, time.Unix(9000, 0), "", "")
+	for i, want := range []string{
+		"0.08 0.04 0 M15,12", "2 s 1 s 0 M15,25", "  0 M15,100", "100 50 0 M15,0", "  0 ", "4 GiB 2 GiB 0 M15,25",
+	} {
 		if got := strings.Join(all[i].Scale[:], " ") + " " + strings.TrimSuffix(all[i].Line, " h0"); got != want {
 			t.Errorf("%s: got %q, want %q", all[i].Title, got, want)
 		}
@@ -113,7 +127,8 @@ func TestAxesAreRoundAndMatchTheLines(t *testing.T) {
 	if got := all[1].Low; got != "M15,75 h0" {
 		t.Errorf("the median is at %s", got)
 	}
-	if got, want := all[0].Ticks(), []tick{{0, "−10 min"}, {20, "−8"}, {40, "−6"}, {60, "−4"}, {80, "−2"}, {100, "now"}}; !slices.Equal(got, want) {
+	if got, want := all[0].Ticks(),
+		[]tick{{0, "−10 min"}, {20, "−8"}, {40, "−6"}, {60, "−4"}, {80, "−2"}, {100, "now"}}; !slices.Equal(got, want) {
 		t.Errorf("the time axis is %v", got)
 	}
 }

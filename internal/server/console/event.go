@@ -21,9 +21,13 @@ type eventData struct {
 
 // event reads the event that the address names.
 func (v *visit) event() (api.Event, error) {
-	e, found, err := v.store.Event(v.ctx, api.EventRequest{ReadOptions: v.options, Position: positionOf(v.Param("position")), ID: v.Param("id")})
+	e, found, err := v.store.Event(v.ctx,
+		api.EventRequest{ReadOptions: v.options, Position: positionOf(v.Param("position")), ID: v.Param("id")})
 	if err == nil && !found {
-		err = &api.Error{Code: 404, Description: "the store has no such event: it was not appended yet, or it is gone from its stream"}
+		err = &api.Error{
+			Code:        404,
+			Description: "the store has no such event: it was not appended yet, or it is gone from its stream",
+		}
 	}
 	return e, err
 }
@@ -77,7 +81,8 @@ func (d *eventData) trace(v *visit) error {
 	if api.CheckEventID(d.Causation) != nil {
 		return nil
 	}
-	cause, found, err := v.store.Event(v.ctx, api.EventRequest{ReadOptions: v.options, ID: d.Causation, Source: text("ce-source")})
+	cause, found, err := v.store.Event(v.ctx,
+		api.EventRequest{ReadOptions: v.options, ID: d.Causation, Source: text("ce-source")})
 	if found {
 		d.Cause = &cause
 	}

@@ -56,7 +56,8 @@ func (d *eventsData) find(v *visit) (err error) {
 		return err
 	}
 	if prefixes := d.Search.request.StreamPrefixes; len(prefixes) > 0 && !d.List.End && !d.List.Full() {
-		res, err := v.store.StreamsPage(v.ctx, api.StreamsRequest{ReadOptions: v.options, Prefix: prefixes[0], Limit: fewTypes})
+		res, err := v.store.StreamsPage(v.ctx,
+			api.StreamsRequest{ReadOptions: v.options, Prefix: prefixes[0], Limit: fewTypes})
 		if err != nil {
 			return err
 		}

@@ -30,13 +30,17 @@ var (
 var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(look.Templates().Funcs(template.FuncMap{
 		"n": number, "count": count, "size": size, "rate": rate, "ms": millis, "span": span, "preview": preview,
-		"address": address, "term": term, "join": strings.Join, "sentence": sentence, "words": strings.NewReplacer("_", " ").Replace,
+		"address": address, "term": term, "join": strings.Join, "sentence": sentence,
+		"words": strings.NewReplacer("_", " ").Replace,
 	}).ParseFS(files, "pages/*.html"))
 })
 
 // Header is what the site's header reads.
 func (v *visit) Header() site.Header {
-	h := site.Header{Node: v.Node, Console: "./", Root: "../", Current: v.Page, Stores: v.In(), Cluster: v.May(api.ClusterStore, "read.info")}
+	h := site.Header{
+		Node: v.Node, Console: "./", Root: "../", Current: v.Page, Stores: v.In(),
+		Cluster: v.May(api.ClusterStore, "read.info"),
+	}
 	if v.Store != "" {
 		h.Current = "stores"
 	}
@@ -82,7 +86,8 @@ func (v *visit) send(status int, body []byte) {
 	v.turn.Yield()
 	if !ok {
 		v.w.Header().Del("Content-Disposition")
-		http.Error(v.w, "overloaded: this node is sending too many pages; try again, or use another node", api.ErrOverloaded.Code)
+		http.Error(v.w, "overloaded: this node is sending too many pages; try again, or use another node",
+			api.ErrOverloaded.Code)
 		return
 	}
 	defer v.console.unsent.Release(store, len(body))

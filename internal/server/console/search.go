@@ -56,7 +56,8 @@ func (s *search) guess(w word) (kind string, err error) {
 	}
 	if prefix, pattern := strings.CutSuffix(w.text, "*"); pattern {
 		first, err := s.firstStream(prefix)
-		if first == "" && slices.ContainsFunc(s.types.Types, func(t string) bool { return strings.HasPrefix(t, prefix) }) {
+		if first == "" &&
+			slices.ContainsFunc(s.types.Types, func(t string) bool { return strings.HasPrefix(t, prefix) }) {
 			return "type", err
 		}
 		if first == "" && strings.Contains(prefix, ":") { // no index supports prefixes of tags
@@ -104,7 +105,8 @@ func (s *search) is(kind, name string) (bool, error) {
 
 func (s *search) selects(item api.QueryItem) (bool, error) {
 	v := s.visit
-	res, err := v.store.Search(v.ctx, api.SearchRequest{ReadOptions: v.options, QueryItem: item, Backward: true, Limit: 1})
+	res, err := v.store.Search(v.ctx,
+		api.SearchRequest{ReadOptions: v.options, QueryItem: item, Backward: true, Limit: 1})
 	return err == nil && (len(res.Events) > 0 || !res.End), err
 }
 
@@ -179,7 +181,9 @@ func (s *search) addType(w word) {
 	}
 	before := meaning{"type", strings.Join(r.Types, " or ")}
 	s.Meanings = slices.DeleteFunc(s.Meanings, func(m meaning) bool { return m == before })
-	if both := slices.DeleteFunc(slices.Clone(types), func(t string) bool { return !slices.Contains(r.Types, t) }); len(both) > 0 {
+	if both := slices.DeleteFunc(slices.Clone(types), func(t string) bool {
+		return !slices.Contains(r.Types, t)
+	}); len(both) > 0 {
 		r.Types = both
 	} else {
 		r.Types = append(r.Types, types...)
@@ -244,7 +248,12 @@ func (s *search) run() (_ *listing, err error) {
 func (s *search) runOne() (*listing, error) {
 	v := s.visit
 	s.one.ReadOptions = v.options
-	l := &listing{SearchResponse: &api.SearchResponse{End: true}, Command: v.Command("read", v.Store).With("event-id", s.one.ID), Backward: true, First: true}
+	l := &listing{
+		SearchResponse: &api.SearchResponse{End: true},
+		Command:        v.Command("read", v.Store).With("event-id", s.one.ID),
+		Backward:       true,
+		First:          true,
+	}
 	if s.one.Position > 0 {
 		l.Command.With("position", plain(s.one.Position))
 	}
@@ -284,7 +293,8 @@ func looked(r *api.SearchRequest, res *api.SearchResponse) string {
 
 func (s *search) command() *command {
 	r := &s.request
-	c := s.visit.Command("read", s.visit.Store, r.Stream).With("type", r.Types...).With("type-prefix", r.TypePrefixes...).With("tag", r.Tags...).
+	c := s.visit.Command("read", s.visit.Store, r.Stream).With("type", r.Types...).
+		With("type-prefix", r.TypePrefixes...).With("tag", r.Tags...).
 		With("stream-prefix", r.StreamPrefixes...).With("contains", r.Contains...).With("since", s.ago)
 	if r.FromTime != nil && s.ago == "" {
 		c.With("from-time", r.FromTime.Format(time.RFC3339Nano))

@@ -103,7 +103,9 @@ func (d *storesData) list(v *visit, r api.UsageRequest) error {
 		r.After = ""
 	}
 	part, _, _ := strings.Cut(strings.Trim(v.Param("q"), " *"), "*")
-	list, err := v.client.StoresPage(v.ctx, api.ConfigListRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, Contains: part, After: r.After, Limit: pageSize})
+	list, err := v.client.StoresPage(v.ctx, api.ConfigListRequest{
+		ReadOptions: api.ReadOptions{Consistency: api.Local}, Contains: part, After: r.After, Limit: pageSize,
+	})
 	if err != nil {
 		return err
 	}
@@ -135,7 +137,10 @@ func columns(v *visit, r api.UsageRequest) (all []column) {
 				reverse = "yes"
 			}
 		}
-		all = append(all, column{c.title, v.Here("sort", c.sort, "reverse", reverse, "after", ""), order, c.sort != api.SortName && c.sort != api.SortTrouble})
+		all = append(all, column{
+			c.title, v.Here("sort", c.sort, "reverse", reverse, "after", ""), order,
+			c.sort != api.SortName && c.sort != api.SortTrouble,
+		})
 	}
 	return all
 }
@@ -172,8 +177,9 @@ type troubleLink struct {
 // Trouble describes one of a store's troubles.
 func (v *visit) Trouble(store string, t api.Trouble) troubleLink {
 	l := troubleLink{
-		Words: cmp.Or(troubleWords[t.Kind].one, string(t.Kind)), Subscription: t.Subscription, Address: v.ToSubscription(store, t.Subscription),
-		Mild: t.Kind == api.TroubleFailing || t.Kind == api.TroubleFarBehind || t.Kind == api.TroubleStalled,
+		Words: cmp.Or(troubleWords[t.Kind].one, string(t.Kind)), Subscription: t.Subscription,
+		Address: v.ToSubscription(store, t.Subscription),
+		Mild:    t.Kind == api.TroubleFailing || t.Kind == api.TroubleFarBehind || t.Kind == api.TroubleStalled,
 	}
 	if slices.Contains([]api.TroubleKind{api.TroubleNoMajority, api.TroubleNoLeader}, t.Kind) {
 		l.Address = ""

@@ -17,7 +17,8 @@ func streamsPage(v *visit) (any, error) {
 	}
 	v.Title = "Streams"
 	prefix := strings.Trim(v.Param("q"), " *")
-	res, err := v.store.StreamsPage(v.ctx, api.StreamsRequest{ReadOptions: v.options, Prefix: prefix, After: v.Param("after"), Limit: pageSize})
+	res, err := v.store.StreamsPage(v.ctx,
+		api.StreamsRequest{ReadOptions: v.options, Prefix: prefix, After: v.Param("after"), Limit: pageSize})
 	return streamsData{res, prefix}, err
 }
 

@@ -11,7 +11,8 @@ import (
 // worstFirst puts subscriptions first that owe erasures, then those with parked events, those with
 // failing events, and those that are furthest behind.
 func worstFirst(a, b api.SubscriptionInfo) int {
-	return cmp.Or(cmp.Compare(b.ErasuresOwed, a.ErasuresOwed), cmp.Compare(b.Parked, a.Parked), cmp.Compare(b.Failing, a.Failing), cmp.Compare(b.Lag, a.Lag))
+	return cmp.Or(cmp.Compare(b.ErasuresOwed, a.ErasuresOwed), cmp.Compare(b.Parked, a.Parked),
+		cmp.Compare(b.Failing, a.Failing), cmp.Compare(b.Lag, a.Lag))
 }
 
 // openLed is openStore for a page that needs the store's leader.
@@ -41,7 +42,9 @@ func subscriptionsPage(v *visit) (any, error) {
 	}
 	v.Every = 2
 	part := strings.ToLower(strings.Trim(v.Param("q"), " *"))
-	all = slices.DeleteFunc(all, func(s api.SubscriptionInfo) bool { return !strings.Contains(strings.ToLower(s.Name), part) })
+	all = slices.DeleteFunc(all, func(s api.SubscriptionInfo) bool {
+		return !strings.Contains(strings.ToLower(s.Name), part)
+	})
 	slices.SortStableFunc(all, worstFirst)
 	skip := int(min(positionOf(v.Param("skip")), uint64(len(all))))
 	d := &subscriptionsData{Next: skip + pageSize}

@@ -23,11 +23,15 @@ var (
 	// kindFirst matches the prefix that gives a word's kind, such as "tag:".
 	kindFirst = regexp.MustCompile(`^(?i)(?:(type|tag|stream|id|position|text|since):\s*|(since|tag)\s+)`)
 	// timeApart matches times that have a space in them.
-	timeApart  = regexp.MustCompile(`^(?i)(?:\d{4}-\d\d-\d\d \d\d:\S+|\d+ ?(?:second|minute|min|hour|day|week)s?\b(?: ago)?)`)
+	timeApart = regexp.MustCompile(
+		`^(?i)(?:\d{4}-\d\d-\d\d \d\d:\S+|\d+ ?(?:second|minute|min|hour|day|week)s?\b(?: ago)?)`,
+	)
 	inQuotes   = regexp.MustCompile(`^(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|[“„]([^“”]*)[”“])(?:\s|$)`)
 	aPosition  = regexp.MustCompile(`^#?(?:\d{1,19}|\d{1,3}(?:,\d{3}){1,5})$`)
 	timeAgo    = regexp.MustCompile(`^(\d{1,4}) ?(s|m|h|d|w|(?:second|minute|min|hour|day|week)s?)(?: ago)?$`)
-	unitLength = map[byte]time.Duration{'s': time.Second, 'm': time.Minute, 'h': time.Hour, 'd': 24 * time.Hour, 'w': 7 * 24 * time.Hour}
+	unitLength = map[byte]time.Duration{
+		's': time.Second, 'm': time.Minute, 'h': time.Hour, 'd': 24 * time.Hour, 'w': 7 * 24 * time.Hour,
+	}
 )
 
 // split takes apart what was typed.
@@ -39,7 +43,8 @@ func split(typed string) (words []word, _ error) {
 		}
 		rest = w.read(rest)
 		if w.text == "" {
-			return nil, api.ErrBadRequest.With("something is missing after a colon or between quotes; write tag:vip or since:1h, for example")
+			return nil, api.ErrBadRequest.With("something is missing after a colon or between quotes; " +
+				"write tag:vip or since:1h, for example")
 		}
 		words = append(words, w)
 		if len(words) > maxWords {
@@ -103,5 +108,6 @@ func since(text string, now time.Time) (from time.Time, ago string, _ error) {
 	if t, ok := api.ParseTime(text, time.UTC); ok {
 		return t.UTC(), "", nil
 	}
-	return from, "", api.ErrBadRequest.With("%.40q is not a time; write since:15m, since:2d, since:yesterday or since:2026-03-04T05:06", text)
+	return from, "", api.ErrBadRequest.With("%.40q is not a time; "+
+		"write since:15m, since:2d, since:yesterday or since:2026-03-04T05:06", text)
 }

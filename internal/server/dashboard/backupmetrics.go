@@ -10,9 +10,11 @@ import (
 
 var (
 	descBackupsExpected = describe("stores_backup_expected", "Stores of the cluster of which backups are expected.")
-	descBackupOldest    = describe("stores_backup_oldest_seconds", "The highest such age among the stores of which backups are expected.")
+	descBackupOldest    = describe("stores_backup_oldest_seconds",
+		"The highest such age among the stores of which backups are expected.")
 
-	descBackupAge   = describe("store_backup_age_seconds", "For how long the store has had changes that no good backup has.", "store")
+	descBackupAge = describe("store_backup_age_seconds",
+		"For how long the store has had changes that no good backup has.", "store")
 	descBackupEvery = describe("store_backup_every_seconds", "How often a backup of the store is expected.", "store")
 )
 

@@ -36,7 +36,9 @@ func (c column) Share() int {
 
 // columns assigns the stores to the nodes that lead them. A store that is electing a leader stays with its
 // previous leader; the other stores without a leader get their own column.
-func columns(members []api.NodeInfo, problems []overview.Problem, stores map[string]api.StoreLeader, now time.Time) (nodes []column, lost column) {
+func columns(
+	members []api.NodeInfo, problems []overview.Problem, stores map[string]api.StoreLeader, now time.Time,
+) (nodes []column, lost column) {
 	at := map[string]int{}
 	add := func(name string) int {
 		at[name] = len(nodes)

@@ -53,7 +53,8 @@ type Dashboard struct {
 // New returns a Dashboard that follows the leadership table until Close. withPprof adds /debug/pprof/.
 func New(s Source, withPprof bool) *Dashboard {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &collector{source: s})
+	registry.MustRegister(collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &collector{source: s})
 	registry.MustRegister(&usersCollector{s})
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {

@@ -39,7 +39,8 @@ const maxOpen = 500
 func (e *events) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if e.open.Add(1) > maxOpen {
 		e.open.Add(-1)
-		http.Error(w, "too many pages are open at this node; open that of another node, or reload this one", http.StatusServiceUnavailable)
+		http.Error(w, "too many pages are open at this node; open that of another node, or reload this one",
+			http.StatusServiceUnavailable)
 		return
 	}
 	defer e.open.Add(-1)
@@ -57,7 +58,8 @@ func (e *events) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		var message bytes.Buffer
 		if now := time.Now(); now.Sub(last) >= e.beat {
-			fmt.Fprintf(&message, "retry: 1000\nevent: beat\ndata: {\"build\":%q,\"now\":%d}\n\n", e.build, now.UnixMilli())
+			fmt.Fprintf(&message, "retry: 1000\nevent: beat\ndata: {\"build\":%q,\"now\":%d}\n\n",
+				e.build, now.UnixMilli())
 			last = now
 		}
 		if seq != have {

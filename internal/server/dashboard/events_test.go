@@ -120,7 +120,10 @@ func TestANodeGoes(t *testing.T) {
 
 	again := open(t, where+"?after="+b.id, "")
 	parts := strings.Join(again.next(), "\n")
-	countAll(t, parts, map[string]int{`n2 <span aria-label="to">→</span> n3`: 1, "<h2>1 of 3 nodes is down: n2": 1, "without a leader": 0, "s1, s4": 1, `<b>4</b> led`: 1, `<b>0</b> led`: 1})
+	countAll(t, parts, map[string]int{
+		`n2 <span aria-label="to">→</span> n3`: 1, "<h2>1 of 3 nodes is down: n2": 1, "without a leader": 0,
+		"s1, s4": 1, `<b>4</b> led`: 1, `<b>0</b> led`: 1,
+	})
 
 	same := open(t, where+"?after="+b.id, again.id) // the browser's own word is newer than that of the address
 	for range 3 {
@@ -159,7 +162,8 @@ func TestAReaderThatHangs(t *testing.T) {
 	}
 	defer conn.Close()
 	conn.(*net.TCPConn).SetReadBuffer(4096)
-	fmt.Fprintf(conn, "GET /events?who=hangs HTTP/1.1\r\nHost: %s\r\n\r\n", strings.TrimPrefix(where, "http://")) // and never reads
+	// and never reads
+	fmt.Fprintf(conn, "GET /events?who=hangs HTTP/1.1\r\nHost: %s\r\n\r\n", strings.TrimPrefix(where, "http://"))
 	well := open(t, where+"/events", "")
 	timeout := time.After(time.Minute)
 	for i := 0; ; i++ {
@@ -184,7 +188,8 @@ func TestTooManyPages(t *testing.T) {
 	e.open.Store(maxOpen)
 	w := httptest.NewRecorder()
 	e.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/events", nil))
-	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "open that of another node") || e.open.Load() != maxOpen {
+	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "open that of another node") ||
+		e.open.Load() != maxOpen {
 		t.Errorf("%d %s, %d open", w.Code, w.Body, e.open.Load())
 	}
 }

@@ -34,7 +34,8 @@ var began = time.Now().Add(-time.Hour).UTC()
 func newFake(nodes, stores int) *fake {
 	f := &fake{stores: map[string]api.StoreLeader{}, changed: make(chan struct{})}
 	for i := range nodes {
-		f.members = append(f.members, api.NodeInfo{Name: fmt.Sprintf("n%d", i+1), Up: true, Version: "1.2.3", Replicas: stores})
+		f.members = append(f.members,
+			api.NodeInfo{Name: fmt.Sprintf("n%d", i+1), Up: true, Version: "1.2.3", Replicas: stores})
 	}
 	for i := range stores {
 		f.lead(fmt.Sprintf("s%d", i), f.members[i%nodes].Name, "", began)
@@ -86,7 +87,10 @@ func (f *fake) Situation() overview.Situation {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	own, facts := f.own, f.facts
-	return overview.Situation{Self: "n1", Nodes: slices.Clone(f.members), Facts: map[string]overview.Facts{"n1": facts}, Own: &own, Limits: overview.Thresholds}
+	return overview.Situation{
+		Self: "n1", Nodes: slices.Clone(f.members), Facts: map[string]overview.Facts{"n1": facts},
+		Own: &own, Limits: overview.Thresholds,
+	}
 }
 
 func (f *fake) Cluster() string { return "c1" }

@@ -33,12 +33,15 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case role == api.ClusterAdmin || role == need:
 		g.next.ServeHTTP(w, r)
 	case r.URL.Path == "/readyz": // load balancers and container supervisors have no token
-		answerReady(w, &api.HealthResponse{Reply: api.Reply{Type: api.TypeHealth}, Node: g.source.Name(), Ready: readiness(g.source, r).Ready})
+		answerReady(w, &api.HealthResponse{
+			Reply: api.Reply{Type: api.TypeHealth}, Node: g.source.Name(), Ready: readiness(g.source, r).Ready,
+		})
 	case name != "":
 		http.Error(w, "user "+name+" may not see this: it needs the role "+string(need), http.StatusForbidden)
 	default:
 		w.Header().Set("WWW-Authenticate", `Basic realm="quorate", charset="UTF-8"`)
-		http.Error(w, "this needs a user's name and token. An admin creates them: quorate auth add NAME --role "+string(need)+" --token", http.StatusUnauthorized)
+		http.Error(w, "this needs a user's name and token. An admin creates them: quorate auth add NAME --role "+
+			string(need)+" --token", http.StatusUnauthorized)
 	}
 }
 

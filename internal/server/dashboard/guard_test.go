@@ -21,7 +21,9 @@ func (damaged) Guarded() bool                           { return true }
 func (damaged) Presents(_, _ string) (string, api.Role) { return "", "" }
 
 func (d damaged) Situation() overview.Situation {
-	return overview.Situation{Self: "n1", Own: &overview.Own{}, Facts: map[string]overview.Facts{"n1": {Damaged: []string{d.store}}}}
+	return overview.Situation{
+		Self: "n1", Own: &overview.Own{}, Facts: map[string]overview.Facts{"n1": {Damaged: []string{d.store}}},
+	}
 }
 
 func (d damaged) Health() *api.HealthResponse {

@@ -112,7 +112,8 @@ func (l *leaderships) update(res *api.LeadersResponse) error {
 				now.Previous = was.Leader
 			}
 		}
-		if now.Leader != "" && now.Previous != "" && now.Previous != now.Leader && !(known && was.Leader == now.Leader) {
+		if now.Leader != "" && now.Previous != "" && now.Previous != now.Leader &&
+			!(known && was.Leader == now.Leader) {
 			l.moves.add(now)
 		}
 		l.stores[now.Store] = now
@@ -134,12 +135,15 @@ func (l *leaderships) findAsleep(ctx context.Context, text string, limit int) (f
 	count := l.asleep + l.stranded
 	l.mu.Unlock()
 	if count > searchedAsleep {
-		found = append(l.notAwake(ctx, api.LeadersRequest{Store: text}), l.notAwake(ctx, api.LeadersRequest{AfterStore: text, Limit: limit})...)
+		found = append(l.notAwake(ctx, api.LeadersRequest{Store: text}),
+			l.notAwake(ctx, api.LeadersRequest{AfterStore: text, Limit: limit})...)
 	} else if count > 0 {
 		found = l.notAwake(ctx, api.LeadersRequest{})
 	}
 	text = strings.ToLower(text)
-	return slices.DeleteFunc(found, func(s api.StoreLeader) bool { return !strings.Contains(strings.ToLower(s.Store), text) }), count <= searchedAsleep
+	return slices.DeleteFunc(found, func(s api.StoreLeader) bool {
+		return !strings.Contains(strings.ToLower(s.Store), text)
+	}), count <= searchedAsleep
 }
 
 // find returns the stores whose names contain the text, at most limit of them, and how many there are. An

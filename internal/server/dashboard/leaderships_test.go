@@ -45,14 +45,17 @@ func TestMoves(t *testing.T) {
 	take(false, api.StoreLeader{Store: "a", Leader: "n1", Since: at(112)})
 	want("n1>n2 y [b] 1", "n2>n1 x [b c] 2", "n2>n3 x [a] 1")
 
-	take(true, api.StoreLeader{Store: "b", Leader: "n2", Previous: "n1", Reason: "y", Since: at(111)}) // the whole view again
+	// the whole view again
+	take(true, api.StoreLeader{Store: "b", Leader: "n2", Previous: "n1", Reason: "y", Since: at(111)})
 	want("n1>n2 y [b] 1", "n2>n1 x [b c] 2", "n2>n3 x [a] 1")
 	if len(l.stores) != 1 {
 		t.Errorf("stores that are gone are there: %v", l.stores)
 	}
 
 	for i := range 2 * keptMoves {
-		take(false, api.StoreLeader{Store: "b", Leader: fmt.Sprint("n", i%2), Reason: fmt.Sprint(i), Since: at(200 + i)})
+		take(false, api.StoreLeader{
+			Store: "b", Leader: fmt.Sprint("n", i%2), Reason: fmt.Sprint(i), Since: at(200 + i),
+		})
 	}
 	if len(l.moves) != keptMoves || l.moves[keptMoves-1].Reason != fmt.Sprint(2*keptMoves-1) {
 		t.Errorf("%d moves are kept, the last is %+v", len(l.moves), l.moves[len(l.moves)-1])

@@ -12,19 +12,29 @@ import (
 
 // Metrics of a node. Everything is read when it is scraped.
 var (
-	descReady     = describe("ready", "1 when the node is ready, else 0.")
-	descNodes     = describe("cluster_nodes", "Members of the cluster, without readers.")
-	descNodesUp   = describe("cluster_nodes_up", "Members of the cluster that are up as this node sees it, including itself and excluding readers.")
-	descReaderLag = describe("reader_lag_seconds", "Age of the oldest write that the reader lacks, in any of its stores.", "member")
-	descUp        = describe("member_up", "1 if the member is up as this node sees it, otherwise 0.", "member")
-	descAlerts    = describe("alerts", "Alerts that the cluster raises now, by kind, as this node knows them. All nodes say the same.", "kind")
-	descFull      = describe("disk_full", "1 when the disk with the data directory is below its reserve, else 0. Stores refuse appends once most of their disks are.")
-	descDiffering = describe("replicas_differing", "Stores whose replicas differ, and no majority agrees, as this node knows.")
-	descHub       = describe("hub_connected", "0 when this node is to serve the clients of a hub and has no connection to it, else 1.")
-	descEnd       = describe("certificate_end_timestamp_seconds", "When the first of this node's certificates ends; +Inf when it has none.")
-	descClock     = describe("clock_ahead_seconds", "How far the clock of the member is ahead of this node's.", "member")
+	descReady   = describe("ready", "1 when the node is ready, else 0.")
+	descNodes   = describe("cluster_nodes", "Members of the cluster, without readers.")
+	descNodesUp = describe("cluster_nodes_up",
+		"Members of the cluster that are up as this node sees it, including itself and excluding readers.")
+	descReaderLag = describe("reader_lag_seconds",
+		"Age of the oldest write that the reader lacks, in any of its stores.", "member")
+	descUp     = describe("member_up", "1 if the member is up as this node sees it, otherwise 0.", "member")
+	descAlerts = describe("alerts",
+		"Alerts that the cluster raises now, by kind, as this node knows them. All nodes say the same.", "kind")
+	descFull = describe("disk_full", "1 when the disk with the data directory is below its reserve, else 0. "+
+		"Stores refuse appends once most of their disks are.")
+	descDiffering = describe("replicas_differing",
+		"Stores whose replicas differ, and no majority agrees, as this node knows.")
+	descHub = describe("hub_connected",
+		"0 when this node is to serve the clients of a hub and has no connection to it, else 1.")
+	descEnd = describe("certificate_end_timestamp_seconds",
+		"When the first of this node's certificates ends; +Inf when it has none.")
+	descClock = describe("clock_ahead_seconds",
+		"How far the clock of the member is ahead of this node's.", "member")
 	descLog       = describe("log_total", "Counters of the shared Raft log since start.", "what")
-	descTransport = describe("transport_total", "Counters of the Raft transport between nodes since start: frames and the writes that carry them, messages dropped for want of room, connections broken, and connections of strangers, who did not speak the protocol or had no certificate that is trusted here.", "what")
+	descTransport = describe("transport_total", "Counters of the Raft transport between nodes since start: "+
+		"frames and the writes that carry them, messages dropped for want of room, connections broken, and "+
+		"connections of strangers, who did not speak the protocol or had no certificate that is trusted here.", "what")
 )
 
 // descs is every metric, for Describe.
@@ -41,20 +51,25 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 // those two remain for existing dashboards.
 var (
 	logCounters = map[string]*prometheus.Desc{
-		"syncs":    describe("log_syncs_total", "Syncs of the shared Raft log since start."),
-		"requests": describe("log_writes_total", "Writes that the shared Raft log has served since start. Several share a sync."),
-		"entries":  describe("log_entries_total", "Entries written to the shared Raft log since start."),
-		"bytes":    describe("log_written_bytes_total", "Bytes written to the shared Raft log since start."),
+		"syncs": describe("log_syncs_total", "Syncs of the shared Raft log since start."),
+		"requests": describe("log_writes_total",
+			"Writes that the shared Raft log has served since start. Several share a sync."),
+		"entries": describe("log_entries_total", "Entries written to the shared Raft log since start."),
+		"bytes":   describe("log_written_bytes_total", "Bytes written to the shared Raft log since start."),
 	}
 	transportCounters = map[string]*prometheus.Desc{
-		"frames_out": describe("transport_sent_frames_total", "Messages sent to other nodes since start, without snapshots."),
-		"writes":     describe("transport_writes_total", "Writes to connections to other nodes since start. Several messages share one."),
-		"bytes_out":  describe("transport_sent_bytes_total", "Bytes sent to other nodes since start."),
-		"frames_in":  describe("transport_received_frames_total", "Messages of other nodes since start."),
-		"bytes_in":   describe("transport_received_bytes_total", "Bytes of other nodes since start."),
-		"dropped":    describe("transport_dropped_frames_total", "Messages between nodes that were dropped for want of room since start."),
-		"broken":     describe("transport_broken_connections_total", "Connections to other nodes that broke since start."),
-		"strangers":  describe("transport_refused_connections_total", "Connections since start that did not speak the protocol, or had no certificate that is trusted here."),
+		"frames_out": describe("transport_sent_frames_total",
+			"Messages sent to other nodes since start, without snapshots."),
+		"writes": describe("transport_writes_total",
+			"Writes to connections to other nodes since start. Several messages share one."),
+		"bytes_out": describe("transport_sent_bytes_total", "Bytes sent to other nodes since start."),
+		"frames_in": describe("transport_received_frames_total", "Messages of other nodes since start."),
+		"bytes_in":  describe("transport_received_bytes_total", "Bytes of other nodes since start."),
+		"dropped": describe("transport_dropped_frames_total",
+			"Messages between nodes that were dropped for want of room since start."),
+		"broken": describe("transport_broken_connections_total", "Connections to other nodes that broke since start."),
+		"strangers": describe("transport_refused_connections_total",
+			"Connections since start that did not speak the protocol, or had no certificate that is trusted here."),
 	}
 )
 

@@ -45,7 +45,10 @@ func (m *moves) add(s api.StoreLeader) {
 	if len(*m) == keptMoves {
 		*m = slices.Delete(*m, 0, 1)
 	}
-	*m = append(*m, move{At: s.Since, last: s.Since, From: s.Previous, To: s.Leader, Reason: s.Reason, Stores: []string{s.Store}, Count: 1})
+	*m = append(*m, move{
+		At: s.Since, last: s.Since, From: s.Previous, To: s.Leader,
+		Reason: s.Reason, Stores: []string{s.Store}, Count: 1,
+	})
 }
 
 // newest returns up to limit of the latest moves, newest first.

@@ -40,7 +40,9 @@ type pageData struct {
 
 // Header is what the site's header reads. A visitor who may see this page has a role for the cluster.
 func (p pageData) Header() site.Header {
-	return site.Header{Node: p.Node, Console: "console/", Root: "./", Current: "leaderships", Stores: true, Cluster: true}
+	return site.Header{
+		Node: p.Node, Console: "console/", Root: "./", Current: "leaderships", Stores: true, Cluster: true,
+	}
 }
 
 const shownFound = 20
@@ -77,7 +79,8 @@ func addPage(mux *http.ServeMux, r reader, led *leaderships, pace pacing) {
 			return
 		}
 		p := pageData{
-			Node: r.Name(), Cluster: r.Cluster(), Version: api.Version, Now: s.now(), Build: build, Event: e.id(seq), Found: find(req), Parts: map[string]template.HTML{},
+			Node: r.Name(), Cluster: r.Cluster(), Version: api.Version, Now: s.now(), Build: build, Event: e.id(seq),
+			Found: find(req), Parts: map[string]template.HTML{},
 		}
 		for _, part := range parts {
 			p.Parts[part.ID] = part.HTML

@@ -22,21 +22,30 @@ func TestThePageOfAnOutageIsShort(t *testing.T) {
 	f.members[1].Up, f.members[1].Note = false, "says n3"
 	_, text := get(t, serve(t, f, usualPacing))
 	countAll(t, text, map[string]int{
-		"<h2>1 of 3 nodes is down: n2</h2>": 1, "says n3": 2, "<code>quorate cluster replace n2</code>": 1, "All is well.</b>": 0,
-		"<h2>1,000 stores without a leader</h2>": 1, "<b>lost": 10, "and 990 more": 1, "\" data-store=\"": latestStores,
+		"<h2>1 of 3 nodes is down: n2</h2>": 1, "says n3": 2, "<code>quorate cluster replace n2</code>": 1,
+		"All is well.</b>": 0, "<h2>1,000 stores without a leader</h2>": 1, "<b>lost": 10,
+		"and 990 more": 1, "\" data-store=\"": latestStores,
 	})
-	if !strings.Contains(text, "nodes is down") || strings.Index(text, "nodes is down") > strings.Index(text, "without a leader</h2>") {
+	if !strings.Contains(text, "nodes is down") ||
+		strings.Index(text, "nodes is down") > strings.Index(text, "without a leader</h2>") {
 		t.Error("dead nodes do not come first")
 	}
 }
 
-// TestAlertsStandWithWhatTheyAreAbout: what an alert says is said once, and replicas that are on their way are no problem.
+// TestAlertsStandWithWhatTheyAreAbout: what an alert says is said once, and replicas that are on
+// their way are no problem.
 func TestAlertsStandWithWhatTheyAreAbout(t *testing.T) {
 	f := newFake(3, 3)
 	f.members[2].Copying = 7
 	where := serve(t, f, usualPacing)
 	_, text := get(t, where)
-	countAll(t, text, map[string]int{"All is well.</b>": 1, "3 nodes, 3 stores, each with a leader": 1, "<h2>Replicas on their way to n3": 1, `class="problems way"`: 1, "7 replicas on the way to it": 1})
+	countAll(t, text, map[string]int{
+		"All is well.</b>":                      1,
+		"3 nodes, 3 stores, each with a leader": 1,
+		"<h2>Replicas on their way to n3":       1,
+		`class="problems way"`:                  1,
+		"7 replicas on the way to it":           1,
+	})
 
 	f = newFake(3, 3)
 	f.members[1].Up = false
@@ -53,15 +62,20 @@ func TestAlertsStandWithWhatTheyAreAbout(t *testing.T) {
 	}
 	_, text = get(t, serve(t, f, usualPacing))
 	countAll(t, text, map[string]int{
-		"All is well.</b>": 0, "<h2>2 of 3 nodes are down: n2, n3</h2>": 1, "start it<": 0, "start that": 1, "quorate cluster replace n2": 1, "look there": 0, "look at n3": 1,
-		"<span>replica damaged</span> · <span>not ready</span> · <span>not open</span>": 1, "no problems": 0, "<h2>n1 is not ready</h2>\n<p>The disk is slow.</p>": 1,
-		"<h2>Damaged replicas on n1, n3</h2>": 1, "bad sum": 1, "<h2>Replicas that are not open on n1</h2>": 1,
-		"<h2>Disk nearly full on n3, n1</h2>": 1, "Make room on": 2, "disk nearly full": 2, "<h2>of a later build</h2>\n<p>Look.</p>": 1, "<b>s0</b>": 1,
+		"All is well.</b>": 0, "<h2>2 of 3 nodes are down: n2, n3</h2>": 1,
+		"start it<": 0, "start that": 1, "quorate cluster replace n2": 1, "look there": 0, "look at n3": 1,
+		"<span>replica damaged</span> · <span>not ready</span> · <span>not open</span>": 1, "no problems": 0,
+		"<h2>n1 is not ready</h2>\n<p>The disk is slow.</p>": 1,
+		"<h2>Damaged replicas on n1, n3</h2>":                1, "bad sum": 1,
+		"<h2>Replicas that are not open on n1</h2>": 1,
+		"<h2>Disk nearly full on n3, n1</h2>":       1, "Make room on": 2, "disk nearly full": 2,
+		"<h2>of a later build</h2>\n<p>Look.</p>": 1, "<b>s0</b>": 1,
 		`"console/action?do=drain&amp;node=n3">Drain n3`: 1, "Drain n2": 0,
 	})
 }
 
-// TestAnElectionIsNoProblem: a store that has just lost its leader stays where it was, until it has another or is without one for long.
+// TestAnElectionIsNoProblem: a store that has just lost its leader stays where it was, until it has another or is
+// without one for long.
 func TestAnElectionIsNoProblem(t *testing.T) {
 	f, led := newFake(3, 6), &leaderships{}
 	led.update(f.Leaders(t.Context(), api.LeadersRequest{}))
@@ -76,9 +90,14 @@ func TestAnElectionIsNoProblem(t *testing.T) {
 		}
 		return string(parts[0].HTML + parts[1].HTML)
 	}
-	countAll(t, look(), map[string]int{"All is well.</b>": 1, "6 stores, 1 of them electing a leader": 1, "No leader": 0, `data-store="s1"`: 1, `class="gone"`: 1, "<b>1</b> led": 1})
+	countAll(t, look(), map[string]int{
+		"All is well.</b>": 1, "6 stores, 1 of them electing a leader": 1, "No leader": 0,
+		`data-store="s1"`: 1, `class="gone"`: 1, "<b>1</b> led": 1,
+	})
 	now = now.Add(overview.ElectionTime)
-	countAll(t, look(), map[string]int{"All is well.</b>": 0, "1 store without a leader</h2>": 1, "No leader": 1, `data-store="s1"`: 1})
+	countAll(t, look(), map[string]int{
+		"All is well.</b>": 0, "1 store without a leader</h2>": 1, "No leader": 1, `data-store="s1"`: 1,
+	})
 }
 
 // TestOpenToAll: the page says that clients need no user, where that may not be meant.
@@ -86,7 +105,9 @@ func TestOpenToAll(t *testing.T) {
 	f := newFake(3, 3)
 	f.own.Exposed = true
 	_, text := get(t, serve(t, f, usualPacing))
-	countAll(t, text, map[string]int{"All is well.</b>": 0, "<h2>Whoever reaches n1 may do everything</h2>": 1, "--insecure": 1})
+	countAll(t, text, map[string]int{
+		"All is well.</b>": 0, "<h2>Whoever reaches n1 may do everything</h2>": 1, "--insecure": 1,
+	})
 }
 
 // TestTenThousandStores: the page has sums, a search and the latest moves, and stays small.
@@ -100,9 +121,18 @@ func TestTenThousandStores(t *testing.T) {
 	if len(text) > 50_000 {
 		t.Errorf("the page has %d bytes", len(text))
 	}
-	countAll(t, text, map[string]int{"10,000 stores, each with a leader": 1, "<b>334</b> led": 1, "<b>6,333</b> led": 1, "<b>3,333</b> led": 1, "\" data-store=\"": 3 * latestStores, "s0, s3, s6, s9, s12 and 2,995 more": 1})
+	countAll(t, text, map[string]int{
+		"10,000 stores, each with a leader":  1,
+		"<b>334</b> led":                     1,
+		"<b>6,333</b> led":                   1,
+		"<b>3,333</b> led":                   1,
+		"\" data-store=\"":                   3 * latestStores,
+		"s0, s3, s6, s9, s12 and 2,995 more": 1,
+	})
 	_, text = get(t, where+"/?q=S777")
-	countAll(t, text, map[string]int{"11 stores with “S777”": 1, "<b>s777</b>": 1, "<b>s7779</b>": 1, `value="S777"`: 1})
+	countAll(t, text, map[string]int{
+		"11 stores with “S777”": 1, "<b>s777</b>": 1, "<b>s7779</b>": 1, `value="S777"`: 1,
+	})
 	_, text = get(t, where+"/found?q=7")
 	countAll(t, text, map[string]int{"3,439 stores with “7”, the first 20 of them": 1, "<td role=\"cell\"><b>": 20})
 }
@@ -116,7 +146,9 @@ func TestTextStaysText(t *testing.T) {
 	f.lead("lost"+evil, "", evil, began)
 	f.members[1].Note, f.members[1].Version, f.members[1].State = evil, evil, evil
 	f.members[2].Name, f.members[2].Up = evil, false
-	f.own = overview.Own{Unready: evil, Why: map[string]string{evil: evil}, Strangers: []api.NodeInfo{{Name: evil, Raft: evil}}}
+	f.own = overview.Own{
+		Unready: evil, Why: map[string]string{evil: evil}, Strangers: []api.NodeInfo{{Name: evil, Raft: evil}},
+	}
 	f.facts.Damaged = []string{evil}
 	f.alerts = []api.Alert{{Kind: evil, Subject: evil, Text: evil, Stores: []string{evil}}}
 	where := serve(t, f, usualPacing)

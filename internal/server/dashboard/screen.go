@@ -26,7 +26,8 @@ const (
 var pageText string
 
 var page = template.Must(pageLook.Templates().Funcs(template.FuncMap{
-	"n": english.Grouped, "plural": english.GroupedCount, "sentence": sentence, "remedies": remedies, "words": func(code string) string { return strings.ReplaceAll(code, "_", " ") },
+	"n": english.Grouped, "plural": english.GroupedCount, "sentence": sentence, "remedies": remedies,
+	"words": func(code string) string { return strings.ReplaceAll(code, "_", " ") },
 	"about": func(p overview.Summary, now time.Time) any {
 		return struct {
 			P   overview.Summary

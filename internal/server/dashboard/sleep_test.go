@@ -18,7 +18,8 @@ func TestStoresThatSleep(t *testing.T) {
 			res := &api.LeadersResponse{}
 			for i := range asleep {
 				name := fmt.Sprintf("z%05d", i)
-				if name > r.AfterStore && (r.Store == "" || r.Store == name) && (r.Limit == 0 || len(res.Stores) < r.Limit) {
+				if name > r.AfterStore && (r.Store == "" || r.Store == name) &&
+					(r.Limit == 0 || len(res.Stores) < r.Limit) {
 					res.Stores = append(res.Stores, api.StoreLeader{Store: name, Leader: "n2", Asleep: true})
 				}
 			}
@@ -27,7 +28,12 @@ func TestStoresThatSleep(t *testing.T) {
 		}}
 		f.lead("z00003", "n1", "", began)
 		led.update(f.Leaders(t.Context(), api.LeadersRequest{}))
-		led.update(&api.LeadersResponse{Changes: true, Asleep: asleep, Nodes: []api.NodeLeads{{Node: "n2", Leads: asleep + 1}}, Stores: []api.StoreLeader{{Store: "z00003", Leader: "n2", Asleep: true}}})
+		led.update(&api.LeadersResponse{
+			Changes: true,
+			Asleep:  asleep,
+			Nodes:   []api.NodeLeads{{Node: "n2", Leads: asleep + 1}},
+			Stores:  []api.StoreLeader{{Store: "z00003", Leader: "n2", Asleep: true}},
+		})
 		led.nameOthers(t.Context())
 		mux, w := http.NewServeMux(), httptest.NewRecorder()
 		addPage(mux, f, led, usualPacing)

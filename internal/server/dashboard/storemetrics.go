@@ -23,36 +23,59 @@ const (
 )
 
 var (
-	descStores    = describe("stores", "Stores on this node, awake or asleep.")
-	descAwake     = describe("stores_awake", "Stores that are awake on this node.")
-	descLed       = describe("stores_led", "Stores that this node serves as leader, and sleeping ones whose home it is.")
-	descLost      = describe("stores_without_leader", "Stores on this node that take no writes: they are awake and it knows no leader, or it reaches no majority of their replicas.")
+	descStores = describe("stores", "Stores on this node, awake or asleep.")
+	descAwake  = describe("stores_awake", "Stores that are awake on this node.")
+	descLed    = describe("stores_led", "Stores that this node serves as leader, and sleeping ones whose home it is.")
+	descLost   = describe("stores_without_leader", "Stores on this node that take no writes: "+
+		"they are awake and it knows no leader, or it reaches no majority of their replicas.")
 	descAllEvents = describe("stores_events", "Events in this node's replicas.")
 	descAllDisk   = describe("stores_disk_bytes", "Size of this node's replicas on disk, without the shared log.")
-	descChanges   = describe("leader_changes_total", "Leaders that this node has seen since it started, of all its stores, without the first after a wake.")
+	descChanges   = describe("leader_changes_total",
+		"Leaders that this node has seen since it started, of all its stores, without the first after a wake.")
 
-	descLeads     = describe("store_leads", "1 when this node serves the store as leader, or is its home while it sleeps, else 0.", "store")
-	descHasLeader = describe("store_has_leader", "1 when this node knows a leader or a home of the store and reaches a majority of its replicas, else 0.", "store")
+	descLeads = describe("store_leads",
+		"1 when this node serves the store as leader, or is its home while it sleeps, else 0.", "store")
+	descHasLeader = describe("store_has_leader",
+		"1 when this node knows a leader or a home of the store and reaches a majority of its replicas, else 0.",
+		"store")
 	descTerm      = describe("store_term", "Raft term of the store as this node knows it.", "store")
-	descElections = describe("store_elections_total", "Leaders of the store this node has seen since it started or the store woke, without the first after a wake.", "store")
-	descPosition  = describe("store_last_position", "Position of the last event in this node's replica.", "store")
-	descDisk      = describe("store_disk_bytes", "Size of this node's replica on disk, without the shared log.", "store")
-	descReaderAt  = describe("store_reader_lag_seconds", "Age of the oldest write that the reader lacks, on the node that leads the store.", "store", "member")
-	descScavenged = describe("store_scavenged_events_total", "Events that are gone and whose records this replica has replaced by stubs, since start.", "store")
-	descGivenBack = describe("store_given_back_bytes_total", "Bytes of the state file that were given back to the file system, since start.", "store")
+	descElections = describe("store_elections_total",
+		"Leaders of the store this node has seen since it started or the store woke, without the first after a wake.",
+		"store")
+	descPosition = describe("store_last_position", "Position of the last event in this node's replica.", "store")
+	descDisk     = describe("store_disk_bytes", "Size of this node's replica on disk, without the shared log.", "store")
+	descReaderAt = describe("store_reader_lag_seconds",
+		"Age of the oldest write that the reader lacks, on the node that leads the store.", "store", "member")
+	descScavenged = describe("store_scavenged_events_total",
+		"Events that are gone and whose records this replica has replaced by stubs, since start.", "store")
+	descGivenBack = describe("store_given_back_bytes_total",
+		"Bytes of the state file that were given back to the file system, since start.", "store")
 
 	descSubscriptions = describe("subscriptions", "Subscriptions of the stores that this node leads.")
-	descAllLag        = describe("subscriptions_lag_events", "Events between the subscriptions of the stores that this node leads and the ends of their stores.")
-	descAllParked     = describe("subscriptions_parked_events", "Parked events of the subscriptions of the stores that this node leads.")
-	descAllFailing    = describe("subscriptions_failing_events", "Failing events of the subscriptions of the stores that this node leads.")
-	descAllInFlight   = describe("subscriptions_in_flight_events", "Events that consumers have and have not acknowledged, of the stores that this node leads.")
+	descAllLag        = describe("subscriptions_lag_events",
+		"Events between the subscriptions of the stores that this node leads and the ends of their stores.")
+	descAllParked = describe("subscriptions_parked_events",
+		"Parked events of the subscriptions of the stores that this node leads.")
+	descAllFailing = describe("subscriptions_failing_events",
+		"Failing events of the subscriptions of the stores that this node leads.")
+	descAllInFlight = describe("subscriptions_in_flight_events",
+		"Events that consumers have and have not acknowledged, of the stores that this node leads.")
 
-	descLag       = describe("subscription_lag_events", "Events between the subscription and the end of its store, on the node that leads the store.", "store", "subscription")
-	descParked    = describe("subscription_parked_events", "Events that the subscription has given up, on the node that leads the store.", "store", "subscription")
-	descPostponed = describe("subscription_postponed_events", "Events that the subscription has postponed, on the node that leads the store.", "store", "subscription")
-	descFailing   = describe("subscription_failing_events", "Events whose delivery has failed and that are still owed, on the node that leads the store.", "store", "subscription")
-	descOwedFor   = describe("subscription_erasure_owed_seconds", "How long the subscription has owed the oldest erasure that it has not followed, or 0, on the node that leads the store.", "store", "subscription")
-	descInFlight  = describe("subscription_in_flight_events", "Events that consumers have and have not acknowledged, on the node that leads the store.", "store", "subscription")
+	descLag = describe("subscription_lag_events",
+		"Events between the subscription and the end of its store, on the node that leads the store.",
+		"store", "subscription")
+	descParked = describe("subscription_parked_events",
+		"Events that the subscription has given up, on the node that leads the store.", "store", "subscription")
+	descPostponed = describe("subscription_postponed_events",
+		"Events that the subscription has postponed, on the node that leads the store.", "store", "subscription")
+	descFailing = describe("subscription_failing_events",
+		"Events whose delivery has failed and that are still owed, on the node that leads the store.",
+		"store", "subscription")
+	descOwedFor = describe("subscription_erasure_owed_seconds", "How long the subscription has owed the oldest "+
+		"erasure that it has not followed, or 0, on the node that leads the store.", "store", "subscription")
+	descInFlight = describe("subscription_in_flight_events",
+		"Events that consumers have and have not acknowledged, on the node that leads the store.",
+		"store", "subscription")
 )
 
 // scrapedStore is what a scrape knows of a store.
@@ -76,12 +99,15 @@ type backlog struct {
 
 // between reports whether a store lacks a leader only because it is waking or falling asleep.
 func between(l raftnode.Leadership, now time.Time) bool {
-	return l.Leader == "" && (l.Reason == raftnode.ReasonAsleep || l.Changes == 0 && now.Sub(l.Since) < overview.ElectionTime)
+	return l.Leader == "" &&
+		(l.Reason == raftnode.ReasonAsleep || l.Changes == 0 && now.Sub(l.Since) < overview.ElectionTime)
 }
 
 // collectStores emits the metrics of stores. stranded names the first of the strandedCount stores that cannot
 // wake.
-func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals, stranded []string, strandedCount int) {
+func (c *collector) collectStores(
+	out sink, open []*stores.Store, vitals *Vitals, stranded []string, strandedCount int,
+) {
 	scraped, now := make([]scrapedStore, 0, len(open)), time.Now()
 	var backlogs []backlog
 	var led, lost, events, disk float64
@@ -90,7 +116,8 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 		if between(seen, now) {
 			continue
 		}
-		scraped = append(scraped, scrapedStore{store: s, name: s.Name(), leadership: seen, elections: s.Elections(seen), uses: s.Uses()})
+		scraped = append(scraped,
+			scrapedStore{store: s, name: s.Name(), leadership: seen, elections: s.Elections(seen), uses: s.Uses()})
 		v := &scraped[len(scraped)-1]
 		led += flag(v.leadership.Role == raftnode.Serving)
 		lost += flag(v.leadership.Leader == "")

@@ -11,11 +11,15 @@ import (
 	"github.com/quorate/quorate/stores/delivery"
 )
 
-// Of more stores than may have series, those without a leader come first, then the busiest of the last minutes. Leaders count once, also those of stores that are gone.
+// Of more stores than may have series, those without a leader come first, then the busiest of the last minutes.
+// Leaders count once, also those of stores that are gone.
 func TestWorstFirst(t *testing.T) {
 	scraped := make([]scrapedStore, 10)
 	for i := range scraped {
-		scraped[i] = scrapedStore{store: new(stores.Store), name: fmt.Sprint("s", i), uses: 1, leadership: raftnode.Leadership{Leader: "n1"}, elections: 2}
+		scraped[i] = scrapedStore{
+			store: new(stores.Store), name: fmt.Sprint("s", i), uses: 1,
+			leadership: raftnode.Leadership{Leader: "n1"}, elections: 2,
+		}
 	}
 	var h history
 	now := time.Now()
@@ -65,8 +69,15 @@ func TestAWakeIsNoLoss(t *testing.T) {
 }
 
 func TestWorstBacklogsFirst(t *testing.T) {
-	list := []backlog{{"a", delivery.Backlog{Subscription: "idle"}}, {"b", delivery.Backlog{Lag: 10}}, {"c", delivery.Backlog{Lag: 3, Parked: 1}}, {"d", delivery.Backlog{Lag: 20}}, {"e", delivery.Backlog{Parked: 7}}}
-	list = append(list, backlog{"f", delivery.Backlog{Failing: 1}}, backlog{"g", delivery.Backlog{OwedSince: 9}}, backlog{"h", delivery.Backlog{OwedSince: 5}})
+	list := []backlog{
+		{"a", delivery.Backlog{Subscription: "idle"}},
+		{"b", delivery.Backlog{Lag: 10}},
+		{"c", delivery.Backlog{Lag: 3, Parked: 1}},
+		{"d", delivery.Backlog{Lag: 20}},
+		{"e", delivery.Backlog{Parked: 7}},
+	}
+	list = append(list, backlog{"f", delivery.Backlog{Failing: 1}}, backlog{"g", delivery.Backlog{OwedSince: 9}},
+		backlog{"h", delivery.Backlog{OwedSince: 5}})
 	got := ""
 	for _, b := range worstFirst(list, 7, compareBacklogs) {
 		got += b.store

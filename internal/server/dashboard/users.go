@@ -4,8 +4,10 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // Metrics about who may use the cluster.
 var (
-	descAuth      = prometheus.NewDesc("quorate_auth_required", "1 when clients need a user, 0 when anyone who reaches the node may do everything.", nil, nil)
-	descForbidden = prometheus.NewDesc("quorate_forbidden_total", "Requests of the user that were refused since start, since it may not make them.", []string{"user"}, nil)
+	descAuth = prometheus.NewDesc("quorate_auth_required",
+		"1 when clients need a user, 0 when anyone who reaches the node may do everything.", nil, nil)
+	descForbidden = prometheus.NewDesc("quorate_forbidden_total",
+		"Requests of the user that were refused since start, since it may not make them.", []string{"user"}, nil)
 )
 
 type usersCollector struct{ source Source }

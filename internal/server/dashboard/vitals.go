@@ -48,39 +48,56 @@ type Sleeper struct {
 }
 
 var (
-	descServing  = describe("serving", "1 when this node answers requests, else 0. It may do so and not be ready, and then quorate_ready is 0.")
+	descServing = describe("serving",
+		"1 when this node answers requests, else 0. It may do so and not be ready, and then quorate_ready is 0.")
 	descBuild    = describe("build_info", "1; the labels say what this node runs.", "version", "goversion", "revision")
-	descReplicas = describe("replicas", "Replicas of stores that belong on this node, by state: open (awake or asleep), copying from other nodes, damaged and set aside, or not_open for another reason.", "state")
-	descRequests = describe("requests_total", "Requests of clients that this node has answered since start, by kind.", "kind")
-	descErrors   = describe("errors_total", "Errors that this node has answered to clients since start, by name as in subjects.md.", "name")
+	descReplicas = describe("replicas", "Replicas of stores that belong on this node, by state: open "+
+		"(awake or asleep), copying from other nodes, damaged and set aside, or not_open for another reason.", "state")
+	descRequests = describe("requests_total",
+		"Requests of clients that this node has answered since start, by kind.", "kind")
+	descErrors = describe("errors_total",
+		"Errors that this node has answered to clients since start, by name as in subjects.md.", "name")
 
-	descAppends      = describe("append_duration_seconds", "Time from when an append reached this node until its answer was sent, of those that were written.")
-	descAppendStages = describe("append_stage_duration_seconds", "Time that an append spent in each stage at this node as leader of its store: queue, batch, majority, apply, answer.", "stage")
-	descReads        = describe("read_duration_seconds", "Time from when a read of a store reached this node until its answer was sent, of those that do not wait for events.")
-	descFetches      = describe("fetch_duration_seconds", "Time to answer a fetch of a subscription at this node as leader, of those that had events when they came.")
-	descLogWrites    = describe("log_write_duration_seconds", "Time that the disk took to write to the shared Raft log and sync it.")
+	descAppends = describe("append_duration_seconds",
+		"Time from when an append reached this node until its answer was sent, of those that were written.")
+	descAppendStages = describe("append_stage_duration_seconds", "Time that an append spent in each stage at this "+
+		"node as leader of its store: queue, batch, majority, apply, answer.", "stage")
+	descReads = describe("read_duration_seconds", "Time from when a read of a store reached this node until "+
+		"its answer was sent, of those that do not wait for events.")
+	descFetches = describe("fetch_duration_seconds",
+		"Time to answer a fetch of a subscription at this node as leader, of those that had events when they came.")
+	descLogWrites = describe("log_write_duration_seconds",
+		"Time that the disk took to write to the shared Raft log and sync it.")
 
 	descAsleep    = describe("stores_asleep", "Stores whose replicas on this node sleep.")
 	descWakes     = describe("wakes_total", "Replicas that have woken on this node since start.")
 	descSleeps    = describe("sleeps_total", "Replicas that have fallen asleep on this node since start.")
-	descWakeTimes = describe("wake_duration_seconds", "Time from a request at this node for a store that sleeps until the store had a leader.")
+	descWakeTimes = describe("wake_duration_seconds",
+		"Time from a request at this node for a store that sleeps until the store had a leader.")
 
-	descVerified      = describe("oldest_verification_timestamp_seconds", "Every replica on this node was verified or created since this time.")
-	descVerifyEvery   = describe("verify_interval_seconds", "How often the patrol verifies each replica on this node; 0: never.")
-	descVerifications = describe("verifications_total", "Replicas that were verified on this node since start, by result: sound or damaged.", "result")
+	descVerified = describe("oldest_verification_timestamp_seconds",
+		"Every replica on this node was verified or created since this time.")
+	descVerifyEvery = describe("verify_interval_seconds",
+		"How often the patrol verifies each replica on this node; 0: never.")
+	descVerifications = describe("verifications_total",
+		"Replicas that were verified on this node since start, by result: sound or damaged.", "result")
 
 	descDiskFree = describe("disk_free_bytes", "Room on the disk with the data directory.")
 	descDiskSize = describe("disk_size_bytes", "Size of the disk with the data directory.")
 
-	descClients        = describe("client_connections", "Connections of clients to this node.")
-	descUsers          = describe("clients", "Connections of clients to this node, by user; those without one are anonymous.", "user")
-	descClientBytes    = describe("client_pending_bytes", "Bytes that wait in this node's NATS server for clients to take them.")
+	descClients = describe("client_connections", "Connections of clients to this node.")
+	descUsers   = describe("clients",
+		"Connections of clients to this node, by user; those without one are anonymous.", "user")
+	descClientBytes = describe("client_pending_bytes",
+		"Bytes that wait in this node's NATS server for clients to take them.")
 	descAPIConnections = describe("api_connections", "Open connections of the HTTP API, without its streams.")
 	descAPIStreams     = describe("api_streams", "Clients that follow a store through the HTTP API.")
-	descSlowConsumers  = describe("slow_consumers_total", "Connections that this node's NATS server has cut since start because the client did not take what waited for it.")
-	descRoutes         = describe("node_connections", "NATS connections of this node to other nodes.")
-	descWaiting        = describe("waiting_requests", "Requests of clients that have reached this node and that it has not begun to handle.")
-	descWaitingBytes   = describe("waiting_request_bytes", "Bytes of what waits for this node to handle it.")
+	descSlowConsumers  = describe("slow_consumers_total", "Connections that this node's NATS server has cut since "+
+		"start because the client did not take what waited for it.")
+	descRoutes  = describe("node_connections", "NATS connections of this node to other nodes.")
+	descWaiting = describe("waiting_requests",
+		"Requests of clients that have reached this node and that it has not begun to handle.")
+	descWaitingBytes = describe("waiting_request_bytes", "Bytes of what waits for this node to handle it.")
 )
 
 func (v *Vitals) collect(out sink) {

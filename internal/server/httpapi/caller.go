@@ -41,7 +41,8 @@ func (c caller) authorize(s api.Subject) *api.Error {
 		return nil
 	}
 	if s.Store != c.token.Store || !server.RoleMay(c.token.Role, s) {
-		return api.ErrForbidden.With("the token has the role %s in store %s, and does not allow %s.%s.%s", c.token.Role, c.token.Store, s.Store, s.Class, s.Verb)
+		return api.ErrForbidden.With("the token has the role %s in store %s, and does not allow %s.%s.%s",
+			c.token.Role, c.token.Store, s.Store, s.Class, s.Verb)
 	}
 	return nil
 }
@@ -59,10 +60,13 @@ func (s *Server) identify(r *http.Request, users *configsvc.Users, inURL string)
 		return caller{user: u}, nil
 	}
 	if users.Required || s.cfg.Node.AuthRequired() {
-		return caller{}, api.ErrUnauthorized.With("this cluster requires a user; send the header Authorization: Bearer TOKEN. An admin creates one with quorate auth add NAME --token")
+		return caller{}, api.ErrUnauthorized.With("this cluster requires a user; send the header Authorization: " +
+			"Bearer TOKEN. An admin creates one with quorate auth add NAME --token")
 	}
 	if !s.cfg.Hosts.Admits(r) {
-		return caller{}, api.ErrForbidden.With("without a user, the API answers only on this machine and not through a proxy; send a user's token, or start the node with --api-host %.200s to let everybody in", hosts.Of(r.Host))
+		return caller{}, api.ErrForbidden.With("without a user, the API answers only on this machine and "+
+			"not through a proxy; send a user's token, or start the node with --api-host %.200s to let everybody in",
+			hosts.Of(r.Host))
 	}
 	return caller{}, nil
 }
@@ -72,7 +76,8 @@ func credentials(r *http.Request, inURL string) (name, secret string, _ *api.Err
 	header := r.Header["Authorization"]
 	switch {
 	case len(header) == 0 && inURL != "" && r.Method != http.MethodGet:
-		return "", "", api.ErrBadRequest.With("%s is for GET; send the header Authorization: Bearer TOKEN", tokenParameter)
+		return "", "", api.ErrBadRequest.With("%s is for GET; send the header Authorization: Bearer TOKEN",
+			tokenParameter)
 	case len(header) == 0:
 		return "", inURL, nil
 	case len(header) > 1 || inURL != "":
@@ -101,7 +106,8 @@ func withToken(users *configsvc.Users, name, secret string, inURL bool) (caller,
 	switch {
 	case signing.IsToken(secret):
 	case inURL: // URLs end up in logs
-		return caller{}, api.ErrUnauthorized.With("%s takes only a signed token, which expires; send a user's token in the header Authorization", tokenParameter)
+		return caller{}, api.ErrUnauthorized.With("%s takes only a signed token, which expires; "+
+			"send a user's token in the header Authorization", tokenParameter)
 	default:
 		return caller{}, api.ErrUnauthorized.With("no user has this token")
 	}

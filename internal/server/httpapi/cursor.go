@@ -14,7 +14,8 @@ const pageEvents = 1000
 // follows reports whether the verb can be followed.
 func follows(s api.Subject) bool {
 	verb, _ := api.FindVerb(s)
-	return verb.Scope == api.ScopeStore && s.Class == api.ClassRead && (s.Verb == "all" || s.Verb == "query" || s.Verb == "stream")
+	return verb.Scope == api.ScopeStore && s.Class == api.ClassRead &&
+		(s.Verb == "all" || s.Verb == "query" || s.Verb == "stream")
 }
 
 // cursor is the progress of a stream of server-sent events. An event's id is its store's incarnation and its
@@ -27,7 +28,8 @@ type cursor struct {
 // newCursor begins at the start given in the payload, or after the event with the id, if one is given.
 func newCursor(s api.Subject, payload []byte, lastID string) (*cursor, *api.Error) {
 	if !follows(s) {
-		return nil, api.ErrBadRequest.With("only read.all, read.query and read.stream of a store can be followed; ask %s.%s without Accept: %s", s.Class, s.Verb, eventStream)
+		return nil, api.ErrBadRequest.With("only read.all, read.query and read.stream of a store can be followed; "+
+			"ask %s.%s without Accept: %s", s.Class, s.Verb, eventStream)
 	}
 	c := &cursor{byVersion: s.Verb == "stream"}
 	q := &c.request
@@ -38,14 +40,16 @@ func newCursor(s api.Subject, payload []byte, lastID string) (*cursor, *api.Erro
 		var all api.ReadAllRequest
 		err = api.Unmarshal(payload, &all)
 		*q = api.ReadStreamRequest{
-			ReadOptions: all.ReadOptions, From: all.After, Limit: all.Limit, Backward: all.Backward, WaitMS: all.WaitMS, FromTime: all.FromTime, Query: all.Query, Incarnation: all.Incarnation,
+			ReadOptions: all.ReadOptions, From: all.After, Limit: all.Limit, Backward: all.Backward, WaitMS: all.WaitMS,
+			FromTime: all.FromTime, Query: all.Query, Incarnation: all.Incarnation,
 		}
 	}
 	switch {
 	case err != nil:
 		return nil, err
 	case q.Limit != 0 || q.Backward || q.WaitMS != 0 || q.Snapshot || q.SnapshotAt != nil:
-		return nil, api.ErrBadRequest.With("a stream goes forward and has no end; leave out limit, backward, wait_ms and snapshot, or ask without Accept: %s", eventStream)
+		return nil, api.ErrBadRequest.With("a stream goes forward and has no end; "+
+			"leave out limit, backward, wait_ms and snapshot, or ask without Accept: %s", eventStream)
 	case q.Consistency != "" && q.Consistency != api.Linearizable:
 		return nil, api.ErrBadRequest.With("a stream is always linearizable; leave out consistency")
 	case lastID != "":
@@ -65,7 +69,8 @@ func (c *cursor) resumeAfter(id string) *api.Error {
 		number, err = strconv.ParseUint(second, 10, 64)
 	}
 	if err != nil || number >= math.MaxInt64 {
-		return api.ErrBadRequest.With("the last event id is %.80q; send the id of the last event that you have received, such as 1-42", id)
+		return api.ErrBadRequest.With("the last event id is %.80q; "+
+			"send the id of the last event that you have received, such as 1-42", id)
 	}
 	if c.byVersion {
 		number++
@@ -83,7 +88,8 @@ func (c *cursor) next() ([]byte, *api.Error) {
 		return payload, api.AsError(err)
 	}
 	payload, err := api.Marshal(api.ReadAllRequest{
-		ReadOptions: q.ReadOptions, After: q.From, Limit: q.Limit, FromTime: q.FromTime, Query: q.Query, Incarnation: q.Incarnation,
+		ReadOptions: q.ReadOptions, After: q.From, Limit: q.Limit, FromTime: q.FromTime,
+		Query: q.Query, Incarnation: q.Incarnation,
 	})
 	return payload, api.AsError(err)
 }
@@ -98,7 +104,8 @@ func (c *cursor) checkStart(first *api.ReadResponse) *api.Error {
 	if at <= end {
 		return nil
 	}
-	return api.ErrPositionUnknown.With("store %s has not reached that %s; if it was recreated or restored, follow it from the beginning", first.Store, what)
+	return api.ErrPositionUnknown.With("store %s has not reached that %s; "+
+		"if it was recreated or restored, follow it from the beginning", first.Store, what)
 }
 
 // advance moves past the page, and appends its events to a stream's text.

@@ -92,7 +92,8 @@ func (x *exchange) connect(r *http.Request, inURL string) (refused *api.Error) {
 		}
 		x.disconnect()
 	}
-	return api.ErrNotReady.With("node %s is starting or stopping, was removed, or does not know yet who may use the cluster; nothing was written; retry shortly, or use another node", s.cfg.Name)
+	return api.ErrNotReady.With("node %s is starting or stopping, was removed, or does not know yet who may use the "+
+		"cluster; nothing was written; retry shortly, or use another node", s.cfg.Name)
 }
 
 var errExpired = api.ErrUnauthorized.With("the token has expired; continue with a new one")
@@ -132,8 +133,10 @@ func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (*nats.M
 	if err != nil {
 		return nil, x.unanswered(ctx, err)
 	}
-	if n := len(reply.Data); n >= largeReply && x.changesNothing() && !x.reply.grow(x.server.replies, x.caller.share(), n) {
-		return nil, api.ErrOverloaded.With("node %s has too many replies that HTTP clients have not received yet; send fewer requests at once, and retry", x.server.cfg.Name)
+	if n := len(reply.Data); n >= largeReply && x.changesNothing() &&
+		!x.reply.grow(x.server.replies, x.caller.share(), n) {
+		return nil, api.ErrOverloaded.With("node %s has too many replies that HTTP clients have not received yet; "+
+			"send fewer requests at once, and retry", x.server.cfg.Name)
 	}
 	return reply, nil
 }
@@ -186,7 +189,8 @@ func (x *exchange) unanswered(ctx context.Context, err error) *api.Error {
 	case errors.Is(err, nats.ErrNoResponders):
 		return api.ErrNotReady.With("no node takes this request at the moment; nothing was written; retry shortly")
 	case !x.changesNothing():
-		return api.ErrOutcomeUnknown.With("no answer came, so the write may or may not take effect; repeat an append with the same event ids to find out")
+		return api.ErrOutcomeUnknown.With("no answer came, so the write may or may not take effect; " +
+			"repeat an append with the same event ids to find out")
 	case ctx.Err() == nil:
 		return errLinkClosed
 	}

@@ -24,7 +24,8 @@ var spec []byte
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
-	h["Cache-Control"], h["X-Content-Type-Options"], h["Vary"] = []string{"no-store"}, []string{"nosniff"}, []string{"Origin"}
+	h["Cache-Control"], h["X-Content-Type-Options"], h["Vary"] = []string{"no-store"},
+		[]string{"nosniff"}, []string{"Origin"}
 	if err := s.origins.admit(r, h); err != nil {
 		s.refuse(w, r, api.Subject{}, err)
 		return
@@ -32,7 +33,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Method == http.MethodOptions:
 		preflight(w, r)
-	case (r.URL.Path == specPath || r.URL.Path == "/openapi.json") && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+	case (r.URL.Path == specPath || r.URL.Path == "/openapi.json") &&
+		(r.Method == http.MethodGet || r.Method == http.MethodHead):
 		s.reply(w, http.StatusOK, spec)
 	default:
 		x := &exchange{server: s}
@@ -58,7 +60,8 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	}
 	if s.connections.Load() > s.mostConnections {
 		w.Header().Set("Connection", "close")
-		return api.ErrOverloaded.With("node %s has %d HTTP connections, which is its limit; nothing was written; reuse connections, or use another node", s.cfg.Name, s.mostConnections)
+		return api.ErrOverloaded.With("node %s has %d HTTP connections, which is its limit; nothing was written; "+
+			"reuse connections, or use another node", s.cfg.Name, s.mostConnections)
 	}
 	parameters, failed := url.ParseQuery(r.URL.RawQuery)
 	if failed != nil {
@@ -92,7 +95,8 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 		return err
 	}
 	if x.header["expected-version"] != nil && x.asked.Class != api.ClassRead && !expects(x.asked) {
-		return api.ErrBadRequest.With("%s.%s has no version to compare; nothing was written; leave the header Expected-Version out", x.asked.Class, x.asked.Verb)
+		return api.ErrBadRequest.With("%s.%s has no version to compare; nothing was written; "+
+			"leave the header Expected-Version out", x.asked.Class, x.asked.Verb)
 	}
 	reply, err := x.ask(r.Context(), payload, waitOf(x.asked, payload))
 	if err != nil {
@@ -116,7 +120,8 @@ func checkMethod(method string, s api.Subject, reply http.Header) *api.Error {
 		return nil
 	}
 	reply.Set("Allow", strings.Join(allowed, ", "))
-	return api.ErrMethod.With("%s.%s takes %s, not %.20s; nothing was written", s.Class, s.Verb, strings.Join(allowed, " or "), method)
+	return api.ErrMethod.With("%s.%s takes %s, not %.20s; nothing was written",
+		s.Class, s.Verb, strings.Join(allowed, " or "), method)
 }
 
 // take removes a parameter, and returns its value.
@@ -128,14 +133,16 @@ func take(parameters url.Values, name string) string {
 // payload returns the request's body, or what its parameters stand for.
 func (x *exchange) payload(r *http.Request, parameters url.Values) ([]byte, *api.Error) {
 	if len(parameters) > 0 && x.asked.Class != api.ClassRead {
-		return nil, api.ErrBadRequest.With("only reads take parameters; nothing was written; put the fields into the body, and write a ? in a name as %%3F")
+		return nil, api.ErrBadRequest.With("only reads take parameters; nothing was written; " +
+			"put the fields into the body, and write a ? in a name as %%3F")
 	}
 	body, err := x.readBody(r)
 	switch {
 	case err != nil || len(parameters) == 0:
 		return body, err
 	case len(body) > 0:
-		return nil, api.ErrBadRequest.With("the request has both parameters and a body; put all fields into one of them")
+		return nil, api.ErrBadRequest.With("the request has both parameters and a body; " +
+			"put all fields into one of them")
 	}
 	verb, _ := api.FindVerb(x.asked)
 	return payloadOf(messages[verb.Subject()].request, parameters)
@@ -145,7 +152,8 @@ func (x *exchange) payload(r *http.Request, parameters url.Values) ([]byte, *api
 // has sent.
 func (x *exchange) readBody(r *http.Request) (body []byte, _ *api.Error) {
 	tooLarge := func() *api.Error {
-		return api.ErrTooLarge.With("the body has more than %d bytes; nothing was written; split it", api.MaxAppendRequest)
+		return api.ErrTooLarge.With("the body has more than %d bytes; nothing was written; split it",
+			api.MaxAppendRequest)
 	}
 	most := api.MaxAppendRequest + 1 // the last byte shows that there is more, or that the body has ended
 	switch encoding := r.Header.Get("Content-Encoding"); {
@@ -154,7 +162,8 @@ func (x *exchange) readBody(r *http.Request) (body []byte, _ *api.Error) {
 	case r.ContentLength > api.MaxAppendRequest:
 		return nil, tooLarge()
 	case encoding != "" && !strings.EqualFold(encoding, "identity"):
-		return nil, api.ErrBadRequest.With("Content-Encoding %.40q is not supported; nothing was written; send the body uncompressed", encoding)
+		return nil, api.ErrBadRequest.With("Content-Encoding %.40q is not supported; nothing was written; "+
+			"send the body uncompressed", encoding)
 	case r.ContentLength > 0:
 		most = int(r.ContentLength) + 1
 	}
@@ -162,7 +171,8 @@ func (x *exchange) readBody(r *http.Request) (body []byte, _ *api.Error) {
 		if len(body) == cap(body) {
 			size := min(max(2*len(body), 8<<10), most)
 			if !x.body.grow(x.server.bodies, x.caller.share(), size-len(body)) {
-				return nil, api.ErrOverloaded.With("node %s is receiving too many large requests; nothing was written; send fewer at once", x.server.cfg.Name)
+				return nil, api.ErrOverloaded.With("node %s is receiving too many large requests; "+
+					"nothing was written; send fewer at once", x.server.cfg.Name)
 			}
 			body = append(make([]byte, 0, size), body...)
 		}
@@ -172,7 +182,8 @@ func (x *exchange) readBody(r *http.Request) (body []byte, _ *api.Error) {
 		case err == io.EOF && len(body) <= api.MaxAppendRequest:
 			return body, nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			return nil, api.ErrSlowRequest.With("the request has not arrived within %v; nothing was written", requestTime)
+			return nil, api.ErrSlowRequest.With("the request has not arrived within %v; nothing was written",
+				requestTime)
 		case err != nil && err != io.EOF:
 			return nil, api.ErrBadRequest.With("the body is incomplete: %v; nothing was written", err)
 		}

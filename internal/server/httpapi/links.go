@@ -33,7 +33,8 @@ type link struct {
 	used  bool // since the last sweep
 }
 
-var errLinkClosed = api.ErrNotReady.With("the request was interrupted, since the user has changed or the node is stopping; retry")
+var errLinkClosed = api.ErrNotReady.With("the request was interrupted, " +
+	"since the user has changed or the node is stopping; retry")
 
 func (ls *links) newLink(user string) *link {
 	open, closed := context.WithCancelCause(context.Background())

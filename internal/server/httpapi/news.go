@@ -156,7 +156,9 @@ func (n *news) notify(a *audience) {
 		streams := a.following(page.Events)
 		n.mu.Unlock()
 		for _, st := range streams {
-			if q := st.query; q == nil || slices.ContainsFunc(page.Events, func(e api.Event) bool { return q.Matches(e.Type, e.Tags, e.Stream) }) {
+			if q := st.query; q == nil || slices.ContainsFunc(page.Events, func(e api.Event) bool {
+				return q.Matches(e.Type, e.Tags, e.Stream)
+			}) {
 				st.wake()
 			}
 		}
@@ -174,8 +176,11 @@ func (a *audience) scout(from reach) *stream {
 	for st := range a.all {
 		asked := api.Subject{Store: st.asked.Store, Class: api.ClassRead, Verb: "all"}
 		return &stream{
-			exchange: &exchange{server: st.server, subject: st.server.subjects.Read(asked.Store, asked.Verb, ""), asked: asked, caller: st.caller, link: st.link},
-			cursor:   &cursor{request: api.ReadStreamRequest{From: &from.position, Incarnation: from.incarnation}},
+			exchange: &exchange{
+				server: st.server, subject: st.server.subjects.Read(asked.Store, asked.Verb, ""),
+				asked: asked, caller: st.caller, link: st.link,
+			},
+			cursor: &cursor{request: api.ReadStreamRequest{From: &from.position, Incarnation: from.incarnation}},
 		}
 	}
 	return nil

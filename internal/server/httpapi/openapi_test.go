@@ -57,7 +57,8 @@ func describe(t *testing.T) object {
 	d, paths := document{t, map[string]object{}}, object{}
 	for _, v := range api.Verbs {
 		m, known := messages[v.Subject()]
-		row := regexp.MustCompile("(?m)^\\| `es\\." + regexp.QuoteMeta(v.Subject()) + "` \\|[^|]*\\| (.*) \\|$").FindSubmatch(contract)
+		row := regexp.MustCompile("(?m)^\\| `es\\." + regexp.QuoteMeta(v.Subject()) + "` \\|[^|]*\\| (.*) \\|$").
+			FindSubmatch(contract)
 		if !known || row == nil {
 			t.Fatalf("%s needs a row in messages.go and in subjects.md", v.Subject())
 		}
@@ -171,7 +172,8 @@ func (d document) get(v api.Verb, m message, summary string) object {
 		const description = "With Accept: text/event-stream, resume after this event."
 		addParameter(op, header("Last-Event-ID", description, stringSchema))
 		addParameter(op, object{
-			"in": "query", "name": resumeParameter, "description": "As the header Last-Event-ID.", "schema": stringSchema,
+			"in": "query", "name": resumeParameter,
+			"description": "As the header Last-Event-ID.", "schema": stringSchema,
 		})
 		result[eventStream] = object{"schema": stringSchema}
 	}

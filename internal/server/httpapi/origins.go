@@ -33,14 +33,16 @@ func (o origins) admit(r *http.Request, reply http.Header) *api.Error {
 	origin, site := r.Header.Get("Origin"), r.Header.Get("Sec-Fetch-Site")
 	switch _, host, _ := strings.Cut(origin, "://"); {
 	case slices.Contains(o, origin):
-		reply["Access-Control-Allow-Origin"], reply["Access-Control-Expose-Headers"] = []string{origin}, []string{"Retry-After"}
+		reply["Access-Control-Allow-Origin"], reply["Access-Control-Expose-Headers"] = []string{origin},
+			[]string{"Retry-After"}
 		return nil
 	case site == "same-origin", site == "none": // the page is this site's, or the visitor has typed the address
 		return nil
 	case site == "" && (origin == "" || strings.EqualFold(host, r.Host)):
 		return nil
 	}
-	return api.ErrForbidden.With("the request comes from a page of another site (%.200s); start the node with --api-origin to allow it", cmp.Or(origin, "the browser does not name it"))
+	return api.ErrForbidden.With("the request comes from a page of another site (%.200s); "+
+		"start the node with --api-origin to allow it", cmp.Or(origin, "the browser does not name it"))
 }
 
 // preflight answers the question that a browser asks before a request to another site.

@@ -50,7 +50,8 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 	object := make(map[string]json.RawMessage, len(parameters))
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		values, of := parameters[name], reflect.Type(nil)
-		if i := slices.IndexFunc(fields, func(f field) bool { return strings.EqualFold(f.name, name) }); i >= 0 { // as the node does
+		// as the node does
+		if i := slices.IndexFunc(fields, func(f field) bool { return strings.EqualFold(f.name, name) }); i >= 0 {
 			of = fields[i].of
 		}
 		switch {
@@ -81,7 +82,8 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 func valueOf(of reflect.Type, text string) (value []byte, want string) {
 	switch kind := of.Kind(); {
 	case of == reflect.TypeFor[time.Time]():
-		if zone := len(text) - len(" 01:00"); zone > len(time.DateOnly) && text[zone] == ' ' { // a + that was not escaped
+		// a + that was not escaped
+		if zone := len(text) - len(" 01:00"); zone > len(time.DateOnly) && text[zone] == ' ' {
 			text = text[:zone] + "+" + text[zone+1:]
 		}
 		fallthrough

@@ -91,18 +91,21 @@ type Server struct {
 
 // Serve answers on the listener until Close.
 func Serve(l net.Listener, cfg Config) *Server {
-	mostStreams, mostConnections := int64(min(maxStreams, cfg.Descriptors/8*5)), int64(min(maxConnections, cfg.Descriptors/8))
+	mostStreams, mostConnections := int64(min(maxStreams, cfg.Descriptors/8*5)),
+		int64(min(maxConnections, cfg.Descriptors/8))
 	l = netutil.LimitListener(l, int(mostStreams+mostConnections)+spare)
 	if cfg.TLS != nil {
 		l = nodetls.Listen(l, cfg.TLS, cfg.OptionalTLS)
 	}
 	s := &Server{
-		cfg: cfg, subjects: api.Subjects{Prefix: cfg.Prefix}, origins: newOrigins(cfg.Origins), links: newLinks(cfg.Node.Connect), listener: l,
-		bodies: budget.NewShares(maxBodyBytes), replies: budget.NewShares(maxReplyBytes), streams: budget.NewShares(maxStreams),
+		cfg: cfg, subjects: api.Subjects{Prefix: cfg.Prefix}, origins: newOrigins(cfg.Origins),
+		links: newLinks(cfg.Node.Connect), listener: l, bodies: budget.NewShares(maxBodyBytes),
+		replies: budget.NewShares(maxReplyBytes), streams: budget.NewShares(maxStreams),
 		mostStreams: mostStreams, mostConnections: mostConnections,
 	}
 	s.http = &http.Server{
-		Handler: s, ReadHeaderTimeout: headerTime, ReadTimeout: requestTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes,
+		Handler: s, ReadHeaderTimeout: headerTime,
+		ReadTimeout: requestTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelWarn), ConnState: s.count,
 		ConnContext: nodetls.WithConn,
 	}

@@ -54,14 +54,20 @@ func must[T any](v T, err error) T {
 }
 
 func startMock(t *testing.T, descriptors uint64) *mock {
-	m := &mock{t: t, nats: must(natsd.NewServer(&natsd.Options{DontListen: true, NoSigs: true, MaxPayload: api.MaxPayload})), asked: make(chan *nats.Msg, 1000), heads: make(chan api.Head)}
+	m := &mock{
+		t:     t,
+		nats:  must(natsd.NewServer(&natsd.Options{DontListen: true, NoSigs: true, MaxPayload: api.MaxPayload})),
+		asked: make(chan *nats.Msg, 1000),
+		heads: make(chan api.Head),
+	}
 	m.nats.Start()
 	t.Cleanup(m.nats.Shutdown)
 	nc := must(m.Connect(""))
 	t.Cleanup(nc.Close)
 	must(nc.ChanSubscribe("es.>", m.asked))
 	must(0, nc.Flush())
-	m.Server = Serve(must(net.Listen("tcp", "127.0.0.1:0")), Config{Node: m, Descriptors: descriptors, Logger: slog.New(slog.DiscardHandler)})
+	m.Server = Serve(must(net.Listen("tcp", "127.0.0.1:0")),
+		Config{Node: m, Descriptors: descriptors, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(m.Close)
 	return m
 }
@@ -86,7 +92,10 @@ func (m *mock) gets(conn net.Conn, status int) *http.Response {
 
 func (m *mock) awaitOpen(connections, streams int) {
 	m.t.Helper()
-	must(0, watch.Poll(m.t.Context(), time.Millisecond, func() bool { c, s := m.Open(); return c == connections && s == streams }))
+	must(0, watch.Poll(m.t.Context(), time.Millisecond, func() bool {
+		c, s := m.Open()
+		return c == connections && s == streams
+	}))
 }
 
 const following = "Accept: text/event-stream\r\n\r\n"
@@ -109,7 +118,8 @@ func TestStreamsAndConnectionsAreLimited(t *testing.T) {
 	}
 	m.gets(ask(""), 429)
 	inBrowser := m.gets(ask("Sec-Fetch-Dest: empty\r\n"), 200)
-	if text := string(must(io.ReadAll(inBrowser.Body))); !strings.Contains(text, "event: error\ndata: {") || !strings.Contains(text, "overloaded") {
+	if text := string(must(io.ReadAll(inBrowser.Body))); !strings.Contains(text, "event: error\ndata: {") ||
+		!strings.Contains(text, "overloaded") {
 		t.Errorf("a browser gets %q", text)
 	}
 	last.Close()
@@ -191,7 +201,11 @@ func TestAnEventWakesOnlyItsStreams(t *testing.T) {
 		follow(fmt.Sprint("stream.", i))
 	}
 	follow(`query?query={"items":[{"tags":["vip"]}]}`)
-	for i, step := range [][2]string{{`{"stream":"3"}`, "stream.3"}, {`{"stream":"x","tags":["vip"]}`, "query"}, {`{"stream":"4"}`, "stream.4"}} {
+	for i, step := range [][2]string{
+		{`{"stream":"3"}`, "stream.3"},
+		{`{"stream":"x","tags":["vip"]}`, "query"},
+		{`{"stream":"4"}`, "stream.4"},
+	} {
 		m.heads <- api.Head{Store: "s", Incarnation: 1, Position: uint64(i + 1)}
 		answer("all", fmt.Sprintf(`{"events":[%s],"next":%d,"end":true}`, step[0], i+1))
 		answer(step[1], `{"end":true}`)

@@ -95,11 +95,14 @@ func (st *stream) begin(ctx context.Context, h http.Header) ([]byte, *api.Error)
 	if err != nil && !errors.Is(err, api.ErrStreamNotFound) {
 		return nil, err
 	}
-	if s.following.Load() >= s.mostStreams || !st.slot.grow(s.streams, st.asked.Store, 1) { // only for a store that the caller may read
-		return nil, api.ErrOverloaded.With("node %s has no room for another stream of store %s; close some, or use another node", s.cfg.Name, st.asked.Store)
+	// only for a store that the caller may read
+	if s.following.Load() >= s.mostStreams || !st.slot.grow(s.streams, st.asked.Store, 1) {
+		return nil, api.ErrOverloaded.With("node %s has no room for another stream of store %s; "+
+			"close some, or use another node", s.cfg.Name, st.asked.Store)
 	}
 	// X-Accel-Buffering is for nginx.
-	text := bytes.NewBufferString("HTTP/1.1 200 OK\r\nContent-Type: " + eventStream + "\r\nConnection: close\r\nX-Accel-Buffering: no\r\n")
+	text := bytes.NewBufferString("HTTP/1.1 200 OK\r\nContent-Type: " + eventStream +
+		"\r\nConnection: close\r\nX-Accel-Buffering: no\r\n")
 	h.Write(text)
 	text.WriteString("\r\n" + streamBegins)
 	return st.advance(text.Bytes(), page)

@@ -24,7 +24,9 @@ func subjectOf(subjects api.Subjects, path string) (string, api.Subject, *api.Er
 	const example = "/v1/orders.read.stream.order-42"
 	rest, ok := strings.CutPrefix(path, root)
 	if !ok || rest == "" {
-		return "", api.Subject{}, api.ErrUnknownVerb.With("a path is /v1/ and a subject without its prefix, as in %s; %s lists all", example, specPath)
+		return "", api.Subject{},
+			api.ErrUnknownVerb.With("a path is /v1/ and a subject without its prefix, as in %s; %s lists all",
+				example, specPath)
 	}
 	subject := subjects.Of(rest)
 	s, err := subjects.Parse(subject)
@@ -39,7 +41,8 @@ func subjectOf(subjects api.Subjects, path string) (string, api.Subject, *api.Er
 	}
 	if _, known := api.FindVerb(s); !known {
 		if s.Class == api.ClassEvent {
-			return "", s, api.ErrUnknownVerb.With("live events are not served over HTTP; to follow a store, ask %s.read.all with Accept: %s", s.Store, eventStream)
+			return "", s, api.ErrUnknownVerb.With("live events are not served over HTTP; "+
+				"to follow a store, ask %s.read.all with Accept: %s", s.Store, eventStream)
 		}
 		return "", s, api.UnknownVerb(s)
 	}
@@ -75,8 +78,10 @@ func headersOf(h http.Header, body []byte) (out nats.Header, _ *api.Error) {
 			} else if key == "idempotency-key" {
 				to, value = "nats-msg-id", unquote(value)
 			}
-			if !utf8.ValidString(value) || strings.ContainsFunc(value, func(r rune) bool { return unicode.IsControl(r) && r != '\t' }) {
-				return nil, api.ErrBadRequest.With("header %s has a control character, or is not UTF-8; nothing was written", name)
+			if !utf8.ValidString(value) ||
+				strings.ContainsFunc(value, func(r rune) bool { return unicode.IsControl(r) && r != '\t' }) {
+				return nil, api.ErrBadRequest.With("header %s has a control character, or is not UTF-8; "+
+					"nothing was written", name)
 			}
 			out[to] = append(out[to], value)
 		}

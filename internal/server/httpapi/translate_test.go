@@ -70,14 +70,19 @@ func FuzzPath(f *testing.F) {
 
 var headerBlocks = map[string]string{
 	"Nats-Request-Info: {}\nQuorate-Token-Role: admin\nCookie: a\nContent-Type: application/json": "map[]",
-	"Idempotency-Key: \"a\\\"b\"\nExpected-Version: 3":                                            `map[expected-version:[3] nats-msg-id:[a"b]]`,
-	"Idempotency-Key: a\nNats-Msg-Id: a":                                                          "map[nats-msg-id:[a]]",
-	"Idempotency-Key: a\nNats-Msg-Id: b":                                                          "bad_request",
-	"Ce-Type: Euro%20%E2%82%AC\nContent-Type: text/plain":                                         "map[ce-type:[Euro €] content-type:[text/plain]]",
-	"Ce-Id: 100%\nCe-Source: %C0%A0\nCe-Subject: \"a b\"":                                         "map[ce-id:[100%] ce-source:[%C0%A0] ce-subject:[a b]]",
-	"Ce-Type: A\nContent-Type: application/x-www-form-urlencoded":                                 "map[ce-type:[A]]",
-	"Ce-Type: A%0D%0ANats-Request-Info: x":                                                        "bad_request",
-	"Content-Type: application/cloudevents+json\nTraceparent: 00":                                 "map[content-type:[application/cloudevents+json] traceparent:[00]]",
+	"Idempotency-Key: \"a\\\"b\"\n" +
+		"Expected-Version: 3": `map[expected-version:[3] nats-msg-id:[a"b]]`,
+	"Idempotency-Key: a\nNats-Msg-Id: a": "map[nats-msg-id:[a]]",
+	"Idempotency-Key: a\nNats-Msg-Id: b": "bad_request",
+	"Ce-Type: Euro%20%E2%82%AC\nContent-Type: " +
+		"text/plain": "map[ce-type:[Euro €] content-type:[text/plain]]",
+	"Ce-Id: 100%\nCe-Source: %C0%A0\nCe-Subject: \"a b\"": "map[ce-id:[100%] ce-source:[%C0%A0] " +
+		"ce-subject:[a b]]",
+	"Ce-Type: A\nContent-Type: application/x-www-form-urlencoded": "map[ce-type:[A]]",
+	"Ce-Type: A%0D%0ANats-Request-Info: x":                        "bad_request",
+	"Content-Type: application/cloudevents+json\n" +
+		"Traceparent: 00": "map[content-type:[application/cloudevents+json] " +
+		"traceparent:[00]]",
 }
 
 func requestWith(block string) (*http.Request, error) {
@@ -191,7 +196,8 @@ func TestAnEventIsOneMessage(t *testing.T) {
 	c, _ := newCursor(api.Subject{Store: "s", Class: api.ClassRead, Verb: "all"}, nil, "")
 	e := api.Event{Position: 3, Type: "\n\nid: 9", Data: []byte("{\r\n\n\"a\": 1}"), Metadata: []byte("{\r}")}
 	text, err := c.advance(nil, &api.ReadResponse{Incarnation: 2, Events: []api.Event{e}})
-	if !bytes.HasPrefix(text, []byte("id: 2-3\ndata: {")) || bytes.Count(text, []byte("\n")) != 3 || bytes.Contains(text, []byte("\r")) {
+	if !bytes.HasPrefix(text, []byte("id: 2-3\ndata: {")) || bytes.Count(text, []byte("\n")) != 3 ||
+		bytes.Contains(text, []byte("\r")) {
 		t.Errorf("%q, %v", text, err)
 	}
 }
@@ -218,7 +224,8 @@ func TestOrigins(t *testing.T) {
 		r, reply := httptest.NewRequest("GET", "https://api.example/", nil), http.Header{}
 		r.Header = http.Header{"Origin": {row.origin}, "Sec-Fetch-Site": {row.site}}
 		err := o.admit(r, reply)
-		if readable := reply.Get("Access-Control-Allow-Origin") != ""; (err == nil) != row.admitted || readable != slices.Contains(o, row.origin) {
+		if readable := reply.Get("Access-Control-Allow-Origin") != ""; (err == nil) != row.admitted ||
+			readable != slices.Contains(o, row.origin) {
 			t.Errorf("%+v: %v, %v", row, err, reply)
 		}
 	}

@@ -27,7 +27,9 @@ func TestAdvertised(t *testing.T) {
 			t.Errorf("%q: got %q, %v, want %q", r.given, got, err, r.want)
 		}
 	}
-	for given, reachable := range map[string]bool{"": true, "db.example": true, "0.0.0.0": false, "[::]:4222": false, ":4222": false} {
+	for given, reachable := range map[string]bool{
+		"": true, "db.example": true, "0.0.0.0": false, "[::]:4222": false, ":4222": false,
+	} {
 		addr, err := advertisedAs(given)
 		if err != nil || (checkReachable(addr) == nil) != reachable {
 			t.Errorf("%q: %q, %v, %v", given, addr, err, checkReachable(addr))

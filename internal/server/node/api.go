@@ -30,7 +30,8 @@ func (n *Node) serveAPI() error {
 	})
 	cfg.Logger.Info("the HTTP API listens", "address", n.api.Addr())
 	if cfg.ClientTLS == nil && !cfg.Insecure && beyondLoopback(cfg.APIListen) {
-		cfg.Logger.Warn("the HTTP API has no TLS, so tokens and events cross the network in clear text", "api_listen", cfg.APIListen,
+		cfg.Logger.Warn("the HTTP API has no TLS, so tokens and events cross the network in clear text",
+			"api_listen", cfg.APIListen,
 			"hint", "give --tls-cert and --tls-key; --insecure confirms that this is intended, as behind a proxy")
 	}
 	return nil

@@ -39,13 +39,17 @@ func ask(t *testing.T, nc *nats.Conn, subject, data string) string {
 	return string(m.Data)
 }
 
-// Clients may watch requests in queue groups of theirs, whatever they name them and however wide their subjects are. Each group gets each request once, and the cluster answers all of them. With permissions that
-// denied clients the cluster's subjects, two clients on the two nodes that do not lead had the servers send requests to and fro forever, and those of a group named as the store were lost.
+// Clients may watch requests in queue groups of theirs, whatever they name them and however wide their subjects are.
+// Each group gets each request once, and the cluster answers all of them. With permissions that denied clients the
+// cluster's subjects, two clients on the two nodes that do not lead had the servers send requests to and fro forever,
+// and those of a group named as the store were lost.
 func TestClientsInQueueGroups(t *testing.T) {
 	c := start(t, 3)
 	ask(t, c.conn(0), "es.config.write.put.orders", "")
 	leader := c.leads("orders")
-	groups := []struct{ subject, name string }{{"es.orders.>", "orders"}, {"*.orders.write.>", "w"}, {">", "all"}, {">", "quorate.nodes"}}
+	groups := []struct{ subject, name string }{
+		{"es.orders.>", "orders"}, {"*.orders.write.>", "w"}, {">", "all"}, {">", "quorate.nodes"},
+	}
 	type seen struct {
 		probes, writes, reads atomic.Int64
 	}
@@ -95,10 +99,12 @@ func TestClientsInQueueGroups(t *testing.T) {
 	for _, nc := range conns {
 		for n := range each {
 			for _, r := range []struct{ subject, data string }{
-				{fmt.Sprintf("es.orders.write.append.s%d", n), `{"events":[{"type":"A"}]}`}, {fmt.Sprintf("es.orders.read.stream.s%d", n), "{}"},
+				{fmt.Sprintf("es.orders.write.append.s%d", n), `{"events":[{"type":"A"}]}`},
+				{fmt.Sprintf("es.orders.read.stream.s%d", n), "{}"},
 			} {
 				wg.Go(func() { // ends with the answer
-					if m, err := nc.Request(r.subject, []byte(r.data), testcluster.Patience); err != nil || !json.Valid(m.Data) {
+					if m, err := nc.Request(r.subject, []byte(r.data), testcluster.Patience); err != nil ||
+						!json.Valid(m.Data) {
 						t.Errorf("%s: %v", r.subject, err)
 					}
 				})
@@ -126,7 +132,8 @@ func TestInboxPrefix(t *testing.T) {
 	nc := c.conn(0, nats.CustomInboxPrefix("ACME"))
 	ask(t, nc, "es.config.write.put.orders", "")
 	var info api.StoreInfoResponse
-	if err := json.Unmarshal([]byte(ask(t, nc, "es.orders.read.info", "")), &info); err != nil || info.Store != "orders" {
+	if err := json.Unmarshal([]byte(ask(t, nc, "es.orders.read.info", "")), &info); err != nil ||
+		info.Store != "orders" {
 		t.Errorf("%+v, %v", info, err)
 	}
 }

@@ -126,7 +126,8 @@ func (c *Config) validate() error {
 		return fmt.Errorf("--prefix: %s", err.Description)
 	}
 	if c.DiskReserve < -1 {
-		return fmt.Errorf("--disk-reserve %d: write how much must stay free, such as 1GiB, or 0 for nothing", c.DiskReserve)
+		return fmt.Errorf("--disk-reserve %d: write how much must stay free, such as 1GiB, or 0 for nothing",
+			c.DiskReserve)
 	}
 	if c.Expect < 0 || c.Expect > api.MaxNodes {
 		return fmt.Errorf("--expect %d: a cluster has 1 to %d nodes; 3 or 5 are usual", c.Expect, api.MaxNodes)
@@ -147,7 +148,13 @@ func (c *Config) validateAddresses() error {
 	if len(c.APIHosts) > 0 && c.APIListen == "" {
 		return errors.New("--api-host is about the HTTP API; give --api-listen as well")
 	}
-	for flag, addr := range map[string]*string{"--client-advertise": &c.ClientAdvertise, "--cluster-advertise": &c.ClusterAdvertise, "--raft-advertise": &c.RaftAdvertise, "--websocket-advertise": &c.WebsocketAdvertise, "--leaf-advertise": &c.LeafAdvertise} {
+	for flag, addr := range map[string]*string{
+		"--client-advertise":    &c.ClientAdvertise,
+		"--cluster-advertise":   &c.ClusterAdvertise,
+		"--raft-advertise":      &c.RaftAdvertise,
+		"--websocket-advertise": &c.WebsocketAdvertise,
+		"--leaf-advertise":      &c.LeafAdvertise,
+	} {
 		var err error
 		// A wildcard is allowed for Raft, where it may be meant for nodes on one machine.
 		if *addr, err = advertisedAs(*addr); err == nil && flag != "--raft-advertise" {
@@ -157,7 +164,15 @@ func (c *Config) validateAddresses() error {
 			return fmt.Errorf("%s: %w", flag, err)
 		}
 	}
-	for flag, addr := range map[string]string{"--listen": c.Listen, "--cluster-listen": c.ClusterListen, "--raft-listen": c.RaftListen, "--http": c.HTTP, "--api-listen": c.APIListen, "--websocket-listen": c.Websocket, "--leaf-listen": c.LeafListen} {
+	for flag, addr := range map[string]string{
+		"--listen":           c.Listen,
+		"--cluster-listen":   c.ClusterListen,
+		"--raft-listen":      c.RaftListen,
+		"--http":             c.HTTP,
+		"--api-listen":       c.APIListen,
+		"--websocket-listen": c.Websocket,
+		"--leaf-listen":      c.LeafListen,
+	} {
 		if addr == "" { // there is no such listener; the others have a default
 			continue
 		}

@@ -27,7 +27,8 @@ func (n *Node) newHTTP() *http.Server {
 		mux.Handle(path, inTurn(pages, path, n.dashboard))
 	}
 	mux.HandleFunc("/v1/", func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "this port (--http) serves the console; the HTTP API has its own, see --api-listen", http.StatusNotFound)
+		http.Error(w, "this port (--http) serves the console; the HTTP API has its own, see --api-listen",
+			http.StatusNotFound)
 	})
 	mux.Handle(console.Path, console.New(console.Config{
 		Node: visitors{n}, Name: n.cfg.Name, Prefix: n.cfg.Prefix, Hosts: n.cfg.ConsoleHosts,

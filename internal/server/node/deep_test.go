@@ -59,7 +59,9 @@ func TestDeepData(t *testing.T) {
 	} {
 		for levels, want := range map[int]*api.Error{api.MaxDepth: nil, api.MaxDepth + 1: api.ErrBadRequest} {
 			payload := strings.NewReplacer("%", nested(levels), "#", nested(levels-1)).Replace(row.payload)
-			m, err := nc.RequestMsg(&nats.Msg{Subject: "es.deep.write." + row.subject, Header: row.header, Data: []byte(payload)}, testcluster.Patience)
+			m, err := nc.RequestMsg(&nats.Msg{
+				Subject: "es.deep.write." + row.subject, Header: row.header, Data: []byte(payload),
+			}, testcluster.Patience)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -68,9 +70,11 @@ func TestDeepData(t *testing.T) {
 			}
 		}
 	}
-	must(t, nc, "es.deep.write.append.a", `{"events":[{"type":"T","data":"`+nested(20_000)+`"},{"type":"T","data":[`+strings.Repeat("[],", 20_000)+`1]}]}`)
+	must(t, nc, "es.deep.write.append.a", `{"events":[{"type":"T","data":"`+nested(20_000)+`"},{"type":"T","data":[`+
+		strings.Repeat("[],", 20_000)+`1]}]}`)
 	var page api.ReadResponse
-	if err := json.Unmarshal(must(t, nc, "es.deep.read.stream.a", `{"snapshot":true,"from":0}`), &page); err != nil || len(page.Events) != 6 {
+	if err := json.Unmarshal(must(t, nc, "es.deep.read.stream.a", `{"snapshot":true,"from":0}`), &page); err != nil ||
+		len(page.Events) != 6 {
 		t.Fatalf("%d events, %v", len(page.Events), err)
 	}
 	for _, e := range page.Events {
@@ -83,7 +87,9 @@ func TestDeepData(t *testing.T) {
 	s, _ := c.nodes[0].Stores().Get("deep")
 	deep := []byte(nested(10_000))
 	if _, err := replica.Await(func(done replica.Done) *api.Error {
-		return s.Begin(&replica.Append{Stream: "b", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Data: deep}}}, done)
+		return s.Begin(&replica.Append{
+			Stream: "b", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Data: deep}},
+		}, done)
 	}); err != nil {
 		t.Fatal(err)
 	}

@@ -43,7 +43,8 @@ func (h *folded) Handle(ctx context.Context, r slog.Record) error {
 		about = about || a.Key == "store"
 		return !about
 	})
-	if about && r.Level < slog.LevelError && !h.Enabled(ctx, slog.LevelDebug) && h.lines.count(line{r.Level, r.Message}) > overview.NamedStores {
+	if about && r.Level < slog.LevelError && !h.Enabled(ctx, slog.LevelDebug) &&
+		h.lines.count(line{r.Level, r.Message}) > overview.NamedStores {
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)

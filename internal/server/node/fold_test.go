@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// TestAThousandStoresHideNothing: what a thousand stores say at once is a few lines, and what else is said is all there.
+// TestAThousandStoresHideNothing: what a thousand stores say at once is a few lines, and what else
+// is said is all there.
 func TestAThousandStoresHideNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
@@ -28,7 +29,8 @@ func TestAThousandStoresHideNothing(t *testing.T) {
 		time.Sleep(2 * foldFor) // in the test's own time
 		synctest.Wait()
 		for text, want := range map[string]int{
-			`msg="it moves"`: 11, `msg="it has moved"`: 11, "more_stores=990": 2, "not wanted": 0, "a member is down": 50, "a replica is damaged": 50,
+			`msg="it moves"`: 11, `msg="it has moved"`: 11, "more_stores=990": 2, "not wanted": 0,
+			"a member is down": 50, "a replica is damaged": 50,
 		} {
 			if got := strings.Count(out.String(), text); got != want {
 				t.Errorf("%q is there %d times, want %d", text, got, want)

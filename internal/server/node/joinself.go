@@ -53,7 +53,8 @@ func (c *Config) joinsItself(ctx context.Context, find lookup, own []netip.Addr)
 	}
 	is := func(a netip.Addr) bool {
 		return slices.ContainsFunc(listens, func(l netip.Addr) bool {
-			return l.Unmap() == a.Unmap() || l.IsUnspecified() && slices.ContainsFunc(own, func(o netip.Addr) bool { return o.Unmap() == a.Unmap() })
+			return l.Unmap() == a.Unmap() ||
+				l.IsUnspecified() && slices.ContainsFunc(own, func(o netip.Addr) bool { return o.Unmap() == a.Unmap() })
 		})
 	}
 	for _, addr := range c.Join {

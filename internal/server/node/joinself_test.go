@@ -27,7 +27,8 @@ func TestJoinsItself(t *testing.T) {
 	}{
 		{"nobody", "127.0.0.1:6222", nil, false},
 		{"itself", "127.0.0.1:6222", []string{"127.0.0.1:6222"}, true},
-		{"itself by a name, and once more", "10.0.0.1:6222", []string{"shop1:6222", "nats-route://u:p@10.0.0.1:6222"}, true},
+		{"itself by a name, and once more", "10.0.0.1:6222",
+			[]string{"shop1:6222", "nats-route://u:p@10.0.0.1:6222"}, true},
 		{"on all addresses", "0.0.0.0:6222", []string{"shop1:6222", "localhost:6222"}, true},
 		{"as it is advertised", "0.0.0.0:6222", []string{"outside.example:6222"}, true},
 		{"another port", "127.0.0.1:6222", []string{"127.0.0.1:6223"}, false},

@@ -22,7 +22,8 @@ import (
 func TestLeavesInOneProcess(t *testing.T) {
 	ports := testcluster.FreePorts(t, 2)
 	hub, err := server.NewServer(&server.Options{
-		ServerName: "hub", Host: "127.0.0.1", Port: ports[0], NoSigs: true, NoLog: true, LeafNode: server.LeafNodeOpts{Host: "127.0.0.1", Port: ports[1]},
+		ServerName: "hub", Host: "127.0.0.1", Port: ports[0], NoSigs: true, NoLog: true,
+		LeafNode: server.LeafNodeOpts{Host: "127.0.0.1", Port: ports[1]},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -44,7 +45,10 @@ func TestLeavesInOneProcess(t *testing.T) {
 	key, _ := userKey(t)
 	grant := func() {
 		t.Helper()
-		if _, err := admin.PutUser(ctx, "shop", api.UserPutRequest{Keys: []string{key}, Grants: []api.Grant{{Role: api.Writer, Stores: []string{"orders"}}}}); err != nil {
+		if _, err := admin.PutUser(ctx, "shop", api.UserPutRequest{
+			Keys:   []string{key},
+			Grants: []api.Grant{{Role: api.Writer, Stores: []string{"orders"}}},
+		}); err != nil {
 			t.Error(err)
 		}
 	}
@@ -65,12 +69,14 @@ func TestLeavesInOneProcess(t *testing.T) {
 			}
 			cl := client.New(nc, client.WithTryTimeout(time.Second))
 			for heard := 0; heard < 50 && ctx.Err() == nil; {
-				_, err := cl.Store("orders").Append(ctx, strings.TrimPrefix(live.Subject, "es.orders.event."), []api.NewEvent{{Type: "T"}}, client.Any)
+				_, err := cl.Store("orders").Append(ctx, strings.TrimPrefix(live.Subject, "es.orders.event."),
+					[]api.NewEvent{{Type: "T"}}, client.Any)
 				if err != nil {
 					t.Errorf("client %d: %v", i, err)
 					return
 				}
-				if _, err := live.NextMsg(50 * time.Millisecond); err == nil { // live events of a node that ends may be missing
+				// live events of a node that ends may be missing
+				if _, err := live.NextMsg(50 * time.Millisecond); err == nil {
 					heard++
 				}
 			}

@@ -20,7 +20,8 @@ func sleepSoon(cfg *node.Config) { cfg.SleepAfter = 300 * time.Millisecond }
 // fill creates a store on the nodes, or on all, and appends an event.
 func (c *cluster) fill(cl *client.Client, store string, nodes api.NodeNames) {
 	c.t.Helper()
-	if _, err := cl.CreateStore(c.t.Context(), store, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}); err != nil {
+	if _, err := cl.CreateStore(c.t.Context(), store,
+		api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}); err != nil {
 		c.t.Fatal(err)
 	}
 	if _, err := cl.Store(store).Append(c.t.Context(), "s", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
@@ -71,7 +72,8 @@ func (c *cluster) awaitStranded(want ...string) {
 
 func (c *cluster) alertSoon(cl *client.Client) {
 	c.t.Helper()
-	if _, err := cl.SetCluster(c.t.Context(), api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertNoLeader: 0.1}}); err != nil {
+	if _, err := cl.SetCluster(c.t.Context(),
+		api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertNoLeader: 0.1}}); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -92,7 +94,8 @@ func TestADiskThatStoresDependOn(t *testing.T) {
 	c.kill(2)
 	c.awaitStranded(ended...)
 	local := api.InfoRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}}
-	if raw, _ := api.Marshal(local); strings.Contains(ask(t, c.conn(0), "es.pair.read.info", string(raw)), `"asleep":true`) {
+	if raw, _ := api.Marshal(local); strings.Contains(ask(t, c.conn(0), "es.pair.read.info", string(raw)),
+		`"asleep":true`) {
 		t.Error("read.info calls a store asleep that cannot wake")
 	}
 	refuses := func(verb string, r api.MemberRequest) error {
@@ -133,10 +136,12 @@ func TestADiskThatStoresDependOn(t *testing.T) {
 		return nil
 	})
 	c.awaitStranded(ended...)
-	if refused := c.appendOnce(1, "lone"); !strings.HasPrefix(refused, api.ErrNoLeader.Name) || !strings.Contains(refused, "lost") {
+	if refused := c.appendOnce(1, "lone"); !strings.HasPrefix(refused, api.ErrNoLeader.Name) ||
+		!strings.Contains(refused, "lost") {
 		t.Errorf("a write gets %q", refused)
 	}
-	m, err := c.conn(1).Request("es.config.write.put.lone", []byte(`{"options":{"nodes":["n1"]}}`), testcluster.Patience)
+	m, err := c.conn(1).Request("es.config.write.put.lone",
+		[]byte(`{"options":{"nodes":["n1"]}}`), testcluster.Patience)
 	if err != nil || !strings.HasPrefix(m.Header.Get(api.HeaderError), api.ErrBadRequest.Name) {
 		t.Errorf("a move gets %+v, %v", m, err)
 	}
@@ -154,7 +159,8 @@ func TestADiskThatStoresDependOn(t *testing.T) {
 // appendOnce sends an append to a node without retrying it, and returns the error, or "".
 func (c *cluster) appendOnce(i int, store string) string {
 	c.t.Helper()
-	m, err := c.conn(i).Request("es."+store+".write.append.s", []byte(`{"events":[{"type":"T"}]}`), testcluster.Patience)
+	m, err := c.conn(i).Request("es."+store+".write.append.s",
+		[]byte(`{"events":[{"type":"T"}]}`), testcluster.Patience)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -85,7 +85,10 @@ func (n *Node) logMember(c cluster.Change, when time.Time) {
 	case c.Left: // a planned stop
 		what, level = "a member was stopped", slog.LevelInfo
 	}
-	with := []any{"member", c.Name, "leaderships_moved", m.moved, "without_leader", m.leaderless, "within", last.Sub(when).Round(time.Millisecond)}
+	with := []any{
+		"member", c.Name, "leaderships_moved", m.moved, "without_leader", m.leaderless,
+		"within", last.Sub(when).Round(time.Millisecond),
+	}
 	if c.Up && c.After > 0 {
 		with = append(with, "was_away", c.After.Round(time.Second))
 	}

@@ -23,13 +23,16 @@ func TestMovesOf(t *testing.T) {
 		view("", "c~1", time.Second),            // no candidate yet
 		view("a~1", "b~1", 10*time.Millisecond), // moved, but not because of it
 	}
-	if got, want := movesOf(all, cluster.Change{Name: "c", Left: true}, when), (moves{moved: 2, leaderless: 1, waiting: 2}); got != want {
+	if got, want := movesOf(all, cluster.Change{Name: "c", Left: true}, when),
+		(moves{moved: 2, leaderless: 1, waiting: 2}); got != want {
 		t.Errorf("stopped: got %+v, want %+v", got, want)
 	}
-	if got, want := movesOf(all, cluster.Change{Name: "c", Last: when.Add(-time.Second)}, when), (moves{moved: 1, leaderless: 1, waiting: 2}); got != want {
+	if got, want := movesOf(all, cluster.Change{Name: "c", Last: when.Add(-time.Second)}, when),
+		(moves{moved: 1, leaderless: 1, waiting: 2}); got != want {
 		t.Errorf("dead: got %+v, want %+v", got, want)
 	}
-	if got, want := movesOf(all, cluster.Change{Name: "c", Up: true}, when), (moves{moved: 2, leaderless: 1, waiting: 1}); got != want {
+	if got, want := movesOf(all, cluster.Change{Name: "c", Up: true}, when),
+		(moves{moved: 2, leaderless: 1, waiting: 1}); got != want {
 		t.Errorf("back: got %+v, want %+v", got, want)
 	}
 }

@@ -102,7 +102,10 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("submissions: %w", err)
 	}
-	err = n.bus.Serve(natsbus.Backend{Stores: n.stores, Config: n.config.Load(), Directory: n.directory, Overview: n.overview, Outbox: outbox, URL: n.httpURL()})
+	err = n.bus.Serve(natsbus.Backend{
+		Stores: n.stores, Config: n.config.Load(), Directory: n.directory,
+		Overview: n.overview, Outbox: outbox, URL: n.httpURL(),
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +117,8 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if n.required.Load() && !n.config.Load().Users().Decided {
 		go n.bus.RequireUsers(draining) // ends when the setting is saved, or the node stops
 	}
-	cfg.Logger.Info("the node serves", "node", cfg.Name, "nats", n.bus.ClientURL(), "cluster", n.directory.ClusterID(), "stores", n.config.Load().Count())
+	cfg.Logger.Info("the node serves", "node", cfg.Name, "nats", n.bus.ClientURL(), "cluster", n.directory.ClusterID(),
+		"stores", n.config.Load().Count())
 	n.warnOpen()
 	return n, nil
 }
@@ -123,9 +127,12 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 func (n *Node) listen() (err error) {
 	cfg := &n.cfg
 	n.directory, err = cluster.Load(cluster.Config{
-		Dir: cfg.Data, Name: cfg.Name, Zone: cfg.Zone, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Logger: cfg.Logger,
-		OnMember: n.memberSeen, Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds, Patrol: n.patrol, Disk: n.shortDisk, Now: cfg.Now,
-		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.reportsGuarded, OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
+		Dir: cfg.Data, Name: cfg.Name, Zone: cfg.Zone, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix,
+		Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Logger: cfg.Logger, OnMember: n.memberSeen,
+		Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds,
+		Patrol: n.patrol, Disk: n.shortDisk, Now: cfg.Now,
+		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.reportsGuarded,
+		OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
 		OnRefused: n.refused,
 		Lags:      func() map[string]time.Duration { return n.raft.ReaderLags() },
 		Log:       func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },
@@ -142,8 +149,9 @@ func (n *Node) listen() (err error) {
 		return err
 	}
 	n.raft, err = raftnode.Open(raftnode.Config{
-		Identity: n.identity, Listen: cfg.RaftListen, ClusterID: n.directory.HandshakeID, Resolve: n.directory.Resolve, Refusal: n.directory.Refusal,
-		Link: cfg.RaftNodes, HasData: n.directory.IsFormed(), Timing: cfg.Timing, OnReach: n.directory.Look, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		Identity: n.identity, Listen: cfg.RaftListen, ClusterID: n.directory.HandshakeID, Resolve: n.directory.Resolve,
+		Refusal: n.directory.Refusal, Link: cfg.RaftNodes, HasData: n.directory.IsFormed(), Timing: cfg.Timing,
+		OnReach: n.directory.Look, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 		Zone: func(serverID string) string { zone, _ := n.directory.Zone(serverID); return zone },
 		Gone: n.directory.IsGone, Lost: n.directory.IsLost, Refresh: n.refresh, Segment: replica.SegmentSize(cfg.Data),
 	})
@@ -164,13 +172,25 @@ func (n *Node) listen() (err error) {
 	n.bus, err = natsbus.Start(natsbus.Config{
 		Server: server.Config{
 			Name: cfg.Name, ClusterName: cfg.ClusterName, Listen: cfg.Listen, ClusterListen: cfg.ClusterListen,
-			ClientAdvertise: cfg.ClientAdvertise, ClusterAdvertise: routeAdvertise, Routes: cfg.Join, Prefix: cfg.Prefix,
-			Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf, Inboxes: cfg.Inboxes, OnOldPeer: func(err error) { go n.metOldPeer(err) },
-			Secure: server.Secure{Nodes: cfg.Nodes, Clients: cfg.ClientTLS, PlainClients: cfg.PlainClients, Websocket: cfg.Websocket, LeafListen: cfg.LeafListen, Origins: cfg.Origins, WebsocketAdvertise: cfg.WebsocketAdvertise, LeafAdvertise: cfg.LeafAdvertise},
+			ClientAdvertise: cfg.ClientAdvertise, ClusterAdvertise: routeAdvertise, Routes: cfg.Join,
+			Prefix: cfg.Prefix, Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf,
+			Inboxes: cfg.Inboxes, OnOldPeer: func(err error) { go n.metOldPeer(err) },
+			Secure: server.Secure{
+				Nodes:              cfg.Nodes,
+				Clients:            cfg.ClientTLS,
+				PlainClients:       cfg.PlainClients,
+				Websocket:          cfg.Websocket,
+				LeafListen:         cfg.LeafListen,
+				Origins:            cfg.Origins,
+				WebsocketAdvertise: cfg.WebsocketAdvertise,
+				LeafAdvertise:      cfg.LeafAdvertise,
+			},
 		},
 		ServerID: n.identity.ServerID(), Logger: cfg.Logger,
-		CutOff:   func() bool { return n.raft.CutOff(n.directory.Voters()) },
-		Replaced: func() map[string]time.Time { return n.raft.Replaced(n.directory.Voters(), n.directory.Readers()...) },
+		CutOff: func() bool { return n.raft.CutOff(n.directory.Voters()) },
+		Replaced: func() map[string]time.Time {
+			return n.raft.Replaced(n.directory.Voters(), n.directory.Readers()...)
+		},
 		IsReader: func() bool { return slices.Contains(n.directory.Readers(), n.identity.ServerID()) },
 	})
 	if err != nil {
@@ -192,25 +212,34 @@ func (n *Node) openStores(ctx context.Context) error {
 	cfg := &n.cfg
 	clock := &agreedClock{now: cfg.Now, others: n.directory.Clocks}
 	n.stores = stores.NewManager(stores.Config{
-		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn, Push: n.bus.Publisher, OnClosing: n.bus.OnClosing,
-		CheckUpgraded: n.directory.CheckUpgraded, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
-		SleepAfter: cfg.SleepAfter, VerifyEvery: cfg.VerifyEvery, KeepMoved: cfg.KeepMoved, Whole: n.overview.Whole, Verify: n.bus.Verify,
-		Withdraw: n.bus.Withdraw, Will: n.will,
-		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, OutOfRoom: n.directory.OutOfRoom, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
+		Node: n.raft, Dir: cfg.Data,
+		OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) },
+		OnCommitted:  n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn,
+		Push: n.bus.Publisher, OnClosing: n.bus.OnClosing, CheckUpgraded: n.directory.CheckUpgraded,
+		Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) },
+		OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		SleepAfter: cfg.SleepAfter, VerifyEvery: cfg.VerifyEvery, KeepMoved: cfg.KeepMoved, Whole: n.overview.Whole,
+		Verify: n.bus.Verify, Withdraw: n.bus.Withdraw, Will: n.will,
+		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, OutOfRoom: n.directory.OutOfRoom, Now: cfg.Now,
+		Clock: n.directory.SlowestClock, Stamp: clock.Now,
 	})
 	n.opening.Store(n.stores)
 	if err := n.exchangeDisks(); err != nil {
 		return err
 	}
 	founders := n.directory.Founders()
-	config, err := n.stores.OpenOrCopy(ctx, replica.Spec{Name: api.ConfigStore, ID: 0, Incarnation: 1, Members: founders, Wanted: n.directory.Members()})
+	config, err := n.stores.OpenOrCopy(ctx,
+		replica.Spec{Name: api.ConfigStore, ID: 0, Incarnation: 1, Members: founders, Wanted: n.directory.Members()})
 	if err != nil {
 		return fmt.Errorf("the config store cannot be opened, and without it no other: %w", err)
 	}
 	service, err := configsvc.Start(configsvc.Config{
-		OnUsers: n.usersChanged, HasAdmin: len(cfg.Admins) > 0, RequireUsers: n.guard.Formed && slices.Contains(founders, n.identity.ServerID()),
-		Disk: n.directory.DiskUse, NearlyFull: overview.Thresholds[api.AlertDisk],
-		Store: config, Manager: n.stores, Founders: founders, FormedAt: n.directory.FormedAt(), OnRoster: n.rosterChanged, Holds: n.directory.Holds, Zone: n.directory.Zone, Lost: n.directory.IsLost, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		OnUsers: n.usersChanged, HasAdmin: len(cfg.Admins) > 0,
+		RequireUsers: n.guard.Formed && slices.Contains(founders, n.identity.ServerID()), Disk: n.directory.DiskUse,
+		NearlyFull: overview.Thresholds[api.AlertDisk],
+		Store:      config, Manager: n.stores, Founders: founders, FormedAt: n.directory.FormedAt(),
+		OnRoster: n.rosterChanged, Holds: n.directory.Holds, Zone: n.directory.Zone, Lost: n.directory.IsLost,
+		OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 	})
 	n.config.Store(service)
 	if err == nil {
@@ -256,7 +285,12 @@ func (n *Node) Directory() *cluster.Directory { return n.directory }
 // LogStats returns the shared log's counters as names and values.
 func (n *Node) LogStats() map[string]float64 {
 	s := n.raft.LogStats()
-	return map[string]float64{"syncs": float64(s.Syncs), "requests": float64(s.Requests), "entries": float64(s.Entries), "bytes": float64(s.Bytes)}
+	return map[string]float64{
+		"syncs":    float64(s.Syncs),
+		"requests": float64(s.Requests),
+		"entries":  float64(s.Entries),
+		"bytes":    float64(s.Bytes),
+	}
 }
 
 // TransportStats returns the counters of the transport between nodes as names and values.
@@ -264,7 +298,8 @@ func (n *Node) TransportStats() map[string]float64 {
 	s := n.raft.TransportStats()
 	return map[string]float64{
 		"frames_out": float64(s.Frames), "writes": float64(s.Writes), "bytes_out": float64(s.BytesOut),
-		"frames_in": float64(s.FramesIn), "bytes_in": float64(s.BytesIn), "dropped": float64(s.Dropped), "broken": float64(s.Broken),
+		"frames_in": float64(s.FramesIn), "bytes_in": float64(s.BytesIn),
+		"dropped": float64(s.Dropped), "broken": float64(s.Broken),
 		"strangers": float64(s.Strangers),
 	}
 }
@@ -311,7 +346,8 @@ func (n *Node) Stop(ctx context.Context) error {
 	serving, served := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { n.stores.LeadNothing(serving) }) // ends with serving
-	if n.api != nil {                               // its clients cannot be sent to another node with a request under way
+	// its clients cannot be sent to another node with a request under way
+	if n.api != nil {
 		answering, cancel := context.WithTimeout(ctx, apiTime)
 		n.api.Shutdown(answering)
 		cancel()

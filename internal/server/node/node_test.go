@@ -39,8 +39,9 @@ func start(t *testing.T, n int, change ...func(*node.Config)) *cluster {
 	dir := t.TempDir()
 	for i := range n {
 		cfg := node.Config{
-			Name: fmt.Sprintf("n%d", i+1), Data: filepath.Join(dir, fmt.Sprint(i+1)), Listen: addr(3 * i), ClusterListen: addr(3*i + 1), RaftListen: addr(3*i + 2),
-			Expect: n, OnFatal: func(err error) { t.Errorf("fatal: %v", err) },
+			Name: fmt.Sprintf("n%d", i+1), Data: filepath.Join(dir, fmt.Sprint(i+1)),
+			Listen: addr(3 * i), ClusterListen: addr(3*i + 1), RaftListen: addr(3*i + 2), Expect: n,
+			OnFatal: func(err error) { t.Errorf("fatal: %v", err) },
 		}
 		for j := range n {
 			if j != i {
@@ -113,7 +114,8 @@ func (c *cluster) client(i int) *client.Client {
 	for j := range c.cfgs {
 		urls[j] = "nats://" + c.cfgs[(i+j)%len(c.cfgs)].Listen
 	}
-	nc, err := nats.Connect(strings.Join(urls, ","), nats.DontRandomize(), nats.IgnoreDiscoveredServers(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond), nats.RetryOnFailedConnect(true))
+	nc, err := nats.Connect(strings.Join(urls, ","), nats.DontRandomize(), nats.IgnoreDiscoveredServers(),
+		nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond), nats.RetryOnFailedConnect(true))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -165,7 +167,8 @@ func (c *cluster) sameState(store string) {
 	})
 }
 
-// operation is what a client did to a stream: it appended one event (and was told its version), or it read the last version.
+// operation is what a client did to a stream: it appended one event (and was told its version), or it
+// read the last version.
 type operation struct {
 	stream string
 	read   bool
@@ -194,8 +197,9 @@ var streamModel = porcupine.NondeterministicModel{
 	PartitionEvent: nil,
 }
 
-// TestLinearizable lets clients at all nodes append to and read a few streams while leaders are closed and moved, and has the whole history
-// checked: there must be one order of all operations, each between its begin and its end, that explains every answer.
+// TestLinearizable lets clients at all nodes append to and read a few streams while leaders are closed and moved, and
+// has the whole history checked: there must be one order of all operations, each between its begin and its end, that
+// explains every answer.
 func TestLinearizable(t *testing.T) {
 	c := start(t, 3)
 	cl := c.client(0)
@@ -236,7 +240,8 @@ func TestLinearizable(t *testing.T) {
 					result, returned = unknown, int64(1)<<62
 				}
 				mu.Lock()
-				history[op.stream] = append(history[op.stream], porcupine.Operation{ClientId: w, Input: op, Output: result, Call: call, Return: returned})
+				history[op.stream] = append(history[op.stream],
+					porcupine.Operation{ClientId: w, Input: op, Output: result, Call: call, Return: returned})
 				done++
 				mu.Unlock()
 			}
@@ -276,7 +281,8 @@ func TestLinearizable(t *testing.T) {
 		return
 	}
 	for stream, ops := range history {
-		if result, _ := porcupine.CheckOperationsVerbose(streamModel.ToModel(), ops, time.Minute); result != porcupine.Ok {
+		if result, _ := porcupine.CheckOperationsVerbose(streamModel.ToModel(), ops,
+			time.Minute); result != porcupine.Ok {
 			t.Errorf("stream %s: the history of %d operations is %s: %s", stream, len(ops), result, firstFault(ops))
 		}
 	}
@@ -289,7 +295,8 @@ func TestLinearizable(t *testing.T) {
 func firstFault(ops []porcupine.Operation) string {
 	version := func(op porcupine.Operation) int64 { return op.Output.(int64) }
 	describe := func(op porcupine.Operation) string {
-		return fmt.Sprintf("client %d, %+v, version %d, from %v to %v", op.ClientId, op.Input, version(op), time.Duration(op.Call), time.Duration(op.Return))
+		return fmt.Sprintf("client %d, %+v, version %d, from %v to %v",
+			op.ClientId, op.Input, version(op), time.Duration(op.Call), time.Duration(op.Return))
 	}
 	slices.SortFunc(ops, func(a, b porcupine.Operation) int { return cmp.Compare(version(a), version(b)) })
 	spare, last := 0, porcupine.Operation{Output: int64(-1)}
@@ -349,7 +356,8 @@ func TestCheckerBites(t *testing.T) {
 	}
 }
 
-// TestStoresComeAndGo creates and drops stores at all nodes at once. Every create that is answered serves; what is dropped is gone everywhere.
+// TestStoresComeAndGo creates and drops stores at all nodes at once. Every create that is answered serves;
+// what is dropped is gone everywhere.
 func TestStoresComeAndGo(t *testing.T) {
 	c := start(t, 3)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)

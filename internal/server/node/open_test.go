@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// TestOpenToOthers has a node say at its start that anyone who reaches it may do everything, where that may not be meant, and start all the same.
+// TestOpenToOthers has a node say at its start that anyone who reaches it may do everything, where that may not be
+// meant, and start all the same.
 func TestOpenToOthers(t *testing.T) {
 	for _, row := range []struct {
 		listen             string
@@ -29,7 +30,13 @@ func TestOpenToOthers(t *testing.T) {
 		{"10.0.0.1:4222", false, true, false},
 	} {
 		var log bytes.Buffer
-		n := &Node{cfg: Config{Listen: row.listen, ClusterListen: "127.0.0.1:6222", RaftListen: "127.0.0.1:7222", Insecure: row.insecure, Logger: slog.New(slog.NewTextHandler(&log, nil))}}
+		n := &Node{cfg: Config{
+			Listen:        row.listen,
+			ClusterListen: "127.0.0.1:6222",
+			RaftListen:    "127.0.0.1:7222",
+			Insecure:      row.insecure,
+			Logger:        slog.New(slog.NewTextHandler(&log, nil)),
+		}}
 		n.required.Store(row.required)
 		n.warnOpen()
 		if got := strings.Contains(log.String(), "level=WARN"); got != row.want {
@@ -56,7 +63,8 @@ func TestOpenToOtherNodes(t *testing.T) {
 	} {
 		var log bytes.Buffer
 		n := &Node{cfg: Config{
-			Listen: "127.0.0.1:4222", ClusterListen: row.routes, RaftListen: row.raft, Nodes: row.nodes, RaftNodes: row.links, Insecure: row.insecure,
+			Listen: "127.0.0.1:4222", ClusterListen: row.routes, RaftListen: row.raft, Nodes: row.nodes,
+			RaftNodes: row.links, Insecure: row.insecure,
 			Logger: slog.New(slog.NewTextHandler(&log, nil)),
 		}}
 		n.warnOpen()

@@ -55,11 +55,13 @@ func TestAMembersGoingIsLogged(t *testing.T) {
 		}
 	})
 	c.kill(2)
-	log.await(t, "level=INFO", `msg="a member was stopped"`, "member=n3", "leaderships_moved=", "without_leader=") // within one process it always says goodbye
+	// within one process it always says goodbye
+	log.await(t, "level=INFO", `msg="a member was stopped"`, "member=n3", "leaderships_moved=", "without_leader=")
 	if members, _ := c.nodes[0].Directory().Nodes(); members[2].Up || !members[1].Up {
 		t.Errorf("the log knows of it, the directory does not: %+v", members)
 	}
-	if h := c.nodes[0].Health(); !h.Ready || !slices.Equal(h.Down, []string{"n3"}) || h.Summary != "1 of 3 nodes is down: n3" {
+	if h := c.nodes[0].Health(); !h.Ready || !slices.Equal(h.Down, []string{"n3"}) ||
+		h.Summary != "1 of 3 nodes is down: n3" {
 		t.Errorf("got %+v", h)
 	}
 	c.up()
@@ -81,7 +83,9 @@ func TestWhoLeadsNothing(t *testing.T) {
 	self := members[0]
 	own, _ := stops.Get(api.ConfigStore)
 	for range 3 {
-		now, err := own.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" && l.Leader != self })
+		now, err := own.WaitLeadership(ctx, func(l raftnode.Leadership) bool {
+			return l.Leader != "" && l.Leader != self
+		})
 		if err != nil {
 			t.Fatalf("it still leads: %v", err)
 		}
@@ -89,14 +93,17 @@ func TestWhoLeadsNothing(t *testing.T) {
 		if err := config.Transfer(self); err != nil {
 			t.Fatal(err)
 		}
-		_, err = config.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" && l.Leader != self && l.Previous == self })
+		_, err = config.WaitLeadership(ctx, func(l raftnode.Leadership) bool {
+			return l.Leader != "" && l.Leader != self && l.Previous == self
+		})
 		if err != nil {
 			t.Fatalf("it still leads: %v", err)
 		}
 	}
 }
 
-// TestClientsAreToldWhereToGo: what --client-advertise says is what clients of any node learn, who would else be told addresses that they cannot reach.
+// TestClientsAreToldWhereToGo: what --client-advertise says is what clients of any node learn, who would else be told
+// addresses that they cannot reach.
 func TestClientsAreToldWhereToGo(t *testing.T) {
 	c := start(t, 2, func(cfg *node.Config) { cfg.ClientAdvertise = cfg.Name + ".example" })
 	nc, err := nats.Connect("nats://" + c.cfgs[0].Listen)

@@ -25,7 +25,8 @@ func (n *Node) startOverview() error {
 		Nodes:   func() []api.NodeInfo { members, _ := n.directory.Nodes(); return members },
 		Records: n.records, Record: n.config.Load().Record, Version: n.config.Load().Version,
 		Backups: n.config.Load().Backups, Count: n.config.Load().Count, Changed: n.config.Load().Changed,
-		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost, Short: n.isShort, Turns: raftnode.Turns,
+		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
+		Short: n.isShort, Turns: raftnode.Turns,
 		Holdings: func() (overview.Holdings, uint64) {
 			position := n.config.Load().Converged() // first: the holdings are at least as new
 			return overview.Holdings(n.stores.Holdings()), position
@@ -50,7 +51,10 @@ func (n *Node) startOverview() error {
 		},
 		Facts: func() overview.Facts {
 			reach.look()
-			f := overview.Facts{Started: started, Behind: n.stores.Lagging(), Trouble: n.directory.Trouble(), Full: n.stores.DataDisk.Full()}
+			f := overview.Facts{
+				Started: started, Behind: n.stores.Lagging(),
+				Trouble: n.directory.Trouble(), Full: n.stores.DataDisk.Full(),
+			}
 			f.Owed, f.Refused = n.stores.Owed(), n.refusedStores()
 			f.Differing, f.DamagedAlone = n.stores.Differing()
 			for _, erasure := range n.stores.UnackedErasures() {
@@ -82,7 +86,9 @@ func (n *Node) startOverview() error {
 // answer has the overview answer these questions of other nodes.
 func (n *Node) answer(questions ...string) error {
 	for _, what := range questions {
-		if err := n.bus.OnQuestion(what, func(ctx context.Context, question []byte) (any, error) { return n.overview.Answer(ctx, what, question) }); err != nil {
+		if err := n.bus.OnQuestion(what, func(ctx context.Context, question []byte) (any, error) {
+			return n.overview.Answer(ctx, what, question)
+		}); err != nil {
 			return fmt.Errorf("answer other nodes: %w", err)
 		}
 	}
@@ -100,7 +106,8 @@ func (n *Node) certificates() (all []overview.Certificate) {
 // leads reports a change of this node's leadership to the overview.
 func (n *Node) leads(s *stores.Store, l raftnode.Leadership) {
 	n.overview.Leads(overview.Claim{
-		Store: s.Name(), Incarnation: s.Spec().Incarnation, Term: l.Term, Since: l.Since, Previous: raftnode.ServerName(l.Previous), Reason: l.Reason,
+		Store: s.Name(), Incarnation: s.Spec().Incarnation, Term: l.Term, Since: l.Since,
+		Previous: raftnode.ServerName(l.Previous), Reason: l.Reason,
 		Over: l.Role != raftnode.Serving,
 	})
 }
@@ -136,7 +143,10 @@ func (r *reach) look() {
 
 // own returns the facts that only this node reports about itself.
 func (n *Node) own() (o overview.Own) {
-	o = overview.Own{Unready: n.waits(), Warnings: n.directory.Warnings(), Arriving: n.stores.Copying(), Exposed: n.Exposed(), Why: make(map[string]string)}
+	o = overview.Own{
+		Unready: n.waits(), Warnings: n.directory.Warnings(), Arriving: n.stores.Copying(),
+		Exposed: n.Exposed(), Why: make(map[string]string),
+	}
 	_, o.Strangers = n.directory.Nodes()
 	for _, f := range n.stores.Failures() {
 		why := f.Err.Error()
@@ -230,7 +240,9 @@ func (n *Node) Situation() overview.Situation {
 		return n.overview.Situation()
 	}
 	members, strangers := n.directory.Nodes()
-	return overview.Situation{Now: time.Now(), Self: n.cfg.Name, Nodes: members, Own: &overview.Own{Unready: n.waits(), Strangers: strangers}}
+	return overview.Situation{
+		Now: time.Now(), Self: n.cfg.Name, Nodes: members, Own: &overview.Own{Unready: n.waits(), Strangers: strangers},
+	}
 }
 
 // Health reports whether the node is ready and which stores have a problem here.
@@ -249,7 +261,11 @@ func (n *Node) Ready() (bool, string) {
 // Leaders returns the leadership table: all of it, or what has changed since a revision.
 func (n *Node) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse {
 	if !n.serving.Load() {
-		return &api.LeadersResponse{Reply: api.Reply{Type: api.TypeLeaders}, Stores: []api.StoreLeader{}, Nodes: []api.NodeLeads{}}
+		return &api.LeadersResponse{
+			Reply:  api.Reply{Type: api.TypeLeaders},
+			Stores: []api.StoreLeader{},
+			Nodes:  []api.NodeLeads{},
+		}
 	}
 	return n.bus.Leaderships.Leaders(ctx, r)
 }

@@ -16,7 +16,9 @@ import (
 // The leader has room, so it is in no hurry to scrub.
 func TestDeletingFreesTheLogOfAFullDisk(t *testing.T) {
 	t.Parallel()
-	for name, subject := range map[string]string{"a stream": "es.orders.write.delete.big", "a store": "es.config.write.delete.orders"} {
+	for name, subject := range map[string]string{
+		"a stream": "es.orders.write.delete.big", "a store": "es.config.write.delete.orders",
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var d disks
@@ -24,7 +26,8 @@ func TestDeletingFreesTheLogOfAFullDisk(t *testing.T) {
 			c := start(t, 3, d.use, func(cfg *node.Config) { dirs[cfg.Name[1]-'1'] = cfg.Data })
 			cl, data := c.client(0), bytes.Repeat([]byte("BULK"), 100)
 			c.fill(cl, "orders", "")
-			if _, err := cl.Store("orders").Append(t.Context(), "big", []api.NewEvent{{Type: "T", DataBase64: data}}, client.Any); err != nil {
+			if _, err := cl.Store("orders").Append(t.Context(), "big", []api.NewEvent{{Type: "T", DataBase64: data}},
+				client.Any); err != nil {
 				t.Fatal(err)
 			}
 			c.sameState("orders")
@@ -41,7 +44,8 @@ func TestDeletingFreesTheLogOfAFullDisk(t *testing.T) {
 			if freed() == nil {
 				t.Fatal("the event is not in the log")
 			}
-			if m, err := cl.Conn().Request(subject, nil, testcluster.Patience); err != nil || m.Header.Get(api.HeaderError) != "" {
+			if m, err := cl.Conn().Request(subject, nil, testcluster.Patience); err != nil ||
+				m.Header.Get(api.HeaderError) != "" {
 				t.Fatalf("%v, %v", m, err)
 			}
 			c.setFree(&d, full, short)

@@ -12,9 +12,10 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestRecreatedStores drops stores and creates them again, many at the same time and each by another node than the one it is written at, as test suites with a tenant each do. Every node has
-// one drop after the other to carry out, so it has stores open for a while that are dropped. What is asked behind the answer of a create is about the new store, and what is asked behind that
-// of a drop is refused.
+// TestRecreatedStores drops stores and creates them again, many at the same time and each by another node than the one
+// it is written at, as test suites with a tenant each do. Every node has one drop after the other to carry out, so it
+// has stores open for a while that are dropped. What is asked behind the answer of a create is about the new store, and
+// what is asked behind that of a drop is refused.
 func TestRecreatedStores(t *testing.T) {
 	c := start(t, 3)
 	var wg sync.WaitGroup
@@ -32,16 +33,19 @@ func TestRecreatedStores(t *testing.T) {
 				}
 				res, err := other.Store(name).Append(ctx, "s", []api.NewEvent{{Type: "T"}}, client.Any)
 				if err != nil || res.Position != 1 {
-					t.Errorf("behind the create of incarnation %d of %s an append is answered %+v, %v", put.Incarnation, name, res, err)
+					t.Errorf("behind the create of incarnation %d of %s an append is answered %+v, %v",
+						put.Incarnation, name, res, err)
 					return
 				}
 				info, err := other.Store(name).Info(ctx)
 				if err != nil || info.Incarnation != put.Incarnation || info.Events != 1 {
-					t.Errorf("behind the create of incarnation %d of %s a read is answered %+v, %v", put.Incarnation, name, info, err)
+					t.Errorf("behind the create of incarnation %d of %s a read is answered %+v, %v",
+						put.Incarnation, name, info, err)
 					return
 				}
 				_, err = cl.DeleteStore(ctx, name, api.ConfigDeleteRequest{})
-				for errors.Is(err, api.ErrOutcomeUnknown) || errors.Is(err, api.ErrTimeout) { // a store that is closed waits a second for entries under way, and a slow machine has many
+				// a store that is closed waits a second for entries under way, and a slow machine has many
+				for errors.Is(err, api.ErrOutcomeUnknown) || errors.Is(err, api.ErrTimeout) {
 					_, err = cl.DeleteStore(ctx, name, api.ConfigDeleteRequest{})
 				}
 				if errors.Is(err, api.ErrConfigNotFound) { // by the first try, whose answer was lost
@@ -51,8 +55,10 @@ func TestRecreatedStores(t *testing.T) {
 					t.Errorf("delete %s: %v", name, err)
 					return
 				}
-				if res, err := other.Store(name).Append(ctx, "s", []api.NewEvent{{Type: "T"}}, client.Any); !errors.Is(err, api.ErrStoreNotFound) {
-					t.Errorf("behind the drop of incarnation %d of %s an append is answered %+v, %v", put.Incarnation, name, res, err)
+				if res, err := other.Store(name).Append(ctx, "s",
+					[]api.NewEvent{{Type: "T"}}, client.Any); !errors.Is(err, api.ErrStoreNotFound) {
+					t.Errorf("behind the drop of incarnation %d of %s an append is answered %+v, %v",
+						put.Incarnation, name, res, err)
 					return
 				}
 			}

@@ -117,7 +117,8 @@ func TestAnAcceptedAppendDoesNotBlockFullDisks(t *testing.T) {
 				c.setFree(&d, other, scant)
 			}
 			// The leader steps down if the hellos take long.
-			if refused := c.appendOnce(leader, "orders"); refused != "" && !strings.HasPrefix(refused, api.ErrOutcomeUnknown.Name) {
+			if refused := c.appendOnce(leader, "orders"); refused != "" &&
+				!strings.HasPrefix(refused, api.ErrOutcomeUnknown.Name) {
 				t.Fatal(refused)
 			}
 			c.awaitDelete(leader, "orders", 1)
@@ -147,7 +148,8 @@ func (c *cluster) awaitDelete(i int, store string, version int) {
 	c.t.Helper()
 	nc := c.conn(i)
 	testcluster.Eventually(c.t, "the stream is deleted", func() error {
-		m, err := nc.Request("es."+store+".write.delete.s", fmt.Appendf(nil, `{"expected_version":%d}`, version), testcluster.Patience)
+		m, err := nc.Request("es."+store+".write.delete.s",
+			fmt.Appendf(nil, `{"expected_version":%d}`, version), testcluster.Patience)
 		if err == nil && m.Header.Get(api.HeaderError) != "" {
 			err = fmt.Errorf("got %s", m.Data)
 		}

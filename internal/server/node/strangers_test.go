@@ -45,14 +45,16 @@ func TestTwoClustersThatAreConnected(t *testing.T) {
 	// the other cluster.
 	heard, hear := context.WithCancel(ctx)
 	defer hear()
-	stray.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-		if a.Key == "store" {
-			<-heard.Done()
-		} else if a.Key == "reason" && strings.Contains(a.Value.String(), "node n1") {
-			hear()
-		}
-		return a
-	}}))
+	stray.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{
+		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+			if a.Key == "store" {
+				<-heard.Done()
+			} else if a.Key == "reason" && strings.Contains(a.Value.String(), "node n1") {
+				hear()
+			}
+			return a
+		},
+	}))
 	ended := make(chan error)
 	go func() { // ends with ctx
 		n, err := node.Start(ctx, stray)
@@ -62,7 +64,8 @@ func TestTwoClustersThatAreConnected(t *testing.T) {
 		ended <- err
 	}()
 	testcluster.Eventually(t, "the other cluster is told of", func() error {
-		if h := a.nodes[0].Health(); !h.Ready || !strings.Contains(h.Summary, "node m1") || !strings.Contains(h.Summary, "--join") {
+		if h := a.nodes[0].Health(); !h.Ready || !strings.Contains(h.Summary, "node m1") ||
+			!strings.Contains(h.Summary, "--join") {
 			return fmt.Errorf("%+v", h)
 		}
 		return nil
@@ -72,7 +75,8 @@ func TestTwoClustersThatAreConnected(t *testing.T) {
 		ask(t, nc, "es.orders.write.append.a", `{"events":[{"type":"A"}]}`)
 	}
 	var page api.ReadResponse
-	if err := json.Unmarshal([]byte(ask(t, nc, "es.orders.read.all", "")), &page); err != nil || len(page.Events) != 21 {
+	if err := json.Unmarshal([]byte(ask(t, nc, "es.orders.read.all", "")), &page); err != nil ||
+		len(page.Events) != 21 {
 		t.Errorf("%v, %d events, want 21", err, len(page.Events))
 	}
 	testcluster.Eventually(t, "the other node has heard", func() error {
@@ -82,7 +86,8 @@ func TestTwoClustersThatAreConnected(t *testing.T) {
 		return nil
 	})
 	cancel()
-	if err := <-ended; err == nil || !strings.Contains(err.Error(), "node n1") || !strings.Contains(err.Error(), "--join") {
+	if err := <-ended; err == nil || !strings.Contains(err.Error(), "node n1") ||
+		!strings.Contains(err.Error(), "--join") {
 		t.Errorf("the other node says %v", err)
 	}
 }

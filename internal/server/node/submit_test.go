@@ -21,7 +21,8 @@ func TestSubmittedEverywhere(t *testing.T) {
 		nc := c.conn(i)
 		clients.Go(func() { // ends with its last request
 			for n := range changes {
-				ask(t, nc, fmt.Sprintf("es.config.submit.put.s%d", n%stores), fmt.Sprintf(`{"request_id":"r%d","options":{"description":"%d"}}`, n, n))
+				ask(t, nc, fmt.Sprintf("es.config.submit.put.s%d", n%stores),
+					fmt.Sprintf(`{"request_id":"r%d","options":{"description":"%d"}}`, n, n))
 			}
 		})
 	}
@@ -32,7 +33,8 @@ func TestSubmittedEverywhere(t *testing.T) {
 	clients.Wait()
 	for n := range changes {
 		testcluster.Eventually(t, fmt.Sprintf("r%d is done", n), func() error {
-			if said := ask(t, c.conn(n%3), fmt.Sprintf("es.config.read.submission.r%d", n), ""); !strings.Contains(said, api.SubmissionDone) {
+			if said := ask(t, c.conn(n%3),
+				fmt.Sprintf("es.config.read.submission.r%d", n), ""); !strings.Contains(said, api.SubmissionDone) {
 				return fmt.Errorf("%s", said)
 			}
 			return nil

@@ -103,7 +103,9 @@ func (n *Node) setUsersLocked(u *configsvc.Users) {
 		return
 	}
 	n.required.Store(u.Required)
-	next := guard{there: !u.Empty() || u.Required, Required: u.Required, Formed: n.guard.Formed && !u.Decided && u.Required}
+	next := guard{
+		there: !u.Empty() || u.Required, Required: u.Required, Formed: n.guard.Formed && !u.Decided && u.Required,
+	}
 	if next == n.guard {
 		return
 	}
@@ -115,7 +117,8 @@ func (n *Node) setUsersLocked(u *configsvc.Users) {
 		err = os.Remove(path)
 	}
 	if err != nil {
-		n.cfg.Logger.Error("this node may let clients in for a moment when it starts again, before it knows who may use the cluster", "file", path, "error", err)
+		n.cfg.Logger.Error("this node may let clients in for a moment when it starts again, "+
+			"before it knows who may use the cluster", "file", path, "error", err)
 		return
 	}
 	n.guard = next
@@ -150,7 +153,8 @@ func (n *Node) awaitUsers() (stop func()) {
 				return
 			}
 			if err != nil {
-				n.cfg.Logger.Warn("clients wait until it is known who may use the cluster: the configuration has no leader", "error", err)
+				n.cfg.Logger.Warn("clients wait until it is known who may use the cluster: "+
+					"the configuration has no leader", "error", err)
 				continue
 			}
 			n.usersTurn.Lock()
@@ -189,15 +193,18 @@ func (c *Config) exposed() bool { return !c.Insecure && beyondLoopback(c.Listen)
 
 // warnOpen logs a warning if strangers can do harm, unless Config.Insecure is set.
 func (n *Node) warnOpen() {
-	if !n.cfg.Insecure && (!n.cfg.Nodes.Secures() && beyondLoopback(n.cfg.ClusterListen) || !n.cfg.RaftNodes.Secures() && beyondLoopback(n.cfg.RaftListen)) {
-		n.cfg.Logger.Warn("anyone who reaches the ports between nodes can do harm: they do not use TLS", "cluster_listen", n.cfg.ClusterListen, "raft_listen", n.cfg.RaftListen,
-			"hint", "give all nodes one --cluster-secret (quorate auth secret); --insecure confirms that this is intended")
+	if !n.cfg.Insecure && (!n.cfg.Nodes.Secures() && beyondLoopback(n.cfg.ClusterListen) ||
+		!n.cfg.RaftNodes.Secures() && beyondLoopback(n.cfg.RaftListen)) {
+		n.cfg.Logger.Warn("anyone who reaches the ports between nodes can do harm: they do not use TLS",
+			"cluster_listen", n.cfg.ClusterListen, "raft_listen", n.cfg.RaftListen, "hint",
+			"give all nodes one --cluster-secret (quorate auth secret); --insecure confirms that this is intended")
 	}
 	if !n.Exposed() {
 		return
 	}
 	n.cfg.Logger.Warn("ANYONE WHO REACHES THIS NODE MAY DO EVERYTHING: clients need no user", "listen", n.cfg.Listen,
-		"hint", "create users (quorate auth add) and require them (quorate auth require), or start a new cluster with --admin; --insecure confirms that this is intended")
+		"hint", "create users (quorate auth add) and require them (quorate auth require), "+
+			"or start a new cluster with --admin; --insecure confirms that this is intended")
 }
 
 // Guarded reports whether visitors of the node's dashboard need a user.

@@ -39,7 +39,8 @@ func TestManyUsersAtOnce(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
 	defer cancel()
 	dial := func(i int, who nats.Option) (*nats.Conn, error) {
-		return nats.Connect(c.nodes[i%3].ClientURL(), who, nats.MaxReconnects(-1), nats.ReconnectWait(10*time.Millisecond), nats.Timeout(testcluster.Patience))
+		return nats.Connect(c.nodes[i%3].ClientURL(), who, nats.MaxReconnects(-1),
+			nats.ReconnectWait(10*time.Millisecond), nats.Timeout(testcluster.Patience))
 	}
 	nc, err := dial(0, admin)
 	if err != nil {
@@ -55,7 +56,10 @@ func TestManyUsersAtOnce(t *testing.T) {
 	for i := range who {
 		var key string
 		key, who[i] = userKey(t)
-		if _, err := cl.PutUser(ctx, fmt.Sprintf("u%d", i), api.UserPutRequest{Keys: []string{key}, Grants: []api.Grant{{Role: api.Writer, Stores: []string{"orders"}}}}); err != nil {
+		if _, err := cl.PutUser(ctx, fmt.Sprintf("u%d", i), api.UserPutRequest{
+			Keys:   []string{key},
+			Grants: []api.Grant{{Role: api.Writer, Stores: []string{"orders"}}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -73,7 +77,8 @@ func TestManyUsersAtOnce(t *testing.T) {
 				}
 				defer nc.Close()
 				event := []api.NewEvent{{Type: "T"}}
-				if _, err := client.New(nc).Store("orders").Append(ctx, fmt.Sprintf("s-%d", i), event, client.Any); err != nil && i%3 != 0 {
+				if _, err := client.New(nc).Store("orders").
+					Append(ctx, fmt.Sprintf("s-%d", i), event, client.Any); err != nil && i%3 != 0 {
 					t.Errorf("u%d at n%d: %v", i, at+1, err)
 				}
 			})

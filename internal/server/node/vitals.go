@@ -14,7 +14,8 @@ func (n *Node) Vitals() dashboard.Vitals {
 	meters := n.bus.Meters()
 	v := dashboard.Vitals{
 		Serving: n.serving.Load() && !n.stopping.Load(), Revision: n.cfg.Revision,
-		Requests: meters.Requests, Errors: meters.Errors, Appends: meters.Appends, Reads: meters.Reads, LogWrites: n.raft.LogWrites().Snapshot(),
+		Requests: meters.Requests, Errors: meters.Errors, Appends: meters.Appends, Reads: meters.Reads,
+		LogWrites: n.raft.LogWrites().Snapshot(),
 	}
 	v.DiskFree, v.DiskSize = disk.Space(n.cfg.Data)
 	m, times := n.opening.Load(), new(replica.Times) // zeros at first, so that counters exist from the start
@@ -46,7 +47,8 @@ func (n *Node) tallySleepers(m *stores.Manager, v *dashboard.Vitals) {
 	named := m.Sleepers(func(id uint64, sum stores.Sum) {
 		all.Events, all.DiskBytes = all.Events+sum.Events, all.DiskBytes+sum.DiskBytes
 		if charge(id) != overview.NoCharge {
-			all.Subscriptions, all.Lag, all.Parked = all.Subscriptions+sum.Subscriptions, all.Lag+sum.Lag, all.Parked+sum.Parked
+			all.Subscriptions, all.Lag, all.Parked = all.Subscriptions+sum.Subscriptions,
+				all.Lag+sum.Lag, all.Parked+sum.Parked
 			all.Failing += sum.Failing
 		}
 		if charge(id) == overview.IsHome {
@@ -75,5 +77,7 @@ func replicaStates(m *stores.Manager) map[string]int {
 		}
 	}
 	here, copying := m.Replicas()
-	return map[string]int{"open": max(here-damaged-closed, 0), "copying": copying, "damaged": damaged, "not_open": closed}
+	return map[string]int{
+		"open": max(here-damaged-closed, 0), "copying": copying, "damaged": damaged, "not_open": closed,
+	}
 }

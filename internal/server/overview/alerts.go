@@ -76,7 +76,8 @@ func (a *alarms) look(s *Situation) (raised, cleared []api.Alert) {
 			began = p.Since
 		}
 		// A node that has just started does not know how old a problem is, but its alert does.
-		if i := slices.IndexFunc(a.Raised, func(x api.Alert) bool { return sameThing(x, p.Alert) }); i >= 0 && !p.exact && a.Raised[i].Since.Before(began) {
+		if i := slices.IndexFunc(a.Raised, func(x api.Alert) bool { return sameThing(x, p.Alert) }); i >= 0 &&
+			!p.exact && a.Raised[i].Since.Before(began) {
 			began = a.Raised[i].Since
 		}
 		if s.Now.Sub(began) < p.lasts {
@@ -113,7 +114,8 @@ func (a *alarms) look(s *Situation) (raised, cleared []api.Alert) {
 	}
 	raised = (&alarms{Raised: all}).without(a.Raised)
 	slices.SortStableFunc(all, func(x, y api.Alert) int {
-		return cmp.Or(cmp.Compare(slices.Index(api.AlertKinds, x.Kind), slices.Index(api.AlertKinds, y.Kind)), cmp.Compare(x.Subject, y.Subject))
+		return cmp.Or(cmp.Compare(slices.Index(api.AlertKinds, x.Kind), slices.Index(api.AlertKinds, y.Kind)),
+			cmp.Compare(x.Subject, y.Subject))
 	})
 	a.Since, a.Raised = since, all
 	return raised, cleared
@@ -128,7 +130,8 @@ func (a *alarms) backdate(leaders []api.StoreLeader) []api.StoreLeader {
 	}
 	leaders = slices.Clone(leaders)
 	for j := range leaders {
-		if l := &leaders[j]; l.Leader == "" && l.Since.After(a.Raised[i].Since) && slices.Contains(a.Raised[i].Stores, l.Store) {
+		if l := &leaders[j]; l.Leader == "" && l.Since.After(a.Raised[i].Since) &&
+			slices.Contains(a.Raised[i].Stores, l.Store) {
 			l.Since = a.Raised[i].Since
 		}
 	}
@@ -163,14 +166,19 @@ func (a *alarms) without(others []api.Alert) (left []api.Alert) {
 // restart.
 func (s *Situation) silent(kind, node string) bool {
 	_, reported := s.Facts[node]
-	return !slices.Contains([]string{api.AlertNodeLost, api.AlertConcentration, api.AlertClocks}, kind) && slices.ContainsFunc(s.Nodes, func(n api.NodeInfo) bool {
-		return n.Name == node && (n.Up && !reported || !n.Up && s.Now.Sub(n.Seen).Seconds() < s.Limits[api.AlertNodeLost])
-	})
+	return !slices.Contains([]string{api.AlertNodeLost, api.AlertConcentration, api.AlertClocks}, kind) &&
+		slices.ContainsFunc(s.Nodes, func(n api.NodeInfo) bool {
+			return n.Name == node &&
+				(n.Up && !reported || !n.Up && s.Now.Sub(n.Seen).Seconds() < s.Limits[api.AlertNodeLost])
+		})
 }
 
 // aboutStores reports whether there is one problem of the kind, whichever stores it is about.
 func aboutStores(kind string) bool {
-	return slices.Contains([]string{api.AlertNoLeader, api.AlertUnderReplicated, api.AlertMigration, api.AlertVersions, api.AlertDiffering, api.AlertBackup, api.AlertErasure}, kind)
+	return slices.Contains([]string{
+		api.AlertNoLeader, api.AlertUnderReplicated, api.AlertMigration, api.AlertVersions,
+		api.AlertDiffering, api.AlertBackup, api.AlertErasure,
+	}, kind)
 }
 
 func sameThing(a, b api.Alert) bool {

@@ -10,8 +10,13 @@ import (
 )
 
 func calm() Situation {
-	s := Situation{Self: "n1", Limits: Thresholds, Facts: map[string]Facts{}, Clocks: map[string]time.Duration{"n2": time.Second, "n3": -time.Second},
-		Watched: &Watched{Moved: map[string]int{}}}
+	s := Situation{
+		Self:    "n1",
+		Limits:  Thresholds,
+		Facts:   map[string]Facts{},
+		Clocks:  map[string]time.Duration{"n2": time.Second, "n3": -time.Second},
+		Watched: &Watched{Moved: map[string]int{}},
+	}
 	for _, name := range []string{"n1", "n2", "n3"} {
 		s.Nodes = append(s.Nodes, api.NodeInfo{Name: name, Up: true, Version: "0.2.0"})
 		s.Facts[name] = Facts{Free: 50, Total: 100, Certificates: []Certificate{{"server.pem", noon.AddDate(1, 0, 0)}}}
@@ -34,19 +39,29 @@ func TestAlerts(t *testing.T) {
 		after  time.Duration
 		says   string
 	}{
-		api.AlertNodeLost:        {func(s *Situation) { s.Nodes[2].Up = false }, 10 * time.Minute, "quorate cluster replace n3"},
-		api.AlertNoLeader:        {func(s *Situation) { s.Leaders[0].Leader, s.Leaders[0].Since = "", noon }, 30 * time.Second, "no writes are accepted"},
-		api.AlertUnderReplicated: {func(s *Situation) { s.Shortage.Under = []string{"n1-0"} }, 10 * time.Minute, "fewer failures"},
-		api.AlertDamaged:         {func(s *Situation) { s.Facts["n2"] = Facts{Damaged: []string{"orders"}} }, 30 * time.Second, "quorate health"},
-		api.AlertDisk:            {func(s *Situation) { s.Facts["n2"] = Facts{Free: 5, Total: 100} }, 0, "free space"},
-		api.AlertBehind:          {func(s *Situation) { s.Facts["n2"] = Facts{Behind: []string{"orders"}} }, time.Minute, "disk and network"},
-		api.AlertMigration:       {func(s *Situation) { s.Watched.Moved["n1-0"] = 4 }, 0, "leadership keeps moving"},
-		api.AlertVersions:        {func(s *Situation) { s.Nodes[1].Version = "0.1.0" }, 24 * time.Hour, "0.1.0 and 0.2.0"},
-		api.AlertFull:            {func(s *Situation) { s.Facts["n2"] = Facts{Full: true} }, 5 * time.Second, "refuse appends"},
-		api.AlertDiffering:       {func(s *Situation) { s.Facts["n2"] = Facts{Differing: []string{"orders"}} }, 30 * time.Second, "stop writing"},
-		api.AlertTrouble:         {func(s *Situation) { s.Facts["n2"] = Facts{Trouble: "it runs twice"} }, 30 * time.Second, "it runs twice"},
-		api.AlertHub:             {func(s *Situation) { s.Facts["n2"] = Facts{Hub: "refused"} }, time.Minute, "refused"},
-		api.AlertClocks:          {func(s *Situation) { s.Clocks = map[string]time.Duration{"n2": time.Second, "n3": -2 * time.Hour} }, 0, "2h0m0s behind"},
+		api.AlertNodeLost: {func(s *Situation) { s.Nodes[2].Up = false },
+			10 * time.Minute, "quorate cluster replace n3"},
+		api.AlertNoLeader: {func(s *Situation) { s.Leaders[0].Leader, s.Leaders[0].Since = "", noon },
+			30 * time.Second, "no writes are accepted"},
+		api.AlertUnderReplicated: {func(s *Situation) { s.Shortage.Under = []string{"n1-0"} },
+			10 * time.Minute, "fewer failures"},
+		api.AlertDamaged: {func(s *Situation) { s.Facts["n2"] = Facts{Damaged: []string{"orders"}} },
+			30 * time.Second, "quorate health"},
+		api.AlertDisk: {func(s *Situation) { s.Facts["n2"] = Facts{Free: 5, Total: 100} }, 0, "free space"},
+		api.AlertBehind: {func(s *Situation) { s.Facts["n2"] = Facts{Behind: []string{"orders"}} },
+			time.Minute, "disk and network"},
+		api.AlertMigration: {func(s *Situation) { s.Watched.Moved["n1-0"] = 4 }, 0, "leadership keeps moving"},
+		api.AlertVersions:  {func(s *Situation) { s.Nodes[1].Version = "0.1.0" }, 24 * time.Hour, "0.1.0 and 0.2.0"},
+		api.AlertFull: {func(s *Situation) { s.Facts["n2"] = Facts{Full: true} },
+			5 * time.Second, "refuse appends"},
+		api.AlertDiffering: {func(s *Situation) { s.Facts["n2"] = Facts{Differing: []string{"orders"}} },
+			30 * time.Second, "stop writing"},
+		api.AlertTrouble: {func(s *Situation) { s.Facts["n2"] = Facts{Trouble: "it runs twice"} },
+			30 * time.Second, "it runs twice"},
+		api.AlertHub: {func(s *Situation) { s.Facts["n2"] = Facts{Hub: "refused"} }, time.Minute, "refused"},
+		api.AlertClocks: {func(s *Situation) {
+			s.Clocks = map[string]time.Duration{"n2": time.Second, "n3": -2 * time.Hour}
+		}, 0, "2h0m0s behind"},
 		api.AlertZone: {func(s *Situation) {
 			s.Nodes[0].Zone, s.Nodes[1].Zone = "a", "a"
 			s.Watched.Risks = []api.ZoneRisk{{Zone: "a", Stores: 1, First: []string{"orders"}}}
@@ -57,12 +72,16 @@ func TestAlerts(t *testing.T) {
 		api.AlertBackup: {func(s *Situation) {
 			const day = 86400_000
 			s.Watched.Backups = []api.BackupStatus{
-				{Store: "once", Since: noon.AddDate(-1, 0, 0)}, {Store: "orders", EveryMS: day, Since: noon.Add(-37 * time.Hour)},
+				{Store: "once", Since: noon.AddDate(-1, 0, 0)},
+				{Store: "orders", EveryMS: day, Since: noon.Add(-37 * time.Hour)},
 				{Store: "weekly", EveryMS: 7 * day, Since: noon.AddDate(0, 0, -8)},
 			}
 		}, 0, "store orders has had no good backup"},
 		api.AlertErasure: {func(s *Situation) {
-			s.Facts["n1"] = Facts{Unacked: []UnackedErasure{{"orders", "crm", noon.Add(-2 * time.Hour)}, {"young", "crm", noon.Add(-time.Minute)}}}
+			s.Facts["n1"] = Facts{Unacked: []UnackedErasure{
+				{"orders", "crm", noon.Add(-2 * time.Hour)},
+				{"young", "crm", noon.Add(-time.Minute)},
+			}}
 			s.Facts["n2"] = Facts{Unacked: []UnackedErasure{{"orders", "crm", noon.Add(-2 * time.Hour)}}}
 		}, sureAfter, "crm of store orders has owed an erasure"},
 		api.AlertVerification: {func(s *Situation) {
@@ -72,7 +91,9 @@ func TestAlerts(t *testing.T) {
 			s.Nodes[2].Verified, s.Nodes[2].VerifyEveryMS = noon.AddDate(0, 0, -40), 30*day
 		}, 0, "quorate verify --all"},
 		api.AlertCertificate: {func(s *Situation) {
-			s.Facts["n2"] = Facts{Certificates: []Certificate{{"ca.pem", noon.AddDate(1, 0, 0)}, {"server.pem", noon.AddDate(0, 0, 13)}}}
+			s.Facts["n2"] = Facts{
+				Certificates: []Certificate{{"ca.pem", noon.AddDate(1, 0, 0)}, {"server.pem", noon.AddDate(0, 0, 13)}},
+			}
 		}, 0, "server.pem ends"},
 		api.AlertConcentration: {func(s *Situation) {
 			for _, l := range led("n1", 30) {
@@ -99,18 +120,22 @@ func TestAlerts(t *testing.T) {
 			}
 			a.at(s, noon.Add(ElectionTime))
 			more, _ := a.at(s, noon.Add(r.after+ElectionTime))
-			raised = slices.DeleteFunc(append(raised, more...), func(x api.Alert) bool { return x.Kind != kind }) // a lost node has other effects too
-			if len(raised) != 1 || raised[0].Kind != kind || !strings.Contains(raised[0].Text, r.says) || raised[0].Subject == "" || raised[0].Threshold == 0 || raised[0].Value == 0 {
+			// a lost node has other effects too
+			raised = slices.DeleteFunc(append(raised, more...), func(x api.Alert) bool { return x.Kind != kind })
+			if len(raised) != 1 || raised[0].Kind != kind || !strings.Contains(raised[0].Text, r.says) ||
+				raised[0].Subject == "" || raised[0].Threshold == 0 || raised[0].Value == 0 {
 				t.Fatalf("raised %+v", raised)
 			}
-			if told := Summarize([]Problem{{Alert: raised[0]}}, 3); len(told) != 1 || told[0].Title == strings.ReplaceAll(kind, "_", " ") || !strings.HasSuffix(raised[0].Text, told[0].Run) {
+			if told := Summarize([]Problem{{Alert: raised[0]}}, 3); len(told) != 1 ||
+				told[0].Title == strings.ReplaceAll(kind, "_", " ") || !strings.HasSuffix(raised[0].Text, told[0].Run) {
 				t.Errorf("people are told %+v", told)
 			}
 			next := alarms{Since: a.Since, Raised: slices.Clone(a.Raised)} // another node watches from here on
 			if again, cleared := next.at(s, noon.Add(r.after+3*time.Second)); len(again)+len(cleared) > 0 {
 				t.Errorf("told twice: %v, %v", again, cleared)
 			}
-			if _, cleared := next.at(calm(), noon.Add(r.after+4*time.Second)); len(cleared) == 0 || len(next.Raised) > 0 {
+			if _, cleared := next.at(calm(), noon.Add(r.after+4*time.Second)); len(cleared) == 0 ||
+				len(next.Raised) > 0 {
 				t.Errorf("cleared %v, left %v", cleared, next.Raised)
 			}
 		})
@@ -178,7 +203,12 @@ func TestView(t *testing.T) {
 	v.begin(3)
 	var last api.Revision
 	for i := range 50 {
-		l := api.StoreLeader{Store: string(rune('a' + i%7)), Leader: []string{"n1", "n2", ""}[i%3], Term: uint64(i), Members: []string{"n1", "n2"}}
+		l := api.StoreLeader{
+			Store:   string(rune('a' + i%7)),
+			Leader:  []string{"n1", "n2", ""}[i%3],
+			Term:    uint64(i),
+			Members: []string{"n1", "n2"},
+		}
 		l.Dropped = i%11 == 10
 		v.set(l)
 		if i%4 == 0 {
@@ -192,7 +222,9 @@ func TestView(t *testing.T) {
 	}
 	copied.copyFrom(v.get(&last))
 	want, got := v.get(nil), copied.get(nil)
-	if !slices.EqualFunc(want.Stores, got.Stores, func(a, b api.StoreLeader) bool { return same(a, b) && a.Elections == b.Elections }) || want.Revision != got.Revision {
+	if !slices.EqualFunc(want.Stores, got.Stores, func(a, b api.StoreLeader) bool {
+		return same(a, b) && a.Elections == b.Elections
+	}) || want.Revision != got.Revision {
 		t.Errorf("the copy has %+v\nwanted      %+v", got, want)
 	}
 	for _, old := range []api.Revision{{Term: 2, N: 1}, {Term: 4, N: 1}, {Term: 3, N: 1000}} {
@@ -207,7 +239,10 @@ func TestView(t *testing.T) {
 }
 
 func TestASingleZoneIsNoAlert(t *testing.T) {
-	s := Situation{Nodes: []api.NodeInfo{{Name: "n1", Zone: "a"}, {Name: "far", Zone: "b", Reader: true}}, Watched: &Watched{Risks: []api.ZoneRisk{{Zone: "a", Config: true}}}}
+	s := Situation{
+		Nodes:   []api.NodeInfo{{Name: "n1", Zone: "a"}, {Name: "far", Zone: "b", Reader: true}},
+		Watched: &Watched{Risks: []api.ZoneRisk{{Zone: "a", Config: true}}},
+	}
 	if slices.ContainsFunc(s.Problems(), func(p Problem) bool { return p.Kind == api.AlertZone }) {
 		t.Error("it is one")
 	}

@@ -68,7 +68,9 @@ func balance(nodes []nodeState, stores []storeState, slack float64) (moves []api
 		if s.Leader == "" || s.rests {
 			continue
 		}
-		if at := slices.IndexFunc(s.prefer, func(name string) bool { return name == s.Leader || may(s, name) }); at >= 0 && s.prefer[at] != s.Leader {
+		if at := slices.IndexFunc(s.prefer, func(name string) bool {
+			return name == s.Leader || may(s, name)
+		}); at >= 0 && s.prefer[at] != s.Leader {
 			move(s, s.prefer[at], "it is a preferred leader")
 		}
 	}
@@ -130,8 +132,13 @@ func byZones(nodes []nodeState, leads map[string]int, share float64) reason {
 // even moves one leadership for the reason, from a node that leads many to one that leads few, and reports
 // whether it found one. looked counts the stores already examined for each pair of nodes: a store that cannot
 // move between the two will not be able to later.
-func even(stores []storeState, looked map[[2]string]int, leads map[string]int, reason reason, may func(*storeState, string) bool, move func(*storeState, string, string)) bool {
-	byLeads := slices.SortedFunc(maps.Keys(leads), func(a, b string) int { return cmp.Or(leads[b]-leads[a], strings.Compare(a, b)) })
+func even(
+	stores []storeState, looked map[[2]string]int, leads map[string]int, reason reason,
+	may func(*storeState, string) bool, move func(*storeState, string, string),
+) bool {
+	byLeads := slices.SortedFunc(maps.Keys(leads), func(a, b string) int {
+		return cmp.Or(leads[b]-leads[a], strings.Compare(a, b))
+	})
 	for _, from := range byLeads {
 		for _, to := range slices.Backward(byLeads) {
 			pair := [2]string{from, to}

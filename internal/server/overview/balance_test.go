@@ -16,7 +16,8 @@ var noon = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 func led(leader string, n int) (all []storeState) {
 	for i := range n {
 		all = append(all, storeState{StoreLeader: api.StoreLeader{
-			Store: fmt.Sprintf("%s-%d", leader, i), Leader: leader, Members: []string{"n1", "n2", "n3"}, Since: noon.Add(time.Duration(i) * time.Second),
+			Store: fmt.Sprintf("%s-%d", leader, i), Leader: leader, Members: []string{"n1", "n2", "n3"},
+			Since: noon.Add(time.Duration(i) * time.Second),
 		}})
 	}
 	return all
@@ -51,12 +52,17 @@ func TestBalance(t *testing.T) {
 		want   map[string]int
 		moves  int
 	}{
-		{"one each", three, slices.Concat(led("n1", 1), led("n2", 1), led("n3", 1)), map[string]int{"n1": 1, "n2": 1, "n3": 1}, 0},
-		{"a node has come back", three, slices.Concat(led("n1", 2), led("n2", 1)), map[string]int{"n1": 1, "n2": 1, "n3": 1}, 1},
+		{"one each", three, slices.Concat(led("n1", 1), led("n2", 1), led("n3", 1)),
+			map[string]int{"n1": 1, "n2": 1, "n3": 1}, 0},
+		{"a node has come back", three, slices.Concat(led("n1", 2), led("n2", 1)),
+			map[string]int{"n1": 1, "n2": 1, "n3": 1}, 1},
 		{"five on three", three, led("n1", 5), map[string]int{"n1": 2, "n2": 1, "n3": 2}, 3},
-		{"a node restarted", three, slices.Concat(led("n1", 672), led("n2", 335)), map[string]int{"n1": 369, "n2": 335, "n3": 303}, 303},
-		{"an unfit node gets none", []nodeState{{name: "n1"}, {name: "n2", unfit: "it is drained"}, {name: "n3"}}, led("n1", 4), map[string]int{"n1": 2, "n3": 2}, 2},
-		{"nobody is fit", []nodeState{{name: "n1", unfit: "x"}, {name: "n2", unfit: "x"}}, led("n1", 4), map[string]int{"n1": 4}, 0},
+		{"a node restarted", three, slices.Concat(led("n1", 672), led("n2", 335)),
+			map[string]int{"n1": 369, "n2": 335, "n3": 303}, 303},
+		{"an unfit node gets none", []nodeState{{name: "n1"}, {name: "n2", unfit: "it is drained"}, {name: "n3"}},
+			led("n1", 4), map[string]int{"n1": 2, "n3": 2}, 2},
+		{"nobody is fit", []nodeState{{name: "n1", unfit: "x"}, {name: "n2", unfit: "x"}},
+			led("n1", 4), map[string]int{"n1": 4}, 0},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -109,7 +115,10 @@ func TestBalanceIsNeverWorse(t *testing.T) {
 			for _, k := range r.Perm(len(names))[:min(3, len(names))] {
 				members = append(members, names[k])
 			}
-			s := storeState{StoreLeader: api.StoreLeader{Store: fmt.Sprint("s", i), Leader: members[0], Members: members}, rests: r.IntN(5) == 0}
+			s := storeState{
+				StoreLeader: api.StoreLeader{Store: fmt.Sprint("s", i), Leader: members[0], Members: members},
+				rests:       r.IntN(5) == 0,
+			}
 			if r.IntN(8) == 0 {
 				s.Leader = ""
 			}
@@ -130,7 +139,8 @@ func TestBalanceIsNeverWorse(t *testing.T) {
 		for _, m := range moves {
 			i := slices.IndexFunc(stores, func(s storeState) bool { return s.Store == m.Store })
 			to := slices.IndexFunc(all, func(n nodeState) bool { return n.name == m.To })
-			if stores[i].rests || stores[i].Leader != m.From || !slices.Contains(stores[i].Members, m.To) || all[to].unfit != "" {
+			if stores[i].rests || stores[i].Leader != m.From ||
+				!slices.Contains(stores[i].Members, m.To) || all[to].unfit != "" {
 				t.Fatalf("seed %d: %+v of %+v", seed, m, stores[i])
 			}
 			stores[i].Leader = m.To
@@ -150,14 +160,16 @@ func TestLeadershipsSpreadOverZones(t *testing.T) {
 	for count := range 14 {
 		stores := make([]storeState, count)
 		for i := range stores {
-			stores[i].Store, stores[i].Leader, stores[i].Members = fmt.Sprint(i), all[i%6].name, []string{"a1", "a2", "b1", "b2", "c1", "c2"}
+			stores[i].Store, stores[i].Leader, stores[i].Members = fmt.Sprint(i), all[i%6].name,
+				[]string{"a1", "a2", "b1", "b2", "c1", "c2"}
 		}
 		leads := after(stores, balance(all, stores, slack))
 		zones := []int{leads["a1"] + leads["a2"], leads["b1"] + leads["b2"], leads["c1"] + leads["c2"]}
 		if slices.Max(zones)-slices.Min(zones) > 1 {
 			t.Errorf("%d stores are led by %v", count, leads)
 		}
-		if even := (&homeCount{byNode: after(stores, nil)}).isEven(all); even != (len(balance(all, stores, homeSlack)) == 0) {
+		if even := (&homeCount{byNode: after(stores, nil)}).isEven(all); even != (len(balance(all, stores,
+			homeSlack)) == 0) {
 			t.Errorf("%d homes: isEven says %v", count, even)
 		}
 	}

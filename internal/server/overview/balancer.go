@@ -37,7 +37,8 @@ func (b *balancer) run(ctx context.Context) {
 		for {
 			began := time.Now()
 			moves, reason := b.plan(b.asked.Load())
-			if nodes, hindrance := b.nodeStates(false); hindrance == "" && b.s.cfg.Settings().Balance != api.BalanceOff {
+			if nodes, hindrance := b.nodeStates(false); hindrance == "" &&
+				b.s.cfg.Settings().Balance != api.BalanceOff {
 				b.moveHomes(b.s.Homes.look(nodes, &looked))
 			}
 			took := time.Since(began)
@@ -83,7 +84,8 @@ func (b *balancer) move(ctx context.Context, moves []api.Move, count int) bool {
 			refused++
 			continue
 		}
-		b.s.cfg.Logger.Info("a leadership was moved to spread them", "store", m.Store, "from", m.From, "to", m.To, "why", m.Why)
+		b.s.cfg.Logger.Info("a leadership was moved to spread them",
+			"store", m.Store, "from", m.From, "to", m.To, "why", m.Why)
 	}
 	return refused == 0
 }
@@ -157,7 +159,8 @@ func (b *balancer) plan(at bool) (moves []api.Move, reason string) {
 	for _, l := range b.s.table.list() {
 		if l.Store != api.ConfigStore && (at || !passes(l, passing, now)) {
 			r, _ := b.s.cfg.Record(l.Store)
-			stores = append(stores, storeState{StoreLeader: l, prefer: r.Options.Leaders.List(), rests: !at && rests(l, after, now)})
+			stores = append(stores,
+				storeState{StoreLeader: l, prefer: r.Options.Leaders.List(), rests: !at && rests(l, after, now)})
 		}
 	}
 	moves = balance(nodes, stores, slack)
@@ -165,7 +168,8 @@ func (b *balancer) plan(at bool) (moves []api.Move, reason string) {
 		reason = hindrance
 	}
 	b.s.mu.Lock()
-	if slices.ContainsFunc(b.s.alarms.Raised, func(a api.Alert) bool { return a.Kind == api.AlertMigration }) && !at && len(moves) > 0 && reason == "" {
+	if slices.ContainsFunc(b.s.alarms.Raised, func(a api.Alert) bool { return a.Kind == api.AlertMigration }) && !at &&
+		len(moves) > 0 && reason == "" {
 		reason = "leaderships have moved too often; see the alert migration"
 	}
 	b.s.mu.Unlock()
@@ -204,5 +208,7 @@ func (b *balancer) balance(plan bool) *api.BalanceResponse {
 		}
 	}
 	moves = append(append([]api.Move{}, moves...), homes[:min(len(homes), mostHomesListed)]...)
-	return &api.BalanceResponse{Reply: api.Reply{Type: api.TypeBalance}, Planned: plan, Moves: moves, Homes: len(homes), Reason: reason}
+	return &api.BalanceResponse{
+		Reply: api.Reply{Type: api.TypeBalance}, Planned: plan, Moves: moves, Homes: len(homes), Reason: reason,
+	}
 }

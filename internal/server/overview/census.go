@@ -56,7 +56,8 @@ func (s *Service) count(nodes []api.NodeInfo) (*roll, Shortage) {
 		c.roll, c.nodes, c.version, c.due = s.newRoll(nodes, version), present, version, true
 	}
 	if last := c.latest.Load(); last != nil && len(c.found.NoMajority) > 0 { // a node has finished its start
-		moved = moved || !slices.EqualFunc(last.disks, c.roll.disks, func(a, b disk) bool { return !a.behind || b.behind })
+		moved = moved ||
+			!slices.EqualFunc(last.disks, c.roll.disks, func(a, b disk) bool { return !a.behind || b.behind })
 	}
 	missing := len(c.found.Under)+len(c.found.NoMajority) > 0 ||
 		slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return !n.Up }) ||

@@ -32,7 +32,10 @@ func (a *assignments) of(id uint64) string {
 func (a *assignments) with(changes map[uint64]string) *assignments {
 	next := &assignments{Version: a.Version + 1, Spreads: a.Spreads, Stores: make(map[string][]uint64)}
 	for node, ids := range a.Stores {
-		next.Stores[node] = slices.DeleteFunc(slices.Clone(ids), func(id uint64) bool { _, changed := changes[id]; return changed })
+		next.Stores[node] = slices.DeleteFunc(slices.Clone(ids), func(id uint64) bool {
+			_, changed := changes[id]
+			return changed
+		})
 	}
 	for id, node := range changes {
 		next.Stores[node] = append(next.Stores[node], id)

@@ -92,7 +92,9 @@ func (h *Homes) counted(replicas *roll) *homeCount {
 			return c
 		}
 	}
-	c := &homeCount{roll: replicas, assigned: assigned, byNode: make(map[string]int), here: make([]Charge, h.s.cfg.Version()+1)}
+	c := &homeCount{
+		roll: replicas, assigned: assigned, byNode: make(map[string]int), here: make([]Charge, h.s.cfg.Version()+1),
+	}
 	for r := range h.s.cfg.Records("") {
 		if r.ID >= uint64(len(c.here)) { // created during the pass
 			continue
@@ -253,7 +255,8 @@ func (h *Homes) forgetDeleted(assigned *assignments, changes map[uint64]string) 
 func (h *Homes) inherit(ctx context.Context) {
 	askEach(ctx, h.s.cfg.Nodes(), func(ctx context.Context, n api.NodeInfo) {
 		var a homeAnswer
-		if n.ServerID == h.s.cfg.Server || h.s.ask(ctx, n.ServerID, AskHomes, homeQuestion{}, &a) != nil || a.Assignments == nil {
+		if n.ServerID == h.s.cfg.Server || h.s.ask(ctx, n.ServerID, AskHomes, homeQuestion{}, &a) != nil ||
+			a.Assignments == nil {
 			return
 		}
 		h.change.Lock()
@@ -279,7 +282,8 @@ type homeLook struct {
 // only once in a while, and only after they have changed.
 func (h *Homes) look(nodes []nodeState, last *homeLook) []api.Move {
 	same := slices.Equal(last.nodes, nodes)
-	if same && time.Since(last.at) < min(seldomLook, h.s.cfg.Settings().BalanceAfter()) || h.s.notAmong(h.s.table.awake()) <= 0 {
+	if same && time.Since(last.at) < min(seldomLook, h.s.cfg.Settings().BalanceAfter()) ||
+		h.s.notAmong(h.s.table.awake()) <= 0 {
 		return nil
 	}
 	replicas, _ := h.s.count(h.s.cfg.Nodes())
@@ -315,7 +319,8 @@ func (h *Homes) plan(nodes []nodeState) (moves []api.Move, final bool) {
 		}
 		seen, known := h.s.table.leaderOf(r.Store)
 		prefer := r.Options.Leaders.List()
-		stores = append(stores, storeState{StoreLeader: l, rests: known && !seen.Asleep || slices.Contains(prefer, l.Leader)})
+		stores = append(stores,
+			storeState{StoreLeader: l, rests: known && !seen.Asleep || slices.Contains(prefer, l.Leader)})
 	}
 	return balance(nodes, stores, homeSlack), h.s.table.awake() <= 1
 }
@@ -335,7 +340,9 @@ func (c *homeCount) isEven(nodes []nodeState) bool {
 	share := float64(all) / float64(fit) * (1 + homeSlack)
 	for _, reason := range []reason{byNodes(c.byNode, share), byZones(nodes, c.byNode, share)} {
 		for _, from := range nodes {
-			if slices.ContainsFunc(nodes, func(to nodeState) bool { return to.unfit == "" && reason(from.name, to.name) != "" }) {
+			if slices.ContainsFunc(nodes, func(to nodeState) bool {
+				return to.unfit == "" && reason(from.name, to.name) != ""
+			}) {
 				return false
 			}
 		}

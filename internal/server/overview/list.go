@@ -26,7 +26,9 @@ func (s *Service) Complete(res *api.LeadersResponse, r api.LeadersRequest) {
 	}
 	switch {
 	case r.Store != "":
-		res.Stores = slices.DeleteFunc(slices.Clone(res.Stores), func(l api.StoreLeader) bool { return l.Store != r.Store })
+		res.Stores = slices.DeleteFunc(slices.Clone(res.Stores), func(l api.StoreLeader) bool {
+			return l.Store != r.Store
+		})
 		if record, ok := s.cfg.Record(r.Store); ok && len(res.Stores) == 0 && !res.Changes && !r.Awake {
 			res.Stores = append(res.Stores, s.describe(&record, replicas, true))
 		}

@@ -60,7 +60,8 @@ func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
 		}
 		if !c.continuesWithout(&r, serverID, true) {
 			loss.Stopped++
-			loss.Recoverable = loss.Recoverable || len(copies.Sound)+len(copies.Moved)+len(copies.Damaged)+len(copies.Partial) > 0
+			loss.Recoverable = loss.Recoverable ||
+				len(copies.Sound)+len(copies.Moved)+len(copies.Damaged)+len(copies.Partial) > 0
 		}
 	}
 	return loss

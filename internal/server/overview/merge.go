@@ -154,7 +154,8 @@ func (s *Service) setLeader(w *watcher, l api.StoreLeader, incarnation uint64, n
 	if !changed {
 		return
 	}
-	if before := cmp.Or(old.Leader, old.Previous); known && !old.Asleep && l.Reason != api.ReasonWake && l.Leader != "" && before != "" && before != l.Leader {
+	if before := cmp.Or(old.Leader, old.Previous); known && !old.Asleep && l.Reason != api.ReasonWake &&
+		l.Leader != "" && before != "" && before != l.Leader {
 		m := w.moved[l.Store]
 		if m.incarnation != incarnation {
 			m = moves{incarnation: incarnation}
@@ -163,6 +164,7 @@ func (s *Service) setLeader(w *watcher, l api.StoreLeader, incarnation uint64, n
 		w.moved[l.Store] = m
 	}
 	s.cfg.Publish([]string{api.ClusterStore, api.ClassEvent, "leadership", l.Store}, &api.LeadershipEvent{
-		Type: api.TypeLeadershipEvent, ID: nuid.Next(), Time: now.UTC(), StoreLeader: s.Homes.name(l), Revision: revision,
+		Type: api.TypeLeadershipEvent, ID: nuid.Next(), Time: now.UTC(),
+		StoreLeader: s.Homes.name(l), Revision: revision,
 	})
 }

@@ -100,7 +100,9 @@ func (m *mover) step(ctx context.Context, epoch uint64) *api.Spreading {
 	} else if hindrance == "" && t.known {
 		t.replicas += m.begin(ctx, t, epoch)
 	}
-	p := &api.Spreading{Left: t.replicas, Moved: max(m.begun-t.replicas, 0), ToCome: make(map[string]int), Reason: hindrance}
+	p := &api.Spreading{
+		Left: t.replicas, Moved: max(m.begun-t.replicas, 0), ToCome: make(map[string]int), Reason: hindrance,
+	}
 	for _, move := range m.plan {
 		for _, node := range move.To {
 			p.Left++
@@ -198,7 +200,8 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 	case slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Version != nodes[0].Version }):
 		hindrance = "none moves until all nodes run the same version"
 	case wait > 0 && !asked:
-		hindrance = fmt.Sprintf("they begin in %v, when every node has been up for %v, or at once with quorate cluster balance", wait.Round(time.Second), settings.BalanceAfter())
+		hindrance = fmt.Sprintf("they begin in %v, when every node has been up for %v, "+
+			"or at once with quorate cluster balance", wait.Round(time.Second), settings.BalanceAfter())
 	}
 	return takes, hindrance
 }
@@ -249,7 +252,8 @@ func (s *Service) transit(written uint64) transit {
 		}
 	}
 	maps.Copy(t.unsettled, stuck)
-	t.stores, t.replicas = len(t.unsettled)-len(stuck), len(slices.DeleteFunc(joining, func(id uint64) bool { return stuck[id] }))
+	t.stores, t.replicas = len(t.unsettled)-len(stuck),
+		len(slices.DeleteFunc(joining, func(id uint64) bool { return stuck[id] }))
 	return t
 }
 

@@ -90,7 +90,9 @@ func Electing(l api.StoreLeader, now time.Time) bool {
 func (s *Situation) Problems() (all []Problem) {
 	add := func(kind, subject string, stores []string, text, run string) *Problem {
 		lasts := time.Duration(s.Limits[kind] * float64(time.Second))
-		all = append(all, Problem{Alert: api.Alert{Kind: kind, Subject: subject, Stores: stores, Text: text, Run: run}, lasts: lasts})
+		all = append(all, Problem{
+			Alert: api.Alert{Kind: kind, Subject: subject, Stores: stores, Text: text, Run: run}, lasts: lasts,
+		})
 		return &all[len(all)-1]
 	}
 	measured := func(p *Problem, value float64) { p.Value, p.lasts = value, 0 }
@@ -134,14 +136,17 @@ func (s *Situation) down(add adder) {
 		if n.Up {
 			continue
 		}
-		text, run := "the node is down: start it again. Other nodes lead its stores meanwhile. If its disk is lost, start it with an empty one, and then:", "quorate cluster replace "+n.Name
+		text, run := "the node is down: start it again. Other nodes lead its stores meanwhile. "+
+			"If its disk is lost, start it with an empty one, and then:", "quorate cluster replace "+n.Name
 		switch {
 		case slices.Contains(s.GivenUp, n.Name):
 			text = "the cluster was recovered without this node's disk: start the node with an empty one, and then:"
 		case n.Reader:
-			text = "the reader is down or cut off: start it again, or check its network. No write waits for it. If its disk is lost, start it with an empty one, and then:"
+			text = "the reader is down or cut off: start it again, or check its network. No write waits for it. " +
+				"If its disk is lost, start it with an empty one, and then:"
 		case !isMajority(s.votersUp(), len(Voters(s.Nodes))):
-			text, run = "this node and most others are down: start them again, in any order. Stores without a majority of their replicas take no writes. If the disks are lost, see docs/recovering.md", ""
+			text, run = "this node and most others are down: start them again, in any order. Stores without a "+
+				"majority of their replicas take no writes. If the disks are lost, see docs/recovering.md", ""
 		}
 		p := add(api.AlertNodeLost, n.Name, nil, text, run)
 		p.Since, p.Details = n.Seen, []Detail{{n.Name, n.Note, n.Seen}}
@@ -161,7 +166,9 @@ func (s *Situation) lost() []string {
 	if !s.OnlyHere {
 		return s.Shortage.Lost
 	}
-	return slices.DeleteFunc(slices.Clone(s.Shortage.Lost), func(name string) bool { return !includes(s.Shortage.Here, name) })
+	return slices.DeleteFunc(slices.Clone(s.Shortage.Lost), func(name string) bool {
+		return !includes(s.Shortage.Here, name)
+	})
 }
 
 func (s *Situation) leaderless(add adder) {
@@ -185,7 +192,8 @@ func (s *Situation) leaderless(add adder) {
 		details = append(details, Detail{Name: name, Since: s.Shortage.Since})
 	}
 	if len(names)+count > 0 {
-		text := "no writes are accepted there until a majority of the replicas is up and sound: start the nodes that are down; if none is, see docs/recovering.md#stores-that-are-lost"
+		text := "no writes are accepted there until a majority of the replicas is up and sound: " +
+			"start the nodes that are down; if none is, see docs/recovering.md#stores-that-are-lost"
 		if lost := s.lost(); len(lost) >= len(names)+count {
 			text = "too many of their replicas are lost for good: " + LostAdvice
 		} else if len(lost) > 0 {
@@ -205,7 +213,9 @@ func (s *Situation) reported(add adder, measured func(*Problem, float64)) {
 	for _, name := range slices.Sorted(maps.Keys(off)) {
 		if d := off[name]; d.Abs().Seconds() >= s.Limits[api.AlertClocks] && d != 0 {
 			is := map[bool]string{true: "ahead of", false: "behind"}[d > 0]
-			measured(add(api.AlertClocks, name, nil, fmt.Sprintf("its clock is %s %s those of the others: set it, and keep it synchronized. On that machine:", d.Abs().Round(time.Second), is), "timedatectl"), d.Abs().Seconds())
+			measured(add(api.AlertClocks, name, nil, fmt.Sprintf("its clock is %s %s those of the others: "+
+				"set it, and keep it synchronized. On that machine:", d.Abs().Round(time.Second), is), "timedatectl"),
+				d.Abs().Seconds())
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Facts)) {
@@ -217,29 +227,39 @@ func (s *Situation) reported(add adder, measured func(*Problem, float64)) {
 			add(api.AlertTrouble, name, nil, f.Trouble, "")
 		}
 		if f.Full {
-			add(api.AlertFull, name, nil, "its data disk is below its reserve. Stores refuse appends once most of their disks are; deletes and truncations work while the reserve lasts. Enlarge it, or free space: see docs/failures.md#a-full-disk", "")
+			add(api.AlertFull, name, nil, "its data disk is below its reserve. Stores refuse appends once most "+
+				"of their disks are; deletes and truncations work while the reserve lasts. Enlarge it, or free space: "+
+				"see docs/failures.md#a-full-disk", "")
 		}
 		if damaged := slices.Concat(f.Damaged, f.DamagedAlone); len(damaged) > 0 {
-			text, run := "replicas there are damaged, and not repaired yet. Other nodes serve them meanwhile. To see what prevents the repair, run this on that machine:", "quorate health"
+			text, run := "replicas there are damaged, and not repaired yet. Other nodes serve them meanwhile. "+
+				"To see what prevents the repair, run this on that machine:", "quorate health"
 			if len(f.DamagedAlone) > 0 {
-				text, run = "replicas there are damaged, and "+Some(f.DamagedAlone)+" cannot be repaired for lack of another one: see docs/verifying.md#if-no-replica-is-sound", ""
+				text, run = "replicas there are damaged, and "+Some(f.DamagedAlone)+
+					" cannot be repaired for lack of another one: see docs/verifying.md#if-no-replica-is-sound", ""
 			}
 			add(api.AlertDamaged, name, damaged, text, run).Details = s.reasons(damaged)
 		}
-		differing = append(differing, slices.DeleteFunc(slices.Clone(f.Differing), func(store string) bool { return includes(f.DamagedAlone, store) })...)
+		differing = append(differing, slices.DeleteFunc(slices.Clone(f.Differing), func(store string) bool {
+			return includes(f.DamagedAlone, store)
+		})...)
 		if f.Hub != "" {
 			add(api.AlertHub, name, nil, "it does not serve the hub's clients: "+f.Hub, "").Since = f.HubSince
 		}
 		if used := f.used(); f.Total > 0 && used >= s.Limits[api.AlertDisk] {
-			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; enlarge it, or free space: see docs/failures.md#a-full-disk", used), ""), used)
+			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; "+
+				"enlarge it, or free space: see docs/failures.md#a-full-disk", used), ""), used)
 		}
 		if c, left := f.nextEnd(s.Now); left.Seconds() < s.Limits[api.AlertCertificate] {
-			measured(add(api.AlertCertificate, name, nil, fmt.Sprintf("its certificate %s ends at %s, and is refused from then on: renew it, see docs/tls.md", c.Name, c.Until.UTC().Format(time.DateTime)), ""), left.Seconds())
+			measured(add(api.AlertCertificate, name, nil,
+				fmt.Sprintf("its certificate %s ends at %s, and is refused from then on: renew it, see docs/tls.md",
+					c.Name, c.Until.UTC().Format(time.DateTime)), ""), left.Seconds())
 		}
 	}
 	slices.Sort(differing)
 	if len(differing) > 0 {
-		add(api.AlertDiffering, "", slices.Compact(differing), "no majority of their replicas agrees, or none is sound: stop writing to them, and see docs/verifying.md#replicas-that-differ", "")
+		add(api.AlertDiffering, "", slices.Compact(differing), "no majority of their replicas agrees, "+
+			"or none is sound: stop writing to them, and see docs/verifying.md#replicas-that-differ", "")
 	}
 }
 
@@ -251,10 +271,13 @@ func (s *Situation) own(add adder) {
 	case o.Unready != "":
 		add(notReady, s.Self, nil, o.Unready, "")
 	case f.Trouble != "": // already reported as the reason
-	case slices.ContainsFunc(s.Leaders, func(l api.StoreLeader) bool { return l.Store == api.ConfigStore && l.Leader == "" }):
+	case slices.ContainsFunc(s.Leaders, func(l api.StoreLeader) bool {
+		return l.Store == api.ConfigStore && l.Leader == ""
+	}):
 		add(notReady, s.Self, nil, "the config store has no leader: too few members are up", "")
 	case len(closed) > 0:
-		add(notReady, s.Self, nil, fmt.Sprintf("%s not open: that of store %s, %s", english.GroupedCount(len(closed), "replica"), closed[0], o.Why[closed[0]]), "")
+		add(notReady, s.Self, nil, fmt.Sprintf("%s not open: that of store %s, %s",
+			english.GroupedCount(len(closed), "replica"), closed[0], o.Why[closed[0]]), "")
 	}
 	for _, text := range o.Warnings {
 		add(misfit, "", nil, text, "")
@@ -263,23 +286,30 @@ func (s *Situation) own(add adder) {
 		add(unknown, "", nil, o.Refusal, "")
 	}
 	if len(o.Closed) > 0 {
-		add(notOpen, s.Self, o.Closed, "other nodes answer for them meanwhile, and the node tries again by itself, about once a minute", "").Details = s.reasons(o.Closed)
+		add(notOpen, s.Self, o.Closed,
+			"other nodes answer for them meanwhile, and the node tries again by itself, about once a minute",
+			"").Details = s.reasons(o.Closed)
 	}
 	if o.Exposed {
-		add(exposed, s.Self, nil, "clients need no user. docs/users.md explains how to create users and require them. If this is intended, start the nodes with --insecure", "")
+		add(exposed, s.Self, nil, "clients need no user. docs/users.md explains how to create users and require them. "+
+			"If this is intended, start the nodes with --insecure", "")
 	}
 	for _, n := range s.Nodes {
 		if n.Copying > n.Lost {
 			var stores []string
 			if n.Name == s.Self {
-				stores = slices.DeleteFunc(slices.Clone(o.Arriving), func(name string) bool { return includes(s.Shortage.Lost, name) })
+				stores = slices.DeleteFunc(slices.Clone(o.Arriving), func(name string) bool {
+					return includes(s.Shortage.Lost, name)
+				})
 			}
 			p := add(copying, n.Name, stores, "nothing to do: other nodes serve them until they have arrived", "")
 			p.Details = []Detail{{Name: n.Name, Text: english.GroupedCount(n.Copying-n.Lost, "replica")}}
 		}
 	}
 	for _, n := range o.Strangers {
-		add(strangers, n.Name, nil, "a new node waits to be let in. If it replaces a lost disk, use replace instead of add:", "quorate cluster add "+n.Name)
+		add(strangers, n.Name, nil,
+			"a new node waits to be let in. If it replaces a lost disk, use replace instead of add:",
+			"quorate cluster add "+n.Name)
 	}
 }
 
@@ -298,14 +328,18 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 	for _, n := range s.Nodes {
 		versions[n.Version] = true
 		if behind := s.Facts[n.Name].Behind; n.Up && (len(behind) > 0 || n.LagMS > readerBehind.Milliseconds()) {
-			add(api.AlertBehind, n.Name, behind, "replicas there are far behind their leaders: check its disk and network", "")
+			add(api.AlertBehind, n.Name, behind,
+				"replicas there are far behind their leaders: check its disk and network", "")
 		} else if owed := s.owed(n.Name); n.Up && len(owed) > 0 {
-			add(api.AlertBehind, n.Name, owed, "stores that slept while it was down are still catching up there: stop no other node until this ends", "")
+			add(api.AlertBehind, n.Name, owed,
+				"stores that slept while it was down are still catching up there: stop no other node until this ends",
+				"")
 		}
 	}
 	delete(versions, "")
 	if len(versions) > 1 {
-		add(api.AlertVersions, "", nil, fmt.Sprintf("nodes run %s; finish the upgrade", strings.Join(slices.Sorted(maps.Keys(versions)), " and ")), "")
+		add(api.AlertVersions, "", nil, fmt.Sprintf("nodes run %s; finish the upgrade",
+			strings.Join(slices.Sorted(maps.Keys(versions)), " and ")), "")
 	}
 	var moving []string
 	counted := 0
@@ -322,15 +356,20 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 	}
 	slices.Sort(moving)
 	if under := s.Shortage.Under; len(under) > 0 {
-		add(api.AlertUnderReplicated, "", under, "they tolerate fewer failures than they should: start or replace the nodes that are down, and wait for replicas that are being copied", "")
+		add(api.AlertUnderReplicated, "", under, "they tolerate fewer failures than they should: "+
+			"start or replace the nodes that are down, and wait for replicas that are being copied", "")
 	}
 	if len(moving) > 0 {
-		measured(add(api.AlertMigration, "", moving, "leadership keeps moving: look for a node that is slow, restarts, or has a bad network", ""), 0)
+		measured(add(api.AlertMigration, "", moving,
+			"leadership keeps moving: look for a node that is slow, restarts, or has a bad network", ""), 0)
 	}
 	share := float64(counted) / float64(max(s.votersUp(), 1))
 	for _, n := range s.Nodes {
-		if more := float64(leads[n.Name]); s.votersUp() > 1 && more >= s.Limits[api.AlertConcentration]*share && more >= share+concentrationLeast {
-			p := add(api.AlertConcentration, n.Name, nil, fmt.Sprintf("it leads %d of %d stores. To see what would move, and what prevents it:", leads[n.Name], counted), "quorate cluster balance --plan")
+		if more := float64(leads[n.Name]); s.votersUp() > 1 && more >= s.Limits[api.AlertConcentration]*share &&
+			more >= share+concentrationLeast {
+			p := add(api.AlertConcentration, n.Name, nil,
+				fmt.Sprintf("it leads %d of %d stores. To see what would move, and what prevents it:",
+					leads[n.Name], counted), "quorate cluster balance --plan")
 			p.Value, p.lasts = more/share, concentrationFor
 		}
 	}
@@ -356,8 +395,10 @@ func (s *Situation) zones(add adder) {
 	}
 	for _, risk := range s.Watched.Risks {
 		if slices.ContainsFunc(Voters(s.Nodes), func(n api.NodeInfo) bool { return n.Zone != risk.Zone }) {
-			text := risk.Text() + ". Each zone must have fewer than half of the nodes, and of each store's replicas; docs/zones.md lists the causes. To see what moving replicas can change:"
-			add(api.AlertZone, "zone "+risk.Zone, nil, text, "quorate cluster balance --plan").Value = float64(risk.Stores)
+			text := risk.Text() + ". Each zone must have fewer than half of the nodes, and of each store's replicas; " +
+				"docs/zones.md lists the causes. To see what moving replicas can change:"
+			add(api.AlertZone, "zone "+risk.Zone, nil, text,
+				"quorate cluster balance --plan").Value = float64(risk.Stores)
 		}
 	}
 }
@@ -375,7 +416,8 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 		}
 	}
 	if len(late) > 0 {
-		text := fmt.Sprintf("store %s has had no good backup of its changes since %s UTC, and one is expected every %s: check the backup job; see docs/backup.md#know-when-it-fails",
+		text := fmt.Sprintf("store %s has had no good backup of its changes since %s UTC, "+
+			"and one is expected every %s: check the backup job; see docs/backup.md#know-when-it-fails",
 			worst.Store, worst.Since.UTC().Format(time.DateTime), worst.Every())
 		measured(add(api.AlertBackup, "", late, text, ""), worst.Intervals(s.Now))
 	}
@@ -395,7 +437,9 @@ func (s *Situation) unackedErasures(add adder) {
 	if len(late) == 0 {
 		return
 	}
-	slices.SortFunc(late, func(a, b UnackedErasure) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Store, b.Store)) })
+	slices.SortFunc(late, func(a, b UnackedErasure) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Store, b.Store))
+	})
 	var stores []string
 	for _, d := range late {
 		if !slices.Contains(stores, d.Store) {
@@ -403,7 +447,8 @@ func (s *Situation) unackedErasures(add adder) {
 		}
 	}
 	worst := late[0]
-	text := fmt.Sprintf("%s of store %s has owed an erasure since %s UTC, and may still have the data: start or repair it, or delete its subscription if it is out of use. To list the followers:",
+	text := fmt.Sprintf("%s of store %s has owed an erasure since %s UTC, and may still have the data: "+
+		"start or repair it, or delete its subscription if it is out of use. To list the followers:",
 		worst.Subscription, worst.Store, worst.Since.UTC().Format(time.DateTime))
 	p := add(api.AlertErasure, "", stores, text, "quorate stream erased "+worst.Store)
 	p.Since, p.lasts = worst.Since, sureAfter
@@ -414,8 +459,11 @@ func (s *Situation) patrols(add adder, measured func(*Problem, float64)) {
 	for _, n := range s.Nodes {
 		// Allow a moment for the node's report to arrive.
 		age, every := s.Now.Sub(n.Verified)-sureAfter, time.Duration(n.VerifyEveryMS)*time.Millisecond
-		if intervals := float64(age) / float64(every); n.Up && every > 0 && intervals >= s.Limits[api.AlertVerification] {
-			text := fmt.Sprintf("a replica there has not been verified since %s UTC: the node was down for long, or its patrol cannot keep up with --verify-every. To catch up:", n.Verified.UTC().Format(time.DateTime))
+		if intervals := float64(age) / float64(every); n.Up && every > 0 &&
+			intervals >= s.Limits[api.AlertVerification] {
+			text := fmt.Sprintf("a replica there has not been verified since %s UTC: "+
+				"the node was down for long, or its patrol cannot keep up with --verify-every. To catch up:",
+				n.Verified.UTC().Format(time.DateTime))
 			measured(add(api.AlertVerification, n.Name, nil, text, "quorate verify --all"), intervals)
 		}
 	}

@@ -51,10 +51,12 @@ func (s *Service) inherit(ctx context.Context) {
 
 func (s *Service) announce(state string, alerts []api.Alert, publish bool) {
 	for _, a := range alerts {
-		s.cfg.Logger.Warn("an alert is "+state, "kind", a.Kind, "subject", a.Subject, "stores", a.Stores, "text", a.Text)
+		s.cfg.Logger.Warn("an alert is "+state,
+			"kind", a.Kind, "subject", a.Subject, "stores", a.Stores, "text", a.Text)
 		if publish {
 			s.cfg.Publish([]string{api.ClusterStore, api.ClassEvent, "alert", a.Kind}, &api.AlertEvent{
-				Type: api.TypeAlertEvent, ID: nuid.Next(), Time: s.cfg.Now().UTC(), State: state, Alert: a, By: s.cfg.Self,
+				Type: api.TypeAlertEvent, ID: nuid.Next(), Time: s.cfg.Now().UTC(),
+				State: state, Alert: a, By: s.cfg.Self,
 			})
 		}
 	}

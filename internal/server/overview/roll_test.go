@@ -39,20 +39,24 @@ func TestStanding(t *testing.T) {
 		want     string // "majority", "none" or "lost"
 		needs    string // the disks without which it ends
 	}{
-		"healthy":                    {"a b c", []disk{up("a", asRecorded), up("b", asRecorded), up("c", asRecorded)}, false, "majority", ""},
-		"two nodes are down":         {"a b c", []disk{up("a", asRecorded), down("b"), down("c")}, false, "none", ""},
-		"one down, one damaged":      {"a b c", []disk{up("a", asRecorded), up("b", damaged), down("c")}, false, "none", "a c"},
-		"one down, one joining":      {"a b c", []disk{up("a", votes("a c old")), up("b", joins), down("c")}, false, "none", "a c"},
-		"the only node is down":      {"c", []disk{up("a", asRecorded), down("c")}, false, "none", "c"},
-		"the only one is damaged":    {"c", []disk{up("a", asRecorded), up("c", damaged)}, false, "none", "c"},
-		"the only disk is replaced":  {"c", []disk{up("a", asRecorded), up("c", joins)}, true, "lost", ""},
-		"its new disk is starting":   {"c", []disk{up("a", asRecorded), starting("c")}, true, "none", "c"},
-		"one of two is replaced":     {"a c", []disk{up("a", votes("a old")), up("c", joins)}, true, "lost", "a"},
-		"recovered":                  {"a b c", []disk{up("a", votes("a"))}, true, "majority", "a"},
-		"moving":                     {"a", []disk{up("a", joins), up("c", votes("c"))}, false, "majority", "c"},
-		"moving, source not heard":   {"a", []disk{up("a", joins), starting("c")}, false, "majority", "c"},
-		"moving, source is down":     {"a", []disk{up("a", joins), down("c")}, false, "none", "c"},
-		"a replica missed its leave": {"a b", []disk{up("a", asRecorded), down("b"), up("c", votes("a b c"))}, false, "none", "a b"},
+		"healthy": {"a b c",
+			[]disk{up("a", asRecorded), up("b", asRecorded), up("c", asRecorded)}, false, "majority", ""},
+		"two nodes are down": {"a b c", []disk{up("a", asRecorded), down("b"), down("c")}, false, "none", ""},
+		"one down, one damaged": {"a b c",
+			[]disk{up("a", asRecorded), up("b", damaged), down("c")}, false, "none", "a c"},
+		"one down, one joining": {"a b c",
+			[]disk{up("a", votes("a c old")), up("b", joins), down("c")}, false, "none", "a c"},
+		"the only node is down":     {"c", []disk{up("a", asRecorded), down("c")}, false, "none", "c"},
+		"the only one is damaged":   {"c", []disk{up("a", asRecorded), up("c", damaged)}, false, "none", "c"},
+		"the only disk is replaced": {"c", []disk{up("a", asRecorded), up("c", joins)}, true, "lost", ""},
+		"its new disk is starting":  {"c", []disk{up("a", asRecorded), starting("c")}, true, "none", "c"},
+		"one of two is replaced":    {"a c", []disk{up("a", votes("a old")), up("c", joins)}, true, "lost", "a"},
+		"recovered":                 {"a b c", []disk{up("a", votes("a"))}, true, "majority", "a"},
+		"moving":                    {"a", []disk{up("a", joins), up("c", votes("c"))}, false, "majority", "c"},
+		"moving, source not heard":  {"a", []disk{up("a", joins), starting("c")}, false, "majority", "c"},
+		"moving, source is down":    {"a", []disk{up("a", joins), down("c")}, false, "none", "c"},
+		"a replica missed its leave": {"a b",
+			[]disk{up("a", asRecorded), down("b"), up("c", votes("a b c"))}, false, "none", "a b"},
 	} {
 		r, c := api.StoreRecord{Store: "s", ID: 1, Members: strings.Fields(row.members)}, roll{disks: row.disks}
 		if row.stranded {
@@ -82,18 +86,24 @@ func TestStanding(t *testing.T) {
 		disks   []disk
 		ends    bool
 	}{
-		"the others are sound":          {"a b x", []disk{up("a", asRecorded), up("b", asRecorded), down("x")}, false},
-		"another one is down":           {"a b x", []disk{up("a", asRecorded), died("b", asRecorded), down("x")}, true},
-		"another one may be damaged":    {"a b x", []disk{up("a", asRecorded), up("b", suspect), down("x")}, true},
-		"another one does not report":   {"a b x", []disk{up("a", asRecorded), starting("b"), down("x")}, true},
-		"it has no replica":             {"a b c", []disk{up("a", asRecorded), down("b"), down("c"), down("x")}, false},
-		"it was never named":            {"a b c", []disk{up("a", votes("a b")), down("b"), up("c", joins), down("x")}, false},
-		"it was named once":             {"a b c", []disk{up("a", votes("a b")), down("b"), up("c", joins), down("x")}, true},
-		"the move had four voters":      {"a b y", []disk{up("a", four), up("b", four), died("x", votes("a b x")), died("y", joins)}, true},
-		"one replica knows of them":     {"a b x", []disk{up("a", four), up("b", votes("a b y")), died("x", joins), died("y", votes("a b y"))}, true},
-		"the move had not got so far":   {"a b x", []disk{up("a", votes("a b y")), up("b", votes("a b y")), died("x", joins), down("y")}, false},
-		"the others are between steps":  {"a b y", []disk{up("a", four), up("b", asRecorded), up("y", four), down("x")}, false},
-		"a replica missed its leave":    {"a b x", []disk{up("a", asRecorded), up("b", asRecorded), up("c", votes("c x y")), down("x")}, false},
+		"the others are sound":        {"a b x", []disk{up("a", asRecorded), up("b", asRecorded), down("x")}, false},
+		"another one is down":         {"a b x", []disk{up("a", asRecorded), died("b", asRecorded), down("x")}, true},
+		"another one may be damaged":  {"a b x", []disk{up("a", asRecorded), up("b", suspect), down("x")}, true},
+		"another one does not report": {"a b x", []disk{up("a", asRecorded), starting("b"), down("x")}, true},
+		"it has no replica":           {"a b c", []disk{up("a", asRecorded), down("b"), down("c"), down("x")}, false},
+		"it was never named": {"a b c",
+			[]disk{up("a", votes("a b")), down("b"), up("c", joins), down("x")}, false},
+		"it was named once": {"a b c", []disk{up("a", votes("a b")), down("b"), up("c", joins), down("x")}, true},
+		"the move had four voters": {"a b y",
+			[]disk{up("a", four), up("b", four), died("x", votes("a b x")), died("y", joins)}, true},
+		"one replica knows of them": {"a b x",
+			[]disk{up("a", four), up("b", votes("a b y")), died("x", joins), died("y", votes("a b y"))}, true},
+		"the move had not got so far": {"a b x",
+			[]disk{up("a", votes("a b y")), up("b", votes("a b y")), died("x", joins), down("y")}, false},
+		"the others are between steps": {"a b y",
+			[]disk{up("a", four), up("b", asRecorded), up("y", four), down("x")}, false},
+		"a replica missed its leave": {"a b x",
+			[]disk{up("a", asRecorded), up("b", asRecorded), up("c", votes("c x y")), down("x")}, false},
 		"the only one was on its way":   {"x", []disk{up("a", votes("a")), died("x", joins)}, false},
 		"the only one may have arrived": {"x", []disk{died("a", votes("a")), died("x", joins)}, true},
 		"its source has left since":     {"x", []disk{up("a", asRecorded), died("x", joins)}, true},
@@ -142,7 +152,8 @@ func TestAnEmptyDiskClearsNoAlert(t *testing.T) {
 			}
 		}
 		nodes, found := c.all["n2"].Census()
-		if res := c.list(api.LeadersRequest{Awake: true}); res.Stranded != count || len(found.Lost) != count || nodes[2].Lost != count {
+		if res := c.list(api.LeadersRequest{Awake: true}); res.Stranded != count ||
+			len(found.Lost) != count || nodes[2].Lost != count {
 			t.Errorf("%d stranded, %d lost, and n3 waits for %d", res.Stranded, len(found.Lost), nodes[2].Lost)
 		}
 	})

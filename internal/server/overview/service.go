@@ -246,7 +246,9 @@ func (s *Service) follow(ctx context.Context, leader string) {
 
 // onlySleepAndWake reports whether there are changes, and all are of stores that wake or fall asleep.
 func onlySleepAndWake(res *api.LeadersResponse) bool {
-	return res.Changes && len(res.Stores) > 0 && !slices.ContainsFunc(res.Stores, func(l api.StoreLeader) bool { return !l.Asleep && l.Reason != api.ReasonWake })
+	return res.Changes && len(res.Stores) > 0 && !slices.ContainsFunc(res.Stores, func(l api.StoreLeader) bool {
+		return !l.Asleep && l.Reason != api.ReasonWake
+	})
 }
 
 // Answer answers another node's question.
@@ -315,7 +317,9 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return tableAnswer{Leaders: res, Alarms: s.alarms, By: s.cfg.Self, Homes: assigned, Spreading: s.spreading.Load()}, nil
+	return tableAnswer{
+		Leaders: res, Alarms: s.alarms, By: s.cfg.Self, Homes: assigned, Spreading: s.spreading.Load(),
+	}, nil
 }
 
 // watcher returns nil unless this node is the watcher.
@@ -389,7 +393,9 @@ func (s *Service) situation() Situation {
 func (s *Service) Alerts() *api.AlertsResponse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	res := &api.AlertsResponse{Reply: api.Reply{Type: api.TypeAlerts}, Alerts: cmp.Or(s.private, &s.alarms).Raised, Thresholds: s.limits()}
+	res := &api.AlertsResponse{
+		Reply: api.Reply{Type: api.TypeAlerts}, Alerts: cmp.Or(s.private, &s.alarms).Raised, Thresholds: s.limits(),
+	}
 	if res.Alerts == nil {
 		res.Alerts = []api.Alert{}
 	}

@@ -29,7 +29,12 @@ type shelf struct {
 func nameOf(i int) string { return fmt.Sprintf("s%05d", i) }
 
 func newShelf(stores int, members ...string) *shelf {
-	s := &shelf{asleep: map[string][]string{}, waiting: map[string][]string{}, closed: map[string][]string{}, holdings: map[string]Holdings{}}
+	s := &shelf{
+		asleep:   map[string][]string{},
+		waiting:  map[string][]string{},
+		closed:   map[string][]string{},
+		holdings: map[string]Holdings{},
+	}
 	for range stores {
 		s.create(members...)
 	}
@@ -80,7 +85,9 @@ func (s *shelf) into(c Config) Config {
 	}
 	c.Record = func(store string) (r api.StoreRecord, ok bool) {
 		all := s.listed()
-		i, ok := slices.BinarySearchFunc(all, store, func(r api.StoreRecord, name string) int { return strings.Compare(r.Store, name) })
+		i, ok := slices.BinarySearchFunc(all, store, func(r api.StoreRecord, name string) int {
+			return strings.Compare(r.Store, name)
+		})
 		if ok {
 			r = all[i]
 		}
@@ -211,7 +218,8 @@ func TestStoresThatCannotWake(t *testing.T) {
 		c.is("s00000", "")
 		c.is(other, "asleep")
 		read := c.read
-		if res := c.list(api.LeadersRequest{Awake: true}); res.Asleep != 1 || res.Stranded != 29 || len(res.Stores) != 2 {
+		if res := c.list(api.LeadersRequest{Awake: true}); res.Asleep != 1 ||
+			res.Stranded != 29 || len(res.Stores) != 2 {
 			t.Errorf("got %+v", res)
 		}
 		for node, want := range map[string]int{"n1": 0, "n2": 30} {
@@ -246,10 +254,12 @@ func TestStoresThatSleepCostNothing(t *testing.T) {
 		settle()
 		for name, s := range c.all {
 			if len(s.table.stores) > 2*remembered+1 || len(s.ledger.leads) > 1 || len(s.ledger.last) > 2*remembered {
-				t.Errorf("%s keeps %d stores, %d claims and %d changes", name, len(s.table.stores), len(s.ledger.leads), len(s.ledger.last))
+				t.Errorf("%s keeps %d stores, %d claims and %d changes",
+					name, len(s.table.stores), len(s.ledger.leads), len(s.ledger.last))
 			}
 		}
-		if r := c.all["n3"].ledger.report(t.Context(), reportQuestion{Process: first.Process, Seq: first.Seq}); !r.Whole || c.read != read {
+		if r := c.all["n3"].ledger.report(t.Context(),
+			reportQuestion{Process: first.Process, Seq: first.Seq}); !r.Whole || c.read != read {
 			t.Errorf("whole: %v; %d records were listed", r.Whole, c.read-read)
 		}
 		told := len(c.told)

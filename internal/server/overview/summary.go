@@ -100,7 +100,8 @@ func together(problems []Problem, nodes int) Summary {
 		}
 		details := p.Details
 		if t.Do == "" { // the advice differs between the problems
-			details = append([]Detail{{p.Subject, strings.TrimSpace(advice(p) + " " + p.Run), p.Since}}, slices.DeleteFunc(slices.Clone(details), func(d Detail) bool { return d.Name == p.Subject })...)
+			details = append([]Detail{{p.Subject, strings.TrimSpace(advice(p) + " " + p.Run), p.Since}},
+				slices.DeleteFunc(slices.Clone(details), func(d Detail) bool { return d.Name == p.Subject })...)
 		}
 		if len(details) == 0 {
 			for _, name := range p.Stores {
@@ -117,14 +118,16 @@ func together(problems []Problem, nodes int) Summary {
 	t.Details, t.More = t.Details[:min(len(t.Details), NamedStores)], max(t.More, 0)
 	t.Title = strings.ReplaceAll(first.Kind, "_", " ")
 	if i := rank(first.Kind); i < len(titles) {
-		t.Title = strings.NewReplacer("*", english.GroupedCount(stores, "store"), "%", strings.Join(names, ", ")).Replace(titles[i].text)
+		t.Title = strings.NewReplacer("*", english.GroupedCount(stores, "store"),
+			"%", strings.Join(names, ", ")).Replace(titles[i].text)
 	}
 	if first.Kind == api.AlertNodeLost {
 		are := "are"
 		if len(names) == 1 {
 			are = "is"
 		}
-		t.Title = fmt.Sprintf("%d of %s %s down: %s", len(names), english.GroupedCount(nodes, "node"), are, strings.Join(names, ", "))
+		t.Title = fmt.Sprintf("%d of %s %s down: %s",
+			len(names), english.GroupedCount(nodes, "node"), are, strings.Join(names, ", "))
 	}
 	return t
 }
@@ -175,7 +178,9 @@ func Notes(problems []Problem, node string) (notes []string) {
 }
 
 // statuses maps kinds of problems to the status codes that programs see for single stores.
-var statuses = map[string]string{api.AlertNoLeader: "no_leader", api.AlertDamaged: "damaged", notOpen: "not_open", copying: "copying"}
+var statuses = map[string]string{
+	api.AlertNoLeader: "no_leader", api.AlertDamaged: "damaged", notOpen: "not_open", copying: "copying",
+}
 
 // mostStores bounds the stores of each status that a reply lists. Otherwise an outage of a hundred thousand
 // stores would make the reply too large for a message, just when it is needed.
@@ -193,7 +198,8 @@ func (s *Situation) Health() *api.HealthResponse {
 			}
 			h.Problems[status] = len(p.Stores) + p.unnamed
 			for _, name := range p.Stores[:min(len(p.Stores), mostStores)] {
-				h.Stores = append(h.Stores, api.StoreHealth{Store: name, Status: status, Reason: cmp.Or(s.Own.Why[name], p.Text)})
+				h.Stores = append(h.Stores,
+					api.StoreHealth{Store: name, Status: status, Reason: cmp.Or(s.Own.Why[name], p.Text)})
 			}
 		case p.Kind == api.AlertNodeLost:
 			h.Down = append(h.Down, p.Subject)
@@ -202,7 +208,8 @@ func (s *Situation) Health() *api.HealthResponse {
 		case p.Kind == misfit:
 			h.Warnings = append(h.Warnings, p.Text)
 		case p.Kind != copying && p.Kind != strangers && p.Kind != exposed:
-			h.Warnings = append(h.Warnings, strings.TrimSpace(cmp.Or(p.Subject, Some(p.Stores), "cluster")+": "+p.Text+" "+p.Run))
+			h.Warnings = append(h.Warnings,
+				strings.TrimSpace(cmp.Or(p.Subject, Some(p.Stores), "cluster")+": "+p.Text+" "+p.Run))
 		}
 	}
 	var say []string

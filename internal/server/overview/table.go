@@ -153,7 +153,8 @@ func (t *leadershipTable) set(l api.StoreLeader) (api.StoreLeader, api.Revision,
 }
 
 func same(a, b api.StoreLeader) bool {
-	return a.Leader == b.Leader && a.Term == b.Term && a.Dropped == b.Dropped && a.Asleep == b.Asleep && slices.Equal(a.Members, b.Members)
+	return a.Leader == b.Leader && a.Term == b.Term && a.Dropped == b.Dropped && a.Asleep == b.Asleep &&
+		slices.Equal(a.Members, b.Members)
 }
 
 // prune forgets the oldest stores that are dropped or asleep when there are many.
@@ -178,7 +179,12 @@ func (t *leadershipTable) prune() {
 func (t *leadershipTable) get(after *api.Revision) *api.LeadersResponse {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	res := &api.LeadersResponse{Reply: api.Reply{Type: api.TypeLeaders}, Stores: []api.StoreLeader{}, Nodes: []api.NodeLeads{}, Revision: t.revision}
+	res := &api.LeadersResponse{
+		Reply:    api.Reply{Type: api.TypeLeaders},
+		Stores:   []api.StoreLeader{},
+		Nodes:    []api.NodeLeads{},
+		Revision: t.revision,
+	}
 	res.Changes = after != nil && after.Term == t.revision.Term && after.N <= t.revision.N && after.N >= t.forgotten
 	if !res.Changes {
 		res.Stores = t.listLocked()
@@ -231,7 +237,10 @@ func (t *leadershipTable) wait(ctx context.Context, after *api.Revision) *api.Le
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return &api.LeadersResponse{Reply: api.Reply{Type: api.TypeLeaders}, Stores: []api.StoreLeader{}, Nodes: []api.NodeLeads{}, Revision: *after, Changes: true}
+			return &api.LeadersResponse{
+				Reply: api.Reply{Type: api.TypeLeaders}, Stores: []api.StoreLeader{},
+				Nodes: []api.NodeLeads{}, Revision: *after, Changes: true,
+			}
 		}
 	}
 }

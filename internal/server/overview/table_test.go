@@ -21,7 +21,11 @@ func TestViewKeepsCount(t *testing.T) {
 			if r.IntN(500) == 0 {
 				v.begin(v.revision.Term + 1)
 			}
-			l := api.StoreLeader{Store: fmt.Sprint("s", r.IntN(40)), Term: uint64(r.IntN(5)), Leader: []string{"", "n1", "n2", "n3"}[r.IntN(4)]}
+			l := api.StoreLeader{
+				Store:  fmt.Sprint("s", r.IntN(40)),
+				Term:   uint64(r.IntN(5)),
+				Leader: []string{"", "n1", "n2", "n3"}[r.IntN(4)],
+			}
 			if r.IntN(5) == 0 {
 				l.Store = fmt.Sprint("gone", step) // so many that old ones are forgotten
 				l.Leader, l.Dropped = "", true
@@ -45,7 +49,8 @@ func TestViewKeepsCount(t *testing.T) {
 			}
 		}
 		if all := v.list(); len(all) != there || !reflect.DeepEqual(all, copied.list()) {
-			t.Fatalf("seed %d: %d stores are listed and %d in the copy, want %d", seed, len(all), len(copied.list()), there)
+			t.Fatalf("seed %d: %d stores are listed and %d in the copy, want %d",
+				seed, len(all), len(copied.list()), there)
 		}
 		if len(v.order) > 2*len(v.stores)+remembered+1 {
 			t.Fatalf("seed %d: %d changes are kept of %d stores", seed, len(v.order), len(v.stores))

@@ -34,7 +34,10 @@ func newCompany(t *testing.T, names ...string) *company {
 }
 
 func newCompanyOf(t *testing.T, stores *shelf, names ...string) *company {
-	c := &company{t: t, shelf: stores, events: make(chan api.AlertEvent, 100), ready: make(chan struct{}), all: map[string]*Service{}, changed: make(chan struct{}), facts: map[string]Facts{}, leader: names[0], term: 1}
+	c := &company{
+		t: t, shelf: stores, events: make(chan api.AlertEvent, 100), ready: make(chan struct{}),
+		all: map[string]*Service{}, changed: make(chan struct{}), facts: map[string]Facts{}, leader: names[0], term: 1,
+	}
 	for _, name := range names {
 		c.nodes = append(c.nodes, api.NodeInfo{Name: name, ServerID: name, Up: true})
 		c.all[name] = New()
@@ -49,16 +52,20 @@ func newCompanyOf(t *testing.T, stores *shelf, names ...string) *company {
 func (c *company) start(name string, s *Service) {
 	yesterday := time.Now().Add(-24 * time.Hour)
 	s.Start(c.into(Config{
-		Self: name, Server: name, Nodes: c.members, Config: c.config, Moved: c.moved, Ask: func(ctx context.Context, to, what string, question []byte) ([]byte, error) {
+		Self: name, Server: name, Nodes: c.members, Config: c.config, Moved: c.moved,
+		Ask: func(ctx context.Context, to, what string, question []byte) ([]byte, error) {
 			return c.ask(ctx, name, to, what, question)
 		},
 		Facts: func() Facts { c.mu.Lock(); defer c.mu.Unlock(); return c.facts[name] },
 		Survey: func(context.Context) []api.StoreLeader {
 			return []api.StoreLeader{{Store: api.ConfigStore, Since: yesterday}}
 		},
-		Publish: func(_ []string, event any) { c.publish(name, event) }, Move: func(context.Context, api.Move) error { return nil },
+		Publish: func(_ []string, event any) { c.publish(name, event) },
+		Move:    func(context.Context, api.Move) error { return nil },
 		Settings: func() api.ClusterSettings {
-			return api.ClusterSettings{Thresholds: map[string]float64{api.AlertFull: 0.001, api.AlertNodeLost: 3600, api.AlertNoLeader: 3600}}
+			return api.ClusterSettings{Thresholds: map[string]float64{
+				api.AlertFull: 0.001, api.AlertNodeLost: 3600, api.AlertNoLeader: 3600,
+			}}
 		},
 	}))
 	c.t.Cleanup(s.Close)
@@ -320,9 +327,15 @@ func TestAStoreMadeAnewHasNotMoved(t *testing.T) {
 	for name, row := range map[string]struct {
 		recreated, dropped bool
 		moves              int
-	}{"one store": {false, false, 7}, "another one each time": {true, false, 1}, "dropped in between": {true, true, 0}} {
+	}{
+		"one store":             {false, false, 7},
+		"another one each time": {true, false, 1},
+		"dropped in between":    {true, true, 0},
+	} {
 		s, w, stores := New(), newWatcher(), newShelf(0)
-		s.cfg = stores.into(Config{Now: time.Now, Nodes: func() []api.NodeInfo { return nodes }, Publish: func([]string, any) {}})
+		s.cfg = stores.into(Config{
+			Now: time.Now, Nodes: func() []api.NodeInfo { return nodes }, Publish: func([]string, any) {},
+		})
 		s.table.begin(1)
 		w.nodes["n1"], w.nodes["n2"] = &watched{}, &watched{}
 		for i := range 8 {
@@ -330,7 +343,9 @@ func TestAStoreMadeAnewHasNotMoved(t *testing.T) {
 			if row.recreated {
 				r.Incarnation = uint64(i + 1)
 			}
-			claim := map[string]Claim{"orders": {Store: "orders", Incarnation: r.Incarnation, Term: uint64(i + 1), Previous: "n1"}}
+			claim := map[string]Claim{"orders": {
+				Store: "orders", Incarnation: r.Incarnation, Term: uint64(i + 1), Previous: "n1",
+			}}
 			w.nodes["n1"].leads, w.nodes["n2"].leads = nil, claim
 			if i%2 == 0 {
 				w.nodes["n1"].leads, w.nodes["n2"].leads = claim, nil

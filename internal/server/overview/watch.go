@@ -93,8 +93,8 @@ func (w *watcher) hasReports() bool { return w.settled.Load() || time.Since(w.be
 func newWatcher() *watcher {
 	return &watcher{
 		began: time.Now(), nodes: make(map[string]*watched), dirty: make(map[string]news),
-		moved: make(map[string]moves), alarms: make(map[string]uint64), announced: make(chan struct{}, 1), starts: make(map[string][]time.Time),
-		heir: make(chan struct{}), kick: make(chan struct{}, 1),
+		moved: make(map[string]moves), alarms: make(map[string]uint64), announced: make(chan struct{}, 1),
+		starts: make(map[string][]time.Time), heir: make(chan struct{}), kick: make(chan struct{}, 1),
 	}
 }
 

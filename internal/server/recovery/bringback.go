@@ -74,7 +74,9 @@ func (j *judgement) abandon() (needed bool) {
 	missed := func(r held) bool { return j.marks.missedBy(r.on) }
 	moved, on := j.moved, j.movedFrom
 	later := moved != nil && j.marks.precede(moved) && !j.marks.missedBy(on)
-	if !later && !slices.ContainsFunc(j.replicas, func(r held) bool { return !missed(r) && r.Last.Index > 0 && (r.Broken == "" || r.WholeLog) }) {
+	if !later && !slices.ContainsFunc(j.replicas, func(r held) bool {
+		return !missed(r) && r.Last.Index > 0 && (r.Broken == "" || r.WholeLog)
+	}) {
 		return slices.ContainsFunc(j.replicas, missed)
 	}
 	j.abandoned = j.disks(missed)

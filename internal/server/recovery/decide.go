@@ -74,9 +74,12 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 	if err := d.name(lost); err != nil {
 		return nil, err
 	}
-	config, from := d.judge(Store{Name: api.ConfigStore, Group: configGroup, Members: d.surveys[d.Left[0]].Plan.Members})
+	config, from := d.judge(Store{
+		Name: api.ConfigStore, Group: configGroup, Members: d.surveys[d.Left[0]].Plan.Members,
+	})
 	if from == nil {
-		return nil, fmt.Errorf("no disk that is left has a replica of the store %s that can be opened, and without it no node starts: begin a new cluster from your backups", api.ConfigStore)
+		return nil, fmt.Errorf("no disk that is left has a replica of the store %s that can be opened, "+
+			"and without it no node starts: begin a new cluster from your backups", api.ConfigStore)
 	}
 	verdicts := []verdict{config} // it comes first: its records name the others
 	for _, s := range from.Stores {
@@ -96,7 +99,8 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 		case slices.ContainsFunc(from.Stores, func(s Store) bool { return s.Name == store && len(d.marksOf(s)) > 0 }):
 			d.WentBack = append(d.WentBack, store)
 		default:
-			return nil, fmt.Errorf("no disk has a replica of a store %q that has moved away: there is no such folder in removed/", store)
+			return nil, fmt.Errorf("no disk has a replica of a store %q that has moved away: "+
+				"there is no such folder in removed/", store)
 		}
 	}
 	return &d.Decision, d.count()
@@ -114,10 +118,13 @@ type decider struct {
 func (d *decider) add(s *Survey) error {
 	for _, other := range d.surveys {
 		if other.Plan.Cluster != s.Plan.Cluster {
-			return fmt.Errorf("the surveys are of two clusters: %s is in %s, %s in %s; use those of one cluster only", other.Disk, other.Plan.Cluster, s.Disk, s.Plan.Cluster)
+			return fmt.Errorf("the surveys are of two clusters: %s is in %s, %s in %s; use those of one cluster only",
+				other.Disk, other.Plan.Cluster, s.Disk, s.Plan.Cluster)
 		}
-		if other.Disk == s.Disk && !slices.EqualFunc(other.Replicas, s.Replicas, func(a, b Replica) bool { return a.equal(&b) }) {
-			return fmt.Errorf("there are two surveys of %s, which differ: use the newer one only, here and on every other disk", s.Disk)
+		if other.Disk == s.Disk &&
+			!slices.EqualFunc(other.Replicas, s.Replicas, func(a, b Replica) bool { return a.equal(&b) }) {
+			return fmt.Errorf("there are two surveys of %s, which differ: "+
+				"use the newer one only, here and on every other disk", s.Disk)
 		}
 	}
 	d.surveys[s.Disk] = s
@@ -164,13 +171,16 @@ func (d *decider) name(lost []string) error {
 	}
 	all := slices.Sorted(maps.Keys(known))
 	for _, name := range lost {
-		ids := slices.DeleteFunc(slices.Clone(all), func(id string) bool { return id != name && raftnode.ServerName(id) != name })
+		ids := slices.DeleteFunc(slices.Clone(all), func(id string) bool {
+			return id != name && raftnode.ServerName(id) != name
+		})
 		if len(ids) == 0 {
 			return fmt.Errorf("no member is named %q; the members are %s", name, strings.Join(Names(all), ", "))
 		}
 		ids = slices.DeleteFunc(ids, func(id string) bool { return d.surveys[id] != nil }) // it has replaced a lost one
 		if len(ids) == 0 {
-			return fmt.Errorf("%s is listed as lost, but there is a survey of its disk: do not list it as lost, or leave out the survey if the disk has been lost since", name)
+			return fmt.Errorf("%s is listed as lost, but there is a survey of its disk: "+
+				"do not list it as lost, or leave out the survey if the disk has been lost since", name)
 		}
 		d.Lost = append(d.Lost, ids...)
 	}
@@ -186,7 +196,8 @@ func (d *decider) earlier() error {
 	for _, id := range d.Left {
 		r := d.surveys[id].Plan.Recovery
 		if r.Count > 0 && r.Count == d.known.Count && !slices.Equal(withoutMarks(r.Lost), withoutMarks(d.known.Lost)) {
-			return fmt.Errorf("%s was recovered without another disk that has a survey, and that one without it: leave out the survey of the one that should not continue", id)
+			return fmt.Errorf("%s was recovered without another disk that has a survey, and that one without it: "+
+				"leave out the survey of the one that should not continue", id)
 		}
 		if r.Count > d.known.Count {
 			d.known = r
@@ -199,7 +210,8 @@ func (d *decider) earlier() error {
 	}
 	old := slices.DeleteFunc(slices.Clone(d.Left), func(id string) bool { return !slices.Contains(d.known.Lost, id) })
 	if len(old) > 0 && len(old) < len(d.Left) {
-		return fmt.Errorf("%s was declared lost in an earlier recovery, and its data is outdated: leave its survey out", old[0])
+		return fmt.Errorf("%s was declared lost in an earlier recovery, and its data is outdated: leave its survey out",
+			old[0])
 	}
 	d.revived = len(old) > 0
 	if d.revived {
@@ -222,12 +234,15 @@ func (d *decider) refuse(verdicts []verdict) error {
 		}
 		enough = enough && v.safe
 	}
-	if enough && !d.revived && slices.ContainsFunc(d.Lost, func(id string) bool { return !slices.Contains(d.known.Lost, id) }) {
-		return fmt.Errorf("%w: every store has a majority without %s; start the nodes that are left", ErrNothingLost, strings.Join(Names(d.Lost), ", "))
+	if enough && !d.revived &&
+		slices.ContainsFunc(d.Lost, func(id string) bool { return !slices.Contains(d.known.Lost, id) }) {
+		return fmt.Errorf("%w: every store has a majority without %s; start the nodes that are left",
+			ErrNothingLost, strings.Join(Names(d.Lost), ", "))
 	}
 	if len(unknown) > 0 {
 		missing := Names(slices.Sorted(maps.Keys(unknown)))
-		return fmt.Errorf("%s: neither lost nor surveyed. If the disk exists, stop its node, run quorate recover --data DIR --survey > %s.json, and add --survey %s.json here; if it is gone for good, add it to --lost",
+		return fmt.Errorf("%s: neither lost nor surveyed. If the disk exists, stop its node, run quorate recover "+
+			"--data DIR --survey > %s.json, and add --survey %s.json here; if it is gone for good, add it to --lost",
 			strings.Join(missing, ", "), missing[0], missing[0])
 	}
 	return nil
@@ -266,9 +281,12 @@ func (d *decider) count() error {
 	case d.revived, grows && len(d.Changes) > 0:
 		d.Recovery.Count++
 	case len(d.Changes) == 0 && len(d.Gone) > 0 && (grows || d.known.Count == 0):
-		return fmt.Errorf("nothing can be recovered: no disk that is left has a copy of %s. The other stores have their majorities: start the nodes, and see docs/recovering.md#stores-that-are-lost", strings.Join(d.Gone, ", "))
+		return fmt.Errorf("nothing can be recovered: no disk that is left has a copy of %s. "+
+			"The other stores have their majorities: start the nodes, and see docs/recovering.md#stores-that-are-lost",
+			strings.Join(d.Gone, ", "))
 	case len(d.Changes) == 0 && (grows || d.known.Count == 0):
-		return fmt.Errorf("%w that could be recovered: every store that is left has its majority; start the nodes", ErrNothingLost)
+		return fmt.Errorf("%w that could be recovered: every store that is left has its majority; start the nodes",
+			ErrNothingLost)
 	}
 	return nil
 }

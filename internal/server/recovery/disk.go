@@ -44,11 +44,13 @@ func (d *Disk) ServerID() string { return d.identity.ServerID() }
 
 func (d *Disk) openLog(readOnly bool) (wal.Log, error) {
 	log, err := wal.OpenSegments(wal.Config{
-		Path: filepath.Join(d.identity.Dir(), "raft.db"), NodeID: d.identity.DiskID, MustExist: true, ReadOnly: readOnly,
+		Path:   filepath.Join(d.identity.Dir(), "raft.db"),
+		NodeID: d.identity.DiskID, MustExist: true, ReadOnly: readOnly,
 		OnFatal: func(error) {}, // who waits for the write hears of it too
 	})
 	if err != nil {
-		return nil, fmt.Errorf("the log of %s cannot be used, and with it this disk: declare it lost (%w)", d.identity.Dir(), err)
+		return nil, fmt.Errorf("the log of %s cannot be used, and with it this disk: declare it lost (%w)",
+			d.identity.Dir(), err)
 	}
 	return log, nil
 }
@@ -135,7 +137,10 @@ func (d *Disk) moved() (best []Moved, _ error) {
 	all, err := stores.ListMovedOnDisk(d.identity.Dir())
 	slices.SortStableFunc(all, func(a, b stores.MovedOnDisk) int { return compareGroups(a.Group, b.Group) })
 	for _, found := range all {
-		m := Moved{Group: found.Group, Folder: found.Folder, Last: found.Last, Position: found.Position, Written: found.Written, Damaged: found.Damaged}
+		m := Moved{
+			Group: found.Group, Folder: found.Folder, Last: found.Last, Position: found.Position,
+			Written: found.Written, Damaged: found.Damaged,
+		}
 		if last := len(best) - 1; last < 0 || best[last].Group != m.Group {
 			best = append(best, m)
 		} else if m.better(&best[last]) {
@@ -161,9 +166,12 @@ func (d *Disk) Decide(surveys []*Survey, lost []string, bringBack ...string) (*D
 		return nil, err
 	}
 	if !decision.fits(surveys[own], now) {
-		return nil, fmt.Errorf("the survey of %s is not what its disk has now: its node was started since. Stop all nodes that are left, write the surveys of all of them again, and start none until every disk is recovered", now.Disk)
+		return nil, fmt.Errorf("the survey of %s is not what its disk has now: its node was started since. Stop all "+
+			"nodes that are left, write the surveys of all of them again, and start none until every disk is recovered",
+			now.Disk)
 	}
-	decision.Done = now.Plan.Recovery.Equal(decision.Recovery) && !slices.ContainsFunc(decision.Changes, func(c Change) bool { return !c.isDone(now) }) &&
+	decision.Done = now.Plan.Recovery.Equal(decision.Recovery) &&
+		!slices.ContainsFunc(decision.Changes, func(c Change) bool { return !c.isDone(now) }) &&
 		!slices.ContainsFunc(now.Moved, func(m Moved) bool { return m.Group.Store > decision.Position })
 	return decision, nil
 }

@@ -40,7 +40,8 @@ func disksOf(t *testing.T, n int) (dirs []string) {
 	for i := range n {
 		dirs = append(dirs, filepath.Join(t.TempDir(), fmt.Sprint("n", i+1)))
 		cfg := node.Config{
-			Name: fmt.Sprint("n", i+1), Data: dirs[i], Listen: addr(3 * i), ClusterListen: addr(3*i + 1), RaftListen: addr(3*i + 2), Expect: n,
+			Name: fmt.Sprint("n", i+1), Data: dirs[i], Listen: addr(3 * i), ClusterListen: addr(3*i + 1),
+			RaftListen: addr(3*i + 2), Expect: n,
 			OnFatal: func(err error) { t.Error(err) },
 		}
 		for j := range n {
@@ -210,7 +211,8 @@ func (s dyingStore) SetUint64(key []byte, val uint64) error {
 	return s.do(func() error { return s.Store.SetUint64(key, val) })
 }
 
-// TestRecoverDiesAtEveryWrite: whatever was written, the same command does the rest, with the survey of before or with a new one, in turns.
+// TestRecoverDiesAtEveryWrite: whatever was written, the same command does the rest, with the survey of before or with
+// a new one, in turns.
 func TestRecoverDiesAtEveryWrite(t *testing.T) {
 	dirs := disksOf(t, 3)
 	first := survey(t, open(t, dirs[0]))
@@ -252,7 +254,8 @@ func TestRecoverDiesAtEveryWrite(t *testing.T) {
 		}
 		for i, r := range survey(t, d).Replicas {
 			before := first.Replicas[i]
-			if r.Term != r.Last.Term || r.Last.Index != before.Last.Index+1 || r.Before != before.Last || !slices.Equal(r.Voters, []string{d.ServerID()}) {
+			if r.Term != r.Last.Term || r.Last.Index != before.Last.Index+1 || r.Before != before.Last ||
+				!slices.Equal(r.Voters, []string{d.ServerID()}) {
 				t.Fatalf("after %d writes: %+v, before %+v", step, r, before)
 			}
 		}
@@ -268,13 +271,15 @@ func TestOldSurvey(t *testing.T) {
 	old := survey(t, d)
 	old.Replicas[1].Last.Index--
 	old.Replicas[1].Marked = "so that there is something to recover"
-	if _, err := d.Decide([]*Survey{old}, nil); err == nil || !strings.Contains(err.Error(), "its node was started since") {
+	if _, err := d.Decide([]*Survey{old}, nil); err == nil ||
+		!strings.Contains(err.Error(), "its node was started since") {
 		t.Errorf("got %v", err)
 	}
 }
 
-// TestRecoverADamagedReplica: of one store only a replica is left that its node has set aside. It is opened again, alone, for what can be read.
-// A first member without a folder would begin an empty store, so no crash may leave it without one.
+// TestRecoverADamagedReplica: of one store only a replica is left that its node has set aside. It is opened
+// again, alone, for what can be read. A first member without a folder would begin an empty store, so no crash may
+// leave it without one.
 func TestAReplicaThatIsSetAsideIsMarkedFirst(t *testing.T) {
 	dir := disksOf(t, 3)[0]
 	d := open(t, dir)
@@ -369,7 +374,14 @@ func continuesAfterItsEvent(t *testing.T, dir string) {
 	t.Helper()
 	ports := testcluster.FreePorts(t, 3)
 	addr := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", ports[i]) }
-	n, err := node.Start(t.Context(), node.Config{Name: "n1", Data: dir, Listen: addr(0), ClusterListen: addr(1), RaftListen: addr(2), OnFatal: func(err error) { t.Error(err) }})
+	n, err := node.Start(t.Context(), node.Config{
+		Name:          "n1",
+		Data:          dir,
+		Listen:        addr(0),
+		ClusterListen: addr(1),
+		RaftListen:    addr(2),
+		OnFatal:       func(err error) { t.Error(err) },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -68,7 +68,8 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 		v.change, v.damaged = back, back.From.Damaged
 		return v, backOn
 	}
-	if !returns && j.hasMajority(members) && (best == nil || best.sound()) { // without a log it is new, and its members begin it
+	// without a log it is new, and its members begin it
+	if !returns && j.hasMajority(members) && (best == nil || best.sound()) {
 		if j.abandoned != nil {
 			v.change = &Change{Name: s.Name, Group: s.Group, SetAside: j.abandoned}
 		}
@@ -97,7 +98,8 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 		v.change, on = j.change(best.on, best.Last, members, learners), best.on
 		v.change.Rebuild = best.rebuildable()
 		v.partial = best.Partial || best.Joining && !slices.Contains(members, on.Disk)
-		v.damaged = best.Suspect && !v.change.Rebuild && j.best(func(r *Replica) bool { return r.sound() && !r.Suspect && !best.better(r) }) == nil
+		v.damaged = best.Suspect && !v.change.Rebuild &&
+			j.best(func(r *Replica) bool { return r.sound() && !r.Suspect && !best.better(r) }) == nil
 	default: // the others vote again once they have its entries
 		v.change, on = j.change(best.on, best.Last, nil, slices.Concat(members, learners)), best.on
 		v.change.Unmark, v.damaged = true, true
@@ -169,7 +171,8 @@ func only(ids []string, keep func(id string) bool) []string {
 func (j *judgement) change(on *Survey, last raftnode.EntryID, voters, learners []string) *Change {
 	other := func(id string) bool { return id != on.Disk && j.votes(id) }
 	c := &Change{
-		Name: j.store.Name, Group: j.store.Group, On: on.Disk, Entry: raftnode.EntryID{Index: last.Index + 1, Term: last.Term + 1},
+		Name: j.store.Name, Group: j.store.Group,
+		On: on.Disk, Entry: raftnode.EntryID{Index: last.Index + 1, Term: last.Term + 1},
 		Voters: append(only(voters, other), on.Disk), Learners: only(learners, other),
 	}
 	slices.Sort(c.Voters)

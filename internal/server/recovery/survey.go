@@ -31,11 +31,12 @@ type Survey struct {
 // Moved is a replica in removed/ that other nodes had taken over.
 type Moved struct {
 	Group    wal.GroupID      `json:"group"`
-	Folder   string           `json:"folder"`            // within the data directory
-	Last     raftnode.EntryID `json:"last"`              // it was committed
-	Position uint64           `json:"position"`          // of its last event
-	Written  int64            `json:"written,omitempty"` // when that event was accepted, in Unix microseconds; 0 if it is unknown
-	Damaged  bool             `json:"damaged,omitempty"`
+	Folder   string           `json:"folder"`   // within the data directory
+	Last     raftnode.EntryID `json:"last"`     // it was committed
+	Position uint64           `json:"position"` // of its last event
+	// when that event was accepted, in Unix microseconds; 0 if it is unknown
+	Written int64 `json:"written,omitempty"`
+	Damaged bool  `json:"damaged,omitempty"`
 }
 
 // beyond reports whether the moved replica has entries that a log with this end lacks. A shorter log of a
@@ -85,15 +86,17 @@ type Replica struct {
 	Before   raftnode.EntryID `json:"before,omitzero"` // see raftnode.ReplicaOnDisk
 	Voters   []string         `json:"voters"`
 	Learners []string         `json:"learners,omitempty"`
-	Marked   string           `json:"marked,omitempty"`    // why the node has set it aside as damaged
-	Broken   string           `json:"broken,omitempty"`    // why no node could open it
-	Unmarked bool             `json:"unmarked,omitempty"`  // an earlier recovery has let it open although it was set aside
-	Suspect  bool             `json:"suspect,omitempty"`   // it is open although it may be damaged
-	Joining  bool             `json:"joining,omitempty"`   // it was being copied to the disk
-	Partial  bool             `json:"partial,omitempty"`   // so little has arrived that its voters may be those of long ago
-	WholeLog bool             `json:"whole_log,omitempty"` // its state can be rebuilt from its log
-	Position uint64           `json:"position,omitempty"`  // of the last event in its state file
-	Written  int64            `json:"written,omitempty"`   // when the last readable event there was accepted
+	Marked   string           `json:"marked,omitempty"` // why the node has set it aside as damaged
+	Broken   string           `json:"broken,omitempty"` // why no node could open it
+	// an earlier recovery has let it open although it was set aside
+	Unmarked bool `json:"unmarked,omitempty"`
+	Suspect  bool `json:"suspect,omitempty"` // it is open although it may be damaged
+	Joining  bool `json:"joining,omitempty"` // it was being copied to the disk
+	// so little has arrived that its voters may be those of long ago
+	Partial  bool   `json:"partial,omitempty"`
+	WholeLog bool   `json:"whole_log,omitempty"` // its state can be rebuilt from its log
+	Position uint64 `json:"position,omitempty"`  // of the last event in its state file
+	Written  int64  `json:"written,omitempty"`   // when the last readable event there was accepted
 }
 
 // sound reports whether a node would open the replica.
@@ -111,13 +114,16 @@ func (r *Replica) better(o *Replica) bool {
 func (r *Replica) end() raftnode.EntryID { return cmp.Or(r.Before, r.Last) }
 
 func (r *Replica) equal(o *Replica) bool {
-	return r.Group == o.Group && r.Term == o.Term && r.Last == o.Last && r.Before == o.Before && slices.Equal(r.Voters, o.Voters) && slices.Equal(r.Learners, o.Learners) &&
+	return r.Group == o.Group && r.Term == o.Term && r.Last == o.Last &&
+		r.Before == o.Before && slices.Equal(r.Voters, o.Voters) && slices.Equal(r.Learners, o.Learners) &&
 		(r.Marked == "") == (o.Marked == "") && (r.Broken == "") == (o.Broken == "")
 }
 
 // replica returns what the disk has of the group; nil: nothing.
 func (s *Survey) replica(id wal.GroupID) *Replica {
-	i, found := slices.BinarySearchFunc(s.Replicas, id, func(r Replica, id wal.GroupID) int { return compareGroups(r.Group, id) })
+	i, found := slices.BinarySearchFunc(s.Replicas, id, func(r Replica, id wal.GroupID) int {
+		return compareGroups(r.Group, id)
+	})
 	if !found {
 		return nil
 	}
@@ -126,7 +132,9 @@ func (s *Survey) replica(id wal.GroupID) *Replica {
 
 // moved returns the disk's last replica of the group that has moved away, or nil.
 func (s *Survey) moved(id wal.GroupID) *Moved {
-	i, found := slices.BinarySearchFunc(s.Moved, id, func(m Moved, id wal.GroupID) int { return compareGroups(m.Group, id) })
+	i, found := slices.BinarySearchFunc(s.Moved, id, func(m Moved, id wal.GroupID) int {
+		return compareGroups(m.Group, id)
+	})
 	if !found {
 		return nil
 	}
@@ -153,10 +161,12 @@ func ReadSurvey(r io.Reader) (*Survey, error) {
 		return nil, errors.New("it is empty: the command that should have written it failed; see that command's output")
 	}
 	if err != nil || s.Disk == "" || s.Plan.Cluster == "" {
-		return nil, fmt.Errorf("it is not a complete survey (%v): write it again with quorate recover --data DIR --survey", err)
+		return nil, fmt.Errorf("it is not a complete survey (%v): "+
+			"write it again with quorate recover --data DIR --survey", err)
 	}
 	if s.Format != surveyFormat {
-		return nil, fmt.Errorf("it has format %d, and this release reads %d: use the same release of quorate on all disks", s.Format, surveyFormat)
+		return nil, fmt.Errorf("it has format %d, and this release reads %d: "+
+			"use the same release of quorate on all disks", s.Format, surveyFormat)
 	}
 	slices.SortFunc(s.Replicas, func(a, b Replica) int { return compareGroups(a.Group, b.Group) })
 	slices.SortFunc(s.Moved, func(a, b Moved) int { return compareGroups(a.Group, b.Group) })

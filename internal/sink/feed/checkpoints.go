@@ -48,7 +48,9 @@ func (c *checkpoints) load(ctx context.Context, pattern string) (int, error) {
 		for _, h := range page.Heads {
 			delete(all, h.Store)
 			if b := h.Backlog; b != nil && b.View && b.Erasures != "" && !h.Dropped {
-				p := client.Progress{Checkpoint: client.Checkpoint{Incarnation: h.Incarnation, Position: h.Position - b.Lag}}
+				p := client.Progress{Checkpoint: client.Checkpoint{
+					Incarnation: h.Incarnation, Position: h.Position - b.Lag,
+				}}
 				if b.Erasures == api.FollowerDone {
 					p.Erased = client.ErasureMark{Incarnation: h.Incarnation, Number: h.Erasures}
 				}
@@ -129,7 +131,9 @@ func (c *checkpoints) save(ctx context.Context) {
 			c.troubles.succeeded(store, 0)
 		case ctx.Err() == nil && !errors.Is(err, api.ErrStoreNotFound) && !errors.Is(err, api.ErrPositionUnknown):
 			// The two excluded errors lead to a call of forget.
-			c.troubles.note(store, fmt.Errorf("the store does not keep the feed's checkpoint, so the next start will publish events again; that needs a leader, the role consumer or writer, and a --name of its own: %w", err), 0, time.Time{})
+			c.troubles.note(store, fmt.Errorf("the store does not keep the feed's checkpoint, so the next start will "+
+				"publish events again; that needs a leader, the role consumer or writer, and a --name of its own: %w",
+				err), 0, time.Time{})
 		}
 		return nil
 	})

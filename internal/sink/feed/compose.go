@@ -24,8 +24,10 @@ func (c *composer) event(e *api.Event, after uint64) *nats.Msg {
 	c.message = nats.Msg{Subject: c.stream + "." + e.Stream, Data: e.Body(), Header: c.plain}
 	isPlain := e.Data != nil && len(e.Tags) == 0 && len(e.Metadata) == 0
 	if h := c.plain; isPlain && h != nil { // new headers would be most of a feed's allocations
-		h[headerID][0], h["ce-type"][0], h[headerSubject][0], h["ce-time"][0] = e.ID, e.Type, e.Stream, api.FormatTime(e.Time)
-		h["ce-version"][0], h[headerPosition][0], h[jetstream.ExpectedLastSeqHeader][0] = decimal(e.Version), decimal(e.Position), decimal(after)
+		h[headerID][0], h["ce-type"][0], h[headerSubject][0], h["ce-time"][0] = e.ID, e.Type,
+			e.Stream, api.FormatTime(e.Time)
+		h["ce-version"][0], h[headerPosition][0], h[jetstream.ExpectedLastSeqHeader][0] = decimal(e.Version),
+			decimal(e.Position), decimal(after)
 		return &c.message
 	}
 	c.message.Header = form.EventHeaders(c.subjects, c.store, e)
@@ -38,5 +40,8 @@ func (c *composer) event(e *api.Event, after uint64) *nats.Msg {
 
 // placeholder returns an empty message that occupies the sequence of a deleted event.
 func (c *composer) placeholder(position, after uint64) *nats.Msg {
-	return &nats.Msg{Subject: c.stream, Header: nats.Header{headerPosition: {decimal(position)}, jetstream.ExpectedLastSeqHeader: {decimal(after)}}}
+	return &nats.Msg{
+		Subject: c.stream,
+		Header:  nats.Header{headerPosition: {decimal(position)}, jetstream.ExpectedLastSeqHeader: {decimal(after)}},
+	}
 }

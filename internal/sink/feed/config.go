@@ -75,7 +75,9 @@ func (c *streamConfig) judge(stream, store string) (unknown []string, _ error) {
 		return nil, refuse("has the events of store " + owner + ", exactly once")
 	case owner != "" && owner != store:
 		return nil, refuse("has the events of store " + owner)
-	case slices.ContainsFunc(c.Subjects, func(subject string) bool { return subject != stream && subject != stream+".>" }):
+	case slices.ContainsFunc(c.Subjects, func(subject string) bool {
+		return subject != stream && subject != stream+".>"
+	}):
 		return nil, refuse("has other subjects than " + stream + ".>")
 	case c.Renames != nil && api.IsPattern(store):
 		return nil, refuse("has a subject transform, and the feed of a pattern finds what is erased by its subject")
@@ -88,11 +90,13 @@ func (c *streamConfig) judge(stream, store string) (unknown []string, _ error) {
 		switch {
 		case slices.Contains([]string{"null", "false", "0", `""`, "[]", "{}"}, value): // the setting is off
 		case harmfulSettings[name] != "":
-			return nil, fmt.Errorf("stream %s %s (its setting %s); give another --stream, or remove the setting if JetStream allows it", stream, harmfulSettings[name], name)
+			return nil, fmt.Errorf("stream %s %s (its setting %s); give another --stream, "+
+				"or remove the setting if JetStream allows it", stream, harmfulSettings[name], name)
 		case name == "subject_transform":
 			// The transform must neither change the subject of placeholders nor map other messages to it.
 			if !strings.HasPrefix(c.Renames.Source, stream+".") || !strings.Contains(c.Renames.Destination, ".") {
-				unknown = append(unknown, fmt.Sprintf("%s from %q to %q", name, c.Renames.Source, c.Renames.Destination))
+				unknown = append(unknown, fmt.Sprintf("%s from %q to %q",
+					name, c.Renames.Source, c.Renames.Destination))
 			}
 		case !safe, values != nil && !slices.Contains(values, strings.Trim(value, `"`)):
 			unknown = append(unknown, fmt.Sprintf("%s=%.80s", name, value))

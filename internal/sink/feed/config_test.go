@@ -49,7 +49,8 @@ func TestEverySettingOfTheServerIsJudged(t *testing.T) {
 func TestAnUpdateKeepsUnknownSettings(t *testing.T) {
 	c := configOf(t, `"new":{"n":9007199254740993},"metadata":{"team":"a"}`)
 	got, err := json.Marshal(c.with([]string{"SHOP"}, map[string]string{keyStore: "shop"}))
-	if want := `{"metadata":{"quorate.store":"shop","team":"a"},"new":{"n":9007199254740993},"subjects":["SHOP"]}`; err != nil || string(got) != want {
+	if want := `{"metadata":{"quorate.store":"shop","team":"a"},"new":{"n":9007199254740993},"subjects":["SHOP"]}`; err != nil ||
+		string(got) != want {
 		t.Errorf("got %s, %v", got, err)
 	}
 }

@@ -52,7 +52,8 @@ func (s *stream) purgeErased(ctx context.Context, erased []api.Erasure) (kept bo
 	case info.State.Msgs == 0:
 		return false, nil
 	case info.Config.NoPurge:
-		s.Monitor.Log.Warn("the messages of an erased stream stay, since the stream of JetStream denies purges", "erasure", erased[len(erased)-1].Number)
+		s.Monitor.Log.Warn("the messages of an erased stream stay, since the stream of JetStream denies purges",
+			"erasure", erased[len(erased)-1].Number)
 		return true, nil
 	}
 	p := &purger{stream: s, prefix: s.Stream + ".", found: info}
@@ -78,7 +79,8 @@ const markFormat = "%d/%d/%d"
 // stream, which may have belonged to another store.
 func (s *stream) notedMark() (mark client.ErasureMark) {
 	var created int64
-	if _, err := fmt.Sscanf(s.config.Metadata[keyErased], markFormat, &mark.Incarnation, &mark.Number, &created); err != nil || created != s.created {
+	if _, err := fmt.Sscanf(s.config.Metadata[keyErased], markFormat, &mark.Incarnation,
+		&mark.Number, &created); err != nil || created != s.created {
 		return client.ErasureMark{}
 	}
 	return mark
@@ -89,7 +91,8 @@ func (s *stream) missesErasures(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
 	res, err := s.Store.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
-	return err == nil && res.Last > 0 && s.erasedMark() != client.ErasureMark{Incarnation: res.Incarnation, Number: res.Last}
+	return err == nil && res.Last > 0 &&
+		s.erasedMark() != client.ErasureMark{Incarnation: res.Incarnation, Number: res.Last}
 }
 
 // errNoPositions means that the messages of an erased stream cannot be found through its positions.
@@ -100,7 +103,8 @@ var errNoPositions = errors.New("the positions of the erased stream cannot be us
 func (f *JetStream) positionsOf(ctx context.Context, e api.Erasure, from, upTo uint64) (all []uint64, _ error) {
 	for upTo >= max(from, 1) {
 		asking, cancel := context.WithTimeout(ctx, storeWait)
-		page, err := f.Store.Erased(asking, api.ErasedRequest{After: e.Number - 1, Limit: 1, ListOnly: true, PositionsUpTo: upTo})
+		page, err := f.Store.Erased(asking,
+			api.ErasedRequest{After: e.Number - 1, Limit: 1, ListOnly: true, PositionsUpTo: upTo})
 		cancel()
 		switch {
 		case err != nil:

@@ -83,7 +83,8 @@ func (f *JetStream) Run(ctx context.Context) error {
 		case err == nil:
 			continue
 		case errors.Is(err, client.ErrStoreRecreated):
-			return fmt.Errorf("store %s does not have the events that are in stream %s: it was recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, startOver)
+			return fmt.Errorf("store %s does not have the events that are in stream %s: "+
+				"it was recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, startOver)
 		case f.To.Conn().IsClosed():
 			return f.closed()
 		case errors.As(err, new(storeAway)):
@@ -112,7 +113,9 @@ func (f *JetStream) work(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p := &publisher{stream: s, composer: composer{subjects: f.Client.Subjects(), store: f.Store.Name(), stream: f.Stream}}
+	p := &publisher{
+		stream: s, composer: composer{subjects: f.Client.Subjects(), store: f.Store.Name(), stream: f.Stream},
+	}
 	if p.sender, err = newSender(f.To.Conn()); err != nil {
 		return f.explain("await the answers of", err)
 	}

@@ -15,7 +15,14 @@ type road struct {
 }
 
 func newRoad(t *testing.T, concurrency int) *road {
-	return &road{lanes[string]{concurrency: concurrency, slowAfter: 5 * time.Second, patience: 15 * time.Second, byStore: map[string]*lane[string]{}}, t, time.Unix(1, 0)}
+	return &road{
+		lanes[string]{
+			concurrency: concurrency,
+			slowAfter:   5 * time.Second,
+			patience:    15 * time.Second,
+			byStore:     map[string]*lane[string]{},
+		}, t, time.Unix(1, 0),
+	}
 }
 
 // come adds a message for each letter.
@@ -40,7 +47,8 @@ func (r *road) begin(want string) {
 // answer ends the oldest request for each letter.
 func (r *road) answer(stores string, pause time.Duration) {
 	for _, store := range strings.Split(stores, "") {
-		r.end(r.running[slices.IndexFunc(r.running, func(q *request[string]) bool { return q.message == store })], pause, r.now)
+		r.end(r.running[slices.IndexFunc(r.running, func(q *request[string]) bool { return q.message == store })],
+			pause, r.now)
 	}
 }
 

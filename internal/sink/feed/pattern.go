@@ -39,7 +39,9 @@ type patternFeed struct {
 // named after the stream. If several processes run, each publishes all events.
 func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) {
 	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
-	p := &patternFeed{JetStream: f, pattern: pattern, sent: map[string]client.Checkpoint{}, dropped: map[string]uint64{}}
+	p := &patternFeed{
+		JetStream: f, pattern: pattern, sent: map[string]client.Checkpoint{}, dropped: map[string]uint64{},
+	}
 	found, err := p.awaitStream(ctx)
 	if err != nil {
 		return err
@@ -49,7 +51,8 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) 
 		return f.explain("await the answers of", err)
 	}
 	defer p.sender.close()
-	f.Monitor.Log.Info("events are published at least once, in order within each store; JetStream drops a repeated Nats-Msg-Id only within the stream's duplicate window",
+	f.Monitor.Log.Info("events are published at least once, in order within each store; "+
+		"JetStream drops a repeated Nats-Msg-Id only within the stream's duplicate window",
 		"subjects", f.Stream+".STORE.STREAM", "name", f.ReportAs, "duplicate_window", found.Config.Duplicates.String())
 
 	// The views have no name, because named views would acknowledge the erasure of a store for which they
@@ -66,7 +69,8 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) 
 	if known, err := p.checkpoints.load(ctx, pattern); err != nil {
 		return err
 	} else if known > 0 && found.State.LastSeq == 0 {
-		f.Monitor.Log.Warn("the stream is new, but stores have a checkpoint of this feed, and it continues from there; to publish all events, leave out --name", "stores", known)
+		f.Monitor.Log.Warn("the stream is new, but stores have a checkpoint of this feed, "+
+			"and it continues from there; to publish all events, leave out --name", "stores", known)
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -131,7 +135,9 @@ func (p *patternFeed) open(ctx context.Context) (*streamInfo, error) {
 	s, keys := &stream{JetStream: p.JetStream}, map[string]string{keyStore: p.pattern}
 	info, err := p.api.info(ctx, "")
 	if errors.Is(err, jetstream.ErrStreamNotFound) && !p.reached {
-		info, err = s.createWith(ctx, jetstream.StreamConfig{Description: "The events of Quorate's stores " + p.pattern + ", at least once", Metadata: keys})
+		info, err = s.createWith(ctx, jetstream.StreamConfig{
+			Description: "The events of Quorate's stores " + p.pattern + ", at least once", Metadata: keys,
+		})
 	} else {
 		err = p.explain("look at", err)
 	}
@@ -149,7 +155,8 @@ func (p *patternFeed) open(ctx context.Context) (*streamInfo, error) {
 		if err != nil {
 			return nil, err
 		} else if first != nil && first.header.Get(headerStore) == "" {
-			return nil, fmt.Errorf("stream %s has messages that are not known to be those of a pattern's feed; give another --stream", p.Stream)
+			return nil, fmt.Errorf("stream %s has messages that are not known to be those of a pattern's feed; "+
+				"give another --stream", p.Stream)
 		}
 	}
 	if err := s.tolerate(strings.Join(unknown, ", "), fed); err != nil {

@@ -12,14 +12,17 @@ import (
 
 // eraseStreams purges the subjects of a store's erased streams. In a pattern's stream, positions do not map
 // to sequences, so it lists the store's subjects, or scans its messages if the list might be too large.
-func (p *patternFeed) eraseStreams(ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark) error {
+func (p *patternFeed) eraseStreams(
+	ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark,
+) error {
 	defer p.holdUps.ifSlow("stream " + p.Stream + " is searched for the messages of erased streams")()
 	search, err := p.purgerOf(ctx, store)
 	switch {
 	case err != nil:
 	case search.found.State.Msgs == 0:
 	case search.found.Config.NoPurge:
-		p.Monitor.Log.Warn("the messages of an erased stream stay, since the stream of JetStream denies purges", "of", store, "erasure", erased[len(erased)-1].Number)
+		p.Monitor.Log.Warn("the messages of an erased stream stay, since the stream of JetStream denies purges",
+			"of", store, "erasure", erased[len(erased)-1].Number)
 		search.kept.Store(true)
 	case !search.remote || search.canList():
 		err = search.byList(ctx, erased)
@@ -37,7 +40,9 @@ func (p *patternFeed) purgerOf(ctx context.Context, store string) (*purger, erro
 	if err != nil {
 		return nil, p.explain("look at", err)
 	}
-	return &purger{stream: &stream{JetStream: p.JetStream, remote: p.api.isRemote(info)}, prefix: p.prefixOf(store), found: info}, nil
+	return &purger{
+		stream: &stream{JetStream: p.JetStream, remote: p.api.isRemote(info)}, prefix: p.prefixOf(store), found: info,
+	}, nil
 }
 
 // errDenied means that the messages of an erased store cannot be purged.
@@ -78,7 +83,8 @@ func (p *patternFeed) eraseStore(ctx context.Context, e api.StoreErasure) error 
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
-	_, err = p.Client.AckStoreErased(ctx, e.Store, api.StoreErasedAckRequest{Follower: p.ReportAs, Incarnation: e.Incarnation})
+	_, err = p.Client.AckStoreErased(ctx, e.Store,
+		api.StoreErasedAckRequest{Follower: p.ReportAs, Incarnation: e.Incarnation})
 	return err
 }
 

@@ -58,7 +58,8 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 	rest := slices.Clone(batches)
 	fail := func(b *client.StoreBatch, err error) {
 		if failed == nil {
-			failed = p.explain(fmt.Sprintf("publish the event at position %d of store %s to", b.Events[0].Position, b.Store), err)
+			failed = p.explain(fmt.Sprintf("publish the event at position %d of store %s to",
+				b.Events[0].Position, b.Store), err)
 		}
 	}
 	for failed == nil {
@@ -106,7 +107,8 @@ func (p *patternFeed) closeBatches() {
 func (p *patternFeed) unsent(batches []client.StoreBatch) []client.StoreBatch {
 	rest := batches[:0]
 	for _, b := range batches {
-		for sent := p.sent[b.Store]; len(b.Events) > 0 && sent.Incarnation == b.To.Incarnation && b.Events[0].Position <= sent.Position; {
+		for sent := p.sent[b.Store]; len(b.Events) > 0 && sent.Incarnation == b.To.Incarnation &&
+			b.Events[0].Position <= sent.Position; {
 			b.Events = b.Events[1:]
 		}
 		if len(b.Events) > 0 && b.To.Incarnation > p.dropped[b.Store] {

@@ -49,7 +49,8 @@ func (p *publisher) publish(ctx context.Context, events []api.Event, upTo uint64
 		if after := position + p.ahead - 1; len(rest) > 0 && rest[0].Position == position {
 			m = p.composer.event(&rest[0], after)
 			if p.remote && !p.isReadable(&rest[0]) {
-				p.Monitor.Log.Warn("an event is too large to be read back across a leaf node, which an erasure of its stream needs; raise max_payload", "position", position)
+				p.Monitor.Log.Warn("an event is too large to be read back across a leaf node, "+
+					"which an erasure of its stream needs; raise max_payload", "position", position)
 			}
 			rest = rest[1:]
 		} else {
@@ -112,7 +113,9 @@ func (s *stream) checkTaken(ctx context.Context, positions []uint64) error {
 			return err
 		}
 		if m != nil && !m.isFed() {
-			return fmt.Errorf("stream %s lacks the event at position %d, and perhaps later ones: another program has published in its place; let only feeds publish there, and %s", s.Stream, position, startOver)
+			return fmt.Errorf("stream %s lacks the event at position %d, and perhaps later ones: "+
+				"another program has published in its place; let only feeds publish there, and %s",
+				s.Stream, position, startOver)
 		}
 	}
 	return nil

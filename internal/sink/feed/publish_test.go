@@ -18,7 +18,9 @@ import (
 
 // newStream returns the empty stream SHOP of a server in this process.
 func newStream(t *testing.T) *stream {
-	srv, err := server.NewServer(&server.Options{DontListen: true, NoSigs: true, NoLog: true, JetStream: true, StoreDir: t.TempDir()})
+	srv, err := server.NewServer(&server.Options{
+		DontListen: true, NoSigs: true, NoLog: true, JetStream: true, StoreDir: t.TempDir(),
+	})
 	must(t, err)
 	srv.Start()
 	t.Cleanup(func() { srv.Shutdown(); srv.WaitForShutdown() })
@@ -81,7 +83,8 @@ func TestASequenceIsTakenWithinABatch(t *testing.T) {
 func TestOnlyAnAcknowledgementCountsAsStored(t *testing.T) {
 	for answer, stored := range map[string]bool{
 		`{"stream":"SHOP","seq":7}`: true, `{"seq":7,"stream":"SHOP"}`: true, ``: false, `{}`: false, `+OK`: false,
-		`{"error":{"code":503,"err_code":10077},"stream":"SHOP","seq":0}`: false, `{"stream":"SHOP","seq":0,"error":{"code":503}}`: false,
+		`{"error":{"code":503,"err_code":10077},"stream":"SHOP","seq":0}`: false,
+		`{"stream":"SHOP","seq":0,"error":{"code":503}}`:                  false,
 	} {
 		if err := resultOf(&nats.Msg{Data: []byte(answer)}); (err == nil) != stored {
 			t.Errorf("%s: got %v", answer, err)
@@ -97,7 +100,8 @@ func TestReusedHeadersAreThoseOfLiveEvents(t *testing.T) {
 		{Data: data, Metadata: []byte(`{"ce-source":"x"}`)}, {Data: data},
 	} {
 		n := uint64(i)
-		e.ID, e.Type, e.Stream, e.Version, e.Position, e.Time = fmt.Sprint("i", i), fmt.Sprint("T", i), fmt.Sprint("s", i), n, n+10, time.Unix(int64(i), 0)
+		e.ID, e.Type, e.Stream, e.Version, e.Position, e.Time = fmt.Sprint("i", i), fmt.Sprint("T", i),
+			fmt.Sprint("s", i), n, n+10, time.Unix(int64(i), 0)
 		want := form.EventHeaders(c.subjects, "shop", &e)
 		want.Set(jetstream.ExpectedLastSeqHeader, decimal(n+20))
 		if got := c.event(&e, n+20); !reflect.DeepEqual(got.Header, want) || got.Subject != "SHOP."+e.Stream {

@@ -110,7 +110,8 @@ func (p *purger) message(ctx context.Context, q messageQuery) (*message, error) 
 
 func (p *purger) giveUp(erasure uint64) error {
 	p.kept.Store(true)
-	p.Monitor.Log.Warn("the messages of an erased stream stay, since they cannot be read across the leaf node; raise max_payload there, and start the feed again", "erasure", erasure)
+	p.Monitor.Log.Warn("the messages of an erased stream stay, since they cannot be read across the leaf node; "+
+		"raise max_payload there, and start the feed again", "erasure", erasure)
 	return nil
 }
 
@@ -217,7 +218,8 @@ func (p *purger) purgeRenamed(ctx context.Context, renamed renamedMessages) erro
 		}
 		if info.State.Subjects[subject] > r.messages {
 			p.kept.Store(true)
-			p.Monitor.Log.Warn("the messages of an erased stream stay, since a subject transform has given other streams the same subject; delete them, and start the feed again",
+			p.Monitor.Log.Warn("the messages of an erased stream stay, since "+
+				"a subject transform has given other streams the same subject; delete them, and start the feed again",
 				"erasure", r.erasure, "messages", r.messages, "last_sequence", r.last)
 		} else if _, err := p.purgeSubject(ctx, r.erasure, subject, r.last); err != nil {
 			return err

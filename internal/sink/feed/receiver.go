@@ -162,9 +162,10 @@ func (r *Receiver) judge(res *http.Response) *failure {
 		return nil
 	}
 	f := &failure{
-		reason:     strings.TrimSpace(fmt.Sprintf("%s answers %d %s", r, code, http.StatusText(code))),
-		gone:       code == http.StatusGone,
-		busy:       code == http.StatusTooManyRequests || code >= http.StatusBadGateway && code <= http.StatusGatewayTimeout,
+		reason: strings.TrimSpace(fmt.Sprintf("%s answers %d %s", r, code, http.StatusText(code))),
+		gone:   code == http.StatusGone,
+		busy: code == http.StatusTooManyRequests ||
+			code >= http.StatusBadGateway && code <= http.StatusGatewayTimeout,
 		retryAfter: retryAfter(res.Header.Get("Retry-After"), time.Now()),
 	}
 	if code/100 == 3 {

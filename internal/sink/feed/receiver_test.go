@@ -20,9 +20,11 @@ func TestSecretsAsTheyAreSaved(t *testing.T) {
 		{"plain", vectorSecret, vectorSignature, ""},
 		{"without prefix", vectorSecret[6:], vectorSignature, ""},
 		{"of Windows", "\ufeff\"" + vectorSecret + "\" \r\n\r\n", vectorSignature, ""},
-		{"UTF-16", "\xff\xfe" + strings.Join(strings.Split(vectorSecret+"\r\n", ""), "\x00") + "\x00", vectorSignature, ""},
+		{"UTF-16", "\xff\xfe" + strings.Join(strings.Split(vectorSecret+"\r\n", ""), "\x00") + "\x00",
+			vectorSignature, ""},
 		{"two", vectorSecret + "\n" + vectorSecret, vectorSignature + " " + vectorSignature, ""},
-		{"broken by base64", "whsec_" + strings.Repeat("A", 64) + "\n" + strings.Repeat("A", 22) + "==", "", "secret 2 is not"},
+		{"broken by base64", "whsec_" + strings.Repeat("A", 64) + "\n" + strings.Repeat("A", 22) + "==",
+			"", "secret 2 is not"},
 		{"short", vectorSecret[:30], "", "24 to 64 bytes"},
 		{"empty", "\n", "", "no secret"},
 		{"huge", strings.Repeat(vectorSecret, 1000), "", "the right file"},
@@ -33,7 +35,8 @@ func TestSecretsAsTheyAreSaved(t *testing.T) {
 		}
 		secrets, err := ReadSecrets(path)
 		got := secrets.sign("msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", []byte(`{"test": 2432232314}`))
-		if got != row.signature || err != nil && (!strings.Contains(err.Error(), row.refusal) || strings.Contains(err.Error(), "MfKQ")) {
+		if got != row.signature ||
+			err != nil && (!strings.Contains(err.Error(), row.refusal) || strings.Contains(err.Error(), "MfKQ")) {
 			t.Errorf("%s: got %q, %v; want %q, %q", row.name, got, err, row.signature, row.refusal)
 		}
 	}

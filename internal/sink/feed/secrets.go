@@ -27,10 +27,13 @@ type Secrets [][]byte
 
 // ParseSecrets reads secrets that are separated by white space or commas. No error shows them.
 func ParseSecrets(text string) (secrets Secrets, err error) {
-	for i, word := range strings.FieldsFunc(shell.Unquoted(text), func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`,"'`, r) }) {
+	for i, word := range strings.FieldsFunc(shell.Unquoted(text), func(r rune) bool {
+		return unicode.IsSpace(r) || strings.ContainsRune(`,"'`, r)
+	}) {
 		key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(word, "whsec_"), "="))
 		if err != nil || len(key) < minSecret || len(key) > maxSecret {
-			return nil, fmt.Errorf("secret %d is not whsec_ and then %d to %d bytes in base64; %s", i+1, minSecret, maxSecret, HowToMakeASecret)
+			return nil, fmt.Errorf("secret %d is not whsec_ and then %d to %d bytes in base64; %s",
+				i+1, minSecret, maxSecret, HowToMakeASecret)
 		}
 		secrets = append(secrets, key)
 	}

@@ -67,7 +67,8 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.tolerate(strings.Join(unknown, ", "), f.reached || last != nil || s.config.Metadata[keyStore] != ""); err != nil {
+	if err := s.tolerate(strings.Join(unknown, ", "),
+		f.reached || last != nil || s.config.Metadata[keyStore] != ""); err != nil {
 		return nil, err
 	}
 	if err := s.compare(ctx, last); err != nil {
@@ -77,7 +78,8 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 		return nil, err
 	}
 	if s.strangers > 0 {
-		f.Monitor.Log.Warn("another program has published to the stream; let only feeds do that", "messages", s.strangers, "last_sequence", s.aheadFrom)
+		f.Monitor.Log.Warn("another program has published to the stream; let only feeds do that",
+			"messages", s.strangers, "last_sequence", s.aheadFrom)
 	}
 	f.reached = true
 	return s, s.purgePlaceholders(ctx)
@@ -96,7 +98,10 @@ func (f *JetStream) storeInfo(ctx context.Context) (*api.StoreInfoResponse, erro
 
 // create creates a stream that begins at the first event that the store still has.
 func (s *stream) create(ctx context.Context) (*streamInfo, error) {
-	config := jetstream.StreamConfig{Description: "The events of Quorate's store " + s.Store.Name(), Metadata: map[string]string{keyStore: s.Store.Name()}}
+	config := jetstream.StreamConfig{
+		Description: "The events of Quorate's store " + s.Store.Name(),
+		Metadata:    map[string]string{keyStore: s.Store.Name()},
+	}
 	first, err := s.eventAfter(ctx, 0)
 	if err != nil {
 		return nil, err
@@ -132,10 +137,12 @@ func (s *stream) eventAfter(ctx context.Context, position uint64) (api.Event, er
 // Then it warns once.
 func (s *stream) tolerate(unknown string, fed bool) error {
 	if unknown != "" && !fed {
-		return fmt.Errorf("stream %s has settings that are not known to keep each event exactly once: %s; remove them, or give another --stream", s.Stream, unknown)
+		return fmt.Errorf("stream %s has settings that are not known to keep each event exactly once: %s; "+
+			"remove them, or give another --stream", s.Stream, unknown)
 	}
 	if unknown != "" && unknown != s.tolerated {
-		s.Monitor.Log.Warn("the stream has settings that are not known to keep each event exactly once", "settings", unknown)
+		s.Monitor.Log.Warn("the stream has settings that are not known to keep each event exactly once",
+			"settings", unknown)
 	}
 	s.tolerated = unknown
 	return nil
@@ -145,9 +152,11 @@ func (s *stream) tolerate(unknown string, fed bool) error {
 // published, or nil if that message has been removed.
 func (s *stream) locate(ctx context.Context, end uint64) (last *message, err error) {
 	noted := s.config.Metadata
-	s.incarnation, s.ahead, s.aheadFrom = number(noted[keyIncarnation]), number(noted[keyAhead]), number(noted[keyAheadFrom])
+	s.incarnation, s.ahead, s.aheadFrom = number(noted[keyIncarnation]), number(noted[keyAhead]),
+		number(noted[keyAheadFrom])
 	if end < s.aheadFrom { // created from another stream's config, or has lost its last messages
-		return nil, fmt.Errorf("stream %s ends at sequence %d, and its metadata knows of %d; %s", s.Stream, end, s.aheadFrom, startOver)
+		return nil, fmt.Errorf("stream %s ends at sequence %d, and its metadata knows of %d; %s",
+			s.Stream, end, s.aheadFrom, startOver)
 	}
 	for sequence := end; sequence > s.aheadFrom; sequence-- {
 		m, err := s.messageAt(ctx, sequence)
@@ -183,7 +192,8 @@ func (s *stream) message(ctx context.Context, q messageQuery) (*message, error) 
 func (s *stream) messageAt(ctx context.Context, sequence uint64) (*message, error) {
 	if position := sequence - s.ahead; s.remote && sequence > s.ahead && s.config.Metadata[keyStore] != "" {
 		e, err := s.eventAfter(ctx, position-1)
-		if has := e.Position == position; err != nil || has && !s.isReadable(&e) || !has && position <= s.store.LastPosition {
+		if has := e.Position == position; err != nil || has && !s.isReadable(&e) ||
+			!has && position <= s.store.LastPosition {
 			return nil, err
 		}
 	}

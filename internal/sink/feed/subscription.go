@@ -95,9 +95,12 @@ func (w *subscriber) subscribe(ctx context.Context) (*api.SubscriptionInfo, erro
 	}
 	switch c := found.Config; {
 	case w.Name == "" && c.Description != w.description():
-		return nil, fmt.Errorf("subscription %s of store %s serves another address; give a second receiver a --name of its own, or say --name %[1]s if the receiver has moved", DefaultName, w.Store.Name())
+		return nil, fmt.Errorf("subscription %s of store %s serves another address; "+
+			"give a second receiver a --name of its own, or say --name %[1]s if the receiver has moved",
+			DefaultName, w.Store.Name())
 	case c.DeliverSubject != "" || c.Ack == api.AckNone || c.View:
-		return nil, fmt.Errorf("subscription %s is a view, pushes its events, or takes no acknowledgements; give another --name", found.Name)
+		return nil, fmt.Errorf("subscription %s is a view, pushes its events, or takes no acknowledgements; "+
+			"give another --name", found.Name)
 	}
 	changes := w.changes(found.Config)
 	if wanted, _ := changes.Apply(found.Config); reflect.DeepEqual(wanted, found.Config) {
@@ -118,7 +121,8 @@ func (w *subscriber) create(ctx context.Context) error {
 	}
 	res, err := w.sub.Create(ctx, config)
 	if err == nil && res.Created {
-		w.Monitor.Log.Log(ctx, w.logLevel, "the subscription is created", "in", w.Store.Name(), "to", w.To.String(), "after", res.Cursor)
+		w.Monitor.Log.Log(ctx, w.logLevel, "the subscription is created",
+			"in", w.Store.Name(), "to", w.To.String(), "after", res.Cursor)
 	}
 	return err
 }

@@ -16,7 +16,8 @@ func (w *storeWebhook) postDropped(ctx context.Context) error {
 		err, pause := w.tryPostDropped(ctx), lookEvery
 		switch f, failed := errors.AsType[*failure](err); {
 		case failed && f.gone:
-			return fmt.Errorf("%w, which asks for no more webhooks; it has not been notified that store %s is erased", f, w.Store.Name())
+			return fmt.Errorf("%w, which asks for no more webhooks; it has not been notified that store %s is erased",
+				f, w.Store.Name())
 		case failed:
 			config, _ := w.newConfig() // the subscription was erased with the store
 			pause = max(pause, config.Backoff(failures), f.retryAfter)
@@ -43,7 +44,8 @@ func (w *storeWebhook) tryPostDropped(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.Timeout)
 	defer cancel()
-	if _, err := w.Client.AckStoreErased(ctx, e.Store, api.StoreErasedAckRequest{Follower: w.name(), Incarnation: e.Incarnation}); err != nil {
+	if _, err := w.Client.AckStoreErased(ctx, e.Store,
+		api.StoreErasedAckRequest{Follower: w.name(), Incarnation: e.Incarnation}); err != nil {
 		return fmt.Errorf("acknowledge the erasure of store %s: %w", e.Store, err)
 	}
 	w.Monitor.Log.Info("the store is erased, and the receiver has been notified", "incarnation", e.Incarnation)

@@ -72,7 +72,8 @@ func (w *storeWebhook) postNextErasure(ctx context.Context) (more bool, _ error)
 			continue
 		}
 		// An event of the stream that was fetched earlier must not arrive after the erasure.
-		if (sub.InFlight == nil || *sub.InFlight > 0) && time.Since(e.Time).Milliseconds() < int64(sub.Config.AckWaitMS) {
+		if (sub.InFlight == nil || *sub.InFlight > 0) &&
+			time.Since(e.Time).Milliseconds() < int64(sub.Config.AckWaitMS) {
 			return false, nil
 		}
 		if f := w.post(ctx, new(e.Event())); f != nil {

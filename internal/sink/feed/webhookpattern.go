@@ -60,7 +60,8 @@ func (w *patternWebhook) run(ctx context.Context) error {
 	messages := make(chan *client.Message)
 	var loop sync.WaitGroup
 	loop.Go(func() { // ends with stop
-		for m, err := range sub.Messages(consuming, client.ConsumeOptions{Batch: 4 * shareOf(w.Concurrency), AckDelay: time.Millisecond}) {
+		for m, err := range sub.Messages(consuming,
+			client.ConsumeOptions{Batch: 4 * shareOf(w.Concurrency), AckDelay: time.Millisecond}) {
 			if err != nil {
 				cancel(err)
 				return
@@ -87,7 +88,8 @@ func (w *patternWebhook) prepare(ctx context.Context, store *client.Store) error
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.other, store.Name())
-	if a, b := &info.Config, &w.wanted; a.Ordered != b.Ordered || a.MaxAttempts != b.MaxAttempts || a.BackoffMS != b.BackoffMS || a.MaxBackoffMS != b.MaxBackoffMS {
+	if a, b := &info.Config, &w.wanted; a.Ordered != b.Ordered || a.MaxAttempts != b.MaxAttempts ||
+		a.BackoffMS != b.BackoffMS || a.MaxBackoffMS != b.MaxBackoffMS {
 		w.other[store.Name()] = a
 	}
 	return nil
@@ -109,7 +111,8 @@ func (w *patternWebhook) dispatch(ctx context.Context, messages <-chan *client.M
 	tend, expire := time.Tick(tendEvery), time.Tick(storeWait)
 	for ctx.Err() == nil {
 		for r := w.lanes.next(time.Now()); r != nil; r = w.lanes.next(time.Now()) {
-			go func() { answers <- answer{r, w.To.post(finish, r.message.Store().Name(), &r.message.Event)} }() // ends with its request
+			// ends with its request
+			go func() { answers <- answer{r, w.To.post(finish, r.message.Store().Name(), &r.message.Event)} }()
 		}
 		more, tending := messages, tend
 		if w.lanes.full() {

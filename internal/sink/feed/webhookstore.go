@@ -60,7 +60,8 @@ func (w *storeWebhook) run(ctx context.Context) error {
 		case failed:
 			pause = f.pause(&w.seen.Load().config)
 		case errors.Is(err, api.ErrSubscriptionNotFound):
-			return fmt.Errorf("subscription %s is gone: it was deleted, or store %s was recreated; start the feed again to have it created", w.sub.Name(), w.Store.Name())
+			return fmt.Errorf("subscription %s is gone: it was deleted, or store %s was recreated; "+
+				"start the feed again to have it created", w.sub.Name(), w.Store.Name())
 		case ctx.Err() == nil && isPassing(err), errors.Is(err, api.ErrTooLarge):
 			w.Monitor.Failed(err)
 		default:

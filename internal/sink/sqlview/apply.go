@@ -81,17 +81,21 @@ func (s *session) giveUp(ctx context.Context, l ledger, b client.StoreBatch, why
 		why = inWords(why)
 	}
 	if !s.Park || !aboutEvent(why) {
-		return refusedEvent{fmt.Sprintf("position %d (%s, stream %s, version %d)", e.Position, e.Type, e.Stream, e.Version), why}
+		return refusedEvent{
+			fmt.Sprintf("position %d (%s, stream %s, version %d)", e.Position, e.Type, e.Stream, e.Version), why,
+		}
 	}
 	b.Events = nil
 	park := func(stream, typ, why string) error {
 		return l.commit(ctx, func() error {
-			return s.db.exec(ctx, `insert into quorate.parked (view, store, position, stream, type, error) values ($1, $2, $3, $4, $5, $6)`, s.record.ID, b.Store, e.Position, stream, typ, why)
+			return s.db.exec(ctx, `insert into quorate.parked (view, store, position, stream, type, error) values ($1, $2, $3, $4, $5, $6)`,
+				s.record.ID, b.Store, e.Position, stream, typ, why)
 		}, b)
 	}
 	err := park(e.Stream, e.Type, why.Error())
 	if hasCode(err, "22P05") {
-		err = park(fmt.Sprintf("%x", api.StreamHash(e.Stream)), fmt.Sprintf("%+q", e.Type), "the event has a character that the database's encoding lacks")
+		err = park(fmt.Sprintf("%x", api.StreamHash(e.Stream)), fmt.Sprintf("%+q", e.Type),
+			"the event has a character that the database's encoding lacks")
 	}
 	if err == nil {
 		s.Monitor.Count(0, 1)

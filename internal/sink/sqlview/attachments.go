@@ -28,7 +28,8 @@ type part struct {
 // one that holds the objects. It runs within a transaction.
 func (s *session) partsOf(ctx context.Context, objects string, schemas ...string) (parts []part, err error) {
 	err = s.db.try(ctx, func() error { return s.db.exec(ctx, s.path(schemas...)) }, func() error {
-		rows, _ := s.db.Query(ctx, `with recursive `+withParts(objects)+",\n"+strings.Replace(partsSQL, "KEYWORD", keyword, 1), schemas[0])
+		rows, _ := s.db.Query(ctx,
+			`with recursive `+withParts(objects)+",\n"+strings.Replace(partsSQL, "KEYWORD", keyword, 1), schemas[0])
 		parts, err = pgx.CollectRows(rows, pgx.RowToStructByPos[part])
 		return err
 	})
@@ -74,7 +75,8 @@ func (s *session) attachments(ctx context.Context, used *record) (a *attachments
 	for _, p := range a.all {
 		inUse[p] = true
 	}
-	a.refills = old.sameTables(s.File) && used.Schema == s.record.Schema && !slices.ContainsFunc(fresh, func(p part) bool { return !inUse[p] })
+	a.refills = old.sameTables(s.File) && used.Schema == s.record.Schema &&
+		!slices.ContainsFunc(fresh, func(p part) bool { return !inUse[p] })
 	for _, p := range a.all {
 		if have[p.Name] {
 			continue
@@ -86,7 +88,8 @@ func (s *session) attachments(ctx context.Context, used *record) (a *attachments
 			continue
 		}
 		if s.File.namesInBlock(p) {
-			return nil, fmt.Errorf("%s has not created %s, since it has found that of the old tables; a rebuild begins with nothing, so create it without looking whether it exists", s.File.path, p.Name)
+			return nil, fmt.Errorf("%s has not created %s, since it has found that of the old tables; "+
+				"a rebuild begins with nothing, so create it without looking whether it exists", s.File.path, p.Name)
 		}
 		a.parts, have[p.Name] = append(a.parts, p), true
 	}
@@ -122,8 +125,10 @@ func (s *session) madeBy(ctx context.Context, used *record, f *File) (own map[st
 // namesInBlock reports whether a DO block before the first heading would create the part.
 func (f *File) namesInBlock(p part) bool {
 	words := strings.Fields(p.Name)
-	creates := regexp.MustCompile(`(?i)\b(create|add)\s+(unique\s+)?` + regexp.QuoteMeta(words[0]) + `\s+"?` + regexp.QuoteMeta(words[min(1, len(words)-1)]) + `\b`)
-	return !p.Outside && slices.ContainsFunc(f.setup, func(s *statement) bool { return s.begins("do") && creates.MatchString(s.text) })
+	creates := regexp.MustCompile(`(?i)\b(create|add)\s+(unique\s+)?` + regexp.QuoteMeta(words[0]) + `\s+"?` +
+		regexp.QuoteMeta(words[min(1, len(words)-1)]) + `\b`)
+	return !p.Outside &&
+		slices.ContainsFunc(f.setup, func(s *statement) bool { return s.begins("do") && creates.MatchString(s.text) })
 }
 
 // check fails if a part cannot be recreated for the new tables.
@@ -166,5 +171,6 @@ func (s *session) checkSeparate(ctx context.Context, used *record) error {
 	if err != nil || len(needed) == 0 {
 		return err
 	}
-	return fmt.Errorf("%s uses %s, which goes with the old tables; a rebuild begins with nothing, so create it without looking whether it exists", s.File.path, strings.Join(needed, ", "))
+	return fmt.Errorf("%s uses %s, which goes with the old tables; a rebuild begins with nothing, "+
+		"so create it without looking whether it exists", s.File.path, strings.Join(needed, ", "))
 }

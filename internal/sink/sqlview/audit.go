@@ -72,8 +72,10 @@ func (a *auditor) check(ctx context.Context, do func() error) error {
 }
 
 const (
-	keepsState = "the file changes the database's session, which a restart or a pool does not keep; use SET before the first heading, set_config(…, true), or the SET clause of a function"
-	keepInside = "create each object before the first heading, and name it without a schema; --schema says where they go"
+	keepsState = "the file changes the database's session, which a restart or a pool does not keep; " +
+		"use SET before the first heading, set_config(…, true), or the SET clause of a function"
+	keepInside = "create each object before the first heading, and name it without a schema; " +
+		"--schema says where they go"
 )
 
 // run runs statements of the file, and names the first one that is inexact.
@@ -124,11 +126,13 @@ func (a *auditor) checkLocks(ctx context.Context) error {
 				and (c.relkind in ('r', 'p', 'v', 'm', 'f') or c.relkind = 'S' and l.mode = 'AccessExclusiveLock')
 			when l.locktype in ('relation', 'object') and l.mode = 'AccessExclusiveLock' and l.database <> 0
 			then coalesce(l.relation, l.objid) < (select oid from pg_namespace where nspname = $1)
-				and (l.locktype = 'relation' or pg_describe_object(l.classid, l.objid, 0) is null) end`, a.schema, a.logs)
+				and (l.locktype = 'relation' or pg_describe_object(l.classid, l.objid, 0) is null) end`,
+		a.schema, a.logs)
 	if err != nil || len(outside) == 0 {
 		return err
 	}
-	return inexact(fmt.Sprintf("the file changes %s, which is not one of the view's own tables, so a rebuild would change it twice; %s", strings.Join(outside, ", "), keepInside))
+	return inexact(fmt.Sprintf("the file changes %s, which is not one of the view's own tables, "+
+		"so a rebuild would change it twice; %s", strings.Join(outside, ", "), keepInside))
 }
 
 // checkReads finds a table in use that the transaction has read.
@@ -139,7 +143,8 @@ func (a *auditor) checkReads(ctx context.Context) error {
 	if err != nil || read == "" {
 		return err
 	}
-	return inexact("the file reads " + read + ", which is in use and has later events than the rebuild; name it without a schema, and give no function a search_path")
+	return inexact("the file reads " + read + ", which is in use and has later events than the rebuild; " +
+		"name it without a schema, and give no function a search_path")
 }
 
 // knownKinds are the objects that a view can move between schemas and drop. All keep their data
@@ -170,7 +175,9 @@ func (a *auditor) checkCatalog(ctx context.Context) error {
 		// A replaced function also gets new rows in pg_depend, so functions are not adopted as the view's
 		// objects. Neither is a partition of a table that the view does not own.
 		err := a.db.exec(ctx, `update quorate.views set objects = objects || to_jsonb(array(
-				select o.type || ' ' || o.identity from (`+inSchema(a.schema)+` and d.classid <> 'pg_proc'::regclass and `+written+`
+				select o.type || ' ' || o.identity from (`+inSchema(
+			a.schema,
+		)+` and d.classid <> 'pg_proc'::regclass and `+written+`
 					and not exists (select from pg_inherits where inhrelid = d.objid and d.classid = 'pg_class'::regclass
 						and inhparent not in (select objid from (`+own+`) o))) w,
 				pg_identify_object(w.classid, w.objid, 0) o where not objects ? (o.type || ' ' || o.identity)))
@@ -185,7 +192,9 @@ func (a *auditor) checkCatalog(ctx context.Context) error {
 	}
 	if a.creates { // so that a rebuild does not mistake these parts for attachments
 		err := a.db.exec(ctx, `with recursive changed (classid, objid) as (`+changed+`
-				union all select 'pg_class'::regclass::oid, indexrelid from pg_index d where `+written+`), `+withParts(own)+`
+				union all select 'pg_class'::regclass::oid, indexrelid from pg_index d where `+written+`), `+withParts(
+			own,
+		)+`
 			update quorate.views set made = array(select unnest(made)
 				union select pg_describe_object(classid, objid, 0) from (table changed intersect table ours) c
 				union select what || pg_describe_object(classid, objid, attnum) from ours join pg_attribute d on attrelid = objid, unnest(array['', 'not null of ']) what
@@ -195,7 +204,8 @@ func (a *auditor) checkCatalog(ctx context.Context) error {
 			return err
 		}
 	}
-	found, err := a.db.texts(ctx, `with recursive changed (classid, objid) as (`+changed+`), `+withParts(`select classid, objid from (`+own+`) own
+	found, err := a.db.texts(ctx, `with recursive changed (classid, objid) as (`+changed+`), `+
+		withParts(`select classid, objid from (`+own+`) own
 			union select classid, objid from changed where classid = 'pg_extension'::regclass
 			union select classid, objid from pg_depend where refclassid = 'pg_namespace'::regclass and refobjid = pg_my_temp_schema()`)+`
 		(`+unknownIn(own)+`) union all
@@ -213,9 +223,13 @@ func (a *auditor) checkCatalog(ctx context.Context) error {
 func (a *auditor) written(ctx context.Context) (string, error) {
 	var newest int
 	err := a.db.try(ctx, func() error {
-		return a.db.QueryRow(ctx, `update quorate.views set error = error where id = $1 returning age(xmin)`, a.record.ID).Scan(&newest)
+		return a.db.QueryRow(ctx, `update quorate.views set error = error where id = $1 returning age(xmin)`,
+			a.record.ID).Scan(&newest)
 	})
-	return fmt.Sprintf(`case when age(d.xmin) between %d and 0 then txid_status(txid_current() - age(d.xmin)) = 'in progress' end`, newest), err
+	return fmt.Sprintf(
+		`case when age(d.xmin) between %d and 0 then txid_status(txid_current() - age(d.xmin)) = 'in progress' end`,
+		newest,
+	), err
 }
 
 // changed returns a query for the objects of any kind whose catalog rows this transaction has written. Tables
@@ -240,7 +254,8 @@ func (s *session) auditor(schema string) *auditor {
 // created. Those writes are not blamed on the view's file.
 func findDDLLogs(ctx context.Context, db *conn) (ids []string, err error) {
 	var some bool
-	if err := db.QueryRow(ctx, `select exists (select from pg_event_trigger where evtenabled <> 'D')`).Scan(&some); err != nil || !some {
+	if err := db.QueryRow(ctx, `select exists (select from pg_event_trigger where evtenabled <> 'D')`).
+		Scan(&some); err != nil || !some {
 		return nil, err
 	}
 	trial := quote("quorate_build_" + rand.Text())

@@ -21,7 +21,9 @@ func CheckSchema(name string) error {
 // build creates a record, and its empty tables in the staging schema, within a transaction. It also checks
 // the statements for events, so that a file with a mistake leaves no tables.
 func (s *session) build(ctx context.Context, schema string) error {
-	r := &record{Name: s.Name, Rebuilding: true, Created: time.Now(), Schema: schema, Source: s.File.source, Checked: true}
+	r := &record{
+		Name: s.Name, Rebuilding: true, Created: time.Now(), Schema: schema, Source: s.File.source, Checked: true,
+	}
 	s.record = r
 	return s.db.transact(ctx,
 		func() error {
@@ -74,11 +76,13 @@ func (s *session) path(schemas ...string) string {
 // checkHandlers has the database parse the statements for events.
 func (s *session) checkHandlers(ctx context.Context) error {
 	var hidden bool
-	if err := s.db.QueryRow(ctx, `select to_regclass('event') <> to_regclass('quorate.event')`).Scan(&hidden); err != nil {
+	if err := s.db.QueryRow(ctx, `select to_regclass('event') <> to_regclass('quorate.event')`).
+		Scan(&hidden); err != nil {
 		return err
 	}
 	if hidden {
-		return fmt.Errorf("a table named event, of the file or of schema %s, hides the row of that name; rename it, or give the view a --schema of its own", s.record.Schema)
+		return fmt.Errorf("a table named event, of the file or of schema %s, hides the row of that name; "+
+			"rename it, or give the view a --schema of its own", s.record.Schema)
 	}
 	for _, h := range s.File.handlers {
 		for _, st := range h.statements {
@@ -95,12 +99,15 @@ func (s *session) checkHandlers(ctx context.Context) error {
 
 // rehearse runs each of the file's setup statements in a scratch schema, calls look, and rolls everything
 // back. It skips statements that fail.
-func (s *session) rehearse(ctx context.Context, f *File, schema string, run func(*statement) error, look func() error) error {
+func (s *session) rehearse(
+	ctx context.Context, f *File, schema string, run func(*statement) error, look func() error,
+) error {
 	rehearsalSchema := s.record.rehearsalSchema()
 	begin := `create schema ` + rehearsalSchema + ";\n" + waitForLocks(holdUp) + s.path(rehearsalSchema, schema)
 	return s.db.try(ctx, func() error { return s.db.exec(ctx, begin) }, func() error {
 		for _, st := range f.setup {
-			if err := s.db.transact(ctx, func() error { return run(st) }); err != nil && (refusalIn(err) == nil || passes(err)) {
+			if err := s.db.transact(ctx, func() error { return run(st) }); err != nil &&
+				(refusalIn(err) == nil || passes(err)) {
 				return err
 			}
 		}
@@ -135,12 +142,15 @@ func (s *session) checkInUse(ctx context.Context) error {
 	if err := s.checkHandlers(ctx); err != nil { // also takes the locks that the query below looks at
 		return err
 	}
-	others, err := s.db.texts(ctx, `select distinct c.oid::regclass::text from pg_locks l join pg_class c on c.oid = l.relation
+	others, err := s.db.texts(ctx,
+		`select distinct c.oid::regclass::text from pg_locks l join pg_class c on c.oid = l.relation
 		where l.pid = pg_backend_pid() and l.mode = 'RowExclusiveLock' and c.relkind in ('r', 'p', 'v', 'f')
 		and c.relnamespace <> 'quorate'::regnamespace and c.relnamespace <> 'pg_catalog'::regnamespace
 		and c.oid not in (select objid from (`+s.record.owned()+`) o) order by 1`)
 	if len(others) > 0 {
-		found = append(found, inexact(fmt.Sprintf("the file writes %s, which it does not create, so a rebuild would write there twice", strings.Join(others, ", "))))
+		found = append(found,
+			inexact(fmt.Sprintf("the file writes %s, which it does not create, so a rebuild would write there twice",
+				strings.Join(others, ", "))))
 	}
 	for _, why := range found {
 		err = cmp.Or(err, s.warnOf(why))

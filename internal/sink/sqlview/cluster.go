@@ -49,7 +49,8 @@ func (s *session) checkCluster(ctx context.Context) error {
 	case s.rebuilds:
 		return recreatedStore(s.Store)
 	}
-	return fmt.Errorf("view %s has events of another cluster than this one (%s), so its tables stay as they are; check --server, and if this cluster is the right one, use quorate view rebuild", s.Name, s.cluster.id)
+	return fmt.Errorf("view %s has events of another cluster than this one (%s), so its tables stay as they are; "+
+		"check --server, and if this cluster is the right one, use quorate view rebuild", s.Name, s.cluster.id)
 }
 
 // followCluster binds the record to the connected cluster if the view has read nothing yet, or if the store
@@ -84,7 +85,9 @@ func (o *oneStore) isRestored(ctx context.Context, position uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()
 	store, err := o.Client.StoreRecord(ctx, o.Store)
-	return err == nil && slices.ContainsFunc(store.SameAs, func(s api.SameAs) bool { return s.Incarnation == o.record.Incarnation && s.Position >= position })
+	return err == nil && slices.ContainsFunc(store.SameAs, func(s api.SameAs) bool {
+		return s.Incarnation == o.record.Incarnation && s.Position >= position
+	})
 }
 
 // mayErase fails if the erasures belong to an unrelated store in another cluster. A copy is accepted even if

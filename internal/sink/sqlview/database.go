@@ -56,7 +56,8 @@ func (d *Database) with(ctx context.Context, do func(db *conn) error) error {
 	case connected.IsClosed():
 		return temporary{fmt.Errorf("%s is away: %w", d, err)}
 	case hasCode(err, "42501"):
-		return fmt.Errorf("%w\n  user %s lacks a right: a view needs CREATE on the database and on the schema of its tables, and is run by the user that has built it", err, d.config.User)
+		return fmt.Errorf("%w\n  user %s lacks a right: a view needs CREATE on the database and on the schema of its "+
+			"tables, and is run by the user that has built it", err, d.config.User)
 	}
 	return err
 }

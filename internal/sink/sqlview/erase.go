@@ -60,7 +60,9 @@ func (f *File) CheckForPattern() error {
 		for _, st := range statements {
 			empties := st.begins("truncate") || st.begins("delete") && !slices.Contains(st.words, "where")
 			if empties || changesRows.MatchString(strings.Join(st.words, " ")) && !namesStore.MatchString(all) {
-				return f.at(st, st.line, fmt.Errorf("in the view of a pattern, %s concerns one store, and this statement would change the rows of all; limit it to event.store, as in: delete from orders using event where orders.store = event.store", notice))
+				return f.at(st, st.line, fmt.Errorf("in the view of a pattern, %s concerns one store, "+
+					"and this statement would change the rows of all; limit it to event.store, as in: "+
+					"delete from orders using event where orders.store = event.store", notice))
 			}
 		}
 	}
@@ -93,7 +95,8 @@ func (s *session) writeErasures(ctx context.Context, store string, erased []api.
 // writeDrop runs the file's statements for a store that is gone, within a transaction. It forgets the
 // store's parked events.
 func (s *session) writeDrop(ctx context.Context, store string) error {
-	if err := s.writeNotices(ctx, store, api.Event{Type: api.DroppedType, Stream: store, ID: store, Time: time.Now()}); err != nil {
+	if err := s.writeNotices(ctx, store,
+		api.Event{Type: api.DroppedType, Stream: store, ID: store, Time: time.Now()}); err != nil {
 		return fmt.Errorf("the statements for %s have failed: %w", api.DroppedType, err)
 	}
 	if s.hidden != "" {
@@ -106,7 +109,8 @@ func (s *session) writeDrop(ctx context.Context, store string) error {
 type hiddenRows string
 
 func (h hiddenRows) Error() string {
-	return "forced row security can hide rows of " + string(h) + " from the statements for $dropped; give the view's user a policy with USING (true), and start it again"
+	return "forced row security can hide rows of " + string(h) +
+		" from the statements for $dropped; give the view's user a policy with USING (true), and start it again"
 }
 
 func (s *session) writeNotices(ctx context.Context, store string, notices ...api.Event) error {
@@ -125,7 +129,8 @@ func (s *session) hiddenTables(ctx context.Context) (names string, err error) {
 	if slices.ContainsFunc(s.File.setup, func(st *statement) bool { return st.has("force", "row") }) {
 		return "", nil
 	}
-	err = s.db.QueryRow(ctx, `select coalesce(string_agg(distinct identity, ', '), '') from (`+s.record.owned()+`) o, unnest(array['r', 'w', 'd']) command
+	err = s.db.QueryRow(ctx, `select coalesce(string_agg(distinct identity, ', '), '') from (`+
+		s.record.owned()+`) o, unnest(array['r', 'w', 'd']) command
 		where type = 'table' and row_security_active(objid) and (
 			select bool_or(polpermissive and open) and bool_and(polpermissive or open)
 			from pg_policy, coalesce(pg_get_expr(polqual, polrelid) = 'true', not polpermissive) open
@@ -143,7 +148,8 @@ func (s *session) dropRebuildIf(ctx context.Context, missed string, args ...any)
 	}
 	var stale bool
 	err := s.db.QueryRow(ctx, `select exists (select from quorate.views v join quorate.views r using (store, name)
-		where v.id = $1 and r.rebuilding and r.created < v.erased_at and (`+missed+`))`, append([]any{s.record.ID}, args...)...).Scan(&stale)
+		where v.id = $1 and r.rebuilding and r.created < v.erased_at and (`+missed+`))`,
+		append([]any{s.record.ID}, args...)...).Scan(&stale)
 	if err != nil || !stale {
 		return err
 	}

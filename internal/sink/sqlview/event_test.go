@@ -14,7 +14,8 @@ func TestJSONForPostgreSQL(t *testing.T) {
 		`["\\u0000","1e999999",1E+9,-0]`: "",
 		`"\ud83d\ude00\u0001\ufffd"`:     "",
 	} {
-		if got, changed := appendJSONB([]byte("x"), []byte(text)); changed != (want != "") || changed && string(got) != "x"+want || !changed && string(got) != "x"+text {
+		if got, changed := appendJSONB([]byte("x"), []byte(text)); changed != (want != "") ||
+			changed && string(got) != "x"+want || !changed && string(got) != "x"+text {
 			t.Errorf("%s: got %s, %t", text, got, changed)
 		}
 	}
@@ -24,7 +25,8 @@ func FuzzAppendJSONB(f *testing.F) {
 	f.Add([]byte(`{"\ud83d\u0000\\":[1e999999,"\"",-2.5]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		got, changed := appendJSONB(nil, text)
-		if _, again := appendJSONB(nil, got); json.Valid(text) && (again || !json.Valid(got) || changed == bytes.Equal(got, text)) {
+		if _, again := appendJSONB(nil, got); json.Valid(text) &&
+			(again || !json.Valid(got) || changed == bytes.Equal(got, text)) {
 			t.Errorf("%s becomes %s", text, got)
 		}
 	})

@@ -58,9 +58,12 @@ var createsLater = regexp.MustCompile(`(?is)[$'].*\b(create|alter)\s.*[$']`)
 // mayCreateLater is false if no statement of the file creates or alters anything for an event.
 func (f *File) mayCreateLater() bool {
 	later := func(s *statement) bool { return createsLater.MatchString(s.text) }
-	return slices.ContainsFunc(f.setup, func(s *statement) bool { return s.begins("create") && later(s) }) || slices.ContainsFunc(f.handlers, func(h *handler) bool {
-		return slices.ContainsFunc(h.statements, func(s *statement) bool { return s.begins("create") || s.begins("alter") || later(s) })
-	})
+	return slices.ContainsFunc(f.setup, func(s *statement) bool { return s.begins("create") && later(s) }) ||
+		slices.ContainsFunc(f.handlers, func(h *handler) bool {
+			return slices.ContainsFunc(h.statements, func(s *statement) bool {
+				return s.begins("create") || s.begins("alter") || later(s)
+			})
+		})
 }
 
 func (s *statement) begins(words ...string) bool {
@@ -99,10 +102,13 @@ func ReadFile(path string) (*File, error) {
 
 // same reports whether two files are equal, ignoring comments, white space and the case of unquoted words.
 func (f *File) same(other *File) bool {
-	return slices.EqualFunc(f.setup, other.setup, sameWords) && slices.EqualFunc(f.extensions, other.extensions, sameWords) && slices.EqualFunc(f.handlers, other.handlers, func(a, b *handler) bool {
-		return slices.Equal(a.selects.Types, b.selects.Types) && slices.Equal(a.selects.TypePrefixes, b.selects.TypePrefixes) &&
-			slices.EqualFunc(a.statements, b.statements, sameWords)
-	})
+	return slices.EqualFunc(f.setup, other.setup, sameWords) &&
+		slices.EqualFunc(f.extensions, other.extensions, sameWords) &&
+		slices.EqualFunc(f.handlers, other.handlers, func(a, b *handler) bool {
+			return slices.Equal(a.selects.Types, b.selects.Types) &&
+				slices.Equal(a.selects.TypePrefixes, b.selects.TypePrefixes) &&
+				slices.EqualFunc(a.statements, b.statements, sameWords)
+		})
 }
 
 // sameTables reports whether two files create the same objects. Their grants may differ.

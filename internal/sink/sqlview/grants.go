@@ -43,12 +43,14 @@ func changeRights(pairs string) (revokes, grants string) {
 				case when is_grantable then 'with grant option' end)
 			from (` + pairs + `) p, lateral (` + rights + list + `, '{}')) except ` + rights + without + `, '{}'))) r where grantee <> owner`
 	}
-	return each(`'revoke %s %s on %s %s from %s cascade'`, "had", "wanted"), each(`'grant %s %s on %s %s to %s %s'`, "wanted", "had")
+	return each(`'revoke %s %s on %s %s from %s cascade'`, "had", "wanted"), each(`'grant %s %s on %s %s to %s %s'`,
+		"wanted", "had")
 }
 
 // copyRights gives each object in to exactly the rights of the object of the same name in from.
 func copyRights(ctx context.Context, db *conn, from, to string) error {
-	revokes, grants := changeRights(`select t.*, t.acl as had, f.acl as wanted from (` + securables(to) + `) t join (` + securables(from) + `) f using (kind, name, columns)`)
+	revokes, grants := changeRights(`select t.*, t.acl as had, f.acl as wanted from (` + securables(to) + `) t join (` +
+		securables(from) + `) f using (kind, name, columns)`)
 	if err := db.execAll(ctx, revokes); err != nil {
 		return err
 	}
@@ -64,12 +66,15 @@ func (s *session) settleRights(ctx context.Context, used *record) error {
 	}
 	stagingSchema := inSchema(s.record.stagingSchema())
 	fresh := securables(stagingSchema)
-	revokes, grants := changeRights(`select *, coalesce(` + defaultACL("null") + `, acldefault(class, owner)) as had, acl as wanted from (` + fresh + `) f`)
-	ofFile, err := s.db.texts(ctx, `select statement from (select 0, * from (`+revokes+`) r union all select 1, * from (`+grants+`) g) s (step, statement) order by step`)
+	revokes, grants := changeRights(`select *, coalesce(` + defaultACL("null") +
+		`, acldefault(class, owner)) as had, acl as wanted from (` + fresh + `) f`)
+	ofFile, err := s.db.texts(ctx, `select statement from (select 0, * from (`+revokes+
+		`) r union all select 1, * from (`+grants+`) g) s (step, statement) order by step`)
 	if err != nil {
 		return err
 	}
-	_, defaults := changeRights(`select *, acl as had, ` + defaultACL(literal(s.record.Schema)) + ` as wanted from (` + fresh + `) f
+	_, defaults := changeRights(`select *, acl as had, ` + defaultACL(literal(s.record.Schema)) +
+		` as wanted from (` + fresh + `) f
 		where (kind, name, columns) not in (select kind, name, columns from (` + securables(used.owned()) + `) u)`)
 	return s.db.transact(ctx,
 		func() error { return s.repeat(ctx, false, func(st *statement) bool { return st.grants }) },
@@ -103,10 +108,12 @@ func runGrant(ctx context.Context, db *conn, st *statement, schema string, insid
 	var rights [2]string
 	read := func(i int) func() error {
 		return func() error {
-			return db.QueryRow(ctx, `with n as (select oid from pg_namespace where nspname = $1) select md5(concat(array(
+			return db.QueryRow(ctx,
+				`with n as (select oid from pg_namespace where nspname = $1) select md5(concat(array(
 				select concat(oid, relacl, array(select attacl::text from pg_attribute where attrelid = c.oid and attacl is not null)) from pg_class c where relnamespace = (table n)
 				union all select concat(oid, proacl) from pg_proc where pronamespace = (table n)
-				union all select concat(oid, typacl) from pg_type where typnamespace = (table n) order by 1)))`, schema).Scan(&rights[i])
+				union all select concat(oid, typacl) from pg_type where typnamespace = (table n) order by 1)))`,
+				schema).Scan(&rights[i])
 		}
 	}
 	err := db.transact(ctx, read(0), func() error { return st.run(ctx, db) }, read(1), func() error {

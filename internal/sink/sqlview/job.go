@@ -126,6 +126,7 @@ func (j *Job) warnOfUnknownTypes(ctx context.Context) {
 		}
 	}
 	if len(unknown) > 0 {
-		j.Monitor.Log.Warn("the store has no events of these types so far; are they spelled right?", "types", strings.Join(unknown, ", "))
+		j.Monitor.Log.Warn("the store has no events of these types so far; are they spelled right?",
+			"types", strings.Join(unknown, ", "))
 	}
 }

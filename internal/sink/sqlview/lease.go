@@ -55,7 +55,8 @@ func (l lock) holders() string {
 // leased is an SQL condition that holds if a process has the lease of the row v of quorate.views. A lease
 // lasts for silentAfter. It ends earlier if the process had a session to itself and that session has ended.
 var leased = fmt.Sprintf(`(v.worker <> '' and v.seen > clock_timestamp() - interval '%d ms'
-	and (v.worker_pid is null or exists (select from pg_stat_activity where pid = v.worker_pid)))`, silentAfter.Milliseconds())
+	and (v.worker_pid is null or exists (select from pg_stat_activity where pid = v.worker_pid)))`,
+	silentAfter.Milliseconds())
 
 // lease decides which process works on a view, or on its rebuild. It is kept in their row of
 // quorate.views. Its methods run within a transaction, except for endSilent.
@@ -92,7 +93,9 @@ func (l lease) vacant(ctx context.Context) (is bool, err error) {
 
 // take assigns a vacant lease to this process.
 func (l lease) take(ctx context.Context, r *record) error {
-	return l.db.exec(ctx, `update quorate.views set worker = $2, worker_pid = $3, seen = clock_timestamp() where id = $1`, r.ID, l.worker, l.db.pid.Load())
+	return l.db.exec(ctx,
+		`update quorate.views set worker = $2, worker_pid = $3, seen = clock_timestamp() where id = $1`,
+		r.ID, l.worker, l.db.pid.Load())
 }
 
 // renew extends the lease. It fails with errMoved unless the record exists and this process holds its lease.
@@ -109,7 +112,8 @@ func (l lease) renew(ctx context.Context, r *record) error {
 
 // release lets another process take over at once.
 func (l lease) release(ctx context.Context) error {
-	return l.db.exec(ctx, `update quorate.views set worker = '' where (store, name, worker) = ($1, $2, $3)`, l.store, l.view, l.worker)
+	return l.db.exec(ctx, `update quorate.views set worker = '' where (store, name, worker) = ($1, $2, $3)`,
+		l.store, l.view, l.worker)
 }
 
 // endSilent terminates the sessions that hold the view's locks while their clients are silent, because no
@@ -117,7 +121,8 @@ func (l lease) release(ctx context.Context) error {
 // still hold the locks although the lease has expired, or "".
 func (l lease) endSilent(ctx context.Context) (left string, err error) {
 	err = l.db.transact(ctx, func() error { return l.db.exec(ctx, asLogin) }, func() error {
-		return l.db.QueryRow(ctx, `with held as (select * from pg_stat_activity where pid in (`+l.lock().holders()+` union `+l.tables().holders()+`))
+		return l.db.QueryRow(ctx, `with held as (select * from pg_stat_activity where pid in (`+l.lock().holders()+
+			` union `+l.tables().holders()+`))
 			select coalesce(string_agg(`+describeBackend+`, ', '), '') from held a where case
 				when usename <> session_user then backend_xid is not null
 					and not exists (select from quorate.views v where (store, name, rebuilding) = ($2, $3, $4) and `+leased+`)

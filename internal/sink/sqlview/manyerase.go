@@ -17,11 +17,15 @@ func (m *manyStores) erase(ctx context.Context, store string, erased []api.Erasu
 		if m.hidden != "" { // do not advance the mark, so that they are repeated at the next start
 			to.Number = 0
 		}
-		return m.eraseInParts(erased, to, func(part []api.Erasure, to client.ErasureMark) error { return m.commitErasures(ctx, store, part, to) })
+		return m.eraseInParts(erased, to, func(part []api.Erasure, to client.ErasureMark) error {
+			return m.commitErasures(ctx, store, part, to)
+		})
 	})
 }
 
-func (m *manyStores) commitErasures(ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark) error {
+func (m *manyStores) commitErasures(
+	ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark,
+) error {
 	var unparked uint64
 	var redacted bool
 	last := erased[len(erased)-1].Number

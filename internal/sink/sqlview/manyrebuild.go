@@ -24,14 +24,16 @@ func (list incomplete) Error() string {
 	for _, s := range list[:min(len(list), mostListed)] {
 		names = append(names, s.Store)
 	}
-	text := "the new tables are not put into use, since they lack events of stores that are stuck: " + strings.Join(names, ", ")
+	text := "the new tables are not put into use, since they lack events of stores that are stuck: " +
+		strings.Join(names, ", ")
 	if more := len(list) - len(names); more > 0 {
 		text += fmt.Sprintf(" and %d more, which quorate view status lists", more)
 	}
 	for _, s := range list[:min(len(list), mostExplained)] {
 		text += fmt.Sprintf("\n%s: %v", s.Store, s.Err)
 	}
-	return text + "\nThe rebuild is kept, and the same command resumes it. With --allow-stuck it puts the tables into use as they are."
+	return text + "\nThe rebuild is kept, and the same command resumes it. " +
+		"With --allow-stuck it puts the tables into use as they are."
 }
 
 // catchUp waits for up to Timeout for stores that cannot be read, as during an election.
@@ -55,7 +57,8 @@ func (m *manyStores) catchUp(ctx context.Context) error {
 // mayPass reports whether err lists stuck stores, and the database has refused none of them.
 func (m *manyStores) mayPass(err error) bool {
 	var stuck incomplete
-	return errors.As(err, &stuck) && !slices.ContainsFunc(stuck, func(s client.StuckStore) bool { return m.failing[s.Store] != nil })
+	return errors.As(err, &stuck) &&
+		!slices.ContainsFunc(stuck, func(s client.StuckStore) bool { return m.failing[s.Store] != nil })
 }
 
 // round catches up once. It fails with an incomplete if stores are stuck, unless that is allowed.
@@ -64,10 +67,13 @@ func (m *manyStores) round(ctx context.Context) error {
 		return err
 	}
 	stuck := m.stuckInRead()
-	if i := slices.IndexFunc(stuck, func(s client.StuckStore) bool { return errors.Is(s.Err, client.ErrStoreRecreated) }); i >= 0 && !m.AllowStuck {
+	if i := slices.IndexFunc(stuck, func(s client.StuckStore) bool {
+		return errors.Is(s.Err, client.ErrStoreRecreated)
+	}); i >= 0 && !m.AllowStuck {
 		return recreatedStore(stuck[i].Store)
 	}
-	if err := m.db.transact(ctx, func() error { return m.noteStuck(ctx) }); err != nil || len(stuck) == 0 || m.AllowStuck {
+	if err := m.db.transact(ctx, func() error { return m.noteStuck(ctx) }); err != nil ||
+		len(stuck) == 0 || m.AllowStuck {
 		return err
 	}
 	return incomplete(stuck)
@@ -95,14 +101,18 @@ func (m *manyStores) reach(ctx context.Context, used *record) error {
 func (m *manyStores) explainGaps(ctx context.Context, used *record, still bool) error {
 	var gaps []gap
 	if used != nil {
-		if err := m.db.transact(ctx, func() (err error) { gaps, err = m.positions.behind(ctx, used.ID); return err }); err != nil {
+		if err := m.db.transact(ctx, func() (err error) {
+			gaps, err = m.positions.behind(ctx, used.ID)
+			return err
+		}); err != nil {
 			return err
 		}
 	}
 	var unread incomplete
 	stuck, renewed, unanswered := m.stuckInRead(), time.Now(), 0
 	for _, g := range gaps {
-		if _, is := slices.BinarySearchFunc(stuck, client.StuckStore{Store: g.store}, byStore); is || !still && g.built.Incarnation == g.used.Incarnation {
+		if _, is := slices.BinarySearchFunc(stuck, client.StuckStore{Store: g.store}, byStore); is ||
+			!still && g.built.Incarnation == g.used.Incarnation {
 			continue
 		}
 		why, known := m.gaps[g]
@@ -134,13 +144,15 @@ func (m *manyStores) explainGaps(ctx context.Context, used *record, still bool) 
 	}
 	slices.SortFunc(unread, byStore)
 	m.unread.Store(&unread)
-	if err := m.db.transact(ctx, func() error { return m.noteStuck(ctx) }); err != nil || len(unread) == 0 || m.AllowStuck {
+	if err := m.db.transact(ctx, func() error { return m.noteStuck(ctx) }); err != nil ||
+		len(unread) == 0 || m.AllowStuck {
 		return err
 	}
 	return unread
 }
 
-var errNotAsked = errors.New("the view in use has events of it, and the rebuild has not asked for it, since other stores do not answer")
+var errNotAsked = errors.New("the view in use has events of it, and the rebuild has not asked for it, " +
+	"since other stores do not answer")
 
 // askAbout reports whether the store has events that close the gap.
 func (m *manyStores) askAbout(ctx context.Context, g gap) (open bool, _ error) {
@@ -153,5 +165,6 @@ func (m *manyStores) askAbout(ctx context.Context, g gap) (open bool, _ error) {
 	case err != nil:
 		return false, fmt.Errorf("the view in use has events of it, and the rebuild cannot read it: %w", err)
 	}
-	return info.LastPosition > 0 && (g.built.Incarnation != info.Incarnation || g.built.Position < min(g.used.Position, info.LastPosition)), nil
+	return info.LastPosition > 0 &&
+		(g.built.Incarnation != info.Incarnation || g.built.Position < min(g.used.Position, info.LastPosition)), nil
 }

@@ -51,7 +51,8 @@ func newManyStores(s *session) *manyStores {
 	}
 	return &manyStores{
 		session: s, positions: positions{s.db, s.record.ID}, stuck: stuckTable{db: s.db, view: s.record.ID},
-		parkLog: rate.NewLimiter(rate.Every(time.Second), mostWarnings), gaps: map[gap]error{}, verified: map[string]bool{},
+		parkLog: rate.NewLimiter(rate.Every(time.Second), mostWarnings),
+		gaps:    map[gap]error{}, verified: map[string]bool{},
 	}
 }
 
@@ -193,7 +194,8 @@ func (m *manyStores) load(ctx context.Context) (kept map[string]client.Progress,
 		func() error {
 			var store string
 			var n uint64
-			rows, _ := m.db.Query(ctx, `select store, count(*) from quorate.parked where view = $1 group by store`, m.record.ID)
+			rows, _ := m.db.Query(ctx, `select store, count(*) from quorate.parked where view = $1 group by store`,
+				m.record.ID)
 			_, err := pgx.ForEachRow(rows, []any{&store, &n}, func() error { parked[store] = n; return nil })
 			return err
 		},
@@ -251,7 +253,8 @@ func (m *manyStores) work(ctx context.Context, do func() error) error {
 // be caused by a single event, whatever their SQLSTATE.
 func ofOneStore(err error) bool {
 	switch {
-	case errors.Is(err, client.ErrCheckpointMoved), errors.Is(err, client.ErrStoreRecreated), errors.As(err, new(hiddenRows)):
+	case errors.Is(err, client.ErrCheckpointMoved), errors.Is(err, client.ErrStoreRecreated),
+		errors.As(err, new(hiddenRows)):
 		return true
 	case refusalIn(err) == nil, errors.As(err, new(temporary)):
 		return false
@@ -361,7 +364,10 @@ func (m *manyStores) verify(ctx context.Context, batches ...client.StoreBatch) e
 		return nil
 	}
 	var last []lastEvent
-	if err := m.db.transact(ctx, func() (err error) { last, err = m.positions.lastEvents(ctx, stores); return err }); err != nil {
+	if err := m.db.transact(ctx, func() (err error) {
+		last, err = m.positions.lastEvents(ctx, stores)
+		return err
+	}); err != nil {
 		return m.fail(err)
 	}
 	// The stores have just been read. A store that has lost its leader since must not delay the others.
@@ -387,7 +393,8 @@ func (m *manyStores) verify(ctx context.Context, batches ...client.StoreBatch) e
 func (m *manyStores) parks(store string, e api.Event, why error) {
 	m.count(func() { m.parked[store]++ })
 	if m.parkLog.Allow() {
-		m.Monitor.Log.Warn(parkedWarning, "position", e.Position, "of", store, "type", e.Type, "stream", e.Stream, "reason", why)
+		m.Monitor.Log.Warn(parkedWarning, "position",
+			e.Position, "of", store, "type", e.Type, "stream", e.Stream, "reason", why)
 	} else {
 		m.warnOnce("many events are parked; the log names one a second, and quorate.parked has all")
 	}

@@ -39,7 +39,8 @@ const keyword = `regexp_replace(o.type, '^statistics object$|^.* (column|constra
 // createSchema creates a schema if it is missing. It needs no privilege if the schema exists.
 func createSchema(ctx context.Context, db *conn, name string) error {
 	var missing bool
-	if err := db.QueryRow(ctx, `select not exists (select from pg_namespace where nspname = $1)`, name).Scan(&missing); err != nil || !missing {
+	if err := db.QueryRow(ctx, `select not exists (select from pg_namespace where nspname = $1)`,
+		name).Scan(&missing); err != nil || !missing {
 		return err
 	}
 	if err := lockOf("", "", forTables).take(ctx, db); err != nil {
@@ -52,11 +53,13 @@ func createSchema(ctx context.Context, db *conn, name string) error {
 func (r *record) checkUnclaimed(ctx context.Context, db *conn) error {
 	taken, err := db.texts(ctx, `select format('table "%s" already exists in schema "%s", and it belongs to view %s of %L', relname, v.schema, v.name, v.store)
 		from pg_class, quorate.views v where relnamespace = $1::text::regnamespace and v.schema = $2 and not v.rebuilding
-		and v.objects ? format('table %I.%I', v.schema, relname) and to_regclass(format('%I.%I', v.schema, relname)) is not null`, r.stagingSchema(), r.Schema)
+		and v.objects ? format('table %I.%I', v.schema, relname) and to_regclass(format('%I.%I', v.schema, relname)) is not null`,
+		r.stagingSchema(), r.Schema)
 	if err != nil || len(taken) == 0 {
 		return err
 	}
-	return fmt.Errorf("%s; if you mean that view, give its store or pattern and its --name exactly so; otherwise use another name in the file, or give the view a --schema of its own", taken[0])
+	return fmt.Errorf("%s; if you mean that view, give its store or pattern and its --name exactly so; "+
+		"otherwise use another name in the file, or give the view a --schema of its own", taken[0])
 }
 
 // moveIn moves the objects from the staging schema to their target schema, and marks the record as in use.
@@ -65,14 +68,16 @@ func (r *record) moveIn(ctx context.Context, db *conn) error {
 		return err
 	}
 	var classes, ids []int64
-	err := db.QueryRow(ctx, `select array_agg(classid::bigint), array_agg(objid::bigint) from (`+inSchema(r.stagingSchema())+`) w`).Scan(&classes, &ids)
+	err := db.QueryRow(ctx, `select array_agg(classid::bigint), array_agg(objid::bigint) from (`+
+		inSchema(r.stagingSchema())+`) w`).Scan(&classes, &ids)
 	for i := 0; err == nil && i < len(ids); i++ {
 		// Move one object at a time, since a function's identity includes its argument types.
 		err = db.execAll(ctx, `select format('alter %s %s set schema %I', `+keyword+`, identity, $3::text)
 			from pg_identify_object($1, $2, 0) o`, classes[i], ids[i], r.Schema)
 	}
 	if hasCode(err, "42P07", "42710", "42723") {
-		return fmt.Errorf("%w\n  it does not belong to view %s of this store, and is left alone; use another name in the file, or give the view a --schema of its own", inWords(err), r.Name)
+		return fmt.Errorf("%w\n  it does not belong to view %s of this store, and is left alone; "+
+			"use another name in the file, or give the view a --schema of its own", inWords(err), r.Name)
 	}
 	if err != nil {
 		return err
@@ -99,12 +104,14 @@ func (r *record) checkDependents(ctx context.Context, db *conn) error {
 }
 
 func (r *record) errAttached(what string) error {
-	return fmt.Errorf("the tables of view %s stay as they are, since this depends on them and is not in its file: %s; drop that first. docs/rebuilding.md lists what a rebuild can keep, and for which owner", r.Name, what)
+	return fmt.Errorf("the tables of view %s stay as they are, since this depends on them and is not in its file: %s; "+
+		"drop that first. docs/rebuilding.md lists what a rebuild can keep, and for which owner", r.Name, what)
 }
 
 // checkOwner fails if the view's tables belong to another user, who would have no rights to the new tables.
 func (r *record) checkOwner(ctx context.Context, db *conn) error {
-	owners, err := db.texts(ctx, `select pg_get_userbyid(c.relowner) from (`+r.owned()+`) o join pg_class c on c.oid = o.objid
+	owners, err := db.texts(ctx, `select pg_get_userbyid(c.relowner) from (`+
+		r.owned()+`) o join pg_class c on c.oid = o.objid
 		where type = 'table' and pg_get_userbyid(c.relowner) <> current_user`)
 	if err != nil || len(owners) == 0 {
 		return err

@@ -80,7 +80,9 @@ func (o *oneStore) drop(ctx context.Context) error {
 	}
 	next := *o.record
 	next.Incarnation, next.Position, next.lastEvent, next.ErasedIncarnation, next.Erased = 0, 0, lastEvent{}, 0, 0
-	err := o.commitAs(ctx, next, func() error { return o.writeDrop(ctx, o.Store) }, func() error { return o.mark(ctx, &next, 0) })
+	err := o.commitAs(ctx, next, func() error { return o.writeDrop(ctx, o.Store) }, func() error {
+		return o.mark(ctx, &next, 0)
+	})
 	if err == nil {
 		o.parked.Store(0)
 		o.Monitor.Log.Info("the store is gone, and the statements for $dropped have run")
@@ -101,7 +103,8 @@ func (o *oneStore) followErasure(ctx context.Context) error {
 	}
 	asking, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()
-	_, err := o.Client.AckStoreErased(asking, o.Store, api.StoreErasedAckRequest{Follower: o.Name, Incarnation: e.Incarnation})
+	_, err := o.Client.AckStoreErased(asking, o.Store,
+		api.StoreErasedAckRequest{Follower: o.Name, Incarnation: e.Incarnation})
 	if refusal, refused := errors.AsType[*api.Error](err); refused && !refusal.Retryable() {
 		o.Monitor.Reported(err)
 	} else if err != nil {

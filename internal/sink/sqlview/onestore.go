@@ -100,7 +100,9 @@ func (o *oneStore) beat(ctx context.Context) error {
 }
 
 func (o *oneStore) renew(ctx context.Context) error {
-	return o.db.transact(ctx, func() error { return o.lease().renew(ctx, o.record) }, func() error { return o.dropStaleRebuild(ctx) })
+	return o.db.transact(ctx, func() error { return o.lease().renew(ctx, o.record) }, func() error {
+		return o.dropStaleRebuild(ctx)
+	})
 }
 
 func (o *oneStore) dropStaleRebuild(ctx context.Context) error {
@@ -172,7 +174,9 @@ func (o *oneStore) erase(ctx context.Context, erased []api.Erasure, to client.Er
 	if o.keeps(erased) {
 		o.Monitor.Log.Warn(keepsErased)
 	}
-	return o.eraseInParts(erased, to, func(part []api.Erasure, to client.ErasureMark) error { return o.commitErasures(ctx, part, to) })
+	return o.eraseInParts(erased, to, func(part []api.Erasure, to client.ErasureMark) error {
+		return o.commitErasures(ctx, part, to)
+	})
 }
 
 func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
@@ -197,7 +201,9 @@ func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to 
 
 // mark saves the record's erasure mark, and the number of the last erasure that was run.
 func (o *oneStore) mark(ctx context.Context, r *record, last uint64) error {
-	err := o.db.exec(ctx, `update quorate.views set erased_incarnation = $2, erased = $3, erased_last = $4 where id = $1`, r.ID, r.ErasedIncarnation, r.Erased, last)
+	err := o.db.exec(ctx,
+		`update quorate.views set erased_incarnation = $2, erased = $3, erased_last = $4 where id = $1`, r.ID,
+		r.ErasedIncarnation, r.Erased, last)
 	if err != nil {
 		return err
 	}

@@ -35,11 +35,13 @@ func parse(path, source string) (*File, error) {
 		return nil, fmt.Errorf("%s:%d: %w", path, p.line, err)
 	}
 	if len(p.handlers) == 0 {
-		return nil, fmt.Errorf("%s has no heading; put a line such as \"-- on OrderPlaced\" above the statements for events of that type", path)
+		return nil, fmt.Errorf("%s has no heading; "+
+			"put a line such as \"-- on OrderPlaced\" above the statements for events of that type", path)
 	}
 	for _, h := range p.handlers {
 		if len(h.statements) == 0 {
-			return nil, fmt.Errorf("%s:%d: no statement follows the heading; types that share statements belong on one line, as in \"-- on A, B\"", path, h.line)
+			return nil, fmt.Errorf("%s:%d: no statement follows the heading; "+
+				"types that share statements belong on one line, as in \"-- on A, B\"", path, h.line)
 		}
 	}
 	p.creates, p.temporaries = p.mayCreateLater(), temporaryUse.MatchString(p.source)
@@ -82,7 +84,8 @@ func (p *parser) comment(text string) error {
 		return nil
 	}
 	if p.open != nil {
-		return fmt.Errorf("the statement of line %d has not ended before this heading: a semicolon or a parenthesis is missing; %s", p.open.line, otherwise)
+		return fmt.Errorf("the statement of line %d has not ended before this heading: "+
+			"a semicolon or a parenthesis is missing; %s", p.open.line, otherwise)
 	}
 	selects, err := parseTypes(text[len(on):])
 	if err != nil {
@@ -98,7 +101,9 @@ const otherwise = `if this line is a comment, begin it with another word than "o
 func (p *parser) nearHeading(text string) {
 	if on := heading.FindString(text); on != "" && p.open == nil {
 		if _, err := parseTypes(text[len(on):]); err == nil {
-			p.inexact = append(p.inexact, fmt.Errorf("%s:%d: %w", p.path, p.line, inexact(`this looks like a heading, but a heading has a line of its own that begins with "-- on"; `+otherwise)))
+			p.inexact = append(p.inexact, fmt.Errorf("%s:%d: %w", p.path, p.line, inexact(
+				`this looks like a heading, but a heading has a line of its own that begins with "-- on"; `+otherwise,
+			)))
 		}
 	}
 }
@@ -141,7 +146,8 @@ func (p *parser) word(token string) {
 		p.depth++
 	case token == ")":
 		p.depth--
-	case token == "atomic" && p.open.begins("create") && words[len(words)-1] == "begin", token == "case" && p.blocks > 0:
+	case token == "atomic" && p.open.begins("create") && words[len(words)-1] == "begin",
+		token == "case" && p.blocks > 0:
 		p.depth, p.blocks = p.depth+1, p.blocks+1
 	case token == "end" && p.blocks > 0:
 		p.depth, p.blocks = p.depth-1, p.blocks-1
@@ -193,15 +199,18 @@ func (p *parser) endStatement() error {
 func (s *statement) check(setup bool) error {
 	first := s.words[0]
 	switch {
-	case slices.Contains([]string{"begin", "start", "commit", "end", "rollback", "abort"}, first), s.begins("prepare", "transaction"):
+	case slices.Contains([]string{"begin", "start", "commit", "end", "rollback", "abort"}, first),
+		s.begins("prepare", "transaction"):
 		return fmt.Errorf("leave %s out: the view begins and ends its transactions itself", strings.ToUpper(first))
 	case first == "copy" && s.has("from", "stdin"):
 		return errors.New("COPY has no standard input here; use INSERT")
 	case first != "create" && first != "prepare" && slices.ContainsFunc(s.words, parameter.MatchString):
-		return errors.New("a statement has no parameters such as $1; it reads the row event, as in: select data->>'total' from event")
+		return errors.New("a statement has no parameters such as $1; it reads the row event, as in: " +
+			"select data->>'total' from event")
 	case first == `\`:
 		return errors.New("commands with a backslash belong to psql; a view has SQL only")
-	case (first == "set" || first == "reset") && slices.Contains(s.words, "search_path"), s.begins("set", "schema"), s.begins("reset", "all"), setup && s.begins("create", "schema"):
+	case (first == "set" || first == "reset") && slices.Contains(s.words, "search_path"), s.begins("set", "schema"),
+		s.begins("reset", "all"), setup && s.begins("create", "schema"):
 		return errors.New("leave schemas out of the file; --schema says where the tables go")
 	case setup && first == "drop":
 		return errors.New("leave DROP out: a view begins with nothing, and a rebuild drops the old tables")

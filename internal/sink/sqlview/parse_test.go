@@ -36,7 +36,8 @@ func TestWhereStatementsEnd(t *testing.T) {
 }
 
 func TestHeadings(t *testing.T) {
-	f := mustParse(t, "-- only a comment\n--ON A,B -- both\nselect 1;\n  -- on: \"C, *\", B*:\nselect 2;\n-- on\u00a0A, A \nselect 3;")
+	f := mustParse(t, "-- only a comment\n--ON A,B -- both\nselect 1;\n  -- on: \"C, *\", B*:\nselect 2;\n"+
+		"-- on\u00a0A, A \nselect 3;")
 	for typ, want := range map[string]string{"A": "13", "B": "12", "Big": "2", "C, *": "2", "C, d": "", "a": ""} {
 		got := ""
 		for _, s := range f.statementsFor(typ) {
@@ -112,8 +113,10 @@ func TestWhatCountsAsAChange(t *testing.T) {
 
 func TestNoPasswordInErrors(t *testing.T) {
 	for _, text := range []string{
-		"postgres://u:hush/hush@127.0.0.1/d", "postgres://u:12/hush@127.0.0.1/d", "postgres://u:hush%zz@127.0.0.1/d", "u:hush@127.0.0.1/d",
-		"jdbc:postgresql://127.0.0.1/d?password=hush", "host=127.0.0.1 password='hush", "host=127.0.0.1;password=hush", "Host=127.0.0.1;Password=hush",
+		"postgres://u:hush/hush@127.0.0.1/d", "postgres://u:12/hush@127.0.0.1/d",
+		"postgres://u:hush%zz@127.0.0.1/d", "u:hush@127.0.0.1/d",
+		"jdbc:postgresql://127.0.0.1/d?password=hush", "host=127.0.0.1 password='hush",
+		"host=127.0.0.1;password=hush", "Host=127.0.0.1;Password=hush",
 	} {
 		if _, err := ParseDatabase(text); err == nil || strings.Contains(err.Error(), "hush") {
 			t.Errorf("%s: %v", text, err)

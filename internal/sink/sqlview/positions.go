@@ -23,8 +23,12 @@ func (p positions) load(ctx context.Context) (map[string]client.Progress, error)
 	all := map[string]client.Progress{}
 	var store string
 	var at client.Progress
-	rows, _ := p.db.Query(ctx, `select store, incarnation, position, erased_incarnation, erased from quorate.positions where view = $1`, p.view)
-	_, err := pgx.ForEachRow(rows, []any{&store, &at.Incarnation, &at.Position, &at.Erased.Incarnation, &at.Erased.Number}, func() error {
+	rows, _ := p.db.Query(ctx,
+		`select store, incarnation, position, erased_incarnation, erased from quorate.positions where view = $1`,
+		p.view)
+	_, err := pgx.ForEachRow(rows, []any{
+		&store, &at.Incarnation, &at.Position, &at.Erased.Incarnation, &at.Erased.Number,
+	}, func() error {
 		all[store] = at
 		return nil
 	})
@@ -44,7 +48,8 @@ func (p positions) move(ctx context.Context, batches []client.StoreBatch) error 
 				values ($1, $2, $5, $6, $7::bigint, $8) on conflict (view, store) do update`
 		}
 		last := lastOf(b.Events)
-		all.Queue(sql+set, p.view, b.Store, b.From.Incarnation, b.From.Position, b.To.Incarnation, b.To.Position, last.EventPosition, last.EventID).Exec(oneRow)
+		all.Queue(sql+set, p.view, b.Store, b.From.Incarnation, b.From.Position, b.To.Incarnation, b.To.Position,
+			last.EventPosition, last.EventID).Exec(oneRow)
 	}
 	return p.db.SendBatch(ctx, &all).Close()
 }

@@ -22,7 +22,8 @@ type lockOrder struct{ first []string }
 // setting its owner to the current owner, because LOCK does not accept a materialized view, and for an SQL
 // view also locks everything that the view reads.
 func (o *lockOrder) lock(ctx context.Context, db *conn, r *record) error {
-	statements, err := db.texts(ctx, `with own as (select objid from (`+r.owned()+`) o where classid = 'pg_class'::regclass)
+	statements, err := db.texts(ctx, `with own as (select objid from (`+
+		r.owned()+`) o where classid = 'pg_class'::regclass)
 		select locking from pg_class c, format('alter table %s.%I owner to %s', relnamespace::regnamespace, relname, relowner::regrole) locking
 		where relkind in ('r', 'p', 'v', 'm') and c.oid in (table own union
 			select ev_class from pg_rewrite w join pg_depend d on (d.classid, d.objid) = (w.tableoid, w.oid) join pg_class v on v.oid = ev_class
@@ -82,6 +83,7 @@ func (s *snapshots) check(ctx context.Context, db *conn) (err error) {
 func (s *snapshots) readers(ctx context.Context, db *conn, r *record) (string, error) {
 	list, err := db.texts(ctx, `select distinct `+describeBackend+` from pg_locks l join pg_stat_activity a using (pid)
 		where pid <> pg_backend_pid() and datname = current_database()
-		and (virtualxid = any($1::text[]) or relation in (select objid from (`+r.owned()+`) o)) order by 1 limit 5`, s.open)
+		and (virtualxid = any($1::text[]) or relation in (select objid from (`+r.owned()+`) o)) order by 1 limit 5`,
+		s.open)
 	return strings.Join(list, ", "), err
 }

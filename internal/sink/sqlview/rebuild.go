@@ -50,7 +50,8 @@ func (j *Job) report(ctx context.Context, r *record) error {
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
 	defer cancel()
 	store := j.Client.Store(j.Store)
-	_, err := store.ReportView(ctx, j.Name, api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
+	_, err := store.ReportView(ctx, j.Name,
+		api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
 	if err == nil && j.File.follows(api.ErasedType) {
 		// This can fail: a store without events lists no view.
 		store.AckErased(ctx, j.Name, api.ErasedAckRequest{UpTo: r.Erased, Incarnation: r.Incarnation})
@@ -111,7 +112,8 @@ func (s *session) resume(ctx context.Context, used *record, schema string) (err 
 	case err != nil:
 		return err
 	case r == nil && s.known != 0:
-		return fmt.Errorf("another process has dropped this rebuild of view %s meanwhile; start it again if you still need it", s.Name)
+		return fmt.Errorf("another process has dropped this rebuild of view %s meanwhile; "+
+			"start it again if you still need it", s.Name)
 	case r == nil:
 	case r.Checked && r.builtFrom(s.File) && r.Schema == schema && (s.Park || r.Parked == 0):
 		log := s.Monitor.Log
@@ -146,7 +148,8 @@ func (s *session) foresee(ctx context.Context, used *record) error {
 	if err != nil || s.File.creates || a.refills {
 		return err
 	}
-	return s.db.try(ctx, a.check, func() error { return s.db.exec(ctx, s.path(s.record.stagingSchema(), used.Schema)) }, func() error { return a.attach(ctx, s.db, false) })
+	return s.db.try(ctx, a.check, func() error { return s.db.exec(ctx, s.path(s.record.stagingSchema(), used.Schema)) },
+		func() error { return a.attach(ctx, s.db, false) })
 }
 
 func (s *session) findOldTables(ctx context.Context) error {
@@ -155,14 +158,17 @@ func (s *session) findOldTables(ctx context.Context) error {
 	}
 	used, err := s.find(ctx, false)
 	if used != nil {
-		s.oldTables, err = s.db.texts(ctx, `select objid::text from (`+used.owned()+`) o where classid = 'pg_class'::regclass`)
+		s.oldTables, err = s.db.texts(ctx,
+			`select objid::text from (`+used.owned()+`) o where classid = 'pg_class'::regclass`)
 	}
 	return err
 }
 
 func (s *session) discard(ctx context.Context) error {
 	s.db.settings = "" // the settings may have caused the failure
-	return s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error { return s.record.drop(ctx, s.db, &s.order) })
+	return s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error {
+		return s.record.drop(ctx, s.db, &s.order)
+	})
 }
 
 func (s *session) fillAndReplace(ctx context.Context) error {
@@ -175,7 +181,8 @@ func (s *session) fillAndReplace(ctx context.Context) error {
 	}
 	err = s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error {
 		return s.db.execAll(ctx, `select format('analyze %s', oid::regclass) from pg_class
-			where relnamespace = $1::text::regnamespace and relkind in ('r', 'p') and not relispartition`, s.record.stagingSchema())
+			where relnamespace = $1::text::regnamespace and relkind in ('r', 'p') and not relispartition`,
+			s.record.stagingSchema())
 	})
 	defer s.Monitor.HeldUp("")
 	began := time.Now()
@@ -201,7 +208,8 @@ func (s *session) reportReaders(ctx context.Context, old *snapshots) error {
 			return err
 		}
 		readers, err := old.readers(ctx, s.db, used)
-		s.Monitor.HeldUp("readers hold the old tables; trying again until their transactions end: " + cmp.Or(readers, "short ones that overlap"))
+		s.Monitor.HeldUp("readers hold the old tables; trying again until their transactions end: " +
+			cmp.Or(readers, "short ones that overlap"))
 		return err
 	})
 }

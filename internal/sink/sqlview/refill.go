@@ -25,7 +25,8 @@ func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 	}
 	// All tables are written by one statement, so foreign keys between them need no order.
 	all := func(each string) string {
-		return pairs + ` select 'with ' || string_agg(format('t%s as (%s)', fresh, ` + each + `), ', ') || ' select' from pairs where relkind = 'r' having count(*) > 0`
+		return pairs + ` select 'with ' || string_agg(format('t%s as (%s)', fresh, ` + each +
+			`), ', ') || ' select' from pairs where relkind = 'r' having count(*) > 0`
 	}
 	return db.transact(ctx,
 		// A policy that hid rows from this user would leave them there.
@@ -36,17 +37,20 @@ func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 				target, (select relowner::regrole from pg_class where oid = used)) from pairs where relkind in ('r', 'm')`, used.Schema)
 		},
 		func() error {
-			return db.execAll(ctx, pairs+reactions+` select format('alter table %s disable %s', target, name) from reactions`, used.Schema)
+			return db.execAll(ctx,
+				pairs+reactions+` select format('alter table %s disable %s', target, name) from reactions`, used.Schema)
 		},
 		func() error { return db.exec(ctx, waitForLocks(lockWait)) },
 		func() error { return db.execAll(ctx, all(`'delete from only ' || target`), used.Schema) },
 		func() error { // the file's types exist in both schemas, so cast values through text
-			return db.execAll(ctx, all(`(select format('insert into %s %s overriding system value select %s from only %s', target,
+			return db.execAll(ctx,
+				all(`(select format('insert into %s %s overriding system value select %s from only %s', target,
 					'(' || string_agg(quote_ident(f.attname), ', ' order by f.attnum) || ')',
 					string_agg(quote_ident(f.attname) || case when f.atttypid = u.atttypid then '' else '::text::' || format_type(u.atttypid, u.atttypmod) end, ', ' order by f.attnum),
 					fresh::regclass)
 				from pg_attribute f left join pg_attribute u on (u.attrelid, u.attname) = (used, f.attname)
-				where f.attrelid = fresh and f.attnum > 0 and not f.attisdropped and f.attgenerated = '')`), used.Schema)
+				where f.attrelid = fresh and f.attnum > 0 and not f.attisdropped and f.attgenerated = '')`),
+				used.Schema)
 		},
 		func() error {
 			return db.exec(ctx, strings.Join(append([]string{`set constraints all immediate`}, enable...), ";\n"))
@@ -56,11 +60,14 @@ func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 				from pairs where relkind = 'S'`, used.Schema)
 		},
 		func() error {
-			return db.execAll(ctx, pairs+` select case relkind when 'r' then 'analyze ' else 'refresh materialized view ' end || target
+			return db.execAll(ctx,
+				pairs+` select case relkind when 'r' then 'analyze ' else 'refresh materialized view ' end || target
 				from pairs where relkind = 'r' or relkind = 'm' and (select relispopulated from pg_class where oid = fresh) order by fresh`, used.Schema)
 		},
 		func() error {
-			return db.exec(ctx, `update quorate.views set objects = (select objects from quorate.views where id = $2) where id = $1`, r.ID, used.ID)
+			return db.exec(ctx,
+				`update quorate.views set objects = (select objects from quorate.views where id = $2) where id = $1`,
+				r.ID, used.ID)
 		},
 		func() error { return db.exec(ctx, `delete from quorate.views where id = $1`, used.ID) },
 		func() error { return db.exec(ctx, `update quorate.views set rebuilding = false where id = $1`, r.ID) },

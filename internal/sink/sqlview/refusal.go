@@ -26,7 +26,8 @@ func refusalIn(err error) (refusal *pgconn.PgError) {
 // hasCode reports whether err is a database error whose SQLSTATE has one of the prefixes.
 func hasCode(err error, prefixes ...string) bool {
 	refusal := refusalIn(err)
-	return refusal != nil && slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(refusal.Code, p) })
+	return refusal != nil &&
+		slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(refusal.Code, p) })
 }
 
 // raised reports whether err comes from a RAISE in the user's code, whatever its SQLSTATE.
@@ -58,7 +59,8 @@ func aboutEvent(err error) bool {
 	case hasCode(err, "25", "26", "2D", "3F", "42501", "XX001", "XX002"):
 		return false
 	case hasCode(err, "42", "0A", "55", "XX"):
-		return refusal.Position == 0 && refusal.InternalPosition == 0 && refusal.File != "" && !sqlMachinery.MatchString(refusal.File)
+		return refusal.Position == 0 && refusal.InternalPosition == 0 && refusal.File != "" &&
+			!sqlMachinery.MatchString(refusal.File)
 	}
 	return true
 }

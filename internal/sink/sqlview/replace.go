@@ -90,10 +90,12 @@ func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (
 	}
 	return func() {
 		if len(kept) > 0 {
-			s.Monitor.Log.Info("the objects attached to the old tables were carried over to the new ones", "kept", strings.Join(kept, ", "))
+			s.Monitor.Log.Info("the objects attached to the old tables were carried over to the new ones",
+				"kept", strings.Join(kept, ", "))
 		}
 		if len(published) > 0 {
-			s.Monitor.Log.Warn("the tables are new, so the subscribers of their publications did not get the rebuilt rows; have them copy the tables again", "publications", strings.Join(published, ", "))
+			s.Monitor.Log.Warn("the tables are new, so the subscribers of their publications did not get the rebuilt "+
+				"rows; have them copy the tables again", "publications", strings.Join(published, ", "))
 		}
 	}, s.swap(ctx, a, old)
 }

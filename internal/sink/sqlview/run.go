@@ -68,9 +68,11 @@ func (s *session) adopt(ctx context.Context) (err error) {
 	case r == nil:
 		return fmt.Errorf("view %s was deleted from the database", s.Name)
 	case s.known == 0 && !r.builtFrom(s.File):
-		return fmt.Errorf("%s has changed since view %s was built; quorate view rebuild, with the same arguments, builds new tables alongside those in use", s.File.path, s.Name)
+		return fmt.Errorf("%s has changed since view %s was built; quorate view rebuild, with the same arguments, "+
+			"builds new tables alongside those in use", s.File.path, s.Name)
 	case s.known == 0 && s.Schema != "" && s.Schema != r.Schema:
-		return fmt.Errorf("view %s has its tables in schema %s; quorate view rebuild moves them, and --name creates a second view", s.Name, r.Schema)
+		return fmt.Errorf("view %s has its tables in schema %s; "+
+			"quorate view rebuild moves them, and --name creates a second view", s.Name, r.Schema)
 	case s.known != 0 && s.known != r.ID:
 		s.Monitor.Log.Info("the view was rebuilt; continuing with the SQL of the rebuild")
 		if s.File, err = parse(s.File.path, r.Source); err != nil {

@@ -68,7 +68,8 @@ func (s *session) acquire(ctx context.Context, steps ...func() error) error {
 			if holder == "" {
 				stuckSince = time.Now()
 			} else if time.Since(stuckSince) > silentAfter {
-				s.Monitor.HeldUp("the view is held by " + holder + ", which makes no progress and which this user may not end")
+				s.Monitor.HeldUp("the view is held by " + holder +
+					", which makes no progress and which this user may not end")
 			}
 		}
 		vacant := false
@@ -126,7 +127,8 @@ func (s *session) newReader(ctx context.Context) (reader, error) {
 		return nil, err
 	}
 	if s.hidden != "" {
-		s.Monitor.Log.Warn("forced row security can hide rows from the view's own statements, so it does not report erasures as done; give its user a policy with USING (true), and start it again", "tables", s.hidden)
+		s.Monitor.Log.Warn("forced row security can hide rows from the view's own statements, so it does not report "+
+			"erasures as done; give its user a policy with USING (true), and start it again", "tables", s.hidden)
 	}
 	if api.IsPattern(s.Store) {
 		return newManyStores(s), nil

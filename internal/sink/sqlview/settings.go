@@ -38,7 +38,9 @@ func (s *statement) makeLocal() {
 // sessionBound returns the reason why the statement depends on the database session, or "" if it does not.
 func (s *statement) sessionBound(setup bool) inexact {
 	names := func(words ...string) bool {
-		return slices.ContainsFunc(s.words[:min(len(s.words), 3)], func(w string) bool { return slices.Contains(words, w) })
+		return slices.ContainsFunc(s.words[:min(len(s.words), 3)], func(w string) bool {
+			return slices.Contains(words, w)
+		})
 	}
 	switch {
 	case s.isSetting() && names("role", "authorization", "session_authorization"):
@@ -46,13 +48,17 @@ func (s *statement) sessionBound(setup bool) inexact {
 	case s.isSetting() && names("transaction", "characteristics", "transaction_isolation", "transaction_read_only"):
 		return "leave this out: the view begins its transactions itself"
 	case s.isSetting() && !setup:
-		return "a setting would also hold for other events of the same transaction; put SET before the first heading, or use set_config(…, true)"
-	case slices.Contains([]string{"prepare", "listen", "load", "discard"}, s.words[0]), s.begins("declare") && s.has("with", "hold"):
-		return inexact("leave " + strings.ToUpper(s.words[0]) + " out: it changes the database's session, which a restart or a pool does not keep")
+		return "a setting would also hold for other events of the same transaction; " +
+			"put SET before the first heading, or use set_config(…, true)"
+	case slices.Contains([]string{"prepare", "listen", "load", "discard"}, s.words[0]),
+		s.begins("declare") && s.has("with", "hold"):
+		return inexact("leave " + strings.ToUpper(s.words[0]) +
+			" out: it changes the database's session, which a restart or a pool does not keep")
 	case setup && s.has("(", "'search_path'") && slices.Contains(s.words, "set_config"):
 		return "leave schemas out of the file; --schema says where the tables go"
 	case sessionLock.MatchString(s.text):
-		return "this lock belongs to the database's session, which a restart or a pool does not keep; use pg_advisory_xact_lock"
+		return "this lock belongs to the database's session, which a restart or a pool does not keep; " +
+			"use pg_advisory_xact_lock"
 	case setsSession(s.text):
 		return keepsState
 	}
@@ -117,7 +123,8 @@ func (s *session) findAfterEvent(ctx context.Context) error {
 	for _, m := range setConfig.FindAllStringSubmatch(s.File.source, -1) {
 		names = append(names, m[1])
 	}
-	resets, err := s.db.texts(ctx, `select distinct format('select set_config(%L, %L, true)', name, coalesce(current_setting(name, true), ''))
+	resets, err := s.db.texts(ctx,
+		`select distinct format('select set_config(%L, %L, true)', name, coalesce(current_setting(name, true), ''))
 		from unnest($1::text[]) name where name ~ '[.]' or exists (select from pg_settings s where lower(s.name) = lower(name.name) and context = 'user')`, names)
 	for _, reset := range resets { // a custom setting is null until a session has set it once
 		s.db.settings += reset + ";\n"

@@ -26,13 +26,16 @@ func (j *Job) splits(err error, n int) bool {
 	if n < 2 || !hasCode(err, "53200") {
 		return false
 	}
-	j.warnOnce("the database has run out of locks or memory, so the view takes fewer events at a time; consider raising max_locks_per_transaction")
+	j.warnOnce("the database has run out of locks or memory, so the view takes fewer events at a time; " +
+		"consider raising max_locks_per_transaction")
 	return true
 }
 
 // eraseInParts calls commit with as many erasures at a time as a transaction can take. Each call gets the
 // mark that its part reaches, and the last one gets to.
-func (j *Job) eraseInParts(erased []api.Erasure, to client.ErasureMark, commit func([]api.Erasure, client.ErasureMark) error) error {
+func (j *Job) eraseInParts(
+	erased []api.Erasure, to client.ErasureMark, commit func([]api.Erasure, client.ErasureMark) error,
+) error {
 	for most := j.File.mostAtOnce(); len(erased) > 0; {
 		n, mark := min(most, len(erased)), to
 		if n < len(erased) {

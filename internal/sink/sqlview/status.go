@@ -84,7 +84,8 @@ func (d *Database) Sources(ctx context.Context, name string) (list []string, err
 		return db.transact(ctx, func() error {
 			is, _, err := installed(ctx, db)
 			if is {
-				list, err = db.texts(ctx, `select distinct store from quorate.views where $1 in (name, '') order by 1`, name)
+				list, err = db.texts(ctx,
+					`select distinct store from quorate.views where $1 in (name, '') order by 1`, name)
 			}
 			return err
 		})
@@ -114,7 +115,8 @@ func (d *Database) Delete(ctx context.Context, store, name string) (deleted bool
 			})
 			switch {
 			case inUse(err):
-				return fmt.Errorf("readers hold the tables of view %s; try again when their transactions have ended", name)
+				return fmt.Errorf("readers hold the tables of view %s; try again when their transactions have ended",
+					name)
 			case err != nil || running == "":
 				return err
 			case tries == 4:
@@ -164,7 +166,8 @@ func (r *record) status(ctx context.Context, db *conn, store string) (Status, er
 		Position: r.Position, Parked: r.Parked, Updated: r.Updated.UTC(), Error: r.Error,
 	}
 	var running bool
-	err := db.QueryRow(ctx, `select exists (`+lease{store: store, view: r.Name, rebuilding: r.Rebuilding}.lock().holders()+`) or `+leased+` is true
+	err := db.QueryRow(ctx, `select exists (`+
+		lease{store: store, view: r.Name, rebuilding: r.Rebuilding}.lock().holders()+`) or `+leased+` is true
 		from quorate.views w, jsonb_to_record(to_jsonb(w)) v (worker text, worker_pid integer, seen timestamptz) where id = $1`, r.ID).Scan(&running)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows): // the record has just been replaced
@@ -191,5 +194,7 @@ func (r *record) outdated(ctx context.Context, store *client.Store) bool {
 }
 
 func (r *record) errOutdated(store string) error {
-	return fmt.Errorf("store %s was recreated, or restored from an older backup: view %s, at position %d, has events that the store lacks; its tables stay as they are until you use quorate view rebuild", store, r.Name, r.Position)
+	return fmt.Errorf("store %s was recreated, or restored from an older backup: view %s, at position %d, "+
+		"has events that the store lacks; its tables stay as they are until you use quorate view rebuild",
+		store, r.Name, r.Position)
 }

@@ -50,7 +50,9 @@ func (t *stuckTable) update(ctx context.Context, stuck []client.StuckStore) erro
 		delete(gone, s.Store)
 	}
 	for some := range slices.Chunk(changed, stuckAtOnce) {
-		err := t.db.transact(ctx, func() error { return t.write(ctx, some, func(reason string) string { return reason }) })
+		err := t.db.transact(ctx, func() error {
+			return t.write(ctx, some, func(reason string) string { return reason })
+		})
 		if hasCode(err, "22P05") { // the database's encoding lacks a character
 			err = t.write(ctx, some, func(reason string) string { return fmt.Sprintf("%+q", reason) })
 		}
@@ -72,7 +74,8 @@ func (t *stuckTable) write(ctx context.Context, stuck []client.StuckStore, encod
 	}
 	return t.db.exec(ctx, `insert into quorate.stuck (view, store, since, error)
 		select $1, store, since::timestamptz, error from unnest($2::text[], $3::text[], $4::text[]) s (store, since, error)
-		on conflict (view, store) do update set since = excluded.since, error = excluded.error`, t.view, stores, since, reasons)
+		on conflict (view, store) do update set since = excluded.since, error = excluded.error`,
+		t.view, stores, since, reasons)
 }
 
 func (t *stuckTable) remove(ctx context.Context, stores ...string) error {
@@ -92,7 +95,8 @@ func (t *stuckTable) redact(ctx context.Context, store string, incarnation, eras
 
 // stuckOf returns a view's stuck stores in name order.
 func stuckOf(ctx context.Context, db *conn, view int64) ([]sink.StuckStore, error) {
-	rows, _ := db.Query(ctx, `select store, to_json(since), error from quorate.stuck where view = $1 order by store collate "C"`, view)
+	rows, _ := db.Query(ctx,
+		`select store, to_json(since), error from quorate.stuck where view = $1 order by store collate "C"`, view)
 	list, err := pgx.CollectRows(rows, pgx.RowToStructByPos[sink.StuckStore])
 	for i := range list {
 		list[i].Since = list[i].Since.UTC()

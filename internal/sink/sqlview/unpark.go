@@ -42,10 +42,12 @@ func (s *session) unparkErased(ctx context.Context) (unparked []string, err erro
 		return nil, err
 	}
 	err = s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() (err error) {
-		unparked, err = s.db.texts(ctx, `with gone as (delete from quorate.parked k using unnest($2::text[], $3::bigint[]) e (store, incarnation)
+		unparked, err = s.db.texts(ctx,
+			`with gone as (delete from quorate.parked k using unnest($2::text[], $3::bigint[]) e (store, incarnation)
 			where k.view = $1 and k.store in (e.store, '')
 			and e.incarnation >= coalesce((select p.incarnation from quorate.positions p where p.view = $1 and p.store = e.store), $4)
-			returning e.store) select distinct store from gone`, s.record.ID, stores, incarnations, s.record.Incarnation)
+			returning e.store) select distinct store from gone`, s.record.ID, stores,
+			incarnations, s.record.Incarnation)
 		return err
 	})
 	return unparked, err

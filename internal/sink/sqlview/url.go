@@ -30,7 +30,8 @@ func ParseDatabase(text string) (*Database, error) {
 		return nil, file
 	}
 	if err != nil || !databaseForms.MatchString(text) || strings.ContainsAny(config.Host+config.Database, "@;") {
-		return nil, errors.New("it is not of the form postgres://user:password@host:5432/database?sslmode=require; in a password, write @ as %40, / as %2F and % as %25, or set PGPASSWORD")
+		return nil, errors.New("it is not of the form postgres://user:password@host:5432/database?sslmode=require; " +
+			"in a password, write @ as %40, / as %2F and % as %25, or set PGPASSWORD")
 	}
 	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, connectTimeout)
 	config.DefaultQueryExecMode = pgx.QueryExecModeExec // prepares nothing in the session
@@ -49,9 +50,12 @@ func (p libpqParameters) take(name string) string {
 }
 
 func (p libpqParameters) apply() error {
-	p.RuntimeParams["application_name"] = cmp.Or(p.RuntimeParams["application_name"], p.take("fallback_application_name"), "quorate view")
+	p.RuntimeParams["application_name"] = cmp.Or(p.RuntimeParams["application_name"],
+		p.take("fallback_application_name"), "quorate view")
 	// These do not affect what is written, or who may read it.
-	for _, name := range []string{"tcp_user_timeout", "sslcompression", "gsslib", "gssdelegation", "load_balance_hosts", "sslkeylogfile"} {
+	for _, name := range []string{
+		"tcp_user_timeout", "sslcompression", "gsslib", "gssdelegation", "load_balance_hosts", "sslkeylogfile",
+	} {
 		p.take(name)
 	}
 	// Ignoring these would weaken the connection.
@@ -60,7 +64,8 @@ func (p libpqParameters) apply() error {
 		"sslcrl": nil, "sslcrldir": nil, "requirepeer": nil,
 	} {
 		if value := p.take(name); value != "" && !slices.Contains(harmless, value) {
-			return fmt.Errorf("%s is not supported; leave it out, and protect the connection with sslmode=verify-full", name)
+			return fmt.Errorf("%s is not supported; leave it out, and protect the connection with sslmode=verify-full",
+				name)
 		}
 	}
 	p.useAddresses(p.take("hostaddr"))
@@ -95,7 +100,10 @@ func (p libpqParameters) useAddresses(list string) {
 }
 
 func (p libpqParameters) limitTLS() error {
-	versions := map[string]uint16{"": 0, "tlsv1": tls.VersionTLS10, "tlsv1.1": tls.VersionTLS11, "tlsv1.2": tls.VersionTLS12, "tlsv1.3": tls.VersionTLS13}
+	versions := map[string]uint16{
+		"": 0, "tlsv1": tls.VersionTLS10, "tlsv1.1": tls.VersionTLS11,
+		"tlsv1.2": tls.VersionTLS12, "tlsv1.3": tls.VersionTLS13,
+	}
 	least, knownLeast := versions[strings.ToLower(p.take("ssl_min_protocol_version"))]
 	most, knownMost := versions[strings.ToLower(p.take("ssl_max_protocol_version"))]
 	if !knownLeast || !knownMost {

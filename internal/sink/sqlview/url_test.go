@@ -16,15 +16,19 @@ func TestParametersOfLibpq(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := db.config
-	if want := map[string]string{"application_name": "mine", "client_encoding": "UTF8", "options": "-c jit=off"}; !maps.Equal(c.RuntimeParams, want) {
+	if want := map[string]string{
+		"application_name": "mine", "client_encoding": "UTF8", "options": "-c jit=off",
+	}; !maps.Equal(c.RuntimeParams, want) {
 		t.Errorf("the server gets %v", c.RuntimeParams)
 	}
-	if at, err := c.LookupFunc(t.Context(), c.Host); !slices.Equal(at, []string{"127.0.0.9"}) || c.TLSConfig.MinVersion != tls.VersionTLS13 || c.TLSConfig.ServerName != "db.test" {
+	if at, err := c.LookupFunc(t.Context(), c.Host); !slices.Equal(at, []string{"127.0.0.9"}) ||
+		c.TLSConfig.MinVersion != tls.VersionTLS13 || c.TLSConfig.ServerName != "db.test" {
 		t.Errorf("it connects to %v (%v) as %s, with TLS %x", at, err, c.TLSConfig.ServerName, c.TLSConfig.MinVersion)
 	}
 	for parameter, want := range map[string]string{
-		"sslcrl=revoked.pem": "sslcrl is not supported", "gssencmode=require": "gssencmode is not", "requiressl=1": "requiressl is not",
-		"keepalives_idle=soon": "whole number", "ssl_max_protocol_version=3": "TLSv1.3",
+		"sslcrl=revoked.pem": "sslcrl is not supported", "gssencmode=require": "gssencmode is not",
+		"requiressl=1": "requiressl is not", "keepalives_idle=soon": "whole number",
+		"ssl_max_protocol_version=3": "TLSv1.3",
 	} {
 		if _, err := ParseDatabase(url + parameter); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", parameter, err)

@@ -108,7 +108,8 @@ func (w *watchdog) probe(ctx context.Context, b *backend) (by string, err error)
 				format('the database (process %s) is busy with a long transaction%s, at: %s', pid, ' and waits for ' || wait_event,
 					regexp_replace(left(query, 200), '[[:space:]]+', ' ', 'g')))
 				from pg_stat_activity own where pid = $1::int and (state = 'disabled' or extract(epoch from xact_start)::text = $2)
-				and (wait_event_type = 'Client' and state_change < now() - $3::interval) is not true`, b.pid, b.began, silentAfter).Scan(&by)
+				and (wait_event_type = 'Client' and state_change < now() - $3::interval) is not true`,
+				b.pid, b.began, silentAfter).Scan(&by)
 		})
 	})
 	return by, err

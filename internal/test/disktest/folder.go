@@ -88,7 +88,8 @@ type Fate struct {
 	Name  string
 	names func(change int) bool               // whether a pending change of names is kept
 	bytes func(was, is []byte) (whole []byte) // what is in a file
-	alive bool                                // the process died, and the system did not: nothing is lost yet, nor synced
+	// the process died, and the system did not: nothing is lost yet, nor synced
+	alive bool
 }
 
 const (
@@ -103,13 +104,18 @@ func (d *Folder) Fates() []Fate {
 	kept := func(_, is []byte) []byte { return is }
 	yes, no := func(int) bool { return true }, func(int) bool { return false }
 	all := []Fate{
-		{"all is lost", no, lost, false}, {"names are kept", yes, lost, false}, {"bytes are kept", no, kept, false}, {"all is kept", yes, kept, false},
+		{"all is lost", no, lost, false}, {"names are kept", yes, lost, false}, {"bytes are kept", no, kept, false},
+		{"all is kept", yes, kept, false},
 		{"the process was killed", nil, nil, true},
 	}
 	for i := range d.pending {
 		all = append(all,
-			Fate{fmt.Sprintf("of names, %d alone is kept", i), func(change int) bool { return change == i }, kept, false},
-			Fate{fmt.Sprintf("of names, %d alone is lost", i), func(change int) bool { return change != i }, kept, false})
+			Fate{
+				fmt.Sprintf("of names, %d alone is kept", i), func(change int) bool { return change == i }, kept, false,
+			},
+			Fate{
+				fmt.Sprintf("of names, %d alone is lost", i), func(change int) bool { return change != i }, kept, false,
+			})
 	}
 	for seed := range uint64(4) {
 		rng := rand.New(rand.NewPCG(uint64(d.Ops), seed))

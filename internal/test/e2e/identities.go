@@ -85,7 +85,8 @@ func AppendAs(t testing.TB, c *client.Client, store, stream string) {
 func (g *Guarded) AddWithToken(t *testing.T, role api.Role, stores ...string) string {
 	token := "secret-of-" + string(role)
 	Succeeds(t)(g.Admin.PutUser(t.Context(), string(role), api.UserPutRequest{
-		Tokens: []string{fmt.Sprintf("%x", sha256.Sum256([]byte(token)))}, Grants: []api.Grant{{Role: role, Stores: stores}},
+		Tokens: []string{fmt.Sprintf("%x", sha256.Sum256([]byte(token)))},
+		Grants: []api.Grant{{Role: role, Stores: stores}},
 	}))
 	return token
 }

@@ -15,6 +15,8 @@ import (
 // go mod tidy must see its imports.
 func init() {
 	sim.Quorate = func(ctx context.Context, c sim.Command, hangups chan os.Signal) int {
-		return cli.Run(ctx, cli.Process{Args: c.Args, Stdin: c.Stdin, Stdout: c.Stdout, Stderr: c.Stderr, Hangups: hangups})
+		return cli.Run(ctx, cli.Process{
+			Args: c.Args, Stdin: c.Stdin, Stdout: c.Stdout, Stderr: c.Stderr, Hangups: hangups,
+		})
 	}
 }

@@ -54,7 +54,8 @@ func readRepository(root string) (*repository, error) {
 			return err
 		}
 		rel = filepath.ToSlash(rel)
-		if d.IsDir() && (rel == "dist" || d.Name() == "node_modules" || rel != "." && strings.HasPrefix(d.Name(), ".")) {
+		if d.IsDir() &&
+			(rel == "dist" || d.Name() == "node_modules" || rel != "." && strings.HasPrefix(d.Name(), ".")) {
 			return fs.SkipDir
 		}
 		r.files[rel] = true
@@ -174,10 +175,12 @@ func (r *repository) longLines() (faults []string) {
 		for _, line := range s.lines {
 			width := utf8.RuneCountInString(line.text)
 			text := strings.TrimSpace(listMark.ReplaceAllString(line.text, ""))
-			if width <= maxColumns || document && (line.code || strings.HasPrefix(text, "|") || !strings.Contains(text, " ")) {
+			if width <= maxColumns ||
+				document && (line.code || strings.HasPrefix(text, "|") || !strings.Contains(text, " ")) {
 				continue
 			}
-			faults = append(faults, fmt.Sprintf("%s:%d has %d columns; break it at %d", s.file, line.number, width, maxColumns))
+			faults = append(faults, fmt.Sprintf("%s:%d has %d columns; break it at %d",
+				s.file, line.number, width, maxColumns))
 		}
 	}
 	return faults
@@ -186,7 +189,9 @@ func (r *repository) longLines() (faults []string) {
 var (
 	inlineCode = regexp.MustCompile("`[^`]*`")
 	linkText   = regexp.MustCompile(`!?\[([^\]]*)\]\([^)]*\)`)
-	linkTarget = regexp.MustCompile(`\]\(<?([^)\s>]+)>?(?: "[^"]*")?\)|^ {0,3}\[[^\]]+\]: *(\S+)|(?:href|src)="([^"]+)"`)
+	linkTarget = regexp.MustCompile(
+		`\]\(<?([^)\s>]+)>?(?: "[^"]*")?\)|^ {0,3}\[[^\]]+\]: *(\S+)|(?:href|src)="([^"]+)"`,
+	)
 	heading    = regexp.MustCompile(`^ {0,3}#{1,6} +(.*?)(?: +#+)? *$`)
 	anchorMark = regexp.MustCompile(`<a (?:id|name)="([^"]+)"`)
 )
@@ -283,7 +288,8 @@ func (r *repository) emptyReferences() (faults []string) {
 			for _, m := range termLink.FindAllStringSubmatch(line.text, -1) {
 				section := r.text(path.Join(path.Dir(s.file), m[2]), m[3])
 				if section != "" && !strings.Contains(strings.ToLower(m[2]+section), m[1]) {
-					faults = append(faults, fmt.Sprintf("%s:%d has %s, but that section does not mention it", s.file, line.number, m[0]))
+					faults = append(faults, fmt.Sprintf("%s:%d has %s, but that section does not mention it",
+						s.file, line.number, m[0]))
 				}
 			}
 		}
@@ -324,7 +330,8 @@ func (r *repository) brokenLinks() (faults []string) {
 					to = path.Join(path.Dir(s.file), file)
 				}
 				if !r.files[to] || part != "" && parts[to] != nil && !parts[to][part] {
-					faults = append(faults, fmt.Sprintf("%s:%d links to %s, which does not exist", s.file, line.number, target))
+					faults = append(faults, fmt.Sprintf("%s:%d links to %s, which does not exist",
+						s.file, line.number, target))
 				}
 			}
 		}
@@ -396,7 +403,8 @@ func TestDocumentationChecks(t *testing.T) {
 			"| " + long + "|\n" +
 			"- [" + strings.Repeat("x", 100) + "](a.md)\n" +
 			"```\n" + long + "\n[gone](c.md)\n```\n",
-		"b/doc.go":      "// " + long + "\n// See x_test.go, a.md and gone.go.\npackage b\n\nconst help = \"see lost.md\"\n",
+		"b/doc.go": "// " + long +
+			"\n// See x_test.go, a.md and gone.go.\npackage b\n\nconst help = \"see lost.md\"\n",
 		"b/x_test.go":   "package b\n\n// " + long + "\nfunc TestThere(t *testing.T) { open(\"any.md\") }\n",
 		".hidden/c.md":  "[gone](d.md)\n",
 		"b/testdata.go": "package b\n",
@@ -416,7 +424,8 @@ func TestDocumentationChecks(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, want := range map[string][]string{
-		"names": {"a.md:4 names doc.go,", "a.md:5 names TestGone,", "b/doc.go:2 names gone.go,", "b/doc.go:5 names lost.md,"},
+		"names": {"a.md:4 names doc.go,", "a.md:5 names TestGone,",
+			"b/doc.go:2 names gone.go,", "b/doc.go:5 names lost.md,"},
 		"lines": {"a.md:6 has 125 columns", "b/doc.go:1 has 128 columns"},
 		"links": {"a.md:3 links to c.md,", "a.md:3 links to #four,"},
 

@@ -29,12 +29,14 @@ var licences = []struct{ phrase, name string }{
 	{"Permission is hereby granted, free of charge", "MIT"},
 }
 
-// TestNotice: NOTICE names every module that ends in the program on any system, with its licence and where its source is. make notice writes it.
+// TestNotice: NOTICE names every module that ends in the program on any system, with its licence and where its source
+// is. make notice writes it.
 func TestNotice(t *testing.T) {
 	inRoot(t)
 	modules := map[string]string{} // path and version: folder
 	for _, system := range []string{"linux", "darwin", "windows"} {
-		list := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}}\t{{.Dir}}{{end}}{{end}}", "./cmd/quorate")
+		list := exec.Command("go", "list", "-deps",
+			"-f", "{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}}\t{{.Dir}}{{end}}{{end}}", "./cmd/quorate")
 		list.Env = append(os.Environ(), "GOOS="+system, "CGO_ENABLED=0")
 		out, err := list.Output()
 		if err != nil {
@@ -101,7 +103,8 @@ func licenceOf(t *testing.T, dir string) string {
 		}
 	}
 	if name == "" {
-		t.Fatalf("the licence in %s is none that is known here: may the program contain it? If so, add it to licences", dir)
+		t.Fatalf("the licence in %s is none that is known here: may the program contain it? If so, add it to licences",
+			dir)
 	}
 	return name
 }

@@ -38,7 +38,9 @@ func TestEveryPromiseIsTested(t *testing.T) {
 		t.Fatalf("found %d promises, and these tests of make soak: %v", len(rows), skipped)
 	}
 	for _, row := range rows {
-		if !slices.ContainsFunc(testName.FindAllString(row, -1), func(name string) bool { return r.tests[name] && !skipped[name] }) {
+		if !slices.ContainsFunc(testName.FindAllString(row, -1), func(name string) bool {
+			return r.tests[name] && !skipped[name]
+		}) {
 			t.Errorf("make test runs no test of this promise: %s", row)
 		}
 	}

@@ -49,7 +49,8 @@ func TestRolesTable(t *testing.T) {
 			store, rest, _ := strings.Cut(p, ".")
 			class, _, _ := strings.Cut(rest, ".")
 			mark := " |"
-			if slices.Contains(api.Subjects{}.Hears([]api.Grant{grant}, []string{"orders"}), "es."+strings.Replace(store, api.ScopeStore, "orders", 1)+"."+class+".>") ||
+			if slices.Contains(api.Subjects{}.Hears([]api.Grant{grant}, []string{"orders"}),
+				"es."+strings.Replace(store, api.ScopeStore, "orders", 1)+"."+class+".>") ||
 				role == api.ClusterAdmin {
 				mark = " ● |"
 			}

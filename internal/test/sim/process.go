@@ -43,7 +43,10 @@ type Process struct {
 
 // Start starts the program. The caller is a goroutine of the test.
 func Start(main Program, c Command) *Process {
-	p := &Process{host: c.Host, env: c.Env, signals: make(chan os.Signal, 8), ending: make(chan int, 1), exited: make(chan struct{})}
+	p := &Process{
+		host: c.Host, env: c.Env, signals: make(chan os.Signal, 8),
+		ending: make(chan int, 1), exited: make(chan struct{}),
+	}
 	p.group = hooks.newGroup(p)
 	go p.reap()
 	go func() {

@@ -96,7 +96,8 @@ func BinaryWith(t testing.TB, edits ...Edit) string {
 			t.Fatalf("%s has %q %d times, wanted once: say anew what the build is to change", e.File, e.Old, n)
 		}
 		replace[original] = filepath.Join(dir, fmt.Sprintf("%d.go", i))
-		if err := os.WriteFile(replace[original], []byte(strings.Replace(string(source), e.Old, e.New, 1)), 0o600); err != nil {
+		if err := os.WriteFile(replace[original],
+			[]byte(strings.Replace(string(source), e.Old, e.New, 1)), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -108,7 +109,8 @@ func BinaryWith(t testing.TB, edits ...Edit) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out, err := GoBuild("-overlay", overlay, "-o", binary, "github.com/quorate/quorate/cmd/quorate").CombinedOutput(); err != nil {
+	if out, err := GoBuild("-overlay", overlay,
+		"-o", binary, "github.com/quorate/quorate/cmd/quorate").CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)
 	}
 	return binary
@@ -142,13 +144,20 @@ func Small(t testing.TB) string {
 			Edit{"raftnode/wal/segments.go", "defaultSegmentSize = 8 << 20", "defaultSegmentSize = 128 << 10"},
 			Edit{"raftnode/opengroup.go", "trailingLogs      = 8192", "trailingLogs      = 16"},
 			Edit{"raftnode/opengroup.go", "snapshotThreshold = 1024", "snapshotThreshold = 32"},
-			Edit{"raftnode/opengroup.go", "snapshotInterval  = 30 * time.Second", "snapshotInterval  = 300 * time.Millisecond"},
+			Edit{
+				"raftnode/opengroup.go", "snapshotInterval  = 30 * time.Second",
+				"snapshotInterval  = 300 * time.Millisecond",
+			},
 			Edit{"internal/server/node/node.go", "import (\n", "import (\n\tprocess \"os\"\n"},
-			Edit{"internal/server/node/node.go", "\ttuneGC()\n", `	if ahead, err := time.ParseDuration(process.Getenv("` + wrongClock + `")); err == nil && ahead != 0 {
+			Edit{
+				"internal/server/node/node.go",
+				"\ttuneGC()\n", `	if ahead, err := time.ParseDuration(process.Getenv("` +
+					wrongClock + `")); err == nil && ahead != 0 {
 		cfg.Now = func() time.Time { return time.Now().Add(ahead) }
 	}
 	tuneGC()
-`},
+`,
+			},
 		)
 	})
 	if small.path == "" {

@@ -30,7 +30,10 @@ func (c *Cluster) StartCommandOf(t testing.TB, binary string, variables []string
 		urls = append(urls, n.URL())
 	}
 	p := &Command{t: t, args: args}
-	p.process = program{binary: binary, args: args, env: append(commandEnv(t, urls...), variables...), stdout: &p.output, stderr: &p.output}.start(t)
+	p.process = program{
+		binary: binary, args: args, env: append(commandEnv(t, urls...), variables...),
+		stdout: &p.output, stderr: &p.output,
+	}.start(t)
 	t.Cleanup(func() {
 		if p.Running() && t.Failed() {
 			t.Logf("--- output of %v\n%s", args, tail(p.Output(), logLines))
@@ -49,7 +52,9 @@ func commandEnv(t testing.TB, urls ...string) []string {
 func (c *Cluster) Run(t testing.TB, stdin string, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	var out, errs lockedBuffer
-	p := program{binary: Binary(t), args: args, env: commandEnv(t, c.Nodes[0].URL()), stdin: stdin, stdout: &out, stderr: &errs}.start(t)
+	p := program{
+		binary: Binary(t), args: args, env: commandEnv(t, c.Nodes[0].URL()), stdin: stdin, stdout: &out, stderr: &errs,
+	}.start(t)
 	select {
 	case <-p.Exited():
 	case <-time.After(Patience):

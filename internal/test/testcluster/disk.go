@@ -46,7 +46,8 @@ func NewDiskOf(t testing.TB, size int64) *Disk {
 		output("umount -l " + d.Dir) // it may not be mounted
 		os.RemoveAll(root)
 	})
-	if err := errors.Join(os.WriteFile(d.image, nil, 0o600), os.Truncate(d.image, size), os.Mkdir(d.Dir, 0o750)); err != nil {
+	if err := errors.Join(os.WriteFile(d.image, nil, 0o600), os.Truncate(d.image, size),
+		os.Mkdir(d.Dir, 0o750)); err != nil {
 		t.Fatal(err)
 	}
 	// Without a part that only root may use: the test is root, and a full disk must be full.

@@ -60,7 +60,8 @@ func (w *writer) run(ctx context.Context, st *client.Store, acks *atomic.Int64) 
 	for n := 0; ctx.Err() == nil; n++ {
 		event := api.NewEvent{ID: nuid.Next(), Type: "Counted", Data: fmt.Appendf(nil, `{"n":%d}`, n)}
 		w.tried[event.ID] = true
-		try, cancel := context.WithTimeout(context.Background(), Patience) // not ctx: an append that began is seen through
+		// not ctx: an append that began is seen through
+		try, cancel := context.WithTimeout(context.Background(), Patience)
 		res, err := st.Append(try, w.stream, []api.NewEvent{event}, expected)
 		cancel()
 		if err != nil {
@@ -138,7 +139,8 @@ func (l *Load) Check(t testing.TB, cl *client.Client, consistency string) {
 			case !ok:
 				t.Errorf("%s: acknowledged event %s (version %d) is lost", w.stream, a.id, a.version)
 			case e.Version != a.version || e.Position != a.position || e.Stream != w.stream:
-				t.Errorf("%s: event %s was acknowledged at version %d, position %d and is at %s version %d, position %d", w.stream, a.id, a.version, a.position, e.Stream, e.Version, e.Position)
+				t.Errorf("%s: event %s was acknowledged at version %d, position %d and is at %s version %d, "+
+					"position %d", w.stream, a.id, a.version, a.position, e.Stream, e.Version, e.Position)
 			case a.version != uint64(i):
 				t.Errorf("%s: acknowledgement %d has version %d", w.stream, i, a.version)
 			}

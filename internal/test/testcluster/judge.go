@@ -137,7 +137,8 @@ func judgeNode(name string, events []api.Event, attempts map[string]*Operation, 
 	}
 	for id, op := range attempts {
 		if op.Outcome == Done && !seen[id] {
-			complain("%s: event %s in %s is lost; it was acknowledged at version %d, position %d", name, id, op.Stream, op.Version, op.Position)
+			complain("%s: event %s in %s is lost; it was acknowledged at version %d, position %d",
+				name, id, op.Stream, op.Version, op.Position)
 		}
 	}
 }
@@ -161,7 +162,8 @@ func judgeOrder(attempts map[string]*Operation, complain func(string, ...any)) {
 			returned = returned[1:]
 		}
 		if before != nil && before.Position >= op.Position {
-			complain("event %s was acknowledged at position %d before event %s began, which is at position %d", before.ID, before.Position, op.ID, op.Position)
+			complain("event %s was acknowledged at position %d before event %s began, which is at position %d",
+				before.ID, before.Position, op.ID, op.Position)
 		}
 	}
 }
@@ -205,7 +207,9 @@ var streamModel = porcupine.Model{
 // searchTime bounds the search for an order of one stream's operations.
 const searchTime = 30 * time.Second
 
-func judgeStream(stream string, ops []Operation, placed map[string]api.Event, at map[int64]string, complain func(string, ...any)) {
+func judgeStream(
+	stream string, ops []Operation, placed map[string]api.Event, at map[int64]string, complain func(string, ...any),
+) {
 	var steps []porcupine.Operation
 	for _, op := range ops {
 		s, ret := step{op.Kind, op.ID, op.Version}, op.Return
@@ -213,7 +217,8 @@ func judgeStream(stream string, ops []Operation, placed map[string]api.Event, at
 		case op.Kind == Read && op.Outcome != Done:
 			continue
 		case op.Kind == Read && op.ID != at[op.Version]:
-			complain("stream %s: a read saw event %q at version %d, in the end it is %q", stream, op.ID, op.Version, at[op.Version])
+			complain("stream %s: a read saw event %q at version %d, in the end it is %q",
+				stream, op.ID, op.Version, at[op.Version])
 		case op.Kind == Append && op.Outcome == Unknown:
 			e, there := placed[op.ID]
 			if !there {
@@ -231,7 +236,8 @@ func judgeStream(stream string, ops []Operation, placed map[string]api.Event, at
 	case porcupine.Ok:
 		return
 	case porcupine.Unknown:
-		complain("stream %s: no order of its %d operations was found in %v, nor that there is none", stream, len(steps), searchTime)
+		complain("stream %s: no order of its %d operations was found in %v, nor that there is none",
+			stream, len(steps), searchTime)
 		return
 	}
 	_, info := porcupine.CheckOperationsVerbose(streamModel, steps, searchTime)

@@ -27,10 +27,12 @@ func (c *Cluster) AddNamed(name string, p Place, extra ...string) *Node {
 	ports := FreePorts(t, 4)
 	addr := func(k int) string { return fmt.Sprintf("%s:%d", cmp.Or(p.Host, "127.0.0.1"), ports[k]) }
 	n := &Node{
-		Name: name, Data: cmp.Or(p.Data, filepath.Join(t.TempDir(), name)), place: p, NATS: addr(0), Route: addr(1), Raft: addr(2), HTTP: addr(3), cluster: c, log: &lockedBuffer{},
+		Name: name, Data: cmp.Or(p.Data, filepath.Join(t.TempDir(), name)), place: p, NATS: addr(0), Route: addr(1),
+		Raft: addr(2), HTTP: addr(3), cluster: c, log: &lockedBuffer{},
 	}
 	n.args = append([]string{
-		"server", "--name", name, "--data", n.Data, "--listen", n.NATS, "--cluster-listen", n.Route, "--raft-listen", n.Raft, "--http", n.HTTP,
+		"server", "--name", name, "--data", n.Data, "--listen", n.NATS, "--cluster-listen", n.Route,
+		"--raft-listen", n.Raft, "--http", n.HTTP,
 	}, extra...)
 	for _, other := range c.Nodes {
 		n.args = append(n.args, "--join", other.Route)

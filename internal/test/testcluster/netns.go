@@ -139,7 +139,8 @@ func (nw *namespaces) remove() {
 
 func (nw *namespaces) rule(h *Host, format string, args ...any) {
 	nw.t.Helper()
-	if out, err := output(fmt.Sprintf("ip netns exec %s iptables -w ", h.ns) + fmt.Sprintf(format, args...)); err != nil {
+	if out, err := output(fmt.Sprintf("ip netns exec %s iptables -w ", h.ns) +
+		fmt.Sprintf(format, args...)); err != nil {
 		nw.t.Fatalf("%v: %s", err, out)
 	}
 }

@@ -56,8 +56,9 @@ func NewClients(c *Cluster, store string, n int, seed uint64) *Clients {
 	for _, node := range c.Nodes {
 		// What cannot be sent now is not sent later: it would take effect when nobody expects it
 		// any more.
-		nc, err := nats.Connect(node.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond), nats.IgnoreDiscoveredServers(),
-			nats.RetryOnFailedConnect(true), nats.ReconnectBufSize(-1), nats.PingInterval(time.Second), nats.MaxPingsOutstanding(2))
+		nc, err := nats.Connect(node.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond),
+			nats.IgnoreDiscoveredServers(), nats.RetryOnFailedConnect(true), nats.ReconnectBufSize(-1),
+			nats.PingInterval(time.Second), nats.MaxPingsOutstanding(2))
 		if err != nil {
 			c.T.Fatal(err)
 		}
@@ -100,7 +101,8 @@ func (cs *Clients) work(ctx context.Context, who int, random *rand.Rand) {
 		case <-ctx.Done():
 			return
 		}
-		nc := cs.conns[who%len(cs.conns)] // usually the same node, so that one that answers nobody holds up its own clients only
+		// usually the same node, so that one that answers nobody holds up its own clients only
+		nc := cs.conns[who%len(cs.conns)]
 		if random.IntN(8) == 0 {
 			nc = cs.conns[random.IntN(len(cs.conns))]
 		}
@@ -121,7 +123,9 @@ func (cs *Clients) work(ctx context.Context, who int, random *rand.Rand) {
 			if version, ok := known[stream]; ok && dice < 70 {
 				expected = version
 			}
-			op := &Operation{Client: who, Stream: stream, ID: nuid.Next(), Outcome: Unknown, Return: Never, Call: cs.now()}
+			op := &Operation{
+				Client: who, Stream: stream, ID: nuid.Next(), Outcome: Unknown, Return: Never, Call: cs.now(),
+			}
 			cs.mu.Lock()
 			cs.history = append(cs.history, op)
 			cs.unknown++
@@ -137,7 +141,10 @@ func (cs *Clients) now() int64 { return time.Since(cs.began).Nanoseconds() }
 
 // try sends an append, for the first time or once more, and notes what becomes known by the answer.
 func (cs *Clients) try(nc *nats.Conn, op *Operation, expected int64, known map[string]int64) Outcome {
-	request := api.AppendRequest{ExpectedVersion: &expected, Events: []api.NewEvent{{ID: op.ID, Type: "Tried", Data: fmt.Appendf(nil, `{"client":%d}`, op.Client)}}}
+	request := api.AppendRequest{
+		ExpectedVersion: &expected,
+		Events:          []api.NewEvent{{ID: op.ID, Type: "Tried", Data: fmt.Appendf(nil, `{"client":%d}`, op.Client)}},
+	}
 	var res api.AppendResponse
 	retry := op.Outcome == Unknown && op.Refusal != ""
 	err := cs.ask(nc, cs.subjects.Write(cs.store, "append", op.Stream), request, &res)
@@ -171,7 +178,8 @@ func (cs *Clients) try(nc *nats.Conn, op *Operation, expected int64, known map[s
 func (cs *Clients) read(nc *nats.Conn, who int, stream string, known map[string]int64) {
 	op := &Operation{Client: who, Stream: stream, Kind: Read, Call: cs.now()}
 	var res api.ReadResponse
-	err := cs.ask(nc, cs.subjects.Read(cs.store, "stream", stream), api.ReadStreamRequest{Limit: 1, Backward: true}, &res)
+	err := cs.ask(nc, cs.subjects.Read(cs.store, "stream", stream),
+		api.ReadStreamRequest{Limit: 1, Backward: true}, &res)
 	op.Return = cs.now()
 	switch {
 	case errors.Is(err, api.ErrStreamNotFound):
@@ -225,7 +233,8 @@ func (cs *Clients) Counts() string {
 			refused++
 		}
 	}
-	return fmt.Sprintf("%d appends acknowledged, %d refused, %d of unknown outcome, %d reads", cs.acks, refused, cs.unknown, cs.reads)
+	return fmt.Sprintf("%d appends acknowledged, %d refused, %d of unknown outcome, %d reads",
+		cs.acks, refused, cs.unknown, cs.reads)
 }
 
 // WaitAcks waits for so many more acknowledgements.
@@ -254,7 +263,9 @@ func (cs *Clients) WritableSoon() time.Duration {
 	for i, nc := range cs.conns {
 		wg.Go(func() { // ends with a write that succeeds, or a little after HealTime
 			for time.Since(began) < HealTime {
-				op := &Operation{Client: -1, Stream: "heal", ID: nuid.Next(), Outcome: Unknown, Return: Never, Call: cs.now()}
+				op := &Operation{
+					Client: -1, Stream: "heal", ID: nuid.Next(), Outcome: Unknown, Return: Never, Call: cs.now(),
+				}
 				cs.mu.Lock()
 				cs.history = append(cs.history, op)
 				cs.unknown++
@@ -273,7 +284,8 @@ func (cs *Clients) WritableSoon() time.Duration {
 	took := time.Since(began)
 	for i, err := range last {
 		if err != nil {
-			t.Errorf("%v after the fault ended no write through %s has succeeded; the last one: %v", HealTime, cs.cluster.Nodes[i].Name, err)
+			t.Errorf("%v after the fault ended no write through %s has succeeded; the last one: %v",
+				HealTime, cs.cluster.Nodes[i].Name, err)
 		}
 	}
 	return took

@@ -32,7 +32,8 @@ type Postgres struct {
 // StartPostgres starts a server that ends with the test. That takes a second.
 func StartPostgres(t testing.TB) *Postgres {
 	t.Helper()
-	p, err := NewPostgres("", FreePorts(t, 1)[0], "fsync=off", "shared_buffers=16MB", "max_wal_size=64MB", "wal_level=logical")
+	p, err := NewPostgres("", FreePorts(t, 1)[0], "fsync=off", "shared_buffers=16MB",
+		"max_wal_size=64MB", "wal_level=logical")
 	if errors.Is(err, ErrNoPostgres) {
 		t.Skipf("NOT RUN: %v", err)
 	}
@@ -88,7 +89,8 @@ func (p *Postgres) initialize() error {
 		}
 		p.owner = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 	}
-	initdb := p.command("initdb", "-D", p.data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync")
+	initdb := p.command("initdb", "-D", p.data, "-U", "postgres", "-A", "trust", "-E", "UTF8",
+		"--no-locale", "--no-sync")
 	if out, err := initdb.CombinedOutput(); err != nil {
 		return fmt.Errorf("initdb: %w\n%s", err, out)
 	}

@@ -50,7 +50,8 @@ func (p program) start(t testing.TB) process {
 			Env: append(env, "GOGC=100"), // so that no node tunes the collector that all share
 		})
 	}
-	command := slices.Concat(p.place.In, []string{p.binary}, p.args) // what it begins with replaces itself, so signals reach the program
+	// what it begins with replaces itself, so signals reach the program
+	command := slices.Concat(p.place.In, []string{p.binary}, p.args)
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = env, p.stdout, p.stderr, withTest()
 	if p.stdin != "" {

@@ -17,7 +17,8 @@ func TestRouteCounter(t *testing.T) {
 			r.see(other, other, packet)
 		}
 		if messages, bytes := r.Sent(); messages != 8 || bytes != 2*len(sent) {
-			t.Errorf("in packets of %d bytes: %d messages and %d bytes, want 8 and %d", size, messages, bytes, 2*len(sent))
+			t.Errorf("in packets of %d bytes: %d messages and %d bytes, want 8 and %d",
+				size, messages, bytes, 2*len(sent))
 		}
 	}
 }

@@ -135,12 +135,14 @@ func NewAt(t testing.TB, places []Place, extra ...string) *Cluster {
 			p.Data = filepath.Join(root, name)
 		}
 		c.Nodes = append(c.Nodes, &Node{
-			Name: name, Data: p.Data, NATS: addr(0), Route: addr(1), Raft: addr(2), HTTP: addr(3), place: p, cluster: c, log: &lockedBuffer{},
+			Name: name, Data: p.Data, NATS: addr(0), Route: addr(1), Raft: addr(2), HTTP: addr(3),
+			place: p, cluster: c, log: &lockedBuffer{},
 		})
 	}
 	for _, node := range c.Nodes {
 		node.args = append([]string{
-			"server", "--name", node.Name, "--data", node.Data, "--listen", node.NATS, "--cluster-listen", node.Route, "--raft-listen", node.Raft,
+			"server", "--name", node.Name, "--data", node.Data, "--listen", node.NATS,
+			"--cluster-listen", node.Route, "--raft-listen", node.Raft,
 			"--http", node.HTTP, "--expect", fmt.Sprint(n),
 		}, extra...)
 		for _, other := range c.Nodes {
@@ -201,7 +203,9 @@ func (n *Node) Start() {
 	if !n.cluster.DefaultSleep {
 		env = append(env, "QUORATE_SLEEP_AFTER=1h")
 	}
-	n.process = program{binary: n.cluster.bin, place: n.place, args: n.args, stdout: n.log, stderr: n.log, env: env}.start(t)
+	n.process = program{
+		binary: n.cluster.bin, place: n.place, args: n.args, stdout: n.log, stderr: n.log, env: env,
+	}.start(t)
 }
 
 // Flags adds flags from the node's next start on. One that it has already is replaced.
@@ -293,7 +297,8 @@ func (n *Node) Connect(more ...nats.Option) *nats.Conn {
 	if n.cluster.Via != "" {
 		url = n.cluster.Via
 	}
-	nc, err := nats.Connect(url, append(n.cluster.as(more), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond), nats.IgnoreDiscoveredServers(), nats.Timeout(Patience/4))...)
+	nc, err := nats.Connect(url, append(n.cluster.as(more), nats.MaxReconnects(-1),
+		nats.ReconnectWait(50*time.Millisecond), nats.IgnoreDiscoveredServers(), nats.Timeout(Patience/4))...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -323,7 +328,8 @@ func (c *Cluster) Connect(more ...nats.Option) *nats.Conn {
 	if c.Via != "" {
 		urls = []string{c.Via}
 	}
-	nc, err := nats.Connect(strings.Join(urls, ","), append(c.as(more), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond), nats.RetryOnFailedConnect(true))...)
+	nc, err := nats.Connect(strings.Join(urls, ","), append(c.as(more), nats.MaxReconnects(-1),
+		nats.ReconnectWait(50*time.Millisecond), nats.RetryOnFailedConnect(true))...)
 	if err != nil {
 		c.T.Fatal(err)
 	}

@@ -79,7 +79,8 @@ func (s *Set) MayHold(r *Run, hash uint64) (bool, error) {
 
 func checkLine(run, line uint64, l []byte) error {
 	if want, got := binary.BigEndian.Uint32(l[lineSize-4:]), lineChecksum(run, line, l[:lineSize-4]); want != got {
-		return fmt.Errorf("%w: filter of run %d: line %d: checksum wanted %08x, found %08x", ErrDamaged, run, line, want, got)
+		return fmt.Errorf("%w: filter of run %d: line %d: checksum wanted %08x, found %08x",
+			ErrDamaged, run, line, want, got)
 	}
 	return nil
 }
@@ -161,7 +162,8 @@ func (w *filterWriter) close() error {
 	}
 	for i := 0; i < len(w.data); i += lineSize {
 		l := w.data[i : i+lineSize]
-		binary.BigEndian.PutUint32(l[lineSize-4:], lineChecksum(w.run.ID, w.chunk*filterLines+uint64(i/lineSize), l[:lineSize-4]))
+		binary.BigEndian.PutUint32(l[lineSize-4:],
+			lineChecksum(w.run.ID, w.chunk*filterLines+uint64(i/lineSize), l[:lineSize-4]))
 	}
 	err := w.bucket.Put(filterKey(w.run.ID, w.chunk), w.data)
 	w.data, w.run.chunksDone = nil, w.chunk

@@ -185,7 +185,9 @@ func (s *Set) drop(tx *bolt.Tx, budget int) error {
 
 // Add writes one run of tier 0; last is the last position that the run covers. When entries is called with
 // a nil add, it must only return the number of entries.
-func (m *Manifest) Add(tx *bolt.Tx, tree uint8, last uint64, entries func(add func(key, value []byte) error) (int, error)) error {
+func (m *Manifest) Add(
+	tx *bolt.Tx, tree uint8, last uint64, entries func(add func(key, value []byte) error) (int, error),
+) error {
 	n, err := entries(nil)
 	if n == 0 || err != nil {
 		return err

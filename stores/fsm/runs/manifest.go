@@ -77,7 +77,9 @@ func (m *Manifest) Encode() []byte {
 }
 
 func (r *Run) encode(b []byte) []byte {
-	for _, v := range []uint64{r.ID, uint64(r.Tree), uint64(r.Tier), r.Entries, r.Blocks, r.lines, r.chunksDone, r.Last} {
+	for _, v := range []uint64{
+		r.ID, uint64(r.Tree), uint64(r.Tier), r.Entries, r.Blocks, r.lines, r.chunksDone, r.Last,
+	} {
 		b = binary.AppendUvarint(b, v)
 	}
 	return b
@@ -85,7 +87,8 @@ func (r *Run) encode(b []byte) []byte {
 
 func decodeRun(r *wire.Decoder) Run {
 	return Run{
-		ID: r.Uvarint(), Tree: uint8(r.Uvarint()), Tier: uint8(r.Uvarint()), Entries: r.Uvarint(), Blocks: r.Uvarint(), lines: r.Uvarint(), chunksDone: r.Uvarint(), Last: r.Uvarint(),
+		ID: r.Uvarint(), Tree: uint8(r.Uvarint()), Tier: uint8(r.Uvarint()), Entries: r.Uvarint(), Blocks: r.Uvarint(),
+		lines: r.Uvarint(), chunksDone: r.Uvarint(), Last: r.Uvarint(),
 	}
 }
 
@@ -144,7 +147,9 @@ func (m *Manifest) plan() {
 		for tier := uint8(0); len(byTier) > 0; tier++ {
 			same := byTier[tier]
 			delete(byTier, tier)
-			if len(same) < fanout || slices.ContainsFunc(m.Merges, func(j Merge) bool { return j.out.Tree == tree && j.out.Tier == tier+1 }) {
+			if len(same) < fanout || slices.ContainsFunc(m.Merges, func(j Merge) bool {
+				return j.out.Tree == tree && j.out.Tier == tier+1
+			}) {
 				continue
 			}
 			j := Merge{out: Run{Tree: tree, Tier: tier + 1}}

@@ -63,7 +63,9 @@ func MustChange(t *testing.T, begin func(done func(reply any, err *api.Error)) *
 type Answers struct{ Asked, Answered atomic.Int64 }
 
 // Ask begins a request and waits for its answer.
-func Ask[T any](a *Answers, begin func(done func(reply any, err *api.Error)) *api.Error) (reply *T, refused *api.Error) {
+func Ask[T any](
+	a *Answers, begin func(done func(reply any, err *api.Error)) *api.Error,
+) (reply *T, refused *api.Error) {
 	type answer struct {
 		reply any
 		err   *api.Error

@@ -14,15 +14,16 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// serviceNames: a store may have the name that the nodes have as a micro service; NATS makes one group of queue subscriptions of one name, and the store's leader
-// must not share its group with them.
+// serviceNames: a store may have the name that the nodes have as a micro service;
+// NATS makes one group of queue subscriptions of one name, and the store's leader must not share its group with them.
 func serviceNames(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, name := range []string{"quorate", "nodes"} {
 		if _, failed := e2e.Request[api.ConfigPutResponse](t, nc, "es.config.write.put."+name, ``); failed != nil {
 			t.Fatal(failed)
 		}
 		for i := range 12 { // every one is answered
-			res, failed := e2e.Request[api.AppendResponse](t, nc, "es."+name+".write.append.s", fmt.Sprintf(`{"events":[{"id":"%d","type":"A"}]}`, i))
+			res, failed := e2e.Request[api.AppendResponse](t, nc, "es."+name+".write.append.s",
+				fmt.Sprintf(`{"events":[{"id":"%d","type":"A"}]}`, i))
 			if failed != nil || res.Version != uint64(i) {
 				t.Errorf("append %d to store %s: %v %+v", i, name, failed, res)
 			}
@@ -30,9 +31,11 @@ func serviceNames(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// micro answers PING, INFO and STATS wherever the asker says: what it says must not reach a subject to which the asker may not publish, nor be carried out as a request.
+// micro answers PING, INFO and STATS wherever the asker says: what it says must not reach a subject to which the asker
+// may not publish, nor be carried out as a request.
 func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
-	if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.srv", `{"events":[{"id":"srv-first","type":"A"}]}`); failed != nil {
+	if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.srv",
+		`{"events":[{"id":"srv-first","type":"A"}]}`); failed != nil {
 		t.Fatal(failed)
 	}
 	events, err := nc.SubscribeSync("es.orders.event.srv")
@@ -45,11 +48,13 @@ func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 				t.Fatal(err)
 			}
 		}
-		if _, err := nc.Request("$SRV."+verb+".quorate", nil, e2e.RequestTimeout); err != nil { // an inbox is answered, after the others were looked at
+		// an inbox is answered, after the others were looked at
+		if _, err := nc.Request("$SRV."+verb+".quorate", nil, e2e.RequestTimeout); err != nil {
 			t.Errorf("%s: %v", verb, err)
 		}
 	}
-	res, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.srv", `{"events":[{"id":"last","type":"A"}]}`)
+	res, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.srv",
+		`{"events":[{"id":"last","type":"A"}]}`)
 	if failed != nil || res.Version != 1 {
 		t.Errorf("the append after them: %v %+v", failed, res)
 	}
@@ -62,7 +67,8 @@ func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// TestListenerOfEverything: somebody who listens to everything is taken for nobody's leader: writes are answered while he does, also when there is none.
+// TestListenerOfEverything: somebody who listens to everything is taken for nobody's leader:
+// writes are answered while he does, also when there is none.
 func TestListenerOfEverything(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -79,14 +85,16 @@ func TestListenerOfEverything(t *testing.T) {
 		if err := nc.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.nosuch.write.append.s", `{"events":[{"type":"A"}]}`); e2e.WantError(failed, api.ErrStoreNotFound) != nil {
+		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.nosuch.write.append.s",
+			`{"events":[{"type":"A"}]}`); e2e.WantError(failed, api.ErrStoreNotFound) != nil {
 			t.Errorf("an unknown store: %v", failed)
 		}
 		leader.Kill()
 		other := slices.IndexFunc(c.Nodes, func(n *testcluster.Node) bool { return n != at && n != leader })
 		c.Nodes[other].Kill() // nobody can be elected
 		subject, body := "es.orders.write.append.s", `{"events":[{"id":"1","type":"A"}]}`
-		// The first one may be handed to a dead node, before this server has read that the connection is gone (subjects.md: no answer at all).
+		// The first one may be handed to a dead node, before this server has read that the connection is gone
+		// (subjects.md: no answer at all).
 		if _, err := nc.Request(subject, []byte(body), time.Second); err != nil && !errors.Is(err, nats.ErrTimeout) {
 			t.Fatal(err)
 		}

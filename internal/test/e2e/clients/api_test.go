@@ -38,7 +38,8 @@ func startAPI(t *testing.T, nodes int, flags ...string) (*testcluster.Cluster, e
 	return c, at
 }
 
-var exampleNames = strings.NewReplacer("<store>", "orders", "<stream>", "a", "<name>", "a", "<node>", "n9", "<user>", "u", "<id>", "i")
+var exampleNames = strings.NewReplacer("<store>", "orders", "<stream>", "a", "<name>", "a", "<node>",
+	"n9", "<user>", "u", "<id>", "i")
 
 // TestEveryVerbOverHTTP holds what the node serves as openapi.json against its replies.
 func TestEveryVerbOverHTTP(t *testing.T) {
@@ -57,26 +58,33 @@ func TestEveryVerbOverHTTP(t *testing.T) {
 		fits := func(v api.Verb, a e2e.Answer) {
 			var reply any
 			json.Unmarshal([]byte(a.Body), &reply)
-			if err := operation(v).Responses.Status(200).Value.Content["application/json"].Schema.Value.VisitJSON(reply); err != nil {
+			if err := operation(v).Responses.Status(200).Value.Content["application/json"].Schema.Value.VisitJSON(
+				reply,
+			); err != nil {
 				t.Errorf("%s answers %s: %v", v.Subject(), a.Body, err)
 			}
 		}
 		nc := c.Nodes[0].Connect()
-		for _, v := range api.Verbs { // the node knows each field of the schema, and refuses the last one as it does over NATS
+		// the node knows each field of the schema, and refuses the last one as it does over NATS
+		for _, v := range api.Verbs {
 			fields := ""
 			if body := operation(v).RequestBody; body != nil {
-				for _, name := range slices.Sorted(maps.Keys(body.Value.Content["application/json"].Schema.Value.Properties)) {
+				for _, name := range slices.Sorted(
+					maps.Keys(body.Value.Content["application/json"].Schema.Value.Properties),
+				) {
 					fields += fmt.Sprintf("%q:null,", name)
 				}
 			}
 			subject, body := exampleNames.Replace(v.Subject()), "{"+fields+`"zzz":1}`
 			a := at.Gets(400, subject, body, `unknown field \"zzz\"`)
-			if m, err := nc.Request("es."+subject, []byte(body), testcluster.Patience); err != nil || string(m.Data)+"\n" != a.Body {
+			if m, err := nc.Request("es."+subject, []byte(body), testcluster.Patience); err != nil ||
+				string(m.Data)+"\n" != a.Body {
 				t.Errorf("%s answers %s over HTTP, and otherwise over NATS: %v", subject, a.Body, err)
 			}
 		}
 		for _, step := range [][2]string{
-			{"orders.write.append.a", `{"events":[{"id":"1","type":"A","data":{"n":1},"tags":["t"]},{"type":"A","data_base64":"AA=="}]}`},
+			{"orders.write.append.a",
+				`{"events":[{"id":"1","type":"A","data":{"n":1},"tags":["t"]},{"type":"A","data_base64":"AA=="}]}`},
 			{"orders.write.append", `{"events":[{"stream":"b","type":"B"}]}`},
 			{"orders.write.appends", `{"appends":[{"stream":"c","events":[{"type":"C"}]}]}`},
 			{"orders.write.snapshot.a", `{"version":0,"data":1}`},
@@ -104,7 +112,8 @@ func TestEveryVerbOverHTTP(t *testing.T) {
 			s, _ := api.Subjects{}.Parse("es." + step[0])
 			i := slices.IndexFunc(api.Verbs, func(v api.Verb) bool {
 				known, _ := api.FindVerb(s)
-				return v.Scope == known.Scope && v.Class == s.Class && v.Verb == s.Verb && (v.Name == "") == (s.Name == "")
+				return v.Scope == known.Scope && v.Class == s.Class && v.Verb == s.Verb &&
+					(v.Name == "") == (s.Name == "")
 			})
 			fits(api.Verbs[i], at.Gets(200, step[0], step[1]))
 		}
@@ -124,7 +133,8 @@ func TestAppendingOverHTTP(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		_, at := startAPI(t, 3)
 		const paid = `{"events":[{"type":"Paid"}]}`
-		once := at.With("Idempotency-Key: k", "Expected-Version: -1", "Correlation-Id: c1", "X-Other: x", "Nats-TTL: 1s")
+		once := at.With("Idempotency-Key: k", "Expected-Version: -1", "Correlation-Id: c1",
+			"X-Other: x", "Nats-TTL: 1s")
 		path := "orders.write.append." + url.PathEscape("a/b?#%+é")
 		once.Gets(200, path, paid, `"stream":"a/b?#%+é"`, `"duplicate":false`)
 		once.Gets(200, path, paid, `"duplicate":true`)
@@ -175,7 +185,8 @@ func TestSlowAndLargeRequests(t *testing.T) {
 			conn.SetDeadline(time.Now().Add(testcluster.Patience))
 			go io.WriteString(conn, "POST /v1/orders.write.append.a HTTP/1.1\r\nHost: localhost\r\n"+row.rest)
 			res, err := http.ReadResponse(bufio.NewReader(conn), nil)
-			if row.status == 0 && err != io.ErrUnexpectedEOF || row.status != 0 && (err != nil || res.StatusCode != row.status) {
+			if row.status == 0 && err != io.ErrUnexpectedEOF ||
+				row.status != 0 && (err != nil || res.StatusCode != row.status) {
 				t.Errorf("%.50q gets %+v, %v; want %d", row.rest, res, err, row.status)
 			}
 		}
@@ -187,9 +198,13 @@ func TestWhoMayUseTheAPIWithoutUsers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		_, at := startAPI(t, 1, "--api-host", "events.internal", "--api-origin", "https://shop.example")
 		const paid = `{"events":[{"type":"Paid"}]}`
-		for _, header := range []string{"Host: rebound.example", "X-Forwarded-For: 192.0.2.1", "Origin: https://other.example", "Origin: null", "Sec-Fetch-Site: cross-site"} {
+		for _, header := range []string{
+			"Host: rebound.example", "X-Forwarded-For: 192.0.2.1", "Origin: https://other.example",
+			"Origin: null", "Sec-Fetch-Site: cross-site",
+		} {
 			at.With(header).Gets(403, "orders.write.append.a", paid, "--api-")
-			if a := at.With(header).Gets(403, "orders.read.all", ""); a.Header.Get("Access-Control-Allow-Origin") != "" {
+			if a := at.With(header).Gets(403, "orders.read.all",
+				""); a.Header.Get("Access-Control-Allow-Origin") != "" {
 				t.Errorf("with %s a page can read the reply", header)
 			}
 		}
@@ -250,12 +265,14 @@ func TestManyFollowersOfOneStore(t *testing.T) {
 		for i := range 20 {
 			streams = append(streams, at.Follows(fmt.Sprint("far.read.stream.s", i)))
 		}
-		near, vip := at.Follows("orders.read.all"), at.Follows("far.read.query?query="+url.QueryEscape(`{"items":[{"tags":["vip"]}]}`))
+		near, vip := at.Follows("orders.read.all"),
+			at.Follows("far.read.query?query="+url.QueryEscape(`{"items":[{"tags":["vip"]}]}`))
 		for i, s := range streams {
 			at.Appends("far", fmt.Sprint("s", i), fmt.Sprint("A", i))
 			s.Has(fmt.Sprint("1-0 A", i))
 		}
-		at.Gets(200, "far.write.append", `{"events":[`+strings.Repeat(`{"stream":"x","type":"X"},`, 2500)+`{"stream":"s7","type":"Last","tags":["vip"]}]}`)
+		at.Gets(200, "far.write.append", `{"events":[`+strings.Repeat(`{"stream":"x","type":"X"},`, 2500)+
+			`{"stream":"s7","type":"Last","tags":["vip"]}]}`)
 		streams[7].Has("1-1 Last")
 		vip.Has("1-2521 Last")
 
@@ -270,7 +287,8 @@ func TestAFollowerCatchesUpOverManyPages(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		_, at := startAPI(t, 1)
 		large := fmt.Sprintf(`{"type":"A","data":"%s"}`, strings.Repeat("x", api.MaxEventData-2))
-		at.Gets(200, "orders.write.append.a", `{"events":[`+strings.Repeat(large+",", 3)+strings.Repeat(`{"type":"A"},`, 2500)+`{"type":"A"}]}`)
+		at.Gets(200, "orders.write.append.a",
+			`{"events":[`+strings.Repeat(large+",", 3)+strings.Repeat(`{"type":"A"},`, 2500)+`{"type":"A"}]}`)
 		all := at.Follows("orders.read.all")
 		for i := range 2504 {
 			all.Has(fmt.Sprintf("1-%d A", i+1))
@@ -306,7 +324,8 @@ func TestHTTPThroughARollingRestart(t *testing.T) {
 		}
 		writers.Go(func() {
 			for node := w; !done.Load(); {
-				res, err := nodes[node%3].Send(fmt.Sprint("orders.write.append.w", w), `{"events":[{"type":"A"}]}`) // a second one would count
+				// a second one would count
+				res, err := nodes[node%3].Send(fmt.Sprint("orders.write.append.w", w), `{"events":[{"type":"A"}]}`)
 				if err != nil {
 					unanswered.Add(1)
 					node++
@@ -345,15 +364,18 @@ func TestHTTPThroughARollingRestart(t *testing.T) {
 	more()
 	done.Store(true)
 	writers.Wait()
-	if info, err := c.Client().Store("orders").Info(e2e.Patiently(t)); err != nil || int64(info.Events) != acknowledged.Load() || unanswered.Load() == 0 {
-		t.Errorf("%d appends were acknowledged and %d found no node; the store has %+v, %v", acknowledged.Load(), unanswered.Load(), info, err)
+	if info, err := c.Client().Store("orders").Info(e2e.Patiently(t)); err != nil ||
+		int64(info.Events) != acknowledged.Load() || unanswered.Load() == 0 {
+		t.Errorf("%d appends were acknowledged and %d found no node; the store has %+v, %v",
+			acknowledged.Load(), unanswered.Load(), info, err)
 	}
 }
 
 func TestCloudEventsSDKOverHTTP(t *testing.T) {
 	t.Parallel()
 	c, at := startAPI(t, 1)
-	sender, err := cloudevents.NewClientHTTP(cloudevents.WithTarget(at.URL+"orders.write.append.sensor"), cloudevents.WithRoundTripper(at.Client.Transport))
+	sender, err := cloudevents.NewClientHTTP(cloudevents.WithTarget(at.URL+"orders.write.append.sensor"),
+		cloudevents.WithRoundTripper(at.Client.Transport))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -391,7 +413,8 @@ func TestCloudEventsSDKOverHTTP(t *testing.T) {
 			t.Fatal(err)
 		}
 		a := e.CloudAttributes("")
-		got = append(got, fmt.Sprint(e.ID, e.Type, a["source"], a["unit"], a["datacontenttype"], string(e.Body()), e.Time))
+		got = append(got, fmt.Sprint(e.ID, e.Type, a["source"], a["unit"], a["datacontenttype"],
+			string(e.Body()), e.Time))
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the store has\n%q, want\n%q", got, want)
@@ -405,7 +428,8 @@ func TestTheAPIWithTLS(t *testing.T) {
 	ca := e2e.NewAuthority(t, "ca")
 	cert, key := ca.Issue(t, "node")
 	c, plain := startAPI(t, 1, "--tls-cert", cert, "--tls-key", key, "--tls-client-ca", ca.File)
-	plain.Gets(200, "config.write.user_put.till", `{"certificates":["till-1"],"grants":[{"role":"reader","stores":["orders"]}]}`)
+	plain.Gets(200, "config.write.user_put.till",
+		`{"certificates":["till-1"],"grants":[{"role":"reader","stores":["orders"]}]}`)
 	plain.Appends("orders", "a", "A")
 	own, err := tls.LoadX509KeyPair(ca.Issue(t, "till-1"))
 	if err != nil {
@@ -414,7 +438,9 @@ func TestTheAPIWithTLS(t *testing.T) {
 	at, roots := e2e.CallerAt(t, c.Nodes[0]), x509.NewCertPool()
 	roots.AddCert(ca.Cert)
 	at.URL = strings.Replace(at.URL, "http:", "https:", 1)
-	at.Client.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}
+	at.Client.Transport.(*http.Transport).TLSClientConfig = &tls.Config{
+		RootCAs: roots, Certificates: []tls.Certificate{own},
+	}
 	at.Gets(200, "config.read.whoami", "", `"user":"till"`)
 	at.Gets(403, "orders.write.append.a", "{}")
 	all := at.Follows("orders.read.all")

@@ -28,22 +28,26 @@ func TestTheHTTPPage(t *testing.T) {
 	urls := c.ServeAPI()
 	c.StartAll()
 	ports := strings.NewReplacer("localhost:5222", urls[0], "localhost:5223", urls[1], "localhost:5224", urls[2])
-	blocks := regexp.MustCompile("(?s)<!-- http -->\n```sh\n(.*?)```\n(?:\n```\n(.*?)```\n)?").FindAllStringSubmatch(string(page), -1)
+	blocks := regexp.MustCompile("(?s)<!-- http -->\n```sh\n(.*?)```\n(?:\n```\n(.*?)```\n)?").
+		FindAllStringSubmatch(string(page), -1)
 	if len(blocks) != strings.Count(string(page), "<!-- http -->") || len(blocks) == 0 {
 		t.Fatalf("%d blocks of commands are marked", len(blocks))
 	}
 	for _, block := range blocks {
 		script, shown := ports.Replace(block[1]), block[2]
 		if strings.HasPrefix(script, "curl -N") { // the reader ends it after the last event
-			script = "exec 3< <(exec " + strings.TrimSpace(script) + "); grep --line-buffered -m1 -B9 '\"position\":2' <&3; kill $!"
+			script = "exec 3< <(exec " + strings.TrimSpace(script) +
+				"); grep --line-buffered -m1 -B9 '\"position\":2' <&3; kill $!"
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
 		cmd := exec.CommandContext(ctx, "bash", "-e", "-c", script)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "HOME="+dir, "NATS_URL="+c.Nodes[0].URL(), "no_proxy=127.0.0.1")
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "HOME="+dir,
+			"NATS_URL="+c.Nodes[0].URL(), "no_proxy=127.0.0.1")
 		out, err := cmd.Output()
 		cancel()
 		want := strings.ReplaceAll(regexp.QuoteMeta(shown), "…", ".*")
-		if err != nil || !regexp.MustCompile(want+"$").Match(out) || strings.Count(string(out), `"error":`) != strings.Count(shown, `"name":`) {
+		if err != nil || !regexp.MustCompile(want+"$").Match(out) ||
+			strings.Count(string(out), `"error":`) != strings.Count(shown, `"name":`) {
 			t.Errorf("%s%v; it prints\n%s\nand the page shows\n%s", block[1], err, out, shown)
 		}
 	}

@@ -38,7 +38,9 @@ func signerOf(signers ...teamSigner) *api.Signer {
 }
 
 func (s teamSigner) token(role api.Role, store string, valid time.Duration) string {
-	claims := jwt.MapClaims{"iss": "shop-app", "aud": "quorate", "exp": time.Now().Add(valid).Unix(), "store": store, "role": role}
+	claims := jwt.MapClaims{
+		"iss": "shop-app", "aud": "quorate", "exp": time.Now().Add(valid).Unix(), "store": store, "role": role,
+	}
 	token, _ := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims).SignedString(s.key)
 	return token
 }
@@ -54,7 +56,8 @@ func startSigned(t *testing.T, nodes int, flags ...string) (*e2e.Guarded, teamSi
 	for _, store := range []string{"tenant-mine", "tenant-rival", "bills"} {
 		g.CreateStore(g.Admin, store)
 	}
-	e2e.Succeeds(t)(g.Admin.PutUser(e2e.Patiently(t), "web", api.UserPutRequest{Signer: signerOf(signer), Grants: []api.Grant{e2e.GrantOf(api.Admin, "tenant-*")}}))
+	e2e.Succeeds(t)(g.Admin.PutUser(e2e.Patiently(t),
+		"web", api.UserPutRequest{Signer: signerOf(signer), Grants: []api.Grant{e2e.GrantOf(api.Admin, "tenant-*")}}))
 	return g, signer, e2e.CallerAt(t, c.Nodes[0])
 }
 
@@ -67,10 +70,13 @@ func TestASignedTokenHasOneStoreAndOneRole(t *testing.T) {
 			secrets = append(secrets, token[strings.LastIndex(token, "."):])
 			for _, v := range api.Verbs {
 				ask := func(store string) e2e.Answer {
-					return at.As(token).Ask(exampleNames.Replace(strings.Replace(v.Subject(), "<store>", store, 1)), "[]") // which changes nothing
+					// which changes nothing
+					return at.As(token).Ask(exampleNames.Replace(strings.Replace(v.Subject(), "<store>", store, 1)),
+						"[]")
 				}
 				own, rival, none := ask("tenant-mine"), ask("tenant-rival"), ask("tenant-never")
-				if allowed := v.Scope == api.ScopeStore && v.Roles.Has(role); (own.Status != 403) != allowed || strings.Contains(own.Body, "rival") {
+				if allowed := v.Scope == api.ScopeStore && v.Roles.Has(role); (own.Status != 403) != allowed ||
+					strings.Contains(own.Body, "rival") {
 					t.Errorf("a %s asks %s: %s", role, v.Subject(), own.Body)
 				}
 				if rival.Status != 403 || strings.ReplaceAll(rival.Body, "rival", "never") != none.Body {
@@ -84,8 +90,10 @@ func TestASignedTokenHasOneStoreAndOneRole(t *testing.T) {
 
 		// What a role means inside a request is narrowed too.
 		const imported = `{"events":[{"type":"A","metadata":{"quorate-user":"boss"}}]}`
-		writer, admin := at.As(signer.token(api.Writer, "tenant-mine", time.Hour)), at.As(signer.token(api.Admin, "tenant-mine", time.Hour))
-		writer.With("Quorate-Token-Role: admin", `Nats-Request-Info: {"acc":"QUORATE_ADMIN"}`).Ask("tenant-mine.write.append.forged", imported)
+		writer, admin := at.As(signer.token(api.Writer, "tenant-mine", time.Hour)),
+			at.As(signer.token(api.Admin, "tenant-mine", time.Hour))
+		writer.With("Quorate-Token-Role: admin",
+			`Nats-Request-Info: {"acc":"QUORATE_ADMIN"}`).Ask("tenant-mine.write.append.forged", imported)
 		if a := writer.Ask("tenant-mine.read.stream.forged", ""); strings.Contains(a.Body, "boss") {
 			t.Errorf("a writer has appended in another user's name: %s", a.Body)
 		}
@@ -96,7 +104,8 @@ func TestASignedTokenHasOneStoreAndOneRole(t *testing.T) {
 
 		lasting := g.AddWithToken(t, api.Reader, "bills")
 		at.As(lasting).Gets(200, "config.read.list", "", `"bills"`)
-		at.With("Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte("reader:"+lasting))).Gets(200, "bills.read.all", "")
+		at.With("Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte("reader:"+lasting))).
+			Gets(200, "bills.read.all", "")
 		at.Gets(401, "bills.read.all?access_token="+lasting, "", "only a signed token")
 		if a := at.Gets(401, "bills.read.all", ""); !strings.HasPrefix(a.Header.Get("WWW-Authenticate"), "Bearer") {
 			t.Errorf("a stranger gets %v", a.Header)
@@ -123,7 +132,8 @@ func TestStreamsEndWithTheirTokens(t *testing.T) {
 			return at.Follows("tenant-mine.read.all?access_token=" + s.token(api.Reader, "tenant-mine", valid))
 		}
 		follow(first, 20*time.Second).Has("unauthorized", "end")
-		at.As(first.token(api.Reader, "tenant-mine", 10*time.Second)).Gets(401, "tenant-mine.read.all?wait_ms=40000", "", "expired")
+		at.As(first.token(api.Reader, "tenant-mine", 10*time.Second)).
+			Gets(401, "tenant-mine.read.all?wait_ms=40000", "", "expired")
 
 		second, all := newTeamSigner(), follow(first, time.Hour)
 		put(api.UserPutRequest{Signer: signerOf(first, second)}) // more keys, rights and stores end nothing
@@ -135,7 +145,8 @@ func TestStreamsEndWithTheirTokens(t *testing.T) {
 		put(api.UserPutRequest{Signer: signerOf(second)})
 		all.Has("not_ready", "end")
 		at.As(first.token(api.Reader, "tenant-mine", time.Hour)).Gets(401, "tenant-mine.read.all", "", "no key")
-		if _, err := g.Admin.PutUser(e2e.Patiently(t), "other", api.UserPutRequest{Signer: signerOf(first)}); !errors.Is(err, api.ErrBadRequest) {
+		if _, err := g.Admin.PutUser(e2e.Patiently(t),
+			"other", api.UserPutRequest{Signer: signerOf(first)}); !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("a second user with the issuer: %v", err)
 		}
 
@@ -144,7 +155,8 @@ func TestStreamsEndWithTheirTokens(t *testing.T) {
 		all = follow(second, time.Hour)
 		put(api.UserPutRequest{Signer: &api.Signer{}})
 		all.Has("1-1 A", "not_ready", "end")
-		at.As(second.token(api.Reader, "tenant-mine", time.Hour)).Gets(401, "tenant-mine.read.all", "", "no user has a signer")
+		at.As(second.token(api.Reader, "tenant-mine", time.Hour)).Gets(401, "tenant-mine.read.all",
+			"", "no user has a signer")
 	})
 }
 
@@ -172,7 +184,8 @@ func TestSignersThroughAnUpgrade(t *testing.T) {
 	put := api.UserPutRequest{Signer: signerOf(signer), Grants: []api.Grant{e2e.GrantOf(api.Reader, "orders")}}
 	must(s.Cl.PutUser(e2e.Patiently(t), "web", put))
 	must(s.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n3"))
-	must(s.Cl.PutUser(e2e.Patiently(t), "web", api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Writer, "orders")}}))
+	must(s.Cl.PutUser(e2e.Patiently(t),
+		"web", api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Writer, "orders")}}))
 	at.As(signer.token(api.Writer, "orders", time.Hour)).Appends("orders", "a", "B")
 	at.As(signer.token(api.Reader, "orders", time.Hour)).Gets(403, "orders.write.append.a", "{}")
 }
@@ -190,7 +203,8 @@ func TestAnAbandonedFetchOfAUser(t *testing.T) {
 			if _, err := hasty.Send("tenant-mine.write.subscription.fetch.work", `{"wait_ms":30000}`); err == nil {
 				t.Fatal("the fetch has not waited")
 			}
-			at.Gets(200, "tenant-mine.write.subscription.fetch.work", `{"wait_ms":500}`, `"events":[]`) // the node sees meanwhile that the client has gone
+			// the node sees meanwhile that the client has gone
+			at.Gets(200, "tenant-mine.write.subscription.fetch.work", `{"wait_ms":500}`, `"events":[]`)
 			at.Appends("tenant-mine", n.Name, "For"+n.Name)
 			testcluster.Eventually(t, "the next fetch gets the event", func() error {
 				a := at.Gets(200, "tenant-mine.write.subscription.fetch.work", `{"wait_ms":1000}`)

@@ -19,9 +19,11 @@ import (
 func appendsTogether(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	rows := []struct{ stream, body string }{ // * stands for what the streams and ids of a run begin with
 		{"*.a", `"expected_version":-1,"events":[{"id":"*-1","type":"A","data":{"n":1}},{"id":"*-2","type":"B"}]}`},
-		{"*.a", `"expected_version":-1,"events":[{"id":"*-3","type":"A"}]}`}, // refused, since the one before it is written
+		// refused, since the one before it is written
+		{"*.a", `"expected_version":-1,"events":[{"id":"*-3","type":"A"}]}`},
 		{"*.a", `"expected_version":1,"events":[{"id":"*-4","type":"A"}]}`},
-		{"*.a", `"expected_version":-1,"events":[{"id":"*-1","type":"A","data":{"n":1}},{"id":"*-2","type":"B"}]}`}, // a retry
+		// a retry
+		{"*.a", `"expected_version":-1,"events":[{"id":"*-1","type":"A","data":{"n":1}},{"id":"*-2","type":"B"}]}`},
 		{"*.a", `"events":[{"id":"*-1","type":"C"}]}`},
 		{"", `"events":[{"id":"*-5","stream":"*.b","type":"A"},{"id":"*-6","stream":"*.c","type":"A"}],"conditions":[{"stream":"*.a","version":2}]}`},
 		{"", `"events":[{"id":"*-7","stream":"*.b","type":"A"}],"conditions":[{"stream":"*.a","version":0},{"stream":"*.b","version":0}]}`},
@@ -36,7 +38,8 @@ func appendsTogether(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	var want []string
 	for _, row := range rows {
 		subject := strings.TrimSuffix("es.orders.write.append."+row.stream, ".")
-		m := e2e.RequestMsg(t, nc, strings.ReplaceAll(subject, "*", "alone"), strings.ReplaceAll("{"+row.body, "*", "alone"))
+		m := e2e.RequestMsg(t, nc, strings.ReplaceAll(subject, "*", "alone"),
+			strings.ReplaceAll("{"+row.body, "*", "alone"))
 		want = append(want, same(m.Data, "alone"))
 	}
 	var appends []string
@@ -67,7 +70,8 @@ func appendsTogether(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			if err := errors.Join(json.Unmarshal(res.Results[i], &before), json.Unmarshal(raw, &now)); err != nil {
 				t.Fatal(err)
 			}
-			if (before.Error == nil) != (now.Error == nil) || before.Error == nil && (!now.Duplicate || now.Position != before.Position) {
+			if (before.Error == nil) != (now.Error == nil) ||
+				before.Error == nil && (!now.Duplicate || now.Position != before.Position) {
 				t.Errorf("append %d again at %s: %s, the first time %s", i, n.Name, raw, res.Results[i])
 			}
 		}

@@ -21,7 +21,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestCommandLine goes through the subcommands as a person and as a script would: what they print, where, and with which exit code.
+// TestCommandLine goes through the subcommands as a person and as a script would:
+// what they print, where, and with which exit code.
 func TestCommandLine(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -34,44 +35,124 @@ func TestCommandLine(t *testing.T) {
 		stderr string
 	}
 	for _, r := range []row{
-		{args: []string{"store", "create", "orders", "--description", "tea"}, stdout: "store orders is created, led by n1"},
-		{args: []string{"store", "create", "orders"}, code: 1, stderr: "store orders exists; use --if-missing to ignore that"},
+		{
+			args:   []string{"store", "create", "orders", "--description", "tea"},
+			stdout: "store orders is created, led by n1",
+		},
+		{
+			args:   []string{"store", "create", "orders"},
+			code:   1,
+			stderr: "store orders exists; use --if-missing to ignore that",
+		},
 		{args: []string{"store", "create", "orders", "--if-missing"}, stdout: "store orders exists"},
-		{args: []string{"store", "create", "orders", "--if-missing", "--description", "tea"}, stdout: "store orders exists"},
-		{args: []string{"store", "info", "ordres"}, code: 1, stderr: "store_not_found: there is no store ordres; did you mean orders?"},
+		{
+			args:   []string{"store", "create", "orders", "--if-missing", "--description", "tea"},
+			stdout: "store orders exists",
+		},
+		{
+			args:   []string{"store", "info", "ordres"},
+			code:   1,
+			stderr: "store_not_found: there is no store ordres; did you mean orders?",
+		},
 		{args: []string{"append", "shop", "s", "T"}, code: 1, stderr: "create it: quorate store create shop"},
 		{args: []string{"export", "shop"}, code: 1, stderr: "there is no store shop; quorate store list"},
-		{args: []string{"subscription", "info", "orders", "mail"}, code: 1, stderr: "create it with quorate subscription create orders mail"},
-		{args: []string{"stream", "list", "orders", "--prefix", "order-"}, code: 1, stderr: "quorate stream list orders --begin order-"},
+		{
+			args:   []string{"subscription", "info", "orders", "mail"},
+			code:   1,
+			stderr: "create it with quorate subscription create orders mail",
+		},
+		{
+			args:   []string{"stream", "list", "orders", "--prefix", "order-"},
+			code:   1,
+			stderr: "quorate stream list orders --begin order-",
+		},
 		{args: []string{"store", "create", "a.b"}, code: 1, stderr: "bad_name:"},
 		{args: []string{"store", "list"}, stdout: "tea"},
 		{args: []string{"store", "update", "orders", "--description", "coffee"}, stdout: "version 1"},
-		{args: []string{"store", "update", "orders", "--description", "coffee"}, stdout: "version 1; nothing has changed"},
-		{args: []string{"store", "update", "orders", "--description", "coffee", "--expected-version", "0"}, code: 1, stderr: "wrong_expected_version:"},
+		{
+			args:   []string{"store", "update", "orders", "--description", "coffee"},
+			stdout: "version 1; nothing has changed",
+		},
+		{
+			args:   []string{"store", "update", "orders", "--description", "coffee", "--expected-version", "0"},
+			code:   1,
+			stderr: "wrong_expected_version:",
+		},
 		{args: []string{"store", "update", "nosuch", "--description", "x"}, code: 1, stderr: "config_not_found:"},
 		{args: []string{"store", "update", "orders"}, code: 2, stderr: "there is nothing to change"},
-		{args: []string{"store", "update", "orders", "--max-streams", "100", "--max-event-bytes", "1000"}, stdout: "version 2"},
-		{args: []string{"store", "update", "orders", "--max-event-bytes", "0", "--expected-version", "2"}, stdout: "version 3"},
+		{
+			args:   []string{"store", "update", "orders", "--max-streams", "100", "--max-event-bytes", "1000"},
+			stdout: "version 2",
+		},
+		{
+			args:   []string{"store", "update", "orders", "--max-event-bytes", "0", "--expected-version", "2"},
+			stdout: "version 3",
+		},
 		{args: []string{"store", "info", "orders"}, stdout: "streams      0 of 100"},
 		{args: []string{"store", "list"}, stdout: "coffee"},
-		{args: []string{"store", "create", "small", "--max-append-events", "10001"}, code: 1, stderr: "--max-append-events is 10001"},
-		{args: []string{"append", "orders", "order-1", "Placed", `{"total":12}`, "--tag", "vip", "--expected-version", "-1"}, stdout: "orders/order-1 version 0, position 1"},
-		{args: []string{"append", "orders", "order-1", "Placed", "--expected-version", "-1"}, code: 1, stderr: "wrong_expected_version:"},
+		{
+			args:   []string{"store", "create", "small", "--max-append-events", "10001"},
+			code:   1,
+			stderr: "--max-append-events is 10001",
+		},
+		{
+			args: []string{
+				"append", "orders", "order-1", "Placed", `{"total":12}`, "--tag", "vip", "--expected-version", "-1",
+			},
+			stdout: "orders/order-1 version 0, position 1",
+		},
+		{
+			args:   []string{"append", "orders", "order-1", "Placed", "--expected-version", "-1"},
+			code:   1,
+			stderr: "wrong_expected_version:",
+		},
 		{args: []string{"append", "orders", "order-1", "Note", "-"}, stdin: "no JSON\n", stdout: "version 1"},
 		{args: []string{"append", "orders", "order-1", "Paid", "--id", "p1"}, stdout: "version 2"},
 		{args: []string{"append", "orders", "order-1", "Paid", "--id", "p1"}, stdout: "it was there already"},
 		{args: []string{"append", "orders", "order-1", "Paid", "--metadata", "{"}, code: 2, stderr: "--metadata"},
 		{args: []string{"append", "orders", "order-1"}, code: 2, stderr: "TYPE is missing"},
-		{args: []string{"append", "orders", "order-1", "Paid"}, stdin: `{"total":12}`, code: 2, stderr: "give - as DATA"},
-		{args: []string{"append", "orders", "order-1", "Paid", "{total:12}"}, code: 2, stderr: "names and strings belong in double quotes"},
+		{
+			args:   []string{"append", "orders", "order-1", "Paid"},
+			stdin:  `{"total":12}`,
+			code:   2,
+			stderr: "give - as DATA",
+		},
+		{
+			args:   []string{"append", "orders", "order-1", "Paid", "{total:12}"},
+			code:   2,
+			stderr: "names and strings belong in double quotes",
+		},
 		{args: []string{"append", "orders", "order-1", `{"total":12}`}, code: 2, stderr: "looks like DATA"},
-		{args: []string{"snapshot", "put", "orders", "order-1", "1", "-"}, stdin: `{"total":12,}`, code: 2, stderr: "remove it"},
+		{
+			args:   []string{"snapshot", "put", "orders", "order-1", "1", "-"},
+			stdin:  `{"total":12,}`,
+			code:   2,
+			stderr: "remove it",
+		},
 		{args: []string{"stream", "delete", "orders", ""}, code: 2, stderr: "STREAM is empty"},
 		{args: []string{"append", "nosuch", "s", "T"}, code: 1, stderr: "store_not_found:"},
-		{args: []string{"append", "orders", "-", "--ndjson"}, stdin: `{"stream":"a","type":"A"}` + "\n" + `{"stream":"b","type":"B","data":1,"id":"b1"}` + "\n\n", stdout: "2 events in 2 streams"},
-		{args: []string{"append", "orders", "-", "--ndjson"}, stdin: `{"stream":"b","type":"B","data":1,"id":"b1"}`, stdout: "1 event in 1 stream appended to orders, which was there already; the last has position"},
-		{args: []string{"append", "orders", "-", "--ndjson"}, stdin: `{"stream":"a","type":"A"}` + "\n" + `{"stream":"a","typ":"A"}`, code: 1, stderr: "(line 2; 0 events were appended before)"},
-		{args: []string{"import", "orders"}, stdin: `{"stream":"a","type":"A","id":"a1"}` + "\n\n" + `{"stream":"a","typ":"A"}`, code: 1, stderr: "(line 3; 0 events imported so far; import again to resume)"},
+		{
+			args:   []string{"append", "orders", "-", "--ndjson"},
+			stdin:  `{"stream":"a","type":"A"}` + "\n" + `{"stream":"b","type":"B","data":1,"id":"b1"}` + "\n\n",
+			stdout: "2 events in 2 streams",
+		},
+		{
+			args:   []string{"append", "orders", "-", "--ndjson"},
+			stdin:  `{"stream":"b","type":"B","data":1,"id":"b1"}`,
+			stdout: "1 event in 1 stream appended to orders, which was there already; the last has position",
+		},
+		{
+			args:   []string{"append", "orders", "-", "--ndjson"},
+			stdin:  `{"stream":"a","type":"A"}` + "\n" + `{"stream":"a","typ":"A"}`,
+			code:   1,
+			stderr: "(line 2; 0 events were appended before)",
+		},
+		{
+			args:   []string{"import", "orders"},
+			stdin:  `{"stream":"a","type":"A","id":"a1"}` + "\n\n" + `{"stream":"a","typ":"A"}`,
+			code:   1,
+			stderr: "(line 3; 0 events imported so far; import again to resume)",
+		},
 		{args: []string{"export", "nosuch", exported}, code: 1, stderr: "store_not_found:"},
 		{args: []string{"export", "orders", exported}, stdout: "5 events of orders written"},
 		{args: []string{"read", "orders", "order-1"}, stdout: `order-1@0  Placed  {"total":12}`},
@@ -86,13 +167,30 @@ func TestCommandLine(t *testing.T) {
 		{args: []string{"store", "info", "orders"}, stdout: "events       5"},
 		{args: []string{"read", "orders", "--type-prefix", "Pla"}, stdout: "order-1@0  Placed"},
 		{args: []string{"read", "orders", "--stream-prefix", "b", "--type", "B"}, stdout: "b@0  B  1"},
-		{args: []string{"read", "orders", "order-1", "--type-prefix", "Pla", "--since", "1h"}, stdout: "order-1@0  Placed"},
+		{
+			args:   []string{"read", "orders", "order-1", "--type-prefix", "Pla", "--since", "1h"},
+			stdout: "order-1@0  Placed",
+		},
 		{args: []string{"read", "orders", "order-1", "--stream-prefix", "o"}, code: 2, stderr: "leave STREAM out"},
 		{args: []string{"stream", "list", "orders", "--begin", "order"}, stdout: "order-1  3 events, version 2\n"},
-		{args: []string{"append", "orders", "c", "C", "--condition", `{"stream":"order-1","version":7}`, "--condition", `{"query":{"items":[{"types":["Placed"],"tags":["vip"]}]},"after":0}`}, code: 1, stderr: "condition_failed:"},
+		{
+			args: []string{
+				"append", "orders", "c", "C", "--condition", `{"stream":"order-1","version":7}`,
+				"--condition", `{"query":{"items":[{"types":["Placed"],"tags":["vip"]}]},"after":0}`,
+			},
+			code:   1,
+			stderr: "condition_failed:",
+		},
 		{args: []string{"append", "orders", "c", "C", "--condition", `{"stram":"order-1"}`}, code: 2, stderr: "stram"},
-		{args: []string{"snapshot", "put", "orders", "order-1", "1", `{"total":12}`, "--type", "Order/1"}, stdout: "snapshot of orders/order-1 at version 1 is written"},
-		{args: []string{"snapshot", "put", "orders", "order-1", "2", "-", "--keep", "1"}, stdin: "no JSON", stdout: "oldest snapshots dropped: 1"},
+		{
+			args:   []string{"snapshot", "put", "orders", "order-1", "1", `{"total":12}`, "--type", "Order/1"},
+			stdout: "snapshot of orders/order-1 at version 1 is written",
+		},
+		{
+			args:   []string{"snapshot", "put", "orders", "order-1", "2", "-", "--keep", "1"},
+			stdin:  "no JSON",
+			stdout: "oldest snapshots dropped: 1",
+		},
 		{args: []string{"snapshot", "put", "orders", "order-1", "9", "1"}, code: 1, stderr: "wrong_expected_version:"},
 		{args: []string{"snapshot", "get", "orders", "order-1"}, stdout: "no JSON"},
 		{args: []string{"snapshot", "get", "orders", "order-1", "--at", "1"}, code: 1, stderr: "snapshot_not_found:"},
@@ -100,14 +198,30 @@ func TestCommandLine(t *testing.T) {
 		{args: []string{"snapshot", "delete", "orders", "order-1"}, code: 2, stderr: "--up-to N"},
 		{args: []string{"snapshot", "delete", "orders", "order-1", "--all"}, stdout: "snapshots dropped: 1"},
 		{args: []string{"cluster", "info"}, stdout: "n1"},
-		{args: []string{"stream", "metadata", "orders", "order-1", "--max-count", "2", "--max-age", "2d", "--custom", `{"a":1}`}, stdout: "first version  1"},
-		{args: []string{"stream", "metadata", "orders", "order-1", "--max-age", "1500ms"}, code: 2, stderr: "whole seconds"},
+		{
+			args: []string{
+				"stream", "metadata", "orders", "order-1", "--max-count", "2", "--max-age", "2d", "--custom", `{"a":1}`,
+			},
+			stdout: "first version  1",
+		},
+		{
+			args:   []string{"stream", "metadata", "orders", "order-1", "--max-age", "1500ms"},
+			code:   2,
+			stderr: "whole seconds",
+		},
 		{args: []string{"stream", "info", "orders", "order-1"}, stdout: "48h0m0s"},
 		{args: []string{"stream", "metadata", "orders", "order-1"}, stdout: "first version  1"},
 		{args: []string{"stream", "truncate", "orders", "order-1", "1"}, stdout: "nothing has changed"},
 		{args: []string{"append", "orders", "gone", "A"}, stdout: "version 0"},
-		{args: []string{"stream", "delete", "orders", "gone", "--expected-version", "1"}, code: 1, stderr: "wrong_expected_version:"},
-		{args: []string{"stream", "delete", "orders", "gone", "--expected-version", "0"}, stdout: "an append continues it without the old events"},
+		{
+			args:   []string{"stream", "delete", "orders", "gone", "--expected-version", "1"},
+			code:   1,
+			stderr: "wrong_expected_version:",
+		},
+		{
+			args:   []string{"stream", "delete", "orders", "gone", "--expected-version", "0"},
+			stdout: "an append continues it without the old events",
+		},
 		{args: []string{"stream", "delete", "orders", "gone", "--hard"}, stdout: "deleted forever"},
 		{args: []string{"append", "orders", "gone", "A"}, code: 1, stderr: "stream_deleted:"},
 		{args: []string{"stream", "info", "orders", "nosuch"}, code: 1, stderr: "stream_not_found:"},
@@ -117,10 +231,27 @@ func TestCommandLine(t *testing.T) {
 		{args: []string{"health", c.Nodes[0].HTTP}, stdout: `"ready":true`},
 		{args: []string{"health", "http://127.0.0.1:1"}, code: 1, stderr: "refused"},
 		{args: []string{"store", "create", "small", "--max-append-events", "3"}, stdout: "created"},
-		{args: []string{"append", "small", "s", "--ndjson", "--expected-version", "-1"}, stdin: strings.Repeat(`{"type":"A"}`+"\n", 8), stdout: "8 events in 1 stream appended"},
-		{args: []string{"append", "small", "s", "--ndjson", "--expected-version", "-1"}, stdin: strings.Repeat(`{"type":"A"}`+"\n", 8), code: 1, stderr: "lines 1 to 8; 0 events"},
-		{args: []string{"store", "delete", "orders", "--expected-version", "0"}, code: 1, stderr: "wrong_expected_version:"},
-		{args: []string{"store", "delete", "orders"}, stdout: "deleted", stderr: "quorate store erase --deleted orders"},
+		{
+			args:   []string{"append", "small", "s", "--ndjson", "--expected-version", "-1"},
+			stdin:  strings.Repeat(`{"type":"A"}`+"\n", 8),
+			stdout: "8 events in 1 stream appended",
+		},
+		{
+			args:   []string{"append", "small", "s", "--ndjson", "--expected-version", "-1"},
+			stdin:  strings.Repeat(`{"type":"A"}`+"\n", 8),
+			code:   1,
+			stderr: "lines 1 to 8; 0 events",
+		},
+		{
+			args:   []string{"store", "delete", "orders", "--expected-version", "0"},
+			code:   1,
+			stderr: "wrong_expected_version:",
+		},
+		{
+			args:   []string{"store", "delete", "orders"},
+			stdout: "deleted",
+			stderr: "quorate store erase --deleted orders",
+		},
 		{args: []string{"store", "info", "orders"}, code: 1, stderr: "store_not_found:"},
 		{args: []string{"store", "list", "--server", "nats://127.0.0.1:1"}, code: 1, stderr: "is a node up there?"},
 		{args: []string{"--help"}, stdout: "quorate dev"},
@@ -130,7 +261,8 @@ func TestCommandLine(t *testing.T) {
 	} {
 		stdout, stderr, code := e2e.Quorate(t, c, r.stdin, r.args...)
 		if code != r.code || !strings.Contains(stdout, r.stdout) || !strings.Contains(stderr, r.stderr) {
-			t.Errorf("quorate %s: exit code %d, wanted %d\nstdout %q\n  wanted %q\nstderr %q\n  wanted %q", strings.Join(r.args, " "), code, r.code, stdout, r.stdout, stderr, r.stderr)
+			t.Errorf("quorate %s: exit code %d, wanted %d\nstdout %q\n  wanted %q\nstderr %q\n  wanted %q",
+				strings.Join(r.args, " "), code, r.code, stdout, r.stdout, stderr, r.stderr)
 		}
 		if r.code == 0 && r.stderr == "" && stderr != "" {
 			t.Errorf("quorate %s: it worked, but standard error says %q", strings.Join(r.args, " "), stderr)
@@ -165,7 +297,8 @@ func TestFromEnd(t *testing.T) {
 	}
 }
 
-// TestNobodyAnswers: every command that asks a cluster gives up within --timeout, also those that go on for as long as there is something to do.
+// TestNobodyAnswers: every command that asks a cluster gives up within --timeout, also those that go on for as long as
+// there is something to do.
 func TestNobodyAnswers(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -177,12 +310,17 @@ func TestNobodyAnswers(t *testing.T) {
 	var commands sync.WaitGroup
 	defer commands.Wait()
 	for _, args := range [][]string{
-		{"read", "orders"}, {"read", "orders", "--consistency", "local"}, {"read", "orders", "--consistency", "local", "--follow"}, {"read", "orders", "--follow"}, {"stream", "list", "orders"},
-		{"export", "orders"}, {"import", "orders"}, {"append", "orders", "s", "--ndjson"}, {"backup", "orders", "-"}, {"restore", "copy", backup}, {"subscription", "info", "orders", "mail"},
+		{"read", "orders"}, {"read", "orders", "--consistency", "local"},
+		{"read", "orders", "--consistency", "local", "--follow"},
+		{"read", "orders", "--follow"}, {"stream", "list", "orders"},
+		{"export", "orders"}, {"import", "orders"}, {"append", "orders", "s", "--ndjson"}, {"backup", "orders", "-"},
+		{"restore", "copy", backup}, {"subscription", "info", "orders", "mail"},
 	} {
 		commands.Go(func() {
-			_, stderr, code := e2e.Quorate(t, c, `{"stream":"s","type":"T"}`, append(args, "--prefix", "nosuch", "--timeout", "3s")...)
-			if code != 1 || !strings.Contains(stderr, "the subjects of this cluster begin with es, not with nosuch: leave --prefix out") {
+			_, stderr, code := e2e.Quorate(t, c, `{"stream":"s","type":"T"}`,
+				append(args, "--prefix", "nosuch", "--timeout", "3s")...)
+			if code != 1 || !strings.Contains(stderr,
+				"the subjects of this cluster begin with es, not with nosuch: leave --prefix out") {
 				t.Errorf("%v: exit code %d, %s", args, code, stderr)
 			}
 		})
@@ -235,7 +373,8 @@ func TestMachineOutput(t *testing.T) {
 	testcluster.Eventually(t, "the view has the new store", func() error {
 		stdout, _, _ = e2e.Quorate(t, c, "", "cluster", "leaders", "--json")
 		var leaders api.LeadersResponse
-		if err := json.Unmarshal([]byte(stdout), &leaders); err != nil || len(leaders.Stores) != 2 || leaders.Nodes[0].Leads != 2 {
+		if err := json.Unmarshal([]byte(stdout), &leaders); err != nil || len(leaders.Stores) != 2 ||
+			leaders.Nodes[0].Leads != 2 {
 			return fmt.Errorf("cluster leaders --json: %v, %s", err, stdout)
 		}
 		return nil
@@ -253,7 +392,9 @@ func TestAppendUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := nc.Subscribe("lossy.orders.write.>", func(m *nats.Msg) { // carries it out, and the answer is lost
-		if _, err := nc.Request("es."+strings.TrimPrefix(m.Subject, "lossy."), m.Data, e2e.RequestTimeout); err != nil && !nc.IsClosed() { // the last one may outlast the test
+		// the last one may outlast the test
+		if _, err := nc.Request("es."+strings.TrimPrefix(m.Subject, "lossy."), m.Data,
+			e2e.RequestTimeout); err != nil && !nc.IsClosed() {
 			t.Error(err)
 		}
 		m.Respond(unknown)
@@ -270,11 +411,14 @@ func TestAppendUnknown(t *testing.T) {
 		t.Fatalf("exit code %d: %s", code, stderr)
 	}
 	again := append([]string{"append", "orders", "s", "T", "1"}, strings.Fields(flag)...)
-	if stdout, stderr, _ := e2e.Quorate(t, c, "", again...); !strings.Contains(stdout, "version 0, position 1 (it was there already)") {
+	if stdout, stderr, _ := e2e.Quorate(t, c, "", again...); !strings.Contains(stdout,
+		"version 0, position 1 (it was there already)") {
 		t.Errorf("%q: %s%s", again, stdout, stderr)
 	}
 	lines := `{"type":"T","data":2}` + "\n" + `{"type":"T","id":"known","data":3}` + "\n"
-	if _, stderr, code := e2e.Quorate(t, c, lines, "append", "orders", "s", "--ndjson", "--prefix", "lossy", "--timeout", "2s"); code != 1 || !strings.Contains(stderr, "1 of these lines have no id") || !strings.Contains(stderr, "lines 1 to 2") {
+	if _, stderr, code := e2e.Quorate(t, c, lines, "append", "orders", "s", "--ndjson", "--prefix", "lossy",
+		"--timeout", "2s"); code != 1 || !strings.Contains(stderr, "1 of these lines have no id") ||
+		!strings.Contains(stderr, "lines 1 to 2") {
 		t.Errorf("lines: exit code %d: %s", code, stderr)
 	}
 }

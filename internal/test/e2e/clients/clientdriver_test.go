@@ -57,11 +57,16 @@ func (l language) prepare(t *testing.T) string {
 	if example == nil {
 		t.Fatalf("the README has no example in %s", l.name)
 	}
-	for name, text := range map[string][]byte{l.client: read(clientsDir, l.name, l.client), l.driver: read("testdata/clients", l.driver), l.example: example[1]} {
+	for name, text := range map[string][]byte{
+		l.client:  read(clientsDir, l.name, l.client),
+		l.driver:  read("testdata/clients", l.driver),
+		l.example: example[1],
+	} {
 		e2e.Succeeds(t)(nil, os.WriteFile(filepath.Join(dir, name), text, 0o600))
 	}
 	if l.runtime == "javac" {
-		cmd := exec.CommandContext(t.Context(), "javac", "-J-XX:TieredStopAtLevel=1", "--release", "17", l.client, l.driver, l.example)
+		cmd := exec.CommandContext(t.Context(), "javac", "-J-XX:TieredStopAtLevel=1",
+			"--release", "17", l.client, l.driver, l.example)
 		cmd.Dir = dir
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%v\n%s", err, out)
@@ -76,7 +81,10 @@ func (l language) command(t *testing.T, dir, file string) *exec.Cmd {
 	case "node":
 		args = []string{"node", "--expose-gc", file}
 	case "javac":
-		args = []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-cp", ".", strings.TrimSuffix(file, ".java")}
+		args = []string{
+			"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
+			"-cp", ".", strings.TrimSuffix(file, ".java"),
+		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*testcluster.Patience)
 	t.Cleanup(cancel)

@@ -55,7 +55,8 @@ func startMockNodes(t *testing.T, script ...http.HandlerFunc) *mockNodes {
 			m.mu.Lock()
 			step := script[min(len(m.got), len(script)-1)]
 			m.got = append(m.got, mockRequest{node, strings.TrimPrefix(r.URL.Path, "/v1/s."), string(body),
-				strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "), r.Header.Get("Last-Event-ID"), time.Now()})
+				strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "),
+				r.Header.Get("Last-Event-ID"), time.Now()})
 			m.mu.Unlock()
 			step(w, r)
 		}))
@@ -134,20 +135,32 @@ func clientFaults(t *testing.T, d *driver) {
 		code    int
 		err     string
 	}{
-		"an append is repeated":                   {"append", one, nil, steps{drop, reply(502, "<html>"), refuse(504, "outcome_unknown"), refuse(503, "no_leader"), ok}, "0,1,0,1,0", 0, ""},
-		"forbidden is final":                      {"append", one, nil, steps{refuse(403, "forbidden")}, "0", 403, "forbidden"},
-		"a refusal after a lost answer":           {"append", one, nil, steps{drop, refuse(403, "forbidden")}, "0,1", 504, "outcome_unknown"},
-		"a conflict after a lost answer":          {"append", one, nil, steps{drop, refuse(409, "wrong_expected_version")}, "0,1", 409, "wrong_expected_version"},
-		"a pause beyond the deadline":             {"append", one, nil, steps{reply(429, errorBody(429, "rate_limited", `,"retry_after_ms":60000`))}, "0", 429, "rate_limited"},
-		"a proxy refuses":                         {"append", one, nil, steps{reply(404, "<html>")}, "0", 404, "http_error"},
-		"a read is repeated":                      {"request", read, nil, steps{drop, reply(200, `{"type":`), refuse(504, "timeout"), ok}, "0,1,0,1", 0, ""},
-		"a write is repeated after refusals":      {"request", write, nil, steps{refuse(503, "no_leader"), refuse(429, "overloaded"), ok}, "0,1,0", 0, ""},
-		"a write without an answer":               {"request", write, nil, steps{drop}, "0", 504, "outcome_unknown"},
-		"a write with a proxy's 503":              {"request", write, nil, steps{reply(503, "upstream reset")}, "0", 504, "outcome_unknown"},
-		"a fixed token is tried once":             {"request", read, obj{"token": "a"}, steps{unauthorized}, "0", 401, "unauthorized"},
-		"a fresh token is tried once":             {"request", read, obj{"tokens": []string{"a", "b", "c"}}, steps{unauthorized}, "0,0", 401, "unauthorized"},
-		"no token after a lost answer":            {"append", one, obj{"tokens": []string{"a"}}, steps{drop, unauthorized}, "0,1", 504, "outcome_unknown"},
-		"a fresh token expires during the outage": {"request", read, obj{"tokens": []string{"a", "b", "c"}}, steps{unauthorized, drop, unauthorized, ok}, "0,0,1,1", 0, ""},
+		"an append is repeated": {"append", one,
+			nil, steps{drop, reply(502, "<html>"), refuse(504, "outcome_unknown"), refuse(503, "no_leader"), ok},
+			"0,1,0,1,0", 0, ""},
+		"forbidden is final": {"append", one, nil, steps{refuse(403, "forbidden")}, "0", 403, "forbidden"},
+		"a refusal after a lost answer": {"append", one, nil, steps{drop, refuse(403, "forbidden")},
+			"0,1", 504, "outcome_unknown"},
+		"a conflict after a lost answer": {"append", one, nil,
+			steps{drop, refuse(409, "wrong_expected_version")}, "0,1", 409, "wrong_expected_version"},
+		"a pause beyond the deadline": {"append", one, nil,
+			steps{reply(429, errorBody(429, "rate_limited", `,"retry_after_ms":60000`))}, "0", 429, "rate_limited"},
+		"a proxy refuses": {"append", one, nil, steps{reply(404, "<html>")}, "0", 404, "http_error"},
+		"a read is repeated": {"request", read, nil,
+			steps{drop, reply(200, `{"type":`), refuse(504, "timeout"), ok}, "0,1,0,1", 0, ""},
+		"a write is repeated after refusals": {"request", write, nil,
+			steps{refuse(503, "no_leader"), refuse(429, "overloaded"), ok}, "0,1,0", 0, ""},
+		"a write without an answer": {"request", write, nil, steps{drop}, "0", 504, "outcome_unknown"},
+		"a write with a proxy's 503": {"request", write, nil,
+			steps{reply(503, "upstream reset")}, "0", 504, "outcome_unknown"},
+		"a fixed token is tried once": {"request", read, obj{"token": "a"},
+			steps{unauthorized}, "0", 401, "unauthorized"},
+		"a fresh token is tried once": {"request", read, obj{"tokens": []string{"a", "b", "c"}},
+			steps{unauthorized}, "0,0", 401, "unauthorized"},
+		"no token after a lost answer": {"append", one, obj{"tokens": []string{"a"}},
+			steps{drop, unauthorized}, "0,1", 504, "outcome_unknown"},
+		"a fresh token expires during the outage": {"request", read, obj{"tokens": []string{"a", "b", "c"}},
+			steps{unauthorized, drop, unauthorized, ok}, "0,0,1,1", 0, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := startMockNodes(t, c.script...)
@@ -202,7 +215,8 @@ func clientFaults(t *testing.T, d *driver) {
 		q.start("read", obj{"store": nil}).fails(t, 400, "bad_name")
 		if d.name != "java" { // whose expected version is a long
 			for _, version := range []any{nil, "NaN"} {
-				q.start("append", obj{"store": "s", "stream": "x", "events": ofTypes("A"), "expected": version}).fails(t, 400, "bad_request")
+				q.start("append", obj{"store": "s", "stream": "x", "events": ofTypes("A"), "expected": version}).
+					fails(t, 400, "bad_request")
 			}
 		}
 		if d.name == "javascript" { // whose driver puts NaN into the body
@@ -228,15 +242,20 @@ func clientFaults(t *testing.T, d *driver) {
 		}
 	})
 	t.Run("pages are read when they are needed", func(t *testing.T) {
-		m := startMockNodes(t, reply(200, `{"type":"t","events":[],"next":4,"incarnation":7}`), reply(200, `{"type":"t","events":[{"position":5}],"next":5,"incarnation":7}`))
+		m := startMockNodes(t, reply(200, `{"type":"t","events":[],"next":4,"incarnation":7}`),
+			reply(200, `{"type":"t","events":[{"position":5}],"next":5,"incarnation":7}`))
 		connect(t, m.urls, nil).start("read", obj{"store": "s", "take": 1}).succeeds(t)
 		mustEqual(t, "nodes", m.each(nodeOf), "0,0")
-		mustEqual(t, "the second request", exactJSON(t, []byte(m.requests()[1].body)), exactJSON(t, []byte(`{"after":4,"incarnation":7}`)))
+		mustEqual(t, "the second request", exactJSON(t, []byte(m.requests()[1].body)),
+			exactJSON(t, []byte(`{"after":4,"incarnation":7}`)))
 	})
 	t.Run("follow resumes", func(t *testing.T) {
-		failed := func(code int, name string) string { return "event: error\ndata: " + errorBody(code, name, "") + "\n\n" }
-		m := startMockNodes(t, stream(event(1)+event(2)[:20]), stream(strings.TrimSuffix(event(2), "\n")), reply(502, "<html>"),
-			stream(event(2)+failed(401, "unauthorized")), stream(failed(401, "unauthorized")), stream(event(3)+failed(503, "shutting_down")), stream(failed(409, "position_unknown")))
+		failed := func(code int, name string) string {
+			return "event: error\ndata: " + errorBody(code, name, "") + "\n\n"
+		}
+		m := startMockNodes(t, stream(event(1)+event(2)[:20]), stream(strings.TrimSuffix(event(2), "\n")),
+			reply(502, "<html>"), stream(event(2)+failed(401, "unauthorized")), stream(failed(401, "unauthorized")),
+			stream(event(3)+failed(503, "shutting_down")), stream(failed(409, "position_unknown")))
 		call := connect(t, m.urls, obj{"tokens": []string{"a", "b", "c"}}).start("follow", obj{"store": "s"})
 		call.fails(t, 409, "position_unknown")
 		mustEqual(t, "events", call.positions(), []uint64{1, 2, 3})
@@ -246,13 +265,15 @@ func clientFaults(t *testing.T, d *driver) {
 	})
 	t.Run("follow leaves a silent node", func(t *testing.T) {
 		silent, well := startMockNodes(t, stream("", hang)), startMockNodes(t, stream(event(1), hang))
-		connect(t, []string{silent.urls[0], well.urls[0]}, obj{"silence": 300}).start("follow", obj{"store": "s"}).reaches(t, 1).stop(t)
+		connect(t, []string{silent.urls[0], well.urls[0]}, obj{"silence": 300}).
+			start("follow", obj{"store": "s"}).reaches(t, 1).stop(t)
 	})
 	t.Run("stopping closes the connection", func(t *testing.T) {
 		for op, step := range map[string]http.HandlerFunc{"follow": stream("", hang), "consume": hang} {
 			closed := make(chan struct{})
 			m := startMockNodes(t, func(w http.ResponseWriter, r *http.Request) { step(w, r); close(closed) }, hang)
-			call := connect(t, m.urls, obj{"try_timeout": 600_000, "timeout": 600_000, "silence": 600_000}).start(op, obj{"store": "s", "subscription": "w"})
+			call := connect(t, m.urls, obj{"try_timeout": 600_000, "timeout": 600_000, "silence": 600_000}).
+				start(op, obj{"store": "s", "subscription": "w"})
 			m.await(t, 1)
 			call.stop(t)
 			if d.runtime == "node" && op == "consume" { // Node 18 may be unable to close it before the response begins
@@ -273,7 +294,9 @@ func clientFaults(t *testing.T, d *driver) {
 			body := exactJSON(t, []byte(r.body)).(obj)
 			delete(body, "reason")
 			return fmt.Sprint(strings.Split(r.verb, ".")[2], " ", body)
-		}), "fetch map[limit:10 wait_ms:10000],fetch map[limit:10 wait_ms:10000],nack map[attempts:[3] id:9 positions:[1]],"+
-			"ack map[id:9 positions:[2]],ack map[id:9 positions:[2]],nack map[attempts:[2] id:9 positions:[3] unseen:true]")
+		}), "fetch map[limit:10 wait_ms:10000],fetch map[limit:10 wait_ms:10000],nack "+
+			"map[attempts:[3] id:9 positions:[1]],"+
+			"ack map[id:9 positions:[2]],ack map[id:9 positions:[2]],nack map[attempts:[2] "+
+			"id:9 positions:[3] unseen:true]")
 	})
 }

@@ -44,7 +44,8 @@ func TestClients(t *testing.T) {
 			cmd.Env = append(os.Environ(), "QUORATE_API="+strings.Join(urls, ","), "QUORATE_TOKEN="+token)
 			var stderr bytes.Buffer
 			cmd.Stderr = &stderr
-			if out, err := cmd.Output(); err != nil || string(out) != fmt.Sprintf("0 OrderPlaced 12\nmail for order-%d\n", i+1) {
+			if out, err := cmd.Output(); err != nil ||
+				string(out) != fmt.Sprintf("0 OrderPlaced 12\nmail for order-%d\n", i+1) {
 				t.Errorf("%v\n%s%s", err, out, &stderr)
 			}
 		})
@@ -67,18 +68,25 @@ func clientVerbs(t *testing.T, g *e2e.Guarded, d *driver, urls []string, token s
 	read := func(selection obj) *driverCall { return q.start("read", obj{"store": store, "selection": selection}) }
 
 	first := add("order-1", -1, ofTypes("A", "B")).appended(t)
-	mustEqual(t, "versions and positions", fmt.Sprint(first.FirstVersion, first.Version, first.FirstPosition, first.Position, len(first.IDs)), "0 1 1 2 2")
+	mustEqual(t, "versions and positions",
+		fmt.Sprint(first.FirstVersion, first.Version, first.FirstPosition, first.Position, len(first.IDs)), "0 1 1 2 2")
 	again := add("order-1", -1, []obj{{"type": "A", "id": first.IDs[0]}, {"type": "B", "id": first.IDs[1]}}).appended(t)
 	mustEqual(t, "the same ids again", fmt.Sprint(again.Duplicate, again.Position), "true 2")
-	mustEqual(t, "actual version", add("order-1", 0, ofTypes("A")).fails(t, 409, "wrong_expected_version").ActualVersion, new(int64(1)))
-	q.start("append", obj{"store": store, "stream": "x", "events": ofTypes("A"), "conditions": []obj{{"stream": "order-1", "version": 0}}}).fails(t, 409, "condition_failed")
+	mustEqual(t, "actual version",
+		add("order-1", 0, ofTypes("A")).fails(t, 409, "wrong_expected_version").ActualVersion, new(int64(1)))
+	q.start("append", obj{
+		"store": store, "stream": "x", "events": ofTypes("A"), "conditions": []obj{{"stream": "order-1", "version": 0}},
+	}).fails(t, 409, "condition_failed")
 	add("order-1", 1, ofTypes("A", "B", "A")).succeeds(t)
 
 	mustEqual(t, "pages of the store", read(obj{"limit": 2}).succeeds(t).positions(), []uint64{1, 2, 3, 4, 5})
-	mustEqual(t, "pages of a stream", read(obj{"stream": "order-1", "from": 1, "limit": 3}).succeeds(t).positions(), []uint64{2, 3, 4, 5})
-	mustEqual(t, "pages backward", read(obj{"stream": "order-1", "backward": true, "limit": 2}).succeeds(t).positions(), []uint64{5, 4, 3, 2, 1})
+	mustEqual(t, "pages of a stream", read(obj{"stream": "order-1", "from": 1, "limit": 3}).succeeds(t).positions(),
+		[]uint64{2, 3, 4, 5})
+	mustEqual(t, "pages backward", read(obj{"stream": "order-1", "backward": true, "limit": 2}).succeeds(t).positions(),
+		[]uint64{5, 4, 3, 2, 1})
 	onlyA := obj{"items": []obj{{"types": []string{"A"}}}}
-	mustEqual(t, "pages of a query", read(obj{"query": onlyA, "after": 1, "limit": 1}).succeeds(t).positions(), []uint64{3, 5})
+	mustEqual(t, "pages of a query",
+		read(obj{"query": onlyA, "after": 1, "limit": 1}).succeeds(t).positions(), []uint64{3, 5})
 	read(obj{"stream": "none"}).fails(t, 404, "stream_not_found")
 	selected := q.start("follow", obj{"store": store, "selection": obj{"query": onlyA, "after": 1}})
 	selected.reaches(t, 5).stop(t)
@@ -93,14 +101,23 @@ func clientVerbs(t *testing.T, g *e2e.Guarded, d *driver, urls []string, token s
 	info, err := g.Admin.Store(store).Info(t.Context())
 	e2e.Succeeds(t)(nil, err)
 	stored := driverEvent{Event: storedEvents(t, g.Admin.Store(store))[5], Incarnation: info.Incarnation}
-	for how, e := range map[string]driverEvent{"stored": stored, "followed": follower.events[0], "read": read(obj{"stream": odd}).succeeds(t).reaches(t, 6).events[0]} {
-		mustEqual(t, how, []any{e.Stream, e.Type, e.Incarnation, exactJSON(t, e.Data)}, []any{odd, "Ödd", info.Incarnation, exactJSON(t, data)})
+	for how, e := range map[string]driverEvent{
+		"stored":   stored,
+		"followed": follower.events[0],
+		"read":     read(obj{"stream": odd}).succeeds(t).reaches(t, 6).events[0],
+	} {
+		mustEqual(t, how, []any{e.Stream, e.Type, e.Incarnation, exactJSON(t, e.Data)},
+			[]any{odd, "Ödd", info.Incarnation, exactJSON(t, data)})
 	}
-	add("big", -2, []obj{{"type": "A", "data": strings.Repeat("x", api.MaxAppendRequest)}}).fails(t, 413, "payload_too_large")
+	add("big", -2, []obj{{"type": "A", "data": strings.Repeat("x", api.MaxAppendRequest)}}).
+		fails(t, 413, "payload_too_large")
 
 	// Nothing comes again by itself within an hour, so each second delivery is the work of a nack.
 	work := g.Admin.Store(store).Subscription("work")
-	q.start("request", obj{"subject": store + ".write.subscription.create.work", "body": obj{"after": 6, "ack_wait_ms": 3600_000, "max_attempts": 2}}).succeeds(t)
+	q.start("request", obj{
+		"subject": store + ".write.subscription.create.work",
+		"body":    obj{"after": 6, "ack_wait_ms": 3600_000, "max_attempts": 2},
+	}).succeeds(t)
 	consume := func(failures int) *driverCall {
 		return q.start("consume", obj{"store": store, "subscription": "work", "failures": failures})
 	}
@@ -124,20 +141,28 @@ func clientVerbs(t *testing.T, g *e2e.Guarded, d *driver, urls []string, token s
 	q.start("consume", obj{"store": store, "subscription": "none"}).fails(t, 404, "subscription_not_found")
 
 	stranger := d.connect(t, urls, obj{"token": "wrong"})
-	for op, fields := range map[string]obj{"append": {"stream": "x", "events": ofTypes("A")}, "read": {}, "follow": {}, "consume": {"subscription": "work"}} {
+	for op, fields := range map[string]obj{
+		"append":  {"stream": "x", "events": ofTypes("A")},
+		"read":    {},
+		"follow":  {},
+		"consume": {"subscription": "work"},
+	} {
 		fields["store"] = "foreign"
 		q.start(op, fields).fails(t, 403, "forbidden")
 		stranger.start(op, fields).fails(t, 401, "unauthorized")
 		fields["store"] = store + ".write.delete.x"
 		q.start(op, fields).fails(t, 400, "bad_name")
 	}
-	large := slices.Repeat([]obj{{"type": "A", "data": strings.Repeat("x", 1_000_000)}}, 4) // refused before the node has read it
-	d.connect(t, urls, obj{"tokens": []string{"wrong", token}}).start("append", obj{"store": store, "stream": "big", "events": large}).succeeds(t)
+	// refused before the node has read it
+	large := slices.Repeat([]obj{{"type": "A", "data": strings.Repeat("x", 1_000_000)}}, 4)
+	d.connect(t, urls, obj{"tokens": []string{"wrong", token}}).
+		start("append", obj{"store": store, "stream": "big", "events": large}).succeeds(t)
 
 	e2e.Succeeds(t)(g.Admin.DeleteStore(t.Context(), store, api.ConfigDeleteRequest{}))
 	g.CreateStore(g.Admin, store)
 	add("order-1", -1, ofTypes("A", "B")).succeeds(t)
-	q.start("follow", obj{"store": store, "selection": obj{"after": 1, "incarnation": info.Incarnation}}).fails(t, 409, "position_unknown")
+	q.start("follow", obj{"store": store, "selection": obj{"after": 1, "incarnation": info.Incarnation}}).
+		fails(t, 409, "position_unknown")
 }
 
 // clientOddEvents gives a client valid events that its language's JSON decoder fails at or changes.
@@ -195,10 +220,14 @@ func expiringTokens(t *testing.T, g *e2e.Guarded, store string, lives ...time.Du
 	public, err := signing.PublicKeys(pem)
 	e2e.Succeeds(t)(nil, err)
 	e2e.Succeeds(t)(g.Admin.PutUser(t.Context(), "signer", api.UserPutRequest{
-		Signer: &api.Signer{Issuer: "shop", Keys: public}, Grants: []api.Grant{{Role: api.Writer, Stores: []string{store}}},
+		Signer: &api.Signer{Issuer: "shop", Keys: public},
+		Grants: []api.Grant{{Role: api.Writer, Stores: []string{store}}},
 	}))
 	for _, life := range lives {
-		token, err := signing.Sign(key, signing.Claims{Issuer: "shop", Audience: api.DefaultAudience, Store: store, Role: api.Writer, Expires: time.Now().Add(life)})
+		token, err := signing.Sign(key, signing.Claims{
+			Issuer: "shop", Audience: api.DefaultAudience, Store: store,
+			Role: api.Writer, Expires: time.Now().Add(life),
+		})
 		e2e.Succeeds(t)(nil, err)
 		tokens = append(tokens, token)
 	}
@@ -217,7 +246,8 @@ func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, url
 
 	type user struct {
 		*driver
-		clients            []*driverCall // one for each of the three tasks, so that each has to leave the leader by itself
+		// one for each of the three tasks, so that each has to leave the leader by itself
+		clients            []*driverCall
 		follower, consumer *driverCall
 		ids                []string // of the acknowledged events
 		position           atomic.Uint64
@@ -234,14 +264,16 @@ func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, url
 			u.clients = append(u.clients, d.connect(t, urls, obj{"tokens": tokens}))
 		}
 		e2e.Succeeds(t)(g.Admin.Store(store).Subscription(d.name).Create(t.Context(), api.SubscriptionConfig{
-			AckWaitMS: 2000, MaxAttempts: -1, Query: &api.Query{Items: []api.QueryItem{{Types: []string{"Fails"}, Tags: []string{d.name}}}},
+			AckWaitMS: 2000, MaxAttempts: -1,
+			Query: &api.Query{Items: []api.QueryItem{{Types: []string{"Fails"}, Tags: []string{d.name}}}},
 		}))
 		u.follower = u.clients[0].start("follow", obj{"store": store})
 		u.consumer = u.clients[1].start("consume", obj{"store": store, "subscription": d.name, "failures": 1})
 		appenders.Go(func() {
 			for !enough.Load() {
 				events := []obj{{"type": "A"}, {"type": "Fails", "tags": []string{d.name}}}
-				call := u.clients[2].start("append", obj{"store": store, "stream": d.name, "events": events, "expected": len(u.ids) - 1})
+				call := u.clients[2].start("append",
+					obj{"store": store, "stream": d.name, "events": events, "expected": len(u.ids) - 1})
 				var a driverAppended
 				if err := call.wait(); err != nil || json.Unmarshal(call.end.Result, &a) != nil {
 					t.Errorf("append in %s after %d events: %v", d.name, len(u.ids), err)
@@ -323,7 +355,8 @@ func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, url
 		}
 		for i, c := range u.clients {
 			_, retries := c.seen()
-			mustEqual(t, fmt.Sprintf("the nodes that client %d in %s has left", i, u.name), slices.Compact(slices.Sorted(slices.Values(retries))), slices.Sorted(slices.Values(urls)))
+			mustEqual(t, fmt.Sprintf("the nodes that client %d in %s has left", i, u.name),
+				slices.Compact(slices.Sorted(slices.Values(retries))), slices.Sorted(slices.Values(urls)))
 		}
 	}
 	t.Logf("%d events", len(events))

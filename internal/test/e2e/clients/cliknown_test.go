@@ -38,7 +38,8 @@ func reachAnotherNode(t *testing.T, host string) {
 		t.Fatal(err, out)
 	}
 	c.Nodes[0].Kill()
-	if out, err := command("append", "orders", "order-1", "Placed"); err != nil || !strings.Contains(out, "belongs to the same cluster") || !strings.Contains(out, "orders/order-1 version 0") {
+	if out, err := command("append", "orders", "order-1", "Placed"); err != nil ||
+		!strings.Contains(out, "belongs to the same cluster") || !strings.Contains(out, "orders/order-1 version 0") {
 		t.Errorf("%v: %s", err, out)
 	}
 	file := cache + "/quorate/clusters.json"
@@ -48,10 +49,12 @@ func reachAnotherNode(t *testing.T, host string) {
 	}
 	id := strings.Split(string(raw), `"id":"`)[1]
 	id, _, _ = strings.Cut(id, `"`)
-	if err := os.WriteFile(file, bytes.ReplaceAll(raw, []byte(id), []byte("another")), 0o600); err != nil { // as if the other nodes' addresses were another cluster's by now
+	// as if the other nodes' addresses were another cluster's by now
+	if err := os.WriteFile(file, bytes.ReplaceAll(raw, []byte(id), []byte("another")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := command("store", "delete", "orders"); err == nil || !strings.Contains(out, "the cluster was there at") || strings.Contains(out, "quorate dev") {
+	if out, err := command("store", "delete", "orders"); err == nil ||
+		!strings.Contains(out, "the cluster was there at") || strings.Contains(out, "quorate dev") {
 		t.Errorf("%v: %s", err, out)
 	}
 	if err := os.WriteFile(file, []byte("{"), 0o600); err != nil {

@@ -25,7 +25,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestCloudEventsSDK: events that CloudEvents' own SDK sends are stored and come back to it whole: structured over its NATS binding, binary as its headers, live and read.
+// TestCloudEventsSDK: events that CloudEvents' own SDK sends are stored and come back to it whole:
+// structured over its NATS binding, binary as its headers, live and read.
 func TestCloudEventsSDK(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -46,7 +47,9 @@ func TestCloudEventsSDK(t *testing.T) {
 			{"bytes", "application/octet-stream", "\x00\xff\xfe"},
 			{"none", "", ""},
 		} {
-			for mode, send := range map[string]func(*nats.Conn, string, event.Event) error{"structured": sendStructured, "binary": sendBinary} {
+			for mode, send := range map[string]func(*nats.Conn, string, event.Event) error{
+				"structured": sendStructured, "binary": sendBinary,
+			} {
 				stream := row.name + "." + mode
 				sent := sdkEvent(t, stream, row.contentType, row.data)
 				if err := send(nc, "es.ce.write.append."+stream, sent); err != nil {
@@ -173,13 +176,15 @@ func (a announced) Subscribe(nc *nats.Conn, subject string, cb nats.MsgHandler) 
 	return a.Subscriber.Subscribe(nc, subject, cb)
 }
 
-// sendBinary has the SDK write an HTTP request in binary mode, whose headers are those of NATS, and sends it as a request.
+// sendBinary has the SDK write an HTTP request in binary mode, whose headers are those of NATS, and
+// sends it as a request.
 func sendBinary(nc *nats.Conn, subject string, e event.Event) error {
 	req, err := http.NewRequest(http.MethodPost, "http://unused", nil)
 	if err != nil {
 		return err
 	}
-	if err := cehttp.WriteRequest(binding.WithForceBinary(context.Background()), (*binding.EventMessage)(&e), req); err != nil {
+	if err := cehttp.WriteRequest(binding.WithForceBinary(context.Background()),
+		(*binding.EventMessage)(&e), req); err != nil {
 		return err
 	}
 	m := &nats.Msg{Subject: subject, Header: nats.Header(req.Header)}
@@ -195,13 +200,15 @@ func sendBinary(nc *nats.Conn, subject string, e event.Event) error {
 	return err
 }
 
-// parseBinary has the SDK read a live event, whose headers are as HTTP's, but for the media type: the NATS binding 1.0.3 has it in ce-datacontenttype (3.1.3.1), and HTTP's does not know that header.
+// parseBinary has the SDK read a live event, whose headers are as HTTP's, but for the media type:
+// the NATS binding 1.0.3 has it in ce-datacontenttype (3.1.3.1), and HTTP's does not know that header.
 func parseBinary(m *nats.Msg) (*event.Event, error) {
 	req, err := http.NewRequest(http.MethodPost, "http://unused", nil)
 	if err != nil {
 		return nil, err
 	}
-	if got, want := m.Header["ce-datacontenttype"], m.Header["content-type"]; len(got) != 1 || !slices.Equal(got, want) {
+	if got, want := m.Header["ce-datacontenttype"], m.Header["content-type"]; len(got) != 1 ||
+		!slices.Equal(got, want) {
 		return nil, fmt.Errorf("ce-datacontenttype is %q and content-type %q", got, want)
 	}
 	for k, v := range m.Header {
@@ -223,15 +230,18 @@ func parseBinary(m *nats.Msg) (*event.Event, error) {
 	return e, err
 }
 
-// same compares what was sent with what came back: everything but the subject, which is the stream. Binary mode carries extensions as texts.
+// same compares what was sent with what came back: everything but the subject, which is the stream.
+// Binary mode carries extensions as texts.
 func same(t *testing.T, name string, sent, got event.Event, stream, data string) {
 	t.Helper()
-	if got.ID() != sent.ID() || got.Type() != sent.Type() || got.Source() != sent.Source() || !got.Time().Equal(sent.Time()) || got.DataSchema() != sent.DataSchema() ||
+	if got.ID() != sent.ID() || got.Type() != sent.Type() ||
+		got.Source() != sent.Source() || !got.Time().Equal(sent.Time()) || got.DataSchema() != sent.DataSchema() ||
 		got.SpecVersion() != sent.SpecVersion() || got.Subject() != stream {
 		t.Errorf("%s: got\n%v\nwant\n%v", name, got, sent)
 	}
 	if sent.DataContentType() != "" && got.DataContentType() != sent.DataContentType() || string(got.Data()) != data {
-		t.Errorf("%s: got %q of %s, want %q of %s", name, got.Data(), got.DataContentType(), data, sent.DataContentType())
+		t.Errorf("%s: got %q of %s, want %q of %s",
+			name, got.Data(), got.DataContentType(), data, sent.DataContentType())
 	}
 	for k, v := range sent.Extensions() {
 		if fmt.Sprint(got.Extensions()[k]) != fmt.Sprint(v) {

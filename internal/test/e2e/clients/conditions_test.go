@@ -26,14 +26,18 @@ func severalStreams(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		t.Fatal(failed)
 	}
 	p := res.FirstPosition
-	want := []api.StreamResult{{Stream: "sv.a", FirstVersion: 0, Version: 1, FirstPosition: p, Position: p + 2}, {Stream: "sv.b", FirstPosition: p + 1, Position: p + 1}}
+	want := []api.StreamResult{
+		{Stream: "sv.a", FirstVersion: 0, Version: 1, FirstPosition: p, Position: p + 2},
+		{Stream: "sv.b", FirstPosition: p + 1, Position: p + 1},
+	}
 	if res.Store != "orders" || res.Position != p+2 || res.Duplicate || !reflect.DeepEqual(res.Results, want) {
 		t.Errorf("got %+v, want %+v", res, want)
 	}
 	// A retry is answered as the first time, though the condition does not hold any more, at whatever node.
 	for _, n := range c.Nodes {
 		again, failed := e2e.Request[api.AppendSeveralResponse](t, n.Connect(), "es.orders.write.append", payload)
-		if failed != nil || !again.Duplicate || again.FirstPosition != p || again.Position != res.Position || !reflect.DeepEqual(again.Results, want) {
+		if failed != nil || !again.Duplicate || again.FirstPosition != p || again.Position != res.Position ||
+			!reflect.DeepEqual(again.Results, want) {
 			t.Errorf("a retry at %s got %+v, %v; want %+v and duplicate", n.Name, again, failed, res)
 		}
 	}
@@ -43,13 +47,16 @@ func severalStreams(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		"in another order":   `{"events":[{"id":"sv-2","stream":"sv.b","type":"B"},{"id":"sv-1","stream":"sv.a","type":"A"}]}`,
 		"with a gap between": `{"events":[{"id":"sv-1","stream":"sv.a","type":"A"},{"id":"sv-3","stream":"sv.a","type":"A"},{"id":"sv-2","stream":"sv.b","type":"B"}]}`,
 	} {
-		if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.append", payload); !errors.Is(failed, api.ErrEventIDConflict) {
+		if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.append", payload); !errors.Is(failed,
+			api.ErrEventIDConflict) {
 			t.Errorf("%s: got %v, want %s", name, failed, api.ErrEventIDConflict.Name)
 		}
 	}
 	// One stream is several streams too, of which there is one.
-	one, failed := e2e.Request[api.AppendSeveralResponse](t, nc, "es.orders.write.append", `{"events":[{"stream":"sv.c","type":"C"}]}`)
-	if failed != nil || !reflect.DeepEqual(one.Results, []api.StreamResult{{Stream: "sv.c", FirstPosition: one.Position, Position: one.Position}}) {
+	one, failed := e2e.Request[api.AppendSeveralResponse](t, nc, "es.orders.write.append",
+		`{"events":[{"stream":"sv.c","type":"C"}]}`)
+	if failed != nil || !reflect.DeepEqual(one.Results,
+		[]api.StreamResult{{Stream: "sv.c", FirstPosition: one.Position, Position: one.Position}}) {
 		t.Errorf("got %+v, %v", one, failed)
 	}
 }
@@ -63,8 +70,10 @@ func conditions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		}
 		return res.Position
 	}
-	first := ok("es.orders.write.append.cd.a", `{"events":[{"type":"Opened","tags":["cd:1","cd:x"]}],"conditions":[{"stream":"cd.a","version":-1}]}`)
-	second := ok("es.orders.write.append.cd.b", `{"events":[{"type":"Opened","tags":["cd:2","cd:x"]}],"conditions":[{"stream":"cd.a","version":0},{"stream":"cd.a","version":-4}]}`)
+	first := ok("es.orders.write.append.cd.a",
+		`{"events":[{"type":"Opened","tags":["cd:1","cd:x"]}],"conditions":[{"stream":"cd.a","version":-1}]}`)
+	second := ok("es.orders.write.append.cd.b",
+		`{"events":[{"type":"Opened","tags":["cd:2","cd:x"]}],"conditions":[{"stream":"cd.a","version":0},{"stream":"cd.a","version":-4}]}`)
 
 	n := func(v int64) *int64 { return &v }
 	u := func(v uint64) *uint64 { return &v }
@@ -75,16 +84,26 @@ func conditions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		failed                 []api.FailedCondition
 	}{
 		{"every failed condition is told", "es.orders.write.append.cd.c", fmt.Sprintf(
-			`{"events":[{"type":"T"}],"conditions":[{"stream":"cd.a","version":5},{"stream":"cd.b","version":0},{"stream":"cd.none","version":-4},{"query":%s},{"query":%s,"after":%d}]}`, query, query, first),
+			`{"events":[{"type":"T"}],"conditions":[{"stream":"cd.a","version":5},{"stream":"cd.b","version":0},{"stream":"cd.none","version":-4},{"query":%s},{"query":%s,"after":%d}]}`,
+			query, query, first),
 			api.ErrCondition, []api.FailedCondition{
-				{Index: 0, Stream: "cd.a", ExpectedVersion: n(5), ActualVersion: n(0)}, {Index: 2, Stream: "cd.none", ExpectedVersion: n(-4), ActualVersion: n(-1)},
+				{Index: 0, Stream: "cd.a", ExpectedVersion: n(5), ActualVersion: n(0)},
+				{Index: 2, Stream: "cd.none", ExpectedVersion: n(-4), ActualVersion: n(-1)},
 				{Index: 3, Position: second, After: u(0)}, {Index: 4, Position: second, After: u(first)},
 			}},
-		{"with the expected version", "es.orders.write.append.cd.a", `{"events":[{"type":"T"}],"expected_version":-1,"conditions":[{"stream":"cd.b","version":-1}]}`,
-			api.ErrCondition, []api.FailedCondition{{Index: -1, Stream: "cd.a", ExpectedVersion: n(-1), ActualVersion: n(0)}, {Index: 0, Stream: "cd.b", ExpectedVersion: n(-1), ActualVersion: n(0)}}},
-		{"only the expected version", "es.orders.write.append.cd.a", `{"events":[{"type":"T"}],"expected_version":-1,"conditions":[{"stream":"cd.b","version":0}]}`, api.ErrWrongVersion, nil},
-		{"over several streams", "es.orders.write.append", `{"events":[{"stream":"cd.c","type":"T"},{"stream":"cd.d","type":"T"}],"conditions":[{"stream":"cd.d","version":0}]}`,
-			api.ErrCondition, []api.FailedCondition{{Index: 0, Stream: "cd.d", ExpectedVersion: n(0), ActualVersion: n(-1)}}},
+		{"with the expected version", "es.orders.write.append.cd.a",
+			`{"events":[{"type":"T"}],"expected_version":-1,"conditions":[{"stream":"cd.b","version":-1}]}`,
+			api.ErrCondition, []api.FailedCondition{
+				{Index: -1, Stream: "cd.a", ExpectedVersion: n(-1), ActualVersion: n(0)},
+				{Index: 0, Stream: "cd.b", ExpectedVersion: n(-1), ActualVersion: n(0)},
+			}},
+		{"only the expected version", "es.orders.write.append.cd.a",
+			`{"events":[{"type":"T"}],"expected_version":-1,"conditions":[{"stream":"cd.b","version":0}]}`,
+			api.ErrWrongVersion, nil},
+		{"over several streams", "es.orders.write.append",
+			`{"events":[{"stream":"cd.c","type":"T"},{"stream":"cd.d","type":"T"}],"conditions":[{"stream":"cd.d","version":0}]}`,
+			api.ErrCondition,
+			[]api.FailedCondition{{Index: 0, Stream: "cd.d", ExpectedVersion: n(0), ActualVersion: n(-1)}}},
 	} {
 		_, failed := e2e.Request[api.Reply](t, nc, row.subject, row.payload)
 		if err := e2e.WantError(failed, row.want); err != nil || failed.Code != 409 {
@@ -94,36 +113,59 @@ func conditions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		}
 	}
 	for _, stream := range []string{"cd.c", "cd.d"} {
-		if _, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.stream."+stream, ``); !errors.Is(failed, api.ErrStreamNotFound) {
+		if _, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.stream."+stream, ``); !errors.Is(failed,
+			api.ErrStreamNotFound) {
 			t.Errorf("a refused append wrote to %s: %v", stream, failed)
 		}
 	}
-	ok("es.orders.write.append.cd.c", fmt.Sprintf(`{"events":[{"type":"T"}],"conditions":[{"query":%s,"after":%d}]}`, query, second))
+	ok("es.orders.write.append.cd.c", fmt.Sprintf(`{"events":[{"type":"T"}],"conditions":[{"query":%s,"after":%d}]}`,
+		query, second))
 
 	for _, row := range []struct {
 		name, subject, payload string
 		want                   *api.Error
 		says                   string
 	}{
-		{"expected version of nothing", "es.orders.write.append", `{"events":[{"stream":"cd.e","type":"T"}],"expected_version":-2}`, api.ErrBadRequest, "conditions"},
-		{"another stream", "es.orders.write.append.cd.e", `{"events":[{"stream":"cd.f","type":"T"}]}`, api.ErrBadRequest, "cd.f"},
-		{"bad stream", "es.orders.write.append", `{"events":[{"stream":"a b","type":"T"}]}`, api.ErrBadName, "events[0]"},
-		{"no stream", "es.orders.write.append", `{"events":[{"type":"T","stream":"cd.e"},{"type":"T"}]}`, api.ErrBadName, "events[1]"},
-		{"empty condition", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{}]}`, api.ErrBadRequest, "conditions[0]"},
-		{"both kinds", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"stream":"x","version":1,"query":{"items":[{"tags":["x"]}]}}]}`, api.ErrBadRequest, "one of them"},
-		{"any version", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"stream":"x","version":-2}]}`, api.ErrBadRequest, "always holds"},
-		{"no version", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"stream":"x"}]}`, api.ErrBadRequest, "version"},
-		{"after of a stream", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"stream":"x","version":1,"after":3}]}`, api.ErrBadRequest, "after"},
-		{"empty items", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"query":{"items":[]}}]}`, api.ErrBadRequest, "items is empty"},
-		{"empty item", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"query":{"items":[{}]}}]}`, api.ErrBadRequest, "items[0]"},
-		{"only stream prefixes", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"query":{"items":[{"stream_prefixes":["a"]}]}}]}`, api.ErrBadRequest, "every event"},
-		{"comma in a tag", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"query":{"items":[{"tags":["a,b"]}]}}]}`, api.ErrBadName, "comma"},
-		{"too many conditions", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[` + strings.Repeat(`{"stream":"x","version":-1},`, api.MaxConditions) + `{"stream":"x","version":-1}]}`, api.ErrTooLarge, "129"},
-		{"unknown field", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"strem":"x"}]}`, api.ErrBadRequest, "strem"},
+		{"expected version of nothing", "es.orders.write.append",
+			`{"events":[{"stream":"cd.e","type":"T"}],"expected_version":-2}`, api.ErrBadRequest, "conditions"},
+		{"another stream", "es.orders.write.append.cd.e",
+			`{"events":[{"stream":"cd.f","type":"T"}]}`, api.ErrBadRequest, "cd.f"},
+		{"bad stream", "es.orders.write.append",
+			`{"events":[{"stream":"a b","type":"T"}]}`, api.ErrBadName, "events[0]"},
+		{"no stream", "es.orders.write.append", `{"events":[{"type":"T","stream":"cd.e"},{"type":"T"}]}`,
+			api.ErrBadName, "events[1]"},
+		{"empty condition", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{}]}`,
+			api.ErrBadRequest, "conditions[0]"},
+		{"both kinds", "es.orders.write.append.cd.e",
+			`{"events":[{"type":"T"}],"conditions":[{"stream":"x","version":1,"query":{"items":[{"tags":["x"]}]}}]}`,
+			api.ErrBadRequest, "one of them"},
+		{"any version", "es.orders.write.append.cd.e",
+			`{"events":[{"type":"T"}],"conditions":[{"stream":"x","version":-2}]}`, api.ErrBadRequest, "always holds"},
+		{"no version", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"stream":"x"}]}`,
+			api.ErrBadRequest, "version"},
+		{"after of a stream", "es.orders.write.append.cd.e",
+			`{"events":[{"type":"T"}],"conditions":[{"stream":"x","version":1,"after":3}]}`,
+			api.ErrBadRequest, "after"},
+		{"empty items", "es.orders.write.append.cd.e",
+			`{"events":[{"type":"T"}],"conditions":[{"query":{"items":[]}}]}`, api.ErrBadRequest, "items is empty"},
+		{"empty item", "es.orders.write.append.cd.e",
+			`{"events":[{"type":"T"}],"conditions":[{"query":{"items":[{}]}}]}`, api.ErrBadRequest, "items[0]"},
+		{"only stream prefixes", "es.orders.write.append.cd.e",
+			`{"events":[{"type":"T"}],"conditions":[{"query":{"items":[{"stream_prefixes":["a"]}]}}]}`,
+			api.ErrBadRequest, "every event"},
+		{"comma in a tag", "es.orders.write.append.cd.e",
+			`{"events":[{"type":"T"}],"conditions":[{"query":{"items":[{"tags":["a,b"]}]}}]}`, api.ErrBadName, "comma"},
+		{"too many conditions", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[` +
+			strings.Repeat(`{"stream":"x","version":-1},`, api.MaxConditions) + `{"stream":"x","version":-1}]}`,
+			api.ErrTooLarge, "129"},
+		{"unknown field", "es.orders.write.append.cd.e", `{"events":[{"type":"T"}],"conditions":[{"strem":"x"}]}`,
+			api.ErrBadRequest, "strem"},
 		{"CloudEvent without a stream", "es.orders.write.append", `{}`, api.ErrBadRequest, "events"},
 		{"empty query", "es.orders.read.query", `{"query":{}}`, api.ErrBadRequest, "items is empty"},
 		{"name behind query", "es.orders.read.query.x", ``, api.ErrBadSubject, "no name"},
-		{"too many items", "es.orders.read.query", `{"query":{"items":[` + strings.Repeat(`{"tags":["a"]},`, api.MaxQueryItems) + `{"tags":["a"]}]}}`, api.ErrTooLarge, "33"},
+		{"too many items", "es.orders.read.query",
+			`{"query":{"items":[` + strings.Repeat(`{"tags":["a"]},`, api.MaxQueryItems) + `{"tags":["a"]}]}}`,
+			api.ErrTooLarge, "33"},
 	} {
 		_, failed := e2e.Request[api.Reply](t, nc, row.subject, row.payload)
 		if err := e2e.WantError(failed, row.want); err != nil {
@@ -169,7 +211,8 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		} {
 			for _, verb := range []string{"query", "all"} {
 				if got, res := ids(nc, verb, row.payload); got != row.want || res.Scanned == nil {
-					t.Errorf("%s %s at %s: got %q (scanned %v), want %q", verb, row.payload, node.Name, got, res.Scanned, row.want)
+					t.Errorf("%s %s at %s: got %q (scanned %v), want %q",
+						verb, row.payload, node.Name, got, res.Scanned, row.want)
 				}
 			}
 		}
@@ -178,7 +221,8 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	var got []string
 	after := uint64(0)
 	for end := false; !end; {
-		page, res := ids(nc, "query", fmt.Sprintf(`{"query":{"items":[{"tags":["qu:1"]}]},"limit":1,"after":%d}`, after))
+		page, res := ids(nc, "query", fmt.Sprintf(`{"query":{"items":[{"tags":["qu:1"]}]},"limit":1,"after":%d}`,
+			after))
 		if page != "" {
 			got = append(got, page)
 		}
@@ -189,8 +233,10 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 	// A query without a query is everything.
 	testcluster.Eventually(t, "both begin with the same event", func() error {
-		_, all := ids(nc, "all", `{"limit":1}`) // which need not be position 1: other tests of this cluster delete streams
-		if _, res := ids(nc, "query", `{"limit":1}`); len(res.Events) != 1 || len(all.Events) != 1 || res.Events[0].Position != all.Events[0].Position {
+		// which need not be position 1: other tests of this cluster delete streams
+		_, all := ids(nc, "all", `{"limit":1}`)
+		if _, res := ids(nc, "query", `{"limit":1}`); len(res.Events) != 1 || len(all.Events) != 1 ||
+			res.Events[0].Position != all.Events[0].Position {
 			return fmt.Errorf("everything: %+v, of %+v", res, all)
 		}
 		return nil
@@ -199,7 +245,8 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	answer := make(chan string, 1)
 	wait := c.Nodes[2].Connect()
 	go func() { // ends with the answer
-		got, _ := ids(wait, "query", fmt.Sprintf(`{"query":{"items":[{"tags":["qu:9"]}]},"after":%d,"wait_ms":30000}`, after))
+		got, _ := ids(wait, "query", fmt.Sprintf(`{"query":{"items":[{"tags":["qu:9"]}]},"after":%d,"wait_ms":30000}`,
+			after))
 		answer <- got
 	}()
 	for i := range 20 {
@@ -207,7 +254,8 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		if i == 19 {
 			tag = "qu:9"
 		}
-		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.qw", fmt.Sprintf(`{"events":[{"id":"qw%d","type":"W","tags":[%q]}]}`, i, tag)); failed != nil {
+		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.qw",
+			fmt.Sprintf(`{"events":[{"id":"qw%d","type":"W","tags":[%q]}]}`, i, tag)); failed != nil {
 			t.Fatal(failed)
 		}
 	}
@@ -216,8 +264,8 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// TestBoundaryHolds: twenty clients race for user names that must be unique and for the places of courses, at all nodes, while the store's leader moves. What was decided by
-// a query holds when it is written, or nothing is written.
+// TestBoundaryHolds: twenty clients race for user names that must be unique and for the places of courses, at all
+// nodes, while the store's leader moves. What was decided by a query holds when it is written, or nothing is written.
 func TestBoundaryHolds(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		const racers, names, courses, places, rounds, enough = 20, 15, 3, 7, 12, 3
@@ -256,7 +304,8 @@ func TestBoundaryHolds(t *testing.T) {
 			wg.Add(1)
 			go func() { // ends after its rounds
 				defer wg.Done()
-				for round := 0; round < rounds || moved.Load() < enough && round < 100*rounds; round++ { // also until the leader has moved
+				// also until the leader has moved
+				for round := 0; round < rounds || moved.Load() < enough && round < 100*rounds; round++ {
 					tag, limit, typ := fmt.Sprintf("name:%d", rnd.IntN(names)), 1, "Registered"
 					if rnd.IntN(2) == 0 {
 						tag, limit, typ = fmt.Sprintf("course:%d", rnd.IntN(courses)), places, "Enrolled"
@@ -341,7 +390,8 @@ func attempt(t *testing.T, nc *nats.Conn, payload string) (ok, lost bool) {
 		switch {
 		case err == nil:
 			return true, false
-		case !errors.As(err, &failed), failed.Retryable(): // no answer, or one that asks to try again; the ids make that safe
+		case !errors.As(err, &failed), failed.Retryable():
+			// no answer, or one that asks to try again; the ids make that safe
 		case errors.Is(failed, api.ErrCondition):
 			return false, true
 		default:

@@ -29,7 +29,8 @@ const (
 func runShown(t *testing.T, c *testcluster.Cluster, page string) string {
 	t.Helper()
 	line := captures(shownCommand, strings.NewReplacer("<span>", "", "</span>", "").Replace(page))[0]
-	cmd := exec.CommandContext(t.Context(), "bash", "-c", `set -o pipefail; quorate() { "$0" "$@" | cut -b -80; }; `+line, testcluster.Binary(t))
+	cmd := exec.CommandContext(t.Context(), "bash",
+		"-c", `set -o pipefail; quorate() { "$0" "$@" | cut -b -80; }; `+line, testcluster.Binary(t))
 	cmd.Env = append(os.Environ(), "NATS_URL="+c.Nodes[0].URL(), "XDG_CACHE_HOME="+t.TempDir())
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -44,9 +45,12 @@ func TestConsoleSearch(t *testing.T) {
 	c := testcluster.Start(t, 1)
 	shop, v := fillShop(t, c, c.Client(), 300), e2e.NewVisitor(t, c.Nodes[0])
 	for typed, want := range map[string]string{
-		"customer:7 cancelled since yesterday": "2", "OrderCancelled since:1h": "4 2", "Order*": "4 3 2 1", "order-* customer:7": "3 2 1",
-		"order-1 placed": "1", "mail-1200": "5", "3": "3", "the-first": "1", "id:cloud": "6 4", `"green sencha"`: "1", "customer:": "",
-		markup: "7", markup + "><b>": "7", "customer:7* *cancel*": "4 3 2", "order cancelled tag customer:7": "3 2", "placed cancelled": "4 3 2 1",
+		"customer:7 cancelled since yesterday": "2", "OrderCancelled since:1h": "4 2",
+		"Order*": "4 3 2 1", "order-* customer:7": "3 2 1",
+		"order-1 placed": "1", "mail-1200": "5", "3": "3", "the-first": "1",
+		"id:cloud": "6 4", `"green sencha"`: "1", "customer:": "",
+		markup: "7", markup + "><b>": "7", "customer:7* *cancel*": "4 3 2",
+		"order cancelled tag customer:7": "3 2", "placed cancelled": "4 3 2 1",
 	} {
 		page := v.Sees("events?store=shop&q=" + url.QueryEscape(typed))
 		shown, printed := captures(shownRows, page), captures(`(?m)^ +(\d+)  `, runShown(t, c, page))
@@ -54,7 +58,9 @@ func TestConsoleSearch(t *testing.T) {
 			t.Errorf("%q: the page shows %v, its command prints %v, want %s", typed, shown, printed, want)
 		}
 	}
-	for query, want := range map[string]int{"q=": 310, "q=cart-1*": 120, "q=cart-*&order=oldest": 300, "q=cart-1+text::1": 80, "q=cart-0&order=oldest": 120} {
+	for query, want := range map[string]int{
+		"q=": 310, "q=cart-1*": 120, "q=cart-*&order=oldest": 300, "q=cart-1+text::1": 80, "q=cart-0&order=oldest": 120,
+	} {
 		var all []string
 		for next := []string{"?store=shop&" + query}; next != nil; {
 			page := v.Sees("events" + next[0])
@@ -75,9 +81,11 @@ func TestConsoleSearch(t *testing.T) {
 	}
 	e2e.Succeeds(t)(shop.DeleteStream(t.Context(), "order-1", api.DeleteStreamRequest{}))
 	for page, status := range map[string]int{
-		"event?store=shop&id=the-first": 404, "event?store=shop&position=1": 404, "events?store=none": 404, "subscription?store=shop&name=none": 404,
-		"events?store=config": 400, "events?store=shop.write": 400, "stream?store=shop&name=a+b": 400, "event?store=shop&position=-1": 400,
-		"action?do=drop&store=shop&name=mailer&position=x": 400, "action?do=append": 400, "?q=%zz": 400, "?q=" + strings.Repeat("x", 200_000): 400,
+		"event?store=shop&id=the-first": 404, "event?store=shop&position=1": 404, "events?store=none": 404,
+		"subscription?store=shop&name=none": 404, "events?store=config": 400, "events?store=shop.write": 400,
+		"stream?store=shop&name=a+b": 400, "event?store=shop&position=-1": 400,
+		"action?do=drop&store=shop&name=mailer&position=x": 400, "action?do=append": 400,
+		"?q=%zz": 400, "?q=" + strings.Repeat("x", 200_000): 400,
 	} {
 		v.Ask("GET", page, "", status, "All stores")
 	}
@@ -95,10 +103,12 @@ func TestConsoleActions(t *testing.T) {
 	node := c.Nodes[slices.IndexFunc(c.Nodes, func(n *testcluster.Node) bool { return n.Name != info.Leader })]
 	v := e2e.NewVisitor(t, node)
 	for page, want := range map[string]string{
-		"event?store=shop&position=8": "has not acknowledged it", "subscription?store=shop&name=mailer": "mail-1202", "events?store=shop": "1 in flight · 1 postponed",
+		"event?store=shop&position=8": "has not acknowledged it", "subscription?store=shop&name=mailer": "mail-1202",
+		"events?store=shop": "1 in flight · 1 postponed",
 	} {
 		testcluster.Eventually(t, "the leader answers in time", func() error {
-			if under, err := shop.Subscription("mailer").Deliveries(t.Context(), 1); err == nil && under.FromLeader && len(under.Deliveries) == 0 {
+			if under, err := shop.Subscription("mailer").Deliveries(t.Context(), 1); err == nil && under.FromLeader &&
+				len(under.Deliveries) == 0 {
 				ok(shop.Subscription("mailer").Fetch(t.Context(), 1, 0)) // a busy machine has caused an election
 			}
 			if !strings.Contains(v.Sees(page), want) {
@@ -122,7 +132,8 @@ func TestConsoleActions(t *testing.T) {
 	runShown(t, c, v.Sees(drop))
 	v.Sees("subscription?store=shop&name=mailer", "Parked 0", "Nothing is parked")
 
-	v.Ask("POST", "action?do=transfer&store=shop&node="+node.Name, "", 200, node.Name+" leads shop", "led by "+node.Name)
+	v.Ask("POST", "action?do=transfer&store=shop&node="+node.Name, "", 200,
+		node.Name+" leads shop", "led by "+node.Name)
 	for _, do := range []string{"balance", "drain", "undrain"} {
 		v.Sees("action?node=n3&do="+do, "quorate cluster "+do)
 		v.Ask("POST", "action?node=n3&do="+do, "", 200, "Appends a second")
@@ -157,7 +168,8 @@ func TestConsoleWithoutUsers(t *testing.T) {
 		for _, page := range []string{"/", "/metrics", "/healthz"} {
 			v.Sees(page)
 		}
-		proxy := httptest.NewServer(http.StripPrefix("/n1", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.Nodes[0].HTTP})))
+		proxy := httptest.NewServer(http.StripPrefix("/n1",
+			httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.Nodes[0].HTTP})))
 		defer proxy.Close()
 		v.At, v.Header = proxy.URL+"/n1/console/", http.Header{}
 		v.Ask("GET", "", "", 403)
@@ -177,7 +189,10 @@ func TestConsoleSessions(t *testing.T) {
 		v.Ask("GET", "events?store=shop", "", 401, "!OrderPlaced")
 		v.Ask("POST", "sign-in", "token=secret-of-none", 401, "No user has this token")
 
-		pages := []string{"events?store=shop", "download?store=shop&position=1", "subscription?store=shop&name=mailer", "activity?store=shop", "activity?store=payroll", "events?store=payroll", "nodes"}
+		pages := []string{
+			"events?store=shop", "download?store=shop&position=1", "subscription?store=shop&name=mailer",
+			"activity?store=shop", "activity?store=payroll", "events?store=payroll", "nodes",
+		}
 		for token, statuses := range map[string][]int{
 			g.AddWithToken(t, api.Reader, "shop"):   {200, 200, 200, 200, 403, 403, 403},
 			g.AddWithToken(t, api.Consumer, "shop"): {403, 403, 200, 200, 403, 403, 403},
@@ -195,7 +210,8 @@ func TestConsoleSessions(t *testing.T) {
 
 		// A ticket of one node signs in at another, once.
 		creds := filepath.Join(t.TempDir(), "boss.creds")
-		e2e.Quorate(t, g.Cluster, "", "auth", "add", "boss", "--role", "cluster-admin", "--out", creds, "--user", "cluster-admin", "--password", g.AddWithToken(t, api.ClusterAdmin))
+		e2e.Quorate(t, g.Cluster, "", "auth", "add", "boss", "--role", "cluster-admin", "--out", creds,
+			"--user", "cluster-admin", "--password", g.AddWithToken(t, api.ClusterAdmin))
 		out, errs, _ := e2e.Quorate(t, g.Cluster, "", "console", "--creds", creds, "--page", g.Nodes[1].HTTP)
 		ticket, printed := strings.CutPrefix(strings.TrimSpace(out), v.At+"sign-in?ticket=")
 		if !printed {
@@ -205,7 +221,8 @@ func TestConsoleSessions(t *testing.T) {
 		v.Ask("POST", "sign-in", "ticket="+ticket, 200, "boss Sign out", "payroll")
 		v.Sees("action?do=drain&node=n1")
 		testcluster.Eventually(t, "the audit tells a question from an action", func() error {
-			if !strings.Contains(g.Nodes[0].Log()+g.Nodes[1].Log(), "user=boss asks=cluster.write.drain name=n1 outcome=planned") {
+			if !strings.Contains(g.Nodes[0].Log()+g.Nodes[1].Log(),
+				"user=boss asks=cluster.write.drain name=n1 outcome=planned") {
 				return fmt.Errorf("no line says so")
 			}
 			return nil
@@ -217,7 +234,8 @@ func TestConsoleSessions(t *testing.T) {
 		v.Jar.SetCookies(at, cookies)
 		v.Ask("GET", "", "", 401, "Your session has ended")
 
-		own, err := client.New(g.Nodes[1].Connect(g.AddUser("till", api.Grant{Role: api.Reader, Stores: []string{"shop"}}).Login())).Ticket(t.Context())
+		own, err := client.New(g.Nodes[1].Connect(g.AddUser("till",
+			api.Grant{Role: api.Reader, Stores: []string{"shop"}}).Login())).Ticket(t.Context())
 		ok(nil, err)
 		v.Ask("POST", "sign-in", "ticket="+own.Ticket, 200, "till Sign out", "!payroll")
 		ok(g.Admin.DeleteUser(t.Context(), "till", api.UserDeleteRequest{}))

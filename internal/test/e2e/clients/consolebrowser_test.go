@@ -33,7 +33,8 @@ func (b *tab) leaves(steps ...chromedp.Action[chromedp.Void]) int {
 func (b *tab) enters(selector, keys string) int {
 	b.t.Helper()
 	b.has(selector)
-	b.number(fmt.Sprintf("(e => (e.focus({focusVisible: true}), e.select?.(), 0))(document.querySelector(%q))", selector))
+	b.number(fmt.Sprintf("(e => (e.focus({focusVisible: true}), e.select?.(), 0))(document.querySelector(%q))",
+		selector))
 	return b.leaves(chromedp.KeyEvent(keys + kb.Enter))
 }
 
@@ -50,7 +51,8 @@ func TestConsoleInABrowser(t *testing.T) {
 	b, at := openTab(t, browser, 360), "http://"+g.Nodes[0].HTTP+"/console/"
 
 	// A colleague's link leads through the form. A reader needs no JavaScript, and may not replay.
-	ok(chromedp.Call(b.ctx, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true}))
+	ok(chromedp.Call(b.ctx, emulation.SetScriptExecutionDisabled,
+		emulation.SetScriptExecutionDisabledParams{Value: true}))
 	b.do(chromedp.Navigate(at + "events?store=shop&q=the-first"))
 	b.enters("#token", g.AddWithToken(t, api.Reader, "shop"))
 	b.says(".events", "Green Sencha")
@@ -80,7 +82,8 @@ func TestConsoleInABrowser(t *testing.T) {
 	b.has("#live.on")
 	ok(shop.Append(t.Context(), "order-9", []api.NewEvent{{Type: "JustCame"}}, api.ExpectAny))
 	b.says(".events li", "JustCame")
-	b.leaves(chromedp.KeyEvent("/" + kb.Backspace + "mail-1200" + kb.Enter)) // chromedp also types a key that the page has taken
+	// chromedp also types a key that the page has taken
+	b.leaves(chromedp.KeyEvent("/" + kb.Backspace + "mail-1200" + kb.Enter))
 	b.enters(".events .type", "")
 	b.says("#outcomes", "no such mailbox")
 	b.says("#cause", "OrderPlaced")
@@ -117,8 +120,10 @@ func TestConsoleInABrowser(t *testing.T) {
 // staysTextAndFits looks at pages with mark-up in all names, in letters of twice the size.
 func staysTextAndFits(b *tab, at string) {
 	for _, page := range []string{
-		"", "nodes", "events?store=shop&q=" + url.QueryEscape(markup), "event?store=shop&position=7", "streams?store=shop",
-		"stream?store=shop&name=" + url.QueryEscape(markup), "subscriptions?store=shop", "subscription?store=shop&name=mailer",
+		"", "nodes", "events?store=shop&q=" + url.QueryEscape(markup),
+		"event?store=shop&position=7", "streams?store=shop",
+		"stream?store=shop&name=" + url.QueryEscape(markup), "subscriptions?store=shop",
+		"subscription?store=shop&name=mailer",
 	} {
 		b.do(chromedp.Navigate(at + page))
 		if strings.Contains(page, "shop") {
@@ -127,7 +132,8 @@ func staysTextAndFits(b *tab, at string) {
 		if b.number(`document.querySelectorAll('img, main script').length + document.documentElement.outerHTML.includes('\u202e')`) > 0 {
 			b.t.Errorf("%s: a name is more than text", page)
 		}
-		if wide := b.number("document.documentElement.style.fontSize = '200%', document.documentElement.scrollWidth"); wide > 360 {
+		if wide := b.number("document.documentElement.style.fontSize = '200%', " +
+			"document.documentElement.scrollWidth"); wide > 360 {
 			b.t.Errorf("%s is %d wide on a phone", page, wide)
 		}
 	}
@@ -149,7 +155,8 @@ func staysTextAndFits(b *tab, at string) {
 func triesFromAnotherOrigin(b *tab, at, action string) {
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(w, `<!doctype html><form method="post" action="%s"><button>Go</button></form><p id="got"></p>
-<script>fetch(%q, {credentials: 'include'}).then(() => 'read', () => 'refused').then(text => got.innerText = text)</script>`, at+action, at)
+<script>fetch(%q, {credentials: 'include'}).then(() => 'read', () => 'refused').then(text => got.innerText = text)</script>`,
+			at+action, at)
 	}))
 	defer other.Close()
 	b.do(chromedp.Navigate(other.URL))
@@ -169,7 +176,9 @@ func timePages(t *testing.T, g *e2e.Guarded) {
 			changes = append(changes, api.StoreChange{Store: fmt.Sprint("tenant-", 100*i+j), Put: &api.StorePut{}})
 		}
 		ok(g.Admin.ChangeStores(ctx, changes...))
-		ok(g.Admin.Store("clicks").Append(ctx, "large", []api.NewEvent{{Type: "Large", Data: []byte("[" + strings.Repeat(`{"a":123},`, 100_000) + "0]")}}, api.ExpectAny))
+		ok(g.Admin.Store("clicks").Append(ctx, "large", []api.NewEvent{{
+			Type: "Large", Data: []byte("[" + strings.Repeat(`{"a":123},`, 100_000) + "0]"),
+		}}, api.ExpectAny))
 	}
 	for i := range api.MaxSubscriptions - 1 {
 		ok(g.Admin.Store("shop").Subscription(fmt.Sprint("worker-", i)).Create(ctx, api.SubscriptionConfig{}))
@@ -177,9 +186,12 @@ func timePages(t *testing.T, g *e2e.Guarded) {
 	v := e2e.NewVisitor(t, g.Nodes[0])
 	v.Ask("POST", "sign-in", "token="+g.AddWithToken(t, api.ClusterAdmin), 200)
 	for _, page := range []string{
-		"", "?q=999", "nodes", "activity?store=shop", "events?store=shop", "events?store=shop&q=the-first", "events?store=shop&q=customer:7+cancelled+since:yesterday",
-		"events?store=shop&q=sencha", "events?store=shop&q=order-*", "event?store=shop&position=5", "streams?store=shop", "stream?store=shop&name=cart-7",
-		"subscriptions?store=shop", "subscription?store=shop&name=mailer", "events?store=clicks", "events?store=clicks&q=sencha",
+		"", "?q=999", "nodes", "activity?store=shop", "events?store=shop", "events?store=shop&q=the-first",
+		"events?store=shop&q=customer:7+cancelled+since:yesterday",
+		"events?store=shop&q=sencha", "events?store=shop&q=order-*", "event?store=shop&position=5",
+		"streams?store=shop", "stream?store=shop&name=cart-7",
+		"subscriptions?store=shop", "subscription?store=shop&name=mailer",
+		"events?store=clicks", "events?store=clicks&q=sencha",
 		"event?store=clicks&position=" + captures(shownRows, v.Sees("events?store=clicks"))[0],
 	} {
 		took := make([]time.Duration, 21)

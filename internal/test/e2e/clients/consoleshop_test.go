@@ -29,10 +29,29 @@ func fillShop(t *testing.T, c *testcluster.Cluster, cl *client.Client, more int)
 		{Stream: "order-1", Type: "OrderPlaced", ID: "the-first", Tags: seven, Data: []byte(`{"tea":"Green Sencha"}`)},
 		{Stream: "order-1", Type: "OrderCancelled", Tags: seven},
 		{Stream: "order-2", Type: "OrderCancelled", Tags: seven, Time: &lastWeek},
-		{Stream: "order-3", Type: "OrderCancelled", Tags: []string{"customer:70"}, ID: "cloud", Metadata: []byte(`{"ce-source":"/till"}`)},
-		{Stream: "mail-1200", Type: "MailAsked", Tags: []string{"mail"}, Metadata: []byte(`{"causation-id":"the-first"}`)},
-		{Stream: "mail-1201", Type: "MailAsked", Tags: []string{"mail"}, Metadata: []byte(`{"causation-id":"cloud","ce-source":"/till"}`)},
-		{Stream: markup, Type: markup + ">", ID: markup, Tags: []string{"mail", markup + "><b>"}, DataBase64: []byte("</pre><script>alert(1)</script>" + markup + strings.Repeat("x", 1_000_000))},
+		{
+			Stream: "order-3", Type: "OrderCancelled", Tags: []string{"customer:70"},
+			ID: "cloud", Metadata: []byte(`{"ce-source":"/till"}`),
+		},
+		{
+			Stream:   "mail-1200",
+			Type:     "MailAsked",
+			Tags:     []string{"mail"},
+			Metadata: []byte(`{"causation-id":"the-first"}`),
+		},
+		{
+			Stream:   "mail-1201",
+			Type:     "MailAsked",
+			Tags:     []string{"mail"},
+			Metadata: []byte(`{"causation-id":"cloud","ce-source":"/till"}`),
+		},
+		{
+			Stream:     markup,
+			Type:       markup + ">",
+			ID:         markup,
+			Tags:       []string{"mail", markup + "><b>"},
+			DataBase64: []byte("</pre><script>alert(1)</script>" + markup + strings.Repeat("x", 1_000_000)),
+		},
 		{Stream: "mail-1202", Type: "MailAsked", Tags: []string{"mail"}},
 		{Stream: "mail-1203", Type: "MailAsked", Tags: []string{"mail"}},
 		{Stream: "mail-1204", Type: "MailAsked", Tags: []string{"mail"}, DataBase64: []byte("\x89PNG\r\n\x1a\n\x00")},
@@ -41,7 +60,9 @@ func fillShop(t *testing.T, c *testcluster.Cluster, cl *client.Client, more int)
 	for n := 0; n < more; {
 		events := make([]api.NewEvent, min(more-n, 5000))
 		for i := range events {
-			events[i] = api.NewEvent{Stream: fmt.Sprint("cart-", n/120), Type: "ItemAdded", Data: fmt.Appendf(nil, `{"n":%d}`, n)}
+			events[i] = api.NewEvent{
+				Stream: fmt.Sprint("cart-", n/120), Type: "ItemAdded", Data: fmt.Appendf(nil, `{"n":%d}`, n),
+			}
 			n++
 		}
 		ok(shop.AppendSeveral(ctx, events))

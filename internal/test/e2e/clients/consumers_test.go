@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestConsumers: consumers of a durable subscription, in the client's loop, work every event in while leaders die; in its stream's order, since the subscription is ordered, and again
-// only what was not acknowledged when a leader died.
+// TestConsumers: consumers of a durable subscription, in the client's loop, work every event in while leaders die; in
+// its stream's order, since the subscription is ordered, and again only what was not acknowledged when a leader died.
 func TestConsumers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -21,7 +21,9 @@ func TestConsumers(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
 		defer cancel()
 		sub := admin.Store("orders").Subscription("work")
-		if _, err := sub.Create(ctx, api.SubscriptionConfig{Ordered: true, MaxInFlight: 200, AckWaitMS: 2000}); err != nil {
+		if _, err := sub.Create(ctx, api.SubscriptionConfig{
+			Ordered: true, MaxInFlight: 200, AckWaitMS: 2000,
+		}); err != nil {
 			t.Fatal(err)
 		}
 		load := testcluster.StartLoad([]*client.Client{c.Client(), c.Client()}, "orders", 6)

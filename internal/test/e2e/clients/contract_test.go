@@ -27,7 +27,9 @@ func TestContract(t *testing.T) {
 	})
 }
 
-// TestContractForUsers tries the same through the account of a user who may do everything. It leaves out what is different there: metadata name the user, events are pushed to es.<store>.push only, and an answer comes back to the user's own account under whatever subject; see TestTwoTenants.
+// TestContractForUsers tries the same through the account of a user who may do everything. It leaves out what is
+// different there: metadata name the user, events are pushed to es.<store>.push only, and an answer comes back to the
+// user's own account under whatever subject; see TestTwoTenants.
 func TestContractForUsers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		contract(t, e2e.StartGuarded(t, 3).Cluster, "append and read", "pushes", "reply subjects", "service replies",
@@ -95,26 +97,42 @@ func badInput(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		{"text behind", "es.orders.write.append.s", `{} {}`, nil, api.ErrBadRequest, "more text"},
 		{"no events", "es.orders.write.append.s", ``, nil, api.ErrBadRequest, "events"},
 		{"no type", "es.orders.write.append.s", `{"events":[{}]}`, nil, api.ErrBadName, "events[0]"},
-		{"data twice", "es.orders.write.append.s", `{"events":[{"type":"A","data":1,"data_base64":"AA=="}]}`, nil, api.ErrBadRequest, "data_base64"},
-		{"metadata no object", "es.orders.write.append.s", `{"events":[{"type":"A","metadata":[1]}]}`, nil, api.ErrBadRequest, "metadata"},
-		{"bad version", "es.orders.write.append.s", `{"events":[{"type":"A"}],"expected_version":-3}`, nil, api.ErrBadRequest, "expected_version"},
-		{"control character in type", "es.orders.write.append.s", `{"events":[{"type":"A\u0007"}]}`, nil, api.ErrBadName, "control"},
-		{"event too large", "es.orders.write.append.s", fmt.Sprintf(`{"events":[{"type":"A","data":%q}]}`, strings.Repeat("x", api.MaxEventData)), nil, api.ErrTooLarge, "bytes"},
-		{"request too large", "es.orders.write.append.s", fmt.Sprintf(`{"events":[{"type":"A","data":%q}]}`, strings.Repeat("x", api.MaxAppendRequest)), nil, api.ErrTooLarge, "split"},
+		{"data twice", "es.orders.write.append.s", `{"events":[{"type":"A","data":1,"data_base64":"AA=="}]}`,
+			nil, api.ErrBadRequest, "data_base64"},
+		{"metadata no object", "es.orders.write.append.s", `{"events":[{"type":"A","metadata":[1]}]}`,
+			nil, api.ErrBadRequest, "metadata"},
+		{"bad version", "es.orders.write.append.s", `{"events":[{"type":"A"}],"expected_version":-3}`,
+			nil, api.ErrBadRequest, "expected_version"},
+		{"control character in type", "es.orders.write.append.s",
+			`{"events":[{"type":"A\u0007"}]}`, nil, api.ErrBadName, "control"},
+		{"event too large", "es.orders.write.append.s",
+			fmt.Sprintf(`{"events":[{"type":"A","data":%q}]}`, strings.Repeat("x", api.MaxEventData)),
+			nil, api.ErrTooLarge, "bytes"},
+		{"request too large", "es.orders.write.append.s",
+			fmt.Sprintf(`{"events":[{"type":"A","data":%q}]}`, strings.Repeat("x", api.MaxAppendRequest)),
+			nil, api.ErrTooLarge, "split"},
 		{"no stream", "es.orders.write.append", `{"events":[{"type":"A"}]}`, nil, api.ErrBadName, "stream"},
-		{"wildcard in stream", "es.orders.write.append.a.*", `{"events":[{"type":"A"}]}`, nil, api.ErrBadName, "wildcard"},
-		{"full wildcard in stream", "es.orders.write.append.a.>", `{"events":[{"type":"A"}]}`, nil, api.ErrBadName, "wildcard"},
-		{"stream too long", "es.orders.write.append." + long, `{"events":[{"type":"A"}]}`, nil, api.ErrBadName, "bytes"},
-		{"control character in stream", "es.orders.write.append.a\x01b", `{"events":[{"type":"A"}]}`, nil, api.ErrBadName, "control"},
+		{"wildcard in stream", "es.orders.write.append.a.*",
+			`{"events":[{"type":"A"}]}`, nil, api.ErrBadName, "wildcard"},
+		{"full wildcard in stream", "es.orders.write.append.a.>",
+			`{"events":[{"type":"A"}]}`, nil, api.ErrBadName, "wildcard"},
+		{"stream too long", "es.orders.write.append." + long,
+			`{"events":[{"type":"A"}]}`, nil, api.ErrBadName, "bytes"},
+		{"control character in stream", "es.orders.write.append.a\x01b",
+			`{"events":[{"type":"A"}]}`, nil, api.ErrBadName, "control"},
 		{"appends, none", "es.orders.write.appends", `{"append":[]}`, nil, api.ErrBadRequest, "append"},
 		{"appends, no list", "es.orders.write.appends", `{"appends":{}}`, nil, api.ErrBadRequest, "array"},
-		{"appends, too many", "es.orders.write.appends", `{"appends":[1` + strings.Repeat(",1", api.MaxAppends) + `]}`, nil, api.ErrTooLarge, "split"},
-		{"appends, too large", "es.orders.write.appends", fmt.Sprintf(`{"appends":[%q]}`, strings.Repeat("x", api.MaxAppendRequest)), nil, api.ErrTooLarge, "split"},
+		{"appends, too many", "es.orders.write.appends", `{"appends":[1` + strings.Repeat(",1", api.MaxAppends) + `]}`,
+			nil, api.ErrTooLarge, "split"},
+		{"appends, too large", "es.orders.write.appends",
+			fmt.Sprintf(`{"appends":[%q]}`, strings.Repeat("x", api.MaxAppendRequest)), nil, api.ErrTooLarge, "split"},
 		{"appends to a stream", "es.orders.write.appends.s", ``, nil, api.ErrBadSubject, "no name"},
-		{"appends, one version", "es.orders.write.appends", `{"appends":[]}`, []string{"Expected-Version", "3"}, api.ErrBadRequest, "expected-version"},
+		{"appends, one version", "es.orders.write.appends", `{"appends":[]}`, []string{"Expected-Version", "3"},
+			api.ErrBadRequest, "expected-version"},
 		{"unknown verb", "es.orders.write.appendix.s", ``, nil, api.ErrUnknownVerb, "append"},
 		{"unknown read verb", "es.orders.read.everything", ``, nil, api.ErrUnknownVerb, "stream"},
-		{"unknown store, write", "es.nosuch.write.append.s", `{"events":[{"type":"A"}]}`, nil, api.ErrStoreNotFound, "es.config.write.put.nosuch"},
+		{"unknown store, write", "es.nosuch.write.append.s", `{"events":[{"type":"A"}]}`, nil,
+			api.ErrStoreNotFound, "es.config.write.put.nosuch"},
 		{"unknown store, read", "es.nosuch.read.stream.s", ``, nil, api.ErrStoreNotFound, "nosuch"},
 		{"wildcard store, write", "es.*.write.append.s", ``, nil, api.ErrBadName, "store name"},
 		{"wildcard store, read", "es.*.read.all", ``, nil, api.ErrBadName, "store name"},
@@ -133,15 +151,18 @@ func badInput(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		{"negative limit", "es.orders.read.all", `{"limit":-1}`, nil, api.ErrBadRequest, "limit"},
 		{"negative from", "es.orders.read.stream.s", `{"from":-1}`, nil, api.ErrBadRequest, "from"},
 		{"wait backward", "es.orders.read.all", `{"wait_ms":10,"backward":true}`, nil, api.ErrBadRequest, "wait_ms"},
-		{"unknown consistency", "es.orders.read.all", `{"consistency":"eventual"}`, nil, api.ErrBadRequest, "linearizable"},
+		{"unknown consistency", "es.orders.read.all", `{"consistency":"eventual"}`,
+			nil, api.ErrBadRequest, "linearizable"},
 		{"name behind all", "es.orders.read.all.x", ``, nil, api.ErrBadSubject, "no name"},
 		{"transfer to nobody", "es.cluster.write.transfer.orders", `{"to":"n9"}`, nil, api.ErrUnknownNode, "n9"},
 		{"transfer no store", "es.cluster.write.transfer.nosuch", ``, nil, api.ErrStoreNotFound, "nosuch"},
 		{"unknown cluster verb", "es.cluster.write.explode", ``, nil, api.ErrUnknownVerb, "transfer"},
 		{"unknown cluster read", "es.cluster.read.weather", ``, nil, api.ErrUnknownVerb, "leaders"},
-		{"header version", "es.orders.write.append.s", `1`, []string{"ce-type", "A", "Expected-Version", "soon"}, api.ErrBadRequest, "Expected-Version"},
+		{"header version", "es.orders.write.append.s", `1`, []string{"ce-type", "A", "Expected-Version", "soon"},
+			api.ErrBadRequest, "Expected-Version"},
 		{"no ce-type", "es.orders.write.append.s", `1`, []string{"ce-id", "7"}, api.ErrBadRequest, "ce-type"},
-		{"ce-specversion", "es.orders.write.append.s", `1`, []string{"ce-type", "A", "ce-specversion", "0.3"}, api.ErrBadRequest, "1.0"},
+		{"ce-specversion", "es.orders.write.append.s", `1`,
+			[]string{"ce-type", "A", "ce-specversion", "0.3"}, api.ErrBadRequest, "1.0"},
 	} {
 		_, failed := e2e.Request[api.Reply](t, nc, row.subject, row.payload, row.headers...)
 		if err := e2e.WantError(failed, row.want); err != nil {
@@ -167,7 +188,8 @@ func appendAndRead(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if failed != nil {
 		t.Fatal(failed)
 	}
-	if res.FirstVersion != 0 || res.Version != 2 || res.Position != res.FirstPosition+2 || res.Duplicate || res.Store != "orders" || res.Stream != stream {
+	if res.FirstVersion != 0 || res.Version != 2 || res.Position != res.FirstPosition+2 || res.Duplicate ||
+		res.Store != "orders" || res.Stream != stream {
 		t.Errorf("append: %+v", res)
 	}
 	read, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.stream."+stream, "")
@@ -178,45 +200,56 @@ func appendAndRead(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		t.Fatalf("read: %+v", read)
 	}
 	first, second, third := read.Events[0], read.Events[1], read.Events[2]
-	if string(first.Data) != `{"total":12.50,"text":"<ä>"}` || string(first.Metadata) != `{"by":"me"}` || len(first.Tags) != 1 || first.DataBase64 != nil {
+	if string(first.Data) != `{"total":12.50,"text":"<ä>"}` || string(first.Metadata) != `{"by":"me"}` ||
+		len(first.Tags) != 1 || first.DataBase64 != nil {
 		t.Errorf("first event: %+v, data %s", first, first.Data)
 	}
-	if second.Data != nil || string(second.DataBase64) != "\x00\x01\x02" || second.Version != 1 || second.Position != first.Position+1 {
+	if second.Data != nil || string(second.DataBase64) != "\x00\x01\x02" || second.Version != 1 ||
+		second.Position != first.Position+1 {
 		t.Errorf("second event: %+v", second)
 	}
 	if third.Data != nil || third.DataBase64 != nil {
 		t.Errorf("an event without data came back with some: %+v", third)
 	}
-	if since := time.Since(first.Time); since < -time.Minute || since > time.Minute || first.Time.Location() != time.UTC || first.ID == "" {
+	if since := time.Since(first.Time); since < -time.Minute || since > time.Minute ||
+		first.Time.Location() != time.UTC || first.ID == "" {
 		t.Errorf("time %v, id %q", first.Time, first.ID)
 	}
-	_, failed = e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append."+stream, `{"events":[{"type":"X"}],"expected_version":1}`)
-	if err := e2e.WantError(failed, api.ErrWrongVersion); err != nil || failed.ActualVersion == nil || *failed.ActualVersion != 2 || failed.Code != 409 {
+	_, failed = e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append."+stream,
+		`{"events":[{"type":"X"}],"expected_version":1}`)
+	if err := e2e.WantError(failed, api.ErrWrongVersion); err != nil || failed.ActualVersion == nil ||
+		*failed.ActualVersion != 2 || failed.Code != 409 {
 		t.Errorf("wrong version: %v, %+v", err, failed)
 	}
-	_, failed = e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.rw.absent", `{"events":[{"type":"X"}],"expected_version":-4}`)
+	_, failed = e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.rw.absent",
+		`{"events":[{"type":"X"}],"expected_version":-4}`)
 	if err := e2e.WantError(failed, api.ErrWrongVersion); err != nil || *failed.ActualVersion != -1 {
 		t.Errorf("must exist: %v, %+v", err, failed)
 	}
 	for version := int64(2); version < 5; version++ {
-		if _, failed = e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append."+stream, fmt.Sprintf(`{"events":[{"type":"X"}],"expected_version":%d}`, version)); failed != nil {
+		if _, failed = e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append."+stream,
+			fmt.Sprintf(`{"events":[{"type":"X"}],"expected_version":%d}`, version)); failed != nil {
 			t.Errorf("exact version %d: %v", version, failed)
 		}
 	}
 	back, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.stream."+stream, `{"backward":true,"limit":4}`)
-	if failed != nil || len(back.Events) != 4 || back.Events[0].Version != 5 || back.Events[3].Version != 2 || back.End || back.Next != 1 {
+	if failed != nil || len(back.Events) != 4 || back.Events[0].Version != 5 || back.Events[3].Version != 2 ||
+		back.End || back.Next != 1 {
 		t.Errorf("backward: %v %+v", failed, back)
 	}
-	back, failed = e2e.Request[api.ReadResponse](t, nc, "es.orders.read.stream."+stream, `{"backward":true,"from":1000}`)
+	back, failed = e2e.Request[api.ReadResponse](t, nc, "es.orders.read.stream."+stream,
+		`{"backward":true,"from":1000}`)
 	if failed != nil || len(back.Events) != 6 || !back.End {
 		t.Errorf("backward from beyond the end: %v %+v", failed, back)
 	}
-	page, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.all", fmt.Sprintf(`{"after":%d,"limit":1}`, first.Position-1))
+	page, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.all", fmt.Sprintf(`{"after":%d,"limit":1}`,
+		first.Position-1))
 	if failed != nil || len(page.Events) != 1 || page.Events[0].ID != first.ID || page.Next != first.Position {
 		t.Errorf("read all: %v %+v", failed, page)
 	}
 	streams, failed := e2e.Request[api.StreamsResponse](t, nc, "es.orders.read.streams", `{"prefix":"rw."}`)
-	if failed != nil || len(streams.Streams) != 1 || streams.Streams[0] != (api.StreamInfo{Name: stream, Events: 6, Version: 5}) {
+	if failed != nil || len(streams.Streams) != 1 ||
+		streams.Streams[0] != (api.StreamInfo{Name: stream, Events: 6, Version: 5}) {
 		t.Errorf("streams: %v %+v", failed, streams)
 	}
 	info, failed := e2e.Request[api.StoreInfoResponse](t, nc, "es.orders.read.info", "")
@@ -240,9 +273,15 @@ func cloudEvents(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		data            string // as JSON
 		bytes           string // or as bytes
 	}{
-		{"ce.json", `{"total": 12}`, []string{"ce-type", "OrderPlaced", "ce-id", "ce-1", "ce-source", "/shop", "ce-traceparent", "00-x", "Expected-Version", "-1", "Tags", "a, b"}, `{"total":12}`, ""},
-		{"ce.bytes", body, []string{"ce-type", "OrderPlaced", "Nats-Msg-Id", "ce-2", "content-type", "application/octet-stream"}, "", body},
-		{"ce.structured", `{"specversion":"1.0","id":"ce-3","type":"OrderPlaced","source":"/shop","data":{"total":12}}`, []string{"content-type", "application/cloudevents+json; charset=utf-8"}, `{"total":12}`, ""},
+		{"ce.json", `{"total": 12}`, []string{
+			"ce-type", "OrderPlaced", "ce-id", "ce-1", "ce-source", "/shop", "ce-traceparent",
+			"00-x", "Expected-Version", "-1", "Tags", "a, b",
+		}, `{"total":12}`, ""},
+		{"ce.bytes", body, []string{
+			"ce-type", "OrderPlaced", "Nats-Msg-Id", "ce-2", "content-type", "application/octet-stream",
+		}, "", body},
+		{"ce.structured", `{"specversion":"1.0","id":"ce-3","type":"OrderPlaced","source":"/shop","data":{"total":12}}`,
+			[]string{"content-type", "application/cloudevents+json; charset=utf-8"}, `{"total":12}`, ""},
 	} {
 		res, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append."+row.stream, row.payload,
 			row.headers...)
@@ -255,7 +294,8 @@ func cloudEvents(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			t.Fatal(failed)
 		}
 		e := read.Events[0]
-		if e.Type != "OrderPlaced" || !strings.HasPrefix(e.ID, "ce-") || string(e.Data) != row.data || string(e.DataBase64) != row.bytes {
+		if e.Type != "OrderPlaced" || !strings.HasPrefix(e.ID, "ce-") || string(e.Data) != row.data ||
+			string(e.DataBase64) != row.bytes {
 			t.Errorf("%s came back as %+v", row.stream, e)
 		}
 		m, err := live.NextMsg(e2e.RequestTimeout)
@@ -263,10 +303,12 @@ func cloudEvents(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			t.Fatalf("%s: live event: %v", row.stream, err)
 		}
 		want := map[string]string{
-			"ce-specversion": "1.0", "ce-id": e.ID, "ce-type": "OrderPlaced", "ce-subject": row.stream, "ce-version": "0", "ce-position": fmt.Sprint(res.Position),
+			"ce-specversion": "1.0", "ce-id": e.ID, "ce-type": "OrderPlaced", "ce-subject": row.stream,
+			"ce-version": "0", "ce-position": fmt.Sprint(res.Position),
 		}
 		if row.stream == "ce.json" {
-			want["ce-source"], want["ce-tags"], want["ce-traceparent"], want["content-type"] = "/shop", "a,b", "00-x", "application/json"
+			want["ce-source"], want["ce-tags"], want["ce-traceparent"], want["content-type"] = "/shop",
+				"a,b", "00-x", "application/json"
 		}
 		for k, v := range want {
 			if got := m.Header.Get(k); got != v {
@@ -277,7 +319,8 @@ func cloudEvents(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			t.Errorf("%s: live event on %s with body %q", row.stream, m.Subject, m.Data)
 		}
 	}
-	_, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.ce.json", `1`, "ce-type", "X", "Expected-Version", "-1")
+	_, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.ce.json", `1`, "ce-type",
+		"X", "Expected-Version", "-1")
 	if err := e2e.WantError(failed, api.ErrWrongVersion); err != nil {
 		t.Errorf("Expected-Version: %v", err)
 	}
@@ -289,19 +332,22 @@ func retries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if failed != nil {
 		t.Fatal(failed)
 	}
-	if _, failed = e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.retry", `{"events":[{"type":"B"}]}`); failed != nil {
+	if _, failed = e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.retry",
+		`{"events":[{"type":"B"}]}`); failed != nil {
 		t.Fatal(failed)
 	}
 	again, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.retry", payload)
 	if failed != nil {
 		t.Fatal(failed)
 	}
-	if !again.Duplicate || again.Version != first.Version || again.Position != first.Position || again.FirstPosition != first.FirstPosition {
+	if !again.Duplicate || again.Version != first.Version || again.Position != first.Position ||
+		again.FirstPosition != first.FirstPosition {
 		t.Errorf("a retry answered %+v, the first try %+v", again, first)
 	}
 	const spaced = `{"events":[{"id":"r1","type":"A","data": 1 },{"id":"r2","type":"A","data":
 2}]}`
-	if again, failed = e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.retry", spaced); failed != nil || !again.Duplicate {
+	if again, failed = e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.retry", spaced); failed != nil ||
+		!again.Duplicate {
 		t.Errorf("a retry with other white space: %v %+v", failed, again)
 	}
 	for name, payload := range map[string]string{
@@ -335,7 +381,8 @@ func storeLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 	// Created means usable at once, at every node.
 	for i, n := range c.Nodes {
-		if _, failed := e2e.Request[api.AppendResponse](t, n.Connect(), "es.temp.write.append.s", fmt.Sprintf(`{"events":[{"id":"e%d","type":"Old"}]}`, i)); failed != nil {
+		if _, failed := e2e.Request[api.AppendResponse](t, n.Connect(), "es.temp.write.append.s",
+			fmt.Sprintf(`{"events":[{"id":"e%d","type":"Old"}]}`, i)); failed != nil {
 			t.Errorf("append at %s right after the store was created: %v", n.Name, failed)
 		}
 	}
@@ -366,7 +413,8 @@ func storeLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if err := e2e.WantError(failed, api.ErrStreamNotFound); err != nil {
 		t.Errorf("the new incarnation sees the old one's events: %v", err)
 	}
-	res, failed := e2e.Request[api.AppendResponse](t, nc, "es.temp.write.append.s", `{"events":[{"id":"e0","type":"New"}],"expected_version":-1}`)
+	res, failed := e2e.Request[api.AppendResponse](t, nc, "es.temp.write.append.s",
+		`{"events":[{"id":"e0","type":"New"}],"expected_version":-1}`)
 	if failed != nil || res.Position != 1 || res.Duplicate {
 		t.Errorf("append to the new incarnation: %v %+v", failed, res)
 	}
@@ -376,26 +424,30 @@ func storeLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			t.Fatalf("config event %s: %v", kind, err)
 		}
 		var e api.ConfigEvent
-		if err := json.Unmarshal(m.Data, &e); err != nil || e.Kind != kind || e.Store != "temp" || e.Type != api.TypeConfigEvent {
+		if err := json.Unmarshal(m.Data, &e); err != nil || e.Kind != kind || e.Store != "temp" ||
+			e.Type != api.TypeConfigEvent {
 			t.Errorf("config event: %v %+v, wanted %s", err, e, kind)
 		}
 	}
 }
 
 func configVersions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
-	if _, failed := e2e.Request[api.ConfigPutResponse](t, nc, "es.config.write.put.versions", `{"expected_version":-1}`); failed != nil {
+	if _, failed := e2e.Request[api.ConfigPutResponse](t, nc, "es.config.write.put.versions",
+		`{"expected_version":-1}`); failed != nil {
 		t.Fatal(failed)
 	}
 	_, failed := e2e.Request[api.ConfigPutResponse](t, nc, "es.config.write.put.versions", `{"expected_version":-1}`)
 	if err := e2e.WantError(failed, api.ErrWrongVersion); err != nil || *failed.ActualVersion != 0 {
 		t.Errorf("put of an existing store: %v", err)
 	}
-	if put, failed := e2e.Request[api.ConfigPutResponse](t, nc, "es.config.write.put.versions", `{"expected_version":0,"options":{"description":"mine"}}`); failed != nil || put.Version != 1 {
+	if put, failed := e2e.Request[api.ConfigPutResponse](t, nc, "es.config.write.put.versions",
+		`{"expected_version":0,"options":{"description":"mine"}}`); failed != nil || put.Version != 1 {
 		t.Errorf("put at version 0: %v %+v", failed, put)
 	}
 	for _, n := range c.Nodes { // reads are answered by every node
 		get, failed := e2e.Request[api.ConfigGetResponse](t, n.Connect(), "es.config.read.get.versions", "")
-		if failed != nil || get.Version != 1 || get.Options.Description != "mine" || len(get.Members) != 3 || get.Incarnation != 1 {
+		if failed != nil || get.Version != 1 || get.Options.Description != "mine" ||
+			len(get.Members) != 3 || get.Incarnation != 1 {
 			t.Errorf("get at %s: %v %+v", n.Name, failed, get)
 		}
 		list, failed := e2e.Request[api.ConfigListResponse](t, n.Connect(), "es.config.read.list", "")
@@ -407,7 +459,8 @@ func configVersions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if err := e2e.WantError(failed, api.ErrWrongVersion); err != nil {
 		t.Errorf("delete at an old version: %v", err)
 	}
-	if _, failed = e2e.Request[api.ConfigPutResponse](t, nc, "es.config.write.delete.versions", `{"expected_version":1}`); failed != nil {
+	if _, failed = e2e.Request[api.ConfigPutResponse](t, nc, "es.config.write.delete.versions",
+		`{"expected_version":1}`); failed != nil {
 		t.Error(failed)
 	}
 }
@@ -440,7 +493,8 @@ func liveEvents(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 				t.Fatal(err)
 			}
 		}
-		if _, err := cl.Store("live").Append(ctx, fmt.Sprintf("s-%d", i%3), []api.NewEvent{{Type: "T", Data: fmt.Append(nil, i)}}, client.Any); err != nil {
+		if _, err := cl.Store("live").Append(ctx, fmt.Sprintf("s-%d", i%3),
+			[]api.NewEvent{{Type: "T", Data: fmt.Append(nil, i)}}, client.Any); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -449,7 +503,8 @@ func liveEvents(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		if err != nil {
 			t.Fatalf("live event %d: %v", i, err)
 		}
-		if string(m.Data) != fmt.Sprint(i) || m.Header.Get("ce-position") != fmt.Sprint(first+i) || m.Header.Get("ce-version") != fmt.Sprint(i/3) {
+		if string(m.Data) != fmt.Sprint(i) || m.Header.Get("ce-position") != fmt.Sprint(first+i) ||
+			m.Header.Get("ce-version") != fmt.Sprint(i/3) {
 			t.Fatalf("live event %d: body %s, headers %v", i, m.Data, m.Header)
 		}
 	}
@@ -468,7 +523,8 @@ func waitingReads(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if err := nc.PublishRequest("es.orders.read.stream.later", inbox, []byte(`{"wait_ms":30000}`)); err != nil {
 		t.Fatal(err)
 	}
-	if _, failed := e2e.Request[api.AppendResponse](t, c.Nodes[2].Connect(), "es.orders.write.append.later", `{"events":[{"type":"A"}]}`); failed != nil {
+	if _, failed := e2e.Request[api.AppendResponse](t, c.Nodes[2].Connect(), "es.orders.write.append.later",
+		`{"events":[{"type":"A"}]}`); failed != nil {
 		t.Fatal(failed)
 	}
 	select {
@@ -494,23 +550,27 @@ func everyNodeReads(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 	for i, n := range c.Nodes {
 		for range 8 { // the queue group would hand some of them to other nodes
-			if info, failed := e2e.Request[api.StoreInfoResponse](t, conns[i], "es.orders.read.info", ""); failed != nil || info.Node != n.Name {
+			if info, failed := e2e.Request[api.StoreInfoResponse](t, conns[i],
+				"es.orders.read.info", ""); failed != nil || info.Node != n.Name {
 				t.Errorf("a read asked at %s was answered by %q: %v", n.Name, info.Node, failed)
 			}
 		}
 	}
 	for i := range 60 {
 		body := base64.StdEncoding.EncodeToString(fmt.Append(nil, i))
-		res, failed := e2e.Request[api.AppendResponse](t, conns[i%3], "es.orders.write.append.fresh", fmt.Sprintf(`{"events":[{"type":"A","data":%q}]}`, body))
+		res, failed := e2e.Request[api.AppendResponse](t, conns[i%3], "es.orders.write.append.fresh",
+			fmt.Sprintf(`{"events":[{"type":"A","data":%q}]}`, body))
 		if failed != nil {
 			t.Fatal(failed)
 		}
-		read, failed := e2e.Request[api.ReadResponse](t, conns[(i+1)%3], "es.orders.read.stream.fresh", `{"backward":true,"limit":1}`)
+		read, failed := e2e.Request[api.ReadResponse](t, conns[(i+1)%3], "es.orders.read.stream.fresh",
+			`{"backward":true,"limit":1}`)
 		if failed != nil || len(read.Events) != 1 || read.Events[0].Version != res.Version {
 			t.Fatalf("read %d at another node: %v, wanted version %d, got %+v", i, failed, res.Version, read)
 		}
 		if read, failed = e2e.Request[api.ReadResponse](t, conns[(i+2)%3], "es.orders.read.stream.fresh",
-			fmt.Sprintf(`{"backward":true,"limit":1,"consistency":"local","min_position":%d}`, res.Position)); failed != nil || read.Events[0].Version < res.Version {
+			fmt.Sprintf(`{"backward":true,"limit":1,"consistency":"local","min_position":%d}`,
+				res.Position)); failed != nil || read.Events[0].Version < res.Version {
 			t.Fatalf("local read with min_position: %v %+v", failed, read)
 		}
 	}

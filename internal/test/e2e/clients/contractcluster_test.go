@@ -33,7 +33,8 @@ func leadership(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			t.Fatalf("%s by %s: %v", kind, node, err)
 		}
 		var e api.LeaderEvent
-		if err := json.Unmarshal(m.Data, &e); err != nil || e.Kind != kind || e.Node != node || e.Store != "moving" || e.Type != api.TypeLeaderEvent || e.ID == "" || e.Term == 0 {
+		if err := json.Unmarshal(m.Data, &e); err != nil || e.Kind != kind || e.Node != node || e.Store != "moving" ||
+			e.Type != api.TypeLeaderEvent || e.ID == "" || e.Term == 0 {
 			t.Errorf("leader event: %v %+v, wanted %s by %s", err, e, kind, node)
 		}
 		return e
@@ -67,7 +68,8 @@ func leadership(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		t.Errorf("elected: %+v", e)
 	}
 	// Moving it to where it is changes nothing.
-	if res, failed := e2e.Request[api.TransferResponse](t, nc, "es.cluster.write.transfer.moving", fmt.Sprintf(`{"to":%q}`, to)); failed != nil || res.Leader != to {
+	if res, failed := e2e.Request[api.TransferResponse](t, nc, "es.cluster.write.transfer.moving",
+		fmt.Sprintf(`{"to":%q}`, to)); failed != nil || res.Leader != to {
 		t.Errorf("transfer to the leader: %v %+v", failed, res)
 	}
 	for _, n := range c.Nodes {
@@ -131,20 +133,25 @@ func discovery(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// replySubjects: the service may publish anywhere, its callers may not; so it must not write where a caller tells it to.
+// replySubjects: the service may publish anywhere, its callers may not;
+// so it must not write where a caller tells it to.
 func replySubjects(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
-	for _, reply := range []string{"es.orders.write.append.victim", "es.orders.event.victim", "_INBOXX.x", "elsewhere"} {
+	for _, reply := range []string{
+		"es.orders.write.append.victim", "es.orders.event.victim", "_INBOXX.x", "elsewhere",
+	} {
 		sub, err := nc.SubscribeSync(reply)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := nc.PublishRequest("es.orders.write.append.attack", reply, []byte(`{"events":[{"type":"A"}]}`)); err != nil {
+		if err := nc.PublishRequest("es.orders.write.append.attack", reply,
+			[]byte(`{"events":[{"type":"A"}]}`)); err != nil {
 			t.Fatal(err)
 		}
 		if err := nc.PublishRequest("es.orders.read.all", reply, nil); err != nil {
 			t.Fatal(err)
 		}
-		if _, failed := e2e.Request[api.StoreInfoResponse](t, nc, "es.orders.read.info", ""); failed != nil { // behind the ones before
+		// behind the ones before
+		if _, failed := e2e.Request[api.StoreInfoResponse](t, nc, "es.orders.read.info", ""); failed != nil {
 			t.Fatal(failed)
 		}
 		if n, _, _ := sub.Pending(); n > 1 { // our own publish matches the first one
@@ -160,10 +167,12 @@ func replySubjects(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// impostors: a client without credentials cannot take requests away from the leader, forge the cluster's events, or pretend that somebody leads.
+// impostors: a client without credentials cannot take requests away from the leader, forge the cluster's events, or
+// pretend that somebody leads.
 func impostors(t *testing.T, c *testcluster.Cluster, _ *nats.Conn) {
 	denied := make(chan error, 16)
-	nc, err := nats.Connect(c.Nodes[0].URL(), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { denied <- err }))
+	nc, err := nats.Connect(c.Nodes[0].URL(),
+		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { denied <- err }))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,10 +194,13 @@ func impostors(t *testing.T, c *testcluster.Cluster, _ *nats.Conn) {
 			_, err := nc.QueueSubscribe("_QUORATE_READ.n1.>", "$QUORATE.nodes", func(*nats.Msg) {})
 			return err
 		},
-		"forge an event":        func() error { return nc.Publish("es.orders.event.x", nil) },
-		"forge a CloudEvent":    func() error { return nc.Publish("es.orders.cloudevent.x", nil) },
-		"forge a leader":        func() error { return nc.Publish("es.cluster.event.leader.orders", nil) },
-		"pretend a post exists": func() error { _, err := nc.Subscribe("$QUORATE.post.orders", func(*nats.Msg) {}); return err },
+		"forge an event":     func() error { return nc.Publish("es.orders.event.x", nil) },
+		"forge a CloudEvent": func() error { return nc.Publish("es.orders.cloudevent.x", nil) },
+		"forge a leader":     func() error { return nc.Publish("es.cluster.event.leader.orders", nil) },
+		"pretend a post exists": func() error {
+			_, err := nc.Subscribe("$QUORATE.post.orders", func(*nats.Msg) {})
+			return err
+		},
 	} {
 		if err := try(); err != nil {
 			t.Fatal(err)

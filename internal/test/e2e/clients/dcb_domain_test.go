@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// The commands of the examples at dcb.events, each one decision over what it depends on. Their clock is a number in the data, "at", so that an event can be old.
+// The commands of the examples at dcb.events, each one decision over what it depends on.
+// Their clock is a number in the data, "at", so that an event can be old.
 
 // body is the data of all their events.
 type body struct {
@@ -45,7 +46,10 @@ func items(typesAndTags ...[]string) api.Query {
 func list(texts ...string) []string { return texts }
 
 // decision runs one command. evolve gets the event's data.
-func decision[S any](ctx context.Context, st *client.Store, q api.Query, state S, evolve func(S, string, []string, body) S, decide func(S) (api.NewEvent, error)) error {
+func decision[S any](
+	ctx context.Context, st *client.Store, q api.Query, state S, evolve func(S, string, []string, body) S,
+	decide func(S) (api.NewEvent, error),
+) error {
 	_, _, err := client.Decide(ctx, st, client.Decision[S]{
 		Query: q, State: state, Stream: "decided", Attempts: 500,
 		Evolve: func(s S, e api.Event) (S, error) {
@@ -101,7 +105,8 @@ func defineCourse(ctx context.Context, st *client.Store, course string, capacity
 }
 
 func changeCapacity(ctx context.Context, st *client.Store, course string, capacity int) error {
-	return decision(ctx, st, items(list("CourseDefined", "CourseCapacityChanged"), list("course:"+course)), courseState{},
+	return decision(ctx, st, items(list("CourseDefined", "CourseCapacityChanged"), list("course:"+course)),
+		courseState{},
 		func(s courseState, typ string, tags []string, b body) courseState {
 			return s.after(typ, tags, b, course, "")
 		},
@@ -112,7 +117,8 @@ func changeCapacity(ctx context.Context, st *client.Store, course string, capaci
 			case s.capacity == capacity:
 				return api.NewEvent{}, fmt.Errorf("course %s has that capacity already", course)
 			}
-			return client.Event("CourseCapacityChanged", body{Course: course, Capacity: capacity}, "course:"+course), nil
+			return client.Event("CourseCapacityChanged", body{Course: course, Capacity: capacity},
+				"course:"+course), nil
 		})
 }
 
@@ -138,7 +144,8 @@ func subscribe(ctx context.Context, st *client.Store, student, course string) er
 }
 
 func subscribed(student, course string) api.NewEvent {
-	return client.Event("StudentSubscribedToCourse", body{Student: student, Course: course}, "student:"+student, "course:"+course)
+	return client.Event("StudentSubscribedToCourse", body{Student: student, Course: course},
+		"student:"+student, "course:"+course)
 }
 
 // User names: one account has a name at a time. A name is free again three days after it was given up.
@@ -146,9 +153,11 @@ func subscribed(student, course string) api.NewEvent {
 const retentionDays = 3
 
 func register(ctx context.Context, st *client.Store, name string, today int) error {
-	return decision(ctx, st, items(list("AccountRegistered", "AccountClosed", "UsernameChanged"), list("username:"+name)), false,
+	return decision(ctx, st, items(list("AccountRegistered", "AccountClosed", "UsernameChanged"),
+		list("username:"+name)), false,
 		func(_ bool, typ string, _ []string, b body) bool {
-			return typ == "AccountRegistered" || typ == "UsernameChanged" && b.NewName == name || today-b.At <= retentionDays
+			return typ == "AccountRegistered" || typ == "UsernameChanged" && b.NewName == name ||
+				today-b.At <= retentionDays
 		},
 		func(claimed bool) (api.NewEvent, error) {
 			if claimed {
@@ -176,7 +185,8 @@ func createInvoice(ctx context.Context, st *client.Store) (int, error) {
 			next, after = b.Number+1, e.Position
 		}
 		number = next
-		_, err := st.Append(ctx, "invoices", []api.NewEvent{client.Event("InvoiceCreated", body{Number: number})}, client.Any, client.NothingNew(q, after))
+		_, err := st.Append(ctx, "invoices", []api.NewEvent{client.Event("InvoiceCreated", body{Number: number})},
+			client.Any, client.NothingNew(q, after))
 		if !errors.Is(err, api.ErrCondition) {
 			return number, err
 		}
@@ -192,7 +202,8 @@ type signUp struct {
 }
 
 func confirmSignUp(ctx context.Context, st *client.Store, email, token string, now int) error {
-	return decision(ctx, st, items(list("SignUpInitiated", "SignUpConfirmed"), list("email:"+email, "token:"+token)), signUp{},
+	return decision(ctx, st, items(list("SignUpInitiated", "SignUpConfirmed"),
+		list("email:"+email, "token:"+token)), signUp{},
 		func(s signUp, typ string, _ []string, b body) signUp {
 			if typ == "SignUpConfirmed" {
 				s.used = true
@@ -207,7 +218,8 @@ func confirmSignUp(ctx context.Context, st *client.Store, email, token string, n
 			case s.used:
 				return api.NewEvent{}, errors.New("the token was used already")
 			}
-			return client.Event("SignUpConfirmed", body{Email: email, Token: token, Name: s.name}, "email:"+email, "token:"+token), nil
+			return client.Event("SignUpConfirmed", body{Email: email, Token: token, Name: s.name},
+				"email:"+email, "token:"+token), nil
 		})
 }
 
@@ -238,7 +250,8 @@ func orderProducts(ctx context.Context, st *client.Store, now int, shown ...pric
 	var q api.Query
 	var tags []string
 	for _, it := range shown {
-		q.Items = append(q.Items, api.QueryItem{Types: list("ProductDefined", "ProductPriceChanged"), Tags: list("product:" + it.Product)})
+		q.Items = append(q.Items,
+			api.QueryItem{Types: list("ProductDefined", "ProductPriceChanged"), Tags: list("product:" + it.Product)})
 		tags = append(tags, "product:"+it.Product)
 	}
 	return decision(ctx, st, q, validPrices{},
@@ -262,7 +275,8 @@ func placeOrder(ctx context.Context, st *client.Store, order, token string) erro
 			if again {
 				return api.NewEvent{}, errors.New("this was sent before")
 			}
-			return client.Event("OrderPlaced", body{Order: order, Token: token}, "order:"+order, "idempotency:"+token), nil
+			return client.Event("OrderPlaced", body{Order: order, Token: token},
+				"order:"+order, "idempotency:"+token), nil
 		})
 }
 
@@ -289,7 +303,9 @@ func courseAggregates(st *client.Store) *client.Aggregates[courseAggregate] {
 	}
 }
 
-func subscribeInAggregate(ctx context.Context, courses *client.Aggregates[courseAggregate], student, course string) error {
+func subscribeInAggregate(
+	ctx context.Context, courses *client.Aggregates[courseAggregate], student, course string,
+) error {
 	_, err := courses.Update(ctx, "course-"+course, func(c courseAggregate) ([]api.NewEvent, error) {
 		switch {
 		case c.Capacity == 0:

@@ -16,7 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestDCBScenarios runs the scenarios of the examples at dcb.events: given events, when a command is carried out, then there is one more event, or an error and none.
+// TestDCBScenarios runs the scenarios of the examples at dcb.events:
+// given events, when a command is carried out, then there is one more event, or an error and none.
 func TestDCBScenarios(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -35,13 +36,16 @@ func TestDCBScenarios(t *testing.T) {
 			return client.Event("AccountClosed", body{Name: name, At: at}, "username:"+name)
 		}
 		renamed := func(from, to string, at int) api.NewEvent {
-			return client.Event("UsernameChanged", body{Name: from, NewName: to, At: at}, "username:"+from, "username:"+to)
+			return client.Event("UsernameChanged", body{Name: from, NewName: to, At: at},
+				"username:"+from, "username:"+to)
 		}
 		invoice := func(n int) api.NewEvent { return client.Event("InvoiceCreated", body{Number: n}) }
 		signUp := func(typ, email, token string, at int) api.NewEvent {
-			return client.Event(typ, body{Email: email, Token: token, Name: "Ada", At: at}, "email:"+email, "token:"+token)
+			return client.Event(typ, body{Email: email, Token: token, Name: "Ada", At: at},
+				"email:"+email, "token:"+token)
 		}
-		confirmed := client.Event("SignUpConfirmed", body{Email: "a@x", Token: "111", Name: "Ada"}, "email:a@x", "token:111")
+		confirmed := client.Event("SignUpConfirmed", body{Email: "a@x", Token: "111", Name: "Ada"},
+			"email:a@x", "token:111")
 		price := func(typ, product string, price, at int) api.NewEvent {
 			return client.Event(typ, body{Product: product, Price: price, At: at}, "product:"+product)
 		}
@@ -78,48 +82,78 @@ func TestDCBScenarios(t *testing.T) {
 			want  *api.NewEvent
 			err   string
 		}{
-			{"course, existing id", given(course("c1", 10)), func(st *client.Store) error { return defineCourse(ctx, st, "c1", 15) }, nil, "exists already"},
-			{"course, new id", nil, func(st *client.Store) error { return defineCourse(ctx, st, "c1", 15) }, one(course("c1", 15)), ""},
-			{"capacity of no course", nil, func(st *client.Store) error { return changeCapacity(ctx, st, "c0", 15) }, nil, "does not exist"},
-			{"capacity as it is", given(course("c1", 12)), func(st *client.Store) error { return changeCapacity(ctx, st, "c1", 12) }, nil, "that capacity"},
-			{"another capacity", given(course("c1", 12)), func(st *client.Store) error { return changeCapacity(ctx, st, "c1", 15) },
+			{"course, existing id", given(course("c1", 10)),
+				func(st *client.Store) error { return defineCourse(ctx, st, "c1", 15) }, nil, "exists already"},
+			{"course, new id", nil, func(st *client.Store) error { return defineCourse(ctx, st, "c1", 15) },
+				one(course("c1", 15)), ""},
+			{"capacity of no course", nil,
+				func(st *client.Store) error { return changeCapacity(ctx, st, "c0", 15) }, nil, "does not exist"},
+			{"capacity as it is", given(course("c1", 12)),
+				func(st *client.Store) error { return changeCapacity(ctx, st, "c1", 12) }, nil, "that capacity"},
+			{"another capacity", given(course("c1", 12)),
+				func(st *client.Store) error { return changeCapacity(ctx, st, "c1", 15) },
 				one(client.Event("CourseCapacityChanged", body{Course: "c1", Capacity: 15}, "course:c1")), ""},
 			{"subscribe to no course", nil, subscribes("s1", "c0"), nil, "does not exist"},
-			{"subscribe to a full course", given(course("c1", 3), subscribed("s1", "c1"), subscribed("s2", "c1"), subscribed("s3", "c1")), subscribes("s4", "c1"), nil, "is full"},
-			{"subscribe twice", given(course("c1", 10), subscribed("s1", "c1")), subscribes("s1", "c1"), nil, "already"},
-			{"subscribe to a sixth course", given(course("c6", 10), subscribed("s1", "c1"), subscribed("s1", "c2"), subscribed("s1", "c3"), subscribed("s1", "c4"), subscribed("s1", "c5")),
+			{"subscribe to a full course",
+				given(course("c1", 3), subscribed("s1", "c1"), subscribed("s2", "c1"), subscribed("s3", "c1")),
+				subscribes("s4", "c1"), nil, "is full"},
+			{"subscribe twice", given(course("c1", 10), subscribed("s1", "c1")),
+				subscribes("s1", "c1"), nil, "already"},
+			{"subscribe to a sixth course", given(course("c6", 10), subscribed("s1", "c1"), subscribed("s1", "c2"),
+				subscribed("s1", "c3"), subscribed("s1", "c4"), subscribed("s1", "c5")),
 				subscribes("s1", "c6"), nil, "in 5 courses"},
-			{"subscribe where there is a seat", given(course("c1", 10)), subscribes("s1", "c1"), one(subscribed("s1", "c1")), ""},
+			{"subscribe where there is a seat", given(course("c1", 10)),
+				subscribes("s1", "c1"), one(subscribed("s1", "c1")), ""},
 
 			{"claimed name", given(registered("u1", 0)), registers("u1"), nil, "claimed"},
 			{"unused name", given(registered("u2", 0)), registers("u1"), one(registered("u1", 10)), ""},
-			{"name of an account closed long ago", given(registered("u1", 0), closed("u1", 6)), registers("u1"), one(registered("u1", 10)), ""},
-			{"name of an account closed lately", given(registered("u1", 0), closed("u1", 7)), registers("u1"), nil, "claimed"},
-			{"name that was given up long ago", given(registered("u1", 0), renamed("u1", "u9", 6)), registers("u1"), one(registered("u1", 10)), ""},
-			{"name that was given up lately", given(registered("u1", 0), renamed("u1", "u9", 7)), registers("u1"), nil, "claimed"},
-			{"name that an account changed to", given(registered("u1", 0), renamed("u1", "u9", 0)), registers("u9"), nil, "claimed"},
+			{"name of an account closed long ago", given(registered("u1", 0), closed("u1", 6)),
+				registers("u1"), one(registered("u1", 10)), ""},
+			{"name of an account closed lately", given(registered("u1", 0), closed("u1", 7)),
+				registers("u1"), nil, "claimed"},
+			{"name that was given up long ago", given(registered("u1", 0), renamed("u1", "u9", 6)),
+				registers("u1"), one(registered("u1", 10)), ""},
+			{"name that was given up lately", given(registered("u1", 0), renamed("u1", "u9", 7)),
+				registers("u1"), nil, "claimed"},
+			{"name that an account changed to", given(registered("u1", 0), renamed("u1", "u9", 0)),
+				registers("u9"), nil, "claimed"},
 
 			{"first invoice", nil, invoices, one(invoice(1)), ""},
 			{"second invoice", given(invoice(1)), invoices, one(invoice(2)), ""},
 
 			{"no such token", nil, confirms("a@x", "111"), nil, "no sign-up is pending"},
-			{"token of another address", given(signUp("SignUpInitiated", "b@x", "111", 30)), confirms("a@x", "111"), nil, "no sign-up is pending"},
-			{"used token", given(signUp("SignUpInitiated", "a@x", "111", 30), confirmed), confirms("a@x", "111"), nil, "used already"},
-			{"expired token", given(signUp("SignUpInitiated", "a@x", "111", 9)), confirms("a@x", "111"), nil, "no sign-up is pending"},
+			{"token of another address", given(signUp("SignUpInitiated", "b@x", "111", 30)),
+				confirms("a@x", "111"), nil, "no sign-up is pending"},
+			{"used token", given(signUp("SignUpInitiated", "a@x", "111", 30), confirmed),
+				confirms("a@x", "111"), nil, "used already"},
+			{"expired token", given(signUp("SignUpInitiated", "a@x", "111", 9)),
+				confirms("a@x", "111"), nil, "no sign-up is pending"},
 			{"valid token", given(signUp("SignUpInitiated", "a@x", "111", 10)), confirms("a@x", "111"), &confirmed, ""},
 
 			{"wrong price", given(price("ProductDefined", "p1", 123, 0)), orders(priced{"p1", 100}), nil, "not valid"},
-			{"right price", given(price("ProductDefined", "p1", 123, 0)), orders(priced{"p1", 123}), ordered(20, priced{"p1", 123}), ""},
+			{"right price", given(price("ProductDefined", "p1", 123, 0)),
+				orders(priced{"p1", 123}), ordered(20, priced{"p1", 123}), ""},
 			{"price of no product", nil, orders(priced{"p1", 0}), nil, "not valid"},
-			{"price changed long ago", given(price("ProductDefined", "p1", 123, 0), price("ProductPriceChanged", "p1", 134, 9)), orders(priced{"p1", 123}), nil, "not valid"},
-			{"price changed lately, the old one", given(price("ProductDefined", "p1", 123, 0), price("ProductPriceChanged", "p1", 134, 11)), orders(priced{"p1", 123}), ordered(20, priced{"p1", 123}), ""},
-			{"price changed lately, the new one", given(price("ProductDefined", "p1", 123, 0), price("ProductPriceChanged", "p1", 134, 11)), orders(priced{"p1", 134}), ordered(20, priced{"p1", 134}), ""},
-			{"a price of two that never was", given(price("ProductDefined", "p1", 123, 0), price("ProductDefined", "p2", 321, 0)), orders(priced{"p1", 123}, priced{"p2", 123}), nil, "price of p2"},
-			{"several products", given(price("ProductDefined", "p1", 123, 0), price("ProductDefined", "p2", 321, 0), price("ProductPriceChanged", "p1", 134, 11), price("ProductPriceChanged", "p2", 300, 11)),
+			{"price changed long ago",
+				given(price("ProductDefined", "p1", 123, 0), price("ProductPriceChanged", "p1", 134, 9)),
+				orders(priced{"p1", 123}), nil, "not valid"},
+			{"price changed lately, the old one",
+				given(price("ProductDefined", "p1", 123, 0), price("ProductPriceChanged", "p1", 134, 11)),
+				orders(priced{"p1", 123}), ordered(20, priced{"p1", 123}), ""},
+			{"price changed lately, the new one",
+				given(price("ProductDefined", "p1", 123, 0), price("ProductPriceChanged", "p1", 134, 11)),
+				orders(priced{"p1", 134}), ordered(20, priced{"p1", 134}), ""},
+			{"a price of two that never was",
+				given(price("ProductDefined", "p1", 123, 0), price("ProductDefined", "p2", 321, 0)),
+				orders(priced{"p1", 123}, priced{"p2", 123}), nil, "price of p2"},
+			{"several products", given(price("ProductDefined", "p1", 123, 0), price("ProductDefined", "p2", 321, 0),
+				price("ProductPriceChanged", "p1", 134, 11), price("ProductPriceChanged", "p2", 300, 11)),
 				orders(priced{"p1", 123}, priced{"p2", 300}), ordered(20, priced{"p1", 123}, priced{"p2", 300}), ""},
 
-			{"idempotency token, again", given(order("o1", "t1")), func(st *client.Store) error { return placeOrder(ctx, st, "o2", "t1") }, nil, "sent before"},
-			{"idempotency token, new", given(order("o1", "t1")), func(st *client.Store) error { return placeOrder(ctx, st, "o2", "t2") }, one(order("o2", "t2")), ""},
+			{"idempotency token, again", given(order("o1", "t1")),
+				func(st *client.Store) error { return placeOrder(ctx, st, "o2", "t1") }, nil, "sent before"},
+			{"idempotency token, new", given(order("o1", "t1")),
+				func(st *client.Store) error { return placeOrder(ctx, st, "o2", "t2") }, one(order("o2", "t2")), ""},
 		} {
 			t.Run(row.name, func(t *testing.T) {
 				name := fmt.Sprintf("dcb-%d", i)
@@ -150,7 +184,8 @@ func TestDCBScenarios(t *testing.T) {
 				switch {
 				case row.want == nil && len(got) > 0:
 					t.Errorf("got %+v, want no event", got)
-				case row.want != nil && (len(got) != 1 || got[0].Type != row.want.Type || string(got[0].Data) != string(row.want.Data) || !reflect.DeepEqual(got[0].Tags, row.want.Tags)):
+				case row.want != nil && (len(got) != 1 || got[0].Type != row.want.Type ||
+					string(got[0].Data) != string(row.want.Data) || !reflect.DeepEqual(got[0].Tags, row.want.Tags)):
 					t.Errorf("got %+v, want %+v", got, row.want)
 				}
 			})
@@ -160,7 +195,8 @@ func TestDCBScenarios(t *testing.T) {
 
 func given(events ...api.NewEvent) []api.NewEvent { return events }
 
-// TestDCBRaces carries the commands out from all nodes at once, while the leader moves, and holds what was written against the rules.
+// TestDCBRaces carries the commands out from all nodes at once, while the leader moves, and holds what was
+// written against the rules.
 func TestDCBRaces(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -168,8 +204,11 @@ func TestDCBRaces(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
 		defer cancel()
 
-		// race runs the command for each of n racers, who are spread over the nodes, and counts who succeeded. The leader moves meanwhile.
-		race := func(t *testing.T, store string, racers int, command func(st *client.Store, racer int) error) (won int, refused []error) {
+		// race runs the command for each of n racers, who are spread over the nodes, and counts who succeeded.
+		// The leader moves meanwhile.
+		race := func(
+			t *testing.T, store string, racers int, command func(st *client.Store, racer int) error,
+		) (won int, refused []error) {
 			t.Helper()
 			var mu sync.Mutex
 			var wg sync.WaitGroup
@@ -258,7 +297,8 @@ func TestDCBRaces(t *testing.T) {
 						twice[key] = true
 					}
 					if taken[b.Course] > seats || joined[b.Student] > maxCourses {
-						t.Errorf("position %d: course %s has %d students, student %s has %d courses", e.Position, b.Course, taken[b.Course], b.Student, joined[b.Student])
+						t.Errorf("position %d: course %s has %d students, student %s has %d courses",
+							e.Position, b.Course, taken[b.Course], b.Student, joined[b.Student])
 					}
 				}
 			}
@@ -268,7 +308,9 @@ func TestDCBRaces(t *testing.T) {
 		})
 		t.Run("unique username", func(t *testing.T) {
 			store(t, "race-names")
-			won, refused := race(t, "race-names", 12, func(st *client.Store, r int) error { return register(ctx, st, "ada", 1) })
+			won, refused := race(t, "race-names", 12, func(st *client.Store, r int) error {
+				return register(ctx, st, "ada", 1)
+			})
 			if all, _ := events(t, "race-names"); won != 1 || len(refused) != 11 || len(all) != 1 {
 				t.Errorf("%d won, %d events", won, len(all))
 			}
@@ -296,24 +338,30 @@ func TestDCBRaces(t *testing.T) {
 		})
 		t.Run("opt-in token", func(t *testing.T) {
 			st := store(t, "race-tokens")
-			if _, err := st.Append(ctx, "given", given(client.Event("SignUpInitiated", body{Email: "a@x", Token: "111"}, "email:a@x", "token:111")), client.Any); err != nil {
+			if _, err := st.Append(ctx, "given", given(client.Event("SignUpInitiated", body{Email: "a@x", Token: "111"},
+				"email:a@x", "token:111")), client.Any); err != nil {
 				t.Fatal(err)
 			}
-			if won, _ := race(t, "race-tokens", 9, func(st *client.Store, r int) error { return confirmSignUp(ctx, st, "a@x", "111", 5) }); won != 1 {
+			if won, _ := race(t, "race-tokens", 9, func(st *client.Store, r int) error {
+				return confirmSignUp(ctx, st, "a@x", "111", 5)
+			}); won != 1 {
 				t.Errorf("%d won", won)
 			}
 		})
 		t.Run("dynamic product price", func(t *testing.T) {
 			st := store(t, "race-prices")
-			// Without grace the price that holds is the last one: an order at another one was decided on what is not true any more.
-			if _, err := st.Append(ctx, "given", given(client.Event("ProductDefined", body{Product: "p", Price: 1}, "product:p")), client.Any); err != nil {
+			// Without grace the price that holds is the last one: an order at another one was decided on what
+			// is not true any more.
+			if _, err := st.Append(ctx, "given", given(client.Event("ProductDefined",
+				body{Product: "p", Price: 1}, "product:p")), client.Any); err != nil {
 				t.Fatal(err)
 			}
 			now := graceMinutes + 1
 			race(t, "race-prices", 9, func(st *client.Store, r int) error {
 				for i := range 8 {
 					if r < 2 {
-						if _, err := st.Append(ctx, "prices", given(client.Event("ProductPriceChanged", body{Product: "p", Price: 10*i + r + 2}, "product:p")), client.Any); err != nil {
+						if _, err := st.Append(ctx, "prices", given(client.Event("ProductPriceChanged",
+							body{Product: "p", Price: 10*i + r + 2}, "product:p")), client.Any); err != nil {
 							return err
 						}
 						continue
@@ -341,7 +389,8 @@ func TestDCBRaces(t *testing.T) {
 				} else {
 					orders++
 					if b.Items[0].Price != holds {
-						t.Errorf("position %d: ordered at %d, the price is %d", all[i].Position, b.Items[0].Price, holds)
+						t.Errorf("position %d: ordered at %d, the price is %d",
+							all[i].Position, b.Items[0].Price, holds)
 					}
 				}
 			}
@@ -356,7 +405,8 @@ func TestDCBRaces(t *testing.T) {
 			if err != nil || g.Version != client.NoStream {
 				t.Fatalf("got %+v, %v", g, err)
 			}
-			if _, err := courses.Save(ctx, g, client.Event("CourseDefined", body{Course: "c", Capacity: 7})); err != nil || g.State.Capacity != 7 || g.Version != 0 {
+			if _, err := courses.Save(ctx, g, client.Event("CourseDefined",
+				body{Course: "c", Capacity: 7})); err != nil || g.State.Capacity != 7 || g.Version != 0 {
 				t.Fatalf("got %+v, %v", g, err)
 			}
 			won, _ := race(t, "race-aggregates", 12, func(st *client.Store, r int) error {
@@ -372,7 +422,9 @@ func TestDCBRaces(t *testing.T) {
 		})
 		t.Run("prevent record duplication", func(t *testing.T) {
 			store(t, "race-orders")
-			won, _ := race(t, "race-orders", 9, func(st *client.Store, r int) error { return placeOrder(ctx, st, fmt.Sprint(r), "form-1") })
+			won, _ := race(t, "race-orders", 9, func(st *client.Store, r int) error {
+				return placeOrder(ctx, st, fmt.Sprint(r), "form-1")
+			})
 			if all, _ := events(t, "race-orders"); won != 1 || len(all) != 1 {
 				t.Errorf("%d won, %d events", won, len(all))
 			}

@@ -91,7 +91,8 @@ func TestDeadlines(t *testing.T) {
 				check(nil, err)
 				left = info.Postponed
 			}
-			if info, err := sub.Info(ctx); err != nil || info.Acked != events/soonEvery || time.Until(info.NextDue) < 80*24*time.Hour {
+			if info, err := sub.Info(ctx); err != nil || info.Acked != events/soonEvery ||
+				time.Until(info.NextDue) < 80*24*time.Hour {
 				t.Errorf("%s: %+v, %v", store, info, err)
 			}
 			// To delete so many may outlast the request on a busy machine, and a delete is never repeated.

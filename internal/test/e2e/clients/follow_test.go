@@ -15,7 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestFollow: followers get every event once and in order while the nodes they are connected to die and come back, one after the other, and leaders with them.
+// TestFollow: followers get every event once and in order while the nodes they are connected to die and come back, one
+// after the other, and leaders with them.
 func TestFollow(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

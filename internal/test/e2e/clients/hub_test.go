@@ -74,8 +74,10 @@ func TestNodesEndUnderAHub(t *testing.T) {
 						return
 					default:
 					}
-					m, err := nc.Request(fmt.Sprintf("es.orders.write.append.plain-%d", i), []byte(`{"events":[{"type":"T"}]}`), e2e.RequestTimeout)
-					if errors.Is(err, nats.ErrNoResponders) { // the hub has chosen a node in the moment in which it left
+					m, err := nc.Request(fmt.Sprintf("es.orders.write.append.plain-%d", i),
+						[]byte(`{"events":[{"type":"T"}]}`), e2e.RequestTimeout)
+					// the hub has chosen a node in the moment in which it left
+					if errors.Is(err, nats.ErrNoResponders) {
 						again.Add(1)
 						continue
 					}
@@ -108,7 +110,8 @@ func TestNodesEndUnderAHub(t *testing.T) {
 		}
 		c.Via, c.Login = "", nil
 		c.WaitSame("orders")
-		streams, failed := e2e.Request[api.StreamsResponse](t, c.Nodes[0].Connect(), "es.orders.read.streams", `{"prefix":"plain-"}`)
+		streams, failed := e2e.Request[api.StreamsResponse](t, c.Nodes[0].Connect(),
+			"es.orders.read.streams", `{"prefix":"plain-"}`)
 		if failed != nil {
 			t.Fatal(failed)
 		}
@@ -146,7 +149,8 @@ func TestEventsForAHub(t *testing.T) {
 		for round, n := range c.Nodes {
 			e2e.Lead(t, c, direct, "orders", n.Name)
 			for i := range each {
-				if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.s", fmt.Sprintf(`{"events":[{"type":"T","data":%d}]}`, round*each+i)); failed != nil {
+				if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.s",
+					fmt.Sprintf(`{"events":[{"type":"T","data":%d}]}`, round*each+i)); failed != nil {
 					t.Fatal(failed)
 				}
 			}
@@ -156,7 +160,8 @@ func TestEventsForAHub(t *testing.T) {
 			if err != nil || string(m.Data) != fmt.Sprint(i) || m.Header.Get("ce-version") != fmt.Sprint(i) {
 				t.Fatalf("live event %d: %v, %+v", i, err, m)
 			}
-			if m, err = structured.NextMsg(testcluster.Patience); err != nil || !strings.Contains(string(m.Data), fmt.Sprintf(`"data":%d`, i)) {
+			if m, err = structured.NextMsg(testcluster.Patience); err != nil ||
+				!strings.Contains(string(m.Data), fmt.Sprintf(`"data":%d`, i)) {
 				t.Fatalf("live event %d as JSON: %v, %+v", i, err, m)
 			}
 		}
@@ -166,7 +171,8 @@ func TestEventsForAHub(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 			defer cancel()
 			data := []byte(`"` + strings.Repeat("x", size) + `"`)
-			if _, err := direct.Store("orders").Append(ctx, stream, []api.NewEvent{{Type: "Large", Data: data}}, client.Any); err != nil {
+			if _, err := direct.Store("orders").Append(ctx, stream, []api.NewEvent{{Type: "Large", Data: data}},
+				client.Any); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -181,11 +187,13 @@ func TestEventsForAHub(t *testing.T) {
 		}
 		for _, way := range []struct{ subject, from, more string }{
 			{"stream.pages", "from", ""}, {"stream.pages", "from", `,"backward":true`},
-			{"query", "after", `,"query":{"items":[{"stream_prefixes":["pages"]}]}`}, {"query", "after", `,"query":{"items":[{"stream_prefixes":["pages"]}]},"backward":true`},
+			{"query", "after", `,"query":{"items":[{"stream_prefixes":["pages"]}]}`},
+			{"query", "after", `,"query":{"items":[{"stream_prefixes":["pages"]}]},"backward":true`},
 		} {
 			got, pages, from := map[uint64]bool{}, 0, ""
 			for end := false; !end; pages++ {
-				page, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read."+way.subject, "{"+strings.TrimPrefix(from+way.more, ",")+"}")
+				page, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read."+way.subject,
+					"{"+strings.TrimPrefix(from+way.more, ",")+"}")
 				if failed != nil {
 					t.Fatalf("%+v: %v", way, failed)
 				}
@@ -206,7 +214,8 @@ func TestEventsForAHub(t *testing.T) {
 		}
 
 		create := func(subject string) *api.Error {
-			_, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.subscription.create.mail", `{"deliver_subject":"`+subject+`","query":{"items":[{"stream_prefixes":["s"]}]}}`)
+			_, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.subscription.create.mail",
+				`{"deliver_subject":"`+subject+`","query":{"items":[{"stream_prefixes":["s"]}]}}`)
 			return failed
 		}
 		if err := e2e.WantError(create("mail"), api.ErrBadRequest); err != nil {
@@ -230,7 +239,8 @@ func TestEventsForAHub(t *testing.T) {
 					t.Fatalf("event %s was pushed again: %v", m.Data, m.Header)
 				}
 				got[string(m.Data)] = true
-				if ack, failed := e2e.Request[api.SubscriptionAckResponse](t, nc, m.Reply, ""); failed != nil || ack.Done != 1 {
+				if ack, failed := e2e.Request[api.SubscriptionAckResponse](t, nc, m.Reply, ""); failed != nil ||
+					ack.Done != 1 {
 					t.Fatalf("acknowledge %s: %v %+v", m.Data, failed, ack)
 				}
 			case <-late.C:

@@ -18,12 +18,14 @@ func TestAHubThatIsAwayIsTold(t *testing.T) {
 		h := e2e.NewHub(t, "app")
 		c := testcluster.Start(t, 1, "--leaf-remote", h.Remote(), "--leaf-creds", h.Creds["app"])
 		cl := c.Client()
-		if _, err := cl.SetCluster(t.Context(), api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertHub: 1}}); err != nil {
+		if _, err := cl.SetCluster(t.Context(),
+			api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertHub: 1}}); err != nil {
 			t.Fatal(err)
 		}
 		says := func(connected bool) {
 			t.Helper()
-			testcluster.Eventually(t, fmt.Sprintf("the node says that it has a connection: %v", connected), func() error {
+			testcluster.Eventually(t, fmt.Sprintf("the node says that it has a connection: %v",
+				connected), func() error {
 				health, err := c.Nodes[0].Health()
 				if err != nil {
 					return err
@@ -32,11 +34,16 @@ func TestAHubThatIsAwayIsTold(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				warned := slices.ContainsFunc(health.Warnings, func(text string) bool { return strings.Contains(text, "hub") })
-				raised := slices.ContainsFunc(alerts.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertHub && a.Subject == "n1" })
+				warned := slices.ContainsFunc(health.Warnings, func(text string) bool {
+					return strings.Contains(text, "hub")
+				})
+				raised := slices.ContainsFunc(alerts.Alerts, func(a api.Alert) bool {
+					return a.Kind == api.AlertHub && a.Subject == "n1"
+				})
 				counted := strings.Contains(string(e2e.Scrape(t, c.Nodes[0])), "quorate_hub_connected 0\n")
 				if !health.Ready || warned == connected || raised == connected || counted == connected {
-					return fmt.Errorf("ready %v, warned %v, raised %v, counted %v", health.Ready, warned, raised, counted)
+					return fmt.Errorf("ready %v, warned %v, raised %v, counted %v",
+						health.Ready, warned, raised, counted)
 				}
 				return nil
 			})

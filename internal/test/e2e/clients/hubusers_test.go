@@ -24,7 +24,8 @@ import (
 func TestAccountsOfAHubAreUsers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		h := e2e.NewHub(t, "web", "post").Start()
-		g := e2e.StartGuarded(t, 3, "--leaf-remote", h.Remote(), "--leaf-creds", h.Creds["web"], "--leaf-user", "shop", "--leaf-creds", h.Creds["post"], "--leaf-user", "mailer")
+		g := e2e.StartGuarded(t, 3, "--leaf-remote", h.Remote(), "--leaf-creds", h.Creds["web"], "--leaf-user", "shop",
+			"--leaf-creds", h.Creds["post"], "--leaf-user", "mailer")
 		h.Serves("web", 3)
 		h.Serves("post", 3)
 		for _, store := range []string{"orders", "mails"} {
@@ -32,7 +33,8 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 		}
 		web, post := h.Connect("web"), h.Connect("post")
 		_, failed := e2e.Request[api.Reply](t, web, "es.orders.read.info", "")
-		if err := e2e.WantError(failed, api.ErrForbidden); err != nil || !strings.Contains(failed.Description, "quorate auth add shop") {
+		if err := e2e.WantError(failed, api.ErrForbidden); err != nil ||
+			!strings.Contains(failed.Description, "quorate auth add shop") {
 			t.Errorf("the user does not exist yet: %v, %v", err, failed)
 		}
 		writer := func(stores ...string) api.Grant { return api.Grant{Role: api.Writer, Stores: stores} }
@@ -41,9 +43,11 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 		is := func(nc *nats.Conn, store string, want bool) {
 			t.Helper()
 			subject := "es." + store + ".write.append.s"
-			testcluster.Eventually(t, fmt.Sprintf("%s is allowed: %v", subject, want), func() error { // each node learns of it by itself
+			// each node learns of it by itself
+			testcluster.Eventually(t, fmt.Sprintf("%s is allowed: %v", subject, want), func() error {
 				for range 12 { // any of them is asked
-					_, failed := e2e.Request[api.Reply](t, nc, subject, `{"events":[{"type":"T"}]}`, "Nats-Request-Info", `{"acc":"QUORATE_ADMIN"}`)
+					_, failed := e2e.Request[api.Reply](t, nc, subject, `{"events":[{"type":"T"}]}`,
+						"Nats-Request-Info", `{"acc":"QUORATE_ADMIN"}`)
 					if want && failed != nil || !want && !errors.Is(failed, api.ErrForbidden) {
 						return fmt.Errorf("the answer was %v", failed)
 					}
@@ -81,16 +85,21 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 		}
 		heard = append(heard, listen("the other account", post, ">")...)
 		for _, subject := range []string{
-			"es.orders.event.s", "es.orders.cloudevent.s", "es.mails.event.s", "es.orders.push.mail", "es.config.event.orders", "es.cluster.event.leader.orders", "es.cluster.event.alert.disk",
-			"_INBOX.x", "_R_.x", "$QUORATE.post.orders", "_QUORATE_READ.n1.es.orders.event.s", "QUORATE.es.orders.event.s",
+			"es.orders.event.s", "es.orders.cloudevent.s", "es.mails.event.s", "es.orders.push.mail",
+			"es.config.event.orders", "es.cluster.event.leader.orders", "es.cluster.event.alert.disk",
+			"_INBOX.x", "_R_.x", "$QUORATE.post.orders",
+			"_QUORATE_READ.n1.es.orders.event.s", "QUORATE.es.orders.event.s",
 		} {
 			for _, reply := range []string{"", web.NewInbox(), "es.orders.event.s"} {
-				if err := web.PublishMsg(&nats.Msg{Subject: subject, Reply: reply, Data: []byte("forged")}); err != nil {
+				if err := web.PublishMsg(&nats.Msg{
+					Subject: subject, Reply: reply, Data: []byte("forged"),
+				}); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
-		if err := web.PublishRequest("es.orders.read.info", "es.orders.event.s", nil); err != nil { // an answer would be an event
+		// an answer would be an event
+		if err := web.PublishRequest("es.orders.read.info", "es.orders.event.s", nil); err != nil {
 			t.Fatal(err)
 		}
 		// What the hub sends to a node comes in order, so a node that answers has seen what was forged.
@@ -120,7 +129,8 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 					t.Fatal(err)
 				}
 				forged := string(m.Data) == "forged" || strings.Contains(string(m.Data), api.TypeStoreInfo)
-				if forged || sub.Subject == ">" && !strings.HasPrefix(m.Subject, "es.mails.") { // the admin hears all that is true
+				// the admin hears all that is true
+				if forged || sub.Subject == ">" && !strings.HasPrefix(m.Subject, "es.mails.") {
 					t.Errorf("%s hears %s: %s", sub.Subject, m.Subject, m.Data)
 				}
 			}
@@ -129,7 +139,10 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 		// Rights that change hold at once, also for what is heard.
 		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 		defer cancel()
-		if _, err := g.Admin.PutUser(ctx, "mailer", api.UserPutRequest{Keys: []string{e2e.NewIdentity(t).Key}, Grants: []api.Grant{writer("orders")}}); err != nil {
+		if _, err := g.Admin.PutUser(ctx, "mailer", api.UserPutRequest{
+			Keys:   []string{e2e.NewIdentity(t).Key},
+			Grants: []api.Grant{writer("orders")},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		is(post, "mails", false)
@@ -172,8 +185,11 @@ func TestAHubThatComesLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	h := e2e.NewHub(t, "app")
-	h.Opts.LeafNode.TLSConfig, h.Opts.LeafNode.TLSTimeout = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}, 5
-	c := testcluster.Start(t, 1, "--leaf-remote", strings.Replace(h.Remote(), "nats-leaf", "tls", 1), "--leaf-creds", h.Creds["app"], "--leaf-ca", ca.File, "--log-level", "debug")
+	h.Opts.LeafNode.TLSConfig, h.Opts.LeafNode.TLSTimeout = &tls.Config{
+		Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12,
+	}, 5
+	c := testcluster.Start(t, 1, "--leaf-remote", strings.Replace(h.Remote(), "nats-leaf", "tls", 1),
+		"--leaf-creds", h.Creds["app"], "--leaf-ca", ca.File, "--log-level", "debug")
 	const trouble = "there is no connection to the hub"
 	log := func(what string, times int) {
 		t.Helper()
@@ -197,7 +213,8 @@ func TestAHubThatComesLater(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, program, args...)
-		cmd.Env = append(os.Environ(), "NATS_URL="+h.URL(), "NATS_CREDS="+h.Creds["app"], "HOME="+t.TempDir(), "XDG_CACHE_HOME="+t.TempDir())
+		cmd.Env = append(os.Environ(), "NATS_URL="+h.URL(), "NATS_CREDS="+h.Creds["app"], "HOME="+t.TempDir(),
+			"XDG_CACHE_HOME="+t.TempDir())
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Errorf("%s %v: %v\n%s", program, args, err, out)
@@ -205,7 +222,8 @@ func TestAHubThatComesLater(t *testing.T) {
 		return string(out)
 	}
 	run(testcluster.Binary(t), "append", "orders", "order-1", "Placed", `{"total":12}`)
-	if out := run(testcluster.Binary(t), "read", "orders", "order-1"); !strings.Contains(out, `order-1@0  Placed  {"total":12}`) {
+	if out := run(testcluster.Binary(t), "read",
+		"orders", "order-1"); !strings.Contains(out, `order-1@0  Placed  {"total":12}`) {
 		t.Errorf("the command line reads %s", out)
 	}
 	if cli := os.Getenv("NATS_CLI"); cli != "" {

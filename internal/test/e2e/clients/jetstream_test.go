@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestJetStreamPublisher: nats.go's publish call of JetStream takes the answer of an append, and what it promises its caller holds, or is refused.
+// TestJetStreamPublisher: nats.go's publish call of JetStream takes the answer of an append, and what it promises its
+// caller holds, or is refused.
 func TestJetStreamPublisher(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 1)
@@ -35,7 +36,8 @@ func TestJetStreamPublisher(t *testing.T) {
 			{nats.ExpectLastMsgId("m0"), "send Expected-Version"},
 			{nats.ExpectStream("invoices"), "the append goes to store orders"},
 		} {
-			if ack, err := js.Publish(subject, []byte(two), row.option); err == nil || !strings.Contains(err.Error(), row.want) {
+			if ack, err := js.Publish(subject, []byte(two), row.option); err == nil ||
+				!strings.Contains(err.Error(), row.want) {
 				t.Errorf("%+v, %v; want %q", ack, err, row.want)
 			}
 		}

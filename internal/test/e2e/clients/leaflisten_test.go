@@ -18,7 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestServersOfUsers: a NATS server that connects as a leaf with a user's credentials brings all its clients along, who have the rights of the user. One without credentials is turned away.
+// TestServersOfUsers: a NATS server that connects as a leaf with a user's credentials brings all its clients along, who
+// have the rights of the user. One without credentials is turned away.
 func TestServersOfUsers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		boss := e2e.NewIdentity(t)
@@ -42,9 +43,12 @@ func TestServersOfUsers(t *testing.T) {
 			t.Helper()
 			srv, err := server.NewServer(&server.Options{
 				ServerName: name, Host: "127.0.0.1", Port: testcluster.FreePorts(t, 1)[0], NoSigs: true, NoLog: true,
-				Cluster:  server.ClusterOpts{Name: "theirs", Host: "127.0.0.1", Port: route},
-				Routes:   []*url.URL{{Scheme: "nats-route", Host: net.JoinHostPort("127.0.0.1", fmt.Sprint(other))}},
-				LeafNode: server.LeafNodeOpts{ReconnectInterval: 50 * time.Millisecond, Remotes: []*server.RemoteLeafOpts{{URLs: slices.Clone(remotes), Credentials: creds}}},
+				Cluster: server.ClusterOpts{Name: "theirs", Host: "127.0.0.1", Port: route},
+				Routes:  []*url.URL{{Scheme: "nats-route", Host: net.JoinHostPort("127.0.0.1", fmt.Sprint(other))}},
+				LeafNode: server.LeafNodeOpts{
+					ReconnectInterval: 50 * time.Millisecond,
+					Remotes:           []*server.RemoteLeafOpts{{URLs: slices.Clone(remotes), Credentials: creds}},
+				},
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -85,7 +89,8 @@ func TestServersOfUsers(t *testing.T) {
 		}
 		theirs := client.New(nc)
 		var heard int
-		testcluster.Eventually(t, "an event is heard live", func() error { // once the subscription is known at the leaders
+		// once the subscription is known at the leaders
+		testcluster.Eventually(t, "an event is heard live", func() error {
 			e2e.AppendAs(t, theirs, "orders", "a")
 			e2e.AppendAs(t, g.Admin, "salaries", "b")
 			_, err := live.NextMsg(100 * time.Millisecond)
@@ -94,7 +99,8 @@ func TestServersOfUsers(t *testing.T) {
 			}
 			return err
 		})
-		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.salaries.write.append.b", `{"events":[{"type":"Raised"}]}`); failed == nil || failed.Code != api.ErrForbidden.Code {
+		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.salaries.write.append.b",
+			`{"events":[{"type":"Raised"}]}`); failed == nil || failed.Code != api.ErrForbidden.Code {
 			t.Errorf("they write to another store: %v", failed)
 		}
 		if m, err := others.NextMsg(100 * time.Millisecond); err == nil {
@@ -104,7 +110,8 @@ func TestServersOfUsers(t *testing.T) {
 		for i, nc := range []*nats.Conn{nc, second} {
 			stream := fmt.Sprint("once-", i)
 			for range 20 {
-				if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append."+stream, `{"events":[{"type":"Counted"}]}`); failed != nil {
+				if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append."+stream,
+					`{"events":[{"type":"Counted"}]}`); failed != nil {
 					t.Fatal(failed)
 				}
 			}
@@ -114,7 +121,8 @@ func TestServersOfUsers(t *testing.T) {
 			}
 		}
 		more := testcluster.FreePorts(t, 2)
-		audit := start("audit", e2e.CredsOf(t, g.AddUser("audit", api.Grant{Role: api.Reader, Stores: []string{"*"}})), more[0], more[1])
+		audit := start("audit", e2e.CredsOf(t, g.AddUser("audit", api.Grant{Role: api.Reader, Stores: []string{"*"}})),
+			more[0], more[1])
 		all, err := audit.SubscribeSync("es.>")
 		if err != nil {
 			t.Fatal(err)

@@ -33,15 +33,18 @@ func both(options ...nats.Option) nats.Option {
 	}
 }
 
-// TestListeners: with a certificate, clients need TLS at every listener, and who they are may stand in a certificate of their own. What is shown over HTTP beyond the machine takes a token.
+// TestListeners: with a certificate, clients need TLS at every listener, and who they are may stand in a certificate of
+// their own. What is shown over HTTP beyond the machine takes a token.
 func TestListeners(t *testing.T) {
 	t.Parallel()
 	ca, boss := e2e.NewAuthority(t, "clients"), e2e.NewIdentity(t)
 	cert, key := ca.Issue(t, "node")
 	port := testcluster.FreePorts(t, 2)
-	web, page := net.JoinHostPort("127.0.0.1", strconv.Itoa(port[0])), net.JoinHostPort("127.0.0.1", strconv.Itoa(port[1]))
+	web, page := net.JoinHostPort("127.0.0.1", strconv.Itoa(port[0])),
+		net.JoinHostPort("127.0.0.1", strconv.Itoa(port[1]))
 	c := testcluster.New(t, 1, "--admin", boss.Key, "--tls-cert", cert, "--tls-key", key, "--tls-client-ca", ca.File,
-		"--websocket-listen", web, "--websocket-origin", "https://shop.example", "--pprof", "--http", "0.0.0.0:"+strconv.Itoa(port[1]))
+		"--websocket-listen", web, "--websocket-origin", "https://shop.example", "--pprof",
+		"--http", "0.0.0.0:"+strconv.Itoa(port[1]))
 	node := c.Nodes[0]
 	node.HTTP = page
 	node.Start()
@@ -93,13 +96,18 @@ func TestListeners(t *testing.T) {
 		t.Error("a certificate of another authority is taken for the user's")
 	}
 	if cli := os.Getenv("NATS_CLI"); cli != "" {
-		out, err := exec.CommandContext(ctx, cli, "--server", node.URL(), "--tlsca", ca.File, "--tlscert", clientCert, "--tlskey", clientKey, "req", "es.config.read.whoami", "").CombinedOutput()
+		out, err := exec.CommandContext(ctx, cli, "--server", node.URL(), "--tlsca", ca.File, "--tlscert", clientCert,
+			"--tlskey", clientKey, "req", "es.config.read.whoami", "").CombinedOutput()
 		if err != nil || !strings.Contains(string(out), `"user":"shop"`) {
 			t.Errorf("the nats CLI with the certificate: %v\n%s", err, out)
 		}
 	}
 
-	for origin, want := range map[string]int{"https://shop.example": http.StatusSwitchingProtocols, "https://elsewhere.example": http.StatusForbidden, "": http.StatusSwitchingProtocols} {
+	for origin, want := range map[string]int{
+		"https://shop.example":      http.StatusSwitchingProtocols,
+		"https://elsewhere.example": http.StatusForbidden,
+		"":                          http.StatusSwitchingProtocols,
+	} {
 		if got := upgrade(t, web, ca, origin); got != want {
 			t.Errorf("a page of %q opens a websocket: got status %d, want %d", origin, got, want)
 		}
@@ -114,7 +122,13 @@ func upgrade(t *testing.T, addr string, ca *e2e.Authority, origin string) int {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, value := range map[string]string{"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==", "Origin": origin} {
+	for name, value := range map[string]string{
+		"Connection":            "Upgrade",
+		"Upgrade":               "websocket",
+		"Sec-WebSocket-Version": "13",
+		"Sec-WebSocket-Key":     "dGhlIHNhbXBsZSBub25jZQ==",
+		"Origin":                origin,
+	} {
 		if value != "" {
 			req.Header.Set(name, value)
 		}
@@ -144,7 +158,8 @@ func testPaths(t *testing.T, g *e2e.Guarded, page string, ca *e2e.Authority) {
 		if role.OfStores() {
 			grant.Stores = []string{"orders"}
 		}
-		if _, err := g.Admin.PutUser(t.Context(), name, api.UserPutRequest{Tokens: []string{hex.EncodeToString(hash[:])}, Grants: []api.Grant{grant}}); err != nil {
+		if _, err := g.Admin.PutUser(t.Context(), name,
+			api.UserPutRequest{Tokens: []string{hex.EncodeToString(hash[:])}, Grants: []api.Grant{grant}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -187,7 +202,8 @@ func testPaths(t *testing.T, g *e2e.Guarded, page string, ca *e2e.Authority) {
 			}
 		}
 	}
-	if _, body := get("http://"+page+"/readyz", "", false); strings.Contains(body, "leaders") || !strings.Contains(body, `"ready":true`) {
+	if _, body := get("http://"+page+"/readyz", "", false); strings.Contains(body, "leaders") ||
+		!strings.Contains(body, `"ready":true`) {
 		t.Errorf("/readyz tells strangers %s", body)
 	}
 }

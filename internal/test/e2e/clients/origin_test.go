@@ -20,11 +20,17 @@ func TestTwoSensorsCountFromOne(t *testing.T) {
 		for try := range 3 {
 			nc := c.Nodes[try].Connect()
 			for i, source := range []string{"/sensor/a", "/sensor/b"} {
-				headers := []string{"ce-specversion", "1.0", "ce-type", "Reading", "ce-id", "1", "ce-source", source, "ce-time", happened}
+				headers := []string{
+					"ce-specversion", "1.0", "ce-type", "Reading",
+					"ce-id", "1", "ce-source", source, "ce-time", happened,
+				}
 				body := `20`
 				if try == 1 { // in structured mode it is the same event
 					headers = []string{"content-type", "application/cloudevents+json"}
-					body = fmt.Sprintf(`{"specversion":"1.0","type":"Reading","id":"1","source":%q,"time":%q,"data":20}`, source, happened)
+					body = fmt.Sprintf(
+						`{"specversion":"1.0","type":"Reading","id":"1","source":%q,"time":%q,"data":20}`,
+						source, happened,
+					)
 				}
 				res, err := e2e.Request[api.AppendResponse](t, nc, "es.sensors.write.append.readings", body, headers...)
 				if err != nil || res.Version != uint64(i) || res.Duplicate != (try > 0) {
@@ -33,7 +39,8 @@ func TestTwoSensorsCountFromOne(t *testing.T) {
 			}
 		}
 		reply := e2e.RequestMsg(t, c.Connect(), "es.sensors.read.stream.readings", "")
-		got := regexp.MustCompile(`"id":"1","type":"Reading","time":"2020-01-02T03:04:05\.000000Z"`).FindAll(reply.Data, -1)
+		got := regexp.MustCompile(`"id":"1","type":"Reading","time":"2020-01-02T03:04:05\.000000Z"`).
+			FindAll(reply.Data, -1)
 		if len(got) != 2 {
 			t.Errorf("the stream is %s", reply.Data)
 		}

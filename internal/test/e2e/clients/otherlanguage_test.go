@@ -23,7 +23,8 @@ func TestAClientInAnotherLanguage(t *testing.T) {
 	}
 	dir := t.TempDir()
 	program := filepath.Join(dir, "client")
-	if out, err := exec.CommandContext(t.Context(), "cc", "-o", program, "testdata/client.c", "-lnats").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "cc",
+		"-o", program, "testdata/client.c", "-lnats").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	c := testcluster.Start(t, 1)
@@ -39,7 +40,8 @@ func TestAClientInAnotherLanguage(t *testing.T) {
 		unsignedLogins := 0
 		for {
 			url, unsigned := watchLogin(t, c.Nodes[0].URL())
-			out, err := exec.CommandContext(t.Context(), program, url, filepath.Join(dir, "shop.creds")).CombinedOutput()
+			out, err := exec.CommandContext(t.Context(), program, url,
+				filepath.Join(dir, "shop.creds")).CombinedOutput()
 			if err == nil {
 				return string(out), nil
 			}
@@ -53,7 +55,9 @@ func TestAClientInAnotherLanguage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`"type":"OrderPlaced"`, `"quorate-user":"shop"`, `"user":"shop"`, "live: es.orders.event.order-42"} {
+	for _, want := range []string{
+		`"type":"OrderPlaced"`, `"quorate-user":"shop"`, `"user":"shop"`, "live: es.orders.event.order-42",
+	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the program does not print %s:\n%s", want, out)
 		}

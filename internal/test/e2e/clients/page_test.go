@@ -44,9 +44,11 @@ func openTab(t *testing.T, browser string, width int64) *tab {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*testcluster.Patience)
 	t.Cleanup(cancel)
-	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(browser), chromedp.WSURLReadTimeout(2*testcluster.Patience),
+	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:],
+		chromedp.ExecPath(browser), chromedp.WSURLReadTimeout(2*testcluster.Patience),
 		chromedp.NoSandbox, // root has none
-		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))...)
+		chromedp.Flag("no-proxy-server", true),
+		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))...)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
 	t.Cleanup(cancel)
@@ -106,7 +108,8 @@ func (b *tab) has(selector string) {
 func (b *tab) says(selector, words string) {
 	b.t.Helper()
 	testcluster.Eventually(b.t, selector+" says "+words, func() error {
-		text, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](fmt.Sprintf("document.querySelector(%q).innerText", selector)))
+		text, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](fmt.Sprintf("document.querySelector(%q).innerText",
+			selector)))
 		if err == nil && !strings.Contains(text, words) {
 			err = fmt.Errorf("it says %.1500s", text)
 		}
@@ -139,20 +142,23 @@ func TestPageInABrowser(t *testing.T) {
 	b.has(`[data-node=n2] [data-store=orders]`) // this node's view has followed
 
 	// Without JavaScript it is a page of the moment.
-	if _, err := chromedp.Call(b.ctx, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true}); err != nil {
+	if _, err := chromedp.Call(b.ctx, emulation.SetScriptExecutionDisabled,
+		emulation.SetScriptExecutionDisabledParams{Value: true}); err != nil {
 		t.Fatal(err)
 	}
 	b.do(chromedp.Navigate(at + "?q=order"))
 	b.says("#live", "Reload for news")
 	b.says("#found", "orders")
-	if _, err := chromedp.Call(b.ctx, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{}); err != nil {
+	if _, err := chromedp.Call(b.ctx, emulation.SetScriptExecutionDisabled,
+		emulation.SetScriptExecutionDisabledParams{}); err != nil {
 		t.Fatal(err)
 	}
 
 	b.do(chromedp.Navigate(at))
 	b.has("#live.on")
 	b.has("#state.well")
-	b.number("window.flights = 0, Element.prototype.animate = (old => function (...a) { window.flights++; return old.apply(this, a) })(Element.prototype.animate), 0")
+	b.number("window.flights = 0, Element.prototype.animate = (old => function (...a) { window.flights++; " +
+		"return old.apply(this, a) })(Element.prototype.animate), 0")
 	move("orders", "n3")
 	b.has(`[data-node=n3] [data-store=orders]`)
 	b.says("#moves tbody", "n2 → n3")

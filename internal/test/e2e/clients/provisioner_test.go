@@ -20,22 +20,28 @@ import (
 func TestProvisioner(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, must := e2e.StartGuarded(t, 3), e2e.Answered(t)
-		signup, rival := g.AddUser("signup", e2e.GrantOf(api.Provisioner, "tenant-*")), g.AddUser("rival", e2e.GrantOf(api.Provisioner, "shop-*"))
+		signup, rival := g.AddUser("signup", e2e.GrantOf(api.Provisioner, "tenant-*")),
+			g.AddUser("rival", e2e.GrantOf(api.Provisioner, "shop-*"))
 		other := client.New(g.Nodes[0].Connect(rival.Login()))
 		for i, node := range g.Nodes {
 			ctx, cl := e2e.Patiently(t), client.New(node.Connect(signup.Login()))
 			name := func(prefix string) string { return fmt.Sprint(prefix, i) }
 			must(g.Admin.ChangeStoresOnce(ctx, e2e.PutsOf(name("admins"), name("payroll"))))
 			for _, id := range []string{name("admins"), "rival." + name("r")} {
-				if res, err := cl.Submission(ctx, id); !errors.Is(err, api.ErrSubmissionNotFound) && !errors.Is(err, api.ErrBadName) {
+				if res, err := cl.Submission(ctx, id); !errors.Is(err, api.ErrSubmissionNotFound) &&
+					!errors.Is(err, api.ErrBadName) {
 					t.Errorf("the request %s of another user: %+v, %v", id, res, err)
 				}
 			}
 			if _, err := cl.ChangeStoresOnce(ctx, e2e.PutsOf("rival.r", "tenant-x")); !errors.Is(err, api.ErrBadName) {
 				t.Errorf("an id with another user's name: %v", err)
 			}
-			for _, outside := range []api.StoreChange{{Store: "outside", Put: &api.StorePut{}}, {Store: name("payroll"), Delete: true}} {
-				if _, err := cl.ChangeStores(ctx, api.StoreChange{Store: "tenant-x", Put: &api.StorePut{}}, outside); !errors.Is(err, api.ErrForbidden) {
+			for _, outside := range []api.StoreChange{
+				{Store: "outside", Put: &api.StorePut{}},
+				{Store: name("payroll"), Delete: true},
+			} {
+				if _, err := cl.ChangeStores(ctx, api.StoreChange{Store: "tenant-x", Put: &api.StorePut{}},
+					outside); !errors.Is(err, api.ErrForbidden) {
 					t.Errorf("a transaction with %s: %v", outside.Store, err)
 				}
 			}
@@ -48,15 +54,18 @@ func TestProvisioner(t *testing.T) {
 			txn := e2e.PutsOf(name("admins"), name("tenant-a"), name("tenant-b"))
 			first, err := cl.ChangeStoresOnce(ctx, txn)
 			must(first, err)
-			if again, err := cl.ChangeStoresOnce(ctx, txn); err != nil || again.Position != first.Position || again.RequestID != txn.RequestID {
+			if again, err := cl.ChangeStoresOnce(ctx, txn); err != nil || again.Position != first.Position ||
+				again.RequestID != txn.RequestID {
 				t.Errorf("sent again: %+v, %v; at first: %+v", again, err, first)
 			}
 			for id, asker := range map[string]*client.Client{txn.RequestID: cl, "signup." + txn.RequestID: g.Admin} {
-				if res, err := asker.Submission(ctx, id); err != nil || res.Position != first.Position || res.Submission != txn.RequestID {
+				if res, err := asker.Submission(ctx, id); err != nil || res.Position != first.Position ||
+					res.Submission != txn.RequestID {
 					t.Errorf("the transaction %s: %+v, %v", id, res, err)
 				}
 			}
-			if h, err := cl.StoreHistory(ctx, name("tenant-a"), api.ConfigHistoryRequest{}); err != nil || len(h.Changes) != 1 || h.Changes[0].RequestID != txn.RequestID {
+			if h, err := cl.StoreHistory(ctx, name("tenant-a"), api.ConfigHistoryRequest{}); err != nil ||
+				len(h.Changes) != 1 || h.Changes[0].RequestID != txn.RequestID {
 				t.Errorf("history: %+v, %v", h, err)
 			}
 
@@ -69,7 +78,8 @@ func TestProvisioner(t *testing.T) {
 				return err
 			})
 			must(g.Admin.ChangeStoresOnce(ctx, e2e.PutsOf(name("later"), name("payroll"))))
-			if _, err := cl.Store(name("tenant-a")).Append(ctx, "s", []api.NewEvent{{Type: "T"}}, client.Any); !errors.Is(err, api.ErrForbidden) {
+			if _, err := cl.Store(name("tenant-a")).Append(ctx, "s",
+				[]api.NewEvent{{Type: "T"}}, client.Any); !errors.Is(err, api.ErrForbidden) {
 				t.Errorf("an append: %v", err)
 			}
 		}
@@ -88,7 +98,8 @@ func TestProvisioner(t *testing.T) {
 			{"read tenant-a0", "--role reader", true},
 		} {
 			out, errs, code := g.Run(t, "", append(strings.Fields(c.args), "--creds", creds)...)
-			if (code != 0) != c.refused || !strings.Contains(out+errs, c.says) || strings.Contains(out+errs, "payroll") {
+			if (code != 0) != c.refused || !strings.Contains(out+errs, c.says) ||
+				strings.Contains(out+errs, "payroll") {
 				t.Errorf("%s: exit code %d, want %q\n%s%s", c.args, code, c.says, out, errs)
 			}
 		}
@@ -108,7 +119,8 @@ func TestUsersFollowTheirStores(t *testing.T) {
 			t.Helper()
 			replies, err := nc.SubscribeSync(nc.NewInbox())
 			must(replies, err)
-			must(nil, nc.PublishRequest("es.config.read.changes", replies.Subject, fmt.Appendf(nil, `{"after":%d,"wait_ms":%d}`, after, waitMS)))
+			must(nil, nc.PublishRequest("es.config.read.changes", replies.Subject,
+				fmt.Appendf(nil, `{"after":%d,"wait_ms":%d}`, after, waitMS)))
 			must(cl.Whoami(ctx))
 			meanwhile()
 			m, err := replies.NextMsg(testcluster.Patience)
@@ -131,7 +143,8 @@ func TestUsersFollowTheirStores(t *testing.T) {
 			t.Errorf("got %v", got)
 		}
 		if got := waitDuring(60_000, func() {
-			must(g.Admin.PutUser(ctx, "a", api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Reader, "a-*", "granted")}}))
+			must(g.Admin.PutUser(ctx, "a",
+				api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Reader, "a-*", "granted")}}))
 			g.CreateStore(g.Admin, "granted")
 		}); !slices.Equal(got, []string{"granted+0"}) {
 			t.Errorf("after a grant: got %v", got)
@@ -155,7 +168,8 @@ func TestUsersFollowTheirStores(t *testing.T) {
 		if !slices.Equal(watched, []string{"a-1", "a-2", "granted", "a-1"}) {
 			t.Errorf("watched %v", watched)
 		}
-		if _, err := cl.StoreChanges(ctx, api.ConfigChangesRequest{After: 1 << 40, WaitMS: 1}); !errors.Is(err, api.ErrPositionUnknown) {
+		if _, err := cl.StoreChanges(ctx, api.ConfigChangesRequest{After: 1 << 40, WaitMS: 1}); !errors.Is(err,
+			api.ErrPositionUnknown) {
 			t.Errorf("a position of another cluster: %v", err)
 		}
 	})
@@ -165,7 +179,8 @@ func TestUsersFollowTheirStores(t *testing.T) {
 func checkPagesOfUsers(ctx context.Context, t *testing.T, cl *client.Client) {
 	t.Helper()
 	for r, want := range map[api.UsersRequest]string{
-		{}: "u0 u1 u2 next ", {Limit: 2}: "u0 u1 next u1", {After: "u1", Limit: 1}: "u2 next ", {User: "u1"}: "u1 next ", {User: "u"}: "next ",
+		{}: "u0 u1 u2 next ", {Limit: 2}: "u0 u1 next u1", {After: "u1", Limit: 1}: "u2 next ",
+		{User: "u1"}: "u1 next ", {User: "u"}: "next ",
 	} {
 		res, err := cl.UsersPage(ctx, r)
 		e2e.Answered(t)(res, err)
@@ -187,17 +202,21 @@ func checkPagesOfUsers(ctx context.Context, t *testing.T, cl *client.Client) {
 func TestUsersBeyondOneMessage(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 1)
-		large := slices.Repeat([]api.Grant{e2e.GrantOf(api.Provisioner, slices.Repeat([]string{strings.Repeat("s", 64)}, 256)...)}, 56)
+		large := slices.Repeat([]api.Grant{
+			e2e.GrantOf(api.Provisioner, slices.Repeat([]string{strings.Repeat("s", 64)}, 256)...),
+		}, 56)
 		for i := range 10 {
 			if i == 3 {
 				checkPagesOfUsers(e2e.Patiently(t), t, g.Admin)
 			}
 			g.AddUser(fmt.Sprint("u", i), large...)
 		}
-		if page, err := g.Admin.UsersPage(e2e.Patiently(t), api.UsersRequest{}); err != nil || len(page.Users) != 8 || page.Next != "u7" {
+		if page, err := g.Admin.UsersPage(e2e.Patiently(t), api.UsersRequest{}); err != nil ||
+			len(page.Users) != 8 || page.Next != "u7" {
 			t.Fatalf("the first page does not end with u7: %v", err)
 		}
-		if all, err := g.Admin.Users(e2e.Patiently(t)); err != nil || len(all.Users) != 10 || all.Users[9].User != "u9" || !all.Required {
+		if all, err := g.Admin.Users(e2e.Patiently(t)); err != nil || len(all.Users) != 10 ||
+			all.Users[9].User != "u9" || !all.Required {
 			t.Errorf("not all 10 users are listed: %v", err)
 		}
 	})

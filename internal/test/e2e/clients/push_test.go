@@ -16,7 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// pushes: events are published to a subscription's deliver_subject while somebody listens, and whoever responds acknowledges.
+// pushes: events are published to a subscription's deliver_subject while somebody listens, and whoever
+// responds acknowledges.
 func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, node := range c.Nodes { // a leader and its followers route alike
 		name := "push-" + node.Name
@@ -29,10 +30,12 @@ func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			}
 			return got
 		}
-		if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.append."+stream, `{"events":[{"type":"T","data":0,"tags":["x"]},{"type":"T","data":1},{"type":"T","data":2},{"type":"T","data":3}]}`); failed != nil {
+		if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.append."+stream,
+			`{"events":[{"type":"T","data":0,"tags":["x"]},{"type":"T","data":1},{"type":"T","data":2},{"type":"T","data":3}]}`); failed != nil {
 			t.Fatal(failed)
 		}
-		sub.Create(`{"deliver_subject":"` + name + `","max_in_flight":2,"query":{"items":[{"stream_prefixes":["` + stream + `"]}]}}`)
+		sub.Create(`{"deliver_subject":"` + name +
+			`","max_in_flight":2,"query":{"items":[{"stream_prefixes":["` + stream + `"]}]}}`)
 		listen := node.Connect()
 		events, err := listen.SubscribeSync(name)
 		if err != nil {
@@ -54,7 +57,9 @@ func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			}
 		}
 		first, second := next(), next()
-		if string(first.Data) != "0" || first.Header.Get("ce-subject") != stream || first.Header.Get("ce-tags") != "x" || first.Header.Get("Quorate-Attempt") != "1" || string(second.Data) != "1" {
+		if string(first.Data) != "0" || first.Header.Get("ce-subject") != stream ||
+			first.Header.Get("ce-tags") != "x" || first.Header.Get("Quorate-Attempt") != "1" ||
+			string(second.Data) != "1" {
 			t.Errorf("%s: %+v %+v", name, first, second)
 		}
 		if got := info(); got.Acked != 0 {
@@ -100,17 +105,20 @@ func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		if err := listen.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.append."+stream, `{"events":[{"type":"T","data":4}]}`); failed != nil {
+		if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.append."+stream,
+			`{"events":[{"type":"T","data":4}]}`); failed != nil {
 			t.Fatal(failed)
 		}
 		if events, err = listen.SubscribeSync(name); err != nil {
 			t.Fatal(err)
 		}
 		later := next()
-		if m := later; string(m.Data) != "4" || m.Header.Get("Quorate-Attempt") != "1" && m.Header.Get("Quorate-Attempt") != "2" {
+		if m := later; string(m.Data) != "4" ||
+			m.Header.Get("Quorate-Attempt") != "1" && m.Header.Get("Quorate-Attempt") != "2" {
 			t.Errorf("%s: who comes later: %s %v", name, m.Data, m.Header)
 		}
-		if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.subscription.ack."+name+".x", ``); e2e.WantError(failed, api.ErrBadSubject) != nil {
+		if _, failed := e2e.Request[api.Reply](t, nc,
+			"es.orders.write.subscription.ack."+name+".x", ``); e2e.WantError(failed, api.ErrBadSubject) != nil {
 			t.Errorf("ack of no position: %v", failed)
 		}
 		// Who answers late for a subscription that was deleted does nothing to the one that has its name now.
@@ -119,7 +127,8 @@ func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		}
 		sub.Create(`{"deliver_subject":"` + name + `","query":{"items":[{"stream_prefixes":["` + stream + `"]}]}}`)
 		for _, text := range []string{`+ACK`, `-NAK`, `+WPI`} {
-			if _, failed := e2e.Request[api.Reply](t, listen, later.Reply, text); e2e.WantError(failed, api.ErrSubscriptionNotFound) != nil {
+			if _, failed := e2e.Request[api.Reply](t, listen, later.Reply, text); e2e.WantError(failed,
+				api.ErrSubscriptionNotFound) != nil {
 				t.Errorf("%s: %s for the subscription before: %v", name, text, failed)
 			}
 		}
@@ -135,7 +144,8 @@ func TestStockConsumers(t *testing.T) {
 	c.CreateStore(cl, "orders")
 	nc := c.Connect()
 	for i := range 3 {
-		if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.append.s", fmt.Sprintf(`{"events":[{"type":"T","data":"event %d"}]}`, i)); failed != nil {
+		if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.append.s",
+			fmt.Sprintf(`{"events":[{"type":"T","data":"event %d"}]}`, i)); failed != nil {
 			t.Fatal(failed)
 		}
 	}
@@ -230,7 +240,8 @@ func TestPushOverLeaders(t *testing.T) {
 		var info *api.SubscriptionResponse
 		testcluster.Eventually(t, "everything is acknowledged", func() error {
 			var failed *api.Error
-			if info, failed = e2e.Request[api.SubscriptionResponse](t, nc, "es.orders.read.subscription.work", ``); failed != nil || info.Lag > 0 {
+			if info, failed = e2e.Request[api.SubscriptionResponse](t, nc,
+				"es.orders.read.subscription.work", ``); failed != nil || info.Lag > 0 {
 				return fmt.Errorf("%v %+v", failed, info)
 			}
 			return nil

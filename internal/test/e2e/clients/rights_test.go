@@ -20,7 +20,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestRightsThatGrow: a user who gets another role keeps its connections, with the requests that are under way there, and hears more on them at once. Rights that shrink end them.
+// TestRightsThatGrow: a user who gets another role keeps its connections, with the requests that are under way there,
+// and hears more on them at once. Rights that shrink end them.
 func TestRightsThatGrow(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 1)
@@ -29,7 +30,8 @@ func TestRightsThatGrow(t *testing.T) {
 		reader := func(stores ...string) api.Grant { return api.Grant{Role: api.Reader, Stores: stores} }
 		shop := g.AddUser("shop", reader("orders"))
 		lost := make(chan struct{}, 10)
-		nc := g.Nodes[0].Connect(shop.Login(), nats.DisconnectErrHandler(func(*nats.Conn, error) { lost <- struct{}{} }))
+		nc := g.Nodes[0].Connect(shop.Login(),
+			nats.DisconnectErrHandler(func(*nats.Conn, error) { lost <- struct{}{} }))
 		answers := make(chan error, 10)
 		for range cap(answers) {
 			go func() { // ends with the answer
@@ -42,7 +44,8 @@ func TestRightsThatGrow(t *testing.T) {
 		}
 		put := func(grants ...api.Grant) {
 			t.Helper()
-			if _, err := g.Admin.PutUser(t.Context(), "shop", api.UserPutRequest{Keys: []string{shop.Key}, Grants: grants}); err != nil {
+			if _, err := g.Admin.PutUser(t.Context(), "shop",
+				api.UserPutRequest{Keys: []string{shop.Key}, Grants: grants}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -112,7 +115,8 @@ func TestStoresComeWhileUsersWork(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
 		g.CreateStore(g.Admin, "orders")
-		shop := g.AddUser("shop", api.Grant{Role: api.Reader, Stores: []string{"*"}}, api.Grant{Role: api.Writer, Stores: []string{"orders", "tenant-*"}})
+		shop := g.AddUser("shop", api.Grant{Role: api.Reader, Stores: []string{"*"}},
+			api.Grant{Role: api.Writer, Stores: []string{"orders", "tenant-*"}})
 		var busy sync.WaitGroup
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -120,12 +124,14 @@ func TestStoresComeWhileUsersWork(t *testing.T) {
 		var ids, unsent atomic.Int64
 		dialer := new(recordingDialer)
 		for i := range 12 {
-			nc := g.Nodes[i%3].Connect(shop.Login(), nats.SetCustomDialer(dialer), nats.MaxReconnects(-1), nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }))
+			nc := g.Nodes[i%3].Connect(shop.Login(), nats.SetCustomDialer(dialer), nats.MaxReconnects(-1),
+				nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }))
 			for range 3 {
 				busy.Go(func() {
 					for ctx.Err() == nil {
 						id := fmt.Sprint("request-", ids.Add(1))
-						_, err := nc.Request(fmt.Sprint("es.orders.write.append.s", i), fmt.Appendf(nil, `{"events":[{"id":%q,"type":"T"}]}`, id), e2e.RequestTimeout)
+						_, err := nc.Request(fmt.Sprint("es.orders.write.append.s", i),
+							fmt.Appendf(nil, `{"events":[{"id":%q,"type":"T"}]}`, id), e2e.RequestTimeout)
 						switch _, sent := dialer.sent.LoadAndDelete(id); {
 						case sent && err != nil:
 							t.Errorf("%s was sent, and has no answer: %v", id, err)
@@ -157,9 +163,12 @@ func TestStoresComeWhileUsersWork(t *testing.T) {
 }
 
 // ears listens as a program does that keeps a subscription which was refused: it has it again on its next connection.
-func ears(t *testing.T, connect func(...nats.Option) *nats.Conn, subject string, options ...nats.Option) *nats.Subscription {
+func ears(
+	t *testing.T, connect func(...nats.Option) *nats.Conn, subject string, options ...nats.Option,
+) *nats.Subscription {
 	t.Helper()
-	nc := connect(append(options, nats.MaxReconnects(-1), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))...)
+	nc := connect(append(options, nats.MaxReconnects(-1),
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))...)
 	sub, err := nc.SubscribeSync(subject)
 	if err == nil {
 		err = nc.Flush()
@@ -170,7 +179,8 @@ func ears(t *testing.T, connect func(...nats.Option) *nats.Conn, subject string,
 	return sub
 }
 
-// TestListenersBeforeTheStore: who subscribes to a store's events before the store is there hears them, also behind a server that is a leaf of the cluster.
+// TestListenersBeforeTheStore: who subscribes to a store's events before the store is there hears them, also behind a
+// server that is a leaf of the cluster.
 func TestListenersBeforeTheStore(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		boss, port := e2e.NewIdentity(t), testcluster.FreePorts(t, 1)[0]
@@ -210,8 +220,8 @@ func TestListenersBeforeTheStore(t *testing.T) {
 	})
 }
 
-// TestListenerOfAllStores: a role for all stores is enough to hear them all with one subscription. It tells nothing of the configuration, and two tenants hear nothing of each other with the same
-// one, whatever roles they get later.
+// TestListenerOfAllStores: a role for all stores is enough to hear them all with one subscription. It tells nothing of
+// the configuration, and two tenants hear nothing of each other with the same one, whatever roles they get later.
 func TestListenerOfAllStores(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 1)
@@ -219,17 +229,27 @@ func TestListenerOfAllStores(t *testing.T) {
 			g.CreateStore(g.Admin, store)
 		}
 		reader := func(stores ...string) api.Grant { return api.Grant{Role: api.Reader, Stores: stores} }
-		users := map[string]e2e.Identity{"alice": g.AddUser("alice", reader("alice-*")), "bob": g.AddUser("bob", reader("bob-*")), "lake": g.AddUser("lake", reader("*"))}
+		users := map[string]e2e.Identity{
+			"alice": g.AddUser("alice", reader("alice-*")),
+			"bob":   g.AddUser("bob", reader("bob-*")),
+			"lake":  g.AddUser("lake", reader("*")),
+		}
 		subs := map[string][]*nats.Subscription{}
 		for name, i := range users {
-			for _, subject := range []string{"es.*.event.>", "es.config.event.>", "es.cluster.event.>", "es.alice-1.event.>", "es.bob-1.event.>", "es.alice-2.event.>", ">"} {
+			for _, subject := range []string{
+				"es.*.event.>", "es.config.event.>", "es.cluster.event.>", "es.alice-1.event.>",
+				"es.bob-1.event.>", "es.alice-2.event.>", ">",
+			} {
 				subs[name] = append(subs[name], ears(t, g.Nodes[0].Connect, subject, i.Login()))
 			}
 		}
 		// What the user may hear grows, while its connections are open.
 		ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
 		defer cancel()
-		if _, err := g.Admin.PutUser(ctx, "lake", api.UserPutRequest{Keys: []string{users["lake"].Key}, Grants: []api.Grant{reader("*"), {Role: api.Consumer, Stores: []string{"*"}}}}); err != nil {
+		if _, err := g.Admin.PutUser(ctx, "lake", api.UserPutRequest{
+			Keys:   []string{users["lake"].Key},
+			Grants: []api.Grant{reader("*"), {Role: api.Consumer, Stores: []string{"*"}}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		g.CreateStore(g.Admin, "alice-2") // which the configuration tells
@@ -254,7 +274,8 @@ func TestListenerOfAllStores(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					if !strings.HasPrefix(m.Subject, may[name]) || strings.HasPrefix(m.Subject, "es.config.") || strings.HasPrefix(m.Subject, "es.cluster.") {
+					if !strings.HasPrefix(m.Subject, may[name]) || strings.HasPrefix(m.Subject, "es.config.") ||
+						strings.HasPrefix(m.Subject, "es.cluster.") {
 						t.Errorf("%s hears %s", name, m.Subject)
 					}
 				}
@@ -272,7 +293,8 @@ func TestCommandsOfAUser(t *testing.T) {
 	server := "--server=" + g.Nodes[0].URL()
 	quorateIn(t, t.TempDir(), "append", "orders", "a", "T", "1", server, creds)
 	for _, consistency := range []string{"linearizable", "local"} {
-		if out := quorateIn(t, t.TempDir(), "read", "orders", "a", "--consistency", consistency, server, creds); !strings.Contains(out, "a@0") {
+		if out := quorateIn(t, t.TempDir(), "read", "orders", "a",
+			"--consistency", consistency, server, creds); !strings.Contains(out, "a@0") {
 			t.Errorf("a %s read says %q", consistency, out)
 		}
 	}

@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestServiceStats: `nats micro stats` counts requests, errors and the time until they are answered (NATS' ADR-32, "STATS").
+// TestServiceStats: `nats micro stats` counts requests, errors and the time until they are answered
+// (NATS' ADR-32, "STATS").
 func TestServiceStats(t *testing.T) {
 	t.Parallel()
 	const wait = 200 * time.Millisecond
@@ -43,11 +44,14 @@ func TestServiceStats(t *testing.T) {
 		"read-near": {2, 1, "404:" + api.ErrStreamNotFound.Name, wait},
 	} {
 		b, a := before[name], after[name]
-		if a.NumRequests-b.NumRequests != want.requests || a.NumErrors-b.NumErrors != want.errors || !strings.HasPrefix(a.LastError, want.last) {
+		if a.NumRequests-b.NumRequests != want.requests || a.NumErrors-b.NumErrors != want.errors ||
+			!strings.HasPrefix(a.LastError, want.last) {
 			t.Errorf("%s: before %+v\nafter %+v", name, b, a)
 		}
-		if took := a.ProcessingTime - b.ProcessingTime; took <= want.took || a.AverageProcessingTime != a.ProcessingTime/time.Duration(a.NumRequests) {
-			t.Errorf("%s: %v were added, and the average is %v of %d", name, took, a.AverageProcessingTime, a.NumRequests)
+		if took := a.ProcessingTime - b.ProcessingTime; took <= want.took ||
+			a.AverageProcessingTime != a.ProcessingTime/time.Duration(a.NumRequests) {
+			t.Errorf("%s: %v were added, and the average is %v of %d",
+				name, took, a.AverageProcessingTime, a.NumRequests)
 		}
 	}
 }

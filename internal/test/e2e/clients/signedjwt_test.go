@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/test/e2e"
 )
 
-// TestUsersOfAnAccount: whoever has credentials that a known account key has signed is that user, as long as they hold, and unless they limit their owner.
+// TestUsersOfAnAccount: whoever has credentials that a known account key has signed is that user, as long as they hold,
+// and unless they limit their owner.
 func TestUsersOfAnAccount(t *testing.T) {
 	t.Parallel()
 	g := e2e.StartGuarded(t, 1)
@@ -26,7 +27,8 @@ func TestUsersOfAnAccount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	quorateIn(t, t.TempDir(), "auth", "add", "team", "--role", "writer", "--store", "orders", "--account-key", account, "--server="+g.Nodes[0].URL(), "--creds="+e2e.CredsOf(t, g.Boss))
+	quorateIn(t, t.TempDir(), "auth", "add", "team", "--role", "writer", "--store", "orders", "--account-key", account,
+		"--server="+g.Nodes[0].URL(), "--creds="+e2e.CredsOf(t, g.Boss))
 	other, err := nkeys.CreateAccount()
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +45,10 @@ func TestUsersOfAnAccount(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return []nats.Option{nats.UserJWT(func() (string, error) { return token, nil }, user.Pair.Sign), nats.NoReconnect(), nats.Timeout(e2e.RequestTimeout)}
+		return []nats.Option{
+			nats.UserJWT(func() (string, error) { return token, nil }, user.Pair.Sign),
+			nats.NoReconnect(), nats.Timeout(e2e.RequestTimeout),
+		}
 	}
 	for name, change := range map[string]func(*jwt.UserClaims){
 		"expired":       func(c *jwt.UserClaims) { c.Expires = time.Now().Add(-time.Minute).Unix() },
@@ -54,7 +59,8 @@ func TestUsersOfAnAccount(t *testing.T) {
 		"source":        func(c *jwt.UserClaims) { c.Src.Add("192.0.2.0/24") },
 		"scoped":        func(c *jwt.UserClaims) { c.SetScoped(true) },
 	} {
-		if nc, err := nats.Connect(g.Nodes[0].URL(), signed(signer, change)...); !errors.Is(err, nats.ErrAuthorization) {
+		if nc, err := nats.Connect(g.Nodes[0].URL(),
+			signed(signer, change)...); !errors.Is(err, nats.ErrAuthorization) {
 			nc.Close()
 			t.Errorf("%s: got %v, want a refusal", name, err)
 		}

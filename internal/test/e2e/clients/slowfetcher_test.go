@@ -76,7 +76,8 @@ func TestFetchesOfAStalledClient(t *testing.T) {
 		if _, err := sent.NextMsg(testcluster.Patience); err != nil {
 			t.Fatal(err)
 		}
-		next, failed := e2e.Request[api.SubscriptionFetchResponse](t, other, subject, one) // fetches are served in order
+		// fetches are served in order
+		next, failed := e2e.Request[api.SubscriptionFetchResponse](t, other, subject, one)
 		if failed != nil || len(next.Events) != 1 {
 			t.Fatalf("another client gets no event: %v", failed)
 		}

@@ -14,7 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// streamLifecycle: streams are truncated, deleted, brought back, bounded and deleted forever, and every kind of read agrees at every node.
+// streamLifecycle: streams are truncated, deleted, brought back, bounded and deleted forever, and every kind of read
+// agrees at every node.
 func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, row := range []struct {
 		name, subject, payload string
@@ -23,16 +24,19 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		{"delete what is not there", "es.orders.write.delete.life-none", ``, api.ErrStreamNotFound},
 		{"truncate what is not there", "es.orders.write.truncate.life-none", `{"before":1}`, api.ErrStreamNotFound},
 		{"metadata of what is not there", "es.orders.read.metadata.life-none", ``, api.ErrStreamNotFound},
-		{"delete that must not exist", "es.orders.write.delete.life-none", `{"expected_version":-1}`, api.ErrBadRequest},
+		{"delete that must not exist", "es.orders.write.delete.life-none",
+			`{"expected_version":-1}`, api.ErrBadRequest},
 		{"bad version", "es.orders.write.metadata.life-none", `{"expected_version":-3}`, api.ErrBadRequest},
 		{"unknown field", "es.orders.write.truncate.life-none", `{"befroe":1}`, api.ErrBadRequest},
 		{"custom no object", "es.orders.write.metadata.life-none", `{"custom":[1]}`, api.ErrBadRequest},
-		{"custom too large", "es.orders.write.metadata.life-none", fmt.Sprintf(`{"custom":{"a":%q}}`, strings.Repeat("x", api.MaxStreamMetadata)), api.ErrTooLarge},
+		{"custom too large", "es.orders.write.metadata.life-none",
+			fmt.Sprintf(`{"custom":{"a":%q}}`, strings.Repeat("x", api.MaxStreamMetadata)), api.ErrTooLarge},
 		{"max_age too large", "es.orders.write.metadata.life-none", `{"max_age":99999999999}`, api.ErrBadRequest},
 		{"no stream", "es.orders.write.delete", ``, api.ErrBadName},
 		{"no stream to read", "es.orders.read.metadata", ``, api.ErrBadName},
 	} {
-		if _, failed := e2e.Request[api.Reply](t, nc, row.subject, row.payload); e2e.WantError(failed, row.want) != nil {
+		if _, failed := e2e.Request[api.Reply](t, nc,
+			row.subject, row.payload); e2e.WantError(failed, row.want) != nil {
 			t.Errorf("%s: %v", row.name, e2e.WantError(failed, row.want))
 		}
 	}
@@ -53,7 +57,8 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		}
 		return failed
 	}
-	// everywhere reads at all nodes, by stream, by query and by name; ids are those of the events that must be there. A nil slice: the stream is not there.
+	// everywhere reads at all nodes, by stream, by query and by name; ids are those of the events that must be there.
+	// A nil slice: the stream is not there.
 	everywhere := func(stream string, ids ...string) {
 		t.Helper()
 		want := fmt.Sprint(ids)
@@ -61,16 +66,20 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			at := node.Connect()
 			read, failed := e2e.Request[api.ReadResponse](t, at, "es.orders.read.stream."+stream, ``)
 			back, _ := e2e.Request[api.ReadResponse](t, at, "es.orders.read.stream."+stream, `{"backward":true}`)
-			if (ids == nil) != errors.Is(failed, api.ErrStreamNotFound) || ids != nil && (failed != nil || IDsOf(read.Events, false) != want || IDsOf(back.Events, true) != want) {
-				t.Errorf("%s: %s is %v %s, backward %s; want %s", node.Name, stream, failed, IDsOf(read.Events, false), IDsOf(back.Events, true), want)
+			if (ids == nil) != errors.Is(failed, api.ErrStreamNotFound) ||
+				ids != nil && (failed != nil || IDsOf(read.Events, false) != want || IDsOf(back.Events, true) != want) {
+				t.Errorf("%s: %s is %v %s, backward %s; want %s",
+					node.Name, stream, failed, IDsOf(read.Events, false), IDsOf(back.Events, true), want)
 			}
-			found, failed := e2e.Request[api.ReadResponse](t, at, "es.orders.read.query", fmt.Sprintf(`{"query":{"items":[{"tags":["life"],"stream_prefixes":[%q]}]}}`, stream))
+			found, failed := e2e.Request[api.ReadResponse](t, at, "es.orders.read.query",
+				fmt.Sprintf(`{"query":{"items":[{"tags":["life"],"stream_prefixes":[%q]}]}}`, stream))
 			if failed != nil || IDsOf(found.Events, false) != want {
 				t.Errorf("%s: the query found %v %s, want %s", node.Name, failed, IDsOf(found.Events, false), want)
 			}
 			list, failed := e2e.Request[api.StreamsResponse](t, at, "es.orders.read.streams",
 				fmt.Sprintf(`{"prefix":%q}`, stream))
-			if failed != nil || (len(list.Streams) == 1) != (ids != nil) || ids != nil && list.Streams[0].Events != uint64(len(ids)) {
+			if failed != nil || (len(list.Streams) == 1) != (ids != nil) ||
+				ids != nil && list.Streams[0].Events != uint64(len(ids)) {
 				t.Errorf("%s: listed are %v %+v, want %d events", node.Name, failed, list.Streams, len(ids))
 			}
 		}
@@ -85,18 +94,21 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 
 	const s = "life-1"
 	must("es.orders.write.append."+s, appendTo(s, -1, "l0", "l1", "l2", "l3"))
-	if r := must("es.orders.write.truncate."+s, `{"before":2,"expected_version":3}`); !r.Changed || r.FirstVersion != 2 || r.Version != 3 || r.Type != api.TypeStreamState || r.Store != "orders" || r.Stream != s {
+	if r := must("es.orders.write.truncate."+s, `{"before":2,"expected_version":3}`); !r.Changed ||
+		r.FirstVersion != 2 || r.Version != 3 || r.Type != api.TypeStreamState || r.Store != "orders" || r.Stream != s {
 		t.Errorf("truncate: %+v", r)
 	}
 	if r := must("es.orders.write.truncate."+s, `{"before":2,"expected_version":3}`); r.Changed {
 		t.Errorf("the same again: %+v", r)
 	}
 	everywhere(s, "l2", "l3")
-	if e := refused("es.orders.write.truncate."+s, `{"before":5}`, api.ErrWrongVersion); e.ActualVersion == nil || *e.ActualVersion != 3 {
+	if e := refused("es.orders.write.truncate."+s, `{"before":5}`, api.ErrWrongVersion); e.ActualVersion == nil ||
+		*e.ActualVersion != 3 {
 		t.Errorf("truncate behind the end: %+v", e)
 	}
 	must("es.orders.write.snapshot."+s, `{"version":3,"data":1}`)
-	if r := must("es.orders.write.delete."+s, `{"expected_version":3}`); !r.Changed || !r.Deleted || r.FirstVersion != 4 {
+	if r := must("es.orders.write.delete."+s, `{"expected_version":3}`); !r.Changed ||
+		!r.Deleted || r.FirstVersion != 4 {
 		t.Errorf("delete: %+v", r)
 	}
 	everywhere(s)
@@ -107,17 +119,20 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	must("es.orders.write.delete."+s, `{"expected_version":4}`)
 	must("es.orders.write.append."+s, appendTo(s, -1, "l5", "l6"))
 	everywhere(s, "l5", "l6")
-	if r, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append."+s, appendTo(s, -1, "l0", "l1", "l2", "l3")); failed != nil || !r.Duplicate || r.Version != 3 {
+	if r, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append."+s,
+		appendTo(s, -1, "l0", "l1", "l2", "l3")); failed != nil || !r.Duplicate || r.Version != 3 {
 		t.Errorf("a retry of what is gone: %v %+v", failed, r)
 	}
-	if r := must("es.orders.write.metadata."+s, `{"max_count":2,"custom":{"owner": "me"}}`); !r.Changed || r.MaxCount != 2 || string(r.Custom) != `{"owner":"me"}` || r.FirstVersion != 5 {
+	if r := must("es.orders.write.metadata."+s, `{"max_count":2,"custom":{"owner": "me"}}`); !r.Changed ||
+		r.MaxCount != 2 || string(r.Custom) != `{"owner":"me"}` || r.FirstVersion != 5 {
 		t.Errorf("metadata: %+v", r)
 	}
 	must("es.orders.write.append."+s, appendTo(s, 6, "l7"))
 	everywhere(s, "l6", "l7")
 	for _, node := range c.Nodes {
 		r, failed := e2e.Request[api.StreamStateResponse](t, node.Connect(), "es.orders.read.metadata."+s, ``)
-		if failed != nil || r.FirstVersion != 6 || r.Version != 7 || r.MaxCount != 2 || string(r.Custom) != `{"owner":"me"}` || r.Applied == 0 {
+		if failed != nil || r.FirstVersion != 6 || r.Version != 7 || r.MaxCount != 2 ||
+			string(r.Custom) != `{"owner":"me"}` || r.Applied == 0 {
 			t.Errorf("%s: the state: %v %+v", node.Name, failed, r)
 		}
 	}
@@ -128,7 +143,8 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if e := refused("es.orders.write.append."+s, appendTo(s, -2, "l8"), api.ErrStreamDeleted); e.Code != 410 {
 		t.Errorf("an append after a hard delete: %+v", e)
 	}
-	refused("es.orders.write.append", fmt.Sprintf(`{"events":[{"stream":"life-2","type":"A"},{"stream":%q,"type":"A"}]}`, s), api.ErrStreamDeleted)
+	refused("es.orders.write.append",
+		fmt.Sprintf(`{"events":[{"stream":"life-2","type":"A"},{"stream":%q,"type":"A"}]}`, s), api.ErrStreamDeleted)
 	refused("es.orders.write.metadata."+s, `{"max_count":2}`, api.ErrStreamDeleted)
 
 	// Events that grow too old vanish by themselves.

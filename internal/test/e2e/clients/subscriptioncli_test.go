@@ -31,8 +31,18 @@ func TestSubscriptionCommands(t *testing.T) {
 			code           int
 			stdout, stderr string // must be contained
 		}{
-			{args: []string{"create", "orders", "mail", "--type", "Placed", "--max-attempts", "2", "--description", "letters"}, stdout: "subscription mail is created; it begins after position 0, with a lag of 3"},
-			{args: []string{"create", "orders", "mail", "--type", "Placed", "--max-attempts", "2", "--description", "letters"}, stdout: "was there already"},
+			{
+				args: []string{
+					"create", "orders", "mail", "--type", "Placed", "--max-attempts", "2", "--description", "letters",
+				},
+				stdout: "subscription mail is created; it begins after position 0, with a lag of 3",
+			},
+			{
+				args: []string{
+					"create", "orders", "mail", "--type", "Placed", "--max-attempts", "2", "--description", "letters",
+				},
+				stdout: "was there already",
+			},
 			{args: []string{"create", "orders", "mail"}, code: 1, stderr: "subscription_exists:"},
 			{args: []string{"create", "orders", "x", "--type", "T", "--query", "{}"}, code: 2, stderr: "--query"},
 			{args: []string{"create", "orders", "x", "--query", "{]"}, code: 2, stderr: "--query"},
@@ -42,7 +52,10 @@ func TestSubscriptionCommands(t *testing.T) {
 			{args: []string{"info", "orders", "mail"}, stdout: "in flight        1 of 1000"},
 			{args: []string{"nack", "orders", "mail", "1"}, stdout: "1 rejected; the cursor is at 0"},
 			{args: []string{"fetch", "orders", "mail", "--limit", "1"}, stdout: "attempt 2:"},
-			{args: []string{"nack", "orders", "mail", "1", "--reason", "no paper"}, stdout: "1 rejected; the cursor is at 2"},
+			{
+				args:   []string{"nack", "orders", "mail", "1", "--reason", "no paper"},
+				stdout: "1 rejected; the cursor is at 2",
+			},
 			{args: []string{"parked", "orders", "mail"}, stdout: "no paper"},
 			{args: []string{"replay", "orders", "mail"}, stdout: "1 to be delivered again"},
 			{args: []string{"fetch", "orders", "mail", "--ack"}, stdout: "o-3@0  Placed  3"},
@@ -60,25 +73,29 @@ func TestSubscriptionCommands(t *testing.T) {
 			var code int
 			testcluster.Eventually(t, "the command says "+r.stdout, func() error {
 				stdout, stderr, code = e2e.Quorate(t, c, "", append([]string{"subscription"}, r.args...)...)
-				if r.args[0] == "info" && code == 0 && !strings.Contains(stdout, r.stdout) { // a fetch is answered before it is counted
+				// a fetch is answered before it is counted
+				if r.args[0] == "info" && code == 0 && !strings.Contains(stdout, r.stdout) {
 					return fmt.Errorf("it says %q", stdout)
 				}
 				return nil
 			})
 			if code != r.code || !strings.Contains(stdout, r.stdout) || !strings.Contains(stderr, r.stderr) {
-				t.Errorf("quorate subscription %s: exit code %d, wanted %d\nstdout %q\n  wanted %q\nstderr %q\n  wanted %q", strings.Join(r.args, " "), code, r.code, stdout, r.stdout, stderr, r.stderr)
+				t.Errorf("quorate subscription %s: exit code %d, wanted %d\nstdout %q\n  wanted %q\nstderr %q\n"+
+					"  wanted %q", strings.Join(r.args, " "), code, r.code, stdout, r.stdout, stderr, r.stderr)
 			}
 		}
 		stdout, _, _ := e2e.Quorate(t, c, "", "subscription", "create", "orders", "all", "--json")
 		var res api.SubscriptionCreateResponse
-		if err := json.Unmarshal([]byte(stdout), &res); err != nil || !res.Created || res.Lag != 3 || res.Type != api.TypeSubscriptionCreate {
+		if err := json.Unmarshal([]byte(stdout), &res); err != nil || !res.Created || res.Lag != 3 ||
+			res.Type != api.TypeSubscriptionCreate {
 			t.Errorf("create --json: %v, %s", err, stdout)
 		}
 	})
 }
 
-// TestSubscriptionUnknown: the leader dies after it has deleted a subscription, nobody can tell any more, and somebody creates one of that name. A second try would delete that one, so
-// it is not made, and the command says that the outcome is unknown, as of any write that was not answered.
+// TestSubscriptionUnknown: the leader dies after it has deleted a subscription, nobody can tell any more, and somebody
+// creates one of that name. A second try would delete that one, so it is not made, and the command says that the
+// outcome is unknown, as of any write that was not answered.
 func TestSubscriptionUnknown(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -86,7 +103,9 @@ func TestSubscriptionUnknown(t *testing.T) {
 	e2e.Quorate(t, c, "", "subscription", "create", "orders", "mail")
 	nc := c.Connect()
 	pass := func(m *nats.Msg) *nats.Msg {
-		res, err := nc.RequestMsg(&nats.Msg{Subject: "es." + strings.TrimPrefix(m.Subject, "lossy."), Data: m.Data, Header: m.Header}, e2e.RequestTimeout)
+		res, err := nc.RequestMsg(&nats.Msg{
+			Subject: "es." + strings.TrimPrefix(m.Subject, "lossy."), Data: m.Data, Header: m.Header,
+		}, e2e.RequestTimeout)
 		if err != nil {
 			t.Error(err)
 			return nil
@@ -113,7 +132,10 @@ func TestSubscriptionUnknown(t *testing.T) {
 				return
 			case "lossy.orders.write.subscription.delete.mail":
 				pass(m)
-				pass(&nats.Msg{Subject: "lossy.orders.write.subscription.create.mail", Data: []byte(`{"description":"of somebody else"}`)})
+				pass(&nats.Msg{
+					Subject: "lossy.orders.write.subscription.create.mail",
+					Data:    []byte(`{"description":"of somebody else"}`),
+				})
 			}
 			m.Respond(unknown)
 		},
@@ -134,7 +156,8 @@ func TestSubscriptionUnknown(t *testing.T) {
 			t.Errorf("%s: sent %d times, exit code %d, %s%s", verb, n, code, stdout, stderr)
 		}
 	}
-	if list, _, _ := e2e.Quorate(t, c, "", "subscription", "list", "orders"); !strings.Contains(list, "of somebody else") {
+	if list, _, _ := e2e.Quorate(t, c, "",
+		"subscription", "list", "orders"); !strings.Contains(list, "of somebody else") {
 		t.Errorf("there are\n%s", list)
 	}
 	var errs bytes.Buffer

@@ -17,7 +17,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestCatchUp: a reader that begins anywhere sees every position behind it once and in order, from history into what is written meanwhile, also while leaders die.
+// TestCatchUp: a reader that begins anywhere sees every position behind it once and in order, from history into what is
+// written meanwhile, also while leaders die.
 func TestCatchUp(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -41,7 +42,8 @@ func TestCatchUp(t *testing.T) {
 			reached[i] = after
 			reader := c.Client()
 			wg.Go(func() { // ends with read
-				for e, err := range reader.Store("orders").ReadAll(read, client.ReadOptions{From: after, Follow: true, Consistency: api.Local}) {
+				for e, err := range reader.Store("orders").ReadAll(read,
+					client.ReadOptions{From: after, Follow: true, Consistency: api.Local}) {
 					if read.Err() != nil {
 						return
 					}
@@ -83,7 +85,8 @@ func TestCatchUp(t *testing.T) {
 	})
 }
 
-// TestPausedLeaderDeliversNothingOld: a leader that was paused, and does not know yet that another one took over, must not deliver what was acknowledged there.
+// TestPausedLeaderDeliversNothingOld: a leader that was paused, and does not know yet that another one took over, must
+// not deliver what was acknowledged there.
 func TestPausedLeaderDeliversNothingOld(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -103,7 +106,8 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 	old := c.Node(c.Leader(cl, store).Leader)
 	atOld := old.Connect()
 	for i := range events {
-		if _, failed := e2e.Request[api.Reply](t, atOld, "es."+store+".write.append.s", fmt.Sprintf(`{"events":[{"type":"T","data":%d}]}`, i)); failed != nil {
+		if _, failed := e2e.Request[api.Reply](t, atOld, "es."+store+".write.append.s",
+			fmt.Sprintf(`{"events":[{"type":"T","data":%d}]}`, i)); failed != nil {
 			t.Fatal(failed)
 		}
 	}
@@ -126,7 +130,8 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 		k := &consumers{}
 		if !k.ask(rest, sub.Subject("fetch"), `{"limit":100}`, &page) || len(page.Events) == 0 {
 			var info api.SubscriptionResponse // the last ack may have been carried out without an answer
-			if k.refused == 0 && k.ask(rest, "es."+store+".read.subscription."+sub.Name, ``, &info) && info.Cursor >= events {
+			if k.refused == 0 && k.ask(rest, "es."+store+".read.subscription."+sub.Name, ``, &info) &&
+				info.Cursor >= events {
 				return nil
 			}
 			return fmt.Errorf("%d are acknowledged", acked)
@@ -159,7 +164,8 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 	for came := 0; came < fetches; came++ {
 		select {
 		case m := <-answers:
-			if len(m.Data) == 0 && m.Header.Get("Status") == "503" { // no responders: the server meant it for a node whose route it just found broken
+			// no responders: the server meant it for a node whose route it just found broken
+			if len(m.Data) == 0 && m.Header.Get("Status") == "503" {
 				continue
 			}
 			answered++
@@ -177,8 +183,9 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 	return answered
 }
 
-// TestWaitingFetches: a fetch that waits is not lost when leadership moves, and does not keep a node from stopping. It is answered, or goes on waiting at the new
-// leader when a node that stood in for the old one has it; then the next event comes to it.
+// TestWaitingFetches: a fetch that waits is not lost when leadership moves, and does not keep a node from stopping.
+// It is answered, or goes on waiting at the new leader when a node that stood in for the old one has it; then the
+// next event comes to it.
 func TestWaitingFetches(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -198,10 +205,12 @@ func TestWaitingFetches(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var at *testcluster.Node // the leader: only it knows of fetches, and what other nodes believe to be the leader may be a moment old
+			// the leader: only it knows of fetches, and what other nodes believe to be the leader may be a moment old
+			var at *testcluster.Node
 			testcluster.Eventually(t, "the fetch waits", func() error {
 				for _, node := range c.Nodes {
-					info, failed := e2e.Request[api.SubscriptionResponse](t, node.Connect(), "es.orders.read.subscription."+sub.Name, `{"consistency":"local"}`)
+					info, failed := e2e.Request[api.SubscriptionResponse](t, node.Connect(),
+						"es.orders.read.subscription."+sub.Name, `{"consistency":"local"}`)
 					if failed == nil && info.Waiting != nil && *info.Waiting == 1 {
 						at = node
 						return nil
@@ -223,7 +232,8 @@ func TestWaitingFetches(t *testing.T) {
 					t.Errorf("the node stopped with %d after %v", code, time.Since(begun))
 				}
 			}
-			if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.s", `{"events":[{"type":"A"}]}`); failed != nil {
+			if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.s",
+				`{"events":[{"type":"A"}]}`); failed != nil {
 				t.Errorf("an append after the change of leader: %v", failed)
 			}
 			select {

@@ -14,7 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// subscriptions: what a subscription's requests answer and refuse, and an event's way from delivery to acknowledged or parked and back.
+// subscriptions: what a subscription's requests answer and refuse, and an event's way from delivery to
+// acknowledged or parked and back.
 func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, row := range []struct {
 		name, subject, payload string
@@ -29,10 +30,14 @@ func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		{"begins in the future", "es.orders.write.subscription.create.a", `{"after":1000000000}`, api.ErrBadRequest},
 		{"empty query", "es.orders.write.subscription.create.a", `{"query":{"items":[]}}`, api.ErrBadRequest},
 		{"too many in flight", "es.orders.write.subscription.create.a", `{"max_in_flight":10001}`, api.ErrBadRequest},
-		{"delivers to the cluster", "es.orders.write.subscription.create.a", `{"deliver_subject":"es.orders.write.append.x"}`, api.ErrBadRequest},
-		{"delivers to the server", "es.orders.write.subscription.create.a", `{"deliver_subject":"$SYS.x"}`, api.ErrBadRequest},
-		{"delivers to an inbox", "es.orders.write.subscription.create.a", `{"deliver_subject":"_INBOX.x"}`, api.ErrBadRequest},
-		{"delivers to a wildcard", "es.orders.write.subscription.create.a", `{"deliver_subject":"mail.*"}`, api.ErrBadRequest},
+		{"delivers to the cluster", "es.orders.write.subscription.create.a",
+			`{"deliver_subject":"es.orders.write.append.x"}`, api.ErrBadRequest},
+		{"delivers to the server", "es.orders.write.subscription.create.a",
+			`{"deliver_subject":"$SYS.x"}`, api.ErrBadRequest},
+		{"delivers to an inbox", "es.orders.write.subscription.create.a",
+			`{"deliver_subject":"_INBOX.x"}`, api.ErrBadRequest},
+		{"delivers to a wildcard", "es.orders.write.subscription.create.a",
+			`{"deliver_subject":"mail.*"}`, api.ErrBadRequest},
 		{"fetch of none", "es.orders.write.subscription.fetch.none", ``, api.ErrSubscriptionNotFound},
 		{"ack of none", "es.orders.write.subscription.ack.none", `{"positions":[1]}`, api.ErrSubscriptionNotFound},
 		{"ack of nothing", "es.orders.write.subscription.ack.none", ``, api.ErrBadRequest},
@@ -44,31 +49,36 @@ func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		{"read without a name", "es.orders.read.subscription", ``, api.ErrBadName},
 		{"parked of none", "es.orders.read.parked.none", ``, api.ErrSubscriptionNotFound},
 	} {
-		if _, failed := e2e.Request[api.Reply](t, nc, row.subject, row.payload); e2e.WantError(failed, row.want) != nil {
+		if _, failed := e2e.Request[api.Reply](t, nc,
+			row.subject, row.payload); e2e.WantError(failed, row.want) != nil {
 			t.Errorf("%s: %v", row.name, e2e.WantError(failed, row.want))
 		}
 	}
 	sub := e2e.Subscription{T: t, NC: nc, Store: "orders", Name: "mail"}
 	config := `{"query":{"items":[{"stream_prefixes":["sub-"]}]},"max_in_flight":4,"max_attempts":2}`
-	if got := sub.Create(config); !got.Created || got.Name != "mail" || got.Config.AckWaitMS != 30_000 || got.Store != "orders" {
+	if got := sub.Create(config); !got.Created || got.Name != "mail" ||
+		got.Config.AckWaitMS != 30_000 || got.Store != "orders" {
 		t.Errorf("create: %+v", got)
 	}
 	if got := sub.Create(config); got.Created {
 		t.Errorf("create again: %+v", got)
 	}
-	if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.subscription.create.mail", `{}`); e2e.WantError(failed, api.ErrSubscriptionExists) != nil {
+	if _, failed := e2e.Request[api.Reply](t, nc,
+		"es.orders.write.subscription.create.mail", `{}`); e2e.WantError(failed, api.ErrSubscriptionExists) != nil {
 		t.Errorf("create with another config: %v", failed)
 	}
 	var at []uint64
 	for i := range 6 {
-		got, failed := e2e.Request[api.AppendResponse](t, nc, fmt.Sprintf("es.orders.write.append.sub-%d", i%2), fmt.Sprintf(`{"events":[{"type":"T","data":%d}]}`, i))
+		got, failed := e2e.Request[api.AppendResponse](t, nc, fmt.Sprintf("es.orders.write.append.sub-%d", i%2),
+			fmt.Sprintf(`{"events":[{"type":"T","data":%d}]}`, i))
 		if failed != nil {
 			t.Fatal(failed)
 		}
 		at = append(at, got.Position)
 	}
 	got := sub.Fetch(`{"limit":3}`)
-	if len(got) != 3 || got[0].Position != at[0] || got[2].Position != at[2] || got[0].Attempt != 1 || string(got[1].Data) != "1" || got[1].Stream != "sub-1" {
+	if len(got) != 3 || got[0].Position != at[0] || got[2].Position != at[2] || got[0].Attempt != 1 ||
+		string(got[1].Data) != "1" || got[1].Stream != "sub-1" {
 		t.Fatalf("fetch 3: %+v", got)
 	}
 	if got := sub.Fetch(`{"limit":3}`); len(got) != 1 || got[0].Position != at[3] {
@@ -98,11 +108,14 @@ func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, node := range c.Nodes {
 		at3 := node.Connect()
 		parked, failed := e2e.Request[api.ParkedResponse](t, at3, "es.orders.read.parked.mail", ``)
-		if failed != nil || len(parked.Events) != 1 || parked.Events[0].Position != at[3] || parked.Events[0].Attempts != 2 || parked.Events[0].Reason != "no such address" || string(parked.Events[0].Data) != "3" || !parked.End {
+		if failed != nil || len(parked.Events) != 1 || parked.Events[0].Position != at[3] ||
+			parked.Events[0].Attempts != 2 || parked.Events[0].Reason != "no such address" ||
+			string(parked.Events[0].Data) != "3" || !parked.End {
 			t.Errorf("%s: parked: %v %+v", node.Name, failed, parked)
 		}
 		info, failed := e2e.Request[api.SubscriptionResponse](t, at3, "es.orders.read.subscription.mail", ``)
-		if failed != nil || info.Acked != 3 || info.Parked != 1 || info.Cursor < at[3] || info.Cursor >= at[4] || info.Lag < 2 {
+		if failed != nil || info.Acked != 3 || info.Parked != 1 || info.Cursor < at[3] ||
+			info.Cursor >= at[4] || info.Lag < 2 {
 			t.Errorf("%s: info: %v %+v", node.Name, failed, info)
 		}
 		list, failed := e2e.Request[api.SubscriptionsResponse](t, at3, "es.orders.read.subscriptions", ``)
@@ -119,7 +132,8 @@ func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if replayed := sub.Do("replay", ``); replayed.Done != 2 {
 		t.Errorf("replay: %+v", replayed)
 	}
-	if got := sub.Fetch(`{"limit":10}`); len(got) != 2 || got[0].Position != at[3] || got[0].Attempt != 1 || got[1].Position != at[4] {
+	if got := sub.Fetch(`{"limit":10}`); len(got) != 2 || got[0].Position != at[3] || got[0].Attempt != 1 ||
+		got[1].Position != at[4] {
 		t.Fatalf("replayed: %+v", got)
 	}
 	if got := sub.Ack(`{"positions":[%d,%d,%d]}`, at[5], at[4], at[3]); got.Done != 3 || got.Cursor < at[5] {
@@ -133,30 +147,36 @@ func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		t.Fatal(err)
 	}
 	defer s.Unsubscribe()
-	if err := nc.PublishRequest("es.orders.write.subscription.fetch.mail", inbox, []byte(`{"wait_ms":30000}`)); err != nil {
+	if err := nc.PublishRequest("es.orders.write.subscription.fetch.mail", inbox,
+		[]byte(`{"wait_ms":30000}`)); err != nil {
 		t.Fatal(err)
 	}
 	testcluster.Eventually(t, "a fetch waits", func() error {
 		for _, node := range c.Nodes {
-			info, failed := e2e.Request[api.SubscriptionResponse](t, node.Connect(), "es.orders.read.subscription.mail", `{"consistency":"local"}`)
+			info, failed := e2e.Request[api.SubscriptionResponse](t, node.Connect(), "es.orders.read.subscription.mail",
+				`{"consistency":"local"}`)
 			if failed == nil && info.Waiting != nil && *info.Waiting == 1 {
 				return nil
 			}
 		}
 		return fmt.Errorf("nobody says so")
 	})
-	if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.sub-9", `{"events":[{"type":"T"}]}`); failed != nil {
+	if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.sub-9",
+		`{"events":[{"type":"T"}]}`); failed != nil {
 		t.Fatal(failed)
 	}
 	var answer api.SubscriptionFetchResponse
-	if err := json.Unmarshal(<-waits, &answer); err != nil || len(answer.Events) != 1 || answer.Events[0].Stream != "sub-9" {
+	if err := json.Unmarshal(<-waits, &answer); err != nil || len(answer.Events) != 1 ||
+		answer.Events[0].Stream != "sub-9" {
 		t.Errorf("the fetch that waited: %v %+v", err, answer)
 	}
-	deleted, failed := e2e.Request[api.SubscriptionDeleteResponse](t, nc, "es.orders.write.subscription.delete.mail", ``)
+	deleted, failed := e2e.Request[api.SubscriptionDeleteResponse](t, nc,
+		"es.orders.write.subscription.delete.mail", ``)
 	if failed != nil || !deleted.Deleted {
 		t.Errorf("delete: %v %+v", failed, deleted)
 	}
-	if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.subscription.fetch.mail", ``); e2e.WantError(failed, api.ErrSubscriptionNotFound) != nil {
+	if _, failed := e2e.Request[api.Reply](t, nc, "es.orders.write.subscription.fetch.mail", ``); e2e.WantError(failed,
+		api.ErrSubscriptionNotFound) != nil {
 		t.Errorf("fetch of one that was deleted: %v", failed)
 	}
 	if got := sub.Create(`{"from_end":true}`); !got.Created || got.Lag != 0 && got.Cursor == 0 {
@@ -164,8 +184,8 @@ func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// consumers process a subscription's events from several connections and remember what must hold: an event whose ack was answered is not in the answer to a fetch that
-// was sent afterwards.
+// consumers process a subscription's events from several connections and remember what must hold:
+// an event whose ack was answered is not in the answer to a fetch that was sent afterwards.
 type consumers struct {
 	subject func(verb string) string
 	stop    chan struct{}
@@ -214,11 +234,14 @@ func (k *consumers) run(nc *nats.Conn) {
 		for _, e := range page.Events {
 			k.delivered[e.Position]++
 			if at, acked := k.acked[e.Position]; acked && at.Before(sent) {
-				k.wrong = append(k.wrong, fmt.Sprintf("event %d was acknowledged %v before the fetch that got it as attempt %d", e.Position, sent.Sub(at), e.Attempt))
+				k.wrong = append(k.wrong,
+					fmt.Sprintf("event %d was acknowledged %v before the fetch that got it as attempt %d",
+						e.Position, sent.Sub(at), e.Attempt))
 			}
 			if k.next != nil {
 				if e.Version > k.next[e.Stream] {
-					k.wrong = append(k.wrong, fmt.Sprintf("version %d of %s was delivered before %d was acknowledged", e.Version, e.Stream, k.next[e.Stream]))
+					k.wrong = append(k.wrong, fmt.Sprintf("version %d of %s was delivered before %d was acknowledged",
+						e.Version, e.Stream, k.next[e.Stream]))
 				}
 				k.rounds++
 				if k.rounds%20 == 0 { // not processed
@@ -277,8 +300,9 @@ func (k *consumers) ackedSoFar() int {
 	return len(k.acked)
 }
 
-// TestKillLeaderUnderConsumers: however often the leader dies, every event is processed at least once, nothing is delivered again whose ack was answered, and the cursor
-// neither goes back nor runs ahead of the acks. An ordered subscription beside it delivers no version before those below it are acknowledged.
+// TestKillLeaderUnderConsumers: however often the leader dies, every event is processed at least once, nothing is
+// delivered again whose ack was answered, and the cursor neither goes back nor runs ahead of the acks. An ordered
+// subscription beside it delivers no version before those below it are acknowledged.
 func TestKillLeaderUnderConsumers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -289,7 +313,9 @@ func TestKillLeaderUnderConsumers(t *testing.T) {
 		sub.Create(`{"max_in_flight":200,"ack_wait_ms":60000}`)
 		load := testcluster.StartLoad(e2e.Clients(c, 2), "orders", 4)
 		k := startConsumers(c, "orders", "work", 4, false)
-		e2e.Subscription{T: t, NC: nc, Store: "orders", Name: "line"}.Create(`{"ordered":true,"ack_wait_ms":2000,"max_attempts":-1}`)
+		e2e.Subscription{
+			T: t, NC: nc, Store: "orders", Name: "line",
+		}.Create(`{"ordered":true,"ack_wait_ms":2000,"max_attempts":-1}`)
 		inLine := startConsumers(c, "orders", "line", 2, true)
 		var cursor uint64
 		look := func() *api.SubscriptionInfo {
@@ -360,7 +386,8 @@ func TestKillLeaderUnderConsumers(t *testing.T) {
 			}
 			again += k.delivered[p] - 1
 		}
-		t.Logf("%d events, %d deliveries beyond the first, %d requests that had to be repeated", cursor, again, k.refused)
+		t.Logf("%d events, %d deliveries beyond the first, %d requests that had to be repeated",
+			cursor, again, k.refused)
 		if cursor < kills*300 || k.refused == 0 {
 			t.Errorf("the test has seen too little: %d events, %d refusals", cursor, k.refused)
 		}

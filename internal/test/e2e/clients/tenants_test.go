@@ -16,7 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestTwoTenants has two users with a store each try what they can to hear or change something of the other's. Whatever a node refuses is answered, and what nobody answers is fenced by a request behind it.
+// TestTwoTenants has two users with a store each try what they can to hear or change something of the other's.
+// Whatever a node refuses is answered, and what nobody answers is fenced by a request behind it.
 func TestTwoTenants(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
@@ -30,7 +31,10 @@ func TestTwoTenants(t *testing.T) {
 			a, b := node.Connect(alice.Login(), quiet), g.Nodes[0].Connect(bob.Login(), quiet)
 			// All that bob can hear goes here.
 			heard := make(chan *nats.Msg, 10_000)
-			for _, subject := range []string{"_INBOX.>", "es.acme.event.>", "es.acme.cloudevent.>", "es.acme.push.>", ">", "es.>", "es.*.event.>", "es.orders.event.>", "_R_.>", "$SYS.>"} {
+			for _, subject := range []string{
+				"_INBOX.>", "es.acme.event.>", "es.acme.cloudevent.>", "es.acme.push.>", ">", "es.>",
+				"es.*.event.>", "es.orders.event.>", "_R_.>", "$SYS.>",
+			} {
 				if _, err := b.ChanSubscribe(subject, heard); err != nil {
 					t.Fatal(err)
 				}
@@ -44,7 +48,9 @@ func TestTwoTenants(t *testing.T) {
 
 			e2e.AppendAs(t, client.New(a), "orders", "order-1")
 			for _, subject := range []string{
-				"es.acme.event.x", "es.acme.cloudevent.x", "es.acme.push.x", "_INBOX.bob", "_R_.x", "$QUORATE.post.acme", "_QUORATE_READ.n1.es.acme.read.all", "_QUORATE_WRITE.n1.es.acme.write.append.x", "hello", "acme",
+				"es.acme.event.x", "es.acme.cloudevent.x",
+				"es.acme.push.x", "_INBOX.bob", "_R_.x", "$QUORATE.post.acme", "_QUORATE_READ.n1.es.acme.read.all",
+				"_QUORATE_WRITE.n1.es.acme.write.append.x", "hello", "acme",
 			} {
 				if err := a.Publish(subject, []byte("from alice")); err != nil {
 					t.Fatal(err)
@@ -52,8 +58,13 @@ func TestTwoTenants(t *testing.T) {
 			}
 			// An answer goes to the account that has asked, whatever reply subject it names: neither to
 			// bob, nor as a request to bob's store.
-			for _, reply := range []string{"_INBOX.bob", "es.acme.write.append.forged", "es.acme.event.x", "$JS.ACK.x"} {
-				for _, subject := range []string{"es.orders.read.info", "es.orders.write.append.order-2", "es.config.read.whoami", "$SYS.REQ.USER.INFO"} {
+			for _, reply := range []string{
+				"_INBOX.bob", "es.acme.write.append.forged", "es.acme.event.x", "$JS.ACK.x",
+			} {
+				for _, subject := range []string{
+					"es.orders.read.info", "es.orders.write.append.order-2",
+					"es.config.read.whoami", "$SYS.REQ.USER.INFO",
+				} {
 					if err := a.PublishRequest(subject, reply, []byte(`{"events":[{"type":"T"}]}`)); err != nil {
 						t.Fatal(err)
 					}
@@ -66,7 +77,11 @@ func TestTwoTenants(t *testing.T) {
 				{"nats-request-info": {`{"acc":"USER_bob"}`}, "NATS-REQUEST-INFO": {`{"acc":"USER_bob"}`}},
 			} {
 				for store, want := range map[string]*api.Error{"orders": nil, "acme": api.ErrForbidden} {
-					m := &nats.Msg{Subject: "es." + store + ".write.append.forged", Header: header, Data: []byte(`{"events":[{"type":"T","metadata":{"a":1}}]}`)}
+					m := &nats.Msg{
+						Subject: "es." + store + ".write.append.forged",
+						Header:  header,
+						Data:    []byte(`{"events":[{"type":"T","metadata":{"a":1}}]}`),
+					}
 					if err := e2e.Ask(t, a, m); want == nil && err != nil || want != nil && !errors.Is(err, want) {
 						t.Errorf("at %s, an append to %s with headers %v: %v", node.Name, store, header, err)
 					}
@@ -78,9 +93,17 @@ func TestTwoTenants(t *testing.T) {
 				}
 			}
 			for what, m := range map[string]*nats.Msg{
-				"to push events to others":        {Subject: "es.orders.write.subscription.create.a", Data: []byte(`{"deliver_subject":"es.acme.push.x"}`)},
-				"to push events to anybody":       {Subject: "es.orders.write.subscription.create.a", Data: []byte(`{"deliver_subject":"somewhere"}`)},
-				"to push events as live ones":     {Subject: "es.orders.write.subscription.create.a", Data: []byte(`{"deliver_subject":"es.acme.event.x"}`)},
+				"to push events to others": {
+					Subject: "es.orders.write.subscription.create.a",
+					Data:    []byte(`{"deliver_subject":"es.acme.push.x"}`),
+				},
+				"to push events to anybody": {
+					Subject: "es.orders.write.subscription.create.a", Data: []byte(`{"deliver_subject":"somewhere"}`),
+				},
+				"to push events as live ones": {
+					Subject: "es.orders.write.subscription.create.a",
+					Data:    []byte(`{"deliver_subject":"es.acme.event.x"}`),
+				},
 				"to see whether there is a store": {Subject: "es.nowhere.read.info"},
 			} {
 				if err := e2e.Ask(t, a, m); err == nil {
@@ -112,7 +135,9 @@ func TestTwoTenants(t *testing.T) {
 				select {
 				case m := <-heard:
 					fenced = m.Subject == "es.acme.event.fence"
-					if !fenced && (strings.Contains(string(m.Data), "alice") || strings.Contains(string(m.Data), "orders") || !strings.HasPrefix(m.Subject, "_INBOX.") && !strings.HasSuffix(m.Subject, ".fence")) {
+					if !fenced &&
+						(strings.Contains(string(m.Data), "alice") || strings.Contains(string(m.Data), "orders") ||
+							!strings.HasPrefix(m.Subject, "_INBOX.") && !strings.HasSuffix(m.Subject, ".fence")) {
 						t.Errorf("at %s, bob hears %s %s", node.Name, m.Subject, m.Data)
 					}
 				case <-time.After(testcluster.Patience):
@@ -132,7 +157,8 @@ func TestTwoTenants(t *testing.T) {
 				n++
 				var by map[string]any
 				if err := json.Unmarshal(e.Metadata, &by); err != nil || by[api.MetadataUser] != user {
-					t.Errorf("event %s of store %s has metadata %s; %s has appended it", e.Stream, store, e.Metadata, user)
+					t.Errorf("event %s of store %s has metadata %s; %s has appended it",
+						e.Stream, store, e.Metadata, user)
 				}
 			}
 			if n < 3 {

@@ -50,26 +50,37 @@ func TestUsage(t *testing.T) {
 				var got []string
 				for _, u := range res.Stores {
 					got = append(got, fmt.Sprint(u.Store, " ", u.Parked, u.Failing, u.Troubles))
-					if u.Events == 0 || u.Bytes == 0 || u.Unsure || u.Store != "t-owes" && (u.LastWrite.Before(began) || u.LastWrite.After(time.Now())) {
+					if u.Events == 0 || u.Bytes == 0 || u.Unsure ||
+						u.Store != "t-owes" && (u.LastWrite.Before(began) || u.LastWrite.After(time.Now())) {
 						t.Errorf("%s reports %+v", n.Name, u)
 					}
 				}
-				if want := []string{"t-owes 0 0 [{owes_erasure crm}]", "t-parked 1 0 [{parked mail}]", "t-failing 0 2 [{failing mail}]", "-calm 0 0 []", "far 0 0 []"}; !slices.Equal(got, want) {
+				if want := []string{
+					"t-owes 0 0 [{owes_erasure crm}]", "t-parked 1 0 [{parked mail}]", "t-failing 0 2 [{failing mail}]",
+					"-calm 0 0 []", "far 0 0 []",
+				}; !slices.Equal(got, want) {
 					t.Errorf("%s reports %q", n.Name, got)
 				}
 			}
-			s.Prints("store list --usage t-* --sort events --limit 1", 0, "TROUBLE t-failing 4 ", "failing (mail) 3 stores", "3 in trouble")
-			s.Prints("store list --usage --csv", 0, "store,events,bytes,last_write,lag,lag_of,parked,failing,troubles,unsure '-calm,1,", "Z,0,,1,0,parked,false")
+			s.Prints("store list --usage t-* --sort events --limit 1", 0, "TROUBLE t-failing 4 ",
+				"failing (mail) 3 stores", "3 in trouble")
+			s.Prints("store list --usage --csv",
+				0, "store,events,bytes,last_write,lag,lag_of,parked,failing,troubles,unsure '-calm,1,",
+				"Z,0,,1,0,parked,false")
 			s.Prints("store list --usage far --json", 0, `[{"store":"far","events":1,"bytes":`)
 			s.Prints("store list --sort lag", 2, "--sort needs --usage")
 			s.Prints("store list --usage --csv --json", 2, "not both")
 			v.EventuallySees("", "The cluster is well")
-			page := v.Sees("", "3 stores are in trouble: 1 owing an erasure, 1 with parked events, 1 with failing events", "t-parked mail: parked", "onerror")
-			if got := captures(shownStores, page); !slices.Equal(got, stores) || strings.Contains(page, "<img") || !strings.Contains(page, `href="subscription?store=t-parked&amp;name=mail"`) {
+			page := v.Sees("",
+				"3 stores are in trouble: 1 owing an erasure, 1 with parked events, 1 with failing events",
+				"t-parked mail: parked", "onerror")
+			if got := captures(shownStores, page); !slices.Equal(got, stores) || strings.Contains(page, "<img") ||
+				!strings.Contains(page, `href="subscription?store=t-parked&amp;name=mail"`) {
 				t.Errorf("the first page has %v:\n%s", got, page[strings.Index(page, "<main"):])
 			}
 			for query, want := range map[string]string{
-				"?q=T-&sort=events": "t-failing t-owes t-parked", "?q=t*d": "t-parked", "?after=t-failing": "t-owes t-parked", "?sort=name&reverse=yes&after=t-failing": "far -calm",
+				"?q=T-&sort=events": "t-failing t-owes t-parked", "?q=t*d": "t-parked",
+				"?after=t-failing": "t-owes t-parked", "?sort=name&reverse=yes&after=t-failing": "far -calm",
 			} {
 				if got := strings.Join(captures(shownStores, v.Sees(query)), " "); got != want {
 					t.Errorf("%s has %q, want %q", query, got, want)
@@ -81,7 +92,8 @@ func TestUsage(t *testing.T) {
 
 		s.Nodes[2].Kill()
 		v.EventuallySees("", "1 without a majority")
-		v.Sees("", "The cluster needs attention", "1 of 3 nodes is down: n3", "far no majority", "figures of 1 store may be out of date")
+		v.Sees("", "The cluster needs attention", "1 of 3 nodes is down: n3", "far no majority",
+			"figures of 1 store may be out of date")
 		s.Prints("store list --usage far", 0, "no majority, unsure", "figures of 1 store may be out of date")
 		s.Nodes[1].Kill()
 		v.EventuallySees("", "5 without a majority")
@@ -105,13 +117,17 @@ func TestUsageOfUsers(t *testing.T) {
 		}
 		ok(g.Admin.ChangeStores(t.Context(), changes...))
 		v := e2e.NewVisitor(t, g.Nodes[0])
-		v.Ask("POST", "sign-in", "token="+g.AddWithToken(t, api.Reader, "shop"), 200, "1 store ·", "mailer: parked", "!other-", "!cluster", "!Leaderships")
-		if page := v.Ask("POST", "sign-in", "token="+g.AddWithToken(t, api.Consumer, "shop"), 200, "shop parked"); strings.Contains(page, "mailer") {
+		v.Ask("POST", "sign-in", "token="+g.AddWithToken(t, api.Reader, "shop"), 200, "1 store ·", "mailer: parked",
+			"!other-", "!cluster", "!Leaderships")
+		if page := v.Ask("POST", "sign-in", "token="+g.AddWithToken(t, api.Consumer, "shop"),
+			200, "shop parked"); strings.Contains(page, "mailer") {
 			t.Error("a consumer is told the name of a subscription")
 		}
-		page := v.Ask("POST", "sign-in", "token="+g.AddWithToken(t, api.Monitor), 200, "The cluster is well", "61 stores", "mailer: parked")
+		page := v.Ask("POST", "sign-in", "token="+g.AddWithToken(t, api.Monitor), 200, "The cluster is well",
+			"61 stores", "mailer: parked")
 		all := captures(shownStores, page+v.Sees(captures(nextPage, page)[0], "!Next stores"))
-		if all[0] != "shop" || len(all) != 61 || len(slices.Compact(slices.Sorted(slices.Values(all)))) != 61 || strings.Contains(page, `href="subscription`) {
+		if all[0] != "shop" || len(all) != 61 || len(slices.Compact(slices.Sorted(slices.Values(all)))) != 61 ||
+			strings.Contains(page, `href="subscription`) {
 			t.Errorf("a monitor's pages have %v, or a link that it may not follow", all)
 		}
 
@@ -120,7 +136,8 @@ func TestUsageOfUsers(t *testing.T) {
 			api.Grant{Role: api.Reader, Stores: []string{"other-1*"}}).Login()), 0
 		for after, more := "", true; more; more = after != "" {
 			m, err := nc.RequestMsgWithContext(e2e.Patiently(t), &nats.Msg{
-				Subject: "es.cluster.read.usage", Data: fmt.Appendf(nil, `{"after":%q}`, after), Header: nats.Header{leaf.HeaderMost: {strconv.Itoa(most)}},
+				Subject: "es.cluster.read.usage", Data: fmt.Appendf(nil, `{"after":%q}`, after),
+				Header: nats.Header{leaf.HeaderMost: {strconv.Itoa(most)}},
 			})
 			ok(m, err)
 			var res api.UsageResponse

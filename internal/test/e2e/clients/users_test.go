@@ -29,7 +29,8 @@ func may(v api.Verb, role api.Role, covered bool) bool {
 	return true
 }
 
-// TestEveryVerbAgainstEveryRole asks everything that can be asked as every role, of stores that it has and of others, at every node. A verb that is new is in it by itself.
+// TestEveryVerbAgainstEveryRole asks everything that can be asked as every role, of stores that it has and of others,
+// at every node. A verb that is new is in it by itself.
 func TestEveryVerbAgainstEveryRole(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
@@ -57,13 +58,15 @@ func TestEveryVerbAgainstEveryRole(t *testing.T) {
 				var questions []question
 				for _, v := range api.Verbs {
 					for _, s := range stores {
-						subject := strings.NewReplacer("<store>", s.name, "<stream>", "a", "<name>", "a", "<node>", "n9", "<user>", "u", "<id>", "i").Replace(v.Subject())
+						subject := strings.NewReplacer("<store>", s.name, "<stream>", "a", "<name>", "a", "<node>",
+							"n9", "<user>", "u", "<id>", "i").Replace(v.Subject())
 						if strings.Contains(subject, "<") {
 							t.Fatalf("say what stands for the name in %s", v.Subject())
 						}
 						answers, err := nc.SubscribeSync(nc.NewInbox())
 						if err == nil {
-							err = nc.PublishRequest("es."+subject, answers.Subject, []byte("[]")) // which nothing takes, so that nothing is changed
+							// which nothing takes, so that nothing is changed
+							err = nc.PublishRequest("es."+subject, answers.Subject, []byte("[]"))
 						}
 						if err != nil {
 							t.Fatal(err)
@@ -78,10 +81,12 @@ func TestEveryVerbAgainstEveryRole(t *testing.T) {
 					}
 					var reply api.Reply
 					if err := json.Unmarshal(m.Data, &reply); err != nil || reply.Error == nil {
-						t.Fatalf("%s at %s asks %s: %v, %s; a refusal of [] was expected", role, node.Name, q.subject, err, m.Data)
+						t.Fatalf("%s at %s asks %s: %v, %s; a refusal of [] was expected",
+							role, node.Name, q.subject, err, m.Data)
 					}
 					if got := !errors.Is(reply.Error, api.ErrForbidden); got != q.allowed {
-						t.Errorf("%s at %s asks %s: allowed is %v, want %v (%v)", role, node.Name, q.subject, got, q.allowed, reply.Error)
+						t.Errorf("%s at %s asks %s: allowed is %v, want %v (%v)",
+							role, node.Name, q.subject, got, q.allowed, reply.Error)
 					}
 					asked++
 					if !q.allowed {
@@ -101,7 +106,8 @@ func TestEveryVerbAgainstEveryRole(t *testing.T) {
 	})
 }
 
-// TestEveryPublishedSubjectAgainstEveryRole subscribes to everything that is published as every role, and to what nobody may hear.
+// TestEveryPublishedSubjectAgainstEveryRole subscribes to everything that is published as every role, and to
+// what nobody may hear.
 func TestEveryPublishedSubjectAgainstEveryRole(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 1)
@@ -109,14 +115,16 @@ func TestEveryPublishedSubjectAgainstEveryRole(t *testing.T) {
 			g.CreateStore(g.Admin, store)
 		}
 		hears := map[string]string{ // behind the prefix; the design's table
-			"event": "reader writer admin", "cloudevent": "reader writer admin", "push": "writer consumer admin", "config": "monitor", "cluster": "monitor",
+			"event": "reader writer admin", "cloudevent": "reader writer admin", "push": "writer consumer admin",
+			"config": "monitor", "cluster": "monitor",
 		}
 		for _, role := range api.AllRoles() {
 			grant := api.Grant{Role: role}
 			if role.OfStores() {
 				grant.Stores = []string{"orders", "later-*"}
 			}
-			nc := g.Nodes[0].Connect(g.AddUser("a-"+string(role), grant).Login(), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+			nc := g.Nodes[0].Connect(g.AddUser("a-"+string(role), grant).Login(),
+				nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 			check := func(subject string, want bool) {
 				t.Helper()
 				sub, err := nc.SubscribeSync(subject)
@@ -144,11 +152,15 @@ func TestEveryPublishedSubjectAgainstEveryRole(t *testing.T) {
 				}
 				listed := role == api.ClusterAdmin || slices.Contains(strings.Fields(hears[class]), string(role))
 				for _, store := range []string{"orders", "acme"} {
-					subject := "es." + strings.NewReplacer("<store>", store, "<stream>", "a", "<name>", "a", "<kind>", "a", "<node>", "n1").Replace(p)
+					subject := "es." + strings.NewReplacer("<store>", store, "<stream>", "a", "<name>", "a", "<kind>",
+						"a", "<node>", "n1").Replace(p)
 					check(subject, listed && (store == "orders" || first != api.ScopeStore || role == api.ClusterAdmin))
 				}
 			}
-			for _, subject := range []string{">", "es.>", "es.*.write.>", "es.orders.>", "es.orders.write.>", "es.orders.read.>", "_R_.>", "_QUORATE_READ.>", "_QUORATE_WRITE.>", "$SYS.>", "$SRV.>", "$QUORATE.>", "hello", "node.>"} {
+			for _, subject := range []string{
+				">", "es.>", "es.*.write.>", "es.orders.>", "es.orders.write.>", "es.orders.read.>", "_R_.>",
+				"_QUORATE_READ.>", "_QUORATE_WRITE.>", "$SYS.>", "$SRV.>", "$QUORATE.>", "hello", "node.>",
+			} {
 				check(subject, false)
 			}
 			check("_INBOX.>", true)

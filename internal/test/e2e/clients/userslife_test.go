@@ -36,7 +36,8 @@ func quorateIn(t testing.TB, dir string, args ...string) string {
 	return string(out)
 }
 
-// TestUsersComeToAClusterThatRuns turns authentication on while clients are connected, and off again. No node is restarted before it is on.
+// TestUsersComeToAClusterThatRuns turns authentication on while clients are connected, and off again.
+// No node is restarted before it is on.
 func TestUsersComeToAClusterThatRuns(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 3)
@@ -61,27 +62,36 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 
 	lost := make(chan struct{}, 10)
 	gone := nats.DisconnectErrHandler(func(*nats.Conn, error) { lost <- struct{}{} })
-	strangers := []*nats.Conn{c.Nodes[2].Connect(gone), c.Nodes[2].Connect(gone, e2e.NewIdentity(t).Login())} // with a key that nobody knows, too
+	// with a key that nobody knows, too
+	strangers := []*nats.Conn{c.Nodes[2].Connect(gone), c.Nodes[2].Connect(gone, e2e.NewIdentity(t).Login())}
 	for _, nc := range strangers {
 		if _, err := nc.SubscribeSync(">"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, want := range []string{"\nquorate_auth_required 0\n", "\nquorate_clients{user=\"alice\"} 1\n", "\nquorate_forbidden_total{user=\"alice\"} 1\n"} {
+	for _, want := range []string{
+		"\nquorate_auth_required 0\n", "\nquorate_clients{user=\"alice\"} 1\n",
+		"\nquorate_forbidden_total{user=\"alice\"} 1\n",
+	} {
 		if got := e2e.MetricsOf(t, c.Nodes[1]); !strings.Contains(got, want) {
 			t.Errorf("the metrics lack %q", want)
 		}
 	}
-	if got := e2e.MetricsOf(t, c.Nodes[2]); !regexp.MustCompile(`\nquorate_clients\{user="anonymous"\} [2-9]\n`).MatchString(got) { // the strangers, and whoever else has come there
+	// the strangers, and whoever else has come there
+	if got := e2e.MetricsOf(t, c.Nodes[2]); !regexp.MustCompile(`\nquorate_clients\{user="anonymous"\} [2-9]\n`).
+		MatchString(got) {
 		t.Error("the metrics do not count who has no user")
 	}
 	for name, to := range map[string]string{"mail": "shop.mail", "bill": "es.orders.push.bill"} {
-		if _, err := open.Store("orders").Subscription(name).Create(ctx, api.SubscriptionConfig{DeliverSubject: to}); err != nil {
+		if _, err := open.Store("orders").Subscription(name).
+			Create(ctx, api.SubscriptionConfig{DeliverSubject: to}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	said := quorateIn(t, dir, "auth", "require", server, boss)
-	if !strings.Contains(said, "subscription mail of store orders pushes to shop.mail, where no user can receive it; run quorate subscription update orders mail --deliver-subject es.orders.push.mail") || strings.Contains(said, "bill") {
+	if !strings.Contains(said, "subscription mail of store orders pushes to shop.mail, where no user can receive it; "+
+		"run quorate subscription update orders mail --deliver-subject es.orders.push.mail") ||
+		strings.Contains(said, "bill") {
 		t.Errorf("auth require says %q, want that subscription mail is heard by nobody", said)
 	}
 	if !strings.Contains(e2e.MetricsOf(t, c.Nodes[1]), "\nquorate_auth_required 1\n") {
@@ -102,7 +112,8 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 		if e2e.Refused(t, n, as("alice")) {
 			t.Errorf("%s refuses alice", n.Name)
 		}
-		if !e2e.Refused(t, n, e2e.NewIdentity(t).Login()) || !e2e.Refused(t, n, nats.UserInfo("alice", "")) || !e2e.Refused(t, n, nats.UserInfo("service", "x")) || !e2e.Refused(t, n, nats.Token("x")) {
+		if !e2e.Refused(t, n, e2e.NewIdentity(t).Login()) || !e2e.Refused(t, n, nats.UserInfo("alice", "")) ||
+			!e2e.Refused(t, n, nats.UserInfo("service", "x")) || !e2e.Refused(t, n, nats.Token("x")) {
 			t.Errorf("%s lets a stranger in", n.Name)
 		}
 	}
@@ -170,7 +181,10 @@ func TestTokens(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 		defer cancel()
 		const token = "qt_0123456789"
-		if _, err := g.Admin.PutUser(ctx, "old", api.UserPutRequest{Tokens: []string{sha256Of(token)}, Grants: []api.Grant{{Role: api.Monitor}}}); err != nil {
+		if _, err := g.Admin.PutUser(ctx, "old", api.UserPutRequest{
+			Tokens: []string{sha256Of(token)},
+			Grants: []api.Grant{{Role: api.Monitor}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		n := g.Nodes[0]
@@ -200,7 +214,8 @@ func sha256Of(text string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// TestANodeLearnsThatUsersAreRequired starts a node that nobody has told of an admin beside two that were. It hears of it from them, and lets nobody in without a user either.
+// TestANodeLearnsThatUsersAreRequired starts a node that nobody has told of an admin beside two that were.
+// It hears of it from them, and lets nobody in without a user either.
 func TestANodeLearnsThatUsersAreRequired(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		boss := e2e.NewIdentity(t)
@@ -250,13 +265,16 @@ func TestANodeLearnsThatUsersAreRequired(t *testing.T) {
 	})
 }
 
-// TestAnAdminOfOneNodeShutsNobodyOut gives a new disk of a cluster without users an admin, as somebody does who prepares for users on one machine first. The clients of all nodes stay.
+// TestAnAdminOfOneNodeShutsNobodyOut gives a new disk of a cluster without users an admin, as somebody does who
+// prepares for users on one machine first. The clients of all nodes stay.
 func TestAnAdminOfOneNodeShutsNobodyOut(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
 		ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
 		defer cancel()
-		nc := c.Nodes[0].Connect(nats.DisconnectErrHandler(func(_ *nats.Conn, err error) { t.Errorf("a client of n1 is cut off: %v", err) }))
+		nc := c.Nodes[0].Connect(nats.DisconnectErrHandler(func(_ *nats.Conn, err error) {
+			t.Errorf("a client of n1 is cut off: %v", err)
+		}))
 		cl := client.New(nc)
 		c.CreateStore(cl, "orders")
 		last := c.Nodes[2]

@@ -22,7 +22,8 @@ func TestAdvertise(t *testing.T) {
 		c := testcluster.New(t, 2)
 		var want []string
 		for i, n := range c.Nodes {
-			n.Flags("--websocket-listen", at(i), "--websocket-advertise", n.Name+".shop.example", "--leaf-listen", at(i+2), "--leaf-advertise", n.Name+".leaf.example:4711")
+			n.Flags("--websocket-listen", at(i), "--websocket-advertise", n.Name+".shop.example",
+				"--leaf-listen", at(i+2), "--leaf-advertise", n.Name+".leaf.example:4711")
 			n.Start()
 			want = append(want, fmt.Sprintf("ws://%s.shop.example:%d", n.Name, ports[i]))
 		}

@@ -61,7 +61,8 @@ func sameEvents(t *testing.T, what string, got, want []string) {
 	}
 }
 
-// load appends to several streams of the store, of all sorts of data, and keeps snapshots, until stop is closed. It returns how many events were acknowledged.
+// load appends to several streams of the store, of all sorts of data, and keeps snapshots, until stop is closed.
+// It returns how many events were acknowledged.
 func load(t *testing.T, c *testcluster.Cluster, store string, stop <-chan struct{}) (wait func() (events int)) {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -80,7 +81,12 @@ func load(t *testing.T, c *testcluster.Cluster, store string, stop <-chan struct
 				default:
 				}
 				res, err := cl.Append(ctx, stream, []api.NewEvent{
-					{Type: "Json", Data: []byte(fmt.Sprintf(`{"n":%d,"text":"<&>"}`, n)), Tags: []string{"w:" + stream, "all"}, Metadata: []byte(`{"by":"load"}`)},
+					{
+						Type:     "Json",
+						Data:     []byte(fmt.Sprintf(`{"n":%d,"text":"<&>"}`, n)),
+						Tags:     []string{"w:" + stream, "all"},
+						Metadata: []byte(`{"by":"load"}`),
+					},
 					{Type: "Bytes", DataBase64: []byte{0, 255, byte(n)}},
 				}, client.Any)
 				if err != nil {
@@ -88,7 +94,8 @@ func load(t *testing.T, c *testcluster.Cluster, store string, stop <-chan struct
 					return
 				}
 				if n%10 == 0 {
-					if _, failed := e2e.Request[api.Reply](t, nc, "es."+store+".write.snapshot."+stream, fmt.Sprintf(`{"version":%d,"data":{"n":%d},"keep":5}`, res.Version, n)); failed != nil {
+					if _, failed := e2e.Request[api.Reply](t, nc, "es."+store+".write.snapshot."+stream,
+						fmt.Sprintf(`{"version":%d,"data":{"n":%d},"keep":5}`, res.Version, n)); failed != nil {
 						t.Errorf("snapshot: %v", failed)
 					}
 				}
@@ -101,8 +108,9 @@ func load(t *testing.T, c *testcluster.Cluster, store string, stop <-chan struct
 	return func() int { wg.Wait(); return total }
 }
 
-// TestBackup: a backup that is taken while the store is written to is its state at one position, with all that was acknowledged before it began; it can be restored under another name and into
-// another cluster, and what is not a whole backup is refused before anything is written.
+// TestBackup: a backup that is taken while the store is written to is its state at one position, with all that was
+// acknowledged before it began; it can be restored under another name and into another cluster, and what is not a whole
+// backup is refused before anything is written.
 func TestBackup(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -143,16 +151,19 @@ func TestBackup(t *testing.T) {
 		}
 		sum := backup.Summary
 		if sum.Position < before.LastPosition || sum.Position > during.LastPosition || sum.Keys == 0 {
-			t.Errorf("the backup is of position %d with %d keys; the store was at %d before it and at %d after it", sum.Position, sum.Keys, before.LastPosition, during.LastPosition)
+			t.Errorf("the backup is of position %d with %d keys; the store was at %d before it and at %d after it",
+				sum.Position, sum.Keys, before.LastPosition, during.LastPosition)
 		}
 		if acked <= sum.Position {
-			t.Errorf("%d events were appended in all and %d are in the backup: it was not taken under load", acked, sum.Position)
+			t.Errorf("%d events were appended in all and %d are in the backup: it was not taken under load",
+				acked, sum.Position)
 		}
 		want := allEvents(t, cl, "orders", sum.Position)
 
 		notWhole(t, c, other, dir, raw)
 
-		if stdout, stderr, code := e2e.Quorate(t, c, "", "restore", "copy", file); code != 0 || !strings.Contains(stdout, "copy is restored from store orders") {
+		if stdout, stderr, code := e2e.Quorate(t, c, "", "restore", "copy", file); code != 0 ||
+			!strings.Contains(stdout, "copy is restored from store orders") {
 			t.Fatalf("restore: exit code %d, %s%s", code, stdout, stderr)
 		}
 		if _, stderr, code := e2e.Quorate(t, other, string(raw), "restore", "orders", "-"); code != 0 {
@@ -170,15 +181,19 @@ func TestBackup(t *testing.T) {
 				t.Errorf("snapshots of %s: %v %+v", store, failed, list)
 			}
 			stillBeside(t, at, store)
-			res, failed := e2e.Request[api.AppendResponse](t, at, "es."+store+".write.append.w1", `{"events":[{"type":"After"}],"expected_version":-4}`)
+			res, failed := e2e.Request[api.AppendResponse](t, at, "es."+store+".write.append.w1",
+				`{"events":[{"type":"After"}],"expected_version":-4}`)
 			if failed != nil || res.Position != sum.Position+2 {
 				t.Errorf("the first append to %s: %v %+v", store, failed, res)
 			}
 		}
-		if stdout, stderr, code := e2e.Quorate(t, c, "", "restore", "copy", file); code != 0 || !strings.Contains(stdout, "copy was restored from this backup before") { // the same again
+		// the same again
+		if stdout, stderr, code := e2e.Quorate(t, c, "", "restore", "copy", file); code != 0 ||
+			!strings.Contains(stdout, "copy was restored from this backup before") {
 			t.Errorf("restore again: exit code %d, %s%s", code, stdout, stderr)
 		}
-		if _, stderr, code := e2e.Quorate(t, c, "", "restore", "orders", file); code != 1 || !strings.Contains(stderr, "store_not_empty:") {
+		if _, stderr, code := e2e.Quorate(t, c, "", "restore", "orders", file); code != 1 ||
+			!strings.Contains(stderr, "store_not_empty:") {
 			t.Errorf("restore over a store: exit code %d, %s", code, stderr)
 		}
 		if _, _, code := e2e.Quorate(t, c, "", "backup", "orders", file); code != 2 {
@@ -195,7 +210,8 @@ func notWhole(t *testing.T, c, other *testcluster.Cluster, dir string, raw []byt
 	for i := 0; i < len(raw); i += max(1, len(raw)/200) {
 		flipped := bytes.Clone(raw)
 		flipped[i] ^= 1 << (i % 8)
-		if _, err := client.OpenBackup(bytes.NewReader(flipped), int64(len(flipped))); !errors.Is(err, client.ErrNotBackup) {
+		if _, err := client.OpenBackup(bytes.NewReader(flipped),
+			int64(len(flipped))); !errors.Is(err, client.ErrNotBackup) {
 			t.Errorf("byte %d of %d is flipped, and the backup is taken for whole: %v", i, len(raw), err)
 		}
 		damaged++
@@ -209,22 +225,27 @@ func notWhole(t *testing.T, c, other *testcluster.Cluster, dir string, raw []byt
 		t.Errorf("only %d bytes were flipped", damaged)
 	}
 	for name, content := range map[string][]byte{
-		"truncated": raw[:len(raw)-1000], "longer": append(bytes.Clone(raw), '\n'), "foreign": []byte("{\"stream\":\"a\"}\n"), "flipped": append(append(bytes.Clone(raw[:len(raw)/2]), raw[len(raw)/2]^4), raw[len(raw)/2+1:]...),
+		"truncated": raw[:len(raw)-1000],
+		"longer":    append(bytes.Clone(raw), '\n'), "foreign": []byte("{\"stream\":\"a\"}\n"),
+		"flipped": append(append(bytes.Clone(raw[:len(raw)/2]), raw[len(raw)/2]^4), raw[len(raw)/2+1:]...),
 	} {
 		file := filepath.Join(dir, name)
 		if err := os.WriteFile(file, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, stderr, code := e2e.Quorate(t, c, "", "restore", "bad-"+name, file); code != 1 || !strings.Contains(stderr, "not a whole backup") {
+		if _, stderr, code := e2e.Quorate(t, c, "", "restore", "bad-"+name, file); code != 1 ||
+			!strings.Contains(stderr, "not a whole backup") {
 			t.Errorf("%s: exit code %d, %s", name, code, stderr)
 		}
-		if _, failed := e2e.Request[api.Reply](t, c.Connect(), "es.config.read.get.bad-"+name, ``); e2e.WantError(failed, api.ErrConfigNotFound) != nil {
+		if _, failed := e2e.Request[api.Reply](t, c.Connect(),
+			"es.config.read.get.bad-"+name, ``); e2e.WantError(failed, api.ErrConfigNotFound) != nil {
 			t.Errorf("%s: the store is there: %v", name, failed)
 		}
 	}
 }
 
-// exportImport: NDJSON out of one store and into another keeps order, ids, types, data, metadata and tags; importing it again changes nothing.
+// exportImport: NDJSON out of one store and into another keeps order, ids, types, data, metadata and tags;
+// importing it again changes nothing.
 func exportImport(t *testing.T, c *testcluster.Cluster, cl *client.Client, atLeast uint64) {
 	t.Helper()
 	ndjson, stderr, code := e2e.Quorate(t, c, "", "export", "orders")
@@ -249,7 +270,8 @@ func exportImport(t *testing.T, c *testcluster.Cluster, cl *client.Client, atLea
 			t.Fatalf("line %d is %s, wanted %s", i+1, g, w)
 		}
 	}
-	if _, stderr, code := e2e.Quorate(t, c, `{"stream":"x","type":"T","colour":1}`, "import", "imported"); code != 1 || !strings.Contains(stderr, `"colour"`) {
+	if _, stderr, code := e2e.Quorate(t, c, `{"stream":"x","type":"T","colour":1}`, "import", "imported"); code != 1 ||
+		!strings.Contains(stderr, `"colour"`) {
 		t.Errorf("an unknown field: exit code %d, %s", code, stderr)
 	}
 }
@@ -268,7 +290,8 @@ func kept(line string) string {
 	return string(raw)
 }
 
-// beside makes what a store has beside its events: streams that are cut, deleted and deleted forever, and snapshots that fill several pages of a backup.
+// beside makes what a store has beside its events: streams that are cut, deleted and deleted forever, and snapshots
+// that fill several pages of a backup.
 func beside(t *testing.T, nc *nats.Conn) {
 	t.Helper()
 	must := func(subject, payload string) {
@@ -278,21 +301,26 @@ func beside(t *testing.T, nc *nats.Conn) {
 		}
 	}
 	for _, stream := range []string{"cut", "gone", "tomb", "big"} {
-		must("es.orders.write.append."+stream, `{"events":[{"type":"A","data":1},{"type":"B","data":2},{"type":"C","data":3}]}`)
+		must("es.orders.write.append."+stream,
+			`{"events":[{"type":"A","data":1},{"type":"B","data":2},{"type":"C","data":3}]}`)
 	}
 	must("es.orders.write.subscription.create.mail", `{"query":{"items":[{"types":["C"]}]}}`)
-	batch, failed := e2e.Request[api.SubscriptionFetchResponse](t, nc, "es.orders.write.subscription.fetch.mail", `{"limit":3,"wait_ms":5000}`)
+	batch, failed := e2e.Request[api.SubscriptionFetchResponse](t, nc, "es.orders.write.subscription.fetch.mail",
+		`{"limit":3,"wait_ms":5000}`)
 	if failed != nil || len(batch.Events) != 3 {
 		t.Fatalf("fetch: %v %+v", failed, batch)
 	}
-	must("es.orders.write.subscription.ack.mail", fmt.Sprintf(`{"positions":[%d,%d]}`, batch.Events[1].Position, batch.Events[2].Position))
-	must("es.orders.write.subscription.nack.mail", fmt.Sprintf(`{"positions":[%d],"park":true,"reason":"test"}`, batch.Events[0].Position))
+	must("es.orders.write.subscription.ack.mail", fmt.Sprintf(`{"positions":[%d,%d]}`,
+		batch.Events[1].Position, batch.Events[2].Position))
+	must("es.orders.write.subscription.nack.mail", fmt.Sprintf(`{"positions":[%d],"park":true,"reason":"test"}`,
+		batch.Events[0].Position))
 	must("es.orders.write.truncate.cut", `{"before":2}`)
 	must("es.orders.write.metadata.cut", `{"max_count":100,"custom":{"owner":"tea"}}`)
 	must("es.orders.write.delete.gone", ``)
 	must("es.orders.write.delete.tomb", `{"hard":true}`)
 	for version := range 3 {
-		must("es.orders.write.snapshot.big", fmt.Sprintf(`{"version":%d,"data":"%s"}`, version, strings.Repeat(fmt.Sprint(version), 700_000)))
+		must("es.orders.write.snapshot.big", fmt.Sprintf(`{"version":%d,"data":"%s"}`,
+			version, strings.Repeat(fmt.Sprint(version), 700_000)))
 	}
 }
 
@@ -306,32 +334,39 @@ func stillBeside(t *testing.T, nc *nats.Conn, store string) {
 	if failed != nil || meta.MaxCount != 100 || string(meta.Custom) != `{"owner":"tea"}` {
 		t.Errorf("%s: metadata: %v %+v", store, failed, meta)
 	}
-	if _, failed := e2e.Request[api.Reply](t, nc, "es."+store+".read.stream.gone", ``); e2e.WantError(failed, api.ErrStreamNotFound) != nil {
+	if _, failed := e2e.Request[api.Reply](t, nc, "es."+store+".read.stream.gone", ``); e2e.WantError(failed,
+		api.ErrStreamNotFound) != nil {
 		t.Errorf("%s: the deleted stream: %v", store, failed)
 	}
-	if res, failed := e2e.Request[api.AppendResponse](t, nc, "es."+store+".write.append.gone", `{"events":[{"id":"back","type":"Back"}]}`); failed != nil || res.Version != 3 {
+	if res, failed := e2e.Request[api.AppendResponse](t, nc, "es."+store+".write.append.gone",
+		`{"events":[{"id":"back","type":"Back"}]}`); failed != nil || res.Version != 3 {
 		t.Errorf("%s: the deleted stream comes back: %v %+v", store, failed, res)
 	}
-	if _, failed := e2e.Request[api.Reply](t, nc, "es."+store+".write.append.tomb", `{"events":[{"type":"T"}]}`); e2e.WantError(failed, api.ErrStreamDeleted) != nil {
+	if _, failed := e2e.Request[api.Reply](t, nc, "es."+store+".write.append.tomb",
+		`{"events":[{"type":"T"}]}`); e2e.WantError(failed, api.ErrStreamDeleted) != nil {
 		t.Errorf("%s: the stream that was deleted forever: %v", store, failed)
 	}
 	mail, failed := e2e.Request[api.SubscriptionInfo](t, nc, "es."+store+".read.subscription.mail", ``)
 	if failed != nil || mail.Acked != 2 || mail.Parked != 1 || mail.Cursor < 8 || mail.Config.Query == nil {
 		t.Errorf("%s: the subscription: %v %+v", store, failed, mail)
 	}
-	batch, failed := e2e.Request[api.SubscriptionFetchResponse](t, nc, "es."+store+".write.subscription.fetch.mail", `{"limit":10,"wait_ms":5000}`)
+	batch, failed := e2e.Request[api.SubscriptionFetchResponse](t, nc, "es."+store+".write.subscription.fetch.mail",
+		`{"limit":10,"wait_ms":5000}`)
 	if failed != nil || len(batch.Events) != 1 || batch.Events[0].Stream != "big" {
 		t.Errorf("%s: the subscription goes on: %v %+v", store, failed, batch)
 	}
 	for version := range 3 {
-		one, failed := e2e.Request[api.SnapshotResponse](t, nc, "es."+store+".read.snapshot.big", fmt.Sprintf(`{"at":%d}`, version))
-		if want := `"` + strings.Repeat(fmt.Sprint(version), 700_000) + `"`; failed != nil || string(one.Snapshot.Data) != want {
+		one, failed := e2e.Request[api.SnapshotResponse](t, nc, "es."+store+".read.snapshot.big",
+			fmt.Sprintf(`{"at":%d}`, version))
+		if want := `"` + strings.Repeat(fmt.Sprint(version), 700_000) + `"`; failed != nil ||
+			string(one.Snapshot.Data) != want {
 			t.Errorf("%s: the big snapshot %d: %v", store, version, failed)
 		}
 	}
 }
 
-// TestRestoreSurvivesItsLeader: the leader dies in the middle of a restore, which goes on with the next one. Meanwhile the store takes nothing else, and does not pass for a whole one.
+// TestRestoreSurvivesItsLeader: the leader dies in the middle of a restore, which goes on with the next one.
+// Meanwhile the store takes nothing else, and does not pass for a whole one.
 func TestRestoreSurvivesItsLeader(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -342,7 +377,9 @@ func TestRestoreSurvivesItsLeader(t *testing.T) {
 		const events = 30_000
 		im := cl.Store("orders").Import()
 		for i := range events {
-			if err := im.Add(ctx, api.NewEvent{Stream: fmt.Sprint("s", i%100), Type: "T", Data: []byte(fmt.Sprintf(`{"n":%d,"text":"%0300d"}`, i, i))}); err != nil {
+			if err := im.Add(ctx, api.NewEvent{
+				Stream: fmt.Sprint("s", i%100), Type: "T", Data: []byte(fmt.Sprintf(`{"n":%d,"text":"%0300d"}`, i, i)),
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -369,8 +406,13 @@ func TestRestoreSurvivesItsLeader(t *testing.T) {
 			if p.Events > events*3/4 {
 				t.Errorf("the leader is killed late, at %d of %d events", p.Events, events)
 			}
-			for subject, payload := range map[string]string{"es.copy.write.append.s": `{"events":[{"type":"T"}]}`, "es.copy.read.all": ``, "es.copy.write.snapshot.s1": `{"version":0,"data":1}`} {
-				if _, failed := e2e.Request[api.Reply](t, nc, subject, payload); e2e.WantError(failed, api.ErrRestoring) != nil {
+			for subject, payload := range map[string]string{
+				"es.copy.write.append.s":    `{"events":[{"type":"T"}]}`,
+				"es.copy.read.all":          ``,
+				"es.copy.write.snapshot.s1": `{"version":0,"data":1}`,
+			} {
+				if _, failed := e2e.Request[api.Reply](t, nc, subject, payload); e2e.WantError(failed,
+					api.ErrRestoring) != nil {
 					t.Errorf("%s while the store is being restored: %v", subject, failed)
 				}
 			}
@@ -394,7 +436,8 @@ func TestRestoreSurvivesItsLeader(t *testing.T) {
 			t.Fatal("no leader was killed")
 		}
 		sameEvents(t, "the restored store", allEvents(t, cl, "copy", 0), allEvents(t, cl, "orders", 0))
-		if _, failed := e2e.Request[api.Reply](t, nc, "es.copy.write.append.s", `{"events":[{"type":"T"}]}`); failed != nil {
+		if _, failed := e2e.Request[api.Reply](t, nc, "es.copy.write.append.s",
+			`{"events":[{"type":"T"}]}`); failed != nil {
 			t.Errorf("the first append: %v", failed)
 		}
 	})

@@ -64,7 +64,8 @@ func TestAgeOfBackups(t *testing.T) {
 	for _, store := range []string{"never", "once", "often", "unused", "idle"} {
 		c.CreateStore(cl, store)
 	}
-	sh.Paste("quorate backup once once; quorate backup often often --expect-every 1s; quorate backup never - --expect-every 1s >/dev/null")
+	sh.Paste("quorate backup once once; quorate backup often often --expect-every 1s; " +
+		"quorate backup never - --expect-every 1s >/dev/null")
 	sh.Paste("quorate append often s T 1")
 	was := lastBackup(t, cl, "often")
 	c.KillAll()
@@ -74,7 +75,8 @@ func TestAgeOfBackups(t *testing.T) {
 	sh.Paste("quorate append idle s T 1; quorate backup idle idle --expect-every 1s")
 	wantLate("never", "often")
 	testcluster.Eventually(t, "the backup of the idle store is old", func() error {
-		if age := time.Since(lastBackup(t, cl, "idle")); age < 5*time.Second { // more than its interval, and than two looks
+		// more than its interval, and than two looks
+		if age := time.Since(lastBackup(t, cl, "idle")); age < 5*time.Second {
 			return fmt.Errorf("it is %v old", age)
 		}
 		return nil
@@ -82,14 +84,17 @@ func TestAgeOfBackups(t *testing.T) {
 	wantLate("never", "often")
 	idle, err := cl.BackupStatus(t.Context(), "idle", api.ReadOptions{})
 	if err == nil { // a later backup, by a program that knows nothing of applied
-		_, err = cl.ReportBackup(t.Context(), "idle", api.BackupReportRequest{Last: &api.GoodBackup{Time: idle.Last.Time.Add(time.Second), Incarnation: 1, Position: 1}})
+		_, err = cl.ReportBackup(t.Context(), "idle", api.BackupReportRequest{Last: &api.GoodBackup{
+			Time: idle.Last.Time.Add(time.Second), Incarnation: 1, Position: 1,
+		}})
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	sh.PasteSaying("quorate store info idle; quorate append idle s T 2", "no change since")
 	wantLate("idle", "never", "often")
-	if status, err := cl.BackupStatus(t.Context(), "idle", api.ReadOptions{}); err != nil || status.Since.Sub(idle.Last.Time) < time.Second {
+	if status, err := cl.BackupStatus(t.Context(), "idle", api.ReadOptions{}); err != nil ||
+		status.Since.Sub(idle.Last.Time) < time.Second {
 		t.Errorf("it is late since its backup, and not since its change: %+v, %v", status, err)
 	}
 	sh.Paste("quorate store delete idle")
@@ -98,18 +103,21 @@ func TestAgeOfBackups(t *testing.T) {
 	}
 	for _, n := range c.Nodes {
 		testcluster.Eventually(t, "metrics", func() error {
-			if m := string(e2e.Scrape(t, n)); strings.Count(m, "quorate_store_backup_age_seconds{") != 3 || !strings.Contains(m, "quorate_stores_backup_expected 2") {
+			if m := string(e2e.Scrape(t, n)); strings.Count(m, "quorate_store_backup_age_seconds{") != 3 ||
+				!strings.Contains(m, "quorate_stores_backup_expected 2") {
 				return errors.New(m)
 			}
 			return nil
 		})
 	}
-	sh.Paste("cp often first; quorate backup --continue often --expect-every 1d; quorate restore often first --check --report; quorate backup never --expect-every 0")
+	sh.Paste("cp often first; quorate backup --continue often --expect-every 1d; " +
+		"quorate restore often first --check --report; quorate backup never --expect-every 0")
 	if now := lastBackup(t, cl, "often"); !now.After(was) {
 		t.Errorf("after a part, and the report of an older file, the last backup is at %v", now)
 	}
 	wantLate()
-	sh.PasteSaying("quorate store delete often; quorate restore often often; quorate store info often", "none is known; expected every")
+	sh.PasteSaying("quorate store delete often; quorate restore often often; quorate store info often",
+		"none is known; expected every")
 	sh.PasteSaying("! quorate restore often often --check --report", "is incarnation 2")
 }
 

@@ -11,12 +11,17 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestStaleReadsBite plants nodes that answer reads without a read index, and pauses leaders under load. Requests that were sent to one meanwhile wait in
-// its sockets, and it answers them before it has what its successor has written. The judge must find no order that explains that.
+// TestStaleReadsBite plants nodes that answer reads without a read index, and pauses leaders under load. Requests that
+// were sent to one meanwhile wait in its sockets, and it answers them before it has what its successor has written. The
+// judge must find no order that explains that.
 func TestStaleReadsBite(t *testing.T) {
 	e2e.Soak(t)
 	c := testcluster.New(t, 3)
-	c.Use(testcluster.BinaryWith(t, testcluster.Edit{File: "raftnode/readindex.go", Old: "index, err := g.ReadIndex(ctx)", New: "index, err := uint64(0), error(nil)"}))
+	c.Use(testcluster.BinaryWith(t, testcluster.Edit{
+		File: "raftnode/readindex.go",
+		Old:  "index, err := g.ReadIndex(ctx)",
+		New:  "index, err := uint64(0), error(nil)",
+	}))
 	t.Setenv("TMPDIR", t.TempDir()) // for the judge's pictures; the programs outlive the test
 	c.StartAll()
 	cl := c.Client()
@@ -33,7 +38,9 @@ func TestStaleReadsBite(t *testing.T) {
 		clients.WaitAcks(50)
 		clients.Stop()
 		wrong := clients.Wrong()
-		if slices.ContainsFunc(wrong, func(err error) bool { return strings.Contains(err.Error(), "no order explains") }) {
+		if slices.ContainsFunc(wrong, func(err error) bool {
+			return strings.Contains(err.Error(), "no order explains")
+		}) {
 			t.Logf("round %d: %v", round, wrong[0])
 			return
 		}

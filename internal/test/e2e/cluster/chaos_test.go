@@ -20,8 +20,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// chaos is a cluster to which things happen: what, to whom and for how long is drawn from a seed, so that a schedule can be replayed. Histories cannot: who leads when is the
-// cluster's own doing.
+// chaos is a cluster to which things happen: what, to whom and for how long is drawn from a seed, so that a schedule
+// can be replayed. Histories cannot: who leads when is the cluster's own doing.
 type chaos struct {
 	t       *testing.T
 	c       *testcluster.Cluster
@@ -36,7 +36,8 @@ type chaos struct {
 	counts  map[string]int
 }
 
-// fault is one kind of thing that happens. begin does it to the node and returns what ends it, and whether the node's process is to be started again.
+// fault is one kind of thing that happens. begin does it to the node and returns what ends it, and whether the node's
+// process is to be started again.
 type fault struct {
 	name  string
 	root  bool // it needs hosts and disks
@@ -122,7 +123,8 @@ var faults = []fault{
 		n := x.c.Nodes[i]
 		n.Kill()
 		for _, q := range x.quiet {
-			if err := q.erase(context.Background(), fmt.Sprint("away", x.counts["erasure without a node"])); err != nil {
+			if err := q.erase(context.Background(),
+				fmt.Sprint("away", x.counts["erasure without a node"])); err != nil {
 				x.t.Logf("erase: %v", err)
 			}
 		}
@@ -150,14 +152,19 @@ var faults = []fault{
 		n := x.c.Nodes[i]
 		x.quietInStep()
 		n.Kill()
-		files := []replicaFiles{filesOfStore(x.t, x.cl, x.store), x.quiet[x.random.IntN(len(x.quiet))].files}[x.random.IntN(2)]
-		if err := os.Truncate(files.path(n), 3*int64(os.Getpagesize())); err != nil && !errors.Is(err, os.ErrNotExist) { // it may be moving
+		files := []replicaFiles{
+			filesOfStore(x.t, x.cl, x.store), x.quiet[x.random.IntN(len(x.quiet))].files,
+		}[x.random.IntN(2)]
+		// it may be moving
+		if err := os.Truncate(files.path(n), 3*int64(os.Getpagesize())); err != nil && !errors.Is(err, os.ErrNotExist) {
 			x.t.Fatal(err)
 		}
 		return n.Start
 	}},
 	{"move", false, func(x *chaos, i int) func() {
-		others := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(name string) bool { return name == x.c.Nodes[i].Name })
+		others := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(name string) bool {
+			return name == x.c.Nodes[i].Name
+		})
 		x.place(strings.Join(others, ","))
 		return func() {
 			x.place("")
@@ -179,7 +186,8 @@ var faults = []fault{
 			if err := x.disks[i].Free(); err != nil {
 				x.t.Fatal(err)
 			}
-			testcluster.Eventually(x.t, n.Name+" is ready", func() error { // it may just be ending by a write that failed before there was room
+			// it may just be ending by a write that failed before there was room
+			testcluster.Eventually(x.t, n.Name+" is ready", func() error {
 				if !n.Running() {
 					if code := n.WaitExit(); code != 3 {
 						x.t.Errorf("%s ended with exit code %d on a full disk", n.Name, code)
@@ -209,7 +217,8 @@ func (x *chaos) place(nodes string) {
 	testcluster.Eventually(x.t, "the store gets another place", func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
-		_, err := x.cl.CreateStore(ctx, x.store, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: api.NodeNames(nodes)}})
+		_, err := x.cl.CreateStore(ctx, x.store,
+			api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: api.NodeNames(nodes)}})
 		return err
 	})
 }
@@ -220,7 +229,8 @@ func (x *chaos) limitAge() {
 		testcluster.Eventually(x.t, "a stream has a maximal age", func() error {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
-			_, err := x.cl.Store(x.store).SetStreamMetadata(ctx, fmt.Sprint("s-", i), api.StreamMetadataRequest{MaxAge: 3600})
+			_, err := x.cl.Store(x.store).SetStreamMetadata(ctx, fmt.Sprint("s-", i),
+				api.StreamMetadataRequest{MaxAge: 3600})
 			return err
 		})
 	}
@@ -245,11 +255,13 @@ func (x *chaos) cut(which ...int) func() {
 	}
 }
 
-// step has one thing happen for a while, and waits until the store takes writes through every node again. All kinds come before one comes again.
+// step has one thing happen for a while, and waits until the store takes writes through every node again.
+// All kinds come before one comes again.
 func (x *chaos) step(number int, clients *testcluster.Clients) {
 	if len(x.deck) == 0 {
 		for _, f := range faults {
-			if only := os.Getenv("QUORATE_CHAOS_FAULTS"); (!f.root || x.nw != nil) && (only == "" || slices.Contains(strings.Split(only, ","), f.name)) {
+			if only := os.Getenv("QUORATE_CHAOS_FAULTS"); (!f.root || x.nw != nil) &&
+				(only == "" || slices.Contains(strings.Split(only, ","), f.name)) {
 				x.deck = append(x.deck, f)
 			}
 		}
@@ -265,7 +277,8 @@ func (x *chaos) step(number int, clients *testcluster.Clients) {
 		i = slices.IndexFunc(x.c.Nodes, func(n *testcluster.Node) bool { return n.Name == leader })
 	}
 	acks := clients.Acks()
-	moved := !slices.Contains([]string{"move", "two old disks", "flipped bits"}, f.name) && x.random.IntN(3) == 0 // its members change at the same time
+	// its members change at the same time
+	moved := !slices.Contains([]string{"move", "two old disks", "flipped bits"}, f.name) && x.random.IntN(3) == 0
 	if moved {
 		x.counts["moves beside another fault"]++
 		without := 2 - other
@@ -288,8 +301,8 @@ func (x *chaos) step(number int, clients *testcluster.Clients) {
 	x.counts[f.name]++
 	x.c.WaitReady()
 	healed := clients.WritableSoon()
-	x.t.Logf("%3d %-16s of %s (leader: %v) for %v: %d appends meanwhile, writable after %v", number, f.name, x.c.Nodes[i].Name, toLeader, hold.Round(time.Millisecond),
-		clients.Acks()-acks, healed.Round(time.Millisecond))
+	x.t.Logf("%3d %-16s of %s (leader: %v) for %v: %d appends meanwhile, writable after %v", number, f.name,
+		x.c.Nodes[i].Name, toLeader, hold.Round(time.Millisecond), clients.Acks()-acks, healed.Round(time.Millisecond))
 }
 
 // epoch is how many steps have a store to themselves: a history must stay short enough to be judged.
@@ -310,8 +323,9 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 	} else {
 		t.Log("NOT RUN: partitions, power cuts and full disks need root; there are kills, pauses and transfers only")
 	}
-	x.c = testcluster.NewAt(t, places, "--log-level", "debug", "--sleep-after", quietSleepAfter.String()) // raft says then what it installs
-	x.c.Use(testcluster.Small(t))                                                                         // segments roll, snapshots are taken and sent all the time
+	// raft says then what it installs
+	x.c = testcluster.NewAt(t, places, "--log-level", "debug", "--sleep-after", quietSleepAfter.String())
+	x.c.Use(testcluster.Small(t)) // segments roll, snapshots are taken and sent all the time
 	x.c.StartAll()
 	x.cl = x.c.Client()
 	stopQuiet := x.startQuiet(seed)
@@ -365,7 +379,8 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 		did = append(did, fmt.Sprintf("%d %s", n, name))
 	}
 	slices.Sort(did)
-	t.Logf("%v, %d steps, %d appends acknowledged: %s", time.Since(began).Round(time.Second), steps, acks, strings.Join(did, ", "))
+	t.Logf("%v, %d steps, %d appends acknowledged: %s",
+		time.Since(began).Round(time.Second), steps, acks, strings.Join(did, ", "))
 	if x.counts["snapshots installed"] == 0 {
 		t.Error("no replica was sent a snapshot")
 	}
@@ -377,8 +392,8 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 	}
 }
 
-// TestChaos lets things happen at random, for 40 seconds, or for QUORATE_CHAOS_TIME from QUORATE_CHAOS_SEED (make chaos-long). QUORATE_CHAOS_FAULTS, separated by commas, picks
-// kinds.
+// TestChaos lets things happen at random, for 40 seconds, or for QUORATE_CHAOS_TIME from QUORATE_CHAOS_SEED (make
+// chaos-long). QUORATE_CHAOS_FAULTS, separated by commas, picks kinds.
 func TestChaos(t *testing.T) {
 	e2e.Soak(t)
 	testcluster.Small(t)

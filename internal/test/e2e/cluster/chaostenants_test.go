@@ -49,13 +49,15 @@ func (x *chaos) startQuiet(seed uint64) (stop func()) {
 		testcluster.Eventually(x.t, name+" has a snapshot", func() error {
 			err := q.write(ctx, "first")
 			if err == nil {
-				_, err = q.PutSnapshot(e2e.Patiently(x.t), "kept", api.SnapshotPutRequest{Data: fmt.Appendf(nil, "%q", q.snapshotText())})
+				_, err = q.PutSnapshot(e2e.Patiently(x.t),
+					"kept", api.SnapshotPutRequest{Data: fmt.Appendf(nil, "%q", q.snapshotText())})
 			}
 			return err
 		})
 		random := rand.New(rand.NewPCG(seed, uint64(2+i)))
 		wg.Go(func() { // ends with stop
-			for n := 0; watch.Pause(ctx, time.Duration(random.Int64N(int64(8*quietSleepAfter)))) == nil; n++ { // the pause is the load
+			// the pause is the load
+			for n := 0; watch.Pause(ctx, time.Duration(random.Int64N(int64(8*quietSleepAfter)))) == nil; n++ {
 				q.write(ctx, fmt.Sprint(n))
 				if random.IntN(12) == 0 {
 					q.erase(ctx, fmt.Sprint(n))
@@ -75,7 +77,8 @@ func (q *quietStore) write(ctx context.Context, number string) error {
 	defer cancel()
 	info, err := q.LocalInfo(ctx)
 	asleep, id := err == nil && info.Asleep, fmt.Sprintf("KEPT-%s-%s.", q.Name(), number)
-	if _, err := q.Append(ctx, "kept", []api.NewEvent{{ID: id, Type: "T", Data: fmt.Appendf(nil, "%q", id)}}, client.Any); err != nil {
+	if _, err := q.Append(ctx, "kept", []api.NewEvent{{ID: id, Type: "T", Data: fmt.Appendf(nil, "%q", id)}},
+		client.Any); err != nil {
 		return err
 	}
 	q.mu.Lock()
@@ -92,7 +95,8 @@ func (q *quietStore) erase(ctx context.Context, number string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	text := fmt.Sprintf("PERSON-%s-%s.", q.Name(), number)
-	_, err := q.Append(ctx, "person-"+number, []api.NewEvent{{Type: "T", Data: fmt.Appendf(nil, "%q", text)}}, client.Any)
+	_, err := q.Append(ctx, "person-"+number,
+		[]api.NewEvent{{Type: "T", Data: fmt.Appendf(nil, "%q", text)}}, client.Any)
 	if err == nil {
 		_, err = q.EraseStream(ctx, "person-"+number, api.EraseRequest{})
 	}

@@ -54,7 +54,9 @@ func TestSubmissions(t *testing.T) {
 		at := client.New(alone.Connect())
 		put := func(store, id string, expected *int64, o *api.StoreOptions) {
 			t.Helper()
-			res, err := at.SubmitStore(ctx, store, api.ConfigSubmitPutRequest{ConfigPutRequest: api.ConfigPutRequest{Options: o, ExpectedVersion: expected}, RequestID: id})
+			res, err := at.SubmitStore(ctx, store, api.ConfigSubmitPutRequest{
+				ConfigPutRequest: api.ConfigPutRequest{Options: o, ExpectedVersion: expected}, RequestID: id,
+			})
 			if err != nil || res.State != api.SubmissionWaiting || res.Submission != id || res.Node != alone.Name {
 				t.Fatalf("%+v, %v", res, err)
 			}
@@ -68,7 +70,8 @@ func TestSubmissions(t *testing.T) {
 		if _, err := at.SubmitDeleteStore(ctx, "old", api.ConfigSubmitDeleteRequest{RequestID: "drop"}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := at.SubmitDeleteStore(ctx, "new", api.ConfigSubmitDeleteRequest{RequestID: "s3"}); !errors.Is(err, api.ErrEventIDConflict) {
+		if _, err := at.SubmitDeleteStore(ctx, "new",
+			api.ConfigSubmitDeleteRequest{RequestID: "s3"}); !errors.Is(err, api.ErrEventIDConflict) {
 			t.Errorf("an id that was used for something else: %v", err)
 		}
 		files := filepath.Join(alone.Data, "submissions")
@@ -91,11 +94,13 @@ func TestSubmissions(t *testing.T) {
 		check := func() {
 			t.Helper()
 			for i := range 10 {
-				if res := awaitSubmission(t, far, fmt.Sprint("s", i)); res.State != api.SubmissionDone || res.Version == nil || *res.Version != uint64(i) {
+				if res := awaitSubmission(t, far, fmt.Sprint("s", i)); res.State != api.SubmissionDone ||
+					res.Version == nil || *res.Version != uint64(i) {
 					t.Errorf("s%d: %+v", i, res)
 				}
 			}
-			if res := awaitSubmission(t, far, "wrong"); res.State != api.SubmissionRefused || !errors.Is(res.Reason, api.ErrWrongVersion) || res.Node != alone.Name {
+			if res := awaitSubmission(t, far, "wrong"); res.State != api.SubmissionRefused ||
+				!errors.Is(res.Reason, api.ErrWrongVersion) || res.Node != alone.Name {
 				t.Errorf("wrong: %+v", res)
 			}
 			if res := awaitSubmission(t, far, "drop"); res.State != api.SubmissionDone || *res.Version != 1 {
@@ -106,7 +111,8 @@ func TestSubmissions(t *testing.T) {
 				t.Fatalf("%+v, %v", history, err)
 			}
 			for i, change := range history.Changes[1:] {
-				if change.RequestID != fmt.Sprint("s", i+1) || change.Options.Description != fmt.Sprint("change ", i+1) {
+				if change.RequestID != fmt.Sprint("s", i+1) ||
+					change.Options.Description != fmt.Sprint("change ", i+1) {
 					t.Errorf("change %d is %+v", i+1, change)
 				}
 			}
@@ -159,7 +165,8 @@ func TestStoresChangeTogether(t *testing.T) {
 		}
 		_, err = cl.ChangeStores(ctx, changes...)
 		var refused *api.Error
-		if !errors.As(err, &refused) || !errors.Is(err, api.ErrCondition) || len(refused.Failed) != 2 || refused.Failed[0].Index != 1 || *refused.Failed[0].ActualVersion != 0 || refused.Failed[1].Index != 3 {
+		if !errors.As(err, &refused) || !errors.Is(err, api.ErrCondition) || len(refused.Failed) != 2 ||
+			refused.Failed[0].Index != 1 || *refused.Failed[0].ActualVersion != 0 || refused.Failed[1].Index != 3 {
 			t.Fatalf("%+v", err)
 		}
 		changes[1].ExpectedVersion, changes[3].ExpectedVersion = versionOf(0), nil
@@ -167,14 +174,17 @@ func TestStoresChangeTogether(t *testing.T) {
 		if _, err = cl.ChangeStores(ctx, missing...); !errors.Is(err, api.ErrConfigNotFound) {
 			t.Fatalf("a store that is not there is deleted: %v", err)
 		}
-		if now, err := cl.StoreChanges(ctx, api.ConfigChangesRequest{After: before.Next}); err != nil || len(now.Changes) != 0 {
+		if now, err := cl.StoreChanges(ctx, api.ConfigChangesRequest{After: before.Next}); err != nil ||
+			len(now.Changes) != 0 {
 			t.Fatalf("refused transactions have written %+v, %v", now, err)
 		}
 		res, err := cl.ChangeStores(ctx, changes...)
-		if err != nil || len(res.Changes) != 4 || res.Changes[1].Kind != "deleted" || res.Changes[2].Kind != "created" || res.Changes[3].Version != 1 {
+		if err != nil || len(res.Changes) != 4 || res.Changes[1].Kind != "deleted" ||
+			res.Changes[2].Kind != "created" || res.Changes[3].Version != 1 {
 			t.Fatalf("%+v, %v", res, err)
 		}
-		if again, err := cl.Submission(ctx, res.RequestID); err != nil || again.Position != res.Position || !slices.Equal(again.Changes, res.Changes) {
+		if again, err := cl.Submission(ctx, res.RequestID); err != nil || again.Position != res.Position ||
+			!slices.Equal(again.Changes, res.Changes) {
 			t.Errorf("%+v, %v", again, err)
 		}
 		for _, n := range c.Nodes {
@@ -186,7 +196,8 @@ func TestStoresChangeTogether(t *testing.T) {
 				t.Errorf("the deleted store: %v", err)
 			}
 			page, err := at.StoreChanges(ctx, api.ConfigChangesRequest{After: before.Next, Limit: 1})
-			if err != nil || len(page.Changes) != 4 || page.Changes[0].More != 3 || page.Next != res.Position { // a limit does not part it
+			// a limit does not part it
+			if err != nil || len(page.Changes) != 4 || page.Changes[0].More != 3 || page.Next != res.Position {
 				t.Errorf("%+v, %v", page, err)
 			}
 		}
@@ -233,7 +244,8 @@ func TestWatchingMissesNothing(t *testing.T) {
 				}
 				limit, stop := context.WithTimeout(ctx, testcluster.Patience)
 				text := fmt.Sprintf("%d.%d", round, i)
-				res, err := writer.ChangeStores(limit, api.StoreChange{Store: "first", Put: &api.StorePut{Options: described(text)}},
+				res, err := writer.ChangeStores(limit,
+					api.StoreChange{Store: "first", Put: &api.StorePut{Options: described(text)}},
 					api.StoreChange{Store: "second", Put: &api.StorePut{Options: described(text)}})
 				stop()
 				if err != nil {
@@ -261,7 +273,8 @@ func TestWatchingMissesNothing(t *testing.T) {
 			next := map[string]uint64{}
 			for _, change := range s {
 				if change.Version != next[change.Store] {
-					t.Errorf("watcher %d: %s is at version %d, wanted %d", i, change.Store, change.Version, next[change.Store])
+					t.Errorf("watcher %d: %s is at version %d, wanted %d",
+						i, change.Store, change.Version, next[change.Store])
 				}
 				next[change.Store] = change.Version + 1
 			}

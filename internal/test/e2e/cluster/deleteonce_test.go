@@ -45,10 +45,13 @@ func TestADeleteIsNotRepeated(t *testing.T) {
 		c.WaitSame("orders")
 		host := hostOf(nw, c, leader.Name)
 		host.Deafen(host.Others()...)
-		if err := near.Conn().PublishRequest("es.orders.write.delete.cart", nats.NewInbox(), []byte(`{"expected_version":-4}`)); err != nil {
+		if err := near.Conn().PublishRequest("es.orders.write.delete.cart", nats.NewInbox(),
+			[]byte(`{"expected_version":-4}`)); err != nil {
 			t.Fatal(err)
 		}
-		testcluster.Eventually(t, "another node leads", func() error { return leadsElsewhere(map[string]*client.Client{other.Name: far}, leader.Name) })
+		testcluster.Eventually(t, "another node leads", func() error {
+			return leadsElsewhere(map[string]*client.Client{other.Name: far}, leader.Name)
+		})
 		first := deleted() // on a slow machine the leader may give up before it proposes
 		add(far, "cart")
 		nw.Heal()

@@ -19,7 +19,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestFullDisk: a node whose disk gets full stays up, and keeps what it has; the others go on, and take over what it leads; with room it has everything.
+// TestFullDisk: a node whose disk gets full stays up, and keeps what it has;
+// the others go on, and take over what it leads; with room it has everything.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	c := testcluster.New(t, 3)
@@ -28,7 +29,8 @@ func TestFullDisk(t *testing.T) {
 	c.StartAll()
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
-	load := testcluster.StartLoad([]*client.Client{client.New(c.Nodes[0].Connect()), client.New(c.Nodes[1].Connect())}, "orders", 2)
+	load := testcluster.StartLoad([]*client.Client{client.New(c.Nodes[0].Connect()), client.New(c.Nodes[1].Connect())},
+		"orders", 2)
 	big := fmt.Sprintf(`{"events":[{"type":"Big","data":%q}]}`, strings.Repeat("x", 200_000))
 	nc := c.Nodes[0].Connect()
 	for written := 0; written < 60<<20; {
@@ -56,8 +58,8 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// TestDamagedReplica: a replica whose file is damaged is set aside and named; the node's other stores and the other nodes go on, and no wrong event is
-// read.
+// TestDamagedReplica: a replica whose file is damaged is set aside and named;
+// the node's other stores and the other nodes go on, and no wrong event is read.
 func TestDamagedReplica(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -93,21 +95,24 @@ func TestDamagedReplica(t *testing.T) {
 		n.Start()
 		testcluster.Eventually(t, "the replica is named as damaged", func() error {
 			h, err := n.Health()
-			if err == nil && (h.Ready || len(h.Stores) == 0 || h.Stores[0].Store != "orders" || h.Stores[0].Status != "damaged" ||
-				!strings.Contains(h.Stores[0].Reason, "could not be recopied")) {
+			if err == nil && (h.Ready || len(h.Stores) == 0 || h.Stores[0].Store != "orders" ||
+				h.Stores[0].Status != "damaged" || !strings.Contains(h.Stores[0].Reason, "could not be recopied")) {
 				return fmt.Errorf("%+v", h)
 			}
 			return err
 		})
 		nc := n.Connect()
-		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.invoices.write.append.i", `{"events":[{"type":"A"}]}`); failed != nil {
+		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.invoices.write.append.i",
+			`{"events":[{"type":"A"}]}`); failed != nil {
 			t.Errorf("another store at the same node: %v", failed)
 		}
-		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.load-0", `{"events":[{"type":"A"}],"expected_version":-1}`); failed == nil || failed.Code != 409 {
+		if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.load-0",
+			`{"events":[{"type":"A"}],"expected_version":-1}`); failed == nil || failed.Code != 409 {
 			t.Errorf("the same store through the same node's NATS: %v", failed)
 		}
 		for range 12 { // some of them reach the damaged replica's node, which asks another
-			if read, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.all", ""); failed != nil || len(read.Events) < 30 {
+			if read, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.all", ""); failed != nil ||
+				len(read.Events) < 30 {
 				t.Errorf("a read: %v %+v", failed, read)
 			}
 		}
@@ -122,7 +127,8 @@ func TestDamagedReplica(t *testing.T) {
 // oneEvent is what flipABit appends.
 const oneEvent = `{"events":[{"id":"e1","type":"A","data":{"total":12}}]}`
 
-// flipABit appends an event to orders, of which it flips a bit in the state file of a node that does not lead the store. All nodes are ready when it returns: nobody has looked at the event yet.
+// flipABit appends an event to orders, of which it flips a bit in the state file of a node that does not lead the
+// store. All nodes are ready when it returns: nobody has looked at the event yet.
 func flipABit(t *testing.T, c *testcluster.Cluster, nc *nats.Conn, leader string) *testcluster.Node {
 	t.Helper()
 	if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.s", oneEvent); failed != nil {
@@ -140,7 +146,8 @@ func flipABit(t *testing.T, c *testcluster.Cluster, nc *nats.Conn, leader string
 	if code := n.Stop(); code != 0 { // on purpose: the state file then holds the event
 		t.Fatalf("exit code %d", code)
 	}
-	db, err := bolt.Open(filepath.Join(n.Data, "stores", fmt.Sprintf("%d-%d", record.ID, record.Incarnation), "store.db"), 0o640, nil)
+	db, err := bolt.Open(filepath.Join(n.Data, "stores", fmt.Sprintf("%d-%d", record.ID, record.Incarnation),
+		"store.db"), 0o640, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,8 +184,8 @@ func waitMended(t *testing.T, n *testcluster.Node, times int, when string) {
 	held(t, n) // the copy is opened a moment after the damage is no longer listed
 }
 
-// TestDamageMetWhileApplying: a replica that meets a flipped bit while it applies an entry is set aside and copied anew; its node's other stores and the
-// other replicas go on, and the append that met it is answered.
+// TestDamageMetWhileApplying: a replica that meets a flipped bit while it applies an entry is set aside and copied
+// anew; its node's other stores and the other replicas go on, and the append that met it is answered.
 func TestDamageMetWhileApplying(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -194,10 +201,12 @@ func TestDamageMetWhileApplying(t *testing.T) {
 		}
 		for _, when := range []string{"at once", "after a restart"} {
 			waitMended(t, n, 1, when)
-			if _, failed := e2e.Request[api.AppendResponse](t, n.Connect(), "es.invoices.write.append.i", `{"events":[{"type":"A"}]}`); failed != nil {
+			if _, failed := e2e.Request[api.AppendResponse](t, n.Connect(), "es.invoices.write.append.i",
+				`{"events":[{"type":"A"}]}`); failed != nil {
 				t.Errorf("another store at the node, %s: %v", when, failed)
 			}
-			if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.s", `{"events":[{"type":"B"}]}`); failed != nil {
+			if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.s",
+				`{"events":[{"type":"B"}]}`); failed != nil {
 				t.Errorf("the store itself, %s: %v", when, failed)
 			}
 			if when == "at once" {
@@ -208,7 +217,8 @@ func TestDamageMetWhileApplying(t *testing.T) {
 	})
 }
 
-// TestDamageMetByAReader: whoever reads an event of which a replica has a flipped bit is answered with what another node has. The replica takes the event from there, and has it when the others are gone.
+// TestDamageMetByAReader: whoever reads an event of which a replica has a flipped bit is answered with what another
+// node has. The replica takes the event from there, and has it when the others are gone.
 func TestDamageMetByAReader(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

@@ -52,7 +52,9 @@ func (x *eraser) person(store, who string) {
 	x.t.Helper()
 	s, name := x.cl.Store(store), who+"_name_"
 	object := func(what string) []byte { return fmt.Appendf(nil, `{"a":"%s_%s_"}`, who, what) }
-	x.must(s.Append(x.ctx, name, []api.NewEvent{{ID: who + "_id_", Type: "Joined", Tags: []string{who + "_tag_"}, Data: object("data"), Metadata: object("meta")}}, client.Any))
+	x.must(s.Append(x.ctx, name, []api.NewEvent{{
+		ID: who + "_id_", Type: "Joined", Tags: []string{who + "_tag_"}, Data: object("data"), Metadata: object("meta"),
+	}}, client.Any))
 	x.must(s.SetStreamMetadata(x.ctx, name, api.StreamMetadataRequest{Custom: object("custom")}))
 	x.must(s.PutSnapshot(x.ctx, name, api.SnapshotPutRequest{Data: object("snapshot")}))
 }
@@ -163,7 +165,8 @@ func TestErase(t *testing.T) {
 		x.run(1, "stream erase people mistyped", "nothing was erased")
 		x.run(1, "stream erase people ANNA_name_ --expected-version 4", "is at version 0")
 		x.run(1, "stream erased people ANNA_name_", "was not erased")
-		x.run(0, "stream erase people ANNA_name_", "ANNA_name_ is deleted forever.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nBackups that were made before 20")
+		x.run(0, "stream erase people ANNA_name_", "ANNA_name_ is deleted forever.\nn1  gone from every file\n"+
+			"n2  gone from every file\nn3  gone from every file\nBackups that were made before 20")
 		x.findsNothing("ANNA", x.Nodes...)
 
 		// What comes late reaches no file.
@@ -175,7 +178,8 @@ func TestErase(t *testing.T) {
 		// A node is down.
 		n3 := x.Nodes[2]
 		n3.Stop()
-		x.run(1, "stream erase people BERT_name_", "n2  gone from every file\nn3  down since ", "it erases when it is back")
+		x.run(1, "stream erase people BERT_name_", "n2  gone from every file\nn3  down since ",
+			"it erases when it is back")
 		x.findsNothing("BERT", x.Nodes[:2]...)
 		x.finds("BERT", n3, "store.db")
 		n3.Start()
@@ -188,7 +192,8 @@ func TestErase(t *testing.T) {
 		n3.Stop()
 		record, err := x.cl.StoreRecord(x.ctx, "people")
 		x.must(nil, err)
-		x.must(nil, os.WriteFile(filepath.Join(n3.Data, "stores", fmt.Sprint(record.ID, "-1"), "damaged.txt"), []byte("in CARL_name_"), 0o600))
+		x.must(nil, os.WriteFile(filepath.Join(n3.Data, "stores", fmt.Sprint(record.ID, "-1"), "damaged.txt"),
+			[]byte("in CARL_name_"), 0o600))
 		n3.Start()
 		x.run(0, "stream erase people CARL_name_ --wait 0s")
 		x.awaitGone("people", "CARL")
@@ -343,7 +348,8 @@ func TestEraseAmongAThousandStores(t *testing.T) {
 func TestErasePassesOnDataOfAnEarlierRelease(t *testing.T) {
 	e2e.Soak(t)
 	old := testcluster.Released(t, testcluster.OldRelease)
-	hasty := testcluster.BinaryWith(t, testcluster.Edit{File: "stores/scrub/scrub.go", Old: "15 * time.Minute", New: "2 * time.Second"})
+	hasty := testcluster.BinaryWith(t,
+		testcluster.Edit{File: "stores/scrub/scrub.go", Old: "15 * time.Minute", New: "2 * time.Second"})
 	c := testcluster.New(t, 3)
 	c.Use(hasty)
 	c.StartAll()
@@ -395,7 +401,8 @@ func TestEraseAndRestore(t *testing.T) {
 			t.Helper()
 			said := x.run(0, "restore "+store+" "+from, "The restore left out ")
 			got := regexp.MustCompile(`[A-Z]{4}`).FindAllString(x.run(0, "stream list "+store), -1)
-			if strings.Join(got, " ") != want || strings.Contains(said, "may be back") != unsure || strings.Contains(said, "ANNA") {
+			if strings.Join(got, " ") != want || strings.Contains(said, "may be back") != unsure ||
+				strings.Contains(said, "ANNA") {
 				t.Errorf("%s has %v, want %s; the restore has said:\n%s", store, got, want, said)
 			}
 		}

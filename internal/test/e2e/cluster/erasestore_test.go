@@ -56,7 +56,9 @@ const erasedLogLine = "erased stores are scrubbed from the log"
 func TestEraseAStore(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		x, backup := newEraser(t, testcluster.Start(t, 3)), t.TempDir()+"/live.qbk"
-		for store, who := range map[string]string{"live": "ANNA", "deleted": "BERT", "emptied": "CARL", "again": "DORA", "stays": "STAYS"} {
+		for store, who := range map[string]string{
+			"live": "ANNA", "deleted": "BERT", "emptied": "CARL", "again": "DORA", "stays": "STAYS",
+		} {
 			x.tenant(store, who)
 		}
 		x.run(0, "backup live "+backup)
@@ -66,7 +68,10 @@ func TestEraseAStore(t *testing.T) {
 		for _, n := range x.Nodes {
 			x.finds("ANNA", n, ".wal", "store.db")
 		}
-		x.run(0, "store erase live", "Store live is erased forever, up to incarnation 1.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nNo user has a role that names it.\nBackups that were made before 20", "The last one that was reported is of 20")
+		x.run(0, "store erase live",
+			"Store live is erased forever, up to incarnation 1.\nn1  gone from every file\nn2  gone from every file\n"+
+				"n3  gone from every file\nNo user has a role that names it.\nBackups that were made before 20",
+			"The last one that was reported is of 20")
 		x.findsNothing("ANNA", x.Nodes...)
 		x.run(1, "store info live")
 		x.run(0, "store erase live --json", `"changed":false`, `"gone":true`)
@@ -136,7 +141,9 @@ func TestEraseAStore(t *testing.T) {
 func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		x := newEraser(t, testcluster.Start(t, 3, e2e.SleepSoon...))
-		tenants := map[string]string{"asleep": "GONEANNA", "moved": "GONEBERT", "alone": "GONECARL", "read": "GONEDORA", "again": "GONEEMIL"}
+		tenants := map[string]string{
+			"asleep": "GONEANNA", "moved": "GONEBERT", "alone": "GONECARL", "read": "GONEDORA", "again": "GONEEMIL",
+		}
 		for store, who := range tenants {
 			x.tenant(store, who)
 		}
@@ -159,7 +166,8 @@ func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 		const all = "GONE[A-Z]+" // a fixed beginning makes the search fast
 		n3.Kill()
 		for store := range tenants {
-			x.run(1, "store erase "+store, "n2  gone from every file\nn3  down", "quorate store erased --wait 1m "+store)
+			x.run(1, "store erase "+store, "n2  gone from every file\nn3  down",
+				"quorate store erased --wait 1m "+store)
 		}
 		x.findsNothing(all, x.Nodes[0], x.Nodes[1], far)
 		x.CreateStore(x.cl, "again")
@@ -251,7 +259,8 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	c.Use(old)
 	n3.Start()
 	s.awaitRefusal(x.cl, "n3")
-	if res, err := x.cl.StoreErased(x.ctx, "deleted", api.StoreErasedRequest{}); err != nil || res.Gone || res.Nodes[2].State != api.ErasureDown {
+	if res, err := x.cl.StoreErased(x.ctx, "deleted", api.StoreErasedRequest{}); err != nil || res.Gone ||
+		res.Nodes[2].State != api.ErasureDown {
 		t.Fatalf("beside a node of 0.3.0: %+v, %v", res, err)
 	}
 	c.Use(present)
@@ -269,7 +278,8 @@ func TestFollowersOfErasedStores(t *testing.T) {
 		user := func(name string, role api.Role, stores ...string) *client.Client {
 			return client.New(g.Connect(g.AddUser(name, api.Grant{Role: role, Stores: stores}).Login()))
 		}
-		signup, feed, app := user("signup", api.Provisioner, "tenant-*"), user("feed", api.Consumer, "tenant-*"), user("app", api.Admin, "tenant-2")
+		signup, feed, app := user("signup", api.Provisioner, "tenant-*"), user("feed", api.Consumer, "tenant-*"),
+			user("app", api.Admin, "tenant-2")
 		for _, store := range []string{"tenant-1", "other", "tenant-2", "tenant-3"} {
 			g.CreateStore(g.Admin, store)
 		}
@@ -298,7 +308,8 @@ func TestFollowersOfErasedStores(t *testing.T) {
 			return r.After
 		}
 		ack := func(store, follower string, incarnation uint64) (any, error) {
-			return feed.AckStoreErased(x.ctx, store, api.StoreErasedAckRequest{Follower: follower, Incarnation: incarnation})
+			return feed.AckStoreErased(x.ctx, store,
+				api.StoreErasedAckRequest{Follower: follower, Incarnation: incarnation})
 		}
 		refused(api.ErrForbidden)(signup.EraseStore(x.ctx, "other", api.StoreEraseRequest{}))
 		refused(api.ErrForbidden)(app.EraseStore(x.ctx, "tenant-2", api.StoreEraseRequest{}))
@@ -322,7 +333,8 @@ func TestFollowersOfErasedStores(t *testing.T) {
 		g.StartAll()
 		next := lists(feed, api.StoreErasuresRequest{Follower: "crm"}, "tenant-2/1")
 		for cl, want := range map[*client.Client][]string{signup: {"crm"}, feed: nil} {
-			if res, err := cl.StoreErased(x.ctx, "tenant-1", api.StoreErasedRequest{}); err != nil || len(res.Nodes) != 3 || !slices.Equal(res.Followers, want) {
+			if res, err := cl.StoreErased(x.ctx, "tenant-1", api.StoreErasedRequest{}); err != nil ||
+				len(res.Nodes) != 3 || !slices.Equal(res.Followers, want) {
 				t.Errorf("the proof: %+v, %v; want the followers %v", res, err, want)
 			}
 		}
@@ -330,7 +342,8 @@ func TestFollowersOfErasedStores(t *testing.T) {
 		// A wait outlasts other changes. The name's next erasure is owed anew.
 		waited := make(chan []api.StoreErasure, 1)
 		go func() { // ends with the answer
-			page, err := feed.StoreErasures(x.ctx, api.StoreErasuresRequest{Follower: "crm", After: next, WaitMS: api.MaxWait})
+			page, err := feed.StoreErasures(x.ctx,
+				api.StoreErasuresRequest{Follower: "crm", After: next, WaitMS: api.MaxWait})
 			if err != nil {
 				t.Error(err)
 				page = &api.StoreErasuresResponse{}
@@ -350,14 +363,19 @@ func TestFollowersOfErasedStores(t *testing.T) {
 		refused(api.ErrTooLarge)(ack("tenant-1", "more", 2))
 		x.must(ack("tenant-1", "crm", 2))
 
-		tokens := map[api.Role]string{api.ClusterAdmin: g.AddWithToken(t, api.ClusterAdmin), api.Provisioner: g.AddWithToken(t, api.Provisioner, "tenant-*")}
+		tokens := map[api.Role]string{
+			api.ClusterAdmin: g.AddWithToken(t, api.ClusterAdmin),
+			api.Provisioner:  g.AddWithToken(t, api.Provisioner, "tenant-*"),
+		}
 		as := func(role api.Role, code int, command string, texts ...string) {
 			t.Helper()
-			g.StartCommand(t, []string{"NATS_USER=" + string(role), "NATS_PASSWORD=" + tokens[role]}, strings.Fields(command)...).Ends(code, texts...)
+			g.StartCommand(t, []string{"NATS_USER=" + string(role), "NATS_PASSWORD=" + tokens[role]},
+				strings.Fields(command)...).Ends(code, texts...)
 		}
 		as(api.ClusterAdmin, 0, "store erased tenant-2", "Users that still name it: app. Remove")
 		as(api.Provisioner, 0, "store erase tenant-3", "n3  gone", "that was not checked: only a cluster admin")
-		as(api.Provisioner, 1, "store erased tenant-2 --follower crm", "not acknowledged yet by crm; check the spelling", "quorate store erased --wait 1m --follower=crm tenant-2")
+		as(api.Provisioner, 1, "store erased tenant-2 --follower crm",
+			"not acknowledged yet by crm; check the spelling", "quorate store erased --wait 1m --follower=crm tenant-2")
 		as(api.Provisioner, 2, "store erase tenant-2 --follower crm!", `--follower "crm!": `)
 		as(api.Provisioner, 2, "store erased tenant-2 --follower crm!", `--follower "crm!": `)
 		as(api.Provisioner, 0, "store erased tenant-1 --follower crm")

@@ -19,8 +19,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestKillLeaderUnderLoad is the promise: an acknowledged append is there, once, where it was said to be, however often its leader dies.
-// Appends that clients of the other nodes send without waiting stay in their order.
+// TestKillLeaderUnderLoad is the promise: an acknowledged append is there, once, where it was said to be, however often
+// its leader dies. Appends that clients of the other nodes send without waiting stay in their order.
 func TestKillLeaderUnderLoad(t *testing.T) {
 	e2e.Virtual(t, e2e.Always, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -32,10 +32,11 @@ func TestKillLeaderUnderLoad(t *testing.T) {
 		for range kills {
 			leader := c.Leader(cl, "orders")
 			n := c.Node(leader.Leader)
-			inOrder(t, slices.DeleteFunc(slices.Clone(c.Nodes), func(o *testcluster.Node) bool { return o == n }), "orders", func() {
-				n.Kill()
-				load.WaitAcks(t, 100) // the others have taken over
-			})
+			inOrder(t, slices.DeleteFunc(slices.Clone(c.Nodes), func(o *testcluster.Node) bool { return o == n }),
+				"orders", func() {
+					n.Kill()
+					load.WaitAcks(t, 100) // the others have taken over
+				})
 			n.Start()
 			c.WaitReady()
 			load.WaitAcks(t, 50)
@@ -57,7 +58,8 @@ func TestKillLeaderUnderLoad(t *testing.T) {
 	})
 }
 
-// TestOnlyTheDeadNodesStoresMove is the analysis' second scenario: three stores over three nodes, one node dies, and the store it did not lead does not notice.
+// TestOnlyTheDeadNodesStoresMove is the analysis' second scenario: three stores over three nodes, one node dies, and
+// the store it did not lead does not notice.
 func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -104,7 +106,8 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 			if l := c.Leader(survivor, store); l.Leader == "n1" || l.Term < 3 {
 				t.Errorf("store %s is led by %s in term %d after n1 died", store, l.Leader, l.Term)
 			}
-			if _, err := survivor.Store(store).Append(ctx, "s", []api.NewEvent{{Type: "After"}}, client.Any); err != nil {
+			if _, err := survivor.Store(store).Append(ctx, "s", []api.NewEvent{{Type: "After"}},
+				client.Any); err != nil {
 				t.Errorf("append to %s: %v", store, err)
 			}
 		}
@@ -123,7 +126,8 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 			json.Unmarshal(m.Data, &leader)
 			json.Unmarshal(m.Data, &member)
 			switch {
-			case leader.Store == api.ConfigStore, leader.Store == "store_c" && leader.Term <= before.Term: // late, of the transfers
+			case leader.Store == api.ConfigStore, leader.Store == "store_c" && leader.Term <= before.Term:
+				// late, of the transfers
 			case leader.Kind == api.LeaderElected && leader.Previous == "n1":
 				told[leader.Store] = true
 			case member.Kind == "down" && member.Node == "n1":
@@ -135,7 +139,10 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 		if !told["store_a"] || !told["store_b"] || !told["down"] {
 			t.Errorf("these were told: %v", told)
 		}
-		warns := regexp.MustCompile(`level=WARN msg="a member is down" member=n1 leaderships_moved=[23] without_leader=0`) // 3 when the config store went a moment before
+		// 3 when the config store went a moment before
+		warns := regexp.MustCompile(
+			`level=WARN msg="a member is down" member=n1 leaderships_moved=[23] without_leader=0`,
+		)
 		testcluster.Eventually(t, "the others' logs warn of it", func() error {
 			for _, name := range []string{"n2", "n3"} {
 				if log := c.Node(name).Log(); !warns.MatchString(log) {
@@ -146,7 +153,8 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 		})
 		after := c.Leader(survivor, "store_c")
 		if after.Leader != "n2" || after.Term != before.Term {
-			t.Errorf("store_c was led by %s in term %d, now by %s in term %d: it should not have noticed", before.Leader, before.Term, after.Leader, after.Term)
+			t.Errorf("store_c was led by %s in term %d, now by %s in term %d: it should not have noticed",
+				before.Leader, before.Term, after.Leader, after.Term)
 		}
 	})
 }
@@ -180,7 +188,8 @@ func TestPausedLeader(t *testing.T) {
 	})
 }
 
-// TestNoMajority: a store that has lost its majority refuses writes with a clear error, still answers local reads, and goes on when the majority is back.
+// TestNoMajority: a store that has lost its majority refuses writes with a clear error, still answers local reads, and
+// goes on when the majority is back.
 func TestNoMajority(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -195,10 +204,13 @@ func TestNoMajority(t *testing.T) {
 		c.Nodes[0].Kill()
 		c.Nodes[1].Kill()
 		nc := c.Nodes[2].Connect()
-		unknown := false // a first try may meet the leader before it notices; the entry is then in its log, for the majority that comes back
+		// a first try may meet the leader before it notices; the entry is then in its log, for the
+		// majority that comes back
+		unknown := false
 		testcluster.Eventually(t, "the write is refused with no_leader", func() error {
 			var failed *api.Error
-			err := e2e.Call(nc, "es.orders.write.append.s", `{"events":[{"id":"b","type":"B"}]}`, new(api.AppendResponse))
+			err := e2e.Call(nc, "es.orders.write.append.s", `{"events":[{"id":"b","type":"B"}]}`,
+				new(api.AppendResponse))
 			if err != nil && !errors.As(err, &failed) {
 				return err // it was handed to a dead node
 			}
@@ -218,7 +230,8 @@ func TestNoMajority(t *testing.T) {
 		if failed != nil || len(read.Events) != 1 {
 			t.Errorf("local read: %v, %d events", failed, len(read.Events))
 		}
-		if stdout, stderr, code := e2e.Quorate(t, c, "", "read", "orders", "--consistency", "local", "--server", c.Nodes[2].URL()); code != 0 || strings.Count(stdout, "\n") != 1 {
+		if stdout, stderr, code := e2e.Quorate(t, c, "", "read", "orders", "--consistency", "local",
+			"--server", c.Nodes[2].URL()); code != 0 || strings.Count(stdout, "\n") != 1 {
 			t.Errorf("quorate read --consistency local: exit code %d, %s%s", code, stdout, stderr)
 		}
 		c.Nodes[0].Start()
@@ -231,8 +244,8 @@ func TestNoMajority(t *testing.T) {
 	})
 }
 
-// TestTransferUnderLoad moves a store's leadership back and forth under plain requests with fresh ids, which a client that does not retry sends: none
-// may be answered twice, and none may take effect twice.
+// TestTransferUnderLoad moves a store's leadership back and forth under plain requests with fresh ids, which a client
+// that does not retry sends: none may be answered twice, and none may take effect twice.
 func TestTransferUnderLoad(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -248,7 +261,8 @@ func TestTransferUnderLoad(t *testing.T) {
 			go func() { // ends with ctx
 				var sum tally
 				for ; ctx.Err() == nil; sum.sent++ {
-					m, err := nc.Request(fmt.Sprintf("es.orders.write.append.t-%d", i), []byte(`{"events":[{"type":"A"}]}`), e2e.RequestTimeout)
+					m, err := nc.Request(fmt.Sprintf("es.orders.write.append.t-%d", i),
+						[]byte(`{"events":[{"type":"A"}]}`), e2e.RequestTimeout)
 					switch {
 					case err != nil:
 						sum.silent++
@@ -280,7 +294,8 @@ func TestTransferUnderLoad(t *testing.T) {
 		var sum tally
 		for range cap(results) {
 			r := <-results
-			sum.sent, sum.acked, sum.silent, sum.refused = sum.sent+r.sent, sum.acked+r.acked, sum.silent+r.silent, sum.refused+r.refused
+			sum.sent, sum.acked, sum.silent, sum.refused = sum.sent+r.sent, sum.acked+r.acked,
+				sum.silent+r.silent, sum.refused+r.refused
 		}
 		t.Logf("%d moves, %+v", moves, sum)
 		info, failed := e2e.Request[api.StoreInfoResponse](t, cl.Conn(), "es.orders.read.info", "")
@@ -288,12 +303,14 @@ func TestTransferUnderLoad(t *testing.T) {
 			t.Fatal(failed)
 		}
 		if got := int(info.Events); got < sum.acked || got > sum.acked+sum.silent {
-			t.Errorf("%d events, %d acknowledged and %d unanswered: something was lost or doubled", got, sum.acked, sum.silent)
+			t.Errorf("%d events, %d acknowledged and %d unanswered: something was lost or doubled",
+				got, sum.acked, sum.silent)
 		}
-		// A request that is on its way to the old leader's server in the instant in which its subscription is withdrawn gets no answer: NATS is
-		// at most once. It must stay that rare.
+		// A request that is on its way to the old leader's server in the instant in which its subscription is withdrawn
+		// gets no answer: NATS is at most once. It must stay that rare.
 		if sum.silent > moves/4 || sum.refused > 0 {
-			t.Errorf("%d requests got no answer and %d were refused while leadership moved %d times", sum.silent, sum.refused, moves)
+			t.Errorf("%d requests got no answer and %d were refused while leadership moved %d times",
+				sum.silent, sum.refused, moves)
 		}
 	})
 }

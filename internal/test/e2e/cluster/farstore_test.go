@@ -26,7 +26,8 @@ func TestANodeWithoutTheStoreStops(t *testing.T) {
 		c := testcluster.Start(t, 4)
 		cl := c.Client()
 		ctx := t.Context()
-		if _, err := cl.CreateStore(ctx, "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1,n2,n3"}}); err != nil {
+		if _, err := cl.CreateStore(ctx, "orders",
+			api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1,n2,n3"}}); err != nil {
 			t.Fatal(err)
 		}
 		n4 := c.Node("n4")
@@ -36,14 +37,16 @@ func TestANodeWithoutTheStoreStops(t *testing.T) {
 			var answered atomic.Int64
 			var writers sync.WaitGroup
 			for i := range 8 {
-				nc, err := nats.Connect(urls, nats.DontRandomize(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
+				nc, err := nats.Connect(urls, nats.DontRandomize(), nats.MaxReconnects(-1),
+					nats.ReconnectWait(50*time.Millisecond))
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer nc.Close()
 				writers.Go(func() {
 					for n := 0; !over.Load(); n++ {
-						m, err := nc.Request("es.orders.write.append.s", []byte(`{"events":[{"type":"T"}]}`), 8*time.Second)
+						m, err := nc.Request("es.orders.write.append.s",
+							[]byte(`{"events":[{"type":"T"}]}`), 8*time.Second)
 						if err == nil && m.Header.Get(api.HeaderError) != "" {
 							err = fmt.Errorf("%s", m.Data)
 						}
@@ -81,7 +84,8 @@ func TestReadsAtANodeWithoutTheStore(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
 		cl, far := c.Client(), c.Node("n3").Connect()
-		if _, err := cl.CreateStore(t.Context(), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}); err != nil {
+		if _, err := cl.CreateStore(t.Context(), "orders",
+			api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}); err != nil {
 			t.Fatal(err)
 		}
 		m, err := far.Request("es.orders.read.all", []byte(`{"min_position":1,"consistency":"local"}`), time.Minute)
@@ -96,7 +100,8 @@ func TestReadsAtANodeWithoutTheStore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m, err := far.Request("es.config.write.put.orders", []byte(`{"options":{"nodes":["n3"]}}`), time.Minute); err != nil || m.Header.Get(api.HeaderError) != "" {
+		if m, err := far.Request("es.config.write.put.orders",
+			[]byte(`{"options":{"nodes":["n3"]}}`), time.Minute); err != nil || m.Header.Get(api.HeaderError) != "" {
 			t.Fatalf("the move: %+v, %v", m, err)
 		}
 		testcluster.Eventually(t, "the store has left n1", func() error {
@@ -105,7 +110,8 @@ func TestReadsAtANodeWithoutTheStore(t *testing.T) {
 			}
 			return nil
 		})
-		if _, err := cl.Store("orders").Append(t.Context(), "s", []api.NewEvent{{ID: "awaited", Type: "T"}}, client.Any); err != nil {
+		if _, err := cl.Store("orders").Append(t.Context(), "s", []api.NewEvent{{ID: "awaited", Type: "T"}},
+			client.Any); err != nil {
 			t.Fatal(err)
 		}
 		if m, err = replies.NextMsg(time.Minute); err != nil {

@@ -16,14 +16,17 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestConsumersOfANodeThatStops: events that a node has fetched for a client that is on its way to another node are not lost until their time is over: each comes as a first attempt.
+// TestConsumersOfANodeThatStops: events that a node has fetched for a client that is on its way to another node are not
+// lost until their time is over: each comes as a first attempt.
 func TestConsumersOfANodeThatStops(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
 		g.CreateStore(g.Admin, "orders")
 		e2e.Lead(t, g.Cluster, g.Admin, "orders", g.Nodes[0].Name)
 		shop := g.AddUser("shop", api.Grant{Role: api.Writer, Stores: []string{"orders"}})
-		tr := &traffic{t: t, c: g.Cluster, login: []nats.Option{shop.Login(), nats.ReconnectWait(10 * time.Millisecond)}}
+		tr := &traffic{
+			t: t, c: g.Cluster, login: []nats.Option{shop.Login(), nats.ReconnectWait(10 * time.Millisecond)},
+		}
 		orders := client.New(tr.connect(1)).Store("orders")
 		ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
 		defer cancel()

@@ -18,7 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestFloodOfLargeAppends: a client that sends hundreds of appends of 1 MB without waiting gets an answer to each, and appends to another store do not notice.
+// TestFloodOfLargeAppends: a client that sends hundreds of appends of 1 MB without waiting gets an answer to each, and
+// appends to another store do not notice.
 func TestFloodOfLargeAppends(t *testing.T) {
 	e2e.Soak(t)
 	c := testcluster.StartOnDisk(t, 3, "--log-level", "debug")
@@ -32,7 +33,8 @@ func TestFloodOfLargeAppends(t *testing.T) {
 		nc := n.Connect()
 		wg.Go(func() { // ends with ctx
 			for k := 0; ctx.Err() == nil; k++ {
-				m, err := nc.Request("es.quiet.write.append.a", fmt.Appendf(nil, `{"events":[{"id":"%d-%d","type":"T"}]}`, i, k), 4*e2e.RequestTimeout)
+				m, err := nc.Request("es.quiet.write.append.a",
+					fmt.Appendf(nil, `{"events":[{"id":"%d-%d","type":"T"}]}`, i, k), 4*e2e.RequestTimeout)
 				if err != nil || strings.Contains(string(m.Data), `"error"`) {
 					t.Errorf("append %d to the quiet store by way of %s: %v %s", k, n.Name, err, data(m))
 				}
@@ -40,7 +42,9 @@ func TestFloodOfLargeAppends(t *testing.T) {
 		})
 	}
 	const flood = 600
-	payload, err := json.Marshal(api.AppendRequest{Events: []api.NewEvent{client.Event("Large", strings.Repeat("x", 1<<20-100))}})
+	payload, err := json.Marshal(api.AppendRequest{
+		Events: []api.NewEvent{client.Event("Large", strings.Repeat("x", 1<<20-100))},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +86,9 @@ func TestFloodOfLargeAppends(t *testing.T) {
 	wg.Wait()
 	t.Logf("answers: %v", got)
 	for a := range got { // an outcome is unknown when the disks are slower than a node waits for another
-		if !slices.Contains([]string{"acknowledged", api.ErrOverloaded.Name, api.ErrDiskBehind.Name, api.ErrOutcomeUnknown.Name}, a) {
+		if !slices.Contains([]string{
+			"acknowledged", api.ErrOverloaded.Name, api.ErrDiskBehind.Name, api.ErrOutcomeUnknown.Name,
+		}, a) {
 			t.Errorf("an answer is %q", a)
 		}
 	}

@@ -27,7 +27,8 @@ func clusterID(t *testing.T, nc *nats.Conn) string {
 	return info.Cluster
 }
 
-// TestFormation: the cluster is formed once; restarts of some or all nodes, in any order, bring the same one back with its data.
+// TestFormation: the cluster is formed once; restarts of some or all nodes, in any order, bring the same
+// one back with its data.
 func TestFormation(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.New(t, 3)
@@ -78,8 +79,9 @@ func TestFormation(t *testing.T) {
 	})
 }
 
-// TestWipedDisk: a node whose disk was emptied is a new member that nobody listed. It forms no cluster of its own, and it does not vote: with it and one
-// old member there is no majority, since the third may hold what the wiped one forgot.
+// TestWipedDisk: a node whose disk was emptied is a new member that nobody listed. It forms no cluster of its
+// own, and it does not vote: with it and one old member there is no majority, since the third may hold what
+// the wiped one forgot.
 func TestWipedDisk(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -114,7 +116,8 @@ func TestWipedDisk(t *testing.T) {
 		}
 		testcluster.Eventually(t, "the old member has seen the wiped one", func() error {
 			info, failed := e2e.Request[api.ClusterInfoResponse](t, nc, "es.cluster.read.info", "")
-			if failed != nil || info.Cluster != id || len(info.Nodes) != 3 || len(info.Unlisted) != 1 || info.Unlisted[0].Name != wiped.Name {
+			if failed != nil || info.Cluster != id || len(info.Nodes) != 3 || len(info.Unlisted) != 1 ||
+				info.Unlisted[0].Name != wiped.Name {
 				return fmt.Errorf("cluster info: %v %+v", failed, info)
 			}
 			return nil
@@ -138,7 +141,10 @@ func TestDataDirectory(t *testing.T) {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()
-		all := append([]string{"server", "--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0", "--raft-listen", "127.0.0.1:0", "--http", ""}, args...)
+		all := append([]string{
+			"server", "--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0",
+			"--raft-listen", "127.0.0.1:0", "--http", "",
+		}, args...)
 		out, err := exec.CommandContext(ctx, testcluster.Binary(t), all...).CombinedOutput()
 		if err == nil || ctx.Err() != nil {
 			t.Fatalf("%v: it started: %v\n%s", args, err, out)

@@ -43,7 +43,8 @@ func terminal(t *testing.T) (window, inside *os.File) {
 // certificates again. A terminal that is closed ends the command, as Ctrl-C does.
 func TestHangup(t *testing.T) {
 	t.Parallel()
-	heard := make(chan os.Signal, 1) // what is handled here is the programs' own affair; where tests run under nohup they would ignore it too
+	// what is handled here is the programs' own affair; where tests run under nohup they would ignore it too
+	heard := make(chan os.Signal, 1)
 	signal.Notify(heard, syscall.SIGHUP)
 	defer signal.Stop(heard)
 	ours := e2e.NewAuthority(t, "ours")
@@ -54,7 +55,8 @@ func TestHangup(t *testing.T) {
 
 	window, inside := terminal(t)
 	follow := exec.Command(testcluster.Binary(t), "read", "orders", "--follow", "--server", node.URL())
-	follow.Stdin, follow.SysProcAttr = inside, &syscall.SysProcAttr{Setsid: true, Setctty: true, Pdeathsig: syscall.SIGKILL}
+	follow.Stdin, follow.SysProcAttr = inside,
+		&syscall.SysProcAttr{Setsid: true, Setctty: true, Pdeathsig: syscall.SIGKILL}
 	out, err := follow.StdoutPipe()
 	if err == nil {
 		err = follow.Start()
@@ -66,7 +68,8 @@ func TestHangup(t *testing.T) {
 	lines := bufio.NewScanner(out)
 	hears := func(event string) {
 		t.Helper()
-		if said, err := exec.Command(testcluster.Binary(t), "append", "orders", "s", event, "1", "--server", node.URL()).CombinedOutput(); err != nil {
+		if said, err := exec.Command(testcluster.Binary(t), "append", "orders", "s", event, "1",
+			"--server", node.URL()).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, said)
 		}
 		for !strings.Contains(lines.Text(), event) {

@@ -141,7 +141,9 @@ func TestHeads(t *testing.T) {
 		s.Nodes[2].Kill()
 		testcluster.Eventually(t, "a node that is alone says so", func() error {
 			var res api.HeadsResponse
-			if err := e2e.Call(s.Nodes[0].Connect(), "es.cluster.read.heads", fmt.Sprintf(`{"stores":"t-*","after":%q,"wait_ms":100}`, r.ask.After), &res); !errors.Is(err, api.ErrNotReady) {
+			if err := e2e.Call(s.Nodes[0].Connect(),
+				"es.cluster.read.heads", fmt.Sprintf(`{"stores":"t-*","after":%q,"wait_ms":100}`, r.ask.After),
+				&res); !errors.Is(err, api.ErrNotReady) {
 				return fmt.Errorf("it answers %+v, %v", res, err)
 			}
 			return nil
@@ -167,20 +169,28 @@ func TestHeadsOfAUser(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, must := e2e.StartGuarded(t, 1), e2e.Answered(t)
 		must(g.Admin.ChangeStoresOnce(e2e.Patiently(t), e2e.PutsOf("r", "a-1", "b-1", "payroll")))
-		r := newHeadsReader(t, client.New(g.Nodes[0].Connect(g.AddUser("a", e2e.GrantOf(api.Consumer, "a-*")).Login())), "")
+		r := newHeadsReader(t,
+			client.New(g.Nodes[0].Connect(g.AddUser("a", e2e.GrantOf(api.Consumer, "a-*")).Login())), "")
 		r.has("a-1=0")
-		must(g.Admin.PutUser(e2e.Patiently(t), "a", api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Consumer, "a-*", "b-*")}}))
+		must(g.Admin.PutUser(e2e.Patiently(t),
+			"a", api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Consumer, "a-*", "b-*")}}))
 		r.comesTo("a-1=0 b-1=0")
 		for payload, want := range map[string]error{
-			`{"stores":"a.*"}`: api.ErrBadName, `{"limit":10001}`: api.ErrBadRequest, `{"wait_ms":-1}`: api.ErrBadRequest,
-			`{"after":7}`: api.ErrBadRequest, `{"subscription":"a b"}`: api.ErrBadName,
+			`{"stores":"a.*"}`: api.ErrBadName, `{"limit":10001}`: api.ErrBadRequest,
+			`{"wait_ms":-1}`: api.ErrBadRequest,
+			`{"after":7}`:    api.ErrBadRequest, `{"subscription":"a b"}`: api.ErrBadName,
 		} {
-			if err := e2e.Call(r.cl.Conn(), "es.cluster.read.heads", payload, new(api.HeadsResponse)); !errors.Is(err, want) {
+			if err := e2e.Call(r.cl.Conn(), "es.cluster.read.heads", payload,
+				new(api.HeadsResponse)); !errors.Is(err, want) {
 				t.Errorf("%s: %v", payload, err)
 			}
 		}
-		for _, after := range []string{"nonsense", "1:ffffffffffffffff:n1", r.ask.After[:strings.IndexByte(r.ask.After, ':')] + ":ffffff:n1"} {
-			if page, err := r.cl.Heads(e2e.Patiently(t), api.HeadsRequest{After: after, WaitMS: api.MaxWait}); err != nil || !page.Whole || len(page.Heads) != 2 {
+		for _, after := range []string{
+			"nonsense", "1:ffffffffffffffff:n1", r.ask.After[:strings.IndexByte(r.ask.After, ':')] + ":ffffff:n1",
+		} {
+			if page, err := r.cl.Heads(e2e.Patiently(t),
+				api.HeadsRequest{After: after, WaitMS: api.MaxWait}); err != nil ||
+				!page.Whole || len(page.Heads) != 2 {
 				t.Errorf("after %s: %+v, %v", after, page, err)
 			}
 		}
@@ -192,7 +202,8 @@ func TestHeadsOfAUser(t *testing.T) {
 		m := newStoreCounts()
 		v := m.views(r.cl.Across("*"))
 		must(nil, v.CatchUp(e2e.Patiently(t)))
-		must(g.Admin.PutUser(e2e.Patiently(t), "a", api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Reader, "a-*")}}))
+		must(g.Admin.PutUser(e2e.Patiently(t),
+			"a", api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Reader, "a-*")}}))
 		if err := v.CatchUp(e2e.Patiently(t)); !errors.Is(err, api.ErrForbidden) || m.of("b-1") != 1 {
 			t.Errorf("the view has %d events, and ends with %v", m.of("b-1"), err)
 		}
@@ -212,8 +223,10 @@ func TestAnErasureIsFollowedWhenTheRoleComes(t *testing.T) {
 			if e.Store == "b-1" {
 				return
 			}
-			must(cl.AckStoreErased(e2e.Patiently(t), e.Store, api.StoreErasedAckRequest{Follower: "crm", Incarnation: e.Incarnation}))
-			must(g.Admin.PutUser(e2e.Patiently(t), "a", api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Consumer, "a-*", "b-*")}}))
+			must(cl.AckStoreErased(e2e.Patiently(t), e.Store,
+				api.StoreErasedAckRequest{Follower: "crm", Incarnation: e.Incarnation}))
+			must(g.Admin.PutUser(e2e.Patiently(t),
+				"a", api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Consumer, "a-*", "b-*")}}))
 		}
 		t.Error("the erasure of b-1 has not come")
 	})
@@ -250,7 +263,8 @@ func TestHeadsThroughAnUpgrade(t *testing.T) {
 	s.Asleep("t-0")
 	s.UpgradeAtOnce()
 	page, err := s.Cl.Heads(e2e.Patiently(t), api.HeadsRequest{Subscription: "mail"})
-	if err != nil || len(page.Heads) != 1 || page.Heads[0].Position != 1 || page.Heads[0].Backlog == nil || !page.Heads[0].Backlog.Pending {
+	if err != nil || len(page.Heads) != 1 || page.Heads[0].Position != 1 || page.Heads[0].Backlog == nil ||
+		!page.Heads[0].Backlog.Pending {
 		t.Errorf("%+v, %v", page, err)
 	}
 }
@@ -292,7 +306,8 @@ func (m *storeCounts) views(a *client.Across) *client.Views {
 func TestPatternsAndSleep(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
-		stores, across, m := s.CreateMany("t", 3, api.StoreOptions{}), client.New(s.At(s.Nodes[0])).Across("t-*"), newStoreCounts()
+		stores, across, m := s.CreateMany("t", 3, api.StoreOptions{}),
+			client.New(s.At(s.Nodes[0])).Across("t-*"), newStoreCounts()
 		v := m.views(across)
 		v.Name = "counts"
 		s.SleepThrough("building a view", func() { s.Must(nil, v.CatchUp(e2e.Patiently(t))) }, stores...)
@@ -336,7 +351,8 @@ func TestPatternsAndSleep(t *testing.T) {
 		s.Write("t-1")
 		wantConsumed("t-1")
 		testcluster.Eventually(t, "the view has told the store", func() error {
-			if info, err := s.Cl.Store("t-1").Subscription("counts").Info(e2e.Patiently(t)); err != nil || info.Cursor != 2 {
+			if info, err := s.Cl.Store("t-1").Subscription("counts").
+				Info(e2e.Patiently(t)); err != nil || info.Cursor != 2 {
 				return fmt.Errorf("%+v, %v", info, err)
 			}
 			return nil

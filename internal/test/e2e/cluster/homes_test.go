@@ -121,7 +121,8 @@ func TestHomes(t *testing.T) {
 func TestAWakeIsNoElection(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
-		s.Must(s.Create("orders", api.StoreOptions{Leaders: "n3"}).Subscription("mail").Create(e2e.Patiently(t), api.SubscriptionConfig{}))
+		s.Must(s.Create("orders", api.StoreOptions{Leaders: "n3"}).Subscription("mail").
+			Create(e2e.Patiently(t), api.SubscriptionConfig{}))
 		s.homes(map[string]int{"n3": 1}, "orders")
 		n1, n2, n3 := s.Nodes[0], s.Nodes[1], s.Nodes[2]
 		events, err := s.At(n1).SubscribeSync("es.cluster.event.*.orders")

@@ -65,7 +65,8 @@ func TestFifteenNodes(t *testing.T) {
 			var wg sync.WaitGroup
 			for _, store := range stores { // all at once: the writers may pause through a failover
 				wg.Go(func() {
-					if _, err := s.Cl.Store(store).Append(e2e.Patiently(t), "s", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
+					if _, err := s.Cl.Store(store).Append(e2e.Patiently(t), "s", []api.NewEvent{{Type: "T"}},
+						client.Any); err != nil {
 						t.Errorf("without %s, %s: %v", what, store, err)
 					}
 				})
@@ -105,7 +106,8 @@ func TestFifteenNodes(t *testing.T) {
 			return nil
 		})
 		for _, flags := range [][]string{{"--plan"}, nil} {
-			s.StartCommand(t, nil, append([]string{"cluster", "add", extra.Name}, flags...)...).Ends(1, "the cluster has 15 nodes, which is the limit")
+			s.StartCommand(t, nil, append([]string{"cluster", "add", extra.Name}, flags...)...).
+				Ends(1, "the cluster has 15 nodes, which is the limit")
 		}
 		if nodes := s.Info().Nodes; len(nodes) != api.MaxNodes {
 			t.Errorf("the cluster has %d nodes", len(nodes))
@@ -128,7 +130,9 @@ func TestRollingUpgradeOfFifteenNodes(t *testing.T) {
 		s, tr := newSleepers(t, c), startTraffic(t, c, 15, 6, 2)
 		places, nodes, upgraded := s.places(), c.Nodes, map[string]bool{}
 		if !e2e.Soaking {
-			nodes = []*testcluster.Node{c.Node(c.Leader(s.Cl, api.ConfigStore).Leader), c.Node(c.Leader(s.Cl, tr.stores[0]).Leader)}
+			nodes = []*testcluster.Node{
+				c.Node(c.Leader(s.Cl, api.ConfigStore).Leader), c.Node(c.Leader(s.Cl, tr.stores[0]).Leader),
+			}
 		}
 		c.Use(testcluster.Binary(t))
 		s.RestartEach(nodes, func(n *testcluster.Node) {
@@ -182,8 +186,10 @@ func TestFromNineNodesToFifteen(t *testing.T) {
 func TestDevWithFifteenNodes(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		c := testcluster.New(t, 0)
-		large := c.StartCommand(t, nil, "dev", "--nodes", "15", "--data", t.TempDir()).Says("15 nodes are up", ":4236", ":5236", ":8236")
-		c.StartCommand(t, nil, "dev", "--nodes", "1", "--data", t.TempDir()).Says("all ports are 20 higher", "1 node is up")
+		large := c.StartCommand(t, nil, "dev", "--nodes", "15", "--data", t.TempDir()).Says("15 nodes are up",
+			":4236", ":5236", ":8236")
+		c.StartCommand(t, nil, "dev", "--nodes", "1",
+			"--data", t.TempDir()).Says("all ports are 20 higher", "1 node is up")
 		c.StartCommand(t, nil, "dev", "--nodes", "16", "--data", t.TempDir()).Ends(2, "1 to 15 are possible")
 		large.Signal(syscall.SIGTERM)
 		large.Ends(0)
@@ -261,7 +267,8 @@ func countMessages(t *testing.T, nodes int) (idle, wake, failover chatter) {
 	// The same three nodes have the stores at each size. The client's node does not lead them.
 	victim, cl := c.Nodes[1], client.New(c.Nodes[2].Connect())
 	c.Must(c.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n1"))
-	stores := c.CreateMany("tenant", countedStores, api.StoreOptions{Nodes: "n1,n2,n3", Leaders: api.NodeNames(victim.Name)})
+	stores := c.CreateMany("tenant", countedStores,
+		api.StoreOptions{Nodes: "n1,n2,n3", Leaders: api.NodeNames(victim.Name)})
 	write := func() {
 		for _, store := range stores {
 			c.Must(cl.Store(store).Append(e2e.Patiently(t), "s", []api.NewEvent{{Type: "T"}}, client.Any))
@@ -299,11 +306,14 @@ func TestMessagesBetweenNodes(t *testing.T) {
 				}{
 					{"an idle second", idle, chatter{8 * pairs, 12 * pairs, (1700 + 250*n) * pairs}},
 					{"a wake", wake, chatter{6 + 1.3*n, 70, 4000 + 800*n}},
-					{"a second of failover", failover, chatter{40 + 10*pairs + 7*countedStores*(n-2), 500 + 20*pairs, 100_000 + (3000+400*n)*pairs}},
+					{"a second of failover", failover,
+						chatter{40 + 10*pairs + 7*countedStores*(n-2), 500 + 20*pairs, 100_000 + (3000+400*n)*pairs}},
 				} {
 					got, most := row.got, row.most
-					table += fmt.Sprintf("\n%5d  %-22s %6.0f %6.0f %6.0f", nodes, row.what, got.nats, got.raft, got.bytes/1000)
-					if min(got.nats, got.raft, got.bytes) <= 0 || got.nats > most.nats || got.raft > most.raft || got.bytes > most.bytes {
+					table += fmt.Sprintf("\n%5d  %-22s %6.0f %6.0f %6.0f",
+						nodes, row.what, got.nats, got.raft, got.bytes/1000)
+					if min(got.nats, got.raft, got.bytes) <= 0 || got.nats > most.nats ||
+						got.raft > most.raft || got.bytes > most.bytes {
 						t.Errorf("%s takes %+v; want some, and at most %+v", row.what, got, most)
 					}
 				}

@@ -17,43 +17,45 @@ import (
 func voices(t *testing.T, n *testcluster.Node, leaderless ...string) {
 	t.Helper()
 	cl := client.New(n.Connect())
-	testcluster.Eventually(t, n.Name+" says everywhere that "+strings.Join(leaderless, ", ")+" have no leader", func() error {
-		leaders, err := cl.Leaders(t.Context())
-		if err != nil {
-			return err
-		}
-		var none []string
-		for _, l := range leaders.Stores {
-			if l.Leader == "" {
-				none = append(none, l.Store)
+	testcluster.Eventually(t,
+		n.Name+" says everywhere that "+strings.Join(leaderless, ", ")+" have no leader", func() error {
+			leaders, err := cl.Leaders(t.Context())
+			if err != nil {
+				return err
 			}
-		}
-		if !slices.Equal(none, leaderless) {
-			return fmt.Errorf("cluster leaders: %v", none)
-		}
-		alerts, err := cl.Alerts(t.Context())
-		if err != nil {
-			return err
-		}
-		i := slices.IndexFunc(alerts.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertNoLeader })
-		if i < 0 || !slices.Equal(alerts.Alerts[i].Stores, leaderless) {
-			return fmt.Errorf("alerts: %+v", alerts.Alerts)
-		}
-		h, err := n.Health()
-		if err != nil {
-			return err
-		}
-		if h.Problems["no_leader"] != len(leaderless) || !strings.Contains(h.Summary, "without a leader: "+strings.Join(leaderless, ", ")) {
-			return fmt.Errorf("health: %+v", h)
-		}
-		metrics := string(e2e.Scrape(t, n))
-		for _, name := range leaderless {
-			if !strings.Contains(metrics, fmt.Sprintf("quorate_store_has_leader{store=%q} 0\n", name)) {
-				return fmt.Errorf("metrics: %s has a leader", name)
+			var none []string
+			for _, l := range leaders.Stores {
+				if l.Leader == "" {
+					none = append(none, l.Store)
+				}
 			}
-		}
-		return nil
-	})
+			if !slices.Equal(none, leaderless) {
+				return fmt.Errorf("cluster leaders: %v", none)
+			}
+			alerts, err := cl.Alerts(t.Context())
+			if err != nil {
+				return err
+			}
+			i := slices.IndexFunc(alerts.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertNoLeader })
+			if i < 0 || !slices.Equal(alerts.Alerts[i].Stores, leaderless) {
+				return fmt.Errorf("alerts: %+v", alerts.Alerts)
+			}
+			h, err := n.Health()
+			if err != nil {
+				return err
+			}
+			if h.Problems["no_leader"] != len(leaderless) ||
+				!strings.Contains(h.Summary, "without a leader: "+strings.Join(leaderless, ", ")) {
+				return fmt.Errorf("health: %+v", h)
+			}
+			metrics := string(e2e.Scrape(t, n))
+			for _, name := range leaderless {
+				if !strings.Contains(metrics, fmt.Sprintf("quorate_store_has_leader{store=%q} 0\n", name)) {
+					return fmt.Errorf("metrics: %s has a leader", name)
+				}
+			}
+			return nil
+		})
 }
 
 // TestWhatCannotBeWrittenHasNoLeader: no client writes during the outage, and yet every voice of
@@ -63,12 +65,15 @@ func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 5)
 		cl := client.New(c.Node("n1").Connect())
-		if _, err := cl.SetCluster(t.Context(), api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertNoLeader: 1}, Balance: api.BalanceOff}); err != nil {
+		if _, err := cl.SetCluster(t.Context(), api.ClusterSetRequest{
+			Thresholds: map[string]float64{api.AlertNoLeader: 1}, Balance: api.BalanceOff,
+		}); err != nil {
 			t.Fatal(err)
 		}
 		var before []api.StoreLeader
 		for name, on := range map[string]api.NodeNames{"some": "n1,n2,n3", "all": "n1,n2,n3,n4,n5"} {
-			if _, err := cl.CreateStore(t.Context(), name, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: on}}); err != nil {
+			if _, err := cl.CreateStore(t.Context(), name,
+				api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: on}}); err != nil {
 				t.Fatal(err)
 			}
 			testcluster.Eventually(t, name+" is led by n1", func() error {
@@ -92,7 +97,8 @@ func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 		c.WaitReady()
 		testcluster.Eventually(t, "the alert is over", func() error {
 			alerts, err := cl.Alerts(t.Context())
-			if err == nil && slices.ContainsFunc(alerts.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertNoLeader }) {
+			if err == nil &&
+				slices.ContainsFunc(alerts.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertNoLeader }) {
 				err = fmt.Errorf("%+v", alerts.Alerts)
 			}
 			return err
@@ -120,7 +126,8 @@ func TestTheSecondNodeToStartIsNotCalledDown(t *testing.T) {
 			time.Sleep(10 * time.Second) // of virtual time
 		}
 		log := n1.Log()[earlier:]
-		if strings.Count(log, `"a member is back" member=n2`) != 1 || strings.Contains(log, `"a member is down" member=n2`) {
+		if strings.Count(log, `"a member is back" member=n2`) != 1 ||
+			strings.Contains(log, `"a member is down" member=n2`) {
 			t.Errorf("n1 should say once that n2 is back:\n%s", log)
 		}
 	})

@@ -173,7 +173,8 @@ func TestUsageFollowsFreedSpace(t *testing.T) {
 				for range 6 {
 					data := make([]byte, size)
 					rand.Read(data)
-					s.Must(store.Append(e2e.Patiently(t), "a", []api.NewEvent{{Type: "T", DataBase64: data}}, client.Any))
+					s.Must(store.Append(e2e.Patiently(t),
+						"a", []api.NewEvent{{Type: "T", DataBase64: data}}, client.Any))
 				}
 				s.Must(store.DeleteStream(e2e.Patiently(t), "a", api.DeleteStreamRequest{}))
 				testcluster.Eventually(t, "every node shows the freed space", func() (err error) {

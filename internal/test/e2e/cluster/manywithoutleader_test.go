@@ -52,7 +52,8 @@ func TestManyStoresLoseTheirLeader(t *testing.T) {
 		var writers sync.WaitGroup
 		for i := range stores {
 			writers.Go(func() {
-				if _, err := mine.Store(fmt.Sprint("s", i)).Append(t.Context(), "a", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
+				if _, err := mine.Store(fmt.Sprint("s", i)).Append(t.Context(), "a", []api.NewEvent{{Type: "T"}},
+					client.Any); err != nil {
 					t.Error(err)
 				}
 			})
@@ -61,7 +62,8 @@ func TestManyStoresLoseTheirLeader(t *testing.T) {
 		testcluster.Eventually(t, "writes go to the leaders", func() error {
 			before := taken.Load()
 			for i := range 20 {
-				if m, err := nc.Request(fmt.Sprint("es.s", i, ".write.append.a"), []byte(`{"events":[{"type":"T"}]}`), 10*time.Second); err != nil {
+				if m, err := nc.Request(fmt.Sprint("es.s", i, ".write.append.a"), []byte(`{"events":[{"type":"T"}]}`),
+					10*time.Second); err != nil {
 					t.Fatal(err)
 				} else if m.Header.Get(api.HeaderError) != "" {
 					t.Errorf("%s", m.Data)

@@ -169,7 +169,8 @@ func TestAStoreOnThreeOfFive(t *testing.T) {
 		defer cancel()
 		away := client.New(five.Connect())
 		for _, nodes := range []api.NodeNames{"n1,n2,n3", "n2,n3,n4"} {
-			if _, err := away.CreateStore(ctx, "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}); err != nil {
+			if _, err := away.CreateStore(ctx, "orders",
+				api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}); err != nil {
 				t.Fatal(err)
 			}
 			c.WaitReplicas(away, "orders", nodes.List()...)
@@ -180,14 +181,15 @@ func TestAStoreOnThreeOfFive(t *testing.T) {
 				t.Error(err)
 			}
 			load.WaitAcks(t, 50)
-			flow(t, "while leadership moves among "+string(nodes), "orders", []*nats.Conn{c.Nodes[0].Connect(), c.Nodes[1].Connect(), five.Connect()}, func() {
-				for range 6 {
-					if _, err := away.Transfer(ctx, "orders", ""); err != nil {
-						t.Error(err)
-						return
+			flow(t, "while leadership moves among "+string(nodes),
+				"orders", []*nats.Conn{c.Nodes[0].Connect(), c.Nodes[1].Connect(), five.Connect()}, func() {
+					for range 6 {
+						if _, err := away.Transfer(ctx, "orders", ""); err != nil {
+							t.Error(err)
+							return
+						}
 					}
-				}
-			})
+				})
 			if leader != "n1" { // where a client is connected to nothing else
 				c.Node(leader).Kill()
 				load.WaitAcks(t, 50)
@@ -216,7 +218,8 @@ func TestPlacesChangeQuickly(t *testing.T) {
 		defer cancel()
 		for i := range 40 {
 			for _, nodes := range []api.NodeNames{api.NodeNames([]string{"n1,n2", "n1,n3", "n2,n3"}[i%3]), ""} {
-				if _, err := cl.CreateStore(ctx, "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}); err != nil {
+				if _, err := cl.CreateStore(ctx, "orders",
+					api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}); err != nil {
 					t.Fatal(err)
 				}
 				if nodes != "" && i%4 > 0 { // the replica is about to go
@@ -228,7 +231,8 @@ func TestPlacesChangeQuickly(t *testing.T) {
 	})
 }
 
-// TestPlacesChangeTwiceMeanwhile: a store goes elsewhere and comes back while a node of its is down. That hears of both at once, and of nothing that is new.
+// TestPlacesChangeTwiceMeanwhile: a store goes elsewhere and comes back while a node of its is down.
+// That hears of both at once, and of nothing that is new.
 func TestPlacesChangeTwiceMeanwhile(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -237,7 +241,8 @@ func TestPlacesChangeTwiceMeanwhile(t *testing.T) {
 		away := c.Nodes[0]
 		away.Kill()
 		for _, nodes := range []api.NodeNames{"n2,n3", ""} {
-			if _, err := cl.CreateStore(t.Context(), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}); err != nil {
+			if _, err := cl.CreateStore(t.Context(), "orders",
+				api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}); err != nil {
 				t.Fatal(err)
 			}
 			if nodes != "" {

@@ -40,20 +40,30 @@ var megabyte = `"` + strings.Repeat("x", 1<<20-100) + `"`
 
 // costliest has an entry for each of api.Verbs.
 var costliest = map[string]costly{
-	"<store>.write.append.<stream>":            {name: "w", payload: `{"events":[{"type":"T","data":` + megabyte + `}]}`},
-	"<store>.write.append":                     {payload: `{"events":[` + strings.Repeat(`{"type":"T","stream":"w"},`, 999) + `{"type":"T","stream":"w"}]}`},
-	"<store>.write.appends":                    {payload: `{"appends":[` + strings.Repeat(`{"stream":"w","events":[{"type":"T"}]},`, 999) + `{}]}`},
-	"<store>.write.snapshot.<stream>":          {name: "a", payload: `{"version":0,"data":` + megabyte + `}`},
-	"<store>.write.snapshot_delete.<stream>":   {name: "b"},
-	"<store>.write.restore":                    {payload: `{"restore":"r","step":"events","page":` + megabyte + `}`, refused: api.ErrRestoreRefused},
-	"<store>.read.backup":                      {},
-	"<store>.read.backup_keys":                 {},
-	"<store>.write.delete.<stream>":            {name: "b"},
-	"<store>.write.erase.<stream>":             {name: "c"},
-	"<store>.write.erased_ack.<name>":          {name: "s0", payload: `{"up_to":1}`, refused: api.ErrSubscriptionNotFound},
-	"<store>.read.erased":                      {},
-	"<store>.write.truncate.<stream>":          {name: "a", payload: `{"before":0}`},
-	"<store>.write.metadata.<stream>":          {name: "a", payload: `{"custom":{"a":"` + strings.Repeat("x", 65_000) + `"}}`},
+	"<store>.write.append.<stream>": {name: "w", payload: `{"events":[{"type":"T","data":` + megabyte + `}]}`},
+	"<store>.write.append": {
+		payload: `{"events":[` + strings.Repeat(`{"type":"T","stream":"w"},`, 999) + `{"type":"T","stream":"w"}]}`,
+	},
+	"<store>.write.appends": {
+		payload: `{"appends":[` + strings.Repeat(`{"stream":"w","events":[{"type":"T"}]},`, 999) + `{}]}`,
+	},
+	"<store>.write.snapshot.<stream>":        {name: "a", payload: `{"version":0,"data":` + megabyte + `}`},
+	"<store>.write.snapshot_delete.<stream>": {name: "b"},
+	"<store>.write.restore": {
+		payload: `{"restore":"r","step":"events","page":` + megabyte + `}`, refused: api.ErrRestoreRefused,
+	},
+	"<store>.read.backup":           {},
+	"<store>.read.backup_keys":      {},
+	"<store>.write.delete.<stream>": {name: "b"},
+	"<store>.write.erase.<stream>":  {name: "c"},
+	"<store>.write.erased_ack.<name>": {
+		name: "s0", payload: `{"up_to":1}`, refused: api.ErrSubscriptionNotFound,
+	},
+	"<store>.read.erased":             {},
+	"<store>.write.truncate.<stream>": {name: "a", payload: `{"before":0}`},
+	"<store>.write.metadata.<stream>": {
+		name: "a", payload: `{"custom":{"a":"` + strings.Repeat("x", 65_000) + `"}}`,
+	},
 	"<store>.read.stream.<stream>":             {name: "a", payload: `{"snapshot":true,"from":0}`},
 	"<store>.read.snapshot.<stream>":           {name: "a"},
 	"<store>.read.snapshots.<stream>":          {name: "a"},
@@ -92,36 +102,39 @@ var costliest = map[string]costly{
 	"config.write.backup.<store>":              {name: "big", payload: `{"every_ms":0}`},
 	"config.read.backup.<store>":               {name: "big"},
 	"config.write.erase.<store>":               {name: "none", refused: api.ErrConfigNotFound},
-	"config.write.erased_ack.<store>":          {name: "none", payload: `{"follower":"f","incarnation":1}`, refused: api.ErrConfigNotFound},
-	"config.read.erased.<store>":               {name: "none", refused: api.ErrConfigNotFound},
-	"config.read.erasures":                     {},
-	"config.write.user_put.<user>":             {name: "bob"},
-	"config.write.user_delete.<user>":          {name: "none", refused: api.ErrConfigNotFound},
-	"config.write.auth":                        {payload: `{"name_users":true}`},
-	"config.read.users":                        {},
-	"config.read.whoami":                       {},
-	"config.read.ticket":                       {},
-	"cluster.read.info":                        {},
-	"cluster.read.leaders":                     {},
-	"cluster.read.health":                      {},
-	"cluster.write.transfer.<store>":           {name: "big", payload: `{"to":"n1"}`},
-	"cluster.write.verify.<store>":             {name: "big"}, // each begins a run of its own
-	"cluster.write.add.<node>":                 {name: "n9", refused: api.ErrUnknownNode},
-	"cluster.write.replace.<node>":             {name: "n9", refused: api.ErrUnknownNode},
-	"cluster.write.remove.<node>":              {name: "n9", refused: api.ErrUnknownNode},
-	"cluster.write.drain.<node>":               {name: "n9", refused: api.ErrUnknownNode},
-	"cluster.write.undrain.<node>":             {name: "n1"},
-	"cluster.write.set":                        {payload: `{"plan":true,"replicas":1}`},
-	"cluster.write.finish_upgrade":             {payload: `{"plan":true}`},
-	"cluster.write.balance":                    {payload: `{"plan":true}`},
-	"cluster.read.usage":                       {payload: `{"limit":10000,"descriptions":true}`},
-	"cluster.read.alerts":                      {},
-	"cluster.read.heads":                       {payload: `{"limit":10000}`},
-	"cluster.read.activity":                    {payload: `{"nodes":true}`},
+	"config.write.erased_ack.<store>": {
+		name: "none", payload: `{"follower":"f","incarnation":1}`, refused: api.ErrConfigNotFound,
+	},
+	"config.read.erased.<store>":      {name: "none", refused: api.ErrConfigNotFound},
+	"config.read.erasures":            {},
+	"config.write.user_put.<user>":    {name: "bob"},
+	"config.write.user_delete.<user>": {name: "none", refused: api.ErrConfigNotFound},
+	"config.write.auth":               {payload: `{"name_users":true}`},
+	"config.read.users":               {},
+	"config.read.whoami":              {},
+	"config.read.ticket":              {},
+	"cluster.read.info":               {},
+	"cluster.read.leaders":            {},
+	"cluster.read.health":             {},
+	"cluster.write.transfer.<store>":  {name: "big", payload: `{"to":"n1"}`},
+	"cluster.write.verify.<store>":    {name: "big"}, // each begins a run of its own
+	"cluster.write.add.<node>":        {name: "n9", refused: api.ErrUnknownNode},
+	"cluster.write.replace.<node>":    {name: "n9", refused: api.ErrUnknownNode},
+	"cluster.write.remove.<node>":     {name: "n9", refused: api.ErrUnknownNode},
+	"cluster.write.drain.<node>":      {name: "n9", refused: api.ErrUnknownNode},
+	"cluster.write.undrain.<node>":    {name: "n1"},
+	"cluster.write.set":               {payload: `{"plan":true,"replicas":1}`},
+	"cluster.write.finish_upgrade":    {payload: `{"plan":true}`},
+	"cluster.write.balance":           {payload: `{"plan":true}`},
+	"cluster.read.usage":              {payload: `{"limit":10000,"descriptions":true}`},
+	"cluster.read.alerts":             {},
+	"cluster.read.heads":              {payload: `{"limit":10000}`},
+	"cluster.read.activity":           {payload: `{"nodes":true}`},
 }
 
 // wordyConfig is a subscription's config of nearly the largest size. It selects every event.
-var wordyConfig = `{"query":{"items":[{"type_prefixes":["L","S"` + strings.Repeat(`,"`+strings.Repeat("p", 250)+`"`, 22) + `]}]}}`
+var wordyConfig = `{"query":{"items":[{"type_prefixes":["L","S"` +
+	strings.Repeat(`,"`+strings.Repeat("p", 250)+`"`, 22) + `]}]}}`
 
 // flooded is a node with the store "big", which has the largest things of each kind, and the store
 // "quiet".
@@ -188,7 +201,8 @@ func (f *flooded) measure(what string, flood func() map[string]int) map[string]i
 		case replies := <-done:
 			stop()
 			sampler.Wait()
-			f.t.Logf("%-48s %4d MB, %5d ms, quiet store %4d ms, %v", what, peak/1e6, time.Since(began).Milliseconds(), slowest.Milliseconds(), replies)
+			f.t.Logf("%-48s %4d MB, %5d ms, quiet store %4d ms, %v",
+				what, peak/1e6, time.Since(began).Milliseconds(), slowest.Milliseconds(), replies)
 			if peak == 0 || peak > memoryCap {
 				f.t.Errorf("%s: the node has used %d MB", what, peak/1e6)
 			}
@@ -213,7 +227,8 @@ func (f *flooded) flood(what, subject string, l costly, n int) {
 	sub.SetPendingLimits(-1, -1)
 	replies := f.measure(what, func() map[string]int {
 		for i := range n {
-			nc.PublishRequest(strings.ReplaceAll(subject, "%", strconv.Itoa(i)), inbox, payload) // a request that is lost has no reply
+			// a request that is lost has no reply
+			nc.PublishRequest(strings.ReplaceAll(subject, "%", strconv.Itoa(i)), inbox, payload)
 		}
 		replies, late := map[string]int{}, time.After(testcluster.Patience)
 		for range n {
@@ -240,7 +255,8 @@ func (f *flooded) flood(what, subject string, l costly, n int) {
 }
 
 func subjectOf(v api.Verb, name string) string {
-	return strings.TrimSuffix("es."+strings.Replace(v.Scope, api.ScopeStore, "big", 1)+"."+v.Class+"."+v.Verb+"."+name, ".")
+	return strings.TrimSuffix("es."+strings.Replace(v.Scope, api.ScopeStore, "big", 1)+"."+
+		v.Class+"."+v.Verb+"."+name, ".")
 }
 
 // TestMemoryOfEveryVerb sends a thousand requests of each verb at once, and then asks for each page
@@ -258,8 +274,10 @@ func TestMemoryOfEveryVerb(t *testing.T) {
 		}
 	}
 	for _, page := range []string{
-		"/", "/found?q=b", "/metrics", "/readyz", "/console/", "/console/nodes", "/console/sign-in", "/console/action?do=balance",
-		"events?q=" + url.QueryEscape(`"x y"`) + "&order=oldest", "event?position=1", "download?position=1", "streams?", "stream?name=a",
+		"/", "/found?q=b", "/metrics", "/readyz", "/console/", "/console/nodes",
+		"/console/sign-in", "/console/action?do=balance",
+		"events?q=" + url.QueryEscape(`"x y"`) + "&order=oldest", "event?position=1",
+		"download?position=1", "streams?", "stream?name=a",
 		"subscriptions?", "subscription?name=s0", "activity?",
 	} {
 		address := page
@@ -320,15 +338,21 @@ func (f *flooded) floodPage(address string) {
 func TestMemoryOfLargeRequests(t *testing.T) {
 	f := newFlooded(t)
 	blanks, objects := strings.Repeat(" ", 1<<20), strings.Repeat("{},", 300_000)+"{}"
-	f.flood("reads of 1 MiB that wait", "es.big.read.all", costly{payload: `{"after":10022,"wait_ms":3000}` + blanks}, atOnce)
-	f.flood("reads that wait with a snapshot", "es.big.read.stream.a", costly{payload: `{"snapshot":true,"from":20,"wait_ms":3000}`}, atOnce)
-	f.flood("queries of empty items", "es.big.read.query", costly{payload: `{"query":{"items":[` + objects + `]}}`, refused: api.ErrTooLarge}, atOnce)
+	f.flood("reads of 1 MiB that wait", "es.big.read.all",
+		costly{payload: `{"after":10022,"wait_ms":3000}` + blanks}, atOnce)
+	f.flood("reads that wait with a snapshot", "es.big.read.stream.a",
+		costly{payload: `{"snapshot":true,"from":20,"wait_ms":3000}`}, atOnce)
+	f.flood("queries of empty items", "es.big.read.query",
+		costly{payload: `{"query":{"items":[` + objects + `]}}`, refused: api.ErrTooLarge}, atOnce)
 	if !e2e.Soaking {
 		return
 	}
-	f.flood("appends of empty events", "es.big.write.append.a", costly{payload: `{"events":[` + strings.Repeat(objects+",", 3) + `{}]}`, refused: api.ErrTooLarge}, atOnce/4)
-	f.flood("submissions of 1 MiB", "es.config.submit.put.big", costly{payload: `{}` + blanks, refused: api.ErrTooLarge}, atOnce)
-	f.flood("changes of 1 MiB", "es.cluster.write.undrain.n1", costly{payload: `{}` + blanks, refused: api.ErrTooLarge}, atOnce)
+	f.flood("appends of empty events", "es.big.write.append.a",
+		costly{payload: `{"events":[` + strings.Repeat(objects+",", 3) + `{}]}`, refused: api.ErrTooLarge}, atOnce/4)
+	f.flood("submissions of 1 MiB", "es.config.submit.put.big",
+		costly{payload: `{}` + blanks, refused: api.ErrTooLarge}, atOnce)
+	f.flood("changes of 1 MiB", "es.cluster.write.undrain.n1",
+		costly{payload: `{}` + blanks, refused: api.ErrTooLarge}, atOnce)
 }
 
 // TestManyFollowers: a node takes 50,000 reads that wait, and they use none of the slots of other
@@ -355,7 +379,8 @@ func TestManyFollowers(t *testing.T) {
 			if err != nil {
 				break
 			}
-			got[cmp.Or(m.Header.Get(api.HeaderErrorCode), strconv.Itoa(strings.Count(string(m.Data), `"position":10023`))+" event")]++
+			got[cmp.Or(m.Header.Get(api.HeaderErrorCode),
+				strconv.Itoa(strings.Count(string(m.Data), `"position":10023`))+" event")]++
 		}
 		return got
 	})
@@ -396,7 +421,8 @@ func TestClientsThatDoNotRead(t *testing.T) {
 		return nil
 	})
 	for i := range listeners {
-		deaf(fmt.Sprintf("SUB _INBOX.deaf%d 1\r\n", i) + strings.Repeat(fmt.Sprintf("PUB es.big.read.all _INBOX.deaf%d 0\r\n\r\n", i), 100) + "PUB ready 0\r\n\r\n")
+		deaf(fmt.Sprintf("SUB _INBOX.deaf%d 1\r\n", i) +
+			strings.Repeat(fmt.Sprintf("PUB es.big.read.all _INBOX.deaf%d 0\r\n\r\n", i), 100) + "PUB ready 0\r\n\r\n")
 		if _, err := ready.NextMsg(testcluster.Patience); err != nil {
 			t.Fatal(err)
 		}

@@ -14,7 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestMetrics holds /metrics against Prometheus' rules ("Metric and label naming"), against the names that are in users' dashboards, and against what a client has done.
+// TestMetrics holds /metrics against Prometheus' rules ("Metric and label naming"), against the names that are in
+// users' dashboards, and against what a client has done.
 func TestMetrics(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 1)
@@ -22,7 +23,8 @@ func TestMetrics(t *testing.T) {
 		c.CreateStore(cl, "orders")
 		orders := cl.Store("orders")
 		for _, expected := range []int64{api.ExpectNoStream, api.ExpectNoStream, 0} { // the second one is refused
-			if _, err := orders.Append(t.Context(), "order-1", []api.NewEvent{{Type: "T"}}, expected); err != nil && !errors.Is(err, api.ErrWrongVersion) {
+			if _, err := orders.Append(t.Context(), "order-1", []api.NewEvent{{Type: "T"}}, expected); err != nil &&
+				!errors.Is(err, api.ErrWrongVersion) {
 				t.Fatal(err)
 			}
 		}
@@ -33,9 +35,13 @@ func TestMetrics(t *testing.T) {
 		}
 		var body []byte
 		for _, line := range []string{
-			`quorate_requests_total{kind="append"} 3`, `quorate_requests_total{kind="read"} 1`, `quorate_errors_total{name="wrong_expected_version"} 1`, `quorate_errors_total{name="internal"} 0`,
-			`quorate_append_duration_seconds_count 2`, `quorate_append_duration_seconds_bucket{le="+Inf"} 2`, `quorate_read_duration_seconds_count 1`,
-			`quorate_client_connections 1`, `quorate_cluster_nodes 1`, `quorate_cluster_nodes_up 1`, `quorate_serving 1`, `quorate_replicas{state="open"} 1`, `quorate_stores_led 2`, `quorate_alerts{kind="no_leader"} 0`,
+			`quorate_requests_total{kind="append"} 3`, `quorate_requests_total{kind="read"} 1`,
+			`quorate_errors_total{name="wrong_expected_version"} 1`, `quorate_errors_total{name="internal"} 0`,
+			`quorate_append_duration_seconds_count 2`, `quorate_append_duration_seconds_bucket{le="+Inf"} 2`,
+			`quorate_read_duration_seconds_count 1`,
+			`quorate_client_connections 1`, `quorate_cluster_nodes 1`,
+			`quorate_cluster_nodes_up 1`, `quorate_serving 1`, `quorate_replicas{state="open"} 1`,
+			`quorate_stores_led 2`, `quorate_alerts{kind="no_leader"} 0`,
 		} {
 			testcluster.Eventually(t, "the metrics have "+line, func() error {
 				body = e2e.Scrape(t, c.Nodes[0])

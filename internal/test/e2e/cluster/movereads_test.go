@@ -13,14 +13,17 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestReadsWhileTheLeaderMoves: the replica of a store's leader moves to another node, and readers at every node notice nothing.
+// TestReadsWhileTheLeaderMoves: the replica of a store's leader moves to another node, and readers at every
+// node notice nothing.
 func TestReadsWhileTheLeaderMoves(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 4)
 		cl := c.Client()
 		place := func(nodes []string) {
 			t.Helper()
-			if _, err := cl.CreateStore(t.Context(), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: api.NodeNames(strings.Join(nodes, ","))}}); err != nil {
+			if _, err := cl.CreateStore(t.Context(), "orders", api.ConfigPutRequest{
+				Options: &api.StoreOptions{Nodes: api.NodeNames(strings.Join(nodes, ","))},
+			}); err != nil {
 				t.Fatal(err)
 			}
 			c.WaitReplicas(cl, "orders", nodes...)

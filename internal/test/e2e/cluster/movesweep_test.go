@@ -68,9 +68,12 @@ func TestLossesDuringAMove(t *testing.T) {
 		}
 	}
 	if !e2e.Soaking {
-		rand.New(rand.NewPCG(seed(), 74)).Shuffle(len(trials), func(i, j int) { trials[i], trials[j] = trials[j], trials[i] })
-		trials = append(trials[:8], moveTrial{"n1,n4", 21 * time.Millisecond, false}, moveTrial{"n3,n4", movesTake, true},
-			moveTrial{"n1", 16 * time.Millisecond, true}, moveTrial{"n3,n4", 15 * time.Millisecond, false})
+		rand.New(rand.NewPCG(seed(), 74)).Shuffle(len(trials), func(i, j int) {
+			trials[i], trials[j] = trials[j], trials[i]
+		})
+		trials = append(trials[:8], moveTrial{"n1,n4", 21 * time.Millisecond, false},
+			moveTrial{"n3,n4", movesTake, true}, moveTrial{"n1", 16 * time.Millisecond, true},
+			moveTrial{"n3,n4", 15 * time.Millisecond, false})
 	}
 	for _, trial := range trials {
 		name := fmt.Sprintf("%s-%v-stale=%v", strings.ReplaceAll(trial.lost, ",", ""), trial.at, trial.stale)
@@ -86,7 +89,8 @@ type ledger struct {
 
 func (l *ledger) append(ctx context.Context, store *client.Store, label string) error {
 	id := store.Name() + "_" + label + "_"
-	_, err := store.Append(ctx, "s", []api.NewEvent{{ID: id, Type: "T", Data: fmt.Appendf(nil, `"DATA%s"`, id)}}, client.Any)
+	_, err := store.Append(ctx, "s",
+		[]api.NewEvent{{ID: id, Type: "T", Data: fmt.Appendf(nil, `"DATA%s"`, id)}}, client.Any)
 	if err == nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -133,13 +137,16 @@ func (tr moveTrial) run(t *testing.T) {
 
 	for _, m := range movingStores {
 		inWindow := tr.lost == "n1,n4" && !slices.Contains(promoted, m.name)
-		if m.from != "n1" && !tr.stale && tr.lost != "n3,n4" && !inWindow || m.from == "n1" && !strings.ContainsAny(tr.lost, "14") {
+		if m.from != "n1" && !tr.stale && tr.lost != "n3,n4" && !inWindow ||
+			m.from == "n1" && !strings.ContainsAny(tr.lost, "14") {
 			s.Write(m.name)
 		}
 	}
 	givenUp := o.removeAll()
 	for _, m := range movingStores {
-		saved := slices.DeleteFunc(slices.Clone(written.acked[m.name]), func(id string) bool { return !strings.Contains(surviving, "DATA"+id) })
+		saved := slices.DeleteFunc(slices.Clone(written.acked[m.name]), func(id string) bool {
+			return !strings.Contains(surviving, "DATA"+id)
+		})
 		if m.from != "n1" && tr.lost != "n3,n4" && len(saved) < len(written.acked[m.name]) {
 			t.Errorf("%s: acknowledged events are on no remaining disk", m.name)
 		}
@@ -156,7 +163,8 @@ func (tr moveTrial) prepare(s *sleepers, written *ledger) (changes []api.StoreCh
 	for _, m := range movingStores {
 		s.Must(nil, written.append(e2e.Patiently(s.T), s.Create(m.name, api.StoreOptions{Nodes: m.from}), "first"))
 		names = append(names, m.name)
-		changes = append(changes, api.StoreChange{Store: m.name, Put: &api.StorePut{Options: &api.StoreOptions{Nodes: m.to}}})
+		changes = append(changes,
+			api.StoreChange{Store: m.name, Put: &api.StorePut{Options: &api.StoreOptions{Nodes: m.to}}})
 	}
 	s.Closed(names...)
 	if tr.stale {

@@ -35,8 +35,9 @@ func hostOf(nw *testcluster.Network, c *testcluster.Cluster, name string) *testc
 	return nil
 }
 
-// TestPartitions cuts the leader's host off, both ways and each way alone, and then a follower's, under load through all nodes. Whenever a majority is connected it
-// takes writes; after each cut every node takes them within ten seconds; and the history holds.
+// TestPartitions cuts the leader's host off, both ways and each way alone, and then a follower's, under load through
+// all nodes. Whenever a majority is connected it takes writes; after each cut every node takes them within ten seconds;
+// and the history holds.
 func TestPartitions(t *testing.T) {
 	e2e.Virtual(t, e2e.Always, func(t *testing.T) {
 		nw, c, clients := onHosts(t)
@@ -63,12 +64,15 @@ func TestPartitions(t *testing.T) {
 			row.cut(host)
 			if !row.follower {
 				began := time.Now()
-				testcluster.Eventually(t, row.name+": another node leads", func() error { return leadsElsewhere(at, leader.Leader) })
+				testcluster.Eventually(t, row.name+": another node leads", func() error {
+					return leadsElsewhere(at, leader.Leader)
+				})
 				t.Logf("%s: another node led after %v", row.name, time.Since(began).Round(time.Millisecond))
 			}
 			clients.WaitAcks(60)
 			dropped := nw.Heal()
-			t.Logf("%s: %d packets dropped; healed after %v", row.name, dropped, clients.WritableSoon().Round(time.Millisecond))
+			t.Logf("%s: %d packets dropped; healed after %v",
+				row.name, dropped, clients.WritableSoon().Round(time.Millisecond))
 			if t.Failed() {
 				break
 			}
@@ -105,7 +109,8 @@ func leadsElsewhere(at map[string]*client.Client, not string) error {
 	return last
 }
 
-// TestPacketLoss loses three of ten packets between all nodes for a while. What is acknowledged meanwhile is kept, and when the network is well again so is the store.
+// TestPacketLoss loses three of ten packets between all nodes for a while.
+// What is acknowledged meanwhile is kept, and when the network is well again so is the store.
 func TestPacketLoss(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		nw, c, clients := onHosts(t)

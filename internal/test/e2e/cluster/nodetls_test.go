@@ -16,7 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestTLSBetweenNodesWithoutAnOutage switches it on in two rolling restarts while clients write. No request is lost or refused. Its long form then changes the secret in two more.
+// TestTLSBetweenNodesWithoutAnOutage switches it on in two rolling restarts while clients write.
+// No request is lost or refused. Its long form then changes the secret in two more.
 func TestTLSBetweenNodesWithoutAnOutage(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "cluster.secret")

@@ -69,7 +69,8 @@ func says(t *testing.T, n *testcluster.Node, texts ...string) {
 }
 
 // TestADiskPutBackInTime: a node comes back with an old copy of its disk. The node that it meets was away when
-// the last events were written, and they would be a majority that has forgotten them. All are down before, so only disks remember.
+// the last events were written, and they would be a majority that has forgotten them.
+// All are down before, so only disks remember.
 func TestADiskPutBackInTime(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -118,7 +119,8 @@ func TestADiskPutBackInTime(t *testing.T) {
 		c.WaitSame("orders")
 		for _, n := range c.Nodes {
 			events := 0
-			for _, err := range client.New(n.Connect()).Store("orders").ReadStream(ctx, "s", client.ReadOptions{Consistency: api.Local}) {
+			for _, err := range client.New(n.Connect()).Store("orders").
+				ReadStream(ctx, "s", client.ReadOptions{Consistency: api.Local}) {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -131,8 +133,8 @@ func TestADiskPutBackInTime(t *testing.T) {
 	})
 }
 
-// TestACopyOfARunningDisk: a copy of a node's disk is started beside it. Leaderships stay where they are, writes go on at all nodes, and each of the two says
-// where the other is.
+// TestACopyOfARunningDisk: a copy of a node's disk is started beside it.
+// Leaderships stay where they are, writes go on at all nodes, and each of the two says where the other is.
 func TestACopyOfARunningDisk(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -166,7 +168,8 @@ func TestACopyOfARunningDisk(t *testing.T) {
 		says(t, n3, "runs twice", twin.Raft)
 		for _, n := range nodes {
 			for i := range 6 {
-				if _, err := client.New(n.Connect()).Store(fmt.Sprint("s", i)).Append(ctx, "s", []api.NewEvent{{Type: "A"}}, client.Any); err != nil {
+				if _, err := client.New(n.Connect()).Store(fmt.Sprint("s", i)).
+					Append(ctx, "s", []api.NewEvent{{Type: "A"}}, client.Any); err != nil {
 					t.Errorf("at %s: %v", n.Name, err)
 				}
 			}

@@ -20,7 +20,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestOneAnswerWhileAStoreIsDeleted: a request to a store that is being deleted is answered by one node. It was by two for two seconds, which could contradict each other.
+// TestOneAnswerWhileAStoreIsDeleted: a request to a store that is being deleted is answered by one node.
+// It was by two for two seconds, which could contradict each other.
 func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -46,7 +47,8 @@ func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 						deleted <- err
 					}()
 				}
-				if err := nc.PublishRequest("es."+store+".write.append.a", fmt.Sprintf("%s.%d", inbox, i), []byte(`{"events":[{"type":"A"}]}`)); err != nil {
+				if err := nc.PublishRequest("es."+store+".write.append.a", fmt.Sprintf("%s.%d", inbox, i),
+					[]byte(`{"events":[{"type":"A"}]}`)); err != nil {
 					t.Fatal(err)
 				}
 				<-pace.C
@@ -86,8 +88,8 @@ func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 	})
 }
 
-// TestARefusalIsTrue: what is answered "nothing was written" was not. A leader that loses both followers does not know what becomes of what it has under way, and when no other
-// leader comes it must say so.
+// TestARefusalIsTrue: what is answered "nothing was written" was not. A leader that loses both followers does not know
+// what becomes of what it has under way, and when no other leader comes it must say so.
 func TestARefusalIsTrue(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -107,7 +109,8 @@ func TestARefusalIsTrue(t *testing.T) {
 				answers[id] = "none"
 				mu.Unlock()
 				wg.Go(func() {
-					m, err := nc.Request("es.orders.write.append.a", []byte(`{"events":[{"id":"`+id+`","type":"A"}]}`), 2*e2e.RequestTimeout)
+					m, err := nc.Request("es.orders.write.append.a", []byte(`{"events":[{"id":"`+id+`","type":"A"}]}`),
+						2*e2e.RequestTimeout)
 					name := "no reply" // says nothing
 					if err == nil {
 						var reply api.AppendResponse
@@ -172,8 +175,9 @@ func TestARefusalIsTrue(t *testing.T) {
 	})
 }
 
-// TestALeaderThatOnlyRaftReaches: the cluster port of the leader's host is closed, and its Raft port is not, so it goes on to lead. What is asked at other nodes is answered all the
-// same, and they end when they are told to. They looked for the leader without a pause, and forever.
+// TestALeaderThatOnlyRaftReaches: the cluster port of the leader's host is closed, and its Raft port is not, so it goes
+// on to lead. What is asked at other nodes is answered all the same, and they end when they are told to. They looked
+// for the leader without a pause, and forever.
 func TestALeaderThatOnlyRaftReaches(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		nw := testcluster.NewNetwork(t, 3)
@@ -214,11 +218,14 @@ func TestALeaderThatOnlyRaftReaches(t *testing.T) {
 			return err
 		})
 		for range 3 {
-			if _, refused := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.a", `{"events":[{"type":"A"}]}`); refused == nil {
+			if _, refused := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.a",
+				`{"events":[{"type":"A"}]}`); refused == nil {
 				t.Error("an append reached the leader")
 			}
 		}
-		m, err := nc.Request("es.cluster.write.transfer.orders", fmt.Appendf(nil, `{"to":%q}`, leader), testcluster.Patience) // it is tried for ten seconds
+		// it is tried for ten seconds
+		m, err := nc.Request("es.cluster.write.transfer.orders",
+			fmt.Appendf(nil, `{"to":%q}`, leader), testcluster.Patience)
 		if err != nil {
 			t.Fatal(err)
 		}

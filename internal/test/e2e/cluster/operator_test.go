@@ -26,7 +26,9 @@ func (s *sleepers) lose(names ...string) *operator {
 	for _, name := range names {
 		s.Node(name).Kill()
 	}
-	s.Nodes = slices.DeleteFunc(slices.Clone(s.Nodes), func(n *testcluster.Node) bool { return slices.Contains(names, n.Name) })
+	s.Nodes = slices.DeleteFunc(slices.Clone(s.Nodes), func(n *testcluster.Node) bool {
+		return slices.Contains(names, n.Name)
+	})
 	s.Cl = s.Client()
 	return &operator{sleepers: s, lost: names}
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// chain sends appends to one stream over one connection without waiting for their answers. Each expects the version behind the one before it, so one that is
-// overtaken is refused.
+// chain sends appends to one stream over one connection without waiting for their answers.
+// Each expects the version behind the one before it, so one that is overtaken is refused.
 type chain struct {
 	t       *testing.T
 	nc      *nats.Conn
@@ -47,7 +47,10 @@ func window() int {
 
 func newChain(t *testing.T, nc *nats.Conn, store, stream string) *chain {
 	t.Helper()
-	c := &chain{t: t, nc: nc, subject: "es." + store + ".write.append." + stream, inbox: nats.NewInbox(), room: make(chan struct{}, window())}
+	c := &chain{
+		t: t, nc: nc, subject: "es." + store + ".write.append." + stream,
+		inbox: nats.NewInbox(), room: make(chan struct{}, window()),
+	}
 	answered := func(m *nats.Msg, result []byte) {
 		var reply api.Reply
 		if err := json.Unmarshal(result, &reply); err != nil || reply.Error != nil {
@@ -95,7 +98,8 @@ func (c *chain) send(n int) {
 			case <-time.After(2 * e2e.RequestTimeout):
 				c.t.Fatalf("%s: %d appends have no answer", c.subject, len(c.room))
 			}
-			appends = append(appends, fmt.Sprintf(`"events":[{"type":"T","data":%d}],"expected_version":%d}`, c.sent, c.sent-1))
+			appends = append(appends, fmt.Sprintf(`"events":[{"type":"T","data":%d}],"expected_version":%d}`,
+				c.sent, c.sent-1))
 			c.sent++
 		}
 		subject, payload := c.subject, "{"+appends[0]
@@ -126,12 +130,14 @@ func (c *chain) judge(what string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.refused) > 0 {
-		c.t.Errorf("%s, %s: %d of %d appends were refused, first: %s", what, c.subject, len(c.refused), c.sent, c.refused[0])
+		c.t.Errorf("%s, %s: %d of %d appends were refused, first: %s",
+			what, c.subject, len(c.refused), c.sent, c.refused[0])
 	}
 	c.refused, c.sent = nil, c.sent-len(c.refused)
 }
 
-// TestOrder: appends of one connection to one stream take effect in the order in which they were sent, behind the answer of a create and of a transfer, and while leadership moves.
+// TestOrder: appends of one connection to one stream take effect in the order in which they were sent, behind the
+// answer of a create and of a transfer, and while leadership moves.
 func TestOrder(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -169,14 +175,16 @@ func TestOrder(t *testing.T) {
 	})
 }
 
-// TestOrderOfClientsOfANodeThatStops: they go on at another node, and no append is lost, refused or overtaken on the way.
+// TestOrderOfClientsOfANodeThatStops: they go on at another node, and no append is lost, refused or
+// overtaken on the way.
 func TestOrderOfClientsOfANodeThatStops(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
 		tr := &traffic{t: t, c: c}
 		c.CreateStore(c.Client(), "orders")
 		for i, n := range c.Nodes {
-			flow(t, "while "+n.Name+" is stopped", "orders", []*nats.Conn{tr.connect(i), tr.connect(i), tr.connect(i + 1)}, func() { n.Stop() })
+			flow(t, "while "+n.Name+" is stopped",
+				"orders", []*nats.Conn{tr.connect(i), tr.connect(i), tr.connect(i + 1)}, func() { n.Stop() })
 			n.Start()
 			c.WaitReady()
 		}
@@ -235,11 +243,13 @@ func inOrder(t *testing.T, nodes []*testcluster.Node, store string, during func(
 			for sent := 0; ctx.Err() == nil; <-pace.C {
 				for range 3 {
 					sent++
-					nc.Publish("es."+store+".write.append."+stream, fmt.Appendf(nil, `{"events":[{"type":"T","data":%d}]}`, sent))
+					nc.Publish("es."+store+".write.append."+stream,
+						fmt.Appendf(nil, `{"events":[{"type":"T","data":%d}]}`, sent))
 				}
 			}
 			s := client.New(nc).Store(store)
-			if _, err := s.Append(t.Context(), stream, []api.NewEvent{client.Event("T", math.MaxInt32)}, client.Any); err != nil {
+			if _, err := s.Append(t.Context(), stream, []api.NewEvent{client.Event("T", math.MaxInt32)},
+				client.Any); err != nil {
 				t.Error(err)
 			}
 			last, stored := 0, 0

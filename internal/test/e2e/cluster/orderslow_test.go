@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestOrderOnSlowNodes: leaderships are handed over while a node stands still for a moment, as one does that is short of processor time. Appends that are sent without waiting keep their order, and live events come in position order.
+// TestOrderOnSlowNodes: leaderships are handed over while a node stands still for a moment, as one does that is short
+// of processor time. Appends that are sent without waiting keep their order, and live events come in position order.
 func TestOrderOnSlowNodes(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -37,11 +38,14 @@ func TestOrderOnSlowNodes(t *testing.T) {
 		sub.SetClosedHandler(func(string) { close(over) })
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
-		chains := []*chain{newChain(t, c.Nodes[0].Connect(), "orders", "a"), newChain(t, c.Nodes[1].Connect(), "orders", "b")}
+		chains := []*chain{
+			newChain(t, c.Nodes[0].Connect(), "orders", "a"), newChain(t, c.Nodes[1].Connect(), "orders", "b"),
+		}
 		for round := range 60 {
 			slow := c.Nodes[round%3]
 			slow.Signal(syscall.SIGSTOP)
-			goes := time.AfterFunc(500*time.Millisecond, func() { slow.Signal(syscall.SIGCONT) }) // the pause is the fault
+			// the pause is the fault
+			goes := time.AfterFunc(500*time.Millisecond, func() { slow.Signal(syscall.SIGCONT) })
 			moved := make(chan struct{})
 			go func() { // ends with the answer
 				defer close(moved)

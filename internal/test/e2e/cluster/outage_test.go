@@ -42,7 +42,8 @@ func TestOutage(t *testing.T) {
 		}
 		for _, name := range asked {
 			testcluster.Eventually(t, "a write to "+name+" is refused with no_leader", func() error {
-				m, err := nc.Request("es."+name+".write.append.s", []byte(`{"events":[{"id":"e","type":"A"}]}`), 5*time.Second)
+				m, err := nc.Request("es."+name+".write.append.s",
+					[]byte(`{"events":[{"id":"e","type":"A"}]}`), 5*time.Second)
 				if errors.Is(err, nats.ErrTimeout) {
 					return err // it went to a node that stands still, before this one knew
 				}
@@ -110,7 +111,8 @@ func TestNoWriteGoesToANodeThatHangs(t *testing.T) {
 		hung.Signal(syscall.SIGSTOP)
 		defer hung.Signal(syscall.SIGCONT)
 		write := func(nc *nats.Conn, i int, within time.Duration) error {
-			m, err := nc.Request("es.orders.write.append.s", fmt.Appendf(nil, `{"events":[{"id":"e%d","type":"A"}]}`, i), within)
+			m, err := nc.Request("es.orders.write.append.s",
+				fmt.Appendf(nil, `{"events":[{"id":"e%d","type":"A"}]}`, i), within)
 			if err == nil && m.Header.Get(api.HeaderErrorCode) != "" {
 				err = errors.New(m.Header.Get(api.HeaderError))
 			}

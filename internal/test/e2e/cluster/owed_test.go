@@ -78,13 +78,15 @@ func TestErasureProof(t *testing.T) {
 		}
 		s.Must(nil, view.CatchUp(e2e.Patiently(t)))
 		s.Must(st.Subscription("plain").Create(e2e.Patiently(t), api.SubscriptionConfig{}))
-		s.Prints("stream erased people --followers", 0, "subscription crm done", "view table done", "not registered as followers of erasures: plain")
+		s.Prints("stream erased people --followers", 0, "subscription crm done", "view table done",
+			"not registered as followers of erasures: plain")
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- view.Run(ctx) }()
 		defer func() { stop(); <-ended }()
 
-		s.Prints("stream erase people s", 0, "n1 gone from every file", "subscription crm owing since", "view table done")
+		s.Prints("stream erase people s", 0, "n1 gone from every file",
+			"subscription crm owing since", "view table done")
 		s.Prints("stream erased people s --wait 1s", 0, "subscription crm owing")
 		s.Prints("stream erase people s --followers --wait 8s", 1, "not followed by crm (owing)")
 		s.Prints("stream erase people s --followers --wait 0", 2)
@@ -124,7 +126,8 @@ func TestAnOwedErasureIsAnAlert(t *testing.T) {
 		alerts := s.erasureAlerts(s.Nodes[(slices.Index(s.Nodes, home)+1)%3])
 		s.SleepThrough("the alert", func() {
 			s.noAlert(alerts, 100*time.Second)
-			if e := s.nextAlert(alerts, time.Minute, "raised"); e.Subject != "people" || !strings.Contains(e.Text, "crm of store people") {
+			if e := s.nextAlert(alerts, time.Minute, "raised"); e.Subject != "people" ||
+				!strings.Contains(e.Text, "crm of store people") {
 				t.Errorf("got %+v", e)
 			}
 			s.oneNodeHas(series, 120, 200)
@@ -146,7 +149,8 @@ func TestAnOwedErasureIsAnAlert(t *testing.T) {
 func TestWhatIsOwedOutlivesALeader(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
-		s.Must(s.Cl.SetCluster(e2e.Patiently(t), api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertErasure: 5}}))
+		s.Must(s.Cl.SetCluster(e2e.Patiently(t),
+			api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertErasure: 5}}))
 		st := s.WithFollower("people")
 		leader := s.Node(s.Leader(s.Cl, "people").Leader)
 		alerts := s.erasureAlerts(s.Nodes[(slices.Index(s.Nodes, leader)+1)%3])
@@ -188,13 +192,15 @@ func TestFailingEvents(t *testing.T) {
 func TestWhoSeesFollowers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, ok := e2e.StartGuarded(t, 3), e2e.Succeeds(t)
-		ok(g.Admin.CreateStore(e2e.Patiently(t), "people", api.ConfigPutRequest{Options: &api.StoreOptions{Replicas: 1}}))
+		ok(g.Admin.CreateStore(e2e.Patiently(t),
+			"people", api.ConfigPutRequest{Options: &api.StoreOptions{Replicas: 1}}))
 		ok(g.Admin.Store("people").Subscription("crm").Create(e2e.Patiently(t), api.SubscriptionConfig{}))
 		for _, role := range []api.Role{api.Consumer, api.Reader, api.Writer} {
 			user := g.AddUser(string(role), api.Grant{Role: role, Stores: []string{"people"}})
 			for _, n := range g.Nodes {
 				st := client.New(n.Connect(user.Login())).Store("people")
-				if _, err := st.AckErased(e2e.Patiently(t), "crm", api.ErasedAckRequest{}); errors.Is(err, api.ErrForbidden) != (role == api.Reader) {
+				if _, err := st.AckErased(e2e.Patiently(t),
+					"crm", api.ErasedAckRequest{}); errors.Is(err, api.ErrForbidden) != (role == api.Reader) {
 					t.Errorf("a %s registers at %s: %v", role, n.Name, err)
 				}
 				res, err := st.Erased(e2e.Patiently(t), api.ErasedRequest{})
@@ -214,7 +220,8 @@ func TestAnErasureBetweenTwoReads(t *testing.T) {
 		s.Must(s.WithFollower("people").EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
 		nc := s.Connect()
 		read := func() {
-			m, err := nc.Request("es.people.read.all", []byte(`{"after":1,"wait_ms":60000,"erasures":0}`), testcluster.Patience)
+			m, err := nc.Request("es.people.read.all", []byte(`{"after":1,"wait_ms":60000,"erasures":0}`),
+				testcluster.Patience)
 			s.Must(nil, err)
 			if !strings.Contains(string(m.Data), `"erasures":1`) {
 				t.Errorf("got %s", m.Data)

@@ -39,7 +39,8 @@ func TestFollowersThroughAnUpgrade(t *testing.T) {
 	for _, n := range c.Nodes {
 		res, err := client.New(n.Connect()).Store("people").Erased(e2e.Patiently(t), api.ErasedRequest{})
 		s.Must(res, err)
-		if len(res.Followers) != 2 || res.Followers[0].State != api.FollowerOwing || res.Followers[1].State != api.FollowerDone {
+		if len(res.Followers) != 2 || res.Followers[0].State != api.FollowerOwing ||
+			res.Followers[1].State != api.FollowerDone {
 			t.Errorf("%s lists %+v", n.Name, res.Followers)
 		}
 	}

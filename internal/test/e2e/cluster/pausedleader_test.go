@@ -81,7 +81,8 @@ func TestPausedLeaderAnswersNothingOld(t *testing.T) {
 
 func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answered int) {
 	cl := c.Client()
-	if _, failed := e2e.Request[api.ConfigPutResponse](t, cl.Conn(), "es.config.write.put."+store, `{"options":{"limits":{"max_streams":2}}}`); failed != nil {
+	if _, failed := e2e.Request[api.ConfigPutResponse](t, cl.Conn(), "es.config.write.put."+store,
+		`{"options":{"limits":{"max_streams":2}}}`); failed != nil {
 		t.Fatal(failed)
 	}
 	old := c.Node(c.Leader(cl, store).Leader)
@@ -103,7 +104,8 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 	}
 	write := "es." + store + ".write."
 	for _, stream := range []string{"a", "b"} {
-		if _, failed := e2e.Request[api.AppendResponse](t, cl.Conn(), write+"append."+stream, `{"events":[{"type":"T"}]}`); failed != nil {
+		if _, failed := e2e.Request[api.AppendResponse](t, cl.Conn(), write+"append."+stream,
+			`{"events":[{"type":"T"}]}`); failed != nil {
 			t.Fatal(failed)
 		}
 	}
@@ -145,7 +147,8 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 	})
 
 	// All of these wait in the paused node's socket.
-	ack, fetch, room, drop := known.Subject("ack"), later.Subject("fetch"), write+"append.c", "es.config.write.delete."+store+"-new"
+	ack, fetch, room, drop := known.Subject("ack"), later.Subject("fetch"), write+"append.c",
+		"es.config.write.delete."+store+"-new"
 	nack := later.Subject("nack")
 	box.ask(ack, fmt.Sprintf(`{"positions":[%d]}`, third))
 	box.ask(fetch, `{"wait_ms":100}`)
@@ -166,7 +169,8 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 		if ferr != nil {
 			t.Fatal(ferr)
 		}
-		if failed != nil && !failed.Retryable() || failed == nil && info.Acked < 2 { // done may be 0: it may have been tried twice
+		// done may be 0: it may have been tried twice
+		if failed != nil && !failed.Retryable() || failed == nil && info.Acked < 2 {
 			t.Errorf("the ack: %v, done %d; of the subscription %d are acknowledged", failed, acked.Done, info.Acked)
 		}
 	}
@@ -214,7 +218,8 @@ func TestPausedLeaderPublishesNothingOld(t *testing.T) {
 		atOld, atRest := old.Connect(), rest[0].Connect()
 		publish := func(nc *nats.Conn, id string) func() error {
 			return func() error {
-				m, err := nc.Request("es.orders.write.append.s", []byte(fmt.Sprintf(`{"events":[{"type":"T","id":%q}]}`, id)), e2e.RequestTimeout)
+				m, err := nc.Request("es.orders.write.append.s",
+					[]byte(fmt.Sprintf(`{"events":[{"type":"T","id":%q}]}`, id)), e2e.RequestTimeout)
 				if err == nil && m.Header.Get(api.HeaderErrorCode) != "" {
 					err = errors.New(string(m.Data))
 				}
@@ -229,7 +234,8 @@ func TestPausedLeaderPublishesNothingOld(t *testing.T) {
 			node.Signal(syscall.SIGSTOP)
 		}
 		for i := range 20 {
-			if err := atOld.Publish("es.orders.write.append.s", []byte(fmt.Sprintf(`{"events":[{"type":"T","id":"held-%d"}]}`, i))); err != nil {
+			if err := atOld.Publish("es.orders.write.append.s",
+				[]byte(fmt.Sprintf(`{"events":[{"type":"T","id":"held-%d"}]}`, i))); err != nil {
 				t.Fatal(err)
 			}
 		}

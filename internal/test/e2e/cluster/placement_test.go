@@ -42,7 +42,8 @@ func TestNoReplicaGoesToAFullNode(t *testing.T) {
 		s.noneOn("n6", "creating stores")
 
 		s.Must(s.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n2"))
-		s.Must(s.Cl.CreateStore(e2e.Patiently(t), "led", api.ConfigPutRequest{Options: &api.StoreOptions{Leaders: "n6"}}))
+		s.Must(s.Cl.CreateStore(e2e.Patiently(t),
+			"led", api.ConfigPutRequest{Options: &api.StoreOptions{Leaders: "n6"}}))
 		s.noneOn("n6", "a change of the leader of config")
 
 		s.Create("one", api.StoreOptions{Replicas: 1})

@@ -49,8 +49,8 @@ func powerCut(t *testing.T, disks []*testcluster.Disk, nodes []*testcluster.Node
 	}
 }
 
-// TestPowerLoss cuts the power of all three nodes at once, under load, again and again, and each time just after a store was created: whatever was acknowledged is
-// on their disks.
+// TestPowerLoss cuts the power of all three nodes at once, under load, again and again, and each time just after a
+// store was created: whatever was acknowledged is on their disks.
 func TestPowerLoss(t *testing.T) {
 	losePower(t, testcluster.Binary(t))
 }
@@ -80,7 +80,8 @@ func losePower(t *testing.T, binary string) {
 		clients.WaitAcks(80)
 		fresh := fmt.Sprintf("round-%d", round)
 		c.CreateStore(cl, fresh)
-		if _, err := cl.Store(fresh).Append(ctx, "s", []api.NewEvent{{ID: fresh, Type: "First"}}, client.NoStream); err != nil {
+		if _, err := cl.Store(fresh).Append(ctx, "s", []api.NewEvent{{ID: fresh, Type: "First"}},
+			client.NoStream); err != nil {
 			t.Fatal(err)
 		}
 		powerCut(t, disks, c.Nodes)
@@ -107,7 +108,8 @@ func losePower(t *testing.T, binary string) {
 	clients.LogCounts(t, 80*rounds)
 }
 
-// TestPowerLossBites plants the bug that TestPowerLoss is for: nodes that acknowledge without having synced their log. Then a node must notice that its disk has lost something, or the judge miss what was acknowledged.
+// TestPowerLossBites plants the bug that TestPowerLoss is for: nodes that acknowledge without having synced their log.
+// Then a node must notice that its disk has lost something, or the judge miss what was acknowledged.
 func TestPowerLossBites(t *testing.T) {
 	e2e.Soak(t)
 	disks, c := onDisks(t)
@@ -124,7 +126,9 @@ func TestPowerLossBites(t *testing.T) {
 			t.Fatalf("%s: exit code %d", n.Name, code)
 		}
 	}
-	c.Use(testcluster.BinaryWith(t, testcluster.Edit{File: "raftnode/wal/writer.go", Old: "s.file.Sync()", New: "error(nil)"}))
+	c.Use(testcluster.BinaryWith(t, testcluster.Edit{
+		File: "raftnode/wal/writer.go", Old: "s.file.Sync()", New: "error(nil)",
+	}))
 	c.StartAll()
 	clients.Start()
 	clients.WaitAcks(60)
@@ -154,7 +158,8 @@ func TestPowerLossBites(t *testing.T) {
 	}
 	wrong := clients.Wrong()
 	if !slices.ContainsFunc(wrong, func(err error) bool { return strings.Contains(err.Error(), "is lost") }) {
-		t.Fatalf("nothing that was acknowledged is missed, though nothing was synced: the power cut or the judge has no teeth; it says %v", wrong)
+		t.Fatalf("nothing that was acknowledged is missed, though nothing was synced: "+
+			"the power cut or the judge has no teeth; it says %v", wrong)
 	}
 	t.Logf("the judge says, among %d things: %v", len(wrong), wrong[0])
 }

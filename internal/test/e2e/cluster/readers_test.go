@@ -65,8 +65,10 @@ func (r *withReader) awaitCopy(position uint64) {
 	defer nc.Close()
 	testcluster.Eventually(r.t, "the reader has orders", func() error {
 		var info api.StoreInfoResponse
-		m, err := nc.Request("es.orders.read.info", fmt.Appendf(nil, `{"consistency":"local","min_position":%d}`, position), e2e.RequestTimeout)
-		if err == nil && (json.Unmarshal(m.Data, &info) != nil || info.Node != r.far.Name || info.LastPosition < position || !slices.Contains(info.Readers, r.far.Name)) {
+		m, err := nc.Request("es.orders.read.info",
+			fmt.Appendf(nil, `{"consistency":"local","min_position":%d}`, position), e2e.RequestTimeout)
+		if err == nil && (json.Unmarshal(m.Data, &info) != nil || info.Node != r.far.Name ||
+			info.LastPosition < position || !slices.Contains(info.Readers, r.far.Name)) {
 			err = fmt.Errorf("it says %s", m.Data)
 		}
 		return err
@@ -110,7 +112,8 @@ func TestAReaderNeverVotes(t *testing.T) {
 		for _, store := range []string{"orders", "bills"} {
 			for _, to := range r.Nodes[:2] {
 				r.transfer(store, to.Name)
-				if _, err := atReader.Store(store).Append(e2e.Patiently(t), "far", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
+				if _, err := atReader.Store(store).Append(e2e.Patiently(t), "far", []api.NewEvent{{Type: "T"}},
+					client.Any); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -128,14 +131,16 @@ func TestAReaderNeverVotes(t *testing.T) {
 		const lag = `quorate_reader_lag_seconds{member="n4"}`
 		some, none := func(v float64) bool { return v > 0 }, func(v float64) bool { return v == 0 }
 		r.awaitMetric(r.Nodes[0], lag, some)
-		r.awaitMetric(r.Node(r.Leader(r.cl, "orders").Leader), `quorate_store_reader_lag_seconds{member="n4",store="orders"}`, some)
+		r.awaitMetric(r.Node(r.Leader(r.cl, "orders").Leader),
+			`quorate_store_reader_lag_seconds{member="n4",store="orders"}`, some)
 		testcluster.Eventually(t, "the page tells the lag", func() error {
 			res, err := http.Get("http://" + r.Nodes[0].HTTP)
 			if err != nil {
 				return err
 			}
 			defer res.Body.Close()
-			if page, _ := io.ReadAll(res.Body); !regexp.MustCompile(`down, reader</p>\s*<p class="sum">\S+s behind`).Match(page) {
+			if page, _ := io.ReadAll(res.Body); !regexp.MustCompile(`down, reader</p>\s*<p class="sum">\S+s behind`).
+				Match(page) {
 				return fmt.Errorf("it does not")
 			}
 			return nil
@@ -189,7 +194,8 @@ func TestRecoverFromAReader(t *testing.T) {
 		r.WaitReplicas(r.cl, "orders", "n3")
 		r.WaitReplicas(r.cl, "parts", "n3")
 		r.awaitCopy(r.append())
-		r.awaitMetric(r.Node("n3"), `quorate_store_reader_lag_seconds{member="n2",store="config"}`, func(v float64) bool { return v == 0 })
+		r.awaitMetric(r.Node("n3"), `quorate_store_reader_lag_seconds{member="n2",store="config"}`,
+			func(v float64) bool { return v == 0 })
 	})
 }
 

@@ -55,7 +55,9 @@ func TestAFarReader(t *testing.T) {
 		t.Logf("the reader has the last append after %.1f round trips", float64(time.Since(began))/float64(roundTrip))
 		asFast("a create", 31, with, without, create)
 		asFast("a local read, far against near", 1000, far, with, read)
-		slow, _ := mediansInTurns(5, far, with, func(nc *nats.Conn, _ int) { ask(nc, "es.orders.read.all", `{"limit":1}`) })
+		slow, _ := mediansInTurns(5, far, with, func(nc *nats.Conn, _ int) {
+			ask(nc, "es.orders.read.all", `{"limit":1}`)
+		})
 		t.Logf("a linearizable read at the reader takes %v", slow)
 		if slow < roundTrip {
 			t.Error("the link is not delayed")

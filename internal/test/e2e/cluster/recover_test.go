@@ -16,7 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestRecover: three of five disks are gone. The two that are left go on with all that they have, writes and new stores too; a lost disk that comes back refuses to serve and harms nobody.
+// TestRecover: three of five disks are gone. The two that are left go on with all that they have, writes and new stores
+// too; a lost disk that comes back refuses to serve and harms nobody.
 func TestRecover(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 5)
@@ -25,7 +26,8 @@ func TestRecover(t *testing.T) {
 		for _, store := range stores {
 			c.CreateStore(cl, store)
 			for i := range 20 {
-				if _, err := cl.Store(store).Append(t.Context(), "s", []api.NewEvent{{Type: "A", ID: fmt.Sprint(store, i)}}, client.Any); err != nil {
+				if _, err := cl.Store(store).Append(t.Context(), "s",
+					[]api.NewEvent{{Type: "A", ID: fmt.Sprint(store, i)}}, client.Any); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -34,7 +36,8 @@ func TestRecover(t *testing.T) {
 		for _, n := range left { // what was acknowledged is on a majority, and that might be the others
 			for _, store := range stores {
 				testcluster.Eventually(t, n.Name+" has all of "+store, func() error {
-					read, failed := e2e.Request[api.ReadResponse](t, n.Connect(), "es."+store+".read.all", `{"consistency":"local"}`)
+					read, failed := e2e.Request[api.ReadResponse](t, n.Connect(), "es."+store+".read.all",
+						`{"consistency":"local"}`)
 					if failed != nil {
 						return failed
 					}
@@ -51,7 +54,8 @@ func TestRecover(t *testing.T) {
 			t.Helper()
 			stdout, stderr, got := e2e.Quorate(t, c, "", append([]string{"recover"}, args...)...)
 			if got != code || !strings.Contains(stdout+stderr, part) {
-				t.Fatalf("recover %s: exit code %d, wanted %d with %q\n%s%s", strings.Join(args, " "), got, code, part, stdout, stderr)
+				t.Fatalf("recover %s: exit code %d, wanted %d with %q\n%s%s",
+					strings.Join(args, " "), got, code, part, stdout, stderr)
 			}
 			return stdout
 		}
@@ -68,12 +72,14 @@ func TestRecover(t *testing.T) {
 		foreign := filepath.Join(dir, "foreign.json")
 		raw, err := os.ReadFile(files[1])
 		if err == nil {
-			err = os.WriteFile(foreign, regexp.MustCompile(`"cluster": "\w+"`).ReplaceAll(raw, []byte(`"cluster": "another"`)), 0o600)
+			err = os.WriteFile(foreign,
+				regexp.MustCompile(`"cluster": "\w+"`).ReplaceAll(raw, []byte(`"cluster": "another"`)), 0o600)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		say(1, "nothing is lost: every store has a majority without n4, n5; start the nodes", with(left[0], "--lost", "n4,n5")...)
+		say(1, "nothing is lost: every store has a majority without n4, n5; start the nodes",
+			with(left[0], "--lost", "n4,n5")...)
 		say(1, "n2, n3, n4, n5: neither lost nor surveyed", "--data", left[0].Data)
 		say(1, "the surveys are of two clusters", "--data", left[0].Data, "--lost", "n3,n4,n5", "--survey", foreign)
 		say(1, `no member is named "n7"`, with(left[0], "--lost", "n7")...)
@@ -98,8 +104,10 @@ func TestRecover(t *testing.T) {
 					if failed != nil {
 						t.Fatalf("%s, %s at %s: %v", when, store, n.Name, failed)
 					}
-					if len(read.Events) != events || slices.ContainsFunc(read.Events, func(e api.Event) bool { return e.Type == "Lost" }) {
-						t.Fatalf("%s, %s at %s: %d events, wanted %d: %+v", when, store, n.Name, len(read.Events), events, read.Events)
+					if len(read.Events) != events ||
+						slices.ContainsFunc(read.Events, func(e api.Event) bool { return e.Type == "Lost" }) {
+						t.Fatalf("%s, %s at %s: %d events, wanted %d: %+v",
+							when, store, n.Name, len(read.Events), events, read.Events)
 					}
 				}
 			}
@@ -123,7 +131,8 @@ func TestRecover(t *testing.T) {
 		c.WaitReady()
 		old := client.New(lost[0].Connect())
 		for i := range 9 { // they go on behind the entry behind which the others have, to higher terms
-			if _, err := old.Store("orders").Append(t.Context(), "s", []api.NewEvent{{Type: "Lost"}}, client.Any); err != nil {
+			if _, err := old.Store("orders").Append(t.Context(), "s", []api.NewEvent{{Type: "Lost"}},
+				client.Any); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := old.Transfer(t.Context(), "orders", lost[i%3].Name); err != nil {
@@ -143,7 +152,8 @@ func TestRecover(t *testing.T) {
 				return err
 			})
 			testcluster.Eventually(t, n.Name+" answers no read", func() error { // it may be starting
-				if _, failed := e2e.Request[api.ReadResponse](t, n.Connect(), "es.orders.read.all", `{"consistency":"local"}`); failed == nil || !errors.Is(failed, api.ErrNotReady) {
+				if _, failed := e2e.Request[api.ReadResponse](t, n.Connect(), "es.orders.read.all",
+					`{"consistency":"local"}`); failed == nil || !errors.Is(failed, api.ErrNotReady) {
 					return fmt.Errorf("%v", failed)
 				}
 				return nil
@@ -190,7 +200,8 @@ func TestRecover(t *testing.T) {
 		lost[0].Kill()
 
 		say(1, "its node was started since", with(left[0], "--lost", "n3,n4,n5")...)
-		t.Log(say(0, "n1 is recovered. Start its node as usual", "--data", left[0].Data, "--lost", "n2", "--accept-loss"))
+		t.Log(say(0, "n1 is recovered. Start its node as usual", "--data", left[0].Data,
+			"--lost", "n2", "--accept-loss"))
 		left[0].Start()
 		left = left[:1]
 		testcluster.Eventually(t, "n1 is ready alone", func() error {

@@ -24,7 +24,8 @@ func smallDisk(t *testing.T, n *testcluster.Node, size string) {
 	if err := os.MkdirAll(n.Data, 0o750); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size="+size, "tmpfs", n.Data).CombinedOutput(); err != nil {
+	if out, err := exec.Command("mount", "-t", "tmpfs",
+		"-o", "size="+size, "tmpfs", n.Data).CombinedOutput(); err != nil {
 		t.Skipf("NOT RUN: no file system can be mounted here: %v %s", err, out)
 	}
 	t.Cleanup(func() {
@@ -33,13 +34,15 @@ func smallDisk(t *testing.T, n *testcluster.Node, size string) {
 	})
 }
 
-// bigAppend is an append of one event of 200,000 bytes, which waits for room if that is all that is missing for a moment.
+// bigAppend is an append of one event of 200,000 bytes, which waits for room if that is all that is
+// missing for a moment.
 func bigAppend(t *testing.T, nc *nats.Conn, store string) *api.Error {
 	t.Helper()
 	body := fmt.Sprintf(`{"events":[{"type":"Big","data":%q}]}`, strings.Repeat("x", 200_000))
 	var failed *api.Error
 	testcluster.Eventually(t, "an append to "+store+" is taken or refused", func() error {
-		if _, failed = e2e.Request[api.AppendResponse](t, nc, "es."+store+".write.append.big", body); failed != nil && failed.Retryable() {
+		if _, failed = e2e.Request[api.AppendResponse](t, nc, "es."+store+".write.append.big", body); failed != nil &&
+			failed.Retryable() {
 			return failed
 		}
 		return nil
@@ -47,7 +50,8 @@ func bigAppend(t *testing.T, nc *nats.Conn, store string) *api.Error {
 	return failed
 }
 
-// TestSmallDisksOfAllNodes: one store fills the disks of all nodes in the same moment. It is refused, no node ends, nor at a restart, and deleting what has filled the disks lets the others go on.
+// TestSmallDisksOfAllNodes: one store fills the disks of all nodes in the same moment.
+// It is refused, no node ends, nor at a restart, and deleting what has filled the disks lets the others go on.
 func TestSmallDisksOfAllNodes(t *testing.T) {
 	t.Parallel()
 	c := testcluster.New(t, 3)
@@ -67,7 +71,8 @@ func TestSmallDisksOfAllNodes(t *testing.T) {
 				t.Fatalf("on a disk of 48 MB, store %s takes more than %d MB", store, most/5)
 			}
 		}
-		if err := e2e.WantError(full, api.ErrStoreFull); err != nil || !strings.Contains(full.Description, "the data disk of node n") {
+		if err := e2e.WantError(full, api.ErrStoreFull); err != nil ||
+			!strings.Contains(full.Description, "the data disk of node n") {
 			t.Fatalf("%v: %v", err, full)
 		}
 	}
@@ -76,7 +81,8 @@ func TestSmallDisksOfAllNodes(t *testing.T) {
 	c.Nodes[0].Kill()
 	c.Nodes[0].Start()
 	c.WaitReady()
-	if state, failed := e2e.Request[api.StreamStateResponse](t, nc, "es.runaway.write.delete.big", ""); failed != nil || !state.Changed {
+	if state, failed := e2e.Request[api.StreamStateResponse](t, nc, "es.runaway.write.delete.big", ""); failed != nil ||
+		!state.Changed {
 		t.Errorf("a delete on full disks: %v %+v", failed, state)
 	}
 	if _, failed := e2e.Request[api.Reply](t, nc, "es.config.write.delete.runaway", ""); failed != nil {
@@ -104,7 +110,8 @@ func TestSmallDisksOfAllNodes(t *testing.T) {
 	})
 }
 
-// TestAReplicaWithoutRoom: a node whose new disk is too small for a store gets the others, and says what it needs. With room the copy comes by itself.
+// TestAReplicaWithoutRoom: a node whose new disk is too small for a store gets the others, and says what it needs.
+// With room the copy comes by itself.
 func TestAReplicaWithoutRoom(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 3)

@@ -151,7 +151,8 @@ func TestSleepBesideTheLastRelease(t *testing.T) {
 	s.verifies("new shared", 0, "new: sound", "shared: sound")
 }
 
-// requireUsers gives a program credentials while others have none, ends the others, and requires users. The program notices none of it, and everybody else is shut out. It leaves the cluster with an admin's login.
+// requireUsers gives a program credentials while others have none, ends the others, and requires users.
+// The program notices none of it, and everybody else is shut out. It leaves the cluster with an admin's login.
 func requireUsers(t *testing.T, c *testcluster.Cluster, open *traffic) {
 	t.Helper()
 	boss, shop := e2e.NewIdentity(t), e2e.NewIdentity(t)

@@ -30,12 +30,15 @@ func TestRollingRestartWithUsers(t *testing.T) {
 	})
 }
 
-// TestRequestsOfUsersOfANodeThatStops: however many requests of a user wait when a node is stopped, each is answered, once.
+// TestRequestsOfUsersOfANodeThatStops: however many requests of a user wait when a node is stopped,
+// each is answered, once.
 func TestRequestsOfUsersOfANodeThatStops(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
 		g.CreateStore(g.Admin, "orders")
-		tr := &traffic{t: t, c: g.Cluster, login: []nats.Option{g.AddUser("shop", api.Grant{Role: api.Writer, Stores: []string{"orders"}}).Login()}}
+		tr := &traffic{t: t, c: g.Cluster, login: []nats.Option{
+			g.AddUser("shop", api.Grant{Role: api.Writer, Stores: []string{"orders"}}).Login(),
+		}}
 		nc := tr.connect(0)
 		const requests = 300
 		inbox := nc.NewInbox()
@@ -44,7 +47,8 @@ func TestRequestsOfUsersOfANodeThatStops(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range requests { // they ask for events that do not come
-			if err := nc.PublishRequest("es.orders.read.all", fmt.Sprint(inbox, ".", i), []byte(`{"after":0,"wait_ms":20000}`)); err != nil {
+			if err := nc.PublishRequest("es.orders.read.all", fmt.Sprint(inbox, ".", i),
+				[]byte(`{"after":0,"wait_ms":20000}`)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -73,13 +77,17 @@ func TestOrderOfUsersOfANodeThatStops(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
 		g.CreateStore(g.Admin, "orders")
-		tr := &traffic{t: t, c: g.Cluster, login: []nats.Option{g.AddUser("shop", api.Grant{Role: api.Writer, Stores: []string{"orders"}}).Login()}}
-		flow(t, "while a node is stopped", "orders", []*nats.Conn{tr.connect(0), tr.connect(0), tr.connect(1)}, func() { g.Nodes[0].Stop() })
+		tr := &traffic{t: t, c: g.Cluster, login: []nats.Option{
+			g.AddUser("shop", api.Grant{Role: api.Writer, Stores: []string{"orders"}}).Login(),
+		}}
+		flow(t, "while a node is stopped", "orders", []*nats.Conn{tr.connect(0), tr.connect(0), tr.connect(1)},
+			func() { g.Nodes[0].Stop() })
 	})
 }
 
-// TestRollingRestartThroughOthers: clients of another NATS system, of which the nodes are leaves or which is one of theirs, lose no request either. While its server has no node, or has just
-// chosen one that leaves, it tells them that there are no responders.
+// TestRollingRestartThroughOthers: clients of another NATS system, of which the nodes are leaves or which is one of
+// theirs, lose no request either. While its server has no node, or has just chosen one that leaves, it tells them that
+// there are no responders.
 func TestRollingRestartThroughOthers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		through := func(t *testing.T, c *testcluster.Cluster, login ...nats.Option) {
@@ -117,7 +125,8 @@ func TestRollingRestartThroughOthers(t *testing.T) {
 			}
 			c.Login = boss.Login()
 			c.WaitReady()
-			team := (&e2e.Guarded{Cluster: c, Boss: boss, Admin: c.Client()}).AddUser("team", api.Grant{Role: api.ClusterAdmin})
+			team := (&e2e.Guarded{Cluster: c, Boss: boss, Admin: c.Client()}).AddUser("team",
+				api.Grant{Role: api.ClusterAdmin})
 			c.Via, c.Login = e2e.StartLeaf(t, e2e.CredsOf(t, team), remotes).ClientURL(), nil
 			testcluster.Eventually(t, "clients of the leaf are served", func() error {
 				_, err := c.Nodes[0].Connect().Request("es.config.read.whoami", nil, testcluster.Patience)

@@ -30,6 +30,7 @@ func TestSafeToStop(t *testing.T) {
 			t.Errorf("with all nodes up: %s", out)
 		}
 		s.Node("n4").Kill()
-		s.says("do not stop node n2 yet: other replicas are down or damaged, so 60 stores", "cluster", "drain", "n2", "--plan")
+		s.says("do not stop node n2 yet: other replicas are down or damaged, so 60 stores",
+			"cluster", "drain", "n2", "--plan")
 	})
 }

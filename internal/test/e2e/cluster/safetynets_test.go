@@ -197,7 +197,8 @@ func TestGivingUpADiskTakesProof(t *testing.T) {
 		if got := fmt.Sprint(plan.Copies); got != want {
 			t.Errorf("the copies are %s, want %s", got, want)
 		}
-		if _, err := o.remove("n4", api.MemberRequest{}); !errors.Is(err, api.ErrBadRequest) || !strings.Contains(err.Error(), folder) {
+		if _, err := o.remove("n4", api.MemberRequest{}); !errors.Is(err, api.ErrBadRequest) ||
+			!strings.Contains(err.Error(), folder) {
 			t.Fatalf("the removal answers %v", err)
 		}
 
@@ -216,13 +217,15 @@ func TestRecoverNamesAStoreThatNeverArrived(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
 		s.Create("orders", api.StoreOptions{Nodes: "n3"})
 		s.Nodes[2].Stop()
-		s.Cl.CreateStore(e2e.Patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}) // it finds no leader
+		// it finds no leader
+		s.Cl.CreateStore(e2e.Patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}})
 		testcluster.Eventually(t, "n1 expects the replica", func() error {
 			_, err := os.Stat(filepath.Join(s.Nodes[0].Data, "stores", s.Folders["orders"]))
 			return err
 		})
 		s.KillAll()
-		if plan := s.command("recover", "--data", s.Nodes[0].Data, "--lost", "n2,n3"); !strings.Contains(plan, "orders") {
+		if plan := s.command("recover", "--data", s.Nodes[0].Data,
+			"--lost", "n2,n3"); !strings.Contains(plan, "orders") {
 			t.Errorf("the plan does not name the store:\n%s", plan)
 		}
 	})
@@ -244,12 +247,15 @@ func TestAnEmptyReplicaElectsNoStaleOne(t *testing.T) {
 		n4.Stop()
 		n2.Start()
 		testcluster.Eventually(t, "the store is to return", func() error {
-			s.Cl.CreateStore(e2e.Patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1,n2,n3"}}) // it may find no leader
+			// it may find no leader
+			s.Cl.CreateStore(e2e.Patiently(t),
+				"orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1,n2,n3"}})
 			_, err := os.Stat(filepath.Join(n1.Data, "stores", s.Folders["orders"], "store.db"))
 			return err
 		})
 		for range 3 {
-			if e2e.Call(s.At(n2), "es.orders.write.append.s", `{"events":[{"type":"T"}]}`, new(api.AppendResponse)) == nil {
+			if e2e.Call(s.At(n2), "es.orders.write.append.s", `{"events":[{"type":"T"}]}`,
+				new(api.AppendResponse)) == nil {
 				t.Fatal("a write is acknowledged without the replicas that have the last event")
 			}
 		}
@@ -268,7 +274,9 @@ func TestALateFirstMemberVotes(t *testing.T) {
 		s.Nodes[2].Stop()
 		s.Create("orders", api.StoreOptions{Nodes: "n1,n2,n3"})
 		s.Nodes[0].Stop()
-		s.Cl.CreateStore(e2e.Patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n2,n3,n4"}}) // it finds no leader
+		// it finds no leader
+		s.Cl.CreateStore(e2e.Patiently(t),
+			"orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n2,n3,n4"}})
 		s.Nodes[2].Start()
 		s.WaitReplicas(s.Cl, "orders", "n2", "n3", "n4")
 		s.have(1, "orders")
@@ -305,7 +313,9 @@ func TestARemovalSaysWhatItWaitsFor(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 6))
 		s.Create("orders", api.StoreOptions{Nodes: "n2,n3"})
 		s.Nodes[1].Stop()
-		s.Cl.CreateStore(e2e.Patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1,n2,n3"}}) // it finds no leader
+		// it finds no leader
+		s.Cl.CreateStore(e2e.Patiently(t),
+			"orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1,n2,n3"}})
 		s.Nodes[5].Kill()
 		removal := s.StartCommand(t, nil, "cluster", "remove", "n6", "--lost").Says("n2")
 		s.Nodes[1].Start()
@@ -324,7 +334,8 @@ func TestANodeThatIsDownIsNoEvidence(t *testing.T) {
 		s.Nodes[4].Kill()
 		s.Create("orders", api.StoreOptions{})
 		s.StartCommand(t, nil, "cluster", "set", "--replicas", "5").Ends(0, "n5")
-		s.Cl.CreateStore(e2e.Patiently(t), "pair", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}) // it finds no leader
+		// it finds no leader
+		s.Cl.CreateStore(e2e.Patiently(t), "pair", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}})
 		s.StartCommand(t, nil, "verify", "pair").Ends(1, api.ReplicaUnknown)
 	})
 }
@@ -379,7 +390,8 @@ func TestAReaderCountsAsACopy(t *testing.T) {
 		if err != nil || len(res.Copies) != 1 || !slices.Equal(res.Copies[0].Unknown, []string{r.far.Name}) {
 			t.Errorf("without n1: %+v, %v", res, err)
 		}
-		if res, err := o.remove(r.far.Name, api.MemberRequest{Plan: true}); err != nil || !slices.Equal(res.Ended, []string{"single"}) {
+		if res, err := o.remove(r.far.Name, api.MemberRequest{Plan: true}); err != nil ||
+			!slices.Equal(res.Ended, []string{"single"}) {
 			t.Errorf("without the reader: %+v, %v", res, err)
 		}
 	})
@@ -394,7 +406,8 @@ func TestAFormerReaderMayHaveTheOnlyVote(t *testing.T) {
 		filesOfStore(t, s.Cl, "single").awaitEvents(1, r.far)
 		s.lose("n1").recover()
 		s.have(1, "single")
-		s.Must(s.Cl.CreateStore(e2e.Patiently(t), "single", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}))
+		s.Must(s.Cl.CreateStore(e2e.Patiently(t),
+			"single", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}))
 		o := s.lose(r.far.Name)
 		for _, n := range s.Nodes { // they forget what it has reported
 			n.Stop()
@@ -437,7 +450,8 @@ func TestAnAbandonedHistoryDoesNotReturn(t *testing.T) {
 		// The reader has the only vote. Its damage forces another recovery.
 		s.Must(s.Cl.Store("t").PutSnapshot(e2e.Patiently(t), "s", api.SnapshotPutRequest{Data: []byte(`1`)}))
 		r.far.Stop()
-		s.Must(nil, os.WriteFile(filepath.Join(filepath.Dir(files.path(r.far)), "damaged.txt"), []byte("a test"), 0o600))
+		s.Must(nil, os.WriteFile(filepath.Join(filepath.Dir(files.path(r.far)), "damaged.txt"),
+			[]byte("a test"), 0o600))
 		s.Must(nil, errors.Join(os.RemoveAll(removed), os.Rename(removed+".hidden", removed)))
 		o.recover()
 		s.have(2, "t")

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestScavenging: the space of events that are gone comes back on every node while events are appended, also on one that was killed in the middle of it; all nodes answer the same,
-// and ids of what is gone are remembered.
+// TestScavenging: the space of events that are gone comes back on every node while events are appended, also on one
+// that was killed in the middle of it; all nodes answer the same, and ids of what is gone are remembered.
 func TestScavenging(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.StartOnDisk(t, 3)
@@ -113,7 +113,8 @@ func TestScavenging(t *testing.T) {
 		var want []api.Event
 		for _, n := range c.Nodes {
 			var got []api.Event
-			for e, err := range client.New(conns[n]).Store("orders").ReadAll(ctx, client.ReadOptions{Consistency: api.Local}) {
+			for e, err := range client.New(conns[n]).Store("orders").
+				ReadAll(ctx, client.ReadOptions{Consistency: api.Local}) {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -123,17 +124,21 @@ func TestScavenging(t *testing.T) {
 				want = got
 			}
 			if len(got) != 20 || got[19].Version != uint64(written.Load()-1) || !reflect.DeepEqual(got, want) {
-				t.Errorf("%s has %d events, the last at version %d; want 20 up to %d, the same everywhere", n.Name, len(got), got[len(got)-1].Version, written.Load()-1)
+				t.Errorf("%s has %d events, the last at version %d; want 20 up to %d, the same everywhere",
+					n.Name, len(got), got[len(got)-1].Version, written.Load()-1)
 			}
-			// The one that was killed may find what it freed used again, and nothing worth giving back; that it takes little is seen above.
+			// The one that was killed may find what it freed used again, and nothing worth giving back;
+			// that it takes little is seen above.
 			if n != victim {
 				n.WaitLog("was given back")
 			}
 		}
-		if r, err := s.Append(ctx, "gone", []api.NewEvent{event("gone-7")}, client.Any); err != nil || !r.Duplicate || r.Version != 7 {
+		if r, err := s.Append(ctx, "gone", []api.NewEvent{event("gone-7")}, client.Any); err != nil ||
+			!r.Duplicate || r.Version != 7 {
 			t.Errorf("a retry of what is gone: %+v, %v", r, err)
 		}
-		if r, err := s.Append(ctx, "gone", []api.NewEvent{event("new")}, client.NoStream); err != nil || r.Version != 2000 {
+		if r, err := s.Append(ctx, "gone", []api.NewEvent{event("new")}, client.NoStream); err != nil ||
+			r.Version != 2000 {
 			t.Errorf("the stream comes back: %+v, %v", r, err)
 		}
 	})

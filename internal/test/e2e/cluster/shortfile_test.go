@@ -29,7 +29,8 @@ func TestShortStateFile(t *testing.T) {
 		for i := range events {
 			batch = append(batch, fmt.Sprintf(`{"type":"A","data":"%d%s"}`, i, strings.Repeat("x", 1000)))
 		}
-		if _, failed := e2e.Request[api.AppendResponse](t, cl.Conn(), "es.orders.write.append.s", `{"events":[`+strings.Join(batch, ",")+`]}`); failed != nil {
+		if _, failed := e2e.Request[api.AppendResponse](t, cl.Conn(), "es.orders.write.append.s",
+			`{"events":[`+strings.Join(batch, ",")+`]}`); failed != nil {
 			t.Fatal(failed)
 		}
 		record, failed := e2e.Request[api.ConfigGetResponse](t, cl.Conn(), "es.config.read.get.orders", "")
@@ -54,12 +55,14 @@ func TestShortStateFile(t *testing.T) {
 			t.Helper()
 			testcluster.Eventually(t, "the node answers", func() error { _, err := n.Health(); return err })
 			nc := n.Connect()
-			read, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.all", `{"consistency":"local","limit":1000}`)
+			read, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.all",
+				`{"consistency":"local","limit":1000}`)
 			if failed != nil || len(read.Events) != events {
 				t.Errorf("%s: a read at the node: %v", when, failed)
 			}
 			waitMended(t, n, damages, when)
-			if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.invoices.write.append.i", `{"events":[{"type":"A"}]}`); failed != nil {
+			if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.invoices.write.append.i",
+				`{"events":[{"type":"A"}]}`); failed != nil {
 				t.Errorf("%s: another store at the node: %v", when, failed)
 			}
 			if !n.Running() {

@@ -70,7 +70,8 @@ func TestSimulatedSignals(t *testing.T) {
 			if ticks.Load() != step.ticks {
 				t.Errorf("after %v there are %d ticks, want %d", step.signal, ticks.Load(), step.ticks)
 			}
-			if locked := lock() != nil; step.signal == syscall.SIGSTOP && !locked || step.signal == syscall.SIGKILL && locked {
+			if locked := lock() != nil; step.signal == syscall.SIGSTOP && !locked ||
+				step.signal == syscall.SIGKILL && locked {
 				t.Errorf("after %v the file is locked: %v", step.signal, locked)
 			}
 		}

@@ -24,7 +24,8 @@ func TestSleep(t *testing.T) {
 		tests := map[string]func(*sleepers, string){"transfer": transferAsleep, "erase": eraseAsleep}
 		for name, test := range map[string]func(*sleepers, *client.Store){
 			"reads": readAsleep, "waits": waitAsleep, "waits-in-vain": waitInVainAsleep, "followers": followAsleep,
-			"postponed": postponeAsleep, "max-age": ageAsleep, "push": pushAsleep, "anew": recreateAsleep, "limits": limitAsleep,
+			"postponed": postponeAsleep, "max-age": ageAsleep, "push": pushAsleep,
+			"anew": recreateAsleep, "limits": limitAsleep,
 		} {
 			for _, replicas := range []int{1, 3} {
 				tests[fmt.Sprint(name, "-", replicas)] = func(s *sleepers, store string) {
@@ -39,12 +40,15 @@ func TestSleep(t *testing.T) {
 func readAsleep(s *sleepers, st *client.Store) {
 	s.Must(st.Subscription("s").Create(e2e.Patiently(s.T), api.SubscriptionConfig{}))
 	s.Must(st.PutSnapshot(e2e.Patiently(s.T), "s", api.SnapshotPutRequest{Data: []byte(`{}`)}))
-	payloads := map[string]string{"event": `{"position":1}`, "outcomes": `{"position":1}`, "query": `{"query":{"items":[{"types":["T"]}]}}`}
+	payloads := map[string]string{
+		"event": `{"position":1}`, "outcomes": `{"position":1}`, "query": `{"query":{"items":[{"types":["T"]}]}}`,
+	}
 	s.SleepThrough("reads", func() {
 		s.have(1, st.Name())
 		for _, n := range s.Nodes {
 			for _, v := range api.Verbs {
-				if v.Scope != api.ScopeStore || v.Class != api.ClassRead || v.Verb == "backup" || v.Verb == "backup_keys" {
+				if v.Scope != api.ScopeStore || v.Class != api.ClassRead ||
+					v.Verb == "backup" || v.Verb == "backup_keys" {
 					continue
 				}
 				subject := st.Name() + ".read." + v.Verb
@@ -145,7 +149,9 @@ func followAsleep(s *sleepers, st *client.Store) {
 	}
 	for _, n := range s.Nodes {
 		at, o := client.New(s.At(n)).Store(st.Name()), client.ReadOptions{From: 1, Follow: true}
-		for name, events := range map[string]func(func(api.Event, error) bool){"all": at.ReadAll(ctx, o), "a stream": at.ReadStream(ctx, "s", o)} {
+		for name, events := range map[string]func(func(api.Event, error) bool){
+			"all": at.ReadAll(ctx, o), "a stream": at.ReadStream(ctx, "s", o),
+		} {
 			start("the follower of "+name+" at "+n.Name, func(tell func(uint64)) error {
 				for e, err := range events {
 					if err != nil {
@@ -169,14 +175,18 @@ func followAsleep(s *sleepers, st *client.Store) {
 			return nil
 		})
 		start("the view at "+n.Name, func(tell func(uint64)) error {
-			view := client.View{Store: at, Name: "view-" + n.Name, Apply: func(_ context.Context, b client.Batch) error {
-				for _, e := range b.Events {
-					if e.Position > 1 {
-						tell(e.Position)
+			view := client.View{
+				Store: at,
+				Name:  "view-" + n.Name,
+				Apply: func(_ context.Context, b client.Batch) error {
+					for _, e := range b.Events {
+						if e.Position > 1 {
+							tell(e.Position)
+						}
 					}
-				}
-				return nil
-			}}
+					return nil
+				},
+			}
 			return view.Run(ctx)
 		})
 	}
@@ -206,7 +216,8 @@ func postponeAsleep(s *sleepers, st *client.Store) {
 		sub, fetch := st.Subscription(n.Name), st.Name()+".write.subscription.fetch."+n.Name
 		s.Must(sub.Create(e2e.Patiently(s.T), api.SubscriptionConfig{}))
 		s.begin(n, fetch, `{"wait_ms":60000}`)(1)
-		s.Must(sub.Nack(e2e.Patiently(s.T), api.SubscriptionNackRequest{Positions: []uint64{1}, LaterMS: api.Delays{dueIn.Milliseconds()}}))
+		s.Must(sub.Nack(e2e.Patiently(s.T),
+			api.SubscriptionNackRequest{Positions: []uint64{1}, LaterMS: api.Delays{dueIn.Milliseconds()}}))
 		all = append(all, s.begin(n, fetch, `{"wait_ms":60000}`))
 	}
 	for _, gets := range all {
@@ -218,7 +229,8 @@ func postponeAsleep(s *sleepers, st *client.Store) {
 }
 
 func ageAsleep(s *sleepers, st *client.Store) {
-	s.Must(st.SetStreamMetadata(e2e.Patiently(s.T), "s", api.StreamMetadataRequest{MaxAge: uint64(dueIn / time.Second)}))
+	s.Must(st.SetStreamMetadata(e2e.Patiently(s.T),
+		"s", api.StreamMetadataRequest{MaxAge: uint64(dueIn / time.Second)}))
 	term := s.Asleep(st.Name())[0]
 	if len(s.events(s.Nodes[0], st.Name())) == 0 {
 		return // on a busy machine it was too old before the store slept
@@ -246,7 +258,10 @@ func pushAsleep(s *sleepers, st *client.Store) {
 		s.Must(listener.NextMsg(testcluster.Patience))
 		position := uint64(i + 2)
 		if i == len(s.Nodes)-1 {
-			s.Must(sub.Nack(e2e.Patiently(s.T), api.SubscriptionNackRequest{Positions: []uint64{position}, LaterMS: api.Delays{dueIn.Milliseconds() - 1500}}))
+			s.Must(sub.Nack(e2e.Patiently(s.T), api.SubscriptionNackRequest{
+				Positions: []uint64{position},
+				LaterMS:   api.Delays{dueIn.Milliseconds() - 1500},
+			}))
 			s.Must(listener.NextMsg(testcluster.Patience))
 		}
 		s.Must(nil, listener.Unsubscribe())
@@ -269,7 +284,8 @@ func recreateAsleep(s *sleepers, st *client.Store) {
 func (s *sleepers) refuses(subject, payload string, want error) {
 	s.T.Helper()
 	for _, n := range s.Nodes {
-		if err := e2e.Ask(s.T, s.At(n), &nats.Msg{Subject: "es." + subject, Data: []byte(payload)}); !errors.Is(err, want) {
+		if err := e2e.Ask(s.T, s.At(n),
+			&nats.Msg{Subject: "es." + subject, Data: []byte(payload)}); !errors.Is(err, want) {
 			s.T.Errorf("%s at %s: %v, want %v", subject, n.Name, err, want)
 		}
 	}

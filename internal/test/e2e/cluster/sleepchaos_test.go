@@ -38,7 +38,8 @@ func TestSleepChaos(t *testing.T) {
 		c := testcluster.NewAt(t, places, "--sleep-after", "50ms")
 		c.StartAll()
 		s := newSleepers(t, c)
-		stores := append(s.CreateMany("three", 10, api.StoreOptions{}), s.CreateMany("one", 2, api.StoreOptions{Replicas: 1})...)
+		stores := append(s.CreateMany("three", 10, api.StoreOptions{}),
+			s.CreateMany("one", 2, api.StoreOptions{Replicas: 1})...)
 
 		ctx, stop := context.WithCancel(t.Context())
 		load := &sleepyLoad{t: t, conns: connections(c.Nodes)}
@@ -69,7 +70,8 @@ func TestSleepChaos(t *testing.T) {
 				fault{"power cut", func(i int) { powerCut(t, disks[i:i+1], c.Nodes[i:i+1]) }},
 				fault{"power cut of all, with", func(int) { powerCut(t, disks, c.Nodes) }})
 		}
-		for step, began := 0, time.Now(); !t.Failed() && (step < len(faults) || time.Since(began) < 40*time.Second); step++ {
+		for step, began := 0, time.Now(); !t.Failed() &&
+			(step < len(faults) || time.Since(began) < 40*time.Second); step++ {
 			if step%len(faults) == 0 {
 				random.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
 			}
@@ -125,12 +127,14 @@ func (l *sleepyLoad) use(ctx context.Context, all bursters, random *rand.Rand) {
 func (l *sleepyLoad) read(nc *nats.Conn, all bursters, seen *atomic.Uint64) {
 	_, acked := all.state()
 	after := seen.Load()
-	m, err := nc.Request("es."+all[0].store+".read.all", fmt.Appendf(nil, `{"after":%d,"limit":1}`, after), 4*time.Second)
+	m, err := nc.Request("es."+all[0].store+".read.all",
+		fmt.Appendf(nil, `{"after":%d,"limit":1}`, after), 4*time.Second)
 	var res api.ReadResponse
 	switch {
 	case err != nil || json.Unmarshal(m.Data, &res) != nil || res.Error != nil && res.Error.Code >= 503:
 	case res.Error != nil || res.LastPosition < max(acked, after):
-		l.t.Errorf("%s: position %d was acknowledged, and then a read behind %d got %s", all[0].store, acked, after, m.Data)
+		l.t.Errorf("%s: position %d was acknowledged, and then a read behind %d got %s",
+			all[0].store, acked, after, m.Data)
 	default:
 		seen.Store(res.LastPosition)
 		l.reads.Add(1)

@@ -35,7 +35,8 @@ func (s *sleepers) awaitFiles(n *testcluster.Node, stores ...string) {
 func TestSleepAddAndRemove(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
-		three, one := s.CreateMany("three", 8, api.StoreOptions{}), s.CreateMany("one", 6, api.StoreOptions{Replicas: 1})
+		three, one := s.CreateMany("three", 8, api.StoreOptions{}),
+			s.CreateMany("one", 6, api.StoreOptions{Replicas: 1})
 		all := slices.Concat(three, one)
 		s.Closed(all...)
 		four := s.Add(e2e.SleepSoon...)
@@ -86,7 +87,8 @@ func TestSleepRecover(t *testing.T) {
 		stores := s.CreateMany("store", 6, api.StoreOptions{})
 		s.Asleep(stores...)
 		s.KillAll()
-		s.StartCommand(t, nil, "recover", "--data", s.Nodes[0].Data, "--lost", "n2,n3", "--accept-loss").Ends(0, "n1 is recovered")
+		s.StartCommand(t, nil, "recover", "--data", s.Nodes[0].Data,
+			"--lost", "n2,n3", "--accept-loss").Ends(0, "n1 is recovered")
 		s.Nodes[0].Start()
 		s.WaitReady()
 		s.have(1, stores[:3]...) // the others are written first

@@ -28,7 +28,8 @@ func TestSleepThroughRestarts(t *testing.T) {
 			for _, n := range s.Nodes {
 				open, wakes, asleep := n.OpenStores(), s.Metric(n, "wakes_total"), s.Metric(n, "stores_asleep")
 				if len(open) > 1 || wakes > 0 || asleep != len(used)+len(unused) { // config is open
-					t.Errorf("after its start %s has %v open; %d stores woke, and %d sleep", n.Name, open, wakes, asleep)
+					t.Errorf("after its start %s has %v open; %d stores woke, and %d sleep",
+						n.Name, open, wakes, asleep)
 				}
 			}
 
@@ -57,7 +58,8 @@ func (s *sleepers) awaitCopy(n *testcluster.Node, store string, position uint64)
 	testcluster.Eventually(s.T, n.Name+" has all of "+store, func() error {
 		var info api.StoreInfoResponse
 		err := e2e.Call(s.At(n), "es."+store+".read.info", `{"consistency":"local"}`, &info)
-		if err == nil && (info.Node != n.Name || info.LastPosition != position || !slices.Contains(info.Members, n.Name)) {
+		if err == nil &&
+			(info.Node != n.Name || info.LastPosition != position || !slices.Contains(info.Members, n.Name)) {
 			err = fmt.Errorf("%+v", info)
 		}
 		return err

@@ -39,7 +39,9 @@ type bursters []*burster
 
 func (s *sleepers) bursters(store string, conns []*nats.Conn) (all bursters) {
 	for _, nc := range conns {
-		b := &burster{nc: nc, store: store, stream: nc.ConnectedServerName() + "-" + nuid.Next(), inbox: nc.NewInbox() + "."}
+		b := &burster{
+			nc: nc, store: store, stream: nc.ConnectedServerName() + "-" + nuid.Next(), inbox: nc.NewInbox() + ".",
+		}
 		s.Must(nc.Subscribe(b.inbox+"*", b.onAnswer))
 		all = append(all, b)
 	}
@@ -68,7 +70,8 @@ func (b *burster) publish(prefix string) {
 	i := strconv.Itoa(len(b.writes))
 	b.writes = append(b.writes, burstWrite{sent: time.Now()})
 	b.mu.Unlock()
-	b.nc.PublishRequest(prefix+"es."+b.store+".write.append."+b.stream, b.inbox+i, []byte(`{"events":[{"type":"T","data":`+i+`}]}`))
+	b.nc.PublishRequest(prefix+"es."+b.store+".write.append."+b.stream, b.inbox+i,
+		[]byte(`{"events":[{"type":"T","data":`+i+`}]}`))
 }
 
 // send has each connection send so many writes, and waits for no answer.
@@ -117,14 +120,16 @@ func (all bursters) judge(t *testing.T, events []api.Event, faults bool) {
 		for i, w := range b.writes {
 			at := places[strconv.Itoa(i)]
 			if what := w.wrong(at, last, faults); what != "" {
-				wrong = append(wrong, fmt.Sprintf("write %d of %s, at positions %v, %s", i, w.sent.Format("15:04:05.000"), at, what))
+				wrong = append(wrong, fmt.Sprintf("write %d of %s, at positions %v, %s",
+					i, w.sent.Format("15:04:05.000"), at, what))
 			}
 			if len(at) > 0 {
 				last = at[0]
 			}
 		}
 		if len(wrong) > 0 {
-			t.Errorf("%s, %s: %d of %d writes went wrong, first: %s", b.store, b.stream, len(wrong), len(b.writes), wrong[0])
+			t.Errorf("%s, %s: %d of %d writes went wrong, first: %s",
+				b.store, b.stream, len(wrong), len(b.writes), wrong[0])
 		}
 		b.mu.Unlock()
 	}
@@ -210,7 +215,8 @@ func TestSleepWrites(t *testing.T) {
 
 func sleepWrites(t *testing.T, c *testcluster.Cluster, as ...nats.Option) {
 	s := newSleepers(t, c)
-	stores := append(s.CreateMany("three", 6, api.StoreOptions{}), s.CreateMany("one", 3, api.StoreOptions{Replicas: 1})...)
+	stores := append(s.CreateMany("three", 6, api.StoreOptions{}),
+		s.CreateMany("one", 3, api.StoreOptions{Replicas: 1})...)
 	var conns []*nats.Conn
 	for _, n := range c.Nodes {
 		conns = append(conns, n.Connect(as...))

@@ -49,7 +49,8 @@ func TestAFlippedBitIsNotCopied(t *testing.T) {
 		files := map[string]replicaFiles{}
 		for _, name := range stores {
 			store := s.Create(name, api.StoreOptions{Leaders: "n1"})
-			s.Must(store.Append(e2e.Patiently(t), "s", []api.NewEvent{{Type: "T", Data: []byte(`"MARK-event"`)}}, client.Any))
+			s.Must(store.Append(e2e.Patiently(t),
+				"s", []api.NewEvent{{Type: "T", Data: []byte(`"MARK-event"`)}}, client.Any))
 			s.Must(store.PutSnapshot(e2e.Patiently(t), "s", api.SnapshotPutRequest{Data: []byte(`"MARK-snapshot"`)}))
 			s.Must(s.Cl.Transfer(e2e.Patiently(t), name, "n1"))
 			s.cutLog(store)
@@ -91,7 +92,8 @@ func TestManyDamagedEventsOnTwoReplicas(t *testing.T) {
 		files.flip(s.Nodes[0], marks[:50]...)
 		files.flip(s.Nodes[1], marks[50:]...)
 		for _, n := range s.Nodes[:2] {
-			e2e.Call(s.At(n), "es.orders.read.all", `{"consistency":"local","limit":200}`, new(api.ReadResponse)) // whatever it answers
+			// whatever it answers
+			e2e.Call(s.At(n), "es.orders.read.all", `{"consistency":"local","limit":200}`, new(api.ReadResponse))
 		}
 		files.awaitEvents(101, s.Nodes...)
 	})
@@ -104,7 +106,9 @@ func TestASleepingReplicaWithoutItsFile(t *testing.T) {
 		s.cutLog(s.Create("orders", api.StoreOptions{}))
 		files := filesOfStore(t, s.Cl, "orders")
 		s.Closed("orders")
-		for i, harm := range []func(string) error{os.Remove, func(path string) error { return os.Truncate(path, 5000) }} {
+		for i, harm := range []func(string) error{
+			os.Remove, func(path string) error { return os.Truncate(path, 5000) },
+		} {
 			n := s.Nodes[i]
 			n.Stop()
 			s.Must(nil, harm(files.path(n)))
@@ -126,7 +130,8 @@ func keepOldDisk(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) (put
 	return func() {
 		n.Kill()
 		n.Wipe()
-		if err := errors.Join(os.Rename(old, n.Data), syncTree(n.Data), disk.SyncDir(filepath.Dir(n.Data))); err != nil {
+		if err := errors.Join(os.Rename(old, n.Data), syncTree(n.Data),
+			disk.SyncDir(filepath.Dir(n.Data))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -142,7 +147,8 @@ func syncTree(dir string) error {
 // hasCaughtUp fails unless a node whose disk went back takes part, and has no more to catch up with.
 func hasCaughtUp(n *testcluster.Node) error {
 	h, err := n.Health()
-	if err == nil && (!h.Ready || slices.ContainsFunc(h.Warnings, func(w string) bool { return strings.Contains(w, "catching up") })) {
+	if err == nil && (!h.Ready ||
+		slices.ContainsFunc(h.Warnings, func(w string) bool { return strings.Contains(w, "catching up") })) {
 		err = errors.New(h.Summary)
 	}
 	return err
@@ -167,7 +173,8 @@ func oneTakesPart(t *testing.T, a, b *testcluster.Node) (in, out *testcluster.No
 		return nil
 	})
 	says(t, out, "gone back in time")
-	testcluster.Eventually(t, in.Name+" has caught up", func() error { return hasCaughtUp(in) }) // it may have learned its past late
+	// it may have learned its past late
+	testcluster.Eventually(t, in.Name+" has caught up", func() error { return hasCaughtUp(in) })
 	return in, out
 }
 

@@ -43,16 +43,23 @@ var lifeSteps = map[string]lifeStep{
 	// The leader subscribes 100 ms after it has answered.
 	"subscription": {asleep: true, begin: (*trial).use, over: (*trial).answered, after: 115 * time.Millisecond},
 	// The store is woken, and falls asleep again at a fixed time after that.
-	"sleep": {asleep: true, begin: (*trial).use, over: (*trial).slept, before: 115 * time.Millisecond, after: 5 * time.Millisecond},
+	"sleep": {
+		asleep: true, begin: (*trial).use, over: (*trial).slept,
+		before: 115 * time.Millisecond, after: 5 * time.Millisecond,
+	},
 	// The same, but its leader has not subscribed.
-	"nap": {asleep: true, begin: (*trial).wake, over: (*trial).slept, before: 10 * time.Millisecond, after: 5 * time.Millisecond},
+	"nap": {
+		asleep: true, begin: (*trial).wake, over: (*trial).slept,
+		before: 10 * time.Millisecond, after: 5 * time.Millisecond,
+	},
 	"transfer": {
 		begin: func(tr *trial) { tr.request("cluster.write.transfer."+tr.store, `{"to":"n2"}`) },
 		over:  (*trial).answered, after: 5 * time.Millisecond,
 	},
 	"move": {
 		begin: func(tr *trial) { tr.request("config.write.put."+tr.store, moveToN4) },
-		over:  func(tr *trial) bool { return slices.Equal(tr.openAt(), []string{"n2", "n3", "n4"}) }, after: 5 * time.Millisecond,
+		over:  func(tr *trial) bool { return slices.Equal(tr.openAt(), []string{"n2", "n3", "n4"}) },
+		after: 5 * time.Millisecond,
 		finish: func(tr *trial) {
 			(&probe{store: "config"}).do(tr.T, tr.At(tr.Nodes[2]), message{"write.put." + tr.store, moveToN4})
 			tr.WaitReplicas(tr.Cl, tr.store, "n2", "n3", "n4")
@@ -154,7 +161,8 @@ func sweep(t *testing.T, step lifeStep, part int, faults []string) {
 	if step.before > 0 {
 		first = length - step.before
 	}
-	for at := first + time.Duration(part)*sweepStep; at <= length+step.after && !t.Failed(); at += sweepParts * sweepStep {
+	for at := first + time.Duration(part)*sweepStep; at <= length+step.after &&
+		!t.Failed(); at += sweepParts * sweepStep {
 		fault, victim := faults[random.IntN(len(faults))], victims[random.IntN(len(victims))]
 		// The writes are up to eight hops ahead of the fault, or one behind it.
 		lead := min(at, time.Duration(random.IntN(10)-1)*sweepStep)
@@ -364,7 +372,9 @@ func (tr *trial) judge(conns []*nats.Conn, numbered bursters, calm bool) {
 	events := tr.events(tr.Nodes[0], tr.store)
 	numbered.judge(t, events, !calm)
 	for _, n := range tr.Nodes[1:] {
-		if other := tr.events(n, tr.store); !slices.EqualFunc(events, other, func(a, b api.Event) bool { return a.ID == b.ID && a.Position == b.Position }) {
+		if other := tr.events(n, tr.store); !slices.EqualFunc(events, other, func(a, b api.Event) bool {
+			return a.ID == b.ID && a.Position == b.Position
+		}) {
 			t.Errorf("%s has other events than n1", n.Name)
 		}
 	}

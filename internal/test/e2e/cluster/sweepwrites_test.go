@@ -56,11 +56,16 @@ func appendKind(subject, body string) writeKind {
 }
 
 func deleteKind(body string) writeKind {
-	return writeKind{given: []message{anEvent}, write: message{"write.delete.@", body}, look: "read.metadata.@", shows: `"deleted":true`, undo: anotherEvent}
+	return writeKind{
+		given: []message{anEvent}, write: message{"write.delete.@", body}, look: "read.metadata.@",
+		shows: `"deleted":true`, undo: anotherEvent,
+	}
 }
 
 func streamKind(verb, body, shows string) writeKind {
-	return writeKind{given: []message{anEvent}, write: message{"write." + verb + ".@", body}, look: "read.metadata.@", shows: shows}
+	return writeKind{
+		given: []message{anEvent}, write: message{"write." + verb + ".@", body}, look: "read.metadata.@", shows: shows,
+	}
 }
 
 func subscriptionKind(verb, body, shows string, given ...message) writeKind {
@@ -81,10 +86,12 @@ var writeKinds = map[string]writeKind{
 	"append-id":          appendKind("write.append.@", `{"events":[{"id":"@","type":"T"}]}`),
 	"append-expected":    appendKind("write.append.@", `{"events":[{"type":"T"}],"expected_version":-1}`),
 	"append-expected-id": appendKind("write.append.@", `{"events":[{"id":"@","type":"T"}],"expected_version":-1}`),
-	"streams":            appendKind("write.append", `{"events":[{"stream":"@-a","type":"T"},{"stream":"@","type":"T"}]}`),
-	"streams-id":         appendKind("write.append", `{"events":[{"stream":"@-a","id":"@-a","type":"T"},{"stream":"@","id":"@","type":"T"}]}`),
-	"appends":            appendKind("write.appends", `{"appends":[{"stream":"@","events":[{"type":"T"}]}]}`),
-	"appends-id":         appendKind("write.appends", `{"appends":[{"stream":"@","events":[{"id":"@","type":"T"}]}]}`),
+	"streams": appendKind("write.append",
+		`{"events":[{"stream":"@-a","type":"T"},{"stream":"@","type":"T"}]}`),
+	"streams-id": appendKind("write.append",
+		`{"events":[{"stream":"@-a","id":"@-a","type":"T"},{"stream":"@","id":"@","type":"T"}]}`),
+	"appends":    appendKind("write.appends", `{"appends":[{"stream":"@","events":[{"type":"T"}]}]}`),
+	"appends-id": appendKind("write.appends", `{"appends":[{"stream":"@","events":[{"id":"@","type":"T"}]}]}`),
 
 	"delete":          deleteKind(`{}`),
 	"delete-any":      deleteKind(`{"expected_version":-2}`),
@@ -93,7 +100,8 @@ var writeKinds = map[string]writeKind{
 	"delete-hard":     streamKind("delete", `{"hard":true}`, `"tombstoned":true`),
 	"erase":           streamKind("erase", `{}`, `"erased":true`),
 	"truncate":        streamKind("truncate", `{"before":1}`, `"first_version":1`),
-	"metadata":        streamKind("metadata", `{"max_count":7}`, `"max_count":7`).undoneBy(message{"write.metadata.@", `{"max_count":8}`}),
+	"metadata": streamKind("metadata", `{"max_count":7}`, `"max_count":7`).
+		undoneBy(message{"write.metadata.@", `{"max_count":8}`}),
 
 	"snapshot": {given: []message{anEvent}, write: aSnapshot, look: "read.snapshot.@", shows: `"data":1`},
 	"snapshot-delete": {

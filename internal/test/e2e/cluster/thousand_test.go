@@ -15,8 +15,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestThousandStores creates 1,000 stores, uses them, kills a node that leads its share of them, uses them on, kills all nodes and starts them again: every
-// store has all that was acknowledged, and every store is writable. Then a node gets a new disk.
+// TestThousandStores creates 1,000 stores, uses them, kills a node that leads its share of them, uses them on, kills
+// all nodes and starts them again: every store has all that was acknowledged, and every store is writable. Then a
+// node gets a new disk.
 func TestThousandStores(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		const n = 1000
@@ -53,7 +54,8 @@ func TestThousandStores(t *testing.T) {
 		}
 		write := func(cl *client.Client, i int) error {
 			k := len(acked[i])
-			res, err := cl.Store(names[i]).Append(ctx, "s", []api.NewEvent{{ID: fmt.Sprintf("%s-%d", names[i], k), Type: "Counted"}}, int64(k-1))
+			res, err := cl.Store(names[i]).Append(ctx, "s",
+				[]api.NewEvent{{ID: fmt.Sprintf("%s-%d", names[i], k), Type: "Counted"}}, int64(k-1))
 			if err == nil {
 				acked[i] = append(acked[i], res)
 			}
@@ -90,7 +92,8 @@ func TestThousandStores(t *testing.T) {
 			return err
 		})
 		slices.Sort(took)
-		t.Logf("99 of 100 stores were written to %v after the kill, all after %v", took[n*99/100].Round(time.Millisecond), took[n-1].Round(time.Millisecond))
+		t.Logf("99 of 100 stores were written to %v after the kill, all after %v",
+			took[n*99/100].Round(time.Millisecond), took[n-1].Round(time.Millisecond))
 		each("write on", func(i int) error { return write(survivors, i) })
 
 		c.KillAll()
@@ -103,7 +106,8 @@ func TestThousandStores(t *testing.T) {
 		each("write after all were killed", func(i int) error { return write(cl, i) })
 		t.Logf("all stores were written to %v after the start", time.Since(began).Round(time.Millisecond))
 		replaced, pause := replaceADiskOfMany(t, ctx, c, names)
-		t.Logf("a node had all its replicas on a new disk after %v; a store took no write for %v at most", replaced.Round(time.Millisecond), pause.Round(time.Millisecond))
+		t.Logf("a node had all its replicas on a new disk after %v; a store took no write for %v at most",
+			replaced.Round(time.Millisecond), pause.Round(time.Millisecond))
 		for _, node := range c.Nodes {
 			at := client.New(node.Connect(), client.WithTryTimeout(3*time.Second))
 			each("read at "+node.Name, func(i int) error {
@@ -115,7 +119,8 @@ func TestThousandStores(t *testing.T) {
 					if e.Stream != "s" { // written while the disk was replaced
 						continue
 					}
-					if k < len(acked[i]) && (e.Position != acked[i][k].Position || e.Version != acked[i][k].Version || e.ID != fmt.Sprintf("%s-%d", names[i], k)) {
+					if k < len(acked[i]) && (e.Position != acked[i][k].Position || e.Version != acked[i][k].Version ||
+						e.ID != fmt.Sprintf("%s-%d", names[i], k)) {
 						return fmt.Errorf("event %d is %+v, acknowledged was %+v", k, e, acked[i][k])
 					}
 					k++
@@ -129,8 +134,9 @@ func TestThousandStores(t *testing.T) {
 	})
 }
 
-// readAtOnce has every store read at every node, linearizably, all at once. Reads that waited for their leader's round once kept the workers that the round itself needed, and probes too: no read was
-// answered, and every store lost its leader.
+// readAtOnce has every store read at every node, linearizably, all at once. Reads that waited for their leader's
+// round once kept the workers that the round itself needed, and probes too: no read was answered, and every
+// store lost its leader.
 func readAtOnce(t *testing.T, ctx context.Context, c *testcluster.Cluster, names []string) {
 	t.Helper()
 	before := terms(t, ctx, c.Nodes[0])
@@ -159,7 +165,8 @@ func readAtOnce(t *testing.T, ctx context.Context, c *testcluster.Cluster, names
 	wg.Wait()
 	t.Logf("read of all stores at all nodes at once: %v", time.Since(began).Round(time.Millisecond))
 	if after := terms(t, ctx, c.Nodes[0]); !maps.Equal(after, before) {
-		t.Errorf("there were elections while all stores were read at once: the terms were %v, and are %v", before, after)
+		t.Errorf("there were elections while all stores were read at once: the terms were %v, and are %v",
+			before, after)
 	}
 }
 

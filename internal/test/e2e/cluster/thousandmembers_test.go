@@ -16,7 +16,9 @@ import (
 // replaceADiskOfMany has a node lose its disk and get another one, while clients write to some of the
 // stores. It returns how long it took until the node had all its replicas again, and the longest
 // time for which a store took no write.
-func replaceADiskOfMany(t *testing.T, ctx context.Context, c *testcluster.Cluster, names []string) (took, worst time.Duration) {
+func replaceADiskOfMany(
+	t *testing.T, ctx context.Context, c *testcluster.Cluster, names []string,
+) (took, worst time.Duration) {
 	t.Helper()
 	lost := c.Nodes[2]
 	cl := client.New(c.Nodes[0].Connect(), client.WithTryTimeout(3*time.Second))
@@ -30,7 +32,8 @@ func replaceADiskOfMany(t *testing.T, ctx context.Context, c *testcluster.Cluste
 		wg.Go(func() { // ends with stop
 			store, last := cl.Store(names[w*len(names)/8]), time.Now()
 			for n := 0; writing.Err() == nil; n++ {
-				if _, err := store.Append(ctx, "replaced", []api.NewEvent{{ID: fmt.Sprintf("r-%d-%d", w, n), Type: "Counted"}}, client.Any); err != nil {
+				if _, err := store.Append(ctx, "replaced",
+					[]api.NewEvent{{ID: fmt.Sprintf("r-%d-%d", w, n), Type: "Counted"}}, client.Any); err != nil {
 					t.Errorf("a write while the disk was replaced: %v", err)
 					return
 				}
@@ -63,7 +66,8 @@ func replaceADiskOfMany(t *testing.T, ctx context.Context, c *testcluster.Cluste
 		}
 		i := slices.IndexFunc(info.Nodes, func(n api.NodeInfo) bool { return n.Name == lost.Name })
 		if got := info.Nodes[i]; got.Replicas < len(names) || got.Copying > 0 {
-			return fmt.Errorf("%s has %d of %d replicas, and %d are on the way", lost.Name, got.Replicas, len(names), got.Copying)
+			return fmt.Errorf("%s has %d of %d replicas, and %d are on the way",
+				lost.Name, got.Replicas, len(names), got.Copying)
 		}
 		return nil
 	})

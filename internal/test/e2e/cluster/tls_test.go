@@ -18,8 +18,10 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestRaftTLS: three processes whose certificates one authority has signed are a cluster like any other, also when the leader is killed. Whoever has none of its certificates
-// is turned away: a stranger who connects, and a process that has even a member's disk, address and name. That process trusts the right authority, so it is the others who refuse it.
+// TestRaftTLS: three processes whose certificates one authority has signed are a cluster like any other, also when
+// the leader is killed. Whoever has none of its certificates is turned away: a stranger who connects, and a
+// process that has even a member's disk, address and name. That process trusts the right authority, so it is the
+// others who refuse it.
 func TestRaftTLS(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		ours, theirs := e2e.NewAuthority(t, "ours"), e2e.NewAuthority(t, "theirs")
@@ -74,7 +76,8 @@ func TestRaftTLS(t *testing.T) {
 			t.Error("a process with a certificate of another authority is ready")
 		}
 		if got := held(t, killed); got > had {
-			t.Errorf("a process with a certificate of another authority was sent events: it has %v, and the others had %v before it started", got, had)
+			t.Errorf("a process with a certificate of another authority was sent events: "+
+				"it has %v, and the others had %v before it started", got, had)
 		}
 		killed.Kill()
 
@@ -118,7 +121,8 @@ func held(t *testing.T, n *testcluster.Node) (events float64) {
 	return events
 }
 
-// dialRaft connects to a Raft listener with the certificate that the flags name, or none, and returns why it was turned away. A listener that lets it in waits for what it has to say.
+// dialRaft connects to a Raft listener with the certificate that the flags name, or none, and returns why it was turned
+// away. A listener that lets it in waits for what it has to say.
 func dialRaft(t *testing.T, addr, ca string, flags []string) error {
 	t.Helper()
 	raw, err := os.ReadFile(ca)
@@ -132,7 +136,8 @@ func dialRaft(t *testing.T, addr, ca string, flags []string) error {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil } // whatever the listener asks for
+		// whatever the listener asks for
+		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 	defer cancel()

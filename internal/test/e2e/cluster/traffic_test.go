@@ -22,8 +22,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// traffic is what clients do while nodes stop and start: they append with event ids, read what they wrote, fetch and acknowledge. Half of them use package client. The others send plain
-// NATS requests, and send them again when nobody answers or the answer says that another try may help.
+// traffic is what clients do while nodes stop and start: they append with event ids, read what they wrote, fetch and
+// acknowledge. Half of them use package client. The others send plain NATS requests, and send them again when nobody
+// answers or the answer says that another try may help.
 type traffic struct {
 	t      *testing.T
 	c      *testcluster.Cluster
@@ -84,7 +85,9 @@ func startTraffic(t *testing.T, c *testcluster.Cluster, stores, writers, consume
 }
 
 // startTrafficAs names the stores, and connects as the options say.
-func startTrafficAs(t *testing.T, c *testcluster.Cluster, name string, stores, writers, consumed int, login ...nats.Option) *traffic {
+func startTrafficAs(
+	t *testing.T, c *testcluster.Cluster, name string, stores, writers, consumed int, login ...nats.Option,
+) *traffic {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	tr := &traffic{t: t, c: c, login: login, began: time.Now(), cancel: cancel}
@@ -119,7 +122,12 @@ func startTrafficAs(t *testing.T, c *testcluster.Cluster, name string, stores, w
 		conns[i] = tr.connect(i)
 	}
 	for i := range writers {
-		w := &trafficWriter{name: fmt.Sprint("w", i), nc: conns[i%6], acked: map[string][]api.AppendResponse{}, ids: map[string][]string{}}
+		w := &trafficWriter{
+			name:  fmt.Sprint("w", i),
+			nc:    conns[i%6],
+			acked: map[string][]api.AppendResponse{},
+			ids:   map[string][]string{},
+		}
 		if i%6 < 3 {
 			w.client = client.New(w.nc)
 		}
@@ -200,7 +208,8 @@ func (tr *traffic) append(ctx context.Context, w *trafficWriter, store string) e
 			res, err = w.client.Store(store).Append(try, w.name, events, expected)
 			return err
 		}
-		res, err = plainCall[api.AppendResponse](w.nc, c, "es."+store+".write.append."+w.name, api.AppendRequest{Events: events, ExpectedVersion: &expected})
+		res, err = plainCall[api.AppendResponse](w.nc, c, "es."+store+".write.append."+w.name,
+			api.AppendRequest{Events: events, ExpectedVersion: &expected})
 		return err
 	})
 	if err == nil {
@@ -215,7 +224,8 @@ func (tr *traffic) readBack(ctx context.Context, w *trafficWriter, store string)
 		if w.client != nil {
 			try, cancel := context.WithTimeout(ctx, testcluster.Patience)
 			defer cancel()
-			for e, err := range w.client.Store(store).ReadStream(try, w.name, client.ReadOptions{Backward: true, FromEnd: true, Limit: 1}) {
+			for e, err := range w.client.Store(store).ReadStream(try, w.name,
+				client.ReadOptions{Backward: true, FromEnd: true, Limit: 1}) {
 				if err != nil {
 					return err
 				}
@@ -224,7 +234,8 @@ func (tr *traffic) readBack(ctx context.Context, w *trafficWriter, store string)
 			}
 			return nil
 		}
-		res, err := plainCall[api.ReadResponse](w.nc, c, "es."+store+".read.stream."+w.name, api.ReadStreamRequest{Backward: true, Limit: 1})
+		res, err := plainCall[api.ReadResponse](w.nc, c, "es."+store+".read.stream."+w.name,
+			api.ReadStreamRequest{Backward: true, Limit: 1})
 		if err == nil {
 			last = res.Events
 		}
@@ -300,7 +311,8 @@ func (tr *traffic) fetch(ctx context.Context, p *trafficConsumer) (n int, err er
 	for _, e := range res.Events {
 		positions = append(positions, e.Position)
 		if at, ok := p.acked.at[e.Position]; ok && at.Before(began) {
-			tr.t.Errorf("%s: position %d was delivered again %v after its acknowledgement was answered", p.store, e.Position, time.Since(at))
+			tr.t.Errorf("%s: position %d was delivered again %v after its acknowledgement was answered",
+				p.store, e.Position, time.Since(at))
 		}
 	}
 	p.acked.mu.Unlock()
@@ -326,8 +338,8 @@ func (tr *traffic) stop() {
 	tr.wg.Wait()
 }
 
-// check fails the test when a call failed, when something that was acknowledged is lost, doubled or elsewhere at any node, or when a subscription misses an event or has delivered one
-// again after its acknowledgement.
+// check fails the test when a call failed, when something that was acknowledged is lost, doubled or elsewhere at any
+// node, or when a subscription misses an event or has delivered one again after its acknowledgement.
 func (tr *traffic) check() {
 	t := tr.t
 	t.Helper()
@@ -389,7 +401,8 @@ func (tr *traffic) checkStore(at *client.Client, node, store string) int {
 			continue
 		}
 		for i, a := range acked {
-			if e := events[i]; e.ID != w.ids[store][i] || e.Version != a.Version || e.Position != a.Position || a.Version != uint64(i) {
+			if e := events[i]; e.ID != w.ids[store][i] || e.Version != a.Version ||
+				e.Position != a.Position || a.Version != uint64(i) {
 				tr.t.Errorf("%s, %s: event %d of %s is %+v, acknowledged was %+v", node, store, i, w.name, e, a)
 			}
 		}
@@ -414,7 +427,8 @@ func (tr *traffic) waitCalls(more int) {
 	})
 }
 
-// tries returns how many tries got no answer, and how many were refused and sent again. Those of package client are not known.
+// tries returns how many tries got no answer, and how many were refused and sent again.
+// Those of package client are not known.
 func (tr *traffic) tries() (lost, refused int) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -439,7 +453,8 @@ func (tr *traffic) slowest(standstills []standstill) time.Duration {
 	return most
 }
 
-// report logs what was slow, unanswered and refused, with what had happened last when it began, and fails the test when a call failed.
+// report logs what was slow, unanswered and refused, with what had happened last when it began, and fails the
+// test when a call failed.
 func (tr *traffic) report() {
 	t := tr.t
 	t.Helper()
@@ -458,10 +473,12 @@ func (tr *traffic) report() {
 		if c.err != nil {
 			t.Errorf("%s failed after %v: %v; %s", c.what, c.took, c.err, when)
 		} else if i < 5 || c.lost > 0 || len(c.refused) > 0 {
-			t.Logf("%s took %v; %d without answer, refused: %q; %s", c.what, c.took.Round(time.Millisecond), c.lost, c.refused, when)
+			t.Logf("%s took %v; %d without answer, refused: %q; %s",
+				c.what, c.took.Round(time.Millisecond), c.lost, c.refused, when)
 		}
 	}
 	n := len(calls)
-	t.Logf("%d requests: half of them within %v, 99%% %v, 99.9%% %v, all %v; tries without an answer: %d, refused: %d", n, calls[n/2].took.Round(time.Microsecond),
-		calls[n/100].took.Round(time.Millisecond), calls[n/1000].took.Round(time.Millisecond), calls[0].took.Round(time.Millisecond), lost, refused)
+	t.Logf("%d requests: half of them within %v, 99%% %v, 99.9%% %v, all %v; tries without an answer: %d, refused: %d",
+		n, calls[n/2].took.Round(time.Microsecond), calls[n/100].took.Round(time.Millisecond),
+		calls[n/1000].took.Round(time.Millisecond), calls[0].took.Round(time.Millisecond), lost, refused)
 }

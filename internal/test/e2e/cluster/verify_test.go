@@ -92,7 +92,8 @@ func TestVerify(t *testing.T) {
 						if !harm(files, s.Nodes[1]) {
 							t.Fatalf("%s is not damaged", store)
 						}
-						s.verifies(store, 0, store+" on n2: repaired", "problem: ", "action: ", "2 sound, 1 repaired, 0 damaged")
+						s.verifies(store, 0, store+" on n2: repaired", "problem: ", "action: ",
+							"2 sound, 1 repaired, 0 damaged")
 						s.verifies(store, 0, "3 sound, 0 repaired")
 						files.awaitEvents(2, s.Nodes...)
 					}
@@ -153,7 +154,8 @@ func TestVerifyFails(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
 		lone, shared := s.marked("lone", api.StoreOptions{Nodes: "n1"}), s.marked("shared", api.StoreOptions{})
 		s.marked("orders", api.StoreOptions{})
-		s.SleepThrough("a verification", func() { s.verifies("--all", 0, "4 stores, 10 replicas: 10 sound") }, "lone", "shared", "orders")
+		s.SleepThrough("a verification", func() { s.verifies("--all", 0, "4 stores, 10 replicas: 10 sound") },
+			"lone", "shared", "orders")
 		var res api.VerifyResponse
 		out, _, _ := s.Run(t, "", "verify", "--json", "orders")
 		s.Must(nil, json.Unmarshal([]byte(out), &res))
@@ -163,7 +165,8 @@ func TestVerifyFails(t *testing.T) {
 		s.verifies("", 2, "--all")
 		s.verifies("--all orders", 2, "not both")
 		s.verifies("orders ordres", 1, "there is no store ordres; did you mean orders?")
-		if _, errs, code := s.Run(t, "", "server", "--verify-every=-1d"); code != 2 || !strings.Contains(errs, "negative") {
+		if _, errs, code := s.Run(t, "", "server", "--verify-every=-1d"); code != 2 ||
+			!strings.Contains(errs, "negative") {
 			t.Errorf("a negative interval: exit code %d, %s", code, errs)
 		}
 

@@ -141,8 +141,10 @@ func (s *sleepers) keepWriting(stores []string, pause time.Duration) *tenantWrit
 		w.wg.Go(func() {
 			for n := 0; ; n++ {
 				began := time.Now()
-				try, cancel := context.WithTimeout(context.Background(), testcluster.Patience) // one that has begun is seen through
-				_, err := clients[i%len(clients)].Store(store).Append(try, "w", []api.NewEvent{{ID: fmt.Sprint("e", n), Type: "T"}}, int64(n-1))
+				// one that has begun is seen through
+				try, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+				_, err := clients[i%len(clients)].Store(store).Append(try, "w",
+					[]api.NewEvent{{ID: fmt.Sprint("e", n), Type: "T"}}, int64(n-1))
 				cancel()
 				if err != nil {
 					s.T.Errorf("append %d to %s: %v", n, store, err)
@@ -237,7 +239,8 @@ func TestZones(t *testing.T) {
 		w.await(stores)
 		began := time.Now()
 		replicas := s.awaitSpread()
-		t.Logf("after %v the nodes have %v; the slowest append took %v", time.Since(began).Round(time.Second), replicas, w.await(stores).Round(time.Millisecond))
+		t.Logf("after %v the nodes have %v; the slowest append took %v",
+			time.Since(began).Round(time.Second), replicas, w.await(stores).Round(time.Millisecond))
 		if 10*slices.Max(replicas) > 11*slices.Min(replicas) {
 			t.Errorf("the nodes have %v replicas", replicas)
 		}
@@ -262,7 +265,8 @@ func TestNamingZones(t *testing.T) {
 				t.Fatalf("six founders put %s on %s", store, on)
 			}
 		}
-		s.Must(s.Cl.SetCluster(e2e.Patiently(t), api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertZone: 1}}))
+		s.Must(s.Cl.SetCluster(e2e.Patiently(t),
+			api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertZone: 1}}))
 		before := s.places()
 		for i, n := range s.Nodes {
 			n.Flags("--zone", strings.ToUpper(e2e.ZoneOf(i)))
@@ -279,7 +283,8 @@ func TestNamingZones(t *testing.T) {
 		const left = "the loss of zone a would stop 1 store (tied)"
 		testcluster.Eventually(t, "one alert is left", func() error {
 			res, err := s.Cl.Alerts(e2e.Patiently(t))
-			if err == nil && (len(res.Alerts) != 1 || res.Alerts[0].Kind != api.AlertZone || !strings.Contains(res.Alerts[0].Text, left)) {
+			if err == nil && (len(res.Alerts) != 1 || res.Alerts[0].Kind != api.AlertZone ||
+				!strings.Contains(res.Alerts[0].Text, left)) {
 				err = fmt.Errorf("%+v", res.Alerts)
 			}
 			return err
@@ -288,7 +293,8 @@ func TestNamingZones(t *testing.T) {
 		s.Must(s.Cl.DeleteStore(e2e.Patiently(t), "tied", api.ConfigDeleteRequest{}))
 		s.grow([]string{"a"})
 		s.Add("--zone", "a").Start()
-		s.says("after that, the loss of zone a would stop all changes of the configuration", "cluster", "add", "n8", "--plan")
+		s.says("after that, the loss of zone a would stop all changes of the configuration",
+			"cluster", "add", "n8", "--plan")
 	})
 }
 
@@ -385,7 +391,8 @@ func TestMovedReplicasAreDeleted(t *testing.T) {
 		for i, store := range stores {
 			s.Create(store, api.StoreOptions{Nodes: "n1,n2"})
 			to := []api.NodeNames{"n2,n3", "n2,n3,n4", "n2,n3", "n2,n3"}[i]
-			s.Must(s.Cl.CreateStore(e2e.Patiently(t), store, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: to}}))
+			s.Must(s.Cl.CreateStore(e2e.Patiently(t), store,
+				api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: to}}))
 			s.WaitReplicas(s.Cl, store, to.List()...)
 		}
 		keeps := func(stores ...string) {
@@ -393,7 +400,9 @@ func TestMovedReplicasAreDeleted(t *testing.T) {
 			testcluster.Eventually(t, fmt.Sprint("n1 keeps ", stores), func() error {
 				folders := movedAway(n1)
 				if len(folders) != len(stores) || slices.ContainsFunc(stores, func(store string) bool {
-					return !slices.ContainsFunc(folders, func(f string) bool { return strings.HasPrefix(filepath.Base(f), s.Folders[store]+"-") })
+					return !slices.ContainsFunc(folders, func(f string) bool {
+						return strings.HasPrefix(filepath.Base(f), s.Folders[store]+"-")
+					})
 				}) {
 					return fmt.Errorf("it has %v", folders)
 				}
@@ -435,7 +444,8 @@ func TestAShortDiskDeletesMovedReplicas(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
 		n1 := s.Nodes[0]
 		s.Create("orders", api.StoreOptions{Nodes: "n1"})
-		s.Must(s.Cl.CreateStore(e2e.Patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n2"}}))
+		s.Must(s.Cl.CreateStore(e2e.Patiently(t),
+			"orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n2"}}))
 		for _, want := range []int{1, 0} {
 			testcluster.Eventually(t, fmt.Sprint("n1 keeps ", want), func() error {
 				if folders := movedAway(n1); len(folders) != want {

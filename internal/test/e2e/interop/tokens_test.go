@@ -91,8 +91,9 @@ func TestTokensOfAnotherLibrary(t *testing.T) {
 	good, admin := strings.Split(with(nil), "."), strings.Split(with(other.MapClaims{"role": "admin"}), ".")
 	_, stranger, _ := ed25519.GenerateKey(nil)
 	for _, row := range [][2]string{
-		{with(other.MapClaims{"aud": []string{"mail", "quorate"}, "exp": float64(now.Unix()) + 1.5, "nbf": now.Unix() + 30}),
-			"<nil>"},
+		{with(other.MapClaims{
+			"aud": []string{"mail", "quorate"}, "exp": float64(now.Unix()) + 1.5, "nbf": now.Unix() + 30,
+		}), "<nil>"},
 		{with(other.MapClaims{"exp": now.Unix()}), "expired"},
 		{with(other.MapClaims{"exp": nil}), "no claim exp"},
 		{with(other.MapClaims{"exp": now.UnixMilli()}), "more than 24 hours"},

@@ -20,7 +20,9 @@ func TestACrashIsRestartedAndLeavesNoCore(t *testing.T) {
 	final := strings.Fields(regexp.MustCompile(`(?m)^RestartPreventExitStatus=(.*)`).FindStringSubmatch(unit)[1])
 
 	dir := t.TempDir() // a core file would appear here
-	withCores := []string{"sh", "-c", `ulimit -c "$(ulimit -Hc)"; unset GOTRACEBACK; cd "$0" && echo $$ > pid && exec "$@"`, dir}
+	withCores := []string{
+		"sh", "-c", `ulimit -c "$(ulimit -Hc)"; unset GOTRACEBACK; cd "$0" && echo $$ > pid && exec "$@"`, dir,
+	}
 	c := testcluster.NewAt(t, []testcluster.Place{{In: withCores}})
 	c.StartAll()
 	pid, err := os.ReadFile(dir + "/pid")

@@ -35,7 +35,8 @@ func deployed(t *testing.T, name string) []byte {
 
 var metricName = regexp.MustCompile(`\b(?:quorate|process|go)_[a-z0-9_]+`)
 
-// TestDeployNamesWhatExists: a node gives out every metric that an alert, a panel or the manual names, and the manual has every metric of ours.
+// TestDeployNamesWhatExists: a node gives out every metric that an alert, a panel or the manual names, and the manual
+// has every metric of ours.
 func TestDeployNamesWhatExists(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -54,7 +55,8 @@ func TestDeployNamesWhatExists(t *testing.T) {
 	}
 	var exists []string
 	for _, line := range strings.Split(string(e2e.Scrape(t, c.Nodes[0])), "\n") {
-		if name := metricName.FindString(line); name != "" && !strings.HasPrefix(line, "#") && !slices.Contains(exists, name) {
+		if name := metricName.FindString(line); name != "" && !strings.HasPrefix(line, "#") &&
+			!slices.Contains(exists, name) {
 			exists = append(exists, name)
 		}
 	}
@@ -93,8 +95,9 @@ func TestGrafanaTakesTheDashboard(t *testing.T) {
 	runtime.RegisterPanelcfgVariant(stat.VariantConfig())
 	runtime.RegisterDataqueryVariant(prometheus.VariantConfig())
 	raw := deployed(t, "grafana/dashboard.json")
-	var strict, d dashboard.Dashboard                                            //lint:ignore SA1019 every Grafana imports this form, and only new ones the next
-	if err := strict.UnmarshalJSONStrict(raw); err != nil && err.Error() != "" { // without a fault it is an empty list of errors, and panels are left out
+	var strict, d dashboard.Dashboard //lint:ignore SA1019 every Grafana imports this form, and only new ones the next
+	// without a fault it is an empty list of errors, and panels are left out
+	if err := strict.UnmarshalJSONStrict(raw); err != nil && err.Error() != "" {
 		t.Fatal(err)
 	}
 	if err := json.Unmarshal(raw, &d); err != nil {
@@ -132,7 +135,8 @@ func promtool(t *testing.T) string {
 	return path
 }
 
-// TestAlerts: Prometheus takes the rules and the scrape configuration, every alert is raised when it should be, and none for a sound cluster.
+// TestAlerts: Prometheus takes the rules and the scrape configuration, every alert is raised when it should be, and
+// none for a sound cluster.
 func TestAlerts(t *testing.T) {
 	e2e.Soak(t)
 	t.Parallel()
@@ -159,7 +163,8 @@ func TestPanelsAskWhatPrometheusUnderstands(t *testing.T) {
 	var rules []rule
 	for _, p := range d.Panels {
 		for _, target := range p.Targets {
-			expr := strings.NewReplacer("$job", "quorate", "$instance", ".*", "$__rate_interval", "1m").Replace(target.Expr)
+			expr := strings.NewReplacer("$job", "quorate", "$instance", ".*",
+				"$__rate_interval", "1m").Replace(target.Expr)
 			if strings.Contains(expr, "$") {
 				t.Errorf("%s has a variable that nobody fills in", target.Expr)
 			}
@@ -169,7 +174,8 @@ func TestPanelsAskWhatPrometheusUnderstands(t *testing.T) {
 	if len(rules) < 30 {
 		t.Errorf("only %d questions", len(rules))
 	}
-	raw, err := json.Marshal(map[string]any{"groups": []any{map[string]any{"name": "panels", "rules": rules}}}) // JSON is YAML
+	// JSON is YAML
+	raw, err := json.Marshal(map[string]any{"groups": []any{map[string]any{"name": "panels", "rules": rules}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,7 +188,8 @@ func TestPanelsAskWhatPrometheusUnderstands(t *testing.T) {
 
 var alertRule = regexp.MustCompile(`(?s)- alert: (\w+)\n(.*?)(?:\n\n|$)`)
 
-// TestAlertsSayWhatToDo: each has a severity, a sentence, and a link to a part of the manual that exists; and each is tested.
+// TestAlertsSayWhatToDo: each has a severity, a sentence, and a link to a part of the manual that
+// exists; and each is tested.
 func TestAlertsSayWhatToDo(t *testing.T) {
 	t.Parallel()
 	rules, tests := string(deployed(t, "prometheus/rules.yaml")), string(deployed(t, "prometheus/rules_test.yaml"))
@@ -194,7 +201,9 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 	}
 	severity := regexp.MustCompile(`severity: (critical|warning)\n`)
 	sentence := regexp.MustCompile(`summary: ".{30,}: .{10,}\."\n`) // what it means, and what to do
-	link := regexp.MustCompile(`runbook_url: https://github\.com/quorate/quorate/blob/main/docs/metrics\.md#([a-z-]+)(?:\n|$)`)
+	link := regexp.MustCompile(
+		`runbook_url: https://github\.com/quorate/quorate/blob/main/docs/metrics\.md#([a-z-]+)(?:\n|$)`,
+	)
 	found := alertRule.FindAllStringSubmatch(rules, -1)
 	if len(found) != strings.Count(rules, "alert:") || len(found) < 10 {
 		t.Errorf("%d alerts were looked at", len(found))

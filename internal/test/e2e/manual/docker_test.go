@@ -19,7 +19,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestDocker builds the image and runs the compose file: three containers form a cluster, one is killed, and the others go on.
+// TestDocker builds the image and runs the compose file: three containers form a cluster, one is killed,
+// and the others go on.
 func TestDocker(t *testing.T) {
 	e2e.Soak(t)
 	t.Parallel()
@@ -59,13 +60,15 @@ func TestDocker(t *testing.T) {
 	}
 	must("docker/build.sh", image)
 	t.Cleanup(func() { run(time.Minute, "docker", "rmi", "-f", image) })
-	if user := strings.TrimSpace(must("docker", "inspect", "--format", "{{.Config.User}}", image)); user == "" || strings.HasPrefix(user, "0") || user == "root" {
+	if user := strings.TrimSpace(must("docker", "inspect", "--format", "{{.Config.User}}", image)); user == "" ||
+		strings.HasPrefix(user, "0") || user == "root" {
 		t.Errorf("the image runs as %q", user)
 	}
 	ports := testcluster.FreePorts(t, 6)
 	env = []string{"QUORATE_IMAGE=" + image}
 	for i, p := range ports[:3] {
-		env = append(env, fmt.Sprintf("QUORATE_PORT_%d=%d", i+1, p), fmt.Sprintf("QUORATE_PAGE_PORT_%d=%d", i+1, ports[3+i]))
+		env = append(env, fmt.Sprintf("QUORATE_PORT_%d=%d", i+1, p), fmt.Sprintf("QUORATE_PAGE_PORT_%d=%d",
+			i+1, ports[3+i]))
 	}
 	up := append(compose, "-p", project, "-f", "docker/compose.yaml")
 	t.Cleanup(func() {
@@ -84,7 +87,8 @@ func TestDocker(t *testing.T) {
 	}
 	for _, id := range containers {
 		testcluster.Eventually(t, "the container's health check says healthy", func() error {
-			if state := strings.TrimSpace(must("docker", "inspect", "--format", "{{.State.Health.Status}}", id)); state != "healthy" {
+			if state := strings.TrimSpace(must("docker", "inspect",
+				"--format", "{{.State.Health.Status}}", id)); state != "healthy" {
 				return fmt.Errorf("it says %s", state)
 			}
 			return nil
@@ -94,7 +98,8 @@ func TestDocker(t *testing.T) {
 	for _, p := range ports[:3] {
 		urls = append(urls, fmt.Sprintf("nats://127.0.0.1:%d", p))
 	}
-	nc, err := nats.Connect(strings.Join(urls, ","), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond), nats.IgnoreDiscoveredServers())
+	nc, err := nats.Connect(strings.Join(urls, ","), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond),
+		nats.IgnoreDiscoveredServers())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +108,8 @@ func TestDocker(t *testing.T) {
 	if failed != nil {
 		t.Fatal(failed)
 	}
-	if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.s", `{"events":[{"id":"e1","type":"A"}]}`); failed != nil {
+	if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.s",
+		`{"events":[{"id":"e1","type":"A"}]}`); failed != nil {
 		t.Fatal(failed)
 	}
 	one, err := nats.Connect(urls[0])
@@ -112,18 +118,23 @@ func TestDocker(t *testing.T) {
 	}
 	defer one.Close()
 	testcluster.Eventually(t, "clients are told where they reach the others", func() error {
-		if told := one.DiscoveredServers(); !slices.Equal(slices.Sorted(slices.Values(told)), slices.Sorted(slices.Values(urls[1:]))) {
+		if told := one.DiscoveredServers(); !slices.Equal(slices.Sorted(slices.Values(told)),
+			slices.Sorted(slices.Values(urls[1:]))) {
 			return fmt.Errorf("they are told %v, want %v", told, urls[1:])
 		}
 		return nil
 	})
-	if res, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", ports[3])); err != nil || res.StatusCode != http.StatusOK {
+	if res, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", ports[3])); err != nil ||
+		res.StatusCode != http.StatusOK {
 		t.Errorf("metrics: %v, %v", res, err)
 	} else {
 		res.Body.Close()
 	}
-	must("docker", "exec", "-e", "HTTP_PROXY=http://127.0.0.1:1", containers[0], "/quorate", "health") // nothing listens there
-	must("bash", "-o", "pipefail", "-c", fmt.Sprintf("docker exec %s /quorate backup orders - | docker exec -i %[1]s /quorate restore copy -", containers[0]))
+	// nothing listens there
+	must("docker", "exec", "-e", "HTTP_PROXY=http://127.0.0.1:1", containers[0], "/quorate", "health")
+	must("bash", "-o", "pipefail",
+		"-c", fmt.Sprintf("docker exec %s /quorate backup orders - | docker exec -i %[1]s /quorate restore copy -",
+			containers[0]))
 	must(append(up, "kill", "-s", "SIGKILL", put.Leader)...)
 	testcluster.Eventually(t, "another container leads", func() error {
 		m, err := nc.Request("es.orders.write.append.s", []byte(`{"events":[{"id":"e2","type":"B"}]}`), 3*time.Second)

@@ -62,10 +62,12 @@ func runExamples(t *testing.T, c *testcluster.Cluster, bin, dir string, blocks [
 			ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 			cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", command)
 			cmd.Dir = dir
-			cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "NATS_URL="+c.Nodes[0].URL(), "QUORATE_HTTP="+c.Nodes[0].HTTP, "HOME="+t.TempDir())
+			cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "NATS_URL="+c.Nodes[0].URL(),
+				"QUORATE_HTTP="+c.Nodes[0].HTTP, "HOME="+t.TempDir())
 			out, err := cmd.CombinedOutput()
 			cancel()
-			if err != nil || strings.Contains(string(out), `"error":`) || strings.Contains(string(out), "Nats-Service-Error") || strings.Contains(string(out), "No responders") {
+			if err != nil || strings.Contains(string(out), `"error":`) ||
+				strings.Contains(string(out), "Nats-Service-Error") || strings.Contains(string(out), "No responders") {
 				t.Errorf("%s%v\n%s", command, err, out)
 			}
 			if len(out) == 0 {
@@ -114,7 +116,9 @@ func prepare(t *testing.T, c *testcluster.Cluster, steps string) {
 					return err
 				}
 				told := info.Nodes[slices.IndexFunc(info.Nodes, func(n api.NodeInfo) bool { return n.Name == name })]
-				placed := slices.DeleteFunc(stores, func(s api.StoreRecord) bool { return !slices.Contains(s.Members, told.ServerID) })
+				placed := slices.DeleteFunc(stores, func(s api.StoreRecord) bool {
+					return !slices.Contains(s.Members, told.ServerID)
+				})
 				if told.Replicas < len(placed) {
 					return fmt.Errorf("%d of %d", told.Replicas, len(placed))
 				}
@@ -163,7 +167,8 @@ func examples(t *testing.T, path string) (all []example) {
 		t.Fatal(err)
 	}
 	text := string(raw)
-	blocks := regexp.MustCompile("(?s)<!-- e2e(?:: ([^>]*))? -->\n```sh\n(.*?)```\n(?:\n```\n(.*?)```\n)?").FindAllStringSubmatch(text, -1)
+	blocks := regexp.MustCompile("(?s)<!-- e2e(?:: ([^>]*))? -->\n```sh\n(.*?)```\n(?:\n```\n(.*?)```\n)?").
+		FindAllStringSubmatch(text, -1)
 	if marks := strings.Count(text, "<!-- e2e"); marks != len(blocks) {
 		t.Errorf("%s has %d marks of examples and %d examples behind one", filepath.Base(path), marks, len(blocks))
 	}

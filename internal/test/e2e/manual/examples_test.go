@@ -36,11 +36,13 @@ func TestExamples(t *testing.T) {
 	}
 	t.Run("courses", func(t *testing.T) {
 		out := run(t, nil, bin+"/courses")
-		if got, full := strings.Count(out, "has a seat"), strings.Count(out, "the course is full"); got != 3 || full != 7 {
+		if got, full := strings.Count(out, "has a seat"),
+			strings.Count(out, "the course is full"); got != 3 || full != 7 {
 			t.Errorf("%d have a seat, %d have not:\n%s", got, full, out)
 		}
 		again := run(t, nil, bin+"/courses")
-		if got, twice := strings.Count(again, "has a seat"), strings.Count(again, "in this course already"); got != 0 || twice != 3 {
+		if got, twice := strings.Count(again, "has a seat"),
+			strings.Count(again, "in this course already"); got != 0 || twice != 3 {
 			t.Errorf("the second time: %d have a seat, %d have had one:\n%s", got, twice, again)
 		}
 	})
@@ -49,7 +51,8 @@ func TestExamples(t *testing.T) {
 			args []string
 			want string
 		}{
-			{[]string{"ada"}, "ada is registered\n"}, {[]string{"ada"}, "ada is claimed already\n"}, {[]string{"-close", "ada"}, "ada is free again\n"},
+			{[]string{"ada"}, "ada is registered\n"}, {[]string{"ada"}, "ada is claimed already\n"},
+			{[]string{"-close", "ada"}, "ada is free again\n"},
 			{[]string{"-close", "ada"}, "nobody is called ada\n"}, {[]string{"ada"}, "ada is registered\n"},
 		} {
 			if got := run(t, nil, bin+"/usernames", step.args...); got != step.want {
@@ -58,7 +61,8 @@ func TestExamples(t *testing.T) {
 		}
 	})
 	t.Run("forget", func(t *testing.T) {
-		const want = "the store: shipped to 1 Example Street\nafter the erasure: shipped to (forgotten)\nthe old backup: shipped to (forgotten)\n"
+		const want = "the store: shipped to 1 Example Street\nafter the erasure: shipped to (forgotten)\n" +
+			"the old backup: shipped to (forgotten)\n"
 		if got := run(t, nil, bin+"/forget"); got != want {
 			t.Errorf("got:\n%s", got)
 		}
@@ -66,7 +70,8 @@ func TestExamples(t *testing.T) {
 	t.Run("invoices", func(t *testing.T) {
 		numbers := map[string]bool{}
 		for range 2 {
-			for _, m := range regexp.MustCompile(`(?m)^invoice (\d+) for customer-\d$`).FindAllStringSubmatch(run(t, nil, bin+"/invoices"), -1) {
+			for _, m := range regexp.MustCompile(`(?m)^invoice (\d+) for customer-\d$`).
+				FindAllStringSubmatch(run(t, nil, bin+"/invoices"), -1) {
 				numbers[m[1]] = true
 			}
 		}

@@ -70,7 +70,8 @@ func TestFirstMinute(t *testing.T) {
 	url := "nats://" + company.Addr().String()
 	put("config/nats/context.txt", "company")
 	put("config/nats/context/company.json", `{"url":"`+url+`","user":"me","password":"secret"}`)
-	env := append(os.Environ(), "PATH="+dir+"/tools:"+os.Getenv("PATH"), "HOME="+dir, "XDG_CONFIG_HOME="+dir+"/config", "XDG_CACHE_HOME="+dir+"/cache", "NATS_URL="+url, "NATS_USER=me", "NATS_PASSWORD=secret")
+	env := append(os.Environ(), "PATH="+dir+"/tools:"+os.Getenv("PATH"), "HOME="+dir, "XDG_CONFIG_HOME="+dir+"/config",
+		"XDG_CACHE_HOME="+dir+"/cache", "NATS_URL="+url, "NATS_USER=me", "NATS_PASSWORD=secret")
 
 	nodes := exec.Command(filepath.Join(dir, "bin/quorate"), "dev")
 	var said strings.Builder
@@ -111,7 +112,8 @@ func TestFirstMinute(t *testing.T) {
 	paste := exec.CommandContext(ctx, "bash", "-e", "-c", script+curl+" --fail --noproxy 127.0.0.1")
 	paste.Dir, paste.Env = dir, env
 	out, err := paste.CombinedOutput()
-	if err != nil || strings.Contains(string(out), `"error":`) || !strings.Contains(string(out), `"duplicate":true`) || !strings.Contains(string(out), "order-42@0") {
+	if err != nil || strings.Contains(string(out), `"error":`) || !strings.Contains(string(out), `"duplicate":true`) ||
+		!strings.Contains(string(out), "order-42@0") {
 		t.Errorf("%s\n%v\n%s", script, err, out)
 	}
 	if n := asked.Load(); n > 0 {

@@ -41,8 +41,10 @@ func TestHubDocument(t *testing.T) {
 	if h.Opts, err = server.ProcessConfigFile(file); err != nil {
 		t.Fatal(err)
 	}
-	here := strings.NewReplacer(fmt.Sprintf("10.0.0.9:%d", h.Opts.Port), fmt.Sprintf("127.0.0.1:%d", ports[0]), fmt.Sprintf("10.0.0.9:%d", h.Opts.LeafNode.Port), fmt.Sprintf("127.0.0.1:%d", ports[1]))
-	h.Opts.Host, h.Opts.Port, h.Opts.LeafNode.Host, h.Opts.LeafNode.Port, h.Opts.NoSigs, h.Opts.NoLog = "127.0.0.1", ports[0], "127.0.0.1", ports[1], true, true
+	here := strings.NewReplacer(fmt.Sprintf("10.0.0.9:%d", h.Opts.Port), fmt.Sprintf("127.0.0.1:%d", ports[0]),
+		fmt.Sprintf("10.0.0.9:%d", h.Opts.LeafNode.Port), fmt.Sprintf("127.0.0.1:%d", ports[1]))
+	h.Opts.Host, h.Opts.Port, h.Opts.LeafNode.Host, h.Opts.LeafNode.Port, h.Opts.NoSigs, h.Opts.NoLog = "127.0.0.1",
+		ports[0], "127.0.0.1", ports[1], true, true
 	h.Start()
 
 	bin := t.TempDir()
@@ -63,21 +65,26 @@ func TestHubDocument(t *testing.T) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-c", script)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "HOME="+dir, "XDG_CONFIG_HOME="+dir, "XDG_CACHE_HOME="+dir,
-		fmt.Sprintf("QUORATE_LISTEN=127.0.0.1:%d", ports[2]), fmt.Sprintf("QUORATE_CLUSTER_LISTEN=127.0.0.1:%d", ports[3]),
+	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "HOME="+dir,
+		"XDG_CONFIG_HOME="+dir, "XDG_CACHE_HOME="+dir, fmt.Sprintf("QUORATE_LISTEN=127.0.0.1:%d", ports[2]),
+		fmt.Sprintf("QUORATE_CLUSTER_LISTEN=127.0.0.1:%d", ports[3]),
 		fmt.Sprintf("QUORATE_RAFT_LISTEN=127.0.0.1:%d", ports[4]), fmt.Sprintf("QUORATE_HTTP=127.0.0.1:%d", ports[5]))
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s\n%s", err, script, out)
 	}
-	for _, want := range []string{"store orders is created", "orders/order-42 version 0", `"type":"OrderPlaced"`, "event stores; one instance a node"} {
+	for _, want := range []string{
+		"store orders is created", "orders/order-42 version 0",
+		`"type":"OrderPlaced"`, "event stores; one instance a node",
+	} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("the commands do not print %q:\n%s", want, out)
 		}
 	}
 
 	// What the page says that the hub denies is denied.
-	web, err := nats.Connect(h.URL(), nats.UserInfo("web", "web-secret"), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+	web, err := nats.Connect(h.URL(), nats.UserInfo("web", "web-secret"),
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -150,7 +150,8 @@ func TestKubernetesManifest(t *testing.T) {
 	pod := m.set.Template.Spec
 	apart := pod.Affinity.PodAntiAffinity.Preferred[0].PodAffinityTerm
 	selectors := []map[string]string{
-		m.set.Selector.MatchLabels, m.budget.Selector.MatchLabels, pod.Affinity.PodAntiAffinity.Required[0].LabelSelector.MatchLabels,
+		m.set.Selector.MatchLabels, m.budget.Selector.MatchLabels,
+		pod.Affinity.PodAntiAffinity.Required[0].LabelSelector.MatchLabels,
 		apart.LabelSelector.MatchLabels,
 	}
 	for name, s := range m.services {
@@ -164,14 +165,15 @@ func TestKubernetesManifest(t *testing.T) {
 	misses := func(s map[string]string) bool { return !maps.Equal(s, m.set.Template.Metadata.Labels) }
 	nodes := m.services[m.set.ServiceName]
 	for what, holds := range map[string]bool{
-		"all selectors find the pods":           !slices.ContainsFunc(selectors, misses),
-		"pods have names before they are ready": nodes != nil && nodes.ClusterIP == "None" && nodes.PublishNotReadyAddresses,
-		"pods are spread over zones":            apart.TopologyKey == kubeZoneLabel,
-		"pods start together":                   m.set.PodManagementPolicy == "Parallel",
-		"pods are evicted one at a time":        m.budget.MaxUnavailable == 1,
-		"services add no variables":             pod.EnableServiceLinks != nil && !*pod.EnableServiceLinks,
-		"a node has 30 s to stop":               pod.TerminationGracePeriodSeconds >= 30,
-		"a node does not run as root":           pod.SecurityContext.RunAsUser != 0,
+		"all selectors find the pods": !slices.ContainsFunc(selectors, misses),
+		"pods have names before they are ready": nodes != nil && nodes.ClusterIP == "None" &&
+			nodes.PublishNotReadyAddresses,
+		"pods are spread over zones":     apart.TopologyKey == kubeZoneLabel,
+		"pods start together":            m.set.PodManagementPolicy == "Parallel",
+		"pods are evicted one at a time": m.budget.MaxUnavailable == 1,
+		"services add no variables":      pod.EnableServiceLinks != nil && !*pod.EnableServiceLinks,
+		"a node has 30 s to stop":        pod.TerminationGracePeriodSeconds >= 30,
+		"a node does not run as root":    pod.SecurityContext.RunAsUser != 0,
 	} {
 		if !holds {
 			t.Errorf("it does not hold that %s", what)

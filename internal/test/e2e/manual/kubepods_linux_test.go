@@ -37,7 +37,9 @@ const kubeZoneLabel = "topology.kubernetes.io/zone"
 
 // kubeZones has that label of each pod. quorate-4 lacks it, as all do before Kubernetes 1.35, and the
 // downward API then gives an empty value.
-var kubeZones = map[string]string{"quorate-0": "eu-1a", "quorate-1": "eu-1b", "quorate-2": "eu-1c", "quorate-3": "eu-1a"}
+var kubeZones = map[string]string{
+	"quorate-0": "eu-1a", "quorate-1": "eu-1b", "quorate-2": "eu-1c", "quorate-3": "eu-1a",
+}
 
 // newKube takes the program of each image.
 func newKube(t *testing.T, images map[string]string) *kube {
@@ -104,7 +106,10 @@ func (k *kube) replace(p *kubePod) {
 
 func (k *kube) start(name string) {
 	c, user := k.container(), k.set.Template.Spec.SecurityContext
-	p := &kubePod{name: name, image: c.Image, host: k.hosts[0], root: filepath.Join(k.dir, k.hosts[0].IP), claims: map[string]string{}}
+	p := &kubePod{
+		name: name, image: c.Image, host: k.hosts[0],
+		root: filepath.Join(k.dir, k.hosts[0].IP), claims: map[string]string{},
+	}
 	k.hosts, k.pods[name] = k.hosts[1:], p
 	k.makeRoot(p)
 	k.publishNames()
@@ -114,7 +119,8 @@ func (k *kube) start(name string) {
 	p.cmd = k.command(p)
 	p.cmd.Stdout, p.cmd.Stderr = log, log
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{
-		Chroot: p.root, Credential: &syscall.Credential{Uid: user.RunAsUser, Gid: user.RunAsGroup, Groups: []uint32{user.FSGroup}},
+		Chroot:     p.root,
+		Credential: &syscall.Credential{Uid: user.RunAsUser, Gid: user.RunAsGroup, Groups: []uint32{user.FSGroup}},
 	}
 	k.check(p.host.Start(p.cmd))
 	k.t.Cleanup(func() {
@@ -153,7 +159,8 @@ func (k *kube) command(p *kubePod) *exec.Cmd {
 		known := v.Value != ""
 		if field := v.ValueFrom.FieldRef; field != nil {
 			v.Value, known = map[string]string{
-				"metadata.name": p.name, "status.podIP": p.host.IP, "metadata.labels['" + kubeZoneLabel + "']": kubeZones[p.name],
+				"metadata.name": p.name, "status.podIP": p.host.IP,
+				"metadata.labels['" + kubeZoneLabel + "']": kubeZones[p.name],
 			}[field.FieldPath]
 		} else if secret := v.ValueFrom.SecretKeyRef; secret != nil {
 			v.Value = string(k.secrets[secret.Name][secret.Key])

@@ -44,7 +44,8 @@ func TestADamagedStoreLeavesThePodsInService(t *testing.T) {
 				return passes("http://" + n.HTTP + probe)
 			})
 		}
-		if _, failed := e2e.Request[api.AppendResponse](t, c.Nodes[0].Connect(), "es.sound.write.append.a", `{"events":[{"type":"A"}]}`); failed != nil {
+		if _, failed := e2e.Request[api.AppendResponse](t, c.Nodes[0].Connect(), "es.sound.write.append.a",
+			`{"events":[{"type":"A"}]}`); failed != nil {
 			t.Error(failed)
 		}
 		c.Nodes[1].Kill()

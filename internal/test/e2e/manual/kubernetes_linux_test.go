@@ -40,7 +40,8 @@ func TestKubernetes(t *testing.T) {
 	k.do("export IMAGE=" + first)
 	k.follow("install")
 	formed := k.awaitMembers(3)
-	if nc, err := nats.Connect(k.address(k.pods["quorate-0"], "nats"), nats.Timeout(testcluster.Patience)); !errors.Is(err, nats.ErrAuthorization) {
+	if nc, err := nats.Connect(k.address(k.pods["quorate-0"], "nats"),
+		nats.Timeout(testcluster.Patience)); !errors.Is(err, nats.ErrAuthorization) {
 		nc.Close()
 		t.Errorf("a client without a user: %v", err)
 	}
@@ -100,7 +101,8 @@ type kubeOperator struct {
 func (k *kubeOperator) follow(part string) {
 	page, err := os.ReadFile("../../../../docs/kubernetes.md")
 	k.check(err)
-	blocks := regexp.MustCompile("(?s)<!-- kubernetes: "+part+" -->\n```sh\n(.*?)\n```").FindAllStringSubmatch(string(page), -1)
+	blocks := regexp.MustCompile("(?s)<!-- kubernetes: "+part+" -->\n```sh\n(.*?)\n```").
+		FindAllStringSubmatch(string(page), -1)
 	if len(blocks) == 0 {
 		k.t.Fatalf("the page has no commands to %s", part)
 	}
@@ -239,8 +241,9 @@ func (k *kubeOperator) field(path string) string {
 func (k *kubeOperator) connect(pod, user string) *client.Client {
 	var nc *nats.Conn
 	testcluster.Eventually(k.t, user+" connects to "+pod, func() (err error) {
-		nc, err = nats.Connect(k.address(k.pods[pod], "nats"), nats.UserCredentials(filepath.Join(k.home, user+".creds")),
-			nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort())
+		nc, err = nats.Connect(k.address(k.pods[pod], "nats"),
+			nats.UserCredentials(filepath.Join(k.home, user+".creds")), nats.MaxReconnects(-1),
+			nats.IgnoreAuthErrorAbort())
 		return err
 	})
 	k.t.Cleanup(nc.Close)

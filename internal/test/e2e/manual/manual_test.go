@@ -25,7 +25,8 @@ func TestManual(t *testing.T) {
 	}
 	bin, dir := t.TempDir(), t.TempDir()
 	for link, target := range map[string]string{
-		filepath.Join(bin, "nats"): e2e.NATSCLI(t), filepath.Join(bin, "quorate"): testcluster.Binary(t), filepath.Join(dir, "examples"): filepath.Join(root, "examples"),
+		filepath.Join(bin, "nats"): e2e.NATSCLI(t), filepath.Join(bin, "quorate"): testcluster.Binary(t),
+		filepath.Join(dir, "examples"): filepath.Join(root, "examples"),
 	} {
 		if err := os.Symlink(target, link); err != nil {
 			t.Fatal(err)

@@ -21,7 +21,8 @@ func TestPrometheusWithTokenAndTLS(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for name, raw := range map[string][]byte{
-		"prometheus.yaml": commented.ReplaceAll(config, []byte("    $1")), "rules.yaml": deployed(t, "prometheus/rules.yaml"), "quorate.token": []byte("t"), "ca.pem": nil,
+		"prometheus.yaml": commented.ReplaceAll(config, []byte("    $1")),
+		"rules.yaml":      deployed(t, "prometheus/rules.yaml"), "quorate.token": []byte("t"), "ca.pem": nil,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), raw, 0o600); err != nil {
 			t.Fatal(err)

@@ -36,7 +36,8 @@ func TestTutorial(t *testing.T) {
 		t.Errorf("the tutorial does not end with tests that pass:\n%s", r.printed)
 	}
 	r.Paste(fmt.Sprintf(`diff <(ls *.go) <(ls ~/quorate/examples/tutorial)
-		for file in *.go; do sed s/%s/%s/ $file | diff -u - ~/quorate/examples/tutorial/$file; done`, r.address, tutorialAddress))
+		for file in *.go; do sed s/%s/%s/ $file | diff -u - ~/quorate/examples/tutorial/$file; done`,
+		r.address, tutorialAddress))
 }
 
 const (
@@ -90,7 +91,9 @@ func (r *tutorialReader) follow(says, language, block string) {
 	case language == "sh":
 		r.run(block)
 	case language == "":
-		words := func(s string) string { return strings.Join(strings.Fields(timesPrinted.ReplaceAllString(s, "")), " ") }
+		words := func(s string) string {
+			return strings.Join(strings.Fields(timesPrinted.ReplaceAllString(s, "")), " ")
+		}
 		if words(r.printed) != words(block) {
 			r.T.Fatalf("the page shows\n%sand the commands print\n%s", block, r.printed)
 		}

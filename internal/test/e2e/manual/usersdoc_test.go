@@ -16,7 +16,8 @@ import (
 // TestUsersFromNothing pastes the commands of docs/users.md into a shell.
 func TestUsersFromNothing(t *testing.T) {
 	t.Parallel()
-	paste(t, "users", "user mailer is consumer of orders", "OrderPlaced", "shop, writer of orders", "msg=audit user=admin")
+	paste(t, "users", "user mailer is consumer of orders", "OrderPlaced",
+		"shop, writer of orders", "msg=audit user=admin")
 }
 
 // TestTLSFromNothing does the same with those of docs/tls.md.
@@ -25,7 +26,8 @@ func TestTLSFromNothing(t *testing.T) {
 	paste(t, "tls", "user shop is writer of orders", "OrderPlaced", "msg=audit user=admin")
 }
 
-// paste runs the commands that are marked with the page's name in one shell. They must print what is wanted, and no key. Variables give the node ports that are free, as they would a reader whose ports are taken.
+// paste runs the commands that are marked with the page's name in one shell. They must print what is wanted, and no
+// key. Variables give the node ports that are free, as they would a reader whose ports are taken.
 func paste(t *testing.T, page string, wanted ...string) {
 	t.Helper()
 	raw, err := os.ReadFile("../../../../docs/" + page + ".md")
@@ -60,7 +62,8 @@ func paste(t *testing.T, page string, wanted ...string) {
 	cmd := exec.CommandContext(ctx, "bash", "-c", script)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "HOME="+dir, "XDG_CONFIG_HOME="+dir,
-		fmt.Sprintf("NATS_URL=nats://127.0.0.1:%d", ports[0]), fmt.Sprintf("QUORATE_LISTEN=127.0.0.1:%d", ports[0]), fmt.Sprintf("QUORATE_CLUSTER_LISTEN=127.0.0.1:%d", ports[1]),
+		fmt.Sprintf("NATS_URL=nats://127.0.0.1:%d", ports[0]), fmt.Sprintf("QUORATE_LISTEN=127.0.0.1:%d", ports[0]),
+		fmt.Sprintf("QUORATE_CLUSTER_LISTEN=127.0.0.1:%d", ports[1]),
 		fmt.Sprintf("QUORATE_RAFT_LISTEN=127.0.0.1:%d", ports[2]), fmt.Sprintf("QUORATE_HTTP=127.0.0.1:%d", ports[3]))
 	out, err := cmd.CombinedOutput()
 	if err != nil {

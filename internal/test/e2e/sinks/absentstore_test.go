@@ -17,7 +17,9 @@ func TestAViewOfADeletedStoreBacksOff(t *testing.T) {
 		s := e2e.NewSleepers(t, testcluster.Start(t, 1))
 		s.Create("shop", api.StoreOptions{})
 		nc := s.Connect()
-		view := &client.View{Store: client.New(nc).Store("shop"), Apply: func(context.Context, client.Batch) error { return nil }}
+		view := &client.View{
+			Store: client.New(nc).Store("shop"), Apply: func(context.Context, client.Batch) error { return nil },
+		}
 		s.Must(nil, view.CatchUp(e2e.Patiently(t)))
 		s.Must(s.Cl.DeleteStore(e2e.Patiently(t), "shop", api.ConfigDeleteRequest{}))
 		minute, cancel := context.WithTimeout(t.Context(), time.Minute)

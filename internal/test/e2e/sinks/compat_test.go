@@ -105,7 +105,9 @@ func TestOpensEarlierData(t *testing.T) {
 			for _, a := range was.Acked {
 				answers(t, last, exchange{
 					Subject: "es.busy.read.stream." + a.Stream, Body: fmt.Sprintf(`{"from":%d,"limit":1}`, a.Version),
-					Answer: map[string]any{"events": []any{map[string]any{"id": a.ID, "version": float64(a.Version), "position": float64(a.Position)}}},
+					Answer: map[string]any{"events": []any{map[string]any{
+						"id": a.ID, "version": float64(a.Version), "position": float64(a.Position),
+					}}},
 				})
 			}
 			restoreEarlier(t, c, filepath.Join(dir, was.Backup), last, was.Reads)
@@ -180,7 +182,8 @@ func restoreChain(t *testing.T, c *testcluster.Cluster, dir string, was earlier)
 func continueView(t *testing.T, c *testcluster.Cluster, dir string) {
 	e2e.Needs(t, "psql")
 	s := &viewShop{T: t, c: c, name: "ledger", url: testcluster.StartPostgres(t).URL, store: c.Client().Store("ledger")}
-	e2e.Run(t, "psql", "--no-psqlrc", "--set", "ON_ERROR_STOP=1", "--file", filepath.Join(dir, "balances.dump.sql"), s.url)
+	e2e.Run(t, "psql", "--no-psqlrc", "--set", "ON_ERROR_STOP=1",
+		"--file", filepath.Join(dir, "balances.dump.sql"), s.url)
 	s.view("run", filepath.Join(dir, "balances.sql"), "--on-error", "park")
 	s.await("balances")
 	s.has("table balances order by account", "a|290, b|68, c|136, e|512")
@@ -190,7 +193,8 @@ func continueView(t *testing.T, c *testcluster.Cluster, dir string) {
 func continuePatternView(t *testing.T, c *testcluster.Cluster, dir string) {
 	e2e.Needs(t, "psql")
 	s := &viewShop{T: t, c: c, name: "tenant-*", url: testcluster.StartPostgres(t).URL}
-	e2e.Run(t, "psql", "--no-psqlrc", "--set", "ON_ERROR_STOP=1", "--file", filepath.Join(dir, "tenants.dump.sql"), s.url)
+	e2e.Run(t, "psql", "--no-psqlrc", "--set", "ON_ERROR_STOP=1",
+		"--file", filepath.Join(dir, "tenants.dump.sql"), s.url)
 	s.view("run", filepath.Join(dir, "tenants.sql"), "--on-error", "park").Says("caught up")
 	s.gets(`select * from tenants order by store collate "C"`, "tenant-a|66, tenant-b|4, tenant-back|128")
 }
@@ -210,7 +214,8 @@ func keepsZones(t *testing.T, c *testcluster.Cluster, zones []string) {
 func acceptsSigner(t *testing.T, c *testcluster.Cluster, seed string) {
 	t.Helper()
 	claims := jwt.MapClaims{
-		"iss": "web", "aud": "quorate", "exp": time.Now().Add(time.Hour).Unix(), "store": "tenant-a", "role": api.Reader,
+		"iss": "web", "aud": "quorate", "exp": time.Now().Add(time.Hour).Unix(),
+		"store": "tenant-a", "role": api.Reader,
 	}
 	token, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims).SignedString(ed25519.NewKeyFromSeed([]byte(seed)))
 	if err != nil {

@@ -53,12 +53,14 @@ func feedOfErasures(s *feedShop) {
 	}
 	told := func(n int, stream string) {
 		testcluster.Eventually(s.T, "the erasure is acknowledged", func() error {
-			if res, err := s.store.Erased(s.Context(), api.ErasedRequest{Subscription: "webhook", ListOnly: true}); err != nil || len(res.Erasures) > 0 {
+			if res, err := s.store.Erased(s.Context(),
+				api.ErasedRequest{Subscription: "webhook", ListOnly: true}); err != nil || len(res.Erasures) > 0 {
 				return fmt.Errorf("%+v, %v", res, err)
 			}
 			return nil
 		})
-		if got := r.of(0); len(got) != n || got[n-1].Type != "$erased" || got[n-1].Stream != fmt.Sprintf("%x", api.StreamHash(stream)) {
+		if got := r.of(0); len(got) != n || got[n-1].Type != "$erased" ||
+			got[n-1].Stream != fmt.Sprintf("%x", api.StreamHash(stream)) {
 			s.Errorf("the receiver has got %+v", got)
 		}
 	}

@@ -26,7 +26,8 @@ func TestFeeds(t *testing.T) {
 			name string
 			test func(*feedShop)
 		}{
-			{"headers", feedHeaders}, {"gone", feedOfWhatIsGone}, {"stranger", feedBesideAStranger}, {"restored", feedOfAnotherStore},
+			{"headers", feedHeaders}, {"gone", feedOfWhatIsGone}, {"stranger", feedBesideAStranger},
+			{"restored", feedOfAnotherStore},
 			{"limits", feedAtLimits}, {"secure", feedWithCredentials}, {"guards", feedGuards},
 			{"settings", feedChecksSettings}, {"mirror", feedBesideAMirror}, {"odd", feedOfOddEvents},
 			{"erased", feedOfErasures}, {"leaf", feedErasesAcrossALeaf}, {"renamed", feedErasesRenamedSubjects},
@@ -44,7 +45,9 @@ func feedHeaders(s *feedShop) {
 	s.must(err)
 	s.ok(s.store.AppendSeveral(s.Context(), []api.NewEvent{
 		{Stream: "a.ä", Type: "Nats-Expected-Last-Sequence: 7", DataBase64: []byte{0, 255}, Tags: []string{"x", "y"}},
-		{Stream: "b", Type: "B", ID: " b ", Metadata: []byte(`{"ce-position":"9","ce-color":"red","ce-note":"two\r\nlines: 2"}`)},
+		{Stream: "b", Type: "B", ID: " b ", Metadata: []byte(
+			`{"ce-position":"9","ce-color":"red","ce-note":"two\r\nlines: 2"}`,
+		)},
 	}))
 	s.feed().Says("caught up").Kill()
 	run := s.feed().Says("caught up")
@@ -72,7 +75,8 @@ func feedHeaders(s *feedShop) {
 
 // feedOfWhatIsGone: neither deleted events nor deleted messages disturb the count.
 func feedOfWhatIsGone(s *feedShop) {
-	s.add(slices.Concat([]string{"x A 1", "a A 2"}, slices.Repeat([]string{"x A 0"}, 4000), []string{"a A 3", "x A 4"})...)
+	s.add(slices.Concat([]string{"x A 1", "a A 2"}, slices.Repeat([]string{"x A 0"}, 4000),
+		[]string{"a A 3", "x A 4"})...)
 	s.ok(s.store.DeleteStream(s.Context(), "x", api.DeleteStreamRequest{}))
 	run := s.feed().Says("caught up")
 	s.holds("2 a 2", "4003 a 3")
@@ -138,7 +142,9 @@ func feedOfAnotherStore(s *feedShop) {
 
 // feedAtLimits: an event that the stream does not take is not passed over.
 func feedAtLimits(s *feedShop) {
-	config := jetstream.StreamConfig{Name: s.name, Subjects: []string{"limits.>"}, MaxMsgs: 2, Discard: jetstream.DiscardNew, MaxMsgSize: 1000}
+	config := jetstream.StreamConfig{
+		Name: s.name, Subjects: []string{"limits.>"}, MaxMsgs: 2, Discard: jetstream.DiscardNew, MaxMsgSize: 1000,
+	}
 	s.ok(s.js.CreateStream(s.Context(), config))
 	s.add("a A 1", "a A 2", "a A 3", "a A "+strings.Repeat("4", 1000), "a A 5")
 	run := s.feed().Says("position 3", "maximum messages exceeded")
@@ -160,26 +166,37 @@ func feedAtLimits(s *feedShop) {
 func feedWithCredentials(s *feedShop) {
 	h, ca := newJetStream(s.T), e2e.NewAuthority(s.T, "hub")
 	cert, key := ca.Issue(s.T, "hub")
-	secure, err := server.GenTLSConfig(&server.TLSConfigOpts{CertFile: cert, KeyFile: key, CaFile: ca.File, Verify: true})
+	secure, err := server.GenTLSConfig(&server.TLSConfigOpts{
+		CertFile: cert, KeyFile: key, CaFile: ca.File, Verify: true,
+	})
 	s.must(err)
 	h.Opts.TLSConfig, h.Opts.TLSTimeout, h.Opts.AuthTimeout, h.Opts.JetStreamDomain = secure, 60, 60, "far"
-	h.Opts.Users = []*server.User{{Username: "test", Password: "test"}, {Username: "feed", Password: "hush", Permissions: &server.Permissions{
-		Publish: &server.SubjectPermission{Allow: []string{"secure", "secure.>", "$JS.API.STREAM.*.secure", "$JS.API.STREAM.MSG.GET.secure"}},
-	}}}
+	h.Opts.Users = []*server.User{
+		{Username: "test", Password: "test"},
+		{Username: "feed", Password: "hush", Permissions: &server.Permissions{
+			Publish: &server.SubjectPermission{Allow: []string{
+				"secure", "secure.>", "$JS.API.STREAM.*.secure", "$JS.API.STREAM.MSG.GET.secure",
+			}},
+		}},
+	}
 	s.use(h.Start().URL(), nats.UserInfo("test", "test"), nats.RootCAs(ca.File), nats.ClientCert(cert, key))
 	s.add("a A 1")
 	flags := []string{"--to-tlsca", ca.File, "--to-tlscert", cert, "--to-tlskey", key}
 	s.feed(append(flags, "--to", strings.Replace(s.url, "//", "//hush@", 1))...).Ends(1, "//xxxxx@", "--to-creds")
 	s.feed(append(flags, "--to-user", "feed", "--to-password", "hush")...).Says("caught up").Kill()
 	s.add("a A 2")
-	saved := s.file("context", fmt.Sprintf(`{"url":%q,"user":"test","password":"test","ca":%q,"cert":%q,"key":%q,"jetstream_domain":"far"}`, s.url, ca.File, cert, key))
+	saved := s.file("context",
+		fmt.Sprintf(`{"url":%q,"user":"test","password":"test","ca":%q,"cert":%q,"key":%q,"jetstream_domain":"far"}`,
+			s.url, ca.File, cert, key))
 	s.quorate("feed", s.name, "--to-context", saved, "--stream", s.name)
 	s.holdsAll()
 }
 
 func feedGuards(s *feedShop) {
 	s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{Name: "WIDE", Subjects: []string{"TAKEN.>"}}))
-	s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{Name: "FED", Metadata: map[string]string{"quorate.store": "bank"}}))
+	s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{
+		Name: "FED", Metadata: map[string]string{"quorate.store": "bank"},
+	}))
 	s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{Name: "USED"}))
 	s.ok(s.js.Publish(s.Context(), "USED", nil))
 	s.feed("--stream", "WIDE").Ends(1, "other subjects")

@@ -34,7 +34,9 @@ func (s *feedShop) useAcrossALeaf() *e2e.Hub {
 	h, leaf, port := newJetStream(s.T), newJetStream(s.T), testcluster.FreePorts(s.T, 1)[0]
 	h.Opts.JetStreamDomain, h.Opts.LeafNode = "far", server.LeafNodeOpts{Host: "127.0.0.1", Port: port}
 	leaf.Opts.JetStream, h.Opts.MaxPayload, leaf.Opts.MaxPayload = false, 64<<10, 64<<10
-	leaf.Opts.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats-leaf", Host: fmt.Sprint("127.0.0.1:", port)}}}}
+	leaf.Opts.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{{
+		Scheme: "nats-leaf", Host: fmt.Sprint("127.0.0.1:", port),
+	}}}}
 	s.use(h.Start().URL())
 	return leaf
 }
@@ -68,7 +70,8 @@ func feedErasesAcrossALeaf(s *feedShop) {
 	s.must(s.js.Conn().Flush())
 	s.erase("a")
 	s.follower(s.name, api.FollowerDone, 0)
-	if state := s.stream().CachedInfo().State; state.Msgs != 1000 || state.FirstSeq != 2 || purges.Load() != 1 || lists.Load() > 0 {
+	if state := s.stream().CachedInfo().State; state.Msgs != 1000 || state.FirstSeq != 2 ||
+		purges.Load() != 1 || lists.Load() > 0 {
 		s.Errorf("%d purges and %d lists have left %+v", purges.Load(), lists.Load(), state)
 	}
 
@@ -113,7 +116,9 @@ func (s *feedShop) reaches(sequence uint64) {
 // feedErasesRenamedSubjects: a subject is purged if it has no other stream's messages.
 func feedErasesRenamedSubjects(s *feedShop) {
 	transform := &jetstream.SubjectTransformConfig{Source: s.name + ".*.*", Destination: s.name + ".by.{{wildcard(1)}}"}
-	s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{Name: s.name, Subjects: []string{s.name + ".>"}, SubjectTransform: transform}))
+	s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{
+		Name: s.name, Subjects: []string{s.name + ".>"}, SubjectTransform: transform,
+	}))
 	s.add("x.a A 1", "y.a A 2", "y.b A 3", "x.a A 4", "z A 5")
 	run := s.feed().Says("caught up")
 	s.erase("x.a")

@@ -36,7 +36,8 @@ func TestFeedsThroughKillsAtLength(t *testing.T) {
 	for i, port := range ports {
 		h := newJetStream(t)
 		h.Opts.Cluster = server.ClusterOpts{Name: "js", Host: "127.0.0.1", Port: port}
-		h.Opts.Routes = server.RoutesFromStr(fmt.Sprintf("nats://127.0.0.1:%d,nats://127.0.0.1:%d", ports[(i+1)%3], ports[(i+2)%3]))
+		h.Opts.Routes = server.RoutesFromStr(fmt.Sprintf("nats://127.0.0.1:%d,nats://127.0.0.1:%d",
+			ports[(i+1)%3], ports[(i+2)%3]))
 		hubs = append(hubs, h.Start())
 	}
 	feedThroughKills(t, 15, hubs...)
@@ -55,7 +56,8 @@ func feedThroughKills(t *testing.T, rounds int, hubs ...*e2e.Hub) {
 	}
 	for range rounds {
 		stop := k.repeat(5*time.Millisecond, func(i int) error {
-			_, err := k.store.AppendSeveral(t.Context(), []api.NewEvent{{Stream: fmt.Sprint("order-", i%50), Type: "A", Data: fmt.Append(nil, i)}})
+			_, err := k.store.AppendSeveral(t.Context(),
+				[]api.NewEvent{{Stream: fmt.Sprint("order-", i%50), Type: "A", Data: fmt.Append(nil, i)}})
 			return err
 		})
 		for _, i := range rand.Perm(18) {
@@ -100,7 +102,8 @@ func (k *feedKills) start(i int) {
 	if i < 2 {
 		k.workers[i] = k.feed("--replicas", fmt.Sprint(len(k.hubs)))
 	} else {
-		k.workers[i] = k.webhooks(k.receiver.URL, "--type", "A", "--request-timeout", "500ms", "--max-backoff", "10ms", "--max-attempts", "-1")
+		k.workers[i] = k.webhooks(k.receiver.URL, "--type", "A", "--request-timeout", "500ms",
+			"--max-backoff", "10ms", "--max-attempts", "-1")
 	}
 }
 
@@ -116,7 +119,9 @@ func (k *feedKills) strike(i int) {
 		for _, w := range k.workers[:2] {
 			w.Says("connected") // at its start, a feed does not wait for a server
 		}
-		h := k.hubs[max(0, slices.IndexFunc(k.hubs, func(h *e2e.Hub) bool { return h.Srv.JetStreamIsStreamLeader("$G", k.name) }))]
+		h := k.hubs[max(0, slices.IndexFunc(k.hubs, func(h *e2e.Hub) bool {
+			return h.Srv.JetStreamIsStreamLeader("$G", k.name)
+		}))]
 		h.Stop()
 		h.Start()
 	default:

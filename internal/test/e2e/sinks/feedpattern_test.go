@@ -26,9 +26,12 @@ func TestFeedsOfAPattern(t *testing.T) {
 			name string
 			test func(*feedShop)
 		}{
-			{"hooks", patternWebhooks}, {"trouble", patternWebhooksInTrouble}, {"away", patternWebhooksWait}, {"leave", patternWebhooksOfErasures},
-			{"one", webhookOfAnErasedStore}, {"js", patternToJetStream}, {"purge", patternPurges}, {"limits", patternAtLimits},
-			{"leaf", patternPurgesAcrossALeaf}, {"guards", patternGuards}, {"read", patternRead}, {"names", patternNames},
+			{"hooks", patternWebhooks}, {"trouble", patternWebhooksInTrouble}, {"away", patternWebhooksWait},
+			{"leave", patternWebhooksOfErasures},
+			{"one", webhookOfAnErasedStore}, {"js", patternToJetStream},
+			{"purge", patternPurges}, {"limits", patternAtLimits},
+			{"leaf", patternPurgesAcrossALeaf}, {"guards", patternGuards},
+			{"read", patternRead}, {"names", patternNames},
 			{"stop", patternStopsInABatch},
 		} {
 			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.URL())) })
@@ -126,7 +129,9 @@ func patternWebhooks(s *feedShop) {
 	a, b := s.tenant("a"), s.tenant("b")
 	same := api.NewEvent{Stream: "x", Type: "A", ID: "same", Data: []byte("1"), Time: new(time.Unix(1e9, 0))}
 	for _, t := range []*feedShop{a, b} {
-		s.ok(t.store.AppendSeveral(s.Context(), []api.NewEvent{same, {Stream: "x", Type: "A", Data: []byte("0"), Time: new(time.Unix(1e8, 0))}}))
+		s.ok(t.store.AppendSeveral(s.Context(), []api.NewEvent{
+			same, {Stream: "x", Type: "A", Data: []byte("0"), Time: new(time.Unix(1e8, 0))},
+		}))
 	}
 	a.add("x A 2", "x B 0", "x A 3")
 	flags := []string{"--ordered", "--type", "A", "--backoff", "10ms", "--from-time", "2000-01-01T00:00:00Z"}
@@ -168,7 +173,8 @@ func patternWebhooksInTrouble(s *feedShop) {
 	slow := s.tenant("slow", slices.Repeat([]string{"x Slow 1"}, 50)...)
 	busy, gone := s.tenant("busy", "x Busy 1", "x Busy 2"), s.tenant("gone", "x Gone 1")
 	port := fmt.Sprint(testcluster.FreePorts(s.T, 1)[0])
-	run := s.all().webhooks(r.URL, "--concurrency", "4", "--request-timeout", "1h", "--backoff", "10ms", "--max-attempts", "2", "--http", port)
+	run := s.all().webhooks(r.URL, "--concurrency", "4", "--request-timeout", "1h", "--backoff", "10ms",
+		"--max-attempts", "2", "--http", port)
 	run.Says("stuck="+busy.name, "stuck="+gone.name, "replay "+gone.name+" webhook")
 	s.tenant("well", "x A 1", "x A 2", "x A 3").sent(r, "1 2 3")
 	gone.settled(1, 0)
@@ -239,7 +245,8 @@ func patternWebhooksOfErasures(s *feedShop) {
 
 	// The feed of one store sends the same request.
 	a.webhooks(r.URL, "--erasures", "--name", "alone").Ends(1, "store_not_found")
-	if got := r.from(a.name); len(got) != 5 || got[4].body != got[3].body || got[4].Header.Get("webhook-id") != got[3].Header.Get("webhook-id") {
+	if got := r.from(a.name); len(got) != 5 || got[4].body != got[3].body ||
+		got[4].Header.Get("webhook-id") != got[3].Header.Get("webhook-id") {
 		s.Errorf("got %+v", got)
 	}
 }
@@ -307,7 +314,8 @@ func (s *feedShop) published(tenant *feedShop, want ...string) (messages []*jets
 			} else if err != nil {
 				return err
 			}
-			next, messages, got = m.Sequence+1, append(messages, m), append(got, strings.TrimPrefix(m.Subject, prefix)+" "+string(m.Data))
+			next, messages, got = m.Sequence+1, append(messages, m),
+				append(got, strings.TrimPrefix(m.Subject, prefix)+" "+string(m.Data))
 		}
 		if !slices.Equal(got, want) {
 			return fmt.Errorf("got %.9q, want %.9q", got, want)
@@ -345,7 +353,8 @@ func patternToJetStream(s *feedShop) {
 	s.quorate("restore", b.name, backup).Ends(0)
 	got := s.published(b, "x 1", "x 3", "x 1", "x 3")
 	for i, id := range []string{"/1/1", "/1/2", "/2/1", "/2/2"} {
-		if h := got[i].Header; h.Get("Nats-Msg-Id") != b.name+id || h.Get("Quorate-Store") != b.name || h.Get("ce-type") != "A" {
+		if h := got[i].Header; h.Get("Nats-Msg-Id") != b.name+id || h.Get("Quorate-Store") != b.name ||
+			h.Get("ce-type") != "A" {
 			s.Errorf("message %d has %v", i, h)
 		}
 	}
@@ -376,7 +385,8 @@ func patternStopsInABatch(s *feedShop) {
 }
 
 func patternPurges(s *feedShop) {
-	a, b, c, d := s.tenant("a", "x A 1", "x.y A 2"), s.tenant("b", "x A 3"), s.tenant("c", "x A 4"), s.tenant("d", "x A 5", "y A 6")
+	a, b, c, d := s.tenant("a", "x A 1", "x.y A 2"), s.tenant("b", "x A 3"), s.tenant("c", "x A 4"),
+		s.tenant("d", "x A 5", "y A 6")
 	run := s.feedAll().Says("caught up")
 	a.erase("x")
 	s.published(a, "x.y 2")
@@ -478,9 +488,11 @@ func patternRead(s *feedShop) {
 	s.ok(b.store.AppendSeveral(s.Context(), old))
 	b.add("x A 4")
 	for flags, want := range map[string]string{
-		"--type A": "a1 a3 b4", "x": "a1 a3 b4", "--since 1h": "a1 a2 a3 b4", "--contains b-RARE": "a2", "--stream-prefix xy": "a2", "xy --type A": "",
+		"--type A": "a1 a3 b4", "x": "a1 a3 b4", "--since 1h": "a1 a2 a3 b4", "--contains b-RARE": "a2",
+		"--stream-prefix xy": "a2", "xy --type A": "",
 	} {
-		out, problem, code := s.c.Run(s.T, "", append([]string{"read", s.all().name, "--json"}, strings.Fields(flags)...)...)
+		out, problem, code := s.c.Run(s.T, "",
+			append([]string{"read", s.all().name, "--json"}, strings.Fields(flags)...)...)
 		var got []string
 		for line := range strings.Lines(out) {
 			var e struct {
@@ -495,11 +507,14 @@ func patternRead(s *feedShop) {
 			s.Errorf("%s: got %v, %d, %s; want %s", flags, got, code, problem, want)
 		}
 	}
-	if out, _, code := s.c.Run(s.T, "", "read", s.all().name, "--limit", "5"); strings.Count(out, "\n") != 5 || code != 0 {
+	if out, _, code := s.c.Run(s.T, "", "read",
+		s.all().name, "--limit", "5"); strings.Count(out, "\n") != 5 || code != 0 {
 		s.Errorf("--limit 5: %d, %s", code, out)
 	}
 	s.quorate("read", "nobody-*").Ends(0, "no store that you may read matches")
-	for _, flags := range []string{"--from 1", "--backward", "--position 1", "--event-id a", "--incarnation 1", "--consistency local"} {
+	for _, flags := range []string{
+		"--from 1", "--backward", "--position 1", "--event-id a", "--incarnation 1", "--consistency local",
+	} {
 		s.quorate(append([]string{"read", s.all().name}, strings.Fields(flags)...)...).Ends(2, "one store")
 	}
 
@@ -527,10 +542,12 @@ func TestReadingAPatternNamesAStoreWithoutALeader(t *testing.T) {
 		cl := c.Client()
 		for i, name := range []string{"shop-well", "shop-lost"} {
 			s := &feedShop{viewShop: &viewShop{T: t, store: cl.Store(name)}}
-			s.ok(cl.CreateStore(t.Context(), name, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: api.NodeNames(c.Nodes[i].Name)}}))
+			s.ok(cl.CreateStore(t.Context(), name,
+				api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: api.NodeNames(c.Nodes[i].Name)}}))
 			s.add("x A 1")
 		}
 		c.Nodes[1].Kill()
-		c.StartCommand(t, nil, "read", "shop-*", "--server", c.Nodes[0].URL()).Ends(1, "shop-well         1  ", "store shop-lost cannot be read", "1 of 2 stores")
+		c.StartCommand(t, nil, "read", "shop-*", "--server", c.Nodes[0].URL()).Ends(1, "shop-well         1  ",
+			"store shop-lost cannot be read", "1 of 2 stores")
 	})
 }

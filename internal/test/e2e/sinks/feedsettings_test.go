@@ -13,7 +13,9 @@ import (
 
 // feedChecksSettings: they are checked at the start, and when they change.
 func feedChecksSettings(s *feedShop) {
-	config := jetstream.StreamConfig{Name: s.name, SubjectTransform: &jetstream.SubjectTransformConfig{Source: ">", Destination: "in.>"}}
+	config := jetstream.StreamConfig{
+		Name: s.name, SubjectTransform: &jetstream.SubjectTransformConfig{Source: ">", Destination: "in.>"},
+	}
 	s.ok(s.js.CreateStream(s.Context(), config))
 	s.add("a A 1")
 	s.feed().Ends(1, "not known to keep each event exactly once", "subject_transform")
@@ -36,7 +38,9 @@ func feedChecksSettings(s *feedShop) {
 // feedBesideAMirror: the mirror would answer some direct gets, without the feed's header.
 func feedBesideAMirror(s *feedShop) {
 	s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{Name: s.name, AllowDirect: true}))
-	s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{Name: "COPY", Mirror: &jetstream.StreamSource{Name: s.name}, MirrorDirect: true}))
+	s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{
+		Name: "COPY", Mirror: &jetstream.StreamSource{Name: s.name}, MirrorDirect: true,
+	}))
 	direct, err := s.js.Conn().SubscribeSync("$JS.API.DIRECT.GET." + s.name)
 	s.must(err)
 	for i := range 3 {
@@ -51,10 +55,15 @@ func feedBesideAMirror(s *feedShop) {
 
 // feedOfOddEvents: what a store accepts is fed and can be erased, or the feed names it.
 func feedOfOddEvents(s *feedShop) {
-	names := []string{strings.Repeat("<", api.MaxStreamName), strings.Repeat("a.", 255) + "a", "\u00a0a\u2003", `"\%$`, "{{wildcard(1)}}", "\ufffd", s.name}
+	names := []string{
+		strings.Repeat("<", api.MaxStreamName), strings.Repeat("a.", 255) + "a", "\u00a0a\u2003",
+		`"\%$`, "{{wildcard(1)}}", "\ufffd", s.name,
+	}
 	for _, name := range names {
 		s.ok(s.store.AppendSeveral(s.Context(), []api.NewEvent{{
-			Stream: name, Type: "Nats-Rollup: all", ID: "Nats-Expected-Last-Sequence: 0" + fmt.Sprintf("%d%.1s", len(name), name), Data: json.RawMessage(`"\u0000"`),
+			Stream: name, Type: "Nats-Rollup: all",
+			ID:       "Nats-Expected-Last-Sequence: 0" + fmt.Sprintf("%d%.1s", len(name), name),
+			Data:     json.RawMessage(`"\u0000"`),
 			Metadata: json.RawMessage(`{"Nats-TTL":"1s","ce-":"x","ce-subject":"other","ce-a":"Nats-Msg-Id: 1","ce-b":"\u001b\ud800","traceparent":"00-1-2-01"}`),
 		}}))
 	}
@@ -66,6 +75,8 @@ func feedOfOddEvents(s *feedShop) {
 		s.erase(name)
 	}
 	s.holds()
-	s.ok(s.store.AppendSeveral(s.Context(), []api.NewEvent{{Stream: "big", Type: "A", Metadata: fmt.Appendf(nil, `{"ce-note":"%070000d"}`, 0)}}))
+	s.ok(s.store.AppendSeveral(s.Context(), []api.NewEvent{{
+		Stream: "big", Type: "A", Metadata: fmt.Appendf(nil, `{"ce-note":"%070000d"}`, 0),
+	}}))
 	run.Ends(1, "position 8", "header size")
 }

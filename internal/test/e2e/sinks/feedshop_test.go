@@ -37,12 +37,14 @@ func newFeedShop(t *testing.T, c *testcluster.Cluster, name string) *feedShop {
 func newJetStream(t *testing.T) *e2e.Hub {
 	port := testcluster.FreePorts(t, 1)[0]
 	return &e2e.Hub{T: t, Opts: &server.Options{
-		ServerName: fmt.Sprint("js", port), Host: "127.0.0.1", Port: port, NoSigs: true, NoLog: true, JetStream: true, StoreDir: t.TempDir(),
+		ServerName: fmt.Sprint("js", port), Host: "127.0.0.1", Port: port, NoSigs: true,
+		NoLog: true, JetStream: true, StoreDir: t.TempDir(),
 	}}
 }
 
 func (s *feedShop) use(url string, options ...nats.Option) *feedShop {
-	nc, err := nats.Connect(url, append(options, nats.Timeout(testcluster.Patience), nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond))...)
+	nc, err := nats.Connect(url, append(options, nats.Timeout(testcluster.Patience), nats.MaxReconnects(-1),
+		nats.ReconnectWait(20*time.Millisecond))...)
 	s.must(err)
 	s.Cleanup(nc.Close)
 	s.url = url
@@ -96,7 +98,8 @@ func (s *feedShop) holds(want ...string) {
 			if err != nil {
 				return fmt.Errorf("%s: %w", line, err)
 			}
-			if got := fmt.Sprintf("%d %s %s", sequence, strings.TrimPrefix(m.Subject, s.name+"."), m.Data); got != line {
+			if got := fmt.Sprintf("%d %s %s",
+				sequence, strings.TrimPrefix(m.Subject, s.name+"."), m.Data); got != line {
 				return fmt.Errorf("got %.99s, want %.99s", got, line)
 			}
 		}
@@ -143,7 +146,8 @@ func (s *feedShop) newReceiver(answer func(http.ResponseWriter, webhook)) *webho
 			return
 		}
 		h := webhook{Request: req, body: string(body), at: time.Now()}
-		if err := verifier.Verify(body, req.Header); err != nil || json.Unmarshal(body, &h.Event) != nil || req.URL.Path != "/hush" {
+		if err := verifier.Verify(body, req.Header); err != nil || json.Unmarshal(body, &h.Event) != nil ||
+			req.URL.Path != "/hush" {
 			s.Errorf("%s %s: %v", req.URL, body, err)
 		}
 		r.mu.Lock()
@@ -166,7 +170,8 @@ func (r *webhookReceiver) of(position uint64) []webhook {
 // webhooks starts a feed that signs with two secrets, and must not show what is secret.
 func (s *feedShop) webhooks(url string, args ...string) *testcluster.Command {
 	secrets := "QUORATE_WEBHOOK_SECRET=whsec_" + strings.Repeat("next", 8) + " " + webhookSecret
-	p := s.c.StartCommand(s.T, []string{secrets}, append([]string{"feed", s.name, "--to", url + "/hush?hush", "--timeout", "1m"}, args...)...)
+	p := s.c.StartCommand(s.T, []string{secrets},
+		append([]string{"feed", s.name, "--to", url + "/hush?hush", "--timeout", "1m"}, args...)...)
 	s.Cleanup(func() {
 		if strings.Contains(p.Output(), "hush") {
 			s.Errorf("a secret is shown:\n%s", p.Output())

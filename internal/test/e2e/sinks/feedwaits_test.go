@@ -57,7 +57,8 @@ func feedsAwaitARestore(s *feedShop) {
 	record, err := s.cl.StoreRecord(s.Context(), s.name)
 	s.must(err)
 	s.ok(s.cl.DeleteStore(s.Context(), s.name, api.ConfigDeleteRequest{}))
-	s.ok(s.cl.CreateStore(s.Context(), s.name, api.ConfigPutRequest{SameAs: []api.SameAs{{Incarnation: record.Incarnation, Position: 1}}}))
+	s.ok(s.cl.CreateStore(s.Context(), s.name,
+		api.ConfigPutRequest{SameAs: []api.SameAs{{Incarnation: record.Incarnation, Position: 1}}}))
 	for _, f := range []*testcluster.Command{running, s.webhooks(r.URL, "--name", "new"), s.feed()} {
 		f.Says("restor")
 	}
@@ -76,7 +77,8 @@ func webhooksThatHang(s *feedShop) {
 		case h.Type == "Upgrade" && h.attempt == 1:
 			conn, _, _ := http.NewResponseController(w).Hijack()
 			defer conn.Close()
-			io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+			io.WriteString(conn,
+				"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
 			io.Copy(io.Discard, conn)
 		case h.Type == "Endless":
 			http.NewResponseController(w).Flush()
@@ -88,7 +90,8 @@ func webhooksThatHang(s *feedShop) {
 	r.Start()
 	port := fmt.Sprint(testcluster.FreePorts(s.T, 1)[0])
 	s.add("a Upgrade 1", "b Endless 2")
-	run := s.webhooks(r.URL, "--request-timeout", "1s", "--backoff", "10ms", "--erasures", "--http", port).Says("answers 101")
+	run := s.webhooks(r.URL, "--request-timeout", "1s", "--backoff", "10ms",
+		"--erasures", "--http", port).Says("answers 101")
 	s.settled(0, 0)
 	s.serves(port, "/readyz", 200, "following")
 	s.erase("a")

@@ -22,11 +22,15 @@ func webhookRequest(s *feedShop) {
 	s.must(err)
 	r.StartTLS()
 	s.ok(s.store.AppendSeveral(s.Context(), []api.NewEvent{
-		{Stream: "a", Type: "A", ID: "a.1", Data: []byte(`{"b":"<ä>"}`), Tags: []string{"t"}, Metadata: []byte(`{"m":1}`), Time: new(time.Unix(1e9, 0))},
+		{
+			Stream: "a", Type: "A", ID: "a.1", Data: []byte(`{"b":"<ä>"}`), Tags: []string{"t"},
+			Metadata: []byte(`{"m":1}`), Time: new(time.Unix(1e9, 0)),
+		},
 		{Stream: "a", Type: "B"},
 	}))
 	s.webhooks(r.URL, "--name", "wary").Says("unknown authority", "--to-tlsca").Kill()
-	s.webhooks(strings.Replace(r.URL, "//", "//shop:hush@", 1), "--type", "A", "--to-tlsca", ca.File, "--to-tlscert", cert, "--to-tlskey", key)
+	s.webhooks(strings.Replace(r.URL, "//", "//shop:hush@", 1), "--type", "A", "--to-tlsca", ca.File,
+		"--to-tlscert", cert, "--to-tlskey", key)
 	s.add("a A 3")
 	s.settled(0, 0)
 	want := `{"type":"A","timestamp":"2001-09-09T01:46:40.000000Z","data":{"b":"<ä>"},"store":"request","stream":"a","version":0,"position":1,"id":"a.1","tags":["t"],"metadata":{"m":1}}`
@@ -69,7 +73,8 @@ func webhookFailures(s *feedShop) {
 	s.settled(0, 1) // the cursor has passed the one that fails
 	s.add("a Gone 5")
 	run.Ends(1, "410 Gone", "keeps its place")
-	if info, err := s.store.Subscription("webhook").Info(s.Context()); err != nil || info.Cursor != 4 || info.Config.BackoffMS != 20 {
+	if info, err := s.store.Subscription("webhook").Info(s.Context()); err != nil || info.Cursor != 4 ||
+		info.Config.BackoffMS != 20 {
 		s.Errorf("%+v, %v", info, err)
 	}
 }

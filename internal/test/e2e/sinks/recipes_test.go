@@ -41,10 +41,12 @@ func TestRecipesForPostgres(t *testing.T) {
 			sh := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL(), "DATABASE_URL="+database.URL, "PGTZ=Asia/Kolkata")
 			sh.Paste("quorate store create shop")
 			for _, statements := range []string{sql.first, sql.later} {
-				sh.Paste(fmt.Sprintf("psql $DATABASE_URL -v ON_ERROR_STOP=1 -v stream=%s -v time=%s -v data='%s' <<'END'\n%s\nEND", stream, when, awkward, statements))
+				sh.Paste(fmt.Sprintf("psql $DATABASE_URL -v ON_ERROR_STOP=1 -v stream=%s -v time=%s -v "+
+					"data='%s' <<'END'\n%s\nEND", stream, when, awkward, statements))
 				sh.Paste(e2e.Recipe(t, "importing.md", name))
 			}
-			first := e2e.WantStored(t, c.Client().Store("shop"), stream+" placed "+awkward, stream+" paid [1,2]", stream+" shipped {}")[0]
+			first := e2e.WantStored(t, c.Client().Store("shop"), stream+" placed "+awkward,
+				stream+" paid [1,2]", stream+" shipped {}")[0]
 			if first.Time.UTC().Format(time.RFC3339Nano) != when || !strings.Contains(string(first.Metadata), "Shop") {
 				t.Errorf("the first event has the time %v and the metadata %s", first.Time, first.Metadata)
 			}
@@ -55,7 +57,9 @@ func TestRecipesForPostgres(t *testing.T) {
 // startOrdersStream runs a NATS server with the JetStream stream ORDERS.
 func startOrdersStream(t *testing.T) (url string, js nats.JetStreamContext) {
 	t.Helper()
-	s, err := natsserver.NewServer(&natsserver.Options{Host: "127.0.0.1", Port: -1, JetStream: true, StoreDir: t.TempDir(), NoSigs: true})
+	s, err := natsserver.NewServer(&natsserver.Options{
+		Host: "127.0.0.1", Port: -1, JetStream: true, StoreDir: t.TempDir(), NoSigs: true,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +92,11 @@ func TestRecipeForJetStream(t *testing.T) {
 	sh.Paste("quorate store create shop")
 	for _, messages := range [][]*nats.Msg{{
 		{Subject: "orders.1", Header: nats.Header{"Type": {"Placed"}, "Till": {"seven"}}, Data: []byte(awkward)},
-		{Subject: "orders.2", Header: nats.Header{"ce-type": {"Scanned"}, "Content-Type": {"image/png"}}, Data: []byte("\x89\x00")},
+		{
+			Subject: "orders.2",
+			Header:  nats.Header{"ce-type": {"Scanned"}, "Content-Type": {"image/png"}},
+			Data:    []byte("\x89\x00"),
+		},
 	}, {
 		{Subject: "orders.1"},
 	}} {
@@ -99,13 +107,15 @@ func TestRecipeForJetStream(t *testing.T) {
 		}
 		sh.Paste(e2e.Recipe(t, "importing.md", "jetstream"))
 	}
-	first := e2e.WantStored(t, c.Client().Store("shop"), "orders.1 Placed "+awkward, "orders.2 Scanned \x89\x00", "orders.1 Message ")[0]
+	first := e2e.WantStored(t, c.Client().Store("shop"), "orders.1 Placed "+awkward,
+		"orders.2 Scanned \x89\x00", "orders.1 Message ")[0]
 	stored, err := js.GetMsg("ORDERS", 41)
 	if err != nil {
 		t.Fatal(err)
 	}
 	metadata := string(first.Metadata)
-	if first.ID != "41" || !first.Time.Equal(stored.Time.Truncate(time.Microsecond)) || !strings.Contains(metadata, "seven") || !strings.Contains(metadata, "/jetstream/ORDERS") {
+	if first.ID != "41" || !first.Time.Equal(stored.Time.Truncate(time.Microsecond)) ||
+		!strings.Contains(metadata, "seven") || !strings.Contains(metadata, "/jetstream/ORDERS") {
 		t.Errorf("message 41 of %v is event %s of %v, with %s", stored.Time, first.ID, first.Time, metadata)
 	}
 }
@@ -116,10 +126,13 @@ func TestRecipeForCloudEvents(t *testing.T) {
 	sh, commands := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL()), e2e.Recipe(t, "importing.md", "cloudevents")
 	sh.Paste("for store in shop tills all; do quorate store create $store; done")
 	first := strings.Split(commands, "\n")[1] // the import knows an event that was appended
-	if reply, err := c.Connect().Request("es.shop.write.append.order-1", []byte(first), testcluster.Patience); err != nil || strings.Contains(string(reply.Data), `"error"`) {
+	if reply, err := c.Connect().Request("es.shop.write.append.order-1", []byte(first),
+		testcluster.Patience); err != nil || strings.Contains(string(reply.Data), `"error"`) {
 		t.Fatal(reply, err)
 	}
-	for _, command := range []string{"import shop", "import tills --stream-attribute source", "append all sales --ndjson"} {
+	for _, command := range []string{
+		"import shop", "import tills --stream-attribute source", "append all sales --ndjson",
+	} {
 		sh.Paste(strings.Replace(commands, "import shop", command, 1))
 	}
 	e2e.WantStored(t, c.Client().Store("shop"), "order-1 OrderPlaced 12", "order-2 OrderPlaced 30")
@@ -132,7 +145,8 @@ func TestRecipeForReactions(t *testing.T) {
 	e2e.Needs(t, "jq")
 	c := testcluster.Start(t, 1)
 	out := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL()).Paste(e2e.Recipe(t, "retries.md", "reaction"))
-	events := e2e.WantStored(t, c.Client().Store("billing"), `order-1 OrderPaid {"total":12}`, `invoices InvoiceIssued {"total":12}`)
+	events := e2e.WantStored(t, c.Client().Store("billing"), `order-1 OrderPaid {"total":12}`,
+		`invoices InvoiceIssued {"total":12}`)
 	if events[1].ID != "invoice/"+events[0].ID || !strings.Contains(out, "already") {
 		t.Errorf("%s has caused %s:\n%s", events[0].ID, events[1].ID, out)
 	}

@@ -36,7 +36,11 @@ delete from sums using event where sums.store = event.store;
 func TestTenantsThroughChaos(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 4, "--sleep-after", "2s")
-	k := &tenantChaos{viewShop: newViewShop(t, c, testcluster.StartPostgres(t), "billing"), done: map[string]int{}, consumed: map[string]bool{}}
+	k := &tenantChaos{
+		viewShop: newViewShop(t, c, testcluster.StartPostgres(t), "billing"),
+		done:     map[string]int{},
+		consumed: map[string]bool{},
+	}
 	length, stores, pace := time.Duration(0), 12, 20*time.Millisecond
 	if text := os.Getenv("QUORATE_TENANT_TIME"); text != "" {
 		var err error
@@ -53,7 +57,10 @@ func TestTenantsThroughChaos(t *testing.T) {
 	}
 	for round, began := 0, time.Now(); round == 0 || time.Since(began) < length; round++ {
 		stopWrites := e2e.Background(t, k.write)
-		strikes := []func(){k.killNode, k.killWorker, k.killWorker, k.killWorker, k.create, k.erase, k.reuse, k.restore, k.restoreOlder, k.move}
+		strikes := []func(){
+			k.killNode, k.killWorker, k.killWorker, k.killWorker, k.create,
+			k.erase, k.reuse, k.restore, k.restoreOlder, k.move,
+		}
 		if length > 0 {
 			strikes = slices.Repeat(strikes, 4)
 		}
@@ -140,7 +147,8 @@ func (k *tenantChaos) consume(ctx context.Context) {
 }
 
 func (k *tenantChaos) startWorker(i int) {
-	k.workers[i] = k.c.StartCommand(k.T, []string{"QUORATE_DATABASE=" + k.url}, "view", "run", "tenant-*", k.file(fmt.Sprint("sums", i), tenantSums), "--name", "sums", "--timeout", "1m")
+	k.workers[i] = k.c.StartCommand(k.T, []string{"QUORATE_DATABASE=" + k.url}, "view", "run",
+		"tenant-*", k.file(fmt.Sprint("sums", i), tenantSums), "--name", "sums", "--timeout", "1m")
 }
 
 func (k *tenantChaos) killWorker() {
@@ -262,8 +270,10 @@ func (k *tenantChaos) restoreAfter(meanwhile func(store string)) {
 	meanwhile(store)
 	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
 	k.must(err)
-	k.insist("restore "+store, func(ctx context.Context) error { // a writer's last append may get into the new store first
-		if _, err := k.cl.DeleteStore(ctx, store, api.ConfigDeleteRequest{}); err != nil && !errors.Is(err, api.ErrConfigNotFound) {
+	// a writer's last append may get into the new store first
+	k.insist("restore "+store, func(ctx context.Context) error {
+		if _, err := k.cl.DeleteStore(ctx, store, api.ConfigDeleteRequest{}); err != nil &&
+			!errors.Is(err, api.ErrConfigNotFound) {
 			return err
 		}
 		return k.cl.Restore(ctx, store, backup, client.RestoreOptions{})
@@ -297,7 +307,8 @@ func (k *tenantChaos) check() (summary string) {
 		}
 		for _, store := range slices.Concat(slices.Collect(maps.Keys(got)), k.stores) {
 			if got[store] != want[store] && err == nil {
-				err = fmt.Errorf("%s has %q, want %q; the workers say:\n%s\n%s", store, got[store], want[store], k.workers[0].Output(), k.workers[1].Output())
+				err = fmt.Errorf("%s has %q, want %q; the workers say:\n%s\n%s",
+					store, got[store], want[store], k.workers[0].Output(), k.workers[1].Output())
 			}
 		}
 		return err

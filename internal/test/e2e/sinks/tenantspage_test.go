@@ -17,7 +17,8 @@ import (
 func TestTheTenantsPage(t *testing.T) {
 	const page, build = "tenants.md", "go build -o tenants ./examples/tenants\n"
 	program := filepath.Join(t.TempDir(), "tenants")
-	if out, err := testcluster.GoBuild("-o", program, "github.com/quorate/quorate/examples/tenants").CombinedOutput(); err != nil {
+	if out, err := testcluster.GoBuild("-o", program, "github.com/quorate/quorate/examples/tenants").
+		CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	t.Parallel()
@@ -78,6 +79,7 @@ func TestTheTenantsPage(t *testing.T) {
 	sh.PasteSaying("! quorate append tenant-bolt s T", "store tenant-bolt was erased")
 	sh.PasteSaying("! quorate --creds signup.creds store erase payroll", "--role provisioner")
 	sh.PasteSaying("quorate restore tenant-bolt bolt.backup", "has brought back the events of store tenant-bolt")
-	sh.PasteSaying("quorate subscription create tenant-acme old; quorate subscription create payroll old; quorate subscription delete 'tenant-*' old", "deleted in 1 store")
+	sh.PasteSaying("quorate subscription create tenant-acme old; quorate subscription create payroll old; "+
+		"quorate subscription delete 'tenant-*' old", "deleted in 1 store")
 	sh.Paste("quorate subscription info payroll old; ! quorate subscription info tenant-acme old")
 }

@@ -25,7 +25,8 @@ func TestViews(t *testing.T) {
 		{"manual", viewOfTheManual}, {"forms", viewForms}, {"refused", viewRefusedEvents}, {"rebuild", viewRebuild},
 		{"busy", viewRebuildUnderBusyReaders},
 		{"erased", viewOfErasures},
-		{"resume", viewRebuildGoesOn}, {"guards", viewGuards}, {"restored", viewOfAnotherStore}, {"away", viewDatabaseAway},
+		{"resume", viewRebuildGoesOn}, {"guards", viewGuards},
+		{"restored", viewOfAnotherStore}, {"away", viewDatabaseAway},
 	} {
 		t.Run(row.name, func(t *testing.T) { row.test(newViewShop(t, c, pg, row.name)) })
 	}
@@ -51,7 +52,8 @@ func viewOfTheManual(s *viewShop) {
 	}
 	s.add("o1 OrderPaid {}")
 	s.view("status", "--json").Ends(0, `"position":4,"lag":1`)
-	if _, err := s.try("select quorate.wait_for('manual', 'orders', 5, '10ms')"); err == nil || !strings.Contains(err.Error(), "is at position 4") {
+	if _, err := s.try("select quorate.wait_for('manual', 'orders', 5, '10ms')"); err == nil ||
+		!strings.Contains(err.Error(), "is at position 4") {
 		s.Errorf("waiting for a view that does not run: %v", err)
 	}
 	s.view("run", file, "--name", "copy").Ends(1, `"orders" already exists`, "--schema")
@@ -64,7 +66,10 @@ func viewOfTheManual(s *viewShop) {
 func viewForms(s *viewShop) {
 	happened := time.Date(2020, 1, 2, 3, 4, 5, 6000, time.UTC)
 	_, err := s.store.Append(s.Context(), "it's", []api.NewEvent{
-		{ID: "a'); --", Type: "A", Data: json.RawMessage(`{"t":"ü\u0001$1"}`), Metadata: json.RawMessage(`{"m":1}`), Tags: []string{"x y", "z"}, Time: &happened},
+		{
+			ID: "a'); --", Type: "A", Data: json.RawMessage(`{"t":"ü\u0001$1"}`), Metadata: json.RawMessage(`{"m":1}`),
+			Tags: []string{"x y", "z"}, Time: &happened,
+		},
 		{ID: "b", Type: "B", DataBase64: []byte{0, 1, 255}},
 	}, client.Any)
 	s.must(err)
@@ -104,17 +109,22 @@ refresh materialized view total;`)
 			s.view("rebuild", file).Ends(0)
 		}
 		s.has("select * from all_said, total", "with2 function2 call2 trigger2 temp2|5")
-		s.has("select store, position, stream, version, id, type, time = taken, tags, metadata, data, bytes from seen order by 2",
+		s.has("select store, position, stream, version, id, type, time = taken, tags, metadata, "+
+			"data, bytes from seen order by 2",
 			`forms|1|it's|0|a'); --|A|f|{"x y",z}|{"m": 1}|{"t": "ü\u0001$1"}|, forms|2|it's|1|b|B|t|{}|||\x0001ff`)
 		s.has("select min(time) from seen", "2020-01-02 03:04:05.000006+00")
 	}
 }
 
 func viewRefusedEvents(s *viewShop) {
-	sql := "create table numbers (n int unique deferrable initially deferred);\n" + countsSQL + "insert into numbers select (data #>> '{}')::int from event;"
+	sql := "create table numbers (n int unique deferrable initially deferred);\n" +
+		countsSQL + "insert into numbers select (data #>> '{}')::int from event;"
 	file := s.file("counts", sql)
 	s.add("a A 1", "a A 2", `b A "three"`, "a A 4", "a A 4", `a A "\u0000"`, "a A 7")
-	words := []string{"position 3 (A, stream b, version 0)", "counts.sql:5:", `invalid input syntax for type integer: "three"`, "statement: insert into numbers", "--on-error park"}
+	words := []string{
+		"position 3 (A, stream b, version 0)", "counts.sql:5:", `invalid input syntax for type integer: "three"`,
+		"statement: insert into numbers", "--on-error park",
+	}
 	s.view("run", file).Ends(1, words...)
 	s.view("status").Ends(0, words...).Says("failed")
 	s.has(countedSQL, "2|2")
@@ -133,26 +143,30 @@ func viewRefusedEvents(s *viewShop) {
 	s.view("rebuild", s.file("counts", countsSQL)).Ends(0)
 	s.has(countedSQL, "8|8")
 	s.listed("counts", 8, 0)
-	s.has("select count(*), to_regclass('numbers'), (select count(*) from pg_namespace where nspname ~ 'build') from quorate.parked", "0||0")
+	s.has("select count(*), to_regclass('numbers'), "+
+		"(select count(*) from pg_namespace where nspname ~ 'build') from quorate.parked", "0||0")
 }
 
 // viewRebuild changes a view under writes, and under a reader that has its rights by a grant.
 func viewRebuild(s *viewShop) {
 	run := s.view("run", s.file("counts", countsSQL)).Says("caught up")
-	s.sql("create user reader; grant select on counts, quorate.views to reader; grant usage on schema quorate to reader")
+	s.sql("create user reader; grant select on counts, quorate.views to reader; " +
+		"grant usage on schema quorate to reader")
 	asReader := *s
 	asReader.url = s.pg.URLOf("reader", s.name)
 	reader, last := asReader.connect("select"), 0
 	stopWrites := s.writeOrders(10 * time.Millisecond)
 	stopReads := s.repeat(2*time.Millisecond, func(int) error {
 		var counted, position int
-		if err := reader.QueryRow(s.Context(), countedSQL).Scan(&counted, &position); err != nil || counted != position || position < last {
+		if err := reader.QueryRow(s.Context(), countedSQL).Scan(&counted, &position); err != nil ||
+			counted != position || position < last {
 			return fmt.Errorf("a reader sees %d events at position %d, after %d: %v", counted, position, last, err)
 		}
 		last = position
 		return nil
 	})
-	file := s.file("counts", "create table streams (name text primary key);\n"+countsSQL+"-- on OrderPlaced\ninsert into streams select stream from event;")
+	file := s.file("counts", "create table streams (name text primary key);\n"+
+		countsSQL+"-- on OrderPlaced\ninsert into streams select stream from event;")
 	s.view("run", file).Ends(1, "counts.sql has changed", "quorate view rebuild")
 
 	long := s.connect("begin; table counts")
@@ -200,7 +214,8 @@ func viewRebuildGoesOn(s *viewShop) {
 // viewGuards: what is refused leaves the tables as they are.
 func viewGuards(s *viewShop) {
 	s.add("a A 1")
-	s.view("run", s.file("counts", countsSQL+"select\n  nope from event")).Ends(1, "counts.sql:5:", `column "nope" does not exist`)
+	s.view("run", s.file("counts", countsSQL+"select\n  nope from event")).Ends(1, "counts.sql:5:",
+		`column "nope" does not exist`)
 	s.c.StartCommand(s.T, nil, "subscription", "create", s.name, "counts").Ends(0)
 	s.view("run", s.file("counts", countsSQL)).Says("caught up", "give the view another name")
 	s.sql("create table audit (n int)")
@@ -217,11 +232,13 @@ func viewGuards(s *viewShop) {
 	file := s.file("counts", countsSQL)
 	s.view("rebuild", file, "--database", s.pg.URLOf("postgres", s.name)).Ends(1, "belong to user guards")
 	s.sql("create materialized view report as table counts; create user guest")
-	s.view("rebuild", s.file("counts", "create table more ();\n"+countsSQL)).Ends(1, "not in its file: materialized view report")
+	s.view("rebuild", s.file("counts", "create table more ();\n"+countsSQL)).
+		Ends(1, "not in its file: materialized view report")
 	file = s.file("counts", countsSQL)
 	s.has("select n, (select count(n) from audit) from report", "1|0")
 
-	s.view("run", file, "--database", s.pg.URLOf("guest", "postgres")).Ends(1, "permission denied", "user guest lacks a right")
+	s.view("run", file, "--database", s.pg.URLOf("guest", "postgres")).Ends(1, "permission denied",
+		"user guest lacks a right")
 	s.view("run", file, "--database", s.pg.URLOf("stranger", s.name)).Ends(1, "does not let user stranger in")
 	s.view("run", file, "--database", s.pg.URLOf("guest", "other")).Ends(1, `database "other" does not exist`)
 	s.view("run", s.file("my view", countsSQL)).Ends(2, "--name")

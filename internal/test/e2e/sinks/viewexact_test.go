@@ -49,8 +49,9 @@ const leftOversSQL = `select count(*) + (select count(*) from quorate.views wher
 func TestViewsAreExact(t *testing.T) {
 	t.Parallel()
 	viewTests(t, map[string]func(*viewShop){
-		"inexact": viewRefusesTheInexact, "allowed": viewAllowsTheExact, "created": viewOwnsWhatEventsCreate, "older": viewOfAnOlderFile,
-		"oddities": viewOfOddValues, "parking": viewParksByCause, "stopped": viewErasesWhileStopped,
+		"inexact": viewRefusesTheInexact, "allowed": viewAllowsTheExact,
+		"created": viewOwnsWhatEventsCreate, "older": viewOfAnOlderFile, "oddities": viewOfOddValues,
+		"parking": viewParksByCause, "stopped": viewErasesWhileStopped,
 		"hidden": viewOwesWhatAPolicyHides, "outdated": viewErasesWhileOutdated,
 	})
 }
@@ -61,7 +62,8 @@ func viewRefusesTheInexact(s *viewShop) {
 	s.view("rebuild", s.file("counts", countsSQL)).Ends(0)
 	s.sql(`create function gross() returns int return 2; create type size as enum ('s'); create table others (n int); create sequence numbers;
 		create function nothing() returns trigger language plpgsql as 'begin return new; end'`)
-	s.asAdmin("create foreign data wrapper w; create server far foreign data wrapper w; grant usage on foreign server far to inexact")
+	s.asAdmin("create foreign data wrapper w; create server far foreign data wrapper w; " +
+		"grant usage on foreign server far to inexact")
 	const catalog = `select md5(string_agg(row, '' order by row)) from (
 		select oid || relname from pg_class union all select p::text from pg_proc p where oid > 16383 union all select e::text from pg_enum e
 		union all select tgname::text from pg_trigger union all select polname::text from pg_policy union all select conname::text from pg_constraint
@@ -76,7 +78,10 @@ func viewRefusesTheInexact(s *viewShop) {
 		{setup: "create or replace function public.gross() returns int return 100", words: "function public.gross()"},
 		{setup: "create type public.more as (n int)", words: "type public.more"},
 		{setup: "alter type size add value 'm'", words: "type public.size"},
-		{setup: "create trigger t before insert on others execute function nothing()", words: "trigger t on public.others"},
+		{
+			setup: "create trigger t before insert on others execute function nothing()",
+			words: "trigger t on public.others",
+		},
 		{setup: "create policy p on others using (true)", words: "public.others"},
 		{setup: "do 'begin drop table public.counts; end'", words: "an object that it drops"},
 		{setup: "do 'begin drop function gross; end'", words: "an object that it drops"},
@@ -94,7 +99,10 @@ func viewRefusesTheInexact(s *viewShop) {
 		{handler: "do 'begin set app.tenant = 1; end'", words: "session"},
 		{handler: "insert into counts select count(*) from public.counts", words: "reads public.counts"},
 		{handler: "select pg_advisory_lock(1)", words: "pg_advisory_xact_lock"},
-		{handler: "do 'begin execute ''create table public.of_'' || (select stream from event) || ''()''; end'", words: "public.of_a"},
+		{
+			handler: "do 'begin execute ''create table public.of_'' || (select stream from event) || ''()''; end'",
+			words:   "public.of_a",
+		},
 		{handler: "create unlogged table if not exists u ()", words: "unlogged"},
 		{handler: "truncate others", words: "public.others"},
 	} {
@@ -102,7 +110,8 @@ func viewRefusesTheInexact(s *viewShop) {
 		if row.handler != "" {
 			line = "counts.sql:6:"
 		}
-		file := fmt.Sprintf("create table counts (n int); grant all on others to public;\nselect 1;\n%s\n;-- comment\n-- on A\n%s;\nselect 1", row.setup, row.handler)
+		file := fmt.Sprintf("create table counts (n int); grant all on others to public;\nselect 1;\n%s\n;-- comment\n"+
+			"-- on A\n%s;\nselect 1", row.setup, row.handler)
 		s.view("rebuild", s.file("counts", file)).Ends(1, line, row.words)
 		if s.sql(catalog) != before {
 			s.Fatalf("%+v has changed the database", row)
@@ -117,7 +126,8 @@ func viewRefusesTheInexact(s *viewShop) {
 
 // viewAllowsTheExact: rows are the same whether events come together or one by one, and after a restart.
 func viewAllowsTheExact(s *viewShop) {
-	s.sql("create table countries (code text primary key); insert into countries values ('de'); create publication live")
+	s.sql("create table countries (code text primary key); insert into countries values ('de'); " +
+		"create publication live")
 	s.asAdmin(`create table ddl (tag text); create function ddl() returns event_trigger security definer language plpgsql as 'begin insert into public.ddl values (tg_tag); end';
 		create event trigger ddl on ddl_command_end when tag in ('CREATE TABLE') execute function ddl()`)
 	file := s.file("days", `
@@ -145,10 +155,12 @@ insert into scratch values (1);
 insert into days select current_setting('app.tenant'), time::date::text from event;
 select set_config('timezone', 'UTC', true);`)
 	add := func(stream string) {
-		_, err := s.store.Append(s.Context(), stream, []api.NewEvent{{Type: "A", Time: new(time.Date(2026, 3, 4, 20, 0, 0, 0, time.UTC))}}, client.Any)
+		_, err := s.store.Append(s.Context(), stream,
+			[]api.NewEvent{{Type: "A", Time: new(time.Date(2026, 3, 4, 20, 0, 0, 0, time.UTC))}}, client.Any)
 		s.must(err)
 	}
-	const rows = "select id, day, saw, scratch, has_table_privilege('viewer', 'days', 'select') from days join audit using (id) order by 1"
+	const rows = "select id, day, saw, scratch, " +
+		"has_table_privilege('viewer', 'days', 'select') from days join audit using (id) order by 1"
 	add("a")
 	add("b")
 	s.view("run", file).Says("caught up").Kill()
@@ -216,7 +228,8 @@ func viewOfAnOlderFile(s *viewShop) {
 	})
 	defer stop()
 	for range 2 {
-		s.view("run", file).Says("caught up", "next rebuild is refused", "looks like a heading", "function public.gross()", "counts.sql:2: table counts is unlogged", "writes others").Kill()
+		s.view("run", file).Says("caught up", "next rebuild is refused", "looks like a heading",
+			"function public.gross()", "counts.sql:2: table counts is unlogged", "writes others").Kill()
 	}
 	s.has("select counts.n, others.n from counts, others", "2|3")
 	s.view("rebuild", file).Ends(1, "counts.sql:1:")
@@ -226,7 +239,8 @@ func viewOfAnOlderFile(s *viewShop) {
 func viewOfOddValues(s *viewShop) {
 	var events []api.NewEvent
 	for _, odd := range []string{
-		`"tea\u0000"`, `{"\u0000":1}`, `"\\u0000"`, `"\ud83d"`, `"\ude00\ud83d\ude00"`, "1e131072", "1e131071", "1e-16384", "-1.5e-16382", "0e99999999999",
+		`"tea\u0000"`, `{"\u0000":1}`, `"\\u0000"`, `"\ud83d"`, `"\ude00\ud83d\ude00"`, "1e131072",
+		"1e131071", "1e-16384", "-1.5e-16382", "0e99999999999",
 		"0." + strings.Repeat("1", 20000), strings.Repeat(`{"a":`, 9996) + "1" + strings.Repeat("}", 9996),
 	} {
 		value := json.RawMessage(`{"n":1,"odd":` + odd + `}`)
@@ -235,8 +249,10 @@ func viewOfOddValues(s *viewShop) {
 	events[0].Time = new(time.Date(1, 2, 3, 0, 0, 0, 0, time.UTC))
 	_, err := s.store.Append(s.Context(), "a", events, client.Any)
 	s.must(err)
-	s.view("rebuild", s.file("seen", "create table seen as table event;\n-- on A\ninsert into seen table event")).Ends(0, "jsonb cannot hold")
-	s.has("select sum((data->'n')::int), count(*) filter (where data = metadata), min(time) from seen", "12|12|0001-02-03 00:00:00+00")
+	s.view("rebuild", s.file("seen", "create table seen as table event;\n-- on A\ninsert into seen table event")).
+		Ends(0, "jsonb cannot hold")
+	s.has("select sum((data->'n')::int), count(*) filter (where data = metadata), min(time) from seen",
+		"12|12|0001-02-03 00:00:00+00")
 	s.has("select position from seen where bytes is null order by 1", "3, 7, 9, 12")
 	s.has("select data->>'odd', convert_from(bytes, 'UTF8') from seen where position in (1, 5) order by position",
 		"tea\ufffd"+`|{"n":1,"odd":"tea\u0000"}, `+"\ufffd😀"+`|{"n":1,"odd":"\ude00\ud83d\ude00"}`)
@@ -249,10 +265,14 @@ alter table own enable row level security, force row level security; create poli
 create function x() returns text return (select data #>> '{}' from event);
 `
 	rows := [][2]string{
-		{"select to_tsquery('simple', x())", "green tea"}, {"select x()::tsvector", "'a"}, {"select x()::jsonpath", "$.("}, {"select x()::ltree", "a..b"},
-		{"select now() at time zone x()", "Mars"}, {"select date_trunc(x(), interval '1 day')", "week"}, {"select 'a' ~ x()", "("}, {"select x()::regrole", "nobody"},
-		{"insert into own values (x())", "you"}, {"insert into t select string_agg(md5(x() || i), '') from generate_series(1, 999) i", "long"},
-		{"do 'begin raise undefined_table; end'", ""}, {"select x()::xml", "<a"}, {"select x()::timestamptz", "294277-01-01"},
+		{"select to_tsquery('simple', x())", "green tea"}, {"select x()::tsvector", "'a"},
+		{"select x()::jsonpath", "$.("}, {"select x()::ltree", "a..b"},
+		{"select now() at time zone x()", "Mars"}, {"select date_trunc(x(), interval '1 day')", "week"},
+		{"select 'a' ~ x()", "("}, {"select x()::regrole", "nobody"},
+		{"insert into own values (x())", "you"},
+		{"insert into t select string_agg(md5(x() || i), '') from generate_series(1, 999) i", "long"},
+		{"do 'begin raise undefined_table; end'", ""}, {"select x()::xml", "<a"},
+		{"select x()::timestamptz", "294277-01-01"},
 	}
 	for i, row := range rows {
 		file += fmt.Sprintf("-- on T%d\n%s;\n", i, row[0])
@@ -261,10 +281,13 @@ create function x() returns text return (select data #>> '{}' from event);
 	s.view("rebuild", s.file("v", file), "--on-error", "park").Ends(0, fmt.Sprint(len(rows), " events are parked"))
 	s.add("a B 1")
 	for _, fault := range []string{
-		"perform from missing", "perform missing()", "truncate missing", "select 1", "insert into own values (1) on conflict (x) do nothing",
-		"perform from pg_authid", "execute ''selec 1''", "commit", "declare r record; begin select 1 as a into r; perform r.b; end",
+		"perform from missing", "perform missing()", "truncate missing", "select 1",
+		"insert into own values (1) on conflict (x) do nothing",
+		"perform from pg_authid", "execute ''selec 1''", "commit",
+		"declare r record; begin select 1 as a into r; perform r.b; end",
 	} {
-		s.view("rebuild", s.file("v", file+"-- on B\ndo 'begin "+fault+"; end'"), "--on-error", "park").Ends(1, "fix the cause")
+		s.view("rebuild", s.file("v", file+"-- on B\ndo 'begin "+fault+"; end'"),
+			"--on-error", "park").Ends(1, "fix the cause")
 	}
 }
 
@@ -286,7 +309,8 @@ func viewOwesWhatAPolicyHides(s *viewShop) {
 		}
 		return err
 	})
-	s.sql("alter table people enable row level security, force row level security; create policy r on people for select using (true)")
+	s.sql("alter table people enable row level security, force row level security; " +
+		"create policy r on people for select using (true)")
 	s.erase("a")
 	run.Says("forced row security")
 	s.gets("select erased_last from quorate.views", "1")

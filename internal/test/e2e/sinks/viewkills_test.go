@@ -21,7 +21,9 @@ import (
 // rebuilt, so a wrong row would stay. QUORATE_VIEW_TIME=1h makes it long, and gentle.
 func TestViewsThroughKills(t *testing.T) {
 	t.Parallel()
-	k := &viewKills{viewShop: newViewShop(t, testcluster.Start(t, 3), testcluster.StartPostgres(t), "shop"), done: map[string]int{}}
+	k := &viewKills{
+		viewShop: newViewShop(t, testcluster.Start(t, 3), testcluster.StartPostgres(t), "shop"), done: map[string]int{},
+	}
 	length, pace := time.Duration(0), 10*time.Millisecond
 	if text := os.Getenv("QUORATE_VIEW_TIME"); text != "" {
 		var err error
@@ -31,7 +33,8 @@ func TestViewsThroughKills(t *testing.T) {
 	}
 	// The pause has many kills hit an open transaction.
 	k.files = [2]string{k.file("orders", k.manualSQL()), k.file("counts", countsSQL+fmt.Sprintf(
-		"-- on OrderPlaced\nselect pg_sleep(%f) from event where time > clock_timestamp() - interval '0.1 s';", pace.Seconds()/2))}
+		"-- on OrderPlaced\nselect pg_sleep(%f) from event where time > clock_timestamp() - interval '0.1 s';",
+		pace.Seconds()/2))}
 	for i := range k.workers {
 		k.workers[i] = k.view("run", k.files[i%2], "--timeout", "1m")
 	}

@@ -23,7 +23,9 @@ func TestLagOfADeadView(t *testing.T) {
 		s.store = s.cl.Store("shop")
 		s.add("a A 1", "a A 2")
 		ctx, stop := context.WithCancel(t.Context())
-		v, ended := &client.View{Store: s.store, Name: "orders", Apply: applyNothing, Parked: func() uint64 { return 1 }}, make(chan error, 1)
+		v, ended := &client.View{
+			Store: s.store, Name: "orders", Apply: applyNothing, Parked: func() uint64 { return 1 },
+		}, make(chan error, 1)
 		go func() { ended <- v.Run(ctx) }()
 		s.listed("orders", 2, 1)
 		stop()
@@ -33,7 +35,10 @@ func TestLagOfADeadView(t *testing.T) {
 		s.add("a A 3", "a A 4", "a A 5")
 		testcluster.Eventually(t, "the new leader gives the lag out", func() error {
 			metrics := e2e.MetricsOf(t, c.Node(c.Leader(s.cl, "shop").Leader))
-			for _, want := range []string{`lag_events{store="shop",subscription="orders"} 3`, `parked_events{store="shop",subscription="orders"} 1`} {
+			for _, want := range []string{
+				`lag_events{store="shop",subscription="orders"} 3`,
+				`parked_events{store="shop",subscription="orders"} 1`,
+			} {
 				if !strings.Contains(metrics, "quorate_subscription_"+want) {
 					return errors.New("there is no " + want)
 				}

@@ -23,7 +23,8 @@ insert into sums select store, stream, data::int from event on conflict (store, 
 
 const (
 	onDropped = "-- on $dropped\ndelete from sums using event where sums.store = event.store;\n"
-	onErased  = "-- on $erased\ndelete from sums using event where sums.store = event.store and quorate.hash(sums.stream) = event.stream;\n"
+	onErased  = "-- on $erased\n" +
+		"delete from sums using event where sums.store = event.store and quorate.hash(sums.stream) = event.stream;\n"
 	// sumsByTenant gives rows such as "1|30, 2|5".
 	sumsByTenant = `select split_part(store, '-', 2), sum(n) from sums group by 1 order by 1`
 )
@@ -31,9 +32,11 @@ const (
 func TestViewsOfAPattern(t *testing.T) {
 	t.Parallel()
 	viewTests(t, map[string]func(*viewShop){
-		"follows": patternFollows, "stuck": patternStuck, "parks": patternParks, "dropped": patternDropped, "kept": patternWithoutDropped,
-		"erased": patternErased, "rebuilt": patternRebuilt, "refused": patternRebuildRefused, "elsewhere": patternOfAnotherCluster,
-		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped, "moved": viewOfAnotherCluster, "unparks": parkedOfErasedStores,
+		"follows": patternFollows, "stuck": patternStuck, "parks": patternParks,
+		"dropped": patternDropped, "kept": patternWithoutDropped, "erased": patternErased, "rebuilt": patternRebuilt,
+		"refused": patternRebuildRefused, "elsewhere": patternOfAnotherCluster,
+		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped,
+		"moved": viewOfAnotherCluster, "unparks": parkedOfErasedStores,
 	})
 }
 
@@ -106,8 +109,11 @@ func patternFollows(s *viewShop) {
 	s.tenant(1).add("a A 1")
 	s.tenant(3).add("a A 1", "a A 1")
 	all.view("status", "--json").Ends(0, `"state":"stopped"`, `"lag":3`, `"stores":3`)
-	for store, want := range map[string]string{"follows-3": "is at position 0", "follows": "has no view", "follows-*": "give its name"} {
-		if _, err := s.try("select quorate.wait_for('" + store + "', 'sums', 1, '10ms')"); err == nil || !strings.Contains(err.Error(), want) {
+	for store, want := range map[string]string{
+		"follows-3": "is at position 0", "follows": "has no view", "follows-*": "give its name",
+	} {
+		if _, err := s.try("select quorate.wait_for('" + store + "', 'sums', 1, '10ms')"); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			s.Errorf("waiting for %s: %v", store, err)
 		}
 	}
@@ -135,7 +141,8 @@ func patternStuck(s *viewShop) {
 	s.tenant(2).add("a A 10")
 	s.gets(sumsByTenant, "1|3, 2|15, 3|6")
 	s.gets("select store from quorate.stuck order by 1", "stuck-1, stuck-3")
-	all.view("status").Ends(0, "sums  running  3       2      3 ", "store stuck-1 is stuck since", "position 3", "division by zero", "--on-error park")
+	all.view("status").Ends(0, "sums  running  3       2      3 ", "store stuck-1 is stuck since", "position 3",
+		"division by zero", "--on-error park")
 	all.view("status", "--json").Ends(0, `"stuck_stores":[{"store":"stuck-1"`)
 	s.serves(port, "/readyz", 200, "division by zero")
 	s.serves(port, "/metrics", 200, `quorate_view_stuck{store="stuck-3",view="sums"} 1`)
@@ -229,7 +236,8 @@ func patternWithoutDropped(s *viewShop) {
 	s.quorate("restore", "kept-2", filepath.Join(s.dir, "2"))
 	s.tenant(1).add("a A 1000")
 	s.gets(sumsByTenant, "1|1011, 2|112, 3|13")
-	s.gets("select store from quorate.stuck where error like '%older backup%'", "kept-2") // at first it may be stuck on the restore
+	// at first it may be stuck on the restore
+	s.gets("select store from quorate.stuck where error like '%older backup%'", "kept-2")
 	s.gets("select store from quorate.stuck", "kept-2")
 	all.view("status").Ends(0, "restored from an older backup", "quorate view rebuild", "-- on $dropped")
 	s.tenant(2).erase("b")
@@ -303,7 +311,8 @@ const miscounted = `select store, position, n from (select p.* from quorate.posi
 // countUp appends events with the number 1 to the stores in turn, until stop is called.
 func (s *viewShop) countUp(tenants []*viewShop) (stop func()) {
 	return s.repeat(5*time.Millisecond, func(i int) error {
-		_, err := tenants[i%len(tenants)].store.Append(s.Context(), "a", []api.NewEvent{client.Event("A", 1), client.Event("A", 1)}, client.Any)
+		_, err := tenants[i%len(tenants)].store.Append(s.Context(), "a",
+			[]api.NewEvent{client.Event("A", 1), client.Event("A", 1)}, client.Any)
 		return err
 	})
 }
@@ -417,7 +426,8 @@ func viewOfADroppedStore(s *viewShop) {
 func viewOfEventsTypedDropped(s *viewShop) {
 	const seen = "select position from seen order by 1 desc"
 	s.add("a A 1", "a $dropped 2")
-	s.view("run", s.file("seen", "create table seen (position bigint);\n-- on $dropped\ninsert into seen select position from event;\n")).Says("caught up")
+	s.view("run", s.file("seen", "create table seen (position bigint);\n-- on $dropped\n"+
+		"insert into seen select position from event;\n")).Says("caught up")
 	s.has(seen, "2")
 	s.deleteStore()
 	s.gets(seen, "2, 0")
@@ -432,7 +442,8 @@ func TestViewOfAPatternAsAUser(t *testing.T) {
 	as := func(role api.Role, stores string, args ...string) []string {
 		return append(args, "--user", string(role), "--password", g.AddWithToken(t, role, stores))
 	}
-	all, file := s.tenants(), s.file("sums", "create table sums (store text);\n-- on T\ninsert into sums select store from event;\n"+onDropped)
+	all, file := s.tenants(), s.file("sums",
+		"create table sums (store text);\n-- on T\ninsert into sums select store from event;\n"+onDropped)
 	stores := sleep.CreateMany("shop", 3, api.StoreOptions{})
 	all.view("run", as(api.Writer, "shop-*", file)...).Says("caught up").Kill()
 	sleep.Write(stores[2])
@@ -444,7 +455,8 @@ func TestViewOfAPatternAsAUser(t *testing.T) {
 	if now := sleep.Metric(g.Nodes[0], "wakes_total"); now != wakes {
 		t.Errorf("%d stores have woken", now-wakes)
 	}
-	all.view("rebuild", as(api.Reader, "shop-0", file)...).Ends(1, "stuck: shop-", "cannot read it", "quorate auth grant reader --role reader --store shop-1")
+	all.view("rebuild", as(api.Reader, "shop-0", file)...).Ends(1, "stuck: shop-", "cannot read it",
+		"quorate auth grant reader --role reader --store shop-1")
 	s.has("select count(*) from sums", "4")
 	one := s.tenant(1)
 	one.eraseStore()
@@ -455,7 +467,8 @@ func TestViewOfAPatternAsAUser(t *testing.T) {
 	run.Kill()
 	_, err := two.store.ReportView(s.Context(), "sums", api.ViewRequest{Position: 1, Incarnation: 1})
 	s.must(err)
-	all.view("delete", as(api.Reader, "shop-*", "sums")...).Ends(1, "--role admin --store 'shop-*'", "nothing was deleted")
+	all.view("delete", as(api.Reader, "shop-*", "sums")...).
+		Ends(1, "--role admin --store 'shop-*'", "nothing was deleted")
 	s.has("select to_regclass('sums')", "sums")
 
 	for n := 10; n < 32; n++ {
@@ -480,7 +493,8 @@ func TestViewOfAPatternThroughKills(t *testing.T) {
 		tenants = append(tenants, s.tenant(n))
 	}
 	// The pause has many kills hit an open transaction.
-	all, file := s.tenants(), s.file("sums", sumsSQL+"select pg_sleep(0.002) from event where time > clock_timestamp() - interval '0.1 s';")
+	all, file := s.tenants(), s.file("sums",
+		sumsSQL+"select pg_sleep(0.002) from event where time > clock_timestamp() - interval '0.1 s';")
 	start := func() *testcluster.Command { return all.view("run", file, "--timeout", "1m") }
 	workers := []*testcluster.Command{start().Says("caught up"), start()}
 	stop := s.countUp(tenants)

@@ -13,8 +13,9 @@ import (
 func TestViewRebuilds(t *testing.T) {
 	t.Parallel()
 	viewTests(t, map[string]func(*viewShop){
-		"attached": viewKeepsAttachments, "refill": viewRefillsItsTables, "rights": viewKeepsRights, "lost": viewNamesWhatItWouldLose, "snapshot": viewAwaitsSnapshots,
-		"granting": viewGrantsInOrder, "drift": viewRestoresDefinitions, "vacuumed": viewRebuildsDuringAVacuum,
+		"attached": viewKeepsAttachments, "refill": viewRefillsItsTables, "rights": viewKeepsRights,
+		"lost": viewNamesWhatItWouldLose, "snapshot": viewAwaitsSnapshots, "granting": viewGrantsInOrder,
+		"drift": viewRestoresDefinitions, "vacuumed": viewRebuildsDuringAVacuum,
 	})
 }
 
@@ -25,7 +26,8 @@ insert into orders (id, customer) select stream, data #>> '{}' from event;
 `
 
 // changedOrdersSQL has one more column, and lacks the index.
-var changedOrdersSQL = strings.NewReplacer("customer text", "customer text, more int", "create index own on orders (customer);", "").Replace(ordersSQL)
+var changedOrdersSQL = strings.NewReplacer("customer text", "customer text, more int",
+	"create index own on orders (customer);", "").Replace(ordersSQL)
 
 // viewKeepsAttachments compares dumps of the schema, so it also sees what it does not know of.
 func viewKeepsAttachments(s *viewShop) {
@@ -53,7 +55,8 @@ func viewKeepsAttachments(s *viewShop) {
 		text, err := exec.Command("pg_dump", "--schema-only", "--exclude-schema", "quorate", s.url).Output()
 		s.must(err)
 		for line := range strings.Lines(string(text)) {
-			if !strings.HasPrefix(line, `\`) && !strings.HasPrefix(line, "--") && !strings.Contains(line, "INDEX own") && line != "    more integer,\n" && line != "\n" {
+			if !strings.HasPrefix(line, `\`) && !strings.HasPrefix(line, "--") &&
+				!strings.Contains(line, "INDEX own") && line != "    more integer,\n" && line != "\n" {
 				lines = append(lines, line)
 			}
 		}
@@ -71,7 +74,8 @@ func viewKeepsAttachments(s *viewShop) {
 		if after := dump(); after != before {
 			s.Fatalf("rebuild %d has changed\n%s\ninto\n%s", i, before, after)
 		}
-		s.has("select to_regclass('own') is null, (select count(*) from log), count(*) from of_report", map[bool]string{true: "t|0|2", false: "f|0|2"}[i == 1])
+		s.has("select to_regclass('own') is null, (select count(*) from log), count(*) from of_report",
+			map[bool]string{true: "t|0|2", false: "f|0|2"}[i == 1])
 		s.has("set role clerk; select id from orders", "o1")
 	}
 	s.view("rebuild", s.file("orders", ordersSQL)).Ends(0)
@@ -93,10 +97,12 @@ create materialized view total as select sum(v) from children;
 -- on A
 with p as (insert into parents (k, p) values ('{A}', ('A', 0.1)) returning id) insert into children select p.id, FACTOR * data::int from p, event;
 refresh materialized view total;`
-	const rows = "select max(id), max(twice), min(p::text), (select count(*) from log), (table total), (table analysis) from parents"
+	const rows = "select max(id), max(twice), min(p::text), (select count(*) from log), (table total), " +
+		"(table analysis) from parents"
 	s.add("a A 1", "a A 2")
 	s.view("run", s.file("v", strings.Replace(setup, "FACTOR", "1", 1))).Says("caught up")
-	s.asAdmin("create view analysis as select sum(v) from children; grant select on analysis to public; create publication live for table children, parents")
+	s.asAdmin("create view analysis as select sum(v) from children; grant select on analysis to public; " +
+		"create publication live for table children, parents")
 	s.asAdmin("select pg_create_logical_replication_slot('live', 'test_decoding')")
 	report := s.connect("begin isolation level repeatable read; table children")
 	s.view("rebuild", s.file("v", strings.Replace(setup, "FACTOR", "10", 1))).Ends(0, "their rows are replaced")
@@ -105,7 +111,9 @@ refresh materialized view total;`
 		s.Errorf("a report that began earlier sees %d: %v", sum, err)
 	}
 	s.has(rows, "2|4|(A,0.1)|2|30|30")
-	if got := s.asAdmin("select data from pg_logical_slot_get_changes('live', null, null) where data ~ 'public.children'"); !strings.Contains(got, "DELETE: id[integer]:2") || !strings.Contains(got, "v[integer]:20") {
+	if got := s.asAdmin(
+		"select data from pg_logical_slot_get_changes('live', null, null) where data ~ 'public.children'",
+	); !strings.Contains(got, "DELETE: id[integer]:2") || !strings.Contains(got, "v[integer]:20") {
 		s.Errorf("the changes are %s", got)
 	}
 	s.add("a A 3")
@@ -116,7 +124,8 @@ refresh materialized view total;`
 
 func viewKeepsRights(s *viewShop) {
 	s.add(`o1 A "c"`)
-	s.sql("create role everyone; create role given; create role taken; alter default privileges grant select on tables to everyone")
+	s.sql("create role everyone; create role given; create role taken; " +
+		"alter default privileges grant select on tables to everyone")
 	const more = "create function f(orders) returns int return 1; create sequence numbers;\n"
 	file := func(statements string) string {
 		return s.file("orders", strings.Replace(ordersSQL, "-- on", more+statements+"\n-- on", 1))
@@ -124,15 +133,18 @@ func viewKeepsRights(s *viewShop) {
 	const rights = `select rolname, has_table_privilege(oid, 'orders', 'select'), has_function_privilege(oid, 'f(orders)', 'execute'), has_sequence_privilege(oid, 'numbers', 'usage')
 		from pg_roles where rolname in ('everyone', 'given', 'taken') order by 1`
 	s.view("rebuild", file("grant select on orders to taken; alter table orders enable row level security;")).Ends(0)
-	s.sql("revoke select on orders from everyone; revoke execute on function f from public; grant execute on function f to given, taken; grant usage on numbers to given")
-	s.view("rebuild", file("revoke all on orders from taken; grant select on orders to given; do 'begin revoke all on function f(orders) from taken; end';")).Ends(0, "row security of table orders")
+	s.sql("revoke select on orders from everyone; revoke execute on function f from public; " +
+		"grant execute on function f to given, taken; grant usage on numbers to given")
+	s.view("rebuild", file("revoke all on orders from taken; grant select on orders to given; "+
+		"do 'begin revoke all on function f(orders) from taken; end';")).Ends(0, "row security of table orders")
 	s.has(rights, "everyone|f|f|f, given|t|t|t, taken|f|f|f")
 }
 
 func viewNamesWhatItWouldLose(s *viewShop) {
 	s.add(`o1 A "c"`, `o2 A "c"`)
 	s.view("rebuild", s.file("orders", ordersSQL)).Ends(0)
-	smaller := s.file("orders", "create table orders (id text primary key);\n-- on A\ninsert into orders select stream from event where position = 1")
+	smaller := s.file("orders", "create table orders (id text primary key);\n-- on A\n"+
+		"insert into orders select stream from event where position = 1")
 	for _, row := range [][3]string{
 		{"alter table orders add note text", "column note of table orders", "alter table orders drop note"},
 		{"create index theirs on orders (lower(customer))", "index theirs", "drop index theirs"},
@@ -141,9 +153,11 @@ func viewNamesWhatItWouldLose(s *viewShop) {
 		{"create view v as select id from orders; alter view v owner to postgres", "view v", "drop view v"},
 		{"create function f() returns bigint return (select count(*) from orders)", "function f()", "drop function f"},
 		{"create table child () inherits (orders)", "table child", "drop table child"},
-		{"create table notes (id text references orders on delete cascade); insert into notes values ('o2'); alter table notes owner to lost", "constraint notes_id_fkey", "drop table notes"},
+		{"create table notes (id text references orders on delete cascade); insert into notes values ('o2'); " +
+			"alter table notes owner to lost", "constraint notes_id_fkey", "drop table notes"},
 		{"create statistics st on id, customer from orders", "statistics object st", "drop statistics st"},
-		{"create publication p for table orders where (id > 'a'); alter publication p owner to lost", "publication p", "drop publication p"},
+		{"create publication p for table orders where (id > 'a'); alter publication p owner to lost",
+			"publication p", "drop publication p"},
 	} {
 		s.asAdmin(row[0])
 		s.view("rebuild", smaller).Ends(1, "stay as they are", row[1])
@@ -196,7 +210,9 @@ select 1`)
 	s.sql(`comment on column t.t.x is 'kept'; create function t.no() returns trigger language plpgsql as 'begin return null; end';
 		create trigger no instead of insert on t.w for each row execute function t.no();
 		create constraint trigger late after insert on t.t initially deferred for each row execute function t.no()`)
-	for _, file := range []string{file, s.file("other", "create table more ();"+s.sql("select source from quorate.views"))} {
+	for _, file := range []string{
+		file, s.file("other", "create table more ();"+s.sql("select source from quorate.views")),
+	} {
 		s.view("rebuild", file, "--name", "v").Ends(0)
 		s.has(rights, "t|f|t|f|f|t")
 	}
@@ -230,7 +246,8 @@ create table if not exists later (n numeric(9, 0)); insert into later select dat
 	s.view("rebuild", file).Ends(0, "their rows are replaced")
 	s.view("rebuild", s.file("v", sql)).Ends(1, "owner limited of view w")
 	s.sql("alter view w owner to drift; create policy q on t using (true)")
-	s.view("rebuild", s.file("v", strings.Replace(sql, "-- on", `do $$ begin if not exists (select from pg_policies where policyname = 'q') then
+	s.view("rebuild", s.file("v", strings.Replace(sql,
+		"-- on", `do $$ begin if not exists (select from pg_policies where policyname = 'q') then
 		create policy q on t using (false); end if; end $$;
 -- on`, 1))).Ends(1, "has not created policy q on table t")
 }

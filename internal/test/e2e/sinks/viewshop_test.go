@@ -65,7 +65,8 @@ func (s *viewShop) file(name, sql string) string {
 }
 
 func (s *viewShop) view(verb string, args ...string) *testcluster.Command {
-	return s.c.StartCommand(s.T, []string{"QUORATE_DATABASE=" + s.url}, append([]string{"view", verb, s.name}, args...)...)
+	return s.c.StartCommand(s.T, []string{"QUORATE_DATABASE=" + s.url},
+		append([]string{"view", verb, s.name}, args...)...)
 }
 
 // add appends events, each written as "stream type data".

@@ -9,7 +9,9 @@ import (
 // TestViewsWithinTheLocks has a server of its own, since it uses up the locks that all sessions share.
 func TestViewsWithinTheLocks(t *testing.T) {
 	t.Parallel()
-	viewTests(t, map[string]func(*viewShop){"temporary": viewWithTemporaryTables, "one": viewOutOfLocks, "many": patternOutOfLocks})
+	viewTests(t, map[string]func(*viewShop){
+		"temporary": viewWithTemporaryTables, "one": viewOutOfLocks, "many": patternOutOfLocks,
+	})
 }
 
 // addStreams appends one event to each of the streams s0, s1, …
@@ -28,7 +30,8 @@ func (s *viewShop) eraseStreams(n int) {
 }
 
 func viewWithTemporaryTables(s *viewShop) {
-	file := s.file("sizes", "create table seen (tx bigint);\n-- on A\ncreate temp table scratch ();\ninsert into seen values (txid_current());")
+	file := s.file("sizes", "create table seen (tx bigint);\n-- on A\ncreate temp table scratch ();\n"+
+		"insert into seen values (txid_current());")
 	const sizes = "select sum(n), max(n) from (select count(*) n from seen group by tx) t"
 	s.addStreams(250)
 	s.view("rebuild", file).Ends(0)
@@ -43,7 +46,8 @@ func viewWithTemporaryTables(s *viewShop) {
 }
 
 // takeLocks is a statement for which the server has room some ten times in a transaction.
-const takeLocks = "select count(pg_advisory_xact_lock(hashtext(store || stream), i)) from event, generate_series(1, 1000) i;\n"
+const takeLocks = "select count(pg_advisory_xact_lock(hashtext(store || stream), i)) from event, " +
+	"generate_series(1, 1000) i;\n"
 
 const outOfLocks = "the view takes fewer events at a time"
 

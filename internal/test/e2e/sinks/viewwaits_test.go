@@ -25,8 +25,12 @@ func TestViewsThroughAPool(t *testing.T) {
 
 func viewThroughAPool(sessions int) func(*viewShop) {
 	return func(s *viewShop) {
-		pool := []string{"--database", s.pg.StartPool(s.T, s.name, s.name, sessions) + "?keepalives=1&keepalives_idle=30&gssencmode=disable", "--on-error", "park"}
-		file := s.file("counts", "set time zone 'Asia/Tokyo';\n"+countsSQL+"-- on A\ncreate temp table scratch as select data::int from event;")
+		pool := []string{
+			"--database", s.pg.StartPool(s.T, s.name, s.name, sessions) +
+				"?keepalives=1&keepalives_idle=30&gssencmode=disable", "--on-error", "park",
+		}
+		file := s.file("counts", "set time zone 'Asia/Tokyo';\n"+
+			countsSQL+"-- on A\ncreate temp table scratch as select data::int from event;")
 		s.add("a A 1", `a A "none"`, "a A 3")
 		first := s.view("run", append(pool, file, "--schema", "reports")...).Says("caught up")
 		second := s.view("run", append(pool, file)...).Says("standing by")
@@ -80,7 +84,8 @@ func TestViewsThatWait(t *testing.T) {
 	c, pg := testcluster.Start(t, 1), testcluster.StartPostgres(t)
 	var parts sync.WaitGroup
 	for name, test := range map[string]func(*viewShop){
-		"locked": viewBehindALock, "slow": viewInASlowStatement, "failover": viewAfterASilentFailover, "frozen": viewThatIsFrozen, "leaderless": viewWithoutALeader,
+		"locked": viewBehindALock, "slow": viewInASlowStatement, "failover": viewAfterASilentFailover,
+		"frozen": viewThatIsFrozen, "leaderless": viewWithoutALeader,
 	} {
 		parts.Go(func() { t.Run(name, func(t *testing.T) { test(newViewShop(t, c, pg, name)) }) })
 	}
