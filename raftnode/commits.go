@@ -176,6 +176,9 @@ func (k *commits) deliver(n notice) (done bool) {
 		},
 		Term: n.c.term, PrevLogEntry: n.c.index, PrevLogTerm: n.c.entryTerm, LeaderCommitIndex: n.c.index,
 	}
+	if k.group.newcomer.admits(k.group.raft, req.RPCHeader) != nil { // a request to oneself is not inspected
+		return true
+	}
 	var res raft.AppendEntriesResponse
 	err := k.group.trans.AppendEntries(id, raft.ServerAddress(id), req, &res)
 	if err == nil && (res.Success || res.Term != n.c.term) {

@@ -100,6 +100,7 @@ func TestANewcomerFollowsNoDeposedLeader(t *testing.T) {
 			t.Fatalf("%s, the newcomer accepts the entries of a deposed leader", when)
 		}
 	}
+	r.newcomer.group.commits.deliver(notice{from: r.staleID, c: commit{term: r.staleTerm, index: 1, entryTerm: 1}})
 	refuses("without an answer")
 	if r.copyStart(r.home.identity.ServerID(), r.home.group.raft.CurrentTerm()) {
 		t.Fatal("the newcomer accepts entries before it knows how many it needs")
