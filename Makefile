@@ -164,7 +164,7 @@ lint-api:: $(APIDIFF) # apidiff exits with 0 whatever it finds.
 	  test -z "$$found" || { echo "package $$p breaks programs that compile against $(API_RELEASE):"; echo "$$found"; code=1; }; \
 	done; exit $$code
 
-notice:: ## Write NOTICE anew, after a change of what the program is made of.
+notice:: ## Rewrite NOTICE, after a change of what the program is made of.
 	$(GO) test -count=1 -run 'TestNotice$$' ./internal/test/repotest -write-notice
 
 vuln:: $(GOVULNCHECK) ## Known vulnerabilities, when the database can be reached; it says when not.

@@ -91,7 +91,7 @@ spec:
             - --cluster-listen=0.0.0.0:6222
             - --raft-listen=0.0.0.0:7222
             - --http=0.0.0.0:8222
-            # Addresses, since DNS goes on naming a pod's old one for a while after a restart.
+            # Addresses, since DNS keeps returning a pod's old one for a while after a restart.
             - --client-advertise=$(POD_IP)
             - --cluster-advertise=$(POD_IP)
             - --raft-advertise=$(POD_IP)

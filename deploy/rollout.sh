@@ -18,7 +18,7 @@ others_are_healthy() {
 }
 
 # Such a pod counts for no majority, but the disruption budget may refuse to evict it. The
-# status alone is no proof, since a kubelet that restarts may probe a running container anew.
+# status alone is no proof, since a kubelet that restarts may probe a running container again.
 is_down() {
   started=$(get "pod/$1" '.status.containerStatuses[?(@.name=="quorate")].started') &&
     [ "$started" != true ] && ! k exec "$1" -- /quorate version >/dev/null 2>&1

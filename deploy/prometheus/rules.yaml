@@ -74,7 +74,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} replicas on {{ $labels.instance }} are damaged and were not copied anew yet: /readyz names them and says why; check the disk."
+          summary: "{{ $value }} replicas on {{ $labels.instance }} are damaged and have not been recopied yet: /readyz names them and says why; check the disk."
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#a-replica-is-damaged
 
       - alert: QuorateReplicaNotOpen
@@ -110,7 +110,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full within a day if it goes on like this: enlarge it, or make room."
+          summary: "The disk of {{ $labels.instance }} is full within a day at this rate: enlarge it, or make room."
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#the-disk-fills-up
 
       - alert: QuorateDiskSlow
@@ -199,7 +199,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Somebody connects to the Raft port of {{ $labels.instance }} who is no node, or has no certificate that is trusted there: renew certificates, and keep the port to the nodes."
+          summary: "A client connects to the Raft port of {{ $labels.instance }} that is no node, or has no certificate that is trusted there: renew certificates, and keep the port to the nodes."
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#who-else-connects
 
       - alert: QuorateCertificateEnds

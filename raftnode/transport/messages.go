@@ -288,7 +288,7 @@ func (d *decoder) reply(resp any) error {
 		*m = clone(d.Rest())
 		return nil
 	}
-	return errors.New("nobody knows what this answers")
+	return errors.New("the response belongs to no known request")
 }
 
 func put[T any](d *decoder, to *T, v T) error {

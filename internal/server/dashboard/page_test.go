@@ -106,7 +106,7 @@ func TestOpenToAll(t *testing.T) {
 	f.own.Exposed = true
 	_, text := get(t, serve(t, f, usualPacing))
 	countAll(t, text, map[string]int{
-		"All is well.</b>": 0, "<h2>Whoever reaches n1 may do everything</h2>": 1, "--insecure": 1,
+		"All is well.</b>": 0, "<h2>Anyone who reaches n1 may do everything</h2>": 1, "--insecure": 1,
 	})
 }
 

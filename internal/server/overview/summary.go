@@ -40,7 +40,7 @@ var titles = []struct{ kind, text string }{
 	{api.AlertMigration, "* whose leaderships move often"},
 	{api.AlertConcentration, "Too many leaderships on %"},
 	{api.AlertVersions, "Nodes of different versions"},
-	{exposed, "Whoever reaches % may do everything"},
+	{exposed, "Anyone who reaches % may do everything"},
 	{copying, "Replicas on their way to %"},
 	{strangers, "Connected and not in the cluster: %"},
 }

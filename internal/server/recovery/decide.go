@@ -13,22 +13,22 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Decision is how a cluster goes on.
+// Decision describes how a cluster continues.
 type Decision struct {
 	Left     []string         // server ids of the disks that are left, sorted
-	Lost     []string         // of those that were named as lost
-	Recovery cluster.Recovery // what every disk that is left is to know
+	Lost     []string         // server ids of the disks that were named as lost
+	Recovery cluster.Recovery // what every remaining disk records
 	Changes  []Change         // config first
 	Kept     int              // stores that have their majority, and stay as they are
 	Gone     []string         // names of the stores that no disk has, or can open
-	Damaged  []string         // of those that continue with a damaged replica
-	Newer    []string         // of those of which a damaged replica, which is left out, has the newest log
-	Partial  []string         // of those that continue with a replica that was still being copied
-	Forked   []string         // of those whose replica that has moved away is left out, although it has other events
-	WentBack []string         // of those that were to be brought back, and have gone back before
+	Damaged  []string         // stores that continue with a damaged replica
+	Newer    []string         // stores of which a damaged replica that is left out may have newer entries
+	Partial  []string         // stores that continue with a replica that was still being copied
+	Forked   []string         // stores of which a moved replica with other events is left out
+	WentBack []string         // stores that were to be brought back, but have gone back already
 	Position uint64           // of the last event in the replica of config with which the cluster continues
 	Unlisted []Unlisted       // replicas of stores that were created after that
-	Done     bool             // this disk has its part of it already; set by Disk.Decide
+	Done     bool             // this disk has carried out its share already; set by Disk.Decide
 }
 
 // Unlisted is a replica of a store that the cluster forgets, because no usable replica of config has its record.
@@ -41,13 +41,13 @@ type Unlisted struct {
 type Change struct {
 	Name     string
 	Group    wal.GroupID
-	On       string           // the disk whose log gets the entry; empty: none needs one
-	Entry    raftnode.EntryID // which one that is
+	On       string           // the disk whose log gets the entry, or empty if none needs one
+	Entry    raftnode.EntryID // the index and term of that entry
 	Voters   []string
 	Learners []string
 	Unmark   bool     // the replica was set aside as damaged, and has entries that no other has
 	Rebuild  bool     // the replica's state is damaged, and is rebuilt from its log
-	From     *Moved   // the replica has moved away, and comes back; nil: it is in its place
+	From     *Moved   // the moved replica that comes back, or nil
 	SetAside []string // disks whose replicas are left out
 }
 
@@ -57,7 +57,7 @@ var ErrNothingLost = errors.New("nothing is lost")
 var configGroup = wal.GroupID{Store: 0, Incarnation: 1}
 
 // Decide is a pure function of the surveys of all disks that are left, in any order, and of the
-// names or server ids of the lost ones. A decision without changes is of a cluster that was
+// names or server ids of the lost ones. A decision without changes means that the cluster was
 // recovered already. The stores in bringBack continue with a replica that has moved away, whatever else
 // is left of them.
 func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, error) {
@@ -110,9 +110,9 @@ type decider struct {
 	Decision
 	bringBack []string
 	surveys   map[string]*Survey // by server id
-	known     cluster.Recovery   // the last one that any of them knows
+	known     cluster.Recovery   // the latest recovery that any surveyed disk has recorded
 	gone      map[string]bool    // disks that have left the cluster
-	revived   bool               // the disks that are left are those that it was without
+	revived   bool               // the remaining disks are those that the latest recovery declared lost
 }
 
 func (d *decider) add(s *Survey) error {
@@ -153,7 +153,7 @@ func (d *decider) findUnlisted(position uint64) {
 	}
 }
 
-// name finds the disks that are meant by names or server ids.
+// name resolves the names or server ids of the lost disks.
 func (d *decider) name(lost []string) error {
 	known := map[string]bool{}
 	for _, s := range d.surveys {
@@ -177,7 +177,8 @@ func (d *decider) name(lost []string) error {
 		if len(ids) == 0 {
 			return fmt.Errorf("no member is named %q; the members are %s", name, strings.Join(Names(all), ", "))
 		}
-		ids = slices.DeleteFunc(ids, func(id string) bool { return d.surveys[id] != nil }) // it has replaced a lost one
+		// such a disk has replaced a lost one
+		ids = slices.DeleteFunc(ids, func(id string) bool { return d.surveys[id] != nil })
 		if len(ids) == 0 {
 			return fmt.Errorf("%s is listed as lost, but there is a survey of its disk: "+
 				"do not list it as lost, or leave out the survey if the disk has been lost since", name)
@@ -189,9 +190,9 @@ func (d *decider) name(lost []string) error {
 	return nil
 }
 
-// earlier finds the last recovery. Those that were declared lost then, and those that went on, may
-// have different entries of the same term and index, and must never meet. But the lost ones can go
-// on by themselves: the others are lost now, or were recovered by mistake.
+// earlier finds the latest recovery. The disks that it declared lost and those that continued may have
+// different entries with the same term and index, so they must never meet. But the lost ones may continue
+// alone, if the others have been lost since, or were recovered by mistake.
 func (d *decider) earlier() error {
 	for _, id := range d.Left {
 		r := d.surveys[id].Plan.Recovery
@@ -225,7 +226,7 @@ func (d *decider) isLost(id string) bool {
 	return slices.Contains(d.Lost, id) || slices.Contains(d.known.Lost, id) || d.gone[id] && d.surveys[id] == nil
 }
 
-// refuse says why nothing can be decided, or need be.
+// refuse returns an error if a recovery is unnecessary, or a survey is missing.
 func (d *decider) refuse(verdicts []verdict) error {
 	unknown, enough := map[string]bool{}, len(d.bringBack) == 0
 	for _, v := range verdicts {
@@ -271,8 +272,8 @@ func (d *decider) record(v verdict) {
 	}
 }
 
-// count says what the disks are to know of this recovery and the ones before. Those that were done
-// before a crash know it already.
+// count sets d.Recovery, which covers this recovery and all earlier ones. Disks that were recovered before a
+// crash have recorded it already.
 func (d *decider) count() error {
 	d.Recovery = cluster.Recovery{Count: d.known.Count, Lost: slices.Concat(d.known.Lost, d.Lost)}
 	slices.Sort(d.Recovery.Lost)

@@ -259,7 +259,7 @@ func TestDecide(t *testing.T) {
 				s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: []string{"n1~a", "n3~c", "n4~d", "n5~e"}}
 			}),
 		}, three, "n2~b was recovered without another disk that has a survey"},
-		{"lost ones go on without the others", []*Survey{old("n3~c"), old("n4~d"), old("n5~e")},
+		{"lost ones continue without the others", []*Survey{old("n3~c"), old("n4~d"), old("n5~e")},
 			five[:2], "kept 1; knows 2 [n1~a n2~b]"},
 		{"or only some of them", []*Survey{old("n3~c")}, slices.Concat(five[:2], five[3:]),
 			"config: n3~c 10/3 n3~c; knows 2 [n1~a n2~b n4~d n5~e]"},
@@ -501,7 +501,7 @@ func TestDecideInRandomHistories(t *testing.T) {
 					kept++
 				}
 				if kept > len(best) || !slices.Equal(best[:kept], h.committed[:kept]) {
-					t.Fatalf("seed %d: %s goes on with %v, and %v was committed, of which %s has %d",
+					t.Fatalf("seed %d: %s continues with %v, and %v was committed, of which %s has %d",
 						seed, c.Name, best, h.committed, five[i], kept)
 				}
 				if h.end(i).Term >= c.Entry.Term {

@@ -20,7 +20,7 @@ import (
 type Disk struct {
 	identity *raftnode.Identity
 	plan     cluster.Plan
-	hookLog  func(wal.Log) wal.Log // tests: what is written to in the place of the log
+	hookLog  func(wal.Log) wal.Log // lets tests wrap the log
 }
 
 // Open locks the data directory. It refuses one whose node runs.
@@ -36,7 +36,7 @@ func Open(dir string) (*Disk, error) {
 	return &Disk{identity: identity, plan: plan}, nil
 }
 
-// Close lets the node be started.
+// Close unlocks the data directory.
 func (d *Disk) Close() error { return d.identity.Close() }
 
 // ServerID returns the id under which the disk is a member.
@@ -46,7 +46,7 @@ func (d *Disk) openLog(readOnly bool) (wal.Log, error) {
 	log, err := wal.OpenSegments(wal.Config{
 		Path:   filepath.Join(d.identity.Dir(), "raft.db"),
 		NodeID: d.identity.DiskID, MustExist: true, ReadOnly: readOnly,
-		OnFatal: func(error) {}, // who waits for the write hears of it too
+		OnFatal: func(error) {}, // the caller of the write gets the error too
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the log of %s cannot be used, and with it this disk: declare it lost (%w)",
@@ -150,8 +150,8 @@ func (d *Disk) moved() (best []Moved, _ error) {
 	return best, err
 }
 
-// Decide is the function Decide of the surveys and of this disk, which need not be among them. It
-// refuses a survey of this disk that is older than what is there now.
+// Decide calls the function Decide with the surveys, and adds this disk's own if it is missing. It refuses an
+// outdated survey of this disk.
 func (d *Disk) Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, error) {
 	now, err := d.Survey()
 	if err != nil {
@@ -176,7 +176,7 @@ func (d *Disk) Decide(surveys []*Survey, lost []string, bringBack ...string) (*D
 	return decision, nil
 }
 
-// isDone reports whether the disk has its part of the change.
+// isDone reports whether the disk has carried out its share of the change.
 func (c *Change) isDone(disk *Survey) bool {
 	r := disk.replica(c.Group)
 	if c.On == disk.Disk {
@@ -185,8 +185,8 @@ func (c *Change) isDone(disk *Survey) bool {
 	return !slices.Contains(c.SetAside, disk.Disk) || r != nil && r.Joining && r.sound() && r.Last.Index == 0
 }
 
-// fits reports whether the disk has what the survey says, but for what was written to it by this
-// decision, be it all or, after a crash, a part.
+// fits reports whether the disk matches its survey, apart from what this decision has written to it, which
+// may be incomplete after a crash.
 func (d *Decision) fits(survey, now *Survey) bool {
 	if is := now.Plan.Recovery; !is.Equal(survey.Plan.Recovery) && !is.Equal(d.Recovery) {
 		return false
@@ -222,12 +222,12 @@ func (d *Decision) fits(survey, now *Survey) bool {
 	})
 }
 
-// Recover writes what the decision has for this disk. After an error, or a crash, it is to be done
-// again before the node starts.
+// Recover writes this disk's share of the decision. After an error or a crash, it must be repeated before
+// the node starts.
 //
-// What keeps lost disks apart comes before the entries: a node that is started too early then has no
-// majority, and not one with a disk that was declared lost. It comes after the replicas are set aside,
-// which it would let back in.
+// The list of lost disks is written before the entries, so a node that is started too early cannot form a
+// majority with a lost disk. It is written after replicas are set aside, since it lets the node speak Raft
+// with the recovered ones.
 func (d *Disk) Recover(decision *Decision) (err error) {
 	dir, self := d.identity.Dir(), d.ServerID()
 	log, err := d.openLog(false)
@@ -266,7 +266,7 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 		if c.On != self {
 			continue
 		}
-		if c.Group == configGroup { // it names the others
+		if c.Group == configGroup { // first, since it lists the other stores
 			if err := write(c); err != nil {
 				return err
 			}
@@ -306,5 +306,5 @@ func (d *Disk) write(log wal.Log, c Change) error {
 	return stores.RecoverOnDisk(dir, log, c.Group, self, c.Entry, c.Voters, c.Learners)
 }
 
-// writeParallel stores are written to at once: they share the log's syncs.
+// writeParallel is how many stores are written at once, so that they share the log's syncs.
 const writeParallel = 64

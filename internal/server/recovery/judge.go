@@ -6,16 +6,16 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// verdict is what is found out of one store.
+// verdict is the result of judging one store.
 type verdict struct {
 	name    string
 	unknown []string // members that are neither lost nor surveyed
-	safe    bool     // it needs no recovery, whatever those have
+	safe    bool     // it needs no recovery, whatever those members have
 	change  *Change
 	gone    bool
-	damaged bool // it continues with such a replica
-	partial bool // it continues with one that was being copied
-	newer   bool // a replica that is left out has a newer log
+	damaged bool // it continues with a damaged replica
+	partial bool // it continues with a replica that was being copied
+	newer   bool // a replica that is left out may have a newer log
 	forked  bool // a replica that has moved away has other, older events, and is left out
 }
 
@@ -25,7 +25,7 @@ type held struct {
 	on *Survey
 }
 
-// judgement looks at one store.
+// judgement has the facts about one store.
 type judgement struct {
 	*decider
 	store     Store
@@ -36,7 +36,7 @@ type judgement struct {
 	abandoned []string // disks; see abandon
 }
 
-// judge looks at one store, and returns the disk with which it continues; nil: there is none.
+// judge looks at one store, and returns the disk with which it continues, or nil.
 func (d *decider) judge(s Store) (verdict, *Survey) {
 	j := judgement{decider: d, store: s, marks: d.marksOf(s)}
 	for _, id := range d.Left {
@@ -68,7 +68,7 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 		v.change, v.damaged = back, back.From.Damaged
 		return v, backOn
 	}
-	// without a log it is new, and its members begin it
+	// a store without a log is new, and its members will begin it
 	if !returns && j.hasMajority(members) && (best == nil || best.sound()) {
 		if j.abandoned != nil {
 			v.change = &Change{Name: s.Name, Group: s.Group, SetAside: j.abandoned}
@@ -133,8 +133,8 @@ func (j *judgement) bestOfAll(sound *held) *held {
 	return sound
 }
 
-// votes reports whether the disk is left, and its node would vote. One that has nothing does so only as
-// a first member that has never had anything: any other has given its replica up, or is yet to get one.
+// votes reports whether the disk is left, and its node would vote. A disk without a replica votes only
+// as a first member that has never had one. Any other has given its replica up, or has yet to receive one.
 func (j *judgement) votes(id string) bool {
 	survey := j.surveys[id]
 	if survey == nil || slices.Contains(j.abandoned, id) {
@@ -151,8 +151,8 @@ func (j *judgement) isUnknown(id string) bool { return j.surveys[id] == nil && !
 
 func (j *judgement) hasMajority(voters []string) bool { return isMajority(voters, j.votes) }
 
-// isSafe reports whether the store has a majority if the disks without a survey are sound. Those may know
-// other voters of a store that has moved.
+// isSafe reports whether the store has a majority if the disks without a survey are sound. They do not count
+// for a store that has moved, since they may know other voters.
 func (j *judgement) isSafe(voters []string) bool {
 	return !slices.ContainsFunc(j.replicas, func(r held) bool { return !r.sound() }) &&
 		isMajority(voters, func(id string) bool { return j.votes(id) || j.isUnknown(id) && !j.store.Moved })

@@ -16,7 +16,7 @@ import (
 
 const surveyFormat = 2
 
-// Survey is what one disk has. It goes to the other disks as a file.
+// Survey describes the replicas on one disk. The operator copies it to the other machines as a file.
 type Survey struct {
 	Format   int          `json:"format"`
 	Disk     string       `json:"disk"` // server id
@@ -32,7 +32,7 @@ type Survey struct {
 type Moved struct {
 	Group    wal.GroupID      `json:"group"`
 	Folder   string           `json:"folder"`   // within the data directory
-	Last     raftnode.EntryID `json:"last"`     // it was committed
+	Last     raftnode.EntryID `json:"last"`     // its last entry, which was committed
 	Position uint64           `json:"position"` // of its last event
 	// when that event was accepted, in Unix microseconds; 0 if it is unknown
 	Written int64 `json:"written,omitempty"`
@@ -73,15 +73,15 @@ func (m *Moved) better(other *Moved) bool {
 type Store struct {
 	Name    string      `json:"name"`
 	Group   wal.GroupID `json:"group"`
-	Members []string    `json:"members"`         // the first ones
-	Moved   bool        `json:"moved,omitempty"` // its replicas were to be elsewhere at some time
+	Members []string    `json:"members"`         // the store's first members
+	Moved   bool        `json:"moved,omitempty"` // its record has named other nodes at some time
 	Left    []string    `json:"left,omitempty"`  // the first members that may have given their replicas up
 }
 
 // Replica is what the disk has of a group.
 type Replica struct {
 	Group    wal.GroupID      `json:"group"`
-	Term     uint64           `json:"term"`            // the newest that it has heard of
+	Term     uint64           `json:"term"`            // the latest that it has seen
 	Last     raftnode.EntryID `json:"last"`            // the end of its log
 	Before   raftnode.EntryID `json:"before,omitzero"` // see raftnode.ReplicaOnDisk
 	Voters   []string         `json:"voters"`
@@ -92,7 +92,7 @@ type Replica struct {
 	Unmarked bool `json:"unmarked,omitempty"`
 	Suspect  bool `json:"suspect,omitempty"` // it is open although it may be damaged
 	Joining  bool `json:"joining,omitempty"` // it was being copied to the disk
-	// so little has arrived that its voters may be those of long ago
+	// so little has arrived that its voters may be obsolete
 	Partial  bool   `json:"partial,omitempty"`
 	WholeLog bool   `json:"whole_log,omitempty"` // its state can be rebuilt from its log
 	Position uint64 `json:"position,omitempty"`  // of the last event in its state file
@@ -106,7 +106,7 @@ func (r *Replica) sound() bool { return r.Marked == "" && r.Broken == "" }
 func (r *Replica) rebuildable() bool { return r.WholeLog && (!r.sound() || r.Suspect) }
 
 // better reports whether the log has more than the other's. An entry that only a recovery has given
-// does not count: it may have been decided with an old survey, and nobody has gone on from there.
+// does not count: it may result from an old survey, and no leader has appended to it.
 func (r *Replica) better(o *Replica) bool {
 	return cmp.Or(r.end().Compare(o.end()), r.Last.Compare(o.Last)) > 0
 }
@@ -119,7 +119,7 @@ func (r *Replica) equal(o *Replica) bool {
 		(r.Marked == "") == (o.Marked == "") && (r.Broken == "") == (o.Broken == "")
 }
 
-// replica returns what the disk has of the group; nil: nothing.
+// replica returns the disk's replica of the group, or nil.
 func (s *Survey) replica(id wal.GroupID) *Replica {
 	i, found := slices.BinarySearchFunc(s.Replicas, id, func(r Replica, id wal.GroupID) int {
 		return compareGroups(r.Group, id)
@@ -145,14 +145,14 @@ func compareGroups(a, b wal.GroupID) int {
 	return cmp.Or(cmp.Compare(a.Store, b.Store), cmp.Compare(a.Incarnation, b.Incarnation))
 }
 
-// Write writes the survey as ReadSurvey reads it.
+// Write encodes the survey as JSON.
 func (s *Survey) Write(w io.Writer) error {
 	e := json.NewEncoder(w)
 	e.SetIndent("", " ")
 	return e.Encode(s)
 }
 
-// ReadSurvey reads what Write has written.
+// ReadSurvey decodes a survey, and checks its format.
 func ReadSurvey(r io.Reader) (*Survey, error) {
 	d := json.NewDecoder(r)
 	s := new(Survey)

@@ -42,7 +42,7 @@
   }
   function showPause() {
     pause.hidden = false;
-    pause.textContent = paused ? 'Go on' : 'Pause';
+    pause.textContent = paused ? 'Resume' : 'Pause';
     if (paused) say('', 'Paused'); else say('on', 'Live');
   }
   pause.addEventListener('click', () => {

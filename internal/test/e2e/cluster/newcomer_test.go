@@ -1,0 +1,63 @@
+package cluster
+
+import (
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// The leader n1 is paused while its store moves to n4. Then n4 is down, and the store is to return. The empty
+// replicas on n2 and n3 must not give n1 a majority when it resumes.
+func TestAPausedLeaderCommitsNothingWithEmptyReplicas(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		nw := testcluster.NewNetwork(t, 7)
+		c := testcluster.NewAt(t, nw.Places())
+		c.StartAll()
+		s := newSleepers(t, c)
+		n1, n2, n3, n4 := s.Nodes[0], s.Nodes[1], s.Nodes[2], s.Nodes[3]
+		s.Cl = client.New(s.Nodes[4].Connect())
+		s.Create("orders", api.StoreOptions{Nodes: "n1,n2,n3"})
+		s.Must(s.Cl.Transfer(e2e.Patiently(t), "orders", "n1"))
+		s.Must(s.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n5"))
+		n1.Signal(syscall.SIGSTOP)
+		nw.Hosts[0].Isolate()
+		place := func(nodes api.NodeNames, done func() error) {
+			testcluster.Eventually(t, "the store is to be on "+string(nodes), func() error {
+				options := &api.StoreOptions{Nodes: nodes}
+				// it may find no leader
+				s.Cl.CreateStore(e2e.Patiently(t), "orders", api.ConfigPutRequest{Options: options})
+				return done()
+			})
+		}
+		hasReplica := func(n *testcluster.Node) func() error {
+			return func() error {
+				_, err := os.Stat(filepath.Join(n.Data, "stores", s.Folders["orders"], "store.db"))
+				return err
+			}
+		}
+		place("n4", hasReplica(n4))
+		s.keepsMoved(n2, 1)
+		s.keepsMoved(n3, 1)
+		s.Write("orders")
+		n4.Kill()
+		place("n1,n2,n3", hasReplica(n2))
+		place("n1,n2,n3", hasReplica(n3))
+		nw.Heal()
+		n1.Signal(syscall.SIGCONT)
+		for range 5 {
+			const event = `{"events":[{"type":"T"}]}`
+			if e2e.Call(s.At(n2), "es.orders.write.append.s", event, new(api.AppendResponse)) == nil {
+				t.Fatal("a write is acknowledged without the replica that has the last event")
+			}
+		}
+		n4.Start()
+		s.WaitReplicas(s.Cl, "orders", "n1", "n2", "n3")
+		s.have(2, "orders")
+	})
+}
