@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Requests of several appends, each append by itself, and their answers are read as encoding/json reads them.
+// Requests of several appends, each single append, and their replies are decoded as encoding/json decodes them.
 func FuzzDecodeAppends(f *testing.F) {
 	for _, s := range appendSeeds {
 		f.Add([]byte(s))
@@ -48,7 +48,7 @@ func FuzzDecodeAppends(f *testing.F) {
 	})
 }
 
-// An append that is encoded alone is the same append among others.
+// An append that is encoded alone stays the same when it is put into a request of several appends.
 func TestAmong(t *testing.T) {
 	alone := AppendRequest{
 		Events:     []NewEvent{{Type: "T", Data: json.RawMessage(`{"a":1}`)}},
@@ -69,7 +69,7 @@ func TestAmong(t *testing.T) {
 	}
 }
 
-// What carries encoded parts is written as encoding/json writes it.
+// Values that contain already encoded parts are written as encoding/json writes them.
 func TestEncodeAppends(t *testing.T) {
 	parts := []json.RawMessage{json.RawMessage(`{"a":1}`), json.RawMessage(`{}`)}
 	for _, v := range []any{

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestBackupPages: what is put on a page comes back, whatever else stands on it;
-// digests do not depend on how events are cut into pages, and on everything else.
+// TestBackupPages: anything put on a page can be read back, whatever else is on the page. Digests do not
+// depend on how events are split into pages, but do depend on everything else.
 func TestBackupPages(t *testing.T) {
 	var events []BackupEvent
 	for i := range 50 {

@@ -25,8 +25,8 @@ func TestFitTracestate(t *testing.T) {
 	}
 }
 
-// Names of attributes are in lower case (CloudEvents 1.0.2, "Attribute Naming Convention"), and what is said twice
-// is the same each time.
+// Attribute names are in lower case (CloudEvents 1.0.2, "Attribute Naming Convention"). If metadata gives an
+// attribute twice, the same value wins every time.
 func TestCloudAttributesNames(t *testing.T) {
 	e := Event{ID: "i", Type: "T", Data: json.RawMessage("1"), Metadata: json.RawMessage(
 		`{"ce-Region":"eu","ce-shop":"a","ce-Shop":"b","ce-Time":"never","ce-my-ext":"x","ce-datacontenttype":"text/a","content-type":"text/b","correlation-id":"` +
@@ -45,7 +45,7 @@ func TestCloudAttributesNames(t *testing.T) {
 	}
 }
 
-// Attributes that may not be empty are not (CloudEvents 1.0.2, "source", "dataschema", "time").
+// Attributes that must not be empty never are (CloudEvents 1.0.2, "source", "dataschema", "time").
 func TestCloudAttributesThatAreEmpty(t *testing.T) {
 	e := Event{
 		ID:       "i",
@@ -60,7 +60,7 @@ func TestCloudAttributesThatAreEmpty(t *testing.T) {
 	}
 }
 
-// What data is in a structured CloudEvent depends on its media type (JSON format 1.0.2, 3.1.1).
+// The form of the data in a structured CloudEvent depends on its media type (JSON format 1.0.2, 3.1.1).
 func TestCloudEventData(t *testing.T) {
 	for _, row := range []struct{ contentType, data, want string }{
 		{"", `{"a":1}`, `"data":{"a":1}`},

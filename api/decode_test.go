@@ -27,8 +27,8 @@ var appendSeeds = []string{
 	`{"events":[{"type":"T",}]}`, `{"events":[{"type":"T"},]}`, `{,}`, `{"a"}`, `[1]`,
 }
 
-// Whatever the request's own decoder accepts, encoding/json decodes to the same;
-// what it does not accept is encoding/json's.
+// Whatever the request's own decoder accepts, encoding/json decodes to the same value. All other input is
+// left to encoding/json.
 func FuzzDecodeAppendRequest(f *testing.F) {
 	for _, s := range appendSeeds {
 		f.Add([]byte(s))
@@ -47,7 +47,7 @@ func FuzzDecodeAppendRequest(f *testing.F) {
 	})
 }
 
-// What clients send does not need encoding/json.
+// The requests that clients send are decoded without encoding/json.
 func TestDecodeAppendRequestAlone(t *testing.T) {
 	for _, payload := range []string{
 		`{"events":[{"type":"T","data": [1, 2]}],"expected_version":3}`,
@@ -104,7 +104,7 @@ func BenchmarkDecodeAppendRequest(b *testing.B) {
 	}
 }
 
-// Texts are scanned eight bytes at once.
+// Strings are scanned eight bytes at a time.
 func TestScanSeesEveryByteAtEveryPlace(t *testing.T) {
 	for _, fill := range []byte(" !#]n\xa2\xff") {
 		for at := 1; at < 20; at++ {

@@ -33,7 +33,7 @@ func FuzzEncodeAppendResponse(f *testing.F) {
 	})
 }
 
-// An error is encoding/json's.
+// Encoding errors are the ones that encoding/json returns.
 func TestEncodeLeavesErrors(t *testing.T) {
 	r := &AppendResponse{Reply: Reply{Type: TypeAppend, Error: ErrTimeout.With("x")}}
 	want, wantErr := marshalAny(r)

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// What is JSON to encoding/json, and is no text, would make every page it is on something else than JSON.
-// Whichever way a request is decoded, it is refused.
+// encoding/json accepts JSON that is not valid UTF-8, which would make every page that contains it invalid
+// JSON. Such a request is refused, whichever decoder reads it.
 func TestJSONIsText(t *testing.T) {
 	for _, r := range []struct {
 		name, data, metadata string

@@ -12,7 +12,7 @@ func TestUnmarshal(t *testing.T) {
 		name    string
 		payload string
 		into    any
-		want    string // part of the sentence; empty: accepted
+		want    string // part of the error message; empty if accepted
 	}{
 		{"empty payload", "", &ReadStreamRequest{}, ""},
 		{"only white space", " \r\n\t", &ReadStreamRequest{}, ""},
@@ -69,8 +69,8 @@ func TestUnmarshal(t *testing.T) {
 	}
 }
 
-// Found by a test: the sentence said "ReadOptions.consistency", a name that no request has.
-// The options every read takes are embedded in Go; to a client they are ordinary fields of the request.
+// An error message must not name a field "ReadOptions.consistency", which no request has. The options that
+// every read takes are embedded in Go; to a client they are ordinary fields of the request.
 func TestUnmarshalNamesEmbeddedFieldsAsTheClientDoes(t *testing.T) {
 	err := Unmarshal([]byte(`{"consistency":7}`), &ReadStreamRequest{})
 	if want := `field "consistency" cannot be a JSON number; it needs a text`; err == nil || err.Description != want {
@@ -100,8 +100,8 @@ func TestEventDataComesBackByteForByte(t *testing.T) {
 	}
 }
 
-// Whatever arrives, it is decoded or refused as a bad request with a sentence;
-// what is decoded can be sent on and decoded again.
+// Any input is either decoded or refused as a bad request with a message. A decoded request can be forwarded
+// and decoded again.
 func FuzzUnmarshal(f *testing.F) {
 	for _, s := range []string{
 		`{"events":[{"type":"T","data":{"a":1},"tags":["x"],"metadata":{}}],"expected_version":-1}`,

@@ -14,7 +14,7 @@ func TestNames(t *testing.T) {
 	}
 	rows := []struct {
 		name, check, in string
-		want            *Error // nil: allowed
+		want            *Error // nil if allowed
 	}{
 		{"store plain", "store", "orders", nil},
 		{"store all classes of characters", "store", "aZ0_-", nil},
@@ -162,7 +162,7 @@ func tags(n int) []string {
 	return list
 }
 
-// TestRefusedNamesAreReadable: a refusal shows the letter that is wrong, and not a byte of it.
+// TestRefusedNamesAreReadable: a refusal shows the whole invalid character, not a single byte of it.
 func TestRefusedNamesAreReadable(t *testing.T) {
 	if err := CheckStoreName("Müller"); err == nil || !strings.Contains(err.Description, "'ü'") {
 		t.Errorf("%v", err)

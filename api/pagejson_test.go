@@ -40,7 +40,7 @@ func somePage() *ReadResponse {
 	}
 }
 
-// byHand reports whether a page is read without encoding/json, and reads it.
+// byHand decodes a page without encoding/json, and reports whether that was possible.
 func byHand(data []byte, page *ReadResponse) bool {
 	var rest ReadResponse
 	ok := readPage(data, &rest, func(s *pageScanner) bool {
@@ -50,7 +50,8 @@ func byHand(data []byte, page *ReadResponse) bool {
 	return ok && UnmarshalReply(data, page) == nil
 }
 
-// TestPages: a page is written as encoding/json writes it, and read back as encoding/json reads it, without its help.
+// TestPages: a page is written as encoding/json writes it, and read back as encoding/json reads it, but
+// without using encoding/json.
 func TestPages(t *testing.T) {
 	one := *somePage()
 	one.Events, one.Snapshot, one.Scanned, one.LastVersion = one.Events[:1], nil, nil, nil
@@ -78,7 +79,7 @@ func TestPages(t *testing.T) {
 			t.Errorf("%s: got\n%+v\nwant\n%+v (%v)", name, back, plain, err)
 		}
 	}
-	// What a subscription delivers, the same.
+	// The same holds for the events that a subscription delivers.
 	for _, events := range [][]DeliveredEvent{
 		{},
 		{{Event: somePage().Events[0], Attempt: 1, Due: somePage().Events[0].Time}},
@@ -114,7 +115,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestOddPages: what does not look as we write it is read all the same.
+// TestOddPages: a page that is formatted differently from ours is still decoded.
 func TestOddPages(t *testing.T) {
 	for _, text := range []string{
 		`{ "events": [ {"position": 1} ] }`, `{"events":[{"Position":1}]}`,
@@ -139,7 +140,7 @@ func TestOddPages(t *testing.T) {
 	}
 }
 
-// FuzzPages: whatever encoding/json takes is read the same.
+// FuzzPages: whatever encoding/json accepts, our decoder decodes to the same value.
 func FuzzPages(f *testing.F) {
 	raw, err := Marshal(somePage())
 	if err != nil {

@@ -3,7 +3,7 @@ package api
 import (
 	"testing"
 	"time"
-	_ "time/tzdata" // for a machine that has no zones
+	_ "time/tzdata" // for a machine without time zone files
 )
 
 func TestParseTime(t *testing.T) {
@@ -12,7 +12,7 @@ func TestParseTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, r := range []struct {
-		text, want string // in UTC; empty: refused
+		text, want string // in UTC; empty if refused
 		here       *time.Location
 	}{
 		{"2019-08-07T06:05:04Z", "2019-08-07T06:05:04Z", nil},
@@ -53,7 +53,7 @@ func TestParseTime(t *testing.T) {
 	}
 }
 
-// Requests take the same times, wherever they have one, and keep texts in data as they are.
+// Every time field of a request accepts the same formats. Strings in event data are left unchanged.
 func TestTimesOfRequests(t *testing.T) {
 	const text, want = "2019-08-07 06:05:04.5+02", "2019-08-07T04:05:04.5Z"
 	var a AppendRequest

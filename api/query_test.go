@@ -58,7 +58,7 @@ func TestCheckQueries(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		c    Condition
-		want *Error // nil: accepted
+		want *Error // nil if accepted
 		says string
 	}{
 		{"stream", Condition{Stream: "x", Version: &n}, nil, ""},

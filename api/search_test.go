@@ -21,7 +21,7 @@ func TestContaining(t *testing.T) {
 		{`"C:\\new"`, `c:\new`, true},
 		{`"C:\\new"`, "\new", false},
 		{`"\\u00fc"`, "ü", false},
-		{`{"name":"M\u00fcnchen"}`, `"name":"M\u00fc`, true}, // as it is stored
+		{`{"name":"M\u00fcnchen"}`, `"name":"M\u00fc`, true}, // matched in its stored form
 		{`{"name":"M\u00fcnchen"}`, `"name":"Mü`, true},
 		{`"Örebro"`, "örebro", true},
 		{`"Örebro"`, "orebro", false},

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// asUTF16 is text as Windows PowerShell saves it.
+// asUTF16 encodes text as Windows PowerShell saves it.
 func asUTF16(order binary.AppendByteOrder, text string) string {
 	raw := order.AppendUint16(nil, 0xfeff)
 	for _, unit := range utf16.Encode([]rune(text)) {
@@ -21,7 +21,7 @@ func TestReadJSON(t *testing.T) {
 	for _, row := range []struct {
 		name, raw string
 		value     string
-		flaw      string // a part of it; empty: raw is JSON
+		flaw      string // part of the message; empty if raw is JSON
 		meant     bool
 	}{
 		{"an object", `{"total":12}`, `{"total":12}`, "", true},
@@ -82,7 +82,7 @@ func TestReadJSON(t *testing.T) {
 	}
 }
 
-// Whatever comes, it is JSON in UTF-8 or there is a sentence, which is text itself.
+// Any input yields either JSON in UTF-8 or an error message, which is itself valid text.
 func FuzzReadJSON(f *testing.F) {
 	for _, s := range append(appendSeeds, "\xff\xfe{\x00}\x00", "\xfe\xff\x00", "\xef\xbb\xbf[1]",
 		"{\"\xff", "{“a”}", "{\n\n a") {
@@ -97,7 +97,7 @@ func FuzzReadJSON(f *testing.F) {
 	})
 }
 
-// Fields are named as they stand in the request, and which of several it is.
+// Errors name fields as they appear in the request, with the index of each array element.
 func TestFieldNames(t *testing.T) {
 	type line struct { // as the command line reads them
 		Position uint64 `json:"position"`

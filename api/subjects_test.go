@@ -79,7 +79,7 @@ func TestSubjectsAreMadeAsTheyAreParsed(t *testing.T) {
 	}
 }
 
-// A subject that is accepted names one store, one class and one verb, and is what the same tokens make again.
+// An accepted subject names one store, one class and one verb, and can be rebuilt from these tokens.
 func FuzzParse(f *testing.F) {
 	for _, s := range []string{
 		"es.orders.write.append.order-42", "es.cluster.read.info",

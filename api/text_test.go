@@ -49,7 +49,7 @@ func TestStringsThatLoseNothingAreAccepted(t *testing.T) {
 	}{
 		{newOf[AppendRequest], `{"events":[{"id":"\ud83d\uDE00 \ud7ff \\ud83d","type":"\ufffd ` + "\ufffd" + `"}]}`},
 		{newOf[AppendRequest], `{"events":[{"id":"\ufffd","data":{"\ud800":"\udc00"},"metadata":{"a":"\ud800"}}]}`},
-		{newOf[AppendsRequest], `{"Appends":[{"stream":"` + "\xe4" + `"},{"stream":"a"}]}`}, // each is judged by itself
+		{newOf[AppendsRequest], `{"Appends":[{"stream":"` + "\xe4" + `"},{"stream":"a"}]}`}, // each is checked alone
 		{newOf[SubscriptionNackRequest], `{"positions":[1],"reason":"cut \ud83d"}`},
 	} {
 		got, want := row.into(), row.into()

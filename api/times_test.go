@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// fill sets every time in v, and as much around them as is needed to get there. It returns how many
-// there are.
+// fill sets every time in v, and allocates whatever is needed to reach those times. It returns their number.
 func fill(v reflect.Value, at time.Time) (n int) {
 	switch v.Kind() {
 	case reflect.Pointer:
@@ -36,8 +35,8 @@ func fill(v reflect.Value, at time.Time) (n int) {
 	return n
 }
 
-// TestTimesHaveOneLength: every time of everything that the cluster says has six digits behind the
-// second, so that times sort as texts; and is read back as what it was.
+// TestTimesHaveOneLength: every time that the cluster returns has six fractional digits, so that times sort
+// as strings, and is decoded to its original value.
 func TestTimesHaveOneLength(t *testing.T) {
 	form := regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z$`)
 	for _, of := range []any{
@@ -74,7 +73,7 @@ func TestTimesHaveOneLength(t *testing.T) {
 	}
 }
 
-// TestEventTimes: which times an event may be said to have happened at.
+// TestEventTimes: which times are accepted as the time at which an event happened.
 func TestEventTimes(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for text, says := range map[string]string{

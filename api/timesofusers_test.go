@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// What users keep as data has times too, and they stay as encoding/json writes them.
+// Times in users' data stay as encoding/json writes them.
 func TestTimesOfUsersStay(t *testing.T) {
 	type order struct {
 		Placed time.Time `json:"placed"`
@@ -35,7 +35,7 @@ func TestTimesOfUsersStay(t *testing.T) {
 	if raw, err := api.Marshal(api.ConfigGetResponse{}); err != nil || string(raw) != `{"type":"","applied":0}` {
 		t.Errorf("%s, %v", raw, err)
 	}
-	// The time of a subscription's creation is hidden by whether it was created.
+	// In the reply to a create, the boolean "created" shadows the subscription's creation time.
 	if raw, err := api.Marshal(api.SubscriptionCreateResponse{Created: true}); err != nil ||
 		!strings.Contains(string(raw), `"created":true`) {
 		t.Errorf("%s, %v", raw, err)

@@ -31,8 +31,8 @@ func tallies(st *client.Store) *client.Aggregates[tally] {
 	}
 }
 
-// TestAggregates: a state is the same whether it was made of events alone, of a snapshot and events,
-// or of what was saved.
+// TestAggregates: the state is the same whether it was built from events alone, from a snapshot and
+// events, or by saving.
 func TestAggregates(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "aggregates")
 	kind := tallies(st)
@@ -63,7 +63,7 @@ func TestAggregates(t *testing.T) {
 	if err != nil || len(snaps) != 2 || snaps[0].Version != 19 || snaps[1].Version != 15 || snaps[0].Type != "tally/1" {
 		t.Errorf("snapshots %+v, %v; want those of versions 19 and 15", snaps, err)
 	}
-	// A snapshot holds what the cluster says of its events.
+	// A snapshot holds the values that the cluster assigned to its events.
 	var last api.Event
 	for e, err := range st.ReadStream(ctx, "a", client.ReadOptions{Backward: true, FromEnd: true, Limit: 1}) {
 		if err != nil {
@@ -78,7 +78,7 @@ func TestAggregates(t *testing.T) {
 		t.Errorf("got %s, %v", snap.Data, err)
 	}
 
-	// Another format: the snapshot is not used, and that is told.
+	// A snapshot in another format is not used, and this is reported.
 	var told error
 	next := tallies(st)
 	next.SnapshotType, next.SnapshotFailed = "tally/2", func(_ string, err error) { told = err }
@@ -86,7 +86,7 @@ func TestAggregates(t *testing.T) {
 		loaded.State.Sum != sum || loaded.Version != 19 {
 		t.Errorf("got %+v, %v; told %v", loaded, err, told)
 	}
-	// Who was elsewhere is refused, and keeps what it had.
+	// Saving a stale aggregate is refused, and leaves the aggregate unchanged.
 	stale := &client.Aggregate[tally]{Stream: "a", Version: 3}
 	if _, err := kind.Save(ctx, stale, client.Event("Added", 1)); !errors.Is(err, api.ErrWrongVersion) ||
 		stale.Version != 3 {
@@ -96,7 +96,7 @@ func TestAggregates(t *testing.T) {
 		client.Event("Added", 1)); !errors.Is(err, api.ErrCondition) {
 		t.Errorf("got %v", err)
 	}
-	// What cannot be evolved is an error that names the event.
+	// An event that cannot be applied to the state causes an error that names the event.
 	bad := tallies(st)
 	if _, err := st.Append(ctx, "b", []api.NewEvent{{Type: "Added", Data: []byte(`"x"`)}}, client.Any); err != nil {
 		t.Fatal(err)
@@ -112,7 +112,7 @@ func TestAggregates(t *testing.T) {
 	}
 }
 
-// TestUpdate: updates of one aggregate at the same time all take place, one after the other; a refusal writes nothing.
+// TestUpdate: concurrent updates of one aggregate all take effect, one after the other; a refusal writes nothing.
 func TestUpdate(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "updates")
 	kind := tallies(st)
@@ -132,7 +132,7 @@ func TestUpdate(t *testing.T) {
 	wg.Wait()
 	refused := errors.New("no")
 	g, err := kind.Update(ctx, "a", func(tally) ([]api.NewEvent, error) { return nil, refused })
-	// every event adds what was there, and one
+	// Every event adds the previous sum plus one.
 	if err != refused || g.Version != writers*each-1 || g.State.Sum != 1<<(writers*each)-1 {
 		t.Errorf("got %+v, %v", g, err)
 	}
@@ -146,8 +146,8 @@ func TestUpdate(t *testing.T) {
 	}
 }
 
-// TestDuplicates: a command that is carried out twice, with the event id that belongs to it, is in the state once, and
-// the state is the stream's at its version.
+// TestDuplicates: a command that is carried out twice with the same event id is applied to the state once,
+// and the state matches the stream at its version.
 func TestDuplicates(t *testing.T) {
 	ctx := ctxFor(t)
 	command := func() api.NewEvent {
@@ -226,10 +226,10 @@ func TestDuplicates(t *testing.T) {
 	}
 }
 
-// TestLoadIsOneState: what is cut off or deleted while an aggregate is loaded page by page is not mixed
-// with what comes later.
+// TestLoadIsOneState: if a stream is truncated or deleted while its aggregate is loaded page by page, the
+// removed events are not mixed with later ones.
 func TestLoadIsOneState(t *testing.T) {
-	big := func(n int) (events []api.NewEvent) { // one of them fills more than half a page
+	big := func(n int) (events []api.NewEvent) { // one such event fills more than half a page
 		for range n {
 			events = append(events, client.Event("Counted", strings.Repeat("x", 600<<10)))
 		}
@@ -238,7 +238,7 @@ func TestLoadIsOneState(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change func(ctx context.Context, st *client.Store) error // between the first page and the second
-		// a thousand for each event that was there before, and one for each that came
+		// want counts 1000 for each event from before the change, and 1 for each event after it.
 		want int
 	}{
 		{"deleted and back", func(ctx context.Context, st *client.Store) error {
@@ -294,8 +294,8 @@ func TestLoadIsOneState(t *testing.T) {
 	}
 }
 
-// TestLoadGivesUp: a stream that is cut again and again is an error, not a state of events that do
-// not follow one another.
+// TestLoadGivesUp: loading a stream that is truncated again and again returns an error, not a state built
+// from events with gaps.
 func TestLoadGivesUp(t *testing.T) {
 	cl := answered(t, "cut-again", func(_ *nats.Conn, m *nats.Msg) []byte {
 		var r api.ReadStreamRequest
@@ -304,7 +304,7 @@ func TestLoadGivesUp(t *testing.T) {
 		}
 		last, e := int64(9), api.Event{Stream: "a", ID: "x", Type: "Counted"}
 		if r.From != nil {
-			e.Version = *r.From + 1 // the one that was asked for is gone
+			e.Version = *r.From + 1 // the requested event was removed
 		}
 		return reply(t, &api.ReadResponse{
 			Reply: api.Reply{Type: api.TypeRead}, Incarnation: 1, Stream: "a", Events: []api.Event{e},
@@ -319,8 +319,8 @@ func TestLoadGivesUp(t *testing.T) {
 	}
 }
 
-// TestSnapshotBehindACut: a snapshot that the events do not follow any more is not used, which is told;
-// one that was kept before the cut is.
+// TestSnapshotBehindACut: a snapshot is not used if the events after it were truncated, and this is reported.
+// A snapshot that was saved just before the truncation is used.
 func TestSnapshotBehindACut(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "behind-a-cut")
 	kind := tallies(st)
@@ -328,7 +328,7 @@ func TestSnapshotBehindACut(t *testing.T) {
 	kind.SnapshotFailed = func(_ string, err error) { told = err }
 	for i, row := range []struct {
 		version uint64 // of the snapshot
-		before  uint64 // what is cut
+		before  uint64 // the stream is truncated before this version
 		sum     int
 		told    bool
 	}{{0, 1, 114, false}, {0, 2, 12, true}, {1, 2, 112, false}, {1, 4, 0, true}, {3, 4, 100, false}} {
@@ -355,7 +355,8 @@ func TestSnapshotBehindACut(t *testing.T) {
 	}
 }
 
-// TestDecide: what was read before is not read again, what came meanwhile is; it is tried so often and no more.
+// TestDecide: a retry reads only the events that were appended since the last try, and the number of
+// tries is limited.
 func TestDecide(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "decisions")
 	seen, decided := 0, 0
@@ -372,7 +373,7 @@ func TestDecide(t *testing.T) {
 			return []api.NewEvent{client.Event("Added", n), {Type: "Told", Stream: "log"}}, nil
 		},
 	}
-	// what the query does not select is no matter
+	// Events that the query does not select do not matter.
 	if _, err := st.Append(ctx, "b", numbered(0, 3), client.Any); err != nil {
 		t.Fatal(err)
 	}
@@ -391,7 +392,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// TestDecideRecreated: what was read of a store is not taken for what another one of the name holds.
+// TestDecideRecreated: events read from a store are not mistaken for those of a recreated store with the same name.
 func TestDecideRecreated(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "decisions-anew")
 	if _, err := st.Append(ctx, "a", numbered(0, 2), client.Any); err != nil {

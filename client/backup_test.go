@@ -17,16 +17,16 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// backedUp is a node that is backed up: its events, and the sets of keys that it gives one after the other.
+// backedUp is a node that is being backed up. It has events, and key sets that it returns one after the other.
 type backedUp struct {
 	t *testing.T
 
 	mu     sync.Mutex // guards what follows
 	events []api.BackupEvent
 	sets   []func() (keys string, position, applied uint64)
-	asked  int // for sets
+	asked  int // number of requests for key sets
 	at     uint64
-	key    string // of each set; empty: k
+	key    string // the key in each set; "k" if empty
 }
 
 func (n *backedUp) answer(_ *nats.Conn, m *nats.Msg) []byte {
@@ -76,14 +76,14 @@ func (n *backedUp) append(body string) uint64 {
 	return uint64(len(n.events))
 }
 
-// TestBackupIsOneState: keys that are older than what the events beside them say are not put into a backup.
+// TestBackupIsOneState: a backup never contains keys that are older than its events.
 func TestBackupIsOneState(t *testing.T) {
 	const whole, scavenged = "\x00whole", "\x04stub"
 	for _, row := range []struct {
 		name string
 		sets func(n *backedUp) []func() (string, uint64, uint64)
-		want string // the key's value; empty: the backup fails
-		keys int    // sets that are asked for
+		want string // the key's value; empty if the backup fails
+		keys int    // number of key sets requested
 	}{
 		{"nothing happens", func(n *backedUp) []func() (string, uint64, uint64) {
 			return []func() (string, uint64, uint64){func() (string, uint64, uint64) { return "first", 2, n.at }}
@@ -220,7 +220,7 @@ func TestAResumedBackupKeepsOnlyStubsOfEventsThatAreGone(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.mu.Lock()
-		first, n.events[1].Body = row.first, []byte("\x00whole") // which shows whether it is fetched again
+		first, n.events[1].Body = row.first, []byte("\x00whole") // shows whether the event is fetched again
 		n.mu.Unlock()
 		if _, err := st.ResumeBackup(ctxFor(t), file, client.BackupOptions{}); err != nil {
 			t.Fatal(err)

@@ -8,7 +8,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestLastLineOfABackup: the line says that a file is whole, so no bit of it may be another one.
+// TestLastLineOfABackup: the last line certifies that the file is complete, so any flipped bit in it
+// must be detected.
 func TestLastLineOfABackup(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "last-line")
 	if _, err := st.Append(ctx, "a", numbered(1, 3), client.Any); err != nil {

@@ -56,8 +56,8 @@ func BenchmarkCatchUp(b *testing.B) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "events/s")
 }
 
-// BenchmarkMessages consumes a durable subscription and acknowledges every event;
-// an operation is an event, of which there are as many as the store has at most.
+// BenchmarkMessages consumes a durable subscription and acknowledges every event. One operation is one event,
+// up to the number of events in the store.
 func BenchmarkMessages(b *testing.B) {
 	ctx := context.Background()
 	cl, done := connect()
@@ -66,7 +66,7 @@ func BenchmarkMessages(b *testing.B) {
 	if b.N > fillEvents {
 		b.Skipf("there are %d events; use -benchtime %dx", fillEvents, fillEvents)
 	}
-	_, _ = sub.Delete(ctx) // of a run before, with as many
+	_, _ = sub.Delete(ctx) // left by an earlier run with the same b.N
 	if _, err := sub.Create(ctx, api.SubscriptionConfig{}); err != nil {
 		b.Fatal(err)
 	}

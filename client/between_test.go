@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// answered returns a client whose requests answer answers instead of a cluster, each in a goroutine of its
-// own; with nil, they get no answer.
+// answered returns a client whose requests go to the function answer instead of a cluster, each in its own
+// goroutine. If answer returns nil, the request gets no reply.
 func answered(
 	t *testing.T, prefix string, answer func(nc *nats.Conn, m *nats.Msg) []byte, opts ...client.Option,
 ) *client.Client {
@@ -39,8 +39,8 @@ func answered(
 	return client.New(nc, append(opts, client.WithPrefix(prefix))...)
 }
 
-// between returns a handle on the store through which every request goes to pass, which sends it on to the cluster when
-// and if it calls send.
+// between returns a handle on the store that gives every request to pass. The request reaches the cluster
+// only if and when pass calls send.
 func between(
 	t *testing.T, st *client.Store, pass func(m *nats.Msg, send func() []byte) []byte, opts ...client.Option,
 ) *client.Store {
@@ -59,8 +59,8 @@ func between(
 	}, opts...).Store(st.Name())
 }
 
-// betweenPages returns a handle on the store with which something happens, once, when the first page is read
-// and none behind it is.
+// betweenPages returns a handle on the store that calls something once, after the first page is read and
+// before any later page is.
 func betweenPages(t *testing.T, st *client.Store, something func() error) *client.Store {
 	t.Helper()
 	var once sync.Once
@@ -80,7 +80,7 @@ func betweenPages(t *testing.T, st *client.Store, something func() error) *clien
 	})
 }
 
-// reply is what a node would answer.
+// reply encodes v as a node's reply.
 func reply(t *testing.T, v any) []byte {
 	raw, err := api.Marshal(v)
 	if err != nil {
@@ -89,5 +89,5 @@ func reply(t *testing.T, v any) []byte {
 	return raw
 }
 
-// refusal is the answer that the request is refused.
+// refusal encodes a reply that refuses the request with e.
 func refusal(t *testing.T, e *api.Error) []byte { return reply(t, api.Reply{Error: e}) }

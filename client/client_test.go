@@ -32,7 +32,7 @@ func numbered(from, n int) []api.NewEvent {
 	return events
 }
 
-// TestAppend: what an append says, and which errors it has.
+// TestAppend: the results and the errors of an append.
 func TestAppend(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "append")
 	events := numbered(0, 3)
@@ -40,7 +40,7 @@ func TestAppend(t *testing.T) {
 	if err != nil || first.Version != 2 || first.Position != 3 || first.Duplicate {
 		t.Fatalf("got %+v, %v", first, err)
 	}
-	again, err := st.Append(ctx, "a", events, client.NoStream) // their ids were stamped: a retry by hand
+	again, err := st.Append(ctx, "a", events, client.NoStream) // a manual retry: the ids were already assigned
 	if err != nil || !again.Duplicate || again.Position != first.Position {
 		t.Errorf("the same events again got %+v, %v", again, err)
 	}
@@ -70,8 +70,8 @@ func TestAppend(t *testing.T) {
 	}
 }
 
-// TestOutcomeUnknown: a write whose answer did not come is unknown, one that never left or was refused is not,
-// and a read never is.
+// TestOutcomeUnknown: the outcome of a write is unknown if no reply arrives, but not if the write was never
+// sent or was refused. The outcome of a read is never unknown.
 func TestOutcomeUnknown(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "unknown")
 	nc, err := nats.Connect(serverURL)
@@ -79,7 +79,7 @@ func TestOutcomeUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	soon, expire := context.WithCancelCause(ctx) // its time is up with the second try
+	soon, expire := context.WithCancelCause(ctx) // expires on the second try
 	defer expire(nil)
 	var tries atomic.Int32
 	silent, err := nc.Subscribe("silent.>", func(m *nats.Msg) { // takes requests and answers none
@@ -115,7 +115,7 @@ func TestOutcomeUnknown(t *testing.T) {
 		soon, cancel := context.WithTimeout(ctx, 300*time.Millisecond<<try)
 		_, err = absent.Append(soon, "a", numbered(0, 1), client.Any)
 		cancel()
-		// else time was up before an answer
+		// Any other result means that the time ran out before a reply arrived.
 		if errors.Is(err, nats.ErrNoResponders) && !errors.Is(err, client.ErrOutcomeUnknown) || try == 5 {
 			break
 		}
@@ -135,7 +135,7 @@ func TestOutcomeUnknown(t *testing.T) {
 	}
 }
 
-// TestGarbledAnswer: a write whose answer cannot be read may have taken effect; a read has none.
+// TestGarbledAnswer: a write whose reply cannot be decoded may have taken effect; a read has no effect.
 func TestGarbledAnswer(t *testing.T) {
 	ctx, st := ctxFor(t), answered(t, "garbled", func(*nats.Conn, *nats.Msg) []byte { return []byte("{") }).Store("s")
 	if _, err := st.Append(ctx, "a", numbered(0, 1), client.Any); !errors.Is(err, client.ErrOutcomeUnknown) {
@@ -177,7 +177,7 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestRead: pages join without a gap or a double, whatever their size, in both directions and with limits.
+// TestRead: pages join without gaps or duplicates, whatever their size, in both directions and with limits.
 func TestRead(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "reading")
 	const n = 57
@@ -252,7 +252,8 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestFollow: a follower begins where it is told, also at a stream that is not there yet, and gets what comes.
+// TestFollow: a follower starts at the requested place, even in a stream that does not exist yet, and
+// receives new events.
 func TestFollow(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "following")
 	if _, err := st.Append(ctx, "old", numbered(0, 5), client.Any); err != nil {
@@ -295,7 +296,8 @@ func TestFollow(t *testing.T) {
 		t.Fatal(err)
 	}
 	want("a stream that came later", later, "later/0", "later/1", "later/2")
-	// From the end: events are appended until the followers have seen what they want; what they see is new and dense.
+	// Follow from the end. Events are appended until the followers have seen enough; they must see only new
+	// events, without gaps.
 	ends, streamEnds := follow(true, all), follow(true, stream("old"))
 	for round := 0; len(ends) < 3 || len(streamEnds) < 3; round++ {
 		if _, err := st.Append(ctx, "old", numbered(round, 1), client.Any); err != nil {
@@ -314,7 +316,7 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// TestTrace: what caused an append is kept with its events and is passed on to what they cause.
+// TestTrace: the cause of an append is stored with its events, and is passed on to the events that they cause.
 func TestTrace(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "tracing")
 	const parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
@@ -348,7 +350,8 @@ func TestTrace(t *testing.T) {
 			t.Errorf("got %+v, %v", tr, err)
 		}
 	}
-	// Metadata may hold what no append takes; what is done because of the event begins a conversation of its own then.
+	// Metadata may hold values that no append accepts. An append caused by such an event then starts a
+	// new correlation.
 	for key, value := range map[string]string{
 		api.HeaderCorrelation: strings.Repeat("x", 600), api.HeaderTracestate: "a\nb", api.HeaderTraceparent: "\x80",
 	} {
@@ -366,7 +369,7 @@ func TestTrace(t *testing.T) {
 	}
 }
 
-// Trace context that is too long refuses no append, and a state stays with its parent.
+// An oversized trace context does not make an append fail, and a trace state stays with its trace parent.
 func TestTraceThatIsTooLong(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "longtrace")
 	const parent, other = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
@@ -395,7 +398,8 @@ func TestTraceThatIsTooLong(t *testing.T) {
 	}
 }
 
-// TestReadsAhead: while the caller works on a page, the next one is fetched; no more than that, however long it takes.
+// TestReadsAhead: while the caller works on a page, the next page is fetched, but no more, however long
+// the caller takes.
 func TestReadsAhead(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "ahead")
 	if _, err := st.Append(ctx, "a", numbered(0, 9), client.Any); err != nil {
@@ -458,7 +462,7 @@ func TestNothingIsLeft(t *testing.T) {
 	})
 }
 
-// A read that runs out of time says what the nodes answered.
+// A read that times out reports the last refusal from the nodes.
 func TestAReadKeepsTheLastRefusal(t *testing.T) {
 	var cancel atomic.Pointer[context.CancelFunc]
 	var asked atomic.Int32

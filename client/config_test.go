@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestIDOfAnotherChange: an id belongs to one request. Sent again, that one is answered with its first result;
-// another one is refused, and changes nothing.
+// TestIDOfAnotherChange: an id belongs to one request. If that request is sent again, it gets its first
+// result. A different request with the id is refused, and changes nothing.
 func TestIDOfAnotherChange(t *testing.T) {
 	ctx, cl := ctxFor(t), cluster.Client()
 	kept := newStore(t, "kept").Name()

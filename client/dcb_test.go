@@ -20,7 +20,7 @@ var dcbExample = client.Select(
 	api.QueryItem{Types: []string{"EventType2", "EventType3"}, Tags: []string{"tag1", "tag3"}},
 )
 
-// dcbEvents makes an event of each text: a type and tags. The text is its data too.
+// dcbEvents builds an event from each text, which holds a type and tags. The text is also the event's data.
 func dcbEvents(texts ...string) (events []api.NewEvent) {
 	for i, text := range texts {
 		words := strings.Fields(text)
@@ -80,7 +80,7 @@ func TestDCBQueriesAndConditions(t *testing.T) {
 			}
 		}
 	}
-	last := uint64(len(stored)) // what was refused has left nothing
+	last := uint64(len(stored)) // the refused appends wrote nothing
 	for _, c := range cases {
 		for _, beyond := range []uint64{0, 100} { // after may be higher than the last match
 			after := slices.Max(append(c.want, 0)) + beyond
@@ -99,8 +99,8 @@ func TestDCBQueriesAndConditions(t *testing.T) {
 	}
 }
 
-// Each writer notes the last position that it has seen. With nothing new since, that is the one
-// before its own.
+// Each writer records the last position that it has seen. If nothing was appended since, that position
+// directly precedes the writer's own event.
 func TestDCBDecisionsOnAllEventsFollowOneAnother(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "dcb-all")
 	var writers sync.WaitGroup

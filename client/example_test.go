@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// connect is what a program does once: serverURL is nats://127.0.0.1:4222 after make run.
+// connect does what a program does once, at its start. After make run, serverURL is nats://127.0.0.1:4222.
 func connect() (*client.Client, func()) {
 	nc, err := nats.Connect(serverURL, nats.MaxReconnects(-1))
 	if err != nil {
@@ -60,7 +60,8 @@ func Example() {
 	// 0 OrderPlaced {"total":12}
 }
 
-// Move money: two streams, all or none, if the charged account has not changed since it was read.
+// Move money: append to both streams or to neither, provided that the charged account has not changed
+// since it was read.
 func ExampleStore_AppendSeveral() {
 	cl, done := connect()
 	defer done()
@@ -157,7 +158,7 @@ func ExampleDecide() {
 	// the name is taken
 }
 
-// An account is loaded, decided on and saved; a snapshot is kept every hundred events.
+// Load an account, decide on a change and save it. A snapshot is stored every hundred events.
 func ExampleAggregates() {
 	cl, done := connect()
 	defer done()
@@ -207,7 +208,7 @@ func ExampleAggregates() {
 	// refused: there are only 3
 }
 
-// What is done because of an event carries the event's correlation, and the event's id as its cause.
+// An event that is caused by another event carries that event's correlation id, and that event's id as its cause.
 func ExampleCausedBy() {
 	cl, done := connect()
 	defer done()
@@ -241,7 +242,7 @@ func ExampleCausedBy() {
 	// InvoiceSent {Parent: State: Correlation:checkout-5 Causation:e-1}
 }
 
-// An append whose outcome is unknown is sent again with the same events: it is written once.
+// Send an append whose outcome is unknown again with the same events. It is written only once.
 func ExampleStore_Append_outcomeUnknown() {
 	cl, done := connect()
 	defer done()
@@ -293,7 +294,7 @@ func ExampleSubscription_Messages() {
 			log.Fatal(err)
 		}
 		fmt.Println(m.Type, string(m.Data))
-		if err := m.Ack(); err != nil { // m.Nack(time.Minute): try again later; m.Park("no address"): give it up
+		if err := m.Ack(); err != nil { // or m.Nack(time.Minute) to retry later, or m.Park("no address") to give up
 			log.Fatal(err)
 		}
 		if m.Type == "Sent" {

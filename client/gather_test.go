@@ -20,18 +20,18 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// held is a store whose appends are sent on when the test says so, and what was asked of it.
+// held is a store whose appends are forwarded only when the test allows it. It records the requests.
 type held struct {
 	*client.Store
-	gate chan struct{} // takes one for each request that may proceed; closed: all may
+	gate chan struct{} // each value lets one request proceed; closing lets all proceed
 
 	mu       sync.Mutex // guards what follows
-	together []int      // how many appends each request of several had
+	together []int      // the number of appends in each combined request
 	alone    int
 }
 
-// hold returns a handle on the store that gathers what waits: its leader has said that it takes several
-// appends in a request.
+// hold returns a handle on the store that combines waiting appends, because its leader has confirmed that it
+// accepts several appends in one request.
 func hold(t *testing.T, st *client.Store) *held {
 	t.Helper()
 	h := &held{gate: make(chan struct{})}
@@ -41,7 +41,7 @@ func hold(t *testing.T, st *client.Store) *held {
 			if err := json.Unmarshal(m.Data, &several); err != nil {
 				t.Error(err)
 			}
-			if len(several.Appends) == 0 { // the question whether that is known
+			if len(several.Appends) == 0 { // the probe for whether the leader supports such requests
 				return send()
 			}
 		}
@@ -67,7 +67,7 @@ func (h *held) counts() (together, alone int) {
 	return together, h.alone
 }
 
-// gathers makes calls until some go together.
+// gathers appends until some appends are combined into one request.
 func gathers(t *testing.T, ctx context.Context, h *held) {
 	t.Helper()
 	release := make(chan struct{})
@@ -100,15 +100,15 @@ func gathers(t *testing.T, ctx context.Context, h *held) {
 	released.Wait()
 }
 
-// TestGather: what comes while requests are under way goes together, and each append has its own
-// result, trace and context.
+// TestGather: appends that arrive while requests are in flight are combined, and each has its own result,
+// trace and context.
 func TestGather(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "gather")
 	h := hold(t, st)
 	gathers(t, ctx, h)
 	_, before := h.counts()
 	var calls sync.WaitGroup
-	for i := range 2 { // at once, each by itself
+	for i := range 2 { // sent at once, each in its own request
 		calls.Go(func() {
 			if _, err := h.Append(ctx, fmt.Sprint("first-", i), numbered(0, 1), client.NoStream); err != nil {
 				t.Error(err)
@@ -141,7 +141,7 @@ func TestGather(t *testing.T) {
 	}
 	soon, giveUp := context.WithCancel(ctx)
 	gone := make(chan error, 1)
-	go func() { // ends when it is given up
+	go func() { // ends when the append is cancelled
 		_, err := h.Append(soon, "gone", numbered(0, 1), client.Any)
 		gone <- err
 	}()
@@ -170,8 +170,8 @@ func TestGather(t *testing.T) {
 	}
 }
 
-// TestCallersComeBackTogether: those who were answered together and continue at once share the next
-// request too. None of them goes ahead alone.
+// TestCallersComeBackTogether: callers that were answered together and append again at once also share the
+// next request. No caller is sent ahead alone.
 func TestCallersComeBackTogether(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "gather-back")
 	h := hold(t, st)
@@ -205,7 +205,7 @@ func TestCallersComeBackTogether(t *testing.T) {
 	}
 }
 
-// TestGatherIsRefused: appends go alone when a request with several is refused.
+// TestGatherIsRefused: appends are sent singly after a combined request is refused.
 func TestGatherIsRefused(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "gather-refused")
 	var refused atomic.Int64
@@ -251,7 +251,7 @@ func TestGatherIsRefused(t *testing.T) {
 	for range 10 {
 		round()
 	}
-	if n := refused.Load() - before; n > 3 { // requests that were on their way, and a question
+	if n := refused.Load() - before; n > 3 { // requests already in flight, and one probe
 		t.Errorf("the leader was asked %d times more", n)
 	}
 }
@@ -260,15 +260,15 @@ func TestGatherIsRefused(t *testing.T) {
 type attempt struct {
 	stream   string
 	expected int64
-	other    string // of a condition; empty: there is none
+	other    string // the stream of a condition; empty for none
 	version  int64
 	ids      []string
 	res      *api.AppendResponse
 	err      error
 }
 
-// TestGatheredAppendsAreSerial: random appends of many goroutines of one connection, while the leader moves and dies,
-// are what some order of them one after the other would have written.
+// TestGatheredAppendsAreSerial: many goroutines make random appends on one connection while the leader moves
+// and dies. The result equals that of some serial order of the appends.
 func TestGatheredAppendsAreSerial(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -344,7 +344,7 @@ func TestGatheredAppendsAreSerial(t *testing.T) {
 	leader.Start()
 	c.WaitReady()
 
-	// The log is the order. Each append is replayed where it stands there.
+	// The log defines the order. Each append is replayed at its position in the log.
 	events := map[string]api.Event{}
 	var log []api.Event
 	for e, err := range st.ReadAll(ctx, client.ReadOptions{}) {

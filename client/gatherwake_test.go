@@ -2,7 +2,7 @@ package client
 
 import "testing"
 
-// The next request waits for callers who were answered, and not for those who had given up.
+// The next request waits for callers that were answered, but not for callers that had given up.
 func TestGathererAwaitsWhoWakes(t *testing.T) {
 	g := &gatherer{}
 	first, second, gone := &gathered{sent: true}, &gathered{sent: true}, &gathered{sent: true}

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestImporterKeeps: what could not be appended is appended by the next Flush, and an event that Add
-// did not take is not.
+// TestImporterKeeps: the next Flush appends the events that could not be appended, but not an event
+// that Add rejected.
 func TestImporterKeeps(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "importing")
 	im := st.Import()
@@ -26,14 +26,14 @@ func TestImporterKeeps(t *testing.T) {
 	}
 	over, cancel := context.WithCancel(ctx)
 	cancel()
-	if err := add(ctx, numbered(0, 1000)); err != nil { // as many as one append takes
+	if err := add(ctx, numbered(0, 1000)); err != nil { // the maximum for one append
 		t.Fatal(err)
 	}
 	for range 2 {
 		if err := im.Flush(over); !errors.Is(err, context.Canceled) || im.Events != 0 {
 			t.Errorf("Flush: %v, %d events", err, im.Events)
 		}
-		if err := add(over, numbered(1000, 1)); !errors.Is(err, context.Canceled) { // it has to flush first
+		if err := add(over, numbered(1000, 1)); !errors.Is(err, context.Canceled) { // Add has to flush first
 			t.Errorf("Add: %v", err)
 		}
 	}
@@ -48,8 +48,8 @@ func TestImporterKeeps(t *testing.T) {
 	}
 }
 
-// TestImporterCountsOnce: of a batch that is appended in parts, what was appended before an error is not
-// appended and counted again.
+// TestImporterCountsOnce: if a batch is appended in several requests, the events appended before an error are
+// not appended or counted again.
 func TestImporterCountsOnce(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "importing-parts")
 	used := client.Event("Counted", 100)
@@ -59,7 +59,7 @@ func TestImporterCountsOnce(t *testing.T) {
 	}
 	im := st.Import()
 	events := numbered(0, 4)
-	events[3].ID = "used" // for something else
+	events[3].ID = "used" // the id of a different event
 	for _, e := range events {
 		e.Stream = "a"
 		if err := im.Add(ctx, e); err != nil {
@@ -97,8 +97,8 @@ func TestImporterTrace(t *testing.T) {
 	}
 }
 
-// TestImportDeleted: events of a deleted stream do not come back by themselves, which is counted;
-// with Undelete they do, once, however often the import is repeated or cut off.
+// TestImportDeleted: events of a deleted stream are not reimported by default, and are counted as such. With
+// Undelete they are imported once, however often the import is repeated or interrupted.
 func TestImportDeleted(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "importing-deleted")
 	events := numbered(0, 6)
@@ -144,7 +144,7 @@ func TestImportDeleted(t *testing.T) {
 	change(st.DeleteStream(ctx, "a", api.DeleteStreamRequest{}))
 	change(st.TruncateStream(ctx, "b", api.TruncateStreamRequest{Before: 1}))
 	imported(false, events, 6, 3, 0)
-	imported(true, events[:1], 1, 0, 1) // and is cut off
+	imported(true, events[:1], 1, 0, 1) // an import that is interrupted
 	imported(true, events, 6, 1, 2)
 	imported(false, events, 6, 1, 2)
 	ids("a", "2:e0~2 3:e3~2 ")
@@ -157,7 +157,7 @@ func TestImportDeleted(t *testing.T) {
 	imported(true, events, 6, 3, 0)
 }
 
-// TestImportSkipsStreamsThatAreGoneForEver: the other events come in, once and in their order.
+// TestImportSkipsStreamsThatAreGoneForEver: the other events are imported once and in order.
 func TestImportSkipsStreamsThatAreGoneForEver(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "importing-erased")
 	run := func(events int) *client.Importer {

@@ -6,7 +6,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// streams makes a batch of events of these streams.
+// streams builds a batch of events for the named streams.
 func streams(names string) (batch []api.NewEvent) {
 	for _, name := range names {
 		batch = append(batch, api.NewEvent{Stream: string(name)})
@@ -14,7 +14,7 @@ func streams(names string) (batch []api.NewEvent) {
 	return batch
 }
 
-// An append of an import ends, and is parted, between two streams where it can.
+// Where possible, an import ends and splits its appends at the boundary between two streams.
 func TestImportParts(t *testing.T) {
 	for names, want := range map[string]int{
 		"a": 0, "aa": 1, "ab": 1, "aaaa": 2, "abbb": 1, "aaab": 3, "aabbbb": 2, "aaaabb": 4, "abcd": 2, "abbbbbbc": 1,

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// withMail gives the store the subscription mail.
+// withMail creates the subscription "mail" in the store.
 func withMail(t *testing.T, st *client.Store) *client.Subscription {
 	t.Helper()
 	sub := st.Subscription("mail")
@@ -26,7 +26,7 @@ func settledAre(t *testing.T, sub *client.Subscription, acked, parked uint64) {
 	}
 }
 
-// A restored store has the subscription's id, and other events at the positions after the backup.
+// A restored store has the same subscription id, but different events at the positions after the backup.
 func TestLateAckSparesARestoredStore(t *testing.T) {
 	cl, _, all := tenants(t, 1)
 	ctx, st := ctxFor(t), all[0]
@@ -39,7 +39,7 @@ func TestLateAckSparesARestoredStore(t *testing.T) {
 		noError(t, err, cl.Restore(ctx, st.Name(), backup, client.RestoreOptions{}))
 		appendTo(t, st, counts(2)...)
 		noError(t, m.Ack())
-		break // sends it
+		break // sends the acknowledgement
 	}
 	settledAre(t, sub, 0, 0)
 }

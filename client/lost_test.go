@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// dialer remembers the connection that it made last.
+// dialer remembers the last connection that it opened.
 type dialer struct{ last atomic.Value }
 
 func (d *dialer) Dial(network, address string) (net.Conn, error) {
@@ -27,8 +27,8 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	return c, err
 }
 
-// TestAnswerByTheNextConnection: a node that stops answers by way of the connection that the client has then.
-// A request that must not be sent twice waits for that.
+// TestAnswerByTheNextConnection: a stopping node replies over whichever connection the client has by then. A
+// request that must not be sent twice waits for that reply.
 func TestAnswerByTheNextConnection(t *testing.T) {
 	ctx := ctxFor(t)
 	d, back := &dialer{}, make(chan struct{}, 1)
@@ -57,7 +57,8 @@ func TestAnswerByTheNextConnection(t *testing.T) {
 	}
 }
 
-// TestAFetchThatIsGivenUpGetsNothing: its events go to the next one at once, not when their time is over.
+// TestAFetchThatIsGivenUpGetsNothing: the events of a cancelled fetch go to the next fetch at once, not after
+// their time-out.
 func TestAFetchThatIsGivenUpGetsNothing(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "given-up")
 	sub := st.Subscription("all")
@@ -66,11 +67,11 @@ func TestAFetchThatIsGivenUpGetsNothing(t *testing.T) {
 	}
 	fetching, giveUp := context.WithCancel(ctx)
 	over := make(chan error, 1)
-	go func() { // ends when it is given up
+	go func() { // ends when the fetch is cancelled
 		_, err := sub.Fetch(fetching, 1, 20*time.Second)
 		over <- err
 	}()
-	// it knows who waits
+	// Only the leader knows which fetches are waiting.
 	leader := client.New(cluster.Node(cluster.Leader(cluster.Client(), st.Name()).Leader).Connect()).Store(st.Name())
 	testcluster.Eventually(t, "the fetch waits", func() error {
 		info, err := leader.Subscription("all").Info(ctx)
@@ -91,7 +92,7 @@ func TestAFetchThatIsGivenUpGetsNothing(t *testing.T) {
 	}
 }
 
-// breaker makes connections that break at a write of more than 32 KiB, once it is armed.
+// breaker dials connections that, once it is armed, break at a write of more than 32 KiB.
 type breaker struct{ armed atomic.Bool }
 
 type breakingConn struct {

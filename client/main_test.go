@@ -12,13 +12,13 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// serverURL is where the examples connect: in these tests three nodes of real processes.
+// serverURL is where the examples connect. In these tests it is a cluster of three real processes.
 var serverURL = nats.DefaultURL
 
-// cluster is what all tests of the package share.
+// cluster is shared by all tests of the package.
 var cluster *testcluster.Cluster
 
-// mainTB lets TestMain start a cluster, which wants a test to belong to.
+// mainTB lets TestMain start a cluster, which requires a testing.TB.
 type mainTB struct {
 	testing.TB
 	dir     string
@@ -58,7 +58,7 @@ func TestMain(m *testing.M) {
 
 var stores int
 
-// newStore creates a store whose name begins so.
+// newStore creates a store whose name begins with name.
 func newStore(t *testing.T, name string) *client.Store {
 	t.Helper()
 	stores++

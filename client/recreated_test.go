@@ -66,8 +66,8 @@ func TestRecreated(t *testing.T) {
 	}
 }
 
-// TestRecreatedShorter: a store that was created again may never get to the position that the first page knew of.
-// That is told too, and not waited for.
+// TestRecreatedShorter: a recreated store may never reach the position that the first page reported. The read
+// reports the recreation instead of waiting.
 func TestRecreatedShorter(t *testing.T) {
 	for _, follow := range []bool{false, true} {
 		cl := answered(t, fmt.Sprintf("shorter-%t", follow), func(_ *nats.Conn, m *nats.Msg) []byte {
@@ -101,8 +101,8 @@ func TestRecreatedShorter(t *testing.T) {
 	}
 }
 
-// TestNodeOfAnOlderStore: a node that came back answers for a while from the store that was dropped.
-// It is asked again, and its events are not taken.
+// TestNodeOfAnOlderStore: a node that has just restarted may briefly answer from the dropped store. The
+// client discards those events and asks again.
 func TestNodeOfAnOlderStore(t *testing.T) {
 	var behind atomic.Int64
 	cl := answered(t, "older-store", func(_ *nats.Conn, m *nats.Msg) []byte {
@@ -132,8 +132,8 @@ func TestNodeOfAnOlderStore(t *testing.T) {
 	}
 }
 
-// TestNodeBehind: a page that a node has not got far enough for is asked of the leader, and the end is not told before
-// all is there that the first page knew of.
+// TestNodeBehind: if a node lags too far to serve a page, the client asks the leader. The read does not end
+// before it reaches the position that the first page reported.
 func TestNodeBehind(t *testing.T) {
 	cl := answered(t, "behind", func(_ *nats.Conn, m *nats.Msg) []byte {
 		var r api.ReadAllRequest

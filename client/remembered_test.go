@@ -34,14 +34,14 @@ func TestReadersOfARestoredStore(t *testing.T) {
 	}
 	appended(1, 3)
 	backup := backupOf(t, st)
-	appended(4, 2) // lost
+	appended(4, 2) // lost by the restore
 	if _, err := cl.DeleteStore(ctx, st.Name(), api.ConfigDeleteRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := cl.Restore(ctx, st.Name(), backup, client.RestoreOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	// from here on, local reads see the whole restore too
+	// After this read, local reads see the whole restore too.
 	if n, err := first(ctx, st, client.ReadOptions{}); n != 1 || err != nil {
 		t.Fatalf("the restored store begins with %d, %v", n, err)
 	}
@@ -67,7 +67,8 @@ func TestReadersOfARestoredStore(t *testing.T) {
 		}
 	}
 
-	// Under a name that had another store, readers of that one are not taken for readers of the backup's.
+	// If the backup is restored under the name of another store, readers of that store are not mistaken for
+	// readers of the backed-up store.
 	other := newStore(t, "other")
 	if _, err := other.Append(ctx, "b", numbered(100, 3), client.Any); err != nil {
 		t.Fatal(err)
@@ -92,7 +93,7 @@ func TestReadersOfARestoredStore(t *testing.T) {
 	}
 }
 
-// TestFollowersOfARestoredStore: a reader that is under way while its store is restored continues if it has
+// TestFollowersOfARestoredStore: a reader that is running while its store is restored continues if it has
 // read no further than the backup.
 func TestFollowersOfARestoredStore(t *testing.T) {
 	ctx, st, cl := ctxFor(t), newStore(t, "under-way"), cluster.Client()
@@ -111,7 +112,7 @@ func TestFollowersOfARestoredStore(t *testing.T) {
 		return err
 	})
 	next := 1
-	var incarnations []uint64 // guarded by the events that come behind
+	var incarnations []uint64 // synchronized by the delivery of the following events
 	told := func(n uint64) { incarnations = append(incarnations, n) }
 	for e, err := range slow.ReadAll(ctx, client.ReadOptions{PageSize: 2, Follow: true, OnIncarnation: told}) {
 		if n, _ := client.Data[int](e); err != nil || n != next {
@@ -127,7 +128,7 @@ func TestFollowersOfARestoredStore(t *testing.T) {
 	}
 }
 
-// TestChangesOfAnotherCluster: who watches the configuration behind a position that it has not got to is told.
+// TestChangesOfAnotherCluster: watching the configuration from a position that it has not reached returns an error.
 func TestChangesOfAnotherCluster(t *testing.T) {
 	ctx, cl := ctxFor(t), cluster.Client()
 	for _, err := range cl.WatchStores(ctx, 1_000_000) {

@@ -37,7 +37,7 @@ func readyToRestore(t *testing.T, st *client.Store) (*client.Client, *client.Bac
 	return client.New(nc), backup
 }
 
-// TestRestoreAgain: a store that was restored from the backup before is left alone, and the caller is told.
+// TestRestoreAgain: a store that was already restored from the backup is left alone, and the caller is informed.
 func TestRestoreAgain(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "restored")
 	if _, err := st.Append(ctx, "a", numbered(0, 5), client.Any); err != nil {

@@ -13,13 +13,13 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestASlowRefusalIsHeard: nodes without a majority take longer to refuse a write than the client waits before it tries
-// again. When all tries are refused nothing was written, and the caller is told so, and why.
+// TestASlowRefusalIsHeard: nodes without a majority take longer to refuse a write than the client waits before it
+// retries. If all tries are refused, nothing was written, and the caller receives that result and the reason.
 func TestASlowRefusalIsHeard(t *testing.T) {
 	refused := api.ErrNoLeader.With("n2 and n3 are down")
 	for _, r := range []struct {
 		name  string
-		first []byte // the answer to the first try, when the second one has come; nil: none
+		first []byte // the reply to the first try, sent when the second arrives; nil for none
 		want  error
 	}{
 		{"refused", refusal(t, refused), api.ErrNoLeader},
@@ -31,7 +31,7 @@ func TestASlowRefusalIsHeard(t *testing.T) {
 			var tries atomic.Int32
 			again := make(chan struct{})
 			cl := answered(t, "slow-"+r.name, func(nc *nats.Conn, m *nats.Msg) []byte {
-				if m.Subject == "slow-"+r.name+".s.write.appends" { // it asks whether appends may go together
+				if m.Subject == "slow-"+r.name+".s.write.appends" { // the probe for whether appends may be combined
 					return refusal(t, api.ErrUnknownVerb)
 				}
 				switch tries.Add(1) {
@@ -40,7 +40,7 @@ func TestASlowRefusalIsHeard(t *testing.T) {
 					return r.first
 				case 2:
 					close(again)
-					if r.first != nil { // its answer is there before the next one
+					if r.first != nil { // the first reply arrives before the second
 						if err := nc.Flush(); err != nil {
 							t.Error(err)
 						}

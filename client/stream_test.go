@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestStreams: a stream is bounded, cut, deleted, brought back and deleted forever, and an aggregate
+// TestStreams: a stream is limited, truncated, deleted, revived and deleted forever, and an aggregate
 // continues where it can.
 func TestStreams(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "lifecycle")
@@ -68,7 +68,7 @@ func TestStreams(t *testing.T) {
 		t.Errorf("a deleted stream: %v", err)
 	}
 
-	// An aggregate of a stream that comes back starts fresh, and its versions continue.
+	// The aggregate of a revived stream starts with an empty state, and its versions continue.
 	kind := tallies(st)
 	g, err := kind.Load(ctx, "a")
 	if err != nil || g.Version != client.NoStream {
@@ -78,7 +78,7 @@ func TestStreams(t *testing.T) {
 		client.Event("Added", 7)); err != nil || g.Version != 12 || g.State.Sum != 18 {
 		t.Errorf("got %+v, %v", g, err)
 	}
-	// One whose head was cut continues from a snapshot.
+	// The aggregate of a truncated stream continues from a snapshot.
 	if snaps, err := st.Snapshots(ctx, "a"); err != nil || len(snaps) != 1 || snaps[0].Version != 12 {
 		t.Errorf("snapshots %+v, %v", snaps, err)
 	}
@@ -91,7 +91,7 @@ func TestStreams(t *testing.T) {
 	if _, err := kind.Save(ctx, g, client.Event("Added", 1)); err != nil || g.Version != 13 {
 		t.Errorf("got %+v, %v", g, err)
 	}
-	// All is cut off and there is no snapshot: the version is still known.
+	// With all events truncated and no snapshot, the version is still known.
 	if _, err := st.DeleteSnapshots(ctx, "a", api.SnapshotDeleteRequest{}); err != nil {
 		t.Error(err)
 	}
@@ -110,8 +110,8 @@ func TestStreams(t *testing.T) {
 	}
 }
 
-// lossy returns a handle on the store whose first write is carried out and not answered.
-// Then meanwhile happens, and happened is closed, before another one is sent.
+// lossy returns a handle on the store whose first write is carried out but not answered. Before another write
+// is sent, meanwhile is called and happened is closed.
 func lossy(t *testing.T, st *client.Store, meanwhile func()) (lost *client.Store, happened <-chan struct{}) {
 	t.Helper()
 	var writes atomic.Int32
@@ -132,8 +132,8 @@ func lossy(t *testing.T, st *client.Store, meanwhile func()) (lost *client.Store
 	return lost, done
 }
 
-// TestDeleteRetried: a delete that took effect, whose answer was lost, is not said to be refused because
-// another client has brought the stream back since.
+// TestDeleteRetried: a delete takes effect, its reply is lost, and another client revives the stream. The
+// delete must not be reported as refused.
 func TestDeleteRetried(t *testing.T) {
 	for _, row := range []struct {
 		name      string
@@ -161,7 +161,7 @@ func TestDeleteRetried(t *testing.T) {
 			}
 			lost, happened := lossy(t, st, func() {
 				if row.meanwhile {
-					// a stream that is deleted forever takes none
+					// A stream that is deleted forever refuses this append.
 					_, _ = st.Append(ctx, "a", numbered(6, 1), client.Any)
 				}
 			})
@@ -177,8 +177,8 @@ func TestDeleteRetried(t *testing.T) {
 	}
 }
 
-// TestMetadataIsNotSetTwice: what another client has set since is not replaced by a second try, though it is
-// at the version that was expected.
+// TestMetadataIsNotSetTwice: a retry does not overwrite metadata that another client has set since, even
+// though the stream is at the expected version.
 func TestMetadataIsNotSetTwice(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "metadata-retried")
 	if _, err := st.Append(ctx, "a", numbered(0, 6), client.NoStream); err != nil {

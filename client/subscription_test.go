@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestSubscription: what a subscription is asked and told without a loop.
+// TestSubscription: the requests to a subscription that need no Messages loop.
 func TestSubscription(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "subscribed")
 	sub := st.Subscription("mail")
@@ -96,8 +96,8 @@ func TestSubscription(t *testing.T) {
 	}
 }
 
-// TestMessages: consumers who come and go share the events; what was not acknowledged is delivered again,
-// and nothing is lost.
+// TestMessages: consumers that come and go share the events. Unacknowledged events are delivered again, and
+// nothing is lost.
 func TestMessages(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "consumed")
 	sub := st.Subscription("work")
@@ -132,7 +132,7 @@ func TestMessages(t *testing.T) {
 					seen++
 					switch {
 					case m.Attempt == 1 && m.Position%10 == 3:
-						err = m.Nack(0) // once more, please
+						err = m.Nack(0) // requests another delivery
 					case m.Position%100 == 7:
 						err = m.Park("seven")
 						parked[m.Position] = true
@@ -147,7 +147,7 @@ func TestMessages(t *testing.T) {
 					if err != nil {
 						t.Error(err)
 					}
-					if n == 37 { // goes, and leaves what it has fetched to the others
+					if n == 37 { // the consumer stops, and leaves its fetched events to the others
 						break
 					}
 				}
@@ -173,7 +173,7 @@ func TestMessages(t *testing.T) {
 	t.Logf("%d deliveries of %d events", seen, total)
 }
 
-// TestMessagesEnded: a message outlives its loop, and says so.
+// TestMessagesEnded: a message that is used after its loop has ended returns an error.
 func TestMessagesEnded(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "ended")
 	sub := st.Subscription("work")
@@ -197,7 +197,7 @@ func TestMessagesEnded(t *testing.T) {
 	if res, err := sub.Ack(ctx, kept.Position); err != nil || res.Done != 1 {
 		t.Errorf("%+v, %v", res, err)
 	}
-	// The others went back at once: no consumer waits for their time to be over.
+	// The other events were given back at once, so no consumer waits for their time-out.
 	began := time.Now()
 	var others []uint64
 	for len(others) < 2 {
@@ -215,8 +215,8 @@ func TestMessagesEnded(t *testing.T) {
 	}
 }
 
-// TestRefusedVerdict: what is refused holds back nothing else, and ends the loop with its error;
-// what cannot be said is refused at once, and is not queued.
+// TestRefusedVerdict: a verdict that the node refuses holds back no other verdict, and ends the loop with its
+// error. An invalid verdict is refused at once, and is not queued.
 func TestRefusedVerdict(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "verdicts")
 	for _, name := range []string{"loop", "end"} {
@@ -253,7 +253,7 @@ func TestRefusedVerdict(t *testing.T) {
 		t.Errorf("the loop ended with %v", ended)
 	}
 	n := 0
-	// all is said at the end
+	// All verdicts are sent when the loop ends.
 	for m, err := range refuses.Subscription("end").Messages(ctx, client.ConsumeOptions{AckDelay: time.Hour}) {
 		if err != nil {
 			t.Fatal(err)
@@ -306,7 +306,7 @@ func TestMessagesOfAnotherSubscription(t *testing.T) {
 			if err := m.Ack(); err != nil {
 				t.Fatal(err)
 			}
-			break // which sends the acknowledgement
+			break // sends the acknowledgement
 		}
 		if info, err := sub.Info(ctx); err != nil || info.Acked != uint64(round) {
 			t.Errorf("round %d: %+v, %v", round, info, err)
@@ -314,7 +314,8 @@ func TestMessagesOfAnotherSubscription(t *testing.T) {
 	}
 }
 
-// TestLoopsThatEnd: a job takes one event each time it runs, and what was fetched with it goes back without an attempt.
+// TestLoopsThatEnd: a job takes one event each time it runs. The other fetched events are given back, and no
+// attempt is counted for them.
 func TestLoopsThatEnd(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "jobs")
 	sub := st.Subscription("work")
@@ -344,8 +345,8 @@ func TestLoopsThatEnd(t *testing.T) {
 	}
 }
 
-// TestNackOfOneDelivery: the answer to a nack is lost, and the event is at another consumer when it is sent again.
-// That one's delivery does not fail for it.
+// TestNackOfOneDelivery: the reply to a nack is lost, and another consumer has the event when the nack is
+// sent again. The repeated nack does not fail that consumer's delivery.
 func TestNackOfOneDelivery(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "nacks")
 	sub := st.Subscription("work")
@@ -365,7 +366,7 @@ func TestNackOfOneDelivery(t *testing.T) {
 		if nacks > 1 {
 			return answer
 		}
-		// the second consumer has it
+		// The second consumer gets the event.
 		if res, err := sub.Fetch(ctx, 1, 3*time.Second); err != nil || len(res.Events) != 1 ||
 			res.Events[0].Attempt != 2 {
 			t.Errorf("the second consumer got %+v, %v", res, err)
@@ -383,7 +384,7 @@ func TestNackOfOneDelivery(t *testing.T) {
 	if res, err := sub.Ack(ctx, 1); err != nil || res.Done != 1 {
 		t.Errorf("the second consumer's ack: %+v, %v", res, err)
 	}
-	// Without the attempt the leader cannot tell which delivery is meant, so it is sent once.
+	// Without the attempt number the leader cannot tell which delivery is meant, so the nack is sent only once.
 	sent := 0
 	lossy := answered(t, "nack-once", func(*nats.Conn, *nats.Msg) []byte {
 		sent++

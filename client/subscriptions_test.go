@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// inbox has the messages of a loop that runs in the background.
+// inbox holds the messages of a loop that runs in the background.
 type inbox struct {
 	t        *testing.T
 	messages chan *client.Message
@@ -39,7 +39,7 @@ func consumeAll(t *testing.T, sub *client.Subscriptions) inbox {
 	return in
 }
 
-// next fails the test unless the next message is of the store and has the data, or the type.
+// next fails the test unless the next message is from the store and has want as its data or type.
 func (in inbox) next(st *client.Store, want string) *client.Message {
 	in.t.Helper()
 	select {
@@ -114,7 +114,7 @@ func TestSubscriptionsYieldErasures(t *testing.T) {
 	noError(t, followersAre(t, st, "mail owing 1"), m.Nack(0), in.next(st, api.ErasedType).Ack())
 	testcluster.Eventually(t, "the erasure is acknowledged", func() error { return followersAre(t, st, "mail done 2") })
 
-	in.stop() // while it is away, the store is erased, and another one gets its name
+	in.stop() // while the loop is stopped, the store is erased and its name is reused
 	_, err = cl.EraseStore(ctxFor(t), st.Name(), api.StoreEraseRequest{})
 	noError(t, err)
 	_, err = cl.CreateStore(ctxFor(t), st.Name(), api.ConfigPutRequest{})

@@ -29,7 +29,7 @@ func TestStringsThatAreNotUTF8AreNotSent(t *testing.T) {
 	_, err := st.Subscription("s").Create(ctx, api.SubscriptionConfig{Description: broken})
 	refused("a description", err)
 
-	// U+FFFD itself is a character like any other, and a trace never refuses an append.
+	// U+FFFD itself is a character like any other, and a trace never makes an append fail.
 	traced := client.WithTrace(ctx, client.Trace{Correlation: broken, Causation: "c"})
 	res, err := st.Append(traced, "s", []api.NewEvent{{ID: "b\ufffdr", Type: "T"}}, client.NoStream)
 	noError(t, err)

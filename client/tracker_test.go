@@ -8,14 +8,14 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// listedViews returns the tracker of a CatchUp that has got these heads. It has no cluster.
+// listedViews returns the tracker of a CatchUp that has received these heads. It has no cluster.
 func listedViews(loaded map[string]Progress, heads ...api.Head) *tracker[viewed] {
 	t := newViewJob(&Views{Stores: new(Client).Across("t-*"), OnStuck: func(string, error) {}}, loaded, nil)
 	t.takeLocked(&api.HeadsResponse{Heads: heads, Whole: true, End: true})
 	return t
 }
 
-// With hundreds of stores that have no leader, some try would always be under way.
+// If stuck stores were retried, then with hundreds of leaderless stores some try would always be running.
 func TestCatchUpEndsWithoutTryingStuckStoresAgain(t *testing.T) {
 	for _, follow := range []bool{true, false} {
 		tr := listedViews(nil, api.Head{Store: "t-1", Incarnation: 1, Applied: 3, Position: 1})
@@ -29,7 +29,7 @@ func TestCatchUpEndsWithoutTryingStuckStoresAgain(t *testing.T) {
 	}
 }
 
-// A store may be created again just after a list that lacks it. A CatchUp gets no further head.
+// A store may be recreated just after a list that lacks it, and a CatchUp receives no later heads.
 func TestAStoreThatTheListLacksIsReadIfItExists(t *testing.T) {
 	tr := listedViews(map[string]Progress{"t-1": {Checkpoint: Checkpoint{Incarnation: 1, Position: 2}}})
 	v := tr.beginLocked(false)
@@ -40,7 +40,7 @@ func TestAStoreThatTheListLacksIsReadIfItExists(t *testing.T) {
 	}
 }
 
-// After a reconnect, another node lists all stores again. That list has the changes of the meantime.
+// After a reconnect, another node lists all stores again. That list includes the changes made in the meantime.
 func TestAChangeInALaterListIsReported(t *testing.T) {
 	first := api.Head{Store: "t-1", Incarnation: 1, Position: 2}
 	hidden := api.Head{Store: "t-1", Incarnation: 1, Dropped: true}

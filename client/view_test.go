@@ -18,7 +18,7 @@ type numbers struct {
 	seen   []int
 	at     client.Checkpoint
 	resets int
-	failAt int // a batch with this number fails
+	failAt int // the batch that contains this number fails
 }
 
 var errModel = errors.New("the model fails")
@@ -167,7 +167,7 @@ func TestAggregateHasThePositionToWaitFor(t *testing.T) {
 	counts := &client.Aggregates[int]{
 		Store: st, SnapshotEvery: 2, Evolve: func(n int, _ api.Event) (int, error) { return n + 1, nil },
 	}
-	for want := uint64(4); want <= 6; want++ { // the second is loaded from its snapshot alone
+	for want := uint64(4); want <= 6; want++ { // the second load uses only a snapshot
 		saved, err := counts.Update(ctx, "b", func(int) ([]api.NewEvent, error) { return numbered(int(want), 1), nil })
 		noError(t, err)
 		loaded, err := counts.Load(ctx, "b")

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// tenants creates n stores of one pattern.
+// tenants creates n stores that match one pattern.
 func tenants(t *testing.T, n int) (*client.Client, *client.Across, []*client.Store) {
 	t.Helper()
 	stores++
@@ -33,8 +33,8 @@ type sums struct {
 	mu      sync.Mutex // guards what is below
 	of      map[string]int
 	kept    map[string]client.Progress
-	refuses string // a store
-	unsure  bool   // the next commit succeeds, and seems to fail
+	refuses string // the name of a store
+	unsure  bool   // the next commit succeeds but returns an error
 	loads   int
 	erased  []string
 }
@@ -90,7 +90,8 @@ func (m *sums) apply(_ context.Context, b client.StoreBatch) error {
 	return nil
 }
 
-// are returns an error unless the stores have these sums; -1: the model has nothing of it.
+// are returns an error unless the stores have these sums. A sum of -1 means that the model has nothing
+// of that store.
 func (m *sums) are(all []*client.Store, want ...int) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -143,7 +144,7 @@ func TestViewsFollowAPattern(t *testing.T) {
 	noError(t, err)
 	testcluster.Eventually(t, "the store is dropped", func() error { return m.are(all, 15, 7, -1, -1) })
 
-	stop() // while it is away, one store is deleted, one is recreated and gets further, and one begins
+	stop() // meanwhile one store is deleted, one is recreated and grows further, and one gets its first events
 	_, err = cl.DeleteStore(ctxFor(t), all[0].Name(), api.ConfigDeleteRequest{})
 	noError(t, err, recreate(ctxFor(t), all[1], counts(20, 30)))
 	appendTo(t, all[2], counts(4)...)

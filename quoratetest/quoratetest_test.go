@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/quoratetest"
 )
 
-// appendAt appends an event that must get the version.
+// appendAt appends an event that must get the given version.
 func appendAt(t testing.TB, store *client.Store, version int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
@@ -111,7 +111,7 @@ func TestRestartOfANodeThatRuns(t *testing.T) {
 	}
 }
 
-// failing is a test that notes why it was ended.
+// failing is a testing.TB that records why it was failed.
 type failing struct {
 	testing.TB
 	said string
@@ -151,7 +151,7 @@ func TestMistakesAreNamed(t *testing.T) {
 	}
 }
 
-// BenchmarkStart measures from nothing to the first acknowledged append, and the stop.
+// BenchmarkStart measures the time from the start to the first acknowledged append, and the time to stop.
 func BenchmarkStart(b *testing.B) {
 	for _, nodes := range []int{1, 3} {
 		b.Run(fmt.Sprint("nodes=", nodes), func(b *testing.B) {
