@@ -5,13 +5,14 @@ import (
 	"testing"
 )
 
-// follows reports whether raft takes the server for the group's leader.
+// follows reports whether raft considers the server the group's leader.
 func (g *Group) follows(server string) bool {
 	_, leader := g.raft.LeaderWithID()
 	return string(leader) == server
 }
 
-// A leader's replica was closed, and the peers were not told: its process lives, so no peer misses it.
+// A leader's replica is closed without its peers being notified. Its process is alive, so no peer
+// detects a failure.
 func TestALeaderThatClosedUnheardIsReplaced(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -56,12 +57,12 @@ func TestALeaderThatIsAskedStays(t *testing.T) {
 	}
 }
 
-// All notices are lost, and so are their echoes.
+// All commit notices are lost, and so are their repetitions.
 func TestALeaderThatIsAskedTellsOfCommits(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
-	eventually(t, "the leader reaches everybody", func() bool { // a message to one that it has not reached yet is lost
+	eventually(t, "the leader reaches everybody", func() bool { // messages to unreached peers are lost
 		for _, m := range c.followers(leader) {
 			if !leader.node.detector.reachable(m.node.ServerID()) {
 				return false
@@ -75,7 +76,7 @@ func TestALeaderThatIsAskedTellsOfCommits(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		sent[peer]++
-		return sent[peer] < 8 // more than are sent unasked
+		return sent[peer] < 8 // more than the leader sends unprompted
 	}
 	leader.node.notices.hookSend.Store(&hook)
 	index := leader.mustWrite("x")
@@ -92,10 +93,10 @@ func TestALeaderThatIsAskedTellsOfCommits(t *testing.T) {
 func TestAFollowerThatHasAgreedToSleepAsksARoundLater(t *testing.T) {
 	sideBySide(t)
 	all := newOwners(t)
-	// a round of the node's own may come between
+	// Retry, because one of the node's own rounds may interfere.
 	eventually(t, "the leader is not asked after the agreement", func() bool {
 		all.agree(t)
-		all[1].node.askLeaders() // it notes where the log ends
+		all[1].node.askLeaders() // records where the log ends
 		all.agree(t)
 		all[1].node.askLeaders()
 		return all[0].current().sleep.ready.Load()

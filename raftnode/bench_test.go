@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// counter is the least that a Machine can be.
+// counter is a minimal Machine.
 type counter struct {
 	mu          sync.Mutex // guards what follows
 	index, term uint64
@@ -43,7 +43,7 @@ func (m *counter) Applied() (uint64, uint64) {
 	return m.index, m.term
 }
 
-// next returns the index that is applied, and what is closed once there is another one.
+// next returns the applied index, and a channel that is closed when the index changes.
 func (m *counter) next() (uint64, <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,7 +80,7 @@ func processorTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// costs counts what all members together did.
+// costs sums the syncs, writes and frames of all members.
 func (c *testCluster) costs() (syncs, writes, frames uint64) {
 	for _, m := range c.members {
 		t := m.node.transport.Stats()
@@ -89,8 +89,8 @@ func (c *testCluster) costs() (syncs, writes, frames uint64) {
 	return syncs, writes, frames
 }
 
-// BenchmarkCommit commits entries of 256 bytes on three nodes of one process, each client with one under way. What a
-// commit costs all three together in processor time says more on a busy machine than how many there are a second.
+// BenchmarkCommit commits entries of 256 bytes on three nodes in one process, with one entry in flight per
+// client. On a busy machine, the total CPU time per commit is more meaningful than the commits per second.
 func BenchmarkCommit(b *testing.B) {
 	for _, load := range []struct{ groups, clients int }{{1, 1}, {1, 64}, {64, 64}, {1000, 64}} {
 		b.Run(fmt.Sprintf("groups=%d/clients=%d", load.groups, load.clients), func(b *testing.B) {

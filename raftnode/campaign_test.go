@@ -165,8 +165,8 @@ func TestTurn(t *testing.T) {
 	}
 }
 
-// Of many groups that wait for a leader only so many are stood for at once.
-// The others are queued, which this node's answers say, and follow as elections end.
+// When many groups wait for a leader, a node campaigns for only a limited number at once. The other groups
+// are queued, as the node's answers report, and follow as elections end.
 func TestElectionsAreStaggered(t *testing.T) {
 	n := &Node{cfg: Config{Identity: &Identity{Name: "a"}}}
 	self, e, now := n.ServerID(), newElections(n), time.Now()

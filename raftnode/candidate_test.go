@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Two stand in the same term and one wins. The other takes its entries and remains a candidate, in which
-// state raft ignores a request to take over. It can take over all the same.
+// Two replicas campaign in the same term and one wins. The loser accepts the winner's entries but remains a
+// candidate, a state in which raft ignores a request to take over. It must still be able to take over.
 func TestACandidateTakesOver(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -67,8 +67,8 @@ func TestACampaignOnOldAnswersIsDropped(t *testing.T) {
 	eventually(t, "new answers start an election", func() bool { return slow.group.Term() > term })
 }
 
-// Nodes open a new group at different moments. If the second in turn went ahead, the first would
-// campaign as well once it is open, and one of them could depose the other.
+// Nodes open a new group at different moments. If the second replica in the election order went ahead, the
+// first would also campaign once it is open, and one of them could depose the other.
 func TestANewGroupAwaitsTheFirstInTurn(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)

@@ -11,10 +11,10 @@ import (
 	"testing"
 )
 
-// A group whose leader follows the rule comes to what is wanted, whatever happens between two steps, and an
-// acknowledged entry never has too few copies that vote.
+// A group whose leader follows the membership rule reaches the wanted configuration, whatever happens between
+// two steps, and an acknowledged entry is never on too few voters.
 func TestTheRuleEnds(t *testing.T) {
-	type replica struct{ has, down, damaged bool } // has: everything that is committed
+	type replica struct{ has, down, damaged bool } // has: it holds all committed entries
 	steps, worst := 0, 0
 	handovers, demotions, refused := 0, 0, 0
 	for seed := range 20_000 {
@@ -48,7 +48,7 @@ func TestTheRuleEnds(t *testing.T) {
 		}
 		alive := func(id string) bool { p := all[id]; return !gone[id] && !p.down && !p.damaged }
 		canLead := func(id string) bool { return alive(id) && all[id].has && slices.Contains(voters, id) }
-		leads := func() string { // an election, if a majority is there
+		leads := func() string { // holds an election, if a majority is up
 			n := 0
 			for _, id := range voters {
 				if alive(id) {
@@ -67,7 +67,7 @@ func TestTheRuleEnds(t *testing.T) {
 		}
 		leader := leads()
 		var trace []string
-		var pending []change // what the leader has decided on, and has yet to carry out
+		var pending []change // changes that the leader has decided on but not yet made
 		zones := 1 + r.IntN(4)
 		zone := func(id string) string { return fmt.Sprint(int(id[1]) % zones) }
 		faults := r.IntN(4)
@@ -76,9 +76,9 @@ func TestTheRuleEnds(t *testing.T) {
 				t.Fatalf("seed %d does not end: want %v, voters %v, learners %v\n%v",
 					seed, wanted(), voters, learners, trace)
 			}
-			if faults > 0 && r.IntN(4) == 0 { // something happens, but never so that the majority is lost
+			if faults > 0 && r.IntN(4) == 0 { // a fault, but never one that loses the majority
 				faults--
-				pending = nil // a fault between two changes is one after both
+				pending = nil // a fault between two changes counts as one after both
 				id := voters[r.IntN(len(voters))]
 				left := 0
 				for _, v := range voters {
@@ -112,7 +112,7 @@ func TestTheRuleEnds(t *testing.T) {
 				pending = nil
 				leader = leads()
 				if leader == "" {
-					for _, p := range all { // everybody that is down comes back, as operators see to
+					for _, p := range all { // operators restart every node that is down
 						p.down = false
 					}
 					leader = leads()
@@ -141,7 +141,7 @@ func TestTheRuleEnds(t *testing.T) {
 			case remove, demote:
 				voters = slices.DeleteFunc(voters, func(v string) bool { return v == c.id })
 				learners = slices.DeleteFunc(learners, func(v string) bool { return v == c.id })
-				all[c.id].has, all[c.id].damaged = false, false // it is told, and forgets
+				all[c.id].has, all[c.id].damaged = false, false // the replica is notified, and drops its data
 				if c.kind == demote {
 					demotions++
 					learners = append(learners, c.id)
@@ -184,7 +184,7 @@ func TestTheRuleEnds(t *testing.T) {
 				worst = max(worst, n)
 				break
 			}
-			if faults == 0 { // what is down comes back in time
+			if faults == 0 { // nodes that are down come back eventually
 				refused++
 				for _, id := range slices.Sorted(maps.Keys(all)) {
 					all[id].down = false
@@ -196,7 +196,7 @@ func TestTheRuleEnds(t *testing.T) {
 		steps, worst, handovers, demotions, refused)
 }
 
-// A replica that gives up its vote may be open, and have all there is, until it is told that it has none.
+// A replica that gives up its vote may stay open and up to date until it learns that it has lost the vote.
 func TestWhoResignsIsNotPromoted(t *testing.T) {
 	all := []string{"n1", "n2", "n3"}
 	yes, no := func(string) bool { return true }, func(string) bool { return false }
@@ -219,7 +219,7 @@ func TestWhoResignsIsNotPromoted(t *testing.T) {
 	}
 }
 
-// A store that moves within two zones gives up the voter of the zone that has just got a new one.
+// A store that moves within two zones removes the old voter of the zone that has just gained a new one.
 func TestAZoneGivesUpItsSecondVoter(t *testing.T) {
 	no := func(string) bool { return false }
 	for self, want := range map[string]change{"c1": {remove, "b1"}, "a1": {remove, "b1"}, "b1": {yield, "c1"}} {
@@ -234,7 +234,7 @@ func TestAZoneGivesUpItsSecondVoter(t *testing.T) {
 	}
 }
 
-// mover follows the rule for a group in which nothing fails. Its servers are named by their zones.
+// mover follows the membership rule for a group in which nothing fails. Its servers are named after their zones.
 type mover struct {
 	situation
 	copied []string // the learners that have caught up
@@ -255,8 +255,8 @@ func (m *mover) apply(c change) {
 	}
 }
 
-// Whatever the leader waits for, the group survives the loss of each zone that it survives both before
-// and after the move. Between two changes that follow each other, the leader is outside such a zone.
+// Whenever the leader waits during a move, the group can survive the loss of any zone whose loss it survives
+// both before and after the move. Between two consecutive changes, the leader is outside such a zone.
 func TestAMoveKeepsEveryZoneDispensable(t *testing.T) {
 	servers := strings.Fields("a1 a2 a3 b1 b2 b3 c1 c2 c3 d1")
 	no, windows := func(string) bool { return false }, 0

@@ -25,7 +25,7 @@ func (c *testCluster) blank(t testing.TB, name string) *member {
 	return m
 }
 
-// part lets nothing through between the two.
+// part blocks all traffic between the two members.
 func (c *testCluster) part(t testing.TB, x, y *member) {
 	t.Helper()
 	for _, p := range [][2]*member{{x, y}, {y, x}} {
@@ -43,8 +43,8 @@ func serverIDs(members ...*member) (ids []string) {
 	return ids
 }
 
-// want tells every replica who is to have one, and has those that come ask until they vote, and
-// those that go until they are out.
+// want sets the wanted members on every replica. Joining members then ask until they are voters, and leaving
+// members until they are removed.
 func (c *testCluster) want(t testing.TB, wanted ...*member) {
 	t.Helper()
 	ids := serverIDs(wanted...)
@@ -68,7 +68,7 @@ func (c *testCluster) want(t testing.TB, wanted ...*member) {
 	})
 }
 
-// load writes lines through the leader until stop, and keeps what was acknowledged.
+// load writes lines through the leader until stop, and records those that were acknowledged.
 type load struct {
 	stop func()
 
@@ -120,7 +120,7 @@ func (l *load) goesOn(t testing.TB) {
 	eventually(t, "lines are acknowledged", func() bool { return l.count() > before+100 })
 }
 
-// holds reports what of the acknowledged lines a replica lacks, or has twice.
+// holds reports the acknowledged lines that a replica lacks or has twice.
 func (l *load) holds(t testing.TB, m *member) {
 	t.Helper()
 	have := map[string]int{}
@@ -134,8 +134,8 @@ func (l *load) holds(t testing.TB, m *member) {
 	}
 }
 
-// TestGrowAndShrink: 3 → 5 → 3 while lines are written. The three that are left are not the first
-// three, and the leader has to go as well.
+// TestGrowAndShrink: 3 → 5 → 3 members while lines are written. The final three differ from the first three,
+// and the leader has to leave too.
 func TestGrowAndShrink(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -145,7 +145,7 @@ func TestGrowAndShrink(t *testing.T) {
 	w := c.load(t)
 	w.goesOn(t)
 	for _, m := range first {
-		compact(t, m, 4) // so that those who come are sent the state
+		compact(t, m, 4) // so that new members are sent the state
 	}
 	c.want(t, c.members...)
 	if four.machine.restored() == 0 || five.machine.restored() == 0 {
@@ -210,8 +210,7 @@ func TestReplaceADisk(t *testing.T) {
 	w.holds(t, fresh)
 }
 
-// TestAReadAfterGrowth: a leader that is in the minority of the members that there are now answers
-// no linearizable read.
+// TestAReadAfterGrowth: a leader that is in a minority of the current members answers no linearizable read.
 func TestAReadAfterGrowth(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -238,7 +237,8 @@ func TestAReadAfterGrowth(t *testing.T) {
 	}
 }
 
-// TestAPromotedMemberIsElected by one that has not heard of its promotion: three of four are there.
+// TestAPromotedMemberIsElected checks that a member gets the vote of a peer that does not know of its
+// promotion, when three of four members are up.
 func TestAPromotedMemberIsElected(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -278,8 +278,8 @@ func TestAPromotedMemberIsElected(t *testing.T) {
 	c.leader(t, leader).mustWrite("last")
 }
 
-// TestCopyTheState: two of three replicas have lost their state and not their logs. Both take that
-// of the third, though nothing can be committed meanwhile, and nothing is lost.
+// TestCopyTheState: two of three replicas have lost their state but not their logs. Both copy the state of
+// the third, although nothing can be committed meanwhile, and nothing is lost.
 func TestCopyTheState(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -321,7 +321,7 @@ func TestCopyTheState(t *testing.T) {
 	}
 }
 
-// TestAForgottenVote: a replica whose log is gone may not take a state and vote on.
+// TestAForgottenVote: a replica whose log is lost must not copy a state and keep voting.
 func TestAForgottenVote(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -348,8 +348,8 @@ func TestAForgottenVote(t *testing.T) {
 	}
 }
 
-// TestAVoteIsKeptUntilItsLossIsCommitted: a server may forget its replica when it has no vote. While
-// that is only in the leader's log, another leader may still count on it.
+// TestAVoteIsKeptUntilItsLossIsCommitted: a server may discard its replica once it has no vote. While the
+// demotion is only in the leader's log, another leader may still count on that vote.
 func TestAVoteIsKeptUntilItsLossIsCommitted(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -357,7 +357,7 @@ func TestAVoteIsKeptUntilItsLossIsCommitted(t *testing.T) {
 	leader.mustWrite("line")
 	goes, cut := c.followers(leader)[0], c.followers(leader)[1]
 	id := goes.identity.ServerID()
-	c.part(t, leader, cut) // without it nothing that takes the vote is committed
+	c.part(t, leader, cut) // without this member, the demotion cannot commit
 	demoted := leader.group.raft.DemoteVoter(raft.ServerID(id), 0, 0)
 	eventually(t, "the leader has written it down", func() bool { return !slices.Contains(leader.group.Members(), id) })
 	for _, wish := range []Wish{Leave, Resign} {
@@ -372,11 +372,11 @@ func TestAVoteIsKeptUntilItsLossIsCommitted(t *testing.T) {
 	}
 	c.link(leader, cut).setCut(false)
 	c.link(cut, leader).setCut(false)
-	demoted.Error() // committed, or taken back by another leader
+	demoted.Error() // committed, or overwritten by another leader
 }
 
-// TestCopyTheStateOfAnIdleGroup: the damaged replica's log begins among barriers, which no machine
-// applies. The other members have them in their logs, or have cut them off too.
+// TestCopyTheStateOfAnIdleGroup: the damaged replica's log begins among barriers, which no machine applies.
+// The other members either have those barriers in their logs or have truncated them too.
 func TestCopyTheStateOfAnIdleGroup(t *testing.T) {
 	t.Parallel()
 	for name, allCut := range map[string]bool{"in their logs": false, "in their snapshots": true} {
@@ -396,7 +396,7 @@ func TestCopyTheStateOfAnIdleGroup(t *testing.T) {
 					if m != damaged && !allCut {
 						return true
 					}
-					leader.group.raft.Barrier(0).Error() // tells the followers what is committed
+					leader.group.raft.Barrier(0).Error() // sends the commit index to the followers
 					eventually(t, "no member needs a state from the leader", func() bool {
 						return !slices.ContainsFunc(c.members, func(o *member) bool {
 							return o.group.raft.LastIndex() < leader.group.raft.LastIndex()

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// What is committed comes with the answer about what to wait for, so a reader at a follower need not wait for a
-// notice, which may be lost.
+// The answer with the read index also carries the commit index, so a read at a follower need not wait for a
+// commit notice, which may be lost.
 func TestAReadIndexTellsOfCommits(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	told, heal := leader.loseNotices()
 	defer heal()
-	for range 4 { // raft may tell by itself, with a message that was due anyway: not every time
+	for range 4 { // raft sometimes sends the commit index itself, in a message that was due anyway
 		index := leader.mustWrite("x")
 		told(index)
 		for _, f := range c.followers(leader) {
@@ -25,8 +25,8 @@ func TestAReadIndexTellsOfCommits(t *testing.T) {
 	}
 }
 
-// The next entry says that the one before is committed; no notice does so again, but the echo, in case
-// that entry was lost.
+// The next entry carries the commit of the previous entry, so no notice repeats that commit. Only the echo
+// does, in case the next entry was lost.
 func TestWhatAnEntryToldIsNotNoticed(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -41,7 +41,7 @@ func TestWhatAnEntryToldIsNotNoticed(t *testing.T) {
 		sent = append(sent, list...)
 		return true
 	}
-	own := newNotices(leader.node) // not running: only what this test sends
+	own := newNotices(leader.node) // not running, so it sends only what this test asks for
 	own.hookSend.Store(&hook)
 	group.commits.carry(peer, last-1)
 	own.send(peer, map[*Group]bool{group: true}, false)
@@ -64,8 +64,7 @@ func TestWhatAnEntryToldIsNotNoticed(t *testing.T) {
 	}
 }
 
-// A replica that missed an entry, and was elected with it, misses nothing: no round looks at a
-// leader.
+// A replica that missed an entry, received it and was then elected is not lagging: no round checks a leader.
 func TestALeaderIsNotBehind(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 1).start()

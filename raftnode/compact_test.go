@@ -53,7 +53,7 @@ func TestGrowthAsksOnceUntilTheLogIsCut(t *testing.T) {
 	}
 }
 
-// Entries are far fewer than raft would keep, and fat.
+// The entries are large, and far fewer than raft would keep.
 func TestALogOfFatEntriesIsCut(t *testing.T) {
 	sideBySide(t)
 	const size = keepAtLeast / keepEntries
@@ -88,7 +88,7 @@ func TestASnapshotIsTakenWhenTheLogHasGrown(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 1).start()
 	m := c.leader(t)
-	write := func(entries int) { // as many at once as raft takes
+	write := func(entries int) { // as many at once as raft accepts
 		var waiting []*Proposal
 		for i := range entries {
 			p, err := m.group.Propose([]byte(fmt.Sprint(i)))

@@ -68,10 +68,9 @@ func newComparableCluster(t *testing.T) *testCluster {
 	return c.start()
 }
 
-// A disk that was put back in time helps to elect a leader that lacks what was acknowledged, and others
-// continue without it. A replica that still has it is told to throw away what it has applied: it does not,
-// and finds out that it is
-// the one that a majority contradicts.
+// A disk that has gone back in time helps to elect a leader that lacks acknowledged entries, and the group
+// continues without them. A replica that still has them is asked to discard entries that it has applied. It
+// refuses, and finds out that a majority contradicts it.
 func TestADiskThatWentBackIsFoundOut(t *testing.T) {
 	c := newComparableCluster(t)
 	n1, n2, n3 := c.members[0], c.members[1], c.members[2]
@@ -98,7 +97,7 @@ func TestADiskThatWentBackIsFoundOut(t *testing.T) {
 	n1.start()
 	var place Place
 	eventually(t, "somebody doubts", func() bool {
-		c.leader(t).write("more") // a resting leader has nothing to say
+		c.leader(t).write("more") // an idle leader sends nothing
 		for _, m := range c.members {
 			select {
 			case place = <-m.doubts:
@@ -163,7 +162,7 @@ func TestCompare(t *testing.T) {
 	if at := compare(); at != nil {
 		t.Errorf("what was compared is compared again: %v", at)
 	}
-	for _, m := range c.members { // as an upgrade finds them
+	for _, m := range c.members { // put each member into its state just after an upgrade
 		m.group.comparison.compared.begin(0, 0)
 	}
 	if at := compare(); at == nil || *at != (Place{At: 4}) {
@@ -188,8 +187,8 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-// A replica that is behind, or has cut an entry off, may be told to look there.
-// It has nothing that others could contradict.
+// A replica may be asked to compare an entry that it has not received yet, or has truncated. It then has
+// nothing that other replicas could contradict.
 func TestWhoHasNothingIsNotWrong(t *testing.T) {
 	c := newComparableCluster(t)
 	for _, line := range []string{"one", "two", "three"} {
@@ -207,8 +206,8 @@ func TestWhoHasNothingIsNotWrong(t *testing.T) {
 	}
 }
 
-// A deposed leader may still send an entry that it never committed, and that its successor has
-// replaced. That says nothing against the follower, and the sender must hear of the newer term.
+// A deposed leader may still send an entry that it never committed and that its successor has replaced. This
+// casts no doubt on the follower, and the sender must learn of the newer term.
 func TestADeposedLeaderRaisesNoDoubt(t *testing.T) {
 	c := newComparableCluster(t)
 	leader := c.allTake(t, "one")

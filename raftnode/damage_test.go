@@ -45,8 +45,8 @@ func (m *member) damage(text string) {
 	}
 }
 
-// An old entry of the leader's log is damaged. A follower that misses it is sent the state, which contains it;
-// raft would send it nothing, for good.
+// An old entry of the leader's log is damaged. A follower that lacks the entry is sent the state, which
+// contains it. Raft alone would never send that follower anything again.
 func TestAFollowerGetsTheStateForADamagedEntry(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -65,13 +65,13 @@ func TestAFollowerGetsTheStateForADamagedEntry(t *testing.T) {
 	if err := leader.group.logs.GetLog(index, new(raft.Log)); !errors.Is(err, wal.ErrCorrupt) {
 		t.Fatalf("a damaged entry that no snapshot contains: %v", err)
 	}
-	compact(t, leader, 1000) // there is a marker behind all of it; the log is not cut
+	compact(t, leader, 1000) // a snapshot marker covers all entries; the log is not cut
 	away.start()
 	if err := away.machine.WaitApplied(testContext(t), leader.mustWrite("last")); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 {
-		// raft compares it with ==
+		// raft compares this error with ==, so it must not be wrapped.
 		if err := leader.group.logs.GetLog(index, new(raft.Log)); err != raft.ErrLogNotFound {
 			t.Errorf("a damaged entry that the snapshot contains: %v", err)
 		}

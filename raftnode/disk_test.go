@@ -13,19 +13,18 @@ import (
 
 var errCut = errors.New("the power is gone")
 
-// testDisk is where a member's log keeps its segments: syncs can be held up, and what was not synced is lost
-// when the power goes.
+// testDisk holds the segments of a member's log. Syncs can be blocked, and unsynced data is lost in a power cut.
 type testDisk struct {
 	mu    sync.Mutex // guards what follows, and the files
 	files map[string]*diskFile
-	held  chan struct{} // syncs wait until it is closed; nil: they do not
+	held  chan struct{} // if not nil, syncs wait until it is closed
 	cut   bool
 }
 
 type diskFile struct {
 	disk         *testDisk
 	durable, now []byte
-	written      [][2]int64 // ranges of now that are not in durable
+	written      [][2]int64 // ranges of the field now that are not yet in durable
 }
 
 var _ wal.Folder = (*testDisk)(nil)
@@ -39,7 +38,7 @@ func (d *testDisk) hold() {
 	d.held = make(chan struct{})
 }
 
-// release lets them continue.
+// release lets syncs continue.
 func (d *testDisk) release() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -49,7 +48,7 @@ func (d *testDisk) release() {
 	}
 }
 
-// cutPower makes everything fail, syncs that are held up too.
+// cutPower makes every operation fail, including blocked syncs.
 func (d *testDisk) cutPower() {
 	d.mu.Lock()
 	d.cut = true
@@ -57,7 +56,7 @@ func (d *testDisk) cutPower() {
 	d.release()
 }
 
-// restart brings the power back, and what was synced.
+// restart restores the power. Only synced data remains.
 func (d *testDisk) restart() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

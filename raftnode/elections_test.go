@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// A peer that refuses a probe because too much is asked of it lives.
-// Once it counted like one whose process refuses connections, and was gone after refusedFor.
+// A peer that refuses a probe because it is overloaded is alive. It must not be treated like a process that
+// refuses connections, which counts as gone after refusedFor.
 func TestWhatComesOfAProbe(t *testing.T) {
 	sent := time.Now().Add(-refusedFor)
 	for _, row := range []struct {
@@ -46,8 +46,8 @@ func TestWhatComesOfAProbe(t *testing.T) {
 	}
 }
 
-// A peer whose disk hangs is gone, and answers. Two such nodes do not answer each probe with
-// another one.
+// A peer whose disk hangs counts as gone, but still answers. Two such nodes must not answer each probe with
+// another probe.
 func TestAProbeIsNotAnsweredWithAnother(t *testing.T) {
 	d := newDetector(&Node{cfg: Config{Identity: &Identity{Name: "a"}, Timing: testTiming}}, func() {})
 	b := newDetector(&Node{cfg: Config{Identity: &Identity{Name: "b"}, Timing: testTiming}}, func() {})
@@ -59,7 +59,7 @@ func TestAProbeIsNotAnsweredWithAnother(t *testing.T) {
 	}
 }
 
-// Of a node that stood still the peers were not silent.
+// The time during which a node was paused does not count as silence of its peers.
 func TestStandingStillIsNobodysSilence(t *testing.T) {
 	const stood, before = time.Hour, time.Minute
 	d := newDetector(&Node{cfg: Config{Identity: &Identity{Name: "a"}, Timing: testTiming}}, func() {})
@@ -69,13 +69,14 @@ func TestStandingStillIsNobodysSilence(t *testing.T) {
 	if b, c := now.Sub(d.peers["b"].asked), now.Sub(d.peers["c"].asked); b != 0 || c != before {
 		t.Errorf("b is silent for %v, want 0, and c for %v, want the %v before", b, c, before)
 	}
-	d.wasLate(testTiming.Silence / 4) // a timer of a busy process, which gives peers more time in another way
+	d.wasLate(testTiming.Silence / 4) // a late timer in a busy process, which is handled separately
 	if b := now.Sub(d.peers["b"].asked); b != 0 {
 		t.Errorf("a late timer changes what is silence by %v", b)
 	}
 }
 
-// What one group's raft is asked for holds up neither the caller nor others, and nothing is asked of it twice at once.
+// A request to one group's raft blocks neither the caller nor other groups, and a group never has two such
+// requests at once.
 func TestRaftIsAskedAsideOnceAtATime(t *testing.T) {
 	held, other, again := new(Group), new(Group), make(chan struct{})
 	answer, asked := make(chan struct{}), make(chan struct{})
@@ -93,7 +94,7 @@ func TestRaftIsAskedAsideOnceAtATime(t *testing.T) {
 	held.inflight.Wait()
 }
 
-// Messages between nodes have 1 MiB at most; those about groups are cut so that they fit.
+// Messages between nodes are limited to 1 MiB. Messages about many groups are split so that they fit.
 func TestMessagesAboutManyGroupsFit(t *testing.T) {
 	const limit = 1 << 20
 	key := wal.GroupID{Store: math.MaxUint64, Incarnation: math.MaxUint64}.String()
@@ -111,15 +112,16 @@ func TestMessagesAboutManyGroupsFit(t *testing.T) {
 	}
 }
 
-// One that gets no answers thinks everybody gone; a leader is replaced only when a majority thinks so, by fresh views.
+// A node that gets no answers considers every peer gone, so a leader is replaced only when fresh reports of a
+// majority agree that it is gone.
 func TestAgreement(t *testing.T) {
 	members := []string{"a", "b", "c", "d", "e"}
 	now := time.Now()
 	for _, row := range []struct {
 		name     string
-		gone     []string            // for a, which judges
-		views    map[string][]string // what others said a moment ago
-		stale    []string            // whose view is old
+		gone     []string            // peers that a, the deciding node, considers gone
+		views    map[string][]string // the other nodes' recent reports
+		stale    []string            // nodes whose report is old
 		agreed   bool
 		isolated bool
 	}{
@@ -188,12 +190,12 @@ func TestAFollowerThatMissedEntriesIsSentThem(t *testing.T) {
 	}
 }
 
-// A leader whose process restarted so fast that no peer missed it leads nothing, and the others see that.
+// A leader whose process restarted too fast for any peer to notice leads nothing, and the others detect that.
 func TestALeaderThatRestartsAtOnceIsReplaced(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
-		m.timing.Silence = time.Hour // no peer misses it
+		m.timing.Silence = time.Hour // no peer notices the restart
 	}
 	c.start()
 	leader := c.leader(t)
@@ -203,8 +205,8 @@ func TestALeaderThatRestartsAtOnceIsReplaced(t *testing.T) {
 	c.mustTake(t, "b")
 }
 
-// Who has missed a member does not take it for gone when it is back, however long it is until the
-// next probe. Else it would be replaced as soon as it is given the lead.
+// A node stops considering a member gone as soon as the member is back, however long it is until the next
+// probe. Otherwise the member would be replaced as soon as it became leader.
 func TestAMemberThatIsBackCanLead(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -237,8 +239,8 @@ func TestAMemberThatIsBackCanLead(t *testing.T) {
 	}
 }
 
-// A node that is started hears only later where the others are. They are probed then, and so hear it,
-// however long it is until the next probe.
+// A starting node learns the addresses of its peers only later. It then probes them at once, so that they
+// hear from it, however long it is until the next regular probe.
 func TestWhoIsHeardIsProbed(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -276,7 +278,7 @@ func TestWhoIsHeardIsProbed(t *testing.T) {
 	}
 }
 
-// A leader whose replica alone is closed, as one that met damage is, is replaced, though its node stays up.
+// A leader whose replica is closed, for example because of damage, is replaced although its node stays up.
 func TestALeaderThatClosesIsReplaced(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -289,7 +291,7 @@ func TestALeaderThatClosesIsReplaced(t *testing.T) {
 	c.leader(t).mustWrite("b")
 }
 
-// Followers apply what is acknowledged soon after, though raft's own word of it would take an hour.
+// Followers apply acknowledged entries promptly, although raft itself would take an hour to send the commit index.
 func TestCommitNotices(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -300,9 +302,9 @@ func TestCommitNotices(t *testing.T) {
 	}
 }
 
-// loseNotices makes every message about commits that the member sends get lost. told waits until each of the others
-// would have heard of the entry; heal ends it, and reports whether a follower would have been notified of the last one
-// more than once: then its echo is lost too.
+// loseNotices drops every commit notice that the member sends. told waits until a notice of the entry was
+// dropped for each other member. heal stops the dropping, and reports whether the last notice to some
+// follower was dropped more than once, which means that its echo is lost too.
 func (m *member) loseNotices() (told func(index uint64), heal func() (more bool)) {
 	var mu sync.Mutex // guards lost and times
 	lost, times := map[string]uint64{}, map[string]int{}
@@ -344,12 +346,12 @@ func (m *member) loseNotices() (told func(index uint64), heal func() (more bool)
 	}
 }
 
-// A notice that is lost is said again, also when no entry follows it.
+// A lost commit notice is sent again, even if no entry follows it.
 func TestALostCommitNoticeIsRepeated(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
-	for rounds := 0; rounds < 4; { // raft may tell by itself, with a message that was due anyway: not every time
+	for rounds := 0; rounds < 4; { // raft sometimes sends the commit index itself
 		told, heal := leader.loseNotices()
 		index := leader.mustWrite("x")
 		told(index)
@@ -361,8 +363,8 @@ func TestALostCommitNoticeIsRepeated(t *testing.T) {
 	}
 }
 
-// A follower was told of a commit before it had the entry, gave up telling its raft, and got the entry then:
-// it is behind until it knows the commit too.
+// A follower is notified of a commit before it has the entry, gives up passing the commit to its raft, and
+// then receives the entry. It counts as lagging until it knows of the commit too.
 func TestAnEntryThatComesLateIsCommittedToo(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -378,7 +380,7 @@ func TestAnEntryThatComesLateIsCommittedToo(t *testing.T) {
 		late.commits.mu.Unlock()
 		late.node.elections.lookAgain()
 		_, behind := late.commits.lagging(time.Now())
-		if late.raft.CommitIndex() >= index { // raft told by itself, with a message that was due anyway: once more
+		if late.raft.CommitIndex() >= index { // raft sent the commit index itself; try again
 			return false
 		}
 		if !behind {
@@ -396,7 +398,7 @@ func TestALeaderWithoutFollowersCloses(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
-		m.timing.Silence = time.Hour // the nodes stay up, so none is missed
+		m.timing.Silence = time.Hour // the nodes stay up, so none is considered gone
 	}
 	c.start()
 	leader := c.leader(t)
@@ -450,22 +452,23 @@ func FuzzControlMessages(f *testing.F) {
 	})
 }
 
-// A transfer to a member that does not stand costs three seconds, not Timing.Election: an hour here.
+// A transfer to a member that does not campaign takes three seconds to fail, not Timing.Election, which
+// is an hour here.
 func TestATransferThatIsNotTakenEnds(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("a")
 	to := c.followers(leader)[0]
-	c.silence(to, true) // it is told to campaign, and its vote requests are lost
+	c.silence(to, true) // the target is asked to campaign, and its vote requests are lost
 	if err := leader.group.Transfer(to.node.ServerID()); err != nil {
 		t.Fatal(err)
 	}
 	c.mustTake(t, "b")
 }
 
-// A replica has stood several times, and another one leads and says so:
-// that one is believed, whatever time this replica's own election still has.
+// A replica has campaigned several times when another replica announces that it leads. The announcement is
+// believed, however much time the first replica's own election has left.
 func TestALeaderIsBelievedSoon(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -489,7 +492,7 @@ func TestALeaderIsBelievedSoon(t *testing.T) {
 	}
 }
 
-// A node that starts does not depose a leader which it reaches a moment after the other member.
+// A starting node does not depose a leader that it reaches a moment later than the other member.
 func TestARestartedReplicaAwaitsAllMembers(t *testing.T) {
 	sideBySide(t)
 	m := newCluster(t, 3).members[0]

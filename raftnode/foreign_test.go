@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// F has an entry that was never committed, then receives a snapshot that covers it. raft would keep F's old log below
-// the snapshot, and F, once it leads, would send it to a member that is far behind, with a commit index beyond it: that
-// member would apply the entry, and nothing would ever repair it.
+// F has an entry that was never committed, and then receives a snapshot that covers it. On its own, raft
+// would keep F's old log below the snapshot. As leader, F would send that entry to a member that is far
+// behind, with a commit index beyond it. That member would apply the entry, and nothing would ever repair it.
 func TestWhatASnapshotCoversIsNotSentToOthers(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 5).start()
@@ -49,7 +49,7 @@ func TestWhatASnapshotCoversIsNotSentToOthers(t *testing.T) {
 	if f.machine.restored() == 0 {
 		t.Fatal("no snapshot was sent")
 	}
-	c.moveTo(t, f) // what it has noted of its log is with raft by then
+	c.moveTo(t, f) // by then, raft has received what f recorded about its log
 	if err := f.group.logs.GetLog(phantom, &e); !errors.Is(err, raft.ErrLogNotFound) {
 		t.Errorf("entry %d, which was never committed, is still in the log: %v, %q", phantom, err, e.Data)
 	}
@@ -64,13 +64,13 @@ func TestWhatASnapshotCoversIsNotSentToOthers(t *testing.T) {
 }
 
 func TestDiscardForeign(t *testing.T) {
-	const gap = 5 // in the row that has a snapshot there whose entry the log lacks
+	const gap = 5 // in one row, the index of a snapshot whose entry the log lacks
 	for _, row := range []struct {
 		name        string
 		from, to    uint64 // of the log
 		term        uint64 // of its entries
 		marker      *marker
-		first, last uint64 // of what is left
+		first, last uint64 // of the remaining log
 	}{
 		{"no snapshot", 1, 9, 1, nil, 1, 9},
 		{"no log", 0, 0, 1, &marker{Index: 5, Term: 2}, 0, 0},
@@ -102,8 +102,8 @@ func TestDiscardForeign(t *testing.T) {
 	}
 }
 
-// The process dies between the two writes of raft.BootstrapCluster:
-// the term is on the disk, and maybe a vote in a later one, and entry 1 is not.
+// The process dies between the two writes of raft.BootstrapCluster. The term is on disk, and perhaps a vote
+// in a later term, but entry 1 is not.
 func TestBootstrapThatWasCutOff(t *testing.T) {
 	sideBySide(t)
 	for _, term := range []uint64{1, 4} {
@@ -127,30 +127,30 @@ func TestBootstrapThatWasCutOff(t *testing.T) {
 	}
 }
 
-// What a replica is told to do as leader, when it leads no longer, does not cause a new term.
+// A request meant for the leader does not cause a new term if the replica has already lost the leadership.
 func TestOnlyALeaderStepsDown(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "a")
 	f := c.followers(leader)[0]
 	term := f.group.raft.CurrentTerm()
-	f.group.stepDown("shutdown") // as one that closes slowly does
+	f.group.stepDown("shutdown") // as a replica does that closes slowly
 	if got := f.group.raft.CurrentTerm(); got != term {
 		t.Errorf("a follower's term was %d and is %d", term, got)
 	}
 	leader.mustWrite("b")
 }
 
-// A leader hands over to a member that hangs, steps down meanwhile, and is elected again while raft still waits for
-// that member and refuses everything else. It asks for its barrier until it gets it.
+// A leader starts a transfer to a member that hangs, steps down, and is elected again while raft still waits
+// for that member and refuses everything else. The leader retries its barrier until it succeeds.
 func TestALeaderThatIsElectedAgainDuringATransferServes(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "a")
 	to := c.followers(leader)[0]
-	c.isolate(to, true) // swallows what is sent, without an error
+	c.isolate(to, true) // drops messages without an error
 	id := raft.ServerID(to.node.ServerID())
-	// what Group.Transfer does once successor has answered
+	// Group.Transfer does this once successor has answered.
 	leader.group.raft.LeadershipTransferToServer(id, raft.ServerAddress(id))
 	eventually(t, "raft hands over", func() bool {
 		return errors.Is(leader.group.raft.Barrier(0).Error(), raft.ErrLeadershipTransferInProgress)

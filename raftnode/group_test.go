@@ -21,7 +21,7 @@ func TestThreeMembersElectReplicateAndRead(t *testing.T) {
 	leader := c.leader(t)
 	for i := range 20 {
 		leader.mustWrite(fmt.Sprint(i))
-		// every acknowledged write is seen by a read that begins after it, on every member
+		// On every member, a read sees each write that was acknowledged before the read began.
 		for _, f := range c.followers(leader) {
 			if err := f.group.LinearizableRead(ctx); err != nil {
 				t.Fatal(err)
@@ -86,8 +86,8 @@ func TestLeadershipChangesInOrder(t *testing.T) {
 	}
 }
 
-// A new leader has the acknowledged entries of the old one in its log, but perhaps not in its state yet:
-// it serves only when it has.
+// A new leader has the old leader's acknowledged entries in its log, but perhaps not yet in its state. It
+// serves only once it has applied them.
 func TestANewLeaderServesWithEverythingAcknowledged(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -220,7 +220,7 @@ func TestAStaleLeaderDoesNotAnswerReads(t *testing.T) {
 	}
 
 	c.isolate(stale, true)
-	early := make(chan error, 1) // began before the others elect, and must not be answered either while they may have
+	early := make(chan error, 1) // for a read that begins before the election, and must not be answered either
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 2500*time.Millisecond)
 		defer cancel()
@@ -274,7 +274,7 @@ func TestReadsWithoutAMajorityEnd(t *testing.T) {
 	}
 }
 
-// A write whose fate was open when the majority was lost is not called refused.
+// A write that was undecided when the majority was lost is not reported as refused.
 func TestAWriteWithoutAMajorityIsUnknown(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -287,9 +287,9 @@ func TestAWriteWithoutAMajorityIsUnknown(t *testing.T) {
 	c.isolate(leader, false)
 }
 
-// Reads at followers follow leadership as it moves. FAILS when two members wait for each other: a leader that is
-// asked answers through its own readers' rounds, and these ask the next leader when leadership is lost, whose round
-// is the one that asked.
+// Reads at followers keep working while the leadership moves. This guards against a deadlock of two members:
+// a leader answers a follower through its own read rounds, and after it loses the leadership, those rounds
+// ask the next leader, whose own round is waiting for the first member.
 func TestReadsGoOnWhileLeadershipMoves(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -360,13 +360,13 @@ func TestAWipedDiskHasNoVoteOfTheOldOne(t *testing.T) {
 		t.Fatal("the empty disk has the old one's id")
 	}
 	c.mu.Lock()
-	c.addrs[oldID] = wiped.node.Addr() // the worst case: the address book still leads there
+	c.addrs[oldID] = wiped.node.Addr() // the worst case: the old id still resolves to this node
 	c.mu.Unlock()
 	if err := wiped.open(); !errors.Is(err, ErrNotMember) {
 		t.Fatalf("the wiped disk opens the group: %v, want ErrNotMember", err)
 	}
 	wiped.group = nil
-	// the attempt before was cut off by the restart
+	// Retry, because the restart interrupted the previous attempt.
 	eventually(t, "a call to the old id is refused and told the new one", func() bool {
 		_, err := leader.node.transport.Call(testContext(t), oldID, methodReadIndex, []byte(testGroup.String()))
 		return errors.Is(err, transport.ErrRefused) && strings.Contains(err.Error(), newID)
@@ -408,7 +408,7 @@ func TestAFollowerThatWasAwayGetsASnapshot(t *testing.T) {
 	for i := range 50 {
 		leader.mustWrite(fmt.Sprint(i))
 	}
-	for _, m := range c.members { // so that any leader has no old entries to send
+	for _, m := range c.members { // so that no leader has old entries to send
 		if m.group != nil {
 			if err := m.group.LinearizableRead(testContext(t)); err != nil {
 				t.Fatal(err)
@@ -445,7 +445,8 @@ func TestAFollowerThatWasAwayGetsASnapshot(t *testing.T) {
 	}
 }
 
-// A node that is about to stop takes nothing over, and when all others are, the leader does not wait for them.
+// A node that is about to stop takes over no leadership. If all other nodes are stopping, the leader does not
+// wait for them.
 func TestNobodyHandsOverToWhoStops(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -464,7 +465,7 @@ func TestNobodyHandsOverToWhoStops(t *testing.T) {
 		t.Errorf("all others stop: %v", err)
 	}
 	followers[1].node.stops.Store(false)
-	// once it is connected to the one that stays
+	// The transfer succeeds once the leader is connected to the member that stays.
 	eventually(t, "the leader hands over", func() bool { return leader.group.Transfer("") == nil })
 	if _, err := followers[1].group.WaitLeadership(testContext(t), func(l Leadership) bool {
 		return l.Role == Serving

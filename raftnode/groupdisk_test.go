@@ -29,7 +29,7 @@ func single(t *testing.T, snapshot bool) *member {
 	return m
 }
 
-// compact takes a snapshot and keeps so many entries behind it.
+// compact takes a snapshot, and keeps the given number of trailing entries in the log.
 func compact(t *testing.T, m *member, trailing uint64) {
 	t.Helper()
 	err := m.group.raft.ReloadConfig(raft.ReloadableConfig{
@@ -67,7 +67,7 @@ func TestDisksWhosePartsContradictEachOther(t *testing.T) {
 		name     string
 		snapshot bool
 		harm     func(t *testing.T, m *member)
-		want     string // part of the error; empty: opens
+		want     string // part of the error; empty if the group opens
 	}{
 		{"nothing happened", true, func(t *testing.T, m *member) {}, ""},
 		{"state lost, whole log there", false, func(t *testing.T, m *member) { remove(t, group(m, "state")) }, ""},
@@ -120,7 +120,7 @@ func TestDisksWhosePartsContradictEachOther(t *testing.T) {
 			if !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), r.want) {
 				t.Fatalf("got %v, want ErrDamaged that says %q", err, r.want)
 			}
-			if err := m.open(); !errors.Is(err, ErrDamaged) { // a refusal holds nothing open
+			if err := m.open(); !errors.Is(err, ErrDamaged) { // a refused open leaves nothing open
 				t.Fatalf("the second time: %v", err)
 			}
 			m.group = nil
@@ -136,9 +136,9 @@ func (m *member) removeLog() {
 	}
 }
 
-// Found by a test: with the log and the vote lost and a snapshot marker there, the replica opened with the
-// marker as its whole log, and votes again in terms it
-// has voted in. Entries behind the marker that it has acknowledged are gone.
+// A replica that has a snapshot marker but has lost its log and its vote must not open with the marker as its
+// whole log. It would vote again in terms in which it has voted, and would lack entries after the marker that
+// it has acknowledged.
 func TestALostLogBehindASnapshotIsDamage(t *testing.T) {
 	m := single(t, true)
 	m.removeLog()

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// hanging is a cluster whose members call a disk hung after so long, and whose first one leads.
+// hanging returns a cluster whose members consider a disk hung after a second, and whose first member leads.
 func hanging(t *testing.T) (c *testCluster, leader *member) {
 	c = newCluster(t, 3)
 	for _, m := range c.members {
@@ -19,9 +19,10 @@ func hanging(t *testing.T) (c *testCluster, leader *member) {
 	return c, leader
 }
 
-// The leader's disk takes nothing any more and returns no error either, as network storage does that has lost its other
-// end. The others, which are a majority and well, elect another one, and this one's owner hears that it leads no
-// longer, though raft's main loop waits for the disk. When the disk resumes, it follows.
+// The leader's disk accepts no more writes and returns no error, like network storage that has lost its
+// server. The other members are a healthy majority, and elect a new leader. The old leader's owner is
+// notified of the lost leadership, although raft's main loop waits for the disk. When the disk resumes, the
+// old leader becomes a follower.
 func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	sideBySide(t)
 	c, leader := hanging(t)
@@ -36,7 +37,7 @@ func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	leader.disk.release()
 	for _, answer := range answers {
 		select {
-		case <-answer: // whatever became of it
+		case <-answer: // any outcome is fine
 		case <-testContext(t).Done():
 			t.Fatal("a write is not answered")
 		}
@@ -69,7 +70,7 @@ func TestALeaderWhoseDiskHangsStaysWhenNobodyCanFollowIt(t *testing.T) {
 	leader.mustWrite("third")
 }
 
-// The disk resumes before another replica is elected: raft, which still leads, steps down, so that the owner
+// The disk resumes before another replica is elected. Raft, which still leads, steps down, so that the owner
 // sees a leader again.
 func TestALeaderThatGaveUpForNothing(t *testing.T) {
 	sideBySide(t)

@@ -64,7 +64,7 @@ func TestIdentityRefusals(t *testing.T) {
 	rows := []struct {
 		name  string
 		files map[string]string
-		want  string // part of the error; empty: opened
+		want  string // part of the error; empty if it opens
 	}{
 		{"blank", nil, ""},
 		{"a new file system", map[string]string{"lost+found": ""}, ""},
@@ -94,7 +94,7 @@ func TestIdentityRefusals(t *testing.T) {
 			if r.want == "" && err != nil || r.want != "" && (err == nil || !strings.Contains(err.Error(), r.want)) {
 				t.Fatalf("got %v, want %q", err, r.want)
 			}
-			if err != nil { // a refusal gives the lock back and changes nothing
+			if err != nil { // a refusal releases the lock and changes nothing
 				for name, text := range r.files {
 					if got, _ := os.ReadFile(filepath.Join(dir, name)); string(got) != text {
 						t.Errorf("%s was changed to %q", name, got)

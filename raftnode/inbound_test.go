@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// entriesOf returns entries from the index on, one of each term.
+// entriesOf returns one entry for each of the terms, starting at index from.
 func entriesOf(from uint64, terms ...uint64) []*raft.Log {
 	logs := make([]*raft.Log, len(terms))
 	for i, term := range terms {
@@ -18,8 +18,8 @@ func entriesOf(from uint64, terms ...uint64) []*raft.Log {
 	return logs
 }
 
-// A log that was cut off behind what a request names as its predecessor, and a snapshot that ends
-// in entry 56 of term 3.
+// The log was truncated past the entry that a request names as its predecessor, and the snapshot ends at
+// entry 56 of term 3.
 func TestWhatIsKnownIsSkipped(t *testing.T) {
 	for _, row := range []struct {
 		name        string
@@ -73,14 +73,14 @@ func TestWhatIsKnownIsSkipped(t *testing.T) {
 	}
 }
 
-// A follower takes entries, and its answers are lost. It cuts its log as ever, behind what the leader believes it has.
-// Then the third member goes. The two that are left have everything, and take writes: once the state was sent and
-// refused again and again.
+// A follower accepts entries, but its answers are lost. It truncates its log as usual, past the last entry
+// that the leader knows it has. Then the third member stops. The two remaining members have every entry, and
+// must accept writes. The leader must not get stuck sending a state that the follower refuses.
 func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 	sideBySide(t)
 	for _, row := range []struct {
 		name      string
-		leaderCut bool // has cut off its log there too, and its snapshot ends before the follower's
+		leaderCut bool // the leader has truncated its log too, and its snapshot ends before the follower's
 	}{{"the leader has its log", false}, {"the leader has the state only", true}} {
 		t.Run(row.name, func(t *testing.T) {
 			c := newCluster(t, 3)
@@ -98,7 +98,7 @@ func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 					compact(t, leader, 0)
 				}
 			}
-			// The follower gets them all in a request of which the leader knows no answer.
+			// The follower gets all the entries in a request whose answer the leader never receives.
 			eventually(t, "the third has all", func() bool { return third.group.raft.LastIndex() >= last })
 			term := leader.group.Term()
 			req := &raft.AppendEntriesRequest{
@@ -128,7 +128,8 @@ func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 	}
 }
 
-// A state that this replica's own contains is called known once a second, however often it is sent meanwhile.
+// A snapshot that the replica's own state already contains is acknowledged as known at most once a second,
+// however often it is sent.
 func TestAKnownStateIsCalledKnownNowAndThen(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -153,7 +154,7 @@ func TestAKnownStateIsCalledKnownNowAndThen(t *testing.T) {
 	}
 	ask(-patience, false) // within the second, however late this runs
 	ask(knownAgain, true)
-	req.LastLogIndex++ // as this replica's snapshot, and behind what it then commits
+	req.LastLogIndex++ // ends at this replica's snapshot, and before its next commit
 	c.heard(t, leader, leader.mustWrite("1"))
 	ask(knownAgain, true)
 }

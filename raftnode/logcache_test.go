@@ -11,14 +11,14 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestLogCache: with and without the newest entries in memory a log says the same, and what is in memory
-// keeps to its bounds.
+// TestLogCache: a log returns the same results with and without the cache of its newest entries, and the
+// cache stays within its bounds.
 func TestLogCache(t *testing.T) {
 	hits := 0
 	rapid.Check(t, func(t *rapid.T) {
 		store := raft.NewInmemStore()
 		c := newLogCache(store)
-		first, last := uint64(1), uint64(0) // of the log; last below first: it is empty
+		first, last := uint64(1), uint64(0) // of the log, which is empty if last < first
 		term := uint64(1)
 		check := func() {
 			if got, _ := c.FirstIndex(); last >= first && got != first {
@@ -71,7 +71,7 @@ func TestLogCache(t *testing.T) {
 					t.Fatalf("the newest entry, %d, is not kept", last)
 				}
 			},
-			"cut the end": func(t *rapid.T) { // as a follower does whose entries are another leader's
+			"cut the end": func(t *rapid.T) { // as a follower does with another leader's entries
 				if last < first {
 					t.Skip()
 				}
@@ -116,7 +116,8 @@ func TestLogCache(t *testing.T) {
 	}
 }
 
-// What was written since the last time is kept for once, and of that a small newest entry until there is another one.
+// Entries written since the last call of forget survive one call. The newest entry, if it is small, stays
+// until another entry is written.
 func TestWhatIsWrittenIsNotForgottenAtOnce(t *testing.T) {
 	for _, row := range []struct{ newest, rests int }{{restingBytes, restingBytes}, {restingBytes + 1, 0}} {
 		c := newLogCache(raft.NewInmemStore())
@@ -135,8 +136,8 @@ func TestWhatIsWrittenIsNotForgottenAtOnce(t *testing.T) {
 	}
 }
 
-// An entry that was received is a part of its message, and is kept without it where the rest of the
-// message is not kept.
+// A received entry shares memory with its message. The cache copies the entry if it would otherwise keep the
+// rest of the message alive.
 func TestLogCacheKeepsNoMessages(t *testing.T) {
 	for _, row := range []struct {
 		name           string

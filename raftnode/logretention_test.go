@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// gated is a machine whose state is sent once the gate is open, but for its beginning.
+// gated is a machine that sends the beginning of its state at once, and the rest when the gate is open.
 type gated struct {
 	*lines
 	opened *atomic.Int64
@@ -26,7 +26,7 @@ func (m *gated) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser
 	m.opened.Add(1)
 	given := 0
 	rc = io.NopCloser(readerFunc(func(p []byte) (int, error) {
-		if given > 100<<10 { // more than goes in one frame
+		if given > 100<<10 { // more than fits into one frame
 			<-m.gate
 		}
 		n, err := state.Read(p)
@@ -36,7 +36,8 @@ func (m *gated) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser
 	return index, term, size, rc, err
 }
 
-// What is written while a replica is sent the state, it is sent afterwards, though the log is cut meanwhile.
+// Entries that are written while a replica receives the state are sent to it afterwards, although the log is
+// truncated meanwhile.
 func TestAReplicaOfABusyGroupCatchesUp(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -62,8 +63,8 @@ func TestAReplicaOfABusyGroupCatchesUp(t *testing.T) {
 	for i := range 20 {
 		leader.mustWrite(fmt.Sprint("before ", i, strings.Repeat(".", 20<<10)))
 	}
-	const left = 4                // entries, by a cut
-	for _, m := range c.members { // so that any leader has no old entries to send
+	const left = 4                // entries that a truncation keeps
+	for _, m := range c.members { // so that no leader has old entries to send
 		if m.group != nil {
 			if err := m.group.LinearizableRead(testContext(t)); err != nil {
 				t.Fatal(err)
@@ -74,14 +75,14 @@ func TestAReplicaOfABusyGroupCatchesUp(t *testing.T) {
 	away.start()
 	ctx, cancel := context.WithCancel(testContext(t))
 	read := make(chan struct{})
-	go func() { // ends with ctx; has the leader look at its follower
+	go func() { // ends with ctx; makes the leader check its follower
 		away.group.LinearizableRead(ctx)
 		close(read)
 	}()
 	defer func() { cancel(); <-read }()
 	eventually(t, "the state arrives", func() bool { return exists(filepath.Join(away.dir, "group"), incomingPattern) })
 	leader = c.leader(t)
-	begun := opened.Load() // it may have begun before the replica was open
+	begun := opened.Load() // the transfer may have begun before the replica was open
 	snapshot := leader.group.snapshots.current().Index
 
 	var last uint64
@@ -109,8 +110,8 @@ func TestAReplicaOfABusyGroupCatchesUp(t *testing.T) {
 	}
 }
 
-// Else a state whose snapshot took so long that as many entries were written as a cut leaves could not
-// be followed up from.
+// A leader keeps the last entry of its snapshot. Otherwise it could not continue from a snapshot during which
+// as many entries were written as a truncation keeps.
 func TestALeaderKeepsItsSnapshotsLastEntry(t *testing.T) {
 	sideBySide(t)
 	m := newCluster(t, 1).start().leader(t)
@@ -124,7 +125,7 @@ func TestALeaderKeepsItsSnapshotsLastEntry(t *testing.T) {
 	}
 }
 
-// A follower too: its leader may name an older one.
+// A follower also keeps the last entry of its snapshot, because its leader may name an older entry.
 func TestAFollowerKeepsItsSnapshotsLastEntry(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -133,7 +134,7 @@ func TestAFollowerKeepsItsSnapshotsLastEntry(t *testing.T) {
 	compact(t, f, trailingLogs) // cuts nothing
 	marker := f.group.snapshots.current()
 	c.heard(t, leader, leader.mustWrite("1"))
-	// as raft does when many entries are written while the snapshot is taken
+	// raft deletes this range when many entries are written while the snapshot is taken.
 	if err := f.group.logs.DeleteRange(1, marker.Index); err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +142,7 @@ func TestAFollowerKeepsItsSnapshotsLastEntry(t *testing.T) {
 		t.Errorf("the log begins at %d, the snapshot ends at %d", first, marker.Index)
 	}
 	last, _ := f.group.store.LastIndex()
-	if err := f.group.logs.DeleteRange(marker.Index, last); err != nil { // as when all of it contradicts a leader
+	if err := f.group.logs.DeleteRange(marker.Index, last); err != nil { // as when a leader contradicts all of them
 		t.Fatal(err)
 	}
 	if first, _ := f.group.store.FirstIndex(); first != 0 {
@@ -154,14 +155,14 @@ func TestWhatIsHeldForPeers(t *testing.T) {
 	for _, r := range []struct {
 		name    string
 		state   int64  // bytes
-		bytes   int64  // of each entry that was written since; 1,000 were, and the log ends at 2,000
-		entries uint64 // fewer than 1,000, if not 0: the others are barriers, which are not counted as written
+		bytes   int64  // size of each of the 1,000 entries written since; the log ends at 2,000
+		entries uint64 // if not 0, fewer than 1,000: the rest are barriers, which do not count as written
 		arrived bool
 		failed  bool
 		acked   uint64
 		after   time.Duration
-		cut     uint64 // where the log would be cut at 1,900
-		goesOn  bool   // the peer is still held
+		cut     uint64 // where the log is cut when a cut at 1,900 is requested
+		goesOn  bool   // the log is still retained for the peer
 	}{
 		{name: "the state is on its way", cut: sent - 1, goesOn: true},
 		{name: "for hours", after: 9 * time.Hour, cut: sent - 1, goesOn: true},
@@ -203,7 +204,7 @@ func TestWhatIsHeldForPeers(t *testing.T) {
 				w.allEntries = r.entries
 			}
 			w.allBytes = int64(w.allEntries) * r.bytes
-			kept.acknowledged("n2~b", 1999) // of an earlier time
+			kept.acknowledged("n2~b", 1999) // from an earlier period
 			if r.arrived {
 				kept.arrived(h)
 			}
@@ -225,7 +226,7 @@ func TestWhatIsHeldForPeers(t *testing.T) {
 	}
 }
 
-// A leader that led before may have a transfer of that time under way.
+// A leader that has led before may still have a transfer from that earlier term in progress.
 func TestAnOldTransferEndsNoNewHold(t *testing.T) {
 	var w growth
 	r := logRetention{written: w.all, log: slog.New(slog.DiscardHandler)}
@@ -253,7 +254,7 @@ func TestALogThatWasHeldIsCutLate(t *testing.T) {
 	m.group.cutLate()
 	m.group.retention.failed("n2~b", h)
 	m.group.growth.mu.Lock()
-	m.group.growth.entries, m.group.growth.typical = 0, keepAtLeast // nothing was written since, and what was is fat
+	m.group.growth.entries, m.group.growth.typical = 0, keepAtLeast // no writes since; the earlier ones were large
 	m.group.growth.mu.Unlock()
 	eventually(t, "it is cut", func() bool {
 		m.group.cutLate()

@@ -20,10 +20,11 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// lines is a Machine: the list of all commands. It lives in a file when it has a path, written at each batch.
+// lines is a Machine whose state is the list of all commands. If it has a path, it writes the state to that
+// file after each batch.
 type lines struct {
 	path string
-	held sync.Mutex // by hold
+	held sync.Mutex // locked by hold
 
 	mu       sync.Mutex // guards what follows
 	state    linesState
@@ -71,7 +72,7 @@ func (m *lines) ApplyBatch(logs []*raft.Log) []any {
 			continue
 		}
 		m.state.Index, m.state.Term = l.Index, l.Term
-		m.state.Lines = append(m.state.Lines, strings.TrimRight(string(l.Data), " ")) // padding costs log only
+		m.state.Lines = append(m.state.Lines, strings.TrimRight(string(l.Data), " ")) // padding only enlarges the log
 		out[i] = len(m.state.Lines)
 	}
 	m.save()

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// A group that sleeps has a snapshot, so that a start reads few entries. It takes none for a few
-// entries, and no other one for the same.
+// A sleeping group has a snapshot, so that a start reads few entries. The group takes no snapshot for only a
+// few entries, and no second snapshot of the same entries.
 func TestMarkTakesASnapshot(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 1).start()

@@ -36,7 +36,7 @@ func readOnDisk(t *testing.T, m *member, log wal.Log) *ReplicaOnDisk {
 	return r
 }
 
-// dyingLog takes so many writes, and then no more.
+// dyingLog accepts a given number of writes, and fails all later ones.
 type dyingLog struct {
 	wal.Log
 	left int
@@ -90,13 +90,13 @@ func (s dyingStore) SetUint64(key []byte, val uint64) error {
 	return s.Store.SetUint64(key, val)
 }
 
-// TestRecoverOnDisk: of five members one or two are left. The one with the better log gets a configuration of them, and
-// dies at every write on the way. Then they serve with all that it has.
+// TestRecoverOnDisk: one or two of five members are left. The member with the better log gets a configuration of
+// just those members, and crashes at every write on the way. Afterwards the members serve with all of its entries.
 func TestRecoverOnDisk(t *testing.T) {
 	sideBySide(t)
 	for name, row := range map[string]struct {
 		left int
-		cut  bool // the logs: they begin behind a snapshot
+		cut  bool // the logs are truncated, and begin after a snapshot
 	}{
 		"one is left":         {1, false},
 		"one, with a cut log": {1, true},
@@ -116,7 +116,7 @@ func TestRecoverOnDisk(t *testing.T) {
 			}
 			left := slices.Clone(c.followers(leader)[:row.left])
 			best := left[0]
-			if row.left == 2 { // the other one misses something
+			if row.left == 2 { // the other member misses some entries
 				c.isolate(left[1], true)
 				leader.mustWrite("not everywhere")
 				eventually(t, "the better one has it", func() bool {
@@ -193,7 +193,7 @@ func TestRecoverOnDisk(t *testing.T) {
 	}
 }
 
-// TestReadOnDiskAfterAForeignEnd: what a start would take out of a log counts for nothing.
+// TestReadOnDiskAfterAForeignEnd: entries that a start would remove from the log are ignored.
 func TestReadOnDiskAfterAForeignEnd(t *testing.T) {
 	log, err := wal.OpenSegments(wal.Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "a"})
 	if err != nil {

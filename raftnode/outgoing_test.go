@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestOutgoingVoterHasTheBestLog: the leader of four dies when the entry that takes a replica's vote
-// has reached only that replica. The other two need its vote, and their logs are too short to get it.
+// TestOutgoingVoterHasTheBestLog: the leader of four members dies when the entry that demotes a replica has
+// reached only that replica. The other two members need its vote, and their logs are too short to get it.
 func TestOutgoingVoterHasTheBestLog(t *testing.T) {
 	for name, takeVote := range map[changeKind]func(*raft.Raft, raft.ServerID){
 		remove: func(r *raft.Raft, id raft.ServerID) { r.RemoveServer(id, 0, 0) },
@@ -37,7 +37,7 @@ func TestOutgoingVoterHasTheBestLog(t *testing.T) {
 			if slices.ContainsFunc(outgoing.seen()[views:], func(v Leadership) bool { return v.Role == Serving }) {
 				t.Error("a replica without a vote has served")
 			}
-			// It can end an election of its own, as it must to try again.
+			// The outgoing voter can end its own election, which it must do to try again.
 			term := outgoing.group.raft.CurrentTerm()
 			outgoing.group.stepDown("")
 			if outgoing.group.raft.CurrentTerm() == term {

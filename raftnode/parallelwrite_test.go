@@ -9,14 +9,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// overlapCluster is three members, of which one leads and writes to a disk that forgets.
+// overlapCluster returns three members. The leader writes to a disk that loses unsynced data.
 func overlapCluster(t *testing.T) (c *testCluster, leader, near, far *member) {
 	t.Helper()
 	c = newCluster(t, 3)
 	for _, m := range c.members {
 		m.disk = newDisk()
-		t.Cleanup(m.disk.release)              // so that a test that fails ends
-		m.timing.Commit = 2 * time.Millisecond // raft tells followers all the time what it takes for committed
+		t.Cleanup(m.disk.release)              // so that a failing test still ends
+		m.timing.Commit = 2 * time.Millisecond // raft sends its commit index to followers constantly
 	}
 	c.start()
 	leader = c.mustTake(t, "a")
@@ -32,8 +32,8 @@ type written struct {
 	err   error
 }
 
-// writeHeldUp writes a line while the leader's disk is held up, and returns when raft there takes it for committed:
-// one follower has it, and the other is cut off.
+// writeHeldUp writes a line while the leader's disk is blocked, and returns when the leader's raft considers
+// the line committed. One follower has the line, and the other is cut off.
 func (c *testCluster) writeHeldUp(
 	t *testing.T, leader, near, far *member, line string,
 ) (index uint64, answer chan written) {
@@ -53,7 +53,7 @@ func (c *testCluster) writeHeldUp(
 	if last := near.group.raft.LastIndex(); last != index {
 		t.Fatalf("the follower has entries up to %d, want %d", last, index)
 	}
-	// Several rounds in which raft says to the follower that the entry is committed.
+	// Wait for several rounds in which raft reports the entry to the follower as committed.
 	frames := near.node.transport.Stats().FramesIn
 	eventually(t, "the follower has heard of commits", func() bool {
 		return near.node.transport.Stats().FramesIn > frames+100
@@ -74,9 +74,8 @@ func (c *testCluster) writeHeldUp(
 	return index, answer
 }
 
-// The leader loses its power when a follower has the entry and its own disk has not. No replica has applied
-// the entry, no caller was told of it, and the others
-// may decide without it.
+// The leader loses power when a follower has the entry but the leader's own disk does not. No replica has
+// applied the entry and no caller got an acknowledgement, so the other members may decide without it.
 func TestALeaderLosesWhatItsDiskHasNot(t *testing.T) {
 	sideBySide(t)
 	c, leader, near, far := overlapCluster(t)
@@ -107,7 +106,8 @@ func TestALeaderLosesWhatItsDiskHasNot(t *testing.T) {
 	}
 }
 
-// The disk catches up: the write is answered, everybody hears of it, and it survives what comes then.
+// The disk catches up: the write is acknowledged, every member learns of it, and it survives the
+// following power cut.
 func TestAnAcknowledgedWriteSurvivesThePowerCut(t *testing.T) {
 	sideBySide(t)
 	c, leader, near, far := overlapCluster(t)
@@ -130,7 +130,7 @@ func TestAnAcknowledgedWriteSurvivesThePowerCut(t *testing.T) {
 	}
 }
 
-// One member alone: what it acknowledges is on its disk.
+// A single member acknowledges only entries that are on its disk.
 func TestASingleMemberWaitsForItsDisk(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 1)
@@ -156,7 +156,8 @@ func TestASingleMemberWaitsForItsDisk(t *testing.T) {
 	}
 }
 
-// A leader whose disk is behind that hears of a newer term has its entries on the disk before it acts in that term.
+// When a leader with a slow disk learns of a newer term, it gets its entries onto the disk before it
+// acts in that term.
 func TestANewTermFindsTheOldOnesEntriesOnTheDisk(t *testing.T) {
 	sideBySide(t)
 	c, leader, near, far := overlapCluster(t)
@@ -175,7 +176,7 @@ func TestANewTermFindsTheOldOnesEntriesOnTheDisk(t *testing.T) {
 	if got := leader.group.store.Pending(); got != 0 {
 		t.Errorf("it answers in term %d, and entry %d is not on its disk", leader.group.raft.CurrentTerm(), got)
 	}
-	<-answer // either way
+	<-answer // any outcome is fine
 	c.isolate(far, false)
 	c.mustTake(t, "b")
 	for _, m := range c.members {
@@ -208,8 +209,8 @@ func TestNoFollowerAppliesBeforeItsLeader(t *testing.T) {
 	c.heard(t, leader, index)
 }
 
-// What a leader says is committed has no command that it has not applied, and nothing that the request does not show
-// the follower to have.
+// The commit index that a leader sends covers no command that the leader has not applied, and no entry that
+// the request does not prove the follower to have.
 func TestWhatARequestSaysOfCommits(t *testing.T) {
 	const applied = 6
 	entries := func(n int) []*raft.Log { return make([]*raft.Log, n) }

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/raftnode/transport"
 )
 
-// raft stores what it is sent before it looks at it, and would panic over these at each start.
+// raft stores entries before it checks them, and would panic on these entries at every start.
 func TestEntriesThatNoLeaderSendsAreRefused(t *testing.T) {
 	good := raft.EncodeConfiguration(threeMembers)
 	for _, row := range []struct {
@@ -49,8 +49,8 @@ func TestEntriesThatNoLeaderSendsAreRefused(t *testing.T) {
 	}
 }
 
-// A member that has gone mad sends another one what no leader sends.
-// It is refused before raft sees it, and nothing is stored.
+// A faulty member sends a peer entries that no leader would send. They are refused before raft sees them, and
+// nothing is stored.
 func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -87,7 +87,7 @@ func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
 		refused(what, mad.trans.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &s,
 			new(raft.InstallSnapshotResponse), bytes.NewReader(make([]byte, s.Size))))
 	}
-	// a lagging member may have asked for a barrier
+	// A lagging member may have asked for a barrier.
 	for index := last + 1; index <= victim.group.raft.LastIndex(); index++ {
 		var e raft.Log
 		if err := victim.group.store.GetLog(index, &e); err != nil || e.Type != raft.LogBarrier {
@@ -100,7 +100,7 @@ func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
 	c.heard(t, leader, leader.mustWrite("b"))
 }
 
-// A log that holds such entries all the same damages its replica, and not the process.
+// If a log holds such entries anyway, its replica is marked as damaged and the process survives.
 func TestEntriesOverWhichRaftPanicsDamageTheReplica(t *testing.T) {
 	sideBySide(t)
 	m := newCluster(t, 1).start().leader(t)

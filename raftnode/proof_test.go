@@ -49,7 +49,7 @@ func TestADeposedLeaderProvesNothing(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
-		m.timing.Silence = time.Hour // it does not notice by itself
+		m.timing.Silence = time.Hour // the leader does not notice on its own
 	}
 	c.start()
 	old, next := c.members[0], c.members[1]
@@ -78,8 +78,7 @@ func TestADeposedLeaderProvesNothing(t *testing.T) {
 	}
 }
 
-// A round that took so long that the process may have stood still, with the answers on their way,
-// is made again.
+// A round is repeated if it took so long that the process may have been paused while the answers were in flight.
 func TestASlowProofIsMadeAgain(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 1).start()
@@ -89,7 +88,7 @@ func TestASlowProofIsMadeAgain(t *testing.T) {
 	g.answers.ask = func(ctx context.Context) (uint64, error) {
 		rounds++
 		if rounds == 1 {
-			time.Sleep(stoodStill + time.Millisecond) // the process stands still
+			time.Sleep(stoodStill + time.Millisecond) // simulates a pause of the process
 		}
 		return confirmed(ctx)
 	}

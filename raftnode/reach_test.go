@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// TestReach: who is reached from where is told from this node's probes and from what the others say in theirs.
+// TestReach: which node reaches which is derived from this node's probes and from what the other nodes
+// report in theirs.
 func TestReach(t *testing.T) {
 	now := time.Now()
 	answers := func(view ...string) *peerState {
@@ -17,7 +18,7 @@ func TestReach(t *testing.T) {
 		return &peerState{heard: now.Add(-time.Hour), viewed: now.Add(-time.Hour), view: view, gone: true}
 	}
 	rows := map[string]struct {
-		b, c *peerState // what a knows of them
+		b, c *peerState // what node a knows of them
 		want Reach      // of b
 	}{
 		"all reach it": {answers(), answers(), Reach{Known: true, Heard: []string{"a", "c"}}},
@@ -41,7 +42,7 @@ func TestReach(t *testing.T) {
 			if row.b != nil {
 				d.peers["b"] = row.b
 			}
-			trim := func(ids []string) []string { // this node's id is a name and a disk that it does not have
+			trim := func(ids []string) []string { // this node's id has a disk part that the rows leave out
 				for i, id := range ids {
 					if id == d.node.ServerID() {
 						ids[i] = "a"
@@ -76,8 +77,7 @@ func TestReachIsTold(t *testing.T) {
 	}
 }
 
-// awaitCutOff returns when a leader that reaches no peer has been asked for something, and leads no
-// more.
+// awaitCutOff returns once a leader that reaches no peer has received a request and stepped down.
 func awaitCutOff(t *testing.T, m *member) {
 	t.Helper()
 	eventually(t, "the leader is cut off", m.group.CutOff)
@@ -88,8 +88,8 @@ func awaitCutOff(t *testing.T, m *member) {
 	}
 }
 
-// A leader that gets no requests continues in its term when an outage is over. One that is
-// asked meanwhile leads no longer.
+// A leader that gets no requests during an outage continues in its term afterwards. A leader that gets a
+// request meanwhile steps down.
 func TestAnOutageCostsAnIdleGroupNothing(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -98,20 +98,21 @@ func TestAnOutageCostsAnIdleGroupNothing(t *testing.T) {
 	before := leader.group.Leadership()
 	outage := func(meanwhile func()) {
 		for _, f := range c.followers(leader) {
-			c.isolate(f, true) // each of them reaches no peer either
+			c.isolate(f, true) // the followers reach no peer either
 		}
 		eventually(t, "the leader reaches nobody", func() bool { return leader.node.CutOff(c.ids) })
 		meanwhile()
 		for _, f := range c.followers(leader) {
 			c.isolate(f, false)
-			// Otherwise the next one, if it reaches this one first, makes a majority that misses the leader.
+			// Otherwise the next follower might reach this one first, and the two would form a majority that
+			// considers the leader gone.
 			eventually(t, "it and the leader reach one another", func() bool {
 				return f.node.detector.reachable(leader.node.ServerID()) &&
 					leader.node.detector.reachable(f.node.ServerID())
 			})
 		}
 	}
-	outage(func() { // all groups are looked at, and this one is left alone
+	outage(func() { // all groups are checked, and this one is left alone
 		seen := leader.group.Seen()
 		if seen.Leader != "" || seen.Role != Follower || seen.Previous != before.Leader ||
 			seen.Since.Before(before.Since) || seen.Since.After(time.Now()) {

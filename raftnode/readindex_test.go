@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A round must end with its context even if the leader in view does not answer, or Close would wait
+// A round must end with its context even if the presumed leader does not answer, or Close would wait
 // for it forever.
 func TestAReadRoundEndsWithItsContext(t *testing.T) {
 	sideBySide(t)
@@ -37,13 +37,13 @@ func TestAReadRoundEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// The leader hangs while a follower asks it for a read index. The read continues with the next leader; once
-// it ended with the round, after three seconds, though another one served long before.
+// The leader hangs while a follower asks it for a read index. The read must continue with the next leader as
+// soon as that leader serves, rather than fail when the round times out after three seconds.
 func TestAReadWhoseLeaderHangsAsksTheNextOne(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
-		m.ioTimeout = time.Hour // only the new leader ends the question to the old one
+		m.ioTimeout = time.Hour // only a new leader ends the request to the old one
 	}
 	c.start()
 	leader := c.allTake(t, "a")

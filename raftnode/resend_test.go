@@ -24,7 +24,7 @@ type sayings struct {
 
 func (s *sayings) Enabled(context.Context, slog.Level) bool { return true }
 
-// Handle counts the message alone, and with each of its attributes.
+// Handle counts the message on its own, and once with each of its attributes.
 func (s *sayings) Handle(_ context.Context, r slog.Record) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,7 +56,7 @@ func (m *member) begin(line string) (answer chan error) {
 		m.t.Fatal(err)
 	}
 	answer = make(chan error, 1)
-	go func() { // ends with the answer; the members are stopped at last
+	go func() { // ends with the answer, at the latest when the members are stopped
 		_, err := p.Wait()
 		answer <- err
 	}()
@@ -75,8 +75,8 @@ func mustAnswer(t *testing.T, answer chan error) {
 	}
 }
 
-// One member of three is down, and the connection over which the leader sends its entries to the other one breaks with
-// an entry on it. It is there again at once, and the entry is sent again, though no other one follows.
+// One member of three is down, and the leader's connection to the other follower breaks while it carries an
+// entry. The connection is restored at once, and the entry is sent again although no further entry follows.
 func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -94,8 +94,8 @@ func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
 	mustAnswer(t, answer)
 }
 
-// All members are up, and the followers' disks stand still until the leader has given their answers up, as on a storage
-// that hiccups. Both have the entry then, and the leader does not know it.
+// All members are up, and the followers' disks stall until the leader has stopped waiting for their answers.
+// Both followers then have the entry, but the leader does not know that.
 func TestAnEntryThatWasAnsweredLateIsSentAgain(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -124,10 +124,9 @@ func TestAnEntryThatWasAnsweredLateIsSentAgain(t *testing.T) {
 	mustAnswer(t, answer)
 }
 
-// One member of three is down, and the new leader does not get the answers to its first entries; a follower
-// that has them knows its leader, and so does not ask. When answers get through, the entries are sent again,
-// and the leader
-// serves.
+// One member of three is down, and the new leader does not get the answers to its first entries. A follower
+// that has those entries knows its leader, and so does not ask. Once answers get through, the entries are
+// sent again, and the leader serves.
 func TestALeaderWhoseFirstEntriesWereAnsweredLateServes(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -165,8 +164,8 @@ func sentAgain(to *member) string {
 	return "a request to a follower is sent again peer=" + to.node.ServerID()
 }
 
-// Raft counts a follower's failures and waits the longer before it asks again.
-// It is told of none, so that a follower that is back gets its entries at once.
+// Raft counts a follower's failures, and backs off longer after each. No failure is reported to raft, so that
+// a follower that is back gets its entries at once.
 func TestRaftDoesNotWaitForAFollowerThatWasAway(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -188,8 +187,8 @@ func TestRaftDoesNotWaitForAFollowerThatWasAway(t *testing.T) {
 	}
 }
 
-// Raft sends 64 entries of what it has stored together in one request. The 65th follows, though no
-// entry comes after it.
+// Raft sends at most 64 of the entries that it stored together in one request. The 65th must follow, although
+// no entry comes after it.
 func TestTheLastEntryOfABurstIsSent(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -223,7 +222,7 @@ func TestTheLastEntryOfABurstIsSent(t *testing.T) {
 	}
 	more := make(chan chan error)
 	go func() { more <- leader.begin("one more") }() // ends when the disk resumes
-	full()                                           // by now it waits too
+	full()                                           // by then that entry waits too
 	for _, m := range c.members {
 		m.disk.release()
 	}
@@ -232,7 +231,7 @@ func TestTheLastEntryOfABurstIsSent(t *testing.T) {
 	}
 }
 
-// A follower gets all that it misses, in many requests, though no entry follows.
+// A follower gets all its missing entries, in many requests, although no new entry follows.
 func TestAFollowerIsSentAllThatItMisses(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -248,10 +247,10 @@ func TestAFollowerIsSentAllThatItMisses(t *testing.T) {
 	eventually(t, "the follower has all", func() bool { return f.group.raft.LastIndex() >= last })
 }
 
-// unsendable is a machine whose state cannot be sent, so many times.
+// unsendable is a machine whose state fails to be sent a given number of times.
 type unsendable struct {
 	*lines
-	opens bool // and then breaks off
+	opens bool // the state opens, and then breaks off
 	times atomic.Int64
 }
 
@@ -306,8 +305,8 @@ func TestAStateThatDidNotArriveIsSentAgain(t *testing.T) {
 	}
 }
 
-// A replica is removed while a request to it is under way, as in every busy group. It hears of
-// that, so its reads end.
+// A replica is removed while a request to it is in flight, as in every busy group. The replica learns of its
+// removal, so its reads end.
 func TestAReplicaHearsThatItIsRemoved(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -332,7 +331,7 @@ type failingReads struct{ wal.Store }
 
 func (failingReads) GetLog(uint64, *raft.Log) error { return errors.New("input/output error") }
 
-// raft stops sending when it cannot read an entry. It is made to try again, unless its disk is late.
+// raft stops sending when it cannot read an entry. The group makes it try again, unless the disk is slow.
 func TestAnEntryThatCouldNotBeReadIsSentAgain(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)

@@ -24,7 +24,7 @@ func (o *owner) OpenReadOnly(context.Context, wal.GroupID) func() { return func(
 func (o *owner) Will(wal.GroupID) Will                            { return Willing }
 
 func (o *owner) Wake(wal.GroupID) bool {
-	go o.replica(false) // ends when it is open
+	go o.replica(false) // ends when the replica is open
 	return true
 }
 
@@ -63,7 +63,7 @@ func (o *owner) current() *Group {
 	return o.group
 }
 
-// cutPower ends the node without a word to the others. What its log has not synced is lost.
+// cutPower stops the node without notifying the others. Unsynced data of its log is lost.
 func (o *owner) cutPower() {
 	o.alone.Lock()
 	o.off = true
@@ -79,14 +79,14 @@ func (o *owner) cutPower() {
 	o.stop()
 }
 
-// own makes this the node's Sleeper. The node keeps watching the others, as the group of the
-// config store has it do: a leader is gone only when a majority misses it.
+// own makes o the node's Sleeper. The node keeps watching the other nodes, as it does for the config store's
+// group: a leader counts as gone only when a majority considers it gone.
 func (o *owner) own() {
 	o.node.SetSleeper(o)
 	o.node.detector.watch(o.cluster.ids)
 }
 
-// boot starts the node, and opens the replica unless it has a note.
+// boot starts the node, and opens the replica unless it has a sleep record.
 func (o *owner) boot() {
 	o.disk.restart()
 	o.alone.Lock()
@@ -99,7 +99,7 @@ func (o *owner) boot() {
 	}
 }
 
-// reads reports whether a linearizable read is answered in time. If so, it must have the lines.
+// reads reports whether a linearizable read is answered in time. If so, the replica must have the wanted lines.
 func (o *owner) reads(within time.Duration, want ...string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
@@ -117,14 +117,14 @@ func (o *owner) mustRead(want ...string) {
 	eventually(o.t, o.name+" reads", func() bool { return o.reads(patience, want...) })
 }
 
-// hear gives the member the leader's message of a round.
+// hear delivers the leader's message of a sleep round to the member.
 func (o *owner) hear(method byte, note *SleepRecord) {
 	o.node.answerSleep(note.Leader, method, note.append(append(appendText(nil, testGroup.String()), 0)))
 }
 
 type owners []*owner
 
-// newOwners returns three members that have the line a.
+// newOwners returns three members that have the line "a".
 func newOwners(t *testing.T) (all owners) {
 	c := newCluster(t, 3)
 	for _, m := range c.members {
@@ -157,7 +157,7 @@ func (all owners) agree(t *testing.T) (note *SleepRecord) {
 	return note
 }
 
-// sleep has the leader close, and so many of the members in all. The others are not told.
+// sleep closes the given number of members, starting with the leader. The others are not notified.
 func (all owners) sleep(t *testing.T, closed int) (note *SleepRecord) {
 	eventually(t, "the members have their notes", func() bool {
 		note = all.agree(t)
@@ -175,7 +175,7 @@ func (all owners) sleep(t *testing.T, closed int) (note *SleepRecord) {
 	return note
 }
 
-// take has a line written. Only the last member is asked for the group; it must wake the others.
+// take writes a line. Only the last member is asked for the group, and it must wake the others.
 func (all owners) take(t *testing.T, line string) {
 	eventually(t, "a leader takes "+line, func() bool {
 		asked, _ := all[len(all)-1].replica(false)
@@ -198,7 +198,7 @@ func commitLine(g *Group, line string) error {
 func (all owners) without(i int) owners { return slices.Delete(slices.Clone(all), i, i+1) }
 
 func TestSleepWithAFaultAtEachStep(t *testing.T) {
-	type fault func(*testing.T, owners, *SleepRecord) // has the line b written, and ends
+	type fault func(*testing.T, owners, *SleepRecord) // a fault writes the line "b" before it ends
 	powerCut := func(i int) fault {
 		return func(t *testing.T, all owners, _ *SleepRecord) {
 			all[i].cutPower()

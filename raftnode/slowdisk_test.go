@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// pulse releases the waiting syncs, and holds those that come after.
+// pulse releases the waiting syncs, and blocks later ones.
 func (d *testDisk) pulse() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -16,8 +16,8 @@ func (d *testDisk) pulse() {
 	d.held = make(chan struct{})
 }
 
-// A majority lives, writes and reaches each other, and every sync of a disk takes 200 ms. Once each replica
-// ended its own election after a second, and no leader was ever elected.
+// A majority is up, can write and is connected, but every disk sync takes 200 ms. If each replica ended its
+// own election after a second, no leader would ever be elected.
 func TestSomebodyIsElectedOnSlowDisks(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -53,8 +53,8 @@ func TestSomebodyIsElectedOnSlowDisks(t *testing.T) {
 	c.leader(t).mustWrite("second")
 }
 
-// The same without disks and without waiting: two replicas that are as good as each other stand by what turn says, each
-// election takes so long, and one that begins ends the one before.
+// This is the slow-disk election without disks or waiting. Two equally good replicas campaign when turn says
+// so, each election takes a fixed time, and a new election ends the previous one.
 func TestALongElectionEnds(t *testing.T) {
 	members := []string{"a", "b"}
 	for _, row := range []struct{ election, within time.Duration }{
@@ -94,8 +94,8 @@ func TestALongElectionEnds(t *testing.T) {
 func TestAVoterWaitsForItsCandidate(t *testing.T) {
 	for _, row := range []struct {
 		name      string
-		after     time.Duration // the request
-		campaigns bool          // the candidate, by then
+		after     time.Duration // time since the vote request
+		campaigns bool          // whether the candidate is campaigning by then
 		waits     bool
 	}{
 		{"the vote is being written", rivalFirst - 1, true, true},
@@ -121,7 +121,7 @@ func TestAVoterWaitsForItsCandidate(t *testing.T) {
 	}
 }
 
-// A candidate that tries again steps down first. Its voters must not take that for giving up.
+// A candidate that tries again steps down first. Its voters must not mistake that for giving up.
 func TestACampaignCountsWhileItWaitsForRaft(t *testing.T) {
 	sideBySide(t)
 	m := newCluster(t, 3).members[0]

@@ -46,7 +46,7 @@ func TestASnapshotOfOurOwnIsAMarker(t *testing.T) {
 	if list, err := s.List(); err != nil || len(list) != 0 {
 		t.Fatalf("got %v, %v, want no snapshot", list, err)
 	}
-	// as raft does before it asks for the marker
+	// raft calls Snapshot before it asks for the snapshot marker.
 	if _, err := (&groupMachine{
 		restored: func(*marker) {}, Machine: m, logs: raft.NewInmemStore(), snapshots: s,
 	}).Snapshot(); err != nil {
@@ -116,14 +116,14 @@ func TestAReceivedSnapshotBecomesAMarkerOnceRestored(t *testing.T) {
 	}
 }
 
-// Each row is what a crash leaves behind, and what the next open makes of it.
+// Each row gives the files that a crash leaves, and the result of the next open.
 func TestSnapshotCrashPoints(t *testing.T) {
 	raw := streamOf(t, 20, 4, "new")
 	rows := []struct {
 		name    string
 		crash   func(t *testing.T, s *snapshotStore, dir string)
 		lines   []string
-		index   uint64 // of the marker; 0: none
+		index   uint64 // of the snapshot marker; 0 for none
 		restore int    // how often the machine restored at open
 	}{
 		{"while the bytes arrive",
@@ -246,9 +246,9 @@ func TestDamagedMarkersAreRefused(t *testing.T) {
 	}
 }
 
-// Found by a test: a second transfer wrote into the file that the marker of the first one names, so that a crash (or a
-// Cancel) left a marker that points to half of another snapshot, and the replica never opens again. It happens when the
-// restore of the first one failed (disk full) and the leader sends again.
+// A second transfer must not write into the file that the first transfer's snapshot marker names. A crash or
+// a Cancel would leave a marker that points to half of another snapshot, and the replica would never open
+// again. The case arises when restoring the first snapshot fails (disk full) and the leader sends another.
 func TestASecondTransferSparesTheFirstThatIsNotRestoredYet(t *testing.T) {
 	for _, how := range []string{"crash", "cancel"} {
 		t.Run(how, func(t *testing.T) {

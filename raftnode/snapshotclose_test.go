@@ -13,7 +13,7 @@ import (
 // endless is a machine whose state takes hours to send: the transport sends 64 MiB a second.
 type endless struct {
 	*lines
-	over *atomic.Bool // the test has failed, and is to end
+	over *atomic.Bool // set when the test has failed and must end
 }
 
 func (m *endless) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser, err error) {
@@ -30,7 +30,8 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// Who drops a store, or stops a node, does not wait for a snapshot, and what has arrived of it is gone.
+// Dropping a store or stopping a node does not wait for a snapshot transfer, and the part that has
+// arrived is deleted.
 func TestCloseWaitsForNoSnapshot(t *testing.T) {
 	sideBySide(t)
 	for _, who := range []string{"the sender", "the receiver"} {
@@ -48,7 +49,7 @@ func TestCloseWaitsForNoSnapshot(t *testing.T) {
 			for range 5 {
 				leader.mustWrite("what the one who is away does not have")
 			}
-			for _, m := range c.members { // so that any leader has no old entries to send
+			for _, m := range c.members { // so that no leader has old entries to send
 				if m.group != nil {
 					if err := m.group.LinearizableRead(testContext(t)); err != nil {
 						t.Fatal(err)
@@ -59,7 +60,7 @@ func TestCloseWaitsForNoSnapshot(t *testing.T) {
 			away.start()
 			ctx, cancel := context.WithCancel(testContext(t))
 			read := make(chan struct{})
-			go func() { // ends with ctx; has the leader look at its follower
+			go func() { // ends with ctx; makes the leader check its follower
 				away.group.LinearizableRead(ctx)
 				close(read)
 			}()
@@ -68,7 +69,7 @@ func TestCloseWaitsForNoSnapshot(t *testing.T) {
 
 			closing := map[string]*member{"the sender": c.leader(t), "the receiver": away}[who]
 			done := make(chan error, 1)
-			go func() { done <- closing.group.Close() }() // ends with over at the latest
+			go func() { done <- closing.group.Close() }() // ends at the latest when over is set
 			select {
 			case err := <-done:
 				if err != nil {
@@ -84,7 +85,7 @@ func TestCloseWaitsForNoSnapshot(t *testing.T) {
 			if exists(dir, incomingPattern) || away.machine.restored() != 0 {
 				t.Error("a part of a state is left behind, or was restored")
 			}
-			away.start() // it is not damaged
+			away.start() // the replica is not damaged
 		})
 	}
 }

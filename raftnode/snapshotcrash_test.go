@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/test/disktest"
 )
 
-// savedLines is a machine in a disktest.Folder that keeps to a Machine's contract and to no more:
-// what it applies is in memory until a snapshot is persisted, and on the disk when Restore returns.
+// savedLines is a machine in a disktest.Folder that meets the Machine contract and no more. Applied entries
+// stay in memory until a snapshot is persisted, and a restored state is on disk when Restore returns.
 type savedLines struct {
 	*lines
 	dir *disktest.Folder
@@ -70,7 +70,7 @@ func (m *savedLines) Restore(rc io.ReadCloser) error {
 	return m.flush()
 }
 
-// upTo is the state of which n entries are applied.
+// upTo returns the state after n entries are applied.
 func upTo(n uint64) (text []string) {
 	for i := range n {
 		text = append(text, fmt.Sprint("entry ", i+1))
@@ -78,15 +78,15 @@ func upTo(n uint64) (text []string) {
 	return text
 }
 
-// life is what a process has of a group.
+// life is a group's state during one run of a process.
 type life struct {
 	dir       *disktest.Folder
 	machine   *savedLines
 	snapshots *snapshotStore
 	group     *groupMachine
 	t         testing.TB
-	acked     uint64 // the newest snapshot that raft was told is there; its log may be cut there
-	tried     uint64 // the newest one that was begun
+	acked     uint64 // the newest snapshot confirmed to raft, which may cut its log there
+	tried     uint64 // the newest snapshot that was begun
 }
 
 func begin(t testing.TB, dir *disktest.Folder, acked, tried uint64) (*life, error) {
@@ -104,7 +104,8 @@ func begin(t testing.TB, dir *disktest.Folder, acked, tried uint64) (*life, erro
 	}, nil
 }
 
-// own takes a snapshot that ends at index, which is no command, and applies two more entries before it is written.
+// own takes a snapshot that ends at index, which is not a command, and applies two more entries before the
+// snapshot is written.
 func (l *life) own(index uint64) error {
 	l.tried = max(l.tried, index)
 	apply := func(to uint64) {
@@ -193,7 +194,7 @@ var snapshotScenario = []func(*life) error{
 	func(l *life) error { return l.own(27) },
 }
 
-// sound says what is wrong with a life that has just begun.
+// sound returns an error if a life that has just begun is in a bad state.
 func (l *life) sound() error {
 	var m marker
 	if last := l.snapshots.current(); last != nil {
@@ -222,7 +223,7 @@ func (l *life) sound() error {
 	return nil
 }
 
-// again begins another life with what the folder was left with, and says what is wrong with it.
+// again begins another life with the folder's remaining contents, and returns an error if its state is bad.
 func (l *life) again(f disktest.Fate) (*life, error) {
 	next, err := begin(l.t, l.dir.Restart(f), l.acked, l.tried)
 	if err != nil {
@@ -231,8 +232,8 @@ func (l *life) again(f disktest.Fate) (*life, error) {
 	return next, next.sound()
 }
 
-// survives says what is wrong with what comes after the life, which has ended:
-// with the next one, with the one that follows when that is cut off while it begins, and with its work.
+// survives checks what follows a life that has ended: the next life, the life after that if the next one is
+// cut off while it starts, and its work.
 func (l *life) survives(thrice bool) error {
 	for i, f := range l.dir.Fates() {
 		next, err := l.again(f)
@@ -265,8 +266,8 @@ func (l *life) survives(thrice bool) error {
 	return nil
 }
 
-// cutAt goes through the scenario until the power goes at an operation, and says what is wrong with what is left.
-// over is false when the scenario has fewer.
+// cutAt runs the scenario until the power fails at operation at, and returns an error if the remaining state
+// is bad. over is false if the scenario has fewer operations.
 func cutAt(t testing.TB, at int, thrice bool, deaf func(int) bool) (l *life, over bool, err error) {
 	dir := disktest.New()
 	dir.At, dir.Power, dir.Deaf = at, true, deaf
@@ -285,7 +286,7 @@ func cutAt(t testing.TB, at int, thrice bool, deaf func(int) bool) (l *life, ove
 	return l, false, l.survives(thrice)
 }
 
-// The power goes at every operation on the folder, in turn, and in a start afterwards once more.
+// The power fails at each operation on the folder in turn, and once more during the following start.
 func TestPowerCutAtEveryStepOfASnapshot(t *testing.T) {
 	seen := map[uint64]bool{}
 	for at := 0; ; at++ {
@@ -303,8 +304,8 @@ func TestPowerCutAtEveryStepOfASnapshot(t *testing.T) {
 	}
 }
 
-// Every sync of the scenario is needed: without any one of them, a power cut at some operation does harm.
-// So the test above finds it when one is forgotten.
+// Every sync of the scenario is needed: without any one of them, a power cut at some operation does harm. So
+// the test above would detect a missing sync.
 func TestNoSyncOfASnapshotCanBeLeftOut(t *testing.T) {
 	whole, _, err := cutAt(t, -1, false, nil)
 	if err != nil {
@@ -328,8 +329,8 @@ func TestNoSyncOfASnapshotCanBeLeftOut(t *testing.T) {
 	}
 }
 
-// An operation fails, each in turn, and the process lives: what raft was told of stays, also when the process dies
-// next, and what failed can be done once more.
+// Each operation fails in turn, and the process survives. Snapshots that were confirmed to raft remain, even
+// if the process dies next, and the failed step can be repeated.
 func TestEveryStepOfASnapshotMayFail(t *testing.T) {
 	for at := 0; ; at++ {
 		dir := disktest.New()
@@ -359,8 +360,8 @@ func TestEveryStepOfASnapshotMayFail(t *testing.T) {
 	}
 }
 
-// A snapshot of our own was begun before one was received, and is written after it.
-// Were it the newest, it would end before the log begins, and raft would not start again.
+// A local snapshot is begun before another is received, and is written after it. If it became the newest
+// snapshot, it would end before the log begins, and raft would not start again.
 func TestAnOlderSnapshotDoesNotReplaceAReceivedOne(t *testing.T) {
 	l, err := begin(t, disktest.New(), 0, 0)
 	if err != nil {

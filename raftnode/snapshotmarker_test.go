@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Found by TestChaos: a snapshot ended in the entries of an election, which the machine does not count. Commands were
-// applied before raft asked for the marker, and the marker said that the machine had synced as much as the snapshot's
-// index. A power cut then made a sound replica look as if its state had been lost, and it was set aside.
+// A snapshot ends in the entries of an election, which the machine does not count, and commands are applied before
+// raft asks for the snapshot marker. The marker must not claim that the machine has synced up to the snapshot's
+// index. After a power cut, a sound replica would seem to have lost its state, and would be set aside.
 func TestAMarkerCountsWhatWasSynced(t *testing.T) {
 	m := openLines(t, "")
 	s, err := openSnapshots(t.TempDir(), m)
@@ -17,7 +17,7 @@ func TestAMarkerCountsWhatWasSynced(t *testing.T) {
 	}
 	g := &groupMachine{restored: func(*marker) {}, Machine: m, logs: raft.NewInmemStore(), snapshots: s}
 	m.Apply(&raft.Log{Index: 7, Term: 2, Type: raft.LogCommand, Data: []byte("synced")})
-	snapshot, err := g.Snapshot() // up to entry 9: entries 8 and 9 are no commands
+	snapshot, err := g.Snapshot() // up to entry 9; entries 8 and 9 are not commands
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,16 +13,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A leader that was deposed and does not know it is asked for a read. On the wire to it is a follower's answer to a
-// heartbeat of before: raft's VerifyLeader takes it for a proof that it leads now, and the read that trusts it misses a
-// write acknowledged before it began. The read index is asked at the same replica in the same instant, and
-// gets the same bytes.
+// A leader that does not know that it was deposed is asked for a read. A follower's answer to an earlier
+// heartbeat is still in flight to it. raft's VerifyLeader accepts that answer as proof of current leadership,
+// so a read that trusts it misses a write that was acknowledged before the read began. The read index is
+// requested at the same replica at the same moment, and receives the same bytes.
 //
-// Both halves are here so that the test shows that it bites: when VerifyLeader does not fall for it, the situation did
-// not come about. With VerifyLeader planted in place of confirm (readindex.go) the test fails.
+// The test runs both reads to show that it is effective: if VerifyLeader is not deceived, the situation did
+// not arise. The test fails if confirm (readindex.go) is replaced by VerifyLeader.
 func TestADeposedLeaderAnswersNoStaleRead(t *testing.T) {
 	sideBySide(t)
-	for range 10 { // raft may hear of the new term before it has counted the old answer
+	for range 10 { // raft may learn of the new term before it has counted the old answer
 		if deposedLeaderIsDeceived(t) {
 			return
 		}
@@ -30,11 +30,11 @@ func TestADeposedLeaderAnswersNoStaleRead(t *testing.T) {
 	t.Fatal("VerifyLeader was to be deceived, or this test shows nothing")
 }
 
-// deposedLeaderIsDeceived reports whether the situation came about.
+// deposedLeaderIsDeceived reports whether the situation arose.
 func deposedLeaderIsDeceived(t *testing.T) bool {
 	c := newCluster(t, 3)
 	for _, m := range c.members {
-		m.timing.Silence = time.Hour // no peer is missed: the old leader is in the second before it would notice
+		m.timing.Silence = time.Hour // the old leader never notices that it is cut off
 	}
 	old, held := c.members[0], c.members[1]
 	ids := c.ids
@@ -48,9 +48,9 @@ func deposedLeaderIsDeceived(t *testing.T) bool {
 	c.moveTo(t, old)
 	c.heard(t, old, old.mustWrite("first"))
 	drop := func(string, []commit) bool { return true }
-	old.node.notices.hookSend.Store(&drop) // from now on a follower's raft is spoken to by heartbeats alone
+	old.node.notices.hookSend.Store(&drop) // from here on, followers receive only heartbeats
 
-	// The others can tell the old leader nothing; the answers of one of them to what it asks are on their way.
+	// No request of the others reaches the old leader, and one follower's answers to it are held in flight.
 	answers.hold()
 	cut := func(from, to string, on bool) {
 		c.mu.Lock()
@@ -64,7 +64,7 @@ func deposedLeaderIsDeceived(t *testing.T) bool {
 		cut(p[0], p[1], true)
 	}
 	asked := time.Now()
-	earlier := old.group.raft.VerifyLeader() // an earlier read; it makes the heartbeat
+	earlier := old.group.raft.VerifyLeader() // an earlier read, which triggers the heartbeat
 	eventually(t, "the follower has answered a heartbeat", func() bool {
 		return held.group.raft.LastContact().After(asked)
 	})
@@ -107,23 +107,24 @@ func deposedLeaderIsDeceived(t *testing.T) bool {
 	return true
 }
 
-// mainLoop returns when raft's main loop has taken what was put into its queues before. It takes from queues that are
-// ready at random, so it is made to go round many times; the request is one that a group that has members refuses.
+// mainLoop returns once raft's main loop has taken everything that was already in its queues. The loop picks
+// among ready queues at random, so mainLoop makes it iterate many times, with a request that a group with
+// members refuses.
 func mainLoop(r *raft.Raft) {
 	for range 64 {
 		r.BootstrapCluster(raft.Configuration{}).Error()
 	}
 }
 
-// holder forwards connections. What comes back it can hold for a while, and then gives on, all of it and in order:
-// a slow network, not a cut.
+// holder forwards connections. It can hold the replies for a while and then deliver all of them in order,
+// like a slow network rather than a cut.
 type holder struct {
 	listener net.Listener
 	target   func() string
 
 	mu      sync.Mutex // guards what follows
 	holding bool
-	held    map[net.Conn]*bytes.Buffer // by the connection that it goes to
+	held    map[net.Conn]*bytes.Buffer // by destination
 	conns   []net.Conn
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/quorate/quorate/internal/base/timing"
 )
 
-// BenchmarkTimed is what it costs an entry that its application is measured.
+// BenchmarkTimed measures the cost of timing the application of an entry.
 func BenchmarkTimed(b *testing.B) {
 	var result any = 1
 	for b.Loop() {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// mustKeep fails unless the leader refuses to hand over to the member, and leads on in its term.
+// mustKeep fails the test unless the leader refuses to hand over to the member, and keeps leading in its term.
 func (m *member) mustKeep(to *member) {
 	m.t.Helper()
 	term := m.group.Term()
@@ -35,7 +35,7 @@ func TestNobodyHandsOverToAMemberThatMissesTheOthers(t *testing.T) {
 	to.mustWrite("b")
 }
 
-// Only the leader hears the member, so the others would agree that their new leader is gone.
+// Only the leader hears from the member, so the others would agree that their new leader is gone.
 func TestNobodyHandsOverToAMemberThatTheOthersMiss(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 5).start()

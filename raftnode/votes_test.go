@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// fewWrites is a StableStore that fails after so many writes.
+// fewWrites is a StableStore that fails after a given number of writes.
 type fewWrites struct {
 	raft.StableStore
 	left int
@@ -43,8 +43,8 @@ func (s *fewWrites) SetUint64(key []byte, val uint64) error {
 	return s.StableStore.SetUint64(key, val)
 }
 
-// A vote that is cut off anywhere never leaves a term beside the candidate of an earlier one:
-// raft takes that candidate's request in that term for a duplicate, and grants it without looking at its log.
+// An interrupted vote never leaves a term stored with the candidate of an earlier term. raft would treat that
+// candidate's request in the new term as a duplicate, and grant it without checking the candidate's log.
 func TestAVoteThatIsCutOff(t *testing.T) {
 	for writes := range 3 {
 		t.Run(fmt.Sprint("after writes: ", writes), func(t *testing.T) {
@@ -72,8 +72,8 @@ func TestAVoteThatIsCutOff(t *testing.T) {
 	}
 }
 
-// The real raft's votes are on the disk when an election is over: raft writes the term and then the candidate,
-// which votes goes by.
+// With the real raft, votes are on disk when an election is over. raft writes the term and then the
+// candidate, and the type votes relies on that order.
 func TestVotesAreWritten(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -94,8 +94,8 @@ func TestVotesAreWritten(t *testing.T) {
 	}
 }
 
-// One byte of one entry is damaged in raft.db, where entries go that outlive their segment. raft panics over
-// it when it starts; the replica is damaged, and the process survives.
+// One byte of one entry is damaged in raft.db, which holds the entries that outlive their segment. raft
+// panics on that entry when it starts. The replica is marked as damaged, and the process survives.
 func TestADamagedEntryIsMetAtTheStart(t *testing.T) {
 	t.Run("in the middle", func(t *testing.T) { damagedAtTheStart(t, func(uint64) uint64 { return 5 }) })
 	t.Run("the last one", func(t *testing.T) { damagedAtTheStart(t, func(last uint64) uint64 { return last }) })
@@ -117,7 +117,7 @@ func damagedAtTheStart(t *testing.T, which func(last uint64) uint64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// another store is written to, so this one's entries are checkpointed
+	// Write to another store, so that this store's entries are checkpointed.
 	busy, err := log.Open(wal.GroupID{Store: 99, Incarnation: 1})
 	if err != nil {
 		t.Fatal(err)

@@ -86,7 +86,7 @@ func TestWhatAPeerAcceptsIsTold(t *testing.T) {
 	}
 }
 
-// All that waits for a connection ends when it breaks, not when its time is over.
+// Everything that waits on a connection ends when the connection breaks, not at its time-out.
 func TestABrokenConnectionEndsEverythingAtOnce(t *testing.T) {
 	x, y, from, _ := pair(t, "1-1", func(c *Config) { c.IOTimeout = time.Hour })
 	single, vote := make(chan error, 1), make(chan error, 1)

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// answering gives the group's requests the answer of a follower that stored everything.
+// answering answers the group's requests like a follower that has stored everything.
 func answering(t testing.TB, g raft.Transport) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup

@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// cutter stands between a node and its peer, and cuts each connection after so many bytes towards the peer.
+// cutter stands between a node and its peer, and cuts each connection after a given number of bytes
+// towards the peer.
 type cutter struct {
 	listener net.Listener
 	to       string
@@ -59,12 +60,12 @@ func (c *cutter) carry(nc net.Conn) {
 	})
 	if n, _ := io.CopyN(peer, nc, c.after.Load()); n == c.after.Load() {
 		c.cuts.Add(1)
-		peer.(*net.TCPConn).CloseWrite() // what was sent before arrives
+		peer.(*net.TCPConn).CloseWrite() // data that was already sent still arrives
 		nc.(*net.TCPConn).SetLinger(0)
 	}
 }
 
-// checked is an entry's data that tells whether it is whole.
+// checked returns entry data whose integrity can be verified.
 func checked(index uint64, size int) []byte {
 	b := bytes.Repeat([]byte{byte(index)}, size)
 	b = binary.BigEndian.AppendUint64(b, index)
@@ -76,8 +77,8 @@ func isWhole(e *raft.Log) bool {
 	return n >= 0 && bytes.Equal(e.Data, checked(e.Index, n))
 }
 
-// Connections are cut at every offset of the first frames, and here and there in the chunks of longer messages.
-// What reaches raft is whole, and of two groups that share the connection each gets its own.
+// Connections are cut at every offset of the first frames, and at some offsets in the chunks of longer
+// messages. Only complete messages reach raft, and each of two groups that share the connection gets its own.
 func TestACutConnectionNeverDeliversAPart(t *testing.T) {
 	var b book
 	x := listen(t, &b, "n1~a", nil)
@@ -150,7 +151,7 @@ func TestACutConnectionNeverDeliversAPart(t *testing.T) {
 			rounds++
 			l := x.link("n2~b", kindLog)
 			l.mu.Lock()
-			l.failures = 0 // no pause: this test makes hundreds of failures
+			l.failures = 0 // no back-off: this test causes hundreds of failures
 			l.mu.Unlock()
 		}
 	}
@@ -160,7 +161,7 @@ func TestACutConnectionNeverDeliversAPart(t *testing.T) {
 	t.Logf("%d cuts, %d entries arrived, %d were answered", cut.cuts.Load(), arrived.Load(), done.Load())
 }
 
-// The same for a snapshot: wherever it is cut, the receiver sees an error.
+// Wherever a snapshot is cut, the receiver sees an error.
 func TestACutSnapshotIsAnError(t *testing.T) {
 	var b book
 	x := listen(t, &b, "n1~a", nil)
@@ -182,7 +183,7 @@ func TestACutSnapshotIsAnError(t *testing.T) {
 	question, _ := appendQuestion(nil, "n1~a", "1-1", snapshotOf(len(data)))
 	const frame = frameHead + frameFixed
 	begins := len(head) + frame + len(question)
-	whole := begins + len(data) + 4*frame // three of data and the end
+	whole := begins + len(data) + 4*frame // three data frames and the final frame
 	var offsets []int
 	for at := 1; at < whole; at++ {
 		if in := (at - begins) % (pieceBytes + frame); at < begins+40 || in < 20 || in > pieceBytes+frame-4 ||

@@ -33,14 +33,14 @@ func Example() {
 	defer a.Close()
 	defer b.Close()
 
-	// A call of your own: a method number and bytes.
+	// Make a custom call, with a method number and a payload.
 	answer, err := a.Call(context.Background(), "b", 1, []byte("hello"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println(string(answer))
 
-	// What raft.NewRaft takes as the transport of one group. Peers are addressed by their ids.
+	// raft.NewRaft takes this as the transport of one group. Peers are addressed by their ids.
 	var group raft.Transport
 	if group, err = a.Group("orders"); err != nil {
 		log.Fatal(err)

@@ -70,7 +70,7 @@ func readAll(raw []byte) (got []sent, err error) {
 	}
 }
 
-// stream is what an outbox writes of small and long messages in several lanes.
+// stream returns the bytes that an outbox writes for short and long messages in several lanes.
 func stream(t testing.TB) (raw []byte, want []sent) {
 	o := newOutbox(new(counters), 0)
 	rnd := rand.New(rand.NewPCG(1, 2))
@@ -190,7 +190,8 @@ func TestWhatIsUrgentGoesFirstAndLanesTakeTurns(t *testing.T) {
 	}
 }
 
-// What has patience goes with the next message, or when its patience ends, or when a caller waits until all is written.
+// A message that may be delayed is sent with the next message, when its delay ends, or when a caller waits
+// until everything is written.
 func TestPatientMessages(t *testing.T) {
 	const patience = 50 * time.Millisecond
 	woken := func(o *outbox) bool {
@@ -251,8 +252,8 @@ func TestPatientMessages(t *testing.T) {
 	}
 }
 
-// A peer that was dialled makes this node keep nothing that it has not asked for, and no more of an answer
-// than one can be.
+// A dialled peer cannot make this node keep answers that it has not asked for, or more than the maximum
+// size of an answer.
 func TestAnswersThatNobodyAskedFor(t *testing.T) {
 	c := newConn(&link{transport: &Transport{}}, nil, nil)
 	c.waiting[7] = &exchange{}

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Wherever the connection is cut: what came before is whole, and nothing else comes.
+// Wherever the connection is cut, the messages before the cut arrive complete, and nothing else arrives.
 func TestAStreamThatIsCutOffGivesWholeMessagesOnly(t *testing.T) {
 	raw, _ := stream(t)
 	all, _ := readAll(raw)
@@ -41,7 +41,7 @@ func TestALaneIsBounded(t *testing.T) {
 		!strings.Contains(err.Error(), "4096 messages") {
 		t.Fatalf("got %v, want the lane full", err)
 	}
-	putMessage(t, o, "b", frameNote, 1, make([]byte, laneBytes+1)) // alone, whatever its size
+	putMessage(t, o, "b", frameNote, 1, make([]byte, laneBytes+1)) // a single message is accepted, whatever its size
 	if err := o.put("b", &message{payload: []byte("x")}); err == nil {
 		t.Fatal("a lane takes more bytes than it may")
 	}

@@ -38,9 +38,9 @@ func pair(t testing.TB, key string, change func(*Config)) (x, y *Transport, from
 
 func ioTimeout(d time.Duration) func(*Config) { return func(c *Config) { c.IOTimeout = d } }
 
-// withTimeout is for a test that waits for one time-out while others must not come. Only the
-// machine decides how short the time-out may be, so a run that fails is repeated with a longer one.
-// A fault fails with each.
+// withTimeout is for a test that waits for one time-out while other time-outs must not fire. How short the
+// time-out may be depends on the machine, so a failed run is repeated with a longer one. A real bug fails
+// with every time-out.
 func withTimeout(t *testing.T, run func(timeout time.Duration) error) {
 	t.Parallel()
 	for timeout := 500 * time.Millisecond; ; timeout *= 3 {
@@ -150,7 +150,7 @@ func TestEachMessageReachesRaftAndItsAnswerComesBack(t *testing.T) {
 	})
 }
 
-// Entries may wait for their answer: heartbeats get through.
+// Heartbeats get through while entries wait for their answer.
 func TestHeartbeatsDoNotWaitForEntries(t *testing.T) {
 	_, y, from, to := pair(t, "1-1", nil)
 	held := make(chan struct{})
@@ -161,7 +161,7 @@ func TestHeartbeatsDoNotWaitForEntries(t *testing.T) {
 				if isHeartbeat(rpc.Command.(*raft.AppendEntriesRequest)) {
 					rpc.Respond(&raft.AppendEntriesResponse{Term: 3, Success: true}, nil)
 				} else {
-					close(held) // and it is not answered
+					close(held) // the request is never answered
 				}
 			case <-to.done:
 				return
@@ -243,7 +243,7 @@ func TestAStuckGroupTimesOutAndBreaksNoConnection(t *testing.T) {
 	})
 }
 
-// hung is a peer that shakes hands and then reads nothing.
+// hung starts a peer that completes the handshake and then reads nothing.
 func hung(t testing.TB, b *book, id string) (accepted *atomic.Int64) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -294,7 +294,7 @@ func TestAPeerThatHangsCostsTimeoutsOnly(t *testing.T) {
 		}
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			for i := range 3 { // each finds a connection that works as far as anybody knows
+			for i := range 3 { // each call finds a connection that appears to work
 				within("append", func() error { return appendOne(from, uint64(i+1)) })
 			}
 		})
@@ -458,7 +458,7 @@ func TestSend(t *testing.T) {
 	if err := a.Send("n2~b", 1, make([]byte, maxCallBody+1)); err == nil {
 		t.Fatal("too large a message is taken")
 	}
-	// One that does not return holds up its peer's messages and nothing else.
+	// A handler that does not return blocks its peer's messages and nothing else.
 	a.Send("n2~b", 9, nil)
 	for range 3 * maxNotesWaiting {
 		a.Send("n2~b", 5, nil)
@@ -472,8 +472,8 @@ func TestSend(t *testing.T) {
 	}
 }
 
-// What raft has answered reaches the peer although the group and the transport close at once:
-// a leader that misses it would go wrong (lastWords).
+// An answer from raft reaches the peer even if the group and the transport close right afterwards. A leader
+// that missed it would misbehave (see lastWords).
 func TestAnswersOutliveClose(t *testing.T) {
 	var b book
 	x := listen(t, &b, "n1~a", nil)

@@ -35,7 +35,7 @@ func TestAnswer(t *testing.T) {
 	}
 }
 
-// What is understood is encoded again to the bytes that were read, and nothing more was read.
+// Any input that decodes is encoded back to the bytes that were read, and no further bytes were read.
 func FuzzHandshake(f *testing.F) {
 	h := handshake{kind: kindLog, cluster: "c", from: "n1~a", to: "n2~b"}
 	raw, _ := h.encode()

@@ -19,7 +19,7 @@ func ownHeader() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: 3, ID: []byte(sender), Addr: []byte(sender)}
 }
 
-// requests are one of each kind, and their extremes.
+// requests returns one request of each kind, and extreme cases.
 func requests() map[string]any {
 	odd := raft.RPCHeader{ProtocolVersion: 1, ID: []byte("n9~z"), Addr: bytes.Repeat([]byte("x"), 300)}
 	return map[string]any{
@@ -72,7 +72,7 @@ func replies() map[string]any {
 	}
 }
 
-// utc makes requests comparable: a time's zone does not travel.
+// utc makes requests comparable: the zone of a time is not transmitted.
 func utc(req any) any {
 	if m, ok := req.(*raft.AppendEntriesRequest); ok {
 		for _, e := range m.Entries {
@@ -155,8 +155,8 @@ func TestTheHeartbeatIsShort(t *testing.T) {
 	}
 }
 
-// A small message cannot make the receiver allocate without bounds:
-// an entry takes some twenty times as much memory as the smallest takes here.
+// A small message cannot make the receiver allocate without bounds. In memory, an entry takes about twenty
+// times the size of the smallest encoded entry.
 func TestMoreEntriesThanRaftSends(t *testing.T) {
 	for n, ok := range map[int]bool{maxEntries: true, maxEntries + 1: false} {
 		m := &raft.AppendEntriesRequest{RPCHeader: ownHeader(), Term: 7}
@@ -173,7 +173,7 @@ func TestMoreEntriesThanRaftSends(t *testing.T) {
 	}
 }
 
-// What is understood is encoded again to the bytes that were read.
+// Any input that decodes is encoded back to the bytes that were read.
 func FuzzQuestion(f *testing.F) {
 	for _, req := range requests() {
 		raw, _ := appendQuestion(nil, sender, "7-1", req)

@@ -48,9 +48,9 @@ func (l *lines) wait(ctx context.Context, n int) ([]string, error) {
 	}
 }
 
-// replicate has the group's replica on the first transport stand, applies entries there and shuts the group
-// down. No other replica campaigns: the timers are
-// too long for it, so a machine under load changes nothing but the time this takes.
+// replicate has the group's replica on the first transport campaign, applies entries there and shuts the
+// group down. The timers are too long for any other replica to campaign, so load on the machine changes only
+// how long this takes.
 func replicate(t *testing.T, ts []*Transport, key string, entries int) {
 	t.Helper()
 	ctx := testContext(t)

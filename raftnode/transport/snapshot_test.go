@@ -22,8 +22,8 @@ func snapshotOf(size int) *raft.InstallSnapshotRequest {
 	}
 }
 
-// installing gives the group's requests the answers of a follower; snapshots come out of the channel with the
-// error that ended them.
+// installing answers the group's requests like a follower. The channel delivers each snapshot with the error
+// that ended it.
 func installing(t testing.TB, g *Group) <-chan received {
 	out, done := make(chan received, 16), make(chan struct{})
 	var wg sync.WaitGroup
@@ -31,7 +31,7 @@ func installing(t testing.TB, g *Group) <-chan received {
 		for {
 			select {
 			case rpc := <-g.Consumer():
-				// never grows: the race detector makes that slow
+				// The buffer is preallocated, because growing it is slow under the race detector.
 				into := bytes.NewBuffer(make([]byte, 0, rpc.Command.(*raft.InstallSnapshotRequest).Size+bytes.MinRead))
 				_, err := into.ReadFrom(rpc.Reader)
 				data := into.Bytes()
@@ -58,13 +58,13 @@ func randomBytes(n int) []byte {
 	return b
 }
 
-// traffic sends so many entries at each write that a snapshot must keep to its rate.
+// traffic sends enough entries at each write that a snapshot must keep to its rate limit.
 type traffic struct{ *Group }
 
 func (g traffic) Write(p []byte) (int, error) {
 	err := g.AppendEntries("n2~b", "n2~b", appendOf("n1~a", 1, make([]byte, 2*calmBytes)),
 		new(raft.AppendEntriesResponse))
-	return len(p), errors.Join(err, appendOne(g.Group, 2)) // by its answer the first is counted
+	return len(p), errors.Join(err, appendOne(g.Group, 2)) // its answer shows that the first was counted
 }
 
 func TestASnapshotDelaysNoEntries(t *testing.T) {
@@ -113,7 +113,7 @@ func TestASnapshotIsWholeOrAnError(t *testing.T) {
 	for name, r := range map[string]struct {
 		data io.Reader
 		size int
-		want string // what the sender is told; empty: all is well
+		want string // the error that the sender gets; empty for success
 	}{
 		"whole":         {bytes.NewReader(data), size, ""},
 		"empty":         {bytes.NewReader(nil), 0, ""},
@@ -190,7 +190,8 @@ type heldReader struct{ hold chan struct{} }
 
 func (h heldReader) Read([]byte) (int, error) { <-h.hold; return 0, io.EOF }
 
-// raft may take much longer than an IOTimeout to install a snapshot; the peer says meanwhile that it lives.
+// raft may take much longer than IOTimeout to install a snapshot. Meanwhile the peer keeps reporting
+// that it is alive.
 func TestAnInstallMayTakeLong(t *testing.T) {
 	withTimeout(t, func(timeout time.Duration) error {
 		var b book
@@ -209,7 +210,7 @@ func TestAnInstallMayTakeLong(t *testing.T) {
 		case err := <-done:
 			return fmt.Errorf("before it arrived: %v", err)
 		}
-		slow := time.NewTimer(2 * x.cfg.IOTimeout) // the disk
+		slow := time.NewTimer(2 * x.cfg.IOTimeout) // simulates a slow disk
 		select {
 		case err := <-done:
 			return fmt.Errorf("before it was read: %v", err)
@@ -232,7 +233,7 @@ func TestAnInstallMayTakeLong(t *testing.T) {
 	})
 }
 
-// A group that closes has raft let go of snapshots first; until it has closed, everything else continues.
+// A closing group first ends raft's snapshot transfers. Everything else continues until the group has closed.
 func TestSnapshotsAreEndedByEitherSide(t *testing.T) {
 	const size = 1 << 30
 	for _, who := range []string{"the sender", "the receiver"} {
@@ -253,7 +254,7 @@ func TestSnapshotsAreEndedByEitherSide(t *testing.T) {
 			ends := map[string]*Group{"the sender": from, "the receiver": to}[who]
 			ends.EndSnapshots()
 			sender, receiver := <-sent, <-read
-			// the receiver's answer, if it was that
+			// If the receiver ended the transfer, the sender gets the error as text in the receiver's answer.
 			if sender == nil || !strings.Contains(sender.Error(), ErrClosed.Error()) {
 				t.Errorf("the sender got %v", sender)
 			}

@@ -47,7 +47,8 @@ func newAuthority(t testing.TB, name string) *authority {
 	return &authority{cert, key, pool}
 }
 
-// mutual returns a member's TLS configuration: a certificate of its own, and only those of trust accepted.
+// mutual returns a member's TLS configuration. The member has its own certificate, and accepts only
+// certificates that trust has signed.
 func (a *authority) mutual(t testing.TB, trust *authority) *tls.Config {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -126,8 +127,8 @@ func TestMutualTLS(t *testing.T) {
 	}
 }
 
-// TestSharedSecret: servers that share a secret speak with each other, with no files beside it.
-// A certificate that names a server speaks for no other one.
+// TestSharedSecret: servers that share a secret connect to each other without any files. A certificate that
+// names one server is not valid for another.
 func TestSharedSecret(t *testing.T) {
 	secret, err := nodetls.NewSecret()
 	if err != nil {
@@ -162,8 +163,8 @@ func TestSharedSecret(t *testing.T) {
 	eventually(t, "the stranger is counted", func() bool { return n2.Stats().Strangers > before })
 }
 
-// TestOptionalTLS: while a cluster changes over, servers with TLS, without it and with both speak with each other,
-// except the first with the second.
+// TestOptionalTLS: while a cluster switches to TLS, servers with optional TLS can talk to servers with and
+// without TLS. Those two kinds cannot talk to each other.
 func TestOptionalTLS(t *testing.T) {
 	ours := newAuthority(t, "ours")
 	var b book

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-const patience = time.Minute // of waits that end much sooner when all is well
+const patience = time.Minute // limit for waits that normally end much sooner
 
 func testContext(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -26,7 +26,7 @@ func testContext(t testing.TB) context.Context {
 	return ctx
 }
 
-// eventually waits for a condition that signals nothing when it becomes true.
+// eventually polls a condition that has no signal to wait on.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
@@ -38,7 +38,7 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-// book is where servers listen now.
+// book holds the current addresses of the servers.
 type book struct {
 	mu    sync.Mutex
 	addrs map[string]string
@@ -98,7 +98,7 @@ func TestHandshakeRefusals(t *testing.T) {
 		name   string
 		at     *Transport
 		change func(*handshake)
-		want   string // part of the reason; empty: welcome
+		want   string // part of the reason; empty if accepted
 	}{
 		{"log", formed, func(h *handshake) {}, ""},
 		{"snapshot", formed, func(h *handshake) { h.kind = kindSnapshot }, ""},
@@ -146,7 +146,8 @@ func TestHandshakeRefusals(t *testing.T) {
 	}
 }
 
-// Two versions tell each other why they do not talk; the first version closed without a word.
+// Servers of different protocol versions send each other the reason for refusing. The first version closes
+// the connection without a reason.
 func TestAnotherVersionIsToldWhy(t *testing.T) {
 	var b book
 	tr := listen(t, &b, "n1~a", nil)
@@ -202,7 +203,7 @@ func TestStrangersAreCountedAndGetNoAnswer(t *testing.T) {
 	rows := []struct {
 		name string
 		send []byte
-		hold bool // say nothing more instead of closing
+		hold bool // stay silent instead of closing
 	}{
 		{"HTTP", []byte("GET / HTTP/1.1\r\nHost: x\r\n\r\n"), false},
 		{"a raft AppendEntries without handshake", append([]byte{0}, bytes.Repeat([]byte{0x80}, 64)...), false},
@@ -431,7 +432,7 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 	var b book
 	ts := []*Transport{listen(t, &b, "n1~a", nil), listen(t, &b, "n2~b", nil), listen(t, &b, "n3~c", nil)}
 	replicate(t, ts, "1-1", 10)
-	// not closed by anybody, with something in flight
+	// These groups are never closed explicitly, and have requests in flight.
 	left, hold := openGroup(t, ts[0], "2-1"), openGroup(t, ts[1], "2-1")
 	go appendOne(left, 1) // ends with the transport
 	eventually(t, "it has arrived", func() bool { return ts[1].Stats().Inbound > 0 })
@@ -452,13 +453,13 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 			}
 		}
 	}
-	rawDial(t, ts[0]) // says nothing; Close must not wait for it
+	rawDial(t, ts[0]) // sends nothing; Close must not wait for it
 	for _, tr := range ts {
 		if err := tr.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := <-sent; err == nil { // it counts until it has returned to its caller, who is no part of the transport
+	if err := <-sent; err == nil { // the call counts until it returns to its caller, outside the transport
 		t.Error("a snapshot that was cut off is said to be installed")
 	}
 	for _, tr := range ts {

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// Calls whose handler waits for other calls once took all the workers of those: with more of them under way at
-// each of two nodes than there are workers, every one waited for one that had no worker, and so did the probes
-// that tell that a node lives.
+// Calls whose handlers wait for other calls must not take all the workers. Otherwise, with more such calls in
+// flight at each of two nodes than there are workers, every call would wait for a call that has no worker,
+// and so would the liveness probes.
 func TestCallsThatWaitLeaveRoomForThoseTheyWaitFor(t *testing.T) {
 	const waits, quick, n = 1, 2, maxCalls + 44
 	var b book

@@ -94,7 +94,7 @@ func TestGroupsComeAndGoDuringCheckpoints(t *testing.T) {
 	}
 }
 
-// A group whose name is damaged is not one that never voted, although all names are in order.
+// A group whose name is damaged is not mistaken for a group that never voted, even if the names are still in order.
 func TestDamagedName(t *testing.T) {
 	for _, wrong := range []GroupID{{7, 0}, {7, 3}} {
 		cfg := fill(t)

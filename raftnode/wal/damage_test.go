@@ -16,7 +16,7 @@ import (
 
 var testID = GroupID{Store: 7, Incarnation: 1}
 
-// smallConfig is of a log whose segments cost little to make.
+// smallConfig returns the configuration of a log whose segments are cheap to create.
 func smallConfig(t *testing.T) Config {
 	return Config{
 		Path:        filepath.Join(t.TempDir(), "raft.db"),
@@ -26,7 +26,7 @@ func smallConfig(t *testing.T) Config {
 	}
 }
 
-// checkpointAll moves all that the closed log has in segments to the bbolt file.
+// checkpointAll moves everything in the closed log's segments to the bbolt file.
 func checkpointAll(t *testing.T, cfg Config) {
 	t.Helper()
 	l, _ := openTest(t, cfg)
@@ -35,8 +35,8 @@ func checkpointAll(t *testing.T, cfg Config) {
 	}
 }
 
-// checkpointNow does the checkpointer's work on a log that was just opened. The log must have so
-// few segments that they rest.
+// checkpointNow does the checkpointer's work on a log that was just opened. The log must have so few segments
+// that the checkpointer leaves them alone.
 func (l *SegmentLog) checkpointNow() error {
 	l.fullMu.Lock()
 	full := l.full
@@ -63,7 +63,7 @@ func openTest(t *testing.T, cfg Config) (*SegmentLog, Store) {
 	return l, s
 }
 
-// fill makes a log of two groups, all of it in the bbolt file, and closes it.
+// fill creates a log of two groups, entirely in the bbolt file, and closes it.
 func fill(t *testing.T) Config {
 	t.Helper()
 	cfg := smallConfig(t)
@@ -96,10 +96,10 @@ func testEntries(first uint64, n int) (logs []*raft.Log) {
 	return logs
 }
 
-// readAll opens the log and reads everything of the test's group; it returns
-// the first error that is not one.
+// readAll opens the log and reads everything of the test's group. It returns the first error, which includes
+// wrong data that was read without an error.
 func readAll(cfg Config) error {
-	cfg.ReadOnly, cfg.MustExist = true, true // the damage stays as it was made
+	cfg.ReadOnly, cfg.MustExist = true, true // so that opening leaves the damage as it is
 	l, err := OpenSegments(cfg)
 	if err != nil {
 		return err
@@ -134,7 +134,7 @@ func TestDamageIsAnError(t *testing.T) {
 	rows := []struct {
 		name   string
 		damage func(tx *bolt.Tx) error
-		index  uint64 // that the error names
+		index  uint64 // the index that the error names
 	}{
 		{"last entry gone", func(tx *bolt.Tx) error { return group(tx).Bucket(logBucket).Delete(indexKey(9)) }, 0},
 		{"first entry gone", func(tx *bolt.Tx) error { return group(tx).Bucket(logBucket).Delete(indexKey(1)) }, 0},
@@ -175,7 +175,7 @@ func TestDamageIsAnError(t *testing.T) {
 	}
 }
 
-// Every byte of an entry, of a vote and of a header is covered.
+// A checksum covers every byte of an entry, of a vote and of a header.
 func TestFlippedBytesAreAnError(t *testing.T) {
 	places := []struct {
 		name string
@@ -216,8 +216,8 @@ func TestFlippedBytesAreAnError(t *testing.T) {
 	}
 }
 
-// One bit is flipped in each of many places of the file, bbolt's own pages too:
-// what is read is right or an error.
+// One bit is flipped at each of many places in the file, including bbolt's own pages. Every read returns the
+// right data or an error.
 func TestFlippedFileIsNeverReadWrong(t *testing.T) {
 	cfg := fill(t)
 	clean, err := os.ReadFile(cfg.Path)
@@ -253,7 +253,7 @@ func TestFlippedFileIsNeverReadWrong(t *testing.T) {
 
 var errVote = errors.New("vote is silently wrong")
 
-// change edits the file beneath the log.
+// change edits the bbolt file directly, bypassing the log.
 func change(t *testing.T, cfg Config, f func(*bolt.Tx) error) {
 	t.Helper()
 	db, err := bolt.Open(cfg.Path, 0o600, &bolt.Options{NoSync: true})

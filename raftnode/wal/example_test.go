@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Two Raft groups keep their logs in one place. Each store is what raft.NewRaft takes as its
-// LogStore and StableStore.
+// Two Raft groups keep their logs in one place. raft.NewRaft takes each store as its LogStore and StableStore.
 func Example() {
 	dir, err := os.MkdirTemp("", "wal")
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The power goes at every single operation on the segments, in turn.
-// What was acknowledged is there afterwards, what was not is there whole or not at all, and the log works on.
+// The power fails at each operation on the segments in turn. Afterwards acknowledged writes are present,
+// other writes are complete or absent, and the log still works.
 func TestPowerCutAtEveryStep(t *testing.T) {
 	t.Parallel()
 	steps := crashScenario()
@@ -71,7 +71,7 @@ func TestPowerCutAtEveryStep(t *testing.T) {
 			if l.Close() != nil {
 				t.Fatal(err)
 			}
-			// And once more, from what the second life has left.
+			// Open the log once more, from the files that the second run has left.
 			if l, err = OpenSegments(cfg); err != nil {
 				t.Fatalf("power cut at operation %d: after the next close: %v", at, err)
 			}
@@ -96,9 +96,9 @@ func TestPowerCutAtEveryStep(t *testing.T) {
 	}
 }
 
-// Every single bit of the written part is flipped, one at a time (every byte, one bit of it). After a clean close
-// nothing may be missing without an error; after a crash the last batch may, since it looks like one that was never
-// finished; TestWhatACrashHides has more.
+// One bit is flipped in each byte of the written part, one at a time. After a clean close, nothing may be
+// missing without an error. After a crash the last batch may be, since it looks like an unfinished batch; see
+// also TestWhatACrashHides.
 func TestFlippedBits(t *testing.T) {
 	t.Parallel()
 	const n = 6

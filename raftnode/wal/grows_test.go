@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Where the log is grows with each start and each write, and never goes back: by that other nodes know
-// a disk that does.
+// The end of the log advances with each start and each write, and never goes back. Other nodes rely on this
+// to detect a disk that has gone back in time.
 func TestWhereTheLogIsOnlyGrows(t *testing.T) {
 	cfg := config(t.TempDir())
 	cfg.SegmentSize, cfg.Resting = 8<<10, 2
@@ -29,7 +29,7 @@ func TestWhereTheLogIsOnlyGrows(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for range start * 7 { // the first one writes nothing
+		for range start * 7 { // the first start writes nothing
 			index++
 			if err := s.StoreLog(&raft.Log{Index: index, Term: 1, Data: make([]byte, 1000)}); err != nil {
 				t.Fatal(err)

@@ -33,7 +33,7 @@ func (m *modelGroup) bounds() (first, last uint64) {
 	return first, last
 }
 
-// model drives a log and an in-memory picture of it side by side.
+// model drives a log and an in-memory model of it side by side.
 type model struct {
 	open   opener
 	dir    string
@@ -46,8 +46,8 @@ func modelID(g int) wal.GroupID {
 	return wal.GroupID{Store: uint64(g/2 + 1), Incarnation: uint64(g%2 + 1)}
 }
 
-// testModel does random things to three groups, reopening now and then, and
-// compares everything that can be read after each.
+// testModel applies random operations to three groups, reopens the log now and then, and compares everything
+// readable after each operation.
 func testModel(t *testing.T, open opener) {
 	rapid.Check(t, func(t *rapid.T) {
 		dir, err := os.MkdirTemp("", "wal")
@@ -78,7 +78,7 @@ func (m *model) pick(t *rapid.T) (int, *modelGroup) {
 	return g, m.want[g]
 }
 
-// store appends entries, at the end, after a gap, or over what is there.
+// store appends entries at the end, after a gap, or over existing entries.
 func (m *model) store(t *rapid.T) {
 	g, want := m.pick(t)
 	first, last := want.bounds()

@@ -11,10 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestReadOnly: a log that was closed, or whose process was killed, is read with all that has been
-// checkpointed, and no file changes.
+// TestReadOnly: a log that was closed, or whose process was killed, can be read together with its
+// checkpointed entries, and no file changes.
 func TestReadOnly(t *testing.T) {
-	const n = 600 // some segments of them are checkpointed
+	const n = 600 // enough that some segments are checkpointed
 	for name, clean := range map[string]bool{"closed": true, "killed": false} {
 		t.Run(name, func(t *testing.T) {
 			cfg := writtenIn(t, segmentHead+8<<10, n, clean)

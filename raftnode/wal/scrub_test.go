@@ -19,7 +19,7 @@ func succeed(t *testing.T, err error) {
 	}
 }
 
-// The power goes at every operation on the segments, in a log that is trimmed and scrubbed again and again.
+// The power fails at each operation on the segments, in a log that is trimmed and scrubbed repeatedly.
 func TestPowerCutInScrub(t *testing.T) {
 	t.Parallel()
 	var steps []crashStep
@@ -78,7 +78,7 @@ func TestPowerCutInScrub(t *testing.T) {
 	}
 }
 
-// kindsWith notes the endings of the files that have the text.
+// kindsWith records the extensions of the files that contain the text.
 func kindsWith(dir, text string, kinds map[string]bool) map[string]bool {
 	paths, _ := filepath.Glob(filepath.Join(dir, "*"))
 	for _, path := range paths {

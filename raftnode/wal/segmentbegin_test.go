@@ -33,8 +33,7 @@ func entry(index uint64, data string) *raft.Log {
 	return &raft.Log{Index: index, Term: 1, Data: []byte(data)}
 }
 
-// What is begun can be read at once, is pending until the disk has it, and reaches the disk before anything
-// that is written later.
+// A begun entry can be read at once, is pending until it is on disk, and reaches the disk before any later write.
 func TestBegunEntries(t *testing.T) {
 	dir := &memFolder{left: -1, files: map[string]*memFile{}}
 	l := openHeld(t, dir)
@@ -60,13 +59,13 @@ func TestBegunEntries(t *testing.T) {
 			t.Errorf("entry %d: %q, %v, want %q", i, e.Data, err, want)
 		}
 	}
-	must(t, s.AwaitDurable(context.Background(), 1)) // is already
+	must(t, s.AwaitDurable(context.Background(), 1)) // already durable
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := s.AwaitDurable(ended, 2); !errors.Is(err, context.Canceled) {
 		t.Errorf("entry 2 is not on the disk, and waiting for it says: %v", err)
 	}
-	// A vote goes through the same log: when it is answered, what was begun before is on the disk.
+	// A vote goes through the same log, so when it is answered, the entries begun before it are on disk.
 	voted := make(chan error)
 	pending := make(chan uint64, 1)
 	go func() {
@@ -120,7 +119,7 @@ func TestBegunEntriesAreWaitedFor(t *testing.T) {
 	}
 }
 
-// The power goes while entries are pending: a caller that waits for them learns that they are not durable,
+// The power fails while entries are pending. A caller that waits for them learns that they are not durable,
 // and after the restart they are gone.
 func TestPowerCutWithBegunEntries(t *testing.T) {
 	dir := &memFolder{left: -1, files: map[string]*memFile{}}

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// While segments fill, more of them rest than when it is calm; then they are checkpointed, without
-// anybody writing.
+// A busy log leaves more full segments waiting than a calm one. When it becomes calm, they are checkpointed
+// without any further write.
 func TestSegmentsAreCheckpointedWhenItIsCalm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, err := OpenSegments(Config{

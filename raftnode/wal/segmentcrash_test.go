@@ -17,15 +17,15 @@ import (
 
 var errCut = errors.New("the power is gone")
 
-// memFolder is a folder that loses what was not synced. After so many operations the power is gone:
-// nothing succeeds any more until restart.
+// memFolder is a folder that loses unsynced data. After a given number of operations the power fails, and
+// nothing succeeds until restart.
 type memFolder struct {
 	mu    sync.Mutex
-	left  int // operations until the power goes; negative: it stays
+	left  int // operations until the power fails; negative for never
 	ops   int
 	cut   bool
 	files map[string]*memFile
-	held  chan struct{} // syncs wait until it is closed; nil: they do not
+	held  chan struct{} // if not nil, syncs wait until it is closed
 }
 
 // hold makes syncs wait until release is called.
@@ -66,7 +66,7 @@ func (d *memFolder) isCut() bool {
 	return d.cut
 }
 
-// restart brings the power back. Of what was not synced each sector is there or not.
+// restart restores the power. Each unsynced sector is kept or lost at random.
 func (d *memFolder) restart(rng *rand.Rand) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -87,7 +87,7 @@ func (d *memFolder) Create(name string, size int64) (File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err := d.op(); err != nil {
-		if d.ops%2 == 0 { // we died in the middle of it
+		if d.ops%2 == 0 { // the power failed during the operation
 			d.files[name] = &memFile{folder: d, durable: make([]byte, size/3), now: make([]byte, size/3)}
 		}
 		return nil, err
@@ -126,7 +126,7 @@ func (d *memFolder) Rename(from, to string) error {
 	if err != nil && d.ops%2 == 0 {
 		return err
 	}
-	d.files[to] = d.files[from] // also when we died in the middle of it
+	d.files[to] = d.files[from] // even if the power failed during the rename
 	delete(d.files, from)
 	return err
 }
@@ -144,7 +144,7 @@ func (f *memFile) WriteAt(p []byte, at int64) (int, error) {
 	if need := int(at) + len(p); need > len(f.now) {
 		f.now = append(f.now, make([]byte, need-len(f.now))...)
 	}
-	copy(f.now[at:], p) // also when the power goes: some of it may arrive
+	copy(f.now[at:], p) // even if the power fails, since some of the data may arrive
 	if err != nil {
 		return 0, err
 	}
@@ -200,15 +200,15 @@ func (c content) String() string {
 	return fmt.Sprintf("term %d, entries %v", c.term, slices.Sorted(maps.Keys(c.entries)))
 }
 
-// crashStep is one write of the scenario and what it does to the content.
+// crashStep is one write of the scenario and its effect on the content.
 type crashStep struct {
 	group GroupID
 	write func(*SegmentLog, Store) error
 	model func(*content)
 }
 
-// crashScenario is what raft does to a log: terms, entries, suffixes cut off and rewritten, heads cut off, a
-// group dropped and started again.
+// crashScenario is what raft does to a log: it writes terms and entries, truncates and rewrites suffixes,
+// truncates prefixes, and drops a group and starts it again.
 func crashScenario() (steps []crashStep) {
 	groups := []GroupID{{1, 1}, {2, 1}, {3, 1}}
 	next := map[GroupID]uint64{}
@@ -273,8 +273,8 @@ func crashScenario() (steps []crashStep) {
 	return steps
 }
 
-// run carries out the scenario until the power goes. It returns what each group holds, and what it would if the last
-// step took effect as well.
+// runCrash carries out the scenario until the power fails. It returns what each group holds, and what each
+// would hold if the last step also took effect.
 func runCrash(t *testing.T, l *SegmentLog, steps []crashStep) (acked map[GroupID]content, torn GroupID, after content) {
 	t.Helper()
 	acked = map[GroupID]content{}

@@ -9,9 +9,8 @@ import (
 	"testing"
 )
 
-// TestWhatACrashHides holds DESIGN.md's section on damage to its word: after a crash, what is damaged at the
-// end of the log is taken for what the crash left, whatever it was; everything else is refused, and after a
-// clean close that is too.
+// TestWhatACrashHides checks the section on damage in DESIGN.md. After a crash, any damage at the end of the log is
+// treated as an unfinished write. All other damage is refused, and after a clean close so is damage at the end.
 func TestWhatACrashHides(t *testing.T) {
 	const n = 200 // the second segment is not half full, so the third is not prepared
 	cut := func(clean bool) (cfg Config, ends [3][]int64) {
@@ -32,7 +31,7 @@ func TestWhatACrashHides(t *testing.T) {
 			}); err != nil {
 				t.Fatal(err)
 			}
-			// of each batch the place where it begins, and the end of the last one
+			// Keep the offset at which each batch begins, and the end of the last batch.
 			ends[number] = append(ends[number][1:], s.end)
 			file.Close()
 		}
@@ -45,7 +44,8 @@ func TestWhatACrashHides(t *testing.T) {
 		}
 		return cfg, ends
 	}
-	// change gives harm a segment's bytes and what begins where; back counts from the last batch, which is 1.
+	// A change damages the bytes of a segment. batch returns the range of a batch; back counts from the last
+	// batch, which is 1.
 	type change func(raw []byte, batch func(back int) (from, to int64)) []byte
 	zero := func(from, to int) change {
 		return func(raw []byte, batch func(int) (int64, int64)) []byte {
@@ -58,12 +58,12 @@ func TestWhatACrashHides(t *testing.T) {
 	}
 	all := func(raw []byte, _ func(int) (int64, int64)) []byte { clear(raw); return raw }
 	gone := func([]byte, func(int) (int64, int64)) []byte { return nil }
-	const newest = -1 // all that is in the newest segment
+	const newest = -1 // all entries of the newest segment
 	for _, row := range []struct {
 		name    string
 		segment uint64
 		harm    change
-		lost    int // entries that are missing without an error after a crash; 0: it is refused
+		lost    int // entries silently missing after a crash; 0 if the log is refused
 	}{
 		{"the last batch is zeroes", 2, zero(1, 1), 1},
 		{"the last three batches are zeroes", 2, zero(3, 1), 3},
@@ -128,7 +128,7 @@ func TestWhatACrashHides(t *testing.T) {
 			}
 		}
 	}
-	// A segment that was prepared behind the newest says that it was begun.
+	// A segment that was prepared after the newest one proves that the newest one was begun.
 	cfg, ends := cut(false)
 	zeroes := make([]byte, cfg.SegmentSize)
 	if err := errors.Join(os.WriteFile(segmentFile(cfg, 2), zeroes, 0o600),
@@ -138,7 +138,7 @@ func TestWhatACrashHides(t *testing.T) {
 	if got, err := survey(t, cfg, "the newest but a prepared one is zeroes"); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("the newest but a prepared one is zeroes: %d entries, %v: want a refusal", got, err)
 	}
-	// All files from one on may be gone.
+	// All files from some segment onward may be missing.
 	long := writtenIn(t, cfg.SegmentSize, 2*n, false)
 	files, err := filepath.Glob(filepath.Join(filepath.Dir(long.Path), "*.wal"))
 	if err != nil || len(files) < 3 {
@@ -152,8 +152,8 @@ func TestWhatACrashHides(t *testing.T) {
 	if got, err := survey(t, long, "all segments but the first are gone"); err != nil || got != len(ends[1])-1 {
 		t.Errorf("all segments but the first are gone: %d entries, %v; want its %d", got, err, len(ends[1])-1)
 	}
-	// Once the log was opened again, its new segment says where the one before ends, and nothing is
-	// hidden there any more.
+	// Once the log is reopened, its new segment records where the previous one ends, so damage there
+	// cannot be hidden.
 	cfg, ends = cut(false)
 	if got, err := survey(t, cfg, "after the crash"); got != n || err != nil {
 		t.Fatalf("%d entries, %v", got, err)

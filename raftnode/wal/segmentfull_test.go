@@ -25,7 +25,7 @@ func (d *fullFolder) Create(name string, size int64) (File, error) {
 	return d.Folder.Create(name, size)
 }
 
-// fatEntry is one of which eight fill the segments of these tests.
+// fatEntry returns an entry so large that eight of them fill a segment in these tests.
 func fatEntry(index uint64) *raft.Log {
 	return &raft.Log{Index: index, Term: 1, Data: fmt.Appendf(nil, "entry %d, %01000d", index, 0)}
 }
@@ -40,8 +40,8 @@ func (l *SegmentLog) checkpointedTo(n int) int {
 	return len(l.full)
 }
 
-// Found by TestChaos: a node whose disk was full while it prepared a segment ended when it needed that segment,
-// although there was room again by then, and then it was one of two that were down.
+// The disk is full while a segment is prepared, and has room again when that segment is needed. The node must
+// prepare the segment again instead of stopping.
 func TestASegmentThatCouldNotBePreparedIsTriedAgain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	dir := &fullFolder{Folder: osFolder(filepath.Dir(path))}
@@ -64,7 +64,7 @@ func TestASegmentThatCouldNotBePreparedIsTriedAgain(t *testing.T) {
 		return s.StoreLog(fatEntry(index))
 	}
 	dir.full.Store(true)
-	for dir.refused.Load() == 0 { // until it is half full, and a little longer: the next one is prepared beside
+	for dir.refused.Load() == 0 { // a little past half full, when the next segment is prepared in the background
 		if index > 5 {
 			t.Fatal("no segment was prepared")
 		}

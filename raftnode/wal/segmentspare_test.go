@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// countingFolder counts the files of zeroes.
+// countingFolder counts the zero-filled files that are created.
 type countingFolder struct {
 	Folder
 	made int
@@ -21,8 +21,8 @@ func (d *countingFolder) Create(name string, size int64) (File, error) {
 	return d.Folder.Create(name, size)
 }
 
-// The file of a checkpointed segment is the next one's: while the log is busy no zeroes are written
-// but for the first few. When it is calm no spare is kept.
+// The file of a checkpointed segment is reused for the next segment, so a busy log writes zeroes only for its
+// first few files. A calm log keeps no spare file.
 func TestFilesOfCheckpointedSegmentsAreUsedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "raft.db")
@@ -88,8 +88,8 @@ func TestFilesOfCheckpointedSegmentsAreUsedAgain(t *testing.T) {
 	})
 }
 
-// A segment whose head is gone, so that the mark of the time before it was begun is back, is not taken for one
-// that was never begun.
+// A segment in a reused file loses its header, so that the mark from before it was begun reappears. It must
+// not be mistaken for a segment that was never begun.
 func TestALostHeadOfAUsedFile(t *testing.T) {
 	for _, row := range []struct {
 		name    string

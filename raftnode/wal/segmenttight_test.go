@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 )
 
-// On a disk with little room, segments rest whose entries are needed: the bbolt file would grow by more than they take.
-// What is needed no more goes.
+// On a disk with little room, segments with needed entries are not checkpointed, because the bbolt file would
+// grow by more than they take. Segments that are not needed are removed.
 func TestSegmentsThatAreNeededRestWhenRoomIsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var tight atomic.Bool

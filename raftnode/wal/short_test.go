@@ -9,8 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A file that was cut short is refused with words that say what it means. All groups' votes are in
-// it.
+// A truncated file is refused with a message that explains the consequences. It holds the votes of all groups.
 func TestAShortFileIsRefused(t *testing.T) {
 	cfg := smallConfig(t)
 	used := fillPages(t, cfg)
@@ -35,8 +34,7 @@ func TestAShortFileIsRefused(t *testing.T) {
 	}
 }
 
-// A file that is cut short while it is in use ends the log, once, and with words, and the log can
-// be closed.
+// Truncating a file that is in use fails the log once, with a clear message, and the log can still be closed.
 func TestAFileCutShortInUseEndsTheLog(t *testing.T) {
 	for _, n := range []int64{0, 3 * 4096} {
 		for what, use := range map[string]func(l *SegmentLog, s Store) error{
@@ -63,7 +61,7 @@ func TestAFileCutShortInUseEndsTheLog(t *testing.T) {
 				}
 			}
 			s.Close()
-			l.Close() // returns
+			l.Close() // must not hang
 			if len(told) > 0 {
 				t.Errorf("%s, %d bytes: told again: %v", what, n, <-told)
 			}

@@ -12,15 +12,15 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// opener opens the log that lives in a folder, making it if it is not there.
-// The suite closes what it opens and opens the same folder again.
+// opener opens the log in a folder, and creates it if necessary. The suite closes each log and opens
+// the same folder again.
 type opener func(dir string) (wal.Log, error)
 
-// Segments that few tests fill. With the default size, each of some thousand logs would
-// write 8 MiB of zeroes.
+// The segments are large enough that few tests fill one. With the default size, each of a few thousand logs
+// would write 8 MiB of zeroes.
 func TestSegmentLog(t *testing.T) { suite(t, 128<<10) }
 
-// Segments so small that every few writes one is checkpointed.
+// The segments are so small that one is checkpointed every few writes.
 func TestSmallSegments(t *testing.T) { suite(t, 8<<10) }
 
 func suite(t *testing.T, segmentSize int64) {
@@ -108,7 +108,7 @@ func testContract(t *testing.T, open opener) {
 	if n, err := s.GetUint64([]byte("k")); n != 0 || err != nil {
 		t.Errorf("GetUint64 of a missing key: got %d, %v, want 0, nil", n, err)
 	}
-	// What hashicorp/raft itself asks before it starts or bootstraps.
+	// hashicorp/raft makes this check before it starts or bootstraps.
 	if has, err := raft.HasExistingState(s, s, raft.NewDiscardSnapshotStore()); has || err != nil {
 		t.Errorf("HasExistingState of an empty store: got %v, %v", has, err)
 	}
@@ -168,7 +168,7 @@ func testRoundTrip(t *testing.T, open opener) {
 		l = mustOpen(t, open, dir)
 		s = mustStore(t, l, groupA)
 	}
-	// What was read belongs to the reader.
+	// The caller owns the entries that it reads.
 	var a, b raft.Log
 	check(t, s.GetLog(2, &a))
 	copy(a.Data, "XXXX")
@@ -178,7 +178,7 @@ func testRoundTrip(t *testing.T, open opener) {
 	}
 }
 
-// differ says how two entries differ, or nothing.
+// differ describes how two entries differ, or returns "".
 func differ(got, want *raft.Log) string {
 	if got.Index != want.Index || got.Term != want.Term ||
 		got.Type != want.Type || !got.AppendedAt.Equal(want.AppendedAt) || !bytes.Equal(got.Data, want.Data) ||
@@ -307,8 +307,8 @@ func testRemove(t *testing.T, open opener) {
 	}
 }
 
-// testSharing has many groups write at once, each from two goroutines as raft
-// does: one appends and votes, one cuts off the head.
+// testSharing has many groups write at once, each from two goroutines as raft does: one appends and votes,
+// and the other truncates the start of the log.
 func testSharing(t *testing.T, open opener) {
 	const groups, writes = 32, 30
 	dir := t.TempDir()
