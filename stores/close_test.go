@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// waitingRead begins a read that waits for long, and returns when it has looked for the first time.
-// wait returns its answer.
+// waitingRead begins a read with a long wait, and returns after the read's first check for events. wait
+// returns the read's answer.
 func waitingRead(
 	t *testing.T, s *Store, read func() (*api.ReadResponse, *api.Error),
 ) (wait func() (*api.ReadResponse, *api.Error)) {
@@ -42,7 +42,7 @@ func waitingRead(
 	}
 }
 
-// When the node stops, reads that wait are answered with what there is, and those that come later do not wait.
+// When the node stops, waiting reads are answered with the events that exist, and later reads do not wait.
 func TestEndWaitsEndsReads(t *testing.T) {
 	_, s := openLone(t, Config{})
 	all := func() (*api.ReadResponse, *api.Error) {
@@ -73,8 +73,8 @@ func TestEndWaitsEndsReads(t *testing.T) {
 	s.EndWaits()
 }
 
-// Reads of a store that is closed here are told so at once, also those that wait;
-// of one that was dropped they are told that there is none.
+// Reads of a store that is closed on this node get that error at once, even waiting reads. Reads of a dropped
+// store get the error that it does not exist.
 func TestReadsOfAStoreThatCloses(t *testing.T) {
 	for _, r := range []struct {
 		name  string

@@ -15,7 +15,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// appendDiffering has a replica apply another event than the others will, and appends theirs at the leader.
+// appendDiffering has one replica apply a different event from the others, and appends the others'
+// event at the leader.
 func appendDiffering(t *testing.T, leader *Store, stream string, odd *Store) {
 	t.Helper()
 	if odd != nil {
@@ -35,7 +36,7 @@ func appendDiffering(t *testing.T, leader *Store, stream string, odd *Store) {
 	}
 }
 
-// recopied waits until another replica with the four events is open in the place of the old one.
+// recopied waits until a new replica with the four events has replaced the old one.
 func recopied(t *testing.T, m *Manager, old *Store) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -55,10 +56,8 @@ func recopied(t *testing.T, m *Manager, old *Store) {
 	}
 }
 
-// Two of three replicas may each differ in an event that the two others have. They are recopied one after the
-// other: if both started over at once, no majority would be left that could let them in again. It may be one
-// of
-// them that leads.
+// Two of three replicas may each differ from the other two in one event. They are recopied one after the other: if
+// both started over at once, no majority would be left to let them in again. One of them may be the leader.
 func TestTwoReplicasThatDiffer(t *testing.T) {
 	t.Parallel()
 	for _, oddLeads := range []bool{false, true} {

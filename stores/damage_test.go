@@ -42,8 +42,8 @@ func openThree(t *testing.T) (managers [3]*Manager, replicas [3]*Store, leads in
 	return managers, replicas, awaitElections(t, replicas[:]...)
 }
 
-// awaitElections returns which of the replicas serves, once all have followed it for many looks.
-// Members that start one after the other may each campaign, and the later one deposes the first.
+// awaitElections returns the index of the serving replica, once all replicas have followed it for many
+// checks. Members that start one after the other may each campaign, and the later one deposes the first.
 func awaitElections(t *testing.T, replicas ...*Store) (leads int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -69,8 +69,8 @@ func awaitElections(t *testing.T, replicas ...*Store) (leads int) {
 // marked is the data of the second of the three events that damageEvent appends.
 var marked = bytes.Repeat([]byte{0xA5, 0x5A, 0xC3, 0x3C}, 16)
 
-// damageEvent appends three events at the leader, and flips bits of the second in the replica's file, which
-// stays open. With whole, nothing is left by which another replica's event could be recognised.
+// damageEvent appends three events at the leader, and flips bits of the second in the replica's file, which stays
+// open. If whole is set, nothing remains by which another replica's copy of the event could be recognised.
 func damageEvent(t *testing.T, leader, at *Store, whole bool) {
 	t.Helper()
 	for i := range 3 {
@@ -104,7 +104,7 @@ func damageEvent(t *testing.T, leader, at *Store, whole bool) {
 	for at := bytes.Index(raw, marked); at >= 0; at = bytes.Index(raw, marked) {
 		found = true
 		from := at
-		if whole { // the record begins with its checksum, behind its key
+		if whole { // the record begins with its checksum, after its key
 			from = bytes.LastIndex(raw[:at], []byte{0, 0, 0, 0, 0, 0, 0, 2}) + 8
 			clear(raw[from : from+4])
 		}
@@ -138,8 +138,8 @@ func repaired(t *testing.T, m *Manager) *Store {
 	}
 }
 
-// A damaged event is taken from another replica, whether a reader meets the damage or the leader when it
-// compares. Nothing is closed for that, and no majority needed: two of three may each have a damaged event.
+// A damaged event is fetched from another replica, whether a reader finds the damage or the leader does when it
+// compares. This closes nothing and needs no majority: two of three replicas may each have a damaged event.
 func TestADamagedEventIsHealed(t *testing.T) {
 	t.Parallel()
 	t.Run("a reader meets it", func(t *testing.T) {
@@ -176,8 +176,8 @@ func TestADamagedEventIsHealed(t *testing.T) {
 	})
 }
 
-// A replica that has another event than the two others is set aside, and recopied, log and all. Its log need
-// not contradict theirs: here it has applied something else under the same number.
+// A replica whose event differs from that of the other two is set aside and recopied, including its log. Its
+// log need not contradict theirs: here it has applied something else at the same index.
 func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
 	t.Parallel()
 	managers, replicas, leads := openThree(t)
@@ -212,10 +212,9 @@ func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
 	}
 }
 
-// A reader that meets damage that cannot be healed is told so. Once a majority says that it has the event,
-// the replica is closed and stays so, as after damage that is met while applying, and the others continue,
-// with a leader of
-// their own.
+// A reader that finds damage that cannot be healed gets an error. Once a majority confirms that it has the
+// event, the replica is closed and stays closed, as after damage found while applying. The other replicas
+// continue with a leader of their own.
 func TestDamageThatAReaderMeets(t *testing.T) {
 	for _, r := range []struct {
 		name string
@@ -240,7 +239,8 @@ func TestDamageThatAReaderMeets(t *testing.T) {
 			s, m := replicas[leads], managers[leads]
 			createSubscription(t, s, api.SubscriptionConfig{})
 			damageEvent(t, s, s, true)
-			// The replica is not repaired before another one leads: it takes a moment, and might lead again.
+			// Delay the repair until another replica leads. A repair is quick, and the repaired replica
+			// might lead again.
 			release := holdBack(m, moves)
 			if err := r.read(t, s); !errors.Is(err, r.told) {
 				t.Errorf("answered %v", err)
@@ -263,7 +263,7 @@ func TestDamageThatAReaderMeets(t *testing.T) {
 	}
 }
 
-// A read that waits at a replica which is set aside is told so, and not that the node stops.
+// A read that waits at a replica that is set aside gets that error, not the error that the node is stopping.
 func TestDamageEndsReadsThatWait(t *testing.T) {
 	_, replicas, leads := openThree(t)
 	s := replicas[(leads+1)%3]
@@ -277,8 +277,8 @@ func TestDamageEndsReadsThatWait(t *testing.T) {
 	}
 }
 
-// No other node has what a lone replica holds, so it stays open for what is sound in it. A replica of several
-// stays too when a reader only panicked: it may be the request.
+// No other node has the data of a lone replica, so it stays open to serve its undamaged part. A replica with
+// peers also stays open if a reader merely panicked, since the request may be the cause.
 func TestDamageThatSetsNothingAside(t *testing.T) {
 	t.Parallel()
 	m, lone := openLone(t, Config{})

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Nothing here raises the limit: the Go runtime does, and a release of it that no longer did would be seen here.
+// The Go runtime raises the limit, not this package. This test detects a Go release that stops doing so.
 func TestTheSoftLimitIsTheHardOne(t *testing.T) {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {

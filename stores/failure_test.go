@@ -18,7 +18,7 @@ func other(first *Store, id uint64) replica.Spec {
 	return replica.Spec{Name: "other", ID: id, Incarnation: 1, Members: first.Spec().Members}
 }
 
-// A store that could not be opened for a reason that passes is tried again, ever more seldom, and opens once it can.
+// A store that failed to open for a temporary reason is retried at growing intervals, and opens once it can.
 func TestAStoreThatCouldNotBeOpenedIsTriedAgain(t *testing.T) {
 	m, first := openLone(t, Config{})
 	spec := other(first, 2)
@@ -51,8 +51,8 @@ func TestAStoreThatCouldNotBeOpenedIsTriedAgain(t *testing.T) {
 	}
 }
 
-// Damage does not pass: a replica that is damaged is not opened again while the node runs, even if that could
-// not be written down.
+// Damage is not temporary: a damaged replica is not opened again while the node runs, even if the damage
+// could not be recorded on disk.
 func TestADamagedReplicaIsNotTriedAgain(t *testing.T) {
 	m, first := openLone(t, Config{})
 	spec := other(first, 2)
@@ -79,7 +79,7 @@ func TestADamagedReplicaIsNotTriedAgain(t *testing.T) {
 func TestADroppedStoreThatIsNotOpenIsForgotten(t *testing.T) {
 	forgotten := make(chan struct{})
 	m, first := openLone(t, Config{OnClosing: func(s *Store, _ bool) {
-		if s.Spec().ID == 2 { // it takes long to be closed
+		if s.Spec().ID == 2 { // this store is slow to close
 			select {
 			case <-forgotten:
 				t.Error("the store is forgotten while its replica is still being closed")

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// TestSubscribeFromTime: a subscription begins at the first event that happened then or later, and
-// a client that creates it again finds it.
+// TestSubscribeFromTime: a subscription begins at the first event that happened at the given time or later,
+// and a client that creates it again finds it.
 func TestSubscribeFromTime(t *testing.T) {
 	_, s := openLone(t, Config{})
 	day := history(t, s)
@@ -53,8 +53,8 @@ func TestSubscribeFromTime(t *testing.T) {
 	}
 }
 
-// TestSubscribersGetNoOlderHistory: of a subscription from a time on nothing is delivered that happened before,
-// also when it came later.
+// TestSubscribersGetNoOlderHistory: a subscription from a given time delivers no event that happened earlier,
+// even if the event was appended later.
 func TestSubscribersGetNoOlderHistory(t *testing.T) {
 	_, s := openLone(t, Config{})
 	day := history(t, s) // with a late event of the first day
@@ -81,8 +81,8 @@ func TestSubscribersGetNoOlderHistory(t *testing.T) {
 	}
 }
 
-// TestSubscribersGetWhatASlowClockTimed: who creates a subscription may have a clock that is ahead of the leader's, and
-// misses nothing by that.
+// TestSubscribersGetWhatASlowClockTimed: the client that creates a subscription misses no event if its clock
+// is ahead of the leader's.
 func TestSubscribersGetWhatASlowClockTimed(t *testing.T) {
 	_, s := openLone(t, Config{})
 	ahead := time.Now().Add(time.Minute)
@@ -99,8 +99,7 @@ func TestSubscribersGetWhatASlowClockTimed(t *testing.T) {
 	}
 }
 
-// history fills the store with an event a day, of types A and B in turn, and a late one of the
-// first day.
+// history fills the store with one event a day, of types A and B in turn, and one late event from the first day.
 func history(t *testing.T, s *Store) (day func(n int) *time.Time) {
 	t.Helper()
 	day = func(n int) *time.Time {
@@ -127,7 +126,7 @@ func ids(events []api.Event) string {
 	return strings.Join(out, " ")
 }
 
-// TestFromTime: reads give what happened at a time or later, in either direction, page by page.
+// TestFromTime: reads return the events that happened at a given time or later, in either direction, page by page.
 func TestFromTime(t *testing.T) {
 	_, s := openLone(t, Config{})
 	day := history(t, s)
@@ -173,7 +172,7 @@ func TestFromTime(t *testing.T) {
 		!strings.Contains(err.Description, "make no sense within one stream") {
 		t.Errorf("stream prefixes within a stream: %v", err)
 	}
-	// Who waits gets what is selected, and nothing else ends the wait.
+	// A waiting read gets the selected events, and no other event ends the wait.
 	wait := waitingRead(t, s, func() (*api.ReadResponse, *api.Error) {
 		return s.ReadStream(t.Context(), "s", api.ReadStreamRequest{Query: ofA, FromTime: day(10), WaitMS: api.MaxWait})
 	})

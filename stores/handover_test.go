@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// A store may fall asleep just after a node that stops has listed it.
+// A store may fall asleep just after a stopping node has listed it.
 func TestAHandOverEndsWithItsReplica(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{})

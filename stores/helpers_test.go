@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// appendTo appends an event with so many bytes of data; id may be empty.
+// appendTo appends an event with the given number of data bytes; id may be empty.
 func appendTo(s *Store, stream, id string, bytes int) *api.Error {
 	_, err := s.Append(&replica.Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{
 		ID: id, Type: "T", DataBase64: make([]byte, bytes),
@@ -89,7 +89,7 @@ func slotOf(m *Manager, name string) slot {
 	return *m.slots[name]
 }
 
-// hurry makes the step due that the store waits for.
+// hurry makes the store's pending step due at once.
 func hurry(m *Manager, name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -100,7 +100,7 @@ func hurry(m *Manager, name string) {
 	}
 }
 
-// holdBack starts no step of the class until release is called.
+// holdBack keeps steps of the class from starting until release is called.
 func holdBack(m *Manager, cl class) (release func()) {
 	add := func(n int) {
 		m.mu.Lock()

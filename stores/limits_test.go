@@ -9,9 +9,9 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// TestChangesThatAreThereInAFullStore: what is not an append is held against the limits only when it would write
-// something. Every consumer may create its subscription when it starts, and a client that lost an answer may
-// send its change again.
+// TestChangesThatAreThereInAFullStore: a change other than an append is checked against the limits only if it
+// would write something. So every consumer may create its subscription when it starts, and a client that lost
+// a reply may send its change again.
 func TestChangesThatAreThereInAFullStore(t *testing.T) {
 	_, s := openLone(t, Config{})
 	if err := appendTo(s, "cart", "", 1); err != nil {

@@ -13,13 +13,13 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// openLone opens a store of one replica, which serves when it returns.
-// cfg says what the manager needs beside a node and a folder.
+// openLone opens a store of one replica, and returns once it serves. cfg holds the manager's settings other
+// than the node and the folder.
 func openLone(t *testing.T, cfg Config) (*Manager, *Store) {
 	t.Helper()
 	nodes, ids := storetest.Nodes(t, 1)
 	cfg.Node, cfg.Dir, cfg.OnFatal = nodes[0].Node, nodes[0].Dir, func(err error) { t.Error(err) }
-	serves, told := make(chan struct{}), cfg.OnLeadership // told when everything in the store knows
+	serves, told := make(chan struct{}), cfg.OnLeadership // called once all parts of the store are notified
 	var once sync.Once
 	cfg.OnLeadership = func(s *Store, l raftnode.Leadership) {
 		if told != nil {
@@ -39,8 +39,8 @@ func openLone(t *testing.T, cfg Config) (*Manager, *Store) {
 	return m, s
 }
 
-// The entries that a replica applies while it is opened may show damage before the manager has listed it.
-// It is closed, and not left open with a machine that has failed.
+// The entries that a replica applies while it opens may reveal damage before the manager has listed the
+// replica. The replica must be closed, not left open with a failed machine.
 func TestDamageThatIsMetBeforeAStoreIsListed(t *testing.T) {
 	var closing []string
 	m, first := openLone(t, Config{OnClosing: func(s *Store, dropped bool) { closing = append(closing, s.Name()) }})

@@ -15,14 +15,14 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// way forwards connections to a node, swallows what they carry while it is cut, and ends them when it heals.
+// way forwards connections to a node. It drops their data while it is cut, and closes them when it heals.
 type way struct {
 	net.Listener
 	mu    sync.Mutex // guards what follows
 	cut   bool
 	lost  []byte
-	want  []byte        // what is waited for …
-	came  chan struct{} // … and this is closed once it was swallowed
+	want  []byte        // the bytes to watch for
+	came  chan struct{} // closed once want was dropped
 	conns []net.Conn
 }
 
@@ -86,7 +86,7 @@ func (l lossy) Write(p []byte) (int, error) {
 	return l.to.Write(p)
 }
 
-// swallow cuts the way. The channel is closed once the text is among what was swallowed.
+// swallow cuts the way. The channel is closed once the dropped data contains the text.
 func (w *way) swallow(text string) <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -104,9 +104,10 @@ func (w *way) heal() {
 	w.conns = nil
 }
 
-// One node of three is down, and the connection between the two others breaks for a moment with an append on it. The
-// batcher makes no entry while that one is under way, so nothing would have raft send it again; and it is sent again,
-// and what came meanwhile is taken, with the times that are used in production.
+// One node of three is down, and the connection between the other two breaks briefly while it carries an
+// append. The batcher proposes no entry while that append is in flight, so nothing would prompt raft to
+// resend it. With production timing, the append must still be resent, and the appends that arrived meanwhile
+// must be accepted.
 func TestAStoreTakesWritesAfterAConnectionBroke(t *testing.T) {
 	const n = 3
 	var mu sync.Mutex // guards addrs

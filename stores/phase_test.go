@@ -78,7 +78,7 @@ func TestNext(t *testing.T) {
 	}
 }
 
-// These rules hold whatever is wanted of a replica.
+// These rules hold whatever the desired state of a replica is.
 func TestNextForAllFacts(t *testing.T) {
 	all := bounds(mostFiles)
 	for p := range phases {

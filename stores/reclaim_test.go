@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// The log's scrub waits while it has too much to move, and a later delete makes that less.
+// Scrubbing the log waits while there is too much data to move, and a later delete reduces that amount.
 func TestAFullDiskScrubsItsLogWhenItCanAffordTo(t *testing.T) {
 	t.Parallel()
 	d := newDisk(1<<30, 2<<30)

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// testDisk is a disk of which the test says how much is free.
+// testDisk is a disk whose free space the test controls.
 type testDisk struct{ free, total atomic.Uint64 }
 
 func newDisk(free, total uint64) *testDisk {
@@ -24,14 +24,14 @@ func newDisk(free, total uint64) *testDisk {
 
 func (d *testDisk) measure() (free, total uint64) { return d.free.Load(), d.total.Load() }
 
-// fill changes what is free, and has the manager look.
+// fill sets the free space, and has the manager check it.
 func (d *testDisk) fill(m *Manager, free uint64) {
 	d.free.Store(free)
 	m.DataDisk.Measure()
 }
 
-// TestReserve: below the reserve a store takes nothing that makes it larger, and everything that frees space;
-// a retry of what was written is recognised; with room it accepts writes again.
+// TestReserve: below the reserve, a store accepts no write that makes it larger, and every write that frees
+// space. A retry of an earlier write is recognised. With room, the store accepts writes again.
 func TestReserve(t *testing.T) {
 	const reserve = 1 << 20
 	d := newDisk(10<<20, 20<<20)
@@ -108,7 +108,8 @@ func TestWhatAFullFollowerTakes(t *testing.T) {
 	}
 }
 
-// TestReplicasThatComeTogether: a state is received only if it leaves the reserve with all others that are coming.
+// TestReplicasThatComeTogether: a node receives a state only if that state and all other incoming states
+// leave the reserve intact.
 func TestReplicasThatComeTogether(t *testing.T) {
 	const mb = 1 << 20
 	d := newDisk(10*mb, 20*mb)

@@ -29,11 +29,11 @@ type sleepers struct {
 	t     *testing.T
 	cfg   Config
 	disks []*raftnode.Identity
-	nodes []*Manager     // nil: stopped
+	nodes []*Manager     // nil for a stopped node
 	specs []replica.Spec // the first is orders
 	addrs sync.Map
 	may   atomic.Bool
-	ahead atomic.Int64 // of their clock
+	ahead atomic.Int64 // how far their clock is ahead
 }
 
 func newSleepers(t *testing.T, nodes int, cfg Config) *sleepers {
@@ -83,7 +83,7 @@ func (c *sleepers) start(i int) *Manager {
 	cfg.Node, cfg.Dir = node, c.disks[i].Dir()
 	m := NewManager(cfg)
 	c.nodes[i] = m
-	// For its sake the nodes watch each other.
+	// The nodes watch each other only while the config store is open.
 	if _, err := m.Open(replica.Spec{Name: api.ConfigStore, Incarnation: 1, Members: c.specs[0].Members}); err != nil {
 		c.t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func (c *sleepers) reconcile() {
 	}
 }
 
-// add makes so many more stores.
+// add creates n more stores.
 func (c *sleepers) add(n int) {
 	for range n {
 		id := uint64(len(c.specs) + 1)
@@ -163,7 +163,7 @@ func (c *sleepers) sleep() {
 	})
 }
 
-// woken waits, without asking for it, until orders is awake at the node with so many events.
+// woken waits, without waking the store itself, until orders is awake at node i and has reached the position.
 func (c *sleepers) woken(i int, position uint64) (s *Store) {
 	c.t.Helper()
 	c.await("the store wakes", func() bool {
@@ -367,7 +367,7 @@ func TestSleepEndsWithADrop(t *testing.T) {
 	waiting := len(m.queue.waiting[alarms])
 	m.mu.Unlock()
 	storetest.Want(t, "alarms", waiting, 0)
-	for range 2 { // the second takes the place of one that sleeps
+	for range 2 { // the second store replaces a sleeping one
 		c.specs[0].ID++
 		c.specs[0].Incarnation++
 		c.reconcile()
@@ -398,7 +398,7 @@ func TestSleepEndsWhenAFailedOpenIsTriedAgain(t *testing.T) {
 	c.sleep()
 	m := c.nodes[0]
 	m.fail(m.slots["orders"], c.specs[0], errors.New("too many open files"))
-	holdBack(m, backlog) // it does not wait for that
+	holdBack(m, backlog) // the retry must not wait for the backlog
 	c.may.Store(true)
 	hurry(m, "orders")
 	c.await("it has not failed", func() bool { return len(m.Failures()) == 0 })
@@ -457,7 +457,7 @@ func TestSleepFreesAStoresMemory(t *testing.T) {
 	})
 }
 
-// A consumer that has died must not go out of the metrics when its store falls asleep.
+// A dead consumer must not disappear from the metrics when its store falls asleep.
 func TestSleepKeepsLagInSight(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{})

@@ -95,7 +95,7 @@ func TestAnAlarmOvertakesTheBacklog(t *testing.T) {
 	storetest.Want(t, "the order", taken(&all.queue, time.Hour, load{hasFile: true}), "[2 1 0]")
 }
 
-// Stores sleep, wake, move, are damaged, dropped and created again, all at once and under requests.
+// Stores sleep, wake, move, are damaged, are dropped and are recreated, all at once and while requests arrive.
 func TestAllOfALifeAtOnce(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex // guards open

@@ -27,7 +27,7 @@ func saysOfErased(t *testing.T, m *Manager, store string, position uint64) api.E
 	return nodes[0]
 }
 
-// A disk that is too full to scrub the log gets the room of each store that is erased.
+// On a disk that is too full to scrub the log, erasing a store still frees the store's space.
 func TestErasingStoresMakesRoom(t *testing.T) {
 	t.Parallel()
 	const reserve = 1 << 20
@@ -58,7 +58,7 @@ func TestErasingStoresMakesRoom(t *testing.T) {
 	}
 }
 
-// A node looks at its folders each time that it says "gone" of a store, and deletes what it finds.
+// Each time a node reports a store as "gone", it checks its folders and deletes what it finds of that store.
 func TestAnErasedStoreLeavesNoFolder(t *testing.T) {
 	t.Parallel()
 	m, s := openWithConfig(t, Config{})

@@ -75,11 +75,11 @@ func sound(t *testing.T, m *Manager) (s *Store) {
 	return s
 }
 
-// One read that meets one damaged event is enough to have all of the damage repaired.
+// A single read that finds one damaged event triggers the repair of all the damage.
 func TestOneReadHasAllDamageRepaired(t *testing.T) {
 	for _, row := range []struct {
 		name    string
-		damaged [3]int // events, of the leader and the others
+		damaged [3]int // number of damaged events on the leader and on the others
 		copied  bool
 	}{
 		{"a few events are patched", [3]int{replica.FewEvents, 0, 0}, false},
@@ -201,7 +201,7 @@ func TestAStartLooksAtTheFilesOfSleepers(t *testing.T) {
 	}
 }
 
-// A note of 0.3.0 has no length, so the file's own header decides.
+// A sleep record of 0.3.0 has no file length, so the file's own header decides.
 func TestFilesOfAnEarlierNote(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{})
@@ -233,12 +233,12 @@ func TestResyncWaitsForALeader(t *testing.T) {
 	}
 }
 
-// A replica that cannot be opened on its way counts as missing, so that no command reports it done.
+// An incoming replica that cannot be opened counts as missing, so that no command reports its move as done.
 func TestAReplicaThatFailsOnItsWayHasNotArrived(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{})
 	m, spec := c.nodes[0], replica.Spec{Name: "moved", ID: 2, Incarnation: 1, Members: c.specs[0].Members, Moved: true}
-	if err := os.WriteFile(dirOf(m, spec), nil, 0o600); err != nil { // in the way of its folder
+	if err := os.WriteFile(dirOf(m, spec), nil, 0o600); err != nil { // a file blocks the creation of its folder
 		t.Fatal(err)
 	}
 	m.Follow([]replica.Spec{spec}, nil)

@@ -45,7 +45,7 @@ func (w *world) takeAll() (positions []uint64) {
 	return positions
 }
 
-// work fetches and acknowledges until there is nothing more, all but the stuck ones, which stay in flight.
+// work fetches and acknowledges until no events are left, except the stuck events, which stay in flight.
 func (w *world) work(stuck ...uint64) {
 	w.t.Helper()
 	for got := w.take(1000); len(got) > 0; got = w.take(1000) {
@@ -61,8 +61,8 @@ func (w *world) work(stuck ...uint64) {
 	}
 }
 
-// What was acknowledged is not delivered again, however much the leader that is gone had delivered, and
-// however much of it is done.
+// Acknowledged events are not delivered again, however many events the former leader had delivered, and
+// however many of those are done.
 func TestNextLeaderTakesEveryAcknowledgement(t *testing.T) {
 	t.Run("many are in flight", func(t *testing.T) {
 		w := newWorld(t, api.SubscriptionConfig{MaxInFlight: api.MaxInFlight})
@@ -88,8 +88,8 @@ func TestNextLeaderTakesEveryAcknowledgement(t *testing.T) {
 	})
 }
 
-// A stuck event holds up what lies too far behind it, and nothing nearer:
-// not at the next leader either, which finds all of it done but for what is in flight.
+// A stuck event holds up only events that are too far after it. This also holds at the next leader, which
+// finds everything done except the events in flight.
 func TestStuckEventHoldsUpNothingNearer(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 10, MaxAttempts: -1})
 	const room = 10 + lookAhead
@@ -104,8 +104,8 @@ func TestStuckEventHoldsUpNothingNearer(t *testing.T) {
 	}
 }
 
-// What is done and then gone from the store still counts in the replicated state:
-// it is not forgotten before the floor is above it, and not kept for longer.
+// An event that is done and then deleted from the store still counts in the replicated state. It is kept
+// until the floor passes it, and no longer.
 func TestDoneEventsThatAreGone(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 10, MaxAttempts: -1})
 	w.append("a", "s", "a")
@@ -117,7 +117,7 @@ func TestDoneEventsThatAreGone(t *testing.T) {
 		w.fail()
 		storetest.Want(t, "delivered again", fmt.Sprint(w.takeAll()), "[1 3]")
 		storetest.Want(t, "kept of what was looked at", len(w.d.skip), 0)
-		storetest.Want(t, "counted", len(w.d.order), 10+lookAhead-1) // the second was not done, and is gone
+		storetest.Want(t, "counted", len(w.d.order), 10+lookAhead-1) // the second was deleted before it was done
 	}
 	storetest.Want(t, "acknowledged", w.ack(1, 3), 2)
 	w.turn()
@@ -126,7 +126,8 @@ func TestDoneEventsThatAreGone(t *testing.T) {
 	storetest.Want(t, "done above the floor", len(w.state().Done), 0)
 }
 
-// Acknowledgements of events that were never delivered are refused when they would fill the state, and say so.
+// Acknowledgements of events that were never delivered are refused when they would fill the state, and the
+// error explains why.
 func TestAcknowledgementsAheadAreBounded(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{})
 	w.fill(10_000)
@@ -134,7 +135,7 @@ func TestAcknowledgementsAheadAreBounded(t *testing.T) {
 	w.fill(14_000)
 	var refused *api.Error
 	acked := 0
-	// the first holds the floor
+	// Position 1 stays unacknowledged, which holds the floor down.
 	for position := uint64(2); refused == nil && position < 34_000; position += api.MaxFetch {
 		r := api.SubscriptionAckRequest{}
 		for i := range uint64(api.MaxFetch) {
@@ -155,7 +156,7 @@ func TestAcknowledgementsAheadAreBounded(t *testing.T) {
 	storetest.Want(t, "it goes on with what is left", w.fetch(1), fmt.Sprintf("%d/1 ", acked+2))
 }
 
-// The lag of a fetch is that of the moment, also when its events were read before.
+// A fetch reports the current lag, even if its events were read earlier.
 func TestLagIsOfNow(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{})
 	lag := func() (l uint64) {
@@ -169,8 +170,8 @@ func TestLagIsOfNow(t *testing.T) {
 	storetest.Want(t, "lag", lag(), 800)
 }
 
-// Events that come back are no more on a page than events that are read:
-// with their tags, also such as take twice the bytes on it.
+// Redelivered events obey the same page limit as newly read events. Their tags count, including tags that
+// take twice the bytes when encoded.
 func TestPageCountsTags(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{AckWaitMS: 1000})
 	tags := make([]string, api.MaxTags)
@@ -193,8 +194,8 @@ func TestPageCountsTags(t *testing.T) {
 	}
 }
 
-// A consumer that is behind gets what fits into its window. The rest is not handed out, which would
-// lose it if events count as acknowledged when they are delivered.
+// A slow consumer gets only the events that fit into its window. The rest are not handed out, since they
+// would be lost if events count as acknowledged on delivery.
 func TestFetchWithASmallWindow(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{Ack: api.AckNone})
 	w.fill(2)

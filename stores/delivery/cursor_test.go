@@ -39,7 +39,7 @@ func TestCursorFollowsAcksAtANewLeader(t *testing.T) {
 	storetest.Want(t, "floor", w.state().Floor, 4)
 }
 
-// It stops just below the first open event, even if the leader reads several pages to get there.
+// The cursor stops just below the first open event, even if the leader reads several pages to get there.
 func TestCursorFollowsManyAcksAtANewLeader(t *testing.T) {
 	for _, acked := range []int{prefetch - 1, prefetch, prefetch + 50, 2*prefetch + 1} {
 		w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 1000})

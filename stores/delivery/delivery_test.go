@@ -54,7 +54,7 @@ func (w *world) subscribe(config api.SubscriptionConfig) {
 	w.fail()
 }
 
-// fail loses the leader: what it remembered is gone, and the next one begins with what is committed.
+// fail simulates the loss of the leader: its memory is gone, and the next leader begins with the committed state.
 func (w *world) fail() {
 	w.t.Helper()
 	w.d = newDelivery(w.state(), w)
@@ -137,7 +137,7 @@ func (w *world) fetch(limit int) string {
 	return *c
 }
 
-// wait begins a fetch. Its answer is there once it is answered; before it is "waits".
+// wait begins a fetch. The returned string is "waits" until the fetch is answered, and then holds the answer.
 func (w *world) wait(limit int, wait time.Duration) *string {
 	answer := "waits"
 	w.d.fetch(&fetch{
@@ -285,9 +285,8 @@ func TestExtend(t *testing.T) {
 	storetest.Want(t, "again", w.fetch(1), "1/2 ")
 }
 
-// When no more events can be parked, those that should be are tried again later.
-// Events that a consumer gives back without a look are delivered again as if they had not been:
-// however often, nothing is parked.
+// Events that a consumer gives back unseen are delivered again as if for the first time. However often that
+// happens, nothing is parked.
 func TestUnseenIsNoAttempt(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxAttempts: 2})
 	w.append("s", "s")
@@ -300,7 +299,7 @@ func TestUnseenIsNoAttempt(t *testing.T) {
 	storetest.Want(t, "acknowledged", w.ack(1, 2), 2)
 }
 
-// A nack that says of which delivery it is does nothing to a later one.
+// A nack that names its delivery has no effect on a later delivery.
 func TestNackOfAnEarlierDelivery(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxAttempts: 2})
 	w.append("s")
@@ -335,6 +334,7 @@ func TestFetchOfWhoHasGone(t *testing.T) {
 	storetest.Want(t, "who stays got", *stays, "1/1 ")
 }
 
+// When no more events can be parked, events that should be parked are tried again later.
 func TestParkedIsBounded(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxAttempts: 1})
 	w.append("a", "a")
@@ -347,7 +347,7 @@ func TestParkedIsBounded(t *testing.T) {
 	storetest.Want(t, "again", w.fetch(2), "2/2 ")
 }
 
-// Events that are gone from the store count as done, wherever they are on their way.
+// Events that were deleted from the store count as done, at whatever stage of delivery they are.
 func TestGoneEventsAreDone(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{AckWaitMS: 1000, Ordered: true})
 	w.append("a", "b", "a", "b", "a", "b")
@@ -429,7 +429,7 @@ func TestAckNoneCountsUntilCommitted(t *testing.T) {
 	storetest.Want(t, "all is done", w.fetch(9), "")
 }
 
-// One event that is never acknowledged lets the others continue only so far, also over many leaders.
+// One event that is never acknowledged limits how far the others can advance, even across many leaders.
 func TestOneStuckEventBoundsTheRest(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 1000, MaxAttempts: -1})
 	for range 3 {
@@ -448,7 +448,8 @@ func TestOneStuckEventBoundsTheRest(t *testing.T) {
 	storetest.Want(t, "floor", w.state().Floor, acked+1)
 }
 
-// Who waits for the change under way is not told that nothing was written: that is not known yet.
+// A caller that waits for the change in flight must not be answered that nothing was written, since that is
+// not known yet.
 func TestFailAnswersEverybodyElse(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{})
 	w.append("a", "a")

@@ -125,7 +125,7 @@ func TestConsumersShareAStore(t *testing.T) {
 // pushed is a Pusher with or without a listener.
 type pushed struct {
 	listens atomic.Bool
-	asked   chan struct{} // whether a client listens
+	asked   chan struct{} // signals each check for a listening client
 	events  chan api.DeliveredEvent
 }
 
@@ -144,7 +144,7 @@ func (p *pushed) Push(_ *replica.Replica, _ string, _ uint64, _ *api.Subscriptio
 	return nil
 }
 
-// Nothing is pushed, and so nothing fails, while no client listens; and the store can rest meanwhile.
+// While no client listens, nothing is pushed and so nothing fails, and the store can be idle.
 func TestPushWaitsForSomebody(t *testing.T) {
 	t.Parallel()
 	p := &pushed{events: make(chan api.DeliveredEvent, 10), asked: make(chan struct{})}
@@ -164,11 +164,11 @@ func TestPushWaitsForSomebody(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Machine.Flush(); err != nil { // which would use the file a little later
+	if err := s.Machine.Flush(); err != nil { // or a later flush would count as use of the file
 		t.Fatal(err)
 	}
 	uses := s.Machine.Uses()
-	for range 4 { // looks later nothing has happened
+	for range 4 { // several checks later, nothing has happened
 		<-p.asked
 	}
 	if len(p.events) > 0 {
@@ -183,8 +183,8 @@ func TestPushWaitsForSomebody(t *testing.T) {
 	}
 }
 
-// lateLook has the next worker of a subscription stop when it has looked for the subscription and before it does
-// anything about it, until the test calls proceed.
+// lateLook pauses the next worker of a subscription after it has looked the subscription up and before it
+// acts on the result, until the test calls proceed.
 func lateLook(s *store) (looked <-chan struct{}, proceed func()) {
 	x, is, on := &s.dispatcher, make(chan struct{}), make(chan struct{})
 	var once sync.Once
@@ -199,8 +199,8 @@ func lateLook(s *store) (looked <-chan struct{}, proceed func()) {
 	return is, func() { close(on) }
 }
 
-// A worker that found no subscription refuses what came before it looked.
-// What comes later may come behind the create's answer, and finds the subscription.
+// A worker that found no subscription refuses the requests that arrived before its lookup. A later request
+// may follow the reply to a create, and must find the subscription.
 func TestRequestBehindACreateFindsTheSubscription(t *testing.T) {
 	s := openLone(t, options{})
 	looked, proceed := lateLook(s)
@@ -224,8 +224,9 @@ func TestRequestBehindACreateFindsTheSubscription(t *testing.T) {
 	}
 }
 
-// The same of a subscription that pushes: no client asks for its events, so what has it begin must not be
-// lost. A late acknowledgement of a deleted one of its name has begun the worker.
+// A late lookup must not affect a push subscription either. No client asks for its events, so the signal that
+// starts it must not be lost. Here the worker was started by a late acknowledgement for a deleted
+// subscription of the same name.
 func TestPushBeginsBehindACreate(t *testing.T) {
 	p := &pushed{events: make(chan api.DeliveredEvent, 10)}
 	p.listens.Store(true)
@@ -248,8 +249,7 @@ func TestPushBeginsBehindACreate(t *testing.T) {
 	}
 }
 
-// The same once a backup is restored: a worker may have looked just before the restore ended, and the
-// subscription begins with it.
+// A worker may also do its lookup just before a restore ends. The restored push subscription must still begin.
 func TestPushBeginsBehindARestore(t *testing.T) {
 	from := openLone(t, options{})
 	if err := appendTo(from, "a", "", 1); err != nil {
@@ -300,7 +300,7 @@ func TestPushBeginsBehindARestore(t *testing.T) {
 	step(api.RestoreRequest{Step: api.RestoreEvents, Page: events.Page})
 	step(api.RestoreRequest{Step: api.RestoreKeys, Page: keys.Page})
 	step(end)
-	for told := 0; told == 0; runtime.Gosched() { // to begin
+	for told := 0; told == 0; runtime.Gosched() { // wait for the signal to begin
 		w.mu.Lock()
 		told = len(w.inbox)
 		w.mu.Unlock()
@@ -313,7 +313,7 @@ func TestPushBeginsBehindARestore(t *testing.T) {
 	}
 }
 
-// An acknowledgement that says which subscription it is meant for does nothing to another one of the name.
+// An acknowledgement that identifies its subscription has no effect on another subscription of the same name.
 func TestAckNamesItsSubscription(t *testing.T) {
 	s := openLone(t, options{})
 	var a storetest.Answers
@@ -359,8 +359,8 @@ func TestAckNamesItsSubscription(t *testing.T) {
 	}
 }
 
-// An acknowledgement whose change is in the log when the term ends is answered with what comes of the change, and not
-// that nothing was written.
+// An acknowledgement whose change is in the log when the term ends is answered with the outcome of that
+// change, not with an error that says that nothing was written.
 func TestAckUnderWayIsAnsweredWithItsOutcome(t *testing.T) {
 	for _, r := range []struct {
 		name      string
@@ -381,7 +381,7 @@ func TestAckUnderWayIsAnsweredWithItsOutcome(t *testing.T) {
 				t.Fatal(err)
 			}
 			known, proposed := make(chan error), make(chan struct{})
-			s.dispatcher.submit = func(c fsm.Change, done replica.Done) { // its outcome is known when the test says so
+			s.dispatcher.submit = func(c fsm.Change, done replica.Done) { // the test decides when the outcome is known
 				s.Submit(c, func(value any, err *api.Error) {
 					if told := <-known; told != nil {
 						value, err = nil, s.APIError(told)

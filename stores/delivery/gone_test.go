@@ -44,7 +44,7 @@ func TestSubscriptionsDeliverNothingThatWentAfterTheyReadAhead(t *testing.T) {
 	next("third")
 }
 
-// removals are the ways in which the first event of the stream "s" goes. The stream has two events.
+// removals returns the ways to remove the first event of the stream "s". The stream has two events.
 func removals(t *testing.T, s *store, ahead *atomic.Int64) map[string]func() {
 	return map[string]func(){
 		"delete": func() {

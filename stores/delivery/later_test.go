@@ -19,7 +19,7 @@ func (w *world) later(delay time.Duration, positions ...uint64) int {
 	return w.nack(api.SubscriptionNackRequest{Positions: positions, LaterMS: api.Delays{delay.Milliseconds()}})
 }
 
-// updateUntold changes the config behind the delivery's back.
+// updateUntold changes the config without notifying the delivery.
 func (w *world) updateUntold(r api.SubscriptionUpdateRequest) {
 	raw, _ := fsm.EncodeConfig(r)
 	w.apply(fsm.ChangeBody(&fsm.SubscriptionUpdate{Name: "sub", Changes: raw}))

@@ -20,13 +20,13 @@ type store struct {
 	close func() // may be called again
 }
 
-// options are what a test sets of a store's surroundings.
+// options are the parts of a store's environment that a test can set.
 type options struct {
 	Now  func() time.Time
 	Push Pusher
 }
 
-// openLone opens the only replica of the store orders, which delivers when it returns.
+// openLone opens the only replica of the store orders, and returns once it delivers events.
 func openLone(t *testing.T, o options) *store {
 	t.Helper()
 	nodes, ids := storetest.Nodes(t, 1)
@@ -58,7 +58,7 @@ func openLone(t *testing.T, o options) *store {
 	return s
 }
 
-// appendTo appends an event with so many bytes of data; id may be empty.
+// appendTo appends an event with the given number of data bytes; id may be empty.
 func appendTo(s *store, stream, id string, bytes int) *api.Error {
 	_, err := s.Append(&replica.Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{
 		ID: id, Type: "T", DataBase64: make([]byte, bytes),

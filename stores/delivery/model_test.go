@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestDeliveryModel does random things to a subscription and holds what is delivered against what must
-// hold whatever happens.
+// TestDeliveryModel applies random operations to a subscription, and checks the deliveries against the invariants.
 func TestDeliveryModel(t *testing.T) {
 	t.Parallel()
 	dir, runs := t.TempDir(), 0
@@ -65,7 +64,7 @@ type deliveryModel struct {
 	*world
 	config api.SubscriptionConfig
 	stream map[uint64]string
-	flying map[uint64]time.Time // until when; of this leader
+	flying map[uint64]time.Time // deadlines of the events that this leader has in flight
 	done   map[uint64]bool      // acknowledged
 	parked map[uint64]bool
 	due    map[uint64]time.Time // postponed
@@ -111,7 +110,7 @@ func (m *deliveryModel) step(t *rapid.T) {
 		m.config.Ordered = !m.config.Ordered
 		m.update(api.SubscriptionUpdateRequest{Ordered: &m.config.Ordered})
 		clear(m.flying)
-	case "late": // of any event that was ever there: an earlier leader may have delivered it
+	case "late": // an ack for any event ever appended: an earlier leader may have delivered it
 		if m.events > 0 {
 			m.ack(rapid.Uint64Range(1, uint64(m.events)).Draw(t, "position"))
 		}
@@ -140,7 +139,7 @@ func (m *deliveryModel) draw(t *rapid.T) uint64 {
 }
 
 func (m *deliveryModel) ack(position uint64) {
-	// A fetch that waits may be answered before the ack is: what it gets takes the event's place.
+	// A waiting fetch may be answered before the ack is, and its events then take the place of this event.
 	_, flies := m.flying[position]
 	delete(m.flying, position)
 	before := m.done[position]
@@ -204,7 +203,7 @@ func (m *deliveryModel) fetch(t *rapid.T, limit int) {
 	m.turn()
 }
 
-// inOrder wants everything before the event in its stream to be done or parked, and nothing of it to be in flight.
+// inOrder requires that all earlier events of the event's stream are done or parked, and that none is in flight.
 func (m *deliveryModel) inOrder(t *rapid.T, position uint64) {
 	for other, stream := range m.stream {
 		if stream != m.stream[position] {
@@ -217,7 +216,7 @@ func (m *deliveryModel) inOrder(t *rapid.T, position uint64) {
 	}
 }
 
-// look takes over what was parked.
+// look copies the parked events into the model.
 func (m *deliveryModel) look() {
 	list, _, _, err := m.machine.Parked("sub", 0, 1000)
 	if err != nil {
@@ -230,7 +229,7 @@ func (m *deliveryModel) look() {
 	maps.DeleteFunc(m.due, func(position uint64, _ time.Time) bool { return m.done[position] || m.parked[position] })
 }
 
-// check holds the replicated state against what the consumers know.
+// check compares the replicated state with what the consumers know.
 func (m *deliveryModel) check(t *rapid.T) {
 	m.look()
 	s := m.state()

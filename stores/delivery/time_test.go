@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/stores/internal/storetest"
 )
 
-// slowly is a source of which each look sees one event.
+// slowly is a source that scans one event per read.
 type slowly struct{ *world }
 
 func (s slowly) page(after, _ uint64, limit int, q *api.Query) (fsm.AllPage, error) {
@@ -17,15 +17,15 @@ func (s slowly) page(after, _ uint64, limit int, q *api.Query) (fsm.AllPage, err
 	return page, err
 }
 
-// A consumer that asks now and then and does not wait gets to an event that is rare: each time it is looked at what
-// lies behind the last look, also by a new delivery, since how far it was is written although the end was not reached.
-// Nothing is idle until it is.
+// A consumer that polls without waiting eventually reaches a rare event. Each scan continues where the last
+// one stopped, even in a new delivery, because progress is written before the end is reached. The delivery is
+// not idle until it reaches the end.
 func TestEachLookGoesOnBehindTheLast(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{
 		Query: &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"rare-"}}}},
 	})
 	w.append("a", "a", "a", "rare-1")
-	// as long as a fetch is given that does not want to wait, which here is time for one look
+	// poll gives a fetch that does not wait its full time, which here is enough for one scan.
 	poll := func() (answer string) {
 		t.Helper()
 		w.fail()

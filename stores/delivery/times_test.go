@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// An append counts in each stage, and only a client's does. A fetch counts when there are events for it.
+// An append is counted in each stage, but only if a client sent it. A fetch is counted when there are
+// events for it.
 func TestTimes(t *testing.T) {
 	s := openLone(t, options{})
 	events := []api.NewEvent{{Type: "T"}}
@@ -22,7 +23,7 @@ func TestTimes(t *testing.T) {
 		}
 		events = []api.NewEvent{{Type: "T"}}
 	}
-	// the node's own
+	// This append is the node's own, so it is not counted.
 	if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: events}); err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +37,7 @@ func TestTimes(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []int{4, 0} { // the second one waits in vain
+	for _, want := range []int{4, 0} { // the second fetch waits and gets nothing
 		wait := time.Millisecond + time.Duration(want)*time.Minute
 		page, err := storetest.Ask[api.SubscriptionFetchResponse](&a, func(done replica.Done) *api.Error {
 			return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 10}, time.Now().Add(wait), nil, done)
@@ -60,7 +61,7 @@ func TestTimes(t *testing.T) {
 		}); err != nil {
 		t.Fatal(err)
 	}
-	for waits := false; !waits; { // the worker is asked, since its gauge may still count the last fetch
+	for waits := false; !waits; { // ask the worker, since its gauge may still count the last fetch
 		answer := make(chan bool, 1)
 		s.notifyWorker("mail", func(d *delivery) *api.Error {
 			answer <- len(d.fetches) == 1 && d.fetches[0].waited
@@ -76,10 +77,10 @@ func TestTimes(t *testing.T) {
 	if n := <-waited; n != 1 {
 		t.Fatalf("a fetch that waited got %d events", n)
 	}
-	s.close() // waits for those who count
+	s.close() // waits for the goroutines that record times
 	times := &s.host.Times
 	for name, got := range times.Stages() {
-		if got.Count != 3 || got.Seconds <= 0 && name != "batch" || got.Seconds > 60 { // a lone append goes at once
+		if got.Count != 3 || got.Seconds <= 0 && name != "batch" || got.Seconds > 60 { // a lone append is sent at once
 			t.Errorf("%s: %d appends took %v s, want 3", name, got.Count, got.Seconds)
 		}
 	}

@@ -12,10 +12,10 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// ackUnderWay has the acknowledgement of an event on its way when the delivery that took it ends in the middle of the
-// term, as it does when a round of the read index takes too long, and the next worker of the subscription wait for it.
-// answer is the acknowledgement's, told is what the next worker makes of a request, and proceed has the
-// acknowledgement's entry proposed.
+// ackUnderWay sets up an acknowledgement that is still in flight when its delivery ends in the middle of the
+// term, as happens when a round of the read index takes too long. The next worker of the subscription waits
+// for that acknowledgement. answer receives the acknowledgement's result, told receives the next worker's
+// result for a request, and proceed lets the acknowledgement's entry be proposed.
 func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, proceed func()) {
 	t.Helper()
 	s = openLone(t, options{})
@@ -56,7 +56,7 @@ func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, procee
 		do:   func(d *delivery, _ time.Time) *api.Error { next <- nil; return nil },
 		fail: func(err *api.Error) { next <- err },
 	}
-	// any message for the subscription: another ack, or one that pushes and starts over
+	// Any message for the subscription would do, such as another ack or the restart of a push.
 	if err := x.send("mail", tell); err != nil {
 		t.Fatal(err)
 	}
@@ -68,8 +68,8 @@ func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, procee
 	return s, answers, next, proceed
 }
 
-// A worker does not look for its subscription before it is known what became of the change of the worker before it:
-// what that acknowledges would be delivered again.
+// A worker does not look its subscription up until the outcome of the previous worker's change is known.
+// Otherwise the events that the change acknowledges would be delivered again.
 func TestAWorkerWaitsForTheChangeOfTheOneBefore(t *testing.T) {
 	s, answer, told, proceed := ackUnderWay(t)
 	proceed()
@@ -84,7 +84,7 @@ func TestAWorkerWaitsForTheChangeOfTheOneBefore(t *testing.T) {
 	}
 }
 
-// It does not wait longer than the term lasts, and a worker whose term is over gives nothing to the store.
+// A worker does not wait beyond the end of the term, and a worker whose term is over submits nothing to the store.
 func TestAWorkerWaitsNoLongerThanTheTerm(t *testing.T) {
 	s, answer, told, proceed := ackUnderWay(t)
 	x := &s.dispatcher

@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A read with a snapshot gives the snapshot and the events of one state, whatever happens meanwhile:
-// else there is a gap between them when a newer snapshot is put and the stream cut behind it.
+// A read with a snapshot returns the snapshot and the events of a single state, whatever happens meanwhile.
+// Otherwise there would be a gap between them when a newer snapshot is stored and the stream is truncated up to it.
 func TestSnapshotAndEventsAreOfOneState(t *testing.T) {
 	f := openNew(t)
 	add := func(from, to int) {
@@ -53,7 +53,7 @@ func TestSnapshotAndEventsAreOfOneState(t *testing.T) {
 	add(0, 12)
 	expect("without one", read(newest), "none, 0 to 12")
 	put(10)
-	f.hookRead = func() { // once the state is taken
+	f.hookRead = func() { // runs once the read has taken its state
 		f.hookRead = nil
 		add(13, 20)
 		put(20)

@@ -23,14 +23,14 @@ func actual(err *api.Error) int64 {
 	return *err.ActualVersion
 }
 
-// refusedAs reports whether err is the error of the table; nil is none.
+// refusedAs reports whether err is the error that a test table wants. A nil err never matches.
 func refusedAs(err *api.Error, want error) bool { return err != nil && errors.Is(err, want) }
 
 func TestExpectedVersion(t *testing.T) {
 	const none = math.MinInt64
 	for _, c := range []struct {
 		name     string
-		events   int // that the stream has before
+		events   int // number of events that the stream already has
 		expected int64
 		want     error
 		actual   int64
@@ -144,9 +144,8 @@ func TestEventIDs(t *testing.T) {
 	}
 }
 
-// Found by this test, and fixed: two appends retried as one have versions that follow one another, but not
-// positions, and the answer makes the last position up. Either a
-// conflict or the true position would do.
+// Two appends that are retried as one have consecutive versions, but not consecutive positions. The answer
+// must not invent the last position: either a conflict or the true position is acceptable.
 func TestPositionOfTwoAppendsRetriedAsOne(t *testing.T) {
 	f := openNew(t)
 	mustApply(t, f, cmd("s", -1, "a"), cmd("other", -1, "x"), cmd("s", 0, "b"))
@@ -331,7 +330,8 @@ func TestOnAppend(t *testing.T) {
 	}
 }
 
-// An entry that cannot be applied ends everything: one call of OnFatal, no result, nothing written, then or later.
+// An entry that cannot be applied stops the machine: OnFatal is called once, there is no result, and nothing
+// is written, then or later.
 func TestFailedApply(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.db")
 	var fatal []error

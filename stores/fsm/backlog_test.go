@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A machine says how far its subscriptions are, and the question is no use of it.
+// A machine reports the progress of its subscriptions, and asking does not count as using the machine.
 func TestBacklogs(t *testing.T) {
 	f := openNew(t)
 	f.cfg.OnDirty = func() {}

@@ -12,8 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// applyBytes applies an event with so many bytes of data as the machine's next entry, and reports
-// whether it was applied.
+// applyBytes applies an event with n bytes of data as the machine's next entry, and reports whether it was applied.
 func applyBytes(f *FSM, n int) bool {
 	applied, _ := f.Applied()
 	index := applied + 1
@@ -25,7 +24,7 @@ func applyBytes(f *FSM, n int) bool {
 	return ok && r.Append[0].Err == nil
 }
 
-// The account is the sum of what the machines hold, whatever becomes of it, and nothing when they are closed.
+// The account always equals the unflushed bytes of all machines, and is zero once they are closed.
 func TestAccountOfUnflushed(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 2, Unflushed: 1 << 30})
 	machines, _ := openMany(t, shared, 3)
@@ -84,7 +83,8 @@ func TestAccountOfUnflushed(t *testing.T) {
 	}
 }
 
-// When the machines together hold too much, the one that holds most is flushed, without being asked and before others.
+// When the machines together hold too much, the machine that holds most is flushed automatically,
+// before the others.
 func TestTheLargestMemtableIsFlushed(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 1, Unflushed: 64 << 10})
 	machines, _ := openMany(t, shared, 3)
@@ -104,15 +104,14 @@ func TestTheLargestMemtableIsFlushed(t *testing.T) {
 	if got := fmt.Sprint(kept); got != "[true false true]" {
 		t.Errorf("not flushed: %v, want all but the second", got)
 	}
-	for i := range 200 { // also when all continue
+	for i := range 200 { // even while all machines keep applying
 		applyBytes(machines[i%3], 5<<10)
 	}
 	waitFor(t, "the machines hold little enough", relieved)
 }
 
-// Where flushing is held up, what all machines hold is a pressure for each, and at last applying waits,
-// until a flush proceeds. The machine that all others
-// wait for has its own pressure only.
+// When flushing is blocked, the total that all machines hold counts as pressure on each, and eventually applying
+// waits until a flush proceeds. The priority machine, which all others wait for, has only its own pressure.
 func TestPressureOfTheNode(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 1, Unflushed: 64 << 10})
 	machines, _ := openMany(t, shared, 3)
@@ -163,8 +162,8 @@ func TestFailureEndsTheWaitForTheNodesRoom(t *testing.T) {
 	}
 }
 
-// TestFlushIsDue: OnDirty is told once for each time there is something new to sync, and much of it is synced
-// without being asked.
+// TestFlushIsDue: OnDirty is called once each time there is something new to sync, and a large amount is
+// synced automatically.
 func TestFlushIsDue(t *testing.T) {
 	told := 0
 	f, err := Open(Config{

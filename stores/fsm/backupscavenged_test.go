@@ -10,8 +10,7 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// TestScavengedIsSeen: an event that the state machine has scavenged is known on a page of a backup,
-// and one that it has not is not.
+// TestScavengedIsSeen: a page of a backup shows which events the state machine has scavenged.
 func TestScavengedIsSeen(t *testing.T) {
 	machine, err := fsm.Open(fsm.Config{Path: filepath.Join(t.TempDir(), "state.db"), Store: 1, Incarnation: 1})
 	if err != nil {

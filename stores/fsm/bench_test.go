@@ -16,11 +16,12 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// load makes entries of one 256-byte event each, as clients do: a random id, and a stream drawn from so many.
+// load generates entries of one 256-byte event each, as clients do: with a random id, and a stream drawn from
+// a given number.
 type load struct {
 	rnd     *rand.Rand
 	streams int
-	tags    int // an event, drawn from 100,000
+	tags    int // per event, drawn from 100,000
 	index   uint64
 	data    []byte
 }
@@ -65,7 +66,7 @@ func openLazy(t testing.TB, path string) *FSM {
 	return f
 }
 
-// preload applies so many events, printing how fast.
+// preload applies the given number of events, and prints the rate.
 func preload(t testing.TB, f *FSM, l *load, events int) {
 	for done := 0; done < events; {
 		n := min(64, events-done)
@@ -77,7 +78,7 @@ func preload(t testing.TB, f *FSM, l *load, events int) {
 	}
 }
 
-// BenchmarkApply applies 256-byte events, 64 entries a batch; what is applied is flushed in the end, and counted.
+// BenchmarkApply applies 256-byte events, 64 entries per batch. The final flush is included in the time.
 func BenchmarkApply(b *testing.B) {
 	for _, c := range []struct{ streams, before int }{{10, 0}, {100_000, 0}, {10, 2_000_000}, {100_000, 2_000_000}} {
 		b.Run(fmt.Sprintf("streams=%d/before=%d", c.streams, c.before), func(b *testing.B) {
@@ -103,8 +104,8 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
-// TestSoak fills a store with QUORATE_FSM_SOAK events of QUORATE_FSM_TAGS tags each over QUORATE_FSM_STREAMS streams
-// and prints, for every tenth, how fast, and how big it is.
+// TestSoak fills a store with QUORATE_FSM_SOAK events of QUORATE_FSM_TAGS tags each over QUORATE_FSM_STREAMS
+// streams, and prints the rate and the size after every tenth.
 func TestSoak(t *testing.T) {
 	total, _ := strconv.Atoi(os.Getenv("QUORATE_FSM_SOAK"))
 	if total == 0 {
@@ -173,7 +174,7 @@ func TestIdleMemory(t *testing.T) {
 	dir := t.TempDir()
 	var before, after runtime.MemStats
 	runtime.GC()
-	runtime.GC() // what pools hold goes with the second
+	runtime.GC() // the second collection empties the pools
 	runtime.ReadMemStats(&before)
 	goroutines := runtime.NumGoroutine()
 	open := make([]*FSM, machines)

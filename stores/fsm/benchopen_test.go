@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// BenchmarkCreate makes a state file and closes it.
+// BenchmarkCreate creates a state file and closes it.
 func BenchmarkCreate(b *testing.B) {
 	dir := b.TempDir()
 	for i := 0; b.Loop(); i++ {
@@ -17,7 +17,7 @@ func BenchmarkCreate(b *testing.B) {
 	}
 }
 
-// BenchmarkWake opens a state file, finds that there is nothing to tend, and closes it.
+// BenchmarkWake opens a state file, finds that it needs no maintenance, and closes it.
 func BenchmarkWake(b *testing.B) {
 	for _, c := range []struct {
 		name    string

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// BenchmarkLifecycle is BenchmarkApply where streams have states: none has one, only others do, and each keeps its last
-// ten events. Then what reading a page of 100 costs.
+// BenchmarkLifecycle is BenchmarkApply with stream states, in three cases: no stream has a state, only other
+// streams do, and each stream keeps its last ten events. It then measures reading a page of 100 events.
 func BenchmarkLifecycle(b *testing.B) {
 	for _, streams := range []int{10, 10_000} {
 		for _, kind := range []string{"no state", "others have one", "counted"} {

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A flush that found something to write, and comes to write it when the machine is closed, finds that Close has written
-// it: nothing has failed.
+// A flush finds something to write, but the machine is closed before it writes. Close has written the data,
+// so the flush does not fail.
 func TestAFlushThatComesAfterClose(t *testing.T) {
 	f := openNew(t)
 	f.cfg.OnDirty = func() {}
@@ -19,14 +19,14 @@ func TestAFlushThatComesAfterClose(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	f.dirty = true // as it was when the flush looked
+	f.dirty = true // as it was when the flush checked
 	if err := f.Flush(); err != nil {
 		t.Errorf("got %v", err)
 	}
 	f.dirty = false
 }
 
-// Who looks at a machine now and then does not count as using it.
+// Asking a machine for its info does not count as using it.
 func TestInfoIsNoUse(t *testing.T) {
 	for _, restore := range []int{0, RestoreBegin, RestoreEnd} {
 		f := openNew(t)
@@ -63,7 +63,7 @@ func TestInfoIsNoUse(t *testing.T) {
 	}
 }
 
-// What a closed machine leaves to its log is applied again, and more than a little is not left.
+// Close may leave a little unflushed data to the log, but no more. That data is applied again after the next open.
 func TestCloseLeavesLittleToTheLog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.db")
 	open := func() *FSM {

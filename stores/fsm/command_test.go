@@ -275,7 +275,7 @@ func FuzzRecord(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, position uint64, body []byte) {
-		// Without a valid checksum nothing gets through, so we give it one; and we try the bytes as they are too.
+		// Nothing is decoded without a valid checksum, so try the bytes both with one and as they are.
 		_, _ = decodeRecord(position, body)
 		value := append(binary.BigEndian.AppendUint32(nil, checksum(position, body)), body...)
 		rec, err := decodeRecord(position, value)

@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
-// Readers see whole, consistent states while entries are applied and flushed:
-// no event is missing, none is there twice, and streams and store agree.
+// Readers see complete, consistent states while entries are applied and flushed: no event is missing or
+// duplicated, and streams and store agree.
 func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 	f := openLazy(t, filepath.Join(t.TempDir(), "state.db"))
 	defer f.Close()
@@ -30,7 +30,7 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 	reads := make([]atomic.Int64, 4)
 	for r := range reads {
 		readers.Add(1)
-		go func() { // ends when everything is applied, or with the first thing that is wrong
+		go func() { // ends when everything is applied, or at the first error
 			defer readers.Done()
 			for last := uint64(0); ; reads[r].Add(1) {
 				select {
@@ -138,8 +138,7 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 	}
 }
 
-// Applying and reading do not wait for a flush; only full memtables make applying wait, and then it
-// continues when the flush is done.
+// Applying and reading do not wait for a flush. Only full memtables make applying wait, until the flush is done.
 func TestFullMemtables(t *testing.T) {
 	f := openLazy(t, filepath.Join(t.TempDir(), "state.db"))
 	defer f.Close()
@@ -158,7 +157,7 @@ func TestFullMemtables(t *testing.T) {
 		c.Events[0].JSON, c.Events[0].Data = false, make([]byte, 1<<20)
 		f.Apply(entry(index, c))
 	}
-	for f.Pressure() < 0.95 { // the flush that this starts stands still
+	for f.Pressure() < 0.95 { // the flush that this starts is blocked
 		big()
 	}
 	<-begun
@@ -187,7 +186,7 @@ func TestFullMemtables(t *testing.T) {
 	}
 }
 
-// A flush that fails while applying waits for room lets it go, with no result.
+// If a flush fails while an apply waits for room, the apply returns with no result.
 func TestFailedFlushEndsTheWait(t *testing.T) {
 	fatal := make(chan error, 1)
 	f, err := Open(Config{
@@ -219,7 +218,8 @@ func TestFailedFlushEndsTheWait(t *testing.T) {
 	}
 }
 
-// When the map nears its end the file is reopened with more: streams under way are aborted, everything else continues.
+// When the memory map is nearly full, the file is reopened with a larger one. Snapshot streams in progress
+// are aborted, and everything else continues.
 func TestGrow(t *testing.T) {
 	f := openNew(t)
 	fill(t, f, 0, 20)
@@ -251,7 +251,8 @@ func TestGrow(t *testing.T) {
 	}
 }
 
-// We may die before and after the file is replaced: what is opened then is the old state or the new one.
+// The process may die before or after the file is replaced. The next open finds either the old
+// state or the new one.
 func TestCrashInRestore(t *testing.T) {
 	source := openNew(t)
 	fill(t, source, 0, 20)

@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
-// damaged returns an FSM with a: a1 x1 a2 b1 (positions 1 to 4; x1 in another stream) that was altered
-// by fn behind its back.
+// damaged returns an FSM whose file fn has altered directly. It has the events a1 x1 a2 b1 at positions 1 to
+// 4; x1 is in a different stream from a1.
 func damaged(t *testing.T, fn func(tx *bolt.Tx) error) *FSM {
 	t.Helper()
 	f := openAt(t, filepath.Join(t.TempDir(), "state.db"))
@@ -50,7 +50,7 @@ func del(bucket, key []byte) func(*bolt.Tx) error {
 	return func(tx *bolt.Tx) error { return tx.Bucket(bucket).Delete(key) }
 }
 
-// Every byte of a stored event counts: flipped, the event is not given out, wherever it is read.
+// If any byte of a stored event is flipped, no kind of read returns the event.
 func TestFlippedByteOfAnEvent(t *testing.T) {
 	f := damaged(t, func(*bolt.Tx) error { return nil })
 	var whole []byte
@@ -114,7 +114,7 @@ func TestMissingEvent(t *testing.T) {
 	wantDamaged(t, "Verify", f.Verify(context.Background()))
 }
 
-// altered returns the state with changes, as if written by a program that is wrong: with a valid checksum.
+// putState changes the stored state and gives it a valid checksum, as a buggy program would.
 func putState(change func(*state)) func(*bolt.Tx) error {
 	return func(tx *bolt.Tx) error {
 		var st state
@@ -126,7 +126,7 @@ func putState(change func(*state)) func(*bolt.Tx) error {
 	}
 }
 
-// putRun replaces what the runs of a tree hold by one run of these entries, in key order.
+// putRun replaces the runs of a tree by one run of these entries, in key order.
 func putRun(tree uint8, entries ...[2][]byte) func(*bolt.Tx) error {
 	return func(tx *bolt.Tx) error {
 		d, err := openDisk(tx)
@@ -183,14 +183,14 @@ func listOf(numbers map[string]uint64) (entries [][2][]byte) {
 	return entries
 }
 
-// goodHeads are the heads of what damaged builds.
+// goodHeads writes the heads of the store that damaged builds, as altered by change.
 func goodHeads(change func(map[string]head)) func(*bolt.Tx) error {
 	heads := map[string]head{"a": {1, 2, []uint64{3, 1}}, "x": {2, 1, []uint64{2}}, "b": {3, 1, []uint64{4}}}
 	change(heads)
 	return putRun(runs.Heads, headsOf(heads)...)
 }
 
-// goodTerms are the postings of what damaged builds.
+// goodTerms writes the postings of the store that damaged builds, as altered by change.
 func goodTerms(change func(map[uint64][]uint64)) func(*bolt.Tx) error {
 	postings := map[uint64][]uint64{hashTag(kindType, "t"): {1, 2, 3, 4}}
 	change(postings)
@@ -203,7 +203,7 @@ func goodTerms(change func(map[uint64][]uint64)) func(*bolt.Tx) error {
 	return putRun(runs.Tags, entries...)
 }
 
-// Verify finds what contradicts itself beside the events.
+// Verify finds inconsistencies in the data that is stored beside the events.
 func TestVerify(t *testing.T) {
 	if err := damaged(t, goodHeads(func(map[string]head) {})).Verify(context.Background()); err != nil {
 		t.Errorf("what the rows below alter is not good itself: %v", err)
@@ -251,8 +251,8 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// A flipped bit anywhere in the tables beside the events is an error wherever it matters, never another answer:
-// not "no such stream", not an id that is taken for new.
+// A flipped bit in any table other than the events causes an error wherever it matters, never a wrong answer
+// such as "no such stream" or a known id treated as new.
 func TestFlippedBytesBesideTheEvents(t *testing.T) {
 	type at struct {
 		bucket, key []byte
@@ -354,7 +354,7 @@ func TestFlippedBytesBesideTheEvents(t *testing.T) {
 	}
 }
 
-// A block that is missing, or that bbolt does not find, is not an empty one.
+// A block that is missing, or that bbolt does not find, is not treated as empty.
 func TestMissingBlock(t *testing.T) {
 	for _, bucket := range [][]byte{runs.BucketBlocks, runs.BucketFilters} {
 		f := damaged(t, func(tx *bolt.Tx) error {
@@ -368,7 +368,7 @@ func TestMissingBlock(t *testing.T) {
 	}
 }
 
-// What a head or a pointer leads to is held against the record.
+// The record that a head or a pointer leads to is checked against that head or pointer.
 func TestReadStreamComparesHeadAndRecord(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -391,8 +391,8 @@ func TestReadStreamComparesHeadAndRecord(t *testing.T) {
 	}
 }
 
-// Found by this test, and fixed: when the last events are missing, a forward read ends early without an
-// error; the page itself says that there are more.
+// When the last events are missing, a forward read must not end early without an error, on a page that itself
+// says that there are more.
 func TestReadAllMissesTheLastEvent(t *testing.T) {
 	page, err := damaged(t, del(bucketEvents, u64(4))).ReadAll(AllQuery{Limit: 9, MaxBytes: noLimit})
 	if !errors.Is(err, ErrDamaged) {
@@ -457,8 +457,8 @@ func alterFile(t *testing.T, path string, fn func(*bolt.Tx) error) {
 	}
 }
 
-// Found by this test, and fixed: a file that another process holds, or that cannot be opened for want of
-// rights, is called damaged; the replica would be set aside.
+// A file that another process holds, or that cannot be opened for lack of permissions, must not be reported
+// as damaged, or the replica would be set aside.
 func TestFileInUseIsNotDamage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.db")
 	f := openAt(t, path)
@@ -477,7 +477,8 @@ func TestFileInUseIsNotDamage(t *testing.T) {
 	}
 }
 
-// A duplicate is looked up by its id; when ids leads to another event, the append must not be answered with that.
+// A duplicate is looked up by its id. If the index of ids leads to a different event, the append must not be
+// answered with that event.
 func TestIDThatLeadsElsewhere(t *testing.T) {
 	f := damaged(t, putRun(runs.IDs, IDsOf(map[string]uint64{"a1": 1, "x1": 2, "a2": 2, "b1": 4})...))
 	var fatal error

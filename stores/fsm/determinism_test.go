@@ -12,8 +12,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Replicas see the same log in other batches, and some begin with a snapshot or crash between.
-// All end in the same state, having given the same answers.
+// Replicas see the same log in different batches, and some begin with a snapshot or crash on the way. All end
+// in the same state, having given the same answers.
 func TestBatchesDoNotMatter(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -76,7 +76,7 @@ func TestBatchesDoNotMatter(t *testing.T) {
 	})
 }
 
-// Hash sees every event, and a difference in what is stored.
+// Hash covers every event, and changes with any difference in the stored data.
 func TestHashBites(t *testing.T) {
 	base, seen := cmd("s", -2, "a"), make(map[string]string)
 	for name, change := range map[string]func(*Append){

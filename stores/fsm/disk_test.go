@@ -16,8 +16,8 @@ func diskUsed(t testing.TB, path string) int64 {
 	return st.Blocks * 512
 }
 
-// cpuUsed returns the processor time that this process has taken: on a machine that others use too it says
-// more than the clock.
+// cpuUsed returns the CPU time that this process has used. On a shared machine this is more meaningful than
+// the elapsed time.
 func cpuUsed(t testing.TB) time.Duration {
 	t.Helper()
 	var u syscall.Rusage

@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Each of these was under way with the erasure, and brings something back into the log.
+// Each of these commands was in flight during the erasure, and brings erased data back into the log.
 func TestScrubbedOrNotAnswersTheSame(t *testing.T) {
 	scrubbed, not := withPerson(t), withPerson(t)
 	carry(t, scrubbed, eraseOf(person))
@@ -107,14 +107,14 @@ func TestErasedNamesLeaveTheList(t *testing.T) {
 	}
 }
 
-// A backup may have events and keys from before an erasure or after it. Whatever a replica has
-// flushed when, it comes to the same state, and the stream is erased.
+// A backup may have events and keys from before or after an erasure. Whenever a replica flushes, it reaches
+// the same state, and the stream is erased.
 func TestRestoreAcrossAnErasure(t *testing.T) {
 	source := withPerson(t)
 	before := backUp(t, source, "r", 1)
 	carry(t, source, eraseOf(person))
 	after := backUp(t, source, "r", 1)
-	for plain := 1; plain <= 5; plain++ { // so many events are from before
+	for plain := 1; plain <= 5; plain++ { // the number of events from before the erasure
 		for _, keys := range []backedUp{before, after} {
 			end := keys.end
 			end.EventsDigest = api.Digest{}

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A flush that fails ends the machine before another one can begin:
-// that one would drop what is not written, and commit what came later.
+// A failed flush stops the machine before another flush can begin. The next flush would drop the unwritten
+// data, and commit later data.
 func TestNoFlushFollowsAFailedOne(t *testing.T) {
 	cfg := testConfig(filepath.Join(t.TempDir(), "state.db"))
 	var fatal []error
@@ -20,7 +20,7 @@ func TestNoFlushFollowsAFailedOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	keep := func(index uint64, stream string) { // a key only: positions do not tell that it is missing
+	keep := func(index uint64, stream string) { // only a key, so positions would not reveal its loss
 		c := &StreamChange{Op: StreamMetadata, Stream: stream, Expected: api.ExpectAny, Time: testTime, MaxCount: 5}
 		f.Apply(&raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(c)})})
 	}
@@ -33,7 +33,7 @@ func TestNoFlushFollowsAFailedOne(t *testing.T) {
 		return nil
 	}
 	keep(1, "first")
-	f.turn.Lock() // no other flush starts; the next would as soon as it is given back
+	f.turn.Lock() // blocks other flushes; the next would start on unlock
 	f.file.RLock()
 	err = f.flush()
 	ended := f.failure()
@@ -57,7 +57,8 @@ func TestNoFlushFollowsAFailedOne(t *testing.T) {
 	}
 }
 
-// A step of scavenging that fails does so too, and nothing is given back after a commit with an unknown outcome.
+// A failed step of scavenging also stops the machine, and no space is given back after a commit with an
+// unknown outcome.
 func TestNothingIsWrittenAfterAFailedStep(t *testing.T) {
 	cfg := testConfig(filepath.Join(t.TempDir(), "state.db"))
 	cfg.OnDirty, cfg.OnFatal = func() {}, func(error) {}

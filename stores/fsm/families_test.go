@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestEveryPrefixHasAFamily: each constant key… that is a character has a row of its own.
+// TestEveryPrefixHasAFamily: each character constant whose name begins with "key" has a row of its own.
 func TestEveryPrefixHasAFamily(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	succeed(t, err)
@@ -79,7 +79,8 @@ func TestEveryFamilyIsRestored(t *testing.T) {
 	}
 }
 
-// TestRestoreRefusesKeysOfNoBackup: a key of no family, or of one that backups omit, keeps a restore from ending.
+// TestRestoreRefusesKeysOfNoBackup: a key of no family, or of a family that backups omit, keeps a restore
+// from finishing.
 func TestRestoreRefusesKeysOfNoBackup(t *testing.T) {
 	for _, key := range []string{"?newer", followedKey("mail"), "e"} {
 		k := api.BackupKey{Key: []byte(key), Value: []byte{1}}

@@ -20,9 +20,9 @@ import (
 // tight makes merges of a few entries take many flushes.
 var tight = runs.Bounds{MergeBase: 2, MergeRate: 1, DropBase: 1}
 
-// TestFlushAndCrash: whenever the state is synced, and whenever the power is cut, the machine together with its log is
-// the one that syncs every batch; what was not synced yet is read as if it were; and a snapshot never lets the log
-// forget what the file does not have.
+// TestFlushAndCrash: whenever the state is synced, and whenever the power is cut, the machine together with
+// its log equals a machine that syncs every batch. Unsynced data is read like synced data, and a snapshot
+// never lets the log drop entries that the file lacks.
 func TestFlushAndCrash(t *testing.T) {
 	t.Parallel()
 	tb := t
@@ -150,7 +150,8 @@ func TestFlushAndCrash(t *testing.T) {
 				lazy.hookStep = nil
 				same(t)
 			},
-			// In the middle of a flush everything is read as before it and after it, and entries are applied.
+			// In the middle of a flush, reads return the same results as before and after it, and
+			// entries are applied.
 			"act in flush": func(t *rapid.T) {
 				at := rapid.SampledFrom([]string{"frozen", "merge", "written", "committed", "dropped"}).Draw(t, "step")
 				lazy.hookStep = func(step string) error {

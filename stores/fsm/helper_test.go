@@ -53,7 +53,7 @@ func openNew(t testing.TB) *FSM {
 	return f
 }
 
-// ev is an event whose type and data are made of its id.
+// ev returns an event whose type and data are derived from its id.
 func ev(id string) EventRecord {
 	return EventRecord{ID: id, Type: "t", JSON: true, Data: []byte(fmt.Sprintf("%q", "data of "+id))}
 }
@@ -119,7 +119,7 @@ func hashOf(t testing.TB, f *FSM) string {
 	return fmt.Sprintf("%x", h)
 }
 
-// bucketDump returns everything there is but applied and term, to show that nothing was written.
+// bucketDump returns the whole state except applied and term, to show that nothing was written.
 func bucketDump(t testing.TB, f *FSM) string {
 	t.Helper()
 	var s string
@@ -146,7 +146,7 @@ func bucketDump(t testing.TB, f *FSM) string {
 	return s + fmt.Sprintf("%+v\n", page)
 }
 
-// encode makes a record whose pointers all lead to the event before it.
+// encode builds a record whose pointers all lead to the previous event.
 func (rec *record) encode(position uint64) []byte {
 	h := head{number: rec.stream, count: rec.version, path: make([]uint64, maxPointers)}
 	for i := range h.path {
@@ -155,7 +155,7 @@ func (rec *record) encode(position uint64) []byte {
 	return appendRecord(nil, position, &h, rec.time, rec.event.encode(nil))
 }
 
-// crash ends the machine as a power cut does: what was not synced is gone.
+// crash stops the machine as a power cut does: unsynced data is lost.
 func crash(t testing.TB, f *FSM) {
 	f.mu.Lock()
 	f.closed = true
@@ -170,7 +170,7 @@ func crash(t testing.TB, f *FSM) {
 	}
 }
 
-// blockedIn tells whether a goroutine waits for a channel in the method. Do not use it in parallel tests.
+// blockedIn reports whether a goroutine waits for a channel in the method. Do not use it in parallel tests.
 func blockedIn(method string) func() bool {
 	waits, stacks := regexp.MustCompile(`\[chan receive.*\n.*`+regexp.QuoteMeta(method)), make([]byte, 4<<20)
 	return func() bool { return waits.Match(stacks[:runtime.Stack(stacks, true)]) }

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// checkKeySum compares the sum that the machine keeps up with its keys.
+// checkKeySum compares the machine's running sum of keys with its actual keys.
 func (f *FSM) checkKeySum(fatalf func(string, ...any)) {
 	var kept, sum uint64
 	err := f.read(func(v *readTx) error {

@@ -23,7 +23,7 @@ type keysMachine struct {
 	model map[string]string
 }
 
-// modelKeys begin with letters that no kind of key has: Verify looks into those.
+// modelKeys begin with letters that no real kind of key uses, because Verify inspects the real kinds.
 var modelKeys = []string{"X", "XX", "X\x00", "X\x00\xff", "Y", "Y\xff", "Y\xff\xff", "Z1", "Z10", "Z2", "\xff"}
 
 func drawKey(t *rapid.T) string {
@@ -73,7 +73,7 @@ func (m *keysMachine) batch(t *rapid.T, publish bool, fn func(a *applier) error)
 	m.f.publish(a)
 }
 
-// Change puts and drops keys in one batch, and looks at what the batch sees in between.
+// Change puts and drops keys in one batch, and checks what the batch sees in between.
 func (m *keysMachine) Change(t *rapid.T) {
 	publish := rapid.IntRange(0, 3).Draw(t, "undo") > 0
 	inside := make(map[string]string)
@@ -133,7 +133,7 @@ func matching(model map[string]string, prefix, from string) (keys []string) {
 	return keys
 }
 
-// compare holds what a readTx has against the model: every key alone, and a stretch of them in order.
+// compare checks a readTx against the model: every single key, and a range of keys in order.
 func (m *keysMachine) compare(t *rapid.T, v *readTx, model map[string]string) {
 	for _, key := range append([]string{drawKey(t)}, modelKeys...) {
 		got, err := v.key(key)
@@ -177,7 +177,7 @@ func (m *keysMachine) Look(t *rapid.T) {
 	}
 }
 
-// Flush looks and changes at a step of it: keys are then in all three layers.
+// Flush reads and changes keys during a step of a flush, when keys are in all three layers.
 func (m *keysMachine) Flush(t *rapid.T) {
 	at := rapid.SampledFrom([]string{"frozen", "written", "committed", "dropped", ""}).Draw(t, "at")
 	m.f.hookStep = func(step string) error {
@@ -194,7 +194,7 @@ func (m *keysMachine) Flush(t *rapid.T) {
 	m.Look(t)
 }
 
-// Old views stay what they are, whatever is done meanwhile.
+// OldView checks that an open read transaction stays unchanged, whatever is done meanwhile.
 func (m *keysMachine) OldView(t *rapid.T) {
 	was := m.model
 	if err := m.f.read(func(v *readTx) error {
@@ -231,7 +231,7 @@ func (m *keysMachine) Reopen(t *rapid.T) {
 	m.Look(t)
 }
 
-// TestKeysModel does random things to keys and to a map, and holds the two together.
+// TestKeysModel applies random operations to the keys and to a map, and compares the two.
 func TestKeysModel(t *testing.T) {
 	t.Parallel()
 	dir, n := t.TempDir(), 0

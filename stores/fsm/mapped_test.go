@@ -38,7 +38,7 @@ func manyEvents(t *testing.T, f *FSM) (used int64) {
 	return tx.Size()
 }
 
-// lengths are where a file of so many bytes is cut.
+// lengths returns the lengths to which a file of the given size is truncated.
 func lengths(size int64) []int64 {
 	page := int64(os.Getpagesize())
 	return []int64{
@@ -46,8 +46,7 @@ func lengths(size int64) []int64 {
 	}
 }
 
-// A file that is cut short while it is closed is refused, at every length, and once and
-// again.
+// A file that is truncated while it is closed is refused, at every length and on every attempt.
 func TestAShortFileIsNotOpened(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.db")
 	f := openAt(t, path)
@@ -82,8 +81,8 @@ func TestAShortFileIsNotOpened(t *testing.T) {
 	f.Close()
 }
 
-// A file that is cut short while it is in use ends nothing but its machine, whichever goroutine reads it, and
-// the machine can be closed.
+// Truncating a file that is in use stops only its machine, whichever goroutine reads it, and the
+// machine can be closed.
 func TestAFileCutShortInUse(t *testing.T) {
 	whole := api.Query{Items: []api.QueryItem{{Types: []string{"T"}}}}
 	uses := map[string]func(f *FSM) error{
@@ -119,7 +118,7 @@ func TestAFileCutShortInUse(t *testing.T) {
 			return f.Flush()
 		},
 	}
-	// they look at all pages, or at the length
+	// These operations read all pages, or check the file's length.
 	reads := []string{"ReadAll", "ReadQuery", "Hash", "Verify", "Backup", "OpenSnapshot", "apply and flush"}
 	dir := t.TempDir()
 	source := filepath.Join(dir, "whole.db")
@@ -129,7 +128,7 @@ func TestAFileCutShortInUse(t *testing.T) {
 	gone := EncodeBodies([]Body{ChangeBody(&StreamChange{
 		Op: StreamDelete, Stream: "s2", Expected: -2, Time: testTime,
 	})})
-	// there is something to scavenge
+	// Give scavenging something to do.
 	if res := f.Apply(&raft.Log{
 		Index: applied + 1, Term: 100, Type: raft.LogCommand, Data: gone,
 	}).(Result); res.Append[0].Err != nil {
@@ -170,7 +169,7 @@ func TestAFileCutShortInUse(t *testing.T) {
 					t.Errorf("%s, %d bytes: no error", what, n)
 				}
 			}
-			f.Close() // returns
+			f.Close() // must not hang
 			os.Remove(path)
 		}
 	}

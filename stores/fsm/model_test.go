@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// model is what the FSM is meant to be: a list of events, and the last entry.
+// model is the specification of the FSM: a list of events, and the last entry.
 type model struct {
 	events        []api.Event
 	written       []modelOrigin // of each event
@@ -36,14 +36,14 @@ func (m *model) stream(name string) []api.Event {
 	return out
 }
 
-// modelOrigin is what the model keeps of an event that readers do not see.
+// modelOrigin holds the parts of an event that readers do not see.
 type modelOrigin struct {
 	arrived int64
 	source  string // in its metadata
 	sourced bool   // it was written by a leader that identifies events by their sources too
 }
 
-// known returns the event that e is.
+// known returns the stored event of which e is a duplicate.
 func (m *model) known(e *EventRecord) *api.Event {
 	source := modelSource(e.Metadata)
 	for i := range m.events {
@@ -76,8 +76,8 @@ func modelSource(metadata []byte) string {
 	return m.Source
 }
 
-// append returns what the FSM must answer. loose: a duplicate made of several appends, of which only that it
-// writes nothing is certain.
+// append returns what the FSM must answer. loose is set for a duplicate that spans several appends, for which
+// the only certainty is that it writes nothing.
 func (m *model) append(c Append) (want AppendResult, refused *api.Error, loose bool) {
 	ids := make(map[string]bool)
 	key := func(e EventRecord) string {
@@ -154,7 +154,7 @@ type machine struct {
 	log   []*raft.Log // everything that was applied
 	swept int         // records replaced by scavenging
 	holes int64       // bytes given back
-	told  uint64      // the last position OnAppend told of
+	told  uint64      // the last position that OnAppend reported
 }
 
 func (m *machine) path() string { return filepath.Join(m.dir, fmt.Sprint("state", m.files, ".db")) }
@@ -176,7 +176,7 @@ func (m *machine) openFSM(t *rapid.T) *FSM {
 	return f
 }
 
-// Flush writes what is applied; what the step finds in the middle of it is what it finds before and after.
+// Flush writes the applied entries. Reads in the middle of the flush must match reads before and after it.
 func (m *machine) Flush(t *rapid.T) {
 	at := rapid.SampledFrom([]string{"", "frozen", "merge", "written", "committed", "dropped"}).Draw(t, "read at")
 	m.f.hookStep = func(step string) error {
@@ -212,7 +212,7 @@ func drawAppend(t *rapid.T) Append {
 		Stream:   rapid.SampledFrom(modelStreams).Draw(t, "stream"),
 		Expected: rapid.SampledFrom([]int64{-2, -2, -2, -2, -1, -4, 0, 1, 2, 3, 5, 8}).Draw(t, "expected"),
 	}
-	// Mostly ids that are new; some from a small set, so that they meet again.
+	// Most ids are new. Some come from a small set, so that they repeat.
 	first, pool := rapid.IntRange(0, 60).Draw(t, "first id"), 60
 	if rapid.IntRange(0, 3).Draw(t, "any id") > 0 {
 		pool = 1 << 20
@@ -224,7 +224,7 @@ func drawAppend(t *rapid.T) Append {
 			id = rapid.IntRange(0, 60).Draw(t, "other id")
 		}
 		e := ev(fmt.Sprint("id", id))
-		switch id % 4 { // what an id stands for is mostly fixed, so that retries are retries
+		switch id % 4 { // an id mostly determines its event, so that retries are true retries
 		case 0:
 			e.JSON, e.Data = false, []byte{0, byte(id)}
 		case 1:
@@ -241,7 +241,7 @@ func drawAppend(t *rapid.T) Append {
 		}
 		if of := rapid.IntRange(0, 11).Draw(t, "origin"); of < 5 {
 			e.Metadata = []byte([]string{`{"ce-source":"/x"}`, `{"a":["ce-source"],"ce-source":"/y"}`}[of%2])
-			e.Sourced = of < 4 // else a leader wrote it that does not know sources
+			e.Sourced = of < 4 // otherwise its leader did not support sources
 		}
 		if rapid.IntRange(0, 7).Draw(t, "timed") == 0 {
 			e.Timed, e.Happened = true,
@@ -258,7 +258,7 @@ func (m *machine) Append(t *rapid.T) {
 	var cmds [][]any
 	index, term := m.model.applied, max(m.model.term, 1)
 	for range rapid.IntRange(1, 3).Draw(t, "entries") {
-		index += uint64(rapid.SampledFrom([]int{1, 1, 1, 4}).Draw(t, "step")) // raft keeps no-ops to itself
+		index += uint64(rapid.SampledFrom([]int{1, 1, 1, 4}).Draw(t, "step")) // raft does not pass no-ops to the FSM
 		term += uint64(rapid.SampledFrom([]int{0, 0, 0, 1}).Draw(t, "new term"))
 		l := &raft.Log{Index: index, Term: term, Type: raft.LogCommand}
 		var of []any
@@ -359,7 +359,7 @@ func (m *machine) Replay(t *rapid.T) {
 	}
 }
 
-// Rebuild applies the whole log to an empty FSM, in other batches.
+// Rebuild applies the whole log to an empty FSM, in different batches.
 func (m *machine) Rebuild(t *rapid.T) {
 	before := m.hash(t)
 	old := m.f
@@ -387,7 +387,7 @@ func (m *machine) Reopen(t *rapid.T) {
 	}
 }
 
-// Move sends a snapshot to another FSM, empty or behind, and continues with that.
+// Move sends a snapshot to another FSM, which is empty or lagging, and continues with that FSM.
 func (m *machine) Move(t *rapid.T) {
 	before := m.hash(t)
 	index, term, size, rc, err := m.f.OpenSnapshot()
@@ -444,7 +444,7 @@ func (m *machine) check(t *rapid.T) {
 		t.Fatalf("waiting for position %d of %d: %v", n+1, n, err)
 	}
 	if rapid.IntRange(0, 4).Draw(t, "verify") > 0 {
-		return // it flushes
+		return // Verify flushes, so it runs only now and then
 	}
 	if err := m.f.Verify(context.Background()); err != nil {
 		t.Fatalf("Verify: %v", err)
@@ -492,7 +492,7 @@ func newMachine(t *rapid.T, dir string) *machine {
 	return m
 }
 
-// TestModel does random things to an FSM and to a model of it, and holds the two together.
+// TestModel applies random operations to an FSM and to a model of it, and compares the two.
 func TestModel(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

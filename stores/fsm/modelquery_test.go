@@ -16,7 +16,7 @@ import (
 
 var modelTypes = []string{"t", "order.placed", "order.paid", "order", "cart", "t"}
 
-// matches is the filter language, said again.
+// matches is a second implementation of the filter language.
 func matches(q *api.Query, e *api.Event) bool {
 	for _, it := range q.Items {
 		typed := len(it.Types)+len(it.TypePrefixes) == 0
@@ -87,7 +87,7 @@ func (m *model) failed(conditions []api.Condition, now int64) (failed []api.Fail
 	return failed
 }
 
-// appendSeveral is append over several streams; known are those of its events that are there.
+// appendSeveral is like append, but over several streams. known are those of its events that are already stored.
 func (m *model) appendSeveral(c Append, known []*api.Event) (want AppendResult, refused *api.Error, loose bool) {
 	name := func(i int) string { return append([]string{c.Stream}, c.Others...)[c.Of[i]] }
 	if len(known) > 0 && len(known) < len(c.Events) {
@@ -155,7 +155,7 @@ func drawQuery(t *rapid.T, condition bool) *api.Query {
 		}
 		for _, texts := range []*[]string{&it.Types, &it.TypePrefixes, &it.Tags, &it.StreamPrefixes} {
 			if len(*texts) == 0 {
-				*texts = nil // as a decoder gives it
+				*texts = nil // as a decoder returns it
 			}
 		}
 		q.Items = append(q.Items, it)
@@ -163,7 +163,8 @@ func drawQuery(t *rapid.T, condition bool) *api.Query {
 	return q
 }
 
-// drawConditions makes of some appends ones over several streams, or with conditions that mostly nearly hold.
+// drawConditions turns some appends into appends over several streams, or gives them conditions that mostly
+// come close to holding.
 func (m *machine) drawConditions(t *rapid.T, c Append) Append {
 	if rapid.IntRange(0, 2).Draw(t, "several") == 0 && len(c.Events) > 1 {
 		c.Of = make([]int, len(c.Events))
@@ -226,7 +227,7 @@ func (m *machine) Query(t *rapid.T) {
 				len(page.Events), q.Limit, page.End, q.After, page.Next)
 		}
 		got = append(got, page.Events...)
-		for _, e := range want[:len(got)] { // what is given was looked at
+		for _, e := range want[:len(got)] { // the returned events count as scanned
 			if q.Backward && e.Position < page.Next || !q.Backward && e.Position > page.Next {
 				t.Fatalf("event %d was given, and it was looked as far as %d", e.Position, page.Next)
 			}
@@ -242,8 +243,8 @@ func (m *machine) Query(t *rapid.T) {
 	compareEvents(t, got, want)
 }
 
-// TestQueryPagesEndWhenWorkIsDone: a query that matches nearly nothing gives pages without events that get on, and
-// finds what there is.
+// TestQueryPagesEndWhenWorkIsDone: a query that matches almost nothing returns empty pages that still
+// advance, and finds every match.
 func TestQueryPagesEndWhenWorkIsDone(t *testing.T) {
 	t.Parallel()
 	f := openNew(t)

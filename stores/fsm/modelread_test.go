@@ -59,7 +59,7 @@ func (m *machine) ReadStream(t *rapid.T) {
 			t.Fatalf("a page of %d events with limit %d, end %v", len(page.Events), q.Limit, page.End)
 		}
 		got = append(got, page.Events...)
-		if q.Query != nil && len(page.Events) > 0 { // what was given was looked at, and what follows was not
+		if q.Query != nil && len(page.Events) > 0 { // the scan covers the returned events and no later ones
 			if p := page.Events[len(page.Events)-1].Position; q.Backward && page.Scanned > p ||
 				!q.Backward && page.Scanned < p {
 				t.Fatalf("event %d was given, and it was looked as far as %d", p, page.Scanned)
@@ -197,7 +197,7 @@ func (c *countingReader) Read(p []byte) (int, error) {
 
 func (c *countingReader) Close() error { return nil }
 
-// Queries may come from a client as they are: no number of them may be taken for damage.
+// Queries may come unchecked from a client, so no number in a query may be mistaken for damage.
 func TestReadsBeyondTheEnd(t *testing.T) {
 	f := openNew(t)
 	mustApply(t, f, cmd("s", -2, "a", "b"))
@@ -225,8 +225,8 @@ func TestReadsBeyondTheEnd(t *testing.T) {
 	}
 }
 
-// Found by this test, and fixed: After + 1 overflows to 0, which is taken for a missing event: a client's
-// number makes a good replica look damaged.
+// After + 1 overflows to 0 for the highest number. That must not be mistaken for a missing event, or a client
+// could make a sound replica look damaged.
 func TestReadAllAfterTheHighestNumber(t *testing.T) {
 	f := openNew(t)
 	mustApply(t, f, cmd("s", -2, "a", "b"))

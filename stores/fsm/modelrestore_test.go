@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// restore backs the machine up and continues with one into which the backup was restored.
+// restore backs the machine up, and continues with a new machine into which the backup was restored.
 func (m *machine) restore(t *rapid.T) {
 	var d api.Digester
 	end := &RestoreChange{Op: RestoreEnd, Restore: "r"}
@@ -77,8 +77,8 @@ func (m *machine) restore(t *rapid.T) {
 	m.watch(t, f)
 }
 
-// TestModelWithRestore is TestModel of a store that is backed up and restored now and then: whatever was
-// done to it before, it continues as the model does.
+// TestModelWithRestore is TestModel for a store that is backed up and restored now and then. Whatever was
+// done to the store before, it continues as the model does.
 func TestModelWithRestore(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

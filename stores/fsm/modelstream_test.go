@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// modelStream is what a stream is beside its events, said again.
+// modelStream models the state that a stream has beside its events.
 type modelStream struct {
 	first               uint64
 	deleted, tombstoned bool
@@ -45,7 +45,7 @@ func (m *model) shows(e *api.Event, now int64) bool {
 	return e.Version >= s.first && !old
 }
 
-// wrote is told of an append to the stream.
+// wrote records an append to the stream.
 func (m *model) wrote(stream string) {
 	s := m.streams[stream]
 	s.deleted = false
@@ -55,7 +55,7 @@ func (m *model) wrote(stream string) {
 	m.streams[stream] = s
 }
 
-// change returns whether the change changes something, or why it is refused.
+// change returns whether the change has any effect, or why it is refused.
 func (m *model) change(c *StreamChange) (changed bool, refused *api.Error) {
 	old, n := m.streams[c.Stream], uint64(len(m.stream(c.Stream)))
 	s := old
@@ -94,7 +94,7 @@ func (m *model) change(c *StreamChange) (changed bool, refused *api.Error) {
 	return s != old, nil
 }
 
-// drawNow draws the time of a reader; 0: it does not ask for ages.
+// drawNow draws the time of a reader. 0 means that the reader ignores ages.
 func drawNow(t *rapid.T) int64 {
 	return rapid.SampledFrom([]int64{0, 0, later(1), later(2), later(3), later(5)}).Draw(t, "now")
 }
@@ -126,7 +126,7 @@ func (m *machine) drawChange(t *rapid.T) *StreamChange {
 	return c
 }
 
-// compareChange makes the change in the model and holds the answer against it.
+// compareChange applies the change to the model, and compares the FSM's answer with the result.
 func (m *machine) compareChange(t *rapid.T, c *StreamChange, got AppendResult) {
 	changed, refused := m.model.change(c)
 	if refused != nil {
@@ -175,8 +175,8 @@ func encodeAll(of []any) []byte {
 	return EncodeBodies(bodies)
 }
 
-// Sweep scavenges, a step or all of them, and gives space back; what a step finds in the middle of it is what it finds
-// before and after. Its state is as before.
+// Sweep scavenges one step or all steps, and gives space back. Reads in the middle of a step must match reads
+// before and after it, and the state must not change.
 func (m *machine) Sweep(t *rapid.T) {
 	before := m.hash(t)
 	at := rapid.SampledFrom([]string{
@@ -214,8 +214,8 @@ func (m *machine) Sweep(t *rapid.T) {
 	}
 }
 
-// Expire looks for streams with events that are too old, and finds none beside those;
-// all of them once it has looked at all streams.
+// Expire looks for streams with events that are too old. It must find only such streams, and all of them once
+// it has scanned every stream.
 func (m *machine) Expire(t *rapid.T) {
 	now, limit := max(drawNow(t), testTime), rapid.IntRange(1, 5).Draw(t, "limit")
 	for range 2 * len(modelStreams) {

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// cloudEvent is an append of an event of the source, as a leader makes it whose members all know
-// sources, or not.
+// cloudEvent returns an append of an event from the source. sourced says whether all members of its leader's
+// group support sources.
 func cloudEvent(id, source, data string, sourced bool) Append {
 	e := EventRecord{
 		ID: id, Type: "Reading", JSON: true, Data: []byte(data),
@@ -26,8 +26,8 @@ func cloudEvent(id, source, data string, sourced bool) Append {
 	return c
 }
 
-// TestSourcesAreTold: events are the same when source and id are, and what members wrote that do
-// not know sources is recognised when it is sent again, whatever became of it since.
+// TestSourcesAreTold: two events are the same if their source and id are. An event written by members that do
+// not support sources is recognised when it is sent again, whatever has happened to it since.
 func TestSourcesAreTold(t *testing.T) {
 	f := openNew(t)
 	is := func(what string, c Append, position uint64, duplicate bool) {
@@ -104,8 +104,7 @@ func TestSourcesAreTold(t *testing.T) {
 	is("a third source that says something else", cloudEvent("1", "/d", `22`, true), 8, false)
 }
 
-// TestTimesOfTheirOwn: readers see when an event happened, and what is too old is told by when it
-// came.
+// TestTimesOfTheirOwn: readers see when an event happened, but expiry goes by when it was appended.
 func TestTimesOfTheirOwn(t *testing.T) {
 	f := openNew(t)
 	const hour = int64(3_600_000_000)
@@ -147,8 +146,8 @@ func TestTimesOfTheirOwn(t *testing.T) {
 	}
 }
 
-// TestOldMembersRefuseOrigins: what members that do not know origins would refuse is refused here
-// too, or replicas would differ.
+// TestOldMembersRefuseOrigins: an append that members without support for origins would refuse is refused
+// here too, or replicas would differ.
 func TestOldMembersRefuseOrigins(t *testing.T) {
 	from, f := openNew(t), openNew(t)
 	mustApply(t, from, cmd("s", -2, "a"), cloudEvent("1", "/a", `20`, true))
@@ -177,7 +176,7 @@ func TestOldMembersRefuseOrigins(t *testing.T) {
 	}
 }
 
-// An event that says neither costs what it did.
+// An event without its own source or time takes no extra bytes.
 func TestOriginCostsNothingElsewhere(t *testing.T) {
 	plain, e := ev("a"), ev("a")
 	e.Metadata = []byte(`{"ce-source":"/a","ce-time":"2001-01-01T00:00:00Z"}`)
@@ -187,7 +186,7 @@ func TestOriginCostsNothingElsewhere(t *testing.T) {
 	if n := len(c.Events[0].encode(nil)); !c.Events[0].plain() || n != len(plain.encode(nil)) {
 		t.Errorf("an event without an origin takes %d bytes, before %d", n, len(plain.encode(nil)))
 	}
-	if n := len(c.Events[1].encode(nil)) - without; n > 9 { // the time; the source stands in the metadata
+	if n := len(c.Events[1].encode(nil)) - without; n > 9 { // only the time; the source is in the metadata
 		t.Errorf("an origin takes %d bytes", n)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestReadsPassOverWhatIsGone: pages end early, also without events, and always get on.
+// TestReadsPassOverWhatIsGone: pages may end early, even without events, but always advance.
 func TestReadsPassOverWhatIsGone(t *testing.T) {
 	t.Parallel()
 	f := openNew(t)
@@ -86,7 +86,8 @@ func TestReadsPassOverWhatIsGone(t *testing.T) {
 	}
 }
 
-// A machine with nothing to scavenge, to give back or to expire is not touched; what is cut later is found.
+// A machine with nothing to scavenge, give back or expire is not touched. Events that are removed later
+// are still found.
 func TestTendingNothingIsFree(t *testing.T) {
 	f := openNew(t)
 	mustApply(t, f, bigEvents("a", 0, 100, 4000), bigEvents("old", 0, 1, 10))
@@ -123,7 +124,7 @@ func TestTendingNothingIsFree(t *testing.T) {
 	}
 }
 
-// TestStreamsPassesOverDeletedOnes: listing gets on, also where all are deleted.
+// TestStreamsPassesOverDeletedOnes: the listing advances even where all streams are deleted.
 func TestStreamsPassesOverDeletedOnes(t *testing.T) {
 	f := openNew(t)
 	const n = 2*passStreams + 10

@@ -12,7 +12,8 @@ import (
 	"testing"
 )
 
-// impure says why a package may not be imported here; of some, single names may not be used.
+// impure gives the reason why a package may not be imported here. For some packages, only single names
+// are forbidden.
 var (
 	impurePackages = map[string]string{
 		"math/rand":                  "replicas would differ",
@@ -28,7 +29,7 @@ var (
 	}
 )
 
-// TestPurity holds the package to its comment: Apply knows no clock, no network and no randomness.
+// TestPurity checks the claim of the package comment: Apply uses no clock, no network and no randomness.
 func TestPurity(t *testing.T) {
 	entries, err := fs.Glob(os.DirFS("."), "*.go")
 	if err != nil {

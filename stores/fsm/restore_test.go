@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// backedUp is a store's backup: pages and what the last step says.
+// backedUp is a store's backup: its pages, and the contents of the last step.
 type backedUp struct {
 	events, keys []*RestoreChange
 	end          RestoreChange
@@ -123,8 +123,8 @@ func filled(t *testing.T) *FSM {
 	return f
 }
 
-// No read sees a partly restored backup, however late the restore began: whether one is under way is asked
-// in the state that is read.
+// No read sees a partly restored backup, however late the restore began, because the read checks for a
+// restore in the same state that it reads.
 func TestNobodyReadsAPart(t *testing.T) {
 	f := openNew(t)
 	b := backUp(t, filled(t), "r1", 500)
@@ -167,9 +167,9 @@ func TestNobodyReadsAPart(t *testing.T) {
 	step(&b.end, false)
 }
 
-// TestRestoredBackup: a store that was restored from a backup, whatever the pages, is the one that was backed up:
-// events, streams, keys, and what is looked up by id, type and tag. Steps that are sent twice or too early change
-// nothing, nothing else is taken meanwhile, and all replicas are the same.
+// TestRestoredBackup: however a backup is split into pages, the restored store equals the original in its
+// events, streams and keys, and in lookups by id, type and tag. Steps that are sent twice or too early change
+// nothing, no other write is accepted meanwhile, and all replicas are equal.
 func TestRestoredBackup(t *testing.T) {
 	t.Parallel()
 	from := filled(t)
@@ -211,7 +211,7 @@ func TestRestoredBackup(t *testing.T) {
 		if r, err := both(b.keys[len(b.keys)-1]); len(b.keys) > 1 && (err != nil || r.Keys != 0) {
 			t.Errorf("keys too early: %+v, %v", r, err)
 		}
-		if len(b.keys) == 1 { // they were taken as the first of a backup without events
+		if len(b.keys) == 1 { // the keys were accepted as the start of a backup without events
 			to, replica = openNew(t), openNew(t)
 			both(&RestoreChange{Op: RestoreBegin, Restore: "r1"})
 		}
@@ -316,7 +316,7 @@ func TestRestoreSurvives(t *testing.T) {
 	mustApply(t, f, cmd("s", api.ExpectAny, "x"))
 }
 
-// filledWithAll is filled with keys of every kind.
+// filledWithAll is like filled, but with keys of every kind.
 func filledWithAll(t *testing.T) *FSM {
 	f := filled(t)
 	var config api.SubscriptionConfig
@@ -344,8 +344,8 @@ func filledWithAll(t *testing.T) *FSM {
 	return f
 }
 
-// A backup may hold stubs whose stream's state it does not: of events that were scavenged while it was made.
-// A stub is no event, also where no stream has a state and nothing else is hidden.
+// A backup may hold stubs without the state of their stream, if the events were scavenged during the backup.
+// A stub is never shown as an event, even where no stream has a state and nothing else is hidden.
 func TestStubsAreHiddenWhereNoStreamHasAState(t *testing.T) {
 	from := openNew(t)
 	for i := range 100 {
@@ -396,8 +396,8 @@ func TestStubsAreHiddenWhereNoStreamHasAState(t *testing.T) {
 	}
 }
 
-// TestRestoreScavenged: what was scavenged before a backup comes back as it is:
-// gone, its id still known, and whole to Verify, whether it is scavenged again or not.
+// TestRestoreScavenged: an event that was scavenged before a backup is restored as scavenged: it is gone, its
+// id is still known, and Verify accepts it, whether or not it is scavenged again.
 func TestRestoreScavenged(t *testing.T) {
 	from := filled(t)
 	change := func(c *StreamChange) {

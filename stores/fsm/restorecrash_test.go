@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/test/disktest"
 )
 
-// mirror is a folder to cut the power in, with a real copy of each finished file: bbolt maps it.
+// mirror is a folder that simulates power cuts. It keeps a real copy of each finished file, for bbolt to map.
 type mirror struct {
 	*disktest.Folder
 	real string
@@ -44,8 +44,8 @@ type mirrored struct {
 
 func (f mirrored) Close() error { return f.in.copyOut(f.Name()) }
 
-// restoreCut restores a state of twenty entries over one of five, in a folder in which the operation at fails, and the
-// power goes with it or not. It returns what is wrong.
+// restoreCut restores a state of twenty entries over a state of five, in a folder in which operation at
+// fails, with or without a power cut. It returns any problem that it finds.
 func restoreCut(t *testing.T, snapshot []byte, at, deaf int, power bool) (c *disktest.Folder, tried int, wrong error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "state.db")
@@ -87,8 +87,8 @@ func restoreCut(t *testing.T, snapshot []byte, at, deaf int, power bool) (c *dis
 	return c, tried, nil
 }
 
-// checkImage opens the image as the next process does: it must hold the old state or the new one, whole;
-// the new one when the restore was acknowledged; and be able to be restored.
+// checkImage opens the image as the next process would. The image must hold the complete old state or the
+// complete new one, the new one if the restore was acknowledged, and must accept another restore.
 func checkImage(image *disktest.Folder, snapshot []byte, acknowledged bool) error {
 	dir, err := os.MkdirTemp("", "image")
 	if err != nil {
@@ -122,7 +122,7 @@ func checkImage(image *disktest.Folder, snapshot []byte, acknowledged bool) erro
 	return f.Verify(context.Background())
 }
 
-// The power goes at every operation of a restore, or the operation fails and the process lives.
+// At each operation of a restore, either the power fails, or the operation fails and the process survives.
 func TestPowerCutsInRestore(t *testing.T) {
 	t.Parallel()
 	source := openNew(t)

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestRestoreRefusesForgedPages: what no store can have written is refused, the same on every replica,
+// TestRestoreRefusesForgedPages: a page that no store could have written is refused alike on every replica,
 // and changes nothing.
 func TestRestoreRefusesForgedPages(t *testing.T) {
 	f := openNew(t)
@@ -70,9 +70,9 @@ func TestRestoreRefusesForgedPages(t *testing.T) {
 	}
 }
 
-// What is in a page may be made up. An event that no client could have appended is refused before anything
-// is written; a type of 40,000 bytes ended every replica with the
-// flush, and again after each start.
+// The contents of a page may be forged. An event that no client could have appended is refused before
+// anything is written. A type of 40,000 bytes would otherwise stop every replica at the flush, and again
+// after each start.
 func TestRestoreRefusesEventsThatNobodyCouldAppend(t *testing.T) {
 	good := EventRecord{
 		ID: "id", Type: "T", Tags: []string{"a:b"}, JSON: true, Data: []byte(`{"x":1}`), Metadata: []byte(`{"m":1}`),
@@ -114,10 +114,10 @@ func TestRestoreRefusesEventsThatNobodyCouldAppend(t *testing.T) {
 	}
 }
 
-// What apply lets pass, the leader refuses before it proposes: keys that end every replica when they are needed, and
-// what makes pages that cannot be read. Whatever a store may have passes.
+// Before it proposes a page, the leader refuses what apply would accept: keys that would stop every replica when
+// they are used, and data that would produce unreadable pages. Anything that a real store may hold is accepted.
 func TestLeaderRefusesForgedPages(t *testing.T) {
-	const late = 1 << 60 // µs, far behind the year 9999
+	const late = 1 << 60 // µs, far beyond the year 9999
 	event := func(time int64) *RestoreChange {
 		e := ev("a")
 		var page api.BackupEvents
@@ -178,8 +178,8 @@ func TestLeaderRefusesForgedPages(t *testing.T) {
 	}
 }
 
-// FuzzRestoreChange: a step is read as it was written, and nothing that cannot be read ends the
-// program, also as a page.
+// FuzzRestoreChange: a step is decoded as it was encoded, and undecodable input never crashes the program,
+// even as a page.
 func FuzzRestoreChange(f *testing.F) {
 	var events api.BackupEvents
 	e := ev("a")

@@ -33,7 +33,7 @@ func truncate(t testing.TB, f *FSM, stream string, before uint64) {
 	changeStream(t, f, &StreamChange{Op: StreamTruncate, Stream: stream, Expected: api.ExpectAny, Before: before})
 }
 
-// scavenge makes all steps there are, and returns how many records were replaced and how many bytes given back.
+// scavenge runs all steps, and returns how many records were replaced and how many bytes were given back.
 func scavenge(t testing.TB, f *FSM) (events int, given int64) {
 	t.Helper()
 	for more := true; more; {
@@ -73,8 +73,8 @@ func readStream(t testing.TB, f *FSM, stream string) []api.Event {
 	return page.Events
 }
 
-// TestCrashInScavenge: wherever the power is cut, the state is the one it was, and the next scavenging
-// ends what was begun.
+// TestCrashInScavenge: wherever the power is cut, the state is unchanged, and the next scavenging
+// finishes the work.
 func TestCrashInScavenge(t *testing.T) {
 	for _, at := range []string{"swept", "swept and committed", "punch", "punched"} {
 		for nth := range 4 {
@@ -156,8 +156,8 @@ func TestCrashInScavenge(t *testing.T) {
 	}
 }
 
-// TestScavengedOrNotAnswersTheSame: what a replica has scavenged must make no difference to what it answers, nor to
-// when a condition has looked at too much.
+// TestScavengedOrNotAnswersTheSame: what a replica has scavenged must affect neither its answers nor the
+// point at which a condition exceeds its work limit.
 func TestScavengedOrNotAnswersTheSame(t *testing.T) {
 	early, late := openNew(t), openNew(t)
 	both := func(cmds ...Append) []string {
@@ -187,7 +187,8 @@ func TestScavengedOrNotAnswersTheSame(t *testing.T) {
 	if n, _ := scavenge(t, early); n != 51 {
 		t.Fatalf("%d records were scavenged, want 51", n)
 	}
-	// 50 events of 123 steps each, in seven conditions: too many, if what is gone were counted by its size.
+	// 50 events of 123 steps each, in seven conditions, would exceed the limit if deleted events were counted
+	// by their size.
 	c := cmd("c", -1, "c0")
 	for range 7 {
 		c.Conditions = append(c.Conditions,
@@ -215,7 +216,7 @@ func TestScavengedOrNotAnswersTheSame(t *testing.T) {
 	}
 }
 
-// TestDamagedStub: a stub is as guarded as an event is, and a stub where none may be is told.
+// TestDamagedStub: a stub is protected against damage like an event, and a stub in the wrong place is reported.
 func TestDamagedStub(t *testing.T) {
 	swept := func() *FSM {
 		f := openAt(t, filepath.Join(t.TempDir(), "state.db"))
@@ -266,8 +267,8 @@ func TestDamagedStub(t *testing.T) {
 	}
 }
 
-// TestScavengeWaitsForReaders: while a reader sees the old state, the file is left as it is; afterwards it
-// is given back.
+// TestScavengeWaitsForReaders: while a reader sees the old state, the file is left unchanged. Afterwards its
+// space is given back.
 func TestScavengeWaitsForReaders(t *testing.T) {
 	f := openNew(t)
 	mustApply(t, f, bigEvents("a", 0, 1000, 4000))
@@ -282,7 +283,7 @@ func TestScavengeWaitsForReaders(t *testing.T) {
 	if err := rc.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.read(func(v *readTx) error { // holds a transaction from before
+	if err := f.read(func(v *readTx) error { // holds a transaction from before the scavenging
 		did, err := f.Scavenge()
 		if err != nil || did.Events != 1000 {
 			t.Errorf("scavenging under a reader: %+v, %v", did, err)
@@ -370,8 +371,8 @@ func TestScavengeUnderLoad(t *testing.T) {
 	}
 	close(stop)
 	wg.Wait()
-	// under readers that follow one another there may be no moment without a reader; space comes back when
-	// there is one
+	// With overlapping readers there may never be a moment without one, and space is given back only at
+	// such a moment.
 	_, rest := scavenge(t, f)
 	if swept == 0 || given+rest == 0 {
 		t.Errorf("%d records were scavenged under load, %d bytes given back under it and %d behind it",

@@ -19,11 +19,11 @@ import (
 //	expire STREAM now=SECONDS
 //	state STREAM
 //	snapshots STREAM                      newest first
-//	snapshot-at STREAM [version=N]        the newest that is not above
+//	snapshot-at STREAM [version=N]        the newest snapshot at or below the version
 //
 // and those of scenario_subscription_test.go.
 
-// parseChange returns nil when the words are no change.
+// parseChange returns nil if the words do not describe a change.
 func parseChange(t *testing.T, words []string, opts map[string]string, number func(string, uint64) uint64) Change {
 	t.Helper()
 	switch words[0] {
@@ -69,10 +69,10 @@ func parseChange(t *testing.T, words []string, opts map[string]string, number fu
 	return c
 }
 
-// later is so many seconds after the time of all events.
+// later returns the time that is the given number of seconds after the time of all events.
 func later(seconds uint64) int64 { return testTime + int64(seconds)*1_000_000 }
 
-// look reads what changes left.
+// look runs the commands that read the results of changes.
 func (s *scenario) look(t *testing.T, words []string, number func(string, uint64) uint64) (string, bool) {
 	t.Helper()
 	switch words[0] {
@@ -105,7 +105,7 @@ func (s *scenario) look(t *testing.T, words []string, number func(string, uint64
 	return s.lookSubscription(words, number)
 }
 
-// describeValue prints what a change answered.
+// describeValue prints the result of a change.
 func describeValue(value any) string {
 	switch v := value.(type) {
 	case StreamResult:

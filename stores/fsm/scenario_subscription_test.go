@@ -18,7 +18,7 @@ import (
 //	subscription NAME
 //	parked NAME [after=N] [limit=N]
 
-// parseSubscription returns nil when the words are no change of a subscription.
+// parseSubscription returns nil if the words do not describe a change of a subscription.
 func parseSubscription(
 	t *testing.T, words []string, opts map[string]string, number func(string, uint64) uint64,
 ) Change {
@@ -77,7 +77,7 @@ func parseSubscription(
 	return nil
 }
 
-// lookSubscription reads what changes of subscriptions left.
+// lookSubscription runs the commands that read the results of subscription changes.
 func (s *scenario) lookSubscription(words []string, number func(string, uint64) uint64) (string, bool) {
 	switch words[0] {
 	case "subscriptions":

@@ -22,10 +22,10 @@ var update = flag.Bool("update", false, "rewrite the expected output in testdata
 // blocks are separated by empty lines, and # begins a comment. Everything in a file happens to one FSM. The commands:
 //
 //	append STREAM EXPECTED EVENT… [when CONDITION…]   an entry of one append; EXPECTED is n, none, any or exists
-//	several STREAM:EVENT… [when CONDITION…]           the same over several streams
-//	entry … end                           the appends between are the commands of one entry
+//	several STREAM:EVENT… [when CONDITION…]           an append over several streams
+//	entry … end                           the enclosed appends are the commands of one entry
 //	raw HEX                               an entry of these bytes
-//	noop                                  an entry of raft's own
+//	noop                                  an internal entry of raft
 //	replay                                all entries so far, again
 //	read STREAM [from=N] [limit=N] [now=SECONDS] [backward] [all]     all: page after page; now: later than all events
 //	all [after=N] [limit=N] [backward] [all]
@@ -35,7 +35,7 @@ var update = flag.Bool("update", false, "rewrite the expected output in testdata
 //	reopen
 //	move                                  a snapshot restored into an empty FSM, which takes over
 //
-// and the changes and looks of scenario_change_test.go.
+// and the commands of scenario_change_test.go.
 //
 // EVENT is ID[/TYPE][#TAG]…[=DATA], DATA JSON without spaces. CONDITION is STREAM@EXPECTED or QUERY[>AFTER].
 // QUERY is ?ITEM[|ITEM]…, and an ITEM types=T,T&tags=T&prefixes=P&streams=P, of which all but one may be left out.
@@ -340,7 +340,7 @@ func parseQuery(t *testing.T, word string) *api.Query {
 	return q
 }
 
-// apply applies an entry: of data, or of the appends that are open.
+// apply applies an entry that holds either data or the pending appends.
 func (s *scenario) apply(typ raft.LogType, data []byte) string {
 	if data == nil {
 		data = EncodeBodies(s.open)
@@ -368,7 +368,7 @@ func (s *scenario) apply(typ raft.LogType, data []byte) string {
 	return out
 }
 
-// describeRest prints what only appends over several streams or with conditions answer.
+// describeRest prints the results that only appends over several streams or with conditions have.
 func describeRest(a *AppendResult) (out string) {
 	for _, r := range a.Streams {
 		out += fmt.Sprintf("\n  %s: %d-%d at %d-%d", r.Stream, r.FirstVersion, r.Version, r.FirstPosition, r.Position)

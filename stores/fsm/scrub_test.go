@@ -88,7 +88,7 @@ func personEvents(n int) Append {
 	return Append{Time: testTime, Stream: person, Expected: api.ExpectAny, Events: []EventRecord{e, sourced}}
 }
 
-// withPerson has a person in every place of the file, and one event of another stream.
+// withPerson returns a machine with a person's data in every part of the file, and one event of another stream.
 func withPerson(t *testing.T) *FSM {
 	f := openOnDisk(t, "a")
 	mustApply(t, f, cmd("other", api.ExpectAny, "o"), personEvents(1), personEvents(2))

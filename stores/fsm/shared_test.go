@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// openShared opens a fresh machine that shares what its node has.
+// openShared opens a fresh machine that uses the shared resources of its node.
 func openShared(t *testing.T, shared *Shared, change ...func(*Config)) *FSM {
 	t.Helper()
 	cfg := testConfig(filepath.Join(t.TempDir(), "state.db"))
@@ -32,7 +32,7 @@ func openShared(t *testing.T, shared *Shared, change ...func(*Config)) *FSM {
 	return f
 }
 
-// waitFor returns once ok holds; what ok looks at changes without telling anybody.
+// waitFor polls until ok holds, since there is no signal to wait on.
 func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !ok(); runtime.Gosched() {
@@ -125,7 +125,7 @@ func TestFlushesAreBounded(t *testing.T) {
 	select {
 	case <-arrived:
 		t.Error("one more flush is under way than there are slots")
-	case <-time.After(50 * time.Millisecond): // only a flush too many could come
+	case <-time.After(50 * time.Millisecond): // gives an excess flush time to start
 	}
 	close(proceed)
 	wg.Wait()
@@ -134,7 +134,8 @@ func TestFlushesAreBounded(t *testing.T) {
 	}
 }
 
-// A machine that waits for a slot is read and applied to, and a caller that needs its file exclusively does not wait.
+// A machine that waits for a slot can still be read and applied to, and a caller that needs its file
+// exclusively does not wait.
 func TestWaitingForASlotHoldsNothing(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 1, Unflushed: 1 << 30})
 	f := openShared(t, shared)
@@ -193,7 +194,7 @@ func TestAFailedFlushGivesItsSlotBack(t *testing.T) {
 	}
 }
 
-// The machine that all others wait for takes no slot.
+// The priority machine, which all others wait for, takes no slot.
 func TestPriorWaitsForNoSlot(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 1, Unflushed: 1 << 30})
 	defer shared.Slot()()

@@ -246,9 +246,9 @@ func TestClosingASnapshotReleasesItsTransaction(t *testing.T) {
 	}
 }
 
-// Found by this test, and fixed: bbolt cannot enlarge its memory map while a read transaction is open, and
-// while a writer waits for that, new readers wait too. So a
-// follower that is slow to take its snapshot stops the store on the node that sends it, until it is done.
+// bbolt cannot enlarge its memory map while a read transaction is open, and while a writer waits for that,
+// new readers wait too. A follower that is slow to receive its snapshot must not stop the store on the
+// sending node in this way.
 func TestApplyWaitsForASlowSnapshot(t *testing.T) {
 	f := openNew(t)
 	fill(t, f, 0, 20)
@@ -274,7 +274,7 @@ func TestApplyWaitsForASlowSnapshot(t *testing.T) {
 	<-applied
 }
 
-// What is applied while a snapshot is read is not in it.
+// Entries that are applied while a snapshot is read are not part of the snapshot.
 func TestSnapshotIsOneState(t *testing.T) {
 	f := openNew(t)
 	fill(t, f, 0, 20)

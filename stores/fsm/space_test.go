@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestScavengeGivesSpaceBack: the blocks of events that are gone go back to the file system while events are appended;
-// a copy of the file is the same state, and so is what the whole log makes.
+// TestScavengeGivesSpaceBack: the blocks of deleted events are returned to the file system while events are
+// appended. A copy of the file has the same state, and so does a replay of the whole log.
 func TestScavengeGivesSpaceBack(t *testing.T) {
 	t.Parallel()
 	for name, size := range map[string]int{"usual events": 300, "events of several pages": 20_000} {

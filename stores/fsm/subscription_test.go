@@ -51,8 +51,8 @@ func drawSubscriptionChange(t *rapid.T) Change {
 	return c
 }
 
-// Changes of subscriptions between appends, in other batches and over restarts:
-// all replicas end in the same state and have given the same answers.
+// Changes of subscriptions are mixed with appends, in different batches and across restarts. All replicas end
+// in the same state and have given the same answers.
 func TestSubscriptionBatchesDoNotMatter(t *testing.T) {
 	dir, run := t.TempDir(), 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -123,8 +123,8 @@ func TestSubscriptionBatchesDoNotMatter(t *testing.T) {
 	})
 }
 
-// Progress that is written twice, because its outcome was unknown, changes nothing the second time;
-// and nothing that is done waits again.
+// Progress that is written twice, because its outcome was unknown, changes nothing the second time, and no
+// finished event becomes pending again.
 func TestProgressTwiceChangesNothing(t *testing.T) {
 	dir, run := t.TempDir(), 0
 	rapid.Check(t, func(t *rapid.T) {

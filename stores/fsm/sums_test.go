@@ -9,7 +9,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Replicas have the same sums, whether an event is in memory or on disk; where one has scavenged it says nothing.
+// Replicas have the same sums, whether an event is in memory or on disk. A replica reports no sum where it
+// has scavenged.
 func TestSums(t *testing.T) {
 	a, b := openNew(t), openNew(t)
 	for _, f := range []*FSM{a, b} {
@@ -42,7 +43,7 @@ func TestSums(t *testing.T) {
 	}
 }
 
-// Each bit of an event may flip, and another replica's record heals it. No other event is taken for it.
+// Whichever bit of an event flips, another replica's record heals it. No other event is accepted in its place.
 func TestHeal(t *testing.T) {
 	f := damaged(t, func(*bolt.Tx) error { return nil })
 	item, err := f.Item(3)

@@ -65,8 +65,8 @@ func FuzzChunk(f *testing.F) {
 	})
 }
 
-// TestUndoneBatchLeavesNoPosting: what a batch adds before it meets damage is gone from the index, and what was
-// published before is there.
+// TestUndoneBatchLeavesNoPosting: postings that a batch adds before it finds damage are removed from the
+// index, and those published earlier remain.
 func TestUndoneBatchLeavesNoPosting(t *testing.T) {
 	var fatal error
 	cfg := testConfig(filepath.Join(t.TempDir(), "state.db"))
@@ -117,7 +117,8 @@ func TestUndoneBatchLeavesNoPosting(t *testing.T) {
 	}
 }
 
-// TestConditionCost: what a condition looks at depends on what lies behind after, not on how much there is before.
+// TestConditionCost: the work of a condition depends on the events after its position After, not on how
+// many precede it.
 func TestConditionCost(t *testing.T) {
 	type cost struct{ steps, chunks int }
 	fill := func(events int) *FSM {
@@ -186,8 +187,8 @@ func TestConditionCost(t *testing.T) {
 	}
 }
 
-// TestPrefixesOfManyTypes: a condition that asks for more types than it may is refused, the same at whatever flush;
-// a read goes through the events instead.
+// TestPrefixesOfManyTypes: a condition that matches too many types is refused, regardless of when flushes
+// happen. A read scans the events instead.
 func TestPrefixesOfManyTypes(t *testing.T) {
 	f := openNew(t)
 	c := Append{Time: testTime, Stream: "s", Expected: api.ExpectAny}
@@ -223,7 +224,7 @@ func TestPrefixesOfManyTypes(t *testing.T) {
 	}
 }
 
-// TestTagsOfOneHash: tags whose hashes meet do not make one another's events match.
+// TestTagsOfOneHash: tags whose hashes collide do not match one another's events.
 func TestTagsOfOneHash(t *testing.T) {
 	m := newMemtable(state{})
 	e := ev("a")

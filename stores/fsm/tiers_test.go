@@ -185,7 +185,7 @@ func TestFlushingDoesNotMatter(t *testing.T) {
 	}
 }
 
-// Two ids with one hash cannot be had; entries of the same hash can.
+// Two ids with the same hash are infeasible to find, so the test writes index entries with the same hash.
 func TestHashesThatMeet(t *testing.T) {
 	f := damaged(t, func(tx *bolt.Tx) error {
 		return putRun(runs.IDs, append([][2][]byte{

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestSince: a read from a given time gets every event that happened then or later, whatever
-// the order in which they came, and does not look through those before.
+// TestSince: a read from a given time gets every event that happened then or later, in whatever order they
+// were appended, and does not scan the earlier ones.
 func TestSince(t *testing.T) {
 	const n, second = 20_000, int64(1_000_000)
 	f := openNew(t)
@@ -93,7 +93,7 @@ func TestSince(t *testing.T) {
 	}
 	look("all noted", n-400+1, 401)
 
-	// A file of a program that notes nothing has only the times of leaders.
+	// A file from a release that keeps no time index has only the leaders' times.
 	if err := f.Flush(); err != nil {
 		t.Fatal(err)
 	}

@@ -53,8 +53,8 @@ func variedState(t *testing.T) *FSM {
 	return f
 }
 
-// content returns every key and value that bbolt finds, by walking and by looking up, and checks
-// its pages with bbolt's own means.
+// content returns every key and value that bbolt finds, both by iterating and by lookup, and checks the pages
+// with bbolt's own checker.
 func content(t *testing.T, path string) string {
 	t.Helper()
 	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true})
@@ -77,8 +77,8 @@ func content(t *testing.T, path string) string {
 	return all.String()
 }
 
-// keyBytes returns where the keys of the buckets lie in the file's bytes. bbolt lays a file out
-// differently each time, so places drawn from a seed would meet these few bytes only by chance.
+// keyBytes returns the offsets of the buckets' keys in the file. bbolt lays a file out differently each time,
+// so offsets drawn from a seed would hit these few bytes only by chance.
 func keyBytes(t *testing.T, path string, raw []byte, buckets ...[]byte) (places []int) {
 	t.Helper()
 	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true})
@@ -104,7 +104,7 @@ func keyBytes(t *testing.T, path string, raw []byte, buckets ...[]byte) (places 
 	return places
 }
 
-// Wherever a bit flips in a copy, the copy is refused or holds the same as the original.
+// Wherever a bit flips in a copy, the copy is refused or has the same contents as the original.
 func TestACopyWithAFlippedBitIsRefused(t *testing.T) {
 	f := variedState(t)
 	sound, path := snapshotOf(t, f), filepath.Join(t.TempDir(), "copy")

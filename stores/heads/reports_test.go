@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// trio is the table of a node that gathers those of n2 and n3.
+// trio is the table of a node that also gathers the tables of n2 and n3.
 type trio struct {
 	*Gatherer
 	t        *testing.T
@@ -24,7 +24,7 @@ func newTrio(t *testing.T) *trio {
 	return c
 }
 
-// says has the node's replica of the store s report the row.
+// says makes the node's replica of the store s report the row.
 func (c *trio) says(id string, r Row) {
 	r.Store, r.Incarnation = "s", 1
 	c.others[id].Touch(&replica{row: r})

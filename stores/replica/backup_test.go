@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestKeySets: keys that do not fit on one page are kept as of one moment, in a file that has no name, until the set's
-// time is over, there are too many sets or the store is closed.
+// TestKeySets: keys that do not fit on one page are kept as of one moment, in an unnamed file, until the set
+// expires, there are too many sets, or the store is closed.
 func TestKeySets(t *testing.T) {
 	s := openLone(t, options{})
 	put := func(n int, text string) {

@@ -30,7 +30,7 @@ type heldBatcher struct {
 	entries  chan *heldEntry
 	answered sync.WaitGroup
 	mu       sync.Mutex
-	order    []int // of answers
+	order    []int // the order of the answers
 }
 
 func newHeldBatcher() *heldBatcher {
@@ -49,7 +49,7 @@ func newHeldBatcher() *heldBatcher {
 	return d
 }
 
-// come lets n appends of so many bytes enter, numbered from first.
+// come adds n appends of the given size, numbered from first.
 func (d *heldBatcher) come(t *testing.T, first, n, size int) {
 	t.Helper()
 	d.answered.Add(n)
@@ -69,7 +69,7 @@ func (d *heldBatcher) come(t *testing.T, first, n, size int) {
 	}
 }
 
-// next is the entry that was proposed, which must be there by now.
+// next returns the next entry, which must already have been proposed.
 func (d *heldBatcher) next(t *testing.T, appends int) *heldEntry {
 	t.Helper()
 	select {
@@ -84,7 +84,7 @@ func (d *heldBatcher) next(t *testing.T, appends int) *heldEntry {
 	}
 }
 
-// gathers says that nothing was proposed.
+// gathers asserts that nothing was proposed.
 func (d *heldBatcher) gathers(t *testing.T) {
 	t.Helper()
 	if len(d.entries) > 0 {
@@ -95,9 +95,9 @@ func (d *heldBatcher) gathers(t *testing.T) {
 func TestBatcherGathers(t *testing.T) {
 	d := newHeldBatcher()
 	d.come(t, 0, 1, 100)
-	first := d.next(t, 1) // alone, at once
+	first := d.next(t, 1) // proposed alone, at once
 	d.come(t, 1, worthCommands-1, 100)
-	d.gathers(t) // not worth a round beside the first
+	d.gathers(t) // too few for a second entry while the first is in flight
 	d.come(t, worthCommands, 1, 100)
 	second := d.next(t, worthCommands)
 	d.come(t, worthCommands+1, worthCommands+5, 100)
@@ -109,7 +109,7 @@ func TestBatcherGathers(t *testing.T) {
 	}
 	d.come(t, 2*worthCommands+6, 3, 100)
 	d.gathers(t)
-	close(second.commit) // three are not worth an entry beside the third, which takes them when it is done
+	close(second.commit) // three appends are too few for an entry while the third is in flight
 	close(third.commit)
 	close((<-d.entries).commit)
 	d.answered.Wait()
@@ -159,8 +159,8 @@ func (d *heldBatcher) left() int {
 	return len(d.waiting)
 }
 
-// Who is told of a change has been told of those before it: a subscription's progress is with its worker before what
-// rests on it, though another goroutine answers.
+// Changes are answered in order, even by different goroutines. So a subscription's worker receives its
+// progress before any result that depends on that progress.
 func TestBatcherAnswersInOrder(t *testing.T) {
 	d := newHeldBatcher()
 	d.come(t, 0, 1, 1)
@@ -168,7 +168,7 @@ func TestBatcherAnswersInOrder(t *testing.T) {
 	d.come(t, 1, worthCommands, 1)
 	second := d.next(t, worthCommands)
 	close(second.commit)
-	for range 1000 { // the second entry's goroutine comes to its answers, if it does not wait
+	for range 1000 { // time for the second entry's goroutine to answer, if it fails to wait
 		runtime.Gosched()
 	}
 	close(first.commit)
@@ -179,7 +179,7 @@ func TestBatcherAnswersInOrder(t *testing.T) {
 	}
 }
 
-// refusedEntry is an entry that raft does not take.
+// refusedEntry is an entry that raft does not accept.
 type refusedEntry struct{ known chan struct{} }
 
 func (e refusedEntry) Wait() (any, error) {
@@ -187,8 +187,8 @@ func (e refusedEntry) Wait() (any, error) {
 	return nil, raftnode.ErrNotLeader
 }
 
-// Once an append is refused because leadership moves, those behind it are too, though the replica leads
-// again: a node that forwards them keeps their order.
+// Once an append is refused because the leadership moves, the appends after it are refused too, even if the
+// replica leads again. A node that forwards them thus keeps their order.
 func TestBatcherRefusesWhatStandsBehind(t *testing.T) {
 	e := refusedEntry{make(chan struct{})}
 	proposed := 0
@@ -227,7 +227,8 @@ func closedChannel() chan struct{} {
 	return c
 }
 
-// A hand-over of the leadership waits for what is in flight, and what comes meanwhile is proposed when it is over.
+// A leadership transfer waits for the entries in flight. Appends that arrive meanwhile are proposed
+// when it is over.
 func TestBatcherPauses(t *testing.T) {
 	d := newHeldBatcher()
 	d.come(t, 0, 1, 1)

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// holdFlushes takes all slots for flushes, as a disk that takes nothing more does. release gives them back.
+// holdFlushes takes all flush slots, as a stalled disk would. release gives them back.
 func holdFlushes(h *Host) (release func()) {
 	var slots []func()
 	for range flushSlots {
@@ -25,8 +25,8 @@ func holdFlushes(h *Host) (release func()) {
 	}
 }
 
-// appendUntil appends events of so many bytes, one after the other, until one is refused, and returns the ids of those
-// that were acknowledged.
+// appendUntil appends events of the given size, one after the other, until one is refused. It returns the ids
+// of the acknowledged events.
 func appendUntil(t *testing.T, s *Replica, bytes, atMost int) (ids []string, refused *api.Error) {
 	t.Helper()
 	for i := range atMost {
@@ -39,8 +39,8 @@ func appendUntil(t *testing.T, s *Replica, bytes, atMost int) (ids []string, ref
 	return ids, nil
 }
 
-// appendAgain appends until the store takes the event, and fails the test when it refuses it for
-// another reason than before.
+// appendAgain retries until the store accepts the event, and fails the test if the store refuses it for a
+// different reason than before.
 func appendAgain(t *testing.T, s *Replica, id string) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; runtime.Gosched() {
@@ -76,10 +76,9 @@ func hasExactly(t *testing.T, when string, s *Replica, ids []string) {
 	}
 }
 
-// TestDiskBehind: while nothing can be flushed, appends continue until the store holds too much that is not
-// on disk, and are then refused with disk_behind and
-// not written. What was acknowledged is there, before the flush and after it, and when the disk takes something
-// again, so does the store.
+// TestDiskBehind: while nothing can be flushed, appends continue until the store holds too much unflushed
+// data, and are then refused with disk_behind and not written. Acknowledged events are present before and
+// after the flush, and when the disk accepts writes again, so does the store.
 func TestDiskBehind(t *testing.T) {
 	s := openLone(t, options{})
 	release := holdFlushes(s.host)
@@ -104,7 +103,8 @@ func TestDiskBehind(t *testing.T) {
 	hasExactly(t, "after the flush", s, append(ids, "after"))
 }
 
-// TestDiskBehindOfTheNode: the same when no store holds much, but all together do. config continues.
+// TestDiskBehindOfTheNode: appends are also refused when no single store holds much unflushed data, but all
+// stores together do. The store config continues.
 func TestDiskBehindOfTheNode(t *testing.T) {
 	first := openLone(t, options{Shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: 1 << 20})})
 	open := func(name string, id uint64) *Replica {

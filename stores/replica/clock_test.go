@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestMisdatedEvents: an event that a wrong clock has dated years ahead goes when it is too old, by what came behind
-// it, and keeps no later one. What is young stays.
+// TestMisdatedEvents: an event that a wrong clock has dated years ahead expires according to the times of the
+// events after it, and does not keep later events from expiring. Young events stay.
 func TestMisdatedEvents(t *testing.T) {
 	now, stamps := &clock{at: time.Unix(1_800_000_000, 0)}, &clock{at: time.Unix(1_800_000_000, 0)}
 	s := openLone(t, options{Now: now.now, Stamp: stamps.now})

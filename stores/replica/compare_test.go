@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/stores/internal/storetest"
 )
 
-// A replica that cannot be read for another reason than damage is left alone: it may be closing, or
-// the process has too many files open.
+// A replica that cannot be read for a reason other than damage is left alone: it may be closing, or the
+// process may have too many files open.
 func TestWhatCannotBeReadNowIsNotDamaged(t *testing.T) {
 	nodes, ids := storetest.Nodes(t, 3)
 	var replicas []*Replica
@@ -44,8 +44,8 @@ func TestWhatCannotBeReadNowIsNotDamaged(t *testing.T) {
 	}
 }
 
-// A leader may send what a replica contradicts while that is being opened, and has no group to ask
-// others with.
+// A leader may send an entry that a replica contradicts while the replica is still opening, and has no group
+// yet through which to ask the others.
 func TestDoubtWhileAStoreIsOpened(t *testing.T) {
 	nodes, _ := storetest.Nodes(t, 1)
 	s := New(newHost(t, nodes[0], options{}), Config{Spec: Spec{Name: "orders"}})

@@ -7,9 +7,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Live events are published while there is a fresh proof that this replica leads, which the entry
-// itself is. Of an entry that was begun long ago a majority is asked, once for all that waits, and
-// without its word nothing is published.
+// Live events are published while there is fresh proof that this replica leads; a recent entry is itself such
+// proof. For an entry that was begun long ago, the replica asks a majority, once for all waiting events, and
+// publishes nothing without its confirmation.
 func TestLiveEventsNeedAProof(t *testing.T) {
 	published := make(chan uint64, 100)
 	s := openLone(t, options{OnCommitted: func(events []api.Event) {
@@ -65,7 +65,7 @@ func TestLiveEventsNeedAProof(t *testing.T) {
 	s.feed.mu.Unlock()
 	add(1)
 	<-asked
-	answers <- false // another one leads
+	answers <- false // another replica leads
 	begun = 0        // no majority is asked
 	add(1)
 	next(23)

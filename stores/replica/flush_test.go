@@ -6,8 +6,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// However often a store's state file is flushed by something else than its timer, and the store written to again, no
-// more than one timed flush of it is due.
+// However often a store's state file is flushed by something other than its timer and then written to again,
+// at most one timed flush is scheduled.
 func TestTimedFlushesDoNotPileUp(t *testing.T) {
 	s := openLone(t, options{})
 	for i := range 200 {

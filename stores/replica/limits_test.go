@@ -29,8 +29,8 @@ func (c *clock) move(d time.Duration) {
 	c.at = c.at.Add(d)
 }
 
-// TestLimits: every limit refuses what is beyond it with an error that names it, its value and what to do, takes what
-// is within it, and writes nothing of what it refuses.
+// TestLimits: every limit accepts requests within it, and refuses requests beyond it without writing
+// anything. The error names the limit and its value, and says what to do.
 func TestLimits(t *testing.T) {
 	s := openLone(t, options{})
 	three := func() *api.Error {
@@ -82,8 +82,8 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// TestLimitsAndRetries: an append that was taken is still answered with its first result when it comes again after the
-// store became full, or its limits lower.
+// TestLimitsAndRetries: a retry of an accepted append still gets its first result after the store has become
+// full or its limits were lowered.
 func TestLimitsAndRetries(t *testing.T) {
 	s := openLone(t, options{})
 	if err := appendTo(s, "a", "id-1", 100); err != nil {
@@ -133,7 +133,8 @@ func TestStreamLimitIsExact(t *testing.T) {
 	}
 }
 
-// TestRate: a bucket's worth of appends goes at once, the next is told how long to wait, and after that wait it goes.
+// TestRate: a bucket's worth of appends is accepted at once. The refusal of the next append says how long to
+// wait, and after that wait the append is accepted.
 func TestRate(t *testing.T) {
 	c := &clock{at: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
 	s := openLone(t, options{Now: c.now})

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/stores/internal/storetest"
 )
 
-// options are what a test sets of Host and Config.
+// options are the fields of Host and Config that a test can set.
 type options struct {
 	Now, Stamp    func() time.Time
 	CheckUpgraded func(feature string) *api.Error
@@ -69,7 +69,7 @@ func openLone(t *testing.T, o options) *Replica {
 	return openAt(t, newHost(t, nodes[0], o), Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids}, o.OnCommitted)
 }
 
-// appendTo appends an event with so many bytes of data; id may be empty.
+// appendTo appends an event with the given number of data bytes; id may be empty.
 func appendTo(s *Replica, stream, id string, bytes int) *api.Error {
 	_, err := s.Append(&Append{Stream: stream, Expected: api.ExpectAny, Events: []api.NewEvent{{
 		ID: id, Type: "T", DataBase64: make([]byte, bytes),

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestTend: events that are too old are gone for readers at once, then for good by the leader's expiry, and then their
-// space is given back; what is not too old stays.
+// TestTend: events that are too old are hidden from readers at once, are then deleted by the leader's expiry,
+// and finally have their space given back. Younger events stay.
 func TestTend(t *testing.T) {
 	var clock atomic.Int64
 	clock.Store(1_800_000_000)
@@ -90,8 +90,8 @@ func TestTend(t *testing.T) {
 	}
 }
 
-// TestLiveEventsAreThoseAppended: what an append itself makes gone, by a maximal count, is published all the
-// same, each event once.
+// TestLiveEventsAreThoseAppended: events that their own append removes, through a maximum count, are still
+// published, each once.
 func TestLiveEventsAreThoseAppended(t *testing.T) {
 	published := make(chan api.Event, 100)
 	s := openLone(t, options{OnCommitted: func(events []api.Event) {

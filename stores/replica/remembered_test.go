@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestRememberedPositions: a reader continues where it was in the store that it has read, and in one that
-// was restored with all that it has read, and nowhere else.
+// TestRememberedPositions: a reader can resume in the store that it has read, or in a restored store that has
+// everything that it has read, and in no other.
 func TestRememberedPositions(t *testing.T) {
 	s := openLone(t, options{})
 	s.spec.Incarnation, s.spec.SameAs = 3, []api.SameAs{{Incarnation: 2, Position: 2}}
@@ -55,7 +55,7 @@ func TestRememberedPositions(t *testing.T) {
 				ReadOptions: o, After: &r.after, Incarnation: r.incarnation, WaitMS: r.wait, Backward: r.backward,
 			})
 			check("all", res, err)
-			// version n is event n+1, so a reader that resumes with version n has read up to position n
+			// Version n is event n+1, so a reader that resumes with version n has read up to position n.
 			if r.incarnation > 0 {
 				res, err = s.ReadStream(t.Context(), "a", api.ReadStreamRequest{
 					ReadOptions: o, From: at(r.after), Incarnation: r.incarnation, WaitMS: r.wait, Backward: r.backward,

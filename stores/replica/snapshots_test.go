@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/stores/internal/storetest"
 )
 
-// TestSnapshotOfAFormerLife: both deletes drop a stream's snapshots, also one that was made before the delete and
-// arrives when the stream is back. One that is there may be sent again.
+// TestSnapshotOfAFormerLife: both kinds of delete drop a stream's snapshots, including a snapshot that was taken
+// before the delete and arrives after the stream is revived. A snapshot that is already stored may be sent again.
 func TestSnapshotOfAFormerLife(t *testing.T) {
 	s := openLone(t, options{})
 	var a storetest.Answers

@@ -11,7 +11,7 @@ import (
 func TestJudge(t *testing.T) {
 	room, short, spent := Disk{Up: true, Free: 100, Reserve: 100}, Disk{Up: true, Free: 99, Reserve: 100},
 		Disk{Up: true, Free: 49, Reserve: 100}
-	old, down := Disk{Up: true}, Disk{} // a node that says nothing of its disk has room
+	old, down := Disk{Up: true}, Disk{} // a node that does not report its disk counts as having room
 	for _, row := range []struct {
 		what   string
 		own    Disk
@@ -41,8 +41,8 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// TestAppendsTogetherKeepTheReserve: what is under way counts before it is written, so the append
-// that reaches into the reserve is the last one accepted.
+// TestAppendsTogetherKeepTheReserve: appends in flight count before they are written, so the append that
+// reaches into the reserve is the last one accepted.
 func TestAppendsTogetherKeepTheReserve(t *testing.T) {
 	const reserve, each, sent = 1 << 20, 100 << 10, 40
 	const room = 9.5 * (1 + pageWaste) * each

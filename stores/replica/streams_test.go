@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/stores/internal/storetest"
 )
 
-// A stream's own metadata is JSON, and so text: encoding/json takes other bytes too, and every reply with
-// them would be no JSON.
+// A stream's custom metadata must be valid UTF-8. encoding/json accepts other bytes too, which would make
+// every reply that contains them invalid JSON.
 func TestCustomIsText(t *testing.T) {
 	s := openLone(t, options{})
 	var a storetest.Answers

@@ -28,7 +28,7 @@ func clusterOf(rows []*heads.Row) Cluster {
 	}
 }
 
-// randomRows have many ties, and are in no order.
+// randomRows returns unordered rows with many ties.
 func randomRows(n int) (rows []*heads.Row) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, i := range r.Perm(n) {
