@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Wherever pages of events end, a page of changes has whole transactions, and counts in more only
-// what its user sees.
+// Wherever pages of events end, a page of changes holds whole transactions, and its field more counts only
+// the changes that its user may see.
 func TestTransactionsAreFiltered(t *testing.T) {
 	var events []api.Event
 	for _, txn := range [][]string{{"x"}, {"x", "a1", "x", "a2", "x"}, {"x", "x"}, {"a3"}, {"a4", "a5"}} {
@@ -46,7 +46,7 @@ func TestAChangeWakesOnlyItsWatchers(t *testing.T) {
 	all := []*watcher{
 		{user: "a", after: 1, patterns: []string{"a-*", "shared"}},
 		{user: "b", after: 1, patterns: []string{"b-*", "shared"}},
-		{user: "c", after: 20, patterns: []string{"shared"}}, // it has read further than the view
+		{user: "c", after: 20, patterns: []string{"shared"}}, // the user has read further than this node
 		{user: "d", after: 20},
 		{after: 1, patterns: []string{"*"}},
 	}

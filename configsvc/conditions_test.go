@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// conditionsOf takes lists of names.
+// conditionsOf builds node conditions from lists of node names.
 func conditionsOf(down, nearlyFull, belowReserve string) map[string]condition {
 	all := make(map[string]condition)
 	for short, names := range map[shortage]string{tight: nearlyFull, full: belowReserve} {

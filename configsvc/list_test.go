@@ -18,8 +18,8 @@ func next(t testing.TB, p *projection, store, typ string, c change) {
 	}
 }
 
-// Pages, count, changes and what patterns cover are kept step by step. They are what a look at all
-// stores gives.
+// Pages, the count, changes and pattern coverage are maintained incrementally. They must equal the result of
+// a scan of all stores.
 func TestListsFollowChanges(t *testing.T) {
 	r, p, exist := rand.New(rand.NewPCG(1, 1)), newProjection(three), make(map[string]bool)
 	s := &Service{state: p, cfg: Config{OnUsers: func(*Users) {}}}
@@ -85,7 +85,7 @@ func TestListsFollowChanges(t *testing.T) {
 	}
 }
 
-// BenchmarkChange is what a node and the driver do for a change of one record.
+// BenchmarkChange measures the work of a node and the driver for a change of one record.
 func BenchmarkChange(b *testing.B) {
 	for _, stores := range []int{10, 100000} {
 		b.Run(fmt.Sprint(stores), func(b *testing.B) {

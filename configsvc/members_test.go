@@ -26,7 +26,7 @@ func putUser(t testing.TB, p *projection, name string, c *userChange) {
 	}
 }
 
-// tenant is a user with a key, a token and two patterns of its own.
+// tenant returns a user with a key, a token and two patterns of its own.
 func tenant(name string) *userChange {
 	return &userChange{Keys: []string{"U" + name}, Tokens: []string{name}, Grants: readerOf(name+"-*", "eu-*-"+name)}
 }
@@ -42,7 +42,7 @@ func serviceOf(t testing.TB, tenants int) *Service {
 	return s
 }
 
-// signUp is what a node does for a tenant that comes, logs in and leaves.
+// signUp does a node's work for a tenant that signs up, logs in and leaves.
 func signUp(t testing.TB, s *Service) {
 	putUser(t, s.state, "new", tenant("new"))
 	s.announceUsers()
@@ -76,7 +76,7 @@ func TestOneMoreUserCostsTheSame(t *testing.T) {
 	few, _ := cost(10)
 	many, tried := cost(20_000)
 	t.Logf("a sign-up allocates %d bytes with 10 users, and %d with 20,000", few, many)
-	if many > few+128<<10 || tried > 2 { // one pointer for each user would be more
+	if many > few+128<<10 || tried > 2 { // one pointer per user would exceed this
 		t.Errorf("a sign-up allocates %d bytes with 10 users, and %d with 20,000; a store is tried against %d patterns",
 			few, many, tried)
 	}
@@ -93,8 +93,8 @@ func BenchmarkSignUp(b *testing.B) {
 	}
 }
 
-// The tables are kept step by step. They are what a look at all users and stores gives, and a value
-// that was announced stays as it is.
+// The tables are maintained incrementally. They must equal the result of a scan of all users and stores, and
+// a value never changes once it was announced.
 func TestUsersFollowChanges(t *testing.T) {
 	r, s := rand.New(rand.NewPCG(1, 1)), serviceOf(t, 0)
 	word := func() string { return fmt.Sprintf("%b", 2+r.IntN(30))[1:] }

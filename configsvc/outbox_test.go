@@ -51,7 +51,7 @@ func changeOf(id string) api.StoreChange {
 	return api.StoreChange{Store: "orders", Put: &api.StorePut{Options: &api.StoreOptions{Description: id}}}
 }
 
-// deliver has a try for each of the answers, and returns the ids that were tried.
+// deliver makes one delivery attempt for each of the answers, and returns the ids that were tried.
 func (b *box) deliver(answers ...*api.Error) (tried []string) {
 	for _, answer := range answers {
 		b.try(b.t.Context(), func(_ context.Context, s Submission) *api.Error {
@@ -83,7 +83,7 @@ func TestOutboxDeliversInOrder(t *testing.T) {
 		}
 		b.reopen()
 	}
-	// a bug or a disk decides nothing
+	// An internal error, such as a bug or a failing disk, is not final: the submission is tried again.
 	if tried := b.deliver(api.ErrInternal, nil); !slices.Equal(tried, []string{"c", "c"}) {
 		t.Errorf("tried %v", tried)
 	}
@@ -155,7 +155,7 @@ func TestOutboxSetsAsideWhatItCannotRead(t *testing.T) {
 	}
 }
 
-// Run continues on its own, with new submissions and with those that were refused temporarily.
+// Run automatically delivers new submissions and those that were refused temporarily.
 func TestOutboxRuns(t *testing.T) {
 	b := openBox(t)
 	ctx, cancel := context.WithCancel(t.Context())

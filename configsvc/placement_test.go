@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// rosterOf reads names, with a mark behind those that are drained (-) or leave (!).
+// rosterOf parses node names. The suffix - marks a drained node, and ! a leaving node.
 func rosterOf(names string) *Roster {
 	r := &Roster{Level: 1}
 	for _, name := range strings.Fields(names) {
@@ -57,8 +57,8 @@ func TestPlace(t *testing.T) {
 	}
 }
 
-// TestPlacementEnds: whatever happens to the nodes, one look at all stores is enough, no store ever
-// has fewer replicas than it could, and nodes that leave become empty.
+// TestPlacementEnds: whatever happens to the nodes, one pass over all stores is enough, no store ever has
+// fewer replicas than it could have, and leaving nodes become empty.
 func TestPlacementEnds(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))

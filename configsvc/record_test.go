@@ -13,7 +13,7 @@ import (
 
 var noon = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 
-// event is the next event of a record's stream, an hour a position.
+// event returns the next event of a record's stream. Each position is one hour later than the one before.
 func event(position, version uint64, store, typ string, c change) api.Event {
 	data, err := json.Marshal(c)
 	if err != nil {
@@ -40,7 +40,7 @@ func TestProjection(t *testing.T) {
 		name   string
 		events []api.Event
 		list   []api.StoreRecord
-		gone   *api.StoreRecord // of orders, when it is deleted
+		gone   *api.StoreRecord // the record of orders, if that store is deleted
 		specs  []replica.Spec
 	}{
 		{"nothing", nil, []api.StoreRecord{}, nil, nil},
@@ -164,7 +164,7 @@ func TestCheckExpected(t *testing.T) {
 		expected *int64
 		last     int64
 		exists   bool
-		actual   int64 // of the refusal; -9: allowed
+		actual   int64 // the actual version in the refusal; -9 if allowed
 	}{
 		{"no expectation, new", nil, -1, false, -9},
 		{"any, there", v(api.ExpectAny), 3, true, -9},

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// zonedRoster is rosterOf, with the first letter of each name as its zone, unless that is n.
+// zonedRoster is like rosterOf, but uses the first letter of each name as its zone, unless that letter is n.
 func zonedRoster(names string) *Roster {
 	r := rosterOf(names)
 	for i, n := range r.Nodes {
@@ -47,7 +47,7 @@ func loadOf(r *Roster, stores []placed) []int {
 	return load
 }
 
-// mostTogether returns how many of the nodes share a zone at most.
+// mostTogether returns the largest number of the nodes that share a zone.
 func mostTogether(r *Roster, on nodeSet) (most int) {
 	for i := range on.all {
 		most = max(most, (on & r.zoneOf(i)).len())
@@ -55,7 +55,7 @@ func mostTogether(r *Roster, on nodeSet) (most int) {
 	return most
 }
 
-// fewestTogether returns the lowest mostTogether that so many of the roster's nodes can have.
+// fewestTogether returns the lowest mostTogether that is possible for this many replicas on the roster's nodes.
 func fewestTogether(r *Roster, replicas int) int {
 	for most := 1; ; most++ {
 		room := 0
@@ -106,7 +106,7 @@ func TestNewStoresMixManyNodes(t *testing.T) {
 	}
 }
 
-// A cluster that grows is even afterwards, and has moved hardly more than its new nodes hold.
+// A cluster that grows is balanced afterwards, and has moved hardly more replicas than its new nodes hold.
 func TestSpreadMovesLittle(t *testing.T) {
 	for _, row := range []struct{ before, added string }{
 		{"n1 n2 n3", "n4"}, {"n1 n2 n3", "n4 n5 n6"}, {"n1 n2 n3 n4 n5 n6", "n7"},
@@ -134,8 +134,8 @@ func TestSpreadMovesLittle(t *testing.T) {
 	}
 }
 
-// TestSpreadEnds: for any roster and any places, no move breaks the rule of zones or touches what must
-// stay, and the moves end, also if the plan is made again after each batch.
+// TestSpreadEnds: for any roster and any placement, no move breaks the zone rule or touches a replica that
+// must stay. The moves come to an end, even if the plan is recomputed after each batch.
 func TestSpreadEnds(t *testing.T) {
 	for seed := range uint64(400) {
 		random, free := rand.New(rand.NewPCG(seed, 2)), seed%2 == 0 // free: everything may move everywhere

@@ -84,7 +84,7 @@ func TestDecideTogether(t *testing.T) {
 		changes []api.StoreChange
 		types   []string
 		refused *api.Error
-		failed  []int // places of changes whose version is wrong
+		failed  []int // indexes of the changes whose version is wrong
 	}{
 		{"all as expected", []api.StoreChange{put("a", version(0)), drop("b", nil), put("new", version(-1))},
 			[]string{eventUpdated, eventDeleted, eventCreated}, nil, nil},

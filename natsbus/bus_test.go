@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// alone is a bus without peers, and without a backend.
+// alone returns a bus without peers or a backend.
 func alone(t *testing.T) *Bus { return startAs(t, "n1~a") }
 
 func startAs(t *testing.T, serverID string) *Bus {
@@ -47,7 +47,7 @@ func (nothing) Silent() []string                          { return nil }
 func (nothing) Record(string) (_ api.StoreRecord, _ bool) { return }
 func (nothing) Records() []api.StoreRecord                { return nil }
 
-// asked returns a request, and what waits for its reply.
+// asked returns a request, and a function that waits for its reply.
 func asked(t *testing.T, b *Bus, subject, data string) (*request, func() *nats.Msg) {
 	t.Helper()
 	sub, err := b.Server.Clients.SubscribeSync(nats.NewInbox())
@@ -69,8 +69,8 @@ func owns(b *Bus, store route.Store) bool {
 	return b.node.routes.Owns(b.node.ctx, b.node.cfg.ServerID, store)
 }
 
-// lone is a bus of a node that leads all of its stores: open opens one, and returns when it serves and has
-// its write subscription.
+// lone returns the bus of a node that leads all of its stores. open opens a store, and returns once the store
+// serves and has its write subscription.
 func lone(t *testing.T) (b *Bus, m *stores.Manager, open func(name string, id uint64) *stores.Store) {
 	t.Helper()
 	dir := t.TempDir()
@@ -129,7 +129,7 @@ func await(t *testing.T, ok func() bool, otherwise string) {
 	}
 }
 
-// A node that stops does not wait for what others would like to hear of it some day, however often they ask.
+// A stopping node does not wait for long-polling questions from other nodes, however often they are repeated.
 func TestQuestionsDoNotKeepANodeFromStopping(t *testing.T) {
 	b := alone(t)
 	waits := make(chan struct{}, 1)
@@ -166,8 +166,8 @@ func TestQuestionsDoNotKeepANodeFromStopping(t *testing.T) {
 	}
 }
 
-// The server may cut the node's own connections, as it does with any client that is too far behind.
-// Each comes back with all that was subscribed on it, and requests are answered as before.
+// The server may cut the node's own connections, as it does with any slow consumer. Each connection is
+// restored with all its subscriptions, and requests are answered as before.
 func TestACutConnectionComesBack(t *testing.T) {
 	b, _, open := lone(t)
 	const stores = 20
@@ -210,7 +210,7 @@ func cut(t *testing.T, b *Bus, user string) {
 			t.Fatal(err)
 		}
 		for _, c := range all.Conns {
-			if !strings.Contains(c.Name, "markers") { // that one receives nothing, so it is never behind
+			if !strings.Contains(c.Name, "markers") { // that connection receives nothing, so it never lags
 				return c.Cid
 			}
 		}

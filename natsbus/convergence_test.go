@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Where a name was dropped and created again, the old store answers no question about the new one, and
-// the new one answers.
+// After a store is dropped and recreated, the old store answers no question about the new one, and the
+// new store does.
 func TestAnOldStoreDoesNotStandForANewOne(t *testing.T) {
 	b, m, open := lone(t)
 	first := open("orders", 1)
@@ -52,7 +52,7 @@ func TestAnOldStoreDoesNotStandForANewOne(t *testing.T) {
 	if err := <-serves; err != nil {
 		t.Errorf("incarnation 2 does not serve: %v", err)
 	}
-	// Writes reach a leader before it has the write subscription, by way of their client's node.
+	// Before a leader has the write subscription, writes reach it through their client's node.
 	reply, err := b.Server.Clients.Request("es.orders.write.append.a", []byte(`{"events":[{"type":"T"}]}`), time.Minute)
 	if err != nil {
 		t.Fatal(err)
@@ -64,8 +64,8 @@ func TestAnOldStoreDoesNotStandForANewOne(t *testing.T) {
 	await(t, func() bool { return owns(b, storeOf(second)) }, "incarnation 2 never gets the write subscription")
 }
 
-// A write that came to the write subscription of a store that was dropped is not written to a later store of the name:
-// another node may have answered it as one for a store that does not exist.
+// A write that reached the write subscription of a dropped store is not written to a later store of the same
+// name, because another node may already have replied that the store does not exist.
 func TestAWriteToADroppedStoreIsNotForTheNext(t *testing.T) {
 	b, m, open := lone(t)
 	old := open(api.ConfigStore, 1) // known to exist without a configuration
@@ -82,8 +82,8 @@ func TestAWriteToADroppedStoreIsNotForTheNext(t *testing.T) {
 	}
 }
 
-// A node is asked again while it says that it takes longer. One that refuses, hangs or is not there
-// is left out.
+// A node is asked again as long as it replies that it needs more time. A node that refuses, hangs or is
+// absent is left out.
 func TestAwaitNodes(t *testing.T) {
 	b := alone(t)
 	answers := map[string][]string{
@@ -100,7 +100,7 @@ func TestAwaitNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := b.Server.Peers.Flush(t.Context()); err != nil { // or a node looks gone
+	if err := b.Server.Peers.Flush(t.Context()); err != nil { // otherwise a node seems to be absent
 		t.Fatal(err)
 	}
 	yes := b.config.awaitNodes(t.Context(), []string{"hangs", "hangs-too", "absent", "damaged", "slow", "ready"},
@@ -110,7 +110,7 @@ func TestAwaitNodes(t *testing.T) {
 	}
 }
 
-// A node says that it takes longer while the asker still listens.
+// A node replies that it needs more time before the asking node stops listening.
 func TestOrLater(t *testing.T) {
 	over, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Data of 0.3.0: it accepted a snapshot of 9,999 levels, and a reply puts two around it.
+// Data of 0.3.0: that release accepted a snapshot nested 9,999 levels deep, and a reply adds two levels.
 func TestADeepSnapshotCanBeRead(t *testing.T) {
 	b := alone(t)
 	deep := []byte(strings.Repeat(`{"a":`, 9_999) + "1" + strings.Repeat("}", 9_999))

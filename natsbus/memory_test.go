@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 )
 
-// Every verb passes through the node's budgets, and gives back what it has taken.
+// Every verb passes through the node's budgets, and releases what it has acquired.
 func TestEveryVerbIsWithinTheBudgets(t *testing.T) {
 	t.Parallel()
 	ports := testcluster.FreePorts(t, 3)
@@ -64,7 +64,7 @@ func TestEveryVerbIsWithinTheBudgets(t *testing.T) {
 			if v.Name != "" {
 				subject += "b"
 			}
-			if v.Verb == "subscription.create" { // not the one that is fetched: that would wait for its turn
+			if v.Verb == "subscription.create" { // not the fetched subscription, or the create would wait for its turn
 				subject += "2"
 			}
 			if v.Verb == "event" || v.Verb == "outcomes" {
@@ -99,7 +99,7 @@ func TestEveryVerbIsWithinTheBudgets(t *testing.T) {
 	})
 	release()
 
-	// A subscription is not refused its turn. Its fetch is answered when there is memory again.
+	// A fetch is not refused for lack of memory. It is answered once memory is available again.
 	if got := ask("a.write.subscription.create.c", ""); got != nil {
 		t.Fatal(got)
 	}

@@ -49,7 +49,7 @@ func TestMeter(t *testing.T) {
 	}
 }
 
-// BenchmarkCount is what it costs an append to be counted when it is answered.
+// BenchmarkCount measures the cost of counting an append when it is answered.
 func BenchmarkCount(b *testing.B) {
 	var bus requests
 	r := &request{

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestPagesOfAllStores: however small the pages are that fit, each store is in one of them.
+// TestPagesOfAllStores: however few stores fit on a page, each store appears on one of the pages.
 func TestPagesOfAllStores(t *testing.T) {
 	var all []api.StoreRecord
 	for i := range 500 {

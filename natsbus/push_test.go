@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// What a consumer answers to a pushed event may be a service's error, its headers in any case.
+// A consumer may answer a pushed event with a NATS service error, with header names in any case.
 func TestPushedEventAnswersWithAnError(t *testing.T) {
 	for name, row := range map[string]struct {
 		header nats.Header

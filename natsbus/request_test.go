@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// The NATS client drops headers that it cannot read, and hands the message over all the same.
+// The NATS client drops headers that it cannot parse, but still delivers the message.
 func TestHeadersThatCannotBeRead(t *testing.T) {
 	b := alone(t)
 	got := make(chan *nats.Msg, 1)
@@ -36,7 +36,7 @@ func TestHeadersThatCannotBeRead(t *testing.T) {
 	const data = `{"events":[{"type":"T"}]}`
 	for block, ok := range map[string]bool{
 		"NATS/1.0\r\nExpected-Version 1\r\n\r\n":  false, // no colon
-		"NATS/1.0\r\nExpected-Version:-1\r\n\r\n": true,  // no space behind it
+		"NATS/1.0\r\nExpected-Version:-1\r\n\r\n": true,  // no space after the colon
 		"NATS/1.0\r\n\r\n":                        true,
 	} {
 		fmt.Fprintf(conn, "HPUB es.orders.write.append.s %d %d\r\n%s%s\r\n",
@@ -49,8 +49,7 @@ func TestHeadersThatCannotBeRead(t *testing.T) {
 	}
 }
 
-// An error is one line of text in its header, whatever the request held that it repeats (NATS'
-// ADR-32, "Error Handling").
+// An error header is one line of text, whatever it quotes from the request (NATS' ADR-32, "Error Handling").
 func TestErrorHeaders(t *testing.T) {
 	b := alone(t)
 	inbox := b.Server.Clients.NewInbox()

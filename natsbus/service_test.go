@@ -14,7 +14,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// shape lists the fields of a JSON document and the kinds of their values; those of an array are those of its elements.
+// shape lists the fields of a JSON document and the kinds of their values. The fields of an array are those
+// of its elements.
 func shape(v any, at string, into map[string]string) {
 	switch v := v.(type) {
 	case map[string]any:
@@ -34,14 +35,14 @@ func shape(v any, at string, into map[string]string) {
 	}
 }
 
-// The service answers what one of nats.go's package micro does: NATS' ADR-32, "Discovery and Status".
+// The service replies like a service of nats.go's package micro: NATS' ADR-32, "Discovery and Status".
 func TestServiceAnswersAsMicroDoes(t *testing.T) {
 	b := alone(t)
 	own, err := startService(b.node, "c", nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// it checks the version, too
+	// AddService also validates the version.
 	theirs, err := micro.AddService(b.Server.Clients.Conn, micro.Config{
 		Name: "theirs", Version: api.Version, StatsHandler: func(*micro.Endpoint) any { return map[string]any{} },
 	})

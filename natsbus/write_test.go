@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// A store that is dropped, or closed for another reason, leaves nothing behind at the bus, and its last changes of
-// leadership bring nothing back.
+// A store that is dropped, or closed for another reason, leaves no state in the bus, and late notifications
+// of leadership changes create none.
 func TestAClosedStoreIsForgotten(t *testing.T) {
 	b, m, open := lone(t)
 	known := func(name string) bool { return b.node.routes.Get(name) != nil }
@@ -32,7 +32,7 @@ func TestAClosedStoreIsForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	await(t, func() bool { return !known("closed") && !known("dropped") }, "the routes of closed stores stay")
-	for _, s := range []*stores.Store{dropped, closed, again} { // told late
+	for _, s := range []*stores.Store{dropped, closed, again} { // late notifications
 		b.OnLeadership(s, raftnode.Leadership{Role: raftnode.Follower})
 		if known(s.Name()) {
 			t.Errorf("store %s is back", s.Name())
@@ -40,7 +40,7 @@ func TestAClosedStoreIsForgotten(t *testing.T) {
 	}
 }
 
-// A request that a leader may have too is not said to have written nothing.
+// If a leader may also have received a request, its refusal must not claim that nothing was written.
 func TestADoubtfulCopy(t *testing.T) {
 	b, _, _ := lone(t)
 	r, reply := asked(t, b, "es.config.write.put.orders", "")
@@ -77,7 +77,7 @@ func TestFetchOfWhoHasGone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// comes to the subscription behind the fetch, which therefore waits
+	// The ack reaches the subscription after the fetch, so the fetch is waiting once the ack is answered.
 	request("subscription.ack", `{"positions":[7]}`)
 	if m, err := inbox.NextMsg(time.Millisecond); err == nil {
 		t.Fatalf("the fetch does not wait: %s", m.Data)
@@ -91,8 +91,8 @@ func TestFetchOfWhoHasGone(t *testing.T) {
 	}
 }
 
-// A write whose first try has an unknown outcome is not refused as never written by a later try,
-// unless the leader has looked for the first.
+// If the first try of a write has an unknown outcome, a later try does not refuse the write as never written,
+// unless the leader has checked for the first try.
 func TestAnUnknownOutcomeIsRemembered(t *testing.T) {
 	b := alone(t)
 	unknown := api.ErrOutcomeUnknown.With("the first try")
@@ -104,11 +104,11 @@ func TestAnUnknownOutcomeIsRemembered(t *testing.T) {
 	for i, row := range []struct {
 		refusal *api.Error
 		w       *write
-		passes  bool // it tells what became of the first try
+		passes  bool // the error reveals the outcome of the first try
 	}{
 		{api.ErrOverloaded, appends, false}, {api.ErrRateLimited, appends, false}, {api.ErrDiskBehind, appends, false},
 		{api.ErrFeature, appends, false},
-		// its ids were looked for first
+		// The leader checks the event ids before it returns these errors.
 		{api.ErrWrongVersion, appends, true}, {api.ErrEventIDConflict, appends, true},
 		{api.ErrStoreFull, appends, true},
 		{api.ErrOverloaded, change(nil), false}, {api.ErrStreamNotFound, change(nil), true},
@@ -164,7 +164,7 @@ func TestAppendsInDoubt(t *testing.T) {
 	}
 }
 
-// Whatever body a node takes for a change of users, it can forward.
+// Any body that a node accepts for a change of users can be forwarded.
 func TestAChangeOfUsersIsForwarded(t *testing.T) {
 	b := alone(t)
 	for _, body := range []string{"", " \r\n", "\ufeff{}", "{}"} {

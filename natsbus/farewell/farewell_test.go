@@ -41,7 +41,7 @@ func (w *slowLeaders) DivertAll(ctx context.Context) (undo func()) {
 
 func (*slowLeaders) Drain(context.Context) error { return nil }
 
-// A client follows a reply with its next request. If the connection ends in that moment, the client's
+// A client sends its next request right after a reply. If the connection ends at that moment, the client's
 // library drops the request.
 func TestClientsHaveTimeAfterTheLastDirectReply(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

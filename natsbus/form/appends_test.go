@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// severalAppends is a request of several appends, by the user.
+// severalAppends returns a request of several appends, sent by the user.
 func severalAppends(user string, header nats.Header, appends ...string) *Request {
 	m := &nats.Msg{
 		Subject: "es.orders.write.appends",
@@ -23,8 +23,8 @@ func severalAppends(user string, header nats.Header, appends ...string) *Request
 	return &Request{User: user, Msg: m, Subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "appends"}}
 }
 
-// One append that is refused harms no other, and stays refused when another node carries the rest out:
-// that one does not know who asks.
+// A refused append does not affect the others. It stays refused when the request is forwarded, although the
+// receiving node does not know the user.
 func TestAppendsAreReadOneByOne(t *testing.T) {
 	rows := []struct {
 		append   string
@@ -40,7 +40,7 @@ func TestAppendsAreReadOneByOne(t *testing.T) {
 		{`{"events":[{"type":"T"}]}`, api.ErrBadName, ""},
 		{`{"stream":"a..b","events":[{"type":"T"}]}`, api.ErrBadName, ""},
 		{`{"stream":"a","events":[{"type":"T","metadata":{"quorate-user":"bob"}}]}`, api.ErrForbidden, ""},
-		{`{"refused":{"code":400}}`, api.ErrBadRequest, ""}, // which only nodes send
+		{`{"refused":{"code":400}}`, api.ErrBadRequest, ""}, // only nodes send this form
 		{`{"stream":"a","trace":{"correlation-id":"own"},"events":[{"type":"T","metadata":{"a":1}}]}`, nil,
 			`{"quorate-user":"alice","a":1,"correlation-id":"own"}`},
 		{`{"stream":"a","trace":{},"events":[{"type":"T"}]}`, nil, `{"quorate-user":"alice"}`},
@@ -88,7 +88,7 @@ func TestAppendsAreReadOneByOne(t *testing.T) {
 	}
 }
 
-// What is about the whole request is refused before anything is written.
+// Errors that concern the whole request refuse it before anything is written.
 func TestAppendsThatAreTooMany(t *testing.T) {
 	one := `{"stream":"a","events":[{"type":"T"}]}`
 	many := make([]string, api.MaxAppends+1)
@@ -128,9 +128,9 @@ func TestAppendsThatAreTooMany(t *testing.T) {
 	}
 }
 
-// answerSize is an upper bound of what results have, whatever the names and the errors are.
+// answerSize is an upper bound on the size of the results, whatever the names and the errors are.
 func TestAnswerSize(t *testing.T) {
-	name := strings.Repeat(`"`, api.MaxStreamName) // as long as it gets in JSON
+	name := strings.Repeat(`"`, api.MaxStreamName) // the longest possible name in JSON
 	last := ^uint64(0)
 	version := int64(-1 << 63)
 	sent, err := severalAppends("", nil,
@@ -185,7 +185,7 @@ func TestAppendsThatAreTriedAgain(t *testing.T) {
 		all  []outcome
 		want *api.Error
 	}{
-		{[]outcome{{reply: 1}, {err: api.ErrNotLeader}}, api.ErrOutcomeUnknown}, // a part is written
+		{[]outcome{{reply: 1}, {err: api.ErrNotLeader}}, api.ErrOutcomeUnknown}, // some appends were written
 		{[]outcome{{err: api.ErrWrongVersion}, {err: api.ErrNoLeader}}, api.ErrNoLeader},
 		{[]outcome{{err: api.ErrNoLeader}, {err: api.ErrOutcomeUnknown}}, api.ErrOutcomeUnknown},
 	} {

@@ -17,12 +17,12 @@ func received(header nats.Header, data string) *nats.Msg {
 	return &nats.Msg{Subject: "es.orders.write.append.s", Header: header, Data: []byte(data)}
 }
 
-// decodeAppend reads an append to the stream of a store without limits of its own.
+// decodeAppend decodes an append to the stream, for a store without limits of its own.
 func decodeAppend(m *nats.Msg, stream string) (*replica.Append, int, *api.Error) {
 	return (&Request{Msg: m, Asked: m.Subject, Subject: api.Subject{Store: "orders", Name: stream}}).readAppend()
 }
 
-// TestDecodeAppend is the table of the three forms an append comes in.
+// TestDecodeAppend covers the three forms of an append.
 func TestDecodeAppend(t *testing.T) {
 	one := func(expected int64, e api.NewEvent) *replica.Append {
 		return &replica.Append{Stream: "s", Expected: expected, Events: []api.NewEvent{e}}
@@ -206,7 +206,8 @@ func TestDecodeAppend(t *testing.T) {
 	}
 }
 
-// TestDecodeAppendWithoutAStream: events name their streams, and nothing that is about one stream is accepted.
+// TestDecodeAppendWithoutAStream: events name their own streams, and options that concern a single
+// stream are refused.
 func TestDecodeAppendWithoutAStream(t *testing.T) {
 	n := int64(4)
 	want := &replica.Append{
@@ -247,8 +248,8 @@ func TestDecodeAppendWithoutAStream(t *testing.T) {
 	}
 }
 
-// TestForwardedCloudEvents: source and time of a CloudEvent are in what one node sends another, in
-// fields that the node knows also when it runs the first version.
+// TestForwardedCloudEvents: a forwarded append carries the source and time of a CloudEvent, in fields that
+// even a node of the first release knows.
 func TestForwardedCloudEvents(t *testing.T) {
 	a, _, err := decodeAppend(received(nats.Header{
 		"ce-type": {"T"}, "ce-id": {"1"}, "ce-source": {"/a"}, "ce-time": {"2015-01-02T03:04:05Z"},
@@ -262,7 +263,8 @@ func TestForwardedCloudEvents(t *testing.T) {
 	}
 }
 
-// TestLiveHeaders: what came in as a CloudEvent goes out as the same one, and metadata cannot break out of its header.
+// TestLiveHeaders: an event that was appended as a CloudEvent is published as the same CloudEvent, and
+// metadata cannot break out of its header.
 func TestLiveHeaders(t *testing.T) {
 	h := EventHeaders(api.Subjects{}, "orders", &api.Event{
 		Position: 9, Version: 3, Stream: "s", ID: "i", Type: "T", Data: json.RawMessage("1"), Tags: []string{"a", "b"},
@@ -271,7 +273,7 @@ func TestLiveHeaders(t *testing.T) {
 	want := nats.Header{
 		"ce-specversion": {"1.0"}, "ce-id": {"i"}, "ce-type": {"T"}, "ce-time": {"0001-01-01T00:00:00.000000Z"},
 		"ce-source": {"/shop"}, "ce-subject": {"s"}, "ce-version": {"3"}, "ce-position": {"9"}, "ce-tags": {"a,b"},
-		// NATS binding 1.0.3, 3.1.3.1, and HTTP's
+		// One header is for the NATS binding (1.0.3, 3.1.3.1), and the other for the HTTP binding.
 		"ce-datacontenttype": {"application/json"}, "content-type": {"application/json"},
 		"ce-region":      {"eu"},
 		"ce-traceparent": {"00-a-b-01"}, "traceparent": {"00-a-b-01"},
@@ -306,7 +308,7 @@ func FuzzDecodeAppend(f *testing.F) {
 		if a.Check() != nil {
 			return
 		}
-		// What is accepted can be forwarded: it is the same append on the other side.
+		// An accepted append can be forwarded, and is decoded to the same append.
 		raw, merr := Payload(a)
 		if merr != nil {
 			t.Fatal(merr)

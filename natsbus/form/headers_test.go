@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Names in any case, repeated headers and space around values, as NATS' ADR-4 has them.
+// Header names may be in any case, headers may repeat, and values may have space around them, as in NATS' ADR-4.
 func TestHeadersAreReadInAnyForm(t *testing.T) {
 	for name, row := range map[string]struct {
 		header nats.Header
@@ -46,7 +46,7 @@ func TestHeadersAreReadInAnyForm(t *testing.T) {
 	}
 }
 
-// What a publisher tells JetStream (ADR-8, 43, 50 and others) is done, or refused: never ignored.
+// JetStream's publish headers (ADR-8, 43, 50 and others) are either honoured or refused, never ignored.
 func TestHeadersForJetStream(t *testing.T) {
 	const two = `{"events":[{"type":"T"},{"type":"T"}]}`
 	for _, row := range []struct {
@@ -68,7 +68,7 @@ func TestHeadersForJetStream(t *testing.T) {
 		{"Nats-Schedule", "@every 1h", false},
 		{"Nats-Schedule-Next", "purge", true},
 		{"Nats-Rollup", "", true},
-		{"Nats-Trace-Dest", "trace", true}, // the server's
+		{"Nats-Trace-Dest", "trace", true}, // handled by the NATS server
 	} {
 		a, _, err := decodeAppend(received(nats.Header{row.name: {row.value}}, two), "s")
 		if row.ok && (err != nil || a.Expected != api.ExpectAny) || !row.ok &&

@@ -9,11 +9,12 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestNameUser has events say who appends them, whatever their metadata are, and only an admin name another user.
+// TestNameUser checks that events name the user who appended them, whatever their metadata, and that only an
+// admin may name another user.
 func TestNameUser(t *testing.T) {
 	writer, admin := &Request{User: "alice"}, &Request{User: "root", Imports: true}
 	for _, row := range []struct {
-		metadata, want string // want: empty, it is refused
+		metadata, want string // an empty want means that the append is refused
 		by             *Request
 	}{
 		{``, `{"quorate-user":"alice"}`, writer},

@@ -85,7 +85,8 @@ func TestTraceHeadersRefuseNothing(t *testing.T) {
 	}
 }
 
-// Trace headers are kept with each event of an append as far as limits allow, and never refuse what fits without them.
+// Trace headers are stored with each event of an append as far as limits allow. They never cause the refusal
+// of an append that would fit without them.
 func TestTraceHeadersKeepToLimits(t *testing.T) {
 	header := nats.Header{"Correlation-Id": {strings.Repeat("c", 500)}}
 	events := func(n int) string { return `{"events":[` + strings.Repeat(`{"type":"A"},`, n-1) + `{"type":"A"}]}` }
@@ -96,7 +97,7 @@ func TestTraceHeadersKeepToLimits(t *testing.T) {
 		name   string
 		data   string
 		limits api.Limits
-		with   []int // the first events, and whether they have it
+		with   []int // which of the first events have the trace
 	}{
 		{"three", events(3), api.Limits{}, []int{1, 1, 1}},
 		{"ten thousand: five megabytes", events(api.MaxAppendEvents), api.Limits{}, []int{1, 0, 0}},

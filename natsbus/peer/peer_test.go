@@ -41,7 +41,8 @@ func pair(t *testing.T) (a, b *Peers, last *server.Server) {
 	return a, b, last
 }
 
-// knows waits until the node answers the question, unless subscribing to it has failed.
+// knows fails the test if err, the result of subscribing, is not nil. It then waits until the node
+// answers the question.
 func knows(t *testing.T, p *Peers, node, what string, err error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

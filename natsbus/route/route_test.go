@@ -22,19 +22,19 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// world is a cluster of real NATS servers and routers around one store. The test says who leads.
+// world is a cluster of real NATS servers and routers around one store. The test chooses the leader.
 type world struct {
 	t      *testing.T
 	all    []*member
 	asleep atomic.Bool
-	cDown  atomic.Bool // the others take node c for down, though its links are there
+	cDown  atomic.Bool // the others consider node c down, although its links exist
 
 	mu      sync.Mutex // guards what follows
 	leader  string
 	term    uint64
 	woke    uint64     // the term that began with a wake
 	written []string   // payloads, in the order in which a leader has taken them
-	refusal *api.Error // what the next try is told, once
+	refusal *api.Error // the error for the next try only
 }
 
 // member is a node of the world: its handler, and its replica. The last node has no replica.
@@ -44,7 +44,7 @@ type member struct {
 	id    string
 	kill  func()
 	turn  sync.RWMutex // is locked while the node is too busy to decode
-	looks sync.RWMutex // the same for looking at copies, behind the next one that it takes
+	looks sync.RWMutex // is locked to stall the handling of copies, after the next copy
 }
 
 var orders = Store{"orders", 1}
@@ -90,7 +90,7 @@ func (w *world) start(id string) *member {
 	return m
 }
 
-// awaitLinks waits until the node has so many links, and has got over those that it lost.
+// awaitLinks waits until the node has n links, and trusts its links again after any loss.
 func (m *member) awaitLinks(n int) {
 	m.t.Helper()
 	m.await("the links of "+m.id+" have settled", func() bool {
@@ -117,7 +117,7 @@ func (w *world) await(what string, ok func() bool) {
 	}
 }
 
-// awaitDirect waits until only the leader is subscribed, and the routes of the nodes rest.
+// awaitDirect waits until only the leader is subscribed, and the routes of the nodes are idle.
 func (w *world) awaitDirect(nodes ...*member) {
 	w.t.Helper()
 	for _, m := range nodes {
@@ -263,7 +263,7 @@ func (c *writer) sendSome(writes int) {
 	c.at.must(c.conn.Flush())
 }
 
-// check demands that each write is acknowledged, and was written once and in its place.
+// check verifies that each write is acknowledged, and was written once and in order.
 func (c *writer) check() {
 	w := c.at.world
 	w.t.Helper()
@@ -285,7 +285,7 @@ func (c *writer) check() {
 	}
 }
 
-// Writes are stuck at the last leader, then at the client's node. Later ones overtake neither.
+// Writes are stuck at the former leader, then at the client's node. Later writes overtake them in neither case.
 func TestAHandOverWaitsForSlowNodes(t *testing.T) {
 	w := newWorld(t)
 	a, b, c := w.all[0], w.all[1], w.all[2]
@@ -446,7 +446,7 @@ func TestTheNewLeaderDiesInAHandOver(t *testing.T) {
 	w.awaitDirect(a, c)
 }
 
-// The replica of the last leader goes while the next leader has no slot for the hand-over.
+// The former leader's replica is removed while the next leader has no slot for the hand-over.
 func TestARelayWithoutAReplica(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.all[0], w.all[1]

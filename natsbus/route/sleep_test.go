@@ -120,7 +120,7 @@ func TestWritesWhileTheSubscriptionGoesAndComes(t *testing.T) {
 		client := m.connect()
 		wg.Go(func() {
 			watch.Poll(busy, 5*time.Millisecond, func() bool {
-				// no flood on a slow machine
+				// Limit the unanswered writes, so as not to flood a slow machine.
 				if answered, _, _ := client.replies.Pending(); client.sent-answered <= 20 {
 					client.send()
 				}
@@ -138,14 +138,14 @@ func TestWritesWhileTheSubscriptionGoesAndComes(t *testing.T) {
 	wg.Wait()
 }
 
-// lag has the node look at no copy until resume is called.
+// lag stops the node from handling copies until resume is called.
 func (c *writer) lag() (resume func()) {
 	c.at.looks.Lock()
 	c.at.must(c.conn.Publish("es.other.write.x", nil))
 	return c.at.looks.Unlock
 }
 
-// The leader has carried writes out, and is dead before their copies are looked at.
+// The leader carries out writes, and dies before their copies are handled.
 func TestCopiesOfALeaderThatDiedAreNotTaken(t *testing.T) {
 	w := newWorld(t)
 	c := w.all[2]
@@ -166,7 +166,7 @@ func TestCopiesOfALeaderThatDiedAreNotTaken(t *testing.T) {
 }
 
 func TestTheMarkerStaysForANodeThatLags(t *testing.T) {
-	t.Parallel() // a round takes its whole time
+	t.Parallel() // each round lasts until its time-out
 	w := newWorld(t)
 	c := w.all[2]
 	client := c.connect()
@@ -178,7 +178,7 @@ func TestTheMarkerStaysForANodeThatLags(t *testing.T) {
 	}
 }
 
-// A node that stood still hears of the two markers over different links, in any order.
+// A node that was paused learns of the two interest markers over different links, in any order.
 func TestARelayKeepsItsMarkerForANodeThatWasMissed(t *testing.T) {
 	w := newWorld(t)
 	a, b, c := w.all[0], w.all[1], w.all[2]
@@ -235,8 +235,8 @@ func TestANodeThatDoesNotServeHasAHost(t *testing.T) {
 	client.check()
 }
 
-// Raft runs before a node serves, so it may be the leader for which the writes at its host wait. It
-// takes them while it waits for the host.
+// Raft runs before a node serves, so the node may be the leader for which writes are waiting at its host. It
+// accepts those writes while it waits for the host.
 func TestANodeThatStartsTakesWritesAtOnce(t *testing.T) {
 	w := newWorld(t)
 	w.sleep()

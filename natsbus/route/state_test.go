@@ -39,7 +39,7 @@ func TestNext(t *testing.T) {
 	}
 }
 
-// Whatever the facts are, only a leader subscribes, and a route does not rest while writes are stuck.
+// For all combinations of facts, only a leader subscribes, and a route is not idle while writes are stuck.
 func TestNextOfAllFacts(t *testing.T) {
 	for n := range 3 * 3 << 7 {
 		bit := func(i int) bool { return n>>i&1 == 1 }

@@ -4,8 +4,8 @@ import (
 	"testing"
 )
 
-// TestAccountOf reads the server's description of a client, of which no part is the client's own words
-// taken for the account.
+// TestAccountOf parses the server's description of a client. Text that the client supplied must never be
+// mistaken for the account.
 func TestAccountOf(t *testing.T) {
 	for info, want := range map[string]string{
 		`{"acc":"USER_alice","rtt":12345}`:                    "USER_alice",

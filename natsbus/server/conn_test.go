@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// gatedDialer connects to the server while it is let through.
+// gatedDialer connects to the server only while the test allows it.
 type gatedDialer struct {
 	*natsd.Server
 	open atomic.Bool
@@ -24,8 +24,8 @@ func (d *gatedDialer) InProcessConn() (net.Conn, error) {
 	return d.Server.InProcessConn()
 }
 
-// TestDrainWhileTheConnectionIsLost: a subscription that is withdrawn while the connection is made again is
-// gone at the server, too.
+// TestDrainWhileTheConnectionIsLost: a subscription that is withdrawn during a reconnect is removed at
+// the server too.
 func TestDrainWhileTheConnectionIsLost(t *testing.T) {
 	srv, err := natsd.NewServer(&natsd.Options{Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true})
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// A subscription that outlives its connection would be taken for the client's return.
+// A subscription that outlives its connection would be mistaken for the client's return.
 func TestDisconnectLeavesNoSubscription(t *testing.T) {
 	s := start(t, Config{Name: "n1"})
 	for range 5 {
@@ -93,7 +93,7 @@ func (c *slowClient) endSending() {
 	await(c.t, "the sending ends", func() bool { return len(c.server.endSending(c.listed())) == 0 })
 }
 
-// A reply that comes after the end of the sending must not cost the client its last requests.
+// A reply that arrives after the server has stopped sending must not cost the client its last requests.
 func TestTheNodeStillReceivesAfterALateReply(t *testing.T) {
 	c := newSlowClient(t)
 	c.endSending()

@@ -19,8 +19,8 @@ func TestIsInbox(t *testing.T) {
 	}
 }
 
-// What clients are told to begin their inboxes with is taken with and without the dot behind it, and is never what the
-// cluster itself listens on.
+// A configured inbox prefix is accepted with or without a trailing dot, and must not overlap the subjects
+// that the cluster itself listens on.
 func TestInboxes(t *testing.T) {
 	for _, row := range []struct {
 		more []string

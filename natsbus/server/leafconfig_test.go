@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// newCreds writes a credentials file as a team has it for its NATS system.
+// newCreds writes a credentials file like one that a team has for its own NATS system.
 func newCreds(t *testing.T, name string) string {
 	t.Helper()
 	account, err := nkeys.CreateAccount()
@@ -49,7 +49,7 @@ func written(t *testing.T, name, text string) string {
 	return file
 }
 
-// TestLeafConfig: what cannot be right is refused with what to do, and without a password in it.
+// TestLeafConfig: an invalid configuration is refused with advice, and the message contains no password.
 func TestLeafConfig(t *testing.T) {
 	web, post := newCreds(t, "web.creds"), newCreds(t, "post.creds")
 	whole, err := os.ReadFile(web)
@@ -61,7 +61,7 @@ func TestLeafConfig(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		c    LeafConfig
-		says string // empty: it is right
+		says string // empty if the configuration is valid
 	}{
 		{"none", LeafConfig{}, ""},
 		{"a host", LeafConfig{Remotes: []string{"hub"}}, ""},
@@ -106,7 +106,8 @@ func TestLeafConfig(t *testing.T) {
 	}
 }
 
-// TestHubTrouble: the server's words about the hub are kept, each try's alike, and others pass.
+// TestHubTrouble: the server's log messages about the hub are recorded, in the same form for each try. Other
+// messages pass through.
 func TestHubTrouble(t *testing.T) {
 	var trouble hubTrouble
 	for _, row := range []struct {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// The connection reads nothing while it is sent more than a client may be behind.
+// The connection reads nothing while it is sent more than the limit of pending bytes for a client.
 func TestTheNodesOwnConnectionMayBeFarBehind(t *testing.T) {
 	s := start(t, Config{Name: "n1"})
 	conn, err := s.NATS.InProcessConn()
@@ -32,7 +32,7 @@ func TestTheNodesOwnConnectionMayBeFarBehind(t *testing.T) {
 	if err := s.Clients.Flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	const writeDeadline = 9 * time.Second // after ten the server cuts any connection that reads nothing
+	const writeDeadline = 9 * time.Second // after ten seconds the server cuts any connection that reads nothing
 	if s.NATS.NumSlowConsumers() > 0 && time.Since(begun) < writeDeadline {
 		t.Error("the server has cut the connection")
 	}

@@ -36,8 +36,8 @@ func TestRetainsRights(t *testing.T) {
 	}
 }
 
-// TestMayHearMore: only a store that comes is looked at. For one that goes no
-// connection of a user's server is closed.
+// TestMayHearMore: among changes of stores, only a new store counts. Deleting a store closes no connection of
+// a user's server.
 func TestMayHearMore(t *testing.T) {
 	u := &configsvc.User{Version: 1, Grants: []api.Grant{{Role: api.Reader, Stores: []string{"orders", "tenant-*"}}}}
 	later := &configsvc.User{Version: 2, Grants: u.Grants}

@@ -82,7 +82,7 @@ func await(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// closedRoutes counts the lines of a log that tell of a lost route.
+// closedRoutes counts the log lines that report a lost route.
 type closedRoutes struct{ atomic.Int64 }
 
 func (c *closedRoutes) Write(line []byte) (int, error) {
@@ -90,7 +90,7 @@ func (c *closedRoutes) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// The server writes to its log when a route is lost: that is what makes it tick fast.
+// The server logs the loss of a route, and that log line makes Tick fire fast.
 func TestTheServerSaysThatARouteIsLost(t *testing.T) {
 	var said closedRoutes
 	a := start(t, Config{
@@ -104,7 +104,7 @@ func TestTheServerSaysThatARouteIsLost(t *testing.T) {
 	<-tick
 }
 
-// HiddenFromHub rests on the inside of nats-server, so a new version of it may end this.
+// HiddenFromHub relies on internals of nats-server, so a new version of the server may break this test.
 func TestASubscriptionHiddenFromTheHub(t *testing.T) {
 	opts := &natsd.Options{
 		Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true,
@@ -138,7 +138,7 @@ func TestASubscriptionHiddenFromTheHub(t *testing.T) {
 	}
 }
 
-// A port that is in use is said at once, and which it is.
+// A port that is in use is reported at once, by number.
 func TestAPortInUse(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
