@@ -9,7 +9,8 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// TestTrustsTheUsualAuthorities runs itself on a system without authorities, as the image is one.
+// TestTrustsTheUsualAuthorities runs itself as on a system without certificate authorities, such as the
+// container image.
 func TestTrustsTheUsualAuthorities(t *testing.T) {
 	if os.Getenv("SSL_CERT_FILE") != os.DevNull {
 		cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")

@@ -29,7 +29,7 @@ type site struct {
 	t   *testing.T
 	dir string
 
-	reported []string // stores
+	reported []string // names of stores
 }
 
 func newSite(t *testing.T, stores ...string) *site {
@@ -45,7 +45,7 @@ func noise(size int) []byte {
 	return b
 }
 
-// pageful is the size of an event that has a page for itself.
+// pageful is the size of an event that needs a page of its own.
 const pageful = 330 << 10
 
 func (s *site) add(store string, n, size int) {

@@ -52,7 +52,7 @@ func (s *site) truncate(store, stream string, before uint64) {
 	must(s.Client.Store(store).TruncateStream(s.t.Context(), stream, api.TruncateStreamRequest{Before: before}))
 }
 
-// chosen returns where the files end that a restore of store a to the point uses.
+// chosen returns the end positions of the files that a restore of store a to the point uses.
 func (s *site) chosen(point rewind.Point) string { return s.chosenOf("a", point) }
 
 func (s *site) chosenOf(store string, point rewind.Point) string {

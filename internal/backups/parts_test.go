@@ -61,7 +61,7 @@ func TestADamagedBackupIsNotContinued(t *testing.T) {
 	s, ctx := newSite(t, "a"), t.Context()
 	for i, row := range []struct {
 		parts, damaged int
-		advice         string // of a restore
+		advice         string // the advice that a restore gives
 	}{{0, 0, ""}, {2, 0, ""}, {2, 1, "move the parts away"}, {2, 2, ".part-0001 to restore up to that part"}} {
 		files := []string{filepath.Join(s.dir, fmt.Sprint(i))}
 		s.add("a", 1, 20_000)

@@ -68,8 +68,8 @@ func TestDamagedFilesInAFolder(t *testing.T) {
 	}
 	for _, row := range []struct {
 		damaged []uint64
-		point   uint64 // 0: the newest backup
-		want    string // where the chosen files end; empty: it fails
+		point   uint64 // 0 for the newest backup
+		want    string // where the chosen files end; empty if it fails
 		erased  int
 	}{
 		{[]uint64{14}, 3, "[2 4 6]", 1},
@@ -141,7 +141,7 @@ func gzipped(plain []byte) []byte {
 }
 
 func TestWhatIsNoBackupIsRefusedByItsStart(t *testing.T) {
-	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing")) // no temporary file can be made
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing")) // no temporary file can be created
 	for _, start := range []string{"", "QUORATE-BACKUP "} {
 		packed := gzipped(append([]byte(start), make([]byte, 1<<20)...))
 		path := filepath.Join(os.Getenv("TMPDIR"), "..", "wrong.gz")

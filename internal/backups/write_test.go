@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// TestTarget: only Force replaces a file, also one that was made meanwhile, and no work is lost.
+// TestTarget: only Force replaces a file, even a file that was created during the backup, and no work is lost.
 func TestTarget(t *testing.T) {
 	for _, row := range []struct{ there, force bool }{{false, false}, {true, false}, {true, true}} {
 		tmp := filepath.Join(t.TempDir(), "tmp")
@@ -31,7 +31,7 @@ func TestTarget(t *testing.T) {
 	}
 }
 
-// A backup removes the file of a killed writer, and leaves that of a running one and a whole one.
+// A backup removes the file of a killed writer. It keeps the file of a running writer, and a complete file.
 func TestAbandonedFilesAreRemoved(t *testing.T) {
 	s := newSite(t, "a")
 	s.add("a", 1, 10)

@@ -18,7 +18,8 @@ func write(t *testing.T, path, text string) {
 	}
 }
 
-// A device, a pipe or a link would be replaced by a file, whatever is forced; and a backup is read more than once.
+// A backup refuses a device, a pipe or a link, even when forced: a file would replace it, and a backup is
+// read more than once.
 func TestBackupOfNoFile(t *testing.T) {
 	link := filepath.Join(t.TempDir(), "link")
 	if err := os.Symlink("nowhere", link); err != nil {

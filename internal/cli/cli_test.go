@@ -68,7 +68,7 @@ func TestThreeWaysToSayIt(t *testing.T) {
 	if !reflect.DeepEqual(byEnv, byFlags) {
 		t.Errorf("by environment %+v\nby flags       %+v", byEnv, byFlags)
 	}
-	// What is said nearer wins.
+	// Flags override the environment, which overrides the file.
 	if err := os.WriteFile(file, []byte("name: fromfile\nlisten: file:1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -93,10 +93,10 @@ func TestBadFiles(t *testing.T) {
 	}
 }
 
-// TestReport: the error's name and description first, as scripts look for them, and what the command
-// knows beside it behind.
+// TestReport: the error's name and description come first, where scripts look for them. The command's
+// additional context follows.
 func TestReport(t *testing.T) {
-	// as package client says it
+	// This is how package client wraps an error.
 	refused := fmt.Errorf("es.orders.write.append.s: %w", api.ErrBadRequest.With("unknown field"))
 	for _, row := range []struct {
 		err  error
@@ -121,8 +121,8 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// A variable that is set and empty, as compose files have it, says nothing;
-// the next one that means the same is asked, and the file. QUORATE_HTTP= is no HTTP.
+// A a variable that is set but empty, as is common in compose files, is ignored; the next equivalent variable
+// applies, and then the file. QUORATE_HTTP= turns HTTP off.
 func TestEmptyVariables(t *testing.T) {
 	dir := t.TempDir()
 	creds, file := filepath.Join(dir, "creds"), filepath.Join(dir, "q.yaml")
@@ -149,7 +149,7 @@ func TestEmptyVariables(t *testing.T) {
 	}
 }
 
-// TestHealth: the node may be named as its --http has it.
+// TestHealth: the node's address may be given in the same form as its --http flag.
 func TestHealth(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.URL.Path)
@@ -162,7 +162,7 @@ func TestHealth(t *testing.T) {
 			t.Errorf("%s: exit code %d, %s%s", at, code, &out, &errs)
 		}
 	}
-	// as in a container, whose health check has no arguments
+	// The health check of a container has no arguments, only the variable.
 	t.Setenv("QUORATE_HTTP", strings.TrimPrefix(node.URL, "http://"))
 	var out, errs bytes.Buffer
 	if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs}, []string{"health"}); code != exitDone ||

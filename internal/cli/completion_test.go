@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// completed returns what is proposed at the end of the line.
+// completed returns the completions that are offered at the end of the line.
 func completed(t *testing.T, how string, words ...string) []string {
 	t.Helper()
 	var out bytes.Buffer
@@ -42,7 +42,7 @@ func TestCompletion(t *testing.T) {
 		{"quorate --ser", []string{"--server"}, true},
 		{"quorate --server nats://n1:4222 --json store l", []string{"list"}, true},
 		{"quorate read orders --consistency ", []string{"linearizable", "local"}, true},
-		{"quorate read orders --consistency=lo", []string{"local"}, true}, // bash takes = for the end of a word
+		{"quorate read orders --consistency=lo", []string{"local"}, true}, // bash treats = as the end of a word
 		{"quorate auth add signup --role p", []string{"provisioner"}, true},
 		{"quorate server --data ", []string{":files"}, true},
 		{"quorate backup orders ", []string{":files"}, true},

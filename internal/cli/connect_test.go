@@ -26,7 +26,8 @@ func unusedAddress(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// TestContexts: who named or selected a context is connected as it says, or not at all.
+// TestContexts: if the user names or selects a context, the command connects as that context specifies,
+// or not at all.
 func TestContexts(t *testing.T) {
 	there, elsewhere, third := unusedAddress(t), unusedAddress(t), unusedAddress(t)
 	for _, row := range []struct {
@@ -71,7 +72,7 @@ func TestContexts(t *testing.T) {
 	}
 }
 
-// TestNoContext: who selected none means the node on this machine.
+// TestNoContext: without a selected context, the command connects to the node on this machine.
 func TestNoContext(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	if name, err := selectedContext(); name != "" || err != nil {
@@ -79,7 +80,7 @@ func TestNoContext(t *testing.T) {
 	}
 }
 
-// TestPatiently: the limit is for what is waited for, not for what is done with it.
+// TestPatiently: the time limit covers waiting for a reply, not processing it.
 func TestPatiently(t *testing.T) {
 	const limit = 15 * time.Second
 	read := func(pause time.Duration, items int) func(ctx context.Context, answered func()) iter.Seq2[int, error] {
@@ -106,7 +107,7 @@ func TestPatiently(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				time.Sleep(time.Hour) // of the bubble's clock
+				time.Sleep(time.Hour) // in synctest's virtual time
 				n++
 			}
 			if n != 5 {
@@ -165,7 +166,7 @@ func TestPatiently(t *testing.T) {
 	})
 }
 
-// A node that was never asked is known by what its neighbours said of it.
+// A node that the CLI has never contacted is recognised from what other nodes have reported about it.
 func TestKnownByItsNeighbours(t *testing.T) {
 	now := time.Now()
 	k := known{

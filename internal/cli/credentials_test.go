@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// TestCredentials: a file of credentials is taken as editors and people leave it.
+// TestCredentials: a credentials file is accepted in the forms in which editors and people save it.
 func TestCredentials(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "shop.creds")
 	made, err := newCredentials("shop", file)
@@ -62,8 +62,8 @@ func TestAnotherFileAsCredentials(t *testing.T) {
 	}
 }
 
-// TestWhoAsks: what is said nearer wins, of credentials and of a user with a token. Said alike, the
-// credentials do.
+// TestWhoAsks: between credentials and a user with a token, a flag overrides a variable. If both are given in
+// the same way, the credentials win.
 func TestWhoAsks(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "shop.creds")
 	write(t, file, "")

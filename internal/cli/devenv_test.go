@@ -9,8 +9,8 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// TestDevEnv: a shell that has read the file of quorate dev asks these nodes, whatever variables
-// say of another cluster.
+// TestDevEnv: a shell that has sourced the file of quorate dev talks to the dev nodes, even if other
+// variables name another cluster.
 func TestDevEnv(t *testing.T) {
 	file, err := writeDevEnv(t.TempDir(), "nats://127.0.0.1:1")
 	if err != nil {

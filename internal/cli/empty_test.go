@@ -13,8 +13,8 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// TestEmptyProtection: what protects a node is given or left out. Empty, as "$(cat admin.pub)" is
-// without the file, it is refused, however it was said.
+// TestEmptyProtection: a setting that protects a node must either have a value or be omitted. An empty value,
+// such as "$(cat admin.pub)" without the file, is refused, however it was given.
 func TestEmptyProtection(t *testing.T) {
 	parser, err := newParser(new(commandLine), kong.Writers(io.Discard, io.Discard), kong.Bind(&env{}))
 	if err != nil {
@@ -46,7 +46,7 @@ func TestEmptyProtection(t *testing.T) {
 		t.Run(flag, func(t *testing.T) {
 			variable := "QUORATE_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 			t.Setenv(variable, "")
-			// it reads the variables
+			// The parser reads the variables when it is created.
 			own, err := newParser(new(commandLine), kong.Writers(io.Discard, io.Discard), kong.Bind(&env{}))
 			if err != nil {
 				t.Fatal(err)
@@ -63,8 +63,8 @@ func TestEmptyProtection(t *testing.T) {
 	refused(t, "--config", "--config=")
 }
 
-// TestEmptyServer: where the cluster is, and how it is asked, is what it is without the flag when
-// the flag is empty, and the command says so.
+// TestEmptyServer: an empty connection flag has the same effect as an omitted one, and the command prints a
+// note about it.
 func TestEmptyServer(t *testing.T) {
 	t.Setenv("NATS_URL", "nats://n7:4222")
 	for _, args := range [][]string{

@@ -19,7 +19,7 @@ import (
 const (
 	// hostile clears the screen in two ways, overwrites and reverses its line, and forges a row.
 	hostile = "é\x1b[2J\u009b2J\x7f\r\u202e\v\n99\tforged"
-	// reversed is as much of that as a name may have.
+	// reversed is as much of hostile as a name may contain.
 	reversed = "a\u202eb"
 )
 
@@ -103,7 +103,7 @@ func TestUsersTextCannotControlATerminal(t *testing.T) {
 	quorate("restore", "t", file)
 }
 
-// pseudoTerminal returns the user's side of one, and the program's.
+// pseudoTerminal returns the user's side and the program's side of a new pseudo-terminal.
 func pseudoTerminal(t *testing.T) (screen, terminal *os.File) {
 	t.Helper()
 	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
@@ -126,7 +126,7 @@ func pseudoTerminal(t *testing.T) (screen, terminal *os.File) {
 	return screen, terminal
 }
 
-// onTerminal returns the little that write prints on a pseudo-terminal.
+// onTerminal returns what write prints on a pseudo-terminal. The output must be short.
 func onTerminal(t *testing.T, write func(io.Writer)) string {
 	t.Helper()
 	screen, terminal := pseudoTerminal(t)

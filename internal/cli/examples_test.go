@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// TestExamplesOfHelp: what --help shows can be typed.
+// TestExamplesOfHelp: the examples that --help shows are valid command lines.
 func TestExamplesOfHelp(t *testing.T) {
 	parser, err := newParser(new(commandLine), kong.Bind(&env{}))
 	if err != nil {
@@ -37,7 +37,7 @@ func TestExamplesOfHelp(t *testing.T) {
 			for i := range words {
 				words[i] = strings.Trim(words[i], "'")
 			}
-			// a parser remembers the flags that it has seen
+			// A parser remembers the flags that it has seen, so each example needs a new one.
 			parser, err := newParser(new(commandLine), kong.Bind(&env{}))
 			if err != nil {
 				t.Fatal(err)
@@ -67,7 +67,7 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// TestWhatPeopleType: other words for a value are understood, or what is meant is named.
+// TestWhatPeopleType: an alternative spelling of a value is either accepted, or the error suggests the right one.
 func TestWhatPeopleType(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "changes.json")
 	write(t, file, "\ufeff[{\"store\":\"a\",\"put\":{}}]\r\n")
@@ -80,7 +80,7 @@ func TestWhatPeopleType(t *testing.T) {
 	if got, err := shell.TextOrFile(filepath.Dir(file)); err == nil {
 		t.Errorf("a directory is read as %q", got)
 	}
-	out, in, err := os.Pipe() // as <(command) has it
+	out, in, err := os.Pipe() // as with <(command) in a shell
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/sink"
 )
 
-// TestInWords: what the cluster says to programs is said in commands and flags to who typed one.
+// TestInWords: errors that the cluster words for programs are reworded in terms of commands and flags.
 func TestInWords(t *testing.T) {
 	parser, err := newParser(new(commandLine), kong.Bind(&env{}))
 	if err != nil {
@@ -80,7 +80,7 @@ func TestInWords(t *testing.T) {
 	}
 }
 
-// TestWhatIsMissing: who may not do something is told which role it takes, and how it is given.
+// TestWhatIsMissing: a user who lacks a permission learns which role is required, and how to grant it.
 func TestWhatIsMissing(t *testing.T) {
 	const rest = "; a cluster admin can allow it: quorate auth grant"
 	for refusal, want := range map[string]string{

@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// An export that was cut off explains how to resume, and leaves no file without an event in the way of
-// the next try.
+// An interrupted export explains how to resume, and leaves no empty file that would block the next try.
 func TestExportCutOff(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "orders.ndjson")
 	for _, row := range []struct {

@@ -99,7 +99,7 @@ func TestHealthAsksNoProxyForThisMachine(t *testing.T) {
 	}
 }
 
-// TestHealthExits0Or1: Docker takes no other code from a health check.
+// TestHealthExits0Or1: Docker accepts no other exit code from a health check.
 func TestHealthExits0Or1(t *testing.T) {
 	ready := true
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testports"
 )
 
-// stopsOnServing is a log that stops its node as soon as the node serves.
+// stopsOnServing is a log that stops its node as soon as the node starts serving.
 type stopsOnServing struct {
 	stop func()
 	mu   sync.Mutex // guards text

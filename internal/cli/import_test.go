@@ -51,8 +51,8 @@ func zstandard(w io.Writer) io.WriteCloser {
 	return enc
 }
 
-// TestFilesOfPeople: events are read from files as programs save them, or the refusal says what is
-// wrong and where.
+// TestFilesOfPeople: events are read from files in the forms in which common programs save them, or the error
+// says what is wrong and where.
 func TestFilesOfPeople(t *testing.T) {
 	const a, b = `{"stream":"s","type":"Añ😀","id":"a"}`, `{"stream":"s","type":"B","id":"b","data":{"x":[1,"}\"{"]}}`
 	two := a + "\n" + b + "\n"
@@ -61,7 +61,7 @@ func TestFilesOfPeople(t *testing.T) {
 		name string
 		in   string
 		want string // line and id of each event
-		says string // of the refusal behind them
+		says string // part of the error that follows those events
 	}{
 		{"a line each", two, "1a 2b", ""},
 		{"no line end behind the last", a + "\n" + b, "1a 2b", ""},
@@ -151,8 +151,7 @@ func TestFilesOfPeople(t *testing.T) {
 	}
 }
 
-// Whatever a file holds, it is read to its end or refused, and what it holds of text between
-// objects is not lost without a word.
+// Any file is either read to its end or refused. Text between objects is never dropped silently.
 func FuzzEachObject(f *testing.F) {
 	for _, s := range []string{
 		"{}\n{}", "[{},{}]", "\xff\xfe{\x00}\x00", "\x1f\x8b", "{\"a\":\"\\\"}",
@@ -202,7 +201,7 @@ func TestImportWithoutTimes(t *testing.T) {
 	}
 }
 
-// A failed import advises a plain repetition only if that writes nothing twice.
+// A failed import advises simply running it again only if that writes nothing twice.
 func TestAdviceAfterAFailedImport(t *testing.T) {
 	c := quoratetest.StartCluster(t, 1, quoratetest.WithStores("named", "unnamed"))
 	for store, row := range map[string]struct {
@@ -234,7 +233,7 @@ func TestAdviceAfterAFailedImport(t *testing.T) {
 func TestAdviceAfterAnUnknownOutcome(t *testing.T) {
 	for _, row := range []struct {
 		imported, unnamed int
-		named             bool // the lines under way
+		named             bool // the advice names the lines that were in flight
 		want              string
 	}{
 		{0, 0, false, "; before you import again, remove those of these lines that were written from the input)"},

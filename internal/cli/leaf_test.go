@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/server/node"
 )
 
-// TestLeafFlags: the file of docs/hub.md and the same as flags say the same.
+// TestLeafFlags: the file in docs/hub.md and the equivalent flags give the same settings.
 func TestLeafFlags(t *testing.T) {
 	dir := t.TempDir()
 	web, post, file := filepath.Join(dir, "web.creds"), filepath.Join(dir, "post.creds"), filepath.Join(dir, "q.yaml")

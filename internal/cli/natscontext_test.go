@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// greeting is what a client says of itself when it connects.
+// greeting is what a client sends about itself when it connects.
 type greeting struct {
 	User  string `json:"user"`
 	Pass  string `json:"pass"`
@@ -26,7 +26,7 @@ type greeting struct {
 	Sig   string `json:"sig"`
 }
 
-// greeted is a server that listens for one client at a time, tells its greeting and lets it in.
+// greeted starts a server that accepts one client at a time, and sends each client's greeting to the channel.
 func greeted(t *testing.T) (address string, greetings <-chan greeting) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -59,8 +59,7 @@ func greeted(t *testing.T) (address string, greetings <-chan greeting) {
 	return l.Addr().String(), heard
 }
 
-// TestContextFields: what a context says of servers and credentials is honoured, wherever it has
-// them from.
+// TestContextFields: the servers and credentials of a context are honoured, wherever the context gets them from.
 func TestContextFields(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("NOT RUN: nsc and op are shell scripts here")

@@ -18,7 +18,7 @@ type full struct{}
 
 func (full) Write([]byte) (int, error) { return 0, errors.New("no space left on device") }
 
-// TestLostOutput: a command whose output cannot be written says so, and does not end with 0.
+// TestLostOutput: a command whose output cannot be written reports the error, and does not exit with 0.
 func TestLostOutput(t *testing.T) {
 	dir := t.TempDir()
 	creds := filepath.Join(dir, "admin.creds")
@@ -36,7 +36,7 @@ func TestLostOutput(t *testing.T) {
 		t.Errorf("credentials whose public key nobody knows are in the way of the next try: %v", err)
 	}
 
-	// This is what Go makes of a standard output that is closed.
+	// The Go runtime replaces a closed standard output with this.
 	closed, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 
 // These tests build the parser hundreds of times, which is slow with the race detector.
 
-// TestExitCodes: 2 is for usage, and what is wrong goes to standard error.
+// TestExitCodes: usage errors exit with 2, and error messages go to standard error.
 func TestExitCodes(t *testing.T) {
 	for _, row := range []struct {
 		args []string
@@ -49,7 +49,8 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// A comma is a character like others in types, tags and names of streams. A file has lists of them.
+// A comma is an ordinary character in types, tags and stream names. A configuration file gives several
+// values as a list.
 func TestCommas(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "q.yaml")
 	if err := os.WriteFile(file, []byte("type: [\"Moved,twice\", Left]\n"), 0o600); err != nil {
@@ -79,7 +80,7 @@ func TestCommas(t *testing.T) {
 func TestEmptyArguments(t *testing.T) {
 	for _, row := range []struct {
 		args []string
-		says string // empty: it is taken
+		says string // empty if accepted
 	}{
 		{[]string{"read", "orders", ""}, "STREAM is empty"},
 		{[]string{"read", "", "order-1"}, "STORE is empty"},
@@ -113,8 +114,8 @@ func TestEmptyArguments(t *testing.T) {
 	}
 }
 
-// TestCommonFlagsAnywhere: those of all commands may stand before the command, between its words
-// and behind it.
+// TestCommonFlagsAnywhere: flags that all commands share may appear before the command, between its
+// words or after it.
 func TestCommonFlagsAnywhere(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "q.yaml")
 	write(t, file, "")

@@ -8,7 +8,7 @@ import (
 func TestReadable(t *testing.T) {
 	for _, r := range []struct{ data, want string }{
 		{"buy tea", "buy tea"}, {"Grüße, 日本 🍵\n", "Grüße, 日本 🍵"}, {"a\tb\r\nc\n", "a\tb\\nc"},
-		// empty: no text
+		// An empty want means that the data is not text.
 		{"", ""}, {"\n", ""}, {"\x00\x01", ""}, {"\xff\xfe", ""}, {"\x1b[31mred", ""}, {"a\u202eb", ""},
 	} {
 		if got, ok := readable([]byte(r.data)); got != r.want || ok != (r.want != "") {
@@ -17,9 +17,9 @@ func TestReadable(t *testing.T) {
 	}
 }
 
-// TZ may name a zone as POSIX does, which Go takes for UTC without a word.
+// TZ may name a zone in POSIX form, which Go silently treats as UTC.
 func TestUnknownZone(t *testing.T) {
-	paris, err := time.LoadLocation("Europe/Paris") // also on a machine that has no files of zones
+	paris, err := time.LoadLocation("Europe/Paris") // works even on a machine without time zone files
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestAdvertise: where others reach the listeners may be said in all three ways.
+// TestAdvertise: the advertised addresses can be set by flag, variable or file.
 func TestAdvertise(t *testing.T) {
 	want := advertiseFlags{ClientAdvertise: "db.example:14222", ClusterAdvertise: "db.example"}
 	check := func(how string, args ...string) {

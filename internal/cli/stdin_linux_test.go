@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestLoopBehindAPipe: in `cat ids | while read id; do quorate append …; done` the lines are the loop's.
+// TestLoopBehindAPipe: in `cat ids | while read id; do quorate append …; done`, the command leaves the input
+// lines to the loop.
 func TestLoopBehindAPipe(t *testing.T) {
 	const inLoop = "QUORATE_TEST_IN_LOOP"
 	if os.Getenv(inLoop) != "" {

@@ -30,8 +30,8 @@ func (r *terminal) Read(p []byte) (int, error) {
 	return r.typed.Read(p)
 }
 
-// TestInterruptedWhileReading: signals end a command's context; one that waits for standard input then ends as well, as
-// any that is interrupted.
+// TestInterruptedWhileReading: signals cancel a command's context. A command that waits for standard input
+// then exits like any other interrupted command.
 func TestInterruptedWhileReading(t *testing.T) {
 	for _, args := range [][]string{
 		{"append", "orders", "s", "T", "-"},
@@ -54,7 +54,7 @@ func TestInterruptedWhileReading(t *testing.T) {
 func TestPayload(t *testing.T) {
 	for _, row := range []struct {
 		name, in string
-		json     string // else it is bytes, as they are
+		json     string // if empty, the data is raw bytes
 		refused  string
 	}{
 		{"an object", `{"total": 12}`, `{"total": 12}`, ""},
@@ -95,8 +95,8 @@ func TestPayload(t *testing.T) {
 	}
 }
 
-// TestNothingPiped: without DATA, what is on standard input is neither lost nor read, and a pipe
-// that is never written to does not hold an append up forever.
+// TestNothingPiped: without DATA, standard input is neither lost nor read, and a pipe that is never written
+// to does not block an append forever.
 func TestNothingPiped(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "body.json")
 	write(t, file, "{}")
@@ -156,7 +156,8 @@ func TestNothingPiped(t *testing.T) {
 	}
 }
 
-// An event is whole without an id, tags and metadata, so scripts may pass on empty variables. They are told.
+// The id, tags and metadata of an event are optional, so scripts may pass empty variables. The command
+// prints a note.
 func TestLeftOut(t *testing.T) {
 	var errs bytes.Buffer
 	empty, data := "", "1"

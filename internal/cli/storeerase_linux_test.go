@@ -14,7 +14,7 @@ import (
 func TestStoreEraseAsksOnlyATerminal(t *testing.T) {
 	c := quoratetest.StartCluster(t, 1, quoratetest.WithStores("wrong", "right", "yes", "script", "kept"))
 	for _, row := range []struct {
-		command, typed string // nothing typed: stdin is no terminal
+		command, typed string // if typed is empty, stdin is not a terminal
 		code           int
 		asks, erased   bool
 	}{

@@ -62,7 +62,7 @@ func TestTLSFlags(t *testing.T) {
 	}
 	for _, c := range []struct {
 		flags tlsFlags
-		want  string // nodes, raft, clients: TLS or not; or what the error says
+		want  string // whether nodes, raft and clients use TLS; or the error message
 	}{
 		{tlsFlags{}, "- - -"},
 		{tlsFlags{ClusterSecret: secret}, "nodes raft -"},

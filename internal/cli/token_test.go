@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestTokenAsTheCommandSays: what auth add says of a token works when it is typed. A user is told
-// which role is missing. Variables with another system's user do not lock a client out of a cluster
-// that requires no users.
+// TestTokenAsTheCommandSays: the token usage that auth add prints works when typed. An error names the role
+// that a user lacks. Variables that hold another system's user do not lock a client out of a cluster that
+// requires no users.
 func TestTokenAsTheCommandSays(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", dir)

@@ -16,14 +16,13 @@ import (
 
 const day = 24 * time.Hour
 
-// TestOneMeaning: a text means the same as a flag, in a variable and in the file, and so does a
-// wrong one.
+// TestOneMeaning: a value, valid or not, means the same in a flag, in a variable and in the file.
 func TestOneMeaning(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	t.Setenv("USERPROFILE", home)
 	var c commandLine
-	parser, err := newParser(&c, kong.Bind(&env{})) // one for all: it takes long to make
+	parser, err := newParser(&c, kong.Bind(&env{})) // shared by all rows, because it is slow to build
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,9 +30,9 @@ func TestOneMeaning(t *testing.T) {
 		command []string
 		flag    string
 		text    string
-		yaml    string // when it is written otherwise there
+		yaml    string // the form in the file, if it differs
 		value   func(*commandLine) any
-		want    any // nil: refused
+		want    any // nil if refused
 	}{
 		{[]string{"server"}, "data", "~/q",
 			"", func(c *commandLine) any { return c.Server.Data }, filepath.Join(home, "q")},
@@ -90,7 +89,7 @@ func TestOneMeaning(t *testing.T) {
 		write(t, file, row.flag+": "+row.yaml+"\r\n")
 		variable := "QUORATE_" + strings.ToUpper(strings.ReplaceAll(row.flag, "-", "_"))
 		for _, way := range []struct {
-			name, names string // how it is said, and what an error names
+			name, names string // how the value is given, and what an error must name
 			set         string
 			args        []string
 		}{
@@ -107,7 +106,7 @@ func TestOneMeaning(t *testing.T) {
 					if err == nil {
 						t.Fatalf("it is taken as %v", row.value(&c))
 					}
-					// what is possible there, kong says
+					// For --log-level, kong's own error lists the possible values.
 					if !strings.Contains(blame(err), way.names) && row.flag != "log-level" {
 						t.Errorf("the error does not name %s: %s", way.names, blame(err))
 					}
@@ -124,7 +123,7 @@ func TestOneMeaning(t *testing.T) {
 	}
 }
 
-// TestFlagsWin: a variable that cannot be understood does no harm when a flag says something else.
+// TestFlagsWin: an invalid variable does no harm if a flag overrides it.
 func TestFlagsWin(t *testing.T) {
 	t.Setenv("QUORATE_TIMEOUT", "junk")
 	t.Setenv("NATS_CREDS", "/nonexistent")
@@ -137,7 +136,7 @@ func TestFlagsWin(t *testing.T) {
 	}
 }
 
-// TestEncodings: the file may be as Windows' editors save it.
+// TestEncodings: the file may use any encoding that Windows editors save.
 func TestEncodings(t *testing.T) {
 	text := "name: n7\r\njoin:\r\n  - a:1\r\n  - b:2\r\n"
 	wide := []byte{0xff, 0xfe}
@@ -153,7 +152,8 @@ func TestEncodings(t *testing.T) {
 	}
 }
 
-// TestLeftVariables: what was not typed and changes what is written or read is said.
+// TestLeftVariables: the command prints a note if a variable, rather than a typed flag, changes what is
+// written or read.
 func TestLeftVariables(t *testing.T) {
 	t.Setenv("QUORATE_ID", "left")
 	t.Setenv("QUORATE_SERVER", unusedAddress(t))
@@ -174,8 +174,8 @@ func TestLeftVariables(t *testing.T) {
 	}
 }
 
-// TestMistypedVariables: those of others, as Kubernetes sets them for a service named quorate, are
-// left alone.
+// TestMistypedVariables: other programs' variables, such as those that Kubernetes sets for a service named
+// quorate, are ignored.
 func TestMistypedVariables(t *testing.T) {
 	parser, err := newParser(new(commandLine), kong.Bind(&env{}))
 	if err != nil {
@@ -199,8 +199,8 @@ func TestMistypedVariables(t *testing.T) {
 	}
 }
 
-// TestOneNameOneMeaning: flags of two commands that have one name, and so one variable and one key of
-// the file, take the same values.
+// TestOneNameOneMeaning: if two commands have a flag of the same name, and so share a variable and a key in
+// the file, both flags accept the same values.
 func TestOneNameOneMeaning(t *testing.T) {
 	parser, err := newParser(new(commandLine), kong.Bind(&env{}))
 	if err != nil {
@@ -217,7 +217,7 @@ func TestOneNameOneMeaning(t *testing.T) {
 		}
 		return next(nil)
 	})
-	t.Setenv("QUORATE_NODES", "3") // of quorate dev
+	t.Setenv("QUORATE_NODES", "3") // belongs to quorate dev
 	file := filepath.Join(t.TempDir(), "q.yaml")
 	write(t, file, "nodes: 5\n")
 	for _, command := range []string{"create", "update"} {

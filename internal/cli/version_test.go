@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestBuild: the tag and the commit are known of a program that make built, that go install fetched
-// and that go build made in a checkout.
+// TestBuild: the tag and the commit are known whether the program was built by make, by go install, or by go
+// build in a checkout.
 func TestBuild(t *testing.T) {
 	defer func(was string) { commit = was }(commit)
 	for _, row := range []struct {

@@ -11,7 +11,7 @@ func TestWhen(t *testing.T) {
 	hour, none := time.Hour, time.Duration(0)
 	for _, row := range []struct {
 		flags whenFlags
-		want  string // in UTC; empty: refused
+		want  string // in UTC; empty if refused
 	}{
 		{whenFlags{}, "0001-01-01T00:00:00Z"},
 		{whenFlags{Since: &hour}, "2026-03-04T09:00:00Z"},

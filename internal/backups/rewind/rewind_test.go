@@ -63,7 +63,7 @@ func (h *history) restore(p Point) (*client.Store, *Report) {
 	return h.cl.Store(name), report
 }
 
-// seen is all that readers see of a stream.
+// seen returns everything that readers can see of a stream.
 func seen(t *testing.T, s *client.Store, stream string) string {
 	state, err := s.StreamState(t.Context(), stream)
 	if errors.Is(err, api.ErrStreamNotFound) {
@@ -78,12 +78,12 @@ func seen(t *testing.T, s *client.Store, stream string) string {
 	return text
 }
 
-// change does something to the stream that is no append.
+// change applies a random change other than an append to the stream.
 func (h *history) change(random *rand.Rand, stream string) {
 	ctx := h.t.Context()
 	state := must(h.StreamState(ctx, stream))
 	switch n := random.IntN(7); {
-	case state.MaxCount > 0 || n < 2: // a limit would cut what a delete has cut, and hide it
+	case state.MaxCount > 0 || n < 2: // a limit would remove the same events as a delete, and so hide the delete
 		must(h.SetStreamMetadata(ctx, stream, api.StreamMetadataRequest{
 			MaxCount: random.Uint64N(4), Custom: fmt.Appendf(nil, `{"n":%d}`, random.Int32()),
 		}))
@@ -95,7 +95,8 @@ func (h *history) change(random *rand.Rand, stream string) {
 	}
 }
 
-// TestExactOrNamed: at every point of a random history, a stream is as it was or the report names it.
+// TestExactOrNamed: at every point of a random history, each stream is either restored exactly or named
+// in the report.
 func TestExactOrNamed(t *testing.T) {
 	seeds := uint64(1)
 	if os.Getenv("QUORATE_SOAK") != "" {
@@ -223,12 +224,12 @@ func TestPointsOutside(t *testing.T) {
 	}
 }
 
-// TestSettle has what a node does at times of its own: stubs and expiry.
+// TestSettle covers the changes that a node makes on its own schedule: stubs and expiry.
 func TestSettle(t *testing.T) {
 	type state = api.StreamState
 	for _, row := range []struct {
 		name                string
-		events              string // in the earlier file | up to the point | behind it; s is a stub, o an old one
+		events              string // in the earlier file | up to the point | after it; s is a stub, o an old stub
 		before, after, want state
 		undone              []string
 		lost                uint64

@@ -10,7 +10,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Open knows bbolt's format: it says of every length what bbolt's own transaction says.
+// Open parses bbolt's format: for every file length, it agrees with the size that bbolt's own transaction reports.
 func TestOpen(t *testing.T) {
 	check := func(path string) error {
 		f, err := Open(path, os.O_RDONLY, 0)
@@ -28,7 +28,7 @@ func TestOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	var used int64
-	for i := range 5 { // the newer of the two pages that say what was committed is another one each time
+	for i := range 5 { // each commit alternates which of the two meta pages is the newer
 		err := db.Update(func(tx *bolt.Tx) error {
 			b, err := tx.CreateBucketIfNotExists([]byte("b"))
 			if err == nil {

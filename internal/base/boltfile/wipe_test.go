@@ -29,7 +29,7 @@ func contentOf(t *testing.T, path string) []byte {
 	return b
 }
 
-// littered returns a file with 500 keys, and with secrets in free pages and behind its last commit.
+// littered returns a file with 500 keys, and with secrets in free pages and after its last commit.
 func littered(t *testing.T) *bolt.DB {
 	path := filepath.Join(t.TempDir(), "file.db")
 	db, err := bolt.Open(path, 0o600, nil)
@@ -48,7 +48,7 @@ func littered(t *testing.T) *bolt.DB {
 	each(500, "secret", put)
 	each(500, "secret", (*bolt.Bucket).Delete)
 	metas := contentOf(t, path)[:2*os.Getpagesize()]
-	each(3000, "secret", put) // the power goes between its pages and its meta page
+	each(3000, "secret", put) // the power fails between writing its pages and its meta page
 	must(t, db.Close())
 	must(t, os.WriteFile(path, append(metas, contentOf(t, path)[len(metas):]...), 0o600))
 	db, err = bolt.Open(path, 0o600, nil)
@@ -108,7 +108,7 @@ func TestWipeLeavesOnlyTheLastCommit(t *testing.T) {
 	}
 }
 
-// A free list of 65,535 pages or more has another form.
+// A free list of 65,535 pages or more has a different format.
 func TestWipeOfManyPages(t *testing.T) {
 	const page = 256
 	db, err := bolt.Open(filepath.Join(t.TempDir(), "file.db"), 0o600, &bolt.Options{PageSize: page, NoSync: true})

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 )
 
-// TestShares: however much the others have taken, a store that comes new finds a slot, and
-// everything that was given back can be taken again.
+// TestShares: however much the other stores have taken, a new store finds a slot, and everything that was
+// released can be acquired again.
 func TestShares(t *testing.T) {
 	const slots = 1000
 	s := NewShares(slots)

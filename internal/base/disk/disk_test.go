@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/test/disktest"
 )
 
-// The folder for tests behaves as the operating system's does, where nothing fails.
+// As long as nothing fails, the simulated folder for tests behaves like the operating system's.
 func TestFolders(t *testing.T) {
 	for name, dir := range map[string]disk.Folder{
 		"of the operating system": disk.Dir(t.TempDir()), "of the tests": disktest.New(),

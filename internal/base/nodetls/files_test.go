@@ -20,7 +20,7 @@ import (
 	"unicode/utf16"
 )
 
-// issued returns a certificate of the name that ends then, and its key, in PEM.
+// issued returns a certificate for the name that expires at until, and its key, in PEM.
 func issued(t *testing.T, name string, until time.Time) (cert, key []byte) {
 	t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -53,8 +53,8 @@ func save(t *testing.T, dir, name string, raw ...[]byte) string {
 	return file
 }
 
-// TestFilesAsPeopleSaveThem: all authorities of a file are trusted, and a certificate and its key are
-// read, whatever an editor or a shell has made of the lines.
+// TestFilesAsPeopleSaveThem: all authorities in a file are trusted, and a certificate and its key are read,
+// however an editor or a shell has changed the lines.
 func TestFilesAsPeopleSaveThem(t *testing.T) {
 	until := time.Now().Add(time.Hour)
 	one, key := issued(t, "one", until)
@@ -83,7 +83,7 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			both := save(t, dir, "both", save1(one), save1(two))
-			if strings.HasPrefix(name, "UTF-16") { // such files are not put together byte by byte
+			if strings.HasPrefix(name, "UTF-16") { // such files cannot be concatenated byte by byte
 				both = save(t, dir, "both", save1(append(bytes.Clone(one), two...)))
 			}
 			pool, err := ReadAuthorities(both)
@@ -107,8 +107,8 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 	}
 }
 
-// TestCertificatesEnd: the log tells of certificates that end soon or have ended, at once and then once
-// a day, until their files are replaced. Those of authorities count too.
+// TestCertificatesEnd: the log reports certificates that expire soon or have expired, at once and then daily,
+// until their files are replaced. This includes the certificates of authorities.
 func TestCertificatesEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const day = 24 * time.Hour

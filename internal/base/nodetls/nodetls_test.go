@@ -28,7 +28,7 @@ func secrets(t *testing.T, n int) (drawn []string) {
 	return drawn
 }
 
-// greet has one node dial another, and returns why they do not speak with each other.
+// greet has one node dial another, and returns the error of the handshake.
 func greet(t *testing.T, from, to *tls.Config) error {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -66,7 +66,7 @@ func greet(t *testing.T, from, to *tls.Config) error {
 	return err
 }
 
-// TestChangeOfSecret: two rounds of restarts replace a secret, and at each moment all nodes speak with each other.
+// TestChangeOfSecret: two rounds of restarts replace a secret, and all nodes can connect to each other throughout.
 func TestChangeOfSecret(t *testing.T) {
 	s := secrets(t, 2)
 	stages := [][]string{{s[0]}, {s[0], s[1]}, {s[1], s[0]}, {s[1]}}
@@ -90,7 +90,7 @@ func TestChangeOfSecret(t *testing.T) {
 	}
 }
 
-// far is a listener whose connections come from another machine, as they say.
+// far is a listener whose connections claim to come from another machine.
 type far struct{ net.Listener }
 
 func (l far) Accept() (net.Conn, error) {
@@ -102,7 +102,8 @@ type farConn struct{ net.Conn }
 
 func (farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1} }
 
-// TestListen: connections of the same machine may come without TLS, and those of others are told to use it.
+// TestListen: connections from the same machine may omit TLS. Clients on other machines get a reply that asks
+// them to use it.
 func TestListen(t *testing.T) {
 	cfg, err := OfSecrets("n1", secrets(t, 1)...)
 	if err != nil {
@@ -188,7 +189,7 @@ func TestNewCertificate(t *testing.T) {
 	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
 	write := func(name string) {
 		writePair(t, name, cert, key)
-		later := time.Now().Add(time.Duration(len(name)) * time.Hour) // files of one moment may have one time
+		later := time.Now().Add(time.Duration(len(name)) * time.Hour) // quick writes may get the same mtime
 		if err := os.Chtimes(cert, later, later); err != nil {
 			t.Fatal(err)
 		}

@@ -92,8 +92,8 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// TestPaths: what a shell makes of the beginning of a path is made of it in a file, in quotes and
-// behind --data=, too. A directory that an earlier version named ~ is still found.
+// TestPaths: the beginning of a path is expanded as a shell would expand it, also in a file, in quotes and
+// after --data=. A directory that an earlier version named ~ is still found.
 func TestPaths(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)

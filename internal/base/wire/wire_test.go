@@ -93,7 +93,7 @@ func TestDecodingDoesNotAllocate(t *testing.T) {
 	for _, in := range [][]byte{sample, sample[:2]} {
 		allocs := testing.AllocsPerRun(10, func() {
 			d := NewDecoder(in, errBad)
-			readSample(&d) // its text does not escape
+			readSample(&d) // the decoder's input does not escape to the heap
 			_ = d.End()
 		})
 		if allocs != 0 {
@@ -102,7 +102,8 @@ func TestDecodingDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// A Decoder accepts the same varints as encoding/binary, and a strict one only those that it writes.
+// A Decoder accepts the same varints as encoding/binary. A strict Decoder accepts only those that
+// encoding/binary writes.
 func FuzzVarints(f *testing.F) {
 	for _, seed := range [][]byte{{}, {0}, {1}, {0x80}, {0x80, 0}, {0x81, 0x80, 0}, bytes.Repeat([]byte{0xff}, 11)} {
 		f.Add(seed)

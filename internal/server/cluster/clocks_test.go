@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Hellos that are under way for long make a clock look slow; the fastest of the last ones counts. A
-// node that is down, or does not say its time, does not.
+// A delayed hello makes its sender's clock look slow, so the fastest of the recent hellos counts. A node that
+// is down, or does not report its time, is ignored.
 func TestClocks(t *testing.T) {
 	now := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	_, d := formedAt(t, &now)
@@ -19,7 +19,7 @@ func TestClocks(t *testing.T) {
 	for _, underWay := range []time.Duration{2 * time.Second, time.Millisecond, 900 * time.Millisecond} {
 		says("b~1", 2*time.Hour, underWay)
 		says("c~1", -time.Minute, underWay)
-		says("x~1", -time.Hour, underWay) // no member
+		says("x~1", -time.Hour, underWay) // not a member
 	}
 	if got, want := d.Clocks(), map[string]time.Duration{
 		"b": 2*time.Hour - time.Millisecond, "c": -time.Minute - time.Millisecond,
@@ -34,7 +34,7 @@ func TestClocks(t *testing.T) {
 			t.Errorf("the slowest clock of %v is %v from this one, want %v", r.members, got, r.want)
 		}
 	}
-	for range clockHellos { // c's clock was set right
+	for range clockHellos { // c's clock has been corrected
 		says("c~1", 0, 0)
 	}
 	d.hear(hello("b~1")) // b runs an earlier build now

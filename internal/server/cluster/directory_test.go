@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-const patience = 20 * time.Second // of waits that end much sooner when all is well
+const patience = 20 * time.Second // limit for waits that normally end much sooner
 
 func testContext(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -23,7 +23,7 @@ func testContext(t testing.TB) context.Context {
 	return ctx
 }
 
-// bus carries hellos in memory, in order, to everyone who is plugged in.
+// bus delivers hellos in memory, in order, to every node that is plugged in.
 type bus struct {
 	mu    sync.Mutex // guards plugs
 	plugs map[*plug]bool
@@ -253,7 +253,7 @@ func TestMembersComeAndGo(t *testing.T) {
 	if addr, err := a.Resolve("a~1"); err != nil || addr != "a~1:7000" {
 		t.Errorf("itself: got %q, %v", addr, err)
 	}
-	c.stop() // says goodbye
+	c.stop() // sends a goodbye
 	eventually(t, "c is down", up(false))
 	c.cfg.Raft = "elsewhere:1"
 	c.start(t, b)
@@ -264,7 +264,7 @@ func TestMembersComeAndGo(t *testing.T) {
 	for _, want := range []string{"-c", "+c"} {
 		for got := ""; got != want; {
 			select {
-			case got = <-a.members: // others may have been seen to come after formation
+			case got = <-a.members: // other nodes may have been reported as joining after formation
 			case <-testContext(t).Done():
 				t.Fatalf("a was not told %s", want)
 			}
@@ -272,7 +272,8 @@ func TestMembersComeAndGo(t *testing.T) {
 	}
 }
 
-// formedAt is the directory of a node of a formed cluster, which takes now for the time, and its station.
+// formedAt returns the station and the directory of a node in a formed cluster. The directory uses
+// *now as its clock.
 func formedAt(t *testing.T, now *time.Time) (*station, *Directory) {
 	t.Helper()
 	s := newStation(t, "a~1", 3)
@@ -285,7 +286,7 @@ func formedAt(t *testing.T, now *time.Time) (*station, *Directory) {
 	return s, d
 }
 
-// Raft hears of a server that can be reached now, or elsewhere, and not of each hello.
+// Raft is notified when a server becomes reachable or changes its address, not for every hello.
 func TestWhoCanBeReached(t *testing.T) {
 	now := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	_, d := formedAt(t, &now)
@@ -366,8 +367,8 @@ func TestClusterFilesThatAreRefused(t *testing.T) {
 	}
 }
 
-// Found by a test: the cluster's id is a digest of its members, and Load did not compare them.
-// One flipped bit in either, and the node is in a cluster of its own, or counts a member that does not exist.
+// The cluster's id is a digest of its members, and Load must compare the two. Otherwise one flipped bit in
+// either would put the node in a cluster of its own, or make it count a member that does not exist.
 func TestAClusterFileWhoseIDIsNotItsMembersIsDamaged(t *testing.T) {
 	s := newStation(t, "a~1", 3)
 	text := `{"format":1,"state":"formed","plan":{"cluster":"0000000000000000","members":["a~1","b~1","c~1"]}}`
@@ -414,13 +415,13 @@ func TestHellosAreSlowerWhenAllMembersAreHeard(t *testing.T) {
 	}
 }
 
-// deaf is peers that cannot be heard.
+// deaf is a Peers from which no hellos can be received.
 type deaf struct{}
 
 func (deaf) SendHello([]byte) error     { return nil }
 func (deaf) OnHello(func([]byte)) error { return errors.New("the connection is closed") }
 
-// A directory that could not start is closed all the same.
+// A directory that failed to start can still be closed.
 func TestCloseBehindAFailedStart(t *testing.T) {
 	d, err := Load(newStation(t, "a~1", 3).cfg)
 	if err != nil {

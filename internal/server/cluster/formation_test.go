@@ -29,7 +29,7 @@ func TestNext(t *testing.T) {
 		name   string
 		self   Hello
 		others []Hello
-		state  State  // to move to
+		state  State  // the expected next state
 		plan   Plan   //
 		wait   string // or part of the reason to wait
 	}{
@@ -121,9 +121,10 @@ func TestNext(t *testing.T) {
 	}
 }
 
-// The coordinator's disk has formed the cluster and is lost before anybody hears of it; a new disk in its place forms
-// another one with the same others. One of those has promised and is away. When it comes back it hears the old disk,
-// which was put in again. Once two clusters had a majority of their members then.
+// The coordinator's disk forms the cluster and is lost before any other node learns of that. A new disk in
+// its place forms another cluster with the same other nodes. One of these has promised, and is then away.
+// When it returns it hears from the old disk, which was put back. It must not join the old disk's cluster, or
+// both clusters would have a majority of their members.
 func TestTwoClustersAreNotFormed(t *testing.T) {
 	a1, a2, b, c := hello("a~1"), hello("a~2"), hello("b~1"), hello("c~1")
 	move := func(self *Hello, others ...Hello) {
@@ -134,10 +135,10 @@ func TestTwoClustersAreNotFormed(t *testing.T) {
 	move(&a1, b, c)
 	move(&b, a1, c)
 	move(&c, a1, b)
-	move(&a1, b, c) // formed, and gone
+	move(&a1, b, c) // a1 forms the cluster, and is lost
 	move(&a2, b, c)
 	move(&b, a2, c)
-	move(&c, a2, b) // and away
+	move(&c, a2, b) // c promises, and goes away
 	move(&a2, b, c)
 	move(&b, a2)
 	if a1.State != Formed || a2.State != Formed || b.State != Formed || !b.Plan.equal(a2.Plan) {
@@ -167,7 +168,7 @@ func TestPlanOf(t *testing.T) {
 	}
 }
 
-// world is n nodes with their disks and what each has last heard of the others.
+// world is n nodes, with their disks and the last hellos that each has received from the others.
 type world struct {
 	t      *rapid.T
 	expect int
@@ -175,7 +176,7 @@ type world struct {
 	up     []bool
 	heard  []map[string]Hello // by node: fresh hellos by server id; lost in a crash
 	swaps  int
-	formed map[string]Plan // what a disk formed, forever
+	formed map[string]Plan // the plan that each disk has formed; never forgotten
 }
 
 func (w *world) step(i int) {
@@ -199,7 +200,7 @@ func (w *world) send(from, to int) {
 	}
 }
 
-// check holds after every step.
+// check verifies the invariants that must hold after every step.
 func (w *world) check() {
 	for _, d := range w.disks {
 		if before, was := w.formed[d.ServerID]; was && (d.State != Formed || !d.Plan.equal(before)) {
@@ -220,9 +221,9 @@ func (w *world) check() {
 	}
 }
 
-// Hellos are lost, nodes crash and come back at any step, and disks are swapped before the first node has
-// formed. No node ever disagrees with a formed one; when
-// all are up and hellos arrive, every disk that is in the plan ends formed.
+// Hellos are lost, nodes crash and restart at any step, and disks are swapped before the first node has
+// formed. No node ever disagrees with a formed node. Once all nodes are up and hellos arrive, every disk in
+// the plan ends up formed.
 func TestFormationUnderFaults(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 5).Draw(t, "nodes")
@@ -248,7 +249,7 @@ func TestFormationUnderFaults(t *testing.T) {
 				w.up[i], w.heard[i] = false, map[string]Hello{}
 			case "start":
 				w.up[i] = true
-			case "silence": // i has heard nothing of another for so long that it counts as down
+			case "silence": // node i has heard nothing from another node for so long that it considers that node down
 				delete(w.heard[i], w.disks[node.Draw(t, "of")].ServerID)
 			case "swap":
 				if len(w.formed) == 0 {
@@ -270,8 +271,8 @@ func TestFormationUnderFaults(t *testing.T) {
 			w.round()
 		}
 		for _, d := range w.disks {
-			// a disk that was put in after the last promise was heard belongs to no cluster:
-			// the others count it as lost
+			// A disk that was inserted after the last promise was received belongs to no cluster: the others
+			// count it as lost.
 			listed := true
 			for _, p := range w.formed {
 				listed = slices.Contains(p.Members, d.ServerID)

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// TestDecide: what operators ask of a cluster of a, b and c, and what is made of it.
+// TestDecide: operators' requests to a cluster of a, b and c, and their results.
 func TestDecide(t *testing.T) {
 	roster := configsvc.FoundersRoster([]string{"a~1", "b~1", "c~1"})
 	with := func(change func(r *configsvc.Roster)) configsvc.Roster {
@@ -34,7 +34,7 @@ func TestDecide(t *testing.T) {
 		up         []Hello
 		verb, node string
 		lost       bool
-		want       string // the nodes' disks then, with their state; or a part of the refusal
+		want       string // the nodes' disks afterwards, with their state; or part of the refusal
 	}{
 		{"a new node", as, []Hello{b, c, fresh}, "add", "d", false, "a~1 b~1 c~1 d~1"},
 		{"nobody waits", as, []Hello{b, c}, "add", "d", false, "no new node d is connected; start it"},
@@ -56,7 +56,7 @@ func TestDecide(t *testing.T) {
 		{"a node that is down and leaves already", cLeaves, []Hello{b}, "remove", "c", false, "a~1 b~1 c~1 leaving"},
 		{"it is kept", cLeaves, []Hello{b}, "add", "c", false, "a~1 b~1 c~1"},
 		{"it is lost", cLeaves, []Hello{b}, "remove", "c", true, "a~1 b~1"},
-		// its next disk may just be starting
+		// The node's next disk may just be starting.
 		{"it was replaced, and is down", replaced, []Hello{b}, "replace", "c", false, "no new node c is connected"},
 		{"a new disk during maintenance", with(func(r *configsvc.Roster) { r.Find("c").Drained = true }),
 			[]Hello{b, hello("c~2", able)}, "replace", "c", false, "a~1 b~1 c~2 drained"},
@@ -112,7 +112,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// What an operator asks for a second time is done already, whatever became of the node meanwhile.
+// An operator's repeated request is reported as already done, whatever has happened to the node meanwhile.
 func TestDecideTwice(t *testing.T) {
 	plan := planOf([]string{"a~1", "b~1", "c~1"})
 	able := func(h *Hello) { h.Level = configsvc.Level }
@@ -128,7 +128,7 @@ func TestDecideTwice(t *testing.T) {
 	done := 0
 	for state, change := range states {
 		for _, up := range []bool{true, false} {
-			for _, waiting := range []bool{true, false} { // a new disk of the node
+			for _, waiting := range []bool{true, false} { // whether a new disk of the node is waiting
 				for _, verb := range []string{"add", "remove", "remove --lost", "replace", "drain", "undrain"} {
 					r := configsvc.FoundersRoster(plan.Members)
 					r.Level = configsvc.Level
@@ -149,7 +149,7 @@ func TestDecideTwice(t *testing.T) {
 						heard["c~2"] = member("c~2")
 					}
 					for _, then := range []string{"up", "down"} {
-						if then == "down" && verb == "replace" { // it may mean the next disk, which is not heard yet
+						if then == "down" && verb == "replace" { // it may mean the next disk, which has sent no hello
 							continue
 						}
 						if then == "down" {

@@ -12,10 +12,10 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// Of disks that have gone back no more take part than are needed beside those that have not.
-// Two of three could elect a leader that lacks what the third has.
+// Only as many disks that have gone back in time take part as the other disks need for a majority. Two of
+// three such disks could elect a leader that lacks entries that the third disk has.
 func TestNoMoreGoOnThanAreNeeded(t *testing.T) {
-	for back, want := range []int{0, 0, 1, 2} { // the first so many of three have gone back
+	for back, want := range []int{0, 0, 1, 2} { // back is how many of the three disks have gone back
 		joined := 0
 		for i, self := range threeIDs[:back] {
 			var others []Hello
@@ -35,7 +35,8 @@ func TestNoMoreGoOnThanAreNeeded(t *testing.T) {
 	}
 }
 
-// The one process that writes the disk of a began at segment 5 and batch 90; others remember an earlier one.
+// The only process that writes the disk of a started at segment 5 and batch 90; other nodes remember an
+// earlier process.
 func TestStandingOf(t *testing.T) {
 	began := LogEnd{Process: 2, Segment: 5, Batch: 90}
 	says := func(id string, remembered ...LogEnd) Hello {
@@ -92,7 +93,7 @@ func TestStandingOf(t *testing.T) {
 	}
 }
 
-// log is that of a disk: each start begins a segment.
+// log is the end of a disk's log. Each start begins a new segment.
 type log struct{ segment, batch atomic.Uint64 }
 
 func (l *log) start(t *testing.T, s *station, b *bus) {
@@ -127,8 +128,9 @@ func remembers(s *station, of string, want LogEnd) func() bool {
 	}
 }
 
-// A disk is put back as it was some writes ago. No node has been up since that could remember them, but on
-// disks. The node speaks no Raft, others know why it is down, and the same disk as it was continues.
+// A disk is reset to its state of some writes ago. All nodes have restarted, so only their disks remember
+// those writes. The node takes no part in Raft, and the others report why it is down. With the up-to-date
+// disk back in place, the node continues.
 func TestADiskThatWentBackInTime(t *testing.T) {
 	b, stations, logs := startLogs(t)
 	a, c := stations[0], stations[2]
@@ -161,7 +163,7 @@ func TestADiskThatWentBackInTime(t *testing.T) {
 	})
 	logs[0].start(t, a, b)
 	c.stop()
-	if err := os.Remove(filepath.Join(c.cfg.Dir, goneBackFile)); err != nil { // it is on the old disk only
+	if err := os.Remove(filepath.Join(c.cfg.Dir, goneBackFile)); err != nil { // only the outdated disk has this file
 		t.Fatal(err)
 	}
 	logs[2].batch.Store(old + 7)
@@ -171,8 +173,8 @@ func TestADiskThatWentBackInTime(t *testing.T) {
 	})
 }
 
-// A copy of a running node's disk is started. It takes no part, both say that the other is there, and the
-// others still find the node where it was. Once the copy is gone, the node can restart.
+// A copy of a running node's disk is started. The copy takes no part, each process reports the other, and the
+// other nodes still find the node at its old address. Once the copy is gone, the node can restart.
 func TestTwoProcessesWithOneDisk(t *testing.T) {
 	b, stations, logs := startLogs(t)
 	a, c := stations[0], stations[2]
@@ -205,7 +207,7 @@ func TestTwoProcessesWithOneDisk(t *testing.T) {
 	eventually(t, "the node is back", func() bool { return c.HandshakeID() == c.ClusterID() && c.Trouble() == "" })
 }
 
-// What the process before said last may arrive late. It is no second process.
+// The last hello of a node's previous process may arrive late. It must not be mistaken for a second process.
 func TestLastWordsThatAreLate(t *testing.T) {
 	b, stations, logs := startLogs(t)
 	c := stations[2]

@@ -19,7 +19,7 @@ func TestPresence(t *testing.T) {
 		reach   raftnode.Reach
 		members int
 		up      bool
-		note    string // a part of it; empty: there is none
+		note    string // part of the note; empty for none
 	}{
 		{"well", true, reach("", "a~1 c~1"), 3, true, ""},
 		{"nothing is known of its Raft port", true, raftnode.Reach{}, 3, true, ""},
@@ -46,7 +46,7 @@ func TestPresence(t *testing.T) {
 	}
 }
 
-// TestADeathIsKnownBeforeTheHellosStop: no time passes here, so hellos cannot tell.
+// TestADeathIsKnownBeforeTheHellosStop: no time passes in this test, so missing hellos cannot reveal the death.
 func TestADeathIsKnownBeforeTheHellosStop(t *testing.T) {
 	now := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	s, d := formedAt(t, &now)
@@ -92,7 +92,7 @@ func TestADeathIsKnownBeforeTheHellosStop(t *testing.T) {
 	if members, _ := d.Nodes(); members[1].Up || !members[2].Up {
 		t.Errorf("got %+v", members)
 	}
-	d.hear(hello("b~1")) // one that was under way
+	d.hear(hello("b~1")) // a hello that was already in flight
 	die(false)
 	await("+b")
 }

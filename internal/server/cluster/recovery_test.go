@@ -25,7 +25,7 @@ func TestTroubleAfterARecovery(t *testing.T) {
 	rows := []struct {
 		name            string
 		self, other     Hello
-		reason, warning string // a part; empty: there is none
+		reason, warning string // part of each text; empty for none
 	}{
 		{"both know", hello("a~1", in(Formed, without(p, "c~1"))), hello("b~1", in(Formed, without(p, "c~1"))), "", ""},
 		{"a lost disk comes back", hello("c~1", in(Formed, p)), hello("a~1", in(Formed, without(p, "c~1"))),
@@ -63,7 +63,7 @@ func TestTroubleAfterARecovery(t *testing.T) {
 	}
 }
 
-// TestRecoverOnDisk: a node that was recovered starts with it, tells it, and does not count the lost.
+// TestRecoverOnDisk: a recovered node starts with the recovery, announces it, and does not count the lost disks.
 func TestRecoverOnDisk(t *testing.T) {
 	now := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	dir, p := t.TempDir(), planOf([]string{"a~1", "b~1", "c~1"})
@@ -118,8 +118,8 @@ func TestRecoverOnDisk(t *testing.T) {
 	}
 }
 
-// TestALostDiskRemembers: a node that learns at its start that its disk was declared lost refuses forever,
-// also when no node reports it any more. A node that has served for a while may be right, and then continues.
+// TestALostDiskRemembers: a node that learns at its start that its disk was declared lost refuses forever, even
+// when no node reports the loss any more. A node that has served for a while may be right, and then continues.
 func TestALostDiskRemembers(t *testing.T) {
 	for name, late := range map[string]bool{"at its start": false, "later": true} {
 		t.Run(name, func(t *testing.T) {

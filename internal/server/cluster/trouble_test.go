@@ -17,7 +17,7 @@ func TestTroubleOf(t *testing.T) {
 		self    Hello
 		others  []Hello
 		foreign bool
-		reason  string // a part of it; empty: there is no trouble
+		reason  string // part of the reason; empty if there is no trouble
 	}{
 		{"alone", self, nil, false, ""},
 		{"its own cluster", self,
@@ -85,7 +85,8 @@ func TestNodesWithOtherAdmins(t *testing.T) {
 	}
 }
 
-// Of two connected clusters, all nodes of one refuse, or all of both: they decide alike, whichever nodes are up.
+// When two clusters are connected, either all nodes of one cluster refuse requests, or all nodes of both. The
+// nodes reach the same decision, whichever of them are up.
 func TestOneOfTwoClustersGoesOn(t *testing.T) {
 	ids := [][]string{{"a~1", "b~1", "c~1", "d~1", "e~1"}, {"f~1", "g~1", "h~1"}}
 	plans := []Plan{planOf(ids[0]), planOf(ids[1])}
@@ -110,7 +111,7 @@ func TestOneOfTwoClustersGoesOn(t *testing.T) {
 				refuse[side]++
 			}
 		}
-		want := [2]int{there[0], 0} // those of the first cluster refuse
+		want := [2]int{there[0], 0} // the nodes of the first cluster refuse
 		if there[0] >= 3 && there[0] >= there[1] || there[0] < 3 && there[1] < 2 && there[0] >= there[1] {
 			want = [2]int{0, there[1]}
 		}
@@ -120,8 +121,8 @@ func TestOneOfTwoClustersGoesOn(t *testing.T) {
 	}
 }
 
-// TestTroubleEnds: with the goodbye of the node that causes it, or when that is not heard for so long
-// that it counts as gone.
+// TestTroubleEnds: trouble ends when the node that causes it sends a goodbye, or is silent for so long that
+// it counts as gone.
 func TestTroubleEnds(t *testing.T) {
 	now := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	_, d := formedAt(t, &now)

@@ -69,7 +69,7 @@ func TestAShellReadsTheCommandAsMeant(t *testing.T) {
 
 var ownMarks = regexp.MustCompile(`<span class="\w+">|</span>`)
 
-// JSON that is laid out means the same, and has no mark-up but ours, wherever it is cut.
+// Formatted JSON keeps its meaning and contains no markup but ours, wherever it is truncated.
 func FuzzLayOut(f *testing.F) {
 	f.Add(`{"a":[1,{},[],12345678901234567890.50,null],"</pre>\"":"<script>\\", "b" : {"c":"{,:}"}}`)
 	f.Add(`]]}"<b>\`)

@@ -19,8 +19,8 @@ import (
 type stream struct {
 	t     *testing.T
 	lines *bufio.Scanner
-	id    string            // of the state that it has
-	shows map[string]string // the parts
+	id    string            // identifies the state that the page has
+	shows map[string]string // the sections of the page
 	close context.CancelFunc
 }
 
@@ -47,7 +47,7 @@ func open(t *testing.T, url, last string) *stream {
 	return s
 }
 
-// event returns the next one's name and data.
+// event returns the name and data of the next event.
 func (s *stream) event() (name, data string) {
 	s.t.Helper()
 	for s.lines.Scan() {
@@ -67,7 +67,7 @@ func (s *stream) event() (name, data string) {
 	return "", ""
 }
 
-// next returns the next parts that have changed.
+// next returns the sections of the page that the next update changes.
 func (s *stream) next() (parts []string) {
 	s.t.Helper()
 	for {
@@ -87,7 +87,7 @@ func (s *stream) next() (parts []string) {
 	}
 }
 
-// until reads until the page shows the text in a part.
+// until reads until the section with the id shows the text.
 func (s *stream) until(id, text string) {
 	s.t.Helper()
 	for !strings.Contains(s.shows[id], text) {
@@ -97,7 +97,7 @@ func (s *stream) until(id, text string) {
 
 var quick = pacing{look: 5 * time.Millisecond, beat: 20 * time.Millisecond, send: time.Minute}
 
-// TestANodeGoes: open pages see its stores move, and one that was away misses nothing.
+// TestANodeGoes: open pages see the node's stores move, and a page that was disconnected misses nothing.
 func TestANodeGoes(t *testing.T) {
 	f := newFake(3, 6)
 	where := serve(t, f, quick) + "/events"
@@ -125,7 +125,7 @@ func TestANodeGoes(t *testing.T) {
 		"s1, s4": 1, `<b>4</b> led`: 1, `<b>0</b> led`: 1,
 	})
 
-	same := open(t, where+"?after="+b.id, again.id) // the browser's own word is newer than that of the address
+	same := open(t, where+"?after="+b.id, again.id) // the id in the browser's header is newer than the id in the URL
 	for range 3 {
 		if name, data := same.event(); name != "beat" {
 			t.Errorf("a page that has it all is sent %s: %.200s", name, data)
@@ -136,7 +136,7 @@ func TestANodeGoes(t *testing.T) {
 	}
 }
 
-// TestAReaderThatHangs: it is dropped, and others notice nothing.
+// TestAReaderThatHangs: the hanging client is dropped, and other clients are not affected.
 func TestAReaderThatHangs(t *testing.T) {
 	f := newFake(3, 200)
 	ended := make(chan string, 1)
@@ -162,7 +162,7 @@ func TestAReaderThatHangs(t *testing.T) {
 	}
 	defer conn.Close()
 	conn.(*net.TCPConn).SetReadBuffer(4096)
-	// and never reads
+	// This client sends its request and never reads.
 	fmt.Fprintf(conn, "GET /events?who=hangs HTTP/1.1\r\nHost: %s\r\n\r\n", strings.TrimPrefix(where, "http://"))
 	well := open(t, where+"/events", "")
 	timeout := time.After(time.Minute)
@@ -182,7 +182,7 @@ func TestAReaderThatHangs(t *testing.T) {
 	}
 }
 
-// TestTooManyPages: they get an answer that says what to do.
+// TestTooManyPages: pages beyond the limit get a response that says what to do.
 func TestTooManyPages(t *testing.T) {
 	e := &events{}
 	e.open.Store(maxOpen)

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/server/overview"
 )
 
-// fake is a node whose cluster the test moves.
+// fake is a node whose cluster the test controls.
 type fake struct {
 	mu      sync.Mutex // guards what follows
 	own     overview.Own
@@ -24,13 +24,13 @@ type fake struct {
 	members []api.NodeInfo
 	alerts  []api.Alert
 	stores  map[string]api.StoreLeader
-	log     []api.StoreLeader // each change; its place is its revision
-	changed chan struct{}     // closed at the next one
+	log     []api.StoreLeader // all changes; the index is the revision
+	changed chan struct{}     // closed at the next change
 }
 
 var began = time.Now().Add(-time.Hour).UTC()
 
-// newFake has nodes n1 to nN that share the stores s0, s1 and so on.
+// newFake returns a fake with nodes n1 to nN that share the stores s0, s1 and so on.
 func newFake(nodes, stores int) *fake {
 	f := &fake{stores: map[string]api.StoreLeader{}, changed: make(chan struct{})}
 	for i := range nodes {
@@ -43,7 +43,7 @@ func newFake(nodes, stores int) *fake {
 	return f
 }
 
-// lead gives a store to a node, or, without a name, to none.
+// lead makes the node the store's leader. An empty node leaves the store leaderless.
 func (f *fake) lead(store, node, why string, when time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -101,14 +101,14 @@ func (f *fake) Alerts() *api.AlertsResponse {
 	return &api.AlertsResponse{Alerts: f.alerts}
 }
 
-// change changes something that is no leadership.
+// change applies a change that is not a change of leadership.
 func (f *fake) change(fn func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	fn()
 }
 
-// serve serves the page of a node, and returns where.
+// serve serves the page of a node, and returns its URL.
 func serve(t *testing.T, f *fake, pace pacing, set ...func(*httptest.Server)) string {
 	t.Helper()
 	mux, led := http.NewServeMux(), &leaderships{ask: f.Leaders}
@@ -134,7 +134,7 @@ func serve(t *testing.T, f *fake, pace pacing, set ...func(*httptest.Server)) st
 	return s.URL
 }
 
-// get returns an answer's header and text.
+// get returns the header and body of a response.
 func get(t *testing.T, url string) (http.Header, string) {
 	t.Helper()
 	res, err := http.Get(url)

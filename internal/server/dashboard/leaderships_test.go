@@ -8,7 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestMoves: the timeline has what went to another node, together what went together, and is bounded.
+// TestMoves: the timeline lists leaderships that moved to another node, groups those that moved
+// together, and is bounded.
 func TestMoves(t *testing.T) {
 	at := func(s int) time.Time { return began.Add(time.Duration(s) * time.Second) }
 	l := &leaderships{}
@@ -38,14 +39,14 @@ func TestMoves(t *testing.T) {
 	want("n2>n1 x [b c] 2", "n2>n3 x [a] 1")
 
 	take(false, api.StoreLeader{Store: "new", Since: at(100)})                          // lost its leader
-	take(false, api.StoreLeader{Store: "new", Leader: "n1", Since: at(101)})            // and has the same again
-	take(false, api.StoreLeader{Store: "b", Since: at(110)})                            // lost it
-	take(false, api.StoreLeader{Store: "b", Leader: "n2", Reason: "y", Since: at(111)}) // to another
-	take(false, api.StoreLeader{Store: "a", Dropped: true})                             // and a is another store
+	take(false, api.StoreLeader{Store: "new", Leader: "n1", Since: at(101)})            // regains the same leader
+	take(false, api.StoreLeader{Store: "b", Since: at(110)})                            // lost its leader
+	take(false, api.StoreLeader{Store: "b", Leader: "n2", Reason: "y", Since: at(111)}) // gets another leader
+	take(false, api.StoreLeader{Store: "a", Dropped: true})                             // a later a is another store
 	take(false, api.StoreLeader{Store: "a", Leader: "n1", Since: at(112)})
 	want("n1>n2 y [b] 1", "n2>n1 x [b c] 2", "n2>n3 x [a] 1")
 
-	// the whole view again
+	// The whole leadership table is sent again.
 	take(true, api.StoreLeader{Store: "b", Leader: "n2", Previous: "n1", Reason: "y", Since: at(111)})
 	want("n1>n2 y [b] 1", "n2>n1 x [b c] 2", "n2>n3 x [a] 1")
 	if len(l.stores) != 1 {

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/server/site"
 )
 
-// TestThePageOfAnOutageIsShort: with a thousand stores without a leader it names a few, and how many there are.
+// TestThePageOfAnOutageIsShort: with a thousand leaderless stores, the page names a few and gives their number.
 func TestThePageOfAnOutageIsShort(t *testing.T) {
 	f := newFake(3, 0)
 	for i := range 1000 {
@@ -32,8 +32,8 @@ func TestThePageOfAnOutageIsShort(t *testing.T) {
 	}
 }
 
-// TestAlertsStandWithWhatTheyAreAbout: what an alert says is said once, and replicas that are on
-// their way are no problem.
+// TestAlertsStandWithWhatTheyAreAbout: the text of an alert appears once, and replicas that are being moved
+// are not shown as a problem.
 func TestAlertsStandWithWhatTheyAreAbout(t *testing.T) {
 	f := newFake(3, 3)
 	f.members[2].Copying = 7
@@ -53,7 +53,7 @@ func TestAlertsStandWithWhatTheyAreAbout(t *testing.T) {
 	f.facts.Damaged = []string{"s1"}
 	f.alerts = []api.Alert{
 		{Kind: api.AlertNodeLost, Subject: "n2", Text: "start it", Since: began},
-		{Kind: api.AlertNodeLost, Subject: "n3", Text: "start that", Since: began}, // which this node hears
+		{Kind: api.AlertNodeLost, Subject: "n3", Text: "start that", Since: began}, // although this node hears from n3
 		{Kind: api.AlertDamaged, Subject: "n1", Text: "look there", Since: began},
 		{Kind: api.AlertDamaged, Subject: "n3", Text: "look at n3", Since: began},
 		{Kind: api.AlertDisk, Subject: "n3", Text: "Make room on n3.", Since: began},
@@ -74,8 +74,8 @@ func TestAlertsStandWithWhatTheyAreAbout(t *testing.T) {
 	})
 }
 
-// TestAnElectionIsNoProblem: a store that has just lost its leader stays where it was, until it has another or is
-// without one for long.
+// TestAnElectionIsNoProblem: a store that has just lost its leader is shown at that node until it has a new
+// leader or has been leaderless for long.
 func TestAnElectionIsNoProblem(t *testing.T) {
 	f, led := newFake(3, 6), &leaderships{}
 	led.update(f.Leaders(t.Context(), api.LeadersRequest{}))
@@ -100,7 +100,7 @@ func TestAnElectionIsNoProblem(t *testing.T) {
 	})
 }
 
-// TestOpenToAll: the page says that clients need no user, where that may not be meant.
+// TestOpenToAll: the page warns that clients need no login, where that may be unintended.
 func TestOpenToAll(t *testing.T) {
 	f := newFake(3, 3)
 	f.own.Exposed = true
@@ -110,7 +110,7 @@ func TestOpenToAll(t *testing.T) {
 	})
 }
 
-// TestTenThousandStores: the page has sums, a search and the latest moves, and stays small.
+// TestTenThousandStores: the page has totals, a search and the latest moves, and stays small.
 func TestTenThousandStores(t *testing.T) {
 	f := newFake(3, 10_000)
 	for i := range 3000 {
@@ -137,7 +137,7 @@ func TestTenThousandStores(t *testing.T) {
 	countAll(t, text, map[string]int{"3,439 stores with “7”, the first 20 of them": 1, "<td role=\"cell\"><b>": 20})
 }
 
-// TestTextStaysText: what users and nodes name and write does not become a part of the page.
+// TestTextStaysText: names and text from users and nodes never become markup of the page.
 func TestTextStaysText(t *testing.T) {
 	const evil = `"><script>alert(1)</script><img src=x onerror=alert(2)>'`
 	f := newFake(3, 0)
@@ -165,7 +165,7 @@ func TestTextStaysText(t *testing.T) {
 	}
 }
 
-// TestPolicy: the browser is told to take nothing but this page's own style and program, and these are allowed.
+// TestPolicy: the content security policy allows the page's own style and script, and nothing else.
 func TestPolicy(t *testing.T) {
 	header, text := get(t, serve(t, newFake(3, 3), usualPacing))
 	is := header.Get("Content-Security-Policy")

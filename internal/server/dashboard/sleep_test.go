@@ -10,7 +10,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Few stores that sleep are named and many are counted. None is a problem, and each can be found.
+// Sleeping stores are listed by name if they are few, and counted if they are many. None is shown as a
+// problem, and each can be found.
 func TestStoresThatSleep(t *testing.T) {
 	for asleep, named := range map[int]int{5: 5, 20_000: 0} {
 		f, listed := newFake(3, 3), 0

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/stores/delivery"
 )
 
-// Of more stores than may have series, those without a leader come first, then the busiest of the last minutes.
-// Leaders count once, also those of stores that are gone.
+// If not every store may have its own series, leaderless stores come first, then the busiest of the last
+// minutes. Each leader counts once, including the leaders of deleted stores.
 func TestWorstFirst(t *testing.T) {
 	scraped := make([]scrapedStore, 10)
 	for i := range scraped {

@@ -18,7 +18,7 @@ import (
 
 var update = flag.Bool("update", false, "write openapi.json")
 
-// TestOpenAPI holds openapi.json against the verbs and their types, or writes it with -update.
+// TestOpenAPI compares openapi.json with the verbs and their types, or writes it with -update.
 // TestOpenAPIIsValid validates the file.
 func TestOpenAPI(t *testing.T) {
 	if len(messages) != len(api.Verbs) {
@@ -96,7 +96,8 @@ func describe(t *testing.T) object {
 
 var placeholder = regexp.MustCompile(`<(\w+)>`)
 
-// operation is named as in configWritePut, or writeSubscriptionAck. result is the content of its reply.
+// operation describes a verb, with a name such as configWritePut or writeSubscriptionAck. result is the
+// content of its reply.
 func (d document) operation(v api.Verb, summary string, result object) object {
 	tag, words := "store", strings.FieldsFunc(v.Class+"."+v.Verb, func(r rune) bool { return r == '.' || r == '_' })
 	if v.Scope != api.ScopeStore {
@@ -235,7 +236,7 @@ func (d document) reference(t reflect.Type) object {
 		for f := range fieldsOf(t) {
 			properties[f.name] = d.schema(f.of)
 		}
-		if t == reflect.TypeFor[api.AppendsRequest]() { // its Go type keeps them encoded
+		if t == reflect.TypeFor[api.AppendsRequest]() { // its Go type keeps the appends encoded
 			properties["appends"] = d.schema(reflect.TypeFor[[]api.OneAppend]())
 		}
 		if len(properties) > 0 {

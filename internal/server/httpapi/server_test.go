@@ -135,7 +135,7 @@ func TestStreamsAndConnectionsAreLimited(t *testing.T) {
 
 func TestRepliesThatAreNotReceivedAreLimited(t *testing.T) {
 	m := startMock(t, 4096)
-	large := make([]byte, 7<<20) // more than a socket takes
+	large := make([]byte, 7<<20) // more than the socket buffers hold
 	ask := func(status int) net.Conn {
 		conn := m.send("GET /v1/s.read.all", "\r\n")
 		(<-m.asked).Respond(large)
@@ -180,7 +180,7 @@ func TestStopping(t *testing.T) {
 	<-stopped
 }
 
-// TestAnEventWakesOnlyItsStreams: the others send no request.
+// TestAnEventWakesOnlyItsStreams: the other event streams send no request.
 func TestAnEventWakesOnlyItsStreams(t *testing.T) {
 	m := startMock(t, 4096)
 	answer := func(subject, reply string) {

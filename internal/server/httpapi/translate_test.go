@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// outcome is a result as a table has it: the text, or the error's name.
+// outcome returns a result in the form of the test tables: the text, or the error's name.
 func outcome(text string, err *api.Error) string {
 	if err != nil {
 		return err.Name

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestAgeGoesByTheSlowestClock: a node whose clock is two hours ahead leads a store, answers its reads, and stamps its
-// events. What is young stays, at every node, and what is old for all clocks goes.
+// TestAgeGoesByTheSlowestClock: a node whose clock is two hours ahead leads a store, answers its reads, and
+// stamps its events. Young events stay, on every node, and events that are old by all clocks expire.
 func TestAgeGoesByTheSlowestClock(t *testing.T) {
 	t.Parallel()
 	c := start(t, 3, func(cfg *node.Config) {

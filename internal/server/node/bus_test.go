@@ -39,10 +39,10 @@ func ask(t *testing.T, nc *nats.Conn, subject, data string) string {
 	return string(m.Data)
 }
 
-// Clients may watch requests in queue groups of theirs, whatever they name them and however wide their subjects are.
-// Each group gets each request once, and the cluster answers all of them. With permissions that denied clients the
-// cluster's subjects, two clients on the two nodes that do not lead had the servers send requests to and fro forever,
-// and those of a group named as the store were lost.
+// Clients may watch requests in their own queue groups, with any group name and any wildcard subject. Each
+// group gets each request once, and the cluster answers every request. In particular, two clients on the two
+// followers must not make the servers send requests back and forth forever, and a group named after the store
+// must not lose requests. Permissions that deny clients the cluster's subjects would cause both.
 func TestClientsInQueueGroups(t *testing.T) {
 	c := start(t, 3)
 	ask(t, c.conn(0), "es.config.write.put.orders", "")
@@ -126,7 +126,7 @@ func TestClientsInQueueGroups(t *testing.T) {
 	}
 }
 
-// What a node is told that inboxes begin with is what clients are told.
+// Clients can use the inbox prefix that the node is configured with.
 func TestInboxPrefix(t *testing.T) {
 	c := start(t, 1, func(cfg *node.Config) { cfg.Inboxes = []string{"ACME"} })
 	nc := c.conn(0, nats.CustomInboxPrefix("ACME"))

@@ -33,7 +33,7 @@ func TestBehind(t *testing.T) {
 	}
 }
 
-// A node that starts with a wrong clock may lead as soon as it has heard the others.
+// A node that starts with a wrong clock may lead as soon as it has heard from the other nodes.
 func TestAWrongClockIsCorrectedOnceOthersAreHeard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var heard map[string]time.Duration

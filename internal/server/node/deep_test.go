@@ -83,7 +83,7 @@ func TestDeepData(t *testing.T) {
 		}
 	}
 
-	// An event as a node of 0.3.0 accepts it.
+	// Append an event that a node of 0.3.0 would accept.
 	s, _ := c.nodes[0].Stores().Get("deep")
 	deep := []byte(nested(10_000))
 	if _, err := replica.Await(func(done replica.Done) *api.Error {

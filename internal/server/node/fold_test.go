@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// TestAThousandStoresHideNothing: what a thousand stores say at once is a few lines, and what else
-// is said is all there.
+// TestAThousandStoresHideNothing: a message that a thousand stores log at once is folded into a few lines,
+// and all other messages are kept.
 func TestAThousandStoresHideNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
@@ -26,7 +26,7 @@ func TestAThousandStoresHideNothing(t *testing.T) {
 			log.Warn("a member is down", "member", "n2")
 			log.Error("a replica is damaged", "store", "s1")
 		}
-		time.Sleep(2 * foldFor) // in the test's own time
+		time.Sleep(2 * foldFor) // in virtual time
 		synctest.Wait()
 		for text, want := range map[string]int{
 			`msg="it moves"`: 11, `msg="it has moved"`: 11, "more_stores=990": 2, "not wanted": 0,
@@ -38,7 +38,7 @@ func TestAThousandStoresHideNothing(t *testing.T) {
 		}
 		out.Reset()
 		log.Warn("it moves", "store", "s1") // later: the count starts over
-		time.Sleep(2 * foldFor)             // in the test's own time
+		time.Sleep(2 * foldFor)             // in virtual time
 		synctest.Wait()
 		if got := strings.Count(out.String(), "\n"); got != 1 {
 			t.Errorf("one line has become %d:\n%s", got, &out)

@@ -21,7 +21,7 @@ func TestGCPercent(t *testing.T) {
 	}
 }
 
-// What lives grows, and the percentage follows with the next collections.
+// As the live heap grows, the GC percentage is adjusted over the next collections.
 func TestGCPercentFollows(t *testing.T) {
 	before := debug.SetGCPercent(mostPercent)
 	defer debug.SetGCPercent(before)
@@ -42,7 +42,7 @@ func TestGCPercentFollows(t *testing.T) {
 	runtime.KeepAlive(kept)
 }
 
-// Garbage counts as unused until it is given back.
+// Garbage counts as unused memory until it is returned to the operating system.
 func TestUnusedBytes(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the garbage stays until it is given back
 	for range 2 * worthGiving >> 20 {

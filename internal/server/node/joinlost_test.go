@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// Where all machines share their settings, the first one joins itself. When its disk is lost it forms no cluster beside
-// the one that it was in, but waits for others to dial it, and to let it in.
+// If all machines share their settings, the first node is configured to join itself. When its disk is lost,
+// it does not form a second cluster, but waits for the other nodes to dial it and let it in.
 func TestTheLostDiskOfTheNodeThatAllJoin(t *testing.T) {
 	t.Parallel()
 	c := start(t, 3)

@@ -75,7 +75,7 @@ func TestLeavesInOneProcess(t *testing.T) {
 					t.Errorf("client %d: %v", i, err)
 					return
 				}
-				// live events of a node that ends may be missing
+				// Live events from a stopping node may be missing.
 				if _, err := live.NextMsg(50 * time.Millisecond); err == nil {
 					heard++
 				}

@@ -15,13 +15,13 @@ func TestMovesOf(t *testing.T) {
 		return raftnode.Leadership{Leader: leader, Previous: previous, Since: when.Add(since)}
 	}
 	all := []raftnode.Leadership{
-		view("b~1", "", -time.Hour),             // was never the dead one's
+		view("b~1", "", -time.Hour),             // never led by the dead node
 		view("b~1", "c~1", -time.Hour),          // moved long ago
 		view("b~1", "c~1", time.Second),         // moved now
 		view("a~1", "c~1", -2*time.Second),      // handed over before it stopped
 		view("c~1", "a~1", -time.Hour),          // not noticed yet
-		view("", "c~1", time.Second),            // no candidate yet
-		view("a~1", "b~1", 10*time.Millisecond), // moved, but not because of it
+		view("", "c~1", time.Second),            // no new leader yet
+		view("a~1", "b~1", 10*time.Millisecond), // moved, but not because of the dead node
 	}
 	if got, want := movesOf(all, cluster.Change{Name: "c", Left: true}, when),
 		(moves{moved: 2, leaderless: 1, waiting: 2}); got != want {

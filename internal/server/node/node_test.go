@@ -27,10 +27,10 @@ import (
 type cluster struct {
 	t     *testing.T
 	cfgs  []node.Config
-	nodes []*node.Node // nil while one is down
+	nodes []*node.Node // nil for a node that is down
 }
 
-// start runs n nodes, whose configuration change may change.
+// start runs n nodes. The change functions may modify their configuration.
 func start(t *testing.T, n int, change ...func(*node.Config)) *cluster {
 	t.Helper()
 	c := &cluster{t: t, nodes: make([]*node.Node, n)}
@@ -142,7 +142,7 @@ func (c *cluster) leads(store string) int {
 	return found
 }
 
-// sameState waits until all replicas of the store have applied the same and compares their digests.
+// sameState waits until all replicas of the store have applied the same entries, and compares their digests.
 func (c *cluster) sameState(store string) {
 	c.t.Helper()
 	testcluster.Eventually(c.t, "the replicas of "+store+" are equal", func() error {
@@ -167,15 +167,15 @@ func (c *cluster) sameState(store string) {
 	})
 }
 
-// operation is what a client did to a stream: it appended one event (and was told its version), or it
-// read the last version.
+// operation is what a client did to a stream: it either appended one event and received its version, or read
+// the last version.
 type operation struct {
 	stream string
 	read   bool
 }
 
-// streamModel is a stream to a client: a counter that an append increases by one. A result of unknown stands
-// for an append whose outcome the client never learnt.
+// streamModel is a stream as a client sees it: a counter that each append increases by one. A result of
+// unknown stands for an append whose outcome the client never learnt.
 const unknown = int64(-99)
 
 var streamModel = porcupine.NondeterministicModel{
@@ -197,9 +197,9 @@ var streamModel = porcupine.NondeterministicModel{
 	PartitionEvent: nil,
 }
 
-// TestLinearizable lets clients at all nodes append to and read a few streams while leaders are closed and moved, and
-// has the whole history checked: there must be one order of all operations, each between its begin and its end, that
-// explains every answer.
+// TestLinearizable lets clients at all nodes append to and read a few streams while leaders are closed and
+// moved. It then checks the whole history: there must be one order of all operations, each between its start
+// and its end, that explains every reply.
 func TestLinearizable(t *testing.T) {
 	c := start(t, 3)
 	cl := c.client(0)
@@ -231,7 +231,7 @@ func TestLinearizable(t *testing.T) {
 				returned := time.Since(began).Nanoseconds()
 				if err != nil {
 					if op.read {
-						continue // a read that failed says nothing
+						continue // a failed read carries no information
 					}
 					if !errors.Is(err, api.ErrOutcomeUnknown) {
 						t.Errorf("append: %v", err)
@@ -338,7 +338,7 @@ func perform(ctx context.Context, st *client.Store, op operation) (int64, error)
 	return -1, nil
 }
 
-// TestCheckerBites plants what the checker is for: a stale read and a doubled append must not pass.
+// TestCheckerBites plants the faults that the checker must find: a stale read and a duplicated append.
 func TestCheckerBites(t *testing.T) {
 	op := func(client int, read bool, call, ret, out int64) porcupine.Operation {
 		return porcupine.Operation{ClientId: client, Input: operation{"s", read}, Call: call, Output: out, Return: ret}
@@ -356,8 +356,8 @@ func TestCheckerBites(t *testing.T) {
 	}
 }
 
-// TestStoresComeAndGo creates and drops stores at all nodes at once. Every create that is answered serves;
-// what is dropped is gone everywhere.
+// TestStoresComeAndGo creates and drops stores at all nodes at once. Every store whose create was
+// acknowledged serves, and dropped stores are gone everywhere.
 func TestStoresComeAndGo(t *testing.T) {
 	c := start(t, 3)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// TestOpenToOthers has a node say at its start that anyone who reaches it may do everything, where that may not be
-// meant, and start all the same.
+// TestOpenToOthers checks that a node warns at its start if anyone who reaches it may do everything and that
+// may be unintended. The node still starts.
 func TestOpenToOthers(t *testing.T) {
 	for _, row := range []struct {
 		listen             string

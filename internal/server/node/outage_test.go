@@ -46,7 +46,8 @@ func (l *logged) await(t *testing.T, words ...string) (line string) {
 	return line
 }
 
-// TestAMembersGoingIsLogged: others' logs tell that a node has gone and is back, and so does what they answer.
+// TestAMembersGoingIsLogged: the other nodes log that a node has gone and that it is back, and their replies
+// report it too.
 func TestAMembersGoingIsLogged(t *testing.T) {
 	var log logged
 	c := start(t, 3, func(cfg *node.Config) {
@@ -55,7 +56,7 @@ func TestAMembersGoingIsLogged(t *testing.T) {
 		}
 	})
 	c.kill(2)
-	// within one process it always says goodbye
+	// Within one process, a node always sends a goodbye when it stops.
 	log.await(t, "level=INFO", `msg="a member was stopped"`, "member=n3", "leaderships_moved=", "without_leader=")
 	if members, _ := c.nodes[0].Directory().Nodes(); members[2].Up || !members[1].Up {
 		t.Errorf("the log knows of it, the directory does not: %+v", members)
@@ -68,7 +69,8 @@ func TestAMembersGoingIsLogged(t *testing.T) {
 	log.await(t, "level=WARN", `msg="a member is back"`, "member=n3", "was_away=")
 }
 
-// TestWhoLeadsNothing: a node that stops may be elected meanwhile, when another one dies, and hands that over too.
+// TestWhoLeadsNothing: a stopping node may be elected when another node dies, and then hands that
+// leadership over too.
 func TestWhoLeadsNothing(t *testing.T) {
 	c := start(t, 3)
 	stops := c.nodes[0].Stores()
@@ -102,8 +104,8 @@ func TestWhoLeadsNothing(t *testing.T) {
 	}
 }
 
-// TestClientsAreToldWhereToGo: what --client-advertise says is what clients of any node learn, who would else be told
-// addresses that they cannot reach.
+// TestClientsAreToldWhereToGo: clients of every node learn the addresses of --client-advertise. Otherwise
+// they would receive addresses that they cannot reach.
 func TestClientsAreToldWhereToGo(t *testing.T) {
 	c := start(t, 2, func(cfg *node.Config) { cfg.ClientAdvertise = cfg.Name + ".example" })
 	nc, err := nats.Connect("nats://" + c.cfgs[0].Listen)

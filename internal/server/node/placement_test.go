@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// n4 is nearly full, then has room for no store although it looks roomy, and at last has room.
+// n4 is first nearly full, then has no room for any store although it seems to, and finally has room.
 func TestAMoveThatDoesNotFitIsTakenBack(t *testing.T) {
 	t.Parallel()
 	var d disks

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestWithoutUsersNobodyIsAskedWhoHeIs speaks the protocol by hand, as one does with telnet:
-// a cluster without users does not ask for a login, and takes a client that does not introduce itself.
+// TestWithoutUsersNobodyIsAskedWhoHeIs speaks the protocol by hand, as with telnet. A cluster without users
+// does not ask for a login, and accepts a client that does not introduce itself.
 func TestWithoutUsersNobodyIsAskedWhoHeIs(t *testing.T) {
 	c := start(t, 1)
 	conn, err := net.Dial("tcp", strings.TrimPrefix(c.nodes[0].ClientURL(), "nats://"))

@@ -12,10 +12,10 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestRecreatedStores drops stores and creates them again, many at the same time and each by another node than the one
-// it is written at, as test suites with a tenant each do. Every node has one drop after the other to carry out, so it
-// has stores open for a while that are dropped. What is asked behind the answer of a create is about the new store, and
-// what is asked behind that of a drop is refused.
+// TestRecreatedStores drops and recreates many stores at the same time, each through a different node from
+// the one that takes its writes, as test suites with one tenant per test do. Every node carries out the drops
+// one after the other, so dropped stores stay open for a while. A request after the reply to a create must
+// reach the new store, and a request after the reply to a drop must be refused.
 func TestRecreatedStores(t *testing.T) {
 	c := start(t, 3)
 	var wg sync.WaitGroup
@@ -44,11 +44,11 @@ func TestRecreatedStores(t *testing.T) {
 					return
 				}
 				_, err = cl.DeleteStore(ctx, name, api.ConfigDeleteRequest{})
-				// a store that is closed waits a second for entries under way, and a slow machine has many
+				// A closing store waits a second for entries in flight, and a slow machine has many such stores.
 				for errors.Is(err, api.ErrOutcomeUnknown) || errors.Is(err, api.ErrTimeout) {
 					_, err = cl.DeleteStore(ctx, name, api.ConfigDeleteRequest{})
 				}
-				if errors.Is(err, api.ErrConfigNotFound) { // by the first try, whose answer was lost
+				if errors.Is(err, api.ErrConfigNotFound) { // deleted by the first try, whose reply was lost
 					continue
 				}
 				if err != nil {

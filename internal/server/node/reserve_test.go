@@ -68,8 +68,8 @@ func TestNoAppendIsRefusedWhileAMajorityHasRoom(t *testing.T) {
 	}
 }
 
-// unawareLeader creates a store with one event. Its leader accepts appends as if it had not heard of
-// any short disk yet.
+// unawareLeader creates a store with one event. Its leader accepts appends as if it did not know yet that any
+// disk is nearly full.
 func (c *cluster) unawareLeader(store string) int {
 	c.t.Helper()
 	c.fill(c.client(0), store, "")
@@ -100,8 +100,8 @@ func TestAnAppendThatFitsNoFollowerIsAnswered(t *testing.T) {
 	})
 }
 
-// A leader accepts an append before it hears that its followers have no room. If they refused the
-// entry for good, no later one could commit, not even a delete.
+// A leader accepts an append before it learns that its followers have no room. If they refused the entry
+// permanently, no later entry could commit, not even a delete.
 func TestAnAcceptedAppendDoesNotBlockFullDisks(t *testing.T) {
 	t.Parallel()
 	for name, oneDies := range map[string]bool{"both followers are full": false, "one is full and one dies": true} {
@@ -116,7 +116,7 @@ func TestAnAcceptedAppendDoesNotBlockFullDisks(t *testing.T) {
 			} else {
 				c.setFree(&d, other, scant)
 			}
-			// The leader steps down if the hellos take long.
+			// The leader steps down if the hellos are slow to arrive.
 			if refused := c.appendOnce(leader, "orders"); refused != "" &&
 				!strings.HasPrefix(refused, api.ErrOutcomeUnknown.Name) {
 				t.Fatal(refused)
@@ -133,7 +133,7 @@ func TestAFullFollowerCatchesUpWhenItIsNeeded(t *testing.T) {
 	c.setFree(&d, 2, scant)
 	cl := c.client(2)
 	c.fill(cl, "orders", "")
-	for range 100 { // more than one request of Raft carries
+	for range 100 { // more than fits into one Raft request
 		if _, err := cl.Store("orders").Append(t.Context(), "s", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
 			t.Fatal(err)
 		}
@@ -143,7 +143,7 @@ func TestAFullFollowerCatchesUpWhenItIsNeeded(t *testing.T) {
 	c.awaitDelete(2, "orders", 100)
 }
 
-// awaitDelete deletes the stream of fill, which must have the version, through node i.
+// awaitDelete deletes, through node i, the stream that fill wrote. The stream must have the version.
 func (c *cluster) awaitDelete(i int, store string, version int) {
 	c.t.Helper()
 	nc := c.conn(i)
@@ -157,7 +157,7 @@ func (c *cluster) awaitDelete(i int, store string, version int) {
 	})
 }
 
-// The replica on n3 stays behind, so the others answer, also when their disks are short too.
+// The replica on n3 lags, so the other replicas answer, even when their disks are nearly full too.
 func TestReadsAtAFullDisk(t *testing.T) {
 	t.Parallel()
 	var d disks
@@ -220,7 +220,7 @@ func TestForwardedReadsAvoidAFullDisk(t *testing.T) {
 	c.setFree(&d, 0, spent)
 	c.fill(c.client(1), "orders", "n1,n2,n3")
 	nc := c.conn(3)
-	testcluster.Eventually(t, "n4 reads the event", func() error { // it hears of the disk within a second
+	testcluster.Eventually(t, "n4 reads the event", func() error { // n4 learns of the full disk within a second
 		m, err := nc.Request("es.orders.read.all", nil, testcluster.Patience)
 		if err == nil && !strings.Contains(string(m.Data), `"type":"T"`) {
 			err = fmt.Errorf("got %s", m.Data)
@@ -236,7 +236,7 @@ func TestStoresSleepBesideAFullDisk(t *testing.T) {
 	c.setFree(&d, 2, spent)
 	c.fill(c.client(0), "orders", "")
 	c.awaitSleep()
-	// Another store is used and falls asleep, which leaves time for a wake that nothing asks for.
+	// Another store is used and falls asleep, which leaves time for an unwanted wake of orders.
 	testcluster.Eventually(t, "orders stays asleep", func() error {
 		before := c.nodes[0].Stores().Sleep()
 		c.fill(c.client(0), fmt.Sprint("clock", before.Sleeps), "n2")

@@ -27,9 +27,9 @@ func (c *cluster) startAs(t *testing.T, i int, cfg node.Config) {
 	c.nodes[i] = n
 }
 
-// Two clusters that were formed apart are one to NATS when a node is told by mistake to join a node of the
-// other. The one that is started so serves no client, and says why. The one that served continues, and says
-// who is connected.
+// Two separately formed clusters become one NATS cluster if a node is configured by mistake to join a node of
+// the other. The misconfigured cluster serves no client, and reports why. The cluster that was already
+// serving continues, and reports which nodes are connected.
 func TestTwoClustersThatAreConnected(t *testing.T) {
 	a, b := start(t, 1), start(t, 1, func(cfg *node.Config) { cfg.Name = "m1" })
 	for _, c := range []*cluster{a, b} {
@@ -41,8 +41,8 @@ func TestTwoClustersThatAreConnected(t *testing.T) {
 	stray.Join = []string{a.cfgs[0].ClusterListen}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	// A cluster of one serves as soon as its stores are open. Its log holds them back until it has heard
-	// the other cluster.
+	// A cluster of one node serves as soon as its stores are open. Its log delays them until it has heard
+	// from the other cluster.
 	heard, hear := context.WithCancel(ctx)
 	defer hear()
 	stray.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{
@@ -71,7 +71,7 @@ func TestTwoClustersThatAreConnected(t *testing.T) {
 		return nil
 	})
 	nc := a.conn(0)
-	for range 20 { // none goes to the other one
+	for range 20 { // no request reaches the other cluster
 		ask(t, nc, "es.orders.write.append.a", `{"events":[{"type":"A"}]}`)
 	}
 	var page api.ReadResponse
@@ -92,7 +92,8 @@ func TestTwoClustersThatAreConnected(t *testing.T) {
 	}
 }
 
-// A member that is started with another prefix than the others is noticed: what it leads, clients cannot reach.
+// A member that is started with a different prefix from the others is detected, because clients cannot reach
+// the stores that it leads.
 func TestAnotherPrefix(t *testing.T) {
 	c := start(t, 2)
 	c.kill(1)
@@ -108,5 +109,5 @@ func TestAnotherPrefix(t *testing.T) {
 		})
 	}
 	c.kill(1)
-	c.up() // with the right one, and waits until all are ready
+	c.up() // restarts with the right prefix, and waits until all nodes are ready
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestSubmittedEverywhere: clients leave the same changes with all nodes at once, while the leadership
-// of the configuration moves. Each is written once.
+// TestSubmittedEverywhere: clients submit the same changes to all nodes at once, while the leadership of the
+// configuration moves. Each change is written once.
 func TestSubmittedEverywhere(t *testing.T) {
 	c := start(t, 3)
 	const stores, changes = 3, 24

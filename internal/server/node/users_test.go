@@ -30,9 +30,9 @@ func userKey(t *testing.T) (string, nats.Option) {
 	return key, nats.Nkey(key, pair.Sign)
 }
 
-// TestManyUsersAtOnce has users come for the first time at every node at once, while others are added and
-// removed. A current user is let in and answered, and a removed user is not, however its login and its end
-// fall together.
+// TestManyUsersAtOnce has users log in for the first time at every node at once, while other users are added
+// and removed. A current user is let in and answered, and a removed user is not, however its login and its
+// removal overlap.
 func TestManyUsersAtOnce(t *testing.T) {
 	root, admin := userKey(t)
 	c := start(t, 3, func(cfg *node.Config) { cfg.Admins = []string{root} })
@@ -68,7 +68,7 @@ func TestManyUsersAtOnce(t *testing.T) {
 		for at := range 3 {
 			wg.Go(func() {
 				nc, err := dial(at, who[i])
-				if i%3 == 0 && errors.Is(err, nats.ErrAuthorization) { // it was removed
+				if i%3 == 0 && errors.Is(err, nats.ErrAuthorization) { // the user was removed
 					return
 				}
 				if err != nil {

@@ -32,7 +32,7 @@ func (a *alarms) at(s Situation, now time.Time) (raised, cleared []api.Alert) {
 	return a.look(&s)
 }
 
-// TestAlerts: each kind is raised by what it is about, after its time, and says what to do.
+// TestAlerts: each kind of alert is raised by its cause, after its delay, and says what to do.
 func TestAlerts(t *testing.T) {
 	rows := map[string]struct {
 		change func(*Situation)
@@ -86,7 +86,7 @@ func TestAlerts(t *testing.T) {
 		}, sureAfter, "crm of store orders has owed an erasure"},
 		api.AlertVerification: {func(s *Situation) {
 			const day = 86400_000
-			s.Nodes[0].Verified = noon.AddDate(-1, 0, 0) // it has no patrol
+			s.Nodes[0].Verified = noon.AddDate(-1, 0, 0) // this node has no patrol
 			s.Nodes[1].Verified, s.Nodes[1].VerifyEveryMS = noon.AddDate(0, 0, -46), 30*day
 			s.Nodes[2].Verified, s.Nodes[2].VerifyEveryMS = noon.AddDate(0, 0, -40), 30*day
 		}, 0, "quorate verify --all"},
@@ -120,7 +120,7 @@ func TestAlerts(t *testing.T) {
 			}
 			a.at(s, noon.Add(ElectionTime))
 			more, _ := a.at(s, noon.Add(r.after+ElectionTime))
-			// a lost node has other effects too
+			// A lost node raises other kinds of alerts too.
 			raised = slices.DeleteFunc(append(raised, more...), func(x api.Alert) bool { return x.Kind != kind })
 			if len(raised) != 1 || raised[0].Kind != kind || !strings.Contains(raised[0].Text, r.says) ||
 				raised[0].Subject == "" || raised[0].Threshold == 0 || raised[0].Value == 0 {
@@ -142,8 +142,8 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// TestAlertsOfANodeThatIsSilent: what a node has told of itself is neither over nor new because
-// another one asks it, or because it is restarted. It is over when the node is lost.
+// TestAlertsOfANodeThatIsSilent: an alert that a node has reported about itself is neither cleared nor raised
+// again when another node starts to watch, or when the node restarts. It is cleared when the node is lost.
 func TestAlertsOfANodeThatIsSilent(t *testing.T) {
 	var a alarms
 	s := calm()
@@ -165,8 +165,8 @@ func TestAlertsOfANodeThatIsSilent(t *testing.T) {
 	}
 }
 
-// TestALostNodeKeepsItsTime: a node that has just begun to watch knows since when another one is
-// down. One that stood still does not take all others for lost.
+// TestALostNodeKeepsItsTime: a node that has just begun to watch knows since when another node has been down.
+// A node that was paused does not consider all the others lost.
 func TestALostNodeKeepsItsTime(t *testing.T) {
 	var a alarms
 	s := calm()
@@ -196,8 +196,8 @@ func TestADiskThatWasDeclaredLostIsToBeReplaced(t *testing.T) {
 	}
 }
 
-// TestView: a copy that is told of changes is like one that is told all, and a revision that is not
-// known any more gives the whole view.
+// TestView: a copy of the leadership table that receives only changes equals a copy that receives everything.
+// A request with a forgotten revision returns the whole table.
 func TestView(t *testing.T) {
 	v, copied := newLeadershipTable(), newLeadershipTable()
 	v.begin(3)

@@ -12,7 +12,7 @@ import (
 
 var noon = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 
-// led makes so many stores that a node leads, with replicas on all of three nodes.
+// led returns n stores that the node leads, each with replicas on all three nodes.
 func led(leader string, n int) (all []storeState) {
 	for i := range n {
 		all = append(all, storeState{StoreLeader: api.StoreLeader{
@@ -30,7 +30,7 @@ func nodes(names ...string) (all []nodeState) {
 	return all
 }
 
-// after returns what each node leads when the moves are made.
+// after returns how many stores each node leads after the moves.
 func after(stores []storeState, moves []api.Move) map[string]int {
 	leads := map[string]int{}
 	for _, s := range stores {
@@ -94,9 +94,8 @@ func TestPreferredLeaders(t *testing.T) {
 	}
 }
 
-// TestBalanceIsNeverWorse: whatever nodes and stores there are, the balancer ends, the fullest node
-// leads no more than before, no move goes to a node that is unfit or has no replica, and a second
-// look moves nothing.
+// TestBalanceIsNeverWorse: for any nodes and stores, the balancer terminates, the busiest node leads no more
+// stores than before, no move goes to a node that is unfit or has no replica, and a second run moves nothing.
 func TestBalanceIsNeverWorse(t *testing.T) {
 	for seed := range uint64(2000) {
 		r := rand.New(rand.NewPCG(seed, 2))
@@ -151,7 +150,7 @@ func TestBalanceIsNeverWorse(t *testing.T) {
 	}
 }
 
-// Few stores are even among the nodes long before they are among the zones.
+// With few stores, leaderships are balanced among the nodes long before they are balanced among the zones.
 func TestLeadershipsSpreadOverZones(t *testing.T) {
 	var all []nodeState
 	for _, name := range []string{"a1", "a2", "b1", "b2", "c1", "c2"} {

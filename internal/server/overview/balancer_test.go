@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Who asks for the balance gets it at once, however seldom it is looked at otherwise.
+// A request to balance is handled at once, however rarely the balancer runs otherwise.
 func TestBalanceIsNotWaitedFor(t *testing.T) {
 	w := &watcher{}
 	w.settled.Store(true)
@@ -30,7 +30,7 @@ func TestBalanceIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-// Few leaderships move one a second, and ten thousand stores are spread within minutes.
+// With few stores, one leadership moves per second. Ten thousand stores are still spread within minutes.
 func TestLeadershipsMoveInMinutes(t *testing.T) {
 	for _, row := range []struct{ moves, looks int }{{1, 1}, {100, 100}, {3_333, 10 * 60}} {
 		looks := 0

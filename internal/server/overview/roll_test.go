@@ -37,7 +37,7 @@ func TestStanding(t *testing.T) {
 		disks    []disk
 		stranded bool   // at the last count
 		want     string // "majority", "none" or "lost"
-		needs    string // the disks without which it ends
+		needs    string // the disks without which the store is lost
 	}{
 		"healthy": {"a b c",
 			[]disk{up("a", asRecorded), up("b", asRecorded), up("c", asRecorded)}, false, "majority", ""},
@@ -79,7 +79,7 @@ func TestStanding(t *testing.T) {
 		}
 	}
 
-	// Each row asks whether the store may end with the disk x, which is down.
+	// Each row asks whether giving up the disk x, which is down, may lose the store.
 	four := votes("a b x y")
 	for what, row := range map[string]struct {
 		members string
@@ -118,8 +118,7 @@ func TestStanding(t *testing.T) {
 	}
 }
 
-// The alert about lost stores lasts through the replacement of their disk, and counting them is
-// done once.
+// The alert about lost stores outlasts the replacement of their disk, and the stores are counted only once.
 func TestAnEmptyDiskClearsNoAlert(t *testing.T) {
 	const count = 500
 	among(t, newShelf(count, "n3"), three, func(t *testing.T, c *company) {

@@ -14,14 +14,14 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// shelf is the stores of a company.
+// shelf holds the stores of a company, the group of nodes in these tests.
 type shelf struct {
 	lock    sync.Mutex        // guards what follows
 	records []api.StoreRecord // in name order
 	log     []string          // the records that have changed
-	read    int               // records that were listed
+	read    int               // number of records listed
 	told    []api.StoreLeader
-	// By node.
+	// These maps are keyed by node.
 	asleep, waiting, closed map[string][]string
 	holdings                map[string]Holdings
 }
@@ -126,7 +126,7 @@ func (s *shelf) into(c Config) Config {
 
 var three = []string{"n1", "n2", "n3"}
 
-// among runs a test with nodes that have settled. Its time is not that of the clock.
+// among runs a test in virtual time, with nodes that have settled.
 func among(t *testing.T, stores *shelf, nodes []string, test func(*testing.T, *company)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCompanyOf(t, stores, nodes...)
@@ -202,7 +202,7 @@ func TestNoLeaderIsNotTakenForAsleep(t *testing.T) {
 		c.is("s00002", "")
 		c.is("s00003", "asleep")
 		c.with(func() { c.asleep["n3"] = []string{"s00000", "s00002"} })
-		c.is("s00002", "asleep") // its leader died before it could say so
+		c.is("s00002", "asleep") // its leader died before reporting the sleep
 		c.is("s00000", "")
 		c.with(func() { c.waiting["n2"] = nil })
 		c.is("s00000", "asleep")
@@ -213,7 +213,7 @@ func TestStoresThatCannotWake(t *testing.T) {
 	stores := newShelf(30, "n2", "n3")
 	other := stores.create(three...)
 	among(t, stores, three, func(t *testing.T, c *company) {
-		c.with(func() { c.waiting["n2"] = []string{"s00007"} }) // it counts once
+		c.with(func() { c.waiting["n2"] = []string{"s00007"} }) // the store is counted once
 		c.kill("n3", "n1")
 		c.is("s00000", "")
 		c.is(other, "asleep")
@@ -334,7 +334,7 @@ func TestMigrationOutlastsSleep(t *testing.T) {
 	})
 }
 
-// Where each sign-up takes three positions of the configuration, all stores have the same first member.
+// If each sign-up takes three positions of the configuration, all stores have the same first member.
 func TestHomesAreSpreadWhateverTheIDs(t *testing.T) {
 	stores := newShelf(60_000, three...)
 	stores.records = slices.DeleteFunc(stores.records, func(r api.StoreRecord) bool { return r.ID%3 != 0 })

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// outage is what n1 knows of a thousand stores, when the two other nodes are down.
+// outage returns what n1 knows of a thousand stores when the two other nodes are down.
 func outage() Situation {
 	s := Situation{Now: noon, Self: "n1", Limits: Thresholds, Own: &Own{}, Facts: map[string]Facts{"n1": {}},
 		Nodes: []api.NodeInfo{
@@ -26,7 +26,7 @@ func outage() Situation {
 	return s
 }
 
-// TestAnOutageInOneLine: it names the dead first, and then a few of many stores.
+// TestAnOutageInOneLine: the summary names the dead nodes first, and then a few of the many stores.
 func TestAnOutageInOneLine(t *testing.T) {
 	s := outage()
 	h := s.Health()
@@ -44,7 +44,7 @@ func TestAnOutageInOneLine(t *testing.T) {
 	}
 }
 
-// TestHealthOfManyStores: the answer fits into a message also when a hundred thousand have no leader.
+// TestHealthOfManyStores: the reply fits into a message even when a hundred thousand stores are leaderless.
 func TestHealthOfManyStores(t *testing.T) {
 	s := outage()
 	for i := range 100_000 {
@@ -57,7 +57,7 @@ func TestHealthOfManyStores(t *testing.T) {
 	}
 }
 
-// TestTell: what a node says of itself in one line, and whether it is ready.
+// TestTell: a node's one-line summary of itself, and whether it is ready.
 func TestTell(t *testing.T) {
 	rows := map[string]struct {
 		change func(*Situation)
@@ -101,7 +101,7 @@ func TestTell(t *testing.T) {
 	}
 }
 
-// TestClocks: of several clocks the one is named that is off, whichever node checks.
+// TestClocks: the node whose clock is off is named, whichever node checks.
 func TestClocks(t *testing.T) {
 	s := calm()
 	for self, clocks := range map[string]map[string]time.Duration{

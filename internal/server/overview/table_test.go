@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestViewKeepsCount: sums, lists and changes are those that a look at all stores gives, and who
-// follows a view by its changes has the same one.
+// TestViewKeepsCount: totals, lists and changes match a scan of all stores, and a client that follows the
+// changes of the leadership table ends up with the same table.
 func TestViewKeepsCount(t *testing.T) {
 	for seed := range uint64(50) {
 		r := rand.New(rand.NewPCG(seed, 1))

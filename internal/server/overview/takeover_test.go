@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// company is nodes that watch one another, without what is below and above them.
+// company is a group of nodes that watch one another, without the layers below and above this package.
 type company struct {
 	t      *testing.T
 	events chan api.AlertEvent
@@ -22,11 +22,11 @@ type company struct {
 	mu      sync.Mutex // guards what follows
 	nodes   []api.NodeInfo
 	all     map[string]*Service
-	leader  string // of the store config; empty: none
+	leader  string // leader of the store config; empty for none
 	term    uint64
 	changed chan struct{} // closed and replaced when leader changes
 	facts   map[string]Facts
-	onEvent func(api.AlertEvent) // called before others hear of it
+	onEvent func(api.AlertEvent) // called before other nodes receive the event
 }
 
 func newCompany(t *testing.T, names ...string) *company {
@@ -71,8 +71,8 @@ func (c *company) start(name string, s *Service) {
 	c.t.Cleanup(s.Close)
 }
 
-// restart has a node come back with an empty memory and with the disk of that server id. next leads
-// the store config from then on.
+// restart restarts a node with empty memory and the disk of that server id. The node next then leads
+// the store config.
 func (c *company) restart(name, serverID, next string) {
 	c.all[name].Close()
 	s := New()
@@ -154,7 +154,7 @@ func (c *company) publish(by string, event any) {
 	c.events <- *e
 }
 
-// kill has a node die, and another one lead the store config; none, if it is empty.
+// kill stops a node and makes next the leader of the store config. If next is empty, config has no leader.
 func (c *company) kill(name, next string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -188,8 +188,8 @@ func (c *company) await(state, kind string) api.AlertEvent {
 	}
 }
 
-// TestTheOneThatWatchesDies: it dies in the moment in which clients hear of an alert. The next one
-// does not raise that again, and clears it when it is over.
+// TestTheOneThatWatchesDies: the watching node dies just as clients receive an alert. The next watcher does
+// not raise the alert again, and clears it when its cause is gone.
 func TestTheOneThatWatchesDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCompany(t, "n1", "n2", "n3")
@@ -203,8 +203,8 @@ func TestTheOneThatWatchesDies(t *testing.T) {
 	})
 }
 
-// TestNobodyWatches: without a leader of config each node finds out by itself, and one of them
-// tells.
+// TestNobodyWatches: without a leader of config, each node detects problems on its own, and one of them
+// publishes the alerts.
 func TestNobodyWatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCompany(t, "n1", "n2", "n3", "n4", "n5")
@@ -230,7 +230,7 @@ func TestNobodyWatches(t *testing.T) {
 			}
 		}
 		c.all["n5"].Leads(Claim{Store: api.ConfigStore, Term: 100})
-		c.kill("", "n5") // no node dies, and it leads
+		c.kill("", "n5") // no node dies, and n5 leads
 		if e := c.await("cleared", api.AlertNoLeader); e.By != "n5" {
 			t.Errorf("cleared %+v", e)
 		}
@@ -239,8 +239,8 @@ func TestNobodyWatches(t *testing.T) {
 	})
 }
 
-// TestWhatWasToldAloneGoesOn: the node that watches after an outage was started a moment ago. It
-// neither forgets what another one has told meanwhile, nor tells it again.
+// TestWhatWasToldAloneGoesOn: the node that watches after an outage has only just started. It neither forgets
+// nor repeats the alerts that another node published meanwhile.
 func TestWhatWasToldAloneGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCompany(t, "n1", "n2", "n3")
@@ -256,7 +256,7 @@ func TestWhatWasToldAloneGoesOn(t *testing.T) {
 		restarted.Leads(Claim{Store: api.ConfigStore, Term: 100})
 		restarted.mu.Lock()
 		restarted.alarms = alarms{}
-		c.kill("", "n3") // no node dies, and it leads
+		c.kill("", "n3") // no node dies, and n3 leads
 		restarted.mu.Unlock()
 		c.await("cleared", api.AlertNoLeader)
 		c.tell("n2", Facts{Copying: 1})
@@ -266,8 +266,8 @@ func TestWhatWasToldAloneGoesOn(t *testing.T) {
 	})
 }
 
-// A node is restarted during an alert, and watches at once or speaks while none watches. It knows
-// neither the alerts nor how old their causes are.
+// A node is restarted during an alert. It then either watches at once, or publishes alerts while no node
+// watches. It knows neither the alerts nor how old their causes are.
 func TestARestartRaisesNoAlertTwice(t *testing.T) {
 	for _, next := range []string{"n1", ""} {
 		stores := newShelf(2, three...)
@@ -280,7 +280,7 @@ func TestARestartRaisesNoAlertTwice(t *testing.T) {
 			c.kill("n3", "n1")
 			time.Sleep(time.Minute)
 			c.mu.Lock()
-			c.nodes[2].Seen = time.Time{} // as for a node that has not heard it since its own start
+			c.nodes[2].Seen = time.Time{} // as seen by a node that has had no hello from it since starting
 			c.mu.Unlock()
 			open := make(map[string]int)
 			count := func() (events int) {
@@ -320,8 +320,8 @@ func TestARestartRaisesNoAlertTwice(t *testing.T) {
 	}
 }
 
-// TestAStoreMadeAnewHasNotMoved: who drops stores and makes them again in a loop has leaders that
-// come and go, and no trouble.
+// TestAStoreMadeAnewHasNotMoved: dropping and recreating stores in a loop makes leaders come and go, but
+// raises no alert.
 func TestAStoreMadeAnewHasNotMoved(t *testing.T) {
 	nodes := []api.NodeInfo{{Name: "n1", Up: true}, {Name: "n2", Up: true}}
 	for name, row := range map[string]struct {

@@ -36,7 +36,7 @@ func TestSettingsAreJudged(t *testing.T) {
 	}
 }
 
-// TestEverySettingOfTheServerIsJudged fails when an upgrade of nats-server brings a new one.
+// TestEverySettingOfTheServerIsJudged fails when an upgrade of nats-server adds a setting.
 func TestEverySettingOfTheServerIsJudged(t *testing.T) {
 	for field := range reflect.TypeFor[server.StreamConfig]().Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// road is lanes whose messages are the names of their stores, with a clock.
+// road is a set of lanes with a test clock. Each message is the name of its store.
 type road struct {
 	lanes[string]
 	t   *testing.T
@@ -32,7 +32,7 @@ func (r *road) come(stores string) {
 	}
 }
 
-// begin fails the test unless just these requests can begin.
+// begin fails the test unless exactly these requests can begin.
 func (r *road) begin(want string) {
 	r.t.Helper()
 	got := ""

@@ -58,7 +58,7 @@ func (s *stream) add(t *testing.T, positions ...uint64) {
 	}
 }
 
-// TestASequenceIsTakenWithinABatch has the answers of a race that no test can time at a server.
+// TestASequenceIsTakenWithinABatch simulates the replies of a race that no test could time against a real server.
 func TestASequenceIsTakenWithinABatch(t *testing.T) {
 	taken := &jetstream.APIError{ErrorCode: jetstream.JSErrCodeStreamWrongLastSequence}
 	for _, row := range []struct {

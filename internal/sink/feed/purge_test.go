@@ -27,7 +27,7 @@ func TestAMessageIsFoundAmongThoseOfOtherPrograms(t *testing.T) {
 	}
 }
 
-// TestErasuresWithoutPositions takes the two ways that serve where positions do not lead to the messages.
+// TestErasuresWithoutPositions covers the two ways to purge when positions do not identify the messages.
 func TestErasuresWithoutPositions(t *testing.T) {
 	for _, way := range []string{"list", "scan"} {
 		s := newStream(t)

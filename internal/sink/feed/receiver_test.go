@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// The vector of the Standard Webhooks libraries.
+// This is the test vector of the Standard Webhooks libraries.
 const (
 	vectorSecret    = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 	vectorSignature = "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
