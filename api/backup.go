@@ -13,7 +13,8 @@ import (
 // back:
 //
 //	events  1 · first position (uvarint) · streams (uvarint) · name (text)… · events (uvarint) · event…
-//	event   flags (1, all 0) · stream (uvarint: its place in the list) · version (uvarint) · time (varint, Unix µs) · body (bytes)
+//	event   flags (1, all 0) · stream (uvarint: its place in the list) · version (uvarint) ·
+//	        time (varint, Unix µs) · body (bytes)
 //	keys    1 · place of the first (uvarint) · keys (uvarint) · key (bytes) value (bytes)…
 //
 // text and bytes are a uvarint length followed by that many bytes. A body is id, type, data, metadata and

@@ -77,7 +77,7 @@ func TestIdentityRefusals(t *testing.T) {
 		{"cut off", map[string]string{identityFile: valid[:20]}, "is damaged"},
 		{"empty", map[string]string{identityFile: ""}, "is damaged"},
 		{"without a disk id", map[string]string{identityFile: `{"format":1,"name":"n1"}`}, "is damaged"},
-		{"of a newer program", map[string]string{identityFile: strings.Replace(valid, "1", "2", 1)}, "has format 2"},
+		{"of a newer program", map[string]string{identityFile: strings.Replace(valid, "1", "3", 1)}, "has format 3"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {

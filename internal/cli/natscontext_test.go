@@ -41,7 +41,8 @@ func greeted(t *testing.T) (address string, greetings <-chan greeting) {
 			if err != nil {
 				return
 			}
-			fmt.Fprintf(c, "INFO {\"server_id\":\"x\",\"version\":\"2.15.0\",\"proto\":1,\"headers\":true,\"max_payload\":1048576,\"nonce\":\"bm9uY2U\"}\r\n")
+			fmt.Fprintf(c, `INFO {"server_id":"x","version":"2.15.0","proto":1,"headers":true,`+
+				`"max_payload":1048576,"nonce":"bm9uY2U"}`+"\r\n")
 			lines := bufio.NewScanner(c)
 			for lines.Scan() {
 				if raw, is := strings.CutPrefix(lines.Text(), "CONNECT "); is {
