@@ -28,7 +28,7 @@ insert into counts select store, 1 from event on conflict (store) do update set 
 delete from counts using event where counts.store = event.store;`
 )
 
-// acrossRows are the rows about one process for all stores, of which few are written to.
+// acrossRows are the rows that measure one process serving all stores, of which only a few are written to.
 type acrossRows struct {
 	stores                     int
 	build, idle, awake, memory *result
@@ -98,7 +98,7 @@ type acrossRun struct {
 	view     processes
 	database string
 	db       *pgx.Conn
-	events   int // in all stores
+	events   int // total over all stores
 }
 
 func (r *acrossRun) run(ctx context.Context) error {
@@ -127,7 +127,7 @@ func (r *acrossRun) run(ctx context.Context) error {
 	return nil
 }
 
-// makeTenants gives each store two events, and a subscription that has none left.
+// makeTenants gives each store two events, and a subscription that has no events left to deliver.
 func (r *acrossRun) makeTenants(ctx context.Context) error {
 	if err := errors.Join(r.q.start(ctx), r.view.prepare(1)); err != nil {
 		return err
@@ -170,7 +170,7 @@ func (r *acrossRun) measureLists(ctx context.Context) error {
 	return nil
 }
 
-// startView returns after how many seconds a new process has counted all events.
+// startView starts a view process, and returns how many seconds it took to count all events.
 func (r *acrossRun) startView(ctx context.Context) (float64, error) {
 	file, began := filepath.Join(r.q.dir, "counts.sql"), time.Now()
 	err := os.WriteFile(file, []byte(tenantsSQL), 0o600)
@@ -198,7 +198,7 @@ func (r *acrossRun) startView(ctx context.Context) (float64, error) {
 	return took, err
 }
 
-// stopView notes the process's memory, and ends it.
+// stopView records the memory of the view process, and stops it.
 func (r *acrossRun) stopView(ctx context.Context) {
 	for _, mb := range r.view.memory(highest) {
 		r.memory.took(ctx, r.q, mb, nil)
@@ -215,7 +215,7 @@ func (r *acrossRun) measureBuild(ctx context.Context) error {
 	return err
 }
 
-// cores is how many the nodes, the view and this process use together, once they have come to rest.
+// cores returns how many cores the nodes, the view and this process use together once they are idle.
 func (r *acrossRun) cores(ctx context.Context) float64 {
 	wait(ctx, r.bench.rest)
 	used := func() time.Duration { return r.q.cpu() + r.view.cpu() + ownCPU() }
@@ -318,8 +318,8 @@ func (r *acrossRun) measureRestarts(ctx context.Context) error {
 	return nil
 }
 
-// watchOpenStores counts the stores of which a node opens a replica until stop is called. A replica
-// stays open for a second at least.
+// watchOpenStores counts the stores for which a node opens a replica, until stop is called. A replica stays
+// open for at least a second.
 func (r *acrossRun) watchOpenStores(ctx context.Context) (stop func() int) {
 	ctx, cancel := context.WithCancel(ctx)
 	opened := make(map[string]bool)

@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// busy is how many stores there are in the rows that measure all systems in turn; the store after
-// them is the one that is read.
+// busy is the number of stores in the rows that measure all systems in turn. The read benchmarks use the next
+// store after these.
 const busy = 64
 
 // appendRow is a row about throughput.
@@ -39,7 +39,7 @@ func bytesOf(n int) string {
 	return fmt.Sprintf("%d B", n)
 }
 
-// thousands writes 10,000,000 for ten million.
+// thousands formats n with thousands separators, as in 10,000,000.
 func thousands(n int) string {
 	s := fmt.Sprint(n)
 	for i := len(s) - 3; i > 0; i -= 3 {
@@ -48,8 +48,8 @@ func thousands(n int) string {
 	return s
 }
 
-// appendCases are the rows about throughput that measure all systems in turn; quick ones are
-// essential.
+// appendCases are the rows about throughput that measure all systems in turn. Those marked quick are
+// the essential ones.
 var appendCases = []struct {
 	clients, stores, size int
 	quick                 bool
@@ -58,7 +58,7 @@ var appendCases = []struct {
 	{64, 1, 4096, false}, {64, busy, 4096, false},
 }
 
-// together measures the rows that need all systems at once: one is loaded, the others idle.
+// together measures the rows that need all systems at once: one system is under load while the others are idle.
 func (b *bench) together(ctx context.Context) {
 	var rows []*result
 	for _, k := range appendCases {
@@ -149,7 +149,7 @@ func (b *bench) service(ctx context.Context, row *result, callers int) {
 	})
 }
 
-// floorRow is a row about what an append cannot be cheaper than.
+// floorRow is a row that measures the lower bound on the cost of an append.
 func floorRow(clients int) *result {
 	return newResult(topicAppends,
 		fmt.Sprintf("%s, a bare request to another node", count(clients, "client")), "answers/s").
@@ -159,14 +159,14 @@ func floorRow(clients int) *result {
 // nearCases are the rows about clients that look for the leader.
 var nearCases = []struct{ clients, stores int }{{1, 1}, {64, 1}, {64, busy}}
 
-// nearRow is a row about what a client would gain that knows who leads.
+// nearRow is a row that measures what a client would gain by knowing which node leads.
 func nearRow(clients, stores int) *result {
 	return newResult(topicAppends, fmt.Sprintf("%s, %s, at the leader's node",
 		count(clients, "client"), count(stores, "store")), "acknowledged appends/s").
 		note("256 bytes. Each client connects to the node that leads its store")
 }
 
-// quorates are the builds of Quorate that are measured, each as the function has it.
+// quorates returns the builds of Quorate that are measured, each converted by the function as.
 func (b *bench) quorates(as func(*quorate) system) (list []system) {
 	for _, s := range b.systems {
 		if q, ok := s.(*quorate); ok {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// bench is a run: what is measured, and what it has come to.
+// bench is one benchmark run: what it measures, and its results.
 type bench struct {
 	config
 	report  report
@@ -17,7 +17,7 @@ type bench struct {
 	began   time.Time
 }
 
-// start starts systems and returns those that run. One that does not start is dropped.
+// start starts the systems and returns those that are running. A system that fails to start is dropped.
 func (b *bench) start(ctx context.Context, systems ...system) (up []system) {
 	for _, s := range systems {
 		b.progress("starting %s", s.name())
@@ -51,15 +51,14 @@ func (b *bench) progress(format string, args ...any) {
 	fmt.Printf("[%5s] %s\n", time.Since(b.began).Round(time.Second), fmt.Sprintf(format, args...))
 }
 
-// wanted reports whether any of the rows is to be measured. If none is, they need not be prepared.
+// wanted reports whether any of the rows is to be measured. If none is, the rows need not be prepared.
 func (b *bench) wanted(rows ...*result) bool {
 	return slices.ContainsFunc(rows, func(r *result) bool {
 		return b.rows.MatchString(r.Topic) || b.rows.MatchString(r.Name)
 	})
 }
 
-// late says that the time for the run is over; what is therefore not measured is told in the
-// report.
+// late reports whether the run's time is up. If so, the report lists the rows as skipped.
 func (b *bench) late(rows ...*result) bool {
 	if time.Since(b.began) < b.limit {
 		return false
@@ -71,8 +70,8 @@ func (b *bench) late(rows ...*result) bool {
 	return true
 }
 
-// measure takes rounds of measurements, one system after the other in each, another one first each
-// time. A system that fails is not measured again in this row.
+// measure takes rounds of measurements. Each round measures the systems in turn, starting with a different
+// system each time. A system that fails is not measured again in this row.
 func (b *bench) measure(ctx context.Context, systems []system, row *result, fn func(s system) (float64, error)) {
 	if ctx.Err() != nil || !b.wanted(row) || b.late(row) {
 		return
@@ -90,10 +89,10 @@ func (b *bench) measure(ctx context.Context, systems []system, row *result, fn f
 	b.add(ctx, row)
 }
 
-// over says that the system is not measured any more in this row.
+// over reports whether the system has failed in this row or is left out of it.
 func (r *result) over(s system) bool { return r.Failed[s.name()] != "" || r.LeftOut[s.name()] != "" }
 
-// took notes a measurement, or why there is none.
+// took records a measurement, or the reason why there is none.
 func (r *result) took(ctx context.Context, s system, v float64, err error) {
 	var left leftOut
 	switch {
@@ -107,7 +106,7 @@ func (r *result) took(ctx context.Context, s system, v float64, err error) {
 	}
 }
 
-// fail notes an error in all rows that it keeps from being measured.
+// fail records an error in all the rows that it prevents from being measured.
 func fail(ctx context.Context, s system, err error, rows ...*result) {
 	for _, r := range rows {
 		if !r.over(s) {
@@ -129,7 +128,7 @@ func (b *bench) add(ctx context.Context, rows ...*result) {
 	}
 }
 
-// makeStores makes the stores with the numbers from and below to.
+// makeStores creates the stores whose numbers are in the range [from, to).
 func makeStores(ctx context.Context, s system, from, to, atOnce int) error {
 	return all(to-from, atOnce, func(i int) error {
 		return eventually(ctx, "the store is made", func() error {
@@ -140,7 +139,7 @@ func makeStores(ctx context.Context, s system, from, to, atOnce int) error {
 	})
 }
 
-// notLeft drops the error that says that something need not be done.
+// notLeft returns err, or nil if err is a leftOut.
 func notLeft(err error) error {
 	if errors.As(err, new(leftOut)) {
 		return nil

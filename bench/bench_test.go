@@ -61,7 +61,7 @@ func TestGoals(t *testing.T) {
 	}
 }
 
-// TestGoalsOfRows: the end of a run judges these rows, by these goals.
+// TestGoalsOfRows checks which rows are judged at the end of a run, and by which goals.
 func TestGoalsOfRows(t *testing.T) {
 	big, many := newBigRows(10), newManyRows(1000)
 	for _, c := range []struct {
@@ -159,7 +159,7 @@ func TestTables(t *testing.T) {
 		t.Error("a topic without rows has a table")
 	}
 	head := 0
-	for _, line := range strings.Split(got, "\n") { // every line of a table has as many cells as its head
+	for _, line := range strings.Split(got, "\n") { // every line of a table has as many cells as its header
 		n := strings.Count(strings.ReplaceAll(line, `\|`, ""), "|")
 		if head > 0 && n != head && n != 0 {
 			t.Errorf("%d bars and not %d in %q", n, head, line)
@@ -186,7 +186,8 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// TestPictures: a picture a topic, each well-formed, each bar with its system's name and figure, nothing outside.
+// TestPictures: each topic has one well-formed picture. Each bar shows its system's name and figure, and
+// nothing lies outside the picture.
 func TestPictures(t *testing.T) {
 	dir := t.TempDir()
 	if err := draw(dir, sample()); err != nil {
@@ -255,7 +256,8 @@ func TestPictures(t *testing.T) {
 	}
 }
 
-// TestTextsFit: no figure is so long that its text leaves the picture. A letter is taken to be 7 wide, a bold one 7.5.
+// TestTextsFit: no figure is so long that its text leaves the picture. A letter is assumed to be 7
+// wide, a bold one 7.5.
 func TestTextsFit(t *testing.T) {
 	for _, rows := range [][]*result{
 		newManyRows(1000).all(), newSleepRows(100_000, 16).all(), newCycleRows().all(), newGrowRows(20_000).all(),
@@ -291,7 +293,7 @@ func TestTextsFit(t *testing.T) {
 	}
 }
 
-// named is a system of which only the name is asked for.
+// named is a system that provides only its name.
 type named struct {
 	system
 	title string
@@ -299,8 +301,8 @@ type named struct {
 
 func (n named) name() string { return n.title }
 
-// TestMeasure: another system is first in each round; one that fails is reported and not measured again, the
-// others continue, and pairs stay pairs.
+// TestMeasure: each round starts with a different system. A system that fails is reported and not measured
+// again, the others continue, and paired measurements stay paired.
 func TestMeasure(t *testing.T) {
 	b := &bench{began: time.Now()}
 	b.config.rounds, b.limit, b.rows = 3, time.Hour, regexp.MustCompile(".")
@@ -338,7 +340,7 @@ func TestMeasure(t *testing.T) {
 	})
 }
 
-// flaky fails its first appends; one is kept waiting forever.
+// flaky is a client whose first appends fail. One of them hangs forever.
 type flaky struct {
 	client
 	tries chan int
@@ -357,8 +359,8 @@ func (f flaky) append(ctx context.Context, _, _ int, _ []byte) error {
 	return nil
 }
 
-// TestInsist: a try that hangs is given up after half a second, one that is refused is repeated, and the
-// context ends it all.
+// TestInsist: an attempt that hangs is abandoned after half a second, a refused attempt is repeated, and
+// cancelling the context stops the retries.
 func TestInsist(t *testing.T) {
 	f := flaky{tries: make(chan int, 1)}
 	f.tries <- 0

@@ -117,12 +117,12 @@ func (b *bench) bigOf(ctx context.Context, s system, r bigRows) error {
 	return nil
 }
 
-// fill fills the store and says now and then how far it is, by what is on disk.
+// fill fills the store, and periodically reports its progress, judging by the size on disk.
 func (b *bench) fill(ctx context.Context, s system, store int) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
 	defer cancel()
 	done := make(chan error, 1)
-	go func() { done <- s.fill(ctx, store, b.config.big, payloadOf(256)) }() // ends with ctx
+	go func() { done <- s.fill(ctx, store, b.config.big, payloadOf(256)) }() // exits when ctx is done
 	tick := time.NewTicker(15 * time.Second)
 	defer tick.Stop()
 	for {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// cycleRows are the processor time of a wake, one write and the next sleep.
+// cycleRows measure the processor time of waking a store, one write, and falling asleep again.
 type cycleRows struct{ three, most, growth *result }
 
 func newCycleRows() cycleRows {
@@ -38,7 +38,7 @@ func (b *bench) cycle(ctx context.Context, stores int) {
 	b.add(ctx, r.all()...)
 }
 
-// cycleOn returns the milliseconds for one store, on a new cluster of so many nodes.
+// cycleOn returns the milliseconds of processor time per store, on a new cluster with the given number of nodes.
 func (b *bench) cycleOn(ctx context.Context, q quorate, nodes, stores int) (float64, error) {
 	b.progress("%s: wakes on %d nodes", q.name(), nodes)
 	q.size, q.sleepsSoon = nodes, true

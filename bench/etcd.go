@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// etcd is three etcd members: one Raft group. A store is a prefix of keys, a stream a longer one,
-// an event a key. That is less than an event store's append: nothing gives an event its place in
-// the stream; the client counts.
+// etcd is three etcd members, which form one Raft group. A store is a key prefix, a stream is a longer
+// prefix, and an event is a key. This does less than an event store's append: the server does not assign an
+// event its place in the stream, so the client counts.
 type etcd struct {
 	processes
 	binary string
@@ -60,7 +60,7 @@ func (e *etcd) ready(ctx context.Context, node int) error {
 	return healthy(ctx, "http://"+e.addr(node, 0)+"/health?serializable=true")
 }
 
-// caughtUp: without serializable, the health check is a linearizable read at the member.
+// caughtUp uses the health check, which without "serializable" is a linearizable read at the member.
 func (e *etcd) caughtUp(ctx context.Context, node, _ int) error {
 	return healthy(ctx, "http://"+e.addr(node, 0)+"/health")
 }
@@ -106,7 +106,7 @@ func (e *etcd) noFill() error {
 	return leftOut("it keeps an index of all keys in memory and advises at most 8 GB of data")
 }
 
-// read pages through a range of keys, about a MiB a page.
+// read pages through a range of keys, about 1 MiB per page.
 func (e *etcd) read(ctx context.Context, prefix string, limit int) (n int, err error) {
 	from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
 	for {

@@ -15,7 +15,7 @@ import (
 	quorateclient "github.com/quorate/quorate/client"
 )
 
-// feed measures quorate feed beside a publisher that has the same messages in memory.
+// feed compares quorate feed with a publisher that has the same messages in memory.
 func (b *bench) feed(ctx context.Context) {
 	feed := newResult(topicOut, "feed: "+thousands(viewEvents)+" events into a stream of JetStream", "events/s").
 		note("quorate feed from its start to the last message; 256 bytes and one subject per event; " +
@@ -76,7 +76,8 @@ func (q *quorate) messages(ctx context.Context) (messages []*nats.Msg, err error
 	return messages, nil
 }
 
-// rateOf has publish fill a new stream b0 at its leader, and ends it when all messages are there.
+// rateOf lets publish fill a new stream b0 at the stream's leader, and cancels publish once all
+// messages have arrived.
 func (j *jetStream) rateOf(ctx context.Context, publish func(ctx context.Context, url string) error) (float64, error) {
 	if err := j.store(ctx, 0); err != nil {
 		return 0, err
@@ -106,7 +107,7 @@ func (j *jetStream) rateOf(ctx context.Context, publish func(ctx context.Context
 	return viewEvents / took.Seconds(), nil
 }
 
-// publishAll has up to 4,000 messages under way. Like a feed, it stays until ctx is done.
+// publishAll keeps up to 4,000 messages in flight. Like a feed, it keeps running until ctx is done.
 func publishAll(ctx context.Context, url string, messages []*nats.Msg) error {
 	nc, err := connect(url)
 	if err != nil {

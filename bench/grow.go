@@ -13,7 +13,7 @@ import (
 
 const (
 	growClients = 64
-	growBeside  = 20 * time.Second // before the moves, and after them
+	growBeside  = 20 * time.Second // measured before the moves, and after them
 )
 
 // growRows are the rows about a cluster that grows from three nodes to six.
@@ -35,7 +35,7 @@ func newGrowRows(stores int) growRows {
 
 func (r growRows) all() []*result { return []*result{r.time, r.cpu, r.latency, r.refused, r.freed} }
 
-// grow takes long by itself, so -limit does not apply.
+// grow takes a long time on its own, so -limit does not apply to it.
 func (b *bench) grow(ctx context.Context, stores int) {
 	r := newGrowRows(stores)
 	if stores < growClients || ctx.Err() != nil || !b.wanted(r.all()...) {
@@ -115,7 +115,7 @@ func (b *bench) growOf(ctx context.Context, q *quorate, stores int, r growRows) 
 	return nil
 }
 
-// add starts a node and lets it in.
+// add starts a node and adds it to the cluster.
 func (q *quorate) add(ctx context.Context, node int) error {
 	if err := q.restart(node); err != nil {
 		return err
@@ -130,17 +130,18 @@ func (q *quorate) add(ctx context.Context, node int) error {
 	})
 }
 
-// heldByFounders returns the bytes of the replicas at the first nodes, without those that clients make grow.
+// heldByFounders returns the size in bytes of the replicas on the founding nodes, excluding the stores that
+// clients write to.
 func (q *quorate) heldByFounders() int64 {
 	founders := processes{dir: q.dir, cmds: q.cmds[:q.founders]}
 	return founders.disk(func(path string) bool {
-		var id int // of the record: the clients' stores were made first
+		var id int // the id in the store's record; the clients' stores were created first
 		fmt.Sscanf(filepath.Base(filepath.Dir(path)), "%d-", &id)
 		return id > 2*growClients
 	})
 }
 
-// spread has the replicas move at once, and returns how many did, and how long that took.
+// spread starts the replica moves immediately, and returns how many replicas moved and how long that took.
 func (q *quorate) spread(ctx context.Context, progress func(string, ...any)) (moves int, _ time.Duration, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Hour)
 	defer cancel()

@@ -18,7 +18,7 @@ const (
 	idleStreams = 10_000
 	idleStores  = 100
 	idlePairs   = 6
-	apiPort     = 4 // among a node's ports
+	apiPort     = 4 // index into a node's ports
 )
 
 // httpRows are the rows about the HTTP API.
@@ -88,7 +88,7 @@ func (b *bench) httpOf(ctx context.Context, q *quorate, rows httpRows) error {
 				return 0, err
 			}
 			defer end()
-			wait(ctx, time.Second) // until all wait
+			wait(ctx, time.Second) // until all streams are waiting
 			return rateOf(q)
 		}
 	}
@@ -112,7 +112,7 @@ func (b *bench) httpOf(ctx context.Context, q *quorate, rows httpRows) error {
 			if err != nil {
 				return err
 			}
-			if pair > 0 { // the first one warms up
+			if pair > 0 { // the first pair is a warm-up
 				row.Values[nameQuorate] = append(row.Values[nameQuorate], other/plain)
 			}
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// jetStream is three nats-servers with JetStream; a store is an R3 stream in files, a stream a
-// subject of it.
+// jetStream is three nats-servers with JetStream. A store is a file-backed R3 stream, and an event stream is
+// one of its subjects.
 type jetStream struct {
 	processes
 	binary, title string
@@ -74,7 +74,7 @@ func (j *jetStream) ready(ctx context.Context, node int) error {
 	return healthy(ctx, "http://"+j.addr(node, 2)+"/healthz?js-enabled-only=true")
 }
 
-// caughtUp: the full health check is about every stream's replica at the node.
+// caughtUp uses the full health check, which covers the node's replica of every stream.
 func (j *jetStream) caughtUp(ctx context.Context, node, _ int) error {
 	return healthy(ctx, "http://"+j.addr(node, 2)+"/healthz")
 }
@@ -88,7 +88,7 @@ func (j *jetStream) stop() {
 }
 
 func (j *jetStream) store(ctx context.Context, n int) error {
-	// a cluster that has just started has no place for it at first
+	// A cluster that has just started cannot place the stream at first.
 	return eventually(ctx, "the stream is made", func() error {
 		_, err := j.js.CreateStream(ctx, jetstream.StreamConfig{
 			Name: fmt.Sprintf("b%d", n), Subjects: []string{fmt.Sprintf("b%d.>", n)},
@@ -225,6 +225,6 @@ func (j *jetStream) leaderOfMost(ctx context.Context) (int, float64, error) {
 	return most(led)
 }
 
-// isLog: the Raft groups' own files are in the system account's folder; the messages are written
-// once more, to the streams' files.
+// isLog reports whether the path is one of the Raft groups' own files, which are in the system account's
+// folder. Messages are written a second time, to the streams' files.
 func (j *jetStream) isLog(path string) bool { return strings.Contains(path, "/_js_/") }

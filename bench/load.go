@@ -11,18 +11,18 @@ import (
 	"time"
 )
 
-// workload is who appends what, and where.
+// workload describes which clients append to which stores, and through which nodes.
 type workload struct {
 	clients       int  // each with one request under way
-	shared        bool // they are callers of one process, which has one connection
-	node          int  // of the first connection; the next ones go to the next nodes
-	first, stores int  // the stores from first on
+	shared        bool // the clients are callers in one process, and share one connection
+	node          int  // node of the first connection; later connections use the next nodes
+	first, stores int  // the first store, and the number of stores
 	size          int
-	half          bool   // also measure how long appends take at half of the rate that is reached
-	during        func() // it is measured while this runs, instead of for a length of time
+	half          bool   // also measure latency at half of the rate that was reached
+	during        func() // if set, measure while this runs instead of for a fixed time
 }
 
-// measured is what a workload has come to.
+// measured is the result of a workload.
 type measured struct {
 	rate   float64 // acknowledged appends a second
 	cost   cost
@@ -33,8 +33,8 @@ type measured struct {
 // delay is how long appends take, in milliseconds.
 type delay struct{ Median, Most float64 }
 
-// load runs clients and returns acknowledged appends a second. What else it measures, and errors, go
-// into the row.
+// load runs clients and returns acknowledged appends per second. It records its other measurements, and any
+// errors, in the row.
 func load(ctx context.Context, s system, row *result, w workload, length time.Duration) (float64, error) {
 	if err := wake(ctx, s, w.first, w.stores); err != nil {
 		return 0, err
@@ -68,7 +68,8 @@ func load(ctx context.Context, s system, row *result, w workload, length time.Du
 	return full.rate, nil
 }
 
-// connect returns a connection for each client; those that are there are to be closed.
+// connect returns a connection for each client. The caller must close the returned connections,
+// even after an error.
 func (w workload) connect(s system) (conns []client, err error) {
 	for i := range w.clients {
 		if w.shared && i > 0 {
@@ -84,8 +85,8 @@ func (w workload) connect(s system) (conns []client, err error) {
 	return conns, nil
 }
 
-// run has all clients append for as long as length. With a rate they do so many together in a second,
-// if they can, and otherwise as many as they can.
+// run lets all clients append for the given length of time. With a rate, they try to make that many appends
+// per second in total. Without one, they append as fast as they can.
 func (w workload) run(
 	ctx context.Context, s system, conns []client, length time.Duration, rate float64,
 ) (m measured, err error) {
@@ -99,7 +100,7 @@ func (w workload) run(
 	var wg sync.WaitGroup
 	for i, conn := range conns {
 		wg.Add(1)
-		go func() { // ends with ctx
+		go func() { // exits when ctx is done
 			defer wg.Done()
 			pace := newPace(i, w.clients, rate)
 			for n := i; ctx.Err() == nil; n += w.clients {
@@ -119,7 +120,7 @@ func (w workload) run(
 			}
 		}()
 	}
-	wait(ctx, length/4) // until it runs evenly
+	wait(ctx, length/4) // until the load is steady
 	counting.Store(true)
 	began, nodes, own := time.Now(), s.nodes().cpu(), ownCPU()
 	if w.during != nil {
@@ -148,7 +149,7 @@ func (w workload) run(
 
 // pace says when a client's next append is due.
 type pace struct {
-	every time.Duration // 0: when the last one is acknowledged
+	every time.Duration // 0 means as soon as the previous append is acknowledged
 	due   time.Time
 }
 
@@ -161,8 +162,8 @@ func newPace(client, clients int, rate float64) *pace {
 	return &pace{every, time.Now().Add(every * time.Duration(client) / time.Duration(clients))}
 }
 
-// next waits until the next append is due, and returns when its time begins to count. That is when it
-// was due, if the one before took too long: its user waits too.
+// next waits until the next append is due, and returns the time from which its latency counts. If the
+// previous append took too long, that is the due time, because a real user would have waited too.
 func (p *pace) next(ctx context.Context) time.Time {
 	if p.every == 0 {
 		return time.Now()
@@ -182,10 +183,10 @@ func delayOf(took []time.Duration) delay {
 	return delay{at(0.5), at(0.99)}
 }
 
-// micros is a share of the time in microseconds.
+// micros returns d divided by n, in microseconds.
 func micros(d time.Duration, n int64) float64 { return float64(d.Nanoseconds()) / 1e3 / float64(n) }
 
-// payloadOf is a JSON text of the size.
+// payloadOf returns a JSON text of the given size.
 func payloadOf(size int) []byte {
 	b := append([]byte(`"`), bytes.Repeat([]byte("payload "), size/8+1)...)
 	return append(b[:size-1], '"')

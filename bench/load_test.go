@@ -6,7 +6,7 @@ import (
 )
 
 func TestDelays(t *testing.T) {
-	took := make([]time.Duration, 101) // of 0 to 100 ms, in any order
+	took := make([]time.Duration, 101) // 0 to 100 ms, in any order
 	for i := range took {
 		took[i] = time.Duration(i*37%101) * time.Millisecond
 	}
@@ -15,9 +15,9 @@ func TestDelays(t *testing.T) {
 	}
 }
 
-// Who is behind counts from when an append was due, and not from when it began.
+// A client that is late measures from when an append was due, not from when it began.
 func TestPace(t *testing.T) {
-	p := newPace(0, 4, 4) // one a second each
+	p := newPace(0, 4, 4) // one append per second for each client
 	p.due = time.Now().Add(-90 * time.Second)
 	first := p.due
 	for i := range 3 {

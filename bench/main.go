@@ -1,7 +1,7 @@
-// Command bench measures Quorate beside its peers, on one machine and in one run, and prints
-// ratios: three processes of each system, the same work through each one's own client, one system
-// loaded at a time, the others idle beside it, A B C B C A. Absolute figures of a small machine say
-// little; the ratios are what docs/benchmarks.md shows.
+// Command bench measures Quorate and its peers on one machine and in one run, and prints ratios. Each system
+// runs as three processes and gets the same work through its own client. One system is under load at a time
+// while the others are idle, in the order A B C B C A. Absolute figures from a small machine mean little, so
+// docs/benchmarks.md shows the ratios.
 //
 //	make bench-quick    the essential rows about appends, reads and disk, in less than five minutes
 //	make bench          all rows: also a thousand stores (throughput, idle cost, failover, restart),
@@ -10,9 +10,9 @@
 //	go run . -sleeping  only the stores that sleep: -most of them, on the binaries -quorate and -other,
 //	                    and the rows across them, on -quorate
 //
-// Every append that is counted was acknowledged. JetStream acknowledges before its fsync unless
-// sync_interval is always; both are measured. A row that fails for a system says so, and the run
-// continues. Interrupted, it stops its processes, removes its files and writes no results.
+// Every append that is counted was acknowledged. JetStream acknowledges before its fsync unless sync_interval
+// is always; both are measured. If a system fails in a row, the row reports that, and the run continues. When
+// interrupted, bench stops its processes, removes its files and writes no results.
 package main
 
 import (
@@ -31,7 +31,7 @@ import (
 	"time"
 )
 
-// config is what the flags say.
+// config holds the values of the flags.
 type config struct {
 	quorate, nats, etcd string
 	other               string
@@ -182,7 +182,7 @@ func publish(c config, r *report) error {
 	return nil
 }
 
-// machine says what this was measured on, and what was.
+// machine describes the machine, and what was measured on it.
 func machine(c config) string {
 	model, memory := "?", "?"
 	if raw, err := os.ReadFile("/proc/cpuinfo"); err == nil {

@@ -52,8 +52,8 @@ func (m manyRows) all() []*result {
 	return []*result{m.load, m.create, m.idle, m.memory, m.half, m.most, m.last, m.ready, m.caughtUp, m.whole}
 }
 
-// many measures what so many stores cost and how they fail over, one system at a time, alone on the
-// machine.
+// many measures what the given number of stores cost and how they fail over. It runs one system at a time,
+// alone on the machine.
 func (b *bench) many(ctx context.Context, stores int) {
 	m := newManyRows(stores)
 	if stores == 0 || ctx.Err() != nil || !b.wanted(m.all()...) || b.late(m.all()...) {
@@ -80,7 +80,7 @@ func (b *bench) manyOf(ctx context.Context, s system, m manyRows) {
 	err := makeStores(ctx, s, 0, m.stores, 16)
 	m.create.took(ctx, s, float64(m.stores)/time.Since(began).Seconds(), err)
 	if err = notLeft(err); err == nil {
-		_, err = recovered(ctx, s, m.stores, nil) // each is written to
+		_, err = recovered(ctx, s, m.stores, nil) // writes to each store
 	}
 	if err != nil {
 		fail(ctx, s, err, m.all()...)
@@ -123,8 +123,8 @@ func (b *bench) manyOf(ctx context.Context, s system, m manyRows) {
 	}
 }
 
-// allRestarted kills all nodes and starts them, and returns after how many seconds all are ready.
-// The first stores are in use until then.
+// allRestarted kills and restarts all nodes, and returns how many seconds it took until all were ready. The
+// first inUse stores are in use until then.
 func allRestarted(ctx context.Context, s system, inUse int) (float64, error) {
 	if err := wake(ctx, s, 0, inUse); err != nil {
 		return 0, err
@@ -147,7 +147,7 @@ func allRestarted(ctx context.Context, s system, inUse int) (float64, error) {
 	return time.Since(began).Seconds(), nil
 }
 
-// failover kills the node that leads most and starts it again.
+// failover kills the node that leads the most stores, and starts it again.
 func (b *bench) failover(ctx context.Context, s system, m manyRows) error {
 	victim, took, err := b.leaderKilled(ctx, s, m.stores)
 	if err != nil {
@@ -165,8 +165,8 @@ func (b *bench) failover(ctx context.Context, s system, m manyRows) error {
 	return nil
 }
 
-// leaderKilled kills the node that leads most while the first stores are in use, and returns what
-// recovered does.
+// leaderKilled kills the node that leads the most stores while the first inUse stores are in use, and returns
+// the result of recovered.
 func (b *bench) leaderKilled(ctx context.Context, s system, inUse int) (victim int, took []float64, err error) {
 	if err := wake(ctx, s, 0, inUse); err != nil {
 		return 0, nil, err
@@ -180,13 +180,13 @@ func (b *bench) leaderKilled(ctx context.Context, s system, inUse int) (victim i
 	return victim, took, err
 }
 
-// percentile is what so many percent of the values do not exceed.
+// percentile returns the value that the given percentage of the values do not exceed.
 func percentile(sorted []float64, percent int) float64 {
 	return sorted[(len(sorted)*percent+99)/100-1]
 }
 
-// restarted starts a node that was killed, and returns after how many seconds it said that it was
-// ready, and after how many its replicas had caught up.
+// restarted starts a node that was killed. It returns how many seconds the node took to report that it was
+// ready, and how many its replicas took to catch up.
 func restarted(ctx context.Context, s system, node, stores int) (ready, caughtUp float64, err error) {
 	began := time.Now()
 	if err := s.restart(node); err != nil {
@@ -200,12 +200,14 @@ func restarted(ctx context.Context, s system, node, stores int) (ready, caughtUp
 	return ready, time.Since(began).Seconds(), err
 }
 
-// recovered kills the victim, if there is one, and writes to every store until each has accepted a
-// write that began after that. It returns after how many seconds each did, in order. Every store
-// has a writer of its own from the instant of the kill. (More tries at once, one every 200 ms
-// whatever has become of those before, were tried: systems that keep requests for the next leader
-// then carry all of them out, and what is measured is that load. So it is with more than mostWriters,
-// which are then spread over the stores.) The clients are connected to nodes that live on.
+// recovered kills the victim, if there is one, and writes to every store until each has accepted a write that
+// began after the kill. It returns how many seconds each store took, sorted. The clients are connected to
+// surviving nodes.
+//
+// Every store has its own writer from the instant of the kill. Overlapping attempts (one every 200 ms,
+// regardless of earlier ones) were tried and rejected: systems that queue requests for the next leader then
+// execute all of them, and the benchmark measures that load instead. The same happens with more than
+// mostWriters writers, so beyond that number the writers are spread over the stores.
 func recovered(ctx context.Context, s system, stores int, victim *int) ([]float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -245,11 +247,11 @@ func recovered(ctx context.Context, s system, stores int, victim *int) ([]float6
 	return took, err
 }
 
-// mostWriters wait for a killed node's successors at most.
+// mostWriters is the maximum number of writers that wait for a killed node's successors.
 const mostWriters = 1000
 
-// insist appends to a store until one append is acknowledged, as a writer does: one request at a
-// time, given up after half a second.
+// insist appends to a store until one append is acknowledged, as a real writer does: it sends one request at
+// a time, and abandons each after half a second.
 func insist(ctx context.Context, conn client, store int) error {
 	for {
 		try, stop := context.WithTimeout(ctx, 500*time.Millisecond)

@@ -15,7 +15,7 @@ const (
 	endMark   = "<!-- bench:end -->"
 )
 
-// writeMarkdown puts the tables between the markers of the file; what is around them stays.
+// writeMarkdown puts the tables between the markers in the file, and leaves the rest of the file unchanged.
 func writeMarkdown(file string, r *report) error {
 	raw, err := os.ReadFile(file)
 	if err != nil {
@@ -94,7 +94,7 @@ func tables(r *report) string {
 	return b.String()
 }
 
-// delayTable says how long appends take.
+// delayTable returns a table of append latencies.
 func delayTable(rows []*result, systems []string) string {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(row *result) bool { return len(row.Half) == 0 })
 	if len(rows) == 0 {
@@ -115,8 +115,8 @@ func delayTable(rows []*result, systems []string) string {
 	return b.String()
 }
 
-// tableOf writes a line for each row, with what the function says of each system, and its unit when
-// there is a head for that. A system that is in none of the rows gets no column.
+// tableOf writes a line for each row, with the function's text for each system. If unit is not empty, it is
+// the heading of a column that shows each row's unit. A system that is in none of the rows gets no column.
 func tableOf(b *strings.Builder, rows []*result, systems []string, unit string, of func(*result, string) string) {
 	systems = slices.DeleteFunc(slices.Clone(systems), func(s string) bool {
 		return !slices.ContainsFunc(rows, func(row *result) bool { return row.has(s) })
@@ -138,7 +138,7 @@ func tableOf(b *strings.Builder, rows []*result, systems []string, unit string, 
 	}
 }
 
-// wrap breaks a paragraph into lines, the first after the list marker, if there is one.
+// wrap breaks a paragraph into lines. The first line begins with the list marker, if there is one.
 func wrap(text, mark string) string {
 	var b strings.Builder
 	line := mark
@@ -180,7 +180,7 @@ func splitByPeers(rows []*result) (compared, alone []*result) {
 	return compared, alone
 }
 
-// cell is a system's figure in the row, and how Quorate's compares.
+// cell returns a system's figure in the row, and how Quorate's figure compares with it.
 func (r *result) cell(system string) string {
 	var parts []string
 	if v := r.Values[system]; len(v) > 0 {
@@ -203,7 +203,7 @@ func (r *result) cell(system string) string {
 	return strings.Join(parts, " ")
 }
 
-// remarksOn are what the tables have no room for. What is said of several rows is said once.
+// remarksOn returns the remarks that do not fit in the tables. A remark about several rows appears once.
 func remarksOn(rows []*result) (lines []string) {
 	about := map[string][]string{}
 	var notes []string
@@ -230,7 +230,7 @@ func remarksOn(rows []*result) (lines []string) {
 	return append(lines, leftOutOf(rows)...)
 }
 
-// leftOutOf tells a reason once, with the rows that it is about, unless it is about all of them.
+// leftOutOf lists each reason once, with the rows that it applies to, unless it applies to all rows.
 func leftOutOf(rows []*result) (lines []string) {
 	about := map[string][]string{}
 	for _, row := range rows {
@@ -248,7 +248,7 @@ func leftOutOf(rows []*result) (lines []string) {
 	return lines
 }
 
-// cell keeps a text from being read as table or markup.
+// cell escapes a text so that it is not read as table syntax or markup.
 func cell(s string) string {
 	return strings.NewReplacer("|", "\\|", "\n", " ", "<", "&lt;").Replace(s)
 }

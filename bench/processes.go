@@ -18,18 +18,18 @@ import (
 	"time"
 )
 
-// processes are the nodes of a system, three as a rule. They die with the bench: by its own hand, or by
-// the kernel's when it is killed.
+// processes are the nodes of a system, usually three. They end with the benchmark, which stops them itself.
+// If the benchmark is killed, the kernel kills them.
 type processes struct {
 	dir   string
-	size  int         // of the cluster; 0: three
-	cmds  []*exec.Cmd // nil: down
-	ports [][]int     // of each node
+	size  int         // number of nodes; 0 means three
+	cmds  []*exec.Cmd // nil for a node that is down
+	ports [][]int     // the ports of each node
 }
 
 func (p *processes) nodes() *processes { return p }
 
-// prepare makes blank directories and finds free ports.
+// prepare creates empty directories and finds free ports.
 func (p *processes) prepare(perNode int) error {
 	var held []net.Listener
 	defer func() {
@@ -69,7 +69,7 @@ func (p *processes) run(i int, binary string, args ...string) error {
 	defer log.Close()
 	cmd := exec.Command(binary, args...)
 	cmd.Stdout, cmd.Stderr = log, log
-	// A group of its own, so that Ctrl-C reaches the bench alone, which then stops them.
+	// Each node gets its own process group, so that Ctrl-C reaches only the benchmark, which then stops the nodes.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return err
@@ -119,7 +119,7 @@ func (p *processes) cpu() (sum time.Duration) {
 	return sum
 }
 
-// ownCPU is the processor time that this process has used: that of the clients.
+// ownCPU is the processor time that this process has used, which is the clients' time.
 func ownCPU() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
@@ -128,7 +128,7 @@ func ownCPU() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// cores is how many cores all nodes use together, over a while.
+// cores returns how many cores all nodes use together, averaged over the given time.
 func (p *processes) cores(ctx context.Context, while time.Duration) float64 {
 	cpu, began := p.cpu(), time.Now()
 	wait(ctx, while)
@@ -138,8 +138,8 @@ func (p *processes) cores(ctx context.Context, while time.Duration) float64 {
 // Kinds of memory, as Linux names them.
 const (
 	resident  = "VmRSS:"
-	highest   = "VmHWM:"   // resident, since the process began
-	anonymous = "RssAnon:" // resident, without pages of files
+	highest   = "VmHWM:"   // peak resident memory since the process began
+	anonymous = "RssAnon:" // resident memory without file-backed pages
 )
 
 // memory is each node's memory of a kind, in MB.
@@ -155,8 +155,8 @@ func (p *processes) memory(kind string) (mb []float64) {
 	return mb
 }
 
-// disk is what the files of all nodes that are counted take, in bytes: what is allocated, not what
-// the files say.
+// disk returns the bytes that the counted files of all nodes take on disk. It sums allocated space,
+// not apparent sizes.
 func (p *processes) disk(counted func(path string) bool) (sum int64) {
 	for i := range p.cmds {
 		filepath.WalkDir(p.data(i), func(path string, d os.DirEntry, err error) error {
@@ -171,7 +171,7 @@ func (p *processes) disk(counted func(path string) bool) (sum int64) {
 	return sum
 }
 
-// settled waits until the files no longer change for some seconds.
+// settled waits until the files have not changed for a few seconds.
 func (p *processes) settled(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -195,7 +195,7 @@ func healthy(ctx context.Context, url string) error {
 	return err
 }
 
-// get returns what an HTTP server answers with 200.
+// get returns the body of an HTTP response, which must have status 200.
 func get(ctx context.Context, url string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -212,8 +212,8 @@ func get(ctx context.Context, url string) ([]byte, error) {
 	return io.ReadAll(res.Body)
 }
 
-// eventually tries until ok has no error, for two minutes at most; with again, only while that says
-// that the error may pass.
+// eventually calls ok until it returns nil, for at most two minutes. If again is given, it retries only while
+// again reports that the error may be temporary.
 func eventually(ctx context.Context, what string, ok func() error, again ...func(error) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -235,8 +235,8 @@ func eventually(ctx context.Context, what string, ok func() error, again ...func
 	}
 }
 
-// all does fn for n things, so many at once, and returns the first error. After an error nothing
-// more is begun.
+// all calls fn for 0 to n-1, with atOnce calls at a time, and returns the first error. It starts no more
+// calls after an error.
 func all(n, atOnce int, fn func(i int) error) error {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -251,7 +251,7 @@ func all(n, atOnce int, fn func(i int) error) error {
 			break
 		}
 		wg.Add(1)
-		go func() { // ends with fn
+		go func() { // exits when fn returns
 			defer func() { <-slots; wg.Done() }()
 			if err := fn(i); err != nil {
 				mu.Lock()

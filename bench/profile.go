@@ -17,12 +17,12 @@ const profileLength = 10 * time.Second
 // profiled is where the processor time of Quorate's three nodes went under one load.
 type profiled struct {
 	Load  string
-	Rate  float64            // acknowledged appends a second meanwhile
-	Micro map[string]float64 // microseconds an append of all three nodes together, by part
+	Rate  float64            // acknowledged appends per second during the profile
+	Micro map[string]float64 // microseconds per append for all three nodes together, by part
 }
 
-// parts say by a sample's stack, outermost call last, whose time it is; the first that fits. They
-// are in the order in which they enclose one another.
+// parts attribute a sample's time by its stack (outermost call last). The first part that matches wins. The
+// parts are listed in the order in which they enclose one another.
 var parts = []struct {
 	name string
 	has  *regexp.Regexp
@@ -103,7 +103,7 @@ func (b *bench) profileOf(ctx context.Context, q *quorate, row *result) error {
 		b.progress("profile of %s", name)
 		samples := make([]*profile.Profile, 3)
 		sampled := make(chan error, 1)
-		go func() { // ends with the samples, or with ctx
+		go func() { // exits when sampling is over or ctx is done
 			wait(ctx, time.Second) // while the load begins
 			sampled <- all(3, 3, func(i int) (err error) {
 				samples[i], err = q.sample(ctx, i, profileLength)
@@ -139,10 +139,10 @@ func (q *quorate) sample(ctx context.Context, node int, length time.Duration) (*
 	return profile.ParseData(raw)
 }
 
-// timeByPart divides a CPU profile.
+// timeByPart divides the time in a CPU profile among the parts.
 func timeByPart(p *profile.Profile) map[string]time.Duration {
 	spent := make(map[string]time.Duration)
-	last := len(p.SampleType) - 1 // nanoseconds; before it is the count
+	last := len(p.SampleType) - 1 // the last value is nanoseconds; the one before it is the count
 	for _, s := range p.Sample {
 		var stack strings.Builder
 		for _, at := range s.Location {
@@ -155,7 +155,7 @@ func timeByPart(p *profile.Profile) map[string]time.Duration {
 	return spent
 }
 
-// profileTable shows where the time went, the largest part under the last load first.
+// profileTable shows where the time went. Parts are sorted by their size under the last load, largest first.
 func profileTable(profiles []profiled) string {
 	if len(profiles) == 0 {
 		return ""

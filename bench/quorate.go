@@ -18,20 +18,20 @@ import (
 	quorateclient "github.com/quorate/quorate/client"
 )
 
-// quorate is three quorate servers, written to with plain NATS requests and read with the Go
-// client, as JetStream is with its own.
+// quorate is three quorate servers. Like JetStream, it is written to with plain NATS requests and read with
+// its own Go client.
 type quorate struct {
-	sleepsSoon bool // from the next start on
-	founders   int  // the other nodes are added later; 0: all are
+	sleepsSoon bool // takes effect at the next start
+	founders   int  // the other nodes are added later; 0 means that all are founders
 	processes
 	binary string
 	title  string
 	admin  *nats.Conn
-	reader *quorateclient.Client // on admin
+	reader *quorateclient.Client // uses the admin connection
 	pprof  bool                  // the nodes serve profiles
-	api    bool                  // and the HTTP API
-	boss   identity              // the admin of a cluster that requires users; without key: it requires none
-	user   identity              // whom the clients are
+	api    bool                  // the nodes serve the HTTP API
+	boss   identity              // the admin; has no key if the cluster requires no users
+	user   identity              // the user that the clients log in as
 }
 
 func (q *quorate) name() string { return q.title }
@@ -103,8 +103,8 @@ func (q *quorate) ready(ctx context.Context, node int) error {
 	return healthy(ctx, "http://"+q.addr(node, 3)+"/readyz")
 }
 
-// caughtUp reads every store at the node, linearizably: it answers from its own replica, once that
-// has everything that was acknowledged.
+// caughtUp reads every store at the node, linearizably. The node answers from its own replica, once the
+// replica has everything that was acknowledged.
 func (q *quorate) caughtUp(ctx context.Context, node, stores int) error {
 	nc, err := connect("nats://" + q.addr(node, 0))
 	if err != nil {
@@ -128,7 +128,7 @@ func (q *quorate) stop() {
 	q.processes.stop()
 }
 
-// refused is an error that Quorate answered.
+// refused is an error reply from Quorate.
 type refused struct{ code, text string }
 
 func (r refused) Error() string { return r.text }
@@ -184,8 +184,8 @@ func (c *quorateClient) append(ctx context.Context, store, writer int, payload [
 	return err
 }
 
-// floor is Quorate with clients that send what they would append to a node other than theirs, where
-// the library that speaks NATS answers by itself.
+// floor is Quorate with clients that send their payload to a node other than their own, where the NATS
+// library answers automatically.
 type floor struct{ *quorate }
 
 func (f floor) client(node int) (client, error) {
@@ -293,8 +293,8 @@ func (c *nearClient) append(ctx context.Context, store, writer int, payload []by
 
 func (q *quorate) noFill() error { return nil }
 
-// fill sends a thousand events an append, each append to the next of a thousand streams, eight at
-// once.
+// fill sends a thousand events per append, with eight appends in flight. The appends rotate through a
+// thousand streams.
 func (q *quorate) fill(ctx context.Context, store, events int, payload []byte) error {
 	const batch, streams, atOnce = 1000, 1000, 8
 	var left atomic.Int64
@@ -318,7 +318,7 @@ func (q *quorate) fill(ctx context.Context, store, events int, payload []byte) e
 				try, stop := context.WithTimeout(ctx, time.Minute)
 				defer stop()
 				return ask(try, nc, subject, []byte(body), nil)
-			}, func(err error) bool { // what was not written may be sent again: these events have no ids
+			}, func(err error) bool { // these events have no ids, so retry only what was not written
 				var r refused
 				return errors.As(err, &r) && r.code == "503"
 			})
@@ -414,7 +414,7 @@ func (q *quorate) gauge(ctx context.Context, name string) ([]int, error) {
 	return values, nil
 }
 
-// isLog: the segments, and what outlived its segment.
+// isLog reports whether the path is a log segment, or the file with entries that outlived their segment.
 func (q *quorate) isLog(path string) bool {
 	base := filepath.Base(path)
 	return strings.HasPrefix(base, "raft-") && strings.HasSuffix(base, ".wal") || base == "raft.db"

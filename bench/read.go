@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// readRows are the rows about reading, and about what that takes on disk.
+// readRows are the rows about reading, and about the disk space of the events that are read.
 type readRows struct {
 	disk, state, stream, whole *result
 	inStream                   int // events of the stream that is read
@@ -33,7 +33,7 @@ func newReadRows(events int) readRows {
 
 func (r readRows) all() []*result { return []*result{r.disk, r.state, r.stream, r.whole} }
 
-// reading fills a store, looks at what it takes on disk, and reads it from its beginning.
+// reading fills a store, measures its size on disk, and reads it from its beginning.
 func (b *bench) reading(ctx context.Context, r readRows) {
 	if ctx.Err() != nil || !b.wanted(r.all()...) || b.late(r.all()...) {
 		return
@@ -66,8 +66,8 @@ func (b *bench) reading(ctx context.Context, r readRows) {
 	})
 }
 
-// readWriter gives every other event to stream 0, so that a long stream is read that lies between
-// others.
+// readWriter gives every other event to stream 0, so that the benchmark reads a long stream that is
+// interleaved with others.
 func readWriter(client int) int {
 	if client%2 == 0 {
 		return 0
@@ -75,8 +75,8 @@ func readWriter(client int) int {
 	return client
 }
 
-// fillSlowly appends one event a request, as a service does, so that what is on disk is what that
-// leaves.
+// fillSlowly appends one event per request, as a service does, so that the files on disk are what a
+// service would leave.
 func (b *bench) fillSlowly(ctx context.Context, s system) error {
 	payload := payloadOf(256)
 	return all(64, 64, func(i int) error {
@@ -94,13 +94,13 @@ func (b *bench) fillSlowly(ctx context.Context, s system) error {
 	})
 }
 
-// onDisk is what a node's files take: all of them, and those of the state.
+// onDisk returns the size of all of a node's files, and the size of its state files alone.
 func (b *bench) onDisk(s system) (whole, state float64) {
 	return float64(s.nodes().disk(func(string) bool { return true })) / 3,
 		float64(s.nodes().disk(func(path string) bool { return !s.isLog(path) })) / 3
 }
 
-// timed is how many events a second were read; fewer or more than there are is an error.
+// timed returns how many events were read per second. Reading more or fewer than want is an error.
 func timed(want int, read func() (int, error)) (float64, error) {
 	began := time.Now()
 	n, err := read()

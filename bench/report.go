@@ -19,26 +19,25 @@ type report struct {
 	Failed   map[string]string // systems that were dropped, and why
 }
 
-// result is one row: each system's measurements, in the order in which they were taken; those with
-// the same index were taken one after the other.
+// result is one row: each system's measurements, in the order in which they were taken. Measurements with the
+// same index were taken one after the other.
 type result struct {
 	Topic, Name, Unit string
 	LowerBetter       bool
 	Goals             []goal
 	Values            map[string][]float64
-	Costs             map[string][]cost  // with each measurement of appends
+	Costs             map[string][]cost  // one for each measurement of appends
 	Full, Half        map[string][]delay // at the highest rate, and at half of it
-	Errors            map[string]int64   // requests that were refused or timed out, beside those that are counted
+	Errors            map[string]int64   // requests that were refused or timed out, which are not counted
 	Failed            map[string]string  // why a system was not measured to the end
 	LeftOut           map[string]string  // why a system was not meant to be measured
 	Note              string
 }
 
-// cost is the processor time that one request took, in microseconds: of the three nodes, and of the
-// clients.
+// cost is the processor time that one request took, in microseconds, on the three nodes and in the clients.
 type cost struct{ Nodes, Clients float64 }
 
-// costs is the median of each part; empty when the row has none.
+// costs formats the median of each field of the system's costs. It returns "" if the row has no costs.
 func (r *result) costs(system string) string {
 	var nodes, clients []float64
 	for _, c := range r.Costs[system] {
@@ -50,7 +49,7 @@ func (r *result) costs(system string) string {
 	return fmt.Sprintf("%.0f + %.0f", median(nodes), median(clients))
 }
 
-// delays is the median of each part; empty when the row has none.
+// delays formats the median of each field of the delays. It returns "" if there are none.
 func delays(list []delay) string {
 	var middle, most []float64
 	for _, d := range list {
@@ -66,14 +65,14 @@ func delays(list []delay) string {
 type goal struct {
 	Than            string // a system's name, or empty
 	AtLeast, AtMost float64
-	Strict          bool // a value equal to the bound misses it
+	Strict          bool // a value equal to the bound misses the goal
 	Every           bool // every value counts, not their median
 }
 
 func atLeast(factor float64, than string) goal { return goal{Than: than, AtLeast: factor} }
 func atMost(figure float64) goal               { return goal{AtMost: figure} }
 
-// topic is a group of rows, and a picture.
+// A topic is a group of rows, and has one picture.
 const (
 	topicAppends  = "appends"
 	topicRead     = "read"
@@ -106,8 +105,8 @@ func (r *result) note(text string) *result { r.Note = text; return r }
 
 func (r *result) goal(g ...goal) *result { r.Goals = append(r.Goals, g...); return r }
 
-// lead returns Quorate's figures and another system's, in the order in which their quotient is above 1
-// where Quorate is better.
+// lead returns Quorate's figures and another system's, ordered so that their quotient is above 1 when
+// Quorate is better.
 func (r *result) lead(system string) (dividends, divisors []float64) {
 	if r.LowerBetter {
 		return r.Values[system], r.Values[nameQuorate]
@@ -115,7 +114,7 @@ func (r *result) lead(system string) (dividends, divisors []float64) {
 	return r.Values[nameQuorate], r.Values[system]
 }
 
-// judge says for each goal what was reached, and whether that is enough.
+// judge reports for each goal what was reached, and whether that meets the goal.
 func (r *result) judge() (lines []string, met bool) {
 	met = true
 	for _, g := range r.Goals {
@@ -163,7 +162,7 @@ func (r *result) judgeOne(g goal) (string, bool) {
 	return fmt.Sprintf("goal %s: %s%s, %s", want, figure(got), unit, verdict), ok
 }
 
-// verdicts is the end of a run in a few lines.
+// verdicts summarizes a run in a few lines.
 func (r *report) verdicts() (lines []string) {
 	met, goals := 0, 0
 	for _, row := range r.Rows {
@@ -242,7 +241,7 @@ func median(v []float64) float64 {
 	return s[len(s)/2]
 }
 
-// pairs divides measurements that were taken one after the other.
+// pairs returns the ratios of measurements that were taken one after the other.
 func pairs(a, b []float64) (r []float64) {
 	for i := range min(len(a), len(b)) {
 		if b[i] != 0 {

@@ -71,7 +71,7 @@ func newSleepRows(stores, makers int) sleepRows {
 	}
 	r.appends.median.goal(atMost(30))
 	r.appends.most.goal(atMost(100))
-	if stores >= 100_000 { // fewer do not outweigh what is kept of those that were awake
+	if stores >= 100_000 { // with fewer stores, memory retained from awake stores dominates
 		r.made.resident.goal(atMost(3))
 	}
 	return r
@@ -86,7 +86,7 @@ func (r sleepRows) all() []*result {
 	}
 }
 
-// sleeping measures what so many stores cost while they sleep, and how they wake.
+// sleeping measures what the given number of stores cost while they sleep, and how they wake.
 func (b *bench) sleeping(ctx context.Context, stores int) {
 	r := newSleepRows(stores, b.makers)
 	if stores == 0 || ctx.Err() != nil || !b.wanted(r.all()...) || b.late(r.all()...) {
@@ -136,7 +136,7 @@ func (r *sleepRun) run(ctx context.Context) {
 	step(r.makeMore, r.more)
 }
 
-// makeTenants makes the stores, a tenth at a time.
+// makeTenants creates the stores, a tenth at a time.
 func (r *sleepRun) makeTenants(ctx context.Context) error {
 	b, q := r.bench, r.q
 	var rates []float64
@@ -248,8 +248,8 @@ func (r *sleepRun) restartInUse(ctx context.Context) error {
 	return nil
 }
 
-// restartAsleep restarts nodes that have been at rest. It measures memory as long after the restart
-// as measureIdle does after the stores have fallen asleep.
+// restartAsleep restarts nodes that have been idle. It measures memory after the same delay that measureIdle
+// waits after the stores have fallen asleep.
 func (r *sleepRun) restartAsleep(ctx context.Context) error {
 	if err := r.q.awaitSleep(ctx); err != nil {
 		return err
@@ -271,7 +271,7 @@ func (r *sleepRun) makeMore(ctx context.Context) error {
 	return nil
 }
 
-// tenant makes a store with events and a subscription. It may be repeated.
+// tenant creates a store with events and a subscription. It is safe to repeat.
 func (q *quorate) tenant(ctx context.Context, n int, subscription string) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
@@ -313,8 +313,8 @@ func readOnce(ctx context.Context, conn client, store int) error {
 	return ask(ctx, conn.(*quorateClient).nc, fmt.Sprintf("es.b%d.read.stream.w0", store), nil, nil)
 }
 
-// askSleeping waits until all stores sleep, and sends one request each to some that are spread over
-// them. It returns how many seconds each request took, sorted, and how many failed.
+// askSleeping waits until all stores sleep, and sends one request to each of a sample that is spread over all
+// stores. It returns how many seconds each request took, sorted, and how many failed.
 func (q *quorate) askSleeping(
 	ctx context.Context, send request, stores, some, atOnce int,
 ) (took []float64, failed int64, err error) {

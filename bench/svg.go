@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// style makes a picture that carries its own background, so that it reads well on any page, and
-// follows the reader's preference for light or dark.
+// style gives a picture its own background, so that it is legible on any page, and follows the reader's
+// preference for light or dark.
 const style = `<style>
 .card{fill:#f6f8fa}.text{fill:#1f2328}.soft{fill:#59636e}.line{stroke:#1f2328}
 .s0{fill:#0969da}.s1{fill:#bc6c1f}.s2{fill:#d9a066}.s3{fill:#8c959f}.s4{fill:#8250df}
@@ -22,7 +22,7 @@ const style = `<style>
 // pictureName is the file of a topic's picture.
 func pictureName(topic string) string { return "bench-" + topic + ".svg" }
 
-// draw makes a picture of each topic, with the rows that compare systems.
+// draw writes a picture for each topic, with the rows that compare systems.
 func draw(dir string, r *report) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -41,15 +41,15 @@ func draw(dir string, r *report) error {
 const (
 	pictureWidth = 820
 	margin       = 20
-	barLeft      = 200 // the systems' names end before it
+	barLeft      = 200 // the systems' names end to the left of this
 	barRight     = pictureWidth - 215
 	barHeight    = 16
 	barStep      = 21
 	rowGap       = 44
 )
 
-// picture has a group of bars for each row, each group on a scale of its own: a bar a system as
-// long as its median, with a line from min to max.
+// picture draws a group of bars for each row, each group on its own scale. Each system has a bar as long as
+// its median, with a line from its minimum to its maximum.
 func picture(title string, r *report, rows []*result) string {
 	var b strings.Builder
 	y := 64
@@ -64,7 +64,7 @@ func picture(title string, r *report, rows []*result) string {
 	return head + b.String() + "</svg>\n"
 }
 
-// bars draws a row from y on and returns where it ends.
+// bars draws a row starting at y, and returns the y at which the row ends.
 func (r *result) bars(b *strings.Builder, systems []string, y int) int {
 	better := "more is better"
 	if r.LowerBetter {

@@ -12,29 +12,28 @@ type system interface {
 	name() string
 	// start runs three nodes with blank disks and returns when they answer.
 	start(ctx context.Context) error
-	// store makes the store with the number.
+	// store creates store number n.
 	store(ctx context.Context, n int) error
-	// client connects to the node with the number.
+	// client connects to the given node.
 	client(node int) (client, error)
-	// noFill says why fill makes no sense for the system; nil: it does.
+	// noFill returns the reason why fill does not apply to the system, or nil if it does apply.
 	noFill() error
-	// fill appends so many events to a store, to many streams, as fast as the system takes them.
+	// fill appends the given number of events to many streams of a store, as fast as the system accepts them.
 	fill(ctx context.Context, store, events int, payload []byte) error
 	// readStream reads a writer's stream from its beginning and returns how many events there were.
 	readStream(ctx context.Context, store, writer int) (int, error)
-	// readAll reads a store after the event with the number, until its end or until there were
-	// limit events (0: no limit), and returns how many there were.
+	// readAll reads a store's events after the given event number, until the end or until it has read limit
+	// events (0 means no limit). It returns how many it read.
 	readAll(ctx context.Context, store, after, limit int) (int, error)
-	// leaderOfMost returns the node that leads most stores, and what share of them.
+	// leaderOfMost returns the node that leads the most stores, and its share of all stores.
 	leaderOfMost(ctx context.Context) (node int, share float64, err error)
 	// restart runs a node that was killed.
 	restart(node int) error
-	// ready is nil once the node says that it is.
+	// ready returns nil once the node reports that it is ready.
 	ready(ctx context.Context, node int) error
-	// caughtUp is nil once the node has everything that was acknowledged in the first so many
-	// stores.
+	// caughtUp returns nil once the node has every acknowledged event of the stores numbered below stores.
 	caughtUp(ctx context.Context, node, stores int) error
-	// isLog says whether a file of a node belongs to the log; the others are the state.
+	// isLog reports whether a node's file belongs to the log. All other files are state.
 	isLog(path string) bool
 	nodes() *processes
 	stop()
@@ -46,13 +45,13 @@ type client interface {
 	close()
 }
 
-// leftOut is the error of what makes no sense for a system: the reason, which the tables tell. It
-// is no failure.
+// leftOut is the error for a measurement that does not apply to a system. Its text is the reason, which the
+// tables show. It is not a failure.
 type leftOut string
 
 func (l leftOut) Error() string { return string(l) }
 
-// The names; goals refer to them.
+// The names of the systems. Goals refer to them.
 const (
 	nameQuorate = "Quorate"
 	nameOther   = "Quorate, other build"
@@ -61,7 +60,7 @@ const (
 	nameEtcd    = "etcd"
 )
 
-// candidates are all systems there are; Quorate first, which the others are compared with.
+// candidates returns all systems. Quorate comes first, and the others are compared with it.
 func candidates(c config) []system {
 	dir := func(name string) processes { return processes{dir: filepath.Join(c.dir, name)} }
 	systems := []system{&quorate{processes: dir("quorate"), binary: c.quorate, title: nameQuorate}}
@@ -75,7 +74,7 @@ func candidates(c config) []system {
 	)
 }
 
-// most returns the node that leads most, and its share.
+// most returns the node that leads the most stores, and its share.
 func most(led []int) (node int, share float64, err error) {
 	sum := 0
 	for i, n := range led {

@@ -13,11 +13,11 @@ import (
 
 const (
 	userClients = 64
-	userPairs   = 24          // of measurements: what is looked for is smaller than their noise
-	userSlice   = time.Second // of each
+	userPairs   = 24          // pairs of measurements; the effect is smaller than their noise
+	userSlice   = time.Second // length of each measurement
 )
 
-// userRows are the rows about what it costs that clients are users.
+// userRows are the rows about the cost of clients logging in as users.
 type userRows struct{ rate, time *result }
 
 func newUserRows() userRows {
@@ -91,7 +91,7 @@ func (b *bench) usersOf(ctx context.Context, rows userRows) error {
 			}
 			rate[which], cpu[which] = v, scratch.Costs[nameQuorate][0].Nodes
 		}
-		if pair > 0 { // the first one warms up
+		if pair > 0 { // the first pair is a warm-up
 			rows.rate.Values[nameQuorate] = append(rows.rate.Values[nameQuorate], rate[1]/rate[0])
 			rows.time.Values[nameQuorate] = append(rows.time.Values[nameQuorate], cpu[1]/cpu[0])
 		}
@@ -99,7 +99,7 @@ func (b *bench) usersOf(ctx context.Context, rows userRows) error {
 	return nil
 }
 
-// addWriter makes the user as which the clients append from here on.
+// addWriter creates the user that the clients append as from then on.
 func (q *quorate) addWriter(ctx context.Context) error {
 	writer, err := newIdentity()
 	if err != nil {
@@ -119,7 +119,7 @@ func (q *quorate) addWriter(ctx context.Context) error {
 	return nil
 }
 
-// login returns the option with which a client of the user connects. Without a user, it does nothing.
+// login returns the option with which a client of the user connects. Without a user, the option does nothing.
 func (i identity) login() nats.Option {
 	if i.pair == nil {
 		return func(*nats.Options) error { return nil }

@@ -27,7 +27,7 @@ const (
 insert into orders select stream, data->>'customer', (data->>'total')::numeric, 'placed' from event;`
 )
 
-// view measures quorate view beside a COPY of the rows that it makes.
+// view compares quorate view with a COPY of the rows that the view produces.
 func (b *bench) view(ctx context.Context) {
 	view := newResult(topicOut, "view: "+thousands(viewEvents)+" events into a table of PostgreSQL", "s").
 		lower().goal(atMost(5)).
@@ -113,7 +113,7 @@ func (q *quorate) startWithOrders(ctx context.Context) (rows []byte, err error) 
 	return rows, err
 }
 
-// copyAndCompare times a COPY of the rows, and fails unless the view has made the same.
+// copyAndCompare times a COPY of the rows, and fails unless the view has produced the same rows.
 func copyAndCompare(ctx context.Context, url string, rows []byte) (time.Duration, error) {
 	db, err := pgconn.Connect(ctx, url)
 	if err != nil {

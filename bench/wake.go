@@ -8,11 +8,11 @@ import (
 
 // sleeper is a system whose stores fall asleep, also while other systems are measured.
 type sleeper interface {
-	// wake returns when so many stores from the first on are awake. It appends to them.
+	// wake appends to the given number of stores, starting at first, and returns when they are awake.
 	wake(ctx context.Context, first, stores int) error
 }
 
-// wake comes before a measurement of stores that are in use.
+// wake wakes the stores before a measurement that needs them to be in use.
 func wake(ctx context.Context, s system, first, stores int) error {
 	if s, ok := s.(sleeper); ok {
 		return s.wake(ctx, first, stores)
@@ -28,7 +28,7 @@ func wakeToRead(ctx context.Context, s system, store int) (err error) {
 	return err
 }
 
-// wakeWithin is how long a round over the stores may take, so that the first is still far from
+// wakeWithin is how long one pass over the stores may take, so that the first store is still far from
 // falling asleep again.
 const wakeWithin = 4 * time.Second
 
