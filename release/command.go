@@ -27,8 +27,8 @@ func git(ctx context.Context, dir string, args ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// goSettings replace those of the user that would change a program. None is empty, since Go would
-// then take the value of go env -w.
+// goSettings override the user's settings that would change the compiled program. None is empty, since Go
+// would then use the value from go env -w.
 var goSettings = []string{
 	"CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false", "GOWORK=off",
 	"GOAMD64=v1", "GOARM64=v8.0", "GOFIPS140=off",

@@ -13,8 +13,8 @@ import (
 
 const checksums = "SHA256SUMS"
 
-// writeDist writes the files and their checksums. It removes the release that the folder had, so
-// that a pattern such as *.deb finds one version. Other files stay.
+// writeDist writes the files and their checksums. It removes the folder's previous release, so that a pattern
+// such as *.deb finds one version. Other files stay.
 func writeDist(dir string, files []file) error {
 	earlier, err := os.ReadFile(filepath.Join(dir, checksums))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -34,6 +34,6 @@ func writeDist(dir string, files []file) error {
 	for _, f := range files {
 		sums = fmt.Appendf(sums, "%x  %s\n", sha256.Sum256(f.content), f.name)
 	}
-	// The list comes first: it then names what an interrupted run leaves behind.
+	// Write the list of checksums first, so that it names every file that an interrupted run leaves behind.
 	return writeFiles(dir, slices.Insert(files, 0, plain(checksums, sums)))
 }

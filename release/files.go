@@ -15,7 +15,7 @@ import (
 
 // A file is an entry of an archive. None of its attributes come from the file system.
 type file struct {
-	name    string // with slashes; that of a folder ends with one
+	name    string // slash-separated; a folder's name ends with a slash
 	mode    int64
 	owner   int
 	content []byte

@@ -7,10 +7,10 @@ import (
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// imageUser runs the node in a container.
+// imageUser is the id of the user that runs the node in a container.
 const imageUser = 10001
 
-// imageFiles returns all that is in the image.
+// imageFiles returns all the files of the image.
 func imageFiles(p *program) []file {
 	return append([]file{
 		{name: "data/", mode: 0o755, owner: imageUser}, // a fresh volume gets this owner

@@ -16,10 +16,10 @@ import (
 //	index.json ─► [an index of processors ─►] manifest ─► config, layer     (in blobs/)
 //	manifest.json ──────────────────────────────────────► config, layer
 //
-// Docker's classic image store reads manifest.json only, and takes one processor for a name.
+// Docker's classic image store reads manifest.json only, and accepts only one processor architecture per name.
 type layout struct {
 	files []file
-	err   error // of all steps so far
+	err   error // the errors of all steps so far
 }
 
 var schema = specs.Versioned{SchemaVersion: 2}

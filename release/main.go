@@ -1,7 +1,7 @@
 // Release makes the files of a release from the commit that is checked out. See docs/releasing.md.
 //
-// Their bytes depend on the commit, its tag, the version and the version of Go, and on nothing
-// else: sources come from git, each time is the commit's, and owners and modes are spelled out.
+// Their bytes depend on the commit, its tag, the version and the version of Go, and on nothing else: sources
+// come from git, all timestamps are the commit's, and owners and modes are set explicitly.
 package main
 
 import (

@@ -10,8 +10,8 @@ import (
 
 var relativeLink = regexp.MustCompile(`\]\(([^):]+)\)`)
 
-// notes returns the version's part of the changelog, with links that work anywhere. A version such
-// as 1.2.3-rc.1 may share that of 1.2.3.
+// notes returns the version's part of the changelog, with links that work anywhere. A version such as
+// 1.2.3-rc.1 may share the section of 1.2.3.
 func (s *source) notes() ([]byte, error) {
 	changelog, err := s.read("CHANGELOG.md")
 	if err != nil {

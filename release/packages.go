@@ -10,11 +10,11 @@ import (
 
 // A packager makes packages for Linux with nfpm, one at a time.
 type packager struct {
-	dir string // has nfpm, and the files that its settings name
+	dir string // holds nfpm, and the files that its settings name
 }
 
-// newPackager takes nfpm and the packages' files from the sources in a folder. The program that
-// runs on this machine prints the scripts for completion.
+// newPackager takes nfpm and the packages' files from the sources in a folder. The program that runs on this
+// machine prints the shell completion scripts.
 func newPackager(ctx context.Context, sources, work string, programs []*program) (*packager, error) {
 	native := slices.IndexFunc(programs, func(p *program) bool { return p.platform == host })
 	if native < 0 {

@@ -11,12 +11,12 @@ import (
 // The release that packages are upgraded from.
 const earlierCommit, earlierVersion = "b74e3a06", "0.4.0"
 
-// A manager has the commands for the package in the present directory.
+// A manager holds a package manager's commands for the package in the current directory.
 type manager struct{ install, purge string }
 
 var managers = map[string]manager{
 	"deb": {"apt-get install -y ./quorate_*_" + host.String() + ".deb", "apt-get purge -y quorate"},
-	// On Debian, rpm does not know of useradd, though it is there.
+	// On Debian, rpm does not know that useradd is installed.
 	"rpm": {"rpm --upgrade --nodeps quorate_*_" + host.String() + ".rpm", "rpm --erase quorate"},
 }
 
@@ -34,7 +34,7 @@ func startContainer(t *testing.T, args ...string) (id string) {
 }
 
 func (r *trial) boot(t *testing.T) *machine {
-	// systemd needs to mount: the container's own control groups, and what confines the unit.
+	// systemd needs the right to mount, both for the container's control groups and for the unit's sandbox.
 	m := &machine{t, startContainer(t, "--cap-add=SYS_ADMIN", "--cgroupns=private",
 		"--tmpfs=/run", "--env=container=docker", "--hostname=localhost",
 		"--volume="+r.dist+":/dist:ro", "--workdir=/srv", r.root, "sh", "-ec", "mount -t tmpfs none /sys/fs/cgroup; "+
@@ -116,7 +116,7 @@ func (r *trial) lifeOfAPackage(t *testing.T, with manager) {
 	says(t, m.sh("quorate read orders order-1"), "Placed", "Paid")
 	m.sh("systemctl kill --signal=ABRT quorate") // a crash
 	m.await("systemctl show quorate | grep -x NRestarts=1 >/dev/null && quorate health")
-	// each key is a flag
+	// Every key in the settings file must be a valid flag.
 	m.sh(`sed -E 's/^#([a-z])/\1/' /etc/quorate.yaml > all.yaml; quorate version --config all.yaml`)
 }
 
@@ -133,7 +133,7 @@ func (r *trial) readme(t *testing.T) {
 	m := r.boot(t)
 	m.sh("useradd --create-home reader; chown reader .; echo 'reader ALL=NOPASSWD: ALL' > /etc/sudoers.d/reader")
 	install := strings.ReplaceAll(sh(t, r.clone, "grep '^sudo apt install' docs/installing.md"), "amd64", host.arch)
-	// The reader goes to another terminal when the nodes say what to try.
+	// The reader opens another terminal once the nodes print what to try.
 	script := install + "\nquorate dev > dev.log 2>&1 & until grep -qs 'dev-data/env' dev.log; do sleep 0.1; done\n"
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").
 		FindAllStringSubmatch(sh(t, r.clone, "cat README.md"), -1) {

@@ -33,7 +33,7 @@ func (s *source) compile(ctx context.Context, work string, on platform) (p *prog
 	if on.os == "windows" {
 		p.path += ".exe"
 	}
-	described := s.commit // as internal/cli/version.go takes it
+	described := s.commit // in the form that internal/cli/version.go parses
 	if s.tag != "" {
 		described = s.tag + "-0-g" + s.commit
 	}
@@ -51,7 +51,7 @@ func (s *source) compile(ctx context.Context, work string, on platform) (p *prog
 	return p, err
 }
 
-// files returns the program and what must go with each copy of it.
+// files returns the program and the files that must accompany each copy of it.
 func (p *program) files() []file {
 	return append([]file{{name: filepath.Base(p.path), mode: 0o755, content: p.content}}, p.licences...)
 }

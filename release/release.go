@@ -21,13 +21,13 @@ var platforms = []platform{
 	{"windows", "amd64"},
 }
 
-// An artifact is a file of a release, and the way to make it.
+// An artifact is a file of a release, and the function that builds it.
 type artifact struct {
 	name string
 	make func() ([]byte, error)
 }
 
-// makeRelease fills the repository's dist folder, which it touches only when all files are made.
+// makeRelease fills the repository's dist folder, which it touches only when all files are built.
 func makeRelease(ctx context.Context, repository, work, version string) error {
 	s, err := checkedOut(ctx, repository, filepath.Join(work, "source"), version)
 	if err != nil {

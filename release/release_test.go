@@ -10,14 +10,14 @@ import (
 	"testing"
 )
 
-// A trial is a release that was made in a clone of the last commit.
+// A trial is a release that was built in a clone of the last commit.
 type trial struct {
 	clone, dist     string
 	version, commit string
 	root            string // the image of a clean machine
 }
 
-// TestRelease does what docs/releasing.md says, and uses each file that comes of it.
+// TestRelease does what docs/releasing.md says, and uses each file that it produces.
 func TestRelease(t *testing.T) {
 	if os.Getenv("QUORATE_RELEASE_TEST") == "" {
 		t.Skip("NOT RUN: it takes minutes; make release-test runs it")
@@ -47,15 +47,15 @@ func TestRelease(t *testing.T) {
 	})
 }
 
-// isThis checks what quorate version has printed.
+// isThis checks that the output of quorate version names this release.
 func (r *trial) isThis(t *testing.T, printed string) {
 	t.Helper()
 	says(t, strings.Join(strings.Fields(printed), " "), fmt.Sprintf("quorate %s tag v%[1]s commit %s built with",
 		r.version, r.commit))
 }
 
-// again makes the release in another folder, with another user id, host name, umask and settings,
-// and in a time zone where it is another day.
+// again builds the release again in another folder, with another user id, host name, umask and settings, and
+// in a time zone where it is another day.
 func (r *trial) again(t *testing.T) {
 	other := filepath.Join(t.TempDir(), "another folder")
 	sh(t, ".", `umask 077; git clone --config core.autocrlf=input --config tar.umask=0077 "$1" "$2"; cd "$2"
@@ -95,8 +95,8 @@ func (r *trial) archives(t *testing.T) {
 	}
 }
 
-// goInstall installs from the clone as from GitHub. What Go downloads for that is a file proxy for
-// a second installation. Neither uses the network, nor writes to the user's module cache.
+// goInstall installs from the clone as from GitHub. The modules that Go downloads for that serve as a file
+// proxy for a second installation. Neither uses the network, nor writes to the user's module cache.
 func (r *trial) goInstall(t *testing.T) {
 	dir := t.TempDir()
 	modules := sh(t, r.clone, "go mod download 2>/dev/null; go env GOMODCACHE")
@@ -124,7 +124,7 @@ func (r *trial) image(t *testing.T) {
 		$q store create orders; $q append orders order-1 Placed '{}'`, id)
 }
 
-// registry has skopeo copy the image for both processors, which checks all its digests.
+// registry lets skopeo copy the image for both processors, which checks all its digests.
 func (r *trial) registry(t *testing.T) {
 	m := r.boot(t)
 	m.sh("skopeo copy --all oci-archive:$(ls *_image.tar) oci:copy:it")

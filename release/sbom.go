@@ -68,7 +68,7 @@ func library(path, version, licence string) cdx.Component {
 	}
 }
 
-// licencesIn returns the licence of each module in NOTICE, where modules are indented below theirs.
+// licencesIn returns the licence of each module in NOTICE, where modules are indented below their licence.
 func licencesIn(notice string) map[string]string {
 	licences, heading := map[string]string{}, ""
 	for line := range strings.Lines(notice) {

@@ -18,8 +18,8 @@ type source struct {
 	dir     string
 	version string // without a v
 	commit  string
-	tag     string    // empty: the commit has none for this version
-	time    time.Time // of the commit, in UTC
+	tag     string    // empty if the commit has no tag for this version
+	time    time.Time // the commit's time, in UTC
 }
 
 // versionFile has the version as a constant, which is all that go install knows of it.
@@ -27,7 +27,7 @@ const versionFile = "api/doc.go"
 
 var versionConstant = regexp.MustCompile(`(?m)^const Version = "(.*)"`)
 
-// versionForm is what Go, dpkg, rpm and registries all take as a version.
+// versionForm matches the versions that Go, dpkg, rpm and registries all accept.
 var versionForm = regexp.MustCompile(`^(0|[1-9]\d*)(\.(0|[1-9]\d*)){2}(-[a-z]+\d*(\.(0|[1-9]\d*))*)?$`)
 
 // workingTree returns the repository as it is, which need not be a clone.
@@ -38,7 +38,7 @@ func workingTree(ctx context.Context, repository string) (s *source, err error) 
 	return s, err
 }
 
-// checkedOut exports the commit that is checked out to dir, as the given version or as its own.
+// checkedOut exports the commit that is checked out to dir, as the given version or as the commit's own version.
 func checkedOut(ctx context.Context, repository, dir, given string) (*source, error) {
 	changes, err := git(ctx, repository, "status", "--short", "--untracked-files=no")
 	if err != nil {
@@ -93,7 +93,7 @@ func export(ctx context.Context, repository, revision, dir string) (*source, err
 	return s, err
 }
 
-// chooseVersion sets version and tag. It sees to it that a tagged version names one program only.
+// chooseVersion sets version and tag. It ensures that a tagged version names one program only.
 func (s *source) chooseVersion(ctx context.Context, repository, given string) error {
 	list, err := git(ctx, repository, "tag", "--list", "--points-at", s.commit, "v[0-9]*")
 	if err != nil {
@@ -135,7 +135,7 @@ func (s *source) ownVersion() (string, error) {
 
 func (s *source) read(name string) ([]byte, error) { return os.ReadFile(filepath.Join(s.dir, name)) }
 
-// url returns where a file of this source is to be read.
+// url returns the URL at which a file of this source can be read.
 func (s *source) url(name string) string {
 	return homepage + "/blob/" + cmp.Or(s.tag, strings.TrimSuffix(s.commit, "-dirty"), "main") + "/" + name
 }

@@ -114,7 +114,7 @@ func TestNotes(t *testing.T) {
 	}
 }
 
-// TestThisVersionHasNotes fails long before the day of a release.
+// TestThisVersionHasNotes catches missing release notes long before the day of a release.
 func TestThisVersionHasNotes(t *testing.T) {
 	s, err := workingTree(t.Context(), "..")
 	check(t, err)
