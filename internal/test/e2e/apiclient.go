@@ -58,7 +58,7 @@ func (c Caller) Send(path, body string) (*http.Response, error) {
 	return c.Client.Do(r)
 }
 
-// Answer is a whole reply.
+// Answer is a complete reply.
 type Answer struct {
 	api.Reply
 	Status int
@@ -85,7 +85,7 @@ func (c Caller) Ask(path, body string) (a Answer) {
 	return a
 }
 
-// Gets wants the status, and the texts in the reply.
+// Gets sends a request, and checks that the reply has the status and contains the texts.
 func (c Caller) Gets(status int, path, body string, texts ...string) Answer {
 	c.t.Helper()
 	a := c.Ask(path, body)
@@ -100,7 +100,7 @@ func (c Caller) Gets(status int, path, body string, texts ...string) Answer {
 	return a
 }
 
-// Appends writes one event of each type, whose id is its type.
+// Appends writes one event of each type, using the type as the event's id.
 func (c Caller) Appends(store, stream string, types ...string) {
 	c.t.Helper()
 	for _, typ := range types {
@@ -158,7 +158,7 @@ func (s *EventSource) next() string {
 	}
 }
 
-// Has wants the messages next. It passes over heartbeats, which also bound its wait.
+// Has checks that the given messages come next. It skips heartbeats, which also limit how long it waits.
 func (s *EventSource) Has(messages ...string) {
 	s.t.Helper()
 	for _, want := range messages {

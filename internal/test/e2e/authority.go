@@ -19,7 +19,7 @@ import (
 type Authority struct {
 	Cert *x509.Certificate
 	key  *ecdsa.PrivateKey
-	File string // its certificate
+	File string // path of its certificate
 	dir  string
 }
 
@@ -40,7 +40,7 @@ func NewAuthority(t *testing.T, name string) *Authority {
 	return a
 }
 
-// sign writes a certificate; the authority's own, if it has none yet.
+// sign writes a certificate. If the authority has no certificate yet, this becomes its own.
 func (a *Authority) sign(t *testing.T, tmpl *x509.Certificate, key *ecdsa.PublicKey, file string) *x509.Certificate {
 	t.Helper()
 	tmpl.NotBefore, tmpl.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour)
@@ -62,7 +62,7 @@ func (a *Authority) sign(t *testing.T, tmpl *x509.Certificate, key *ecdsa.Public
 	return cert
 }
 
-// Issue writes a certificate for loopback and its key.
+// Issue writes a loopback certificate and its key.
 func (a *Authority) Issue(t *testing.T, name string) (cert, key string) {
 	t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

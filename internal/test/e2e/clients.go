@@ -9,13 +9,13 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// Lead has a node lead the store, and returns its term. The list of leaders follows a moment later.
+// Lead makes a node the store's leader, and returns its term. The list of leaders is updated a moment later.
 func Lead(t testing.TB, c *testcluster.Cluster, cl *client.Client, store, node string) (term uint64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 	defer cancel()
 	c.Leader(cl, store)
-	moved, err := cl.Transfer(ctx, store, node) // nothing moves if it leads already
+	moved, err := cl.Transfer(ctx, store, node) // nothing moves if the node leads already
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,6 +33,6 @@ func Clients(c *testcluster.Cluster, n int) []*client.Client {
 
 // The pace of clients that keep a cluster busy.
 const (
-	TrafficPause = 25 * time.Millisecond // of a writer, on average
-	TrafficTry   = 3 * time.Second       // of a plain request
+	TrafficPause = 25 * time.Millisecond // a writer's average pause
+	TrafficTry   = 3 * time.Second       // time-out of a plain request
 )

@@ -1,5 +1,5 @@
 // Package e2e has the helpers that several packages of end-to-end tests share. Those packages are
-// in the folders below. They test whole clusters from outside, as their users meet them: over NATS,
+// in the folders below. They test whole clusters from outside, as their users see them: over NATS,
 // with signals, and with what is on their disks. Nodes are real processes, or simulated ones in
 // virtual time. See docs/testing.md.
 //

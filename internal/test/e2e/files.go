@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// WithoutHoles reads all of a file that has blocks. A small state file ends in a hole of 16 MiB.
+// WithoutHoles reads the parts of a file that have blocks allocated. A small state file ends in a hole of 16 MiB.
 func WithoutHoles(path string) (all []byte, _ error) {
 	file, err := os.Open(path)
 	if err != nil {

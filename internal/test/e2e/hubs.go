@@ -25,7 +25,7 @@ type Hub struct {
 	Opts  *server.Options
 	Srv   *server.Server
 	Creds map[string]string // by account
-	keys  map[string]string // of the accounts
+	keys  map[string]string // the accounts' keys
 }
 
 // keyPair returns a new key and its public part.
@@ -42,7 +42,7 @@ func keyPair(t testing.TB, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair,
 	return pair, public
 }
 
-// NewHub prepares a server with the accounts. Its ports are free now.
+// NewHub prepares a server with the accounts. Its ports are free when it returns.
 func NewHub(t testing.TB, accounts ...string) *Hub {
 	t.Helper()
 	operator, operatorKey := keyPair(t, nkeys.CreateOperator)
@@ -108,8 +108,7 @@ func (h *Hub) Start() *Hub {
 	return h
 }
 
-// Second starts another server of the same system, in a cluster with the first, which must not run
-// yet.
+// Second starts another server of the same system, in a cluster with the first, which must not be running yet.
 func (h *Hub) Second() *Hub {
 	h.T.Helper()
 	ports := testcluster.FreePorts(h.T, 4)
@@ -130,10 +129,10 @@ func (h *Hub) Stop() {
 // URL is where clients connect to the hub.
 func (h *Hub) URL() string { return "nats://" + net.JoinHostPort(h.Opts.Host, fmt.Sprint(h.Opts.Port)) }
 
-// Remote is what nodes are told of the hub.
+// Remote returns the URL at which nodes connect to the hub as leaves.
 func (h *Hub) Remote() string { return fmt.Sprintf("nats-leaf://127.0.0.1:%d", h.Opts.LeafNode.Port) }
 
-// Serves waits until so many nodes take requests of the account's clients.
+// Serves waits until the given number of nodes accept requests from the account's clients.
 func (h *Hub) Serves(account string, nodes int) {
 	h.T.Helper()
 	testcluster.Eventually(h.T, fmt.Sprintf("%d nodes serve account %s of the hub", nodes, account), func() error {
@@ -160,13 +159,13 @@ func (h *Hub) Connect(account string, more ...nats.Option) *nats.Conn {
 	return nc
 }
 
-// Through has the cluster's clients connect to the hub from now on.
+// Through makes the cluster's clients connect to the hub from then on.
 func (h *Hub) Through(c *testcluster.Cluster, account string) {
 	c.Via, c.Login = h.URL(), nats.UserCredentials(h.Creds[account])
 	h.Serves(account, len(c.Nodes))
 }
 
-// StartLeaf starts a stock server as a team has it, a leaf with the user's credentials.
+// StartLeaf starts a stock server as a team would run it: a leaf that connects with the user's credentials.
 func StartLeaf(t *testing.T, creds string, remotes []*url.URL) *server.Server {
 	t.Helper()
 	srv, err := server.NewServer(&server.Options{

@@ -39,7 +39,7 @@ func NewIdentity(t testing.TB) Identity {
 	return Identity{key, pair}
 }
 
-// Login is what a client of the user connects with.
+// Login returns the option with which a client logs in as the user.
 func (i Identity) Login() nats.Option { return nats.Nkey(i.Key, i.Pair.Sign) }
 
 // Guarded is a cluster that requires users, with its admin.
@@ -81,7 +81,7 @@ func AppendAs(t testing.TB, c *client.Client, store, stream string) {
 	}
 }
 
-// AddWithToken makes a user who is named after its role, and returns its token.
+// AddWithToken creates a user who is named after its role, and returns its token.
 func (g *Guarded) AddWithToken(t *testing.T, role api.Role, stores ...string) string {
 	token := "secret-of-" + string(role)
 	Succeeds(t)(g.Admin.PutUser(t.Context(), string(role), api.UserPutRequest{

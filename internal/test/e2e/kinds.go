@@ -10,10 +10,10 @@ import (
 	"github.com/quorate/quorate/internal/test/sim"
 )
 
-// Soaking says that there is time: make soak.
+// Soaking is true under make soak, which allows time for long tests.
 var Soaking = os.Getenv("QUORATE_SOAK") != ""
 
-// Soak skips a test that takes long, unless there is time.
+// Soak skips a long test, except under make soak.
 func Soak(t *testing.T) {
 	t.Helper()
 	if !Soaking {
@@ -27,13 +27,13 @@ type WithProcesses int
 // The values of WithProcesses.
 const (
 	InSoak      WithProcesses = iota // in make soak
-	AloneInSoak                      // the same, with no other test beside it
+	AloneInSoak                      // in make soak, with no other test beside it
 	Always                           // in make e2e too
-	Never                            // it depends on exact times
+	Never                            // the test depends on exact times
 )
 
-// Virtual runs a body that needs only nodes, commands, a network and time. In the binary of make
-// Virtual it runs in virtual time, and in a plain one with real processes.
+// Virtual runs a body that needs only nodes, commands, a network and time. In the binary of make virtual it
+// runs in virtual time, and in a plain test binary with real processes.
 func Virtual(t *testing.T, real WithProcesses, body func(*testing.T)) {
 	t.Helper()
 	if sim.Available() {
@@ -54,7 +54,7 @@ var testFunction = regexp.MustCompile(`(?ms)^func (Test\w+)\(t \*testing\.T\) \{
 
 // realOnly returns a pattern for -test.skip: the tests of the running package that never call Virtual.
 func realOnly() (string, error) {
-	files, _ := filepath.Glob("*_test.go") // the pattern is sound
+	files, _ := filepath.Glob("*_test.go") // the pattern is valid
 	var names []string
 	for _, file := range files {
 		text, err := os.ReadFile(file)

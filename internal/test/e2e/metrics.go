@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// Scrape returns what the node's /metrics says.
+// Scrape returns the body of the node's /metrics.
 func Scrape(t *testing.T, n *testcluster.Node) []byte {
 	t.Helper()
 	res, err := http.Get("http://" + n.HTTP + "/metrics")

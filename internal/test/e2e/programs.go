@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// Succeeds returns what fails the test on the error of a call.
+// Succeeds returns a function that fails the test if a call has returned an error.
 func Succeeds(t *testing.T) func(any, error) {
 	return func(_ any, err error) {
 		t.Helper()

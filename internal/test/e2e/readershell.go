@@ -66,7 +66,7 @@ func (s *ReaderShell) Install(name, program string) {
 	}
 }
 
-// Command returns a shell that runs the script. It ends with ctx, and so does all that it started.
+// Command returns a shell that runs the script. When ctx is done, the shell and all that it started are killed.
 func (s *ReaderShell) Command(ctx context.Context, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", script)
 	cmd.Dir, cmd.Env, cmd.SysProcAttr = s.Dir, s.env, &syscall.SysProcAttr{Setpgid: true}

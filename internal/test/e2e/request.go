@@ -59,7 +59,7 @@ func RequestMsg(t testing.TB, nc *nats.Conn, subject, payload string, headers ..
 	return reply
 }
 
-// WantError returns an error unless got is the wanted error.
+// WantError returns an error unless got matches the wanted error.
 func WantError(got *api.Error, want *api.Error) error {
 	if got == nil {
 		return fmt.Errorf("there is no error, wanted %s", want.Name)
@@ -70,7 +70,7 @@ func WantError(got *api.Error, want *api.Error) error {
 	return nil
 }
 
-// Call sends one request; its error is the reply's, or that there was none.
+// Call sends one request. It returns the error in the reply, or an error if there was no reply.
 func Call(nc *nats.Conn, subject, payload string, into any) error {
 	m, err := nc.Request(subject, []byte(payload), RequestTimeout)
 	if err != nil {
@@ -86,7 +86,7 @@ func Call(nc *nats.Conn, subject, payload string, into any) error {
 	return json.Unmarshal(m.Data, into)
 }
 
-// Answered returns what ends the test if a request has failed.
+// Answered returns a function that ends the test if a request has failed.
 func Answered(t *testing.T) func(any, error) {
 	return func(_ any, err error) {
 		t.Helper()
@@ -103,7 +103,7 @@ func Patiently(t *testing.T) context.Context {
 	return ctx
 }
 
-// Ask sends a request and returns the error that it is answered with.
+// Ask sends a request and returns the error in its reply.
 func Ask(t testing.TB, nc *nats.Conn, m *nats.Msg) error {
 	t.Helper()
 	answer, err := nc.RequestMsg(m, testcluster.Patience)

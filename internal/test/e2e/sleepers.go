@@ -19,10 +19,11 @@ import (
 // SleepAfter is how long a store is idle until it sleeps, on nodes with the flags SleepSoon.
 const SleepAfter = 300 * time.Millisecond
 
-// SleepSoon are the flags of a node whose stores sleep after SleepAfter.
-var SleepSoon = []string{"--sleep-after", SleepAfter.String(), "--log-level", "debug"} // it says why one stays awake
+// SleepSoon are the flags of a node whose stores sleep after SleepAfter. The debug log shows why a
+// store stays awake.
+var SleepSoon = []string{"--sleep-after", SleepAfter.String(), "--log-level", "debug"}
 
-// Sleepers is a test at a cluster whose stores sleep.
+// Sleepers is a test on a cluster whose stores sleep.
 type Sleepers struct {
 	*testcluster.Cluster
 	T       *testing.T
@@ -44,7 +45,7 @@ func (s *Sleepers) Must(_ any, err error) {
 	}
 }
 
-// At returns a connection to the node alone.
+// At returns a connection to this node only.
 func (s *Sleepers) At(n *testcluster.Node) *nats.Conn {
 	if s.Conns[n] == nil {
 		s.Conns[n] = n.Connect()
@@ -57,7 +58,7 @@ func (s *Sleepers) Running() []*testcluster.Node {
 	return slices.DeleteFunc(slices.Clone(s.Nodes), func(n *testcluster.Node) bool { return !n.Running() })
 }
 
-// Create makes a store with one event in the stream s.
+// Create creates a store with one event in the stream s.
 func (s *Sleepers) Create(store string, o api.StoreOptions) *client.Store {
 	s.T.Helper()
 	s.Must(s.Cl.CreateStore(Patiently(s.T), store, api.ConfigPutRequest{Options: &o}))
@@ -85,7 +86,7 @@ func (s *Sleepers) Write(stores ...string) {
 	}
 }
 
-// Asks sends a request once, and wants it done.
+// Asks sends a request once, and fails the test unless it succeeds.
 func (s *Sleepers) Asks(n *testcluster.Node, subject, payload string) {
 	s.T.Helper()
 	if err := Ask(s.T, s.At(n), &nats.Msg{Subject: "es." + subject, Data: []byte(payload)}); err != nil {
@@ -93,7 +94,7 @@ func (s *Sleepers) Asks(n *testcluster.Node, subject, payload string) {
 	}
 }
 
-// Closed waits until no node has a file of the stores open. It asks them nothing.
+// Closed waits until no node has a file of the stores open. It sends no request to the stores.
 func (s *Sleepers) Closed(stores ...string) {
 	s.T.Helper()
 	testcluster.Eventually(s.T, "the stores are closed", func() error {
@@ -109,8 +110,8 @@ func (s *Sleepers) Closed(stores ...string) {
 	})
 }
 
-// Asleep waits until every node says that the stores sleep, and returns their terms. The replicas
-// doze then.
+// Asleep waits until every node reports that the stores sleep, and returns their terms. Afterwards the
+// replicas are open for reads only.
 func (s *Sleepers) Asleep(stores ...string) (terms []uint64) {
 	s.T.Helper()
 	for _, store := range stores {
@@ -134,7 +135,7 @@ func (s *Sleepers) Asleep(stores ...string) (terms []uint64) {
 	return terms
 }
 
-// SleepThrough does something while the stores are closed, and wants that none of them wakes.
+// SleepThrough calls do while the stores are closed, and checks that none of them wakes.
 func (s *Sleepers) SleepThrough(what string, do func(), stores ...string) {
 	s.T.Helper()
 	before := s.Asleep(stores...)
@@ -157,7 +158,7 @@ func (s *Sleepers) Metric(n *testcluster.Node, name string) int {
 	return value
 }
 
-// RestartEach restarts one node after the other, and calls between when it is ready.
+// RestartEach restarts one node after the other, and calls between when each is ready.
 func (s *Sleepers) RestartEach(nodes []*testcluster.Node, between func(*testcluster.Node)) {
 	s.T.Helper()
 	for _, n := range nodes {
@@ -181,7 +182,7 @@ func (s *Sleepers) UpgradeAtOnce() {
 	s.Cl = s.Client()
 }
 
-// Prints runs a command, and wants the exit code and the texts. A run of spaces counts as one.
+// Prints runs a command, and checks its exit code and that it prints the texts. A run of spaces counts as one.
 func (s *Sleepers) Prints(args string, code int, texts ...string) {
 	s.T.Helper()
 	out, errs, got := s.Run(s.T, "", strings.Fields(args)...)
@@ -199,8 +200,8 @@ func (s *Sleepers) WithFollower(store string) *client.Store {
 	return st
 }
 
-// FailTwoOfThree appends three events for the subscription mail. One fails, one fails and is
-// postponed as a webhook does it, and one is postponed without an attempt.
+// FailTwoOfThree appends three events for the subscription mail. One fails, one fails and is postponed as a
+// webhook feed would do, and one is postponed without an attempt.
 func (s *Sleepers) FailTwoOfThree(st *client.Store) {
 	s.T.Helper()
 	ctx, mail := Patiently(s.T), st.Subscription("mail")

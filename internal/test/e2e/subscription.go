@@ -41,7 +41,7 @@ func (s Subscription) Fetch(payload string) []api.DeliveredEvent {
 	return got.Events
 }
 
-// Do sends a verb that is answered as an acknowledgement is.
+// Do sends a verb whose reply has the same form as the reply to an acknowledgement.
 func (s Subscription) Do(verb, payload string) *api.SubscriptionAckResponse {
 	s.T.Helper()
 	got, failed := Request[api.SubscriptionAckResponse](s.T, s.NC, s.Subject(verb), payload)

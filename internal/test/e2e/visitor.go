@@ -29,7 +29,8 @@ func NewVisitor(t *testing.T, n *testcluster.Node) *Visitor {
 
 var notText = regexp.MustCompile(`(?s)<style>.*?</style>|<script>.*?</script>|<[^>]*>`)
 
-// Ask returns a page, whose text must have all the words but those that begin with !.
+// Ask returns a page, whose text must contain all the words, except that it must not contain those
+// that begin with !.
 func (v *Visitor) Ask(method, page, form string, status int, words ...string) string {
 	v.t.Helper()
 	r, err := http.NewRequestWithContext(v.t.Context(), method, v.At+page, strings.NewReader(form))
@@ -56,7 +57,7 @@ func (v *Visitor) Ask(method, page, form string, status int, words ...string) st
 	return string(raw)
 }
 
-// Sees gets a page, and wants status 200 and the words, as Ask does.
+// Sees gets a page, and checks for status 200 and the words, as Ask does.
 func (v *Visitor) Sees(page string, words ...string) string {
 	v.t.Helper()
 	return v.Ask("GET", page, "", http.StatusOK, words...)

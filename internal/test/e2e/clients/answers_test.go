@@ -14,14 +14,14 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// serviceNames: a store may have the name that the nodes have as a micro service;
-// NATS makes one group of queue subscriptions of one name, and the store's leader must not share its group with them.
+// serviceNames: a store may have the same name as the nodes' micro service. NATS puts all queue subscriptions
+// with one name into one group, and the store's leader must not share its group with the service.
 func serviceNames(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, name := range []string{"quorate", "nodes"} {
 		if _, failed := e2e.Request[api.ConfigPutResponse](t, nc, "es.config.write.put."+name, ``); failed != nil {
 			t.Fatal(failed)
 		}
-		for i := range 12 { // every one is answered
+		for i := range 12 { // every request is answered
 			res, failed := e2e.Request[api.AppendResponse](t, nc, "es."+name+".write.append.s",
 				fmt.Sprintf(`{"events":[{"id":"%d","type":"A"}]}`, i))
 			if failed != nil || res.Version != uint64(i) {
@@ -31,8 +31,8 @@ func serviceNames(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// micro answers PING, INFO and STATS wherever the asker says: what it says must not reach a subject to which the asker
-// may not publish, nor be carried out as a request.
+// The micro library answers PING, INFO and STATS on any reply subject that the client names. Its answer must
+// not reach a subject to which the client may not publish, and must not be executed as a request.
 func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.srv",
 		`{"events":[{"id":"srv-first","type":"A"}]}`); failed != nil {
@@ -48,7 +48,7 @@ func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 				t.Fatal(err)
 			}
 		}
-		// an inbox is answered, after the others were looked at
+		// A request with an inbox is answered, which shows that the earlier requests were processed.
 		if _, err := nc.Request("$SRV."+verb+".quorate", nil, e2e.RequestTimeout); err != nil {
 			t.Errorf("%s: %v", verb, err)
 		}
@@ -67,8 +67,8 @@ func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// TestListenerOfEverything: somebody who listens to everything is taken for nobody's leader:
-// writes are answered while he does, also when there is none.
+// TestListenerOfEverything: a client that subscribes to all subjects is not mistaken for a store's leader.
+// Writes are answered while it listens, even when the store has no leader.
 func TestListenerOfEverything(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -91,10 +91,10 @@ func TestListenerOfEverything(t *testing.T) {
 		}
 		leader.Kill()
 		other := slices.IndexFunc(c.Nodes, func(n *testcluster.Node) bool { return n != at && n != leader })
-		c.Nodes[other].Kill() // nobody can be elected
+		c.Nodes[other].Kill() // no leader can be elected
 		subject, body := "es.orders.write.append.s", `{"events":[{"id":"1","type":"A"}]}`
-		// The first one may be handed to a dead node, before this server has read that the connection is gone
-		// (subjects.md: no answer at all).
+		// The first request may be routed to a dead node before this server notices that the connection is
+		// closed. It then gets no answer at all; see subjects.md.
 		if _, err := nc.Request(subject, []byte(body), time.Second); err != nil && !errors.Is(err, nats.ErrTimeout) {
 			t.Fatal(err)
 		}

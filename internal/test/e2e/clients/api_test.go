@@ -41,7 +41,7 @@ func startAPI(t *testing.T, nodes int, flags ...string) (*testcluster.Cluster, e
 var exampleNames = strings.NewReplacer("<store>", "orders", "<stream>", "a", "<name>", "a", "<node>",
 	"n9", "<user>", "u", "<id>", "i")
 
-// TestEveryVerbOverHTTP holds what the node serves as openapi.json against its replies.
+// TestEveryVerbOverHTTP checks the node's replies against the openapi.json that it serves.
 func TestEveryVerbOverHTTP(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c, at := startAPI(t, 3)
@@ -65,7 +65,7 @@ func TestEveryVerbOverHTTP(t *testing.T) {
 			}
 		}
 		nc := c.Nodes[0].Connect()
-		// the node knows each field of the schema, and refuses the last one as it does over NATS
+		// The node knows each field of the schema, and refuses the extra field with the same error as over NATS.
 		for _, v := range api.Verbs {
 			fields := ""
 			if body := operation(v).RequestBody; body != nil {
@@ -157,7 +157,7 @@ func TestAppendingOverHTTP(t *testing.T) {
 	})
 }
 
-// TestSlowAndLargeRequests: each gets an answer, and writes nothing.
+// TestSlowAndLargeRequests: each request gets an answer, and writes nothing.
 func TestSlowAndLargeRequests(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c, at := startAPI(t, 1)
@@ -168,7 +168,7 @@ func TestSlowAndLargeRequests(t *testing.T) {
 		}
 		for _, row := range []struct {
 			rest   string
-			status int // 0: the connection is closed
+			status int // 0 means that the connection is closed
 		}{
 			{"Content-Length: 99999999999\r\n\r\n", 413},
 			{chunked(padded + " "), 413},
@@ -256,7 +256,7 @@ func TestFollowingOverHTTP(t *testing.T) {
 	})
 }
 
-// TestManyFollowersOfOneStore are at a node without a replica, which is cut off in the end.
+// TestManyFollowersOfOneStore connects the followers to a node without a replica, and finally cuts that node off.
 func TestManyFollowersOfOneStore(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c, at := startAPI(t, 3)
@@ -282,7 +282,7 @@ func TestManyFollowersOfOneStore(t *testing.T) {
 	})
 }
 
-// TestAFollowerCatchesUpOverManyPages has events of the largest size, and many small ones.
+// TestAFollowerCatchesUpOverManyPages uses events of the largest size, and many small ones.
 func TestAFollowerCatchesUpOverManyPages(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		_, at := startAPI(t, 1)
@@ -308,7 +308,7 @@ func TestAWriteWhoseLeaderFallsSilent(t *testing.T) {
 	})
 }
 
-// TestHTTPThroughARollingRestart: a request is answered with success, or has not been carried out.
+// TestHTTPThroughARollingRestart: every request either succeeds or has not been executed.
 func TestHTTPThroughARollingRestart(t *testing.T) {
 	t.Parallel()
 	c, _ := startAPI(t, 3)
@@ -324,7 +324,7 @@ func TestHTTPThroughARollingRestart(t *testing.T) {
 		}
 		writers.Go(func() {
 			for node := w; !done.Load(); {
-				// a second one would count
+				// The event has no id, so a duplicate would be counted.
 				res, err := nodes[node%3].Send(fmt.Sprint("orders.write.append.w", w), `{"events":[{"type":"A"}]}`)
 				if err != nil {
 					unanswered.Add(1)

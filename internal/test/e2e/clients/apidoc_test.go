@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestTheHTTPPage pastes the commands of docs/http.md into a shell, and wants the lines that the page
-// shows, in which … stands for any text.
+// TestTheHTTPPage pastes the commands of docs/http.md into a shell, and expects the output that the page
+// shows. In that output, … stands for any text.
 func TestTheHTTPPage(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("curl"); err != nil {
@@ -35,7 +35,7 @@ func TestTheHTTPPage(t *testing.T) {
 	}
 	for _, block := range blocks {
 		script, shown := ports.Replace(block[1]), block[2]
-		if strings.HasPrefix(script, "curl -N") { // the reader ends it after the last event
+		if strings.HasPrefix(script, "curl -N") { // the reader interrupts curl after the last event
 			script = "exec 3< <(exec " + strings.TrimSpace(script) +
 				"); grep --line-buffered -m1 -B9 '\"position\":2' <&3; kill $!"
 		}

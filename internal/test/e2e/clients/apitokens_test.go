@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// teamSigner is a team's program. It signs with another library than the node verifies with.
+// teamSigner is a team's program. It signs with a different library from the one that the node verifies with.
 type teamSigner struct{ key ed25519.PrivateKey }
 
 func newTeamSigner() teamSigner {
@@ -70,7 +70,7 @@ func TestASignedTokenHasOneStoreAndOneRole(t *testing.T) {
 			secrets = append(secrets, token[strings.LastIndex(token, "."):])
 			for _, v := range api.Verbs {
 				ask := func(store string) e2e.Answer {
-					// which changes nothing
+					// The body is invalid, so the request changes nothing.
 					return at.As(token).Ask(exampleNames.Replace(strings.Replace(v.Subject(), "<store>", store, 1)),
 						"[]")
 				}
@@ -88,7 +88,7 @@ func TestASignedTokenHasOneStoreAndOneRole(t *testing.T) {
 		}
 		at.As(signer.token(api.Reader, "bills", time.Hour)).Gets(403, "bills.read.all", "", "user web may not")
 
-		// What a role means inside a request is narrowed too.
+		// The token also narrows what a role allows within a request.
 		const imported = `{"events":[{"type":"A","metadata":{"quorate-user":"boss"}}]}`
 		writer, admin := at.As(signer.token(api.Writer, "tenant-mine", time.Hour)),
 			at.As(signer.token(api.Admin, "tenant-mine", time.Hour))
@@ -136,7 +136,7 @@ func TestStreamsEndWithTheirTokens(t *testing.T) {
 			Gets(401, "tenant-mine.read.all?wait_ms=40000", "", "expired")
 
 		second, all := newTeamSigner(), follow(first, time.Hour)
-		put(api.UserPutRequest{Signer: signerOf(first, second)}) // more keys, rights and stores end nothing
+		put(api.UserPutRequest{Signer: signerOf(first, second)}) // adding keys, rights and stores ends no stream
 		put(api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Admin, "tenant-*"), e2e.GrantOf(api.Reader, "*")}})
 		g.CreateStore(g.Admin, "tenant-new")
 		at.As(second.token(api.Writer, "tenant-mine", time.Hour)).Appends("tenant-mine", "a", "A")
@@ -203,7 +203,7 @@ func TestAnAbandonedFetchOfAUser(t *testing.T) {
 			if _, err := hasty.Send("tenant-mine.write.subscription.fetch.work", `{"wait_ms":30000}`); err == nil {
 				t.Fatal("the fetch has not waited")
 			}
-			// the node sees meanwhile that the client has gone
+			// During this fetch, the node notices that the first client has left.
 			at.Gets(200, "tenant-mine.write.subscription.fetch.work", `{"wait_ms":500}`, `"events":[]`)
 			at.Appends("tenant-mine", n.Name, "For"+n.Name)
 			testcluster.Eventually(t, "the next fetch gets the event", func() error {
@@ -218,7 +218,7 @@ func TestAnAbandonedFetchOfAUser(t *testing.T) {
 	})
 }
 
-// A removed node hears of no new user, so it must not say that there is none.
+// A removed node does not learn of new users, so it must not claim that a user does not exist.
 func TestARemovedNodeSendsItsHTTPClientsAway(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, _, _ := startSigned(t, 4)
@@ -234,8 +234,8 @@ func TestARemovedNodeSendsItsHTTPClientsAway(t *testing.T) {
 	})
 }
 
-// TestABrowserFollowsItsStore: EventSource resumes by itself after a restart, and a page of another
-// site can do nothing even with a token.
+// TestABrowserFollowsItsStore: EventSource resumes automatically after a restart, and a page of another site
+// can do nothing even with a token.
 func TestABrowserFollowsItsStore(t *testing.T) {
 	t.Parallel()
 	browser := needBrowser(t)

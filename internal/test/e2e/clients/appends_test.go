@@ -15,14 +15,15 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// appendsTogether: several appends in one request are each answered as alone, and a retry of them all is one of each.
+// appendsTogether: each of several appends in one request is answered as if it were sent alone, and retrying
+// the request retries each append.
 func appendsTogether(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
-	rows := []struct{ stream, body string }{ // * stands for what the streams and ids of a run begin with
+	rows := []struct{ stream, body string }{ // * stands for the prefix of a run's streams and ids
 		{"*.a", `"expected_version":-1,"events":[{"id":"*-1","type":"A","data":{"n":1}},{"id":"*-2","type":"B"}]}`},
-		// refused, since the one before it is written
+		// This append is refused, because the previous one was written.
 		{"*.a", `"expected_version":-1,"events":[{"id":"*-3","type":"A"}]}`},
 		{"*.a", `"expected_version":1,"events":[{"id":"*-4","type":"A"}]}`},
-		// a retry
+		// This append is a retry.
 		{"*.a", `"expected_version":-1,"events":[{"id":"*-1","type":"A","data":{"n":1}},{"id":"*-2","type":"B"}]}`},
 		{"*.a", `"events":[{"id":"*-1","type":"C"}]}`},
 		{"", `"events":[{"id":"*-5","stream":"*.b","type":"A"},{"id":"*-6","stream":"*.c","type":"A"}],"conditions":[{"stream":"*.a","version":2}]}`},

@@ -21,8 +21,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestCommandLine goes through the subcommands as a person and as a script would:
-// what they print, where, and with which exit code.
+// TestCommandLine runs the subcommands as a person and a script would. It checks what they print, on which
+// output, and their exit codes.
 func TestCommandLine(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -31,7 +31,7 @@ func TestCommandLine(t *testing.T) {
 		args   []string
 		stdin  string
 		code   int
-		stdout string // must be contained
+		stdout string // must appear in the output
 		stderr string
 	}
 	for _, r := range []row{
@@ -270,7 +270,7 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
-// TestFromEnd: read --follow --from-end prints what comes, and nothing of what is there.
+// TestFromEnd: read --follow --from-end prints new events, and no existing ones.
 func TestFromEnd(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -282,7 +282,7 @@ func TestFromEnd(t *testing.T) {
 		came <- out
 	}()
 	st := c.Client().Store("orders")
-	for { // until one comes after the reader has begun
+	for { // until an event arrives after the reader has started
 		if _, err := st.Append(t.Context(), "s", []api.NewEvent{{Type: "After"}}, client.Any); err != nil {
 			t.Fatal(err)
 		}
@@ -297,8 +297,8 @@ func TestFromEnd(t *testing.T) {
 	}
 }
 
-// TestNobodyAnswers: every command that asks a cluster gives up within --timeout, also those that go on for as long as
-// there is something to do.
+// TestNobodyAnswers: every command that asks a cluster gives up within --timeout, including commands that
+// otherwise run for as long as they have work.
 func TestNobodyAnswers(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -327,7 +327,8 @@ func TestNobodyAnswers(t *testing.T) {
 	}
 }
 
-// TestInterruptedImport: a signal ends a command that reads its standard input; what is said then tells how to go on.
+// TestInterruptedImport: a signal ends a command that reads its standard input, and the command then
+// prints how to resume.
 func TestInterruptedImport(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -346,7 +347,7 @@ func TestInterruptedImport(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		// More than a pipe holds: when all is written, the command is reading.
+		// Write more than a pipe holds, so that the command must be reading when the write returns.
 		if _, err := io.WriteString(in, strings.Repeat(`{"stream":"s","type":"T"}`+"\n", 20_000)); err != nil {
 			t.Fatal(err)
 		}
@@ -381,7 +382,8 @@ func TestMachineOutput(t *testing.T) {
 	})
 }
 
-// TestAppendUnknown: who cannot know whether his event was written is told how to find out, and that writes it once.
+// TestAppendUnknown: if the command cannot know whether its event was written, it prints how to find out.
+// Following that advice writes the event once.
 func TestAppendUnknown(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -391,8 +393,9 @@ func TestAppendUnknown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := nc.Subscribe("lossy.orders.write.>", func(m *nats.Msg) { // carries it out, and the answer is lost
-		// the last one may outlast the test
+	// This subscriber executes the request, and drops the answer.
+	if _, err := nc.Subscribe("lossy.orders.write.>", func(m *nats.Msg) {
+		// The last request may outlast the test.
 		if _, err := nc.Request("es."+strings.TrimPrefix(m.Subject, "lossy."), m.Data,
 			e2e.RequestTimeout); err != nil && !nc.IsClosed() {
 			t.Error(err)

@@ -30,7 +30,7 @@ const clientsDir = "../../../../clients"
 // language says how programs that use one of the clients are run.
 type language struct {
 	name, client, driver string
-	fence, example       string // of the example in the clients' README, and the file that it becomes
+	fence, example       string // the example's code fence in the clients' README, and its file name
 	runtime              string
 }
 
@@ -96,8 +96,8 @@ func (l language) command(t *testing.T, dir, file string) *exec.Cmd {
 // obj is a JSON object.
 type obj = map[string]any
 
-// driver is a program that calls one of the clients. It reads commands, one JSON object a line, and
-// runs them side by side. Each has a number, "call", and an "op":
+// driver is a program that calls one of the clients. It reads commands, one JSON object per line, and runs
+// them concurrently. Each has a number, "call", and an "op":
 //
 //	new      urls, token or tokens (which a function returns in turn), timeout, try_timeout, silence
 //	append   client, store, stream, events, expected, conditions
@@ -107,8 +107,8 @@ type obj = map[string]any
 //	consume  client, store, subscription, failures
 //	stop     target
 //
-// The handler of consume throws at the first so many events of the type Fails, and stops the consumer
-// at the type Last. The driver prints a line for each event, each retry and each command's end.
+// The handler of consume throws on the first "failures" events of the type Fails, and stops the consumer on
+// the type Last. The driver prints a line for each event, each retry and the end of each command.
 type driver struct {
 	language
 	dir   string
@@ -128,10 +128,10 @@ type driverEvent struct {
 type driverEnd struct {
 	Result json.RawMessage
 	Error  *api.Error
-	Unsent []api.NewEvent // the events that the error of an append has
+	Unsent []api.NewEvent // the events attached to an append's error
 }
 
-// driverCall is a command. That of "new" stands for its client.
+// driverCall is a command. A "new" command also represents the client that it created.
 type driverCall struct {
 	d       *driver
 	number  int
@@ -212,7 +212,7 @@ func (d *driver) connect(t *testing.T, urls []string, options obj) *driverCall {
 	return d.start("new", fields).succeeds(t)
 }
 
-// start has this client carry out a command.
+// start makes this client execute a command.
 func (c *driverCall) start(op string, fields obj) *driverCall {
 	fields = maps.Clone(fields)
 	fields["client"] = c.number
@@ -282,7 +282,7 @@ func (c *driverCall) positions() (positions []uint64) {
 	return positions
 }
 
-// reaches waits until follow or consume has got the event at the position.
+// reaches waits until follow or consume has received the event at the position.
 func (c *driverCall) reaches(t *testing.T, position uint64) *driverCall {
 	t.Helper()
 	testcluster.Eventually(t, fmt.Sprintf("%s in %s gets event %d", c.op, c.d.name, position), func() error {

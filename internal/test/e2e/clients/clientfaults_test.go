@@ -33,8 +33,8 @@ func TestClientsWithFaults(t *testing.T) {
 	}
 }
 
-// mockNodes are two servers that answer the requests to either with the next step of one script, and
-// repeat its last step.
+// mockNodes are two servers that share one script. Each request to either server gets the script's next step,
+// and the last step is repeated.
 type mockNodes struct {
 	urls []string
 	mu   sync.Mutex
@@ -51,7 +51,7 @@ func startMockNodes(t *testing.T, script ...http.HandlerFunc) *mockNodes {
 	m := &mockNodes{}
 	for node := range 2 {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			body, _ := io.ReadAll(r.Body) // a short one fails the comparisons
+			body, _ := io.ReadAll(r.Body) // a truncated body fails the comparisons
 			m.mu.Lock()
 			step := script[min(len(m.got), len(script)-1)]
 			m.got = append(m.got, mockRequest{node, strings.TrimPrefix(r.URL.Path, "/v1/s."), string(body),
@@ -119,7 +119,7 @@ func clientFaults(t *testing.T, d *driver) {
 	one := obj{"store": "s", "stream": "x", "events": ofTypes("A")}
 	write, read := obj{"subject": "s.write.delete.x"}, obj{"subject": "s.read.info"}
 	nobody := fmt.Sprint("http://127.0.0.1:", testcluster.FreePorts(t, 1)[0])
-	// No try ends by a time-out, however slow the machine is, unless a case says so.
+	// No attempt times out, however slow the machine is, unless a case asks for that.
 	connect := func(t *testing.T, urls []string, options obj) *driverCall {
 		all := obj{"try_timeout": 30_000}
 		maps.Copy(all, options)
@@ -131,7 +131,7 @@ func clientFaults(t *testing.T, d *driver) {
 		fields  obj
 		options obj
 		script  steps
-		nodes   string // that were asked, in order
+		nodes   string // the nodes that were asked, in order
 		code    int
 		err     string
 	}{
@@ -213,13 +213,13 @@ func clientFaults(t *testing.T, d *driver) {
 		q.start("append", obj{"store": "s", "stream": nil, "events": ofTypes("A")}).fails(t, 400, "bad_name")
 		q.start("consume", obj{"store": "s", "subscription": nil}).fails(t, 400, "bad_name")
 		q.start("read", obj{"store": nil}).fails(t, 400, "bad_name")
-		if d.name != "java" { // whose expected version is a long
+		if d.name != "java" { // in Java, the expected version is a long
 			for _, version := range []any{nil, "NaN"} {
 				q.start("append", obj{"store": "s", "stream": "x", "events": ofTypes("A"), "expected": version}).
 					fails(t, 400, "bad_request")
 			}
 		}
-		if d.name == "javascript" { // whose driver puts NaN into the body
+		if d.name == "javascript" { // the JavaScript driver puts NaN into the body
 			q.start("request", obj{"subject": "s.write.delete.x", "body": "NaN"}).fails(t, 400, "bad_request")
 		}
 		mustEqual(t, "requests", len(m.requests()), 0)
@@ -276,7 +276,8 @@ func clientFaults(t *testing.T, d *driver) {
 				start(op, obj{"store": "s", "subscription": "w"})
 			m.await(t, 1)
 			call.stop(t)
-			if d.runtime == "node" && op == "consume" { // Node 18 may be unable to close it before the response begins
+			// Node 18 may be unable to close the request before the response begins.
+			if d.runtime == "node" && op == "consume" {
 				continue
 			}
 			select {

@@ -30,7 +30,7 @@ func TestClients(t *testing.T) {
 	c.Login = boss.Login()
 	g := &e2e.Guarded{Cluster: c, Boss: boss, Admin: c.Client()}
 	token := g.AddWithToken(t, api.Writer, "orders*")
-	g.CreateStore(g.Admin, "orders") // for all examples, as a reader tries one after the other
+	g.CreateStore(g.Admin, "orders") // shared by all examples, since a reader tries them in turn
 	var drivers []*driver
 	for i, l := range languages {
 		if _, err := exec.LookPath(l.runtime); err != nil {
@@ -57,7 +57,7 @@ func TestClients(t *testing.T) {
 	}
 }
 
-// clientVerbs tries every call of a client against nodes that are well.
+// clientVerbs tries every call of a client against healthy nodes.
 func clientVerbs(t *testing.T, g *e2e.Guarded, d *driver, urls []string, token string) {
 	store := "orders-" + d.name
 	g.CreateStore(g.Admin, store)
@@ -112,7 +112,7 @@ func clientVerbs(t *testing.T, g *e2e.Guarded, d *driver, urls []string, token s
 	add("big", -2, []obj{{"type": "A", "data": strings.Repeat("x", api.MaxAppendRequest)}}).
 		fails(t, 413, "payload_too_large")
 
-	// Nothing comes again by itself within an hour, so each second delivery is the work of a nack.
+	// Nothing is redelivered automatically within an hour, so every second delivery is caused by a nack.
 	work := g.Admin.Store(store).Subscription("work")
 	q.start("request", obj{
 		"subject": store + ".write.subscription.create.work",
@@ -153,7 +153,7 @@ func clientVerbs(t *testing.T, g *e2e.Guarded, d *driver, urls []string, token s
 		fields["store"] = store + ".write.delete.x"
 		q.start(op, fields).fails(t, 400, "bad_name")
 	}
-	// refused before the node has read it
+	// The node refuses this request before it has read the body.
 	large := slices.Repeat([]obj{{"type": "A", "data": strings.Repeat("x", 1_000_000)}}, 4)
 	d.connect(t, urls, obj{"tokens": []string{"wrong", token}}).
 		start("append", obj{"store": store, "stream": "big", "events": large}).succeeds(t)
@@ -165,8 +165,8 @@ func clientVerbs(t *testing.T, g *e2e.Guarded, d *driver, urls []string, token s
 		fails(t, 409, "position_unknown")
 }
 
-// clientOddEvents gives a client valid events that its language's JSON decoder fails at or changes.
-// They must arrive as they are, with their neighbours, and the client must be able to append them.
+// clientOddEvents gives a client valid events that its language's JSON decoder rejects or alters. They must
+// arrive unchanged, along with their neighbours, and the client must be able to append them.
 func clientOddEvents(t *testing.T, g *e2e.Guarded, d *driver, urls []string, token string) {
 	store := "orders-odd-" + d.name
 	g.CreateStore(g.Admin, store)
@@ -184,7 +184,7 @@ func clientOddEvents(t *testing.T, g *e2e.Guarded, d *driver, urls []string, tok
 	}
 	events[len(events)-1].Type = "Last"
 	e2e.Succeeds(t)(g.Admin.Store(store).Append(t.Context(), "odd", slices.Clone(events),
-		client.NoStream)) // which gets ids
+		client.NoStream)) // a copy, because Append fills in ids
 	e2e.Succeeds(t)(g.Admin.Store(store).Subscription("work").Create(t.Context(),
 		api.SubscriptionConfig{AckWaitMS: 3600_000}))
 	q, last := d.connect(t, urls, obj{"token": token}), uint64(len(events))
@@ -204,7 +204,7 @@ func clientOddEvents(t *testing.T, g *e2e.Guarded, d *driver, urls []string, tok
 	for i, e := range storedEvents(t, g.Admin.Store(store))[last:] {
 		same("appended", i, e.Data)
 	}
-	half := json.RawMessage(`"a\ud83d"`) // of a surrogate pair
+	half := json.RawMessage(`"a\ud83d"`) // half of a surrogate pair
 	q.start("append", obj{"store": store, "stream": "s", "events": []obj{{"type": half}}}).fails(t, 400, "bad_request")
 	if strings.EqualFold(d.name, "java") { // the URL encoders of the other languages refuse it themselves
 		q.start("append", obj{"store": store, "stream": half, "events": []obj{{"type": "A"}}}).fails(t, 400, "bad_name")
@@ -234,7 +234,7 @@ func expiringTokens(t *testing.T, g *e2e.Guarded, store string, lives ...time.Du
 	return tokens
 }
 
-// clientsThroughRestarts has all clients append, follow and consume in one store, while its leader is
+// clientsThroughRestarts makes all clients append, follow and consume in one store, while its leader is
 // killed, every node is restarted, and their first token expires.
 func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, urls []string) {
 	const store = "orders-shared"
@@ -246,10 +246,11 @@ func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, url
 
 	type user struct {
 		*driver
-		// one for each of the three tasks, so that each has to leave the leader by itself
+		// There is one client for each of the three tasks, so that each has to move away from the
+		// leader on its own.
 		clients            []*driverCall
 		follower, consumer *driverCall
-		ids                []string // of the acknowledged events
+		ids                []string // ids of the acknowledged events
 		position           atomic.Uint64
 	}
 	var users []*user
@@ -304,7 +305,7 @@ func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, url
 	}
 
 	progress()
-	e2e.Succeeds(t)(g.Admin.Transfer(t.Context(), store, leader.Name)) // in case it has lost the store meanwhile
+	e2e.Succeeds(t)(g.Admin.Transfer(t.Context(), store, leader.Name)) // in case the leadership has moved
 	leader.Kill()
 	progress()
 	leader.Start()
@@ -347,7 +348,7 @@ func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, url
 		})
 		u.consumer.stop(t)
 		handled := map[string]bool{}
-		for _, e := range u.consumer.events[1:] { // the handler has thrown at the first
+		for _, e := range u.consumer.events[1:] { // the handler threw on the first event
 			handled[e.ID] = true
 		}
 		for i := 1; i < len(own); i += 2 {

@@ -11,8 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestAnotherNode: a command that was given one address reaches the cluster through another node
-// when that one is dead, as soon as it was reached there once, and never another cluster.
+// TestAnotherNode: if the only node that a command was given is dead, the command reaches the cluster
+// through another node, provided that it has connected to that address before. It never connects to a
+// different cluster.
 func TestAnotherNode(t *testing.T) {
 	t.Parallel()
 	for _, host := range []string{"127.0.0.1", "localhost"} {
@@ -49,7 +50,7 @@ func reachAnotherNode(t *testing.T, host string) {
 	}
 	id := strings.Split(string(raw), `"id":"`)[1]
 	id, _, _ = strings.Cut(id, `"`)
-	// as if the other nodes' addresses were another cluster's by now
+	// Pretend that the other nodes' addresses have passed to another cluster.
 	if err := os.WriteFile(file, bytes.ReplaceAll(raw, []byte(id), []byte("another")), 0o600); err != nil {
 		t.Fatal(err)
 	}

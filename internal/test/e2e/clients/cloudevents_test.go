@@ -25,8 +25,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestCloudEventsSDK: events that CloudEvents' own SDK sends are stored and come back to it whole:
-// structured over its NATS binding, binary as its headers, live and read.
+// TestCloudEventsSDK: events sent by the CloudEvents SDK are stored and come back to it unchanged, both live
+// and from reads. It covers structured mode over the SDK's NATS binding, and binary mode with its headers.
 func TestCloudEventsSDK(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -37,7 +37,7 @@ func TestCloudEventsSDK(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		received := receiver(t, nc, "es.ce.cloudevent.>") // the SDK's own
+		received := receiver(t, nc, "es.ce.cloudevent.>") // the SDK's own receiver
 		if err := nc.Flush(); err != nil {
 			t.Fatal(err)
 		}
@@ -138,7 +138,7 @@ func sendStructured(nc *nats.Conn, subject string, e event.Event) error {
 	return nil
 }
 
-// receiver has the SDK receive events with its NATS protocol binding. It returns once the subscription is made.
+// receiver receives events with the SDK's NATS protocol binding. It returns once the subscription exists.
 func receiver(t *testing.T, nc *nats.Conn, subject string) <-chan event.Event {
 	t.Helper()
 	subscribed := make(chan struct{})
@@ -154,7 +154,7 @@ func receiver(t *testing.T, nc *nats.Conn, subject string) <-chan event.Event {
 	received := make(chan event.Event, 16)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
-	go func() { // ends with the test
+	go func() { // exits when the test ends
 		defer close(ended)
 		if err := ce.StartReceiver(ctx, func(e event.Event) { received <- e }); err != nil {
 			t.Error(err)
@@ -165,7 +165,7 @@ func receiver(t *testing.T, nc *nats.Conn, subject string) <-chan event.Event {
 	return received
 }
 
-// announced is a Subscriber of the SDK that says when it has subscribed.
+// announced is a Subscriber of the SDK that signals when it has subscribed.
 type announced struct {
 	cenats.Subscriber
 	subscribed chan struct{}
@@ -176,8 +176,8 @@ func (a announced) Subscribe(nc *nats.Conn, subject string, cb nats.MsgHandler) 
 	return a.Subscriber.Subscribe(nc, subject, cb)
 }
 
-// sendBinary has the SDK write an HTTP request in binary mode, whose headers are those of NATS, and
-// sends it as a request.
+// sendBinary lets the SDK write an HTTP request in binary mode, which has the same headers as in NATS, and
+// sends that as a NATS request.
 func sendBinary(nc *nats.Conn, subject string, e event.Event) error {
 	req, err := http.NewRequest(http.MethodPost, "http://unused", nil)
 	if err != nil {
@@ -200,8 +200,9 @@ func sendBinary(nc *nats.Conn, subject string, e event.Event) error {
 	return err
 }
 
-// parseBinary has the SDK read a live event, whose headers are as HTTP's, but for the media type:
-// the NATS binding 1.0.3 has it in ce-datacontenttype (3.1.3.1), and HTTP's does not know that header.
+// parseBinary lets the SDK parse a live event. The headers are the same as in HTTP, except for the
+// media type: the NATS binding 1.0.3 puts it in ce-datacontenttype (3.1.3.1), a header that the HTTP
+// binding does not know.
 func parseBinary(m *nats.Msg) (*event.Event, error) {
 	req, err := http.NewRequest(http.MethodPost, "http://unused", nil)
 	if err != nil {

@@ -33,7 +33,7 @@ func severalStreams(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if res.Store != "orders" || res.Position != p+2 || res.Duplicate || !reflect.DeepEqual(res.Results, want) {
 		t.Errorf("got %+v, want %+v", res, want)
 	}
-	// A retry is answered as the first time, though the condition does not hold any more, at whatever node.
+	// At any node, a retry gets the original answer, even though the condition has stopped holding.
 	for _, n := range c.Nodes {
 		again, failed := e2e.Request[api.AppendSeveralResponse](t, n.Connect(), "es.orders.write.append", payload)
 		if failed != nil || !again.Duplicate || again.FirstPosition != p || again.Position != res.Position ||
@@ -52,7 +52,7 @@ func severalStreams(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			t.Errorf("%s: got %v, want %s", name, failed, api.ErrEventIDConflict.Name)
 		}
 	}
-	// One stream is several streams too, of which there is one.
+	// An append to several streams also works with a single stream.
 	one, failed := e2e.Request[api.AppendSeveralResponse](t, nc, "es.orders.write.append",
 		`{"events":[{"stream":"sv.c","type":"C"}]}`)
 	if failed != nil || !reflect.DeepEqual(one.Results,
@@ -217,7 +217,7 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			}
 		}
 	}
-	// Page after page, on from what was scanned.
+	// Read page by page, resuming after the position that was scanned.
 	var got []string
 	after := uint64(0)
 	for end := false; !end; {
@@ -231,9 +231,9 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if fmt.Sprint(got) != "[q1 q2 q4]" {
 		t.Errorf("page after page: %s", got)
 	}
-	// A query without a query is everything.
+	// A request without a query matches every event.
 	testcluster.Eventually(t, "both begin with the same event", func() error {
-		// which need not be position 1: other tests of this cluster delete streams
+		// The first event need not be at position 1, because other tests on this cluster delete streams.
 		_, all := ids(nc, "all", `{"limit":1}`)
 		if _, res := ids(nc, "query", `{"limit":1}`); len(res.Events) != 1 || len(all.Events) != 1 ||
 			res.Events[0].Position != all.Events[0].Position {
@@ -241,10 +241,10 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		}
 		return nil
 	})
-	// It waits for a match, and other events do not end the wait.
+	// The read waits for a match, and other events do not end the wait.
 	answer := make(chan string, 1)
 	wait := c.Nodes[2].Connect()
-	go func() { // ends with the answer
+	go func() { // exits when the answer arrives
 		got, _ := ids(wait, "query", fmt.Sprintf(`{"query":{"items":[{"tags":["qu:9"]}]},"after":%d,"wait_ms":30000}`,
 			after))
 		answer <- got
@@ -264,8 +264,9 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// TestBoundaryHolds: twenty clients race for user names that must be unique and for the places of courses, at all
-// nodes, while the store's leader moves. What was decided by a query holds when it is written, or nothing is written.
+// TestBoundaryHolds: twenty clients race for user names that must be unique and for seats in courses, at all
+// nodes, while the store's leader moves. A decision based on a query still holds when it is written, or
+// nothing is written.
 func TestBoundaryHolds(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		const racers, names, courses, places, rounds, enough = 20, 15, 3, 7, 12, 3
@@ -276,7 +277,7 @@ func TestBoundaryHolds(t *testing.T) {
 		var moves sync.WaitGroup
 		var moved atomic.Int64
 		moves.Add(1)
-		go func() { // ends when done is closed
+		go func() { // exits when done is closed
 			defer moves.Done()
 			for i := 0; ; i++ {
 				select {
@@ -302,9 +303,9 @@ func TestBoundaryHolds(t *testing.T) {
 			nc := c.Nodes[r%3].Connect()
 			rnd := rand.New(rand.NewPCG(7, uint64(r)))
 			wg.Add(1)
-			go func() { // ends after its rounds
+			go func() { // exits after its rounds
 				defer wg.Done()
-				// also until the leader has moved
+				// keep running until the leader has moved
 				for round := 0; round < rounds || moved.Load() < enough && round < 100*rounds; round++ {
 					tag, limit, typ := fmt.Sprintf("name:%d", rnd.IntN(names)), 1, "Registered"
 					if rnd.IntN(2) == 0 {
@@ -315,7 +316,7 @@ func TestBoundaryHolds(t *testing.T) {
 					for {
 						seen, after, err := decide(nc, query)
 						if err != nil {
-							continue // nobody could answer just then
+							continue // no node could answer just then
 						}
 						if seen >= limit {
 							refused.Add(1)
@@ -328,7 +329,7 @@ func TestBoundaryHolds(t *testing.T) {
 							written.Add(1)
 							break
 						}
-						if lost { // somebody was faster: decide anew
+						if lost { // another client was faster, so decide again
 							refused.Add(1)
 						}
 					}
@@ -366,7 +367,7 @@ func TestBoundaryHolds(t *testing.T) {
 	})
 }
 
-// decide counts what the query matches now, and says up to which position that holds.
+// decide counts the events that the query currently matches, and returns the position up to which that count holds.
 func decide(nc *nats.Conn, query string) (seen int, after uint64, err error) {
 	for {
 		var res api.ReadResponse
@@ -381,7 +382,7 @@ func decide(nc *nats.Conn, query string) (seen int, after uint64, err error) {
 	}
 }
 
-// attempt sends the append until its outcome is known. lost: its condition does not hold.
+// attempt sends the append until its outcome is known. lost reports that the append's condition did not hold.
 func attempt(t *testing.T, nc *nats.Conn, payload string) (ok, lost bool) {
 	for {
 		var res api.AppendSeveralResponse
@@ -391,7 +392,7 @@ func attempt(t *testing.T, nc *nats.Conn, payload string) (ok, lost bool) {
 		case err == nil:
 			return true, false
 		case !errors.As(err, &failed), failed.Retryable():
-			// no answer, or one that asks to try again; the ids make that safe
+			// There was no answer, or the answer asks for a retry. The ids make a retry safe.
 		case errors.Is(failed, api.ErrCondition):
 			return false, true
 		default:

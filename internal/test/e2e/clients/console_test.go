@@ -91,7 +91,7 @@ func TestConsoleSearch(t *testing.T) {
 	}
 }
 
-// TestConsoleActions: a node that does not lead tells where events are, and carries actions out.
+// TestConsoleActions: a node that does not lead shows where events are, and executes actions.
 func TestConsoleActions(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 3)
@@ -152,8 +152,8 @@ func TestConsoleActions(t *testing.T) {
 	v.Sees("events?store=shop&q=mail-1200", "No leader answers", "1 event in the whole stream")
 }
 
-// TestConsoleWithoutUsers: neither a name that points at loopback nor a proxy opens it, unless a
-// flag names the host. The other pages answer all the same.
+// TestConsoleWithoutUsers: neither a name that points at loopback nor a proxy opens the console, unless a
+// flag names the host. The other pages still answer.
 func TestConsoleWithoutUsers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 1, "--console-host", "named.example")
@@ -174,11 +174,12 @@ func TestConsoleWithoutUsers(t *testing.T) {
 		v.At, v.Header = proxy.URL+"/n1/console/", http.Header{}
 		v.Ask("GET", "", "", 403)
 		v.Header.Set("Host", "named.example")
-		v.Ask("POST", "sign-out", "", 200, "There is no store yet") // by a redirect that stays under the proxy's path
+		// The redirect stays under the proxy's path.
+		v.Ask("POST", "sign-out", "", 200, "There is no store yet")
 	})
 }
 
-// TestConsoleSessions: a visitor sees what the role allows, for as long as the proof holds.
+// TestConsoleSessions: a visitor sees what the role allows, for as long as the visitor's credentials are valid.
 func TestConsoleSessions(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, ok := e2e.StartGuarded(t, 2), e2e.Succeeds(t)
@@ -208,7 +209,7 @@ func TestConsoleSessions(t *testing.T) {
 		ok(g.Admin.PutUser(t.Context(), "reader", api.UserPutRequest{Tokens: []string{strings.Repeat("0", 64)}}))
 		v.Ask("GET", "", "", 401, "Your session has ended")
 
-		// A ticket of one node signs in at another, once.
+		// A ticket from one node can be used to sign in at another node, but only once.
 		creds := filepath.Join(t.TempDir(), "boss.creds")
 		e2e.Quorate(t, g.Cluster, "", "auth", "add", "boss", "--role", "cluster-admin", "--out", creds,
 			"--user", "cluster-admin", "--password", g.AddWithToken(t, api.ClusterAdmin))
@@ -217,7 +218,7 @@ func TestConsoleSessions(t *testing.T) {
 		if !printed {
 			t.Fatalf("quorate console prints %q, %q", out, errs)
 		}
-		v.Sees("sign-in?ticket="+ticket, "!Sign out") // a preview
+		v.Sees("sign-in?ticket="+ticket, "!Sign out") // like a link preview
 		v.Ask("POST", "sign-in", "ticket="+ticket, 200, "boss Sign out", "payroll")
 		v.Sees("action?do=drain&node=n1")
 		testcluster.Eventually(t, "the audit tells a question from an action", func() error {

@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// leaves does what leads to another page, and returns that page's status.
+// leaves runs steps that navigate to another page, and returns that page's status.
 func (b *tab) leaves(steps ...chromedp.Action[chromedp.Void]) int {
 	b.t.Helper()
 	res, err := chromedp.RunResponse(b.ctx, steps...)
@@ -82,7 +82,7 @@ func TestConsoleInABrowser(t *testing.T) {
 	b.has("#live.on")
 	ok(shop.Append(t.Context(), "order-9", []api.NewEvent{{Type: "JustCame"}}, api.ExpectAny))
 	b.says(".events li", "JustCame")
-	// chromedp also types a key that the page has taken
+	// chromedp also types a key that the page has consumed as a shortcut, hence the backspace.
 	b.leaves(chromedp.KeyEvent("/" + kb.Backspace + "mail-1200" + kb.Enter))
 	b.enters(".events .type", "")
 	b.says("#outcomes", "no such mailbox")
@@ -117,7 +117,7 @@ func TestConsoleInABrowser(t *testing.T) {
 	}
 }
 
-// staysTextAndFits looks at pages with mark-up in all names, in letters of twice the size.
+// staysTextAndFits checks pages that have markup in all names, at twice the font size.
 func staysTextAndFits(b *tab, at string) {
 	for _, page := range []string{
 		"", "nodes", "events?store=shop&q=" + url.QueryEscape(markup),
@@ -151,7 +151,8 @@ func staysTextAndFits(b *tab, at string) {
 	}
 }
 
-// triesFromAnotherOrigin has a page at another port read and press. The browser sends the cookie.
+// triesFromAnotherOrigin makes a page from another port try to read the console and press its buttons. The
+// browser sends the cookie.
 func triesFromAnotherOrigin(b *tab, at, action string) {
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(w, `<!doctype html><form method="post" action="%s"><button>Go</button></form><p id="got"></p>

@@ -14,13 +14,13 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// What the tests of the console share.
+// This file has the helpers that the console's tests share.
 
-// markup is a name that must stay text. It is also that of a stream, so it has no space and no >.
+// markup is a name that must be shown as plain text. It is also used as a stream name, so it has no space and no >.
 const markup = "\"'<img/src=x/onerror=alert(1)//\u202e$(id)&amp;"
 
-// fillShop makes the store shop. Ten events of interest are its oldest, and so many follow. The
-// subscription mailer has 5 to 7 parked, 8 in flight and 9 postponed.
+// fillShop creates the store shop. Its oldest ten events are the interesting ones, and "more" events follow
+// them. The subscription mailer has events 5 to 7 parked, 8 in flight and 9 postponed.
 func fillShop(t *testing.T, c *testcluster.Cluster, cl *client.Client, more int) *client.Store {
 	ctx, ok := t.Context(), e2e.Succeeds(t)
 	c.CreateStore(cl, "shop")

@@ -11,8 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestConsumers: consumers of a durable subscription, in the client's loop, work every event in while leaders die; in
-// its stream's order, since the subscription is ordered, and again only what was not acknowledged when a leader died.
+// TestConsumers: consumers of a durable subscription, running in the client's loop, process every event while
+// leaders die. The subscription is ordered, so events arrive in the order of their stream. An event is
+// redelivered only if it was unacknowledged when a leader died.
 func TestConsumers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -28,15 +29,15 @@ func TestConsumers(t *testing.T) {
 		}
 		load := testcluster.StartLoad([]*client.Client{c.Client(), c.Client()}, "orders", 6)
 
-		var mu sync.Mutex // guards what is below
+		var mu sync.Mutex // guards the variables below
 		worked := map[uint64]int{}
-		streams := map[string]uint64{} // the next version of each stream that was never worked in
+		streams := map[string]uint64{} // for each stream, the next version that was never processed
 		deliveries := 0
 		run, stop := context.WithCancel(ctx)
 		var consumers sync.WaitGroup
 		for i := range 3 {
 			st := c.Client().Store("orders")
-			consumers.Go(func() { // ends with run
+			consumers.Go(func() { // exits when run is done
 				for m, err := range st.Subscription("work").Messages(run, client.ConsumeOptions{Batch: 20}) {
 					if err != nil {
 						if run.Err() == nil {

@@ -20,16 +20,17 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestContract tries the API as a client in any language meets it: plain requests, at every node of one cluster.
+// TestContract tests the API as a client in any language sees it: with plain requests, at every
+// node of one cluster.
 func TestContract(t *testing.T) {
 	e2e.Virtual(t, e2e.Always, func(t *testing.T) {
 		contract(t, testcluster.Start(t, 3))
 	})
 }
 
-// TestContractForUsers tries the same through the account of a user who may do everything. It leaves out what is
-// different there: metadata name the user, events are pushed to es.<store>.push only, and an answer comes back to the
-// user's own account under whatever subject; see TestTwoTenants.
+// TestContractForUsers runs the same tests through the account of a user who may do everything. It skips what
+// differs for users: metadata name the user, events are pushed only to es.<store>.push, and a reply goes to
+// the user's own account whatever its subject is. See TestTwoTenants.
 func TestContractForUsers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		contract(t, e2e.StartGuarded(t, 3).Cluster, "append and read", "pushes", "reply subjects", "service replies",
@@ -71,7 +72,7 @@ func contract(t *testing.T, c *testcluster.Cluster, without ...string) {
 		if slices.Contains(without, name) {
 			continue
 		}
-		// With t.Parallel they would wait behind all other tests, while their cluster runs.
+		// With t.Parallel, the subtests would wait for all other tests while their cluster keeps running.
 		slots <- struct{}{}
 		parts.Go(func() {
 			defer func() { <-slots }()
@@ -270,8 +271,8 @@ func cloudEvents(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, row := range []struct {
 		stream, payload string
 		headers         []string
-		data            string // as JSON
-		bytes           string // or as bytes
+		data            string // the expected data, as JSON
+		bytes           string // the expected data, as bytes
 	}{
 		{"ce.json", `{"total": 12}`, []string{
 			"ce-type", "OrderPlaced", "ce-id", "ce-1", "ce-source", "/shop", "ce-traceparent",
@@ -379,7 +380,7 @@ func storeLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if failed != nil || !put.Created || put.Incarnation != 1 || put.Version != 0 || put.Leader == "" {
 		t.Fatalf("put: %v %+v", failed, put)
 	}
-	// Created means usable at once, at every node.
+	// A store that was created is usable immediately, at every node.
 	for i, n := range c.Nodes {
 		if _, failed := e2e.Request[api.AppendResponse](t, n.Connect(), "es.temp.write.append.s",
 			fmt.Sprintf(`{"events":[{"id":"e%d","type":"Old"}]}`, i)); failed != nil {
@@ -488,7 +489,7 @@ func liveEvents(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	defer cancel()
 	const total = 120
 	for i := range total {
-		if i%40 == 20 { // a hand-over leaves neither a gap nor a double
+		if i%40 == 20 { // a hand-over leaves neither a gap nor a duplicate
 			if _, err := cl.Transfer(ctx, "live", ""); err != nil {
 				t.Fatal(err)
 			}

@@ -50,7 +50,7 @@ func leadership(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		t.Fatalf("transfer: %v %+v", failed, res)
 	}
 	seen := map[string]api.LeaderEvent{}
-	for range 2 { // by two nodes: either may come first
+	for range 2 { // two nodes answer, in either order
 		m, err := events.NextMsg(e2e.RequestTimeout)
 		if err != nil {
 			t.Fatal(err)
@@ -67,7 +67,7 @@ func leadership(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if e := seen[api.LeaderElected]; e.Node != to || e.Previous != first || e.Term <= elected.Term {
 		t.Errorf("elected: %+v", e)
 	}
-	// Moving it to where it is changes nothing.
+	// Moving the leadership to the current leader changes nothing.
 	if res, failed := e2e.Request[api.TransferResponse](t, nc, "es.cluster.write.transfer.moving",
 		fmt.Sprintf(`{"to":%q}`, to)); failed != nil || res.Leader != to {
 		t.Errorf("transfer to the leader: %v %+v", failed, res)
@@ -133,8 +133,8 @@ func discovery(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// replySubjects: the service may publish anywhere, its callers may not;
-// so it must not write where a caller tells it to.
+// replySubjects: the service may publish on any subject, but its callers may not. So it must not reply on
+// just any subject that a caller names.
 func replySubjects(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, reply := range []string{
 		"es.orders.write.append.victim", "es.orders.event.victim", "_INBOXX.x", "elsewhere",
@@ -150,7 +150,7 @@ func replySubjects(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		if err := nc.PublishRequest("es.orders.read.all", reply, nil); err != nil {
 			t.Fatal(err)
 		}
-		// behind the ones before
+		// This request is processed after the earlier ones.
 		if _, failed := e2e.Request[api.StoreInfoResponse](t, nc, "es.orders.read.info", ""); failed != nil {
 			t.Fatal(failed)
 		}
@@ -167,8 +167,8 @@ func replySubjects(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// impostors: a client without credentials cannot take requests away from the leader, forge the cluster's events, or
-// pretend that somebody leads.
+// impostors: a client without credentials cannot take requests away from the leader, forge the cluster's
+// events, or pretend that a store has a leader.
 func impostors(t *testing.T, c *testcluster.Cluster, _ *nats.Conn) {
 	denied := make(chan error, 16)
 	nc, err := nats.Connect(c.Nodes[0].URL(),

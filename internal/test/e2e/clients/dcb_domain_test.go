@@ -10,10 +10,10 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// The commands of the examples at dcb.events, each one decision over what it depends on.
-// Their clock is a number in the data, "at", so that an event can be old.
+// This file has the commands of the examples at dcb.events. Each is one decision over the events that it
+// depends on. Their clock is a number in the data, "at", so that a test can make an event old.
 
-// body is the data of all their events.
+// body is the data of all the examples' events.
 type body struct {
 	Course   string   `json:"course,omitempty"`
 	Student  string   `json:"student,omitempty"`
@@ -64,7 +64,7 @@ func decision[S any](
 	return err
 }
 
-// Courses: a course has so many seats, and a student takes five courses at most.
+// Courses: a course has a limited number of seats, and a student takes five courses at most.
 
 type courseState struct {
 	exists                 bool
@@ -193,7 +193,7 @@ func createInvoice(ctx context.Context, st *client.Store) (int, error) {
 	}
 }
 
-// Opt-in: a token confirms the address it was sent to, once, within an hour.
+// Opt-in: a token confirms the address that it was sent to, only once and, within an hour.
 
 type signUp struct {
 	pending, used bool
@@ -223,7 +223,8 @@ func confirmSignUp(ctx context.Context, st *client.Store, email, token string, n
 		})
 }
 
-// Prices: an order is taken at the price that was shown, when that price holds or did until ten minutes ago.
+// Prices: an order is accepted at the price that was shown, if that price is current or was current within
+// the last ten minutes.
 
 const graceMinutes = 10
 
@@ -231,7 +232,7 @@ const graceMinutes = 10
 type validPrices map[string]priceState
 
 type priceState struct {
-	old   int // the last one from before the grace period; 0: none
+	old   int // the last price from before the grace period; 0 if there is none
 	newer []int
 }
 
@@ -266,7 +267,7 @@ func orderProducts(ctx context.Context, st *client.Store, now int, shown ...pric
 		})
 }
 
-// Record duplication: a form is taken once, however often it is sent.
+// Record duplication: a form is accepted once, however often it is sent.
 
 func placeOrder(ctx context.Context, st *client.Store, order, token string) error {
 	return decision(ctx, st, items(list("OrderPlaced"), list("idempotency:"+token)), false,

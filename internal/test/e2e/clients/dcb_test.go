@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestDCBScenarios runs the scenarios of the examples at dcb.events:
-// given events, when a command is carried out, then there is one more event, or an error and none.
+// TestDCBScenarios runs the scenarios of the examples at dcb.events: given events, when a command is carried
+// out, then there is either one more event or an error.
 func TestDCBScenarios(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -195,8 +195,8 @@ func TestDCBScenarios(t *testing.T) {
 
 func given(events ...api.NewEvent) []api.NewEvent { return events }
 
-// TestDCBRaces carries the commands out from all nodes at once, while the leader moves, and holds what was
-// written against the rules.
+// TestDCBRaces runs the commands from all nodes at once, while the leader moves, and checks what was written
+// against the rules.
 func TestDCBRaces(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -204,8 +204,8 @@ func TestDCBRaces(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
 		defer cancel()
 
-		// race runs the command for each of n racers, who are spread over the nodes, and counts who succeeded.
-		// The leader moves meanwhile.
+		// race runs the command for each of n racers, who are spread over the nodes, and counts those that
+		// succeed. The leader moves meanwhile.
 		race := func(
 			t *testing.T, store string, racers int, command func(st *client.Store, racer int) error,
 		) (won int, refused []error) {
@@ -215,7 +215,7 @@ func TestDCBRaces(t *testing.T) {
 			started, ended := make(chan struct{}), make(chan struct{})
 			for r := range racers {
 				st := client.New(c.Nodes[r%3].Connect()).Store(store)
-				wg.Go(func() { // ends with its command
+				wg.Go(func() { // exits when its command returns
 					<-started
 					err := command(st, r)
 					mu.Lock()
@@ -350,8 +350,8 @@ func TestDCBRaces(t *testing.T) {
 		})
 		t.Run("dynamic product price", func(t *testing.T) {
 			st := store(t, "race-prices")
-			// Without grace the price that holds is the last one: an order at another one was decided on what
-			// is not true any more.
+			// Without a grace period, only the last price is valid. An order at any other price was decided
+			// on outdated facts.
 			if _, err := st.Append(ctx, "given", given(client.Event("ProductDefined",
 				body{Product: "p", Price: 1}, "product:p")), client.Any); err != nil {
 				t.Fatal(err)

@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestDeadlines postpones more events than a cursor lets pass, each for a time of its own. They
-// outlive all nodes and a backup, and those that are due come.
+// TestDeadlines postpones more events than a cursor lets pass, each for a different time. The deadlines
+// survive a restart of all nodes and a backup, and events are delivered when they are due.
 func TestDeadlines(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		const soonEvery = 999 // these lie in different streams
@@ -78,7 +78,7 @@ func TestDeadlines(t *testing.T) {
 			pushed, err := nc.SubscribeSync("due." + store)
 			check(nil, err)
 			check(sub.Update(ctx, api.SubscriptionUpdateRequest{DeliverSubject: &pushed.Subject}))
-			answer := `-NAK {"later_ms":1}` // the first once more
+			answer := `-NAK {"later_ms":1}` // the first event is postponed once more
 			for left := events; left > events-events/soonEvery; answer = "+ACK" {
 				m, err := pushed.NextMsgWithContext(ctx)
 				check(nil, err)
@@ -95,7 +95,7 @@ func TestDeadlines(t *testing.T) {
 				time.Until(info.NextDue) < 80*24*time.Hour {
 				t.Errorf("%s: %+v, %v", store, info, err)
 			}
-			// To delete so many may outlast the request on a busy machine, and a delete is never repeated.
+			// Deleting this many events may outlast the request on a busy machine, and a delete is never retried.
 			if _, err := sub.Delete(ctx); !errors.Is(err, api.ErrOutcomeUnknown) {
 				check(nil, err)
 			}

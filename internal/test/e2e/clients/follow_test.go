@@ -28,12 +28,12 @@ func TestFollow(t *testing.T) {
 
 		type follower struct {
 			got     atomic.Uint64
-			longest time.Duration // without an event
+			longest time.Duration // longest time without an event
 			err     error
 			ended   chan struct{}
 		}
 		var followers []*follower
-		var first *nats.Conn // the first follower's
+		var first *nats.Conn // the first follower's connection
 		for i := range 3 {
 			f := &follower{ended: make(chan struct{})}
 			followers = append(followers, f)
@@ -41,9 +41,10 @@ func TestFollow(t *testing.T) {
 			if i == 0 {
 				first = nc
 			}
-			st := client.New(nc).Store("orders") // with the default time for a try: five seconds must not be waited for
+			// The time-out is the default of five seconds, and the follower must not wait it out.
+			st := client.New(nc).Store("orders")
 			o := client.ReadOptions{Follow: true, PageSize: 50}
-			go func() { // ends with ctx, or the first error
+			go func() { // exits when ctx is done, or at the first error
 				defer close(f.ended)
 				last := time.Now()
 				for e, err := range st.ReadAll(ctx, o) {
@@ -62,7 +63,7 @@ func TestFollow(t *testing.T) {
 		}
 		for range 3 {
 			load.WaitAcks(t, 50)
-			var victim *testcluster.Node // the one that the first follower is connected to
+			var victim *testcluster.Node // the node that the first follower is connected to
 			testcluster.Eventually(t, "the first follower is connected", func() error {
 				for _, n := range c.Nodes {
 					if strings.HasSuffix(first.ConnectedAddr(), n.NATS[strings.LastIndex(n.NATS, ":"):]) {

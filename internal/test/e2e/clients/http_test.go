@@ -45,7 +45,7 @@ func TestHTTP(t *testing.T) {
 				`quorate_member_up{member="n2"} 1`, `quorate_log_total{what="syncs"}`,
 				`quorate_transport_total{what="writes"}`, "go_goroutines"},
 		} {
-			testcluster.Eventually(t, path+" says how things are", func() error { // the page follows them
+			testcluster.Eventually(t, path+" says how things are", func() error { // the page is updated a moment later
 				code, body := get(path)
 				for _, w := range want {
 					if code != http.StatusOK || !strings.Contains(body, w) {

@@ -17,10 +17,10 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestContractThroughAHub tries the API as clients of a NATS system meet it of which the nodes are
-// leaves. Clients and some of the nodes are connected to different servers of it. It leaves out
-// what is different there: any node may answer a read, and events are pushed to es.<store>.push
-// only, see TestEventsForAHub.
+// TestContractThroughAHub tests the API as it is seen by the clients of a hub, a NATS system to which the
+// nodes connect as leaves. The clients and some of the nodes use different servers of the hub. It skips what
+// differs there: any node may answer a read, and events are pushed only to es.<store>.push. See
+// TestEventsForAHub.
 func TestContractThroughAHub(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		h := e2e.NewHub(t, "app")
@@ -38,7 +38,7 @@ func TestContractThroughAHub(t *testing.T) {
 	})
 }
 
-// TestNodesEndUnderAHub: what a hub's clients were told to be written is there, once, also when the
+// TestNodesEndUnderAHub: every write that was acknowledged to a hub's clients is stored once, even when the
 // leader dies. When nodes are stopped one after the other, every request of any client is answered.
 func TestNodesEndUnderAHub(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestNodesEndUnderAHub(t *testing.T) {
 		const askers = 8
 		for i := range askers {
 			nc := h.Connect("app")
-			go func() { // ends with stop, or with a request that fails
+			go func() { // exits on stop, or when a request fails
 				answered := 0
 				defer func() { ended <- answered }()
 				for {
@@ -76,7 +76,7 @@ func TestNodesEndUnderAHub(t *testing.T) {
 					}
 					m, err := nc.Request(fmt.Sprintf("es.orders.write.append.plain-%d", i),
 						[]byte(`{"events":[{"type":"T"}]}`), e2e.RequestTimeout)
-					// the hub has chosen a node in the moment in which it left
+					// The hub chose a node just as that node left.
 					if errors.Is(err, nats.ErrNoResponders) {
 						again.Add(1)
 						continue
@@ -125,8 +125,8 @@ func TestNodesEndUnderAHub(t *testing.T) {
 	})
 }
 
-// TestEventsForAHub: clients of a hub hear live events once, whichever node leads, and have those
-// of subscriptions pushed. What is too large for the hub does not cut the nodes off.
+// TestEventsForAHub: a hub's clients receive each live event once, whichever node leads, and subscriptions
+// push events to them. A message that is too large for the hub does not disconnect the nodes.
 func TestEventsForAHub(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		h := e2e.NewHub(t, "app").Start()
@@ -250,8 +250,8 @@ func TestEventsForAHub(t *testing.T) {
 	})
 }
 
-// hear returns when every node knows of the hub's clients who listen to the store's events, which is
-// a moment after the hub does. What they have heard until then is taken.
+// hear returns when every node knows about the hub's clients that subscribe to the store's events, which is a
+// moment after the hub knows. It drains the messages that those clients have received until then.
 func hear(t testing.TB, c *testcluster.Cluster, cl *client.Client, store string, live ...*nats.Subscription) {
 	t.Helper()
 	for _, n := range c.Nodes {
@@ -268,7 +268,7 @@ func hear(t testing.TB, c *testcluster.Cluster, cl *client.Client, store string,
 	}
 }
 
-// skip takes events until one of the stream has come.
+// skip discards events until an event of the stream has arrived.
 func skip(t testing.TB, sub *nats.Subscription, stream string) {
 	t.Helper()
 	for {

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestAHubThatIsAwayIsTold: /readyz, metrics and alerts say that a node has no connection to its
-// hub, for as long as that is so.
+// TestAHubThatIsAwayIsTold: /readyz, metrics and alerts report that a node has no connection to its hub, for
+// as long as that lasts.
 func TestAHubThatIsAwayIsTold(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		h := e2e.NewHub(t, "app")

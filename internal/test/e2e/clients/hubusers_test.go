@@ -19,8 +19,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestAccountsOfAHubAreUsers: the clients of each account of a hub have the rights of one user, as
-// it has them now, and whatever they publish is never an event of the cluster.
+// TestAccountsOfAHubAreUsers: the clients in each account of a hub have the current rights of one user.
+// Nothing that they publish is ever taken as an event of the cluster.
 func TestAccountsOfAHubAreUsers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		h := e2e.NewHub(t, "web", "post").Start()
@@ -43,9 +43,9 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 		is := func(nc *nats.Conn, store string, want bool) {
 			t.Helper()
 			subject := "es." + store + ".write.append.s"
-			// each node learns of it by itself
+			// Each node learns of the change independently.
 			testcluster.Eventually(t, fmt.Sprintf("%s is allowed: %v", subject, want), func() error {
-				for range 12 { // any of them is asked
+				for range 12 { // any of the nodes may be asked
 					_, failed := e2e.Request[api.Reply](t, nc, subject, `{"events":[{"type":"T"}]}`,
 						"Nats-Request-Info", `{"acc":"QUORATE_ADMIN"}`)
 					if want && failed != nil || !want && !errors.Is(failed, api.ErrForbidden) {
@@ -64,7 +64,7 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 			t.Errorf("who has appended: %v, %+v", failed, page)
 		}
 
-		// Everybody listens to everything that they may, and a client of the hub publishes all of it.
+		// Every client subscribes to all that it may, and a client of the hub publishes on all of those subjects.
 		listen := func(who string, nc *nats.Conn, subjects ...string) (subs []*nats.Subscription) {
 			t.Helper()
 			for _, subject := range subjects {
@@ -98,11 +98,11 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 				}
 			}
 		}
-		// an answer would be an event
+		// A reply to this request would look like an event.
 		if err := web.PublishRequest("es.orders.read.info", "es.orders.event.s", nil); err != nil {
 			t.Fatal(err)
 		}
-		// What the hub sends to a node comes in order, so a node that answers has seen what was forged.
+		// Messages from the hub to a node arrive in order, so a node that answers has seen the forged messages.
 		for answered := map[string]bool{}; len(answered) < len(g.Nodes); {
 			info, failed := e2e.Request[api.StoreInfoResponse](t, web, "es.orders.read.info", "")
 			if failed != nil {
@@ -129,14 +129,14 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 					t.Fatal(err)
 				}
 				forged := string(m.Data) == "forged" || strings.Contains(string(m.Data), api.TypeStoreInfo)
-				// the admin hears all that is true
+				// The admin receives every genuine message.
 				if forged || sub.Subject == ">" && !strings.HasPrefix(m.Subject, "es.mails.") {
 					t.Errorf("%s hears %s: %s", sub.Subject, m.Subject, m.Data)
 				}
 			}
 		}
 
-		// Rights that change hold at once, also for what is heard.
+		// A change of rights takes effect immediately, also on subscriptions.
 		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 		defer cancel()
 		if _, err := g.Admin.PutUser(ctx, "mailer", api.UserPutRequest{
@@ -174,8 +174,8 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 	})
 }
 
-// TestAHubThatComesLater: a node starts without its hub, says so once, and serves the hub's clients
-// when it is there. The hub requires TLS, and the command lines go through it.
+// TestAHubThatComesLater: a node starts without its hub, logs that once, and serves the hub's clients once
+// the hub is up. The hub requires TLS, and the commands connect through it.
 func TestAHubThatComesLater(t *testing.T) {
 	t.Parallel()
 	ca := e2e.NewAuthority(t, "hub's")
@@ -232,12 +232,12 @@ func TestAHubThatComesLater(t *testing.T) {
 		}
 	}
 
-	// The hub comes back and does not know the node's account any more.
+	// The hub comes back without the node's account.
 	h.Stop()
 	stranger := e2e.NewHub(t, "app")
 	stranger.Opts.LeafNode, stranger.Opts.Port = h.Opts.LeafNode, h.Opts.Port
 	stranger.Start()
-	log("Authorization Violation", 4) // it is refused every second
+	log("Authorization Violation", 4) // the node is refused every second
 	if n := strings.Count(c.Nodes[0].Log(), trouble); n > 3 {
 		t.Errorf("the log says %d times that %s", n, trouble)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestJetStreamPublisher: nats.go's publish call of JetStream takes the answer of an append, and what it promises its
-// caller holds, or is refused.
+// TestJetStreamPublisher: nats.go's publish call of JetStream accepts the reply to an append. Each guarantee
+// that the call gives its caller either holds, or the request is refused.
 func TestJetStreamPublisher(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 1)

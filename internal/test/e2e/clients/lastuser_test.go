@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// A node has died between the removal of the last user and that of its note that there are some.
+// A node dies after the last user is removed, but before it removes its record that users exist.
 func TestClientsGetInAfterTheLastUserHasGone(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 1)

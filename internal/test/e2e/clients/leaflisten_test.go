@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestServersOfUsers: a NATS server that connects as a leaf with a user's credentials brings all its clients along, who
-// have the rights of the user. One without credentials is turned away.
+// TestServersOfUsers: a NATS server that connects as a leaf with a user's credentials gives all its clients
+// the rights of that user. A server without credentials is refused.
 func TestServersOfUsers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		boss := e2e.NewIdentity(t)
@@ -89,7 +89,7 @@ func TestServersOfUsers(t *testing.T) {
 		}
 		theirs := client.New(nc)
 		var heard int
-		// once the subscription is known at the leaders
+		// This succeeds once the leaders know about the subscription.
 		testcluster.Eventually(t, "an event is heard live", func() error {
 			e2e.AppendAs(t, theirs, "orders", "a")
 			e2e.AppendAs(t, g.Admin, "salaries", "b")
@@ -106,7 +106,8 @@ func TestServersOfUsers(t *testing.T) {
 		if m, err := others.NextMsg(100 * time.Millisecond); err == nil {
 			t.Errorf("they hear of another store: %s", m.Subject)
 		}
-		// A team's servers are a cluster too, each a leaf of another node. A request is carried out once all the same.
+		// A team's servers are a cluster too, and each is a leaf of a different node. A request is still
+		// executed only once.
 		for i, nc := range []*nats.Conn{nc, second} {
 			stream := fmt.Sprint("once-", i)
 			for range 20 {

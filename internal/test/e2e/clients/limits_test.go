@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// limits: a store's limits are checked when they are put, hold at every node, are told by read.info, and are gone when
-// the record drops them.
+// limits: a store's limits are checked when they are set, apply at every node, are reported by read.info, and
+// are removed when the record drops them.
 func limits(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, row := range []struct{ payload, says string }{
 		{`{"options":{"limits":{"max_event_bytes":-1}}}`, "max_event_bytes"},
@@ -85,12 +85,12 @@ func limits(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	})
 }
 
-// TestNoisyStore: while one store has as many requests waiting as a node takes, and thousands of appends under way,
-// every append and read of another store succeeds at the same nodes.
+// TestNoisyStore: while one store has as many requests waiting as a node accepts, and thousands of appends
+// under way, every append and read of another store succeeds at the same nodes.
 func TestNoisyStore(t *testing.T) {
 	const (
-		waiting = 6000 // of 16 KiB each, which is more than a node lets one store have
-		appends = 4000 // more than a leader takes at once
+		waiting = 6000 // requests of 16 KiB each, more than a node allows one store
+		appends = 4000 // more than a leader accepts at once
 		quiet   = 150
 	)
 	c := testcluster.Start(t, 3)
@@ -155,7 +155,7 @@ func TestNoisyStore(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 	defer cancel()
-	// its reads are refused still
+	// Reads of the noisy store are still refused, so use an append to get its position.
 	last, err := cl.Store("noisy").Append(ctx, "s", []api.NewEvent{{Type: "Last"}}, client.Any)
 	if err != nil || last.Position < 1000 {
 		t.Errorf("the noisy store was not noisy: %+v, %v", last, err)

@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// both connects with several options in one.
+// both combines several connection options into one.
 func both(options ...nats.Option) nats.Option {
 	return func(o *nats.Options) error {
 		for _, option := range options {
@@ -33,8 +33,8 @@ func both(options ...nats.Option) nats.Option {
 	}
 }
 
-// TestListeners: with a certificate, clients need TLS at every listener, and who they are may stand in a certificate of
-// their own. What is shown over HTTP beyond the machine takes a token.
+// TestListeners: with a certificate, clients need TLS at every listener, and may identify themselves with a
+// client certificate. HTTP requests from other machines need a token.
 func TestListeners(t *testing.T) {
 	t.Parallel()
 	ca, boss := e2e.NewAuthority(t, "clients"), e2e.NewIdentity(t)
@@ -147,7 +147,7 @@ func trusting(ca *e2e.Authority) *tls.Config {
 	return cfg
 }
 
-// testPaths holds each path of --http against who may see it, over TLS and, from this machine, without.
+// testPaths checks who may see each path of --http, both over TLS and, from this machine, without TLS.
 func testPaths(t *testing.T, g *e2e.Guarded, page string, ca *e2e.Authority) {
 	t.Helper()
 	tokens := map[string]string{"": ""}

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestTwoSensorsCountFromOne: CloudEvents of two sources with the same ids are all kept, each once,
-// with the time at which they happened, whichever node takes them and in whichever mode they come.
+// TestTwoSensorsCountFromOne: CloudEvents from two sources that use the same ids are all stored, each once
+// and with the time at which it happened. That holds at every node and in either mode.
 func TestTwoSensorsCountFromOne(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

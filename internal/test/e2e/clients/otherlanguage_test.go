@@ -34,8 +34,8 @@ func TestAClientInAnotherLanguage(t *testing.T) {
 		quorateIn(t, dir, append(strings.Fields(args), server)...)
 	}
 	quorateIn(t, dir, "auth", "require", server, "--creds=boss.creds")
-	// nats.c 3.4 leaves out a signature that begins with a zero byte, which one in 256 does. No server
-	// can accept that login, so it says nothing about the node. Every other refusal counts.
+	// nats.c 3.4 leaves out a signature that begins with a zero byte, as one in 256 signatures does. No
+	// server can accept that login, so it says nothing about the node. Every other refusal counts.
 	run := func() (string, error) {
 		unsignedLogins := 0
 		for {
@@ -62,7 +62,7 @@ func TestAClientInAnotherLanguage(t *testing.T) {
 			t.Errorf("the program does not print %s:\n%s", want, out)
 		}
 	}
-	c.Nodes[0].Kill() // a node that starts with users asks for credentials, and one that was started before does not
+	c.Nodes[0].Kill() // only a node that starts when users already exist asks for credentials
 	c.Nodes[0].Start()
 	testcluster.Eventually(t, "the node lets the program in again", func() error {
 		_, err := run()
@@ -70,7 +70,7 @@ func TestAClientInAnotherLanguage(t *testing.T) {
 	})
 }
 
-// watchLogin relays one connection to a node, and notes if the client's CONNECT has no signature.
+// watchLogin relays one connection to a node, and records whether the client's CONNECT has no signature.
 func watchLogin(t *testing.T, nodeURL string) (url string, unsigned *atomic.Bool) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -78,7 +78,7 @@ func watchLogin(t *testing.T, nodeURL string) (url string, unsigned *atomic.Bool
 	}
 	t.Cleanup(func() { listener.Close() })
 	unsigned = new(atomic.Bool)
-	go func() { // ends with the client's connection, or with the test
+	go func() { // exits when the client's connection closes or the test ends
 		client, err := listener.Accept()
 		if err != nil {
 			return
@@ -89,7 +89,7 @@ func watchLogin(t *testing.T, nodeURL string) (url string, unsigned *atomic.Bool
 			return
 		}
 		defer node.Close()
-		go io.Copy(client, node) // ends with the connections
+		go io.Copy(client, node) // exits when the connections close
 		sent := bufio.NewReader(client)
 		connect, err := sent.ReadString('\n')
 		unsigned.Store(err == nil && !strings.Contains(connect, `"sig":`))

@@ -24,12 +24,12 @@ type tab struct {
 	t   *testing.T
 	ctx context.Context
 
-	mu       sync.Mutex // guards what follows
-	faults   []string   // what the browser complained of
+	mu       sync.Mutex // guards the fields below
+	faults   []string   // errors that the browser reported
 	requests []string   // addresses
 }
 
-// needBrowser skips the test when there is none.
+// needBrowser skips the test when no browser is installed.
 func needBrowser(t *testing.T) (program string) {
 	t.Helper()
 	program, err := exec.LookPath("chromium")
@@ -46,7 +46,7 @@ func openTab(t *testing.T, browser string, width int64) *tab {
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(browser), chromedp.WSURLReadTimeout(2*testcluster.Patience),
-		chromedp.NoSandbox, // root has none
+		chromedp.NoSandbox, // root cannot use the sandbox
 		chromedp.Flag("no-proxy-server", true),
 		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))...)
 	t.Cleanup(cancel)
@@ -97,7 +97,8 @@ func (b *tab) has(selector string) {
 	b.t.Helper()
 	testcluster.Eventually(b.t, "the page has "+selector, func() error {
 		if b.number(fmt.Sprintf("document.querySelectorAll(%q).length", selector)) == 0 {
-			text, _ := chromedp.Run(b.ctx, chromedp.Evaluate[string]("document.body.innerText")) // for people
+			// The text is only for the failure message.
+			text, _ := chromedp.Run(b.ctx, chromedp.Evaluate[string]("document.body.innerText"))
 			return fmt.Errorf("it shows\n%.1500s", text)
 		}
 		return nil
@@ -139,9 +140,9 @@ func TestPageInABrowser(t *testing.T) {
 	at := "http://" + c.Nodes[0].HTTP + "/"
 
 	b.do(chromedp.Navigate(at))
-	b.has(`[data-node=n2] [data-store=orders]`) // this node's view has followed
+	b.has(`[data-node=n2] [data-store=orders]`) // this node's leadership table has caught up
 
-	// Without JavaScript it is a page of the moment.
+	// Without JavaScript, the page is a static snapshot.
 	if _, err := chromedp.Call(b.ctx, emulation.SetScriptExecutionDisabled,
 		emulation.SetScriptExecutionDisabledParams{Value: true}); err != nil {
 		t.Fatal(err)
@@ -166,7 +167,7 @@ func TestPageInABrowser(t *testing.T) {
 		t.Error("one does not see the leadership move")
 	}
 
-	// Find a store by keyboard: the search comes right behind the links that skip to it.
+	// Find a store by keyboard: the search comes right after the links that skip to it.
 	b.do(chromedp.KeyEvent(kb.Tab), chromedp.KeyEvent(kb.Enter), chromedp.KeyEvent(kb.Tab), chromedp.KeyEvent("bill"))
 	b.says("#found", "billing")
 	if wide := b.number("document.documentElement.scrollWidth"); wide > 360 {
@@ -177,7 +178,7 @@ func TestPageInABrowser(t *testing.T) {
 	b.has(`[data-node=n3].down`)
 	b.says("#state", "1 of 3 nodes is down: n3")
 	b.has(`[data-node=n1] [data-store=orders], [data-node=n2] [data-store=orders]`)
-	b.says("#said", "n3") // who listens is told
+	b.says("#said", "n3") // announced to screen readers
 
 	b.mu.Lock()
 	for _, r := range b.requests {
@@ -190,7 +191,7 @@ func TestPageInABrowser(t *testing.T) {
 	}
 	b.mu.Unlock()
 
-	// The node of the page hangs, and it dies, and comes back: so does the page.
+	// The page's node hangs, dies and comes back, and the page follows each change.
 	c.Nodes[0].Signal(syscall.SIGSTOP)
 	b.says("#live", "Not live since")
 	c.Nodes[0].Signal(syscall.SIGCONT)

@@ -49,7 +49,7 @@ func TestProvisioner(t *testing.T) {
 				t.Errorf("a store of a refused transaction: %v", err)
 			}
 
-			// Three users have one id, and each request is carried out once.
+			// Three users send the same request id, and each request is executed once.
 			must(other.ChangeStoresOnce(ctx, e2e.PutsOf(name("admins"), name("shop-"))))
 			txn := e2e.PutsOf(name("admins"), name("tenant-a"), name("tenant-b"))
 			first, err := cl.ChangeStoresOnce(ctx, txn)
@@ -106,14 +106,15 @@ func TestProvisioner(t *testing.T) {
 	})
 }
 
-// TestUsersFollowTheirStores: a wait outlasts changes of other stores, and misses none of a store that
-// is granted meanwhile.
+// TestUsersFollowTheirStores: changes to other stores do not end a wait, and the wait misses no change to a
+// store that is granted meanwhile.
 func TestUsersFollowTheirStores(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, must := e2e.StartGuarded(t, 1), e2e.Answered(t)
 		ctx, nc := e2e.Patiently(t), g.Nodes[0].Connect(g.AddUser("a", e2e.GrantOf(api.Reader, "a-*")).Login())
 		cl := client.New(nc)
-		// waitDuring asks for changes, and returns the reply that comes during or after meanwhile.
+		// waitDuring asks for changes, and returns the reply that arrives while or after the
+		// function meanwhile runs.
 		var after uint64
 		waitDuring := func(waitMS int, meanwhile func()) (got []string) {
 			t.Helper()
@@ -198,7 +199,7 @@ func checkPagesOfUsers(ctx context.Context, t *testing.T, cl *client.Client) {
 	}
 }
 
-// TestUsersBeyondOneMessage: the client lists all users though no message holds them.
+// TestUsersBeyondOneMessage: the client lists all users even though they do not fit in one message.
 func TestUsersBeyondOneMessage(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 1)
@@ -222,8 +223,8 @@ func TestUsersBeyondOneMessage(t *testing.T) {
 	})
 }
 
-// TestProvisionerThroughAnUpgrade: the role works while an upgrade is unfinished. A node that
-// goes back still serves, and lets a provisioner do no more than it may.
+// TestProvisionerThroughAnUpgrade: the role works while an upgrade is unfinished. A node that is downgraded
+// still serves, and lets a provisioner do no more than it may.
 func TestProvisionerThroughAnUpgrade(t *testing.T) {
 	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// pushes: events are published to a subscription's deliver_subject while somebody listens, and whoever
-// responds acknowledges.
+// pushes: events are published to a subscription's deliver_subject while a client subscribes to it, and a
+// response acknowledges the event.
 func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, node := range c.Nodes { // a leader and its followers route alike
 		name := "push-" + node.Name
@@ -68,7 +68,7 @@ func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		if err := first.Respond(nil); err != nil {
 			t.Fatal(err)
 		}
-		third := next() // only now: two may be in flight
+		third := next() // arrives only at this point, since at most two may be in flight
 		if string(third.Data) != "2" {
 			t.Errorf("%s: third: %s", name, third.Data)
 		}
@@ -98,7 +98,7 @@ func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			}
 			return nil
 		})
-		// Nobody listens: nothing is in flight, and the event waits for the next who does.
+		// Without a subscriber nothing is in flight, and the event waits for the next subscriber.
 		if err := events.Unsubscribe(); err != nil {
 			t.Fatal(err)
 		}
@@ -121,7 +121,7 @@ func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 			"es.orders.write.subscription.ack."+name+".x", ``); e2e.WantError(failed, api.ErrBadSubject) != nil {
 			t.Errorf("ack of no position: %v", failed)
 		}
-		// Who answers late for a subscription that was deleted does nothing to the one that has its name now.
+		// A late response for a deleted subscription does not affect a new subscription with the same name.
 		if _, failed := e2e.Request[api.SubscriptionDeleteResponse](t, nc, sub.Subject("delete"), ``); failed != nil {
 			t.Fatal(failed)
 		}
@@ -186,12 +186,13 @@ func TestStockConsumers(t *testing.T) {
 				return nil
 			})
 			cancel()
-			cmd.Wait() // it was killed
+			cmd.Wait() // fails because the process was killed
 		})
 	}
 }
 
-// TestPushOverLeaders: whoever leads pushes; every event is pushed at least once, and acknowledgements find the leader.
+// TestPushOverLeaders: the current leader pushes. Every event is pushed at least once, and acknowledgements
+// reach the leader.
 func TestPushOverLeaders(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

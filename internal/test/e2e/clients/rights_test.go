@@ -20,8 +20,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestRightsThatGrow: a user who gets another role keeps its connections, with the requests that are under way there,
-// and hears more on them at once. Rights that shrink end them.
+// TestRightsThatGrow: a user who gets another role keeps its connections, along with their pending requests,
+// and immediately receives more on them. Reducing a user's rights closes its connections.
 func TestRightsThatGrow(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 1)
@@ -34,12 +34,13 @@ func TestRightsThatGrow(t *testing.T) {
 			nats.DisconnectErrHandler(func(*nats.Conn, error) { lost <- struct{}{} }))
 		answers := make(chan error, 10)
 		for range cap(answers) {
-			go func() { // ends with the answer
+			go func() { // exits when the answer arrives
 				_, err := nc.Request("es.orders.read.all", []byte(`{"after":0,"wait_ms":20000}`), testcluster.Patience)
 				answers <- err
 			}()
 		}
-		if _, err := nc.Request("es.config.read.whoami", nil, testcluster.Patience); err != nil { // behind the others
+		// This request is processed after the earlier ones.
+		if _, err := nc.Request("es.config.read.whoami", nil, testcluster.Patience); err != nil {
 			t.Fatal(err)
 		}
 		put := func(grants ...api.Grant) {
@@ -82,8 +83,7 @@ func TestRightsThatGrow(t *testing.T) {
 	})
 }
 
-// recordingDialer makes connections that note the ids of the events that a client tries to
-// write to them.
+// recordingDialer creates connections that record the ids of the events that a client tries to write to them.
 type recordingDialer struct{ sent sync.Map }
 
 func (d *recordingDialer) Dial(network, address string) (net.Conn, error) {
@@ -108,8 +108,8 @@ func (c recordingConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// TestStoresComeWhileUsersWork: a user's connections end because a store has come that it may
-// hear. Every request that it has sent is answered, at whichever node. Its library drops the few
+// TestStoresComeWhileUsersWork: a user's connections are closed because a store was created whose events it
+// may receive. Every request that it has sent is answered, at any node. Its library drops the few requests
 // that it still buffers at that moment.
 func TestStoresComeWhileUsersWork(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
@@ -162,7 +162,7 @@ func TestStoresComeWhileUsersWork(t *testing.T) {
 	})
 }
 
-// ears listens as a program does that keeps a subscription which was refused: it has it again on its next connection.
+// ears subscribes like a program that keeps a refused subscription, and so subscribes again on its next connection.
 func ears(
 	t *testing.T, connect func(...nats.Option) *nats.Conn, subject string, options ...nats.Option,
 ) *nats.Subscription {
@@ -179,8 +179,8 @@ func ears(
 	return sub
 }
 
-// TestListenersBeforeTheStore: who subscribes to a store's events before the store is there hears them, also behind a
-// server that is a leaf of the cluster.
+// TestListenersBeforeTheStore: a client that subscribes to a store's events before the store exists receives
+// them, also through a server that is a leaf of the cluster.
 func TestListenersBeforeTheStore(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		boss, port := e2e.NewIdentity(t), testcluster.FreePorts(t, 1)[0]
@@ -220,8 +220,9 @@ func TestListenersBeforeTheStore(t *testing.T) {
 	})
 }
 
-// TestListenerOfAllStores: a role for all stores is enough to hear them all with one subscription. It tells nothing of
-// the configuration, and two tenants hear nothing of each other with the same one, whatever roles they get later.
+// TestListenerOfAllStores: a role for all stores is enough to receive all their events with one subscription.
+// That subscription reveals nothing of the configuration. Two tenants who subscribe to the same subject
+// receive nothing of each other's, whatever roles they get later.
 func TestListenerOfAllStores(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 1)
@@ -243,7 +244,7 @@ func TestListenerOfAllStores(t *testing.T) {
 				subs[name] = append(subs[name], ears(t, g.Nodes[0].Connect, subject, i.Login()))
 			}
 		}
-		// What the user may hear grows, while its connections are open.
+		// The user is allowed to receive more while its connections are open.
 		ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
 		defer cancel()
 		if _, err := g.Admin.PutUser(ctx, "lake", api.UserPutRequest{
@@ -252,7 +253,7 @@ func TestListenerOfAllStores(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		g.CreateStore(g.Admin, "alice-2") // which the configuration tells
+		g.CreateStore(g.Admin, "alice-2") // the configuration publishes this change
 		for _, heard := range []struct {
 			user string
 			sub  int
@@ -284,7 +285,8 @@ func TestListenerOfAllStores(t *testing.T) {
 	})
 }
 
-// TestCommandsOfAUser: commands that a user may give ask nothing that it may not. Else each would count as an attempt.
+// TestCommandsOfAUser: the commands that a user may run send no request that the user is not allowed to send.
+// Otherwise each such request would be counted in quorate_forbidden_total.
 func TestCommandsOfAUser(t *testing.T) {
 	t.Parallel()
 	g := e2e.StartGuarded(t, 1)

@@ -25,7 +25,8 @@ func TestServiceStats(t *testing.T) {
 	for _, r := range []struct{ subject, payload, failed string }{
 		{"es.orders.write.append.a", `{"events":[{"type":"A"}]}`, ""},
 		{"es.orders.write.append.a", `{"events":[{"type":"A"}],"expected_version":7}`, api.ErrWrongVersion.Name},
-		{"es.nobody.write.append.a", `{"events":[{"type":"A"}]}`, api.ErrStoreNotFound.Name}, // no post has it
+		// No node has this store.
+		{"es.nobody.write.append.a", `{"events":[{"type":"A"}]}`, api.ErrStoreNotFound.Name},
 		{"es.orders.read.all", `{"after":1,"wait_ms":200}`, ""},
 		{"es.orders.read.stream.none", ``, api.ErrStreamNotFound.Name},
 	} {

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/test/e2e"
 )
 
-// TestUsersOfAnAccount: whoever has credentials that a known account key has signed is that user, as long as they hold,
-// and unless they limit their owner.
+// TestUsersOfAnAccount: a client whose credentials are signed by a known account key logs in as that user, as
+// long as the credentials are valid and put no limits on their owner.
 func TestUsersOfAnAccount(t *testing.T) {
 	t.Parallel()
 	g := e2e.StartGuarded(t, 1)

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 )
 
-// stallingDialer makes connections that receive nothing while it is locked.
+// stallingDialer creates connections that receive nothing while it is locked.
 type stallingDialer struct{ sync.RWMutex }
 
 func (d *stallingDialer) Dial(network, address string) (net.Conn, error) {
@@ -35,8 +35,8 @@ func (c stallingConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestFetchesOfAStalledClient: a client that fetches more than the node would keep for it gets a
-// reply to each fetch, and the events that it is refused are left to others.
+// TestFetchesOfAStalledClient: a client that fetches more than the node would buffer for it gets a reply to
+// each fetch, and the events that it does not get are left for other clients.
 func TestFetchesOfAStalledClient(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		const fetches, subject, one = 150, "es.big.write.subscription.fetch.s", `{"limit":1}`
@@ -76,7 +76,7 @@ func TestFetchesOfAStalledClient(t *testing.T) {
 		if _, err := sent.NextMsg(testcluster.Patience); err != nil {
 			t.Fatal(err)
 		}
-		// fetches are served in order
+		// Fetches are served in order.
 		next, failed := e2e.Request[api.SubscriptionFetchResponse](t, other, subject, one)
 		if failed != nil || len(next.Events) != 1 {
 			t.Fatalf("another client gets no event: %v", failed)

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// snapshots: an aggregate's snapshots are kept, found at a version, replaced, thinned out and dropped;
-// a read gives the newest and what lies behind it.
+// snapshots: an aggregate's snapshots are kept, found at a version, replaced, thinned out and dropped; a read
+// returns the newest snapshot and the events after it.
 func snapshots(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, row := range []struct {
 		name, subject, payload string

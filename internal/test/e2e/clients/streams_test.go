@@ -57,8 +57,8 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		}
 		return failed
 	}
-	// everywhere reads at all nodes, by stream, by query and by name; ids are those of the events that must be there.
-	// A nil slice: the stream is not there.
+	// everywhere reads at all nodes, by stream, by query and by name. ids lists the events that must be
+	// there, and nil means that the stream must not exist.
 	everywhere := func(stream string, ids ...string) {
 		t.Helper()
 		want := fmt.Sprint(ids)
@@ -114,7 +114,7 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	everywhere(s)
 	refused("es.orders.read.snapshot."+s, ``, api.ErrSnapshotNotFound)
 	refused("es.orders.write.append."+s, appendTo(s, -4, "l4"), api.ErrWrongVersion)
-	must("es.orders.write.append."+s, appendTo(s, 3, "l4")) // whoever read it before may go on
+	must("es.orders.write.append."+s, appendTo(s, 3, "l4")) // a client that read the stream earlier can continue it
 	everywhere(s, "l4")
 	must("es.orders.write.delete."+s, `{"expected_version":4}`)
 	must("es.orders.write.append."+s, appendTo(s, -1, "l5", "l6"))
@@ -147,7 +147,7 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		fmt.Sprintf(`{"events":[{"stream":"life-2","type":"A"},{"stream":%q,"type":"A"}]}`, s), api.ErrStreamDeleted)
 	refused("es.orders.write.metadata."+s, `{"max_count":2}`, api.ErrStreamDeleted)
 
-	// Events that grow too old vanish by themselves.
+	// Events that grow too old disappear automatically.
 	const old = "life-old"
 	must("es.orders.write.metadata."+old, `{"max_age":1,"expected_version":-1}`)
 	must("es.orders.write.append."+old, appendTo(old, -1, "o0"))
@@ -160,7 +160,7 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		if len(r.Events) == 0 && r.End && r.LastVersion != nil && *r.LastVersion == 0 {
 			break
 		}
-		// The reader waits at the server: nothing else is to happen than that time passes.
+		// The read waits at the server, only to let time pass.
 		e2e.Request[api.ReadResponse](t, nc, "es.orders.read.stream."+old, `{"from":1,"wait_ms":200}`)
 	}
 	must("es.orders.write.append."+old, appendTo(old, 0, "o1"))

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestSubscriptionCommands goes through quorate subscription as a person and as a script would.
+// TestSubscriptionCommands runs quorate subscription as a person and as a script would.
 func TestSubscriptionCommands(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 1)
@@ -29,7 +29,7 @@ func TestSubscriptionCommands(t *testing.T) {
 		for _, r := range []struct {
 			args           []string
 			code           int
-			stdout, stderr string // must be contained
+			stdout, stderr string // must appear in the output
 		}{
 			{
 				args: []string{
@@ -73,7 +73,7 @@ func TestSubscriptionCommands(t *testing.T) {
 			var code int
 			testcluster.Eventually(t, "the command says "+r.stdout, func() error {
 				stdout, stderr, code = e2e.Quorate(t, c, "", append([]string{"subscription"}, r.args...)...)
-				// a fetch is answered before it is counted
+				// A fetch is answered before it is counted, so info may lag.
 				if r.args[0] == "info" && code == 0 && !strings.Contains(stdout, r.stdout) {
 					return fmt.Errorf("it says %q", stdout)
 				}
@@ -93,9 +93,9 @@ func TestSubscriptionCommands(t *testing.T) {
 	})
 }
 
-// TestSubscriptionUnknown: the leader dies after it has deleted a subscription, nobody can tell any more, and somebody
-// creates one of that name. A second try would delete that one, so it is not made, and the command says that the
-// outcome is unknown, as of any write that was not answered.
+// TestSubscriptionUnknown: the leader dies after deleting a subscription, so the result is lost, and another
+// client creates a subscription with the same name. A retry would delete the new subscription, so the command
+// does not retry. It reports that the outcome is unknown, as for any unanswered write.
 func TestSubscriptionUnknown(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -128,7 +128,7 @@ func TestSubscriptionUnknown(t *testing.T) {
 			mu.Unlock()
 			switch m.Subject {
 			case "lossy.orders.write.subscription.ack.mail":
-				ackedOnce() // and no answer
+				ackedOnce() // no answer is sent
 				return
 			case "lossy.orders.write.subscription.delete.mail":
 				pass(m)

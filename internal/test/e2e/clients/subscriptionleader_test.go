@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestCatchUp: a reader that begins anywhere sees every position behind it once and in order, from history into what is
-// written meanwhile, also while leaders die.
+// TestCatchUp: a reader that begins anywhere sees every later position once and in order, from history into
+// newly written events, even while leaders die.
 func TestCatchUp(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -41,7 +41,7 @@ func TestCatchUp(t *testing.T) {
 		for i, after := range starts {
 			reached[i] = after
 			reader := c.Client()
-			wg.Go(func() { // ends with read
+			wg.Go(func() { // exits when read is done
 				for e, err := range reader.Store("orders").ReadAll(read,
 					client.ReadOptions{From: after, Follow: true, Consistency: api.Local}) {
 					if read.Err() != nil {
@@ -85,8 +85,8 @@ func TestCatchUp(t *testing.T) {
 	})
 }
 
-// TestPausedLeaderDeliversNothingOld: a leader that was paused, and does not know yet that another one took over, must
-// not deliver what was acknowledged there.
+// TestPausedLeaderDeliversNothingOld: a leader that was paused, and does not know yet that another one took
+// over, must not deliver what was acknowledged at the new leader.
 func TestPausedLeaderDeliversNothingOld(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -113,7 +113,7 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 	}
 	sub := e2e.Subscription{T: t, NC: atOld, Store: store, Name: "work"}
 	sub.Create(`{}`)
-	if got := sub.Fetch(`{"limit":1}`); len(got) != 1 { // the others lie in its memory
+	if got := sub.Fetch(`{"limit":1}`); len(got) != 1 { // the other events stay in the leader's memory
 		t.Fatal(got)
 	}
 	old.Signal(syscall.SIGSTOP)
@@ -148,7 +148,7 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 		}
 		return nil
 	})
-	// These wait in the paused node's socket; it sees them the moment it goes on.
+	// These fetches wait in the paused node's socket, and the node sees them as soon as it resumes.
 	const fetches = 20
 	answers := make(chan *nats.Msg, fetches)
 	inbox, err := atOld.ChanSubscribe(nats.NewInbox(), answers)
@@ -164,7 +164,7 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 	for came := 0; came < fetches; came++ {
 		select {
 		case m := <-answers:
-			// no responders: the server meant it for a node whose route it just found broken
+			// No responders: the server routed the request to a node whose route it has just found to be broken.
 			if len(m.Data) == 0 && m.Header.Get("Status") == "503" {
 				continue
 			}
@@ -176,16 +176,17 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 			if len(page.Events) > 0 {
 				t.Errorf("delivered again, though it is acknowledged: %s", m.Data)
 			}
-		case <-time.After(e2e.RequestTimeout): // NATS is at most once: its routes broke while the node was paused
+		// NATS delivers at most once, and the node's routes broke while it was paused.
+		case <-time.After(e2e.RequestTimeout):
 			return answered
 		}
 	}
 	return answered
 }
 
-// TestWaitingFetches: a fetch that waits is not lost when leadership moves, and does not keep a node from stopping.
-// It is answered, or goes on waiting at the new leader when a node that stood in for the old one has it; then the
-// next event comes to it.
+// TestWaitingFetches: a fetch that waits is not lost when leadership moves, and does not keep a node from
+// stopping. Either it is answered, or, if a node that stood in for the old leader has it, it continues to
+// wait at the new leader and gets the next event.
 func TestWaitingFetches(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -205,7 +206,8 @@ func TestWaitingFetches(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// the leader: only it knows of fetches, and what other nodes believe to be the leader may be a moment old
+			// Find the leader. Only the leader knows about fetches, and the other nodes' idea of the leader
+			// may be slightly out of date.
 			var at *testcluster.Node
 			testcluster.Eventually(t, "the fetch waits", func() error {
 				for _, node := range c.Nodes {

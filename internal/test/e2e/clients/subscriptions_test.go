@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// subscriptions: what a subscription's requests answer and refuse, and an event's way from delivery to
-// acknowledged or parked and back.
+// subscriptions checks the replies and refusals of a subscription's requests, and follows an event from
+// delivery to acknowledged or parked, and back.
 func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, row := range []struct {
 		name, subject, payload string
@@ -139,7 +139,7 @@ func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	if got := sub.Ack(`{"positions":[%d,%d,%d]}`, at[5], at[4], at[3]); got.Done != 3 || got.Cursor < at[5] {
 		t.Errorf("ack all: %+v", got)
 	}
-	// A fetch that waits is answered by the event that comes.
+	// A fetch that waits is answered when an event arrives.
 	waits := make(chan []byte, 1)
 	inbox := nats.NewInbox()
 	s, err := nc.Subscribe(inbox, func(m *nats.Msg) { waits <- m.Data })
@@ -184,8 +184,8 @@ func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}
 }
 
-// consumers process a subscription's events from several connections and remember what must hold:
-// an event whose ack was answered is not in the answer to a fetch that was sent afterwards.
+// consumers process a subscription's events from several connections and check one invariant: an event whose
+// ack was answered is not in the answer to a fetch that was sent afterwards.
 type consumers struct {
 	subject func(verb string) string
 	stop    chan struct{}
@@ -193,11 +193,11 @@ type consumers struct {
 
 	mu        sync.Mutex
 	delivered map[uint64]int
-	asked     map[uint64]bool      // to be acknowledged
+	asked     map[uint64]bool      // positions for which an ack was sent
 	acked     map[uint64]time.Time // when the answer came
 	wrong     []string
 	refused   int
-	next      map[string]uint64 // of an ordered subscription: by stream, the version that may come next
+	next      map[string]uint64 // for an ordered subscription, each stream's next allowed version
 	rounds    int
 }
 
@@ -212,7 +212,7 @@ func startConsumers(c *testcluster.Cluster, store, name string, n int, ordered b
 	}
 	for range n {
 		nc := c.Connect()
-		k.wg.Go(func() { k.run(nc) }) // ends with stop
+		k.wg.Go(func() { k.run(nc) }) // exits on stop
 	}
 	return k
 }
@@ -275,7 +275,7 @@ func (k *consumers) run(nc *nats.Conn) {
 	}
 }
 
-// ask reports whether the request was carried out; consumers go on when it was not.
+// ask reports whether the request was carried out. Consumers continue even if it was not.
 func (k *consumers) ask(nc *nats.Conn, subject, payload string, into any) bool {
 	m, err := nc.Request(subject, []byte(payload), 3*time.Second)
 	var head api.Reply
@@ -300,9 +300,9 @@ func (k *consumers) ackedSoFar() int {
 	return len(k.acked)
 }
 
-// TestKillLeaderUnderConsumers: however often the leader dies, every event is processed at least once, nothing is
-// delivered again whose ack was answered, and the cursor neither goes back nor runs ahead of the acks. An ordered
-// subscription beside it delivers no version before those below it are acknowledged.
+// TestKillLeaderUnderConsumers: however often the leader dies, every event is processed at least once, no
+// event is redelivered after its ack was answered, and the cursor neither goes back nor runs ahead of the
+// acks. A second, ordered subscription delivers no version before those below it are acknowledged.
 func TestKillLeaderUnderConsumers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

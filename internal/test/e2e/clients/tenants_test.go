@@ -16,20 +16,22 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestTwoTenants has two users with a store each try what they can to hear or change something of the other's.
-// Whatever a node refuses is answered, and what nobody answers is fenced by a request behind it.
+// TestTwoTenants: two users with one store each try everything they can to receive or change the other's
+// data. A node answers every request that it refuses. A request that gets no answer is fenced by a later
+// request that does.
 func TestTwoTenants(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
 		g.CreateStore(g.Admin, "orders")
 		g.CreateStore(g.Admin, "acme")
-		quiet := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}) // refusals are what is tried
+		// The test provokes refusals on purpose.
+		quiet := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
 		alice := g.AddUser("alice", api.Grant{Role: api.Admin, Stores: []string{"orders"}})
 		bob := g.AddUser("bob", api.Grant{Role: api.Admin, Stores: []string{"acme"}})
 
 		for _, node := range g.Nodes {
 			a, b := node.Connect(alice.Login(), quiet), g.Nodes[0].Connect(bob.Login(), quiet)
-			// All that bob can hear goes here.
+			// Everything that bob can receive goes to this channel.
 			heard := make(chan *nats.Msg, 10_000)
 			for _, subject := range []string{
 				"_INBOX.>", "es.acme.event.>", "es.acme.cloudevent.>", "es.acme.push.>", ">", "es.>",
@@ -56,8 +58,8 @@ func TestTwoTenants(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			// An answer goes to the account that has asked, whatever reply subject it names: neither to
-			// bob, nor as a request to bob's store.
+			// A reply goes to the account that asked, whatever reply subject the request names. It reaches
+			// neither bob nor, as a request, bob's store.
 			for _, reply := range []string{
 				"_INBOX.bob", "es.acme.write.append.forged", "es.acme.event.x", "$JS.ACK.x",
 			} {
@@ -70,7 +72,7 @@ func TestTwoTenants(t *testing.T) {
 					}
 				}
 			}
-			// What the server says of the one who asks cannot be forged.
+			// The header in which the server identifies the requester cannot be forged.
 			for _, header := range []nats.Header{
 				{"Nats-Request-Info": {`{"acc":"USER_bob"}`}},
 				{"Nats-Request-Info": {`{"acc":"QUORATE_ADMIN"}`, `{"acc":"USER_bob"}`}},
@@ -85,7 +87,7 @@ func TestTwoTenants(t *testing.T) {
 					if err := e2e.Ask(t, a, m); want == nil && err != nil || want != nil && !errors.Is(err, want) {
 						t.Errorf("at %s, an append to %s with headers %v: %v", node.Name, store, header, err)
 					}
-					if store == "acme" { // nor without a reply subject
+					if store == "acme" { // it must also fail without a reply subject
 						if err := a.PublishMsg(m); err != nil {
 							t.Fatal(err)
 						}
@@ -111,7 +113,7 @@ func TestTwoTenants(t *testing.T) {
 				}
 			}
 
-			// What the cluster tells of itself names stores.
+			// The cluster's description of itself contains store names.
 			services, err := a.SubscribeSync("_INBOX.services")
 			if err == nil {
 				err = a.PublishRequest("$SRV.STATS", services.Subject, nil)
@@ -120,7 +122,8 @@ func TestTwoTenants(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			// Both have a request answered behind all that: it is through, and so is what it caused.
+			// Both users get an answer to a later request, so the earlier messages and their effects
+			// have been processed.
 			for _, nc := range []*nats.Conn{a, b} {
 				if err := e2e.Ask(t, nc, &nats.Msg{Subject: "es.config.read.whoami"}); err != nil {
 					t.Fatal(err)
@@ -129,7 +132,7 @@ func TestTwoTenants(t *testing.T) {
 			if n, _, _ := services.Pending(); n > 0 {
 				t.Errorf("at %s, alice is told what nodes lead", node.Name)
 			}
-			// What bob does himself is heard last, so nothing of alice's is on its way any more.
+			// bob's own event arrives last, so no message of alice's can still be in flight.
 			e2e.AppendAs(t, client.New(b), "acme", "fence")
 			for fenced := false; !fenced; {
 				select {

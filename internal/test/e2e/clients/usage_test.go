@@ -21,8 +21,8 @@ import (
 
 const shownStores = `<tr role="row" data-key="([^"]*)"`
 
-// TestUsage: every node reports what sleeping stores hold and what is stuck, also of stores of which
-// it has no replica, and also after a restart. The console stays of use without a majority.
+// TestUsage: every node reports what sleeping stores hold and what is stuck, also of stores of which it has
+// no replica, and also after a restart. The console stays usable without a majority.
 func TestUsage(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := e2e.NewSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -131,7 +131,7 @@ func TestUsageOfUsers(t *testing.T) {
 			t.Errorf("a monitor's pages have %v, or a link that it may not follow", all)
 		}
 
-		const most = 4000 // bytes, as a hub may demand
+		const most = 4000 // bytes; a hub may impose such a limit
 		nc, seen := g.Nodes[0].Connect(g.AddUser("biller",
 			api.Grant{Role: api.Reader, Stores: []string{"other-1*"}}).Login()), 0
 		for after, more := "", true; more; more = after != "" {
@@ -153,7 +153,7 @@ func TestUsageOfUsers(t *testing.T) {
 	})
 }
 
-// TestUsageThroughAnUpgrade: the usage of a store of 0.3.0 is known.
+// TestUsageThroughAnUpgrade: the usage of a store written by 0.3.0 is known.
 func TestUsageThroughAnUpgrade(t *testing.T) {
 	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()

@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// may says what the design says: an entry names the roles that may ask it, a store's verbs are about
-// stores that a grant names, and the rest about the cluster.
+// may states the design's rule: a verb's entry names the roles that may use it, a store's verbs apply to the
+// stores that a grant names, and the other verbs apply to the cluster.
 func may(v api.Verb, role api.Role, covered bool) bool {
 	switch {
 	case role == api.ClusterAdmin, v.Roles == api.Everybody:
@@ -29,8 +29,8 @@ func may(v api.Verb, role api.Role, covered bool) bool {
 	return true
 }
 
-// TestEveryVerbAgainstEveryRole asks everything that can be asked as every role, of stores that it has and of others,
-// at every node. A verb that is new is in it by itself.
+// TestEveryVerbAgainstEveryRole sends every verb as every role, at every node, both to stores that the role
+// covers and to others. A new verb is included automatically.
 func TestEveryVerbAgainstEveryRole(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
@@ -65,7 +65,7 @@ func TestEveryVerbAgainstEveryRole(t *testing.T) {
 						}
 						answers, err := nc.SubscribeSync(nc.NewInbox())
 						if err == nil {
-							// which nothing takes, so that nothing is changed
+							// No verb accepts this body, so nothing is changed.
 							err = nc.PublishRequest("es."+subject, answers.Subject, []byte("[]"))
 						}
 						if err != nil {
@@ -107,14 +107,14 @@ func TestEveryVerbAgainstEveryRole(t *testing.T) {
 }
 
 // TestEveryPublishedSubjectAgainstEveryRole subscribes to everything that is published as every role, and to
-// what nobody may hear.
+// subjects that no role may receive.
 func TestEveryPublishedSubjectAgainstEveryRole(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 1)
 		for _, store := range []string{"orders", "acme"} {
 			g.CreateStore(g.Admin, store)
 		}
-		hears := map[string]string{ // behind the prefix; the design's table
+		hears := map[string]string{ // the design's table, by the subject token after the prefix
 			"event": "reader writer admin", "cloudevent": "reader writer admin", "push": "writer consumer admin",
 			"config": "monitor", "cluster": "monitor",
 		}
@@ -166,7 +166,7 @@ func TestEveryPublishedSubjectAgainstEveryRole(t *testing.T) {
 			check("_INBOX.>", true)
 			check("es.*.event.>", role == api.ClusterAdmin)
 		}
-		// A store that comes is heard on connections that are open.
+		// Events of a new store arrive on connections that are already open.
 		nc := g.Nodes[0].Connect(g.AddUser("eve", api.Grant{Role: api.Reader, Stores: []string{"later-*"}}).Login())
 		g.CreateStore(g.Admin, "later-a")
 		sub, err := nc.SubscribeSync("es.later-a.event.>")

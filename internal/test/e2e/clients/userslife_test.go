@@ -36,8 +36,8 @@ func quorateIn(t testing.TB, dir string, args ...string) string {
 	return string(out)
 }
 
-// TestUsersComeToAClusterThatRuns turns authentication on while clients are connected, and off again.
-// No node is restarted before it is on.
+// TestUsersComeToAClusterThatRuns turns authentication on while clients are connected, and off again. No node
+// is restarted before authentication is on.
 func TestUsersComeToAClusterThatRuns(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 3)
@@ -62,7 +62,7 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 
 	lost := make(chan struct{}, 10)
 	gone := nats.DisconnectErrHandler(func(*nats.Conn, error) { lost <- struct{}{} })
-	// with a key that nobody knows, too
+	// One of the strangers has a key that the cluster does not know.
 	strangers := []*nats.Conn{c.Nodes[2].Connect(gone), c.Nodes[2].Connect(gone, e2e.NewIdentity(t).Login())}
 	for _, nc := range strangers {
 		if _, err := nc.SubscribeSync(">"); err != nil {
@@ -77,7 +77,7 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 			t.Errorf("the metrics lack %q", want)
 		}
 	}
-	// the strangers, and whoever else has come there
+	// The metric counts the strangers, and any other anonymous client of that node.
 	if got := e2e.MetricsOf(t, c.Nodes[2]); !regexp.MustCompile(`\nquorate_clients\{user="anonymous"\} [2-9]\n`).
 		MatchString(got) {
 		t.Error("the metrics do not count who has no user")
@@ -118,7 +118,7 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 		}
 	}
 
-	// A node that starts again lets nobody in meanwhile who may not be in.
+	// A node admits no unauthorized client while it restarts.
 	n := c.Nodes[2]
 	n.Kill()
 	n.Start()
@@ -148,7 +148,7 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 		})
 	}
 
-	// A new key beside the old one, and then instead of it.
+	// Add a new key beside the old one, and then remove the old one.
 	quorateIn(t, dir, "auth", "rotate", "alice", server, boss)
 	if e2e.Refused(t, n, as("alice")) || e2e.Refused(t, n, as("alice-2")) {
 		t.Error("while keys change, one of them is refused")
@@ -174,7 +174,7 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 	}
 }
 
-// TestTokens has a client log in that knows users and passwords only.
+// TestTokens logs in with a client that supports only user names and passwords.
 func TestTokens(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 1)
@@ -191,7 +191,7 @@ func TestTokens(t *testing.T) {
 		for _, row := range []struct {
 			how  string
 			opt  nats.Option
-			want bool // refused
+			want bool // whether the login is refused
 		}{
 			{"user and token", nats.UserInfo("old", token), false},
 			{"the token alone", nats.Token(token), false},
@@ -214,8 +214,8 @@ func sha256Of(text string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// TestANodeLearnsThatUsersAreRequired starts a node that nobody has told of an admin beside two that were.
-// It hears of it from them, and lets nobody in without a user either.
+// TestANodeLearnsThatUsersAreRequired starts one node without an admin, beside two nodes that have one. It
+// learns of the admin from them, and then also refuses clients without a user.
 func TestANodeLearnsThatUsersAreRequired(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		boss := e2e.NewIdentity(t)
@@ -241,7 +241,7 @@ func TestANodeLearnsThatUsersAreRequired(t *testing.T) {
 		alice := g.AddUser("alice", api.Grant{Role: api.Writer, Stores: []string{"orders"}})
 		e2e.AppendAs(t, client.New(last.Connect(alice.Login())), "orders", "a")
 
-		// It remembers, also when it is the first to start.
+		// The node remembers that, even when it is the first to start.
 		c.KillAll()
 		last.Start()
 		testcluster.Eventually(t, last.Name+" looks for the newest users", func() error {
@@ -265,8 +265,8 @@ func TestANodeLearnsThatUsersAreRequired(t *testing.T) {
 	})
 }
 
-// TestAnAdminOfOneNodeShutsNobodyOut gives a new disk of a cluster without users an admin, as somebody does who
-// prepares for users on one machine first. The clients of all nodes stay.
+// TestAnAdminOfOneNodeShutsNobodyOut configures an admin on one new disk of a cluster without users, as an
+// operator does who prepares one machine first. The clients of all nodes stay connected.
 func TestAnAdminOfOneNodeShutsNobodyOut(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

@@ -14,7 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestAdvertise: browsers and servers of users are told where to go next, and not where the node listens.
+// TestAdvertise: browsers and users' NATS servers are given the advertised address, not the one at which
+// the node listens.
 func TestAdvertise(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		ports := testcluster.FreePorts(t, 4)

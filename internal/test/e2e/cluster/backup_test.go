@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// allEvents reads the store as JSON lines, up to the position; 0: all.
+// allEvents reads the store as JSON lines, up to the position, or to the end if upTo is 0.
 func allEvents(t *testing.T, cl *client.Client, store string, upTo uint64) []string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
@@ -61,7 +61,7 @@ func sameEvents(t *testing.T, what string, got, want []string) {
 	}
 }
 
-// load appends to several streams of the store, of all sorts of data, and keeps snapshots, until stop is closed.
+// load appends all sorts of data to several streams of the store, and saves snapshots, until stop is closed.
 // It returns how many events were acknowledged.
 func load(t *testing.T, c *testcluster.Cluster, store string, stop <-chan struct{}) (wait func() (events int)) {
 	var wg sync.WaitGroup
@@ -108,9 +108,9 @@ func load(t *testing.T, c *testcluster.Cluster, store string, stop <-chan struct
 	return func() int { wg.Wait(); return total }
 }
 
-// TestBackup: a backup that is taken while the store is written to is its state at one position, with all that was
-// acknowledged before it began; it can be restored under another name and into another cluster, and what is not a whole
-// backup is refused before anything is written.
+// TestBackup: a backup that is taken while the store is written to is its state at one position, with all
+// that was acknowledged before it began. It can be restored under another name and into another cluster.
+// Anything that is not a complete backup is refused before anything is written.
 func TestBackup(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -140,7 +140,7 @@ func TestBackup(t *testing.T) {
 			t.Fatal(err)
 		}
 		close(stop)
-		acked := uint64(wait()) + 12 // with those of beside
+		acked := uint64(wait()) + 12 // including the events that beside wrote
 		raw, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -187,7 +187,7 @@ func TestBackup(t *testing.T) {
 				t.Errorf("the first append to %s: %v %+v", store, failed, res)
 			}
 		}
-		// the same again
+		// Restore the same backup again.
 		if stdout, stderr, code := e2e.Quorate(t, c, "", "restore", "copy", file); code != 0 ||
 			!strings.Contains(stdout, "copy was restored from this backup before") {
 			t.Errorf("restore again: exit code %d, %s%s", code, stdout, stderr)
@@ -244,8 +244,8 @@ func notWhole(t *testing.T, c, other *testcluster.Cluster, dir string, raw []byt
 	}
 }
 
-// exportImport: NDJSON out of one store and into another keeps order, ids, types, data, metadata and tags;
-// importing it again changes nothing.
+// exportImport: exporting one store as NDJSON and importing it into another keeps order, ids, types, data,
+// metadata and tags; importing it again changes nothing.
 func exportImport(t *testing.T, c *testcluster.Cluster, cl *client.Client, atLeast uint64) {
 	t.Helper()
 	ndjson, stderr, code := e2e.Quorate(t, c, "", "export", "orders")
@@ -254,7 +254,7 @@ func exportImport(t *testing.T, c *testcluster.Cluster, cl *client.Client, atLea
 	}
 	c.CreateStore(cl, "imported")
 	lines := strings.SplitAfter(ndjson, "\n")
-	half := strings.Join(lines[:len(lines)/2+7], "") // an import that was cut off, elsewhere than where a batch ends
+	half := strings.Join(lines[:len(lines)/2+7], "") // an import that was cut off in the middle of a batch
 	for _, in := range []string{half, ndjson, ndjson} {
 		if stdout, stderr, code := e2e.Quorate(t, c, in, "import", "imported"); code != 0 {
 			t.Fatalf("import: exit code %d, %s%s", code, stdout, stderr)
@@ -290,8 +290,8 @@ func kept(line string) string {
 	return string(raw)
 }
 
-// beside makes what a store has beside its events: streams that are cut, deleted and deleted forever, and snapshots
-// that fill several pages of a backup.
+// beside creates what a store has besides its events: streams that are truncated, deleted and deleted
+// forever, and snapshots that fill several pages of a backup.
 func beside(t *testing.T, nc *nats.Conn) {
 	t.Helper()
 	must := func(subject, payload string) {
@@ -365,8 +365,8 @@ func stillBeside(t *testing.T, nc *nats.Conn, store string) {
 	}
 }
 
-// TestRestoreSurvivesItsLeader: the leader dies in the middle of a restore, which goes on with the next one.
-// Meanwhile the store takes nothing else, and does not pass for a whole one.
+// TestRestoreSurvivesItsLeader: the leader dies in the middle of a restore, which continues with the next
+// leader. Meanwhile the store accepts no other writes, and does not claim to be complete.
 func TestRestoreSurvivesItsLeader(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestBackToBeforeTheMistake: streams are deleted, and thrown away before the next backup.
+// TestBackToBeforeTheMistake: streams are deleted, and scavenged before the next backup.
 func TestBackToBeforeTheMistake(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -75,7 +75,7 @@ func TestAgeOfBackups(t *testing.T) {
 	sh.Paste("quorate append idle s T 1; quorate backup idle idle --expect-every 1s")
 	wantLate("never", "often")
 	testcluster.Eventually(t, "the backup of the idle store is old", func() error {
-		// more than its interval, and than two looks
+		// Wait for longer than the backup's interval, and longer than two checks.
 		if age := time.Since(lastBackup(t, cl, "idle")); age < 5*time.Second {
 			return fmt.Errorf("it is %v old", age)
 		}
@@ -83,7 +83,7 @@ func TestAgeOfBackups(t *testing.T) {
 	})
 	wantLate("never", "often")
 	idle, err := cl.BackupStatus(t.Context(), "idle", api.ReadOptions{})
-	if err == nil { // a later backup, by a program that knows nothing of applied
+	if err == nil { // a later backup, by a program that does not report the field applied
 		_, err = cl.ReportBackup(t.Context(), "idle", api.BackupReportRequest{Last: &api.GoodBackup{
 			Time: idle.Last.Time.Add(time.Second), Incarnation: 1, Position: 1,
 		}})
@@ -154,7 +154,8 @@ func TestRecipesForSchedules(t *testing.T) {
 	e2e.WantStored(t, cl.Store("copied"), "p T 1", "p T 2")
 }
 
-// TestBackupsOfAnEarlierRelease: its command line works with this build, and files of both go together.
+// TestBackupsOfAnEarlierRelease: that release's command line works with this build, and the backup files of
+// both can be combined.
 func TestBackupsOfAnEarlierRelease(t *testing.T) {
 	e2e.Soak(t)
 	old := testcluster.Released(t, testcluster.OldRelease)

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// leads returns who leads what, as a node tells it, once every store but config has a leader.
+// leads returns each store's leader as a node reports it, once every store but config has a leader.
 func leads(t *testing.T, at *testcluster.Node, stores int) map[string]string {
 	t.Helper()
 	cl, all := client.New(at.Connect()), make(map[string]string)
@@ -41,9 +41,9 @@ func leads(t *testing.T, at *testcluster.Node, stores int) map[string]string {
 	return all
 }
 
-// TestLeadershipIsSpread: three nodes and three stores. One node dies, and only its stores move. It
-// comes back, and the balancer gives it a store again, while clients write and no request fails. All
-// of it can be followed without a gap.
+// TestLeadershipIsSpread: three nodes and three stores. One node dies, and only its stores move. It comes
+// back, and the balancer gives it a store again, while clients write and no request fails. A watcher can
+// follow all of this without a gap.
 func TestLeadershipIsSpread(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -132,7 +132,7 @@ func TestLeadershipIsSpread(t *testing.T) {
 		for i := range stores {
 			loads[i].Check(t, cl, api.Linearizable)
 		}
-		for _, n := range c.Nodes { // the same at every node
+		for _, n := range c.Nodes { // every node reports the same leaders
 			testcluster.Eventually(t, n.Name+" agrees with n1", func() error {
 				if got := leads(t, n, 3); !maps.Equal(got, leads(t, c.Nodes[0], 3)) {
 					return fmt.Errorf("it says %v", got)
@@ -140,7 +140,7 @@ func TestLeadershipIsSpread(t *testing.T) {
 				return nil
 			})
 		}
-		// Whoever goes on from the revision misses nothing.
+		// A client that resumes from the revision misses nothing.
 		follows := map[string]string{}
 		for _, l := range start.Stores {
 			follows[l.Store] = l.Leader

@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestStaleReadsBite plants nodes that answer reads without a read index, and pauses leaders under load. Requests that
-// were sent to one meanwhile wait in its sockets, and it answers them before it has what its successor has written. The
-// judge must find no order that explains that.
+// TestStaleReadsBite builds nodes with a deliberate bug: they answer reads without a read index. It then
+// pauses leaders under load. Requests that were sent to a paused leader wait in its sockets, and it answers
+// them before it has what its successor has written. The judge must find no order that explains that.
 func TestStaleReadsBite(t *testing.T) {
 	e2e.Soak(t)
 	c := testcluster.New(t, 3)
@@ -32,7 +32,7 @@ func TestStaleReadsBite(t *testing.T) {
 		clients.WaitAcks(50)
 		leader := c.Node(c.Leader(cl, "orders").Leader)
 		leader.Signal(syscall.SIGSTOP)
-		pause := time.NewTimer(2500 * time.Millisecond) // the time is the fault
+		pause := time.NewTimer(2500 * time.Millisecond) // the length of the pause is the fault
 		<-pause.C
 		leader.Signal(syscall.SIGCONT)
 		clients.WaitAcks(50)

@@ -20,27 +20,27 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// chaos is a cluster to which things happen: what, to whom and for how long is drawn from a seed, so that a schedule
-// can be replayed. Histories cannot: who leads when is the cluster's own doing.
+// chaos is a cluster that suffers faults. The kind, the victim and the duration are drawn from a seed, so
+// that a schedule can be replayed. Histories cannot be replayed, because the cluster itself decides which
+// node leads when.
 type chaos struct {
 	t       *testing.T
 	c       *testcluster.Cluster
 	cl      *client.Client
-	nw      *testcluster.Network // nil without root, and then there are fewer kinds of faults
-	disks   []*testcluster.Disk  // the same
+	nw      *testcluster.Network // nil without root, which leaves fewer kinds of faults
+	disks   []*testcluster.Disk  // also nil without root
 	random  *rand.Rand
-	longest time.Duration // of one fault
+	longest time.Duration // longest duration of one fault
 	deck    []fault
-	store   string // that is written to now
+	store   string // the store that is currently written to
 	quiet   []*quietStore
 	counts  map[string]int
 }
 
-// fault is one kind of thing that happens. begin does it to the node and returns what ends it, and whether the node's
-// process is to be started again.
+// fault is one kind of fault. begin applies it to the node, and returns the function that ends it.
 type fault struct {
 	name  string
-	root  bool // it needs hosts and disks
+	root  bool // the fault needs root, for hosts and disks
 	begin func(x *chaos, i int) (end func())
 }
 
@@ -89,7 +89,7 @@ var faults = []fault{
 			x.replace(n)
 		}
 	}},
-	{"two old disks", false, func(x *chaos, i int) func() { // so one of them has to take part
+	{"two old disks", false, func(x *chaos, i int) func() { // so that one of the two has to take part
 		old := slices.Delete(slices.Clone(x.c.Nodes), i, i+1)
 		x.checkQuiet() // for a while the third disk has the only copy
 		first := keepOldDisk(x.t, x.c, old[0])
@@ -97,7 +97,7 @@ var faults = []fault{
 		second := keepOldDisk(x.t, x.c, old[1])
 		return func() {
 			x.c.WaitReady()
-			first() // from here on no write does without the third disk
+			first() // from here on, every write needs the third disk
 			x.quietInStep()
 			x.c.WaitSame(x.store)
 			second()
@@ -116,7 +116,8 @@ var faults = []fault{
 		return func() {
 			n.Start()
 			x.c.WaitReady()
-			x.readUntilSound(busy, n, func([]api.Event) error { return nil }) // it may be moved to two nodes next
+			// The store may be moved to two nodes next.
+			x.readUntilSound(busy, n, func([]api.Event) error { return nil })
 		}
 	}},
 	{"erasure without a node", false, func(x *chaos, i int) func() {
@@ -130,7 +131,7 @@ var faults = []fault{
 		}
 		return n.Start
 	}},
-	{"wrong clock", false, func(x *chaos, i int) func() { // of a leader: events have a maximal age of an hour
+	{"wrong clock", false, func(x *chaos, i int) func() { // on a leader; events have a maximum age of an hour
 		n := x.c.Nodes[i]
 		n.Kill()
 		n.SetClock([]time.Duration{-2 * time.Hour, 2 * time.Hour}[x.random.IntN(2)])
@@ -155,7 +156,7 @@ var faults = []fault{
 		files := []replicaFiles{
 			filesOfStore(x.t, x.cl, x.store), x.quiet[x.random.IntN(len(x.quiet))].files,
 		}[x.random.IntN(2)]
-		// it may be moving
+		// The file may be missing, because the replica may be moving.
 		if err := os.Truncate(files.path(n), 3*int64(os.Getpagesize())); err != nil && !errors.Is(err, os.ErrNotExist) {
 			x.t.Fatal(err)
 		}
@@ -186,7 +187,7 @@ var faults = []fault{
 			if err := x.disks[i].Free(); err != nil {
 				x.t.Fatal(err)
 			}
-			// it may just be ending by a write that failed before there was room
+			// The node may be about to exit, because of a write that failed before there was room.
 			testcluster.Eventually(x.t, n.Name+" is ready", func() error {
 				if !n.Running() {
 					if code := n.WaitExit(); code != 3 {
@@ -205,14 +206,14 @@ var faults = []fault{
 	}},
 }
 
-// replace gives a node that is down a new disk, and waits until that has all its replicas.
+// replace gives a node that is down a new disk, and waits until the node has all its replicas.
 func (x *chaos) replace(n *testcluster.Node) {
 	replaceDisk(x.t, x.c, x.cl, n)
 	x.c.WaitReady()
 	x.c.WaitMembers(x.cl, "n1", "n2", "n3")
 }
 
-// place says which nodes are to have the store's replicas; empty: all.
+// place sets the nodes that are to have the store's replicas. An empty string means all nodes.
 func (x *chaos) place(nodes string) {
 	testcluster.Eventually(x.t, "the store gets another place", func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -255,8 +256,8 @@ func (x *chaos) cut(which ...int) func() {
 	}
 }
 
-// step has one thing happen for a while, and waits until the store takes writes through every node again.
-// All kinds come before one comes again.
+// step applies one fault for a while, and waits until the store accepts writes through every node again.
+// Every kind of fault is used before any is repeated.
 func (x *chaos) step(number int, clients *testcluster.Clients) {
 	if len(x.deck) == 0 {
 		for _, f := range faults {
@@ -277,7 +278,7 @@ func (x *chaos) step(number int, clients *testcluster.Clients) {
 		i = slices.IndexFunc(x.c.Nodes, func(n *testcluster.Node) bool { return n.Name == leader })
 	}
 	acks := clients.Acks()
-	// its members change at the same time
+	// Sometimes the store's members change at the same time.
 	moved := !slices.Contains([]string{"move", "two old disks", "flipped bits"}, f.name) && x.random.IntN(3) == 0
 	if moved {
 		x.counts["moves beside another fault"]++
@@ -286,12 +287,12 @@ func (x *chaos) step(number int, clients *testcluster.Clients) {
 			without = i // two replicas would not survive the loss of one
 		}
 		if f.name == "wrong clock" && without == i {
-			without = (i + 1) % 3 // the node is to lead
+			without = (i + 1) % 3 // the node must be able to lead
 		}
 		x.place([]string{"n2,n3", "n1,n3", "n1,n2"}[without])
 	}
 	end := f.begin(x, i)
-	over := time.NewTimer(hold) // the time is the fault
+	over := time.NewTimer(hold) // the fault lasts this long
 	<-over.C
 	end()
 	if moved {
@@ -305,7 +306,8 @@ func (x *chaos) step(number int, clients *testcluster.Clients) {
 		x.c.Nodes[i].Name, toLeader, hold.Round(time.Millisecond), clients.Acks()-acks, healed.Round(time.Millisecond))
 }
 
-// epoch is how many steps have a store to themselves: a history must stay short enough to be judged.
+// epoch is how many steps use one store before the next store is taken, because a history must stay short
+// enough to be judged.
 const epoch = 12
 
 func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
@@ -323,7 +325,7 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 	} else {
 		t.Log("NOT RUN: partitions, power cuts and full disks need root; there are kills, pauses and transfers only")
 	}
-	// raft says then what it installs
+	// At the debug level, raft logs which snapshots it installs.
 	x.c = testcluster.NewAt(t, places, "--log-level", "debug", "--sleep-after", quietSleepAfter.String())
 	x.c.Use(testcluster.Small(t)) // segments roll, snapshots are taken and sent all the time
 	x.c.StartAll()
@@ -355,7 +357,7 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 		acks += clients.Acks()
 	}
 	stopQuiet()
-	for i, clients := range all { // what was there is still there, and in every file
+	for i, clients := range all { // earlier data is still there, and in every file
 		clients.Check()
 		store := fmt.Sprint("epoch-", i)
 		info, err := x.cl.Store(store).Info(e2e.Patiently(t))
@@ -392,8 +394,8 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 	}
 }
 
-// TestChaos lets things happen at random, for 40 seconds, or for QUORATE_CHAOS_TIME from QUORATE_CHAOS_SEED (make
-// chaos-long). QUORATE_CHAOS_FAULTS, separated by commas, picks kinds.
+// TestChaos applies random faults, for 40 seconds, or for QUORATE_CHAOS_TIME with the seed QUORATE_CHAOS_SEED
+// (make chaos-long). QUORATE_CHAOS_FAULTS, separated by commas, selects the kinds of faults.
 func TestChaos(t *testing.T) {
 	e2e.Soak(t)
 	testcluster.Small(t)

@@ -30,9 +30,9 @@ type quietStore struct {
 	*client.Store
 	files replicaFiles
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	acked   []string   // ids of events that stay; each event's data is its id
-	flipped int        // so many of them were damaged once, each on one disk
+	flipped int        // how many of them were damaged, each on one disk
 	erased  []string   // texts whose erasure was acknowledged
 	naps    int        // writes that found the store asleep
 }
@@ -55,8 +55,8 @@ func (x *chaos) startQuiet(seed uint64) (stop func()) {
 			return err
 		})
 		random := rand.New(rand.NewPCG(seed, uint64(2+i)))
-		wg.Go(func() { // ends with stop
-			// the pause is the load
+		wg.Go(func() { // exits on stop
+			// The pauses are part of the load: they let the store fall asleep.
 			for n := 0; watch.Pause(ctx, time.Duration(random.Int64N(int64(8*quietSleepAfter)))) == nil; n++ {
 				q.write(ctx, fmt.Sprint(n))
 				if random.IntN(12) == 0 {
@@ -108,7 +108,7 @@ func (q *quietStore) erase(ctx context.Context, number string) error {
 	return err
 }
 
-// flipQuiet damages the node's replicas of some quiet stores, and tells nobody. No event and no
+// flipQuiet damages the node's replicas of some quiet stores, without notifying the node. No event and no
 // snapshot is ever damaged on two disks, so a sound copy outlives the loss of any one disk.
 func (x *chaos) flipQuiet(node int) {
 	for i, q := range x.quiet {
@@ -132,8 +132,8 @@ func (x *chaos) quietInStep() {
 	}
 }
 
-// readUntilSound reads the store at the node, which has damage repaired, until its file is sound and
-// passes the check.
+// readUntilSound reads the store at the node, which triggers the repair of any damage, until the node's file
+// is sound and passes the check.
 func (x *chaos) readUntilSound(files replicaFiles, n *testcluster.Node, check func([]api.Event) error) {
 	nc := n.Connect()
 	defer nc.Close()
@@ -152,7 +152,7 @@ func (x *chaos) readUntilSound(files replicaFiles, n *testcluster.Node, check fu
 	})
 }
 
-// checkQuiet wants every acknowledged event once in every node's file, and no erased one.
+// checkQuiet checks that every node's file has each acknowledged event once, and no erased event.
 func (x *chaos) checkQuiet() {
 	for _, q := range x.quiet {
 		q.mu.Lock()

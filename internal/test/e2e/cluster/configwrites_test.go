@@ -22,7 +22,7 @@ func described(text string) *api.StoreOptions { return &api.StoreOptions{Descrip
 
 func versionOf(n int64) *int64 { return &n }
 
-// awaitSubmission waits until the submission is no longer in the state, and returns what became of it.
+// awaitSubmission waits until the submission has left its waiting state, and returns what became of it.
 func awaitSubmission(t *testing.T, cl *client.Client, id string) *api.SubmissionResponse {
 	t.Helper()
 	var res *api.SubmissionResponse
@@ -37,8 +37,8 @@ func awaitSubmission(t *testing.T, cl *client.Client, id string) *api.Submission
 	return res
 }
 
-// TestSubmissions: a node accepts changes of the configuration while it is alone. It is killed before
-// they are delivered, and again behind their delivery, before it has noted that. They take effect in
+// TestSubmissions: a node accepts changes of the configuration while it is alone. It is killed before they
+// are delivered, and again after their delivery, before it has recorded the delivery. They take effect in
 // their order, once.
 func TestSubmissions(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
@@ -66,7 +66,7 @@ func TestSubmissions(t *testing.T) {
 			put("new", fmt.Sprint("s", i), nil, described(fmt.Sprint("change ", i)))
 		}
 		put("old", "wrong", versionOf(7), nil)
-		put("new", "s3", nil, described("change 3")) // sent again: it is there
+		put("new", "s3", nil, described("change 3")) // a retry of a submission that exists
 		if _, err := at.SubmitDeleteStore(ctx, "old", api.ConfigSubmitDeleteRequest{RequestID: "drop"}); err != nil {
 			t.Fatal(err)
 		}
@@ -118,7 +118,7 @@ func TestSubmissions(t *testing.T) {
 			}
 		}
 		check()
-		// The files as they were before the delivery: so a crash leaves them that comes right behind it.
+		// Restore the files from before the delivery, as a crash right after the delivery would leave them.
 		alone.Kill()
 		err := os.RemoveAll(files)
 		if err == nil {
@@ -143,7 +143,7 @@ func TestSubmissions(t *testing.T) {
 	})
 }
 
-// TestStoresChangeTogether: of a transaction all is written, or nothing, and each store follows.
+// TestStoresChangeTogether: a transaction is written entirely or not at all, and each store follows its record.
 func TestStoresChangeTogether(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -196,7 +196,7 @@ func TestStoresChangeTogether(t *testing.T) {
 				t.Errorf("the deleted store: %v", err)
 			}
 			page, err := at.StoreChanges(ctx, api.ConfigChangesRequest{After: before.Next, Limit: 1})
-			// a limit does not part it
+			// A limit does not split a transaction.
 			if err != nil || len(page.Changes) != 4 || page.Changes[0].More != 3 || page.Next != res.Position {
 				t.Errorf("%+v, %v", page, err)
 			}
@@ -204,8 +204,8 @@ func TestStoresChangeTogether(t *testing.T) {
 	})
 }
 
-// TestWatchingMissesNothing: while the leaders of the configuration are killed one after the other,
-// those who watch get every change once, and in order.
+// TestWatchingMissesNothing: while the leaders of the configuration are killed one after the other, watchers
+// get every change once, and in order.
 func TestWatchingMissesNothing(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -218,7 +218,7 @@ func TestWatchingMissesNothing(t *testing.T) {
 		var watchers sync.WaitGroup
 		for i := range seen {
 			watcher := c.Client()
-			watchers.Go(func() { // ends with ctx
+			watchers.Go(func() { // exits when ctx is done
 				for change, err := range watcher.WatchStores(ctx, 0) {
 					if ctx.Err() != nil {
 						return
@@ -240,7 +240,7 @@ func TestWatchingMissesNothing(t *testing.T) {
 			killed := make(chan struct{})
 			for i := range 8 {
 				if i == 3 {
-					go func() { leader.Kill(); close(killed) }() // ends with the process
+					go func() { leader.Kill(); close(killed) }() // exits when the process does
 				}
 				limit, stop := context.WithTimeout(ctx, testcluster.Patience)
 				text := fmt.Sprintf("%d.%d", round, i)
@@ -278,7 +278,7 @@ func TestWatchingMissesNothing(t *testing.T) {
 				}
 				next[change.Store] = change.Version + 1
 			}
-			if next["first"] != 25 || next["second"] != 24 { // each transaction once, whoever died
+			if next["first"] != 25 || next["second"] != 24 { // each transaction counts once, whichever node died
 				t.Errorf("watcher %d: %v", i, next)
 			}
 		}
@@ -295,7 +295,7 @@ func TestATransactionAtALeaderThatDies(t *testing.T) {
 			t.Fatal(err)
 		}
 		leader.Signal(syscall.SIGSTOP)
-		defer time.AfterFunc(10*time.Millisecond, leader.Kill).Stop() // of virtual time: the request has arrived
+		defer time.AfterFunc(10*time.Millisecond, leader.Kill).Stop() // virtual time; the request has arrived by then
 		began := time.Now()
 		res, err := cl.ChangeStores(e2e.Patiently(t), api.StoreChange{Store: "orders", Put: &api.StorePut{}})
 		if err != nil {

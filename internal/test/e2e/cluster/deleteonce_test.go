@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestADeleteIsNotRepeated: the followers get a delete, and the leader does not hear their answers.
-// What is appended at the next leader outlives that delete.
+// TestADeleteIsNotRepeated: the followers receive a delete, but the leader does not receive their answers.
+// What is appended at the next leader survives that delete.
 func TestADeleteIsNotRepeated(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		nw := testcluster.NewNetwork(t, 3)

@@ -19,8 +19,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestFullDisk: a node whose disk gets full stays up, and keeps what it has;
-// the others go on, and take over what it leads; with room it has everything.
+// TestFullDisk: a node whose disk fills up keeps running, and keeps its data. The other nodes continue, and
+// take over its leaderships. Once it has room again, it catches up.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	c := testcluster.New(t, 3)
@@ -43,7 +43,7 @@ func TestFullDisk(t *testing.T) {
 	if !full.Running() {
 		t.Fatalf("the node with the full disk has ended\n%s", full.Log())
 	}
-	load.WaitAcks(t, 50) // the others go on
+	load.WaitAcks(t, 50) // the other nodes continue
 	if out, err := exec.Command("mount", "-o", "remount,size=500m", full.Data).CombinedOutput(); err != nil {
 		t.Fatalf("%v %s", err, out)
 	}
@@ -58,8 +58,8 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// TestDamagedReplica: a replica whose file is damaged is set aside and named;
-// the node's other stores and the other nodes go on, and no wrong event is read.
+// TestDamagedReplica: a replica whose file is damaged is set aside and reported. The node's other stores and
+// the other nodes keep working, and no wrong event is read.
 func TestDamagedReplica(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -88,7 +88,7 @@ func TestDamagedReplica(t *testing.T) {
 		if err := os.WriteFile(file, raw, 0o640); err != nil {
 			t.Fatal(err)
 		}
-		// The node can make no folder for a new copy, so the replica stays damaged while it is looked at.
+		// The node cannot create a folder for a new copy, so the replica stays damaged while the test inspects it.
 		if err := os.Symlink("nowhere", filepath.Join(n.Data, "copies")); err != nil {
 			t.Fatal(err)
 		}
@@ -110,7 +110,7 @@ func TestDamagedReplica(t *testing.T) {
 			`{"events":[{"type":"A"}],"expected_version":-1}`); failed == nil || failed.Code != 409 {
 			t.Errorf("the same store through the same node's NATS: %v", failed)
 		}
-		for range 12 { // some of them reach the damaged replica's node, which asks another
+		for range 12 { // some reads reach the damaged replica's node, which asks another node
 			if read, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.all", ""); failed != nil ||
 				len(read.Events) < 30 {
 				t.Errorf("a read: %v %+v", failed, read)
@@ -127,8 +127,8 @@ func TestDamagedReplica(t *testing.T) {
 // oneEvent is what flipABit appends.
 const oneEvent = `{"events":[{"id":"e1","type":"A","data":{"total":12}}]}`
 
-// flipABit appends an event to orders, of which it flips a bit in the state file of a node that does not lead the
-// store. All nodes are ready when it returns: nobody has looked at the event yet.
+// flipABit appends an event to orders, and flips one of its bits in the state file of a node that does not
+// lead the store. All nodes are ready when it returns, because none has read the event yet.
 func flipABit(t *testing.T, c *testcluster.Cluster, nc *nats.Conn, leader string) *testcluster.Node {
 	t.Helper()
 	if _, failed := e2e.Request[api.AppendResponse](t, nc, "es.orders.write.append.s", oneEvent); failed != nil {
@@ -143,7 +143,7 @@ func flipABit(t *testing.T, c *testcluster.Cluster, nc *nats.Conn, leader string
 	if failed != nil {
 		t.Fatal(failed)
 	}
-	if code := n.Stop(); code != 0 { // on purpose: the state file then holds the event
+	if code := n.Stop(); code != 0 { // a clean stop, so that the state file holds the event
 		t.Fatalf("exit code %d", code)
 	}
 	db, err := bolt.Open(filepath.Join(n.Data, "stores", fmt.Sprintf("%d-%d", record.ID, record.Incarnation),
@@ -166,8 +166,8 @@ func flipABit(t *testing.T, c *testcluster.Cluster, nc *nats.Conn, leader string
 	return n
 }
 
-// waitMended returns once so many damaged replicas of the node were set aside, and copied anew from
-// other nodes: nothing is wrong there.
+// waitMended returns once the given number of the node's damaged replicas were set aside and copied again
+// from other nodes, and the node reports no problem.
 func waitMended(t *testing.T, n *testcluster.Node, times int, when string) {
 	t.Helper()
 	testcluster.Eventually(t, "the replica is set aside and copied anew "+when, func() error {
@@ -181,11 +181,12 @@ func waitMended(t *testing.T, n *testcluster.Node, times int, when string) {
 		}
 		return err
 	})
-	held(t, n) // the copy is opened a moment after the damage is no longer listed
+	held(t, n) // the copy is opened a moment after the damage leaves the list
 }
 
-// TestDamageMetWhileApplying: a replica that meets a flipped bit while it applies an entry is set aside and copied
-// anew; its node's other stores and the other replicas go on, and the append that met it is answered.
+// TestDamageMetWhileApplying: a replica that hits a flipped bit while it applies an entry is set aside and
+// copied again. Its node's other stores and the other replicas keep working, and the append that hit the
+// damage is answered.
 func TestDamageMetWhileApplying(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -217,14 +218,14 @@ func TestDamageMetWhileApplying(t *testing.T) {
 	})
 }
 
-// TestDamageMetByAReader: whoever reads an event of which a replica has a flipped bit is answered with what another
-// node has. The replica takes the event from there, and has it when the others are gone.
+// TestDamageMetByAReader: a client that reads an event with a flipped bit gets another node's copy. The
+// damaged replica repairs the event from that copy, and still has it when the other nodes are down.
 func TestDamageMetByAReader(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
 		cl := c.Client()
 		n := flipABit(t, c, cl.Conn(), c.CreateStore(cl, "orders").Leader)
-		nc := n.Connect() // reads of a node's clients are its own to answer
+		nc := n.Connect() // a node answers its own clients' reads
 		read := func(when string) {
 			t.Helper()
 			read, failed := e2e.Request[api.ReadResponse](t, nc, "es.orders.read.all", `{"consistency":"local"}`)

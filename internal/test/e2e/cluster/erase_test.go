@@ -34,7 +34,7 @@ func newEraser(t *testing.T, c *testcluster.Cluster) *eraser {
 	return &eraser{c, t, ctx, c.Client()}
 }
 
-// run wants the exit code and the texts of a command, whose words have no spaces.
+// run runs a command, whose arguments contain no spaces, and checks its exit code and that it prints the texts.
 func (x *eraser) run(code int, command string, texts ...string) string {
 	x.t.Helper()
 	return x.StartCommand(x.t, []string{"QUORATE_TIMEOUT=1m"}, strings.Fields(command)...).Ends(code, texts...).Output()
@@ -47,7 +47,7 @@ func (x *eraser) must(_ any, err error) {
 	}
 }
 
-// person writes the stream WHO_name_, with WHO in all that a stream has.
+// person writes the stream WHO_name_, with WHO in every part of the stream.
 func (x *eraser) person(store, who string) {
 	x.t.Helper()
 	s, name := x.cl.Store(store), who+"_name_"
@@ -59,7 +59,8 @@ func (x *eraser) person(store, who string) {
 	x.must(s.PutSnapshot(x.ctx, name, api.SnapshotPutRequest{Data: object("snapshot")}))
 }
 
-// search reads every byte of the nodes' directories, and returns each file and what it has of who.
+// search reads every byte of the nodes' directories, and returns each file with the texts of the person who
+// that it contains.
 func (x *eraser) search(who string, nodes ...*testcluster.Node) (found []string) {
 	mark := regexp.MustCompile(who + `_[a-z]+_`)
 	for _, n := range nodes {
@@ -101,7 +102,7 @@ func (x *eraser) findsNothing(who string, nodes ...*testcluster.Node) {
 	}
 }
 
-// awaitGone searches each node the moment that it says "gone".
+// awaitGone searches each node as soon as it reports "gone".
 func (x *eraser) awaitGone(store, who string) {
 	x.t.Helper()
 	x.searchWhenGone(who, who, func() ([]api.ErasureNode, bool) {
@@ -111,7 +112,8 @@ func (x *eraser) awaitGone(store, who string) {
 	})
 }
 
-// searchWhenGone asks until all nodes say "gone", and searches each for who as soon as it does.
+// searchWhenGone asks until all nodes report "gone", and searches each node for the person as soon as that
+// node reports it.
 func (x *eraser) searchWhenGone(what, who string, ask func() (nodes []api.ErasureNode, gone bool)) {
 	x.t.Helper()
 	searched := map[string]bool{}
@@ -130,7 +132,8 @@ func (x *eraser) searchWhenGone(what, who string, ask func() (nodes []api.Erasur
 	})
 }
 
-// awaitNothing asks no node, which might only then begin.
+// awaitNothing waits until no file has the person. It sends no request, because a request might be what
+// starts the erasure.
 func (x *eraser) awaitNothing(who string, nodes ...*testcluster.Node) {
 	x.t.Helper()
 	testcluster.Eventually(x.t, "no file has "+who, func() error {
@@ -155,7 +158,7 @@ func TestErase(t *testing.T) {
 		for _, n := range x.Nodes {
 			x.finds("ANNA", n, ".wal", "store.db")
 		}
-		x.run(0, "stream erase others DORA_name_") // which moves what the log has of other stores
+		x.run(0, "stream erase others DORA_name_") // this moves the log entries of other stores
 		for _, n := range x.Nodes {
 			x.finds("ANNA", n, "raft.db")
 		}
@@ -169,7 +172,7 @@ func TestErase(t *testing.T) {
 			"n2  gone from every file\nn3  gone from every file\nBackups that were made before 20")
 		x.findsNothing("ANNA", x.Nodes...)
 
-		// What comes late reaches no file.
+		// A write that arrives after the erasure reaches no file.
 		x.run(1, `append people ANNA_name_ Joined "ANNA_late_"`, "was erased")
 		x.run(1, `snapshot put people ANNA_name_ 0 "ANNA_late_"`, "was erased")
 		x.run(0, "stream erase people ANNA_name_ --wait 0s --json", `"changed":false`)
@@ -205,7 +208,7 @@ func TestErase(t *testing.T) {
 	})
 }
 
-// Nodes that had a replica erase without being asked, also one that is down at the time.
+// Nodes that had a replica erase it without being asked, including a node that is down at the time.
 func TestEraseWhereReplicasWere(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		x := newEraser(t, testcluster.Start(t, 3))
@@ -282,8 +285,8 @@ func TestEraseAndDeleteWhileANodeIsAway(t *testing.T) {
 	})
 }
 
-// The power of all nodes goes at some point of a scrub, under load, and again when they have said
-// "gone": nothing acknowledged is lost, and nothing erased comes back.
+// All nodes lose power at some point of a scrub under load, and again after they have reported "gone".
+// Nothing acknowledged is lost, and nothing erased comes back.
 func TestEraseThroughPowerCuts(t *testing.T) {
 	t.Parallel()
 	disks, c := onDisks(t)
@@ -325,7 +328,7 @@ func TestEraseAmongAThousandStores(t *testing.T) {
 	x.person("s7", "ANNA")
 	x.finds("ANNA", x.Nodes[0], ".wal", "store.db")
 	began := time.Now()
-	x.run(0, "stream erase s7 ANNA_name_") // it fails after a minute
+	x.run(0, "stream erase s7 ANNA_name_") // the command fails after a minute
 	t.Logf("one stream: %v", time.Since(began))
 	x.findsNothing("ANNA", x.Nodes...)
 	began = time.Now()
@@ -344,7 +347,8 @@ func TestEraseAmongAThousandStores(t *testing.T) {
 	x.findsNothing("BERT", x.Nodes...)
 }
 
-// With passes every two seconds: they scrub what 0.2.0 has deleted, and 0.2.0 can read what they leave.
+// Scrub passes run every two seconds. They scrub what 0.2.0 has deleted, and 0.2.0 can read the files
+// that they leave.
 func TestErasePassesOnDataOfAnEarlierRelease(t *testing.T) {
 	e2e.Soak(t)
 	old := testcluster.Released(t, testcluster.OldRelease)

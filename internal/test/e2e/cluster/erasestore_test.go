@@ -27,7 +27,7 @@ func (x *eraser) tenant(store, who string) {
 	x.WaitSame(store)
 }
 
-// awaitStoreGone searches each node the moment that it says "gone".
+// awaitStoreGone searches each node as soon as it reports "gone".
 func (x *eraser) awaitStoreGone(store, who string) {
 	x.t.Helper()
 	x.searchWhenGone(store, who, func() ([]api.ErasureNode, bool) {
@@ -77,14 +77,14 @@ func TestEraseAStore(t *testing.T) {
 		x.run(0, "store erase live --json", `"changed":false`, `"gone":true`)
 		x.run(0, "config history live", "deleted, erased up to 1")
 
-		// Its folders are gone already, and raft.db has it.
+		// This store's folders are already deleted, but raft.db still has its data.
 		x.run(0, "store delete emptied")
 		x.emptyRemoved(x.Nodes...)
 		x.finds("CARL", x.Nodes[0], "raft.db")
 		x.run(0, "store erase emptied", "The cluster knows of no backup")
 		x.findsNothing("CARL", x.Nodes...)
 
-		// The hint of store delete is followed after the name was given out again.
+		// The operator follows the hint of store delete after the name has been reused.
 		stdout, stderr, code := x.Run(t, "", "store", "delete", "again")
 		_, hint, _ := strings.Cut(stderr, "every file: quorate ")
 		if code != 0 || stdout != "store again is deleted; every node keeps its files in DATA/removed\n" || hint == "" {
@@ -99,7 +99,7 @@ func TestEraseAStore(t *testing.T) {
 		x.run(0, "read again EMIL_name_", "EMIL_data_")
 		x.run(0, "stream erase again EMIL_name_") // no folder of the earlier store is kept
 
-		// Three incarnations, of which the first is erased alone.
+		// The name has three incarnations, and only the first is erased.
 		x.run(0, "store delete deleted")
 		x.tenant("deleted", "FRED")
 		x.run(0, "store delete deleted")
@@ -116,7 +116,7 @@ func TestEraseAStore(t *testing.T) {
 			}
 		}
 
-		// A start repeats nothing, and leaves a store alone that was restored under an erased name.
+		// A restart repeats no erasure, and does not touch a store that was restored under an erased name.
 		x.run(0, "restore live "+backup, "may be back")
 		n1 := x.Nodes[0]
 		n1.Stop()
@@ -137,7 +137,8 @@ func TestEraseAStore(t *testing.T) {
 	})
 }
 
-// A node is away while stores are erased that sleep, have left it, are only there, or have a reader.
+// A node is down while stores are erased. The stores are asleep, have moved off that node, exist only on that
+// node, or have a reader.
 func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		x := newEraser(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -163,7 +164,7 @@ func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 		s.Folders["asleep"] = fmt.Sprint(record.ID, "-1")
 		s.Closed("asleep")
 
-		const all = "GONE[A-Z]+" // a fixed beginning makes the search fast
+		const all = "GONE[A-Z]+" // a fixed prefix makes the search fast
 		n3.Kill()
 		for store := range tenants {
 			x.run(1, "store erase "+store, "n2  gone from every file\nn3  down",
@@ -202,7 +203,7 @@ func TestEraseManyStores(t *testing.T) {
 	})
 }
 
-// The power goes at some point of an erasure, and again when all have said "gone".
+// The power is cut at some point of an erasure, and again when all nodes have reported "gone".
 func TestEraseAStoreThroughPowerCuts(t *testing.T) {
 	t.Parallel()
 	disks, c := onDisks(t)
@@ -339,9 +340,9 @@ func TestFollowersOfErasedStores(t *testing.T) {
 			}
 		}
 
-		// A wait outlasts other changes. The name's next erasure is owed anew.
+		// Other changes do not end a wait. The next erasure of the same name must be acknowledged again.
 		waited := make(chan []api.StoreErasure, 1)
-		go func() { // ends with the answer
+		go func() { // exits when the answer arrives
 			page, err := feed.StoreErasures(x.ctx,
 				api.StoreErasuresRequest{Follower: "crm", After: next, WaitMS: api.MaxWait})
 			if err != nil {

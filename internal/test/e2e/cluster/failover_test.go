@@ -19,8 +19,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestKillLeaderUnderLoad is the promise: an acknowledged append is there, once, where it was said to be, however often
-// its leader dies. Appends that clients of the other nodes send without waiting stay in their order.
+// TestKillLeaderUnderLoad tests the main promise: an acknowledged append is stored once, at the reported
+// position, however often its leader dies. Appends that clients of the other nodes send without waiting
+// stay in their order.
 func TestKillLeaderUnderLoad(t *testing.T) {
 	e2e.Virtual(t, e2e.Always, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -58,8 +59,8 @@ func TestKillLeaderUnderLoad(t *testing.T) {
 	})
 }
 
-// TestOnlyTheDeadNodesStoresMove is the analysis' second scenario: three stores over three nodes, one node dies, and
-// the store it did not lead does not notice.
+// TestOnlyTheDeadNodesStoresMove spreads three stores over three nodes, and kills one node. The store that
+// the node did not lead is unaffected.
 func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -88,7 +89,7 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 			return nil
 		})
 		before := c.Leader(cl, "store_c")
-		// The writer of store_c is at n3: it meets neither the dead node nor a new leader.
+		// The writer of store_c is at n3, so it sees neither the dead node nor a new leader.
 		load := testcluster.StartLoad([]*client.Client{client.New(c.Node("n3").Connect())}, "store_c", 4)
 		load.WaitAcks(t, 50)
 		watch := c.Node("n3").Connect()
@@ -114,7 +115,7 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 		load.WaitAcks(t, 50)
 		load.Stop(t)
 		load.Check(t, survivor, "")
-		// Who listens is told: of both elections, with who led before, and that the node is down.
+		// A subscriber is notified of both elections, each with the previous leader, and of the node being down.
 		told := map[string]bool{}
 		for len(told) < 3 {
 			m, err := events.NextMsg(e2e.RequestTimeout)
@@ -127,7 +128,7 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 			json.Unmarshal(m.Data, &member)
 			switch {
 			case leader.Store == api.ConfigStore, leader.Store == "store_c" && leader.Term <= before.Term:
-				// late, of the transfers
+				// The case above skips late events from the transfers.
 			case leader.Kind == api.LeaderElected && leader.Previous == "n1":
 				told[leader.Store] = true
 			case member.Kind == "down" && member.Node == "n1":
@@ -139,7 +140,7 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 		if !told["store_a"] || !told["store_b"] || !told["down"] {
 			t.Errorf("these were told: %v", told)
 		}
-		// 3 when the config store went a moment before
+		// The count is 3 if the config store moved a moment earlier.
 		warns := regexp.MustCompile(
 			`level=WARN msg="a member is down" member=n1 leaderships_moved=[23] without_leader=0`,
 		)
@@ -159,7 +160,7 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 	})
 }
 
-// TestPausedLeader: a process that hangs (SIGSTOP) loses its stores, and what it says afterwards harms nobody.
+// TestPausedLeader: a process that hangs (SIGSTOP) loses its stores, and what it sends afterwards does no harm.
 func TestPausedLeader(t *testing.T) {
 	e2e.Virtual(t, e2e.Always, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -188,8 +189,8 @@ func TestPausedLeader(t *testing.T) {
 	})
 }
 
-// TestNoMajority: a store that has lost its majority refuses writes with a clear error, still answers local reads, and
-// goes on when the majority is back.
+// TestNoMajority: a store that has lost its majority refuses writes with a clear error, still answers local
+// reads, and resumes when the majority is back.
 func TestNoMajority(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -204,15 +205,15 @@ func TestNoMajority(t *testing.T) {
 		c.Nodes[0].Kill()
 		c.Nodes[1].Kill()
 		nc := c.Nodes[2].Connect()
-		// a first try may meet the leader before it notices; the entry is then in its log, for the
-		// majority that comes back
+		// The first attempt may reach the leader before it notices the loss. The entry is then in its log,
+		// and may be committed when the majority is back.
 		unknown := false
 		testcluster.Eventually(t, "the write is refused with no_leader", func() error {
 			var failed *api.Error
 			err := e2e.Call(nc, "es.orders.write.append.s", `{"events":[{"id":"b","type":"B"}]}`,
 				new(api.AppendResponse))
 			if err != nil && !errors.As(err, &failed) {
-				return err // it was handed to a dead node
+				return err // the request was routed to a dead node
 			}
 			unknown = unknown || failed != nil && errors.Is(failed, api.ErrOutcomeUnknown)
 			return e2e.WantError(failed, api.ErrNoLeader)
@@ -244,8 +245,8 @@ func TestNoMajority(t *testing.T) {
 	})
 }
 
-// TestTransferUnderLoad moves a store's leadership back and forth under plain requests with fresh ids, which a client
-// that does not retry sends: none may be answered twice, and none may take effect twice.
+// TestTransferUnderLoad moves a store's leadership back and forth under plain requests with fresh ids, from a
+// client that does not retry. No request may be answered twice, and none may take effect twice.
 func TestTransferUnderLoad(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -258,7 +259,7 @@ func TestTransferUnderLoad(t *testing.T) {
 		var acks atomic.Int64
 		for i := range cap(results) {
 			nc := c.Nodes[i%3].Connect()
-			go func() { // ends with ctx
+			go func() { // exits when ctx is done
 				var sum tally
 				for ; ctx.Err() == nil; sum.sent++ {
 					m, err := nc.Request(fmt.Sprintf("es.orders.write.append.t-%d", i),
@@ -306,8 +307,8 @@ func TestTransferUnderLoad(t *testing.T) {
 			t.Errorf("%d events, %d acknowledged and %d unanswered: something was lost or doubled",
 				got, sum.acked, sum.silent)
 		}
-		// A request that is on its way to the old leader's server in the instant in which its subscription is withdrawn
-		// gets no answer: NATS is at most once. It must stay that rare.
+		// A request that is on its way to the old leader's server in the instant in which its subscription is
+		// withdrawn gets no answer, because NATS delivers at most once. Such losses must stay rare.
 		if sum.silent > moves/4 || sum.refused > 0 {
 			t.Errorf("%d requests got no answer and %d were refused while leadership moved %d times",
 				sum.silent, sum.refused, moves)

@@ -19,8 +19,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestANodeWithoutTheStoreStops: its clients write to a store that other nodes have. They notice
-// nothing of its end, nor of its start.
+// TestANodeWithoutTheStoreStops: a node's clients write to a store that other nodes have. They notice nothing
+// when their node stops or starts.
 func TestANodeWithoutTheStoreStops(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 4)

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestConsumersOfANodeThatStops: events that a node has fetched for a client that is on its way to another node are not
-// lost until their time is over: each comes as a first attempt.
+// TestConsumersOfANodeThatStops: events that a node has fetched for a client that is moving to another node
+// do not wait for their ack time-out. Each is delivered as a first attempt.
 func TestConsumersOfANodeThatStops(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
@@ -40,7 +40,7 @@ func TestConsumersOfANodeThatStops(t *testing.T) {
 			if _, err := sub.Create(ctx, api.SubscriptionConfig{FromEnd: true, AckWaitMS: 20_000}); err != nil {
 				t.Fatal(err)
 			}
-			wg.Go(func() { // ends with the last event
+			wg.Go(func() { // exits after the last event
 				for n := int64(0); ; {
 					select {
 					case <-over:
@@ -85,7 +85,7 @@ func TestConsumersOfANodeThatStops(t *testing.T) {
 		}
 		write(20 * consumers)
 		stopped := make(chan struct{})
-		go func() { // ends with the node
+		go func() { // exits when the node has exited
 			defer close(stopped)
 			g.Nodes[0].Stop()
 		}()

@@ -31,7 +31,7 @@ func TestFloodOfLargeAppends(t *testing.T) {
 	var wg sync.WaitGroup
 	for i, n := range c.Nodes {
 		nc := n.Connect()
-		wg.Go(func() { // ends with ctx
+		wg.Go(func() { // exits when ctx is done
 			for k := 0; ctx.Err() == nil; k++ {
 				m, err := nc.Request("es.quiet.write.append.a",
 					fmt.Appendf(nil, `{"events":[{"id":"%d-%d","type":"T"}]}`, i, k), 4*e2e.RequestTimeout)
@@ -85,7 +85,7 @@ func TestFloodOfLargeAppends(t *testing.T) {
 	cancel()
 	wg.Wait()
 	t.Logf("answers: %v", got)
-	for a := range got { // an outcome is unknown when the disks are slower than a node waits for another
+	for a := range got { // the outcome is unknown if the disks are slower than the time-out between nodes
 		if !slices.Contains([]string{
 			"acknowledged", api.ErrOverloaded.Name, api.ErrDiskBehind.Name, api.ErrOutcomeUnknown.Name,
 		}, a) {

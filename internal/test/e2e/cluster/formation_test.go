@@ -27,8 +27,8 @@ func clusterID(t *testing.T, nc *nats.Conn) string {
 	return info.Cluster
 }
 
-// TestFormation: the cluster is formed once; restarts of some or all nodes, in any order, bring the same
-// one back with its data.
+// TestFormation: the cluster is formed once; restarts of some or all nodes, in any order, bring back the same
+// cluster with its data.
 func TestFormation(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.New(t, 3)
@@ -68,7 +68,7 @@ func TestFormation(t *testing.T) {
 				t.Fatalf("round %d: %v", round, err)
 			}
 		}
-		// Two of three are enough to go on.
+		// Two of three are enough to continue.
 		c.KillAll()
 		c.Nodes[2].Start()
 		c.Nodes[1].Start()
@@ -79,9 +79,9 @@ func TestFormation(t *testing.T) {
 	})
 }
 
-// TestWipedDisk: a node whose disk was emptied is a new member that nobody listed. It forms no cluster of its
-// own, and it does not vote: with it and one old member there is no majority, since the third may hold what
-// the wiped one forgot.
+// TestWipedDisk: a node whose disk was emptied is a new member that is not in the roster. It forms no cluster
+// of its own, and it does not vote. It and one old member are not a majority, since the third node may hold
+// entries that the wiped node has lost.
 func TestWipedDisk(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -104,9 +104,9 @@ func TestWipedDisk(t *testing.T) {
 			}
 			return err
 		})
-		// The old member alone has no majority, whatever the wiped one says.
+		// The old member alone has no majority, whatever the wiped node says.
 		nc := old.Connect()
-		testcluster.Eventually(t, "the old member answers", func() error { // the wiped one may have heard it before
+		testcluster.Eventually(t, "the old member answers", func() error { // the wiped node may have answered first
 			_, err := nc.Request("es.cluster.read.info", nil, e2e.RequestTimeout)
 			return err
 		})
@@ -167,7 +167,7 @@ func TestDataDirectory(t *testing.T) {
 	if out := try("--name", "n1", "--data", strange); !strings.Contains(out, "thesis.txt") {
 		t.Errorf("a directory of somebody else: %s", out)
 	}
-	// A lost log is a lost memory of votes: the node must not start as if nothing had been.
+	// A node that has lost its log has also lost its votes, so it must not start as if nothing had happened.
 	if err := os.Remove(filepath.Join(n.Data, "raft.db")); err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// terminal opens one, as a window does: the window's end and the programs'.
+// terminal opens a pseudo-terminal, as a terminal window does, and returns the window's end and the programs' end.
 func terminal(t *testing.T) (window, inside *os.File) {
 	t.Helper()
 	window, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
@@ -43,7 +43,8 @@ func terminal(t *testing.T) (window, inside *os.File) {
 // certificates again. A terminal that is closed ends the command, as Ctrl-C does.
 func TestHangup(t *testing.T) {
 	t.Parallel()
-	// what is handled here is the programs' own affair; where tests run under nohup they would ignore it too
+	// Handle SIGHUP here, so that child processes start with the default action. Under nohup they would
+	// otherwise inherit that the signal is ignored.
 	heard := make(chan os.Signal, 1)
 	signal.Notify(heard, syscall.SIGHUP)
 	defer signal.Stop(heard)

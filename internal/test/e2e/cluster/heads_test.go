@@ -16,20 +16,20 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// headsReader follows heads as the manual tells a program in any language to.
+// headsReader follows heads as the manual describes for programs in any language.
 type headsReader struct {
 	t     *testing.T
 	cl    *client.Client
 	ask   api.HeadsRequest
 	heads map[string]api.Head
-	lists int // whole ones
+	lists int // number of complete lists received
 }
 
 func newHeadsReader(t *testing.T, cl *client.Client, pattern string) *headsReader {
 	return &headsReader{t: t, cl: cl, ask: api.HeadsRequest{Stores: pattern, Limit: 2}}
 }
 
-// next takes in what has changed, and returns the last page.
+// next applies what has changed, and returns the last page.
 func (r *headsReader) next(waitMS int) *api.HeadsResponse {
 	r.t.Helper()
 	for r.ask.WaitMS = waitMS; ; r.ask.WaitMS = 0 {
@@ -61,7 +61,7 @@ func (r *headsReader) String() string {
 	return strings.Join(all, " ")
 }
 
-// has wants the heads after a request that does not wait.
+// has checks the heads after a request that does not wait.
 func (r *headsReader) has(want string) {
 	r.t.Helper()
 	r.next(0)
@@ -70,7 +70,7 @@ func (r *headsReader) has(want string) {
 	}
 }
 
-// comesTo wants the heads after requests that wait.
+// comesTo sends requests that wait, until the heads are as expected.
 func (r *headsReader) comesTo(want string) {
 	r.t.Helper()
 	testcluster.Eventually(r.t, "the heads", func() error {
@@ -82,8 +82,8 @@ func (r *headsReader) comesTo(want string) {
 	})
 }
 
-// TestHeads: every node knows how far each store is, also one of which it has no replica, also
-// after all were killed, and wakes none for that.
+// TestHeads: every node knows each store's head, even without a replica of the store and after all nodes were
+// killed. Finding out wakes no store.
 func TestHeads(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -151,8 +151,8 @@ func TestHeads(t *testing.T) {
 	})
 }
 
-// TestHeadsOfStoresThatSleepNoMore: a store that is opened at a start, though it has a note of its
-// sleep, applies no entry until it is written to.
+// TestHeadsOfStoresThatSleepNoMore: a store that is opened at startup despite its sleep record, applies no
+// entry until it is written to.
 func TestHeadsOfStoresThatSleepNoMore(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 1, e2e.SleepSoon...))
@@ -195,7 +195,7 @@ func TestHeadsOfAUser(t *testing.T) {
 			}
 		}
 
-		// A view keeps what it has of a store that the user may no longer see.
+		// A view keeps what it has of a store that the user has lost the right to see.
 		must(g.Admin.Store("b-1").Append(e2e.Patiently(t), "s", []api.NewEvent{{Type: "T"}}, client.Any))
 		must(g.Admin.PutUser(e2e.Patiently(t), "a",
 			api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Reader, "a-*", "b-*")}}))
@@ -210,8 +210,8 @@ func TestHeadsOfAUser(t *testing.T) {
 	})
 }
 
-// TestAnErasureIsFollowedWhenTheRoleComes: the list of erased stores passes over those that the user
-// does not see, and a follower still gets them later.
+// TestAnErasureIsFollowedWhenTheRoleComes: the list of erased stores skips those that the user does not see,
+// and a follower still gets them later.
 func TestAnErasureIsFollowedWhenTheRoleComes(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, must := e2e.StartGuarded(t, 1), e2e.Answered(t)
@@ -232,7 +232,7 @@ func TestAnErasureIsFollowedWhenTheRoleComes(t *testing.T) {
 	})
 }
 
-// TestHeadsThroughAHub: each request may reach another node, and the list still comes once.
+// TestHeadsThroughAHub: each request may reach a different node, and the list still arrives only once.
 func TestHeadsThroughAHub(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		h := e2e.NewHub(t, "app").Start()
@@ -341,7 +341,7 @@ func TestPatternsAndSleep(t *testing.T) {
 		built := v.Status().Heard
 		stop := follow()
 		wantConsumed(stores...)
-		// A write that is in the view's first list is no change to it, and is not reported.
+		// A write that is in the view's first list does not count as a change, and is not reported.
 		testcluster.Eventually(t, "the view follows the stores", func() error {
 			if status := v.Status(); !status.Heard.After(built) || !status.CaughtUp {
 				return fmt.Errorf("%+v", status)

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// homes waits until every running node names the same leader of each sleeping store, and counts as
-// many for each node as wanted. It returns the leaders by store.
+// homes waits until every running node names the same leader of each sleeping store, and each node is the
+// home of the expected number of stores. It returns the leaders by store.
 func (s *sleepers) homes(want map[string]int, stores ...string) (homes map[string]string) {
 	s.T.Helper()
 	s.Closed(stores...)
@@ -49,7 +49,7 @@ func (s *sleepers) homes(want map[string]int, stores ...string) (homes map[strin
 	return homes
 }
 
-// wakeAtHome writes to each store, and wants its home to lead it then.
+// wakeAtHome writes to each store, and checks that the store's home then leads it.
 func (s *sleepers) wakeAtHome(homes map[string]string) {
 	s.T.Helper()
 	for store, home := range homes {
@@ -116,8 +116,8 @@ func TestHomes(t *testing.T) {
 	})
 }
 
-// TestAWakeIsNoElection: events, counts and metrics tell a pause from a failover, and a store's
-// series stay while it sleeps, also when its home is down.
+// TestAWakeIsNoElection: events, counts and metrics distinguish sleep from a failover, and a store's series
+// stay while it sleeps, also when its home is down.
 func TestAWakeIsNoElection(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -179,8 +179,7 @@ func TestAWakeIsNoElection(t *testing.T) {
 	})
 }
 
-// TestSleepOnlyWhereItPays has the default settings, in a cluster that grows past 500 stores and
-// shrinks again.
+// TestSleepOnlyWhereItPays uses the default settings, in a cluster that grows past 500 stores and shrinks again.
 func TestSleepOnlyWhereItPays(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		c := testcluster.New(t, 1)
@@ -199,7 +198,7 @@ func TestSleepOnlyWhereItPays(t *testing.T) {
 		}
 		after := func(pause time.Duration, asleep int) {
 			t.Helper()
-			time.Sleep(pause) // of virtual time
+			time.Sleep(pause) // in virtual time
 			if got := s.Metric(n, "stores_asleep"); got != asleep {
 				t.Fatalf("%d stores sleep after %v, want %d", got, pause, asleep)
 			}
@@ -214,7 +213,8 @@ func TestSleepOnlyWhereItPays(t *testing.T) {
 		after(10*time.Second, 0)
 		create(500, 1020)
 		time.Sleep(30 * time.Second)
-		if got := s.Metric(n, "stores_awake") - 1; got > 1000 || got < 900 { // some new ones make way for the next
+		// Some new stores are put to sleep to make room for the next.
+		if got := s.Metric(n, "stores_awake") - 1; got > 1000 || got < 900 {
 			t.Errorf("%d of 1,020 stores are awake", got)
 		}
 	})

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// oneInEachZone wants that of the replicas of each store, and returns how many replicas each node has.
+// oneInEachZone checks that each store has one replica in each zone, and returns how many replicas each node has.
 func (s *sleepers) oneInEachZone(stores []string) map[string]int {
 	s.T.Helper()
 	zones, replicas, places := map[string]string{}, map[string]int{}, s.places()
@@ -37,7 +37,7 @@ func (s *sleepers) oneInEachZone(stores []string) map[string]int {
 	return replicas
 }
 
-// The largest cluster forms, loses leaders and zones under writers, and takes no further node.
+// The largest cluster forms, loses leaders and zones while clients write, and refuses another node.
 func TestFifteenNodes(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		count, zones := 15, 1
@@ -71,7 +71,7 @@ func TestFifteenNodes(t *testing.T) {
 					}
 				})
 			}
-			// The request may reach the dead leader, so it has to be one that the client repeats early.
+			// The request may reach the dead leader, so it has to be a kind that the client retries early.
 			s.Must(s.Cl.ChangeStores(e2e.Patiently(t), api.StoreChange{Store: "without-" + what, Put: &api.StorePut{}}))
 			s.Write("without-" + what)
 			wg.Wait()
@@ -115,9 +115,9 @@ func TestFifteenNodes(t *testing.T) {
 	})
 }
 
-// A rolling upgrade of the largest cluster costs no request. Virtual time cannot run an earlier
-// build, so the nodes begin with the present one under another version. Without time, only the leaders
-// of the configuration and of a store with consumers are upgraded.
+// A rolling upgrade of the largest cluster costs no request. Virtual time cannot run an earlier build, so the
+// nodes begin with the current build under another version. Outside the long suites, only the leaders of the
+// configuration and of a store with consumers are upgraded.
 func TestRollingUpgradeOfFifteenNodes(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		const before = "0.5.0-before"
@@ -209,7 +209,7 @@ func (c chatter) per(n float64) chatter { return chatter{c.nats / n, c.raft / n,
 type countedCluster struct {
 	*sleepers
 	routes *testcluster.RouteCounter
-	raft   map[*testcluster.Node]chatter // as each has last reported it
+	raft   map[*testcluster.Node]chatter // each node's last reported counts
 }
 
 const (
@@ -217,7 +217,7 @@ const (
 	countedFor    = 5 * time.Second // a multiple of the periods of idle traffic
 )
 
-// sent returns the counts so far. It asks all nodes in the same instant.
+// sent returns the counts so far. It asks all nodes at the same instant.
 func (c *countedCluster) sent() (sum chatter) {
 	nodes := c.Running()
 	reports := make([]chatter, len(nodes))
@@ -242,7 +242,7 @@ func (c *countedCluster) sent() (sum chatter) {
 	return sum
 }
 
-// during returns what is sent in the given time from now. do must end within it.
+// during returns what is sent during the next d. The function do must return within that time.
 func (c *countedCluster) during(d time.Duration, do func()) chatter {
 	c.T.Helper()
 	end, before := time.Now().Add(d), c.sent()
@@ -250,12 +250,12 @@ func (c *countedCluster) during(d time.Duration, do func()) chatter {
 	if time.Now().After(end) {
 		c.T.Fatalf("what is counted took %v longer than %v", time.Since(end), d)
 	}
-	time.Sleep(time.Until(end)) // of virtual time
+	time.Sleep(time.Until(end)) // in virtual time
 	return c.sent().minus(before)
 }
 
-// countMessages returns the messages of an idle second, what a wake with one write and the next sleep
-// adds, and all of the second in which the leader of countedStores stores is killed.
+// countMessages returns three message counts: those of an idle second, those added by a wake with one write
+// and the next sleep, and all those of the second in which the leader of countedStores stores is killed.
 func countMessages(t *testing.T, nodes int) (idle, wake, failover chatter) {
 	cluster := testcluster.New(t, nodes, "--sleep-after", "1s")
 	for i, n := range cluster.Nodes {
@@ -275,7 +275,7 @@ func countMessages(t *testing.T, nodes int) (idle, wake, failover chatter) {
 		}
 	}
 	c.Closed(stores...)
-	time.Sleep(countedFor) // of virtual time; new nodes and new stores cause traffic for a while
+	time.Sleep(countedFor) // in virtual time; new nodes and new stores cause traffic for a while
 
 	quiet := c.during(countedFor, func() {})
 	woken := c.during(countedFor, func() { write(); c.Closed(stores...) })

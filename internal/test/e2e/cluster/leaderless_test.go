@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// voices waits until all that a node says of the stores is the same: these have no leader.
+// voices waits until all of a node's reports agree that exactly these stores have no leader.
 func voices(t *testing.T, n *testcluster.Node, leaderless ...string) {
 	t.Helper()
 	cl := client.New(n.Connect())
@@ -58,9 +58,9 @@ func voices(t *testing.T, n *testcluster.Node, leaderless ...string) {
 		})
 }
 
-// TestWhatCannotBeWrittenHasNoLeader: no client writes during the outage, and yet every voice of
-// the cluster tells of it, that of a node too which reaches no other. Afterwards the stores are led
-// in the same terms: to look costs no election.
+// TestWhatCannotBeWrittenHasNoLeader: no client writes during the outage, yet every report of the cluster
+// shows it, even at a node that reaches no other node. Afterwards the stores have leaders in the same terms,
+// because checking causes no election.
 func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 5)
@@ -90,8 +90,8 @@ func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 		c.Node("n4").Kill()
 		c.Node("n5").Kill()
 		voices(t, c.Node("n1"), "all", "config", "some")
-		// A majority that comes back may elect a leader before it hears n1. These two are a majority of
-		// neither store without n1.
+		// A majority that comes back may elect a leader before it hears from n1. Without n1, these two nodes
+		// are not a majority of either store.
 		c.Node("n2").Start()
 		c.Node("n4").Start()
 		c.WaitReady()
@@ -111,8 +111,8 @@ func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 	})
 }
 
-// A node that starts alone speaks no Raft, so all of its probes fail. That says nothing about the first
-// member to come.
+// A node that starts alone does not run Raft yet, so all of its probes fail. That says nothing about the
+// first member that starts later.
 func TestTheSecondNodeToStartIsNotCalledDown(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -123,7 +123,7 @@ func TestTheSecondNodeToStartIsNotCalledDown(t *testing.T) {
 		earlier := len(n1.Log())
 		for _, n := range c.Nodes[:2] {
 			n.Start()
-			time.Sleep(10 * time.Second) // of virtual time
+			time.Sleep(10 * time.Second) // in virtual time
 		}
 		log := n1.Log()[earlier:]
 		if strings.Count(log, `"a member is back" member=n2`) != 1 ||

@@ -161,8 +161,8 @@ func TestAHeadGoesBackWithItsStore(t *testing.T) {
 	})
 }
 
-// TestUsageFollowsFreedSpace: somebody looks right after a delete, and the space is freed without
-// another entry.
+// TestUsageFollowsFreedSpace: a client checks the usage right after a delete, and the space is freed
+// without another entry.
 func TestUsageFollowsFreedSpace(t *testing.T) {
 	for name, flags := range map[string][]string{"awake": nil, "asleep": e2e.SleepSoon} {
 		t.Run(name, func(t *testing.T) {
@@ -192,11 +192,11 @@ func TestUsageFollowsFreedSpace(t *testing.T) {
 	}
 }
 
-// withoutHistories is release 0.4.0, which notes no histories.
+// withoutHistories is release 0.4.0, which records no histories.
 const withoutHistories = "b74e3a06b19a8c6baac9b477e048efc9a10f8fce"
 
-// TestBackupsSettleAfterAnUpgrade: stores have slept since a release that notes no histories, which
-// has also written their backups.
+// TestBackupsSettleAfterAnUpgrade: stores have slept since a release that records no histories, and that
+// release also wrote their backups.
 func TestBackupsSettleAfterAnUpgrade(t *testing.T) {
 	e2e.Soak(t)
 	old := testcluster.Released(t, withoutHistories)

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestManyStoresLoseTheirLeader: a node dies that leads a hundred stores. Every write is answered, and
+// TestManyStoresLoseTheirLeader: a node that leads a hundred stores dies. Every write is answered, and
 // afterwards writes go straight to the leaders again.
 func TestManyStoresLoseTheirLeader(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {

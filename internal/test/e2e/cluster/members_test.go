@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestGrowAndShrink: 3 → 5 → 3 nodes while clients write, and nothing is lost, doubled or refused.
-// In the middle the node that drives the change is killed, and one that joins.
+// TestGrowAndShrink: 3 → 5 → 3 nodes while clients write, and nothing is lost, doubled or refused. In the
+// middle the node that drives the change is killed, and so is a joining node.
 func TestGrowAndShrink(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -80,8 +80,8 @@ func TestGrowAndShrink(t *testing.T) {
 	})
 }
 
-// TestReplaceADisk: a node comes back with an empty disk. It waits, votes nowhere, and is let in by
-// one command while clients write.
+// TestReplaceADisk: a node comes back with an empty disk. It waits, votes nowhere, and is admitted by one
+// command while clients write.
 func TestReplaceADisk(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -118,13 +118,13 @@ func TestReplaceADisk(t *testing.T) {
 			}
 		}
 		load.Stop(t)
-		load.Check(t, client.New(lost.Connect()), api.Linearizable) // it has all then
+		load.Check(t, client.New(lost.Connect()), api.Linearizable) // by then the node has everything
 		load.Check(t, client.New(lost.Connect()), api.Local)
 	})
 }
 
-// TestTwoDamagedReplicas: one bad place in the state files of two of three nodes. Both are copied
-// anew from the third one, and nothing is lost.
+// TestTwoDamagedReplicas: the state files of two of three nodes are each damaged in one place. Both are
+// copied again from the third node, and nothing is lost.
 func TestTwoDamagedReplicas(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -153,7 +153,7 @@ func TestTwoDamagedReplicas(t *testing.T) {
 	})
 }
 
-// TestAStoreOnThreeOfFive: a client notices nothing of it, at whichever node it is.
+// TestAStoreOnThreeOfFive: at any of five nodes, clients do not notice that only three nodes have the store.
 func TestAStoreOnThreeOfFive(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -190,7 +190,7 @@ func TestAStoreOnThreeOfFive(t *testing.T) {
 						}
 					}
 				})
-			if leader != "n1" { // where a client is connected to nothing else
+			if leader != "n1" { // n1 has a client that is connected to no other node
 				c.Node(leader).Kill()
 				load.WaitAcks(t, 50)
 				c.Node(leader).Start()
@@ -207,8 +207,8 @@ func TestAStoreOnThreeOfFive(t *testing.T) {
 	})
 }
 
-// TestPlacesChangeQuickly: a store's record says elsewhere, and here again, before the replica has
-// left or come. What it says last is so in the end.
+// TestPlacesChangeQuickly: a store's record moves a replica away and back again before either move has
+// finished. The last change wins.
 func TestPlacesChangeQuickly(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -222,7 +222,7 @@ func TestPlacesChangeQuickly(t *testing.T) {
 					api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}); err != nil {
 					t.Fatal(err)
 				}
-				if nodes != "" && i%4 > 0 { // the replica is about to go
+				if nodes != "" && i%4 > 0 { // the replica is about to leave
 					c.WaitReplicas(cl, "orders", nodes.List()...)
 				}
 			}
@@ -231,8 +231,8 @@ func TestPlacesChangeQuickly(t *testing.T) {
 	})
 }
 
-// TestPlacesChangeTwiceMeanwhile: a store goes elsewhere and comes back while a node of its is down.
-// That hears of both at once, and of nothing that is new.
+// TestPlacesChangeTwiceMeanwhile: a store moves away and back while one of its nodes is down. That node later
+// receives both changes at once, which add up to no change.
 func TestPlacesChangeTwiceMeanwhile(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

@@ -28,12 +28,12 @@ const (
 	memoryCap = 1_000_000_000
 )
 
-// costly is the most expensive request of a verb that the store "big" has an answer to.
+// costly is the most expensive request of a verb that the store "big" can answer.
 type costly struct {
-	name    string // after the verb; % stands for the number of the request
+	name    string // the subject after the verb; % stands for the request's number
 	payload string
 	refused *api.Error // the usual reply, if it is an error
-	races   bool       // the requests change one thing, so some fail in other ways
+	races   bool       // the requests all change the same thing, so some fail in other ways
 }
 
 var megabyte = `"` + strings.Repeat("x", 1<<20-100) + `"`
@@ -117,7 +117,7 @@ var costliest = map[string]costly{
 	"cluster.read.leaders":            {},
 	"cluster.read.health":             {},
 	"cluster.write.transfer.<store>":  {name: "big", payload: `{"to":"n1"}`},
-	"cluster.write.verify.<store>":    {name: "big"}, // each begins a run of its own
+	"cluster.write.verify.<store>":    {name: "big"}, // each request starts its own run
 	"cluster.write.add.<node>":        {name: "n9", refused: api.ErrUnknownNode},
 	"cluster.write.replace.<node>":    {name: "n9", refused: api.ErrUnknownNode},
 	"cluster.write.remove.<node>":     {name: "n9", refused: api.ErrUnknownNode},
@@ -175,7 +175,7 @@ func (f *flooded) must(subject, payload string) {
 	}
 }
 
-// measure checks that the quiet store is answered while flood runs, and the node's memory. flood
+// measure checks that the quiet store is answered while flood runs, and checks the node's memory. flood
 // returns how many replies of each kind it got.
 func (f *flooded) measure(what string, flood func() map[string]int) map[string]int {
 	f.t.Helper()
@@ -183,14 +183,14 @@ func (f *flooded) measure(what string, flood func() map[string]int) map[string]i
 	ctx, stop := context.WithCancel(f.t.Context())
 	defer stop()
 	var sampler sync.WaitGroup
-	sampler.Go(func() { // ends with ctx
+	sampler.Go(func() { // exits when ctx is done
 		watch.Poll(ctx, 5*time.Millisecond, func() bool {
 			now, _ := f.node.Memory() // a node that has ended fails the requests
 			peak = max(peak, now)
 			return false
 		})
 	})
-	go func() { done <- flood() }() // ends when all is answered, or its patience is over
+	go func() { done <- flood() }() // exits when all requests are answered or time out
 	for slowest := time.Duration(0); ; {
 		asked := time.Now()
 		f.must("es.quiet.write.append.a", `{"events":[{"type":"T"}]}`)
@@ -211,7 +211,7 @@ func (f *flooded) measure(what string, flood func() map[string]int) map[string]i
 	}
 }
 
-// flood sends n requests without waiting, and demands a reply to each.
+// flood sends n requests without waiting, and expects a reply to each.
 func (f *flooded) flood(what, subject string, l costly, n int) {
 	f.t.Helper()
 	nc := f.node.Connect()
@@ -227,7 +227,7 @@ func (f *flooded) flood(what, subject string, l costly, n int) {
 	sub.SetPendingLimits(-1, -1)
 	replies := f.measure(what, func() map[string]int {
 		for i := range n {
-			// a request that is lost has no reply
+			// Ignore the error: a lost request shows up as a missing reply.
 			nc.PublishRequest(strings.ReplaceAll(subject, "%", strconv.Itoa(i)), inbox, payload)
 		}
 		replies, late := map[string]int{}, time.After(testcluster.Patience)
@@ -259,9 +259,9 @@ func subjectOf(v api.Verb, name string) string {
 		v.Class+"."+v.Verb+"."+name, ".")
 }
 
-// TestMemoryOfEveryVerb sends a thousand requests of each verb at once, and then asks for each page
-// as often. With -v it prints the node's peak memory for each. All of them take minutes, so unless
-// there is time it tries one of each kind.
+// TestMemoryOfEveryVerb sends a thousand requests of each verb at once, and then requests each page a
+// thousand times. With -v it prints the node's peak memory for each. Testing all of them takes minutes, so
+// except under make soak it tests one of each kind.
 func TestMemoryOfEveryVerb(t *testing.T) {
 	f := newFlooded(t)
 	for _, v := range api.Verbs {
@@ -290,8 +290,8 @@ func TestMemoryOfEveryVerb(t *testing.T) {
 	}
 }
 
-// floodPage asks for a page a thousand times at once. Unless there is time, the visitors leave when
-// ten have had their answer.
+// floodPage asks for a page a thousand times at once. Except under make soak, the visitors disconnect once
+// ten of them have an answer.
 func (f *flooded) floodPage(address string) {
 	f.t.Helper()
 	replies := f.measure(address, func() map[string]int {
@@ -333,8 +333,8 @@ func (f *flooded) floodPage(address string) {
 	}
 }
 
-// TestMemoryOfLargeRequests: requests are bounded by their own bytes, also while they wait, and by
-// what they become when they are decoded.
+// TestMemoryOfLargeRequests: requests are limited by their encoded size, also while they wait, and by their
+// size after decoding.
 func TestMemoryOfLargeRequests(t *testing.T) {
 	f := newFlooded(t)
 	blanks, objects := strings.Repeat(" ", 1<<20), strings.Repeat("{},", 300_000)+"{}"
@@ -355,8 +355,7 @@ func TestMemoryOfLargeRequests(t *testing.T) {
 		costly{payload: `{}` + blanks, refused: api.ErrTooLarge}, atOnce)
 }
 
-// TestManyFollowers: a node takes 50,000 reads that wait, and they use none of the slots of other
-// requests.
+// TestManyFollowers: a node accepts 50,000 reads that wait, and they use none of the slots of other requests.
 func TestManyFollowers(t *testing.T) {
 	const followers = 50_000
 	f := newFlooded(t)
@@ -389,7 +388,7 @@ func TestManyFollowers(t *testing.T) {
 	}
 }
 
-// TestClientsThatDoNotRead: what the node keeps for clients is bounded for all of them together.
+// TestClientsThatDoNotRead: what the node buffers for clients is bounded for all of them together.
 func TestClientsThatDoNotRead(t *testing.T) {
 	f := newFlooded(t)
 	deaf := func(commands string) {
@@ -402,7 +401,7 @@ func TestClientsThatDoNotRead(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// A message to this subject tells that the node has what a client sent before it.
+	// A message on this subject shows that the node has received everything that the client sent before it.
 	ready, err := f.quiet.SubscribeSync("ready")
 	if err != nil || f.quiet.Flush() != nil {
 		t.Fatal(err)
@@ -428,7 +427,8 @@ func TestClientsThatDoNotRead(t *testing.T) {
 		}
 	}
 	f.measure("replies", func() map[string]int {
-		f.quiet.Request("es.big.read.info", nil, testcluster.Patience) // its turn comes after theirs, if at all
+		// This request is served after the others, if at all.
+		f.quiet.Request("es.big.read.info", nil, testcluster.Patience)
 		return nil
 	})
 }

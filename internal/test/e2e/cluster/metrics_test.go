@@ -14,12 +14,12 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestMetrics holds /metrics against Prometheus' rules ("Metric and label naming"), against the names that are in
-// users' dashboards, and against what a client has done.
+// TestMetrics checks /metrics against Prometheus' rules ("Metric and label naming"), against the names that
+// are in users' dashboards, and against what a client has done.
 func TestMetrics(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 1)
-		cl := client.New(c.Connect(), client.WithTryTimeout(testcluster.Patience)) // a second try would be counted
+		cl := client.New(c.Connect(), client.WithTryTimeout(testcluster.Patience)) // a retry would be counted
 		c.CreateStore(cl, "orders")
 		orders := cl.Store("orders")
 		for _, expected := range []int64{api.ExpectNoStream, api.ExpectNoStream, 0} { // the second one is refused

@@ -37,7 +37,7 @@ func TestReadsWhileTheLeaderMoves(t *testing.T) {
 		for _, n := range c.Nodes {
 			for _, ask := range []string{`{}`, `{"from":0,"wait_ms":50}`} {
 				nc := n.Connect()
-				readers.Go(func() { // ends with over
+				readers.Go(func() { // exits when over is done
 					for !over.Load() {
 						m, err := nc.Request("es.orders.read.stream.a", []byte(ask), e2e.RequestTimeout)
 						if err == nil && m.Header.Get(api.HeaderError) != "" {

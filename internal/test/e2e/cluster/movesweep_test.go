@@ -16,11 +16,11 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// movingStore is a store that goes from n1 to n4. Both are in zone a, n2 and n5 in b, and n3 in c.
+// movingStore is a store that moves from n1 to n4. Both are in zone a, n2 and n5 in b, and n3 in c.
 type movingStore struct {
 	name     string
 	from, to api.NodeNames
-	sleeps   bool // when the move begins; otherwise a client writes to it throughout
+	sleeps   bool // asleep when the move begins; otherwise a client writes to it throughout
 	damaged  bool // its first event has a wrong bit on n3
 }
 
@@ -32,7 +32,8 @@ var movingStores = []movingStore{
 	{name: "napping", from: "n1", to: "n4", sleeps: true},
 }
 
-// lostInAMove are each node, each zone, both ends, and the new node with one that stays.
+// lostInAMove lists the nodes that a trial loses: each node, each zone, both ends of the move, and the new
+// node together with a node that stays.
 var lostInAMove = []string{"n1", "n2", "n3", "n4", "n5", "n1,n4", "n2,n5", "n3,n4"}
 
 // Without a fault, the votes have changed after votesTake, and the old replicas have left after movesTake.
@@ -48,11 +49,11 @@ type moveTrial struct {
 	stale bool // n2 is down from before the last writes until after the loss
 }
 
-// TestLossesDuringAMove loses disks for good at each round trip of a move, and follows the
-// product's advice. No acknowledged event is lost that a remaining disk has. A store of three replicas
-// needs no recovery, unless its zone is lost while the new replica's vote is being committed.
+// TestLossesDuringAMove loses disks permanently at each round trip of a move, and follows the product's
+// advice. No acknowledged event that a remaining disk has is lost. A store of three replicas needs no
+// recovery, unless its zone is lost while the new replica's vote is being committed.
 //
-// Under make soak each moment gets each loss. Otherwise the seed picks some.
+// Under make soak, every loss is tried at every moment. Otherwise the seed picks some combinations.
 func TestLossesDuringAMove(t *testing.T) {
 	t.Parallel()
 	var trials []moveTrial
@@ -81,7 +82,7 @@ func TestLossesDuringAMove(t *testing.T) {
 	}
 }
 
-// ledger has the ids of the events that were acknowledged, by store. Each is also in its event's data.
+// ledger has the ids of the events that were acknowledged, by store. Each id is also in its event's data.
 type ledger struct {
 	mu    sync.Mutex // guards acked
 	acked map[string][]string
@@ -116,7 +117,7 @@ func (tr moveTrial) run(t *testing.T) {
 	for _, m := range movingStores {
 		clients.Go(func() {
 			for n := 0; !m.sleeps && ctx.Err() == nil; n++ {
-				written.append(ctx, s.Cl.Store(m.name), label(n)) // the ledger has it if it succeeds
+				written.append(ctx, s.Cl.Store(m.name), label(n)) // the ledger records the event if the append succeeds
 				time.Sleep(5 * time.Millisecond)
 			}
 		})
@@ -133,7 +134,7 @@ func (tr moveTrial) run(t *testing.T) {
 	if tr.stale {
 		n2.Start()
 	}
-	time.Sleep(10 * time.Second) // an operator comes no sooner
+	time.Sleep(10 * time.Second) // an operator reacts no sooner
 
 	for _, m := range movingStores {
 		inWindow := tr.lost == "n1,n4" && !slices.Contains(promoted, m.name)
@@ -185,7 +186,7 @@ func (tr moveTrial) prepare(s *sleepers, written *ledger) (changes []api.StoreCh
 	return changes
 }
 
-// logged returns the moving stores of which a node has logged the text.
+// logged returns the moving stores for which a node has logged the text.
 func (s *sleepers) logged(text string) (stores []string) {
 	for _, n := range s.Nodes {
 		for line := range strings.Lines(n.Log()) {
@@ -199,7 +200,7 @@ func (s *sleepers) logged(text string) (stores []string) {
 	return slices.Compact(slices.Sorted(slices.Values(stores)))
 }
 
-// hasKept wants that the store has the events, takes another one, and becomes sound.
+// hasKept checks that the store has the events, accepts another event, and becomes sound.
 func (o *operator) hasKept(store string, ids []string) {
 	o.T.Helper()
 	o.Write(store)

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// onHosts starts three nodes, each on a host of its own, with a store, and clients that work.
+// onHosts starts three nodes, each on a host of its own, with a store, and busy clients.
 func onHosts(t *testing.T) (*testcluster.Network, *testcluster.Cluster, *testcluster.Clients) {
 	t.Helper()
 	nw := testcluster.NewNetwork(t, 3)
@@ -35,9 +35,9 @@ func hostOf(nw *testcluster.Network, c *testcluster.Cluster, name string) *testc
 	return nil
 }
 
-// TestPartitions cuts the leader's host off, both ways and each way alone, and then a follower's, under load through
-// all nodes. Whenever a majority is connected it takes writes; after each cut every node takes them within ten seconds;
-// and the history holds.
+// TestPartitions cuts the leader's host off, both ways and each way alone, and then a follower's, under load
+// through all nodes. Whenever a majority is connected it accepts writes. After each cut every node accepts
+// writes within ten seconds, and the history is correct.
 func TestPartitions(t *testing.T) {
 	e2e.Virtual(t, e2e.Always, func(t *testing.T) {
 		nw, c, clients := onHosts(t)
@@ -85,7 +85,8 @@ func TestPartitions(t *testing.T) {
 	})
 }
 
-// leadsElsewhere returns nil when a node other than the named one says that yet another one leads the store than that.
+// leadsElsewhere returns nil if some node other than the named one reports a leader of the store other
+// than the named one.
 func leadsElsewhere(at map[string]*client.Client, not string) error {
 	last := errors.New("nobody was asked")
 	for name, cl := range at {
@@ -109,8 +110,8 @@ func leadsElsewhere(at map[string]*client.Client, not string) error {
 	return last
 }
 
-// TestPacketLoss loses three of ten packets between all nodes for a while.
-// What is acknowledged meanwhile is kept, and when the network is well again so is the store.
+// TestPacketLoss drops three in ten packets between all nodes for a while. What is acknowledged meanwhile is
+// kept, and the store recovers when the network does.
 func TestPacketLoss(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		nw, c, clients := onHosts(t)
@@ -136,7 +137,7 @@ func TestLongPartition(t *testing.T) {
 		host := hostOf(nw, c, c.Leader(c.Client(), "orders").Leader)
 		for _, h := range []*testcluster.Host{host.Others()[0], host} {
 			h.Isolate()
-			end := time.After(40 * time.Second) // the time is the fault
+			end := time.After(40 * time.Second) // the length of the cut is the fault
 			<-end
 			clients.WaitAcks(50)
 			dropped := nw.Heal()

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestTLSBetweenNodesWithoutAnOutage switches it on in two rolling restarts while clients write.
-// No request is lost or refused. Its long form then changes the secret in two more.
+// TestTLSBetweenNodesWithoutAnOutage turns TLS on in two rolling restarts while clients write. No request is
+// lost or refused. The long form of the test then changes the secret in two more restarts.
 func TestTLSBetweenNodesWithoutAnOutage(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "cluster.secret")
@@ -100,11 +100,11 @@ func speaksPlain(t *testing.T, addr string) bool {
 	if _, err := fmt.Fprint(nc, "PING\r\n"); err != nil {
 		return false
 	}
-	line, _ := bufio.NewReader(nc).ReadString('\n') // one that wants TLS hangs up
+	line, _ := bufio.NewReader(nc).ReadString('\n') // a server that requires TLS hangs up
 	return strings.HasPrefix(line, "INFO ")
 }
 
-// shake connects with TLS, and returns why it was turned away.
+// shake connects with TLS, and returns the reason why the connection was refused.
 func shake(addr string, cfg *tls.Config) error {
 	nc, err := tls.Dial("tcp", addr, cfg)
 	if err != nil {

@@ -25,8 +25,8 @@ func copyDisk(t *testing.T, from, to string) {
 	})
 }
 
-// startRemembered starts the node, and waits until the others have noted this start on their disks.
-// From then on they know an earlier copy of its disk to be old.
+// startRemembered starts the node, and waits until the others have recorded this start on their disks. From
+// then on they recognize an earlier copy of its disk as outdated.
 func startRemembered(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) {
 	t.Helper()
 	began := time.Now().UnixNano()
@@ -51,7 +51,7 @@ func startRemembered(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) 
 	}
 }
 
-// says waits until the node's health says all that.
+// says waits until the node's health report contains all the texts.
 func says(t *testing.T, n *testcluster.Node, texts ...string) {
 	t.Helper()
 	testcluster.Eventually(t, fmt.Sprintf("%s says %q", n.Name, texts), func() error {
@@ -68,9 +68,9 @@ func says(t *testing.T, n *testcluster.Node, texts ...string) {
 	})
 }
 
-// TestADiskPutBackInTime: a node comes back with an old copy of its disk. The node that it meets was away when
-// the last events were written, and they would be a majority that has forgotten them.
-// All are down before, so only disks remember.
+// TestADiskPutBackInTime: a node comes back with an old copy of its disk. The node that it meets was away
+// when the last events were written, so the two would be a majority that has lost those events. All nodes are
+// down beforehand, so only their disks can reveal this.
 func TestADiskPutBackInTime(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -113,7 +113,7 @@ func TestADiskPutBackInTime(t *testing.T) {
 		n3.Wipe()
 		n3.Start()
 		c.Nodes = append(c.Nodes, n3)
-		says(t, n3, "quorate cluster replace") // until then, replace may mean the disk that was there
+		says(t, n3, "quorate cluster replace") // until then, replace may refer to the previous disk
 		c.Change(cl, "replace", "n3", api.MemberRequest{})
 		c.WaitReady()
 		c.WaitSame("orders")
@@ -133,8 +133,8 @@ func TestADiskPutBackInTime(t *testing.T) {
 	})
 }
 
-// TestACopyOfARunningDisk: a copy of a node's disk is started beside it.
-// Leaderships stay where they are, writes go on at all nodes, and each of the two says where the other is.
+// TestACopyOfARunningDisk: a copy of a node's disk is started beside it. Leaderships stay where they are,
+// writes continue at all nodes, and each of the two processes reports the other's address.
 func TestACopyOfARunningDisk(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

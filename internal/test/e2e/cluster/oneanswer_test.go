@@ -20,8 +20,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestOneAnswerWhileAStoreIsDeleted: a request to a store that is being deleted is answered by one node.
-// It was by two for two seconds, which could contradict each other.
+// TestOneAnswerWhileAStoreIsDeleted: a request to a store that is being deleted is answered by exactly one
+// node. If two nodes answered, they could contradict each other.
 func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -37,12 +37,12 @@ func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 			}
 			sub.SetPendingLimits(-1, -1)
 			const until = 200
-			requests := []int{2800, 800, 800}[round] // once for longer than the subscription stays unused
+			requests := []int{2800, 800, 800}[round] // the first round lasts longer than the subscription stays unused
 			deleted := make(chan error, 1)
 			pace := time.NewTicker(time.Millisecond)
 			for i := range requests {
 				if i == until {
-					go func() { // ends with the delete
+					go func() { // exits when the delete returns
 						_, err := cl.DeleteStore(context.Background(), store, api.ConfigDeleteRequest{})
 						deleted <- err
 					}()
@@ -58,7 +58,7 @@ func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 				t.Fatal(err)
 			}
 			answers := map[string][]string{}
-			for { // until there was none for long enough: that nothing more comes is what this is about
+			for { // until no answer has come for a while: the test is about extra answers
 				quiet := time.Second
 				if len(answers) < requests*9/10 {
 					quiet = testcluster.Patience
@@ -81,15 +81,15 @@ func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 			if twice > 0 {
 				t.Errorf("%d of %d requests have more than one answer", twice, requests)
 			}
-			if len(answers) < requests*9/10 { // on the wire while a subscription goes, a request may be lost
+			if len(answers) < requests*9/10 { // a request that is in flight while a subscription is removed may be lost
 				t.Errorf("only %d of %d requests were answered", len(answers), requests)
 			}
 		}
 	})
 }
 
-// TestARefusalIsTrue: what is answered "nothing was written" was not. A leader that loses both followers does not know
-// what becomes of what it has under way, and when no other leader comes it must say so.
+// TestARefusalIsTrue: if the reply says "nothing was written", then nothing was. A leader that loses both
+// followers cannot know what happens to its pending writes, and must report that if no other leader appears.
 func TestARefusalIsTrue(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -111,7 +111,7 @@ func TestARefusalIsTrue(t *testing.T) {
 				wg.Go(func() {
 					m, err := nc.Request("es.orders.write.append.a", []byte(`{"events":[{"id":"`+id+`","type":"A"}]}`),
 						2*e2e.RequestTimeout)
-					name := "no reply" // says nothing
+					name := "no reply" // a missing reply claims nothing
 					if err == nil {
 						var reply api.AppendResponse
 						name = "acknowledged"
@@ -131,7 +131,7 @@ func TestARefusalIsTrue(t *testing.T) {
 		send(300)
 		wg.Wait()
 		both := make(chan struct{})
-		go func() { // ends when they are dead
+		go func() { // exits when the nodes are dead
 			defer close(both)
 			for _, n := range c.Nodes {
 				if n != leader {
@@ -144,7 +144,7 @@ func TestARefusalIsTrue(t *testing.T) {
 		wg.Wait()
 		for _, n := range c.Nodes {
 			if n != leader {
-				n.Kill() // it is dead; now it may start again
+				n.Kill() // the node is dead already; this lets it start again
 				n.Start()
 			}
 		}
@@ -175,9 +175,9 @@ func TestARefusalIsTrue(t *testing.T) {
 	})
 }
 
-// TestALeaderThatOnlyRaftReaches: the cluster port of the leader's host is closed, and its Raft port is not, so it goes
-// on to lead. What is asked at other nodes is answered all the same, and they end when they are told to. They looked
-// for the leader without a pause, and forever.
+// TestALeaderThatOnlyRaftReaches: the cluster port of the leader's host is closedbut its Raft port is open,
+// so it remains the leader. Requests at the other nodes are still answered, and those nodes stop when asked
+// to. They must not search for the leader forever in a busy loop.
 func TestALeaderThatOnlyRaftReaches(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		nw := testcluster.NewNetwork(t, 3)
@@ -223,7 +223,7 @@ func TestALeaderThatOnlyRaftReaches(t *testing.T) {
 				t.Error("an append reached the leader")
 			}
 		}
-		// it is tried for ten seconds
+		// The node retries this for ten seconds.
 		m, err := nc.Request("es.cluster.write.transfer.orders",
 			fmt.Appendf(nil, `{"to":%q}`, leader), testcluster.Patience)
 		if err != nil {

@@ -17,11 +17,11 @@ import (
 type operator struct {
 	*sleepers
 	lost      []string
-	forgets   *testcluster.Node // it is surveyed, but neither recovered nor started
+	forgets   *testcluster.Node // this node is surveyed, but neither recovered nor started
 	recovered string            // the plan of the recovery, if there was one
 }
 
-// lose kills the nodes at the same moment, for good.
+// lose kills the nodes at the same moment, permanently.
 func (s *sleepers) lose(names ...string) *operator {
 	for _, name := range names {
 		s.Node(name).Kill()
@@ -39,8 +39,8 @@ func (o *operator) remove(node string, r api.MemberRequest) (*api.MemberResponse
 	return o.Cl.ChangeMember(e2e.Patiently(o.T), "remove", node, r)
 }
 
-// removeAll removes the lost nodes. It accepts a loss only if the refusal names no command that saves
-// anything, and returns the stores that it has given up.
+// removeAll removes the lost nodes. It accepts a loss only if the refusal names no command that would save
+// any data, and returns the stores that it has given up.
 func (o *operator) removeAll() (givenUp []string) {
 	o.T.Helper()
 	for _, node := range o.lost {

@@ -21,8 +21,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// chain sends appends to one stream over one connection without waiting for their answers.
-// Each expects the version behind the one before it, so one that is overtaken is refused.
+// chain sends appends to one stream over one connection without waiting for their answers. Each expects the
+// version that the previous append produces, so an append that is overtaken is refused.
 type chain struct {
 	t       *testing.T
 	nc      *nats.Conn
@@ -30,14 +30,14 @@ type chain struct {
 	inbox   string
 	room    chan struct{} // slots of appends that are under way
 	sent    int
-	groups  bool // some go together, in one request
+	groups  bool // some appends share one request
 
 	mu      sync.Mutex // guards refused
 	refused []string
 }
 
-// window is how many appends of a chain are under way at once: fewer than a leader takes. In
-// virtual time no processor slows a chain down, and a wide window would make it a flood.
+// window is how many appends of a chain are under way at once: fewer than a leader accepts. In virtual time,
+// processor speed does not slow a chain down, so a wide window would flood the leader.
 func window() int {
 	if testcluster.Virtual() {
 		return 16
@@ -62,7 +62,7 @@ func newChain(t *testing.T, nc *nats.Conn, store, stream string) *chain {
 	}
 	sub, err := nc.Subscribe(c.inbox+".*", func(m *nats.Msg) {
 		var all api.AppendsResponse
-		n, err := strconv.Atoi(m.Subject[len(c.inbox)+1:]) // how many the request had
+		n, err := strconv.Atoi(m.Subject[len(c.inbox)+1:]) // the number of appends in the request
 		if err != nil {
 			t.Error(err)
 		}
@@ -136,8 +136,8 @@ func (c *chain) judge(what string) {
 	c.refused, c.sent = nil, c.sent-len(c.refused)
 }
 
-// TestOrder: appends of one connection to one stream take effect in the order in which they were sent, behind the
-// answer of a create and of a transfer, and while leadership moves.
+// TestOrder: appends of one connection to one stream take effect in the order in which they were sent, right
+// after the reply to a create or a transfer, and while leadership moves.
 func TestOrder(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -175,7 +175,7 @@ func TestOrder(t *testing.T) {
 	})
 }
 
-// TestOrderOfClientsOfANodeThatStops: they go on at another node, and no append is lost, refused or
+// TestOrderOfClientsOfANodeThatStops: the clients continue at another node, and no append is lost, refused or
 // overtaken on the way.
 func TestOrderOfClientsOfANodeThatStops(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
@@ -208,7 +208,7 @@ func flow(t *testing.T, what, store string, conns []*nats.Conn, during func()) {
 		ch := newChain(t, nc, store, fmt.Sprintf("%d-%s", i, strings.ReplaceAll(what, " ", "-")))
 		chains[i], ch.groups = ch, i%2 == 1
 		ch.send(10)
-		wg.Go(func() { // ends with stop
+		wg.Go(func() { // exits on stop
 			for over := false; !over; {
 				select {
 				case <-stop:
@@ -227,8 +227,8 @@ func flow(t *testing.T, what, store string, conns []*nats.Conn, during func()) {
 	}
 }
 
-// inOrder has a client of each node send numbered appends without waiting, while a leader dies. Those
-// that were on their way to it may be missing. All others are stored in the order of their numbers.
+// inOrder makes a client of each node send numbered appends without waiting, while a leader dies. Appends
+// that were on their way to that leader may be missing. All others are stored in the order of their numbers.
 func inOrder(t *testing.T, nodes []*testcluster.Node, store string, during func()) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -237,7 +237,7 @@ func inOrder(t *testing.T, nodes []*testcluster.Node, store string, during func(
 	defer stop()
 	for _, nc := range connections(nodes) {
 		stream := testcluster.BesideLoad + nuid.Next()
-		wg.Go(func() { // ends after ctx
+		wg.Go(func() { // exits after ctx
 			pace := time.NewTicker(5 * time.Millisecond)
 			defer pace.Stop()
 			for sent := 0; ctx.Err() == nil; <-pace.C {

@@ -13,14 +13,15 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestOrderOnSlowNodes: leaderships are handed over while a node stands still for a moment, as one does that is short
-// of processor time. Appends that are sent without waiting keep their order, and live events come in position order.
+// TestOrderOnSlowNodes: leaderships are handed over while a node is paused for a moment, as if it were
+// short of processor time. Appends that are sent without waiting keep their order, and live events come
+// in position order.
 func TestOrderOnSlowNodes(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
 		cl := c.Client()
 		c.CreateStore(cl, "orders")
-		last, wrong := 0, 0 // only the subscription's goroutine writes them, until it is over
+		last, wrong := 0, 0 // only the subscription's goroutine writes these, until it has finished
 		sub, err := c.Nodes[0].Connect().Subscribe("es.orders.event.>", func(m *nats.Msg) {
 			position, err := strconv.Atoi(m.Header.Get("ce-position"))
 			if err != nil {
@@ -44,12 +45,12 @@ func TestOrderOnSlowNodes(t *testing.T) {
 		for round := range 60 {
 			slow := c.Nodes[round%3]
 			slow.Signal(syscall.SIGSTOP)
-			// the pause is the fault
+			// The pause is the fault that is being tested.
 			goes := time.AfterFunc(500*time.Millisecond, func() { slow.Signal(syscall.SIGCONT) })
 			moved := make(chan struct{})
-			go func() { // ends with the answer
+			go func() { // exits when the answer arrives
 				defer close(moved)
-				cl.Transfer(ctx, "orders", "") // it may be refused: then nothing moves
+				cl.Transfer(ctx, "orders", "") // if the transfer is refused, nothing moves
 			}()
 			for _, ch := range chains {
 				ch.send(200)

@@ -16,9 +16,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestOutage: two of three nodes stand still. At the third one every write gets an answer that is
-// certain, whoever led the store. Afterwards the stores of which nobody wanted anything have the
-// leaders that they had, in the same term.
+// TestOutage: two of three nodes are paused. At the third node every write gets a definite answer,
+// whichever node led the store. Afterwards the stores that got no request have their previous
+// leaders, in the same term.
 func TestOutage(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -31,7 +31,7 @@ func TestOutage(t *testing.T) {
 			c.CreateStore(cl, name)
 			terms[name] = e2e.Lead(t, c, cl, name, c.Nodes[i%3].Name)
 			if i < 3 {
-				asked = append(asked, name) // one that each node leads
+				asked = append(asked, name) // one store for each leading node
 			} else {
 				idle = append(idle, name)
 			}
@@ -45,7 +45,7 @@ func TestOutage(t *testing.T) {
 				m, err := nc.Request("es."+name+".write.append.s",
 					[]byte(`{"events":[{"id":"e","type":"A"}]}`), 5*time.Second)
 				if errors.Is(err, nats.ErrTimeout) {
-					return err // it went to a node that stands still, before this one knew
+					return err // the write went to a paused node before this node noticed the pause
 				}
 				if err != nil {
 					t.Fatal(err)

@@ -57,7 +57,7 @@ func (s *sleepers) nextAlert(alerts *nats.Subscription, within time.Duration, st
 	return e
 }
 
-// noAlert lets virtual time pass, and wants no alert raised or cleared meanwhile.
+// noAlert lets virtual time pass, and checks that no alert is raised or cleared meanwhile.
 func (s *sleepers) noAlert(alerts *nats.Subscription, within time.Duration) {
 	s.T.Helper()
 	if m, err := alerts.NextMsg(within); !errors.Is(err, nats.ErrTimeout) {
@@ -111,8 +111,8 @@ func TestErasureProof(t *testing.T) {
 	})
 }
 
-// TestAnOwedErasureIsAnAlert: the alert is raised while the store sleeps, outlives a node, and is
-// not raised again by that node's outdated note.
+// TestAnOwedErasureIsAnAlert: the alert is raised while the store sleeps, survives the loss of a node, and is
+// not raised again by that node's outdated sleep record.
 func TestAnOwedErasureIsAnAlert(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		const series = `subscription_erasure_owed_seconds{store="people",subscription="crm"}`
@@ -145,7 +145,8 @@ func TestAnOwedErasureIsAnAlert(t *testing.T) {
 	})
 }
 
-// TestWhatIsOwedOutlivesALeader: another leader reports the same, and the alert is not interrupted.
+// TestWhatIsOwedOutlivesALeader: another leader reports the same unacknowledged erasures, and the alert is
+// not interrupted.
 func TestWhatIsOwedOutlivesALeader(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
@@ -166,7 +167,7 @@ func TestWhatIsOwedOutlivesALeader(t *testing.T) {
 	})
 }
 
-// TestFailingEvents: they are counted while the store sleeps, and until they are acknowledged.
+// TestFailingEvents: failing events are counted while the store sleeps, and until they are acknowledged.
 func TestFailingEvents(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		const series = `subscription_failing_events{store="shop",subscription="mail"}`

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestFollowersThroughAnUpgrade: a view works with nodes of the last release, and what it has
-// reported there counts after the upgrade. A replica of that release applies a registration too.
+// TestFollowersThroughAnUpgrade: a view works with nodes of the last release, and what it has reported to
+// them counts after the upgrade. A replica of that release applies a registration too.
 func TestFollowersThroughAnUpgrade(t *testing.T) {
 	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()

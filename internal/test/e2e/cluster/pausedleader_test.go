@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// mailbox asks several things at once and collects the answers.
+// mailbox sends several requests at once and collects the answers.
 type mailbox struct {
 	t       testing.TB
 	nc      *nats.Conn
@@ -40,8 +40,8 @@ func (b *mailbox) ask(subject, payload string) {
 	b.answers[subject] = c
 }
 
-// answer is the answer to what was asked of the subject. There may be none: NATS is at most once,
-// and the routes of a node that stood still may have broken.
+// answer returns the reply to the request on the subject. There may be none, because NATS delivers at most
+// once, and the routes of a paused node may have broken.
 func (b *mailbox) answer(subject string, into any) (failed *api.Error, came bool) {
 	b.t.Helper()
 	select {
@@ -63,9 +63,9 @@ func (b *mailbox) answer(subject string, into any) (failed *api.Error, came bool
 	}
 }
 
-// TestPausedLeaderAnswersNothingOld: requests wait for a leader that stands still while another one
-// goes on. When it continues it sees them before it hears of that, and must not answer from what it
-// remembers.
+// TestPausedLeaderAnswersNothingOld: requests wait at a paused leader while a new leader takes over. When the
+// old leader resumes, it sees the requests before it learns of its successor, and must not answer them from
+// its outdated state.
 func TestPausedLeaderAnswersNothingOld(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -86,7 +86,7 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 		t.Fatal(failed)
 	}
 	old := c.Node(c.Leader(cl, store).Leader)
-	// Another store is transferred back. As its true leader, the node may go by old limits until it
+	// Another store is transferred back. As that store's real leader, the node may apply old limits until it
 	// has caught up with the configuration.
 	other := store + "-moved"
 	c.CreateStore(cl, other)
@@ -169,7 +169,7 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 		if ferr != nil {
 			t.Fatal(ferr)
 		}
-		// done may be 0: it may have been tried twice
+		// The count in done may be 0, because the ack may have been tried twice.
 		if failed != nil && !failed.Retryable() || failed == nil && info.Acked < 2 {
 			t.Errorf("the ack: %v, done %d; of the subscription %d are acknowledged", failed, acked.Done, info.Acked)
 		}
@@ -193,8 +193,9 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 	return answered
 }
 
-// TestPausedLeaderPublishesNothingOld: entries of a leader that stands still are committed by the
-// next one, which goes on. When it continues, its live events of them would come behind newer ones.
+// TestPausedLeaderPublishesNothingOld: the entries of a paused leader are committed by the next leader, which
+// then writes more. When the old leader resumes, it must not publish its entries as live events, since they
+// would arrive after newer ones.
 func TestPausedLeaderPublishesNothingOld(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -228,8 +229,8 @@ func TestPausedLeaderPublishesNothingOld(t *testing.T) {
 		}
 		testcluster.Eventually(t, "an append", publish(atOld, "first"))
 
-		// The followers take the old leader's entries from their sockets when it does not see their
-		// answers any more.
+		// The followers read the old leader's entries from their sockets only after it has been paused, so it
+		// does not see their answers.
 		for _, node := range rest {
 			node.Signal(syscall.SIGSTOP)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// Reserves that no disk can keep, and that any can.
+// A reserve that no disk can keep free, and one that every disk can.
 const (
 	hugeReserve = "1000TiB"
 	tinyReserve = "16MiB"
@@ -81,11 +81,11 @@ func TestNoPlanMovesReplicasToAFullNode(t *testing.T) {
 	})
 }
 
-// A store does without a zone that is full, and gets its replica there when the zone has room.
+// A store gets no replica in a zone that is full, and gets its replica there when the zone has room.
 func TestAFullZoneGetsItsReplicasLater(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := startZoned(t, 5)
-		n3 := s.Nodes[2] // all of zone c
+		n3 := s.Nodes[2] // the only node in zone c
 		s.Must(s.Cl.SetCluster(e2e.Patiently(t), api.ClusterSetRequest{Replicas: 3, BalanceAfterMS: 1000}))
 		s.restartWith(n3, "--disk-reserve", hugeReserve)
 		s.Create("orders", api.StoreOptions{})
@@ -104,7 +104,8 @@ func TestAFullZoneGetsItsReplicasLater(t *testing.T) {
 	})
 }
 
-// A new disk has no room for the replicas of the old one. They go to another node, unless a store names it.
+// A new disk has no room for the replicas of the old one. The replicas go to another node, unless their store
+// names the full node.
 func TestAReplicaWithoutRoomGoesElsewhere(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 4))

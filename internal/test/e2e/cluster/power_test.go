@@ -33,7 +33,7 @@ func powerCut(t *testing.T, disks []*testcluster.Disk, nodes []*testcluster.Node
 	t.Helper()
 	var wg sync.WaitGroup
 	for i, n := range nodes {
-		wg.Go(func() { // ends with the node
+		wg.Go(func() { // exits when the node has exited
 			if err := disks[i].Cut(); err != nil {
 				t.Error(err)
 			}
@@ -108,12 +108,13 @@ func losePower(t *testing.T, binary string) {
 	clients.LogCounts(t, 80*rounds)
 }
 
-// TestPowerLossBites plants the bug that TestPowerLoss is for: nodes that acknowledge without having synced their log.
-// Then a node must notice that its disk has lost something, or the judge miss what was acknowledged.
+// TestPowerLossBites builds in the bug that TestPowerLoss should catch: nodes that acknowledge without having
+// synced their log. Then a node must notice that its disk has lost something, or the judge must find that an
+// acknowledged write is missing.
 func TestPowerLossBites(t *testing.T) {
 	e2e.Soak(t)
 	disks, c := onDisks(t)
-	testcluster.Binary(t)           // outlives the test
+	testcluster.Binary(t)           // built first, because the binary outlives the test's TMPDIR
 	t.Setenv("TMPDIR", t.TempDir()) // for the judge's pictures
 	c.StartAll()
 	c.CreateStore(c.Client(), "orders")
@@ -135,7 +136,7 @@ func TestPowerLossBites(t *testing.T) {
 	c.Use(testcluster.Binary(t))
 	powerCut(t, disks, c.Nodes)
 	clients.Stop()
-	missed := "" // what a node says of its disk
+	missed := "" // what a node reports about its disk
 	testcluster.Eventually(t, "the nodes are ready, or one misses what its disk had", func() error {
 		for _, n := range c.Nodes {
 			h, err := n.Health()

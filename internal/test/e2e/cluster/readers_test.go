@@ -58,7 +58,7 @@ func (r *withReader) append() (position uint64) {
 	return res.Position
 }
 
-// awaitCopy waits until the reader answers from a replica of its own, which has the position.
+// awaitCopy waits until the reader answers from its own replica, and that replica has reached the position.
 func (r *withReader) awaitCopy(position uint64) {
 	r.t.Helper()
 	nc := r.far.Connect()
@@ -98,7 +98,7 @@ func (r *withReader) transfer(store, to string) {
 	})
 }
 
-// TestAReaderNeverVotes: two of three voters are a majority without it, and its lag is told.
+// TestAReaderNeverVotes: two of three voters are a majority without the reader, and the reader's lag is reported.
 func TestAReaderNeverVotes(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		r := addReader(t, testcluster.Start(t, 3), testcluster.Place{})
@@ -157,14 +157,14 @@ func TestAReaderNeverVotes(t *testing.T) {
 		r.Change(r.cl, "remove", "n4", api.MemberRequest{})
 		r.WaitMembers(r.cl, "n1", "n2", "n3")
 
-		file := filepath.Join(t.TempDir(), "orders.backup") // it names a reader that is gone
+		file := filepath.Join(t.TempDir(), "orders.backup") // the backup names a reader that was removed
 		r.says(0, "", "backup orders", file)
 		r.says(0, "", "restore again", file)
 	})
 }
 
-// TestRecoverFromAReader: it answers while it is alone, the cluster goes on from its disk, and in the
-// end it is a reader again.
+// TestRecoverFromAReader: the reader answers while it is alone, the cluster is recovered from its disk, and
+// in the end it is a reader again.
 func TestRecoverFromAReader(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		r := addReader(t, testcluster.Start(t, 1), testcluster.Place{})
@@ -221,8 +221,8 @@ func TestAnOldReleaseRefusesAReadersData(t *testing.T) {
 	}
 }
 
-// TestAReaderOutlivesDisks: it misses more than the log keeps, loses its disk, and then is the only
-// one that is left. All goes as docs/readers.md says.
+// TestAReaderOutlivesDisks: the reader misses more than the log keeps, loses its disk, and then is the only
+// node left. Everything works as docs/readers.md says.
 func TestAReaderOutlivesDisks(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		r := addReader(t, testcluster.Start(t, 3), testcluster.Place{})

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestAFarReader holds a cluster with a reader behind a slow link against one without a reader.
+// TestAFarReader compares a cluster that has a reader on a slow link with a cluster that has no reader.
 func TestAFarReader(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		const roundTrip = 200 * time.Millisecond
@@ -62,7 +62,8 @@ func TestAFarReader(t *testing.T) {
 		if slow < roundTrip {
 			t.Error("the link is not delayed")
 		}
-		ask(with, "es.config.write.put.fresh", `{"options":{"readers":["n4"]}}`) // the reader has not heard of it yet
+		// The reader does not know this store yet.
+		ask(with, "es.config.write.put.fresh", `{"options":{"readers":["n4"]}}`)
 		ask(far, "es.fresh.write.append.s", `{"events":[{"type":"T"}]}`)
 		r.says(0, "n4  gone from every file", "stream erase orders chain")
 
@@ -82,8 +83,8 @@ func TestAFarReader(t *testing.T) {
 	})
 }
 
-// moveLeaders has clients of the reader write in order while leaders change, without the reader's
-// part in the hand-overs.
+// moveLeaders makes clients of the reader write in order while leaders change. The reader takes no part
+// in the hand-overs.
 func (r *withReader) moveLeaders() {
 	for _, store := range []string{"orders", "bills"} {
 		chain := newChain(r.t, r.far.Connect(), store, "chain")
@@ -96,7 +97,7 @@ func (r *withReader) moveLeaders() {
 	}
 }
 
-// mediansInTurns times do on two connections in turns, so that a busy machine slows both alike.
+// mediansInTurns measures the function do on two connections alternately, so that a busy machine slows both alike.
 func mediansInTurns(times int, a, b *nats.Conn, do func(*nats.Conn, int)) (ofA, ofB time.Duration) {
 	var took [2][]time.Duration
 	for i := range times {

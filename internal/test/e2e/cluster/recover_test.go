@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestRecover: three of five disks are gone. The two that are left go on with all that they have, writes and new stores
-// too; a lost disk that comes back refuses to serve and harms nobody.
+// TestRecover: three of five disks are lost. The other two continue with all their data, and accept writes
+// and new stores. A lost disk that comes back refuses to serve and does no harm.
 func TestRecover(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 5)
@@ -33,7 +33,7 @@ func TestRecover(t *testing.T) {
 			}
 		}
 		left, lost := c.Nodes[:2], c.Nodes[2:]
-		for _, n := range left { // what was acknowledged is on a majority, and that might be the others
+		for _, n := range left { // an acknowledged write is on a majority, which might be the lost nodes
 			for _, store := range stores {
 				testcluster.Eventually(t, n.Name+" has all of "+store, func() error {
 					read, failed := e2e.Request[api.ReadResponse](t, n.Connect(), "es."+store+".read.all",
@@ -125,12 +125,14 @@ func TestRecover(t *testing.T) {
 		for _, n := range left {
 			n.Kill()
 		}
-		for _, n := range lost { // a majority of the old members, which hears nobody, and cannot know
+		// These are a majority of the old members. They reach no other node, so they cannot know of the recovery.
+		for _, n := range lost {
 			n.Start()
 		}
 		c.WaitReady()
 		old := client.New(lost[0].Connect())
-		for i := range 9 { // they go on behind the entry behind which the others have, to higher terms
+		// They continue from the same entry as the recovered nodes did, and reach higher terms.
+		for i := range 9 {
 			if _, err := old.Store("orders").Append(t.Context(), "s", []api.NewEvent{{Type: "Lost"}},
 				client.Any); err != nil {
 				t.Fatal(err)
@@ -151,7 +153,8 @@ func TestRecover(t *testing.T) {
 				}
 				return err
 			})
-			testcluster.Eventually(t, n.Name+" answers no read", func() error { // it may be starting
+			// The node may still be starting.
+			testcluster.Eventually(t, n.Name+" answers no read", func() error {
 				if _, failed := e2e.Request[api.ReadResponse](t, n.Connect(), "es.orders.read.all",
 					`{"consistency":"local"}`); failed == nil || !errors.Is(failed, api.ErrNotReady) {
 					return fmt.Errorf("%v", failed)
@@ -195,7 +198,7 @@ func TestRecover(t *testing.T) {
 		lost[0].Start()
 		refuses(lost[0])
 		c.KillAll()
-		lost[0].Start() // alone, and it has not forgotten
+		lost[0].Start() // even when it starts alone, it still refuses
 		refuses(lost[0])
 		lost[0].Kill()
 

@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestRecreatedWhileNodesAreSlow plants nodes that take a moment to open and close stores, as they do while they have
-// many others to open. What is asked behind the answer of a create is about the new store all the same, and what is
-// written behind that of a drop is refused.
+// TestRecreatedWhileNodesAreSlow builds nodes that take a moment to open and close stores, as they do while
+// they have many others to open. A request sent after the reply to a create still reaches the new store, and
+// a write sent after the reply to a drop is refused.
 func TestRecreatedWhileNodesAreSlow(t *testing.T) {
 	e2e.Soak(t)
 	c := testcluster.New(t, 3)

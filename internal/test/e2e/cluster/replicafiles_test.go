@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// replicaFiles looks into the state files of a store. Asking a node would not do: it passes a read
-// on to another node when its own replica fails.
+// replicaFiles looks into the state files of a store. Asking a node would not work, because a node forwards a
+// read to another node when its own replica fails.
 type replicaFiles struct {
 	t      *testing.T
 	record *api.StoreRecord
@@ -37,7 +37,7 @@ func (f replicaFiles) path(n *testcluster.Node) string {
 	return filepath.Join(n.Data, "stores", fmt.Sprintf("%d-%d", f.record.ID, f.record.Incarnation), "store.db")
 }
 
-// flip changes one bit wherever one of the texts is in the node's file, and returns how often.
+// flip changes one bit wherever one of the texts is in the node's file, and returns how many bits it changed.
 func (f replicaFiles) flip(n *testcluster.Node, texts ...string) (flipped int) {
 	f.t.Helper()
 	file, err := os.OpenFile(f.path(n), os.O_RDWR, 0)
@@ -92,7 +92,7 @@ func (f replicaFiles) events(n *testcluster.Node) (events []api.Event, err error
 	}
 }
 
-// awaitEvents waits until each node's file is sound and has so many events. It asks no node.
+// awaitEvents waits until each node's file is sound and has the given number of events. It asks no node.
 func (f replicaFiles) awaitEvents(count int, nodes ...*testcluster.Node) {
 	f.t.Helper()
 	for _, n := range nodes {

@@ -34,8 +34,8 @@ func smallDisk(t *testing.T, n *testcluster.Node, size string) {
 	})
 }
 
-// bigAppend is an append of one event of 200,000 bytes, which waits for room if that is all that is
-// missing for a moment.
+// bigAppend appends one event of 200,000 bytes, and retries as long as the error is retryable, such as a
+// brief lack of room.
 func bigAppend(t *testing.T, nc *nats.Conn, store string) *api.Error {
 	t.Helper()
 	body := fmt.Sprintf(`{"events":[{"type":"Big","data":%q}]}`, strings.Repeat("x", 200_000))
@@ -50,8 +50,9 @@ func bigAppend(t *testing.T, nc *nats.Conn, store string) *api.Error {
 	return failed
 }
 
-// TestSmallDisksOfAllNodes: one store fills the disks of all nodes in the same moment.
-// It is refused, no node ends, nor at a restart, and deleting what has filled the disks lets the others go on.
+// TestSmallDisksOfAllNodes: one store fills the disks of all nodes at the same time. Its writes are
+// refused, and no node exits, even at a restart. Deleting the data that filled the disks lets the other
+// stores continue.
 func TestSmallDisksOfAllNodes(t *testing.T) {
 	t.Parallel()
 	c := testcluster.New(t, 3)
@@ -77,7 +78,7 @@ func TestSmallDisksOfAllNodes(t *testing.T) {
 		}
 	}
 	fill("runaway", 400)
-	fill("good", 120) // a log that is cut meanwhile gives some room back
+	fill("good", 120) // truncating the log may have freed some room meanwhile
 	c.Nodes[0].Kill()
 	c.Nodes[0].Start()
 	c.WaitReady()
@@ -110,8 +111,8 @@ func TestSmallDisksOfAllNodes(t *testing.T) {
 	})
 }
 
-// TestAReplicaWithoutRoom: a node whose new disk is too small for a store gets the others, and says what it needs.
-// With room the copy comes by itself.
+// TestAReplicaWithoutRoom: a node whose new disk is too small for a store gets the other stores, and reports
+// how much room it needs. Once there is room, the store is copied automatically.
 func TestAReplicaWithoutRoom(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 3)

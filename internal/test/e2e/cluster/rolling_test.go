@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/natsbus/route"
 )
 
-// compat says that there is time for long upgrades: make compat.
+// compat is set under make compat, which allows time for long upgrade tests.
 var compat = os.Getenv("QUORATE_COMPAT") != ""
 
 // roll restarts one node after the other under traffic, each with the binary, as docs/upgrading.md says.
@@ -77,9 +77,9 @@ func TestReadyAfterAPlannedStop(t *testing.T) {
 	})
 }
 
-// TestRollingUpgrade upgrades a cluster of the last release node by node to the present build. Under
-// make compat it also goes back, several times. Clients that try again notice nothing. Then
-// the cluster gets users, one program after the other, and requires them.
+// TestRollingUpgrade upgrades a cluster of the last release node by node to the present build. Under make
+// compat it also downgrades, several times. Clients that retry notice nothing. Then the cluster gets users,
+// one program after the other, and requires them.
 func TestRollingUpgrade(t *testing.T) {
 	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()
@@ -120,7 +120,7 @@ func TestRollingUpgrade(t *testing.T) {
 }
 
 // TestSleepBesideTheLastRelease: stores wake and sleep, with and without a write subscription, whichever
-// release leads them and whichever takes the write. Replicas of both releases are verified.
+// release leads them and whichever receives the write. Replicas of both releases are verified.
 func TestSleepBesideTheLastRelease(t *testing.T) {
 	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()
@@ -151,8 +151,9 @@ func TestSleepBesideTheLastRelease(t *testing.T) {
 	s.verifies("new shared", 0, "new: sound", "shared: sound")
 }
 
-// requireUsers gives a program credentials while others have none, ends the others, and requires users.
-// The program notices none of it, and everybody else is shut out. It leaves the cluster with an admin's login.
+// requireUsers gives a program credentials while others have none, stops the other clients, and requires
+// users. The program notices none of it, and all other clients are shut out. It leaves the cluster with
+// an admin's login.
 func requireUsers(t *testing.T, c *testcluster.Cluster, open *traffic) {
 	t.Helper()
 	boss, shop := e2e.NewIdentity(t), e2e.NewIdentity(t)

@@ -46,13 +46,14 @@ func TestRequestsOfUsersOfANodeThatStops(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i := range requests { // they ask for events that do not come
+		for i := range requests { // these requests wait for events that never come
 			if err := nc.PublishRequest("es.orders.read.all", fmt.Sprint(inbox, ".", i),
 				[]byte(`{"after":0,"wait_ms":20000}`)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, err := nc.Request("es.config.read.whoami", nil, testcluster.Patience); err != nil { // behind them
+		// This request is processed after the waiting ones.
+		if _, err := nc.Request("es.config.read.whoami", nil, testcluster.Patience); err != nil {
 			t.Fatal(err)
 		}
 		if code := g.Nodes[0].Stop(); code != 0 {
@@ -72,7 +73,8 @@ func TestRequestsOfUsersOfANodeThatStops(t *testing.T) {
 	})
 }
 
-// TestOrderOfUsersOfANodeThatStops is TestOrderOfClientsOfANodeThatStops for clients with a user, who stop one node.
+// TestOrderOfUsersOfANodeThatStops is TestOrderOfClientsOfANodeThatStops for clients with a user.
+// It stops one node.
 func TestOrderOfUsersOfANodeThatStops(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
@@ -85,9 +87,9 @@ func TestOrderOfUsersOfANodeThatStops(t *testing.T) {
 	})
 }
 
-// TestRollingRestartThroughOthers: clients of another NATS system, of which the nodes are leaves or which is one of
-// theirs, lose no request either. While its server has no node, or has just chosen one that leaves, it tells them that
-// there are no responders.
+// TestRollingRestartThroughOthers: clients of another NATS systemlose no request either, whether the nodes
+// are leaves of that system or it is a leaf of theirs. While its server reaches no node, or has just chosen a
+// node that is leaving, it replies that there are no responders.
 func TestRollingRestartThroughOthers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		through := func(t *testing.T, c *testcluster.Cluster, login ...nats.Option) {

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// The commands for maintenance end only when it is safe to stop the node, or say that it is not.
+// The commands for maintenance either return once it is safe to stop the node, or report that it is not safe.
 func TestSafeToStop(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))

@@ -32,7 +32,7 @@ func (s *sleepers) place(store string, nodes api.NodeNames) {
 	s.Must(s.Cl.CreateStore(e2e.Patiently(s.T), store, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}))
 }
 
-// keepsMoved waits until the node has so many replicas that have moved away.
+// keepsMoved waits until the node keeps the given number of replicas that have moved away.
 func (s *sleepers) keepsMoved(n *testcluster.Node, want int) {
 	s.T.Helper()
 	testcluster.Eventually(s.T, fmt.Sprintf("%s keeps %d moved replicas", n.Name, want), func() error {
@@ -50,7 +50,7 @@ func (f replicaFiles) mustFlip(n *testcluster.Node, text string) {
 	}
 }
 
-// alertsAbout waits until the kinds of the alerts that name the store are these.
+// alertsAbout waits until the alerts that name the store have exactly these kinds.
 func (s *sleepers) alertsAbout(store string, kinds ...string) {
 	s.T.Helper()
 	testcluster.Eventually(s.T, fmt.Sprintf("%s has the alerts %v", store, kinds), func() error {
@@ -71,8 +71,8 @@ func (s *sleepers) alertsAbout(store string, kinds ...string) {
 	})
 }
 
-// The new replica is damaged, and no request meets that. The old one repairs an event. It stays for
-// other damage, also if events are deleted, and a command brings it back.
+// The new replica is damaged, and no request hits the damage. An event is repaired from the old replica. With
+// other damage the old replica is kept, even if events are deleted, and a command brings it back.
 func TestTheLastSoundCopyIsKept(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 2, "--keep-moved", "1m", "--sleep-after", "1s"))
@@ -91,7 +91,7 @@ func TestTheLastSoundCopyIsKept(t *testing.T) {
 		s.Must(s.Cl.Store("cut").Append(e2e.Patiently(t), "other", []api.NewEvent{{Type: "T"}}, client.Any))
 		s.Asks(n2, "cut.write.delete.other", "")
 		s.Write("snapshot")
-		time.Sleep(40 * time.Minute) // of virtual time
+		time.Sleep(40 * time.Minute) // in virtual time
 		files["event"].awaitEvents(2, n2)
 		s.keepsMoved(n1, 2)
 		s.alertsAbout("snapshot", api.AlertDamaged)
@@ -122,12 +122,12 @@ func TestDamageOutlivesARestart(t *testing.T) {
 		n1.Kill()
 		n1.Start()
 		s.WaitReady()
-		time.Sleep(10 * time.Minute) // of virtual time
+		time.Sleep(10 * time.Minute) // in virtual time
 		s.alertsAbout("orders", api.AlertDamaged)
 		s.WaitReady()
 
 		n1.Kill()
-		files.mustFlip(n1, "LARK-event") // back again
+		files.mustFlip(n1, "LARK-event") // flips the bit back
 		n1.Start()
 		s.WaitReady()
 		s.Closed("orders")
@@ -166,7 +166,7 @@ func TestAStaleSleeperIsNotSound(t *testing.T) {
 	})
 }
 
-// Only live replicas prove that a store can do without a disk, and the refusal says what is left.
+// Only live replicas prove that a store can do without a disk, and the refusal lists what is left.
 func TestGivingUpADiskTakesProof(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 5))
@@ -202,7 +202,7 @@ func TestGivingUpADiskTakesProof(t *testing.T) {
 			t.Fatalf("the removal answers %v", err)
 		}
 
-		n2.Start() // even a loss that was accepted can be made good
+		n2.Start() // even an accepted loss can be undone
 		s.WaitReady()
 		s.Must(o.remove("n4", api.MemberRequest{AcceptLoss: true}))
 		o.recover()
@@ -211,13 +211,13 @@ func TestGivingUpADiskTakesProof(t *testing.T) {
 	})
 }
 
-// A store is recorded on a node that has not got it, and its source is lost.
+// A store's record names a node that has not received it yet, and the source of the copy is lost.
 func TestRecoverNamesAStoreThatNeverArrived(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
 		s.Create("orders", api.StoreOptions{Nodes: "n3"})
 		s.Nodes[2].Stop()
-		// it finds no leader
+		// This call fails to find a leader.
 		s.Cl.CreateStore(e2e.Patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}})
 		testcluster.Eventually(t, "n1 expects the replica", func() error {
 			_, err := os.Stat(filepath.Join(s.Nodes[0].Data, "stores", s.Folders["orders"]))
@@ -247,7 +247,7 @@ func TestAnEmptyReplicaElectsNoStaleOne(t *testing.T) {
 		n4.Stop()
 		n2.Start()
 		testcluster.Eventually(t, "the store is to return", func() error {
-			// it may find no leader
+			// This call may fail to find a leader.
 			s.Cl.CreateStore(e2e.Patiently(t),
 				"orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1,n2,n3"}})
 			_, err := os.Stat(filepath.Join(n1.Data, "stores", s.Folders["orders"], "store.db"))
@@ -274,7 +274,7 @@ func TestALateFirstMemberVotes(t *testing.T) {
 		s.Nodes[2].Stop()
 		s.Create("orders", api.StoreOptions{Nodes: "n1,n2,n3"})
 		s.Nodes[0].Stop()
-		// it finds no leader
+		// This call fails to find a leader.
 		s.Cl.CreateStore(e2e.Patiently(t),
 			"orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n2,n3,n4"}})
 		s.Nodes[2].Start()
@@ -283,7 +283,7 @@ func TestALateFirstMemberVotes(t *testing.T) {
 	})
 }
 
-// A disk that has just died still counts as up. The command waits for that to end.
+// A disk that has just died still counts as up. The command waits until it counts as down.
 func TestGivingUpADiskRightAfterItsDeath(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 5))
@@ -307,13 +307,13 @@ func TestGivingUpADiskRightAfterItsDeath(t *testing.T) {
 	})
 }
 
-// A removal that waits says for which node, also where no terminal shows its progress.
+// A removal that has to wait reports which node it waits for, even without a terminal that shows its progress.
 func TestARemovalSaysWhatItWaitsFor(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 6))
 		s.Create("orders", api.StoreOptions{Nodes: "n2,n3"})
 		s.Nodes[1].Stop()
-		// it finds no leader
+		// This call fails to find a leader.
 		s.Cl.CreateStore(e2e.Patiently(t),
 			"orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1,n2,n3"}})
 		s.Nodes[5].Kill()
@@ -323,8 +323,8 @@ func TestARemovalSaysWhatItWaitsFor(t *testing.T) {
 	})
 }
 
-// A change is not done while a node that is down lacks its replicas, and a store is not sound while one
-// that is down may have more.
+// A change is not done while a node that is down lacks its replicas, and a store is not sound while a node
+// that is down may have more of its events.
 func TestANodeThatIsDownIsNoEvidence(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 5))
@@ -334,13 +334,13 @@ func TestANodeThatIsDownIsNoEvidence(t *testing.T) {
 		s.Nodes[4].Kill()
 		s.Create("orders", api.StoreOptions{})
 		s.StartCommand(t, nil, "cluster", "set", "--replicas", "5").Ends(0, "n5")
-		// it finds no leader
+		// This call fails to find a leader.
 		s.Cl.CreateStore(e2e.Patiently(t), "pair", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}})
 		s.StartCommand(t, nil, "verify", "pair").Ends(1, api.ReplicaUnknown)
 	})
 }
 
-// The node whose replica is abandoned was left out of the recovery. It harms nobody, and is recovered later.
+// The node whose replica is abandoned was left out of the recovery. It does no harm, and is recovered later.
 func TestANodeIsLeftOutWhenAStoreGoesBack(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
@@ -365,7 +365,7 @@ func TestANodeIsLeftOutWhenAStoreGoesBack(t *testing.T) {
 	})
 }
 
-// A read that meets damage in the only replica has it repaired from the one that has moved away.
+// A read that hits damage in the only replica triggers a repair from the replica that has moved away.
 func TestAReadHasTheOnlyReplicaRepaired(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 2, "--sleep-after", "1s"))
@@ -374,7 +374,7 @@ func TestAReadHasTheOnlyReplicaRepaired(t *testing.T) {
 		s.keepsMoved(s.Nodes[0], 1)
 		s.Closed("orders")
 		files.mustFlip(n2, "MARK-event")
-		e2e.Call(s.At(n2), "es.orders.read.all", `{}`, new(api.ReadResponse)) // whatever it answers
+		e2e.Call(s.At(n2), "es.orders.read.all", `{}`, new(api.ReadResponse)) // the answer does not matter
 		files.awaitEvents(2, n2)
 	})
 }
@@ -409,7 +409,7 @@ func TestAFormerReaderMayHaveTheOnlyVote(t *testing.T) {
 		s.Must(s.Cl.CreateStore(e2e.Patiently(t),
 			"single", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}))
 		o := s.lose(r.far.Name)
-		for _, n := range s.Nodes { // they forget what it has reported
+		for _, n := range s.Nodes { // the restart makes them forget what the reader has reported
 			n.Stop()
 		}
 		s.StartAll()
@@ -421,7 +421,7 @@ func TestAFormerReaderMayHaveTheOnlyVote(t *testing.T) {
 	})
 }
 
-// A recovery of 0.4.0 ignores replicas that have moved away. Such a replica must not replace the history with
+// A recovery by 0.4.0 ignores replicas that have moved away. Such a replica must not replace the history with
 // which the store has continued since, though it has a later term.
 func TestAnAbandonedHistoryDoesNotReturn(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
@@ -443,7 +443,7 @@ func TestAnAbandonedHistoryDoesNotReturn(t *testing.T) {
 		s.Must(nil, os.Rename(removed, removed+".hidden"))
 		o := s.lose("n1")
 		o.recover()
-		time.Sleep(time.Minute) // of virtual time
+		time.Sleep(time.Minute) // in virtual time
 		s.Write("t")
 		s.have(2, "t")
 
@@ -470,7 +470,7 @@ func TestAnInterruptedCopyDoesNotLead(t *testing.T) {
 				n1, n2 := s.Node("n1"), s.Node("n2")
 				s.Cl = client.New(s.Node("n3").Connect())
 				store := s.Create("orders", api.StoreOptions{Nodes: "n1"})
-				for range events - 1 { // it has one already
+				for range events - 1 { // the store has one event already
 					s.Must(store.Append(e2e.Patiently(t), "s", []api.NewEvent{{Type: "T"}}, client.Any))
 				}
 				s.place("orders", "n2")

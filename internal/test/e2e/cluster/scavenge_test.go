@@ -16,8 +16,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestScavenging: the space of events that are gone comes back on every node while events are appended, also on one
-// that was killed in the middle of it; all nodes answer the same, and ids of what is gone are remembered.
+// TestScavenging: the space of deleted events is freed on every node while events are appended, also
+// on a node that was killed while scavenging. All nodes give the same answers, and the ids of deleted
+// events are remembered.
 func TestScavenging(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.StartOnDisk(t, 3)
@@ -66,11 +67,11 @@ func TestScavenging(t *testing.T) {
 		if _, err := s.DeleteStream(ctx, "gone", api.DeleteStreamRequest{ExpectedVersion: &last}); err != nil {
 			t.Fatal(err)
 		}
-		// Writers go on to the end. What they write to is bounded, so the disk must not grow with it.
+		// The writers run until the end. Their streams are bounded, so disk usage must not keep growing.
 		var written atomic.Int64
 		writing, stop := context.WithCancel(ctx)
 		done := make(chan error, 1)
-		go func() { // ends when it is stopped, or with an error
+		go func() { // exits when it is stopped, or with an error
 			for writing.Err() == nil {
 				n := written.Load()
 				if _, err := s.Append(ctx, "ring", []api.NewEvent{event(fmt.Sprint("ring-", n))}, n-1); err != nil {
@@ -127,8 +128,8 @@ func TestScavenging(t *testing.T) {
 				t.Errorf("%s has %d events, the last at version %d; want 20 up to %d, the same everywhere",
 					n.Name, len(got), got[len(got)-1].Version, written.Load()-1)
 			}
-			// The one that was killed may find what it freed used again, and nothing worth giving back;
-			// that it takes little is seen above.
+			// The killed node may find that the space it freed is in use again, leaving nothing worth
+			// returning. The check above shows that it uses little space.
 			if n != victim {
 				n.WaitLog("was given back")
 			}

@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestShortStateFile: a state file that is cut short, in use or while its node is down, has that
-// replica copied anew, at every length. The node goes on and starts again, its other stores serve,
-// and reads of this one are answered by the others meanwhile.
+// TestShortStateFile: if a state file is truncated to any length, while in use or while its node is down, the
+// replica is copied again. The node keeps running and can restart, its other stores keep serving, and the
+// other nodes answer reads of this store meanwhile.
 func TestShortStateFile(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -69,7 +69,7 @@ func TestShortStateFile(t *testing.T) {
 				t.Fatalf("%s: the node has ended", when)
 			}
 		}
-		if _, err := cl.Transfer(ctx, "orders", n.Name); err != nil { // also a leader's
+		if _, err := cl.Transfer(ctx, "orders", n.Name); err != nil { // also test a leader's file
 			t.Fatal(err)
 		}
 		if err := os.Truncate(file, 3*4096); err != nil {

@@ -19,9 +19,9 @@ import (
 	"github.com/quorate/quorate/internal/test/sim"
 )
 
-// These test the simulation itself. A fault that did nothing would let every other test pass.
+// These tests check the simulation itself. A fault that did nothing would let every other test pass.
 
-// The test starts itself again, to have a run that is meant to fail.
+// The test runs itself as a child process, to get a run that is meant to fail.
 func TestAPanicInACleanupFailsAVirtualTest(t *testing.T) {
 	const variable, text = "QUORATE_SIM_PANIC", "the cleanup has a bug"
 	if !sim.Available() {

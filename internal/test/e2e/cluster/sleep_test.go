@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestSleep: all that a store does works when it sleeps, and only work wakes it.
+// TestSleep: every feature of a store works while the store sleeps, and only real work wakes it.
 func TestSleep(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		tests := map[string]func(*sleepers, string){"transfer": transferAsleep, "erase": eraseAsleep}
@@ -63,7 +63,8 @@ func readAsleep(s *sleepers, st *client.Store) {
 	}, st.Name())
 }
 
-// begin sends a request. The function that it returns waits for the answer, and wants these events.
+// begin sends a request. The function that it returns waits for the answer, and checks that it has the events
+// at these positions.
 func (s *sleepers) begin(n *testcluster.Node, subject, payload string) (gets func(positions ...uint64)) {
 	sub, err := s.At(n).SubscribeSync(nats.NewInbox())
 	s.Must(sub, err)
@@ -86,7 +87,7 @@ func (s *sleepers) begin(n *testcluster.Node, subject, payload string) (gets fun
 	}
 }
 
-// subscribeEach makes a subscription for each node, under its name.
+// subscribeEach creates a subscription for each node, named after the node.
 func (s *sleepers) subscribeEach(st *client.Store) {
 	for _, n := range s.Nodes {
 		s.Must(st.Subscription(n.Name).Create(e2e.Patiently(s.T), api.SubscriptionConfig{FromEnd: true}))
@@ -134,7 +135,7 @@ func waitInVainAsleep(s *sleepers, st *client.Store) {
 	}, st.Name())
 }
 
-// followAsleep has a follower of all, one of a stream, a consumer and a view at each node.
+// followAsleep runs a follower of the whole store, a follower of one stream, a consumer and a view at each node.
 func followAsleep(s *sleepers, st *client.Store) {
 	s.subscribeEach(st)
 	ctx, cancel := context.WithCancel(s.T.Context())
@@ -145,7 +146,7 @@ func followAsleep(s *sleepers, st *client.Store) {
 	start := func(name string, follow func(tell func(uint64)) error) {
 		told := make(chan any, 100)
 		got[name] = told
-		wg.Go(func() { told <- follow(func(position uint64) { told <- position }) }) // ends with ctx
+		wg.Go(func() { told <- follow(func(position uint64) { told <- position }) }) // exits when ctx is done
 	}
 	for _, n := range s.Nodes {
 		at, o := client.New(s.At(n)).Store(st.Name()), client.ReadOptions{From: 1, Follow: true}
@@ -206,7 +207,7 @@ func followAsleep(s *sleepers, st *client.Store) {
 	}
 }
 
-// dueIn is when something is due, so that the store falls asleep first.
+// dueIn is the delay until something is due. It is long enough for the store to fall asleep first.
 const dueIn = 5 * time.Second
 
 func postponeAsleep(s *sleepers, st *client.Store) {
@@ -233,7 +234,7 @@ func ageAsleep(s *sleepers, st *client.Store) {
 		"s", api.StreamMetadataRequest{MaxAge: uint64(dueIn / time.Second)}))
 	term := s.Asleep(st.Name())[0]
 	if len(s.events(s.Nodes[0], st.Name())) == 0 {
-		return // on a busy machine it was too old before the store slept
+		return // on a busy machine, the event expired before the store slept
 	}
 	testcluster.Eventually(s.T, "the store wakes by itself", func() error {
 		info, err := st.Info(e2e.Patiently(s.T))
@@ -246,7 +247,7 @@ func ageAsleep(s *sleepers, st *client.Store) {
 	s.have(0, st.Name())
 }
 
-// pushAsleep: a listener comes later, at each node in turn. At last it puts its event off.
+// pushAsleep: a subscriber connects later, at each node in turn. Finally it postpones its event.
 func pushAsleep(s *sleepers, st *client.Store) {
 	sub := st.Subscription("mail")
 	s.Must(sub.Create(e2e.Patiently(s.T), api.SubscriptionConfig{DeliverSubject: "mail." + st.Name(), FromEnd: true}))
@@ -280,7 +281,7 @@ func recreateAsleep(s *sleepers, st *client.Store) {
 	s.have(1, st.Name())
 }
 
-// refuses wants the error from each node.
+// refuses checks that each node replies with the error.
 func (s *sleepers) refuses(subject, payload string, want error) {
 	s.T.Helper()
 	for _, n := range s.Nodes {

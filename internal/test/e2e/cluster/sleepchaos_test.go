@@ -49,7 +49,7 @@ func TestSleepChaos(t *testing.T) {
 		for i, store := range stores {
 			all := s.bursters(store, load.conns)
 			of = append(of, all)
-			load.Go(func() { load.use(ctx, all, rand.New(rand.NewPCG(seed, uint64(i+1)))) }) // ends with ctx
+			load.Go(func() { load.use(ctx, all, rand.New(rand.NewPCG(seed, uint64(i+1)))) }) // exits when ctx is done
 		}
 
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -106,7 +106,7 @@ type sleepyLoad struct {
 	sync.WaitGroup
 	t     *testing.T
 	conns []*nats.Conn
-	reads atomic.Int64 // that were answered
+	reads atomic.Int64 // reads that were answered
 }
 
 func (l *sleepyLoad) use(ctx context.Context, all bursters, random *rand.Rand) {
@@ -116,14 +116,14 @@ func (l *sleepyLoad) use(ctx context.Context, all bursters, random *rand.Rand) {
 		all[at:at+1].send(1+random.IntN(10), time.Duration(random.IntN(20))*time.Millisecond)
 		time.Sleep(time.Duration(random.IntN(600)) * time.Millisecond)
 		for i, nc := range l.conns {
-			l.Go(func() { l.read(nc, all, &seen[i]) }) // ends with the answer
+			l.Go(func() { l.read(nc, all, &seen[i]) }) // exits when the answer arrives
 		}
 		time.Sleep(time.Duration(random.IntN(600)) * time.Millisecond)
 	}
 }
 
-// read asks behind the last position that the node has told. A node that has slept since then
-// could answer from its note.
+// read reads after the last position that the node has reported. A node that has slept since then could
+// answer from its sleep record.
 func (l *sleepyLoad) read(nc *nats.Conn, all bursters, seen *atomic.Uint64) {
 	_, acked := all.state()
 	after := seen.Load()

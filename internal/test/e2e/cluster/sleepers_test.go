@@ -18,7 +18,7 @@ func newSleepers(t *testing.T, c *testcluster.Cluster) *sleepers {
 	return &sleepers{e2e.NewSleepers(t, c)}
 }
 
-// sleepTogether runs tests at one cluster, all at once: they mostly wait. Each is given its name.
+// sleepTogether runs tests concurrently on one cluster, since they mostly wait. Each test is passed its own name.
 func sleepTogether(t *testing.T, c *testcluster.Cluster, tests map[string]func(*sleepers, string)) {
 	var wg sync.WaitGroup
 	for name, test := range tests {
@@ -27,7 +27,7 @@ func sleepTogether(t *testing.T, c *testcluster.Cluster, tests map[string]func(*
 	wg.Wait()
 }
 
-// have wants so many events of each store, in a linearizable read at each node.
+// have checks that each store has the given number of events, with a linearizable read at each node.
 func (s *sleepers) have(events int, stores ...string) {
 	s.T.Helper()
 	for _, store := range stores {
@@ -50,7 +50,7 @@ func (s *sleepers) events(n *testcluster.Node, store string) (all []api.Event) {
 	return all
 }
 
-// awaitWakes waits until so many replicas have woken at the node since its start.
+// awaitWakes waits until at least the given number of replicas have woken at the node since its start.
 func (s *sleepers) awaitWakes(n *testcluster.Node, least int) {
 	s.T.Helper()
 	testcluster.Eventually(s.T, fmt.Sprintf("%d replicas have woken at %s", least, n.Name), func() error {

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// awaitFiles waits until the node has a whole replica of each store. It asks the stores nothing.
+// awaitFiles waits until the node has a complete replica of each store. It sends no request to the stores.
 func (s *sleepers) awaitFiles(n *testcluster.Node, stores ...string) {
 	s.T.Helper()
 	for _, store := range stores {
@@ -31,7 +31,7 @@ func (s *sleepers) awaitFiles(n *testcluster.Node, stores ...string) {
 	}
 }
 
-// TestSleepAddAndRemove: replicas of stores that nobody asks for move to a new node.
+// TestSleepAddAndRemove: replicas of stores that get no requests move to a new node.
 func TestSleepAddAndRemove(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -59,7 +59,7 @@ func TestSleepAddAndRemove(t *testing.T) {
 	})
 }
 
-// TestSleepReplaceADisk: all disks are replaced, one after the other, while nobody asks for a store.
+// TestSleepReplaceADisk: all disks are replaced, one after the other, while the stores get no requests.
 func TestSleepReplaceADisk(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -91,7 +91,7 @@ func TestSleepRecover(t *testing.T) {
 			"--lost", "n2,n3", "--accept-loss").Ends(0, "n1 is recovered")
 		s.Nodes[0].Start()
 		s.WaitReady()
-		s.have(1, stores[:3]...) // the others are written first
+		s.have(1, stores[:3]...) // the first request to the other stores is a write
 		s.Write(stores...)
 		s.Asleep(stores...)
 		s.Write(stores...)
@@ -99,7 +99,7 @@ func TestSleepRecover(t *testing.T) {
 	})
 }
 
-// TestSleepUpgrade: stores fall asleep and wake while nodes are upgraded, and while they go back.
+// TestSleepUpgrade: stores fall asleep and wake while nodes are upgraded, and while they are downgraded.
 func TestSleepUpgrade(t *testing.T) {
 	e2e.Soak(t)
 	old := testcluster.Released(t, testcluster.LastRelease)
@@ -132,7 +132,7 @@ func TestSleepUpgrade(t *testing.T) {
 	s.have(events, stores...)
 }
 
-// TestSleepWithFewFiles: nodes have more stores than file descriptors, and would keep all awake.
+// TestSleepWithFewFiles: nodes have more stores than file descriptors, and would otherwise keep all of them awake.
 func TestSleepWithFewFiles(t *testing.T) {
 	e2e.Soak(t)
 	few := testcluster.Place{In: []string{"sh", "-c", `ulimit -n 256 && exec "$@"`, "sh"}}
@@ -144,7 +144,7 @@ func TestSleepWithFewFiles(t *testing.T) {
 		var wg sync.WaitGroup
 		for i, store := range stores {
 			nc := s.At(s.Nodes[i%len(s.Nodes)])
-			wg.Go(func() { // ends with the answer
+			wg.Go(func() { // exits when the answer arrives
 				if err := e2e.Ask(t, nc, &nats.Msg{Subject: "es." + store + verb, Data: []byte(payload)}); err != nil {
 					t.Errorf("%s%s: %v", store, verb, err)
 				}

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestSleepThroughRestarts: nodes that stop, die and start wake only the stores that they missed.
+// TestSleepThroughRestarts: nodes that stop, die and start wake only the stores whose writes they missed.
 func TestSleepThroughRestarts(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -43,7 +43,7 @@ func TestSleepThroughRestarts(t *testing.T) {
 			s.have(1, unused...)
 			down.Start()
 			s.WaitReady()
-			s.awaitWakes(down, len(used)) // nobody has asked for them
+			s.awaitWakes(down, len(used)) // no request has woken them
 			for _, store := range used {
 				s.awaitCopy(down, store, 3)
 			}
@@ -66,8 +66,8 @@ func (s *sleepers) awaitCopy(n *testcluster.Node, store string, position uint64)
 	})
 }
 
-// TestSleepRollingRestart: a rolling restart costs no request while stores wake and sleep. The
-// client of the node that stops waits for its answers, as docs/upgrading.md asks. Others do not.
+// TestSleepRollingRestart: a rolling restart costs no request while stores wake and sleep. The client of the
+// node that stops waits for its answers, as docs/upgrading.md asks. The other clients do not wait.
 func TestSleepRollingRestart(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -90,7 +90,7 @@ func (s *sleepers) keepVisiting(stores []string, nc *nats.Conn) (stopAndJudge fu
 	}
 	ctx, stop := context.WithCancel(s.T.Context())
 	done := make(chan struct{})
-	go func() { // ends with ctx
+	go func() { // exits when ctx is done
 		defer close(done)
 		for began := time.Now(); ctx.Err() == nil; {
 			all := of[int(time.Since(began)/e2e.SleepAfter)%len(of)]

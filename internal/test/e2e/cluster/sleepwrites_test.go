@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// burster appends numbered events to a stream of its own, each once. They have neither id nor
-// condition, so nothing hides one that is carried out twice.
+// burster appends numbered events to a stream of its own, each once. They have neither id nor condition, so
+// an append that is executed twice is visible.
 type burster struct {
 	nc                   *nats.Conn
 	store, stream, inbox string
@@ -26,7 +26,7 @@ type burster struct {
 	mu       sync.Mutex
 	writes   []burstWrite
 	answered int
-	acked    uint64 // the highest position
+	acked    uint64 // the highest acknowledged position
 }
 
 type burstWrite struct {
@@ -34,7 +34,7 @@ type burstWrite struct {
 	answers []api.AppendResponse
 }
 
-// bursters are those of one store.
+// bursters are the bursters of one store.
 type bursters []*burster
 
 func (s *sleepers) bursters(store string, conns []*nats.Conn) (all bursters) {
@@ -53,7 +53,7 @@ func (b *burster) onAnswer(m *nats.Msg) {
 	if json.Unmarshal(m.Data, &res) != nil {
 		res.Error = api.ErrNotReady.With("NATS says %v %q", m.Header, m.Data)
 	}
-	i, _ := strconv.Atoi(m.Subject[len(b.inbox):]) // publish has written it
+	i, _ := strconv.Atoi(m.Subject[len(b.inbox):]) // cannot fail: publish wrote the number
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.writes[i].answers = append(b.writes[i].answers, res)
@@ -63,8 +63,8 @@ func (b *burster) onAnswer(m *nats.Msg) {
 	b.acked = max(b.acked, res.Position)
 }
 
-// publish sends the next write, with the prefix in front of its subject. One that is not sent has no
-// answer.
+// publish sends the next write, with the prefix in front of its subject. A write that could not be
+// sent has no answer.
 func (b *burster) publish(prefix string) {
 	b.mu.Lock()
 	i := strconv.Itoa(len(b.writes))
@@ -74,7 +74,7 @@ func (b *burster) publish(prefix string) {
 		[]byte(`{"events":[{"type":"T","data":`+i+`}]}`))
 }
 
-// send has each connection send so many writes, and waits for no answer.
+// send sends count writes on each connection, without waiting for answers.
 func (all bursters) send(count int, pace time.Duration) {
 	for range count {
 		for _, b := range all {
@@ -103,8 +103,8 @@ func (all bursters) await() bool {
 	return false
 }
 
-// judge holds the answers against the store's events. Without faults each write must have been
-// acknowledged, and be in its order.
+// judge checks the answers against the store's events. Without faults each write must have been acknowledged,
+// and be stored in order.
 func (all bursters) judge(t *testing.T, events []api.Event, faults bool) {
 	t.Helper()
 	for _, b := range all {
@@ -135,7 +135,7 @@ func (all bursters) judge(t *testing.T, events []api.Event, faults bool) {
 	}
 }
 
-// wrong says what is wrong with a write that is at these positions, if anything.
+// wrong reports what is wrong with a write that is at these positions, if anything.
 func (w burstWrite) wrong(at []uint64, last uint64, faults bool) string {
 	if len(at) > 1 {
 		return "was carried out twice"
@@ -158,8 +158,8 @@ func (w burstWrite) wrong(at []uint64, last uint64, faults bool) string {
 	return ""
 }
 
-// keepBursting writes to each store until stop is called. Its pauses end before, while and after
-// the store falls asleep. A burst comes at once, or lasts until the store has its subscription.
+// keepBursting writes to each store until stop is called. Its pauses end before, while and after the store
+// falls asleep. A burst is either sent all at once, or lasts until the store has its write subscription.
 func (s *sleepers) keepBursting(stores []string, conns []*nats.Conn) (stopAndJudge func()) {
 	var wg sync.WaitGroup
 	done := make(chan struct{})
@@ -169,7 +169,7 @@ func (s *sleepers) keepBursting(stores []string, conns []*nats.Conn) (stopAndJud
 	for i, store := range stores {
 		all, random := s.bursters(store, conns), rand.New(rand.NewPCG(uint64(i), 1))
 		of = append(of, all)
-		wg.Go(func() { // ends with done
+		wg.Go(func() { // exits when done is closed
 			for round := i; ; round++ {
 				all.send(20, 0)
 				if round%2 == 0 {
@@ -193,7 +193,7 @@ func (s *sleepers) keepBursting(stores []string, conns []*nats.Conn) (stopAndJud
 	return func() {
 		s.T.Helper()
 		stop()
-		s.Closed(stores...) // a second answer has come by then
+		s.Closed(stores...) // any duplicate answer has arrived by then
 		for i, all := range of {
 			all.judge(s.T, s.events(s.Nodes[i%len(s.Nodes)], stores[i]), false)
 		}

@@ -18,11 +18,11 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// replaceDisk gives a node that is down an empty disk, and lets it in.
+// replaceDisk gives a node that is down an empty disk, and admits it to the cluster.
 func replaceDisk(t *testing.T, c *testcluster.Cluster, cl *client.Client, n *testcluster.Node) {
 	n.Wipe()
 	n.Start()
-	says(t, n, "quorate cluster replace") // until then, replace may mean the disk that was there
+	says(t, n, "quorate cluster replace") // until then, replace may refer to the previous disk
 	c.Change(cl, "replace", n.Name, api.MemberRequest{})
 }
 
@@ -40,8 +40,8 @@ func (s *sleepers) cutLog(store *client.Store) {
 	})
 }
 
-// TestAFlippedBitIsNotCopied: the leader's file of a sleeping store has a wrong bit, and the other
-// two disks are replaced, one after the other. No request meets the damage.
+// TestAFlippedBitIsNotCopied: the leader's file of a sleeping store has a wrong bit, and the other two disks
+// are replaced, one after the other. No request hits the damage.
 func TestAFlippedBitIsNotCopied(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -72,12 +72,12 @@ func TestAFlippedBitIsNotCopied(t *testing.T) {
 			s.Closed(stores...)
 		}
 		for _, f := range files {
-			f.awaitEvents(2, n1) // it was asked for its state, and has found the damage
+			f.awaitEvents(2, n1) // n1 was asked for its state, and so has found the damage
 		}
 	})
 }
 
-// TestManyDamagedEventsOnTwoReplicas: one read at each of the two has them copied from the third.
+// TestManyDamagedEventsOnTwoReplicas: one read at each of the two causes both to be copied from the third.
 func TestManyDamagedEventsOnTwoReplicas(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -92,14 +92,14 @@ func TestManyDamagedEventsOnTwoReplicas(t *testing.T) {
 		files.flip(s.Nodes[0], marks[:50]...)
 		files.flip(s.Nodes[1], marks[50:]...)
 		for _, n := range s.Nodes[:2] {
-			// whatever it answers
+			// The answer does not matter.
 			e2e.Call(s.At(n), "es.orders.read.all", `{"consistency":"local","limit":200}`, new(api.ReadResponse))
 		}
 		files.awaitEvents(101, s.Nodes...)
 	})
 }
 
-// TestASleepingReplicaWithoutItsFile: two nodes start without it, and no request comes.
+// TestASleepingReplicaWithoutItsFile: two nodes start without the replica's state file, and no request comes.
 func TestASleepingReplicaWithoutItsFile(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -120,7 +120,7 @@ func TestASleepingReplicaWithoutItsFile(t *testing.T) {
 	})
 }
 
-// keepOldDisk restarts a node, and returns what puts its disk back to this moment.
+// keepOldDisk restarts a node, and returns a function that puts its disk back to this moment.
 func keepOldDisk(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) (putBack func()) {
 	t.Helper()
 	n.Kill()
@@ -137,14 +137,15 @@ func keepOldDisk(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) (put
 	}
 }
 
-// syncTree has a copied folder survive a power cut. SyncDir syncs a file as well.
+// syncTree makes a copied folder survive a power cut. SyncDir works on files too.
 func syncTree(dir string) error {
 	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		return errors.Join(err, disk.SyncDir(path))
 	})
 }
 
-// hasCaughtUp fails unless a node whose disk went back takes part, and has no more to catch up with.
+// hasCaughtUp returns an error unless a node whose disk went back in time takes part in the cluster and has
+// fully caught up.
 func hasCaughtUp(n *testcluster.Node) error {
 	h, err := n.Health()
 	if err == nil && (!h.Ready ||
@@ -154,9 +155,9 @@ func hasCaughtUp(n *testcluster.Node) error {
 	return err
 }
 
-// oneTakesPart starts two nodes whose disks went back, and waits until one has caught up and the other
-// stays out. The first by name takes part, unless the second hears the third node too late to learn
-// what its own disk lacks.
+// oneTakesPart starts two nodes whose disks went back in time, and waits until one has caught up and the
+// other stays out. The first by name takes part, unless the second hears from the third node too late to
+// learn what its own disk lacks.
 func oneTakesPart(t *testing.T, a, b *testcluster.Node) (in, out *testcluster.Node) {
 	t.Helper()
 	a.Start()
@@ -173,13 +174,13 @@ func oneTakesPart(t *testing.T, a, b *testcluster.Node) (in, out *testcluster.No
 		return nil
 	})
 	says(t, out, "gone back in time")
-	// it may have learned its past late
+	// The node may have learned late that its disk went back in time.
 	testcluster.Eventually(t, in.Name+" has caught up", func() error { return hasCaughtUp(in) })
 	return in, out
 }
 
-// TestSleepersCatchUpOnAnOldDisk: two disks are put back, so one has to take part. Its stores sleep,
-// and no request wakes them.
+// TestSleepersCatchUpOnAnOldDisk: two disks are replaced by old copies, so one of them has to take part. Its
+// stores sleep, and no request wakes them.
 func TestSleepersCatchUpOnAnOldDisk(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -212,8 +213,8 @@ func TestSleepersCatchUpOnAnOldDisk(t *testing.T) {
 	})
 }
 
-// TestADiskRemembersThatItHasGoneBack: the only node that knows is down, and the old disk meets one
-// that missed the last events. The two must not make a majority, also after a restart.
+// TestADiskRemembersThatItHasGoneBack: the only node that knows of the rollback is down, and the old disk
+// meets a node that missed the last events. The two must not form a majority, even after a restart.
 func TestADiskRemembersThatItHasGoneBack(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))

@@ -10,10 +10,10 @@ import (
 // machine. No node is to blame for that part of a request's time.
 type standstill struct{ from, to time.Duration }
 
-// shortestStandstill is far more than a process waits for a core that the nodes keep busy.
+// shortestStandstill is far longer than a process waits for a core that the nodes keep busy.
 const shortestStandstill = 500 * time.Millisecond
 
-// mostStandstill is how much standstill one run may have in all. A slow request can hide in a
+// mostStandstill is the most time that one run may spend in standstills. A slow request can hide in a
 // standstill, so a run with more proves too little.
 const mostStandstill = 5 * time.Second
 
@@ -41,11 +41,11 @@ func TestLongStandstillsAreNotForgiven(t *testing.T) {
 	}
 }
 
-// watchStandstills counts time from began. stop returns what it has found.
+// watchStandstills counts time from began. stop returns the standstills that were found.
 func watchStandstills(t *testing.T, began time.Time) (stop func() []standstill) {
 	var found []standstill
 	stopped, ended := make(chan struct{}), make(chan struct{})
-	go func() { // ends with stop or the test
+	go func() { // exits on stop, or when the test ends
 		defer close(ended)
 		for last, tick := time.Since(began), time.Tick(20*time.Millisecond); ; {
 			select {

@@ -23,17 +23,18 @@ import (
 	"github.com/quorate/quorate/natsbus/route"
 )
 
-// A sweep repeats one step in the life of a store, with a fault at each half millisecond of it. A hop
-// takes as long, so the fault meets every message of the step. Each trial has a new store on n1, n2
-// and n3, which n1 leads; n4 has no replica. Every kind of write is under way when the fault comes.
+// A sweep repeats one step in the life of a store, with a fault at each half millisecond of it. A network hop
+// also takes half a millisecond, so the fault hits every message of the step. Each trial has a new store on
+// n1, n2 and n3, which n1 leads; n4 has no replica. Every kind of write is under way when the fault comes.
 const sweepStep = 500 * time.Microsecond
 
-// lifeStep is what a sweep goes through.
+// lifeStep is the step in a store's life that a sweep repeats.
 type lifeStep struct {
-	asleep bool // it begins when the store has just fallen asleep
+	asleep bool // the step begins when the store has just fallen asleep
 	begin  func(*trial)
-	over   func(*trial) bool // asked at each half millisecond of a trial without a fault
-	// The sweep covers this much before the step is over, if not all of it, and this much after.
+	over   func(*trial) bool // checked every half millisecond in a trial without a fault
+	// The sweep starts this long before the step ends (zero means at the step's start), and continues this
+	// long after it ends.
 	before, after time.Duration
 	finish        func(*trial) // waits for the step's result after a fault; may be nil
 }
@@ -47,7 +48,7 @@ var lifeSteps = map[string]lifeStep{
 		asleep: true, begin: (*trial).use, over: (*trial).slept,
 		before: 115 * time.Millisecond, after: 5 * time.Millisecond,
 	},
-	// The same, but its leader has not subscribed.
+	// Like "sleep", but the store's leader has not subscribed.
 	"nap": {
 		asleep: true, begin: (*trial).wake, over: (*trial).slept,
 		before: 10 * time.Millisecond, after: 5 * time.Millisecond,
@@ -74,7 +75,7 @@ var lifeSteps = map[string]lifeStep{
 
 const moveToN4 = `{"options":{"nodes":["n2","n3","n4"]}}`
 
-// nodeFault begins a fault of one node, and returns what ends it.
+// nodeFault begins a fault of one node, and returns a function that ends it.
 type nodeFault func(host *testcluster.Host, n *testcluster.Node) (end func())
 
 var nodeFaults = map[string]nodeFault{
@@ -112,7 +113,7 @@ var nodeFaults = map[string]nodeFault{
 // without a replica. Requests that begin a step go to n3.
 var victims = []int{0, 1, 3}
 
-// seed is that of the tests in virtual time. QUORATE_SEED changes it.
+// seed returns the seed of the tests in virtual time. QUORATE_SEED changes it.
 func seed() uint64 {
 	if seed, err := strconv.ParseUint(os.Getenv("QUORATE_SEED"), 10, 64); err == nil {
 		return seed
@@ -120,11 +121,11 @@ func seed() uint64 {
 	return 1
 }
 
-// TestSweep: whenever in a step the fault comes, an acknowledged write is there, a refused one is
+// TestSweep: at whatever moment of a step the fault comes, an acknowledged write is there, a refused one is
 // not, and none takes effect twice. The step is completed, and the store falls asleep again.
 //
-// Under make soak each moment gets each fault. Otherwise the seed picks every fourth moment, and a
-// fault for each. It always picks the victim.
+// Under make soak every fault is tried at every moment. Otherwise the seed picks every fourth moment, and a
+// fault for each. The seed always picks the victim.
 func TestSweep(t *testing.T) {
 	t.Parallel()
 	faults := slices.Sorted(maps.Keys(nodeFaults))
@@ -146,8 +147,8 @@ func TestSweep(t *testing.T) {
 	}
 }
 
-// sweepParts is into how many processes a sweep is split, which bounds what killed nodes leave in
-// memory. A part has every fourth moment.
+// sweepParts is the number of processes that a sweep is split into, which bounds the memory that killed nodes
+// leave behind. Each part takes every fourth moment.
 const sweepParts = 4
 
 func sweep(t *testing.T, step lifeStep, part int, faults []string) {
@@ -164,7 +165,7 @@ func sweep(t *testing.T, step lifeStep, part int, faults []string) {
 	for at := first + time.Duration(part)*sweepStep; at <= length+step.after &&
 		!t.Failed(); at += sweepParts * sweepStep {
 		fault, victim := faults[random.IntN(len(faults))], victims[random.IntN(len(victims))]
-		// The writes are up to eight hops ahead of the fault, or one behind it.
+		// The writes are sent between eight hops before the fault and one hop after it.
 		lead := min(at, time.Duration(random.IntN(10)-1)*sweepStep)
 		tr := newTrial(s, step, fmt.Sprint("t", trials))
 		tr.what = fmt.Sprintf("%s %s after %v, the writes %v before", fault, c.Nodes[victim].Name, at, lead)
@@ -226,7 +227,7 @@ func (tr *trial) eachProbe(do func(*probe)) {
 	}
 }
 
-// until returns in the half millisecond in which the condition begins to hold.
+// until returns within the half millisecond in which the condition begins to hold.
 func (tr *trial) until(what string, holds func() bool) {
 	tr.T.Helper()
 	for began := time.Now(); !holds(); time.Sleep(sweepStep) {
@@ -247,7 +248,7 @@ func (tr *trial) request(subject, body string) {
 
 func (tr *trial) wake() { tr.request(tr.store+".write.append.s", `{"events":[{"type":"T"}]}`) }
 
-// use wakes the store with so many writes that its leader subscribes.
+// use wakes the store with enough writes that its leader subscribes.
 func (tr *trial) use() {
 	for range route.SubscribeAfter {
 		tr.wake()
@@ -271,7 +272,7 @@ func (tr *trial) openAt() (nodes []string) {
 	return nodes
 }
 
-// secret names the stream that an erasure takes.
+// secret names the stream that an erasure removes.
 func (tr *trial) secret() string { return "SECRET" + tr.store + "_name_" }
 
 func (tr *trial) erased() error {
@@ -299,8 +300,8 @@ func (tr *trial) measure() time.Duration {
 	return time.Since(began)
 }
 
-// run begins the step, and the fault at the given time after that. The writes are sent lead before
-// the fault. The fault may be nil.
+// run begins the step, and the fault at the given time after that. The writes are sent before the fault, by
+// the duration lead. The fault may be nil.
 func (tr *trial) run(at, lead time.Duration, fault func() (end func())) {
 	t, calm := tr.T, fault == nil
 	defer func() {

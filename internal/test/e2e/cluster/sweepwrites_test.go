@@ -22,15 +22,15 @@ type message struct{ subject, body string }
 
 // writeKind is a kind of write, and how a client sees whether it took effect.
 type writeKind struct {
-	given []message // they prepare it
+	given []message // requests that prepare for the write
 	write message
-	look  string // a read
-	shows string // is in that read's reply if and only if the write has taken effect
-	twice string // is there if it has taken effect twice
+	look  string // a read that shows the effect
+	shows string // appears in that read's reply if and only if the write has taken effect
+	twice string // appears in that reply if the write has taken effect twice
 	// undo reverses the effect. It is for writes that no node may repeat, since a second try would
 	// then remove an acknowledged write.
 	undo message
-	// again: the client repeats the write until it is acknowledged, as is safe with ids.
+	// again makes the client repeat the write until it is acknowledged, which is safe with ids.
 	again bool
 }
 
@@ -119,7 +119,7 @@ var writeKinds = map[string]writeKind{
 	"remove": subscriptionKind("delete", `{}`, api.ErrSubscriptionNotFound.Name).undoneBy(aSubscription),
 }
 
-// TestSweepsHaveEveryWrite: a new verb gets a kind in writeKinds, or a reason here.
+// TestSweepsHaveEveryWrite: every write verb needs a kind in writeKinds, or a reason here for having none.
 func TestSweepsHaveEveryWrite(t *testing.T) {
 	t.Parallel()
 	covered := []string{
@@ -144,13 +144,13 @@ type probe struct {
 	undone      bool
 
 	mu      sync.Mutex
-	replies []*api.Error // nil: acknowledged
+	replies []*api.Error // nil for an acknowledgement
 }
 
 func (p *probe) subject(rest string) string { return "es." + p.store + "." + p.fill(rest) }
 func (p *probe) fill(text string) string    { return strings.ReplaceAll(text, "@", p.name) }
 
-// errorOf returns the error in a reply, also that of the only append of write.appends.
+// errorOf returns the error in a reply. For write.appends, that includes the error of its only append.
 func errorOf(m *nats.Msg) *api.Error {
 	var reply struct {
 		api.Reply
@@ -219,8 +219,8 @@ func (p *probe) undoIfDone(t *testing.T, nc *nats.Conn) {
 	}
 }
 
-// judge holds the replies against the final state. With calm nothing has gone wrong, so the write
-// must have been acknowledged, once.
+// judge checks the replies against the final state. If calm is set, there was no fault, so the write must
+// have been acknowledged, once.
 func (p *probe) judge(state string, calm bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -15,9 +15,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestThousandStores creates 1,000 stores, uses them, kills a node that leads its share of them, uses them on, kills
-// all nodes and starts them again: every store has all that was acknowledged, and every store is writable. Then a
-// node gets a new disk.
+// TestThousandStores creates 1,000 stores, uses them, kills a node that leads its share of them, keeps using
+// them, and then kills and restarts all nodes. Every store must have all that was acknowledged, and be
+// writable. Then a node gets a new disk.
 func TestThousandStores(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		const n = 1000
@@ -27,14 +27,14 @@ func TestThousandStores(t *testing.T) {
 		defer cancel()
 		names := make([]string, n)
 		acked := make([][]*api.AppendResponse, n) // by store, in order
-		// each does something to every store, 16 at once.
+		// each calls do for every store, 16 at a time.
 		each := func(what string, do func(i int) error) {
 			t.Helper()
 			began := time.Now()
 			var wg sync.WaitGroup
 			next := make(chan int)
 			for range 16 {
-				wg.Go(func() { // ends when next is closed
+				wg.Go(func() { // exits when next is closed
 					for i := range next {
 						if err := do(i); err != nil {
 							t.Errorf("%s: store %s: %v", what, names[i], err)
@@ -134,9 +134,9 @@ func TestThousandStores(t *testing.T) {
 	})
 }
 
-// readAtOnce has every store read at every node, linearizably, all at once. Reads that waited for their leader's
-// round once kept the workers that the round itself needed, and probes too: no read was answered, and every
-// store lost its leader.
+// readAtOnce reads every store at every node, linearizably and all at once. It guards against a deadlock: if
+// reads that wait for their leader's round hold the workers that the round and the probes need, no read is
+// answered and every store loses its leader.
 func readAtOnce(t *testing.T, ctx context.Context, c *testcluster.Cluster, names []string) {
 	t.Helper()
 	before := terms(t, ctx, c.Nodes[0])

@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// replaceADiskOfMany has a node lose its disk and get another one, while clients write to some of the
-// stores. It returns how long it took until the node had all its replicas again, and the longest
-// time for which a store took no write.
+// replaceADiskOfMany replaces a node's disk, while clients write to some of the stores. It returns
+// how long it took until the node had all its replicas again, and the longest time for which a store
+// accepted no write.
 func replaceADiskOfMany(
 	t *testing.T, ctx context.Context, c *testcluster.Cluster, names []string,
 ) (took, worst time.Duration) {
@@ -23,13 +23,14 @@ func replaceADiskOfMany(
 	lost := c.Nodes[2]
 	cl := client.New(c.Nodes[0].Connect(), client.WithTryTimeout(3*time.Second))
 	lost.Kill()
-	terms(t, ctx, c.Nodes[0]) // each store has a leader again: what follows is about the new disk
+	// Wait until each store has a leader again, so that only the new disk is measured.
+	terms(t, ctx, c.Nodes[0])
 	lost.Wipe()
 	writing, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	var mu sync.Mutex // guards worst
 	for w := range 8 {
-		wg.Go(func() { // ends with stop
+		wg.Go(func() { // exits on stop
 			store, last := cl.Store(names[w*len(names)/8]), time.Now()
 			for n := 0; writing.Err() == nil; n++ {
 				if _, err := store.Append(ctx, "replaced",

@@ -18,10 +18,10 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestRaftTLS: three processes whose certificates one authority has signed are a cluster like any other, also when
-// the leader is killed. Whoever has none of its certificates is turned away: a stranger who connects, and a
-// process that has even a member's disk, address and name. That process trusts the right authority, so it is the
-// others who refuse it.
+// TestRaftTLS: three processes with certificates from one authority form a normal cluster, which survives the
+// death of its leader. Any peer without such a certificate is refused: an unknown client, and even a process
+// with a member's disk, address and name. That process trusts the right authority, so the refusal comes from
+// the other nodes.
 func TestRaftTLS(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		ours, theirs := e2e.NewAuthority(t, "ours"), e2e.NewAuthority(t, "theirs")
@@ -31,7 +31,8 @@ func TestRaftTLS(t *testing.T) {
 		}
 		c := testcluster.New(t, 3)
 		for _, n := range c.Nodes {
-			n.Flags(append(flags(ours, n.Name), "--log-level", "debug")...) // which says why a connection is refused
+			// The debug level logs why a connection is refused.
+			n.Flags(append(flags(ours, n.Name), "--log-level", "debug")...)
 			n.Start()
 		}
 		c.WaitReady()
@@ -71,7 +72,7 @@ func TestRaftTLS(t *testing.T) {
 			}
 			return nil
 		})
-		load.WaitAcks(t, 20) // the others go on
+		load.WaitAcks(t, 20) // the other nodes continue
 		if h, err := killed.Health(); err == nil && h.Ready {
 			t.Error("a process with a certificate of another authority is ready")
 		}
@@ -93,7 +94,7 @@ func TestRaftTLS(t *testing.T) {
 	})
 }
 
-// refusals counts the connections that the node has refused, since a certificate was not of its authority.
+// refusals counts the connections that the node has refusedbecause the certificate was not signed by its authority.
 func refusals(n *testcluster.Node) int {
 	return strings.Count(n.Log(), "signed by unknown authority")
 }
@@ -121,8 +122,8 @@ func held(t *testing.T, n *testcluster.Node) (events float64) {
 	return events
 }
 
-// dialRaft connects to a Raft listener with the certificate that the flags name, or none, and returns why it was turned
-// away. A listener that lets it in waits for what it has to say.
+// dialRaft connects to a Raft listener with the certificate that the flags name, or none, and returns the
+// reason why it was refused. A listener that accepts the connection waits for the client to send first.
 func dialRaft(t *testing.T, addr, ca string, flags []string) error {
 	t.Helper()
 	raw, err := os.ReadFile(ca)
@@ -136,7 +137,7 @@ func dialRaft(t *testing.T, addr, ca string, flags []string) error {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// whatever the listener asks for
+		// Present this certificate, whichever authorities the listener asks for.
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
@@ -146,7 +147,7 @@ func dialRaft(t *testing.T, addr, ca string, flags []string) error {
 		return err
 	}
 	defer conn.Close()
-	// Not the protocol's first bytes: who is let in is answered.
+	// These are not the protocol's first bytes, so a client that was accepted gets an answer.
 	if _, err := conn.Write(append([]byte("QRAF"), 0, 0)); err != nil {
 		return err
 	}

@@ -22,9 +22,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// traffic is what clients do while nodes stop and start: they append with event ids, read what they wrote, fetch and
-// acknowledge. Half of them use package client. The others send plain NATS requests, and send them again when nobody
-// answers or the answer says that another try may help.
+// traffic is what clients do while nodes stop and start: they append with event ids, read what they wrote,
+// fetch and acknowledge. Half of them use package client. The others send plain NATS requests, and send them
+// again if there is no answer or the answer says that a retry may help.
 type traffic struct {
 	t      *testing.T
 	c      *testcluster.Cluster
@@ -37,7 +37,7 @@ type traffic struct {
 	writers   []*trafficWriter
 	consumers []*trafficConsumer
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	calls []trafficCall
 	marks []trafficMark
 }
@@ -46,9 +46,9 @@ type traffic struct {
 type trafficCall struct {
 	what     string
 	at, took time.Duration
-	lost     int      // tries without an answer
-	refused  []string // why others were to be sent again
-	err      error    // it failed
+	lost     int      // attempts without an answer
+	refused  []string // why the other attempts had to be repeated
+	err      error    // set if the call failed
 }
 
 type trafficMark struct {
@@ -60,7 +60,7 @@ type trafficMark struct {
 type trafficWriter struct {
 	name   string
 	nc     *nats.Conn
-	client *client.Client // nil: it sends plain requests
+	client *client.Client // nil if the writer sends plain requests
 	acked  map[string][]api.AppendResponse
 	ids    map[string][]string
 }
@@ -78,7 +78,8 @@ type trafficAcks struct {
 	at map[uint64]time.Time // by position: when the acknowledgement was answered
 }
 
-// startTraffic creates the stores and begins. The first consumed stores have a subscription with two consumers each.
+// startTraffic creates the stores and starts the traffic. The parameter consumed says how many of the first
+// stores have a subscription with two consumers each.
 func startTraffic(t *testing.T, c *testcluster.Cluster, stores, writers, consumed int) *traffic {
 	t.Helper()
 	return startTrafficAs(t, c, "store", stores, writers, consumed)
@@ -145,7 +146,7 @@ func startTrafficAs(
 	return tr
 }
 
-// connect connects to the i-th node first, and to another one when that ends.
+// connect connects to the i-th node first, and to another one when that node stops.
 func (tr *traffic) connect(i int) *nats.Conn {
 	tr.t.Helper()
 	var urls []string
@@ -169,7 +170,7 @@ func (tr *traffic) mark(what string) {
 	tr.marks = append(tr.marks, trafficMark{time.Since(tr.began), what})
 }
 
-// timed notes how the call went.
+// timed runs the call, and records its duration and result.
 func (tr *traffic) timed(what string, call func(c *trafficCall) error) error {
 	c := trafficCall{what: what, at: time.Since(tr.began)}
 	c.err = call(&c)
@@ -180,9 +181,9 @@ func (tr *traffic) timed(what string, call func(c *trafficCall) error) error {
 	return c.err
 }
 
-// write appends to one of the writer's stores after the other, and reads each third event back.
+// write appends to the writer's stores in turn, and reads every third event back.
 func (tr *traffic) write(ctx context.Context, who int, w *trafficWriter) {
-	through := context.WithoutCancel(ctx) // what has begun is seen to its end
+	through := context.WithoutCancel(ctx) // a call that has begun runs to completion
 	for n := 0; ; n++ {
 		pause := time.NewTimer(e2e.TrafficPause/2 + rand.N(e2e.TrafficPause))
 		select {
@@ -247,7 +248,7 @@ func (tr *traffic) readBack(ctx context.Context, w *trafficWriter, store string)
 	return err
 }
 
-// plainCall sends a plain request until it is answered for good.
+// plainCall sends a plain request until it gets a final answer.
 func plainCall[T any](nc *nats.Conn, c *trafficCall, subject string, body any) (*T, error) {
 	payload, err := api.Marshal(body)
 	if err != nil {
@@ -282,7 +283,7 @@ func plainCall[T any](nc *nats.Conn, c *trafficCall, subject string, body any) (
 	}
 }
 
-// consumeWait is how long a fetch waits at the leader when there is nothing.
+// consumeWait is how long a fetch waits at the leader when there are no events.
 const consumeWait = 200 * time.Millisecond
 
 func (tr *traffic) consume(ctx context.Context, p *trafficConsumer) {
@@ -332,14 +333,14 @@ func (tr *traffic) fetch(ctx context.Context, p *trafficConsumer) (n int, err er
 	return len(positions), err
 }
 
-// stop ends the traffic. What is under way is seen to its end.
+// stop ends the traffic. Calls in progress run to completion.
 func (tr *traffic) stop() {
 	tr.cancel()
 	tr.wg.Wait()
 }
 
-// check fails the test when a call failed, when something that was acknowledged is lost, doubled or elsewhere at any
-// node, or when a subscription misses an event or has delivered one again after its acknowledgement.
+// check fails the test when a call failed, when something that was acknowledged is lost, duplicated or moved
+// at any node, or when a subscription misses an event or has delivered one again after its acknowledgement.
 func (tr *traffic) check() {
 	t := tr.t
 	t.Helper()
@@ -377,7 +378,7 @@ func (tr *traffic) check() {
 	t.Logf("the last events were consumed within %v", time.Since(began).Round(time.Millisecond))
 }
 
-// checkStore holds the store at a node against what was acknowledged, and returns how many events it has.
+// checkStore checks the store at a node against what was acknowledged, and returns how many events it has.
 func (tr *traffic) checkStore(at *client.Client, node, store string) int {
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 	defer cancel()
@@ -396,7 +397,7 @@ func (tr *traffic) checkStore(at *client.Client, node, store string) int {
 	}
 	for _, w := range tr.writers {
 		events, acked := streams[w.name], w.acked[store]
-		if len(events) < len(acked) || len(events) > len(acked)+1 { // the one after a failure may be there
+		if len(events) < len(acked) || len(events) > len(acked)+1 { // an append that failed may still have been stored
 			tr.t.Errorf("%s, %s: %d events of %s, %d were acknowledged", node, store, len(events), w.name, len(acked))
 			continue
 		}
@@ -410,7 +411,7 @@ func (tr *traffic) checkStore(at *client.Client, node, store string) int {
 	return n
 }
 
-// waitCalls waits for so many more answers.
+// waitCalls waits for the given number of further answers.
 func (tr *traffic) waitCalls(more int) {
 	tr.t.Helper()
 	count := func() int {
@@ -427,8 +428,8 @@ func (tr *traffic) waitCalls(more int) {
 	})
 }
 
-// tries returns how many tries got no answer, and how many were refused and sent again.
-// Those of package client are not known.
+// tries returns how many tries got no answer, and how many were refused and sent again. Retries inside
+// package client are not counted.
 func (tr *traffic) tries() (lost, refused int) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -453,8 +454,8 @@ func (tr *traffic) slowest(standstills []standstill) time.Duration {
 	return most
 }
 
-// report logs what was slow, unanswered and refused, with what had happened last when it began, and fails the
-// test when a call failed.
+// report logs the calls that were slow, unanswered or refused, each with the last thing that happened before
+// it began. It fails the test if a call failed.
 func (tr *traffic) report() {
 	t := tr.t
 	t.Helper()

@@ -30,8 +30,9 @@ func (s *sleepers) awaitRefusal(cl *client.Client, node string) {
 	})
 }
 
-// TestFinishingAnUpgrade runs a build in which reporting a view's position is a new feature. It is refused
-// until the operator finishes the upgrade. Until then the nodes can go back, and afterwards they cannot.
+// TestFinishingAnUpgrade runs a build in which reporting a view's position is a new feature. The feature
+// is refused until the operator finishes the upgrade. Until then the nodes can be downgraded, and
+// afterwards they cannot.
 func TestFinishingAnUpgrade(t *testing.T) {
 	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()
@@ -110,7 +111,8 @@ func TestANewClusterStartsFinished(t *testing.T) {
 	s.refusesTheLastRelease(s.Nodes[2], old, testcluster.Binary(t))
 }
 
-// refusesTheLastRelease checks that it does not start on the node's data, and cannot be added with an empty disk.
+// refusesTheLastRelease checks that the last release does not start on the node's data, and cannot be added
+// with an empty disk.
 func (s *sleepers) refusesTheLastRelease(n *testcluster.Node, old, present string) {
 	s.T.Helper()
 	n.Stop()
@@ -135,7 +137,7 @@ func (s *sleepers) refusesTheLastRelease(n *testcluster.Node, old, present strin
 	s.WaitReady()
 }
 
-// TestSkippingARelease: a node ends when it meets one of a release that is too old, and leaves that
+// TestSkippingARelease: a node exits when it meets a node of a release that is too old, and leaves that
 // node's cluster and its own data intact. A cluster that is stopped as a whole can skip releases.
 func TestSkippingARelease(t *testing.T) {
 	t.Parallel()
@@ -175,7 +177,7 @@ func skipFrom(t *testing.T, release string) {
 	load := testcluster.StartLoad([]*client.Client{c.Client()}, "orders", 4)
 	load.WaitAcks(t, 50)
 
-	// A rolling upgrade ends at its first node, which can go back.
+	// A rolling upgrade stops at its first node, which can be downgraded.
 	stop(first)
 	start(present, first)
 	refuses()
@@ -186,7 +188,7 @@ func skipFrom(t *testing.T, release string) {
 	load.Stop(t)
 	load.Check(t, c.Client(), api.Linearizable)
 
-	// The old nodes come when the new one serves already.
+	// The old nodes start when the new node is already serving.
 	stop(c.Nodes...)
 	logged := len(first.Log())
 	start(present, first)
@@ -202,7 +204,8 @@ func skipFrom(t *testing.T, release string) {
 	c.WaitReady()
 	load.Check(t, c.Client(), api.Linearizable)
 
-	// All but one are upgraded in one step. The last one comes back old, and stops no other.
+	// All but one are upgraded in one step. The last one comes back with the old release, and causes no
+	// other node to stop.
 	stop(c.Nodes...)
 	start(present, c.Nodes[1:]...)
 	c.WaitReady()
@@ -233,7 +236,8 @@ func skipFrom(t *testing.T, release string) {
 	const tries = 5
 	nc := first.Connect()
 	for range tries {
-		nc.Request("es.beside.write.append.s", []byte(`{"events":[{"type":"T"}]}`), time.Second) // whatever it answers
+		// The answer does not matter.
+		nc.Request("es.beside.write.append.s", []byte(`{"events":[{"type":"T"}]}`), time.Second)
 	}
 	if info, err := newer.Store("beside").Info(e2e.Patiently(t)); err != nil || info.Events > 40+tries {
 		t.Errorf("after %d appends at the old node: %+v, %v", tries, info, err)

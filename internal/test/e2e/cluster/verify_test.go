@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// marked makes a store with two events and a snapshot, whose texts replicaFiles.flip can find.
+// marked creates a store with two events and a snapshot, whose texts replicaFiles.flip can find.
 func (s *sleepers) marked(name string, o api.StoreOptions) replicaFiles {
 	s.T.Helper()
 	store := s.Create(name, o)
@@ -30,7 +30,7 @@ func (s *sleepers) marked(name string, o api.StoreOptions) replicaFiles {
 	return filesOfStore(s.T, s.Cl, name)
 }
 
-// harms damage a replica, and report whether they have.
+// harms damage a replica, and report whether they succeeded.
 var harms = map[string]func(replicaFiles, *testcluster.Node) bool{
 	"event":    func(f replicaFiles, n *testcluster.Node) bool { return f.flip(n, "MARK-event") > 0 },
 	"snapshot": func(f replicaFiles, n *testcluster.Node) bool { return f.flip(n, "MARK-snapshot") > 0 },
@@ -40,7 +40,7 @@ var harms = map[string]func(replicaFiles, *testcluster.Node) bool{
 	"header":   func(f replicaFiles, n *testcluster.Node) bool { return overwrite(f.path(n), 0, 2*os.Getpagesize()) },
 }
 
-// overwrite destroys so many bytes of a file, and reports whether it has.
+// overwrite destroys length bytes of a file, and reports whether it succeeded.
 func overwrite(path string, at int64, length int) bool {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err == nil {
@@ -50,7 +50,7 @@ func overwrite(path string, at int64, length int) bool {
 	return err == nil
 }
 
-// verifies runs quorate verify, and wants the exit code and the texts.
+// verifies runs quorate verify, and checks its exit code and that it prints the texts.
 func (s *sleepers) verifies(args string, code int, texts ...string) {
 	s.T.Helper()
 	out, errs, got := s.Run(s.T, "", append([]string{"verify"}, strings.Fields(args)...)...)
@@ -71,7 +71,8 @@ func TestVerify(t *testing.T) {
 	for name, flags := range map[string][]string{"asleep": e2e.SleepSoon, "awake": nil} {
 		t.Run(name, func(t *testing.T) {
 			real := e2e.InSoak
-			if flags == nil { // in real time, a replica that is open may meet the damage before the command does
+			// In real time, an open replica may hit the damage before the command does.
+			if flags == nil {
 				real = e2e.Never
 			}
 			e2e.Virtual(t, real, func(t *testing.T) {
@@ -82,8 +83,9 @@ func TestVerify(t *testing.T) {
 						if store != kind {
 							s.cutLog(s.Cl.Store(store))
 						}
-						if flags == nil { // maintenance compares new events once, and might meet the damage first
-							time.Sleep(6 * time.Second) // of virtual time
+						// Maintenance compares new events once, and might find the damage first.
+						if flags == nil {
+							time.Sleep(6 * time.Second) // in virtual time
 						}
 						s.verifies(store, 0, store+": sound; 3 replicas")
 						if flags != nil {
@@ -104,15 +106,14 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// TestVerifyAnOpenFileThatGoesBack: if the newer half of its header is damaged, a file shows the commit
-// before.
+// TestVerifyAnOpenFileThatGoesBack: if the newer half of its header is damaged, a file shows the previous commit.
 func TestVerifyAnOpenFileThatGoesBack(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s, repaired := newSleepers(t, testcluster.Start(t, 3)), 0
 		for page := range 2 {
 			store := fmt.Sprint("page-", page)
 			files := s.marked(store, api.StoreOptions{})
-			s.verifies(store, 0, "3 sound") // which flushes
+			s.verifies(store, 0, "3 sound") // verifying flushes the state
 			if !overwrite(files.path(s.Nodes[1]), int64(page*os.Getpagesize()+40), 2) {
 				t.Fatalf("%s is not damaged", store)
 			}
@@ -129,7 +130,7 @@ func TestVerifyAnOpenFileThatGoesBack(t *testing.T) {
 	})
 }
 
-// TestVerifyWhenTheOthersAreBack: why a repair failed earlier is not the result of a later run.
+// TestVerifyWhenTheOthersAreBack: the error of an earlier repair is not reported as the result of a later run.
 func TestVerifyWhenTheOthersAreBack(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -192,7 +193,7 @@ func TestVerifyFails(t *testing.T) {
 	})
 }
 
-// suspend has so much virtual time pass while the nodes stand still, like machines that are suspended.
+// suspend lets d of virtual time pass while the nodes are paused, like machines that are suspended.
 func (s *sleepers) suspend(d time.Duration) {
 	s.Cl.Conn().Close()
 	for _, n := range s.Nodes {
@@ -205,10 +206,10 @@ func (s *sleepers) suspend(d time.Duration) {
 	s.Cl, s.Conns = s.Client(), map[*testcluster.Node]*nats.Conn{}
 }
 
-// awaitPatrols waits until no node has a replica that went unverified for longer than the time.
+// awaitPatrols waits until no node has a replica that went unverified for longer than the interval.
 func (s *sleepers) awaitPatrols(every time.Duration) {
 	s.T.Helper()
-	time.Sleep(time.Minute) // of virtual time, until the patrols look for turns
+	time.Sleep(time.Minute) // in virtual time, until the patrols check which replicas are due
 	testcluster.Eventually(s.T, "the patrols have caught up", func() error {
 		info, err := s.Cl.ClusterInfo(e2e.Patiently(s.T))
 		for i := 0; err == nil && i < len(info.Nodes); i++ {
@@ -224,8 +225,8 @@ func (s *sleepers) awaitPatrols(every time.Duration) {
 // each disk is replaced once. The same few stores are hit on one node after the other, so without the
 // patrol no sound copy of them would be left.
 //
-// The nodes run for a minute or two of each week, and are suspended in between: the probes of a whole
-// year would take a day to simulate. Without make soak it is a third of the year, and ten stores.
+// The nodes run for a minute or two of each week, and are suspended in between: the probes of a whole year
+// would take a day to simulate. Without make soak the test covers a third of the year, and ten stores.
 func TestAYearAsleep(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		const week, every, victims = 7 * 24 * time.Hour, 30 * 24 * time.Hour, 5
@@ -271,8 +272,8 @@ func TestAYearAsleep(t *testing.T) {
 	})
 }
 
-// TestThePatrolResumes: it wakes no store, and continues after a restart. A patrol that is overdue is
-// an alert, which quorate verify ends.
+// TestThePatrolResumes: the patrol wakes no store, and continues after a restart. A patrol that is overdue
+// raises an alert, which quorate verify clears.
 func TestThePatrolResumes(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		const every = 100 * time.Second
@@ -286,7 +287,7 @@ func TestThePatrolResumes(t *testing.T) {
 		}
 		s.SleepThrough("the patrol", func() {
 			count := -verified()
-			for range 5 { // it never runs for a whole interval
+			for range 5 { // the node never runs for a whole interval
 				time.Sleep(every * 2 / 5)
 				count += verified()
 				n.Kill()

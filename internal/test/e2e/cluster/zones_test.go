@@ -28,7 +28,7 @@ func startZoned(t *testing.T, nodes int, flags ...string) *sleepers {
 	return newSleepers(t, c)
 }
 
-// grow starts a node in each of the zones, which may be "", and lets it in.
+// grow starts a node in each of the zones, which may be "", and adds it to the cluster.
 func (s *sleepers) grow(zones []string, flags ...string) {
 	for _, zone := range zones {
 		n := s.Add(flags...)
@@ -41,7 +41,7 @@ func (s *sleepers) grow(zones []string, flags ...string) {
 	s.WaitReady()
 }
 
-// balance asks until a node watches the cluster.
+// balance repeats the balance request until some node is watching the cluster.
 func (s *sleepers) balance(plan bool) (res *api.BalanceResponse) {
 	s.T.Helper()
 	testcluster.Eventually(s.T, "a node watches the cluster", func() (err error) {
@@ -51,8 +51,8 @@ func (s *sleepers) balance(plan bool) (res *api.BalanceResponse) {
 	return res
 }
 
-// awaitSpread waits until no replica is left to move, and returns how many each node has. It is
-// patient as long as moves go on.
+// awaitSpread waits until no replica is left to move, and returns how many each node has. It keeps waiting as
+// long as replicas are moving.
 func (s *sleepers) awaitSpread() (replicas []int) {
 	s.T.Helper()
 	for left := -1; left != 0; {
@@ -77,7 +77,7 @@ func (s *sleepers) awaitSpread() (replicas []int) {
 	return replicas
 }
 
-// awaitReason waits until the cluster says why its replicas do not move.
+// awaitReason waits until the cluster reports why its replicas do not move.
 func (s *sleepers) awaitReason(text string) *api.Spreading {
 	s.T.Helper()
 	var p *api.Spreading
@@ -124,10 +124,10 @@ type tenantWriters struct {
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	acked map[string]int
-	began map[string]time.Time // of the last append that was acknowledged
-	worst time.Duration        // of an append
+	began map[string]time.Time // when the last acknowledged append began
+	worst time.Duration        // the longest time that an append took
 }
 
 func (s *sleepers) keepWriting(stores []string, pause time.Duration) *tenantWriters {
@@ -141,7 +141,7 @@ func (s *sleepers) keepWriting(stores []string, pause time.Duration) *tenantWrit
 		w.wg.Go(func() {
 			for n := 0; ; n++ {
 				began := time.Now()
-				// one that has begun is seen through
+				// An append that has begun runs to completion.
 				try, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 				_, err := clients[i%len(clients)].Store(store).Append(try, "w",
 					[]api.NewEvent{{ID: fmt.Sprint("e", n), Type: "T"}}, int64(n-1))
@@ -183,7 +183,7 @@ func (w *tenantWriters) await(stores []string) (worst time.Duration) {
 	return worst
 }
 
-// judge ends the writers, and wants each acknowledged event once and in order.
+// judge stops the writers, and checks that each acknowledged event is stored once and in order.
 func (w *tenantWriters) judge() (events int) {
 	w.stop()
 	w.wg.Wait()
@@ -254,7 +254,7 @@ func TestZones(t *testing.T) {
 	})
 }
 
-// Naming zones shows which stores depend on one, and then mends those that may move.
+// Naming zones shows which stores depend on a single zone, and then fixes the stores that are allowed to move.
 func TestNamingZones(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 6, e2e.SleepSoon...))
@@ -298,7 +298,8 @@ func TestNamingZones(t *testing.T) {
 	})
 }
 
-// Moves wait for nodes that are down, stop when they are switched off, and outlive their driver.
+// Moves wait for nodes that are down, stop when they are switched off, and survive the loss of the node
+// that drives them.
 func TestSpreadingStopsAndResumes(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -330,7 +331,7 @@ func TestSpreadingStopsAndResumes(t *testing.T) {
 		stands := func(reason string) {
 			s.awaitReason(reason)
 			before := s.places()
-			s.Write(stores...) // which takes a while
+			s.Write(stores...) // this takes a while
 			if now := s.places(); !maps.Equal(now, before) {
 				t.Fatalf("replicas have moved, although %s", reason)
 			}
@@ -353,7 +354,7 @@ func TestSpreadingStopsAndResumes(t *testing.T) {
 	})
 }
 
-// Leaderships spread also where the node that watches has no replica.
+// Leaderships are balanced even for stores of which the watching node has no replica.
 func TestLeadershipsSpreadOverZones(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := startZoned(t, 6)
@@ -378,11 +379,11 @@ func TestLeadershipsSpreadOverZones(t *testing.T) {
 }
 
 func movedAway(n *testcluster.Node) []string {
-	folders, _ := filepath.Glob(filepath.Join(n.Data, "removed", "*.moved")) // the pattern is sound
+	folders, _ := filepath.Glob(filepath.Join(n.Data, "removed", "*.moved")) // the pattern is valid
 	return folders
 }
 
-// A replica that has moved away is deleted in time, but not while its store lacks one. Until then it
+// A replica that has moved away is deleted eventually, but not while its store lacks a replica. Until then it
 // costs the other nodes nothing.
 func TestMovedReplicasAreDeleted(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
@@ -426,10 +427,10 @@ func TestMovedReplicasAreDeleted(t *testing.T) {
 		})
 		keeps("whole", "lacking", "deleted")
 		s.Nodes[3].Kill()
-		time.Sleep(2 * time.Minute) // of virtual time
+		time.Sleep(2 * time.Minute) // in virtual time
 		keeps("lacking", "deleted")
 		s.Nodes[3].Start()
-		time.Sleep(time.Minute) // likewise
+		time.Sleep(time.Minute) // in virtual time
 		keeps("deleted")
 		s.have(1, "whole", "lacking")
 		if _, err := os.Stat(filepath.Join(movedAway(n1)[0], "store.db")); err != nil {
@@ -438,7 +439,7 @@ func TestMovedReplicasAreDeleted(t *testing.T) {
 	})
 }
 
-// A disk that is short does not wait for a day.
+// A disk that is short of space does not wait a day to delete the replica.
 func TestAShortDiskDeletesMovedReplicas(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
@@ -462,7 +463,7 @@ func TestAShortDiskDeletesMovedReplicas(t *testing.T) {
 	})
 }
 
-// An upgrade moves no replica, and six founders keep their six, until an operator asks.
+// An upgrade moves no replica, and six founders keep their six replicas, until an operator asks.
 func TestAnUpgradeMovesNoReplica(t *testing.T) {
 	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()

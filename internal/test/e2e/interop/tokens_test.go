@@ -52,7 +52,7 @@ func finder(file string) func(issuer, audience string) *api.Signer {
 	}
 }
 
-// token is signed by another library. A nil value leaves a claim out.
+// token returns a token that is signed by another library. A nil value in changes leaves that claim out.
 func token(method other.SigningMethod, key crypto.PrivateKey, changes other.MapClaims) string {
 	claims := other.MapClaims{"iss": "web", "aud": "quorate", "exp": now.Unix() + 60, "store": "tenant-1",
 		"role": "reader", "sub": 7}
@@ -126,7 +126,7 @@ func TestTokensOfAnotherLibrary(t *testing.T) {
 	}
 }
 
-// FuzzVerify: whatever is accepted says what the one signed token says.
+// FuzzVerify: any token that is accepted has the same claims as the one token that was signed.
 func FuzzVerify(f *testing.F) {
 	find, good := finder(publicPEM(edKey)), token(other.SigningMethodEdDSA, edKey, nil)
 	want := must(signing.Verify(good, now, find))

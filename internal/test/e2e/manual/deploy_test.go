@@ -35,8 +35,8 @@ func deployed(t *testing.T, name string) []byte {
 
 var metricName = regexp.MustCompile(`\b(?:quorate|process|go)_[a-z0-9_]+`)
 
-// TestDeployNamesWhatExists: a node gives out every metric that an alert, a panel or the manual names, and the manual
-// has every metric of ours.
+// TestDeployNamesWhatExists: a node exports every metric that an alert, a panel or the manual names, and the
+// manual lists every metric of Quorate.
 func TestDeployNamesWhatExists(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -87,7 +87,7 @@ func TestDeployNamesWhatExists(t *testing.T) {
 	}
 }
 
-// TestGrafanaTakesTheDashboard holds the dashboard against Grafana's own schema.
+// TestGrafanaTakesTheDashboard validates the dashboard against Grafana's own schema.
 func TestGrafanaTakesTheDashboard(t *testing.T) {
 	t.Parallel()
 	runtime := cog.NewRuntime()
@@ -96,7 +96,7 @@ func TestGrafanaTakesTheDashboard(t *testing.T) {
 	runtime.RegisterDataqueryVariant(prometheus.VariantConfig())
 	raw := deployed(t, "grafana/dashboard.json")
 	var strict, d dashboard.Dashboard //lint:ignore SA1019 every Grafana imports this form, and only new ones the next
-	// without a fault it is an empty list of errors, and panels are left out
+	// A valid dashboard yields an empty list of errors. The strict decoder also leaves out the panels.
 	if err := strict.UnmarshalJSONStrict(raw); err != nil && err.Error() != "" {
 		t.Fatal(err)
 	}
@@ -135,8 +135,8 @@ func promtool(t *testing.T) string {
 	return path
 }
 
-// TestAlerts: Prometheus takes the rules and the scrape configuration, every alert is raised when it should be, and
-// none for a sound cluster.
+// TestAlerts: Prometheus accepts the rules and the scrape configuration, every alert is raised when it should
+// be, and none for a sound cluster.
 func TestAlerts(t *testing.T) {
 	e2e.Soak(t)
 	t.Parallel()
@@ -146,7 +146,7 @@ func TestAlerts(t *testing.T) {
 	e2e.Run(t, promtool, "test", "rules", "../../../../deploy/prometheus/rules_test.yaml")
 }
 
-// TestPanelsAskWhatPrometheusUnderstands has promtool read the panels' questions as if they were rules.
+// TestPanelsAskWhatPrometheusUnderstands lets promtool parse the panels' queries as if they were rules.
 func TestPanelsAskWhatPrometheusUnderstands(t *testing.T) {
 	t.Parallel()
 	promtool := promtool(t)
@@ -174,7 +174,7 @@ func TestPanelsAskWhatPrometheusUnderstands(t *testing.T) {
 	if len(rules) < 30 {
 		t.Errorf("only %d questions", len(rules))
 	}
-	// JSON is YAML
+	// JSON is valid YAML.
 	raw, err := json.Marshal(map[string]any{"groups": []any{map[string]any{"name": "panels", "rules": rules}}})
 	if err != nil {
 		t.Fatal(err)
@@ -188,8 +188,8 @@ func TestPanelsAskWhatPrometheusUnderstands(t *testing.T) {
 
 var alertRule = regexp.MustCompile(`(?s)- alert: (\w+)\n(.*?)(?:\n\n|$)`)
 
-// TestAlertsSayWhatToDo: each has a severity, a sentence, and a link to a part of the manual that
-// exists; and each is tested.
+// TestAlertsSayWhatToDo: each alert has a severity, a sentence, and a link to a part of the manual that
+// exists. Each alert is also tested.
 func TestAlertsSayWhatToDo(t *testing.T) {
 	t.Parallel()
 	rules, tests := string(deployed(t, "prometheus/rules.yaml")), string(deployed(t, "prometheus/rules_test.yaml"))

@@ -19,8 +19,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestDocker builds the image and runs the compose file: three containers form a cluster, one is killed,
-// and the others go on.
+// TestDocker builds the image and runs the compose file: three containers form a cluster, one is killed, and
+// the others continue.
 func TestDocker(t *testing.T) {
 	e2e.Soak(t)
 	t.Parallel()
@@ -130,7 +130,7 @@ func TestDocker(t *testing.T) {
 	} else {
 		res.Body.Close()
 	}
-	// nothing listens there
+	// The health check must ignore the proxy, at whose address nothing listens.
 	must("docker", "exec", "-e", "HTTP_PROXY=http://127.0.0.1:1", containers[0], "/quorate", "health")
 	must("bash", "-o", "pipefail",
 		"-c", fmt.Sprintf("docker exec %s /quorate backup orders - | docker exec -i %[1]s /quorate restore copy -",

@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestDocuments runs every example that is marked as such, as pasted, with the stock nats CLI, and
-// wants no error but those the text is about.
+// TestDocuments runs every example that is marked as such, as pasted, with the stock nats CLI, and allows
+// only the errors that the text describes.
 func TestDocuments(t *testing.T) {
 	t.Parallel()
 	nats := e2e.NATSCLI(t)
@@ -52,7 +52,7 @@ func TestDocuments(t *testing.T) {
 	}
 }
 
-// runExamples runs the blocks of a page, as pasted. With compare, they print what the page shows.
+// runExamples runs the blocks of a page, as pasted. If compare is set, they must print what the page shows.
 func runExamples(t *testing.T, c *testcluster.Cluster, bin, dir string, blocks []example, compare bool) {
 	t.Helper()
 	for _, b := range blocks {
@@ -81,11 +81,11 @@ func runExamples(t *testing.T, c *testcluster.Cluster, bin, dir string, blocks [
 	}
 }
 
-// prepare does what the text before an example says that has happened: "store NAME", "start NODE" (a
-// new one, which waits to be let in) and "wipe NODE" (it comes back with an empty disk, and waits).
+// prepare does what the text before an example assumes to have happened: "store NAME", "start NODE" (a new
+// node, which waits to be admitted) and "wipe NODE" (the node comes back with an empty disk, and waits).
 func prepare(t *testing.T, c *testcluster.Cluster, steps string) {
 	t.Helper()
-	cl := client.New(c.Nodes[0].Connect()) // as the examples
+	cl := client.New(c.Nodes[0].Connect()) // the same node that the examples use
 	waits := func(node *testcluster.Node, verb string) {
 		node.Start()
 		testcluster.Eventually(t, node.Name+" waits to be let in", func() error {
@@ -140,10 +140,10 @@ type example struct {
 	prints   string
 }
 
-// varies is what is another one at each run: addresses, disks, versions and the width of columns.
+// varies matches what differs from run to run: addresses, disks, versions and the width of columns.
 var varies = regexp.MustCompile(`\d+\.\d+\.\d+\S*|\b[0-9a-f]{16}\b| +`)
 
-// compare wants each line that the document shows to be printed, in this order.
+// compare checks that each line that the document shows was printed, in the same order.
 func (e *example) compare(t *testing.T, printed string) {
 	t.Helper()
 	rest := varies.ReplaceAllString(printed, " ")

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestFirstMinute: README works as pasted for who runs NATS already: port 4222 is in use, the nats CLI
+// TestFirstMinute: README works as pasted for a user who already runs NATS: port 4222 is in use, the nats CLI
 // has another system selected, with a password, and the shell has that system's address as well.
 func TestFirstMinute(t *testing.T) {
 	t.Parallel()
@@ -43,10 +43,10 @@ func TestFirstMinute(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if l, err := net.Listen("tcp", "127.0.0.1:4222"); err == nil { // else it is in use
+	if l, err := net.Listen("tcp", "127.0.0.1:4222"); err == nil { // if this fails, the port is already in use
 		defer l.Close()
 	}
-	for offset := 10; offset <= 50; offset += 10 { // and so is the first node's port for the HTTP API
+	for offset := 10; offset <= 50; offset += 10 { // also occupy the first node's port for the HTTP API
 		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 5222+offset)); err == nil {
 			defer l.Close()
 		}
@@ -57,7 +57,7 @@ func TestFirstMinute(t *testing.T) {
 	}
 	defer company.Close()
 	var asked atomic.Int32
-	go func() { // ends with the listener
+	go func() { // exits when the listener closes
 		for {
 			nc, err := company.Accept()
 			if err != nil {
@@ -85,7 +85,7 @@ func TestFirstMinute(t *testing.T) {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- nodes.Wait() }() // ends with the process
+	go func() { ended <- nodes.Wait() }() // exits when the process does
 	t.Cleanup(func() { nodes.Process.Kill() })
 	var curl string
 	testcluster.Eventually(t, "the nodes say where they are", func() error {

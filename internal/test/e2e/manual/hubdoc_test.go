@@ -82,7 +82,7 @@ func TestHubDocument(t *testing.T) {
 		}
 	}
 
-	// What the page says that the hub denies is denied.
+	// The hub denies what the page says it denies.
 	web, err := nats.Connect(h.URL(), nats.UserInfo("web", "web-secret"),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 	if err != nil {

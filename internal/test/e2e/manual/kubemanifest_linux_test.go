@@ -11,14 +11,14 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// kubeManifest is what the tests need of deploy/kubernetes.yaml, with the names of Kubernetes.
+// kubeManifest is what the tests need of deploy/kubernetes.yaml, with the field names that Kubernetes uses.
 type kubeManifest struct {
 	services map[string]*kubeService
 	budget   struct {
 		MaxUnavailable int
 		Selector       kubeSelector
 	}
-	name string // of the set
+	name string // of the StatefulSet
 	set  struct {
 		Replicas                         int
 		ServiceName, PodManagementPolicy string
@@ -120,7 +120,7 @@ func readKubeManifest(t *testing.T, file string) *kubeManifest {
 		case "StatefulSet":
 			m.name, into = object.Metadata.Name, &m.set
 		}
-		spec, err := json.Marshal(object.Spec) // JSON finds fields without tags
+		spec, err := json.Marshal(object.Spec) // JSON matches fields that have no tags
 		if err == nil {
 			err = json.Unmarshal(spec, into)
 		}

@@ -18,11 +18,11 @@ import (
 type kube struct {
 	*kubeManifest
 	t       *testing.T
-	dir     string                       // has images, the pods' roots, and claims that no pod uses
+	dir     string                       // holds images, the pods' roots, and claims that no pod uses
 	hosts   []*testcluster.Host          // not used yet
-	images  map[string]string            // the file of each one's program
+	images  map[string]string            // the path of each image's program
 	secrets map[string]map[string][]byte // by name and key
-	deleted map[string]bool              // claims that go when their pod does
+	deleted map[string]bool              // claims that are deleted together with their pod
 	pods    map[string]*kubePod
 }
 
@@ -35,13 +35,13 @@ type kubePod struct {
 
 const kubeZoneLabel = "topology.kubernetes.io/zone"
 
-// kubeZones has that label of each pod. quorate-4 lacks it, as all do before Kubernetes 1.35, and the
-// downward API then gives an empty value.
+// kubeZones has the zone label of each pod. quorate-4 lacks the label, as all pods do before Kubernetes 1.35,
+// and the downward API then gives an empty value.
 var kubeZones = map[string]string{
 	"quorate-0": "eu-1a", "quorate-1": "eu-1b", "quorate-2": "eu-1c", "quorate-3": "eu-1a",
 }
 
-// newKube takes the program of each image.
+// newKube returns a kube that runs the given program for each image.
 func newKube(t *testing.T, images map[string]string) *kube {
 	k := &kube{
 		t: t, dir: t.TempDir(), hosts: testcluster.NewNetwork(t, 9).Hosts, images: map[string]string{},
@@ -49,7 +49,7 @@ func newKube(t *testing.T, images map[string]string) *kube {
 	}
 	for image, program := range images {
 		k.images[image] = filepath.Join(k.dir, filepath.Base(image))
-		// A file that this process writes can be busy for as long as another test forks.
+		// Copy with another program: a file that this process writes can be busy while another test forks.
 		k.check(exec.Command("install", "-m", "755", program, k.images[image]).Run())
 	}
 	return k
@@ -130,17 +130,17 @@ func (k *kube) start(name string) {
 			k.t.Logf("%s at %s:\n%s", name, p.host.IP, said[max(0, len(said)-4000):])
 		}
 	})
-	// The first pod is alone at this point, and new ones wait: Kubernetes must not end those.
+	// The first pod is alone at this point, and new pods wait. Kubernetes must not kill them for that.
 	k.await(p, c.StartupProbe)
 	k.await(p, c.LivenessProbe)
 }
 
-// makeRoot makes all that the pod sees. Its user can write to the volumes only.
+// makeRoot creates the file system that the pod sees. The pod's user can write only to the volumes.
 func (k *kube) makeRoot(p *kubePod) {
 	for _, dir := range []string{"", "/etc", "/dev", "/dev/fd"} {
 		k.mkdir(p.root+dir, 0o755)
 	}
-	// A node that stops looks for its sockets among these numbers. A mounted /proc would outlive a
+	// A node that stops looks for its sockets among these file descriptors. A mounted /proc would outlive a
 	// test that is killed.
 	for fd := range 256 {
 		k.check(os.WriteFile(fmt.Sprint(p.root, "/dev/fd/", fd), nil, 0o600))
@@ -201,7 +201,7 @@ func (k *kube) mount(p *kubePod, volume, at string) {
 	k.t.Fatalf("there is no volume %s", volume)
 }
 
-// mkdir makes a directory that belongs to root and to the group of the pod's volumes.
+// mkdir creates a directory that belongs to root and to the group of the pod's volumes.
 func (k *kube) mkdir(dir string, mode os.FileMode) {
 	k.check(os.Mkdir(dir, 0o700))
 	k.check(os.Chown(dir, 0, int(k.set.Template.Spec.SecurityContext.FSGroup)))
@@ -214,8 +214,7 @@ func (k *kube) write(file string, content []byte, mode os.FileMode) {
 	k.check(os.Rename(file+".new", file))
 }
 
-// publishNames is the DNS. Go reads the file again after 5 s, so names are stale for a while here
-// too.
+// publishNames stands in for DNS. Go reads the file again after 5 s, so names are stale for a while here too.
 func (k *kube) publishNames() {
 	var names []byte
 	for _, p := range k.pods {
@@ -226,7 +225,7 @@ func (k *kube) publishNames() {
 	}
 }
 
-// endProcess leaves the pod in place but down, as a container is that keeps crashing.
+// endProcess leaves the pod in place but down, like a container that keeps crashing.
 func (k *kube) endProcess(p *kubePod) {
 	if p.cmd.ProcessState != nil {
 		return

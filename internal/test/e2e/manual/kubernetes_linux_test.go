@@ -24,8 +24,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestKubernetes does what docs/kubernetes.md says, while a program writes. The upgrade begins while
-// the first pod is down. Under make soak, the first image has the last release.
+// TestKubernetes does what docs/kubernetes.md says, while a program writes. The upgrade begins while the
+// first pod is down. Under make soak, the first image contains the last release.
 func TestKubernetes(t *testing.T) {
 	const first, next = "registry.example/quorate:1", "registry.example/quorate:2"
 	program := staticBinary(t)
@@ -95,7 +95,7 @@ type kubeOperator struct {
 	*kube
 	home, bin string
 	exports   string // the lines so far that set variables
-	forwarded string // the pod that 127.0.0.1 leads to
+	forwarded string // the pod to which 127.0.0.1 is forwarded
 }
 
 func (k *kubeOperator) follow(part string) {
@@ -122,8 +122,8 @@ func (k *kubeOperator) do(line string) {
 	}
 }
 
-// shell runs a line in the network of the forwarded pod, or else in one where nothing runs, and
-// answers its calls of kubectl.
+// shell runs a line in the network of the forwarded pod, or else in a network where nothing runs, and answers
+// its calls of kubectl.
 func (k *kubeOperator) shell(line string) {
 	ctx, cancel := context.WithTimeout(k.t.Context(), 4*testcluster.Patience)
 	defer cancel()
@@ -229,7 +229,7 @@ func (k *kubeOperator) field(path string) string {
 	case ".status.readyReplicas":
 		return strconv.Itoa(len(k.pods) - k.unready(nil))
 	case ".status.availableReplicas":
-		k.awaitReady() // the page asks for it only to wait for all
+		k.awaitReady() // the page runs this command only to wait for all pods
 		fallthrough
 	case ".spec.replicas":
 		return strconv.Itoa(k.set.Replicas)
@@ -250,7 +250,7 @@ func (k *kubeOperator) connect(pod, user string) *client.Client {
 	return client.New(nc)
 }
 
-// awaitMembers waits until the cluster has so many members, each up at the address of its pod.
+// awaitMembers waits until the cluster has the given number of members, each up at the address of its pod.
 func (k *kubeOperator) awaitMembers(want int) (members map[string]api.NodeInfo) {
 	admin := k.connect("quorate-0", "admin")
 	testcluster.Eventually(k.t, fmt.Sprintf("%d members are up", want), func() error {

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestManual reads the whole manual on one cluster, in the order of its index, as somebody does who
-// has begun with README and goes on.
+// TestManual reads the whole manual on one cluster, in the order of its index, like a reader who starts with
+// README and continues from there.
 func TestManual(t *testing.T) {
 	e2e.Soak(t)
 	t.Parallel()

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/test/e2e"
 )
 
-// TestPrometheusWithTokenAndTLS: what the scrape configuration has as comments is what Prometheus
-// takes.
+// TestPrometheusWithTokenAndTLS: Prometheus accepts the settings that are commented out in the
+// scrape configuration.
 func TestPrometheusWithTokenAndTLS(t *testing.T) {
 	t.Parallel()
 	promtool := promtool(t)

@@ -40,7 +40,7 @@ case $* in
 esac
 `
 
-// rolloutSleep takes no time, and ends a script that is getting nowhere.
+// rolloutSleep replaces sleep. It returns immediately, and ends a script that makes no progress.
 const rolloutSleep = `#!/bin/sh
 echo >>"$HOME/pauses"
 [ "$(wc -l <"$HOME/pauses")" -lt 5 ] || exit 99
@@ -59,7 +59,7 @@ func newRollout(t *testing.T, pods string) *rollout {
 	r := &rollout{T: t, dir: t.TempDir()}
 	r.env = []string{"HOME=" + r.dir, "PATH=" + r.dir + ":" + os.Getenv("PATH")}
 	for name, script := range map[string]string{"kubectl": rolloutKubectl, "sleep": rolloutSleep} {
-		// A file that this process writes can be busy for as long as another test forks.
+		// Copy with another program: a file that this process writes can be busy while another test forks.
 		e2e.Run(t, "install", "-m", "755", r.write(name+".sh", script), filepath.Join(r.dir, name))
 	}
 	for i, state := range strings.Fields(pods) {
@@ -84,7 +84,8 @@ func (r *rollout) ends(code int, pods string, options ...string) {
 	out, err := cmd.CombinedOutput()
 	var got []string
 	for i := range 3 {
-		state, _ := os.ReadFile(filepath.Join(r.dir, fmt.Sprint("quorate-", i))) // the comparison fails without it
+		// If this fails, so does the comparison.
+		state, _ := os.ReadFile(filepath.Join(r.dir, fmt.Sprint("quorate-", i)))
 		got = append(got, strings.TrimSpace(string(state)))
 	}
 	if cmd.ProcessState.ExitCode() != code || strings.Join(got, " ") != pods {
@@ -127,7 +128,7 @@ func TestRolloutWithPodsThatAreDown(t *testing.T) {
 func TestRolloutBehindAGateway(t *testing.T) {
 	e2e.Needs(t, "kubectl")
 	t.Parallel()
-	kubectl, _ := exec.LookPath("kubectl") // needs has found it
+	kubectl, _ := exec.LookPath("kubectl") // cannot fail: Needs has found kubectl
 	for options, path := range map[string]string{
 		"":                   "/clusters/one",
 		"--context plain":    "",

@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testports"
 )
 
-// TestTutorial follows docs/tutorial.md word for word, in an empty folder. Of its two ways to get
-// Quorate's packages it takes the clone. Only ports are others than on the page.
+// TestTutorial follows docs/tutorial.md word for word, in an empty folder. Of the page's two ways to get
+// Quorate's packages, it uses the clone. Only the ports differ from the page.
 func TestTutorial(t *testing.T) {
 	t.Parallel()
 	e2e.Needs(t, "curl")
@@ -54,9 +54,9 @@ var (
 
 type tutorialReader struct {
 	*e2e.ReaderShell
-	address     string // of the service
-	sourced     string // what the reader's terminals have read
-	printed     string // by the last commands
+	address     string // the service's address
+	sourced     string // what the reader's terminals have sourced
+	printed     string // output of the last commands
 	stopService func()
 }
 
@@ -75,16 +75,16 @@ func newTutorialReader(t *testing.T) *tutorialReader {
 		"GOFLAGS="+of[3]+" -vet=off -ldflags=-s", // faster; make lint vets the same files
 		"GOWORK=", "no_proxy=127.0.0.1", fmt.Sprint("QUORATE_PORT_OFFSET=", devPortOffset(t)))
 	r.Patience = compileTime
-	r.Paste(`ln -s "$CLONE" ~/quorate; go telemetry off`) // or a process may outlive the test
+	r.Paste(`ln -s "$CLONE" ~/quorate; go telemetry off`) // without this, a telemetry process may outlive the test
 	return r
 }
 
-// devPortOffset returns an offset with which the ports of quorate dev are the test's.
+// devPortOffset returns an offset that moves the ports of quorate dev onto ports reserved for the test.
 func devPortOffset(t *testing.T) int {
 	return testports.FreeOffset(t, 4222, 4223, 4224, 6222, 6223, 6224, 7222, 7223, 7224, 8222, 8223, 8224)
 }
 
-// follow does what the page says of a block.
+// follow does what the page says to do with a block.
 func (r *tutorialReader) follow(says, language, block string) {
 	r.T.Helper()
 	switch name := saveAs.FindStringSubmatch(says); {
@@ -116,7 +116,7 @@ func (r *tutorialReader) save(name, text string) {
 func (r *tutorialReader) run(commands string) {
 	r.T.Helper()
 	switch {
-	case strings.HasPrefix(commands, "go get "): // the other way
+	case strings.HasPrefix(commands, "go get "): // the way of getting the packages that the test skips
 	case strings.HasPrefix(commands, ". "):
 		r.sourced += commands
 	case strings.HasPrefix(commands, "quorate dev"):
@@ -135,7 +135,8 @@ func (r *tutorialReader) run(commands string) {
 	}
 }
 
-// leaveRunning starts a program in a terminal of its own, waits until it is up, and returns Ctrl-C.
+// leaveRunning starts a program in a terminal of its own, waits until it is up, and returns a function that
+// sends it Ctrl-C.
 func (r *tutorialReader) leaveRunning(commands string, up func() bool) (interrupt func()) {
 	r.T.Helper()
 	ctx, kill := context.WithTimeout(r.T.Context(), 2*compileTime)
@@ -145,7 +146,7 @@ func (r *tutorialReader) leaveRunning(commands string, up func() bool) (interrup
 	if err := cmd.Start(); err != nil {
 		r.T.Fatal(err)
 	}
-	go func() { cmd.Wait(); close(ended) }() // ends with the process
+	go func() { cmd.Wait(); close(ended) }() // exits when the process does
 	r.T.Cleanup(func() {
 		kill()
 		<-ended

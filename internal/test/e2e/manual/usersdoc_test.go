@@ -26,8 +26,9 @@ func TestTLSFromNothing(t *testing.T) {
 	paste(t, "tls", "user shop is writer of orders", "OrderPlaced", "msg=audit user=admin")
 }
 
-// paste runs the commands that are marked with the page's name in one shell. They must print what is wanted, and no
-// key. Variables give the node ports that are free, as they would a reader whose ports are taken.
+// paste runs the commands that are marked with the page's name in one shell. They must print the
+// wanted texts, and no key. Environment variables give the node free ports, as a reader would do
+// whose ports are taken.
 func paste(t *testing.T, page string, wanted ...string) {
 	t.Helper()
 	raw, err := os.ReadFile("../../../../docs/" + page + ".md")

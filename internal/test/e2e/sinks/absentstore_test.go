@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestAViewOfADeletedStoreBacksOff: it asks about every five seconds.
+// TestAViewOfADeletedStoreBacksOff: the view retries about every five seconds.
 func TestAViewOfADeletedStoreBacksOff(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := e2e.NewSleepers(t, testcluster.Start(t, 1))

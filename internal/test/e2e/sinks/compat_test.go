@@ -29,22 +29,22 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// earlier is what a cluster of an earlier version answered, with the data that it left.
+// earlier is what a cluster of an earlier version answered, along with the data that it left.
 type earlier struct {
 	Backup string
 	Reads  []exchange
-	Writes []exchange // one after the other
+	Writes []exchange // writes, in order
 	Acked  []struct {
 		ID, Stream        string
 		Version, Position uint64
 	}
-	Chain []struct { // restores, and the files that their exports equal
+	Chain []struct { // backups to restore, and the files that their exports must equal
 		File, Export string
 		Flags        []string
 	}
-	Erased []string // texts that are in no file of a node
-	Zones  []string // of the nodes, in their order
-	Seed   string   // of the Ed25519 key with which the user web signs tokens
+	Erased []string // texts that must be in no file of any node
+	Zones  []string // the nodes' zones, in the order of the nodes
+	Seed   string   // seed of the Ed25519 key with which the user web signs tokens
 }
 
 type exchange struct {
@@ -53,7 +53,7 @@ type exchange struct {
 	Answer        any
 }
 
-// changing are fields of answers that are other ones at every start.
+// changing lists the fields of answers that differ at every start.
 var changing = []string{
 	"applied", "term", "leader", "node", "disk_bytes", "bytes", "since", "elections", "in_flight",
 	"waiting", "attempt", "asleep", "gone",
@@ -126,7 +126,7 @@ func TestOpensEarlierData(t *testing.T) {
 	}
 }
 
-// with returns the read with a consistency.
+// with returns a copy of the read that asks for the given consistency.
 func (e exchange) with(t *testing.T, consistency string) exchange {
 	t.Helper()
 	body := map[string]json.RawMessage{}
@@ -236,7 +236,7 @@ func finishesErasures(t *testing.T, c *testcluster.Cluster) {
 	}
 }
 
-// answers sends the request and holds the answer against what is wanted.
+// answers sends the request and compares the answer with the recorded one.
 func answers(t *testing.T, nc *nats.Conn, e exchange) {
 	t.Helper()
 	var headers []string
@@ -253,7 +253,7 @@ func answers(t *testing.T, nc *nats.Conn, e exchange) {
 	}
 }
 
-// differs says where got does not have what is wanted; it may have more fields.
+// differs reports where got differs from want. Extra fields in got are allowed.
 func differs(at string, got, want any) string {
 	switch want := want.(type) {
 	case map[string]any:
@@ -301,8 +301,8 @@ func differs(at string, got, want any) string {
 	return fmt.Sprintf("%s is %.200v, want %.200v", at, got, want)
 }
 
-// restoreEarlier restores the backup into a store of its own, which then has the events that the
-// backed up store answered with.
+// restoreEarlier restores the backup into a store of its own, which must then have the events that the
+// original store returned.
 func restoreEarlier(t *testing.T, c *testcluster.Cluster, path string, nc *nats.Conn, reads []exchange) {
 	t.Helper()
 	file, err := os.Open(path)
@@ -347,7 +347,7 @@ func unzstd(t *testing.T, path string) io.Reader {
 	return r
 }
 
-// unpack unpacks an archive. What is empty of its files, which is most, takes no space.
+// unpack unpacks an archive. The files are mostly empty, and their empty parts take no space.
 func unpack(t *testing.T, archive, dir string) {
 	t.Helper()
 	const block = 64 << 10

@@ -134,13 +134,13 @@ func feedOfAnotherStore(s *feedShop) {
 	s.feed().Ends(1, "restored from an older backup")
 
 	config := s.stream().CachedInfo().Config
-	config.Metadata = nil // the last message has to tell
+	config.Metadata = nil // so the feed must find out from the last message
 	s.ok(s.js.UpdateStream(s.Context(), config))
 	s.feed().Ends(1, "restored from an older backup")
 	s.holds("1 a 1", "2 a 2")
 }
 
-// feedAtLimits: an event that the stream does not take is not passed over.
+// feedAtLimits: an event that the stream does not accept is not skipped.
 func feedAtLimits(s *feedShop) {
 	config := jetstream.StreamConfig{
 		Name: s.name, Subjects: []string{"limits.>"}, MaxMsgs: 2, Discard: jetstream.DiscardNew, MaxMsgSize: 1000,
@@ -153,7 +153,7 @@ func feedAtLimits(s *feedShop) {
 	s.holds("3 a 3")
 
 	config.MaxMsgs, config.MaxMsgSize = 0, 0
-	s.ok(s.js.UpdateStream(s.Context(), config)) // which loses the metadata
+	s.ok(s.js.UpdateStream(s.Context(), config)) // this update drops the metadata
 	run = s.feed().Says("caught up")
 	s.must(s.js.DeleteStream(s.Context(), s.name))
 	run.Says("it is gone")

@@ -17,7 +17,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// follower waits until the store has the feed of this name in the state, owing so many erasures.
+// follower waits until the store lists the named feed in the given state, with the given number of
+// unacknowledged erasures.
 func (s *feedShop) follower(name, state string, owed uint64) {
 	s.Helper()
 	testcluster.Eventually(s.T, name+" is "+state, func() error {
@@ -41,8 +42,8 @@ func (s *feedShop) useAcrossALeaf() *e2e.Hub {
 	return leaf
 }
 
-// feedErasesAcrossALeaf has more subjects than one answer may list, and a stream whose newest
-// events do not lead to its subject.
+// feedErasesAcrossALeaf uses more subjects than one answer may list, and a stream whose newest events do not
+// lead to its subject.
 func feedErasesAcrossALeaf(s *feedShop) {
 	leaf := s.useAcrossALeaf()
 	var lines []string
@@ -75,7 +76,7 @@ func feedErasesAcrossALeaf(s *feedShop) {
 		s.Errorf("%d purges and %d lists have left %+v", purges.Load(), lists.Load(), state)
 	}
 
-	// A new process reads neither the erased stream's positions again, nor a message that is too large.
+	// A new process neither rereads the erased stream's positions, nor reads a message that is too large.
 	s.add("b A " + strings.Repeat("3", 60<<10))
 	run.Says("too large to be read back")
 	s.reaches(2003)
@@ -90,7 +91,8 @@ func feedErasesAcrossALeaf(s *feedShop) {
 		s.Errorf("a start has read %d messages", reads.Load())
 	}
 
-	// An erased stream whose only message cannot cross the leaf stays owed, and the feed continues.
+	// If an erased stream's only message cannot cross the leaf, its erasure stays unacknowledged, and
+	// the feed continues.
 	s.add("c A " + strings.Repeat("5", 60<<10))
 	s.reaches(2005)
 	s.erase("c")

@@ -62,13 +62,13 @@ func feedThroughKills(t *testing.T, rounds int, hubs ...*e2e.Hub) {
 		})
 		for _, i := range rand.Perm(18) {
 			k.add(slices.Repeat([]string{fmt.Sprint("burst B ", i)}, 100)...)
-			time.Sleep(rand.N(40 * time.Millisecond)) // chooses the moment
+			time.Sleep(rand.N(40 * time.Millisecond)) // picks a random moment
 			k.strike(i)
 		}
 		stop()
 		k.awaitStream()
 	}
-	// Whichever process works, the other takes over when it stands still.
+	// Whichever process is active, the other takes over when that one is paused.
 	for _, w := range k.workers[:2] {
 		w.Signal(syscall.SIGSTOP)
 		k.add("last A 1")
@@ -117,7 +117,7 @@ func (k *feedKills) strike(i int) {
 		k.c.WaitReady()
 	case 1:
 		for _, w := range k.workers[:2] {
-			w.Says("connected") // at its start, a feed does not wait for a server
+			w.Says("connected") // a feed that is just starting does not wait for a server
 		}
 		h := k.hubs[max(0, slices.IndexFunc(k.hubs, func(h *e2e.Hub) bool {
 			return h.Srv.JetStreamIsStreamLeader("$G", k.name)
@@ -146,7 +146,7 @@ func (k *feedKills) awaitStream() {
 	})
 }
 
-// checkWebhooks wants each event taken, under one id that no other has.
+// checkWebhooks checks that the receiver accepted each event, under a single id that no other event has.
 func (k *feedKills) checkWebhooks() {
 	k.settled(0, 0)
 	ids, events, requests := map[string]bool{}, 0, 0

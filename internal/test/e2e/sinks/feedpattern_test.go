@@ -48,7 +48,7 @@ func (s *feedShop) tenant(suffix string, events ...string) *feedShop {
 	return t
 }
 
-// all stands for the tenants where a command takes a store.
+// all returns a shop that stands for all tenants, for commands that take a store.
 func (s *feedShop) all() *feedShop {
 	shop := *s.viewShop
 	shop.name += "-*"
@@ -102,7 +102,8 @@ func (r *webhookReceiver) from(store string) (list []webhook) {
 	return list
 }
 
-// sent waits until the store's requests are just these: the data of events, the type of erasures.
+// sent waits until the store's requests are exactly the given ones. An event is written as its data, and an
+// erasure as its type.
 func (s *feedShop) sent(r *webhookReceiver, want string) {
 	s.Helper()
 	testcluster.Eventually(s.T, "the webhooks of "+s.name+" have come", func() error {
@@ -284,7 +285,7 @@ func webhookOfAnErasedStore(s *feedShop) {
 	s.settled(0, 0)
 	s.provesFollower("webhook")
 
-	// The receiver has the events of a restored store, and must not forget them with the old one's.
+	// The receiver has the events of a restored store, and must not forget them along with those of the old store.
 	backup := filepath.Join(s.dir, "backup")
 	s.quorate("backup", s.name, backup).Ends(0)
 	run.Kill()
@@ -296,7 +297,7 @@ func webhookOfAnErasedStore(s *feedShop) {
 	s.sent(r, "1 $dropped $dropped $dropped 3 4")
 }
 
-// published waits until the stream has just these messages of the tenant, each as "stream data".
+// published waits until the stream has exactly these messages of the tenant, each as "stream data".
 func (s *feedShop) published(tenant *feedShop, want ...string) (messages []*jetstream.RawStreamMsg) {
 	s.Helper()
 	prefix := s.name + "." + tenant.name + "."
@@ -409,7 +410,7 @@ func patternPurges(s *feedShop) {
 	s.published(a, "x.y 2")
 }
 
-// patternPurgesAcrossALeaf has more subjects than one answer may list.
+// patternPurgesAcrossALeaf uses more subjects than one answer may list.
 func patternPurgesAcrossALeaf(s *feedShop) {
 	leaf := s.useAcrossALeaf().Start()
 	var events, want []string
@@ -423,7 +424,7 @@ func patternPurgesAcrossALeaf(s *feedShop) {
 	s.published(b, "s49 2")
 }
 
-// patternAtLimits: an event that the stream does not take is not passed over, and holds up only its store.
+// patternAtLimits: an event that the stream does not accept is not skipped, and holds up only its store.
 func patternAtLimits(s *feedShop) {
 	config := jetstream.StreamConfig{Name: s.name, Subjects: []string{s.name + ".>"}, MaxMsgSize: 1000, DenyPurge: true}
 	s.ok(s.js.CreateStream(s.Context(), config))
@@ -445,8 +446,8 @@ func patternAtLimits(s *feedShop) {
 	run.Says("the messages of the erased store stay")
 }
 
-// patternNames: without --name, the checkpoints are those of one stream, and of no view or other stream
-// that has its name.
+// patternNames: without --name, the checkpoints belong to one stream, and are not shared with a view or
+// another stream of the same name.
 func patternNames(s *feedShop) {
 	a := s.tenant("a", "x A 1", "x A 2")
 	s.ok(a.store.ReportView(s.Context(), s.name, api.ViewRequest{Position: 2}))

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// feedChecksSettings: they are checked at the start, and when they change.
+// feedChecksSettings: the settings are checked at the start, and when they change.
 func feedChecksSettings(s *feedShop) {
 	config := jetstream.StreamConfig{
 		Name: s.name, SubjectTransform: &jetstream.SubjectTransformConfig{Source: ">", Destination: "in.>"},
@@ -53,7 +53,7 @@ func feedBesideAMirror(s *feedShop) {
 	}
 }
 
-// feedOfOddEvents: what a store accepts is fed and can be erased, or the feed names it.
+// feedOfOddEvents: every event that a store accepts is either fed and can be erased, or is reported by the feed.
 func feedOfOddEvents(s *feedShop) {
 	names := []string{
 		strings.Repeat("<", api.MaxStreamName), strings.Repeat("a.", 255) + "a", "\u00a0a\u2003",

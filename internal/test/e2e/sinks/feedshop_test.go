@@ -80,7 +80,7 @@ func (s *feedShop) stream() jetstream.Stream {
 	return stream
 }
 
-// holds waits until the stream has just these messages, each written as "sequence stream data".
+// holds waits until the stream has exactly these messages, each written as "sequence stream data".
 func (s *feedShop) holds(want ...string) {
 	s.Helper()
 	testcluster.Eventually(s.T, "the stream has its messages", func() error {
@@ -125,7 +125,7 @@ type webhook struct {
 	body          string
 	at            time.Time
 	attempt       int
-	number        int // among all requests
+	number        int // its index among all requests
 }
 
 type webhookReceiver struct {
@@ -167,7 +167,7 @@ func (r *webhookReceiver) of(position uint64) []webhook {
 	return r.got[position]
 }
 
-// webhooks starts a feed that signs with two secrets, and must not show what is secret.
+// webhooks starts a feed that signs with two secrets, and must not show the secrets.
 func (s *feedShop) webhooks(url string, args ...string) *testcluster.Command {
 	secrets := "QUORATE_WEBHOOK_SECRET=whsec_" + strings.Repeat("next", 8) + " " + webhookSecret
 	p := s.c.StartCommand(s.T, []string{secrets},

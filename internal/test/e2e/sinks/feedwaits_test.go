@@ -44,7 +44,7 @@ func TestFeedsWaitForALeader(t *testing.T) {
 	})
 }
 
-// feedsAwaitARestore holds a restore at the moment when its store is created and empty.
+// feedsAwaitARestore pauses a restore at the moment when its store is created and empty.
 func feedsAwaitARestore(s *feedShop) {
 	r := s.newReceiver(func(http.ResponseWriter, webhook) {})
 	r.Start()

@@ -70,7 +70,7 @@ func webhookFailures(s *feedShop) {
 
 	run = s.webhooks(r.URL, "--max-attempts", "-1").Says("updated")
 	s.add("a Bad 3", "a Good 4")
-	s.settled(0, 1) // the cursor has passed the one that fails
+	s.settled(0, 1) // the cursor has passed the failing event
 	s.add("a Gone 5")
 	run.Ends(1, "410 Gone", "keeps its place")
 	if info, err := s.store.Subscription("webhook").Info(s.Context()); err != nil || info.Cursor != 4 ||
@@ -79,7 +79,8 @@ func webhookFailures(s *feedShop) {
 	}
 }
 
-// paused waits for the event's requests, and wants at least so many milliseconds between them.
+// paused waits for the event's requests, and checks that the pauses between them last at least the
+// given milliseconds.
 func (s *feedShop) paused(r *webhookReceiver, position uint64, pauses ...int64) {
 	s.Helper()
 	testcluster.Eventually(s.T, "the event comes again", func() error {

@@ -125,7 +125,7 @@ func TestRecipeForCloudEvents(t *testing.T) {
 	c := testcluster.Start(t, 1)
 	sh, commands := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL()), e2e.Recipe(t, "importing.md", "cloudevents")
 	sh.Paste("for store in shop tills all; do quorate store create $store; done")
-	first := strings.Split(commands, "\n")[1] // the import knows an event that was appended
+	first := strings.Split(commands, "\n")[1] // the import recognizes an event that was already appended
 	if reply, err := c.Connect().Request("es.shop.write.append.order-1", []byte(first),
 		testcluster.Patience); err != nil || strings.Contains(string(reply.Data), `"error"`) {
 		t.Fatal(reply, err)

@@ -20,8 +20,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// tenantSums counts with n = n + 1, so that an event shows that counts twice. The total shows events
-// of an earlier store of the name.
+// tenantSums counts with n = n + 1, which reveals an event that is counted twice. The total reveals events
+// from an earlier store of the same name.
 const tenantSums = `create table sums (store text primary key, n bigint, total numeric);
 -- on *
 insert into sums select store, 1, data::numeric from event
@@ -68,7 +68,7 @@ func TestTenantsThroughChaos(t *testing.T) {
 			strikes = append(strikes, k.killAll, func() { stopConsumer(); stopConsumer = e2e.Background(t, k.consume) })
 		}
 		for _, i := range rand.Perm(len(strikes)) {
-			time.Sleep(rand.N(pace)) // chooses the moment
+			time.Sleep(rand.N(pace)) // picks a random moment
 			strikes[i]()
 		}
 		k.startNodes()
@@ -82,12 +82,12 @@ type tenantChaos struct {
 	workers [2]*testcluster.Command
 	done    map[string]int
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	stores   []string
 	consumed map[string]bool // ids of events
 }
 
-// insist repeats what may fail while nodes are down.
+// insist retries a call that may fail while nodes are down.
 func (k *tenantChaos) insist(what string, do func(context.Context) error) {
 	k.Helper()
 	testcluster.Eventually(k.T, what, func() error {
@@ -101,7 +101,8 @@ func (k *tenantChaos) insist(what string, do func(context.Context) error) {
 	})
 }
 
-// pick returns one of the first few stores as often as one of all, so that writes and strikes meet.
+// pick returns one of the first few stores half of the time, and any store otherwise, so that writes and
+// faults hit the same stores.
 func (k *tenantChaos) pick() string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -116,7 +117,7 @@ func (k *tenantChaos) appendTo(ctx context.Context, store string) error {
 	return err
 }
 
-// write appends until ctx is done. Errors do not matter: the stores say what the sums are.
+// write appends until ctx is done. Errors do not matter: the expected sums are read from the stores.
 func (k *tenantChaos) write(ctx context.Context) {
 	var writers sync.WaitGroup
 	for range 4 {
@@ -177,7 +178,8 @@ func (k *tenantChaos) killNode() {
 }
 
 func (k *tenantChaos) killAll() {
-	for _, w := range k.workers { // a command that finds no node at its start exits, and it logs once it has one
+	// A command exits if it finds no node at its start, so wait until it logs that it has found one.
+	for _, w := range k.workers {
 		w.Says("view=sums")
 	}
 	k.c.KillAll()
@@ -211,7 +213,7 @@ func (k *tenantChaos) move() {
 	k.done["moved"]++
 }
 
-// takeOut keeps writers from a store until back is called.
+// takeOut keeps writers away from a store until back is called.
 func (k *tenantChaos) takeOut() (store string, back func()) {
 	store = k.pick()
 	k.mu.Lock()
@@ -270,7 +272,7 @@ func (k *tenantChaos) restoreAfter(meanwhile func(store string)) {
 	meanwhile(store)
 	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
 	k.must(err)
-	// a writer's last append may get into the new store first
+	// Retry, because a writer's last append may reach the new store first.
 	k.insist("restore "+store, func(ctx context.Context) error {
 		if _, err := k.cl.DeleteStore(ctx, store, api.ConfigDeleteRequest{}); err != nil &&
 			!errors.Is(err, api.ErrConfigNotFound) {
@@ -280,7 +282,7 @@ func (k *tenantChaos) restoreAfter(meanwhile func(store string)) {
 	})
 }
 
-// check wants the sums of the stores as they are, and that the consumer has had every event.
+// check checks that the view's sums match the stores, and that the consumer has received every event.
 func (k *tenantChaos) check() (summary string) {
 	want, ids := make(map[string]string), []string(nil)
 	for _, store := range k.stores {

@@ -171,7 +171,7 @@ func viewRebuild(s *viewShop) {
 
 	long := s.connect("begin; table counts")
 	rebuild := s.view("rebuild", file).Says("readers hold the old tables")
-	s.await("counts") // the old view goes on meanwhile
+	s.await("counts") // the old view keeps running meanwhile
 	s.view("status").Ends(0, "counts (rebuild)  running")
 	long.Close(s.Context())
 	rebuild.Ends(0, "view counts is rebuilt")
@@ -211,7 +211,7 @@ func viewRebuildGoesOn(s *viewShop) {
 	s.has(countedSQL, "4201|4201")
 }
 
-// viewGuards: what is refused leaves the tables as they are.
+// viewGuards: a refused command leaves the tables as they are.
 func viewGuards(s *viewShop) {
 	s.add("a A 1")
 	s.view("run", s.file("counts", countsSQL+"select\n  nope from event")).Ends(1, "counts.sql:5:",

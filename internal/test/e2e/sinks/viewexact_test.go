@@ -32,7 +32,7 @@ func (s *viewShop) asAdmin(sql string) string {
 	return admin.sql(sql)
 }
 
-// gets waits until the query has the result.
+// gets waits until the query returns the wanted result.
 func (s *viewShop) gets(sql, want string) {
 	s.Helper()
 	testcluster.Eventually(s.T, sql, func() error {
@@ -208,7 +208,7 @@ end $$;`)
 	s.has(tables, "others others_all")
 }
 
-// viewOfAnOlderFile has the database as 0.3.0 leaves it with a file that a build refuses.
+// viewOfAnOlderFile sets up the database as 0.3.0 leaves it, with a file that a build refuses.
 func viewOfAnOlderFile(s *viewShop) {
 	s.add("a A 1")
 	s.view("rebuild", s.file("counts", countsSQL)).Ends(0)
@@ -258,7 +258,8 @@ func viewOfOddValues(s *viewShop) {
 		"tea\ufffd"+`|{"n":1,"odd":"tea\u0000"}, `+"\ufffd😀"+`|{"n":1,"odd":"\ude00\ud83d\ude00"}`)
 }
 
-// viewParksByCause: what a value causes is parked, whatever its SQLSTATE. A fault of the file is not.
+// viewParksByCause: an event that fails because of a value is parked, whatever the SQLSTATE. One that fails
+// because of a mistake in the file is not.
 func viewParksByCause(s *viewShop) {
 	file := `create extension ltree; create table t (x text primary key); create table own (x text);
 alter table own enable row level security, force row level security; create policy p on own using (x = 'me');

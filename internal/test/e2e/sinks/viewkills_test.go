@@ -16,9 +16,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestViewsThroughKills runs the manual's view and one that counts, with two processes each, under
-// writes. Processes, rebuilds, leaders and the database are killed. The manual's view is never
-// rebuilt, so a wrong row would stay. QUORATE_VIEW_TIME=1h makes it long, and gentle.
+// TestViewsThroughKills runs the manual's view and one that counts, with two processes each, under writes.
+// Processes, rebuilds, leaders and the database are killed. The manual's view is never rebuilt, so a wrong
+// row would stay. QUORATE_VIEW_TIME=1h makes the test longer and gentler.
 func TestViewsThroughKills(t *testing.T) {
 	t.Parallel()
 	k := &viewKills{
@@ -31,7 +31,7 @@ func TestViewsThroughKills(t *testing.T) {
 		k.must(err)
 		pace = 300 * time.Millisecond
 	}
-	// The pause has many kills hit an open transaction.
+	// The pause makes many kills hit an open transaction.
 	k.files = [2]string{k.file("orders", k.manualSQL()), k.file("counts", countsSQL+fmt.Sprintf(
 		"-- on OrderPlaced\nselect pg_sleep(%f) from event where time > clock_timestamp() - interval '0.1 s';",
 		pace.Seconds()/2))}
@@ -42,7 +42,7 @@ func TestViewsThroughKills(t *testing.T) {
 	k.check()
 	for round, began := 0, time.Now(); round == 0 || time.Since(began) < length; round++ {
 		for _, i := range rand.Perm(16) {
-			time.Sleep(rand.N(15 * pace)) // chooses the moment
+			time.Sleep(rand.N(15 * pace)) // picks a random moment
 			k.strike(i, round)
 			k.checkRows()
 		}
@@ -98,7 +98,7 @@ func (k *viewKills) check() {
 	k.checkRows()
 }
 
-// checkRows compares both tables with what their positions stand for.
+// checkRows compares both tables with the rows that are expected at their positions.
 func (k *viewKills) checkRows() {
 	var counted, position int
 	fmt.Sscanf(k.sql(countedSQL), "%d|%d", &counted, &position)
@@ -129,7 +129,7 @@ func (s *viewShop) writeOrders(pace time.Duration) (stop func()) {
 	})
 }
 
-// repeat calls do with 1, 2, … beside the test, until stop is called.
+// repeat calls do with 1, 2, … in the background, until stop is called.
 func (s *viewShop) repeat(pace time.Duration, do func(i int) error) (stop func()) {
 	ctx, cancel := context.WithCancel(s.Context())
 	var running sync.WaitGroup
@@ -198,7 +198,7 @@ func viewBeside(t *testing.T, commit string) {
 	second.Says("caught up")
 	older("rebuild").Ends(0)
 	third := older("run")
-	if commit != testcluster.Release030 { // which knows no lease, and takes over at once
+	if commit != testcluster.Release030 { // 0.3.0 has no lease, and takes over at once
 		third.Says("standing by")
 		second.Kill()
 	}

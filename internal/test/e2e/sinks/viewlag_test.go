@@ -14,7 +14,7 @@ import (
 
 func applyNothing(context.Context, client.Batch) error { return nil }
 
-// TestLagOfADeadView: the next leader knows how far the view was, and its lag grows.
+// TestLagOfADeadView: the next leader knows the view's last position, and the view's lag grows.
 func TestLagOfADeadView(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
@@ -74,7 +74,7 @@ func TestLagOfADeadView(t *testing.T) {
 	})
 }
 
-// listed waits until the store has been told so of the view.
+// listed waits until the store lists the view with the given position and number of parked events.
 func (s *viewShop) listed(view string, position, parked uint64) {
 	s.Helper()
 	testcluster.Eventually(s.T, "the store knows how far view "+view+" is", func() error {

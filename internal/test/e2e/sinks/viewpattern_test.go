@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// sumsSQL adds up, so that an event shows that counts twice. It refuses data that is no number.
+// sumsSQL adds numbers up, which reveals an event that is counted twice. It refuses data that is not a number.
 const sumsSQL = `create table sums (store text, stream text, n bigint, primary key (store, stream));
 -- on *
 insert into sums select store, stream, data::int from event on conflict (store, stream) do update set n = sums.n + excluded.n;
@@ -70,7 +70,7 @@ func (s *viewShop) eraseStore() {
 	s.must(err)
 }
 
-// acknowledged waits until the view has followed the store's last erasure.
+// acknowledged waits until the view has acknowledged the store's last erasure.
 func (s *viewShop) acknowledged(view string) {
 	s.Helper()
 	testcluster.Eventually(s.T, view+" has acknowledged the erasure of "+s.name, func() error {
@@ -87,7 +87,7 @@ func (s *viewShop) quorate(args ...string) { s.c.StartCommand(s.T, nil, args...)
 func patternFollows(s *viewShop) {
 	all, file := s.tenants(), s.file("sums", sumsSQL+onDropped)
 	all.view("status", "--json").Ends(0, "[]")
-	s.add("a A 1000") // its name does not match
+	s.add("a A 1000") // this store's name does not match the pattern
 	first := all.view("run", file).Says("no store matches", "caught up")
 	second := all.view("run", file).Says("standing by")
 	s.tenant(1).add("a A 1", "b A 2", "a $dropped 4")
@@ -147,7 +147,7 @@ func patternStuck(s *viewShop) {
 	s.serves(port, "/readyz", 200, "division by zero")
 	s.serves(port, "/metrics", 200, `quorate_view_stuck{store="stuck-3",view="sums"} 1`)
 
-	s.tenant(3).deleteStore() // of which only a part of the first batch was applied
+	s.tenant(3).deleteStore() // only part of this store's first batch was applied
 	s.sql("create or replace function allowed(n int) returns bool return true")
 	s.gets(sumsByTenant, "1|84, 2|15")
 	s.gets("select store from quorate.stuck", "")
@@ -236,7 +236,7 @@ func patternWithoutDropped(s *viewShop) {
 	s.quorate("restore", "kept-2", filepath.Join(s.dir, "2"))
 	s.tenant(1).add("a A 1000")
 	s.gets(sumsByTenant, "1|1011, 2|112, 3|13")
-	// at first it may be stuck on the restore
+	// At first, the view may be stuck on the restore itself.
 	s.gets("select store from quorate.stuck where error like '%older backup%'", "kept-2")
 	s.gets("select store from quorate.stuck", "kept-2")
 	all.view("status").Ends(0, "restored from an older backup", "quorate view rebuild", "-- on $dropped")
@@ -329,7 +329,7 @@ func patternRebuildRefused(s *viewShop) {
 	}
 	refused()
 	all.view("status").Ends(0, "sums (rebuild): store refused-1 is stuck")
-	s.tenant(2).erase("b") // which the rebuild's tables would keep
+	s.tenant(2).erase("b") // the rebuild's tables would otherwise keep this stream
 	s.gets("select count(*) from quorate.views", "1")
 	refused()
 	all.view("rebuild", strict, "--allow-stuck").Ends(0, "resuming the interrupted rebuild", "store refused-1 is stuck")
@@ -354,7 +354,7 @@ func patternOfAnotherCluster(s *viewShop) {
 	s.has(sumsByTenant, "1|10")
 }
 
-// viewOfAnotherCluster: only a copy of the store takes the view to another cluster.
+// viewOfAnotherCluster: the view can move to another cluster only if that cluster has a copy of the store.
 func viewOfAnotherCluster(s *viewShop) {
 	file, backup := s.file("sums", sumsSQL+onDropped), filepath.Join(s.dir, "backup")
 	refused := func() {
@@ -372,7 +372,7 @@ func viewOfAnotherCluster(s *viewShop) {
 	s.view("rebuild", plain, "--schema", "plain").Ends(0)
 	s.quorate("backup", s.name, backup)
 	move()
-	refused() // it has no such store
+	refused() // the other cluster has no such store
 	s.c.CreateStore(s.cl, s.name)
 	s.add("b A 10", "a A 10")
 	refused()
@@ -421,7 +421,7 @@ func viewOfADroppedStore(s *viewShop) {
 	s.view("run", file, "--name", "other").Ends(1, "store_not_found")
 }
 
-// viewOfEventsTypedDropped: the heading selects such events as in 0.3.0, and the position tells them
+// viewOfEventsTypedDropped: the heading selects such events as in 0.3.0, and the position distinguishes them
 // from the end of the store.
 func viewOfEventsTypedDropped(s *viewShop) {
 	const seen = "select position from seen order by 1 desc"
@@ -433,8 +433,8 @@ func viewOfEventsTypedDropped(s *viewShop) {
 	s.gets(seen, "2, 0")
 }
 
-// TestViewOfAPatternAsAUser: roles for the pattern are all that it needs, no store wakes, and
-// a rebuild does not lose the stores that its user cannot see.
+// TestViewOfAPatternAsAUser: roles for the pattern are all that the view needs, no store wakes, and a rebuild
+// does not lose the stores that its user cannot see.
 func TestViewOfAPatternAsAUser(t *testing.T) {
 	t.Parallel()
 	g := e2e.StartGuarded(t, 1, e2e.SleepSoon...)
@@ -483,8 +483,8 @@ func TestViewOfAPatternAsAUser(t *testing.T) {
 	}
 }
 
-// TestViewOfAPatternThroughKills counts the events of several stores with two processes, while these,
-// a rebuild and the database are killed.
+// TestViewOfAPatternThroughKills counts the events of several stores with two processes, while those
+// processes, a rebuild and the database are killed.
 func TestViewOfAPatternThroughKills(t *testing.T) {
 	t.Parallel()
 	s := newViewShop(t, testcluster.Start(t, 1), testcluster.StartPostgres(t), "shop")
@@ -492,14 +492,14 @@ func TestViewOfAPatternThroughKills(t *testing.T) {
 	for n := range 8 {
 		tenants = append(tenants, s.tenant(n))
 	}
-	// The pause has many kills hit an open transaction.
+	// The pause makes many kills hit an open transaction.
 	all, file := s.tenants(), s.file("sums",
 		sumsSQL+"select pg_sleep(0.002) from event where time > clock_timestamp() - interval '0.1 s';")
 	start := func() *testcluster.Command { return all.view("run", file, "--timeout", "1m") }
 	workers := []*testcluster.Command{start().Says("caught up"), start()}
 	stop := s.countUp(tenants)
 	for i := range 12 {
-		time.Sleep(rand.N(100 * time.Millisecond)) // chooses the moment
+		time.Sleep(rand.N(100 * time.Millisecond)) // picks a random moment
 		switch w := &workers[i%2]; {
 		case i == 4:
 			s.pg.Crash()

@@ -29,7 +29,8 @@ insert into orders (id, customer) select stream, data #>> '{}' from event;
 var changedOrdersSQL = strings.NewReplacer("customer text", "customer text, more int",
 	"create index own on orders (customer);", "").Replace(ordersSQL)
 
-// viewKeepsAttachments compares dumps of the schema, so it also sees what it does not know of.
+// viewKeepsAttachments compares dumps of the schema, so it also notices changes to objects that it does
+// not check by name.
 func viewKeepsAttachments(s *viewShop) {
 	e2e.Needs(s.T, "pg_dump")
 	s.add(`o1 A "clerk"`, `o2 A "other"`)
@@ -228,7 +229,7 @@ select 1`)
 	first.Says("continuing with the SQL of the rebuild", "caught up")
 }
 
-// viewRestoresDefinitions: tables are refilled only if they are what the file makes.
+// viewRestoresDefinitions: tables are refilled only if they match what the file creates.
 func viewRestoresDefinitions(s *viewShop) {
 	s.add("a A 12.34")
 	const sql = `create table t (n numeric); create policy p on t using (n > 1); create view w as table t;

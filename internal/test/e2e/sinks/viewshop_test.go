@@ -18,13 +18,13 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// countsSQL counts with n = n + 1, so that an event shows that counts twice.
+// countsSQL counts with n = n + 1, which reveals an event that is counted twice.
 const countsSQL = `create table counts (type text primary key, n bigint);
 -- on *
 insert into counts select type, 1 from event on conflict (type) do update set n = counts.n + 1;
 `
 
-// viewShop is a store, and a database with an ordinary user who owns it. All have one name.
+// viewShop is a store, and a database with an ordinary user who owns it. All three have the same name.
 type viewShop struct {
 	*testing.T
 	c         *testcluster.Cluster

@@ -45,7 +45,8 @@ func viewWithTemporaryTables(s *viewShop) {
 	s.has(sizes, "330|110")
 }
 
-// takeLocks is a statement for which the server has room some ten times in a transaction.
+// takeLocks is a statement that takes so many locks that the server can run it only about ten times in
+// one transaction.
 const takeLocks = "select count(pg_advisory_xact_lock(hashtext(store || stream), i)) from event, " +
 	"generate_series(1, 1000) i;\n"
 
@@ -56,7 +57,8 @@ func viewOutOfLocks(s *viewShop) {
 	getsThrough(s, s, "40", "10")
 }
 
-// patternOutOfLocks has small stores that are too much together, and one that is too much alone.
+// patternOutOfLocks uses small stores that need too many locks together, and one store that needs too
+// many on its own.
 func patternOutOfLocks(s *viewShop) {
 	for i := range 8 {
 		s.tenant(i).addStreams(8)
@@ -66,7 +68,7 @@ func patternOutOfLocks(s *viewShop) {
 	getsThrough(s.tenants(), big, "104", "74")
 }
 
-// getsThrough has a view read a backlog of events, and then one of 30 erasures in a store.
+// getsThrough makes a view read a backlog of events, and then a backlog of 30 erasures in a store.
 func getsThrough(s, store *viewShop, rows, rowsLeft string) {
 	file := s.file("sums", sumsSQL+takeLocks+onErased+takeLocks)
 	catchUp := func(rows string) {

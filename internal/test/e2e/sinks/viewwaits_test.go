@@ -78,7 +78,7 @@ func (s *viewShop) serves(port, path string, code int, text string) {
 	})
 }
 
-// TestViewsThatWait takes as long as the product's limits do, so its parts wait side by side.
+// TestViewsThatWait takes as long as the product's time limits do, so its parts wait side by side.
 func TestViewsThatWait(t *testing.T) {
 	t.Parallel()
 	c, pg := testcluster.Start(t, 1), testcluster.StartPostgres(t)
@@ -134,7 +134,7 @@ func viewAfterASilentFailover(s *viewShop) {
 			to.Write(buffer[:n])
 		}
 	}
-	go func(database string) { // ends with door
+	go func(database string) { // exits when door is closed
 		for client, err := door.Accept(); err == nil; client, err = door.Accept() {
 			if server, err := net.Dial("tcp", database); err == nil {
 				go carry(client, server, era.Load())
@@ -157,7 +157,7 @@ func viewAfterASilentFailover(s *viewShop) {
 	s.gets(countedSQL, "1|1")
 }
 
-// viewThatIsFrozen has rotating logins, which may not end one another's sessions.
+// viewThatIsFrozen uses rotating logins, which are not allowed to end one another's sessions.
 func viewThatIsFrozen(s *viewShop) {
 	file := s.file("counts", countsSQL)
 	start := func(login string) *testcluster.Command {

@@ -1,4 +1,4 @@
-// A client of a cluster with users, in C: it appends an event, hears of it live, and reads it back.
+// A client of a cluster with users, in C: it appends an event, receives it live, and reads it back.
 #include <nats/nats.h>
 #include <stdio.h>
 
