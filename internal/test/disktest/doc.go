@@ -1,3 +1,4 @@
-// Package disktest has a disk.Folder in memory, in which tests cut the power or let an operation
-// fail. [Folder.Fates] lists what a disk may then hold, and [Folder.Restart] makes it so.
+// Package disktest provides an in-memory disk.Folder, in which tests cut the power or make an
+// operation fail. [Folder.Fates] lists the states that a disk may be in afterwards, and
+// [Folder.Restart] returns the folder in one of those states.
 package disktest

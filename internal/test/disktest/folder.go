@@ -18,19 +18,18 @@ import (
 // ErrPowerCut is the error of the chosen operation.
 var ErrPowerCut = errors.New("the power is gone")
 
-// Folder is a folder whose power goes, or which fails, at a chosen operation, and which loses what
-// was not synced. Syncing a file says nothing of its name, and names that were not synced are lost
-// or kept each by itself.
+// Folder is a folder that loses power, or fails, at a chosen operation, and then loses what was not synced.
+// Syncing a file does not make its name durable, and each unsynced name is lost or kept independently.
 type Folder struct {
-	Ops     int                 // that were tried
-	At      int                 // the operation that does not succeed; negative: all do
-	Power   bool                // whether none after it does either
-	Deaf    func(sync int) bool // syncs that do nothing
+	Ops     int                 // number of operations attempted
+	At      int                 // the operation that fails; negative if none does
+	Power   bool                // whether all later operations fail too
+	Deaf    func(sync int) bool // selects syncs that do nothing
 	Syncs   []int               // the operations that synced something
 	serial  int
-	names   map[string]*inode // as a process sees them
-	synced  map[string]*inode // as the disk has them at least
-	pending []nameChange      // what lies between them, in order
+	names   map[string]*inode // the names as a process sees them
+	synced  map[string]*inode // the names that are known to be on disk
+	pending []nameChange      // the changes from synced to names, in order
 	inodes  []*inode
 }
 
@@ -38,8 +37,8 @@ type inode struct {
 	now, synced []byte
 }
 
-// nameChange gives the inode the name to, unless that is empty, and takes the name from away from
-// it, unless that is.
+// nameChange gives the inode the name in to, and removes the name in from. Either may be empty, which
+// skips that step.
 type nameChange struct {
 	inode    *inode
 	from, to string
@@ -69,8 +68,8 @@ func (d *Folder) op() error {
 	return nil
 }
 
-// partly reports whether the operation that was just counted is the one at which the power goes: it
-// may take effect.
+// partly reports whether the power is cut during the operation that was just counted. Such an operation may
+// still take effect.
 func (d *Folder) partly() bool { return d.Power && d.Ops-1 == d.At }
 
 // Over reports whether the chosen operation was reached.
@@ -83,22 +82,22 @@ func (d *Folder) hears() bool {
 	return d.Deaf == nil || !d.Deaf(n)
 }
 
-// Fate says what becomes of that which is not synced.
+// Fate says what happens to data that was not synced.
 type Fate struct {
 	Name  string
 	names func(change int) bool               // whether a pending change of names is kept
-	bytes func(was, is []byte) (whole []byte) // what is in a file
-	// the process died, and the system did not: nothing is lost yet, nor synced
+	bytes func(was, is []byte) (whole []byte) // returns what a file contains afterwards
+	// alive means that only the process died, not the system: nothing is lost yet, and nothing is synced.
 	alive bool
 }
 
 const (
-	tearing     = 16 // bytes are written or not in blocks of so many
-	SimpleFates = 5  // so many come first that treat all alike
+	tearing     = 16 // a torn write keeps or loses blocks of this many bytes
+	SimpleFates = 5  // number of leading fates that treat all files alike
 )
 
-// Fates are those that every cut is tried with. Each name by itself is kept, and is lost, while it
-// is the other way round with all the others.
+// Fates returns the fates that every power cut is tested with. For each pending change of a name, one fate
+// keeps only that change, and another loses only that change.
 func (d *Folder) Fates() []Fate {
 	lost := func(was, _ []byte) []byte { return was }
 	kept := func(_, is []byte) []byte { return is }
@@ -122,7 +121,7 @@ func (d *Folder) Fates() []Fate {
 		coin := func() bool { return rng.IntN(2) == 0 }
 		torn := func(was, is []byte) []byte {
 			got := make([]byte, len(was))
-			if coin() || len(is) < len(was) { // the length is written with the bytes or without
+			if coin() || len(is) < len(was) { // the new length may reach the disk with or without the bytes
 				got = make([]byte, len(is))
 			}
 			copy(got, was)
@@ -138,7 +137,7 @@ func (d *Folder) Fates() []Fate {
 	return all
 }
 
-// Restart returns what the next process finds.
+// Restart returns the folder as the next process finds it.
 func (d *Folder) Restart(f Fate) *Folder {
 	next := New()
 	next.serial = d.serial
@@ -263,7 +262,7 @@ func (f *file) Write(p []byte) (int, error) {
 		return 0, err
 	case f.folder.Power:
 		return 0, err
-	default: // no space, say
+	default: // for example, the disk is full
 		f.inode.now = append(f.inode.now, p[:len(p)/2]...)
 		return len(p) / 2, err
 	}
@@ -279,7 +278,7 @@ func (f *file) ReadAt(p []byte, at int64) (int, error) {
 	return bytes.NewReader(f.inode.now).ReadAt(p, at)
 }
 
-// Truncate only shortens.
+// Truncate can only shorten the file.
 func (f *file) Truncate(size int64) error {
 	err := f.folder.op()
 	if err == nil || f.folder.partly() {

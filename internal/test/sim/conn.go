@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// socketBuffer is how many unread bytes a connection takes before a write waits.
+// socketBuffer is how many unread bytes a connection holds before a write waits.
 const socketBuffer = 4 << 20
 
 type listener struct {
@@ -52,7 +52,7 @@ type pipe struct {
 	link     link
 	packets  []packet
 	unread   int   // bytes
-	readErr  error // ends the reading at once
+	readErr  error // if set, reads fail immediately
 	writeErr error
 
 	readDeadline, writeDeadline time.Time
@@ -61,7 +61,7 @@ type pipe struct {
 
 type packet struct {
 	due  time.Time
-	data []byte // nil: the end of the stream
+	data []byte // nil marks the end of the stream
 }
 
 func newPipe(l link) *pipe {
@@ -93,7 +93,7 @@ type conn struct {
 	in, out       *pipe
 }
 
-// wait releases the network's mutex until a notification comes, or the time if it is not zero.
+// wait releases the network's mutex until a notification comes, or until the given time if that is not zero.
 func (c *conn) wait(notified <-chan struct{}, until time.Time) {
 	c.net.mu.Unlock()
 	defer c.net.mu.Lock()
@@ -190,7 +190,7 @@ func (c *conn) send(data []byte) {
 	}
 }
 
-// CloseWrite ends the sending, as that of a TCP connection does.
+// CloseWrite shuts down the sending side, like CloseWrite of a TCP connection.
 func (c *conn) CloseWrite() error { return c.change(c.closeWrite) }
 
 func (c *conn) closeWrite() {

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// Latency is the default time of one hop. Without any, a client in a loop would stop the clock.
+// Latency is the default time of one hop. Without latency, a client in a loop would stop the clock.
 const Latency = 500 * time.Microsecond
 
 const (
@@ -58,7 +58,7 @@ func newNetwork() *Network {
 	}
 }
 
-// change applies a change of the faults, and has readers look again.
+// change applies a change to the faults, and wakes readers so that they check again.
 func (n *Network) change(apply func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -71,11 +71,10 @@ func (n *Network) change(apply func()) {
 // Cut holds all that one host sends to another until Heal. The other direction is not affected.
 func (n *Network) Cut(from, to netip.Addr) { n.change(func() { n.cuts[link{from, to}] = true }) }
 
-// Block holds the connections of a host that have the port at either end, those with the test
-// too, until Heal.
+// Block holds all packets to or from the host's port until Heal, including those of the test's own connections.
 func (n *Network) Block(port netip.AddrPort) { n.change(func() { n.blocked[port] = true }) }
 
-// Lose loses a part of all packets until Heal. As with TCP, a lost packet arrives late.
+// Lose drops a fraction of all packets until Heal. As with TCP, a lost packet arrives late.
 func (n *Network) Lose(part float64) { n.change(func() { n.loss = part }) }
 
 // Heal ends the faults of Cut, Block and Lose.
@@ -87,7 +86,7 @@ func (n *Network) Heal() {
 	})
 }
 
-// Dropped returns how many packets those faults have met since the last Heal.
+// Dropped returns how many packets those faults have affected since the last Heal.
 func (n *Network) Dropped() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -117,7 +116,7 @@ func (n *Network) MoveAway(host netip.Addr, delay time.Duration) {
 	n.change(func() { n.distances[host] = delay })
 }
 
-// Tap has see called with all that is sent from now on, in the order of each connection. It must
+// Tap calls see with all data that is sent from then on, in order for each connection. The function see must
 // not wait, use the network or keep the data.
 func (n *Network) Tap(see func(from, to netip.AddrPort, data []byte)) {
 	n.change(func() { n.tap = see })
@@ -149,7 +148,7 @@ func (n *Network) holds(l link, a, b netip.AddrPort) bool {
 	return n.cuts[l]
 }
 
-// firstPort is where the ports begin that the network chooses.
+// firstPort is the lowest port that the network chooses.
 const firstPort = 32768
 
 // nextPort chooses a port. The caller holds mu.
@@ -180,7 +179,7 @@ func resolve(p *Process, address string) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(ip.Unmap(), uint16(port)), nil
 }
 
-// listen is net.Listen for a process, or with nil for the test.
+// listen is net.Listen for a process, or for the test if p is nil.
 func (n *Network) listen(p *Process, address string) (net.Listener, error) {
 	at, err := resolve(p, address)
 	if err != nil {
@@ -199,7 +198,7 @@ func (n *Network) listen(p *Process, address string) (net.Listener, error) {
 	return l, nil
 }
 
-// dial is net.Dial for a process, or with nil for the test. It takes a round trip.
+// dial is net.Dial for a process, or for the test if p is nil. It takes a round trip.
 func (n *Network) dial(ctx context.Context, p *Process, address string) (net.Conn, error) {
 	to, err := resolve(p, address)
 	if err != nil {
@@ -267,8 +266,8 @@ func (n *Network) connsOf(p *Process) (conns []*conn) {
 	return conns
 }
 
-// Shutdown is shutdown(2) for the selected connections of the calling process. It ends the sending,
-// and with both also the receiving. The overlay has natsbus/server call it.
+// Shutdown is shutdown(2) for the selected connections of the calling process. It shuts down sending, and
+// also receiving if both is set. The overlay makes natsbus/server call it.
 func Shutdown(selected func(local, remote netip.AddrPort) bool, both bool) {
 	n := network
 	n.mu.Lock()

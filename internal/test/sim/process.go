@@ -20,7 +20,7 @@ var Quorate Program
 
 // Command says how a process is started.
 type Command struct {
-	Host           netip.Addr // of the network; the zero value is the test's own, which no cut affects
+	Host           netip.Addr // the process's host; the zero value is the test's host, which no cut affects
 	Args, Env      []string
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
@@ -31,12 +31,12 @@ type Process struct {
 	host    netip.Addr
 	env     []string
 	group   group
-	signals chan os.Signal // those that the program handles
+	signals chan os.Signal // the signals that the program handles
 	ending  chan int       // the first exit code counts
 	exited  chan struct{}
 	code    int // valid once exited is closed
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	dead  bool
 	files []*os.File
 }
@@ -100,8 +100,7 @@ func (p *Process) exit(code int) {
 	select {}
 }
 
-// end stops the goroutines for good, so no deferred call and no shutdown code runs. The caller
-// holds mu.
+// end stops the goroutines permanently, so no deferred call and no shutdown code runs. The caller holds mu.
 func (p *Process) end(code int) {
 	if !p.dead {
 		p.dead = true

@@ -18,11 +18,11 @@ import (
 	"time"
 )
 
-// hooks is what the overlay gives this package of Go's runtime. It is nil without the overlay.
+// hooks gives this package access to Go's runtime. The overlay sets it, and without the overlay it is nil.
 var hooks interface {
 	// newGroup returns an empty group of goroutines that belongs to the process.
 	newGroup(*Process) group
-	// current returns the process of the calling goroutine, or nil for one of the test.
+	// current returns the process of the calling goroutine, or nil for a goroutine of the test.
 	current() *Process
 	// install makes the packages net, os and syscall serve simulated processes.
 	install(system)
@@ -33,7 +33,7 @@ type system struct {
 	dial    func(ctx context.Context, address string) (net.Conn, error)
 	listen  func(address string) (net.Listener, error)
 	opened  func(*os.File)
-	exit    func(code int)  // returns only to a goroutine of the test
+	exit    func(code int)  // returns only if the caller is a goroutine of the test
 	environ func() []string // nil for a goroutine of the test
 }
 
@@ -73,7 +73,7 @@ type group interface {
 // Available reports whether this binary was built with the overlay.
 func Available() bool { return hooks != nil }
 
-// network is that of the bubble. A process of the system has at most one.
+// network is the bubble's network. An operating-system process has at most one.
 var network *Network
 
 // Net returns the network of the running test, or nil outside [Test].
@@ -104,7 +104,8 @@ func Test(t *testing.T, body func(*testing.T)) {
 	}
 	child.SysProcAttr = withTest()
 	child.Env = append(os.Environ(), childVariable+"="+t.Name())
-	if os.Getenv("GOMAXPROCS") == "" { // a bubble has little to do at one time, and other threads only spin
+	// A bubble has little parallel work, so more threads would only spin.
+	if os.Getenv("GOMAXPROCS") == "" {
 		child.Env = append(child.Env, "GOMAXPROCS=1")
 	}
 	out, err := child.CombinedOutput()
@@ -130,19 +131,20 @@ func runInBubble(t *testing.T, body func(*testing.T)) {
 	var ticks atomic.Int64
 	go watchClock(&ticks)
 	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(began)) // files have the system's time
-		go func() {                   // ends with the process
+		time.Sleep(time.Until(began)) // advance to the real time, which files are stamped with
+		go func() {                   // exits when the process does
 			for range time.Tick(100 * time.Millisecond) {
 				ticks.Add(1)
 			}
 		}()
 		network = newNetwork()
 		hooks.install(newSystem(network))
-		t.Cleanup(func() { // the last one to run
+		t.Cleanup(func() { // this cleanup runs last
 			switch {
 			case t.Failed():
 				os.Exit(1)
-			case panicking(): // in an earlier cleanup; package testing reports it, and ends the process
+			// An earlier cleanup panicked. Package testing reports that, and ends the process.
+			case panicking():
 				return
 			case t.Skipped():
 				os.Exit(exitSkipped)
@@ -173,8 +175,8 @@ func panicking() bool {
 	}
 }
 
-// stuckAfter is how much processor time a tenth of a virtual second may take. Real time would not
-// do: on a busy machine, a test with a low priority gets only seconds out of minutes.
+// stuckAfter is how much processor time a tenth of a virtual second may take. Real time would not work: on a
+// busy machine, a test with a low priority gets only seconds out of minutes.
 const stuckAfter = 3 * time.Minute
 
 // watchClock ends the process if the bubble's clock stands still. It runs outside the bubble.
@@ -188,7 +190,7 @@ func watchClock(ticks *atomic.Int64) {
 	panic("the virtual clock stands still: a goroutine below that is running or runnable loops without waiting")
 }
 
-// processorTime returns how long this process of the system has computed.
+// processorTime returns the processor time that this operating-system process has used.
 func processorTime() time.Duration {
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {

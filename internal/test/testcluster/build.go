@@ -20,7 +20,7 @@ var build struct {
 	err  error
 }
 
-// productRoot returns the folder of the product's module, also to a test of another module.
+// productRoot returns the folder of the product's module, even for a test in another module.
 var productRoot = sync.OnceValues(func() (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/quorate/quorate").Output()
 	if err != nil {
@@ -29,9 +29,9 @@ var productRoot = sync.OnceValues(func() (string, error) {
 	return strings.TrimSpace(string(out)), nil
 })
 
-// GoBuild returns a go build without symbols, which links faster. It runs in the product's module,
-// so the program gets the libraries that users get. Other settings come from the environment, as
-// the test's own did, so that no package is compiled twice.
+// GoBuild returns a go build command that omits symbols, which links faster. It runs in the product's module,
+// so the program gets the libraries that users get. Other settings come from the environment, as the test's
+// own did, so that no package is compiled twice.
 func GoBuild(args ...string) *exec.Cmd {
 	cmd := exec.Command("go", append([]string{"build", "-ldflags=-s"}, args...)...)
 	if cmd.Err == nil {
@@ -40,8 +40,8 @@ func GoBuild(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Binary builds cmd/quorate once a test process and returns its path. In virtual time the program
-// is part of the test binary, and has a name that no system can run.
+// Binary builds cmd/quorate once per test process and returns its path. In virtual time the program is part
+// of the test binary, and has a name that no system can run.
 func Binary(t testing.TB) string {
 	t.Helper()
 	if Virtual() {
@@ -65,19 +65,19 @@ func Binary(t testing.TB) string {
 	return build.path
 }
 
-// Edit changes one place of a source file for a build: old, which must be there exactly once. The
-// file is named by its path in the module.
+// Edit replaces Old with New in a source file, for one build. Old must occur exactly once. File is the path
+// within the module.
 type Edit struct{ File, Old, New string }
 
-// BinaryWith builds cmd/quorate with edits, to plant a bug or to make rare things frequent. The
-// sources stay as they are, and no switch in them could be left on.
+// BinaryWith builds cmd/quorate with edits, to inject a bug or to make rare things frequent. The sources stay
+// as they are, so they need no test switch that could be left on.
 func BinaryWith(t testing.TB, edits ...Edit) string {
 	t.Helper()
 	root, err := productRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err := os.MkdirTemp(filepath.Dir(Binary(t)), "edited-") // goes with it
+	dir, err := os.MkdirTemp(filepath.Dir(Binary(t)), "edited-") // removed together with the binary
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,8 +116,8 @@ func BinaryWith(t testing.TB, edits ...Edit) string {
 	return binary
 }
 
-// BinaryAs returns the present build under another version, which its nodes report to their peers.
-// Unlike that of Released, it runs in virtual time too.
+// BinaryAs returns the present build under another version, which its nodes report to their peers. Unlike a
+// build from Released, it runs in virtual time too.
 func BinaryAs(t testing.TB, version string) string {
 	t.Helper()
 	if Virtual() {
@@ -133,10 +133,10 @@ var small struct {
 
 const wrongClock = "QUORATE_TEST_CLOCK"
 
-// Small returns a node, built once a test process, that does in seconds what takes others hours:
-// its log's segments hold a few hundred entries, and it takes a snapshot and cuts its log after a
-// few dozen, so that a follower that was away for a moment is sent the state. Its clock can be wrong, see
-// SetClock.
+// Small returns a node binary, built once per test process, that does in seconds what takes a normal
+// node hours. Its log segments hold a few hundred entries. It takes a snapshot and truncates its log
+// after a few dozen entries, so a follower that was briefly away is sent the state. Its clock can be
+// set wrong; see SetClock.
 func Small(t testing.TB) string {
 	t.Helper()
 	small.once.Do(func() {

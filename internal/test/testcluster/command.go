@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Command is a quorate command that runs beside the test, and ends with it at the latest.
+// Command is a quorate command that runs beside the test, and is killed when the test ends.
 type Command struct {
 	t       testing.TB
 	args    []string
@@ -16,7 +16,7 @@ type Command struct {
 	output  lockedBuffer
 }
 
-// StartCommand starts a command that asks the cluster's nodes, with more variables.
+// StartCommand starts a command that connects to the cluster's nodes, with extra environment variables.
 func (c *Cluster) StartCommand(t testing.TB, variables []string, args ...string) *Command {
 	t.Helper()
 	return c.StartCommandOf(t, Binary(t), variables, args...)
@@ -47,8 +47,8 @@ func commandEnv(t testing.TB, urls ...string) []string {
 	return []string{"NATS_URL=" + strings.Join(urls, ","), "XDG_CACHE_HOME=" + t.TempDir()}
 }
 
-// Run runs a command that asks the first node, and returns what it printed and its exit code. One
-// that does not end is killed, and has the code -1.
+// Run runs a command against the first node, and returns what it printed and its exit code. A command that
+// does not end is killed, and has the code -1.
 func (c *Cluster) Run(t testing.TB, stdin string, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	var out, errs lockedBuffer
@@ -63,7 +63,7 @@ func (c *Cluster) Run(t testing.TB, stdin string, args ...string) (stdout, stder
 	return out.String(), errs.String(), p.ExitCode()
 }
 
-// Output is what it has printed so far, on both outputs.
+// Output returns what the command has printed so far, on both outputs.
 func (p *Command) Output() string { return p.output.String() }
 
 // Running reports whether the process runs.
@@ -75,7 +75,7 @@ func (p *Command) Signal(s syscall.Signal) { p.process.Signal(s) }
 // Kill ends the process as kill -9 does, and waits for its end.
 func (p *Command) Kill() { kill(p.process) }
 
-// Says waits until it has printed all the texts.
+// Says waits until the command has printed all the texts.
 func (p *Command) Says(texts ...string) *Command {
 	p.t.Helper()
 	for _, text := range texts {
@@ -94,7 +94,7 @@ func (p *Command) Says(texts ...string) *Command {
 	return p
 }
 
-// Ends waits for its end, and wants the exit code and the texts.
+// Ends waits for the command to exit, and checks its exit code and that it printed the texts.
 func (p *Command) Ends(code int, texts ...string) *Command {
 	p.t.Helper()
 	select {

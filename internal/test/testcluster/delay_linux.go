@@ -40,7 +40,7 @@ func (nw *namespaces) moveAway(h *Host, delay time.Duration) {
 	carriers.Go(func() { carry(taps[0], taps[1], delay) })
 	carriers.Go(func() { carry(taps[1], taps[0], delay) })
 
-	direct, own := nw.prefix+"d", nw.subnet+".253" // it goes with the host's namespace
+	direct, own := nw.prefix+"d", nw.subnet+".253" // the link is removed with the host's namespace
 	run("ip link add %s up type veth peer name eth1 netns %s", direct, h.ns)
 	run("ip -n %s link set eth1 up", h.ns)
 	run("ip addr add %s peer %s dev %s", own, h.IP, direct)

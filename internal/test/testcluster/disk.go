@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// Disk is a file system of its own, in a file, whose power can be cut: from then on nothing reaches
-// it, and what was written and not synced is lost, file contents and names alike.
+// Disk is a separate file system, stored in a file, whose power can be cut. After a cut nothing reaches it,
+// and whatever was written but not synced is lost, both file contents and names.
 type Disk struct {
 	Dir   string // where it is mounted
 	t     testing.TB
@@ -25,8 +25,8 @@ type Disk struct {
 // diskBytes is a disk's size: segments of the log are 8 MiB, and there are a few of them.
 const diskBytes = 400 << 20
 
-// NewDisk makes and mounts a file system, or skips the test when that is not possible here. It goes
-// with the test.
+// NewDisk creates and mounts a file system, or skips the test when that is not possible here. The disk is
+// removed when the test ends.
 func NewDisk(t testing.TB) *Disk {
 	t.Helper()
 	return NewDiskOf(t, diskBytes)
@@ -43,14 +43,14 @@ func NewDiskOf(t testing.TB, size int64) *Disk {
 	}
 	d := &Disk{t: t, image: filepath.Join(root, "image"), Dir: filepath.Join(root, "mnt")}
 	t.Cleanup(func() {
-		output("umount -l " + d.Dir) // it may not be mounted
+		output("umount -l " + d.Dir) // the disk may not be mounted
 		os.RemoveAll(root)
 	})
 	if err := errors.Join(os.WriteFile(d.image, nil, 0o600), os.Truncate(d.image, size),
 		os.Mkdir(d.Dir, 0o750)); err != nil {
 		t.Fatal(err)
 	}
-	// Without a part that only root may use: the test is root, and a full disk must be full.
+	// Reserve no blocks for root: the test runs as root, and a full disk must be full.
 	if out, err := output("mkfs.ext4 -q -F -m 0 -E lazy_itable_init=0,lazy_journal_init=0 " + d.image); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -60,7 +60,7 @@ func NewDiskOf(t testing.TB, size int64) *Disk {
 	return d
 }
 
-// Disks makes n of them.
+// Disks creates n disks.
 func Disks(t testing.TB, n int) (disks []*Disk) {
 	t.Helper()
 	for range n {
@@ -72,8 +72,8 @@ func Disks(t testing.TB, n int) (disks []*Disk) {
 // mounting lets one test at a time choose a free loop device.
 var mounting sync.Mutex
 
-// mount mounts it so that the file system writes nothing by itself for five minutes: only what is
-// synced is kept.
+// mount mounts the disk so that the file system writes nothing back on its own for five minutes. Only synced
+// data then survives a cut.
 func (d *Disk) mount() error {
 	mounting.Lock()
 	defer mounting.Unlock()
@@ -84,9 +84,9 @@ func (d *Disk) mount() error {
 	return nil
 }
 
-// unmount waits until the file system is gone from the kernel. Until then, mount would attach the
-// same one again, with its power cut. A process that is just being started may have one of its
-// files open, or a copy of the mount in a namespace of its own.
+// unmount waits until the file system is gone from the kernel. Until then, mount would attach the same file
+// system again, with its power cut. A process that is just being started may have one of its files open, or a
+// copy of the mount in a namespace of its own.
 func (d *Disk) unmount() {
 	d.t.Helper()
 	silent := func(command string) func() error {
@@ -99,7 +99,7 @@ func (d *Disk) unmount() {
 		}
 	}
 	Eventually(d.t, "the disk is unmounted", silent("umount "+d.Dir))
-	// Copies of a mount go with its directory.
+	// Removing the directory also removes the copies of the mount.
 	if err := errors.Join(os.Remove(d.Dir), os.Mkdir(d.Dir, 0o750)); err != nil {
 		d.t.Fatal(err)
 	}
@@ -113,7 +113,7 @@ const (
 	noFlush  = 2
 )
 
-// Cut cuts the power. The node that uses the disk goes on for as long as it can live without one.
+// Cut cuts the power. The node that uses the disk keeps running for as long as it can without a disk.
 func (d *Disk) Cut() error {
 	f, err := os.Open(d.Dir)
 	if err != nil {
@@ -127,7 +127,7 @@ func (d *Disk) Cut() error {
 	return nil
 }
 
-// Restore mounts the disk again after a cut, as it then is. Who used it must have ended.
+// Restore mounts the disk again after a cut, with whatever survived. The processes that used it must have exited.
 func (d *Disk) Restore() {
 	d.t.Helper()
 	d.unmount()
@@ -145,11 +145,11 @@ func (d *Disk) Fill() error {
 		return err
 	}
 	defer f.Close()
-	for at, size := int64(0), int64(64<<20); size > 0; { // reserved, not written: it is fast
+	for at, size := int64(0), int64(64<<20); size > 0; { // reserving space is faster than writing it
 		if err := reserve(f, at, size); err == nil {
 			at += size
 		} else if errors.Is(err, syscall.ENOSPC) {
-			size /= 2 // the last corner
+			size /= 2 // fill the remaining space with smaller pieces
 		} else {
 			return err
 		}
@@ -164,16 +164,16 @@ func (d *Disk) Free() error {
 
 var diskOf = regexp.MustCompile(`/quorate-disk-(\d+)-[^/]+$`)
 
-// sweepDisks removes what tests left that were killed.
+// sweepDisks removes the disks that killed tests left behind.
 func sweepDisks() {
-	roots, _ := filepath.Glob(filepath.Join(os.TempDir(), "quorate-disk-*")) // the pattern is fine
+	roots, _ := filepath.Glob(filepath.Join(os.TempDir(), "quorate-disk-*")) // the pattern is valid
 	for _, root := range roots {
 		found := diskOf.FindStringSubmatch(root)
 		if found == nil {
 			continue
 		}
 		if _, err := os.Stat("/proc/" + found[1]); os.IsNotExist(err) {
-			output("umount -l " + filepath.Join(root, "mnt")) // it may not be mounted
+			output("umount -l " + filepath.Join(root, "mnt")) // the disk may not be mounted
 			os.RemoveAll(root)
 		}
 	}

@@ -47,7 +47,7 @@ func StartLoad(clients []*client.Client, store string, writers int) *Load {
 		l.writers = append(l.writers, w)
 		st := clients[i%len(clients)].Store(store)
 		l.wg.Add(1)
-		go func() { // ends with Stop, or the first error that a retry does not mend
+		go func() { // exits on Stop, or at the first error that a retry does not fix
 			defer l.wg.Done()
 			w.err = w.run(ctx, st, &l.acks)
 		}()
@@ -60,7 +60,7 @@ func (w *writer) run(ctx context.Context, st *client.Store, acks *atomic.Int64) 
 	for n := 0; ctx.Err() == nil; n++ {
 		event := api.NewEvent{ID: nuid.Next(), Type: "Counted", Data: fmt.Appendf(nil, `{"n":%d}`, n)}
 		w.tried[event.ID] = true
-		// not ctx: an append that began is seen through
+		// Do not use ctx: an append that has begun runs to completion.
 		try, cancel := context.WithTimeout(context.Background(), Patience)
 		res, err := st.Append(try, w.stream, []api.NewEvent{event}, expected)
 		cancel()
@@ -77,7 +77,7 @@ func (w *writer) run(ctx context.Context, st *client.Store, acks *atomic.Int64) 
 // Acks returns how many appends have been acknowledged.
 func (l *Load) Acks() int64 { return l.acks.Load() }
 
-// WaitAcks waits for so many more acknowledgements.
+// WaitAcks waits for the given number of further acknowledgements.
 func (l *Load) WaitAcks(t testing.TB, more int64) {
 	t.Helper()
 	target := l.Acks() + more
@@ -101,9 +101,9 @@ func (l *Load) Stop(t testing.TB) {
 	}
 }
 
-// Check reads everything at one node and holds it against the acknowledgements: nothing
-// acknowledged is lost, doubled or moved, nothing is there that was not tried, versions and
-// positions are dense, and acknowledgements of one writer are in order.
+// Check reads everything at one node and checks it against the acknowledgements: nothing acknowledged is
+// lost, duplicated or moved, nothing is there that was not tried, versions and positions are dense, and
+// acknowledgements of one writer are in order.
 func (l *Load) Check(t testing.TB, cl *client.Client, consistency string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
@@ -153,8 +153,8 @@ func (l *Load) Check(t testing.TB, cl *client.Client, consistency string) {
 	}
 }
 
-// WaitSame waits until every running node has applied what was acknowledged before the call: a
-// linearizable read at a node is answered by that node, once it has.
+// WaitSame waits until every running node has applied what was acknowledged before the call. It relies on a
+// node answering a linearizable read itself, once it has caught up.
 func (c *Cluster) WaitSame(store string) {
 	c.T.Helper()
 	for _, n := range c.Nodes {
@@ -176,5 +176,5 @@ func (c *Cluster) WaitSame(store string) {
 	}
 }
 
-// BesideLoad begins the names of streams that a test writes and checks itself, in the store of a Load.
+// BesideLoad is the name prefix of streams that a test writes and checks itself, in the store of a Load.
 const BesideLoad = "beside-"

@@ -14,18 +14,18 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Operation is what a client did to a stream, and what it was told. Times are nanoseconds since the
-// history began.
+// Operation is what a client did to a stream, and the answer that it got. Times are nanoseconds since
+// the history began.
 type Operation struct {
 	Client       int
 	Stream       string
 	Kind         OperationKind
-	ID           string // of the event; of a read: of the last event that was seen
-	Call, Return int64  // Return is Never when nobody learnt the outcome
+	ID           string // the event's id; for a read, the id of the last event seen
+	Call, Return int64  // Return is Never if the client never learned the outcome
 	Outcome      Outcome
-	Version      int64  // acknowledged, or read (-1: the stream does not exist), or said by a refusal
-	Position     uint64 // acknowledged
-	Refusal      string // why
+	Version      int64  // as acknowledged, read (-1 if the stream does not exist), or reported by a refusal
+	Position     uint64 // as acknowledged
+	Refusal      string // why the operation was refused
 }
 
 // OperationKind says what was asked for.
@@ -40,25 +40,25 @@ const (
 // Outcome is what a client knows in the end.
 type Outcome int
 
-// An operation was done; it was refused for good, so it had no effect; or nobody knows.
+// An operation was done, or was definitely refused and so had no effect, or its outcome is unknown.
 const (
 	Done Outcome = iota
 	Refused
 	Unknown
 )
 
-// Never is the return of an operation whose outcome nobody learnt: it may take effect at any later
-// time.
+// Never is the return time of an operation whose outcome is unknown. Such an operation may take
+// effect at any later time.
 const Never = int64(math.MaxInt64 / 2)
 
-// Judge holds a history against what the nodes have in the end, and returns everything that is
-// wrong:
+// Judge checks a history against what the nodes have in the end, and returns everything that is wrong:
 //
-//   - what was acknowledged is on every node, once, at the version and position that were said
+//   - what was acknowledged is on every node, once, at the version and position that were reported
 //   - nothing is there that was not tried, and nothing that was refused
 //   - versions and positions are dense, and every node has the same events
-//   - positions follow real time: an append that began after another one was acknowledged lies behind it
-//   - of each stream, one order of all operations explains every answer (porcupine), each between its call and its return
+//   - positions follow real time: an append that began after another one was acknowledged comes after it
+//   - for each stream, one order of all operations explains every answer (porcupine), with each operation
+//     placed between its call and its return
 //
 // final is each node's events in position order, all up to at least the same position.
 func Judge(history []Operation, final map[string][]api.Event) (wrong []error) {
@@ -79,7 +79,7 @@ func Judge(history []Operation, final map[string][]api.Event) (wrong []error) {
 	}
 	slices.Sort(names)
 	placed := make(map[string]api.Event)    // by id, from the longest list
-	at := make(map[string]map[int64]string) // stream, version: id
+	at := make(map[string]map[int64]string) // event ids by stream and version
 	var longest []api.Event
 	for _, name := range names {
 		judgeNode(name, final[name], attempts, complain)
@@ -153,7 +153,7 @@ func judgeOrder(attempts map[string]*Operation, complain func(string, ...any)) {
 	returned := slices.Clone(acked)
 	slices.SortFunc(acked, func(a, b *Operation) int { return cmp.Compare(a.Call, b.Call) })
 	slices.SortFunc(returned, func(a, b *Operation) int { return cmp.Compare(a.Return, b.Return) })
-	var before *Operation // of those that had returned: the one with the highest position
+	var before *Operation // of the operations that had returned, the one with the highest position
 	for _, op := range acked {
 		for len(returned) > 0 && returned[0].Return < op.Call {
 			if before == nil || returned[0].Position > before.Position {
@@ -176,17 +176,17 @@ func byStream(history []Operation) map[string][]Operation {
 	return m
 }
 
-// step is an operation on a stream to porcupine: the stream's last version was version, or an
-// append made it that.
+// step is an operation on a stream, as porcupine sees it. Either the stream's last version was seen to be
+// version, or an append set it to version.
 type step struct {
 	kind    OperationKind
 	id      string
 	version int64
 }
 
-// streamModel is a stream to its clients: its last version, which an append increases by one. An
-// append's version is known, be it from its acknowledgement or from where the event is in the end,
-// so the search for an order is short even when many outcomes are unknown.
+// streamModel is a stream as its clients see it: its last version, which an append increases by one. An
+// append's version is known, either from its acknowledgement or from where the event is in the end, so the
+// search for an order is short even when many outcomes are unknown.
 var streamModel = porcupine.Model{
 	Init: func() any { return int64(-1) },
 	Step: func(state, input, _ any) (bool, any) {
@@ -222,12 +222,12 @@ func judgeStream(
 		case op.Kind == Append && op.Outcome == Unknown:
 			e, there := placed[op.ID]
 			if !there {
-				continue // nobody has seen it
+				continue // no client has seen it
 			}
 			s.version, ret = int64(e.Version), Never
 		case op.Outcome == Refused && op.Version == notSaid:
 			continue
-		case op.Outcome == Refused: // by the stream's version, which is then a read
+		case op.Outcome == Refused: // the refusal reported the stream's version, so it counts as a read
 			s.kind = Read
 		}
 		steps = append(steps, porcupine.Operation{ClientId: op.Client, Input: s, Call: op.Call, Return: ret})
@@ -251,7 +251,7 @@ func judgeStream(
 	complain("stream %s: no order explains its %d operations; see %s", stream, len(steps), picture)
 }
 
-// notSaid is the Version of a refusal that says nothing of the stream.
+// notSaid is the Version of a refusal that does not report the stream's version.
 const notSaid = int64(-99)
 
 func same(a, b api.Event) bool {

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A history that is right, and every way to spoil it that a bug in the cluster would.
+// The test judges a correct history, and then each way in which a bug in the cluster could spoil it.
 func TestJudgeBites(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()) // for the pictures
 	event := func(position, version uint64, stream, id string) api.Event {

@@ -12,15 +12,15 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// Add prepares one more node, which waits to be let in when it is started.
+// Add prepares one more node, which waits to be admitted when it is started.
 func (c *Cluster) Add(extra ...string) *Node { return c.AddAt(Place{}, extra...) }
 
-// AddAt is Add at a place.
+// AddAt is like Add, but runs the node at the given place.
 func (c *Cluster) AddAt(p Place, extra ...string) *Node {
 	return c.AddNamed(fmt.Sprintf("n%d", len(c.Nodes)+1), p, extra...)
 }
 
-// AddNamed is AddAt under a name.
+// AddNamed is like AddAt, but gives the node a name.
 func (c *Cluster) AddNamed(name string, p Place, extra ...string) *Node {
 	t := c.T
 	t.Helper()
@@ -41,8 +41,8 @@ func (c *Cluster) AddNamed(name string, p Place, extra ...string) *Node {
 	return n
 }
 
-// Change changes a node's place in the cluster, and returns once the cluster has agreed to it. A
-// node that was just started, or has just died, is not known as such at once.
+// Change changes a node's membership in the cluster, and returns once the cluster has agreed to it. The
+// cluster needs a moment to notice that a node has started or died.
 func (c *Cluster) Change(cl *client.Client, verb, node string, r api.MemberRequest) {
 	c.T.Helper()
 	Eventually(c.T, fmt.Sprintf("the cluster does: %s %s", verb, node), func() error {
@@ -53,7 +53,7 @@ func (c *Cluster) Change(cl *client.Client, verb, node string, r api.MemberReque
 	})
 }
 
-// WaitMembers waits until the cluster has these nodes, and no replica is on its way any more.
+// WaitMembers waits until the cluster has these nodes, and no replica is still moving.
 func (c *Cluster) WaitMembers(cl *client.Client, names ...string) {
 	c.T.Helper()
 	Eventually(c.T, fmt.Sprintf("the nodes are %v, with all their replicas", names), func() error {

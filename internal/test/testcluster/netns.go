@@ -11,25 +11,25 @@ import (
 	"testing"
 )
 
-// namespaces is the fabric of real processes: a network namespace for each host, on a bridge in a
-// namespace of its own, where no firewall of this machine has a say. The test is on the bridge too.
+// namespaces is the fabric of real processes: a network namespace for each host, on a bridge in a namespace
+// of its own, where no firewall of this machine applies. The test is on the bridge too.
 //
-// All names hold the test's process id, so that what a killed test left behind is known and removed
-// by the next one.
+// All names contain the test's process id, so that the next test can recognize and remove what a killed
+// test left behind.
 type namespaces struct {
 	hosts  []*Host
 	t      testing.TB
-	prefix string // of names
+	prefix string // prefix of all names
 	subnet string // first three numbers of the addresses
 }
 
-// networks is locked while one is made, so that no two choose the same subnet.
+// networks is locked while a network is being created, so that no two choose the same subnet.
 var networks struct {
 	sync.Mutex
 	made int
 }
 
-// newNamespaces makes n hosts, or skips the test when that is not possible here.
+// newNamespaces creates n hosts, or skips the test when that is not possible here.
 func newNamespaces(t testing.TB, n int) *namespaces {
 	t.Helper()
 	NeedRoot(t, "network namespaces", "ip", "iptables", "nsenter")
@@ -46,7 +46,7 @@ func newNamespaces(t testing.TB, n int) *namespaces {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
-	if out, err := output("ip netns add " + sw); err != nil { // as in a container without the right to
+	if out, err := output("ip netns add " + sw); err != nil { // for example, in a container without the privilege
 		t.Skipf("NOT RUN: no network can be made here: %v: %s", err, out)
 	}
 	run("ip -n %s link add name bridge0 type bridge", sw)
@@ -76,7 +76,7 @@ func newNamespaces(t testing.TB, n int) *namespaces {
 // link names a port of the bridge, in at most 15 letters.
 func link(i int) string { return fmt.Sprintf("q%dv%d", os.Getpid(), i) }
 
-// NeedRoot skips the test, and says so, unless it is run by root and the programs are there.
+// NeedRoot skips the testwith a message, unless it is run by root and the programs are installed.
 func NeedRoot(t testing.TB, what string, programs ...string) {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -98,7 +98,7 @@ func output(command string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// freeSubnet returns one that this machine has no address in.
+// freeSubnet returns a subnet that this machine has no address in.
 func freeSubnet(t testing.TB) string {
 	t.Helper()
 	addrs, err := net.InterfaceAddrs()
@@ -118,7 +118,7 @@ func freeSubnet(t testing.TB) string {
 
 var ours = regexp.MustCompile(`(?m)^q(\d+)-\S+`)
 
-// sweepNetworks removes what tests left that were killed. A host's namespace lives as long as its
+// sweepNetworks removes the networks that killed tests left behind. A host's namespace lives as long as its
 // processes, which ended with the test.
 func sweepNetworks() {
 	out, _ := output("ip netns list")

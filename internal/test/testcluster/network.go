@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/test/sim"
 )
 
-// Network is hosts that can be cut off from each other. Faults apply between hosts, so the test
+// Network is a set of hosts that can be cut off from each other. Faults apply between hosts, so the test
 // always reaches them all; Close is the exception.
 type Network struct {
 	Hosts  []*Host
@@ -34,8 +34,8 @@ type fabric interface {
 	heal()
 }
 
-// NewNetwork makes n hosts that go with the test. For real processes that takes root on Linux, and
-// the test is skipped elsewhere.
+// NewNetwork creates n hosts, which are removed when the test ends. For real processes that requires root on
+// Linux, and the test is skipped elsewhere.
 func NewNetwork(t testing.TB, n int) *Network {
 	t.Helper()
 	nw := &Network{t: t}
@@ -77,14 +77,14 @@ func (h *Host) Others() (out []*Host) {
 	return out
 }
 
-// Deafen makes the host hear nothing from the others.
+// Deafen drops all packets that the given hosts send to this host.
 func (h *Host) Deafen(from ...*Host) {
 	for _, other := range from {
 		h.net.fabric.cut(other, h)
 	}
 }
 
-// Mute makes nobody hear the host.
+// Mute drops all packets that this host sends to the other hosts.
 func (h *Host) Mute() {
 	for _, o := range h.Others() {
 		o.Deafen(h)
@@ -97,8 +97,7 @@ func (h *Host) Isolate() {
 	h.Mute()
 }
 
-// Close drops what comes from or goes to a port at the host, whoever sends it, as a forgotten rule
-// of a firewall does.
+// Close drops all packets to or from a port of the host, from any sender, as a forgotten firewall rule does.
 func (h *Host) Close(port string) { h.net.fabric.block(h, port) }
 
 // MoveAway delays every packet between the host and the other hosts, each way. The test keeps a link
@@ -115,10 +114,11 @@ func (h *Host) Reset(others ...*Host) {
 
 func (h *Host) addr() netip.Addr { return netip.MustParseAddr(h.IP) }
 
-// Lose makes every host lose a part of the packets that the others send it.
+// Lose makes every host lose a fraction of the packets that the others send it.
 func (nw *Network) Lose(part float64) { nw.fabric.lose(part) }
 
-// WaitDropped waits until so many packets have been lost since the last Heal, and returns how many.
+// WaitDropped waits until at least the given number of packets have been lost since the last Heal, and
+// returns how many.
 func (nw *Network) WaitDropped(least int) (dropped int) {
 	nw.t.Helper()
 	Eventually(nw.t, fmt.Sprintf("%d packets are dropped", least), func() error {

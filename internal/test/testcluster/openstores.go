@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/internal/test/sim"
 )
 
-// OpenStores returns the folders, as <id>-<incarnation>, of the state files that the node has open.
-// The node notices nothing of it. A system without /proc shows none of a real process.
+// OpenStores returns the folders, as <id>-<incarnation>, of the state files that the node has open. The call
+// does not affect the node. On a system without /proc, it returns nothing for a real process.
 func (n *Node) OpenStores() (folders []string) {
 	if !n.Running() {
 		return nil
@@ -29,7 +29,7 @@ func openFiles(p process) (names []string) {
 		}
 		return names
 	}
-	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid(p))) // the pattern is sound
+	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid(p))) // the pattern is valid
 	for _, link := range links {
 		if name, err := os.Readlink(link); err == nil {
 			names = append(names, name)

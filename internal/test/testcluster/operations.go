@@ -17,18 +17,18 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// Clients do random operations on a few streams of one store, through all nodes, and write a
-// history that Judge can judge. They send plain requests, each once, so that every answer means
-// what it says: done, refused for good, or unknown. Now and then an append of unknown outcome is
-// tried again with the same id, as clients are told to do.
+// Clients do random operations on a few streams of one store, through all nodes, and write a history that
+// Judge can judge. They send plain requests, each once, so that every answer means what it says: done,
+// definitely refused, or unknown. Now and then an append of unknown outcome is tried again with the same id,
+// as clients are told to do.
 //
-// Stop and Start may follow each other; the history goes on.
+// Stop and Start may alternate, and they add to the same history.
 type Clients struct {
 	cluster  *Cluster
 	store    string
 	n        int
 	seed     uint64
-	conns    []*nats.Conn // one a node
+	conns    []*nats.Conn // one for each node
 	subjects api.Subjects
 	began    time.Time
 	cancel   context.CancelFunc
@@ -36,7 +36,7 @@ type Clients struct {
 	rounds   uint64
 	marker   int64 // version of the last event in the stream of markers
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	history []*Operation
 	acks    int
 	reads   int
@@ -45,17 +45,17 @@ type Clients struct {
 
 const (
 	sharedStreams = 4
-	pace          = 12 * time.Millisecond // of one client: a history must stay small enough to be judged
-	tryTime       = time.Second           // of one request
+	pace          = 12 * time.Millisecond // pause of one client; a history must stay small enough to be judged
+	tryTime       = time.Second           // time-out of one request
 )
 
-// NewClients prepares so many clients of the store, which must exist.
+// NewClients prepares n clients of the store, which must exist.
 func NewClients(c *Cluster, store string, n int, seed uint64) *Clients {
 	c.T.Helper()
 	cs := &Clients{cluster: c, store: store, n: n, seed: seed, began: time.Now(), marker: -1}
 	for _, node := range c.Nodes {
-		// What cannot be sent now is not sent later: it would take effect when nobody expects it
-		// any more.
+		// A request that cannot be sent immediately is not buffered, because it would take effect at an
+		// unexpected time.
 		nc, err := nats.Connect(node.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond),
 			nats.IgnoreDiscoveredServers(), nats.RetryOnFailedConnect(true), nats.ReconnectBufSize(-1),
 			nats.PingInterval(time.Second), nats.MaxPingsOutstanding(2))
@@ -69,18 +69,18 @@ func NewClients(c *Cluster, store string, n int, seed uint64) *Clients {
 	return cs
 }
 
-// Start lets the clients work.
+// Start starts the clients.
 func (cs *Clients) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	cs.cancel = cancel
 	cs.rounds++
 	for i := range cs.n {
 		random := rand.New(rand.NewPCG(cs.seed, cs.rounds<<16|uint64(i)))
-		cs.wg.Go(func() { cs.work(ctx, i, random) }) // ends with Stop
+		cs.wg.Go(func() { cs.work(ctx, i, random) }) // exits on Stop
 	}
 }
 
-// Stop ends the work; what is under way is seen through.
+// Stop stops the clients. Operations in progress run to completion.
 func (cs *Clients) Stop() { cs.halt() }
 
 func (cs *Clients) halt() {
@@ -101,7 +101,7 @@ func (cs *Clients) work(ctx context.Context, who int, random *rand.Rand) {
 		case <-ctx.Done():
 			return
 		}
-		// usually the same node, so that one that answers nobody holds up its own clients only
+		// A client usually uses the same node, so that an unresponsive node delays only its own clients.
 		nc := cs.conns[who%len(cs.conns)]
 		if random.IntN(8) == 0 {
 			nc = cs.conns[random.IntN(len(cs.conns))]
@@ -139,7 +139,7 @@ func (cs *Clients) work(ctx context.Context, who int, random *rand.Rand) {
 
 func (cs *Clients) now() int64 { return time.Since(cs.began).Nanoseconds() }
 
-// try sends an append, for the first time or once more, and notes what becomes known by the answer.
+// try sends an append, for the first time or once more, and records what the answer reveals.
 func (cs *Clients) try(nc *nats.Conn, op *Operation, expected int64, known map[string]int64) Outcome {
 	request := api.AppendRequest{
 		ExpectedVersion: &expected,
@@ -157,9 +157,10 @@ func (cs *Clients) try(nc *nats.Conn, op *Operation, expected int64, known map[s
 		op.Outcome, op.Return, op.Version, op.Position, op.Refusal = Done, now, int64(res.Version), res.Position, ""
 		known[op.Stream] = op.Version
 		cs.acks++
-	case retry: // this try had no effect, or nobody knows; the one before may have had
+	case retry: // this attempt had no effect or an unknown one; an earlier attempt may have succeeded
 		return Unknown
-	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, nats.ErrReconnectBufExceeded): // it reached nobody
+	// The request reached no node.
+	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, nats.ErrReconnectBufExceeded):
 		op.Outcome, op.Return, op.Version, op.Refusal = Refused, now, notSaid, err.Error()
 	case errors.As(err, &failed) && !errors.Is(err, api.ErrOutcomeUnknown) && !errors.Is(err, api.ErrInternal):
 		op.Outcome, op.Return, op.Version, op.Refusal = Refused, now, notSaid, err.Error()
@@ -237,7 +238,7 @@ func (cs *Clients) Counts() string {
 		cs.acks, refused, cs.unknown, cs.reads)
 }
 
-// WaitAcks waits for so many more acknowledgements.
+// WaitAcks waits for the given number of further acknowledgements.
 func (cs *Clients) WaitAcks(more int) {
 	cs.cluster.T.Helper()
 	target := cs.Acks() + more
@@ -317,7 +318,7 @@ func (cs *Clients) Wrong() []error {
 	return Judge(history, final)
 }
 
-// mark appends an event behind everything that is acknowledged, and returns its position.
+// mark appends an event after everything that is acknowledged, and returns its position.
 func (cs *Clients) mark() (position uint64) {
 	t := cs.cluster.T
 	t.Helper()
@@ -343,7 +344,7 @@ func (cs *Clients) mark() (position uint64) {
 	return position
 }
 
-// everything reads the node's own state up to the position at least.
+// everything reads the node's own state at least up to the position.
 func (cs *Clients) everything(nc *nats.Conn, name string, position uint64) (all []api.Event) {
 	t := cs.cluster.T
 	t.Helper()
@@ -367,8 +368,8 @@ func (cs *Clients) everything(nc *nats.Conn, name string, position uint64) (all 
 	return all
 }
 
-// LogCounts logs what has been done, and fails the test when it is less than min acknowledged
-// appends: a test that has seen too little has shown nothing.
+// LogCounts logs what has been done, and fails the test if fewer than min appends were acknowledged, since
+// such a run proves nothing.
 func (cs *Clients) LogCounts(t testing.TB, min int) {
 	t.Helper()
 	t.Log(cs.Counts())

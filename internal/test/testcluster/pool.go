@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// StartPool starts PgBouncer in transaction mode, with so many sessions for a user's database. It
-// hands them out in turn, and ends with the test. It returns the database's URL at the pool.
+// StartPool starts PgBouncer in transaction mode, with the given number of sessions for a user's database.
+// PgBouncer hands the sessions out in turn, and stops when the test ends. StartPool returns the database's
+// URL at the pool.
 func (p *Postgres) StartPool(t testing.TB, user, database string, sessions int) string {
 	t.Helper()
 	program, err := exec.LookPath("/usr/sbin/pgbouncer")

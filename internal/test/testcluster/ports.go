@@ -7,10 +7,10 @@ import (
 	"github.com/quorate/quorate/internal/test/testports"
 )
 
-// virtualPorts counts the ports that the test has taken in virtual time, where it is alone.
+// virtualPorts counts the ports that the test has taken in virtual time, where no other test shares the network.
 var virtualPorts atomic.Int64
 
-// FreePorts returns TCP ports of loopback that belong to the test until it ends.
+// FreePorts returns loopback TCP ports that belong to the test until it ends.
 func FreePorts(t testing.TB, n int) (ports []int) {
 	t.Helper()
 	if !Virtual() {

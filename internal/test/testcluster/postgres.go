@@ -17,14 +17,14 @@ import (
 // ErrNoPostgres says that PostgreSQL's server is not installed.
 var ErrNoPostgres = errors.New("there is no PostgreSQL; make e2e installs it, as root on Debian")
 
-// Postgres is a PostgreSQL server at a port of loopback. It asks for no password.
+// Postgres is a PostgreSQL server on a loopback port. It asks for no password.
 type Postgres struct {
 	URL string // of the database postgres, as the superuser postgres
 
 	programs, data string
 	port           int
 	settings       []string
-	owner          *syscall.Credential // nil: this process's user
+	owner          *syscall.Credential // nil for this process's user
 	server         *exec.Cmd
 	exited         chan struct{} // closed when server has ended
 }
@@ -44,8 +44,8 @@ func StartPostgres(t testing.TB) *Postgres {
 	return p
 }
 
-// NewPostgres starts a server with its files in a new folder of parent, which all users may enter.
-// An empty parent is the folder of temporary files.
+// NewPostgres starts a server with its files in a new folder of parent, which all users may enter. An empty
+// parent means the folder for temporary files.
 func NewPostgres(parent string, port int, settings ...string) (p *Postgres, err error) {
 	p = &Postgres{port: port, settings: settings}
 	p.URL = p.URLOf("postgres", "postgres")
@@ -82,7 +82,7 @@ func (p *Postgres) initialize() error {
 		if err != nil {
 			return fmt.Errorf("%w (%w)", ErrNoPostgres, err)
 		}
-		uid, _ := strconv.Atoi(owner.Uid) // numbers wherever there is a root
+		uid, _ := strconv.Atoi(owner.Uid) // ids are numeric on every system that has a root user
 		gid, _ := strconv.Atoi(owner.Gid)
 		if err := os.Chown(p.data, uid, gid); err != nil {
 			return err
@@ -124,7 +124,7 @@ func (p *Postgres) Start() error {
 		return err
 	}
 	p.server, p.exited = server, exited
-	go func() { // ends with the process
+	go func() { // exits when the process does
 		server.Wait()
 		close(exited)
 	}()

@@ -24,7 +24,7 @@ type process interface {
 	ExitCode() int // -1 after a signal has ended it
 }
 
-// program says what a process runs, and where.
+// program describes what a process runs, and where.
 type program struct {
 	binary         string
 	place          Place
@@ -44,13 +44,13 @@ func (p program) start(t testing.TB) process {
 		if p.binary != Binary(t) || p.place.In != nil {
 			t.Fatalf("%v %s cannot run in virtual time", p.place.In, p.binary)
 		}
-		host, _ := netip.ParseAddr(p.place.Host) // without one, that of the test
+		host, _ := netip.ParseAddr(p.place.Host) // without a host, the process runs on the test's host
 		return sim.Start(sim.Quorate, sim.Command{
 			Host: host, Args: p.args, Stdin: strings.NewReader(p.stdin), Stdout: p.stdout, Stderr: p.stderr,
 			Env: append(env, "GOGC=100"), // so that no node tunes the collector that all share
 		})
 	}
-	// what it begins with replaces itself, so signals reach the program
+	// The prefix command replaces itself with the program, so signals reach the program.
 	command := slices.Concat(p.place.In, []string{p.binary}, p.args)
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = env, p.stdout, p.stderr, withTest()
@@ -61,7 +61,7 @@ func (p program) start(t testing.TB) process {
 		t.Fatal(err)
 	}
 	started := &realProcess{cmd, make(chan struct{})}
-	go func() { // ends with the process
+	go func() { // exits when the process does
 		cmd.Wait()
 		close(started.exited)
 	}()
@@ -74,8 +74,8 @@ type realProcess struct {
 	exited chan struct{}
 }
 
-// Signal returns from SIGSTOP when the process has stopped. On a busy machine its threads go on for
-// long enough to answer a request.
+// Signal sends a signal. For SIGSTOP it returns only when the process has stopped, because on a busy machine
+// its threads may keep running for long enough to answer a request.
 func (p *realProcess) Signal(s syscall.Signal) {
 	if p.cmd.Process.Signal(s) == nil && s == syscall.SIGSTOP {
 		awaitStop(p.cmd.Process.Pid)

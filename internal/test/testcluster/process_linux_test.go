@@ -17,7 +17,7 @@ func TestAProcessHasStoppedWhenSignalReturns(t *testing.T) {
 		if err != nil || !strings.Contains(string(stat), ") T ") {
 			t.Fatalf("%s, %v", stat, err)
 		}
-		p.Signal(syscall.SIGSTOP) // of one that is stopped
+		p.Signal(syscall.SIGSTOP) // stopping a stopped process must return too
 		p.Signal(syscall.SIGCONT)
 	}
 }

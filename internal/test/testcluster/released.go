@@ -18,12 +18,13 @@ const (
 	LastRelease = "b74e3a06b19a8c6baac9b477e048efc9a10f8fce"
 	// Release030 is 0.3.0. Its clients and its data work with the present build, and its nodes do not.
 	Release030 = "1969993e01ab7d23a5e4a8b33cb6bbdd5d3fb680"
-	// OldRelease is 0.2.0, of which the same holds.
+	// OldRelease is 0.2.0. As with Release030, its clients and its data work with the present build, and
+	// its nodes do not.
 	OldRelease = "f78ee51b7adc9ea11a9dfb60c7ee9d7d8eeb6a04"
 )
 
-// Released builds the program of a commit from the git history, with the Go settings of everything
-// else, and returns its path. It is kept in .tools, where make clean removes it. The test is
+// Released builds the program of a commit from the git history, with the same Go settings as all other
+// builds, and returns its path. The program is kept in .tools, where make clean removes it. The test is
 // skipped when the history or the Go version does not allow that.
 func Released(t testing.TB, commit string) string {
 	t.Helper()

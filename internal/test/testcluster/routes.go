@@ -17,7 +17,7 @@ import (
 type RouteCounter struct {
 	ports map[netip.AddrPort]bool
 
-	mu              sync.Mutex // guards what follows
+	mu              sync.Mutex // guards the fields below
 	unparsed        map[[2]netip.AddrPort][]byte
 	messages, bytes int
 }
@@ -61,7 +61,8 @@ func operationSize(data []byte) int {
 	line, _, complete := bytes.Cut(data, []byte("\r\n"))
 	size := len(line) + 2
 	if bytes.HasPrefix(line, []byte("RMSG ")) || bytes.HasPrefix(line, []byte("HMSG ")) {
-		payload, _ := strconv.Atoi(string(line[bytes.LastIndexByte(line, ' ')+1:])) // a complete line ends with it
+		// A complete line ends with the payload's size.
+		payload, _ := strconv.Atoi(string(line[bytes.LastIndexByte(line, ' ')+1:]))
 		size += payload + 2
 	}
 	if !complete || size > len(data) {

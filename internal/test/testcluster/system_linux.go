@@ -19,11 +19,11 @@ func awaitStop(pid int) {
 	}
 }
 
-// reserve takes room on the disk for a part of the file.
+// reserve allocates disk space for a part of the file.
 func reserve(f *os.File, at, size int64) error { return syscall.Fallocate(int(f.Fd()), 0, at, size) }
 
-// Start starts a command in the host's network. The command ends with the test, also if it has another
-// user or root directory.
+// Start starts a command in the host's network. The command ends with the test, even if it has another user
+// or root directory.
 func (h *Host) Start(cmd *exec.Cmd) error {
 	ns, err := os.Open("/run/netns/" + h.ns)
 	if err != nil {
@@ -45,7 +45,7 @@ func (h *Host) Start(cmd *exec.Cmd) error {
 		return err
 	}
 	err = cmd.Start()
-	// The thread must live on: its end would kill the nodes that other tests have started from it.
+	// The thread must keep running: if it exited, the nodes that other tests have started from it would be killed.
 	if err := unix.Setns(int(own.Fd()), unix.CLONE_NEWNET); err != nil {
 		panic(err)
 	}

@@ -15,7 +15,7 @@ func withTest() *syscall.SysProcAttr { return nil }
 // awaitStop does nothing: package unix has waitid only for Linux.
 func awaitStop(int) {}
 
-// reserve is needed by disks of their own, which only Linux has.
+// reserve is needed only by a Disk, which exists only on Linux.
 func reserve(*os.File, int64, int64) error { return errors.ErrUnsupported }
 
 // moveAway is never reached: only Linux has network namespaces.

@@ -25,8 +25,8 @@ import (
 // Patience bounds every wait for a cluster. Reaching it is a failure.
 const Patience = 45 * time.Second
 
-// logLines is how much of each node's log a failed test shows. All of it, with what every goroutine
-// waits for, goes to the directory that QUORATE_LOGS names.
+// logLines is how much of each node's log a failed test shows. The whole log, with a dump of all goroutines,
+// goes to the directory that QUORATE_LOGS names.
 const logLines = 60
 
 // Cluster is n nodes.
@@ -37,15 +37,15 @@ type Cluster struct {
 
 	T     testing.TB
 	Nodes []*Node
-	Login nats.Option // what Connect says who it is, where the cluster requires that; nil: nobody
-	Via   string      // URL of another NATS system to which Connect goes; empty: to the nodes
+	Login nats.Option // the credentials that Connect uses, if the cluster requires any; may be nil
+	Via   string      // URL of another NATS system for Connect to use; empty to use the nodes
 	bin   string
-	all   []*Node // with those that a test has taken out of Nodes
+	all   []*Node // includes nodes that a test has removed from Nodes
 }
 
 // Node is one node; its process may be running or not.
 type Node struct {
-	clock                   time.Duration // by which it is ahead
+	clock                   time.Duration // how far the node's clock is ahead
 	Name                    string
 	Data                    string
 	NATS, Route, Raft, HTTP string // host:port
@@ -68,15 +68,15 @@ func Start(t testing.TB, n int, extra ...string) *Cluster {
 
 // Place is where a node runs.
 type Place struct {
-	Host string   // its address; empty: loopback, with ports that nobody uses
-	In   []string // what its command begins with, to run in a network namespace
-	Data string   // its directory; empty: one of the test's
+	Host string   // its address; empty means loopback, with unused ports
+	In   []string // the prefix of its command, to run it in a network namespace
+	Data string   // its data directory; empty means a temporary directory of the test
 }
 
-// StartOnDisk is Start with data on the machine's disk, also where temporary files are in memory.
+// StartOnDisk is Start with data on the machine's disk, even where temporary files are in memory.
 func StartOnDisk(t testing.TB, n int, extra ...string) *Cluster {
 	t.Helper()
-	if Virtual() { // where no disk takes time
+	if Virtual() { // in virtual time, disks take no time
 		return Start(t, n, extra...)
 	}
 	root, err := os.MkdirTemp("/var/tmp", "quorate-")
@@ -155,7 +155,7 @@ func NewAt(t testing.TB, places []Place, extra ...string) *Cluster {
 	t.Cleanup(func() {
 		for _, node := range c.all {
 			if t.Failed() && os.Getenv("QUORATE_LOGS") != "" && node.Running() && !Virtual() {
-				node.Signal(syscall.SIGQUIT) // Go then prints what every goroutine waits for
+				node.Signal(syscall.SIGQUIT) // Go then prints the stacks of all goroutines
 				node.WaitExit()
 			}
 			node.Kill()
@@ -208,10 +208,11 @@ func (n *Node) Start() {
 	}.start(t)
 }
 
-// Flags adds flags from the node's next start on. One that it has already is replaced.
+// Flags adds flags from the node's next start on. A flag that the node already has is replaced.
 func (n *Node) Flags(flags ...string) { n.args = append(n.args, flags...) }
 
-// SetClock has the clock of the node be wrong by so much, from its next start on. Only Small has such a clock.
+// SetClock sets the node's clock ahead by the given duration, from its next start on. Only a binary from
+// Small has such a clock.
 func (n *Node) SetClock(ahead time.Duration) { n.clock = ahead }
 
 // Running reports whether the process runs.
@@ -237,7 +238,7 @@ func (n *Node) Stop() int {
 	return n.WaitExit()
 }
 
-// WaitExit returns the exit code of a process that ends.
+// WaitExit waits for the process to exit, and returns its exit code.
 func (n *Node) WaitExit() int {
 	n.cluster.T.Helper()
 	select {
@@ -289,7 +290,7 @@ func (n *Node) Health() (*api.HealthResponse, error) {
 	return &h, json.NewDecoder(res.Body).Decode(&h)
 }
 
-// Connect opens a NATS connection to this node alone.
+// Connect opens a NATS connection to this node only.
 func (n *Node) Connect(more ...nats.Option) *nats.Conn {
 	t := n.cluster.T
 	t.Helper()
@@ -306,11 +307,11 @@ func (n *Node) Connect(more ...nats.Option) *nats.Conn {
 	return nc
 }
 
-// as returns the options with what says who connects, unless they say it.
+// as adds the cluster's Login to the options, unless they already contain credentials.
 func (c *Cluster) as(options []nats.Option) []nats.Option {
 	var said nats.Options
 	for _, option := range options {
-		option(&said) // one that cannot be applied is told by the connection
+		option(&said) // connecting will report an invalid option
 	}
 	if c.Login == nil || said.User != "" || said.Token != "" || said.Nkey != "" || said.UserJWT != nil {
 		return options
@@ -409,7 +410,7 @@ func (c *Cluster) CreateStore(cl *client.Client, name string) *api.ConfigPutResp
 	return res
 }
 
-// pollEvery is how often a condition is looked at that nothing announces.
+// pollEvery is how often a condition is checked when there is no notification for it.
 const pollEvery = 20 * time.Millisecond
 
 // Eventually waits until ok returns nil.

@@ -1,4 +1,4 @@
-// Package testports gives tests ports that no other test takes, also while nothing listens at them.
+// Package testports gives tests ports that no other test takes, even while nothing listens on them.
 package testports
 
 import (
@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Ports of tests lie above the product's defaults, and below those that systems give to outgoing
-// connections. So a node that was killed finds its ports free when it starts again.
+// Test ports lie above the product's defaults, and below those that systems give to outgoing connections. So
+// a node that was killed finds its ports free when it starts again.
 const firstPort, portCount = 12000, 20000
 
 var (
@@ -18,7 +18,7 @@ var (
 	portsTried atomic.Int64
 )
 
-// Free returns TCP ports of loopback that belong to the test until it ends.
+// Free returns loopback TCP ports that belong to the test until it ends.
 func Free(t testing.TB, n int) (ports []int) {
 	t.Helper()
 	for range n {
@@ -27,8 +27,8 @@ func Free(t testing.TB, n int) (ports []int) {
 	return ports
 }
 
-// FreeOffset returns what to add to each of the ports, which are in ascending order, so that all
-// belong to the test until it ends.
+// FreeOffset returns an offset that, added to each of the ports, gives ports that belong to the test until it
+// ends. The ports must be in ascending order.
 func FreeOffset(t testing.TB, ports ...int) int {
 	t.Helper()
 	room := portCount - (ports[len(ports)-1] - ports[0])

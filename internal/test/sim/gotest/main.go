@@ -38,7 +38,7 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	goroot, err := askGo([]string{"GOTOOLCHAIN=" + version}, "env", "GOROOT") // downloads it if necessary
+	goroot, err := askGo([]string{"GOTOOLCHAIN=" + version}, "env", "GOROOT") // downloads the toolchain if necessary
 	if err != nil {
 		return fmt.Errorf("the overlay needs %s: %w", version, err)
 	}
@@ -94,6 +94,6 @@ func link(goroot, path string) (string, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
 		return "", err
 	}
-	os.Remove(path) // Symlink reports what is still in the way
+	os.Remove(path) // if this fails, Symlink reports the error
 	return path, os.Symlink(goroot, path)
 }

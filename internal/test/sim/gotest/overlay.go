@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// edit replaces a text that a file of Go's library must have exactly once.
+// edit replaces a text that a file of Go's library must contain exactly once.
 type edit struct{ file, old, new string }
 
-// wrap renames a function to sim_ and its name. A file in added has the function in its place.
+// wrap renames a function by prefixing its name with sim_. A file in added defines the replacement.
 func wrap(file, name string) edit {
 	return edit{file, "\nfunc " + name + "(", "\nfunc sim_" + name + "("}
 }
@@ -47,14 +47,14 @@ var edits = []edit{
 	{"testing/testing.go", "isSynctest: true,", "isSynctest: true, w: os.Stdout,"},
 }
 
-// moduleEdits are the same for files of this module.
+// moduleEdits are the edits to files of this module.
 var moduleEdits = []edit{
 	// A node can report another version to its peers.
 	{"internal/server/cluster/hellos.go", "Version: api.Version,", "Version: simVersion(api.Version),"},
 }
 
-// added has the files that the overlay adds to Go's library or to this module, or puts in the
-// place of one. The first line of each says where: "// goroot: path" or "// module: path".
+// added holds the files that the overlay adds to Go's library or to this module, or that replace an existing
+// file. The first line of each says where: "// goroot: path" or "// module: path".
 //
 //go:embed added/*.txt
 var added embed.FS
