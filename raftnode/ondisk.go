@@ -65,7 +65,7 @@ type ReplicaOnDisk struct {
 // reads the whole log, as a start does, and changes nothing. It returns the zero value if the disk lacks the
 // group, and ErrDamaged or wal.ErrCorrupt if a node could not open the replica.
 func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*ReplicaOnDisk, error) {
-	return readOnDisk(log, id, dir, func(store wal.Store, m *marker) error {
+	return readChecked(log, id, dir, func(store wal.Store, m *marker) error {
 		return (&Group{
 			store: store, machine: appliedOnDisk{index: applied}, snapshots: &snapshotStore{last: m},
 		}).checkDisk()
@@ -74,10 +74,10 @@ func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*Repli
 
 // ReadLogOnDisk is ReadOnDisk for a replica whose state cannot be used.
 func ReadLogOnDisk(log wal.Log, id wal.GroupID, dir string) (*ReplicaOnDisk, error) {
-	return readOnDisk(log, id, dir, func(wal.Store, *marker) error { return nil })
+	return readChecked(log, id, dir, func(wal.Store, *marker) error { return nil })
 }
 
-func readOnDisk(log wal.Log, id wal.GroupID, dir string, check func(wal.Store, *marker) error) (*ReplicaOnDisk, error) {
+func readChecked(log wal.Log, id wal.GroupID, dir string, check func(wal.Store, *marker) error) (*ReplicaOnDisk, error) {
 	store, err := log.Open(id)
 	if err != nil {
 		return nil, err

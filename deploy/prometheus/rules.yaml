@@ -226,7 +226,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Nodes have run {{ $value }} versions for hours: finish the upgrade."
+          summary: "Nodes have run {{ $value }} versions for hours: upgrade the remaining nodes."
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#what-runs-where
 
       - alert: QuorateClusterAlert

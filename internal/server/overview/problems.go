@@ -338,7 +338,7 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 	}
 	delete(versions, "")
 	if len(versions) > 1 {
-		add(api.AlertVersions, "", nil, fmt.Sprintf("nodes run %s; finish the upgrade",
+		add(api.AlertVersions, "", nil, fmt.Sprintf("nodes run %s; upgrade the remaining nodes",
 			strings.Join(slices.Sorted(maps.Keys(versions)), " and ")), "")
 	}
 	var moving []string
