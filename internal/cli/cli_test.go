@@ -121,7 +121,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// A a variable that is set but empty, as is common in compose files, is ignored; the next equivalent variable
+// A variable that is set but empty, as is common in compose files, is ignored; the next equivalent variable
 // applies, and then the file. QUORATE_HTTP= turns HTTP off.
 func TestEmptyVariables(t *testing.T) {
 	dir := t.TempDir()

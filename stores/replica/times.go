@@ -26,7 +26,7 @@ func (t *Times) Stages() map[string]timing.Snapshot {
 	}
 }
 
-// stages counts the stages of an entry's appends. Changes count in none, and neither does appends that the
+// stages counts the stages of an entry's appends. Changes count in none, and neither do appends that the
 // node itself originates.
 type stages struct {
 	entry *entry

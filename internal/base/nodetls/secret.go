@@ -33,7 +33,7 @@ const (
 	mostSecrets = 8
 )
 
-// Certificates are valid as long as the secret does, whatever the machines' clocks say.
+// Certificates are valid as long as the secret is, whatever the machines' clocks say.
 var always, ever = time.Unix(0, 0), time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // NewSecret generates a random secret.

@@ -76,7 +76,7 @@ func newNamespaces(t testing.TB, n int) *namespaces {
 // link names a port of the bridge, in at most 15 letters.
 func link(i int) string { return fmt.Sprintf("q%dv%d", os.Getpid(), i) }
 
-// NeedRoot skips the testwith a message, unless it is run by root and the programs are installed.
+// NeedRoot skips the test with a message, unless it is run by root and the programs are installed.
 func NeedRoot(t testing.TB, what string, programs ...string) {
 	t.Helper()
 	if os.Getuid() != 0 {

@@ -193,7 +193,7 @@ func createInvoice(ctx context.Context, st *client.Store) (int, error) {
 	}
 }
 
-// Opt-in: a token confirms the address that it was sent to, only once and, within an hour.
+// Opt-in: a token confirms the address that it was sent to, only once and within an hour.
 
 type signUp struct {
 	pending, used bool

@@ -175,7 +175,7 @@ func TestARefusalIsTrue(t *testing.T) {
 	})
 }
 
-// TestALeaderThatOnlyRaftReaches: the cluster port of the leader's host is closedbut its Raft port is open,
+// TestALeaderThatOnlyRaftReaches: the cluster port of the leader's host is closed but its Raft port is open,
 // so it remains the leader. Requests at the other nodes are still answered, and those nodes stop when asked
 // to. They must not search for the leader forever in a busy loop.
 func TestALeaderThatOnlyRaftReaches(t *testing.T) {

@@ -87,7 +87,7 @@ func TestOrderOfUsersOfANodeThatStops(t *testing.T) {
 	})
 }
 
-// TestRollingRestartThroughOthers: clients of another NATS systemlose no request either, whether the nodes
+// TestRollingRestartThroughOthers: clients of another NATS system lose no request either, whether the nodes
 // are leaves of that system or it is a leaf of theirs. While its server reaches no node, or has just chosen a
 // node that is leaving, it replies that there are no responders.
 func TestRollingRestartThroughOthers(t *testing.T) {

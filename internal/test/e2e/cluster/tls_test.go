@@ -94,7 +94,7 @@ func TestRaftTLS(t *testing.T) {
 	})
 }
 
-// refusals counts the connections that the node has refusedbecause the certificate was not signed by its authority.
+// refusals counts the connections that the node has refused because its authority had not signed the certificate.
 func refusals(n *testcluster.Node) int {
 	return strings.Count(n.Log(), "signed by unknown authority")
 }
