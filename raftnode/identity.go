@@ -71,13 +71,6 @@ func OpenIdentity(dir, name string, now time.Time) (*Identity, error) {
 // ServerID returns name~disk, the id under which this disk is a member of Raft groups.
 func (id *Identity) ServerID() string { return id.Name + "~" + id.DiskID }
 
-// IsUpgraded reports whether MarkUpgraded has ever been called for this directory.
-func (id *Identity) IsUpgraded() bool {
-	id.mu.Lock()
-	defer id.mu.Unlock()
-	return id.Format == upgradedFormat
-}
-
 // MarkUpgraded keeps the previous release from using the directory.
 func (id *Identity) MarkUpgraded() error {
 	id.mu.Lock()

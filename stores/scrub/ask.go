@@ -69,9 +69,9 @@ func (s *Scrubber) Ask(ctx context.Context, nodes []api.NodeInfo, q Question) []
 	for i, a := range s.askAll(ctx, ids, q) {
 		states[i] = a.Node
 		switch {
-		case !nodes[i].Up: // a node that is refused as too old may answer, but does not understand the question
-			states[i] = api.ErasureNode{State: api.ErasureDown, Since: nodes[i].Seen}
 		case a.err == nil:
+		case !nodes[i].Up:
+			states[i] = api.ErasureNode{State: api.ErasureDown, Since: nodes[i].Seen}
 		default:
 			states[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it does not answer"}
 		}

@@ -42,8 +42,8 @@ type Config struct {
 	Disk   func() (short *ShortDisk, noRoom string, used float64)
 	Now    func() time.Time
 	Logger *slog.Logger
-	// OnFatal is called when this process must exit, because it has taken part in the cluster with a copy of
-	// a running node's disk.
+	// OnFatal is called when this process must exit: it has taken part in the cluster with a copy of a
+	// running node's disk, or a member's release is too old.
 	OnFatal func(error)
 	// Reach returns what is known about a member's Raft port. It may be nil. Call Look when the result may
 	// have changed.
@@ -58,9 +58,8 @@ type Config struct {
 	// OnHeard is called when a server's hellos start to arrive or name another address, so that Resolve has a
 	// new result. It must not block.
 	OnHeard func(serverID string)
-	// OnRefused is called for each hello of a node that is too old; first is set once for each of its
-	// processes. It must not block.
-	OnRefused func(serverID string, why error, first bool)
+	// OnRefused is called for each hello of a node that is too old. It must not block.
+	OnRefused func(serverID string)
 }
 
 const clusterFile = "cluster.json"

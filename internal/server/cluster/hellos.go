@@ -146,6 +146,12 @@ func (d *Directory) pace() time.Duration {
 	return helloFormed
 }
 
+// mayBeCopiedBy reports whether the hello may come from a copy of the node's disk: another process is
+// starting, and the earlier one may still be running.
+func (s seen) mayBeCopiedBy(h Hello) bool {
+	return s.up && h.Apart && processOf(h) != processOf(s.hello)
+}
+
 // hear records another node's hello, and reports whether it has news that should be answered at once.
 func (d *Directory) hear(h Hello) bool {
 	defer d.look() // at once, since the next client request may have to be refused
@@ -153,7 +159,7 @@ func (d *Directory) hear(h Hello) bool {
 	old, known := d.seen[h.ServerID]
 	d.rememberLocked(h)
 	another := processOf(h) != processOf(old.hello)
-	if old.up && another && h.Apart { // perhaps a copy of the disk; the earlier process may still be running
+	if old.mayBeCopiedBy(h) {
 		defer d.mu.Unlock()
 		return !d.past.apart
 	}

@@ -124,12 +124,19 @@ func hadDisk(r *configsvc.Roster, name string) bool {
 // blank returns the server id of the one node with this name that waits to be let in.
 func blank(name string, r *configsvc.Roster, self Hello, heard map[string]seen) (string, *api.Error) {
 	var found []Hello
+	var refusal error
 	for _, s := range heard {
-		if s.up && s.hello.Name == name && s.hello.State != Formed {
+		switch {
+		case s.hello.Name != name || s.hello.State == Formed:
+		case s.up:
 			found = append(found, s.hello)
+		case s.refusal != nil && !s.left:
+			refusal = s.refusal
 		}
 	}
 	switch {
+	case len(found) == 0 && refusal != nil:
+		return "", api.ErrBadRequest.With("%v", refusal)
 	case len(found) == 0:
 		return "", api.ErrUnknownNode.With("no new node %s is connected; "+
 			"start it with an empty --data, --name %s and --join of a node of this cluster", name, name)

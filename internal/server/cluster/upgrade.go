@@ -51,11 +51,12 @@ func (d *Directory) UpgradeOf(members []string) *api.Upgrade {
 	defer d.mu.Unlock()
 	u := new(api.Upgrade)
 	for _, id := range d.disk.Plan.Recovery.left(members) {
-		switch s, heard := d.seen[id]; {
+		s, heard := d.seen[id]
+		switch up, _, _ := d.presence(id, s); {
 		case id == d.cfg.ServerID:
 		case heard && s.hello.Level < configsvc.Level:
 			u.Old = append(u.Old, raftnode.ServerName(id))
-		case !s.up:
+		case !up:
 			u.Down = append(u.Down, raftnode.ServerName(id))
 		}
 	}
@@ -85,19 +86,30 @@ func (d *Directory) Refusal(serverID string) error {
 }
 
 // refuse reports whether the hello is that of a node that is too old. Such a node counts as down.
+//
+// Its NATS routes cannot be refused. An old member that Raft leaves out would keep serving stores that have
+// since been deleted, to the clients of all nodes, so this node exits. That is not needed for a disk that was
+// declared lost, or that dates from before a finished upgrade: those stay out on their own.
 func (d *Directory) refuse(h Hello) bool {
 	d.mu.Lock()
 	refusal, old := d.refusalLocked(h), d.seen[h.ServerID]
-	if refusal != nil {
-		d.seen[h.ServerID] = seen{hello: h, at: d.cfg.Now(), reported: old.reported, refusal: refusal}
+	if refusal == nil || old.mayBeCopiedBy(h) {
+		d.mu.Unlock()
+		return refusal != nil
 	}
+	d.seen[h.ServerID] = seen{hello: h, at: d.cfg.Now(), left: h.Leaving, reported: old.reported, refusal: refusal}
+	fatal := d.disk.State == Formed && d.levelLocked() < configsvc.Level &&
+		slices.Contains(d.disk.Plan.Recovery.left(d.membersLocked()), h.ServerID)
 	d.mu.Unlock()
-	if refusal == nil {
-		return false
+	switch {
+	case h.Leaving:
+	case fatal && d.cfg.OnFatal != nil:
+		d.cfg.OnFatal(refusal)
+	case old.refusal == nil || processOf(h) != processOf(old.hello):
+		d.cfg.Logger.Error("an older node is refused; stop or upgrade it", "error", refusal)
 	}
-	if d.cfg.OnRefused != nil && !h.Leaving {
-		first := old.refusal == nil || processOf(h) != processOf(old.hello)
-		d.cfg.OnRefused(h.ServerID, refusal, first)
+	if d.cfg.OnRefused != nil {
+		d.cfg.OnRefused(h.ServerID)
 	}
 	d.reportChanges()
 	return true

@@ -5,9 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/raftnode"
 )
 
 // ofRelease returns the hello of a formed member of threeIDs.
@@ -19,8 +21,8 @@ func ofRelease(serverID, version string, level int) Hello {
 
 // upgraded returns the directory of a~1 in a cluster that an earlier release has formed, and a function that
 // passes a hello to it.
-func upgraded(t *testing.T, onRefused func(string, error, bool)) (*Directory, func(Hello)) {
-	d, err := Load(Config{Dir: t.TempDir(), Name: "a", ServerID: "a~1", OnRefused: onRefused})
+func upgraded(t *testing.T, onFatal func(error)) (*Directory, func(Hello)) {
+	d, err := Load(Config{Dir: t.TempDir(), Name: "a", ServerID: "a~1", OnFatal: onFatal})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,12 +97,8 @@ func TestPeersThatAreTooOld(t *testing.T) {
 		{"0.3.0", 2, false, true}, {"0.4.0", 2, false, false}, {"0.4.0", 2, true, true},
 		{"0.10.0", configsvc.Level + 1, true, false}, {"1.0.0", configsvc.Level + 1, true, false},
 	} {
-		reports := 0
-		d, receive := upgraded(t, func(_ string, _ error, first bool) {
-			if first {
-				reports++
-			}
-		})
+		exits := false
+		d, receive := upgraded(t, func(error) { exits = true })
 		if row.finished {
 			finish(d)
 		}
@@ -117,10 +115,49 @@ func TestPeersThatAreTooOld(t *testing.T) {
 		receive(ofRelease("b~1", row.version, row.level))
 		receive(ofRelease("b~1", row.version, row.level))
 		check(row.refused)
-		if (reports == 1) != row.refused {
-			t.Errorf("%+v is reported %d times", row, reports)
+		if exits != (row.refused && !row.finished) {
+			t.Errorf("%+v: the node exits: %t", row, exits)
 		}
 		receive(ofRelease("b~1", api.Version, configsvc.Level))
 		check(false)
+	}
+}
+
+// Only a member that may serve ends the node. Other old nodes are left out.
+func TestOldNodesThatDoNoHarm(t *testing.T) {
+	d, receive := upgraded(t, func(err error) { t.Errorf("the node exits: %v", err) })
+	d.disk.Plan.Recovery.Lost = []string{"c~1"}
+	receive(ofRelease("c~1", "0.3.0", 2))
+
+	waiting := Hello{Name: "x", ServerID: "x~1", Version: "0.3.0", Level: 2}
+	receive(waiting)
+	if _, err := blank("x", new(configsvc.Roster), d.hello(), d.heard()); !errors.Is(err, api.ErrBadRequest) ||
+		!strings.Contains(err.Description, "0.3.0") {
+		t.Errorf("adding an old node: %v", err)
+	}
+
+	running, copied := ofRelease("b~1", api.Version, configsvc.Level), ofRelease("b~1", "0.3.0", 2)
+	running.Disk, copied.Disk, copied.Apart = &LogEnd{Process: 1}, &LogEnd{Process: 2}, true
+	receive(running)
+	receive(copied)
+	if err := d.Refusal("b~1"); err != nil {
+		t.Errorf("an old copy of its disk has shut a running node out: %v", err)
+	}
+}
+
+// Raft's probes miss a dead node before its hellos are overdue.
+func TestANodeThatHasJustDiedHoldsTheUpgradeUp(t *testing.T) {
+	d, receive := upgraded(t, nil)
+	d.past.apart = false
+	d.cfg.Reach = func(id string) raftnode.Reach {
+		if id == "c~1" {
+			return raftnode.Reach{Known: true, Last: time.Now(), Missed: []string{"a~1", "b~1"}}
+		}
+		return raftnode.Reach{Known: true, Last: time.Now()}
+	}
+	receive(ofRelease("b~1", api.Version, configsvc.Level))
+	receive(ofRelease("c~1", api.Version, configsvc.Level))
+	if u := d.Upgrade(); !slices.Equal(u.Down, []string{"c"}) {
+		t.Errorf("%+v", u)
 	}
 }

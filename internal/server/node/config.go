@@ -107,7 +107,7 @@ func (c *Config) validate() error {
 	if c.OnFatal == nil {
 		c.OnFatal = func(err error) {
 			c.Logger.Error("the node ends: it cannot keep what it promises", "error", err)
-			if errors.Is(err, server.ErrOldPeer) || errors.Is(err, cluster.ErrOldRelease) {
+			if errors.Is(err, cluster.ErrOldRelease) {
 				os.Exit(1) // systemd restarts the node, which succeeds once the peer is stopped or upgraded
 			}
 			os.Exit(3)

@@ -133,7 +133,7 @@ func (n *Node) listen() (err error) {
 		Patrol: n.patrol, Disk: n.shortDisk, Now: cfg.Now,
 		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.reportsGuarded,
 		OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
-		OnRefused: n.refused,
+		OnRefused: func(id string) { n.raft.Disconnect(id) }, // it may have connected before its hello arrived
 		Lags:      func() map[string]time.Duration { return n.raft.ReaderLags() },
 		Log:       func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },
 	})
@@ -174,7 +174,8 @@ func (n *Node) listen() (err error) {
 			Name: cfg.Name, ClusterName: cfg.ClusterName, Listen: cfg.Listen, ClusterListen: cfg.ClusterListen,
 			ClientAdvertise: cfg.ClientAdvertise, ClusterAdvertise: routeAdvertise, Routes: cfg.Join,
 			Prefix: cfg.Prefix, Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf,
-			Inboxes: cfg.Inboxes, OnOldPeer: func(err error) { go n.metOldPeer(err) },
+			OnOldPeer: func(err error) { cfg.Logger.Error("an older node is connected; stop or upgrade it", "error", err) },
+			Inboxes:   cfg.Inboxes,
 			Secure: server.Secure{
 				Nodes:              cfg.Nodes,
 				Clients:            cfg.ClientTLS,

@@ -123,3 +123,13 @@ func (n *Node) drain(ctx context.Context) {
 		}
 	}
 }
+
+// markUpgraded keeps the previous release from starting on this disk once the cluster's upgrade is finished.
+func (n *Node) markUpgraded() {
+	if !n.directory.IsUpgraded() {
+		return
+	}
+	if err := n.identity.MarkUpgraded(); err != nil {
+		n.cfg.Logger.Error("the end of the upgrade cannot be recorded in the data directory", "error", err)
+	}
+}

@@ -232,14 +232,14 @@ func TestEraseAStoreThroughPowerCuts(t *testing.T) {
 	}
 }
 
-// 0.3.0 has deleted the stores. A node that returns with that release delays their erasure.
+// 0.3.0 has deleted the stores. A node that is away during the upgrade delays their erasure.
 func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	old, present := testcluster.Released(t, testcluster.Release030), testcluster.Binary(t)
 	t.Parallel()
 	c := testcluster.New(t, 3)
 	c.Use(old)
 	c.StartAll()
-	x, s, n3 := newEraser(t, c), newSleepers(t, c), c.Nodes[2]
+	x, n3 := newEraser(t, c), c.Nodes[2]
 	for store, who := range map[string]string{"deleted": "GONEANNA", "again": "GONEBERT"} {
 		x.tenant(store, who)
 		x.must(x.cl.DeleteStore(x.ctx, store, api.ConfigDeleteRequest{}))
@@ -257,15 +257,12 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 		x.must(x.cl.EraseStore(e2e.Patiently(t), store, api.StoreEraseRequest{Deleted: true}))
 		x.must(x.cl.AckStoreErased(e2e.Patiently(t), store, api.StoreErasedAckRequest{Follower: "crm", Incarnation: 1}))
 	}
-	c.Use(old)
-	n3.Start()
-	s.awaitRefusal(x.cl, "n3")
 	if res, err := x.cl.StoreErased(x.ctx, "deleted", api.StoreErasedRequest{}); err != nil || res.Gone ||
 		res.Nodes[2].State != api.ErasureDown {
-		t.Fatalf("beside a node of 0.3.0: %+v, %v", res, err)
+		t.Fatalf("while a node is away: %+v, %v", res, err)
 	}
-	c.Use(present)
-	s.RestartEach(c.Nodes[2:], func(*testcluster.Node) {})
+	n3.Start()
+	c.WaitReady()
 	x.awaitStoreGone("again", "GONE[A-Z]+")
 	x.run(0, "read again STAYS_name_", "STAYS_data_")
 	x.run(0, "store erased again --follower crm")

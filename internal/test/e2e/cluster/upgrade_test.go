@@ -1,34 +1,16 @@
 package cluster
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
-
-// awaitRefusal waits until the client's node lists another one as down because of its release.
-func (s *sleepers) awaitRefusal(cl *client.Client, node string) {
-	s.T.Helper()
-	testcluster.Eventually(s.T, node+" is refused", func() error {
-		info, err := cl.ClusterInfo(e2e.Patiently(s.T))
-		refused := func(n api.NodeInfo) bool {
-			return n.Name == node && !n.Up && n.Version != "" && strings.Contains(n.Note, n.Version)
-		}
-		if err == nil && !slices.ContainsFunc(info.Nodes, refused) {
-			err = fmt.Errorf("the nodes are %+v", info.Nodes)
-		}
-		return err
-	})
-}
 
 // TestFinishingAnUpgrade runs a build in which reporting a view's position is a new feature. The feature
 // is refused until the operator finishes the upgrade. Until then the nodes can be downgraded, and
@@ -204,46 +186,19 @@ func skipFrom(t *testing.T, release string) {
 	c.WaitReady()
 	load.Check(t, c.Client(), api.Linearizable)
 
-	// All but one are upgraded in one step. The last one comes back with the old release, and causes no
-	// other node to stop.
+	// All but one are upgraded in one step. The last one comes back with the old release. It would not learn of
+	// changes to the stores, so the others do not serve beside it.
 	stop(c.Nodes...)
 	start(present, c.Nodes[1:]...)
 	c.WaitReady()
 	start(old, first)
 	for _, n := range c.Nodes[1:] {
-		testcluster.Eventually(t, "the old node is reported", func() error {
-			if !strings.Contains(n.Log(), "an older node is refused") {
-				return errors.New("it has not logged that")
-			}
-			return nil
-		})
-	}
-	newer := client.New(c.Nodes[1].Connect())
-	s := newSleepers(t, c)
-	s.awaitRefusal(newer, first.Name)
-	s.Must(newer.CreateStore(e2e.Patiently(t), "beside", api.ConfigPutRequest{}))
-	for i, n := range c.Nodes[1:] { // without ids, so a second copy would show
-		nc := n.Connect()
-		for j := range 20 {
-			reply, err := nc.Request("es.beside.write.append.s", []byte(`{"events":[{"type":"T"}]}`), time.Minute)
-			var res api.AppendResponse
-			if err != nil || json.Unmarshal(reply.Data, &res) != nil || res.Position != uint64(20*i+j+1) {
-				t.Fatalf("append %d at %s: %+v, %v", j, n.Name, res, err)
-			}
+		if code := n.WaitExit(); code != 1 || !strings.Contains(n.Log(), "to 0.4.0 first") {
+			t.Fatalf("beside an old member, %s ends with exit code %d:\n%s", n.Name, code, n.Log())
 		}
 	}
-	// The old node may refuse its clients' writes, but none is written twice.
-	const tries = 5
-	nc := first.Connect()
-	for range tries {
-		// The answer does not matter.
-		nc.Request("es.beside.write.append.s", []byte(`{"events":[{"type":"T"}]}`), time.Second)
-	}
-	if info, err := newer.Store("beside").Info(e2e.Patiently(t)); err != nil || info.Events > 40+tries {
-		t.Errorf("after %d appends at the old node: %+v, %v", tries, info, err)
-	}
 	stop(first)
-	start(present, first)
+	start(present, c.Nodes...)
 	c.WaitReady()
 	load.Check(t, c.Client(), api.Linearizable)
 }
