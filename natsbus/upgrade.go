@@ -3,9 +3,11 @@ package natsbus
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/raftnode"
 )
 
 // finishUpgradeWrite decodes a request to finish an upgrade.
@@ -22,25 +24,50 @@ func (co *configurator) finishUpgrade(
 ) (*api.MemberResponse, *api.Error) {
 	be := co.backend.Load()
 	res := &api.MemberResponse{Reply: api.Reply{Type: api.TypeMember}, Planned: q.Plan}
+	// A node's disk refuses the previous release only once the node has applied the change.
+	silent := func() []string {
+		answered := co.carriedOut(ctx, co.others(), be.Config.Version())
+		var names []string
+		for _, id := range be.Directory.Members() {
+			if !slices.Contains(answered, id) && !be.Directory.IsLost(id) {
+				names = append(names, raftnode.ServerName(id))
+			}
+		}
+		return names
+	}
+	var absent []string
+	if !be.Directory.IsUpgraded() {
+		absent = silent()
+	}
+	changed := false
 	_, err := be.Config.ChangeRoster(ctx, "upgraded", "", func(r *configsvc.Roster) *api.Error {
 		if r.Level >= configsvc.Level {
 			res.Steps = []string{"the upgrade is finished already"}
 			return nil
 		}
-		if u := be.Directory.UpgradeOf(r.ServerIDs()); !u.Ready() {
+		u := be.Directory.UpgradeOf(r.ServerIDs())
+		if u.Ready() {
+			u.Down = absent
+		}
+		if !u.Ready() {
 			return api.ErrFeature.With("the upgrade cannot be finished yet; %s; nothing was written", u.Advice())
 		}
 		res.Steps = []string{
 			"the features of " + api.Version + " are turned on, and no node can go back to an earlier release",
 		}
 		if !q.Plan {
-			r.Level = configsvc.Level
+			r.Level, changed = configsvc.Level, true
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	co.carriedOut(ctx, co.others(), be.Config.Version()) // so that the next request finds the features on at any node
+	if !changed {
+		return res, nil
+	}
+	for _, name := range silent() { // waiting also lets the next request find the features on at any node
+		res.Steps = append(res.Steps, name+" has not confirmed that; do not start an earlier release on it")
+	}
 	return res, nil
 }

@@ -27,6 +27,11 @@ type Recovery struct {
 // Equal reports whether r and o describe the same recovery.
 func (r Recovery) Equal(o Recovery) bool { return r.Count == o.Count && slices.Equal(r.Lost, o.Lost) }
 
+// outdates reports whether the hello's sender may have a configuration that this recovery has given up.
+func (r Recovery) outdates(h Hello) bool {
+	return h.Plan.Recovery.Count < r.Count || slices.Contains(r.Lost, h.ServerID)
+}
+
 // left returns those of the members whose disks were not declared lost.
 func (r Recovery) left(members []string) []string {
 	return slices.DeleteFunc(slices.Clone(members), func(id string) bool { return slices.Contains(r.Lost, id) })

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
@@ -155,5 +157,26 @@ func TestALostDiskRemembers(t *testing.T) {
 				t.Error("after a restart it has forgotten it")
 			}
 		})
+	}
+}
+
+// A disk that a recovery has left out may have changes of the roster that the recovered cluster never had.
+func TestOnlyRecoveredDisksPassOnTheirRoster(t *testing.T) {
+	recovered := Recovery{Count: 1, Lost: []string{"c~1"}}
+	for _, row := range []struct {
+		sender   string
+		recovery Recovery
+		adopted  bool
+	}{{"c~1", Recovery{}, false}, {"c~1", recovered, false}, {"b~1", Recovery{}, false}, {"b~1", recovered, true}} {
+		d, receive := upgraded(t, nil)
+		d.disk.Plan.Recovery = recovered
+		roster := configsvc.FoundersRoster(threeIDs)
+		roster.Epoch, roster.Level = 5, configsvc.Level
+		h := ofRelease(row.sender, api.Version, configsvc.Level)
+		h.Roster, h.Plan.Recovery = &roster, row.recovery
+		receive(h)
+		if d.IsUpgraded() != row.adopted {
+			t.Errorf("%+v: the roster is %+v", row, d.roster)
+		}
 	}
 }

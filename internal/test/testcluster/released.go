@@ -2,6 +2,7 @@ package testcluster
 
 import (
 	"bytes"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -49,7 +50,7 @@ func Released(t testing.TB, commit string) string {
 	if out, err := exec.Command("tar", "-xf", archive, "-C", sources).CombinedOutput(); err != nil {
 		t.Fatalf("tar: %v\n%s", err, out)
 	}
-	building := binary + ".new"
+	building := binary + "." + rand.Text() // other tests may be building the same commit
 	build := GoBuild("-o", building, "./cmd/quorate")
 	build.Dir = sources
 	if out, err := build.CombinedOutput(); err != nil {
