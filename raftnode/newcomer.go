@@ -62,6 +62,10 @@ func (n *newcomer) completes(last uint64) bool {
 	return reaches(last, n.needs.Load()) && n.partial.CompareAndSwap(true, false)
 }
 
+// IsPartial reports whether the replica's log is still being copied, even if its state is complete. Until
+// that ends, the replica must be opened with GroupConfig.Join.
+func (g *Group) IsPartial() bool { return g.newcomer.partial.Load() }
+
 var errNewcomer = errors.New("this replica is being copied, and cannot tell whether the sender has all entries")
 
 // admits returns an error unless the replica may accept entries or a snapshot from the sender. r is nil while

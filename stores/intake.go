@@ -37,7 +37,7 @@ func (in intake) join(ctx context.Context, s *Store) {
 		}
 		wait, cancel := context.WithTimeout(ctx, askWait)
 		defer cancel()
-		if s.Group.LinearizableRead(wait) != nil {
+		if s.Group.LinearizableRead(wait) != nil || s.Group.IsPartial() {
 			return
 		}
 	}

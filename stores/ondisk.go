@@ -208,6 +208,19 @@ func DisownMovedOnDisk(dir string, last uint64) error {
 	return err
 }
 
+// ForgetOnDisk moves the replica of a store that the configuration has forgotten to removed/, and forgets its
+// log. A new store will get its id. After a crash it must be repeated.
+func ForgetOnDisk(dir string, log wal.Log, id wal.GroupID) error {
+	if err := os.Remove(findingsIn(dir).path(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	f := &folders{data: dir, now: time.Now, onAside: func() {}}
+	if err := f.setAside(id.String()); err != nil {
+		return err
+	}
+	return log.Remove(id)
+}
+
 // SetAsideOnDisk moves a replica to removed/ and forgets its log, so that the node gets a new one from the
 // others. After a crash it must be repeated.
 //

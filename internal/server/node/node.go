@@ -174,8 +174,10 @@ func (n *Node) listen() (err error) {
 			Name: cfg.Name, ClusterName: cfg.ClusterName, Listen: cfg.Listen, ClusterListen: cfg.ClusterListen,
 			ClientAdvertise: cfg.ClientAdvertise, ClusterAdvertise: routeAdvertise, Routes: cfg.Join,
 			Prefix: cfg.Prefix, Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf,
-			OnOldPeer: func(err error) { cfg.Logger.Error("an older node is connected; stop or upgrade it", "error", err) },
-			Inboxes:   cfg.Inboxes,
+			OnOldPeer: func(err error) {
+				cfg.Logger.Error("an older node is connected; stop or upgrade it", "error", err)
+			},
+			Inboxes: cfg.Inboxes,
 			Secure: server.Secure{
 				Nodes:              cfg.Nodes,
 				Clients:            cfg.ClientTLS,

@@ -172,6 +172,7 @@ func (d *Disk) Decide(surveys []*Survey, lost []string, bringBack ...string) (*D
 	}
 	decision.Done = now.Plan.Recovery.Equal(decision.Recovery) &&
 		!slices.ContainsFunc(decision.Changes, func(c Change) bool { return !c.isDone(now) }) &&
+		!slices.ContainsFunc(now.Replicas, func(r Replica) bool { return r.Group.Store > decision.Position }) &&
 		!slices.ContainsFunc(now.Moved, func(m Moved) bool { return m.Group.Store > decision.Position })
 	return decision, nil
 }
@@ -198,7 +199,8 @@ func (d *Decision) fits(survey, now *Survey) bool {
 	kept := func(all []Replica) []Replica {
 		return slices.DeleteFunc(slices.Clone(all), func(r Replica) bool {
 			c := changes[r.Group]
-			return c.On == now.Disk && c.From != nil || slices.Contains(c.SetAside, now.Disk)
+			return c.On == now.Disk && c.From != nil || slices.Contains(c.SetAside, now.Disk) ||
+				r.Group.Store > d.Position && slices.Contains(d.Unlisted, Unlisted{r.Group, now.Disk})
 		})
 	}
 	return slices.EqualFunc(kept(survey.Replicas), kept(now.Replicas), func(was, is Replica) bool {
@@ -243,6 +245,14 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 			if err := stores.SetAsideOnDisk(dir, log, c.Group); err != nil {
 				return fmt.Errorf("store %s: %w", c.Name, err)
 			}
+		}
+	}
+	for _, u := range decision.Unlisted {
+		if u.On != self {
+			continue
+		}
+		if err := stores.ForgetOnDisk(dir, log, u.Group); err != nil {
+			return fmt.Errorf("store %s: %w", u.Group, err)
 		}
 	}
 	if err := stores.DisownMovedOnDisk(dir, decision.Position); err != nil {

@@ -349,15 +349,20 @@ func TestRecoverADamagedReplica(t *testing.T) {
 	}
 }
 
-// The config store has gone back, and the next store will get the id of one that has moved away.
-func TestAForgottenStoreLeavesNoMovedReplica(t *testing.T) {
+// The config store has gone back, and the next store will get the id of a forgotten one.
+func TestAForgottenStoreLeavesNoReplica(t *testing.T) {
 	dir := disksOf(t, 3)[0]
 	d := open(t, dir)
 	forgotten := filepath.Join(dir, "removed", fmt.Sprint(survey(t, d).Position+1, "-1-20270101T000000.000000000"))
 	if err := os.MkdirAll(forgotten+".moved", 0o750); err != nil {
 		t.Fatal(err)
 	}
-	decision, err := d.Decide(nil, []string{"n2", "n3"})
+	live := fmt.Sprint(survey(t, d).Position+2, "-1")
+	if err := os.MkdirAll(filepath.Join(dir, "stores", live), 0o750); err != nil {
+		t.Fatal(err)
+	}
+	surveys := []*Survey{survey(t, d)}
+	decision, err := d.Decide(surveys, []string{"n2", "n3"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -365,7 +370,14 @@ func TestAForgottenStoreLeavesNoMovedReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(forgotten); err != nil {
-		t.Errorf("its folder has not been renamed: %v", err)
+		t.Errorf("the moved replica has not been renamed: %v", err)
+	}
+	if found, _ := filepath.Glob(filepath.Join(dir, "*", live+"*")); len(found) != 1 ||
+		filepath.Base(filepath.Dir(found[0])) != "removed" {
+		t.Errorf("the live replica is in %v", found)
+	}
+	if again, err := d.Decide(surveys, []string{"n2", "n3"}); err != nil || !again.Done {
+		t.Errorf("once more: %+v, %v", again, err)
 	}
 }
 

@@ -1,14 +1,17 @@
 package cluster
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/sim"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
@@ -59,5 +62,53 @@ func TestAPausedLeaderCommitsNothingWithEmptyReplicas(t *testing.T) {
 		n4.Start()
 		s.WaitReplicas(s.Cl, "orders", "n1", "n2", "n3")
 		s.have(2, "orders")
+	})
+}
+
+// A store returns to n2, which gets the whole state at once, and the log only slowly. The start of that log
+// names n2 as the only voter. n2 dies as soon as its copy counts as complete, and must not elect itself later.
+func TestACopyIsNotCompleteBeforeItsLog(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3))
+		n1, n2 := s.Nodes[0], s.Nodes[1]
+		s.Cl = client.New(s.Nodes[2].Connect())
+		s.Must(s.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n3"))
+		st := s.Create("orders", api.StoreOptions{Nodes: "n2"})
+		s.Must(st.Append(e2e.Patiently(t), "other", []api.NewEvent{{Type: "T"}}, client.Any))
+		s.Must(st.EraseStream(e2e.Patiently(t), "other", api.EraseRequest{})) // cuts the log
+		testcluster.Eventually(t, "the log is cut", func() error {
+			_, err := os.Stat(filepath.Join(n2.Data, "stores", s.Folders["orders"], "snapshot.json"))
+			return err
+		})
+		const entries = 2500
+		for range entries {
+			s.Write("orders")
+		}
+		place := func(nodes api.NodeNames) {
+			options := &api.StoreOptions{Nodes: nodes}
+			s.Must(s.Cl.CreateStore(e2e.Patiently(t), "orders", api.ConfigPutRequest{Options: options}))
+		}
+		place("n1")
+		s.keepsMoved(n2, 1)
+		sim.Net().SetLatency(50*time.Millisecond, 0, 1)
+		place("n2")
+		for _, joining := range []bool{true, false} {
+			testcluster.Eventually(t, "the copy begins and ends", func() error {
+				_, err := os.Stat(filepath.Join(n2.Data, "stores", s.Folders["orders"], "join.json"))
+				if (err == nil) != joining {
+					return fmt.Errorf("join.json: %v", err)
+				}
+				return nil
+			})
+		}
+		n2.Kill()
+		sim.Net().SetLatency(sim.Latency, 0, 1)
+		// This fails if n2 has a vote already, and may still take effect then.
+		e2e.Call(s.At(n1), "es.orders.write.append.s", `{"events":[{"id":"last","type":"T"}]}`, new(api.AppendResponse))
+		n2.Start()
+		s.WaitReplicas(s.Cl, "orders", "n2")
+		s.Must(st.Append(e2e.Patiently(t), "s", []api.NewEvent{{ID: "last", Type: "T"}}, client.Any))
+		s.Write("orders")
+		s.have(1+entries+2, "orders")
 	})
 }
