@@ -145,8 +145,8 @@ type ConfigSubmitDeleteRequest struct {
 
 // States of a submission.
 const (
-	SubmissionWaiting = "waiting" // one node has it on its disk
-	SubmissionDone    = "done"    // it is written
+	SubmissionWaiting = "waiting" // one node has saved it, and has yet to pass it to the leader
+	SubmissionDone    = "done"    // the change is part of the configuration
 	SubmissionRefused = "refused" // it was not written and never will be; Reason says why
 )
 

@@ -39,7 +39,6 @@ func (co *configurator) finishUpgrade(
 	if !be.Directory.IsUpgraded() {
 		absent = silent()
 	}
-	changed := false
 	_, err := be.Config.ChangeRoster(ctx, "upgraded", "", func(r *configsvc.Roster) *api.Error {
 		if r.Level >= configsvc.Level {
 			res.Steps = []string{"the upgrade is finished already"}
@@ -56,18 +55,18 @@ func (co *configurator) finishUpgrade(
 			"the features of " + api.Version + " are turned on, and no node can go back to an earlier release",
 		}
 		if !q.Plan {
-			r.Level, changed = configsvc.Level, true
+			r.Level = configsvc.Level
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	if !changed {
+	if !be.Directory.IsUpgraded() && q.Plan {
 		return res, nil
 	}
 	for _, name := range silent() { // waiting also lets the next request find the features on at any node
-		res.Steps = append(res.Steps, name+" has not confirmed that; do not start an earlier release on it")
+		res.Steps = append(res.Steps, name+" does not answer; do not start an earlier release on it")
 	}
 	return res, nil
 }

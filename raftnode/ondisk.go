@@ -77,7 +77,9 @@ func ReadLogOnDisk(log wal.Log, id wal.GroupID, dir string) (*ReplicaOnDisk, err
 	return readChecked(log, id, dir, func(wal.Store, *marker) error { return nil })
 }
 
-func readChecked(log wal.Log, id wal.GroupID, dir string, check func(wal.Store, *marker) error) (*ReplicaOnDisk, error) {
+func readChecked(
+	log wal.Log, id wal.GroupID, dir string, check func(wal.Store, *marker) error,
+) (*ReplicaOnDisk, error) {
 	store, err := log.Open(id)
 	if err != nil {
 		return nil, err

@@ -156,8 +156,8 @@ func healthCode(args []string, code int) int {
 // usualHTTP is the default of a node's --http.
 const usualHTTP = "127.0.0.1:8222"
 
-// readyURLs returns where to ask, the likelier place first. Without a port, the text has two
-// readings: port 8222 as a node's --http, and port 80 as a URL.
+// readyURLs returns the URLs to try for the address that the user gave, the likeliest first. An address
+// without a port may mean a node's default port, 8222, or that of HTTP, 80.
 func readyURLs(at string) ([]string, error) {
 	asURL, err := readyURL(at)
 	address, notAddress := shell.ParseAddress(at, usualHTTP, "http")

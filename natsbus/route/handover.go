@@ -214,7 +214,7 @@ func (r *Route) handOver(ctx context.Context, leadership raftnode.Leadership, cl
 		return
 	}
 	if len(nodes) > 0 {
-		r.sub.awaitReceived(rr.ctx) // sent before the gates were diverted
+		r.sub.awaitReceived(rr.ctx) // waits for the writes that nodes sent here directly, before this hand-over
 		r.direct.hold()
 		rr.round(nodes, askOpen, q)
 		r.lateUntil.Store(new(time.Now().Add(settleFor)))

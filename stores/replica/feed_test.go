@@ -7,9 +7,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Live events are published while there is fresh proof that this replica leads; a recent entry is itself such
-// proof. For an entry that was begun long ago, the replica asks a majority, once for all waiting events, and
-// publishes nothing without its confirmation.
+// A leader that was paused may have been deposed, and must then publish no events. An entry that is committed
+// soon after it was proposed shows that the replica still leads. After a slower commit, the replica first asks
+// a majority, once for all waiting events.
 func TestLiveEventsNeedAProof(t *testing.T) {
 	published := make(chan uint64, 100)
 	s := openLone(t, options{OnCommitted: func(events []api.Event) {

@@ -87,13 +87,14 @@ type Directory struct {
 	keeping   sync.Mutex                        // held while pastFile is written
 	looked    time.Time                         // when recoveredLocked was first called; guarded by mu
 
-	mu     sync.Mutex // guards what follows
-	disk   clusterState
-	roster configsvc.Roster // the newest known; at epoch 0 the plan's members count instead
-	seen   map[string]seen  // by server id, others only
-	wait   string           // why formation waits
-	formed chan struct{}    // closed once this disk belongs to a cluster
-	past   past
+	mu         sync.Mutex // guards what follows
+	disk       clusterState
+	roster     configsvc.Roster // the newest known; at epoch 0 the plan's members count instead
+	configured bool             // SetRoster has been called; until then, a founder that was removed counts as a member
+	seen       map[string]seen  // by server id, others only
+	wait       string           // why formation waits
+	formed     chan struct{}    // closed once this disk belongs to a cluster
+	past       past
 }
 
 type seen struct {

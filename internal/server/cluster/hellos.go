@@ -175,8 +175,7 @@ func (d *Directory) hear(h Hello) bool {
 		old.ahead = nil
 	}
 	d.seen[h.ServerID] = seen{hello: h, at: now, up: old.up, reported: old.reported, ahead: compared(old.ahead, h, now)}
-	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster &&
-		!d.disk.Plan.Recovery.outdates(h) {
+	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster && !d.partedLocked(h) {
 		d.adoptLocked(*h.Roster)
 	}
 	d.mu.Unlock()

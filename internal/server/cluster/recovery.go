@@ -22,14 +22,18 @@ type Recovery struct {
 	// store that went back to an old replica, which no server id equals: disks that disagree on that must
 	// stay apart just the same. See package recovery.
 	Lost []string `json:"lost"`
+	// Position is where the config store continued. Store ids above it are given out again. It is 0 after a
+	// recovery by 0.4.0, so Equal ignores it.
+	Position uint64 `json:"position,omitempty"`
 }
 
 // Equal reports whether r and o describe the same recovery.
 func (r Recovery) Equal(o Recovery) bool { return r.Count == o.Count && slices.Equal(r.Lost, o.Lost) }
 
-// outdates reports whether the hello's sender may have a configuration that this recovery has given up.
-func (r Recovery) outdates(h Hello) bool {
-	return h.Plan.Recovery.Count < r.Count || slices.Contains(r.Lost, h.ServerID)
+// partedLocked reports whether a recovery has separated the configuration of the hello's sender from this node's.
+func (d *Directory) partedLocked(h Hello) bool {
+	own, its := d.disk.Plan.Recovery, h.Plan.Recovery
+	return its.Count < own.Count || slices.Contains(own.Lost, h.ServerID) || slices.Contains(its.Lost, d.cfg.ServerID)
 }
 
 // left returns those of the members whose disks were not declared lost.

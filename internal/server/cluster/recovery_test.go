@@ -167,7 +167,10 @@ func TestOnlyRecoveredDisksPassOnTheirRoster(t *testing.T) {
 		sender   string
 		recovery Recovery
 		adopted  bool
-	}{{"c~1", Recovery{}, false}, {"c~1", recovered, false}, {"b~1", Recovery{}, false}, {"b~1", recovered, true}} {
+	}{
+		{"c~1", Recovery{}, false}, {"c~1", recovered, false}, {"b~1", Recovery{}, false}, {"b~1", recovered, true},
+		{"b~1", Recovery{Count: 2, Lost: []string{"a~1", "c~1"}}, false}, // b may have been recovered by mistake
+	} {
 		d, receive := upgraded(t, nil)
 		d.disk.Plan.Recovery = recovered
 		roster := configsvc.FoundersRoster(threeIDs)

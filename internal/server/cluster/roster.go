@@ -17,6 +17,7 @@ func epochOf(h Hello) uint64 {
 // SetRoster passes in the roster from this node's configuration.
 func (d *Directory) SetRoster(r configsvc.Roster) {
 	d.mu.Lock()
+	d.configured = true
 	news := d.adoptLocked(r)
 	d.mu.Unlock()
 	if news {

@@ -13,7 +13,7 @@ import (
 // Two neighbouring releases run side by side until an operator finishes the upgrade. This file decides which
 // peers are too old, and has the gate that keeps new features off until then.
 
-// ErrOldRelease means that a peer's release is older than the previous one.
+// ErrOldRelease means that a peer's release is older than the previous one, or than a finished upgrade.
 var ErrOldRelease = errors.New("its release is too old to run beside " + api.Version)
 
 // levelLocked returns the cluster's level; see configsvc.Level.
@@ -72,8 +72,8 @@ func (d *Directory) refusalLocked(h Hello) error {
 			"or stop all older nodes before you start this release", h.Name, h.Version, ErrOldRelease)
 	}
 	if h.Level < d.levelLocked() && slices.Contains(d.membersLocked(), h.ServerID) {
-		return fmt.Errorf("node %s runs %s, and the cluster has finished its upgrade; start that node with %s",
-			h.Name, h.Version, api.Version)
+		return fmt.Errorf("node %s runs %s, and %w once the upgrade is finished; start that node with %s",
+			h.Name, h.Version, ErrOldRelease, api.Version)
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func (d *Directory) Refusal(serverID string) error {
 //
 // Its NATS routes cannot be refused. An old member that Raft leaves out would keep serving stores that have
 // since been deleted, to the clients of all nodes, so this node exits. That is not needed for a disk that was
-// declared lost, or that dates from before a finished upgrade: those stay out on their own.
+// declared lost, or one that stays apart because it has gone back in time: those refuse requests.
 func (d *Directory) refuse(h Hello) bool {
 	d.mu.Lock()
 	refusal, old := d.refusalLocked(h), d.seen[h.ServerID]
@@ -98,7 +98,7 @@ func (d *Directory) refuse(h Hello) bool {
 		return refusal != nil
 	}
 	d.seen[h.ServerID] = seen{hello: h, at: d.cfg.Now(), left: h.Leaving, reported: old.reported, refusal: refusal}
-	fatal := d.disk.State == Formed && d.levelLocked() < configsvc.Level &&
+	fatal := d.configured && !h.Apart &&
 		slices.Contains(d.disk.Plan.Recovery.left(d.membersLocked()), h.ServerID)
 	d.mu.Unlock()
 	switch {

@@ -99,6 +99,7 @@ func TestPeersThatAreTooOld(t *testing.T) {
 	} {
 		exits := false
 		d, receive := upgraded(t, func(error) { exits = true })
+		d.SetRoster(configsvc.FoundersRoster(threeIDs))
 		if row.finished {
 			finish(d)
 		}
@@ -115,7 +116,7 @@ func TestPeersThatAreTooOld(t *testing.T) {
 		receive(ofRelease("b~1", row.version, row.level))
 		receive(ofRelease("b~1", row.version, row.level))
 		check(row.refused)
-		if exits != (row.refused && !row.finished) {
+		if exits != row.refused {
 			t.Errorf("%+v: the node exits: %t", row, exits)
 		}
 		receive(ofRelease("b~1", api.Version, configsvc.Level))
@@ -126,6 +127,11 @@ func TestPeersThatAreTooOld(t *testing.T) {
 // Only a member that may serve ends the node. Other old nodes are left out.
 func TestOldNodesThatDoNoHarm(t *testing.T) {
 	d, receive := upgraded(t, func(err error) { t.Errorf("the node exits: %v", err) })
+	receive(ofRelease("c~1", "0.3.0", 2)) // the configuration may show that it was removed
+	d.SetRoster(configsvc.FoundersRoster(threeIDs))
+	goneBack := ofRelease("c~1", "0.3.0", 2)
+	goneBack.Apart, goneBack.Back = true, true
+	receive(goneBack)
 	d.disk.Plan.Recovery.Lost = []string{"c~1"}
 	receive(ofRelease("c~1", "0.3.0", 2))
 

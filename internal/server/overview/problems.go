@@ -193,7 +193,7 @@ func (s *Situation) leaderless(add adder) {
 	}
 	if len(names)+count > 0 {
 		text := "no writes are accepted there until a majority of the replicas is up and sound: " +
-			"start the nodes that are down; if none is, see docs/recovering.md#stores-that-are-lost"
+			"start the nodes that are down; if none is, see docs/recovering.md"
 		if lost := s.lost(); len(lost) >= len(names)+count {
 			text = "too many of their replicas are lost for good: " + LostAdvice
 		} else if len(lost) > 0 {

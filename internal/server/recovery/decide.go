@@ -74,6 +74,11 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 	if err := d.name(lost); err != nil {
 		return nil, err
 	}
+	for _, id := range d.Left { // a disk that has missed a recovery may have ids that were given out again
+		if d.surveys[id].Plan.Recovery.Count < d.known.Count && d.known.Position > 0 {
+			d.unlist(id, d.known.Position)
+		}
+	}
 	config, from := d.judge(Store{
 		Name: api.ConfigStore, Group: configGroup, Members: d.surveys[d.Left[0]].Plan.Members,
 	})
@@ -92,7 +97,10 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 	for _, v := range verdicts {
 		d.record(v)
 	}
-	d.findUnlisted(from.Position)
+	d.Position = from.Position
+	for _, id := range d.Left {
+		d.unlist(id, d.Position)
+	}
 	for _, store := range bringBack {
 		switch {
 		case slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == store && c.From != nil }):
@@ -134,23 +142,19 @@ func (d *decider) add(s *Survey) error {
 	return nil
 }
 
-// findUnlisted looks for replicas of stores that were created after the position. A store's id is the position of
-// its first record.
-func (d *decider) findUnlisted(position uint64) {
-	d.Position = position
-	for _, id := range d.Left {
-		s := d.surveys[id]
-		for _, r := range s.Replicas {
-			if r.Group.Store > position {
-				d.Unlisted = append(d.Unlisted, Unlisted{r.Group, id})
-			}
+// unlist moves the disk's replicas of stores that were created after the position from its survey to Unlisted.
+// A store's id is the position of its first record.
+func (d *decider) unlist(disk string, position uint64) {
+	unlists := func(id wal.GroupID) bool {
+		if u := (Unlisted{id, disk}); id.Store > position && !slices.Contains(d.Unlisted, u) {
+			d.Unlisted = append(d.Unlisted, u)
 		}
-		for _, m := range s.Moved {
-			if m.Group.Store > position && s.replica(m.Group) == nil {
-				d.Unlisted = append(d.Unlisted, Unlisted{m.Group, id})
-			}
-		}
+		return id.Store > position
 	}
+	s := *d.surveys[disk]
+	s.Replicas = slices.DeleteFunc(slices.Clone(s.Replicas), func(r Replica) bool { return unlists(r.Group) })
+	s.Moved = slices.DeleteFunc(slices.Clone(s.Moved), func(m Moved) bool { return unlists(m.Group) })
+	d.surveys[disk] = &s
 }
 
 // name resolves the names or server ids of the lost disks.
@@ -275,12 +279,14 @@ func (d *decider) record(v verdict) {
 // count sets d.Recovery, which covers this recovery and all earlier ones. Disks that were recovered before a
 // crash have recorded it already.
 func (d *decider) count() error {
-	d.Recovery = cluster.Recovery{Count: d.known.Count, Lost: slices.Concat(d.known.Lost, d.Lost)}
+	d.Recovery = d.known
+	d.Recovery.Lost = slices.Concat(d.known.Lost, d.Lost)
 	slices.Sort(d.Recovery.Lost)
 	d.Recovery.Lost = slices.Compact(d.Recovery.Lost)
 	switch grows := len(d.Recovery.Lost) > len(d.known.Lost); {
 	case d.revived, grows && len(d.Changes) > 0:
 		d.Recovery.Count++
+		d.Recovery.Position = d.Position
 	case len(d.Changes) == 0 && len(d.Gone) > 0 && (grows || d.known.Count == 0):
 		return fmt.Errorf("nothing can be recovered: no disk that is left has a copy of %s. "+
 			"The other stores have their majorities: start the nodes, and see docs/recovering.md#stores-that-are-lost",

@@ -196,14 +196,16 @@ func (d *Decision) fits(survey, now *Survey) bool {
 	for _, c := range d.Changes {
 		changes[c.Group] = c
 	}
-	kept := func(all []Replica) []Replica {
+	// Unlisted replicas are set aside before the recovery is recorded. One that is there later is a new store's.
+	forgetting := now.Plan.Recovery.Equal(survey.Plan.Recovery)
+	kept := func(all []Replica, withoutUnlisted bool) []Replica {
 		return slices.DeleteFunc(slices.Clone(all), func(r Replica) bool {
 			c := changes[r.Group]
 			return c.On == now.Disk && c.From != nil || slices.Contains(c.SetAside, now.Disk) ||
-				r.Group.Store > d.Position && slices.Contains(d.Unlisted, Unlisted{r.Group, now.Disk})
+				withoutUnlisted && slices.Contains(d.Unlisted, Unlisted{r.Group, now.Disk})
 		})
 	}
-	return slices.EqualFunc(kept(survey.Replicas), kept(now.Replicas), func(was, is Replica) bool {
+	return slices.EqualFunc(kept(survey.Replicas, true), kept(now.Replicas, forgetting), func(was, is Replica) bool {
 		c := changes[was.Group]
 		if c.On != now.Disk {
 			return is.equal(&was)
@@ -247,15 +249,17 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 			}
 		}
 	}
+	last := decision.Position // the highest id that stays
 	for _, u := range decision.Unlisted {
 		if u.On != self {
 			continue
 		}
+		last = min(last, u.Group.Store-1)
 		if err := stores.ForgetOnDisk(dir, log, u.Group); err != nil {
 			return fmt.Errorf("store %s: %w", u.Group, err)
 		}
 	}
-	if err := stores.DisownMovedOnDisk(dir, decision.Position); err != nil {
+	if err := stores.DisownMovedOnDisk(dir, last); err != nil {
 		return err
 	}
 	if !d.plan.Recovery.Equal(decision.Recovery) {

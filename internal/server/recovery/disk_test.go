@@ -379,6 +379,12 @@ func TestAForgottenStoreLeavesNoReplica(t *testing.T) {
 	if again, err := d.Decide(surveys, []string{"n2", "n3"}); err != nil || !again.Done {
 		t.Errorf("once more: %+v, %v", again, err)
 	}
+	if err := os.MkdirAll(filepath.Join(dir, "stores", live), 0o750); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := d.Decide(surveys, []string{"n2", "n3"}); err == nil {
+		t.Error("the old survey is accepted although a new store has the id")
+	}
 }
 
 // continuesAfterItsEvent starts the node, and appends to orders if that has exactly its first event.
