@@ -175,7 +175,9 @@ func (d *Directory) hear(h Hello) bool {
 		old.ahead = nil
 	}
 	d.seen[h.ServerID] = seen{hello: h, at: now, up: old.up, reported: old.reported, ahead: compared(old.ahead, h, now)}
-	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster && !d.partedLocked(h) {
+	// Compat 0.4.0: its nodes pass on any roster that they hear of, even one of a level that they do not support.
+	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster && !d.partedLocked(h) &&
+		h.Roster.Level <= h.Level {
 		d.adoptLocked(*h.Roster)
 	}
 	d.mu.Unlock()

@@ -22,9 +22,9 @@ type Recovery struct {
 	// store that went back to an old replica, which no server id equals: disks that disagree on that must
 	// stay apart just the same. See package recovery.
 	Lost []string `json:"lost"`
-	// Position is where the config store continued. Store ids above it are given out again. It is 0 after a
-	// recovery by 0.4.0, so Equal ignores it.
-	Position uint64 `json:"position,omitempty"`
+	// NextID is the next store id of the configuration with which the cluster continued. Ids from there on are
+	// given out again. It is 0 after a recovery by 0.4.0, so Equal ignores it.
+	NextID uint64 `json:"next_id,omitempty"`
 }
 
 // Equal reports whether r and o describe the same recovery.

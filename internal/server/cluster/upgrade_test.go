@@ -167,3 +167,14 @@ func TestANodeThatHasJustDiedHoldsTheUpgradeUp(t *testing.T) {
 		t.Errorf("%+v", u)
 	}
 }
+
+// 0.4.0 adopts and passes on the roster of a disk that was declared lost.
+func TestAnOlderNodeCannotFinishTheUpgrade(t *testing.T) {
+	d, receive := upgraded(t, nil)
+	h := ofRelease("b~1", "0.4.0", 2)
+	h.Roster = new(configsvc.FoundersRoster(threeIDs))
+	h.Roster.Epoch, h.Roster.Level = 1, configsvc.Level
+	if receive(h); d.IsUpgraded() {
+		t.Error("the upgrade counts as finished")
+	}
+}

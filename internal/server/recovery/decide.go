@@ -75,8 +75,8 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 		return nil, err
 	}
 	for _, id := range d.Left { // a disk that has missed a recovery may have ids that were given out again
-		if d.surveys[id].Plan.Recovery.Count < d.known.Count && d.known.Position > 0 {
-			d.unlist(id, d.known.Position)
+		if d.surveys[id].Plan.Recovery.Count < d.known.Count && d.known.NextID > 0 {
+			d.unlist(id, d.known.NextID-1)
 		}
 	}
 	config, from := d.judge(Store{
@@ -286,7 +286,7 @@ func (d *decider) count() error {
 	switch grows := len(d.Recovery.Lost) > len(d.known.Lost); {
 	case d.revived, grows && len(d.Changes) > 0:
 		d.Recovery.Count++
-		d.Recovery.Position = d.Position
+		d.Recovery.NextID = d.Position + 1
 	case len(d.Changes) == 0 && len(d.Gone) > 0 && (grows || d.known.Count == 0):
 		return fmt.Errorf("nothing can be recovered: no disk that is left has a copy of %s. "+
 			"The other stores have their majorities: start the nodes, and see docs/recovering.md#stores-that-are-lost",

@@ -320,7 +320,7 @@ func TestALateDiskKeepsNoReplicaOfAForgottenStore(t *testing.T) {
 	early := with(has("n2~b", five, at(3, 12), at(1, 1)), func(s *Survey) {
 		s.Replicas[0].Voters, s.Replicas[1].Voters, s.Stores[0].Members = five[:2], five[1:2], five[1:2]
 		s.Replicas[1].Group.Store, s.Stores[0].Group.Store, s.Position = 6, 6, 6
-		s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: five[2:], Position: 5}
+		s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: five[2:], NextID: 6}
 	})
 	late := with(has("n1~a", five, at(2, 9), at(2, 9)), func(s *Survey) { s.Replicas[1].Group.Store = 6 })
 	d, err := Decide([]*Survey{late, early}, five[2:])
@@ -328,7 +328,7 @@ func TestALateDiskKeepsNoReplicaOfAForgottenStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := []Unlisted{{late.Replicas[1].Group, "n1~a"}}; !slices.Equal(d.Unlisted, want) ||
-		slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == "s1" }) || d.Recovery.Position != 5 {
+		slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == "s1" }) || d.Recovery.NextID != 6 {
 		t.Errorf("%+v", d)
 	}
 }
