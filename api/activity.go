@@ -12,7 +12,7 @@ type ActivityRequest struct {
 // Activity is the load from clients over a few seconds. For several nodes, it has the sum of the rates and
 // the maximum of the other fields.
 type Activity struct {
-	At int64 `json:"at,omitempty"` // Unix seconds at which the step began
+	At int64 `json:"at,omitempty"` // start of the measured interval, in Unix seconds
 
 	// Requests per second.
 	Appends float32 `json:"appends,omitempty"`
@@ -46,7 +46,7 @@ type ActivityResponse struct {
 	Reply
 	StepSeconds int64           `json:"step_seconds"`
 	Busiest     []StoreActivity `json:"busiest"`         // most appends first
-	Steps       []Activity      `json:"steps,omitempty"` // of the store named in the request
+	Steps       []Activity      `json:"steps,omitempty"` // the last hour of the store named in the request
 	Nodes       []NodeActivity  `json:"nodes,omitempty"`
 	Missing     int             `json:"missing,omitempty"` // nodes that have not answered
 }

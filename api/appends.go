@@ -50,7 +50,7 @@ type AppendsResponse struct {
 
 var _ decoder = (*AppendsRequest)(nil)
 
-// decode keeps slices of the payload.
+// decode implements decoder. r keeps references into payload.
 func (r *AppendsRequest) decode(payload []byte) bool {
 	if r.Appends != nil {
 		return false
@@ -81,7 +81,7 @@ func (s *scanner) raws(into *[]json.RawMessage) bool {
 	})
 }
 
-// decode keeps slices of the payload.
+// decode implements decoder. a keeps references into payload.
 func (a *OneAppend) decode(payload []byte) bool {
 	if a.Stream != "" || a.Trace != nil || !a.AppendRequest.blank() {
 		return false
@@ -139,8 +139,8 @@ func (r *AppendsResponse) encode() (_ []byte, ok bool) {
 	return append(appendRaws(append(appendText([]byte(`{"type":`), r.Type), `,"results":`...), r.Results), '}'), true
 }
 
-// decodeReply keeps slices of the data. For anything that encode would not write, it reports false and leaves
-// r unchanged.
+// decodeReply reads what encode writes, and r keeps references into data. For any other input, it reports
+// false and leaves r unchanged.
 func (r *AppendsResponse) decodeReply(data []byte) bool {
 	if r.Type != "" || r.Error != nil || r.Results != nil {
 		return false

@@ -27,7 +27,7 @@ const (
 	backupScavenged  = 4
 )
 
-// BackupEvent is an event of a page.
+// BackupEvent is an event as a page of a backup stores it.
 type BackupEvent struct {
 	Position uint64
 	Stream   string
@@ -36,8 +36,8 @@ type BackupEvent struct {
 	Body     []byte
 }
 
-// Scavenged reports whether the event had been deleted and its space freed when the page was created. Keys
-// from an earlier moment may still show the event as present.
+// Scavenged reports whether the event had been deleted and its space freed when the page was created. Backup
+// keys that were read earlier may still show the event as present.
 func (e *BackupEvent) Scavenged() bool { return len(e.Body) > 0 && e.Body[0] == backupScavenged }
 
 // Erased returns the StreamHash of the event's stream, if the stream had been erased when the page was
@@ -49,16 +49,16 @@ func (e *BackupEvent) Erased() (hash Digest, ok bool) {
 	return Digest([]byte(e.Stream[1:])), true
 }
 
-// BackupKey is a key of a page.
+// BackupKey is a key and its value. A backup holds a store's state other than events in this form.
 type BackupKey struct{ Key, Value []byte }
 
 // streamStateKey is the first byte of the key of a stream's state. The value begins with a byte of flags and
 // the first version that is not deleted (uvarint).
 const streamStateKey = 's'
 
-// FirstVersion returns the stream whose state the key holds, if it is such a key, and the version below which
-// the stream's events are deleted. Within one History that version never decreases, until the stream is
-// erased.
+// FirstVersion decodes a key that holds a stream's state: it returns the stream, and the version below which
+// its events are deleted. ok is false for any other key. Within one History that version never decreases,
+// until the stream is erased.
 func (k BackupKey) FirstVersion() (stream string, first uint64, ok bool) {
 	if len(k.Key) < 2 || k.Key[0] != streamStateKey {
 		return "", 0, false

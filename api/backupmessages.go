@@ -22,23 +22,24 @@ type BackupResponse struct {
 	Store        string `json:"store,omitempty"`
 	Incarnation  uint64 `json:"incarnation"`
 	Page         []byte `json:"page,omitempty"` // see DecodeBackupEvents
-	Events       int    `json:"events"`         // on the page
+	Events       int    `json:"events"`         // number of events on the page
 	Next         uint64 `json:"next"`           // the After of the next page
 	End          bool   `json:"end"`            // no requested event comes after this page
 	LastPosition uint64 `json:"last_position"`
 	Applied      uint64 `json:"applied"`
-	// Follows identifies the events up to BackupRequest.After.
+	// Follows is the History of the events that precede this page, up to BackupRequest.After.
 	Follows History `json:"follows,omitempty"`
 }
 
 // BackupKeysRequest asks for a store's state other than its events, as of one moment.
 type BackupKeysRequest struct {
 	ReadOptions
-	Set  string `json:"set,omitempty"`  // from the first reply; if empty, a new set of keys is taken
+	Set  string `json:"set,omitempty"`  // Set of the first reply; if empty, the node takes a new snapshot of the keys
 	Page int    `json:"page,omitempty"` // from 0
 }
 
-// BackupKeysResponse is a page of keys. The node keeps the set for a minute after the last request for a page.
+// BackupKeysResponse is a page of a snapshot ("set") of the store's keys. The node keeps the set for a minute
+// after the last request for a page.
 type BackupKeysResponse struct {
 	Reply
 	Store       string    `json:"store,omitempty"`
@@ -47,10 +48,10 @@ type BackupKeysResponse struct {
 	Pages       int       `json:"pages"`
 	Page        []byte    `json:"page,omitempty"` // see DecodeBackupKeys
 	Keys        uint64    `json:"keys"`           // total of all pages
-	Position    uint64    `json:"position"`       // of the last event then; the keys match the events up to it
-	Time        time.Time `json:"time,omitzero"`  // right after that moment, by the clock that stamps events
+	Position    uint64    `json:"position"`       // the store's last position when the keys were read
+	Time        time.Time `json:"time,omitzero"`  // just after the keys were read, by the clock that stamps events
 	Applied     uint64    `json:"applied"`
-	History     History   `json:"history,omitempty"` // of that state
+	History     History   `json:"history,omitempty"` // the store's History when the keys were read
 }
 
 // Steps of a restore.
@@ -58,7 +59,7 @@ const (
 	RestoreBegin  = "begin"  // the store must be empty
 	RestoreEvents = "events" // a page, which must follow the events restored so far
 	RestoreKeys   = "keys"   // a page, which must follow the keys restored so far
-	RestoreErased = "erased" // erasures that the end step carries out
+	RestoreErased = "erased" // sends erasures, which RestoreEnd then carries out
 	RestoreEnd    = "end"    // counts and digests must match; the store accepts appends again
 )
 

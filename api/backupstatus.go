@@ -5,18 +5,18 @@ import "time"
 // TypeBackupStatus is the type of a BackupStatusResponse.
 const TypeBackupStatus = "io.quorate.v1.backup_status_response"
 
-// MaxBackupEvery bounds the interval in which backups are expected.
+// MaxBackupEvery is the longest interval at which backups can be expected.
 const MaxBackupEvery = 3650 * 24 * time.Hour
 
 // GoodBackup describes a backup that was read back and found intact.
 type GoodBackup struct {
-	Time        time.Time `json:"time"` // when the store was in that state
+	Time        time.Time `json:"time"` // when the store was in the state that the backup holds
 	Incarnation uint64    `json:"incarnation"`
 	Position    uint64    `json:"position"`
-	// Applied is the value that read.backup_keys returned. If it is set, the backup does not age until the
-	// store changes.
+	// Applied is the Raft index that read.backup_keys returned. If it is set, the backup counts as up to date
+	// until the store changes.
 	Applied uint64 `json:"applied,omitempty"`
-	// History comes from read.backup_keys too. A node of 0.4.0 refuses the field.
+	// History is the value that read.backup_keys returned. A node of 0.4.0 refuses the field.
 	History History `json:"history,omitempty"`
 }
 
@@ -45,12 +45,12 @@ func (r *BackupReportRequest) Check() *Error {
 // BackupStatus is what the cluster knows of a store's backups.
 type BackupStatus struct {
 	Store   string      `json:"store,omitempty"`
-	Last    *GoodBackup `json:"last,omitempty"` // of the store's present incarnation
+	Last    *GoodBackup `json:"last,omitempty"` // the last good backup of the store's current incarnation
 	EveryMS int64       `json:"every_ms,omitempty"`
 	// Current says that the store has not changed since Last, as of a few seconds ago.
 	Current bool `json:"current,omitempty"`
-	// Since is the time from which writes are in no backup: the store's first change after Last, or its
-	// creation. If Current is true, Since is the time of the reply.
+	// Since is when the oldest change that is in no backup was made: the store's first change after Last, or
+	// its creation. If Current is true, Since is the time of the reply.
 	Since time.Time `json:"since,omitzero"`
 }
 
@@ -65,7 +65,7 @@ func (s *BackupStatus) Age(now time.Time) time.Duration {
 	return max(now.Sub(s.Since), 0)
 }
 
-// Intervals returns the Age as a multiple of Every; 0 if none is expected.
+// Intervals returns Age as a multiple of Every, or 0 if no backup is expected.
 func (s *BackupStatus) Intervals(now time.Time) float64 {
 	if s.EveryMS == 0 {
 		return 0

@@ -74,22 +74,23 @@ func (e *Event) CloudAttributes(source string) map[string]string {
 	}
 	if len(e.Metadata) > 0 {
 		var metadata map[string]any
-		_ = json.Unmarshal(e.Metadata, &metadata) // it was checked when it was appended
+		_ = json.Unmarshal(e.Metadata, &metadata) // the metadata was validated when the event was appended
 		for key, value := range metadata {
 			text, ok := value.(string)
-			// metadata that came as JSON may hold anything; headers may not
+			// Metadata that was sent as JSON may contain values that are not valid in a header.
 			if !ok || strings.ContainsAny(text, "\r\n\x00") {
 				continue
 			}
 			name, ok := strings.CutPrefix(key, "ce-")
-			// Names are in lower case (CloudEvents 1.0.2, "Attribute Naming Convention"). Some
-			// senders' are not.
+			// Attribute names must be in lower case (CloudEvents 1.0.2, "Attribute Naming Convention"), but
+			// some senders use upper case.
 			if lower := strings.ToLower(name); ok && name != lower {
 				_, given := metadata["ce-"+lower]
 				_, ours := a[lower]
 				name, ok = lower, !given && !ours
 			}
-			if text == "" && (a[name] != "" || name == "dataschema") { // none of these may be empty
+			// Attributes that are already set, and dataschema, must not be empty.
+			if text == "" && (a[name] != "" || name == "dataschema") {
 				continue
 			}
 			if ok && isAttribute(name) {

@@ -7,7 +7,7 @@ import (
 // NodeInfo is a member of the cluster as one node sees it.
 type NodeInfo struct {
 	Name     string    `json:"name"`
-	ServerID string    `json:"server_id"` // name~disk: a wiped disk is another member
+	ServerID string    `json:"server_id"` // name~disk; after its disk is wiped, a node is a different member
 	Raft     string    `json:"raft"`      // address of its Raft listener
 	Version  string    `json:"version"`
 	Up       bool      `json:"up"`
@@ -23,11 +23,12 @@ type NodeInfo struct {
 	Copying  int `json:"copying,omitempty"`
 	// Lost counts the replicas among Copying that will never arrive, because their stores are lost.
 	Lost int `json:"lost,omitempty"`
-	// Reader says that the node never votes. LagMS is the age of the oldest write that it lacks.
+	// Reader reports that the node is a non-voting member. LagMS is the age of the oldest write that it
+	// lacks.
 	Reader bool  `json:"reader,omitempty"`
 	LagMS  int64 `json:"lag_ms,omitempty"`
-	// Verified is the time of the node's oldest verification: each of its replicas was verified or created
-	// since then. VerifyEveryMS is the interval of its patrol, or 0 if it has no patrol.
+	// Verified is a time since which each of the node's replicas has been verified or created. VerifyEveryMS
+	// is the interval at which the node verifies its replicas in the background, or 0 if it does not.
 	Verified      time.Time `json:"verified,omitzero"`
 	VerifyEveryMS int64     `json:"verify_every_ms,omitempty"`
 }
@@ -35,12 +36,13 @@ type NodeInfo struct {
 // ClusterInfoResponse describes the cluster and its nodes.
 type ClusterInfoResponse struct {
 	Reply
-	Cluster  string     `json:"cluster"` // id, given once at formation
-	Node     string     `json:"node"`    // the node that answered
-	Version  string     `json:"version"`
-	Prefix   string     `json:"prefix"`
-	Nodes    []NodeInfo `json:"nodes"`
-	Unlisted []NodeInfo `json:"unlisted,omitempty"` // seen on the routes, but not members: new or wiped disks
+	Cluster string     `json:"cluster"` // the cluster's id, assigned when it was formed
+	Node    string     `json:"node"`    // the node that answered
+	Version string     `json:"version"`
+	Prefix  string     `json:"prefix"`
+	Nodes   []NodeInfo `json:"nodes"`
+	// Nodes seen on NATS routes that are not members: new or wiped disks.
+	Unlisted []NodeInfo `json:"unlisted,omitempty"`
 	Stores   int        `json:"stores"`
 	// AuthRequired reports that clients must authenticate as a user. Exposed reports that they need not, that
 	// the node is reachable from other machines, and that no operator has confirmed that this is intended.
@@ -95,28 +97,28 @@ type LeadersResponse struct {
 
 // StoreLeader is the leadership of one store as the answering node sees it.
 type StoreLeader struct {
-	Store     string    `json:"store"`
-	Leader    string    `json:"leader"` // node name; empty while there is none
-	Term      uint64    `json:"term"`
-	Since     time.Time `json:"since"`     // when the answering node saw this leader first
-	Members   []string  `json:"members"`   // node names
-	Elections uint64    `json:"elections"` // leaders that the store has had since the table was started
-	Previous  string    `json:"previous,omitempty"`
-	Reason    string    `json:"reason,omitempty"`  // why the last change happened
-	Dropped   bool      `json:"dropped,omitempty"` // in a list of changes: the store was deleted
-	// Asleep reports that the store is closed until its next write. Leader is then its home, the node at
-	// which it will wake, and Since is when it fell asleep. Since, Term and Elections are zero if they are
-	// not available.
+	Store   string    `json:"store"`
+	Leader  string    `json:"leader"` // node name; empty while there is none
+	Term    uint64    `json:"term"`
+	Since   time.Time `json:"since"`   // when the answering node saw this leader first
+	Members []string  `json:"members"` // node names
+	// Number of leaders that the store has had since the leadership table was started.
+	Elections uint64 `json:"elections"`
+	Previous  string `json:"previous,omitempty"`
+	Reason    string `json:"reason,omitempty"`  // why the last change happened
+	Dropped   bool   `json:"dropped,omitempty"` // in a list of changes: the store was deleted
+	// Asleep reports that the store is closed until its next write. Leader is then the node at which it will
+	// wake, and Since is when it fell asleep. Since, Term and Elections are zero if they are not available.
 	Asleep bool `json:"asleep,omitempty"`
 }
 
-// Reasons of a StoreLeader whose store has fallen asleep, or has woken.
+// Values of StoreLeader.Reason for a store that has fallen asleep or has woken.
 const (
 	ReasonAsleep = "asleep"
 	ReasonWake   = "wake"
 )
 
-// NodeLeads counts what a node leads.
+// NodeLeads counts the stores that a node leads.
 type NodeLeads struct {
 	Node  string `json:"node"`
 	Leads int    `json:"leads"`
@@ -136,8 +138,8 @@ type MemberRequest struct {
 	// Reader applies to add, and sets whether the node is a reader, which never votes. If it is nil, a new
 	// node votes, and an existing member is unchanged.
 	Reader *bool `json:"reader,omitempty"`
-	// AcceptLoss lets replace, or remove with Lost, give up a disk although no live replicas prove that
-	// every store continues without it.
+	// AcceptLoss lets a replace, or a remove with Lost, proceed even if some stores may be lost with the
+	// node's disk.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 }
 
@@ -147,15 +149,15 @@ type MemberResponse struct {
 	Reply
 	Node     string   `json:"node,omitempty"`
 	Planned  bool     `json:"planned,omitempty"` // nothing was done
-	Steps    []string `json:"steps,omitempty"`   // what is done, or would be, for people
+	Steps    []string `json:"steps,omitempty"`   // human-readable list of what is done, or would be
 	Replicas int      `json:"replicas"`          // number of replicas that are copied to other nodes
 	// Ends counts the stores that the change may leave permanently without a majority. Ended names the first
 	// thousand of them, and Copies lists the remaining copies of those stores.
 	Ends   int           `json:"ends,omitempty"`
 	Ended  []string      `json:"ended,omitempty"`
 	Copies []StoreCopies `json:"copies,omitempty"`
-	// Spreads counts the replicas that will move later to even out the nodes and zones. ZoneRisks are the
-	// risks that remain afterwards.
+	// Spreads counts the replicas that will move later to even out the nodes and zones. ZoneRisks lists the
+	// zones whose loss would still stop stores after those moves.
 	Spreads   int        `json:"spreads,omitempty"`
 	ZoneRisks []ZoneRisk `json:"zone_risks,omitempty"`
 }
@@ -172,7 +174,8 @@ type StoreCopies struct {
 	Backup  uint64         `json:"backup,omitempty"` // the position of the store's last good backup
 }
 
-// MovedReplica is the folder that a replica left on a node when it moved away, in the state of that time.
+// MovedReplica is the folder that stayed on a node when a replica moved to another node. It holds the
+// replica's state at the time of the move.
 type MovedReplica struct {
 	Node   string `json:"node"`
 	Folder string `json:"folder"` // within the node's data directory
@@ -185,7 +188,7 @@ type ClusterSetRequest struct {
 	// Settings that are given replace the current ones.
 	Balance        string             `json:"balance,omitempty"`          // BalanceOn or BalanceOff
 	BalanceAfterMS int64              `json:"balance_after_ms,omitempty"` // see ClusterSettings
-	Thresholds     map[string]float64 `json:"thresholds,omitempty"`       // of alerts, by kind
+	Thresholds     map[string]float64 `json:"thresholds,omitempty"`       // alert thresholds, by kind of alert
 }
 
 // TransferRequest moves a store's leadership.
@@ -208,8 +211,8 @@ const (
 	LeaderLost    = "lost"
 )
 
-// LeaderEvent is published on es.cluster.event.leader.<store> by the node concerned: elected once
-// it serves, lost when it steps down while alive.
+// LeaderEvent is published on es.cluster.event.leader.<store> by the node whose role changed. Its kind is
+// "elected" once the node serves as leader, and "lost" when the node steps down but keeps running.
 type LeaderEvent struct {
 	Type     string    `json:"type"`
 	ID       string    `json:"id"`

@@ -131,13 +131,14 @@ type ConfigTxnResponse struct {
 	Changes   []ChangedStore `json:"changes"`  // in the order of the request
 }
 
-// ConfigSubmitPutRequest is a put that is accepted now and delivered later.
+// ConfigSubmitPutRequest is a ConfigPutRequest that one node accepts at once, and passes to the leader later.
 type ConfigSubmitPutRequest struct {
 	ConfigPutRequest
 	RequestID string `json:"request_id,omitempty"` // becomes the submission's id; generated if empty
 }
 
-// ConfigSubmitDeleteRequest is a delete that is accepted now and delivered later.
+// ConfigSubmitDeleteRequest is a ConfigDeleteRequest that one node accepts at once, and passes to the leader
+// later.
 type ConfigSubmitDeleteRequest struct {
 	ConfigDeleteRequest
 	RequestID string `json:"request_id,omitempty"`
@@ -147,7 +148,7 @@ type ConfigSubmitDeleteRequest struct {
 const (
 	SubmissionWaiting = "waiting" // one node has saved it, and has yet to pass it to the leader
 	SubmissionDone    = "done"    // the change is part of the configuration
-	SubmissionRefused = "refused" // it was not written and never will be; Reason says why
+	SubmissionRefused = "refused" // the change was not made and never will be; Reason says why
 )
 
 // SubmissionResponse reports the state of a submission.
@@ -160,7 +161,7 @@ type SubmissionResponse struct {
 	Version     *uint64 `json:"version,omitempty"` // of the record
 	Incarnation uint64  `json:"incarnation,omitempty"`
 	Position    uint64  `json:"position,omitempty"`
-	// Changes stands in for store, version and incarnation when the id is that of a transaction.
+	// Changes is set instead of Store, Version and Incarnation if the id belongs to a transaction.
 	Changes []ChangedStore `json:"changes,omitempty"`
 	// Set if the submission is not done: the node that has it, when that node accepted it, and why it was
 	// refused or is still waiting.
@@ -242,8 +243,8 @@ func (n *NodeNames) UnmarshalJSON(raw []byte) error {
 	return nil
 }
 
-// SameAs names a store that a backup was taken from: its events up to the position are also those of
-// the store that the backup was restored into.
+// SameAs names the store that a restored backup was taken from. Up to Position, that store and the restored
+// one have the same events.
 type SameAs struct {
 	Incarnation uint64 `json:"incarnation"`
 	Position    uint64 `json:"position"`
@@ -333,7 +334,8 @@ type ConfigEvent struct {
 	RequestID string `json:"request_id,omitempty"`
 	// More counts the changes of the same transaction that follow.
 	More int `json:"more,omitempty"`
-	// Erased is the incarnation up to which the change erases the stores of this name. Kind is then deleted,
-	// even if the store was deleted earlier, or updated if a later store has the name.
+	// Erased is set if the change erases the stores of this name, and is the last incarnation that it erases.
+	// Kind is then "deleted", even if the store was deleted earlier, or "updated" if a later store has the
+	// name.
 	Erased uint64 `json:"erased,omitempty"`
 }

@@ -17,7 +17,7 @@ type decoder interface {
 
 var _ decoder = (*AppendRequest)(nil)
 
-// decode keeps slices of the payload.
+// decode implements decoder. r keeps references into payload.
 func (r *AppendRequest) decode(payload []byte) bool {
 	if !r.blank() {
 		return false

@@ -104,7 +104,7 @@ func BenchmarkDecodeAppendRequest(b *testing.B) {
 	}
 }
 
-// Strings are scanned eight bytes at a time.
+// The scanner reads strings eight bytes at a time, and must notice a special byte at every offset.
 func TestScanSeesEveryByteAtEveryPlace(t *testing.T) {
 	for _, fill := range []byte(" !#]n\xa2\xff") {
 		for at := 1; at < 20; at++ {

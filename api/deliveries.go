@@ -14,7 +14,7 @@ const (
 	DeliveryWaiting     = "waiting"
 	DeliveryDone        = "done"         // acknowledged, dropped, or skipped before the subscription was changed
 	DeliveryBeforeStart = "before_start" // before the start of the subscription
-	DeliveryNotSelected = "not_selected" // by the subscription's current query
+	DeliveryNotSelected = "not_selected" // the subscription's current query does not match the event
 )
 
 // DeliveryStates lists all states, beginning with those that most need attention.
@@ -33,7 +33,7 @@ type Delivery struct {
 	Since        time.Time `json:"since,omitzero"`     // when it was parked, or delivered last
 	Until        time.Time `json:"until,omitzero"`     // when it is delivered again, unless it is acknowledged
 	Reason       string    `json:"reason,omitempty"`   // of a parked event
-	View         bool      `json:"view,omitempty"`     // the entry is a view, which reports only its position
+	View         bool      `json:"view,omitempty"`     // the subscription is a view, which reports only its position
 	// ViewParked is how many events a view has parked, if the view has passed this event. State is then
 	// DeliveryDone, although this event may be among the parked ones.
 	ViewParked uint64 `json:"view_parked,omitempty"`

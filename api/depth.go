@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 )
 
-// MaxDepth is how many levels of objects and arrays data and metadata may have. Go's encoding/json
-// reads 10,000 levels, and a page of events puts three around them.
+// MaxDepth is how deeply objects and arrays may be nested in an event's data and metadata. Go's encoding/json
+// reads 10,000 levels, and the JSON of a page of events adds three.
 const MaxDepth = 10_000 - 3
 
 // TooDeep reports whether valid JSON has more than MaxDepth levels.

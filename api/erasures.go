@@ -16,7 +16,7 @@ const (
 
 // Erasure is the record that a stream was erased. The store does not keep the stream's name.
 type Erasure struct {
-	Number   uint64    `json:"number"` // from 1, in one incarnation of a store
+	Number   uint64    `json:"number"` // counts erasures from 1, within one incarnation of a store
 	Hash     Digest    `json:"hash"`   // see StreamHash
 	Time     time.Time `json:"time"`
 	Position uint64    `json:"position"` // the store's position at the time; no event of the stream comes after it
@@ -33,7 +33,8 @@ type EraseRequest struct {
 // Check reports the first thing that is wrong with the request.
 func (r *EraseRequest) Check() *Error { return checkWritten(r.ExpectedVersion) }
 
-// EraseResponse confirms that the stream cannot be read any more. An ErasedResponse reports on the files.
+// EraseResponse confirms that the stream cannot be read any more. Whether its data is gone from the nodes'
+// files is reported by an ErasedResponse.
 type EraseResponse struct {
 	Reply
 	Store   string  `json:"store,omitempty"`
@@ -50,8 +51,8 @@ type ErasedRequest struct {
 	ListOnly bool   `json:"list_only,omitempty"` // do not ask the nodes
 	// Subscription leaves out the erasures that this subscription has acknowledged.
 	Subscription string `json:"subscription,omitempty"`
-	// Deleted names the incarnation of a deleted store of this name. Its erasures are listed, as far as the
-	// nodes find them in removed/. The name need not be in use.
+	// Deleted selects a deleted store of this name, by its incarnation. Its erasures are listed as far as the
+	// nodes find them in their removed/ folders. No store of this name need exist.
 	Deleted uint64 `json:"deleted,omitempty"`
 	// PositionsUpTo asks for ErasedResponse.Positions, at or below this position. For the next page, ask
 	// again with the last position returned minus one. It cannot be combined with Deleted.
@@ -80,13 +81,14 @@ type ErasedResponse struct {
 	// Complete reports, for a deleted store, that a majority of its replicas were read. Otherwise the store
 	// may have had erasures after Last.
 	Complete bool `json:"complete,omitempty"`
-	// Positions are those of the events of the first listed erasure's stream, newest first. It is nil
-	// unless PositionsUpTo was set.
+	// Positions lists the positions of the events that the first listed erasure removed, newest first. It is
+	// nil unless PositionsUpTo was set.
 	Positions []uint64 `json:"positions,omitzero"`
 }
 
 // ErasedAckRequest acknowledges that a subscription's consumers have processed erasures. From the first such
-// request on, the subscription is listed as a follower. With UpTo 0, the request has no other effect.
+// request on, the subscription is listed in ErasedResponse.Followers. With UpTo 0, the request has no other
+// effect.
 type ErasedAckRequest struct {
 	UpTo        uint64 `json:"up_to"`                 // the number of the last processed erasure
 	Incarnation uint64 `json:"incarnation,omitempty"` // of the store that listed that erasure
@@ -104,7 +106,7 @@ const (
 	ErasureGone    = "gone"    // removed from every file of the node
 	ErasurePending = "pending" // the node is still working on it, or has not answered
 	ErasureKept    = "kept"    // the data may remain in a folder that only an operator deletes
-	ErasureDown    = "down"    // the node erases when it is back
+	ErasureDown    = "down"    // the node is down, and will erase the data when it returns
 )
 
 // ErasureNode is a node's progress with erasures.
@@ -123,7 +125,7 @@ type ErasureNode struct {
 //	e number (8)  hash (32) · time (varint, Unix µs) · position (uvarint)
 const erasureKey = 'e'
 
-// Key returns the erasure as a store and a backup keep it.
+// Key encodes the erasure as the key and value under which a store and a backup keep it.
 func (e *Erasure) Key() BackupKey {
 	value := binary.AppendVarint(append([]byte(nil), e.Hash[:]...), e.Time.UnixMicro())
 	return BackupKey{
@@ -131,7 +133,7 @@ func (e *Erasure) Key() BackupKey {
 	}
 }
 
-// Erasure returns the erasure that the key holds, if it is one.
+// Erasure decodes the erasure that the key holds. ok is false for any other kind of key.
 func (k BackupKey) Erasure() (e Erasure, ok bool) {
 	if len(k.Key) != 9 || k.Key[0] != erasureKey || len(k.Value) < len(e.Hash) {
 		return e, false

@@ -37,7 +37,8 @@ type Event struct {
 	Version  uint64 `json:"version"` // in its stream, from 0 without gaps
 	ID       string `json:"id"`
 	Type     string `json:"type"`
-	// when it happened; NewEvent.Time, or when the leader accepted it
+	// Time is when the event happened: NewEvent.Time if that was set, or else when the leader accepted the
+	// event.
 	Time       time.Time       `json:"time"`
 	Taken      time.Time       `json:"taken,omitzero"` // when the leader accepted it; set only if NewEvent.Time was
 	Data       json.RawMessage `json:"data,omitempty"`
@@ -59,7 +60,7 @@ func (e *NewEvent) Check(i int) *Error {
 	if err := e.CheckKept(i); err != nil {
 		return err
 	}
-	// One such event would make every page that contains it invalid JSON.
+	// A single event that is not UTF-8 would make every page that contains it invalid JSON.
 	if what := notText(e.Data, e.Metadata); what != "" {
 		return ErrBadRequest.With("events[%d]: %s is not valid UTF-8, and so not JSON; send bytes as data_base64",
 			i, what)

@@ -18,7 +18,7 @@ func TestJSONIsText(t *testing.T) {
 		{"metadata", `1`, "{\"by\":\"\xfe\"}", ErrBadRequest},
 		{"a name in metadata", `1`, "{\"\xfe\":1}", ErrBadRequest},
 	} {
-		for _, more := range []string{"", `,"tags":null`} { // the second is left to encoding/json
+		for _, more := range []string{"", `,"tags":null`} { // the null forces decoding by encoding/json
 			var a AppendRequest
 			if err := Unmarshal([]byte(`{"events":[{"type":"T","data":`+r.data+`,"metadata":`+r.metadata+more+`}]}`),
 				&a); err != nil {

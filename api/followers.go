@@ -2,8 +2,8 @@ package api
 
 import "time"
 
-// States of a subscription, a view or a feed with respect to a store's erasures. It becomes a follower of
-// erasures with its first erased_ack request.
+// States of a subscription, a view or a feed with respect to a store's erasures. Each of them counts as
+// following erasures from its first erased_ack request.
 const (
 	FollowerDone    = "done"
 	FollowerOwing   = "owing"

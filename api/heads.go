@@ -9,13 +9,13 @@ import (
 // TypeHeads is the type of a HeadsResponse.
 const TypeHeads = "io.quorate.v1.heads_response"
 
-// Bounds of a page of heads.
+// Limits on the number of heads in a HeadsResponse.
 const (
 	DefaultHeads = 1000
 	MaxHeads     = 10_000
 )
 
-// Head is a lower bound of a store's progress. It never points beyond what is committed.
+// Head reports how far a store has advanced. It is a lower bound, and never includes uncommitted writes.
 type Head struct {
 	Store       string `json:"store"`
 	Incarnation uint64 `json:"incarnation"`
@@ -28,7 +28,7 @@ type Head struct {
 	// is unchanged.
 	History History `json:"history,omitempty"`
 	// Unsure reports that the store may be ahead of this head, because it has no leader or too few of its
-	// replicas have answered. It is set only in a reply that has not waited.
+	// replicas have answered. It is set only if the request did not wait for a change.
 	Unsure bool `json:"unsure,omitempty"`
 	// Backlog is the backlog of HeadsRequest.Subscription. It is nil if the store has no subscription of that name.
 	Backlog *Backlog `json:"backlog,omitempty"`
@@ -40,9 +40,10 @@ type Backlog struct {
 	Parked  uint64    `json:"parked,omitempty"`
 	Failing uint64    `json:"failing,omitempty"`
 	Pending bool      `json:"pending,omitempty"` // a fetch may get events
-	NextDue time.Time `json:"next_due,omitzero"` // of the first postponed event
+	NextDue time.Time `json:"next_due,omitzero"` // when the first postponed event is due
 	View    bool      `json:"view,omitempty"`    // the backlog belongs to a view, to which nothing is delivered
-	// Erasures is FollowerDone or FollowerOwing, or empty if it does not follow erasures.
+	// Erasures is FollowerDone or FollowerOwing, or empty if the subscription or view does not follow
+	// erasures.
 	Erasures string `json:"erasures,omitempty"`
 }
 
@@ -81,7 +82,7 @@ type HeadsResponse struct {
 	Heads []Head `json:"heads"`
 	Next  string `json:"next"`            // the After of the next request
 	End   bool   `json:"end"`             // no further change is known
-	Whole bool   `json:"whole,omitempty"` // this page begins a list of all stores, which lasts until End
+	Whole bool   `json:"whole,omitempty"` // this page starts a list of all stores, which ends at the page with End set
 	// Missing names the voting nodes with which the answering node has no contact.
 	Missing []string `json:"missing,omitempty"`
 }

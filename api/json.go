@@ -54,7 +54,7 @@ func marshalAny(v any) ([]byte, error) {
 	return rewriteTimes(v, bytes.TrimSuffix(buf.Bytes(), []byte("\n"))), nil
 }
 
-// unmarshal may keep slices of the payload in v.
+// unmarshal implements Unmarshal. v may keep references into payload.
 func unmarshal(payload []byte, v any) *Error {
 	if d, ok := v.(decoder); ok && d.decode(payload) {
 		return nil

@@ -7,11 +7,11 @@ import (
 // Consistency of a read.
 const (
 	Linearizable = "linearizable" // sees every write acknowledged before the read began; the default; works on any node
-	Local        = "local"        // this node's state as it is, no network
+	Local        = "local"        // reads this node's current state, without asking other nodes
 )
 
-// AppendRequest appends events atomically: all of them or none. The subject names one stream, or
-// none, and then every event names its own.
+// AppendRequest appends events atomically: all of them or none. Either the subject names the stream, or every
+// event names its own.
 type AppendRequest struct {
 	Events []NewEvent `json:"events"`
 	// ExpectedVersion applies to the stream that the subject names. It is an exact version, -1 (must not
@@ -29,8 +29,9 @@ type AppendResponse struct {
 	FirstVersion  uint64 `json:"first_version"`
 	Version       uint64 `json:"version"` // of the last event
 	FirstPosition uint64 `json:"first_position"`
-	Position      uint64 `json:"position"`  // of the last event
-	Duplicate     bool   `json:"duplicate"` // the same event ids were appended before; this is that append's result
+	Position      uint64 `json:"position"` // of the last event
+	// These event ids were already appended; the result is that of the first append.
+	Duplicate bool `json:"duplicate"`
 }
 
 // AppendSeveralResponse is the result of an append over several streams.
@@ -130,8 +131,8 @@ type ReadAllRequest struct {
 	// Incarnation is the store's incarnation at the time when the caller saved After. If the store does not
 	// have the same events up to After, the read is refused with ErrPositionUnknown.
 	Incarnation uint64 `json:"incarnation,omitempty"`
-	// Erasures is the count from the last reply. The read does not wait if the store has more erasures, so an
-	// erasure between two reads is noticed at once.
+	// Erasures is ReadResponse.Erasures of the last reply. If the store has more erasures than that, the read
+	// returns without waiting, so an erasure between two reads is noticed at once.
 	Erasures *uint64 `json:"erasures,omitempty"`
 }
 
@@ -141,8 +142,8 @@ type ReadResponse struct {
 	Store string `json:"store,omitempty"`
 	// Incarnation is the store's incarnation. Positions and versions from another incarnation do not apply to it.
 	Incarnation uint64 `json:"incarnation,omitempty"`
-	// Continues is the incarnation of the request, if that is another one and the events read from it are in
-	// this store too.
+	// Continues repeats the request's Incarnation if the store has a different incarnation, but also has the
+	// events that the caller has read so far.
 	Continues uint64    `json:"continues,omitempty"`
 	Stream    string    `json:"stream,omitempty"`
 	Snapshot  *Snapshot `json:"snapshot,omitempty"` // if one was requested and exists
@@ -211,7 +212,7 @@ type StoreInfoResponse struct {
 	// Restoring reports that a backup is being restored. Meanwhile the store refuses all other writes and reads.
 	Restoring bool   `json:"restoring,omitempty"`
 	Applied   uint64 `json:"applied"`
-	// History identifies the events up to InfoRequest.At. It is unknown beyond LastPosition.
+	// History identifies the events up to InfoRequest.At. It is empty if At is beyond LastPosition.
 	History History `json:"history,omitempty"`
 }
 

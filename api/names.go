@@ -16,13 +16,14 @@ const (
 	MaxEventData     = 1 << 20 // bytes of data and metadata of one event
 	MaxAppendEvents  = 10_000  // events in one append
 	MaxAppendRequest = 4 << 20 // bytes of one append request as it arrives
-	MaxPayload       = 8 << 20 // bytes that NATS accepts; higher, so other limits can send an error
+	MaxPayload       = 8 << 20 // NATS's message limit; above the others, so that they can cause an error reply
 	MaxReadLimit     = 10_000  // events asked for in one read
-	MaxPageBytes     = 1 << 20 // bytes of data that end a page early; it has at least one event
+	MaxPageBytes     = 1 << 20 // a page ends at this many bytes of data, but has at least one event
 	MaxWait          = 60_000  // milliseconds a read may wait for more
 	MaxQueryItems    = 32      // items of one query
 	MaxItemTerms     = 64      // types, type prefixes or stream prefixes of one item; see MaxTags
-	// types, tags and prefixes of one query, and of all conditions of an append together
+	// MaxQueryTerms limits the types, tags and prefixes of one query, and of all conditions of an append
+	// together.
 	MaxQueryTerms         = 512
 	MaxConditions         = 128             // of one append
 	MaxSnapshots          = 1000            // kept per stream; the oldest is dropped

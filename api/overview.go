@@ -43,7 +43,7 @@ const (
 	AlertMigration       = "migration"        // leaderships move too often
 	AlertNoLeader        = "no_leader"        // a store has had no leader for a while
 	AlertUnderReplicated = "under_replicated" // a store has fewer replicas than it should
-	AlertDamaged         = "replica_damaged"  // a replica is set aside
+	AlertDamaged         = "replica_damaged"  // a replica is damaged and has been taken out of use
 	AlertNodeLost        = "node_lost"        // a node has been silent for a long time
 	AlertDisk            = "disk_nearly_full"
 	AlertBehind          = "replica_behind"  // a follower is far behind its leader
@@ -55,7 +55,7 @@ const (
 	AlertCertificate     = "certificate_ends"
 	AlertHub             = "hub_lost"          // a node has no connection to the hub whose clients it should serve
 	AlertBackup          = "backup_late"       // a store lacks a backup that is expected
-	AlertVerification    = "verification_late" // a node's patrol is overdue
+	AlertVerification    = "verification_late" // a node's background verification of its replicas is overdue
 	AlertErasure         = "erasure_owed"      // a view, a feed or a subscription has not acknowledged an erasure
 	AlertZone            = "zone_at_risk"      // the loss of a zone would stop stores
 	AlertZoneMissing     = "zone_missing"      // a node was started without the zone that it is in
@@ -125,7 +125,8 @@ type BalanceResponse struct {
 	Reply
 	Planned bool   `json:"planned,omitempty"`
 	Moves   []Move `json:"moves"`
-	// Homes counts the sleeping stores that are assigned another home node. Moves ends with up to 1,000 of them.
+	// Homes counts the sleeping stores that are assigned another node to wake at. Up to 1,000 of them are
+	// listed at the end of Moves.
 	Homes int `json:"homes,omitempty"`
 	// Reason explains why no leadership moves now although some should. It is empty if nothing prevents the moves.
 	Reason string `json:"reason,omitempty"`
@@ -134,7 +135,7 @@ type BalanceResponse struct {
 	Replicas      int           `json:"replicas,omitempty"`
 	ReplicaMoves  []ReplicaMove `json:"replica_moves,omitempty"`
 	ReplicaReason string        `json:"replica_reason,omitempty"`
-	ZoneRisks     []ZoneRisk    `json:"zone_risks,omitempty"` // risks that no move removes
+	ZoneRisks     []ZoneRisk    `json:"zone_risks,omitempty"` // zones whose loss would stop stores even after the moves
 }
 
 // Values of ClusterSettings.Balance.

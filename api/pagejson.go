@@ -9,14 +9,14 @@ import (
 	"unicode/utf8"
 )
 
-// Pages of events are most of the bytes that a store and its readers exchange. Package
-// encoding/json takes several microseconds for an event on either side, more than everything else
-// in a catch-up read. The code here writes and reads the same JSON in a fraction of that.
+// Pages of events are most of the bytes that a store and its readers exchange. Package encoding/json takes
+// several microseconds for an event on either side, more than everything else in a catch-up read. The code
+// here writes and reads the same JSON in a fraction of that.
 //
 // The writer leaves everything but the events to encoding/json. The reader falls back to encoding/json for
 // any input that the writer would not produce. A fuzz test compares the results. The price is that a new
-// field of an event must be added here too, which a test enforces. Another format beside JSON would be a
-// second contract for users.
+// field of an event must be added here too, which a test enforces. A binary format was rejected because it
+// would be a second public interface to support.
 
 // noEvents is how encoding/json encodes a page without events. No string values follow it in a page.
 var noEvents = []byte(`"events":[]`)
@@ -38,7 +38,8 @@ func appendFetch(r *SubscriptionFetchResponse) ([]byte, error) {
 		func(i int) *Event { at = i; return &r.Events[i].Event }, func(b []byte, e *Event) []byte {
 			b = appendEvent(b, e)
 			b = strconv.AppendInt(append(b[:len(b)-1], `,"attempt":`...), int64(r.Events[at].Attempt), 10)
-			if due := r.Events[at].Due; !due.IsZero() { // such a page is read by encoding/json
+			// The reader falls back to encoding/json for a page with this field.
+			if due := r.Events[at].Due; !due.IsZero() {
 				b = append(appendTime(append(b, `,"due":"`...), due), '"')
 			}
 			return append(b, '}')

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// dayTimes and zones make up the forms of times that begin with a date, as RFC 3339, ISO 8601 and databases
-// have them. Fractional seconds are always accepted.
+// dayTimes and zones combine into the layouts of times that begin with a date, as in RFC 3339, ISO 8601 and
+// databases. Fractional seconds are always accepted.
 var (
 	dayTimes = []string{"2006-01-02T15:04:05", "2006-01-02T15:04"}
 	zones    = []string{"Z07:00", "Z07", "Z0700", "Z07:00:00", " -07:00", " -0700", " -07", " -0700 MST", " MST"}
@@ -20,8 +20,8 @@ var otherForms = []string{time.UnixDate, "Mon Jan _2 03:04:05 PM MST 2006", time
 
 // ParseTime parses a time as programs and people write it: RFC 3339, also with lower-case letters, a space
 // for the T and leap seconds, and the formats that PostgreSQL and the date command print. A time without a
-// zone, or a date alone, is interpreted in the zone here, and is refused if here is nil. Abbreviations of
-// other zones, except UTC and GMT, are refused because they are ambiguous.
+// zone, or a date alone, is interpreted in the location given as here, and is refused if here is nil.
+// Abbreviations of other zones, except UTC and GMT, are refused because they are ambiguous.
 func ParseTime(text string, here *time.Location) (time.Time, bool) {
 	if t, err := time.Parse(time.RFC3339, text); err == nil {
 		return t, true

@@ -87,7 +87,7 @@ func TestCheckQueries(t *testing.T) {
 			t.Errorf("%s: got %v, want %s that says %q", row.name, err, row.want.Name, row.says)
 		}
 	}
-	// The bound holds for all conditions together.
+	// MaxQueryTerms limits all conditions of an append together.
 	half := query(terms(MaxQueryTerms/2 + 1)...)
 	if err := CheckConditions([]Condition{half, half}); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("two conditions of half the terms and more: %v, want %s", err, ErrTooLarge.Name)

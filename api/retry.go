@@ -15,7 +15,7 @@ const (
 	RetrySafe
 )
 
-// WriteRequest is the body of a write. Every such type has its rule in this file.
+// WriteRequest is the body of a write. The Retry methods of all such types are in this file.
 type WriteRequest interface{ Retry() Retry }
 
 func safeIf(safe bool) Retry {
@@ -50,7 +50,7 @@ func (EraseRequest) Retry() Retry { return RetrySafe }
 // Retry is safe: an acknowledgement only moves forward.
 func (ErasedAckRequest) Retry() Retry { return RetrySafe }
 
-// Retry is guarded: the first try may have filled the store.
+// Retry returns RetryGuarded: the first try may have filled the store, so that the second is refused.
 func (SnapshotPutRequest) Retry() Retry { return RetryGuarded }
 
 // Retry is safe if the request names versions, so that newer snapshots stay.
@@ -68,7 +68,7 @@ func (SubscriptionConfig) Retry() Retry { return RetrySafe }
 // Retry is safe: the request sets absolute values, and the subscription keeps its position.
 func (SubscriptionUpdateRequest) Retry() Retry { return RetrySafe }
 
-// Retry is safe: the events of a lost answer are delivered again.
+// Retry is safe: if a reply is lost, its events are delivered again.
 func (SubscriptionFetchRequest) Retry() Retry { return RetrySafe }
 
 // Retry is safe: an event that is done stays done.
@@ -95,8 +95,8 @@ func (r ConfigPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil
 // Retry is never allowed: it could delete a store that was created since.
 func (ConfigDeleteRequest) Retry() Retry { return RetryNever }
 
-// Retry is safe if the request cannot reach a store that was created since. It is guarded if it
-// expects a version, which the first try changes.
+// Retry is safe if the request cannot affect a store that was created after the first try. It is RetryGuarded
+// if the request expects a version, because the first try changes the version.
 func (r StoreEraseRequest) Retry() Retry {
 	bounded := r.Incarnation > 0 || r.Deleted
 	if bounded && r.ExpectedVersion != nil {
@@ -117,7 +117,7 @@ func (r ConfigSubmitPutRequest) Retry() Retry { return safeIf(r.RequestID != "")
 // Retry is safe if the submission has an id, by which the first try is found.
 func (r ConfigSubmitDeleteRequest) Retry() Retry { return safeIf(r.RequestID != "") }
 
-// Retry is safe: an older backup than the cluster knows changes nothing.
+// Retry is safe: the cluster ignores the report of a backup if it knows a newer one.
 func (BackupReportRequest) Retry() Retry { return RetrySafe }
 
 // Retry is safe unless a version is expected, which the first try changes.
@@ -132,13 +132,13 @@ func (AuthRequest) Retry() Retry { return RetrySafe }
 // Retry is safe if the request names the new leader. Otherwise each try moves the leadership.
 func (r TransferRequest) Retry() Retry { return safeIf(r.To != "") }
 
-// Retry is guarded: after the first try, the node's state may not allow the change.
+// Retry returns RetryGuarded: after the first try, the node's state may not allow the change.
 func (MemberRequest) Retry() Retry { return RetryGuarded }
 
-// Retry is guarded, like every change of the cluster.
+// Retry returns RetryGuarded, as for every change of the cluster.
 func (ClusterSetRequest) Retry() Retry { return RetryGuarded }
 
-// Retry is guarded, like every change of the cluster.
+// Retry returns RetryGuarded, as for every change of the cluster.
 func (BalanceRequest) Retry() Retry { return RetryGuarded }
 
 // Retry is safe: an upgrade that is finished stays finished.

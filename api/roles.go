@@ -11,7 +11,7 @@ type Role string
 
 // The roles.
 const (
-	Reader       Role = "reader"        // reads events, also live
+	Reader       Role = "reader"        // reads events and subscribes to live events
 	Writer       Role = "writer"        // what an application needs: appends, reads and uses subscriptions
 	Consumer     Role = "consumer"      // consumes from subscriptions that others have created
 	Admin        Role = "admin"         // may do everything with a store
@@ -179,7 +179,7 @@ func (s Subjects) Listens(grants []Grant, stores []string) (allow, deny []string
 	}
 	heard := s.Hears(some, stores)
 	for _, class := range all.list {
-		// The subject is already there if the user is a cluster admin.
+		// A cluster admin already has this subject.
 		if everything := s.Of("*", class, ">"); !slices.Contains(heard, everything) {
 			allow = append(allow, everything)
 			for _, own := range []string{ConfigStore, ClusterStore} {

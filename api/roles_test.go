@@ -13,7 +13,7 @@ func TestListens(t *testing.T) {
 	for _, c := range []struct {
 		what        string
 		grants      []api.Grant
-		allow, deny []string // of the class event
+		allow, deny []string // only subjects of the class "event"
 	}{
 		{"a store that is not there yet", []api.Grant{reader("later")}, []string{"later"}, nil},
 		{"a pattern", []api.Grant{reader("tenant-*")}, []string{"tenant-a"}, nil},

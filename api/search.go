@@ -22,8 +22,8 @@ const (
 	MaxSearchLimit  = 100      // events on a page
 	MaxSearchEvents = 20_000   // events that one request examines
 	MaxSearchBytes  = 16 << 20 // bytes that one request examines
-	MaxSearchTexts  = 8        // texts of Contains
-	MaxSearchText   = 512      // bytes of each
+	MaxSearchTexts  = 8        // strings in SearchRequest.Contains
+	MaxSearchText   = 512      // bytes of each string in Contains
 	MaxPreview      = 240      // bytes of an event's data in its summary
 	MaxListedTypes  = 1000     // types that read.types lists
 )

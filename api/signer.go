@@ -9,8 +9,8 @@ import (
 // Signer is a program that signs tokens (JWTs) for the HTTP API. Such a token has the rights of the
 // signer's user, narrowed to one store and one role.
 type Signer struct {
-	Issuer   string            `json:"issuer,omitempty"`   // the claim iss of its tokens
-	Audience string            `json:"audience,omitempty"` // their claim aud; default DefaultAudience
+	Issuer   string            `json:"issuer,omitempty"`   // the "iss" claim of its tokens
+	Audience string            `json:"audience,omitempty"` // the "aud" claim of its tokens; default DefaultAudience
 	Keys     []json.RawMessage `json:"keys"`               // public keys as JWKs; empty if the user has no signer
 }
 

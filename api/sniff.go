@@ -102,11 +102,11 @@ func plainText(raw []byte) (text []byte, ok bool) {
 		units[i] = order.Uint16(raw[2*i+2:])
 	}
 	runes := utf16.Decode(units)
-	return []byte(string(runes)), slices.Equal(utf16.Encode(runes), units) // half a character would be lost
+	return []byte(string(runes)), slices.Equal(utf16.Encode(runes), units) // false if there is an unpaired surrogate
 }
 
-// pastFlaw is how far the offset of a syntax error lies after the wrong byte: 1, or 0 where
-// encoding/json is built on json/v2.
+// pastFlaw is the distance from the offending byte to the offset that a json.SyntaxError reports: 1, or 0
+// where encoding/json is built on json/v2.
 var pastFlaw = func() int64 {
 	broken, _ := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte("x"), new(json.RawMessage)))
 	return broken.Offset

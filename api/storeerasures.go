@@ -13,13 +13,14 @@ const (
 	TypeStoreErasedAck = "io.quorate.v1.store_erased_ack_response"
 )
 
-// MaxStoreErasureFollowers is how many followers may acknowledge the erasures of one store name.
+// MaxStoreErasureFollowers is how many named consumers (followers) may acknowledge the erasures of one store
+// name.
 const MaxStoreErasureFollowers = 100
 
-// StoreErasure is the record that the stores of a name were erased.
+// StoreErasure records that a store was erased, together with all earlier stores of the same name.
 type StoreErasure struct {
 	Store       string    `json:"store"`
-	Incarnation uint64    `json:"incarnation"` // this one and all before it
+	Incarnation uint64    `json:"incarnation"` // this incarnation and all earlier ones are erased
 	Position    uint64    `json:"position"`    // in the config store
 	Time        time.Time `json:"time"`
 }
@@ -33,8 +34,8 @@ func (e *StoreErasure) Event() Event {
 	}
 }
 
-// StoreEraseRequest makes every node remove the stores of a name from its files. With no fields set, it
-// deletes the store if it exists, and erases it and all earlier incarnations.
+// StoreEraseRequest makes every node remove a store, and earlier stores of the same name, from its files.
+// With no fields set, it deletes the store if it exists, and erases it and all earlier incarnations.
 type StoreEraseRequest struct {
 	// Incarnation is the last incarnation to erase. A later store of the name is not touched.
 	Incarnation uint64 `json:"incarnation,omitempty"`
@@ -43,7 +44,8 @@ type StoreEraseRequest struct {
 	ExpectedVersion *int64 `json:"expected_version,omitempty"` // of the record; -1: the store must not exist
 }
 
-// StoreEraseResponse says that the erasure is recorded. A StoreErasedResponse reports on the files.
+// StoreEraseResponse confirms that the erasure is recorded. Whether the data is gone from the nodes' files is
+// reported by a StoreErasedResponse.
 type StoreEraseResponse struct {
 	Reply
 	Erasure StoreErasure `json:"erasure"`

@@ -54,7 +54,7 @@ type StreamStateRequest struct{ ReadOptions }
 
 // Limits of a stream's metadata.
 const (
-	MaxStreamMetadata = 64 << 10              // bytes of custom
+	MaxStreamMetadata = 64 << 10              // bytes of StreamMetadataRequest.Custom
 	MaxMaxAge         = 300 * 366 * 24 * 3600 // seconds: three hundred years
 )
 

@@ -45,7 +45,8 @@ func (s Subjects) prefix() string {
 
 // Of joins the tokens under the prefix.
 func (s Subjects) Of(tokens ...string) string {
-	b := append(append(make([]byte, 0, 128), s.prefix()...), '.') // on the stack: an append needs three subjects
+	// On the stack, since every append request builds three subjects.
+	b := append(append(make([]byte, 0, 128), s.prefix()...), '.')
 	for i, token := range tokens {
 		if i > 0 {
 			b = append(b, '.')
@@ -96,13 +97,13 @@ func (s Subjects) LeaderEvent(store string) string {
 	return s.Of(ClusterStore, ClassEvent, "leader", store)
 }
 
-// MemberEvent returns the subject on which a node's coming and going is published.
+// MemberEvent returns the subject on which it is published that a node is up or down.
 func (s Subjects) MemberEvent(node string) string {
 	return s.Of(ClusterStore, ClassEvent, "member", node)
 }
 
-// Parse takes a request's subject apart and checks every token. The verb's name is checked by its
-// handler, which knows what it names.
+// Parse splits a request's subject and checks every token. Subject.Name is checked by the verb's handler,
+// which knows what kind of name it is.
 func (s Subjects) Parse(subject string) (Subject, *Error) {
 	rest, ok := strings.CutPrefix(subject, s.prefix()+".")
 	if !ok {

@@ -44,7 +44,7 @@ type SubscriptionConfig struct {
 	View bool `json:"view,omitempty"`
 }
 
-// Backoff returns the pause after the given number of failed deliveries, which is at least 1.
+// Backoff returns the pause after the given number of failed deliveries. attempts must be at least 1.
 func (c *SubscriptionConfig) Backoff(attempts int) time.Duration {
 	first := int64(c.BackoffMS)
 	longest := cmp.Or(int64(c.MaxBackoffMS), max(first, time.Hour.Milliseconds()))
@@ -63,14 +63,14 @@ type SubscriptionInfo struct {
 	ID      uint64             `json:"id,omitempty"` // unique in the store and never reused, even for the same name
 	Config  SubscriptionConfig `json:"config"`
 	Created time.Time          `json:"created"`
-	// everything up to this position is acknowledged, parked, postponed or not selected
+	// Cursor is the position up to which every event is acknowledged, parked, postponed or not selected.
 	Cursor uint64 `json:"cursor"`
 	Lag    uint64 `json:"lag"`    // positions between the cursor and the store's last position
-	Parked uint64 `json:"parked"` // events that were given up; see replay
+	Parked uint64 `json:"parked"` // number of parked events; see SubscriptionReplayRequest
 	Acked  uint64 `json:"acked"`  // events acknowledged since it was created
 
 	Postponed uint64    `json:"postponed,omitempty"` // postponed events that are not done
-	NextDue   time.Time `json:"next_due,omitzero"`   // of the first postponed event
+	NextDue   time.Time `json:"next_due,omitzero"`   // when the first postponed event is due
 
 	// Failing counts the events whose delivery has failed, and that are neither done nor parked. Of
 	// postponed events it counts only those that are due, among the first MaxFailingScan.
@@ -116,9 +116,9 @@ type SubscriptionFetchResponse struct {
 	Reply
 	Store        string `json:"store,omitempty"`
 	Subscription string `json:"subscription,omitempty"`
-	// of the subscription that delivers; see SubscriptionAckRequest
+	// ID identifies the subscription that delivers the events; see SubscriptionAckRequest.
 	ID          uint64           `json:"id,omitempty"`
-	Incarnation uint64           `json:"incarnation,omitempty"` // of the store, likewise
+	Incarnation uint64           `json:"incarnation,omitempty"` // the store's incarnation; see SubscriptionAckRequest
 	Events      []DeliveredEvent `json:"events"`
 	Lag         uint64           `json:"lag"`
 }
@@ -218,7 +218,7 @@ type ParkedRequest struct {
 	Limit int    `json:"limit,omitempty"` // 1 to 1,000; default 100
 }
 
-// ParkedEvent is an event that was given up.
+// ParkedEvent is an event that a subscription has stopped trying to deliver.
 type ParkedEvent struct {
 	Event
 	Attempts int       `json:"attempts"`
@@ -257,14 +257,15 @@ const (
 	defaultFetch       = 10
 )
 
-// Complete fills the defaults in and reports the first thing that is wrong with the config. prefix
-// begins the cluster's own subjects.
+// Complete fills in the defaults and reports the first thing that is wrong with the config. prefix is the
+// prefix of the cluster's own subjects.
 func (c *SubscriptionConfig) Complete(prefix string) *Error {
 	c.fillDefaults()
 	if c.View {
 		return ErrBadRequest.With("view is set by the store; leave it out, or report a view's position with write.view")
 	}
-	if c.FromTime != nil && (c.FromEnd || c.After != 0) { // not in Check: a stored config has both
+	// Check must allow this, since a stored config has both FromTime and After.
+	if c.FromTime != nil && (c.FromEnd || c.After != 0) {
 		return ErrBadRequest.With("from_time is given with after or from_end; a subscription begins at one place")
 	}
 	if err := c.Check(); err != nil {

@@ -10,10 +10,10 @@ import (
 	"unicode/utf8"
 )
 
-// encoding/json replaces whatever is not Unicode in a string with U+FFFD, both when it decodes and
-// when it encodes. Two different ids or stream names could become one, so such requests are refused.
-// JSON that is kept as sent, such as an event's data, is not changed. Only an event's source is
-// decoded from it, and so checked.
+// encoding/json replaces invalid Unicode in a string with U+FFFD, both when it decodes and when it encodes.
+// Two different ids or stream names could become equal, so such requests are refused. JSON that is kept as
+// sent, such as an event's data, is not affected. The exception is the CloudEvents source in an event's
+// metadata, which is decoded and therefore checked.
 
 // MarshalRequest is Marshal for a request. It refuses a string that is not UTF-8 with ErrBadRequest,
 // where Marshal would change it.
@@ -28,12 +28,13 @@ func MarshalRequest(v any) ([]byte, error) {
 	return raw, nil
 }
 
-// brokenMark stands for a string that is not Unicode. It consists of noncharacters, which Unicode
+// brokenMark is a placeholder for a string with invalid Unicode. It consists of noncharacters, which Unicode
 // reserves for such internal use.
 const brokenMark = "\ufdd0\uffff\ufdef"
 
-// checkStrings refuses an object that would lose text if it were decoded into v. Only the decoder
-// knows which strings it keeps as sent, so v first gets the object with its broken strings marked.
+// checkStrings refuses a JSON object if decoding it into v would replace invalid Unicode. Raw JSON fields are
+// exempt, and only the decoder knows which those are. So the invalid strings are replaced by brokenMark, the
+// object is decoded into v, and v is searched for the mark.
 func checkStrings(object []byte, v any) *Error {
 	if isUnicode(object) {
 		return nil
@@ -47,11 +48,13 @@ func checkStrings(object []byte, v any) *Error {
 		"encode the request as UTF-8, and cut text only between characters", strings.ReplaceAll(field, brokenMark, "?"))
 }
 
-// metadataSource names the text in an event's metadata that identifies it together with its id.
+// metadataSource is the metadata key of an event's CloudEvents source. The source and the id together
+// identify the event.
 const metadataSource = "ce-source"
 
-// hasBrokenSource reports whether a store would lose text when it decodes the source in the metadata.
-// It finds the source as the state machine does, which cannot change how it decodes.
+// hasBrokenSource reports whether the source in the metadata has invalid Unicode, which a store would replace
+// when it decodes the source. It finds the source in the same way as the state machine, whose decoding must
+// not change.
 func hasBrokenSource(metadata []byte) bool {
 	if !bytes.Contains(metadata, []byte(metadataSource)) || isUnicode(metadata) {
 		return false
@@ -149,8 +152,8 @@ func findString(v reflect.Value, matches func(string) bool) (path string, found 
 	return "", false
 }
 
-// findInFields passes over the reason of a nack. That is an error message for people, and refusing
-// the nack because of it would have the event delivered again.
+// findInFields is findString for the fields of a struct. It skips the reason of a nack: that is only an error
+// message, and refusing the nack because of it would cause the event to be delivered again.
 func findInFields(v reflect.Value, matches func(string) bool) (path string, found bool) {
 	for field, value := range v.Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")

@@ -74,7 +74,8 @@ func findClocks(t reflect.Type, within []reflect.Type, sent bool) *clocks {
 	default:
 		return nil
 	}
-	if t == reflect.TypeFor[NewEvent]() && !sent { // the bulk of what clients send; its times are never sorted
+	// skipped: clients send many of these, and their times are never sorted.
+	if t == reflect.TypeFor[NewEvent]() && !sent {
 		return nil
 	}
 	if t == timeType {

@@ -84,7 +84,7 @@ func TestEventTimes(t *testing.T) {
 		`"yesterday"`: "yesterday is not a time; times are RFC 3339", `"2015-01-02"`: "2015-01-02 is not a time",
 		`"2015-01-02T03:04:05"`: "zone", `1420167845`: "must be a string", `""`: "RFC 3339",
 	} {
-		for _, more := range []string{"", `,"tags":null`} { // the second is left to encoding/json
+		for _, more := range []string{"", `,"tags":null`} { // the null forces decoding by encoding/json
 			var r AppendRequest
 			err := Unmarshal([]byte(`{"events":[{"type":"T","time":`+text+more+`}]}`), &r)
 			if err == nil {

@@ -10,17 +10,16 @@ import (
 // TypeUsage is the type of a UsageResponse.
 const TypeUsage = "io.quorate.v1.usage_response"
 
-// Bounds of a page of usage.
+// Limits on the number of stores in a UsageResponse.
 const (
 	DefaultUsage = 1000
 	MaxUsage     = 10_000
 )
 
-// FarBehind is the lag, in events, from which a subscription or a view counts as a trouble.
+// FarBehind is the lag, in events, at which a subscription or a view is reported as TroubleFarBehind.
 const FarBehind = 10_000
 
-// StalledAfter is how long an event may wait for a subscription or a view before that counts as a
-// trouble.
+// StalledAfter is how long an event may wait for a subscription or a view before TroubleStalled is reported.
 const StalledAfter = time.Minute
 
 // TroubleKind says what is wrong with a store.
@@ -28,14 +27,15 @@ type TroubleKind string
 
 // Kinds of trouble.
 const (
-	TroubleNoMajority TroubleKind = "no_majority"  // too few of its replicas are available
-	TroubleNoLeader   TroubleKind = "no_leader"    // it is awake, and leaderless for longer than an election takes
-	TroubleRestoring  TroubleKind = "restoring"    // a restore has begun and not ended
-	TroubleErasure    TroubleKind = "owes_erasure" // a subscription or a view has not acknowledged an erasure
-	TroubleParked     TroubleKind = "parked"
-	TroubleFailing    TroubleKind = "failing"
-	TroubleFarBehind  TroubleKind = "far_behind" // see FarBehind
-	TroubleStalled    TroubleKind = "stalled"    // see StalledAfter
+	TroubleNoMajority TroubleKind = "no_majority" // too few of its replicas are available
+	// The store is awake, but has had no leader for longer than an election takes.
+	TroubleNoLeader  TroubleKind = "no_leader"
+	TroubleRestoring TroubleKind = "restoring"    // a restore has begun and not ended
+	TroubleErasure   TroubleKind = "owes_erasure" // a subscription or a view has not acknowledged an erasure
+	TroubleParked    TroubleKind = "parked"
+	TroubleFailing   TroubleKind = "failing"
+	TroubleFarBehind TroubleKind = "far_behind" // see FarBehind
+	TroubleStalled   TroubleKind = "stalled"    // see StalledAfter
 )
 
 // TroubleKinds are all kinds, the worst first.
@@ -56,7 +56,7 @@ type Trouble struct {
 type StoreUsage struct {
 	Store     string    `json:"store"`
 	Events    uint64    `json:"events"`              // all that were appended, including deleted ones
-	Bytes     int64     `json:"bytes"`               // in use in one replica
+	Bytes     int64     `json:"bytes"`               // bytes that one replica uses
 	LastWrite time.Time `json:"last_write,omitzero"` // when the last event was accepted; zero if none or unknown
 	// Lag is the lag of the subscription or view that is furthest behind. LagOf names it, unless the user may
 	// not list the store's subscriptions.
@@ -104,7 +104,8 @@ func (s UsageSort) Rank(u *StoreUsage) uint64 {
 	return 0
 }
 
-// severity has the kind of the worst trouble in its high bits, and the number of stuck events in its low bits.
+// severity returns a sort key with the kind of the store's worst trouble in its high bits, and the number of
+// stuck events in its low bits.
 func (u *StoreUsage) severity() uint64 {
 	if len(u.Troubles) == 0 {
 		return 0
@@ -163,9 +164,9 @@ type UsageTotals struct {
 	Stores    int                 `json:"stores"`
 	Events    uint64              `json:"events"`
 	Bytes     int64               `json:"bytes"`
-	InTrouble int                 `json:"in_trouble"`         // stores
-	Troubles  map[TroubleKind]int `json:"troubles,omitempty"` // stores with each kind
-	Unsure    int                 `json:"unsure,omitempty"`   // stores
+	InTrouble int                 `json:"in_trouble"`         // number of stores with at least one Trouble
+	Troubles  map[TroubleKind]int `json:"troubles,omitempty"` // number of stores with each kind of trouble
+	Unsure    int                 `json:"unsure,omitempty"`   // number of stores with Unsure set
 }
 
 // Add counts a store.

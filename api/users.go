@@ -28,18 +28,18 @@ func (e *NewEvent) Size() int {
 	if string(rest) == "}" { // the event had no metadata, or {}
 		return n - len(e.Metadata)
 	}
-	return n - len(e.Metadata) + len(rest) // with a brace in place of the comma
+	return n - len(e.Metadata) + len(rest) // without the user entry, a brace would replace the comma
 }
 
 // UserPutRequest creates a user or changes it. Omitted fields keep their values.
 type UserPutRequest struct {
-	// public keys of NATS users (U…), and of accounts (A…) that sign users
+	// Keys are the public keys of NATS users (U…), and of accounts (A…) that sign users.
 	Keys   []string `json:"keys,omitzero"`
 	Tokens []string `json:"tokens,omitzero"` // SHA-256 of tokens, in hexadecimal
-	// names in certificates of clients, where nodes have --tls-client-ca
+	// Certificates are names in TLS client certificates. They apply on nodes that have --tls-client-ca.
 	Certificates []string `json:"certificates,omitzero"`
 	Grants       []Grant  `json:"grants,omitzero"` // replaces all grants; [] removes every role
-	// replaces the user's signer; one without keys removes it
+	// Signer replaces the user's signer. A Signer without keys removes it.
 	Signer          *Signer `json:"signer,omitempty"`
 	ExpectedVersion *int64  `json:"expected_version,omitempty"` // of the user's record; -1: there must be no such user
 }

@@ -5,22 +5,21 @@ import (
 	"strings"
 )
 
-// Verb is one request a node answers.
+// Verb describes one kind of request that a node answers.
 type Verb struct {
 	Scope string // ScopeStore for every store, or ConfigStore or ClusterStore
 	Class string // ClassWrite, ClassRead or ClassSubmit
 	Verb  string
-	Name  string // what stands after the verb, as subjects.md writes it; empty: nothing
+	Name  string // placeholder after the verb, as subjects.md writes it; empty if there is none
 	Reply string // type of the reply
-	Roles Roles  // who may ask it, beside cluster admins
+	Roles Roles  // roles that may send the request, besides cluster admins
 }
 
 // ScopeStore stands for any store's name.
 const ScopeStore = "<store>"
 
-// Verbs is every request of this version. The server answers these and refuses all others;
-// subjects.md describes them, which a test holds together. Each names the roles that may ask it; one
-// that names none is for cluster admins.
+// Verbs lists every request of this version. The server answers these and refuses all others. subjects.md
+// describes them, and a test checks that the two agree. A verb without roles is for cluster admins only.
 var Verbs = []Verb{
 	{ScopeStore, ClassWrite, "append", "<stream>", TypeAppend, "WA"},
 	{ScopeStore, ClassWrite, "append", "", TypeAppend, "WA"},
@@ -102,22 +101,22 @@ var Verbs = []Verb{
 	{ClusterStore, ClassRead, "heads", "", TypeHeads, Everybody},
 }
 
-// Published is every kind of subject the cluster publishes on, behind the prefix.
+// Published lists every kind of subject that the cluster publishes on, without the prefix.
 var Published = []string{
 	"<store>.event.<stream>", "<store>.cloudevent.<stream>",
 	"<store>.push.<name>", "config.event.<store>", "cluster.event.leader.<store>", "cluster.event.leadership.<store>",
 	"cluster.event.alert.<kind>", "cluster.event.member.<node>",
 }
 
-// Subject returns the verb's subject behind the prefix, as subjects.md writes it.
+// Subject returns the verb's subject without the prefix, as subjects.md writes it.
 func (v Verb) Subject() string {
 	return strings.TrimSuffix(v.Scope+"."+v.Class+"."+v.Verb+"."+v.Name, ".")
 }
 
 type verbKey struct{ scope, class, verb string }
 
-// verbOf has the verbs by what a subject says of them. Of one that goes with a name and without, it has
-// the entry that comes first.
+// verbOf indexes Verbs by scope, class and verb. If a verb is listed both with and without a name, the first
+// entry wins.
 var verbOf = func() map[verbKey]Verb {
 	of := make(map[verbKey]Verb, len(Verbs))
 	for _, v := range Verbs {
@@ -134,7 +133,7 @@ func FindVerb(s Subject) (Verb, bool) {
 	return v, known
 }
 
-// UnknownVerb says that the subject's verb is not known and lists those that are.
+// UnknownVerb returns the error for a subject with an unknown verb. The error lists the known verbs.
 func UnknownVerb(s Subject) *Error {
 	var known []string
 	for _, v := range Verbs {

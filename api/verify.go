@@ -36,7 +36,7 @@ type VerifiedReplica struct {
 // States of a VerifiedReplica. The first two are not final.
 const (
 	ReplicaVerifying = "verifying"
-	ReplicaRepairing = "repairing" // or being copied to its node
+	ReplicaRepairing = "repairing" // the replica is being repaired, or copied to its node
 	ReplicaSound     = "sound"
 	ReplicaRepaired  = "repaired" // it was damaged, and is sound now
 	ReplicaDamaged   = "damaged"

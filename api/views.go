@@ -6,9 +6,10 @@ const TypeView = "io.quorate.v1.view_response"
 // ViewRequest reports the position of a view to its store. A view is a reader that keeps its own position.
 // The store lists it among its subscriptions, so that its lag is visible even when the reader is down.
 type ViewRequest struct {
-	Position    uint64 `json:"position"`              // may decrease, as after a rebuild
-	Incarnation uint64 `json:"incarnation,omitempty"` // that Position refers to; 0 means the current one
-	Parked      uint64 `json:"parked,omitempty"`      // how many events the view has given up
+	Position uint64 `json:"position"` // may decrease, as after a rebuild
+	// The store incarnation that Position refers to; 0 means the current one.
+	Incarnation uint64 `json:"incarnation,omitempty"`
+	Parked      uint64 `json:"parked,omitempty"` // how many events the view has parked
 }
 
 // ViewResponse answers a ViewRequest.

@@ -31,7 +31,7 @@ type ZoneRisk struct {
 	Zone   string   `json:"zone"`
 	Config bool     `json:"config,omitempty"` // the zone has at least half of the nodes that vote
 	Stores int      `json:"stores,omitempty"`
-	First  []string `json:"first,omitempty"` // the names of up to ten of them
+	First  []string `json:"first,omitempty"` // names of up to ten of the affected stores
 }
 
 // Text describes the risk for people.
@@ -62,7 +62,7 @@ type ReplicaMove struct {
 // Spreading reports the cluster's progress in spreading replicas over its nodes and zones.
 type Spreading struct {
 	Left   int            `json:"left"`              // replicas that have yet to move, or are on their way
-	Moved  int            `json:"moved,omitempty"`   // since the moves last began or resumed
+	Moved  int            `json:"moved,omitempty"`   // replicas moved since the moves last began or resumed
 	LeftMS int64          `json:"left_ms,omitempty"` // estimated from the pace so far; 0 if unknown
 	ToCome map[string]int `json:"to_come,omitempty"` // by node: replicas whose move to it has not begun
 	Reason string         `json:"reason,omitempty"`  // why no further move begins; empty if nothing prevents it

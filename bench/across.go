@@ -28,7 +28,7 @@ insert into counts select store, 1 from event on conflict (store) do update set 
 delete from counts using event where counts.store = event.store;`
 )
 
-// acrossRows are the rows that measure one process serving all stores, of which only a few are written to.
+// acrossRows are the report rows for one process that serves all stores, of which only a few are written to.
 type acrossRows struct {
 	stores                     int
 	build, idle, awake, memory *result
@@ -90,7 +90,7 @@ func (b *bench) across(ctx context.Context, stores int) {
 	b.add(ctx, rows.all()...)
 }
 
-// acrossRun fills the rows on one cluster.
+// acrossRun measures the acrossRows on one cluster.
 type acrossRun struct {
 	bench *bench
 	acrossRows
@@ -143,7 +143,7 @@ func (r *acrossRun) makeTenants(ctx context.Context) error {
 	return errors.Join(err, r.q.awaitSleep(ctx))
 }
 
-// command runs a command of the program, and returns its output and how many seconds it took.
+// command runs a quorate command, and returns its output and how many seconds it took.
 func (r *acrossRun) command(ctx context.Context, args ...string) (string, float64, error) {
 	began := time.Now()
 	out, err := exec.CommandContext(ctx, r.q.binary, append(args, "--server", r.q.natsURLs())...).Output()
@@ -246,7 +246,7 @@ func (r *acrossRun) measureFollowers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.awake.took(ctx, r.q, float64(slices.Max(awake)-1), nil) // config never sleeps
+	r.awake.took(ctx, r.q, float64(slices.Max(awake)-1), nil) // minus the config store, which never sleeps
 	return r.measureLatency(ctx)
 }
 
@@ -313,7 +313,7 @@ func (r *acrossRun) measureRestarts(ctx context.Context) error {
 			return err
 		}
 		r.restart.took(ctx, r.q, took, nil)
-		r.opened.took(ctx, r.q, float64(max(opened-activeTenants-1, 0)), nil) // config is open too
+		r.opened.took(ctx, r.q, float64(max(opened-activeTenants-1, 0)), nil) // the config store is open too
 	}
 	return nil
 }

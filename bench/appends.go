@@ -9,7 +9,7 @@ import (
 // store after these.
 const busy = 64
 
-// appendRow is a row about throughput.
+// appendRow returns the report row for a measurement of append throughput.
 func appendRow(topic string, clients, stores, size int) *result {
 	r := newResult(topic, fmt.Sprintf("%s, %s, %s", count(clients, "client"), count(stores, "store"), bytesOf(size)),
 		"acknowledged appends/s")
@@ -121,7 +121,7 @@ var serviceCases = []struct {
 	quick   bool
 }{{1, false}, {16, false}, {64, false}, {256, true}}
 
-// serviceRow is a row about callers that share a process and a connection.
+// serviceRow returns the report row for callers that share a process and a connection.
 func serviceRow(callers int) *result {
 	r := newResult(topicAppends, fmt.Sprintf("a service with %s", count(callers, "caller")), "acknowledged appends/s").
 		note("256 bytes, one store. Each system's own Go client connects to another node in each round; " +
@@ -156,7 +156,7 @@ func floorRow(clients int) *result {
 		note("a PING of 256 bytes, which shows what NATS alone costs when the leader is on another node")
 }
 
-// nearCases are the rows about clients that look for the leader.
+// nearCases are the rows in which each client connects to the node that leads its store.
 var nearCases = []struct{ clients, stores int }{{1, 1}, {64, 1}, {64, busy}}
 
 // nearRow is a row that measures what a client would gain by knowing which node leads.

@@ -51,7 +51,7 @@ func (b *bench) progress(format string, args ...any) {
 	fmt.Printf("[%5s] %s\n", time.Since(b.began).Round(time.Second), fmt.Sprintf(format, args...))
 }
 
-// wanted reports whether any of the rows is to be measured. If none is, the rows need not be prepared.
+// wanted reports whether any of the rows is to be measured. If none is, the caller can skip their setup.
 func (b *bench) wanted(rows ...*result) bool {
 	return slices.ContainsFunc(rows, func(r *result) bool {
 		return b.rows.MatchString(r.Topic) || b.rows.MatchString(r.Name)
@@ -115,7 +115,7 @@ func fail(ctx context.Context, s system, err error, rows ...*result) {
 	}
 }
 
-// add prints rows and keeps them.
+// add prints the rows and adds them to the report.
 func (b *bench) add(ctx context.Context, rows ...*result) {
 	if ctx.Err() != nil {
 		return
@@ -139,7 +139,7 @@ func makeStores(ctx context.Context, s system, from, to, atOnce int) error {
 	})
 }
 
-// notLeft returns err, or nil if err is a leftOut.
+// notLeft returns err, or nil if err is a leftOut, which only means that a measurement does not apply.
 func notLeft(err error) error {
 	if errors.As(err, new(leftOut)) {
 		return nil

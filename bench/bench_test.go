@@ -256,8 +256,8 @@ func TestPictures(t *testing.T) {
 	}
 }
 
-// TestTextsFit: no figure is so long that its text leaves the picture. A letter is assumed to be 7
-// wide, a bold one 7.5.
+// TestTextsFit: no number's label extends beyond the picture. A letter is assumed to be 7 units wide, a bold
+// one 7.5.
 func TestTextsFit(t *testing.T) {
 	for _, rows := range [][]*result{
 		newManyRows(1000).all(), newSleepRows(100_000, 16).all(), newCycleRows().all(), newGrowRows(20_000).all(),

@@ -12,15 +12,15 @@ import (
 )
 
 // etcd is three etcd members, which form one Raft group. A store is a key prefix, a stream is a longer
-// prefix, and an event is a key. This does less than an event store's append: the server does not assign an
-// event its place in the stream, so the client counts.
+// prefix, and an event is a key. A put does less than an event store's append: the server does not number the
+// events of a stream, so the client does.
 type etcd struct {
 	processes
 	binary string
 	admin  *clientv3.Client
 }
 
-// keys numbers what this program appends, so that no key is put twice.
+// keys is a counter that gives each append its own key, so that no key is put twice.
 var keys atomic.Uint64
 
 func (e *etcd) name() string { return nameEtcd }

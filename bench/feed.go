@@ -76,8 +76,8 @@ func (q *quorate) messages(ctx context.Context) (messages []*nats.Msg, err error
 	return messages, nil
 }
 
-// rateOf lets publish fill a new stream b0 at the stream's leader, and cancels publish once all
-// messages have arrived.
+// rateOf measures how fast publish fills a new JetStream stream b0 through the stream's leader. It cancels
+// publish once all messages have arrived.
 func (j *jetStream) rateOf(ctx context.Context, publish func(ctx context.Context, url string) error) (float64, error) {
 	if err := j.store(ctx, 0); err != nil {
 		return 0, err

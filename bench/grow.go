@@ -13,7 +13,7 @@ import (
 
 const (
 	growClients = 64
-	growBeside  = 20 * time.Second // measured before the moves, and after them
+	growBeside  = 20 * time.Second // how long the load is measured before the replicas move, and afterwards
 )
 
 // growRows are the rows about a cluster that grows from three nodes to six.
@@ -35,7 +35,8 @@ func newGrowRows(stores int) growRows {
 
 func (r growRows) all() []*result { return []*result{r.time, r.cpu, r.latency, r.refused, r.freed} }
 
-// grow takes a long time on its own, so -limit does not apply to it.
+// grow measures a cluster that grows from three nodes to six. It takes a long time, so -limit does not apply
+// to it.
 func (b *bench) grow(ctx context.Context, stores int) {
 	r := newGrowRows(stores)
 	if stores < growClients || ctx.Err() != nil || !b.wanted(r.all()...) {

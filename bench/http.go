@@ -70,7 +70,7 @@ func (b *bench) httpOf(ctx context.Context, q *quorate, rows httpRows) error {
 		return load(ctx, s, newResult("", "", ""), workload{clients: httpClients, stores: 1, size: 256}, userSlice)
 	}
 	ofOthers := func(i int) string { return fmt.Sprintf("b%d.read.all", 1+i%idleStores) }
-	if b.wanted(rows.memory, rows.cores) { // first, while the node has no garbage
+	if b.wanted(rows.memory, rows.cores) { // measured first, before other loads leave garbage in the node's heap
 		before := q.memory(resident)[0]
 		end, err := q.follow(ofOthers)
 		if err != nil {
@@ -120,7 +120,7 @@ func (b *bench) httpOf(ctx context.Context, q *quorate, rows httpRows) error {
 	return nil
 }
 
-// follow opens the idle streams at the first node.
+// follow opens idleStreams server-sent event streams at the first node. end closes them.
 func (q *quorate) follow(path func(int) string) (end func(), _ error) {
 	conns := make([]net.Conn, idleStreams)
 	end = func() {

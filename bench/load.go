@@ -18,7 +18,7 @@ type workload struct {
 	node          int  // node of the first connection; later connections use the next nodes
 	first, stores int  // the first store, and the number of stores
 	size          int
-	half          bool   // also measure latency at half of the rate that was reached
+	half          bool   // also measure latency at half of the highest rate that was reached
 	during        func() // if set, measure while this runs instead of for a fixed time
 }
 
@@ -147,7 +147,7 @@ func (w workload) run(
 	return m, nil
 }
 
-// pace says when a client's next append is due.
+// pace schedules a client's appends.
 type pace struct {
 	every time.Duration // 0 means as soon as the previous append is acknowledged
 	due   time.Time

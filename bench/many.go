@@ -247,7 +247,7 @@ func recovered(ctx context.Context, s system, stores int, victim *int) ([]float6
 	return took, err
 }
 
-// mostWriters is the maximum number of writers that wait for a killed node's successors.
+// mostWriters is the maximum number of writers that wait for new leaders after a node is killed.
 const mostWriters = 1000
 
 // insist appends to a store until one append is acknowledged, as a real writer does: it sends one request at

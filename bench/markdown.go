@@ -40,8 +40,8 @@ func between(text, middle string) (string, error) {
 // columns is how long a line of prose may be.
 const columns = 100
 
-// tables writes a picture, tables of medians and remarks for each topic. The spread is in the
-// pictures.
+// tables returns a picture, tables of medians and remarks for each topic. Minimum and maximum appear only in
+// the pictures.
 func tables(r *report) string {
 	var b strings.Builder
 	b.WriteString("\n" + wrap(fmt.Sprintf("Measured on %s.", cell(r.Machine)), ""))

@@ -78,7 +78,7 @@ func (p *processes) run(i int, binary string, args ...string) error {
 	return nil
 }
 
-// kill is kill -9.
+// kill sends SIGKILL to node i.
 func (p *processes) kill(i int) {
 	if cmd := p.cmds[i]; cmd != nil {
 		cmd.Process.Kill()

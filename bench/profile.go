@@ -21,8 +21,8 @@ type profiled struct {
 	Micro map[string]float64 // microseconds per append for all three nodes together, by part
 }
 
-// parts attribute a sample's time by its stack (outermost call last). The first part that matches wins. The
-// parts are listed in the order in which they enclose one another.
+// parts are the categories of a CPU profile. A sample belongs to the first part that matches its stack
+// (outermost call last), so inner parts are listed before the parts that call them.
 var parts = []struct {
 	name string
 	has  *regexp.Regexp

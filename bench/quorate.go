@@ -171,8 +171,7 @@ func (q *quorate) client(node int) (client, error) {
 
 func (c *quorateClient) close() { c.nc.Close() }
 
-// append sends the payload as an event's data: the body of a CloudEvent in binary mode is taken as
-// it is.
+// append sends the payload unchanged as an event's data, in a CloudEvent in binary mode.
 func (c *quorateClient) append(ctx context.Context, store, writer int, payload []byte) error {
 	m := nats.NewMsg(fmt.Sprintf("es.b%d.write.append.w%d", store, writer))
 	m.Header.Set("ce-type", "Benchmarked")
@@ -184,8 +183,8 @@ func (c *quorateClient) append(ctx context.Context, store, writer int, payload [
 	return err
 }
 
-// floor is Quorate with clients that send their payload to a node other than their own, where the NATS
-// library answers automatically.
+// floor measures what NATS alone costs. Its clients send their payload as a service PING to a node other than
+// their own, where the NATS library answers.
 type floor struct{ *quorate }
 
 func (f floor) client(node int) (client, error) {
@@ -339,7 +338,7 @@ func (q *quorate) readAll(ctx context.Context, store, after, limit int) (int, er
 		ReadAll(ctx, quorateclient.ReadOptions{From: uint64(after), Limit: limit}))
 }
 
-// countEvents looks at every event.
+// countEvents consumes the events and returns their number.
 func countEvents(events iter.Seq2[api.Event, error]) (n int, err error) {
 	for _, err := range events {
 		if err != nil {
@@ -350,7 +349,7 @@ func countEvents(events iter.Seq2[api.Event, error]) (n int, err error) {
 	return n, nil
 }
 
-// leaders returns the nodes that lead stores, by the store's name. It is for a few stores.
+// leaders returns the leading node of each store, by store name. Use it only when there are few stores.
 func (q *quorate) leaders(ctx context.Context) (map[string]int, error) {
 	var res struct {
 		Stores []struct{ Store, Leader string } `json:"stores"`

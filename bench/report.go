@@ -19,15 +19,15 @@ type report struct {
 	Failed   map[string]string // systems that were dropped, and why
 }
 
-// result is one row: each system's measurements, in the order in which they were taken. Measurements with the
-// same index were taken one after the other.
+// result is one row of the report: each system's measurements, in the order in which they were taken.
+// Measurements with the same index were taken one after the other.
 type result struct {
 	Topic, Name, Unit string
 	LowerBetter       bool
 	Goals             []goal
 	Values            map[string][]float64
 	Costs             map[string][]cost  // one for each measurement of appends
-	Full, Half        map[string][]delay // at the highest rate, and at half of it
+	Full, Half        map[string][]delay // latencies at the highest rate, and at half of that rate
 	Errors            map[string]int64   // requests that were refused or timed out, which are not counted
 	Failed            map[string]string  // why a system was not measured to the end
 	LeftOut           map[string]string  // why a system was not meant to be measured
@@ -61,12 +61,12 @@ func delays(list []delay) string {
 	return figure(median(middle)) + " / " + figure(median(most))
 }
 
-// goal is what Quorate is to reach in a row: a lead over another system, or a figure in the row's unit.
+// goal is Quorate's target in a row: a factor by which it beats another system, or a value in the row's unit.
 type goal struct {
 	Than            string // a system's name, or empty
 	AtLeast, AtMost float64
 	Strict          bool // a value equal to the bound misses the goal
-	Every           bool // every value counts, not their median
+	Every           bool // every measurement must meet the goal, not just the median
 }
 
 func atLeast(factor float64, than string) goal { return goal{Than: than, AtLeast: factor} }
@@ -225,7 +225,7 @@ func errorCount(n int64) string {
 	return fmt.Sprintf("%d errors", n)
 }
 
-// spread is min / median / max.
+// spread formats the values as min / median / max.
 func spread(v []float64) string {
 	if len(v) == 1 {
 		return figure(v[0])
@@ -251,7 +251,7 @@ func pairs(a, b []float64) (r []float64) {
 	return r
 }
 
-// ratios is min / median / max of the pairs.
+// ratios formats the ratios of paired measurements as min / median / max.
 func ratios(a, b []float64) string {
 	r := pairs(a, b)
 	switch len(r) {

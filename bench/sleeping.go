@@ -102,7 +102,7 @@ func (b *bench) sleeping(ctx context.Context, stores int) {
 	b.add(ctx, r.all()...)
 }
 
-// sleepRun fills the rows for one build, on one cluster.
+// sleepRun measures the sleepRows for one build, on one cluster.
 type sleepRun struct {
 	bench *bench
 	sleepRows
@@ -177,7 +177,8 @@ func (r *sleepRun) measureIdle(ctx context.Context) error {
 	return nil
 }
 
-// sleepSooner restarts the nodes, so that each of the other steps need not wait five minutes.
+// sleepSooner restarts the nodes with a shorter idle time, so that the later steps need not wait five minutes
+// for stores to fall asleep.
 func (r *sleepRun) sleepSooner(ctx context.Context) error {
 	r.q.sleepsSoon = true
 	_, err := allRestarted(ctx, r.q, 0)
@@ -294,7 +295,7 @@ func (q *quorate) tenant(ctx context.Context, n int, subscription string) error 
 func (q *quorate) awaitSleep(ctx context.Context) error {
 	for began := time.Now(); ; wait(ctx, time.Second) {
 		awake, err := q.gauge(ctx, "quorate_stores_awake")
-		if err != nil || slices.Max(awake) <= 1 { // config never sleeps
+		if err != nil || slices.Max(awake) <= 1 { // the config store never sleeps
 			return err
 		}
 		if time.Since(began) > 10*time.Minute {

@@ -45,7 +45,7 @@ func newIdentity() (i identity, err error) {
 	return i, err
 }
 
-// users measures what users' accounts cost.
+// users measures what authenticating clients as users costs.
 func (b *bench) users(ctx context.Context) {
 	rows := newUserRows()
 	if ctx.Err() != nil || !b.wanted(rows.rate, rows.time) || b.late(rows.rate, rows.time) {

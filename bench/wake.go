@@ -20,7 +20,7 @@ func wake(ctx context.Context, s system, first, stores int) error {
 	return nil
 }
 
-// wakeToRead is wake for a store whose events are counted.
+// wakeToRead wakes a store with a read instead of an append, so that its number of events stays the same.
 func wakeToRead(ctx context.Context, s system, store int) (err error) {
 	if _, ok := s.(sleeper); ok {
 		_, err = s.readAll(ctx, store, 0, 1)

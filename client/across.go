@@ -37,8 +37,8 @@ func (c *Client) Heads(ctx context.Context, r api.HeadsRequest) (*api.HeadsRespo
 	})
 }
 
-// Heads returns the heads of the stores that exist, by name. Unless a head is Unsure, it has every
-// write that was acknowledged before the call.
+// Heads returns how far each existing store has advanced, by store name. Unless a head is Unsure, it covers
+// every write that was acknowledged before the call.
 func (a *Across) Heads(ctx context.Context) (map[string]api.Head, error) {
 	if err := api.CheckPattern(a.pattern); err != nil {
 		return nil, err
@@ -68,8 +68,9 @@ func (a *Across) Heads(ctx context.Context) (map[string]api.Head, error) {
 // stores.
 const headsGap = 5 * time.Millisecond
 
-// pages yields a list of all stores, and then their changes, until the caller stops. After an error it
-// continues where it was. patience bounds each request, in addition to its wait. If it is 0, only ctx does.
+// pages yields the heads of all stores, and then their changes, until the caller stops. After an error it
+// resumes where it was. patience is the timeout of each request, on top of the time that the request waits
+// for changes. If patience is 0, only ctx limits a request.
 func (a *Across) pages(
 	ctx context.Context, subscription string, patience time.Duration,
 ) iter.Seq2[*api.HeadsResponse, error] {
@@ -112,7 +113,7 @@ type AcrossStatus struct {
 	Events   uint64    // events that this process has applied or consumed
 	Heard    time.Time // when the cluster last answered; an idle cluster answers every 10 s
 	Missing  []string  // nodes that were out of contact at that time
-	CaughtUp bool      // every store that is not stuck is processed up to its head at the start
+	CaughtUp bool      // every store that is not stuck is processed as far as it had got when the work began
 	Err      error     // why the work waits for the cluster, or has ended
 	// ReportErr is why a view's position could not be reported to a store. The work continues regardless.
 	ReportErr error

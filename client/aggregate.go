@@ -116,7 +116,7 @@ func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S],
 // events that follow it.
 func (a *Aggregates[S]) firstPage(ctx context.Context, stream string) (*Aggregate[S], *api.ReadResponse, error) {
 	g := &Aggregate[S]{Stream: stream, State: a.fresh(), Version: NoStream}
-	unfit := int64(NoStream) // the version of a snapshot that the events do not follow
+	unfit := int64(NoStream) // version of a snapshot that is followed by a gap in the events
 	for attempt := 1; a.SnapshotEvery > 0; attempt++ {
 		res, err := a.Store.readAggregate(ctx, stream, true)
 		if err != nil || res.Snapshot == nil {
@@ -215,7 +215,7 @@ func (a *Aggregates[S]) follow(
 ) error {
 	switch {
 	case res.Duplicate && int64(res.Version) <= g.Version:
-		return nil // they are in the state
+		return nil // g.State already includes the events
 	case res.Duplicate && (g.Version < 0 || int64(res.FirstVersion) != g.Version+1):
 		loaded, err := a.Load(ctx, g.Stream) // other events lie in between, or the stream was deleted since
 		if err == nil {

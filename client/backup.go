@@ -16,7 +16,7 @@ type BackupProgress struct {
 	Events uint64 // events written, sent or read so far
 	Target uint64 // expected total; during a backup it grows with the store
 	Keys   uint64
-	Bytes  int64 // of the file that is written
+	Bytes  int64 // bytes written to the file so far
 	Check  bool  // the restored events are being read back
 }
 
@@ -24,8 +24,8 @@ type BackupProgress struct {
 type BackupOptions struct {
 	Progress func(BackupProgress) // called after every page; it should not block for long
 
-	// Continue is a full backup and its parts so far. If it is set, Backup writes the next part, which has
-	// the new events and the changed keys. Only the keys are read from these files.
+	// Continue holds a full backup and its incremental parts so far. If it is set, Backup writes the next
+	// part, which has the new events and the changed keys. Only the keys are read from these files.
 	Continue BackupChain
 }
 
@@ -89,7 +89,7 @@ func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHe
 	return h, before.linked()
 }
 
-// backUp writes what the file lacks.
+// backUp writes the events and keys that b's file does not have yet, and finishes the file.
 func (s *Store) backUp(ctx context.Context, b *backupWriter, h *BackupHeader, o BackupOptions) (*BackupSummary, error) {
 	if len(o.Continue) > 0 {
 		b.changes = newKeyChanges(b, o.Continue)
@@ -111,7 +111,7 @@ type backupJob struct {
 	out         *backupWriter
 	before      BackupChain // the chain that the file continues
 	incarnation uint64
-	scavenged   uint64 // highest applied index of a page that had a scavenged event
+	scavenged   uint64 // highest applied index of a page with a deleted event whose space was freed
 	progress    func(BackupProgress)
 }
 
@@ -157,12 +157,12 @@ func (j *backupJob) near(ctx context.Context) error {
 	return nil
 }
 
-// set fetches a set of keys, and the missing events up to the moment of that set.
+// set fetches a snapshot ("set") of the store's keys, and the missing events up to that snapshot.
 //
-// The keys do not record a deletion that happened after their moment. If the deleted event was also scavenged
-// before its page was fetched, the backup would lack an event that the keys show as present. So keys that are
-// older than a page with a scavenged event are unusable, even though they may already record that deletion.
-// The events are kept, and the next set of keys is newer.
+// An event may be deleted after the snapshot, and its space freed (scavenged) before its page is fetched. The
+// backup would then lack an event that the keys show as present. So keys that are older than a page with a
+// scavenged event are unusable, even though they may already record that deletion. The events are kept, and
+// the next attempt gets newer keys.
 func (j *backupJob) set(ctx context.Context) error {
 	keys, err := j.page(ctx, api.BackupKeysRequest{})
 	if err != nil {
@@ -241,7 +241,7 @@ func (j *backupJob) events(ctx context.Context, upTo uint64) (last uint64, err e
 
 // keys adds all pages of a set of keys, given its first page.
 func (j *backupJob) keys(ctx context.Context, set *api.BackupKeysResponse) error {
-	if set.Pages > 1 { // fetch the next page first: if the set is lost, none of it may be written
+	if set.Pages > 1 { // check that the node still has the set before writing any of it
 		if _, err := j.page(ctx, api.BackupKeysRequest{Set: set.Set, Page: 1}); err != nil {
 			return err
 		}

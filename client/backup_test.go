@@ -17,7 +17,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// backedUp is a node that is being backed up. It has events, and key sets that it returns one after the other.
+// backedUp is a fake node that is being backed up. It has events, and key sets that it returns one after the
+// other.
 type backedUp struct {
 	t *testing.T
 
@@ -98,7 +99,7 @@ func TestBackupIsOneState(t *testing.T) {
 				func() (string, uint64, uint64) {
 					position, applied := n.append(whole), n.at
 					n.events[position-1].Body = []byte(scavenged)
-					n.at++ // the delete
+					n.at++ // the delete advances the applied index
 					return "first", position, applied
 				},
 				func() (string, uint64, uint64) { return "second", 3, n.at },
@@ -127,7 +128,7 @@ func TestBackupIsOneState(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			n := &backedUp{t: t}
 			n.append(whole)
-			n.append(scavenged) // long ago
+			n.append(scavenged) // an event that was deleted long before the backup
 			n.sets = row.sets(n)
 			cl := answered(t, "backed-up-"+fmt.Sprint(len(row.name)), n.answer)
 			var file bytes.Buffer
@@ -200,7 +201,7 @@ func TestBackupAfterLostEvents(t *testing.T) {
 	}
 }
 
-// A recovery may bring back events of which an interrupted backup has only stubs.
+// A recovery may bring back deleted events, of which an interrupted backup has only stubs without data.
 func TestAResumedBackupKeepsOnlyStubsOfEventsThatAreGone(t *testing.T) {
 	for _, row := range []struct {
 		first    byte // the stream's first version when the backup is resumed

@@ -12,15 +12,15 @@ import (
 )
 
 // BackupChain is a list of backup files of one store, in the order of their creation: a full backup, its
-// parts, and possibly later full backups with their parts. Every prefix of a chain is a chain.
+// incremental parts, and possibly later full backups with their parts. Every prefix of a chain is a chain.
 type BackupChain []*BackupFile
 
 // Backup is a state of a store, in files that were read from end to end and found intact.
 type Backup struct {
 	Header  BackupHeader // of the last file
 	Summary BackupSummary
-	SHA256  string      // of the last file, or of the contents if the backup was cut
-	Files   BackupChain // all files that were given, including those after a cut
+	SHA256  string      // checksum of the last file, or of the contents if the backup comes from Cut
+	Files   BackupChain // all files that were given, including those after the position of a Cut
 
 	pages iter.Seq2[backupPage, error] // what a restore sends
 }
@@ -115,7 +115,7 @@ func diverged(before, f *BackupFile) error {
 }
 
 // Events yields all events in order. It takes each from the first file that has it, since a later file may
-// have only its stub. It stops at the first error.
+// have only a stub of an event that was deleted meanwhile. It stops at the first error.
 func (c BackupChain) Events() iter.Seq2[*api.BackupEvent, error] {
 	return func(yield func(*api.BackupEvent, error) bool) {
 		last := &api.BackupEvent{}

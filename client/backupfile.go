@@ -78,7 +78,7 @@ type BackupSummary struct {
 	Time         time.Time  `json:"time"` // when it was finished
 }
 
-// backupTrailer ends a file. Data of 0.2.0: its files have the summary only.
+// backupTrailer ends a file. Data of 0.2.0: the trailer has only the summary.
 type backupTrailer struct {
 	BackupSummary
 	Moment  time.Time   `json:"moment,omitzero"`   // see BackupFile
@@ -95,11 +95,11 @@ type backupWriter struct {
 	sum           hash.Hash
 	written       int64
 	frames        *zstd.Encoder
-	plain, packed []byte // of the last frame
+	plain, packed []byte // buffers for the last frame, before and after compression
 	digests       api.Digester
 	summary       backupTrailer
-	changes       *keyChanges  // of a part
-	adopted       adoptedStubs // of a file that is resumed
+	changes       *keyChanges  // set when writing an incremental part
+	adopted       adoptedStubs // set when resuming an interrupted backup
 }
 
 // Write implements io.Writer for the file's bytes.
@@ -132,8 +132,8 @@ func (b *backupWriter) header(h *BackupHeader) error {
 	return err
 }
 
-// events adds a page, which must follow the one before, and reports whether any of its events was
-// scavenged.
+// events adds a page, which must follow the previous one. It reports whether the page has a deleted event
+// whose space was freed.
 func (b *backupWriter) events(page []byte) (scavenged bool, err error) {
 	events, err := b.summary.addEvents(&b.digests, page)
 	if err != nil {
@@ -166,7 +166,7 @@ func (b *backupWriter) frame(kind byte, page []byte) error {
 	return err
 }
 
-// finish writes trailer and end.
+// finish writes the trailer and the file's last line.
 func (b *backupWriter) finish() error {
 	if len(b.adopted) > 0 {
 		return errStaleStubs
@@ -226,7 +226,7 @@ func (s *BackupSummary) addKeys(h *api.Digester, page []byte) ([]api.BackupKey, 
 	return keys, nil
 }
 
-// addPages adds what the pages hold, except pages of changed keys.
+// addPages adds the events and keys on the pages to the summary. It skips pages of changed keys.
 func (s *BackupSummary) addPages(pages iter.Seq2[backupPage, error]) error {
 	var digests api.Digester
 	for page, err := range pages {

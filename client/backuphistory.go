@@ -23,7 +23,7 @@ func markOf(e *api.BackupEvent) eventMark { return eventMark{e.Version, e.Time} 
 
 // history returns the History up to the marked event, which is at the given position.
 func (m eventMark) history(position uint64) api.History {
-	if m == (eventMark{}) && position > 0 { // Data of 0.2.0: its trailer has no mark
+	if m == (eventMark{}) && position > 0 { // Data of 0.2.0: the trailer does not record the last event
 		return ""
 	}
 	return api.HistoryAt(position, m.Version, m.Time)
@@ -63,9 +63,9 @@ func (f *BackupFile) LostBy(applied uint64, h api.History) bool {
 	return applied > 0 && applied < f.Applied || applied == f.Applied && h.Differs(f.History)
 }
 
-// UndoneBy reports whether a later backup of the store lacks a delete, a truncation or an erasure that
-// the chain has. The store has then gone back in time between them, and the chain may have only stubs
-// of events that the later backup has. It reads the keys of both.
+// UndoneBy reports whether a later backup of the store lacks a delete, a truncation or an erasure that the
+// chain has. The store was then rolled back between the two, and the chain may have only stubs of events that
+// the later backup has in full. UndoneBy reads the keys of both.
 func (c BackupChain) UndoneBy(later BackupChain) (bool, error) {
 	d := newKeyDiff(c, func(_, _ []byte) {})
 	defer d.old.stop()
@@ -107,7 +107,7 @@ func (s *Store) Unchanged(ctx context.Context, c BackupChain) (same bool, _ api.
 	return err == nil && b.summary.KeysDigest == f.Summary.KeysDigest, keys.History, err
 }
 
-// hasLast returns ErrBackupDiverged unless the store has the event with which a backup ends so far.
+// hasLast returns ErrBackupDiverged unless the store has the last event that the backup holds so far.
 func (s *Store) hasLast(ctx context.Context, t *backupTrailer) error {
 	if t.Position == 0 {
 		return nil
@@ -121,7 +121,7 @@ func (s *Store) hasLast(ctx context.Context, t *backupTrailer) error {
 }
 
 // follows returns ErrBackupDiverged if the History of a reply differs from that of the file's events so far.
-// The cluster may be recovered between two requests.
+// This happens if a recovery of the cluster loses writes between two requests.
 func (j *backupJob) follows(h api.History) error {
 	if t := &j.out.summary; h.Events().Differs(t.Last.history(t.Position)) {
 		return j.store.lostEvent(t.Position)

@@ -24,14 +24,14 @@ import (
 // another kind, or a damaged or truncated one.
 var ErrNotBackup = errors.New("not a whole backup")
 
-// BackupFile is a full backup or a part, as its header and trailer describe it.
+// BackupFile is a full backup or an incremental part, as its header and trailer describe it.
 type BackupFile struct {
 	Name    string        `json:"name"` // for errors
 	Header  BackupHeader  `json:"header"`
 	Summary BackupSummary `json:"summary"` // for a part, includes the files before it
 	SHA256  string        `json:"sha256"`  // of the whole file except its last line, which states this sum
-	// Moment is when the store was in this state, by the clock that stamps its events. If an older release
-	// took part in the backup, it is when the file was finished.
+	// Moment is when the store was in the state that the file holds, by the clock that stamps its events. If
+	// an older release took part in the backup, it is when the file was finished.
 	Moment time.Time `json:"moment"`
 	// Applied is the store's api.Head.Applied at that moment. It is 0 in a file of 0.3.0.
 	Applied uint64 `json:"applied,omitempty"`
@@ -39,7 +39,7 @@ type BackupFile struct {
 	History api.History `json:"history,omitempty"`
 
 	file                *io.SectionReader
-	start, keysAt, stop int64 // of the compressed frames
+	start, keysAt, stop int64 // file offsets of the compressed frames: first frame, first keys, and end
 	last                eventMark
 }
 
@@ -192,10 +192,10 @@ func (f *BackupFile) check(got BackupSummary) error {
 	return nil
 }
 
-// lastEvent returns the mark of the event at the file's position.
+// lastEvent returns the version and time of the event at the file's last position.
 func (f *BackupFile) lastEvent() (eventMark, error) {
 	last := f.last
-	if last == (eventMark{}) && !f.IsPart() { // Data of 0.2.0: its trailer has no mark
+	if last == (eventMark{}) && !f.IsPart() { // Data of 0.2.0: the trailer does not record the last event
 		for e, err := range (BackupChain{f}).Events() {
 			if err != nil {
 				return last, err
@@ -206,7 +206,7 @@ func (f *BackupFile) lastEvent() (eventMark, error) {
 	return last, nil
 }
 
-// backupPage is a page with what it holds.
+// backupPage is an encoded page of events or keys, with its decoded contents.
 type backupPage struct {
 	kind byte
 	data []byte

@@ -15,8 +15,8 @@ import (
 
 // ResumeBackup is like Backup, for a file that may hold the beginning of the same backup from an interrupted
 // call. It keeps the intact pages of events, up to the first page with a stream that has since been erased,
-// and overwrites the rest of the file. It starts over if the file has only stubs of events that the store has
-// again, as after a recovery.
+// and overwrites the rest of the file. It starts over if the file records events as deleted that the store
+// has again, as after a recovery.
 func (s *Store) ResumeBackup(ctx context.Context, file *os.File, o BackupOptions) (*BackupSummary, error) {
 	h, err := s.backupHeader(ctx, o.Continue)
 	if err != nil {
@@ -49,8 +49,9 @@ func cutAt(file *os.File, size int64) error {
 	return err
 }
 
-// adoptedStubs has, for each stream, the version of the last stub that an interrupted call has written. The
-// store may have gone back in time since, so its keys must confirm that these events are deleted.
+// adoptedStubs has, for each stream, the version of the last stub (a deleted event without its data) that an
+// interrupted backup has written. The store may have been rolled back since, so its keys must confirm that
+// these events are still deleted.
 type adoptedStubs map[string]uint64
 
 var errStaleStubs = errors.New("the resumed file has stubs of events that the store may have")

@@ -39,8 +39,8 @@ func answered(
 	return client.New(nc, append(opts, client.WithPrefix(prefix))...)
 }
 
-// between returns a handle on the store that gives every request to pass. The request reaches the cluster
-// only if and when pass calls send.
+// between returns a handle on the store whose requests are intercepted by the function pass. A request
+// reaches the cluster only if and when pass calls send.
 func between(
 	t *testing.T, st *client.Store, pass func(m *nats.Msg, send func() []byte) []byte, opts ...client.Option,
 ) *client.Store {
@@ -59,8 +59,8 @@ func between(
 	}, opts...).Store(st.Name())
 }
 
-// betweenPages returns a handle on the store that calls something once, after the first page is read and
-// before any later page is.
+// betweenPages returns a handle on the store that calls the given function once, after the first page is read
+// and before any later page is.
 func betweenPages(t *testing.T, st *client.Store, something func() error) *client.Store {
 	t.Helper()
 	var once sync.Once

@@ -21,7 +21,7 @@ import (
 // is written only once, and the reply gives the outcome.
 var ErrOutcomeUnknown error = api.ErrOutcomeUnknown
 
-// request is one call.
+// request describes a request to the cluster, and how it is sent and retried.
 type request struct {
 	subject string
 	body    any
@@ -43,7 +43,8 @@ func (r *request) retry() api.Retry {
 	return api.RetrySafe
 }
 
-// reads reports whether the request changes nothing that its caller could be unsure of.
+// reads reports whether the request is a read or a fetch, for which an unknown outcome does not matter to the
+// caller.
 func (r *request) reads() bool {
 	_, writes := r.body.(api.WriteRequest)
 	_, fetches := r.body.(api.SubscriptionFetchRequest)
@@ -92,7 +93,7 @@ type slow struct{ answer <-chan answer }
 
 func (slow) Error() string { return "there is no answer yet" }
 
-// await returns the answer, or slow when it has not come by the time the next try is due.
+// await returns the answer, or an error of type slow if the next try is due before the answer arrives.
 func (r *request) await(ctx context.Context, got <-chan answer) ([]byte, error) {
 	var next <-chan time.Time
 	if r.first > 0 {
@@ -133,7 +134,7 @@ func call[T any, P interface {
 		}
 	}
 	var last error
-	var early <-chan answer // of the first try, when it was slow
+	var early <-chan answer // delivers the answer to the first try, if that try was slow
 	unknown := false        // another try may have taken effect
 	for pause := retryPause; ; pause = min(2*pause, retryPauseMax) {
 		if ctx.Err() != nil {
@@ -186,7 +187,7 @@ func call[T any, P interface {
 			settled := isAnswer(err) && !maybe && r.retry() == api.RetrySafe // the reply covers earlier tries too
 			return nil, explain(r, nil, err, (unknown || early != nil) && !settled)
 		}
-		// The next reply would arrive after the deadline.
+		// Give up early if the reply to another try would arrive after the deadline.
 		if deadline, ok := ctx.Deadline(); ok && !maybe && isAnswer(err) && time.Until(deadline) < time.Since(began) {
 			return nil, explain(r, context.DeadlineExceeded, err, unknown || early != nil)
 		}
@@ -226,7 +227,7 @@ func (c *Client) check(subject string) error {
 	}
 	verb, known := api.FindVerb(p)
 	switch {
-	case known && verb.Name == "<name>": // of a subscription
+	case known && verb.Name == "<name>": // the name is a subscription's
 		refused = api.CheckSubscriptionName(p.Name)
 	case p.Name != "": // also for store and node names, which the server checks more closely
 		refused = api.CheckStreamName(p.Name)
@@ -251,7 +252,8 @@ func (c *Client) once(ctx context.Context, r request, limit time.Duration, paylo
 	try, lost := context.WithCancelCause(try)
 	defer lost(nil)
 	onLost := lost
-	if r.retry() != api.RetrySafe || r.inbox { // events of an abandoned fetch stay in flight
+	// Wait for a late reply; the events of an abandoned fetch would stay in flight.
+	if r.retry() != api.RetrySafe || r.inbox {
 		onLost = func(why error) { time.AfterFunc(lostWait, func() { lost(why) }) }
 	}
 	defer c.losses.add(onLost)()
@@ -313,8 +315,8 @@ func retryable(err error) (again, maybe bool) {
 	return false, false
 }
 
-// failedToWrite reports whether the connection broke under a request. nats.go writes a request that
-// fills its buffer at once, and then returns the error of the socket.
+// failedToWrite reports whether the connection broke while a request was being written. If a request fills
+// the buffer of nats.go, the library writes it at once and returns the socket's error.
 func failedToWrite(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "write"
@@ -337,7 +339,8 @@ func explain(r request, ended, last error, unknown bool) error {
 		last = fmt.Errorf("%w: no node answers on %q; is this a Quorate cluster, "+
 			"and is it up? If it is still forming, quorate health shows what it is waiting for", last, r.subject)
 	}
-	// The leader returns this for a fetch that it did not finish, but the caller has no outcome to be unsure of.
+	// The leader returns ErrOutcomeUnknown for a fetch that it did not finish. A fetch has no outcome that
+	// the caller must check, so the error must not match.
 	if r.reads() && errors.Is(last, api.ErrOutcomeUnknown) {
 		last = errors.New(last.Error())
 	}
@@ -379,7 +382,7 @@ func (w *losses) add(lost context.CancelCauseFunc) (remove func()) {
 func (w *losses) run(nc *nats.Conn) {
 	changes := nc.StatusChanged(nats.RECONNECTING, nats.CLOSED)
 	defer nc.RemoveStatusListener(changes)
-	if nc.IsClosed() { // before we listened
+	if nc.IsClosed() { // closed before the listener was registered
 		return
 	}
 	for status := range changes {

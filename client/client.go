@@ -58,8 +58,8 @@ func (c *Client) Subjects() api.Subjects { return c.subjects }
 // Conn returns the NATS connection.
 func (c *Client) Conn() *nats.Conn { return c.nc }
 
-// adminTry bounds one try of a request that the cluster takes longer for. Without a request id, no second try
-// may be sent sooner: it would repeat a change that is only slow, or be refused because of it.
+// adminTry is the timeout of one try of a slow, administrative request. Without a request id, no second try
+// may be sent sooner: it would repeat a change that is only slow, or be refused because of that change.
 const adminTry = 12 * time.Second
 
 // CreateStore creates the store, or changes its options if it exists. With an ExpectedVersion of NoStream, it

@@ -252,7 +252,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestFollow: a follower starts at the requested place, even in a stream that does not exist yet, and
+// TestFollow: a read with Follow starts at the requested place, even in a stream that does not exist yet, and
 // receives new events.
 func TestFollow(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "following")
@@ -296,7 +296,7 @@ func TestFollow(t *testing.T) {
 		t.Fatal(err)
 	}
 	want("a stream that came later", later, "later/0", "later/1", "later/2")
-	// Follow from the end. Events are appended until the followers have seen enough; they must see only new
+	// Follow from the end. Events are appended until the readers have seen enough; they must see only new
 	// events, without gaps.
 	ends, streamEnds := follow(true, all), follow(true, stream("old"))
 	for round := 0; len(ends) < 3 || len(streamEnds) < 3; round++ {

@@ -42,7 +42,7 @@ func TestIDOfAnotherChange(t *testing.T) {
 		t.Errorf("the store is %+v, %v", record, err)
 	}
 	gone, err := cl.ChangeStores(ctx, api.StoreChange{Store: kept, Delete: true, ExpectedVersion: new(int64)})
-	if !errors.Is(err, api.ErrWrongVersion) { // it was changed once
+	if !errors.Is(err, api.ErrWrongVersion) { // the record was changed once, so version 0 is stale
 		t.Errorf("delete at version 0: %+v, %v", gone, err)
 	}
 }

@@ -12,10 +12,10 @@ import (
 
 // cursor is the position of a read.
 //
-// The first page has the consistency that the caller asked for. Later pages do not involve the leader: it is
-// enough that the node has everything that the first page knew of (min_position). So a catch-up read sees
-// every write that was acknowledged before it began, and costs the leader one request. With Follow, later
-// pages need no min_position, because the read keeps waiting at the end.
+// The first page has the consistency that the caller asked for. Later pages do not involve the leader: they
+// only require the node to have reached the last position that the first page reported (min_position). So a
+// catch-up read sees every write that was acknowledged before it began, and costs the leader one request.
+// With Follow, later pages need no min_position, because the read keeps waiting at the end.
 type cursor struct {
 	store *Store
 	o     ReadOptions // Limit counts down
@@ -99,7 +99,8 @@ func (c *cursor) fetch(ctx context.Context) (*api.ReadResponse, error) {
 	}
 }
 
-// fetchOnce returns a page of the incarnation that is read, or of one that continues it.
+// fetchOnce returns a page from the incarnation that is being read, or from a restored one that has the same
+// events so far.
 func (c *cursor) fetchOnce(ctx context.Context) (*api.ReadResponse, error) {
 	r := c.request(c.demand, 0, !c.atOnce)
 	c.atOnce = false
@@ -108,7 +109,8 @@ func (c *cursor) fetchOnce(ctx context.Context) (*api.ReadResponse, error) {
 	}
 	r.final = api.ErrPositionAhead
 	res, err := call[api.ReadResponse](ctx, c.store.client, r)
-	// Either the node lags, or this is another store that has not come so far. A linearizable read shows which.
+	// Either the node lags, or the store was recreated and has not reached this position. A linearizable read
+	// shows which.
 	if errors.Is(err, api.ErrPositionAhead) || errors.Is(err, api.ErrRestoring) && c.demand.Consistency == api.Local {
 		res, err = call[api.ReadResponse](ctx, c.store.client, c.request(api.ReadOptions{}, 0, true))
 	}
@@ -142,10 +144,11 @@ type notThisStore struct{ error }
 func (n notThisStore) Is(target error) bool { return target == ErrStoreRecreated }
 func (n notThisStore) Unwrap() error        { return n.error }
 
-// continued repeats the request r after a page came from another incarnation than of, the one read so far.
-// The node reports whether the events read so far are in this store too. proven means that the leader has
-// confirmed the other incarnation. Incarnations only grow, so an older, unproven one comes from a node that
-// has come back and not yet learned that the store was dropped. In that case the request is repeated.
+// continued repeats the request r after a page came from an unexpected incarnation. The parameter of is the
+// incarnation read so far, and the node reports whether the events read from it are in this store too. proven
+// means that the leader has confirmed the other incarnation. Incarnations only grow, so an older, unproven
+// one comes from a restarted node that has not yet learned that the store was dropped. In that case the
+// request is repeated.
 func (s *Store) continued(ctx context.Context, of uint64, proven bool, r request) (*api.ReadResponse, error) {
 	for {
 		res, err := call[api.ReadResponse](ctx, s.client, r)

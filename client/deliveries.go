@@ -16,7 +16,7 @@ func (p *Subscription) Deliveries(ctx context.Context, limit int) (*api.Deliveri
 // a timeout, because more events may have been parked since. The error is then ErrOutcomeUnknown.
 func (p *Subscription) Drop(ctx context.Context, r api.SubscriptionDropRequest) (*api.SubscriptionAckResponse, error) {
 	drop := p.write("drop", r)
-	drop.final = api.ErrFeature // an upgrade takes longer than a request waits
+	drop.final = api.ErrFeature // do not retry: finishing an upgrade takes longer than a request waits
 	return call[api.SubscriptionAckResponse](ctx, p.store.client, drop)
 }
 

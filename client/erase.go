@@ -9,14 +9,15 @@ import (
 )
 
 // EraseStream deletes the stream permanently, and makes every node remove its data, metadata, tags, ids and
-// name from all files. It returns once the stream cannot be read any more; Erased reports on the files. It is
-// safe to call again.
+// name from all files. It returns once the stream cannot be read any more; use Erased to see when the data is
+// gone from the files. It is safe to call again.
 func (s *Store) EraseStream(ctx context.Context, stream string, r api.EraseRequest) (*api.EraseResponse, error) {
 	return call[api.EraseResponse](ctx, s.client,
 		request{subject: s.client.subjects.Write(s.name, "erase", stream), body: r})
 }
 
-// Erased returns a page of the store's erasures, and the progress of each node and each follower with them.
+// Erased returns a page of the store's erasures, and how far each node, subscription, view and feed has
+// processed them.
 func (s *Store) Erased(ctx context.Context, r api.ErasedRequest) (*api.ErasedResponse, error) {
 	return call[api.ErasedResponse](ctx, s.client,
 		request{subject: s.client.subjects.Read(s.name, "erased", ""), body: r})
@@ -37,10 +38,11 @@ func (s *Store) Erasures(ctx context.Context, after uint64) iter.Seq2[api.Erasur
 	return s.erasures(ctx, api.ErasedRequest{After: after}, 0)
 }
 
-// errFewReplicas ends the erasures of a deleted store, if there may have been more.
+// errFewReplicas is yielded after the erasures of a deleted store if the list may be incomplete.
 var errFewReplicas = errors.New("too few of its replicas are left in removed/, and those may have missed some")
 
-// erasures fails unless all pages come from the given incarnation, or from that of the first page if it is 0.
+// erasures yields the erasures that the request selects. It fails unless all pages come from the given
+// incarnation, or from that of the first page if the given one is 0.
 func (s *Store) erasures(
 	ctx context.Context, from api.ErasedRequest, incarnation uint64,
 ) iter.Seq2[api.Erasure, error] {

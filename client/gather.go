@@ -42,18 +42,18 @@ type gatherer struct {
 	sending   bool        // a goroutine is publishing the waiting appends
 	watched   bool        // a call of unblock is scheduled
 
-	takes  bool      // the store's leader accepts several appends in a request
-	asking bool      // a probe for that is in flight
+	takes  bool      // whether the store's leader accepts several appends in one request
+	asking bool      // a probe that determines takes is in flight
 	again  time.Time // the earliest time for the next probe
 }
 
 const (
-	underWay = 2   // requests in flight at which further appends wait
+	underWay = 2   // with this many requests in flight, further appends wait
 	large    = 128 // appends needed to send a request while another batch is in flight
-	// A larger append is sent at once, because sharing a request would save nothing.
+	// An append larger than this is sent at once, because sharing a request would save nothing.
 	aloneBytes = 64 << 10
-	// A full batch is sent at once, as long as fewer than mostUnderWay requests are in flight. Together they
-	// have no more appends than a leader accepts.
+	// A full batch is sent at once, as long as fewer than mostUnderWay requests are in flight. That many full
+	// batches have no more appends than a leader accepts.
 	fullBytes    = 512 << 10
 	fullNumber   = 500
 	mostUnderWay = 4
@@ -62,8 +62,8 @@ const (
 	patience = 50 * time.Millisecond
 	// For this long after a batch was answered, its callers may come back with their next appends.
 	mayReturn = 500 * time.Microsecond
-	// How long to wait before probing again after a leader did not accept several appends. The client may be
-	// granted the permission meanwhile.
+	// takesAgain is how long to wait before probing again after a request with several appends was refused.
+	// The client may be granted the permission for such requests meanwhile.
 	takesAgain = 10 * time.Second
 )
 
@@ -78,7 +78,7 @@ type gathered struct {
 
 	// Guarded by the gatherer's mu.
 	sent   bool
-	waking bool // it counts in the gatherer's waking
+	waking bool // this append is counted in gatherer.waking
 	left   bool // its caller has stopped waiting
 }
 
@@ -238,7 +238,7 @@ func (g *gatherer) letCome() {
 	}
 }
 
-// shared is 1 for a request of several appends.
+// shared returns 1 if the group has several appends, and 0 otherwise.
 func shared(group []*gathered) int {
 	if len(group) > 1 {
 		return 1
@@ -250,7 +250,7 @@ func shared(group []*gathered) int {
 func (g *gatherer) nextBatch() []*gathered {
 	n, size, most := 0, 0, fullBytes
 	if limit := g.client.nc.MaxPayload(); limit > 0 {
-		most = min(most, int(limit)-len(`{"appends":[]}`)-fullNumber) // and a comma for each
+		most = min(most, int(limit)-len(`{"appends":[]}`)-fullNumber) // fullNumber allows for a comma after each append
 	}
 	for n < len(g.waiting) && n < fullNumber && (n == 0 || size+len(g.waiting[n].among) <= most) {
 		size += len(g.waiting[n].among)
@@ -345,8 +345,8 @@ func (g *gatherer) share(group []*gathered, data []byte) {
 }
 
 // mayGather reports whether the store's leader accepts several appends in a request. Until that is known,
-// appends are sent alone. The probe is an empty batch, so no append waits for a request that NATS does not
-// let the client send. mu is held.
+// appends are sent alone. The probe is an empty batch, so that no real append is held up if NATS permissions
+// forbid the request. mu is held.
 func (g *gatherer) mayGather() bool {
 	if !g.takes && !g.asking && !time.Now().Before(g.again) {
 		g.asking = true

@@ -67,7 +67,7 @@ func (h *held) counts() (together, alone int) {
 	return together, h.alone
 }
 
-// gathers appends until some appends are combined into one request.
+// gathers keeps appending until the client combines some appends into one request.
 func gathers(t *testing.T, ctx context.Context, h *held) {
 	t.Helper()
 	release := make(chan struct{})

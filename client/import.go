@@ -92,7 +92,7 @@ func importSize(e *api.NewEvent) int {
 	return size
 }
 
-// neighbours returns the index at which the batch's trailing run of events of the stream begins.
+// neighbours returns the index of the first of the consecutive events of stream at the end of the batch.
 func neighbours(batch []api.NewEvent, stream string) int {
 	begin := len(batch)
 	for begin > 0 && batch[begin-1].Stream == stream {
@@ -162,7 +162,7 @@ func (im *Importer) append(
 	cancel()
 	half, final := middle(events), errors.Is(err, api.ErrStreamDeleted)
 	switch {
-	case final && neighbours(batch, batch[0].Stream) == 0: // it has one stream
+	case final && neighbours(batch, batch[0].Stream) == 0: // all events of the batch are in one stream
 		if im.final == nil || len(im.final) >= knownStreams {
 			im.final = make(map[string]bool)
 		}
@@ -194,8 +194,8 @@ func middle(batch []api.NewEvent) int {
 	return half
 }
 
-// deleted handles a batch whose events were all appended before. It counts those that cannot be read any
-// more, and writes again those that may be undeleted.
+// deleted handles a batch whose events were all appended earlier. It counts those that have been deleted
+// since, and writes again those that Undelete applies to.
 func (im *Importer) deleted(
 	ctx context.Context, batch []api.NewEvent, results []api.StreamResult,
 ) (deleted, undeleted int, err error) {
@@ -291,7 +291,7 @@ func (im *Importer) stream(ctx context.Context, name string) (s importedStream, 
 		return s, nil
 	}
 	back := fmt.Sprintf("~%d", state.FirstVersion)
-	if !state.Deleted { // an import may have undeleted all or part of it
+	if !state.Deleted { // an earlier import may have undeleted all or part of the stream
 		for e, err := range im.store.ReadStream(ctx, name, ReadOptions{Limit: 1}) {
 			if err != nil {
 				return s, err

@@ -26,7 +26,8 @@ func settledAre(t *testing.T, sub *client.Subscription, acked, parked uint64) {
 	}
 }
 
-// A restored store has the same subscription id, but different events at the positions after the backup.
+// A restored store has the same subscription id, but different events at the positions after the backup. A
+// late ack from before the restore must not affect it.
 func TestLateAckSparesARestoredStore(t *testing.T) {
 	cl, _, all := tenants(t, 1)
 	ctx, st := ctxFor(t), all[0]

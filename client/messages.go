@@ -54,7 +54,7 @@ type Message struct {
 	store    *Store
 }
 
-// verdicts queues the acks and nacks of messages.
+// verdicts is a queue for the acks and nacks of messages.
 type verdicts interface{ queue(verdict) error }
 
 // Store returns the store that the event belongs to.
@@ -75,7 +75,7 @@ func (m *Message) Fail(delay time.Duration, reason error) error {
 	how := api.SubscriptionNackRequest{DelayMS: int(delay / time.Millisecond)}
 	if reason != nil {
 		text := strings.ToValidUTF8(reason.Error(), "\uFFFD")
-		// drops a rune that the cut has split
+		// ToValidUTF8 drops a rune that the truncation has split.
 		how.Reason = strings.ToValidUTF8(text[:min(len(text), api.MaxReason)], "")
 	}
 	return m.nack(how)
@@ -116,17 +116,17 @@ type verdict struct {
 	position uint64
 	attempt  int
 	nack     bool
-	how      api.SubscriptionNackRequest // without positions
+	how      api.SubscriptionNackRequest // the options of a nack, without positions
 }
 
-// goesWith reports whether one request can carry both verdicts.
+// goesWith reports whether v and o can be sent in the same request.
 func (v *verdict) goesWith(o *verdict) bool {
 	a, b := &v.how, &o.how
 	return v.from == o.from && v.nack == o.nack && a.DelayMS == b.DelayMS && a.Park == b.Park &&
 		a.Reason == b.Reason && a.Unseen == b.Unseen && len(a.LaterMS) == len(b.LaterMS)
 }
 
-// consumer fetches batches and sends the verdicts on their events.
+// consumer fetches batches of events, and sends the acks and nacks for them.
 type consumer struct {
 	sub    *Subscription
 	o      ConsumeOptions
@@ -150,8 +150,8 @@ func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2
 		c := &consumer{sub: p, o: o, cancel: cancel, wake: make(chan struct{}, 1)}
 		batches := make(chan batch)
 		var work sync.WaitGroup
-		go c.fetch(run, batches)        // ends with run, once the fetch that is under way is answered
-		work.Go(func() { c.send(run) }) // ends with run, once the request that is under way is answered
+		go c.fetch(run, batches)        // exits when run is done and the pending fetch is answered
+		work.Go(func() { c.send(run) }) // exits when run is done and the pending request is answered
 		var rest batch
 		defer func() {
 			cancel(nil)
@@ -161,7 +161,7 @@ func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2
 		for run.Err() == nil {
 			var b batch
 			select {
-			case b = <-batches: // empty when fetch has ended, and run with it
+			case b = <-batches: // b is empty once fetch has exited, and run is then done too
 			case <-run.Done():
 			}
 			for i, e := range b.events {
@@ -178,7 +178,8 @@ func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2
 	}
 }
 
-// deliverer distinguishes a subscription from all others that have had the same name in a store of the same name.
+// deliverer identifies the subscription that delivered an event, even if the subscription or its store is
+// recreated under the same name.
 type deliverer struct{ id, incarnation uint64 }
 
 func delivererOf(res *api.SubscriptionFetchResponse) deliverer {
@@ -191,9 +192,9 @@ type batch struct {
 	events []api.DeliveredEvent
 }
 
-// fetch passes batches to the caller, one ahead, until ctx is done. A pending fetch is then completed, and
-// its events are released. The leader would assign events to it anyway, and no other consumer would see them
-// until their deadline.
+// fetch passes batches to the caller, fetching one ahead, until ctx is done. It then waits for a pending
+// fetch, and releases its events. If that fetch were abandoned, the leader would still assign events to it,
+// and no other consumer would see them until their deadline.
 func (c *consumer) fetch(ctx context.Context, batches chan<- batch) {
 	defer close(batches)
 	through, cancel := outlive(ctx, fetchWait+finalAckTimeout)
@@ -235,7 +236,7 @@ func (p *Subscription) giveBack(ctx context.Context, b batch) {
 	_, _ = p.flush(ctx, queued) // if this fails, the events are redelivered later
 }
 
-// queue adds a verdict to those waiting to be sent.
+// queue adds an ack or nack to those waiting to be sent.
 func (c *consumer) queue(v verdict) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -250,9 +251,9 @@ func (c *consumer) queue(v verdict) error {
 	return nil
 }
 
-// send sends the queued verdicts, AckDelay after the first one, until ctx is done. A pending request is then
-// completed. If it were sent again needlessly, a nack could hit the next delivery of the event, which another
-// consumer may have processed by then.
+// send sends the queued acks and nacks, AckDelay after the first one, until ctx is done. It then waits for a
+// pending request. If that request were abandoned and sent again, a nack could hit the next delivery of the
+// event, which another consumer may have processed by then.
 func (c *consumer) send(ctx context.Context) {
 	through, cancel := outlive(ctx, finalAckTimeout)
 	defer cancel()
@@ -276,7 +277,7 @@ func (c *consumer) send(ctx context.Context) {
 		c.mu.Unlock()
 		if left, err := c.sub.flush(through, queued); err != nil {
 			c.mu.Lock()
-			c.queued = append(left, c.queued...) // end retries the verdicts that were not refused
+			c.queued = append(left, c.queued...) // c.end retries the acks and nacks that were not refused
 			c.mu.Unlock()
 			c.cancel(err)
 			return
@@ -284,7 +285,8 @@ func (c *consumer) send(ctx context.Context) {
 	}
 }
 
-// end sends the remaining verdicts when the loop has ended, and releases the events that were not yielded.
+// end sends the remaining acks and nacks when the loop over Messages has ended, and releases the events that
+// were not yielded.
 func (c *consumer) end(ctx context.Context, rest batch) {
 	c.mu.Lock()
 	queued := c.queued
@@ -296,9 +298,9 @@ func (c *consumer) end(ctx context.Context, rest batch) {
 	c.sub.giveBack(ctx, rest)
 }
 
-// flush sends the verdicts, with one request for each group of equal verdicts. It drops a group that is
-// refused and still sends the rest, but stops at any other error. It returns the verdicts that were not sent,
-// and the first error.
+// flush sends the queued acks and nacks, with one request for each group that has the same options. It drops
+// a group that is refused and still sends the rest, but stops at any other error. It returns those that were
+// not sent, and the first error.
 func (p *Subscription) flush(ctx context.Context, queued []verdict) (left []verdict, first error) {
 	for len(queued) > 0 {
 		how, nack, from := queued[0].how, queued[0].nack, queued[0].from
@@ -330,7 +332,7 @@ func (p *Subscription) flush(ctx context.Context, queued []verdict) (left []verd
 			if first == nil {
 				first = err
 			}
-			// ctx is done, or the connection closed
+			// A retryable error is returned only when ctx is done or the connection is closed, so stop.
 			if again, maybe := retryable(err); (again || maybe) && !errors.Is(err, api.ErrFeature) {
 				return queued, first
 			}

@@ -45,9 +45,10 @@ type ReadOptions struct {
 const (
 	followWait      = 10 * time.Second // how long a request with Follow waits at the node
 	defaultPageSize = 3000
-	staleAgain      = 250 * time.Millisecond // pause before asking again a node that knows only an older store
+	staleAgain      = 250 * time.Millisecond // pause before a retry, if a node still has the dropped store of this name
 	theEnd          = math.MaxInt64          // as a position or version, stands for the last one
-	// besides the page that the caller works on and the one that is being fetched
+	// pagesAhead is how many pages are buffered, besides the one that the caller works on and the one that is
+	// being fetched.
 	pagesAhead = 1
 )
 
@@ -109,8 +110,8 @@ func (o *ReadOptions) fromTime() *time.Time {
 	return &o.FromTime
 }
 
-// pageRequest builds the request for the page at next; nil stands for the end when reading backward. of is
-// the incarnation in which next was saved, if the node should check it.
+// pageRequest builds the request for the page at next; nil stands for the end when reading backward. The
+// parameter of is the incarnation in which next was saved, if the node should check it.
 type pageRequest func(ro api.ReadOptions, of uint64, next *uint64, limit, waitMS int) request
 
 // page is one page of a read, or an error.
@@ -125,7 +126,7 @@ func (s *Store) read(ctx context.Context, o ReadOptions, ask pageRequest) iter.S
 		pages := make(chan page, pagesAhead)
 		ended := make(chan struct{})
 		complete := false // set before pages is closed
-		var failed error  // likewise; more informative than the error of ctx
+		var failed error  // also set before pages is closed; more informative than ctx's error
 		defer func() { cancel(); <-ended }()
 		go func() { // fetches while the caller works; ends with the last page, or when the caller does not want more
 			defer close(ended)

@@ -67,8 +67,8 @@ func TestReadersOfARestoredStore(t *testing.T) {
 		}
 	}
 
-	// If the backup is restored under the name of another store, readers of that store are not mistaken for
-	// readers of the backed-up store.
+	// If the backup is restored under the name of another store, a reader that resumes at a position in that
+	// other store must not continue in the restored events.
 	other := newStore(t, "other")
 	if _, err := other.Append(ctx, "b", numbered(100, 3), client.Any); err != nil {
 		t.Fatal(err)

@@ -23,7 +23,7 @@ type replies struct {
 type asked struct {
 	done   func(data []byte, err error)
 	late   *time.Timer
-	forget func() // unregisters the request from losses
+	forget func() // unregisters the request from Client.losses
 }
 
 // ask publishes the request. done is called once, from another goroutine, with the answer, or with
@@ -34,7 +34,7 @@ func (a *replies) ask(m *nats.Msg, limit time.Duration, done func(data []byte, e
 		err = a.client.nc.PublishMsg(m)
 	}
 	if err != nil {
-		go a.end(token, nil, err) // ends with done
+		go a.end(token, nil, err) // exits when done returns
 	}
 }
 
@@ -51,7 +51,7 @@ func (a *replies) expect(m *nats.Msg, limit time.Duration, done func([]byte, err
 	a.next++
 	token = strconv.FormatUint(a.next, 36)
 	if err != nil {
-		go done(nil, err) // ends with the call
+		go done(nil, err) // exits when done returns
 		return token, err
 	}
 	a.waiting[token] = &asked{
@@ -78,7 +78,7 @@ func (a *replies) end(token string, data []byte, err error) {
 	delete(a.waiting, token)
 	a.mu.Unlock()
 	if q == nil {
-		return // late
+		return // the request has already ended
 	}
 	q.late.Stop()
 	q.forget()

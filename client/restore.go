@@ -105,7 +105,7 @@ func withoutRefused(options api.StoreOptions, why *api.Error) (rest api.StoreOpt
 		options.Replicas = 0
 	case "leaders":
 		options.Leaders = ""
-	default: // a release without readers refuses them with another message
+	default: // a release without reader nodes refuses the option "readers" with a different message
 		options.Readers, dropped = "", "readers"
 	}
 	return options, dropped
@@ -143,9 +143,9 @@ func (b *Backup) origin() api.SameAs {
 	return api.SameAs{Incarnation: b.Header.Incarnation, Position: b.Summary.Position}
 }
 
-// sameAs returns what the store will have in common with the stores that the backup comes from. Another store
-// may have had the name under one of their incarnations. A reader of that store must not be mistaken for a
-// reader of the backup's store, so such an incarnation is omitted.
+// sameAs returns the history that the restored store will share with the stores that the backup comes from.
+// It omits an incarnation number that a different store of this name has used, so that a client of that store
+// is not mistaken for a client of the backup's store.
 func (c *Client) sameAs(ctx context.Context, store string, b *Backup) ([]api.SameAs, error) {
 	same := append(slices.Clone(b.Header.SameAs), b.origin())
 	same = same[max(0, len(same)-api.MaxSameAs):]
@@ -184,8 +184,8 @@ func (s *Store) restore(ctx context.Context, b *Backup, o RestoreOptions) error 
 	if err := r.send(ctx, frameEvents); err != nil {
 		return err
 	}
-	// The keys mark events as deleted, and the nodes may free those events at any time. So read the events
-	// back before sending the keys.
+	// The backup's key pages mark events as deleted, and the nodes may then free those events at any time. So
+	// verify the events before sending the key pages.
 	if !o.NoVerify && r.at.Keys == 0 {
 		if err := r.verify(ctx); err != nil {
 			return err
@@ -214,7 +214,7 @@ type restorer struct {
 	at      api.RestoreResponse // the progress acknowledged so far
 
 	next  func() (backupPage, error, bool)
-	read  *backupPage  // read from the file but not queued, because it is of the next kind
+	read  *backupPage  // a page that was read from the file but not queued, because it is of the next kind
 	queue []backupPage // read and not acknowledged yet
 }
 

@@ -29,7 +29,8 @@ func (c BackupChain) Erasures() (list []api.Erasure, _ error) {
 	return list, nil
 }
 
-// markErasures gives the backup of a store with erasures a format that 0.2.0 refuses as too new.
+// markErasures raises the backup's format if the store has erasures, so that release 0.2.0 refuses the file
+// as too new.
 func (s *Store) markErasures(ctx context.Context, h *BackupHeader) error {
 	res, err := s.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
 	if err == nil && res.Last > 0 {
@@ -41,7 +42,8 @@ func (s *Store) markErasures(ctx context.Context, h *BackupHeader) error {
 // leaveOut sends the store all erasures that can be found. It runs right before the end step of the restore,
 // which carries them out.
 func (r *restorer) leaveOut(ctx context.Context) error {
-	all, err := r.backup.Files.Erasures() // the keys that were sent may be those of an earlier file
+	// The key pages that were sent may come from an earlier file, which lacks the later erasures.
+	all, err := r.backup.Files.Erasures()
 	if err != nil {
 		return err
 	}
@@ -62,8 +64,7 @@ func (r *restorer) leaveOut(ctx context.Context) error {
 	return nil
 }
 
-// erasedSince asks for the erasures of the store that was backed up, and of all that have had its
-// name since.
+// erasedSince fetches the erasures of the store that was backed up, and of all later stores of the same name.
 func (r *restorer) erasedSince(ctx context.Context) (found []api.Erasure, unknown []string) {
 	h := &r.backup.Header
 	deleted, lives, err := r.store.client.heirsOf(ctx, h)
@@ -92,7 +93,8 @@ func (r *restorer) erasedSince(ctx context.Context) (found []api.Erasure, unknow
 	if lives && h.Store != r.store.name {
 		if err := list(api.ErasedRequest{}); err != nil {
 			unknown = append(unknown, fmt.Sprintf("store %s does not report its latest erasures (%v)", h.Store, err))
-			_ = list(api.ErasedRequest{ReadOptions: local}) // one replica may know some
+			// Fall back to a local read, which may return some of the erasures.
+			_ = list(api.ErasedRequest{ReadOptions: local})
 		}
 	}
 	return found, unknown
@@ -121,7 +123,7 @@ func (c *Client) heirsOf(ctx context.Context, h *BackupHeader) (deleted []uint64
 		}
 		q.From = &page.Next
 		if page.End {
-			return slices.Compact(deleted), lives, nil // an erasure repeats a deletion
+			return slices.Compact(deleted), lives, nil // erasing a deleted store records its deletion a second time
 		}
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestASlowRefusalIsHeard: nodes without a majority take longer to refuse a write than the client waits before it
-// retries. If all tries are refused, nothing was written, and the caller receives that result and the reason.
+// TestASlowRefusalIsHeard: nodes without a majority may refuse a write only after the client has retried it.
+// If all tries are refused, the caller is told that nothing was written, and why.
 func TestASlowRefusalIsHeard(t *testing.T) {
 	refused := api.ErrNoLeader.With("n2 and n3 are down")
 	for _, r := range []struct {

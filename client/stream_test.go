@@ -110,8 +110,8 @@ func TestStreams(t *testing.T) {
 	}
 }
 
-// lossy returns a handle on the store whose first write is carried out but not answered. Before another write
-// is sent, meanwhile is called and happened is closed.
+// lossy returns a handle on the store whose first write is carried out but not answered. Before the next
+// write is sent, it calls the function meanwhile and closes the channel happened.
 func lossy(t *testing.T, st *client.Store, meanwhile func()) (lost *client.Store, happened <-chan struct{}) {
 	t.Helper()
 	var writes atomic.Int32

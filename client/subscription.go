@@ -107,7 +107,7 @@ func (p *Subscription) AckUpTo(ctx context.Context, position uint64) (*api.Subsc
 // error is then ErrOutcomeUnknown.
 func (p *Subscription) Nack(ctx context.Context, r api.SubscriptionNackRequest) (*api.SubscriptionAckResponse, error) {
 	nack := p.write("nack", r)
-	nack.final = api.ErrFeature // an upgrade takes longer than events stay in flight
+	nack.final = api.ErrFeature // do not retry: the events would time out before an upgrade is finished
 	return call[api.SubscriptionAckResponse](ctx, p.store.client, nack)
 }
 

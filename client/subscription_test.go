@@ -117,7 +117,7 @@ func TestMessages(t *testing.T) {
 	var consumers sync.WaitGroup
 	run, stop := context.WithCancel(ctx)
 	for c := range 3 {
-		consumers.Go(func() { // ends with run
+		consumers.Go(func() { // ends when the context run is cancelled
 			for run.Err() == nil {
 				n := 0
 				for m, err := range sub.Messages(run, client.ConsumeOptions{Batch: 20}) {

@@ -67,7 +67,7 @@ func (p *Subscriptions) Messages(ctx context.Context, o ConsumeOptions) iter.Seq
 		j := newConsumeJob(run, p, o.withDefaults())
 		p.tracker.Store(j.t)
 		var ended error
-		go func() { // ends with run
+		go func() { // ends when the context run is cancelled
 			ended = j.t.run(run, true)
 			close(j.messages)
 		}()

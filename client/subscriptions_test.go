@@ -81,7 +81,7 @@ func TestSubscriptionsFollowAPattern(t *testing.T) {
 	_, err := late.Subscription("mail").Replay(ctxFor(t))
 	noError(t, err, in.next(late, "6").Later(300*time.Millisecond))
 
-	in.stop() // the next process finds the deadline, and brings the config up to date
+	in.stop() // the next consumer must find the postponed event, and update the subscription's config
 	if err := m.Ack(); !errors.Is(err, client.ErrConsumerEnded) {
 		t.Errorf("an acknowledgement after the loop: %v", err)
 	}

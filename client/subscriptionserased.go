@@ -14,8 +14,8 @@ const (
 	noticeAgain    = time.Second // minimum delay after a nack
 )
 
-// notice is a message about an erasure, of a stream or of the store. A store has one at a time, so
-// they are acknowledged in their order. The tracker's mu guards it.
+// notice is a message that reports the erasure of a stream or of the store. Each store has at most one
+// outstanding, so erasures are acknowledged in order. The tracker's mu guards it.
 type notice struct {
 	job      *consumeJob
 	st       *tracked[consumed]
@@ -64,7 +64,8 @@ func (j *consumeJob) yieldErasedStore(ctx context.Context, v *visit[consumed]) (
 	e, h := v.erased, &v.head
 	if e == nil && j.Erasures && !h.Dropped && h.Incarnation > 1 && h.Backlog == nil &&
 		v.st.state.prepared != h.Incarnation {
-		if e, err = j.owedErasure(ctx, v); err != nil { // the new store's head may have come first
+		// The new store may be listed before the old store's erasure arrives.
+		if e, err = j.owedErasure(ctx, v); err != nil {
 			return false, err
 		}
 	}
@@ -78,7 +79,8 @@ func (j *consumeJob) yieldErasedStore(ctx context.Context, v *visit[consumed]) (
 	}
 	var overtaken, busy bool
 	j.t.change(func() {
-		// The consumer has events of a later store, or of a backup of this one, and would wrongly delete them.
+		// If the consumer already has events of a later store of this name, or of a restored one, it would
+		// wrongly delete them on receiving the erasure.
 		overtaken = h.Incarnation > e.Incarnation && h.Backlog != nil
 		if overtaken {
 			forget()
@@ -122,7 +124,7 @@ func (j *consumeJob) owedErasure(ctx context.Context, v *visit[consumed]) (owed 
 	return owed, err
 }
 
-// notify yields the event, unless the caller still has it or has asked for a delay.
+// notify yields the erasure event e, unless the caller is still processing it or has asked for a delay.
 func (j *consumeJob) notify(
 	ctx context.Context, v *visit[consumed], e api.Event, ack func(context.Context) error,
 ) error {
@@ -160,7 +162,7 @@ func (n *notice) queue(v verdict) error {
 		n.again = time.Now().Add(delay)
 	default:
 		ack := n.ack
-		j.sending.Go(func() { n.acknowledge(ack) }) // ends with its request
+		j.sending.Go(func() { n.acknowledge(ack) }) // ends when the request returns
 	}
 	return nil
 }

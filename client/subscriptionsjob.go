@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	consumeWorkers = 8 // each fetches a quarter of a batch, so two batches wait at most
+	consumeWorkers = 8 // each worker fetches a quarter of a batch, so at most two batches wait for the caller
 	// A store whose events are in flight or delayed is polled, because those states end without a change of
 	// its head. The pause doubles each time.
 	firstPoll   = 100 * time.Millisecond
@@ -36,7 +36,7 @@ type consumeJob struct {
 	t        *tracker[consumed]
 	o        ConsumeOptions
 	messages chan *Message
-	// through outlives the loop by a little, for requests whose replies must be received.
+	// through is a context that outlives the loop briefly, for requests whose replies must be received.
 	through context.Context
 	stop    context.CancelFunc
 	sending sync.WaitGroup
@@ -54,7 +54,7 @@ func newConsumeJob(run context.Context, p *Subscriptions, o ConsumeOptions) *con
 	return j
 }
 
-// end returns once all verdicts are sent.
+// end returns once all acks and nacks are sent.
 func (j *consumeJob) end() {
 	j.t.change(func() { j.ended = true })
 	j.sending.Wait()
@@ -120,7 +120,8 @@ func (j *consumeJob) work(ctx context.Context, v *visit[consumed]) error {
 	if waits, err := j.yieldErasedStore(ctx, v); waits || err != nil || v.head.Dropped {
 		return err
 	}
-	if v.head.Position == 0 { // The head is unsure. A store that is about to be restored must stay empty.
+	// The head may be stale, so ask the store: one that is about to be restored must stay empty.
+	if v.head.Position == 0 {
 		var info *api.StoreInfoResponse
 		if err := v.ask(ctx, func(ctx context.Context) (err error) {
 			info, err = v.store.Info(ctx)
@@ -228,16 +229,16 @@ func (j *consumeJob) hand(ctx context.Context, m *Message) bool {
 	}
 }
 
-// outbox sends the verdicts on one store's messages. It has a goroutine only while there is something to
-// send. The tracker's mu guards it.
+// outbox sends the verdicts (acks and nacks) for one store's messages. It has a goroutine only while there is
+// something to send. The tracker's mu guards it.
 type outbox struct {
 	job     *consumeJob
 	st      *tracked[consumed]
 	sub     *Subscription
 	queued  []verdict
 	sending bool
-	failed  error     // of a request, until a visit has reported it
-	open    int       // messages without a verdict yet
+	failed  error     // the error of a request, kept until a visit to the store reports it
+	open    int       // number of messages that the caller has not yet acknowledged or rejected
 	yielded time.Time // when the last message was yielded
 }
 
@@ -276,8 +277,8 @@ func (o *outbox) send() {
 	}
 }
 
-// revisitLocked schedules a visit to the store soon, if it has work, because a verdict may have made an event
-// available.
+// revisitLocked schedules a visit to the store soon, if it has work, because an ack or nack may have made an
+// event available.
 func (j *consumeJob) revisitLocked(st *tracked[consumed]) {
 	if j.t.stores[st.head.Store] == st {
 		st.state.poll = firstPoll

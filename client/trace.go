@@ -62,7 +62,7 @@ func TraceOf(e api.Event) Trace {
 // has none. A correlation of more than 512 bytes is treated as missing.
 func CausedBy(ctx context.Context, e api.Event) context.Context {
 	t := TraceOf(e).sound()
-	// metadata that came with an event may hold anything
+	// An event's metadata is arbitrary, so its correlation may be invalid.
 	if api.CheckTraceHeader(api.HeaderCorrelation, t.Correlation) != nil {
 		t.Correlation = ""
 	}
@@ -78,7 +78,7 @@ func traceHeader(ctx context.Context) nats.Header { return TraceFrom(ctx).header
 // sound leaves out the invalid parts of the trace, so that they are not passed on.
 func (t Trace) sound() Trace {
 	if t.Parent != "" && api.CheckTraceHeader(api.HeaderTraceparent, t.Parent) != nil {
-		t.Parent, t.State = "", "" // a state belongs to its parent
+		t.Parent, t.State = "", "" // a tracestate is meaningless without its traceparent
 	}
 	t.State = api.FitTracestate(t.State)
 	if !utf8.ValidString(t.Correlation) {

@@ -16,26 +16,27 @@ import (
 )
 
 const (
-	askAtMost     = 10 * time.Second // timeout for requests to a store, or for heads; a store is then stuck
+	// Timeout for requests to a store, or for heads; a store that exceeds it counts as stuck.
+	askAtMost     = 10 * time.Second
 	firstRetry    = 250 * time.Millisecond
 	longestRetry  = 30 * time.Second
 	mostDoublings = 8
-	retryGap      = 50 * time.Millisecond // between retries, over all stores
+	retryGap      = 50 * time.Millisecond // minimum interval between retries, across all stores
 )
 
 // tracked is what a tracker knows of one store. The tracker's mu guards it.
 type tracked[S any] struct {
 	head  api.Head
-	state S // of the job
+	state S // the job's own state for this store
 
 	erased *api.StoreErasure // an erasure of the whole store that the job has yet to process
 	stuck  *stuck
 
 	place
-	lag     uint64 // its part of AcrossStatus.Lag
+	lag     uint64 // this store's share of AcrossStatus.Lag
 	list    uint32 // number of the last full list of heads that included it
-	news    bool   // it has changed during this run
-	verify  bool   // its head may be old: the job has to ask the store
+	news    bool   // the store has changed during this run
+	verify  bool   // head may be stale, so the job must ask the store itself
 	awaited bool   // AcrossStatus.CaughtUp waits for this store
 }
 
@@ -163,7 +164,8 @@ func (t *tracker[S]) listen(ctx context.Context, follow bool) error {
 }
 
 func (t *tracker[S]) takeLocked(page *api.HeadsResponse) {
-	// A node is back, which does not change the heads of sleeping stores.
+	// Fewer nodes are missing, so retry the stuck stores: a node's return does not change the heads of
+	// sleeping stores.
 	if len(page.Missing) < len(t.status.Missing) {
 		t.retryLocked()
 	}
@@ -179,7 +181,7 @@ func (t *tracker[S]) takeLocked(page *api.HeadsResponse) {
 		return
 	}
 	for _, st := range t.stores {
-		if st.list != t.list { // the job checks whether it was deleted, or is only not visible
+		if st.list != t.list { // not in this list: the job checks whether the store was deleted or is only hidden
 			t.raiseLocked(st, api.Head{Store: st.head.Store, Incarnation: st.head.Incarnation, Dropped: true})
 		}
 	}
@@ -257,7 +259,8 @@ func (t *tracker[S]) listenForErasures(ctx context.Context) {
 // planLocked schedules the store's next visit. It is called after each change of the store.
 func (t *tracker[S]) planLocked(st *tracked[S]) {
 	t.countLagLocked(st)
-	if st.busy || st.head.Incarnation == 0 && st.list == 0 { // the latter was loaded, but not listed yet
+	// The second case is a store that has a loaded checkpoint but no head yet.
+	if st.busy || st.head.Incarnation == 0 && st.list == 0 {
 		return
 	}
 	now := time.Now()
@@ -291,8 +294,8 @@ func (t *tracker[S]) caughtUpWithLocked(st *tracked[S]) {
 
 func (t *tracker[S]) caughtUpLocked() bool { return t.listed && t.awaited == 0 }
 
-// beginLocked returns the next visit, or nil if none can begin. Without follow, stuck stores are left alone
-// once the others have caught up: if they are many, one would always be in progress.
+// beginLocked returns the next visit, or nil if none can begin. Without follow, stuck stores are not retried
+// once the others have caught up. Otherwise, with many stuck stores, some retry would always be running.
 func (t *tracker[S]) beginLocked(follow bool) *visit[S] {
 	st, turn := t.turns.take()
 	for ; st != nil && st.stuck != nil && !follow && t.caughtUpLocked(); st, turn = t.turns.take() {
@@ -382,12 +385,12 @@ type visit[S any] struct {
 	store  *Store
 	head   api.Head
 	erased *api.StoreErasure
-	verify bool // see tracked
+	verify bool // see tracked.verify
 	retry  bool // the last visit has failed
 }
 
-// change is the tracker's change, for the state of the visited store. The lag follows in the same
-// step, so that a caller who has waited for a position sees a status that agrees with it.
+// change calls do through tracker.change, to modify the state of the visited store. It updates the lag under
+// the same lock, so that a caller who has waited for a position sees a status that agrees with it.
 func (v *visit[S]) change(do func()) {
 	v.tracker.change(func() {
 		do()
@@ -395,8 +398,8 @@ func (v *visit[S]) change(do func()) {
 	})
 }
 
-// ask calls do, which sends requests about the store. If they are slow, the visit lends its turn to another,
-// because stores without a leader must not use up the workers.
+// ask calls do, which sends requests about the store. If they are slow, the visit frees its worker for
+// another visit, because stores without a leader must not use up the workers.
 func (v *visit[S]) ask(ctx context.Context, do func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, askAtMost)
 	defer cancel()

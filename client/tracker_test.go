@@ -15,7 +15,8 @@ func listedViews(loaded map[string]Progress, heads ...api.Head) *tracker[viewed]
 	return t
 }
 
-// If stuck stores were retried, then with hundreds of leaderless stores some try would always be running.
+// If CatchUp retried stuck stores, it would never end with hundreds of leaderless stores: some retry would
+// always be running.
 func TestCatchUpEndsWithoutTryingStuckStoresAgain(t *testing.T) {
 	for _, follow := range []bool{true, false} {
 		tr := listedViews(nil, api.Head{Store: "t-1", Incarnation: 1, Applied: 3, Position: 1})
@@ -29,11 +30,13 @@ func TestCatchUpEndsWithoutTryingStuckStoresAgain(t *testing.T) {
 	}
 }
 
-// A store may be recreated just after a list that lacks it, and a CatchUp receives no later heads.
+// A store may be recreated just after a list of heads has omitted it. CatchUp receives no later heads, and
+// must still read the store.
 func TestAStoreThatTheListLacksIsReadIfItExists(t *testing.T) {
 	tr := listedViews(map[string]Progress{"t-1": {Checkpoint: Checkpoint{Incarnation: 1, Position: 2}}})
 	v := tr.beginLocked(false)
-	v.st.head.Dropped, v.st.verify, v.st.state = false, true, viewed{} // as advance leaves it
+	// The state in which viewJob.advance leaves such a store.
+	v.st.head.Dropped, v.st.verify, v.st.state = false, true, viewed{}
 	tr.end(t.Context(), v, nil)
 	if tr.beginLocked(false) == nil {
 		t.Errorf("the store is not read; caught up: %v", tr.caughtUpLocked())

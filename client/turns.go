@@ -7,8 +7,9 @@ import (
 )
 
 const (
-	slowAfter = 500 * time.Millisecond // a visit that waits this long for the cluster lends its turn
-	mostLent  = 64                     // maximum number of turns lent at a time
+	// A visit that waits this long for the cluster frees its worker for another visit.
+	slowAfter = 500 * time.Millisecond
+	mostLent  = 64 // maximum number of slow visits that run without occupying a worker
 )
 
 // lane is a queue in which stores wait for a visit.
@@ -35,15 +36,15 @@ type turn struct {
 	lent, over bool
 }
 
-// turns decides which store is visited next. Within a lane, stores take turns. Those that have
-// changed go first and always have a quarter of the workers, so that neither a long catch-up nor
-// stores that fail delay them. The others always have one worker.
+// turns decides which store is visited next. Each lane is first in, first out. Stores that have changed go
+// first and always have a quarter of the workers, so that neither a long catch-up nor failing stores delay
+// them. The other stores always have one worker.
 type turns[S any] struct {
 	workers int
 	began   time.Time
-	queues  [lanes][]*tracked[S] // an entry counts only while its store has that lane
+	queues  [lanes][]*tracked[S] // an entry is valid only while its store is still assigned to that lane
 	later   timetable[S]
-	running [lanes]int // without those that have lent their turn
+	running [lanes]int // visits in progress, except slow ones that have freed their worker (see lend)
 	lent    int
 }
 
@@ -58,7 +59,8 @@ func (q *turns[S]) put(st *tracked[S], at, now time.Time) {
 	switch {
 	case at.IsZero():
 	case at.After(now):
-		// a node's time has no monotonic reading, and the clock may have been set
+		// Measure from now: a time from a node has no monotonic reading, and the wall clock may have been
+		// changed.
 		st.at = int64(now.Sub(q.began) + at.Sub(now))
 		heap.Push(&q.later, st)
 	case st.news && st.stuck == nil:
@@ -72,7 +74,7 @@ func (q *turns[S]) put(st *tracked[S], at, now time.Time) {
 	st.lane = to
 }
 
-// due yields the stores whose time has come. The caller must put each again.
+// due yields the stores whose visit is due. The caller must reschedule each with put.
 func (q *turns[S]) due(now time.Time) iter.Seq[*tracked[S]] {
 	return func(yield func(*tracked[S]) bool) {
 		for len(q.later) > 0 && q.later[0].at <= int64(now.Sub(q.began)) && yield(heap.Pop(&q.later).(*tracked[S])) {

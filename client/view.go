@@ -44,7 +44,7 @@ type View struct {
 	// KeepsErased declares that the model retains some data of erased streams. Erase is still called, but the
 	// view does not report to the store that it follows erasures.
 	KeepsErased bool
-	// Erased is the last mark that was passed to Erase, and Run advances it. If you persist the mark, set
+	// Erased is the last ErasureMark that was passed to Erase, and Run advances it. If you persist it, set
 	// this field before Run or in Load. Otherwise all erasures are repeated in a new process.
 	Erased ErasureMark
 	// Name makes the view report its position to the store, so that its lag appears with that of
@@ -122,7 +122,7 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 	}
 }
 
-// applyPages works from the checkpoint on, until the store cannot be read or Apply fails.
+// applyPages applies events from the checkpoint onwards, until the store cannot be read or Apply fails.
 func (v *View) applyPages(ctx context.Context, follow bool) (unread, err error) {
 	at := v.Status().Checkpoint
 	erasures := viewEraser{View: v}

@@ -26,7 +26,7 @@ func (m ErasureMark) in(incarnation uint64) ErasureMark {
 }
 
 const (
-	erasuresAtOnce = 10 * api.MaxErasures // of one call of View.Erase
+	erasuresAtOnce = 10 * api.MaxErasures // maximum number of erasures in one call of View.Erase
 	lastErasures   = 10 * time.Second     // how long Run follows erasures after Apply has failed
 )
 
@@ -44,7 +44,7 @@ func (v *viewEraser) follow(ctx context.Context, at Checkpoint, last uint64) (un
 	}
 	for v.Erase != nil && v.Erased.Number < last && v.due <= at.Position {
 		ready, unread := v.next(ctx, v.Erased, at.Position)
-		if errors.Is(unread, ErrStoreRecreated) { // the next page shows whether the view continues
+		if errors.Is(unread, ErrStoreRecreated) { // the next page read decides whether the view can continue
 			return nil, nil
 		} else if unread != nil || len(ready) == 0 {
 			return unread, nil

@@ -66,7 +66,8 @@ func TestAViewDoesNotWaitAtErasedEvents(t *testing.T) {
 	st := newStore(t, "viewerased")
 	appendTo(t, st, numbered(1, 2)...)
 	appendAndErase(t, st, "b")
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second) // a read waits for 10 s
+	// Shorter than the 10 s for which a read waits for new events.
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 	defer cancel()
 	noError(t, follower(st, "v").CatchUp(ctx))
 }

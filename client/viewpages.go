@@ -12,7 +12,8 @@ import (
 
 const (
 	defaultBatchSize = 1000
-	// passOver is how long a view's checkpoint may stay before an event that it does not select.
+	// passOver is the longest time that a view's checkpoint waits to advance past an event that its query
+	// does not select.
 	passOver = 50 * time.Millisecond
 )
 
@@ -26,7 +27,7 @@ type viewReader struct {
 	cursor *cursor
 	quiet  bool // the last page has not moved the cursor
 
-	erasures *uint64 // the count from the last page; nil if it is not sent to the nodes
+	erasures *uint64 // the erasure count from the last page, sent with the next read; nil if none is sent
 }
 
 // pages yields the pages after the checkpoint, including empty ones, and ends with an error. It fetches the
@@ -76,7 +77,7 @@ func (r *viewReader) request(ro api.ReadOptions, of uint64, after *uint64, limit
 	}
 	switch {
 	case r.quiet:
-		body.Consistency = api.Linearizable // a node that is cut off would be quiet too
+		body.Consistency = api.Linearizable // a node that is cut off from the cluster would also return no new events
 	case r.view.Query != nil:
 		verb, body.Query, body.WaitMS = "query", r.view.Query, min(waitMS, int(passOver.Milliseconds()))
 	}

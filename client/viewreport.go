@@ -29,7 +29,7 @@ type viewReporter struct {
 	lastSent *viewProgress // the last successful report, or nil
 	acked    ErasureMark
 	asked    time.Time
-	askedOf  uint64 // the store's incarnation then; a refusal applies only to it
+	askedOf  uint64 // the store's incarnation at the time asked; refused applies only to that incarnation
 	refused  bool
 }
 
@@ -43,7 +43,7 @@ type viewProgress struct {
 func (v *View) report(ctx context.Context) (stop func()) {
 	r, ended := &viewReporter{view: v}, make(chan struct{})
 	running, cancel := context.WithCancel(ctx)
-	go func() { // ends with stop
+	go func() { // ends when stop is called
 		defer close(ended)
 		v.WaitFor(running, 0) // fails only when running is done
 		for tick := time.Tick(reportEvery); running.Err() == nil; {
@@ -87,7 +87,8 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 		}
 	}
 	res, err := v.Store.ReportView(ctx, v.Name, now.ViewRequest)
-	if err == nil && r.mustAck(now.followed, res.Erasures) { // only then is the name known to be a view's
+	// Only a successful report shows that the name belongs to a view.
+	if err == nil && r.mustAck(now.followed, res.Erasures) {
 		err = r.ack(ctx, now.followed)
 	}
 	r.lastSent, r.refused = nil, isAnswer(err) && ctx.Err() == nil && !errors.Is(err, api.ErrPositionUnknown)
@@ -99,12 +100,13 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	}
 }
 
-// mustAck reports whether the store lacks the mark, given the follower state that the store has for the view.
+// mustAck reports whether the erasures up to followed still have to be acknowledged to the store. state is
+// the follower state that the store has for the view.
 func (r *viewReporter) mustAck(followed ErasureMark, state string) bool {
 	switch {
 	case followed == ErasureMark{}, state == api.FollowerDone:
 		return false
-	case state == api.FollowerUnknown: // it is new, was deleted, or was restored
+	case state == api.FollowerUnknown: // the view's entry in the store is new, was deleted, or was restored
 		return true
 	}
 	return followed.Number > 0 && followed != r.acked

@@ -33,7 +33,7 @@ type sums struct {
 	mu      sync.Mutex // guards what is below
 	of      map[string]int
 	kept    map[string]client.Progress
-	refuses string // the name of a store
+	refuses string // Apply fails for the store of this name
 	unsure  bool   // the next commit succeeds but returns an error
 	loads   int
 	erased  []string

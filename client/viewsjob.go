@@ -18,7 +18,7 @@ type viewed struct {
 	Progress
 	read     headMark    // the head at which the store was last read to its end
 	target   uint64      // the store's last position when it was first read; 0 before that
-	followed uint64      // erasures of the checkpoint's incarnation passed to Erase beyond the mark
+	followed uint64      // how far Erase has come in the checkpoint's incarnation; may be ahead of Erased
 	lastSent *sentReport // the last report to the store; nil before the first
 }
 
@@ -42,9 +42,9 @@ type viewJob struct {
 	*Views
 	t      *tracker[viewed]
 	reload context.CancelCauseFunc
-	kept   map[string]Progress // of deleted stores, if Drop is nil; guarded by the tracker's mu
+	kept   map[string]Progress // progress with deleted stores, kept if Drop is nil; guarded by the tracker's mu
 
-	model   sync.Mutex // held while a function of the caller runs
+	model   sync.Mutex // held while one of the caller's callbacks runs
 	offered sync.Mutex // guards offers
 	offers  []*offer
 }
@@ -146,7 +146,7 @@ func (j *viewJob) advance(ctx context.Context, v *visit[viewed]) error {
 		} else if !exists {
 			return j.deleted(ctx, v)
 		}
-		v.change(func() { // the list was older than the store
+		v.change(func() { // the store exists, so the list of heads that omitted it was out of date
 			if v.st.head.Dropped {
 				v.st.head.Dropped, v.st.verify = false, true
 			}
@@ -170,7 +170,7 @@ func (j *viewJob) advance(ctx context.Context, v *visit[viewed]) error {
 			v.change(func() { v.st.verify = true })
 			return j.drop(ctx, v)
 		}
-		if v.head.Erasures > 0 { // the model stays in use, and a restored store has its streams
+		if v.head.Erasures > 0 { // the model stays in use, and a restored store's erasures concern its streams
 			return (&viewEraser{View: j.viewOf(ctx, v)}).followStopped(ctx, v.head.Incarnation, err)
 		}
 	}
@@ -198,7 +198,7 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 		_, followed, _ := one.state.progress()
 		v.change(func() { s.followed = max(s.followed, followed.Number) })
 	}()
-	// an empty store needs no checkpoint, and may yet be restored into
+	// An empty store gets no checkpoint, since a backup may yet be restored into it.
 	if to != at && (to.Position > 0 || at != Checkpoint{}) {
 		if err := j.apply(ctx, StoreBatch{v.head.Store, Batch{Events: page.Events, From: at, To: to}}); err != nil {
 			if errors.Is(err, ErrCheckpointMoved) {
@@ -330,7 +330,7 @@ func (j *viewJob) call(do func() error) error {
 // offer is a batch that waits for the model. The model's lock guards tried and applied.
 type offer struct {
 	batch          StoreBatch
-	tried, applied bool // by ApplyAll
+	tried, applied bool // whether ApplyAll was called with this batch, and whether it succeeded
 }
 
 // apply passes the batch to the model, together with other waiting batches if ApplyAll is set.

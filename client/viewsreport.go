@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// fewStuck is the largest number of stuck stores that are woken to report their lag. If more are stuck, the
-// model is at fault.
+// fewStuck is the largest number of stuck stores that the view wakes to report its lag. If more are stuck,
+// the cause is taken to be the model rather than the stores.
 const fewStuck = 100
 
 // sentReport is the last report of a Views to a store.
@@ -74,7 +74,8 @@ func (j *viewJob) sendReport(ctx context.Context, v *visit[viewed]) {
 	j.t.change(func() {
 		now := time.Now()
 		at := j.reportDue(v.st, now)
-		first := v.st.state.target > 0 && v.st.state.Position == v.st.state.target // CatchUp ends here
+		// Report at once on reaching the target, because CatchUp ends there.
+		first := v.st.state.target > 0 && v.st.state.Position == v.st.state.target
 		p, due = j.report(v.st), !at.IsZero() && (first || !at.After(now))
 	})
 	if !due || ctx.Err() != nil {

@@ -15,7 +15,7 @@ type ViewStatus struct {
 	LastPosition uint64    // of the store, when it last answered
 	Heard        time.Time // when the store last answered; an idle store answers every 10 s
 	Events       uint64    // events that this View has applied
-	CaughtUp     bool      // the view has all that the store had when Run began, or when it came back
+	CaughtUp     bool      // the view has every event that the store had when Run began or last resumed reading
 	Err          error     // why Run waits for the store, or has ended
 	ReportErr    error     // why the last report to the store failed; Run continues regardless
 }
@@ -49,7 +49,7 @@ type viewState struct {
 	ViewStatus
 	running   bool
 	confirmed bool        // the store has accepted the checkpoint as part of its history
-	target    uint64      // the store's last position at that time
+	target    uint64      // the store's last position when confirmed was set
 	followed  ErasureMark // how far Erase has come; after Apply has failed, it is ahead of View.Erased
 	changed   watch.Signal
 }

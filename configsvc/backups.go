@@ -25,13 +25,14 @@ type backupList struct {
 
 	mu      sync.Mutex // guards what follows
 	list    []api.BackupStatus
-	applied uint64    // of the config store, when list was read
+	applied uint64    // the config store's applied index when list was read
 	records uint64    // the position of the projection at that time
 	next    time.Time // list is not reread before this time
 }
 
-// rereadAfter is the minimum lifetime of a cached list, per store on it. While all stores are being backed
-// up the list changes constantly, and rereading it should take only a small part of a core.
+// rereadAfter, multiplied by the number of stores in the cached list, is the list's minimum lifetime. While
+// all stores are being backed up the list changes constantly, and rereading it should take only a small part
+// of a core.
 const rereadAfter = 500 * time.Microsecond
 
 // ReportBackup records a client's report of a store's backups. This node must lead the config store.
@@ -156,7 +157,7 @@ func backupStatus(record *api.StoreRecord, noted []byte) (status api.BackupStatu
 	if status.Last != nil && status.Last.Incarnation == record.Incarnation {
 		if status.Current {
 			status.Since = time.Now().UTC()
-		} else if status.Since.Before(status.Last.Time) { // Data of 0.3.0: it has no such time
+		} else if status.Since.Before(status.Last.Time) { // Data of 0.3.0: Since is not recorded
 			status.Since = status.Last.Time
 		}
 	} else {

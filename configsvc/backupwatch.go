@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/stores/heads"
 )
 
-// backupLookEvery is the interval between comparisons of backups with heads.
+// backupLookEvery is the interval at which each store's last backup is compared with the store's head.
 const backupLookEvery = 2 * time.Second
 
 // confirmWithin bounds the wait for confirmed heads, and for recording what they show.
@@ -23,7 +23,7 @@ const clockSlack = time.Minute
 
 // Heads are the heads of the whole cluster.
 type Heads interface {
-	// Known returns the table once it has what the other voters have, as far as they answer.
+	// Known returns the table of heads once it includes the rows of the other voters that answer.
 	Known(context.Context) (*heads.Table, error)
 	// Confirm returns once the table has every acknowledged write, except in rows that are unsure.
 	Confirm(context.Context) (unsure func(*heads.Row) bool, _ error)
@@ -37,8 +37,8 @@ type backupWatch struct {
 	heads  Heads
 	mark   heads.Mark // zero if all stores must be checked
 	looked time.Time  // when the check that produced mark began
-	// behind maps each store whose row lags its backup to the backup's Applied. Either the row is stale, or
-	// the store has gone back in time.
+	// behind maps each store whose row in the table of heads is older than its backup to the backup's
+	// Applied. Either the row is stale, or the store was rolled back.
 	behind map[string]uint64
 }
 
@@ -59,7 +59,8 @@ func (s *Service) WatchBackups(ctx context.Context, all Heads) {
 	}
 }
 
-// look compares the stores that have changed or were reported since the last look.
+// look compares stores with their backups: those that have changed, or had a backup reported, since the last
+// call.
 func (w *backupWatch) look(ctx context.Context, reported map[string]bool) error {
 	began := time.Now()
 	table, err := w.heads.Known(ctx)
@@ -70,7 +71,7 @@ func (w *backupWatch) look(ctx context.Context, reported map[string]bool) error 
 	if page.Whole {
 		w.looked = began
 	}
-	for store := range reported { // it may have changed at any time since the backup's moment
+	for store := range reported { // the store may have changed at any time since the backup was taken
 		if row := table.Find(store); row != nil {
 			if err := w.compare(ctx, row, time.Time{}, 0); err != nil {
 				return err
@@ -89,7 +90,7 @@ func (w *backupWatch) look(ctx context.Context, reported map[string]bool) error 
 	return nil
 }
 
-// confirm finds out which of the stores in w.behind have gone back in time.
+// confirm finds out which of the stores in w.behind were rolled back.
 func (w *backupWatch) confirm(ctx context.Context, table *heads.Table) error {
 	if len(w.behind) == 0 {
 		return nil
@@ -112,8 +113,8 @@ func (w *backupWatch) confirm(ctx context.Context, table *heads.Table) error {
 	return nil
 }
 
-// differs reports whether the store has moved on since the backup, or has other contents at the same
-// Raft index. Position and time show that where a history is unknown.
+// differs reports whether the store has advanced since the backup, or has other contents at the same Raft
+// index. If either History is unknown, the position and the time of the last write reveal other contents.
 func differs(row *heads.Row, last *api.GoodBackup) bool {
 	if row.Applied != last.Applied || row.History.Same(last.History) {
 		return row.Applied > last.Applied

@@ -12,7 +12,7 @@ const recentChanges = 4096
 
 // recent lists the streams of the newest events of the config store.
 type recent struct {
-	after   uint64   // the position before the first
+	after   uint64   // the position just before that of streams[0]
 	streams []string // one for each position
 }
 

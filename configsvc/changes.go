@@ -12,7 +12,7 @@ import (
 
 // Limits on how far a request for changes scans for a change that its user may see.
 const (
-	scanPage   = 1000   // events that it reads at once, after the first page
+	scanPage   = 1000   // events per read, after the first page
 	maxScanned = 20_000 // events in total; the reply then reports how far the scan got
 )
 
@@ -53,7 +53,7 @@ func (s *Service) Changes(
 		read.ReadOptions, read.Limit = api.ReadOptions{Consistency: api.Local}, scanPage
 		scanned += max(len(page.Events), 1)
 		if found.open > 0 && len(page.Events) > 0 {
-			// The rest is available, since a transaction is committed as a whole.
+			// Read the rest of the transaction. It is available, since a transaction is committed as a whole.
 			read.Limit = found.open
 			continue
 		}
@@ -148,13 +148,13 @@ type changePage struct {
 	limit   int
 	changes []api.ConfigEvent
 	next    uint64 // the last position that was looked at
-	// Of the transaction that the last change belongs to.
+	// The next two fields describe the transaction that the last change belongs to.
 	begin int // the index of its first change in changes
 	open  int // how many of its events remain, visible or not
 }
 
-// take adds the changes that the grants cover, until the limit is reached and a transaction has
-// ended. More counts only changes that the user sees.
+// take adds the changes that the grants cover, until the limit is reached and a transaction has ended. It
+// adjusts each change's More to count only changes that the user sees.
 func (p *changePage) take(page *api.ReadResponse, grants []api.Grant) *api.Error {
 	for _, e := range page.Events {
 		if p.open == 0 {

@@ -24,7 +24,8 @@ const (
 	full             // the node's replicas refuse appends
 )
 
-// shortage is the one definition of "short of space". nearlyFull is in per cent.
+// shortage classifies the disk's use; it is the only definition of "short of space". nearlyFull is a
+// percentage.
 func (d DiskUse) shortage(nearlyFull float64) shortage {
 	switch {
 	case d.BelowReserve:
@@ -41,9 +42,9 @@ type condition struct {
 	short shortage
 }
 
-// conditions returns the conditions of the roster's nodes, by name. They come from the hellos, which reach
-// every node, so a new leader of the config store has them at once. A node from which no hello has arrived
-// counts as down.
+// conditions returns the conditions of the roster's nodes, by name. They come from the status messages
+// (hellos) that each node sends to all others, so a new leader of the config store has them at once. A node
+// from which none has arrived counts as down.
 func (s *Service) conditions(r *Roster) map[string]condition {
 	all := make(map[string]condition, len(r.Nodes))
 	nearlyFull := cmp.Or(r.Settings.Thresholds[api.AlertDisk], s.cfg.NearlyFull)

@@ -15,7 +15,8 @@ import (
 // number of subjects that are listed explicitly in a user's NATS permissions.
 const MaxCovered = 3000
 
-// covered has the first stores that each of the users' patterns covers. The zero value is empty.
+// covered holds, for each pattern in the users' grants, the first MaxCovered stores that match it. The zero
+// value is empty.
 type covered struct {
 	// stores maps each pattern to its stores, in name order. Users share the slices, so they are never modified.
 	stores  btree.Map[string, []string]
@@ -62,8 +63,8 @@ func (c *covered) regrant(user string, before, now []api.Grant) {
 	}
 }
 
-// fewPatterns is how many new patterns are looked up one by one. A start may bring thousands, which
-// share one pass over the stores.
+// fewPatterns is the largest number of new patterns that are looked up one by one. At startup there may be
+// thousands, which share one pass over the stores.
 const fewPatterns = 16
 
 // fill looks up the stores of the patterns that were added since it was last called.
@@ -95,7 +96,7 @@ func (c *covered) fill(o *order) {
 	}
 }
 
-// fillUp appends the stores after a name that the pattern covers.
+// fillUp appends to names the stores that match the pattern and sort after the name after.
 func fillUp(names []string, pattern, after string, o *order) []string {
 	prefix, _, _ := strings.Cut(pattern, "*")
 	for e := range o.from(max(prefix, after)) {

@@ -15,7 +15,7 @@ import (
 // where they should have them, and writes the differences into their records; the stores' leaders then do
 // the work. It keeps no state, so the next leader can continue if this one dies.
 const (
-	driveEvery    = 5 * time.Second // needed while a node leaves; otherwise changes of the configuration are enough
+	driveEvery    = 5 * time.Second // polling is needed only while a node leaves; otherwise changes wake the driver
 	driveParallel = 16              // records that are written at once
 
 )
@@ -28,7 +28,7 @@ func (s *Service) Look() {
 	}
 }
 
-// drive ends with ctx.
+// drive runs the driver's loop until ctx is done.
 func (s *Service) drive(ctx context.Context) {
 	defer s.done.Done()
 	tick := time.NewTicker(driveEvery)
@@ -65,8 +65,9 @@ func (s *Service) settle(ctx context.Context) {
 	}
 }
 
-// placeStores writes new places of replicas into the records of all stores that need them. It reports
-// whether no store needed any. placed is a position at which no store did.
+// placeStores writes a new placement into the record of each store whose replicas must move. It reports
+// whether no store needed one. placed is a position of the config store at which all stores were correctly
+// placed.
 func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 	s.mu.Lock()
 	var moves []move
@@ -83,7 +84,7 @@ func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 	slots := make(chan struct{}, driveParallel)
 	for _, m := range moves {
 		slots <- struct{}{}
-		wg.Go(func() { // ends with the write
+		wg.Go(func() { // ends when the write returns
 			defer func() { <-slots }()
 			s.move(ctx, m)
 		})
@@ -118,7 +119,7 @@ func (s *Service) move(ctx context.Context, m move) (written bool) {
 	return err == nil
 }
 
-// letGo removes the leaving nodes that have no replicas left.
+// letGo removes from the roster the leaving nodes that have no replicas left.
 func (s *Service) letGo(ctx context.Context) {
 	s.mu.Lock()
 	roster := s.state.roster
@@ -148,13 +149,13 @@ func (s *Service) letGo(ctx context.Context) {
 	}
 }
 
-// place fills in where a store that is created or changed gets its replicas, and refuses options
-// that cannot be met. load counts the replicas that each node is to have, and is kept up to date.
+// place chooses the nodes for the replicas of a store that is created or changed, and refuses options that
+// cannot be met. load counts the replicas assigned to each node, and place updates it.
 func (s *Service) place(store string, c *change, exists bool, load map[string]int) *api.Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := &s.state.roster
-	if s.cfg.Lost != nil && !exists { // the first members must elect a leader, so most of them must be available
+	if s.cfg.Lost != nil && !exists { // skip lost disks: a new store needs a majority to elect its first leader
 		left := r.Clone()
 		left.Nodes = slices.DeleteFunc(left.Nodes, func(n RosterNode) bool { return s.cfg.Lost(n.ServerID) })
 		r = &left
@@ -167,7 +168,7 @@ func (s *Service) place(store string, c *change, exists bool, load map[string]in
 		return api.ErrNotReady.With("the cluster was recovered from a reader, " +
 			"which is about to become a voter; retry shortly")
 	}
-	// Data of 0.1.0: at level 0 a record names no places, and every member has a replica.
+	// Data of 0.1.0: at level 0 a record has no placement, and every member has a replica.
 	if r.Level == 0 {
 		if !exists {
 			c.Members = r.ServerIDs()

@@ -25,7 +25,7 @@ type entry struct {
 	*places
 
 	deleted    bool
-	moved      bool // on has changed since the store was created
+	moved      bool // the list of nodes (on) has changed since the store was created
 	hadReaders bool
 }
 
@@ -70,7 +70,8 @@ func (e *entry) moveTo(on []string) {
 	e.former, e.moved = unique.Make(strings.Join(slices.Compact(former), " ")), true
 }
 
-// formerNodes returns the nodes that the store has left at some time, whether it is back there or not.
+// formerNodes returns the nodes that have lost their replica of the store at some time, even if they have one
+// again.
 func (e *entry) formerNodes() []string {
 	if !e.moved {
 		return nil
@@ -78,7 +79,7 @@ func (e *entry) formerNodes() []string {
 	return strings.Fields(e.former.Value())
 }
 
-// stayed is replica.Spec.Stayed.
+// stayed returns the value for replica.Spec.Stayed.
 func (e *entry) stayed() (bits uint16) {
 	former := e.formerNodes()
 	for i, id := range e.first {
@@ -95,8 +96,8 @@ type places struct {
 	on          []string // names of the nodes that are to have a replica
 	readerNames api.NodeNames
 
-	voters, readers []string // server ids, which follow the roster
-	set             nodeSet  // on as a set, which also follows the roster
+	voters, readers []string // server ids; updated when the roster changes
+	set             nodeSet  // the nodes of on, as a set; updated when the roster changes
 }
 
 func (at *places) follow(r *Roster) {

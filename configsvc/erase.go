@@ -21,7 +21,7 @@ type Eraser struct {
 	turn sync.Mutex // held while followers change
 }
 
-// errErasedBefore ends a write that has nothing to erase. No client gets it.
+// errErasedBefore aborts a write that has nothing to erase. It is never sent to a client.
 var errErasedBefore = api.ErrBadRequest.With("it was erased before")
 
 // Erase records an erasure. This node must lead the config store. deletion is set if the erasure has also
@@ -61,13 +61,13 @@ func (x *Eraser) Erase(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	res.Erasure, _ = s.state.erasures.of(name)
-	if res.Changed { // a later one may have been recorded since
+	if res.Changed { // return this request's erasure: a later one may have been recorded since
 		res.Erasure = s.state.erasures.after(done.Position - 1)[0].StoreErasure
 	}
 	return res, deletion, nil
 }
 
-// lastToErase returns the newest incarnation that the request reaches and that is not erased yet.
+// lastToErase returns the newest incarnation that the request covers and that is not erased yet.
 func (x *Eraser) lastToErase(name string, r api.StoreEraseRequest, old entry, exists bool) (uint64, *api.Error) {
 	limit := cmp.Or(r.Incarnation, old.incarnation)
 	switch {
@@ -136,7 +136,7 @@ func notErased(name string) *api.Error {
 	return api.ErrConfigNotFound.With("no store %q was erased; check the name", name)
 }
 
-// List returns a page of the erasures of the stores that the asker sees.
+// List returns a page of the erasures of the stores that the requesting user may see.
 func (x *Eraser) List(
 	ctx context.Context, r api.StoreErasuresRequest, sees func(store string) bool,
 ) (*api.StoreErasuresResponse, *api.Error) {
@@ -157,7 +157,8 @@ func (x *Eraser) List(
 		if err != nil || len(res.Erasures) > 0 || !res.End || wait <= 0 {
 			return res, err
 		}
-		// The store's own wait ends when the node stops, and yields the request's memory.
+		// Wait by reading the config store: that wait ends when the node stops, and releases the request's
+		// memory budget.
 		r.After = res.Next
 		news, err := s.cfg.Store.ReadAll(ctx, api.ReadAllRequest{
 			ReadOptions: api.ReadOptions{Consistency: api.Local}, After: &r.After, Limit: 1, WaitMS: wait,

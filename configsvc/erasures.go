@@ -17,7 +17,7 @@ import (
 // life identifies one store among those of its name.
 type life struct{ id, incarnation uint64 }
 
-// erasure is a record, with the stores that no earlier erasure covers.
+// erasure is the record of an erasure, with the incarnations that it erases and no earlier erasure did.
 type erasure struct {
 	api.StoreErasure
 	lives []life
@@ -52,7 +52,7 @@ func (x *erasures) erase(record api.StoreErasure) {
 	}
 }
 
-// upTo counts the lives up to the incarnation.
+// upTo returns how many of lives have at most the given incarnation.
 func upTo(lives []life, incarnation uint64) int {
 	if i := slices.IndexFunc(lives, func(l life) bool { return l.incarnation > incarnation }); i >= 0 {
 		return i

@@ -46,7 +46,7 @@ func (r *Roster) zoneOf(i int) nodeSet {
 	return 1<<i | r.setWhere(func(n *RosterNode) bool { return zone != "" && n.Zone == zone })
 }
 
-// namedAtRisk is how many stores a risk names.
+// namedAtRisk is the maximum number of store names in an api.ZoneRisk.
 const namedAtRisk = 10
 
 // risks returns the named zones whose loss would stop a store or the configuration, in name order.

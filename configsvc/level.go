@@ -18,7 +18,7 @@ import (
 // an operator raises it further, by finishing an upgrade. A new cluster begins at Level.
 const (
 	ReadersLevel = 2
-	// Level is the highest level that this program supports.
+	// Level is the highest feature level of the roster that this program supports.
 	Level = 3
 )
 

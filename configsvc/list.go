@@ -11,7 +11,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// order has all entries sorted by name. New entries wait in come, and are merged in at the next listing.
+// order holds all entries sorted by name. New entries wait in the field come, and are merged in at the next
+// listing.
 type order struct{ sorted, come []*entry }
 
 func search(sorted []*entry, name string) int {
@@ -34,7 +35,7 @@ func (o *order) merge() {
 	o.come = nil
 }
 
-// from returns the stores that exist, from the name on.
+// from yields the existing stores in name order, starting at name.
 func (o *order) from(name string) iter.Seq[*entry] {
 	return func(yield func(*entry) bool) {
 		o.merge()
@@ -84,7 +85,7 @@ func (p *projection) page(
 	return page, ""
 }
 
-// List returns a page of the records that the asker sees. The limit must be 1 or more.
+// List returns a page of the records that the requesting user may see. The limit must be 1 or more.
 func (s *Service) List(
 	ctx context.Context, q api.ConfigListRequest, sees func(store string) bool,
 ) (*api.ConfigListResponse, *api.Error) {

@@ -16,7 +16,7 @@ type members struct {
 	auth    authChange
 	decided bool
 	covered covered
-	serial  uint64 // of the last table
+	serial  uint64 // the serial number of the last Users that table returned
 
 	// What has happened since table was called last.
 	changed bool
@@ -39,7 +39,7 @@ func (t *touched) add(name string) {
 	}
 }
 
-// apply is the projection's step for an event of a stream that is AboutUsers.
+// apply updates the users with an event from a stream for which AboutUsers is true.
 func (m *members) apply(e api.Event) error {
 	var err error
 	name := strings.TrimPrefix(e.Stream, userStream)
@@ -114,7 +114,7 @@ func (m *members) replace(name string, user *User) {
 	m.touched.add(name)
 }
 
-// follow is the projection's step for a change of a store's record.
+// follow updates the stores that the users' patterns cover, after a change of a store's record.
 func (m *members) follow(e *entry, o *order) {
 	for _, pattern := range m.covered.follow(e, o) {
 		m.changed = true

@@ -76,7 +76,7 @@ func TestOneMoreUserCostsTheSame(t *testing.T) {
 	few, _ := cost(10)
 	many, tried := cost(20_000)
 	t.Logf("a sign-up allocates %d bytes with 10 users, and %d with 20,000", few, many)
-	if many > few+128<<10 || tried > 2 { // one pointer per user would exceed this
+	if many > few+128<<10 || tried > 2 { // allocating one pointer per user would exceed this limit
 		t.Errorf("a sign-up allocates %d bytes with 10 users, and %d with 20,000; a store is tried against %d patterns",
 			few, many, tried)
 	}
@@ -94,7 +94,7 @@ func BenchmarkSignUp(b *testing.B) {
 }
 
 // The tables are maintained incrementally. They must equal the result of a scan of all users and stores, and
-// a value never changes once it was announced.
+// a Users value must never change once it is published.
 func TestUsersFollowChanges(t *testing.T) {
 	r, s := rand.New(rand.NewPCG(1, 1)), serviceOf(t, 0)
 	word := func() string { return fmt.Sprintf("%b", 2+r.IntN(30))[1:] }

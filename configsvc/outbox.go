@@ -19,17 +19,18 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// Submission is a change that this node has accepted, to write it when it can.
+// Submission is a configuration change that this node has accepted, and will write to the config store when
+// it can.
 type Submission struct {
 	ID       string          `json:"id"` // see RequestKey
 	Accepted time.Time       `json:"accepted"`
 	Change   api.StoreChange `json:"change"`
-	// Refused is why it was not written and never will be; Decided is when it was refused.
+	// Refused is why the change was not written and never will be; Decided is when it was refused.
 	Refused *api.Error `json:"refused,omitempty"`
 	Decided time.Time  `json:"decided,omitzero"`
 
-	last *api.Error // why the last try did not write it
-	n    uint64     // its place in the order, and the name of its file
+	last *api.Error // why the last attempt to write the change failed
+	n    uint64     // its sequence number, which is also the name of its file
 }
 
 // Reason returns why the submission is refused, or why it still waits, if that is known.
@@ -54,10 +55,10 @@ type Outbox struct {
 	mu      sync.Mutex // guards what follows
 	next    uint64
 	kept    []*Submission // in their order
-	decided watch.Signal  // a submission is written or refused
+	decided watch.Signal  // signalled when a submission is written or refused
 }
 
-// Bounds of an outbox, and times.
+// Size limits and time limits of an outbox.
 const (
 	maxWaiting       = 1000
 	maxRefused       = 1000
@@ -151,7 +152,7 @@ func (o *Outbox) Add(id string, c api.StoreChange) (Submission, *api.Error) {
 	}
 	o.mu.Lock()
 	waiting, n := len(o.kept)-o.refusedLocked(), o.next
-	o.next++ // a file that may have been left half done is not touched again
+	o.next++ // never reuse a number: a failed write may have left its file half done
 	o.mu.Unlock()
 	if waiting >= maxWaiting {
 		return Submission{}, api.ErrOverloaded.With("%d submissions wait at this node, as many as it keeps; "+
@@ -173,7 +174,7 @@ func (o *Outbox) Add(id string, c api.StoreChange) (Submission, *api.Error) {
 	return accepted, nil
 }
 
-// Get returns the submission, unless it is written.
+// Get returns the submission, unless it has been written to the config store.
 func (o *Outbox) Get(id string) (Submission, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -235,8 +236,7 @@ func (o *Outbox) try(ctx context.Context, deliver func(context.Context, Submissi
 	return true, true
 }
 
-// isFinal reports whether the refusal is one of the request itself, which was not written and never
-// will be.
+// isFinal reports whether err rejects the request itself, so that it was not written and never will be.
 func isFinal(err *api.Error) bool { return err.Code >= 400 && err.Code < 500 && !err.Retryable() }
 
 // Flush returns when no submission waits, or ctx is done. Run must be running.
@@ -278,7 +278,7 @@ func (o *Outbox) finish(s Submission, refused *api.Error) *api.Error {
 				refused.Name, err)
 		}
 	} else if err := os.Remove(o.path(s.n)); err != nil {
-		// If the file reappears after a crash, the config store shows that it is done.
+		// A leftover file is harmless: after a restart, the config store shows that the submission is done.
 		o.log.Warn("the file of a submission that is written stays", "file", o.path(s.n), "error", err)
 	}
 	o.mu.Lock()

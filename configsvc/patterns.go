@@ -17,7 +17,8 @@ type patternIndex struct {
 	lengths  [api.MaxStoreName + 1]int      // how many patterns have an anchor of each length
 }
 
-// add files a pattern under the piece that the fewest others have. Adding it again does nothing.
+// add indexes a pattern under the piece that the fewest other patterns use as their anchor. Adding it again
+// does nothing.
 func (x *patternIndex) add(pattern string) {
 	if _, known := x.anchorOf[pattern]; known {
 		return

@@ -12,9 +12,9 @@ import (
 // usualReplicas is the default number of replicas of a store, if there are enough nodes.
 const usualReplicas = 3
 
-// replicas returns how many replicas a store is to have. founders is how many nodes formed the
-// cluster: each store has a replica on every one of them, unless they were manyFounders or the
-// roster says otherwise.
+// replicas returns how many replicas a store should have. founders is how many nodes formed the cluster: each
+// store has a replica on every one of them, unless there were manyFounders or more, or the roster says
+// otherwise.
 func (r *Roster) replicas(o api.StoreOptions, founders int) int {
 	switch {
 	case o.Nodes != "":
@@ -79,7 +79,7 @@ func place(
 		}
 		n := nodes[name]
 		lacks := n.short
-		if lacks == tight && slices.Contains(on, name) { // a working replica is worth keeping for its zone
+		if lacks == tight && slices.Contains(on, name) { // a nearly full node keeps a replica that it already has
 			lacks = hasRoom
 		}
 		return []int{
@@ -119,11 +119,11 @@ func (r *Roster) tie(store, node string) int {
 	return int(mix(uint64(crc32.ChecksumIEEE([]byte(store+" "+node)))) >> 33)
 }
 
-// move is a store whose replicas are to be elsewhere.
+// move is a new placement for the replicas of a store.
 type move struct {
 	store string
 	on    []string
-	holds func(*entry) bool // whether the record is still the one for which it was chosen
+	holds func(*entry) bool // reports whether the record is still the one for which the move was planned
 }
 
 // moves returns those of the given stores whose replicas are not where the roster requires them.

@@ -108,8 +108,8 @@ func TestPlacementEnds(t *testing.T) {
 	}
 }
 
-// TestRosterEvents: a later disk of a node takes over all its replicas with one event, and records
-// need no change.
+// TestRosterEvents: when a node's disk is replaced, one event gives the new disk all of the node's replicas,
+// and no store's record changes.
 func TestRosterEvents(t *testing.T) {
 	p := newProjection(three)
 	r := p.roster.Clone()

@@ -18,10 +18,11 @@ type Placer struct {
 
 	mu    sync.Mutex // guards what follows
 	risks []api.ZoneRisk
-	at    uint64 // the position for which they were counted
+	at    uint64 // the position of the config store at which risks was computed
 }
 
-// Risks returns the zones whose loss would stop stores, by their records. Do not change the list.
+// Risks returns the zones whose loss would stop stores, judging by the stores' records. Do not modify the
+// list.
 func (p *Placer) Risks() []api.ZoneRisk {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -39,7 +40,7 @@ func (p *Placer) Risks() []api.ZoneRisk {
 	return p.risks
 }
 
-// Wanted reports whether replicas are to spread, and the epoch of the roster that says so.
+// Wanted reports whether automatic spreading of replicas is on, and the epoch of the roster that says so.
 func (p *Placer) Wanted() (wanted bool, epoch uint64) {
 	r := p.s.Roster()
 	return r.Spreads, r.Epoch
@@ -62,8 +63,8 @@ func (p *Placer) Plan(takes []string, stays func(id uint64) bool) []api.ReplicaM
 	return spread(&r, stores, r.setOf(takes))
 }
 
-// Outlook returns the moves that follow if next becomes the roster, and the risks that they leave.
-// Nodes that are leaving count as gone.
+// Outlook returns the moves that would follow if next became the roster, and the zone risks that would
+// remain. Nodes that are leaving count as gone.
 func (p *Placer) Outlook(next Roster) (moves []api.ReplicaMove, _ []api.ZoneRisk) {
 	s := p.s
 	s.mu.Lock()
@@ -95,8 +96,8 @@ func (p *projection) layout(r *Roster, after []move, stays func(id uint64) bool)
 		if sets[e.places] == 0 {
 			sets[e.places] = r.setOf(e.on)
 		}
-		// A store that has moved is last to move again. The others are shuffled, since age and name
-		// correlate with how busy a tenant is.
+		// A store that has already moved is the last to move again. The others are shuffled, since age and
+		// name correlate with how busy a tenant is.
 		s := placed{store: e.name, turn: e.version<<40 | mix(e.id)>>24, on: cmp.Or(moved[e.name], sets[e.places])}
 		if o := e.otherOptions.Value(); o.Nodes != "" || stays(e.id) {
 			s.fixed = s.on
@@ -147,7 +148,8 @@ func (p *Placer) Redirect(ctx context.Context, store, from string, holders, refu
 	return on != nil && s.move(ctx, move{store, on, func(now *entry) bool { return now.version == e.version }})
 }
 
-// redirect returns the nodes of the store after Placer.Redirect, or nil if there is no better place.
+// redirect computes the store's new list of nodes for Placer.Redirect. It returns nil if there is no better
+// node.
 func redirect(
 	r *Roster, e *entry, founders int, from string, holders, refused []string, load map[string]int,
 	nodes map[string]condition,
@@ -180,11 +182,11 @@ func (p *Placer) Begin(ctx context.Context) *api.Error {
 	return err
 }
 
-// manyFounders is the number of nodes from which a new cluster does not put each store on all of them.
+// manyFounders is the smallest size of a new cluster that does not put each store on every node.
 const manyFounders = 6
 
-// complete adds to a roster what follows from the nodes themselves. Every change of the roster begins
-// with it.
+// complete adds to a roster the zones that the nodes report and, in a large new cluster, the default number
+// of replicas. Every change of the roster calls it first.
 func (s *Service) complete(r *Roster) {
 	for i := range r.Nodes {
 		n := &r.Nodes[i]
@@ -202,7 +204,7 @@ func (s *Service) complete(r *Roster) {
 	}
 }
 
-// Settle writes what complete adds, if anything. This node must lead the config store.
+// Settle writes the roster if Service.complete changes it. This node must lead the config store.
 func (p *Placer) Settle(ctx context.Context) *api.Error {
 	now := p.s.Roster()
 	next := now.Clone()

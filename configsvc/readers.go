@@ -21,7 +21,7 @@ func (r *Roster) eventType() string {
 // Voters returns the server ids of the nodes that count for the cluster's majority.
 func (r Roster) Voters() []string { return r.idsWhere(false) }
 
-// Readers returns the server ids of the others.
+// Readers returns the server ids of the nodes that do not vote.
 func (r Roster) Readers() []string { return r.idsWhere(true) }
 
 func (r *Roster) idsWhere(reader bool) (ids []string) {
@@ -33,8 +33,8 @@ func (r *Roster) idsWhere(reader bool) (ids []string) {
 	return ids
 }
 
-// readersOf returns the server ids of the nodes that are to have a replica without a vote, of a
-// store whose voters are on the nodes of on.
+// readersOf returns the server ids of the nodes that should have a non-voting replica of a store. on names
+// the nodes of the store's voters.
 func (r *Roster) readersOf(o api.StoreOptions, on []string) (ids []string) {
 	for _, name := range o.Readers.List() {
 		if n := r.Find(name); n != nil && !n.Leaving && !slices.Contains(on, name) {
@@ -44,7 +44,7 @@ func (r *Roster) readersOf(o api.StoreOptions, on []string) (ids []string) {
 	return ids
 }
 
-// checkRole refuses a node that the field of a store's options cannot name.
+// checkRole returns an error if the node's role does not allow it in the given field of a store's options.
 func (n *RosterNode) checkRole(field string) *api.Error {
 	switch reads := field == "readers"; {
 	case reads && !n.Reader:
@@ -57,8 +57,8 @@ func (n *RosterNode) checkRole(field string) *api.Error {
 	return nil
 }
 
-// promoteSurvivors makes voters of the readers that a recovery has given a vote in the config store,
-// if all other voters are lost. New stores would have no place otherwise.
+// promoteSurvivors turns into voters the readers that a recovery has given a vote in the config store, if all
+// other voters are lost. Otherwise no node could take new stores.
 func (s *Service) promoteSurvivors(ctx context.Context) {
 	noneLeft := func(r Roster) bool {
 		return s.cfg.Lost != nil && len(r.Readers()) > 0 &&

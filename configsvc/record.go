@@ -46,14 +46,15 @@ type change struct {
 type projection struct {
 	entries  map[string]*entry
 	order    order
-	places   map[string]*places              // see placesOf
-	decoded  map[string]change               // see decode
-	replicas map[string]int                  // how many each node is to have, by name
-	listed   weak.Pointer[[]api.StoreRecord] // see list; weak because it is larger than all the rest
+	places   map[string]*places // see placesOf
+	decoded  map[string]change  // see decode
+	replicas map[string]int     // the number of replicas assigned to each node, by node name
+	// Cached result of list; weak because it is larger than the rest of the projection.
+	listed   weak.Pointer[[]api.StoreRecord]
 	roster   Roster
 	members  members
 	position uint64
-	stores   int // how many exist
+	stores   int // the number of stores that exist
 	recent   recent
 	erasures erasures
 	// requests has the result of each submission and transaction. Like the names of dropped stores, results
@@ -168,7 +169,7 @@ func splitAtTransactionEnd(events []api.Event) (now, later []api.Event) {
 	for ; n > 0; n-- {
 		var c change
 		if e := &events[n-1]; e.Stream == rosterStream || json.Unmarshal(e.Data, &c) != nil || c.More == 0 {
-			// Apply refuses an event that cannot be decoded.
+			// An event that cannot be decoded is passed on, so that applying it reports the error.
 			break
 		}
 	}
@@ -187,7 +188,7 @@ func (c *change) nodes() []string {
 	return names
 }
 
-// describe turns an event of the config store into what is published about it.
+// describe converts an event of the config store to the form that is published to clients.
 func describe(e api.Event) (*api.ConfigEvent, error) {
 	var c change
 	if err := json.Unmarshal(e.Data, &c); err != nil {
@@ -204,7 +205,7 @@ func describe(e api.Event) (*api.ConfigEvent, error) {
 	return event, nil
 }
 
-// kindOf returns what a type of events is called for clients.
+// kindOf returns the name under which clients know an event type.
 func kindOf(typ string) string {
 	switch typ {
 	case eventCreated:

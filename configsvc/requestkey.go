@@ -6,9 +6,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// RequestKey returns the name under which the cluster knows a submission or a transaction. Cluster
-// admins share their ids, and pass no user. Each provisioner has ids of its own, so that it can
-// neither use up another user's id nor learn what that was used for. No id or name has a dot.
+// RequestKey returns the key under which the cluster records a submission or a transaction. Cluster admins
+// share one namespace of ids, and pass an empty user. Each provisioner has its own namespace, so that it can
+// neither use up another user's id nor learn what that id was used for. Ids and user names contain no dot.
 func RequestKey(user, id string) string {
 	if user == "" {
 		return id

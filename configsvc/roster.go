@@ -18,8 +18,8 @@ import (
 // rosterStream is the stream of the config store that records the cluster's members. No store has this name.
 const rosterStream = api.ClusterStore
 
-// eventCluster is the type of its events. Each holds the whole roster, so a later build may make
-// changes of new kinds.
+// eventCluster is the type of the events in rosterStream. Each holds the whole roster, so a later build may
+// make changes of new kinds.
 const eventCluster = "ClusterChanged"
 
 // Roster records which disks are the cluster's nodes. Records of stores name nodes, so a disk that is
@@ -123,7 +123,7 @@ func (r *Roster) IDsOf(names []string) []string {
 	return ids
 }
 
-// applyRoster is the projection's step for an event of the roster's stream.
+// applyRoster updates the projection with an event of the roster's stream.
 func (p *projection) applyRoster(e api.Event) error {
 	if e.Type != eventCluster && e.Type != eventReaders {
 		return fmt.Errorf("config event %d has the unknown type %q: this node needs a newer version",
@@ -276,8 +276,8 @@ func (s *Service) Record(name string) (api.StoreRecord, bool) {
 	return s.state.get(name)
 }
 
-// WasOn reports whether the node may have had a vote: the store's record has ever put it there, or has had
-// readers. A recovery may have given one of those readers the only vote.
+// WasOn reports whether the node may have had a vote in the store: the store was placed on the node at some
+// time, or has had readers. A recovery may have given one of those readers the only vote.
 func (s *Service) WasOn(store, node string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -28,7 +28,7 @@ var _ Manager = (*stores.Manager)(nil)
 // Config is what a Service needs.
 type Config struct {
 	Store    *stores.Store // the store named config, opened
-	Manager  Manager       // opens what the records name
+	Manager  Manager       // opens the stores that the records name
 	Founders []string      // server ids of the nodes that formed the cluster
 	// FormedAt is the level of the founders' roster.
 	FormedAt int
@@ -50,7 +50,7 @@ type Config struct {
 	// OnUsers is called with the cluster's users at the start and after each change. It must not call the
 	// service, and must not block for long.
 	OnUsers func(*Users)
-	// RequireUsers makes clients need a user until the records decide that.
+	// RequireUsers makes clients authenticate, until the config store has an explicit setting for that.
 	RequireUsers bool
 	// HasAdmin is set if there is a cluster admin regardless of the records.
 	HasAdmin bool
@@ -68,13 +68,13 @@ type Service struct {
 	cfg    Config
 	cancel context.CancelFunc
 	ctx    context.Context // done when Close begins
-	done   sync.WaitGroup  // run, tidy and drive
-	look   chan struct{}   // has drive look at the configuration again
+	done   sync.WaitGroup  // waits for the goroutines run, tidy and drive
+	look   chan struct{}   // tells drive to check the configuration again
 
 	opening sync.Mutex // held while stores are opened, closed or set aside
 
 	userTurn sync.Mutex            // held while users change
-	users    atomic.Pointer[Users] // stored with mu held
+	users    atomic.Pointer[Users] // written only with mu held
 
 	backups backupList
 
@@ -82,7 +82,7 @@ type Service struct {
 	state   *projection
 	partial []api.Event  // the beginning of a transaction whose end has not been read yet
 	changed watch.Signal // signals changes of the projection
-	waiting watchers     // requests for changes
+	waiting watchers     // requests that wait for changes
 	opened  uint64       // position whose stores have been reconciled
 }
 
@@ -250,7 +250,7 @@ func (s *Service) reconcile(all bool) {
 	s.mu.Unlock()
 }
 
-// Close stops following. The stores stay as they are; the manager closes them.
+// Close stops following the config store. The stores stay open; the manager closes them.
 func (s *Service) Close() {
 	s.cancel()
 	s.done.Wait()
@@ -284,7 +284,7 @@ func (s *Service) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 		return err
 	}
 	turn := budget.TurnOf(ctx)
-	turn.Yield() // stores may be slow to open
+	turn.Yield() // release the request's memory budget, since stores may be slow to open
 	if err := s.AwaitConverged(ctx, info.LastPosition); err != nil {
 		return err
 	}
@@ -336,5 +336,5 @@ func (s *Service) Get(ctx context.Context, name string, o api.ReadOptions) (*api
 	}, nil
 }
 
-// Describe turns an event of the config store into what is published about it.
+// Describe converts an event of the config store to the form that is published to clients.
 func Describe(e api.Event) (*api.ConfigEvent, error) { return describe(e) }

@@ -17,7 +17,7 @@ type placed struct {
 	store string
 	turn  uint64  // stores with a lower turn move first
 	on    nodeSet // its replicas
-	fixed nodeSet // those that must not move
+	fixed nodeSet // the replicas that must not move
 }
 
 // spread is the planner. It returns moves that spread the stores' replicas over zones and nodes, and
@@ -48,7 +48,7 @@ func spread(r *Roster, stores []placed, takes nodeSet) (moves []api.ReplicaMove)
 		}
 		return shared[s]
 	}
-	for _, forZones := range []bool{true, false} { // what is at risk moves first
+	for _, forZones := range []bool{true, false} { // fix the spread over zones first, then the load of nodes
 		for before := -1; before < len(moves); {
 			before = len(moves)
 			for i := range stores {
@@ -66,12 +66,12 @@ func spread(r *Roster, stores []placed, takes nodeSet) (moves []api.ReplicaMove)
 
 type planner struct {
 	zones        []nodeSet // see Roster.zoneOf
-	load         []int     // replicas
+	load         []int     // the number of replicas on each node
 	gives, takes nodeSet
 }
 
-// visit moves replicas of a store, and reports whether it has. It moves several at once, since the store
-// then wakes once. One replica stays, so that new nodes share their stores with the others.
+// visit moves replicas of a store, and reports whether it moved any. It moves several at once, so that the
+// store wakes only once. One replica stays, so that new nodes share their stores with the others.
 func (p *planner) visit(s *placed, forZones bool) (moved bool) {
 	for range max(1, s.on.len()-1) {
 		from, to, found := p.best(s, forZones)
@@ -85,7 +85,8 @@ func (p *planner) visit(s *placed, forZones bool) (moved bool) {
 	return moved
 }
 
-// best returns the move of one replica that does most for the zones, and of those most for the nodes.
+// best returns the move of one replica that most improves the spread over zones and, among equals, the
+// balance of the nodes.
 func (p *planner) best(s *placed, forZones bool) (from, to int, found bool) {
 	var mostApart, mostEven int
 	for a := range (s.on & p.gives &^ s.fixed).all {

@@ -19,7 +19,7 @@ const (
 	authStream = "auth.required" // whether clients need a user
 )
 
-// Types of their events. Each holds the whole record, except for its signer.
+// Types of the events in those streams. Each event holds the whole record, except for its signer.
 const (
 	eventUserChanged = "UserChanged"
 	eventUserDeleted = "UserDeleted"
@@ -80,8 +80,10 @@ func (u *User) record() api.UserRecord {
 // change costs about the same however many users there are.
 type userTables struct {
 	names, keys, tokens, certificates, signers btree.Map[string, *User]
-	versions                                   btree.Map[string, uint64] // of the streams, also of users that are gone
-	admins                                     int                       // users that canAdminister
+	// version of each user's stream, including deleted users.
+	versions btree.Map[string, uint64]
+	// Number of users for which canAdminister is true.
+	admins int
 }
 
 func (t *userTables) copy() userTables {
@@ -93,14 +95,14 @@ func (t *userTables) copy() userTables {
 
 // Users is an immutable table of the cluster's users at one position of the config store.
 type Users struct {
-	Decided   bool // whether clients need a user has been set explicitly
+	Decided   bool // Required has been set explicitly
 	Required  bool
 	NameUsers bool // events name the user who appended them, if authentication is required
 
 	userTables
 	stores  btree.Map[string, []string] // see covered
-	serial  uint64                      // counts the values that the service has announced
-	touched touched                     // since the previous value
+	serial  uint64                      // increases with each Users value that the service publishes
+	touched touched                     // the users affected since the previous Users value
 }
 
 // Empty reports whether there is no user.

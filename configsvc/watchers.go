@@ -10,7 +10,7 @@ import (
 type watcher struct {
 	after    uint64
 	patterns []string
-	user     string        // whose grants the patterns are; a change of that user ends the wait too
+	user     string        // the user whose grants supplied the patterns; a change of that user ends the wait too
 	woken    chan struct{} // closed when at is set
 	at       uint64        // the position from which to continue reading
 }
@@ -22,8 +22,8 @@ func (w *watcher) wake(position uint64) {
 	}
 }
 
-// watchers has the requests that wait, so that a change wakes only those that it is about. Every
-// tenant may have one. The zero value is empty.
+// watchers indexes the waiting requests, so that a change wakes only those that it concerns. There may be one
+// for every tenant. The zero value is empty.
 type watchers struct {
 	byPattern, byUser watcherSets
 	index             patternIndex // of the keys of byPattern
@@ -71,7 +71,7 @@ func (ws *watchers) remove(w *watcher) {
 // wake ends the waits that an event of the config store is about.
 func (ws *watchers) wake(e *api.Event) {
 	if user, is := strings.CutPrefix(e.Stream, userStream); is {
-		for w := range ws.byUser[user] { // its patterns are out of date, however far it has read
+		for w := range ws.byUser[user] { // the user has changed, so w's patterns are stale however far it has read
 			w.wake(max(e.Position, w.after+1))
 		}
 	} else if aboutAStore(e.Stream) {

@@ -15,7 +15,8 @@ import (
 type Result struct {
 	Position uint64             // of the last change in the config store
 	Changes  []api.ChangedStore // in the order of the request
-	// On names, for each of them, the nodes that have a replica, or had one until it was deleted.
+	// On names, for each of Changes, the nodes that have a replica of the store, or had one until it was
+	// deleted.
 	On [][]string
 }
 
@@ -81,7 +82,8 @@ func (s *Service) put(
 			Incarnation: old.incarnation, Members: old.first, On: old.on, Options: old.options(),
 		}
 	} else {
-		for _, same := range p.SameAs { // a client that remembers one of these must not mistake this store for it
+		// Take a higher incarnation, so that clients cannot mistake this store for those.
+		for _, same := range p.SameAs {
 			c.Incarnation = max(c.Incarnation, same.Incarnation+1)
 		}
 	}
@@ -150,10 +152,10 @@ func (s *Service) AwaitRequest(ctx context.Context, id string) *api.Error {
 	return s.waitFor(ctx, func() bool { return len(s.state.requests[id].Changes) > 0 })
 }
 
-// write decides on the newest records, and appends the decisions with those records' versions as
-// conditions. If another write came between, it decides again. A refusal writes nothing that would prove
-// that this node's records are current, so it is decided once more after a linearizable read: another
-// leader may have written while this process was paused.
+// write builds events from the newest records, and appends them on condition that those records' versions are
+// unchanged. If another write came between, it starts over. A refused request writes nothing, so nothing
+// proves that this node's records were current: another leader may have written while this process was
+// paused. So a refusal is checked once more after a linearizable read.
 func (s *Service) write(ctx context.Context, id string, wishes []wish) (*Result, *api.Error) {
 	for fresh := false; ; {
 		last, old, err := s.entriesAt(ctx, wishes)
@@ -161,7 +163,7 @@ func (s *Service) write(ctx context.Context, id string, wishes []wish) (*Result,
 			return nil, err
 		}
 		if done, ok := s.Request(id); ok && id != "" {
-			// The request is looked up in a projection at least as new as the records.
+			// The lookup comes after entriesAt, so it sees a projection at least as new as the records.
 			return &done, s.checkSame(ctx, id, &done, wishes)
 		}
 		events, refused := s.decide(id, wishes, last, old)
@@ -186,8 +188,8 @@ func (s *Service) write(ctx context.Context, id string, wishes []wish) (*Result,
 	}
 }
 
-// entriesAt returns the last version of each record, and the projection's entry once it has reached
-// that.
+// entriesAt returns the last version of each wish's record, and its entry in the projection. It waits until
+// the projection has reached that version.
 func (s *Service) entriesAt(ctx context.Context, wishes []wish) (last []int64, old []entry, _ *api.Error) {
 	last, old = make([]int64, len(wishes)), make([]entry, len(wishes))
 	for i, w := range wishes {
@@ -259,7 +261,7 @@ func (s *Service) decide(id string, wishes []wish, last []int64, old []entry) ([
 // append writes the events if each of their streams is still at its last version.
 func (s *Service) append(events []api.NewEvent, last []int64) (*Result, *api.Error) {
 	a := &replica.Append{Expected: api.ExpectAny, Events: events}
-	if len(events) == 1 { // it needs no conditions
+	if len(events) == 1 { // a single event needs only an expected version, no conditions
 		a.Stream, a.Expected = events[0].Stream, last[0]
 	} else {
 		for i := range events {

@@ -168,7 +168,7 @@ func TestPlacedTogether(t *testing.T) {
 	}
 }
 
-// A node that was removed may stay named in a store's options; a name that no node has is refused.
+// A store's options may keep naming a node that was removed, but an unknown node name is refused.
 func TestNamesOfNodes(t *testing.T) {
 	s := &Service{cfg: Config{Founders: three}, state: newProjection(three)}
 	var old entry

@@ -35,7 +35,7 @@ func (r *request) activityOf(took time.Duration, failed *api.Error) activity.Req
 	return q
 }
 
-// turnActivity advances the activity ring at the end of each step, until the node closes.
+// turnActivity advances the ring of activity counters every activity.Step, until the node closes.
 func (n *node) turnActivity() {
 	for watch.Pause(n.ctx, time.Until(time.Now().Truncate(activity.Step).
 		Add(activity.Step+10*time.Millisecond))) == nil {

@@ -82,7 +82,7 @@ func (a *audit) note(r *request, failed *api.Error) {
 // auditedName returns the subject's name as it appears in the log. An erased stream's name is hashed.
 func auditedName(s api.Subject) string {
 	if s.Store != api.ConfigStore && (s.Verb == "erase" || s.Verb == "erased" && s.Name != "") {
-		// In any class, to cover mistyped requests too.
+		// Hash it whatever the subject's class is, to cover mistyped requests too.
 		return fmt.Sprintf("%x", api.StreamHash(s.Name))
 	}
 	return s.Name

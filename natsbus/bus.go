@@ -29,7 +29,7 @@ import (
 // Config is what a Bus needs.
 type Config struct {
 	Server   server.Config
-	ServerID string // this member
+	ServerID string // this node's server id
 	// CutOff and Replaced report the results of Raft's probes. CutOff reports whether this node cannot
 	// reach a majority of the cluster. Replaced returns the nodes that a majority considers down, by server
 	// id, and since when. If they are nil, no node is considered down.
@@ -45,9 +45,9 @@ type Backend struct {
 	Config    *configsvc.Service
 	Directory *cluster.Directory
 	Overview  *overview.Service
-	// Outbox has the changes of the configuration that this node has accepted.
+	// Outbox holds the configuration changes that clients have submitted to this node.
 	Outbox *configsvc.Outbox
-	URL    string // of the node's web pages; empty if it has none
+	URL    string // URL of the node's web pages; empty if it has none
 }
 
 // node is what the handlers of all requests share.
@@ -143,15 +143,15 @@ func Start(cfg Config) (_ *Bus, err error) {
 const (
 	askRead       = "read"       // a read that the asking node cannot answer itself
 	askReaches    = "routes"     // do your clients' writes reach the store's leader?
-	askConverged  = "settled"    // are your stores those of the configuration at a position?
+	askConverged  = "settled"    // have you opened and closed your stores as configured at this position?
 	askTransfer   = "transfer"   // transfer the leadership of a store
 	askLeaders    = "leaders"    // who leads the stores of which you have a replica?
-	askDeliver    = "deliver"    // write a submission of the asking node
-	askSubmission = "submission" // what do you know about a submission?
+	askDeliver    = "deliver"    // write a configuration change that was submitted to the asking node
+	askSubmission = "submission" // what do you know about this submitted change?
 	askActivity   = "activity"   // how busy were you?
-	askDrained    = "drained"    // wait while the store sleeps, and has nothing for a fetch
+	askDrained    = "drained"    // answer when the sleeping store may have events for this fetch
 	askVerify     = "verify"     // verify your replica of a store, or report the progress
-	askTicket     = "ticket"     // whose ticket is this? Forget it
+	askTicket     = "ticket"     // which user does this single-use ticket belong to? Then forget it
 	askHeads      = "heads"      // which rows of your table of heads have changed?
 	askHeadsFor   = "heads_for"  // answer a client's request for heads
 )
@@ -198,7 +198,7 @@ func storeOf(s *stores.Store) route.Store {
 }
 
 // OnLeadership must be called for every change of a store's leadership on this node. Before Serve it does
-// nothing; Serve catches up.
+// nothing, and Serve then reads the current leaderships.
 func (b *Bus) OnLeadership(s *stores.Store, leadership raftnode.Leadership) {
 	b.node.routes.Lead(storeOf(s), s, func() raftnode.Leadership { return leadership })
 }
@@ -263,8 +263,8 @@ func (b *Bus) Traffic() server.Traffic {
 	return b.Server.Traffic(subs)
 }
 
-// StopServing sends the clients to other nodes, withdraws every subscription to requests, and waits
-// until those that have arrived are replied to, or ctx is done. Transfer the leaderships first.
+// StopServing sends the clients to other nodes, unsubscribes from all requests, and waits until the requests
+// that have arrived are replied to, or ctx is done. The caller must transfer the leaderships first.
 func (b *Bus) StopServing(ctx context.Context) error {
 	n := b.node
 	n.hub.Withdraw(ctx)

@@ -37,7 +37,7 @@ func startAs(t *testing.T, serverID string) *Bus {
 	return b
 }
 
-// nothing is a cluster without other members, and without records.
+// nothing is a stub of a cluster that has no other members and no stores.
 type nothing struct{ self string }
 
 func (n nothing) Nodes() (_, _ []api.NodeInfo) {

@@ -13,7 +13,7 @@ type shortage int
 const (
 	noShortage shortage = iota
 	diskShort           // the node may refuse large entries and copies of a state
-	diskSpent           // the node refuses what makes a store larger, if other nodes can commit it
+	diskSpent           // the node refuses writes that grow a store, if other nodes can commit them
 )
 
 func shortageOf(d replica.Disk) shortage {

@@ -83,7 +83,7 @@ func expecting[Q any](r *request, raw []byte, q *Q, version **int64) ([]byte, *a
 	return raw, api.AsError(err)
 }
 
-// decodeExpecting decodes raw into q, and continues as expecting does.
+// decodeExpecting decodes raw into q, and then calls expecting.
 func decodeExpecting[Q any](r *request, raw []byte, q *Q, version **int64) ([]byte, *api.Error) {
 	if err := api.Unmarshal(raw, q); err != nil {
 		return raw, err
@@ -118,7 +118,7 @@ func checkSubscriptionUpdate(r *request, _ *write, q *api.SubscriptionUpdateRequ
 	return nil
 }
 
-// orPushAck lets the verb also take the reply subject of a pushed event, which has more tokens.
+// orPushAck extends the ack verb to accept the reply subject of a pushed event, which has more tokens.
 func orPushAck(ack verb) verb {
 	plain := ack.write
 	ack.write = func(ws *writes, r *request, to *route.Route) (*write, *api.Error) {

@@ -12,7 +12,7 @@ func TestWhichWritesANodeRepeats(t *testing.T) {
 	b, _, open := lone(t)
 	open("orders", 1)
 	to := b.node.routes.Get("orders")
-	// These verbs do not use the route, and no node repeats them.
+	// These verbs are not routed to a store's leader, and no node repeats them.
 	tried := map[string]bool{"cluster.transfer": true, "cluster.verify": true}
 	for _, row := range []struct {
 		subject, body string

@@ -6,7 +6,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// clusterRead returns a verb of es.cluster.read.…. reply is called while the read holds its turn (see withTurn).
+// clusterRead returns a verb of es.cluster.read.…. reply is called once the read has reserved its working
+// memory (see withTurn).
 func clusterRead[Q any](reply func(*reads, context.Context, *request, Q)) verb {
 	return verb{read: func(rs *reads, r *request) {
 		var q Q

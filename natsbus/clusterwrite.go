@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/server/overview"
 )
 
-// writeCluster is where es.cluster.write.… enters: quorate cluster add, remove, drain, transfer and
-// so on. All but transfer and verify take the route of the store config.
+// writeCluster handles es.cluster.write.…: quorate cluster add, remove, drain, transfer and so on. All verbs
+// but transfer and verify are routed to the leader of the store config.
 func (ws *writes) writeCluster(r *request) {
 	if r.verb.unrouted != nil {
 		r.spawn(func() { r.verb.unrouted(ws, r) })
@@ -91,7 +91,7 @@ func (w *memberWrite) decode(r *request) *api.Error {
 
 func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	be := w.backend.Load()
-	if err := be.Config.Placer.Settle(ctx); err != nil { // so that a plan knows the zones
+	if err := be.Config.Placer.Settle(ctx); err != nil { // so that a plan takes the nodes' zones into account
 		return nil, err
 	}
 	if w.verb == "balance" {
@@ -213,7 +213,8 @@ func (w *memberWrite) effectOf(ctx context.Context, before, after *configsvc.Ros
 	}
 	leaves := slices.Contains(after.Gone, disk)
 	if leaves || w.verb == "drain" {
-		w.carriedOut(ctx, w.others(), be.Config.Version()) // a node that lags cannot vouch for its replicas
+		// Lets the other nodes catch up, so that they report their replicas correctly.
+		w.carriedOut(ctx, w.others(), be.Config.Version())
 	} else if w.verb != "remove" && be.Config.Copies(*after, nil) == 0 {
 		return e
 	}
@@ -232,8 +233,8 @@ func (w *memberWrite) effectOf(ctx context.Context, before, after *configsvc.Ros
 	return e
 }
 
-// checkAbsent temporarily refuses to give up a disk that counts as up but does not answer: its node has
-// just died, or is about to answer again.
+// checkAbsent returns a retryable error if the request gives up the disk of a node that counts as up but does
+// not answer. Such a node has just died, or is about to answer again.
 func (w *memberWrite) checkAbsent(ctx context.Context) *api.Error {
 	roster := w.backend.Load().Config.Roster()
 	member := roster.Find(w.name)

@@ -44,7 +44,7 @@ func (rs *reads) listUsers(r *request) {
 
 func (rs *reads) readChanges(r *request) {
 	user := r.asker.Name
-	if r.asker.Sees(api.ClusterStore) { // and so all stores
+	if r.asker.Sees(api.ClusterStore) { // a user who sees the cluster sees the changes of all stores
 		user = ""
 	}
 	configRead(nameless(func(

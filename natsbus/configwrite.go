@@ -107,7 +107,7 @@ func (w *configWrite) decodeTxn(r *request) *api.Error {
 		return err
 	}
 	key := w.txn.RequestID
-	if r.forwarded { // the client's node has turned the id into a key
+	if r.forwarded { // the forwarding node has already turned the request id into a key
 		w.txn.RequestID = configsvc.RequestID(key)
 	}
 	if err := w.txn.Check(); err != nil {
@@ -172,7 +172,7 @@ func (co *configurator) writeConfig(
 	ctx context.Context, id string, changes []api.StoreChange,
 ) (*configsvc.Result, *api.Error) {
 	be := co.backend.Load()
-	needs := false // whether the roster must be at level 1, at which records name the replicas' nodes
+	needs := false // whether the change needs roster level 1, at which store records list their replicas' nodes
 	for _, c := range changes {
 		if c.Put != nil && c.Put.Options != nil && (c.Put.Options.Replicas > 0 || c.Put.Options.Nodes != "") {
 			needs = true

@@ -115,7 +115,7 @@ func (co *configurator) awaitDropped(ctx context.Context, res *configsvc.Result)
 
 func (co *configurator) onConverged(ctx context.Context, q convergedQuestion) error {
 	if err := co.backend.Load().Config.AwaitConverged(ctx, q.Position); err != nil {
-		// A nil *api.Error would become a non-nil error.
+		// Return err only if it is set: a nil *api.Error would become a non-nil error.
 		return err
 	}
 	return nil
@@ -173,14 +173,16 @@ func (co *configurator) followed(ctx context.Context, res *configsvc.Result) (le
 // newly created store can be reached from every node.
 func (co *configurator) opened(ctx context.Context, c api.ChangedStore) (leader string, late *api.Error) {
 	q := route.Store{Name: c.Store, Incarnation: c.Incarnation}
-	// Also for an existing store: an earlier try of this request, whose reply was lost, may have created it.
+	// Wait for an existing store too: an earlier try of this request, whose reply was lost, may have created
+	// it.
 	id, err := co.awaitServing(ctx, q)
 	if err != nil {
 		return "", api.ErrTimeout.With("the record of store %s is written (version %d), "+
 			"but no leader serves the store yet: %v; it will be there shortly", c.Store, c.Version, err)
 	}
 	if c.Kind == configsvc.Created {
-		co.awaitNodes(ctx, co.otherVoters(), askReaches, q) // a reader looks the store up on demand
+		// Reader nodes are skipped: they look the store up on demand.
+		co.awaitNodes(ctx, co.otherVoters(), askReaches, q)
 	}
 	return raftnode.ServerName(id), nil
 }

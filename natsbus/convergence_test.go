@@ -68,7 +68,7 @@ func TestAnOldStoreDoesNotStandForANewOne(t *testing.T) {
 // name, because another node may already have replied that the store does not exist.
 func TestAWriteToADroppedStoreIsNotForTheNext(t *testing.T) {
 	b, m, open := lone(t)
-	old := open(api.ConfigStore, 1) // known to exist without a configuration
+	old := open(api.ConfigStore, 1) // the store config is used because it exists without a record
 	ws := b.node.routes.Get(old.Name())
 	m.Follow(nil, []string{old.Name()})
 	open(old.Name(), 2)

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// flatten changes a reply so that it carries data deeper than api.MaxDepth as bytes. Data of 0.3.0:
-// it accepted such data, and one such event would keep readers from decoding its whole page.
+// flatten changes a reply so that it carries data deeper than api.MaxDepth as bytes. Data of 0.3.0: that
+// release accepted such data, and one such event would keep readers from decoding its whole page.
 func flatten(reply any) {
 	switch r := reply.(type) {
 	case *api.ReadResponse:
@@ -36,8 +36,8 @@ func flattenData(data *json.RawMessage, binary *[]byte) {
 	}
 }
 
-// flattenSnapshot also wraps metadata, which has to stay an object. An event's metadata cannot be too deep,
-// because an append nests it as deeply as a page does.
+// flattenSnapshot flattens a snapshot's data, and wraps its metadata, which has to stay an object. An event's
+// metadata cannot be too deep, because an append nests it as deeply as a page does.
 func flattenSnapshot(s *api.Snapshot) {
 	if s == nil {
 		return

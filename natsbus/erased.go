@@ -73,7 +73,8 @@ func (rs *reads) erasedOfDeleted(
 	ctx context.Context, store string, q api.ErasedRequest,
 ) (*api.ErasedResponse, *api.Error) {
 	be := rs.backend.Load()
-	for _, consistency := range []string{api.Local, api.Linearizable} { // it may just have been deleted
+	// The local copy may not have a recent deletion yet.
+	for _, consistency := range []string{api.Local, api.Linearizable} {
 		all, err := rs.deletedStores(ctx, store, consistency)
 		if err != nil && !errors.Is(err, api.ErrConfigNotFound) {
 			return nil, err
@@ -105,7 +106,8 @@ func (rs *reads) deletedStores(ctx context.Context, name, consistency string) (a
 			case configsvc.Created:
 				last = deletedStore{replica.Spec{Name: name, ID: c.Position, Incarnation: c.Incarnation}, c.On}
 			case configsvc.Deleted:
-				if n := len(all); n == 0 || all[n-1].ID != last.ID { // an erasure repeats a deletion
+				// Erasing a deleted store records its deletion a second time.
+				if n := len(all); n == 0 || all[n-1].ID != last.ID {
 					all = append(all, last)
 				}
 			default:

@@ -15,9 +15,9 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// fetch is a request for a subscription's events. It goes to the leader as writes do, but may wait there
-// for a long time, so it is not ordered with the writes and has no weight. While the store sleeps and has
-// no events for it, the fetch waits at this node.
+// fetch is a request for a subscription's events. It goes to the leader as writes do, but may wait there for
+// a long time, so it is not ordered with the writes and does not count toward their in-flight limit. While
+// the store sleeps and has no events for it, the fetch waits at this node.
 type fetch struct {
 	*request
 	write  *write
@@ -46,7 +46,7 @@ func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	until := time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond)
 	f := &fetch{r, w, until, until.Add(route.ForwardWait), r.at.fetches.end.Next()}
 	w.Payload = func() ([]byte, error) {
-		shorter := q // the leader must wait less long than the forwarding node
+		shorter := q // the leader must answer before the forwarding node times out
 		shorter.WaitMS = int(max(min(time.Until(f.until), route.ForwardWait/2), 0) / time.Millisecond)
 		return api.Marshal(shorter)
 	}
@@ -92,9 +92,9 @@ func (f *fetch) toLeader(to *route.Route) {
 		case o.Err == replica.ErrFellAsleep:
 			f.hold(0)
 		case o.Remote != nil && errors.Is(o.Err, api.ErrTimeout) && time.Now().Before(f.giveUp):
-			f.hold(0) // from another node, ErrFellAsleep is a timeout like any other
+			f.hold(0) // ErrFellAsleep from another node looks like any other timeout
 		case o.Err == nil && o.Remote != nil && f.mayWait() && isEmpty(o.Remote.Data):
-			// The leader waited only part of the time.
+			// The leader waited for only part of the time that the client asked for.
 			f.hold(askAgain - time.Since(began))
 		default:
 			f.write.Reply(o)
@@ -125,7 +125,7 @@ func (f *fetch) hold(pause time.Duration) {
 		defer n.fetches.waiting.Done(task)
 		wait, cancel := context.WithDeadline(n.polls, f.until)
 		defer cancel()
-		go func() { // ends with wait
+		go func() { // exits when the context wait is done
 			select {
 			case <-f.ended:
 				cancel()

@@ -31,8 +31,8 @@ func (n *node) askForAMoment(ask func() bool) bool {
 	return watch.Poll(ctx, askAgain, ask) == nil
 }
 
-// forwardToMembers asks the other nodes, and passes an answer on. It is for requests that may be asked
-// twice.
+// forwardToMembers asks the other nodes, and relays an answer to the client. Use it only for requests that
+// are safe to repeat.
 func (n *node) forwardToMembers(r *request, what string, limit time.Duration) (answered bool) {
 	store := r.subject.Store
 	if store == api.ClusterStore {
@@ -114,8 +114,8 @@ const (
 	leaderWait = time.Second    // after this, the node replies with what it knows
 )
 
-// forwardToLeader has the store's leader reply to a read that is atLeader, and reports whether it
-// did. A local read stays here.
+// forwardToLeader has the store's leader reply to a read whose verb is marked atLeader, and reports whether
+// it did. A read with local consistency is not forwarded.
 func (n *node) forwardToLeader(r *request, s *stores.Store) bool {
 	if !r.verb.has(atLeader) || r.msg.Header.Get(headerLast) != "" {
 		return false
@@ -137,6 +137,6 @@ func (n *node) forwardToLeader(r *request, s *stores.Store) bool {
 
 // readOptions returns the options of a read that has already been decoded.
 func (r *request) readOptions() (o api.ReadOptions) {
-	json.Unmarshal(r.msg.Data, &o) // it may be empty
+	json.Unmarshal(r.msg.Data, &o) // an empty payload fails to decode, and leaves the defaults
 	return o
 }

@@ -120,20 +120,20 @@ type headsQuestion struct {
 	Asker *server.Asker `json:"asker"`
 }
 
-// scope returns a hash of what the question selects. A mark is not valid for other stores, or after the
-// user's roles have changed.
+// scope returns a hash of what the question selects, so that a client's cursor (heads.Mark) is not valid for
+// other stores, or after the user's roles have changed.
 func (q *headsQuestion) scope() uint64 {
 	h := fnv.New64a()
 	fmt.Fprint(h, q.Stores, " ", q.Subscription, " ", q.Asker.Grants)
 	return h.Sum64()
 }
 
-// next formats a mark for clients.
+// next encodes a cursor for the client's next request.
 func (q *headsQuestion) next(m heads.Mark, node string) string {
 	return fmt.Sprintf("%x:%x:%s", m.Table^q.scope(), m.Change, node)
 }
 
-// after returns the request's mark and the node that issued it. Both are zero if the request has no mark.
+// after returns the request's cursor and the node that issued it. Both are zero if the request has no cursor.
 func (q *headsQuestion) after() (m heads.Mark, node string) {
 	if _, err := fmt.Sscanf(q.After, "%x:%x:%s", &m.Table, &m.Change, &node); err != nil {
 		return heads.Mark{}, ""
@@ -177,9 +177,9 @@ func (b *Bus) Head(store string) api.Head {
 	return api.Head{Store: store}
 }
 
-// forwardToIssuer forwards the request to the node that issued its mark. A hub sends each request to a different
-// node, and each node would otherwise start the list from the beginning. It returns nil if this node
-// must answer.
+// forwardToIssuer forwards the request to the node that issued its cursor. A hub sends each request to a
+// different node, and each node would otherwise start the list from the beginning. It returns nil if this
+// node must answer.
 func (h *headsService) forwardToIssuer(ctx context.Context, r *request, q headsQuestion) (res *api.HeadsResponse) {
 	_, node := q.after()
 	if !r.fromHub || node == h.name {
@@ -210,7 +210,8 @@ func (h *headsService) onForwarded(ctx context.Context, raw []byte) (any, error)
 	return res, nil
 }
 
-// answer takes the context's turn once it has nothing more to wait for.
+// answer builds the reply. It reserves working memory (the budget.Turn in ctx) only once it has nothing more
+// to wait for.
 func (h *headsService) answer(ctx context.Context, q headsQuestion) (*api.HeadsResponse, *api.Error) {
 	after, _ := q.after()
 	query := heads.Query{After: after, Limit: q.Limit, Wanted: func(r *heads.Row) bool {
@@ -265,14 +266,14 @@ func (h *headsService) confirm(ctx context.Context) (unsure func(*heads.Row) boo
 	if err == nil {
 		err = h.checkReach(got.Missing)
 	}
-	if err == nil { // afterwards, every store has a row
+	if err == nil { // catch up with the configuration, so that every store has a row
 		err = be.Config.Catchup(budget.WithTurn(ctx, nil), api.ReadOptions{})
 	}
 	unled := be.Stores.Named(got.Unled)
 	return func(r *heads.Row) bool { return unled[r.Store] || h.unheard(r, got.Missing) }, got.Missing, err
 }
 
-// unheard reports whether too few replicas vouch for the row.
+// unheard reports whether too few of the store's replicas have answered to be sure that the row is current.
 func (h *headsService) unheard(r *heads.Row, missing []string) bool {
 	return r.Doubtful() || len(missing) > 0 && mostOf(h.storeNodes(r.Store), missing)
 }

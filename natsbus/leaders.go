@@ -22,11 +22,12 @@ type Leaderships struct{ *node }
 // Leaders reports which node leads each store, from the overview's leadership table. If this node has no
 // fresh copy of the table, it asks the other nodes.
 func (ls *Leaderships) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse {
-	res, _ := ls.leaders(ctx, r) // only taking a turn can fail, and callers inside the node have no turn
+	res, _ := ls.leaders(ctx, r) // only reserving memory can fail, and callers inside the node reserve none
 	return res
 }
 
-// leaders yields the turn of its context while it waits for a change.
+// leaders implements Leaders. While it waits for a change, it releases its working memory (the budget.Turn in
+// ctx).
 func (ls *Leaderships) leaders(ctx context.Context, r api.LeadersRequest) (*api.LeadersResponse, *api.Error) {
 	o, turn, waits := ls.backend.Load().Overview, budget.TurnOf(ctx), r.WaitMS > 0 && r.After != nil
 	if waits {
@@ -70,7 +71,7 @@ func (ls *Leaderships) Survey(ctx context.Context) []api.StoreLeader {
 	for i := range own {
 		known[own[i].Store] = &own[i]
 	}
-	if len(own) <= be.Config.Count() { // config has no record
+	if len(own) <= be.Config.Count() { // some stores are not open here; <= because Count omits the store config
 		for _, l := range ls.askLeaders(ctx) {
 			if have := known[l.Store]; have == nil || l.Term > have.Term {
 				known[l.Store] = &l

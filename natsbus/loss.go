@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/internal/server/overview"
 )
 
-// lossReport puts into words what giving up a node's disk may cost, and how to avoid that.
+// lossReport describes what giving up a node's disk may cost, and how to avoid that.
 type lossReport struct {
 	overview.Loss
 	node string
@@ -19,7 +19,7 @@ type lossReport struct {
 // mostRefused is the maximum number of stores that a refusal names. The text is also sent in a header.
 const mostRefused = 50
 
-// refusal is the description of the error.
+// refusal returns the description for the error that refuses the change.
 func (l lossReport) refusal() string {
 	copies := l.Copies[:min(len(l.Copies), mostRefused)]
 	text := fmt.Sprintf("nothing was changed: %s: %s", l.headline(), strings.Join(describeCopies(copies), "; "))

@@ -18,9 +18,9 @@ const (
 	maxSlots   = 8192    // requests that are being answered, beyond the writes in flight at leaders
 	maxWaiting = 100_000 // fetches, and reads that ask to wait
 
-	// maxRequestBytes bounds the requests that are under way, as they arrived and were decoded.
+	// maxRequestBytes bounds the memory of requests in progress, both their raw and their decoded form.
 	maxRequestBytes = 128 << 20
-	writeOverhead   = 512 // what a write takes beyond its bytes; other requests have slots
+	writeOverhead   = 512 // bytes charged for each write beyond its size; other requests are limited by slots
 
 	// maxWorkBytes bounds the replies that are being built. A read reserves its part, called its turn,
 	// before it builds the reply. It waits at most turnWait for that, which is less than clients wait for
@@ -42,9 +42,9 @@ const pageWork = 8 << 20
 // eventWork is what each event adds to pageWork. An event's stream name does not count toward a page's size.
 const eventWork = 2 << 10
 
-// shareOf returns the name of the budget share that the request uses. Reads of a store cannot use up the
-// share of its writes. All users read the configuration and the cluster, so there each user has a share for
-// each verb.
+// shareOf returns the name of the budget share that the request uses. A store's reads and writes have
+// separate shares. All users read the configuration and the cluster, so for those reads each user has a share
+// for each verb.
 func (r *request) shareOf() string {
 	s := r.subject
 	switch {
@@ -73,7 +73,8 @@ func (r *request) trySpawn(fn func()) *api.Error {
 		r.share = "" // nonexistent stores use one share, or random names would each get their own
 	}
 	slots := q.slots
-	// This is decided before decoding, so that a burst of long polls does not need ordinary slots even briefly.
+	// Look for wait_ms before decoding, so that a burst of long polls does not use ordinary slots even
+	// briefly.
 	if r.subject.Class == api.ClassRead && bytes.Contains(r.msg.Data, []byte(`"wait_ms"`)) {
 		slots = q.waiting
 	}
@@ -91,7 +92,7 @@ func (r *request) trySpawn(fn func()) *api.Error {
 	return nil
 }
 
-// acquireWrite acquires what a write needs before it is decoded.
+// acquireWrite reserves the budget that a write needs before it is decoded.
 func (r *request) acquireWrite() *api.Error {
 	r.release() // a write to a store that was unknown has used the share of nonexistent stores
 	r.share = r.shareOf()
@@ -106,7 +107,7 @@ func (r *request) acquireWrite() *api.Error {
 	return r.acquire(r.msg.Size())
 }
 
-// acquireDecoded acquires what the payload takes when it is decoded, and returns how much that is.
+// acquireDecoded reserves the memory that the decoded payload will take, and returns that size.
 func (r *request) acquireDecoded() (int, *api.Error) {
 	n := form.DecodedSize(r.msg, r.subject)
 	if len(r.msg.Data)+n > maxRequestBytes/2 {
@@ -155,9 +156,9 @@ func (r *request) release() {
 	}
 }
 
-// withTurn gives a read its turn, and returns a context that carries it. The turn is taken when the
-// read has nothing more to wait for, see stores.Store.Catchup, and ends with the reply. query is the
-// decoded request.
+// withTurn returns a context with the read's budget.Turn, its reservation of working memory. The memory is
+// reserved when the read has nothing more to wait for, see stores.Store.Catchup, and released with the reply.
+// query is the decoded request.
 func (r *request) withTurn(ctx context.Context, query any) context.Context {
 	work := cmp.Or(r.verb.work, pageWork)
 	switch q := query.(type) {
@@ -170,8 +171,8 @@ func (r *request) withTurn(ctx context.Context, query any) context.Context {
 	return budget.WithTurn(ctx, r.turn)
 }
 
-// Memory implements delivery.Pusher. A subscription has no client that could retry, so it waits for its
-// turn as long as that takes.
+// Memory implements delivery.Pusher. A push subscription has no client that could retry, so it waits for
+// memory without a time limit.
 func (p *Publisher) Memory(store string) delivery.Memory {
 	return delivery.Memory{Turn: p.requests.working.Turn(store+".deliver", pageWork, 0), Ahead: p.requests.ahead}
 }

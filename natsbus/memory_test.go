@@ -64,7 +64,8 @@ func TestEveryVerbIsWithinTheBudgets(t *testing.T) {
 			if v.Name != "" {
 				subject += "b"
 			}
-			if v.Verb == "subscription.create" { // not the fetched subscription, or the create would wait for its turn
+			// Use another subscription than the fetch, or the create would wait behind it.
+			if v.Verb == "subscription.create" {
 				subject += "2"
 			}
 			if v.Verb == "event" || v.Verb == "outcomes" {

@@ -13,7 +13,7 @@ import (
 // reached, wherever it was carried out.
 type meter struct {
 	requests [len(kinds)]atomic.Uint64
-	errors   sync.Map // by name: *atomic.Uint64
+	errors   sync.Map // maps an error's name to its *atomic.Uint64
 	// Latencies of requests that were not refused. Reads that ask to wait for events are not counted.
 	appends, reads timing.Histogram
 }
@@ -33,15 +33,15 @@ const (
 	kindUnknown
 )
 
-// kinds names them for Prometheus.
+// kinds has the Prometheus label value of each kind.
 var kinds = [...]string{
 	kindAppend:  "append",
 	kindChange:  "change",  // any other write to a store
-	kindRead:    "read",    // of a store
-	kindFetch:   "fetch",   // of a subscription's events
-	kindAck:     "ack",     // or nack, of such events
-	kindConfig:  "config",  // about which stores there are
-	kindCluster: "cluster", // about nodes and leaderships
+	kindRead:    "read",    // a read of a store
+	kindFetch:   "fetch",   // a fetch of a subscription's events
+	kindAck:     "ack",     // an ack or nack of a subscription's events
+	kindConfig:  "config",  // a request about which stores exist
+	kindCluster: "cluster", // a request about nodes or leaderships
 	kindUnknown: "unknown", // the subject could not be read
 }
 
@@ -116,7 +116,8 @@ func (m *meter) snapshot() Meters {
 	for _, e := range api.Errors() {
 		out.Errors[e.Name] = 0
 	}
-	m.errors.Range(func(name, n any) bool { // a newer node may have answered with one that is not in our table
+	// a newer node may have answered with an error that this build does not know.
+	m.errors.Range(func(name, n any) bool {
 		out.Errors[name.(string)] = n.(*atomic.Uint64).Load()
 		return true
 	})

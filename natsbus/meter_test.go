@@ -38,7 +38,7 @@ func TestMeter(t *testing.T) {
 	r.count(&api.Error{Name: "of_a_newer_node"})
 	r.subject.Class, r.waits = api.ClassRead, true
 	r.count(nil)
-	r.tally = nil // another node counts it
+	r.tally = nil // as for a forwarded request, which another node counts
 	r.count(api.ErrNoLeader)
 	m := b.meter.snapshot()
 	if m.Requests["append"] != 3 || m.Requests["read"] != 1 || m.Appends.Count != 1 || m.Reads.Count != 0 {

@@ -20,8 +20,8 @@ func checkPage(limit int) *api.Error {
 	return nil
 }
 
-// fitList does the work of fit for a list of stores or users. with returns the answer with a prefix of the
-// list and the name to continue from.
+// fitList is fit for a list of stores or users. The function with builds the answer from a prefix of the list
+// and the name to continue from.
 func fitList[T any](list []T, name func(*T) string, raw []byte, most int, with func(part []T, next string) any) []byte {
 	for n := len(list); len(raw) > most && n > 1; {
 		n = min(n-1, max(1, n*most/len(raw))) // about as many as fit, if all are of one size
@@ -91,7 +91,7 @@ func fit(verb string, answer any, raw []byte, most int) []byte {
 		}
 		shorter, err := api.Marshal(&short)
 		if err != nil {
-			break // what is left is too large
+			break // give up, and return a page that is still too large
 		}
 		raw = shorter
 	}

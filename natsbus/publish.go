@@ -12,7 +12,8 @@ import (
 // Publisher publishes to the clients of the cluster and of hubs.
 type Publisher struct{ *node }
 
-// AwaitTurn returns when live events of the term cannot overtake those of the last leader.
+// AwaitTurn returns when live events published in the term can no longer overtake those of the previous
+// leader.
 func (p *Publisher) AwaitTurn(s *stores.Store, term uint64) { p.routes.AwaitHandOver(s.Name(), term) }
 
 // Listens reports whether the stream's live events have a subscriber. Most of the time they have
@@ -26,8 +27,8 @@ func (p *Publisher) wanted(subject string) bool {
 	return p.server.Clients.Interest(subject) > 0 || p.hub.Wants(subject)
 }
 
-// Committed publishes events that were committed while this node leads their store: live, at most
-// once, in position order.
+// Committed publishes events that were committed while this node leads their store. They are published as
+// live events, at most once and in position order.
 func (p *Publisher) Committed(s *stores.Store, events []api.Event) {
 	for i := range events {
 		e := &events[i]

@@ -17,9 +17,9 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Events of a subscription with a deliver_subject are published there as live events are, with a reply
-// subject that acknowledges: a client that responds has processed the event. "+ACK" acknowledges too. The
-// other responses use JetStream's words.
+// A subscription with a deliver_subject publishes its events there like live events, but with a reply
+// subject. A client acknowledges an event by responding, and "+ACK" acknowledges too. The other responses are
+// the same as in JetStream.
 const (
 	// Not processed; may be followed by {"delay_ms":…,"reason":…}, {"later_ms":…}, or JetStream's {"delay":…}
 	// in nanoseconds.
@@ -35,7 +35,7 @@ var _ delivery.Pusher = (*Publisher)(nil)
 
 // Wanted implements delivery.Pusher.
 func (p *Publisher) Wanted(store, subject string) bool {
-	if p.foreign() != "" { // its acknowledgement would be refused, or go to the other cluster
+	if p.foreign() != "" { // a pushed event's acknowledgement would be refused, or go to the other cluster
 		return false
 	}
 	return p.mayPush(store, subject) == nil &&
@@ -63,10 +63,10 @@ func (p *Publisher) Push(
 	return p.server.Clients.PublishMsg(m)
 }
 
-// newPushAck decodes what a consumer answered to an event that was pushed:
-// write.subscription.ack.<name>.<position>.<id of the subscription>.<attempt>. Without the last
-// two, as when it is written by hand, it is for whichever subscription has the name, and
-// whichever delivery is in flight.
+// newPushAck decodes a consumer's response to a pushed event. Its subject is
+// write.subscription.ack.<name>.<position>.<id of the subscription>.<attempt>. Without the last two tokens,
+// as when it is typed by hand, it applies to whichever subscription has the name, and whichever delivery is
+// in flight.
 func newPushAck(r *request) (*write, *api.Error) {
 	name, last, _ := strings.Cut(r.subject.Name, ".")
 	var of [3]uint64 // position, id, attempt
@@ -123,7 +123,7 @@ func newPushAck(r *request) (*write, *api.Error) {
 		return w, nil
 	}
 	nack.Reason = strings.ToValidUTF8(nack.Reason[:min(len(nack.Reason), api.MaxReason)], "")
-	if !nack.Park && len(nack.LaterMS) == 0 { // a request that is forwarded has no headers
+	if !nack.Park && len(nack.LaterMS) == 0 { // put the details into the payload, because forwarding drops the headers
 		details, err := api.Marshal(map[string]any{"delay_ms": nack.DelayMS, "reason": nack.Reason})
 		if err != nil {
 			return nil, api.ErrInternal.With("encode the request: %v", err)

@@ -45,7 +45,8 @@ func (rs *reads) read(r *request) {
 	}
 }
 
-// readInfo answers read.info. It adds the answering node's name and, if the store sleeps, its home.
+// readInfo answers read.info. It adds the answering node's name and, if the store sleeps, the node at which
+// it will wake.
 func (rs *reads) readInfo(r *request) {
 	plainRead(func(s *stores.Store, ctx context.Context, q api.InfoRequest) (*api.StoreInfoResponse, *api.Error) {
 		v, err := s.Info(ctx, q)
@@ -94,7 +95,7 @@ func namedRead[Q, V any](
 					return nil
 				}
 				v, err := read(s, r.withTurn(ctx, &q), r.subject.Name, q)
-				if err != nil { // the read will wait again, or wait for another node
+				if err != nil { // release the memory: the read will wait again, or wait for another node
 					r.turn.Yield()
 					return err
 				}
@@ -107,12 +108,13 @@ func namedRead[Q, V any](
 	}}
 }
 
-// failRead has another node reply where this replica is at fault, and otherwise refuses the read.
+// failRead forwards the read to another node if this replica is the cause of the error, and otherwise refuses
+// it.
 func (rs *reads) failRead(ctx context.Context, r *request, s *stores.Store, err *api.Error, limit time.Duration) {
 	switch {
 	case errors.Is(err, api.ErrStoreNotFound) && s.IsClosing():
 		err = rs.whileClosing(ctx, r.subject.Store, err)
-	case errors.Is(err, api.ErrShuttingDown) && rs.forwardRead(r, limit): // the replica moves to another node
+	case errors.Is(err, api.ErrShuttingDown) && rs.forwardRead(r, limit): // the replica is being moved to another node
 		return
 	case errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded:
 		// The other members are asked only once. If the request itself causes the error, it fails on each of them.

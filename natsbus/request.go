@@ -16,9 +16,9 @@ import (
 
 // Time limits of a request at a node.
 const (
-	readTimeout  = 5 * time.Second // beyond what the read asks to wait
+	readTimeout  = 5 * time.Second // in addition to the time that the read asks to wait
 	writeTimeout = 10 * time.Second
-	askAgain     = 100 * time.Millisecond // between two questions to another node
+	askAgain     = 100 * time.Millisecond // pause between two questions to another node
 )
 
 // requests admits a node's requests, bounds them, and counts their replies.
@@ -29,7 +29,7 @@ type requests struct {
 	memory   *budget.Shares // see maxRequestBytes
 	working  *budget.Shares // see maxWorkBytes
 	ahead    *budget.Shares // see maxAheadBytes
-	drained  atomic.Bool    // requests that still come are refused
+	drained  atomic.Bool    // once set, requests that still arrive are refused
 	meter    meter
 	activity *activity.Ring
 	audit    audit
@@ -49,19 +49,18 @@ type request struct {
 
 	// What the request holds of the node's budgets until it is replied to.
 	share    string
-	acquired int // bytes
+	acquired int // bytes reserved from the memory budget
 	waitSlot bool
 	turn     *budget.Turn
 
 	began   time.Time
 	tally   *tally        // where it is counted; nil when another node counts it
 	waits   bool          // it is a read that asks to wait for events
-	results *form.Results // of several appends
+	results *form.Results // set for a request of several appends
 }
 
-// admit checks reply subject, subject and the asker's rights. It returns nil when it has refused
-// the request. A request without a tally was forwarded: the client's node has authorized it, and
-// counts it.
+// admit checks the reply subject, the subject and the sender's rights. It returns nil when it has refused the
+// request. A request without a tally was forwarded: the client's node has authorized it, and counts it.
 func (q *requests) admit(m *nats.Msg, counted *tally) *request {
 	r := &request{
 		at: q, msg: m, asked: server.Asked(m.Subject), asker: server.NoUser,
@@ -97,7 +96,7 @@ func (q *requests) check(r *request) *api.Error {
 		err = r.asker.Authorize(subject)
 	}
 	if err != nil || subject.Store == api.ClusterStore && subject.Class == api.ClassRead {
-		// Cluster reads stay available, to diagnose the problem below.
+		// Cluster reads skip the check below, so that an operator can diagnose the problem that it reports.
 		return err
 	}
 	if why := q.foreign(); why != "" {

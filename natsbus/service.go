@@ -56,7 +56,8 @@ func (t *tally) add(took time.Duration, failed *api.Error) {
 	}
 }
 
-// startService begins to answer requests that any node can answer, and those about the service.
+// startService begins to answer the requests that any node can answer, and the micro service's discovery
+// requests.
 func startService(n *node, cluster string, onRead, onSubmit func(*nats.Msg, *tally)) (*service, error) {
 	s := &service{
 		node: n, started: time.Now().UTC(),
@@ -79,7 +80,7 @@ func startService(n *node, cluster string, onRead, onSubmit func(*nats.Msg, *tal
 		{"submit-near", n.server.Diverted(api.ClassSubmit, n.subjects.Of("*", api.ClassSubmit, ">")),
 			onSubmit, new(tally)},
 	} {
-		if e.handle == nil { // package route receives them
+		if e.handle == nil { // package route receives this endpoint's requests
 			s.endpoints = append(s.endpoints, &endpoint{e.name, e.subject, server.OwnGroup + n.name, nil, e.tally})
 			continue
 		}
@@ -98,9 +99,9 @@ func startService(n *node, cluster string, onRead, onSubmit func(*nats.Msg, *tal
 			return nil, fmt.Errorf("%s of the micro service: %w", verb, err)
 		}
 	}
-	// NATS does not prefer nearby members of a queue group, so these requests are diverted to this node. A
-	// local read is about the node that the client chose, any other read saves a hop there, and one node
-	// has to order a client's submissions.
+	// NATS does not prefer nearby members of a queue group, so reads and submissions are diverted to this
+	// node. A local read must be answered by the node that the client chose, any other read saves a hop, and
+	// a single node has to order a client's submissions.
 	return s, errors.Join(n.server.Flush(n.ctx), n.server.Divert(server.AllStores, api.ClassRead),
 		n.server.Divert(server.AllStores, api.ClassSubmit))
 }
@@ -113,7 +114,7 @@ func (s *service) answer(verb micro.Verb, answer func() any) error {
 			return err
 		}
 		sub, err := s.server.Replies.Subscribe(subject, func(m *nats.Msg) {
-			if !s.server.IsInbox(m.Reply) || !s.server.MaySeeServices(m.Header) { // the answer may go nowhere else
+			if !s.server.IsInbox(m.Reply) || !s.server.MaySeeServices(m.Header) { // replies may be sent only to inboxes
 				return
 			}
 			raw, err := json.Marshal(answer())
@@ -176,9 +177,9 @@ func (e *endpoint) stats(data json.RawMessage) *micro.EndpointStats {
 	return stats
 }
 
-// stop withdraws all subscriptions. What has arrived is still handled.
+// stop ends all subscriptions. Requests that have already arrived are still handled.
 func (s *service) stop() error {
-	s.server.Undivert(server.AllStores, api.ClassRead) // first: later requests go to other nodes
+	s.server.Undivert(server.AllStores, api.ClassRead) // done first, so that later requests go to other nodes
 	s.server.Undivert(server.AllStores, api.ClassSubmit)
 	var errs []error
 	for _, e := range s.endpoints {

@@ -44,7 +44,7 @@ func (rs *reads) readStoreErased(r *request) {
 		if err != nil {
 			return nil, err
 		}
-		// Followers are named after subscriptions, see hidesFollowers.
+		// The names of followers reveal those of subscriptions; see hidesFollowers.
 		if r.asker.Authorize(api.Subject{Store: store, Class: api.ClassRead, Verb: "subscriptions"}) != nil &&
 			r.asker.Authorize(api.Subject{
 				Store: api.ConfigStore, Class: api.ClassWrite, Verb: "erase", Name: store,

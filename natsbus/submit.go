@@ -22,7 +22,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// submissions are changes of the configuration that this node writes later.
+// submissions handles configuration changes that this node accepts at once and has written later.
 type submissions struct {
 	*node
 	config     *configurator
@@ -36,7 +36,7 @@ func newSubmissions(n *node, config *configurator) *submissions {
 	return s
 }
 
-// run delivers until stop.
+// run delivers accepted submissions to the config store's leader until stop is called.
 func (ss *submissions) run() { ss.backend.Load().Outbox.Run(ss.delivering, ss.deliver) }
 
 // maxSubmitted bounds the bytes of submissions that wait for onSubmit.
@@ -145,8 +145,8 @@ func doneSubmission(id string, done *configsvc.Result) *api.SubmissionResponse {
 	return res
 }
 
-// deliver has the leader of the store config write a submission of this node. A try whose answer is
-// lost may be repeated: the leader finds what it has done.
+// deliver asks the config store's leader to write a submission that this node accepted. If the answer is
+// lost, the call may be repeated, because the leader recognizes a submission that it has written.
 func (ss *submissions) deliver(ctx context.Context, s configsvc.Submission) *api.Error {
 	be := ss.backend.Load()
 	store, ok := be.Stores.Get(api.ConfigStore)
@@ -163,13 +163,13 @@ func (ss *submissions) deliver(ctx context.Context, s configsvc.Submission) *api
 	try, cancel := context.WithTimeout(ctx, route.ForwardWait)
 	defer cancel()
 	refused := ss.deliverTo(try, leadership, s)
-	if refused == nil { // wait, so that a client finds it either in the outbox or in the configuration
+	if refused == nil { // wait, so that a client always finds the submission in the outbox or in the configuration
 		refused = be.Config.AwaitRequest(try, s.ID)
 	}
 	return refused
 }
 
-// lastDelivery is how long a node that stops tries to deliver what it has accepted. The rest is
+// lastDelivery is how long a stopping node keeps trying to deliver accepted submissions. The rest are
 // delivered after its next start.
 const lastDelivery = time.Second
 
@@ -248,7 +248,8 @@ func (ss *submissions) submission(ctx context.Context, key string) (*api.Submiss
 		return nil, err.With("no node that answers has submission %s, "+
 			"and whether it is written cannot be determined now: %s", id, err.Description)
 	}
-	if found := ss.submissionHere(key); found != nil { // it was delivered while we asked
+	// The submission was delivered while the other nodes were being asked.
+	if found := ss.submissionHere(key); found != nil {
 		return found, nil
 	}
 	if len(silent) > 0 {

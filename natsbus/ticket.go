@@ -40,8 +40,8 @@ func (n *node) onTicket(secret []byte) (any, error) {
 	return nil, errTicket
 }
 
-// Redeem uses a ticket up, and returns the pass of its user, or nil. It may be called once Serve
-// has returned.
+// Redeem consumes a ticket, and returns the pass of its user, or nil. It may be called once Serve has
+// returned.
 func (b *Bus) Redeem(ctx context.Context, ticket string) (pass *server.Pass) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()

@@ -25,7 +25,7 @@ func (ls *Leaderships) replyTransfer(r *request) {
 	r.reply(v, err)
 }
 
-// transferMessage is a transfer on its way to the node that leads.
+// transferMessage is a request to transfer a store's leadership, sent to the node that leads.
 type transferMessage struct {
 	Store string `json:"store"`
 	To    string `json:"to"` // server id; empty for the best follower
@@ -120,7 +120,8 @@ func (ls *Leaderships) transferTo(
 				"it will be shortly; check cluster.read.leaders before you transfer again",
 				raftnode.ServerName(from), store)
 		}
-		if target == from && leadership.Leader != target { // it was falling asleep, and has woken at its home
+		// The store was falling asleep, and has woken with another leader.
+		if target == from && leadership.Leader != target {
 			return ls.transferTo(ctx, store, to, near)
 		}
 		if ls.routes.Owns(ctx, leadership.Leader, storeOf(s)) && stillLeads(ctx, s, leadership) {
@@ -141,7 +142,8 @@ func (ls *Leaderships) transferTo(
 	}, nil
 }
 
-// checkMayLead refuses a node that must not lead any store. It would hand the store on within seconds.
+// checkMayLead refuses a node that must not lead any store. Such a node would give up the leadership again
+// within seconds.
 func (ls *Leaderships) checkMayLead(node string) *api.Error {
 	roster := ls.backend.Load().Config.Roster()
 	switch n := roster.Find(node); {

@@ -24,7 +24,7 @@ func (ws *writes) Doubt(m *nats.Msg) {
 	}
 }
 
-// ifExists is lookUp in the background.
+// ifExists runs lookUp in the background.
 func (ws *writes) ifExists(r *request, then func(*request)) {
 	r.spawn(func() { ws.lookUp(r, then) })
 }
@@ -43,7 +43,7 @@ func (ws *writes) lookUp(r *request, then func(*request)) {
 	}
 }
 
-// refuseDropped refuses a write that came to a dropped store, whose name exists again.
+// refuseDropped refuses a write to a store that was dropped and has since been recreated under the same name.
 func (ws *writes) refuseDropped(r *request) {
 	r.fail(api.ErrNotReady.With("store %s was dropped when this request came, and is created again by now; "+
 		"nothing was written; retry shortly", r.subject.Store))

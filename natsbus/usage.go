@@ -35,7 +35,7 @@ func readUsage(rs *reads, ctx context.Context, r *request, asked api.UsageReques
 	q.Limit = max(min(q.Limit, r.most()/each), 1)
 	ctx, cancel := context.WithTimeout(ctx, readLimit(0))
 	defer cancel()
-	r.turn.Yield() // while other nodes are asked
+	r.turn.Yield() // releases the memory reserved for this read while it waits for other nodes
 	r.reply(usageReads{rs}.answer(ctx, q, r.asker))
 }
 
@@ -77,7 +77,7 @@ func knowsSubscriptions(a *server.Asker, store string) bool {
 		api.May(a.Grants, api.Subject{Store: store, Class: api.ClassRead, Verb: "subscriptions"})
 }
 
-// gather brings the table of heads up to date. missing has server ids.
+// gather updates this node's table of the stores' latest positions. The result missing holds server ids.
 func (us usageReads) gather(ctx context.Context, consistency string) (
 	unsure func(*heads.Row) bool, missing []string, _ *api.Error,
 ) {

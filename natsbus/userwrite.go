@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// userWrite changes who may use the cluster. The node that leads the store config carries it out.
+// userWrite changes who may use the cluster. The config store's leader carries it out.
 type userWrite struct {
 	*configurator
 	verb string
@@ -41,7 +41,7 @@ func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 	}}
 	w := co.slowWrite(nil, u.carryOut)
 	w.Payload = func() ([]byte, error) {
-		raw := bytes.TrimSpace(bytes.TrimPrefix(u.Request, []byte("\ufeff"))) // it becomes a JSON value
+		raw := bytes.TrimSpace(bytes.TrimPrefix(u.Request, []byte("\ufeff"))) // the request is embedded as a JSON value
 		if len(raw) == 0 {
 			raw = []byte("{}")
 		}
@@ -116,7 +116,7 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		return nil, err
 	}
 	nodes := be.Directory.Voters()
-	done := w.carriedOut(ctx, w.others(), position) // readers too: they let clients in
+	done := w.carriedOut(ctx, w.others(), position) // includes reader nodes, since they authenticate clients too
 	done = slices.DeleteFunc(done, func(id string) bool { return !slices.Contains(nodes, id) })
 	if len(done) <= len(nodes)/2 {
 		return nil, api.ErrTimeout.With("it is written, and every node will follow, but %d of the %d nodes have; "+
@@ -141,7 +141,7 @@ func (r *request) whoami() *api.WhoamiResponse {
 	return who
 }
 
-// requireUsers is Bus.RequireUsers.
+// requireUsers implements Bus.RequireUsers.
 func (co *configurator) requireUsers(ctx context.Context) error {
 	be, required := co.backend.Load(), true
 	w := &userWrite{

@@ -12,7 +12,8 @@ import (
 // verb describes how a node handles one kind of request. api.Verbs has its name and its roles, and
 // api/retry.go decides whether a write may be sent twice. The zero value is a verb that does not exist.
 type verb struct {
-	// One of these is set. read and unrouted reply; the others decode.
+	// Exactly one of these four is set. read and unrouted send the reply themselves; write and submit only
+	// decode the request.
 	read     func(*reads, *request)
 	unrouted func(*writes, *request) // a write that the client's node carries out
 	write    writeDecoder
@@ -27,7 +28,7 @@ type writeDecoder func(*writes, *request, *route.Route) (*write, *api.Error)
 type trait uint16
 
 const (
-	passive       trait = 1 << iota // monitoring repeats it, so it does not keep a store awake
+	passive       trait = 1 << iota // polled by monitoring, so it does not keep a store awake
 	atLeader                        // it reports what is in flight, which only the leader knows
 	readsEvents                     // it counts as read activity, unlike browsing a store in the console
 	appends                         // it is counted as an append, and is small once it is checked
@@ -50,7 +51,7 @@ func (v verb) needs(bytes int) verb {
 
 type verbKey struct{ scope, class, verb string }
 
-// verbOf returns the row of a parsed subject.
+// verbOf returns the entry of verbs for a parsed subject.
 func verbOf(s api.Subject) verb {
 	scope := s.Store
 	if scope != api.ConfigStore && scope != api.ClusterStore {
@@ -68,7 +69,7 @@ func init() {
 		r, w, submit           = api.ClassRead, api.ClassWrite, api.ClassSubmit
 
 		longList = 32 << 20
-		asksAll  = 1 << 20 // the reply is small, and the read waits for other nodes during its turn
+		asksAll  = 1 << 20 // for a read that has a small reply, but waits for other nodes while it runs
 	)
 	type open = stores.Store
 	readAll := plainRead((*open).ReadAll, func(q *api.ReadAllRequest) *int { return &q.WaitMS }).with(readsEvents)

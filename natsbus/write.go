@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// writes decodes write requests, and enters them into their routes.
+// writes decodes write requests, and passes each to its store's route.Route.
 type writes struct {
 	*node
 	config      *configurator
@@ -72,7 +72,7 @@ func (ws *writes) Write(m *nats.Msg, forwarded bool, to *route.Route) {
 			ws.writeCluster(r)
 		}
 	case to == nil && forwarded:
-		ws.backend.Load().Stores.WakeAsync(r.subject.Store) // the other node does not know that the store sleeps
+		ws.backend.Load().Stores.WakeAsync(r.subject.Store) // the forwarding node does not know that the store sleeps
 		r.fail(api.ErrNotLeader.With("node %s has not opened store %s; nothing was written; retry",
 			ws.name, r.subject.Store))
 	case to == nil:
@@ -110,7 +110,7 @@ func (ws *writes) Announce(kind, store string, leadership raftnode.Leadership) {
 	}
 }
 
-// write decodes the request, and enters it into the route.
+// write decodes the request, and passes it to the route.
 func (ws *writes) write(r *request, to *route.Route) {
 	w, err := ws.decodeWithin(r, to)
 	if err != nil {
@@ -136,7 +136,8 @@ const smallWrite = 4 << 10
 // decodeWithin decodes a write within the node's budgets.
 func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error) {
 	size := len(r.msg.Data)
-	if size > api.MaxAppendRequest && !r.forwarded { // bytes that are not JSON grow on the way between nodes
+	// a body that is not JSON grows when it is forwarded, so the limit applies only once.
+	if size > api.MaxAppendRequest && !r.forwarded {
 		return nil, tooLarge(size)
 	}
 	decoded, err := 0, r.acquireWrite()
@@ -189,13 +190,14 @@ func severalAppends(q form.Request, w *write) *api.Error {
 	if err != nil {
 		return err
 	}
-	// The request as a whole is refused before the state is asked for any append.
+	// A refusal of the whole request comes before any append is checked against the store, so it proves
+	// nothing about an earlier try.
 	w.added, w.Payload, w.Weight, w.proves = q.Added, all.Payload, int64(all.Len()), provesNothing
 	w.begins(func(s *stores.Store, done replica.Done) *api.Error { return all.Begin(s.Replica, done) })
 	return nil
 }
 
-// configures returns a verb that the leader of config carries out.
+// configures returns a verb that the config store's leader carries out.
 func configures(decode func(*configurator, *request) (*write, *api.Error)) verb {
 	return verb{write: func(ws *writes, r *request, _ *route.Route) (*write, *api.Error) {
 		return decode(ws.config, r)

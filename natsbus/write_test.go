@@ -133,7 +133,8 @@ func TestAnUnknownOutcomeIsRemembered(t *testing.T) {
 	}
 }
 
-// The same holds for each of several appends, and each is counted.
+// If an earlier try has an unknown outcome, no append of a multi-append request is wrongly reported as
+// unwritten. Each append is counted.
 func TestAppendsInDoubt(t *testing.T) {
 	var all api.AppendsResponse
 	for _, failed := range []*api.Error{nil, api.ErrRateLimited, api.ErrWrongVersion} {
@@ -179,7 +180,7 @@ func TestAChangeOfUsersIsForwarded(t *testing.T) {
 	}
 }
 
-// The events of a forwarded fetch are given back when its client has gone.
+// The events of a forwarded fetch are returned to the subscription when its client has disconnected.
 func TestForwardedFetchOfWhoHasGone(t *testing.T) {
 	b, _, open := lone(t)
 	open("orders", 1)

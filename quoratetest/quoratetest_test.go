@@ -94,7 +94,7 @@ func TestKillAndRestart(t *testing.T) {
 			t.Errorf("%s still listens", url)
 		}
 	}
-	for _, name := range c.Nodes() { // the first comes back without a majority
+	for _, name := range c.Nodes() { // the first node restarts while the cluster has no majority
 		c.Restart(name)
 	}
 	appendAt(t, shop, 3)

@@ -98,7 +98,7 @@ func (c *Cluster) configure(nodes int, prefix string) {
 			Listen: clients[i], ClusterListen: routes[i], RaftListen: rafts[i],
 			Expect: nodes, Join: slices.Concat(routes[:i], routes[i+1:]),
 			DiskReserve: -1, // a test needs little space, and should pass on a nearly full disk
-			SleepAfter:  -1, // every store has a leader to ask for, and to kill
+			SleepAfter:  -1, // no store sleeps, so each has a leader that a test can look up and kill
 			Embedded:    true,
 			Logger:      c.log.of(name),
 			OnFatal:     func(err error) { c.t.Errorf("quoratetest: node %s has failed: %v", name, err) },

@@ -67,7 +67,8 @@ func (c *Cluster) user(name string) *user {
 	return nil
 }
 
-// makeKeys checks the users, and gives a key to each and to the cluster admin, who comes first.
+// makeKeys validates the users, and creates a key for each and for the cluster admin, who is put first in the
+// list.
 func (c *Cluster) makeKeys(users []*user) {
 	c.t.Helper()
 	if len(users) == 0 {

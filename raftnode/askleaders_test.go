@@ -89,7 +89,8 @@ func TestALeaderThatIsAskedTellsOfCommits(t *testing.T) {
 	}
 }
 
-// A question that reaches the leader while it closes would wake the group again.
+// A follower that has agreed to sleep skips one query to its leader. A query that reached the closing leader
+// would wake the group again.
 func TestAFollowerThatHasAgreedToSleepAsksARoundLater(t *testing.T) {
 	sideBySide(t)
 	all := newOwners(t)

@@ -117,8 +117,9 @@ type leaderlessGroup struct {
 const (
 	// campaignAgain is the time allowed for the first election. Each later one gets twice as long.
 	campaignAgain = time.Second
-	// moreTime is how often that time doubles, which gives 8 s. A vote is awaited for IOTimeout, after four
-	// local syncs. An election that takes longer cannot be won and only delays the next one.
+	// moreTime is how many times the time allowed for an election doubles, which gives 8 s. A vote is awaited
+	// for IOTimeout, after four local syncs. An election that takes longer cannot be won and only delays the
+	// next one.
 	moreTime = 3
 	// tieBreak is the shorter wait when another replica campaigns in the same term. The other members' votes
 	// have arrived by then.
@@ -189,9 +190,9 @@ func (o *leaderlessGroup) begin(now time.Time) {
 	o.campaigned, o.patient = now, time.Time{}
 }
 
-// turn reports whether this replica should campaign now. The better replica campaigns at once; if it does
-// not, another one does after a while. If both campaign and split the vote, the better one campaigns again
-// while the other waits.
+// turn reports whether this replica should campaign now. The replica that choose prefers campaigns at once;
+// if it does not, another one does after a while. If both campaign and split the vote, the preferred one
+// campaigns again while the other waits.
 func (o *leaderlessGroup) turn(v verdict, self string, now time.Time) bool {
 	campaign := v.candidate == self
 	if o.underWay(now) {

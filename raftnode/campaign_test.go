@@ -204,7 +204,7 @@ func TestElectionsAreStaggered(t *testing.T) {
 	first := round(0, maxElections, maxElections+10)
 	round(leaderlessRound, 0, maxElections+10)
 	for _, g := range first[:20] {
-		e.unmarkLeaderless(g) // elected
+		e.unmarkLeaderless(g) // as if the group had elected a leader
 	}
 	round(leaderlessRound, 20, maxElections-10)
 	for _, g := range first[20:] {

@@ -78,7 +78,7 @@ func TestTheRuleEnds(t *testing.T) {
 			}
 			if faults > 0 && r.IntN(4) == 0 { // a fault, but never one that loses the majority
 				faults--
-				pending = nil // a fault between two changes counts as one after both
+				pending = nil // treat a fault between two changes as if it came after both
 				id := voters[r.IntN(len(voters))]
 				left := 0
 				for _, v := range voters {

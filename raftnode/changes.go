@@ -24,7 +24,7 @@ type changes struct {
 
 // changing is a group whose members may have to change.
 type changing struct {
-	look      time.Time     // earliest time of the next check
+	look      time.Time     // earliest time at which the group is checked again
 	pause     time.Duration // the pause after the last check
 	again     bool          // something has happened since the last check
 	busy      bool          // a change is under way
@@ -57,7 +57,7 @@ func (g *Group) Want(servers []string, readers ...string) {
 	}
 }
 
-// look puts a group on the list, if this node leads it.
+// look schedules a membership check of the group, if this node leads it.
 func (c *changes) look(g *Group) {
 	if g.leadership.current().Role != Serving {
 		return
@@ -88,7 +88,7 @@ func (c *changes) poke() {
 	}
 }
 
-// run ends with ctx.
+// run checks the listed groups until ctx is done.
 func (c *changes) run(ctx context.Context) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -221,7 +221,7 @@ func (g *Group) situation(sound func(string) bool) situation {
 	return s
 }
 
-// drop takes a group off the list, unless something has happened since its last check.
+// drop stops checking a group, unless something has happened since its last check.
 func (c *changes) drop(g *Group) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -257,7 +257,7 @@ func (c *changes) begin(g *Group, steps []change) {
 	}
 	c.mu.Unlock()
 	c.node.wg.Add(1)
-	go func() { // ends with raft's answer: a commit, or the loss of leadership
+	go func() { // ends when raft reports a commit, or the loss of leadership
 		defer c.node.wg.Done()
 		err := g.carryOutAll(steps)
 		g.inflight.Done()
@@ -276,7 +276,7 @@ func (c *changes) begin(g *Group, steps []change) {
 	}()
 }
 
-// carryOutAll stops at the first change that fails.
+// carryOutAll makes the changes in order, and stops at the first one that fails.
 func (g *Group) carryOutAll(steps []change) error {
 	for _, ch := range steps {
 		facts := []any{"change", string(ch.kind), "server", ch.id, "voters", len(g.Members())}

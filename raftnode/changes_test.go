@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// blank adds a server with an empty disk, whose group waits to be let in.
+// blank adds a server with an empty disk, whose replica waits to be added to the group.
 func (c *testCluster) blank(t testing.TB, name string) *member {
 	t.Helper()
 	m := &member{t: t, cluster: c, name: name, dir: t.TempDir(), timing: testTiming, join: true, gone: c.gone}
@@ -120,7 +120,7 @@ func (l *load) goesOn(t testing.TB) {
 	eventually(t, "lines are acknowledged", func() bool { return l.count() > before+100 })
 }
 
-// holds reports the acknowledged lines that a replica lacks or has twice.
+// holds fails the test if the member's replica lacks an acknowledged line or has one twice.
 func (l *load) holds(t testing.TB, m *member) {
 	t.Helper()
 	have := map[string]int{}

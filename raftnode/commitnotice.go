@@ -57,20 +57,20 @@ func newNotices(n *Node) *notices {
 	return &notices{node: n, wake: make(chan struct{}, 1), dirty: make(groupsOf)}
 }
 
-// committed puts a group that this node leads on the list.
+// committed schedules a commit notice for a group that this node leads.
 func (s *notices) committed(g *Group) {
 	s.add(g, g.Replicas()...)
 }
 
-// remind puts the group on one peer's list, even if entries have already carried the commit index to that
-// peer. Those entries may have been lost.
+// remind schedules a commit notice of the group for one peer, even if entries have already carried the commit
+// index to that peer. Those entries may have been lost.
 func (s *notices) remind(g *Group, peer string) {
 	g.commits.forgetCarried(peer)
 	s.add(g, peer)
 }
 
-// remindAll puts every group that this node leads and the peer is a member of on the peer's list:
-// messages to it may have been lost.
+// remindAll schedules a commit notice to the peer for every group that this node leads and the peer is a
+// member of. Earlier messages to the peer may have been lost.
 func (s *notices) remindAll(peer string) {
 	for _, g := range s.node.openGroups() {
 		if g.Leadership().Role == Serving && slices.Contains(g.Replicas(), peer) {
@@ -94,7 +94,7 @@ func (s *notices) add(g *Group, peers ...string) {
 	}
 }
 
-// run ends when the node closes.
+// run sends the scheduled notices until the node closes.
 func (s *notices) run() {
 	ctx := s.node.ctx
 	timer := time.NewTimer(noticeWindow)
@@ -104,7 +104,7 @@ func (s *notices) run() {
 	defer echo.Stop()
 	roll := time.NewTimer(s.nextCheck())
 	defer roll.Stop()
-	sent := make(groupsOf) // notices sent since the last echo; the echo timer runs while there are any
+	sent := make(groupsOf) // notices to repeat after echoAfter; the echo timer runs while there are any
 	for {
 		select {
 		case <-s.wake:
@@ -115,7 +115,7 @@ func (s *notices) run() {
 			sent = make(groupsOf)
 			continue
 		case <-roll.C:
-			s.node.wg.Go(s.node.askLeaders) // ends with the answers
+			s.node.wg.Go(s.node.askLeaders) // ends when the leaders have answered
 			for _, g := range s.node.openGroups() {
 				g.logs.forget() // a group without writes for this long needs no cached entries
 				g.cutLate()
@@ -169,7 +169,7 @@ func (s *notices) send(peer string, groups map[*Group]bool, echo bool) {
 	if hook := s.hookSend.Load(); hook != nil && (*hook)(peer, list) {
 		return
 	}
-	for part := range slices.Chunk(list, maxCommits) { // a message holds 1 MiB
+	for part := range slices.Chunk(list, maxCommits) { // a message is limited to 1 MiB
 		s.node.send(peer, methodCommits, encodeCommits(part))
 	}
 }

@@ -25,8 +25,8 @@ func TestAReadIndexTellsOfCommits(t *testing.T) {
 	}
 }
 
-// The next entry carries the commit of the previous entry, so no notice repeats that commit. Only the echo
-// does, in case the next entry was lost.
+// The next entry carries the commit of the previous entry, so no notice is sent for that commit at first. One
+// is sent only after echoAfter, in case the next entry was lost.
 func TestWhatAnEntryToldIsNotNoticed(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -64,7 +64,8 @@ func TestWhatAnEntryToldIsNotNoticed(t *testing.T) {
 	}
 }
 
-// A replica that missed an entry, received it and was then elected is not lagging: no round checks a leader.
+// A replica that missed an entry, received it and was then elected does not count as lagging, although no
+// round of elections checks a leader for that.
 func TestALeaderIsNotBehind(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 1).start()

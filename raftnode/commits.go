@@ -15,18 +15,18 @@ type commits struct {
 	appliedIndex uint64     // of the last command that raft has applied
 	appliedTerm  uint64
 
-	// As leader.
+	// Fields used while this replica leads.
 	barrierIndex uint64 // of the entry after which this replica began to serve in barrierTerm
 	barrierTerm  uint64
-	carried      map[string]uint64 // by peer: see carry
+	carried      map[string]uint64 // by peer, the commit index that requests have carried to it; see carry
 
-	// As follower.
+	// Fields used while this replica follows.
 	noticed      notice // the newest notice that raft has not accepted yet
 	injecting    bool
 	missing      uint64 // index that the leader reported as committed and this replica did not have then
 	missingSince time.Time
 	missedAt     uint64 // the local commit index at missingSince
-	awaited      uint64 // a reader waits until this is applied
+	awaited      uint64 // the index that a read is waiting to see applied
 }
 
 // lastCommit returns the notice that this replica can send as leader: the newest entry of its own term that
@@ -100,12 +100,13 @@ func (k *commits) applied(last *raft.Log) {
 	}
 }
 
-// onCommit hands the newest notice to raft, one at a time: raft may be busy with its disk.
+// onCommit passes a leader's commit notice to raft. Only the newest is kept, and one is passed at a time,
+// because raft may be busy with its disk.
 func (k *commits) onCommit(from string, c commit) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if c.index > 0 && c.index <= k.appliedIndex && k.group.Leadership().Leader == from {
-		return // already known
+		return // the commit is already known
 	}
 	if n := k.noticed; n.from != "" && (n.c.term > c.term || n.c.term == c.term && n.c.index > c.index) {
 		return
@@ -176,7 +177,8 @@ func (k *commits) deliver(n notice) (done bool) {
 		},
 		Term: n.c.term, PrevLogEntry: n.c.index, PrevLogTerm: n.c.entryTerm, LeaderCommitIndex: n.c.index,
 	}
-	if k.group.newcomer.admits(k.group.raft, req.RPCHeader) != nil { // a request to oneself is not inspected
+	// Checked here, because the transport does not inspect a request to this server itself.
+	if k.group.newcomer.admits(k.group.raft, req.RPCHeader) != nil {
 		return true
 	}
 	var res raft.AppendEntriesResponse

@@ -30,16 +30,16 @@ const (
 	keepEntries = 16 // minimum, however large the entries are
 )
 
-// growth is what a replica has applied since its log was last cut.
+// growth counts the entries and bytes that a replica has applied since its log was last compacted.
 type growth struct {
-	snapshotDue atomic.Uint64 // applying this index makes a snapshot due; never while one is scheduled
+	snapshotDue atomic.Uint64 // applying this index makes a snapshot due; set to never while one is scheduled
 
 	mu      sync.Mutex // guards what follows
 	entries uint64
 	bytes   int64
 	limit   int64 // bytes at which the log is cut; 0 until start is called
 	cutting bool
-	typical int64 // what average last returned
+	typical int64 // the entry size that average last returned
 
 	allEntries uint64 // applied since the replica was opened
 	allBytes   int64
@@ -84,7 +84,7 @@ func (w *growth) due() bool {
 	return true
 }
 
-// all returns what was applied since the replica was opened.
+// all returns the entries and bytes applied since the replica was opened.
 func (w *growth) all() (entries uint64, bytes int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

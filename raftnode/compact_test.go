@@ -131,7 +131,7 @@ func TestASnapshotIsTakenWhenTheLogHasGrown(t *testing.T) {
 		t.Fatal("the next snapshot is not planned")
 	}
 	m.stop()
-	m.start() // with a log that is long enough
+	m.start() // the log is already long enough for a snapshot
 	if planned(m.group) == nil {
 		t.Error("after a start no snapshot is planned")
 	}

@@ -38,7 +38,7 @@ type Comparable interface {
 type Place struct {
 	Entry  bool   `json:"entry,omitempty"`  // an applied entry of the log; else an item of the machine
 	Digest bool   `json:"digest,omitempty"` // the machine's state other than its items; see Digestible
-	At     uint64 `json:"at,omitempty"`     // its index, or the item's position
+	At     uint64 `json:"at,omitempty"`     // the entry's index, or the item's position
 }
 
 func (p Place) String() string {
@@ -56,7 +56,7 @@ type Verdict int
 
 const (
 	Undecided    Verdict = iota // no majority agrees
-	Sound                       // this replica agrees with a majority, or has nothing there that could differ
+	Sound                       // this replica agrees with a majority, or has no data at that place
 	Contradicted                // a majority agrees, and this replica's data differs or is unreadable
 )
 
@@ -89,11 +89,11 @@ func judge(own uint32, votes bool, others []uint32, voters int) Verdict {
 //	compared (number): up to where this member knows that all agree ·
 //	checksums, 4 bytes each; or, with flagItem, the item's bytes
 const (
-	flagEntries  = 1 << 0 // checksums of log entries instead of the machine's items
+	flagEntries  = 1 << 0 // asks for checksums of log entries instead of the machine's items
 	flagDoubt    = 1 << 1 // other members differ here, so the receiver should check its own replica
-	flagItem     = 1 << 2 // the item's bytes from offset from instead of a checksum; at most itemPart
+	flagItem     = 1 << 2 // asks for up to itemPart bytes of the item, starting at offset from, instead of a checksum
 	flagReadOnly = 1 << 3 // a replica that sleeps answers without waking
-	flagDigest   = 1 << 4 // the machine's digest, if after is its last applied entry; limit is 0
+	flagDigest   = 1 << 4 // asks for the machine's digest, if after is its last applied entry; limit is 0
 )
 
 type sumsQuestion struct {
@@ -185,7 +185,7 @@ func (c *Comparison) doubt(p Place) {
 	}
 }
 
-// sums returns checksums of what this replica has.
+// sums returns the checksums of this replica's items, or of its log entries if entries is set.
 func (c *Comparison) sums(entries bool, after uint64, limit int) (sums []uint32, err error) {
 	if !entries {
 		if m, ok := c.group.machine.(Comparable); ok {
@@ -276,7 +276,7 @@ func (c *Comparison) Compare(ctx context.Context, limit int) (differs *Place, mo
 	from, after := c.compared.step()
 	own, err := c.sums(false, after, min(limit, maxSums))
 	if err != nil {
-		if len(own) == 0 || own[len(own)-1] == 0 { // it cannot be read here
+		if len(own) == 0 || own[len(own)-1] == 0 { // this replica cannot read the item
 			return &Place{At: after + uint64(max(len(own), 1))}, false, nil
 		}
 		return nil, false, err
@@ -293,7 +293,7 @@ func (c *Comparison) Compare(ctx context.Context, limit int) (differs *Place, mo
 		}
 		for i := range same {
 			theirs := a.at(i)
-			if len(a.rest) < 4*(i+1) { // it has not applied that yet
+			if len(a.rest) < 4*(i+1) { // the member has not applied that item yet
 				same = i
 				break
 			}
@@ -303,7 +303,7 @@ func (c *Comparison) Compare(ctx context.Context, limit int) (differs *Place, mo
 		}
 	}
 	if same == 0 {
-		if from < after { // the others have yet to learn how far all agree
+		if from < after { // the other members do not know yet up to which position all replicas agree
 			c.compared.begin(after, after)
 		}
 		return nil, false, c.compared.save(c.group.store)

@@ -40,7 +40,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// items makes lines comparable.
+// items wraps lines so that it implements Comparable.
 type items struct{ *lines }
 
 func (m items) LastPosition() uint64 { return uint64(len(m.all())) }
@@ -68,7 +68,7 @@ func newComparableCluster(t *testing.T) *testCluster {
 	return c.start()
 }
 
-// A disk that has gone back in time helps to elect a leader that lacks acknowledged entries, and the group
+// A disk that was rolled back helps to elect a leader that lacks acknowledged entries, and the group
 // continues without them. A replica that still has them is asked to discard entries that it has applied. It
 // refuses, and finds out that a majority contradicts it.
 func TestADiskThatWentBackIsFoundOut(t *testing.T) {

@@ -26,12 +26,12 @@ type configurations struct {
 
 // configuration lists a group's members by server id.
 type configuration struct {
-	index  uint64 // of its entry
+	index  uint64 // the index of the configuration's log entry
 	all    []string
 	voters []string
 }
 
-// noMembers is the configuration of a replica that waits to be let in.
+// noMembers is the configuration of a replica that has not been added to its group yet.
 var noMembers = &configuration{}
 
 func newConfiguration(index uint64, c raft.Configuration) *configuration {
@@ -68,7 +68,7 @@ func (c *configurations) asOf(index uint64) (*configuration, bool) {
 	return nil, false
 }
 
-// encode returns the configuration as raft has it.
+// encode returns the configuration in raft's encoding.
 func (c *configuration) encode() []byte {
 	var conf raft.Configuration
 	for _, id := range c.all {
@@ -139,7 +139,7 @@ func (g *Group) restored(m *marker) {
 	g.reconfigured()
 }
 
-// watch points the detector at the group's current replicas.
+// watch makes the failure detector probe the group's current replicas.
 func (g *Group) watch() {
 	g.members.watching.Lock()
 	defer g.members.watching.Unlock()

@@ -31,7 +31,7 @@ type detector struct {
 	process uint64
 	changed func()       // called after every change of a peer's state; must not block
 	missing atomic.Bool  // some peer is gone
-	back    watch.Signal // a peer answers again
+	back    watch.Signal // signalled when a peer answers again
 	poke    chan struct{}
 
 	mu    sync.Mutex // guards what follows, and what peers point to
@@ -44,12 +44,12 @@ type detector struct {
 }
 
 type peerState struct {
-	groups   int       // open groups that have it as a member
+	groups   int       // number of open groups that have the peer as a member
 	gone     bool      // true until the peer first answers
 	since    time.Time // when watching began, or when a new process of the peer first probed this node
 	heard    time.Time // when the last answered probe was sent
 	asked    time.Time // when the first probe since its last answer was sent; zero if none was
-	failing  time.Time // since when its connections fail; zero when they do not
+	failing  time.Time // when connections to the peer began to fail; zero while they work
 	troubled bool      // a probe was not answered; messages may have been lost as well
 	process  uint64    // the process number it last reported
 	view     []string  // the nodes that it considers gone
@@ -73,7 +73,7 @@ func newDetector(n *Node, changed func()) *detector {
 	}
 }
 
-// run ends with ctx.
+// run probes the peers until ctx is done.
 func (d *detector) run(ctx context.Context) {
 	timer := time.NewTimer(d.node.cfg.Timing.Probe)
 	defer timer.Stop()
@@ -83,7 +83,7 @@ func (d *detector) run(ctx context.Context) {
 		case <-timer.C:
 			d.wasLate(time.Since(due))
 		case <-d.poke:
-			if late := time.Since(due); late > 0 { // the timer is due as well
+			if late := time.Since(due); late > 0 { // the timer is overdue too, so its lateness is recorded
 				d.wasLate(late)
 			}
 		case <-ctx.Done():
@@ -135,8 +135,8 @@ func (d *detector) silence() time.Duration {
 	return d.node.cfg.Timing.Silence + min(lateTimes*d.late, lateAtMost)
 }
 
-// probeAll probes every peer at once: a connection has broken, a probe has failed, or there is news
-// for them.
+// probeAll probes every peer at once. It is called when a connection breaks, a probe fails, or this node has
+// a change to report.
 func (d *detector) probeAll() {
 	select {
 	case d.poke <- struct{}{}:
@@ -342,7 +342,7 @@ func (d *detector) answer(from string, body []byte) ([]byte, error) {
 	changed := false
 	if p := d.peers[from]; p != nil {
 		changed = d.viewedLocked(p, view)
-		if p.process != process { // a new process is not missed before it had the time to answer
+		if p.process != process { // the peer has restarted, and gets time to answer before it counts as gone
 			p.process, p.since, changed = process, time.Now(), true
 		}
 		// A peer whose disk hangs stays gone although it answers. Two such peers must not probe each other

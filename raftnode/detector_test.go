@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// writingLog has had a write under way for some time.
+// writingLog is a log that reports a write that has been in progress for some time.
 type writingLog struct {
 	wal.Log
 	took time.Duration

@@ -24,7 +24,7 @@ type testDisk struct {
 type diskFile struct {
 	disk         *testDisk
 	durable, now []byte
-	written      [][2]int64 // ranges of the field now that are not yet in durable
+	written      [][2]int64 // byte ranges that were written but not yet synced to durable
 }
 
 var _ wal.Folder = (*testDisk)(nil)

@@ -304,7 +304,7 @@ func TestCommitNotices(t *testing.T) {
 
 // loseNotices drops every commit notice that the member sends. told waits until a notice of the entry was
 // dropped for each other member. heal stops the dropping, and reports whether the last notice to some
-// follower was dropped more than once, which means that its echo is lost too.
+// follower was dropped more than once, which means that its repetition is lost too.
 func (m *member) loseNotices() (told func(index uint64), heal func() (more bool)) {
 	var mu sync.Mutex // guards lost and times
 	lost, times := map[string]uint64{}, map[string]int{}
@@ -356,7 +356,7 @@ func TestALostCommitNoticeIsRepeated(t *testing.T) {
 		index := leader.mustWrite("x")
 		told(index)
 		if more := heal(); more {
-			continue // the echo was due at that very moment
+			continue // the notice was due to be repeated at that very moment
 		}
 		c.heard(t, leader, index)
 		rounds++
@@ -506,7 +506,7 @@ func TestARestartedReplicaAwaitsAllMembers(t *testing.T) {
 		answered int
 		waits    bool
 	}{
-		{0, verdict{}, 1, false}, // no majority: that time does not count
+		{0, verdict{}, 1, false}, // time without a majority of answers does not count toward the wait
 		{time.Minute, chosen, 2, true},
 		{time.Minute + askStatusWithin/2, chosen, 3, false},
 		{time.Minute + askStatusWithin/2, chosen, 2, true},

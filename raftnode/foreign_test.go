@@ -67,10 +67,10 @@ func TestDiscardForeign(t *testing.T) {
 	const gap = 5 // in one row, the index of a snapshot whose entry the log lacks
 	for _, row := range []struct {
 		name        string
-		from, to    uint64 // of the log
-		term        uint64 // of its entries
+		from, to    uint64 // the log's first and last index
+		term        uint64 // the term of the log's entries
 		marker      *marker
-		first, last uint64 // of the remaining log
+		first, last uint64 // the first and last index that must remain
 	}{
 		{"no snapshot", 1, 9, 1, nil, 1, 9},
 		{"no log", 0, 0, 1, &marker{Index: 5, Term: 2}, 0, 0},

@@ -70,8 +70,8 @@ func TestALeaderWhoseDiskHangsStaysWhenNobodyCanFollowIt(t *testing.T) {
 	leader.mustWrite("third")
 }
 
-// The disk resumes before another replica is elected. Raft, which still leads, steps down, so that the owner
-// sees a leader again.
+// The disk resumes before another replica is elected. Raft, which still leads, steps down, so that an
+// election follows and a leader is reported again.
 func TestALeaderThatGaveUpForNothing(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()

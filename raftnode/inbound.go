@@ -56,7 +56,7 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 			return nil, errNewcomer
 		}
 		if r := l.raft.Load(); r != nil {
-			// A request from any other sender is not a transfer.
+			// Only a TimeoutNow from the current leader counts as a leadership transfer.
 			if _, leader := r.LeaderWithID(); leader != "" && string(leader) == string(req.ID) {
 				l.group.leadership.handedOver.Store(r.CurrentTerm())
 			}
@@ -162,7 +162,8 @@ func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 // them. A concurrent change of the log does no harm, because raft still checks the remaining request.
 func (l *parallelLog) skipKnown(req *raft.AppendEntriesRequest) error {
 	r, m := l.raft.Load(), l.group.snapshots.current()
-	if r == nil || m == nil || m.Incoming != "" || req.PrevLogEntry > m.Index { // nearly always
+	// The usual case: there is nothing to skip.
+	if r == nil || m == nil || m.Incoming != "" || req.PrevLogEntry > m.Index {
 		return nil
 	}
 	first, err := l.FirstIndex()
@@ -247,7 +248,7 @@ func (l *parallelLog) knownSnapshot(req *raft.InstallSnapshotRequest) (answer an
 func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
 	applied, _ := l.group.machine.Applied()
 	for _, e := range entries {
-		if e.Index > applied { // nearly always the first one
+		if e.Index > applied { // usually true for the first entry already
 			return 0
 		}
 		var own raft.Log
@@ -266,7 +267,7 @@ func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
 func (l *parallelLog) onContradiction(term, index uint64) error {
 	r := l.raft.Load()
 	if r == nil {
-		return errors.New("the replica is opening") // a leader tries again
+		return errors.New("the replica is opening") // the leader will retry
 	}
 	if term < r.CurrentTerm() {
 		return nil

@@ -23,9 +23,9 @@ func entriesOf(from uint64, terms ...uint64) []*raft.Log {
 func TestWhatIsKnownIsSkipped(t *testing.T) {
 	for _, row := range []struct {
 		name        string
-		first, last uint64 // of the log; its entries are of term 3
+		first, last uint64 // the log's first and last index; its entries are of term 3
 		prev        uint64
-		terms       []uint64 // of the request's entries
+		terms       []uint64 // the terms of the request's entries
 		wantPrev    uint64
 		want        []uint64 // indexes of entries
 	}{

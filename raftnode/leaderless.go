@@ -10,27 +10,27 @@ import (
 
 // groupFacts is what a round of elections knows of one replica.
 type groupFacts struct {
-	leads  bool // as reported to the owner
-	gaveUp bool // raft leads, but the owner sees a follower; see giveUp
+	leads  bool // this replica leads, as reported to OnLeadership
+	gaveUp bool // raft leads, but this replica reports itself as a follower; see giveUp
 	leader leaderFact
 
-	isolated    bool // this node reaches no majority, and the group is not spared
+	isolated    bool // this node reaches no majority, and the group has to react; see Group.spared
 	alone       bool // this node reaches no other member
 	hangs       bool // this node's disk hangs
 	replaceable bool // the other members that this node reaches are a majority
 }
 
-// leaderFact says which leader raft knows.
+// leaderFact classifies the leader that raft knows.
 type leaderFact int
 
 const (
 	leaderNone leaderFact = iota
-	leaderSelf            // elected a moment ago
+	leaderSelf            // this replica, which was elected a moment ago
 	leaderOther
-	leaderGone // a majority misses it, it has resigned, or its process has restarted
+	leaderGone // a majority considers the leader gone, or it has resigned, or its process has restarted
 )
 
-// duty is what a round does about one replica.
+// duty is the action that a round of elections takes for one replica.
 type duty string
 
 const (
@@ -49,7 +49,7 @@ func (f groupFacts) lost() bool {
 	return f.leader == leaderGone || f.leader == leaderOther && f.isolated
 }
 
-// duty is the whole rule. The first case that holds decides.
+// duty decides which action the replica needs. The first case that holds decides.
 func (f groupFacts) duty() duty {
 	switch {
 	case f.leads && f.isolated:
@@ -64,7 +64,7 @@ func (f groupFacts) duty() duty {
 		return dutyStepDownLate
 	case f.leader != leaderNone && !f.lost():
 		return dutyFollow
-	case f.hangs || f.alone: // it could not write its vote or get another's; an event will signal the end of either
+	case f.hangs || f.alone: // an election cannot succeed; a new round starts when either condition ends
 		return dutyAwaitChange
 	}
 	return dutyElect
@@ -96,7 +96,7 @@ func (e *elections) findLeaderless(now time.Time, groups []*Group) (asking []*Gr
 	peers := e.node.detector.view()
 	for _, g := range groups {
 		members := g.Members()
-		if len(members) == 0 || g.IsReadOnly() { // it waits to be let in, or to be woken
+		if len(members) == 0 || g.IsReadOnly() { // the replica has not been added to the group yet, or the group sleeps
 			continue
 		}
 		// The outage may have begun since the view was copied.
@@ -128,7 +128,7 @@ func (e *elections) carryOut(now time.Time, g *Group, f groupFacts) (ask bool) {
 		g.aside(func() { g.stepDown(diskHangs) })
 		fallthrough
 	case dutyAwaitDisk:
-		e.lagging = true // looked at again soon
+		e.lagging = true // so that the group is checked again soon
 	case dutyFollow:
 		misses, long := g.commits.lagging(now)
 		e.lagging = e.lagging || misses
@@ -152,7 +152,7 @@ func (e *elections) markLeaderless(now time.Time, g *Group, noLeader bool) (ask 
 			rival:     g.election.rival.Load(),
 			restarted: g.Leadership().Changes == 0 && g.raft.CurrentTerm() > 1,
 		}
-		if noLeader && g.raft.State() == raft.Candidate { // it was told to campaign, and has just begun
+		if noLeader && g.raft.State() == raft.Candidate { // raft was told to campaign, and has just begun
 			e.leaderless[g].begin(now)
 		}
 	}

@@ -36,7 +36,7 @@ type logCache struct {
 	low     uint64
 	high    uint64 // less than low if the cache is empty
 	bytes   int
-	written bool // since forget was last called
+	written bool // an entry was written since forget was last called
 }
 
 func newLogCache(store raft.LogStore) *logCache { return &logCache{LogStore: store, low: 1} }

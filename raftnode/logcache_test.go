@@ -18,7 +18,7 @@ func TestLogCache(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store := raft.NewInmemStore()
 		c := newLogCache(store)
-		first, last := uint64(1), uint64(0) // of the log, which is empty if last < first
+		first, last := uint64(1), uint64(0) // bounds of the log, which is empty if last < first
 		term := uint64(1)
 		check := func() {
 			if got, _ := c.FirstIndex(); last >= first && got != first {
@@ -141,7 +141,7 @@ func TestWhatIsWrittenIsNotForgottenAtOnce(t *testing.T) {
 func TestLogCacheKeepsNoMessages(t *testing.T) {
 	for _, row := range []struct {
 		name           string
-		size           int // of an entry; three are sent
+		size           int // the size of each of the three entries that are sent
 		leads, inPlace bool
 	}{
 		{"a follower keeps the last entry of three", cachedBytes * 3 / 5, false, false},

@@ -27,7 +27,7 @@ type logRetention struct {
 	log     *slog.Logger
 
 	some  atomic.Bool // peers is not empty
-	short atomic.Bool // the last cut left entries for peers that it would not have left otherwise
+	short atomic.Bool // the last compaction kept extra entries for peers
 
 	mu    sync.Mutex // guards what follows
 	peers map[string]*peerRetention
@@ -39,7 +39,7 @@ type peerRetention struct {
 	acked   uint64
 	sending bool      // the state is on its way
 	heard   time.Time // when acked last increased, or the state arrived
-	limit   int64     // bytes
+	limit   int64     // the most bytes of log to retain for the peer
 	entries uint64    // totals written when retention began
 	bytes   int64
 }

@@ -142,7 +142,8 @@ func TestAFollowerKeepsItsSnapshotsLastEntry(t *testing.T) {
 		t.Errorf("the log begins at %d, the snapshot ends at %d", first, marker.Index)
 	}
 	last, _ := f.group.store.LastIndex()
-	if err := f.group.logs.DeleteRange(marker.Index, last); err != nil { // as when a leader contradicts all of them
+	// as when a leader's entries conflict with all of them.
+	if err := f.group.logs.DeleteRange(marker.Index, last); err != nil {
 		t.Fatal(err)
 	}
 	if first, _ := f.group.store.FirstIndex(); first != 0 {
@@ -204,7 +205,7 @@ func TestWhatIsHeldForPeers(t *testing.T) {
 				w.allEntries = r.entries
 			}
 			w.allBytes = int64(w.allEntries) * r.bytes
-			kept.acknowledged("n2~b", 1999) // from an earlier period
+			kept.acknowledged("n2~b", 1999) // an acknowledgement from before this retention began
 			if r.arrived {
 				kept.arrived(h)
 			}

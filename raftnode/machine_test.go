@@ -121,7 +121,7 @@ func (m *lines) all() []string {
 	return slices.Clone(m.state.Lines)
 }
 
-// OpenSnapshot streams a digest and the state.
+// OpenSnapshot streams a digest, followed by the state.
 func (m *lines) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -184,7 +184,7 @@ func (m *lines) restored() int {
 	return m.restores
 }
 
-// streamOf returns what OpenSnapshot of a machine with the state gives.
+// streamOf returns the bytes that OpenSnapshot streams for a machine with the given state.
 func streamOf(t testing.TB, index, term uint64, text ...string) []byte {
 	t.Helper()
 	m := &lines{state: linesState{Index: index, Term: term, Lines: text}}

@@ -25,11 +25,11 @@ import (
 //   - Until its log has what was committed at that answer, it does not vote, campaign or get promoted.
 type newcomer struct {
 	saving sync.Mutex // held while needs is written
-	// needs is the commit index at the leader's answer. It exceeds every entry that the node had before.
-	// AppendEntries requests cannot provide it, see bound.
+	// needs is the leader's commit index when it answered the join request. It exceeds every entry that this
+	// node had in an earlier replica. AppendEntries requests cannot provide it, see bound.
 	needs   atomic.Uint64
-	leader  atomic.Pointer[string] // the server id of that leader; nil if none has answered this process
-	partial atomic.Bool            // the replica is in one of the two stages
+	leader  atomic.Pointer[string] // the server id of the leader that answered; nil if none has answered this process
+	partial atomic.Bool            // the log is still being copied, so the replica must not vote
 }
 
 var newcomerKey = []byte("Committed")
@@ -40,7 +40,8 @@ func storedNeeds(store wal.Store) uint64 {
 	return needs
 }
 
-// reaches reports whether a log that ends at last has the entry that took an earlier vote from the node.
+// reaches reports whether a log that ends at last extends to needs, and so includes the entry that removed
+// any earlier vote of this node.
 func reaches(last, needs uint64) bool { return needs > 0 && last >= needs }
 
 // load reads the state from disk. marker may be nil.
@@ -51,8 +52,8 @@ func (n *newcomer) load(store wal.Store, marker *marker) error {
 	}
 	needs := storedNeeds(store)
 	n.needs.Store(needs)
-	// Data of 0.4.0: a copy that it has begun has entries and no needs. It may have a vote already, and then no
-	// leader can be elected without it.
+	// Data of 0.4.0: a copy that this release began has entries, but no stored value of needs. The replica
+	// may have a vote already, and then no leader can be elected without it.
 	n.partial.Store(last == 0 || last < needs)
 	return err
 }

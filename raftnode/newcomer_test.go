@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// returning is a store that has moved from three members to home, while its leader was cut off. The third
-// member has discarded its replica, and has opened an empty one.
+// returning is a store that has moved from three members to the single member r.home, while its leader was
+// cut off. The third member has discarded its replica, and has opened an empty one.
 type returning struct {
 	*testCluster
 	t                     *testing.T
@@ -44,7 +44,8 @@ func newReturning(t *testing.T) *returning {
 	return r
 }
 
-// join has the newcomer ask home, which does not want it, and so sends it nothing.
+// join makes the newcomer send a join request to r.home, which does not want it as a member, and so sends it
+// no entries.
 func (r *returning) join() {
 	r.t.Helper()
 	eventually(r.t, "home answers the newcomer", func() bool {
@@ -75,7 +76,7 @@ func (r *returning) copyStartOfHome() {
 	}
 }
 
-// promote waits until home has given the newcomer a vote.
+// promote waits until r.home has made the newcomer a voter.
 func (r *returning) promote() {
 	r.t.Helper()
 	r.home.group.Want(serverIDs(r.home, r.newcomer))
@@ -129,7 +130,8 @@ func TestANewcomerBelievesNoLeaderWithoutAMajority(t *testing.T) {
 	}
 }
 
-// The log of a deposed leader can be longer than what was committed since.
+// A partial copy must not vote, because a deposed leader's log can be longer than what was committed since,
+// and would win that vote.
 func TestAPartialCopyDoesNotVote(t *testing.T) {
 	r := newReturning(t)
 	r.join()
@@ -152,7 +154,7 @@ func TestAPartialCopyDoesNotVote(t *testing.T) {
 	r.moveTo(t, r.newcomer)
 }
 
-// A recovery has given up the entries for which the copy was waiting.
+// A copy completes even if a recovery has discarded the entries for which it was waiting.
 func TestACopyEndsAfterItsStoreHasGoneBack(t *testing.T) {
 	r := newReturning(t)
 	r.join()
@@ -165,7 +167,8 @@ func TestACopyEndsAfterItsStoreHasGoneBack(t *testing.T) {
 	r.moveTo(t, r.newcomer)
 }
 
-// Release 0.4.0 has copied the only replica, and was stopped before it noted the end of the copy.
+// Release 0.4.0 copied a store's only replica, and was stopped before it recorded the end of the copy. The
+// copy must still become leader.
 func TestACopyOfTheLastReleaseLeads(t *testing.T) {
 	r := newReturning(t)
 	r.promote()

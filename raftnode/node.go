@@ -47,7 +47,7 @@ type Config struct {
 // Nodes watch each other (see detector), so groups need not: their own timers are the safety net,
 // and long, since each costs messages for every group.
 type Timing struct {
-	Probe time.Duration // between two probes of a peer whose connection holds
+	Probe time.Duration // interval between probes of a peer whose connection works
 	// Silence is how long a peer may fail to answer before it counts as gone. A leader that has reached no
 	// majority for this long steps down if it gets a request.
 	Silence time.Duration
@@ -71,8 +71,8 @@ type Timing struct {
 	Hang time.Duration
 }
 
-// DefaultTiming replaces a leader that was killed in less than half a second and one that hangs in
-// less than two, and survives most of a second of stall.
+// DefaultTiming replaces a killed leader within half a second, and a hanging one within two seconds. It
+// tolerates a stall of almost a second.
 var DefaultTiming = Timing{
 	Probe:     250 * time.Millisecond,
 	Silence:   time.Second,
@@ -108,7 +108,7 @@ type Node struct {
 	owner   atomic.Pointer[func([]byte) ([]byte, error)] // see OnOwnerCall
 	sleeper atomic.Pointer[Sleeper]
 
-	verifies chan struct{} // slots, see verifiesAtOnce
+	verifies chan struct{} // semaphore that limits concurrent verifications, see verifiesAtOnce
 
 	mu     sync.Mutex // guards groups and closed
 	groups map[string]*Group
@@ -176,14 +176,14 @@ func Open(cfg Config) (*Node, error) {
 		Waits: func(method byte) bool {
 			return method == methodReadIndex || method == methodWish || method == methodSums || method == methodReady ||
 				method == methodAsleep || method == methodVerify
-		}, // these wait for members' terms or for a disk
+		}, // the handlers of these methods wait for other members or for a disk
 		OnMessage: n.handleMessage,
 		OnBroken:  func(string) { n.detector.probeAll() },
 		Receives:  n.receives,
 		OnClosed:  func(key string) { n.wake(key) },
 		Link:      cfg.Link,
 		Named:     ServerName,
-		// Probes are written that often anyway, and take heartbeats along.
+		// A heartbeat may wait this long, to be sent together with the next probe.
 		HeartbeatWait: min(cfg.Timing.Probe, cfg.Timing.Heartbeat/20),
 		IOTimeout:     cfg.ioTimeout,
 		Logger:        cfg.Logger,

@@ -52,7 +52,7 @@ func (e EntryID) Compare(f EntryID) int {
 // ReplicaOnDisk is what a stopped node's disk has of a group.
 type ReplicaOnDisk struct {
 	Partial  bool     // if it is being copied, its configuration may be obsolete; see newcomer
-	Term     uint64   // the latest that this replica has seen
+	Term     uint64   // the latest term that this replica has seen
 	Last     EntryID  // the end of its log, or of its state if the log has no later entry
 	Voters   []string // server ids, by the newest configuration here, committed or not
 	Learners []string
@@ -106,7 +106,8 @@ func readChecked(
 		if e.Type != raft.LogConfiguration {
 			return nil
 		}
-		if before.Index > 0 && before.Term < e.Term { // a leader begins its term with another entry
+		// A leader never begins its term with a configuration, so RecoverOnDisk wrote this one.
+		if before.Index > 0 && before.Term < e.Term {
 			r.Before = before
 		}
 		if err := checkConfiguration(e.Data); err != nil {
@@ -205,7 +206,8 @@ func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID,
 		return fmt.Errorf("group %s: the log ends with entry %d of term %d, and is to get entry %d of term %d",
 			id, last.Index, last.Term, entry.Index, entry.Term)
 	}
-	// a start would do this too, and discard the new entry with the rest
+	// Discard conflicting entries first. Otherwise the next start would discard them, and the new entry with
+	// them.
 	if err := discardForeign(store, m); err != nil {
 		return err
 	}
@@ -221,8 +223,8 @@ func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID,
 	return store.StoreLog(&raft.Log{Index: entry.Index, Term: entry.Term, Type: raft.LogConfiguration, Data: members})
 }
 
-// EndOnDisk returns the last entry of a replica that has no log any more, and whose state has applied the
-// given one.
+// EndOnDisk returns the last entry of a replica whose log is lost. applied is the last entry that its state
+// has applied.
 func EndOnDisk(dir string, applied EntryID) (EntryID, error) {
 	m, err := readMarker(dir)
 	switch {

@@ -202,7 +202,7 @@ func TestReadOnDiskAfterAForeignEnd(t *testing.T) {
 	defer log.Close()
 	members := configurationOf([]string{"n1~a", "n2~b"}, []string{"n3~c"})
 	for name, row := range map[string]struct {
-		marker, last EntryID // of a log with the terms 1 1 1 2 2
+		marker, last EntryID // the log's entries have the terms 1 1 1 2 2
 	}{
 		"the snapshot's last entry is there":           {EntryID{4, 2}, EntryID{5, 2}},
 		"it has another term: nothing behind it holds": {EntryID{3, 2}, EntryID{3, 2}},

@@ -11,12 +11,12 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// OpenGroup starts the replica. When this disk has nothing of the group and Bootstrap names this
-// server, the group is bootstrapped: the first members are written as entry 1 of term 1, the same
-// on every one of them.
+// OpenGroup starts the replica. When this disk has no data of the group and Bootstrap names this server, the
+// group is bootstrapped: the first members are written as entry 1 of term 1, which is identical on all of
+// them.
 //
-// It refuses (ErrDamaged) a disk whose parts contradict each other, since guessing could lose
-// acknowledged entries.
+// It returns ErrDamaged if the log, the snapshot marker and the machine contradict each other, since guessing
+// could lose acknowledged entries.
 func (n *Node) OpenGroup(cfg GroupConfig) (*Group, error) {
 	g := newGroup(n, cfg)
 	if err := n.register(g); err != nil {
@@ -92,13 +92,13 @@ func (g *Group) readDisk() (err error) {
 	return g.checkDisk()
 }
 
-// startRaft puts the layers that raft sees around log, transport and machine, and starts raft.
+// startRaft wraps the log, the transport and the machine for raft, and starts raft.
 func (g *Group) startRaft() (err error) {
 	logs := &parallelLog{Store: g.store, group: g}
 	g.logs = newLogCache(logs)
 	g.logs.leads = logs.leads
 	g.logs.reading.Store(true)
-	// In case of a crash between a restore and this step.
+	// A crash right after a restore may have left entries that conflict with the snapshot.
 	if err := discardForeign(g.logs, g.snapshots.current()); err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ const maxAppendEntries = 64
 // needs no copy of the state. See compact for large entries.
 const (
 	trailingLogs      = 8192
-	snapshotThreshold = 1024 // a start reads the entries after the snapshot
+	snapshotThreshold = 1024 // entries between snapshots; kept small because a start reads those after the snapshot
 	snapshotInterval  = 30 * time.Second
 	applyEnqueue      = 2 * time.Second
 )

@@ -5,9 +5,9 @@ import "slices"
 // votes reports whether this replica has a vote in the newest configuration in its log.
 func (g *Group) votes() bool { return slices.Contains(g.Members(), g.node.ServerID()) }
 
-// strandedOutgoing reports whether this replica has lost its vote by an entry that the members lack.
-// They may still need that vote and cannot get it, since their logs are shorter. So it has to campaign
-// itself (Ongaro 2014, §4.2.2). See DESIGN.md, "Who campaigns".
+// strandedOutgoing reports whether this replica was demoted by an entry that the other members do not have.
+// They may still need its vote, which it refuses because their logs are shorter. So it has to campaign itself
+// (Ongaro 2014, §4.2.2). See DESIGN.md, "Who campaigns".
 func (g *Group) strandedOutgoing(answers []replicaStatus) bool {
 	self, newest := g.node.ServerID(), g.members.current()
 	if slices.Contains(newest.voters, self) || newest.index <= g.raft.CommitIndex() {

@@ -28,7 +28,7 @@ import (
 type parallelLog struct {
 	wal.Store
 	group *Group
-	raft  atomic.Pointer[raft.Raft] // nil until it runs
+	raft  atomic.Pointer[raft.Raft] // nil until raft runs
 	// Index of the last command stored in the term that this replica leads or led, or 0.
 	command       atomic.Uint64
 	damageLogged  atomic.Int64 // when a damaged entry was last logged, in Unix nanoseconds, or 0
@@ -118,8 +118,8 @@ func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 	return raft.ErrLogNotFound
 }
 
-// damageAgain is the least time between two warnings of a replica about damaged entries: a damaged
-// entry is read as often as a follower asks for it, until it is cut off.
+// damageAgain is the minimum time between a replica's warnings about damaged entries. A damaged entry is read
+// whenever a follower needs it, until it is compacted.
 const damageAgain = 10 * time.Minute
 
 // DeleteRange spares the entries that are retained for peers if this replica leads, since raft 1.8.0 then

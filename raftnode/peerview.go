@@ -20,7 +20,7 @@ type peerFacts struct {
 	missed  bool          // it does not answer, although it has had time to
 	heard   time.Time     // when the last answered probe was sent
 	misses  []string      // the nodes that it considers gone, including itself if its disk hangs
-	age     time.Duration // of misses
+	age     time.Duration // how long ago the peer reported misses
 }
 
 func (d *detector) view() peerView {
@@ -33,7 +33,7 @@ func (d *detector) view() peerView {
 	return v
 }
 
-// of returns the zero value for a server that is not watched.
+// of returns what is known about a peer, or the zero value if the server is not watched.
 func (v peerView) of(id string) peerFacts {
 	for _, p := range v.peers {
 		if p.id == id {
@@ -43,7 +43,7 @@ func (v peerView) of(id string) peerFacts {
 	return peerFacts{}
 }
 
-// count returns how many of the peers among the members ok accepts.
+// count returns the number of peers in members for which ok returns true.
 func (v peerView) count(members []string, ok func(peerFacts) bool) (n int) {
 	for _, p := range v.peers {
 		if ok(p) && slices.Contains(members, p.id) {
@@ -55,7 +55,7 @@ func (v peerView) count(members []string, ok func(peerFacts) bool) (n int) {
 
 func majority(members int) int { return members/2 + 1 }
 
-// quiet reports whether no node is gone, for this node or for any peer.
+// quiet reports whether neither this node nor any peer considers a node gone.
 func (v peerView) quiet() bool {
 	return !v.hangs && !slices.ContainsFunc(v.peers, func(p peerFacts) bool { return !p.reached || len(p.misses) > 0 })
 }
@@ -71,12 +71,12 @@ func (v peerView) agreed(id string, members []string) bool {
 	return n >= majority(len(members))
 }
 
-// isolated reports whether this node misses so many members that it reaches no majority.
+// isolated reports whether so many members fail to answer that this node reaches no majority.
 func (v peerView) isolated(members []string) bool {
 	return len(members)-v.count(members, func(p peerFacts) bool { return p.missed }) < majority(len(members))
 }
 
-// alone reports whether there are other members, and this node misses them all.
+// alone reports whether there are other members, and none of them answers this node.
 func (v peerView) alone(members []string) bool {
 	missed := v.count(members, func(p peerFacts) bool { return p.missed })
 	return missed > 0 && missed == v.count(members, func(peerFacts) bool { return true })

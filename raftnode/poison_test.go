@@ -87,7 +87,7 @@ func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
 		refused(what, mad.trans.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &s,
 			new(raft.InstallSnapshotResponse), bytes.NewReader(make([]byte, s.Size))))
 	}
-	// A lagging member may have asked for a barrier.
+	// Only barriers may have been stored, since a lagging member can make the leader write one.
 	for index := last + 1; index <= victim.group.raft.LastIndex(); index++ {
 		var e raft.Log
 		if err := victim.group.store.GetLog(index, &e); err != nil || e.Type != raft.LogBarrier {

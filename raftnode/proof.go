@@ -26,7 +26,7 @@ func (g *Group) ProveLeadership(ctx context.Context, term uint64) error {
 		case err == nil && time.Since(began) > stoodStill && !slow:
 			slow = true // the process may have been paused while the answers were in transit
 			continue
-		case err == nil: // if the term is unchanged, the round began in it
+		case err == nil: // if the term is unchanged, the round began in that term
 			return g.servesIn(term)
 		case ctx.Err() != nil:
 			return fmt.Errorf("%w: %w", ErrNoLeader, err)
@@ -41,7 +41,7 @@ func (g *Group) ProveLeadership(ctx context.Context, term uint64) error {
 }
 
 const (
-	proveAgain = 50 * time.Millisecond // between two rounds, when one has no majority
+	proveAgain = 50 * time.Millisecond // pause before the next round, after one that reached no majority
 
 	// stoodStill is longer than any healthy round takes, and shorter than the others need to replace a silent
 	// leader (Timing.Silence).

@@ -44,7 +44,7 @@ func TestProveLeadership(t *testing.T) {
 	}
 }
 
-// A leader that the others have replaced, and that does not know it, proves nothing.
+// ProveLeadership fails on a leader that the others have replaced without its knowledge.
 func TestADeposedLeaderProvesNothing(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)

@@ -8,7 +8,7 @@ import (
 // Reach describes which nodes get answers from another member's Raft port. That is more reliable than one
 // node's own observation, since the fault may lie with the observer.
 type Reach struct {
-	Known  bool      // the member is watched, and had the time to answer
+	Known  bool      // the member is being probed, and has had time to answer
 	Last   time.Time // when it was last known to be alive, from its answers to this node
 	Hangs  bool      // it is alive but a disk write hangs, so others take over its leaderships
 	Missed []string  // ids of the servers that get no answer from it, possibly including this one
@@ -42,9 +42,9 @@ func (n *Node) Missed() (ids []string) {
 	return ids
 }
 
-// Replaced returns the servers that a majority of servers misses, so that others take over their leaderships,
-// and when each last answered. A server whose disk hangs is not included, because it answers. Readers can be
-// missed too, but do not count toward the majority.
+// Replaced returns the servers that a majority of servers considers gone, so that others take over their
+// leaderships, and when each last answered. A server whose disk hangs is not included, because it answers.
+// Readers can be gone too, but do not count toward the majority.
 func (n *Node) Replaced(servers []string, readers ...string) (gone map[string]time.Time) {
 	d := n.detector
 	if !d.missing.Load() {
@@ -62,8 +62,8 @@ func (n *Node) Replaced(servers []string, readers ...string) (gone map[string]ti
 	return gone
 }
 
-// Seen is Leadership for display: there is no leader while this node reaches no majority of
-// the members, since nothing can be written. Unlike CutOff it leaves the group as it is.
+// Seen is like Leadership, but for display: it shows no leader while this node reaches no majority of the
+// members, since nothing can be written. Unlike CutOff, it does not make the group give up its leader.
 func (g *Group) Seen() Leadership {
 	view := g.Leadership()
 	if members := g.Members(); view.Leader != "" && g.node.CutOff(members) {
@@ -87,8 +87,8 @@ func (g *Group) CutOff() bool {
 	return true
 }
 
-// spared reports whether the group is left as it is while this node reaches no majority of its
-// members.
+// spared reports whether the group may keep its leader while this node reaches no majority of its members. It
+// may if no caller is waiting for it and Prompt is not set.
 func (g *Group) spared() bool {
 	return !g.election.needed.Load() && !g.cfg.Prompt && g.election.proposed.Load() == 0
 }

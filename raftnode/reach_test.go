@@ -18,8 +18,8 @@ func TestReach(t *testing.T) {
 		return &peerState{heard: now.Add(-time.Hour), viewed: now.Add(-time.Hour), view: view, gone: true}
 	}
 	rows := map[string]struct {
-		b, c *peerState // what node a knows of them
-		want Reach      // of b
+		b, c *peerState // what node a knows about nodes b and c
+		want Reach      // the expected Reach of b
 	}{
 		"all reach it": {answers(), answers(), Reach{Known: true, Heard: []string{"a", "c"}}},
 		"dead":         {silent(), answers("b"), Reach{Known: true, Missed: []string{"a", "c"}}},

@@ -70,7 +70,7 @@ type readerOf struct {
 
 type readerLag struct {
 	needs uint64    // the newest committed entry
-	since time.Time // of the oldest entry that it lacks
+	since time.Time // the time of the oldest committed entry that the reader lacks
 }
 
 // committed records that the group's leader, which is on this node, has committed the entry at index.

@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// In each row r is to be a reader, the first voter leads, and all are sound and ask to be let in.
+// In each row, r should become a reader, the first voter leads, and all servers are up to date and have asked
+// to join.
 func TestTheRuleForReaders(t *testing.T) {
 	for _, row := range []struct {
 		name, voters, reading, wanted string

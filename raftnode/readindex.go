@@ -54,7 +54,7 @@ func (g *Group) LinearizableRead(ctx context.Context) error {
 		if err == nil || ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
 			return err
 		}
-		if !g.isMember() || g.ctx.Err() != nil { // it gets no more entries
+		if !g.isMember() || g.ctx.Err() != nil { // this replica will receive no more entries
 			return ErrClosed
 		}
 		// The leader has applied the entry, but this replica does not know that it is committed, because the

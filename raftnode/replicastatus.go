@@ -140,14 +140,14 @@ func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 type replicaStatus struct {
 	member    string
 	open      bool
-	waking    bool   // is about to be open
-	will      Will   // to lead after a wake
-	leads     bool   // was elected, whether it serves yet or not
-	campaigns bool   // is a candidate or about to be one, or was elected
-	candidate bool   // is a candidate
+	waking    bool   // the replica is about to be opened
+	will      Will   // its willingness to lead after the group wakes
+	leads     bool   // the replica was elected, whether it serves yet or not
+	campaigns bool   // the replica is a candidate or about to be one, or was elected
+	candidate bool   // the replica's raft is in the candidate state
 	queued    bool   // it will campaign as soon as fewer elections are under way
-	term      uint64 // the newest it knows
-	lastTerm  uint64 // of its last entry
+	term      uint64 // the newest term that the replica knows
+	lastTerm  uint64 // the term of the replica's last entry
 	lastIndex uint64
 	rival     uint64 // see electionMarks; it is not sent
 }
@@ -179,7 +179,7 @@ func (g *Group) status() replicaStatus {
 			s.will = (*owner).Will(g.cfg.ID)
 		}
 	}
-	if !g.newcomer.partial.Load() { // without a last term, no leader gives it a vote; see soundOf
+	if !g.newcomer.partial.Load() { // a partial copy reports no last term, so that no leader promotes it; see soundOf
 		s.lastTerm = g.entryTerm(s.lastIndex)
 	}
 	return s

@@ -24,8 +24,9 @@ import (
 // and does not count failures.
 const (
 	insistFirst = 10 * time.Millisecond
-	insistLast  = 250 * time.Millisecond // a node that is back opens its groups one after the other
-	insistGone  = time.Second            // a node that does not answer
+	// Longest pause while the node answers; after a restart it opens its groups one by one.
+	insistLast = 250 * time.Millisecond
+	insistGone = time.Second // pause while the node does not answer
 )
 
 // insist resends a failed request until the peer answers or the leader of the term has no reason to send it
@@ -61,17 +62,18 @@ func (g *Group) owes(r *raft.Raft, peer string, term uint64) bool {
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && slices.Contains(g.Replicas(), peer)
 }
 
-// stateAgain is the pause before a state that did not arrive is sent again. It doubles twice.
+// stateAgain is the pause before a snapshot that did not arrive is sent again. The pause grows to four times
+// this value.
 const stateAgain = time.Second
 
-// resendState is called when a state could not be sent, or an entry not be read. Barriers then
-// make raft try again, until the entries that wait at this moment have a majority.
+// resendState is called when a snapshot could not be sent, or an entry could not be read. It proposes
+// barriers to make raft try again, until the entries that the log holds at the call are committed.
 func (t *boundedTransport) resendState() {
 	g, r := t.group, t.logs.raft.Load()
 	if r == nil || r.State() != raft.Leader || t.stalled.Swap(r.LastIndex()) != 0 || !g.enter() {
 		return
 	}
-	go func() { // ends with the commit, the leadership or the group
+	go func() { // ends when the entries are committed, leadership is lost or the group closes
 		defer g.inflight.Done()
 		for pause := stateAgain; watch.Pause(g.ctx, pause) == nil; pause = min(2*pause, 4*stateAgain) {
 			switch until := t.stalled.Load(); {
@@ -138,10 +140,10 @@ func (t *boundedTransport) sendRemoval(id raft.ServerID, to raft.ServerAddress, 
 		}
 		req.Entries = append(req.Entries, e)
 	}
-	// Only the leader of a later term replaces entries, so in the same term these are this
-	// leader's.
+	// Only the leader of a later term replaces entries. So if the term is unchanged, the entries just read
+	// are this leader's own.
 	if r := t.logs.raft.Load(); r != nil && r.CurrentTerm() == req.Term {
-		// If this is lost, the server's owner asks the leader (see Leave).
+		// If this request is lost, the removed server learns of its removal by asking the leader (see Leave).
 		t.Group.AppendEntries(id, to, &req, new(raft.AppendEntriesResponse))
 	}
 }

@@ -250,7 +250,7 @@ func TestAFollowerIsSentAllThatItMisses(t *testing.T) {
 // unsendable is a machine whose state fails to be sent a given number of times.
 type unsendable struct {
 	*lines
-	opens bool // the state opens, and then breaks off
+	opens bool // OpenSnapshot succeeds, but its stream ends early
 	times atomic.Int64
 }
 

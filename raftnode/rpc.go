@@ -33,7 +33,8 @@ const (
 // OnOwnerCall sets the function that answers CallOwner. The function is called concurrently.
 func (n *Node) OnOwnerCall(answer func(body []byte) ([]byte, error)) { n.owner.Store(&answer) }
 
-// CallOwner asks the owner of the groups on a server, which may be this one.
+// CallOwner sends body to the function that a server has set with OnOwnerCall, and returns the answer. The
+// server may be this one.
 func (n *Node) CallOwner(ctx context.Context, server string, body []byte) ([]byte, error) {
 	if server == n.ServerID() {
 		return n.handleCall(ctx, server, methodOwner, body)

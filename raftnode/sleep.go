@@ -21,7 +21,7 @@ import (
 //	AskSleep           every replica that is up has all entries, and its owner agrees
 //	FallAsleep, Close  the leader closes and writes its sleep record, then the others do
 
-// Sleeper is the part of the groups' owner that puts them to sleep and wakes them.
+// Sleeper puts groups to sleep and wakes them. The code that opens the groups implements it.
 type Sleeper interface {
 	// Wake opens the replica if it is closed, and calls Group.Wake. It does not wait for that, and reports
 	// whether the replica is awake or will be soon.
@@ -48,12 +48,12 @@ type Sleeper interface {
 type Will int8
 
 const (
-	Shy Will = iota - 1 // its node should lead nothing
+	Shy Will = iota - 1 // the replica's node should not lead any group
 	Willing
-	Eager // its node is the group's home
+	Eager // the replica's node is the group's preferred leader
 )
 
-// SetSleeper names the owner. Without one no group sleeps.
+// SetSleeper sets the node's Sleeper. Without one, no group sleeps.
 func (n *Node) SetSleeper(s Sleeper) { n.sleeper.Store(&s) }
 
 // sleep is a replica's progress in falling asleep and waking.
@@ -76,7 +76,7 @@ var errBusy = errors.New("entries or a change of members are under way")
 // errNoRoom is the answer with which a replica asks to be left out of the agreement to sleep.
 const errNoRoom = transport.Refusal("this replica is behind, and has no room to catch up")
 
-// wake has the owner wake a group, and reports whether its replica here is awake or will be soon.
+// wake asks the Sleeper to wake a group, and reports whether its replica here is awake or will be soon.
 func (n *Node) wake(key string) bool {
 	var id wal.GroupID
 	owner := n.sleeper.Load()
@@ -178,7 +178,7 @@ func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*SleepRecor
 	var present []string
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(g.others(slices.Concat(g.Replicas(), s.wanted,
 		s.readers))))) {
-		// A lost disk is not among the detector's peers.
+		// The detector does not watch a server whose disk is lost, so p.id is empty for it.
 		if p := peers.of(id); p.missed || p.id == "" && !slices.Contains(g.Replicas(), id) {
 			note.Absent = append(note.Absent, id)
 		} else {
@@ -238,7 +238,7 @@ func (n *Node) answerSleep(from string, method byte, body []byte) error {
 	case !g.isAt(note) && (*owner).Spent():
 		return errNoRoom
 	case !g.isAt(note):
-		// Makes this replica ask for what it lacks.
+		// This commit notice makes the replica ask for the entries that it lacks.
 		g.commits.onCommit(from, commit{key, note.Term, note.Index, note.Term})
 		return errors.New("this replica is behind")
 	}

@@ -13,7 +13,7 @@ import (
 // owner is the Sleeper of a member.
 type owner struct {
 	*member
-	alone sync.Mutex // guards the member's node, group and machine, unless it is off
+	alone sync.Mutex // guards the member's node, group and machine, except while off is set
 	off   bool
 }
 
@@ -68,7 +68,7 @@ func (o *owner) cutPower() {
 	o.alone.Lock()
 	o.off = true
 	o.alone.Unlock()
-	if g := o.group; g != nil { // first: raft panics when it cannot write its term
+	if g := o.group; g != nil { // close the group first, because raft panics when it cannot write its term
 		g.cancel()
 		g.members.watching.Lock()
 		g.members.watched = nil
@@ -175,7 +175,7 @@ func (all owners) sleep(t *testing.T, closed int) (note *SleepRecord) {
 	return note
 }
 
-// take writes a line. Only the last member is asked for the group, and it must wake the others.
+// take writes a line. The write wakes only the last member, which must wake the others.
 func (all owners) take(t *testing.T, line string) {
 	eventually(t, "a leader takes "+line, func() bool {
 		asked, _ := all[len(all)-1].replica(false)
@@ -242,7 +242,7 @@ func TestSleepWithAFaultAtEachStep(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			sideBySide(t)
-			var wg sync.WaitGroup // they mostly wait
+			var wg sync.WaitGroup // the cases run concurrently, since they mostly wait
 			for i, step := range []string{"agreed", "nobody told", "one told", "asleep", "half woken"} {
 				wg.Go(func() {
 					t.Run(step, func(t *testing.T) {

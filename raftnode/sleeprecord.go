@@ -21,7 +21,7 @@ type SleepRecord struct {
 	Leader  string // a server id, like those below
 	Voters  []string
 	Absent  []string // members that were down and may lack entries
-	Owner   []byte   // what the owner wants to know without opening the replica
+	Owner   []byte   // data that the Sleeper needs without opening the replica
 }
 
 var sleepRecordKey = []byte("Asleep")

@@ -123,7 +123,7 @@ func TestSnapshotCrashPoints(t *testing.T) {
 		name    string
 		crash   func(t *testing.T, s *snapshotStore, dir string)
 		lines   []string
-		index   uint64 // of the snapshot marker; 0 for none
+		index   uint64 // the snapshot marker's index; 0 if there is no marker
 		restore int    // how often the machine restored at open
 	}{
 		{"while the bytes arrive",

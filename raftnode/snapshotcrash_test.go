@@ -168,7 +168,7 @@ func (l *life) install(index uint64) error {
 
 var errFull = errors.New("no space left on device")
 
-// snapshotScenario is what a replica that is often far behind goes through.
+// snapshotScenario lists the snapshots of a replica that often lags far behind.
 var snapshotScenario = []func(*life) error{
 	func(l *life) error { return l.own(4) },
 	func(l *life) error { return l.own(7) },
@@ -182,7 +182,7 @@ var snapshotScenario = []func(*life) error{
 		return k.Cancel()
 	},
 	func(l *life) error { return l.own(18) },
-	func(l *life) error { // one that cannot be restored
+	func(l *life) error { // a snapshot that cannot be restored
 		l.machine.refuse = errFull
 		defer func() { l.machine.refuse = nil }()
 		if err := l.install(21); !errors.Is(err, errFull) {
@@ -190,11 +190,11 @@ var snapshotScenario = []func(*life) error{
 		}
 		return nil
 	},
-	func(l *life) error { return l.install(24) }, // so another is sent
+	func(l *life) error { return l.install(24) }, // the leader then sends another snapshot
 	func(l *life) error { return l.own(27) },
 }
 
-// sound returns an error if a life that has just begun is in a bad state.
+// sound returns an error if the replica is in a bad state just after a restart.
 func (l *life) sound() error {
 	var m marker
 	if last := l.snapshots.current(); last != nil {
@@ -223,7 +223,8 @@ func (l *life) sound() error {
 	return nil
 }
 
-// again begins another life with the folder's remaining contents, and returns an error if its state is bad.
+// again simulates a restart with the folder's remaining contents, and returns an error if the resulting state
+// is bad.
 func (l *life) again(f disktest.Fate) (*life, error) {
 	next, err := begin(l.t, l.dir.Restart(f), l.acked, l.tried)
 	if err != nil {
@@ -232,8 +233,8 @@ func (l *life) again(f disktest.Fate) (*life, error) {
 	return next, next.sound()
 }
 
-// survives checks what follows a life that has ended: the next life, the life after that if the next one is
-// cut off while it starts, and its work.
+// survives checks that the replica restarts after a crash, and can then take and install snapshots. If thrice
+// is set, it also cuts the power during the restart.
 func (l *life) survives(thrice bool) error {
 	for i, f := range l.dir.Fates() {
 		next, err := l.again(f)

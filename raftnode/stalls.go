@@ -6,8 +6,9 @@ import "time"
 // entry that they had refused.
 const stallLimit = 4 * time.Second
 
-// Stalls finds leaders whose entries a majority has no room for. The followers still answer, so such
-// a leader would keep its callers waiting for ever. It is for use by one goroutine.
+// Stalls finds leaders that cannot commit because a majority has no disk space for their entries. The
+// followers still answer, so such a leader would keep its callers waiting forever. It is not safe for
+// concurrent use.
 type Stalls struct {
 	Node *Node
 

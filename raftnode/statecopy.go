@@ -135,7 +135,7 @@ func (r *stateReceiver) receive(req *raft.InstallSnapshotRequest, data io.Reader
 	return sink.Close()
 }
 
-// await returns nil when a state has come, or why it has not.
+// await returns nil when a state has arrived, or else the reason why it has not.
 func (r *stateReceiver) await(ctx context.Context) error {
 	late := time.NewTimer(stateWait)
 	defer late.Stop()
@@ -182,13 +182,13 @@ func (n *Node) minStateIndex(id wal.GroupID) (uint64, error) {
 	}
 	for i := last; i >= first; i-- {
 		if err := log.GetLog(i, new(raft.Log)); err != nil {
-			return i, nil // this one, and all before, must be in the state
+			return i, nil // this entry is unreadable, so the state must cover it and all earlier ones
 		}
 	}
 	return first - 1, nil
 }
 
-// bestFirst orders the servers that have the group open: its leader, then by how far their logs
+// bestFirst orders the servers that have the group open: the leader first, then by how up to date their logs
 // are.
 func (n *Node) bestFirst(ctx context.Context, key string, servers []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, askStatusWithin)

@@ -62,7 +62,7 @@ func (t *termChecks) ask(peer string, c *termCheck) {
 	if !q.running {
 		q.running = true
 		t.node.wg.Add(1)
-		go t.run(peer, q) // ends when nothing waits
+		go t.run(peer, q) // ends when the peer's queue is empty
 	}
 }
 
@@ -139,7 +139,7 @@ func (n *Node) termOf(key string) uint64 {
 			return note.Term
 		}
 	}
-	n.wake(key) // after a start, a leader elsewhere may need this replica before its turn to be opened
+	n.wake(key) // just after a start, a leader may need this replica before the node would have opened it
 	return 0
 }
 

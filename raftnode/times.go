@@ -12,7 +12,7 @@ func (n *Node) LogWrites() *timing.Histogram { return n.logWrites }
 // applied is the Machine's result for an entry, as raft returns it to the proposer.
 type applied struct {
 	result any
-	took   time.Duration // to apply the entries that were applied together
+	took   time.Duration // the time taken to apply the entry's whole batch
 }
 
 // timed wraps each result with the time that applying the batch took.

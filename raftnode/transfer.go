@@ -211,8 +211,8 @@ func (g *Group) successor(to string) (successor, error) {
 // errStops is the answer of a node that is about to stop.
 const errStops = transport.Refusal("this node stops, and takes over no leadership")
 
-// answerIsOpen is the handler of methodIsOpen: the applied index, 8 bytes, and a byte more from a
-// candidate.
+// answerIsOpen is the handler of methodIsOpen. It returns the applied index as 8 bytes, plus one byte if this
+// replica is a candidate.
 func (g *Group) answerIsOpen() []byte {
 	applied, _ := g.machine.Applied()
 	b := binary.BigEndian.AppendUint64(nil, applied)

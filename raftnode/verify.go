@@ -11,17 +11,17 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// A state is copied byte for byte, damage included. So the receiver verifies it before it counts,
-// and a sender whose state is refused verifies its own. See DESIGN.md, "A copy is verified".
+// A replica's state is copied byte for byte, including any damage. So the receiver verifies the copy before
+// using it, and a sender whose copy is refused verifies its own state. See DESIGN.md, "A copy is verified".
 
 // Verifier reads the whole of a group's state. Both functions return an error that matches
 // ErrDamaged if the state is at fault. The zero value finds everything sound.
 type Verifier struct {
-	Own  func(ctx context.Context) error              // the open machine
-	File func(ctx context.Context, path string) error // what another replica's OpenSnapshot has streamed
+	Own  func(ctx context.Context) error              // verifies this replica's open state machine
+	File func(ctx context.Context, path string) error // verifies a file received from another replica's OpenSnapshot
 }
 
-// verifiesAtOnce bounds the open machines that a node verifies at the same time.
+// verifiesAtOnce is how many open state machines a node verifies at the same time.
 const verifiesAtOnce = 2
 
 // verified is the result of verifying a replica's own state.
@@ -88,7 +88,7 @@ func (g *Group) SoundPeer(ctx context.Context) (string, error) {
 	return "", errors.Join(errs...)
 }
 
-// answerVerify is the handler of methodVerify, whose question is that of methodState.
+// answerVerify is the handler of methodVerify. The request has the same form as that of methodState.
 func (n *Node) answerVerify(ctx context.Context, body []byte) error {
 	d := newDecoder(body)
 	key, atLeast := d.Text(), d.Uvarint()

@@ -12,11 +12,11 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Wish is what a server asks of a group's leader about its own replica.
+// Wish is a request that a server sends to a group's leader about the server's own replica.
 type Wish byte
 
 const (
-	Join   Wish = 1 // to be let in, with an empty replica
+	Join   Wish = 1 // to be added to the group, with an empty replica
 	Resign Wish = 2 // to lose its vote, since its replica is damaged
 	Leave  Wish = 3 // to learn whether it has been removed
 )
@@ -25,14 +25,14 @@ const (
 // configuration is committed and the leader has proved its leadership, so the server may discard its replica.
 type Standing struct {
 	Member    bool   // a voter or a learner
-	Votes     bool   // a voter, or the leader cannot tell now
-	Committed uint64 // a replica that has applied this has all that was acknowledged before the answer
+	Votes     bool   // the server is a voter, or the leader cannot confirm yet that it is not
+	Committed uint64 // a log index that covers every write acknowledged before this answer
 }
 
 // wishFor is how long a wish stays valid. A server that still has the wish asks again.
 const wishFor = 15 * time.Second
 
-// wishes is what the owner and other servers want of a group's members.
+// wishes holds the membership changes that the group's owner and other servers have requested.
 type wishes struct {
 	mu      sync.Mutex // guards what follows
 	wanted  []string   // server ids, see Group.Want; nil if unknown
@@ -114,7 +114,7 @@ func (n *Node) Ask(ctx context.Context, id wal.GroupID, servers []string, wish W
 
 const (
 	noServer    = "-"                    // stands in for the leader's id when none is known
-	proveWithin = 500 * time.Millisecond // for a leader to prove that it leads
+	proveWithin = 500 * time.Millisecond // time limit for a leader to confirm its leadership
 )
 
 func decodeStanding(raw []byte) (st Standing, leader string, err error) {
@@ -157,7 +157,7 @@ func (n *Node) answerWish(ctx context.Context, from string, body []byte) ([]byte
 	now := g.members.current()
 	member, votes := slices.Contains(now.all, from), slices.Contains(now.voters, from)
 	if wish == Join && member {
-		g.remind(from, has < g.raft.LastIndex()) // its first request may be lost
+		g.remind(from, has < g.raft.LastIndex()) // the leader's first message to the joining server may have been lost
 	}
 	if !votes && wish != Join {
 		votes = !g.surelyVoteless(ctx, view, now)

@@ -44,7 +44,8 @@ func decoded[T any](t *testing.T, raw []byte) (v T) {
 	return v
 }
 
-// TestImageForBothProcessors follows the digests to each program, as a registry's client does.
+// TestImageForBothProcessors follows the image's digests to the program for each architecture, as a registry
+// client does.
 func TestImageForBothProcessors(t *testing.T) {
 	s := &source{version: "1.2.0", commit: "abc", time: committed}
 	archive, err := s.imageArchive("quorate:1.2.0", someProgram("amd64"), someProgram("arm64"))

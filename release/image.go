@@ -14,7 +14,7 @@ const imageUser = 10001
 func imageFiles(p *program) []file {
 	return append([]file{
 		{name: "data/", mode: 0o755, owner: imageUser}, // a fresh volume gets this owner
-		{name: "tmp/", mode: 0o1777},                   // restore keeps its standard input there
+		{name: "tmp/", mode: 0o1777},                   // restore saves its standard input to a file there
 		{name: "licences/", mode: 0o755},
 	}, p.files()...)
 }

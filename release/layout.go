@@ -30,7 +30,7 @@ type dockerManifest struct {
 	RepoTags, Layers []string
 }
 
-// imageArchive returns one image for the processors of all these programs.
+// imageArchive returns one multi-architecture image that contains all the programs.
 func (s *source) imageArchive(name string, programs ...*program) ([]byte, error) {
 	parsed, _ := reference.ParseDockerRef(name)
 	full, ok := parsed.(reference.NamedTagged)

@@ -43,7 +43,7 @@ func run(repository, version, image string) error {
 	return makeRelease(ctx, repository, work, version)
 }
 
-// printImage writes an image of the working tree to standard output, for this machine's processor.
+// printImage writes an image of the working tree to standard output, for this machine's architecture.
 func printImage(ctx context.Context, repository, work, name string) error {
 	s, err := workingTree(ctx, repository)
 	if err != nil {

@@ -49,7 +49,7 @@ func newPackager(ctx context.Context, sources, work string, programs []*program)
 	return k, err
 }
 
-// pack returns a package of the program, in the format deb or rpm.
+// pack returns a package of the program, in deb or rpm format.
 func (k *packager) pack(ctx context.Context, format string, s *source, p *program) ([]byte, error) {
 	if err := writeFiles(k.dir, p.files()); err != nil {
 		return nil, err

@@ -63,7 +63,7 @@ func (m *machine) unit(properties string) string {
 	return m.sh("systemctl show quorate --property " + properties)
 }
 
-// packEarlier puts packages of the earlier release's program into dist/earlier.
+// packEarlier builds packages of the earlier release's program, and puts them into dist/earlier.
 func (r *trial) packEarlier(t *testing.T) {
 	work := t.TempDir()
 	s, err := export(t.Context(), r.clone, earlierCommit, t.TempDir())
@@ -133,7 +133,7 @@ func (r *trial) readme(t *testing.T) {
 	m := r.boot(t)
 	m.sh("useradd --create-home reader; chown reader .; echo 'reader ALL=NOPASSWD: ALL' > /etc/sudoers.d/reader")
 	install := strings.ReplaceAll(sh(t, r.clone, "grep '^sudo apt install' docs/installing.md"), "amd64", host.arch)
-	// The reader opens another terminal once the nodes print what to try.
+	// Like a reader of the README, continue in a second terminal once the nodes have printed what to try.
 	script := install + "\nquorate dev > dev.log 2>&1 & until grep -qs 'dev-data/env' dev.log; do sleep 0.1; done\n"
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").
 		FindAllStringSubmatch(sh(t, r.clone, "cat README.md"), -1) {

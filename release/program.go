@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// A platform is a system and a processor, as Go names them.
+// A platform is a GOOS and a GOARCH.
 type platform struct{ os, arch string }
 
 var host = platform{runtime.GOOS, runtime.GOARCH}

@@ -27,13 +27,14 @@ type artifact struct {
 	make func() ([]byte, error)
 }
 
-// makeRelease fills the repository's dist folder, which it touches only when all files are built.
+// makeRelease builds the release into the repository's dist folder. It changes that folder only after all
+// files are built.
 func makeRelease(ctx context.Context, repository, work, version string) error {
 	s, err := checkedOut(ctx, repository, filepath.Join(work, "source"), version)
 	if err != nil {
 		return err
 	}
-	notes, err := s.notes() // first, since compiling takes minutes
+	notes, err := s.notes() // done first so that it fails early, since compiling takes minutes
 	if err != nil {
 		return err
 	}

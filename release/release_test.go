@@ -124,7 +124,7 @@ func (r *trial) image(t *testing.T) {
 		$q store create orders; $q append orders order-1 Placed '{}'`, id)
 }
 
-// registry lets skopeo copy the image for both processors, which checks all its digests.
+// registry has skopeo copy the multi-architecture image, which checks all its digests.
 func (r *trial) registry(t *testing.T) {
 	m := r.boot(t)
 	m.sh("skopeo copy --all oci-archive:$(ls *_image.tar) oci:copy:it")

@@ -22,7 +22,8 @@ type source struct {
 	time    time.Time // the commit's time, in UTC
 }
 
-// versionFile has the version as a constant, which is all that go install knows of it.
+// versionFile is the file that declares the version as a constant, so that a program built by go install has
+// it too.
 const versionFile = "api/doc.go"
 
 var versionConstant = regexp.MustCompile(`(?m)^const Version = "(.*)"`)
@@ -30,7 +31,7 @@ var versionConstant = regexp.MustCompile(`(?m)^const Version = "(.*)"`)
 // versionForm matches the versions that Go, dpkg, rpm and registries all accept.
 var versionForm = regexp.MustCompile(`^(0|[1-9]\d*)(\.(0|[1-9]\d*)){2}(-[a-z]+\d*(\.(0|[1-9]\d*))*)?$`)
 
-// workingTree returns the repository as it is, which need not be a clone.
+// workingTree returns the repository's current files as a source. The folder need not be a git clone.
 func workingTree(ctx context.Context, repository string) (s *source, err error) {
 	s = &source{dir: repository, time: time.Now().UTC().Truncate(time.Second)}
 	s.commit, _ = git(ctx, repository, "describe", "--always", "--dirty", "--abbrev=40", "--exclude=*")

@@ -14,14 +14,14 @@ import (
 const (
 	wakeAhead   = 2 * sweepEvery // how long before its due time a store is woken
 	maxListened = 2000           // stores that one sweep checks for listeners
-	maxOwed     = 100            // stores that Owed lists for each node
+	maxOwed     = 100            // most stores that Owed lists for each node
 )
 
 // wakeConditions indexes the sleeping stores that wait for something other than a time. The table's mu guards
 // it.
 type wakeConditions struct {
 	absent    map[string]map[*slot]bool // by server id: stores that fell asleep without that server
-	owed      map[string]map[*slot]bool // the stores from absent whose server is back, until they wake
+	owed      map[string]map[*slot]bool // the subset of absent whose server is back; a store is removed when it wakes
 	listeners map[*slot][]string        // subjects that have events waiting to be pushed
 }
 
@@ -59,9 +59,9 @@ func (w *wakeConditions) clear(sl *slot) {
 	delete(w.listeners, sl)
 }
 
-// setAlarms caches in memory what the node must know about a sleeping replica. n is the result of
-// read for spec. A replica that has no sleep record, or has a finding, is woken when the node has
-// time.
+// setAlarms caches the conditions under which a sleeping replica must wake. n is the sleep record that read
+// returned for spec. A replica that has no sleep record, or is suspected of damage, is woken when the node
+// has time.
 func (rs sleepRecords) setAlarms(sl *slot, spec replica.Spec, n *sleepRecord) {
 	voters := rs.unexpectedAsleep(spec, n)
 	if n != nil {
@@ -69,7 +69,8 @@ func (rs sleepRecords) setAlarms(sl *slot, spec replica.Spec, n *sleepRecord) {
 	}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	if !sl.phase.sleeps() || !sl.spec.SamePlaces(spec) { // follow sets the alarms for the new placement
+	// The store woke or was placed elsewhere; follow sets the alarms for a new placement.
+	if !sl.phase.sleeps() || !sl.spec.SamePlaces(spec) {
 		return
 	}
 	rs.waking.clear(sl)
@@ -157,7 +158,7 @@ func (rs sleepRecords) isDue(store string, sum *summary, within time.Duration) b
 	return at != 0 && at <= rs.cfg.Stamp().Add(wakeAhead+within).UnixMicro() || rs.listens(store, sum.Pushes)
 }
 
-// canCatchUp reports whether another node is in reach, and has room for the entries that it missed.
+// canCatchUp reports whether another node is reachable, and has disk space for the entries that it missed.
 func (rs sleepRecords) canCatchUp(serverID string) bool {
 	return rs.cfg.Node.Reaches(serverID) && (rs.cfg.Disk == nil || !rs.cfg.Disk(serverID).Spent())
 }

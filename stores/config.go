@@ -42,8 +42,8 @@ type Config struct {
 	// SleepAfter is how long a store must be unused before it sleeps. If it is 0, sleepPolicy decides. If it
 	// is negative, no store sleeps.
 	SleepAfter time.Duration
-	// VerifyEvery is how often the patrol verifies each replica. 0 selects the constant VerifyEvery, and a
-	// negative value turns the patrol off.
+	// VerifyEvery is how often each replica is verified in the background. 0 selects the constant
+	// VerifyEvery, and a negative value turns this off.
 	VerifyEvery time.Duration
 	// KeepMoved is how long a replica that has moved away is kept; 0 selects scrub.KeepMoved. The replica
 	// also stays until Whole reports that all replicas of its store are up, and Verify has found them sound.
@@ -104,5 +104,5 @@ func (c *Config) host() *replica.Host {
 	return h
 }
 
-// maySleep reports whether a store can sleep at all, if only because a node is short of files.
+// maySleep reports whether stores may sleep at all, even if only when the node is short of file descriptors.
 func (c *Config) maySleep() bool { return c.SleepAfter >= 0 }

@@ -21,8 +21,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// openThree opens a store of three replicas, each with a node and a manager of its own, and returns which of them
-// leads it once it serves.
+// openThree opens a store with three replicas, each with its own node and manager. It waits until one of them
+// serves as leader, and returns its index.
 func openThree(t *testing.T) (managers [3]*Manager, replicas [3]*Store, leads int) {
 	t.Helper()
 	nodes, ids := storetest.Nodes(t, 3)
@@ -69,8 +69,9 @@ func awaitElections(t *testing.T, replicas ...*Store) (leads int) {
 // marked is the data of the second of the three events that damageEvent appends.
 var marked = bytes.Repeat([]byte{0xA5, 0x5A, 0xC3, 0x3C}, 16)
 
-// damageEvent appends three events at the leader, and flips bits of the second in the replica's file, which stays
-// open. If whole is set, nothing remains by which another replica's copy of the event could be recognised.
+// damageEvent appends three events at the leader, and corrupts the second in the file of the replica at,
+// which stays open. If whole is set, it also destroys the record's checksum, so that another replica's copy
+// of the event cannot be matched to it.
 func damageEvent(t *testing.T, leader, at *Store, whole bool) {
 	t.Helper()
 	for i := range 3 {
@@ -263,7 +264,8 @@ func TestDamageThatAReaderMeets(t *testing.T) {
 	}
 }
 
-// A read that waits at a replica that is set aside gets that error, not the error that the node is stopping.
+// A read that is waiting when its replica is set aside as damaged gets the error about the damage, not the
+// error that the node is stopping.
 func TestDamageEndsReadsThatWait(t *testing.T) {
 	_, replicas, leads := openThree(t)
 	s := replicas[(leads+1)%3]

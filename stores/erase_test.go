@@ -85,7 +85,8 @@ func TestANodeSaysGoneOnlyWhileItIs(t *testing.T) {
 	late := fsm.Append{
 		Time: s.Stamp(), Stream: "SECRET", Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: "late", Type: "T"}},
 	}
-	entry, err := s.Group.Propose(fsm.Encode(late)) // it had passed the leader's check before the erasure
+	// Simulates an append that passed the leader's check before the erasure.
+	entry, err := s.Group.Propose(fsm.Encode(late))
 	if err == nil {
 		_, err = entry.Wait()
 	}

@@ -109,7 +109,8 @@ func notErased(stream, store string) *api.Error {
 		stream, store)
 }
 
-// erasedPage returns the reply with a page of erasures, and what to ask the nodes about it.
+// erasedPage returns a reply that holds a page of erasures, and the request that asks the nodes for their
+// progress on it.
 func erasedPage(spec replica.Spec, list []api.Erasure, last uint64) (*api.ErasedResponse, scrub.Question) {
 	q := scrub.Question{Store: scrubbed(spec), Erasures: last}
 	if n := len(list); n > 0 {

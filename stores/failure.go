@@ -17,7 +17,7 @@ type Failure struct {
 	Note string // what is being done about a damaged replica, for display
 
 	joining     bool          // the replica has never had the store's whole state
-	irreparable bool          // the result of the last attempt at a repair
+	irreparable bool          // the last repair attempt found that the replica cannot be repaired
 	wait        time.Duration // delay before the next open, unless the failure is permanent
 }
 

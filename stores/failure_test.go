@@ -22,7 +22,7 @@ func other(first *Store, id uint64) replica.Spec {
 func TestAStoreThatCouldNotBeOpenedIsTriedAgain(t *testing.T) {
 	m, first := openLone(t, Config{})
 	spec := other(first, 2)
-	if err := os.WriteFile(dirOf(m, spec), nil, 0o600); err != nil { // in the place of its folder
+	if err := os.WriteFile(dirOf(m, spec), nil, 0o600); err != nil { // a file where the store's folder should be
 		t.Fatal(err)
 	}
 	m.Reconcile([]replica.Spec{first.Spec(), spec})
@@ -95,7 +95,7 @@ func TestADroppedStoreThatIsNotOpenIsForgotten(t *testing.T) {
 			}
 			s.SetAside(fsm.ErrDamaged)
 		},
-		3: func(spec replica.Spec) { // an earlier run of the node opened it
+		3: func(spec replica.Spec) { // an earlier run of the node opened this store
 			if _, err := m.Open(spec); err != nil {
 				t.Fatal(err)
 			}
@@ -131,7 +131,7 @@ func TestADroppedStoreThatIsNotOpenIsForgotten(t *testing.T) {
 	}
 }
 
-// A replica that cannot be opened leaves like any other when its store has moved away.
+// A replica that cannot be opened is removed like any other when its store has moved to other nodes.
 func TestAReplicaThatCannotBeOpenedLeaves(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 3, Config{})

@@ -18,7 +18,7 @@ type files struct {
 	Marker bool  `json:"marker,omitempty"` // there was a snapshot marker
 }
 
-// measure describes this replica's files in the summary.
+// measure records the size and presence of this replica's files in sum.
 func (s *Store) measure(sum *summary) {
 	_, sum.Bytes, _ = s.Size()
 	sum.files = files{Marker: exists(filepath.Join(s.dir, snapshotFile))}

@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// findingsDir has a file for each replica with a finding. It is not in the replica's folder, so that a
-// start knows all findings without looking into 100,000 folders.
+// findingsDir has a file for each replica that is suspected of damage. It is outside the replicas' folders,
+// so that a starting node finds them all without looking into 100,000 folders.
 const findingsDir = "findings"
 
 // findings records which of the node's replicas may be damaged or differ from the others, across restarts.

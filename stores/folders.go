@@ -28,8 +28,8 @@ type folders struct {
 	started time.Time
 	onAside func() // called when a folder has been moved to removed/
 
-	syncs  watch.Round[struct{}] // stores that are created together share one fsync
-	synced atomic.Bool           // every folder in stores/ will be there after a power cut
+	syncs  watch.Round[struct{}] // lets stores that are created together share one fsync
+	synced atomic.Bool           // every folder in stores/ is durable
 }
 
 const (
@@ -155,7 +155,7 @@ func (f *folders) asidePath(folder string) string {
 
 // putInPlace replaces a damaged replica by its copy.
 func (f *folders) putInPlace(id wal.GroupID, damage error) error {
-	// The file is missing if the damage was found on opening, or if the whole folder is missing.
+	// DamagedFile is missing if the damage was found on opening, or if the whole folder is missing.
 	if why := filepath.Join(f.of(id), replica.DamagedFile); !exists(why) {
 		if err := errors.Join(os.MkdirAll(f.of(id), 0o750),
 			os.WriteFile(why, []byte(damage.Error()), 0o640)); err != nil {

@@ -41,7 +41,7 @@ func (m *Manager) HandOver(ctx context.Context, fit func(serverID string) bool) 
 	return int(moved.Load())
 }
 
-// Led returns how many stores this node leads that others could lead.
+// Led returns the number of stores that this node leads and that another node could lead instead.
 func (m *Manager) Led() (count int) {
 	for _, s := range m.All() {
 		if s.Leadership().Role != raftnode.Follower && !s.Lone() {

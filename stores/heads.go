@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// headSource is an open replica as the table of heads sees it.
+// headSource adapts an open replica to heads.Source.
 type headSource struct{ *Store }
 
 // touchHead is called whenever the replica has applied entries or written to its file. All but the
@@ -45,7 +45,7 @@ func (s headSource) Row() (heads.Row, bool) {
 	return row, !errors.Is(err, fsm.ErrClosed)
 }
 
-// row describes the sleeping store.
+// row returns the sleeping store's row for the table of heads.
 func (n *sleepRecord) row() heads.Row {
 	row := heads.Row{
 		Store: n.spec.Name, Incarnation: n.spec.Incarnation, Applied: n.Applied,
@@ -62,8 +62,8 @@ func (n *sleepRecord) row() heads.Row {
 	return row
 }
 
-// raiseHeads gives every store a row, whether or not this node has a replica, and marks those that
-// are dropped.
+// raiseHeads gives every store a row in the table of heads, even if this node has no replica of it. It marks
+// the rows of deleted stores as dropped.
 func (m *Manager) raiseHeads(stores []replica.Spec, dropped []*slot) {
 	for _, spec := range stores {
 		if spec.Name != api.ConfigStore {
@@ -75,8 +75,8 @@ func (m *Manager) raiseHeads(stores []replica.Spec, dropped []*slot) {
 	}
 }
 
-// Standing lists the replicas whose heads are not fixed by a sleep record. It opens no replica, and skips
-// those that have a sleep record.
+// Standing lists the replicas that have no sleep record, and whose heads may therefore change. It opens no
+// replica.
 func (m *Manager) Standing() (st heads.Standing) {
 	m.mu.Lock()
 	open := m.openInLocked(awake)

@@ -58,7 +58,7 @@ func createSubscription(t *testing.T, s *Store, config api.SubscriptionConfig) *
 	return res
 }
 
-// fetchAll returns what a fetch that does not wait gets.
+// fetchAll fetches the available events without waiting.
 func fetchAll(s *Store) (*api.SubscriptionFetchResponse, *api.Error) {
 	var a storetest.Answers
 	return storetest.Ask[api.SubscriptionFetchResponse](&a, func(done replica.Done) *api.Error {
@@ -66,7 +66,7 @@ func fetchAll(s *Store) (*api.SubscriptionFetchResponse, *api.Error) {
 	})
 }
 
-// pushed is a client that listens when the test says so.
+// pushed is a fake push consumer that wants events only while listens is set.
 type pushed struct {
 	listens atomic.Bool
 	events  chan api.DeliveredEvent

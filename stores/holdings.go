@@ -15,9 +15,9 @@ import (
 // Holdings lists the replicas of a node whose state differs from what their stores' records specify. Stores
 // are identified by Spec.ID, in ascending order.
 type Holdings struct {
-	Joining []uint64 // still being copied to this node
-	Failed  []uint64 // damaged, or cannot be opened
-	Suspect []uint64 // they may be damaged or differ from the others, and may still vote
+	Joining []uint64 // replicas that are still being copied to this node
+	Failed  []uint64 // replicas that are damaged, or cannot be opened
+	Suspect []uint64 // replicas that may be damaged or differ from the others, and may still vote
 	// Voters lists the sound replicas that are to leave this node, or whose voters differ from the
 	// record. The key is the server ids of their voters, sorted and separated by spaces.
 	Voters map[string][]uint64
@@ -81,7 +81,7 @@ func (m *Manager) Remnants(stores []uint64) Remnants {
 		if !asked(r.Group.Store) {
 			continue
 		}
-		// A recovery can also use an unfinished copy, but a complete one is named first.
+		// Prefer a complete replica, although a recovery can also use an unfinished copy.
 		folder := filepath.Join(m.cfg.Dir, r.Folder)
 		if !exists(filepath.Join(folder, joinFile)) || found.Moved[r.Group.Store] == "" && hasEntries(folder, r.Group) {
 			found.Moved[r.Group.Store] = r.Folder
@@ -104,7 +104,8 @@ func (m *Manager) Remnants(stores []uint64) Remnants {
 	return found
 }
 
-// unexpected returns the key of a sound replica in Holdings.Voters, or "" if it is not listed there.
+// unexpected returns the key under which a sound replica belongs in Holdings.Voters, or "" if it matches the
+// store's record.
 func (rs sleepRecords) unexpected(spec replica.Spec, voters []string) string {
 	wanted := spec.Voters()
 	unwanted := func(id string) bool { return !slices.Contains(wanted, id) }

@@ -27,7 +27,8 @@ func (in intake) receive(ctx context.Context, t task) {
 	in.m.open(t.slot, t.spec, false)
 }
 
-// join asks the store's leader to add this node, and makes the replica awake once it has caught up.
+// join asks the store's leader to add this node, and moves the replica to the phase awake once it has caught
+// up.
 func (in intake) join(ctx context.Context, s *Store) {
 	m := in.m
 	// A joining replica may lead, since it gets a vote as soon as its leader finds it sound.

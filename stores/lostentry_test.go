@@ -15,14 +15,15 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// way forwards connections to a node. It drops their data while it is cut, and closes them when it heals.
+// way is a TCP proxy in front of a node. It drops all data while it is cut, and closes its connections when
+// it heals.
 type way struct {
 	net.Listener
 	mu    sync.Mutex // guards what follows
 	cut   bool
 	lost  []byte
 	want  []byte        // the bytes to watch for
-	came  chan struct{} // closed once want was dropped
+	came  chan struct{} // closed once the dropped data contains want
 	conns []net.Conn
 }
 
@@ -86,7 +87,7 @@ func (l lossy) Write(p []byte) (int, error) {
 	return l.to.Write(p)
 }
 
-// swallow cuts the way. The channel is closed once the dropped data contains the text.
+// swallow makes the proxy drop all data. The channel is closed once the dropped data contains text.
 func (w *way) swallow(text string) <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()

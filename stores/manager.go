@@ -43,7 +43,7 @@ type Manager struct {
 	scrubber     *scrub.Scrubber
 
 	files      atomic.Int64 // how many files the process may have open
-	background atomic.Int64 // see load
+	background atomic.Int64 // see load.background
 	stats      SleepStats   // only the counters are kept here; guarded by mu
 
 	// following is held while the manager follows the configuration, so that no folder is mistaken for an

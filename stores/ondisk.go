@@ -140,7 +140,7 @@ func RecoverOnDisk(
 	if !exists(filepath.Join(folder, joinFile)) {
 		return nil
 	}
-	return endJoin(folder) // the store continues with what has arrived
+	return endJoin(folder) // the recovered store keeps what was copied so far
 }
 
 // MovedOnDisk is a replica that has moved away from a stopped node.
@@ -224,7 +224,8 @@ func ForgetOnDisk(dir string, log wal.Log, id wal.GroupID) error {
 // SetAsideOnDisk moves a replica to removed/ and forgets its log, so that the node gets a new one from the
 // others. After a crash it must be repeated.
 //
-// The folder stays, and is marked first: a first member without one would begin an empty store.
+// The folder stays, and is first marked as joining. Without a folder, one of the store's first members would
+// create an empty store.
 func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
 	f := &folders{data: dir, now: time.Now}
 	if err := f.beginJoin(replica.Spec{ID: id.Store, Incarnation: id.Incarnation}); err != nil {
@@ -259,8 +260,9 @@ func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
 	return errors.Join(disk.SyncDir(to), disk.SyncDir(filepath.Dir(to)), disk.SyncDir(from))
 }
 
-// BringBackOnDisk is RecoverOnDisk for a replica that has moved away, and makes it the node's own again.
-// moved is its folder within dir, which is renamed last. SetAsideOnDisk comes first, also after a crash.
+// BringBackOnDisk is like RecoverOnDisk, but for a replica that has moved away, which becomes the node's
+// replica again. moved is its folder within dir, and is renamed last. Call SetAsideOnDisk first, also when
+// repeating after a crash.
 func BringBackOnDisk(
 	dir string, log wal.Log, id wal.GroupID, moved, self string, entry raftnode.EntryID, voters, learners []string,
 ) error {
@@ -296,7 +298,7 @@ func ConfigOnDisk(dir string, log wal.Log, fromLog bool) (events []api.Event, er
 	defer os.RemoveAll(copied)
 	path := filepath.Join(copied, replica.StateFile)
 	if fromLog {
-		folder = copied // it has no snapshot marker
+		folder = copied // the temporary folder has no snapshot marker
 	} else if err := copyFile(path, filepath.Join(folder, replica.StateFile)); err != nil &&
 		!errors.Is(err, os.ErrNotExist) {
 		return nil, err

@@ -7,9 +7,9 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Open is Follow for one store, which it wakes and returns. A store that cannot be opened is listed by
-// Failures, and is retried unless the failure is permanent. Open returns ErrElsewhere while the replica is
-// being copied.
+// Open is like Follow for one store, but also wakes the store and returns it. A store that cannot be opened
+// is listed by Failures, and is retried unless the failure is permanent. Open returns ErrElsewhere while the
+// replica is being copied.
 func (m *Manager) Open(spec replica.Spec) (*Store, error) {
 	m.Follow([]replica.Spec{spec}, nil)
 	m.WakeAsync(spec.Name)
@@ -95,12 +95,13 @@ func (m *Manager) placeLocked(sl *slot) {
 	switch {
 	case moved && sl.phase == readOnly:
 		m.wantLocked(sl, wakeForMember|unconfirmed)
-	case moved, sl.phase == awake && sl.spec.MayHaveLeft(m.cfg.Node.ServerID()): // the placement may have changed twice
+	case moved, sl.phase == awake && sl.spec.MayHaveLeft(m.cfg.Node.ServerID()):
+		// The replica may have moved away and back.
 		m.wantLocked(sl, unconfirmed)
 	}
 }
 
-// reopen opens a replica that has failed or was repaired, or expects it from other nodes.
+// reopen opens a replica that has failed or was repaired, or arranges for it to be copied from other nodes.
 func (m *Manager) reopen(sl *slot, spec replica.Spec) {
 	if !m.folders.joins(spec, m.cfg.Node.ServerID()) {
 		m.open(sl, spec, false)

@@ -20,9 +20,9 @@ import (
 // one at a time, and leaves damage to the usual repairs. See DESIGN.md, "The patrol".
 type Patrol struct {
 	m    *Manager
-	kick chan struct{} // signals that a replica was verified out of turn
+	kick chan struct{} // signals that a replica was verified outside the schedule
 
-	timetable timetable // used only by run, as is saved
+	timetable timetable // only run uses timetable and saved
 	saved     time.Time // when the timetable was last saved
 
 	mu    sync.Mutex // guards stats
@@ -56,8 +56,8 @@ func (p *Patrol) path() string { return filepath.Join(p.m.cfg.Dir, patrolFile) }
 // suspend.
 func (p *Patrol) now() time.Time { return p.m.cfg.Stamp().UTC().Round(0) }
 
-// run patrols until the manager closes. The slots must exist before it starts, or their turns would be
-// skipped.
+// run verifies replicas until the manager closes. The slots must exist before it starts, or their replicas
+// would be skipped.
 func (p *Patrol) run(ctx context.Context) {
 	every := max(p.m.cfg.VerifyEvery, 0)
 	p.load()

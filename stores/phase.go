@@ -32,13 +32,13 @@ const (
 	readForScrub
 	wakeForClient
 	wakeForMember
-	wakeForRecord // Follow waits for it
-	wakeForAlarm  // at the time of slot.alarm
+	wakeForRecord // wake for a changed store record; Follow waits for this
+	wakeForAlarm  // wake at the time in slot.alarm
 	wakeLater     // no request is waiting; wake when the node has time
 	idle          // the open replica is unused, and should close
 	admitted      // an expected replica may start to be copied
-	unconfirmed   // the store's leader may have taken the replica out
-	stale         // the disk went back in time; see Manager.Resync
+	unconfirmed   // the store's leader may have removed the replica from the group
+	stale         // the disk was reverted to an older state; see Manager.Resync
 	dropped       // the store was deleted
 
 	// wakeDemands are cleared when the replica stops sleeping.
@@ -54,23 +54,23 @@ type step uint8
 const (
 	rest         step = iota
 	locate            // look on the disk for the replica
-	openReadOnly      // open it for reads
-	wake              // open it if it is closed, and find a leader
-	sleep             // close it; the leader closes all replicas
+	openReadOnly      // open the replica for reads
+	wake              // open the replica if it is closed, and find a leader
+	sleep             // close the replica; on the leader, close all of the store's replicas
 	admit             // let an expected replica start to be copied
 	receive           // open an empty replica, if the disk has room
 	join              // ask the leader to add this node, and wait for the whole state
 	confirm           // make sure that the replica is still a member
 	catchUp           // get every write that the store has acknowledged
-	leave             // remove the replica, once the leader has taken it out
-	retry             // open it again after a failure, unless it can leave
+	leave             // remove the replica, once the leader has removed it from the group
+	retry             // reopen the replica after a failure, unless it can leave
 	setAside          // close a damaged replica
 	repair            // recopy a damaged replica, unless it can leave
 	drop              // remove what the node has of a deleted store
 	forgetLog         // remove the log of a store that has left; only the scrubber runs it
 )
 
-// facts are all that next needs to know of a replica.
+// facts holds everything that the function next needs to know about a replica.
 type facts struct {
 	phase phase
 	wants demand

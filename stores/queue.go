@@ -14,13 +14,13 @@ const (
 	none         class = iota
 	urgent             // a damaged replica must stop voting
 	members            // other nodes are waiting, so these steps wait neither for another node nor for a file
-	records            // the configuration has changed
+	records            // steps for a change of the configuration
 	reads              // reads by this node's clients
 	writes             // writes by this node's clients
 	writesToOpen       // like writes, but the replica is read-only and so has its file open
-	alarms             // something is due in a store that sleeps
-	backlog            // no request waits
-	retries            // after a failure
+	alarms             // steps for a store that sleeps and has work due
+	backlog            // background steps, for which no request waits
+	retries            // steps that are repeated after a failure
 	moves              // these steps wait for other nodes
 	resyncs
 	sleeps // these steps also wait for other nodes
@@ -49,7 +49,7 @@ func bounds(files int) [classes]bound {
 	wakes := func(most int) int { return min(most, 1+files/64) }
 	return [classes]bound{
 		urgent:       {atOnce: math.MaxInt},
-		members:      {atOnce: 8}, // each replays a log and syncs
+		members:      {atOnce: 8}, // each step replays a log and syncs
 		records:      {atOnce: 8},
 		reads:        {atOnce: 8, file: true},
 		writes:       {atOnce: wakes(24), file: true, leader: true},
@@ -64,15 +64,15 @@ func bounds(files int) [classes]bound {
 	}
 }
 
-// load is what the node has open.
+// load describes how many replicas the node has open.
 type load struct {
-	hasFile    bool // another replica may open
+	hasFile    bool // there is a file descriptor for another replica
 	background int  // replicas that were woken without a request, and have received no event since
 }
 
-// clocks are the two times by which slots are due.
+// clocks holds the two current times against which the due times of slots are compared.
 type clocks struct {
-	uptime time.Duration // of the manager; it never jumps
+	uptime time.Duration // time since the manager started; it never jumps
 	stamp  time.Time     // the clock for event timestamps, which the class alarms uses
 }
 
@@ -89,7 +89,7 @@ type queue struct {
 	bounds         [classes]bound
 	waiting        [classes]slotHeap
 	running        [classes]int
-	last           class         // last served by take; classes take turns, since they compete for files
+	last           class         // the class that take served last; classes take turns, since they compete for files
 	lastBackground time.Duration // when a step of a class with bound.background last started
 }
 
@@ -99,7 +99,7 @@ func (q *queue) put(sl *slot, due int64) {
 	heap.Push(&q.waiting[sl.class], sl)
 }
 
-// remove takes the slot out, if it waits.
+// remove takes the slot out of the queue, if it is queued.
 func (q *queue) remove(sl *slot) {
 	if sl.queued > 0 {
 		heap.Remove(&q.waiting[sl.class], int(sl.queued-1))

@@ -44,7 +44,7 @@ func TestQueueWithoutFiles(t *testing.T) {
 	storetest.Want(t, "with files", taken(q, time.Second, load{hasFile: true}), "[0 1 2 3]")
 }
 
-// Each file that becomes free goes to another class.
+// Classes take turns at the file descriptors that become free.
 func TestQueueStarvesNoClass(t *testing.T) {
 	q := queueOf(reads, reads, reads, writes, backlog)
 	storetest.Want(t, "the order", taken(q, time.Second, load{hasFile: true}), "[0 3 4 1 2]")

@@ -13,17 +13,17 @@ import (
 // while the read waits for events.
 type Read struct {
 	Store string
-	// WaitMS is the request's field wait_ms, or points to 0. Manager.Read lowers it by the time that the
-	// read has waited without a replica.
+	// WaitMS points to the request's wait_ms, or to 0 if it has none. Manager.Read lowers it by the time that
+	// the read has waited without a replica.
 	WaitMS  *int
 	Passive bool                // the read does not keep the store awake
-	All     *api.ReadAllRequest // set for a ReadAll, which opens nothing at the end of a sleeping store
+	All     *api.ReadAllRequest // set for a ReadAll, which needs no open replica at the end of a sleeping store
 
-	// Open returns the replica, as Manager.Wait does. It returns nil after it has replied.
+	// Open returns the replica, as Manager.Wait does. It returns nil if it has already replied to the client.
 	Open func() *Store
 	// Try reads from the replica, and replies unless it returns an error. It may be called again.
 	Try   func(*Store) *api.Error
-	Reply func(*api.ReadResponse)  // replies to All
+	Reply func(*api.ReadResponse)  // replies to a ReadAll that is answered without a replica
 	Fail  func(*Store, *api.Error) // replies with the error of Try
 }
 
@@ -32,7 +32,7 @@ type Read struct {
 func (m *Manager) Read(ctx, waits context.Context, r Read) {
 	asked := *r.WaitMS
 	until := time.Now().Add(time.Duration(min(max(asked, 0), api.MaxWait)) * time.Millisecond)
-	// without runs wait while no replica is held, and leaves the remaining time to the next try.
+	// without runs wait while no replica is held, and lowers WaitMS to the time that remains.
 	without := func(wait func(context.Context)) {
 		ctx, cancel := context.WithDeadline(waits, until)
 		defer cancel()

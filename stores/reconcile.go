@@ -236,7 +236,7 @@ func (m *Manager) SetAsideUnknown(known []replica.Spec) error {
 		keep[spec.Group().String()] = true
 	}
 	m.mu.Lock()
-	for _, sl := range m.slots { // these are removed when their records are
+	for _, sl := range m.slots { // known replicas are removed only when their store's record is deleted
 		if sl.phase != absent || sl.busy {
 			keep[sl.spec.Group().String()] = true
 		}

@@ -25,7 +25,7 @@ const (
 	repairRoom    = 3 // times the damaged state's size: the received data, the state built from it, and a margin
 )
 
-// repairer has the steps of a damaged replica.
+// repairer has the steps that set aside and recopy a damaged replica.
 type repairer struct{ m *Manager }
 
 // onDamage takes a damaged replica out of service. The replica stays closed, even across a restart, while the

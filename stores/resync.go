@@ -2,10 +2,10 @@ package stores
 
 import "context"
 
-// Resync brings every replica of this node up to date with its store's leader. It is for a disk that has gone
-// back in time: its sleep records cover stores that have been written to since, and no other node knows that
-// the disk lacks anything. It returns when all replicas have caught up, or with ctx's error. It calls left
-// with the number that remain.
+// Resync brings every replica of this node up to date with its store's leader. It is for a disk that was
+// reverted to an older state: its sleep records are outdated, and no other node knows that the disk lacks
+// anything. It returns when all replicas have caught up, or with ctx's error. It calls left with the number
+// that remain.
 //
 // The stores are those of the last Reconcile and Follow. A store without a leader is retried.
 func (m *Manager) Resync(ctx context.Context, left func(int)) error {

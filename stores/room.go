@@ -22,7 +22,7 @@ type room struct {
 // arrival is the disk space of a replica that is being copied to this node.
 type arrival struct {
 	claimed uint64 // bytes that are set aside for it
-	needs   uint64 // free bytes that it needed when it was last refused; 0 if it was not refused
+	needs   uint64 // free bytes that the replica needed when it was last refused; 0 if it was not refused
 }
 
 // admitEntry refuses a replicated entry that grows a store if this node has no room for it and for the bytes

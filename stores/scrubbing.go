@@ -45,7 +45,7 @@ func (m *Manager) scrubs(s *Store) bool {
 	return m.scrubber.Busy(scrubbed(s.Spec()))
 }
 
-// scrubHost is the manager as its scrubber sees it.
+// scrubHost adapts the Manager to scrub.Host.
 type scrubHost struct{ m *Manager }
 
 var _ scrub.Host = scrubHost{}
@@ -109,7 +109,7 @@ func (h scrubHost) Elsewhere(store scrub.Store) bool {
 func (h scrubHost) Leave(ctx context.Context, store scrub.Store) error {
 	err := errors.New("the store's leader has yet to confirm that it needs nothing of this node")
 	if sl, spec, _ := h.find(store.Group); sl != nil {
-		// so no replica opens between the answer and the removal
+		// Run as a step, so that no replica opens between the leader's answer and the removal of the log.
 		h.m.runNow(ctx, sl, forgetLog, func(ctx context.Context) {
 			if st, refused := h.m.leaders.ask(ctx, spec, raftnode.Leave); refused == nil && !st.Member &&
 				!st.Votes && h.Elsewhere(store) {
@@ -126,7 +126,7 @@ func (h scrubHost) Peers() []string {
 
 func (h scrubHost) Differed(folder string) bool {
 	why, err := os.ReadFile(filepath.Join(folder, replica.DamagedFile))
-	unknown := len(why) == 0 && !errors.Is(err, fs.ErrNotExist) // a power cut or a full disk leaves it empty
+	unknown := len(why) == 0 && !errors.Is(err, fs.ErrNotExist) // a power cut or a full disk can leave the file empty
 	return unknown || strings.Contains(string(why), replica.ErrDiffers.Error())
 }
 

@@ -19,13 +19,13 @@ import (
 // again. See DESIGN.md, "Stores that sleep".
 const (
 	sweepEvery = time.Second
-	tryAtLeast = time.Minute // between two tries to put an unused store to sleep
+	tryAtLeast = time.Minute // the shortest interval between attempts to put an unused store to sleep
 )
 
 // usage holds the inputs, besides replica.Replica.Unused, that decide when a replica sleeps.
 type usage struct {
 	background atomic.Bool   // the replica was woken without a request, and counts in load.background
-	requested  atomic.Int64  // the idle time after which a member wants it to sleep; 0 if none has asked
+	requested  atomic.Int64  // idle time after which another member wants the store to sleep; 0 if none has asked
 	applied    atomic.Uint64 // see noticeWrites
 	needed     atomic.Int64  // the idle time that the last sweep required
 	again      time.Time     // earliest time of the next try; only the sleep step uses it
@@ -84,7 +84,7 @@ func (z sleeper) sweep() (short bool) {
 		slices.SortFunc(open, func(a, b *Store) int { return cmp.Compare(b.Unused(), a.Unused()) })
 	}
 	for i, s := range open {
-		usual, early := policy.usual(), never // early is set if this node wants it to sleep sooner
+		usual, early := policy.usual(), never // early is set if this node needs the store to sleep sooner
 		if s.Asleep() {
 			usual = readOnlyFor
 		} else {
@@ -180,7 +180,7 @@ func (z sleeper) putToSleep(ctx context.Context, s *Store, unused time.Duration)
 	return nil
 }
 
-// ready returns nil when the replica has nothing to do, and its state file has all that is applied.
+// ready returns nil if the replica has nothing to do, and has flushed everything that it has applied.
 func (z sleeper) ready(s *Store, unused time.Duration) error {
 	z.m.mu.Lock()
 	unsettled := s.slot.unsettled()
@@ -298,7 +298,7 @@ func (z sleeper) Sleep(id wal.GroupID, record *raftnode.SleepRecord) {
 		default:
 			sum.Scrub = s.scrubDue()
 			s.measure(sum)
-			if sum.History == "" { // Compat 0.4.0: its leaders send none
+			if sum.History == "" { // Compat 0.4.0: leaders of that release send no history
 				s.glance(sum)
 			}
 			record.Owner = sum.encode()

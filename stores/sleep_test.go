@@ -30,10 +30,10 @@ type sleepers struct {
 	cfg   Config
 	disks []*raftnode.Identity
 	nodes []*Manager     // nil for a stopped node
-	specs []replica.Spec // the first is orders
+	specs []replica.Spec // specs[0] is the store "orders"
 	addrs sync.Map
 	may   atomic.Bool
-	ahead atomic.Int64 // how far their clock is ahead
+	ahead atomic.Int64 // how far the nodes' clock is ahead
 }
 
 func newSleepers(t *testing.T, nodes int, cfg Config) *sleepers {
@@ -210,7 +210,8 @@ func TestSleepLastsOverAStartAndARead(t *testing.T) {
 	c.woken(0, 2)
 }
 
-// Members delay their election for a replica that says it is waking.
+// A closed manager must not report a replica as waking, because the other members would delay their election
+// for it.
 func TestANodeThatClosesPromisesNoWake(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{})
@@ -516,7 +517,8 @@ func TestSleepersAreOwedToANodeUntilTheyWake(t *testing.T) {
 	storetest.Want(t, "owed after the wake", len(m.Owed()), 0)
 }
 
-// Stores that slept under another setting, as with 0.3.0, wake at the start of a small cluster.
+// In a small cluster, a starting node wakes the stores that fell asleep under another setting, such as that
+// of 0.3.0.
 func TestFewStoresWakeAtAStart(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{})

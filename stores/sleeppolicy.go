@@ -9,13 +9,13 @@ import (
 const (
 	fewStores  = 500 // in a cluster with at most this many stores, none sleeps
 	sleepAfter = 5 * time.Minute
-	// On a node with more than mostAwake, the surplus sleeps after sleepEarly: Go gives back little
-	// of the memory that many open replicas have taken.
+	// On a node with more than mostAwake awake replicas, the surplus sleeps after sleepEarly, because Go
+	// returns little of the memory that many open replicas have used.
 	mostAwake  = 1000
 	sleepEarly = 10 * time.Second
 
 	readOnlyFor   = time.Second            // how long a read-only replica stays open after its last read
-	inTheWayAfter = 100 * time.Millisecond // idle time for a replica whose file or background turn is needed
+	inTheWayAfter = 100 * time.Millisecond // idle time after which a replica closes if another one is waiting to open
 	never         = time.Duration(math.MaxInt64)
 )
 
@@ -39,7 +39,7 @@ func (p sleepPolicy) usual() time.Duration {
 	return sleepAfter
 }
 
-// surplus returns how many of the awake replicas should sleep as soon as sleepEarly.
+// surplus returns how many of the awake replicas should sleep after only sleepEarly.
 func (p sleepPolicy) surplus(awake int) int {
 	if p.setting != 0 {
 		return 0

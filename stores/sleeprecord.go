@@ -35,7 +35,7 @@ type summary struct {
 	files
 }
 
-// drained is a subscription that has nothing to deliver until a time.
+// drained is a subscription that has nothing to deliver before Until.
 type drained struct {
 	ID    uint64 `json:"id"`
 	Until int64  `json:"until,omitempty"`

@@ -25,15 +25,15 @@ type slot struct {
 	failure  *Failure // the last failure since the replica was open
 	arrival  *arrival // set while the replica is expected or joining
 	alarm    int64    // when something is due in the sleeping store, in Unix microseconds, or 0
-	verified int64    // when its last check since the node's start began, in Unix microseconds
-	sum      Sum      // its part of the tally
+	verified int64    // when the replica's last check since the node started began, in Unix microseconds
+	sum      Sum      // the replica's contribution to the tally
 
 	changed chan struct{}      // closed at the next change of phase or end of a step; nil if no caller is waiting
 	cancel  context.CancelFunc // cancels the running step; may be nil
 
 	due           int64 // see queue
 	queued        int32 // 1-based index in the heap of its class; 0 if it is not queued
-	reads, writes int32 // requests that wait for it
+	reads, writes int32 // requests that are waiting for the replica
 	wakes         uint32
 
 	wants   demand
@@ -127,7 +127,7 @@ type table struct {
 	count   [phases]int            // count[absent] is meaningless
 	listed  []*Store               // the awake replicas in name order; nil after a change, until List sorts them
 
-	recorded watch.Signal // slots were added
+	recorded watch.Signal // signalled when slots are added
 	waking   wakeConditions
 	tally    tally
 	claimed  uint64         // the sum of arrival.claimed
@@ -227,7 +227,7 @@ func (t *table) planLocked(sl *slot) {
 	step, class := next(sl.facts())
 	same := step == sl.step && class == sl.class
 	byAlarm := sl.alarm != 0 && (class == alarms || class == backlog)
-	if same && sl.queued > 0 && !byAlarm { // it keeps its place
+	if same && sl.queued > 0 && !byAlarm { // the slot keeps its place in the queue
 		return
 	}
 	t.queue.remove(sl)
@@ -248,7 +248,7 @@ func (t *table) planLocked(sl *slot) {
 	t.look()
 }
 
-// uptimeLocked is the clock of all classes but alarms.
+// uptimeLocked returns the current time for all classes of the queue except alarms.
 func (t *table) uptimeLocked() time.Duration { return max(time.Since(t.started), t.lastDue) }
 
 // look signals dispatch to check the queue.
@@ -259,7 +259,7 @@ func (t *table) look() {
 	}
 }
 
-// claimLocked lets the caller run a step itself, out of turn. It reports false while another step is
+// claimLocked lets the caller run a step itself, bypassing the queue. It reports false while another step is
 // under way. Otherwise the caller must call releaseLocked.
 func (t *table) claimLocked(sl *slot, s step) bool {
 	if sl.busy {
@@ -278,7 +278,7 @@ func (t *table) releaseLocked(sl *slot) {
 	sl.notify()
 }
 
-// caughtUpLocked clears the slot's demand stale.
+// caughtUpLocked clears the stale flag from the slot's demands.
 func (t *table) caughtUpLocked(sl *slot) {
 	if sl.wants.has(stale) {
 		sl.wants &^= stale

@@ -21,7 +21,7 @@ import (
 // checkTable compares the table's indexes with its slots, and each slot's step with next.
 func checkTable(t *testing.T, m *Manager) {
 	t.Helper()
-	m.following.Lock() // so no dropped slot has a replica
+	m.following.Lock() // waits until the replicas of dropped slots are removed
 	defer m.following.Unlock()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -59,7 +59,7 @@ func checkTable(t *testing.T, m *Manager) {
 	}
 }
 
-// There is a slot for every store of the cluster on every node.
+// A slot must stay small, because every node has one for every store of the cluster.
 func TestASlotIsSmall(t *testing.T) {
 	if size := unsafe.Sizeof(slot{}); size > 320 {
 		t.Errorf("a slot has %d bytes", size)
@@ -82,7 +82,7 @@ func TestAnAbandonedWakeLeavesTheQueue(t *testing.T) {
 	storetest.Want(t, "the next step", slotOf(m, "orders").step, rest)
 }
 
-// A store in the backlog keeps its alarm.
+// A store's alarm fires on time even while the store is queued in the class backlog.
 func TestAnAlarmOvertakesTheBacklog(t *testing.T) {
 	all := newTable(t.Context(), mostFiles)
 	for id, alarm := range []int64{0, 2000, 1000} {
@@ -175,7 +175,8 @@ func TestAllOfALifeAtOnce(t *testing.T) {
 	c.sleep()
 }
 
-// A store moves while its replica closes. The node must not report it as being in its place.
+// A store moves away while its replica closes. The node must still report that the replica's voters differ
+// from the record.
 func TestAlarmsOfAnOldRecordAreIgnored(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 3, Config{})

@@ -26,7 +26,7 @@ func (m *Manager) Failures() []Failure {
 	return list
 }
 
-// Copying names the stores whose replicas are on their way to this node.
+// Copying names the stores whose replicas are being copied to this node.
 func (m *Manager) Copying() (names []string) {
 	m.mu.Lock()
 	for sl := range m.inLocked(expected, joining) {
@@ -53,7 +53,8 @@ func (m *Manager) Replicas() (here, copying int) {
 	return here, copying
 }
 
-// reopenWait bounds Reopening, because the backlog crawls while stores cannot fall asleep.
+// reopenWait bounds how long Reopening counts replicas, because background opens are very slow while stores
+// cannot fall asleep.
 const reopenWait = 20 * time.Second
 
 // Reopening counts the replicas that were awake at a planned stop, and have yet to open. It returns 0 after a

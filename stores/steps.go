@@ -16,10 +16,10 @@ type task struct {
 	here  bool
 	step  step
 	class class
-	since time.Time // when a client asked for it, or else when it began
+	since time.Time // when a client asked for the step, or else when the step began
 }
 
-// dispatch starts the steps whose turn it is, until the manager closes.
+// dispatch starts queued steps as they become due, until the manager closes.
 func (m *Manager) dispatch() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -162,6 +162,6 @@ func (m *Manager) runNow(ctx context.Context, sl *slot, s step, run func(context
 	run(ctx)
 	m.mu.Lock()
 	m.releaseLocked(sl)
-	m.look() // a file may be free
+	m.look() // a file descriptor may have become free
 	return true
 }

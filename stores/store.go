@@ -23,7 +23,7 @@ type Store struct {
 	silent  atomic.Bool // the replica is being copied: its leaderships are not reported
 	usage   usage
 	woke    bool         // the replica was opened with a sleep record
-	rebuilt atomic.Bool  // its files were missing or truncated then, and no verification has reported that yet
+	rebuilt atomic.Bool  // the files were missing or truncated at open, and no verification has reported it yet
 	scrubBy atomic.Int64 // see scrubDue
 
 	heads        *heads.Table
@@ -40,7 +40,9 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, mayOpenReadOnly bool) (*
 	n := m.sleepRecords.read(spec)
 	if n != nil {
 		s.woke = true
-		s.heads.Raise(n.row()) // startup reads no sleep records if no store should sleep, and a wake applies no entry
+		// Add the row here: startup reads no sleep records if no store should sleep, and a wake applies no
+		// entry that would add it.
+		s.heads.Raise(n.row())
 		s.rebuilt.Store(!n.files.areIn(dir))
 		s.scrubBy.Store(n.Scrub)
 	}

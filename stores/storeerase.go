@@ -35,8 +35,8 @@ func (h scrubHost) Discard(groups []wal.GroupID) error {
 	if !open {
 		return errors.New("its replica of the configuration is not open")
 	}
-	// A start reads the configuration's state file. If that lacked the erasure, the node would open
-	// the store again, and another node that has missed the erasure could fill it.
+	// A starting node reads the config store's state file. If that file lacked the erasure, the node would
+	// reopen the erased store, and a node that missed the erasure could send it the data again.
 	if err := config.Machine.Flush(); err != nil {
 		return err
 	}

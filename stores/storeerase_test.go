@@ -85,7 +85,7 @@ func TestAnErasedStoreLeavesNoFolder(t *testing.T) {
 	if got := says(); got.State != api.ErasurePending {
 		t.Errorf("of an erasure that it has not heard of it says %+v", got)
 	}
-	put("stores/1-1/store.db", "SECRET") // as a crash before the move leaves it
+	put("stores/1-1/store.db", "SECRET") // as left by a crash before the folder was moved to removed/
 	put("copies/1-1/incoming-1.snap", "SECRET")
 	put("removed/1-1-T/damaged.txt", replica.ErrDiffers.Error()+" in SECRET")
 	put("removed/1-11-T/store.db", "STAYS")

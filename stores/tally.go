@@ -21,7 +21,7 @@ type Sleeper struct {
 	Backlogs []delivery.Backlog
 }
 
-// A tally keeps between maxSleepers and twice as many stores by name, if that many sleep.
+// A tally keeps details of between maxSleepers and 2*maxSleepers sleeping stores, if that many sleep.
 const maxSleepers = 1000
 
 // tally keeps the figures of sleeping stores for metrics and alerts, so that subscription backlogs stay
@@ -31,7 +31,7 @@ type tally struct {
 	unacked map[*slot]UnackedErasure // for every store that has an unacknowledged erasure
 
 	noSleepRecord map[*slot]bool                  // slots without a sleep record; see Manager.Standing
-	voters        map[*slot]unique.Handle[string] // those that Holdings.Voters lists, with their keys
+	voters        map[*slot]unique.Handle[string] // the slots that Holdings.Voters lists, with their keys in it
 }
 
 func newTally() tally {
@@ -96,8 +96,8 @@ func (t *tally) remove(sl *slot) {
 	delete(t.voters, sl)
 }
 
-// Sleepers calls each with the Spec.ID and the sum of every replica that sleeps, and returns a bounded
-// number of them by name. each must be quick, and must not call the manager.
+// Sleepers calls each with the Spec.ID and the Sum of every sleeping replica, and returns details of a
+// bounded number of them. each must be quick, and must not call the manager.
 func (m *Manager) Sleepers(each func(id uint64, sum Sum)) []Sleeper {
 	m.mu.Lock()
 	defer m.mu.Unlock()

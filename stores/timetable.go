@@ -9,11 +9,12 @@ import (
 // replica's turn comes once in each interval, at a time that follows from its store's ID. So a few numbers
 // serve for any number of stores. They are the content of patrol.json.
 type timetable struct {
-	Every   time.Duration `json:"every"`   // 0 if there are no turns
+	Every   time.Duration `json:"every"`   // interval between verifications of a replica; 0 if the patrol is off
 	Since   time.Time     `json:"since"`   // when this interval was set
-	Through time.Time     `json:"through"` // all turns from Since up to here were taken
+	Through time.Time     `json:"through"` // all verifications scheduled from Since up to this time were attempted
 	Before  time.Time     `json:"before"`  // the oldest verification at Since, or the node's first start
-	// Missed has the stores whose turn failed, by ID, with their last verification.
+	// Missed has the stores whose scheduled verification failed, by ID, with the time of their last
+	// verification.
 	Missed map[uint64]time.Time `json:"missed,omitempty"`
 
 	shift uint64 // differs between nodes, so that they do not read a store at the same time
@@ -22,7 +23,7 @@ type timetable struct {
 // golden is 2⁶⁴ divided by the golden ratio. Its multiples spread any run of IDs evenly.
 const golden = 0x9E3779B97F4A7C15
 
-// lastTurn returns the store's last turn that is not after at. Every must not be 0.
+// lastTurn returns the store's last scheduled verification time that is not after at. Every must not be 0.
 func (t *timetable) lastTurn(id uint64, at time.Time) time.Time {
 	offset, _ := bits.Mul64(id*golden+t.shift, uint64(t.Every))
 	past := (at.Sub(t.Since) - time.Duration(offset)) % t.Every
@@ -32,7 +33,7 @@ func (t *timetable) lastTurn(id uint64, at time.Time) time.Time {
 	return at.Add(-past)
 }
 
-// nextTurn returns the first turn of the store that has not been taken.
+// nextTurn returns the store's first scheduled verification time after t.Through.
 func (t *timetable) nextTurn(id uint64) time.Time { return t.lastTurn(id, t.Through).Add(t.Every) }
 
 // verified returns a time at or after which the store was last verified.
@@ -48,7 +49,7 @@ func (t *timetable) verified(id uint64) time.Time {
 	return t.Before
 }
 
-// oldest returns a lower bound of verified for every store that has missed no turn.
+// oldest returns a lower bound of t.verified for all stores that are not in Missed.
 func (t *timetable) oldest() time.Time {
 	if round := t.Through.Add(-t.Every); t.Every > 0 && round.After(t.Since) {
 		return round
@@ -56,7 +57,8 @@ func (t *timetable) oldest() time.Time {
 	return t.Before
 }
 
-// follow adapts the timetable to the setting, and to a clock that was ahead.
+// follow restarts the timetable if the interval has changed or the clock was set back, and reports whether it
+// did.
 func (t *timetable) follow(every time.Duration, now time.Time) (changed bool) {
 	if t.Every == every && !t.Through.IsZero() && !t.Through.After(now.Add(clockSlack)) {
 		return false
@@ -69,5 +71,5 @@ func (t *timetable) follow(every time.Duration, now time.Time) (changed bool) {
 	return true
 }
 
-// clockSlack is how far a clock may go back without a new round.
+// clockSlack is how far the clock may be set back without restarting the timetable.
 const clockSlack = time.Hour

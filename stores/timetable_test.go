@@ -7,7 +7,7 @@ import (
 
 var newYear = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// Whatever the distance between the IDs, each day has about the same number of turns.
+// Whatever the distance between store IDs, each day has about the same number of verifications.
 func TestTurnsAreSpread(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, stride := range []uint64{1, 2, 3, 10} {

@@ -21,7 +21,7 @@ type UnackedErasure struct {
 }
 
 const (
-	maxUnacked    = 20 // the most that a node reports
+	maxUnacked    = 20 // the most unacknowledged erasures that a node reports
 	unackedEvery  = 5 * time.Second
 	confirmWithin = 3 * time.Second
 	// unackedHolds is how long a confirmed UnackedErasure is still reported while no majority reconfirms it.

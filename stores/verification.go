@@ -34,21 +34,21 @@ type runKey struct {
 type verification struct {
 	report api.VerifiedReplica
 	done   chan struct{}
-	forget *time.Timer // ends the run, unless the client asks again
+	forget *time.Timer // timer that ends the run unless the client asks again
 }
 
 const (
 	checksAtOnce   = 8
 	mostRuns       = 20_000           // the most runs that a node remembers
-	forgetAfter    = time.Minute      // without a request
-	forgetSound    = 10 * time.Second // sound results are many, and repeating such a run loses nothing
+	forgetAfter    = time.Minute      // a run is forgotten after this long without a request
+	forgetSound    = 10 * time.Second // shorter for sound results, which are many and safe to repeat
 	catchUpWait    = 5 * time.Second
 	repairLook     = 50 * time.Millisecond
 	maxFailedTries = 6 // failed repairs, copies or checks after which the run gives up
 )
 
-// Ask begins the run on this node's replica of a store, unless it has begun. It returns the result, or the
-// run's progress when ctx is done. The caller fills in Node.
+// Ask starts the named verification run on this node's replica of a store, unless it has already started. It
+// returns the result, or the run's progress when ctx is done. The caller fills in Node.
 func (vs *Verifications) Ask(ctx context.Context, store string, id uint64, run string) api.VerifiedReplica {
 	sl := vs.await(ctx, store, id)
 	if sl == nil {
@@ -210,7 +210,7 @@ func (vs *Verifications) catchUp(ctx context.Context, sl *slot) error {
 		}
 	}
 	for _, id := range s.Members() {
-		if !slices.Contains(s.Placed().Holders(), id) { // no verification covers that node
+		if !slices.Contains(s.Placed().Holders(), id) { // a replica that is leaving its node is not verified
 			return fmt.Errorf("it has no leader, and the replica that is leaving node %s may have more",
 				raftnode.ServerName(id))
 		}

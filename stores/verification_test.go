@@ -50,7 +50,7 @@ func TestVerifyFindsAStateThatDiffers(t *testing.T) {
 	}
 }
 
-// A replica that cannot be opened at its turn stays due, even across a restart.
+// A replica that cannot be opened for its scheduled verification stays due, even across a restart.
 func TestThePatrolOwesAMissedTurn(t *testing.T) {
 	t.Parallel()
 	const every = time.Second
@@ -62,7 +62,8 @@ func TestThePatrolOwesAMissedTurn(t *testing.T) {
 		t.Fatal(err)
 	}
 	broken, m := time.Now(), c.start(0)
-	c.await("its turn has passed twice", func() bool { return m.Patrol.Stats().Sound >= 3 }) // the turns of config
+	// Counts verifications of the config store.
+	c.await("its turn has passed twice", func() bool { return m.Patrol.Stats().Sound >= 3 })
 	if oldest := m.Patrol.Stats().Oldest; oldest.After(broken) {
 		t.Errorf("the oldest verification is %v after the replica broke", oldest.Sub(broken))
 	}

@@ -172,7 +172,7 @@ func TestDeletingADamagedEvent(t *testing.T) {
 	}
 }
 
-// A start notices that a sleeping replica has lost a file, or a part of one.
+// A starting node notices that a sleeping replica has lost a file, or a part of one.
 func TestAStartLooksAtTheFilesOfSleepers(t *testing.T) {
 	for name, harm := range map[string]func(dir string) error{
 		"no state": func(dir string) error { return os.Remove(filepath.Join(dir, replica.StateFile)) },

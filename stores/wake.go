@@ -11,8 +11,8 @@ import (
 // wakeAtMost is how long a wake counts against the bound of its class.
 const wakeAtMost = 2 * time.Second
 
-// Wake wakes a store when it is its turn, and reports whether it slept. It does not wait for a leader. It
-// returns ErrElsewhere if this node has no replica that could wake.
+// Wake queues a wake of the store and waits for it, and reports whether the store was asleep. It does not
+// wait for a leader. It returns ErrElsewhere if this node has no replica that could wake.
 func (m *Manager) Wake(ctx context.Context, name string) (slept bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -31,12 +31,13 @@ func (m *Manager) Wake(ctx context.Context, name string) (slept bool, err error)
 	case sl == nil || sl.phase != awake || sl.wants.has(dropped):
 		return false, ErrElsewhere
 	}
-	sl.open.Use() // under mu, so that it does not fall asleep now
+	sl.open.Use() // under mu, so that the replica cannot fall asleep meanwhile
 	return slept, nil
 }
 
-// WakeAsync wakes a replica in the background, out of turn, because its store is awake elsewhere. It reports
-// whether the replica is awake or will be soon. A read-only replica is awake when WakeAsync returns.
+// WakeAsync wakes a replica in the background, without waiting behind client requests, because its store is
+// awake elsewhere. It reports whether the replica is awake or will be soon. A read-only replica is awake when
+// WakeAsync returns.
 func (m *Manager) WakeAsync(name string) bool {
 	m.mu.Lock()
 	sl := m.slots[name]
@@ -71,7 +72,7 @@ func (m *Manager) wakeAsync(sl *slot) bool {
 func (m *Manager) wake(t task) *Store {
 	background := t.class == alarms || t.class == backlog
 	if background && !t.wants.has(stale) {
-		// Another node may have done the work already.
+		// Another node may already have done the work that this wake was for.
 		if n := m.sleepRecords.read(t.spec); n != nil && !m.sleepRecords.mustWake(n) {
 			m.mu.Lock()
 			if t.slot.phase == opening {

@@ -1,5 +1,5 @@
 package main
 
-// The image has no certificate authorities, and neither has a minimal system. There, and only there,
-// the program trusts Mozilla's, in the version that go.mod pins.
+// The container image has no root certificates, nor does a minimal system. Only on such a system, the program
+// trusts Mozilla's roots, in the version that go.mod pins.
 import _ "golang.org/x/crypto/x509roots/fallback"

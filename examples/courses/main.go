@@ -98,12 +98,12 @@ func (s *school) define(ctx context.Context, name string, capacity int) error {
 	return err
 }
 
-// enrolment is what a subscription is decided on.
+// enrolment is the state from which subscribe decides whether a student may join a course.
 type enrolment struct {
 	exists   bool
 	capacity int
-	taken    int // seats of the course
-	joined   int // courses of the student
+	taken    int // seats taken in the course
+	joined   int // courses that the student has joined
 	twice    bool
 }
 

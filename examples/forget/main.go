@@ -68,7 +68,8 @@ func (k keyring) seal(ctx context.Context, person, text string) ([]byte, error) 
 		key := make([]byte, 32)
 		rand.Read(key)
 		_, err = k.Append(ctx, person, []api.NewEvent{{Type: "KeyMade", DataBase64: key}}, client.NoStream)
-		if err == nil || errors.Is(err, api.ErrWrongVersion) { // another writer was first
+		// ErrWrongVersion means that another writer created the key first.
+		if err == nil || errors.Is(err, api.ErrWrongVersion) {
 			aead, err = k.cipher(ctx, person)
 		}
 	}

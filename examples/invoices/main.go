@@ -67,8 +67,8 @@ type invoice struct {
 
 var allInvoices = client.Select(api.QueryItem{Types: []string{"InvoiceCreated"}})
 
-// create writes the next invoice. It is client.Decide by hand, because it need not read all
-// invoices but only the last one.
+// create writes the next invoice. It does by hand what client.Decide does, because it needs to read only the
+// last invoice.
 func create(ctx context.Context, store *client.Store, customer string, amount int) (int, error) {
 	for {
 		last, position := 0, uint64(0)

@@ -68,7 +68,7 @@ func signUp(ctx context.Context, cl *client.Client, store string) error {
 	free := api.StoreOptions{Limits: api.Limits{MaxBytes: 1e9, MaxAppendsPerSecond: 100}}
 	_, err := cl.CreateStore(ctx, store,
 		api.ConfigPutRequest{Options: &free, ExpectedVersion: new(int64(api.ExpectNoStream))})
-	if err != nil && !errors.Is(err, api.ErrWrongVersion) { // one that exists keeps its limits
+	if err != nil && !errors.Is(err, api.ErrWrongVersion) { // a store that already exists keeps its limits
 		return err
 	}
 	if _, err := cl.Store(store).Append(ctx, "account", []api.NewEvent{{ID: "signup", Type: "SignedUp"}},
@@ -92,7 +92,7 @@ func react(ctx context.Context, cl *client.Client) error {
 		case m.Type == api.DroppedType:
 			fmt.Println(m.Store().Name(), "was erased: forget what you have of it")
 			m.Ack()
-		case m.Type == api.ErasedType: // this program keeps nothing of a stream
+		case m.Type == api.ErasedType: // this program keeps no data of erased streams
 			m.Ack()
 		case left > 0:
 			m.Later(left)
@@ -116,7 +116,7 @@ func endTrial(ctx context.Context, m *client.Message) {
 	m.Ack()
 }
 
-// leave returns once no node has the store in a file.
+// leave erases the tenant's store, and returns once no node has it in any file.
 func leave(ctx context.Context, cl *client.Client, store string) error {
 	if _, err := cl.EraseStore(ctx, store, api.StoreEraseRequest{}); err != nil {
 		return err

@@ -25,7 +25,7 @@ func (s *service) consumer(name, eventType string, react reaction) func(context.
 	return func(ctx context.Context) error {
 		sub := s.store.Subscription(name)
 		query := client.Select(api.QueryItem{Types: []string{eventType}})
-		config := api.SubscriptionConfig{Query: &query, AckWaitMS: 5000} // or the event comes again
+		config := api.SubscriptionConfig{Query: &query, AckWaitMS: 5000} // redeliver an event after 5 s without an ack
 		if _, err := sub.Create(ctx, config); err != nil {
 			return err
 		}

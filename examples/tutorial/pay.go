@@ -32,7 +32,7 @@ func (o order) pay() ([]api.NewEvent, error) {
 	case "placed":
 		return []api.NewEvent{client.Event("OrderPaid", o.total)}, nil
 	case "paid":
-		return nil, nil // the caller tries again
+		return nil, nil // already paid: this request is a retry
 	case "cancelled":
 		return nil, refusal("the order is cancelled")
 	}

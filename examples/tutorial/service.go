@@ -39,7 +39,7 @@ func (r refusal) Error() string { return string(r) }
 // route answers requests with what handle returns, as JSON.
 func (s *service) route(pattern string, handle func(*http.Request) (any, error)) {
 	s.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), 30*time.Second) // the client retries so long
+		ctx, cancel := context.WithTimeout(r.Context(), 30*time.Second) // the client retries until this deadline
 		defer cancel()
 		result, err := handle(r.WithContext(ctx))
 		switch {

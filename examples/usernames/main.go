@@ -53,8 +53,8 @@ func run(name string, closing bool) error {
 	claimed := errors.New(name + " is claimed already")
 	unknown := errors.New("nobody is called " + name)
 
-	// All events about the name have it as a tag, in whatever stream they are. If another one comes
-	// between reading them and appending ours, ours is refused, and decided again.
+	// Every event about the name carries this tag, whatever its stream. If another such event is written
+	// between our read and our append, the append is refused and the decision is made again.
 	tag := "username:" + name
 	_, _, err = client.Decide(ctx, cl.Store("accounts"), client.Decision[bool]{
 		Query: client.Select(api.QueryItem{Types: []string{"AccountRegistered", "AccountClosed"}, Tags: []string{tag}}),

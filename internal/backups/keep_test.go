@@ -40,8 +40,9 @@ func TestKeep(t *testing.T) {
 			check(os.WriteFile(path, content, 0o600))
 		}
 	}
-	check(os.Link(last[0].File, filepath.Join(s.dir, "a", unfinished))) // the writer died before it removed this name
-	check(os.Mkdir(filepath.Join(s.dir, "b", unfinished), 0o700))       // so b fails
+	// as if a writer had died before removing this name.
+	check(os.Link(last[0].File, filepath.Join(s.dir, "a", unfinished)))
+	check(os.Mkdir(filepath.Join(s.dir, "b", unfinished), 0o700)) // makes the backup of store b fail
 	written, err := s.all(ctx, Run{Keep: 2})
 	if len(written) != 1 || fmt.Sprint(err) != "1 of 2 stores failed" ||
 		len(must(fullsIn(filepath.Join(s.dir, "b")))) != 4 {

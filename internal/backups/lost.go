@@ -39,9 +39,9 @@ func (r *Reader) lostAtPosition(
 	return firstLost(earlier, last, position)
 }
 
-// lostAtTime decides between two histories if the time lies between the end of a lost backup and the
-// next full backup. If the store had accepted an event of the new history by then, it returns the
-// first lost file. Otherwise it returns the lost backup alone.
+// lostAtTime chooses between two histories if the time lies between the end of a lost backup and the next
+// full backup. If the store had accepted an event of the new history by that time, it returns the first file
+// of the lost history. Otherwise it returns a chain with only the lost backup.
 func lostAtTime(chain client.BackupChain, at time.Time) (client.BackupChain, *client.BackupFile, error) {
 	earlier, later := splitNewest(chain)
 	lost, err := firstLost(earlier, later, math.MaxUint64)

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/quoratetest"
 )
 
-// machine is a site with one node, whose disk can go back in time.
+// machine is a site with one node, whose disk can be rolled back to a snapshot.
 type machine struct {
 	*site
 	cluster *quoratetest.Cluster
@@ -95,7 +95,7 @@ func TestABackupThatLacksWhatIsBackIsNotContinued(t *testing.T) {
 	m.delete("deleted-again", "p")
 	m.erase("erased-since", "p")
 	for _, r := range stores {
-		m.add(r.Store, 10, 1) // past the Raft index of the backup
+		m.add(r.Store, 10, 1) // advance the store past the Raft index of the backup
 	}
 	continues := func(store string) bool { return store == "deleted-again" || store == "erased-since" }
 	for _, full := range fulls {
@@ -118,7 +118,7 @@ func TestAResumedBackupHasWhatIsNoLongerErased(t *testing.T) {
 	m.register("a", "person")
 	m.add("a", 3, pageful)
 	m.register("a", "other")
-	m.erase("a", "other") // the first erasure changes the format
+	m.erase("a", "other") // the store's first erasure changes the format of its backups
 	restore := m.snapshot()
 	m.erase("a", "person")
 	m.interrupt(Run{}, 2)

@@ -22,7 +22,7 @@ func TestParts(t *testing.T) {
 		must(a.PutSnapshot(ctx, "x", api.SnapshotPutRequest{Version: 2 * version, DataBase64: noise(pageful)}))
 	}
 	part := must(s.Full(ctx, "a", Target{Path: file}))
-	for i, version := range []uint64{1, 2, 7, 0} { // keys come, change and go at both ends and between
+	for i, version := range []uint64{1, 2, 7, 0} { // add, change and remove keys at the start, middle and end
 		s.add("a", i, 10)
 		must(a.PutSnapshot(ctx, "x", api.SnapshotPutRequest{Version: version, DataBase64: noise(10)}))
 		must(a.DeleteSnapshots(ctx, "x", api.SnapshotDeleteRequest{Version: &[]uint64{5, 0, 1, 7}[i]}))

@@ -39,8 +39,8 @@ func (r *Reader) Close() {
 	r.files, r.chains = nil, nil
 }
 
-// Open returns the checked backup that the paths name: files, or one folder. With a point it skips
-// damaged files, as long as the others reach past the point.
+// Open checks and returns the backup in paths, which are files or one folder. If a restore point is given, it
+// skips damaged files, as long as the others reach past that point.
 func (r *Reader) Open(ctx context.Context, store string, paths []string, point *rewind.Point) (*client.Backup, error) {
 	for {
 		b, err := r.choose(ctx, store, paths, point)
@@ -205,8 +205,8 @@ func inOrder(files client.BackupChain) (chain client.BackupChain) {
 	return chain
 }
 
-// InFolder returns the files around the point, or the newest backup if point is nil. dir is either the
-// store's folder or its parent.
+// InFolder returns the files just before and after the restore point, or the newest backup if point is nil.
+// dir is either the store's folder or its parent.
 func (r *Reader) InFolder(ctx context.Context, dir, store string, point *rewind.Point) (client.BackupChain, error) {
 	fulls, err := fullsOf(dir, store)
 	if err != nil {
@@ -258,7 +258,7 @@ func (r *Reader) around(
 ) (client.BackupChain, error) {
 	isLost := func(f *client.BackupFile) bool { return lost[f.SHA256] }
 	var later *client.BackupFile
-	var missed error // why a file was skipped that is older than later and may precede the point
+	var missed error // the error of a skipped file that is older than the file later, and may precede the point
 	for _, path := range fulls {
 		if err := r.skipped(path); err != nil {
 			missed = err

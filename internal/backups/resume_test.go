@@ -34,7 +34,7 @@ func TestInterrupted(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		left []byte
-		want string // the events that are fetched, and the stores with their parts
+		want string // the event count at each progress call, then each store with its part number
 	}{
 		{"whole pages", left, "4 b0 c0 a1 "},
 		{"the checksum is cut", left[:len(left)-1], "3 4 a0 b0 c0 "},
@@ -86,7 +86,7 @@ func (s *site) interrupt(run Run, position uint64) {
 
 func TestAResumedBackupLeavesOutWhatWasErasedMeanwhile(t *testing.T) {
 	s := newSite(t, "a")
-	for i, run := range []Run{{}, {}, {Continue: true}} { // the first erasure changes the format
+	for i, run := range []Run{{}, {}, {Continue: true}} { // the store's first erasure changes the format of its backups
 		person, start := fmt.Sprint("person-", i), uint64(5*i)
 		s.add("a", 2, pageful)
 		s.register("a", person)

@@ -30,12 +30,13 @@ type index struct {
 type indexed struct {
 	Incarnation uint64      `json:"incarnation"`
 	Applied     uint64      `json:"applied"`
-	History     api.History `json:"history,omitempty"`  // unknown if written by 0.4.0
-	Version     uint64      `json:"version"`            // of the store's record; a backup includes the record's options
-	Updated     int64       `json:"updated,omitempty"`  // when the record was written, in Unix µs: a version can repeat
-	File        string      `json:"file"`               // name of the backup's last file
-	Stamp       uint64      `json:"stamp"`              // see survey.stamp
-	EveryMS     int64       `json:"every_ms,omitempty"` // as reported to the cluster; -1 if none was reported
+	History     api.History `json:"history,omitempty"` // unknown in an index that release 0.4.0 wrote
+	Version     uint64      `json:"version"`           // of the store's record; a backup includes the record's options
+	// When the record was written, in Unix µs; needed because a version number can repeat.
+	Updated int64  `json:"updated,omitempty"`
+	File    string `json:"file"`               // name of the backup's last file
+	Stamp   uint64 `json:"stamp"`              // see survey.stamp
+	EveryMS int64  `json:"every_ms,omitempty"` // as reported to the cluster; -1 if none was reported
 }
 
 // survey finds the stores that have not changed since their newest backups.

@@ -18,7 +18,9 @@ func TestContinuePassesOverWhatHasNotChanged(t *testing.T) {
 	s.add("a", 1, 1)
 	s.add("b", 1, 1)
 	first := must(s.all(ctx, Run{}))
-	overwrite := func(store string, when time.Duration) { // overwrites the newest full backup; file times may be coarse
+	// overwrite damages the newest full backup, and shifts its time explicitly, since file times may be
+	// coarse.
+	overwrite := func(store string, when time.Duration) {
 		path := must(fullsIn(filepath.Join(s.dir, store)))[0]
 		raw, was := must(os.ReadFile(path)), must(os.Stat(path)).ModTime()
 		raw[bytes.IndexByte(raw, '\n')+30] ^= 1

@@ -53,7 +53,7 @@ func (w *Writer) Full(ctx context.Context, store string, to Target) (*Written, e
 	} else if err != nil { // a *fs.PathError, whose path is that of the temporary file
 		return nil, fmt.Errorf("cannot write %s: %w", to.Path, errors.Unwrap(err))
 	}
-	_ = disk.TryLock(tmp) // if locks are unsupported, dropAbandoned cannot get one either
+	_ = disk.TryLock(tmp) // without lock support, dropAbandoned cannot lock the file either, and leaves it alone
 	done, err := w.write(ctx, store, tmp, nil)
 	if err != nil {
 		os.Remove(tmp.Name())

@@ -147,7 +147,8 @@ func (c *appendCmd) appendLines(e *env) error {
 			err = l.flush(e.ctx)
 		}
 	}
-	if err == nil && l.Skipped > 0 && c.Stream != "-" { // the command has no other stream to write to
+	// The only target stream is deleted, so skipped events are an error.
+	if err == nil && l.Skipped > 0 && c.Stream != "-" {
 		err = api.ErrStreamDeleted.With("stream %s is erased or deleted forever; use another name", c.Stream)
 	}
 	if err != nil {
@@ -163,8 +164,8 @@ func (c *appendCmd) appendLines(e *env) error {
 	})
 }
 
-// expecting is an ingest that can require each stream to be at an expected version. A stream's first events
-// go into a separate append, which takes consecutive lines of that stream.
+// expecting is an ingest that can require each stream to be at an expected version. To check the version, it
+// writes the first consecutive lines of each stream in a separate append.
 type expecting struct {
 	*ingest
 	cmd     *appendCmd
@@ -239,7 +240,7 @@ func (l *expecting) begin(ctx context.Context) error {
 	}
 	switch {
 	case errors.Is(err, api.ErrStreamDeleted) || err == nil && res.Duplicate:
-		n = 0 // pass them to the importer, which counts them as skipped or duplicate
+		n = 0 // pass all events to the importer, which counts them as skipped or duplicate
 	case err != nil:
 		return aboutLines(err, lines)
 	default:

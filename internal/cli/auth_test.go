@@ -90,7 +90,8 @@ func TestSignerReportsKeysThatItCannotUse(t *testing.T) {
 	}
 }
 
-// The examples in clients/README.md have a user's token in QUORATE_TOKEN.
+// The examples in clients/README.md put a user's token in QUORATE_TOKEN. That value must not be taken for the
+// boolean flag --token, or printed.
 func TestTokenInTheVariableOfTheSwitch(t *testing.T) {
 	auth := authAtNode(t)
 	t.Setenv("QUORATE_TOKEN", "qt_secret")

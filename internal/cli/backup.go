@@ -28,7 +28,7 @@ type backupCmd struct {
 	Quiet       bool           `help:"Do not print progress." short:"q"`
 }
 
-// Run writes backups, and reports those that it has read back to the cluster.
+// Run writes backups, and tells the cluster about each one that it has verified by reading it back.
 func (c *backupCmd) Run(e *env) error {
 	if err := c.check(); err != nil {
 		return asUsage(err)
@@ -136,7 +136,7 @@ func (c *backupCmd) pipe(e *env, w *backups.Writer, done func()) error {
 	return err
 }
 
-// expect only sets how often a backup is expected.
+// expect tells the cluster how often a backup is expected, without writing one.
 func (c *backupCmd) expect(e *env, cl *client.Client) error {
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()
@@ -164,7 +164,8 @@ func backupStatus(s *api.BackupStatus) string {
 	return last + "; " + expected
 }
 
-// printWritten prints what was written. Standard output records write errors, so the other stores are still backed up.
+// printWritten prints what was written. A failure to print is recorded by the standard output wrapper and
+// reported later, so the other stores are still backed up.
 func (c *backupCmd) printWritten(e *env, b *backups.Written) {
 	c.print(e, b, func(w *tabwriter.Writer) {
 		holds := english.Count(b.Events, "event") + ", " + english.Count(b.Keys, "key")

@@ -70,7 +70,8 @@ func TestBackupIntoAMissingFolder(t *testing.T) {
 	}
 }
 
-// A copy under another name pushes to the subjects of its original, and restore reports that.
+// A store that is restored under another name pushes to the same subjects as the original, and restore
+// reports that.
 func TestRestoreNamesSharedPushes(t *testing.T) {
 	c := quoratetest.StartCluster(t, 1, quoratetest.WithStores("shop"))
 	file := filepath.Join(t.TempDir(), "shop.backup")

@@ -150,7 +150,7 @@ func (c *clusterLeadersCmd) Run(e *env) error {
 			none := 0
 			for _, s := range res.Stores {
 				leader, since := s.Leader, "-"
-				if s.Asleep && leader == "" { // the node has not learned its home yet
+				if s.Asleep && leader == "" { // this node has not yet learned on which node the store will wake
 					leader = "(asleep)"
 				} else if leader == "" {
 					leader, none = "(none)", none+1

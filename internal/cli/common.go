@@ -50,7 +50,7 @@ func splitCommon(app *kong.Node, args []string) (common, rest []string) {
 		if f != nil && isCommon(f) {
 			common = append(common, args[:n]...)
 		} else {
-			rest = append(rest, args[:n]...) // also --config FILE
+			rest = append(rest, args[:n]...) // other words, including --config FILE
 		}
 		args = args[n:]
 	}

@@ -61,8 +61,8 @@ func loadYAML(r io.Reader) (fileConfig, error) {
 	return c, nil
 }
 
-// nothing is a resolver that resolves no flag. With any resolver installed, kong lets a flag override a
-// variable even if the variable's value cannot be parsed.
+// nothing is a kong resolver that resolves no flag. It is needed because only with a resolver installed does
+// kong let a flag override a variable whose value cannot be parsed.
 var nothing = kong.ResolverFunc(func(*kong.Context, *kong.Path, *kong.Flag) (any, error) { return nil, nil })
 
 // emptyIsUnset treats empty environment variables, which compose files and scripts often leave, as unset.
@@ -91,8 +91,8 @@ func variableOf(flag string) string {
 	return "QUORATE_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// typedOnly reports whether the flag can be given on the command line only, since its variable would
-// do harm, or mean another command's flag of the same name.
+// typedOnly reports whether the flag can be given only on the command line. Such a flag has no environment
+// variable, because one would do harm or would clash with another command's flag of the same name.
 func typedOnly(f *kong.Flag) bool { return f.Tag.Get("env") == "-" }
 
 // Validate rejects keys that match no flag, so that a misspelt key does not go unnoticed.

@@ -160,7 +160,7 @@ func (c *configChangesCmd) Run(e *env) error {
 	return nil
 }
 
-// changeText is the kind of a change, with what it erases.
+// changeText returns the kind of a change and, for an erasure, the incarnation up to which it erases.
 func changeText(change *api.ConfigEvent) string {
 	if change.Erased > 0 {
 		return fmt.Sprintf("%s, erased up to %d", change.Kind, change.Erased)

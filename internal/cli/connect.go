@@ -63,7 +63,7 @@ func (f *clientFlags) AfterApply(ctx *kong.Context) error {
 		if f.User != "" && far["user"] == 0 || f.Password != "" && far["password"] == 0 {
 			return errors.New("--user and --password go together")
 		}
-		f.User, f.Password = "", "" // a lone variable is meant for another program
+		f.User, f.Password = "", "" // only one of the two variables is set, so it is meant for another program
 	}
 	f.userFromEnv = f.User != "" && far["user"] > 0
 	if f.Creds != "" && f.User != "" {

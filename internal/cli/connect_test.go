@@ -125,7 +125,7 @@ func TestPatiently(t *testing.T) {
 						answered()
 					}
 					yield(1, ctx.Err())
-					answered() // a prefetched page, which the caller is not waiting for
+					answered() // signals a prefetched page, which the caller is not waiting for
 				}
 			}
 			for _, err := range patiently(&env{ctx: t.Context()}, limit, empty) {

@@ -19,6 +19,7 @@ func abortOnCrash() {
 		return
 	}
 	syscall.Setrlimit(syscall.RLIMIT_CORE, &syscall.Rlimit{}) // lowering a limit cannot fail
-	// Linux ignores the limit when it pipes cores to a program. This leaves all memory out of them.
+	// Linux ignores the limit when it pipes core files to a program. An empty filter keeps all memory out of
+	// them.
 	os.WriteFile("/proc/self/coredump_filter", []byte("0"), 0) // other systems have no such file
 }

@@ -69,7 +69,7 @@ func TestWhoAsks(t *testing.T) {
 	write(t, file, "")
 	t.Setenv("NATS_PASSWORD", "token")
 	for _, row := range []struct {
-		creds, user string // variables
+		creds, user string // values of the environment variables
 		args        []string
 		want        string
 	}{

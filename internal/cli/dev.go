@@ -67,7 +67,7 @@ func (c *devCmd) Run(e *env) error {
 		go func() { // ends when the node serves or has failed
 			defer wg.Done()
 			if nodes[i], errs[i] = node.Start(ctx, cfg); errs[i] != nil {
-				cancel() // the others would wait for it forever
+				cancel() // otherwise the other nodes would wait forever for this one
 			}
 		}()
 	}

@@ -13,7 +13,8 @@ import (
 // devPorts are the first node's ports. Each further node adds 1 to them.
 var devPorts = []int{4222, 6222, 7222, 8222}
 
-// devAPIPort is not in devPorts, so that a program using it does not shift the NATS ports that clients expect.
+// devAPIPort is not in devPorts, so that a conflict on this port does not shift the NATS ports that clients
+// expect.
 const devAPIPort = 5222
 
 // portStep is the distance between the offsets that are tried. A cluster with more nodes occupies two steps.

@@ -37,7 +37,8 @@ func (t *target) String() string {
 	for i, text := range t.urls {
 		shown[i] = text
 		if u, err := url.Parse(text); err == nil {
-			if _, has := u.User.Password(); u.User != nil && !has { // a token
+			// a user name without a password is a token, so hide it.
+			if _, has := u.User.Password(); u.User != nil && !has {
 				u.User = url.User("xxxxx")
 			}
 			shown[i] = u.Redacted()

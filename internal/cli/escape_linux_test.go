@@ -19,13 +19,14 @@ import (
 const (
 	// hostile clears the screen in two ways, overwrites and reverses its line, and forges a row.
 	hostile = "é\x1b[2J\u009b2J\x7f\r\u202e\v\n99\tforged"
-	// reversed is as much of hostile as a name may contain.
+	// reversed holds the only control character of hostile that a name may contain.
 	reversed = "a\u202eb"
 )
 
 func hasControls(text string) bool { return strings.ContainsAny(text, "\x1b\u009b\x7f\r\u202e\v") }
 
-// TestUsersTextCannotControlATerminal gives users' text to every command that prints some.
+// TestUsersTextCannotControlATerminal feeds control characters to every command that prints user-supplied
+// text.
 func TestUsersTextCannotControlATerminal(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	t.Setenv("QUORATE_SERVER", quoratetest.StartCluster(t, 1).URL())

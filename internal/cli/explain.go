@@ -64,7 +64,7 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 		switch {
 		case store == "":
 		case strings.HasPrefix(commandOf(ctx), "store erase"):
-			// Suggest nothing: a similar name belongs to another tenant.
+			// Suggest no similar name for an erasure: it would be another tenant's store.
 		case errors.Is(known, api.ErrStoreNotFound), errors.Is(known, api.ErrConfigNotFound):
 			if e.wasErased(store) {
 				words = "store " + store + " was erased"
@@ -114,7 +114,8 @@ func explainSilence(err error) error {
 		errors.Is(err, nats.ErrNoResponders) {
 		return err
 	}
-	if remarked, has := errors.AsType[*remark](err); has { // so that both remarks share the brackets
+	// unwrap, so that both remarks are printed in one pair of brackets.
+	if remarked, has := errors.AsType[*remark](err); has {
 		err = remarked
 	}
 	return remarkf(err, "the cluster has not answered within --timeout and may have no majority; "+
@@ -155,9 +156,9 @@ func argument(ctx *kong.Context, name string) string {
 	return ""
 }
 
-// advice has the command line's own sentence for errors whose last clause recommends a subject. A row
-// depends on the error's code and the subject, so the cluster's wording may change. NAME is the name
-// after the verb, and STORE the store of the command.
+// advice lists replacements for the last clause of an error, where the cluster recommends a NATS subject and
+// the command line recommends a command. A row matches on the error's code and the subject, so the cluster's
+// wording may change. NAME stands for the name after the subject's verb, and STORE for the command's store.
 var advice = []struct {
 	err               *api.Error
 	subject, sentence string

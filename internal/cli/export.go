@@ -64,7 +64,7 @@ func (c *exportCmd) Run(e *env) (err error) {
 		if err != nil {
 			return err
 		}
-		if len(line) >= w.Available() { // a terminal needs whole characters
+		if len(line) >= w.Available() { // flush between lines, so that no write ends in the middle of a character
 			w.Flush() // the next write returns its error
 		}
 		if _, err := w.Write(append(line, '\n')); err != nil {
@@ -89,8 +89,8 @@ func (c *exportCmd) Run(e *env) (err error) {
 	return nil
 }
 
-// unwritten removes a FILE that could not be written, to a full disk for instance: its last line
-// may be half an event.
+// unwritten removes a FILE after a write error, such as a full disk, because its last line may be half an
+// event.
 func (c *exportCmd) unwritten(err error) error {
 	if c.File != "-" {
 		os.Remove(c.File)
@@ -98,7 +98,8 @@ func (c *exportCmd) unwritten(err error) error {
 	return err
 }
 
-// cutOff adds advice on how to resume. It removes a FILE without events, which would block the next attempt.
+// cutOff adds advice on how to resume to the error of an interrupted export. It removes a FILE without
+// events, which would block the next attempt.
 func (c *exportCmd) cutOff(err error, n int, position uint64) error {
 	switch {
 	case n > 0 && c.File != "-":

@@ -114,7 +114,7 @@ func (c *feedCmd) tls() (config *tls.Config, err error) {
 	return config, nil
 }
 
-// follow connects to the cluster, and does the work under a monitor.
+// follow connects to the cluster, and runs work under a monitor.
 func (c *feedCmd) follow(e *env, name string, work func(context.Context, *client.Client, *sink.Monitor) error) error {
 	cl, _, err := c.connect(e)
 	if err != nil {

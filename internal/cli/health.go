@@ -181,7 +181,7 @@ func readyURLs(at string) ([]string, error) {
 // readyURL returns the /readyz URL for a node's --http address or for a URL. A wildcard address is replaced
 // with the loopback address.
 func readyURL(at string) (string, error) {
-	if at == "" { // a variable that is not set
+	if at == "" { // as when a script passes an unset variable
 		at = usualHTTP
 	}
 	if !strings.Contains(at, "://") {

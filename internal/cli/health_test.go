@@ -37,7 +37,8 @@ func TestReadyURL(t *testing.T) {
 	}
 }
 
-// Health takes every form of --http, since a container gives both the same QUORATE_HTTP.
+// The health command accepts every form of a node's --http, since in a container both read the same
+// QUORATE_HTTP.
 func TestHealthTakesWhatTheNodeTakes(t *testing.T) {
 	for given, want := range map[string]string{
 		"":                   "127.0.0.1:8222",
@@ -135,7 +136,7 @@ func TestHealthExits0Or1(t *testing.T) {
 	}
 }
 
-// A node that does not answer in time is no evidence about the majority.
+// If the node does not answer in time, health reports that, and does not suggest that the majority is lost.
 func TestHealthOfASilentNode(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
@@ -150,7 +151,8 @@ func TestHealthOfASilentNode(t *testing.T) {
 // TestHealthAtTheNATSPort: the server's greeting may arrive before or after the request is sent.
 func TestHealthAtTheNATSPort(t *testing.T) {
 	address := strings.TrimPrefix(quoratetest.StartCluster(t, 1).URL(), "nats://")
-	awaitGreeting := func(httptrace.GotConnInfo) { // until a later client has finished its handshake
+	// Blocks until a second client has connected, so that the greeting has been sent.
+	awaitGreeting := func(httptrace.GotConnInfo) {
 		nc, err := nats.Connect(address, nats.Timeout(time.Minute))
 		if err != nil {
 			t.Error(err)

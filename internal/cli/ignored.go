@@ -34,7 +34,7 @@ func (k ignoredKeys) warn(log *slog.Logger) {
 	}
 }
 
-// protections lists the keys of other commands that an operator may mistake for a node's protection.
+// protections lists settings of other commands that an operator may wrongly expect to secure a node.
 var protections = []struct {
 	keys       []string
 	inEffect   func(*node.Config) bool
@@ -58,7 +58,8 @@ var protections = []struct {
 	},
 }
 
-// refuseUnprotected returns an error if a key looks like a protection that the node would lack.
+// refuseUnprotected returns an error if an ignored key looks like a security setting that the node would then
+// lack.
 func (k ignoredKeys) refuseUnprotected(cfg *node.Config) error {
 	for _, p := range protections {
 		for _, name := range k.names {

@@ -195,7 +195,7 @@ func countUnnamed(lines []textLine) (n int) {
 // aboutLines annotates the error of a failed append with its line numbers, and warns about lines without an id.
 func aboutLines(err error, lines []textLine) error {
 	if unnamed := countUnnamed(lines); unnamed > 0 && errors.Is(err, client.ErrOutcomeUnknown) {
-		// there are no ids to retry with
+		// The usual advice, to retry with the same ids, does not apply to events without ids.
 		err = explained{err, api.ErrOutcomeUnknown.With("the write may or may not take effect")}
 		err = remarkf(err,
 			"%d of these lines have no id and may be written twice when they are sent again; check their streams first",

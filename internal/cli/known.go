@@ -18,7 +18,7 @@ import (
 // in reading or writing it are ignored.
 type known map[string]cluster
 
-// cluster is what was reached at an address.
+// cluster describes the cluster that a command reached at an address.
 type cluster struct {
 	ID      string    `json:"id"`
 	Servers []string  `json:"servers,omitempty"` // host:port, sorted, without the address itself

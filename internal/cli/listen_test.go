@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A node that cannot listen names the flag, whichever of its parts has failed.
+// A node that cannot listen on an address names the flag that set it, whichever listener has failed.
 func TestAnAddressThatCannotBeListenedOn(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

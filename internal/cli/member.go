@@ -125,7 +125,7 @@ func (f *memberFlags) finish(
 	tick := time.NewTicker(showEvery / 4)
 	defer tick.Stop()
 	known := time.Now() // when the progress was last known
-	for calm := 0; ; {  // needs 3 idle polls, since copying shows up only a moment after the change
+	for calm := 0; ; {  // wait for 3 idle polls in a row, since copying starts a moment after the change
 		ask, cancel := context.WithTimeout(e.ctx, 5*time.Second)
 		text, err := left(ask, cl)
 		cancel()
@@ -135,7 +135,7 @@ func (f *memberFlags) finish(
 		switch {
 		case time.Since(known) > notLongerThan:
 			return fmt.Errorf("the change is recorded, but its work is stuck: %w", err)
-		case err != nil: // the next answer may come from another node
+		case err != nil: // poll again: another node may answer
 			calm = 0
 		case text == "":
 			calm++
@@ -158,7 +158,7 @@ func (f *memberFlags) finish(
 	}
 }
 
-// outcome is the last line of a command once the nodes that are up have their replicas.
+// outcome returns the last line that a member command prints, once the nodes that are up have their replicas.
 func outcome(ctx context.Context, cl *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, notLongerThan)
 	defer cancel()
@@ -305,7 +305,7 @@ func wantedOn(stores []api.StoreRecord, n api.NodeInfo) (wanted int) {
 	return wanted
 }
 
-// leadsNothing does not wait for stores that no other node can lead.
+// leadsNothing describes the stores that the node still leads. It ignores stores that no other node can lead.
 func leadsNothing(ctx context.Context, cl *client.Client, node string) (string, error) {
 	res, err := cl.LeadersSince(ctx, api.LeadersRequest{Awake: true})
 	if err != nil {

@@ -55,7 +55,7 @@ type natsContext struct {
 	JetStreamDomain string `json:"jetstream_domain"`
 	JetStreamAPI    string `json:"jetstream_api_prefix"`
 
-	WindowsCertStore string `json:"windows_cert_store"` // refused
+	WindowsCertStore string `json:"windows_cert_store"` // not supported: a context that sets it is refused
 
 	// Accepted and ignored.
 	Name              any `json:"name"`

@@ -10,8 +10,9 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// escaping keeps users' text from controlling a terminal, even one at the end of a pipe. Standard output and
-// standard error pass through it. A write must not end in the middle of a character.
+// escaping is a writer that escapes control characters, so that user-supplied text cannot control a terminal,
+// even one at the end of a pipe. Standard output and standard error pass through it. A write must not end in
+// the middle of a character.
 type escaping struct{ io.Writer }
 
 func (w escaping) Write(text []byte) (int, error) {
@@ -21,7 +22,7 @@ func (w escaping) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// unescaped returns the writer that w escapes for, or w itself.
+// unescaped returns the underlying writer if w is an escaping, and otherwise w itself.
 func unescaped(w io.Writer) io.Writer {
 	if e, ok := w.(escaping); ok {
 		return e.Writer

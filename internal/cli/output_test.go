@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// full is a disk without room.
+// full is a writer that fails like a full disk.
 type full struct{}
 
 func (full) Write([]byte) (int, error) { return 0, errors.New("no space left on device") }
@@ -57,7 +57,7 @@ func TestLostOutput(t *testing.T) {
 	}
 }
 
-// TestTokenForPrograms: a token is shown once, so --json shows it too.
+// TestTokenForPrograms: a new token is shown only once, so the --json output must include it.
 func TestTokenForPrograms(t *testing.T) {
 	made, err := newToken()
 	if err != nil {

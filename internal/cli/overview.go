@@ -84,7 +84,7 @@ func printReplicaMoves(w io.Writer, res *api.BalanceResponse) {
 	}
 }
 
-// printZoneRisks lists the risks that no move removes.
+// printZoneRisks lists the zone risks that no move of replicas can remove.
 func printZoneRisks(w *tabwriter.Writer, risks []api.ZoneRisk) {
 	for _, risk := range risks {
 		fmt.Fprintf(w, "no move can change that %s\n", risk.Text())

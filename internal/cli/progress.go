@@ -77,7 +77,7 @@ func (s *shown) end() {
 	s.width, s.began = 0, time.Now() // reset for the next progress line
 }
 
-// backupShown shows a backup or restore.
+// backupShown displays the progress of a backup or restore.
 type backupShown struct {
 	*shown
 	verb  string

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 	"time"
-	_ "time/tzdata" // images may have no files of zones
+	_ "time/tzdata" // container images may have no time zone files
 	"unicode"
 	"unicode/utf8"
 
@@ -160,7 +160,7 @@ func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions) error {
 	for event, err := range events {
 		if err != nil {
 			if c.Follow && e.ctx.Err() != nil {
-				return nil // the user ended it
+				return nil // the user interrupted the command
 			}
 			return err
 		}

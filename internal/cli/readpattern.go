@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	patternPage = 1000        // events of one store before another has its turn
-	seekers     = 16          // stores in which a time is looked up at once
-	seekAtMost  = time.Second // after this, the store is read from its first event
+	patternPage = 1000        // events read from one store before switching to the next
+	seekers     = 16          // how many stores are searched for the start time concurrently
+	seekAtMost  = time.Second // time limit of that search; then the store is read from its first event
 )
 
 // errEnough ends the read of a pattern at --limit.
@@ -32,15 +32,15 @@ type patternRead struct {
 	contains func(*api.Event) bool
 	stop     context.CancelCauseFunc
 	shown    int
-	// With --from-end, the heads of these stores may be out of date. Events that they accepted before the
-	// command began are left out.
+	// unsure has the stores whose last known position may be out of date. With --from-end, events that they
+	// accepted before the command began are skipped.
 	unsure map[string]bool
 	began  time.Time
 
 	stderr sync.Mutex
 }
 
-// checkPattern refuses the flags that need one store.
+// checkPattern rejects the flags that work only on a single store.
 func (c *readCmd) checkPattern() error {
 	switch {
 	case c.Position != nil || c.EventID != nil || c.EventSource != "":

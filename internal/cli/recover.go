@@ -20,13 +20,13 @@ type recoverCmd struct {
 	AcceptLoss bool     `help:"Carry out the recovery. Without this flag, the command only shows what it would do." env:"-"`
 }
 
-// Help adds to the help of the flags.
+// Help returns the text that is shown in addition to the flags' help.
 func (c *recoverCmd) Help() string {
 	return "It is needed only for stores that have lost the majority of their replicas. See " +
 		documentURL("docs/recovering.md") + "."
 }
 
-// Run works on a stopped node's disk, and asks no cluster.
+// Run works on a stopped node's disk, and does not contact the cluster.
 func (c *recoverCmd) Run(e *env) error {
 	write := slices.Contains(c.Survey, "-")
 	if write && (len(c.Survey) > 1 || len(c.Lost)+len(c.BringBack) > 0 || c.AcceptLoss) {
@@ -77,7 +77,7 @@ func (c *recoverCmd) Run(e *env) error {
 	return nil
 }
 
-// maxSurvey leaves 10 KiB for each of 100,000 stores.
+// maxSurvey limits the size of a survey file. It allows 10 KiB for each of 100,000 stores.
 const maxSurvey = 1 << 30
 
 func readSurvey(file string) (*recovery.Survey, error) {

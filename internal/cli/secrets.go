@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// tokenPrefix begins tokens, so that programs that look for secrets in files find them.
+// tokenPrefix starts every token, so that secret scanners can recognize tokens in files.
 const tokenPrefix = "qt_"
 
 // secret is a user's credential. It is generated locally, and only the field public is sent to the cluster.

@@ -34,7 +34,7 @@ func (e *env) begin(cl *client.Client, t *target) {
 		who, err := cl.Whoami(ctx)
 		if err == nil && who.User != "" &&
 			!api.May(who.Grants, api.Subject{Store: api.ClusterStore, Class: api.ClassRead, Verb: "info"}) {
-			return // a forbidden request would look like an attempt to gain access
+			return // a refused request would look like an attempt to gain access
 		}
 		if res, err := cl.ClusterInfo(ctx); err == nil {
 			info <- res

@@ -62,7 +62,7 @@ func (f *signerFlags) keys(e *env, user, out string) ([]json.RawMessage, *secret
 	return keys, made, nil
 }
 
-// put writes the user with its signer. old is the signer that it has, or nil.
+// put saves the user together with its signer. old is the user's current signer, or nil.
 func (f *signerFlags) put(
 	ctx context.Context, e *env, flags *clientFlags, cl *client.Client, user, out string,
 	old *api.Signer, put api.UserPutRequest,
@@ -136,7 +136,8 @@ func warnOfSkipped(e *env, path, text string) {
 	}
 }
 
-// shownKeyFile returns the name of a key's file for an error, unless the key was given in its place.
+// shownKeyFile returns the name of a key file for an error message. If the user passed the key itself as the
+// name, it is not shown.
 func shownKeyFile(path string) string {
 	if strings.Contains(path, "PRIVATE KEY") || strings.Contains(path, `"kty"`) {
 		return "(a key instead of the name of its file)"

@@ -186,7 +186,7 @@ func (c *storeUpdateCmd) Run(e *env) error {
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		read := cl.StoreRecord
-		if c.Later { // there may be no leader; a stale record gets the change refused
+		if c.Later { // there may be no leader; if the local record is stale, the change is refused
 			read = cl.LocalStoreRecord
 		}
 		record, err := read(ctx, c.Name)
@@ -202,7 +202,8 @@ func (c *storeUpdateCmd) Run(e *env) error {
 		if c.ExpectedVersion != nil {
 			expected = *c.ExpectedVersion
 		}
-		if options == record.Options && expected == int64(record.Version) { // a new version would imply a change
+		// Nothing changes, so no new version is written.
+		if options == record.Options && expected == int64(record.Version) {
 			res := api.ConfigPutResponse{
 				Reply:       api.Reply{Type: api.TypeConfigPut},
 				Store:       c.Name,

@@ -33,7 +33,7 @@ func (c *storeEraseCmd) Run(e *env) error {
 		return usagef("--wait %s: it cannot be negative", c.Wait)
 	case c.Wait == 0 && len(c.Follower) > 0:
 		return usagef("--follower needs time to wait; leave out --wait 0")
-	case c.Incarnation != nil && *c.Incarnation < 1: // the request would take 0 for "all"
+	case c.Incarnation != nil && *c.Incarnation < 1: // in the request, 0 would mean all incarnations
 		return usagef("--incarnation %d: incarnations are numbered from 1; quorate config history lists them",
 			*c.Incarnation)
 	}
@@ -69,7 +69,7 @@ func (c *storeEraseCmd) Run(e *env) error {
 	})
 }
 
-// checkFollowers refuses a name under which no erasure can be acknowledged.
+// checkFollowers rejects a follower name that is not valid for acknowledging an erasure.
 func checkFollowers(names []string) error {
 	for _, name := range names {
 		if err := (&api.StoreErasedAckRequest{Follower: name, Incarnation: 1}).Check(); err != nil {
@@ -92,7 +92,8 @@ func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) 
 	record, err := cl.StoreRecord(ctx, c.Name)
 	r.Deleted = errors.Is(err, api.ErrConfigNotFound) || errors.Is(err, api.ErrForbidden)
 	if r.Deleted {
-		// If forbidden, let the erasure fail: its error names the missing role.
+		// If reading the record is forbidden, send the erase request anyway: its error names the missing
+		// role.
 		return r, nil
 	} else if err != nil {
 		return r, remarkf(err, "nothing was erased")

@@ -187,7 +187,7 @@ func (c *streamEraseCmd) Run(e *env) error {
 		if !c.JSON {
 			fmt.Fprintf(e.stdout, "%s is deleted forever.\n", c.Stream)
 		}
-		subs, _ := s.Subscriptions(ctx) // a hint only
+		subs, _ := s.Subscriptions(ctx) // errors are ignored, since the list is needed only for a hint
 		for _, sub := range subs {
 			if erasure.Mentions(sub, c.Stream) {
 				fmt.Fprintf(e.stderr,

@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestTokenAsTheCommandSays: the token usage that auth add prints works when typed. An error names the role
-// that a user lacks. Variables that hold another system's user do not lock a client out of a cluster that
-// requires no users.
+// TestTokenAsTheCommandSays: the instructions that auth add prints for a token work as printed. An error
+// names the role that a user lacks. Environment variables with another system's credentials do not lock a
+// client out of a cluster that requires no users.
 func TestTokenAsTheCommandSays(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", dir)

@@ -52,10 +52,10 @@ func elementOf(t reflect.Type) reflect.Type {
 	return t
 }
 
-// meaning is the mapper of all values.
+// meaning is the kong.Mapper that parses the values of all flags and arguments.
 type meaning struct {
 	isBool bool
-	flags  map[string]bool // of all commands
+	flags  map[string]bool // the flags of all commands
 }
 
 func (m meaning) IsBool() bool { return m.isBool }
@@ -188,7 +188,7 @@ func parseExpectedVersion(text string) (*big.Int, error) {
 // aDay matches the date at the start of a point in time.
 var aDay = regexp.MustCompile(`^\d{4}-\d\d-\d\d`)
 
-// named are the arguments that are names in all commands.
+// named lists the arguments whose value is a name, in every command that has them.
 var named = []string{"store", "stream", "name"}
 
 func textFor(v *kong.Value, text string) (string, error) {
@@ -322,7 +322,7 @@ func refuseEmpty(ctx *kong.Context) error {
 	return nil
 }
 
-// hasEmpty reports whether v is an empty text or a list with one.
+// hasEmpty reports whether v is an empty string, or a list that contains one.
 func hasEmpty(v reflect.Value) bool {
 	switch v.Kind() {
 	case reflect.Pointer:

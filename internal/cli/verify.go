@@ -84,7 +84,7 @@ func (c *verifyCmd) names(e *env, cl *client.Client) ([]string, error) {
 		try, cancel := context.WithTimeout(e.ctx, c.Timeout)
 		_, err := cl.LocalStoreRecord(try, name) // needs no majority
 		if err != nil {
-			_, err = cl.StoreRecord(try, name) // the store may be too new for this node
+			_, err = cl.StoreRecord(try, name) // this node may not know of a new store yet
 		}
 		cancel()
 		if errors.Is(err, api.ErrConfigNotFound) {

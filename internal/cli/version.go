@@ -23,7 +23,7 @@ type built struct {
 	Version string `json:"version"`
 	Tag     string `json:"tag,omitempty"`
 	Commit  string `json:"commit,omitempty"`
-	Time    string `json:"time,omitempty"` // of the commit
+	Time    string `json:"time,omitempty"` // the time of the commit
 	Changed bool   `json:"changed,omitempty"`
 	Go      string `json:"go"`
 	System  string `json:"system"`
@@ -105,8 +105,8 @@ func documentURL(name string) string {
 	return "https://github.com/quorate/quorate/blob/" + at + "/" + name
 }
 
-// versionFlag prints the version of the program, unless the user probably meant --expected-version. Exit code
-// 0 would then report a write that was never sent.
+// versionFlag prints the version of the program, unless the user probably meant --expected-version. In that
+// case, exit code 0 would suggest that a write succeeded although it was never sent.
 type versionFlag kong.VersionFlag
 
 func (v versionFlag) BeforeReset(ctx *kong.Context, vars kong.Vars) error {

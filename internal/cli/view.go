@@ -26,7 +26,7 @@ type viewCmd struct {
 	Delete  viewDeleteCmd  `cmd:"" help:"Drop a view's tables, and remove it from the store's list of subscriptions."`
 }
 
-// workerFlags are those of a command that follows a store for as long as it runs.
+// workerFlags are the flags of commands that follow a store until they are stopped.
 type workerFlags struct {
 	logFlags
 	HTTP string `name:"http" help:"Serve /healthz, /readyz and /metrics there." env:"QUORATE_WORKER_HTTP" host:"127.0.0.1" port:"8230" placeholder:"HOST:PORT"`
@@ -171,7 +171,7 @@ func (c *viewStatusCmd) Run(e *env) error {
 
 // hintAtOthers names the stores and patterns whose views the user may have meant.
 func (c *viewStatusCmd) hintAtOthers(ctx context.Context, e *env, db *sqlview.Database) {
-	sources, _ := db.Sources(ctx, "") // it is only a hint
+	sources, _ := db.Sources(ctx, "") // errors are ignored, since the list is needed only for a hint
 	sources = slices.DeleteFunc(sources, func(other string) bool {
 		return !api.MatchStore(other, c.Store) && !api.MatchStore(c.Store, other) &&
 			!(api.IsPattern(other) && api.IsPattern(c.Store))
@@ -190,7 +190,7 @@ func viewTitle(s sqlview.Status) string {
 	return s.Name
 }
 
-// mostStuckShown is how many stuck stores of a view the text names.
+// mostStuckShown is how many of a view's stuck stores are named in the text output.
 const mostStuckShown = 20
 
 func showViewTroubles(w *tabwriter.Writer, list ...sqlview.Status) {

@@ -6,7 +6,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// Across is work on the stores of a pattern: a client.Views or a client.Subscriptions.
+// Across is a reader of all stores that match a pattern: a client.Views or a client.Subscriptions.
 type Across interface {
 	Status() client.AcrossStatus
 	Stuck() []client.StuckStore

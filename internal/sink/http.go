@@ -26,7 +26,7 @@ func (m *Monitor) serve(address string) (stop func() error, err error) {
 	mux.HandleFunc("GET /{$}", m.ready)
 	mux.Handle("GET /metrics", promhttp.HandlerFor(m.metrics(), promhttp.HandlerOpts{}))
 	server := &http.Server{Handler: mux, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second}
-	go server.Serve(listener) // ends with stop
+	go server.Serve(listener) // exits when stop is called
 	m.Log.Info("serving /healthz, /readyz and /metrics", "address", listener.Addr().String())
 	return server.Close, nil
 }

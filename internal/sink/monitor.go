@@ -36,7 +36,7 @@ type Monitor struct {
 	Store, Name string // Store may be a pattern
 	Log         *slog.Logger
 
-	unmatched sync.Once // see Await
+	unmatched sync.Once // logs once that no store matches the pattern; see Await
 
 	mu               sync.Mutex // guards what is below
 	standby          bool
@@ -49,7 +49,7 @@ type Monitor struct {
 	parked           uint64
 
 	across     Across // nil unless the worker reads a pattern
-	named      int    // calls of OnStuck
+	named      int    // number of calls of OnStuck
 	namedSince time.Time
 }
 
@@ -220,7 +220,7 @@ func (m *Monitor) logChanges(logged, s Status, since time.Duration) bool {
 		left := time.Duration(float64(s.Lag)/rate+1) * time.Second
 		m.Log.Info("catching up",
 			"position", s.Position, "of", s.Position+s.Lag, "per_second", int(rate), "left", left.String())
-	case s.State == Waiting && changed && s.Failures > logged.Failures: // Failed has logged it
+	case s.State == Waiting && changed && s.Failures > logged.Failures: // m.Failed has already logged the error
 	case s.State == Waiting && (changed || since >= remindEvery):
 		m.Log.Warn("waiting", "reason", s.Reason)
 	default:

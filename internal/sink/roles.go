@@ -25,7 +25,7 @@ func WhatIsMissing(refusal string) string {
 	subject := api.Subject{Store: cmp.Or(m[2], store), Class: m[3], Verb: m[4]}
 	verb, known := api.FindVerb(subject)
 	if verb.Scope != api.ScopeStore && verb.Name != api.ScopeStore {
-		// The name is that of a submission, a user or a node.
+		// The name in the subject is that of a submission, a user or a node, not of a store.
 		store = ""
 	}
 	role := api.ClusterAdmin

@@ -17,12 +17,13 @@ import (
 )
 
 const (
-	quietFor    = 40 * time.Millisecond   // this long without a request means that clients wait for replies
+	// After this long without a request, clients are taken to be waiting for replies.
+	quietFor    = 40 * time.Millisecond
 	quietAtMost = 500 * time.Millisecond  // limit for clients that send without waiting for replies
-	drainAtMost = 2 * time.Second         // for their writes to be done
-	returnWait  = 2500 * time.Millisecond // for a client to subscribe at another node
+	drainAtMost = 2 * time.Second         // how long to wait for the clients' writes to finish
+	returnWait  = 2500 * time.Millisecond // how long to wait for a client to subscribe at another node
 	fetchWait   = 250 * time.Millisecond  // like returnWait, for a fetch, which the client can safely repeat
-	askWait     = 500 * time.Millisecond  // for a fetch in a user's name
+	askWait     = 500 * time.Millisecond  // time limit of a fetch that this node sends on a user's behalf
 	pollEvery   = time.Millisecond
 )
 
@@ -30,7 +31,7 @@ const verbFetch = "subscription.fetch"
 
 // Writes is what Farewell needs from the node's write routing.
 type Writes interface {
-	// DivertAll has all writes of this node's clients come to this node, until undo is called.
+	// DivertAll routes all writes of this node's clients through this node, until undo is called.
 	DivertAll(ctx context.Context) (undo func())
 	// Drain returns when the writes that came before the call are replied to.
 	Drain(ctx context.Context) error
@@ -50,13 +51,13 @@ type Farewell struct {
 
 	serving     context.Context // done when DismissClients begins
 	stopServing context.CancelFunc
-	holding     atomic.Bool  // replies and fetches are held
+	holding     atomic.Bool  // whether replies and fetches are being held back
 	asked       atomic.Int64 // time of the last client request, in Unix nanoseconds
 
 	mu       sync.Mutex // guards what follows
 	over     bool       // the node is closing, so nothing is held any more
 	held     []held
-	renewals map[string][]*natsd.ConnInfo // connections that wait to be renewed, by account
+	renewals map[string][]*natsd.ConnInfo // connections that are due to be made to reconnect, by account
 }
 
 // held is a reply or a fetch that is sent when its client has reconnected to another node.
@@ -86,7 +87,7 @@ func (f *Farewell) DismissClients(ctx context.Context, endWaits func()) {
 	if f.server.NATS.NumRoutes() == 0 {
 		return // the clients have nowhere to go
 	}
-	f.server.RefuseClients() // first, or a user could connect whose inboxes are not held
+	f.server.RefuseClients() // must come first, or a user could connect after holdReplyPaths and lose replies
 	users := f.holdReplyPaths()
 	f.server.LameDuck()
 	f.stopServing()
@@ -95,7 +96,7 @@ func (f *Farewell) DismissClients(ctx context.Context, endWaits func()) {
 	undo := f.writes.DivertAll(ctx)
 	f.Asked() // the quiet period starts at the last reply that was not held, since a request may follow it
 	f.awaitQuiet(ctx)
-	f.server.Flush(ctx) // replies that were not held
+	f.server.Flush(ctx) // sends the replies that were not held
 	f.server.DisconnectAll(ctx)
 	f.server.Clients.AwaitHandled(ctx)
 	undo()
@@ -121,9 +122,9 @@ func (f *Farewell) awaitQuiet(ctx context.Context) {
 	watch.Poll(quietWait, pollEvery, func() bool { return quiet() && f.writes.Drain(ctx) == nil && quiet() })
 }
 
-// HoldFetch must be called with each diverted write. While the node disconnects its clients, it holds a
-// fetch until its client is back, so that no events go to a client that has given up. It reports whether it
-// has held the request.
+// HoldFetch must be called with each write that is diverted to this node. While the node disconnects its
+// clients, it holds a fetch until the client has reconnected, so that no events go to a client that has given
+// up. It reports whether it has held the request.
 func (f *Farewell) HoldFetch(m *nats.Msg) bool {
 	if !f.holding.Load() {
 		return false
@@ -159,8 +160,8 @@ func (f *Farewell) Reply(request *nats.Msg, verb string, data []byte, header nat
 	f.send(request, nil, data, header)
 }
 
-// mayBeOwn reports whether the request may be from one of this node's clients. A fetch may have come to the
-// write subscription while the node led, and have waited since.
+// mayBeOwn reports whether the request may be from one of this node's clients. That includes a fetch that
+// arrived on the write subscription while the node was the leader, and has waited since.
 func (f *Farewell) mayBeOwn(request *nats.Msg, verb string) bool {
 	if server.Asked(request.Subject) != request.Subject {
 		return true
@@ -191,7 +192,7 @@ func (f *Farewell) hold(reply string, limit time.Duration, lost func(), send fun
 	return !f.over
 }
 
-// release sends what is held to each client that listens at another node.
+// release sends the held replies and fetches, each once its client has subscribed at another node.
 func (f *Farewell) release(paths map[string]*replyPath) {
 	var waiting []held
 	closed := time.Now()

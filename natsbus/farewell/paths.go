@@ -24,7 +24,7 @@ import (
 // userConn is a connection of this node in the account of a user who is connected here.
 type userConn struct {
 	*server.Conn
-	held []*nats.Subscription // to all inboxes
+	held []*nats.Subscription // subscriptions to all inboxes of the account
 }
 
 // replyPath is the path on which a reply reaches the user who sent the request.
@@ -48,7 +48,7 @@ func (f *Farewell) holdReplyPaths() map[string]*userConn {
 		}
 		u, err := f.join(c.Account)
 		if err == nil {
-			err = f.holdInboxes(u, func(*nats.Msg) {}) // this node holds its replies
+			err = f.holdInboxes(u, func(*nats.Msg) {}) // discards the messages: this node holds back its own replies
 		}
 		if err != nil {
 			f.log.Warn("answers to a user can be lost while this node stops", "account", c.Account, "error", err)
@@ -73,7 +73,8 @@ func (f *Farewell) join(account string) (*userConn, error) {
 	return &userConn{Conn: nc}, nil
 }
 
-// holdInboxes listens to all inboxes of u's account, until recordReplyPaths. If it fails, it closes u.
+// holdInboxes subscribes to all inboxes of u's account, so that the server keeps their reply paths, until
+// recordReplyPaths is called. If it fails, it closes u.
 func (f *Farewell) holdInboxes(u *userConn, heard nats.MsgHandler) (err error) {
 	for _, prefix := range f.server.Inboxes() {
 		if prefix != server.ImportedInbox && err == nil {
@@ -88,9 +89,9 @@ func (f *Farewell) holdInboxes(u *userConn, heard nats.MsgHandler) (err error) {
 	return err
 }
 
-// awaitDelivered returns when the server has finished with the replies that it was passing on. It
-// chooses a message's subscribers first, so such a reply misses a subscription that was just made.
-// It handles each connection's messages in order, so a round trip on each connection is enough.
+// awaitDelivered returns when the server has finished with the replies that it was passing on. The server
+// chooses a message's subscribers before it delivers, so such a reply misses a subscription that was just
+// made. The server handles each connection's messages in order, so a round trip on each connection is enough.
 func (f *Farewell) awaitDelivered(ctx context.Context) {
 	f.server.Flush(ctx)
 	f.writes.AwaitSent(ctx)
@@ -154,8 +155,8 @@ func (f *Farewell) recordReplyPaths(
 	return paths, late
 }
 
-// sendLate sends an answer when its asker is back. Events of a subscription are given back when
-// that takes longer than the asker waits.
+// sendLate sends a reply once its client has reconnected. If that takes too long, the events in a fetch's
+// reply are given back to the subscription.
 func (f *Farewell) sendLate(to *replyPath, m *nats.Msg) {
 	limit := returnWait
 	if isFetched(m.Data) {

@@ -89,8 +89,8 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 	watch.Pause(f.serving, returnWait)
 }
 
-// listens reports whether one of the connections was subscribed to the inbox. There is no way to know
-// whether it still received a reply, so a reply sent at that moment may arrive twice rather than never.
+// listens reports whether one of the connections was subscribed to the inbox. There is no way to know whether
+// that connection still received a reply, so a reply sent at that moment may arrive twice rather than never.
 func listens(conns []*natsd.ConnInfo, inbox string) bool {
 	return slices.ContainsFunc(conns, func(c *natsd.ConnInfo) bool {
 		return slices.ContainsFunc(c.Subs, func(to string) bool { return natsd.SubjectMatchesFilter(inbox, to) })
@@ -98,8 +98,8 @@ func listens(conns []*natsd.ConnInfo, inbox string) bool {
 }
 
 const (
-	turnSeen   = 100 * time.Millisecond // until other nodes know that this one has begun
-	turnAtMost = 30 * time.Second       // for this node's turn to come
+	turnSeen   = 100 * time.Millisecond // time for other nodes to see that this node has joined the account
+	turnAtMost = 30 * time.Second       // how long to wait for other nodes to leave the account
 )
 
 // awaitTurn joins the account once no other node is in it. The inboxes must be held only after that, or the
@@ -117,6 +117,6 @@ func (f *Farewell) awaitTurn(account string) (u *userConn, err error) {
 		if u.Interest(heldMark) == 1 {
 			return u, nil
 		}
-		u.Close() // another node has begun at the same time
+		u.Close() // another node has joined the account at the same time
 	}
 }

@@ -16,9 +16,9 @@ type Request struct {
 	Msg       *nats.Msg
 	Asked     string      // the subject that the client used
 	Subject   api.Subject // Asked, parsed
-	Limits    api.Limits  // of the store; trace headers do not exceed them
+	Limits    api.Limits  // the store's limits; adding trace headers never exceeds them
 	Came      time.Time
-	Forwarded bool // by another node
+	Forwarded bool // whether another node has forwarded the request
 
 	User    string // recorded in each event, unless empty
 	Imports bool   // the user may send events that name another user
@@ -35,7 +35,7 @@ func (r *Request) Append() (*replica.Append, *api.Error) {
 	return a, r.complete(a, traced)
 }
 
-// complete names the user in a decoded append, and checks it.
+// complete records the user in a decoded append's events, and validates the append.
 func (r *Request) complete(a *replica.Append, traced int) *api.Error {
 	named, err := r.nameUser(a.Events)
 	if err != nil {
@@ -80,7 +80,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 	if expected, err = forJetStream(h, to, expected); err != nil {
 		return nil, 0, err
 	}
-	mediaType, _, _ := strings.Cut(h["content-type"], ";") // whatever the parameters are
+	mediaType, _, _ := strings.Cut(h["content-type"], ";") // ignores parameters such as charset
 	mediaType = strings.ToLower(strings.TrimSpace(mediaType))
 	a = &replica.Append{Stream: stream, Expected: api.ExpectAny}
 	if expected != nil {
@@ -152,8 +152,8 @@ func fill(a *replica.Append, r *api.AppendRequest) *api.Error {
 	return nil
 }
 
-// errNoStreamToExpect refuses an expected version without a stream. It refuses -2 (any) too: a
-// client that sends it means a stream.
+// errNoStreamToExpect refuses an expected version without a stream. It refuses -2 (any) too, because a client
+// that sends it must have meant to name a stream.
 var errNoStreamToExpect = api.ErrBadRequest.With(
 	`expected_version is about one stream, and the subject names none; use conditions: [{"stream":…,"version":…}]`,
 )

@@ -97,7 +97,7 @@ type refusal struct {
 	Refused *api.Error `json:"refused"`
 }
 
-// refusedBefore returns why another node has refused the append.
+// refusedBefore returns the error with which the forwarding node has refused the append, if it has.
 func refusedBefore(r *Request, raw json.RawMessage) *api.Error {
 	var before refusal
 	if !r.Forwarded || !bytes.HasPrefix(raw, []byte(`{"refused":`)) || json.Unmarshal(raw, &before) != nil {
@@ -108,9 +108,9 @@ func refusedBefore(r *Request, raw json.RawMessage) *api.Error {
 
 // Sizes of results, in bytes of JSON.
 const (
-	resultSize    = 512 // without names and descriptions
-	resultOfParts = 256 // of a stream or a condition, without its name
-	resultText    = 512 // of an error's description
+	resultSize    = 512 // one result, without names and descriptions
+	resultOfParts = 256 // each stream or condition in a result, without its name
+	resultText    = 512 // an error's description
 )
 
 // answerSize returns the maximum size of an append's result; a is nil for a refused append. Some characters
@@ -158,8 +158,8 @@ func (w *Appends) Begin(s *replica.Replica, done replica.Done) *api.Error {
 	if err != nil {
 		return err
 	}
-	if left.Add(-1) == 0 { // none is under way
-		go done(w.together(all)) // ends with the call
+	if left.Add(-1) == 0 { // all appends have already finished
+		go done(w.together(all)) // exits when done returns
 	}
 	return nil
 }
@@ -170,7 +170,8 @@ type outcome struct {
 	err   *api.Error
 }
 
-// together returns the answer to the request, or why it is to be tried again.
+// together combines the outcomes into the reply, or returns the error for which the whole request must be
+// retried.
 func (w *Appends) together(all []outcome) (any, *api.Error) {
 	var unknown, moved *api.Error
 	written := false
@@ -258,8 +259,8 @@ func (r *Results) refuse(i int, err *api.Error) {
 	r.Raw[i], _ = api.Marshal(api.Reply{Type: api.TypeAppend, Error: err}) // encoding cannot fail
 }
 
-// Doubt replaces retryable refusals with unsure, because an earlier try may have written those appends. A
-// refusal that is not retryable stays, since the store has looked for the event ids first.
+// Doubt replaces retryable refusals with the error unsure, because an earlier try may have written those
+// appends. A refusal that is not retryable stays, since the store has looked for the event ids first.
 func (r *Results) Doubt(unsure *api.Error) {
 	for i, err := range r.Failed {
 		if err.Retryable() {

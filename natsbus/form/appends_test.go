@@ -29,7 +29,7 @@ func TestAppendsAreReadOneByOne(t *testing.T) {
 	rows := []struct {
 		append   string
 		refused  *api.Error
-		metadata string // of its first event
+		metadata string // metadata of the append's first event
 	}{
 		{`{"stream":"a","events":[{"type":"T"}],"expected_version":3}`, nil,
 			`{"quorate-user":"alice","correlation-id":"all"}`},

@@ -251,7 +251,7 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 	return e, nil
 }
 
-// checkUnchanged refuses the string raw of an attribute if decoding it to text has lost something.
+// checkUnchanged refuses a string attribute if decoding its JSON form, raw, to text has lost something.
 func checkUnchanged(name, text string, raw json.RawMessage) *api.Error {
 	if !strings.ContainsRune(text, utf8.RuneError) {
 		return nil

@@ -26,6 +26,6 @@ func GiveBack(subjects api.Subjects, answer []byte) (subject string, payload []b
 	for _, e := range res.Events {
 		nack.Positions, nack.Attempts = append(nack.Positions, e.Position), append(nack.Attempts, e.Attempt)
 	}
-	payload, _ = api.Marshal(nack) // it has only numbers
+	payload, _ = api.Marshal(nack) // cannot fail: nack has only numbers
 	return subjects.Write(res.Store, "subscription.nack", res.Subscription), payload
 }

@@ -16,7 +16,8 @@ const (
 	headerExpectedStream  = "nats-expected-stream"
 	headerExpectedSubject = "nats-expected-last-subject-sequence"
 	headerTTL             = "nats-ttl"
-	headerSchedule        = "nats-schedule" // longer names with this prefix mark messages that were due
+	// Longer names with this prefix mark scheduled messages that JetStream has delivered.
+	headerSchedule = "nats-schedule"
 
 	headerSequence = "nats-sequence"
 )

@@ -13,7 +13,7 @@ func (r *Request) nameUser(events []api.NewEvent) (added int, _ *api.Error) {
 	if r.User == "" {
 		return 0, nil
 	}
-	entry := `"` + api.MetadataUser + `":"` + r.User + `"` // names need no escapes
+	entry := `"` + api.MetadataUser + `":"` + r.User + `"` // user names need no JSON escapes
 	for i := range events {
 		e := &events[i]
 		if namesUser(e.Metadata) {
@@ -28,7 +28,7 @@ func (r *Request) nameUser(events []api.NewEvent) (added int, _ *api.Error) {
 			own = []byte("{}")
 		}
 		if own[0] != '{' {
-			continue // left for the check to refuse
+			continue // validation refuses this metadata later
 		}
 		raw := make([]byte, 0, len(own)+len(entry)+1)
 		raw = append(append(raw, '{'), entry...)
@@ -45,7 +45,7 @@ func (r *Request) nameUser(events []api.NewEvent) (added int, _ *api.Error) {
 // namesUser reports whether metadata names the user who appended the event.
 func namesUser(metadata json.RawMessage) bool {
 	if !bytes.Contains(metadata, []byte(api.MetadataUser)) && !bytes.ContainsRune(metadata, '\\') {
-		// A backslash may be an escape within the name.
+		// With a backslash, the key might be written with escapes, so such metadata is parsed below.
 		return false
 	}
 	var own map[string]json.RawMessage

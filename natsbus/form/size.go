@@ -24,7 +24,7 @@ func DecodedSize(m *nats.Msg, to api.Subject) (size int) {
 	case bytes.HasPrefix(text, []byte("\xff\xfe")), bytes.HasPrefix(text, []byte("\xfe\xff")): // UTF-16
 		return objectSize*bytes.Count(text, []byte("{")) + elementSize*bytes.Count(text, []byte(","))
 	}
-	inData := 0 // levels
+	inData := 0 // nesting depth inside a "data" value
 	isData := false
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {

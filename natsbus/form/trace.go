@@ -54,8 +54,8 @@ func traceOf(h map[string]string) map[string]string {
 	return trace
 }
 
-// isTrace reports whether a CloudEvents attribute, as its header is named, is kept as the trace
-// header it stands for.
+// isTrace reports whether the header is a CloudEvents attribute that is stored as the corresponding trace
+// header.
 func isTrace(header string) bool { return slices.Contains(traceAttributes, header) }
 
 var traceAttributes = func() (headers []string) {
@@ -113,7 +113,7 @@ func addTraces(events []api.NewEvent, trace map[string]string, sent int, limits 
 func size(e *api.NewEvent) int { return len(e.Data) + len(e.DataBase64) + len(e.Metadata) }
 
 // addTrace adds to the event's metadata those fields of the trace that it lacks. Metadata that is not an
-// object is left for the check to refuse.
+// object is left unchanged, and validation refuses it later.
 func addTrace(e *api.NewEvent, trace map[string]string) {
 	if len(trace) == 0 {
 		return

@@ -97,7 +97,7 @@ func TestTraceHeadersKeepToLimits(t *testing.T) {
 		name   string
 		data   string
 		limits api.Limits
-		with   []int // which of the first events have the trace
+		with   []int // for each of the first events, 1 if it has the trace and 0 if not
 	}{
 		{"three", events(3), api.Limits{}, []int{1, 1, 1}},
 		{"ten thousand: five megabytes", events(api.MaxAppendEvents), api.Limits{}, []int{1, 0, 0}},

@@ -12,8 +12,8 @@ import (
 // This file passes what the cluster publishes to the hubs' clients. The node that publishes a message to
 // its own clients also sends it to its hubs, if a client there is subscribed and permitted.
 
-// wants reports whether a client of the hub is subscribed to the subject and may receive it. While the node
-// is stopping, its own subscription hides whether there are other subscribers.
+// wants reports whether a client of the hub is subscribed to the subject and may receive it. A stopping node
+// assumes that there is a subscriber, because its own subscription hides whether there are others.
 func (l *leaf) wants(subject string) bool {
 	return (l.withdrawn.Load() || l.hub.Interest(subject) > 0) && l.mayHear(subject, l.server.Users())
 }

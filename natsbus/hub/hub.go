@@ -52,9 +52,9 @@ func Connect(ctx context.Context, srv *server.Server, cfg server.Config) (_ *Hub
 	return h, nil
 }
 
-// weight is how often a node subscribes to each subject. A hub that has chosen a node just as its
-// last subscription goes tries no other node, and tells the client "no responders". The hub chooses
-// by weight, so a node that stops first lowers its weight to one.
+// weight is how many times a node subscribes to each subject. If a hub chooses a node just as that node's
+// last subscription is removed, it tries no other node and tells the client "no responders". The hub chooses
+// in proportion to the subscriptions, so a stopping node first reduces its own to one.
 const weight = 16
 
 // Serve begins to receive requests, and watches the connections until ctx is done. nodes is the
@@ -77,13 +77,13 @@ func (h *Hub) Serve(ctx context.Context, nodes int) error {
 	return nil
 }
 
-// overlap is how long two subscriptions exist side by side before one goes. The server may wait for a
-// processor between looking a subscription up and delivering to it. If the subscription that it has found
+// overlap is how long two subscriptions exist side by side before one is removed. The server may be
+// descheduled between looking a subscription up and delivering to it. If the subscription that it has found
 // is gone by then, the message is lost.
 const overlap = 50 * time.Millisecond
 
-// Withdraw has the hub send its clients' requests to other nodes. The hub learns of that a moment later. A
-// subscription that is hidden from it receives what the hub has sent by then.
+// Withdraw makes the hub send its clients' requests to other nodes. The hub learns of that a moment later.
+// Requests that it sends until then are received by a subscription that the hub cannot see.
 func (h *Hub) Withdraw(ctx context.Context) {
 	if len(h.leaves) == 0 {
 		return

@@ -22,20 +22,21 @@ import (
 // import, as users' accounts have, would not do: to the hub it is a subscription of each node, and
 // every node would carry every request out.
 type leaf struct {
-	server    *server.Server
-	log       *slog.Logger
-	node      string
-	user      string               // whose rights the hub's clients have; empty for anonymous rights
-	account   string               // where the hub's clients are
-	hub       *server.Conn         // connection in that account
-	ask       *server.Conn         // connection that sends requests as the user
-	inbox     string               // prefix of reply subjects; the hub client's own reply subject follows it
-	most      int                  // bytes that the hub takes in one message
-	subs      []*nats.Subscription // the subscriptions that the hub knows about
-	weights   []*nats.Subscription // the same subjects again, see weight
-	refused   atomic.Uint64        // messages that are too large for the hub
-	withdrawn atomic.Bool          // onLate is subscribed to everything that is published here
-	passed    chan struct{}        // capacity 1; signalled when lastReply has arrived
+	server  *server.Server
+	log     *slog.Logger
+	node    string
+	user    string               // the user whose rights the hub's clients have; empty for anonymous rights
+	account string               // the account that the hub's clients are in
+	hub     *server.Conn         // connection in that account
+	ask     *server.Conn         // connection that sends requests as the user
+	inbox   string               // prefix of reply subjects; the hub client's own reply subject follows it
+	most    int                  // largest message that the hub accepts, in bytes
+	subs    []*nats.Subscription // the subscriptions that the hub knows about
+	weights []*nats.Subscription // the same subjects again, see weight
+	refused atomic.Uint64        // messages that are too large for the hub
+	// Set once Withdraw has subscribed onLate, which receives everything that is published here.
+	withdrawn atomic.Bool
+	passed    chan struct{} // capacity 1; signalled when lastReply has arrived
 }
 
 // headerTrace would make the server report a message's path on a subject of the sender's choice.
@@ -152,7 +153,7 @@ func (l *leaf) fail(asked, reply string, err *api.Error) {
 	if reply == "" {
 		return
 	}
-	subject, _ := l.server.Subjects.Parse(asked) // names the type of the reply
+	subject, _ := l.server.Subjects.Parse(asked) // the subject determines the type of the reply
 	data, header := form.Failure(subject, err)
 	l.send(&nats.Msg{Subject: reply, Header: header, Data: data})
 }

@@ -60,7 +60,7 @@ type manyQuestions[Q any] struct {
 	About []Q    `json:"about"`
 }
 
-// batch has the questions of one kind to one node that go into the next message.
+// batch holds the questions of one kind that the next message to one node will carry.
 type batch struct {
 	questions []any
 	done      chan struct{}
@@ -68,9 +68,9 @@ type batch struct {
 	err       error
 }
 
-// ConfirmBatched is Confirm for questions that are answered at once, and that thousands of stores
-// may ask together. One message of a kind is under way to a node, and the next has all questions
-// that have come up meanwhile. So a node that answers late is asked less often.
+// ConfirmBatched is Confirm for questions that are answered at once, and that thousands of stores may ask
+// together. Only one message of each kind is in flight to a node, and the next carries all questions that
+// have come up meanwhile. So a slow node gets fewer messages.
 func (p *Peers) ConfirmBatched(ctx context.Context, node, what string, question any) error {
 	if !p.Knows(node, askMany) { // the node is gone: fail at once, not after the batch in flight
 		return p.Confirm(ctx, node, what, question)

@@ -25,8 +25,8 @@ var ErrGone = errors.New("the node is gone")
 const (
 	// HeaderSubject has the subject of a client's request that is forwarded.
 	HeaderSubject = "Quorate-Subject"
-	headerFailure = "Quorate-Failure" // why a node has no answer
-	headerGone    = "Quorate-Gone"    // marks what a node sends itself in place of an answer
+	headerFailure = "Quorate-Failure" // says why a node could not answer
+	headerGone    = "Quorate-Gone"    // marks the message that a node sends to itself when the asked node is lost
 	subjectHello  = "hello"
 )
 
@@ -39,7 +39,7 @@ type Peers struct {
 	self  string
 	conn  *server.Conn
 	work  *watch.Tasks
-	inbox string // with a dot at the end
+	inbox string // prefix of reply subjects, with a dot at the end
 
 	mu      sync.Mutex // guards what follows
 	last    uint64
@@ -52,7 +52,7 @@ type Peers struct {
 type call struct {
 	subject string
 	done    func(*nats.Msg, error)
-	stop    func() bool // ends the watch on its context
+	stop    func() bool // stops watching the call's context
 }
 
 // New returns the Peers of the node with the server id self. All questions end with ctx. Answers in
@@ -221,10 +221,10 @@ func (p *Peers) AnswerAs(node, what string, answer func(question []byte) (any, e
 	})
 }
 
-// SendHello sends a hello to every other node in reach.
+// SendHello broadcasts this node's status message to every other reachable node.
 func (p *Peers) SendHello(hello []byte) error { return p.conn.Publish(subjectHello, hello) }
 
-// OnHello calls fn with the hellos of all nodes, this one included.
+// OnHello calls fn with each message that any node, including this one, sends with SendHello.
 func (p *Peers) OnHello(fn func([]byte)) error {
 	_, err := p.conn.Subscribe(subjectHello, func(m *nats.Msg) { fn(m.Data) })
 	return err

@@ -17,43 +17,47 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// reason is a bit set of the reasons why a node diverts the writes to all stores.
+// reason is a bit set of the reasons why a node diverts its clients' writes to all stores through itself,
+// instead of letting them go straight to the leaders.
 type reason = uint32
 
 const (
-	becauseCutOff    reason = 1 << iota // it reaches no majority
-	becauseStarting                     // its host may still have writes
-	becauseStopping                     // it is disconnecting its clients
-	becauseReader                       // it is a reader, and takes no part in hand-overs
-	becauseNeighbour                    // another node stops with write subscriptions
-	becauseOldPeer                      // copies may be those of another server, see server.ErrOldPeer
+	becauseCutOff    reason = 1 << iota // this node cannot reach a majority
+	becauseStarting                     // the node that took this node's writes during startup may still have some
+	becauseStopping                     // this node is disconnecting its clients
+	becauseReader                       // this node is a reader, and takes no part in hand-overs
+	becauseNeighbour                    // another node is stopping while it still has write subscriptions
+	becauseOldPeer                      // copies of writes may come from another server, see server.ErrOldPeer
 )
 
 const (
-	// When the mapping for all stores is removed, up to busyAtMost stores that had a write within busyFor
-	// get a mapping of their own. Their owners then open these gates without reordering writes.
+	// When a node stops diverting all stores, it keeps diverting up to busyAtMost stores that had a write
+	// within busyFor, each by a subject mapping of its own. Their leaders then end the diversion without
+	// reordering writes.
 	busyAtMost = 1024
 	busyFor    = time.Second
 
 	fenceToken = "fence."
 )
 
-// gates receives the writes of this node's own clients, to all stores: those that are diverted, and a
-// copy of each other one.
+// gates receives the writes of this node's own clients, to all stores. A write that a subject mapping diverts
+// to this node arrives only here. Any other write goes to the leader's subscription, if there is one, and a
+// copy arrives here.
 type gates struct {
 	router *Router
-	in     chan *nats.Msg // carries both kinds, so that they stay in order
-	unsure lane           // writes queued after a copy that waits for a new link
+	in     chan *nats.Msg // carries both diverted writes and copies, so that they stay in order
+	unsure lane           // holds a copy, and all later writes, while a new link to another server is being confirmed
 	lane   lane
 	all    atomic.Uint32 // the reasons to divert all stores; changes under mu
 
 	mu     sync.Mutex
 	copies *nats.Subscription
-	hosts  *nats.Subscription // askHost
+	hosts  *nats.Subscription // the subscription that answers askHost
 	host   string             // the node that gets the writes while this one does not serve
 
-	opening sync.RWMutex // read-locked while a gate opens, whose last writes must not be held in lane
-	fences  sync.Map     // by subject, the function that ends the wait for a fence
+	// read-locked while a store's gate opens, because its last diverted writes must not be held in lane.
+	opening sync.RWMutex
+	fences  sync.Map // by subject, the function that ends the wait for a fence
 }
 
 // listen receives what is diverted to this node, until the node closes.
@@ -74,9 +78,9 @@ func (g *gates) listen() error {
 	return err
 }
 
-// serve makes this node take its clients' writes, ordered after the writes that its host still has. The
-// host's writes may be for stores that this node leads, so acceptForwarded is called before serve waits for
-// them.
+// serve makes this node take its clients' writes, ordered after those still pending at g.host, the node that
+// took them during startup. Those writes may be for stores that this node leads, so acceptForwarded is called
+// before serve waits for them.
 func (g *gates) serve(acceptForwarded func() error) error {
 	rr, srv := g.router, g.router.cfg.Server
 	g.lane.hold()
@@ -139,8 +143,9 @@ func (g *gates) chooseHost() {
 	srv.Undivert(server.AllStores, api.ClassWrite)
 }
 
-// receive handles a diverted write or a copy. It ignores a copy if a subscription has that write. It must
-// not block: the later it checks the interest marker, the less the check proves.
+// receive handles a diverted write, or a copy of a write. It ignores a copy if the store has a write
+// subscription, which then has the original. It must not block: the later it checks the interest marker, the
+// less the check proves.
 func (g *gates) receive(m *nats.Msg) {
 	rr := g.router
 	t, soon := trusted, false
@@ -174,14 +179,14 @@ func (g *gates) takeLater(batch []*nats.Msg) {
 	}
 }
 
-// take has this node carry a write out, unless it is a copy that cannot be trusted. DESIGN.md has the
-// argument.
+// take makes this node carry out a write, unless the write is a copy whose original may have reached a
+// leader. DESIGN.md explains why this is safe.
 func (g *gates) take(m *nats.Msg, t trust) {
 	rr := g.router
 	asked := server.Asked(m.Subject)
 	store := rr.cfg.Server.StoreOf(asked)
 	if isCopy(m) {
-		if rr.cfg.Server.MetOldPeer() { // it may be that server's copy
+		if rr.cfg.Server.MetOldPeer() { // the copy may come from an old server, which handles the write itself
 			return
 		}
 		if store != api.ClusterStore && (t == doubtful || rr.Reaches(store)) {
@@ -218,8 +223,8 @@ func (g *gates) pass(batch []*nats.Msg) {
 	}
 }
 
-// fence returns nil once every write that the server has given this node so far is in a lane, or was a copy
-// that is ignored.
+// fence returns nil once every write that the server has delivered to this node so far has been queued in a
+// lane, or ignored as a copy.
 func (g *gates) fence(ctx context.Context) error {
 	srv := g.router.cfg.Server
 	ctx, cancel := context.WithTimeout(ctx, roundWait)
@@ -240,7 +245,7 @@ func (g *gates) fence(ctx context.Context) error {
 func (g *gates) divertByRole() {
 	rr := g.router
 	g.divertWhile(becauseReader, rr.cfg.IsReader != nil && rr.cfg.IsReader())
-	rr.links.look() // greets new links, and forgets a stopping node whose link is gone
+	rr.links.look() // notices new links, and forgets a stopping node whose link is gone
 	g.divertWhile(becauseOldPeer, rr.cfg.Server.MetOldPeer())
 	g.divertWhile(becauseNeighbour, rr.links.anyStopping())
 }
@@ -260,7 +265,8 @@ func (g *gates) divertAll(why reason) {
 	if !g.router.serving.Load() {
 		return
 	}
-	if g.all.Or(why) == 0 { // set before the mapping exists, so that its writes do not count as late
+	// Set before the subject mapping exists, so that diverted writes do not count as late (see late.go).
+	if g.all.Or(why) == 0 {
 		if err := g.router.cfg.Server.Divert(server.AllStores, api.ClassWrite); err != nil {
 			g.router.cfg.Log.Warn("clients' writes do not go by way of this node", "error", err)
 			g.all.Store(0)

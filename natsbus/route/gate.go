@@ -20,17 +20,18 @@ type gate struct {
 	since  time.Time
 
 	wrote  time.Time // when the last diverted write came
-	opened time.Time // when the last "open" round arrived
+	opened time.Time // when a leader last asked this node to open the gate
 }
 
-// outdates reports whether a leader of a later term has closed the gate. That can be known before
-// the replica reports the end of its own term, since Raft writes to the disk first.
+// outdates reports whether a leader of a later term has closed the gate. That can happen before the local
+// replica reports the end of its own term, since Raft writes to the disk first.
 func (g *gate) outdates(term uint64) bool { return term < g.term }
 
-// heldAtMost is how long a leader may hold writes at a gate: for the rounds close and relieve.
+// heldAtMost is how long a new leader may make other nodes hold their writes: long enough for the hand-over's
+// first two rounds, close and relieve.
 const heldAtMost = 2 * roundWait
 
-// anyTerm opens a gate whichever leader has closed it.
+// anyTerm, passed to openGate, opens the gate no matter which leader has closed it.
 const anyTerm = math.MaxUint64
 
 const errLaterLeader = peer.Refusal("a later leader moves the write subscription")
@@ -60,7 +61,7 @@ func (r *Route) setGateLocked(to gateState) error {
 	return nil
 }
 
-// closeGate holds or diverts the writes of this node's clients for the leader that asks.
+// closeGate holds or diverts the writes of this node's clients, at the request of the leader in q.
 func (r *Route) closeGate(q question, to gateState) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -71,7 +72,7 @@ func (r *Route) closeGate(q question, to gateState) error {
 	return r.setGateLocked(to)
 }
 
-// releaseGate releases the held writes. The gate stays diverted.
+// releaseGate releases the held writes. Later writes still go through this node.
 func (r *Route) releaseGate() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -80,8 +81,8 @@ func (r *Route) releaseGate() {
 	}
 }
 
-// openGate sends later writes straight to the subscription, unless a leader of a later term has
-// closed the gate. The earlier ones are still under way when it returns.
+// openGate lets later writes go straight to the leader's subscription, unless a leader of a later term has
+// closed the gate. It does not wait for the writes that were diverted earlier.
 func (r *Route) openGate(term uint64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -91,7 +92,8 @@ func (r *Route) openGate(term uint64) error {
 	return r.setGateLocked(open)
 }
 
-// reopenGate opens a gate that no leader is going to open, since none has subscribed.
+// reopenGate stops diverting the store's writes when no leader is going to ask for that, because none has
+// subscribed.
 func (r *Route) reopenGate() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -100,7 +102,8 @@ func (r *Route) reopenGate() {
 	}
 }
 
-// divertIfBusy diverts an open gate if later writes could overtake diverted ones.
+// divertIfBusy keeps the store's writes diverted through this node if later, direct writes could overtake
+// diverted ones. It reports whether it did so.
 func (r *Route) divertIfBusy() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

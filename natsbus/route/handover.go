@@ -27,26 +27,27 @@ import (
 
 // Questions between nodes. The strings are part of the wire protocol.
 const (
-	AskWrite      = "write" // a forwarded write
-	askClose      = "close"
-	askRelieve    = "leave"
-	askOpen       = "open"
-	askLate       = "late"     // does the leader have your late writes?
-	askDivert     = "divert"   // the first subscription is about to be created, or the last one removed
-	askUndivert   = "undivert" // the last subscription is gone
+	AskWrite   = "write" // a forwarded write
+	askClose   = "close"
+	askRelieve = "leave"
+	askOpen    = "open"
+	askLate    = "late" // does the leader have your late writes? See late.go
+	// divert your writes: the first subscription is about to be created, or the last one removed.
+	askDivert     = "divert"
+	askUndivert   = "undivert" // stop diverting: the last subscription is gone
 	askWake       = "wake"
-	askClaim      = "claim"    // to the owner: open my gate, and relieve me
-	askOwns       = "holds"    // are you the owner?
+	askClaim      = "claim"    // to the leader: open my gate, and take over my subscription
+	askOwns       = "holds"    // are you the leader, with the hand-over completed?
 	askSubscribed = "keeps"    // do you have a write subscription?
 	askReplied    = "answered" // have you replied to every write that came before this question?
 )
 
 const (
-	// roundWait ends a round with a node that is in reach and does not answer. A node that hangs is
-	// out of reach much sooner, see reach.go.
+	// roundWait is how long a hand-over round waits for a node that is reachable but does not answer. A node
+	// that hangs becomes unreachable much sooner, see reach.go.
 	roundWait   = 3 * time.Second
-	askWait     = 500 * time.Millisecond // for a question that is cheap to answer, and is repeated
-	movesAtOnce = 8                      // concurrent hand-overs to one node; each costs every server a mapping
+	askWait     = 500 * time.Millisecond // time limit of a question that is cheap to answer, and is repeated
+	movesAtOnce = 8                      // concurrent hand-overs to one node; each costs every server a subject mapping
 )
 
 // question is about a store's write subscription.
@@ -54,12 +55,12 @@ type question struct {
 	Store
 	Term   uint64 `json:"term"`             // Leader's term
 	Leader string `json:"leader,omitempty"` // a server id, like From
-	From   string `json:"from,omitempty"`   // the node that claims
-	// Leads lets askOwns be confirmed by a leader that is not the owner yet.
+	From   string `json:"from,omitempty"`   // the node that sends askClaim
+	// Leads lets a leader confirm askOwns even before it has completed the hand-over.
 	Leads bool `json:"leads,omitempty"`
-	// First is set if there is no other subscription to relieve.
+	// First is set if no other node has a write subscription that must be taken over.
 	First bool `json:"first,omitempty"`
-	// Missed are the nodes that have not closed their gates for askRelieve.
+	// Missed, in askRelieve, lists the nodes that have not confirmed askClose.
 	Missed []string `json:"missed,omitempty"`
 }
 
@@ -68,8 +69,8 @@ const errNo = peer.Refusal("no")
 // answerLeaders subscribes to the questions. askSubscribed comes last, because other nodes take it as the
 // sign that this node answers all of them.
 func (rr *Router) answerLeaders() error {
-	// If this node has no route for this incarnation of the store, nothing here obstructs the leader. But a
-	// node that has not learned of the store yet will still receive copies.
+	// A node that has no route for this incarnation of the store has nothing that could obstruct the leader.
+	// But a node that has not learned of the store yet will still receive copies of its clients' writes.
 	on := func(
 		what string, find func(string) *Route, without error, do func(*Route, context.Context, question) error,
 	) error {
@@ -114,8 +115,8 @@ func yesIf(ok bool) error {
 	return errNo
 }
 
-// nodes returns the server ids of the nodes that take part in rounds, without the given ones. A
-// node that is down has no clients.
+// nodes returns the server ids of the nodes that take part in hand-overs, except the given ones. Nodes that
+// are down are left out, since they have no clients.
 func (rr *Router) nodes(without ...string) (up []string) {
 	members, _ := rr.members.Nodes()
 	for _, m := range members {
@@ -151,12 +152,13 @@ func (rr *Router) roundTrip(ctx context.Context, nodes []string, q question) {
 	})
 }
 
-// handOver makes this node the owner, and opens the gate of a claimant, if there is one. ctx ends only the
-// wait for a slot. A node that misses the rounds sends a claim afterwards.
+// handOver moves the store's write subscription to this node, and opens the gate of claimant, if that is set.
+// ctx cancels only the wait for a slot. A node that misses the hand-over sends askClaim afterwards.
 func (r *Route) handOver(ctx context.Context, leadership raftnode.Leadership, claimant string) {
 	rr := r.router
 	slots := rr.moves
-	if !rr.Reaches(r.store.Name) { // writes arrive through their clients' nodes, and do not wait
+	// Without a subscription, writes arrive through their clients' nodes and are not held up.
+	if !rr.Reaches(r.store.Name) {
 		slots = rr.diverts
 		r.announce(leadership, leadership.Reason != "transfer")
 		if f, _ := r.facts(); f.needsNoSubscription() {
@@ -192,10 +194,11 @@ func (r *Route) handOver(ctx context.Context, leadership raftnode.Leadership, cl
 	relieves := r.sub.others() > 0
 	if relieves {
 		q.First = false
-		// Readers send nothing to a subscription. But the former leader may just have become a reader.
+		// Reader nodes never send writes straight to a subscription, so they are left out. The former leader
+		// is kept, since it may just have become a reader.
 		nodes = rr.round(append(nodes, rr.withoutReaders(rr.nodes(nodes...), leadership.Previous)...), askClose, q)
-		// A server may have let a write pass just before its gate closed, and deliver it here late. It
-		// belongs after the former leader's writes, and before the held ones.
+		// A server may have routed a write just before its node began to hold writes, and deliver it here
+		// late. That write belongs after the former leader's writes, and before the held ones.
 		r.direct.hold()
 	}
 	subscribed := r.leadsIn(leadership.Term) && r.sub.subscribe()
@@ -210,7 +213,8 @@ func (r *Route) handOver(ctx context.Context, leadership raftnode.Leadership, cl
 		rr.round(nodes, askRelieve, relieve)
 	}
 	r.direct.release(r.outlet(&r.direct))
-	if !subscribed || !r.leadsIn(leadership.Term) && r.sub.others() > 0 { // the gates are left to the next leader
+	// the next leader will open the other nodes' gates.
+	if !subscribed || !r.leadsIn(leadership.Term) && r.sub.others() > 0 {
 		return
 	}
 	if len(nodes) > 0 {
@@ -240,7 +244,8 @@ func (r *Route) announce(leadership raftnode.Leadership, alone bool) {
 	}
 }
 
-// onClose closes the gate, and returns when all earlier copies have been examined.
+// onClose holds or diverts the writes of this node's clients, and returns when the copies of all earlier
+// writes have been examined.
 func (r *Route) onClose(ctx context.Context, q question, to gateState) error {
 	if err := r.closeGate(q, to); err != nil {
 		return err
@@ -248,7 +253,8 @@ func (r *Route) onClose(ctx context.Context, q question, to gateState) error {
 	return r.router.gates.fence(ctx)
 }
 
-// onRelieve unsubscribes this node, unless it leads or a later leader is at work.
+// onRelieve ends this node's write subscription, unless this node leads or a leader of a later term has begun
+// a hand-over.
 func (r *Route) onRelieve(ctx context.Context, q question) error {
 	outdated := func() bool {
 		r.mu.Lock()
@@ -264,7 +270,7 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 		return nil
 	}
 	defer r.follow(q.Leader)()
-	r.router.catchUp(ctx, q) // writes on their way here were sent before their node closed its gate
+	r.router.catchUp(ctx, q) // receive the writes that other nodes sent here before they began to hold theirs
 	r.sub.withdraw()
 	r.unmarkAfterMissed(q)
 	err := r.drain(ctx, &r.direct)
@@ -274,9 +280,9 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 	return cmp.Or(err, r.router.cfg.Server.Clients.Flush(ctx))
 }
 
-// unmarkAfterMissed removes a former leader's interest marker once the nodes that the hand-over missed have
-// examined their copies, or lost their links. Otherwise they might learn that this interest marker is gone
-// before they learn of the next one, and carry a write out again. r.turn must be held.
+// unmarkAfterMissed removes a former leader's interest marker once the nodes that missed the hand-over have
+// examined their copies of writes, or lost their links. Otherwise they might see this marker go before they
+// see the new leader's, and carry out a write a second time. r.turn must be held.
 func (r *Route) unmarkAfterMissed(q question) {
 	rr := r.router
 	missed := slices.DeleteFunc(q.Missed, func(node string) bool {
@@ -304,10 +310,11 @@ func (r *Route) unmarkAfterMissed(q question) {
 	}()
 }
 
-// onOpen opens the gate, and returns when the diverted writes are replied to.
+// onOpen lets writes go straight to the leader again, and returns when the diverted writes have been replied
+// to.
 func (r *Route) onOpen(ctx context.Context, q question) error {
-	// The leader may have learned earlier that the former leader has unsubscribed. Until this node's server
-	// knows that too, it would send writes there.
+	// The new leader may know before this node's server does that the former leader has unsubscribed. Wait
+	// until the server knows too, or it would send writes to the former leader.
 	if !q.First {
 		r.router.catchUp(ctx, q)
 	}
@@ -341,7 +348,8 @@ func (r *Route) follow(leader string) (undo func()) {
 	}
 }
 
-// claim asks the owner to open this node's gate, and to relieve this node if it is a former leader.
+// claim asks the store's leader to open this node's gate, and to take over this node's write subscription if
+// it still has one.
 func (r *Route) claim(ctx context.Context) {
 	rr := r.router
 	if owner := rr.Owner(ctx, r.store); owner != "" {
@@ -355,7 +363,7 @@ func (r *Route) onClaim(ctx context.Context, q question) error {
 	leadership, owns := r.owns()
 	if r.turn.TryLock() {
 		r.turn.Unlock()
-	} else if r.sub.others() > 0 { // the rounds in progress have closed the claimant's gate, and will open it
+	} else if r.sub.others() > 0 { // the hand-over in progress has closed the asking node's gate, and will open it
 		return errNo
 	}
 	if owns {

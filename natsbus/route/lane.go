@@ -12,7 +12,8 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// laneBytes is how much may wait in a lane, or in a write subscription. More is refused.
+// laneBytes is how many bytes of requests may be queued in a lane, or in a write subscription. Further
+// requests are refused.
 const laneBytes = 32 << 20
 
 // lane queues requests that arrived by the same path, in order, until they are decoded. It is the only
@@ -20,7 +21,7 @@ const laneBytes = 32 << 20
 type lane struct {
 	mu      sync.Mutex // guards what follows
 	ready   []*nats.Msg
-	held    []*nats.Msg // these come after the ready ones
+	held    []*nats.Msg // requests that are held back; they come after the ready ones
 	holds   bool
 	running bool
 	bytes   int
@@ -117,8 +118,8 @@ func (l *lane) drain(ctx context.Context, withHeld bool) error {
 }
 
 // outlet returns the outlet of one of the route's lanes. A client may have sent writes straight to this
-// node's subscription just before its node began to divert them, so those go first. Only late writes go
-// ahead of them, see late.go.
+// node's subscription just before its node began to divert them, so those direct writes are handled first.
+// Only late writes go ahead of them, see late.go.
 func (r *Route) outlet(l *lane) outlet {
 	return outlet{r.router.cfg.Work, func(batch []*nats.Msg) {
 		if l == &r.direct {

@@ -10,11 +10,11 @@ import (
 	"github.com/quorate/quorate/natsbus/peer"
 )
 
-// A late write was mapped just before its gate opened, by a server's thread that then stalled. It reaches
-// its node after the round open, and the client's next write takes the shorter path to the subscription.
-// The same thread delivers both, so the node has the late write by the time the leader has the next one.
-// For settleFor after that round, the leader therefore has the nodes forward their late writes before it
-// takes a batch from the subscription.
+// A late write is one that a server's thread diverted just before the gate opened, and delivered only after a
+// stall. It reaches its node after the hand-over's open round, while the client's next write takes the
+// shorter path to the leader's subscription. The same thread delivers both, so the node has the late write by
+// the time the leader has the next one. For settleFor after that round, the leader therefore has the nodes
+// forward their late writes before it takes a batch from the subscription.
 
 // headerLate marks a forwarded write that goes ahead of those in the subscription.
 const headerLate = "Quorate-Late"
@@ -25,8 +25,8 @@ func (r *Route) awaitsLate() bool {
 	return until != nil && time.Now().Before(*until)
 }
 
-// awaitLate returns when the late writes that the nodes have so far are in this node's queue, or when
-// r.lateUntil has passed.
+// awaitLate returns when the other nodes have forwarded the late writes that they have so far to this node's
+// queue, or when r.lateUntil has passed.
 func (r *Route) awaitLate() {
 	if !r.awaitsLate() {
 		return

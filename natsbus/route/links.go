@@ -25,17 +25,17 @@ type links struct {
 type link struct {
 	stage stage
 	since time.Time
-	lost  bool // a lost link stays known until the copies routed during its life are examined
+	lost  bool // a lost link is remembered until the copies of writes from its lifetime have been examined
 }
 
 // stage is the state of the node at the other end of a link. The numbers are part of the wire protocol.
 type stage int
 
 const (
-	greeting stage = iota // the server may not know all its subscriptions yet
+	greeting stage = iota // the local server may not know all of the node's subscriptions yet
 	greeted
-	stopping // it is about to withdraw write subscriptions that no node has relieved
-	stopped  // it has no write subscriptions, and creates no more
+	stopping // the node is about to remove write subscriptions that no other node has taken over
+	stopped  // the node has no write subscriptions, and creates no more
 )
 
 // stageUpdate is the payload of askLinked.
@@ -50,19 +50,19 @@ const (
 	askHost   = "host"   // have you replied to all that was diverted to you? Only a serving node answers
 )
 
-// greetWait is how long copies wait for a new link.
+// greetWait is how long copies of writes wait for the node on a new link to answer.
 const greetWait = time.Second
 
-// trust is what a missing interest marker means for a copy.
+// trust says whether a copy of a write can safely be carried out when the store has no interest marker.
 type trust int
 
 const (
-	trusted  trust = iota // no write subscription has the request
-	doubtful              // a subscription may have it, at a node that has just come or gone
+	trusted  trust = iota // no write subscription has received the original
+	doubtful              // a node that has just come or gone may have received the original
 )
 
-// look records which links have come and gone. It returns the trust for copies that found no interest
-// marker before the call. soon reports that the doubt is about to be resolved.
+// look records which links have come and gone. It returns how far to trust the copies of writes that found no
+// interest marker before the call. soon reports that the doubt is about to be resolved.
 func (l *links) look() (t trust, soon bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -76,7 +76,7 @@ func (l *links) look() (t trust, soon bool) {
 	for id, k := range l.known {
 		if !k.lost && !slices.Contains(now, id) {
 			k.lost = true
-			go l.forget(id) // ends with the fence
+			go l.forget(id) // exits once the pending copies of writes are examined
 		}
 		switch {
 		case k.lost && k.stage != stopped:
@@ -135,8 +135,8 @@ func (l *links) anyStopping() bool {
 	return false
 }
 
-// announceStage announces to all nodes how far this node is with stopping. They answer when they have
-// examined their copies.
+// announceStage tells all nodes how far this node is with stopping. They answer when they have examined their
+// pending copies of writes.
 func (l *links) announceStage(s stage) {
 	rr := l.router
 	var nodes []string

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// owns returns the current leadership, and whether this node is the owner.
+// owns returns the current leadership, and whether this node leads and has completed the hand-over.
 func (r *Route) owns() (raftnode.Leadership, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -34,7 +34,8 @@ func (rr *Router) confirms(ctx context.Context, node string, q question) bool {
 		return false
 	}
 	leadership, owns := r.owns()
-	if !q.Leads && leadership.Role == raftnode.Serving { // the caller waits for an owner, so subscribe now
+	// The caller is waiting for the write subscription, so create it without delay.
+	if !q.Leads && leadership.Role == raftnode.Serving {
 		r.addDemand(SubscribeAfter)
 	}
 	return owns || q.Leads && leadership.Role == raftnode.Serving
@@ -46,7 +47,7 @@ func (rr *Router) Owner(ctx context.Context, store Store) string {
 	return rr.whoConfirms(ctx, question{Store: store})
 }
 
-// Leader is Owner for a leader that need not have the subscription yet.
+// Leader is like Owner, but also accepts a leader that does not have the write subscription yet.
 func (rr *Router) Leader(ctx context.Context, store Store) string {
 	return rr.whoConfirms(ctx, question{Store: store, Leads: true})
 }
@@ -82,7 +83,7 @@ func (rr *Router) firstToConfirm(ctx context.Context, candidates []string, q que
 func (rr *Router) AwaitLeader(ctx context.Context, store Store) (leader string, err error) {
 	for {
 		var changed <-chan struct{}
-		r := rr.Find(store.Name) // closes the route that lingers for an earlier store of the name
+		r := rr.Find(store.Name) // also closes a leftover route of an earlier store of the same name
 		if r != nil && r.store.Incarnation >= store.Incarnation {
 			changed = r.changed.Next()
 			leader = rr.Leader(ctx, store)

@@ -18,13 +18,14 @@ import (
 const (
 	// LeaderWait is how long a write waits for a leader. A failover usually takes less.
 	LeaderWait = 2500 * time.Millisecond
-	// A store that has had no leader for refuseAfter refuses at once.
+	// Writes to a store that has had no leader for refuseAfter are refused at once.
 	refuseAfter = 4 * time.Second
-	retryAfter  = 100 * time.Millisecond // until a leader that has refused a write is asked again
+	retryAfter  = 100 * time.Millisecond // pause before a leader that has refused a write is asked again
 
 	maxInflight = 2048    // writes under way at one store's leader
-	awayBytes   = 4 << 20 // in flight to another node, beyond one write; enough for a few round trips
-	refusedRuns = 16      // remembered by a queue; a node begins a new run when it learns of the refusal
+	awayBytes   = 4 << 20 // limit on bytes in flight to another node, beyond one write; enough for a few round trips
+	// How many refused runs a queue remembers; a node begins a new run when it learns of the refusal.
+	refusedRuns = 16
 )
 
 // queue hands a store's writes to its leader, here or at another node, in the order in which they
@@ -37,7 +38,7 @@ const (
 type queue struct {
 	route  *Route
 	writes watch.Tasks  // writes that have entered and are not replied to yet
-	out    atomic.Int64 // writes whose try has no outcome yet
+	out    atomic.Int64 // number of writes that were sent to a leader and have no outcome yet
 	waits  atomic.Bool  // writes are waiting, so each outcome must call pump
 
 	mu       sync.Mutex // guards what follows
@@ -86,8 +87,8 @@ func (q *queue) enter(w *Write) {
 	}
 }
 
-// insert adds the write to the waiting ones, in order, or refuses it if the node has no slot. mu must be
-// held, here and in the methods below, unless they lock it.
+// insert adds the write to the waiting ones, in order, or refuses it if the node has no free slot. The caller
+// holds mu, as for all methods below that do not lock it themselves.
 func (q *queue) insert(w *Write) {
 	if !w.slot {
 		rr, store := q.route.router, q.route.store.Name
@@ -104,7 +105,7 @@ func (q *queue) insert(w *Write) {
 	q.waits.Store(true) // set before pump reads out; done updates out first, so one of them sees the other's change
 }
 
-// forget lets go of a replica that is closed.
+// forget drops the queue's reference to a replica that is closed.
 func (q *queue) forget(replica Replica) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -142,7 +143,7 @@ func (q *queue) pump() {
 	q.waits.Store(false)
 }
 
-// watch pumps when the leader changes and as time passes, until no write waits.
+// watch calls pump periodically and when the leader changes, until no write waits.
 func (q *queue) watch() {
 	r := q.route
 	r.seeking.Add(1)
@@ -254,7 +255,8 @@ func (q *queue) forwarded(w *Write, o Outcome) {
 	q.pump()
 }
 
-// conclude ends a try. The node that has forwarded a write is the one to retry it.
+// conclude handles the end of a try. A forwarded write is not retried here, but by the node that forwarded
+// it.
 func (q *queue) conclude(w *Write, o Outcome) {
 	defer q.out.Add(-1)
 	switch {
@@ -277,7 +279,7 @@ func (q *queue) giveUp(w *Write, why *api.Error) {
 	q.reply(w, Outcome{Err: cmp.Or(w.doubt, why)})
 }
 
-// endRun marks the run, so that its remaining writes are refused.
+// endRun records another node's run as refused, so that its remaining writes are refused too.
 func (q *queue) endRun(run string) {
 	if run != "" && !slices.Contains(q.refused, run) {
 		if q.refused = append(q.refused, run); len(q.refused) > refusedRuns {

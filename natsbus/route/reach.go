@@ -22,17 +22,18 @@ type reach struct {
 	*Router
 	swept time.Time
 
-	cut    map[string]bool      // nodes whose routes were cut, by server id
-	apart  time.Time            // when this node was last seen to be cut off
-	looked time.Time            // when the silent nodes were looked at last
-	silent map[string]time.Time // since when they have been silent while this node was running
+	cut    map[string]bool // nodes whose routes were cut, by server id
+	apart  time.Time       // when this node was last seen to be cut off
+	looked time.Time       // when the silent nodes were looked at last
+	// Since when each node has been silent, counting only time in which this node was running.
+	silent map[string]time.Time
 
 	asked   time.Time // when the other nodes were last asked over the routes
 	reached chan bool // receives whether a majority has answered; nil while no question is pending
 }
 
-// watchReach is the one loop that looks at routes and Raft's probes. It never waits
-// for another node.
+// watchReach is the only loop that monitors the NATS routes and Raft's probes. It never waits for another
+// node.
 func (rr *Router) watchReach() {
 	w := reach{Router: rr, cut: make(map[string]bool), silent: make(map[string]time.Time)}
 	for {
@@ -133,8 +134,9 @@ func (w *reach) askMajority() {
 	}()
 }
 
-// setCutOff diverts all writes while the node reaches no majority. In their queues they either find a
-// leader or are refused with a definite outcome. On a route they might reach a node that hangs.
+// setCutOff diverts all writes through this node while it cannot reach a majority. In this node's queues they
+// either find a leader or are refused with a definite outcome. Sent straight over a NATS route, they might
+// reach a node that hangs.
 func (w *reach) setCutOff(cutOff bool) {
 	switch {
 	case cutOff == w.cutOff.Swap(cutOff):

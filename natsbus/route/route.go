@@ -16,7 +16,7 @@ import (
 // thousands of stores may be waiting for an overloaded leader.
 const (
 	pauseFirst  = 25 * time.Millisecond
-	pauseGate   = 250 * time.Millisecond // the limit while writes of this node's clients are affected
+	pauseGate   = 250 * time.Millisecond // the longest pause while writes of this node's clients are affected
 	pauseAtMost = 2 * time.Second
 )
 
@@ -24,7 +24,8 @@ const (
 // one after the other, and requests that come meanwhile need a reply.
 const lingerFor = 2 * time.Second
 
-// Route carries one store's writes at this node. It has a goroutine only while next has a step for it.
+// Route carries one store's writes at this node. It runs a goroutine only while the function next finds work
+// for it.
 type Route struct {
 	router *Router
 	store  Store
@@ -34,18 +35,18 @@ type Route struct {
 	direct, diverted, forwarded lane
 	queue                       queue
 	inflight                    atomic.Int64 // weight of the writes under way at the local leader
-	fetches                     watch.Tasks  // slow writes without weight
-	seeking                     atomic.Int32 // queues whose writes wait for a leader
+	fetches                     watch.Tasks  // the fetches in progress, which do not count toward inflight
+	seeking                     atomic.Int32 // number of queues whose writes wait for a leader
 	waking                      atomic.Bool  // the store waits for its turn to wake
 	woken                       atomic.Int64 // when it was woken, in Unix nanoseconds
 	demand                      atomic.Int32 // writes counted toward SubscribeAfter while this node leads
 
-	lateUntil atomic.Pointer[time.Time] // the direct lane waits for late writes until then
+	lateUntil atomic.Pointer[time.Time] // until then, writes from the subscription wait for late writes, see late.go
 
 	replica atomic.Pointer[Replica] // nil while the store sleeps, or only other nodes have one
 	dropped atomic.Bool
 	closed  atomic.Bool
-	changed watch.Signal // signals a change of any of the route's facts
+	changed watch.Signal // signals any change that could alter the route's next step
 	turn    sync.Mutex   // held during a hand-over to this node, and while it opens a gate
 
 	mu         sync.Mutex          // guards what follows
@@ -53,11 +54,12 @@ type Route struct {
 	reported   raftnode.Leadership // as reported by other nodes
 	vacant     time.Time           // since when the replica knows no leader; zero while it knows one
 	announced  uint64              // the term in which this node announced its leadership
-	owned      uint64              // the term in which it has become the owner
-	publishes  uint64              // the term in which no earlier leader publishes live events any more
-	withdrawn  bool                // see Router.Withdraw
-	gate       gate
-	running    bool
+	owned      uint64              // the term in which this node has completed the hand-over
+	// The term for which earlier leaders are known to have stopped publishing live events.
+	publishes uint64
+	withdrawn bool // see Router.Withdraw
+	gate      gate
+	running   bool
 }
 
 func newRoute(rr *Router, store Store) *Route {
@@ -170,7 +172,7 @@ func (r *Route) leadsIn(term uint64) bool {
 	return leadership.Role != raftnode.Follower && leadership.Term == term && !r.gate.outdates(term)
 }
 
-// look makes the route re-evaluate its facts.
+// look makes the route check its state again and choose its next step.
 func (r *Route) look() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -215,8 +217,8 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 		r.demand.Load() < SubscribeAfter
 	f.lapsed = time.Since(r.gate.since) > heldAtMost
 	if f.gate == held {
-		// While a former leader is still subscribed it may have earlier writes, and the next leader opens
-		// the gate after them.
+		// A former leader that is still subscribed may have earlier writes. The held writes must then stay
+		// held until the next leader releases them.
 		abandoned := !f.elsewhere && f.sub == unsubscribed && !rr.cfg.Peers.Knows(r.gate.closer, askOpen)
 		hopeless := rr.cutOff.Load() || !r.vacant.IsZero() && time.Since(r.vacant) > LeaderWait
 		f.lapsed = f.lapsed || abandoned || hopeless
@@ -251,7 +253,8 @@ func (r *Route) run() {
 	}
 }
 
-// do carries a step out, and pauses. A change ends the pause, and any question to other nodes.
+// do carries out a step, and pauses. A signal on changed ends the pause, and cancels any question to other
+// nodes.
 func (r *Route) do(step step, leadership raftnode.Leadership, changed <-chan struct{}, pause time.Duration) {
 	ctx, cancel := context.WithCancel(r.router.ctx)
 	defer cancel()
@@ -274,7 +277,7 @@ func (r *Route) do(step step, leadership raftnode.Leadership, changed <-chan str
 	case seek:
 		r.seek(ctx)
 	}
-	// A claim comes after the pause, because by then a hand-over has usually made it unnecessary.
+	// Pause before the claim step, because by then a hand-over has usually made it unnecessary.
 	if watch.Pause(ctx, pause) == nil && step == claim {
 		r.claim(ctx)
 	}
@@ -285,7 +288,7 @@ func (r *Route) drain(ctx context.Context, l *lane) error {
 	return cmp.Or(l.drain(ctx, true), r.queue.writes.Drain(ctx))
 }
 
-// idle reports whether the node can do without the route.
+// idle reports whether the route is unused, so that the node can remove it.
 func (r *Route) idle() bool {
 	if r.Replica() != nil {
 		return false

@@ -32,7 +32,7 @@ type world struct {
 	mu      sync.Mutex // guards what follows
 	leader  string
 	term    uint64
-	woke    uint64     // the term that began with a wake
+	woke    uint64     // the term that began when the store woke
 	written []string   // payloads, in the order in which a leader has taken them
 	refusal *api.Error // the error for the next try only
 }
@@ -43,8 +43,8 @@ type member struct {
 	*Router
 	id    string
 	kill  func()
-	turn  sync.RWMutex // is locked while the node is too busy to decode
-	looks sync.RWMutex // is locked to stall the handling of copies, after the next copy
+	turn  sync.RWMutex // locked to simulate a node that is too busy to decode writes
+	looks sync.RWMutex // locked to stall the node's handling of write copies, after the next one
 }
 
 var orders = Store{"orders", 1}
@@ -313,7 +313,8 @@ type lagging struct {
 
 func (l *lagging) Leadership() raftnode.Leadership { return l.leadership }
 
-// A second subscription would get some of each client's writes, and the others would overtake them.
+// A former leader must not subscribe again after the hand-over. A second subscription would get some of each
+// client's writes, and the client's other writes would overtake them.
 func TestARelievedLeaderDoesNotSubscribeAgain(t *testing.T) {
 	w := newWorld(t)
 	a, b, c := w.all[0], w.all[1], w.all[2]
@@ -385,7 +386,7 @@ func TestOrderWhileAllStoresAreDiverted(t *testing.T) {
 	})
 }
 
-// A leader closes a gate, and never opens it.
+// A leader makes a node hold its clients' writes, and never releases them.
 func TestAGateThatIsLeftClosed(t *testing.T) {
 	w := newWorld(t)
 	c := w.all[2]
@@ -427,7 +428,8 @@ func TestWhatIsTriedAgain(t *testing.T) {
 	}
 }
 
-// The former leader may have earlier writes, so gates stay held for the leader after the next.
+// The new leader dies during a hand-over. The former leader may have earlier writes, so the nodes keep
+// holding theirs until another leader takes over.
 func TestTheNewLeaderDiesInAHandOver(t *testing.T) {
 	w := newWorld(t)
 	a, b, c := w.all[0], w.all[1], w.all[2]
@@ -462,7 +464,8 @@ func TestARelayWithoutAReplica(t *testing.T) {
 	w.awaitDirect(w.all...)
 }
 
-// A write passes the gate just before it closes, and its server delivers it to the new subscription.
+// A write is routed just before its node begins to hold writes, and arrives at the new leader's subscription.
+// It must not overtake the writes at the former leader.
 func TestALateWriteStaysBehindTheRelay(t *testing.T) {
 	w := newWorld(t)
 	a, b, c := w.all[0], w.all[1], w.all[2]

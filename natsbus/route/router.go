@@ -28,7 +28,7 @@ type Replica interface {
 	CutOff() bool
 	IsClosing() bool
 	Asleep() bool
-	// EndFetches ends the slow writes without weight: they wait for events.
+	// EndFetches ends the fetches that are waiting for events.
 	EndFetches()
 	// AwaitPublished returns when a former leader has published its last live events.
 	AwaitPublished(ctx context.Context)
@@ -37,16 +37,16 @@ type Replica interface {
 // Members are the nodes of the cluster.
 type Members interface {
 	Nodes() (members, unlisted []api.NodeInfo)
-	// Silent returns the server ids of the members whose hellos have stopped.
+	// Silent returns the server ids of the members whose periodic status messages have stopped.
 	Silent() []string
 }
 
-// Records are the stores that exist, without the store config.
+// Records lists the stores that exist, except the store config.
 type Records interface {
 	Record(store string) (api.StoreRecord, bool)
 }
 
-// Handler knows what requests mean. A request that another node has forwarded has its subject in
+// Handler decodes requests and replies to them. A request that another node has forwarded has its subject in
 // peer.HeaderSubject.
 type Handler interface {
 	// Intercept is called first with each diverted request. It reports whether it has handled the request.
@@ -56,7 +56,7 @@ type Handler interface {
 	Write(m *nats.Msg, forwarded bool, to *Route)
 	// Refuse replies with the error.
 	Refuse(m *nats.Msg, forwarded bool, why *api.Error)
-	// Doubt replies to a request that a leader may have received too.
+	// Doubt replies that the outcome is unknown, because a leader may have received the request too.
 	Doubt(m *nats.Msg)
 	// Wake returns when this node's replica of the store is awake, and reports whether it slept. It
 	// fails if there is none.
@@ -73,7 +73,7 @@ type Config struct {
 	Server  *server.Server
 	Peers   *peer.Peers
 	Handler Handler
-	Slots   *budget.Shares // a write that has to wait acquires one
+	Slots   *budget.Shares // a write that has to wait acquires a slot here
 	Work    *watch.Tasks   // tasks that must finish before the node stops
 	Log     *slog.Logger
 
@@ -100,8 +100,8 @@ type Router struct {
 	records Records
 	gates   gates
 	links   links
-	diverts chan struct{} // slots, see divertsAtOnce
-	moves   chan struct{} // slots of hand-overs to this node
+	diverts chan struct{} // semaphore of size divertsAtOnce
+	moves   chan struct{} // semaphore that limits concurrent hand-overs to this node
 	cutOff  atomic.Bool   // this node reaches no majority
 	serving atomic.Bool   // between Serve and Stop
 
@@ -120,7 +120,8 @@ func New(ctx context.Context, cfg Config) *Router {
 	return rr
 }
 
-// Listen begins to answer other nodes, and to send writes to a host.
+// Listen begins to answer other nodes. Until this node serves, it sends its clients' writes to a node that
+// does.
 func (rr *Router) Listen() error {
 	cfg := &rr.cfg
 	cfg.Server.Clients.SetDisconnectErrHandler(rr.onCut)
@@ -215,7 +216,8 @@ func (rr *Router) ensure(store Store, opens bool) *Route {
 	if old != nil && old != r {
 		old.drop()
 		if old.sub.exists() {
-			// Stay subscribed as a former leader, so that there is always an interest marker.
+			// Take over the dropped store's subscription, as a former leader, so that the name always has an
+			// interest marker.
 			r.sub.subscribe()
 			defer r.look()
 		}

@@ -10,15 +10,16 @@ import (
 	"github.com/quorate/quorate/natsbus/peer"
 )
 
-// A store that sleeps has no write subscription. Each node takes the copies of its own clients'
-// writes, and wakes the store. The first subscription comes, and the last one goes, while all gates
-// are diverted, so that no copy is under way then.
+// A store that sleeps has no write subscription. Each node then carries out its own clients' writes from the
+// copies that it receives, and wakes the store. The first subscription is created, and the last one removed,
+// while all nodes divert the store's writes, so that no copy is in flight then.
 const (
-	// settleFor is how long all gates are diverted before the subscription is created or removed. A server
-	// may wait for a processor between looking for a mapping and delivering the message. No write waits
-	// during this time. settleFor is also how long a write may be late when gates open, see late.go.
+	// settleFor is how long all nodes divert a store's writes before its subscription is created or removed,
+	// because a server may be descheduled between looking for a subject mapping and delivering the message.
+	// No write waits during this time. settleFor is also how long a write may be late when the diversion
+	// ends, see late.go.
 	settleFor     = 100 * time.Millisecond
-	divertsAtOnce = 16 // for the stores that one node leads; each costs every server a mapping
+	divertsAtOnce = 16 // how many stores one leader diverts at once; each costs every server a subject mapping
 	// wakeWait is how long a write waits for its store's turn to wake, beyond LeaderWait.
 	wakeWait = 20 * time.Second
 )
@@ -35,17 +36,18 @@ func (r *Route) addDemand(writes int32) {
 	}
 }
 
-// divertEverywhere diverts the store's gate at all nodes. It returns those that have done so, and whether
-// all have. r.turn must be held.
+// divertEverywhere makes all nodes divert their clients' writes to the store. It returns those that have done
+// so, and whether all have. r.turn must be held.
 func (r *Route) divertEverywhere(q question) (diverted []string, all bool) {
 	rr := r.router
 	var asked []string
 	for {
 		nodes := slices.DeleteFunc(rr.withoutReaders(rr.memberIDs()), func(node string) bool {
-			// A node that does not serve takes no copies.
+			// Skip nodes that were already asked, and nodes that do not serve, which receive no copies of
+			// writes.
 			return slices.Contains(asked, node) || !rr.cfg.Peers.Knows(node, askDivert)
 		})
-		if len(nodes) == 0 { // none has begun to serve meanwhile
+		if len(nodes) == 0 { // no further node has begun to serve meanwhile
 			return diverted, len(diverted) == len(asked)
 		}
 		asked, diverted = append(asked, nodes...), append(diverted, rr.round(nodes, askDivert, q)...)
@@ -53,7 +55,7 @@ func (r *Route) divertEverywhere(q question) (diverted []string, all bool) {
 	}
 }
 
-// onUndivert opens the gate of a store that has no subscription any more.
+// onUndivert stops diverting the writes of a store that has no subscription any more.
 func (r *Route) onUndivert(_ context.Context, q question) error {
 	r.follow("")
 	return r.openGate(q.Term)
@@ -80,7 +82,7 @@ func (rr *Router) Withdraw(store Store) (undo func(), err error) {
 	}
 	q := question{Store: store, Term: leadership.Term, Leader: rr.cfg.Self}
 	nodes, all := r.divertEverywhere(q)
-	if !all || !r.leadsIn(leadership.Term) { // the nodes will send claims to reopen their gates
+	if !all || !r.leadsIn(leadership.Term) { // the nodes that have diverted will ask to undo that, with askClaim
 		return undo, errors.New("a node has not diverted its writes")
 	}
 	r.sub.withdraw()
@@ -89,7 +91,7 @@ func (rr *Router) Withdraw(store Store) (undo func(), err error) {
 	return undo, nil
 }
 
-// seek finds a leader for the writes that wait, where no replica is awake to name one.
+// seek finds a leader for the waiting writes when no replica on this node is awake to name one.
 func (r *Route) seek(ctx context.Context) {
 	rr := r.router
 	if r.wake(func(ctx context.Context) (bool, error) { return rr.cfg.Handler.Wake(ctx, r.store.Name) }) == nil {
@@ -149,7 +151,7 @@ func (r *Route) wakeElsewhere(ctx context.Context) (slept bool, err error) {
 	return false, errors.Join(errNo, err)
 }
 
-// onWake confirms if it has woken the store. It waits briefly for a leader.
+// onWake wakes the store and waits briefly for a leader. It returns errAwake if the store was already awake.
 func (r *Route) onWake(ctx context.Context, q question) error {
 	slept, err := r.router.cfg.Handler.Wake(ctx, q.Name)
 	if err != nil {

@@ -28,7 +28,7 @@ func (w *world) sleep() {
 	w.asleep.Store(true)
 }
 
-// Each write would be there three times if the other nodes got copies of it too.
+// Only the client's own node gets a copy of a write. If all three nodes did, it would be written three times.
 func TestCopiesStayAtTheirNode(t *testing.T) {
 	w := newWorld(t)
 	for _, m := range w.all {
@@ -76,7 +76,8 @@ func TestAStoreThatHasWokenSubscribesOnDemand(t *testing.T) {
 	client.check()
 }
 
-// An old server routes copies. Its own cluster handles the write, so a node must not even reply.
+// A server of an old release passes copies of writes to other servers. Its own cluster handles the write, so
+// a node must not even reply.
 func TestCopiesOfAnOldPeerAreIgnored(t *testing.T) {
 	w := newWorld(t)
 	w.sleep()
@@ -138,7 +139,7 @@ func TestWritesWhileTheSubscriptionGoesAndComes(t *testing.T) {
 	wg.Wait()
 }
 
-// lag stops the node from handling copies until resume is called.
+// lag stops the node from handling its copies of writes until resume is called.
 func (c *writer) lag() (resume func()) {
 	c.at.looks.Lock()
 	c.at.must(c.conn.Publish("es.other.write.x", nil))
@@ -214,7 +215,8 @@ func TestANodeThatStopsLeavesNoDoubt(t *testing.T) {
 	client.check()
 }
 
-// startHosted starts a fourth node that does not serve, and waits until it has a host.
+// startHosted starts a fourth node that does not serve, and waits until another node takes its clients'
+// writes.
 func (w *world) startHosted() *member {
 	d := w.start("d")
 	d.awaitLinks(3)
@@ -235,8 +237,8 @@ func TestANodeThatDoesNotServeHasAHost(t *testing.T) {
 	client.check()
 }
 
-// Raft runs before a node serves, so the node may be the leader for which writes are waiting at its host. It
-// accepts those writes while it waits for the host.
+// Raft runs before a node serves, so the node may already lead while its clients' writes wait at another
+// node, its host. It must accept those writes while it waits for the host to finish them.
 func TestANodeThatStartsTakesWritesAtOnce(t *testing.T) {
 	w := newWorld(t)
 	w.sleep()

@@ -4,9 +4,10 @@ package route
 type gateState int
 
 const (
-	open     gateState = iota // straight to the write subscription; without one, their copies are taken
-	diverted                  // to this node's queue, and from there to the leader
-	held                      // to this node, where they wait for the end of a hand-over
+	// Straight to the write subscription; if there is none, this node carries them out from their copies.
+	open     gateState = iota
+	diverted           // to this node's queue, and from there to the leader
+	held               // to this node, where they wait for the end of a hand-over
 )
 
 // subState describes whether this node has the store's write subscription.
@@ -14,11 +15,11 @@ type subState int
 
 const (
 	unsubscribed subState = iota
-	owner                 // it leads, and has completed the hand-over of this term
-	formerLeader          // it led, and forwards what comes until it is relieved
+	owner                 // this node leads, and has completed the hand-over of this term
+	formerLeader          // this node led, and forwards what it receives until the new leader takes over
 )
 
-// facts are all that decides a route's next step.
+// facts is all the input from which a route's next step is chosen.
 type facts struct {
 	gate gateState
 	sub  subState
@@ -26,10 +27,10 @@ type facts struct {
 	over        bool // the route is closed, or lingers after its store was dropped
 	vanished    bool // the store has no replica here, and no record
 	leads       bool // this node serves as leader, and the store is not about to sleep
-	quiet       bool // it has announced its leadership, and the store has had few writes since it woke
+	quiet       bool // this node has announced its leadership, and the store has had few writes since it woke
 	elsewhere   bool // another node's write subscription is in reach
 	allDiverted bool // the node diverts the writes to all stores
-	lapsed      bool // no leader is going to open the gate in time
+	lapsed      bool // no leader is going to end the holding or diverting of writes in time
 	seeking     bool // writes wait for a leader, and no replica here can name one
 }
 
@@ -38,12 +39,12 @@ type step int
 
 const (
 	rest     step = iota // nothing, until a fact changes
-	wait                 // look again after a pause
+	wait                 // check again after a pause
 	drop                 // end the route
-	handOver             // subscribe, and relieve the others
+	handOver             // subscribe, and make other nodes unsubscribe
 	release              // release held writes to the queue
-	reopen               // open a gate that a leader has left diverted
-	claim                // have the owner open this node's gate, and relieve it
+	reopen               // stop diverting writes, which a leader has left diverted
+	claim                // ask the leader to open this node's gate, and to take over its subscription
 	seek                 // wake the store, or ask who leads
 )
 

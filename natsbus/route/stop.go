@@ -26,8 +26,8 @@ func (rr *Router) AwaitRelieved(ctx context.Context) {
 	}
 }
 
-// DivertAll has all writes of this node's clients come to this node, until undo is called. It holds
-// them until the other nodes have replied to the writes that went to them directly.
+// DivertAll routes all writes of this node's clients through this node, until undo is called. It holds them
+// until the other nodes have replied to the writes that went to them directly.
 func (rr *Router) DivertAll(ctx context.Context) (undo func()) {
 	g := &rr.gates
 	g.opening.Lock()
@@ -91,8 +91,8 @@ func (rr *Router) Stop() {
 	}
 }
 
-// AwaitSent returns when the other nodes have all that this node's server has for them. A server
-// that is closed sooner may lose the last replies.
+// AwaitSent returns when the other nodes have received everything that this node's server has queued for
+// them. A server that is closed sooner may lose the last replies.
 func (rr *Router) AwaitSent(ctx context.Context) {
 	rr.roundTrip(ctx, rr.nodes(rr.cfg.Self), question{})
 }

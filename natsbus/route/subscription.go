@@ -18,7 +18,7 @@ import (
 type subscription struct {
 	route   *Route
 	writes  atomic.Pointer[nats.Subscription]
-	handled atomic.Int64 // messages that are in the direct lane, or beyond it
+	handled atomic.Int64 // number of messages that have been queued in the direct lane, or passed on
 
 	mu             sync.Mutex // guards interestMarker, and is held while subscribing or unsubscribing
 	interestMarker *nats.Subscription
@@ -40,7 +40,8 @@ func (rr *Router) Subscriptions() (subs []*nats.Subscription) {
 }
 
 // onCut is called when the server has cut the connection on which writes arrive. The client reconnects at
-// once. The interest markers stay: without them, nodes would take copies of writes that were carried out.
+// once. The interest markers stay: without them, other nodes would carry out their copies of writes that were
+// already done.
 func (rr *Router) onCut(_ *nats.Conn, err error) {
 	if rr.ctx.Err() == nil {
 		rr.cfg.Log.Error("the node's own connection to its NATS server was cut; "+
@@ -102,8 +103,8 @@ func (s *subscription) unmark() {
 	}
 }
 
-// withdraw ends the subscription. On return, every request that has come is in the direct lane, or
-// beyond it.
+// withdraw ends the subscription. On return, every request that it received has been queued in the direct
+// lane, or passed on.
 func (s *subscription) withdraw() {
 	r, rr := s.route, s.route.router
 	s.mu.Lock()

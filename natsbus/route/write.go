@@ -18,8 +18,8 @@ import (
 
 // Write is a decoded request on its way to the leader.
 type Write struct {
-	Msg       *nats.Msg // as it came
-	Forwarded bool      // by another node; it is not forwarded again
+	Msg       *nats.Msg // the request as it arrived
+	Forwarded bool      // whether another node has forwarded it; such a write is not forwarded again
 
 	// Begin hands the write to the local leader. Unless it returns an error, done is called once,
 	// from another goroutine.
@@ -32,14 +32,14 @@ type Write struct {
 
 	// Repeatable is set if a second try after an unknown outcome yields the outcome of the first.
 	Repeatable bool
-	// Weight is what it adds to the writes under way at the leader, which maxInflight bounds.
+	// Weight is how much the write counts toward maxInflight, the limit on writes in progress at the leader.
 	Weight int64
 	// Slow is the time limit of a write that is not ordered with the others. It is zero for ordered writes.
 	Slow time.Duration
 
-	place, task uint64     // among the writes of its queue, and in the node's work
+	place, task uint64     // the write's order in its queue, and its task id in Config.Work
 	until       time.Time  // the write fails after this time; zero until it has to wait
-	slot        bool       // it has one of the node's slots
+	slot        bool       // whether the write holds one of the node's slots
 	last        *api.Error // why the last try has failed
 	doubt       *api.Error // see Outcome
 }
@@ -47,7 +47,7 @@ type Write struct {
 // Outcome is what has become of a write.
 type Outcome struct {
 	Value  any       // the local leader's result
-	Remote *nats.Msg // or the reply of another node, which may be the refusal Err
+	Remote *nats.Msg // set instead of Value to another node's reply, which may carry the refusal in Err
 	Err    *api.Error
 	// Doubt is set if an earlier try may have taken effect. It replaces any refusal that does not prove
 	// that nothing was written.
@@ -137,7 +137,7 @@ func (r *Route) forward(w *Write, leader, run string, done func(Outcome)) *api.E
 func (rr *Router) onForwarded(m *nats.Msg) {
 	r := rr.Find(rr.cfg.Server.StoreOf(m.Header.Get(peer.HeaderSubject)))
 	if r == nil || r.Replica() == nil && !r.Dropped() {
-		if r != nil { // the store may wake before the next write comes
+		if r != nil { // refuse the rest of the run too, since the store may wake before its next write arrives
 			r.queue.mu.Lock()
 			r.queue.endRun(m.Header.Get(headerRun))
 			r.queue.mu.Unlock()

@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Accounts and users inside the embedded server. Clients without credentials act as clientUser, as
-// long as they may; the node's own connections have passwords drawn at start that never leave the
-// process. See login.go for all others.
+// Accounts and users inside the embedded server. Clients without credentials act as clientUser, as long as
+// the cluster allows such clients. The node's own connections have random passwords that are generated at
+// start and never leave the process. See login.go for all others.
 const (
 	ClientAccount = "QUORATE"
 	peerAccount   = "QUORATE_PEERS"
@@ -23,9 +23,9 @@ const (
 	peerUser      = "peer"
 )
 
-// Accounts of users. Each user is alone in one, which imports what the cluster serves and publishes. So no
-// user receives the requests or answers of others, and the server labels each request with its account.
-// Names of accounts have no dots, since the server puts them into subjects.
+// Accounts of users. Each user has an account of its own, which imports what the cluster serves and
+// publishes. So no user receives the requests or answers of others, and the server labels each request with
+// its account. Names of accounts have no dots, since the server puts them into subjects.
 const (
 	userAccount  = "USER_"         // followed by the user's name
 	adminAccount = "QUORATE_ADMIN" // for clients with a key that the nodes were started with
@@ -127,7 +127,7 @@ func (l *login) account(name string) *natsd.Account {
 			err = account.AddStreamImport(service, s, "")
 		}
 	}
-	if err != nil { // an account without imports serves nothing
+	if err != nil { // without its imports, the account cannot reach the cluster
 		l.log.Error("a user's account cannot reach the cluster", "account", name, "error", err)
 	}
 	return account

@@ -16,8 +16,8 @@ import (
 // ordinary header.
 const HeaderInfo = "Nats-Request-Info"
 
-// HeaderRole has the role of the signed token with which a request came over HTTP. It only takes
-// rights away, so it does not matter who else sends it.
+// HeaderRole has the role of the signed token with which a request came over HTTP. It can only restrict
+// rights, so a client gains nothing by sending it.
 const HeaderRole = "Quorate-Token-Role"
 
 // Asker is the user who has sent a request.
@@ -53,11 +53,12 @@ func (s *Server) Identify(header nats.Header) (_ *Asker, fromHub bool, _ *api.Er
 		}
 		return a, fromHub, nil
 	}
-	if _, isUser := userOf(accountOf(info[0])); isUser && len(info) == 1 { // added or removed a moment ago
+	if _, isUser := userOf(accountOf(info[0])); isUser && len(info) == 1 { // the user was added or removed a moment ago
 		return NoUser, false, api.ErrNotReady.With("node %s does not know the user who asks yet, or not any more; "+
 			"nothing was written; retry shortly", s.cfg.Name)
 	}
-	return NoUser, false, api.ErrForbidden.With("the sender is unknown") // a reply that was sent where requests go
+	// Happens when a reply is sent to a request subject.
+	return NoUser, false, api.ErrForbidden.With("the sender is unknown")
 }
 
 // RoleMay reports whether the role allows the subject's verb.
@@ -152,7 +153,7 @@ func (a *Asker) Sees(store string) bool {
 	return slices.ContainsFunc(a.Grants, func(g api.Grant) bool { return !g.Role.OfStores() || g.Covers(store) })
 }
 
-// RequestKey returns the name under which the cluster knows the asker's submission or transaction.
+// RequestKey returns the key by which the cluster identifies the asker's submitted change or transaction.
 func (a *Asker) RequestKey(id string) string {
 	if u := (configsvc.User{Grants: a.Grants}); u.Has(api.Provisioner) && !u.IsAdmin() {
 		return configsvc.RequestKey(a.Name, id)

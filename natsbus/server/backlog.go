@@ -15,11 +15,13 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// The server keeps what a client has not received yet, and bounds that for each connection only.
+// The server buffers what a client has not received yet, and limits that only for each connection, not in
+// total.
 const (
-	farBehind  = maxPending / 2 // bytes of one user or connection from which it gets no large replies
-	maxBacklog = 192 << 20      // bytes of all clients; above it, those furthest behind are disconnected
-	checkEvery = 16 << 20       // bytes that the server sends between two checks
+	farBehind = maxPending / 2 // backlog, in bytes, from which a user or connection gets no large replies
+	// Total backlog of all clients, in bytes; above it, those furthest behind are disconnected.
+	maxBacklog = 192 << 20
+	checkEvery = 16 << 20 // bytes that the server sends between two checks
 )
 
 // backlog is what the last check has found.
@@ -31,8 +33,8 @@ type backlog struct {
 
 type trouble struct {
 	full    bool     // the backlog is too large, and no client has more than one message of it
-	users   []string // that are far behind
-	inboxes []string // of connections without a user that are far behind
+	users   []string // users that are far behind
+	inboxes []string // inboxes of anonymous connections that are far behind
 }
 
 // Behind reports whether a large reply would only add to what clients have not received yet. A user's

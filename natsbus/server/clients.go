@@ -30,9 +30,9 @@ func (l *login) clientOf(c *natsd.ConnInfo) (user string, isClient bool) {
 
 // connections lists the open connections that the options select.
 func connections(srv *natsd.Server, o natsd.ConnzOptions) []*natsd.ConnInfo {
-	o.Username, o.Limit = true, 1<<24 // more than a server has
+	o.Username, o.Limit = true, 1<<24 // more connections than any server has
 	z, err := srv.Connz(&o)
-	if err != nil { // it refuses wrong options only
+	if err != nil { // Connz fails only for invalid options
 		return nil
 	}
 	return z.Conns

@@ -124,7 +124,7 @@ func TestQueuedRepliesAreSentBeforeTheEnd(t *testing.T) {
 		t.Fatal("the sending has ended while replies were queued")
 	}
 	received := make(chan []byte, 1)
-	go func() { // ends with the stream
+	go func() { // exits when the connection reaches EOF
 		all, _ := io.ReadAll(c.in)
 		received <- all
 	}()

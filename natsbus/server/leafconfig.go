@@ -22,7 +22,7 @@ import (
 // the cluster without connecting to it; see package hub.
 type LeafConfig struct {
 	Remotes []string // the hub's leaf node addresses; empty if the node is not a leaf
-	Creds   []string // credentials files, one for each hub account; empty if Remotes need no more
+	Creds   []string // credentials files, one for each hub account; empty if the addresses in Remotes suffice
 	Users   []string // for each account, the user whose rights its clients have; empty for anonymous rights
 	CA      string   // file of the CA that signed the hub's certificate; empty for the system's roots
 
@@ -48,7 +48,7 @@ func (c *LeafConfig) Check() error {
 	return err
 }
 
-// Accounts returns to how many accounts of the hub the node connects.
+// Accounts returns the number of hub accounts to which the node connects.
 func (c *LeafConfig) Accounts() int {
 	if len(c.Remotes) == 0 {
 		return 0
@@ -128,7 +128,7 @@ func hubURL(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// checkCreds reads a credentials file as the server will.
+// checkCreds checks a credentials file by reading it the way the server will.
 func checkCreds(file string) error {
 	const hint = "it must have a user's token and seed, as nsc generate creds writes them"
 	raw, err := os.ReadFile(file)
@@ -181,9 +181,9 @@ func (c *LeafConfig) join(opts *natsd.Options, subjects api.Subjects) error {
 }
 
 // deniedImport returns the pattern that hides a subscription from the hub. The server propagates every
-// subscription to a hub, and has no option to hide one. But it skips a subscription whose subject, taken as
-// text, matches a denied import. es.* matches the text es.>, and no request, since requests have more
-// tokens.
+// subscription to a hub, and has no option to hide one. But it skips a subscription whose subject, read
+// literally, matches a denied import. The pattern es.* matches the literal subject es.>, but matches no
+// request, since requests have more tokens.
 func deniedImport(s api.Subjects) string { return s.Of("*") }
 
 // HiddenFromHub returns a subject that covers all requests. A subscription to it is not propagated to a

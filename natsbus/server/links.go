@@ -14,9 +14,9 @@ const OwnGroup = groupPrefix + "own."
 
 const denyOwn = "> " + OwnGroup + ">"
 
-// keepCopiesLocal is called between NewServer and Start. The server applies a rule with a queue group
-// to routes as it does to leaf nodes, but NewServer accepts one for leaf nodes only.
-// If that changes, checkServer keeps the node from starting.
+// keepCopiesLocal keeps messages for OwnGroup off the routes. It is called between NewServer and Start. The
+// server applies a rule with a queue group to routes as it does to leaf nodes, but NewServer accepts such a
+// rule for leaf nodes only. If that changes, checkServer keeps the node from starting.
 func keepCopiesLocal(opts *natsd.Options) {
 	opts.Cluster.Permissions = &natsd.RoutePermissions{Export: &natsd.SubjectPermission{Deny: []string{denyOwn}}}
 }
@@ -31,14 +31,14 @@ type Link struct {
 // 0.2.0 do. It sends this node copies of writes that a leader receives too.
 var ErrOldPeer = errors.New("writes could be carried out twice")
 
-// Links lists the links. A link is listed before the server knows any subscription through it, and is
-// unlisted before the server begins to forget them. The first link to an old peer is reported to
-// Config.OnOldPeer.
+// Links lists the connections to other nodes' servers. A link is listed before the server learns of any
+// subscription through it, and is unlisted before the server begins to forget those subscriptions. The first
+// link to an old peer (see ErrOldPeer) is reported to Config.OnOldPeer.
 func (s *Server) Links() []Link {
-	routes, _ := s.NATS.Routez(nil) // it has no error
+	routes, _ := s.NATS.Routez(nil) // Routez never fails
 	var links []Link
 	for _, r := range routes.Routes {
-		if r.NumSubs == 0 { // a route that closes is emptied first, and leaves the list last
+		if r.NumSubs == 0 { // a closing route loses its subscriptions before the server stops listing it
 			continue
 		}
 		links = append(links, Link{r.Rid, r.RemoteName})
@@ -52,7 +52,8 @@ func (s *Server) Links() []Link {
 	return links
 }
 
-// MetOldPeer reports whether Links has ever listed an old peer. If so, no copy may be carried out.
+// MetOldPeer reports whether Links has ever listed an old peer (see ErrOldPeer). If so, the node must not
+// carry out the copies of writes that it receives.
 func (s *Server) MetOldPeer() bool { return s.metOldPeer.Load() }
 
 // Name returns the node's name.

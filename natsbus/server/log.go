@@ -54,11 +54,11 @@ func (l *serverLogger) Warnf(f string, v ...any) { l.pass(slog.LevelDebug, f, v)
 
 func (l *serverLogger) Errorf(f string, v ...any) {
 	level := slog.LevelWarn
-	if strings.HasPrefix(f, "Error trying to connect to route") { // every second, for every node that is down
+	if strings.HasPrefix(f, "Error trying to connect to route") { // logged every second, for every node that is down
 		level = slog.LevelDebug
 	}
 	if strings.Contains(f, "handshake error") && len(v) > 0 && v[0] == "route" && !l.routes.Allow() {
-		// Also repeated every second.
+		// A refused node retries every second, so this line would flood the log.
 		level = slog.LevelDebug
 	}
 	if strings.Contains(f, "Unknown account") { // the account of a user who is connected only to another node
@@ -114,19 +114,19 @@ func (t *hubTrouble) reason() string {
 // HubTrouble returns why the last try to connect to the hub has failed, or "" during a try.
 func (s *Server) HubTrouble() string { return s.trouble.reason() }
 
-// The server does not report a lost route, but it writes a line to its log at once. So each line
-// makes it tick fast for a while.
+// The server does not report a lost route, but it writes a line to its log at once. So after each log line,
+// Tick fires more often for a while.
 const (
 	tickFast = 25 * time.Millisecond
 	fastFor  = time.Second
 	tickCalm = 250 * time.Millisecond
 )
 
-// Tick returns a channel that is closed when routes and subscriptions are worth another look:
-// within tickFast of a lost route, and every tickCalm.
+// Tick returns a channel that is closed when routes and subscriptions should be checked again: within
+// tickFast of a lost route, and every tickCalm.
 func (s *Server) Tick() <-chan struct{} { return s.ticks.Next() }
 
-// tick ends with the server.
+// tick closes the channels that Tick returns, until the server is closed.
 func (s *Server) tick() {
 	var logged time.Time
 	for {
@@ -141,7 +141,7 @@ func (s *Server) tick() {
 		case <-s.closed:
 			return
 		}
-		s.Links() // notices an old peer, whether or not the node serves
+		s.Links() // detects a peer of an old release, even while the node does not serve
 		s.ticks.Notify()
 		s.checkBacklog(true)
 	}

@@ -32,8 +32,8 @@ type login struct {
 
 	server *natsd.Server
 	users  atomic.Pointer[configsvc.Users]
-	// known is closed when the users are known. Until then, no client that might lack the right is let in;
-	// see Config.Guarded.
+	// known is closed once the cluster's users are known. Until then, no client that might be unauthorized is
+	// accepted; see Config.Guarded.
 	known  chan struct{}
 	letIn  sync.Once  // closes known
 	turn   sync.Mutex // held while users change
@@ -79,7 +79,7 @@ func newLogin(cfg Config, opts *natsd.Options, password string) (*login, error) 
 		return nil, err
 	}
 	system := natsd.NewAccount(natsd.DEFAULT_SYSTEM_ACCOUNT)
-	system.Issuer = trusted // or the server does not take it
+	system.Issuer = trusted // the server rejects the account otherwise
 	// Each request of a user has a reply subject in two accounts, and neither is used again. Caching them
 	// costs more than looking them up.
 	opts.NoSublistCache = true
@@ -109,7 +109,7 @@ func (l *login) Check(c natsd.ClientAuthentication) bool {
 	}
 	if key := l.keyOf(c, o, l.users.Load()); key != "" && slices.Contains(l.admins, key) ||
 		l.passOf(c).isAdmin(l.admins) {
-		// An admin who repairs the cluster cannot wait for the cluster.
+		// An admin may be connecting to repair the cluster, and so must not wait until the users are known.
 		c.RegisterUser(l.as(adminAccount, api.AdminUser, adminGrants, nil))
 		return l.stays(c)
 	}
@@ -143,8 +143,8 @@ func inProcess(c natsd.ClientAuthentication) bool {
 	return addr != nil && addr.Network() == "pipe"
 }
 
-// stays reports whether the node keeps a client that is let in. Otherwise it closes the connection
-// as if it were broken.
+// stays reports whether an authenticated client may stay connected. If the node is stopping, it closes the
+// connection as if it were broken.
 func (l *login) stays(c natsd.ClientAuthentication) bool {
 	if l.stopping.Load() {
 		l.server.DisconnectClientByID(c.GetID())
@@ -187,7 +187,7 @@ func (l *login) whois(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 	}
 	if u, until := l.identify(c, o, users); u != nil {
 		hears := u.Grants
-		if l.passOf(c) != nil { // a visitor only sends requests
+		if l.passOf(c) != nil { // a connection opened by Visit only sends requests
 			hears = nil
 		}
 		user := l.as(userAccount+u.Name, u.Name, hears, users.Stores(hears))

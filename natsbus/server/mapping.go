@@ -8,8 +8,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A subject mapping diverts what this server's own clients publish to this node, from one message
-// to the next. The node receives it as <prefix><node>.<the subject that the client used>.
+// A subject mapping diverts the messages that this server's own clients publish, so that this node receives
+// them. It takes effect with the next message. The diverted subject is <prefix><node>.<the subject that the
+// client used>.
 const (
 	readPrefix  = "_QUORATE_READ." // of reads and submissions
 	writePrefix = "_QUORATE_WRITE."
@@ -18,9 +19,9 @@ const (
 // AllStores stands for the name of every store in Divert and Undivert.
 const AllStores = "*"
 
-// mapFromTheFirstMessage has mappings apply to messages that arrive together with their client's
-// CONNECT. The server decides once for each read from a socket whether to look for mappings, and at the
-// first read it asks the global account, which no client of a node uses.
+// mapFromTheFirstMessage makes mappings apply to messages that arrive together with their client's CONNECT.
+// The server decides once for each read from a socket whether to look for mappings, and at the first read it
+// checks the global account, which no client of a node uses.
 func mapFromTheFirstMessage(srv *natsd.Server) error {
 	return srv.GlobalAccount().AddMapping(readPrefix+"unused", writePrefix+"unused")
 }
@@ -44,7 +45,8 @@ func (s *Server) Divert(store, class string) error {
 		s.Diverted(class, s.Subjects.Of(to, class, ">")))
 }
 
-// DivertWrites has another node receive the writes of this node's clients, in place of a Divert of all stores.
+// DivertWrites sends the writes of this node's clients to another node. It replaces a Divert of the writes to
+// all stores.
 func (s *Server) DivertWrites(node string) error {
 	return s.Clients.account.AddMapping(s.Subjects.Of(AllStores, api.ClassWrite, ">"),
 		writePrefix+node+"."+s.Subjects.Of("{{wildcard(1)}}", api.ClassWrite, ">"))
@@ -67,7 +69,7 @@ func Asked(subject string) string {
 	return subject
 }
 
-// StoreOf cuts the store's name out of a subject, and checks nothing else.
+// StoreOf extracts the store's name from a subject, without validating the rest.
 func (s *Server) StoreOf(subject string) string {
 	store, _, _ := strings.Cut(strings.TrimPrefix(subject, s.Subjects.Of("")), ".")
 	return store

@@ -9,16 +9,16 @@ import (
 	natsd "github.com/nats-io/nats-server/v2/server"
 )
 
-// How many bytes a connection may be behind before the server cuts it. At three quarters the server slows
-// down its own clients that send to the connection, but never another server.
+// How many bytes may be pending for a connection before the server closes it. At three quarters of the limit,
+// the server slows down its own clients that send to the connection, but it never slows down another server.
 const (
-	maxPending    = 128 << 20 // more would keep pings between servers waiting for too long
-	ownMaxPending = 1 << 30   // the node's own connections take what other servers bring
+	maxPending    = 128 << 20 // a higher limit would delay pings between servers for too long
+	ownMaxPending = 1 << 30   // for the node's own connections, which must absorb traffic from other servers
 )
 
-// setMaxPending gives one connection a limit of its own. nats-server has one for each connection,
-// copied from its options, and no exported way to set it. With a version whose fields differ this
-// does nothing, a start warns of that, and TestTheNodesOwnConnectionMayBeFarBehind fails.
+// setMaxPending sets one connection's limit of pending bytes. nats-server copies that limit from its options
+// to each connection, and has no exported way to set it. If the server's private fields differ in another
+// version, this does nothing, the node warns at startup, and TestTheNodesOwnConnectionMayBeFarBehind fails.
 func setMaxPending(c natsd.ClientAuthentication, bytes int64) {
 	client := reflect.Indirect(reflect.ValueOf(c))
 	mu, limit := field[sync.RWMutex](client, "mu"), field[int64](client, "out", "mp")
@@ -72,7 +72,7 @@ func missingFields(server reflect.Type) (missing []string) {
 	return missing
 }
 
-// field returns the field at the end of the path, or nil if there is none of the type.
+// field returns a pointer to the nested field that path names, or nil if it is missing or not of type T.
 func field[T any](v reflect.Value, path ...string) *T {
 	for _, name := range path {
 		if v.Kind() != reflect.Struct {

@@ -94,7 +94,7 @@ func (l *login) listen(c *natsd.ConnInfo, before, now *natsd.Permissions) {
 type refusals struct {
 	mu   sync.Mutex // guards what follows
 	of   map[uint64][]string
-	kept int // connections that retain has left
+	kept int // how many connections the last cleanup by retain kept
 }
 
 // Limits of refusals. Past these limits, a refused client must reconnect on its own.
@@ -128,8 +128,7 @@ func (r *refusals) note(line string) {
 	}
 }
 
-// allowed reports whether something that was refused to the connection is allowed by one of the
-// patterns.
+// allowed reports whether one of the patterns allows a subscription that was refused to the connection.
 func (r *refusals) allowed(id uint64, patterns []string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -140,7 +139,8 @@ func (r *refusals) allowed(id uint64, patterns []string) bool {
 	})
 }
 
-// retain forgets the connections that are closed, once it has twice as many as it kept last time.
+// retain forgets closed connections, but only once the number of recorded connections has doubled since its
+// last cleanup.
 func (r *refusals) retain(isOpen func(id uint64) bool) {
 	r.mu.Lock()
 	var ids []uint64
@@ -189,7 +189,7 @@ func (l *login) setUsers(next *configsvc.Users) {
 		name, isUser := strings.CutPrefix(c.Account, userAccount)
 		switch _, ours := l.ours.Load(c.Cid); {
 		case ours:
-		case c.Account == ClientAccount: // whatever name it gives itself
+		case c.Account == ClientAccount: // an anonymous client, whatever user name it sent
 			if next.Required {
 				l.server.DisconnectClientByID(c.Cid)
 			}
@@ -202,11 +202,11 @@ func (l *login) setUsers(next *configsvc.Users) {
 				l.server.DisconnectClientByID(c.Cid) // a user that still exists reconnects at once
 				continue
 			}
-			if c.IP == "" { // a visitor, which receives only replies
+			if c.IP == "" { // an in-process connection opened by Visit, which receives only replies
 				continue
 			}
 			hears, done := heard[now]
-			if !done { // with many stores it takes a while, and a user may have many connections
+			if !done { // computed once per user, since that is slow with many stores
 				if had, has := old.Stores(before.Grants),
 					next.Stores(now.Grants); mayReceiveMore(before, now, had, has) {
 					hears = []*natsd.Permissions{l.permissions(before.Grants, had), l.permissions(now.Grants, has)}
@@ -250,7 +250,7 @@ func (s *Server) Guard() {
 	s.login.guard()
 }
 
-// LetIn ends the wait of clients that came before it was known who may use the cluster.
+// LetIn releases the clients whose login is waiting until the cluster's users are known.
 func (s *Server) LetIn() { s.login.letIn.Do(func() { close(s.login.known) }) }
 
 // Users returns who may use the cluster, as last set, or nil before the first SetUsers.

@@ -34,7 +34,8 @@ func openFront(listen string, link *nodetls.Link, log *slog.Logger) (*routeFront
 	return &routeFront{listener: l, link: link, log: log, open: make(map[net.Conn]bool)}, nil
 }
 
-// reachedAt returns where other nodes reach the front, with its own port in place of none or 0.
+// reachedAt returns the address at which other nodes reach this listener. If advertised has no port, or port
+// 0, the listener's port is used.
 func (f *routeFront) reachedAt(advertised string) (string, error) {
 	own := f.listener.Addr().(*net.TCPAddr)
 	if advertised == "" {
@@ -68,7 +69,7 @@ func (f *routeFront) serve(to net.Addr) {
 	})
 }
 
-// pass copies between the node and the server until one of them ends the connection.
+// pass copies data between the connecting node and the server until either ends the connection.
 func (f *routeFront) pass(nc net.Conn, to string) {
 	defer f.track(nc)()
 	nc.SetDeadline(time.Now().Add(tlsTimeout * time.Second))
@@ -113,7 +114,7 @@ func (f *routeFront) track(nc net.Conn) func() {
 	}
 }
 
-// close ends all connections. A front that is nil has none.
+// close ends all connections. It does nothing if f is nil.
 func (f *routeFront) close() {
 	if f == nil {
 		return

@@ -21,7 +21,8 @@ type Secure struct {
 
 	Websocket string // host:port for clients in browsers; empty for none
 
-	// The host:port at which those two listeners are reached, if it differs. Port 0 means the listener's port.
+	// The host:port at which LeafListen and Websocket are reached from outside, if that differs. Port 0 means
+	// the listener's port.
 	LeafAdvertise, WebsocketAdvertise string
 
 	// Web pages that may use the WebSocket listener, as https://shop.example; pages of its own host always may.

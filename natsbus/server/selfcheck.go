@@ -25,11 +25,13 @@ var errCopiesTravel = errors.New("nats-server " + natsd.VERSION +
 	" does not honour the rule that keeps copies of writes at their node, so a write could be carried out twice; " +
 	"build with the version of nats-server that Quorate's go.mod names")
 
-// copiesChecked is set once this process has verified that copies stay at their node.
+// copiesChecked is set once this process has verified that nats-server sends no copies of writes to other
+// nodes.
 var copiesChecked atomic.Bool
 
-// checkServer returns errCopiesTravel if the rule is not honoured. It only logs a problem that does not
-// affect correctness, or a check that cannot be carried out, as on a machine without loopback.
+// checkServer returns errCopiesTravel if nats-server ignores the rule of keepCopiesLocal. It only logs a
+// problem that does not affect correctness, or a check that cannot be carried out, as on a machine without
+// loopback.
 func checkServer(log *slog.Logger) error {
 	if missing := missingFields(reflect.TypeFor[natsd.Server]()); len(missing) > 0 {
 		log.Warn("this version of nats-server lacks fields that the node uses; "+
@@ -50,12 +52,12 @@ func checkServer(log *slog.Logger) error {
 	return nil
 }
 
-// tryCopies joins two empty servers on loopback, each with the rule. A message is published at one,
-// and the other has a subscriber in a node's own queue group and an ordinary one.
+// tryCopies connects two empty servers on loopback, both configured by rule. It publishes a message at one of
+// them. The other has one subscriber in a node's own queue group (see OwnGroup), and an ordinary subscriber.
 func tryCopies(rule func(*natsd.Options)) error {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	secret := rand.Text() // no other program gets in
+	secret := rand.Text() // keeps other programs from connecting
 	var servers [2]*natsd.Server
 	var conns [2]*nats.Conn
 	var routes []*url.URL

@@ -31,7 +31,7 @@ type Config struct {
 	Listen        string   // host:port for clients; port -1 chooses one
 	ClusterListen string   // host:port for routes between nodes; port -1 chooses one
 	Routes        []string // host:port of other nodes' route listeners
-	Prefix        string   // of all subjects
+	Prefix        string   // the prefix of all subjects
 	Logger        *slog.Logger
 
 	// OnOldPeer is called at most once, with an ErrOldPeer. It must not block.
@@ -52,9 +52,9 @@ type Config struct {
 	Leaf LeafConfig // the NATS system of which the node is a leaf
 
 	Inboxes []string // prefixes that reply subjects may begin with, beyond _INBOX
-	inboxes []string // all of them, each with a dot at the end
+	inboxes []string // all inbox prefixes, each with a trailing dot
 
-	// The host:port at which clients and other nodes reach the two listeners, if it differs. Port 0 means
+	// The host:port at which Listen and ClusterListen are reached from outside, if that differs. Port 0 means
 	// the listener's port.
 	ClientAdvertise, ClusterAdvertise string
 }
@@ -192,7 +192,7 @@ func Start(cfg Config) (_ *Server, err error) {
 	return s, nil
 }
 
-// Flush returns when the server has all that the node has published.
+// Flush returns once the server has received everything that the node has published.
 func (s *Server) Flush(ctx context.Context) (err error) {
 	for _, c := range s.conns.Range {
 		if failed := c.(*Conn).Flush(ctx); !errors.Is(failed, nats.ErrConnectionClosed) {
@@ -254,7 +254,7 @@ func (s *Server) CutRoute(node string, then time.Time) error {
 	return nil
 }
 
-// SplitAddr takes host:port apart; port 0 becomes -1, which the server takes for "choose one".
+// SplitAddr splits host:port. Port 0 becomes -1, which makes the server choose a port.
 func SplitAddr(addr string) (host string, port int, err error) {
 	host, p, err := net.SplitHostPort(addr)
 	if err != nil {

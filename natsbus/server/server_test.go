@@ -31,7 +31,7 @@ func start(t *testing.T, cfg Config) *Server {
 	return s
 }
 
-// The peer connects to the node, or the node to the peer.
+// The old peer is reported whichever of the two opens the route.
 func TestAnOldPeerIsReported(t *testing.T) {
 	for _, nodeJoins := range []bool{true, false} {
 		reports := make(chan error, 2)

@@ -41,7 +41,7 @@ func (l *login) signer(
 	return user, time.Unix(claims.Expires, 0)
 }
 
-// unfit returns why a JWT does not let its owner in, or "".
+// unfit returns the reason for refusing a JWT, or "" if it is acceptable.
 func unfit(claims *jwt.UserClaims, now time.Time) string {
 	at := now.Unix()
 	switch {

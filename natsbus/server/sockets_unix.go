@@ -17,7 +17,7 @@ import (
 func endStreams(selected func(local, remote netip.AddrPort) bool) error {
 	return eachSocket(func(fd int, local, remote netip.AddrPort) {
 		if selected(local, remote) {
-			syscall.Shutdown(fd, syscall.SHUT_WR) // an error means that the peer was faster
+			syscall.Shutdown(fd, syscall.SHUT_WR) // an error means that the peer has already closed the connection
 		}
 	})
 }

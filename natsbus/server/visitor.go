@@ -53,7 +53,8 @@ func (s *Server) Visit(p *Pass) (*nats.Conn, error) {
 		nats.InProcessServer(s.NATS), nats.Name("visitor"), nats.NoReconnect(), nats.Timeout(startTimeout),
 	}
 	if p != nil {
-		if !p.isAdmin(s.login.admins) && p.holder(s.Users()) == nil { // the login would just close the pipe
+		// The login would close the connection without giving a reason.
+		if !p.isAdmin(s.login.admins) && p.holder(s.Users()) == nil {
 			return nil, nats.ErrAuthorization
 		}
 		once := rand.Text()
@@ -72,7 +73,7 @@ func (l *login) passOf(c natsd.ClientAuthentication) *Pass {
 	return nil
 }
 
-// isAdmin reports whether the pass is that of a key that this node was started with.
+// isAdmin reports whether the pass belongs to one of the admin keys that this node was started with.
 func (p *Pass) isAdmin(keys []string) bool {
 	return p != nil && p.User == api.AdminUser && len(p.Keys) > 0 && includes(keys, p.Keys)
 }

@@ -17,7 +17,7 @@ func TestPipelinedRequestsAreServedInOrder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sizes := map[int]int{7: 300 << 10, 20: 9 << 20} // of several pieces
+	sizes := map[int]int{7: 300 << 10, 20: 9 << 20} // these two requests take several frames
 	sent := make([]*exchange, 32)
 	for i := range sent {
 		sent[i] = &exchange{resp: new(raft.AppendEntriesResponse), done: make(chan struct{})}
@@ -90,7 +90,7 @@ func TestWhatAPeerAcceptsIsTold(t *testing.T) {
 func TestABrokenConnectionEndsEverythingAtOnce(t *testing.T) {
 	x, y, from, _ := pair(t, "1-1", func(c *Config) { c.IOTimeout = time.Hour })
 	single, vote := make(chan error, 1), make(chan error, 1)
-	go func() { single <- appendOne(from, 2) }() // end with the connection
+	go func() { single <- appendOne(from, 2) }() // this and the next goroutine end when the connection breaks
 	go func() {
 		vote <- from.RequestVote("n2~b", "n2~b", &raft.RequestVoteRequest{RPCHeader: ownHeader()},
 			new(raft.RequestVoteResponse))

@@ -88,7 +88,8 @@ func (t *Transport) Call(ctx context.Context, to string, method byte, body []byt
 	return nil, fmt.Errorf("call to %s: %w: %w", to, ErrOutcomeUnknown, e.err)
 }
 
-// callBox is the inbox in which calls wait for their handler, plus the lane that carries them and their answers.
+// callBox is the inbox in which calls wait for their handler, plus the name of the send queue (lane) for them
+// and their answers.
 type callBox struct {
 	*inbox[call]
 	lane string

@@ -14,7 +14,7 @@ import (
 // may act yet.
 var ErrTimeout = errors.New("no answer in time")
 
-// errSilent breaks a connection.
+// errSilent is the error with which a connection is closed when its peer stays silent.
 var errSilent = errors.New("nothing was heard from the peer for a whole timeout")
 
 // exchange is one question and its answer.
@@ -54,11 +54,11 @@ type conn struct {
 	waiting map[uint64]*exchange // nil when the connection is broken
 	broken  error
 	asked   time.Time   // when the first question was sent since the peer's last frame; zero if no answer is due
-	pinged  bool        // since asked
+	pinged  bool        // a ping was sent after the time in asked
 	check   *time.Timer // runs while any answer is due
 	armed   bool
 
-	failed chan struct{} // closed when the first fail is over
+	failed chan struct{} // closed when the first call of fail has finished
 }
 
 func newConn(l *link, nc net.Conn, r *bufio.Reader) *conn {
@@ -129,13 +129,13 @@ func (c *conn) forget(id uint64) bool {
 	return ok
 }
 
-// arm starts the check if it does not run; c.mu is held.
+// arm starts the timer that calls sweep, unless it is running. c.mu must be held.
 func (c *conn) arm() {
 	if c.armed || c.broken != nil {
 		return
 	}
 	c.armed = true
-	c.transport.wg.Add(1) // the reader, which ends after broken is set, keeps it above zero
+	c.transport.wg.Add(1) // safe: the reading goroutine keeps the counter above zero until broken is set
 	every := c.transport.cfg.IOTimeout / 8
 	if c.check == nil {
 		c.check = time.AfterFunc(every, c.sweep)
@@ -166,7 +166,7 @@ func (c *conn) sweep() {
 	}
 	ping := silent >= limit/2 && !c.pinged
 	c.pinged = c.pinged || ping
-	if ping && silent > limit*3/4 { // this process was paused: the ping still gets its time
+	if ping && silent > limit*3/4 { // this process was paused, so the peer still gets the usual time to answer the ping
 		silent = limit / 2
 		c.asked = now.Add(-silent)
 	}
@@ -188,7 +188,7 @@ func (c *conn) sweep() {
 func (c *conn) run() {
 	t := c.transport
 	t.wg.Add(1)
-	go func() { // ends when the outbox fails, which fail does, or a write does
+	go func() { // ends when a write fails, or when c.fail stops the outbox
 		defer t.wg.Done()
 		c.fail(c.out.run(c.Conn, t.cfg.IOTimeout))
 	}()

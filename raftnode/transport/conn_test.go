@@ -8,7 +8,7 @@ import (
 
 // A process that was paused while a peer owed it an answer pings that peer before it gives up.
 func TestOnlyAnUnansweredPingBreaksAConnection(t *testing.T) {
-	const timeout = time.Hour // the test sweeps, not the timer
+	const timeout = time.Hour // so long that the timer never fires; the test calls sweep itself
 	var b book
 	x := listen(t, &b, "n1~a", ioTimeout(timeout))
 	hung(t, &b, "n2~b")

@@ -196,7 +196,7 @@ func (f *frames) begin(exchange uint64, payload []byte) error {
 	return nil
 }
 
-// drop gives back the room of messages whose rest will not come.
+// drop releases the inbox space reserved for messages that will never be completed.
 func (f *frames) drop() {
 	for _, p := range f.parts {
 		p.ticket.release()

@@ -31,7 +31,7 @@ type sent struct {
 	payload  string
 }
 
-// drain writes what waits in the outbox, and nothing more.
+// drain writes the messages that are queued in the outbox, without waiting for more.
 func drain(t testing.TB, o *outbox) *sink {
 	t.Helper()
 	s := new(sink)

@@ -51,5 +51,5 @@ func TestALaneIsBounded(t *testing.T) {
 	if s := drain(t, o); s.writes*batchBytes < laneBytes {
 		t.Fatalf("%d bytes in %d writes", s.Len(), s.writes)
 	}
-	putMessage(t, o, "a", frameNote, 1, []byte("x")) // room again
+	putMessage(t, o, "a", frameNote, 1, []byte("x")) // the queue has room again
 }

@@ -15,7 +15,7 @@ import (
 const (
 	inboxItems = 512      // requests of one group that wait for raft, per inbox
 	inboxBytes = 64 << 20 // their total size; a single request may be larger
-	splitBytes = 8 << 20  // of entries in one message; more go as several requests
+	splitBytes = 8 << 20  // most bytes of entries in one message; larger requests are split
 )
 
 // Inspect is called with each request from a peer before raft sees it, and may change the request. If it
@@ -27,8 +27,8 @@ type Inspect func(req any) (answer any, err error)
 
 // Group is raft's transport for one group. The address of a server is its id.
 //
-// What comes for the group waits in three inboxes, so that neither a vote nor a heartbeat waits
-// behind entries, and each is fed to raft one at a time, in order.
+// Incoming requests wait in three inboxes, so that neither a vote nor a heartbeat waits behind entries. Each
+// inbox passes its requests to raft one at a time, in order.
 type Group struct {
 	// Acknowledged, if not nil, is called when a peer has accepted a request, with the last index that the
 	// request proves the peer to have. It must not block, and must be set before the first request.
@@ -107,7 +107,8 @@ func (g *Group) admit(r request, size int) error {
 	return box.offer(r, size)
 }
 
-// serve has raft answer a request. answer belongs to the inbox, and is empty.
+// serve passes a request to raft and sends the reply. answer is the inbox's reusable channel for raft's
+// response, and must be empty.
 func (g *Group) serve(r request, answer chan raft.RPCResponse) {
 	if time.Since(r.at) > g.transport.cfg.IOTimeout { // the sender has given up
 		r.reply(nil, ErrTimeout)
@@ -173,8 +174,8 @@ func (g *Group) AppendEntries(
 	}
 }
 
-// AppendEntriesPipeline refuses, so raft has one request under way to each follower. Peers may send
-// several: the inbox keeps their order.
+// AppendEntriesPipeline is not supported, so raft has one request in flight to each follower. Peers may still
+// send several at once; the inbox keeps their order.
 func (g *Group) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
@@ -185,9 +186,9 @@ func (g *Group) acknowledged(peer string, req *raft.AppendEntriesRequest) {
 	}
 }
 
-// split cuts a request whose entries are too many bytes; rest is nil when nothing remains. The rest
-// is the request a leader sends to a follower that has the part's entries, so a follower that
-// accepts it has all of them (Raft §5.3, log matching).
+// split splits a request whose entries are too large for one message; rest is nil when nothing remains. rest
+// is the request that a leader sends to a follower that has the entries of part, so a follower that accepts
+// it has all of them (Raft §5.3, log matching).
 func split(req *raft.AppendEntriesRequest) (part, rest *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range req.Entries {
@@ -210,7 +211,7 @@ func (g *Group) RequestVote(
 	return g.ask(string(to), kindControl, urgentLane, req, resp)
 }
 
-// RequestPreVote asks whether there would be a vote.
+// RequestPreVote asks whether the server would grant its vote.
 func (g *Group) RequestPreVote(
 	_ raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
@@ -224,8 +225,8 @@ func (g *Group) TimeoutNow(
 	return g.ask(string(to), kindControl, urgentLane, req, resp)
 }
 
-// ask asks the group at the server and waits for the answer, at most an IOTimeout once there is a
-// connection. resp is changed only without an error.
+// ask sends a request to the server's replica of the group and waits for the answer, for at most an IOTimeout
+// once there is a connection. resp is changed only on success.
 func (g *Group) ask(to string, kind byte, lane string, req, resp any) error {
 	if to == g.transport.cfg.LocalID {
 		return g.askSelf(req, resp)
@@ -285,7 +286,7 @@ func (g *Group) question(req any) (m *message, size int, err error) {
 	return m, size, nil
 }
 
-// deadline is when an exchange of so many bytes must be over.
+// deadline returns the time by which a request of the given size must be answered.
 func (g *Group) deadline(size int) time.Time {
 	return time.Now().Add(g.transport.cfg.IOTimeout * time.Duration(1+size/splitBytes))
 }

@@ -28,7 +28,7 @@ func openGroup(t testing.TB, tr *Transport, key string) *Group {
 	return g
 }
 
-// pair is two transports, n1~a and n2~b, with the group open on both.
+// pair returns two transports, n1~a and n2~b, with the group open on both.
 func pair(t testing.TB, key string, change func(*Config)) (x, y *Transport, from, to *Group) {
 	t.Helper()
 	var b book
@@ -68,7 +68,7 @@ func TestEachMessageReachesRaftAndItsAnswerComesBack(t *testing.T) {
 	_, _, from, to := pair(t, "1-1", nil)
 	h := ownHeader()
 	answer := func(want func(raft.RPC) any) {
-		go func() { // ends with the question, which the test waits for
+		go func() { // ends after one request, whose answer the test waits for
 			rpc := <-to.Consumer()
 			rpc.Respond(want(rpc), nil)
 		}()
@@ -124,7 +124,7 @@ func TestEachMessageReachesRaftAndItsAnswerComesBack(t *testing.T) {
 		}
 	})
 	t.Run("raft's error", func(t *testing.T) {
-		go func() { // ends as above
+		go func() { // ends after one request
 			rpc := <-to.Consumer()
 			rpc.Respond(&raft.AppendEntriesResponse{Success: true}, errors.New("the disk is full"))
 		}()
@@ -185,7 +185,8 @@ func TestHeartbeatsDoNotWaitForEntries(t *testing.T) {
 	}
 }
 
-// No time-out comes, so an exchange that waited for the stuck group would never end.
+// TestAStuckGroupDelaysNoOther: no time-out fires here, so a request that waited for the stuck group would
+// never end.
 func TestAStuckGroupDelaysNoOther(t *testing.T) {
 	x, y, stuck, stuckThere := pair(t, "1-1", ioTimeout(time.Hour))
 	context.AfterFunc(testContext(t), func() { x.Close() })

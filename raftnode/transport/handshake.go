@@ -19,17 +19,17 @@ import (
 // same in every version, so that two versions can tell each other why they do not talk.
 const (
 	magic           = "QRAF"
-	protocolVersion = 2 // 1 had a connection for each group
+	protocolVersion = 2 // version 1 used one connection per group
 
 	kindLog      = 1 // entries and their answers
-	kindControl  = 2 // what is small and in a hurry: heartbeats, votes, calls
+	kindControl  = 2 // small, urgent messages: heartbeats, votes, calls
 	kindSnapshot = 3 // one snapshot
 
 	statusWelcome = 0
 	statusRefused = 1
 )
 
-// ErrRefused is what a peer's refusal is wrapped in; its text says why.
+// ErrRefused means that the peer refused the connection. The error that wraps it gives the peer's reason.
 var ErrRefused = errors.New("the peer refused the connection")
 
 // errVersion distinguishes a member that speaks another protocol version from an unrelated client.

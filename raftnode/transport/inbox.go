@@ -31,7 +31,7 @@ type boxed[T any] struct {
 // maxInbound bounds what all inboxes of a transport hold together, in bytes.
 const maxInbound = 512 << 20
 
-// ticket is room in an inbox for a message that is still coming in.
+// ticket is space reserved in an inbox for a message that is still being received.
 type ticket struct {
 	size int
 	free func(size int)
@@ -84,13 +84,13 @@ func (b *inbox[T]) put(item T, size int) error {
 	if b.running < b.workers {
 		b.running++
 		b.wg.Add(1)
-		go b.work() // ends when nothing waits
+		go b.work() // ends when the queue is empty
 	}
 	b.mu.Unlock()
 	return nil
 }
 
-// offer reserves and puts.
+// offer reserves room for the item and queues it.
 func (b *inbox[T]) offer(item T, size int) error {
 	if err := b.reserve(size); err != nil {
 		return err

@@ -32,7 +32,7 @@ type link struct {
 	attempt  chan struct{} // closed when the current attempt ends; nil if there is none
 	failures int           // since the last success
 	err      error         // of the last attempt
-	notYet   time.Time     // no attempt before
+	notYet   time.Time     // earliest time of the next attempt
 }
 
 // get returns the connection. stop ends the wait for it.
@@ -61,7 +61,7 @@ func (l *link) get(stop <-chan struct{}) (*conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.conn == nil {
-		if l.err == nil { // it was established and has already broken
+		if l.err == nil { // the connection was established and has already broken
 			return nil, fmt.Errorf("the connection to %s broke at once", l.to)
 		}
 		return nil, l.err
@@ -157,7 +157,7 @@ func (l *link) lost(c *conn) {
 	}
 }
 
-// dial connects to where the server listens now and shakes hands. It takes DialTimeout at most.
+// dial connects to the server's current address and performs the handshake. It takes at most DialTimeout.
 func (t *Transport) dial(ctx context.Context, to string, kind byte) (net.Conn, *bufio.Reader, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.DialTimeout)
 	defer cancel()

@@ -49,10 +49,10 @@ const (
 	entryExtensions = 1
 	entryTime       = 2
 	entrySmallest   = 5    // bytes
-	maxEntries      = 1024 // in a message; raft's configuration takes no more
+	maxEntries      = 1024 // per message; raft's configuration allows no more
 )
 
-// entryBytes bounds what an entry takes in a message.
+// entryBytes returns an upper bound on the entry's encoded size.
 func entryBytes(e *raft.Log) int {
 	return 2 + 4*binary.MaxVarintLen64 + 2*binary.MaxVarintLen64 + len(e.Data) + len(e.Extensions)
 }
@@ -67,7 +67,7 @@ func (d *decoder) header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersion(d.int()), ID: d.ident(), Addr: d.ident()}
 }
 
-// appendQuestion encodes the request that self asks the group at a peer.
+// appendQuestion encodes a raft request from the server self to a peer's replica of the group.
 func appendQuestion(b []byte, self, group string, req any) ([]byte, error) {
 	op, err := opOf(req)
 	if err != nil {
@@ -140,14 +140,14 @@ func appendEntry(b []byte, e *raft.Log, index, term uint64) []byte {
 	return b
 }
 
-// address reads a question's operation and the group that it is for.
+// address reads the start of a request: its operation, and the group that it is for.
 func (d *decoder) address() (op byte, group []byte) {
 	op = d.Byte()
 	return op, d.bytes()
 }
 
-// request reads what follows the address. The entries' data and extensions point into the message's buffer,
-// which they own from then on.
+// request reads the rest of a request, after its operation and group. The entries' data and extensions point
+// into the message's buffer, which they own from then on.
 func (d *decoder) request(op byte) (any, error) {
 	var req any
 	switch op {
@@ -253,8 +253,8 @@ func appendError(b []byte, err error) []byte {
 	return append(append(b, statusError), err.Error()...)
 }
 
-// reply reads an answer into resp, a pointer to raft's response or to a Call's bytes. resp is as it
-// was when there is an error. Nothing of the message's buffer is kept.
+// reply decodes an answer into resp, a pointer to raft's response or to a Call's bytes. On an error, resp is
+// unchanged. resp keeps no reference to the message's buffer.
 func (d *decoder) reply(resp any) error {
 	switch status := d.Byte(); {
 	case d.Err() != nil:
@@ -299,7 +299,7 @@ func put[T any](d *decoder, to *T, v T) error {
 	return nil
 }
 
-// ownHeader reads a header that outlives the message's buffer.
+// ownHeader reads an RPC header that stays valid after the message's buffer is reused.
 func (d *decoder) ownHeader() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersion(d.int()), ID: d.ownIdent(), Addr: d.ownIdent()}
 }

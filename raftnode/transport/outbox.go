@@ -18,7 +18,7 @@ const (
 	batchBytes  = 256 << 10 // size of one write; an urgent message waits for at most one write
 	laneItems   = 4096      // messages that wait in one lane
 	laneBytes   = 64 << 20  // their total size; a single message may be larger
-	outboxBytes = 256 << 20 // that wait on one connection
+	outboxBytes = 256 << 20 // total size of the messages that wait on one connection
 	turnBytes   = pieceBytes
 	pooledBytes = 512 << 10 // largest message buffer that is reused
 )
@@ -28,10 +28,10 @@ type message struct {
 	kind     byte
 	exchange uint64
 	payload  []byte
-	off      int // how much of it has been sent
+	off      int // bytes sent so far
 }
 
-// Large messages have a pool of their own: a small one that waits must not hold such memory.
+// Large buffers have their own pool, so that a small queued message does not tie up a large buffer.
 var (
 	messages      = sync.Pool{New: func() any { return new(message) }}
 	largeMessages = sync.Pool{New: messages.New}
@@ -41,7 +41,7 @@ var (
 // is sent.
 func newMessage(kind byte) *message { return messageFor(kind, 0) }
 
-// messageFor is newMessage for a payload of about the size.
+// messageFor is like newMessage, for a payload of about size bytes.
 func messageFor(kind byte, size int) *message {
 	room := size + 1024
 	m := poolOf(room).Get().(*message)
@@ -65,7 +65,8 @@ func (m *message) release() {
 	}
 }
 
-// lane is a queue of messages that keep their order: a group's, or those of Call or Send.
+// lane is a queue of messages that are sent in order. It holds the messages of one group, or those of Call or
+// Send.
 type lane struct {
 	key   string
 	queue fifo[*message]
@@ -78,16 +79,16 @@ type lane struct {
 type outbox struct {
 	counts   *counters
 	patience time.Duration // how long a message in patientLane may wait to share a write; may be 0
-	wake     chan struct{} // has room for one; filled when something is to be written
+	wake     chan struct{} // capacity 1; signals the writer that there is something to write
 
 	mu     sync.Mutex // guards what follows
 	urgent fifo[*message]
-	lanes  map[string]*lane // those with something in them
+	lanes  map[string]*lane // the queues that are not empty
 	turns  fifo[*lane]
-	idle   []*lane // emptied ones, to use again
+	idle   []*lane // empty queues, kept for reuse
 	bytes  int
-	err    error         // why nothing more is taken
-	busy   bool          // something waits or is being written
+	err    error         // if set, new messages are refused with this error
+	busy   bool          // messages are queued or being written
 	late   *time.Timer   // wakes the writer when patience ends; nil until first needed
 	timed  bool          // late is running
 	quiet  chan struct{} // closed when busy ends; nil if no caller is waiting
@@ -145,7 +146,7 @@ func (o *outbox) wakeUp() {
 	}
 }
 
-// wakeLater has the writer woken when patience ends; o.mu is held.
+// wakeLater starts a timer that wakes the writer after o.patience. o.mu must be held.
 func (o *outbox) wakeLater() {
 	switch {
 	case o.timed:
@@ -190,7 +191,7 @@ func (o *outbox) fail(err error) {
 	o.wakeUp()
 }
 
-// slice is what one frame carries of a message.
+// slice is the part of a message that one frame carries.
 type slice struct {
 	m        *message
 	from, to int
@@ -286,8 +287,8 @@ func (o *outbox) cut(out []slice, m *message) []slice {
 	return out
 }
 
-// run writes what is put until the outbox fails or a write does, and returns why. Everything that
-// waits goes in one write.
+// run writes queued messages to conn until the outbox or a write fails, and returns the error. Messages that
+// are queued together share a write.
 func (o *outbox) run(conn net.Conn, timeout time.Duration) error {
 	var batch []slice
 	var buf []byte
@@ -340,8 +341,7 @@ type counters struct {
 	frames, writes, bytesOut, framesIn, bytesIn, dropped, broken atomic.Uint64
 }
 
-// noRoom counts a message that was turned away for want of room; other errors, and none, are not
-// counted.
+// noRoom counts a dropped message if err is ErrOverloaded.
 func (c *counters) noRoom(err error) {
 	if errors.Is(err, ErrOverloaded) {
 		c.dropped.Add(1)

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// lines is a raft.FSM that keeps what it was given.
+// lines is a raft.FSM that records the entries applied to it.
 type lines struct {
 	mu      sync.Mutex
 	got     []string

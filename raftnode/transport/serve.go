@@ -13,23 +13,23 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// served is a connection that a peer dialled: it asks, this node answers. Its reader hands
-// everything to inboxes and never waits for one.
+// served is a connection that a peer dialled to send requests to this node. Its reader passes every message
+// to an inbox, and never blocks on an inbox.
 type served struct {
 	net.Conn
 	transport *Transport
 	from      string
-	peer      []byte // from, as raft wants it
+	peer      []byte // the field from, as the bytes that raft expects
 	out       *outbox
 	notes     *inbox[note]
 }
 
-// request is a question that raft shall answer.
+// request is a peer's request that waits for raft's answer.
 type request struct {
 	cmd any
 	at  time.Time // when it arrived; the sender stops waiting after an IOTimeout
 
-	conn *served // to answer on, with id
+	conn *served // the connection on which the answer is sent, tagged with id
 	id   uint64
 }
 
@@ -59,10 +59,10 @@ func (s *served) refuse(id uint64, err error) {
 	s.answer(urgentLane, id, m)
 }
 
-// serve answers what a peer asks until the connection ends.
+// serve answers a peer's requests until the connection ends.
 func (t *Transport) serve(nc net.Conn, r *bufio.Reader, from string, out *outbox) {
 	s := &served{Conn: nc, transport: t, from: from, peer: []byte(from), out: out, notes: t.newNotes()}
-	if !t.spawn(func() { // ends when a write fails, or below
+	if !t.spawn(func() { // ends when a write fails, or when serve returns
 		s.out.run(nc, t.cfg.IOTimeout)
 		hangUp(nc)
 	}) {
@@ -100,11 +100,11 @@ func (t *Transport) serve(nc net.Conn, r *bufio.Reader, from string, out *outbox
 	s.out.fail(net.ErrClosed)
 }
 
-// box finds the inbox that a question is for, by its first bytes.
+// box reads the first bytes of a request, and returns the inbox that it belongs in.
 func (s *served) box(d *decoder) (op byte, g *Group, box room, err error) {
 	if len(d.Rest()) > 0 && d.Rest()[0] == opCall {
 		op, method := d.Byte(), byte(0)
-		if len(d.Rest()) > 0 { // only peek: question reads what follows the operation
+		if len(d.Rest()) > 0 { // only peek at the method; s.question reads it later
 			method = d.Rest()[0]
 		}
 		return op, nil, s.transport.callsOf(method), nil
@@ -123,13 +123,14 @@ func (s *served) box(d *decoder) (op byte, g *Group, box room, err error) {
 	return op, g, g.votes, nil
 }
 
-// room is what an inbox of any kind of item can do for a message that is still coming in.
+// room is the part of an inbox that reserves space for a message that is still being received. It does not
+// depend on the item type.
 type room interface {
 	reserve(size int) error
 	free(size int)
 }
 
-// admit decides whether a long message is put together.
+// admit decides whether to accept a message that spans several frames, and reserves inbox space for it.
 func (s *served) admit(in incoming, total int) (*ticket, bool) {
 	var box room = s.notes
 	if in.kind == frameQuestion {
@@ -177,7 +178,7 @@ func (s *served) question(in incoming) {
 	}
 }
 
-// accept hands out connections until the listener is closed.
+// accept accepts connections and serves each in a goroutine, until the listener is closed.
 func (t *Transport) accept() {
 	for {
 		nc, err := t.listener.Accept()

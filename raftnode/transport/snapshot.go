@@ -21,7 +21,7 @@ import (
 // pingEvery caps the ping interval, so that nodes with different timeouts work together.
 const pingEvery = 250 * time.Millisecond
 
-// errSource means that the snapshot to send is at fault, not the peer.
+// errSource means that a transfer failed because of the local snapshot, not because of the peer.
 var errSource = errors.New("the snapshot to send")
 
 // snapshotPiece is how much goes in one data frame, so that even a slow rate sends several in each
@@ -97,8 +97,8 @@ func (g *Group) sendSnapshot(
 	return answer
 }
 
-// awaitSnapshot reads until the answer. Each sign of life gives the peer another IOTimeout, for
-// reading too.
+// awaitSnapshot reads until the peer answers. Each ping from the peer extends the deadline for reads and
+// writes by an IOTimeout.
 func (t *Transport) awaitSnapshot(nc net.Conn, r *bufio.Reader, to string, resp *raft.InstallSnapshotResponse) error {
 	in := frames{r: r, admit: nothingLong}
 	for {
@@ -118,7 +118,7 @@ func (t *Transport) awaitSnapshot(nc net.Conn, r *bufio.Reader, to string, resp 
 	}
 }
 
-// stream writes the question, the data and the end.
+// stream writes the InstallSnapshot request, the data frames and the end frame.
 func (t *Transport) stream(ctx context.Context, nc net.Conn, question []byte, size int64, data io.Reader) error {
 	frame := appendFrame(nil, frameQuestion, 0, nil, question)
 	piece := make([]byte, t.limit.Burst())
@@ -283,12 +283,12 @@ type snapshotReader struct {
 	in      *frames
 	size    int64
 	got     int64
-	rest    []byte // of the last frame
+	rest    []byte // unread data of the last frame
 	timeout time.Duration
 	err     error
 
 	mu    sync.Mutex // guards ended, and the connection's deadline with it
-	ended bool       // cut off by end
+	ended bool       // the method end was called
 }
 
 // end makes current and future reads fail with ErrClosed. The connection stays open, so that the sender can
@@ -349,6 +349,6 @@ func (s *snapshotReader) next() error {
 	return nil
 }
 
-// nothingLong is the admit function of snapshot connections. It refuses all long messages, because only the
-// data is long there, and that has its own frames.
+// nothingLong is the admit function of snapshot connections. It refuses every message that spans several
+// frames, because only snapshot data is that large, and it has its own kind of frame.
 func nothingLong(incoming, int) (*ticket, bool) { return nil, false }

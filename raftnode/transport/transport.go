@@ -26,7 +26,7 @@ type Config struct {
 	// are refused then.
 	ClusterID func() string
 	LocalID   string                                // this server's id, at most 255 bytes
-	Resolve   func(serverID string) (string, error) // where that server listens now; asked before each dial
+	Resolve   func(serverID string) (string, error) // returns a server's current address; called before each dial
 	Handler   Handler                               // answers Call
 
 	// Refusal returns why a server's connections are refused, or nil. If Refusal is nil, none are.
@@ -54,8 +54,8 @@ type Config struct {
 	// failed. If Receives is nil, all snapshots are accepted.
 	Receives func(key string, bytes int64) (done func(), err error)
 
-	// HeartbeatWait is how long a heartbeat, and the answer to one, may wait at each end for
-	// another message to be written with. Zero: it goes at once.
+	// HeartbeatWait is how long a heartbeat or its answer may be delayed, so that it can share a write with
+	// another message. If it is 0, they are sent at once.
 	HeartbeatWait time.Duration
 
 	Link *nodetls.Link // how connections between servers are secured; nil means plain TCP
@@ -63,9 +63,9 @@ type Config struct {
 	Named       func(serverID string) string
 	DialTimeout time.Duration // including the handshake; default 2 s
 
-	// IOTimeout bounds one exchange of a group; one of more than 8 MiB gets as much again for each
-	// 8 MiB. A connection on which nothing was heard for so long, while the peer owed an answer, is
-	// closed. Default 3 s.
+	// IOTimeout limits one request of a group and its answer. A request of more than 8 MiB gets another
+	// IOTimeout for each 8 MiB. A connection is closed if the peer owes an answer and sends nothing for this
+	// long. Default 3 s.
 	IOTimeout time.Duration
 
 	SnapshotRate int // bytes a second of all outgoing snapshots together, while entries are sent too; default 64 MiB
@@ -81,16 +81,16 @@ type Transport struct {
 	listener net.Listener
 	ctx      context.Context // done when Close begins
 	cancel   context.CancelFunc
-	wg       sync.WaitGroup // every goroutine but those of groups
+	wg       sync.WaitGroup // tracks all goroutines except those of groups
 
 	counts    counters
 	strangers atomic.Uint64
 	inbound   atomic.Int64 // bytes in all inboxes
 	calls     callBox
-	waits     callBox       // those whose handler waits for others
-	own       *inbox[note]  // what this node sends to itself
+	waits     callBox       // calls whose handler waits for other calls; see Config.Waits
+	own       *inbox[note]  // messages that this node sends to itself
 	limit     *rate.Limiter // of outgoing snapshots, in bytes
-	outgoing  chan struct{} // a place for each snapshot
+	outgoing  chan struct{} // semaphore that limits concurrent outgoing snapshots
 	incoming  chan struct{}
 
 	mu       sync.RWMutex // guards what follows
@@ -190,15 +190,15 @@ func (t *Transport) Addr() net.Addr { return t.listener.Addr() }
 // Stats are a transport's counters since it was opened. Frames/Writes tells how well frames share
 // writes.
 type Stats struct {
-	Connections int64 // open now, of both directions
-	Snapshots   int64 // in progress now, of both directions
+	Connections int64 // currently open, incoming and outgoing
+	Snapshots   int64 // currently in progress, incoming and outgoing
 
-	Frames   uint64 // written, without snapshots
-	Writes   uint64 // that carried them
+	Frames   uint64 // frames written, excluding snapshots
+	Writes   uint64 // writes that carried those frames
 	BytesOut uint64
 	FramesIn uint64 // messages read
 	BytesIn  uint64
-	Dropped  uint64 // messages for which a queue had no room, here or on arrival
+	Dropped  uint64 // outgoing and incoming messages dropped because a queue was full
 	Broken   uint64 // connections this node dialled that ended before Close
 	Inbound  int64  // bytes that wait for raft or a handler now
 

@@ -459,7 +459,7 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := <-sent; err == nil { // the call counts until it returns to its caller, outside the transport
+	if err := <-sent; err == nil { // Stats counts the snapshot until its call returns, so wait for that
 		t.Error("a snapshot that was cut off is said to be installed")
 	}
 	for _, tr := range ts {

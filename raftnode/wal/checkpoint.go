@@ -38,7 +38,8 @@ func (l *SegmentLog) runCheckpoints() {
 			l.finishScrub(scrub)
 			continue
 		}
-		if !scrubs && len(l.full) <= l.restingLocked() { // the log is idle, so the spare is not needed soon
+		// The log is idle, so the spare segment file is not needed soon.
+		if !scrubs && len(l.full) <= l.restingLocked() {
 			l.fullMu.Unlock()
 			if l.dropSpare() != nil {
 				return
@@ -94,7 +95,7 @@ func (l *SegmentLog) costsRoom(s *segment) bool {
 // restingLocked returns how many full segments may currently rest, that is, wait without being checkpointed.
 func (l *SegmentLog) restingLocked() int {
 	if l.cfg.Tight != nil && l.cfg.Tight() {
-		return 0 // but see costsRoom
+		return 0 // the disk is nearly full; costsRoom may still delay a checkpoint
 	}
 	if l.busyLocked() && (len(l.full) == 0 || len(l.full[0].groups) <= fewGroups) {
 		return l.cfg.Resting
@@ -136,7 +137,7 @@ func (l *SegmentLog) moveOut(s *segment) error {
 			moves = append(moves, m)
 		}
 	}
-	// Neighbours share pages of the directory.
+	// Sort by id, because groups with adjacent ids share pages in the bbolt file.
 	slices.SortFunc(moves, func(a, b *move) int { return a.group.id.compare(b.group.id) })
 	for len(moves) > 0 {
 		n, size := 0, int64(0)

@@ -22,10 +22,11 @@ import (
 // fileFormat is the version of the file's layout.
 const fileFormat = 1
 
-// lockTimeout is how long OpenSegments waits for another process to let go of the file.
+// lockTimeout is how long OpenSegments waits for another process to unlock the file.
 const lockTimeout = time.Second
 
-// checkpointFile is raft.db, the bbolt file that holds what has outlived its segment.
+// checkpointFile is raft.db, the bbolt file that holds the records that are still needed when their segment
+// is removed.
 type checkpointFile struct {
 	path      string
 	db        *bolt.DB
@@ -86,7 +87,7 @@ func openFile(cfg Config) (db *bolt.DB, err error) {
 		return nil, err
 	}
 	if created {
-		// Until its folder is synced, the file itself may vanish with the power.
+		// Until its folder is synced, a power failure could lose the new file.
 		if err := disk.SyncDir(filepath.Dir(cfg.Path)); err != nil {
 			return nil, errors.Join(err, db.Close())
 		}
@@ -102,8 +103,8 @@ func checkFile(db *bolt.DB, cfg Config) (groups int, err error) {
 		readAhead(tx) // see readAheadFor; if it fails, reads are slower
 		if tx.Bucket(metaBucket) == nil {
 			k, _ := tx.Cursor().First()
-			// We may die between creating the file and its header: an empty
-			// file is a new one, but not where there was a log before.
+			// A crash may come between creating the file and writing its header. So an empty file counts as
+			// new, unless a log must already exist.
 			empty = k == nil && !cfg.MustExist
 			if !empty {
 				return &CorruptError{Item: "file", Detail: "wanted a file header, found none"}
@@ -150,7 +151,7 @@ func checkMeta(tx *bolt.Tx, cfg Config) (groups int, err error) {
 	return groups, err
 }
 
-// group opens what the file has of a group. All stable values are checked, and the log's bounds.
+// group opens the group's part of the file. It checks all stable values, and the log's first and last index.
 func (l *checkpointFile) group(id GroupID) (s *checkpointedGroup, err error) {
 	s = &checkpointedGroup{id: id, file: l}
 	err = l.view(func(tx *bolt.Tx) (err error) { s.head, err = checkGroup(tx, id); return err })
@@ -160,7 +161,7 @@ func (l *checkpointFile) group(id GroupID) (s *checkpointedGroup, err error) {
 	return s, err
 }
 
-// checkGroup returns a group's header after comparing it with what is there.
+// checkGroup returns a group's header after checking it against the group's stored records.
 func checkGroup(tx *bolt.Tx, id GroupID) (head, error) {
 	b, want, err := findGroup(tx, id)
 	if b == nil || err != nil {
@@ -217,8 +218,8 @@ func (l *checkpointFile) read(f func(*bolt.Tx) error) error {
 	return err
 }
 
-// update writes what fn does in one transaction. Durable on return. One goroutine at a time calls
-// it: the opener, then the checkpointer, then Close. The first failure ends the log.
+// update runs fn in one write transaction, which is durable on return. Only one goroutine at a time calls it:
+// the opener, then the checkpointer, then Close. The first failure makes the whole log fail.
 func (l *checkpointFile) update(fn func(b *checkpointTx) error) error {
 	if err := l.err(); err != nil {
 		return err
@@ -303,14 +304,14 @@ func (s *checkpointedGroup) getHead() head {
 	return s.head
 }
 
-// get reads an entry: raft.ErrLogNotFound itself when there is none.
+// get reads an entry. It returns raft.ErrLogNotFound, unwrapped, if there is none.
 func (s *checkpointedGroup) get(index uint64, out *raft.Log) error {
 	if !s.getHead().has(index) {
 		return raft.ErrLogNotFound
 	}
 	err := s.file.view(func(tx *bolt.Tx) error {
 		b := tx.Bucket(s.id.bytes())
-		if b == nil { // all was deleted since we looked at the header
+		if b == nil { // the group's records were deleted after we read the header
 			return cmp.Or(checkAbsent(tx, s.id), raft.ErrLogNotFound)
 		}
 		if log := b.Bucket(logBucket); log != nil {
@@ -318,7 +319,8 @@ func (s *checkpointedGroup) get(index uint64, out *raft.Log) error {
 				return decodeEntry(s.id, index, v, out)
 			}
 		}
-		// Not there: deleted since we looked at the header, in a gap, or lost.
+		// The entry is missing. It was deleted after we read the header, or is in a gap of the log, or is
+		// lost.
 		h, err := decodeHead(s.id, b.Get(headKey))
 		if err != nil {
 			return err
@@ -332,12 +334,12 @@ func (s *checkpointedGroup) get(index uint64, out *raft.Log) error {
 		return raft.ErrLogNotFound
 	})
 	if err == raft.ErrLogNotFound {
-		return err // raft compares it with ==
+		return err // not wrapped, because raft compares the error with ==
 	}
 	return wrapGroup(s.id, err)
 }
 
-// value reads a stable value: [ErrKeyNotFound] itself when there is none.
+// value reads a stable value. It returns [ErrKeyNotFound], unwrapped, if there is none.
 func (l *checkpointFile) value(id GroupID, key []byte) (val []byte, err error) {
 	err = l.view(func(tx *bolt.Tx) error {
 		var v []byte
@@ -359,7 +361,7 @@ func (l *checkpointFile) value(id GroupID, key []byte) (val []byte, err error) {
 		return nil
 	})
 	if err == ErrKeyNotFound {
-		return nil, err // raft compares its text
+		return nil, err // not wrapped, because raft compares the error's text
 	}
 	return val, wrapGroup(id, err)
 }

@@ -96,7 +96,7 @@ func (b *checkpointTx) publish() {
 	}
 }
 
-// put stores a sealed entry.
+// put stores an entry's record, which already has its checksum.
 func (b *checkpointTx) put(g *groupTx, index uint64, record []byte) error {
 	key := indexKey(index)
 	isNew := !g.head.has(index) || g.log.Get(key) == nil
@@ -115,7 +115,7 @@ func (b *checkpointTx) put(g *groupTx, index uint64, record []byte) error {
 	return nil
 }
 
-// putStable stores a sealed stable value.
+// putStable stores a stable value, which already has its checksum.
 func (b *checkpointTx) putStable(g *groupTx, key, value []byte) error {
 	if g.stable.Get(key) == nil {
 		g.head.stable++

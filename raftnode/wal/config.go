@@ -21,8 +21,8 @@ type Config struct {
 	// a node that lost its log must not vote again under its old id.
 	MustExist bool
 
-	// ReadOnly has OpenSegments change nothing on the disk, so that a stopped node's log can be
-	// looked at. Writes fail with [ErrReadOnly]. MustExist must be set.
+	// ReadOnly makes OpenSegments change nothing on disk, so that a stopped node's log can be inspected.
+	// Writes fail with [ErrReadOnly]. MustExist must be set.
 	ReadOnly bool
 
 	// SegmentSize is the size of a segment file in bytes; default 8 MiB. With larger segments, more entries

@@ -270,7 +270,8 @@ func change(t *testing.T, cfg Config, f func(*bolt.Tx) error) {
 func TestFailedCommit(t *testing.T) {
 	boom := errors.New("disk on fire")
 	for name, row := range map[string]struct{ lo, hi uint64 }{"head": {1, 5}, "tail": {6, 9}, "all": {1, 9}} {
-		for dieAt := range 3 { // an empty segment is done; the deletion; its segment is done
+		// The commits: finish an empty segment, delete the entries, finish the deletion's segment.
+		for dieAt := range 3 {
 			t.Run(fmt.Sprintf("%s, commit %d", name, dieAt), func(t *testing.T) {
 				cfg, told, commits := fill(t), 0, 0
 				cfg.OnFatal = func(error) { told++ }

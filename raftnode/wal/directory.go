@@ -80,7 +80,7 @@ func checkAbsent(tx *bolt.Tx, id GroupID) error {
 	return nil
 }
 
-// has reports whether the file has a bucket of the group.
+// has reports whether the file has a bucket for the group.
 func (l *checkpointFile) has(id GroupID) (found bool, err error) {
 	err = l.view(func(tx *bolt.Tx) error {
 		b, _, err := findGroup(tx, id)
@@ -90,7 +90,7 @@ func (l *checkpointFile) has(id GroupID) (found bool, err error) {
 	return found, err
 }
 
-// ids lists the groups that the file has a bucket of.
+// ids lists the groups that have a bucket in the file.
 func (l *checkpointFile) ids() (ids []GroupID, err error) {
 	err = l.view(func(tx *bolt.Tx) error {
 		return eachGroup(tx, func(id GroupID) error { ids = append(ids, id); return nil })

@@ -26,17 +26,17 @@ const (
 	itemHead = 1 + groupIDSize
 )
 
-// item is a record, and where its sealed bytes lie: in a payload first, in a segment once it is
-// written.
+// item is a record and the location of its checksummed bytes: first within a batch's payload, and within a
+// segment once it is written.
 type item struct {
 	kind   byte
 	id     GroupID
-	index  uint64 // entry
-	lo, hi uint64 // delete
-	key    string // stable
-	value  []byte // stable: sealed
-	at     int64  // entry: offset of the sealed record
-	size   int    // entry: size of the sealed record
+	index  uint64 // for an entry
+	lo, hi uint64 // for a deletion: the range of indexes
+	key    string // for a stable value
+	value  []byte // for a stable value; includes the checksum
+	at     int64  // for an entry: the offset of its record
+	size   int    // for an entry: the size of its record
 }
 
 func appendItemHead(b []byte, kind byte, id GroupID) []byte {

@@ -76,8 +76,8 @@ type Log interface {
 	// Writes continue in the meantime.
 	Scrub() error
 
-	// Trim returns the space of deleted entries and groups to the file system,
-	// as far as it can without moving others. So it needs hardly any room.
+	// Trim returns the space of deleted entries and groups to the file system, as far as it can without
+	// moving live entries. It therefore needs almost no free disk space.
 	Trim() error
 
 	// ScrubCost estimates how many more bytes of the disk the log takes during
@@ -132,8 +132,7 @@ type Store interface {
 	// the error with which the log failed.
 	AwaitDurable(ctx context.Context, index uint64) error
 
-	// Close waits for the calls under way and for what is pending, and lets the
-	// group be opened again.
+	// Close waits for running calls and pending entries. The group can then be opened again.
 	Close() error
 }
 
@@ -164,10 +163,10 @@ var (
 	ErrWrongNode = errors.New("raft log belongs to another node")
 	// ErrReadOnly is returned for writes to a log that was opened with [Config].ReadOnly.
 	ErrReadOnly = errors.New("raft log is open for reading only")
-	// ErrTooLarge is returned for an entry or a stable value beyond the bounds; nothing was
+	// ErrTooLarge is returned for an entry or a stable value that exceeds the size limits. Nothing was
 	// written.
 	ErrTooLarge = errors.New("too large for the raft log")
-	// ErrCorrupt is what every [CorruptError] is, for errors.Is.
+	// ErrCorrupt matches every [CorruptError] under errors.Is.
 	ErrCorrupt = errors.New("raft log is damaged")
 	// ErrKeyNotFound is returned by Get for a missing key. hashicorp/raft
 	// compares its text, which must stay exactly this.
@@ -178,10 +177,10 @@ var (
 // was merely not written.
 type CorruptError struct {
 	Group  GroupID // zero if the damage is outside of any group
-	Index  uint64  // of the log entry, 0 if it is not one
-	Item   string  // what it is: "log entry 17", "stable value CurrentTerm"
-	Want   uint32  // checksum stored with it
-	Got    uint32  // checksum of what is there now
+	Index  uint64  // index of the damaged log entry; 0 if the damage is not in an entry
+	Item   string  // what is damaged: "log entry 17", "stable value CurrentTerm"
+	Want   uint32  // the stored checksum
+	Got    uint32  // the checksum of the bytes that were read
 	Detail string  // instead of the checksums, when the damage is of another kind
 
 	unreadable bool // a part of the file that all groups share cannot be read

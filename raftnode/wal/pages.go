@@ -15,7 +15,7 @@ const (
 // then, which with a cold page cache takes six times as long page by page.
 const readAheadFor = time.Minute
 
-// touch counts a transaction, and has its pages released.
+// touch counts a transaction, and schedules the release of the file's pages from memory.
 func (l *checkpointFile) touch() {
 	if l.touched.Add(1) == 1 {
 		l.releaseSoon(mostPutOff)
@@ -30,7 +30,7 @@ func (l *checkpointFile) releaseSoon(mayPutOff int) {
 			return
 		}
 		l.touched.Store(0)
-		l.read(releasePages) // if it fails they stay, or the file is closed
+		l.read(releasePages) // an error means that the pages stay mapped, or that the file is closed
 		if time.Since(l.opened) > readAheadFor {
 			l.read(readSingly)
 		}

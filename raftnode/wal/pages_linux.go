@@ -14,7 +14,8 @@ func releasePages(tx *bolt.Tx) error { return advise(tx, syscall.MADV_DONTNEED) 
 func readAhead(tx *bolt.Tx) error  { return advise(tx, syscall.MADV_NORMAL) }
 func readSingly(tx *bolt.Tx) error { return advise(tx, syscall.MADV_RANDOM) }
 
-// advise needs the transaction: while one is open, bbolt does not move its mapping.
+// advise calls madvise on the file's mapping. It takes a transaction because bbolt does not move the mapping
+// while one is open.
 func advise(tx *bolt.Tx, advice uintptr) error {
 	if _, _, errno := syscall.Syscall(syscall.SYS_MADVISE, tx.DB().Info().Data,
 		uintptr(tx.Size()), advice); errno != 0 {

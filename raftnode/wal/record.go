@@ -57,7 +57,8 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(domain byte, id GroupID, key, payload []byte) uint32 {
-	// Keys are short. crc32.Update makes its argument escape, so use one array for everything.
+	// Keys are short. crc32.Update makes its argument escape to the heap, so put all the parts into one
+	// array.
 	var room [1 + groupIDSize + 2 + 64]byte
 	ctx := append(room[:0], domain)
 	ctx = binary.BigEndian.AppendUint64(ctx, id.Store)
@@ -184,7 +185,7 @@ func encodeValue(id GroupID, key, val []byte) []byte {
 	return seal(domainStable, id, key, append(b, val...))
 }
 
-// head is a group's header: what must be there.
+// head is a group's header. It records what the group must contain, so that missing records are detected.
 type head struct {
 	first, last uint64 // 0 if there are no entries
 	entries     uint64

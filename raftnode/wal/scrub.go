@@ -9,7 +9,7 @@ import (
 
 // scrub is a running call of Scrub or Trim. No segment file is reused while it runs. fullMu guards it.
 type scrub struct {
-	upTo uint64 // the segment that it has ended, or 0 if none yet
+	upTo uint64 // number of the segment that the scrub ended early; 0 until then
 	trim bool   // a Trim, which ends no segment
 	done bool
 	err  error
@@ -53,7 +53,7 @@ func (l *SegmentLog) Trim() error {
 	return l.awaitLocked(l.scrub)
 }
 
-// awaitLocked has the checkpointer finish the scrub.
+// awaitLocked hands the scrub to the checkpointer, and waits until it is finished.
 func (l *SegmentLog) awaitLocked(s *scrub) error {
 	l.drained.Broadcast()
 	for !s.done {
@@ -65,7 +65,7 @@ func (l *SegmentLog) awaitLocked(s *scrub) error {
 	return s.err
 }
 
-// groupCost is what a checkpoint takes for a group, beside its entries: a few pages.
+// groupCost is the disk space that a checkpoint needs for each group in addition to its entries: a few pages.
 const groupCost = 16 << 10
 
 // ScrubCost implements [Log]. The bbolt file may grow by twice the size of the entries that move to it.
@@ -134,7 +134,8 @@ func (l *SegmentLog) scrubsLocked() bool {
 	return l.scrub != nil && (l.scrub.upTo > 0 || l.scrub.trim) && !l.scrub.done
 }
 
-// finishScrub is the checkpointer's last step of a scrub, whose segments are gone.
+// finishScrub performs the last step of a scrub. The checkpointer calls it once the scrub's segments are
+// removed.
 func (l *SegmentLog) finishScrub(s *scrub) {
 	err := l.dropSpare()
 	if err == nil && s.trim {
@@ -152,11 +153,12 @@ func (l *SegmentLog) finishScrub(s *scrub) {
 	l.drained.Broadcast()
 }
 
-// trimGroups is how many groups are trimmed before their space is returned. Each may rewrite a few
-// large entries that stay.
+// trimGroups is how many groups are trimmed before their space is returned to the file system. Trimming a
+// group may rewrite a few large live entries.
 const trimGroups = 16
 
-// trim deletes from the bbolt file what is no longer needed. The caller wipes it once more.
+// trim deletes from the bbolt file what is no longer needed. The caller must wipe the file's free pages
+// afterwards.
 func (l *SegmentLog) trim() error {
 	empty := &segment{groups: make(map[*group]bool)} // has nothing to move
 	for g := range l.inSegments() {
@@ -174,7 +176,7 @@ func (l *SegmentLog) trim() error {
 	return l.moveOut(empty)
 }
 
-// dropSpare removes the spare, if there is one. A failure ends the log.
+// dropSpare removes the spare segment file, if there is one. An error makes the whole log fail.
 func (l *SegmentLog) dropSpare() error {
 	l.fullMu.Lock()
 	spare := l.spare

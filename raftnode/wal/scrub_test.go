@@ -139,7 +139,8 @@ func TestTrimFreesTheFileAndMovesNothing(t *testing.T) {
 	}
 }
 
-// The rounds end at different points of a segment, so the next file is a spare, prepared, or neither.
+// The rounds end at different points of a segment, so the next segment's file is a reused one, a newly
+// prepared one, or not there yet.
 func TestScrubLeavesNothing(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

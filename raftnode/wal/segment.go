@@ -66,8 +66,7 @@ func parseSegmentName(name string) (uint64, bool) {
 type File interface {
 	io.ReaderAt
 	io.WriterAt
-	// Sync makes what was written durable. After an error nothing is known of what was written
-	// before.
+	// Sync makes earlier writes durable. After an error, it is unknown which of them reached the disk.
 	Sync() error
 	Size() (int64, error)
 	Close() error
@@ -106,12 +105,11 @@ func (d osFolder) Create(name string, size int64) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Zeroes are written, not only reserved: a later fdatasync over written blocks need not touch
-	// the file's metadata. On the machine that this was measured on it takes 0.10 ms then, and 0.19
-	// ms otherwise.
+	// Write the zeroes instead of only reserving the space: a later fdatasync over written blocks need not
+	// touch the file's metadata. On one machine it took 0.10 ms instead of 0.19 ms.
 	//
-	// Linux caches a file in pieces as large as the writes that made it, and walks over all blocks
-	// of a piece for each later write into it, and for each sync. So these writes are small.
+	// Keep these writes small. Linux caches a file in pieces as large as the writes that created it, and
+	// visits all blocks of a piece on each later write to it, and on each sync.
 	zeroes := make([]byte, min(size, 32<<10))
 	for at := int64(0); at < size && err == nil; at += int64(len(zeroes)) {
 		_, err = f.WriteAt(zeroes[:min(size-at, int64(len(zeroes)))], at)
@@ -174,8 +172,8 @@ type segment struct {
 	groups map[*group]bool // groups with records here; owned by the writer, then by the checkpointer
 }
 
-// mark marks a reused file as a segment that is not begun. begin later keeps the salt chosen here. The mark
-// is durable on return.
+// mark writes a header that identifies a reused file as a segment that is not in use yet. It also chooses the
+// salt, which begin keeps. The header is durable on return.
 func (s *segment) mark(node string) error {
 	if err := s.newSalt(); err != nil {
 		return err
@@ -183,8 +181,8 @@ func (s *segment) mark(node string) error {
 	return s.writeHead(preparedMagic, node)
 }
 
-// begin writes the head of a file of zeroes, or of one that was marked. Durable on return: a batch
-// without its head would be lost.
+// begin writes the header that puts a segment into use. The file is either zero-filled or prepared by mark.
+// The header is durable on return, because a batch in a segment without a header would be lost.
 func (s *segment) begin(node string, first uint64) error {
 	if s.salt == 0 {
 		if err := s.newSalt(); err != nil {
@@ -373,7 +371,7 @@ func (s *segment) scan(apply func(at int64, payload []byte) error) (next uint64,
 	return next, nil
 }
 
-// content reads the whole file, which may be shorter than it should.
+// content reads the whole file, which may be shorter than expected.
 func (s *segment) content() ([]byte, error) {
 	data := make([]byte, s.size)
 	n, err := s.file.ReadAt(data, 0)

@@ -33,7 +33,8 @@ func entry(index uint64, data string) *raft.Log {
 	return &raft.Log{Index: index, Term: 1, Data: []byte(data)}
 }
 
-// A begun entry can be read at once, is pending until it is on disk, and reaches the disk before any later write.
+// An entry passed to Begin can be read at once, is pending until it is on disk, and reaches the disk before
+// any later write.
 func TestBegunEntries(t *testing.T) {
 	dir := &memFolder{left: -1, files: map[string]*memFile{}}
 	l := openHeld(t, dir)
@@ -65,7 +66,8 @@ func TestBegunEntries(t *testing.T) {
 	if err := s.AwaitDurable(ended, 2); !errors.Is(err, context.Canceled) {
 		t.Errorf("entry 2 is not on the disk, and waiting for it says: %v", err)
 	}
-	// A vote goes through the same log, so when it is answered, the entries begun before it are on disk.
+	// A vote goes through the same log, so when its write returns, the entries passed to Begin earlier are on
+	// disk.
 	voted := make(chan error)
 	pending := make(chan uint64, 1)
 	go func() {

@@ -258,7 +258,7 @@ func crashScenario() (steps []crashStep) {
 			put(id, 1, 400)
 		}
 		a := groups[0]
-		cut(a, next[a]-1, next[a]) // a suffix that lost an election
+		cut(a, next[a]-1, next[a]) // a suffix that a new leader overwrites
 		next[a] -= 2
 		put(a, 3, 100)
 		if round > 1 {

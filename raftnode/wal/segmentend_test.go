@@ -128,7 +128,8 @@ func TestWhatACrashHides(t *testing.T) {
 			}
 		}
 	}
-	// A segment that was prepared after the newest one proves that the newest one was begun.
+	// If a later segment was already prepared, the segment before it must have been in use, so a zeroed one
+	// is damage.
 	cfg, ends := cut(false)
 	zeroes := make([]byte, cfg.SegmentSize)
 	if err := errors.Join(os.WriteFile(segmentFile(cfg, 2), zeroes, 0o600),

@@ -53,7 +53,7 @@ func TestFilesOfCheckpointedSegmentsAreUsedAgain(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			l.checkpointedTo(cfg.Resting) // so that there is a spare when the next one is prepared
+			l.checkpointedTo(cfg.Resting) // so that a spare file exists when the next segment is prepared
 		}
 		if used := l.current.number; dir.made > 6 || used < 40 {
 			t.Errorf("%d files of zeroes for %d segments", dir.made, used)
@@ -88,8 +88,8 @@ func TestFilesOfCheckpointedSegmentsAreUsedAgain(t *testing.T) {
 	})
 }
 
-// A segment in a reused file loses its header, so that the mark from before it was begun reappears. It must
-// not be mistaken for a segment that was never begun.
+// A segment in a reused file loses its header, so that the earlier header, which says that it is not in use
+// yet, reappears. It must not be mistaken for a segment that was never used.
 func TestALostHeadOfAUsedFile(t *testing.T) {
 	for _, row := range []struct {
 		name    string

@@ -21,13 +21,13 @@ func (s spans) has(index uint64) bool {
 	return found
 }
 
-// add returns the set with the range in it.
+// add returns the set with lo to hi added.
 func (s spans) add(lo, hi uint64) spans {
 	out := make(spans, 0, len(s)+1)
 	placed := false
 	for _, p := range s {
 		switch {
-		case p.hi+1 < lo: // before, and not touching; hi is never the greatest number
+		case p.hi+1 < lo: // p is below the range and not adjacent; p.hi+1 cannot overflow
 			out = append(out, p)
 		case hi+1 < p.lo:
 			if !placed {
@@ -62,7 +62,7 @@ func (s spans) remove(lo, hi uint64) spans {
 	return out
 }
 
-// gaps returns what lies between lo and hi and is not in the set.
+// gaps returns the indexes from lo to hi that are not in the set.
 func (s spans) gaps(lo, hi uint64) spans {
 	out := spans{{lo, hi}}
 	for _, p := range s {

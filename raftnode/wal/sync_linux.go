@@ -5,8 +5,7 @@ import (
 	"syscall"
 )
 
-// syncData makes what was written to the file durable, and of its metadata only what is needed to
-// read that.
+// syncData makes the file's data durable, with only as much metadata as is needed to read the data back.
 func syncData(f *os.File) error {
 	for {
 		// EINTR is not a failed write; some file systems return it on a signal.

@@ -4,6 +4,6 @@ package wal
 
 import "os"
 
-// syncData makes what was written to the file durable. On macOS fsync leaves it in the disk's own
-// cache, where a power cut takes it; Go's Sync asks for F_FULLFSYNC there, which does not.
+// syncData makes the file's data durable. On macOS, fsync leaves data in the disk's cache, where a power cut
+// loses it. Go's Sync uses F_FULLFSYNC there, which flushes that cache.
 func syncData(f *os.File) error { return f.Sync() }

@@ -19,8 +19,8 @@ func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor ui
 			early++
 		}
 	}
-	// events that an earlier leader delivered never exceed this: they are at most max_in_flight, within its
-	// look-ahead
+	// Events that an earlier leader delivered never exceed this limit: there are at most max_in_flight of
+	// them, all within that leader's lookAhead.
 	if early > 0 && len(d.order)+len(d.skip)+early > fsm.MaxDone {
 		done(0, 0, api.ErrOverloaded.With("%d events above the cursor of subscription %s are acknowledged or wait, "+
 			"and %d of the positions were not delivered; acknowledge only delivered events; nothing was written",
@@ -132,7 +132,7 @@ func (d *delivery) next() *fsm.SubscriptionProgress {
 	}); i >= 0 {
 		p.Floor = d.order[i].position - 1
 	}
-	// an earlier change already wrote this floor
+	// An earlier change has already written this value of the cursor.
 	if c.lazy && p.Floor <= d.floor && c.size()+len(c.waits)+len(d.tried) == 0 {
 		c.lazy, d.lazyAt = false, time.Time{}
 		return nil
@@ -154,7 +154,7 @@ func (d *delivery) next() *fsm.SubscriptionProgress {
 	return p
 }
 
-// committed records that the change in flight is committed, and sets the new floor.
+// committed records that the change in flight is committed, and sets the committed cursor to floor.
 func (d *delivery) committed(floor uint64) {
 	c := d.underway
 	d.underway, d.floor = nil, floor

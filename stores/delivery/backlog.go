@@ -3,14 +3,14 @@ package delivery
 // Backlog is a subscription's outstanding work.
 type Backlog struct {
 	Subscription string `json:"name"`
-	Lag          uint64 `json:"lag,omitempty"` // events after its floor, selected or not
+	Lag          uint64 `json:"lag,omitempty"` // events after the cursor, whether or not the query selects them
 	Parked       uint64 `json:"parked,omitempty"`
 	Postponed    uint64 `json:"postponed,omitempty"`
 	Failing      uint64 `json:"failing,omitempty"`
-	// since when it has had an unacknowledged erasure, in Unix microseconds; 0 if it has none
+	// OwedSince is since when the subscription has had an unacknowledged erasure, in Unix microseconds, or 0.
 	OwedSince int64 `json:"owed_since,omitempty"`
 	Oldest    int64 `json:"oldest,omitempty"`  // see fsm.Backlog
-	Follows   bool  `json:"follows,omitempty"` // it follows erasures
+	Follows   bool  `json:"follows,omitempty"` // the subscription follows erasures
 	View      bool  `json:"view,omitempty"`
 	InFlight  int   `json:"-"`
 }

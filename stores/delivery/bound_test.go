@@ -24,7 +24,7 @@ func (w *world) fill(n int, tags ...string) {
 	w.d.end = false
 }
 
-// take fetches, and returns what it gets.
+// take fetches up to limit events and returns them.
 func (w *world) take(limit int) (got []api.DeliveredEvent) {
 	w.t.Helper()
 	w.d.fetch(&fetch{
@@ -88,8 +88,8 @@ func TestNextLeaderTakesEveryAcknowledgement(t *testing.T) {
 	})
 }
 
-// A stuck event holds up only events that are too far after it. This also holds at the next leader, which
-// finds everything done except the events in flight.
+// An unacknowledged event holds up only events that are too far after it. The same is true at the next
+// leader, which finds everything done except the events in flight.
 func TestStuckEventHoldsUpNothingNearer(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 10, MaxAttempts: -1})
 	const room = 10 + lookAhead
@@ -105,7 +105,7 @@ func TestStuckEventHoldsUpNothingNearer(t *testing.T) {
 }
 
 // An event that is done and then deleted from the store still counts in the replicated state. It is kept
-// until the floor passes it, and no longer.
+// until the cursor passes it, and no longer.
 func TestDoneEventsThatAreGone(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 10, MaxAttempts: -1})
 	w.append("a", "s", "a")
@@ -135,7 +135,7 @@ func TestAcknowledgementsAheadAreBounded(t *testing.T) {
 	w.fill(14_000)
 	var refused *api.Error
 	acked := 0
-	// Position 1 stays unacknowledged, which holds the floor down.
+	// Position 1 stays unacknowledged, so the cursor cannot advance.
 	for position := uint64(2); refused == nil && position < 34_000; position += api.MaxFetch {
 		r := api.SubscriptionAckRequest{}
 		for i := range uint64(api.MaxFetch) {

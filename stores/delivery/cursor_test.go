@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/stores/internal/storetest"
 )
 
-// A filter that selects nothing still lets the cursor follow.
+// The cursor advances even if the filter selects no events.
 func TestCursorFollowsWhatIsNotSelected(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{Query: &api.Query{Items: []api.QueryItem{{Types: []string{"X"}}}}})
 	w.append("a", "a", "a")
@@ -23,7 +23,8 @@ func TestCursorFollowsWhatIsNotSelected(t *testing.T) {
 	}
 }
 
-// The cursor passes what an earlier leader delivered once it is acknowledged, without another fetch.
+// The cursor passes events that an earlier leader delivered once they are acknowledged, without another
+// fetch.
 func TestCursorFollowsAcksAtANewLeader(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{})
 	w.append("a", "a", "a", "a")

@@ -23,28 +23,28 @@ type delivery struct {
 	cfg    api.SubscriptionConfig
 	events source
 
-	encoded   []byte // cfg, as the state has it
+	encoded   []byte // cfg as it is encoded in the replicated state
 	outdated  bool   // query or order have changed; see followConfig
 	postponed postponed
 
-	floor   uint64 // committed: everything up to here is done or not selected
+	floor   uint64 // the committed cursor: every event up to here is done or not selected
 	scanned uint64 // everything up to here has been read
 	end     bool   // the last read found nothing after scanned
 
 	items    map[uint64]*item   // selected, scanned and not done
 	order    []*item            // selected, scanned and above the floor, in position order; the first is not done
-	skip     map[uint64]bool    // above scanned and done
-	attempts map[uint64]int     // above scanned and not done
+	skip     map[uint64]bool    // positions above scanned that are already done
+	attempts map[uint64]int     // attempt counts of events above scanned that are not done
 	ready    itemHeap           // items that may be delivered, lowest position first
 	timers   itemHeap           // items that are in flight or delayed, in order of time
-	lanes    map[string]*lane   // of an ordered subscription, by stream
+	lanes    map[string]*lane   // per-stream queues of an ordered subscription
 	flying   int                // events in flight; with AckNone also those whose change is not committed
 	cached   int                // bytes of events that are kept until they are delivered
-	cachedAt uint64             // the last entry that had deleted events when the cached events were read
+	cachedAt uint64             // index of the last entry that deleted events, as of when the cache was filled
 	fetches  []*fetch           // waiting fetches, in order of arrival
 	pushing  bool               // a client is subscribed to the push subject
-	pending  change             // the next change
-	underway *change            // not committed yet
+	pending  change             // the change to submit next
+	underway *change            // the submitted change that is not committed yet
 	tried    map[uint64]int     // attempt counts for the next change
 	parked   uint64             // number of parked events, as far as is known
 	lazyAt   time.Time          // when to write lazy updates (see lazyAfter); zero if there are none
@@ -81,7 +81,7 @@ type change struct {
 	lazy      bool // write it even if it has only lazy updates
 }
 
-// size is how many events the change finishes or sets aside.
+// size returns how many events the change acknowledges, parks or postpones.
 func (c *change) size() int { return len(c.acked) + len(c.parked) + len(c.postponed) }
 
 // answer passes the change's outcome to the waiting callbacks.
@@ -103,14 +103,15 @@ func (c *change) unwritten(d *delivery) {
 
 // Bounds of a delivery's memory.
 const (
-	// selected events above the floor in addition to those in flight: waiting ones, and done ones after an open
-	// one; see room
+	// Most selected events that are tracked above the cursor, in addition to those in flight. These are
+	// waiting events, and done events that follow an unfinished one. See room.
 	lookAhead     = 4096
 	prefetch      = 256     // events that are read ahead of a fetch
 	prefetchBytes = 1 << 20 // bytes of events that are cached; other events are read again on delivery
 	// extra time that a fetch waits while it is unknown whether there are events for it
 	lookGrace = 500 * time.Millisecond
-	// delay before lazy updates are written: attempt counts, and a floor that passed unselected events
+	// Delay before lazy updates are written. These are attempt counts, and a cursor that has moved past
+	// unselected events.
 	lazyAfter = 2 * time.Second
 )
 
@@ -201,8 +202,8 @@ func (d *delivery) pushable() bool { return d.pushing && d.capacity() > 0 && d.f
 // waits reports whether there may be an event to deliver, whether or not a client wants it.
 func (d *delivery) waits() bool { return d.first() != nil || !d.end || d.overdue() }
 
-// deliverPage delivers up to limit events, and a page's bytes. The first event may exceed the page,
-// but not the window.
+// deliverPage delivers up to limit events, and at most one page of bytes. The first event may be larger than
+// a page, but not larger than the consumer's window.
 func (d *delivery) deliverPage(now time.Time, limit, window int) ([]api.DeliveredEvent, error) {
 	d.dropStale()
 	var events []api.DeliveredEvent
@@ -263,7 +264,7 @@ func (d *delivery) extend(now time.Time, position uint64) int {
 	return 1
 }
 
-// land ends the flight of an item.
+// land records that the item is no longer in flight.
 func (d *delivery) land(it *item) {
 	if it.state == itemFlies {
 		d.flying--
@@ -315,7 +316,7 @@ func (d *delivery) failed(it *item, now time.Time, delay time.Duration, park boo
 	d.redeliver(it, now, cmp.Or(delay, d.cfg.Backoff(it.tries)))
 }
 
-// redeliver ends the flight of an event, which is delivered again after the delay.
+// redeliver takes an event out of flight, and schedules it to be delivered again after the delay.
 func (d *delivery) redeliver(it *item, now time.Time, delay time.Duration) {
 	d.land(it)
 	if delay > 0 {

@@ -103,7 +103,7 @@ func (w *world) append(streams ...string) {
 	w.d.end = false
 }
 
-// turn does what a consumer does when it has something to do.
+// turn does one round of the work that a worker does in worker.turn.
 func (w *world) turn() {
 	w.t.Helper()
 	if err := w.d.renew(); err != nil {
@@ -129,7 +129,7 @@ func (w *world) commit() {
 	w.d.answer(nil)
 }
 
-// fetch returns what a fetch that does not wait gets, as position/attempt.
+// fetch fetches without waiting, and returns the events as position/attempt.
 func (w *world) fetch(limit int) string {
 	w.t.Helper()
 	c := w.wait(limit, 0)

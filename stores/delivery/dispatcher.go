@@ -18,7 +18,7 @@ import (
 type dispatcher struct {
 	store      *replica.Replica
 	submit     func(fsm.Change, replica.Done)               // the store's Submit
-	forgetGone func(context.Context) (time.Duration, error) // one sweep
+	forgetGone func(context.Context) (time.Duration, error) // removes deleted events from the subscriptions; see sweep
 	pusher     Pusher                                       // if nil, nothing is pushed
 	wg         sync.WaitGroup                               // the workers' goroutines
 	// Tests: called when a worker is about to wait for its predecessor's change.
@@ -26,7 +26,8 @@ type dispatcher struct {
 	looked func() // tests: called when a worker has looked for its subscription
 
 	mu sync.Mutex // guards what follows
-	// By subscription: closed when the change that a worker has submitted is answered; see propose.
+	// underway has a channel for each subscription with a submitted change. It is closed when the change's
+	// outcome is known; see propose.
 	underway map[string]<-chan struct{}
 	term     uint64 // the term in which this replica serves; 0 if it does not
 	ctx      context.Context
@@ -41,9 +42,8 @@ type Pusher interface {
 	// Wanted reports whether events of the store may be pushed to the subject, and a client is
 	// subscribed to it now. It must not block.
 	Wanted(store, subject string) bool
-	// Push publishes an event of the subscription, which has the id, to its subject. The client
-	// that gets the event can acknowledge it, unless the config counts delivered events as
-	// acknowledged.
+	// Push publishes an event to the subject of the subscription with the given id. The client that receives
+	// the event can acknowledge it, unless the config counts delivered events as acknowledged.
 	Push(
 		s *replica.Replica, subscription string, id uint64, config *api.SubscriptionConfig, e *api.DeliveredEvent,
 	) error
@@ -55,7 +55,7 @@ const (
 	// An unused subscription's goroutine ends after this long.
 	workerIdle = 10 * time.Second
 	maxWaiting = 4096    // fetches that wait at one subscription
-	maxAcks    = 1 << 16 // acknowledgements that are not answered
+	maxAcks    = 1 << 16 // limit on acknowledgements that wait for their answer
 	// Interval between checks for a listening client, while there are events to push.
 	interestEvery = 250 * time.Millisecond
 )
@@ -132,7 +132,7 @@ func (x *dispatcher) send(name string, m message) *api.Error {
 	return nil
 }
 
-// endWaits answers every waiting fetch as if its time were over.
+// endWaits answers every waiting fetch as if it had timed out.
 func (x *dispatcher) endWaits() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -146,8 +146,8 @@ func (x *dispatcher) endWaits() {
 	}
 }
 
-// quiet reports whether no event is in flight, and nothing is left to write. Fetches may wait. It
-// starts a sweep that is due.
+// quiet reports whether no event is in flight and nothing is left to write. Waiting fetches do not count. It
+// also starts a sweep if one is due.
 func (x *dispatcher) quiet() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -62,7 +62,7 @@ func TestConsumersShareAStore(t *testing.T) {
 					return
 				}
 				for n, e := range page.Events {
-					if i == 0 && n == 0 && e.Attempt == 1 { // one of them does not succeed at once
+					if i == 0 && n == 0 && e.Attempt == 1 { // one consumer rejects an event on its first attempt
 						_, err = storetest.Ask[api.SubscriptionAckResponse](&a, func(done replica.Done) *api.Error {
 							return s.NackSubscription("work",
 								api.SubscriptionNackRequest{Positions: []uint64{e.Position}, DelayMS: 1}, done)
@@ -300,7 +300,7 @@ func TestPushBeginsBehindARestore(t *testing.T) {
 	step(api.RestoreRequest{Step: api.RestoreEvents, Page: events.Page})
 	step(api.RestoreRequest{Step: api.RestoreKeys, Page: keys.Page})
 	step(end)
-	for told := 0; told == 0; runtime.Gosched() { // wait for the signal to begin
+	for told := 0; told == 0; runtime.Gosched() { // wait until the worker's inbox has the start signal
 		w.mu.Lock()
 		told = len(w.inbox)
 		w.mu.Unlock()

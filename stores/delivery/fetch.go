@@ -29,8 +29,8 @@ type fetch struct {
 // fetch adds a consumer that waits.
 func (d *delivery) fetch(f *fetch) { d.fetches = append(d.fetches, f) }
 
-// serve answers the fetches that wait, in their order, as long as there are events. A consumer gets no
-// events that it cannot receive: they would be in flight until their time is over.
+// serve answers the waiting fetches in order, as long as there are events. A consumer gets no events that it
+// cannot receive, because they would stay in flight until they time out.
 func (d *delivery) serve(now time.Time) error {
 	for d.servable() {
 		f, window := d.fetches[0], Unbounded

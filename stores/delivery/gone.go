@@ -37,7 +37,7 @@ func (x *dispatcher) sweepLocked() {
 		return
 	}
 	x.swept, x.sweeping = last, true
-	x.wg.Go(func() { // ends with the sweep and its rest, or with the term
+	x.wg.Go(func() { // ends after the sweep and the pause that follows it, or with the term
 		searched, err := x.forgetGone(ctx)
 		rest := sweepRest * searched
 		again := errors.Is(err, api.ErrOverloaded) || errors.Is(err, api.ErrDiskBehind)
@@ -74,7 +74,7 @@ func (x *dispatcher) sweepAfter(p *fsm.SubscriptionProgress) {
 	}
 }
 
-// forgetGone is one sweep. It returns how long it has searched, without the time of its writes.
+// forgetGone performs one sweep. It returns the time spent searching, excluding writes.
 func (s *Service) forgetGone(ctx context.Context) (searched time.Duration, err error) {
 	began := time.Now()
 	subs, _, err := s.replica.Machine.Subscriptions()

@@ -134,7 +134,7 @@ func TestEventsThatAreGoneLeaveTheirSubscriptions(t *testing.T) {
 	}
 }
 
-// sweeping waits for the worker's turn to end, and reports whether a sweep is under way.
+// sweeping waits until the worker has finished its current work, and reports whether a sweep is running.
 func sweeping(s *store) bool {
 	replica.Await(func(done replica.Done) *api.Error { return s.ExtendSubscription("mail", 0, 1, done) })
 	s.dispatcher.mu.Lock()

@@ -40,7 +40,7 @@ func (s *Service) Outcomes(ctx context.Context, r api.OutcomesRequest) (*api.Del
 	return res, nil
 }
 
-// Deliveries lists the events of a subscription that are in flight or delayed, the longest first.
+// Deliveries lists the events of a subscription that are in flight or delayed, oldest delivery first.
 func (s *Service) Deliveries(
 	ctx context.Context, name string, r api.DeliveriesRequest,
 ) (*api.DeliveriesResponse, *api.Error) {

@@ -14,8 +14,8 @@ type item struct {
 	stream   string
 	tries    int // failed deliveries
 	state    itemState
-	since    time.Time // beginning of the last flight
-	at       time.Time // end of the flight or of the delay
+	since    time.Time // when the event was last delivered
+	at       time.Time // when the acknowledgement timeout or the delay ends
 	event    *api.Event
 	size     int
 	index    [2]int // indexes in ready and timers, from 1; 0 if the item is not in that heap
@@ -35,14 +35,15 @@ const (
 	itemDone
 )
 
-// lane is the items of one stream: the first is delivered while no other is in flight.
+// lane is the queue of one stream's items. Its first item is delivered only when no other event of the stream
+// is in flight.
 type lane struct {
 	items  []*item
 	flying int
 }
 
-// insert puts the item before those with higher positions. One that was postponed goes to the end,
-// or events that come due again and again would hold up their stream forever.
+// insert puts the item before those with higher positions. A postponed item goes to the end, because
+// otherwise events that keep coming due would hold up their stream forever.
 func (l *lane) insert(it *item) {
 	at := len(l.items)
 	for i := at - 1; i >= 0 && it.due == 0; i-- {
@@ -68,7 +69,7 @@ func (l *lane) drop(it *item) {
 // itemHeap is a heap of items, each of which knows its place.
 type itemHeap struct {
 	items []*item
-	slot  int // of item.index
+	slot  int // which element of item.index this heap uses
 	less  func(a, b *item) bool
 }
 

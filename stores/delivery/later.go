@@ -12,9 +12,9 @@ import (
 type postponed struct {
 	count   int           // postponed events in the state, or in uncommitted changes
 	resumed int           // how many of them are items
-	next    fsm.Postponed // all events before it are items; zero if all are
-	stamp   int64         // the cluster's time at the last tick,
-	ticked  time.Time     // and this node's
+	next    fsm.Postponed // the first postponed event that has no item yet; zero if all have one
+	stamp   int64         // the cluster's time at the last tick
+	ticked  time.Time     // this node's time at the last tick
 }
 
 // dueTime converts Unix microseconds to a time. It returns the zero time for 0.
@@ -25,7 +25,7 @@ func dueTime(micros int64) time.Time {
 	return time.UnixMicro(micros).UTC()
 }
 
-// postpone sets an event aside, and reports whether there is room for it.
+// postpone postpones an event, and reports whether the limit on postponed events allowed it.
 func (d *delivery) postpone(it *item, now time.Time, ms int64) bool {
 	if it.due == 0 {
 		if d.postponed.count >= api.MaxPostponed {

@@ -165,5 +165,6 @@ func TestAViewLeavesAnEmptyStoreFitForARestore(t *testing.T) {
 	defer w.machine.Close()
 	w.t = t
 	w.apply(fsm.ChangeBody(&fsm.ViewReport{Name: "totals"}))
-	w.apply(fsm.ChangeBody(&fsm.RestoreChange{Op: fsm.RestoreBegin, Restore: "r"})) // fails if it is refused
+	// Fails the test if the restore is refused.
+	w.apply(fsm.ChangeBody(&fsm.RestoreChange{Op: fsm.RestoreBegin, Restore: "r"}))
 }

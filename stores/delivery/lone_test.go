@@ -104,7 +104,7 @@ func createSubscription(t *testing.T, s *store, config api.SubscriptionConfig) *
 	return res
 }
 
-// fetchAll returns what a fetch that does not wait gets.
+// fetchAll fetches events without waiting.
 func fetchAll(s *store) (*api.SubscriptionFetchResponse, *api.Error) {
 	var a storetest.Answers
 	return storetest.Ask[api.SubscriptionFetchResponse](&a, func(done replica.Done) *api.Error {

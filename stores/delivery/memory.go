@@ -16,8 +16,8 @@ type Memory struct {
 	Ahead *budget.Shares // bytes of events that are read before they are delivered
 }
 
-// inTurn calls work while the worker holds its turn. It then keeps what the delivery has read ahead
-// only if the node has room for it.
+// inTurn calls work while the worker holds Memory.Turn. Afterwards it keeps the events that the delivery has
+// read ahead only if the node has memory for them.
 func (w *worker) inTurn(d *delivery, work func() error) *api.Error {
 	if w.memory.Turn.Take(w.ctx) != nil {
 		return w.gone()
@@ -30,8 +30,8 @@ func (w *worker) inTurn(d *delivery, work func() error) *api.Error {
 	return nil
 }
 
-// account charges the node for what the delivery has read ahead, or drops it. Such events are read
-// again when they are delivered.
+// account charges the events that the delivery has read ahead to the node's memory budget, or drops them if
+// they do not fit. Dropped events are read again when they are delivered.
 func (w *worker) account(d *delivery) {
 	if !w.resize(d.cached) {
 		for _, it := range d.items {
@@ -41,7 +41,7 @@ func (w *worker) account(d *delivery) {
 	}
 }
 
-// resize sets how many bytes of Memory.Ahead the worker has.
+// resize sets the worker's share of Memory.Ahead, in bytes.
 func (w *worker) resize(bytes int) (ok bool) {
 	switch ahead, store := w.memory.Ahead, w.in.store.Name(); {
 	case ahead == nil || bytes == w.ahead:

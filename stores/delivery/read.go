@@ -11,11 +11,11 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// What a delivery reads from the state: events, and its own config.
+// This file has the code with which a delivery reads events and its own config from the state machine.
 
-// room returns how many more events may be scanned while the first open event holds back the floor. Done
-// events above scanned take no room. An earlier leader reached them from the same floor and with the same
-// room, so this leader may reach them too, and it must, to find the open events in between.
+// room returns how many more events may be scanned while the first unfinished event holds back the cursor.
+// Done events above scanned do not count. An earlier leader reached them from the same cursor under the same
+// limit, and this leader must reach them too, to find the unfinished events in between.
 func (d *delivery) room() int {
 	if len(d.order) == 0 {
 		return api.MaxReadLimit
@@ -23,17 +23,17 @@ func (d *delivery) room() int {
 	return d.cfg.MaxInFlight + lookAhead - len(d.order)
 }
 
-// hungry reports whether new events would be read.
+// hungry reports whether the delivery needs to read more events.
 func (d *delivery) hungry() bool { return d.room() > 0 && d.lacking() > 0 || d.trails() }
 
-// trails reports whether the floor may be able to rise over acknowledged events that this delivery has not
-// scanned. It must not wait for a fetch, which may never come.
+// trails reports whether the cursor may be able to advance over acknowledged events that this delivery has
+// not scanned. That scan must not wait for a fetch, which may never come.
 func (d *delivery) trails() bool { return len(d.order) == 0 && len(d.skip) > 0 && !d.outdated }
 
 // readable reports whether read has something to do.
 func (d *delivery) readable() bool { return d.hungry() && !d.end || d.overdue() && d.lacking() > 0 }
 
-// lacking is how many more events could be delivered than are ready.
+// lacking returns how many more events consumers could take than are ready.
 func (d *delivery) lacking() int {
 	wanted := 0
 	for _, f := range d.fetches {
@@ -76,7 +76,7 @@ func (d *delivery) read() error {
 }
 
 // miss handles known positions that the scan passed without finding them, because their events were deleted
-// from the store. Those that are done stay in the replicated state until the floor passes them, so they
+// from the store. Those that are done stay in the replicated state until the cursor passes them, so they
 // still count against the limit.
 func (d *delivery) miss() {
 	seen := len(d.order)
@@ -106,7 +106,7 @@ func (d *delivery) trim() {
 func (d *delivery) see(e *api.Event) {
 	if d.skip[e.Position] {
 		delete(d.skip, e.Position)
-		if len(d.order) > 0 { // it counts, as long as something before it is not done
+		if len(d.order) > 0 { // a done event counts against the limit while an earlier event is not done
 			d.order = append(d.order, &item{position: e.Position, state: itemDone})
 		}
 		return
@@ -164,7 +164,7 @@ func (d *delivery) one(position uint64, q *api.Query) (*api.Event, error) {
 	return &page.Events[0], nil
 }
 
-// cache keeps the event for its delivery, when there is room.
+// cache keeps the event in memory until it is delivered, if there is room.
 func (d *delivery) cache(it *item, e *api.Event) {
 	if size := replica.EventBytes(e); d.cached+size <= prefetchBytes {
 		it.event, it.size = detach(e), size
@@ -222,7 +222,7 @@ func (d *delivery) renew() error {
 	return d.again(s)
 }
 
-// subscription returns the subscription as the state has it.
+// subscription reads the subscription from the state machine.
 func (d *delivery) subscription() (*fsm.Subscription, error) {
 	s, _, err := d.events.stateMachine().Subscription(d.name)
 	if err == nil && (s == nil || s.ID != d.id) {

@@ -14,8 +14,8 @@ type Service struct {
 	fetchTimes *timing.Histogram
 }
 
-// New returns the service of a replica, which need not be open yet. With a nil pusher, events are
-// only fetched. fetchTimes counts the fetches that had events when they came.
+// New returns the service of a replica, which need not be open yet. With a nil pusher, events can only be
+// fetched. fetchTimes records the latency of fetches that did not have to wait for events.
 func New(r *replica.Replica, pusher Pusher, fetchTimes *timing.Histogram) *Service {
 	s := &Service{replica: r, fetchTimes: fetchTimes}
 	s.dispatcher = dispatcher{store: r, pusher: pusher, submit: r.Submit, forgetGone: s.forgetGone}
@@ -38,7 +38,7 @@ func (s *Service) Restored() { s.dispatcher.restored() }
 // SweepGone removes deleted events from the store's subscriptions, in the background.
 func (s *Service) SweepGone() { s.dispatcher.sweep() }
 
-// Quiet reports whether no event is in flight, and nothing is left to write. Fetches may wait.
+// Quiet reports whether no event is in flight and nothing is left to write. Waiting fetches do not count.
 func (s *Service) Quiet() bool { return s.dispatcher.quiet() }
 
 // Close ends all deliveries, and answers the clients that wait.

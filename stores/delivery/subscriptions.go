@@ -26,7 +26,7 @@ func (s *Service) CreateSubscription(name string, config api.SubscriptionConfig,
 	if err := s.replica.AdmitBytes(); err != nil {
 		if there, _, lerr := s.replica.Machine.Subscription(name); lerr != nil {
 			return s.replica.APIError(lerr)
-		} else if there == nil { // if it exists, the command reports that and writes nothing
+		} else if there == nil { // if the subscription exists, the command reports that and writes nothing
 			return s.replica.Refuse(leadership, err, done)
 		}
 	}
@@ -102,12 +102,12 @@ func (s *Service) UpdateSubscription(name string, r api.SubscriptionUpdateReques
 	}, done)
 }
 
-// DeleteSubscription deletes a subscription and what it has set aside. The result is an
+// DeleteSubscription deletes a subscription with its parked and postponed events. The result is an
 // *api.SubscriptionDeleteResponse.
 func (s *Service) DeleteSubscription(name string, done replica.Done) *api.Error {
 	return s.replica.Change(&fsm.SubscriptionDelete{Name: name}, func(value any) any {
 		s.notifyWorker(name, func(d *delivery) *api.Error {
-			// The worker belongs to a subscription that was created after the delete.
+			// Keep the worker if it belongs to a subscription that was created after the delete.
 			if sub, _, err := s.replica.Machine.Subscription(name); err == nil && sub != nil && sub.ID == d.id {
 				return nil
 			}
@@ -215,7 +215,7 @@ func (s *Service) FetchSubscription(
 	}
 	return s.dispatcher.send(name, message{
 		do: func(d *delivery, now time.Time) *api.Error {
-			if s.replica.WaitsEnded() { // it came too late for endWaits
+			if s.replica.WaitsEnded() { // the fetch arrived after endWaits ran, so let it time out at once
 				f.until = now.Add(-lookGrace)
 			}
 			id = d.id
@@ -226,7 +226,7 @@ func (s *Service) FetchSubscription(
 	})
 }
 
-// EndFetches replies to the fetches that wait, as if their time were over.
+// EndFetches answers the waiting fetches as if they had timed out.
 func (s *Service) EndFetches() { s.dispatcher.endWaits() }
 
 // AckSubscription acknowledges events. When that is committed, the result is an
@@ -329,7 +329,8 @@ func (s *Service) ackResponse(name string, n int, cursor uint64) *api.Subscripti
 	}
 }
 
-// subscriptionInfo describes the subscription. With an error, only the fields from fsm.Owed are missing.
+// subscriptionInfo describes the subscription. If it returns an error, the result is still valid, and lacks
+// only the fields that come from fsm.Owed.
 func (s *Service) subscriptionInfo(sub *fsm.Subscription) (api.SubscriptionInfo, error) {
 	owed, err := s.replica.Machine.Owed(sub.Name, s.replica.Stamp())
 	info := api.SubscriptionInfo{

@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// tick does what is due: flights and delays that end.
+// tick handles the acknowledgement timeouts and the delays that have ended.
 func (d *delivery) tick(now time.Time) {
 	if p := &d.postponed; p.next.Due != 0 {
 		p.stamp, p.ticked = d.events.stamp(), now
@@ -41,9 +41,9 @@ func (d *delivery) expire(now time.Time) {
 		return over
 	})
 	if d.passed() > d.floor {
-		// No acknowledgement will raise the floor over these events. A client that fetches rarely and does
-		// not wait long reaches a rare event only if the next scan begins where this one ended. During a
-		// catch-up, the floor is written once per lazyAfter.
+		// No acknowledgement will move the cursor past these events, so write it. Otherwise each scan would
+		// start over, and a client that fetches rarely and waits briefly would never reach a distant match.
+		// During a catch-up, the cursor is written once per lazyAfter.
 		d.writeSoon(now)
 	}
 }

@@ -25,7 +25,7 @@ func TestEachLookGoesOnBehindTheLast(t *testing.T) {
 		Query: &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"rare-"}}}},
 	})
 	w.append("a", "a", "a", "rare-1")
-	// poll gives a fetch that does not wait its full time, which here is enough for one scan.
+	// poll runs a fetch with no wait time until it is answered, which here allows one scan.
 	poll := func() (answer string) {
 		t.Helper()
 		w.fail()

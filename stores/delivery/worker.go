@@ -21,11 +21,11 @@ type worker struct {
 	kick chan struct{}
 
 	memory Memory
-	ahead  int // bytes that it holds of memory.Ahead
+	ahead  int // bytes of memory.Ahead that the worker holds
 
-	inFlight, waiting atomic.Int64 // for Subscription, which reports them
-	acks              atomic.Int64 // acknowledgements that are not answered
-	quiet             atomic.Bool  // nothing but waiting fetches would be lost with it
+	inFlight, waiting atomic.Int64 // gauges that Service.Subscription reports
+	acks              atomic.Int64 // acknowledgements that wait for their answer
+	quiet             atomic.Bool  // ending the worker would lose nothing but waiting fetches
 
 	mu    sync.Mutex // guards what follows
 	inbox []message
@@ -78,7 +78,7 @@ func (w *worker) end(onlyIdle bool) bool {
 	return true
 }
 
-// gone is the answer to requests whose term has ended.
+// gone returns the error for requests that are cut off by the end of the leader's term.
 func (w *worker) gone() *api.Error {
 	return api.ErrNotLeader.With("store %s has another leader than a moment ago; retry to reach it", w.in.store.Name())
 }
@@ -207,13 +207,14 @@ func (w *worker) restart(cfg *api.SubscriptionConfig, failed *api.Error) {
 	}
 }
 
-// refuse answers the messages that came before the worker looked, with the reason why there is no
-// delivery. Later messages go to a new worker, which looks again.
+// refuse answers the messages that arrived before the worker looked up the subscription, with the reason why
+// it cannot deliver. Later messages go to a new worker, which repeats the lookup.
 func (w *worker) refuse(first []message, err error) {
 	var refused *api.Error
 	if err != nil {
 		refused = w.in.store.APIError(err)
-	} else if refused = w.confirm(); refused == nil { // another leader may have created it
+	} else if refused = w.confirm(); refused == nil {
+		// confirm leadership, since a newer leader may have created the subscription.
 		refused = api.ErrSubscriptionNotFound.With("store %s has no subscription %s; "+
 			"create it with write.subscription.create.%s", w.in.store.Name(), w.name, w.name)
 	}
@@ -238,7 +239,7 @@ func (w *worker) putBack(list []message) {
 	w.inbox = append(list[:len(list):len(list)], w.inbox...)
 }
 
-// turn does everything that is due now. An error ends the delivery.
+// turn processes the worker's messages and does all other work that is due. An error ends the delivery.
 func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 	s := w.in.store
 	messages := w.messages()
@@ -281,7 +282,8 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 		w.propose(d, p)
 	}
 	if len(d.deferred) > 0 {
-		if !s.WaitsEnded() { // fetches that end because of EndWaits claim nothing about the state, and need no proof
+		// Answers forced by EndWaits say nothing about the state, so leadership need not be confirmed.
+		if !s.WaitsEnded() {
 			if err := w.confirm(); err != nil {
 				return err, false
 			}
@@ -314,9 +316,8 @@ func (w *worker) push(d *delivery, last replica.Proof) error {
 	return err
 }
 
-// confirm makes sure that no other leader can have committed something that this one does not know.
-// Otherwise this leader could deliver events again that are acknowledged there, and give answers
-// that are out of date.
+// confirm checks that no other leader can have committed entries that this one lacks. Otherwise this leader
+// could redeliver events that the other has recorded as acknowledged, and give stale answers.
 func (w *worker) confirm() *api.Error {
 	if err := w.in.store.Prove(w.ctx, w.term); err != nil {
 		return w.gone()

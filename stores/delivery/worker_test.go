@@ -28,7 +28,7 @@ func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, procee
 	}
 	x, on, proposed, waits := &s.dispatcher, make(chan struct{}), make(chan struct{}), make(chan struct{})
 	proceed = sync.OnceFunc(func() { close(on) })
-	t.Cleanup(proceed) // before the store is closed, which waits for it
+	t.Cleanup(proceed) // runs before the store's Close, which would wait for the held entry
 	toldProposed, toldWaits := sync.OnceFunc(func() { close(proposed) }), sync.OnceFunc(func() { close(waits) })
 	x.submit = func(c fsm.Change, done replica.Done) { // as if it waited for a disk or for followers
 		toldProposed()

@@ -21,11 +21,11 @@ import (
 //	n stream 00 ^version (8)  time · flags · type · metadata · data, encoded as in the command
 const keySnapshot = 'n'
 
-// What a SnapshotChange does.
+// The operations of a SnapshotChange.
 const (
 	SnapshotPut      = 1
-	SnapshotDrop     = 2 // the snapshot of Version
-	SnapshotDropUpTo = 3 // the snapshots of Version and below
+	SnapshotDrop     = 2 // drops the snapshot at Version
+	SnapshotDropUpTo = 3 // drops the snapshots at Version and below
 	SnapshotDropAll  = 4
 )
 
@@ -157,7 +157,7 @@ func (c *SnapshotChange) drop(a *applier) (int, error) {
 			return 1, err
 		}
 		return 0, err
-	case SnapshotDropUpTo: // the keys of lower versions come later
+	case SnapshotDropUpTo: // the keys of lower versions sort after this one
 		return a.dropKeys(snapshotPrefix(c.Stream), snapshotKey(c.Stream, c.Version), 0)
 	}
 	return a.dropKeys(snapshotPrefix(c.Stream), "", 0)

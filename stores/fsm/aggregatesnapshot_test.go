@@ -53,7 +53,7 @@ func TestSnapshotAndEventsAreOfOneState(t *testing.T) {
 	add(0, 12)
 	expect("without one", read(newest), "none, 0 to 12")
 	put(10)
-	f.hookRead = func() { // runs once the read has taken its state
+	f.hookRead = func() { // runs once the read has opened its view of the state
 		f.hookRead = nil
 		add(13, 20)
 		put(20)

@@ -169,7 +169,7 @@ func (a *applier) head(name string) (*head, error) {
 // staged is a head with the changes of the current batch.
 type staged struct {
 	head
-	was uint64 // count before the batch
+	was uint64 // the stream's event count before the batch
 }
 
 // lookup returns the event with the identity, or position 0 when there is none. Events with the

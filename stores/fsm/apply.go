@@ -92,7 +92,7 @@ func (f *FSM) applyBatch(logs []*raft.Log) (results []any, appended []span, dirt
 	return results, appended, dirtied, err
 }
 
-// batch publishes all that do changes, or nothing if it fails. It does not call do when the FSM has
+// batch runs do and makes all its changes visible, or none if it fails. It does not call do when the FSM has
 // failed or is closed.
 func (f *FSM) batch(do func(*applier) error) (appended []span, dirtied bool, err error) {
 	release, err := f.acquire()

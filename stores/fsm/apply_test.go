@@ -390,7 +390,7 @@ func damage(t testing.TB, f *FSM, bucket, key []byte) {
 	}
 }
 
-// describe prints a result as the scenarios do.
+// describe formats a result in the notation of the scenario tests.
 func describe(r AppendResult) string {
 	if r.Err != nil {
 		return r.Err.Name

@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A machine reports the progress of its subscriptions, and asking does not count as using the machine.
+// An FSM reports the progress of its subscriptions, and the query does not count as a use of its file (see
+// Uses).
 func TestBacklogs(t *testing.T) {
 	f := openNew(t)
 	f.cfg.OnDirty = func() {}

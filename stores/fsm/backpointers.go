@@ -24,9 +24,9 @@ const stride = 8
 
 // head holds a stream's number, its length, and pointers to its latest events.
 type head struct {
-	number uint64   // of the stream, dense from 1
+	number uint64   // the stream's number; streams are numbered consecutively from 1
 	count  uint64   // number of events; 0 if the stream does not exist
-	path   []uint64 // positions; see above. Its length follows from count
+	path   []uint64 // positions of earlier events, as described above; the length depends only on count
 }
 
 // pathLength returns how many positions the head of a stream of count events holds.
@@ -71,7 +71,7 @@ func (h *head) clone() head {
 	return head{number: h.number, count: h.count, path: slices.Clone(h.path)}
 }
 
-// encode appends count and path; positions of a path descend.
+// encode appends count and path to b. The positions in path descend, and are stored as differences.
 func (h *head) encode(b []byte) []byte {
 	b = binary.AppendUvarint(b, h.count)
 	b = binary.AppendUvarint(b, h.path[0])
@@ -105,7 +105,7 @@ func (v *readTx) seek(h *head, version uint64) (uint64, error) {
 	last := h.count - 1
 	level, step := 0, uint64(1)
 	for l, s := 0, uint64(1); l < len(h.path); l, s = l+1, s*stride {
-		if s > last { // the top of the path is version 0
+		if s > last { // the highest level of the path points to version 0
 			if version == 0 {
 				return h.path[l], nil
 			}

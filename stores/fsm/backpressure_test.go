@@ -24,7 +24,7 @@ func applyBytes(f *FSM, n int) bool {
 	return ok && r.Append[0].Err == nil
 }
 
-// The account always equals the unflushed bytes of all machines, and is zero once they are closed.
+// The byte count in Shared always equals the unflushed bytes of all FSMs, and is zero once they are closed.
 func TestAccountOfUnflushed(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 2, Unflushed: 1 << 30})
 	machines, _ := openMany(t, shared, 3)

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// BackupPage is a page of events as a backup holds them, of one consistent state.
+// BackupPage is a page of events in backup format, read from one consistent state.
 type BackupPage struct {
 	Page         []byte // see api.DecodeBackupEvents; nil if there are no events
 	Events       int
@@ -16,7 +16,7 @@ type BackupPage struct {
 	End          bool
 	LastPosition uint64
 	Applied      uint64
-	Follows      api.History // of the events before the page
+	Follows      api.History // identifies the events before the page
 }
 
 // BackupEvents returns the events with positions in (after, upTo]: as many as fit in a page of maxBytes,
@@ -70,7 +70,7 @@ func backupEvent(position uint64, value []byte) (e api.BackupEvent, stream uint6
 	return e, f.stream, r.Err()
 }
 
-// BackupState is the state whose keys a backup holds.
+// BackupState identifies the state from which a backup's keys were read.
 type BackupState struct {
 	Position, Applied uint64
 	History           api.History
@@ -112,9 +112,9 @@ const (
 // KeyFacts is what a restore to a point in time needs to know of a backup's key.
 type KeyFacts struct {
 	Owner   KeyOwner
-	Name    string          // of the stream or the subscription
-	State   api.StreamState // of a stream, without its version
-	Version uint64          // of a snapshot
+	Name    string          // name of the stream or the subscription that the key belongs to
+	State   api.StreamState // for a stream's key: its state, without its version
+	Version uint64          // for a snapshot's key: its version
 	// when a snapshot was put or a subscription was created; only one of a subscription's keys has it
 	Time int64
 
@@ -149,7 +149,7 @@ func describeSnapshot(key string, value []byte) (KeyFacts, error) {
 func describeConfig(key string, value []byte) (KeyFacts, error) {
 	name, _ := splitKey(key)
 	r := newReader(value)
-	r.Uvarint() // the id
+	r.Uvarint() // skip the id
 	return KeyFacts{Owner: OfSubscription, Name: name, Time: r.Varint()}, nil
 }
 

@@ -56,7 +56,7 @@ func ChangeBody(c Change) Body { return Body{Kind: c.Kind(), Data: c.encode(nil)
 // extension is a command that may need the envelope KindExtended.
 type extension interface{ extended() bool }
 
-// enveloped puts the body of the command into the envelope, if it needs that.
+// enveloped wraps the command's body in a KindExtended envelope, if the command needs one.
 func (b Body) enveloped(command any) Body {
 	if e, ok := command.(extension); ok && e.extended() {
 		return Body{Kind: KindExtended, Data: append([]byte{byte(b.Kind)}, b.Data...)}

@@ -49,7 +49,7 @@ type Append struct {
 
 	Others     []string        // further streams, in the order in which events first name them
 	Of         []int           // with Others: the stream of each event, 0 for Stream and i for Others[i-1]
-	Conditions []api.Condition // on the state before the append
+	Conditions []api.Condition // checked against the state before the append
 }
 
 // Kind returns the lowest kind of command that can express the append.
@@ -60,7 +60,8 @@ func (a *Append) Kind() int {
 	return a.form()
 }
 
-// form returns the kind of command that has the append's streams and conditions.
+// form returns the kind of command that the append's streams and conditions require: kindSeveral or
+// kindAppend.
 func (a *Append) form() int {
 	if len(a.Others)+len(a.Conditions) > 0 {
 		return kindSeveral
@@ -129,7 +130,7 @@ func (a *Append) Body() Body {
 	return Body{kind, a.encode(b)}
 }
 
-// size returns about how many bytes the command has.
+// size returns the approximate size of the command in bytes.
 func (a *Append) size() int {
 	size := 32 + len(a.Stream) + 64*(len(a.Others)+len(a.Conditions))
 	for i := range a.Events {
@@ -275,7 +276,7 @@ func (d *decoder) next() *Append {
 	return &d.cmds[len(d.cmds)-1]
 }
 
-// room gives the command room for n events.
+// room allocates space for n events in the command.
 func (d *decoder) room(a *Append, n int) {
 	at := len(d.events)
 	d.events = slices.Grow(d.events, n)[:at+n]

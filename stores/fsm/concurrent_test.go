@@ -24,7 +24,7 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 	f := openLazy(t, filepath.Join(t.TempDir(), "state.db"))
 	defer f.Close()
 	f.bounds = runs.Bounds{MergeBase: 50, MergeRate: 2, DropBase: 2}
-	const enough = 20 // reads of each reader
+	const enough = 20 // number of reads that each reader makes
 	stop := make(chan struct{})
 	var readers sync.WaitGroup
 	reads := make([]atomic.Int64, 4)

@@ -101,7 +101,7 @@ func (c *StreamChange) erase(a *applier) (any, *api.Error, error) {
 	case h.count == 0 && old.zero():
 		return nil, api.ErrStreamNotFound.With("stream %s has neither events nor metadata; "+
 			"nothing was erased; check the name", c.Stream), nil
-	// after a hard delete, the old last version is accepted too
+	// After a hard delete, the stream's former last version is accepted too.
 	case !old.meets(c.Expected, h.count) && c.Expected != int64(h.count)-1:
 		return nil, c.unexpected(&old, h.count), nil
 	}
@@ -271,8 +271,9 @@ func (f *FSM) RefuseErased(command any) (refused *api.Error, err error) {
 	return refused, err
 }
 
-// refuseErased is RefuseErased for a command that was in flight at the same time as the erasure. It records
-// when a command brings data of an erased stream back into the log, which must then be scrubbed again.
+// refuseErased is RefuseErased at apply time, for a command that was in flight together with the erasure. If
+// the command brings an erased stream's data back into the log, refuseErased records that the log must be
+// scrubbed again.
 func (a *applier) refuseErased(command any) (*api.Error, error) {
 	if a.st.gone.Erasures == 0 {
 		return nil, nil
@@ -285,10 +286,10 @@ func (a *applier) refuseErased(command any) (*api.Error, error) {
 	named := refused != nil
 	switch c := command.(type) {
 	case *StreamChange:
-		if c.Op == StreamErase { // a retry
+		if c.Op == StreamErase { // repeating an erasure is allowed
 			refused = nil
 		}
-	case *RestoreChange: // a page that was sent twice
+	case *RestoreChange: // a page that was sent twice may contain erased data
 		named = len(c.Page) > 0
 	case *SubscriptionProgress:
 		for i := 0; i < len(c.Parked) && err == nil; i++ {

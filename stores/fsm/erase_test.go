@@ -66,7 +66,8 @@ func TestScrubbedOrNotAnswersTheSame(t *testing.T) {
 	wantErased(t, scrubbed)
 }
 
-// Names are in blocks of the list, in fences, in merges under way and in bbolt's branch pages.
+// An erased name must disappear from everywhere that the list of streams keeps names: blocks, fences, merges
+// in progress and bbolt's branch pages.
 func TestErasedNamesLeaveTheList(t *testing.T) {
 	f, rng := openOnDisk(t, "a"), rand.New(rand.NewPCG(1, 2))
 	f.bounds.MergeBase, f.bounds.MergeRate, f.bounds.DropBase = 25, 0, 1
@@ -156,7 +157,7 @@ func restoreErased(t *testing.T, events, rest []*RestoreChange, flush bool) (has
 			scavenge(t, f)
 			succeed(t, f.Flush())
 		}
-		if c.Op == RestoreEvents { // a client reads them again
+		if c.Op == RestoreEvents { // reading the restored events back must return the same page
 			sent, _ := api.DecodeBackupEvents(c.Page)
 			if got, err := f.BackupEvents(sent[0].Position-1, noLimit, noLimit); err != nil ||
 				!bytes.Equal(got.Page, c.Page) {
@@ -187,7 +188,8 @@ func TestMissedErasures(t *testing.T) {
 	}
 }
 
-// A reader that waits learns of an erasure from this count, so every kind of page must have it.
+// A waiting reader learns of an erasure from the page's count of erasures, so every kind of page must include
+// it.
 func TestEveryPageCountsErasures(t *testing.T) {
 	f := openOnDisk(t, "a")
 	mustApply(t, f, cmd("a", api.ExpectAny, "1"))

@@ -183,7 +183,7 @@ func (c *RestoreChange) erased(a *applier) (*api.Error, error) {
 // erasureNotes holds the erasures that a restore has recorded for its last step.
 type erasureNotes struct {
 	keys     []string
-	extra    uint64        // how many of keys are not keys of the backup
+	extra    uint64        // how many elements of keys did not come from the backup
 	erasures []api.Erasure // one per stream: the backup's erasures in their order, then the others
 }
 

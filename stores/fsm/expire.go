@@ -87,7 +87,7 @@ func (f *FSM) NextExpiry(now int64) (due int64, err error) {
 
 // expiry is the result of a scan of all streams that have a maximum age.
 type expiry struct {
-	cuts, position uint64 // when the scan began
+	cuts, position uint64 // the FSM's values when the scan began
 	due            int64  // as NextExpiry returns it
 	empty          bool   // some stream has no events, so an append may make due earlier
 }

@@ -20,7 +20,8 @@ func TestNoFlushFollowsAFailedOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	keep := func(index uint64, stream string) { // only a key, so positions would not reveal its loss
+	// Writes only a key and no event, so positions would not reveal its loss.
+	keep := func(index uint64, stream string) {
 		c := &StreamChange{Op: StreamMetadata, Stream: stream, Expected: api.ExpectAny, Time: testTime, MaxCount: 5}
 		f.Apply(&raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(c)})})
 	}

@@ -12,12 +12,12 @@ type family struct {
 	// extended reports whether the key or its value is unknown to release 0.2.0. If it is nil, 0.2.0 knows
 	// all keys of the family.
 	extended func(value []byte) bool
-	// describe decodes a backup's key that has passed sound and is longer than the prefix. If it is nil,
-	// the key's owner is OfStore.
+	// describe decodes a backup's key that has passed the check sound and is longer than the prefix. If it is
+	// nil, the key's owner is OfStore.
 	describe func(key string, value []byte) (KeyFacts, error)
 
-	// A restore checks a key three times. Replicas of all releases must agree on admit and fits, so a
-	// stricter check of an existing family belongs in sound.
+	// A restore checks each key with the three functions below. Replicas of all releases must agree on the
+	// results of admit and fits, so a stricter check of an existing family belongs in sound.
 
 	// sound is the leader's check before it proposes the page. If it is nil, all keys pass.
 	sound func(key string, value []byte) bool

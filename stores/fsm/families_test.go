@@ -73,7 +73,7 @@ func TestEveryFamilyIsRestored(t *testing.T) {
 	restoreInto(t, restored, backUp(t, f, "second", 500))
 	got := keysOf(t, restored)
 	delete(want, followedKey("mail"))
-	want["z"] = got["z"] // each restore has its own
+	want["z"] = got["z"] // this key records the restore itself, so it differs
 	if !maps.Equal(got, want) {
 		t.Errorf("the restored store has the keys\n%q, want\n%q", got, want)
 	}

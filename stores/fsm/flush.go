@@ -112,7 +112,7 @@ func (f *FSM) freeze() (*memtable, state, error) {
 		return nil, f.state, errors.New("a flush begins before an earlier one is on disk")
 	}
 	f.frozen, f.active, f.dirty = f.active, nil, false
-	if f.frozen == nil { // only entries without events
+	if f.frozen == nil { // the applied entries contained no events
 		f.frozen = newMemtable(f.state)
 	}
 	f.account(0, f.frozen.unsynced)
@@ -162,7 +162,7 @@ func (f *FSM) commit(m *memtable, st state) (err error) {
 // per tree.
 func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest) error {
 	events, names := tx.Bucket(bucketEvents), tx.Bucket(bucketNames)
-	events.FillPercent, names.FillPercent = 1, 1 // keys only grow
+	events.FillPercent, names.FillPercent = 1, 1 // keys are only appended in ascending order, so fill the pages
 	var key [8]byte
 	for i, rec := range m.events {
 		binary.BigEndian.PutUint64(key[:], m.base.position+1+uint64(i))

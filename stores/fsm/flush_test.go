@@ -119,7 +119,7 @@ func TestFlushAndCrash(t *testing.T) {
 		}
 		rt.Repeat(map[string]func(*rapid.T){
 			"append": append1, "append ": append1,
-			// Only one of the two scavenges.
+			// Only the lazily flushed FSM scavenges.
 			"scavenge": func(t *rapid.T) {
 				at := rapid.SampledFrom([]string{"", "swept", "swept and committed", "punch", "punched"}).
 					Draw(t, "crash at")

@@ -54,11 +54,11 @@ type FSM struct {
 	cfg      Config
 	onAppend func(term uint64, stream string, first, last uint64)
 
-	// guards db, reserved, and the opening and closing of streams; Restore, grow and Close lock it exclusively
-	// to replace the file
+	// file guards db, reserved, and the opening and closing of snapshot streams. Restore, grow and Close lock
+	// it exclusively to replace the file.
 	file     sync.RWMutex
 	db       *bolt.DB // nil after Close; see acquire
-	reserved int64    // address space that the file's map has
+	reserved int64    // address space reserved for the file's memory map
 
 	turn     sync.Mutex // held by the one flush that runs or waits for a slot
 	flushing sync.Mutex // held while writing to the file, by a flush or a step of scavenging
@@ -76,8 +76,8 @@ type FSM struct {
 	frozen   *memtable    // what is being flushed
 	dirty    bool         // there is something that no flush has begun to write
 	kicked   bool         // a flush runs in the background
-	changed  watch.Signal // events were appended or the state was restored
-	moved    watch.Signal // the applied index changed
+	changed  watch.Signal // signalled when events are appended or the state is restored
+	moved    watch.Signal // signalled when the applied index changes
 	failed   error        // the first fatal error
 	closed   bool
 	files    uint64 // how often the file was replaced by another replica's
@@ -97,7 +97,7 @@ type FSM struct {
 	sweep sweep // progress of scavenging and expiry
 
 	folder   fsys.Folder             // of the state file, for restores
-	bounds   runs.Bounds             // of the work on runs that a flush does
+	bounds   runs.Bounds             // limits on the merge work that one flush does
 	hookStep func(step string) error // tests: called at each step of a flush; an error simulates a crash there
 	hookRead func()                  // tests: called while a readTx is open
 	hookFull func()                  // tests: called with mu held by an apply that is about to wait for room
@@ -166,7 +166,7 @@ func (f *FSM) acquireUncounted() (release func(), err error) {
 	return f.file.RUnlock, nil
 }
 
-// Uses counts how often the file was needed. As long as the count is unchanged, so is Info.
+// Uses counts how often the file was accessed. While the count is unchanged, so is the result of Info.
 func (f *FSM) Uses() uint64 { return f.uses.Load() }
 
 // stateFile is an open file.
@@ -187,7 +187,7 @@ func openFile(path string, cfg Config) (file stateFile, err error) {
 	file.reserved = reserve(path)
 	for err = open(file.reserved); errors.Is(err, syscall.ENOMEM) &&
 		file.reserved > leastReserve; err = open(file.reserved) {
-		file.reserved /= 2 // a limit on address space
+		file.reserved /= 2 // address space is limited, so try a smaller map
 	}
 	if err != nil {
 		return stateFile{}, err
@@ -231,7 +231,8 @@ const leftToLog = 16 << 10
 // would keep a disk busy for a minute.
 func (f *FSM) CloseLogged() error { return f.close(leftToLog) }
 
-// close flushes if more is 0 or the unsynced bytes exceed more, and closes the file.
+// close flushes and closes the file. If more is not 0, it skips the flush when at most that many bytes are
+// unsynced.
 func (f *FSM) close(more uint64) error {
 	f.mu.Lock()
 	failed := f.failed != nil

@@ -176,7 +176,7 @@ func blockedIn(method string) func() bool {
 	return func() bool { return waits.Match(stacks[:runtime.Stack(stacks, true)]) }
 }
 
-// take carries out a step as the next entry.
+// take applies a step of a restore as the next entry.
 func take(t *testing.T, f *FSM, c Change) (RestoreResult, *api.Error) {
 	t.Helper()
 	applied, _ := f.Applied()

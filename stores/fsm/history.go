@@ -32,13 +32,14 @@ func (s *state) writeKeySum(meta *bolt.Bucket) error {
 	return meta.Put(keyKeySum, seal(keyKeySum, append(u64(s.applied), u64(s.keySum)...)))
 }
 
-// keySum returns the sum of the file's keys.
+// keySum returns the sum of keyHash over the file's keys.
 func (d *disk) keySum() (sum uint64) {
 	noted, err := unseal(keyKeySum, d.tx.Bucket(bucketMeta).Get(keyKeySum))
 	if err == nil && len(noted) == 16 && parseU64(noted[:8]) == d.st.applied {
 		return parseU64(noted[8:])
 	}
-	cursor, left := d.keys.Cursor(), d.st.keys // Data of 0.4.0. The count ends the walk of a damaged tree
+	// Data of 0.4.0 has no valid stored sum. The key count stops the loop if the tree is damaged.
+	cursor, left := d.keys.Cursor(), d.st.keys
 	for key, sealed := cursor.First(); key != nil && left > 0; key, sealed = cursor.Next() {
 		sum, left = sum+keyHash(sealed), left-1
 	}

@@ -108,7 +108,7 @@ type puncher struct {
 	tx    *bolt.Tx
 	file  *os.File
 	page  int64
-	bytes int64 // given back
+	bytes int64 // bytes returned to the file system
 }
 
 // run examines up to holesPages allocated pages, starting at the offset from. next is the offset to resume
@@ -151,7 +151,8 @@ func (p *puncher) run(from int64) (next int64, err error) {
 	return from, nil
 }
 
-// punch gives back the bytes from begin to end; begin is below 0 when there are none.
+// punch returns the bytes from begin to end to the file system. A negative begin means that there is no such
+// range.
 func (p *puncher) punch(begin, end int64) error {
 	if begin < 0 {
 		return nil

@@ -43,7 +43,7 @@ func (m *memtable) put(key string, sealed []byte) {
 	m.unsynced += uint64(len(key)+len(sealed)) + keyCost
 }
 
-// showKeys publishes what the batch did to keys. The FSM's mu is held.
+// showKeys makes the batch's changes to keys visible to readers. The FSM's mu is held.
 func (m *memtable) showKeys() {
 	if m.touched {
 		m.shownKeys, m.touched = m.keys.Copy(), false
@@ -167,8 +167,7 @@ func (a *applier) scanKeys(prefix, from string, fn func(key string, sealed []byt
 	return v.scan(prefix, from, fn)
 }
 
-// putKey sets the key. Key and value are copied, because they may share the entry's memory. The value is
-// written once, so its encoder may leave room for the checksum.
+// putKey sets the key. Key and value are copied, because they may share the entry's memory.
 func (a *applier) putKey(key string, value []byte) error {
 	if len(key) > maxKey {
 		return fmt.Errorf("the key %.40q… has %d bytes; %d are possible", key, len(key), maxKey)

@@ -15,8 +15,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// keysMachine drives keys of an FSM beside a Go map. It works below entries:
-// keys are put by an applier, published or undone, and flushed, as ApplyBatch does.
+// keysMachine applies the same key operations to an FSM and to a Go map. It bypasses log entries: keys are
+// put by an applier, published or undone, and flushed, as ApplyBatch does.
 type keysMachine struct {
 	path  string
 	f     *FSM

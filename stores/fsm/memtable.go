@@ -20,12 +20,12 @@ type memtable struct {
 	shownKeys *keyMap // keys as published; never changes
 }
 
-// layer is the events and new streams above base, in order. Both slices only grow, so a copy of the struct
-// captures one moment.
+// layer holds the events and new streams that were added after the state base, in order. Both slices only
+// grow, so a copy of the struct is a consistent view.
 type layer struct {
 	base   state
-	events [][]byte // records; of position base.position+1 and so on
-	names  []string // of stream number base.streams+1 and so on
+	events [][]byte // event records, starting at position base.position+1
+	names  []string // stream names, starting at stream number base.streams+1
 }
 
 func (l *layer) record(position uint64) []byte {

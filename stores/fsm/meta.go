@@ -27,8 +27,9 @@ var (
 // recopied from its peers.
 const diskFormat = 5
 
-// extendedFormat is the same layout, from the first command of KindExtended on. It keeps 0.2.0 from
-// opening the file: that would skip such commands, and lose postponed events.
+// extendedFormat has the same layout as diskFormat, and is set once a command of KindExtended is applied. It
+// keeps release 0.2.0 from opening the file, since that release would skip such commands and lose postponed
+// events.
 const extendedFormat = 6
 
 // ErrFormat is the ErrDamaged for a file that is intact but has a format that this program does not know.
@@ -53,7 +54,7 @@ type state struct {
 	keys          uint64 // number of keys; see keys.go
 	trimmed       uint64 // number of streams that have a streamState; if 0, no event is hidden
 	gone          Gone   // stored under its own key; see scrub.go
-	keySum        uint64 // likewise, and read only when the file is opened; see history.go
+	keySum        uint64 // stored under its own key, and read only when the file is opened; see history.go
 }
 
 const stateSize = 7*8 + 4
@@ -151,7 +152,7 @@ func check(tx *bolt.Tx, store, incarnation uint64) error {
 
 // Extent is the last entry and the last event of a state.
 type Extent struct {
-	Applied, Term uint64 // of the last entry whose effects it has
+	Applied, Term uint64 // index and term of the last applied entry
 	Position      uint64 // of its last event
 	// Readable is the position of the last event that can be read, and Written is when that was accepted, in
 	// Unix microseconds. Both are 0 if none of the last extentTries events can be read.

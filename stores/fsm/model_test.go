@@ -40,7 +40,7 @@ func (m *model) stream(name string) []api.Event {
 type modelOrigin struct {
 	arrived int64
 	source  string // in its metadata
-	sourced bool   // it was written by a leader that identifies events by their sources too
+	sourced bool   // the event was written by a leader that identifies events by source as well as id
 }
 
 // known returns the stored event of which e is a duplicate.
@@ -224,7 +224,7 @@ func drawAppend(t *rapid.T) Append {
 			id = rapid.IntRange(0, 60).Draw(t, "other id")
 		}
 		e := ev(fmt.Sprint("id", id))
-		switch id % 4 { // an id mostly determines its event, so that retries are true retries
+		switch id % 4 { // the id usually determines the event's content, so that a repeated id is a true retry
 		case 0:
 			e.JSON, e.Data = false, []byte{0, byte(id)}
 		case 1:
@@ -342,7 +342,7 @@ func (m *machine) earlier(t *rapid.T) []Append {
 	return cmds
 }
 
-// Replay applies again what was applied.
+// Replay applies already applied entries a second time.
 func (m *machine) Replay(t *rapid.T) {
 	if len(m.log) == 0 {
 		t.Skip("nothing applied")

@@ -155,7 +155,7 @@ func drawQuery(t *rapid.T, condition bool) *api.Query {
 		}
 		for _, texts := range []*[]string{&it.Types, &it.TypePrefixes, &it.Tags, &it.StreamPrefixes} {
 			if len(*texts) == 0 {
-				*texts = nil // as a decoder returns it
+				*texts = nil // a decoder returns nil for an empty list
 			}
 		}
 		q.Items = append(q.Items, it)
@@ -163,8 +163,8 @@ func drawQuery(t *rapid.T, condition bool) *api.Query {
 	return q
 }
 
-// drawConditions turns some appends into appends over several streams, or gives them conditions that mostly
-// come close to holding.
+// drawConditions turns some appends into appends over several streams, or gives them conditions, most of
+// which hold or nearly hold.
 func (m *machine) drawConditions(t *rapid.T, c Append) Append {
 	if rapid.IntRange(0, 2).Draw(t, "several") == 0 && len(c.Events) > 1 {
 		c.Of = make([]int, len(c.Events))

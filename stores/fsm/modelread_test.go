@@ -81,7 +81,7 @@ func (m *machine) ReadStream(t *rapid.T) {
 	compareEvents(t, got, want)
 }
 
-// drawSince returns a time at which events of the model happen, or nil.
+// drawSince draws a time for a query's Since, mostly near the times of the model's events, or nil.
 func drawSince(t *rapid.T) *int64 {
 	at := testTime +
 		rapid.SampledFrom([]int64{1, 1, 1, -1 << 50, -5_000_000, 0, 1_000_000, 2_000_001, 1 << 50}).Draw(t, "since")
@@ -93,7 +93,7 @@ func drawSince(t *rapid.T) *int64 {
 
 func after(e *api.Event, since *int64) bool { return since == nil || e.Time.UnixMicro() >= *since }
 
-// readAll reads a page, which must be of the present state.
+// readAll reads a page, and checks that it reflects the current state.
 func (m *machine) readAll(t *rapid.T, q AllQuery) AllPage {
 	page, err := m.f.ReadAll(q)
 	if err != nil {

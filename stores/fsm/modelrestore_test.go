@@ -78,7 +78,7 @@ func (m *machine) restore(t *rapid.T) {
 }
 
 // TestModelWithRestore is TestModel for a store that is backed up and restored now and then. Whatever was
-// done to the store before, it continues as the model does.
+// done to the store earlier, it must still match the model after a restore.
 func TestModelWithRestore(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -72,7 +72,7 @@ func encodeCondition(b []byte, c *api.Condition) []byte {
 	return b
 }
 
-// streamOf returns the place of event i's stream: 0 is Stream, i is Others[i-1].
+// streamOf returns the index of event i's stream: 0 for Stream, and n for Others[n-1].
 func (a *Append) streamOf(i int) int {
 	if a.Of == nil {
 		return 0
@@ -142,8 +142,8 @@ func (d *decoder) several(body []byte) error {
 		}
 		d.event(&r, a)
 	}
-	// An append that writes nothing to a stream it lists, or that kind 1 could express, is not what Encode
-	// writes.
+	// Encode never writes an append that lists a stream without an event for it, or that kind 1 could
+	// express.
 	if named != streams && (streams > 1 || n > 0) {
 		r.Fail()
 	}

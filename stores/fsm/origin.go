@@ -42,7 +42,7 @@ const (
 // member returns the string that the JSON object has under the name, or "" if there is none. The result
 // must be identical on every replica and in every release.
 func member(object []byte, name string) string {
-	if !bytes.Contains(object, []byte(name)) { // most have none, and are not parsed
+	if !bytes.Contains(object, []byte(name)) { // most objects lack the name, and need not be parsed
 		return ""
 	}
 	var members map[string]json.RawMessage
@@ -84,13 +84,14 @@ func (a *Append) SetOrigins() {
 	}
 }
 
-// plain reports whether every member can read the event.
+// plain reports whether the event has no source or time of its own, so that members without KindOrigin can
+// read it.
 func (e *EventRecord) plain() bool { return !e.Sourced && !e.Timed }
 
 // clocksDiffer is an upper bound on clock skew, in microseconds.
 const clocksDiffer = 3_600_000_000
 
-// sourceSum stands for a source where its text would take too much room.
+// sourceSum is a hash of an event's source, used where the source itself would take too much space.
 type sourceSum [16]byte
 
 func sumSource(source string) (s sourceSum) {
@@ -131,7 +132,7 @@ func (i *identity) hash() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// called names the event in an error.
+// called describes the event for an error message.
 func (e *EventRecord) called() string {
 	if e.Sourced {
 		return fmt.Sprintf("event id %q of source %.200q", e.ID, e.Source())
@@ -166,7 +167,7 @@ func (d *decoder) origin(body []byte) (kind byte, err error) {
 	return kind, err
 }
 
-// plain reports whether every member can read the append's events.
+// plain reports whether no event of the append has a source or time of its own.
 func (a *Append) plain() bool {
 	for i := range a.Events {
 		if !a.Events[i].plain() {
@@ -176,7 +177,7 @@ func (a *Append) plain() bool {
 	return true
 }
 
-// plainBody reports whether every member can read an event as a backup holds it.
+// plainBody reports whether an event in backup format has no source or time of its own.
 func plainBody(body []byte) bool {
 	r := reader{Decoder: wire.NewDecoder(body, errMalformed), origins: true}
 	if len(body) == 0 || body[0] != flagStub {
@@ -237,7 +238,7 @@ func (f *FSM) PositionOf(id, source string) (position uint64, err error) {
 			return err
 		}
 		is := func(p uint64) (more bool, err error) {
-			if p > v.st.position { // not published
+			if p > v.st.position { // the event is not visible to readers yet
 				return true, nil
 			}
 			value, err := v.record(p)

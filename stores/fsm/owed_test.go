@@ -72,7 +72,7 @@ func TestFailing(t *testing.T) {
 		Postponed: []Postponed{{Attempt{2, 0}, 100}, {Attempt{3, 1}, 100}, {Attempt{4, 1}, 200}},
 	})
 	want(99, 1)
-	want(100, 2) // 2 was never attempted
+	want(100, 2) // event 2 is due but was never attempted, so it does not count
 	want(200, 3)
 	carry(t, f, &SubscriptionProgress{
 		Name: "mail", ID: 1, Acked: []uint64{1}, Attempts: []Attempt{{3, 2}}, Parked: []Park{{Attempt{4, 2}, "no"}},

@@ -69,12 +69,12 @@ type finder interface {
 	seek(step uint64) (uint64, error)
 }
 
-// everything finds every position.
+// everything is a finder for which every position is a candidate.
 type everything struct{ *work }
 
 func (e everything) seek(step uint64) (uint64, error) { return step, e.spend(1) }
 
-// either finds what any of its finders finds.
+// either finds the union of its finders.
 type either struct {
 	of []finder
 	at []uint64 // current step of each finder; 0 before its first seek
@@ -185,7 +185,7 @@ func (s *postings) forward(position uint64) (uint64, error) {
 		}
 		if found {
 			if at, ok := s.inChunk(position); ok {
-				if at > end { // a flush wrote it meanwhile: it is in a memtable too
+				if at > end { // a concurrent flush wrote this posting; it is read from the memtable instead
 					break
 				}
 				return at, nil
@@ -286,7 +286,9 @@ func (s *postings) backward(position uint64) (uint64, error) {
 				}
 			}
 		}
-		for { // the current chunk is after the position, and so may earlier ones be if the search skipped ahead
+		// Step back through the chunks that lie after the position; there may be several if the search
+		// skipped ahead.
+		for {
 			if err := s.it.Prev(); err != nil {
 				return 0, err
 			}

@@ -67,7 +67,8 @@ func (v *readTx) counter(key string) (uint64, error) {
 	return n, err
 }
 
-// postponements changes the keys of one subscription. After an error it does nothing.
+// postponements edits the keys that store one subscription's postponed events. After an error it does
+// nothing.
 type postponements struct {
 	a     *applier
 	name  string
@@ -200,7 +201,8 @@ func (f *FSM) Due(name string, position uint64) (due int64, err error) {
 
 // postponedFits reports whether a restored key has one of the forms above, and its related keys exist.
 func (v *readTx) postponedFits(key string, _ []byte) bool {
-	// without the envelope, older members may have received the key too, and they refuse it
+	// Until a KindExtended command is applied, older members may have received the key too, and they refuse
+	// it.
 	if v.st.kinds < KindExtended {
 		return false
 	}

@@ -54,7 +54,7 @@ func (c *SubscriptionProgress) apply(a *applier) (any, *api.Error, error) {
 	return p.Floor, nil, a.putProgress(c.Name, id, p)
 }
 
-// open returns the positions in of that are not done yet. of is ascending.
+// open returns those of the given positions that are not done yet. They must be in ascending order.
 func (p *Progress) open(of []uint64, last uint64) positions {
 	var open positions
 	for _, position := range of {
@@ -93,7 +93,7 @@ func (p *Progress) tried(attempts []Attempt, last uint64) {
 	}
 }
 
-// rise moves the floor up.
+// rise advances the subscription's cursor to floor.
 func (p *Progress) rise(floor uint64) {
 	if floor <= p.Floor {
 		return
@@ -140,7 +140,7 @@ func (c *SubscriptionReplay) apply(a *applier) (any, *api.Error, error) {
 	return []uint64(moved), nil, a.putProgress(c.Name, id, p)
 }
 
-// parkedAmong calls take with those of the positions that are parked, until it returns false.
+// parkedAmong calls take for each position in c.Positions that is parked, until take returns false.
 func (a *applier) parkedAmong(c *SubscriptionReplay, take func(uint64) bool) error {
 	for _, position := range c.Positions {
 		value, err := a.key(parkedKey(c.Name, position))
@@ -199,8 +199,8 @@ func (p *Progress) decode(name string, value []byte) (id uint64, err error) {
 	return id, nil
 }
 
-// positions is a set of positions, ascending. In an entry and under a key it is a count and the
-// distance of each from the one before (uvarint each).
+// positions is a set of positions in ascending order. In log entries and in keys' values it is encoded as a
+// count, followed by each position's distance from the previous one, all as uvarints.
 type positions []uint64
 
 func (p positions) has(position uint64) bool {
@@ -218,12 +218,12 @@ func (p positions) with(others positions) positions {
 	return slices.Compact(all)
 }
 
-// without returns what is not in others.
+// without returns the positions of p that are not in others.
 func (p positions) without(others positions) positions {
 	return slices.DeleteFunc(slices.Clone(p), others.has)
 }
 
-// above returns those that are above the floor.
+// above returns the positions that are greater than floor.
 func (p positions) above(floor uint64) positions {
 	i, found := slices.BinarySearch(p, floor)
 	if found {
@@ -242,7 +242,7 @@ func (p positions) encode(b []byte) []byte {
 	return b
 }
 
-// positions reads a set. One that is not ascending is refused.
+// positions decodes a set of positions. It fails unless they are ascending.
 func (r *reader) positions() positions {
 	n := r.Count(1)
 	if n == 0 {

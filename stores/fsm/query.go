@@ -38,8 +38,8 @@ type search struct {
 // errManyTypes means that type prefixes expand to too many types to look up individually.
 var errManyTypes = fmt.Errorf("prefixes of more than %d types", maxTypes)
 
-// search creates a search for the item. types is how many more types prefixes may expand to. Beyond that,
-// search returns errManyTypes, unless scan allows it to check every event instead.
+// search creates a search for the item. types is the remaining budget of event types that prefixes may expand
+// to. If it is exceeded, search returns errManyTypes, unless scan allows it to check every event instead.
 func (v *readTx) search(it *api.QueryItem, p *path, w *work, types *int, see *visibility, scan bool) (*search, error) {
 	s := &search{v: v, item: it, path: p, work: w, name: see.name, sight: see}
 	var parts all

@@ -20,8 +20,8 @@ type StreamQuery struct {
 	Since *int64     // if set, only events that happened at or after this time (Unix microseconds)
 	Query *api.Query // if set, only events that it selects by type and tags
 
-	Snapshot   bool   // also the newest snapshot that is not above SnapshotAt
-	SnapshotAt uint64 // a version
+	Snapshot   bool   // also return the newest snapshot at or below version SnapshotAt
+	SnapshotAt uint64 // a stream version; see Snapshot
 	Behind     bool   // with Snapshot: if one is found, begin after it, ignoring From
 }
 
@@ -41,11 +41,11 @@ type AllQuery struct {
 	low uint64 // with Backward: the last position to look at
 }
 
-// StreamPage is a page of a stream, of one consistent state.
+// StreamPage is a page of a stream, read from one consistent state.
 type StreamPage struct {
 	Snapshot     *api.Snapshot // when it was asked for and there is one
 	Events       []api.Event
-	Next         uint64 // From of the page that follows
+	Next         uint64 // the value of From for the next page
 	End          bool
 	LastVersion  int64
 	Scanned      uint64 // with a Query: the position up to which (backward: down to which) the stream was scanned
@@ -53,11 +53,11 @@ type StreamPage struct {
 	Applied      uint64
 }
 
-// AllPage is a page of the store, of one consistent state.
+// AllPage is a page of the store, read from one consistent state.
 type AllPage struct {
-	Erasures     uint64 // of the store
+	Erasures     uint64 // number of erasures in the store
 	Events       []api.Event
-	Next         uint64 // After of the next page; with a query, also how far the store was scanned
+	Next         uint64 // the value of After for the next page; with a query, also how far the store was scanned
 	End          bool
 	LastPosition uint64
 	Applied      uint64
@@ -77,8 +77,8 @@ func (f *FSM) ReadStream(stream string, q StreamQuery) (page StreamPage, err err
 			return gone
 		}
 		page = StreamPage{LastVersion: int64(h.count) - 1, LastPosition: v.st.position, Applied: v.st.applied}
-		// read from the same state as the events; a snapshot from another state could leave a gap, or predate a
-		// delete of the stream
+		// Read the snapshot from the same state as the events. A snapshot from another state could leave a
+		// gap, or predate a delete of the stream.
 		if q.Snapshot {
 			if page.Snapshot, err = v.snapshot(stream, q.SnapshotAt); err != nil {
 				return err
@@ -354,7 +354,7 @@ func (v *readTx) each(from uint64, fn func(position uint64, value []byte) (more 
 	return nil
 }
 
-// names looks up names of stream numbers, each once.
+// names returns a function that looks up a record's stream name, and caches the results.
 func (v *readTx) names() func(*record) (string, error) {
 	known := make(map[uint64]string)
 	return func(rec *record) (string, error) {
@@ -372,7 +372,7 @@ func (v *readTx) names() func(*record) (string, error) {
 // Info describes the state.
 type Info struct {
 	Streams, Events, LastPosition, Applied, Term uint64
-	// space that the file occupies; bytes in use, including unflushed data
+	// DiskBytes is the space that the file occupies. Bytes is the space in use, including unflushed data.
 	DiskBytes, Bytes int64
 	Restoring        bool // a backup is being restored
 }
@@ -412,7 +412,7 @@ type pager struct {
 	limit, maxBytes int
 	events          []api.Event
 	bytes           int
-	more            bool   // there was an event for which there was no room
+	more            bool   // an event did not fit into the page
 	memory          []byte // holds copies of the records; events point into it
 }
 
@@ -444,7 +444,8 @@ func (p *pager) spent(s *visibility) bool {
 	return s.left <= 0
 }
 
-// add reports full when there is no room for the event; it is then the next page's first.
+// add adds the event to the page. If it does not fit, add returns full, and the event becomes the next page's
+// first.
 func (p *pager) add(position uint64, value []byte, streamOf func(*record) (string, error)) (full bool, err error) {
 	if len(p.events) >= p.limit || len(p.events) > 0 && p.bytes+len(value) > p.maxBytes {
 		p.more = true

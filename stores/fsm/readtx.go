@@ -170,7 +170,7 @@ type visibility struct {
 	v     *readTx
 	now   int64 // Unix microseconds; if 0, no event counts as expired
 	name  func(*record) (string, error)
-	known map[uint64]streamState // cached states by stream number, without custom
+	known map[uint64]streamState // cached stream states by stream number, without their custom metadata
 	left  int                    // hidden events that the page may still skip
 	since *int64                 // if set, only events that happened at or after this time (Unix microseconds)
 	query *api.Query             // if set, only events that it selects

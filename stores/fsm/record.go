@@ -57,7 +57,8 @@ var ErrPanic = fmt.Errorf("%w: panic", ErrDamaged)
 // on every replica.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// maxPointers is the most pointers that a version can have: 8^21 is the highest power of eight below 2^64.
+// maxPointers is the most pointers to earlier events of its stream that a record can have: 8^21 is the
+// highest power of eight below 2^64.
 const maxPointers = 22
 
 // front is the beginning of a record.
@@ -65,7 +66,7 @@ type front struct {
 	stream  uint64
 	version uint64
 	n       int
-	back    [maxPointers]uint64 // positions of the events pointed to; n of them
+	back    [maxPointers]uint64 // positions of the earlier events that the record points to; the first n are used
 }
 
 type record struct {
@@ -74,12 +75,12 @@ type record struct {
 	time    int64
 	event   EventRecord
 	stub    bool      // only the event's id and sum remain; see flagStub
-	sum     uint64    // of a stub
-	source  sourceSum // of a stub whose event has one
+	sum     uint64    // in a stub: the hash of the removed event
+	source  sourceSum // in a stub: the hash of the event's source, if it had one
 }
 
-// appendRecord appends the record of an event, whose encoding is raw, for the position; it is the
-// next one of the stream.
+// appendRecord appends to b the record of the event at the position. raw is the encoded event, which is the
+// next one of the stream with head h.
 func appendRecord(b []byte, position uint64, h *head, time int64, raw []byte) []byte {
 	start := len(b)
 	b = append(b, 0, 0, 0, 0)
@@ -94,7 +95,7 @@ func appendRecord(b []byte, position uint64, h *head, time int64, raw []byte) []
 	return b
 }
 
-// recordOverhead is what appendRecord adds to raw at most.
+// recordOverhead is the most bytes that appendRecord adds to an encoded event.
 const recordOverhead = 4 + (2+maxPointers+1)*binary.MaxVarintLen64
 
 func checksum(position uint64, body []byte) uint32 {
@@ -165,7 +166,7 @@ func decodeChecked(position uint64, value []byte, share bool) (record, front, er
 	return rec, f, nil
 }
 
-// happened returns the time that readers see, in Unix microseconds.
+// happened returns the event's time as readers see it, in Unix microseconds.
 func (rec *record) happened() int64 {
 	if rec.event.Timed {
 		return rec.event.Happened
@@ -221,7 +222,7 @@ func (e *EventRecord) sum() uint64 {
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
-// appendStub appends the stub of a record, which may be one already.
+// appendStub appends to b the stub that replaces the record in value. The record may already be a stub.
 func appendStub(b []byte, position uint64, value []byte) ([]byte, error) {
 	rec, f, err := decodeChecked(position, value, true)
 	if err != nil {

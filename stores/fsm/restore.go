@@ -25,7 +25,7 @@ import (
 // unique in the store that was backed up, and the digests prove that these are its events.
 const keyRestore = 'z'
 
-// What a RestoreChange does.
+// The values of RestoreChange.Op.
 const (
 	RestoreBegin  = 1
 	RestoreEvents = 2
@@ -41,7 +41,7 @@ type RestoreChange struct {
 	Op           byte
 	Restore      string
 	Page         []byte
-	Events, Keys uint64 // of RestoreEnd
+	Events, Keys uint64 // totals in the backup; set for RestoreEnd
 	EventsDigest api.Digest
 	KeysDigest   api.Digest
 }
@@ -253,7 +253,7 @@ func (c *RestoreChange) begin(a *applier, last *restoreState) (*restoreState, *a
 	return p, nil, a.putRestore(p)
 }
 
-// restored is an event to be written.
+// restored is an event from a backup that is ready to be written.
 type restored struct {
 	*api.BackupEvent
 	record record
@@ -336,7 +336,8 @@ func (a *applier) checkRestored(
 		start := len(trial)
 		trial = appendRecord(trial, e.Position, &head{number: 1}, e.Time, e.Body)
 		rec, _, err := decodeChecked(e.Position, trial[start:], true)
-		if err == nil && !origins && !rec.event.plain() { // a member that does not know such events would refuse it
+		// Without Origins, an older member would refuse an event with its own source or time.
+		if err == nil && !origins && !rec.event.plain() {
 			err = errMalformed
 		}
 		if err != nil {

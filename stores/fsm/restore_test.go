@@ -83,7 +83,7 @@ func dumpWithKeys(t *testing.T, f *FSM) string {
 	return s
 }
 
-// filled returns a machine with events of all sorts, some flushed and some not, and snapshots beside them.
+// filled returns an FSM with snapshots and events of all sorts, some flushed and some not.
 func filled(t *testing.T) *FSM {
 	f := openNew(t)
 	for i := range 200 {
@@ -365,7 +365,8 @@ func TestStubsAreHiddenWhereNoStreamHasAState(t *testing.T) {
 	}
 	b := backUp(t, from, "r", 1<<20)
 	b.end.Keys, b.end.KeysDigest = 0, api.Digest{}
-	to := openAt(t, filepath.Join(t.TempDir(), "state.db")) // Verify would say that the stubs should be events
+	// Opened without a final Verify, which would report the stubs as damage.
+	to := openAt(t, filepath.Join(t.TempDir(), "state.db"))
 	defer to.Close()
 	for _, c := range append(append([]*RestoreChange{{Op: RestoreBegin, Restore: "r"}}, b.events...), &b.end) {
 		if _, err := take(t, to, c); err != nil {
@@ -452,7 +453,7 @@ func TestRestoreScavenged(t *testing.T) {
 	}
 }
 
-// BenchmarkRestore takes pages of 768 KiB, flushed as stores.Store does; an operation is an event.
+// BenchmarkRestore restores pages of 768 KiB, and flushes as stores.Store does. One operation is one event.
 func BenchmarkRestore(b *testing.B) {
 	page := func(first, n int) []byte {
 		var p api.BackupEvents

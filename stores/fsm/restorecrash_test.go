@@ -145,7 +145,7 @@ func TestPowerCutsInRestore(t *testing.T) {
 	if whole.Ops < 6 || images < 100 {
 		t.Errorf("%d operations, %d images: the test has seen too little", whole.Ops, images)
 	}
-	// The test must find a sync that is missing.
+	// Skip each sync in turn, to show that this test detects a missing one.
 	for deaf := range len(whole.Syncs) {
 		found := false
 		for at := -1; at < whole.Ops && !found; at++ {

@@ -14,8 +14,8 @@ func unreadable(key []byte) *api.Error {
 		"was it made by a newer version? upgrade this cluster, delete the store and restore again", key)
 }
 
-// sound reports whether a store may have the key and the value, judged by these two alone. It does
-// not repeat the checks of apply.
+// sound reports whether the key and value are valid, without looking at the rest of the store. It does not
+// repeat the checks of apply.
 func sound(key string, value []byte) bool {
 	f := familyOf(key)
 	return f.sound == nil || f.sound(key, value)

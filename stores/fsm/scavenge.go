@@ -25,28 +25,29 @@ var bucketSwept = []byte("swept")
 const (
 	sweepEvents = 4096
 	sweepBytes  = 4 << 20
-	sweepKeys   = 10_000 // streams looked at
+	sweepKeys   = 10_000 // the most streams that a step examines
 )
 
 // sweep holds the state of scavenging and expiry between steps. It is lost on Close, so after reopening,
 // all streams that have a state are scanned again.
 type sweep struct {
 	cuts atomic.Uint64 // counts batches that changed a stream's state
-	// even small ranges are scavenged until a round completes that began at this value of cuts or later
+	// Even a few deleted events are worth scavenging until a round completes that began when cuts had at
+	// least this value.
 	thorough atomic.Uint64
 	renewed  atomic.Bool // the file was replaced since GiveBack last examined it
 	limit    int         // records per step; set before the first step
-	least    int64       // as holesAt
+	least    int64       // holesAt, unless a test changes it
 
 	found atomic.Pointer[expiry] // result of the last scan of all streams; immutable
 
 	mu    sync.Mutex // held for a step of scavenging or expiry, and by Heal; guards what follows. Taken before file
 	after string     // the stream that the last step reached; empty to start at the first stream
-	round uint64     // cuts when the round began
-	done  uint64     // cuts at the beginning of the last round that was completed
+	round uint64     // value of cuts when the current round began
+	done  uint64     // value of cuts when the last completed round began
 	holes int64      // file offset at which GiveBack resumes
 
-	settled bool // nothing was freed since GiveBack had nothing to do
+	settled bool // GiveBack found nothing to do, and nothing has been freed since
 
 	aged                string // the stream at which expiry resumes; agedRound and agedDone are like round and done
 	agedRound, agedDone uint64
@@ -54,14 +55,14 @@ type sweep struct {
 	finding             *expiry // result of the current round so far
 }
 
-// Scavenged is what a step did.
+// Scavenged reports what one step of scavenging did.
 type Scavenged struct {
 	Events int // records replaced
 	Bytes  int // bytes saved
 	More   bool
 }
 
-// cut is a record to be replaced.
+// cut is a deleted event's record that is to be replaced by a stub.
 type cut struct {
 	position uint64
 	stub     []byte
@@ -138,7 +139,8 @@ func (f *FSM) Tidy() bool {
 	return s.done == s.cuts.Load()+1 && s.settled && !s.renewed.Load()
 }
 
-// nothingGone reports whether no stream has a state, or nothing can be written any more.
+// nothingGone reports whether there is nothing to scavenge: no stream has a streamState, or the FSM has
+// failed or is closed.
 func (f *FSM) nothingGone() bool {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -208,8 +210,9 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 	return cuts, swept, after, err
 }
 
-// worth reports whether there are enough versions from swept up to first to be worth replacing. A maximum
-// count deletes a few events with every append, and replacing them right away would write pages each time.
+// worth reports whether the deleted versions from swept up to first are enough to be worth replacing by
+// stubs. A maximum count deletes a few events with every append, and replacing them right away would write
+// pages each time.
 func (s *streamState) worth(swept uint64, thorough bool) bool {
 	n := s.first - min(swept, s.first)
 	if thorough || s.deleted || s.tombstoned || s.maxCount == 0 {
@@ -264,7 +267,7 @@ func (v *readTx) cuts(
 	return cuts, to, nil
 }
 
-// replace writes a step. sweep.mu is held.
+// replace commits the stubs of one scavenging step. A failure stops the FSM. sweep.mu is held.
 func (f *FSM) replace(cuts []cut, swept map[string]uint64) error {
 	slices.SortFunc(cuts, func(a, b cut) int { return cmp.Compare(a.position, b.position) })
 	f.flushing.Lock()
@@ -274,12 +277,12 @@ func (f *FSM) replace(cuts []cut, swept map[string]uint64) error {
 		err = guard(func() error { return f.writeStubs(cuts, swept) })
 	}
 	if err != nil {
-		f.end(err) // before a flush may begin
+		f.end(err) // under f.flushing, so that no flush starts after the failure
 	}
 	return err
 }
 
-// writeStubs writes a step in a transaction. flushing is held.
+// writeStubs writes the stubs of one scavenging step in one transaction. flushing is held.
 func (f *FSM) writeStubs(cuts []cut, swept map[string]uint64) error {
 	tx, err := begin(f.db, true)
 	if err != nil {
@@ -336,9 +339,9 @@ func (d *disk) swept(stream string) (uint64, error) {
 	return version, nil
 }
 
-// verifyGone checks the states of streams against their heads, and that exactly the swept versions are
-// stubs. Stubs from a backup may be anywhere, because a restore to a point in time may undo a delete
-// without having all of its events.
+// verifyGone checks the states of streams against their heads, and that exactly the scavenged versions are
+// stubs. Stubs from a backup may be anywhere, because a restore to a point in time may undo a delete without
+// having all of its events.
 func (v *readTx) verifyGone(heads []head) error {
 	states, swept := make([]streamState, len(heads)), make([]uint64, len(heads))
 	n := uint64(0)
@@ -353,7 +356,7 @@ func (v *readTx) verifyGone(heads []head) error {
 		if swept[number], err = v.disk.swept(name); err != nil {
 			return err
 		}
-		again, err := v.disk.swept(aliasOf(name)) // an erased stream is swept once more
+		again, err := v.disk.swept(aliasOf(name)) // an erased stream is scavenged again under its alias
 		if err != nil {
 			return err
 		}

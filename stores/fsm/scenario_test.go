@@ -75,7 +75,7 @@ type scenario struct {
 	files int
 	f     *FSM
 	log   []*raft.Log
-	open  []Body // commands of an entry that has not ended
+	open  []Body // commands collected for an entry that is not complete yet
 	entry bool
 }
 

@@ -25,15 +25,15 @@ var (
 // Gone holds the indexes of the last entries that deleted data. An index is 0 if there was no such entry.
 type Gone struct {
 	Erasures uint64 // number of erasures
-	CutAt    uint64 // events were deleted, truncated or expired
-	ErasedAt uint64 // a stream was erased
-	NamedAt  uint64 // the entry contains data of a stream that was erased earlier
+	CutAt    uint64 // the last entry that deleted, truncated or expired events
+	ErasedAt uint64 // the last entry that erased a stream
+	NamedAt  uint64 // the last entry with data of a stream that was already erased
 }
 
-// Last returns the last of these entries.
+// Last returns the index of the last entry that deleted data of any kind.
 func (g Gone) Last() uint64 { return max(g.CutAt, g.Urgent()) }
 
-// Urgent returns the last of these entries that concerns an erasure.
+// Urgent returns the index of the last entry that concerns an erasure.
 func (g Gone) Urgent() uint64 { return max(g.ErasedAt, g.NamedAt) }
 
 // Scrubbed records that data deleted up to Entry is in neither the file nor the node's log.
@@ -104,7 +104,7 @@ var (
 	ErrReplaced  = errors.New("the state file was replaced")             // another Scrub is needed
 )
 
-// unnameStep is how many names are replaced in one transaction.
+// unnameStep is how many names of erased streams are replaced by aliases in one transaction.
 const unnameStep = 1000
 
 // Scrub removes from the file the data that had been deleted when the Scrub began. It belongs to one
@@ -238,7 +238,8 @@ func (s *Scrub) unname() error {
 	return err
 }
 
-// unname returns the name that the stream had, or the alias if it had none.
+// unname replaces an erased stream's name by its alias. It returns the former name, or the alias if there was
+// none.
 func (d *disk) unname(tx *bolt.Tx, alias string) (string, error) {
 	h, err := d.head(alias)
 	if h.count == 0 || err != nil {
@@ -266,7 +267,8 @@ func (s *Scrub) wipe() error {
 	if f.streaming() { // lockFile would abort the snapshot stream
 		return ErrBeingSent
 	}
-	// In a busy store one read overlaps the next, and bbolt never sees that no old page is in use.
+	// Lock readers out briefly. In a busy store reads overlap, so bbolt would never find a moment to release
+	// old pages.
 	unlock := f.lockFile()
 	var err error
 	if f.db != nil {
@@ -279,7 +281,7 @@ func (s *Scrub) wipe() error {
 	return s.wipeUnread()
 }
 
-// wipeUnread wipes unless a reader may see a page that is free by now.
+// wipeUnread zeroes the free pages, unless an open read transaction may still see one of them.
 func (s *Scrub) wipeUnread() error {
 	f := s.f
 	release, err := f.acquire()

@@ -17,7 +17,7 @@ type Shared struct {
 
 	unflushed atomic.Int64  // bytes in the memtables of all FSMs
 	relief    chan struct{} // holds a token for each FSM that relieve is flushing
-	room      watch.Signal  // unflushed has decreased, or an FSM has stopped
+	room      watch.Signal  // signalled when unflushed decreases or an FSM stops
 
 	mu   sync.Mutex    // guards open
 	open map[*FSM]bool // FSMs that are open
@@ -65,7 +65,7 @@ func (s *Shared) Slot() (done func()) {
 	return func() { <-s.slots }
 }
 
-// slot takes a flush slot, unless the FSM has no Shared or is Prior.
+// slot takes a flush slot, unless the FSM has no Shared, or has priority (Config.Prior).
 func (f *FSM) slot() (done func()) {
 	if f.cfg.Shared == nil || f.cfg.Prior {
 		return func() {}
@@ -76,7 +76,7 @@ func (f *FSM) slot() (done func()) {
 // Unflushed data takes memory, and must be reapplied after a crash. Each FSM limits its own (maxMemtable),
 // and the node limits the total: above Bounds.Unflushed, the largest memtables are flushed automatically.
 
-// waitAt times Bounds.Unflushed is where applying waits, so Pressure is 1 there.
+// Applying waits once the memtables hold waitAt times Bounds.Unflushed. Pressure is 1 at that size.
 const waitAt = 4
 
 // account records how much the memtables hold. mu is held.
@@ -107,7 +107,7 @@ func (s *Shared) notifyRoom() {
 	}
 }
 
-// pressure is Pressure of all FSMs together.
+// pressure is like FSM.Pressure, but for all FSMs together.
 func (s *Shared) pressure() float64 {
 	if s == nil {
 		return 0
@@ -128,7 +128,7 @@ func (s *Shared) waitRoom(f *FSM) {
 	}
 }
 
-// ended reports whether nothing is applied any more.
+// ended reports whether the FSM has stopped applying entries.
 func (f *FSM) ended() bool {
 	f.mu.RLock()
 	defer f.mu.RUnlock()

@@ -194,7 +194,7 @@ func TestAFailedFlushGivesItsSlotBack(t *testing.T) {
 	}
 }
 
-// The priority machine, which all others wait for, takes no slot.
+// An FSM with priority (Config.Prior) takes no flush slot, since all other stores depend on it.
 func TestPriorWaitsForNoSlot(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 1, Unflushed: 1 << 30})
 	defer shared.Slot()()
@@ -205,7 +205,7 @@ func TestPriorWaitsForNoSlot(t *testing.T) {
 	}
 }
 
-// A flush that finds, when its turn comes, that another has written everything waits for no slot.
+// A flush waits for no slot if an earlier flush has already written everything.
 func TestAFlushOfNothingTakesNoSlot(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 1, Unflushed: 1 << 30})
 	f := openShared(t, shared)

@@ -129,11 +129,12 @@ const (
 	minReserve   = 2 << 30
 	leastReserve = 256 << 20 // lower limit if the system refuses minReserve
 	reserveTimes = 4
-	// more than a flush's merges write, and more than is applied between the size check and the flush
+	// reserveSlack is more than a flush's merges write, and more than is applied between the size check and
+	// the flush.
 	reserveSlack = 1 << 30
 )
 
-// reserve returns how much address space the file at the path gets.
+// reserve returns how much address space to reserve for the file at the path.
 func reserve(path string) int64 {
 	size := int64(minReserve)
 	if fi, err := os.Stat(path); err == nil {
@@ -142,9 +143,8 @@ func reserve(path string) int64 {
 	return min((size+1<<30-1)>>30<<30, math.MaxInt)
 }
 
-// mapShort reports whether the next flush could outgrow the map. It must not: a flush holds a read
-// transaction itself, for its merges, and so does the applier, and bbolt would wait for both to
-// end. file is held.
+// mapShort reports whether the next flush could outgrow the memory map. That would deadlock: to remap, bbolt
+// waits for all read transactions to end, and the flush and the applier each hold one. file is held.
 func (f *FSM) mapShort() (short bool) {
 	tx, err := begin(f.db, false)
 	if err != nil {
@@ -154,7 +154,7 @@ func (f *FSM) mapShort() (short bool) {
 	return tx.Size()+2*int64(f.unsynced())+min(reserveSlack, f.reserved/4) > f.reserved
 }
 
-// acquireRoomy is acquire for a writer.
+// acquireRoomy is like acquire, but first enlarges the memory map if a write could outgrow it.
 func (f *FSM) acquireRoomy() (release func(), err error) {
 	if release, err = f.acquire(); err != nil || !f.mapShort() {
 		return release, err
@@ -175,8 +175,8 @@ func (f *FSM) grow() error {
 	return f.reopen(f.cfg.Path)
 }
 
-// reopen replaces db by the file at path, which is renamed to its place first if it is not there.
-// The file is locked.
+// reopen replaces db by the file at path, which it first renames to the state file's path if necessary. The
+// file is locked.
 func (f *FSM) reopen(path string) error {
 	f.applying.Lock()
 	defer f.applying.Unlock()
@@ -240,7 +240,7 @@ func (f *FSM) RestoreFile(path string) error {
 }
 
 func (f *FSM) restore(take func(tmp string) error) error {
-	if err := f.Flush(); err != nil { // the present state may be kept, and then it counts as restored
+	if err := f.Flush(); err != nil { // the current state is kept if it is newer, and must then be on disk
 		return fmt.Errorf("restore: %w", err)
 	}
 	tmp := f.cfg.Path + restoreSuffix

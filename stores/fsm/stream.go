@@ -23,10 +23,10 @@ import (
 // backup relies on these rules, and reads first with api.BackupKey.FirstVersion.
 const keyStream = 's'
 
-// What a StreamChange does.
+// The values of StreamChange.Op.
 const (
-	StreamDelete    = 1 // until the next append
-	StreamTombstone = 2 // forever
+	StreamDelete    = 1 // the stream does not exist until the next append
+	StreamTombstone = 2 // the stream is deleted forever
 	StreamTruncate  = 3 // deletes the versions below Before
 	StreamMetadata  = 4 // replaces the metadata
 	StreamExpire    = 5 // deletes up to expireStep events that have expired at Time
@@ -83,7 +83,8 @@ func decodeStreamChange(r *reader) *StreamChange {
 	return c
 }
 
-// streamState is what is kept under a stream's key. The zero state is not kept.
+// streamState holds a stream's metadata and deletions, and is stored under the stream's key. The zero state
+// is not stored.
 type streamState struct {
 	first               uint64 // versions below it are deleted
 	deleted, tombstoned bool   // if either is set, first is past the last version
@@ -148,7 +149,7 @@ func decodeStream(value []byte) (s streamState, err error) {
 	return s, nil
 }
 
-// zero reports whether there is nothing to keep.
+// zero reports whether the state is empty, and so need not be stored.
 func (s *streamState) zero() bool {
 	return s.first == 0 && !s.deleted && !s.tombstoned && s.maxAge == 0 && s.maxCount == 0 && len(s.custom) == 0
 }
@@ -188,7 +189,7 @@ func (s *streamState) oldest(now int64) int64 {
 
 // api converts the state. It copies custom, which may be in bbolt's memory.
 func (s *streamState) api(stream string, count uint64) api.StreamState {
-	if s.erasure > 0 { // a memtable cannot find a head that is stored under the alias by the name
+	if s.erasure > 0 { // the head may be stored under the alias, where a lookup by name misses it
 		count = s.first
 	}
 	return api.StreamState{
@@ -329,7 +330,7 @@ func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 		if !old.meets(c.Expected, h.count) {
 			return nil, c.unexpected(&old, h.count), nil
 		}
-		// the snapshots' events are deleted, and a stream that is written again starts over
+		// Drop the snapshots: their events are deleted, and a stream that is written again starts over.
 		if s.deleted || s.tombstoned {
 			if err := a.dropSnapshots(c.Stream); err != nil {
 				return nil, nil, err

@@ -53,21 +53,21 @@ const (
 	opErased   = 9
 )
 
-// MaxDone bounds the events above the floor that are acknowledged, and those that are delivered
-// again.
+// MaxDone limits how many events above Progress.Floor a subscription tracks as acknowledged or awaiting
+// delivery.
 const MaxDone = 1 << 15
 
-// Subscription is a subscription as the state has it.
+// Subscription is a subscription as it is stored in the replicated state.
 type Subscription struct {
 	Name    string
 	ID      uint64
 	Created time.Time
 	Config  api.SubscriptionConfig
-	Encoded []byte // Config, as the state has it
+	Encoded []byte // Config in its stored encoding
 	Progress
 	Postponed    uint64 // number of postponed events
 	NextDue      int64  // when the first postponed event is due, in Unix microseconds
-	LastPosition uint64 // of the store
+	LastPosition uint64 // position of the store's last event
 }
 
 // Progress is the progress of a subscription. An event that the filter selects is done if it is at or below
@@ -75,9 +75,9 @@ type Subscription struct {
 type Progress struct {
 	Floor    uint64
 	Acked    uint64 // how many events were acknowledged
-	Parked   uint64 // how many are parked now
+	Parked   uint64 // how many events are parked
 	Done     []uint64
-	Again    []uint64 // were parked, and are to be delivered again
+	Again    []uint64 // events that were parked, and are to be delivered again
 	Attempts []Attempt
 }
 
@@ -100,7 +100,7 @@ type SubscriptionCreate struct {
 	Config []byte
 }
 
-// SubscriptionCreated is the subscription, and whether the command created it.
+// SubscriptionCreated holds the subscription, and whether the command created it.
 type SubscriptionCreated struct {
 	Created bool
 	Subscription
@@ -112,7 +112,7 @@ type SubscriptionUpdate struct {
 	Changes []byte // an api.SubscriptionUpdateRequest
 }
 
-// SubscriptionUpdated is the subscription, and whether the command changed it.
+// SubscriptionUpdated holds the subscription, and whether the command changed it.
 type SubscriptionUpdated struct {
 	Changed bool
 	Subscription
@@ -409,7 +409,7 @@ func (a *applier) nextSubscription() (uint64, error) {
 }
 
 func (c *SubscriptionDelete) apply(a *applier) (any, *api.Error, error) {
-	if err := api.CheckSubscriptionName(c.Name); err != nil { // the key without a name is not a subscription's
+	if err := api.CheckSubscriptionName(c.Name); err != nil { // an empty name would give the key of the id counter
 		return nil, err, nil
 	}
 	was, err := a.dropKey(subscriptionKey(c.Name))

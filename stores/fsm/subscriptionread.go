@@ -92,7 +92,7 @@ func (f *FSM) Subscriptions() (list []Subscription, applied uint64, err error) {
 	return list, applied, err
 }
 
-// ParkedEvent is an event that a subscription gave up.
+// ParkedEvent is an event that a subscription has stopped trying to deliver.
 type ParkedEvent struct {
 	Park
 	Time time.Time
@@ -113,7 +113,7 @@ func (f *FSM) Parked(name string, after uint64, limit int) (list []ParkedEvent, 
 			}
 			return err
 		}
-		if after == math.MaxUint64 { // the last position there can be
+		if after == math.MaxUint64 { // no position can follow
 			return nil
 		}
 		return v.scan(parkedPrefix(name), parkedKey(name, after+1), func(key string, sealed []byte) (bool, error) {
@@ -161,7 +161,7 @@ type Backlog struct {
 	Oldest    int64     // when the event after the floor was accepted, in Unix microseconds; 0 if there is none
 	NextDue   int64     // see Subscription
 	Replayed  bool      // parked events are to be delivered again
-	Follows   bool      // it follows erasures
+	Follows   bool      // the subscription follows erasures
 	View      bool
 }
 

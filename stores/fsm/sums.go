@@ -77,7 +77,7 @@ func (v *readTx) item(position uint64) ([]byte, error) {
 	return bytes.Clone(value), err
 }
 
-// errOtherEvent means that a record is not the one that was damaged here.
+// errOtherEvent means that another replica's record does not match the damaged record that it should replace.
 var errOtherEvent = errors.New("the other replica's record differs from what is left of the damaged one")
 
 // Heal replaces a record that is damaged on this disk with another replica's copy. Records are identical on

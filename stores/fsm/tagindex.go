@@ -37,7 +37,7 @@ func hashTag(kind byte, text string) uint64 {
 	var room [1 + 256]byte // types and tags have 256 bytes at most
 	room[0] = kind
 	n := copy(room[1:], text)
-	if n < len(text) { // an entry of a node that checked less
+	if n < len(text) { // a longer text, proposed by a node that did not check the length
 		return hash64(string(kind) + text)
 	}
 	sum := sha256.Sum256(room[:1+n])
@@ -58,13 +58,13 @@ func newTagIndex() tagIndex {
 	return tagIndex{byHash: make(map[uint64]*posted), byType: make(map[string]*posted)}
 }
 
-// posted is what a memtable knows of one hash.
+// posted holds a memtable's postings for one hash of a type or tag.
 type posted struct {
 	positions []uint64 // ascending
 	types     []string // types that have the hash; almost never more than one
 }
 
-// Costs of tags in a memtable, for its size.
+// Approximate memory costs of tags, which count towards a memtable's size.
 const (
 	postingCost = 16
 	tagCost     = 120
@@ -74,7 +74,7 @@ const (
 func (t *tagIndex) add(position uint64, e *EventRecord) (cost uint64) {
 	p := t.byType[e.Type]
 	if p == nil {
-		name := strings.Clone(e.Type) // it shares the entry's memory
+		name := strings.Clone(e.Type) // e.Type shares the Raft entry's memory
 		p, cost = t.posted(hashTag(kindType, name))
 		t.byType[name], p.types, t.types = p, append(p.types, name), append(t.types, name)
 		cost += uint64(3*len(name)) + tagCost
@@ -160,7 +160,7 @@ func (t *tagIndex) undo(last uint64) {
 	}
 }
 
-// chunk is the postings of one hash that are written together.
+// chunk holds postings of one hash that are written together.
 type chunk struct {
 	hash      uint64
 	positions []uint64
@@ -168,7 +168,7 @@ type chunk struct {
 
 func (c *chunk) key() []byte { return postingKey(c.hash, c.positions[len(c.positions)-1]) }
 
-// postingKey sorts as hash and position do.
+// postingKey returns a key that sorts by hash, and then by position.
 func postingKey(hash, position uint64) []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 17), hash)
 	n := 8

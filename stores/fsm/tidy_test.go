@@ -59,7 +59,7 @@ func TestNextExpiry(t *testing.T) {
 	if expect("after Expirable", later(500), later(600)+1) > 0 {
 		t.Error("the file was read for what Expirable has found")
 	}
-	for i := range expiryPage + 1 { // the last one is the earliest
+	for i := range expiryPage + 1 { // the last stream expires first
 		name := fmt.Sprintf("s%04d", i)
 		mustApply(t, f, cmd(name, -2, name))
 		setMaxAge(t, f, name, uint64(expiryPage+1-i))

@@ -136,7 +136,8 @@ func (v *readTx) times(since int64) (*times, error) {
 	return t, nil
 }
 
-// late reports whether an event of the stretch may have happened at or after t.since.
+// late reports whether any event in the stretch (a fixed-size range of positions) may have happened at or
+// after t.since.
 func (t *times) late(stretch uint64) (bool, error) {
 	latest, known, err := latestOf(t.bucket, stretch)
 	if err == nil && !known {
@@ -145,7 +146,7 @@ func (t *times) late(stretch uint64) (bool, error) {
 	return latest >= t.since, err
 }
 
-// skip skips indexed stretches, starting at the position, as long as t.late returns late for them. It
+// skip moves from the position over indexed stretches while the result of t.late equals the argument late. It
 // returns the first position for which the result differs, or the first that is not indexed.
 func (t *times) skip(position uint64, backward, late bool) (uint64, error) {
 	for t.from <= position && position <= t.to {
@@ -197,7 +198,8 @@ func (t *times) before(end uint64) (low, high uint64, err error) {
 	return low, high, err
 }
 
-// pieceAfter narrows q to the next piece of a forward read. If there is none, it ends the page.
+// pieceAfter narrows q to the next range of candidate positions of a forward read. If there is none, it ends
+// the page.
 func (t *times) pieceAfter(q AllQuery, page *AllPage) (piece AllQuery, found bool, err error) {
 	end := min(page.LastPosition, cmp.Or(q.UpTo, page.LastPosition))
 	if page.Next < end {
@@ -220,11 +222,11 @@ func (t *times) pieceBefore(q AllQuery, page *AllPage) (piece AllQuery, found bo
 	return q, false, nil
 }
 
-// sincePieces is how many pieces of the store a page looks at.
+// sincePieces is the most ranges of candidate positions that one page examines.
 const sincePieces = 64
 
-// readSince reads a page of events that happened at q.Since or later: piece by piece, where such
-// events may be. q's Limit and MaxBytes count down to what the page still takes.
+// readSince reads a page of events that happened at q.Since or later, visiting only the ranges of positions
+// that may hold such events. It lowers q's Limit and MaxBytes as the page fills.
 func (v *readTx) readSince(q AllQuery) (page AllPage, err error) {
 	t, err := v.times(*q.Since)
 	if err != nil {
@@ -253,7 +255,7 @@ func (v *readTx) readSince(q AllQuery) (page AllPage, err error) {
 			q.MaxBytes -= len(e.Data) + len(e.DataBase64) + len(e.Metadata) + 100
 		}
 		page.Events, page.Next = append(page.Events, part.Events...), part.Next
-		// the page ends inside the piece
+		// The page ends inside this range of positions.
 		if q.Backward && part.Next > piece.low || !q.Backward && part.Next < piece.UpTo {
 			return page, nil
 		}

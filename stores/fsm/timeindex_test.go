@@ -53,7 +53,8 @@ func TestSince(t *testing.T) {
 			if err != nil || p > first || p+2*timesStretch < first {
 				t.Errorf("%s: the first event may be %d (%v), it is %d", what, p, err, first)
 			}
-			for low, end := uint64(0), uint64(n+1); ; end = low { // the last piece before the sensor's
+			// Walks backward until it reaches the range with the misdated event.
+			for low, end := uint64(0), uint64(n+1); ; end = low {
 				var high uint64
 				if low, high, err = is.before(end); err != nil || low <= timesStretch {
 					if err != nil || end+2*timesStretch < first {

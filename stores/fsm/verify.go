@@ -98,7 +98,7 @@ func write(h hash.Hash, b []byte) {
 // done, or the file is to be closed or replaced.
 func (f *FSM) Verify(ctx context.Context) error { return f.VerifySlowly(ctx, func() {}) }
 
-// VerifySlowly is Verify, and calls pause often.
+// VerifySlowly is like Verify, but calls pause often, so that the caller can slow it down.
 func (f *FSM) VerifySlowly(ctx context.Context, pause func()) error {
 	if err := f.Flush(); err != nil {
 		return err
@@ -115,7 +115,7 @@ func (f *FSM) VerifySlowly(ctx context.Context, pause func()) error {
 	return verify(f.db, &f.flushing, func() error { return cmp.Or(rest(), stop()) })
 }
 
-// verifyEnd checks that the file still has its last commit. If the page that names it is damaged, bbolt
+// verifyEnd checks that the file still has its last commit. If that commit's meta page is damaged, bbolt
 // silently uses the previous commit, which is internally consistent. file is held.
 func (f *FSM) verifyEnd() error {
 	f.flushing.Lock()
@@ -138,7 +138,7 @@ func (f *FSM) verifyEnd() error {
 	})
 }
 
-// checkEnd checks that the state of a file is the one that was last written to it.
+// checkEnd checks that st, read from the file, equals the state that was last flushed to it.
 func (st *state) checkEnd(flushed state) error {
 	if st.position == flushed.position && st.streams == flushed.streams {
 		return nil

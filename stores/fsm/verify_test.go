@@ -119,7 +119,8 @@ func TestACopyWithAFlippedBitIsRefused(t *testing.T) {
 	}
 	want, random, page := content(t, path), rand.New(rand.NewPCG(1, 1)), os.Getpagesize()
 	var places []int
-	for start := 2 * page; start+page <= len(sound); start += page { // the sender rewrites the first two
+	// Skips bbolt's two meta pages, which the sender rewrites.
+	for start := 2 * page; start+page <= len(sound); start += page {
 		used := len(bytes.TrimRight(sound[start:start+page], "\x00"))
 		for i := 0; i < 32 && used > 0; i++ {
 			places = append(places, start+i, start+random.IntN(used))

@@ -13,21 +13,22 @@ import (
 const (
 	pageWeight = 10_000                // rows and backlogs in one answer to a node: 2 MB at most
 	followWait = 10 * time.Second      // how long a long-polling question waits
-	followGap  = 10 * time.Millisecond // between two such questions, so that busy stores share them
-	// a node counts as missing if it has not answered this long after the question's wait
+	followGap  = 10 * time.Millisecond // pause between long polls, so that one answer covers many changes
+	// A node counts as missing if its answer is this much later than Question.Wait allows.
 	answerAfter = 2 * time.Second
-	lookTwice   = 100 * time.Millisecond // a store that falls asleep or wakes has no leader for a moment
-	askAgain    = 250 * time.Millisecond
+	// Pause before a second look for leaders, since a store that falls asleep or wakes briefly has none.
+	lookTwice = 100 * time.Millisecond
+	askAgain  = 250 * time.Millisecond
 )
 
-// Question is what one node asks another.
+// Question asks another node for the rows that have changed in its table.
 type Question struct {
 	After    Mark          `json:"after"`
 	Wait     time.Duration `json:"wait,omitempty"`
 	Standing bool          `json:"standing,omitempty"` // include Standing in the answer
 }
 
-// Answer answers a Question.
+// Answer is a node's reply to a Question.
 type Answer struct {
 	Page
 	Standing Standing `json:"standing,omitzero"`
@@ -62,8 +63,8 @@ type Gatherer struct {
 }
 
 type peer struct {
-	followed bool // a goroutine follows it
-	silent   bool // its last question has failed
+	followed bool // a goroutine is long-polling this peer
+	silent   bool // the last question to this peer failed
 }
 
 // NewGatherer returns a gatherer whose work ends with ctx.
@@ -71,10 +72,10 @@ func NewGatherer(ctx context.Context, cfg Config) *Gatherer {
 	return &Gatherer{cfg: cfg, ctx: ctx, peers: map[string]*peer{}}
 }
 
-// Answer answers another node. It waits until ctx is done at most.
+// Answer replies to another node's question. It returns at the latest when ctx is done.
 func (g *Gatherer) Answer(ctx context.Context, q Question) *Answer {
 	a := new(Answer)
-	if q.Standing { // taken before the rows, because it vouches for them
+	if q.Standing { // read first, so that the rows are at least as new as the leaderships
 		a.Standing = g.cfg.Standing()
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(q.Wait, followWait))
@@ -88,11 +89,11 @@ func (g *Gatherer) Answer(ctx context.Context, q Question) *Answer {
 // Gathered reports how complete the table is.
 type Gathered struct {
 	Missing []string        // server ids of the voters that have not answered
-	Unled   map[uint64]bool // IDs of the stores that are not asleep, and that no node which has answered serves
+	Unled   map[uint64]bool // IDs of the awake stores that none of the answering nodes leads
 }
 
-// Gather returns once the table has all that the other voters had when it was called.
-// With strict, it also finds the stores that have no leader.
+// Gather returns once the table has every row that the other voters had at the time of the call. With strict,
+// it also finds the stores that have no leader.
 func (g *Gatherer) Gather(ctx context.Context, strict bool) (Gathered, error) {
 	round := &g.quick
 	if strict {
@@ -103,7 +104,8 @@ func (g *Gatherer) Gather(ctx context.Context, strict bool) (Gathered, error) {
 		if len(got.Unled) == 0 || watch.Pause(g.ctx, lookTwice) != nil {
 			return got, nil
 		}
-		// A leader found in either round confirms the writes from before the first round.
+		// A store counts as leaderless only if both rounds found no leader. Either round's leader has all
+		// writes from before the call.
 		first, again := got.Unled, g.gather(strict)
 		maps.DeleteFunc(again.Unled, func(id uint64, _ bool) bool { return !first[id] })
 		return again, nil

@@ -8,17 +8,17 @@ type entry struct {
 	reports    []report // from other nodes' replicas, one per node
 }
 
-// report is the last row that another node has sent of its replica.
+// report is the last row that another node has sent for its replica of a store.
 type report struct {
 	from  *origin
 	table uint64 // distinguishes the node's process from its earlier ones
 	row   *Row
 }
 
-// origin is another node.
+// origin is another node that sends rows to this table.
 type origin struct {
 	mark      Mark // how far its rows have been received
-	restarted bool // reports of an earlier process may be left
+	restarted bool // the node has restarted, and reports from its earlier process may remain
 	down      bool
 }
 
@@ -36,14 +36,14 @@ func (t *Table) keepLocked(e *entry, r Row) *Row {
 		return shown
 	}
 	if shown != nil {
-		r.Store = shown.Store // which the map's key keeps anyway
+		r.Store = shown.Store // shares the string that the map's key already holds
 	}
 	r.Backlogs = t.share(r.Backlogs)
 	return &r
 }
 
-// chooseLocked shows the furthest of the store's rows. It ignores nodes that are down, since a store can be
-// rolled back without them. news is a row that has just arrived, or nil.
+// chooseLocked picks the most advanced of the store's rows as the one that clients see. It ignores nodes that
+// are down, since a store can be rolled back without them. news is a row that has just arrived, or nil.
 func (t *Table) chooseLocked(e *entry, news *Row) {
 	best, shown := news, e.shown.row
 	rows := append(make([]*Row, 0, 8), e.own.row)
@@ -59,7 +59,7 @@ func (t *Table) chooseLocked(e *entry, news *Row) {
 	}
 	switch {
 	case shown != nil && !best.describes(shown):
-		// A node that is down may have reported it, and then counts as missing.
+		// Keep the shown row if it may come from a node that is down. That node is reported as missing.
 		if shown.bare() || slices.ContainsFunc(e.reports, func(r report) bool { return r.from.down }) {
 			return
 		}
@@ -83,7 +83,7 @@ func (r *Row) describes(o *Row) bool {
 	return r != nil && (r.compareLife(o) > 0 || r.compareLife(o) == 0 && !r.bare())
 }
 
-// contradicts reports whether o, which may be nil, has other contents at the same entry.
+// contradicts reports whether o, which may be nil, has different contents from r at the same log entry.
 func (r *Row) contradicts(o *Row) bool {
 	return o != nil && r.compareLife(o) == 0 && r.Applied == o.Applied && r.History.Differs(o.History)
 }

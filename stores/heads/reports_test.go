@@ -24,7 +24,7 @@ func newTrio(t *testing.T) *trio {
 	return c
 }
 
-// says makes the node's replica of the store s report the row.
+// says makes the given node report the row for its replica of the store "s".
 func (c *trio) says(id string, r Row) {
 	r.Store, r.Incarnation = "s", 1
 	c.others[id].Touch(&replica{row: r})
@@ -97,7 +97,7 @@ func TestALateAnswerChangesNothing(t *testing.T) {
 		return Page{Rows: []*Row{row}, Next: Mark{process, change}, End: true}
 	}
 	table.take("n2", Mark{}, page(5, 1))
-	table.take("n2", Mark{5, 1}, page(3, 2)) // it was restarted
+	table.take("n2", Mark{5, 1}, page(3, 2)) // n2 has restarted
 	table.take("n2", Mark{5, 1}, page(3, 1))
 	if taken := table.take("n2", Mark{5, 1}, page(5, 2)); taken || table.Find("s").Applied != 32 {
 		t.Errorf("the table has %+v", table.Find("s"))

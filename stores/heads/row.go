@@ -18,14 +18,15 @@ type Row struct {
 	Applied     uint64    `json:"a,omitempty"`
 	Position    uint64    `json:"p,omitempty"`
 	Erasures    uint64    `json:"e,omitempty"`
-	Bytes       int64     `json:"b,omitempty"` // in use in one replica
+	Bytes       int64     `json:"b,omitempty"` // bytes in use in one replica
 	Written     int64     `json:"w,omitempty"` // when the last event was accepted
 	Backlogs    []Backlog `json:"l,omitempty"` // of its subscriptions and views
 	Restoring   bool      `json:"r,omitempty"`
 	Dropped     bool      `json:"d,omitempty"`
 
 	History api.History `json:"h,omitempty"`
-	Unsure  bool        `json:"u,omitempty"` // the replica could not be read, or none describes the store any more
+	// The replica could not be read, or no replica reports on the store any more.
+	Unsure bool `json:"u,omitempty"`
 }
 
 // Backlog is what a subscription or a view has left to do.
@@ -34,11 +35,11 @@ type Backlog struct {
 	Lag     uint64 `json:"l,omitempty"`
 	Parked  uint64 `json:"p,omitempty"`
 	Failing uint64 `json:"f,omitempty"`
-	Oldest  int64  `json:"t,omitempty"` // when the first event of the lag was accepted
+	Oldest  int64  `json:"t,omitempty"` // when the oldest outstanding event was accepted
 	NextDue int64  `json:"d,omitempty"`
 	Pending bool   `json:"w,omitempty"` // a fetch may get events
-	Follows bool   `json:"e,omitempty"` // it follows erasures
-	Owes    bool   `json:"o,omitempty"` // it has an unacknowledged erasure
+	Follows bool   `json:"e,omitempty"` // the subscription follows erasures
+	Owes    bool   `json:"o,omitempty"` // the subscription has an unacknowledged erasure
 	View    bool   `json:"v,omitempty"`
 }
 
@@ -77,7 +78,7 @@ func compareBool(a, b bool) int {
 // bare reports whether the row has only data from the configuration.
 func (r *Row) bare() bool { return r.Applied == 0 && r.History == "" && r.Bytes == 0 }
 
-// Doubtful reports whether no replica that is sound vouches for the row.
+// Doubtful reports whether the row is not confirmed by any sound replica.
 func (r *Row) Doubtful() bool { return r.Unsure || r.bare() }
 
 // equal reports whether o, which may be nil, has the same content as r.

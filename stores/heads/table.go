@@ -19,7 +19,7 @@ type Source interface {
 	Row() (Row, bool)
 }
 
-// Mark is a place among the changes of one table.
+// Mark is a position in one table's sequence of changes, from which a reader can resume.
 type Mark struct {
 	Table  uint64 `json:"table"` // distinguishes the table from those of all other processes
 	Change uint64 `json:"change"`
@@ -29,7 +29,7 @@ type Mark struct {
 // their changes. Its methods may be called concurrently.
 type Table struct {
 	id      uint64
-	changed watch.Signal // a row has changed, or becomes outdated
+	changed watch.Signal // signalled when a row changes or becomes outdated
 
 	refreshing sync.Mutex // held while sources are asked; taken before the others
 	touching   sync.Mutex // guards outdated. Raft's goroutines take it, so nothing long happens under it
@@ -44,10 +44,10 @@ type Table struct {
 	shared     map[string][]Backlog // see share
 }
 
-// order has rows by the numbers of their changes.
+// order holds rows sorted by the sequence number of their last change.
 type order = btree.Map[uint64, *Row]
 
-// listed is a row in an order.
+// listed is a row with its key in an order.
 type listed struct {
 	row    *Row
 	change uint64
@@ -78,8 +78,8 @@ func (t *Table) Withdraw(store string, incarnation uint64) {
 	t.takeOwnLocked(Row{Store: store, Incarnation: incarnation}, t.last)
 }
 
-// takeOwnLocked stores a row of this node. A row that lags the stored one replaces it only if the stored
-// one is not newer than the change asOf.
+// takeOwnLocked stores a row of this node's replica. If r lags the stored row, r replaces it only if that row
+// was stored no later than change number asOf.
 func (t *Table) takeOwnLocked(r Row, asOf uint64) {
 	e := t.entryLocked(r.Store)
 	if old := e.own.row; old != nil {
@@ -102,11 +102,11 @@ func (t *Table) listLocked(o *order, l *listed, row *Row) {
 	t.changed.Notify()
 }
 
-// mostShared bounds the lists that share remembers.
+// mostShared is the most backlog lists that Table.share caches.
 const mostShared = 256
 
-// share returns one list for all stores whose subscriptions have the same names and nothing to do,
-// as most tenants' have.
+// share deduplicates backlog lists to save memory. Stores whose subscriptions have the same names and are
+// idle, as is usual for tenants, get the same slice.
 func (t *Table) share(list []Backlog) []Backlog {
 	key := make([]byte, 0, 256)
 	for i := range list {
@@ -188,7 +188,7 @@ func (t *Table) All() iter.Seq[*Row] {
 	}
 }
 
-// snapshot returns the rows as they are. The tree copies a node only when it is written to.
+// snapshot returns a copy of the rows. It is cheap, because the B-tree is copy-on-write.
 func (t *Table) snapshot(o *order) *order {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -202,7 +202,7 @@ type Query struct {
 	Weight func(*Row) int  // how much a row counts against Limit; if nil, each counts as 1
 	Limit  int
 
-	own bool // it asks for the rows of this node's replicas
+	own bool // selects the rows of this node's replicas, not those that clients see
 }
 
 // Page is the rows that have changed after a mark.
@@ -210,7 +210,7 @@ type Page struct {
 	Rows  []*Row `json:"rows"`
 	Next  Mark   `json:"next"`
 	End   bool   `json:"end"`
-	Whole bool   `json:"-"` // it begins at the first row
+	Whole bool   `json:"-"` // the page begins at the table's first row
 }
 
 // Knows reports whether the mark belongs to this table.
@@ -248,8 +248,8 @@ func (t *Table) Since(q Query) Page {
 	return p
 }
 
-// lookAgain is the pause of a waiting reader after changes that were not for it. It bounds what
-// many such readers cost while other stores are busy.
+// lookAgain is how long a waiting reader pauses after changes to rows that it does not want. It limits the
+// cost of many such readers while other stores are busy.
 const lookAgain = 10 * time.Millisecond
 
 // Await is like Since, but waits until there is a wanted row, the page is Whole, or ctx is done.

@@ -16,7 +16,7 @@ type Append struct {
 	Stream string // if empty, every event names its own stream
 	// api.Expect*, or the stream's exact last version; ExpectAny when Stream is empty.
 	Expected   int64
-	Events     []api.NewEvent  // Begin stamps missing ids into it (StampIDs)
+	Events     []api.NewEvent  // Begin fills in missing ids; see StampIDs
 	Conditions []api.Condition // all must hold in the state before the append
 	Came       timing.Moment   // when the request reached this node; if 0, it does not count in Times
 }
@@ -53,7 +53,7 @@ func (a *Append) Check() *api.Error {
 	return api.CheckConditions(a.Conditions)
 }
 
-// checkTimes refuses events that have not happened yet.
+// checkTimes refuses events whose time is in the future.
 func (a *Append) checkTimes(now func() time.Time) *api.Error {
 	for i := range a.Events {
 		if t := a.Events[i].Time; t != nil {
@@ -216,8 +216,8 @@ const maxPressure = 0.5
 // goroutine, and should not block.
 type Done = func(reply any, err *api.Error)
 
-// Change hands a change to the store's leader, in the order of the calls, as Begin does an append.
-// answer makes the reply from the state machine's result.
+// Change hands a change to the store's leader, as Begin does for an append. Changes take effect in the order
+// of the calls. answer builds the reply from the state machine's result.
 func (s *writer) Change(c fsm.Change, answer func(value any) any, done Done) *api.Error {
 	if err := s.refuseErased(c); err != nil {
 		return err

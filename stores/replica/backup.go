@@ -28,7 +28,7 @@ import (
 // third in a reply, and a stock NATS server accepts messages of up to 1 MiB.
 const backupPage = 640 << 10
 
-// BackupEvents returns a page of events as a backup holds them.
+// BackupEvents returns a page of events in the backup format.
 func (s *reader) BackupEvents(ctx context.Context, r api.BackupRequest) (*api.BackupResponse, *api.Error) {
 	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err
@@ -49,7 +49,8 @@ func (s *reader) BackupEvents(ctx context.Context, r api.BackupRequest) (*api.Ba
 	}, nil
 }
 
-// BackupKeys returns a page of keys: the first of a new set, or one of a set that this node has.
+// BackupKeys returns a page of the store's keys: the first page of a new keySet, or a page of one that this
+// node already holds.
 func (s *reader) BackupKeys(ctx context.Context, r api.BackupKeysRequest) (*api.BackupKeysResponse, *api.Error) {
 	if r.Set == "" {
 		if r.Page != 0 {
@@ -98,7 +99,7 @@ func (s *reader) newKeySet() (res *api.BackupKeysResponse, err error) {
 	var first, page []byte
 	var b api.BackupKeys
 	var keys uint64
-	moment := sync.OnceValue(s.host.Stamp) // as soon as the state is fixed
+	moment := sync.OnceValue(s.host.Stamp) // the time is taken once, as soon as the state to back up is fixed
 	flush := func() error {
 		page = b.Encode()
 		if first == nil {
@@ -154,7 +155,7 @@ const (
 type keySet struct {
 	head  api.BackupKeysResponse
 	file  *os.File
-	ends  []int64 // of the pages
+	ends  []int64 // file offset at which each page ends
 	timer *time.Timer
 }
 

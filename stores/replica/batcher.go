@@ -29,7 +29,7 @@ type batcher struct {
 	mu              sync.Mutex // guards what follows
 	turn            *sync.Cond // uses mu; signalled when an entry is answered or a goroutine ends
 	waiting         []*pending
-	size            int // of the commands that wait, in bytes
+	size            int // total bytes of the waiting commands
 	inflight        int
 	running         int    // goroutines that have an entry to answer
 	proposed        uint64 // entries so far

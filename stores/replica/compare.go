@@ -29,13 +29,13 @@ type comparing struct {
 	busy bool
 }
 
-// compare performs one step of comparing the replicas, if this replica leads and the last comparison is at
-// least every ago.
+// compare performs one step of comparing the replicas, if this replica leads and the interval every has
+// passed since the last comparison.
 func (s *Replica) compare(every time.Duration) (more bool) {
 	c := &s.comparing
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.busy && !s.Group.Comparison().Uncompared() { // nearly always
+	if !c.busy && !s.Group.Comparison().Uncompared() { // the usual case: nothing is left to compare
 		return false
 	}
 	if s.Leadership().Role != raftnode.Serving || !s.Group.Comparison().Complete() {
@@ -67,7 +67,7 @@ func (s *Replica) CompareRest() bool {
 	return false
 }
 
-// doubts finds out whether the replica differs from the others.
+// doubts asks the other members whether this replica's data differs from theirs.
 type doubts struct {
 	store *core
 
@@ -84,8 +84,8 @@ const (
 	resignAgain = 50 * time.Millisecond
 )
 
-// begin asks the members in the background what they have at the place, until a majority agrees. A replica
-// that the majority contradicts is set aside. Without a majority nothing is changed.
+// begin asks the members in the background what data they have at p, until a majority agrees. If the majority
+// contradicts this replica, it is set aside. Without a majority nothing is changed.
 func (d *doubts) begin(p raftnode.Place) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -114,7 +114,7 @@ func (d *doubts) resolve(p raftnode.Place) bool {
 	case verdict == raftnode.Sound:
 		s.updateFinding(func(f *Finding) { f.Doubt, f.Place = false, raftnode.Place{} })
 		return true
-	// it cannot be read at the moment, for example because too many files are open
+	// The replica cannot be read at the moment, for example because too many files are open.
 	case damage != nil && !errors.Is(damage, fsm.ErrDamaged):
 		return true
 	case verdict == raftnode.Contradicted && damage != nil:
@@ -147,14 +147,14 @@ func (d *doubts) resign(ctx context.Context) bool {
 	s := d.store
 	return watch.Poll(ctx, resignAgain, func() bool {
 		if s.Leadership().Role != raftnode.Follower {
-			_ = s.HandOver(ctx, "") // a leader keeps its vote, and tries again
+			_ = s.HandOver(ctx, "") // a leader cannot give up its vote, so it hands over and resign is retried
 		}
 		st, err := s.cfg.Ask(ctx, raftnode.Resign)
 		return err == nil && !st.Votes
 	}) == nil
 }
 
-// Doubt starts asking the members whether this replica differs from them at the place. It does not wait.
+// Doubt starts asking the members whether this replica's data differs from theirs at p. It does not wait.
 func (s *core) Doubt(p raftnode.Place) { s.doubts.begin(p) }
 
 // InDoubt reports whether the members are being asked if this replica differs from them.

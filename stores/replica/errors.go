@@ -14,7 +14,7 @@ import (
 // timeout.
 var ErrFellAsleep = api.ErrTimeout.With("the store has fallen asleep; ask again")
 
-// closed is what readers are told whom the store's closing overtook.
+// closed returns the error for a read that was interrupted because the replica closed.
 func (s *core) closed() *api.Error {
 	if s.closeReason() == Dropped {
 		return api.ErrStoreNotFound.With("there is no store %q any more: it was dropped; "+
@@ -31,7 +31,8 @@ func (s *core) shuttingDown() *api.Error {
 	return api.ErrShuttingDown.With("store %s is closing on this node; retry to reach another", s.Name())
 }
 
-// NotLeader is the refusal of a write by a replica that has this view of the leadership.
+// NotLeader returns the error for a write to a replica that does not lead. l is the replica's view of the
+// leadership.
 func (s *core) NotLeader(l raftnode.Leadership) *api.Error {
 	if l.Leader == "" || l.Role != raftnode.Follower {
 		return api.ErrNoLeader.With("store %s has no leader at the moment; nothing was written; retry shortly",
@@ -43,7 +44,7 @@ func (s *core) NotLeader(l raftnode.Leadership) *api.Error {
 	return err
 }
 
-// APIError says in the API's words what the Raft group or the context said.
+// APIError converts an error from the Raft group or a context to an API error.
 func (s *core) APIError(err error) *api.Error {
 	var known *api.Error
 	switch {
@@ -56,7 +57,7 @@ func (s *core) APIError(err error) *api.Error {
 		return api.ErrNoLeader.With("store %s has no leader that a majority follows; retry shortly", s.Name())
 	case errors.Is(err, raftnode.ErrClosed):
 		return s.shuttingDown()
-	case errors.Is(err, fsm.ErrClosed): // only reads come so far
+	case errors.Is(err, fsm.ErrClosed): // only reads get this error
 		return s.closed()
 	case errors.Is(err, raftnode.ErrNotLeader):
 		return s.NotLeader(s.Group.Leadership())
@@ -71,8 +72,8 @@ func (s *core) APIError(err error) *api.Error {
 	return api.ErrInternal.With("store %s: %v", s.Name(), err)
 }
 
-// LeaderError is APIError for what a consumer of a subscription is told. It cannot be answered
-// elsewhere: only the leader delivers.
+// LeaderError is like APIError, but for a subscription's consumer, which no other replica can serve: only the
+// leader delivers.
 func (s *core) LeaderError(err error) *api.Error {
 	e := s.APIError(err)
 	if errors.Is(e, api.ErrReplicaDamaged) {
@@ -82,9 +83,9 @@ func (s *core) LeaderError(err error) *api.Error {
 	return e
 }
 
-// metDamage answers a reader that has met damage, and has the replica examined. It sets nothing
-// aside itself: other replicas may have the same damage, and a bug may look like damage, so that a
-// read which is sent on would close one replica after the other.
+// metDamage returns the error for a read that found damage, and has the replica examined. It does not set the
+// replica aside: other replicas may have the same damage, and a bug may look like damage, so a retried read
+// would close one replica after another.
 func (s *core) metDamage(err error) *api.Error {
 	if s.Lone() {
 		s.Examine() // a replica that has moved away may have the event
@@ -92,7 +93,8 @@ func (s *core) metDamage(err error) *api.Error {
 			"what can still be read is left as it is; run quorate verify %[1]s, and if it stays damaged, "+
 			"see docs/verifying.md#if-no-replica-is-sound", s.Name(), err)
 	}
-	if event, ok := errors.AsType[*fsm.DamagedEvent](err); ok { // another replica's may do, sooner than all is read
+	// Fetching one event from another replica is faster than the full examination.
+	if event, ok := errors.AsType[*fsm.DamagedEvent](err); ok {
 		s.Doubt(raftnode.Place{At: event.Position})
 	}
 	s.Examine()

@@ -14,8 +14,8 @@ import (
 // feedPage bounds how much of a backlog is read at once.
 const feedPage = 512
 
-// Feed delivers a store's committed events in position order, from this replica's state: each once,
-// without a gap between what was there and what comes.
+// Feed delivers a store's committed events in position order, from this replica's state. It delivers each
+// event once, with no gap between stored events and new ones.
 type Feed struct {
 	store *reader
 	after uint64
@@ -63,7 +63,7 @@ func (f *Feed) Position() uint64 { return f.after }
 // never published: live events are delivered at most once.
 type liveFeed struct {
 	store      *Replica
-	mayPublish func(term uint64) bool // asks a majority
+	mayPublish func(term uint64) bool // asks a majority whether this replica still leads
 	begunAt    func() time.Time       // when the entry being applied was begun
 
 	mu      sync.Mutex // guards what follows
@@ -83,8 +83,8 @@ type Proof struct {
 	At   time.Time
 }
 
-// proofLasts is how old a proof may be when something is published. Others need four times as long
-// to replace a leader that is silent (raftnode.Timing.Silence).
+// proofLasts is how long a Proof of leadership allows publishing. The other members need four times as long
+// to replace a silent leader (raftnode.Timing.Silence).
 const proofLasts = 250 * time.Millisecond
 
 // Holds reports whether the proof is recent enough to publish something of the term. It checks the wall
@@ -175,8 +175,8 @@ func (f *liveFeed) run() {
 	}
 }
 
-// proven reports whether events of the term may be published now. Where there is no fresh proof it
-// gets one.
+// proven reports whether events of the term may be published. If the last Proof of leadership is too old, it
+// asks a majority.
 func (f *liveFeed) proven(term uint64) bool {
 	f.mu.Lock()
 	last := f.proof

@@ -42,7 +42,7 @@ func TestLiveEventsNeedAProof(t *testing.T) {
 					t.Fatalf("%d is published, wanted %d", got, want)
 				}
 				return
-			case <-asked: // the machine was slow: the proof was too old by then
+			case <-asked: // the test ran slowly, so the proof of leadership expired
 				answers <- true
 			case <-time.After(time.Minute):
 				t.Fatalf("%d is not published", want)
@@ -66,7 +66,7 @@ func TestLiveEventsNeedAProof(t *testing.T) {
 	add(1)
 	<-asked
 	answers <- false // another replica leads
-	begun = 0        // no majority is asked
+	begun = 0        // a fast commit, so no majority is asked
 	add(1)
 	next(23)
 }

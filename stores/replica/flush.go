@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// flushSoon schedules a flush because the state file is behind, unless one is already scheduled. This holds
+// flushSoon schedules a flush of the state file, unless one is already scheduled. It schedules no second one
 // even if another flush ran meanwhile; otherwise a node with full memtables would accumulate ever more
 // scheduled flushes.
 func (s *core) flushSoon() {
@@ -27,7 +27,7 @@ func (s *core) flushSoon() {
 // limits how many run at once.
 type flushes struct {
 	mu    sync.Mutex // guards queue
-	queue []dueFlush // a timer runs unless it is empty
+	queue []dueFlush // while it is not empty, a timer is running
 }
 
 type dueFlush struct {
@@ -38,7 +38,7 @@ type dueFlush struct {
 const (
 	// delay from the first unflushed entry to the flush, when few stores are written to
 	flushEvery = time.Second
-	flushGap   = 40 * time.Millisecond // between two flushes of a node: 200 busy stores are flushed every 8 s
+	flushGap   = 40 * time.Millisecond // interval between a node's flushes: 200 busy stores are each flushed every 8 s
 
 	// flushSlots is how many state files are synced at once, whatever caused the flush; the config store is
 	// not counted. More would not make a disk faster, and the log waits for each of them.

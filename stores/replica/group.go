@@ -14,7 +14,7 @@ func (s *core) Place(spec Spec) {
 	s.Group.Want(spec.Voters(), spec.Readers...)
 }
 
-// Want is Place for a store without a record.
+// Want is like Place, but for the config store, which has no record in the configuration.
 func (s *core) Want(servers, readers []string) {
 	spec := s.spec
 	spec.Wanted, spec.Readers = servers, readers

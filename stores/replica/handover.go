@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// handOverRetry is how long a store is given to find its next leader before this node, should it
-// lead again, hands over once more.
+// handOverRetry is how long HandOver waits for a new leader. If this node then leads again, it repeats the
+// transfer.
 const handOverRetry = 500 * time.Millisecond
 
 // HandOver repeats a leadership transfer until another member leads: the member named by to, or the best

@@ -22,7 +22,7 @@ type lifetime struct {
 	lastUse atomic.Int64 // a timing.Moment
 	holds   atomic.Int32 // see KeepAwake
 
-	waitsOver, life   context.Context // done after EndWaits; after BeginClose
+	waitsOver, life   context.Context // done after EndWaits and after BeginClose, respectively
 	endWaits, endLife context.CancelFunc
 	reason            atomic.Uint32 // a CloseReason; set before life is done
 	done              chan struct{} // closed by Close
@@ -37,7 +37,7 @@ func (l *lifetime) begin() {
 // Use keeps the store awake for a while, or open for reads if it sleeps.
 func (l *lifetime) Use() { l.lastUse.Store(int64(timing.Now())) }
 
-// KeepAwake is a use that lasts until done is called.
+// KeepAwake is like Use, but lasts until done is called.
 func (l *lifetime) KeepAwake() (done func()) {
 	l.holds.Add(1)
 	return func() {
@@ -60,7 +60,7 @@ func (l *lifetime) Unused() time.Duration {
 	return timing.Now().Since(timing.Moment(l.lastUse.Load()))
 }
 
-// EndWaits answers waiting reads as if their time were over. Later ones do not wait at all.
+// EndWaits answers waiting reads as if they had timed out. Later reads do not wait at all.
 func (l *lifetime) EndWaits() { l.endWaits() }
 
 // WaitsEnded reports whether EndWaits was called.

@@ -17,7 +17,8 @@ import (
 // core and of the disk.
 const (
 	maintainAtMost = 20 * time.Second // per store, before the next store's turn
-	// streams whose expiries are in flight together; applying each reads up to a thousand events
+	// expireAtOne is how many streams may have an expiry in flight at once. Applying each reads up to a
+	// thousand events.
 	expireAtOne = 16
 )
 
@@ -55,7 +56,7 @@ func (s *Replica) expire(cut []string, stop <-chan struct{}) (_ []string, more b
 		return nil, false
 	}
 	now := s.AgedBy()
-	more = true // streams were not looked for yet
+	more = true // stays true if this step does not search for more streams
 	if len(cut) < expireAtOne {
 		var found []string
 		var err error

@@ -12,13 +12,13 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// DefaultLimit is the size of a page whose request names none.
+// DefaultLimit is the page size for a request that specifies no limit.
 const DefaultLimit = 100
 
-// Catchup waits until this replica can be read as o asks. Linearizable reads go through the read
-// index. min_position waits until that position is applied.
+// Catchup waits until this replica can be read as o asks. Linearizable reads go through the read index.
+// min_position waits until that position is applied.
 //
-// Every read begins here, so this is where it takes the budget.Turn of its context.
+// Every read begins here, so Catchup also acquires the request's share of memory (the budget.Turn in ctx).
 func (s *reader) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 	turn := budget.TurnOf(ctx)
 	switch o.Consistency {
@@ -181,7 +181,8 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 		}
 		return len(page.Events) > 0 || !page.End || page.Erasures > erasures, err
 	})
-	// the wait found nothing; if after is beyond the end, so would every later wait
+	// The wait found nothing. Report a position beyond the end of the store, since later waits would find
+	// nothing either.
 	if err == nil && r.WaitMS > 0 && len(page.Events) == 0 {
 		err = s.Beyond(ctx, after)
 	}
@@ -204,8 +205,8 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 const lookAgain = 2
 
 // poll reads until it finds something, waitMS have passed or EndWaits is called. It also waits for a stream
-// that does not exist yet. When the store is about to be closed, waiting reads fail at once. The context's
-// turn is held only while it reads, and when it has found something.
+// that does not exist yet. When the store is about to be closed, waiting reads fail at once. poll holds the
+// request's share of memory (budget.Turn) only while it reads, and after it has found something.
 func (s *reader) poll(ctx context.Context, waitMS int, read func() (found bool, err error)) *api.Error {
 	wait, cancel := context.WithTimeout(ctx, time.Duration(waitMS)*time.Millisecond)
 	defer cancel()
@@ -229,7 +230,7 @@ func (s *reader) poll(ctx context.Context, waitMS int, read func() (found bool, 
 		case <-s.life.Done():
 			return s.closed()
 		case s.looking <- struct{}{}:
-			if turn.Take(wait) == nil { // otherwise changed stays closed, and it tries again
+			if turn.Take(wait) == nil { // on failure, changed stays closed, so the loop tries again
 				changed = s.Machine.Changed()
 				found, err = read()
 			}
@@ -288,7 +289,7 @@ func (s *reader) Streams(ctx context.Context, r api.StreamsRequest) (*api.Stream
 	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err
 	}
-	// This is read before the page, so the page never shows less.
+	// Read the index before the page, so that the page is at least as new as the index.
 	applied, _ := s.Machine.Applied()
 	page, next, end, err := s.Machine.Streams(r.Prefix, r.After, limit)
 	if err != nil {
@@ -320,7 +321,7 @@ func (s *Replica) Info(ctx context.Context, r api.InfoRequest) (*api.StoreInfoRe
 		return nil, s.APIError(err)
 	}
 	l := s.Leadership()
-	if r.Consistency == api.Local { // no majority has confirmed it
+	if r.Consistency == api.Local { // a local read has not confirmed the leader with a majority
 		l = s.Seen()
 	}
 	res := &api.StoreInfoResponse{
@@ -408,9 +409,8 @@ func (s *reader) Types(ctx context.Context, r api.TypesRequest) (*api.TypesRespo
 // searchStretch is how many events a search reads at a time, once its first page was not enough.
 const searchStretch = 1000
 
-// Search reads a page of summaries. Indexes select by stream, type, tag and time. Prefixes of
-// streams and texts are looked for in what they select, up to api.MaxSearchEvents and
-// api.MaxSearchBytes.
+// Search reads a page of event summaries. The indexes select by stream, type, tag and time. Search then scans
+// the selected events for stream prefixes and text, up to api.MaxSearchEvents and api.MaxSearchBytes.
 func (s *reader) Search(ctx context.Context, r api.SearchRequest) (*api.SearchResponse, *api.Error) {
 	if err := r.Check(); err != nil {
 		return nil, err
@@ -441,7 +441,7 @@ func (s *reader) Search(ctx context.Context, r api.SearchRequest) (*api.SearchRe
 				res.Events = append(res.Events, e.Summary())
 			}
 		}
-		// A short page has used up the work that one read may do.
+		// A short page means that the read reached its work limit.
 		if page.End || len(res.Events) == limit || len(page.Events) < n || events == 0 || bytes <= 0 {
 			return res, nil
 		}
@@ -471,8 +471,8 @@ func (s *reader) candidates(r *api.SearchRequest, limit, maxBytes int) (fsm.AllP
 	return fsm.AllPage{Events: page.Events, Next: page.Next, End: page.End, LastPosition: page.LastPosition}, err
 }
 
-// Page reads up to limit events that the query selects, after one position and up to another, which
-// may be 0. It does not catch up.
+// Page reads up to limit events that the query selects, after the position after and up to upTo (0 for no
+// bound). It does not call Catchup.
 func (s *reader) Page(after, upTo uint64, limit int, q *api.Query) (fsm.AllPage, error) {
 	return s.Machine.ReadAll(fsm.AllQuery{
 		After: after, UpTo: upTo, Limit: limit, MaxBytes: api.MaxPageBytes, Query: q, Now: s.AgedBy(),

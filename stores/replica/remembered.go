@@ -13,10 +13,10 @@ import (
 // client believes it has read. So the client may state the incarnation that its position belongs to. And a
 // client whose wait times out at a position that the store has not reached gets an error.
 
-// continues refuses to resume a read unless the events that the client has read in the incarnation are also
-// in this store. read returns the position of the last event that the client read. other is the incarnation
-// if it is not this store's. A replica that may be lagging asks the leader before it refuses. A backward
-// read accepts any position, treating one beyond the end as the end, but no other incarnation.
+// continues refuses to resume a read unless this store has all events that the client read from the given
+// incarnation. read returns the position of the last of those events. other is the given incarnation if it
+// differs from this store's, and otherwise 0. A replica that may be lagging asks the leader before it
+// refuses. A backward read is accepted at any position, even beyond the end, but only for this incarnation.
 func (s *reader) continues(
 	ctx context.Context, consistency string, incarnation uint64, backward bool, read func() (uint64, error),
 ) (other uint64, _ *api.Error) {

@@ -52,8 +52,8 @@ func NewHost(node *raftnode.Node, measure func() (free, total uint64), reserve i
 type Config struct {
 	Spec     Spec
 	Dir      string // the replica's folder, which exists
-	Join     bool   // it gets its state from other nodes, and never writes the store's first members
-	ReadOnly bool   // it opens for reads only, if its store sleeps
+	Join     bool   // the replica gets its state from other nodes, and never bootstraps the group
+	ReadOnly bool   // the replica opens for reads only, if its store sleeps
 
 	// Finding is the last value that OnFinding received. OnFinding may be nil.
 	Finding   Finding
@@ -64,8 +64,8 @@ type Config struct {
 	// OnCommitted receives the events appended while this replica leads, in position order; it may
 	// be nil.
 	OnCommitted func([]api.Event)
-	// AwaitTurn blocks until events of the term cannot overtake those that the former leader publishes. It
-	// may be nil.
+	// AwaitTurn blocks until this term's live events can be published without overtaking those of the former
+	// leader. It may be nil.
 	AwaitTurn func(term uint64)
 	// Listens reports whether OnCommitted currently needs the stream's events. It must not block. If it is
 	// nil, all events are needed.
@@ -107,7 +107,7 @@ type Replica struct {
 	comparing comparing
 
 	scavenged, givenBack atomic.Uint64 // events and bytes, see maintenance.go
-	noHoles              atomic.Bool   // it was logged that the file system cannot take space back
+	noHoles              atomic.Bool   // set once the warning is logged that the file system cannot punch holes
 }
 
 // core is what reads and writes have in common: the group, its state, and whether they are sound.
@@ -118,8 +118,8 @@ type core struct {
 
 	host     *Host
 	cfg      Config
-	spec     Spec                 // as it was opened
-	place    atomic.Pointer[Spec] // as the store's record says now
+	spec     Spec                 // the spec that the replica was opened with
+	place    atomic.Pointer[Spec] // the spec with the store's current placement
 	self     string               // the server id of this node
 	flushDue atomic.Bool          // a timed flush is scheduled
 	lifetime
@@ -135,8 +135,8 @@ type core struct {
 // reader answers reads from this replica's state.
 type reader struct {
 	*core
-	keySets keySets       // of backups under way
-	looking chan struct{} // slots of waiting reads that look again
+	keySets keySets       // snapshots of the keys, for backups in progress
+	looking chan struct{} // semaphore for waiting reads that check for new events; see lookAgain
 }
 
 // writer turns appends and changes into Raft entries, while this replica leads.
@@ -209,8 +209,8 @@ func (s *Replica) openMachine() (err error) {
 		return err
 	}
 	onDirty, prior := s.flushSoon, s.Name() == api.ConfigStore
-	// the config store is small, and a node that starts alone learns of its stores from it, so it is synced at
-	// once and first
+	// The config store is flushed at once and with priority. It is small, and a node that starts alone learns
+	// of its stores from it.
 	if prior {
 		onDirty = nil
 	}
@@ -245,8 +245,8 @@ func (s *Replica) StopWrites() error {
 	return err
 }
 
-// Close closes the state file after StopWrites. Without flush, what the file lacks stays in the log
-// until the next Open.
+// Close closes the state file after StopWrites. If flush is false, unflushed entries stay in the log until
+// the next Open.
 func (s *Replica) Close(flush bool) error {
 	defer close(s.done)
 	s.feed.close()

@@ -49,7 +49,7 @@ func (s *writer) admitSnapshot(c *fsm.SnapshotChange) *api.Error {
 		switch {
 		case err != nil:
 			return s.APIError(err)
-		// the last two are refused when it is applied
+		// A snapshot of a deleted or tombstoned stream is refused later, on apply.
 		case c.Version >= state.FirstVersion || state.Deleted || state.Tombstoned:
 			return nil
 		}

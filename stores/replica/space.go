@@ -40,7 +40,7 @@ const (
 	pageWaste = 2
 )
 
-// SegmentSize returns how large segments of the log are to be on the disk under the directory.
+// SegmentSize returns the size for log segments on the disk that holds dir.
 func SegmentSize(dir string) int64 {
 	_, total := disk.Space(dir)
 	if total == 0 {
@@ -60,8 +60,8 @@ type Disk struct {
 // that the other nodes can handle without it.
 func (d Disk) Short() bool { return d.Free < d.Reserve }
 
-// Spent reports whether half of the reserve is gone: the node takes nothing more that makes a store
-// larger, unless the store cannot commit without it.
+// Spent reports whether half of the reserve is used up. The node then accepts nothing that makes a store
+// larger, unless the store cannot commit without this node.
 func (d Disk) Spent() bool { return d.Free < d.Reserve/2 }
 
 // Describe returns a human-readable description of the free space on the node's disk.
@@ -80,16 +80,16 @@ type Space struct {
 	owed    func() int64 // bytes that are applied, and not in the state files yet
 	ongoing atomic.Int64 // bytes of appends that are under way
 	taken   atomic.Int64 // bytes that were accepted since the disk was measured
-	pressed watch.Signal // a write waits for this node to hand its store over
+	pressed watch.Signal // signalled when a write waits for this node to hand over a leadership
 
 	mu          sync.Mutex                 // guards what follows
 	ask         func(serverID string) Disk // see AskOthersWith
 	onShort     func()                     // see OnShort
-	rechecked   time.Time                  // see recheck
+	rechecked   time.Time                  // no recheck may begin before this time
 	at          time.Time                  // when the disk was measured
 	measuring   bool                       // a measurement is in progress, so a hanging disk blocks only one caller
 	free, total uint64
-	short       bool   // the disk was short at the last check
+	short       bool   // the disk was below its reserve at the last check
 	coming      uint64 // bytes of states that other nodes are sending
 }
 
@@ -106,8 +106,8 @@ func (s *Space) Used() float64 {
 	return disk.Used(s.free, s.total)
 }
 
-// Now returns the disk as it will be when what was accepted is written. It is measured again after a
-// while, or when a part of the reserve may be gone.
+// Now returns the disk's state as it will be once all accepted writes are on it. It measures the disk again
+// if the last measurement is old, or if part of the reserve may be used up.
 func (s *Space) Now() Disk { return s.excluding(0) }
 
 // excluding is like Now, but does not count the given number of bytes that are in flight.
@@ -205,13 +205,13 @@ func (s *Space) Receive(bytes, others uint64) (done func(), needs uint64) {
 	}, needs
 }
 
-// verdict is what becomes of an append, as far as disks are concerned.
+// verdict says whether the free disk space allows an append.
 type verdict int
 
 const (
 	grows   verdict = iota // the append is accepted
 	moves                  // other nodes have room, and one of them is about to lead
-	refused                // it would need a disk that is short
+	refused                // the append would need a disk that is below its reserve
 )
 
 // judge decides whether a store may grow, given the disks of its leader (own) and of its other voters. It
@@ -238,7 +238,7 @@ func judge(own Disk, others []Disk) verdict {
 	return refused
 }
 
-// Measure is Now with a new measurement.
+// Measure is like Now, but always measures the disk again.
 func (s *Space) Measure() Disk {
 	s.expire()
 	return s.Now()
@@ -290,7 +290,7 @@ func (s *writer) tooShort(bytes int64) *api.Error {
 	switch v {
 	case grows:
 		return nil
-	case moves: // with this error the write waits in its place for the next leader
+	case moves: // this error makes the write wait, in order, for the next leader
 		s.host.Space.pressed.Notify()
 		return api.ErrNoLeader.With("%s; another node is about to lead store %s; nothing was written; retry",
 			description, s.Name())

@@ -76,8 +76,8 @@ func TestAppendsTogetherKeepTheReserve(t *testing.T) {
 	}
 }
 
-// TestAnAppendCountsWhileItIsApplied: its bytes pass from one counter to another, and must not be
-// missed in both.
+// TestAnAppendCountsWhileItIsApplied: an append's bytes move from one counter to another when it is applied,
+// and must always be counted in at least one.
 func TestAnAppendCountsWhileItIsApplied(t *testing.T) {
 	const size, bytes = 1000, 100
 	s := &Space{measure: func() (free, total uint64) { return size, size }}

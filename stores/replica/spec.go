@@ -10,8 +10,8 @@ import (
 // Spec says which store to open.
 type Spec struct {
 	Name        string
-	ID          uint64   // unique forever; names files, never the store's name
-	Incarnation uint64   // how often the name was created
+	ID          uint64   // never reused; files are named by it, not by the store's name
+	Incarnation uint64   // how many times a store with this name has been created
 	Members     []string // server ids of the first replicas
 	Wanted      []string // server ids that are to have a replica; if nil, Members
 	Readers     []string // server ids that are to have a non-voting replica
@@ -51,7 +51,7 @@ func (s Spec) Founds(serverID string) bool {
 	return i >= 0 && (!s.Moved || s.Stayed&(1<<i) != 0)
 }
 
-// MayHaveLeft reports whether the store's leader may have taken the server's replica out.
+// MayHaveLeft reports whether the store's leader may have removed the server's replica from the group.
 func (s Spec) MayHaveLeft(serverID string) bool {
 	return s.Moved || s.HadReaders && !slices.Contains(s.Members, serverID)
 }

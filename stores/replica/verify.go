@@ -20,8 +20,8 @@ const (
 	FewEvents     = 8    // up to this many damaged events are patched individually; a replica with more is recopied
 	patchAtOnce   = 1024 // batch size for patching while no replica is sound
 	examineAgain  = time.Second
-	examineAtMost = 30 * time.Second // between two tries
-	examineLasts  = 4                // tries, after which the damage is reported as lasting
+	examineAtMost = 30 * time.Second // the longest pause between two attempts
+	examineLasts  = 4                // failed attempts after which the damage is reported as persistent
 )
 
 // Verifier returns the verifier for the store's own state and for copies that arrive.
@@ -58,7 +58,7 @@ func (c *checks) start(check func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.allowed {
-		c.running.Go(check) // ends with the replica's life at the latest
+		c.running.Go(check) // ends when the replica closes, at the latest
 	}
 	return c.allowed
 }
@@ -161,7 +161,7 @@ func (e *examiner) examine(ctx context.Context) {
 			s.updateFinding(func(f *Finding) { f.Damage = s.Damage() != nil })
 			return
 		}
-		if errors.Is(err, fsm.ErrDamaged) { // else it cannot be read at the moment
+		if errors.Is(err, fsm.ErrDamaged) { // any other error means that the replica cannot be read at the moment
 			hindrance := e.mayReplace(ctx)
 			if hindrance == nil {
 				s.SetAside(err)
@@ -186,16 +186,16 @@ func (e *examiner) mayReplace(ctx context.Context) error {
 	if _, err := e.store.Group.SoundPeer(ctx); err != nil {
 		return err
 	}
-	if e.store.Leadership().Role != raftnode.Follower { // writes under way get their answers
+	if e.store.Leadership().Role != raftnode.Follower { // hand over first, so that writes in flight are answered
 		ctx, cancel := context.WithTimeout(ctx, handOverRetry)
 		defer cancel()
-		_ = e.store.HandOver(ctx, "") // closing it ends the leadership too
+		_ = e.store.HandOver(ctx, "") // if this fails, closing the replica ends the leadership anyway
 	}
 	return ctx.Err()
 }
 
-// patch takes events from other replicas, or else from those that have moved away, and returns how many
-// it got.
+// patch replaces the damaged events at the positions with copies from other members, or else from replicas
+// that have moved away. It returns how many it replaced.
 func (e *examiner) patch(ctx context.Context, positions []uint64) (patched int) {
 	s := e.store
 	askMoved := s.cfg.MovedItems != nil

@@ -23,7 +23,8 @@ import (
 // work.
 type Question struct {
 	Store
-	Erasures uint64        `json:"erasures,omitempty"` // up to this number; if 0, only Open and Cut are answered
+	// The last erasure to report on; if 0, only Open and Cut are answered.
+	Erasures uint64        `json:"erasures,omitempty"`
 	Hash     api.Digest    `json:"hash,omitzero"`      // the hash of that erasure
 	NamedAt  uint64        `json:"named_at,omitempty"` // see fsm.Gone
 	Earlier  []wal.GroupID `json:"earlier,omitempty"`  // deleted stores that had the same name
@@ -49,13 +50,14 @@ type answer struct {
 	Node     api.ErasureNode `json:"node"`
 	Erasures []api.Erasure   `json:"erasures,omitempty"`
 	Last     uint64          `json:"last,omitempty"`
-	Partial  bool            `json:"partial,omitempty"` // for List: its replicas were damaged or incomplete
-	Busy     bool            `json:"busy,omitempty"`    // for List: its replica is not in removed/ yet
+	Partial  bool            `json:"partial,omitempty"` // for List: the node's replicas were damaged or incomplete
+	Busy     bool            `json:"busy,omitempty"`    // for List: the node's replica is not in removed/ yet
 	Found    []found         `json:"found,omitempty"`   // for Survey
-	// Deleted is set if Node is about a deleted store. Compat 0.4.0: its nodes check this.
+	// Deleted is set if the field Node describes a deleted store. Compat 0.4.0: nodes of that release check
+	// this.
 	Deleted bool                 `json:"deleted,omitempty"`
 	Cuts    map[wal.GroupID]bool `json:"cuts,omitzero"`   // for Cuts: only the stores that the node has
-	Moved   bool                 `json:"moved,omitempty"` // for Item: the node has such a replica
+	Moved   bool                 `json:"moved,omitempty"` // for Item: the node has a replica that has moved away
 	Item    []byte               `json:"item,omitempty"`
 	err     error
 }
@@ -85,7 +87,7 @@ type Listing struct {
 	Erasures []api.Erasure
 	Last     uint64
 	Found    bool // a node that answers has a replica in removed/
-	Complete bool // a majority of the voters have one, so every erasure is in at least one
+	Complete bool // a majority of the voters have a replica, so no erasure is missing
 }
 
 // ListDeleted returns erasures of a deleted store, from the replica with the most erasures. voters names the

@@ -114,10 +114,10 @@ func (s *Scrubber) leftOfDeleted(q Question) (kept []string, _ error) {
 // found is what a node has of a deleted store.
 type found struct {
 	Erasures uint64 `json:"erasures,omitempty"`
-	Busy     bool   `json:"busy,omitempty"` // its replica is not in removed/ yet
+	Busy     bool   `json:"busy,omitempty"` // the node's replica is not in removed/ yet
 }
 
-// find answers a survey.
+// find answers Question.Survey.
 func (s *Scrubber) find(groups []wal.GroupID) ([]found, error) {
 	all := make([]found, len(groups))
 	for i, id := range groups { // checked first, because the folder moves from there to removed/

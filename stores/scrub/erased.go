@@ -25,7 +25,7 @@ import (
 type Erased struct {
 	Group    wal.GroupID
 	Name     string
-	Position uint64 // of the erasure, in the config store
+	Position uint64 // position of the erasure in the config store
 }
 
 // erasedFile holds a progress as JSON.

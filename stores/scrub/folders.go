@@ -58,7 +58,7 @@ func (s *Scrubber) asideWhere(wanted func(id wal.GroupID, folder string) bool) (
 	return folders, err
 }
 
-// GroupOfAside reads the name of a folder in removed/: group, "-", time.
+// GroupOfAside parses the name of a folder in removed/, which has the form <group>-<time>.
 func GroupOfAside(name string) (id wal.GroupID, ok bool) {
 	err := id.UnmarshalText([]byte(name[:max(0, strings.LastIndexByte(name, '-'))]))
 	return id, err == nil
@@ -125,7 +125,8 @@ func (s *Scrubber) emptyAside(store Store, erases bool) error {
 	return err
 }
 
-// empty removes a folder. A damaged replica leaves an empty damagedFile, by which repairs are counted.
+// empty removes a folder. For a damaged replica it leaves the folder with an empty damagedFile, because
+// repairs are counted by these files.
 func empty(dir string) error {
 	mark := filepath.Join(dir, damagedFile)
 	_, sound := os.Stat(mark)
@@ -136,7 +137,8 @@ func empty(dir string) error {
 	return errors.Join(err, disk.SyncDir(filepath.Dir(dir)))
 }
 
-// arriving returns an error while another node's state lies beside the replica, or is on its way.
+// arriving returns an error while a copy of another node's state is being received, or is waiting to replace
+// the replica.
 func (s *Scrubber) arriving(store Store) error {
 	copied, err := s.list(copiesDir, store.Group.String())
 	own, oerr := s.list(storesDir, store.Group.String())

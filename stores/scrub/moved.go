@@ -20,13 +20,13 @@ import (
 const (
 	// AsideTime is the layout of the time in the name of a folder in removed/: when it was moved there.
 	AsideTime = "20060102T150405.000000000"
-	// MovedSuffix ends the name of such a folder if it has a sound replica that other nodes have taken
-	// over.
+	// MovedSuffix ends the name of a folder in removed/ that holds a sound replica which has moved to another
+	// node.
 	MovedSuffix = ".moved"
-	// KeepMoved is how long such a folder is kept by default.
+	// KeepMoved is how long the folder of a replica that has moved away is kept by default.
 	KeepMoved = 24 * time.Hour
 
-	cutsAsked = 1000        // stores in one question
+	cutsAsked = 1000        // the most stores in one Question.Cuts
 	proveFor  = time.Minute // how long a job verifies stores before it deletes their folders
 )
 
@@ -82,7 +82,8 @@ func (s *Scrubber) lookMoved() {
 	}
 }
 
-// listMoved leaves out the folders of deleted stores, which are kept like their other replicas.
+// listMoved lists the replicas that have moved away. It omits those of deleted stores, which are kept like
+// any other replica of a deleted store.
 func (s *Scrubber) listMoved() (all []movedFolder, _ error) {
 	moved, err := ListMoved(s.Dir)
 	for _, m := range moved {
@@ -115,7 +116,7 @@ func (m *movedAway) prepare(ctx context.Context, _ bool) error {
 	switch {
 	case len(m.due) == 0:
 		return errOver
-	case m.Host.Full(): // a scrub of the log needs room
+	case m.Host.Full(): // delete the folders first, since scrubbing the log needs room
 		return m.finish()
 	}
 	return nil
@@ -146,13 +147,13 @@ func (m *movedAway) selectDue(ctx context.Context) (due []movedFolder, _ error) 
 	for _, f := range folders {
 		var answered bool
 		f.cut, answered = cut[f.Group]
-		if !answered { // for example at startup
+		if !answered { // no replica answered, for example at startup; check again soon
 			m.movedDue = now
 		}
 		switch {
 		case !f.cut && (now.Sub(f.Since) < m.KeepMoved && !short || !m.Host.Whole(f.store)):
 		case inLog[f.Group] && m.Host.Elsewhere(f.store) && m.Host.Leave(ctx, f.store) != nil:
-			// a crash has left its log
+			// A crash left the replica's log behind, and it cannot be removed yet. Keep the folder.
 		default:
 			due = append(due, f)
 		}

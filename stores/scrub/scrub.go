@@ -32,8 +32,8 @@ type Replica struct {
 	Group     *raftnode.Group
 	Machine   *fsm.FSM
 	Scavenged *atomic.Uint64 // counts scavenged events
-	// EndBackups reports whether no running backup keeps keys from before the entry in a file. With force it
-	// discards those keys.
+	// EndBackups reports whether all running backups are free of keys from before the entry. With force it
+	// discards any backup's file that has such keys.
 	EndBackups func(entry uint64, force bool) bool
 	// Wake wakes the store if it sleeps.
 	Wake func()
@@ -48,9 +48,10 @@ type Host interface {
 	// Replica returns the store's replica, or nil if this node has no complete one. A sleeping replica is
 	// opened for reads.
 	Replica(Store) *Replica
-	// Elsewhere reports whether the store exists, and this node neither has nor gets a replica.
+	// Elsewhere reports whether the store exists, but this node has no replica of it and is not to get one.
 	Elsewhere(Store) bool
-	// Leave removes such a store from the log, once its leader has confirmed that this node is not a member.
+	// Leave removes a store that is Elsewhere from the log, once its leader has confirmed that this node is
+	// not a member.
 	Leave(context.Context, Store) error
 	// Discard moves the folders of erased stores to removed/, and has the log forget them. The node
 	// does not open them again, even after a crash.
@@ -90,7 +91,7 @@ const PassEvery = 15 * time.Minute
 const (
 	roundPause = 100 * time.Millisecond
 	roundTime  = 2 * time.Second  // after this a round starts no more jobs, so that new erasures get their turn
-	lookEvery  = 10 * time.Second // interval of checks for a short disk or a due moved replica
+	lookEvery  = 10 * time.Second // interval between checks for low disk space and for moved replicas that are due
 	retryMost  = 5 * time.Second
 	askWithin  = 2 * time.Second
 	workers    = 4
@@ -121,13 +122,13 @@ type Scrubber struct {
 	logWritten uint64    // wal.Stats.Bytes when the last scrub began
 	logTrimmed uint64    // wal.Stats.Bytes at the last trim
 	movedDue   time.Time // see lookMoved
-	proveAgain time.Time // no store is verified earlier, see movedAway.prove
+	proveAgain time.Time // the earliest time for the next verification; see movedAway.prove
 	proving    sync.WaitGroup
 
 	mu       sync.Mutex // guards what follows
 	looks    map[Store]pace
 	busy     map[Store]bool   // stores that are in looks or in jobs
-	why      map[Store]string // what jobs wait for
+	why      map[Store]string // what each store's job is waiting for
 	logDue   bool             // the log needs a scrub for a deleted store or a full disk
 	logError error            // from the last attempt to scrub the log
 }
@@ -306,7 +307,7 @@ func (s *Scrubber) workFor(store Store, p pace) work {
 func (s *Scrubber) round(ctx context.Context, p pace, atOnce int) {
 	var wg sync.WaitGroup
 	slots, began := make(chan struct{}, atOnce), time.Now()
-	for store, j := range s.jobs { // in another order each time
+	for store, j := range s.jobs { // map order varies, so no job is always last
 		if j.pace != p || began.Before(j.again) || j.logScrub > s.logScrubs {
 			continue
 		}

@@ -49,7 +49,8 @@ func (p *present) prepare(ctx context.Context, impatient bool) error {
 	}
 	if applied, _ := p.Machine.Applied(); applied <= p.scrub.Last() {
 		var err error
-		// A leader that has room adds no entry before its next pass.
+		// The log cannot be cut until the leader adds an entry, which may wait for its next pass. On a full
+		// disk, cut all but the last entry.
 		if p.Host.Full() && p.Group.Logs(applied-1) {
 			err = p.cutLog(ctx, applied-1, impatient)
 		}
@@ -58,7 +59,7 @@ func (p *present) prepare(ctx context.Context, impatient bool) error {
 	return p.cutLog(ctx, p.scrub.Last(), impatient)
 }
 
-// cutLog cuts the log up to an entry, once no member needs it or impatient is set.
+// cutLog removes the log's entries up to upTo, once no member needs them or impatient is set.
 func (p *present) cutLog(ctx context.Context, upTo uint64, impatient bool) error {
 	if !impatient && p.Group.Logs(upTo) {
 		if behind := p.Group.Behind(ctx, upTo+1); len(behind) > 0 {
@@ -82,7 +83,7 @@ func (p *present) begin(ctx context.Context) error {
 	return nil
 }
 
-// notify notifies the nodes without a replica of an erasure.
+// notify reports an erasure to the nodes that have no replica of the store.
 func (p *present) notify(ctx context.Context) {
 	if p.notifies {
 		ctx, cancel := context.WithTimeout(ctx, askWithin)
@@ -97,7 +98,8 @@ func (p *present) notify(ctx context.Context) {
 // addEntry has the leader append an entry without commands if necessary, because a log always keeps its last
 // entry.
 //
-// Data of 0.2.0: a leader that had to guess its last cut may be one entry short of its followers.
+// Data of 0.2.0: a leader that had to guess the index of its last deletion may guess one entry lower than its
+// followers.
 func (p *present) addEntry() error {
 	if applied, _ := p.Machine.Applied(); applied > p.scrub.Last()+1 || p.Group.Seen().Role != raftnode.Serving {
 		return nil

@@ -136,7 +136,7 @@ func (c *Cluster) describe(u *api.StoreUsage, row *heads.Row) {
 	if row.Written != 0 {
 		u.LastWrite = time.UnixMicro(row.Written).UTC()
 	}
-	var owing, parked, failing, oldest heads.Backlog // the worst of each
+	var owing, parked, failing, oldest heads.Backlog // the worst backlog for each kind of trouble
 	for _, b := range row.Backlogs {
 		u.Parked += b.Parked
 		u.Failing += b.Failing
@@ -169,6 +169,6 @@ func (c *Cluster) describe(u *api.StoreUsage, row *heads.Row) {
 	add(u.Failing > 0, api.TroubleFailing, failing.Name)
 	add(u.Lag >= api.FarBehind, api.TroubleFarBehind, u.LagOf)
 	stalled := oldest.Oldest != 0 && c.Now.Sub(time.UnixMicro(oldest.Oldest)) >= api.StalledAfter
-	// the two troubles above are more specific
+	// TroubleFailing and TroubleFarBehind are more specific, so they take precedence.
 	add(stalled && oldest.Failing == 0 && oldest.Lag < api.FarBehind, api.TroubleStalled, oldest.Name)
 }

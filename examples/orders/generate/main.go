@@ -64,7 +64,7 @@ func main() {
 	}
 }
 
-// order lives one order's life.
+// order generates the events of one order, from first to last.
 func order(r *rand.Rand, number int, at time.Time) []line {
 	stream := fmt.Sprintf("order-%d", number)
 	customer := fmt.Sprintf("c-%04d", 1000+r.IntN(180))

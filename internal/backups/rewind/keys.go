@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// subscription describes a subscription that is known only from a file after the point.
+// subscription describes a subscription that is known only from a backup file made after the restore point.
 type subscription struct {
 	created int64
 	end     fsm.SubscriptionEnd
@@ -88,7 +88,7 @@ func (r *rewinder) readSubscriptions() error {
 	})
 }
 
-// keys yields the keys of the state at the point. A restore takes them in any order.
+// keys yields the keys of the store's state at the restore point. A restore accepts them in any order.
 func (r *rewinder) keys(yield func(api.BackupKey, error) bool) {
 	for _, name := range slices.Sorted(maps.Keys(r.streams)) {
 		if k, needed := fsm.StreamKey(r.streams[name].then); needed && !yield(k, nil) {

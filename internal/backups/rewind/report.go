@@ -12,11 +12,13 @@ import (
 type Report struct {
 	Time     time.Time `json:"time,omitzero"`   // the requested time
 	Position uint64    `json:"position"`        // of the last event
-	Before   time.Time `json:"before,omitzero"` // time of the file before the point, if there is one
+	Before   time.Time `json:"before,omitzero"` // time of the last file before the restore point, if there is one
 	After    time.Time `json:"after,omitzero"`  // time of the next file; zero if the state is that of Before
 
-	Undone   []Change `json:"undone,omitempty"`   // changes undone although they may precede the point
-	Lost     []Loss   `json:"lost,omitempty"`     // events missing although they may have existed at the point
+	// Changes that were undone, although they may precede the restore point.
+	Undone []Change `json:"undone,omitempty"`
+	// Events that are missing, although they may have existed at the restore point.
+	Lost     []Loss   `json:"lost,omitempty"`
 	Aging    []string `json:"aging,omitempty"`    // streams with a maximum age
 	Misdated uint64   `json:"misdated,omitempty"` // events after Position with times before the point
 	Parted   bool     `json:"parted,omitempty"`   // the event after Position has the same time

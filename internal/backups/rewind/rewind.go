@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// Point is a time, or the moment right after the event at a position.
+// Point is the point to restore to: a time, or the moment right after the event at a position.
 type Point struct {
 	Time     time.Time
 	Position uint64 // if 0, Time is used
@@ -79,8 +79,8 @@ func To(b *client.Backup, p Point) (*client.Backup, *Report, error) {
 // rewinder holds the working data for reconstructing one state. It tracks only streams that have keys.
 type rewinder struct {
 	point         Point
-	before, after client.BackupChain // the files before the point, if any; those plus the next file
-	time          int64              // of the point, Unix µs
+	before, after client.BackupChain // the files before the point, if any; and the same files plus the next one
+	time          int64              // the time of the restore point, in Unix µs
 	streams       map[string]*stream
 	subscriptions map[string]*subscription // from the later file; used only if there is no earlier file
 	report        Report

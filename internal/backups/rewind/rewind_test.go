@@ -228,8 +228,9 @@ func TestPointsOutside(t *testing.T) {
 func TestSettle(t *testing.T) {
 	type state = api.StreamState
 	for _, row := range []struct {
-		name                string
-		events              string // in the earlier file | up to the point | after it; s is a stub, o an old stub
+		name string
+		// events: in the earlier file | up to the point | after it; s is a stub, o an old stub.
+		events              string
 		before, after, want state
 		undone              []string
 		lost                uint64

@@ -11,11 +11,11 @@ import (
 
 // stream holds what is known about a stream from the files.
 type stream struct {
-	before, after api.StreamState // in the two files
-	then          api.StreamState // at the point; see settle
+	before, after api.StreamState // the stream's state in the files before and after the restore point
+	then          api.StreamState // the stream's state at the restore point; see settle
 
 	countBefore, count, countAfter uint64  // number of events in the earlier file, at the point, in the later file
-	stubs                          []stubs // up to the point
+	stubs                          []stubs // the ranges of stubs up to the restore point
 	lastGone                       int64   // time of the last event that is deleted in the later file
 	lost                           uint64  // events that belong to the state at the point but are in no file
 }

@@ -14,9 +14,10 @@ import (
 // Sizes of a Ring.
 const (
 	Step      = 15 * time.Second
-	MaxStores = 100 // of a step
+	MaxStores = 100 // maximum number of stores recorded for one step
 	maxSteps  = int(time.Hour / Step)
-	// Once a step has this many stores, a refused request adds no new one, because a client can invent any name.
+	// Once a step has this many stores, a refused request adds no further store, because a client can invent
+	// any name.
 	maxRefused = 10_000
 )
 
@@ -33,13 +34,13 @@ type Ring struct {
 	disk func(store string) int64
 
 	mu     sync.Mutex // guards what follows
-	began  time.Time  // of the open step
+	began  time.Time  // when the current step began
 	node   counts
 	stores map[string]*counts
 	past   []step // oldest first; they never change
 }
 
-// counts are the counters of the open step.
+// counts are the counters of the current step.
 type counts struct {
 	appends, reads, errors int
 	appendTook, readTook   timing.Tally
@@ -56,7 +57,7 @@ func NewRing(now time.Time, disk func(store string) int64) *Ring {
 	return &Ring{disk: disk, began: now, stores: map[string]*counts{}}
 }
 
-// Count adds requests to the open step.
+// Count adds requests to the current step.
 func (r *Ring) Count(q Requests) {
 	if q.Appends+q.Reads+q.Errors == 0 {
 		return
@@ -142,7 +143,7 @@ func (r *Ring) Report(node string, now time.Time, q api.ActivityRequest) *api.Ac
 	r.mu.Unlock()
 	steps = append(steps, r.open(now, false))
 	res := &api.ActivityResponse{Busiest: busiest(steps[max(len(steps)-2, 0):])}
-	if n := len(steps) - 1; n > 0 && steps[n].seconds < 3 { // too short for a rate of its own
+	if n := len(steps) - 1; n > 0 && steps[n].seconds < 3 { // the current step is too short to give a meaningful rate
 		steps = steps[:n]
 	}
 	if q.Nodes {

@@ -145,7 +145,8 @@ func Begin(db *bolt.DB, writable bool) (*bolt.Tx, error) {
 	info := db.Info()
 	pages := unsafe.Slice(*(**byte)(unsafe.Pointer(&info.Data)), 2*info.PageSize)
 	for range 3 { // a commit may be writing the page being checked
-		if first, second := isMeta(pages), isMeta(pages[info.PageSize:]); first || second { // either may fault
+		// Read both pages, since either may cause a memory fault.
+		if first, second := isMeta(pages), isMeta(pages[info.PageSize:]); first || second {
 			return db.Begin(writable)
 		}
 	}

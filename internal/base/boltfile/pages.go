@@ -15,7 +15,7 @@ var ErrPages = errors.New("the pages do not fit together")
 
 // Pages are the pages of one commit. They are valid until its transaction ends.
 type Pages struct {
-	data []byte // bbolt's map
+	data []byte // bbolt's memory map of the file
 	meta meta
 	root uint64
 }
@@ -151,15 +151,16 @@ func (w *walk) node(id uint64, page, low, high []byte) error {
 	return nil
 }
 
-// element is a key and what lies below it.
+// element is an entry of a branch or leaf page: a key, and the child page or bucket that it leads to.
 type element struct {
 	key    []byte
 	branch bool
-	child  uint64 // of a branch, or the root of a bucket
+	child  uint64 // the child page of a branch element, or the root page of a bucket
 	inline []byte // the leaf of a bucket that has no page of its own
 }
 
-// elementsOf reports false unless the keys and values lie one after the other within the page.
+// elementsOf returns the elements of a page. ok is false unless their keys and values lie one after the other
+// within the page.
 func elementsOf(page []byte) (all []element, ok bool) {
 	if len(page) < headerSize {
 		return nil, false

@@ -48,7 +48,7 @@ func littered(t *testing.T) *bolt.DB {
 	each(500, "secret", put)
 	each(500, "secret", (*bolt.Bucket).Delete)
 	metas := contentOf(t, path)[:2*os.Getpagesize()]
-	each(3000, "secret", put) // the power fails between writing its pages and its meta page
+	each(3000, "secret", put) // simulates a power failure after this commit's data pages, before its meta page
 	must(t, db.Close())
 	must(t, os.WriteFile(path, append(metas, contentOf(t, path)[len(metas):]...), 0o600))
 	db, err = bolt.Open(path, 0o600, nil)

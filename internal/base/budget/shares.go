@@ -109,8 +109,8 @@ func (s *Shares) starvesLocked() bool {
 	return false
 }
 
-// grantLocked serves the queues in rotation. It passes over stores that have their share, and stops
-// at one that starves.
+// grantLocked serves the queues in rotation. It skips stores that already hold their share, and stops at a
+// store that holds nothing and whose request does not fit yet.
 func (s *Shares) grantLocked() {
 	for e := s.order.Front(); e != nil; {
 		q := e.Value.(*queue)

@@ -7,9 +7,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Turn is the memory that one request needs while it works. The request takes its turn before it
-// reads, and yields it whenever it waits for something else and when it has replied. A Turn is for
-// one goroutine. A nil Turn is always granted.
+// Turn is a reservation of the memory that one request needs while it works. The request calls Take before it
+// reads, and Yield whenever it waits for something else and when it has replied. A Turn is for one goroutine.
+// A nil Turn is always granted.
 type Turn struct {
 	shares   *Shares
 	store    string
@@ -18,12 +18,12 @@ type Turn struct {
 	held     bool
 }
 
-// Turn returns a turn that is not taken yet. Take waits for at most patience; 0 sets no limit.
+// Turn returns a reservation that is not held yet. Its Take waits for at most patience; 0 sets no limit.
 func (s *Shares) Turn(store string, bytes int, patience time.Duration) *Turn {
 	return &Turn{shares: s, store: store, bytes: bytes, patience: patience}
 }
 
-// Take returns when the turn is held, or with api.ErrOverloaded.
+// Take blocks until the memory is reserved, or fails with api.ErrOverloaded.
 func (t *Turn) Take(ctx context.Context) *api.Error {
 	if t == nil || t.held {
 		return nil
@@ -60,7 +60,7 @@ func WithTurn(ctx context.Context, t *Turn) context.Context {
 	return context.WithValue(ctx, turnKey{}, t)
 }
 
-// TurnOf returns the context's turn. The node's own work has none.
+// TurnOf returns the context's Turn. It returns nil for the node's internal work, which has none.
 func TurnOf(ctx context.Context) *Turn {
 	t, _ := ctx.Value(turnKey{}).(*Turn)
 	return t

@@ -44,8 +44,8 @@ func Were[N int | int64 | uint64](n N, one string) string {
 	return Count(n, one) + " were"
 }
 
-// Already returns the end of a sentence about some events, which states how many of them an earlier command
-// has written.
+// Already returns a clause saying that n of the events were already there, such as ", 2 of them were there
+// already". of is the total number of events.
 func Already(n, of int) string {
 	switch {
 	case n == 0:

@@ -1,4 +1,4 @@
-// Package hosts decides which HTTP requests a node answers without a user.
+// Package hosts decides which HTTP requests a node answers without authentication.
 package hosts
 
 import (

@@ -85,7 +85,7 @@ func (l *Link) Dial(ctx context.Context, d *net.Dialer, addr string) (net.Conn, 
 	}
 	nc.Close()
 	var untrusted *tls.CertificateVerificationError
-	if errors.As(err, &untrusted) { // it speaks TLS
+	if errors.As(err, &untrusted) { // the other node speaks TLS, so do not fall back to plain TCP
 		return nil, err
 	}
 	return d.DialContext(ctx, "tcp", addr)

@@ -42,7 +42,7 @@ type either struct {
 	plain bool // a connection without TLS is allowed
 
 	begin sync.Once
-	above atomic.Pointer[net.Conn] // what is read and written, once that is known
+	above atomic.Pointer[net.Conn] // the TLS or plain connection to use, once the first byte has been read
 	err   error
 }
 

@@ -26,7 +26,8 @@ import (
 // secretHost is the name in the certificates that nodes issue themselves. It is not a real host.
 const secretHost = "node.quorate.internal"
 
-// A secret can be guessed offline, from one recorded handshake. So it must not be a word that a person has chosen.
+// A secret can be guessed offline from one recorded handshake, so it must not be a password that a person has
+// chosen.
 const (
 	leastSecret = 24
 	mostSecret  = 1024

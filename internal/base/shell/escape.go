@@ -12,7 +12,7 @@ import (
 // JSON has the same escapes, so compact JSON stays valid and keeps its value.
 func Escape(text []byte) []byte {
 	var escaped []byte
-	done := 0 // text is in escaped up to here
+	done := 0 // text[:done] has been copied to escaped
 	for at := 0; at < len(text); {
 		r, size := utf8.DecodeRune(text[at:])
 		if controls(r) || r == utf8.RuneError && size == 1 {

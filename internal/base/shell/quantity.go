@@ -47,7 +47,7 @@ func units(spelled map[string]int64) map[string]int64 {
 // amounts matches a number and the unit after it, with optional space between them.
 var amounts = regexp.MustCompile(`^([0-9][0-9_]*(?:\.[0-9]+)?|\.[0-9]+)\s*([a-zA-Zµμ]*)(?:\s*,\s*|\s+and\s+|\s*)`)
 
-// DurationForms says how a length of time is written.
+// DurationForms tells the user how to write a duration.
 const DurationForms = "write a number with its unit, such as 500ms, 90s, 15m, 1h30m, 30d or 2w"
 
 // ParseDuration understands what time.ParseDuration does, and days, weeks, years and whole words.
@@ -87,7 +87,8 @@ func ParseDuration(text string) (time.Duration, error) {
 }
 
 func times(number string, unit int64) *big.Rat {
-	r, _ := new(big.Rat).SetString(strings.ReplaceAll(number, "_", "")) // what amounts matches is a number
+	// Cannot fail: number has matched the regexp amounts.
+	r, _ := new(big.Rat).SetString(strings.ReplaceAll(number, "_", ""))
 	return r.Mul(r, new(big.Rat).SetInt64(unit))
 }
 
@@ -96,7 +97,7 @@ const (
 	sizeForms  = "write bytes, or a number with its unit: 10MB and 10GB are decimal, 10MiB and 10GiB binary"
 )
 
-// parseNumber returns a whole number. Units are those that may follow it.
+// parseNumber parses a whole number, which may be followed by one of the units.
 func parseNumber(text string, units map[string]int64, forms string) (*big.Int, error) {
 	unsigned := strings.TrimLeft(text, "+-")
 	if len(unsigned) > 1 && unsigned[0] == '0' && strings.ContainsRune("xXbBoO", rune(unsigned[1])) {

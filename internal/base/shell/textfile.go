@@ -59,7 +59,7 @@ func OpenRecord(in io.Reader, limit int64) (io.Reader, error) {
 	return &bounded{io.LimitedReader{R: b, N: limit}, limit}, nil
 }
 
-// bounded fails where an io.LimitedReader ends.
+// bounded is like io.LimitedReader, but returns an error at the limit instead of io.EOF.
 type bounded struct {
 	io.LimitedReader
 	limit int64
@@ -178,7 +178,7 @@ type utf16Reader struct {
 	in    io.Reader
 	order binary.ByteOrder
 	raw   [4096]byte
-	kept  int // bytes of a character whose rest is to come
+	kept  int // number of bytes in raw that belong to an incomplete character
 	text  []byte
 	buf   []byte
 	err   error

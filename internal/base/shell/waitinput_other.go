@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// LookForInput reports whether there is something to read from a pipe now, and else whether it is still open.
-// The byte that it reads is lost, which is harmless because callers refuse any input that they find.
+// LookForInput reports whether a pipe has data to read and, if not, whether it is still open. The byte that
+// it reads is lost, which is harmless because callers refuse any input that they find.
 func LookForInput(f *os.File) (some, open bool) {
 	read := make(chan bool, 1)
 	go func() { // ends with the pipe, or the process

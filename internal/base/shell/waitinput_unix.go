@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LookForInput reports whether there is something to read from a pipe or socket now, and else whether
-// it is still open. It neither waits nor reads.
+// LookForInput reports whether a pipe or socket has data to read and, if not, whether it is still open. It
+// neither waits nor reads.
 func LookForInput(f *os.File) (some, open bool) {
 	fds := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}
 	n, err := unix.Poll(fds, 0)

@@ -84,7 +84,7 @@ func entriesIn(file string) ([]entry, error) {
 	return pemEntries(file)
 }
 
-// parsers read DER, by the type that it has in PEM.
+// parsers maps each PEM block type to the parser of its DER contents.
 var parsers = map[string]func([]byte) (any, error){
 	"PUBLIC KEY":      x509.ParsePKIXPublicKey,
 	"PRIVATE KEY":     x509.ParsePKCS8PrivateKey,
@@ -187,7 +187,7 @@ func jwkEntries(text string) (entries []entry, _ error) {
 	}
 	for i, jwk := range set.Keys {
 		var members map[string]any
-		json.Unmarshal(jwk, &members) // what is not an object has no kty
+		json.Unmarshal(jwk, &members) // on error members stays empty, and the key is rejected for lacking "kty"
 		e := entry{where: fmt.Sprint("key ", i+1)}
 		if id, ok := members["kid"].(string); ok {
 			e.where += fmt.Sprintf(" (kid %.80q)", id)

@@ -36,7 +36,8 @@ func algorithmOf(key crypto.PublicKey) (jose.SignatureAlgorithm, error) {
 	return "", errKeyType
 }
 
-// usable returns the algorithm of a key that is meant for signatures with it.
+// usable returns the signature algorithm of a key, or an error if the key is meant for another use or
+// algorithm.
 func usable(k *jose.JSONWebKey) (jose.SignatureAlgorithm, error) {
 	algorithm, err := algorithmOf(k.Public().Key)
 	switch {

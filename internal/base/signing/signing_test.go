@@ -40,7 +40,7 @@ func publicPEM(key crypto.Signer) string {
 	return inPEM("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(key.Public())))
 }
 
-// finder knows one signer, with the keys in the file.
+// finder returns a lookup function for Verify that knows one signer, with the keys in the file.
 func finder(file string) func(issuer, audience string) *api.Signer {
 	signer := &api.Signer{Keys: must(PublicKeys(file))}
 	return func(issuer, audience string) *api.Signer {
@@ -142,7 +142,7 @@ func TestKeyFiles(t *testing.T) {
 	}
 }
 
-// FuzzKeyFiles: what the command line sends is a public key that nodes accept.
+// FuzzKeyFiles: any key that the command line extracts from a file is a public key that nodes accept.
 func FuzzKeyFiles(f *testing.F) {
 	for file := range keyFiles() {
 		f.Add(file)

@@ -9,7 +9,7 @@ import (
 // while the work runs shares the next run. The zero value is ready for use.
 type Round[T any] struct {
 	mu      sync.Mutex
-	next    *run[T] // has not begun; nil while no caller waits for one
+	next    *run[T] // the next run, not begun yet; nil while no caller waits for one
 	running bool
 }
 
@@ -42,7 +42,7 @@ func (r *Round[T]) Await(ctx context.Context, do func() (T, error)) (T, error) {
 	}
 }
 
-// loop ends when no caller waits.
+// loop performs one run after another, until no caller waits.
 func (r *Round[T]) loop() {
 	for {
 		r.mu.Lock()

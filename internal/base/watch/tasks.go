@@ -65,7 +65,7 @@ func (t *Tasks) Idle() bool {
 // Drain returns when the tasks that began before the call are done, or with the error of ctx.
 func (t *Tasks) Drain(ctx context.Context) error { return t.Mark()(ctx) }
 
-// Mark returns a Drain for the tasks that are under way at this moment.
+// Mark returns a function that waits, like Drain, for the tasks that are under way when Mark is called.
 func (t *Tasks) Mark() func(context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

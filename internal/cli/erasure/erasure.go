@@ -22,14 +22,14 @@ const askAgain = 250 * time.Millisecond
 // Patience is how long Await waits.
 type Patience struct {
 	Wait      time.Duration // in total
-	Followers time.Duration // how much of Wait may be spent on owing followers once the nodes are done
+	Followers time.Duration // how much of Wait may be spent waiting for followers once the nodes are done
 	Unknown   bool          // also wait for followers in state unknown, as they briefly are after a restore
 	Down      bool          // also wait for nodes that are down
 	Timeout   time.Duration // for each request
 }
 
-// Await polls until no node is still scrubbing and no follower owes the erasure, or until the time in p is
-// up. If stream is empty, it covers all erasures of the store.
+// Await polls until no node is still scrubbing and no follower has yet to acknowledge the erasure, or until
+// the time in p is up. If stream is empty, it covers all erasures of the store.
 func Await(ctx context.Context, s *client.Store, stream string, p Patience) (*api.ErasedResponse, error) {
 	return await(ctx, s, api.ErasedRequest{Stream: stream}, p)
 }

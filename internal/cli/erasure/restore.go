@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// maxFile has room for more than a million erasures.
+// maxFile is the size limit of a file of erasures. It has room for more than a million.
 const maxFile = 256 << 20
 
 // ReadFile returns the erasures in a file that holds the --json output of one or more runs of stream erased

@@ -18,7 +18,7 @@ import (
 type StoreReport struct {
 	*api.StoreErasedResponse
 	Users        []string `json:"users,omitzero"`
-	UsersUnknown string   `json:"users_unknown,omitempty"` // why they could not be listed
+	UsersUnknown string   `json:"users_unknown,omitempty"` // why the users could not be listed
 }
 
 // StoreWait specifies what AwaitStore waits for.
@@ -108,7 +108,7 @@ func (r *StoreReport) Print(w io.Writer) {
 	if b := r.Backup; b != nil {
 		fmt.Fprintf(w, "The last one that was reported is of %s, at position %d.\n",
 			b.Time.Local().Format(toMinute), b.Position)
-	} else if r.Later == 0 { // a later store's backup report replaces the earlier one
+	} else if r.Later == 0 { // only without a later store of this name, whose report would replace this one's
 		fmt.Fprintln(w, "The cluster knows of no backup.")
 	}
 }

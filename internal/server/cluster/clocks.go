@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// clockHellos is how many hellos are used to estimate a member's clock. Transit time makes the clock look
-// slow, so the hello that makes it look fastest is the most accurate.
+// clockHellos is how many hello messages go into the estimate of a member's clock. Transit time makes the
+// clock look slow, so the message that makes it look fastest is the most accurate.
 const clockHellos = 8
 
 // compared returns how far the sender's clock was ahead of ours at each of its recent hellos, including h. It

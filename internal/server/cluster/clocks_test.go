@@ -37,7 +37,7 @@ func TestClocks(t *testing.T) {
 	for range clockHellos { // c's clock has been corrected
 		says("c~1", 0, 0)
 	}
-	d.hear(hello("b~1")) // b runs an earlier build now
+	d.hear(hello("b~1")) // b has been downgraded to a build that does not report its clock
 	if got, want := d.Clocks(), map[string]time.Duration{"c": 0}; !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

@@ -26,12 +26,13 @@ type Config struct {
 	ServerID string
 	Zone     string // a name, NoZone, or empty to keep the zone in the roster
 	Raft     string // address at which other nodes reach this node's Raft listener
-	Prefix   string // of the subjects that the node answers
+	Prefix   string // the prefix of the subjects on which the node answers
 	Admins   string // the AdminsMark of the keys that the node was started with
 	Expect   int    // how many nodes form the cluster; 1 or more
 	// Holds returns how many replicas this node has, and how many are being copied to it. It may be nil.
 	Holds func() (replicas, copying int)
-	// Patrol returns this node's oldest verification, and how often it verifies a replica; it may be nil.
+	// Patrol returns the time of this node's least recent replica verification, and how often it verifies
+	// each replica. It may be nil.
 	Patrol func() (oldest time.Time, every time.Duration)
 	// Lags returns the value for Hello.Lags. It may be nil.
 	Lags func() map[string]time.Duration
@@ -92,7 +93,7 @@ type Directory struct {
 	roster     configsvc.Roster // the newest known; at epoch 0 the plan's members count instead
 	configured bool             // SetRoster has been called; until then, a founder that was removed counts as a member
 	seen       map[string]seen  // by server id, others only
-	wait       string           // why formation waits
+	wait       string           // why the cluster cannot be formed yet
 	formed     chan struct{}    // closed once this disk belongs to a cluster
 	past       past
 }
@@ -101,9 +102,9 @@ type seen struct {
 	hello    Hello
 	at       time.Time
 	up       bool // its hellos are arriving
-	left     bool // its last hello had Leaving set
+	left     bool // the node's last hello announced that it is stopping
 	reported reported
-	ahead    []time.Duration // see compared
+	ahead    []time.Duration // recent offsets of the node's clock from ours; see compared
 
 	refusal error // why the node is too old; it is not up then
 }
@@ -163,7 +164,7 @@ func (d *Directory) SetExpect(nodes int) {
 	d.cfg.Expect = nodes
 }
 
-// decide carries out formation's next step, if there is one.
+// decide takes the next step in forming the cluster, if there is one.
 func (d *Directory) decide() {
 	if d.IsFormed() {
 		return
@@ -265,7 +266,8 @@ func (d *Directory) Resolve(serverID string) (string, error) {
 	return s.hello.Raft, s.refusal
 }
 
-// Silent returns the server ids of members whose hellos have stopped without a goodbye.
+// Silent returns the server ids of the members that have stopped sending hellos without announcing a
+// shutdown.
 func (d *Directory) Silent() (ids []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

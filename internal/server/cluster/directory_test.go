@@ -29,7 +29,7 @@ type bus struct {
 	plugs map[*plug]bool
 }
 
-// plug is one node's Peers. Hellos wait in a queue, so that a sender never waits for a listener.
+// plug implements Peers for one node. Hellos wait in a queue, so that a sender never waits for a listener.
 type plug struct {
 	bus   *bus
 	queue chan []byte
@@ -66,7 +66,7 @@ func (p *plug) SendHello(hello []byte) error {
 		if other != p {
 			select {
 			case other.queue <- hello:
-			default: // lost, as on a slow connection
+			default: // the queue is full: drop the hello, as a slow connection would
 			}
 		}
 	}
@@ -74,7 +74,7 @@ func (p *plug) SendHello(hello []byte) error {
 }
 
 func (p *plug) OnHello(fn func([]byte)) error {
-	go func() { // ends when the plug is pulled
+	go func() { // ends when the node is disconnected
 		for {
 			select {
 			case raw := <-p.queue:
@@ -87,12 +87,12 @@ func (p *plug) OnHello(fn func([]byte)) error {
 	return nil
 }
 
-// station is a node as far as its directory is concerned.
+// station is a test node that consists of little more than a Directory.
 type station struct {
 	*Directory
 	cfg     Config
 	plug    *plug
-	members chan string // "+name" and "-name"
+	members chan string // receives "+name" when a member comes up and "-name" when it goes down
 }
 
 func newStation(t testing.TB, serverID string, expect int) *station {
@@ -253,7 +253,7 @@ func TestMembersComeAndGo(t *testing.T) {
 	if addr, err := a.Resolve("a~1"); err != nil || addr != "a~1:7000" {
 		t.Errorf("itself: got %q, %v", addr, err)
 	}
-	c.stop() // sends a goodbye
+	c.stop() // announces the shutdown to the other nodes
 	eventually(t, "c is down", up(false))
 	c.cfg.Raft = "elsewhere:1"
 	c.start(t, b)
@@ -431,7 +431,7 @@ func TestCloseBehindAFailedStart(t *testing.T) {
 		t.Fatal("it has started")
 	}
 	closed := make(chan struct{})
-	go func() { // ends when it is closed
+	go func() { // ends when Close returns
 		d.Close()
 		close(closed)
 	}()

@@ -59,14 +59,14 @@ type Hello struct {
 	// NoZone is set if the node is deliberately in no zone. An empty Zone alone keeps the node's recorded
 	// zone.
 	NoZone  bool   `json:"no_zone,omitempty"`
-	Prefix  string `json:"prefix,omitempty"` // of the subjects it answers
+	Prefix  string `json:"prefix,omitempty"` // the prefix of the subjects on which the node answers
 	Expect  int    `json:"expect"`           // how many nodes form the cluster
 	State   State  `json:"state"`
 	Plan    Plan   `json:"plan"`
 	Leaving bool   `json:"leaving,omitempty"` // the node is stopping on purpose
 	// Level is the highest level of a roster that the node supports; see configsvc.Level.
 	Level int `json:"level,omitempty"`
-	// Compat 0.4.0: its nodes turn features off unless every member sends these two.
+	// Compat 0.4.0: nodes of that release turn features off unless every member sends these two fields.
 	Commands     int  `json:"commands,omitempty"`
 	ErasesStores bool `json:"erases_stores,omitempty"`
 	// Roster lists the cluster's nodes. It is omitted as long as they are the nodes that formed the cluster.
@@ -78,7 +78,7 @@ type Hello struct {
 	// How many replicas of stores the node has, and how many are on their way to it.
 	Replicas int `json:"replicas,omitempty"`
 	Copying  int `json:"copying,omitempty"`
-	// The node's oldest verification, and the interval of its patrol.
+	// The time of the node's least recent replica verification, and how often it verifies each replica.
 	Verified      time.Time `json:"verified,omitzero"`
 	VerifyEveryMS int64     `json:"verify_every_ms,omitempty"`
 	// Lags is how far readers lag in the stores that the node leads, by server id.
@@ -93,10 +93,12 @@ type Hello struct {
 	Clock time.Time `json:"clock,omitzero"`
 
 	// These fields detect a disk that has gone back in time, and two processes with the same disk (past.go).
-	Disk      *LogEnd           `json:"disk,omitempty"`      // the end of the node's log
-	Apart     bool              `json:"apart,omitempty"`     // the node has started, and does not take part in Raft yet
-	Waits     bool              `json:"waits,omitempty"`     // a member that has not served since it started
-	Back      bool              `json:"back,omitempty"`      // the node will not serve, since its disk has gone back
+	Disk  *LogEnd `json:"disk,omitempty"`  // the end of the node's log
+	Apart bool    `json:"apart,omitempty"` // the node has started, and does not take part in Raft yet
+	// The node is a member, but has not served since it started.
+	Waits bool `json:"waits,omitempty"`
+	// The node will not serve, since its disk was reset to an older state.
+	Back      bool              `json:"back,omitempty"`
 	Remembers map[string]LogEnd `json:"remembers,omitempty"` // the last known log ends of other nodes, by server id
 	Twin      int64             `json:"twin,omitempty"`      // identifies another process with this node's disk
 	SameDisk  string            `json:"same_disk,omitempty"` // replaces ServerID in the hellos of a second process
@@ -116,7 +118,7 @@ func (h *Hello) members() []string {
 type step struct {
 	state  State
 	plan   Plan
-	roster *configsvc.Roster // of the cluster that lets it in
+	roster *configsvc.Roster // the roster of the cluster that has admitted this node
 	wait   string
 }
 
@@ -149,7 +151,7 @@ func next(self Hello, others []Hello) step {
 	for _, h := range others {
 		if h.Expect > 0 {
 			all = append(all, h)
-		} else if aside == "" { // it waits to be let in later
+		} else if aside == "" { // this node waits to be added once the cluster is formed
 			aside = fmt.Sprintf("; %s was started without --expect and does not count", h.Name)
 		}
 	}
@@ -206,7 +208,7 @@ func next(self Hello, others []Hello) step {
 		}
 	}
 	if !slices.ContainsFunc(all, func(h Hello) bool { return h.Level < configsvc.Level }) {
-		plan.Level = configsvc.Level // the others copy it with the plan
+		plan.Level = configsvc.Level // the other nodes copy the level along with the plan
 	}
 	return step{state: Formed, plan: plan}
 }
@@ -226,7 +228,7 @@ func besideFormed(self Hello, others []Hello) (s step, is bool) {
 		if h.State != Formed {
 			continue
 		}
-		if slices.Contains(h.members(), self.ServerID) && h.Roster != nil { // it was let in
+		if slices.Contains(h.members(), self.ServerID) && h.Roster != nil { // this node was added to that cluster
 			return step{state: Formed, plan: h.Plan, roster: h.Roster}, true
 		}
 		promised := self.State == Prepared && slices.Contains(h.Plan.Members, self.ServerID)

@@ -31,7 +31,7 @@ func TestNext(t *testing.T) {
 		others []Hello
 		state  State  // the expected next state
 		plan   Plan   //
-		wait   string // or part of the reason to wait
+		wait   string // or, if the node must wait, part of the reason
 	}{
 		{"alone", hello("a~1"), nil, "", Plan{}, "sees 1 of 3 nodes: a; if the others are running, check that --join"},
 		{"one is missing", hello("b~1"), []Hello{hello("a~1")}, "", Plan{}, "sees 2 of 3 nodes: a, b"},

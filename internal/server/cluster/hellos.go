@@ -89,7 +89,7 @@ func (d *Directory) Announce() {
 func (d *Directory) run(ctx context.Context) {
 	defer close(d.done)
 	first := time.Now().Add(helloFirst)
-	joined := d.past.joined // other nodes remember this start from the first hello after the join
+	joined := d.past.joined // closed when the node joins Raft; the next hello lets other nodes record this start
 	for {
 		select {
 		case <-joined:
@@ -131,7 +131,7 @@ func (d *Directory) waitHello(ctx context.Context, joined <-chan struct{}, pace 
 	}
 }
 
-// pace is how long the next hello may wait.
+// pace returns the longest pause before the next hello.
 func (d *Directory) pace() time.Duration {
 	if !d.IsFormed() {
 		return helloForming
@@ -206,7 +206,7 @@ func (d *Directory) setUp(serverID string, up, left bool) {
 	d.reportChanges()
 }
 
-// age marks nodes that have fallen silent.
+// age marks nodes as down if they have sent no hello for downAfter.
 func (d *Directory) age() {
 	d.mu.Lock()
 	var gone []string

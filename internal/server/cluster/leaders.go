@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// Led is a store as far as leadership is concerned.
+// Led is the part of a store that describes its leadership.
 type Led interface {
 	Name() string
 	Seen() raftnode.Leadership
@@ -26,7 +26,7 @@ func LeaderOf(s Led) api.StoreLeader {
 	}
 }
 
-// Leaders adds up what each node leads.
+// Leaders counts the stores that each node leads.
 func (d *Directory) Leaders(stores []api.StoreLeader) *api.LeadersResponse {
 	res := &api.LeadersResponse{Reply: api.Reply{Type: api.TypeLeaders}, Stores: stores, Nodes: []api.NodeLeads{}}
 	leads := map[string]int{}
@@ -57,7 +57,7 @@ func NewLeaderEvent(kind, store, node string, l raftnode.Leadership, now time.Ti
 	return e
 }
 
-// NewMemberEvent describes that a node was seen to come or go.
+// NewMemberEvent returns the event which reports that a node has come up or gone down.
 func NewMemberEvent(node, by string, up bool, now time.Time) *api.MemberEvent {
 	kind := "down"
 	if up {

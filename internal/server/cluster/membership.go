@@ -46,7 +46,7 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 	member := r.Find(name)
 	switch {
 	case member == nil && verb == "remove" && hadDisk(r, name):
-		return nil // it was removed before
+		return nil // the node is removed already
 	case member == nil && verb != "add":
 		return api.ErrUnknownNode.With("%s is not a node of this cluster; its nodes are %s",
 			name, strings.Join(r.Names(), ", "))
@@ -58,7 +58,7 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 	case "replace":
 		if heard[member.ServerID].up || member.ServerID == self.ServerID {
 			if _, err := blank(name, r, self, heard); err != nil && hadDisk(r, name) {
-				return nil // it was replaced before
+				return nil // the disk is replaced already
 			}
 			return api.ErrBadRequest.With("the disk that node %s has (%s) is up; there is nothing to replace. "+
 				"To discard it, stop the node, and start it with an empty --data", name, member.ServerID)
@@ -100,7 +100,7 @@ func add(r *configsvc.Roster, name string, self Hello, heard map[string]seen) *a
 			return api.ErrBadRequest.With("%s is a node of the cluster with the disk %s; "+
 				"to let its new one in (%s) instead: quorate cluster replace %s", name, member.ServerID, fresh, name)
 		}
-		member.Leaving = false // it was added before; cancel any pending removal
+		member.Leaving = false // the node is a member already; cancel any pending removal
 		return nil
 	}
 	if len(r.Nodes) >= api.MaxNodes {
@@ -166,7 +166,7 @@ func leave(r *configsvc.Roster, member *configsvc.RosterNode, lost bool, self He
 			"without --lost its replicas are copied to other nodes first", name)
 	case lost:
 		r.Remove(name)
-	case member.Leaving: // it is removed automatically, even while it is down if the other nodes have what is needed
+	case member.Leaving: // removal is under way; it can finish while the node is down if the others have its data
 	case !up:
 		return api.ErrBadRequest.With("node %s is down; start it, so that its replicas are available while they are "+
 			"copied, or, if its disk is gone forever: quorate cluster remove %s --lost", name, name)

@@ -149,7 +149,8 @@ func TestDecideTwice(t *testing.T) {
 						heard["c~2"] = member("c~2")
 					}
 					for _, then := range []string{"up", "down"} {
-						if then == "down" && verb == "replace" { // it may mean the next disk, which has sent no hello
+						// the request may refer to a newer disk that has sent no hello yet.
+						if then == "down" && verb == "replace" {
 							continue
 						}
 						if then == "down" {

@@ -40,7 +40,7 @@ const (
 	// twinTime is how long a starting node waits for a second process with its disk (a twin), after it has
 	// heard from other members. A twin's hello arrives about as soon as theirs.
 	twinTime = 100 * time.Millisecond
-	// othersTime is how long it waits for the remaining members once it has heard from some.
+	// othersTime is how long a starting node waits for the remaining members once it has heard from some.
 	othersTime = 300 * time.Millisecond
 
 	// aloneTime is how long a node that hears from no other member waits before it serves.
@@ -68,7 +68,7 @@ func verdictOf(
 	self string, began LogEnd, members []string, others []Hello, heard time.Duration, witness string, readers ...string,
 ) (s verdict) {
 	s.past = witness
-	for _, id := range slices.Concat(members, readers) { // a reader is a witness too
+	for _, id := range slices.Concat(members, readers) { // readers also remember where other nodes' logs ended
 		i := slices.IndexFunc(others, func(h Hello) bool { return h.ServerID == id })
 		if s.past == "" && id != self && i >= 0 && began.lacks(others[i].Remembers[self]) {
 			s.past = others[i].Name
@@ -106,23 +106,23 @@ type past struct {
 	began   LogEnd            // the end of this node's log when the node started
 	apart   bool              // the node does not take part in Raft yet
 	joined  chan struct{}     // closed when the node starts to take part
-	since   time.Time         // when it stopped being apart
-	served  bool              // WaitJoined has let it serve
+	since   time.Time         // when the node began to take part in Raft
+	served  bool              // WaitJoined has allowed the node to serve requests
 	alone   bool              // the node serves, and has heard from no other member
 	reason  string            // why the node must not take part; empty if nothing prevents it
 	heard   time.Time         // when another member was first heard
 	disks   map[string]LogEnd // the log ends of other nodes, by server id
 
-	back     goneBack      // what goneBackFile has, or had before the node caught up
+	back     goneBack      // the content of goneBackFile, kept even after the node has caught up
 	behind   chan struct{} // closed when back.TakesPart is set
 	left     int           // stores that have yet to catch up
 	caughtUp bool
 
 	twin   Hello // the hello of another process with this node's disk
 	twinAt time.Time
-	copied bool // the twin started first, so this process stays out
+	copied bool // the other process started first, so this one does not take part
 
-	kept   map[string]LogEnd // what pastFile has
+	kept   map[string]LogEnd // the content of pastFile
 	keptAt time.Time
 }
 
@@ -148,7 +148,7 @@ func (d *Directory) loadPast() {
 	if err == nil {
 		err = json.Unmarshal(raw, &d.past.disks)
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the other nodes remember as well
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // not fatal: the other nodes keep such records too
 		d.cfg.Logger.Warn("where the logs of other nodes were is not known", "error", err)
 	}
 	d.past.kept = maps.Clone(d.past.disks)
@@ -239,7 +239,7 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 		heard = d.cfg.Now().Sub(p.heard)
 	}
 	witness := p.back.Witness
-	if p.back.TakesPart { // it has voted since; only a newer loss keeps it apart again
+	if p.back.TakesPart { // the disk has voted since its rollback; only another rollback excludes it again
 		witness = ""
 	}
 	s := verdictOf(self.ServerID, p.began, members, others, heard, witness, d.roster.Readers()...)
@@ -339,7 +339,7 @@ func (d *Directory) passOn(h Hello) {
 		h.ServerID, h.SameDisk = "", h.ServerID
 	}
 	if raw, err := json.Marshal(h); err == nil {
-		d.peers.SendHello(raw) // the next one may get through
+		d.peers.SendHello(raw) // errors are ignored, since the next hello may get through
 	}
 }
 
@@ -366,7 +366,7 @@ func (d *Directory) pastLocked() trouble {
 	return t
 }
 
-// isApart reports whether this node takes no part yet.
+// isApart reports whether this node has yet to take part in Raft.
 func (d *Directory) isApart() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

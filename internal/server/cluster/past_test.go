@@ -35,8 +35,8 @@ func TestNoMoreGoOnThanAreNeeded(t *testing.T) {
 	}
 }
 
-// The only process that writes the disk of a started at segment 5 and batch 90; other nodes remember an
-// earlier process.
+// The log of node a ended at segment 5, batch 90 when its current process started. Other nodes remember where
+// it ended under an earlier process.
 func TestStandingOf(t *testing.T) {
 	began := LogEnd{Process: 2, Segment: 5, Batch: 90}
 	says := func(id string, remembered ...LogEnd) Hello {
@@ -48,7 +48,7 @@ func TestStandingOf(t *testing.T) {
 	}
 	back := func(h Hello) Hello { h.Back = true; return h }
 	same, less, lost := LogEnd{1, 4, 90}, LogEnd{1, 2, 17}, LogEnd{1, 4, 91}
-	started := LogEnd{1, 5, 90} // the disk was started since, and nothing was written
+	started := LogEnd{1, 5, 90} // the node was restarted in between, but wrote nothing
 	five := []string{"a~1", "b~1", "c~1", "d~1", "e~1"}
 	rows := []struct {
 		name    string

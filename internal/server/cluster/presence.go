@@ -16,8 +16,8 @@ import (
 type Change struct {
 	Name  string
 	Up    bool
-	First bool          // it is up for the first time since this node started
-	Left  bool          // it is down, and announced that it stops
+	First bool          // the member is up for the first time since this node started
+	Left  bool          // the member is down, and had announced its shutdown
 	Last  time.Time     // its last sign of life
 	After time.Duration // how long it was in its previous state
 	Note  string        // further detail, for display
@@ -55,7 +55,7 @@ func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note s
 	if s.hello.Back {
 		return false, s.at, "its disk has gone back in time; quorate cluster replace lets a new one in"
 	}
-	if d.cfg.Reach == nil || s.left || d.past.apart { // a node that is apart sends no Raft probes
+	if d.cfg.Reach == nil || s.left || d.past.apart { // a node that has not joined Raft yet sends no probes
 		return s.up, s.at, ""
 	}
 	r := d.cfg.Reach(id)

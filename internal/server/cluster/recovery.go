@@ -18,9 +18,9 @@ import (
 // adopts it too.
 type Recovery struct {
 	Count int `json:"count"` // how often the cluster was recovered
-	// Lost has the server ids of the disks that were declared lost, sorted. It also has a mark for each
-	// store that went back to an old replica, which no server id equals: disks that disagree on that must
-	// stay apart just the same. See package recovery.
+	// Lost has the server ids of the disks that were declared lost, sorted. It also has a marker, which
+	// equals no server id, for each store that was reset to an old replica: disks that disagree on such a
+	// reset must not communicate either. See package recovery.
 	Lost []string `json:"lost"`
 	// NextID is the next store id of the configuration with which the cluster continued. Ids from there on are
 	// given out again. It is 0 after a recovery by 0.4.0, so Equal ignores it.
@@ -48,7 +48,7 @@ func (d *Directory) IsLost(serverID string) bool {
 	return slices.Contains(d.disk.Plan.Recovery.Lost, serverID)
 }
 
-// note returns why a lost member is down. For any other member it returns otherwise.
+// note returns why a lost member is down. For any other member it returns the argument otherwise.
 func (r Recovery) note(serverID, otherwise string) string {
 	if !slices.Contains(r.Lost, serverID) {
 		return otherwise
@@ -67,7 +67,7 @@ func (d *Directory) HandshakeID() string {
 	if slices.Contains(lost, d.cfg.ServerID) {
 		return id + "-" + d.cfg.ServerID // matches no other node, not even another lost disk
 	}
-	if d.past.apart { // as if it were in no cluster yet
+	if d.past.apart { // a node that must not take part yet acts as if it were in no cluster
 		return ""
 	}
 	if id != "" && len(lost) > 0 {
@@ -130,7 +130,8 @@ func (d *Directory) learnLocked(self *Hello, others []Hello) {
 	}
 }
 
-// replaceDisk is what to do with a disk that must not come back; it has a place for the node's name.
+// replaceDisk is the advice for a disk that must not rejoin. It is a format string that takes the node's
+// name.
 const replaceDisk = "its data is outdated. Stop this node, move its data directory away, start it with an empty one, " +
 	"and let the new disk in with quorate cluster replace %s"
 

@@ -64,7 +64,7 @@ func (d *Directory) IsGone(serverID string) bool {
 	return slices.Contains(d.roster.Gone, serverID)
 }
 
-// IsDrained reports whether the node with the server id is to lead nothing.
+// IsDrained reports whether the node with the server id is drained, and so must lead no store.
 func (d *Directory) IsDrained(serverID string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

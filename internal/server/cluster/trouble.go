@@ -140,7 +140,7 @@ func (d *Directory) look() {
 	self, joins := d.hello(), false
 	var others []Hello
 	defer func() {
-		if joins && d.cfg.OnHeard != nil { // connections to the other nodes failed while this one was apart
+		if joins && d.cfg.OnHeard != nil { // connections to the other nodes failed while this node stayed out of Raft
 			for _, h := range others {
 				d.cfg.OnHeard(h.ServerID)
 			}

@@ -11,7 +11,7 @@ import (
 )
 
 // Two neighbouring releases run side by side until an operator finishes the upgrade. This file decides which
-// peers are too old, and has the gate that keeps new features off until then.
+// peers are too old, and keeps new features off until the upgrade is finished.
 
 // ErrOldRelease means that a peer's release is older than the previous one, or than a finished upgrade.
 var ErrOldRelease = errors.New("its release is too old to run beside " + api.Version)
@@ -26,8 +26,8 @@ func (d *Directory) IsUpgraded() bool {
 	return d.levelLocked() >= configsvc.Level
 }
 
-// CheckUpgraded is the gate for every feature that the previous release lacks. A request must pass it
-// before it writes anything that this release's predecessor cannot read.
+// CheckUpgraded guards every feature that the previous release lacks. A request must pass this check before
+// it writes anything that the previous release cannot read.
 func (d *Directory) CheckUpgraded(feature string) *api.Error {
 	if u := d.Upgrade(); u != nil {
 		return api.ErrFeature.With("%s is unavailable until the upgrade is finished; %s; nothing was written",

@@ -124,10 +124,10 @@ func TestPeersThatAreTooOld(t *testing.T) {
 	}
 }
 
-// Only a member that may serve ends the node. Other old nodes are left out.
+// A node exits only if a member that is too old may still be serving. Other old nodes are merely excluded.
 func TestOldNodesThatDoNoHarm(t *testing.T) {
 	d, receive := upgraded(t, func(err error) { t.Errorf("the node exits: %v", err) })
-	receive(ofRelease("c~1", "0.3.0", 2)) // the configuration may show that it was removed
+	receive(ofRelease("c~1", "0.3.0", 2)) // the configuration is not read yet, and may show that c was removed
 	d.SetRoster(configsvc.FoundersRoster(threeIDs))
 	goneBack := ofRelease("c~1", "0.3.0", 2)
 	goneBack.Apart, goneBack.Back = true, true
@@ -151,7 +151,7 @@ func TestOldNodesThatDoNoHarm(t *testing.T) {
 	}
 }
 
-// Raft's probes miss a dead node before its hellos are overdue.
+// Raft's probes detect a dead node before its hellos are overdue.
 func TestANodeThatHasJustDiedHoldsTheUpgradeUp(t *testing.T) {
 	d, receive := upgraded(t, nil)
 	d.past.apart = false
@@ -168,7 +168,8 @@ func TestANodeThatHasJustDiedHoldsTheUpgradeUp(t *testing.T) {
 	}
 }
 
-// 0.4.0 adopts and passes on the roster of a disk that was declared lost.
+// A node of 0.4.0 adopts and forwards the roster even of a disk that was declared lost, so its roster is not
+// trusted.
 func TestAnOlderNodeCannotFinishTheUpgrade(t *testing.T) {
 	d, receive := upgraded(t, nil)
 	h := ofRelease("b~1", "0.4.0", 2)

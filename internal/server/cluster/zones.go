@@ -23,7 +23,8 @@ func (h Hello) zoneOr(recorded string) string {
 	return recorded
 }
 
-// Zone returns the node's zone, and whether the node has named it. If not, it is the roster's.
+// Zone returns the node's zone, and whether the node itself has reported it. If not, the zone comes from the
+// roster.
 func (d *Directory) Zone(serverID string) (zone string, named bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -81,7 +81,7 @@ func (v *visit) connect() (*nats.Conn, error) {
 	return c.Node.Anonymous()
 }
 
-// signInForm is what the form reads.
+// signInForm is the input of the sign-in form's template.
 type signInForm struct{ Next, Ticket, Problem string }
 
 // askToSignIn shows the form in place of a page, and leads back to that page.
@@ -135,7 +135,7 @@ func (c *console) signOut(w http.ResponseWriter, r *http.Request) {
 	v.redirect("./")
 }
 
-// In reports whether the visitor was let in.
+// In reports whether the visitor has access to the console.
 func (v *visit) In() bool { return v.who != nil }
 
 // User is the visitor's name, or "" if there is none.

@@ -13,7 +13,7 @@ type action struct {
 	Question, Effect, Button string
 	Final                    bool // it cannot be undone
 	Command                  *command
-	Back                     string   // the page that it belongs to
+	Back                     string   // the page to return to
 	Steps                    []string // the cluster's plan for the action
 
 	plan func() ([]string, error) // may be nil

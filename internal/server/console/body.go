@@ -19,7 +19,7 @@ const (
 	shownIndent = 16 // levels of JSON
 )
 
-// body is data as people read it.
+// body is a payload, formatted for display.
 type body struct {
 	Name, Kind  string
 	HTML        template.HTML
@@ -27,7 +27,8 @@ type body struct {
 	Download    string
 }
 
-// bodyOf lays out data that is JSON, or else the bytes. It returns nil if there is neither.
+// bodyOf formats the JSON for display or, if there is none, the raw bytes. It returns nil if there is
+// neither.
 func bodyOf(name string, json, raw []byte, download string) *body {
 	b := &body{Name: name, Size: len(json) + len(raw), Download: download}
 	text, isText := textOf(raw[:min(len(raw), shownText)], len(raw))
@@ -64,7 +65,7 @@ func kindOf(raw []byte) string {
 	return "bytes"
 }
 
-// preview is an event's data in a line.
+// preview returns an event's data, shortened to one line.
 func preview(e api.EventSummary) string {
 	text, isText := textOf(e.Preview, e.Bytes)
 	switch {
@@ -76,8 +77,8 @@ func preview(e api.EventSummary) string {
 	return text
 }
 
-// layOut indents and marks JSON, which may be cut off anywhere. Numbers, escapes and the order of
-// keys stay as they are stored.
+// layOut indents and highlights JSON, which may be cut off anywhere. Numbers, escapes and the order of keys
+// stay as they are stored.
 func layOut(json string) template.HTML {
 	var out strings.Builder
 	depth := 0

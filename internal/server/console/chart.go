@@ -58,7 +58,7 @@ var (
 	}}
 )
 
-// roundDecimal returns the next round number whose half is round too.
+// roundDecimal rounds top up to a round number whose half is round too.
 func roundDecimal(top float64) float64 {
 	power := math.Pow(10, math.Floor(math.Log10(top)))
 	if top <= power {
@@ -85,7 +85,8 @@ type plot struct {
 	step, from, width int64 // seconds
 }
 
-// charts draws the steps, which are in the order of time. Less than an hour gets the whole width.
+// charts draws the steps, which are in chronological order. If they cover less than an hour, they still fill
+// the whole width.
 func charts(steps []api.Activity, step int64, now time.Time, disk, diskLine string) []chart {
 	const hour, least = 3600, 300
 	end := now.Unix() / step * step

@@ -9,8 +9,8 @@ import (
 // clusterState is the cluster's health, for a visitor who may see it.
 type clusterState struct {
 	Nodes   int
-	Summary string      // the problems that this node knows of, without an alert's delay
-	Alerts  []api.Alert // what else the cluster has raised, the worst first
+	Summary string      // the problems that this node knows of, even those too recent to be alerts
+	Alerts  []api.Alert // the alerts that Summary does not cover, the worst first
 	More    int         // the number of further alerts
 	Exposed bool
 }
@@ -37,7 +37,8 @@ func readClusterState(v *visit) (*clusterState, error) {
 		return nil, err
 	}
 	s := &clusterState{Nodes: len(info.Nodes), Summary: health.Summary, Exposed: info.Exposed}
-	s.Alerts, s.More = first(slices.DeleteFunc(raised.Alerts, func(a api.Alert) bool { // the summary has these
+	// Drop the alerts that the summary covers.
+	s.Alerts, s.More = first(slices.DeleteFunc(raised.Alerts, func(a api.Alert) bool {
 		return a.Kind == api.AlertNodeLost && slices.Contains(health.Down, a.Subject) ||
 			a.Kind == api.AlertNoLeader && health.Problems[a.Kind] > 0
 	}), fewAlerts)

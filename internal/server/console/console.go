@@ -39,14 +39,14 @@ type Node interface {
 // Config is what a console needs.
 type Config struct {
 	Node         Node
-	Name, Prefix string                   // of the node, and of subjects
+	Name, Prefix string                   // the node's name, and the subject prefix
 	Hosts        hosts.Open               // host names, besides loopback, at which it answers without users
 	Secured      func(*http.Request) bool // whether a request came with TLS
 }
 
 const (
 	pageSize   = 50
-	maxRequest = 16 << 10 // bytes of an address's query, and of a form
+	maxRequest = 16 << 10 // limit in bytes for a URL's query, and for a form
 	pageWait   = 30 * time.Second
 )
 
@@ -61,7 +61,7 @@ const (
 type console struct {
 	Config
 	sessions *secrets.Table[Login]
-	notes    *secrets.Table[string] // what an action has done, until the next page shows it
+	notes    *secrets.Table[string] // messages about the results of actions, kept until the next page shows them
 
 	visits, lists, unsent *budget.Shares
 }
@@ -103,7 +103,8 @@ type visit struct {
 	ctx     context.Context
 	client  *client.Client
 	who     *api.WhoamiResponse // nil if the visitor was not let in
-	turn    *budget.Turn        // held from the page's first request until the answer is ready
+	// One of the maxVisits slots, held from the page's first request until the answer is ready.
+	turn *budget.Turn
 
 	Node, Page, Title, Note string
 	Now                     time.Time
@@ -183,14 +184,14 @@ func (v *visit) awaitInfo() (*api.StoreInfoResponse, error) {
 	return v.store.Info(ctx)
 }
 
-// openStore begins a page about the store that the address names.
+// openStore prepares a page about the store that the URL names.
 func (v *visit) openStore() error {
 	name := v.Param("store")
 	if err := api.CheckStoreName(name); err != nil {
 		return err
 	}
 	v.Store, v.store, v.options = name, v.client.Store(name), api.ReadOptions{Consistency: api.Local}
-	if !v.May(name, "read.info") { // the page's own request is refused, or needs another role
+	if !v.May(name, "read.info") { // skip the info; the cluster checks the rights for the page's own request
 		return nil
 	}
 	info, err := v.awaitInfo()
@@ -205,7 +206,8 @@ func (v *visit) openStore() error {
 	default:
 		return err
 	}
-	if v.Info != nil && v.r.Header.Get("Quorate-Seen") == strconv.FormatUint(info.LastPosition, 10) { // see console.js
+	// The browser's page is up to date; see console.js.
+	if v.Info != nil && v.r.Header.Get("Quorate-Seen") == strconv.FormatUint(info.LastPosition, 10) {
 		v.w.WriteHeader(http.StatusNoContent)
 		return errAnswered
 	}
@@ -222,7 +224,7 @@ func (v *visit) subscriptions() ([]api.SubscriptionInfo, error) {
 	return v.store.Subscriptions(v.ctx)
 }
 
-// Param returns a value of the address or the form.
+// Param returns a parameter of the URL or the form.
 func (v *visit) Param(name string) string { return v.r.Form.Get(name) }
 
 // number returns a Param that is a number, or nil if it is absent.
@@ -242,7 +244,7 @@ func (v *visit) To(page string, pairs ...any) string {
 	return address(page, append([]any{"store", v.Store}, pairs...)...)
 }
 
-// Here returns the address of this page with other values; empty ones are taken out.
+// Here returns the URL of this page with some parameters changed. Parameters with empty values are removed.
 func (v *visit) Here(pairs ...any) string {
 	values := v.r.URL.Query()
 	values.Del("note")
@@ -266,7 +268,7 @@ func address(page string, pairs ...any) string {
 	return page
 }
 
-// redirect keeps the address relative, which http.Redirect does not.
+// redirect redirects to a relative URL. http.Redirect would make it absolute.
 func (v *visit) redirect(to string) {
 	v.w.Header().Set("Location", to)
 	v.w.WriteHeader(http.StatusSeeOther)

@@ -19,7 +19,7 @@ type eventData struct {
 	FromLeader                 bool
 }
 
-// event reads the event that the address names.
+// event reads the event that the URL names.
 func (v *visit) event() (api.Event, error) {
 	e, found, err := v.store.Event(v.ctx,
 		api.EventRequest{ReadOptions: v.options, Position: positionOf(v.Param("position")), ID: v.Param("id")})
@@ -70,10 +70,10 @@ func eventPage(v *visit) (any, error) {
 // trace reads the event's user, causation and correlation from its metadata.
 func (d *eventData) trace(v *visit) error {
 	var metadata map[string]json.RawMessage
-	json.Unmarshal(d.Metadata, &metadata) // there may be none
+	json.Unmarshal(d.Metadata, &metadata) // an event may have no metadata
 	text := func(key string) (s string) {
-		if len(metadata[key]) <= api.MaxSearchText { // a longer one is shown with the metadata
-			json.Unmarshal(metadata[key], &s) // as is a value that is not a string
+		if len(metadata[key]) <= api.MaxSearchText { // a longer value is shown only as part of the metadata
+			json.Unmarshal(metadata[key], &s) // a value that is not a string leaves s empty
 		}
 		return s
 	}

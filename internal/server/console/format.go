@@ -26,7 +26,7 @@ func number(n any) string {
 
 func count(n any, noun string) string { return english.WithNoun(number(n), noun) }
 
-// rate writes a number with as many digits as are worth reading.
+// rate formats a number with only as many digits as are useful.
 func rate(n float32) string {
 	if n >= 10 {
 		return number(int64(n + .5))
@@ -44,7 +44,7 @@ func millis(ms float32) string {
 	return rate(ms) + " ms"
 }
 
-// size writes a number of bytes, of any type.
+// size formats a number of bytes, given as any numeric type.
 func size(bytes any) string {
 	n, _ := strconv.ParseFloat(plain(bytes), 64)
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
@@ -54,12 +54,12 @@ func size(bytes any) string {
 	return rate(float32(n)) + " " + units[0]
 }
 
-// span writes a setting in milliseconds exactly.
+// span formats a duration in milliseconds without rounding it.
 func span(ms int) string {
 	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace((time.Duration(ms) * time.Millisecond).String())
 }
 
-// Time writes a time of today without its day.
+// Time formats a time, and omits the date if it is today.
 func (v *visit) Time(t time.Time) template.HTML {
 	t, form := t.UTC(), time.DateTime
 	if t.Format(time.DateOnly) == v.Now.Format(time.DateOnly) {

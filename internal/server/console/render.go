@@ -35,7 +35,7 @@ var templates = sync.OnceValue(func() *template.Template {
 	}).ParseFS(files, "pages/*.html"))
 })
 
-// Header is what the site's header reads.
+// Header returns the input of the site header's template.
 func (v *visit) Header() site.Header {
 	h := site.Header{
 		Node: v.Node, Console: "./", Root: "../", Current: v.Page, Stores: v.In(),
@@ -78,7 +78,8 @@ func (v *visit) render(status int, name string) {
 	v.send(status, []byte(visible(out.String())))
 }
 
-// send ends the visit's turn and sends the answer. A slow browser keeps nothing else in memory.
+// send releases the visit's slot and sends the answer. While a slow browser receives it, only the body stays
+// in memory.
 func (v *visit) send(status int, body []byte) {
 	store := v.Param("store")
 	_, ok := v.console.unsent.Acquire(store, len(body))

@@ -33,7 +33,7 @@ func (s *search) understand(typed string) error {
 	for _, w := range words {
 		if w.kind == "" {
 			if part := strings.Trim(w.text, "*"); w.text[0] == '*' && part != "" && !w.quoted {
-				w.text = part // parts of names are found without stars
+				w.text = part // substrings of names match without wildcards
 			}
 			if w.kind, err = s.guess(w); err != nil {
 				return err
@@ -76,7 +76,7 @@ func (s *search) guess(w word) (kind string, err error) {
 	case len(s.typesLike(w.text)) > 0 && positionOf(w.text) == 0:
 		return "type", nil
 	case strings.Count(w.text, ":") == 1 && harmless.MatchString(w.text) && !strings.ContainsAny(w.text, "/,"):
-		return "tag", nil // as a text, customer:7 would find customer:70
+		return "tag", nil // a text search for customer:7 would also find customer:70
 	}
 	return "text", nil
 }
@@ -120,7 +120,7 @@ func (s *search) firstStream(prefix string) (string, error) {
 	return res.Streams[0].Name, nil
 }
 
-// typesLike returns the types that have the text in their names, unless a query cannot hold them.
+// typesLike returns the event types whose names contain the text, unless there are too many for a query.
 func (s *search) typesLike(text string) (types []string) {
 	for _, t := range s.types.Types {
 		if strings.Contains(strings.ToLower(t), strings.ToLower(text)) {
@@ -139,7 +139,7 @@ func (s *search) add(w word) error {
 	prefix, pattern := strings.CutSuffix(w.text, "*")
 	pattern = pattern && !w.quoted
 	switch {
-	case pattern && prefix == "": // everything
+	case pattern && prefix == "": // a lone wildcard matches everything
 		s.AsText = ""
 		return nil
 	case pattern && w.kind == "type":
@@ -172,8 +172,8 @@ func (s *search) add(w word) error {
 	return nil
 }
 
-// addType adds the types that the word names. Words that are parts of the same names, as in "order
-// cancelled", mean only those.
+// addType adds the event types that the word matches. If earlier words match some of the same types, as in
+// "order cancelled", only the types that match all are kept.
 func (s *search) addType(w word) {
 	r, types := &s.request, s.typesLike(w.text)
 	if len(types) == 0 || w.quoted || slices.Contains(types, w.text) {
@@ -190,8 +190,8 @@ func (s *search) addType(w word) {
 	}
 }
 
-// addOne takes a position or an id. The index knows the id of a CloudEvent only with its source, so
-// an id that it does not have is looked for as a text.
+// addOne handles a word that is a position or an event id. The index has a CloudEvent's id only together with
+// its source, so an id that is not in the index is searched as text.
 func (s *search) addOne(w word) error {
 	if w.kind == "id" {
 		if known, err := s.is("id", w.text); err != nil {
@@ -215,14 +215,14 @@ type listing struct {
 	*api.SearchResponse
 	Command  *command
 	Backward bool
-	First    bool   // it begins at an end of the store or stream
+	First    bool   // the page starts at either end of the store or stream
 	Looked   string // describes which events were searched
 }
 
 // Full reports whether the page ended because it is full, and not at the limit on a search's work.
 func (l *listing) Full() bool { return len(l.Events) == pageSize }
 
-// run reads the page of the search that the address names.
+// run reads the page of search results that the URL asks for.
 func (s *search) run() (_ *listing, err error) {
 	if s.one != (api.EventRequest{}) {
 		return s.runOne()
@@ -238,7 +238,7 @@ func (s *search) run() (_ *listing, err error) {
 	}
 	if r.From == nil && r.Backward {
 		v.Every = 1
-		if len(r.Contains)+len(r.StreamPrefixes) > 0 { // no index answers it
+		if len(r.Contains)+len(r.StreamPrefixes) > 0 { // such a search uses no index, so reload less often
 			v.Every = 5
 		}
 	}

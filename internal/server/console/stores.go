@@ -44,7 +44,7 @@ type column struct {
 	Number         bool
 }
 
-// storesPage asks no store, so it wakes none.
+// storesPage lists the stores. It sends no request to any store, so it wakes none.
 func storesPage(v *visit) (any, error) {
 	v.Title, v.Every = "Stores", 3
 	r := usageRequest(v)
@@ -76,7 +76,7 @@ func usageRequest(v *visit) api.UsageRequest {
 	if pattern := strings.TrimSpace(v.Param("q")); api.IsPattern(r.Contains) && api.CheckPattern(pattern) == nil {
 		r.Stores, r.Contains = pattern, ""
 	}
-	if r.After != "" { // an address with after alone continues a list of names
+	if r.After != "" { // without a sort parameter, after continues a list that is sorted by name
 		r.Sort = cmp.Or(r.Sort, api.SortName)
 	}
 	r.Sort = cmp.Or(r.Sort, api.SortTrouble)
@@ -204,7 +204,7 @@ func (v *visit) ToSubscription(store, name string) string {
 	return address("subscription", "store", store, "name", name)
 }
 
-// Share is the width of a store's bar, of 100.
+// Share returns the width of a store's bar, in per cent.
 func (d *storesData) Share(a api.StoreActivity) int {
 	return int(100 * a.Appends / max(d.Busiest[0].Appends, 1e-6))
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// worstFirst puts subscriptions first that owe erasures, then those with parked events, those with
-// failing events, and those that are furthest behind.
+// worstFirst orders subscriptions: first those with unacknowledged erasures, then those with parked events,
+// those with failing events, and those that are furthest behind.
 func worstFirst(a, b api.SubscriptionInfo) int {
 	return cmp.Or(cmp.Compare(b.ErasuresOwed, a.ErasuresOwed), cmp.Compare(b.Parked, a.Parked),
 		cmp.Compare(b.Failing, a.Failing), cmp.Compare(b.Lag, a.Lag))
@@ -33,7 +33,8 @@ func subscriptionsPage(v *visit) (any, error) {
 		return nil, err
 	}
 	v.Title = "Subscriptions"
-	if !v.May(v.Store, "read.subscriptions") && v.May(v.Store, "read.subscription") { // a consumer has to know the name
+	// a consumer may read a subscription by name, but may not list them.
+	if !v.May(v.Store, "read.subscriptions") && v.May(v.Store, "read.subscription") {
 		return nil, nil
 	}
 	all, err := v.subscriptions()

@@ -34,7 +34,7 @@ var (
 	}
 )
 
-// split takes apart what was typed.
+// split parses the content of the search box into words.
 func split(typed string) (words []word, _ error) {
 	for rest := strings.TrimSpace(strings.ToValidUTF8(typed, "\ufffd")); rest != ""; rest = strings.TrimSpace(rest) {
 		var w word
@@ -54,7 +54,7 @@ func split(typed string) (words []word, _ error) {
 	return words, nil
 }
 
-// read takes the word's text off the beginning of what was typed.
+// read consumes the word's text from the start of typed, and returns the rest.
 func (w *word) read(typed string) (rest string) {
 	if m := inQuotes.FindStringSubmatch(typed); m != nil {
 		w.text, w.quoted = m[1]+m[2]+m[3], true
@@ -78,7 +78,7 @@ func term(kind, text string) string {
 	return kind + ":" + text
 }
 
-// positionOf returns the position that the text is, as people and these pages write them, or 0.
+// positionOf parses a position, which may be written like #1,234. It returns 0 if text is not a position.
 func positionOf(text string) uint64 {
 	if !aPosition.MatchString(text) {
 		return 0

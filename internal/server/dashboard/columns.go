@@ -23,7 +23,7 @@ type column struct {
 	Lag                  string   // a reader's lag; empty for other nodes
 	Notes                []string // its problems; empty if it has none
 	Leads, Of            int      // it leads Leads out of Of stores
-	Asleep               int      // among Leads
+	Asleep               int      // how many of the Leads stores are asleep
 	Replicas             int
 	Stores               []api.StoreLeader
 	Latest               bool // Stores has only the stores that moved last
@@ -89,7 +89,8 @@ func columns(
 	return nodes, lost
 }
 
-// countHomes adds the sleeping stores to the columns' counts, to match sums.
+// countHomes adds to each column the sleeping stores that will wake at its node, so that its count matches
+// sums.
 func countHomes(nodes []column, sums []api.NodeLeads, stores int) {
 	for i := range nodes {
 		c := &nodes[i]

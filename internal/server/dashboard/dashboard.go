@@ -29,7 +29,7 @@ type Source interface {
 	// role for the cluster: Monitor, ClusterAdmin, or none.
 	Guarded() bool
 	Presents(user, token string) (name string, role api.Role)
-	Forbidden() map[string]uint64 // by user
+	Forbidden() map[string]uint64 // the number of refused requests, by user
 	Vitals() Vitals
 	// Leaders returns the leadership table, or its changes since r.After. It waits up to r.WaitMS for a
 	// change.
@@ -38,7 +38,7 @@ type Source interface {
 	Backups() []api.BackupStatus
 }
 
-// sourceReader is a Source as the page reads it.
+// sourceReader adapts a Source to the reader interface.
 type sourceReader struct{ Source }
 
 func (r sourceReader) Cluster() string { return r.Directory().ClusterID() }
@@ -47,7 +47,7 @@ func (r sourceReader) Cluster() string { return r.Directory().ClusterID() }
 type Dashboard struct {
 	http.Handler
 	stop context.CancelFunc
-	done chan struct{} // closed when following has ended
+	done chan struct{} // closed when the goroutine that follows the leadership table has ended
 }
 
 // New returns a Dashboard that follows the leadership table until Close. withPprof adds /debug/pprof/.
@@ -82,7 +82,7 @@ func New(s Source, withPprof bool) *Dashboard {
 	return d
 }
 
-// Close stops following.
+// Close stops following the leadership table.
 func (d *Dashboard) Close() {
 	d.stop()
 	<-d.done

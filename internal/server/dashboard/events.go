@@ -24,7 +24,7 @@ type events struct {
 	pacing
 }
 
-// pacing is how often an open page is served.
+// pacing holds the intervals and the timeout for updating an open page.
 type pacing struct {
 	look time.Duration // interval between checks for changes
 	beat time.Duration // heartbeat interval; after two missed beats, page.js shows the page as not live
@@ -33,7 +33,7 @@ type pacing struct {
 
 var usualPacing = pacing{look: 250 * time.Millisecond, beat: 5 * time.Second, send: 10 * time.Second}
 
-// maxOpen bounds the pages that a node serves live.
+// maxOpen bounds the open pages to which a node sends live updates.
 const maxOpen = 500
 
 func (e *events) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -69,7 +69,8 @@ func (e *events) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			have = seq
 		}
 		if message.Len() > 0 {
-			out.SetWriteDeadline(time.Now().Add(e.send)) // every connection of the server has one
+			// Cannot fail: all connections of this server support deadlines.
+			out.SetWriteDeadline(time.Now().Add(e.send))
 			if _, err := w.Write(message.Bytes()); err != nil {
 				return
 			}

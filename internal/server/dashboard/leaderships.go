@@ -12,10 +12,11 @@ import (
 )
 
 const (
-	followPause    = 100 * time.Millisecond // between requests, so that simultaneous moves are shown together
-	followRetry    = time.Second            // after a refused request
-	followWait     = 2000                   // ms that a request waits; the count of sleeping stores has no revision
-	searchedAsleep = 1000                   // with more sleeping stores, a search matches only name prefixes
+	followPause = 100 * time.Millisecond // between requests, so that simultaneous moves are shown together
+	followRetry = time.Second            // after a refused request
+	// long-poll limit in ms; a change in the number of sleeping stores does not end the wait.
+	followWait     = 2000
+	searchedAsleep = 1000 // with more sleeping stores, a search matches only name prefixes
 )
 
 // leaderships is the dashboard's copy of the leadership table, with a timeline of moves. It is followed even
@@ -33,7 +34,7 @@ type leaderships struct {
 	refusal          string // why the table is unavailable; empty if it is available
 }
 
-// follow asks for what changes until ctx is done.
+// follow polls the leadership table for changes until ctx is done.
 func (l *leaderships) follow(ctx context.Context) {
 	var after *api.Revision
 	for ctx.Err() == nil {

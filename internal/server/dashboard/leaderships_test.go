@@ -42,7 +42,8 @@ func TestMoves(t *testing.T) {
 	take(false, api.StoreLeader{Store: "new", Leader: "n1", Since: at(101)})            // regains the same leader
 	take(false, api.StoreLeader{Store: "b", Since: at(110)})                            // lost its leader
 	take(false, api.StoreLeader{Store: "b", Leader: "n2", Reason: "y", Since: at(111)}) // gets another leader
-	take(false, api.StoreLeader{Store: "a", Dropped: true})                             // a later a is another store
+	// a store that is later created as "a" is a different store.
+	take(false, api.StoreLeader{Store: "a", Dropped: true})
 	take(false, api.StoreLeader{Store: "a", Leader: "n1", Since: at(112)})
 	want("n1>n2 y [b] 1", "n2>n1 x [b c] 2", "n2>n3 x [a] 1")
 

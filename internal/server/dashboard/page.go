@@ -38,7 +38,8 @@ type pageData struct {
 	Found                  searchResult
 }
 
-// Header is what the site's header reads. A visitor who may see this page has a role for the cluster.
+// Header returns the input of the site header's template. A visitor who may see this page has a role for the
+// cluster.
 func (p pageData) Header() site.Header {
 	return site.Header{
 		Node: p.Node, Console: "console/", Root: "./", Current: "leaderships", Stores: true, Cluster: true,

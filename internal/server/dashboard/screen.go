@@ -51,18 +51,18 @@ func (m moment) Short() string {
 // Full is the complete timestamp, for closer inspection and for programs.
 func (m moment) Full() string { return m.time.Format("2006-01-02T15:04:05Z") }
 
-// MS is for page.js.
+// MS returns the time in Unix milliseconds, for page.js.
 func (m moment) MS() int64 { return m.time.UnixMilli() }
 
 // Known is false if the time is not set.
 func (m moment) Known() bool { return m.time.Unix() > 0 }
 
-// reader is what the page reads of a node.
+// reader provides the information about a node that the page shows.
 type reader interface {
 	Name() string
 	Situation() overview.Situation
 	Alerts() *api.AlertsResponse
-	Cluster() string // its id
+	Cluster() string // the cluster's id
 }
 
 // screen renders what all open pages show, once for all of them.
@@ -88,7 +88,7 @@ type part struct {
 // partNames are the templates of the parts, which are also their ids.
 var partNames = []string{"state", "map", "moves"}
 
-// screenData is the input of the parts' templates.
+// screenData is the input of the templates that render the parts of the page.
 type screenData struct {
 	Now      time.Time
 	Node     string

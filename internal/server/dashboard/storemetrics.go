@@ -229,7 +229,7 @@ func collectBacklogs(out sink, list, asleep []backlog, sleeping stores.Sum, now 
 	}
 }
 
-// owedFor returns how long the subscription has owed an erasure, or 0.
+// owedFor returns how long the subscription has had an unacknowledged erasure, or 0.
 func (b *backlog) owedFor(now time.Time) time.Duration {
 	if b.OwedSince == 0 {
 		return 0
@@ -256,8 +256,8 @@ func compareStores(a, b scrapedStore) int {
 	)
 }
 
-// compareBacklogs puts subscriptions first that have owed erasures for longest, then those with parked
-// events, those with failing events, and those that are furthest behind.
+// compareBacklogs orders subscriptions: first those with the oldest unacknowledged erasures, then those with
+// parked events, those with failing events, and those that are furthest behind.
 func compareBacklogs(a, b backlog) int {
 	return cmp.Or(
 		cmp.Compare(cmp.Or(a.OwedSince, math.MaxInt64), cmp.Or(b.OwedSince, math.MaxInt64)),

@@ -10,23 +10,23 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// Vitals is what a node counts and measures of itself. What is not known yet is zero.
+// Vitals holds a node's own counters and measurements. Values that are not known yet are zero.
 type Vitals struct {
-	Serving  bool              // it answers requests
+	Serving  bool              // the node answers requests
 	Revision string            // the source revision that it was built from
-	Replicas map[string]int    // of stores, by state
-	Requests map[string]uint64 // of clients, by kind
+	Replicas map[string]int    // the number of store replicas, by state
+	Requests map[string]uint64 // client requests, by kind
 	Errors   map[string]uint64 // error replies to clients, by name
 
 	Asleep        int        // the number of sleeping replicas
-	Sleeping      stores.Sum // what they hold
-	Homes         int        // sleeping replicas whose home is this node
+	Sleeping      stores.Sum // totals of the data in the sleeping replicas
+	Homes         int        // sleeping stores that this node will lead when they wake
 	Sleepers      []Sleeper  // some of the sleeping replicas
-	Wakes, Sleeps uint64     // of replicas
+	Wakes, Sleeps uint64     // how often replicas have woken and fallen asleep
 
 	Patrol stores.PatrolStats
 
-	// How long things took.
+	// Distributions of the durations of operations.
 	Appends, Reads, Fetches, LogWrites, WakeTimes timing.Snapshot
 	AppendStages                                  map[string]timing.Snapshot // by name
 
@@ -44,7 +44,7 @@ type Vitals struct {
 // Sleeper is a store that sleeps.
 type Sleeper struct {
 	stores.Sleeper
-	Home bool // it will wake at this node
+	Home bool // this node will lead the store when it wakes
 }
 
 var (

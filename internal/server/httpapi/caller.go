@@ -88,7 +88,7 @@ func credentials(r *http.Request, inURL string) (name, secret string, _ *api.Err
 	} else {
 		name, secret, _ = r.BasicAuth()
 		if secret == "" {
-			name, secret = "", name // curl -u TOKEN:
+			name, secret = "", name // the token was given as the user name, as in curl -u TOKEN:
 		}
 	}
 	if secret == "" {
@@ -105,7 +105,7 @@ func withToken(users *configsvc.Users, name, secret string, inURL bool) (caller,
 	}
 	switch {
 	case signing.IsToken(secret):
-	case inURL: // URLs end up in logs
+	case inURL: // a token that never expires must not be in a URL, since URLs end up in logs
 		return caller{}, api.ErrUnauthorized.With("%s takes only a signed token, which expires; "+
 			"send a user's token in the header Authorization", tokenParameter)
 	default:

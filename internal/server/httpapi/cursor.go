@@ -11,7 +11,7 @@ import (
 // pageEvents is how many events a stream reads at a time.
 const pageEvents = 1000
 
-// follows reports whether the verb can be followed.
+// follows reports whether the request can be answered with server-sent events.
 func follows(s api.Subject) bool {
 	verb, _ := api.FindVerb(s)
 	return verb.Scope == api.ScopeStore && s.Class == api.ClassRead &&

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// answerTime is a little longer than a node takes to refuse a request. It runs out when the leader
-	// has died with the request.
+	// answerTime is how long to wait for a reply: a little longer than a node takes to refuse a request. It
+	// expires if the leader dies while handling the request.
 	answerTime = 11 * time.Second
 	// largeReply is the size from which a reply with events counts against the budget.
 	largeReply = 32 << 10
@@ -24,15 +24,16 @@ const (
 	verbFetch = "subscription.fetch"
 )
 
-// exchange is one HTTP request on its way through NATS. It may outlive its handler, as a stream.
+// exchange is one HTTP request that is forwarded over NATS. If it becomes a stream of server-sent events, it
+// outlives its handler.
 type exchange struct {
 	server  *Server
 	subject string
-	asked   api.Subject // subject, parsed
+	asked   api.Subject // the parsed form of subject
 	header  nats.Header
 	caller  caller
 
-	// The resources that it holds until end is called.
+	// The resources that the exchange holds until end is called.
 	link              *link
 	body, reply, slot holding
 }
@@ -141,9 +142,9 @@ func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (*nats.M
 	return reply, nil
 }
 
-// send gives a fetch an inbox of its own, so that the leader notices when the client has gone. The leader
-// cannot see a user's inbox, so if a user's client goes away, send waits for the reply in the background and
-// gives its events back.
+// send sends the request. A fetch gets an inbox of its own, so that the leader notices when the client has
+// gone. The leader cannot see the inbox of a logged-in user, so if such a client goes away, send waits for
+// the reply in the background and nacks the fetched events.
 func (x *exchange) send(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
 	if x.asked.Verb != verbFetch {
 		return x.link.nc.RequestMsgWithContext(ctx, m)
@@ -175,7 +176,8 @@ func (x *exchange) send(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
 	return nil, err
 }
 
-// changesNothing reports whether the reply may be lost without harm. Fetched events come again.
+// changesNothing reports whether the reply may be lost without harm. That includes a fetch, whose events are
+// delivered again.
 func (x *exchange) changesNothing() bool {
 	return x.asked.Class == api.ClassRead || x.asked.Verb == verbFetch
 }

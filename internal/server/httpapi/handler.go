@@ -155,7 +155,7 @@ func (x *exchange) readBody(r *http.Request) (body []byte, _ *api.Error) {
 		return api.ErrTooLarge.With("the body has more than %d bytes; nothing was written; split it",
 			api.MaxAppendRequest)
 	}
-	most := api.MaxAppendRequest + 1 // the last byte shows that there is more, or that the body has ended
+	most := api.MaxAppendRequest + 1 // one extra byte, to detect a body that is too large
 	switch encoding := r.Header.Get("Content-Encoding"); {
 	case r.ContentLength == 0:
 		return nil, nil
@@ -203,7 +203,7 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, asked api.Subjec
 	s.reply(w, err.Code, body)
 }
 
-// adviseOf sets the headers that HTTP has for the error, which may be nil.
+// adviseOf sets the HTTP headers that correspond to the error, which may be nil.
 func adviseOf(err *api.Error, reply http.Header) {
 	switch {
 	case err == nil:
@@ -214,7 +214,7 @@ func adviseOf(err *api.Error, reply http.Header) {
 	}
 }
 
-// reply ends the JSON with a line break, for terminals.
+// reply sends a JSON response. It appends a line break, for terminals.
 func (s *Server) reply(w http.ResponseWriter, status int, body []byte) {
 	w.Header()["Content-Type"] = []string{"application/json"}
 	s.write(w, status, body, []byte("\n"))

@@ -11,7 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// sweepEvery is how often links are closed that no request has used since the last time.
+// sweepEvery is the interval at which connections are closed that no request has used since the previous
+// sweep.
 const sweepEvery = 10 * time.Second
 
 // links keeps one NATS connection for each user that has requests. The node closes it when the user loses a

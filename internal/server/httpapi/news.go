@@ -12,22 +12,23 @@ import (
 )
 
 const (
-	headsWait = 10_000 // milliseconds, after which a node that is cut off returns an error
-	// newsEvery is the pause between two reads of the heads, or of a store, so that one read covers many
-	// changes.
+	headsWait = 10_000 // long-poll limit in ms; a node that is cut off then returns an error
+	// newsEvery is the pause between two reads of the stores' last positions, or of a store's events, so that
+	// one read covers many changes.
 	newsEvery = 10 * time.Millisecond
-	// While heads are unavailable, all streams are woken every pollEvery, plus pollEach for each stream.
+	// While the stores' last positions are unavailable, all streams are woken every pollEvery, plus pollEach
+	// for each stream.
 	pollEvery, pollEach = 250 * time.Millisecond, 500 * time.Microsecond
-	// If a store has at most fewStreams, each change wakes all of them. With more, it pays to read the new
-	// events once, and wake only the streams that select one.
+	// If at most fewStreams clients follow a store, each change wakes all of them. With more, it is cheaper
+	// to read the new events once, and wake only the clients whose filters match one.
 	fewStreams = 8
 )
 
-// news wakes the streams whose stores have new events. It follows the node's table of heads, so an
-// idle stream has no request under way, and its store may sleep.
+// news wakes the server-sent event streams whose stores have new events. It follows the node's table of heads
+// (each store's last position), so an idle stream has no request under way, and its store may sleep.
 //
-// A stream joins before it reads, and its reads are linearizable. So a head that was passed before it
-// joined is in its first page, and each later one wakes it.
+// A stream registers before it reads, and its reads are linearizable. So it finds earlier events by reading,
+// and each later event wakes it.
 type news struct {
 	node Node
 	ctx  context.Context
@@ -39,7 +40,7 @@ type news struct {
 	after     string // the cursor in the table of heads; only listen uses it
 }
 
-// audience is the streams of one store.
+// audience is the set of server-sent event streams that follow one store.
 type audience struct {
 	byName         map[string]map[*stream]struct{} // by the event stream that they follow; "" for the whole store
 	count          int
@@ -47,7 +48,7 @@ type audience struct {
 	notifying      bool
 }
 
-// reach is how far a store is.
+// reach identifies the end of a store: its incarnation and last position.
 type reach struct {
 	incarnation, position uint64
 	dropped               bool
@@ -89,7 +90,7 @@ func (n *news) leave(st *stream) {
 	}
 }
 
-// listen ends when there is no stream, or the server stops.
+// listen follows the table of heads until no stream is left, or the server stops.
 func (n *news) listen() {
 	for again := true; again; {
 		res, err := n.node.Heads(n.ctx, api.HeadsRequest{After: n.after, WaitMS: headsWait, Limit: api.MaxHeads})

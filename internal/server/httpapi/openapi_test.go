@@ -37,13 +37,13 @@ func TestOpenAPI(t *testing.T) {
 	}
 }
 
-// object is an object of the description. Its keys are written in alphabetical order.
+// object is a JSON object in the OpenAPI document. Its keys are written in alphabetical order.
 type object = map[string]any
 
-// document builds the description.
+// document builds the OpenAPI document.
 type document struct {
 	t       *testing.T
-	schemas map[string]object // of structs, by name
+	schemas map[string]object // the schemas of Go structs, by type name
 }
 
 // security lists the ways in which any request may log in. The last is without credentials.
@@ -119,7 +119,7 @@ func (d document) operation(v api.Verb, summary string, result object) object {
 	}
 }
 
-// content describes a body that is the JSON of a type.
+// content describes a JSON body of the Go type t.
 func (d document) content(t reflect.Type) object {
 	return object{"application/json": object{"schema": d.schema(t)}}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// origins are the other sites whose pages may use the API, as browsers write them.
+// origins lists the other sites whose pages may use the API, in the form of the Origin header.
 type origins []string
 
 func newOrigins(sites []string) (o origins) {
@@ -45,7 +45,7 @@ func (o origins) admit(r *http.Request, reply http.Header) *api.Error {
 		"start the node with --api-origin to allow it", cmp.Or(origin, "the browser does not name it"))
 }
 
-// preflight answers the question that a browser asks before a request to another site.
+// preflight answers a browser's CORS preflight request.
 func preflight(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Allow", "GET, POST, OPTIONS")

@@ -24,7 +24,7 @@ const (
 // field is a field of a message's JSON.
 type field struct {
 	name string
-	of   reflect.Type // without pointers
+	of   reflect.Type // the field's type, with pointers dereferenced
 }
 
 // fieldsOf yields the fields of a struct, with those of the structs that it embeds.
@@ -50,7 +50,7 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 	object := make(map[string]json.RawMessage, len(parameters))
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		values, of := parameters[name], reflect.Type(nil)
-		// as the node does
+		// Names are matched case-insensitively, as the node does.
 		if i := slices.IndexFunc(fields, func(f field) bool { return strings.EqualFold(f.name, name) }); i >= 0 {
 			of = fields[i].of
 		}
@@ -65,7 +65,7 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 			object[name], _ = json.Marshal(values)
 		case len(values) > 1:
 			return nil, api.ErrBadRequest.With("parameter %s is given %d times; send it once", name, len(values))
-		case values[0] == "" && of.Kind() != reflect.Bool: // as if it were left out
+		case values[0] == "" && of.Kind() != reflect.Bool: // an empty value counts as omitted
 		default:
 			value, want := valueOf(of, values[0])
 			if value == nil {
@@ -78,11 +78,12 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 	return payload, api.AsError(err)
 }
 
-// valueOf returns the JSON of a parameter, or nil and what it should have been.
+// valueOf converts a parameter to JSON. If the parameter is invalid, it returns nil and a description of the
+// expected value.
 func valueOf(of reflect.Type, text string) (value []byte, want string) {
 	switch kind := of.Kind(); {
 	case of == reflect.TypeFor[time.Time]():
-		// a + that was not escaped
+		// An unescaped + before the zone offset arrives as a space.
 		if zone := len(text) - len(" 01:00"); zone > len(time.DateOnly) && text[zone] == ' ' {
 			text = text[:zone] + "+" + text[zone+1:]
 		}

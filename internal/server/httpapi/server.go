@@ -24,19 +24,19 @@ import (
 // Limits of the listener. docs/limits.md lists them.
 const (
 	maxStreams     = 24_000
-	maxConnections = 8_000 // that are not streams
+	maxConnections = 8_000 // connections other than event streams
 	spare          = 64    // further connections, which only get an error that there are too many
 	maxHeaderBytes = 16 << 10
-	maxBodyBytes   = 128 << 20 // of all requests that are under way
-	maxReplyBytes  = 256 << 20 // that clients have not received yet
+	maxBodyBytes   = 128 << 20 // the total of all request bodies in progress
+	maxReplyBytes  = 256 << 20 // the total of all replies that clients have not received yet
 
 	headerTime  = 10 * time.Second
 	requestTime = 30 * time.Second // for a whole request to arrive
 	replyTime   = 30 * time.Second // for a client to receive a reply, or a page of a stream
 	idleTime    = 2 * time.Minute  // longer than load balancers keep a connection, so that they close it first
 
-	// lastCall is how long a server that stops keeps idle connections. A busy client gets a reply that
-	// closes its connection meanwhile, and so sends nothing into one that is being closed.
+	// lastCall is how long a stopping server keeps idle connections open. In that time a busy client gets a
+	// reply that closes its connection, so it never sends a request on a connection that is being closed.
 	lastCall = 250 * time.Millisecond
 )
 
@@ -47,7 +47,8 @@ type Node interface {
 	AuthRequired() bool
 	// Connect returns a NATS connection of the user; "" is a client without credentials.
 	Connect(user string) (*nats.Conn, error)
-	// Heads answers cluster.read.heads for all stores. Head is what the node knows of one at present.
+	// Heads answers cluster.read.heads for all stores. Head returns the last position of one store, as far as
+	// the node knows it.
 	Heads(ctx context.Context, q api.HeadsRequest) (*api.HeadsResponse, *api.Error)
 	Head(store string) api.Head
 	// NoteForbidden counts and logs a request that the API has refused without asking a node.
@@ -57,13 +58,13 @@ type Node interface {
 // Config is what a Server needs.
 type Config struct {
 	Node        Node
-	Name        string // of the node
+	Name        string // the node's name
 	Prefix      string
 	Hosts       hosts.Open  // host names, besides loopback, at which it answers without a user
-	Origins     []string    // of other sites whose pages may use it
+	Origins     []string    // other sites whose pages may use the API
 	TLS         *tls.Config // nil for plain HTTP
 	OptionalTLS bool
-	Descriptors uint64 // the process's limit; streams take at most 5/8, other connections 1/8
+	Descriptors uint64 // the process's limit of open files; streams take at most 5/8, other connections 1/8
 	Logger      *slog.Logger
 }
 
@@ -78,13 +79,13 @@ type Server struct {
 	http     *http.Server
 
 	bodies, replies              *budget.Shares // divided among callers
-	streams                      *budget.Shares // among stores
-	mostStreams, mostConnections int64          // the limits that the descriptors allow
+	streams                      *budget.Shares // the budget of event streams, divided among stores
+	mostStreams, mostConnections int64          // derived from Config.Descriptors
 
 	serving context.Context // done when the server begins to stop
-	drain   func()          // may be called again
+	drain   func()          // begins the shutdown; safe to call more than once
 	drained atomic.Int64    // when drain was first called, in Unix nanoseconds
-	work    watch.Tasks     // of streams
+	work    watch.Tasks     // the background goroutines that serve event streams
 
 	connections, following atomic.Int64
 }

@@ -21,11 +21,11 @@ const (
 	eventStream  = "text/event-stream"
 	streamBegins = "retry: 1000\n\n"
 
-	// beatEvery keeps proxies from closing a stream that has nothing to send.
+	// beatEvery is the heartbeat interval, which keeps proxies from closing an idle stream.
 	beatEvery = 15 * time.Second
 	// againAfter is the longest pause of a stream whose node is overloaded.
 	againAfter = time.Second
-	// lastWords is how long a client has to receive the rest when its stream ends.
+	// lastWords is how long a client has to receive the remaining data when its stream ends.
 	lastWords = time.Second
 )
 
@@ -34,14 +34,15 @@ const (
 type stream struct {
 	*exchange
 	cursor *cursor
-	query  *api.Query // the cursor's, for other goroutines
+	query  *api.Query // the cursor's query, for use by other goroutines
 	conn   atomic.Pointer[net.Conn]
 	due    atomic.Bool // the store may have events beyond the cursor
 	broken bool        // a write has failed, and the connection is closed
 }
 
-// follow reads the first page, so that an error gets its status. It then takes over the connection
-// and the exchange, and continues in the background.
+// follow serves a stream of server-sent events. It reads the first page before it responds, so that an error
+// gets the right HTTP status. It then takes over the connection and the exchange, and continues in the
+// background.
 func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte, lastID string) (err *api.Error) {
 	s := x.server
 	cursor, err := newCursor(x.asked, payload, lastID)
@@ -50,7 +51,7 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 	}
 	st := &stream{exchange: x, cursor: cursor, query: cursor.request.Query}
 	s.news.join(st)
-	task := s.work.Add() // while the HTTP server still waits for this request
+	task := s.work.Add() // added before the hijack, while the HTTP server still tracks this request
 	first, err := st.begin(r.Context(), w.Header())
 	if err == nil {
 		conn, _, failed := http.NewResponseController(w).Hijack()
@@ -95,12 +96,12 @@ func (st *stream) begin(ctx context.Context, h http.Header) ([]byte, *api.Error)
 	if err != nil && !errors.Is(err, api.ErrStreamNotFound) {
 		return nil, err
 	}
-	// only for a store that the caller may read
+	// The slot is taken after the first read, which has shown that the caller may read the store.
 	if s.following.Load() >= s.mostStreams || !st.slot.grow(s.streams, st.asked.Store, 1) {
 		return nil, api.ErrOverloaded.With("node %s has no room for another stream of store %s; "+
 			"close some, or use another node", s.cfg.Name, st.asked.Store)
 	}
-	// X-Accel-Buffering is for nginx.
+	// X-Accel-Buffering keeps nginx from buffering the response.
 	text := bytes.NewBufferString("HTTP/1.1 200 OK\r\nContent-Type: " + eventStream +
 		"\r\nConnection: close\r\nX-Accel-Buffering: no\r\n")
 	h.Write(text)
@@ -108,7 +109,7 @@ func (st *stream) begin(ctx context.Context, h http.Header) ([]byte, *api.Error)
 	return st.advance(text.Bytes(), page)
 }
 
-// wake has the stream read. Any goroutine may call it.
+// wake makes the stream check for new events. Any goroutine may call it.
 func (st *stream) wake() {
 	if st.due.Swap(true) {
 		return
@@ -135,7 +136,8 @@ func (st *stream) run(ctx context.Context) *api.Error {
 		var err *api.Error
 		if due && !st.broken {
 			var reading sync.WaitGroup
-			reading.Go(func() { err = st.sendPage(ctx) }) // on a stack of its own, so that this one stays small
+			// in a new goroutine, so that this long-lived stack stays small.
+			reading.Go(func() { err = st.sendPage(ctx) })
 			reading.Wait()
 		} else if _, failed := conn.Read(ignored); failed != nil && !errors.Is(failed, os.ErrDeadlineExceeded) {
 			return nil

@@ -46,7 +46,7 @@ func subjectOf(subjects api.Subjects, path string) (string, api.Subject, *api.Er
 		}
 		return "", s, api.UnknownVerb(s)
 	}
-	if s.Name != "" { // the loosest grammar of names; each verb checks its own
+	if s.Name != "" { // the most permissive name check; each verb applies its own later
 		if err := api.CheckStreamName(s.Name); err != nil {
 			return "", s, err
 		}
@@ -54,8 +54,8 @@ func subjectOf(subjects api.Subjects, path string) (string, api.Subject, *api.Er
 	return subject, s, nil
 }
 
-// passed are the headers that keep their meaning, besides the attributes of a CloudEvent. No other header
-// gets through, because the NATS server identifies the requesting user in a header.
+// passed lists the HTTP headers that are forwarded to NATS, besides the attributes of a CloudEvent. No other
+// header is forwarded, because the NATS server identifies the requesting user in a header.
 var passed = append([]string{"expected-version", "tags", "nats-msg-id"}, api.TraceHeaders[:]...)
 
 // headersOf returns the NATS headers of a request, or nil if it has none.
@@ -133,18 +133,18 @@ func unquote(value string) string {
 	return value
 }
 
-// waitOf returns for how many milliseconds the request asks to wait for news.
+// waitOf returns the request's wait_ms: how many milliseconds it may wait for new data.
 func waitOf(s api.Subject, payload []byte) int {
 	var asked struct {
 		WaitMS int `json:"wait_ms"`
 	}
 	if s.Class == api.ClassRead || s.Verb == verbFetch {
-		api.UnmarshalReply(payload, &asked) // the node reports what is wrong with it
+		api.UnmarshalReply(payload, &asked) // errors are ignored; the node reports an invalid payload
 	}
 	return min(max(asked.WaitMS, 0), api.MaxWait)
 }
 
-// acceptsStream reports whether the request asks to follow.
+// acceptsStream reports whether the request asks for server-sent events.
 func acceptsStream(h http.Header) bool {
 	for _, list := range h["Accept"] {
 		for entry := range strings.SplitSeq(list, ",") {

@@ -56,7 +56,8 @@ func (n apiNode) Users() *configsvc.Users {
 	return n.bus.Server.Users()
 }
 
-// Connect connects as the user. The pass needs no credentials, since the API checks them with each request.
+// Connect connects as the user. The server.Pass needs no credentials, since the API checks them with each
+// request.
 func (n apiNode) Connect(user string) (*nats.Conn, error) {
 	if user == "" {
 		return n.bus.Server.Visit(nil)

@@ -114,7 +114,7 @@ func TestClientsInQueueGroups(t *testing.T) {
 	wg.Wait()
 	for g := range groups {
 		reads := int64(0)
-		if groups[g].subject == ">" { // a node's reads travel under another subject
+		if groups[g].subject == ">" { // nodes send reads under another subject, which only ">" matches
 			reads = 3 * each
 		}
 		testcluster.Eventually(t, "group "+groups[g].name+" has seen all", func() error {

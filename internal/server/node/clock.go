@@ -9,8 +9,8 @@ import (
 const (
 	clockLook = time.Second // interval between comparisons with other nodes' clocks
 	// clockLookAgain replaces clockLook while too few clocks are known, as after a start. A node may become
-	// leader a moment after its first hellos arrive, and max_age would remove events that it stamps too
-	// early.
+	// leader a moment after it first hears from the others. If its clock is still behind then, max_age would
+	// remove its events too soon.
 	clockLookAgain = time.Millisecond
 	clockDiff      = 10 * time.Second // a smaller difference is not corrected
 )
@@ -20,7 +20,7 @@ type agreedClock struct {
 	now    func() time.Time
 	others func() map[string]time.Duration // how far the other clocks are ahead of this one
 	look   atomic.Int64                    // when to compare next, in Unix nanoseconds
-	wrong  atomic.Int64                    // nanoseconds that this clock is behind
+	wrong  atomic.Int64                    // how far this clock is behind, in nanoseconds
 }
 
 func (c *agreedClock) Now() time.Time {

@@ -22,7 +22,7 @@ type Config struct {
 	Name          string // unique in the cluster; default: n1
 	Zone          string // a group of nodes that may fail together; case-insensitive; see cluster.Config.Zone
 	Data          string // directory; default: data
-	Listen        string // NATS clients; default: 127.0.0.1:4222
+	Listen        string // address for NATS clients; default: 127.0.0.1:4222
 	ClusterListen string // NATS routes; default: 127.0.0.1:6222
 	RaftListen    string // Raft; default: 127.0.0.1:7222
 	// The addresses at which others reach the listeners, if they differ from the listen addresses: a host,
@@ -37,25 +37,25 @@ type Config struct {
 	RaftNodes    *nodetls.Link // like Nodes, for the Raft listeners
 	ClientTLS    *tls.Config   // the certificate that clients see; nil means plain TCP
 	PlainClients bool          // clients may also connect without TLS
-	Websocket    string        // clients in browsers; default: none
+	Websocket    string        // listen address for websocket clients; default: none
 	// Origins lists the web pages that may use the websocket and the HTTP API. By default, only pages from
 	// the listener's own host and port may.
 	Origins    []string
-	LeafListen string // leaf nodes of users; default: none
+	LeafListen string // listen address for users' NATS leaf nodes; default: none
 
 	HTTP string   // dashboard, health, metrics; default: none
 	Join []string // route addresses of other nodes
 	// Expect is how many nodes form the cluster. The default is 1, unless Join names other nodes: then this
 	// node forms no cluster, and waits to be let in.
 	Expect      int
-	ClusterName string   // nodes of another name are refused; default: quorate
-	Prefix      string   // of all subjects; default: es
+	ClusterName string   // nodes with a different cluster name are refused; default: quorate
+	Prefix      string   // the prefix of all subjects; default: es
 	Inboxes     []string // reply prefixes allowed besides _INBOX; a trailing dot is optional
 	// Admins are the public keys of NATS users who may do everything. A cluster that is formed with an admin
 	// requires users.
 	Admins      []string
 	Insecure    bool             // remote clients deliberately need no user, so no warning is given
-	DiskReserve int64            // bytes to keep free on the data disk; default: by its size; -1 for none
+	DiskReserve int64            // bytes to keep free on the data disk; default: depends on its size; -1 for none
 	SleepAfter  time.Duration    // idle time before a store sleeps; default: by store count; negative for never
 	KeepMoved   time.Duration    // how long a replica that has moved away is kept; default: a day
 	VerifyEvery time.Duration    // how often each replica is verified; default: 30 days; negative for never
@@ -173,7 +173,7 @@ func (c *Config) validateAddresses() error {
 		"--websocket-listen": c.Websocket,
 		"--leaf-listen":      c.LeafListen,
 	} {
-		if addr == "" { // there is no such listener; the others have a default
+		if addr == "" { // this listener is off; required listeners have a default
 			continue
 		}
 		if _, _, err := server.SplitAddr(addr); err != nil {

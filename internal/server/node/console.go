@@ -15,7 +15,7 @@ import (
 const (
 	maxHeaderBytes = 256 << 10
 	maxPages       = 16               // dashboard and metrics pages that are served at once
-	pageWait       = 30 * time.Second // timeout for a turn, and for writing to the browser
+	pageWait       = 30 * time.Second // timeout for getting a slot, and for writing to the browser
 )
 
 // newHTTP returns the server of the console and the dashboard. Each does its own access control.
@@ -40,7 +40,7 @@ func (n *Node) newHTTP() *http.Server {
 	}
 }
 
-// inTurn bounds how many answers next builds and sends at once. The others wait.
+// inTurn limits how many requests next handles at once. Further requests wait.
 func inTurn(pages *budget.Shares, path string, next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		turn := pages.Turn(path, 1, pageWait)

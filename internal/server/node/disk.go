@@ -20,7 +20,7 @@ func (n *Node) shortDisk() (short *cluster.ShortDisk, noRoom string, used float6
 	var why map[string]string
 	if m := n.opening.Load(); m != nil {
 		space, why = m.DataDisk, m.NoRoom()
-	} else { // a node that is added gets replicas before it has opened any
+	} else { // no store is open yet, but a new node may already be assigned replicas
 		space = replica.NewSpace(n.measureDisk, n.cfg.DiskReserve, func() int64 { return 0 })
 	}
 	if d := space.Now(); d.Short() {
@@ -58,12 +58,12 @@ func (n *Node) diskOf(serverID string) replica.Disk {
 }
 
 const (
-	askDisk    = "disk" // the question to which a node answers with a new measurement
+	askDisk    = "disk" // the request that makes a node measure its disk again
 	diskWithin = 500 * time.Millisecond
 )
 
-// exchangeDisks makes this node report a short disk at once, and lets nodes ask one another for a fresh
-// measurement of their disks.
+// exchangeDisks makes this node report at once when its disk is short of space, and lets nodes ask one
+// another for a fresh measurement of their disks.
 func (n *Node) exchangeDisks() error {
 	n.stores.DataDisk.OnShort(n.directory.Announce)
 	n.stores.DataDisk.AskOthersWith(n.measuredDiskOf)
@@ -73,7 +73,7 @@ func (n *Node) exchangeDisks() error {
 	})
 }
 
-// measuredDiskOf is diskOf, but asks a node that was short whether it still is.
+// measuredDiskOf is like diskOf, but if the node was short of space, it asks the node for a new measurement.
 func (n *Node) measuredDiskOf(serverID string) replica.Disk {
 	d := n.diskOf(serverID)
 	if !d.Up || !d.Short() {

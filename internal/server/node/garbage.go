@@ -17,7 +17,7 @@ const (
 	leastPercent, mostPercent = 100, 1600
 
 	quietFor    = 10 * time.Second // after this long with few allocations, unused memory is returned to the system
-	worthGiving = 16 << 20         // bytes
+	worthGiving = 16 << 20         // fewer unused bytes are not worth returning to the system
 )
 
 // tuneGC tunes the process's garbage collector, except where environment variables already do.
@@ -69,7 +69,8 @@ func scannedBytes() int64 {
 	return bytesOf("/gc/heap/live") + bytesOf("/gc/scan/stack") + bytesOf("/gc/scan/globals")
 }
 
-// unusedBytes is the garbage, and what the runtime retains for objects to come.
+// unusedBytes returns the size of the garbage, plus the memory that the runtime retains for future
+// allocations.
 func unusedBytes() int64 {
 	return bytesOf("/memory/classes/heap/free") + bytesOf("/memory/classes/heap/objects") - bytesOf("/gc/heap/live")
 }

@@ -44,7 +44,8 @@ func TestGCPercentFollows(t *testing.T) {
 
 // Garbage counts as unused memory until it is returned to the operating system.
 func TestUnusedBytes(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the garbage stays until it is given back
+	// Turn the collector off, so that the garbage stays until it is released.
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	for range 2 * worthGiving >> 20 {
 		runtime.KeepAlive(make([]byte, 1<<20))
 	}

@@ -16,7 +16,8 @@ import (
 const lookupTime = 3 * time.Second
 
 // othersDial is how long a node whose --join names only itself waits before it forms a cluster. It may be a
-// member whose disk was lost. Other nodes that join it dial about once a second, and can then let it in.
+// member whose disk was lost. The other nodes dial it about once a second, and can then add it to the
+// existing cluster.
 const othersDial = 3 * time.Second
 
 // lookup returns the addresses of a host.

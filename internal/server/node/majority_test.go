@@ -17,7 +17,7 @@ import (
 
 func sleepSoon(cfg *node.Config) { cfg.SleepAfter = 300 * time.Millisecond }
 
-// fill creates a store on the nodes, or on all, and appends an event.
+// fill creates a store on the given nodes, or on all if none is given, and appends an event.
 func (c *cluster) fill(cl *client.Client, store string, nodes api.NodeNames) {
 	c.t.Helper()
 	if _, err := cl.CreateStore(c.t.Context(), store,

@@ -32,7 +32,7 @@ func (n *Node) memberSeen(c cluster.Change) {
 	now := time.Now()
 	subject := api.Subjects{Prefix: n.cfg.Prefix}.MemberEvent(c.Name)
 	n.bus.Publisher.Publish(subject, cluster.NewMemberEvent(c.Name, n.cfg.Name, c.Up, now))
-	n.memberLines.add(c.Name, func() { n.logMember(c, now) }) // ends within movesWithin, and soon when the node stops
+	n.memberLines.add(c.Name, func() { n.logMember(c, now) }) // ends within movesWithin, or sooner if the node stops
 }
 
 // memberLines keeps the log's lines about each member in order, so that the last line shows its current

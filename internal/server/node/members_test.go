@@ -19,7 +19,7 @@ func TestMovesOf(t *testing.T) {
 		view("b~1", "c~1", -time.Hour),          // moved long ago
 		view("b~1", "c~1", time.Second),         // moved now
 		view("a~1", "c~1", -2*time.Second),      // handed over before it stopped
-		view("c~1", "a~1", -time.Hour),          // not noticed yet
+		view("c~1", "a~1", -time.Hour),          // the store has not noticed the death yet
 		view("", "c~1", time.Second),            // no new leader yet
 		view("a~1", "b~1", 10*time.Millisecond), // moved, but not because of the dead node
 	}

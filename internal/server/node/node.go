@@ -50,13 +50,13 @@ type Node struct {
 
 	memberLines memberLines
 
-	usersTurn sync.Mutex  // guards guard and upToDate once the configuration is open
+	usersTurn sync.Mutex  // guards the fields guard and upToDate once the configuration is open
 	guard     guard       // the content of guardFile
 	upToDate  bool        // the newest users are known
 	formed    bool        // the disk belonged to a cluster when the node was started
 	forget    func()      // stops what awaitUsers started; nil before that
 	required  atomic.Bool // clients need a user
-	agreed    atomic.Bool // the configuration requires users too
+	agreed    atomic.Bool // the stored configuration also requires clients to log in
 	forming   bool        // the cluster that this node waits to form requires users
 }
 
@@ -133,7 +133,8 @@ func (n *Node) listen() (err error) {
 		Patrol: n.patrol, Disk: n.shortDisk, Now: cfg.Now,
 		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.reportsGuarded,
 		OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
-		OnRefused: func(id string) { n.raft.Disconnect(id) }, // it may have connected before its hello arrived
+		// The refused node may have connected before its version was known.
+		OnRefused: func(id string) { n.raft.Disconnect(id) },
 		Lags:      func() map[string]time.Duration { return n.raft.ReaderLags() },
 		Log:       func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },
 	})
@@ -202,7 +203,7 @@ func (n *Node) listen() (err error) {
 	if err := n.answer(overview.AskHoldings); err != nil { // at once, so that others learn that this node is starting
 		return err
 	}
-	if err := n.serveAPI(); err != nil { // first: the dashboard shows its figures
+	if err := n.serveAPI(); err != nil { // before serveHTTP, since the dashboard shows the API's metrics
 		return err
 	}
 	if err := n.serveHTTP(); err != nil {
@@ -322,9 +323,9 @@ const handOverTime = 6 * time.Second
 // apiTime is how long Stop waits for the requests of the HTTP API, also for those that are still arriving.
 const apiTime = 12 * time.Second
 
-// standBy is how long the replicas stay open after leaderships were handed over. A follower that has
-// missed an entry when they moved gets it a second later. Until then the new leader needs this node for
-// a majority.
+// standBy is how long the replicas stay open after leaderships were handed over. A follower that missed an
+// entry during the hand-over receives it a second later. Until then the new leader needs this node for a
+// majority.
 const standBy = 1500 * time.Millisecond
 
 // Stop hands leaderships over, finishes requests and stops everything in reverse order of start.
@@ -349,7 +350,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	serving, served := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { n.stores.LeadNothing(serving) }) // ends with serving
-	// its clients cannot be sent to another node with a request under way
+	// Shut the HTTP API down first: its clients cannot be sent to another node in the middle of a request.
 	if n.api != nil {
 		answering, cancel := context.WithTimeout(ctx, apiTime)
 		n.api.Shutdown(answering)

@@ -45,7 +45,7 @@ func TestOpenToOthers(t *testing.T) {
 	}
 }
 
-// TestOpenToOtherNodes does the same for the ports between nodes.
+// TestOpenToOtherNodes checks that a node warns at its start if the ports between nodes are unprotected.
 func TestOpenToOtherNodes(t *testing.T) {
 	secure := &nodetls.Link{TLS: new(tls.Config)}
 	for _, row := range []struct {

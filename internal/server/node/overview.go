@@ -17,7 +17,8 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// startOverview starts the overview, which either watches the cluster or follows the node that does.
+// startOverview starts the overview service, which either monitors the cluster or copies the results from the
+// node that does.
 func (n *Node) startOverview() error {
 	started, reach := time.Now(), reach{node: n}
 	n.overview.Start(overview.Config{
@@ -28,7 +29,8 @@ func (n *Node) startOverview() error {
 		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
 		Short: n.isShort, Turns: raftnode.Turns,
 		Holdings: func() (overview.Holdings, uint64) {
-			position := n.config.Load().Converged() // first: the holdings are at least as new
+			// Read first, so that the holdings are at least as new as the position.
+			position := n.config.Load().Converged()
 			return overview.Holdings(n.stores.Holdings()), position
 		},
 		Remnants: func(stores []uint64) overview.Remnants { return overview.Remnants(n.stores.Remnants(stores)) },
@@ -83,7 +85,7 @@ func (n *Node) startOverview() error {
 	return n.answer(overview.AskReport, overview.AskTable, overview.AskAlerts, overview.AskHomes, overview.AskRemnants)
 }
 
-// answer has the overview answer these questions of other nodes.
+// answer registers the overview service as the handler of these requests from other nodes.
 func (n *Node) answer(questions ...string) error {
 	for _, what := range questions {
 		if err := n.bus.OnQuestion(what, func(ctx context.Context, question []byte) (any, error) {
@@ -119,8 +121,8 @@ type reach struct {
 	missed []string
 }
 
-// look withdraws this node's claim to the stores for which it reaches no majority, and renews the claim when
-// it does again. It does so only when the set of unreachable nodes changes, not for every report.
+// look stops reporting this node as the leader of stores for which it cannot reach a majority, and resumes
+// when it can again. It acts only when the set of unreachable nodes has changed.
 func (r *reach) look() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -136,7 +138,7 @@ func (r *reach) look() {
 			if again.Role == view.Role && again.Term == view.Term {
 				break
 			}
-			view = again // it changed meanwhile, and that change may have been reported first
+			view = again // the role or term has changed, and the stale report may have overwritten the new one
 		}
 	}
 }
@@ -188,7 +190,7 @@ func (n *Node) records(after string) iter.Seq[api.StoreRecord] {
 		q := api.ConfigListRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, After: after, Limit: 128}
 		for more := true; more; {
 			page, err := n.config.Load().List(context.Background(), q, func(string) bool { return true })
-			if err != nil { // a local read waits for nothing, so the node must be stopping
+			if err != nil { // a local read never waits, so an error means that the node is stopping
 				return
 			}
 			for _, r := range page.Stores {
@@ -270,7 +272,7 @@ func (n *Node) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersRe
 	return n.bus.Leaderships.Leaders(ctx, r)
 }
 
-// Alerts returns what a person should look at.
+// Alerts returns the alerts that are currently raised.
 func (n *Node) Alerts() *api.AlertsResponse {
 	if !n.serving.Load() {
 		return &api.AlertsResponse{Reply: api.Reply{Type: api.TypeAlerts}, Alerts: []api.Alert{}}

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// The leader has room, so it is in no hurry to scrub.
+// Deleting data frees the log on a full disk, although the leader has room and so is in no hurry to scrub.
 func TestDeletingFreesTheLogOfAFullDisk(t *testing.T) {
 	t.Parallel()
 	for name, subject := range map[string]string{

@@ -19,7 +19,7 @@ import (
 const (
 	roomy = 1 << 30
 	short = 90 << 20
-	scant = 40 << 20 // enough for entries that a store cannot do without
+	scant = 40 << 20 // enough only for essential log entries
 	spent = 10 << 20
 )
 
@@ -116,7 +116,7 @@ func TestAnAcceptedAppendDoesNotBlockFullDisks(t *testing.T) {
 			} else {
 				c.setFree(&d, other, scant)
 			}
-			// The leader steps down if the hellos are slow to arrive.
+			// The leader steps down if it learns too late that its followers' disks are full.
 			if refused := c.appendOnce(leader, "orders"); refused != "" &&
 				!strings.HasPrefix(refused, api.ErrOutcomeUnknown.Name) {
 				t.Fatal(refused)
@@ -212,7 +212,7 @@ func TestStoreFullNamesANodeThatIsDown(t *testing.T) {
 	})
 }
 
-// A node without a replica asks one that is not behind.
+// A node without a replica forwards reads to a node whose replica is not behind.
 func TestForwardedReadsAvoidAFullDisk(t *testing.T) {
 	t.Parallel()
 	var d disks

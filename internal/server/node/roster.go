@@ -26,7 +26,8 @@ func (n *Node) holds() (replicas, copying int) {
 	return 0, 0
 }
 
-// patrol returns this node's oldest verification, and how often it verifies a replica.
+// patrol returns the time of this node's least recent replica verification, and how often it verifies each
+// replica.
 func (n *Node) patrol() (oldest time.Time, every time.Duration) {
 	var stats stores.PatrolStats
 	if m := n.opening.Load(); m != nil {
@@ -68,7 +69,7 @@ func (n *Node) fit() bool {
 	return m != nil && !m.DataDisk.Full() && !n.directory.IsDrained(n.identity.ServerID())
 }
 
-// will returns how much this node should want to lead a store that wakes.
+// will returns how eager this node is to lead a store that wakes.
 func (n *Node) will(store string) raftnode.Will {
 	switch {
 	case !n.fit():
@@ -98,8 +99,9 @@ func (n *Node) retire(ctx context.Context) {
 	}
 }
 
-// drain hands over what this node leads while it is drained, or its disk is short. It also gives up
-// stores that the others' disks have stalled. It ends when the node stops, or is taken out of the cluster.
+// drain hands over this node's leaderships while the node is drained or short of disk space. It also gives up
+// the leadership of stores that are stalled by other nodes' full disks. It ends when the node stops, or is
+// removed from the cluster.
 func (n *Node) drain(ctx context.Context) {
 	tick := time.NewTicker(drainEvery)
 	defer tick.Stop()

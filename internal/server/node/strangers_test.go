@@ -41,8 +41,8 @@ func TestTwoClustersThatAreConnected(t *testing.T) {
 	stray.Join = []string{a.cfgs[0].ClusterListen}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	// A cluster of one node serves as soon as its stores are open. Its log delays them until it has heard
-	// from the other cluster.
+	// A cluster of one node serves as soon as its stores are open. This log handler blocks their opening
+	// until the node has heard from the other cluster.
 	heard, hear := context.WithCancel(ctx)
 	defer hear()
 	stray.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{

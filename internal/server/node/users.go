@@ -47,7 +47,7 @@ func readGuard(dir string) (g guard, _ error) {
 	return g, nil
 }
 
-// loadGuard reads the file, and writes it for a cluster that is to require users.
+// loadGuard reads guardFile, and writes it if the cluster is going to require users.
 func (n *Node) loadGuard() (err error) {
 	if n.guard, err = readGuard(n.cfg.Data); err != nil {
 		return err
@@ -124,7 +124,7 @@ func (n *Node) setUsersLocked(u *configsvc.Users) {
 	n.guard = next
 }
 
-// firstTry bounds how long the start of a node waits until it knows the newest users.
+// firstTry bounds how long a starting node waits to learn the current users.
 const firstTry = 5 * time.Second
 
 // nextTry is the pause between attempts to learn the newest users.
@@ -135,7 +135,7 @@ const nextTry = 250 * time.Millisecond
 // called.
 func (n *Node) awaitUsers() (stop func()) {
 	if !n.isGuarded() {
-		n.bus.Server.LetIn() // it may have been guarded until the configuration was read
+		n.bus.Server.LetIn() // clients may have been held back until the configuration was read
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -210,7 +210,7 @@ func (n *Node) warnOpen() {
 // Guarded reports whether visitors of the node's dashboard need a user.
 func (n *Node) Guarded() bool { return n.required.Load() && beyondLoopback(n.cfg.HTTP) }
 
-// Presents returns the user of a token, and what this user may see of the cluster.
+// Presents returns the user to whom a token belongs, and that user's role for the cluster.
 func (n *Node) Presents(user, token string) (name string, role api.Role) {
 	config := n.config.Load()
 	if config == nil || token == "" {
@@ -231,5 +231,5 @@ func (n *Node) Presents(user, token string) (name string, role api.Role) {
 // AuthRequired reports whether clients need a user.
 func (n *Node) AuthRequired() bool { return n.required.Load() }
 
-// Forbidden returns how often each user was refused what it may not do, since the node started.
+// Forbidden returns how many requests of each user were refused for lack of rights since the node started.
 func (n *Node) Forbidden() map[string]uint64 { return n.bus.Forbidden() }

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Vitals returns what the node counts and measures of itself.
+// Vitals returns the node's own counters and measurements.
 func (n *Node) Vitals() dashboard.Vitals {
 	meters := n.bus.Meters()
 	v := dashboard.Vitals{

@@ -13,26 +13,27 @@ import (
 
 // Thresholds are the default values at which alerts are raised. The cluster's settings override them.
 var Thresholds = map[string]float64{
-	api.AlertNodeLost:        600,        // seconds without a sign of life
-	api.AlertNoLeader:        30,         // seconds
-	api.AlertDamaged:         30,         // seconds; repair takes less
-	api.AlertUnderReplicated: 600,        // seconds
-	api.AlertZone:            600,        // seconds
-	api.AlertZoneMissing:     30,         // seconds
-	api.AlertDisk:            90,         // per cent in use
-	api.AlertConcentration:   1.5,        // times a node's share, and concentrationLeast stores more than it
-	api.AlertMigration:       4,          // leaders of one store in ten minutes
-	api.AlertBehind:          60,         // seconds
-	api.AlertVersions:        86400,      // seconds
-	api.AlertFull:            5,          // seconds
-	api.AlertDiffering:       30,         // seconds
-	api.AlertTrouble:         30,         // seconds
-	api.AlertHub:             60,         // seconds
-	api.AlertBackup:          1.5,        // times the interval in which backups are expected
-	api.AlertErasure:         3600,       // seconds
-	api.AlertVerification:    1.5,        // times the interval of the patrol
-	api.AlertClocks:          10,         // seconds that a clock is off
-	api.AlertCertificate:     14 * 86400, // seconds that are left
+	api.AlertNodeLost:        600, // seconds without a sign of life
+	api.AlertNoLeader:        30,  // seconds
+	api.AlertDamaged:         30,  // seconds; repair takes less
+	api.AlertUnderReplicated: 600, // seconds
+	api.AlertZone:            600, // seconds
+	api.AlertZoneMissing:     30,  // seconds
+	api.AlertDisk:            90,  // per cent in use
+	// Times a node's fair share of leaderships, and at least concentrationLeast above it.
+	api.AlertConcentration: 1.5,
+	api.AlertMigration:     4,          // leaders of one store in ten minutes
+	api.AlertBehind:        60,         // seconds
+	api.AlertVersions:      86400,      // seconds
+	api.AlertFull:          5,          // seconds
+	api.AlertDiffering:     30,         // seconds
+	api.AlertTrouble:       30,         // seconds
+	api.AlertHub:           60,         // seconds
+	api.AlertBackup:        1.5,        // times the interval in which backups are expected
+	api.AlertErasure:       3600,       // seconds
+	api.AlertVerification:  1.5,        // times the interval at which replicas are verified
+	api.AlertClocks:        10,         // seconds that a clock is off
+	api.AlertCertificate:   14 * 86400, // seconds until expiry
 }
 
 const (
@@ -45,7 +46,7 @@ const (
 )
 
 // alarms remembers the raised alerts, and since when each condition has held. It is copied to all nodes with
-// the leadership table, so the next watcher has it.
+// the leadership table, so the next node that watches the cluster has it.
 type alarms struct {
 	Since  map[string]time.Time `json:"since"`  // by a condition's key
 	Raised []api.Alert          `json:"raised"` // the worst first
@@ -75,7 +76,8 @@ func (a *alarms) look(s *Situation) (raised, cleared []api.Alert) {
 		if !p.Since.IsZero() && (p.exact || s.Now.Sub(began) >= sureAfter && p.Since.Before(began)) {
 			began = p.Since
 		}
-		// A node that has just started does not know how old a problem is, but its alert does.
+		// A node that has just started does not know when a problem began, so use the time of the existing
+		// alert.
 		if i := slices.IndexFunc(a.Raised, func(x api.Alert) bool { return sameThing(x, p.Alert) }); i >= 0 &&
 			!p.exact && a.Raised[i].Since.Before(began) {
 			began = a.Raised[i].Since
@@ -121,8 +123,8 @@ func (a *alarms) look(s *Situation) (raised, cleared []api.Alert) {
 	return raised, cleared
 }
 
-// backdate gives the stores that an alert names as leaderless the time of that alert. A node that
-// has just started has seen them without a leader only since then.
+// backdate sets Since of each store that the no-leader alert names to the time of that alert. A node that has
+// just started would otherwise count from its own start.
 func (a *alarms) backdate(leaders []api.StoreLeader) []api.StoreLeader {
 	i := slices.IndexFunc(a.Raised, func(x api.Alert) bool { return x.Kind == api.AlertNoLeader })
 	if i < 0 {
@@ -151,7 +153,7 @@ func (a *alarms) add(other *alarms) {
 	a.Version++
 }
 
-// without returns what is raised and is not among others.
+// without returns the raised alerts that are not among others.
 func (a *alarms) without(others []api.Alert) (left []api.Alert) {
 	for _, x := range a.Raised {
 		if !slices.ContainsFunc(others, func(y api.Alert) bool { return sameThing(x, y) }) {
@@ -173,7 +175,7 @@ func (s *Situation) silent(kind, node string) bool {
 		})
 }
 
-// aboutStores reports whether there is one problem of the kind, whichever stores it is about.
+// aboutStores reports whether all affected stores share a single problem of this kind.
 func aboutStores(kind string) bool {
 	return slices.Contains([]string{
 		api.AlertNoLeader, api.AlertUnderReplicated, api.AlertMigration, api.AlertVersions,

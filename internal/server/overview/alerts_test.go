@@ -86,7 +86,7 @@ func TestAlerts(t *testing.T) {
 		}, sureAfter, "crm of store orders has owed an erasure"},
 		api.AlertVerification: {func(s *Situation) {
 			const day = 86400_000
-			s.Nodes[0].Verified = noon.AddDate(-1, 0, 0) // this node has no patrol
+			s.Nodes[0].Verified = noon.AddDate(-1, 0, 0) // this node does not verify its replicas periodically
 			s.Nodes[1].Verified, s.Nodes[1].VerifyEveryMS = noon.AddDate(0, 0, -46), 30*day
 			s.Nodes[2].Verified, s.Nodes[2].VerifyEveryMS = noon.AddDate(0, 0, -40), 30*day
 		}, 0, "quorate verify --all"},
@@ -130,7 +130,7 @@ func TestAlerts(t *testing.T) {
 				told[0].Title == strings.ReplaceAll(kind, "_", " ") || !strings.HasSuffix(raised[0].Text, told[0].Run) {
 				t.Errorf("people are told %+v", told)
 			}
-			next := alarms{Since: a.Since, Raised: slices.Clone(a.Raised)} // another node watches from here on
+			next := alarms{Since: a.Since, Raised: slices.Clone(a.Raised)} // another node takes over as the watcher
 			if again, cleared := next.at(s, noon.Add(r.after+3*time.Second)); len(again)+len(cleared) > 0 {
 				t.Errorf("told twice: %v, %v", again, cleared)
 			}

@@ -27,7 +27,9 @@ func (s *Service) lookAlone(ctx context.Context) {
 	at.Watched, at.Leaders = s.watched(), s.cfg.Survey(ctx)
 	first := slices.IndexFunc(at.Nodes, func(n api.NodeInfo) bool { return n.Up })
 	speaks := s.spoke || first >= 0 && at.Nodes[first].Name == s.cfg.Self
-	s.spoke = speaks && at.Facts[s.cfg.Self].Trouble == "" // a node that was removed has trouble, for example
+	// a node with trouble, such as a removed one, publishes no alerts.
+	s.spoke = speaks && at.Facts[s.cfg.Self].Trouble == ""
 	s.raise(&at, func() {}, s.spoke)
-	s.looked = now.Add(min(100*s.cfg.Now().Sub(asked), aloneAtMost)) // with very many stores it takes a while
+	// Check less often if a check is slow, as with very many stores.
+	s.looked = now.Add(min(100*s.cfg.Now().Sub(asked), aloneAtMost))
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// nodeState is a node as far as leaderships are concerned.
+// nodeState is what the balancer needs to know about a node.
 type nodeState struct {
 	name  string
 	zone  string
 	unfit string // why it must not get leaderships at present; empty if it is fit
 }
 
-// storeState is a store as far as its leadership is concerned.
+// storeState is what the balancer needs to know about a store.
 type storeState struct {
 	api.StoreLeader
 	prefer []string // its preferred leaders, best first
@@ -89,7 +89,7 @@ func balance(nodes []nodeState, stores []storeState, slack float64) (moves []api
 // reason returns why a leadership should move from one node to another, or "" if none should.
 type reason func(from, to string) string
 
-// byNodes has a node give leaderships away while it leads more than share.
+// byNodes returns the rule that a node gives leaderships away while it leads more than share.
 func byNodes(leads map[string]int, share float64) reason {
 	return func(from, to string) string {
 		if float64(leads[from]) <= share || leads[from]-leads[to] < 2 {
@@ -161,11 +161,11 @@ func even(
 // Times of the balancer, as multiples of how long a node must be up before it gets leaderships.
 const (
 	restTimes   = 2 // a store keeps a new leader for this long
-	startsAtOne = 2 // a count: more starts of a node in an hour make it unfit
+	startsAtOne = 2 // a node that has started more often than this in an hour gets no leaderships
 )
 
-// passes reports whether a store has had its first leader since it woke for less than passing. Such a store
-// may sleep again in a moment, so it counts for no node's share.
+// passes reports whether a store woke less than the duration passing ago, and still has its first leader.
+// Such a store may sleep again in a moment, so it counts for no node's share.
 func passes(l api.StoreLeader, passing time.Duration, now time.Time) bool {
 	return l.Previous == "" && now.Sub(l.Since).Abs() < passing
 }

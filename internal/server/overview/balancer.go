@@ -62,18 +62,19 @@ func (b *balancer) run(ctx context.Context) {
 // there are thousands, so that they take minutes and not hours.
 func atOneLook(moves int) int { return 1 + (moves-1)/100 }
 
-// mostRefused is how many leaderships may refuse to move before the balancer waits for its next look.
+// mostRefused is how many leadership moves may be refused before the balancer waits for its next check.
 const mostRefused = 8
 
-// move makes count of the moves, one after the other, and reports whether none was refused. A refused move is
-// skipped, or it would hold up all others.
+// move carries out count of the moves, one after the other, and reports whether none was refused. A refused
+// move is skipped, so that it does not block the others.
 func (b *balancer) move(ctx context.Context, moves []api.Move, count int) bool {
 	refused := 0
 	for i, m := range moves {
 		if i-refused == count || refused == mostRefused || ctx.Err() != nil {
 			break
 		}
-		if l, _ := b.s.table.leaderOf(m.Store); l.Leader == "" { // it may have fallen asleep, and a move would wake it
+		// The store may have fallen asleep, and a move would wake it.
+		if l, _ := b.s.table.leaderOf(m.Store); l.Leader == "" {
 			continue
 		}
 		move, cancel := context.WithTimeout(ctx, askWithin)
@@ -90,7 +91,7 @@ func (b *balancer) move(ctx context.Context, moves []api.Move, count int) bool {
 	return refused == 0
 }
 
-// moveHomes gives sleeping stores other homes, all at once.
+// moveHomes changes the nodes at which sleeping stores will wake, all at once.
 func (b *balancer) moveHomes(moves []api.Move) {
 	if len(moves) > 0 {
 		b.s.Homes.move(moves, true)
@@ -179,8 +180,8 @@ func (b *balancer) plan(at bool) (moves []api.Move, reason string) {
 // mostHomesListed bounds the sleeping stores in api.BalanceResponse.Moves.
 const mostHomesListed = 1000
 
-// Balance spreads leaderships and replicas at once, or with plan only lists what would move. Only the watcher
-// can.
+// Balance spreads leaderships and replicas at once. If plan is set, it only lists what would move. It works
+// only on the watcher, the node that leads the config store.
 func (s *Service) Balance(plan bool) (*api.BalanceResponse, *api.Error) {
 	w := s.watcher()
 	if w == nil || !w.hasReports() {
@@ -191,7 +192,7 @@ func (s *Service) Balance(plan bool) (*api.BalanceResponse, *api.Error) {
 	return res, nil
 }
 
-// balance returns the leaderships and homes that should move. Unless plan is set, they move without waiting.
+// balance returns the moves for leaderships and for sleeping stores. Unless plan is set, they begin at once.
 func (b *balancer) balance(plan bool) *api.BalanceResponse {
 	moves, reason := b.plan(true)
 	nodes, hindrance := b.nodeStates(true)

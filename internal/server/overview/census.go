@@ -35,14 +35,14 @@ type census struct {
 	nodes       string                // the nodes that were up when roll was built
 	version     uint64                // the version of the records at that time
 	found       Shortage
-	due         bool      // found is older than roll
+	due         bool      // found needs recomputing, since roll is newer
 	next        time.Time // found may stay outdated until this time
 }
 
-// censusShare bounds counting to a two hundredth of the time.
+// censusShare limits counting to 1/200 of the elapsed time.
 const censusShare = 200
 
-// count returns the current roll, and the shortage.
+// count returns the current state of the cluster's disks, and the stores that lack replicas.
 func (s *Service) count(nodes []api.NodeInfo) (*roll, Shortage) {
 	c := &s.census
 	c.mu.Lock()
@@ -55,7 +55,8 @@ func (s *Service) count(nodes []api.NodeInfo) (*roll, Shortage) {
 	if moved || version != c.version || c.roll == nil {
 		c.roll, c.nodes, c.version, c.due = s.newRoll(nodes, version), present, version, true
 	}
-	if last := c.latest.Load(); last != nil && len(c.found.NoMajority) > 0 { // a node has finished its start
+	// Recount at once if a node has finished starting.
+	if last := c.latest.Load(); last != nil && len(c.found.NoMajority) > 0 {
 		moved = moved ||
 			!slices.EqualFunc(last.disks, c.roll.disks, func(a, b disk) bool { return !a.behind || b.behind })
 	}
@@ -75,7 +76,7 @@ func (s *Service) isFit(n api.NodeInfo) bool {
 	return n.Up && n.State == "" && (s.cfg.Short == nil || !s.cfg.Short(n.ServerID))
 }
 
-// newRoll needs the census's mu.
+// newRoll builds a roll from the nodes' inventories. The caller holds the mu of the census.
 func (s *Service) newRoll(nodes []api.NodeInfo, version uint64) *roll {
 	c := &roll{stranded: s.census.found.NoMajority}
 	for _, n := range nodes {
@@ -166,15 +167,14 @@ func (s *Service) NoMajority(store string) (why string, lost bool) {
 const LostAdvice = "quorate recover continues with any copy that is left, and only without one restore a backup: " +
 	"see docs/recovering.md#stores-that-are-lost"
 
-// Impact is what a change of the cluster's nodes has to know about the stores. The lists are in name
-// order.
+// Impact lists the stores that a change of the cluster's nodes would affect. The lists are in name order.
 type Impact struct {
-	Needed   []string // have no majority without the disk, even when all other nodes are up
-	Fragile  []string // others that would lose theirs without it, since they lack replicas at present
-	Stranded []string // have no majority now, so none of their replicas can be copied or moved
+	Needed   []string // stores that have no majority without the disk, even when all other nodes are up
+	Fragile  []string // other stores that would lose their majority without it, since they lack replicas
+	Stranded []string // stores without a majority, whose replicas cannot be copied or moved
 }
 
-// Impact asks the nodes what they have at this moment, and finds the stores that depend on the disk
+// Impact asks the nodes which replicas they have at this moment, and finds the stores that depend on the disk
 // with the server id, which may be empty.
 func (s *Service) Impact(ctx context.Context, serverID string) (im Impact) {
 	s.gather(ctx, true)

@@ -32,13 +32,13 @@ func (h *Holdings) empty() bool {
 // inventory is a node's answer to AskHoldings.
 type inventory struct {
 	Holdings
-	Digest   uint64 `json:"digest"`   // of the holdings; they are left out if the caller has them
-	Position uint64 `json:"position"` // the Version of the records with which they were compared
+	Digest   uint64 `json:"digest"`   // a digest of the holdings, which are omitted if the caller has the same
+	Position uint64 `json:"position"` // the version of the store records with which the holdings were compared
 	Starting bool   `json:"starting,omitempty"`
 }
 
 type holdingsQuestion struct {
-	Digest uint64 `json:"digest"`          // of the holdings that the caller has
+	Digest uint64 `json:"digest"`          // the digest of the holdings that the caller already has
 	Fresh  bool   `json:"fresh,omitempty"` // a cached answer will not do
 }
 
@@ -119,7 +119,8 @@ func (s *Service) gather(ctx context.Context, fresh bool) (answered map[string]b
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, last := range c.inventories {
-		// Another round may have overtaken this one. A fresh answer is never the older one.
+		// Keep an inventory that a concurrent call has stored meanwhile, unless this call asked for fresh
+		// answers, which are never older.
 		keep := news[id] == nil || !fresh && last != before[id]
 		if keep && slices.Contains(serverIDs(nodes), id) {
 			news[id] = last

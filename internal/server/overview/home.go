@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// assignments lists the stores that a transfer or the balancer has given a home. Any other store's
-// home follows from its record. A value is never changed.
+// assignments lists the stores whose home, the node that leads them when they wake, was set by a transfer or
+// by the balancer. Any other store's home follows from its record. A value is immutable.
 //
 // Assignments are kept in memory, like leaderships and alerts: the watcher changes them, and every other node
 // has a copy.
@@ -47,9 +47,9 @@ func (a *assignments) with(changes map[uint64]string) *assignments {
 	return next
 }
 
-// firstInLine returns the name of the node that is to lead a store when it wakes, whether or not the
-// store has a majority. That is the first fit node among its preferred leaders, the node to which it
-// is assigned, and its members in turn. If none is fit, it is the first that has a usable replica.
+// firstInLine returns the name of the node that is to lead a store when it wakes, whether or not the store
+// has a majority. It picks the first fit node, trying the store's preferred leaders, then assigned, then
+// turns. If none is fit, it picks the first that has a usable replica.
 func (c *roll) firstInLine(r *api.StoreRecord, assigned string, turns []string) (node string) {
 	for _, line := range [...][]string{r.Options.Leaders.List(), {assigned}, turns} {
 		for _, name := range line {

@@ -31,7 +31,7 @@ type homeCount struct {
 	next     time.Time // until this time, changed records do not cause another pass
 
 	byNode map[string]int
-	here   []Charge // by the ID of the record
+	here   []Charge // this node's responsibility for each store, indexed by record ID
 }
 
 // Charge is a node's responsibility for a sleeping store.
@@ -43,8 +43,8 @@ const (
 	IsHome
 )
 
-// Of returns the name of the store's home, or "" if it has no majority. It does not block on a count,
-// so it may be a second out of date.
+// Of returns the name of the node that will lead the store when it wakes, or "" if the store has no majority.
+// It does not wait for a recount, so it may be a second out of date.
 func (h *Homes) Of(store string) string {
 	if !h.s.started.Load() {
 		return ""
@@ -70,7 +70,7 @@ func (h *Homes) firstInLine(r *api.StoreRecord, replicas *roll, assigned string)
 	return replicas.firstInLine(r, assigned, h.s.cfg.Turns(r.Members, r.ID))
 }
 
-// name sets the leader of a table entry to the store's home, if the store sleeps.
+// name sets the leader in a sleeping store's table entry to the node at which the store will wake.
 func (h *Homes) name(l api.StoreLeader) api.StoreLeader {
 	if l.Asleep {
 		l.Leader = h.Of(l.Store)
@@ -81,8 +81,8 @@ func (h *Homes) name(l api.StoreLeader) api.StoreLeader {
 	return l
 }
 
-// counted returns the count. It is current about nodes. After changes of records or replicas it may
-// be out of date for censusShare times as long as a pass takes.
+// counted returns the homeCount. It reflects changes of nodes at once. After changes of records or replicas
+// it may be out of date for censusShare times as long as a pass takes.
 func (h *Homes) counted(replicas *roll) *homeCount {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -96,7 +96,7 @@ func (h *Homes) counted(replicas *roll) *homeCount {
 		roll: replicas, assigned: assigned, byNode: make(map[string]int), here: make([]Charge, h.s.cfg.Version()+1),
 	}
 	for r := range h.s.cfg.Records("") {
-		if r.ID >= uint64(len(c.here)) { // created during the pass
+		if r.ID >= uint64(len(c.here)) { // the store was created during the pass
 			continue
 		}
 		node, charge := h.firstInLine(&r, replicas, assigned.of(r.ID)), Reports
@@ -127,14 +127,14 @@ func (h *Homes) Charges() func(id uint64) Charge {
 	}
 }
 
-// wokenCount counts the stores that are awake by their homes.
+// wokenCount counts the awake stores, grouped by the node at which each would wake.
 type wokenCount struct {
 	of     *homeCount
 	byNode map[string]int
 	next   time.Time // until this time, the count is reused for clients that follow changes
 }
 
-// addLeads adds the stores that are not awake to what their homes lead.
+// addLeads adds each store that is not awake to the count of the node at which it will wake.
 func (h *Homes) addLeads(res *api.LeadersResponse, replicas *roll) {
 	c, woken, began := h.counted(replicas), h.woken.Load(), time.Now()
 	if !res.Changes || woken == nil || woken.of != c || !began.Before(woken.next) {
@@ -169,8 +169,8 @@ type homeAnswer struct {
 	Made        bool         `json:"made,omitempty"`
 }
 
-// Assign makes the node the store's home, after a transfer. It gives a new watcher a moment to begin,
-// and has no effect without one.
+// Assign records, after a transfer, that the store is to wake at the node. It waits a moment for a new
+// watcher to begin, and has no effect if there is none.
 func (h *Homes) Assign(ctx context.Context, store, node string) {
 	ctx, cancel := context.WithTimeout(ctx, gatherWithin)
 	defer cancel()
@@ -202,7 +202,8 @@ func (h *Homes) answer(q homeQuestion) homeAnswer {
 	return homeAnswer{Made: true}
 }
 
-// move gives the stores other homes. Only the watcher may call it. asleep is set if the stores are sleeping.
+// move changes the nodes at which the stores will wake. Only the watcher may call it. asleep is set if the
+// stores are sleeping.
 func (h *Homes) move(moves []api.Move, asleep bool) {
 	h.change.Lock()
 	defer h.change.Unlock()
@@ -267,19 +268,19 @@ func (h *Homes) inherit(ctx context.Context) {
 	})
 }
 
-// homeSlack is how much more than its share a node may be home to. It is less than slack, since to
-// move a home costs nothing.
+// homeSlack is the fraction by which a node may exceed its share of sleeping stores. It is less than slack,
+// since reassigning a sleeping store costs nothing.
 const homeSlack = 0.02
 
-// homeLook is when the balancer last looked at the homes, and with which nodes.
+// homeLook records when the balancer last checked the spread of sleeping stores, and with which nodes.
 type homeLook struct {
 	at    time.Time
 	nodes []nodeState
-	even  *homeCount // for which it found no move
+	even  *homeCount // the last count that needed no move
 }
 
-// look is plan for the balancer, which calls it often. Unless the nodes have changed, it scans the records
-// only once in a while, and only after they have changed.
+// look is a rate-limited version of plan for the balancer, which calls it often. Unless the nodes have
+// changed, it scans the records only once in a while, and only after they have changed.
 func (h *Homes) look(nodes []nodeState, last *homeLook) []api.Move {
 	same := slices.Equal(last.nodes, nodes)
 	if same && time.Since(last.at) < min(seldomLook, h.s.cfg.Settings().BalanceAfter()) ||
@@ -300,8 +301,8 @@ func (h *Homes) look(nodes []nodeState, last *homeLook) []api.Move {
 	return moves
 }
 
-// plan returns the sleeping stores that are to get other homes. Stores that are awake count at their homes,
-// and stay there; final is set if no awake store has limited the plan.
+// plan returns the sleeping stores that should wake at other nodes. Awake stores are counted but not
+// reassigned; final is set if no awake store has limited the plan.
 func (h *Homes) plan(nodes []nodeState) (moves []api.Move, final bool) {
 	if h.s.notAmong(h.s.table.awake()) <= 0 {
 		return nil, true

@@ -27,12 +27,13 @@ type Loss struct {
 const (
 	// MostCopies bounds Loss.Copies.
 	MostCopies = 1000
-	// Replicas that move, and records that change, are between two states for a moment.
+	// Loss checks several times, since moving replicas and changing records are briefly inconsistent.
 	lossRounds = 4
 	lossAgain  = 100 * time.Millisecond
 )
 
-// Loss asks the nodes what they have at this moment, and finds the stores that may be lost with the disk.
+// Loss asks the nodes which replicas they have at this moment, and finds the stores that may be lost with the
+// disk.
 func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
 	c := s.hear(ctx)
 	var doubtful []api.StoreRecord
@@ -67,7 +68,7 @@ func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
 	return loss
 }
 
-// backupPositions returns how far the last good backup of each store is.
+// backupPositions returns the position that each store's last good backup reaches.
 func (s *Service) backupPositions() map[string]uint64 {
 	positions := make(map[string]uint64)
 	if s.cfg.Backups == nil {

@@ -22,12 +22,13 @@ func (w *watcher) touch(store string, record bool) {
 	w.dirty[store] = n
 }
 
-// touchChanged marks the stores whose records have changed, and returns the position up to which it has.
+// touchChanged marks the stores whose records have changed for the next merge, and returns the position up to
+// which changes are covered.
 func (s *Service) touchChanged(w *watcher) (position uint64) {
 	changed, position, known := s.cfg.Changed(w.position)
 	if !known {
-		w.position = s.cfg.Version()         // too many changes are unknown; most of those stores sleep by now
-		if s.notAmong(s.table.awake()) > 0 { // some that slept may have been dropped
+		w.position = s.cfg.Version()         // skip the unknown changes; most of those stores are asleep
+		if s.notAmong(s.table.awake()) > 0 { // some sleeping stores may have been deleted
 			s.table.skip()
 		}
 		s.touchAll(w)
@@ -77,7 +78,7 @@ func (s *Service) merge(w *watcher) {
 		}
 		old, known := s.table.leaderOf(store)
 		if !exists {
-			if what.record { // otherwise a node has learned of the store before this one
+			if what.record { // the store was deleted; otherwise its record has yet to reach this node
 				old.Store, old.Dropped, old.Asleep, old.Leader, old.Since = store, true, false, "", now
 				old.Members = append([]string{}, old.Members...)
 				s.setLeader(w, old, 0, now)
@@ -87,7 +88,8 @@ func (s *Service) merge(w *watcher) {
 		}
 		l := w.leaderOf(&r, up)
 		if l.Leader == "" {
-			awake := known && !old.Asleep || !known && r.ID > w.position // or just created
+			// a store that was just created counts as awake.
+			awake := known && !old.Asleep || !known && r.ID > w.position
 			l.Term, l.Reason, l.Since = old.Term, "its leader is gone", now
 			if known && old.Leader == "" && !old.Asleep {
 				l.Since, l.Reason = old.Since, old.Reason

@@ -28,8 +28,8 @@ const (
 	movesAtOnce = 16
 	movesLook   = 100 * time.Millisecond // interval between checks of running moves
 	movesRest   = 3                      // the pause after writing a move, as a multiple of the write's duration
-	// askedCovers is how long after an operator's request a node's start time may be and still be covered by
-	// the request: a node that was just added is still starting, and clocks differ.
+	// askedCovers is a grace period: a request to balance also covers nodes that start up to this long after
+	// it. A node that was just added may still be starting, and clocks differ.
 	askedCovers = 10 * time.Second
 )
 
@@ -52,7 +52,7 @@ type mover struct {
 	of      string            // the roster and the nodes for which plan was computed
 	version uint64            // the version of the records at that time; 0 if plan left stores out
 	next    time.Time         // until this time, changed records do not cause a new plan
-	written uint64            // the Version with the last move that has begun
+	written uint64            // the version of the records that includes the last move begun
 	began   time.Time         // when moves began or resumed; zero if none is running
 	begun   int               // replicas whose moves have begun since then
 }
@@ -206,9 +206,9 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 	return takes, hindrance
 }
 
-// transit is what the nodes that vote report of replicas that are not where their records put them.
+// transit summarizes the voting nodes' reports of replicas that are not where the store records place them.
 type transit struct {
-	known     bool            // all have reported since the last move began
+	known     bool            // all these nodes have reported since the last move began
 	unsettled map[uint64]bool // by the ID of the record: a replica is moving, lost or damaged
 	stores    int             // the unsettled stores that can be expected to settle
 	replicas  int             // the replicas that those stores are waiting for
@@ -260,8 +260,8 @@ func (s *Service) transit(written uint64) transit {
 // mostMovesListed bounds api.BalanceResponse.ReplicaMoves.
 const mostMovesListed = 1000
 
-// balance adds to the reply which replicas are to move. Unless only a plan was requested, they move without
-// waiting. An operator who asks may have freed space, so stores that were redirected take part.
+// balance adds the planned replica moves to the reply. Unless only a plan was requested, they begin at once.
+// The operator may have freed space, so stores that were redirected for lack of room are included.
 func (m *mover) balance(res *api.BalanceResponse) {
 	if !res.Planned {
 		m.w.mu.Lock()
@@ -288,7 +288,7 @@ func (m *mover) balance(res *api.BalanceResponse) {
 	}
 }
 
-// Spreading returns how far the replicas are spread, or nil if none is to move.
+// Spreading returns the progress of spreading the replicas, or nil if none is to move.
 func (s *Service) Spreading() *api.Spreading { return s.spreading.Load() }
 
 // Whole reports whether each replica that the store is to have is up, and none is known to be damaged.

@@ -15,7 +15,7 @@ import (
 // Situation is what a node knows. It is the only input from which problems are derived.
 type Situation struct {
 	Now      time.Time
-	Self     string // the name of the node that knows it
+	Self     string // the name of this node
 	Nodes    []api.NodeInfo
 	GivenUp  []string                 // the nodes whose disks a recovery has declared lost
 	Facts    map[string]Facts         // by node, for those that have reported
@@ -31,8 +31,8 @@ type Situation struct {
 
 // Own holds the facts about a node that only the node itself reports.
 type Own struct {
-	Unready   string            // why it is not ready, beyond what follows from the rest
-	Warnings  []string          // about nodes that do not fit in
+	Unready   string            // why the node is not ready, if the other facts do not explain it
+	Warnings  []string          // problems that do not keep the node from serving
 	Refusal   string            // why the leadership table is unavailable
 	Closed    []string          // stores whose replicas are not open, and will be tried again
 	Arriving  []string          // stores whose replicas are being copied to it
@@ -50,11 +50,11 @@ type Watched struct {
 	Risks   []api.ZoneRisk
 }
 
-// Problem is something that is wrong. It is an alert when it has lasted.
+// Problem is something that is wrong. It becomes an alert if it lasts long enough.
 type Problem struct {
 	api.Alert
 	Details []Detail      // about its stores, if there is more to report than their names
-	unnamed int           // stores that it is about, beyond Stores
+	unnamed int           // the number of affected stores that Stores does not list
 	lasts   time.Duration // how long it must last to become an alert
 	exact   bool          // Since is reliable, regardless of when the problem was first seen
 }
@@ -270,7 +270,7 @@ func (s *Situation) own(add adder) {
 	switch {
 	case o.Unready != "":
 		add(notReady, s.Self, nil, o.Unready, "")
-	case f.Trouble != "": // already reported as the reason
+	case f.Trouble != "": // the trouble is already reported as the reason why the node is not ready
 	case slices.ContainsFunc(s.Leaders, func(l api.StoreLeader) bool {
 		return l.Store == api.ConfigStore && l.Leader == ""
 	}):

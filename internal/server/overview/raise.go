@@ -62,8 +62,7 @@ func (s *Service) announce(state string, alerts []api.Alert, publish bool) {
 	}
 }
 
-// spread returns when every node that follows has the newest alerts, or has had the time to take
-// them.
+// spread returns when all nodes that are up and copy the table have the newest alerts, or after spreadWithin.
 func (s *Service) spread(ctx context.Context, w *watcher) {
 	ctx, cancel := context.WithTimeout(ctx, spreadWithin)
 	defer cancel()

@@ -13,8 +13,9 @@ const (
 	// redirectAfter is how long a node may lack room before its replicas go elsewhere. It deletes
 	// replicas that have moved away in the meantime, and that may be enough.
 	redirectAfter = 20 * time.Second
-	// refusalHolds is how long a store is not sent back to a node that had no room for it. A node that is rid
-	// of the store reports room again, so one that fits nowhere would be moved in circles forever.
+	// refusalHolds is how long a store is not sent back to a node that had no room for it. Once the store is
+	// gone, the node reports room again, so a store that fits nowhere would otherwise move in circles
+	// forever.
 	refusalHolds = time.Hour
 )
 
@@ -24,8 +25,8 @@ type refusal struct {
 	last  time.Time
 }
 
-// redirect assigns replicas to other nodes if theirs have no room for them. That completes a move
-// or a replacement that has begun, so nothing that holds up new moves applies.
+// redirect assigns replicas to other nodes if their target nodes have no room for them. This completes a move
+// or a replacement that has begun, so the conditions that delay new moves do not apply.
 func (m *mover) redirect(ctx context.Context) {
 	for node, stores := range m.overdue() {
 		for _, store := range stores {
@@ -80,8 +81,8 @@ func (m *mover) overdue() map[string][]string {
 	return stores
 }
 
-// oldHolders returns nodes that are up and have a sound replica of the store, among them all from which
-// it is moving away. canCopy is false if the store has no majority.
+// oldHolders returns nodes that are up and have a sound replica of the store, including all such nodes from
+// which it is moving away. canCopy is false if the store has no majority.
 func (s *Service) oldHolders(store string, id uint64) (holders []string, canCopy bool) {
 	nodes := Voters(s.cfg.Nodes())
 	s.census.mu.Lock()

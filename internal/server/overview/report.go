@@ -31,8 +31,8 @@ type Facts struct {
 	Started time.Time `json:"started"`
 	Free    uint64    `json:"free"`              // free bytes of the data disk
 	Total   uint64    `json:"total"`             // total bytes of the data disk
-	Damaged []string  `json:"damaged,omitempty"` // stores whose replicas are set aside there
-	Behind  []string  `json:"behind,omitempty"`  // stores whose replicas there lag
+	Damaged []string  `json:"damaged,omitempty"` // stores whose replicas on the node are set aside as damaged
+	Behind  []string  `json:"behind,omitempty"`  // stores whose replicas on the node lag
 	Copying int       `json:"copying,omitempty"` // replicas being copied to it
 
 	// Owed lists, by node, stores that fell asleep while that node was down, and have yet to wake.
@@ -40,12 +40,13 @@ type Facts struct {
 	Full      bool                `json:"full,omitempty"`      // the data disk is below its reserve
 	Differing []string            `json:"differing,omitempty"` // stores whose replicas differ, and no majority agrees
 	// DamagedAlone lists the stores in Differing that have only one replica, which stays open.
-	DamagedAlone []string         `json:"damaged_alone,omitempty"`
-	Trouble      string           `json:"trouble,omitempty"`      // what keeps it from serving
-	Certificates []Certificate    `json:"certificates,omitempty"` // that it presents or trusts
-	Hub          string           `json:"hub,omitempty"`          // why it has no connection to the hub
-	HubSince     time.Time        `json:"hub_since,omitzero"`
-	Unacked      []UnackedErasure `json:"debts,omitempty"` // the oldest ones
+	DamagedAlone []string      `json:"damaged_alone,omitempty"`
+	Trouble      string        `json:"trouble,omitempty"`      // what keeps it from serving
+	Certificates []Certificate `json:"certificates,omitempty"` // the certificates that the node presents or trusts
+	// Why the node's leaf connection to the NATS hub is down.
+	Hub      string           `json:"hub,omitempty"`
+	HubSince time.Time        `json:"hub_since,omitzero"`
+	Unacked  []UnackedErasure `json:"debts,omitempty"` // the oldest unacknowledged erasures
 	// Refused names some of the stores that are assigned to the node and do not fit on its disk.
 	Refused []string `json:"refused,omitempty"`
 }
@@ -69,18 +70,19 @@ type Certificate struct {
 // Report is a node's answer to the watcher.
 type Report struct {
 	Process uint64  `json:"process"` // changes with each restart
-	Seq     uint64  `json:"seq"`     // of the newest change in Leads
+	Seq     uint64  `json:"seq"`     // the sequence number of the newest change in Leads
 	Whole   bool    `json:"whole"`   // Leads is all that the node leads; otherwise the changes, oldest first
 	Leads   []Claim `json:"leads"`
 	Facts   Facts   `json:"facts"`
 
-	Unled  *Unled  `json:"unled,omitempty"`  // nil if unchanged since the last report
-	Asleep []Claim `json:"asleep,omitempty"` // stores from Unsure that sleep there; Term is not set
+	Unled *Unled `json:"unled,omitempty"` // nil if unchanged since the last report
+	// The stores of reportQuestion.Unsure that sleep at the node; Term is not set.
+	Asleep []Claim `json:"asleep,omitempty"`
 }
 
-// Unled are the stores that neither sleep at a node nor have a leader there.
+// Unled lists the stores that, at one node, are neither asleep nor have a leader.
 type Unled struct {
-	Waiting []string `json:"waiting,omitempty"` // awake
+	Waiting []string `json:"waiting,omitempty"` // awake, and waiting for a leader
 	Closed  []string `json:"closed,omitempty"`  // their replicas cannot be opened
 }
 
@@ -123,7 +125,7 @@ func (s *Service) ownReport(ctx context.Context, q reportQuestion) Report {
 	return r
 }
 
-// ledger keeps what this node leads, and the last changes of that.
+// ledger records which stores this node leads, and the most recent changes to that set.
 type ledger struct {
 	process uint64
 

@@ -8,10 +8,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// roll is what is known of the cluster's disks at one moment. It is the one place that counts the
-// majority of a store that is not open, and it counts as Raft does: the voters are those that the
+// roll is an immutable snapshot of what is known about the cluster's disks. It is the one place that counts
+// the majority of a store that is not open, and it counts as Raft does: the voters are those that the
 // replicas name, not those of the record, and a voter counts only if its replica is sound.
-// A roll is never changed.
 type roll struct {
 	disks    []disk   // of the cluster's nodes, except those that a recovery has declared lost
 	stranded []string // the stores that had no majority at the last count, in name order
@@ -33,7 +32,7 @@ type votersOf struct {
 	stores []uint64
 }
 
-// replica is what a disk has of a store.
+// replica is the state of a store's replica on one disk.
 type replica int
 
 const (
@@ -41,7 +40,7 @@ const (
 	joining
 	failed
 	sound
-	outdated // its inventory is older than the store's record
+	outdated // the disk's inventory is older than the store's record
 )
 
 func includes[T string | uint64](sorted []T, v T) bool {
@@ -49,7 +48,7 @@ func includes[T string | uint64](sorted []T, v T) bool {
 	return found
 }
 
-// replicaOf returns what the disk has of a store, and the voters of a sound replica.
+// replicaOf returns the state of the store's replica on the disk and, if the replica is sound, its voters.
 func (d *disk) replicaOf(r *api.StoreRecord) (replica, []string) {
 	for _, v := range d.voters {
 		if includes(v.stores, r.ID) {
@@ -131,8 +130,8 @@ func (s standing) majority() bool { return isMajority(s.available, s.voters) }
 
 // standing counts the replicas of a store. The nodes in closed are known not to have a sound one.
 //
-// While an inventory is older than the record, the store keeps the verdict of the last count. So a
-// move raises no alert, and a new, empty disk clears none.
+// While an inventory is older than the record, the store keeps the result of the last count. So moving a
+// replica raises no alert, and adding an empty disk clears none.
 func (c *roll) standing(r *api.StoreRecord, closed ...string) standing {
 	voters, named := c.voters(r, func(d *disk) bool { return d.up })
 	trusted := !includes(c.stranded, r.Store)

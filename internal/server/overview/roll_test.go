@@ -35,7 +35,7 @@ func TestStanding(t *testing.T) {
 	for what, row := range map[string]struct {
 		members  string
 		disks    []disk
-		stranded bool   // at the last count
+		stranded bool   // the store had no majority at the last count
 		want     string // "majority", "none" or "lost"
 		needs    string // the disks without which the store is lost
 	}{

@@ -25,7 +25,7 @@ type Config struct {
 	Version func() uint64 // changes with each change of the records
 	// Config returns the server id of the config store's leader, as far as it is known, and its term.
 	Config func() (leader string, term uint64)
-	Moved  func(ctx context.Context, leader string) // returns when config has another leader, or with ctx
+	Moved  func(ctx context.Context, leader string) // blocks until the config store has another leader, or ctx is done
 	Server string                                   // this node's server id
 	Facts  func() Facts                             // this node's state
 	Own    func() Own                               // what only this node reports
@@ -37,24 +37,24 @@ type Config struct {
 	// others.
 	Awake  func(led bool) []api.StoreLeader
 	Closed func() []string // stores whose replicas cannot be opened on this node
-	// Holdings returns this node's holdings, and the Version of the records that it has carried out.
+	// Holdings returns this node's holdings, and the Version of the store records that the node has applied.
 	Holdings func() (Holdings, uint64)
 	WasOn    func(store, node string) bool  // whether the record ever named the node; see configsvc
-	Remnants func(stores []uint64) Remnants // this node's, of the stores with these record IDs
+	Remnants func(stores []uint64) Remnants // this node's leftover copies of the stores with these record IDs
 	Lost     func(serverID string) bool     // whether a recovery has declared the disk lost
 	Short    func(serverID string) bool     // whether the disk is below its reserve; may be nil
-	// Turns orders the members of the store with the ID as elections do among equals.
+	// Turns returns a store's members in the order in which elections prefer them, other things being equal.
 	Turns func(members []string, id uint64) []string
 	// Survey returns the leaders of the stores that are awake on the nodes that this node reaches.
 	Survey       func(ctx context.Context) []api.StoreLeader
 	Clocks       func() map[string]time.Duration // by member: how far its clock is ahead of this node's; may be nil
 	Certificates func() []Certificate            // those that this node presents or trusts; may be nil
-	Backups      func() []api.BackupStatus       // of the stores that have a backup; may be nil
+	Backups      func() []api.BackupStatus       // the backup status of each store that has a backup; may be nil
 	Ask          func(ctx context.Context, serverID, what string, question []byte) ([]byte, error)
 	Publish      func(subject []string, event any)     // subject has the tokens after the prefix
 	Move         func(context.Context, api.Move) error // moves a leadership, if the target lags little
 	Placer       Placer
-	// Settings are what the cluster has set; zero values are the defaults.
+	// Settings returns the cluster's settings; zero values select the defaults.
 	Settings func() api.ClusterSettings
 	Now      func() time.Time
 	Logger   *slog.Logger
@@ -72,8 +72,8 @@ const (
 
 const (
 	reportWait = 2 * time.Second        // the longest wait before a report is sent, with new facts
-	askWithin  = 2 * reportWait         // for the answer
-	askAgain   = 200 * time.Millisecond // after an error
+	askWithin  = 2 * reportWait         // timeout for another node's answer
+	askAgain   = 200 * time.Millisecond // pause before a retry after an error
 	// gatherWakes is the pause after changes that are only wakes and sleeps, so that not every node asks
 	// after each one.
 	gatherWakes = 100 * time.Millisecond
@@ -103,7 +103,7 @@ type Service struct {
 	}
 
 	mu      sync.Mutex   // guards what follows
-	alarms  alarms       // as they were published
+	alarms  alarms       // the alerts as they were last published
 	private *alarms      // this node's findings while there is no watcher and another node publishes, or nil
 	heard   time.Time    // when the copy of the table was last known to be current
 	by      string       // the watcher's name
@@ -113,7 +113,7 @@ type Service struct {
 	looked  time.Time    // when lookAlone last ran; used only by run
 }
 
-// New returns a service that Start starts. Leads may be called before.
+// New returns a service that does nothing until Start. Leads may be called before Start.
 func New() *Service {
 	s := &Service{ledger: newLedger(), table: newLeadershipTable()}
 	s.Homes.s = s
@@ -121,7 +121,7 @@ func New() *Service {
 	return s
 }
 
-// Start begins to watch or to follow, until Close.
+// Start begins to watch the cluster, or to copy the table from the node that does, until Close.
 func (s *Service) Start(cfg Config) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -139,7 +139,7 @@ func (s *Service) Start(cfg Config) {
 	s.wg.Go(func() { s.keepCount(ctx) }) // ends with Close
 }
 
-// Close ends what Start has begun.
+// Close stops the service.
 func (s *Service) Close() {
 	if s.cancel != nil {
 		s.cancel()
@@ -181,7 +181,7 @@ type tableQuestion struct {
 	// The asking node, and the version of its alerts.
 	From   string  `json:"from,omitempty"`
 	Alarms uint64  `json:"alarms,omitempty"`
-	Homes  *uint64 `json:"homes,omitempty"` // the version of its assignments.
+	Homes  *uint64 `json:"homes,omitempty"` // the version of the asking node's assignments
 	// Published is what the node published while there was no watcher. The watcher continues from there,
 	// since it may have just started and know nothing of those alerts.
 	Published *alarms `json:"told,omitempty"`
@@ -224,7 +224,7 @@ func (s *Service) follow(ctx context.Context, leader string) {
 			err = json.Unmarshal(raw, &a)
 		}
 		if err == nil && a.Leaders != nil {
-			if a.Homes != nil { // first, because the table's change makes clients ask for homes
+			if a.Homes != nil { // before the table, whose change makes clients ask where stores will wake
 				s.Homes.assigned.Store(a.Homes)
 			}
 			s.table.copyFrom(a.Leaders)
@@ -347,7 +347,7 @@ func (s *Service) Leaders(ctx context.Context, r api.LeadersRequest) (res *api.L
 			res = s.table.get(r.After)
 			break
 		}
-		step, done := context.WithTimeout(ctx, staleAfter) // the copy may grow old meanwhile
+		step, done := context.WithTimeout(ctx, staleAfter) // time out, to check again whether the copy is stale
 		res = s.table.wait(step, r.After)
 		done()
 		if res.Revision != *r.After || ctx.Err() != nil {
@@ -367,7 +367,7 @@ func (s *Service) facts() Facts {
 	return f
 }
 
-// Situation is what this node knows of itself, and of the others as far as it sees them.
+// Situation returns what this node knows about itself and about the other nodes.
 func (s *Service) Situation() Situation {
 	own, at := s.cfg.Own(), s.situation()
 	at.Facts[s.cfg.Self] = s.facts()

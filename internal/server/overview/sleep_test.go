@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// shelf holds the stores of a company, the group of nodes in these tests.
+// shelf holds the stores of a simulated cluster (see company).
 type shelf struct {
 	lock    sync.Mutex        // guards what follows
 	records []api.StoreRecord // in name order
@@ -334,7 +334,8 @@ func TestMigrationOutlastsSleep(t *testing.T) {
 	})
 }
 
-// If each sign-up takes three positions of the configuration, all stores have the same first member.
+// If creating a tenant takes three positions of the config store, all store IDs are multiples of three, and
+// all stores have the same first member.
 func TestHomesAreSpreadWhateverTheIDs(t *testing.T) {
 	stores := newShelf(60_000, three...)
 	stores.records = slices.DeleteFunc(stores.records, func(r api.StoreRecord) bool { return r.ID%3 != 0 })

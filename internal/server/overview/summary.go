@@ -58,8 +58,8 @@ func rank(kind string) int {
 // Summary groups the problems of one kind for display.
 type Summary struct {
 	Kind, Title string
-	Do          string   // what it means and what to do; empty if that is in the details
-	Run         string   // the command for it, if there is one
+	Do          string   // what the problem means and what to do; empty if that is in the details
+	Run         string   // the command to run, if there is one
 	Nodes       []string // the nodes that it is about
 	Details     []Detail
 	More        int // details that are not shown

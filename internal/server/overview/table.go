@@ -20,7 +20,7 @@ type leadershipTable struct {
 	leads    map[string]int    // how many each node leads, by name
 	listed   []api.StoreLeader // the awake stores in name order; nil after a change, until it is needed
 	order    []tableChange     // each store's latest change, oldest first, and some superseded ones
-	// Stores that were dropped or fell asleep up to this change have been forgotten.
+	// forgotten is the change up to which dropped and sleeping stores have been pruned from the table.
 	forgotten uint64
 	changed   watch.Signal
 }
@@ -84,7 +84,7 @@ func (t *leadershipTable) since(n uint64) (list []api.StoreLeader) {
 	return list
 }
 
-// begin makes this node number the changes, starting a new term.
+// begin starts a new term, in which this node assigns the revisions.
 func (t *leadershipTable) begin(term uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -224,7 +224,7 @@ func (t *leadershipTable) listLocked() []api.StoreLeader {
 	return t.listed
 }
 
-// wait is get once there is a change, or when ctx is done.
+// wait is like get, but first blocks until there is a change or ctx is done.
 func (t *leadershipTable) wait(ctx context.Context, after *api.Revision) *api.LeadersResponse {
 	for {
 		t.mu.Lock()

@@ -71,8 +71,8 @@ func (c *company) start(name string, s *Service) {
 	c.t.Cleanup(s.Close)
 }
 
-// restart restarts a node with empty memory and the disk of that server id. The node next then leads
-// the store config.
+// restart restarts a node with empty memory and the disk of that server id. The node named by next then leads
+// the config store.
 func (c *company) restart(name, serverID, next string) {
 	c.all[name].Close()
 	s := New()
@@ -154,7 +154,8 @@ func (c *company) publish(by string, event any) {
 	c.events <- *e
 }
 
-// kill stops a node and makes next the leader of the store config. If next is empty, config has no leader.
+// kill stops a node and makes next the leader of the config store. If next is empty, that store has no
+// leader.
 func (c *company) kill(name, next string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -280,7 +281,7 @@ func TestARestartRaisesNoAlertTwice(t *testing.T) {
 			c.kill("n3", "n1")
 			time.Sleep(time.Minute)
 			c.mu.Lock()
-			c.nodes[2].Seen = time.Time{} // as seen by a node that has had no hello from it since starting
+			c.nodes[2].Seen = time.Time{} // as seen by a node that has not heard from this one since it started
 			c.mu.Unlock()
 			open := make(map[string]int)
 			count := func() (events int) {

@@ -29,8 +29,9 @@ type watcher struct {
 	began    time.Time
 	balancer *balancer
 	mover    *mover
-	settled  atomic.Bool                      // each node that is up has reported once
-	heir     chan struct{}                    // closed when the alerts are inherited; until then followers keep theirs
+	settled  atomic.Bool // each node that is up has reported once
+	// Closed once the previous watcher's alerts are adopted; until then other nodes keep theirs.
+	heir     chan struct{}
 	position uint64                           // changes of the records are merged up to here; used only by lead
 	fitness  struct{ seen, announced string } // see announceHomes; used only by lead
 
@@ -50,7 +51,7 @@ type moves struct {
 	times       []time.Time
 }
 
-// has records which alerts a node has.
+// has records which version of the alerts a node has.
 func (w *watcher) has(node string, version uint64) {
 	w.mu.Lock()
 	w.alarms[node] = version
@@ -69,7 +70,7 @@ type watched struct {
 	facts   Facts
 }
 
-// unled identifies the list of a node's Unled that a store is in.
+// unled tells which list of a node's Unled a store is in.
 type unled int
 
 const (
@@ -98,7 +99,7 @@ func newWatcher() *watcher {
 	}
 }
 
-// lead watches the cluster as long as this node leads the store config in the term.
+// lead watches the cluster as long as this node leads the config store in the term.
 func (s *Service) lead(ctx context.Context, term uint64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -130,7 +131,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 		s.alarms.Term = term
 	})
 	pulled := make(map[string]bool) // by server id
-	ticked := true                  // records are looked at once a second: by then most new stores are led
+	ticked := true                  // records are checked once a second; by then most new stores have a leader
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
 	wg.Go(func() { w.balancer.run(ctx) }) // ends with ctx
@@ -172,7 +173,8 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 }
 
 // announceHomes makes clients that follow the leadership table fetch all of it when a change of the nodes has
-// changed homes. It waits until the next tick, by which the other nodes have noticed that change too.
+// changed where sleeping stores will wake. It waits until the next tick, by which the other nodes have
+// noticed that change too.
 func (s *Service) announceHomes(w *watcher, nodes []api.NodeInfo) {
 	replicas, _ := s.count(nodes)
 	now := replicas.fitness()

@@ -27,7 +27,7 @@ func withoutMarks(lost []string) []string {
 // LostDisks returns the server ids of the disks that this recovery or an earlier one has declared lost.
 func (d *Decision) LostDisks() []string { return withoutMarks(d.Recovery.Lost) }
 
-// marks are those of one store.
+// marks are the entries of Recovery.Lost that record when one store was reset to an old replica.
 type marks []string
 
 func (d *decider) marksOf(s Store) marks {
@@ -35,13 +35,13 @@ func (d *decider) marksOf(s Store) marks {
 	return only(d.known.Lost, func(m string) bool { return strings.HasPrefix(m, prefix) })
 }
 
-// missedBy reports whether the store has gone back without the disk.
+// missedBy reports whether the store was reset to an old replica in a recovery that the disk took no part in.
 func (ms marks) missedBy(disk *Survey) bool {
 	return slices.ContainsFunc(ms, func(m string) bool { return !slices.Contains(disk.Plan.Recovery.Lost, m) })
 }
 
-// precede reports whether the replica has left after the store last went back. That began a later term
-// than any replica had that had left by then.
+// precede reports whether all resets of the store happened before the replica moved away. It compares terms:
+// a reset begins a later term than that of any replica that had moved away by then.
 func (ms marks) precede(moved *Moved) bool {
 	return !slices.ContainsFunc(ms, func(m string) bool {
 		term, _ := strconv.ParseUint(m[strings.LastIndexByte(m, ' ')+1:], 10, 64)
@@ -49,8 +49,8 @@ func (ms marks) precede(moved *Moved) bool {
 	})
 }
 
-// goBack returns the change by which the store goes back to an old replica, and the disk that has it. It
-// returns nil if that is not asked for, or has happened on that disk.
+// goBack returns the change that resets the store to an old replica, and the disk that has that replica. It
+// returns nil if no reset was requested, or that disk has already carried it out.
 func (j *judgement) goBack() (*Change, *Survey) {
 	moved, on := j.moved, j.movedFrom
 	if moved == nil {
@@ -68,8 +68,8 @@ func (j *judgement) goBack() (*Change, *Survey) {
 	return c, on
 }
 
-// abandon leaves out the replicas of disks that the store has gone back without. If no other copy is left they
-// stay, and it reports that the store has to continue with one of them after all.
+// abandon drops the replicas of disks that missed a reset of the store. If no other copy is left, it keeps
+// them, and reports that the store has to continue with one of them after all.
 func (j *judgement) abandon() (needed bool) {
 	missed := func(r held) bool { return j.marks.missedBy(r.on) }
 	moved, on := j.moved, j.movedFrom

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A store goes back to the replica that has left n1. However far each disk is, and whichever surveys it
-// is given, the command decides the same.
+// A store is reset to the replica that has moved away from n1. The decision is the same however far each disk
+// has got with the recovery, and whichever surveys are given.
 func TestBringBack(t *testing.T) {
 	two := five[:2]
 	surveys := func() (n1, n2 *Survey) {
@@ -27,7 +27,7 @@ func TestBringBack(t *testing.T) {
 		t.Fatalf("%+v, %v", first, err)
 	}
 	begun := func(s *Survey) { s.Plan.Recovery = first.Recovery }
-	back := func(s *Survey) { // an older folder is left
+	back := func(s *Survey) { // the replica is restored, and only an older moved one remains
 		begun(s)
 		s.Moved[0].Folder, s.Moved[0].Last = "removed/1", at(1, 3)
 		s.Replicas = append(s.Replicas,
@@ -81,8 +81,8 @@ func TestBringBack(t *testing.T) {
 		}
 	}
 
-	// The store has gone back without n2, has left n1 again, and its new node is lost. The abandoned replica
-	// of n2 has the later term, and is set aside all the same.
+	// The store was reset without n2 and has moved away from n1 again, and its new node is lost. The
+	// abandoned replica of n2 has the later term, but is still set aside.
 	n1, n2 = surveys()
 	d, err := Decide([]*Survey{with(n1, leftAgain), with(n2, func(s *Survey) { s.Replicas[1].Last = at(9, 40) })}, nil)
 	if want := "s1: n1~a 13/6 n1~a from removed/3 aside: n2~b; kept 1"; err != nil || say(d) != want {

@@ -22,13 +22,13 @@ type Decision struct {
 	Kept     int              // stores that have their majority, and stay as they are
 	Gone     []string         // names of the stores that no disk has, or can open
 	Damaged  []string         // stores that continue with a damaged replica
-	Newer    []string         // stores of which a damaged replica that is left out may have newer entries
+	Newer    []string         // stores for which an excluded, damaged replica may have newer entries
 	Partial  []string         // stores that continue with a replica that was still being copied
-	Forked   []string         // stores of which a moved replica with other events is left out
-	WentBack []string         // stores that were to be brought back, but have gone back already
-	Position uint64           // of the last event in the replica of config with which the cluster continues
-	Unlisted []Unlisted       // replicas of stores that were created after that
-	Done     bool             // this disk has carried out its share already; set by Disk.Decide
+	Forked   []string         // stores for which a moved replica with diverging events is excluded
+	WentBack []string         // stores in bringBack that were already reset to their old replica
+	Position uint64           // the last position in the config replica with which the cluster continues
+	Unlisted []Unlisted       // replicas of stores that were created after Position
+	Done     bool             // this disk has already carried out its part; set by Disk.Decide
 }
 
 // Unlisted is a replica of a store that the cluster forgets, because no usable replica of config has its record.
@@ -41,11 +41,11 @@ type Unlisted struct {
 type Change struct {
 	Name     string
 	Group    wal.GroupID
-	On       string           // the disk whose log gets the entry, or empty if none needs one
+	On       string           // the disk whose log gets the membership entry, or empty if none needs one
 	Entry    raftnode.EntryID // the index and term of that entry
 	Voters   []string
 	Learners []string
-	Unmark   bool     // the replica was set aside as damaged, and has entries that no other has
+	Unmark   bool     // reopen the replica although it is marked as damaged, since it has entries that no other has
 	Rebuild  bool     // the replica's state is damaged, and is rebuilt from its log
 	From     *Moved   // the moved replica that comes back, or nil
 	SetAside []string // disks whose replicas are left out
@@ -74,7 +74,7 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 	if err := d.name(lost); err != nil {
 		return nil, err
 	}
-	for _, id := range d.Left { // a disk that has missed a recovery may have ids that were given out again
+	for _, id := range d.Left { // a disk that missed a recovery may have store ids that were reused since
 		if d.surveys[id].Plan.Recovery.Count < d.known.Count && d.known.NextID > 0 {
 			d.unlist(id, d.known.NextID-1)
 		}
@@ -86,7 +86,7 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 		return nil, fmt.Errorf("no disk that is left has a replica of the store %s that can be opened, "+
 			"and without it no node starts: begin a new cluster from your backups", api.ConfigStore)
 	}
-	verdicts := []verdict{config} // it comes first: its records name the others
+	verdicts := []verdict{config} // the config store comes first, since its records name the other stores
 	for _, s := range from.Stores {
 		v, _ := d.judge(s)
 		verdicts = append(verdicts, v)
@@ -142,8 +142,8 @@ func (d *decider) add(s *Survey) error {
 	return nil
 }
 
-// unlist moves the disk's replicas of stores that were created after the position from its survey to Unlisted.
-// A store's id is the position of its first record.
+// unlist moves the replicas of stores that were created after the position from the disk's survey to
+// Unlisted. A store's id is the position of its first record.
 func (d *decider) unlist(disk string, position uint64) {
 	unlists := func(id wal.GroupID) bool {
 		if u := (Unlisted{id, disk}); id.Store > position && !slices.Contains(d.Unlisted, u) {
@@ -181,7 +181,7 @@ func (d *decider) name(lost []string) error {
 		if len(ids) == 0 {
 			return fmt.Errorf("no member is named %q; the members are %s", name, strings.Join(Names(all), ", "))
 		}
-		// such a disk has replaced a lost one
+		// A disk with a survey is not lost: it has replaced a lost disk of the same name.
 		ids = slices.DeleteFunc(ids, func(id string) bool { return d.surveys[id] != nil })
 		if len(ids) == 0 {
 			return fmt.Errorf("%s is listed as lost, but there is a survey of its disk: "+
@@ -208,7 +208,7 @@ func (d *decider) earlier() error {
 			d.known = r
 		}
 	}
-	for _, id := range d.Left { // the command may have named other stores on each disk
+	for _, id := range d.Left { // the command may have been run with different stores to bring back on each disk
 		if r := d.surveys[id].Plan.Recovery; r.Count == d.known.Count {
 			d.known.Lost = slices.Compact(slices.Sorted(slices.Values(slices.Concat(d.known.Lost, r.Lost))))
 		}
@@ -298,7 +298,7 @@ func (d *decider) count() error {
 	return nil
 }
 
-// Names returns the nodes' names of server ids.
+// Names returns the node names for the server ids.
 func Names(ids []string) []string {
 	out := make([]string, len(ids))
 	for i, id := range ids {

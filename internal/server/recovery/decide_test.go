@@ -16,8 +16,8 @@ import (
 
 var five = []string{"n1~a", "n2~b", "n3~c", "n4~d", "n5~e"}
 
-// has is a disk whose replicas have the logs that end with these entries:
-// first that of config, then those of the stores s1, s2 and so on; a zero one is not there.
+// has returns the survey of a disk whose replicas' logs end with these entries: first that of config, then
+// those of the stores s1, s2 and so on. A zero entry means that the disk has no such replica.
 func has(disk string, members []string, ends ...raftnode.EntryID) *Survey {
 	s := &Survey{
 		Format:   surveyFormat,
@@ -50,7 +50,7 @@ func TestDecide(t *testing.T) {
 		return func(s *Survey) { s.Replicas[i] = Replica{Group: s.Replicas[i].Group, Broken: "the log is gone"} }
 	}
 	of := func(i int, voters ...string) func(*Survey) { return func(s *Survey) { s.Replicas[i].Voters = voters } }
-	learn := func(s *Survey) *Survey { // n2 does
+	learn := func(s *Survey) *Survey { // makes n2 a learner of the config store
 		s.Replicas[0].Voters, s.Replicas[0].Learners = []string{"n1~a", "n3~c", "n4~d", "n5~e"}, []string{"n2~b"}
 		return s
 	}
@@ -62,7 +62,7 @@ func TestDecide(t *testing.T) {
 	left := func(last raftnode.EntryID) func(*Survey) {
 		return func(s *Survey) { s.Moved = []Moved{{Group: s.Stores[0].Group, Folder: "removed/1", Last: last}} }
 	}
-	wrote := func(at time.Duration) func(*Survey) { // the last event of s1
+	wrote := func(at time.Duration) func(*Survey) { // sets when the last event of s1 was written
 		return func(s *Survey) {
 			if len(s.Moved) > 0 {
 				s.Moved[0].Written = at.Microseconds()
@@ -74,7 +74,8 @@ func TestDecide(t *testing.T) {
 	cutShort := func(wholeLog bool) func(*Survey) {
 		return func(s *Survey) { s.Replicas[1].Broken, s.Replicas[1].WholeLog = "its state is cut short", wholeLog }
 	}
-	events := func(position uint64, damaged bool) func(*Survey) { // of s1
+	// Sets the last position of s1, and whether the replica is damaged.
+	events := func(position uint64, damaged bool) func(*Survey) {
 		return func(s *Survey) {
 			if len(s.Moved) > 0 {
 				s.Moved[0].Position, s.Moved[0].Damaged = position, damaged
@@ -93,7 +94,7 @@ func TestDecide(t *testing.T) {
 		name    string
 		surveys []*Survey
 		lost    []string
-		want    string // a change is store: disk index/term voters; or a part of the error
+		want    string // the changes, each as "store: disk index/term voters"; or a part of the error
 	}{
 		{"the newer term wins, though its log is shorter",
 			[]*Survey{has("n1~a", five, at(2, 9), at(2, 90)), has("n2~b", five, at(2, 9), at(3, 8))}, three,
@@ -315,7 +316,8 @@ func say(d *Decision) string {
 	return strings.Join(all, "; ")
 }
 
-// n2 was recovered and started early, and has given the id of a forgotten store on n1 to a new one.
+// n2 was recovered and started before n1. It has given a new store the id of a store that the cluster has
+// forgotten but n1 still has.
 func TestALateDiskKeepsNoReplicaOfAForgottenStore(t *testing.T) {
 	early := with(has("n2~b", five, at(3, 12), at(1, 1)), func(s *Survey) {
 		s.Replicas[0].Voters, s.Replicas[1].Voters, s.Stores[0].Members = five[:2], five[1:2], five[1:2]

@@ -16,14 +16,14 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// Disk is the data directory of a stopped node, which cannot be started until Close.
+// Disk is the data directory of a stopped node. The node cannot be started until Close is called.
 type Disk struct {
 	identity *raftnode.Identity
 	plan     cluster.Plan
 	hookLog  func(wal.Log) wal.Log // lets tests wrap the log
 }
 
-// Open locks the data directory. It refuses one whose node runs.
+// Open locks the data directory. It fails if the node is running.
 func Open(dir string) (*Disk, error) {
 	identity, err := raftnode.OpenStopped(dir)
 	if err != nil {
@@ -177,7 +177,7 @@ func (d *Disk) Decide(surveys []*Survey, lost []string, bringBack ...string) (*D
 	return decision, nil
 }
 
-// isDone reports whether the disk has carried out its share of the change.
+// isDone reports whether the disk has carried out its part of the change.
 func (c *Change) isDone(disk *Survey) bool {
 	r := disk.replica(c.Group)
 	if c.On == disk.Disk {
@@ -196,7 +196,8 @@ func (d *Decision) fits(survey, now *Survey) bool {
 	for _, c := range d.Changes {
 		changes[c.Group] = c
 	}
-	// Unlisted replicas are set aside before the recovery is recorded. One that is there later is a new store's.
+	// Unlisted replicas are set aside before the recovery is recorded. A replica with such an id that exists
+	// after that belongs to a new store.
 	forgetting := now.Plan.Recovery.Equal(survey.Plan.Recovery)
 	kept := func(all []Replica, withoutUnlisted bool) []Replica {
 		return slices.DeleteFunc(slices.Clone(all), func(r Replica) bool {
@@ -226,12 +227,12 @@ func (d *Decision) fits(survey, now *Survey) bool {
 	})
 }
 
-// Recover writes this disk's share of the decision. After an error or a crash, it must be repeated before
-// the node starts.
+// Recover writes this disk's part of the decision. After an error or a crash, it must be repeated before the
+// node starts.
 //
 // The list of lost disks is written before the entries, so a node that is started too early cannot form a
-// majority with a lost disk. It is written after replicas are set aside, since it lets the node speak Raft
-// with the recovered ones.
+// majority with a lost disk. It is written after replicas are set aside, since it lets the node exchange Raft
+// messages with the recovered nodes.
 func (d *Disk) Recover(decision *Decision) (err error) {
 	dir, self := d.identity.Dir(), d.ServerID()
 	log, err := d.openLog(false)
@@ -249,7 +250,7 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 			}
 		}
 	}
-	last := decision.Position // the highest id that stays
+	last := decision.Position // the highest store id that stays valid
 	for _, u := range decision.Unlisted {
 		if u.On != self {
 			continue
@@ -296,13 +297,13 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 	return errors.Join(errs...)
 }
 
-// isIn reports whether the replica has yet to be brought back.
+// isIn reports whether the moved replica's folder is still in dir, so that it has yet to be brought back.
 func (m *Moved) isIn(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, m.Folder))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// write gives this disk's replica the entry of a change.
+// write appends the change's entry to the log of this disk's replica.
 func (d *Disk) write(log wal.Log, c Change) error {
 	dir, self := d.identity.Dir(), d.ServerID()
 	switch {

@@ -174,7 +174,7 @@ func TestSurvey(t *testing.T) {
 	}
 }
 
-// dyingLog takes so many writes, of all stores together, and then no more.
+// dyingLog accepts a limited number of writes, counted over all stores, and then fails.
 type dyingLog struct {
 	wal.Log
 	left *atomic.Int64
@@ -211,8 +211,8 @@ func (s dyingStore) SetUint64(key []byte, val uint64) error {
 	return s.do(func() error { return s.Store.SetUint64(key, val) })
 }
 
-// TestRecoverDiesAtEveryWrite: whatever was written, the same command does the rest, with the survey of before or with
-// a new one, in turns.
+// TestRecoverDiesAtEveryWrite: wherever a recovery is interrupted, repeating the command completes it. The
+// test alternates between the original survey and a new one.
 func TestRecoverDiesAtEveryWrite(t *testing.T) {
 	dirs := disksOf(t, 3)
 	first := survey(t, open(t, dirs[0]))
@@ -264,7 +264,7 @@ func TestRecoverDiesAtEveryWrite(t *testing.T) {
 	}
 }
 
-// TestOldSurvey: one of this disk that is not what the disk has is refused.
+// TestOldSurvey: a survey of this disk that does not match the disk's content is refused.
 func TestOldSurvey(t *testing.T) {
 	dirs := disksOf(t, 1)
 	d := open(t, dirs[0])
@@ -277,9 +277,8 @@ func TestOldSurvey(t *testing.T) {
 	}
 }
 
-// TestRecoverADamagedReplica: of one store only a replica is left that its node has set aside. It is opened
-// again, alone, for what can be read. A first member without a folder would begin an empty store, so no crash may
-// leave it without one.
+// A first member without a folder would begin an empty store. So a replica is marked before its folder is
+// moved aside, in case of a crash in between.
 func TestAReplicaThatIsSetAsideIsMarkedFirst(t *testing.T) {
 	dir := disksOf(t, 3)[0]
 	d := open(t, dir)
@@ -302,7 +301,7 @@ func TestAReplicaThatIsSetAsideIsMarkedFirst(t *testing.T) {
 	}
 }
 
-// The last disk has damage in the state of a store or of config.
+// The only remaining disk has damage in the state of a user's store or of the config store.
 func TestRecoverADamagedReplica(t *testing.T) {
 	mark := func(folder string) error {
 		return os.WriteFile(filepath.Join(folder, "damaged.txt"), []byte("a bit is wrong\n"), 0o600)
@@ -349,7 +348,8 @@ func TestRecoverADamagedReplica(t *testing.T) {
 	}
 }
 
-// The config store has gone back, and the next store will get the id of a forgotten one.
+// The config store was recovered to an earlier position, so the next store will get the id of a forgotten
+// one.
 func TestAForgottenStoreLeavesNoReplica(t *testing.T) {
 	dir := disksOf(t, 3)[0]
 	d := open(t, dir)
@@ -387,7 +387,8 @@ func TestAForgottenStoreLeavesNoReplica(t *testing.T) {
 	}
 }
 
-// continuesAfterItsEvent starts the node, and appends to orders if that has exactly its first event.
+// continuesAfterItsEvent starts the node, and appends to the store orders, which must have exactly its first
+// event.
 func continuesAfterItsEvent(t *testing.T, dir string) {
 	t.Helper()
 	ports := testcluster.FreePorts(t, 3)

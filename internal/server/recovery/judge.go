@@ -10,11 +10,11 @@ import (
 type verdict struct {
 	name    string
 	unknown []string // members that are neither lost nor surveyed
-	safe    bool     // it needs no recovery, whatever those members have
+	safe    bool     // the store needs no recovery, whatever the unknown members have
 	change  *Change
 	gone    bool
-	damaged bool // it continues with a damaged replica
-	partial bool // it continues with a replica that was being copied
+	damaged bool // the store continues with a damaged replica
+	partial bool // the store continues with a replica that was still being copied
 	newer   bool // a replica that is left out may have a newer log
 	forked  bool // a replica that has moved away has other, older events, and is left out
 }
@@ -33,7 +33,7 @@ type judgement struct {
 	moved     *Moved  // the best of the replicas that have moved away, or nil
 	movedFrom *Survey // the disk that has it
 	marks     marks
-	abandoned []string // disks; see abandon
+	abandoned []string // disks whose replicas missed a reset of the store; see abandon
 }
 
 // judge looks at one store, and returns the disk with which it continues, or nil.
@@ -68,7 +68,7 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 		v.change, v.damaged = back, back.From.Damaged
 		return v, backOn
 	}
-	// a store without a log is new, and its members will begin it
+	// A store without a log is new, and its members will start the log themselves.
 	if !returns && j.hasMajority(members) && (best == nil || best.sound()) {
 		if j.abandoned != nil {
 			v.change = &Change{Name: s.Name, Group: s.Group, SetAside: j.abandoned}
@@ -81,11 +81,12 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 	moved, on := j.moved, j.movedFrom
 	further := moved != nil && (best == nil || moved.beyond(best.end()))
 	if further && moved.Damaged && best != nil && moved.Position <= best.Position {
-		further = false // its further entries have no events
+		further = false // the moved replica's additional entries contain no events
 	}
 	v.forked = further && best != nil && moved.predates(best.Written)
 	switch {
-	case further && !v.forked && moved.Damaged: // the others could not receive its state, so they must not vote
+	case further && !v.forked && moved.Damaged:
+		// the other members cannot receive a damaged state, so they must not vote.
 		v.change = j.change(on, moved.Last, nil, slices.Concat(members, learners))
 		v.change.From, v.damaged = moved, true
 	case further && !v.forked:
@@ -100,7 +101,7 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 		v.partial = best.Partial || best.Joining && !slices.Contains(members, on.Disk)
 		v.damaged = best.Suspect && !v.change.Rebuild &&
 			j.best(func(r *Replica) bool { return r.sound() && !r.Suspect && !best.better(r) }) == nil
-	default: // the others vote again once they have its entries
+	default: // the other members vote again once they have this replica's entries
 		v.change, on = j.change(best.on, best.Last, nil, slices.Concat(members, learners)), best.on
 		v.change.Unmark, v.damaged = true, true
 	}
@@ -120,8 +121,9 @@ func (j *judgement) best(accept func(*Replica) bool) (best *held) {
 	return best
 }
 
-// bestOfAll prefers a damaged replica to the best sound one, which may be nil, if it has more entries. One that can
-// be rebuilt counts as sound. Any other is tried once: if it is marked again, it counts only as the last resort.
+// bestOfAll prefers a damaged replica to the best sound one, which may be nil, if it has more entries. A
+// replica that can be rebuilt counts as sound. Any other damaged replica is tried once: if it is marked as
+// damaged again, it is only the last resort.
 func (j *judgement) bestOfAll(sound *held) *held {
 	if whole := j.best((*Replica).rebuildable); whole != nil && (sound == nil || whole.better(sound.Replica)) {
 		sound = whole
@@ -133,8 +135,9 @@ func (j *judgement) bestOfAll(sound *held) *held {
 	return sound
 }
 
-// votes reports whether the disk is left, and its node would vote. A disk without a replica votes only
-// as a first member that has never had one. Any other has given its replica up, or has yet to receive one.
+// votes reports whether the disk has survived, and its node would vote. A disk without a replica votes only
+// if it is a first member that has never had one. Otherwise it has given its replica up, or has yet to
+// receive one.
 func (j *judgement) votes(id string) bool {
 	survey := j.surveys[id]
 	if survey == nil || slices.Contains(j.abandoned, id) {
@@ -166,8 +169,8 @@ func only(ids []string, keep func(id string) bool) []string {
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !keep(id) })
 }
 
-// change continues a store on a disk whose replica ends with the entry, with those of its members that are
-// left.
+// change returns the Change that continues the store from the disk on, whose log ends with last. It keeps
+// only the voters and learners that have survived.
 func (j *judgement) change(on *Survey, last raftnode.EntryID, voters, learners []string) *Change {
 	other := func(id string) bool { return id != on.Disk && j.votes(id) }
 	c := &Change{

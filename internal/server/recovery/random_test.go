@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// history is a store of five members as Raft would have it: each log is the terms of its entries.
+// history simulates a Raft group of five members. Each log is the list of its entries' terms.
 type history struct {
 	logs      [5][]uint64
 	term      uint64
@@ -53,8 +53,8 @@ func (h *history) lead(r *rand.Rand) {
 	}
 }
 
-// TestDecideInRandomHistories: whichever disks are left, all come to the same decision in whatever order they are
-// asked, also when some of them have carried it out, and what was committed and is on any of them stays.
+// TestDecideInRandomHistories: whichever disks survive, they all reach the same decision, in any order and
+// even if some have already carried it out. Every committed entry that is on any of them is kept.
 func TestDecideInRandomHistories(t *testing.T) {
 	lostSome := 0
 	for seed := range uint64(20000) {
@@ -108,7 +108,7 @@ func TestDecideInRandomHistories(t *testing.T) {
 				t.Fatalf("seed %d: %+v, and %d disks are left", seed, c, len(left))
 			}
 		}
-		for range 3 { // some have carried it out, all or in part
+		for range 3 { // repeat after some disks have carried out the decision, fully or in part
 			r.Shuffle(len(surveys), func(i, j int) { surveys[i], surveys[j] = surveys[j], surveys[i] })
 			again, err := Decide(surveys, lost)
 			if err != nil {
@@ -139,7 +139,8 @@ func TestDecideInRandomHistories(t *testing.T) {
 	}
 }
 
-// carryOut does to a survey what Disk.Recover does to a disk that dies after so many stores.
+// carryOut changes a survey as Disk.Recover changes a disk, if it is interrupted after the given number of
+// stores.
 func carryOut(d *Decision, s *Survey, stores int) {
 	s.Plan.Recovery = d.Recovery
 	for _, c := range d.Changes[:min(stores, len(d.Changes))] {

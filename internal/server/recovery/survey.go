@@ -22,9 +22,9 @@ type Survey struct {
 	Disk     string       `json:"disk"` // server id
 	Plan     cluster.Plan `json:"plan"`
 	Stores   []Store      `json:"stores"`          // according to this disk's replica of config
-	Position uint64       `json:"position"`        // of the last event in that replica
+	Position uint64       `json:"position"`        // the position of the last event in that replica
 	Replicas []Replica    `json:"replicas"`        // by group
-	Moved    []Moved      `json:"moved,omitempty"` // by group: the last replica of each that has left the disk
+	Moved    []Moved      `json:"moved,omitempty"` // for each group, the last replica that has moved away from the disk
 	Gone     []string     `json:"gone,omitempty"`  // server ids of the disks that have left the cluster
 }
 
@@ -33,14 +33,14 @@ type Moved struct {
 	Group    wal.GroupID      `json:"group"`
 	Folder   string           `json:"folder"`   // within the data directory
 	Last     raftnode.EntryID `json:"last"`     // its last entry, which was committed
-	Position uint64           `json:"position"` // of its last event
-	// when that event was accepted, in Unix microseconds; 0 if it is unknown
+	Position uint64           `json:"position"` // the position of its last event
+	// Written is when the last event was accepted, in Unix microseconds; 0 if it is unknown.
 	Written int64 `json:"written,omitempty"`
 	Damaged bool  `json:"damaged,omitempty"`
 }
 
-// beyond reports whether the moved replica has entries that a log with this end lacks. A shorter log of a
-// later term results from a recovery, which has given those entries up.
+// beyond reports whether the moved replica has entries that a log with this end lacks. It is false for a
+// shorter log of a later term: such a log results from a recovery, which has discarded those entries.
 func (m *Moved) beyond(end raftnode.EntryID) bool { return m.Last.Compare(end) > 0 }
 
 // maxClockSkew is how far the clocks of two leaders may differ without raising an alert.
@@ -55,8 +55,8 @@ func (m *Moved) predates(written int64) bool {
 	return m.Written > 0 && written > m.Written+maxClockSkew.Microseconds()
 }
 
-// better reports whether a store should continue with m rather than with other. A damaged replica needs more
-// events than a sound one.
+// better reports whether a store should continue with m rather than with other. A damaged replica wins over a
+// sound one only if it has more events.
 func (m *Moved) better(other *Moved) bool {
 	switch {
 	case m.predates(other.Written) || other.predates(m.Written):
@@ -78,25 +78,26 @@ type Store struct {
 	Left    []string    `json:"left,omitempty"`  // the first members that may have given their replicas up
 }
 
-// Replica is what the disk has of a group.
+// Replica describes the disk's replica of a Raft group.
 type Replica struct {
 	Group    wal.GroupID      `json:"group"`
-	Term     uint64           `json:"term"`            // the latest that it has seen
+	Term     uint64           `json:"term"`            // the latest term that the replica has seen
 	Last     raftnode.EntryID `json:"last"`            // the end of its log
 	Before   raftnode.EntryID `json:"before,omitzero"` // see raftnode.ReplicaOnDisk
 	Voters   []string         `json:"voters"`
 	Learners []string         `json:"learners,omitempty"`
 	Marked   string           `json:"marked,omitempty"` // why the node has set it aside as damaged
 	Broken   string           `json:"broken,omitempty"` // why no node could open it
-	// an earlier recovery has let it open although it was set aside
+	// Unmarked is set if an earlier recovery allowed the replica to open although it was set aside as
+	// damaged.
 	Unmarked bool `json:"unmarked,omitempty"`
 	Suspect  bool `json:"suspect,omitempty"` // it is open although it may be damaged
 	Joining  bool `json:"joining,omitempty"` // it was being copied to the disk
-	// so little has arrived that its voters may be obsolete
+	// Partial is set if so little of the replica has been copied that its list of voters may be obsolete.
 	Partial  bool   `json:"partial,omitempty"`
 	WholeLog bool   `json:"whole_log,omitempty"` // its state can be rebuilt from its log
-	Position uint64 `json:"position,omitempty"`  // of the last event in its state file
-	Written  int64  `json:"written,omitempty"`   // when the last readable event there was accepted
+	Position uint64 `json:"position,omitempty"`  // the position of the last event in its state file
+	Written  int64  `json:"written,omitempty"`   // when the last readable event in that file was accepted
 }
 
 // sound reports whether a node would open the replica.
@@ -105,8 +106,8 @@ func (r *Replica) sound() bool { return r.Marked == "" && r.Broken == "" }
 // rebuildable reports whether the replica's state is or may be damaged, while its log has every entry.
 func (r *Replica) rebuildable() bool { return r.WholeLog && (!r.sound() || r.Suspect) }
 
-// better reports whether the log has more than the other's. An entry that only a recovery has given
-// does not count: it may result from an old survey, and no leader has appended to it.
+// better reports whether r's log is more up to date than o's. An entry that only a recovery has added does
+// not count: it may result from an old survey, and no leader has appended to it.
 func (r *Replica) better(o *Replica) bool {
 	return cmp.Or(r.end().Compare(o.end()), r.Last.Compare(o.Last)) > 0
 }

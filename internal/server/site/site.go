@@ -1,8 +1,8 @@
-// Package site is what the pages of the console and the leadership page share: one header, one
-// style sheet, and the policy that lets a browser run nothing else.
+// Package site is what the pages of the console and the leadership page share: one header, one style sheet,
+// and a Content-Security-Policy that allows only their own style and script.
 //
-// A page is one file, with its style and its script inline. So it can be saved, and needs no second request
-// of a node in trouble.
+// A page is one file, with its style and its script inline. So it can be saved, and loads with a single
+// request, which matters when a node is in trouble.
 package site
 
 import (
@@ -22,11 +22,11 @@ var (
 // Header is what the template "header" reads.
 type Header struct {
 	Node string
-	// Console and Root lead from the page to the console's folder and to the leadership page. They
-	// are relative, so a proxy may serve the site under any path.
+	// Console and Root are the URLs of the console's folder and of the leadership page. They are relative to
+	// the page, so a proxy may serve the site under any path.
 	Console, Root string
 	Current       string // stores, nodes or leaderships; empty for any other page
-	// Stores and Cluster select the links that are of use to the visitor.
+	// Stores and Cluster decide whether the header shows the links for stores and for the cluster.
 	Stores, Cluster bool
 }
 
@@ -36,8 +36,8 @@ type Look struct{ style, script string }
 // NewLook returns a Look with the common style, plus the pages' own style and script.
 func NewLook(style, script string) Look { return Look{common + style, script} }
 
-// Templates returns the templates "head", which reads a title, "header" and "script". The pages add
-// their own.
+// Templates returns the shared templates "head", "header" and "script". The argument of "head" is the page's
+// title. The pages add their own templates.
 func (l Look) Templates() *template.Template {
 	return template.Must(template.New("site").Funcs(template.FuncMap{
 		"style":  func() template.HTML { return template.HTML("<style>" + l.style + "</style>") },

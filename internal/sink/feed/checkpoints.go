@@ -18,8 +18,8 @@ import (
 const saveEvery = 2 * time.Second
 
 // checkpoints keeps the progress of a pattern's feed in each store, as a view's entry in the store's list of
-// subscriptions. The heads include those entries, so a starting feed need not read stores that have not
-// changed.
+// subscriptions. The cluster's list of store heads includes those entries, so a starting feed need not read
+// stores that have not changed.
 type checkpoints struct {
 	client   *client.Client
 	name     string
@@ -32,12 +32,12 @@ type checkpoints struct {
 
 type checkpoint struct {
 	client.Progress
-	keeps bool // some messages of an erased stream remain, so no later erasure counts as followed
+	keeps bool // some messages of an erased stream remain, so no later erasure is reported as done
 }
 
 // load reads the checkpoints that the stores have saved, and returns their number. It ignores an entry that
-// does not follow erasures: that entry was restored from a backup, and does not show which of this store's
-// events the stream has.
+// is not registered as a follower of erasures: that entry was restored from a backup, and does not show which
+// of this store's events the JetStream stream has.
 func (c *checkpoints) load(ctx context.Context, pattern string) (int, error) {
 	all := map[string]*checkpoint{}
 	for r, end := (api.HeadsRequest{Stores: pattern, Subscription: c.name, Limit: api.MaxHeads}), false; !end; {
@@ -130,7 +130,8 @@ func (c *checkpoints) save(ctx context.Context) {
 			c.saved(store, at)
 			c.troubles.succeeded(store, 0)
 		case ctx.Err() == nil && !errors.Is(err, api.ErrStoreNotFound) && !errors.Is(err, api.ErrPositionUnknown):
-			// The two excluded errors lead to a call of forget.
+			// ErrStoreNotFound and ErrPositionUnknown are not reported, because they lead to a call of
+			// forget.
 			c.troubles.note(store, fmt.Errorf("the store does not keep the feed's checkpoint, so the next start will "+
 				"publish events again; that needs a leader, the role consumer or writer, and a --name of its own: %w",
 				err), 0, time.Time{})

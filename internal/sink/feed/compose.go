@@ -19,11 +19,12 @@ type composer struct {
 	plain   nats.Header // reused header of the last event with JSON data, no tags and no metadata
 }
 
-// event returns the message for e. The stream accepts it only if its last sequence equals after.
+// event returns the message for e. JetStream accepts the message only if the stream's last sequence equals
+// after.
 func (c *composer) event(e *api.Event, after uint64) *nats.Msg {
 	c.message = nats.Msg{Subject: c.stream + "." + e.Stream, Data: e.Body(), Header: c.plain}
 	isPlain := e.Data != nil && len(e.Tags) == 0 && len(e.Metadata) == 0
-	if h := c.plain; isPlain && h != nil { // new headers would be most of a feed's allocations
+	if h := c.plain; isPlain && h != nil { // reuse the header, since new ones would be most of a feed's allocations
 		h[headerID][0], h["ce-type"][0], h[headerSubject][0], h["ce-time"][0] = e.ID, e.Type,
 			e.Stream, api.FormatTime(e.Time)
 		h["ce-version"][0], h[headerPosition][0], h[jetstream.ExpectedLastSeqHeader][0] = decimal(e.Version),

@@ -28,15 +28,15 @@ type streamConfig struct {
 }
 
 func (c *streamConfig) UnmarshalJSON(data []byte) error {
-	type fields streamConfig // lacks this method, which avoids recursion
+	type fields streamConfig // has no UnmarshalJSON method, which avoids recursion
 	if err := json.Unmarshal(data, (*fields)(c)); err != nil {
 		return err
 	}
 	return json.Unmarshal(data, &c.settings)
 }
 
-// safeSettings lists the settings that leave each event at its sequence. If values are listed for a setting,
-// only those are safe.
+// safeSettings lists the stream settings under which each event still gets the sequence that the feed
+// expects. If values are listed for a setting, only those are safe.
 var safeSettings = map[string][]string{
 	"name": nil, "description": nil, "metadata": nil, "subjects": nil, "first_seq": nil,
 	"num_replicas": nil, "placement": nil, "max_consumers": nil, "consumer_limits": nil,
@@ -114,8 +114,8 @@ func (c *streamConfig) sameAs(other *streamConfig) bool {
 		maps.EqualFunc(a, b, slices.Equal)
 }
 
-// with returns the settings with these subjects, and with these keys in the metadata. It returns nil
-// if that changes nothing.
+// with returns a copy of the settings that has the given subjects and metadata keys. It returns nil if that
+// changes nothing.
 func (c *streamConfig) with(subjects []string, keys map[string]string) settings {
 	metadata := map[string]string{}
 	maps.Copy(metadata, c.Metadata)

@@ -13,8 +13,9 @@ import (
 // further erasure is acknowledged to the store.
 var errKeeps = errors.New("the stream keeps erased events")
 
-// erase purges the messages of erased streams, and records its progress in the stream's metadata. That way
-// the mark is backed up together with the messages, and a restored stream has its erasures repeated.
+// erase purges the messages of erased streams, and records its progress in the JetStream stream's metadata.
+// That record is backed up together with the messages, so the erasures are repeated when the stream is
+// restored.
 func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,10 +62,11 @@ func (s *stream) purgeErased(ctx context.Context, erased []api.Erasure) (kept bo
 	return p.kept.Load(), err
 }
 
-// keepsErased reports whether the store must not count this feed's erasures as done.
+// keepsErased reports whether erased messages may remain in the stream. The store must then not count this
+// feed's erasures as done.
 func (s *stream) keepsErased() bool { return s.passed != nil || s.config.NoPurge }
 
-// erasedMark returns the mark up to which this process has followed erasures.
+// erasedMark returns how far this process has processed the store's erasures.
 func (s *stream) erasedMark() client.ErasureMark {
 	if s.passed != nil {
 		return *s.passed
@@ -86,7 +88,8 @@ func (s *stream) notedMark() (mark client.ErasureMark) {
 	return mark
 }
 
-// missesErasures reports whether the store has erasures that no process is known to have followed.
+// missesErasures reports whether the store has erasures that no process is known to have applied to the
+// stream.
 func (s *stream) missesErasures(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()

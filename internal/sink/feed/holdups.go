@@ -12,7 +12,7 @@ import (
 // the monitor would blame the store.
 const slowAfter = sink.SilentAfter - 2*time.Second
 
-// holdUps gives the monitor the oldest of the reasons for which a feed is held up.
+// holdUps collects the reasons why a feed is held up, and reports the oldest to the monitor.
 type holdUps struct {
 	monitor *sink.Monitor
 

@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	firstPause, longestPause = 50 * time.Millisecond, 2 * time.Second // between attempts
-	lookEvery                = 500 * time.Millisecond                 // between checks of other processes' progress
-	answerWait               = 5 * time.Second
-	reportWhenIdle           = 4 // checks without progress, after which a standby reports to the store
+	firstPause, longestPause = 50 * time.Millisecond, 2 * time.Second // pauses between attempts
+	// Interval between checks of other processes' progress.
+	lookEvery      = 500 * time.Millisecond
+	answerWait     = 5 * time.Second
+	reportWhenIdle = 4 // checks without progress, after which a standby reports to the store
 )
 
 var (
@@ -36,12 +37,12 @@ type storeAway struct{ error }
 
 // JetStream feeds a stream. Set the fields, and call Run or RunPattern once.
 type JetStream struct {
-	Client   *client.Client // of the store's cluster
+	Client   *client.Client // connected to the store's cluster
 	Store    *client.Store
 	To       jetstream.JetStream
 	Stream   string
 	ReportAs string        // name under which progress is reported to the store; empty for no reports
-	Replicas int           // of a stream that has to be created
+	Replicas int           // number of replicas, if the stream has to be created
 	Timeout  time.Duration // how long to retry JetStream at startup
 	Monitor  *sink.Monitor
 
@@ -50,7 +51,8 @@ type JetStream struct {
 	unreadable unreadable
 	reached    bool   // the stream has been found once, and will not be created again
 	tolerated  string // the unknown settings last warned about
-	// passed is how far this process has followed erasures. It is nil until some messages could not be purged.
+	// passed is how far this process has processed erasures, once some messages could not be purged. Until
+	// then it is nil.
 	passed *client.ErasureMark
 }
 
@@ -149,7 +151,7 @@ func (f *JetStream) standBy(ctx context.Context) error {
 		} else if stalled {
 			return nil
 		}
-		if s.strangers > 0 { // so the other publisher was not a feed
+		if s.strangers > 0 { // the other publisher was not a feed, so do not wait for it
 			return nil
 		}
 		if idleChecks == reportWhenIdle && f.ReportAs != "" && !s.report(ctx) {

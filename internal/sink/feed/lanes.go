@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// mostWaiting bounds the messages that wait for a request, over all stores.
+// mostWaiting bounds the messages that wait to be posted, over all stores.
 const mostWaiting = 4096
 
 // lanes decides which store's message is posted next, so that a store for which the receiver is slow or busy
@@ -23,13 +23,13 @@ type lanes[M any] struct {
 	patience    time.Duration // how long a message may wait, and an idle store is remembered
 
 	byStore map[string]*lane[M]
-	turns   []*lane[M] // lanes that have messages, next first
+	turns   []*lane[M] // the queues that have messages, in the order in which they are served
 	waiting int
 	running []*request[M]
 	resume  time.Time // no store gets a request before this time
 }
 
-// lane is the work of one store.
+// lane is the queue of one store's messages, with the state of its requests.
 type lane[M any] struct {
 	store          string
 	messages       []waiting[M]
@@ -52,10 +52,10 @@ type request[M any] struct {
 	began   time.Time
 }
 
-// shareOf returns how many requests one store may have.
+// shareOf returns how many concurrent requests one store may have.
 func shareOf(concurrency int) int { return max(concurrency/4, 1) }
 
-// full reports whether lanes has no use for another message at present.
+// full reports whether the limit on running requests or on waiting messages is reached.
 func (q *lanes[M]) full() bool { return len(q.running) == q.concurrency || q.waiting >= mostWaiting }
 
 func (q *lanes[M]) idle() bool { return len(q.byStore) == 0 }
@@ -121,7 +121,7 @@ func (q *lanes[M]) end(r *request[M], pause time.Duration, now time.Time) {
 	}
 }
 
-// overdue returns the requests that take long, and counts their stores as slow.
+// overdue returns the requests that have run for slowAfter or longer, and marks their stores as slow.
 func (q *lanes[M]) overdue(now time.Time) (list []*request[M]) {
 	for _, r := range q.running {
 		if now.Sub(r.began) >= q.slowAfter {
@@ -131,8 +131,8 @@ func (q *lanes[M]) overdue(now time.Time) (list []*request[M]) {
 	return list
 }
 
-// expire removes and returns the messages that have waited too long. Their store keeps its turn for when they
-// are redelivered.
+// expire removes and returns the messages that have waited too long. Their store keeps its place in q.turns,
+// for when they are redelivered.
 func (q *lanes[M]) expire(now time.Time) (expired []M) {
 	for store, l := range q.byStore {
 		if len(l.messages) == 0 && l.running == 0 && now.Sub(l.used) >= q.patience && !l.resume.After(now) {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// road is a set of lanes with a test clock. Each message is the name of its store.
+// road wraps lanes with a test clock. Each message is the one-letter name of its store.
 type road struct {
 	lanes[string]
 	t   *testing.T
@@ -25,14 +25,14 @@ func newRoad(t *testing.T, concurrency int) *road {
 	}
 }
 
-// come adds a message for each letter.
+// come adds one message for each letter of stores. A letter names a store.
 func (r *road) come(stores string) {
 	for _, store := range strings.Split(stores, "") {
 		r.add(store, store, r.now)
 	}
 }
 
-// begin fails the test unless exactly these requests can begin.
+// begin starts all requests that may start, and fails the test unless want lists their stores.
 func (r *road) begin(want string) {
 	r.t.Helper()
 	got := ""
@@ -44,7 +44,7 @@ func (r *road) begin(want string) {
 	}
 }
 
-// answer ends the oldest request for each letter.
+// answer ends the oldest request of each store that a letter of stores names.
 func (r *road) answer(stores string, pause time.Duration) {
 	for _, store := range strings.Split(stores, "") {
 		r.end(r.running[slices.IndexFunc(r.running, func(q *request[string]) bool { return q.message == store })],

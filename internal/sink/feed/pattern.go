@@ -32,7 +32,7 @@ type patternFeed struct {
 	mu      sync.Mutex // guards what follows, and is held while publishing or purging
 	sender  *sender
 	sent    map[string]client.Checkpoint // progress within each store's unfinished batch
-	dropped map[string]uint64            // the last incarnation of each store whose erasure was followed
+	dropped map[string]uint64            // by store, the last incarnation whose erasure this feed has processed
 }
 
 // RunPattern is like Run, for all stores of a pattern. It does not use Store. Without ReportAs, the feed is
@@ -173,7 +173,8 @@ func (p *patternFeed) open(ctx context.Context) (*streamInfo, error) {
 	return info, nil
 }
 
-// forget is called for a store that was deleted, recreated or restored. Its messages stay.
+// forget is called for a store that was deleted, recreated or restored. The store's messages stay in the
+// stream.
 func (p *patternFeed) forget(_ context.Context, store string) error {
 	p.checkpoints.forget(store)
 	p.mu.Lock()

@@ -94,7 +94,8 @@ func (p *patternFeed) purgeStore(ctx context.Context, search *purger, e api.Stor
 	}
 	asking, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
-	// If a later store is created after this request, its messages come after the last sequence found above.
+	// If the store is recreated after this request, its new messages come after the last sequence in
+	// search.found.
 	proof, err := p.Client.StoreErased(asking, e.Store, api.StoreErasedRequest{ListOnly: true})
 	if err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 )
 
-// Headers that no event can set, unlike ce-source.
+// These headers name a message's store and its incarnation. Unlike ce-source, no event can set them.
 const headerStore, headerIncarnation = "Quorate-Store", "Quorate-Incarnation"
 
 // apply publishes the batches. It waits while JetStream is unreachable, and fails if JetStream refuses an event.

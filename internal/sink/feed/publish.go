@@ -30,7 +30,8 @@ func (p *publisher) apply(ctx context.Context, b client.Batch) error {
 			return err
 		}
 	}
-	// Send the first message alone: if another message had taken its sequence, the second would be accepted.
+	// Send the first message alone. If another publisher has taken its sequence, JetStream refuses it, but
+	// would accept a second message sent along with it.
 	for events, n := b.Events, uint64(1); p.position < b.To.Position; n = window {
 		var err error
 		if events, err = p.publish(ctx, events, min(p.position+n, b.To.Position)); err != nil {

@@ -45,7 +45,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// add publishes a message for each position as a feed does, and for 0 as another program does.
+// add publishes a message for each position, as a feed does. For position 0 it publishes a message of another
+// program.
 func (s *stream) add(t *testing.T, positions ...uint64) {
 	c := composer{stream: s.Stream}
 	for i, position := range positions {

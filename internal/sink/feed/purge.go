@@ -142,7 +142,8 @@ func (p *purger) messageFor(ctx context.Context, position uint64) (*message, err
 	return nil, nil
 }
 
-// canList reports whether one answer can list all subjects, and whether these name the streams.
+// canList reports whether one answer of JetStream can list all subjects, and whether the subjects contain the
+// names of the store's streams.
 func (p *purger) canList() bool {
 	most := uint64(maxListed)
 	if p.remote {

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// DefaultConcurrency is the default for one store. PatternConcurrency is the default for a pattern, and
-	// allows each store the same number of requests.
+	// DefaultConcurrency is the default number of concurrent requests for one store. PatternConcurrency is
+	// the default for a pattern, and allows each store the same number of requests.
 	DefaultConcurrency, PatternConcurrency = 8, 32
 	// MaxConcurrency bounds the requests that a process has under way.
 	MaxConcurrency = 256
@@ -35,7 +35,8 @@ type Receiver struct {
 	url     *url.URL
 	secrets Secrets
 	timeout time.Duration
-	// Unlike a client, a transport follows no redirects, and does not put the URL into its errors.
+	// Unlike an http.Client, an http.Transport follows no redirects, and does not put the URL into its
+	// errors.
 	transport *http.Transport
 }
 
@@ -52,7 +53,7 @@ func NewReceiver(address string, secrets Secrets, secure *tls.Config, timeout ti
 	}}, nil
 }
 
-// String leaves out what may be secret: user, path and query.
+// String returns the receiver's URL without the parts that may be secret: user, path and query.
 func (r *Receiver) String() string { return r.url.Scheme + "://" + r.url.Host }
 
 // exposed reports whether requests leave the machine unencrypted.

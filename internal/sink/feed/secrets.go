@@ -22,10 +22,10 @@ const (
 // HowToMakeASecret is the advice at the end of errors about a secret.
 const HowToMakeASecret = `this creates one: echo "whsec_$(openssl rand -base64 32)"`
 
-// Secrets sign webhooks. There is more than one during a rotation.
+// Secrets are the keys that sign webhooks. There is more than one during a rotation.
 type Secrets [][]byte
 
-// ParseSecrets reads secrets that are separated by white space or commas. No error shows them.
+// ParseSecrets parses secrets that are separated by white space or commas. Its errors never contain a secret.
 func ParseSecrets(text string) (secrets Secrets, err error) {
 	for i, word := range strings.FieldsFunc(shell.Unquoted(text), func(r rune) bool {
 		return unicode.IsSpace(r) || strings.ContainsRune(`,"'`, r)

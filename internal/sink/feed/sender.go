@@ -21,7 +21,7 @@ type sender struct {
 	inbox   *nats.Subscription
 	answers chan *nats.Msg
 	lost    chan nats.Status // signals the loss of the connection
-	prefix  string           // of reply subjects, which end with the message's number
+	prefix  string           // prefix of the reply subjects, which end with the message's number
 
 	first, next uint64 // the messages in flight have the numbers [first, next)
 }

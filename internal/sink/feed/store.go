@@ -14,7 +14,7 @@ import (
 // storeWait bounds a request to the store. An unanswered request is sent again.
 const storeWait = 15 * time.Second
 
-// isPassing reports whether waiting may fix an error from a store that did answer at startup.
+// isPassing reports whether an error is temporary, given that the store did answer at startup.
 func isPassing(err error) bool {
 	if refusal, ok := errors.AsType[*api.Error](err); ok {
 		return refusal.Retryable() || errors.Is(err, api.ErrRestoring) || errors.Is(err, api.ErrStoreNotFound)

@@ -30,7 +30,7 @@ type stream struct {
 	created   int64                  // in Unix seconds
 	remote    bool                   // the stream may be on the other side of a leaf node
 	store     *api.StoreInfoResponse // as of when the stream was opened
-	strangers uint64                 // messages of other programs found when the stream was opened
+	strangers uint64                 // number of messages from other programs, found when the stream was opened
 	// From the sequence aheadFrom on, each sequence equals its position plus ahead.
 	ahead, aheadFrom uint64
 
@@ -133,8 +133,8 @@ func (s *stream) eventAfter(ctx context.Context, position uint64) (api.Event, er
 	return api.Event{}, nil
 }
 
-// tolerate refuses settings that are not known to be safe, unless the stream has been fed already.
-// Then it warns once.
+// tolerate returns an error if the stream has settings that are not known to be safe. If a feed has already
+// published to the stream, it only warns, once.
 func (s *stream) tolerate(unknown string, fed bool) error {
 	if unknown != "" && !fed {
 		return fmt.Errorf("stream %s has settings that are not known to keep each event exactly once: %s; "+
@@ -205,8 +205,8 @@ func (s *stream) isReadable(e *api.Event) bool {
 	return s.api.isReadable(len(e.Body()) + 2*len(e.Metadata) + len(e.Tags)*api.MaxTag + otherHeaders)
 }
 
-// compare returns an error if the stream has events that the store never had. Incarnations cannot reveal that
-// for a store in another cluster.
+// compare returns an error if the stream has events that the store never had. Comparing incarnations is not
+// enough, since the store may be in another cluster.
 func (s *stream) compare(ctx context.Context, last *message) error {
 	if s.incarnation == 0 || s.position == 0 {
 		s.incarnation = s.store.Incarnation
@@ -227,8 +227,8 @@ func (s *stream) compare(ctx context.Context, last *message) error {
 	return err
 }
 
-// mark records in the stream's metadata the state that its last sequence does not convey. That state rarely
-// changes.
+// mark records in the stream's metadata the part of the feed's state that cannot be derived from the last
+// sequence. That part rarely changes.
 func (s *stream) mark(ctx context.Context) error {
 	keys := map[string]string{keyStore: s.Store.Name(), keyIncarnation: decimal(s.incarnation)}
 	if s.ahead > 0 {
@@ -258,7 +258,8 @@ func (s *stream) note(ctx context.Context, keys map[string]string) error {
 	return nil
 }
 
-// look fails with errChanged if the stream's settings are not those that were checked.
+// look fetches the stream's info. It fails with errChanged if the settings have changed since they were
+// checked.
 func (s *stream) look(ctx context.Context) (*streamInfo, error) {
 	info, err := s.api.info(ctx, "")
 	if err == nil && !info.Config.sameAs(&s.config) {

@@ -58,7 +58,7 @@ func (w *subscriber) find(ctx context.Context) (*api.SubscriptionResponse, error
 		return nil, err
 	}
 	restoring := checkRestore(ctx, w.Client, store)
-	found, err := w.sub.Info(ctx) // last, so that a restore cannot end unnoticed
+	found, err := w.sub.Info(ctx) // asked after checkRestore, so that a restore cannot end unnoticed in between
 	switch {
 	case err == nil:
 		w.foundIn = store.Incarnation
@@ -127,7 +127,7 @@ func (w *subscriber) create(ctx context.Context) error {
 	return err
 }
 
-// newConfig returns the config of a subscription that has to be created.
+// newConfig returns the config with which a missing subscription is created.
 func (w *Webhook) newConfig() (api.SubscriptionConfig, *api.Error) {
 	config := api.SubscriptionConfig{FromEnd: w.FromEnd, MaxAttempts: defaultAttempts, Description: w.description()}
 	if !w.FromTime.IsZero() {
@@ -152,7 +152,8 @@ func (w *Webhook) changes(c api.SubscriptionConfig) api.SubscriptionUpdateReques
 	return r
 }
 
-// description returns a text that distinguishes addresses, but reveals no more of them than the log does.
+// description returns the subscription's description. It differs between receiver addresses, but reveals no
+// more of an address than the log does.
 func (w *Webhook) description() string {
 	sum := sha256.Sum256([]byte(w.To.String() + w.To.url.RequestURI()))
 	return fmt.Sprintf("%s%.200s (%x)", describedAs, w.To, sum[:4])

@@ -22,8 +22,8 @@ type troubles struct {
 
 type trouble struct {
 	client.StuckStore
-	position uint64    // of the event whose success ends the trouble; 0 for any event
-	until    time.Time // when the trouble expires unless it recurs; zero for never
+	position uint64    // position of the event whose success clears the error; 0 for any event
+	until    time.Time // when the error expires unless it recurs; zero for never
 }
 
 func newTroubles(source sink.Across, m *sink.Monitor) *troubles {
@@ -44,7 +44,7 @@ func (t *troubles) note(store string, why error, position uint64, until time.Tim
 	}
 }
 
-// succeeded ends the store's trouble, unless the trouble concerns another event.
+// succeeded clears the store's error, unless that error concerns an event at another position.
 func (t *troubles) succeeded(store string, position uint64) {
 	t.mu.Lock()
 	was, ends := t.stores[store]
@@ -58,8 +58,8 @@ func (t *troubles) succeeded(store string, position uint64) {
 	}
 }
 
-// expire forgets troubles that have not recurred: another process may have done the work, or the store may
-// have been deleted.
+// expire forgets errors that have not recurred: another process may have done the work, or the store may have
+// been deleted.
 func (t *troubles) expire(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

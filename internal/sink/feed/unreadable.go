@@ -14,7 +14,7 @@ var errUnreadable = errors.New("the message cannot be read")
 // a read must not be repeated forever.
 type unreadable struct {
 	mu       sync.Mutex     // guards failures
-	failures map[uint64]int // by sequence
+	failures map[uint64]int // number of unanswered reads, by sequence
 	alone    sync.Mutex     // serializes reads after a failure, so that a bad read cannot make others fail
 }
 

@@ -18,7 +18,7 @@ const busyPause = time.Second
 // Webhook posts the events of a durable subscription. Set the fields, and call Run once.
 type Webhook struct {
 	Client *client.Client
-	Stores string // a name, or a pattern
+	Stores string // a store's name, or a pattern
 	To     *Receiver
 	// Name is the subscription's name. If it is empty, DefaultName is used, unless that serves another receiver.
 	Name        string
@@ -27,7 +27,7 @@ type Webhook struct {
 	FromTime    time.Time                     // a new subscription begins at this time; zero for the first event
 	Erasures    bool                          // also post erasures of streams and stores
 	Concurrency int
-	Timeout     time.Duration // of a request to the cluster
+	Timeout     time.Duration // timeout of a request to the cluster
 	Monitor     *sink.Monitor
 }
 
@@ -49,8 +49,8 @@ func (w *Webhook) Run(ctx context.Context) error {
 func (w *Webhook) name() string { return cmp.Or(w.Name, DefaultName) }
 
 // postpone postpones an event that has failed before, and reports whether it did. An event that keeps failing
-// would hold back the cursor and, after a few thousand further events, block them all. Postponing it, even
-// with no delay, takes it out of their way.
+// would hold back the cursor and, after a few thousand further events, block delivery. A postponed event does
+// not, even if its delay is zero.
 func postpone(m *client.Message, c *api.SubscriptionConfig) bool {
 	if m.Attempt == 1 || !m.Due.IsZero() || c.Ordered || isErasure(m) {
 		return false
@@ -59,7 +59,8 @@ func postpone(m *client.Message, c *api.SubscriptionConfig) bool {
 	return true
 }
 
-// isErasure checks the position rather than the type, since a stored event may have any type.
+// isErasure reports whether m announces an erasure. It checks the position rather than the type, since a
+// stored event may have any type.
 func isErasure(m *client.Message) bool { return m.Position == 0 }
 
 func isLastAttempt(m *client.Message, c *api.SubscriptionConfig) bool {

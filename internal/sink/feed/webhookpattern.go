@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	slowAnswer = 5 * time.Second        // or half the request timeout, if that is less
-	tendEvery  = 100 * time.Millisecond // while there is work
+	// An answer is slow after this time, or after half the request timeout if that is less.
+	slowAnswer = 5 * time.Second
+	tendEvery  = 100 * time.Millisecond // interval of dispatch's periodic checks while there is work
 )
 
 // patternWebhook posts the events of all stores of a pattern.
@@ -59,7 +60,7 @@ func (w *patternWebhook) run(ctx context.Context) error {
 	defer cancel(nil)
 	messages := make(chan *client.Message)
 	var loop sync.WaitGroup
-	loop.Go(func() { // ends with stop
+	loop.Go(func() { // exits when stop is called
 		for m, err := range sub.Messages(consuming,
 			client.ConsumeOptions{Batch: 4 * shareOf(w.Concurrency), AckDelay: time.Millisecond}) {
 			if err != nil {
@@ -111,7 +112,7 @@ func (w *patternWebhook) dispatch(ctx context.Context, messages <-chan *client.M
 	tend, expire := time.Tick(tendEvery), time.Tick(storeWait)
 	for ctx.Err() == nil {
 		for r := w.lanes.next(time.Now()); r != nil; r = w.lanes.next(time.Now()) {
-			// ends with its request
+			// The goroutine exits when its request ends.
 			go func() { answers <- answer{r, w.To.post(finish, r.message.Store().Name(), &r.message.Event)} }()
 		}
 		more, tending := messages, tend
@@ -185,7 +186,7 @@ func (w *patternWebhook) settle(a answer) {
 	case f.away:
 		w.lanes.resume, w.away = now.Add(f.pause(config)), again
 		w.Monitor.Failed(f)
-	case f.busy: // perhaps only for this store
+	case f.busy: // the receiver may be busy only for this store
 		pause = f.pause(config)
 		fallthrough
 	default:

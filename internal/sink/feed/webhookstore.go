@@ -26,7 +26,7 @@ func (w *storeWebhook) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w.holdUps.monitor = w.Monitor
-	if err := w.postDropped(ctx); err != nil { // first, since the store may be gone
+	if err := w.postDropped(ctx); err != nil { // done first, since the store may no longer exist
 		return err
 	}
 	if err := w.Monitor.AwaitStore(ctx, w.Store); err != nil {
@@ -102,7 +102,7 @@ func (w *storeWebhook) consume(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// post sends one request, and reports a receiver that takes long.
+// post sends one request. If the receiver is slow to answer, it reports that to the monitor.
 func (w *storeWebhook) post(ctx context.Context, e *api.Event) *failure {
 	defer w.holdUps.ifSlow(w.To.String() + " is slow to answer")()
 	return w.To.post(ctx, w.Store.Name(), e)

@@ -122,7 +122,8 @@ func (s *session) move(ctx context.Context, next *record) error {
 }
 
 // write runs the statements for the events, and audits what they did besides writing rows. If they did
-// something that a view cannot keep exact, a rebuild fails, while a view in use logs a warning.
+// something for which a view cannot guarantee exact results, a rebuild fails, while a view in use logs a
+// warning.
 func (s *session) write(ctx context.Context, batches ...client.StoreBatch) error {
 	events := countEvents(batches)
 	if events == 0 {
@@ -145,7 +146,7 @@ func (s *session) write(ctx context.Context, batches ...client.StoreBatch) error
 	if !errors.As(err, new(inexact)) {
 		return err
 	}
-	for store, e := range eventsOf(batches) { // run them again to find the offending line
+	for store, e := range eventsOf(batches) { // run the events one by one to find the offending line
 		if err := s.db.exec(ctx, setEvent.text, string(s.row(nil, store, e))); err != nil {
 			return err
 		}

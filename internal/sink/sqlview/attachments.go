@@ -47,8 +47,10 @@ func names(parts []part) map[string]bool {
 // attachments are what others have added to the tables in use: the parts that neither the old file nor the
 // new file creates.
 type attachments struct {
-	used    *record
-	all     []part // all parts of the tables in use
+	used *record
+	// Attachments are the objects that other parties have added to the tables in use: the parts that neither
+	// the old nor the new SQL file creates.
+	all     []part
 	parts   []part // the parts to preserve
 	refills bool   // the tables can be kept and refilled with the new rows
 }
@@ -107,7 +109,7 @@ func (s *session) madeBy(ctx context.Context, used *record, f *File) (own map[st
 		})
 	}
 	own = s.rehearsed.names
-	if err == nil { // add what events have created
+	if err == nil { // add the objects that statements for events have created
 		err = s.db.try(ctx, func() error { return s.db.exec(ctx, s.path(used.Schema)) }, func() error {
 			objects, err := s.db.texts(ctx, `select pg_describe_object(classid, objid, 0) from (`+used.owned()+`) o
 				union select pg_describe_object(d.classid, d.objid, 0) from (`+used.owned()+`) o
@@ -162,8 +164,8 @@ func (a *attachments) attach(ctx context.Context, db *conn, outside bool) error 
 	return nil
 }
 
-// checkSeparate fails if the new tables need an object of the old ones. That happens to a file
-// which creates a type only if it finds none of the name.
+// checkSeparate fails if the new tables depend on an object that belongs to the old tables. That happens if
+// the file creates a type only when no type of that name exists.
 func (s *session) checkSeparate(ctx context.Context, used *record) error {
 	needed, err := s.db.texts(ctx, `with recursive `+withParts(inSchema(s.record.stagingSchema()))+`
 		select distinct o.type || ' ' || o.identity from ours join pg_depend d using (classid, objid)

@@ -19,15 +19,16 @@ type auditor struct {
 	db     *conn
 	record *record
 	schema string
-	// inUse means that the view is in use, so the schema also holds objects of others. What the statements
-	// create there becomes the view's. They may write any table, because others' triggers do.
+	// inUse means that the view is in use, so the schema also holds objects that are not the view's. What the
+	// statements create there becomes the view's. They may write any table, because triggers that the view
+	// does not own may do so.
 	inUse bool
 	// creates means that the statements are for events and may create objects. If it is false, anything
-	// created while the view is in use is attributed to others' triggers.
+	// created while the view is in use is attributed to triggers that the view does not own.
 	creates bool
 	old     []string // ids of the tables in use, which events of a rebuild must not read
 	logs    []string // see findDDLLogs
-	state   string   // of the session, when the check began
+	state   string   // the value of sessionState when the check began
 }
 
 // sessionState is an SQL expression for the state that outlives a statement outside of tables, and can affect
@@ -42,7 +43,7 @@ const catalogWrites = `(select sum(pg_stat_get_xact_tuples_inserted(c) + pg_stat
 	from unnest(array['pg_depend', 'pg_shdepend', 'pg_class', 'pg_proc', 'pg_type', 'pg_enum']::regclass[]) c)::text
 	|| case current_setting('track_counts') when 'off' then clock_timestamp()::text else '' end`
 
-// check calls do and audits its effects. It returns do's error or an inexact.
+// check calls do and audits its effects. It returns do's error, or an error of type inexact.
 func (a *auditor) check(ctx context.Context, do func() error) error {
 	var writes [2]string
 	var state string
@@ -78,7 +79,7 @@ const (
 		"--schema says where they go"
 )
 
-// run runs statements of the file, and names the first one that is inexact.
+// run runs statements of the file. Its error names the first statement that fails the audit.
 func (a *auditor) run(ctx context.Context, f *File, statements []*statement) error {
 	err := a.db.transact(ctx, func() error {
 		return a.check(ctx, func() error {
@@ -135,7 +136,7 @@ func (a *auditor) checkLocks(ctx context.Context) error {
 		"so a rebuild would change it twice; %s", strings.Join(outside, ", "), keepInside))
 }
 
-// checkReads finds a table in use that the transaction has read.
+// checkReads fails if the transaction has read one of the tables in use.
 func (a *auditor) checkReads(ctx context.Context) error {
 	var read string
 	err := a.db.QueryRow(ctx, `select coalesce(min(relation::regclass::text), '') from pg_locks
@@ -153,7 +154,8 @@ const knownKinds = `'table', 'view', 'materialized view', 'sequence', 'index', '
 	'operator class', 'operator family', 'collation', 'conversion', 'statistics object', 'extension',
 	'text search configuration', 'text search dictionary', 'text search parser', 'text search template'`
 
-// unknownIn returns a query that describes those of the objects that a view cannot keep exact.
+// unknownIn returns a query that describes those of the objects for which a view cannot guarantee exact
+// results.
 func unknownIn(objects string) string {
 	return `select case when c.relpersistence = 'u' then format('%s %I is unlogged: a crash or a failover empties it, and the view would continue without its rows; leave UNLOGGED out', o.type, o.name)
 			when p.oid is not null then format('function %I belongs to another user, as that of a range type does, so the view cannot move it; create that outside the file', p.proname)
@@ -163,7 +165,7 @@ func unknownIn(objects string) string {
 		where c.relpersistence = 'u' or not pg_has_role(p.proowner, 'usage') or o.type not in (` + knownKinds + `)`
 }
 
-// checkCatalog looks at the rows of the catalog that this transaction has written.
+// checkCatalog audits the rows of the catalog that this transaction has written.
 func (a *auditor) checkCatalog(ctx context.Context) error {
 	written, err := a.written(ctx)
 	if err != nil {
@@ -271,7 +273,7 @@ func findDDLLogs(ctx context.Context, db *conn) (ids []string, err error) {
 	return ids, err
 }
 
-// warnOf logs an inexact once, and returns any other error.
+// warnOf logs an error of type inexact as a warning, once. It returns any other error.
 func (j *Job) warnOf(err error) error {
 	if !errors.As(err, new(inexact)) {
 		return err

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// setEvent sets the content of the row "event".
+// setEvent stores the current event, which the file's statements read as the row "event".
 var setEvent = &statement{text: `select where set_config('quorate.event', $1, true) is null`, prepared: "quorate_event"}
 
 // refused is an error from the database, with the index of the event that caused it.
@@ -42,7 +42,7 @@ func newBatch(ctx context.Context, db *conn, f *File) *batch {
 	return &batch{file: f, pipeline: db.PgConn().StartPipeline(ctx), prepared: map[string]bool{}}
 }
 
-// add queues a statement. Its errors are blamed on at.
+// add queues a statement. An error of the statement is attributed to the step at.
 func (b *batch) add(at step, st *statement, values [][]byte) {
 	b.steps = append(b.steps, at)
 	if st.prepared == "" {
@@ -77,7 +77,7 @@ func (b *batch) run() error {
 	return cmp.Or(err, b.pipeline.Close())
 }
 
-// row returns the argument of setEvent, in buffer.
+// row encodes the event into buffer, as the argument of setEvent.
 func (s *session) row(buffer []byte, store string, e *api.Event) []byte {
 	buffer, changed := appendEvent(buffer[:0], store, e)
 	if changed && e.Position > s.warnedOf[store] && len(s.warnedOf) < mostWarnings {
@@ -111,7 +111,7 @@ func (s *session) send(ctx context.Context, batches []client.StoreBatch) error {
 			b.add(step{i, statements[len(statements)-1], true}, st, nil)
 		}
 		if i%flushEvery == flushEvery-1 {
-			b.pipeline.Flush() // run reports its error
+			b.pipeline.Flush() // b.run reports an error of the flush
 		}
 	}
 	return b.run()

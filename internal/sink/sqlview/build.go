@@ -41,8 +41,8 @@ func (s *session) build(ctx context.Context, schema string) error {
 	)
 }
 
-// mayBuild rejects a file that a view cannot keep exact, and creates the file's extensions. Extensions
-// outlive the view, and other views may use them.
+// mayBuild rejects a file for which a view cannot guarantee exact results, and creates the file's extensions.
+// Extensions outlive the view, and other views may use them.
 func (s *session) mayBuild(ctx context.Context, schema string) error {
 	if len(s.File.inexact) > 0 {
 		return s.File.inexact[0]
@@ -56,7 +56,7 @@ func (s *session) mayBuild(ctx context.Context, schema string) error {
 		}
 		for _, st := range s.File.extensions {
 			err := s.db.transact(ctx, func() error { return st.run(ctx, s.db) })
-			if err != nil && !hasCode(err, "42710") { // an earlier build has created it
+			if err != nil && !hasCode(err, "42710") { // 42710: an earlier build has created the extension
 				return s.File.blame(st, err)
 			}
 		}
@@ -130,7 +130,7 @@ func (s *session) checkInUse(ctx context.Context) error {
 			return err
 		}
 	}
-	if len(found) == 0 { // a table may have been altered since
+	if len(found) == 0 { // a table may have been altered since the view was built
 		texts, err := s.db.texts(ctx, unknownIn(s.record.owned()))
 		if err != nil {
 			return err

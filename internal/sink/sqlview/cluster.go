@@ -15,8 +15,8 @@ type knownCluster struct {
 	reconnects uint64
 }
 
-// inOwnCluster reports whether the client is connected to the cluster of the record. Names, incarnations and
-// positions cannot distinguish clusters, since every cluster counts from 1.
+// inOwnCluster reports whether the client is connected to the cluster that the view's record names. Names,
+// incarnations and positions cannot distinguish clusters, since every cluster counts from 1.
 func (s *session) inOwnCluster(ctx context.Context) (bool, error) {
 	if n := s.Client.Conn().Stats().Reconnects; s.cluster.id == "" || s.cluster.reconnects != n {
 		ctx, cancel := context.WithTimeout(ctx, askFor)
@@ -41,7 +41,7 @@ func (s *session) takeCluster(ctx context.Context) error {
 	return err
 }
 
-// checkCluster fails unless the client is connected to the cluster of the record.
+// checkCluster fails unless the client is connected to the cluster that the view's record names.
 func (s *session) checkCluster(ctx context.Context) error {
 	switch own, err := s.inOwnCluster(ctx); {
 	case own || err != nil:
@@ -102,7 +102,7 @@ func (o *oneStore) mayErase(ctx context.Context) error {
 	return nil
 }
 
-// enterCluster is called before events are applied.
+// enterCluster checks, before events are applied, that the client is connected to the view's cluster.
 func (o *oneStore) enterCluster(ctx context.Context) error {
 	if err := o.followCluster(ctx); err != nil {
 		return err

@@ -67,7 +67,7 @@ func (d *Database) with(ctx context.Context, do func(db *conn) error) error {
 type conn struct {
 	*pgx.Conn
 	database *Database
-	heldUp   func(by string) // see watchdog
+	heldUp   func(by string) // reports what delays a transaction; see watchdog
 	settings string          // statements with which each transaction begins
 
 	open bool // a transaction is open

@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// appendEvent appends the fields that quorate.event reads, separated by the byte 1. Neither names nor JSON
+// appendEvent appends the fields that quorate.event reads, separated by the byte 0x01. Neither names nor JSON
 // can contain that byte, and no tag contains a comma. It reports whether a value had to be changed to fit
-// jsonb. If the data was changed, the column bytes holds the original.
+// jsonb. If the data was changed, the column "bytes" holds the original.
 func appendEvent(b []byte, store string, e *api.Event) (_ []byte, changed bool) {
 	for _, field := range []string{
 		store, strconv.FormatUint(e.Position, 10), e.Stream, strconv.FormatUint(e.Version, 10), e.ID, e.Type,
@@ -78,7 +78,7 @@ func escaped(text []byte) rune {
 	return -1
 }
 
-// Digits of a numeric, before and after the point.
+// These are the maximum digits of PostgreSQL's numeric, before and after the decimal point.
 const wholeDigits, fractionDigits = 131072, 16383
 
 func fitsNumeric(number []byte) bool {

@@ -16,11 +16,11 @@ import (
 // MaxFile bounds the bytes of a view's SQL.
 const MaxFile = 1 << 20
 
-// File is a view as its author wrote it.
+// File is the parsed SQL file that defines a view.
 type File struct {
 	path     string // for messages
 	source   string
-	setup    []*statement // before the first heading, without extensions
+	setup    []*statement // the statements before the first heading, except those that create extensions
 	handlers []*handler
 
 	extensions  []*statement
@@ -33,7 +33,7 @@ type File struct {
 // handler is a heading with its statements.
 type handler struct {
 	line       int
-	selects    api.QueryItem // types and prefixes; the empty prefix stands for all
+	selects    api.QueryItem // event types and type prefixes; the empty prefix selects all events
 	statements []*statement
 }
 

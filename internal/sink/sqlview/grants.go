@@ -34,8 +34,8 @@ func defaultACL(schema string) string {
 		where defaclrole = f.owner and replace(defaclobjtype, 'S', 's') = f.class::text and nspname is not distinct from ` + schema + `)`
 }
 
-// changeRights returns queries for the revokes and the grants that lead from one list of rights to
-// another. pairs has the columns of securables, and the lists had and wanted.
+// changeRights returns queries for the REVOKE and GRANT statements that turn one list of rights into another.
+// pairs is a query with the columns of securables, plus the lists "had" and "wanted".
 func changeRights(pairs string) (revokes, grants string) {
 	each := func(statement, list, without string) string {
 		rights := `select grantee, privilege_type, is_grantable from aclexplode(nullif(`
@@ -47,7 +47,8 @@ func changeRights(pairs string) (revokes, grants string) {
 		"wanted", "had")
 }
 
-// copyRights gives each object in to exactly the rights of the object of the same name in from.
+// copyRights gives each object of the query "to" exactly the rights of the object with the same name in the
+// query "from".
 func copyRights(ctx context.Context, db *conn, from, to string) error {
 	revokes, grants := changeRights(`select t.*, t.acl as had, f.acl as wanted from (` + securables(to) + `) t join (` +
 		securables(from) + `) f using (kind, name, columns)`)
@@ -80,7 +81,8 @@ func (s *session) settleRights(ctx context.Context, used *record) error {
 		func() error { return s.repeat(ctx, false, func(st *statement) bool { return st.grants }) },
 		func() error { return copyRights(ctx, s.db, used.owned(), stagingSchema) },
 		func() error { return s.db.execAll(ctx, defaults) },
-		// The catalog does not show the revoke of a right that a new table has never had.
+		// Repeat the file's REVOKEs, because revoking a right that a new table never had leaves no trace in
+		// the catalog.
 		func() error { return s.repeat(ctx, true, (*statement).revokes) },
 		func() error { return s.db.exec(ctx, strings.Join(slices.Insert(ofFile, 0, "select"), ";\n")) },
 	)
@@ -94,7 +96,8 @@ func (s *session) repeat(ctx context.Context, inside bool, selects func(*stateme
 		}
 		err := runGrant(ctx, s.db, st, s.record.stagingSchema(), inside)
 		if err != nil && !hasCode(err, "42P01", "42883", "42703", "42725") {
-			// The excluded errors mean that the statement ran before, and a later statement renamed its object.
+			// The SQLSTATEs that are ignored above mean that the statement ran before, and a later statement
+			// renamed its object.
 			return s.File.blame(st, err)
 		}
 	}

@@ -22,15 +22,16 @@ const askFor = 5 * time.Second
 // Job runs or rebuilds one view, once.
 type Job struct {
 	Client   *client.Client
-	Store    string // a name, or a pattern
+	Store    string // a store's name, or a pattern
 	Database *Database
 	Name     string
 	File     *File
-	Schema   string        // of the tables; empty keeps their current schema, or uses the user's first
-	Park     bool          // park a refused event instead of stopping the view
-	Report   bool          // report the view's progress to the store
-	Timeout  time.Duration // how long to retry the first connection to the database
-	Monitor  *sink.Monitor
+	// Schema of the tables; if empty, their current schema, or the first in the user's search path.
+	Schema  string
+	Park    bool          // park a refused event instead of stopping the view
+	Report  bool          // report the view's progress to the store
+	Timeout time.Duration // how long to retry the first connection to the database
+	Monitor *sink.Monitor
 	// AllowStuck lets the rebuild of a pattern put its tables into use even if stores are stuck.
 	AllowStuck bool
 
@@ -118,7 +119,7 @@ func (j *Job) warnOfUnknownTypes(ctx context.Context) {
 		}
 		query, none := client.Select(api.QueryItem{Types: []string{typ}}), true
 		for range j.Client.Store(j.Store).ReadAll(ctx, client.ReadOptions{Query: &query, Limit: 1}) {
-			// An error recurs later.
+			// An error counts as a match here. It will recur when the view reads the store.
 			none = false
 		}
 		if none {

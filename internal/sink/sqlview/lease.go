@@ -22,7 +22,7 @@ var errMoved = temporary{errors.New("another process has changed the view")}
 // lock is an advisory lock of PostgreSQL. It is taken for one transaction.
 type lock int64
 
-// What the locks of a view are for.
+// These name the purposes of a view's advisory locks.
 const (
 	forRun     = "run"     // exclusive to take the view's lease; shared to work under it
 	forRebuild = "rebuild" // like forRun, for the lease of the rebuild
@@ -58,8 +58,8 @@ var leased = fmt.Sprintf(`(v.worker <> '' and v.seen > clock_timestamp() - inter
 	and (v.worker_pid is null or exists (select from pg_stat_activity where pid = v.worker_pid)))`,
 	silentAfter.Milliseconds())
 
-// lease decides which process works on a view, or on its rebuild. It is kept in their row of
-// quorate.views. Its methods run within a transaction, except for endSilent.
+// lease decides which process works on a view, or on its rebuild. It is kept in the row of quorate.views for
+// that view or rebuild. Its methods run within a transaction, except for endSilent.
 type lease struct {
 	db          *conn
 	store, view string

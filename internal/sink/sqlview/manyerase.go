@@ -8,13 +8,13 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// erase follows erasures of one store's streams.
+// erase applies the erasures of one store's streams to the tables.
 func (m *manyStores) erase(ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark) error {
 	return m.work(ctx, func() error {
 		if m.keeps(erased) {
 			m.warnOnce(keepsErased)
 		}
-		if m.hidden != "" { // do not advance the mark, so that they are repeated at the next start
+		if m.hidden != "" { // do not record progress, so that the erasures are repeated at the next start
 			to.Number = 0
 		}
 		return m.eraseInParts(erased, to, func(part []api.Erasure, to client.ErasureMark) error {
@@ -36,7 +36,8 @@ func (m *manyStores) commitErasures(
 		if redacted, err = m.stuck.redact(ctx, store, to.Incarnation, last); err != nil {
 			return err
 		}
-		// The last event may be the only way to recognize a store of another cluster, so keep it in that case.
+		// If the store seems to belong to another cluster, keep the view's last event, which may be the only
+		// way to recognize that.
 		return m.positions.mark(ctx, store, to, last, m.failing[store] == errOtherCluster)
 	})
 	if err == nil && redacted {
@@ -83,7 +84,7 @@ func (m *manyStores) commitRemoval(ctx context.Context, store string, remove fun
 }
 
 // missedIn returns an SQL condition that holds if the rebuild r has rows of a store that the view v has
-// dropped, or has followed fewer of a store's erasures than v. It also holds if v has not reached one of r's
+// dropped, or has applied fewer of a store's erasures than v. It also holds if v has not reached one of r's
 // stores yet.
 func missedIn(stores string) string {
 	return `exists (select from quorate.positions where view in (v.id, r.id) and ` + stores + ` group by store

@@ -16,7 +16,7 @@ import (
 // incomplete is an error that lists the stores that keep a rebuild from being put into use.
 type incomplete []client.StuckStore
 
-// mostListed is how many stores an incomplete names, and for how many it gives the reason.
+// These limit how many stores an incomplete error names, and for how many of them it gives the reason.
 const mostListed, mostExplained = 20, 3
 
 func (list incomplete) Error() string {
@@ -54,14 +54,16 @@ func (m *manyStores) catchUp(ctx context.Context) error {
 	return m.explainGaps(ctx, used, false) // done early, so that the view in use need not wait for it
 }
 
-// mayPass reports whether err lists stuck stores, and the database has refused none of them.
+// mayPass reports whether waiting may fix err: it lists stuck stores, and none is stuck because the database
+// refused its events.
 func (m *manyStores) mayPass(err error) bool {
 	var stuck incomplete
 	return errors.As(err, &stuck) &&
 		!slices.ContainsFunc(stuck, func(s client.StuckStore) bool { return m.failing[s.Store] != nil })
 }
 
-// round catches up once. It fails with an incomplete if stores are stuck, unless that is allowed.
+// round catches up once. It fails with an error of type incomplete if stores are stuck, unless AllowStuck is
+// set.
 func (m *manyStores) round(ctx context.Context) error {
 	if err := m.read(ctx, (*client.Views).CatchUp); err != nil && !errors.As(err, new(*client.StuckError)) {
 		return err
@@ -79,8 +81,8 @@ func (m *manyStores) round(ctx context.Context) error {
 	return incomplete(stuck)
 }
 
-// reach does not wait for an unreadable store, since the view in use would have to wait too. It leaves the
-// waiting to the next catchUp.
+// reach implements reader. It does not wait for an unreadable store, since the view in use would have to wait
+// too. It leaves the waiting to the next catchUp.
 func (m *manyStores) reach(ctx context.Context, used *record) error {
 	err := m.round(ctx)
 	if m.mayPass(err) {
@@ -92,12 +94,11 @@ func (m *manyStores) reach(ctx context.Context, used *record) error {
 }
 
 // explainGaps queries each store in which the rebuild's checkpoint differs from that of the view in use. Such
-// a gap can arise because a head is out of date, or because this user has no role for the store, which is
-// then missing from the heads. A gap is harmless if the store is deleted, or if the rebuild has all its
-// events.
+// a gap can arise because the cluster's list of store heads is out of date, or omits a store for which this
+// user has no role. A gap is harmless if the store is deleted, or if the rebuild has all its events.
 //
-// Unless the view in use is paused (still), it is expected to be ahead in the stores that both have. Stores
-// that cannot be read count as stuck.
+// The parameter still means that the view in use is paused. Otherwise that view is expected to be ahead in
+// the stores that both have. Stores that cannot be read count as stuck.
 func (m *manyStores) explainGaps(ctx context.Context, used *record, still bool) error {
 	var gaps []gap
 	if used != nil {
@@ -118,7 +119,7 @@ func (m *manyStores) explainGaps(ctx context.Context, used *record, still bool) 
 		why, known := m.gaps[g]
 		switch {
 		case known:
-		case unanswered == mostExplained: // each may take askFor
+		case unanswered == mostExplained: // stop asking, since each unanswered request takes askFor
 			why = errNotAsked
 		default:
 			var open bool
@@ -154,7 +155,7 @@ func (m *manyStores) explainGaps(ctx context.Context, used *record, still bool) 
 var errNotAsked = errors.New("the view in use has events of it, and the rebuild has not asked for it, " +
 	"since other stores do not answer")
 
-// askAbout reports whether the store has events that close the gap.
+// askAbout reports whether the gap's store has events that the rebuild still has to read.
 func (m *manyStores) askAbout(ctx context.Context, g gap) (open bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()

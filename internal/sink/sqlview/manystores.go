@@ -25,7 +25,7 @@ const storeBatchSize = 1000
 type manyStores struct {
 	*session
 	positions positions
-	views     atomic.Pointer[client.Views] // of the present read
+	views     atomic.Pointer[client.Views] // the Views of the current read
 	worked    atomic.Int64                 // when the database was last written, in Unix nanoseconds
 	parkLog   *rate.Limiter
 	// gaps holds the gaps that the rebuild need not close, with an error if the store cannot be read.
@@ -95,7 +95,8 @@ func (m *manyStores) read(ctx context.Context, run func(*client.Views, context.C
 	return err
 }
 
-// Status returns the status of the Views. A catch-up asks for the heads only once, so their age is ignored.
+// Status returns the status of the Views. A catch-up fetches the stores' heads only once, so the age of the
+// heads is ignored.
 func (m *manyStores) Status() client.AcrossStatus {
 	s := m.views.Load().Status()
 	if m.rebuilds && !s.Heard.IsZero() && s.Err == nil {
@@ -211,8 +212,8 @@ func (m *manyStores) load(ctx context.Context) (kept map[string]client.Progress,
 	return kept, nil
 }
 
-// holdRecord keeps a rebuild from deleting the record during the transaction. Waiting for the lock of
-// the tables instead could deadlock after a renewal, and would let the lease expire.
+// holdRecord keeps a rebuild from deleting the record during the transaction. Waiting for the forTables lock
+// instead could deadlock after the lease was renewed, and would let the lease expire.
 func (m *manyStores) holdRecord(ctx context.Context) error {
 	if err := m.db.exec(ctx, `select from quorate.views where id = $1 for key share`, m.record.ID); err != nil {
 		return err
@@ -281,7 +282,7 @@ func (m *manyStores) commit(ctx context.Context, write func() error, batches ...
 			err = m.positions.move(ctx, batches)
 		}
 		if err != nil && !errors.Is(err, client.ErrCheckpointMoved) && !hasCode(err, "22P05") {
-			// Only an event's id can cause 22P05, so that error concerns one store.
+			// 22P05 is excluded because only an event's id can cause it, so it concerns a single store.
 			return m.fail(inWordsIfBare(err))
 		}
 		return err
@@ -302,7 +303,7 @@ func (m *manyStores) applyAll(ctx context.Context, batches []client.StoreBatch) 
 		}
 		for _, b := range batches {
 			alone = m.failing[b.Store] != nil
-			if alone { // its failure would roll back the other stores' work
+			if alone { // another failure of this store would roll back the other stores' work
 				return nil
 			}
 		}

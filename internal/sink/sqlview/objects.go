@@ -26,8 +26,8 @@ func (r *record) owned() string {
 		where v.objects ? (o.type || ' ' || o.identity) and v.id = `, r.ID)
 }
 
-// withParts defines the recursive query ours: the objects, and all that is dropped with them even
-// without CASCADE, such as indexes, triggers and partitions.
+// withParts defines the recursive query "ours": the objects, and all that is dropped with them even without
+// CASCADE, such as indexes, triggers and partitions.
 func withParts(objects string) string {
 	return `ours as (select classid, objid from (` + objects + `) o
 		union select d.classid, d.objid from pg_depend d join ours on (d.refclassid, d.refobjid) = (ours.classid, ours.objid) where d.deptype <> 'n')`
@@ -91,7 +91,7 @@ func (r *record) moveIn(ctx context.Context, db *conn) error {
 	return db.exec(ctx, `drop schema `+r.stagingSchema())
 }
 
-// checkDependents fails if dropping the view's objects would take others along.
+// checkDependents fails if dropping the view's objects would also drop objects that are not the view's.
 func (r *record) checkDependents(ctx context.Context, db *conn) error {
 	others, err := db.texts(ctx, `with recursive `+withParts(r.owned())+`
 		select distinct replace(pg_describe_object(d.classid, d.objid, d.objsubid), 'rule _RETURN on ', '')

@@ -51,7 +51,7 @@ func (o *oneStore) awaitStore(ctx context.Context) error {
 		switch {
 		case err == nil:
 			o.Monitor.HeldUp("")
-			return watch.Pause(ctx, tryEvery) // its replicas may not be open yet
+			return watch.Pause(ctx, tryEvery) // the store's replicas may not be open yet
 		case !errors.Is(err, api.ErrConfigNotFound):
 			return temporary{fmt.Errorf("find out whether store %s exists: %w", o.Store, err)}
 		}

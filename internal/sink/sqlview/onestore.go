@@ -66,7 +66,7 @@ func (o *oneStore) catchUp(ctx context.Context) error {
 	return err
 }
 
-// reach is simply catchUp, since the first read of a catch-up is linearizable.
+// reach implements reader. It only calls catchUp, since the first read of a catch-up is linearizable.
 func (o *oneStore) reach(ctx context.Context, _ *record) error { return o.catchUp(ctx) }
 
 func (o *oneStore) read(ctx context.Context, run func(context.Context) error) error {
@@ -87,7 +87,7 @@ func (o *oneStore) beat(ctx context.Context) error {
 	case errors.Is(status.Err, api.ErrStoreNotFound) && o.File.follows(api.DroppedType) && !o.rebuilds:
 		return errMayBeGone
 	case errors.Is(status.Err, api.ErrStoreNotFound), errors.Is(status.Err, api.ErrRestoring):
-		// These are answers, not silence.
+		// The cluster has answered, so these errors do not count as silence.
 	case min(time.Since(status.Heard), time.Since(o.applied)) > sink.SilentAfter:
 		return temporary{fmt.Errorf("store %s has not answered for %v", o.Store, sink.SilentAfter)}
 	}
@@ -164,7 +164,8 @@ func (o *oneStore) parks(_ string, e api.Event, why error) {
 	o.Monitor.Log.Warn(parkedWarning, "position", e.Position, "type", e.Type, "stream", e.Stream, "reason", why)
 }
 
-// erase follows erasures, and removes what the view itself has recorded about the erased streams.
+// erase applies erasures to the tables, and removes what the view itself has recorded about the erased
+// streams.
 func (o *oneStore) erase(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -181,10 +182,10 @@ func (o *oneStore) erase(ctx context.Context, erased []api.Erasure, to client.Er
 
 func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
 	next := *o.record
-	if o.hidden == "" { // otherwise keep the mark, so that they are repeated at the next start
+	if o.hidden == "" { // otherwise record no progress, so that the erasures are repeated at the next start
 		next.ErasedIncarnation, next.Erased = to.Incarnation, to.Number
 	}
-	if !o.outdated { // the id may be the only way to recognize an outdated view
+	if !o.outdated { // the last event's id may be the only way to recognize an outdated view
 		next.lastEvent = lastEvent{} // the event may belong to an erased stream
 	}
 	var unparked uint64
@@ -210,7 +211,7 @@ func (o *oneStore) mark(ctx context.Context, r *record, last uint64) error {
 	return o.dropStaleRebuild(ctx)
 }
 
-// eraseOutdated follows the erasures of a store whose events the view cannot follow. This is needed because
+// eraseOutdated applies the erasures of a store whose events the view cannot apply. This is needed because
 // the view's tables stay in use.
 func (o *oneStore) eraseOutdated(ctx context.Context) error {
 	o.outdated = true

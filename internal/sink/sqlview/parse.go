@@ -24,7 +24,7 @@ type parser struct {
 	at, line   int
 	open       *statement // the statement being read
 	begin, end int        // offsets of its text
-	depth      int        // of parentheses, CASE and BEGIN ATOMIC, in which no statement ends
+	depth      int        // nesting depth of parentheses, CASE and BEGIN ATOMIC, inside which no statement ends
 	blocks     int        // how many of these levels are closed by END
 	count      int
 }

@@ -98,7 +98,7 @@ type gap struct {
 
 // behind lists the stores in which the other view is further ahead, or at a different incarnation.
 func (p positions) behind(ctx context.Context, other int64) ([]gap, error) {
-	// A join of rows that the statistics do not know yet could take quadratic time.
+	// Avoid a join, which could take quadratic time on rows that PostgreSQL's statistics do not cover yet.
 	rows, _ := p.db.Query(ctx, `select store, used[1], used[2], built[1], built[2] from (
 			select store, max(array[incarnation, position]) filter (where view = $2) as used,
 				coalesce(max(array[incarnation, position]) filter (where view = $1), '{0,0}') as built

@@ -17,8 +17,8 @@ const holdUp = 300 * time.Millisecond
 // not be locked comes first in the next attempt.
 type lockOrder struct{ first []string }
 
-// lock exclusively locks the record's tables and SQL views, and others' SQL views on them that this user may
-// change. If readers are in the way, it fails with an error that satisfies inUse. It locks each object by
+// lock exclusively locks the record's tables and SQL views, and any other SQL views on them that this user
+// may change. If readers are in the way, it fails with an error that satisfies inUse. It locks each object by
 // setting its owner to the current owner, because LOCK does not accept a materialized view, and for an SQL
 // view also locks everything that the view reads.
 func (o *lockOrder) lock(ctx context.Context, db *conn, r *record) error {

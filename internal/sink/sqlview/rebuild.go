@@ -53,7 +53,7 @@ func (j *Job) report(ctx context.Context, r *record) error {
 	_, err := store.ReportView(ctx, j.Name,
 		api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
 	if err == nil && j.File.follows(api.ErasedType) {
-		// This can fail: a store without events lists no view.
+		// The error is ignored: this can fail, because a store without events lists no view.
 		store.AckErased(ctx, j.Name, api.ErasedAckRequest{UpTo: r.Erased, Incarnation: r.Incarnation})
 	}
 	return err
@@ -144,7 +144,7 @@ func (s *session) foresee(ctx context.Context, used *record) error {
 		return err
 	}
 	a, err := s.attachments(ctx, used)
-	// Events may yet create what is missing.
+	// If statements for events can create objects, they may still create what is missing.
 	if err != nil || s.File.creates || a.refills {
 		return err
 	}

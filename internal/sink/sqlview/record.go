@@ -93,7 +93,7 @@ type lastEvent struct {
 	EventID       string
 }
 
-// lastOf returns the zero value if there are no events.
+// lastOf returns the last of the events, or the zero value if there are none.
 func lastOf(events []api.Event) lastEvent {
 	if n := len(events); n > 0 {
 		return lastEvent{events[n-1].Position, events[n-1].ID}
@@ -116,7 +116,8 @@ func (r lastEvent) checkStore(ctx context.Context, store *client.Store) error {
 	return ctx.Err()
 }
 
-// installed reports whether the database has the table of views, and whether that has all columns.
+// installed reports whether the database has the table quorate.views, and whether that table has all current
+// columns.
 func installed(ctx context.Context, db *conn) (is, upgraded bool, err error) {
 	err = db.QueryRow(ctx, `select count(*) > 0, coalesce(bool_or(attname = 'worker'), false) from pg_attribute
 		join pg_class c on c.oid = attrelid join pg_namespace n on n.oid = relnamespace where (nspname, relname) = ('quorate', 'views')`).Scan(&is, &upgraded)

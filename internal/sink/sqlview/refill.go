@@ -29,7 +29,8 @@ func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 			`), ', ') || ' select' from pairs where relkind = 'r' having count(*) > 0`
 	}
 	return db.transact(ctx,
-		// A policy that hid rows from this user would leave them there.
+		// Turn row security off, because rows that a policy hides from this user would otherwise stay in the
+		// tables.
 		func() error { return db.exec(ctx, `set local row_security = off; set local extra_float_digits = 3`) },
 		func() error { return db.exec(ctx, waitForLocks(holdUp)) },
 		func() error { // take all locks first, since a rolled-back copy leaves dead rows

@@ -42,8 +42,8 @@ func passes(err error) bool {
 	return hasCode(err, "08", "40", "53", "57", "58", "55P03", "25006", "25P03")
 }
 
-// sqlMachinery matches the source files of PostgreSQL that parse, plan and run SQL. All others, and
-// extensions, work on values.
+// sqlMachinery matches the source files of PostgreSQL that parse, plan and run SQL. An error from any other
+// file, or from an extension, is about a value.
 var sqlMachinery = regexp.MustCompile(`^(parse_|pl_|exec|node|rewrite|plan|(scan|gram|analyze|clauses|spi|functions|fmgr|dfmgr|funcapi|tupconvert|attmap|expandedrecord|namespace|objectaddress|dependency|heap|index|tablecmds|indexcmds|matview|sequence|trigger|utility|prepare|postgres|xact)\.)`)
 
 // aboutEvent reports whether a database error may be caused by an event's content. Missing rights, missing

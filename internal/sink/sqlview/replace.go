@@ -35,7 +35,7 @@ func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 			return err
 		},
 		func() error { return s.db.exec(ctx, waitForLocks(lockWait)) },
-		func() error { return s.checkHandlers(ctx) }, // a statement may need what only the old file has created
+		func() error { return s.checkHandlers(ctx) }, // a statement may need an object that only the old file creates
 	)
 	if err != nil {
 		*s.record = before

@@ -13,7 +13,7 @@ import (
 // whether the previous session's last commit succeeded.
 type session struct {
 	*Job
-	defaultSchema, defaultPath string                // of the database's user
+	defaultSchema, defaultPath string                // the defaults of the database user
 	ddlLogs                    []string              // see findDDLLogs
 	oldTables                  []string              // see auditor.old
 	hidden                     string                // see hiddenTables
@@ -38,7 +38,7 @@ func (j *Job) open(ctx context.Context, db *conn) (*session, error) {
 		if s.ddlLogs, err = findDDLLogs(ctx, db); err != nil {
 			return err
 		}
-		// For a user named quorate, the search path begins with that schema.
+		// Skip the schema quorate, which comes first in the search path of a user named quorate.
 		return db.QueryRow(ctx, `select coalesce((array_remove(current_schemas(false), 'quorate'))[1], 'public'), current_setting('search_path')`).
 			Scan(&s.defaultSchema, &s.defaultPath)
 	})

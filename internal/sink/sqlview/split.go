@@ -32,7 +32,7 @@ func (j *Job) splits(err error, n int) bool {
 }
 
 // eraseInParts calls commit with as many erasures at a time as a transaction can take. Each call gets the
-// mark that its part reaches, and the last one gets to.
+// erasure mark that its part reaches. The last call gets the argument "to".
 func (j *Job) eraseInParts(
 	erased []api.Erasure, to client.ErasureMark, commit func([]api.Erasure, client.ErasureMark) error,
 ) error {

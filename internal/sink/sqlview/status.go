@@ -78,7 +78,7 @@ func (d *Database) Views(ctx context.Context, cl *client.Client, name string) ([
 	return list, nil
 }
 
-// Sources lists the stores and patterns that have a view of the name, or any view if that is empty.
+// Sources lists the stores and patterns that have a view with this name, or any view if name is empty.
 func (d *Database) Sources(ctx context.Context, name string) (list []string, err error) {
 	err = d.with(ctx, func(db *conn) error {
 		return db.transact(ctx, func() error {
@@ -130,7 +130,8 @@ func (d *Database) Delete(ctx context.Context, store, name string) (deleted bool
 	return deleted, err
 }
 
-// drop removes a view. If a process is working on the view, it instead returns that command's name as running.
+// drop removes a view. If a process is working on the view, drop removes nothing, and returns the name of
+// that process's command in running.
 func drop(ctx context.Context, db *conn, store, name string) (deleted bool, running string, err error) {
 	if is, _, err := installed(ctx, db); !is {
 		return false, "", err
@@ -151,7 +152,7 @@ func drop(ctx context.Context, db *conn, store, name string) (deleted bool, runn
 	return len(records) > 0, "", err
 }
 
-// recordsOf returns the store's records of a name, or all if that is empty.
+// recordsOf returns the store's records with this name, or all its records if name is empty.
 func recordsOf(ctx context.Context, db *conn, store, name string) ([]record, error) {
 	if is, _, err := installed(ctx, db); !is {
 		return nil, err

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	stuckAtOnce = 1000                   // rows of one statement
+	stuckAtOnce = 1000                   // maximum rows in one statement
 	stuckPause  = 100 * time.Microsecond // minimum time between two updates of the table, per row
 )
 

@@ -7,8 +7,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// watchErasedStores fills erasedStores for a view without $dropped, until stop is called. Its tables
-// keep the rows of an erased store, but the user cannot be expected to clean quorate.parked.
+// watchErasedStores sends erased stores to s.erasedStores until stop is called, for a view whose file has no
+// $dropped heading. Such a view's tables keep the rows of an erased store, but the user cannot be expected to
+// clean quorate.parked.
 func (s *session) watchErasedStores(ctx context.Context) (stop func()) {
 	if s.File.follows(api.DroppedType) || !s.Park && s.record.Parked == 0 {
 		return func() {}
@@ -16,7 +17,7 @@ func (s *session) watchErasedStores(ctx context.Context) (stop func()) {
 	s.erasedStores = make(chan api.StoreErasure, api.MaxErasures)
 	ctx, cancel := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
-	watcher.Go(func() { // ends with stop
+	watcher.Go(func() { // exits when stop is called
 		for e := range s.Client.FollowStoreErasures(ctx, s.Store, "") {
 			select {
 			case s.erasedStores <- e:

@@ -52,7 +52,7 @@ func (p libpqParameters) take(name string) string {
 func (p libpqParameters) apply() error {
 	p.RuntimeParams["application_name"] = cmp.Or(p.RuntimeParams["application_name"],
 		p.take("fallback_application_name"), "quorate view")
-	// These do not affect what is written, or who may read it.
+	// These parameters can be ignored: they do not affect what is written, or who may read it.
 	for _, name := range []string{
 		"tcp_user_timeout", "sslcompression", "gsslib", "gssdelegation", "load_balance_hosts", "sslkeylogfile",
 	} {

@@ -16,7 +16,7 @@ import (
 const (
 	slowAfter     = 5 * time.Second // after this, the watchdog investigates a transaction
 	probeEvery    = 2 * time.Second
-	probeConnects = 3 * time.Second // to one host
+	probeConnects = 3 * time.Second // timeout for a probe's connection to one host
 )
 
 // backend identifies a transaction at the server.
@@ -94,7 +94,7 @@ func (w *watchdog) run(ctx context.Context) {
 // probe describes what the transaction is waiting for. It returns pgx.ErrNoRows if the server does not have
 // the transaction, or has long been waiting for this client.
 func (w *watchdog) probe(ctx context.Context, b *backend) (by string, err error) {
-	quick := &Database{w.database.config.Copy()} // the first of several hosts may be the silent one
+	quick := &Database{w.database.config.Copy()} // the first of several hosts may be the one that does not answer
 	quick.config.ConnectTimeout = probeConnects
 	ctx, cancel := context.WithTimeout(ctx, slowAfter+time.Duration(len(quick.config.Fallbacks))*probeConnects)
 	defer cancel()

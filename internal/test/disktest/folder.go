@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// ErrPowerCut is the error of the chosen operation.
+// ErrPowerCut is the error of the operation that Folder.At selects.
 var ErrPowerCut = errors.New("the power is gone")
 
 // Folder is a folder that loses power, or fails, at a chosen operation, and then loses what was not synced.
@@ -72,7 +72,7 @@ func (d *Folder) op() error {
 // still take effect.
 func (d *Folder) partly() bool { return d.Power && d.Ops-1 == d.At }
 
-// Over reports whether the chosen operation was reached.
+// Over reports whether the operation that At selects was reached.
 func (d *Folder) Over() bool { return d.At >= 0 && d.Ops > d.At }
 
 // hears counts a sync, and reports whether it reaches the disk.
@@ -93,11 +93,11 @@ type Fate struct {
 
 const (
 	tearing     = 16 // a torn write keeps or loses blocks of this many bytes
-	SimpleFates = 5  // number of leading fates that treat all files alike
+	SimpleFates = 5  // the first this many results of Fates treat all files alike
 )
 
-// Fates returns the fates that every power cut is tested with. For each pending change of a name, one fate
-// keeps only that change, and another loses only that change.
+// Fates returns the outcomes for unsynced data that every power cut is tested with. For each pending change
+// of a name, one Fate keeps only that change, and another loses only that change.
 func (d *Folder) Fates() []Fate {
 	lost := func(was, _ []byte) []byte { return was }
 	kept := func(_, is []byte) []byte { return is }

@@ -40,7 +40,8 @@ func NewAuthority(t *testing.T, name string) *Authority {
 	return a
 }
 
-// sign writes a certificate. If the authority has no certificate yet, this becomes its own.
+// sign writes a certificate. If the authority has no certificate yet, the new one becomes the authority's
+// own.
 func (a *Authority) sign(t *testing.T, tmpl *x509.Certificate, key *ecdsa.PublicKey, file string) *x509.Certificate {
 	t.Helper()
 	tmpl.NotBefore, tmpl.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour)

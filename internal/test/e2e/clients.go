@@ -31,7 +31,7 @@ func Clients(c *testcluster.Cluster, n int) []*client.Client {
 	return out
 }
 
-// The pace of clients that keep a cluster busy.
+// These constants set the pace of clients that keep a cluster busy.
 const (
 	TrafficPause = 25 * time.Millisecond // a writer's average pause
 	TrafficTry   = 3 * time.Second       // time-out of a plain request

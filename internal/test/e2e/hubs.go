@@ -120,7 +120,7 @@ func (h *Hub) Second() *Hub {
 	return (&Hub{T: h.T, Opts: &other, Creds: h.Creds, keys: h.keys}).Start()
 }
 
-// Stop shuts the server down and waits for that.
+// Stop shuts the server down and waits until it has stopped.
 func (h *Hub) Stop() {
 	h.Srv.Shutdown()
 	h.Srv.WaitForShutdown()

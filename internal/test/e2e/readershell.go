@@ -43,7 +43,7 @@ type ReaderShell struct {
 	T        *testing.T
 	Dir, bin string
 	env      []string
-	Patience time.Duration // for one block of commands
+	Patience time.Duration // time limit for one block of commands
 }
 
 // NewReaderShell returns a shell with a home folder of its own, and env added to its environment.

@@ -27,9 +27,9 @@ var SleepSoon = []string{"--sleep-after", SleepAfter.String(), "--log-level", "d
 type Sleepers struct {
 	*testcluster.Cluster
 	T       *testing.T
-	Cl      *client.Client // connected to all nodes
+	Cl      *client.Client // a client of all nodes
 	Conns   map[*testcluster.Node]*nats.Conn
-	Folders map[string]string // by store
+	Folders map[string]string // each store's folder, by store name
 }
 
 // NewSleepers connects a test to a running cluster.
@@ -171,7 +171,7 @@ func (s *Sleepers) RestartEach(nodes []*testcluster.Node, between func(*testclus
 	}
 }
 
-// UpgradeAtOnce stops all nodes, and starts them with the present build. That may skip a release.
+// UpgradeAtOnce stops all nodes, and starts them with the present build. Such an upgrade may skip a release.
 func (s *Sleepers) UpgradeAtOnce() {
 	s.T.Helper()
 	for _, n := range s.Nodes {

@@ -23,7 +23,7 @@ type Visitor struct {
 
 // NewVisitor returns a visitor of the node's console, without cookies.
 func NewVisitor(t *testing.T, n *testcluster.Node) *Visitor {
-	jar, _ := cookiejar.New(nil) // it never fails
+	jar, _ := cookiejar.New(nil) // New never fails
 	return &Visitor{http.Client{Jar: jar}, t, "http://" + n.HTTP + "/console/", http.Header{}}
 }
 

@@ -22,7 +22,7 @@ const maxColumns = 100
 
 // source is a document or a Go file of this repository.
 type source struct {
-	file  string // from the root, with slashes
+	file  string // path from the repository's root, with slashes
 	lines []textLine
 }
 
@@ -30,10 +30,10 @@ type source struct {
 type textLine struct {
 	number int
 	text   string
-	code   bool // it stands in a code block of a document
+	code   bool // whether the line is in a code block of a document
 }
 
-// repository is what the checks of documents look at.
+// repository holds the files and names that the documentation checks examine.
 type repository struct {
 	files     map[string]bool // files and folders
 	documents []source
@@ -128,20 +128,20 @@ var fileName = regexp.MustCompile(`[\w.*<>{}$:/-]*\w\.(?:go|md)\b`)
 // foreign are names that look like files of this repository and are not.
 var foreign = []string{
 	"nats.go", "jsm.go", // libraries
-	"release-notes.md", // make release writes it
+	"release-notes.md", // written by make release
 }
 
 // testName finds names of functions that go test runs.
 var testName = regexp.MustCompile(`\b(?:Test|Benchmark|Fuzz)[A-Z]\w+\b`)
 
-// missingNames returns a fault for each file and each test that is named and does not exist. A file
-// is named as seen from the folder of the one that names it, or from the root.
+// missingNames returns a fault for each file or test that is mentioned but does not exist. A file's path is
+// relative to the folder of the file that mentions it, or to the root.
 func (r *repository) missingNames() (faults []string) {
 	for _, s := range slices.Concat(r.documents, r.programs) {
 		for _, line := range s.lines {
 			text := line.text
 			if path.Ext(s.file) == ".md" {
-				text = linkText.ReplaceAllString(text, "") // brokenLinks looks at those
+				text = linkText.ReplaceAllString(text, "") // brokenLinks checks the links
 			}
 			names := slices.DeleteFunc(fileName.FindAllString(text, -1), func(name string) bool {
 				return strings.ContainsAny(name, "*<>{}$:") || // a pattern, or an address on the web
@@ -196,7 +196,7 @@ var (
 	anchorMark = regexp.MustCompile(`<a (?:id|name)="([^"]+)"`)
 )
 
-// anchors returns what a link may name behind # in a document, as GitHub makes it of headings.
+// anchors returns the anchors of a document, derived from its headings as GitHub does it.
 func anchors(s source) map[string]bool {
 	found := map[string]bool{}
 	for _, line := range s.lines {
@@ -239,7 +239,7 @@ func (r *repository) text(file, anchor string) string {
 		if s.file != file {
 			continue
 		}
-		level := 0 // of the section's heading, once it is found
+		level := 0 // level of the section's heading, once it is found
 		for _, line := range s.lines {
 			if m := heading.FindStringSubmatch(line.text); m != nil && !line.code && anchor != "" {
 				depth := len(strings.Fields(line.text)[0])
@@ -279,9 +279,8 @@ func figuresOf(page string) []string {
 	return found
 }
 
-// emptyReferences returns a fault where a reader is sent to a place that lacks what was promised: a
-// link of one word to a section without that word's stem, or a figure of the README that is on none
-// of the pages cited beside it.
+// emptyReferences returns a fault for each reference whose target lacks the subject: a one-word link to a
+// section without that word's stem, or a figure in the README that is on none of the pages cited beside it.
 func (r *repository) emptyReferences() (faults []string) {
 	for _, s := range r.documents {
 		for _, line := range s.lines {
@@ -339,8 +338,8 @@ func (r *repository) brokenLinks() (faults []string) {
 	return faults
 }
 
-// TestDocumentation: documents, comments, help and errors name only what exists, links lead somewhere,
-// and lines can be read beside code.
+// TestDocumentation: documents, comments, help and errors mention only files and tests that exist, no link is
+// broken, and no line is too wide.
 func TestDocumentation(t *testing.T) {
 	inRoot(t)
 	r, err := readRepository(".")
@@ -388,18 +387,19 @@ func TestMap(t *testing.T) {
 	}
 }
 
-// TestDocumentationChecks holds the checks against a folder with faults and with what only looks like one.
+// TestDocumentationChecks runs the checks on a folder with real faults, and with text that only looks like a
+// fault.
 func TestDocumentationChecks(t *testing.T) {
 	inRoot(t)
 	long := strings.Repeat("long ", 25)
 	dir := t.TempDir()
 	for file, text := range map[string]string{
-		"a.md": "# One `two`, three\n" + // 1
+		"a.md": "# One `two`, three\n" + // line 1
 			"[good](b/doc.go), [part](#one-two-three), [web](https://example.org/x.md)\n" +
-			"[gone](c.md) [no part](#four)\n" + // 3: both are missing
-			"b/doc.go, doc.go and TestThere; *_test.go, nats.go\n" + // 4: doc.go is in b
-			"TestGone\n" + // 5
-			long + "\n" + // 6
+			"[gone](c.md) [no part](#four)\n" + // line 3: both targets are missing
+			"b/doc.go, doc.go and TestThere; *_test.go, nats.go\n" + // line 4: doc.go exists only in b
+			"TestGone\n" + // line 5
+			long + "\n" + // line 6
 			"| " + long + "|\n" +
 			"- [" + strings.Repeat("x", 100) + "](a.md)\n" +
 			"```\n" + long + "\n[gone](c.md)\n```\n",

@@ -16,7 +16,7 @@ import (
 
 const module = "github.com/quorate/quorate"
 
-// arrows says which of our packages each package may import, and why not more.
+// arrows lists which of our packages each package may import, and the reason for the limit.
 var arrows = map[string]struct {
 	may []string
 	why string
@@ -148,7 +148,7 @@ var arrows = map[string]struct {
 		"needs no cluster; stores/fsm, which client must not import, reads the keys"},
 }
 
-// outside says where a library may be imported.
+// outside lists where each third-party library may be imported.
 var outside = map[string][]string{
 	"github.com/nats-io/nats.go": {"natsbus", "natsbus/server", "natsbus/peer",
 		"natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "internal/server/console",
@@ -168,7 +168,7 @@ var outside = map[string][]string{
 	"github.com/cloudevents/sdk-go":       nil, // tests only
 }
 
-// TestArrows keeps the layers apart: what a package may import is a decision, and this is where it is taken.
+// TestArrows enforces the layering: each package may import only what the tables above allow.
 func TestArrows(t *testing.T) {
 	inRoot(t)
 	seen := map[string]bool{}
@@ -225,9 +225,9 @@ func TestArrows(t *testing.T) {
 	}
 }
 
-// TestClientBringsNoServer: a program that imports package client gets none of the server's modules.
-// The client's own tests count, since go mod tidy downloads what they import: they take
-// internal/test/testcluster, and not quoratetest.
+// TestClientBringsNoServer: a program that imports package client gets none of the server's modules. The
+// client's own tests count, since go mod tidy downloads what they import, so they use
+// internal/test/testcluster and not quoratetest.
 func TestClientBringsNoServer(t *testing.T) {
 	inRoot(t)
 	out, err := exec.Command("go", "list", "-deps", "-test", "-f", "{{with .Module}}{{.Path}}{{end}}",

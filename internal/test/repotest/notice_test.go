@@ -20,7 +20,7 @@ The program contains the Go modules below, unchanged. The source of those under 
 under that licence; whoever has the program can have it at the addresses beside them.
 `
 
-// licences tells a licence by a phrase of its text. Of several in one file the first counts.
+// licences identifies a licence by a phrase of its text. If a file matches several, the first counts.
 var licences = []struct{ phrase, name string }{
 	{"covered by two different licenses: MIT and Apache", "Apache-2.0 and MIT"},
 	{"Mozilla Public License, version 2.0", "MPL-2.0"},
@@ -29,11 +29,11 @@ var licences = []struct{ phrase, name string }{
 	{"Permission is hereby granted, free of charge", "MIT"},
 }
 
-// TestNotice: NOTICE names every module that ends in the program on any system, with its licence and where its source
-// is. make notice writes it.
+// TestNotice: NOTICE names every module that is linked into the program on any system, with its licence and
+// where its source is. make notice writes the file.
 func TestNotice(t *testing.T) {
 	inRoot(t)
-	modules := map[string]string{} // path and version: folder
+	modules := map[string]string{} // each module's folder, by path and version
 	for _, system := range []string{"linux", "darwin", "windows"} {
 		list := exec.Command("go", "list", "-deps",
 			"-f", "{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}}\t{{.Dir}}{{end}}{{end}}", "./cmd/quorate")

@@ -27,8 +27,8 @@ func subjectsDocument(t *testing.T) string {
 	return string(raw)
 }
 
-// TestSubjects holds subjects.md against the table of verbs that the server answers from:
-// everything that is answered is described, and nothing else is promised.
+// TestSubjects compares subjects.md with the server's table of verbs: every verb that is served is
+// documented, and no other.
 func TestSubjects(t *testing.T) {
 	inRoot(t)
 	rows := map[string]bool{}
@@ -54,7 +54,7 @@ func TestSubjects(t *testing.T) {
 	}
 }
 
-// TestErrorTable keeps the table of errors in subjects.md the one in package api.
+// TestErrorTable checks that the table of errors in subjects.md matches the one in package api.
 func TestErrorTable(t *testing.T) {
 	inRoot(t)
 	var b strings.Builder

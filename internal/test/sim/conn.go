@@ -51,7 +51,7 @@ func (l *listener) close() {
 type pipe struct {
 	link     link
 	packets  []packet
-	unread   int   // bytes
+	unread   int   // number of bytes not yet read
 	readErr  error // if set, reads fail immediately
 	writeErr error
 

@@ -19,8 +19,8 @@ import (
 const Latency = 500 * time.Microsecond
 
 const (
-	retransmit = 200 * time.Millisecond // the delay of a packet that is lost once; it doubles
-	dialAgain  = time.Second            // between attempts to connect across a cut
+	retransmit = 200 * time.Millisecond // the delay of a packet that is lost once; each further loss doubles it
+	dialAgain  = time.Second            // pause between attempts to connect while a fault blocks the way
 	backlog    = 4096                   // connections that a listener has not accepted yet
 )
 
@@ -68,7 +68,7 @@ func (n *Network) change(apply func()) {
 	}
 }
 
-// Cut holds all that one host sends to another until Heal. The other direction is not affected.
+// Cut holds back all packets that one host sends to another until Heal. The other direction is not affected.
 func (n *Network) Cut(from, to netip.Addr) { n.change(func() { n.cuts[link{from, to}] = true }) }
 
 // Block holds all packets to or from the host's port until Heal, including those of the test's own connections.
@@ -105,8 +105,8 @@ func (n *Network) Reset(a, b netip.Addr) {
 	})
 }
 
-// SetLatency makes each packet take the latency and a random part of the jitter, drawn from the
-// seed. That holds for the test's own connections too. A connection keeps its order.
+// SetLatency makes each packet take the latency plus a random part of the jitter, drawn from the seed. This
+// also applies to the test's own connections. The packets of a connection stay in order.
 func (n *Network) SetLatency(latency, jitter time.Duration, seed uint64) {
 	n.change(func() { n.latency, n.jitter, n.random = latency, jitter, rand.New(rand.NewPCG(seed, 1)) })
 }

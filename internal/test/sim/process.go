@@ -112,7 +112,7 @@ func (p *Process) end(code int) {
 // reap does what the system does for a process that has ended.
 func (p *Process) reap() {
 	p.code = <-p.ending
-	time.Sleep(time.Nanosecond) // returns when every goroutine waits
+	time.Sleep(time.Nanosecond) // in virtual time, this returns once every goroutine is blocked
 	network.closeSockets(p)
 	for _, f := range p.Files() {
 		syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // a mapping of the file would keep its lock

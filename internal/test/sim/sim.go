@@ -66,14 +66,14 @@ func newSystem(n *Network) system {
 type group interface {
 	// Enter moves the calling goroutine into the group.
 	Enter()
-	// SetStopped holds each goroutine where it next wakes up, or lets them all continue.
+	// SetStopped(true) blocks each goroutine when it next wakes up. SetStopped(false) lets them all continue.
 	SetStopped(bool)
 }
 
 // Available reports whether this binary was built with the overlay.
 func Available() bool { return hooks != nil }
 
-// network is the bubble's network. An operating-system process has at most one.
+// network is the network of the synctest bubble. An operating-system process has at most one.
 var network *Network
 
 // Net returns the network of the running test, or nil outside [Test].
@@ -99,12 +99,12 @@ func Test(t *testing.T, body func(*testing.T)) {
 		levels = append(levels, "^"+regexp.QuoteMeta(level)+"$")
 	}
 	child := exec.Command(os.Args[0], "-test.v", "-test.run="+strings.Join(levels, "/"))
-	if deadline, ok := t.Deadline(); ok { // the child prints its goroutines before this process ends
+	if deadline, ok := t.Deadline(); ok { // the child must time out first, so that it prints its goroutines
 		child.Args = append(child.Args, fmt.Sprint("-test.timeout=", time.Until(deadline)*9/10))
 	}
 	child.SysProcAttr = withTest()
 	child.Env = append(os.Environ(), childVariable+"="+t.Name())
-	// A bubble has little parallel work, so more threads would only spin.
+	// A synctest bubble has little parallel work, so more threads would only spin.
 	if os.Getenv("GOMAXPROCS") == "" {
 		child.Env = append(child.Env, "GOMAXPROCS=1")
 	}

@@ -22,7 +22,7 @@ type Disk struct {
 	image string
 }
 
-// diskBytes is a disk's size: segments of the log are 8 MiB, and there are a few of them.
+// diskBytes is a disk's size. It has room for several of the log's 8 MiB segments.
 const diskBytes = 400 << 20
 
 // NewDisk creates and mounts a file system, or skips the test when that is not possible here. The disk is
@@ -157,7 +157,7 @@ func (d *Disk) Fill() error {
 	return nil
 }
 
-// Free makes room again, durably: otherwise a power cut would bring the ballast back.
+// Free removes the file that Fill wrote, durably: otherwise a power cut would bring the file back.
 func (d *Disk) Free() error {
 	return errors.Join(os.Remove(filepath.Join(d.Dir, ballast)), disk.SyncDir(d.Dir))
 }

@@ -222,7 +222,7 @@ func judgeStream(
 		case op.Kind == Append && op.Outcome == Unknown:
 			e, there := placed[op.ID]
 			if !there {
-				continue // no client has seen it
+				continue // the event is not in the store, so the append had no effect
 			}
 			s.version, ret = int64(e.Version), Never
 		case op.Outcome == Refused && op.Version == notSaid:

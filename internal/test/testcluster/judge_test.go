@@ -11,7 +11,7 @@ import (
 
 // The test judges a correct history, and then each way in which a bug in the cluster could spoil it.
 func TestJudgeBites(t *testing.T) {
-	t.Setenv("TMPDIR", t.TempDir()) // for the pictures
+	t.Setenv("TMPDIR", t.TempDir()) // for porcupine's visualizations of failed histories
 	event := func(position, version uint64, stream, id string) api.Event {
 		return api.Event{Position: position, Version: version, Stream: stream, ID: id, Type: "T"}
 	}

@@ -11,11 +11,11 @@ import (
 	"testing"
 )
 
-// namespaces is the fabric of real processes: a network namespace for each host, on a bridge in a namespace
-// of its own, where no firewall of this machine applies. The test is on the bridge too.
+// namespaces implements fabric for real processes: a network namespace for each host, on a bridge in a
+// namespace of its own, where no firewall of this machine applies. The test is on the bridge too.
 //
-// All names contain the test's process id, so that the next test can recognize and remove what a killed
-// test left behind.
+// All names contain the test's process id, so that the next test can recognize and remove what a killed test
+// left behind.
 type namespaces struct {
 	hosts  []*Host
 	t      testing.TB
@@ -73,7 +73,7 @@ func newNamespaces(t testing.TB, n int) *namespaces {
 	return nw
 }
 
-// link names a port of the bridge, in at most 15 letters.
+// link returns the name of a port of the bridge. Linux allows at most 15 characters.
 func link(i int) string { return fmt.Sprintf("q%dv%d", os.Getpid(), i) }
 
 // NeedRoot skips the test with a message, unless it is run by root and the programs are installed.

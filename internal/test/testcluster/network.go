@@ -139,7 +139,7 @@ func (nw *Network) Heal() (dropped int) {
 	return dropped
 }
 
-// inMemory is the fabric of virtual time.
+// inMemory implements fabric for tests in virtual time.
 type inMemory struct{ net *sim.Network }
 
 func (m inMemory) cut(from, to *Host) { m.net.Cut(from.addr(), to.addr()) }

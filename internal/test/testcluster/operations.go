@@ -34,7 +34,7 @@ type Clients struct {
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
 	rounds   uint64
-	marker   int64 // version of the last event in the stream of markers
+	marker   int64 // version of the last event that mark has appended
 
 	mu      sync.Mutex // guards the fields below
 	history []*Operation
@@ -186,7 +186,7 @@ func (cs *Clients) read(nc *nats.Conn, who int, stream string, known map[string]
 	case errors.Is(err, api.ErrStreamNotFound):
 		op.Version = -1
 	case err != nil || len(res.Events) != 1:
-		return // a read that failed says nothing
+		return // a failed read reveals nothing about the stream
 	default:
 		op.ID, op.Version = res.Events[0].ID, int64(res.Events[0].Version)
 	}
@@ -224,7 +224,7 @@ func (cs *Clients) Acks() int {
 	return cs.acks
 }
 
-// Counts describes what has been done.
+// Counts returns a summary of the clients' operations so far.
 func (cs *Clients) Counts() string {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -276,7 +276,7 @@ func (cs *Clients) WritableSoon() time.Duration {
 					return
 				}
 				last[i] = errors.New(op.Refusal)
-				pause := time.NewTimer(pace) // a node that refuses at once is not asked without a pause
+				pause := time.NewTimer(pace) // avoids a busy loop if the node refuses at once
 				<-pause.C
 			}
 		})

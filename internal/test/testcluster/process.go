@@ -47,7 +47,7 @@ func (p program) start(t testing.TB) process {
 		host, _ := netip.ParseAddr(p.place.Host) // without a host, the process runs on the test's host
 		return sim.Start(sim.Quorate, sim.Command{
 			Host: host, Args: p.args, Stdin: strings.NewReader(p.stdin), Stdout: p.stdout, Stderr: p.stderr,
-			Env: append(env, "GOGC=100"), // so that no node tunes the collector that all share
+			Env: append(env, "GOGC=100"), // so that no simulated node tunes the garbage collector that they all share
 		})
 	}
 	// The prefix command replaces itself with the program, so signals reach the program.

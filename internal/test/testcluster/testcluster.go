@@ -22,7 +22,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// Patience bounds every wait for a cluster. Reaching it is a failure.
+// Patience is the time limit of every wait for a cluster. A test fails when it is reached.
 const Patience = 45 * time.Second
 
 // logLines is how much of each node's log a failed test shows. The whole log, with a dump of all goroutines,
@@ -54,7 +54,7 @@ type Node struct {
 	place                   Place
 	args                    []string
 	process                 process // nil before the first start
-	down                    bool    // ended on purpose
+	down                    bool    // whether the test has ended the process on purpose
 	log                     *lockedBuffer
 }
 
@@ -311,7 +311,7 @@ func (n *Node) Connect(more ...nats.Option) *nats.Conn {
 func (c *Cluster) as(options []nats.Option) []nats.Option {
 	var said nats.Options
 	for _, option := range options {
-		option(&said) // connecting will report an invalid option
+		option(&said) // an invalid option is reported later, when connecting
 	}
 	if c.Login == nil || said.User != "" || said.Token != "" || said.Nkey != "" || said.UserJWT != nil {
 		return options

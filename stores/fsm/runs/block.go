@@ -20,7 +20,7 @@ import (
 // a missing page, the lookup fails with ErrDamaged instead of "not found". This matters because an id that
 // is not found would be written a second time.
 type block struct {
-	data    []byte // the value, from entries on
+	data    []byte // the bbolt value, starting at the first entry
 	offsets []byte
 	n       int
 	end     []byte // nil for the last block
@@ -29,7 +29,8 @@ type block struct {
 const (
 	blockHeader = 4 + 2 + 2
 	noEnd       = 0xFFFF
-	// blockRoom makes two blocks fill a page of 4 KiB: page header 16, and 16 per element.
+	// blockRoom is sized so that two blocks fill a bbolt page of 4 KiB, which needs 16 bytes for its header
+	// and 16 per element.
 	blockRoom = (4096-16)/2 - 16
 )
 

@@ -27,7 +27,7 @@ const (
 	filterLines = 512 // lines per chunk
 )
 
-// linesFor returns how many lines a run with that many entries gets.
+// linesFor returns the number of lines in the Bloom filter of a run with that many entries.
 func linesFor(entries uint64) uint64 { return (entries + lineEntries - 1) / lineEntries }
 
 func lineOf(hash, lines uint64) uint64 {
@@ -35,7 +35,7 @@ func lineOf(hash, lines uint64) uint64 {
 	return hi
 }
 
-// probe returns the i-th bit of a hash in its line.
+// probe returns the i-th bit that the hash sets in its line of the Bloom filter.
 func probe(hash uint64, i uint32) uint32 {
 	x := hash * 0x9E3779B97F4A7C15
 	hi, _ := bits.Mul32(uint32(x>>32)+i*(uint32(x)|1), lineBits)
@@ -46,7 +46,7 @@ func lineChecksum(run, line uint64, bits []byte) uint32 {
 	return crc32.Checksum(bits, castagnoli) ^ uint32((run*0x9E3779B97F4A7C15+line*0xC2B2AE3D27D4EB4F)>>32)
 }
 
-// MayHold reports whether the hash may be in the run; false is certain.
+// MayHold reports whether the hash may be in the run. If it returns false, the hash is certainly absent.
 func (s *Set) MayHold(r *Run, hash uint64) (bool, error) {
 	line := lineOf(hash, r.lines)
 	chunk := line / filterLines
@@ -111,7 +111,7 @@ type filterWriter struct {
 	bucket *bolt.Bucket
 	run    *Run
 	chunk  uint64
-	data   []byte // of the open chunk; nil if none is open
+	data   []byte // contents of the chunk being written; nil if there is none
 }
 
 func (w *filterWriter) add(hash uint64) error {
@@ -127,7 +127,7 @@ func (w *filterWriter) add(hash uint64) error {
 	return nil
 }
 
-// open makes chunk the open one. Earlier chunks are written, even if no hash fell into them.
+// open starts writing the given chunk. It first writes all earlier chunks, even those that hold no hash.
 func (w *filterWriter) open(chunk uint64) error {
 	if w.data != nil && w.chunk == chunk {
 		return nil

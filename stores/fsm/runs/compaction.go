@@ -12,7 +12,7 @@ import (
 type Bounds struct {
 	MergeBase int // entries merged per tree
 	MergeRate int // further entries merged for each flushed event
-	DropBase  int // blocks deleted, in all, and one more for every eight events
+	DropBase  int // blocks deleted across all trees, plus one for every eight events
 }
 
 // UsualBounds merge a dozen entries for each new one. An entry is merged once per tier, so that is enough
@@ -29,7 +29,7 @@ type runWriter struct {
 
 func newRunWriter(tx *bolt.Tx, r *Run, from []byte) *runWriter {
 	w := &runWriter{bucket: tx.Bucket(BucketBlocks), run: r}
-	w.bucket.FillPercent = 1 // a run's keys only grow
+	w.bucket.FillPercent = 1 // keys are written in ascending order, so pages can be filled
 	w.block.fence = append(w.block.fence, from...)
 	if r.lines > 0 {
 		w.filter = &filterWriter{bucket: tx.Bucket(BucketFilters), run: r}
@@ -152,7 +152,7 @@ func (s *Set) Compact(tx *bolt.Tx, flushed int, bounds Bounds, hook func(string)
 	if err := s.drop(tx, bounds.DropBase+flushed/8); err != nil {
 		return err
 	}
-	for i := range done { // after drop, which must delete only runs whose blocks s can all see
+	for i := range done { // after drop, which may delete only runs whose blocks are all visible to s
 		s.install(&done[i])
 		s.Merges = slices.DeleteFunc(s.Merges, func(j Merge) bool { return j.out.ID == done[i].out.ID })
 	}

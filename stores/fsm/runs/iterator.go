@@ -37,13 +37,13 @@ type Iterator struct {
 	run        *Run
 	cursor     *bolt.Cursor
 	block      block
-	fence      []byte // the block's
+	fence      []byte // the current block's lower boundary key
 	i          int
-	OK         bool // there is an entry
+	OK         bool // whether the iterator is at an entry
 	Key, Value []byte
 }
 
-// Iterate begins at the first entry whose key is not below from. When there is none, Prev leads to
+// Iterate returns an iterator at the first entry whose key is not below from. If there is none, Prev moves to
 // the run's last entry.
 func (s *Set) Iterate(r *Run, from []byte) (*Iterator, error) {
 	it := &Iterator{run: r, cursor: s.blocks.Cursor()}

@@ -30,7 +30,7 @@ type Run struct {
 	Blocks     uint64
 	lines      uint64 // lines in its filter; 0 if it has no filter
 	chunksDone uint64 // while its filter is being written: the last chunk on disk
-	Last       uint64 // position of the last event that is flushed with it, or with one of the runs it is merged from
+	Last       uint64 // position of the last event that the run covers
 
 	chunks [][]byte // filter chunks that were read, in the memory of one transaction
 }
@@ -40,14 +40,14 @@ type Run struct {
 type Merge struct {
 	inputs []uint64
 	out    Run
-	Cursor []byte // the next key to be taken
+	Cursor []byte // the next key to merge
 }
 
 // Manifest says which runs there are. It is written in the same transaction as the runs' blocks, so
 // a crash finds both as they were after some flush.
 type Manifest struct {
 	next   uint64 // the last run id given out
-	Runs   []Run  // visible
+	Runs   []Run  // the runs that lookups use
 	Merges []Merge
 	Drops  []uint64 // merged runs whose blocks are still to be deleted
 }
@@ -156,7 +156,7 @@ func (m *Manifest) plan() {
 			var entries uint64
 			for _, r := range same[:min(len(same), 2*fanout)] {
 				j.inputs, entries = append(j.inputs, r.ID), entries+r.Entries
-				j.out.Last = r.Last // the oldest come first
+				j.out.Last = r.Last // the runs are ordered oldest first, so the newest one's value remains
 			}
 			m.next++
 			j.out.ID = m.next

@@ -9,9 +9,9 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Unlist removes names from the tree List, so that no block, fence or cursor has them. It is the only
-// operation that modifies a run, and writes only the blocks around them. names are sorted. tx is newer than
-// the transaction of s. Afterwards only the Manifest of s is valid.
+// Unlist removes the names, which must be sorted, from the tree List, so that they remain in no block,
+// boundary key or merge cursor. It is the only operation that modifies a run, and rewrites only the blocks
+// around the names. tx is newer than the transaction of s. Afterwards only the Manifest of s is valid.
 func (s *Set) Unlist(tx *bolt.Tx, names []string) error {
 	for _, r := range s.order[List] {
 		var from []byte // blocks before this key are done
@@ -35,7 +35,7 @@ func (s *Set) Unlist(tx *bolt.Tx, names []string) error {
 			}
 		}
 	}
-	return s.drop(tx, math.MaxInt) // runs that were merged have the names too
+	return s.drop(tx, math.MaxInt) // the inputs of finished merges still contain the names
 }
 
 // abandonMerges cancels any merge of the run that has reached the key. The merge will be planned again.

@@ -29,7 +29,7 @@ var (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Set is the runs as one transaction sees them. It belongs to one goroutine.
+// Set is one transaction's view of the runs. It belongs to one goroutine.
 type Set struct {
 	Manifest
 	blocks, filters *bolt.Bucket
@@ -73,7 +73,8 @@ func (s *Set) Verify(check func(r *Run, key, value []byte) error) error {
 			return fmt.Errorf("%w: run %d: wanted %d entries, found %d", ErrDamaged, r.ID, r.Entries, entries)
 		}
 	}
-	each := func(b *bolt.Bucket, check func(key, value []byte) error) error { // also what a merge has half written
+	// Also visits the output of unfinished merges.
+	each := func(b *bolt.Bucket, check func(key, value []byte) error) error {
 		return b.ForEach(func(key, value []byte) error {
 			if len(key) < 8 || !slices.Contains(known, binary.BigEndian.Uint64(key)) {
 				return fmt.Errorf("%w: %x belongs to no run", ErrDamaged, key)

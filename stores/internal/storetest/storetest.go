@@ -1,4 +1,4 @@
-// Package storetest has what the tests of stores, replica and delivery share.
+// Package storetest has helpers that the tests of stores, replica and delivery share.
 package storetest
 
 import (

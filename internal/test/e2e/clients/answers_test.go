@@ -59,7 +59,8 @@ func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		t.Errorf("the append after them: %v %+v", failed, res)
 	}
 	m, err := events.NextMsg(testcluster.Patience)
-	if err == nil && m.Header.Get("ce-id") == "srv-first" { // published a moment after its answer
+	// This earlier event may be published a moment after its append was answered.
+	if err == nil && m.Header.Get("ce-id") == "srv-first" {
 		m, err = events.NextMsg(testcluster.Patience)
 	}
 	if err != nil || m.Header.Get("ce-id") != "last" {
@@ -98,7 +99,7 @@ func TestListenerOfEverything(t *testing.T) {
 		if _, err := nc.Request(subject, []byte(body), time.Second); err != nil && !errors.Is(err, nats.ErrTimeout) {
 			t.Fatal(err)
 		}
-		for range 2 { // these are answered: request fails the test otherwise
+		for range 2 { // these appends must be answered, or e2e.Request fails the test
 			if _, failed := e2e.Request[api.AppendResponse](t, nc, subject, body); failed == nil {
 				t.Fatal("an append is acknowledged without a majority")
 			}

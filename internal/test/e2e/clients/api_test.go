@@ -157,7 +157,7 @@ func TestAppendingOverHTTP(t *testing.T) {
 	})
 }
 
-// TestSlowAndLargeRequests: each request gets an answer, and writes nothing.
+// TestSlowAndLargeRequests: a request that is too slow or too large gets an answer, and writes nothing.
 func TestSlowAndLargeRequests(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c, at := startAPI(t, 1)

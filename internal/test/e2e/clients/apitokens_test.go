@@ -45,7 +45,7 @@ func (s teamSigner) token(role api.Role, store string, valid time.Duration) stri
 	return token
 }
 
-// startSigned starts a cluster with two tenants, whose admin is the user web with a signer.
+// startSigned starts a cluster with two tenants. Their admin is the user "web", who has a signer of tokens.
 func startSigned(t *testing.T, nodes int, flags ...string) (*e2e.Guarded, teamSigner, e2e.Caller) {
 	boss, signer := e2e.NewIdentity(t), newTeamSigner()
 	c := testcluster.New(t, nodes, append(flags, "--admin", boss.Key)...)

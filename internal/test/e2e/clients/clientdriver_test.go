@@ -124,14 +124,14 @@ type driverEvent struct {
 	Attempt     int
 }
 
-// driverEnd is how a command has ended.
+// driverEnd is the result of a command that a driver has executed.
 type driverEnd struct {
 	Result json.RawMessage
 	Error  *api.Error
 	Unsent []api.NewEvent // the events attached to an append's error
 }
 
-// driverCall is a command. A "new" command also represents the client that it created.
+// driverCall is a command sent to a driver. A "new" command also represents the client that it created.
 type driverCall struct {
 	d       *driver
 	number  int

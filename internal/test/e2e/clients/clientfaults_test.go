@@ -20,7 +20,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestClientsWithFaults gives the same clients the answers that real nodes do not give on demand.
+// TestClientsWithFaults runs the clients in other languages against mock nodes, which give answers that real
+// nodes do not give on demand.
 func TestClientsWithFaults(t *testing.T) {
 	t.Parallel()
 	for _, l := range languages {

@@ -206,7 +206,8 @@ func clientOddEvents(t *testing.T, g *e2e.Guarded, d *driver, urls []string, tok
 	}
 	half := json.RawMessage(`"a\ud83d"`) // half of a surrogate pair
 	q.start("append", obj{"store": store, "stream": "s", "events": []obj{{"type": half}}}).fails(t, 400, "bad_request")
-	if strings.EqualFold(d.name, "java") { // the URL encoders of the other languages refuse it themselves
+	// The URL encoders of the other languages refuse such a stream name themselves.
+	if strings.EqualFold(d.name, "java") {
 		q.start("append", obj{"store": store, "stream": half, "events": []obj{{"type": "A"}}}).fails(t, 400, "bad_name")
 	}
 }

@@ -305,7 +305,7 @@ func TestBoundaryHolds(t *testing.T) {
 			wg.Add(1)
 			go func() { // exits after its rounds
 				defer wg.Done()
-				// keep running until the leader has moved
+				// Keep running until the leader has moved often enough.
 				for round := 0; round < rounds || moved.Load() < enough && round < 100*rounds; round++ {
 					tag, limit, typ := fmt.Sprintf("name:%d", rnd.IntN(names)), 1, "Registered"
 					if rnd.IntN(2) == 0 {

@@ -39,7 +39,7 @@ func runShown(t *testing.T, c *testcluster.Cluster, page string) string {
 	return string(out)
 }
 
-// TestConsoleSearch: each kind of word finds its events, and so does the command that is shown.
+// TestConsoleSearch: each kind of search term finds its events, and so does the command that the page shows.
 func TestConsoleSearch(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
@@ -109,7 +109,8 @@ func TestConsoleActions(t *testing.T) {
 		testcluster.Eventually(t, "the leader answers in time", func() error {
 			if under, err := shop.Subscription("mailer").Deliveries(t.Context(), 1); err == nil && under.FromLeader &&
 				len(under.Deliveries) == 0 {
-				ok(shop.Subscription("mailer").Fetch(t.Context(), 1, 0)) // a busy machine has caused an election
+				// Fetch again, because a busy machine has caused an election.
+				ok(shop.Subscription("mailer").Fetch(t.Context(), 1, 0))
 			}
 			if !strings.Contains(v.Sees(page), want) {
 				return fmt.Errorf("%s does not say %q", page, want)
@@ -152,8 +153,8 @@ func TestConsoleActions(t *testing.T) {
 	v.Sees("events?store=shop&q=mail-1200", "No leader answers", "1 event in the whole stream")
 }
 
-// TestConsoleWithoutUsers: neither a name that points at loopback nor a proxy opens the console, unless a
-// flag names the host. The other pages still answer.
+// TestConsoleWithoutUsers: the console cannot be reached through a proxy, or under a host name that resolves
+// to loopback, unless --console-host names the host. The other pages still answer.
 func TestConsoleWithoutUsers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c := testcluster.Start(t, 1, "--console-host", "named.example")

@@ -50,7 +50,8 @@ func TestConsoleInABrowser(t *testing.T) {
 	shop := fillShop(t, g.Cluster, g.Admin, events)
 	b, at := openTab(t, browser, 360), "http://"+g.Nodes[0].HTTP+"/console/"
 
-	// A colleague's link leads through the form. A reader needs no JavaScript, and may not replay.
+	// A link from a colleague leads to the sign-in form, and then to its page. A user with the role reader
+	// needs no JavaScript, and may not replay.
 	ok(chromedp.Call(b.ctx, emulation.SetScriptExecutionDisabled,
 		emulation.SetScriptExecutionDisabledParams{Value: true}))
 	b.do(chromedp.Navigate(at + "events?store=shop&q=the-first"))

@@ -550,7 +550,7 @@ func everyNodeReads(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		conns = append(conns, n.Connect())
 	}
 	for i, n := range c.Nodes {
-		for range 8 { // the queue group would hand some of them to other nodes
+		for range 8 { // repeat, since a plain queue group would hand some reads to other nodes
 			if info, failed := e2e.Request[api.StoreInfoResponse](t, conns[i],
 				"es.orders.read.info", ""); failed != nil || info.Node != n.Name {
 				t.Errorf("a read asked at %s was answered by %q: %v", n.Name, info.Node, failed)

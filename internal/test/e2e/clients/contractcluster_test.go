@@ -50,7 +50,7 @@ func leadership(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		t.Fatalf("transfer: %v %+v", failed, res)
 	}
 	seen := map[string]api.LeaderEvent{}
-	for range 2 { // two nodes answer, in either order
+	for range 2 { // two nodes each publish an event, in either order
 		m, err := events.NextMsg(e2e.RequestTimeout)
 		if err != nil {
 			t.Fatal(err)
@@ -154,7 +154,7 @@ func replySubjects(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		if _, failed := e2e.Request[api.StoreInfoResponse](t, nc, "es.orders.read.info", ""); failed != nil {
 			t.Fatal(failed)
 		}
-		if n, _, _ := sub.Pending(); n > 1 { // our own publish matches the first one
+		if n, _, _ := sub.Pending(); n > 1 { // one message is this test's own request
 			t.Errorf("the service wrote to %s", reply)
 		}
 		sub.Unsubscribe()

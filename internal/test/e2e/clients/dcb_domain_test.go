@@ -167,7 +167,7 @@ func register(ctx context.Context, st *client.Store, name string, today int) err
 		})
 }
 
-// Invoices: numbers without a gap. Only the last one is read.
+// Invoices: invoice numbers have no gaps. The decision reads only the last invoice.
 
 func createInvoice(ctx context.Context, st *client.Store) (int, error) {
 	number := 0
@@ -281,7 +281,7 @@ func placeOrder(ctx context.Context, st *client.Store, order, token string) erro
 		})
 }
 
-// Aggregate: the course again, as one stream that is loaded whole.
+// Aggregate: the course example again, with each course as one stream that is loaded whole.
 
 type courseAggregate struct {
 	Capacity int             `json:"capacity"`

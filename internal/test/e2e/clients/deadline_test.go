@@ -15,11 +15,12 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestDeadlines postpones more events than a cursor lets pass, each for a different time. The deadlines
-// survive a restart of all nodes and a backup, and events are delivered when they are due.
+// TestDeadlines postpones more events than could stay unacknowledged without blocking delivery, each for a
+// different time. The deadlines survive a restart of all nodes and a backup, and events are delivered when
+// they are due.
 func TestDeadlines(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
-		const soonEvery = 999 // these lie in different streams
+		const soonEvery = 999 // every 999th event is due soon; those events lie in different streams
 		events := uint64(10_000)
 		if e2e.Soaking {
 			events = api.MaxPostponed

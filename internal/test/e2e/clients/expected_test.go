@@ -60,7 +60,7 @@ func TestTheHeaderGuardsStreamChanges(t *testing.T) {
 	})
 }
 
-// The same holds for every change of a record of the configuration.
+// The header Expected-Version also guards every change of a record in the configuration.
 func TestTheHeaderGuardsRecords(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		c, _ := startAPI(t, 3)

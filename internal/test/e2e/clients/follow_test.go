@@ -41,7 +41,8 @@ func TestFollow(t *testing.T) {
 			if i == 0 {
 				first = nc
 			}
-			// The time-out is the default of five seconds, and the follower must not wait it out.
+			// The client keeps the default time-out of five seconds. The follower must resume sooner than
+			// that.
 			st := client.New(nc).Store("orders")
 			o := client.ReadOptions{Follow: true, PageSize: 50}
 			go func() { // exits when ctx is done, or at the first error

@@ -76,7 +76,7 @@ func TestNodesEndUnderAHub(t *testing.T) {
 					}
 					m, err := nc.Request(fmt.Sprintf("es.orders.write.append.plain-%d", i),
 						[]byte(`{"events":[{"type":"T"}]}`), e2e.RequestTimeout)
-					// The hub chose a node just as that node left.
+					// The hub routed the request to a node just as that node left.
 					if errors.Is(err, nats.ErrNoResponders) {
 						again.Add(1)
 						continue

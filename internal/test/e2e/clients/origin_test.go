@@ -25,7 +25,7 @@ func TestTwoSensorsCountFromOne(t *testing.T) {
 					"ce-id", "1", "ce-source", source, "ce-time", happened,
 				}
 				body := `20`
-				if try == 1 { // in structured mode it is the same event
+				if try == 1 { // the second try sends the same event in structured mode
 					headers = []string{"content-type", "application/cloudevents+json"}
 					body = fmt.Sprintf(
 						`{"specversion":"1.0","type":"Reading","id":"1","source":%q,"time":%q,"data":20}`,

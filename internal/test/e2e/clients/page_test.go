@@ -26,7 +26,7 @@ type tab struct {
 
 	mu       sync.Mutex // guards the fields below
 	faults   []string   // errors that the browser reported
-	requests []string   // addresses
+	requests []string   // URLs that the page has requested
 }
 
 // needBrowser skips the test when no browser is installed.
@@ -82,7 +82,7 @@ func (b *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// number evaluates an expression.
+// number evaluates a JavaScript expression that yields a number.
 func (b *tab) number(expression string) int {
 	b.t.Helper()
 	n, err := chromedp.Run(b.ctx, chromedp.Evaluate[int](expression))
@@ -118,7 +118,8 @@ func (b *tab) says(selector, words string) {
 	})
 }
 
-// TestPageInABrowser: leaderships move on an open page when they move in the cluster, on a phone too, and by keyboard.
+// TestPageInABrowser: an open page shows leaderships move as they move in the cluster. It also works on a
+// phone, and by keyboard.
 func TestPageInABrowser(t *testing.T) {
 	t.Parallel()
 	browser := needBrowser(t)

@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestProvisioner: at every node, a provisioner changes the stores of its pattern and no others, and
-// has request ids of its own.
+// TestProvisioner: at every node, a provisioner can change the stores of its pattern and no others. Its
+// request ids are separate from those of other users.
 func TestProvisioner(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, must := e2e.StartGuarded(t, 3), e2e.Answered(t)
@@ -106,15 +106,15 @@ func TestProvisioner(t *testing.T) {
 	})
 }
 
-// TestUsersFollowTheirStores: changes to other stores do not end a wait, and the wait misses no change to a
-// store that is granted meanwhile.
+// TestUsersFollowTheirStores: a user's request that waits for changes is not ended by changes to other
+// stores, and misses no change to a store that the user is granted meanwhile.
 func TestUsersFollowTheirStores(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, must := e2e.StartGuarded(t, 1), e2e.Answered(t)
 		ctx, nc := e2e.Patiently(t), g.Nodes[0].Connect(g.AddUser("a", e2e.GrantOf(api.Reader, "a-*")).Login())
 		cl := client.New(nc)
-		// waitDuring asks for changes, and returns the reply that arrives while or after the
-		// function meanwhile runs.
+		// waitDuring sends a request that waits for changes, calls its argument meanwhile, and returns the
+		// reply.
 		var after uint64
 		waitDuring := func(waitMS int, meanwhile func()) (got []string) {
 			t.Helper()

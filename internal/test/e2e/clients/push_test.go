@@ -19,7 +19,7 @@ import (
 // pushes: events are published to a subscription's deliver_subject while a client subscribes to it, and a
 // response acknowledges the event.
 func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
-	for _, node := range c.Nodes { // a leader and its followers route alike
+	for _, node := range c.Nodes { // requests are routed alike at the leader and at its followers
 		name := "push-" + node.Name
 		sub := e2e.Subscription{T: t, NC: nc, Store: "orders", Name: name}
 		stream := "pushed-" + node.Name

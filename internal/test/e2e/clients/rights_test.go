@@ -162,7 +162,8 @@ func TestStoresComeWhileUsersWork(t *testing.T) {
 	})
 }
 
-// ears subscribes like a program that keeps a refused subscription, and so subscribes again on its next connection.
+// ears connects and subscribes to the subject. Like some programs, it keeps a refused subscription, and so
+// subscribes again on its next connection.
 func ears(
 	t *testing.T, connect func(...nats.Option) *nats.Conn, subject string, options ...nats.Option,
 ) *nats.Subscription {
@@ -253,7 +254,7 @@ func TestListenerOfAllStores(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		g.CreateStore(g.Admin, "alice-2") // the configuration publishes this change
+		g.CreateStore(g.Admin, "alice-2") // the store config publishes an event for this change
 		for _, heard := range []struct {
 			user string
 			sub  int

@@ -80,5 +80,5 @@ func TestUsersOfAnAccount(t *testing.T) {
 	if failed != nil || who.User != "team" {
 		t.Errorf("got %+v, %v; want team", who, failed)
 	}
-	<-closed // when the credentials have expired
+	<-closed // the connection closes when the credentials expire
 }

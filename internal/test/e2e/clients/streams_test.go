@@ -114,7 +114,8 @@ func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	everywhere(s)
 	refused("es.orders.read.snapshot."+s, ``, api.ErrSnapshotNotFound)
 	refused("es.orders.write.append."+s, appendTo(s, -4, "l4"), api.ErrWrongVersion)
-	must("es.orders.write.append."+s, appendTo(s, 3, "l4")) // a client that read the stream earlier can continue it
+	// a client that read the stream earlier can still append to it.
+	must("es.orders.write.append."+s, appendTo(s, 3, "l4"))
 	everywhere(s, "l4")
 	must("es.orders.write.delete."+s, `{"expected_version":4}`)
 	must("es.orders.write.append."+s, appendTo(s, -1, "l5", "l6"))

@@ -244,7 +244,7 @@ func (k *consumers) run(nc *nats.Conn) {
 						e.Version, e.Stream, k.next[e.Stream]))
 				}
 				k.rounds++
-				if k.rounds%20 == 0 { // not processed
+				if k.rounds%20 == 0 { // refuse every twentieth event instead of processing it
 					refuse = append(refuse, e.Position)
 					continue
 				}

@@ -17,8 +17,8 @@ import (
 )
 
 // TestTwoTenants: two users with one store each try everything they can to receive or change the other's
-// data. A node answers every request that it refuses. A request that gets no answer is fenced by a later
-// request that does.
+// data. A node answers every request that it refuses. Where a request gets no answer, the answer to a later
+// request shows that the node has processed it.
 func TestTwoTenants(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)
@@ -87,7 +87,7 @@ func TestTwoTenants(t *testing.T) {
 					if err := e2e.Ask(t, a, m); want == nil && err != nil || want != nil && !errors.Is(err, want) {
 						t.Errorf("at %s, an append to %s with headers %v: %v", node.Name, store, header, err)
 					}
-					if store == "acme" { // it must also fail without a reply subject
+					if store == "acme" { // the append must also fail without a reply subject
 						if err := a.PublishMsg(m); err != nil {
 							t.Fatal(err)
 						}

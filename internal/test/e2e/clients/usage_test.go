@@ -21,8 +21,8 @@ import (
 
 const shownStores = `<tr role="row" data-key="([^"]*)"`
 
-// TestUsage: every node reports what sleeping stores hold and what is stuck, also of stores of which it has
-// no replica, and also after a restart. The console stays usable without a majority.
+// TestUsage: every node reports what sleeping stores hold and what is stuck, even for stores of which it has
+// no replica, and even after a restart. The console stays usable without a majority.
 func TestUsage(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := e2e.NewSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))

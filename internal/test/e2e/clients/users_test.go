@@ -129,7 +129,7 @@ func TestEveryPublishedSubjectAgainstEveryRole(t *testing.T) {
 				t.Helper()
 				sub, err := nc.SubscribeSync(subject)
 				if err == nil {
-					err = nc.Flush() // a refusal comes before the answer
+					err = nc.Flush() // the server refuses a subscription before it answers the flush
 				}
 				if err != nil {
 					t.Fatal(err)

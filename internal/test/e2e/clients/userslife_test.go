@@ -23,7 +23,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// quorate runs a command of the command line in the directory.
+// quorateIn runs a quorate command in the directory.
 func quorateIn(t testing.TB, dir string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(testcluster.Binary(t), args...)
@@ -62,7 +62,7 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 
 	lost := make(chan struct{}, 10)
 	gone := nats.DisconnectErrHandler(func(*nats.Conn, error) { lost <- struct{}{} })
-	// One of the strangers has a key that the cluster does not know.
+	// These clients have no user. One of them has a key that the cluster does not know.
 	strangers := []*nats.Conn{c.Nodes[2].Connect(gone), c.Nodes[2].Connect(gone, e2e.NewIdentity(t).Login())}
 	for _, nc := range strangers {
 		if _, err := nc.SubscribeSync(">"); err != nil {
@@ -77,7 +77,7 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 			t.Errorf("the metrics lack %q", want)
 		}
 	}
-	// The metric counts the strangers, and any other anonymous client of that node.
+	// The metric counts these two clients, and any other anonymous client of that node.
 	if got := e2e.MetricsOf(t, c.Nodes[2]); !regexp.MustCompile(`\nquorate_clients\{user="anonymous"\} [2-9]\n`).
 		MatchString(got) {
 		t.Error("the metrics do not count who has no user")
@@ -241,7 +241,7 @@ func TestANodeLearnsThatUsersAreRequired(t *testing.T) {
 		alice := g.AddUser("alice", api.Grant{Role: api.Writer, Stores: []string{"orders"}})
 		e2e.AppendAs(t, client.New(last.Connect(alice.Login())), "orders", "a")
 
-		// The node remembers that, even when it is the first to start.
+		// The node remembers that users are required, even when it is the first to start.
 		c.KillAll()
 		last.Start()
 		testcluster.Eventually(t, last.Name+" looks for the newest users", func() error {

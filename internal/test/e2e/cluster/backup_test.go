@@ -140,7 +140,7 @@ func TestBackup(t *testing.T) {
 			t.Fatal(err)
 		}
 		close(stop)
-		acked := uint64(wait()) + 12 // including the events that beside wrote
+		acked := uint64(wait()) + 12 // including the events that the helper beside wrote
 		raw, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -276,7 +276,7 @@ func exportImport(t *testing.T, c *testcluster.Cluster, cl *client.Client, atLea
 	}
 }
 
-// kept is what an import keeps of an exported line.
+// kept returns the part of an exported line that an import preserves.
 func kept(line string) string {
 	var e api.Event
 	if json.Unmarshal([]byte(line), &e) != nil {

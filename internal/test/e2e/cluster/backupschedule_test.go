@@ -15,7 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestBackToBeforeTheMistake: streams are deleted, and scavenged before the next backup.
+// TestBackToBeforeTheMistake restores a store to before streams were deleted by mistake. Their events are
+// scavenged before the next backup.
 func TestBackToBeforeTheMistake(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)

@@ -13,7 +13,7 @@ import (
 
 // TestStaleReadsBite builds nodes with a deliberate bug: they answer reads without a read index. It then
 // pauses leaders under load. Requests that were sent to a paused leader wait in its sockets, and it answers
-// them before it has what its successor has written. The judge must find no order that explains that.
+// them before it has what its successor has written. The linearizability checker must reject that history.
 func TestStaleReadsBite(t *testing.T) {
 	e2e.Soak(t)
 	c := testcluster.New(t, 3)
@@ -22,7 +22,8 @@ func TestStaleReadsBite(t *testing.T) {
 		Old:  "index, err := g.ReadIndex(ctx)",
 		New:  "index, err := uint64(0), error(nil)",
 	}))
-	t.Setenv("TMPDIR", t.TempDir()) // for the judge's pictures; the programs outlive the test
+	// For the history checker's pictures; set after the build, since the binaries outlive the test.
+	t.Setenv("TMPDIR", t.TempDir())
 	c.StartAll()
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -32,7 +33,7 @@ func TestStaleReadsBite(t *testing.T) {
 		clients.WaitAcks(50)
 		leader := c.Node(c.Leader(cl, "orders").Leader)
 		leader.Signal(syscall.SIGSTOP)
-		pause := time.NewTimer(2500 * time.Millisecond) // the length of the pause is the fault
+		pause := time.NewTimer(2500 * time.Millisecond) // the fault is a pause of this length
 		<-pause.C
 		leader.Signal(syscall.SIGCONT)
 		clients.WaitAcks(50)
@@ -51,7 +52,8 @@ func TestStaleReadsBite(t *testing.T) {
 	t.Fatal("no stale read was found")
 }
 
-// Only the long suites use the small node. A change that breaks its edits should not wait for them.
+// Only the long suites use testcluster.Small, which builds a node from edited sources. This test notices
+// early when a change breaks those edits.
 func TestTheSmallNodeStarts(t *testing.T) {
 	t.Parallel()
 	c := testcluster.New(t, 1)

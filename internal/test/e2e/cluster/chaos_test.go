@@ -89,7 +89,8 @@ var faults = []fault{
 			x.replace(n)
 		}
 	}},
-	{"two old disks", false, func(x *chaos, i int) func() { // so that one of the two has to take part
+	// two, so that one of the outdated disks is needed for a majority.
+	{"two old disks", false, func(x *chaos, i int) func() {
 		old := slices.Delete(slices.Clone(x.c.Nodes), i, i+1)
 		x.checkQuiet() // for a while the third disk has the only copy
 		first := keepOldDisk(x.t, x.c, old[0])
@@ -116,7 +117,7 @@ var faults = []fault{
 		return func() {
 			n.Start()
 			x.c.WaitReady()
-			// The store may be moved to two nodes next.
+			// Repair the damage here, because the next step may move the store to only two nodes.
 			x.readUntilSound(busy, n, func([]api.Event) error { return nil })
 		}
 	}},
@@ -131,7 +132,8 @@ var faults = []fault{
 		}
 		return n.Start
 	}},
-	{"wrong clock", false, func(x *chaos, i int) func() { // on a leader; events have a maximum age of an hour
+	// The node is made the leader; events have a maximum age of an hour.
+	{"wrong clock", false, func(x *chaos, i int) func() {
 		n := x.c.Nodes[i]
 		n.Kill()
 		n.SetClock([]time.Duration{-2 * time.Hour, 2 * time.Hour}[x.random.IntN(2)])
@@ -307,7 +309,7 @@ func (x *chaos) step(number int, clients *testcluster.Clients) {
 }
 
 // epoch is how many steps use one store before the next store is taken, because a history must stay short
-// enough to be judged.
+// enough to be checked.
 const epoch = 12
 
 func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
@@ -327,13 +329,13 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 	}
 	// At the debug level, raft logs which snapshots it installs.
 	x.c = testcluster.NewAt(t, places, "--log-level", "debug", "--sleep-after", quietSleepAfter.String())
-	x.c.Use(testcluster.Small(t)) // segments roll, snapshots are taken and sent all the time
+	x.c.Use(testcluster.Small(t)) // in this build, log segments roll over and snapshots are taken and sent all the time
 	x.c.StartAll()
 	x.cl = x.c.Client()
 	stopQuiet := x.startQuiet(seed)
 	var all []*testcluster.Clients
 	began, steps, acks := time.Now(), 0, 0
-	// A busy machine gets more time, and not fewer faults.
+	// On a busy machine the test runs longer, rather than applying fewer faults.
 	over := func() bool { return t.Failed() || time.Since(began) >= length && steps >= epoch }
 	for !over() {
 		x.store = fmt.Sprintf("epoch-%d", len(all))

@@ -32,7 +32,7 @@ type quietStore struct {
 
 	mu      sync.Mutex // guards the fields below
 	acked   []string   // ids of events that stay; each event's data is its id
-	flipped int        // how many of them were damaged, each on one disk
+	flipped int        // how many of the acknowledged events were damaged, each on one disk
 	erased  []string   // texts whose erasure was acknowledged
 	naps    int        // writes that found the store asleep
 }

@@ -86,7 +86,8 @@ func TestSubmissions(t *testing.T) {
 		c.WaitReady()
 		far := client.New(others[1].Connect())
 		short, stop := context.WithTimeout(ctx, testcluster.Patience/10)
-		if res, err := far.Submission(short, "s0"); !errors.Is(err, api.ErrNotReady) { // the node that has it is down
+		// The node that has the submission is down.
+		if res, err := far.Submission(short, "s0"); !errors.Is(err, api.ErrNotReady) {
 			t.Errorf("a submission of a node that is down: %+v, %v", res, err)
 		}
 		stop()
@@ -196,7 +197,7 @@ func TestStoresChangeTogether(t *testing.T) {
 				t.Errorf("the deleted store: %v", err)
 			}
 			page, err := at.StoreChanges(ctx, api.ConfigChangesRequest{After: before.Next, Limit: 1})
-			// A limit does not split a transaction.
+			// The limit of a page does not split a transaction.
 			if err != nil || len(page.Changes) != 4 || page.Changes[0].More != 3 || page.Next != res.Position {
 				t.Errorf("%+v, %v", page, err)
 			}
@@ -285,8 +286,8 @@ func TestWatchingMissesNothing(t *testing.T) {
 	})
 }
 
-// A transaction that is at the leader when it dies gets no reply. The client sends it again as early
-// as it would an append.
+// A transaction gets no reply if the leader dies while handling it. The client resends it as early as it
+// would resend an append.
 func TestATransactionAtALeaderThatDies(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

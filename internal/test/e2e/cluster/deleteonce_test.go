@@ -55,7 +55,7 @@ func TestADeleteIsNotRepeated(t *testing.T) {
 		first := deleted() // on a slow machine the leader may give up before it proposes
 		add(far, "cart")
 		nw.Heal()
-		add(near, "other") // writes of one connection stay in their order, so the delete is over
+		add(near, "other") // writes of one connection stay in order, so the delete has finished when this returns
 		t.Logf("the first try took effect: %v", first)
 		if first && deleted() {
 			t.Error("one request deleted the stream twice, and with it an acknowledged event")

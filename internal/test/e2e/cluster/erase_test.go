@@ -47,7 +47,8 @@ func (x *eraser) must(_ any, err error) {
 	}
 }
 
-// person writes the stream WHO_name_, with WHO in every part of the stream.
+// person writes the stream WHO_name_, where WHO stands for the argument who. The id, tag, data and metadata
+// also contain WHO.
 func (x *eraser) person(store, who string) {
 	x.t.Helper()
 	s, name := x.cl.Store(store), who+"_name_"
@@ -59,8 +60,8 @@ func (x *eraser) person(store, who string) {
 	x.must(s.PutSnapshot(x.ctx, name, api.SnapshotPutRequest{Data: object("snapshot")}))
 }
 
-// search reads every byte of the nodes' directories, and returns each file with the texts of the person who
-// that it contains.
+// search reads every byte of the nodes' directories, and lists the files that contain texts of the person
+// who, with those texts.
 func (x *eraser) search(who string, nodes ...*testcluster.Node) (found []string) {
 	mark := regexp.MustCompile(who + `_[a-z]+_`)
 	for _, n := range nodes {
@@ -82,7 +83,7 @@ func (x *eraser) search(who string, nodes ...*testcluster.Node) (found []string)
 	return slices.Compact(found)
 }
 
-// finds waits until the node has all seven parts of the person in files of each kind.
+// finds waits until all seven texts of the person are in the node's files of each kind.
 func (x *eraser) finds(who string, n *testcluster.Node, kinds ...string) {
 	x.t.Helper()
 	for _, kind := range kinds {
@@ -132,13 +133,13 @@ func (x *eraser) searchWhenGone(what, who string, ask func() (nodes []api.Erasur
 	})
 }
 
-// awaitNothing waits until no file has the person. It sends no request, because a request might be what
-// starts the erasure.
+// awaitNothing waits until no file contains a text of the person. It sends no request, because a request
+// might be what starts the erasure.
 func (x *eraser) awaitNothing(who string, nodes ...*testcluster.Node) {
 	x.t.Helper()
 	testcluster.Eventually(x.t, "no file has "+who, func() error {
 		if found := x.search(who, nodes...); len(found) > 0 {
-			time.Sleep(200 * time.Millisecond) // a search takes the processor from the nodes
+			time.Sleep(200 * time.Millisecond) // pause, since searching takes CPU time away from the nodes
 			return fmt.Errorf("%v", found)
 		}
 		return nil
@@ -246,7 +247,8 @@ func TestEraseAndDeleteWhileANodeIsAway(t *testing.T) {
 		n3.Stop()
 		forgotten, err := x.cl.StoreRecord(x.ctx, "forgotten")
 		x.must(nil, err)
-		for store, who := range people { // the others have no time to scrub either
+		// Delete each store at once, so that the running nodes have no time to scrub it either.
+		for store, who := range people {
 			x.must(x.cl.Store(store).EraseStream(x.ctx, who+"_name_", api.EraseRequest{}))
 			x.must(x.cl.DeleteStore(x.ctx, store, api.ConfigDeleteRequest{}))
 		}
@@ -328,7 +330,7 @@ func TestEraseAmongAThousandStores(t *testing.T) {
 	x.person("s7", "ANNA")
 	x.finds("ANNA", x.Nodes[0], ".wal", "store.db")
 	began := time.Now()
-	x.run(0, "stream erase s7 ANNA_name_") // the command fails after a minute
+	x.run(0, "stream erase s7 ANNA_name_") // the command fails if the erasure takes more than a minute
 	t.Logf("one stream: %v", time.Since(began))
 	x.findsNothing("ANNA", x.Nodes...)
 	began = time.Now()

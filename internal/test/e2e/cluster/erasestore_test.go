@@ -183,7 +183,7 @@ func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 	})
 }
 
-// Erasures share the scrubs of the log.
+// The erasures of many stores share a few scrubs of the log.
 func TestEraseManyStores(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		const count = 100
@@ -268,7 +268,7 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	x.run(0, "store erased again --follower crm")
 }
 
-// Followers list, await and acknowledge the erasures of the stores that they have a role for.
+// Followers of erasures list, await and acknowledge the erasures of the stores that they have a role for.
 func TestFollowersOfErasedStores(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)

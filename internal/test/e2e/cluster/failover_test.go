@@ -140,7 +140,7 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 		if !told["store_a"] || !told["store_b"] || !told["down"] {
 			t.Errorf("these were told: %v", told)
 		}
-		// The count is 3 if the config store moved a moment earlier.
+		// leaderships_moved is 3 if the config store moved a moment earlier.
 		warns := regexp.MustCompile(
 			`level=WARN msg="a member is down" member=n1 leaderships_moved=[23] without_leader=0`,
 		)

@@ -88,7 +88,8 @@ func TestHangup(t *testing.T) {
 			err = os.Rename(from, to)
 		}
 		if err == nil {
-			err = os.Chtimes(to, info.ModTime(), info.ModTime()) // the files do not look new
+			// Keep the modification time, so that the files do not look new.
+			err = os.Chtimes(to, info.ModTime(), info.ModTime())
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// headsReader follows heads as the manual describes for programs in any language.
+// headsReader follows the stores' heads in the way that the manual describes for programs in any language.
 type headsReader struct {
 	t     *testing.T
 	cl    *client.Client
@@ -151,8 +151,8 @@ func TestHeads(t *testing.T) {
 	})
 }
 
-// TestHeadsOfStoresThatSleepNoMore: a store that is opened at startup despite its sleep record, applies no
-// entry until it is written to.
+// TestHeadsOfStoresThatSleepNoMore: a store that was asleep, and is opened at startup because sleep is turned
+// off, applies no entry until it is written to. Its head must still be known.
 func TestHeadsOfStoresThatSleepNoMore(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 1, e2e.SleepSoon...))
@@ -341,7 +341,8 @@ func TestPatternsAndSleep(t *testing.T) {
 		built := v.Status().Heard
 		stop := follow()
 		wantConsumed(stores...)
-		// A write that is in the view's first list does not count as a change, and is not reported.
+		// Wait for the view's first list of heads. A write that is already in that list does not count as a
+		// change, and is not reported.
 		testcluster.Eventually(t, "the view follows the stores", func() error {
 			if status := v.Status(); !status.Heard.After(built) || !status.CaughtUp {
 				return fmt.Errorf("%+v", status)

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// homes waits until every running node names the same leader of each sleeping store, and each node is the
-// home of the expected number of stores. It returns the leaders by store.
+// homes waits until all running nodes agree on the home of each sleeping store (the node that will lead it
+// when it wakes), and each node is the home of the expected number of stores. It returns the homes by store.
 func (s *sleepers) homes(want map[string]int, stores ...string) (homes map[string]string) {
 	s.T.Helper()
 	s.Closed(stores...)
@@ -49,7 +49,7 @@ func (s *sleepers) homes(want map[string]int, stores ...string) (homes map[strin
 	return homes
 }
 
-// wakeAtHome writes to each store, and checks that the store's home then leads it.
+// wakeAtHome writes to each store, and checks that the node given in homes then leads it.
 func (s *sleepers) wakeAtHome(homes map[string]string) {
 	s.T.Helper()
 	for store, home := range homes {
@@ -66,8 +66,8 @@ func (s *sleepers) wakeAtHome(homes map[string]string) {
 	}
 }
 
-// TestHomes: a sleeping store names the node at which it wakes. Homes follow outages, drains,
-// transfers, preferred leaders and the balancer, and none of that wakes a store.
+// TestHomes: a sleeping store has a home, the node that will lead it when it wakes. Outages, drains,
+// transfers, preferred leaders and the balancer move homes, and none of that wakes a store.
 func TestHomes(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -116,8 +116,8 @@ func TestHomes(t *testing.T) {
 	})
 }
 
-// TestAWakeIsNoElection: events, counts and metrics distinguish sleep from a failover, and a store's series
-// stay while it sleeps, also when its home is down.
+// TestAWakeIsNoElection: events, counts and metrics distinguish sleep from a failover. A store's metric
+// series remain while it sleeps, even when the node that would lead it is down.
 func TestAWakeIsNoElection(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))

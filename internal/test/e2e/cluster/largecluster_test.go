@@ -115,9 +115,9 @@ func TestFifteenNodes(t *testing.T) {
 	})
 }
 
-// A rolling upgrade of the largest cluster costs no request. Virtual time cannot run an earlier build, so the
-// nodes begin with the current build under another version. Outside the long suites, only the leaders of the
-// configuration and of a store with consumers are upgraded.
+// No request fails during a rolling upgrade of the largest cluster. Virtual time cannot run an earlier build,
+// so the nodes begin with the current build under another version. Outside the long suites, only the leaders
+// of the configuration and of a store with consumers are upgraded.
 func TestRollingUpgradeOfFifteenNodes(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		const before = "0.5.0-before"
@@ -182,7 +182,7 @@ func TestFromNineNodesToFifteen(t *testing.T) {
 	t.Logf("%d events are there", w.judge())
 }
 
-// The ports of quorate dev suffice for the largest cluster, and a second one finds others.
+// The ports of quorate dev suffice for the largest cluster, and a second quorate dev finds other ports.
 func TestDevWithFifteenNodes(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		c := testcluster.New(t, 0)
@@ -196,7 +196,7 @@ func TestDevWithFifteenNodes(t *testing.T) {
 	})
 }
 
-// chatter is what nodes have sent one another.
+// chatter counts the messages and bytes that nodes have sent one another.
 type chatter struct{ nats, raft, bytes float64 }
 
 func (c chatter) minus(o chatter) chatter {
@@ -254,8 +254,9 @@ func (c *countedCluster) during(d time.Duration, do func()) chatter {
 	return c.sent().minus(before)
 }
 
-// countMessages returns three message counts: those of an idle second, those added by a wake with one write
-// and the next sleep, and all those of the second in which the leader of countedStores stores is killed.
+// countMessages returns three message counts. idle is for one idle second. wake is what is added when a store
+// wakes for one write and falls asleep again. failover is for the second in which the leader of countedStores
+// stores is killed.
 func countMessages(t *testing.T, nodes int) (idle, wake, failover chatter) {
 	cluster := testcluster.New(t, nodes, "--sleep-after", "1s")
 	for i, n := range cluster.Nodes {
@@ -264,7 +265,7 @@ func countMessages(t *testing.T, nodes int) (idle, wake, failover chatter) {
 	routes := cluster.CountRoutes()
 	cluster.StartAll()
 	c := &countedCluster{newSleepers(t, cluster), routes, map[*testcluster.Node]chatter{}}
-	// The same three nodes have the stores at each size. The client's node does not lead them.
+	// At every cluster size, the same three nodes have the stores. The client's node does not lead them.
 	victim, cl := c.Nodes[1], client.New(c.Nodes[2].Connect())
 	c.Must(c.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n1"))
 	stores := c.CreateMany("tenant", countedStores,
@@ -289,9 +290,10 @@ func countMessages(t *testing.T, nodes int) (idle, wake, failover chatter) {
 	return quiet.per(countedFor.Seconds()), woken.minus(quiet).per(countedStores), failover
 }
 
-// TestMessagesBetweenNodes logs the table of docs/sizing.md. Idle traffic and a failover grow with the
-// pairs of nodes, and a wake with the nodes. A hello lists all nodes, so the bytes of a pair grow too.
-// The bounds are about one and a half times the counts.
+// TestMessagesBetweenNodes logs the table of docs/sizing.md. The messages of an idle cluster and of a
+// failover grow with the number of pairs of nodes, and those of a wake with the number of nodes. A hello
+// message lists all nodes, so the bytes per pair grow too. The test's bounds are about one and a half times
+// the measured counts.
 func TestMessagesBetweenNodes(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		table := fmt.Sprintf("%5s  %-22s %6s %6s %6s", "nodes", "", "NATS", "Raft", "KB")

@@ -11,9 +11,10 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestALateWriteIsNotOvertaken: a server maps a write just before its gate opens, and delivers it only after
-// the hand-over. The client's next write goes straight to the leader, and is still applied after the first
-// write. The client imitates the stalled server by publishing on the subject of the mapping.
+// TestALateWriteIsNotOvertaken: a NATS server diverts a write to its own node just before a hand-over ends,
+// and delivers it only afterwards. The client's next write goes straight to the leader, and is still applied
+// after the first write. The client imitates the stalled server by publishing on the subject to which writes
+// are diverted.
 func TestALateWriteIsNotOvertaken(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

@@ -111,8 +111,8 @@ func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 	})
 }
 
-// A node that starts alone does not run Raft yet, so all of its probes fail. That says nothing about the
-// first member that starts later.
+// A node that starts alone does not run Raft yet, so all of its probes fail. Those failures must not make it
+// report the next node that starts as down.
 func TestTheSecondNodeToStartIsNotCalledDown(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		c := testcluster.Start(t, 3)

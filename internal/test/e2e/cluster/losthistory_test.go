@@ -133,7 +133,8 @@ func TestBackupsOfALostHistory(t *testing.T) {
 	})
 }
 
-// TestAHeadGoesBackWithItsStore: one node keeps running, and has seen the history that is lost.
+// TestAHeadGoesBackWithItsStore: a store is rolled back with its machine, and its reported head must go back
+// too, although another node kept running and has seen the lost history.
 func TestAHeadGoesBackWithItsStore(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s, dir := newSleepers(t, testcluster.Start(t, 3)), t.TempDir()

@@ -75,8 +75,8 @@ func TestManyStoresLoseTheirLeader(t *testing.T) {
 			return nil
 		})
 
-		// The writes above may all have missed the moments in which their gates were diverted. A node
-		// that is cut off diverts every write, which shows that taken counts them.
+		// The writes above may all have missed the moments in which the node diverted writes to itself. A
+		// node that is cut off diverts every write, which shows that the counter taken works.
 		before := taken.Load()
 		for _, n := range c.Nodes[1:] {
 			n.Kill()

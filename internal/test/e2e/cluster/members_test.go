@@ -68,7 +68,7 @@ func TestGrowAndShrink(t *testing.T) {
 			load.Check(t, client.New(n.Connect()), api.Linearizable)
 			load.Check(t, client.New(n.Connect()), api.Local)
 		}
-		// A disk that has left comes back, and is refused.
+		// A node that was removed comes back with its disk, and is refused.
 		c.Nodes[0].Start()
 		testcluster.Eventually(t, "n1 says that it was taken out", func() error {
 			h, err := c.Nodes[0].Health()

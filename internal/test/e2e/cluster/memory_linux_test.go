@@ -370,7 +370,8 @@ func TestManyFollowers(t *testing.T) {
 			nc.PublishRequest("es.big.read.all", replies.Subject, []byte(`{"after":10022,"wait_ms":60000}`))
 		}
 		nc.Flush()
-		f.must("es.big.read.info", "") // a node admits reads in their order
+		// a node admits reads in order, so all of the above are waiting once this returns.
+		f.must("es.big.read.info", "")
 		f.must("es.big.write.append.a", `{"events":[{"type":"T"}]}`)
 		got := map[string]int{}
 		for range followers {

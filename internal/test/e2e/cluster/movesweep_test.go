@@ -49,9 +49,9 @@ type moveTrial struct {
 	stale bool // n2 is down from before the last writes until after the loss
 }
 
-// TestLossesDuringAMove loses disks permanently at each round trip of a move, and follows the product's
-// advice. No acknowledged event that a remaining disk has is lost. A store of three replicas needs no
-// recovery, unless its zone is lost while the new replica's vote is being committed.
+// TestLossesDuringAMove loses disks permanently at each round trip of a move, and then does what the
+// product's messages advise. No acknowledged event that a remaining disk has is lost. A store of three
+// replicas needs no recovery, unless its zone is lost while the new replica's vote is being committed.
 //
 // Under make soak, every loss is tried at every moment. Otherwise the seed picks some combinations.
 func TestLossesDuringAMove(t *testing.T) {
@@ -113,7 +113,7 @@ func (tr moveTrial) run(t *testing.T) {
 
 	ctx, stop := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
-	clients.Go(func() { s.Cl.ChangeStores(ctx, changes...) }) // the loss may come before its answer
+	clients.Go(func() { s.Cl.ChangeStores(ctx, changes...) }) // the disks may be lost before this request is answered
 	for _, m := range movingStores {
 		clients.Go(func() {
 			for n := 0; !m.sleeps && ctx.Err() == nil; n++ {

@@ -137,7 +137,7 @@ func TestLongPartition(t *testing.T) {
 		host := hostOf(nw, c, c.Leader(c.Client(), "orders").Leader)
 		for _, h := range []*testcluster.Host{host.Others()[0], host} {
 			h.Isolate()
-			end := time.After(40 * time.Second) // the length of the cut is the fault
+			end := time.After(40 * time.Second) // the fault is a cut of this length
 			<-end
 			clients.WaitAcks(50)
 			dropped := nw.Heal()

@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// The leader n1 is paused while its store moves to n4. Then n4 is down, and the store is to return. The empty
-// replicas on n2 and n3 must not give n1 a majority when it resumes.
+// The leader n1 is paused while its store moves to n4. Then n4 goes down, and the store is told to move back.
+// The empty replicas on n2 and n3 must not give n1 a majority when it resumes.
 func TestAPausedLeaderCommitsNothingWithEmptyReplicas(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		nw := testcluster.NewNetwork(t, 7)
@@ -33,7 +33,7 @@ func TestAPausedLeaderCommitsNothingWithEmptyReplicas(t *testing.T) {
 		place := func(nodes api.NodeNames, done func() error) {
 			testcluster.Eventually(t, "the store is to be on "+string(nodes), func() error {
 				options := &api.StoreOptions{Nodes: nodes}
-				// it may find no leader
+				// The error is ignored, because the call may find no leader.
 				s.Cl.CreateStore(e2e.Patiently(t), "orders", api.ConfigPutRequest{Options: options})
 				return done()
 			})
@@ -75,7 +75,7 @@ func TestACopyIsNotCompleteBeforeItsLog(t *testing.T) {
 		s.Must(s.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n3"))
 		st := s.Create("orders", api.StoreOptions{Nodes: "n2"})
 		s.Must(st.Append(e2e.Patiently(t), "other", []api.NewEvent{{Type: "T"}}, client.Any))
-		s.Must(st.EraseStream(e2e.Patiently(t), "other", api.EraseRequest{})) // cuts the log
+		s.Must(st.EraseStream(e2e.Patiently(t), "other", api.EraseRequest{})) // an erasure truncates the Raft log
 		testcluster.Eventually(t, "the log is cut", func() error {
 			_, err := os.Stat(filepath.Join(n2.Data, "stores", s.Folders["orders"], "snapshot.json"))
 			return err
@@ -103,7 +103,7 @@ func TestACopyIsNotCompleteBeforeItsLog(t *testing.T) {
 		}
 		n2.Kill()
 		sim.Net().SetLatency(sim.Latency, 0, 1)
-		// This fails if n2 has a vote already, and may still take effect then.
+		// If n2 is already a voter, this append fails, but may still take effect.
 		e2e.Call(s.At(n1), "es.orders.write.append.s", `{"events":[{"id":"last","type":"T"}]}`, new(api.AppendResponse))
 		n2.Start()
 		s.WaitReplicas(s.Cl, "orders", "n2")

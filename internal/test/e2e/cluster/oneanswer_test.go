@@ -195,7 +195,7 @@ func TestALeaderThatOnlyRaftReaches(t *testing.T) {
 			t.Fatal(err)
 		}
 		nc := other.Connect()
-		echo := "echo" // has a responder for as long as the route is there
+		echo := "echo" // this subject has a responder for as long as the route is up
 		at := c.Node(leader).Connect()
 		if _, err := at.Subscribe(echo, func(m *nats.Msg) { m.Respond(nil) }); err != nil {
 			t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// operator deals with lost disks as the product advises.
+// operator deals with lost disks in the way that the product's messages advise.
 type operator struct {
 	*sleepers
 	lost      []string

@@ -114,7 +114,7 @@ func (c *chain) send(n int) {
 	}
 }
 
-// judge waits for the answers that are missing.
+// judge waits for the outstanding answers, and fails the test if an append was refused.
 func (c *chain) judge(what string) {
 	c.t.Helper()
 	for range window() {
@@ -198,7 +198,7 @@ func connections(nodes []*testcluster.Node) (conns []*nats.Conn) {
 	return conns
 }
 
-// flow sends to the store on each connection until during returns, and a moment longer.
+// flow sends appends to the store on each connection until the function during returns, and a moment longer.
 func flow(t *testing.T, what, store string, conns []*nats.Conn, during func()) {
 	t.Helper()
 	chains := make([]*chain, len(conns))
@@ -237,7 +237,7 @@ func inOrder(t *testing.T, nodes []*testcluster.Node, store string, during func(
 	defer stop()
 	for _, nc := range connections(nodes) {
 		stream := testcluster.BesideLoad + nuid.Next()
-		wg.Go(func() { // exits after ctx
+		wg.Go(func() { // exits when ctx is done
 			pace := time.NewTicker(5 * time.Millisecond)
 			defer pace.Stop()
 			for sent := 0; ctx.Err() == nil; <-pace.C {

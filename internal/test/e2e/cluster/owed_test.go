@@ -214,7 +214,8 @@ func TestWhoSeesFollowers(t *testing.T) {
 	})
 }
 
-// TestAnErasureBetweenTwoReads: the second read does not wait, whether the store is awake or asleep.
+// TestAnErasureBetweenTwoReads: a read that has missed an erasure is answered at once instead of waiting,
+// whether the store is awake or asleep.
 func TestAnErasureBetweenTwoReads(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))

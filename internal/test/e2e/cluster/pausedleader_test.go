@@ -169,7 +169,7 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 		if ferr != nil {
 			t.Fatal(ferr)
 		}
-		// The count in done may be 0, because the ack may have been tried twice.
+		// acked.Done may be 0, because the ack may have been tried twice.
 		if failed != nil && !failed.Retryable() || failed == nil && info.Acked < 2 {
 			t.Errorf("the ack: %v, done %d; of the subscription %d are acknowledged", failed, acked.Done, info.Acked)
 		}
@@ -202,7 +202,8 @@ func TestPausedLeaderPublishesNothingOld(t *testing.T) {
 		cl := c.Client()
 		c.CreateStore(cl, "orders")
 		old, rest := c.Nodes[0], c.Nodes[1:]
-		// This awaits the end of the hand-over, in which a leader holds writes until all nodes answer.
+		// Lead waits for the end of the hand-over, during which a leader holds writes back until all nodes
+		// have answered.
 		e2e.Lead(t, c, cl, "orders", old.Name)
 		subs := map[string]*nats.Subscription{}
 		for _, node := range c.Nodes {

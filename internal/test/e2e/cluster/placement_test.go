@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// A reserve that no disk can keep free, and one that every disk can.
+// These are two reserves of disk space: one that no disk can keep free, and one that every disk can.
 const (
 	hugeReserve = "1000TiB"
 	tinyReserve = "16MiB"

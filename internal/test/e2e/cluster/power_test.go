@@ -55,7 +55,7 @@ func TestPowerLoss(t *testing.T) {
 	losePower(t, testcluster.Binary(t))
 }
 
-// TestPowerLossSmall does the same to nodes whose log rolls and whose snapshots are taken all the time.
+// TestPowerLossSmall is TestPowerLoss for nodes that roll over log segments and take snapshots all the time.
 func TestPowerLossSmall(t *testing.T) {
 	e2e.Soak(t)
 	losePower(t, testcluster.Small(t))
@@ -108,14 +108,14 @@ func losePower(t *testing.T, binary string) {
 	clients.LogCounts(t, 80*rounds)
 }
 
-// TestPowerLossBites builds in the bug that TestPowerLoss should catch: nodes that acknowledge without having
-// synced their log. Then a node must notice that its disk has lost something, or the judge must find that an
-// acknowledged write is missing.
+// TestPowerLossBites builds nodes with the bug that TestPowerLoss should catch: they acknowledge without
+// having synced their log. Then a node must notice that its disk has lost something, or the history checker
+// must find that an acknowledged write is missing.
 func TestPowerLossBites(t *testing.T) {
 	e2e.Soak(t)
 	disks, c := onDisks(t)
 	testcluster.Binary(t)           // built first, because the binary outlives the test's TMPDIR
-	t.Setenv("TMPDIR", t.TempDir()) // for the judge's pictures
+	t.Setenv("TMPDIR", t.TempDir()) // for the history checker's pictures
 	c.StartAll()
 	c.CreateStore(c.Client(), "orders")
 	clients := testcluster.NewClients(c, "orders", 6, 3)

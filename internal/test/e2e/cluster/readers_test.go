@@ -18,7 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// withReader is a cluster whose store orders has the reader far. The store bills has none.
+// withReader is a cluster in which the node far is a reader (a non-voting replica) of the store orders. The
+// store bills has no reader.
 type withReader struct {
 	*testcluster.Cluster
 	t   *testing.T

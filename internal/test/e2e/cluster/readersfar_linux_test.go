@@ -45,7 +45,8 @@ func TestAFarReader(t *testing.T) {
 				t.Errorf("%s waits for the far link", what)
 			}
 		}
-		asFast("a transfer and an append", 21, with, without, func(nc *nats.Conn, i int) { // in the end n1 leads both
+		// The count is odd, so in the end n1 leads in both clusters.
+		asFast("a transfer and an append", 21, with, without, func(nc *nats.Conn, i int) {
 			ask(nc, "es.cluster.write.transfer.orders", fmt.Sprintf(`{"to":"n%d"}`, 1+i%2))
 			write(nc, i)
 		})

@@ -125,13 +125,14 @@ func TestRecover(t *testing.T) {
 		for _, n := range left {
 			n.Kill()
 		}
-		// These are a majority of the old members. They reach no other node, so they cannot know of the recovery.
+		// The lost nodes are a majority of the old members. They reach no other node, so they cannot know of
+		// the recovery.
 		for _, n := range lost {
 			n.Start()
 		}
 		c.WaitReady()
 		old := client.New(lost[0].Connect())
-		// They continue from the same entry as the recovered nodes did, and reach higher terms.
+		// The lost nodes continue from the same entry as the recovered nodes did, and reach higher terms.
 		for i := range 9 {
 			if _, err := old.Store("orders").Append(t.Context(), "s", []api.NewEvent{{Type: "Lost"}},
 				client.Any); err != nil {

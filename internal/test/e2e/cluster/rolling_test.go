@@ -32,7 +32,7 @@ func roll(t *testing.T, c *testcluster.Cluster, tr *traffic, binary, what string
 	}
 }
 
-// TestRollingRestart: a rolling restart costs clients nothing. Each request is answered at its first try.
+// TestRollingRestart: during a rolling restart, each request is answered at its first try.
 func TestRollingRestart(t *testing.T) {
 	e2e.Virtual(t, e2e.Always, func(t *testing.T) {
 		stores, rounds := 30, 1
@@ -64,14 +64,14 @@ func TestRollingRestart(t *testing.T) {
 // TestReadyAfterAPlannedStop: a node that is ready has reopened its stores, so the next one may stop.
 func TestReadyAfterAPlannedStop(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
-		const stores = 400 // far more than open before the node serves
+		const stores = 400 // far more than a node opens before it begins to serve
 		c := testcluster.Start(t, 3)
 		newSleepers(t, c).CreateMany("store", stores, api.StoreOptions{})
 		n := c.Nodes[0]
 		n.Stop()
 		n.Start()
 		c.WaitReady()
-		if open := len(n.OpenStores()) - 1; open != stores { // without config
+		if open := len(n.OpenStores()) - 1; open != stores { // not counting the store config
 			t.Errorf("the node is ready with %d of %d stores open", open, stores)
 		}
 	})

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestRollingRestartWithUsers: a rolling restart costs clients with a user nothing either.
+// TestRollingRestartWithUsers is TestRollingRestart for clients that log in as a user.
 func TestRollingRestartWithUsers(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 3)

@@ -109,7 +109,7 @@ func TestTheLastSoundCopyIsKept(t *testing.T) {
 	})
 }
 
-// Damage in the only replica is known after a restart, though the store sleeps and no request comes.
+// Damage in the only replica is still reported after a restart, though the store sleeps and gets no request.
 func TestDamageOutlivesARestart(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 1, e2e.SleepSoon[:2]...))
@@ -138,7 +138,8 @@ func TestDamageOutlivesARestart(t *testing.T) {
 	})
 }
 
-// A replica has slept through writes, and has no room to catch up.
+// A replica has missed writes to a store that is asleep, and has no room to catch up. That replica must not
+// count as sound.
 func TestAStaleSleeperIsNotSound(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon[:2]...))
@@ -166,7 +167,8 @@ func TestAStaleSleeperIsNotSound(t *testing.T) {
 	})
 }
 
-// Only live replicas prove that a store can do without a disk, and the refusal lists what is left.
+// Only replicas on running nodes prove that a store can do without a disk. The refusal to give up the disk
+// lists the copies that are left.
 func TestGivingUpADiskTakesProof(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 5))
@@ -266,7 +268,8 @@ func TestAnEmptyReplicaElectsNoStaleOne(t *testing.T) {
 	})
 }
 
-// A first member that was down when its store was created still votes once the store is to move.
+// One of a store's initial members was down when the store was created. It still votes once the store has to
+// move.
 func TestALateFirstMemberVotes(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 5))
@@ -291,7 +294,7 @@ func TestGivingUpADiskRightAfterItsDeath(t *testing.T) {
 		s.Cl = client.New(s.Nodes[0].Connect())
 		s.Create("orders", api.StoreOptions{})
 		e2e.Lead(t, s.Cluster, s.Cl, api.ConfigStore, "n1")
-		for range 2 { // the second time, the name has had another disk
+		for range 2 { // the second time, the node's disk has been replaced once already
 			before := s.Info().Nodes[4].ServerID
 			n5.Kill()
 			n5.Wipe()
@@ -409,7 +412,7 @@ func TestAFormerReaderMayHaveTheOnlyVote(t *testing.T) {
 		s.Must(s.Cl.CreateStore(e2e.Patiently(t),
 			"single", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}))
 		o := s.lose(r.far.Name)
-		for _, n := range s.Nodes { // the restart makes them forget what the reader has reported
+		for _, n := range s.Nodes { // the restart makes the nodes forget what the reader has reported
 			n.Stop()
 		}
 		s.StartAll()
@@ -432,7 +435,7 @@ func TestAnAbandonedHistoryDoesNotReturn(t *testing.T) {
 		files := filesOfStore(t, s.Cl, "t")
 		files.awaitEvents(1, r.far)
 		r.far.Stop()
-		for _, node := range []string{"n2", "n1", "n2", "n1", "n2", "n1"} { // each move takes a term
+		for _, node := range []string{"n2", "n1", "n2", "n1", "n2", "n1"} { // each move raises the term
 			options := &api.StoreOptions{Nodes: api.NodeNames(node), Readers: far}
 			s.Must(s.Cl.CreateStore(e2e.Patiently(t), "t", api.ConfigPutRequest{Options: options}))
 			s.WaitReplicas(s.Cl, "t", node)

@@ -14,9 +14,9 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestSeeds: a seed draws the network's latency and four faults, of which some overlap. Clients use a store
-// in bursts, so it falls asleep and wakes in between. Their history is checked by the same judge as in the
-// tests with real processes.
+// TestSeeds: a seed determines the network's latency and four faults, of which some overlap. Clients use a
+// store in bursts, so it falls asleep and wakes in between. Their history is checked in the same way as in
+// the tests with real processes.
 func TestSeeds(t *testing.T) {
 	t.Parallel()
 	count := uint64(20)

@@ -111,7 +111,8 @@ func (s *sleepers) waitEverywhere(store string, after uint64, ms int) (get func(
 	}
 }
 
-// waitAsleep begins to wait while the store is awake, and then while it sleeps.
+// waitAsleep tests requests that wait for events. They are sent first while the store is awake, and then
+// while it sleeps.
 func waitAsleep(s *sleepers, st *client.Store) {
 	s.subscribeEach(st)
 	get := s.waitEverywhere(st.Name(), 1, api.MaxWait)

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// sleepers adds the methods that only this package needs.
+// sleepers extends e2e.Sleepers with the methods that only this package needs.
 type sleepers struct{ *e2e.Sleepers }
 
 func newSleepers(t *testing.T, c *testcluster.Cluster) *sleepers {

@@ -179,7 +179,7 @@ func (s *sleepers) keepBursting(stores []string, conns []*nats.Conn) (stopAndJud
 					return
 				}
 				pause := e2e.SleepAfter + time.Duration(random.Int64N(int64(2*e2e.SleepAfter)))
-				if round%5 == 4 { // long enough for a busy machine
+				if round%5 == 4 { // a longer pause, so that the store falls asleep even on a busy machine
 					pause *= 3
 				}
 				select {

@@ -77,7 +77,8 @@ func TestAFlippedBitIsNotCopied(t *testing.T) {
 	})
 }
 
-// TestManyDamagedEventsOnTwoReplicas: one read at each of the two causes both to be copied from the third.
+// TestManyDamagedEventsOnTwoReplicas: one read at each of the two damaged replicas causes both to be copied
+// from the third.
 func TestManyDamagedEventsOnTwoReplicas(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
@@ -155,9 +156,9 @@ func hasCaughtUp(n *testcluster.Node) error {
 	return err
 }
 
-// oneTakesPart starts two nodes whose disks went back in time, and waits until one has caught up and the
-// other stays out. The first by name takes part, unless the second hears from the third node too late to
-// learn what its own disk lacks.
+// oneTakesPart starts two nodes whose disks were replaced by old copies, and waits until one has caught up
+// and the other stays out of the cluster. The first by name takes part, unless the second hears from the
+// third node too late to learn what its own disk lacks.
 func oneTakesPart(t *testing.T, a, b *testcluster.Node) (in, out *testcluster.Node) {
 	t.Helper()
 	a.Start()

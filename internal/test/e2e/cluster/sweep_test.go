@@ -41,14 +41,14 @@ type lifeStep struct {
 
 var lifeSteps = map[string]lifeStep{
 	"wake": {asleep: true, begin: (*trial).wake, over: (*trial).answered, after: 5 * time.Millisecond},
-	// The leader subscribes 100 ms after it has answered.
+	// The leader creates the store's write subscription 100 ms after it has answered.
 	"subscription": {asleep: true, begin: (*trial).use, over: (*trial).answered, after: 115 * time.Millisecond},
 	// The store is woken, and falls asleep again at a fixed time after that.
 	"sleep": {
 		asleep: true, begin: (*trial).use, over: (*trial).slept,
 		before: 115 * time.Millisecond, after: 5 * time.Millisecond,
 	},
-	// Like "sleep", but the store's leader has not subscribed.
+	// Like "sleep", but the store's leader has not created a write subscription.
 	"nap": {
 		asleep: true, begin: (*trial).wake, over: (*trial).slept,
 		before: 10 * time.Millisecond, after: 5 * time.Millisecond,
@@ -165,7 +165,7 @@ func sweep(t *testing.T, step lifeStep, part int, faults []string) {
 	for at := first + time.Duration(part)*sweepStep; at <= length+step.after &&
 		!t.Failed(); at += sweepParts * sweepStep {
 		fault, victim := faults[random.IntN(len(faults))], victims[random.IntN(len(victims))]
-		// The writes are sent between eight hops before the fault and one hop after it.
+		// The writes are sent between eight network hops before the fault and one hop after it.
 		lead := min(at, time.Duration(random.IntN(10)-1)*sweepStep)
 		tr := newTrial(s, step, fmt.Sprint("t", trials))
 		tr.what = fmt.Sprintf("%s %s after %v, the writes %v before", fault, c.Nodes[victim].Name, at, lead)
@@ -227,7 +227,7 @@ func (tr *trial) eachProbe(do func(*probe)) {
 	}
 }
 
-// until returns within the half millisecond in which the condition begins to hold.
+// until polls the condition every half millisecond, and returns as soon as it holds.
 func (tr *trial) until(what string, holds func() bool) {
 	tr.T.Helper()
 	for began := time.Now(); !holds(); time.Sleep(sweepStep) {
@@ -248,7 +248,7 @@ func (tr *trial) request(subject, body string) {
 
 func (tr *trial) wake() { tr.request(tr.store+".write.append.s", `{"events":[{"type":"T"}]}`) }
 
-// use wakes the store with enough writes that its leader subscribes.
+// use wakes the store with enough writes that its leader creates a write subscription.
 func (tr *trial) use() {
 	for range route.SubscribeAfter {
 		tr.wake()
@@ -300,8 +300,8 @@ func (tr *trial) measure() time.Duration {
 	return time.Since(began)
 }
 
-// run begins the step, and the fault at the given time after that. The writes are sent before the fault, by
-// the duration lead. The fault may be nil.
+// run begins the step, and starts the fault after the delay at. It sends the writes the duration lead before
+// the fault. The fault may be nil.
 func (tr *trial) run(at, lead time.Duration, fault func() (end func())) {
 	t, calm := tr.T, fault == nil
 	defer func() {
@@ -323,7 +323,8 @@ func (tr *trial) run(at, lead time.Duration, fault func() (end func())) {
 		end = fault()
 	}
 	subs := <-sent
-	// The others elect a leader and act on what they see, while the victim may still hold writes.
+	// Meanwhile the other nodes elect a leader and act on what they see, while the node with the fault may
+	// still hold writes.
 	time.Sleep(1300 * time.Millisecond)
 	tr.eachProbe(func(p *probe) { p.undoIfDone(t, survivor) })
 	end()

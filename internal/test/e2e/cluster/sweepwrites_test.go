@@ -80,7 +80,7 @@ func (k writeKind) undoneBy(undo message) writeKind {
 	return k
 }
 
-// writeKinds need a store that has an event at position 1.
+// writeKinds lists the kinds of writes that a sweep sends. They need a store that has an event at position 1.
 var writeKinds = map[string]writeKind{
 	"append":             appendKind("write.append.@", `{"events":[{"type":"T"}]}`),
 	"append-id":          appendKind("write.append.@", `{"events":[{"id":"@","type":"T"}]}`),

@@ -134,9 +134,9 @@ func TestThousandStores(t *testing.T) {
 	})
 }
 
-// readAtOnce reads every store at every node, linearizably and all at once. It guards against a deadlock: if
-// reads that wait for their leader's round hold the workers that the round and the probes need, no read is
-// answered and every store loses its leader.
+// readAtOnce reads every store at every node, linearizably and all at once. It guards against a deadlock:
+// reads that wait for their leader to confirm its leadership might hold all the workers that the confirmation
+// and the probes need. Then no read is answered, and every store loses its leader.
 func readAtOnce(t *testing.T, ctx context.Context, c *testcluster.Cluster, names []string) {
 	t.Helper()
 	before := terms(t, ctx, c.Nodes[0])

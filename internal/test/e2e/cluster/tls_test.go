@@ -147,7 +147,8 @@ func dialRaft(t *testing.T, addr, ca string, flags []string) error {
 		return err
 	}
 	defer conn.Close()
-	// These are not the protocol's first bytes, so a client that was accepted gets an answer.
+	// These bytes are not a valid start of the protocol, so the listener answers a client whose certificate
+	// it has accepted.
 	if _, err := conn.Write(append([]byte("QRAF"), 0, 0)); err != nil {
 		return err
 	}

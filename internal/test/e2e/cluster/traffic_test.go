@@ -85,7 +85,7 @@ func startTraffic(t *testing.T, c *testcluster.Cluster, stores, writers, consume
 	return startTrafficAs(t, c, "store", stores, writers, consumed)
 }
 
-// startTrafficAs names the stores, and connects as the options say.
+// startTrafficAs is startTraffic with a name for the stores, and with options for the connections.
 func startTrafficAs(
 	t *testing.T, c *testcluster.Cluster, name string, stores, writers, consumed int, login ...nats.Option,
 ) *traffic {
@@ -439,7 +439,8 @@ func (tr *traffic) tries() (lost, refused int) {
 	return lost, refused
 }
 
-// slowest returns the longest time that a call took outside the standstills.
+// slowest returns the longest time that a call took, not counting the time in which the test's process did
+// not run.
 func (tr *traffic) slowest(standstills []standstill) time.Duration {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()

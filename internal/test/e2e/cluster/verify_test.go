@@ -21,7 +21,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// marked creates a store with two events and a snapshot, whose texts replicaFiles.flip can find.
+// marked creates a store with two events and a snapshot. The second event and the snapshot contain texts that
+// replicaFiles.flip can find on disk.
 func (s *sleepers) marked(name string, o api.StoreOptions) replicaFiles {
 	s.T.Helper()
 	store := s.Create(name, o)
@@ -30,7 +31,8 @@ func (s *sleepers) marked(name string, o api.StoreOptions) replicaFiles {
 	return filesOfStore(s.T, s.Cl, name)
 }
 
-// harms damage a replica, and report whether they succeeded.
+// harms maps each kind of damage to a function that inflicts it on a replica and reports whether it
+// succeeded.
 var harms = map[string]func(replicaFiles, *testcluster.Node) bool{
 	"event":    func(f replicaFiles, n *testcluster.Node) bool { return f.flip(n, "MARK-event") > 0 },
 	"snapshot": func(f replicaFiles, n *testcluster.Node) bool { return f.flip(n, "MARK-snapshot") > 0 },
@@ -64,8 +66,8 @@ func (s *sleepers) verifies(args string, code int, texts ...string) {
 	}
 }
 
-// TestVerify: the command reports and repairs each kind of damage, asleep or awake, whether the log
-// still has the store's first entries or not.
+// TestVerify: quorate verify reports and repairs each kind of damage, whether the store is asleep or awake,
+// and whether or not the log still has the store's first entries.
 func TestVerify(t *testing.T) {
 	t.Parallel()
 	for name, flags := range map[string][]string{"asleep": e2e.SleepSoon, "awake": nil} {
@@ -83,7 +85,8 @@ func TestVerify(t *testing.T) {
 						if store != kind {
 							s.cutLog(s.Cl.Store(store))
 						}
-						// Maintenance compares new events once, and might find the damage first.
+						// Background maintenance checks each new event once, and might find the damage before
+						// the command does.
 						if flags == nil {
 							time.Sleep(6 * time.Second) // in virtual time
 						}
@@ -106,7 +109,8 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// TestVerifyAnOpenFileThatGoesBack: if the newer half of its header is damaged, a file shows the previous commit.
+// TestVerifyAnOpenFileThatGoesBack: a state file falls back to its previous commit if the newer of its two
+// header pages is damaged.
 func TestVerifyAnOpenFileThatGoesBack(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s, repaired := newSleepers(t, testcluster.Start(t, 3)), 0
@@ -206,7 +210,8 @@ func (s *sleepers) suspend(d time.Duration) {
 	s.Cl, s.Conns = s.Client(), map[*testcluster.Node]*nats.Conn{}
 }
 
-// awaitPatrols waits until no node has a replica that went unverified for longer than the interval.
+// awaitPatrols waits until the periodic verification (the patrol) has checked every replica within the
+// interval.
 func (s *sleepers) awaitPatrols(every time.Duration) {
 	s.T.Helper()
 	time.Sleep(time.Minute) // in virtual time, until the patrols check which replicas are due
@@ -248,7 +253,7 @@ func TestAYearAsleep(t *testing.T) {
 		for w := range weeks {
 			s.Closed(stores...)
 			f, n := files[w%victims], s.Nodes[w/victims%len(s.Nodes)]
-			for _, other := range s.Nodes { // the last harm was five weeks ago
+			for _, other := range s.Nodes { // this store was last damaged five weeks ago
 				if events, err := f.events(other); err != nil || len(events) != 2 {
 					t.Fatalf("week %d: %s has %d events at %s: %v", w, f.record.Store, len(events), other.Name, err)
 				}

@@ -41,7 +41,7 @@ func (s *sleepers) grow(zones []string, flags ...string) {
 	s.WaitReady()
 }
 
-// balance repeats the balance request until some node is watching the cluster.
+// balance sends the balance request, and retries until a node has taken on the job of balancing the cluster.
 func (s *sleepers) balance(plan bool) (res *api.BalanceResponse) {
 	s.T.Helper()
 	testcluster.Eventually(s.T, "a node watches the cluster", func() (err error) {
@@ -91,7 +91,7 @@ func (s *sleepers) awaitReason(text string) *api.Spreading {
 	return p
 }
 
-// places returns the names of the nodes of each store, by its record.
+// places returns the names of each store's nodes, as the store's record in the configuration lists them.
 func (s *sleepers) places() map[string]string {
 	s.T.Helper()
 	records, err := s.Cl.Stores(e2e.Patiently(s.T))
@@ -206,7 +206,8 @@ func (w *tenantWriters) judge() (events int) {
 	return events
 }
 
-// Six nodes in three zones lose each zone in turn, and then share their replicas with three more.
+// A cluster of six nodes in three zones loses each zone in turn, and then spreads its replicas to three more
+// nodes.
 func TestZones(t *testing.T) {
 	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
 		count, pause := 200, 250*time.Millisecond
@@ -254,7 +255,8 @@ func TestZones(t *testing.T) {
 	})
 }
 
-// Naming zones shows which stores depend on a single zone, and then fixes the stores that are allowed to move.
+// Once the nodes are given zones, the cluster reports the stores that depend on a single zone, and moves the
+// replicas of those that are allowed to move.
 func TestNamingZones(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 6, e2e.SleepSoon...))
@@ -331,7 +333,7 @@ func TestSpreadingStopsAndResumes(t *testing.T) {
 		stands := func(reason string) {
 			s.awaitReason(reason)
 			before := s.places()
-			s.Write(stores...) // this takes a while
+			s.Write(stores...) // gives the replicas time to move, which they must not do
 			if now := s.places(); !maps.Equal(now, before) {
 				t.Fatalf("replicas have moved, although %s", reason)
 			}
@@ -354,7 +356,7 @@ func TestSpreadingStopsAndResumes(t *testing.T) {
 	})
 }
 
-// Leaderships are balanced even for stores of which the watching node has no replica.
+// Leaderships are balanced even for stores of which the balancing node has no replica.
 func TestLeadershipsSpreadOverZones(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := startZoned(t, 6)
@@ -439,7 +441,7 @@ func TestMovedReplicasAreDeleted(t *testing.T) {
 	})
 }
 
-// A disk that is short of space does not wait a day to delete the replica.
+// A node that is short of disk space deletes a moved replica without waiting the usual day.
 func TestAShortDiskDeletesMovedReplicas(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
@@ -463,7 +465,8 @@ func TestAShortDiskDeletesMovedReplicas(t *testing.T) {
 	})
 }
 
-// An upgrade moves no replica, and six founders keep their six replicas, until an operator asks.
+// An upgrade moves no replica until an operator asks for it. A store on all six founding nodes keeps its six
+// replicas.
 func TestAnUpgradeMovesNoReplica(t *testing.T) {
 	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()

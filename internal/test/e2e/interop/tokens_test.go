@@ -41,7 +41,7 @@ func publicPEM(key crypto.Signer) string {
 	return inPEM("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(key.Public())))
 }
 
-// finder knows one signer, with the keys in the file.
+// finder returns a lookup function that knows one signer, whose public keys are in the file.
 func finder(file string) func(issuer, audience string) *api.Signer {
 	signer := &api.Signer{Keys: must(signing.PublicKeys(file))}
 	return func(issuer, audience string) *api.Signer {

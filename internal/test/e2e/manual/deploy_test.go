@@ -200,7 +200,7 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 		}
 	}
 	severity := regexp.MustCompile(`severity: (critical|warning)\n`)
-	sentence := regexp.MustCompile(`summary: ".{30,}: .{10,}\."\n`) // what it means, and what to do
+	sentence := regexp.MustCompile(`summary: ".{30,}: .{10,}\."\n`) // what the alert means, and what to do
 	link := regexp.MustCompile(
 		`runbook_url: https://github\.com/quorate/quorate/blob/main/docs/metrics\.md#([a-z-]+)(?:\n|$)`,
 	)

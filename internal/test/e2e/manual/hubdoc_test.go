@@ -98,7 +98,7 @@ func TestHubDocument(t *testing.T) {
 	} {
 		err := denied.try(denied.subject)
 		if err == nil {
-			err = web.Flush() // a refusal comes before the answer
+			err = web.Flush() // a permission error arrives before the reply to the flush
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -18,7 +18,7 @@ type kubeManifest struct {
 		MaxUnavailable int
 		Selector       kubeSelector
 	}
-	name string // of the StatefulSet
+	name string // name of the StatefulSet
 	set  struct {
 		Replicas                         int
 		ServiceName, PodManagementPolicy string
@@ -120,7 +120,7 @@ func readKubeManifest(t *testing.T, file string) *kubeManifest {
 		case "StatefulSet":
 			m.name, into = object.Metadata.Name, &m.set
 		}
-		spec, err := json.Marshal(object.Spec) // JSON matches fields that have no tags
+		spec, err := json.Marshal(object.Spec) // JSON decoding matches fields by name, so they need no tags
 		if err == nil {
 			err = json.Unmarshal(spec, into)
 		}

@@ -18,18 +18,18 @@ import (
 type kube struct {
 	*kubeManifest
 	t       *testing.T
-	dir     string                       // holds images, the pods' roots, and claims that no pod uses
-	hosts   []*testcluster.Host          // not used yet
+	dir     string                       // holds images, the pods' roots, and volume claims that no pod uses
+	hosts   []*testcluster.Host          // hosts that no pod has used yet
 	images  map[string]string            // the path of each image's program
 	secrets map[string]map[string][]byte // by name and key
-	deleted map[string]bool              // claims that are deleted together with their pod
+	deleted map[string]bool              // volume claims that are deleted together with their pod
 	pods    map[string]*kubePod
 }
 
 type kubePod struct {
 	name, image, root string
 	host              *testcluster.Host
-	claims            map[string]string // where each is mounted
+	claims            map[string]string // where each volume claim is mounted
 	cmd               *exec.Cmd
 }
 
@@ -130,7 +130,8 @@ func (k *kube) start(name string) {
 			k.t.Logf("%s at %s:\n%s", name, p.host.IP, said[max(0, len(said)-4000):])
 		}
 	})
-	// The first pod is alone at this point, and new pods wait. Kubernetes must not kill them for that.
+	// The node may not be ready yet: the first pod has no peers, and added pods wait to be admitted. The
+	// startup and liveness probes must pass anyway.
 	k.await(p, c.StartupProbe)
 	k.await(p, c.LivenessProbe)
 }
@@ -214,7 +215,8 @@ func (k *kube) write(file string, content []byte, mode os.FileMode) {
 	k.check(os.Rename(file+".new", file))
 }
 
-// publishNames stands in for DNS. Go reads the file again after 5 s, so names are stale for a while here too.
+// publishNames writes the pods' hosts file, which stands in for DNS. Go caches the file for 5 s, so names are
+// stale for a while, as with DNS.
 func (k *kube) publishNames() {
 	var names []byte
 	for _, p := range k.pods {

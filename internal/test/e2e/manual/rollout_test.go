@@ -14,9 +14,9 @@ import (
 	"github.com/quorate/quorate/internal/test/e2e"
 )
 
-// rolloutKubectl answers for three pods. Each is a file with one word: "down" or "unready" or "ready"
-// with the old template, or "new". Without $REAL_KUBECTL, the budget refuses every eviction while
-// another pod is not ready.
+// rolloutKubectl is a fake kubectl for three pods. Each pod is a file with one word: "down", "unready" or
+// "ready" with the old template, or "new". Without $REAL_KUBECTL, the disruption budget refuses every
+// eviction while another pod is not ready.
 const rolloutKubectl = `#!/bin/sh
 cd "$HOME"
 pod=$(echo "$*" | grep -o 'quorate-[0-9]' | head -1)
@@ -84,7 +84,7 @@ func (r *rollout) ends(code int, pods string, options ...string) {
 	out, err := cmd.CombinedOutput()
 	var got []string
 	for i := range 3 {
-		// If this fails, so does the comparison.
+		// If the read fails, so does the comparison.
 		state, _ := os.ReadFile(filepath.Join(r.dir, fmt.Sprint("quorate-", i)))
 		got = append(got, strings.TrimSpace(string(state)))
 	}

@@ -116,7 +116,7 @@ func (r *tutorialReader) save(name, text string) {
 func (r *tutorialReader) run(commands string) {
 	r.T.Helper()
 	switch {
-	case strings.HasPrefix(commands, "go get "): // the way of getting the packages that the test skips
+	case strings.HasPrefix(commands, "go get "): // the test uses the clone instead of go get
 	case strings.HasPrefix(commands, ". "):
 		r.sourced += commands
 	case strings.HasPrefix(commands, "quorate dev"):

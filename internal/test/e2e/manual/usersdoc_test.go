@@ -20,15 +20,15 @@ func TestUsersFromNothing(t *testing.T) {
 		"shop, writer of orders", "msg=audit user=admin")
 }
 
-// TestTLSFromNothing does the same with those of docs/tls.md.
+// TestTLSFromNothing pastes the commands of docs/tls.md into a shell.
 func TestTLSFromNothing(t *testing.T) {
 	t.Parallel()
 	paste(t, "tls", "user shop is writer of orders", "OrderPlaced", "msg=audit user=admin")
 }
 
-// paste runs the commands that are marked with the page's name in one shell. They must print the
-// wanted texts, and no key. Environment variables give the node free ports, as a reader would do
-// whose ports are taken.
+// paste runs the commands that are marked with the page's name in one shell. They must print the wanted
+// texts, and no key. Environment variables give the node free ports, as a reader would if the default ports
+// were taken.
 func paste(t *testing.T, page string, wanted ...string) {
 	t.Helper()
 	raw, err := os.ReadFile("../../../../docs/" + page + ".md")

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// A releasedTable has the columns that a release prints. Scripts read them by position, so a new
-// column goes at the end, and a line of these tests only ever grows at its end.
+// A releasedTable has the columns that a release prints. Scripts read them by position, so a new column goes
+// at the end, and the expected lines in these tests may only be extended.
 type releasedTable struct {
 	command string
 	heading string // the columns, separated by commas

@@ -29,7 +29,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// earlier is what a cluster of an earlier version answered, along with the data that it left.
+// earlier holds the recorded answers of a cluster of an earlier version, and describes the data that it left.
 type earlier struct {
 	Backup string
 	Reads  []exchange

@@ -73,7 +73,8 @@ func feedHeaders(s *feedShop) {
 	run.Ends(0)
 }
 
-// feedOfWhatIsGone: neither deleted events nor deleted messages disturb the count.
+// feedOfWhatIsGone: a message's sequence still equals its event's position after events or messages are
+// deleted.
 func feedOfWhatIsGone(s *feedShop) {
 	s.add(slices.Concat([]string{"x A 1", "a A 2"}, slices.Repeat([]string{"x A 0"}, 4000),
 		[]string{"a A 3", "x A 4"})...)
@@ -134,7 +135,7 @@ func feedOfAnotherStore(s *feedShop) {
 	s.feed().Ends(1, "restored from an older backup")
 
 	config := s.stream().CachedInfo().Config
-	config.Metadata = nil // so the feed must find out from the last message
+	config.Metadata = nil // without metadata, the feed must detect the restore from the last message
 	s.ok(s.js.UpdateStream(s.Context(), config))
 	s.feed().Ends(1, "restored from an older backup")
 	s.holds("1 a 1", "2 a 2")

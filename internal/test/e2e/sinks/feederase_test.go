@@ -42,8 +42,8 @@ func (s *feedShop) useAcrossALeaf() *e2e.Hub {
 	return leaf
 }
 
-// feedErasesAcrossALeaf uses more subjects than one answer may list, and a stream whose newest events do not
-// lead to its subject.
+// feedErasesAcrossALeaf uses more subjects than one reply may list, and an erased stream whose subject cannot
+// be found from its newest events, because their messages are deleted.
 func feedErasesAcrossALeaf(s *feedShop) {
 	leaf := s.useAcrossALeaf()
 	var lines []string

@@ -48,7 +48,7 @@ func (s *feedShop) tenant(suffix string, events ...string) *feedShop {
 	return t
 }
 
-// all returns a shop that stands for all tenants, for commands that take a store.
+// all returns a feedShop whose name is the pattern of all tenants, for commands that take a store.
 func (s *feedShop) all() *feedShop {
 	shop := *s.viewShop
 	shop.name += "-*"

@@ -24,7 +24,7 @@ import (
 
 // feedShop is a store, and JetStream for a stream of the same name.
 type feedShop struct {
-	*viewShop // without a database
+	*viewShop // its database is not set up
 	js        jetstream.JetStream
 }
 
@@ -118,7 +118,7 @@ func (s *feedShop) holdsAll() {
 
 var webhookSecret = "whsec_" + strings.Repeat("hush", 8)
 
-// webhook is a request that the specification's library has verified.
+// webhook is a received request that the Standard Webhooks library has verified.
 type webhook struct {
 	api.Event
 	*http.Request `json:"-"`

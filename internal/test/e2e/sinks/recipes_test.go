@@ -125,7 +125,7 @@ func TestRecipeForCloudEvents(t *testing.T) {
 	c := testcluster.Start(t, 1)
 	sh, commands := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL()), e2e.Recipe(t, "importing.md", "cloudevents")
 	sh.Paste("for store in shop tills all; do quorate store create $store; done")
-	first := strings.Split(commands, "\n")[1] // the import recognizes an event that was already appended
+	first := strings.Split(commands, "\n")[1] // appended by hand, so the import must recognize it as a duplicate
 	if reply, err := c.Connect().Request("es.shop.write.append.order-1", []byte(first),
 		testcluster.Patience); err != nil || strings.Contains(string(reply.Data), `"error"`) {
 		t.Fatal(reply, err)

@@ -94,7 +94,7 @@ func (k *tenantChaos) insist(what string, do func(context.Context) error) {
 		ctx, cancel := context.WithTimeout(k.Context(), 10*time.Second)
 		defer cancel()
 		err := do(ctx)
-		if err != nil { // a store that moves may have no majority without the node
+		if err != nil { // a store that is being moved may need the killed node for a majority
 			k.startNodes()
 		}
 		return err
@@ -123,7 +123,7 @@ func (k *tenantChaos) write(ctx context.Context) {
 	for range 4 {
 		writers.Go(func() {
 			for tick := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-tick {
-				try, cancel := context.WithTimeout(k.Context(), 15*time.Second) // longer than a node tries
+				try, cancel := context.WithTimeout(k.Context(), 15*time.Second) // longer than a node keeps retrying
 				k.appendTo(try, k.pick())
 				cancel()
 			}
@@ -187,7 +187,7 @@ func (k *tenantChaos) killAll() {
 	k.done["all nodes killed"]++
 }
 
-// place creates the store, or moves it, on three nodes of the four.
+// place creates the store on three of the four nodes, or moves it there.
 func (k *tenantChaos) place(store string) {
 	names := []string{"n1", "n2", "n3", "n4"}
 	without := rand.N(len(names))

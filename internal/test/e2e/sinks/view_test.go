@@ -147,7 +147,7 @@ func viewRefusedEvents(s *viewShop) {
 		"(select count(*) from pg_namespace where nspname ~ 'build') from quorate.parked", "0||0")
 }
 
-// viewRebuild changes a view under writes, and under a reader that has its rights by a grant.
+// viewRebuild changes a view while events are written, and while a user with granted rights reads it.
 func viewRebuild(s *viewShop) {
 	run := s.view("run", s.file("counts", countsSQL)).Says("caught up")
 	s.sql("create user reader; grant select on counts, quorate.views to reader; " +
@@ -251,7 +251,7 @@ func viewOfAnotherStore(s *viewShop) {
 		s.must(err)
 	}
 	s.add("a A 1", "a A 2")
-	s.view("rebuild", file).Ends(0) // the backup lists the view
+	s.view("rebuild", file).Ends(0) // so that the backup lists the view
 	s.c.StartCommand(s.T, nil, "backup", s.name, backup).Ends(0)
 	run := s.view("run", file).Says("caught up")
 	drop()
@@ -267,7 +267,7 @@ func viewOfAnotherStore(s *viewShop) {
 	s.view("rebuild", file).Ends(0)
 	s.has(countedSQL, "2|2")
 
-	s.c = testcluster.Start(s.T, 1) // with a store of the same name and incarnation
+	s.c = testcluster.Start(s.T, 1) // another cluster, which gets a store of the same name and incarnation
 	s.cl = s.c.Client()
 	for s.c.CreateStore(s.cl, s.name).Incarnation < 3 {
 		drop()

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// viewTests runs each test with a store and a database of its name.
+// viewTests runs each test with a store and a database that are named after the test.
 func viewTests(t *testing.T, tests map[string]func(*viewShop)) {
 	c, pg := testcluster.Start(t, 1), testcluster.StartPostgres(t)
 	for name, test := range tests {
@@ -56,7 +56,8 @@ func TestViewsAreExact(t *testing.T) {
 	})
 }
 
-// viewRefusesTheInexact: each refusal names its line, and leaves the database as it was.
+// viewRefusesTheInexact: SQL that might not give the same rows every time is refused. Each refusal names the
+// line, and leaves the database as it was.
 func viewRefusesTheInexact(s *viewShop) {
 	s.add("a A 1")
 	s.view("rebuild", s.file("counts", countsSQL)).Ends(0)
@@ -208,7 +209,8 @@ end $$;`)
 	s.has(tables, "others others_all")
 }
 
-// viewOfAnOlderFile sets up the database as 0.3.0 leaves it, with a file that a build refuses.
+// viewOfAnOlderFile sets up the database as 0.3.0 leaves it, with a SQL file that is refused when a view is
+// built.
 func viewOfAnOlderFile(s *viewShop) {
 	s.add("a A 1")
 	s.view("rebuild", s.file("counts", countsSQL)).Ends(0)
@@ -222,7 +224,7 @@ func viewOfAnOlderFile(s *viewShop) {
 	file := s.file("counts", source)
 	s.add("a A 2")
 	waiting := s.connect("select")
-	stop := s.repeat(time.Millisecond, func(int) error { // holds quorate.views all the time
+	stop := s.repeat(time.Millisecond, func(int) error { // keeps a lock on quorate.views all the time
 		waiting.Exec(s.Context(), "select quorate.wait_for('older', 'counts', 2, '2 s')")
 		return nil
 	})
@@ -298,7 +300,8 @@ insert into people select stream, data::int from event;
 -- on $erased
 delete from people using event where quorate.hash(people.id) = event.stream;`
 
-// viewOwesWhatAPolicyHides: the delete finds no row, and that does not count as done.
+// viewOwesWhatAPolicyHides: if row-level security hides a row from the delete, the erasure is not
+// acknowledged.
 func viewOwesWhatAPolicyHides(s *viewShop) {
 	file := s.file("people", peopleSQL)
 	s.add("a A 1", "b A 2")

@@ -40,7 +40,7 @@ func TestViewsOfAPattern(t *testing.T) {
 	})
 }
 
-// tenant returns the shop with a store of its pattern, which it creates if that is missing.
+// tenant returns a copy of s for the store NAME-n, and creates that store if it is missing.
 func (s *viewShop) tenant(n int) *viewShop {
 	one := *s
 	one.name = fmt.Sprint(s.name, "-", n)
@@ -51,7 +51,8 @@ func (s *viewShop) tenant(n int) *viewShop {
 	return &one
 }
 
-// tenants returns the shop with its pattern in place of the store, for the method view.
+// tenants returns a copy of s with the pattern of its tenants in place of the store, for use with the method
+// view.
 func (s *viewShop) tenants() *viewShop {
 	all := *s
 	all.name, all.store = s.name+"-*", nil
@@ -124,7 +125,7 @@ func patternFollows(s *viewShop) {
 	wider.view("rebuild", file).Ends(1, "already exists", "it belongs to view sums of 'follows-*'")
 	wider.view("rebuild", file, "--schema", "wider").Ends(0)
 	wider.view("delete", "sums").Ends(0)
-	s.tenant(2).listed("sums", 3, 0) // the entry of the other pattern's view
+	s.tenant(2).listed("sums", 3, 0) // the store still lists the view of the other pattern
 	all.view("delete", "sums").Ends(0)
 	s.has("select to_regclass('sums'), (select count(*) from quorate.positions)", "|0")
 	s.c.StartCommand(s.T, nil, "subscription", "list", "follows-2", "--json").Ends(0, "[]")
@@ -170,7 +171,8 @@ func patternParks(s *viewShop) {
 	s.has(parked, "parks-1|2|b")
 }
 
-// parkedOfErasedStores: without $dropped the rows stay, and the parked events do not.
+// parkedOfErasedStores: if the view does not handle $dropped, an erased store's rows stay, but its parked
+// events are removed.
 func parkedOfErasedStores(s *viewShop) {
 	const parked = "select v.store, p.store from quorate.parked p join quorate.views v on id = view order by 1, 2"
 	one, two := s.tenant(1), s.tenant(2)
@@ -284,7 +286,8 @@ func patternErased(s *viewShop) {
 	s.has(sumsByTenant, "1|2, 2|10, 3|200")
 }
 
-// patternRebuilt goes through a pool, and keeps an attachment in a refill and in a swap.
+// patternRebuilt rebuilds a view through a connection pool. An index that the user added survives, whether
+// the tables are refilled or swapped.
 func patternRebuilt(s *viewShop) {
 	all, file := s.tenants(), s.file("sums", sumsSQL+onDropped)
 	all.url = s.pg.StartPool(s.T, s.name, s.name, 3)
@@ -304,7 +307,7 @@ func patternRebuilt(s *viewShop) {
 	s.has("select to_regclass('mine'), count(distinct view) from quorate.positions", "mine|1")
 }
 
-// miscounted lists the stores whose sum is not their position, as it must be after countUp.
+// miscounted lists the stores whose sum differs from their position. After countUp, the two must be equal.
 const miscounted = `select store, position, n from (select p.* from quorate.positions p join quorate.views on id = view where not rebuilding) p
 	full join sums using (store) where position is distinct from n`
 
@@ -345,7 +348,7 @@ func patternOfAnotherCluster(s *viewShop) {
 	s.tenants().view("rebuild", file).Ends(0)
 	s.c = testcluster.Start(s.T, 1)
 	s.cl = s.c.Client()
-	s.tenant(1).add("a A 10") // the same incarnation and position
+	s.tenant(1).add("a A 10") // same incarnation and position as in the first cluster
 	s.tenant(2).deleteStore()
 	s.tenants().view("run", file).Ends(1, "another cluster")
 	s.has(sumsByTenant, "1|1, 2|2")
@@ -421,8 +424,8 @@ func viewOfADroppedStore(s *viewShop) {
 	s.view("run", file, "--name", "other").Ends(1, "store_not_found")
 }
 
-// viewOfEventsTypedDropped: the heading selects such events as in 0.3.0, and the position distinguishes them
-// from the end of the store.
+// viewOfEventsTypedDropped: "-- on $dropped" also selects ordinary events of that type, as in 0.3.0. Their
+// position distinguishes them from the store's deletion, which has position 0.
 func viewOfEventsTypedDropped(s *viewShop) {
 	const seen = "select position from seen order by 1 desc"
 	s.add("a A 1", "a $dropped 2")

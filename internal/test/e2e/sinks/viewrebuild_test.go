@@ -29,8 +29,8 @@ insert into orders (id, customer) select stream, data #>> '{}' from event;
 var changedOrdersSQL = strings.NewReplacer("customer text", "customer text, more int",
 	"create index own on orders (customer);", "").Replace(ordersSQL)
 
-// viewKeepsAttachments compares dumps of the schema, so it also notices changes to objects that it does
-// not check by name.
+// viewKeepsAttachments: a rebuild keeps what users have attached to the tables. It compares dumps of the
+// schema, so it also notices changes to objects that it does not check by name.
 func viewKeepsAttachments(s *viewShop) {
 	e2e.Needs(s.T, "pg_dump")
 	s.add(`o1 A "clerk"`, `o2 A "other"`)
@@ -170,7 +170,8 @@ func viewNamesWhatItWouldLose(s *viewShop) {
 	s.view("rebuild", smaller).Ends(0)
 }
 
-// viewAwaitsSnapshots: a report that has not touched the table yet never finds it empty.
+// viewAwaitsSnapshots: a transaction that began before a rebuild, and reads the table only later, never finds
+// it empty.
 func viewAwaitsSnapshots(s *viewShop) {
 	s.add(`o1 A "c"`)
 	s.view("rebuild", s.file("orders", ordersSQL)).Ends(0)
@@ -253,7 +254,7 @@ create table if not exists later (n numeric(9, 0)); insert into later select dat
 -- on`, 1))).Ends(1, "has not created policy q on table t")
 }
 
-// viewRebuildsDuringAVacuum: the rows are not copied while a lock is missing.
+// viewRebuildsDuringAVacuum: a rebuild does not copy the rows until it has all the locks that it needs.
 func viewRebuildsDuringAVacuum(s *viewShop) {
 	s.add(`o1 A "c"`)
 	file := s.file("orders", ordersSQL)

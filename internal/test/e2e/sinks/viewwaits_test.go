@@ -78,7 +78,7 @@ func (s *viewShop) serves(port, path string, code int, text string) {
 	})
 }
 
-// TestViewsThatWait takes as long as the product's time limits do, so its parts wait side by side.
+// TestViewsThatWait has to wait for the product's real time limits, so its subtests run in parallel.
 func TestViewsThatWait(t *testing.T) {
 	t.Parallel()
 	c, pg := testcluster.Start(t, 1), testcluster.StartPostgres(t)
@@ -134,7 +134,7 @@ func viewAfterASilentFailover(s *viewShop) {
 			to.Write(buffer[:n])
 		}
 	}
-	go func(database string) { // exits when door is closed
+	go func(database string) { // exits when the listener is closed
 		for client, err := door.Accept(); err == nil; client, err = door.Accept() {
 			if server, err := net.Dial("tcp", database); err == nil {
 				go carry(client, server, era.Load())

@@ -13,7 +13,8 @@ import (
 // edit replaces a text that a file of Go's library must contain exactly once.
 type edit struct{ file, old, new string }
 
-// wrap renames a function by prefixing its name with sim_. A file in added defines the replacement.
+// wrap renames a function by prefixing its name with sim_. A file in the folder added defines the
+// replacement.
 func wrap(file, name string) edit {
 	return edit{file, "\nfunc " + name + "(", "\nfunc sim_" + name + "("}
 }
