@@ -88,9 +88,9 @@ type LeadersResponse struct {
 	// have changed since the requested revision.
 	Revision Revision `json:"revision,omitzero"`
 	Changes  bool     `json:"changes,omitempty"`
-	// Asleep counts the cluster's sleeping stores, listed or not. Stranded counts the stores that are not
-	// awake on any node and cannot wake, because too few of their replicas are available. They have no
-	// leader.
+	// Asleep counts the cluster's sleeping stores, whether or not Stores lists them. Stranded counts the stores
+	// that are not awake and cannot wake, because too few of their replicas are available. A stranded store has
+	// no leader, and does not count as asleep.
 	Asleep   int `json:"asleep,omitempty"`
 	Stranded int `json:"stranded,omitempty"`
 }

@@ -182,7 +182,7 @@ func publish(c config, r *report) error {
 	return nil
 }
 
-// machine describes the machine, and what was measured on it.
+// machine returns one line with the hardware, the file system, and the versions of the measured programs.
 func machine(c config) string {
 	model, memory := "?", "?"
 	if raw, err := os.ReadFile("/proc/cpuinfo"); err == nil {

@@ -51,12 +51,12 @@ func (p Place) String() string {
 	return fmt.Sprintf("event %d", p.At)
 }
 
-// Verdict is the result of comparing this replica with the other members.
+// Verdict is the result of comparing one log entry or item of this replica with the other members' copies.
 type Verdict int
 
 const (
 	Undecided    Verdict = iota // no majority agrees
-	Sound                       // this replica agrees with a majority, or has no data at that place
+	Sound                       // this replica agrees with a majority, or has no such entry or item
 	Contradicted                // a majority agrees, and this replica's data differs or is unreadable
 )
 

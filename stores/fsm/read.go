@@ -125,8 +125,8 @@ func (v *readTx) scannedTo(h *head, q *StreamQuery, page *StreamPage) (uint64, e
 	return v.seek(h, max(page.Next, 1)-1)
 }
 
-// backward follows the pointers from one event to the one before it, down to the version first. It
-// returns the next page's From.
+// backward reads a stream from q.From down to the version in the parameter first, following each event's link
+// to the previous one. It returns the next page's From.
 func (v *readTx) backward(
 	h *head, stream string, q *StreamQuery, first uint64, see *visibility, p *pager,
 ) (next uint64, err error) {
