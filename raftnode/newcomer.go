@@ -52,7 +52,7 @@ func (n *newcomer) load(store wal.Store, marker *marker) error {
 	}
 	needs := storedNeeds(store)
 	n.needs.Store(needs)
-	// Data of 0.4.0: a copy that this release began has entries, but no stored value of needs. The replica
+	// Data of 0.4.0: a copy that was begun by 0.4.0 has entries, but no stored value of needs. The replica
 	// may have a vote already, and then no leader can be elected without it.
 	n.partial.Store(last == 0 || last < needs)
 	return err
