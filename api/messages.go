@@ -156,6 +156,11 @@ type ReadResponse struct {
 	LastPosition uint64  `json:"last_position,omitempty"` // of the store
 	Erasures     uint64  `json:"erasures,omitempty"`      // for all and query: the number of erased streams
 	Applied      uint64  `json:"applied"`                 // Raft index the serving node had applied
+	// History identifies the events up to Next, and AfterHistory those up to the request's After. A reader that
+	// keeps the former with its position compares it with the latter when it resumes. They are set for all
+	// and query, forward, and are empty if unknown.
+	History      History `json:"history,omitempty"`
+	AfterHistory History `json:"after_history,omitempty"`
 }
 
 // StreamsRequest lists streams in name order.

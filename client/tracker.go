@@ -202,7 +202,8 @@ func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
 	was := st.head
 	h.Store = was.Store // share the string with the map's key
 	st.news = st.news || !t.listing || st.list != 0 && advanced(&was, &h)
-	st.head, st.list, st.verify = h, t.list, st.verify || h.Unsure
+	wentBack := h.Incarnation == was.Incarnation && !h.Dropped && h.Position < was.Position
+	st.head, st.list, st.verify = h, t.list, st.verify || h.Unsure || wentBack
 	if !t.listed && !st.awaited {
 		st.awaited = true
 		t.awaited++

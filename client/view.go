@@ -47,6 +47,10 @@ type View struct {
 	// Erased is the last ErasureMark that was passed to Erase, and Run advances it. If you persist it, set
 	// this field before Run or in Load. Otherwise all erasures are repeated in a new process.
 	Erased ErasureMark
+	// History is that of the last Batch, and Run advances it. If you persist it, set this field before Run or
+	// in Load. The view then also notices a store that has gone back in time, as after a recovery, and has
+	// other events up to the checkpoint. It treats such a store like one that was recreated.
+	History api.History
 	// Name makes the view report its position to the store, so that its lag appears with that of
 	// subscriptions: in their list, in metrics and in alerts. With Erase, the view also reports which
 	// erasures it has processed. If Name is empty, the store knows nothing of the view.
@@ -55,7 +59,8 @@ type View struct {
 	// store too. Parked is called from another goroutine.
 	Parked func() uint64
 
-	state viewState
+	state   viewState
+	reached api.History // the value that Run has last given to History
 }
 
 // Checkpoint is the position of a read model. The zero value is before the first event.
@@ -73,6 +78,8 @@ type Batch struct {
 	From Checkpoint
 	// To is the checkpoint to store.
 	To Checkpoint
+	// History identifies the store's events up to To. It is empty if unknown. Store it with To.
+	History api.History
 }
 
 // Run applies the store's existing events, and then new ones as they arrive. It continues through leader
@@ -102,6 +109,9 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 		at, err := v.Load(ctx)
 		if err != nil {
 			return fmt.Errorf("load the checkpoint: %w", err)
+		}
+		if at != v.Status().Checkpoint && v.History == v.reached { // Load keeps no history, and has another checkpoint
+			v.History = ""
 		}
 		v.state.moveTo(at)
 	}
@@ -133,11 +143,11 @@ func (v *View) applyPages(ctx context.Context, follow bool) (unread, err error) 
 		to := Checkpoint{Incarnation: max(page.Incarnation, at.Incarnation), Position: max(page.Next, at.Position)}
 		v.state.answered(page.LastPosition, v.Erased.in(to.Incarnation))
 		if to != at {
-			if err := v.Apply(ctx, Batch{Events: page.Events, From: at, To: to}); err != nil {
+			if err := v.Apply(ctx, Batch{page.Events, at, to, page.History}); err != nil {
 				return nil, erasures.followStopped(ctx, to.Incarnation, err)
 			}
 		}
-		at = to
+		at, v.History, v.reached = to, page.History, page.History
 		if unread, err := erasures.follow(ctx, at, page.Erasures); unread != nil || err != nil {
 			v.state.moveTo(at)
 			return unread, err
@@ -167,7 +177,7 @@ func (v *View) recover(ctx context.Context, unread error, pause time.Duration) e
 			return fmt.Errorf("reset the read model: %w", err)
 		}
 		v.state.moveTo(Checkpoint{})
-		v.Erased = ErasureMark{}
+		v.Erased, v.History = ErasureMark{}, ""
 		return nil
 	case errors.Is(unread, api.ErrRestoring), errors.Is(unread, api.ErrStoreNotFound) && at != Checkpoint{}:
 		select {

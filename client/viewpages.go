@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"iter"
 	"slices"
 	"time"
@@ -25,7 +26,8 @@ const (
 type viewReader struct {
 	view   *View
 	cursor *cursor
-	quiet  bool // the last page has not moved the cursor
+	quiet  bool        // the last page has not moved the cursor
+	known  api.History // of the events up to the cursor; empty if unknown
 
 	erasures *uint64 // the erasure count from the last page, sent with the next read; nil if none is sent
 }
@@ -61,7 +63,7 @@ func (v *View) pages(ctx context.Context, at Checkpoint) iter.Seq2[*api.ReadResp
 }
 
 func (v *View) newReader(ctx context.Context, at Checkpoint) (r *viewReader, err error) {
-	r = &viewReader{view: v}
+	r = &viewReader{view: v, known: v.History}
 	size := min(cmp.Or(max(v.BatchSize, 0), defaultBatchSize), api.MaxReadLimit)
 	o := ReadOptions{From: at.Position, Incarnation: at.Incarnation, Follow: true, PageSize: size}
 	if r.cursor, err = v.Store.newCursor(ctx, o, r.request); err != nil {
@@ -95,6 +97,11 @@ func (r *viewReader) next(ctx context.Context) (*api.ReadResponse, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.known.Differs(page.AfterHistory) {
+		return nil, notThisStore{fmt.Errorf("store %s has gone back in time: its events up to position %d "+
+			"are not those that the view has read", page.Store, after)}
+	}
+	r.known = page.History
 	if r.view.Erase != nil {
 		r.erasures = new(page.Erasures)
 	}

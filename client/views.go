@@ -38,8 +38,8 @@ type Views struct {
 	// Erase is as in View, for one store. Store the mark for Load.
 	Erase func(ctx context.Context, store string, erased []api.Erasure, to ErasureMark) error
 	// Drop removes a store from the model, and deletes its Progress. It is called when the store was deleted
-	// or erased, recreated, or restored from a backup that is older than the checkpoint. A new store of the
-	// name is then applied from its first event.
+	// or erased, recreated, or has gone back in time, as when it is restored from an older backup. A new
+	// store of the name is then applied from its first event.
 	//
 	// If Drop is nil, the model keeps the data of a deleted store, and a new store of the name is stuck with
 	// ErrStoreRecreated.
@@ -67,7 +67,8 @@ type Views struct {
 // Progress is the progress of a read model with one store.
 type Progress struct {
 	Checkpoint
-	Erased ErasureMark `json:"erased,omitzero"`
+	Erased  ErasureMark `json:"erased,omitzero"`
+	History api.History `json:"history,omitempty"` // of the last Batch; see View.History
 }
 
 // StoreBatch is a batch of one of the stores.

@@ -22,20 +22,23 @@ type viewed struct {
 	lastSent *sentReport // the last report to the store; nil before the first
 }
 
-func (s *viewed) moveTo(to Checkpoint) {
+func (s *viewed) moveTo(to Checkpoint, history api.History) {
 	if to.Incarnation != s.Incarnation {
 		s.target, s.followed = 0, 0
 	}
-	s.Checkpoint = to
+	s.Checkpoint, s.History = to, history
 }
 
 // headMark distinguishes one head of a store from the next.
 type headMark struct {
 	incarnation, applied uint64
+	history              api.History
 	dropped              bool
 }
 
-func headMarkOf(h *api.Head) headMark { return headMark{h.Incarnation, h.Applied, h.Dropped} }
+func headMarkOf(h *api.Head) headMark {
+	return headMark{h.Incarnation, h.Applied, h.History, h.Dropped}
+}
 
 // viewJob is the job of one run of a Views.
 type viewJob struct {
@@ -110,6 +113,8 @@ func (j *viewJob) mustRead(st *tracked[viewed]) bool {
 	case s.Checkpoint == Checkpoint{}:
 		return h.Position > 0 || h.Erasures > 0 && j.Erase != nil
 	case h.Incarnation != s.Incarnation, h.Position > s.Position:
+		return true
+	case h.Position == s.Position && h.History.Events().Differs(s.History):
 		return true
 	case h.Position < s.Position: // usually the head is stale, but a recovered store may have gone back
 		return s.target == 0
@@ -200,17 +205,17 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 	}()
 	// An empty store gets no checkpoint, since a backup may yet be restored into it.
 	if to != at && (to.Position > 0 || at != Checkpoint{}) {
-		if err := j.apply(ctx, StoreBatch{v.head.Store, Batch{Events: page.Events, From: at, To: to}}); err != nil {
+		if err := j.apply(ctx, StoreBatch{v.head.Store, Batch{page.Events, at, to, page.History}}); err != nil {
 			if errors.Is(err, ErrCheckpointMoved) {
 				return err
 			}
 			if part, ok := errors.AsType[*PartlyApplied](err); ok {
-				v.change(func() { s.moveTo(part.To) })
+				v.change(func() { s.moveTo(part.To, "") })
 			}
 			return erasures.followStopped(ctx, to.Incarnation, err)
 		}
 		v.change(func() {
-			s.moveTo(to)
+			s.moveTo(to, page.History)
 			j.t.status.Events += uint64(len(page.Events))
 		})
 	}
@@ -238,7 +243,8 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 // viewOf returns a View of the one store, for its reader and its eraser. Erase runs under ctx, not
 // under the time limit of their requests.
 func (j *viewJob) viewOf(ctx context.Context, v *visit[viewed]) *View {
-	one := &View{Store: v.store, Query: j.Query, BatchSize: j.BatchSize, Name: j.Name, Erased: v.st.state.Erased}
+	s := &v.st.state
+	one := &View{Store: v.store, Query: j.Query, BatchSize: j.BatchSize, Erased: s.Erased, History: s.History}
 	if j.Erase != nil {
 		one.Erase = func(_ context.Context, erased []api.Erasure, to ErasureMark) error {
 			err := j.call(func() error { return j.Erase(ctx, v.head.Store, erased, to) })

@@ -86,6 +86,9 @@ func fit(verb string, answer any, raw []byte, most int) []byte {
 		if verb == "stream" { // pages of a stream continue from a version
 			short.Next = first.Version
 		}
+		if short.History != "" {
+			short.History = last.History()
+		}
 		if short.Scanned != nil {
 			short.Scanned = &last.Position
 		}

@@ -127,6 +127,9 @@ func (rs sleepRecords) readAtEnd(ctx, wait context.Context, name string, r *api.
 	if r.Query != nil {
 		res.Scanned = &after
 	}
+	if after > 0 {
+		res.AfterHistory, res.History = n.History.Events(), n.History.Events()
+	}
 	return res
 }
 

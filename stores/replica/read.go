@@ -197,7 +197,19 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 	if r.Query != nil {
 		res.Scanned = &page.Next
 	}
+	if !r.Backward {
+		res.AfterHistory, res.History = s.historyAt(after), s.historyAt(page.Next)
+	}
 	return res, nil
+}
+
+// historyAt identifies the events up to the position. It is unknown for position 0, and if the state cannot
+// be read.
+func (s *reader) historyAt(position uint64) (h api.History) {
+	if position > 0 {
+		h, _ = s.Machine.HistoryAt(position)
+	}
+	return h
 }
 
 // lookAgain bounds how many waiting reads of a store look for events at once. An append wakes all of them,
