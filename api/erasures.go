@@ -78,6 +78,8 @@ type ErasedResponse struct {
 	// depend on them. It is nil with ListOnly, for a deleted store, and for a user who
 	// may not list subscriptions.
 	Followers []ErasureFollower `json:"followers,omitzero"`
+	// FollowersUnknown is why Followers may lack followers of patterns. It is empty if the list is complete.
+	FollowersUnknown string `json:"followers_unknown,omitempty"`
 	// Complete reports, for a deleted store, that a majority of its replicas were read. Otherwise the store
 	// may have had erasures after Last.
 	Complete bool `json:"complete,omitempty"`

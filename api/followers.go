@@ -2,12 +2,11 @@ package api
 
 import "time"
 
-// States of a subscription, a view or a feed with respect to a store's erasures. Each of them counts as
-// following erasures from its first erased_ack request.
+// States of a subscription, a view or a feed with respect to erasures.
 const (
 	FollowerDone    = "done"
 	FollowerOwing   = "owing"
-	FollowerUnknown = "unknown" // a view that has not reported that it follows erasures
+	FollowerUnknown = "unknown" // the cluster cannot tell, as for a view that does not report erasures
 )
 
 // ErasureFollower is the progress of a subscription, a view or a feed with erasures.
@@ -18,5 +17,116 @@ type ErasureFollower struct {
 	UpTo  uint64 `json:"up_to"` // the number of the last erasure that it has acknowledged
 	// Since is set if State is FollowerOwing. It is the time of the oldest unacknowledged erasure, or of the
 	// follower's creation if that is later.
-	Since time.Time `json:"since,omitzero"`
+	Since   time.Time `json:"since,omitzero"`
+	Pattern string    `json:"pattern,omitempty"` // set for a Follower of a pattern
+	Reason  string    `json:"reason,omitempty"`  // why State is FollowerUnknown, if there is a particular reason
+}
+
+// UnknownUntilUpgraded begins ErasedResponse.FollowersUnknown while an upgrade is unfinished.
+const UnknownUntilUpgraded = "followers of patterns are not registered until the upgrade is finished"
+
+// Types of replies about the followers of patterns.
+const (
+	TypeFollower  = "io.quorate.v1.follower_response"
+	TypeFollowers = "io.quorate.v1.followers_response"
+)
+
+// Limits on the followers of patterns.
+const (
+	MaxFollowers        = 1000 // in a cluster
+	MaxFollowersPerUser = 100  // for a user who is not a cluster admin
+	MaxDestination      = 200  // bytes
+)
+
+// FollowerReportEvery is how often a running follower reports to the cluster.
+const FollowerReportEvery = 30 * time.Second
+
+// FollowerSpec describes a consumer, a view or a feed of a pattern. Its name, its user, Stores, View and
+// Destination identify it.
+type FollowerSpec struct {
+	Stores string `json:"stores"`         // the pattern
+	View   bool   `json:"view,omitempty"` // it keeps its own checkpoints, and does not fetch
+	// Destination tells views of one name apart, by where they keep their data.
+	Destination string `json:"destination,omitempty"`
+	// Erasures and Dropped declare that it follows the erasures of streams, and of stores. Once declared, they
+	// stay set.
+	Erasures bool `json:"erasures,omitempty"`
+	Dropped  bool `json:"dropped,omitempty"`
+}
+
+// FollowerReport registers a follower, and shows that it is running. A FetchRequest for a pattern does both
+// for a consumer.
+type FollowerReport struct {
+	FollowerSpec
+	// Resumes declares that the follower already has data. It then also owes the erasures of stores from
+	// before its registration.
+	Resumes bool `json:"resumes,omitempty"`
+	// CaughtUpMS, if positive, declares that a view has every event that is older than this many milliseconds.
+	CaughtUpMS int64 `json:"caught_up_ms,omitempty"`
+	Stuck      int   `json:"stuck,omitempty"` // the number of stores that it cannot follow
+	// Mark is a number that grows with each write to the destination. The cluster keeps the highest, so that
+	// the follower can notice a destination that was restored from a backup.
+	Mark uint64 `json:"mark,omitempty"`
+	// Rewound, if true, declares that the destination has gone back to Mark. Proofs of erasures then show the
+	// follower as FollowerUnknown, until it reports false.
+	Rewound *bool `json:"rewound,omitempty"`
+}
+
+// Check reports the first thing that is wrong with the report.
+func (r *FollowerReport) Check() *Error {
+	switch {
+	case !IsPattern(r.Stores):
+		return ErrBadRequest.With("stores is %.100q; give a pattern, as in tenant-*; "+
+			"the follower of one store reports to that store", r.Stores)
+	case len(r.Destination) > MaxDestination:
+		return ErrTooLarge.With("destination has %d bytes; at most %d are allowed", len(r.Destination), MaxDestination)
+	case r.CaughtUpMS < 0 || r.CaughtUpMS > 1<<42 || r.Stuck < 0:
+		return ErrBadRequest.With("caught_up_ms or stuck is out of range; give a count from 0")
+	}
+	return CheckPattern(r.Stores)
+}
+
+// Follower is what the cluster knows of a consumer, a view or a feed of a pattern.
+type Follower struct {
+	ID   string `json:"id"`
+	Name string `json:"name"`
+	User string `json:"user,omitempty"`
+	FollowerSpec
+	Created time.Time `json:"created"`
+	Seen    time.Time `json:"seen"`            // when it last reported
+	Stuck   int       `json:"stuck,omitempty"` // this and the next two fields are as in FollowerReport
+	Mark    uint64    `json:"mark,omitempty"`
+	Rewound bool      `json:"rewound,omitempty"`
+}
+
+// FollowerResponse answers a FollowerReport or a FollowerDeleteRequest.
+type FollowerResponse struct {
+	Reply
+	Follower
+	// Twins counts the other followers that have the same name and pattern, and another destination. The
+	// stores cannot tell them apart, so proofs of erasures show them all as FollowerUnknown.
+	Twins int `json:"twins,omitempty"`
+}
+
+// FollowerDeleteRequest makes the cluster forget a follower. It leaves the stores' subscriptions alone.
+type FollowerDeleteRequest struct {
+	ID string `json:"id,omitempty"` // needed if several followers have the name
+}
+
+// FollowersRequest lists the user's own followers, or all of them for a monitor or a cluster admin.
+type FollowersRequest struct{ ReadOptions }
+
+// FollowerProgress is a follower with its progress over all stores in which it counts.
+type FollowerProgress struct {
+	Follower
+	Covers int    `json:"covers"`           // the number of those stores
+	Lag    uint64 `json:"lag"`              // summed over them
+	Owed   int    `json:"owed,omitempty"`   // the stores, existing or erased, in which it owes an erasure
+	Unsure int    `json:"unsure,omitempty"` // the stores that may be further than is known
+}
+
+// FollowersResponse lists followers in name order.
+type FollowersResponse struct {
+	Reply
+	Followers []FollowerProgress `json:"followers"`
 }

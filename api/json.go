@@ -40,6 +40,10 @@ func marshal(v any) ([]byte, error) {
 		if r != nil {
 			return appendFetch(r)
 		}
+	case *FetchResponse:
+		if r != nil {
+			return appendFetched(r)
+		}
 	}
 	return marshalAny(v)
 }

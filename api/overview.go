@@ -57,6 +57,7 @@ const (
 	AlertBackup          = "backup_late"       // a store lacks a backup that is expected
 	AlertVerification    = "verification_late" // a node's background verification of its replicas is overdue
 	AlertErasure         = "erasure_owed"      // a view, a feed or a subscription has not acknowledged an erasure
+	AlertFollower        = "follower_silent"   // a consumer, a view or a feed of a pattern has stopped reporting
 	AlertZone            = "zone_at_risk"      // the loss of a zone would stop stores
 	AlertZoneMissing     = "zone_missing"      // a node was started without the zone that it is in
 )
@@ -65,7 +66,7 @@ const (
 var AlertKinds = []string{
 	AlertNoLeader, AlertFull, AlertDiffering, AlertDamaged, AlertDisk, AlertNodeLost, AlertTrouble,
 	AlertUnderReplicated, AlertZone, AlertZoneMissing, AlertBehind, AlertClocks, AlertCertificate, AlertHub,
-	AlertBackup, AlertErasure, AlertVerification, AlertMigration, AlertConcentration, AlertVersions,
+	AlertBackup, AlertErasure, AlertFollower, AlertVerification, AlertMigration, AlertConcentration, AlertVersions,
 }
 
 // Alert is something that a person should look at.

@@ -36,14 +36,35 @@ func appendFetch(r *SubscriptionFetchResponse) ([]byte, error) {
 	at := 0
 	return spliceEvents(&rest, len(r.Events),
 		func(i int) *Event { at = i; return &r.Events[i].Event }, func(b []byte, e *Event) []byte {
-			b = appendEvent(b, e)
-			b = strconv.AppendInt(append(b[:len(b)-1], `,"attempt":`...), int64(r.Events[at].Attempt), 10)
-			// The reader falls back to encoding/json for a page with this field.
-			if due := r.Events[at].Due; !due.IsZero() {
-				b = append(appendTime(append(b, `,"due":"`...), due), '"')
-			}
-			return append(b, '}')
+			return append(appendDelivered(b, &r.Events[at]), '}')
 		})
+}
+
+// appendFetched is like appendFetch, for the events of several stores.
+func appendFetched(r *FetchResponse) ([]byte, error) {
+	rest := *r
+	rest.Events = []FetchedEvent{}
+	var at *FetchedEvent
+	return spliceEvents(&rest, len(r.Events),
+		func(i int) *Event { at = &r.Events[i]; return &at.Event }, func(b []byte, _ *Event) []byte {
+			b = appendText(append(appendDelivered(b, &at.DeliveredEvent), `,"store":`...), at.Store)
+			b = strconv.AppendUint(append(b, `,"incarnation":`...), at.Incarnation, 10)
+			return append(appendText(append(b, `,"receipt":`...), at.Receipt), '}')
+		})
+}
+
+// appendDelivered writes the event without its closing brace. The reader falls back to encoding/json for a
+// page with the field due or erasure.
+func appendDelivered(b []byte, e *DeliveredEvent) []byte {
+	b = appendEvent(b, &e.Event)
+	b = strconv.AppendInt(append(b[:len(b)-1], `,"attempt":`...), int64(e.Attempt), 10)
+	if !e.Due.IsZero() {
+		b = append(appendTime(append(b, `,"due":"`...), e.Due), '"')
+	}
+	if e.Erasure > 0 {
+		b = strconv.AppendUint(append(b, `,"erasure":`...), e.Erasure, 10)
+	}
+	return b
 }
 
 // spliceEvents encodes rest, a page without events, with encoding/json, and inserts n events.
@@ -150,6 +171,18 @@ func UnmarshalReply(data []byte, v any) error {
 			page.Events = events
 			return nil
 		}
+	case *FetchResponse:
+		var rest FetchResponse
+		var events []FetchedEvent
+		ok := readPage(data, &rest, func(s *pageScanner) (ok bool) {
+			events, ok = readEvents(s, (*pageScanner).readFetched)
+			return ok
+		})
+		if ok && rest.Events == nil {
+			*page = rest
+			page.Events = events
+			return nil
+		}
 	}
 	return json.Unmarshal(data, v)
 }
@@ -235,15 +268,19 @@ func readEvents[E any](s *pageScanner, read func(s *pageScanner, e, before *E) b
 	}
 }
 
-func (s *pageScanner) readEvent(e, before *Event) bool { return s.event(e, before, nil) }
+func (s *pageScanner) readEvent(e, before *Event) bool { return s.event(e, before, nil, nil) }
 
 func (s *pageScanner) readDelivered(e, before *DeliveredEvent) bool {
-	return s.event(&e.Event, &before.Event, &e.Attempt)
+	return s.event(&e.Event, &before.Event, &e.Attempt, nil)
 }
 
-// event decodes one event. It reuses the strings of the previous event where they are equal. attempt is nil
-// if the event has no such field.
-func (s *pageScanner) event(e, before *Event, attempt *int) bool {
+func (s *pageScanner) readFetched(e, before *FetchedEvent) bool {
+	return s.event(&e.Event, &before.Event, &e.Attempt, e)
+}
+
+// event decodes one event. It reuses the strings of the previous event where they are equal. attempt and
+// fetched are nil if the event has no such fields.
+func (s *pageScanner) event(e, before *Event, attempt *int, fetched *FetchedEvent) bool {
 	if !s.consume('{') {
 		return false
 	}
@@ -300,6 +337,12 @@ func (s *pageScanner) event(e, before *Event, attempt *int) bool {
 			if ok {
 				*attempt = int(n)
 			}
+		case "store":
+			bit, ok = 1<<12, fetched != nil && s.text(&fetched.Store, "")
+		case "incarnation":
+			bit, ok = 1<<13, fetched != nil && s.number(&fetched.Incarnation)
+		case "receipt":
+			bit, ok = 1<<14, fetched != nil && s.text(&fetched.Receipt, "")
 		default:
 			return false
 		}

@@ -77,6 +77,18 @@ func (SubscriptionAckRequest) Retry() Retry { return RetrySafe }
 // Retry is safe if the request names the attempts, so that it cannot affect a later delivery.
 func (r SubscriptionNackRequest) Retry() Retry { return safeIf(r.Repeatable()) }
 
+// Retry is safe: a delivery that is done stays done.
+func (AckRequest) Retry() Retry { return RetrySafe }
+
+// Retry is safe unless the deliveries were unseen: their next ones have the same receipts.
+func (r NackRequest) Retry() Retry { return safeIf(!r.Unseen) }
+
+// Retry is safe: the follower's next report replaces this one.
+func (FollowerReport) Retry() Retry { return RetrySafe }
+
+// Retry is never allowed: it could delete a follower that has registered since.
+func (FollowerDeleteRequest) Retry() Retry { return RetryNever }
+
 // Retry is safe if the request names positions, so that events parked later stay parked.
 func (r SubscriptionReplayRequest) Retry() Retry { return safeIf(len(r.Positions) > 0) }
 

@@ -72,6 +72,10 @@ type StoreErasedResponse struct {
 	// Followers lists the followers that have acknowledged this erasure, in name order. It is nil for a user
 	// who may neither erase the store nor list its subscriptions.
 	Followers []string `json:"followers,omitzero"`
+	// Awaited lists the followers of patterns that have not, with the state FollowerOwing or FollowerUnknown.
+	Awaited []ErasureFollower `json:"awaited,omitempty"`
+	// FollowersUnknown is as in ErasedResponse, for Awaited.
+	FollowersUnknown string `json:"followers_unknown,omitempty"`
 	// Backup is the last backup that was reported for the name, if it is of an erased incarnation.
 	Backup *GoodBackup `json:"backup,omitempty"`
 }

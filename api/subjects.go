@@ -33,6 +33,11 @@ type Subject struct {
 	Name  string // the rest; may hold dots
 }
 
+// IsFetch reports whether the subject asks for the events of a subscription, in one store or in several.
+func (s Subject) IsFetch() bool {
+	return s.Class == ClassWrite && (s.Verb == "subscription.fetch" || s.Store == ClusterStore && s.Verb == "fetch")
+}
+
 // Subjects builds and parses subjects under one prefix. The zero value uses DefaultPrefix.
 type Subjects struct{ Prefix string }
 

@@ -81,6 +81,9 @@ type SubscriptionInfo struct {
 	Erasures          string    `json:"erasures,omitempty"`
 	ErasuresOwed      uint64    `json:"erasures_owed,omitempty"`
 	ErasuresOwedSince time.Time `json:"erasures_owed_since,omitzero"` // see ErasureFollower.Since
+	// Pattern is set in a list of subscriptions, for a Follower of a pattern. One that has not reached the store
+	// yet has no ID, and the whole store counts as its lag, unless it is known to have caught up.
+	Pattern string `json:"pattern,omitempty"`
 
 	// Only the leader knows these fields. They are nil in a local read at another node, or if the leader does
 	// not answer.
@@ -101,6 +104,9 @@ type SubscriptionCreateResponse struct {
 type SubscriptionFetchRequest struct {
 	Limit  int `json:"limit,omitempty"`   // events, 1 to MaxFetch; default 10
 	WaitMS int `json:"wait_ms,omitempty"` // 0 to MaxWait: how long to wait for at least one event
+	// Erasures also asks for an event of the type ErasedType for each erased stream, and makes the subscription
+	// a follower of erasures. Such an event comes alone, once no event of its stream is in flight.
+	Erasures bool `json:"erasures,omitempty"`
 }
 
 // DeliveredEvent is an event with the number of its delivery attempt.
@@ -109,6 +115,8 @@ type DeliveredEvent struct {
 	Attempt int `json:"attempt"` // 1 the first time
 	// Due is the time to which the event was postponed; zero if it was not.
 	Due time.Time `json:"due,omitzero"`
+	// Erasure is set for the notice of an erased stream, whose position is 0. It is the erasure's number.
+	Erasure uint64 `json:"erasure,omitempty"`
 }
 
 // SubscriptionFetchResponse is the result of a fetch. Events may be empty.
@@ -135,6 +143,7 @@ type SubscriptionAckRequest struct {
 	// recreated since uses the same ids and positions, and refuses the request. 0 means the current
 	// incarnation.
 	Incarnation uint64 `json:"incarnation,omitempty"`
+	Erasure     uint64 `json:"erasure,omitempty"` // a DeliveredEvent.Erasure, instead of positions
 }
 
 // SubscriptionNackRequest says that events were not processed.
@@ -154,6 +163,8 @@ type SubscriptionNackRequest struct {
 	// LaterMS postpones the events by 0 to MaxLater milliseconds: one delay for all, or one for each. Unlike
 	// DelayMS, this is durable, does not count as an attempt, and does not block other events.
 	LaterMS Delays `json:"later_ms,omitempty"`
+	// Erasure is a DeliveredEvent.Erasure, instead of positions. It cannot be parked, and LaterMS only delays it.
+	Erasure uint64 `json:"erasure,omitempty"`
 }
 
 // Delays are milliseconds. In JSON a single one needs no brackets.
@@ -168,6 +179,16 @@ func (d *Delays) UnmarshalJSON(raw []byte) error {
 		return errors.New("later_ms needs a whole number of milliseconds, or an array with one for each position")
 	}
 	return nil
+}
+
+// Redelivery returns how long the notice of an erasure waits after this nack of its given attempt. The pause is
+// at least a second, since such a notice is never parked.
+func (r *SubscriptionNackRequest) Redelivery(c *SubscriptionConfig, attempt int) time.Duration {
+	if r.Unseen {
+		return 0
+	}
+	asked := slices.Max(append([]int64{int64(r.DelayMS)}, r.LaterMS...))
+	return max(time.Duration(asked)*time.Millisecond, c.Backoff(attempt), time.Second)
 }
 
 // Repeatable reports whether the request has no other effect when it is carried out twice.
@@ -370,9 +391,14 @@ func (r *SubscriptionFetchRequest) Check() *Error {
 	return nil
 }
 
+var errErasureAlone = ErrBadRequest.With("erasure is given with positions or up_to; send it in a request of its own")
+
 // Check reports the first thing that is wrong with the request.
 func (r *SubscriptionAckRequest) Check() *Error {
-	if len(r.Positions) == 0 && r.UpTo == 0 {
+	switch events := len(r.Positions) > 0 || r.UpTo > 0; {
+	case events && r.Erasure > 0:
+		return errErasureAlone
+	case !events && r.Erasure == 0:
 		return ErrBadRequest.With("positions is empty; name the events to acknowledge, or use up_to")
 	}
 	return checkPositions(r.Positions)
@@ -381,7 +407,11 @@ func (r *SubscriptionAckRequest) Check() *Error {
 // Check reports the first thing that is wrong with the request.
 func (r *SubscriptionNackRequest) Check() *Error {
 	switch {
-	case len(r.Positions) == 0:
+	case len(r.Positions) > 0 && r.Erasure > 0:
+		return errErasureAlone
+	case r.Park && r.Erasure > 0:
+		return ErrBadRequest.With("an erasure cannot be parked; acknowledge it, or have it delivered again")
+	case len(r.Positions) == 0 && r.Erasure == 0:
 		return ErrBadRequest.With("positions is empty; name the events that were not processed")
 	case r.DelayMS < 0 || r.DelayMS > MaxNackDelay:
 		return ErrBadRequest.With("delay_ms %d is out of range; 0 to %d; later_ms postpones events for longer",

@@ -41,6 +41,19 @@ func (r *SubscriptionUpdateRequest) Apply(c SubscriptionConfig) (SubscriptionCon
 	return c, c.Check()
 }
 
+// AsUpdate returns the request that gives a subscription all of c's settings, except its start and its
+// DeliverSubject.
+func (c SubscriptionConfig) AsUpdate() SubscriptionUpdateRequest {
+	if c.Query == nil {
+		c.Query = &Query{All: true}
+	}
+	return SubscriptionUpdateRequest{
+		Query: c.Query, AckWaitMS: &c.AckWaitMS, MaxInFlight: &c.MaxInFlight, MaxAttempts: &c.MaxAttempts,
+		BackoffMS: &c.BackoffMS, MaxBackoffMS: &c.MaxBackoffMS, Ordered: &c.Ordered, Ack: &c.Ack,
+		Description: &c.Description,
+	}
+}
+
 func setGiven[T any](field, value *T) {
 	if value != nil {
 		*field = *value

@@ -109,6 +109,9 @@ type WhoamiResponse struct {
 	Grants   []Grant `json:"grants"`
 	Required bool    `json:"required"` // if true, a client without a user may do nothing
 	Cluster  string  `json:"cluster,omitempty"`
+	// Recoveries counts how often the cluster was recovered. Each time, stores may have lost their last events,
+	// and given those positions to others.
+	Recoveries int `json:"recoveries,omitempty"`
 }
 
 // AdminUser is the user of a client that has one of the keys that the nodes were started with. No user record

@@ -76,6 +76,9 @@ var Verbs = []Verb{
 	{ConfigStore, ClassWrite, "erased_ack", "<store>", TypeStoreErasedAck, "WCA"},
 	{ConfigStore, ClassRead, "erased", "<store>", TypeStoreErased, "RWCAPM"},
 	{ConfigStore, ClassRead, "erasures", "", TypeStoreErasures, Everybody},
+	{ConfigStore, ClassWrite, "follower", "<name>", TypeFollower, "WCA"},
+	{ConfigStore, ClassWrite, "follower_delete", "<name>", TypeFollower, "WCA"},
+	{ConfigStore, ClassRead, "followers", "", TypeFollowers, Everybody},
 	{ConfigStore, ClassWrite, "user_put", "<user>", TypeUser, ""},
 	{ConfigStore, ClassWrite, "user_delete", "<user>", TypeUser, ""},
 	{ConfigStore, ClassWrite, "auth", "", TypeAuth, ""},
@@ -99,6 +102,9 @@ var Verbs = []Verb{
 	{ClusterStore, ClassRead, "usage", "", TypeUsage, Everybody},
 	{ClusterStore, ClassRead, "activity", "", TypeActivity, Everybody},
 	{ClusterStore, ClassRead, "heads", "", TypeHeads, Everybody},
+	{ClusterStore, ClassWrite, "fetch", "<name>", TypeFetch, Everybody},
+	{ClusterStore, ClassWrite, "ack", "<name>", TypeAck, Everybody},
+	{ClusterStore, ClassWrite, "nack", "<name>", TypeAck, Everybody},
 }
 
 // Published lists every kind of subject that the cluster publishes on, without the prefix.

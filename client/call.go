@@ -47,8 +47,7 @@ func (r *request) retry() api.Retry {
 // caller.
 func (r *request) reads() bool {
 	_, writes := r.body.(api.WriteRequest)
-	_, fetches := r.body.(api.SubscriptionFetchRequest)
-	return !writes || fetches
+	return !writes || r.inbox
 }
 
 // among encodes the append as one of several in a request.

@@ -19,6 +19,8 @@ type ConsumeOptions struct {
 	Batch int
 	// AckDelay is how long an acknowledgement waits for others to be sent with it. Default: 10 ms.
 	AckDelay time.Duration
+	// Erasures also yields the notices of erased streams and stores; see Subscriptions.Erasures.
+	Erasures bool
 }
 
 func (o ConsumeOptions) withDefaults() ConsumeOptions {
@@ -50,18 +52,18 @@ var ErrConsumerEnded = errors.New("the loop over Messages has ended")
 type Message struct {
 	api.DeliveredEvent
 	from     deliverer
-	consumer verdicts
+	receipt  string // set instead of from if the event came from Client.Fetch
+	consumer *consumer
 	store    *Store
 }
-
-// verdicts is a queue for the acks and nacks of messages.
-type verdicts interface{ queue(verdict) error }
 
 // Store returns the store that the event belongs to.
 func (m *Message) Store() *Store { return m.store }
 
 // Ack reports that the event was processed.
-func (m *Message) Ack() error { return m.consumer.queue(verdict{from: m.from, position: m.Position}) }
+func (m *Message) Ack() error {
+	return m.consumer.queue(m.verdict(false, api.SubscriptionNackRequest{}))
+}
 
 // Nack reports that the event was not processed. It is delivered again after the delay, which is at most an
 // hour. With a delay of 0, the subscription's backoff applies.
@@ -103,20 +105,30 @@ func (m *Message) Release() error { return m.nack(api.SubscriptionNackRequest{Un
 
 func (m *Message) nack(how api.SubscriptionNackRequest) error {
 	full := how
-	full.Positions = []uint64{max(m.Position, 1)} // an erasure has position 0
+	if m.Position > 0 {
+		full.Positions = []uint64{m.Position}
+	} else {
+		full.Erasure = 1
+	}
 	if err := full.Check(); err != nil {
 		return err
 	}
-	return m.consumer.queue(verdict{from: m.from, position: m.Position, attempt: m.Attempt, nack: true, how: how})
+	return m.consumer.queue(m.verdict(true, how))
 }
 
 // verdict is the caller's ack or nack of one event.
 type verdict struct {
 	from     deliverer
+	receipt  string
+	store    string
 	position uint64
 	attempt  int
 	nack     bool
 	how      api.SubscriptionNackRequest // the options of a nack, without positions
+}
+
+func (m *Message) verdict(nack bool, how api.SubscriptionNackRequest) verdict {
+	return verdict{m.from, m.receipt, m.store.name, m.Position, m.Attempt, nack, how}
 }
 
 // goesWith reports whether v and o can be sent in the same request.
@@ -126,12 +138,35 @@ func (v *verdict) goesWith(o *verdict) bool {
 		a.Reason == b.Reason && a.Unseen == b.Unseen && len(a.LaterMS) == len(b.LaterMS)
 }
 
+// nextGroup splits off the verdicts that go into one request with the first. how has their options.
+func nextGroup(queued []verdict) (group, others []verdict, how api.SubscriptionNackRequest) {
+	how = queued[0].how
+	how.LaterMS = nil
+	for _, v := range queued {
+		if v.goesWith(&queued[0]) && len(group) < api.MaxFetch {
+			group, how.LaterMS = append(group, v), append(how.LaterMS, v.how.LaterMS...)
+		} else {
+			others = append(others, v)
+		}
+	}
+	return group, others, how
+}
+
+// source is where a consumer gets its messages, and sends its verdicts.
+type source interface {
+	// messages waits a few seconds at most for up to limit messages. ctx bounds the request.
+	messages(ctx context.Context, limit int) ([]*Message, error)
+	// flush sends the verdicts. It returns those that were not sent, and the first error.
+	flush(ctx context.Context, queued []verdict) (left []verdict, first error)
+}
+
 // consumer fetches batches of events, and sends the acks and nacks for them.
 type consumer struct {
-	sub    *Subscription
-	o      ConsumeOptions
-	cancel context.CancelCauseFunc
-	wake   chan struct{} // signals that there are verdicts to send; capacity 1
+	source   source
+	o        ConsumeOptions
+	cancel   context.CancelCauseFunc
+	wake     chan struct{} // signals that there are verdicts to send; capacity 1
+	fetching sync.WaitGroup
 
 	mu     sync.Mutex // guards queued and ended
 	queued []verdict
@@ -144,38 +179,57 @@ type consumer struct {
 // released without using up an attempt. The same applies to the events of a fetch that is still pending,
 // which takes at most three seconds. If the connection is closed before then, that fetch gets no events.
 func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2[*Message, error] {
-	o = o.withDefaults()
+	if o.Erasures {
+		r := api.FetchRequest{Stores: p.store.name, OnlyExisting: true}
+		return (&Subscriptions{across: p.store.client.Across(r.Stores), name: p.name}).consume(ctx, o, r, true)
+	}
 	return func(yield func(*Message, error) bool) {
 		run, cancel := context.WithCancelCause(ctx)
-		c := &consumer{sub: p, o: o, cancel: cancel, wake: make(chan struct{}, 1)}
-		batches := make(chan batch)
-		var work sync.WaitGroup
-		go c.fetch(run, batches)        // exits when run is done and the pending fetch is answered
-		work.Go(func() { c.send(run) }) // exits when run is done and the pending request is answered
-		var rest batch
-		defer func() {
-			cancel(nil)
-			work.Wait()
-			c.end(context.WithoutCancel(ctx), rest)
-		}()
-		for run.Err() == nil {
-			var b batch
-			select {
-			case b = <-batches: // b is empty once fetch has exited, and run is then done too
-			case <-run.Done():
+		(&consumer{source: p, o: o, cancel: cancel}).run(run, yield)
+	}
+}
+
+// run is the loop over Messages. c.cancel must end ctx. It does not wait for c.fetching.
+func (c *consumer) run(ctx context.Context, yield func(*Message, error) bool) {
+	c.o, c.wake = c.o.withDefaults(), make(chan struct{}, 1)
+	batches := make(chan []*Message)
+	var work sync.WaitGroup
+	c.fetching.Go(func() { c.fetch(ctx, batches) }) // exits when ctx is done and the pending fetch is answered
+	work.Go(func() { c.send(ctx) })                 // exits when ctx is done and the pending request is answered
+	var rest []*Message
+	defer func() {
+		c.cancel(nil)
+		work.Wait()
+		c.end(context.WithoutCancel(ctx), rest)
+	}()
+	for ctx.Err() == nil {
+		select {
+		case rest = <-batches: // rest is empty once fetch has exited, and ctx is then done too
+		case <-ctx.Done():
+		}
+		for len(rest) > 0 {
+			m := rest[0]
+			m.consumer, rest = c, rest[1:]
+			if !yield(m, nil) {
+				return
 			}
-			for i, e := range b.events {
-				rest = batch{b.from, b.events[i+1:]}
-				if !yield(&Message{e, b.from, c, p.store}, nil) {
-					return
-				}
-				if run.Err() != nil {
-					break
-				}
+			if ctx.Err() != nil {
+				break
 			}
 		}
-		yield(nil, context.Cause(run))
 	}
+	yield(nil, context.Cause(ctx))
+}
+
+func (p *Subscription) messages(ctx context.Context, limit int) (list []*Message, _ error) {
+	res, err := p.Fetch(ctx, limit, fetchWait)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range res.Events {
+		list = append(list, &Message{DeliveredEvent: e, from: delivererOf(res), store: p.store})
+	}
+	return list, nil
 }
 
 // deliverer identifies the subscription that delivered an event, even if the subscription or its store is
@@ -186,33 +240,26 @@ func delivererOf(res *api.SubscriptionFetchResponse) deliverer {
 	return deliverer{res.ID, res.Incarnation}
 }
 
-// batch is what one fetch got.
-type batch struct {
-	from   deliverer
-	events []api.DeliveredEvent
-}
-
 // fetch passes batches to the caller, fetching one ahead, until ctx is done. It then waits for a pending
 // fetch, and releases its events. If that fetch were abandoned, the leader would still assign events to it,
 // and no other consumer would see them until their deadline.
-func (c *consumer) fetch(ctx context.Context, batches chan<- batch) {
+func (c *consumer) fetch(ctx context.Context, batches chan<- []*Message) {
 	defer close(batches)
 	through, cancel := outlive(ctx, fetchWait+finalAckTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		res, err := c.sub.Fetch(through, c.o.Batch, fetchWait)
+		got, err := c.source.messages(through, c.o.Batch)
 		if err != nil {
 			c.cancel(err)
 			return
 		}
-		if len(res.Events) == 0 {
+		if len(got) == 0 {
 			continue
 		}
-		got := batch{delivererOf(res), res.Events}
 		select {
 		case batches <- got:
 		case <-ctx.Done():
-			c.sub.giveBack(through, got)
+			_, _ = c.source.flush(through, unseen(got)) // if this fails, the events are redelivered later
 		}
 	}
 }
@@ -224,16 +271,12 @@ func outlive(ctx context.Context, by time.Duration) (context.Context, context.Ca
 	return through, func() { stop(); cancel() }
 }
 
-// giveBack releases events that the caller has not seen.
-func (p *Subscription) giveBack(ctx context.Context, b batch) {
-	var queued []verdict
-	for _, e := range b.events {
-		queued = append(queued, verdict{
-			from: b.from, position: e.Position, attempt: e.Attempt, nack: true,
-			how: api.SubscriptionNackRequest{Unseen: true},
-		})
+// unseen returns the verdicts that release messages which the caller has not seen.
+func unseen(messages []*Message) (list []verdict) {
+	for _, m := range messages {
+		list = append(list, m.verdict(true, api.SubscriptionNackRequest{Unseen: true}))
 	}
-	_, _ = p.flush(ctx, queued) // if this fails, the events are redelivered later
+	return list
 }
 
 // queue adds an ack or nack to those waiting to be sent.
@@ -275,7 +318,7 @@ func (c *consumer) send(ctx context.Context) {
 		queued := c.queued
 		c.queued = nil
 		c.mu.Unlock()
-		if left, err := c.sub.flush(through, queued); err != nil {
+		if left, err := c.source.flush(through, queued); err != nil {
 			c.mu.Lock()
 			c.queued = append(left, c.queued...) // c.end retries the acks and nacks that were not refused
 			c.mu.Unlock()
@@ -287,15 +330,14 @@ func (c *consumer) send(ctx context.Context) {
 
 // end sends the remaining acks and nacks when the loop over Messages has ended, and releases the events that
 // were not yielded.
-func (c *consumer) end(ctx context.Context, rest batch) {
+func (c *consumer) end(ctx context.Context, rest []*Message) {
 	c.mu.Lock()
 	queued := c.queued
 	c.queued, c.ended = nil, true
 	c.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, finalAckTimeout)
 	defer cancel()
-	_, _ = c.sub.flush(ctx, queued) // if this fails, the events are redelivered
-	c.sub.giveBack(ctx, rest)
+	_, _ = c.source.flush(ctx, append(queued, unseen(rest)...)) // if this fails, the events are redelivered
 }
 
 // flush sends the queued acks and nacks, with one request for each group that has the same options. It drops
@@ -303,23 +345,15 @@ func (c *consumer) end(ctx context.Context, rest batch) {
 // not sent, and the first error.
 func (p *Subscription) flush(ctx context.Context, queued []verdict) (left []verdict, first error) {
 	for len(queued) > 0 {
-		how, nack, from := queued[0].how, queued[0].nack, queued[0].from
+		group, others, how := nextGroup(queued)
+		nack, from := group[0].nack, group[0].from
 		var positions []uint64
-		var attempts []int
-		var later api.Delays
-		var others []verdict
-		for _, v := range queued {
-			if v.goesWith(&queued[0]) && len(positions) < api.MaxFetch {
-				positions, attempts = append(positions, v.position), append(attempts, v.attempt)
-				later = append(later, v.how.LaterMS...)
-			} else {
-				others = append(others, v)
-			}
+		for _, v := range group {
+			positions, how.Attempts = append(positions, v.position), append(how.Attempts, v.attempt)
 		}
 		var err error
 		if nack {
-			how.Positions, how.Attempts, how.LaterMS, how.ID, how.Incarnation = positions, attempts,
-				later, from.id, from.incarnation
+			how.Positions, how.ID, how.Incarnation = positions, from.id, from.incarnation
 			_, err = p.Nack(ctx, how)
 		} else {
 			_, err = p.ack(ctx, from, positions)

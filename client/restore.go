@@ -31,6 +31,10 @@ type RestoreOptions struct {
 	// LeftOut is called with a summary of all erasures, right before the restore ends.
 	LeftOut func(LeftOut)
 
+	// Subscriptions is called if the store has another name than the backup's, or replaces a store that was
+	// erased. Consumers then have none of its events. Those of patterns begin again at the first event, and the
+	// other subscriptions keep their positions.
+	Subscriptions func(restarted, kept []string)
 	// OptionDropped is called for each of the options "nodes", "replicas", "leaders" and "readers" that
 	// the store was created without, because it does not fit the cluster.
 	OptionDropped func(option string, why *api.Error)
@@ -66,6 +70,10 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 	}
 	if err := c.Store(store).restore(ctx, b, o); err != nil {
 		return fmt.Errorf("restore into %s: %w", store, err)
+	}
+	if err := c.Store(store).restartFollowers(ctx, b, o); err != nil {
+		return fmt.Errorf("store %s is restored, but consumers of patterns may skip its events; "+
+			"repeat the restore to finish: %w", store, err)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"time"
 
@@ -78,4 +79,31 @@ func (c *Client) AckStoreErased(
 ) (*api.StoreErasedAckResponse, error) {
 	return call[api.StoreErasedAckResponse](ctx, c,
 		request{subject: c.subjects.Write(api.ConfigStore, "erased_ack", store), body: r})
+}
+
+// ackDropped acknowledges the erasure of a store. A refusal that no retry can fix does not stop a view, and is
+// returned apart.
+func (c *Client) ackDropped(ctx context.Context, follower string, e api.StoreErasure) (refused, err error) {
+	_, err = c.AckStoreErased(ctx, e.Store, api.StoreErasedAckRequest{Follower: follower, Incarnation: e.Incarnation})
+	if again, _ := retryable(err); !again && isAnswer(err) {
+		return err, nil
+	}
+	return nil, err
+}
+
+// SettleErased calls remove if a store of this name was erased, and then acknowledges that under the follower's
+// name, unless that is empty. The store need not exist. It calls remove also after an acknowledgement, since the
+// follower's data may have been restored from a backup.
+func (s *Store) SettleErased(ctx context.Context, follower string, remove func(api.StoreErasure) error) error {
+	proof, err := s.client.StoreErased(ctx, s.name, api.StoreErasedRequest{ListOnly: true})
+	if errors.Is(err, api.ErrConfigNotFound) {
+		return nil
+	}
+	if err == nil {
+		err = remove(proof.Erasure)
+	}
+	if err == nil && follower != "" {
+		_, err = s.client.ackDropped(ctx, follower, proof.Erasure)
+	}
+	return err
 }

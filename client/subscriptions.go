@@ -1,8 +1,8 @@
 package client
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"iter"
 	"sync/atomic"
 
@@ -27,16 +27,21 @@ type Subscriptions struct {
 	// may be called from any goroutine, and an error from it blocks only that store. If Prepare is nil, the
 	// subscription gets the config that was passed to Across.Subscription.
 	Prepare func(ctx context.Context, store *Store) error
+	// Adjust is like Prepare, but a store without the subscription first gets it with that config, even if the
+	// store is full. Set one of the two at most.
+	Adjust func(ctx context.Context, store *Store) error
 	// OnStuck is as in Views.
 	OnStuck func(store string, err error)
 
-	across  *Across
-	name    string
-	config  api.SubscriptionConfig
-	tracker atomic.Pointer[tracker[consumed]]
+	across *Across
+	name   string
+	config api.SubscriptionConfig
+	latest atomic.Pointer[fetcher]
 }
 
 // Subscription returns a handle on the subscription of that name in each store. It sends no request.
+//
+// The cluster knows the consumer as a follower from its first fetch on; see Client.Followers.
 //
 // A store gets the subscription once it has events, which wakes the store once. An existing subscription with
 // another config is updated when it next has work. The config cannot have After, FromEnd or DeliverSubject;
@@ -49,77 +54,42 @@ func (a *Across) Subscription(name string, config api.SubscriptionConfig) *Subsc
 func (p *Subscriptions) Name() string { return p.name }
 
 // Status returns the progress of the latest loop over Messages. It sends no request.
-func (p *Subscriptions) Status() AcrossStatus { return p.tracker.Load().Status() }
+func (p *Subscriptions) Status() AcrossStatus { return p.latest.Load().Status() }
 
 // Stuck lists the stores from which the latest loop over Messages cannot fetch, in name order.
-func (p *Subscriptions) Stuck() []StuckStore { return p.tracker.Load().Stuck() }
+func (p *Subscriptions) Stuck() []StuckStore { return p.latest.Load().Stuck() }
 
 // Messages is like Subscription.Messages, for all stores. Message.Store returns the store of an event. Stores
-// take turns, with a quarter of a batch each. An error of one store does not end the loop: that store is
-// stuck, and is tried again.
+// take turns. An error of one store does not end the loop: that store is stuck, and is tried again.
 func (p *Subscriptions) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2[*Message, error] {
+	o.Erasures = o.Erasures || p.Erasures
+	return p.consume(ctx, o, api.FetchRequest{
+		Stores: p.across.pattern, Config: new(p.config), OnlyExisting: p.Prepare != nil, KeepExisting: p.Adjust != nil,
+	}, false)
+}
+
+// consume is the loop over Client.Fetch. If alone is set, an error of the one store ends it.
+func (p *Subscriptions) consume(ctx context.Context, o ConsumeOptions, r api.FetchRequest, alone bool) iter.Seq2[*Message, error] {
 	return func(yield func(*Message, error) bool) {
-		if err := p.check(); err != nil {
+		r.Erasures, r.WaitMS = o.Erasures, int(patternWait.Milliseconds())
+		checked := r
+		if r.Config != nil {
+			checked.Config = new(*r.Config)
+		}
+		if err := cmp.Or(api.CheckSubscriptionName(p.name), checked.Complete(p.across.client.subjects.Prefix)); err != nil {
 			yield(nil, err)
 			return
 		}
-		run, cancel := context.WithCancel(ctx)
-		j := newConsumeJob(run, p, o.withDefaults())
-		p.tracker.Store(j.t)
-		var ended error
-		go func() { // ends when the context run is cancelled
-			ended = j.t.run(run, true)
-			close(j.messages)
-		}()
-		defer func() {
-			cancel()
-			for m := range j.messages {
-				m.Release()
-			}
-			j.end()
-		}()
-		for m := range j.messages {
-			if !yield(m, nil) {
-				return
-			}
+		run, cancel := context.WithCancelCause(ctx)
+		f := &fetcher{
+			Subscriptions: p, run: run, cancel: cancel, request: r, alone: alone,
+			stuck: map[string]StuckStore{}, stores: map[string]*fetched{}, excepted: map[string]*fetched{},
 		}
-		j.t.change(func() { j.t.status.Err = ended })
-		yield(nil, ended)
+		p.latest.Store(f)
+		c := &consumer{source: f, o: o, cancel: cancel}
+		c.run(run, yield)
+		c.fetching.Wait()
+		f.work.Wait()
+		f.change(func() { f.status.Err = context.Cause(run) })
 	}
-}
-
-func (p *Subscriptions) check() error {
-	c := p.config
-	if err := api.CheckSubscriptionName(p.name); err != nil {
-		return err
-	}
-	if c.After > 0 || c.FromEnd || c.DeliverSubject != "" {
-		return api.ErrBadRequest.With("a subscription for a pattern of stores cannot have after, " +
-			"from_end or deliver_subject; to leave out old events, give it from_time")
-	}
-	if err := c.Complete(p.across.client.subjects.Prefix); err != nil {
-		return err
-	}
-	return nil
-}
-
-// prepare gives the store's subscription the config.
-func (p *Subscriptions) prepare(ctx context.Context, store *Store) error {
-	if p.Prepare != nil {
-		return p.Prepare(ctx, store)
-	}
-	sub, c := store.Subscription(p.name), p.config
-	_, err := sub.Create(ctx, c)
-	if !errors.Is(err, api.ErrSubscriptionExists) {
-		return err
-	}
-	if c.Query == nil {
-		c.Query = &api.Query{All: true}
-	}
-	_, err = sub.Update(ctx, api.SubscriptionUpdateRequest{
-		Query: c.Query, AckWaitMS: &c.AckWaitMS, MaxInFlight: &c.MaxInFlight,
-		MaxAttempts: &c.MaxAttempts, BackoffMS: &c.BackoffMS, MaxBackoffMS: &c.MaxBackoffMS, Ordered: &c.Ordered,
-		Ack: &c.Ack, Description: &c.Description,
-	})
-	return err
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,9 +26,9 @@ const (
 )
 
 // tracked is what a tracker knows of one store. The tracker's mu guards it.
-type tracked[S any] struct {
+type tracked struct {
 	head  api.Head
-	state S // the job's own state for this store
+	state viewed
 
 	erased *api.StoreErasure // an erasure of the whole store that the job has yet to process
 	stuck  *stuck
@@ -47,64 +48,51 @@ type stuck struct {
 	held  bool // the job's own work has failed, which a new event does not fix
 }
 
-// job is the work that a tracker does on the stores of a pattern.
-type job[S any] interface {
-	// plan returns when the store should be visited, or the zero time to wait until it changes. It is called
-	// with the tracker's mu held.
-	plan(st *tracked[S], now time.Time) time.Time
-	// lag returns how many positions are left to process. It is called with the tracker's mu held.
-	lag(st *tracked[S]) uint64
-	// visit does a bounded piece of work. A store has one visit at a time.
-	visit(ctx context.Context, v *visit[S]) error
-}
-
 // held wraps an error from one of the caller's callbacks.
 type held struct{ error }
 
 func (h held) Unwrap() error { return h.error }
 
-// tracker follows the heads of a pattern, and visits the stores in which a job has work. Only a store
+// tracker follows the heads of a pattern, and visits the stores in which a Views has work. Only a store
 // that is being visited has a goroutine.
-type tracker[S any] struct {
-	across       *Across
-	job          job[S]
-	subscription string // the subscription whose backlog the heads include
-	follower     string // name for following erasures of whole stores; empty to ignore them
-	onStuck      func(store string, err error)
+type tracker struct {
+	across *Across
+	job    *viewJob
 
-	mu      sync.Mutex // guards what follows
-	stores  map[string]*tracked[S]
-	stuck   map[string]*stuck
-	turns   turns[S]
-	status  AcrossStatus
-	list    uint32 // numbers the full lists of heads
-	listing bool   // a full list has begun, and not ended
-	listed  bool   // at least one full list has ended
-	awaited int
-	changed watch.Signal
+	mu       sync.Mutex // guards what follows
+	stores   map[string]*tracked
+	stuck    map[string]*stuck
+	turns    turns
+	status   AcrossStatus
+	list     uint32    // numbers the full lists of heads
+	listing  bool      // a full list has begun, and not ended
+	listed   bool      // at least one full list has ended
+	listedAt time.Time // when the first one ended
+	refused  error     // why the cluster has refused the last report of the follower
+	awaited  int
+	changed  watch.Signal
 }
 
-func newTracker[S any](a *Across, j job[S], workers int, onStuck func(string, error)) *tracker[S] {
-	if onStuck == nil {
-		onStuck = logStuck
-	}
-	return &tracker[S]{
-		across: a, job: j, onStuck: onStuck, stores: map[string]*tracked[S]{},
-		stuck: map[string]*stuck{}, turns: newTurns[S](workers),
-	}
-}
-
-func logStuck(store string, err error) {
-	if err != nil {
+// notifyStuck calls the caller's OnStuck or, if that is nil, logs.
+func notifyStuck(onStuck func(string, error), store string, err error) {
+	switch {
+	case onStuck != nil:
+		onStuck(store, err)
+	case err != nil:
 		slog.Warn("quorate: a store is stuck; the others continue", "store", store, "error", err)
-	} else {
+	default:
 		slog.Info("quorate: a store is no longer stuck", "store", store)
 	}
 }
 
+// retryPauseAfter returns the pause after a store's given number of failed tries, while others are stuck too.
+func retryPauseAfter(tries, others int) time.Duration {
+	return min(firstRetry<<min(max(tries-1, 0), mostDoublings), longestRetry) + time.Duration(others)*retryGap
+}
+
 // run works until ctx is done, or until the first error that concerns all stores. Without follow, it returns
 // nil once it has caught up.
-func (t *tracker[S]) run(ctx context.Context, follow bool) error {
+func (t *tracker) run(ctx context.Context, follow bool) error {
 	if err := api.CheckPattern(t.across.pattern); err != nil {
 		return err
 	}
@@ -117,7 +105,7 @@ func (t *tracker[S]) run(ctx context.Context, follow bool) error {
 			cancel(err)
 		}
 	})
-	if t.follower != "" && follow {
+	if t.job.followsStores() && follow {
 		work.Go(func() { t.listenForErasures(ctx) }) // ends with ctx
 	}
 	timer := time.NewTimer(time.Hour)
@@ -146,8 +134,8 @@ func (t *tracker[S]) run(ctx context.Context, follow bool) error {
 }
 
 // listen receives heads.
-func (t *tracker[S]) listen(ctx context.Context, follow bool) error {
-	for page, err := range t.across.pages(ctx, t.subscription, askAtMost) {
+func (t *tracker) listen(ctx context.Context, follow bool) error {
+	for page, err := range t.across.pages(ctx, t.job.Name, askAtMost) {
 		if err != nil {
 			if again, _ := retryable(err); ctx.Err() != nil || !again {
 				return err
@@ -163,7 +151,7 @@ func (t *tracker[S]) listen(ctx context.Context, follow bool) error {
 	return nil
 }
 
-func (t *tracker[S]) takeLocked(page *api.HeadsResponse) {
+func (t *tracker) takeLocked(page *api.HeadsResponse) {
 	// Fewer nodes are missing, so retry the stuck stores: a node's return does not change the heads of
 	// sleeping stores.
 	if len(page.Missing) < len(t.status.Missing) {
@@ -185,11 +173,11 @@ func (t *tracker[S]) takeLocked(page *api.HeadsResponse) {
 			t.raiseLocked(st, api.Head{Store: st.head.Store, Incarnation: st.head.Incarnation, Dropped: true})
 		}
 	}
-	t.listing, t.listed = false, true
+	t.listing, t.listed, t.listedAt = false, true, cmp.Or(t.listedAt, time.Now())
 }
 
 // retryLocked schedules a retry for the stuck stores whose requests have failed.
-func (t *tracker[S]) retryLocked() {
+func (t *tracker) retryLocked() {
 	for name, s := range t.stuck {
 		if st := t.stores[name]; st != nil && !s.held {
 			s.tries = 0
@@ -198,7 +186,7 @@ func (t *tracker[S]) retryLocked() {
 	}
 }
 
-func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
+func (t *tracker) raiseLocked(st *tracked, h api.Head) {
 	was := st.head
 	h.Store = was.Store // share the string with the map's key
 	st.news = st.news || !t.listing || st.list != 0 && advanced(&was, &h)
@@ -228,18 +216,18 @@ func changedBeyondEvents(was, now *api.Head) bool {
 }
 
 // findLocked returns the store, which it adds if it is new.
-func (t *tracker[S]) findLocked(name string) *tracked[S] {
+func (t *tracker) findLocked(name string) *tracked {
 	st := t.stores[name]
 	if st == nil {
-		st = &tracked[S]{head: api.Head{Store: name}}
+		st = &tracked{head: api.Head{Store: name}}
 		t.stores[name] = st
 	}
 	return st
 }
 
 // listenForErasures receives the erasures of whole stores that the follower has not acknowledged.
-func (t *tracker[S]) listenForErasures(ctx context.Context) {
-	for e := range t.across.client.FollowStoreErasures(ctx, t.across.pattern, t.follower) {
+func (t *tracker) listenForErasures(ctx context.Context) {
+	for e := range t.across.client.FollowStoreErasures(ctx, t.across.pattern, t.job.Name) {
 		t.change(func() {
 			st := t.findLocked(e.Store)
 			if st.erased != nil && st.erased.Incarnation >= e.Incarnation {
@@ -258,7 +246,7 @@ func (t *tracker[S]) listenForErasures(ctx context.Context) {
 }
 
 // planLocked schedules the store's next visit. It is called after each change of the store.
-func (t *tracker[S]) planLocked(st *tracked[S]) {
+func (t *tracker) planLocked(st *tracked) {
 	t.countLagLocked(st)
 	// The second case is a store that has a loaded checkpoint but no head yet.
 	if st.busy || st.head.Incarnation == 0 && st.list == 0 {
@@ -270,10 +258,11 @@ func (t *tracker[S]) planLocked(st *tracked[S]) {
 		t.caughtUpWithLocked(st)
 	}
 	if st.stuck != nil {
-		at = st.stuck.last.Add(min(firstRetry<<min(max(st.stuck.tries-1, 0), mostDoublings), longestRetry))
+		others := 0
 		if st.stuck.tries > 1 || st.stuck.held && st.stuck.tries > 0 {
-			at = at.Add(time.Duration(len(t.stuck)-1) * retryGap)
+			others = len(t.stuck) - 1
 		}
+		at = st.stuck.last.Add(retryPauseAfter(st.stuck.tries, others))
 	}
 	t.turns.put(st, at, now)
 	if at.IsZero() && st.head.Dropped {
@@ -281,23 +270,23 @@ func (t *tracker[S]) planLocked(st *tracked[S]) {
 	}
 }
 
-func (t *tracker[S]) countLagLocked(st *tracked[S]) {
+func (t *tracker) countLagLocked(st *tracked) {
 	lag := t.job.lag(st)
 	t.status.Lag, st.lag = t.status.Lag-st.lag+lag, lag
 }
 
-func (t *tracker[S]) caughtUpWithLocked(st *tracked[S]) {
+func (t *tracker) caughtUpWithLocked(st *tracked) {
 	if st.awaited {
 		st.awaited = false
 		t.awaited--
 	}
 }
 
-func (t *tracker[S]) caughtUpLocked() bool { return t.listed && t.awaited == 0 }
+func (t *tracker) caughtUpLocked() bool { return t.listed && t.awaited == 0 }
 
 // beginLocked returns the next visit, or nil if none can begin. Without follow, stuck stores are not retried
 // once the others have caught up. Otherwise, with many stuck stores, some retry would always be running.
-func (t *tracker[S]) beginLocked(follow bool) *visit[S] {
+func (t *tracker) beginLocked(follow bool) *visit {
 	st, turn := t.turns.take()
 	for ; st != nil && st.stuck != nil && !follow && t.caughtUpLocked(); st, turn = t.turns.take() {
 		t.turns.release(turn)
@@ -306,7 +295,7 @@ func (t *tracker[S]) beginLocked(follow bool) *visit[S] {
 	if st == nil {
 		return nil
 	}
-	v := &visit[S]{
+	v := &visit{
 		tracker: t, st: st, turn: turn, store: t.across.Store(st.head.Store),
 		head: st.head, erased: st.erased, verify: st.verify, retry: st.stuck != nil,
 	}
@@ -314,10 +303,10 @@ func (t *tracker[S]) beginLocked(follow bool) *visit[S] {
 	return v
 }
 
-func (t *tracker[S]) end(ctx context.Context, v *visit[S], err error) {
+func (t *tracker) end(ctx context.Context, v *visit, err error) {
 	st, name := v.st, v.head.Store
 	if (err != nil) != v.retry && ctx.Err() == nil {
-		t.onStuck(name, err)
+		notifyStuck(t.job.OnStuck, name, err)
 	}
 	t.change(func() {
 		t.turns.release(v.turn)
@@ -345,7 +334,7 @@ func (t *tracker[S]) end(ctx context.Context, v *visit[S], err error) {
 }
 
 // change calls do with mu held, and wakes all waiters.
-func (t *tracker[S]) change(do func()) {
+func (t *tracker) change(do func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	do()
@@ -353,7 +342,7 @@ func (t *tracker[S]) change(do func()) {
 }
 
 // Status may be called on a nil tracker, before the work has begun.
-func (t *tracker[S]) Status() AcrossStatus {
+func (t *tracker) Status() AcrossStatus {
 	if t == nil {
 		return AcrossStatus{}
 	}
@@ -361,11 +350,12 @@ func (t *tracker[S]) Status() AcrossStatus {
 	defer t.mu.Unlock()
 	s := t.status
 	s.Stores, s.Stuck, s.CaughtUp = len(t.stores), len(t.stuck), t.caughtUpLocked()
+	s.ReportErr = cmp.Or(s.ReportErr, t.refused)
 	return s
 }
 
 // Stuck may also be called on a nil tracker.
-func (t *tracker[S]) Stuck() (list []StuckStore) {
+func (t *tracker) Stuck() (list []StuckStore) {
 	if t == nil {
 		return nil
 	}
@@ -379,9 +369,9 @@ func (t *tracker[S]) Stuck() (list []StuckStore) {
 }
 
 // visit is one piece of work on a store, with what the tracker knew when it began.
-type visit[S any] struct {
-	*tracker[S]
-	st     *tracked[S]
+type visit struct {
+	*tracker
+	st     *tracked
 	turn   *turn
 	store  *Store
 	head   api.Head
@@ -392,7 +382,7 @@ type visit[S any] struct {
 
 // change calls do through tracker.change, to modify the state of the visited store. It updates the lag under
 // the same lock, so that a caller who has waited for a position sees a status that agrees with it.
-func (v *visit[S]) change(do func()) {
+func (v *visit) change(do func()) {
 	v.tracker.change(func() {
 		do()
 		v.countLagLocked(v.st)
@@ -401,7 +391,7 @@ func (v *visit[S]) change(do func()) {
 
 // ask calls do, which sends requests about the store. If they are slow, the visit frees its worker for
 // another visit, because stores without a leader must not use up the workers.
-func (v *visit[S]) ask(ctx context.Context, do func(context.Context) error) error {
+func (v *visit) ask(ctx context.Context, do func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, askAtMost)
 	defer cancel()
 	defer time.AfterFunc(slowAfter, func() { v.tracker.change(func() { v.turns.lend(v.turn) }) }).Stop()
@@ -414,7 +404,7 @@ func (v *visit[S]) ask(ctx context.Context, do func(context.Context) error) erro
 
 // exists checks in the configuration whether the store exists. A user that has lost its role for the store
 // gets an error.
-func (v *visit[S]) exists(ctx context.Context) (exists bool, err error) {
+func (v *visit) exists(ctx context.Context) (exists bool, err error) {
 	err = v.ask(ctx, func(ctx context.Context) error {
 		_, err := v.across.client.StoreRecord(ctx, v.head.Store)
 		exists = err == nil

@@ -9,7 +9,7 @@ import (
 )
 
 // listedViews returns the tracker of a CatchUp that has received these heads. It has no cluster.
-func listedViews(loaded map[string]Progress, heads ...api.Head) *tracker[viewed] {
+func listedViews(loaded map[string]Progress, heads ...api.Head) *tracker {
 	t := newViewJob(&Views{Stores: new(Client).Across("t-*"), OnStuck: func(string, error) {}}, loaded, nil)
 	t.takeLocked(&api.HeadsResponse{Heads: heads, Whole: true, End: true})
 	return t
@@ -58,12 +58,12 @@ func TestAChangeInALaterListIsReported(t *testing.T) {
 		"recreated":     {[]api.Head{first, {Store: "t-1", Incarnation: 2, Position: 1}}, true},
 	} {
 		tr := listedViews(nil)
-		j := tr.job.(*viewJob)
+		j := tr.job
 		j.Name = "sums"
 		for _, h := range c.lists {
 			tr.takeLocked(&api.HeadsResponse{Heads: []api.Head{h}, Whole: true, End: true})
 			if !h.Dropped {
-				tr.stores["t-1"].state.moveTo(Checkpoint{Incarnation: h.Incarnation, Position: h.Position})
+				tr.stores["t-1"].state.moveTo(Checkpoint{Incarnation: h.Incarnation, Position: h.Position}, "")
 			}
 		}
 		if got := !j.reportDue(tr.stores["t-1"], time.Now()).IsZero(); got != c.reported {

@@ -39,19 +39,16 @@ type turn struct {
 // turns decides which store is visited next. Each lane is first in, first out. Stores that have changed go
 // first and always have a quarter of the workers, so that neither a long catch-up nor failing stores delay
 // them. The other stores always have one worker.
-type turns[S any] struct {
-	workers int
+type turns struct {
 	began   time.Time
-	queues  [lanes][]*tracked[S] // an entry is valid only while its store is still assigned to that lane
-	later   timetable[S]
+	queues  [lanes][]*tracked // an entry is valid only while its store is still assigned to that lane
+	later   timetable
 	running [lanes]int // visits in progress, except slow ones that have freed their worker (see lend)
 	lent    int
 }
 
-func newTurns[S any](workers int) turns[S] { return turns[S]{workers: workers, began: time.Now()} }
-
 // put schedules a visit to the store at a time, or no visit for the zero time.
-func (q *turns[S]) put(st *tracked[S], at, now time.Time) {
+func (q *turns) put(st *tracked, at, now time.Time) {
 	if st.index > 0 {
 		heap.Remove(&q.later, int(st.index)-1)
 	}
@@ -75,14 +72,14 @@ func (q *turns[S]) put(st *tracked[S], at, now time.Time) {
 }
 
 // due yields the stores whose visit is due. The caller must reschedule each with put.
-func (q *turns[S]) due(now time.Time) iter.Seq[*tracked[S]] {
-	return func(yield func(*tracked[S]) bool) {
-		for len(q.later) > 0 && q.later[0].at <= int64(now.Sub(q.began)) && yield(heap.Pop(&q.later).(*tracked[S])) {
+func (q *turns) due(now time.Time) iter.Seq[*tracked] {
+	return func(yield func(*tracked) bool) {
+		for len(q.later) > 0 && q.later[0].at <= int64(now.Sub(q.began)) && yield(heap.Pop(&q.later).(*tracked)) {
 		}
 	}
 }
 
-func (q *turns[S]) untilNext() time.Duration {
+func (q *turns) untilNext() time.Duration {
 	if len(q.later) == 0 {
 		return time.Hour
 	}
@@ -90,16 +87,16 @@ func (q *turns[S]) untilNext() time.Duration {
 }
 
 // take returns the next store with its turn, or nil.
-func (q *turns[S]) take() (*tracked[S], *turn) {
+func (q *turns) take() (*tracked, *turn) {
 	fresh, behind := q.running[freshLane], q.running[behindLane]
-	if fresh+behind >= q.workers {
+	if fresh+behind >= viewWorkers {
 		return nil, nil
 	}
 	order := []lane{freshLane, behindLane}
 	switch {
 	case behind == 0:
 		order = []lane{behindLane, freshLane}
-	case behind >= q.workers-q.workers/4:
+	case behind >= viewWorkers-viewWorkers/4:
 		order = order[:1]
 	}
 	for _, l := range order {
@@ -117,7 +114,7 @@ func (q *turns[S]) take() (*tracked[S], *turn) {
 }
 
 // lend lets another visit begin while this one continues.
-func (q *turns[S]) lend(t *turn) {
+func (q *turns) lend(t *turn) {
 	if !t.lent && !t.over && q.lent < mostLent {
 		t.lent = true
 		q.running[t.lane]--
@@ -125,7 +122,7 @@ func (q *turns[S]) lend(t *turn) {
 	}
 }
 
-func (q *turns[S]) release(t *turn) {
+func (q *turns) release(t *turn) {
 	t.over = true
 	if t.lent {
 		q.lent--
@@ -135,26 +132,26 @@ func (q *turns[S]) release(t *turn) {
 }
 
 // idle reports whether no visit is under way.
-func (q *turns[S]) idle() bool { return q.running == [lanes]int{} && q.lent == 0 }
+func (q *turns) idle() bool { return q.running == [lanes]int{} && q.lent == 0 }
 
 // timetable is a heap of the stores that wait for a time.
-type timetable[S any] []*tracked[S]
+type timetable []*tracked
 
-func (h timetable[S]) Len() int           { return len(h) }
-func (h timetable[S]) Less(i, j int) bool { return h[i].at < h[j].at }
+func (h timetable) Len() int           { return len(h) }
+func (h timetable) Less(i, j int) bool { return h[i].at < h[j].at }
 
-func (h timetable[S]) Swap(i, j int) {
+func (h timetable) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
 	h[i].index, h[j].index = int32(i+1), int32(j+1)
 }
 
-func (h *timetable[S]) Push(x any) {
-	st := x.(*tracked[S])
+func (h *timetable) Push(x any) {
+	st := x.(*tracked)
 	*h = append(*h, st)
 	st.index = int32(len(*h))
 }
 
-func (h *timetable[S]) Pop() any {
+func (h *timetable) Pop() any {
 	last := len(*h) - 1
 	st := (*h)[last]
 	(*h)[last], *h, st.index = nil, (*h)[:last], 0

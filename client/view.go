@@ -13,7 +13,7 @@ import (
 // the events to Apply in batches, in position order. If Apply stores the batch's checkpoint in the same
 // transaction as its rows, each event takes effect exactly once.
 //
-// Set the fields, and call Run in a goroutine. Load, Apply, Erase and Reset are called from that goroutine.
+// Set the fields, and call Run in a goroutine. Its functions are called from that goroutine.
 // WaitFor, WaitCaughtUp and Status may be called from any goroutine. A View must not be copied.
 type View struct {
 	// Store is the store to read.
@@ -31,11 +31,14 @@ type View struct {
 	Apply func(ctx context.Context, b Batch) error
 	// Reset empties the model and deletes its checkpoint. It is called when the store was recreated, or
 	// restored from a backup that is older than the checkpoint. The model is then rebuilt from the first
-	// event. If Reset is nil, Run ends with ErrStoreRecreated instead.
+	// event. If Reset and Drop are nil, Run ends with ErrStoreRecreated instead.
 	Reset func(ctx context.Context) error
+	// Drop is like Reset, but is also called when the store is deleted or erased. Run then waits for a new store
+	// of the name. With a Name, the view acknowledges the erasure of its store.
+	Drop func(ctx context.Context) error
 	// Erase removes erased streams from the model. Use api.StreamHash to identify them. No event of those
 	// streams is applied afterwards. An erasure may be repeated, or may concern a stream that the model never
-	// had. An error from Erase ends Run. If Erase is nil, the model keeps its data.
+	// had. An error from Erase ends Run, except ErrKept. If Erase is nil, the model keeps its data.
 	//
 	// When Apply fails, Erase gets all erasures after the mark, including those whose position the view has
 	// not reached, and has ten seconds for them. The argument to is then the unchanged mark, and the erasures
@@ -118,8 +121,17 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 	if v.Name != "" {
 		defer v.report(ctx)()
 	}
+	erased := v.watchErased(ctx, follow)
+	defer erased.stop()
 	for pause := staleAgain; ; pause = min(2*pause, longestAbsence) {
-		unread, err := v.applyPages(ctx, follow)
+		reading, err := erased.settle(ctx)
+		if err != nil {
+			return err
+		}
+		unread, err := v.applyPages(ctx, reading, follow)
+		if err == nil && reading.Err() != nil && ctx.Err() == nil {
+			continue
+		}
 		if unread == nil {
 			return err
 		}
@@ -133,15 +145,16 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 }
 
 // applyPages applies events from the checkpoint onwards, until the store cannot be read or Apply fails.
-func (v *View) applyPages(ctx context.Context, follow bool) (unread, err error) {
+// It stops between two pages when reading is done.
+func (v *View) applyPages(ctx, reading context.Context, follow bool) (unread, err error) {
 	at := v.Status().Checkpoint
 	erasures := viewEraser{View: v}
-	for page, unread := range v.pages(ctx, at) {
+	for page, unread := range v.pages(reading, at) {
 		if unread != nil {
 			return unread, nil
 		}
 		to := Checkpoint{Incarnation: max(page.Incarnation, at.Incarnation), Position: max(page.Next, at.Position)}
-		v.state.answered(page.LastPosition, v.Erased.in(to.Incarnation))
+		v.state.answered(page.LastPosition, v.Erased.In(to.Incarnation))
 		if to != at {
 			if err := v.Apply(ctx, Batch{page.Events, at, to, page.History}); err != nil {
 				return nil, erasures.followStopped(ctx, to.Incarnation, err)
@@ -171,15 +184,22 @@ func (v *View) recover(ctx context.Context, unread error, pause time.Duration) e
 		unread = api.ErrRestoring
 		v.state.interrupted(unread)
 	}
+	absent := errors.Is(unread, api.ErrStoreNotFound)
+	if absent && v.Drop != nil {
+		v.state.interrupted(fmt.Errorf("store %s does not exist; the view continues when it is created: %w",
+			v.Store.name, unread))
+		if _, err := v.Store.client.StoreRecord(ctx, v.Store.name); errors.Is(err, api.ErrConfigNotFound) {
+			if err := v.empty(ctx, v.Drop); err != nil {
+				return err
+			}
+		}
+	}
 	switch {
 	case errors.Is(unread, ErrStoreRecreated) && v.Reset != nil:
-		if err := v.Reset(ctx); err != nil {
-			return fmt.Errorf("reset the read model: %w", err)
-		}
-		v.state.moveTo(Checkpoint{})
-		v.Erased, v.History = ErasureMark{}, ""
-		return nil
-	case errors.Is(unread, api.ErrRestoring), errors.Is(unread, api.ErrStoreNotFound) && at != Checkpoint{}:
+		return v.empty(ctx, v.Reset)
+	case errors.Is(unread, ErrStoreRecreated) && v.Drop != nil:
+		return v.empty(ctx, v.Drop)
+	case errors.Is(unread, api.ErrRestoring), absent && (at != Checkpoint{} || v.Drop != nil):
 		select {
 		case <-time.After(pause):
 			return nil
@@ -188,6 +208,19 @@ func (v *View) recover(ctx context.Context, unread error, pause time.Duration) e
 		}
 	}
 	return unread
+}
+
+// empty calls Reset or Drop, unless the model has read nothing.
+func (v *View) empty(ctx context.Context, empty func(context.Context) error) error {
+	if v.Status().Checkpoint == (Checkpoint{}) {
+		return nil
+	}
+	if err := empty(ctx); err != nil {
+		return fmt.Errorf("reset the read model: %w", err)
+	}
+	v.state.moveTo(Checkpoint{})
+	v.Erased, v.History = ErasureMark{}, ""
+	return nil
 }
 
 // checkRestore returns api.ErrRestoring if the store was created for a backup that reaches the

@@ -17,8 +17,8 @@ type ErasureMark struct {
 	Number      uint64 `json:"number"`
 }
 
-// in returns the mark that applies in an incarnation of the store: m itself, or the start of another incarnation.
-func (m ErasureMark) in(incarnation uint64) ErasureMark {
+// In returns the mark that applies in an incarnation of the store: m itself, or the start of another incarnation.
+func (m ErasureMark) In(incarnation uint64) ErasureMark {
 	if m.Incarnation != incarnation {
 		return ErasureMark{Incarnation: incarnation}
 	}
@@ -50,13 +50,23 @@ func (v *viewEraser) follow(ctx context.Context, at Checkpoint, last uint64) (un
 			return unread, nil
 		}
 		to := ErasureMark{at.Incarnation, ready[len(ready)-1].Number}
-		if err := v.Erase(ctx, ready, to); err != nil {
+		if err := v.erase(ctx, ready, to); err != nil {
 			return nil, fmt.Errorf("follow erasures: %w", err)
 		}
 		v.Erased = to
 		v.state.follows(to)
 	}
 	return nil, nil
+}
+
+// erase calls Erase. After ErrKept, the view reports no further erasure as followed.
+func (v *viewEraser) erase(ctx context.Context, erased []api.Erasure, to ErasureMark) error {
+	err := v.Erase(ctx, erased, to)
+	if errors.Is(err, ErrKept) {
+		v.state.change(func() { v.state.keeps = true })
+		return nil
+	}
+	return err
 }
 
 // next lists the erasures after the mark that are due at the position, as many as one call of Erase
@@ -84,11 +94,11 @@ func (v *viewEraser) followStopped(ctx context.Context, incarnation uint64, stop
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastErasures)
 	defer cancel()
-	mark := v.Erased.in(incarnation)
+	mark := v.Erased.In(incarnation)
 	for followed := mark; ; {
 		left, err := v.next(ctx, followed, math.MaxUint64)
 		if err == nil && len(left) > 0 {
-			if err = v.Erase(ctx, left, mark); err == nil {
+			if err = v.erase(ctx, left, mark); err == nil {
 				followed.Number = left[len(left)-1].Number
 				v.state.follows(followed)
 			}

@@ -23,20 +23,43 @@ func (s *Store) ReportView(ctx context.Context, name string, r api.ViewRequest) 
 		request{subject: s.client.subjects.Write(s.name, "view", name), body: r, final: api.ErrFeature})
 }
 
+// Report is the progress of a read model, as its store lists it.
+type Report struct {
+	Checkpoint
+	Parked uint64
+	// Erased is how far the model has followed erasures. It is the zero value if the model does not follow them.
+	Erased ErasureMark
+}
+
+// Report reports a read model's position to the store, and acknowledges the erasures that it has followed. A
+// [View] or [Views] with a Name does this automatically.
+func (s *Store) Report(ctx context.Context, name string, r Report) error {
+	res, err := s.ReportView(ctx, name, api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
+	// Only a successful report shows that the name belongs to a view.
+	if err != nil || !r.mustAck(res.Erasures) {
+		return err
+	}
+	_, err = s.AckErased(ctx, name, api.ErasedAckRequest{UpTo: r.Erased.Number, Incarnation: r.Erased.Incarnation})
+	if errors.Is(err, api.ErrSubscriptionNotFound) { // the store has no events, or the entry was just deleted
+		return nil
+	}
+	return err
+}
+
+// mustAck reports whether the store lacks an acknowledgement, given the follower state that it has for the view.
+// That state is unknown if the view's entry is new, was deleted, or was restored.
+func (r *Report) mustAck(state string) bool {
+	return r.Erased != ErasureMark{} &&
+		(state == api.FollowerUnknown || state == api.FollowerOwing && r.Erased.Number > 0)
+}
+
 // viewReporter reports to the store during one run of a view.
 type viewReporter struct {
 	view     *View
-	lastSent *viewProgress // the last successful report, or nil
-	acked    ErasureMark
+	lastSent *Report // the last successful report, or nil
 	asked    time.Time
 	askedOf  uint64 // the store's incarnation at the time asked; refused applies only to that incarnation
 	refused  bool
-}
-
-// viewProgress is the content of a report to the store.
-type viewProgress struct {
-	api.ViewRequest
-	followed ErasureMark // zero if the view does not follow erasures
 }
 
 // report keeps the store informed until stop is called, which sends a final report.
@@ -64,12 +87,12 @@ func (v *View) report(ctx context.Context) (stop func()) {
 func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	v := r.view
 	at, followed, confirmed := v.state.progress()
-	now := viewProgress{ViewRequest: api.ViewRequest{Position: at.Position, Incarnation: at.Incarnation}}
+	now := Report{Checkpoint: at}
 	if v.Parked != nil {
 		now.Parked = v.Parked()
 	}
 	if v.Erase != nil && !v.KeepsErased {
-		now.followed = followed
+		now.Erased = followed
 	}
 	same := r.lastSent != nil && *r.lastSent == now
 	refused := r.refused && r.askedOf == followed.Incarnation
@@ -81,16 +104,11 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	r.asked, r.askedOf = time.Now(), followed.Incarnation
 	if same {
 		has, err := v.Store.Subscription(v.Name).Info(ctx)
-		if err == nil && has.Cursor == now.Position && has.Parked == now.Parked &&
-			!r.mustAck(now.followed, has.Erasures) {
+		if err == nil && has.Cursor == now.Position && has.Parked == now.Parked && !now.mustAck(has.Erasures) {
 			return
 		}
 	}
-	res, err := v.Store.ReportView(ctx, v.Name, now.ViewRequest)
-	// Only a successful report shows that the name belongs to a view.
-	if err == nil && r.mustAck(now.followed, res.Erasures) {
-		err = r.ack(ctx, now.followed)
-	}
+	err := v.Store.Report(ctx, v.Name, now)
 	r.lastSent, r.refused = nil, isAnswer(err) && ctx.Err() == nil && !errors.Is(err, api.ErrPositionUnknown)
 	if err == nil {
 		r.lastSent = &now
@@ -98,28 +116,4 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	if running.Err() == nil {
 		v.state.change(func() { v.state.ReportErr = err })
 	}
-}
-
-// mustAck reports whether the erasures up to followed still have to be acknowledged to the store. state is
-// the follower state that the store has for the view.
-func (r *viewReporter) mustAck(followed ErasureMark, state string) bool {
-	switch {
-	case followed == ErasureMark{}, state == api.FollowerDone:
-		return false
-	case state == api.FollowerUnknown: // the view's entry in the store is new, was deleted, or was restored
-		return true
-	}
-	return followed.Number > 0 && followed != r.acked
-}
-
-func (r *viewReporter) ack(ctx context.Context, followed ErasureMark) error {
-	_, err := r.view.Store.AckErased(ctx, r.view.Name,
-		api.ErasedAckRequest{UpTo: followed.Number, Incarnation: followed.Incarnation})
-	switch {
-	case err == nil:
-		r.acked = followed
-	case errors.Is(err, api.ErrSubscriptionNotFound): // the store has no events, or the entry was just deleted
-		return nil
-	}
-	return err
 }

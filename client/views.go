@@ -16,8 +16,8 @@ import (
 // An error from Apply, Erase or Drop blocks only the store concerned, which is retried. To end Run, cancel
 // its context.
 //
-// Set the fields, and call Run in a goroutine. Load, Apply, ApplyAll, Erase and Drop are never called at the
-// same time. The methods may be called from any goroutine. A Views must not be copied.
+// Set the fields, and call Run in a goroutine. Load, Apply, ApplyAll, Erase, Drop and Purge are never
+// called at the same time. The methods may be called from any goroutine. A Views must not be copied.
 type Views struct {
 	// Stores are the stores to read.
 	Stores *Across
@@ -44,12 +44,19 @@ type Views struct {
 	// If Drop is nil, the model keeps the data of a deleted store, and a new store of the name is stuck with
 	// ErrStoreRecreated.
 	Drop func(ctx context.Context, store string) error
+	// Purge removes an erased store from a model that keeps deleted ones. It is called before Drop, and also for
+	// a store of which the view has no checkpoint. It must leave the data of later incarnations alone.
+	Purge func(ctx context.Context, e api.StoreErasure) error
+	// Remote is set instead of Load for a destination that cannot keep checkpoints. It needs a Name.
+	Remote *Remote
 	// KeepsErased is as in View. It applies to erased streams, not to erased stores.
 	KeepsErased bool
-	// Name is as in View. The view first reports to a store when the store changes while Run follows it, or
-	// has erasures, so that building a model wakes no store. With Drop, the view also acknowledges erased
-	// stores.
+	// Name registers the view with the cluster as a follower of the pattern; see Client.Followers. Every store
+	// then lists it, and proofs of erasures wait for it. It reports to a store only when the store changes or has
+	// erasures, so that building a model wakes no store.
 	Name string
+	// Destination tells views of one Name apart, such as by the database that they write to.
+	Destination string
 	// Parked, if not nil, returns how many events of the store the model has given up on. The number is
 	// reported to the store too. Parked must be fast, and may be called from any goroutine.
 	Parked func(store string) uint64
@@ -58,7 +65,7 @@ type Views struct {
 	OnStuck func(store string, err error)
 
 	mu      sync.Mutex // guards what follows
-	tracker *tracker[viewed]
+	tracker *tracker
 	running bool
 	ended   error
 	changed watch.Signal
@@ -81,6 +88,10 @@ type StoreBatch struct {
 // one: another process has moved it, or a commit that seemed to fail has succeeded. All checkpoints are then
 // loaded again.
 var ErrCheckpointMoved = errors.New("the checkpoint that is kept is another one")
+
+// ErrKept is returned by Erase or Purge if some of the erased data cannot be removed. The work continues, but the
+// view acknowledges neither this erasure nor the later ones of that store, until it is run again.
+var ErrKept = errors.New("the erased data cannot be removed")
 
 // PartlyApplied is returned by the Apply callback of [Views] when it has stored only the events before one
 // that fails. The store is then stuck at the checkpoint To.
@@ -118,13 +129,14 @@ func (v *Views) run(ctx context.Context, follow bool) (err error) {
 			return err
 		}
 	}
-	if v.Name != "" {
+	if v.Name != "" || v.Remote != nil {
 		if err := api.CheckSubscriptionName(v.Name); err != nil {
 			return err
 		}
 	}
-	for {
-		if err = v.runLoaded(ctx, follow); !errors.Is(err, ErrCheckpointMoved) || v.Load == nil || ctx.Err() != nil {
+	for f := (&viewFollower{Views: v}); ; {
+		err = v.runLoaded(ctx, follow, f)
+		if !errors.Is(err, ErrCheckpointMoved) || v.Load == nil && v.Remote == nil || ctx.Err() != nil {
 			return err
 		}
 		watch.Pause(ctx, staleAgain)
@@ -132,7 +144,7 @@ func (v *Views) run(ctx context.Context, follow bool) (err error) {
 }
 
 // runLoaded loads the checkpoints, and works until one of them is found to be wrong.
-func (v *Views) runLoaded(ctx context.Context, follow bool) error {
+func (v *Views) runLoaded(ctx context.Context, follow bool, f *viewFollower) error {
 	kept, err := v.load(ctx)
 	if err != nil {
 		return fmt.Errorf("load the checkpoints: %w", err)
@@ -141,6 +153,11 @@ func (v *Views) runLoaded(ctx context.Context, follow bool) error {
 	defer cancel(nil)
 	t := newViewJob(v, kept, cancel)
 	v.change(func() { v.tracker, v.ended = t, nil })
+	stop, err := f.start(ctx, t.job, len(kept) > 0)
+	if err != nil {
+		return err
+	}
+	defer stop()
 	if err := t.run(ctx, follow); err != nil {
 		return err
 	}
@@ -154,8 +171,8 @@ func (v *Views) load(ctx context.Context) (map[string]Progress, error) {
 	if v.Load != nil {
 		return v.Load(ctx)
 	}
-	if t := v.current(); t != nil {
-		return t.job.(*viewJob).progress(), nil
+	if t := v.current(); t != nil && v.Remote == nil {
+		return t.job.progress(), nil
 	}
 	return nil, nil
 }
@@ -167,7 +184,7 @@ func (v *Views) change(do func()) {
 	v.changed.Notify()
 }
 
-func (v *Views) current() *tracker[viewed] {
+func (v *Views) current() *tracker {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.tracker
@@ -191,7 +208,7 @@ func (v *Views) Stuck() []StuckStore { return v.current().Stuck() }
 // WaitFor returns nil once the read model has the store's events up to the position, so that a caller can
 // read its own write. It fails when ctx is done, or when Run has ended before reaching the position.
 func (v *Views) WaitFor(ctx context.Context, store string, position uint64) error {
-	return v.await(ctx, func(t *tracker[viewed]) bool {
+	return v.await(ctx, func(t *tracker) bool {
 		st := t.stores[store]
 		return position == 0 || st != nil && !st.head.Dropped && st.state.Incarnation == st.head.Incarnation &&
 			st.state.Position >= position
@@ -202,11 +219,11 @@ func (v *Views) WaitFor(ctx context.Context, store string, position uint64) erro
 // in stores that are stuck. It fails as WaitFor does. If Run is called again, it refers to the earlier run
 // until the new one has loaded its checkpoints.
 func (v *Views) WaitCaughtUp(ctx context.Context) error {
-	return v.await(ctx, (*tracker[viewed]).caughtUpLocked)
+	return v.await(ctx, (*tracker).caughtUpLocked)
 }
 
 // await calls reached with the tracker's mu held.
-func (v *Views) await(ctx context.Context, reached func(*tracker[viewed]) bool) error {
+func (v *Views) await(ctx context.Context, reached func(*tracker) bool) error {
 	for {
 		v.mu.Lock()
 		t, running, ended, changed := v.tracker, v.running, v.ended, v.changed.Next()

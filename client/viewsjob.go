@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,8 @@ type viewed struct {
 	read     headMark    // the head at which the store was last read to its end
 	target   uint64      // the store's last position when it was first read; 0 before that
 	followed uint64      // how far Erase has come in the checkpoint's incarnation; may be ahead of Erased
+	keeps    bool        // Erase has returned ErrKept
+	loaded   uint64      // with Remote: the incarnation for which the checkpoint is loaded
 	lastSent *sentReport // the last report to the store; nil before the first
 }
 
@@ -43,21 +46,21 @@ func headMarkOf(h *api.Head) headMark {
 // viewJob is the job of one run of a Views.
 type viewJob struct {
 	*Views
-	t      *tracker[viewed]
-	reload context.CancelCauseFunc
-	kept   map[string]Progress // progress with deleted stores, kept if Drop is nil; guarded by the tracker's mu
+	t        *tracker
+	follower *viewFollower // nil without a Name
+	rewound  bool          // see Remote; it does not change during a run
+	reload   context.CancelCauseFunc
+	kept     map[string]Progress // progress with deleted stores, kept if Drop is nil; guarded by the tracker's mu
 
 	model   sync.Mutex // held while one of the caller's callbacks runs
 	offered sync.Mutex // guards offers
 	offers  []*offer
 }
 
-func newViewJob(v *Views, loaded map[string]Progress, reload context.CancelCauseFunc) *tracker[viewed] {
+func newViewJob(v *Views, loaded map[string]Progress, reload context.CancelCauseFunc) *tracker {
 	j := &viewJob{Views: v, reload: reload, kept: map[string]Progress{}}
-	j.t = newTracker(v.Stores, j, viewWorkers, v.OnStuck)
-	j.t.subscription = v.Name
-	if v.Drop != nil {
-		j.t.follower = v.Name
+	j.t = &tracker{
+		across: v.Stores, job: j, stores: map[string]*tracked{}, stuck: map[string]*stuck{}, turns: turns{began: time.Now()},
 	}
 	for store, p := range loaded {
 		if api.MatchStore(v.Stores.pattern, store) {
@@ -66,6 +69,9 @@ func newViewJob(v *Views, loaded map[string]Progress, reload context.CancelCause
 	}
 	return j.t
 }
+
+// followsStores reports whether the view acknowledges the erasures of stores.
+func (v *Views) followsStores() bool { return v.Name != "" && (v.Drop != nil || v.Purge != nil) }
 
 // progress returns the in-memory equivalent of Load's result.
 func (j *viewJob) progress() map[string]Progress {
@@ -83,25 +89,26 @@ func (j *viewJob) progress() map[string]Progress {
 	return all
 }
 
-func (j *viewJob) lag(st *tracked[viewed]) uint64 {
+func (j *viewJob) lag(st *tracked) uint64 {
 	if st.head.Incarnation != st.state.Incarnation {
 		return st.head.Position
 	}
 	return st.head.Position - min(st.state.Position, st.head.Position)
 }
 
-func (j *viewJob) plan(st *tracked[viewed], now time.Time) time.Time {
+// plan returns when the store should be visited, or the zero time to wait until it changes. The tracker's mu is held.
+func (j *viewJob) plan(st *tracked, now time.Time) time.Time {
 	if p, was := j.kept[st.head.Store]; was && !st.head.Dropped {
 		st.state.Progress = p
 		delete(j.kept, st.head.Store)
 	}
-	if st.erased != nil || j.mustRead(st) {
+	if st.erased != nil || j.mustLoad(st) || j.mustRead(st) {
 		return now
 	}
 	return j.reportDue(st, now)
 }
 
-func (j *viewJob) mustRead(st *tracked[viewed]) bool {
+func (j *viewJob) mustRead(st *tracked) bool {
 	h, s := &st.head, &st.state
 	switch {
 	case h.Dropped:
@@ -119,13 +126,17 @@ func (j *viewJob) mustRead(st *tracked[viewed]) bool {
 	case h.Position < s.Position: // usually the head is stale, but a recovered store may have gone back
 		return s.target == 0
 	}
-	return j.Erase != nil && h.Erasures > s.Erased.in(h.Incarnation).Number
+	return j.Erase != nil && h.Erasures > s.Erased.In(h.Incarnation).Number
 }
 
-func (j *viewJob) visit(ctx context.Context, v *visit[viewed]) error {
+// visit does a bounded piece of work. A store has one visit at a time.
+func (j *viewJob) visit(ctx context.Context, v *visit) error {
+	err := j.followErasedStore(ctx, v)
+	if err == nil {
+		err = j.load(ctx, v)
+	}
 	var reads bool
 	v.change(func() { reads = v.verify || v.retry || j.mustRead(v.st) })
-	err := j.followErasedStore(ctx, v)
 	if err == nil && reads {
 		err = j.advance(ctx, v)
 	}
@@ -133,13 +144,13 @@ func (j *viewJob) visit(ctx context.Context, v *visit[viewed]) error {
 		j.reload(err)
 	}
 	if err == nil || errors.As(err, new(held)) { // a blocked store reports its lag too
-		j.sendReport(ctx, v)
+		return cmp.Or(err, j.sendReport(ctx, v, false))
 	}
 	return err
 }
 
 // advance applies the store's next page, or finds out what has become of the store.
-func (j *viewJob) advance(ctx context.Context, v *visit[viewed]) error {
+func (j *viewJob) advance(ctx context.Context, v *visit) error {
 	at := v.st.state.Checkpoint
 	if v.head.Dropped {
 		if v.st.state.Progress == (Progress{}) {
@@ -171,7 +182,7 @@ func (j *viewJob) advance(ctx context.Context, v *visit[viewed]) error {
 		}); failed != nil {
 			return failed
 		}
-		if j.Drop != nil {
+		if j.Drop != nil || j.Remote != nil {
 			v.change(func() { v.st.verify = true })
 			return j.drop(ctx, v)
 		}
@@ -183,7 +194,7 @@ func (j *viewJob) advance(ctx context.Context, v *visit[viewed]) error {
 }
 
 // applyPage applies one page, and the erasures that are due after it.
-func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
+func (j *viewJob) applyPage(ctx context.Context, v *visit) error {
 	s := &v.st.state
 	at, one := s.Checkpoint, j.viewOf(ctx, v)
 	var page *api.ReadResponse
@@ -198,10 +209,18 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 		return err
 	}
 	to := Checkpoint{Incarnation: max(page.Incarnation, at.Incarnation), Position: max(page.Next, at.Position)}
+	if j.Remote != nil && at.Incarnation != 0 && to.Incarnation != at.Incarnation {
+		v.change(func() { v.st.verify = true })
+		return j.drop(ctx, v)
+	}
 	erasures := viewEraser{View: one}
 	defer func() {
 		_, followed, _ := one.state.progress()
-		v.change(func() { s.followed = max(s.followed, followed.Number) })
+		v.change(func() {
+			if !s.keeps {
+				s.followed = max(s.followed, followed.Number)
+			}
+		})
 	}()
 	// An empty store gets no checkpoint, since a backup may yet be restored into it.
 	if to != at && (to.Position > 0 || at != Checkpoint{}) {
@@ -242,14 +261,21 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 
 // viewOf returns a View of the one store, for its reader and its eraser. Erase runs under ctx, not
 // under the time limit of their requests.
-func (j *viewJob) viewOf(ctx context.Context, v *visit[viewed]) *View {
+func (j *viewJob) viewOf(ctx context.Context, v *visit) *View {
 	s := &v.st.state
 	one := &View{Store: v.store, Query: j.Query, BatchSize: j.BatchSize, Erased: s.Erased, History: s.History}
 	if j.Erase != nil {
 		one.Erase = func(_ context.Context, erased []api.Erasure, to ErasureMark) error {
 			err := j.call(func() error { return j.Erase(ctx, v.head.Store, erased, to) })
-			if err == nil {
-				v.change(func() { v.st.state.Erased = to })
+			kept := errors.Is(err, ErrKept)
+			if err == nil || kept {
+				v.change(func() {
+					if kept && !s.keeps {
+						s.keeps, s.followed = true, s.Erased.In(to.Incarnation).Number
+					}
+					s.Erased = to
+				})
+				return nil
 			}
 			return err
 		}
@@ -258,10 +284,12 @@ func (j *viewJob) viewOf(ctx context.Context, v *visit[viewed]) *View {
 }
 
 // deleted deals with a store that does not exist any more.
-func (j *viewJob) deleted(ctx context.Context, v *visit[viewed]) error {
+func (j *viewJob) deleted(ctx context.Context, v *visit) error {
 	s := &v.st.state
 	switch {
 	case s.Progress == Progress{}:
+	case j.Remote != nil:
+		return j.drop(ctx, v)
 	case j.Drop != nil:
 		if err := v.ask(ctx, func(ctx context.Context) error {
 			return v.store.checkHad(ctx, s.Incarnation)
@@ -287,35 +315,56 @@ func (s *Store) checkHad(ctx context.Context, incarnation uint64) error {
 	return err
 }
 
-func (j *viewJob) drop(ctx context.Context, v *visit[viewed]) error {
-	if err := j.call(func() error { return j.Drop(ctx, v.head.Store) }); err != nil {
-		return fmt.Errorf("drop it from the read model: %w", err)
+// drop forgets a store that is gone. If the store is erased, another process may have acknowledged that before
+// this one applied its last batch, so Purge is called regardless.
+func (j *viewJob) drop(ctx context.Context, v *visit) error {
+	if j.Purge != nil && v.erased == nil {
+		var proof *api.StoreErasedResponse
+		err := v.ask(ctx, func(ctx context.Context) (err error) {
+			proof, err = j.Stores.client.StoreErased(ctx, v.head.Store, api.StoreErasedRequest{ListOnly: true})
+			return err
+		})
+		if err == nil && proof.Erasure.Incarnation >= v.st.state.Incarnation {
+			err = j.call(func() error { return j.Purge(ctx, proof.Erasure) })
+		}
+		if err != nil && !errors.Is(err, api.ErrConfigNotFound) && !errors.Is(err, ErrKept) {
+			return err
+		}
+	}
+	if j.Drop != nil {
+		if err := j.call(func() error { return j.Drop(ctx, v.head.Store) }); err != nil {
+			return fmt.Errorf("drop it from the read model: %w", err)
+		}
 	}
 	v.change(func() { v.st.state = viewed{} })
 	return nil
 }
 
-// followErasedStore drops what the model has of an erased store, and acknowledges that.
-func (j *viewJob) followErasedStore(ctx context.Context, v *visit[viewed]) error {
+// followErasedStore removes what the model has of an erased store, and acknowledges that.
+func (j *viewJob) followErasedStore(ctx context.Context, v *visit) error {
 	e := v.erased
 	if e == nil {
 		return nil
 	}
-	if has := v.st.state.Incarnation; has != 0 && has <= e.Incarnation {
-		if err := j.drop(ctx, v); err != nil {
-			return err
-		}
+	var err, refused error
+	if j.Purge != nil {
+		err = j.call(func() error { return j.Purge(ctx, *e) })
 	}
-	err := v.ask(ctx, func(ctx context.Context) error {
-		_, err := j.Stores.client.AckStoreErased(ctx, e.Store,
-			api.StoreErasedAckRequest{Follower: j.Name, Incarnation: e.Incarnation})
-		return err
-	})
-	if again, _ := retryable(err); again {
+	kept := errors.Is(err, ErrKept)
+	if has := v.st.state.Incarnation; (err == nil || kept) && has != 0 && has <= e.Incarnation {
+		err = j.drop(ctx, v)
+	}
+	if err == nil && !kept {
+		err = v.ask(ctx, func(ctx context.Context) (err error) {
+			refused, err = j.Stores.client.ackDropped(ctx, j.Name, *e)
+			return err
+		})
+	}
+	if err != nil && !errors.Is(err, ErrKept) {
 		return err
 	}
 	v.change(func() {
-		j.t.status.ReportErr = err
+		j.t.status.ReportErr = refused
 		if v.st.erased == e {
 			v.st.erased = nil
 		}

@@ -3,6 +3,9 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -14,7 +17,7 @@ const fewStuck = 100
 
 // sentReport is the last report of a Views to a store.
 type sentReport struct {
-	viewProgress
+	Report
 	at      time.Time
 	outcome reportOutcome
 }
@@ -28,30 +31,35 @@ const (
 )
 
 // report returns the report for the store.
-func (j *viewJob) report(st *tracked[viewed]) viewProgress {
+func (j *viewJob) report(st *tracked) Report {
 	s := &st.state
-	p := viewProgress{ViewRequest: api.ViewRequest{Position: s.Position, Incarnation: st.head.Incarnation}}
+	p := Report{Checkpoint: Checkpoint{st.head.Incarnation, s.Position}}
 	if j.Parked != nil {
 		p.Parked = j.Parked(st.head.Store)
 	}
 	if j.Erase != nil && !j.KeepsErased {
-		p.followed = s.Erased.in(p.Incarnation)
-		p.followed.Number = max(p.followed.Number, s.followed)
+		p.Erased = s.Erased.In(p.Incarnation)
+		p.Erased.Number = max(p.Erased.Number, s.followed)
+		if s.keeps {
+			p.Erased.Number = s.followed
+		}
 	}
 	return p
 }
 
 // reportDue returns when the next report to the store is due, or the zero time. The head shows what the store
 // already knows, so a report that was lost in a crash is sent at the next start.
-func (j *viewJob) reportDue(st *tracked[viewed], now time.Time) time.Time {
+func (j *viewJob) reportDue(st *tracked, now time.Time) time.Time {
 	h, s := &st.head, &st.state
 	if j.Name == "" || h.Dropped || h.Position == 0 || s.Incarnation != h.Incarnation && s.Incarnation != 0 {
 		return time.Time{}
 	}
 	p, b := j.report(st), h.Backlog
-	follows := p.followed != ErasureMark{}
+	follows := p.Erased != ErasureMark{}
 	switch {
-	case b == nil && !st.news && (st.stuck == nil || len(j.t.stuck) > fewStuck) && (!follows || h.Erasures == 0):
+	case j.Remote != nil && s.Position == 0:
+		return time.Time{}
+	case j.Remote == nil && b == nil && !st.news && (st.stuck == nil || len(j.t.stuck) > fewStuck) && (!follows || h.Erasures == 0):
 		return time.Time{}
 	case b != nil && h.Position-b.Lag == p.Position && b.Parked == p.Parked &&
 		(!follows || b.Erasures == api.FollowerDone):
@@ -59,7 +67,7 @@ func (j *viewJob) reportDue(st *tracked[viewed], now time.Time) time.Time {
 	case s.lastSent == nil:
 		return now
 	}
-	if t := s.lastSent; t.outcome == refused || t.outcome == reported && t.viewProgress == p {
+	if t := s.lastSent; t.outcome == refused || t.outcome == reported && t.Report == p {
 		if now.Sub(t.at) < reportAgain { // usually the head does not reflect the report yet
 			return time.Time{}
 		}
@@ -67,30 +75,29 @@ func (j *viewJob) reportDue(st *tracked[viewed], now time.Time) time.Time {
 	return s.lastSent.at.Add(reportEvery)
 }
 
-// sendReport reports to the store, if that is due.
-func (j *viewJob) sendReport(ctx context.Context, v *visit[viewed]) {
-	var p viewProgress
+// sendReport reports to the store, if that is due or, with final, if it will be. It returns an error only if the
+// store keeps the checkpoint.
+func (j *viewJob) sendReport(ctx context.Context, v *visit, final bool) error {
+	var p Report
 	var due bool
 	j.t.change(func() {
 		now := time.Now()
 		at := j.reportDue(v.st, now)
 		// Report at once on reaching the target, because CatchUp ends there.
 		first := v.st.state.target > 0 && v.st.state.Position == v.st.state.target
-		p, due = j.report(v.st), !at.IsZero() && (first || !at.After(now))
+		p, due = j.report(v.st), !at.IsZero() && (first || final || !at.After(now))
 	})
 	if !due || ctx.Err() != nil {
-		return
+		return nil
 	}
-	r := viewReporter{view: &View{Store: v.store, Name: j.Name}}
 	err := v.ask(ctx, func(ctx context.Context) error {
-		res, err := v.store.ReportView(ctx, j.Name, p.ViewRequest)
-		if err == nil && r.mustAck(p.followed, res.Erasures) {
-			err = r.ack(ctx, p.followed)
+		if err := j.follower.saveMark(ctx); err != nil {
+			return err
 		}
-		return err
+		return v.store.Report(ctx, j.Name, p)
 	})
-	lastSent := &sentReport{viewProgress: p, at: time.Now()}
-	if again, _ := retryable(err); again {
+	lastSent := &sentReport{Report: p, at: time.Now()}
+	if again, _ := retryable(err); again || err != nil && j.Remote != nil {
 		lastSent.outcome = unanswered
 	} else if err != nil {
 		lastSent.outcome = refused
@@ -99,8 +106,34 @@ func (j *viewJob) sendReport(ctx context.Context, v *visit[viewed]) {
 		errors.Is(err, api.ErrRestoring)
 	j.t.change(func() {
 		v.st.state.lastSent = lastSent
-		if !passes {
+		if !passes && j.Remote == nil {
 			j.t.status.ReportErr = err
 		}
 	})
+	if err == nil || passes || j.Remote == nil {
+		return nil
+	}
+	return fmt.Errorf("the store does not keep the checkpoint, so the next start will repeat events; "+
+		"that needs a leader, the role consumer or writer, and a name of its own: %w", err)
+}
+
+// sendFinalReports sends the reports that are pending when the work has ended.
+func (j *viewJob) sendFinalReports(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalAckTimeout)
+	defer cancel()
+	var pending []*visit
+	j.t.change(func() {
+		for _, st := range j.t.stores {
+			if st.state.Position > 0 && !j.reportDue(st, time.Now()).IsZero() {
+				pending = append(pending, &visit{tracker: j.t, st: st, turn: &turn{over: true}, store: j.Stores.Store(st.head.Store)})
+			}
+		}
+	})
+	for some := range slices.Chunk(pending, mostLent) {
+		var sending sync.WaitGroup
+		for _, v := range some {
+			sending.Go(func() { _ = j.sendReport(ctx, v, true) }) // the next start repeats what is not saved
+		}
+		sending.Wait()
+	}
 }

@@ -51,6 +51,7 @@ type viewState struct {
 	confirmed bool        // the store has accepted the checkpoint as part of its history
 	target    uint64      // the store's last position when confirmed was set
 	followed  ErasureMark // how far Erase has come; after Apply has failed, it is ahead of View.Erased
+	keeps     bool        // Erase has returned ErrKept in this run, so followed stays where it is
 	changed   watch.Signal
 }
 
@@ -67,7 +68,13 @@ func (s *viewState) progress() (at Checkpoint, followed ErasureMark, confirmed b
 	return s.Checkpoint, s.followed, s.confirmed
 }
 
-func (s *viewState) follows(to ErasureMark) { s.change(func() { s.followed = to }) }
+func (s *viewState) follows(to ErasureMark) { s.change(func() { s.followLocked(to) }) }
+
+func (s *viewState) followLocked(to ErasureMark) {
+	if !s.keeps {
+		s.followed = to
+	}
+}
 
 func (s *viewState) change(do func()) {
 	s.mu.Lock()
@@ -95,7 +102,7 @@ func (s *viewState) interrupted(why error) {
 
 func (s *viewState) answered(last uint64, followed ErasureMark) {
 	s.change(func() {
-		s.followed = followed
+		s.followLocked(followed)
 		if !s.confirmed {
 			s.confirmed, s.target, s.LastPosition, s.Err = true, last, last, nil
 		}

@@ -3,6 +3,7 @@ package configsvc
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -164,7 +165,7 @@ func (p *changePage) take(page *api.ReadResponse, grants []api.Grant) *api.Error
 			}
 		}
 		p.next, p.open = e.Position, max(p.open-1, 0)
-		if !aboutAStore(e.Stream) ||
+		if !AboutAStore(e.Stream) ||
 			!slices.ContainsFunc(grants, func(g api.Grant) bool { return g.Covers(e.Stream) }) {
 			continue
 		}
@@ -182,5 +183,5 @@ func (p *changePage) take(page *api.ReadResponse, grants []api.Grant) *api.Error
 	return nil
 }
 
-// aboutAStore reports whether a stream of the config store is the record of a store.
-func aboutAStore(stream string) bool { return stream != rosterStream && !AboutUsers(stream) }
+// AboutAStore reports whether a stream of the config store is the record of a store. No store's name has a dot.
+func AboutAStore(stream string) bool { return stream != rosterStream && !strings.Contains(stream, ".") }

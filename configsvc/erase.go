@@ -121,6 +121,11 @@ func (x *Eraser) Newest(ctx context.Context, name string, o api.ReadOptions) (*a
 		}
 	}
 	slices.Sort(res.Followers)
+	followers, refused := x.s.Followers.All()
+	if refused != nil {
+		return nil, refused
+	}
+	res.Awaited = acks.awaited(followers, x.Standing(name).Erasure)
 	noted, err := x.s.cfg.Store.LocalSnapshots(name)
 	var status api.BackupStatus
 	if err == nil && noted[name] != nil {
@@ -210,10 +215,12 @@ func (x *Eraser) page(
 // acks is the custom metadata of a store's stream.
 type acks struct {
 	Followers map[string]uint64 `json:"erasure_followers"` // the incarnation up to which each follower has acknowledged
+	// Overtaken has the incarnation up to which each consumer is not told, because it has events of a later store.
+	Overtaken map[string]uint64 `json:"erasure_overtaken,omitempty"`
 }
 
 func (x *Eraser) acks(name string) (acks, *api.Error) {
-	a := acks{Followers: map[string]uint64{}}
+	a := acks{Followers: map[string]uint64{}, Overtaken: map[string]uint64{}}
 	state, _, _, err := x.s.cfg.Store.Machine.StreamState(name)
 	if err == nil && len(state.Custom) > 0 {
 		err = json.Unmarshal(state.Custom, &a)
@@ -258,12 +265,16 @@ func (x *Eraser) Ack(
 			"use one of their names", len(a.Followers), name)
 	}
 	a.Followers[r.Follower] = r.Incarnation
+	return res, x.putAcks(name, a)
+}
+
+func (x *Eraser) putAcks(name string, a acks) *api.Error {
 	custom, err := json.Marshal(a)
 	if err != nil {
-		return nil, api.AsError(err)
+		return api.AsError(err)
 	}
-	_, refused = replica.Await(func(done replica.Done) *api.Error {
-		return s.cfg.Store.PutStreamMetadata(name, api.StreamMetadataRequest{Custom: custom}, done)
+	_, refused := replica.Await(func(done replica.Done) *api.Error {
+		return x.s.cfg.Store.PutStreamMetadata(name, api.StreamMetadataRequest{Custom: custom}, done)
 	})
-	return res, refused
+	return refused
 }

@@ -3,6 +3,7 @@ package configsvc
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores"
@@ -15,7 +16,10 @@ import (
 // field.
 
 // life identifies one store among those of its name.
-type life struct{ id, incarnation uint64 }
+type life struct {
+	id, incarnation uint64
+	created         time.Time
+}
 
 // erasure is the record of an erasure, with the incarnations that it erases and no earlier erasure did.
 type erasure struct {
@@ -35,7 +39,7 @@ func (x *erasures) ended(e *entry) {
 	if x.left == nil {
 		x.left, x.newest = make(map[string][]life), make(map[string]int)
 	}
-	x.left[e.name] = append(x.left[e.name], life{e.id, e.incarnation})
+	x.left[e.name] = append(x.left[e.name], life{e.id, e.incarnation, e.created})
 }
 
 // erase records an erasure. It covers only stores that are deleted, regardless of record.Incarnation.

@@ -36,7 +36,7 @@ func (s *Service) History(
 func changesOf(events []api.Event) ([]api.ConfigEvent, *api.Error) {
 	changes := []api.ConfigEvent{}
 	for _, e := range events {
-		if !aboutAStore(e.Stream) {
+		if !AboutAStore(e.Stream) {
 			continue
 		}
 		c, err := describe(e)

@@ -39,7 +39,7 @@ func (t *touched) add(name string) {
 	}
 }
 
-// apply updates the users with an event from a stream for which AboutUsers is true.
+// apply updates the users with an event from a stream for which aboutUsers is true.
 func (m *members) apply(e api.Event) error {
 	var err error
 	name := strings.TrimPrefix(e.Stream, userStream)

@@ -50,13 +50,14 @@ type projection struct {
 	decoded  map[string]change  // see decode
 	replicas map[string]int     // the number of replicas assigned to each node, by node name
 	// Cached result of list; weak because it is larger than the rest of the projection.
-	listed   weak.Pointer[[]api.StoreRecord]
-	roster   Roster
-	members  members
-	position uint64
-	stores   int // the number of stores that exist
-	recent   recent
-	erasures erasures
+	listed    weak.Pointer[[]api.StoreRecord]
+	roster    Roster
+	members   members
+	position  uint64
+	stores    int // the number of stores that exist
+	recent    recent
+	erasures  erasures
+	followers map[string]*followerRecord // by id; a record never changes
 	// requests has the result of each submission and transaction. Like the names of dropped stores, results
 	// are never forgotten: a node that was away for a year may deliver a submission again.
 	requests map[string]Result
@@ -65,7 +66,7 @@ type projection struct {
 func newProjection(founders []string) *projection {
 	return &projection{
 		entries: make(map[string]*entry), places: make(map[string]*places), replicas: make(map[string]int),
-		requests: make(map[string]Result), roster: FoundersRoster(founders),
+		requests: make(map[string]Result), roster: FoundersRoster(founders), followers: make(map[string]*followerRecord),
 	}
 }
 
@@ -76,7 +77,10 @@ func (p *projection) apply(e api.Event) error {
 	if e.Stream == rosterStream {
 		return p.applyRoster(e)
 	}
-	if AboutUsers(e.Stream) {
+	if strings.HasPrefix(e.Stream, followerStream) {
+		return p.applyFollower(e)
+	}
+	if aboutUsers(e.Stream) {
 		p.position = e.Position
 		return p.members.apply(e)
 	}

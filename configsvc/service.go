@@ -62,8 +62,9 @@ type Config struct {
 
 // Service serves the records and keeps the node's stores in step with them.
 type Service struct {
-	Eraser *Eraser
-	Placer *Placer
+	Eraser    *Eraser
+	Followers *Followers
+	Placer    *Placer
 
 	cfg    Config
 	cancel context.CancelFunc
@@ -105,7 +106,7 @@ func Start(cfg Config) (*Service, error) {
 	s := &Service{
 		cfg: cfg, ctx: ctx, cancel: cancel, state: newProjection(cfg.Founders), look: make(chan struct{}, 1),
 	}
-	s.Eraser, s.Placer = &Eraser{s: s}, &Placer{s: s}
+	s.Eraser, s.Followers, s.Placer = &Eraser{s: s}, &Followers{s: s}, &Placer{s: s}
 	s.state.roster.Level = cfg.FormedAt
 	s.state.members.auth.Required = cfg.RequireUsers
 	feed := cfg.Store.Feed(0)

@@ -229,7 +229,7 @@ func (u *User) leastBytes() int {
 	return n
 }
 
-// AboutUsers reports whether a stream of the config store is about users, and not about a store.
-func AboutUsers(stream string) bool {
+// aboutUsers reports whether a stream of the config store is about users.
+func aboutUsers(stream string) bool {
 	return stream == authStream || strings.HasPrefix(stream, userStream)
 }

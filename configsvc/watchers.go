@@ -74,7 +74,7 @@ func (ws *watchers) wake(e *api.Event) {
 		for w := range ws.byUser[user] { // the user has changed, so w's patterns are stale however far it has read
 			w.wake(max(e.Position, w.after+1))
 		}
-	} else if aboutAStore(e.Stream) {
+	} else if AboutAStore(e.Stream) {
 		for pattern := range ws.index.matching(e.Stream) {
 			for w := range ws.byPattern[pattern] {
 				w.wake(e.Position)

@@ -24,6 +24,7 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/delivery"
 )
 
 // Config is what a Bus needs.
@@ -68,6 +69,8 @@ type node struct {
 	farewell *farewell.Farewell
 	requests *requests
 	fetches  fetches
+	orphans  delivery.Orphans
+	started  time.Time
 	tickets  *secrets.Table[*server.Pass]
 }
 
@@ -101,6 +104,7 @@ func Start(cfg Config) (_ *Bus, err error) {
 		cfg.Replaced = func() map[string]time.Time { return nil }
 	}
 	n := &node{cfg: cfg, name: cfg.Server.Name, subjects: api.Subjects{Prefix: cfg.Server.Prefix}, log: cfg.Logger}
+	n.started = time.Now()
 	if n.server, err = server.Start(cfg.Server); err != nil {
 		return nil, err
 	}
@@ -126,7 +130,8 @@ func Start(cfg Config) (_ *Bus, err error) {
 	n.tickets = secrets.NewTable[*server.Pass](ticketLife, ticketsPerUser)
 	b.submissions = newSubmissions(n, b.config)
 	b.reads = &reads{n, b.Leaderships, b.submissions, &headsService{node: n}}
-	b.writes = &writes{n, b.config, b.Leaderships, b.Publisher}
+	b.writes = &writes{n, b.config, b.Leaderships, b.Publisher, nil}
+	b.writes.consumers = newConsumers(b.writes, b.reads.heads)
 	n.routes = route.New(n.ctx, route.Config{
 		Self: cfg.ServerID, Server: n.server, Peers: n.peers, Handler: b.writes, Slots: n.requests.slots, Work: &n.work,
 		Log: n.log, CutOff: cfg.CutOff, Replaced: cfg.Replaced, IsReader: cfg.IsReader,
@@ -149,6 +154,8 @@ const (
 	askDeliver    = "deliver"    // write a configuration change that was submitted to the asking node
 	askSubmission = "submission" // what do you know about this submitted change?
 	askActivity   = "activity"   // how busy were you?
+	askDrop       = "drop"       // may a consumer be told now that a store is erased?
+	askOrphans    = "orphans"    // for how long may a consumer still have events of an erased store?
 	askDrained    = "drained"    // answer when the sleeping store may have events for this fetch
 	askVerify     = "verify"     // verify your replica of a store, or report the progress
 	askTicket     = "ticket"     // which user does this single-use ticket belong to? Then forget it
@@ -172,6 +179,7 @@ func (b *Bus) Serve(backend Backend) error {
 		n.peers.Answer(askActivity, n.onActivity),
 		n.peers.Answer(askTicket, n.onTicket),
 		b.OnQuestion(askDrained, n.onDrained),
+		b.writes.consumers.drops.serve(b),
 		b.OnQuestion(askVerify, n.onVerify),
 		n.routes.Serve(backend.Directory, backend.Config, func() {
 			for _, s := range backend.Stores.List() {

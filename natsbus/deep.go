@@ -21,6 +21,10 @@ func flatten(reply any) {
 		for i := range r.Events {
 			flattenData(&r.Events[i].Data, &r.Events[i].DataBase64)
 		}
+	case *api.FetchResponse:
+		for i := range r.Events {
+			flattenData(&r.Events[i].Data, &r.Events[i].DataBase64)
+		}
 	case *api.ParkedResponse:
 		for i := range r.Events {
 			flattenData(&r.Events[i].Data, &r.Events[i].DataBase64)

@@ -23,6 +23,9 @@ func (rs *reads) readErased(r *request) {
 			if err == nil && r.hidesFollowers() {
 				res.Followers = nil
 			}
+			if err == nil && res.Followers != nil {
+				rs.addFollowers(ctx, s, q, res)
+			}
 			return res, err
 		}, nil).read(rs, r)
 		return

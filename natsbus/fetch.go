@@ -20,10 +20,11 @@ import (
 // the store sleeps and has no events for it, the fetch waits at this node.
 type fetch struct {
 	*request
-	write  *write
-	until  time.Time
-	giveUp time.Time       // after this, a timeout at the leader is returned to the client
-	ended  <-chan struct{} // closed when the fetch must stop waiting
+	write    *write
+	erasures bool
+	until    time.Time
+	giveUp   time.Time       // after this, a timeout at the leader is returned to the client
+	ended    <-chan struct{} // closed when the fetch must stop waiting
 }
 
 // fetches tracks the fetches that wait at this node.
@@ -36,15 +37,20 @@ func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	if err := r.checkName(); err != nil {
 		return nil, err
 	}
-	var q api.SubscriptionFetchRequest
-	err := api.Unmarshal(r.msg.Data, &q)
+	var q delivery.Fetch
+	var err *api.Error
+	if r.forwarded || r.inner != nil {
+		err = api.Unmarshal(r.msg.Data, &q)
+	} else {
+		err = api.Unmarshal(r.msg.Data, &q.SubscriptionFetchRequest)
+	}
 	if err == nil {
 		err = q.Check()
 	}
 	w := &write{Write: route.Write{Slow: route.ForwardWait}}
 	w.of(q)
 	until := time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond)
-	f := &fetch{r, w, until, until.Add(route.ForwardWait), r.at.fetches.end.Next()}
+	f := &fetch{r, w, q.Erasures, until, until.Add(route.ForwardWait), r.at.fetches.end.Next()}
 	w.Payload = func() ([]byte, error) {
 		shorter := q // the leader must answer before the forwarding node times out
 		shorter.WaitMS = int(max(min(time.Until(f.until), route.ForwardWait/2), 0) / time.Millisecond)
@@ -158,13 +164,14 @@ type drainedQuestion struct {
 	Store        string        `json:"store"`
 	Subscription string        `json:"subscription"`
 	Wait         time.Duration `json:"wait"`
+	Erasures     bool          `json:"erasures,omitempty"`
 }
 
 // awaitWork returns the empty reply if the store sleeps until wait is done, and otherwise nil.
 func (f *fetch) awaitWork(wait context.Context) (res *api.SubscriptionFetchResponse) {
 	n, store := f.at.node, f.subject.Store
 	nodes := n.storeNodes(store)
-	res = n.backend.Load().Stores.FetchAtEnd(n.ctx, wait, store, f.subject.Name)
+	res = n.backend.Load().Stores.FetchAtEnd(n.ctx, wait, store, f.subject.Name, f.erasures)
 	if res != nil || slices.Contains(nodes, n.cfg.ServerID) || n.routes.Reaches(store) {
 		return res
 	}
@@ -176,7 +183,7 @@ func (f *fetch) awaitWork(wait context.Context) (res *api.SubscriptionFetchRespo
 		}
 	})()
 	for _, node := range nodes {
-		raw, err := n.peers.Ask(ctx, node, askDrained, drainedQuestion{store, f.subject.Name, time.Until(f.until)})
+		raw, err := n.peers.Ask(ctx, node, askDrained, drainedQuestion{store, f.subject.Name, time.Until(f.until), f.erasures})
 		if err == nil && json.Unmarshal(raw, &res) == nil {
 			return res
 		}
@@ -202,7 +209,7 @@ func (n *node) onDrained(ctx context.Context, raw []byte) (any, error) {
 	}
 	wait, cancel := context.WithTimeout(ctx, q.Wait)
 	defer cancel()
-	return n.backend.Load().Stores.FetchAtEnd(ctx, wait, q.Store, q.Subscription), nil
+	return n.backend.Load().Stores.FetchAtEnd(ctx, wait, q.Store, q.Subscription, q.Erasures), nil
 }
 
 // EndHeldFetches implements route.Handler.

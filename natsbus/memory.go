@@ -48,7 +48,7 @@ const eventWork = 2 << 10
 func (r *request) shareOf() string {
 	s := r.subject
 	switch {
-	case s.Class != api.ClassRead && !r.isFetch():
+	case s.Class != api.ClassRead && !r.isFetch() && !r.verb.has(ofConsumer):
 		return s.Store
 	case s.Store != api.ConfigStore && s.Store != api.ClusterStore:
 		return s.Store + ".read"
@@ -75,7 +75,7 @@ func (r *request) trySpawn(fn func()) *api.Error {
 	slots := q.slots
 	// Look for wait_ms before decoding, so that a burst of long polls does not use ordinary slots even
 	// briefly.
-	if r.subject.Class == api.ClassRead && bytes.Contains(r.msg.Data, []byte(`"wait_ms"`)) {
+	if (r.subject.Class == api.ClassRead || r.verb.has(ofConsumer)) && bytes.Contains(r.msg.Data, []byte(`"wait_ms"`)) {
 		slots = q.waiting
 	}
 	if err := r.acquire(r.msg.Size()); err != nil {
@@ -121,7 +121,7 @@ func (r *request) acquireDecoded() (int, *api.Error) {
 // they are decoded where other requests queue behind them.
 func (r *request) checkAdminSize() *api.Error {
 	const most = 64 << 10
-	if n := len(r.msg.Data); n > most {
+	if n := len(r.msg.Data); n > most && !r.verb.has(ofConsumer) {
 		return api.ErrTooLarge.With("the request has %d bytes; %s.%s takes at most %d; subjects.md lists its fields",
 			n, r.subject.Store, r.subject.Class, most)
 	}
@@ -174,7 +174,9 @@ func (r *request) withTurn(ctx context.Context, query any) context.Context {
 // Memory implements delivery.Pusher. A push subscription has no client that could retry, so it waits for
 // memory without a time limit.
 func (p *Publisher) Memory(store string) delivery.Memory {
-	return delivery.Memory{Turn: p.requests.working.Turn(store+".deliver", pageWork, 0), Ahead: p.requests.ahead}
+	return delivery.Memory{
+		Turn: p.requests.working.Turn(store+".deliver", pageWork, 0), Ahead: p.requests.ahead, Orphans: &p.orphans,
+	}
 }
 
 // admitReply refuses a large reply to a read whose client is not keeping up with what it is sent.

@@ -37,7 +37,7 @@ func (p *Publisher) Committed(s *stores.Store, events []api.Event) {
 				p.publishMember(*e)
 				continue
 			}
-			if configsvc.AboutUsers(e.Stream) { // only cluster admins see these, on request
+			if !configsvc.AboutAStore(e.Stream) { // users and followers are shown only on request
 				continue
 			}
 			if change, err := configsvc.Describe(*e); err == nil {

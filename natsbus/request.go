@@ -46,6 +46,8 @@ type request struct {
 	asker     *server.Asker
 	fromHub   bool // sent by a client of a hub, without a user
 	forwarded bool // it came from another node, and must not be sent on
+	// inner gets the reply to a request that this node makes on a client's behalf; see askInner.
+	inner func(value any, data []byte, failed *api.Error)
 
 	// What the request holds of the node's budgets until it is replied to.
 	share    string
@@ -142,6 +144,11 @@ func (r *request) reply(v any, err *api.Error) {
 		r.fail(err)
 		return
 	}
+	if r.inner != nil {
+		r.release()
+		r.inner(v, nil, nil)
+		return
+	}
 	flatten(v)
 	raw, merr := api.Marshal(v)
 	if merr != nil {
@@ -183,6 +190,11 @@ func (r *request) count(failed *api.Error) {
 }
 
 func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
+	if r.inner != nil {
+		r.release()
+		r.inner(nil, data, failed)
+		return
+	}
 	if err := r.admitReply(len(data)); err != nil {
 		data, header = form.Failure(r.subject, err)
 		failed = err

@@ -44,12 +44,13 @@ func (rs *reads) readStoreErased(r *request) {
 		if err != nil {
 			return nil, err
 		}
+		res.FollowersUnknown = rs.followersUnknown()
 		// The names of followers reveal those of subscriptions; see hidesFollowers.
 		if r.asker.Authorize(api.Subject{Store: store, Class: api.ClassRead, Verb: "subscriptions"}) != nil &&
 			r.asker.Authorize(api.Subject{
 				Store: api.ConfigStore, Class: api.ClassWrite, Verb: "erase", Name: store,
 			}) != nil {
-			res.Followers = nil
+			res.Followers, res.Awaited = nil, nil
 		}
 		if be := rs.backend.Load(); !q.ListOnly {
 			nodes, _ := be.Directory.Nodes()

@@ -50,7 +50,7 @@ func (us usageReads) answer(ctx context.Context, q *usage.Query, asker *server.A
 	}
 	config := us.backend.Load().Config
 	res := q.Page(usage.Cluster{
-		Rows: us.heads.table.All(), Outage: outage, Unsure: unsure, Now: time.Now(),
+		Rows: us.heads.table.All(), Outage: outage, Unsure: unsure, Now: time.Now(), Backlogs: us.backlogsOf(),
 		Shows: func(store string) bool { return asker.Sees(store) && config.Has(store) },
 	})
 	res.Missing = names(missing)

@@ -129,11 +129,12 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 func (r *request) whoami() *api.WhoamiResponse {
 	be := r.at.backend.Load()
 	who := &api.WhoamiResponse{
-		Reply:    api.Reply{Type: api.TypeWhoami},
-		User:     r.asker.Name,
-		Grants:   []api.Grant{},
-		Required: be.Config.Users().Required,
-		Cluster:  be.Directory.ClusterID(),
+		Reply:      api.Reply{Type: api.TypeWhoami},
+		User:       r.asker.Name,
+		Grants:     []api.Grant{},
+		Required:   be.Config.Users().Required,
+		Cluster:    be.Directory.ClusterID(),
+		Recoveries: be.Directory.Recoveries(),
 	}
 	if r.asker != server.NoUser {
 		who.Grants = append(who.Grants, r.asker.Grants...)

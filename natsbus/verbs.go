@@ -34,6 +34,7 @@ const (
 	appends                         // it is counted as an append, and is small once it is checked
 	fetchesEvents                   // it may wait for a long time, like a read
 	settles                         // an ack or a nack; they come in bursts, which the subscription bounds
+	ofConsumer                      // it concerns the subscriptions of several stores, and its budget is its user's
 	audited                         // it has effects outside the store; requests of admins are audited anyway
 )
 
@@ -120,7 +121,7 @@ func init() {
 		{store, r, "snapshot"}:      namedRead((*open).Snapshot, nil).with(readsEvents),
 		{store, r, "snapshots"}:     namedRead((*open).Snapshots, nil),
 		{store, r, "subscription"}:  namedRead((*open).Subscription, nil).with(passive | atLeader),
-		{store, r, "subscriptions"}: plainRead((*open).Subscriptions, nil).with(passive | atLeader).needs(longList),
+		{store, r, "subscriptions"}: {read: (*reads).listSubscriptions, traits: passive | atLeader, work: longList},
 		{store, r, "parked"}:        namedRead((*open).Parked, nil).with(passive),
 		{store, r, "deliveries"}:    namedRead((*open).Deliveries, nil).with(passive | atLeader),
 		{store, r, "outcomes"}:      plainRead((*open).Outcomes, nil).with(passive | atLeader),
@@ -144,6 +145,10 @@ func init() {
 		{config, r, "erased"}:     {read: (*reads).readStoreErased, work: asksAll},
 		{config, r, "erasures"}:   {read: (*reads).readStoreErasures, work: asksAll},
 
+		{config, w, "follower"}:        configures((*configurator).followerWrite),
+		{config, w, "follower_delete"}: configures((*configurator).followerDeleteWrite).with(audited),
+		{config, r, "followers"}:       {read: (*reads).listFollowers, work: asksAll},
+
 		{config, r, "get"}:        configRead((*configsvc.Service).Get, nil),
 		{config, r, "list"}:       {read: (*reads).listStores, work: 2 * longList},
 		{config, r, "history"}:    configRead((*configsvc.Service).History, nil),
@@ -165,6 +170,10 @@ func init() {
 		{cluster, w, "balance"}:  changesMembers,
 
 		{cluster, w, "finish_upgrade"}: configures((*configurator).finishUpgradeWrite),
+
+		{cluster, w, "fetch"}: {unrouted: func(ws *writes, r *request) { ws.consumers.fetch(r) }, traits: ofConsumer},
+		{cluster, w, "ack"}:   {unrouted: func(ws *writes, r *request) { ws.consumers.ack(r) }, traits: ofConsumer},
+		{cluster, w, "nack"}:  {unrouted: func(ws *writes, r *request) { ws.consumers.nack(r) }, traits: ofConsumer},
 
 		{cluster, r, "info"}:    clusterRead((*reads).clusterInfo),
 		{cluster, r, "leaders"}: clusterRead((*reads).readLeaders).needs(longList),

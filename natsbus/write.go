@@ -22,6 +22,7 @@ type writes struct {
 	config      *configurator
 	leaderships *Leaderships
 	publisher   *Publisher
+	consumers   *consumers
 }
 
 var _ route.Handler = (*writes)(nil)
@@ -220,7 +221,7 @@ func (r *request) conclude(w *write, o route.Outcome) {
 		}
 		r.reply(r.results.Response(), nil)
 	case o.Remote != nil:
-		if r.isFetch() {
+		if r.isFetch() && r.inner == nil {
 			r.at.farewell.Fetched(r.msg, o.Remote.Data)
 		}
 		r.send(o.Remote.Data, o.Remote.Header, o.Err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/delivery"
 	"github.com/quorate/quorate/stores/internal/storetest"
 	"github.com/quorate/quorate/stores/replica"
 )
@@ -66,7 +67,7 @@ func TestEndWaitsEndsReads(t *testing.T) {
 	}
 	var a storetest.Answers
 	if res, err := storetest.Ask[api.SubscriptionFetchResponse](&a, func(done replica.Done) *api.Error {
-		return s.FetchSubscription("mail", api.SubscriptionFetchRequest{}, time.Now().Add(time.Hour), nil, done)
+		return s.FetchSubscription("mail", delivery.Fetch{}, time.Now().Add(time.Hour), nil, done)
 	}); err != nil || len(res.Events) > 0 {
 		t.Errorf("a fetch that comes: %+v, %v", res, err)
 	}

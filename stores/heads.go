@@ -24,6 +24,11 @@ func (s *Store) touchHead() {
 
 func (s headSource) Row() (heads.Row, bool) {
 	s.headOutdated.Store(false)
+	return s.HeadRow()
+}
+
+// HeadRow returns the replica's row as it is now. It reports false if the replica is closed.
+func (s *Store) HeadRow() (heads.Row, bool) {
 	if s.silent.Load() { // a replica that is still being copied reports no head
 		return heads.Row{Store: s.Name(), Incarnation: s.Spec().Incarnation}, true
 	}

@@ -62,7 +62,7 @@ func createSubscription(t *testing.T, s *Store, config api.SubscriptionConfig) *
 func fetchAll(s *Store) (*api.SubscriptionFetchResponse, *api.Error) {
 	var a storetest.Answers
 	return storetest.Ask[api.SubscriptionFetchResponse](&a, func(done replica.Done) *api.Error {
-		return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 10}, time.Now(), nil, done)
+		return s.FetchSubscription("mail", fetchOf(10), time.Now(), nil, done)
 	})
 }
 
@@ -110,4 +110,8 @@ func holdBack(m *Manager, cl class) (release func()) {
 	}
 	add(m.queue.bounds[cl].atOnce)
 	return sync.OnceFunc(func() { add(-m.queue.bounds[cl].atOnce) })
+}
+
+func fetchOf(limit int) delivery.Fetch {
+	return delivery.Fetch{SubscriptionFetchRequest: api.SubscriptionFetchRequest{Limit: limit}}
 }

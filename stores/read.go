@@ -3,9 +3,11 @@ package stores
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/delivery"
 	"github.com/quorate/quorate/stores/replica"
 )
 
@@ -135,13 +137,18 @@ func (rs sleepRecords) readAtEnd(ctx, wait context.Context, name string, r *api.
 
 // FetchAtEnd answers a fetch from the sleep record, if the store sleeps and has nothing to deliver until wait
 // is done. Otherwise it returns nil, as soon as the fetch needs a leader.
-func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription string) *api.SubscriptionFetchResponse {
+func (m *Manager) FetchAtEnd(
+	ctx, wait context.Context, name, subscription string, erasures bool,
+) *api.SubscriptionFetchResponse {
 	n := m.sleepRecords.byName(name)
 	if n == nil {
 		return nil
 	}
 	sub, ok := n.Drained[subscription]
-	if !ok || !m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.SleepRecord) {
+	owes := erasures && !slices.ContainsFunc(n.Backlogs, func(b delivery.Backlog) bool {
+		return b.Subscription == subscription && b.Follows && b.OwedSince == 0
+	})
+	if !ok || owes || !m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.SleepRecord) {
 		return nil
 	}
 	due := wait

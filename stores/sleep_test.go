@@ -413,7 +413,7 @@ func TestSleepChangesNoAnswerAtTheEnd(t *testing.T) {
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	c.sleep()
-	if got := m.FetchAtEnd(t.Context(), over, "orders", "mail"); got != nil {
+	if got := m.FetchAtEnd(t.Context(), over, "orders", "mail", false); got != nil {
 		t.Errorf("an event waits, and the note answers %+v", got)
 	}
 	s = c.write("orders", "first") // a duplicate
@@ -439,7 +439,7 @@ func TestSleepChangesNoAnswerAtTheEnd(t *testing.T) {
 			t.Errorf("%+v: got %+v, want %+v", r, got, awake)
 		}
 	}
-	if got := m.FetchAtEnd(t.Context(), over, "orders", "mail"); got == nil || !reflect.DeepEqual(got, fetched) {
+	if got := m.FetchAtEnd(t.Context(), over, "orders", "mail", false); got == nil || !reflect.DeepEqual(got, fetched) {
 		t.Errorf("fetched %+v, want %+v", got, fetched)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -217,6 +218,7 @@ func (c *restoreCmd) Run(e *env) error {
 	}
 	var leftOut client.LeftOut
 	o := client.RestoreOptions{LeftOut: func(l client.LeftOut) { leftOut, what["left_out"] = l, l }}
+	o.Subscriptions = func(restarted, kept []string) { noteSubscriptions(e, c.Store, restarted, kept) }
 	if o.Erased, err = c.erased(e, files, &backup.Header); err != nil {
 		return err
 	}
@@ -334,6 +336,18 @@ func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 			"which was erased at %s. Consumers and webhooks that have dropped its data resume from "+
 			"their positions in the backup; delete their subscriptions to have all events delivered again\n",
 			b.Header.Store, rewind.Stamp(proof.Erasure.Time.Truncate(time.Second)))
+	}
+}
+
+// noteSubscriptions prints what has become of a backup's subscriptions in a store whose events no consumer has.
+func noteSubscriptions(e *env, store string, restarted, kept []string) {
+	if len(restarted) > 0 {
+		fmt.Fprintf(e.stderr, "quorate: note: these consumers of patterns get the store from its first event: %s\n",
+			strings.Join(restarted, ", "))
+	}
+	if len(kept) > 0 {
+		fmt.Fprintf(e.stderr, "quorate: note: these subscriptions continue where the backup has them: %s; to have "+
+			"all events delivered again, run quorate subscription delete %s NAME\n", strings.Join(kept, ", "), store)
 	}
 }
 

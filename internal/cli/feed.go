@@ -146,7 +146,7 @@ func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 		return err
 	}
 	return c.follow(e, cmp.Or(c.Name, c.Stream), func(ctx context.Context, cl *client.Client, m *sink.Monitor) error {
-		if err := m.Await(ctx, cl); err != nil {
+		if err := m.Await(ctx, cl); err != nil && !erased(ctx, cl, c.Store, err) {
 			return err
 		}
 		options := slices.Concat(t.opts, feed.ConnectOptions(), []nats.Option{nats.Name("quorate feed " + c.Store)})
@@ -297,4 +297,13 @@ func (f *webhookFlags) settings() (r api.SubscriptionUpdateRequest, err error) {
 	}
 	r.Query, err = f.query()
 	return r, err
+}
+
+// erased reports whether err says that the store does not exist, and a store of its name was erased. A feed then
+// still has to purge its messages.
+func erased(ctx context.Context, cl *client.Client, store string, err error) bool {
+	if errors.Is(err, api.ErrStoreNotFound) {
+		_, err = cl.StoreErased(ctx, store, api.StoreErasedRequest{ListOnly: true})
+	}
+	return err == nil
 }

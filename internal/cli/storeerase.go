@@ -25,13 +25,14 @@ type storeEraseCmd struct {
 	Yes             bool          `help:"Do not ask before erasing a store that exists. Only a terminal is asked." env:"-"`
 	Wait            time.Duration `help:"How long to wait for the nodes; 0: do not ask them." default:"1m"`
 	Follower        []string      `help:"Also wait for this feed or consumer, and fail unless it has acknowledged the erasure." placeholder:"NAME"`
+	Followers       bool          `help:"Also wait for all followers of patterns, and fail unless they have acknowledged it."`
 }
 
 func (c *storeEraseCmd) Run(e *env) error {
 	switch {
 	case c.Wait < 0:
 		return usagef("--wait %s: it cannot be negative", c.Wait)
-	case c.Wait == 0 && len(c.Follower) > 0:
+	case c.Wait == 0 && (len(c.Follower) > 0 || c.Followers):
 		return usagef("--follower needs time to wait; leave out --wait 0")
 	case c.Incarnation != nil && *c.Incarnation < 1: // in the request, 0 would mean all incarnations
 		return usagef("--incarnation %d: incarnations are numbered from 1; quorate config history lists them",
@@ -55,7 +56,10 @@ func (c *storeEraseCmd) Run(e *env) error {
 			erasure.PrintStoreErasure(e.stdout, erased.Erasure)
 		}
 		report, err := erasure.AwaitStore(e.ctx, cl, c.Name,
-			erasure.StoreWait{Wait: c.Wait, Followers: c.Follower, ListOnly: c.Wait == 0, Timeout: c.Timeout})
+			erasure.StoreWait{
+				Wait: c.Wait, Followers: c.Follower, All: c.Followers, Grace: followersGrace, ListOnly: c.Wait == 0,
+				Timeout: c.Timeout,
+			})
 		if err != nil {
 			return fmt.Errorf("the erasure is recorded, and the nodes continue; look again with %s: %w",
 				erasure.WaitCommand(c.Name, c.Follower), err)
@@ -65,7 +69,7 @@ func (c *storeEraseCmd) Run(e *env) error {
 			Changed bool `json:"changed"`
 			Deleted bool `json:"deleted,omitempty"`
 		}{report, erased.Changed, erased.Deleted}
-		return cmp.Or(c.print(e, res, func(w *tabwriter.Writer) { report.Print(w) }), report.Unfinished(c.Follower))
+		return cmp.Or(c.print(e, res, func(w *tabwriter.Writer) { report.Print(w) }), report.Unfinished(c.Follower, c.Followers))
 	})
 }
 
@@ -118,13 +122,14 @@ func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) 
 
 type storeErasedCmd struct {
 	clientFlags
-	Name     string        `arg:"" optional:"" help:"Default: list the erasures of all stores."`
-	Wait     time.Duration `help:"Wait this long for the nodes, including those that are down, and fail unless all are done." placeholder:"DURATION"`
-	Follower []string      `help:"Also fail unless this feed or consumer has acknowledged the erasure; --wait waits for it too." placeholder:"NAME"`
+	Name      string        `arg:"" optional:"" help:"Default: list the erasures of all stores."`
+	Wait      time.Duration `help:"Wait this long for the nodes, including those that are down, and fail unless all are done." placeholder:"DURATION"`
+	Follower  []string      `help:"Also fail unless this feed or consumer has acknowledged the erasure; --wait waits for it too." placeholder:"NAME"`
+	Followers bool          `help:"The same for all followers of patterns."`
 }
 
 func (c *storeErasedCmd) Run(e *env) error {
-	judges := c.Wait != 0 || len(c.Follower) > 0
+	judges := c.Wait != 0 || len(c.Follower) > 0 || c.Followers
 	switch {
 	case c.Wait < 0:
 		return usagef("--wait %s: it cannot be negative", c.Wait)
@@ -139,7 +144,7 @@ func (c *storeErasedCmd) Run(e *env) error {
 			return c.list(ctx, e, cl)
 		}
 		report, err := erasure.AwaitStore(e.ctx, cl, c.Name,
-			erasure.StoreWait{Wait: c.Wait, Followers: c.Follower, Down: true, Timeout: c.Timeout})
+			erasure.StoreWait{Wait: c.Wait, Followers: c.Follower, All: c.Followers, Down: true, Timeout: c.Timeout})
 		if err != nil {
 			return err
 		}
@@ -150,7 +155,7 @@ func (c *storeErasedCmd) Run(e *env) error {
 		if err != nil || !judges {
 			return err
 		}
-		return report.Unfinished(c.Follower)
+		return report.Unfinished(c.Follower, c.Followers)
 	})
 }
 

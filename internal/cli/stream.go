@@ -207,7 +207,7 @@ func (c *streamEraseCmd) Run(e *env) error {
 		}
 		return cmp.Or(c.print(e, res, func(w *tabwriter.Writer) {
 			erasure.PrintNodes(w, res.Nodes, time.Now())
-			erasure.PrintFollowers(w, res.Followers, time.Now())
+			erasure.PrintFollowers(w, res.Followers, res.FollowersUnknown, time.Now())
 			erasure.PrintBackups(w, erased.Erasure)
 		}), unfinished(res, c.Stream, c.Followers))
 	})

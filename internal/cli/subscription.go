@@ -199,6 +199,9 @@ func (c *subscriptionListCmd) Run(e *env) error {
 			fmt.Fprintln(w,
 				"SUBSCRIPTION\tCURSOR\tLAG\tACKED\tPARKED\tFAILING\tERASURES OWED\tDELIVERS TO\tDESCRIPTION")
 			for _, s := range list {
+				if s.ID == 0 {
+					s.Config.Description = "follows " + s.Pattern + ", and has no entry here yet"
+				}
 				fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\n", s.Name, s.Cursor, s.Lag, s.Acked, s.Parked,
 					s.Failing, erasuresOwed(&s), shell.Cell(s.Config.DeliverSubject), shell.Cell(s.Config.Description))
 			}

@@ -44,23 +44,12 @@ func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 	if err != nil {
 		return err
 	}
-	deleted := []string{}
-	for _, store := range stores {
-		ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
-		_, failed := cl.Store(store).Subscription(c.Name).Delete(ctx)
-		cancel()
-		switch {
-		case failed == nil:
-			deleted = append(deleted, store)
-		case e.ctx.Err() != nil:
-			return failed
-		case err == nil:
-			err = failed
-		}
+	deleted, err := deleteSubscriptions(e, cl, c.Name, c.Timeout, stores)
+	if err == nil {
+		err = retire(e, cl, c.Name, c.Store, c.Timeout, func(api.Follower) bool { return true })
 	}
 	if err != nil {
-		return remarkf(err, "it is deleted in %d of %s; run the command again for the others",
-			len(deleted), english.Count(len(stores), "store"))
+		return err
 	}
 	return c.print(e, map[string][]string{"deleted_in": deleted}, func(w *tabwriter.Writer) {
 		fmt.Fprintf(w, "subscription %s is deleted in %s\n", c.Name, english.Count(len(deleted), "store"))
@@ -89,4 +78,29 @@ func storesWith(
 			return slices.Compact(stores), nil
 		}
 	}
+}
+
+// deleteSubscriptions deletes the subscription in each of the stores, and returns those in which that has worked.
+func deleteSubscriptions(
+	e *env, cl *client.Client, name string, timeout time.Duration, stores []string,
+) (deleted []string, err error) {
+	deleted = []string{}
+	for _, store := range stores {
+		ctx, cancel := context.WithTimeout(e.ctx, timeout)
+		_, failed := cl.Store(store).Subscription(name).Delete(ctx)
+		cancel()
+		switch {
+		case failed == nil:
+			deleted = append(deleted, store)
+		case e.ctx.Err() != nil:
+			return nil, failed
+		case err == nil:
+			err = failed
+		}
+	}
+	if err != nil {
+		return nil, remarkf(err, "it is deleted in %d of %s; run the command again for the others",
+			len(deleted), english.Count(len(stores), "store"))
+	}
+	return deleted, nil
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/base/watch"
 )
 
 const (
@@ -16,7 +15,6 @@ const (
 	// store answers every 10 s.
 	SilentAfter = 20 * time.Second
 	askFor      = 5 * time.Second
-	askAgain    = 250 * time.Millisecond
 )
 
 // AwaitStore returns nil once the store answers, and waits while it has no leader. It fails with an
@@ -29,21 +27,16 @@ func (m *Monitor) AwaitStore(ctx context.Context, store *client.Store) error {
 }
 
 func (m *Monitor) await(ctx context.Context, whom string, ask func(context.Context) error) error {
-	for {
+	return m.Retry(ctx, nil, func() error {
 		asking, cancel := context.WithTimeout(ctx, askFor)
+		defer cancel()
 		err := ask(asking)
-		unanswered := asking.Err() != nil
-		cancel()
 		refusal, refused := errors.AsType[*api.Error](err)
-		if err == nil || ctx.Err() != nil || errors.Is(err, api.ErrFeature) ||
-			!unanswered && !(refused && refusal.Retryable()) {
-			return err
+		if err != nil && !errors.Is(err, api.ErrFeature) && (asking.Err() != nil || refused && refusal.Retryable()) {
+			return Temporary(fmt.Errorf("%s does not answer: %w", whom, err))
 		}
-		m.Failed(fmt.Errorf("%s does not answer: %w", whom, err))
-		if err := watch.Pause(ctx, askAgain); err != nil {
-			return err
-		}
-	}
+		return err
+	})
 }
 
 // Await is AwaitStore for the monitor's store. For a pattern it waits for the cluster, and warns once

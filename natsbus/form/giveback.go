@@ -17,14 +17,24 @@ func GiveBack(subjects api.Subjects, answer []byte) (subject string, payload []b
 		Events       []struct {
 			Position uint64 `json:"position"`
 			Attempt  int    `json:"attempt"`
+			Erasure  uint64 `json:"erasure"`
+			Receipt  string `json:"receipt"`
 		} `json:"events"`
 	}
-	if json.Unmarshal(answer, &res) != nil || res.Type != api.TypeSubscriptionFetch || len(res.Events) == 0 {
+	if json.Unmarshal(answer, &res) != nil || len(res.Events) == 0 ||
+		res.Type != api.TypeSubscriptionFetch && res.Type != api.TypeFetch {
 		return "", nil
 	}
-	nack := api.SubscriptionNackRequest{ID: res.ID, Unseen: true}
+	nack, all := api.SubscriptionNackRequest{ID: res.ID, Unseen: true}, api.NackRequest{Unseen: true}
 	for _, e := range res.Events {
-		nack.Positions, nack.Attempts = append(nack.Positions, e.Position), append(nack.Attempts, e.Attempt)
+		all.Receipts, nack.Erasure = append(all.Receipts, e.Receipt), e.Erasure
+		if e.Erasure == 0 {
+			nack.Positions, nack.Attempts = append(nack.Positions, e.Position), append(nack.Attempts, e.Attempt)
+		}
+	}
+	if res.Type == api.TypeFetch {
+		payload, _ = api.Marshal(all) // cannot fail: it has only text
+		return subjects.Write(api.ClusterStore, "nack", res.Subscription), payload
 	}
 	payload, _ = api.Marshal(nack) // cannot fail: nack has only numbers
 	return subjects.Write(res.Store, "subscription.nack", res.Subscription), payload

@@ -96,7 +96,8 @@ func (l *leaf) onRequest(m *nats.Msg) {
 	delete(question.Header, headerTrace)
 	if m.Reply != "" {
 		question.Reply = l.inbox + m.Reply
-		if s, err := l.server.Subjects.Parse(m.Subject); err == nil && s.Class == api.ClassRead {
+		if s, err := l.server.Subjects.Parse(m.Subject); err == nil &&
+			(s.Class == api.ClassRead || s.Store == api.ClusterStore && s.IsFetch()) {
 			if question.Header == nil {
 				question.Header = nats.Header{}
 			}

@@ -83,7 +83,7 @@ func (d *delivery) inFlight(upTo uint64) []*item {
 func (d *delivery) nack(
 	now time.Time, r *api.SubscriptionNackRequest, done func(n int, cursor uint64, err *api.Error),
 ) {
-	n, refused := 0, 0
+	n, refused := d.nackErasure(now, r), 0
 	for i, position := range r.Positions {
 		it := d.items[position]
 		if it == nil || it.state != itemFlies || len(r.Attempts) > 0 && r.Attempts[i] != it.tries+1 {

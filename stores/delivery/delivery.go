@@ -26,6 +26,7 @@ type delivery struct {
 	encoded   []byte // cfg as it is encoded in the replicated state
 	outdated  bool   // query or order have changed; see followConfig
 	postponed postponed
+	notices   notices
 
 	floor   uint64 // the committed cursor: every event up to here is done or not selected
 	scanned uint64 // everything up to here has been read
@@ -202,9 +203,9 @@ func (d *delivery) pushable() bool { return d.pushing && d.capacity() > 0 && d.f
 // waits reports whether there may be an event to deliver, whether or not a client wants it.
 func (d *delivery) waits() bool { return d.first() != nil || !d.end || d.overdue() }
 
-// deliverPage delivers up to limit events, and at most one page of bytes. The first event may be larger than
-// a page, but not larger than the consumer's window.
-func (d *delivery) deliverPage(now time.Time, limit, window int) ([]api.DeliveredEvent, error) {
+// deliverPage delivers up to limit events, and at most maxBytes. The first event may be larger than
+// that, but not larger than the consumer's window.
+func (d *delivery) deliverPage(now time.Time, limit, maxBytes, window int) ([]api.DeliveredEvent, error) {
 	d.dropStale()
 	var events []api.DeliveredEvent
 	size := 0
@@ -226,7 +227,7 @@ func (d *delivery) deliverPage(now time.Time, limit, window int) ([]api.Delivere
 			continue
 		}
 		size += replica.EventBytes(e)
-		if size > window || size > api.MaxPageBytes && len(events) > 0 {
+		if size > window || size > maxBytes && len(events) > 0 {
 			break
 		}
 		d.ready.remove(it)
@@ -245,7 +246,7 @@ func (d *delivery) fly(it *item, now time.Time) {
 		return
 	}
 	it.since = now
-	it.state, it.at = itemFlies, now.Add(time.Duration(d.cfg.AckWaitMS)*time.Millisecond)
+	it.state, it.at = itemFlies, now.Add(d.ackWait())
 	d.timers.add(it)
 	if d.cfg.Ordered {
 		d.lanes[it.stream].flying++
@@ -259,7 +260,7 @@ func (d *delivery) extend(now time.Time, position uint64) int {
 		return 0
 	}
 	d.timers.remove(it)
-	it.at = now.Add(time.Duration(d.cfg.AckWaitMS) * time.Millisecond)
+	it.at = now.Add(d.ackWait())
 	d.timers.add(it)
 	return 1
 }
@@ -365,6 +366,6 @@ func (d *delivery) fail(err *api.Error) {
 // idle reports whether discarding the delivery would lose only its fetches. The scan position does not
 // count as a loss, as long as all selected events are done.
 func (d *delivery) idle() bool {
-	return d.flying == 0 && d.timers.Len() == 0 && d.underway == nil &&
+	return d.flying == 0 && d.notices.again.IsZero() && d.notices.unseen.IsZero() && d.timers.Len() == 0 && d.underway == nil &&
 		len(d.pending.items)+len(d.pending.acked)+len(d.pending.waits)+len(d.tried) == 0 && d.lazyAt.IsZero()
 }

@@ -54,7 +54,7 @@ func TestConsumersShareAStore(t *testing.T) {
 		wg.Go(func() {
 			for acked.Load() < events {
 				page, err := storetest.Ask[api.SubscriptionFetchResponse](&a, func(done replica.Done) *api.Error {
-					return s.FetchSubscription("work", api.SubscriptionFetchRequest{Limit: 5},
+					return s.FetchSubscription("work", fetchOf(5),
 						time.Now().Add(20*time.Millisecond), nil, done)
 				})
 				if err != nil {
@@ -91,7 +91,7 @@ func TestConsumersShareAStore(t *testing.T) {
 				t.Error(err)
 			}
 			if _, err := storetest.Ask[api.SubscriptionFetchResponse](&a, func(done replica.Done) *api.Error {
-				return s.FetchSubscription("other", api.SubscriptionFetchRequest{Limit: 5}, time.Now(), nil, done)
+				return s.FetchSubscription("other", fetchOf(5), time.Now(), nil, done)
 			}); err != nil {
 				t.Error(err)
 			}
@@ -109,7 +109,7 @@ func TestConsumersShareAStore(t *testing.T) {
 	}
 	// A fetch that waits when the store closes is answered as well.
 	waits := make(chan *api.Error, 1)
-	if err := s.FetchSubscription("work", api.SubscriptionFetchRequest{}, time.Now().Add(time.Hour), nil,
+	if err := s.FetchSubscription("work", Fetch{}, time.Now().Add(time.Hour), nil,
 		func(_ any, err *api.Error) { waits <- err }); err != nil {
 		t.Fatal(err)
 	}
@@ -206,7 +206,7 @@ func TestRequestBehindACreateFindsTheSubscription(t *testing.T) {
 	looked, proceed := lateLook(s)
 	results := make(chan *api.Error, 2)
 	fetch := func() {
-		if err := s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now(), nil,
+		if err := s.FetchSubscription("mail", fetchOf(1), time.Now(), nil,
 			func(_ any, err *api.Error) { results <- err }); err != nil {
 			t.Fatal(err)
 		}

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -17,10 +18,12 @@ const Unbounded = math.MaxInt
 
 // fetch is a consumer that waits for events.
 type fetch struct {
-	limit  int
-	until  time.Time
-	done   func(events []api.DeliveredEvent, lag uint64, err *api.Error)
-	window Window
+	limit    int
+	maxBytes int // 0 for a whole page
+	erasures bool
+	until    time.Time
+	done     func(events []api.DeliveredEvent, lag uint64, err *api.Error)
+	window   Window
 
 	came   timing.Moment
 	waited bool // see noteWaiting
@@ -32,6 +35,7 @@ func (d *delivery) fetch(f *fetch) { d.fetches = append(d.fetches, f) }
 // serve answers the waiting fetches in order, as long as there are events. A consumer gets no events that it
 // cannot receive, because they would stay in flight until they time out.
 func (d *delivery) serve(now time.Time) error {
+	d.serveErasure(now)
 	for d.servable() {
 		f, window := d.fetches[0], Unbounded
 		if f.window != nil {
@@ -42,7 +46,7 @@ func (d *delivery) serve(now time.Time) error {
 			f.done(nil, d.lag(), nil)
 			continue
 		}
-		events, err := d.deliverPage(now, f.limit, window)
+		events, err := d.deliverPage(now, f.limit, cmp.Or(f.maxBytes, api.MaxPageBytes), window)
 		if err != nil {
 			return err
 		}

@@ -22,7 +22,7 @@ func TestSubscriptionsDeliverNothingThatWentAfterTheyReadAhead(t *testing.T) {
 	next := func(want string) {
 		t.Helper()
 		res, err := replica.Await(func(done replica.Done) *api.Error {
-			return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1},
+			return s.FetchSubscription("mail", fetchOf(1),
 				time.Now().Add(time.Minute), nil, done)
 		})
 		if got, _ := res.(*api.SubscriptionFetchResponse); err != nil || len(got.Events) != 1 ||
@@ -84,7 +84,7 @@ func TestEventsThatAreGoneLeaveTheirSubscriptions(t *testing.T) {
 				createSubscription(t, s, api.SubscriptionConfig{AckWaitMS: 600_000})
 				fetch := func(limit int) []api.DeliveredEvent {
 					res, err := replica.Await(func(done replica.Done) *api.Error {
-						return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: limit},
+						return s.FetchSubscription("mail", fetchOf(limit),
 							s.Now().Add(time.Minute), nil, done)
 					})
 					if err != nil {

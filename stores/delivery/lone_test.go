@@ -108,6 +108,10 @@ func createSubscription(t *testing.T, s *store, config api.SubscriptionConfig) *
 func fetchAll(s *store) (*api.SubscriptionFetchResponse, *api.Error) {
 	var a storetest.Answers
 	return storetest.Ask[api.SubscriptionFetchResponse](&a, func(done replica.Done) *api.Error {
-		return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 10}, time.Now(), nil, done)
+		return s.FetchSubscription("mail", fetchOf(10), time.Now(), nil, done)
 	})
+}
+
+func fetchOf(limit int) Fetch {
+	return Fetch{SubscriptionFetchRequest: api.SubscriptionFetchRequest{Limit: limit}}
 }

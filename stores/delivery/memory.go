@@ -14,6 +14,8 @@ import (
 type Memory struct {
 	Turn  *budget.Turn   // held while a page of events is read or sent
 	Ahead *budget.Shares // bytes of events that are read before they are delivered
+	// Orphans gets the events that are in flight when a delivery ends. It may be nil.
+	Orphans *Orphans
 }
 
 // inTurn calls work while the worker holds Memory.Turn. Afterwards it keeps the events that the delivery has

@@ -216,9 +216,10 @@ func (d *delivery) renew() error {
 	if err != nil {
 		return err
 	}
-	fetches, deferred := d.fetches, d.deferred
+	d.loseSight(slices.Collect(maps.Keys(d.items)))
+	fetches, deferred, notices := d.fetches, d.deferred, d.notices
 	*d = *newDelivery(s, d.events)
-	d.fetches, d.deferred = fetches, deferred
+	d.fetches, d.deferred, d.notices = fetches, deferred, notices
 	return d.again(s)
 }
 

@@ -15,6 +15,11 @@ import (
 // CreateSubscription creates a durable subscription. config is complete. See replica.Done for
 // when done is called. The result is an *api.SubscriptionCreateResponse.
 func (s *Service) CreateSubscription(name string, config api.SubscriptionConfig, done replica.Done) *api.Error {
+	return s.create(name, config, s.replica.AdmitBytes, done)
+}
+
+// create is CreateSubscription. admit refuses a new subscription if there is no room for it.
+func (s *Service) create(name string, config api.SubscriptionConfig, admit func() *api.Error, done replica.Done) *api.Error {
 	if err := s.beginAt(name, &config); err != nil {
 		return err
 	}
@@ -23,7 +28,7 @@ func (s *Service) CreateSubscription(name string, config api.SubscriptionConfig,
 		return err
 	}
 	leadership := s.replica.Leadership()
-	if err := s.replica.AdmitBytes(); err != nil {
+	if err := admit(); err != nil {
 		if there, _, lerr := s.replica.Machine.Subscription(name); lerr != nil {
 			return s.replica.APIError(lerr)
 		} else if there == nil { // if the subscription exists, the command reports that and writes nothing
@@ -173,15 +178,8 @@ func (s *Service) notifyWorker(name string, do func(*delivery) *api.Error) {
 	}
 }
 
-// FetchSubscription asks for events. If there are none, it waits for one until the given time. done
-// is called once, with an *api.SubscriptionFetchResponse, when there are events or the wait is
-// over. FetchSubscription writes nothing.
-func (s *Service) FetchSubscription(
-	name string, r api.SubscriptionFetchRequest, until time.Time, window Window, done replica.Done,
-) *api.Error {
-	if err := r.Check(); err != nil {
-		return err
-	}
+// fetch hands the fetch to the subscription's worker.
+func (s *Service) fetch(name string, r Fetch, until time.Time, window Window, done replica.Done) *api.Error {
 	if w, _ := s.dispatcher.find(name); w != nil && w.waiting.Load() >= maxWaiting {
 		return api.ErrOverloaded.With("%d fetches wait at subscription %s; slow down and retry", maxWaiting, name)
 	}
@@ -196,7 +194,9 @@ func (s *Service) FetchSubscription(
 		}()
 	}
 	id := uint64(0)
-	f := &fetch{limit: r.Limit, until: until, window: window, came: timing.Now()}
+	f := &fetch{
+		limit: r.Limit, maxBytes: r.MaxBytes, erasures: r.Erasures, until: until, window: window, came: timing.Now(),
+	}
 	f.done = func(events []api.DeliveredEvent, lag uint64, err *api.Error) {
 		if !f.waited && len(events) > 0 {
 			defer func() { s.fetchTimes.Observe(timing.Now().Since(f.came)) }()
@@ -205,13 +205,7 @@ func (s *Service) FetchSubscription(
 			fail(err)
 			return
 		}
-		if events == nil {
-			events = []api.DeliveredEvent{}
-		}
-		done(&api.SubscriptionFetchResponse{
-			Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: s.replica.Name(), Subscription: name, ID: id,
-			Incarnation: s.replica.Spec().Incarnation, Events: events, Lag: lag,
-		}, nil)
+		done(s.fetchResponse(name, id, events, lag), nil)
 	}
 	return s.dispatcher.send(name, message{
 		do: func(d *delivery, now time.Time) *api.Error {
@@ -226,6 +220,16 @@ func (s *Service) FetchSubscription(
 	})
 }
 
+func (s *Service) fetchResponse(name string, id uint64, events []api.DeliveredEvent, lag uint64) *api.SubscriptionFetchResponse {
+	if events == nil {
+		events = []api.DeliveredEvent{}
+	}
+	return &api.SubscriptionFetchResponse{
+		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: s.replica.Name(), Subscription: name, ID: id,
+		Incarnation: s.replica.Spec().Incarnation, Events: events, Lag: lag,
+	}
+}
+
 // EndFetches answers the waiting fetches as if they had timed out.
 func (s *Service) EndFetches() { s.dispatcher.endWaits() }
 
@@ -236,7 +240,27 @@ func (s *Service) AckSubscription(name string, r api.SubscriptionAckRequest, don
 		return err
 	}
 	return s.sendAck(name, r.ID, r.Incarnation, done,
-		func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error { return d.ack(&r, done) })
+		func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
+			if r.Erasure == 0 {
+				return d.ack(&r, done)
+			}
+			s.ackErasure(d, r.Erasure, done)
+			return nil
+		})
+}
+
+// ackErasure acknowledges the erasures up to the number, and has the worker look for the next one.
+func (s *Service) ackErasure(d *delivery, number uint64, done func(n int, cursor uint64, err *api.Error)) {
+	name, cursor, n := d.name, d.floor, 0
+	if owed := d.notices.next; number > d.notices.followed && (owed == nil || number >= owed.Number) {
+		n = 1
+	}
+	if err := s.replica.AckErased(name, api.ErasedAckRequest{UpTo: number}, func(_ any, err *api.Error) {
+		s.notifyWorker(name, func(*delivery) *api.Error { return nil })
+		done(n, cursor, err)
+	}); err != nil {
+		done(0, cursor, err)
+	}
 }
 
 // NackSubscription reports that events were not processed. When that is committed, the result is an

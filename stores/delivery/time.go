@@ -23,6 +23,11 @@ func (d *delivery) tick(now time.Time) {
 		d.failed(it, now, 0, false, timedOut)
 		d.writeSoon(now)
 	}
+	for _, at := range []*time.Time{&d.notices.again, &d.notices.unseen} {
+		if !at.After(now) {
+			*at = time.Time{}
+		}
+	}
 	if !d.lazyAt.IsZero() && !d.lazyAt.After(now) {
 		d.pending.lazy = true
 	}

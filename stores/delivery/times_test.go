@@ -40,7 +40,7 @@ func TestTimes(t *testing.T) {
 	for _, want := range []int{4, 0} { // the second fetch waits and gets nothing
 		wait := time.Millisecond + time.Duration(want)*time.Minute
 		page, err := storetest.Ask[api.SubscriptionFetchResponse](&a, func(done replica.Done) *api.Error {
-			return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 10}, time.Now().Add(wait), nil, done)
+			return s.FetchSubscription("mail", fetchOf(10), time.Now().Add(wait), nil, done)
 		})
 		if err != nil || len(page.Events) != want {
 			t.Fatalf("%d events, %v; want %d", len(page.Events), err, want)
@@ -55,7 +55,7 @@ func TestTimes(t *testing.T) {
 		t.Errorf("backlog %+v, want %+v with the time of its oldest event", backlogs[0], want)
 	}
 	waited := make(chan int, 1)
-	if err := s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now().Add(time.Minute),
+	if err := s.FetchSubscription("mail", fetchOf(1), time.Now().Add(time.Minute),
 		nil, func(reply any, _ *api.Error) {
 			waited <- len(reply.(*api.SubscriptionFetchResponse).Events)
 		}); err != nil {

@@ -104,7 +104,12 @@ func (w *worker) run() {
 		defer w.resize(0)
 	}
 	d := newDelivery(sub, replicaSource{s})
-	defer func() { w.inFlight.Store(0); w.waiting.Store(0) }()
+	d.notices.takeover = w.in.takeoverOf(sub)
+	defer func() {
+		w.inFlight.Store(0)
+		w.waiting.Store(0)
+		w.memory.Orphans.add(Origin{s.Name(), s.Spec().Incarnation, w.name}, d.deadlines())
+	}()
 	if err := d.again(sub); err != nil {
 		w.refuse(first, err)
 		w.restart(&sub.Config, s.LeaderError(err))
@@ -138,6 +143,9 @@ func (w *worker) run() {
 		if at := d.wake(); !at.IsZero() {
 			wait = min(max(at.Sub(now), 0), wait)
 		}
+		if at := d.erasureDue(now); !at.IsZero() {
+			wait = min(at.Sub(now), wait)
+		}
 		switch {
 		case d.readable() || d.pushable() || d.outdated && d.underway == nil:
 			wait = 0
@@ -146,7 +154,7 @@ func (w *worker) run() {
 		}
 		timer.Reset(wait)
 		var more <-chan struct{}
-		if d.hungry() || push {
+		if d.hungry() || push || d.wantsErasures() {
 			more = changed
 		}
 		select {
@@ -255,6 +263,9 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 		return s.LeaderError(err), false
 	}
 	d.tick(s.Now())
+	if err := d.findErasure(); err != nil {
+		return s.LeaderError(err), false
+	}
 	subject := d.cfg.DeliverSubject
 	d.pushing = subject != "" && w.in.pusher != nil && d.waits() && w.in.pusher.Wanted(s.Name(), subject)
 	if d.readable() {
@@ -262,7 +273,7 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 			return err, false
 		}
 	}
-	if d.servable() || d.pushable() {
+	if d.servable() || d.pushable() || d.erasureServable(s.Now()) {
 		s.Use()
 		if err := w.confirm(); err != nil {
 			return err, false
@@ -300,7 +311,7 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 
 // push publishes one page of events, so that other work can come between pages.
 func (w *worker) push(d *delivery, last replica.Proof) error {
-	events, err := d.deliverPage(w.in.store.Now(), prefetch, Unbounded)
+	events, err := d.deliverPage(w.in.store.Now(), prefetch, api.MaxPageBytes, Unbounded)
 	for i := range events {
 		if !last.Holds(w.term) { // this process was paused, and another leader may have taken over
 			if err := w.confirm(); err != nil {

@@ -85,6 +85,20 @@ func (v *readTx) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, 
 	return f, err
 }
 
+// Follows reports whether the subscription follows erasures and, if not, whether the store is a restored one.
+func (f *FSM) Follows(name string) (follows, restored bool, err error) {
+	err = f.read(func(v *readTx) error {
+		follows = v.sealed(followedKey(name)) != nil
+		if follows || v.st.kinds < kindRestore {
+			return nil
+		}
+		p, err := v.restore()
+		restored = p != nil
+		return err
+	})
+	return follows, restored, err
+}
+
 // Followers lists, in name order, the progress of followers and views in acknowledging the erasures up to
 // the number upTo. The result is never nil.
 func (f *FSM) Followers(upTo uint64) ([]api.ErasureFollower, error) {

@@ -3,7 +3,6 @@ package heads
 import (
 	"cmp"
 	"reflect"
-	"slices"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -93,6 +92,16 @@ func (r *Row) sameHead(o *Row) bool {
 	return c.equal(o)
 }
 
+// Backlog returns the backlog of the subscription or view, or nil if the store has none of that name.
+func (r *Row) Backlog(name string) *Backlog {
+	for i := range r.Backlogs {
+		if r.Backlogs[i].Name == name {
+			return &r.Backlogs[i]
+		}
+	}
+	return nil
+}
+
 // Head returns the row as clients see it, with the backlog of one subscription.
 func (r *Row) Head(subscription string) api.Head {
 	h := api.Head{
@@ -100,11 +109,10 @@ func (r *Row) Head(subscription string) api.Head {
 		Erasures: r.Erasures, Dropped: r.Dropped,
 	}
 	h.History = r.History
-	i := slices.IndexFunc(r.Backlogs, func(b Backlog) bool { return b.Name == subscription })
-	if i < 0 {
+	b := r.Backlog(subscription)
+	if b == nil {
 		return h
 	}
-	b := &r.Backlogs[i]
 	h.Backlog = &api.Backlog{Lag: b.Lag, Parked: b.Parked, Failing: b.Failing, Pending: b.Pending, View: b.View}
 	if b.NextDue != 0 {
 		h.Backlog.NextDue = time.UnixMicro(b.NextDue).UTC()

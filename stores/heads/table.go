@@ -165,6 +165,9 @@ func (t *Table) refresh() {
 	}
 }
 
+// Changed returns a channel that is closed when a row may have changed.
+func (t *Table) Changed() <-chan struct{} { return t.changed.Next() }
+
 // Find returns the store's row, or nil.
 func (t *Table) Find(store string) *Row {
 	t.refresh()

@@ -145,6 +145,9 @@ func (s *writer) AdmitBytes() *api.Error {
 	return nil
 }
 
+// AdmitDisk is AdmitBytes without the store's own limit.
+func (s *writer) AdmitDisk() *api.Error { return s.tooShort(0) }
+
 func (s *writer) raise(flag string) string {
 	return fmt.Sprintf("quorate store update %s --%s N", s.Name(), flag)
 }

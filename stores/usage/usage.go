@@ -25,7 +25,9 @@ type Cluster struct {
 	// Outage returns api.TroubleNoMajority, api.TroubleNoLeader, or "" for a store that serves.
 	Outage func(store string) api.TroubleKind
 	Unsure func(*heads.Row) bool
-	Now    time.Time
+	// Backlogs returns a row's backlogs, with those of followers that the store does not list. It may be nil.
+	Backlogs func(*heads.Row) []heads.Backlog
+	Now      time.Time
 }
 
 // place is a store's position in a sort order.
@@ -137,7 +139,11 @@ func (c *Cluster) describe(u *api.StoreUsage, row *heads.Row) {
 		u.LastWrite = time.UnixMicro(row.Written).UTC()
 	}
 	var owing, parked, failing, oldest heads.Backlog // the worst backlog for each kind of trouble
-	for _, b := range row.Backlogs {
+	backlogs := row.Backlogs
+	if c.Backlogs != nil {
+		backlogs = c.Backlogs(row)
+	}
+	for _, b := range backlogs {
 		u.Parked += b.Parked
 		u.Failing += b.Failing
 		if b.Lag > u.Lag {

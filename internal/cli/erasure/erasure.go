@@ -126,7 +126,7 @@ func PrintList(w io.Writer, res *api.ErasedResponse, deleted bool) {
 		fmt.Fprintln(w)
 	}
 	PrintNodes(w, res.Nodes, time.Now())
-	PrintFollowers(w, res.Followers, time.Now())
+	PrintFollowers(w, res.Followers, res.FollowersUnknown, time.Now())
 }
 
 // PrintNodes writes a line for each node, with a tab after its name.

@@ -1,6 +1,7 @@
 package erasure
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,8 +21,9 @@ func (p Patience) awaits(res *api.ErasedResponse) bool {
 	})
 }
 
-// PrintFollowers writes a line for each view, feed and subscription, with a tab after its name.
-func PrintFollowers(w io.Writer, followers []api.ErasureFollower, now time.Time) {
+// PrintFollowers writes a line for each view, feed and subscription, with a tab after its name. unknown
+// is why the list may be incomplete.
+func PrintFollowers(w io.Writer, followers []api.ErasureFollower, unknown string, now time.Time) {
 	for _, f := range followers {
 		kind, says := "subscription", f.State
 		if f.View {
@@ -31,9 +33,12 @@ func PrintFollowers(w io.Writer, followers []api.ErasureFollower, now time.Time)
 		case api.FollowerOwing:
 			says = "owing" + since(f.Since.In(now.Location()), now) + ": it may still have the data"
 		case api.FollowerUnknown:
-			says = "unknown: it does not report that it follows erasures"
+			says = "unknown: " + cmp.Or(f.Reason, "it does not report that it follows erasures")
 		}
 		fmt.Fprintf(w, "%s %s\t%s\n", kind, f.Name, says)
+	}
+	if unknown != "" {
+		fmt.Fprintf(w, "other followers\tunknown: %s\n", unknown)
 	}
 }
 
@@ -63,14 +68,22 @@ func Unfollowed(res *api.ErasedResponse) error {
 			"the store is deleted, or the user may not list subscriptions")
 	}
 	var names []string
+	remove := "quorate subscription delete " + res.Store + " NAME"
 	for _, f := range res.Followers {
 		if f.State != api.FollowerDone {
 			names = append(names, f.Name+" ("+f.State+")")
+			if f.Pattern != "" {
+				remove = "quorate follower delete " + f.Name
+			}
 		}
+	}
+	// Until an upgrade is finished, the proof passes as it does with the last release.
+	if unknown := res.FollowersUnknown; len(names) == 0 && unknown != "" && !strings.HasPrefix(unknown, api.UnknownUntilUpgraded) {
+		return errors.New("there may be other followers: " + unknown)
 	}
 	if len(names) == 0 {
 		return nil
 	}
-	return fmt.Errorf("not followed by %s; start or repair them, or remove one that is out of use: "+
-		"quorate subscription delete %s NAME", strings.Join(names, ", "), res.Store)
+	return fmt.Errorf("not followed by %s; start or repair them, or remove one that is out of use: %s",
+		strings.Join(names, ", "), remove)
 }

@@ -25,6 +25,8 @@ type StoreReport struct {
 type StoreWait struct {
 	Wait      time.Duration
 	Followers []string      // followers that must acknowledge the erasure
+	All       bool          // so must all followers of patterns
+	Grace     time.Duration // without All, how much of Wait is spent on those that owe it
 	ListOnly  bool          // do not ask the nodes
 	Down      bool          // also wait for nodes that are down
 	Timeout   time.Duration // for each request
@@ -32,7 +34,7 @@ type StoreWait struct {
 
 // AwaitStore polls until no node is still scrubbing and the followers have acknowledged, or the time is up.
 func AwaitStore(ctx context.Context, cl *client.Client, store string, p StoreWait) (*StoreReport, error) {
-	for end := time.Now().Add(p.Wait); ; {
+	for end, grace := time.Now().Add(p.Wait), time.Now().Add(p.Grace); ; {
 		ask, cancel := context.WithTimeout(ctx, p.Timeout)
 		res, err := cl.StoreErased(ask, store, api.StoreErasedRequest{ListOnly: p.ListOnly})
 		cancel()
@@ -40,7 +42,10 @@ func AwaitStore(ctx context.Context, cl *client.Client, store string, p StoreWai
 			return nil, err
 		}
 		r := &StoreReport{StoreErasedResponse: res}
-		working := awaitsNodes(res.Nodes, p.Down) || res.Followers != nil && len(r.missing(p.Followers)) > 0
+		working := awaitsNodes(res.Nodes, p.Down) || res.Followers != nil && len(r.missing(p.Followers)) > 0 ||
+			slices.ContainsFunc(res.Awaited, func(f api.ErasureFollower) bool {
+				return p.All || f.State == api.FollowerOwing && time.Now().Before(grace)
+			})
 		if !working || !time.Now().Before(end) || watch.Pause(ctx, askAgain) != nil {
 			r.findUsers(ctx, cl, p.Timeout)
 			return r, nil
@@ -70,10 +75,11 @@ func (r *StoreReport) findUsers(ctx context.Context, cl *client.Client, timeout 
 	}
 }
 
-// missing returns those of the followers that have not acknowledged.
+// missing returns those of the followers that are not known to be done.
 func (r *StoreReport) missing(followers []string) []string {
 	return slices.DeleteFunc(slices.Clone(followers), func(name string) bool {
-		return slices.Contains(r.Followers, name)
+		return slices.Contains(r.Followers, name) &&
+			!slices.ContainsFunc(r.Awaited, func(f api.ErasureFollower) bool { return f.Name == name })
 	})
 }
 
@@ -94,6 +100,7 @@ func (r *StoreReport) Print(w io.Writer) {
 	if len(r.Followers) > 0 {
 		fmt.Fprintf(w, "Followers that have acknowledged it: %s.\n", strings.Join(r.Followers, ", "))
 	}
+	PrintFollowers(w, r.Awaited, r.FollowersUnknown, time.Now())
 	switch users := strings.Join(r.Users, ", "); {
 	case r.UsersUnknown != "":
 		fmt.Fprintf(w, "Users may still name it; that was not checked: %s.\n", r.UsersUnknown)
@@ -113,13 +120,21 @@ func (r *StoreReport) Print(w io.Writer) {
 	}
 }
 
-// Unfinished returns an error unless every node is done, and the followers have acknowledged.
-func (r *StoreReport) Unfinished(followers []string) error {
+// Unfinished returns an error unless every node is done, and the followers have acknowledged. With all,
+// that includes every follower of a pattern.
+func (r *StoreReport) Unfinished(followers []string, all bool) error {
+	for _, f := range r.Awaited {
+		if all && !slices.Contains(followers, f.Name) {
+			followers = append(slices.Clip(followers), f.Name)
+		}
+	}
 	again := "wait for that with: " + WaitCommand(r.Erasure.Store, followers)
 	switch nodes, missing := notGone(r.Nodes), r.missing(followers); {
 	case len(nodes) > 0:
 		return fmt.Errorf("not gone yet from the files of %s; %s", strings.Join(nodes, ", "), again)
-	case len(missing) > 0 && r.Followers == nil:
+	case all && r.FollowersUnknown != "":
+		return errors.New(r.FollowersUnknown)
+	case (len(missing) > 0 || all) && r.Followers == nil:
 		return errors.New("the reply does not list the followers: " +
 			"the user may neither erase the store nor list its subscriptions")
 	case len(missing) > 0 && r.Exists:

@@ -30,6 +30,13 @@ type Recovery struct {
 // Equal reports whether r and o describe the same recovery.
 func (r Recovery) Equal(o Recovery) bool { return r.Count == o.Count && slices.Equal(r.Lost, o.Lost) }
 
+// Recoveries returns how often the cluster was recovered.
+func (d *Directory) Recoveries() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.disk.Plan.Recovery.Count
+}
+
 // partedLocked reports whether a recovery has separated the configuration of the hello's sender from this node's.
 func (d *Directory) partedLocked(h Hello) bool {
 	own, its := d.disk.Plan.Recovery, h.Plan.Recovery

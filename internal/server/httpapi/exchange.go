@@ -20,8 +20,6 @@ const (
 	answerTime = 11 * time.Second
 	// largeReply is the size from which a reply with events counts against the budget.
 	largeReply = 32 << 10
-
-	verbFetch = "subscription.fetch"
 )
 
 // exchange is one HTTP request that is forwarded over NATS. If it becomes a stream of server-sent events, it
@@ -146,7 +144,7 @@ func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (*nats.M
 // gone. The leader cannot see the inbox of a logged-in user, so if such a client goes away, send waits for
 // the reply in the background and nacks the fetched events.
 func (x *exchange) send(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
-	if x.asked.Verb != verbFetch {
+	if !x.asked.IsFetch() {
 		return x.link.nc.RequestMsgWithContext(ctx, m)
 	}
 	m.Reply = x.link.nc.NewInbox()
@@ -179,7 +177,7 @@ func (x *exchange) send(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
 // changesNothing reports whether the reply may be lost without harm. That includes a fetch, whose events are
 // delivered again.
 func (x *exchange) changesNothing() bool {
-	return x.asked.Class == api.ClassRead || x.asked.Verb == verbFetch
+	return x.asked.Class == api.ClassRead || x.asked.IsFetch()
 }
 
 // unanswered returns the error for a request that got no reply.

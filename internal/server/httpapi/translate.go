@@ -138,7 +138,7 @@ func waitOf(s api.Subject, payload []byte) int {
 	var asked struct {
 		WaitMS int `json:"wait_ms"`
 	}
-	if s.Class == api.ClassRead || s.Verb == verbFetch {
+	if s.Class == api.ClassRead || s.IsFetch() {
 		api.UnmarshalReply(payload, &asked) // errors are ignored; the node reports an invalid payload
 	}
 	return min(max(asked.WaitMS, 0), api.MaxWait)

@@ -25,7 +25,7 @@ func (n *Node) startOverview() error {
 		Self: n.cfg.Name, Server: n.identity.ServerID(),
 		Nodes:   func() []api.NodeInfo { members, _ := n.directory.Nodes(); return members },
 		Records: n.records, Record: n.config.Load().Record, Version: n.config.Load().Version,
-		Backups: n.config.Load().Backups, Count: n.config.Load().Count, Changed: n.config.Load().Changed,
+		Followers: n.Followers, Backups: n.config.Load().Backups, Count: n.config.Load().Count, Changed: n.config.Load().Changed,
 		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
 		Short: n.isShort, Turns: raftnode.Turns,
 		Holdings: func() (overview.Holdings, uint64) {
@@ -286,4 +286,15 @@ func (n *Node) Backups() []api.BackupStatus {
 		return nil
 	}
 	return n.config.Load().Backups()
+}
+
+// Followers returns the followers of patterns, from this node's copy of the configuration.
+func (n *Node) Followers() (list []api.Follower) {
+	if config := n.config.Load(); config != nil {
+		all, _ := config.Followers.All() // an unreadable state is reported as a damaged replica
+		for _, f := range all {
+			list = append(list, f.Follower)
+		}
+	}
+	return list
 }

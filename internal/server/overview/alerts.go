@@ -31,6 +31,7 @@ var Thresholds = map[string]float64{
 	api.AlertHub:           60,         // seconds
 	api.AlertBackup:        1.5,        // times the interval in which backups are expected
 	api.AlertErasure:       3600,       // seconds
+	api.AlertFollower:      300,        // seconds without a report
 	api.AlertVerification:  1.5,        // times the interval at which replicas are verified
 	api.AlertClocks:        10,         // seconds that a clock is off
 	api.AlertCertificate:   14 * 86400, // seconds until expiry

@@ -46,8 +46,9 @@ type Watched struct {
 	Passing time.Duration  // see passes
 	Moved   map[string]int // by store: changes of leader within migrationWithin, if any
 
-	Backups []api.BackupStatus
-	Risks   []api.ZoneRisk
+	Backups   []api.BackupStatus
+	Followers []api.Follower
+	Risks     []api.ZoneRisk
 }
 
 // Problem is something that is wrong. It becomes an alert if it lasts long enough.
@@ -107,6 +108,7 @@ func (s *Situation) Problems() (all []Problem) {
 		s.backups(add, measured)
 		s.zones(add)
 		s.unackedErasures(add)
+		s.silentFollowers(add)
 		s.patrols(add, measured)
 	}
 	for _, a := range s.Raised {

@@ -36,6 +36,7 @@ var titles = []struct{ kind, text string }{
 	{api.AlertHub, "No connection to the hub from %"},
 	{api.AlertBackup, "* whose backup is late"},
 	{api.AlertErasure, "* with erasures that were not followed"},
+	{api.AlertFollower, "No report from %"},
 	{api.AlertVerification, "Verification is overdue on %"},
 	{api.AlertMigration, "* whose leaderships move often"},
 	{api.AlertConcentration, "Too many leaderships on %"},

@@ -326,6 +326,9 @@ func (s *Service) alert(ctx context.Context, w *watcher) {
 
 func (s *Service) watched() *Watched {
 	w := &Watched{Passing: s.passing(), Moved: make(map[string]int), Risks: s.cfg.Placer.Risks()}
+	if s.cfg.Followers != nil {
+		w.Followers = s.cfg.Followers()
+	}
 	if s.cfg.Backups != nil {
 		w.Backups = s.cfg.Backups()
 	}

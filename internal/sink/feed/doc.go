@@ -21,11 +21,8 @@
 // # A pattern of stores
 //
 // One sequence cannot match the positions of several stores, so [JetStream.RunPattern] publishes at
-// least once, with Nats-Msg-Id. It reads with a client.Views, and each store keeps its checkpoint
-// as the entry of a view (checkpoints.go). A subscription would not work, because after a crash it
-// delivers new events before those that were in flight. Store erasures are followed independently
-// of the checkpoints, since the stream still has the messages of a store that was deleted long ago
-// (patternerase.go).
+// least once, with Nats-Msg-Id. It is the client.Remote of a client.Views. A subscription would not
+// work, because after a crash it delivers new events before those that were in flight.
 //
 // Webhooks have two delivery loops, which share the rules for subscriptions, requests and retries.
 // The loop for one store (webhookstore.go) pauses as a whole. The loop for a pattern

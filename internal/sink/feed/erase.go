@@ -1,17 +1,17 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/sink"
 )
-
-// errKeeps restarts the work when some messages of an erased stream turn out to be unpurgeable, so that no
-// further erasure is acknowledged to the store.
-var errKeeps = errors.New("the stream keeps erased events")
 
 // erase purges the messages of erased streams, and records its progress in the JetStream stream's metadata.
 // That record is backed up together with the messages, so the erasures are repeated when the stream is
@@ -21,21 +21,18 @@ func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.Eras
 	defer s.mu.Unlock()
 	defer s.holdUps.ifSlow("stream " + s.Stream + " is searched for the messages of erased streams")()
 	kept, err := s.purgeErased(ctx, erased)
-	switch keeps := s.keepsErased(); {
+	switch {
 	case err != nil:
 		return err
-	case keeps || kept:
-		s.passed = &to
-		if keeps {
-			return nil
-		}
-		return errKeeps
+	case kept || s.keepsErased():
+		s.passed = to
+		return client.ErrKept
 	case to == s.erased || to.Number == 0: // the feed is held up; these erasures will be delivered again
 		return nil
 	}
 	// An update needs the leader of the whole JetStream cluster. If it fails, the only cost is repeated work.
 	err = s.note(ctx, map[string]string{keyErased: fmt.Sprintf(markFormat, to.Incarnation, to.Number, s.created)})
-	if errors.As(err, new(temporary)) {
+	if sink.IsTemporary(err) {
 		s.Monitor.Log.Warn("erasures are followed, but the next start will follow them again", "reason", err)
 	} else if err != nil {
 		return err
@@ -64,15 +61,10 @@ func (s *stream) purgeErased(ctx context.Context, erased []api.Erasure) (kept bo
 
 // keepsErased reports whether erased messages may remain in the stream. The store must then not count this
 // feed's erasures as done.
-func (s *stream) keepsErased() bool { return s.passed != nil || s.config.NoPurge }
+func (s *stream) keepsErased() bool { return s.passed != client.ErasureMark{} || s.config.NoPurge }
 
 // erasedMark returns how far this process has processed the store's erasures.
-func (s *stream) erasedMark() client.ErasureMark {
-	if s.passed != nil {
-		return *s.passed
-	}
-	return s.erased
-}
+func (s *stream) erasedMark() client.ErasureMark { return cmp.Or(s.passed, s.erased) }
 
 // markFormat encodes a store's incarnation, an erasure's number, and the stream's creation time.
 const markFormat = "%d/%d/%d"
@@ -96,6 +88,34 @@ func (s *stream) missesErasures(ctx context.Context) bool {
 	res, err := s.Store.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
 	return err == nil && res.Last > 0 &&
 		s.erasedMark() != client.ErasureMark{Incarnation: res.Incarnation, Number: res.Last}
+}
+
+// followErasedStore purges the stream if it has the events of an erased store. The stream cannot be filled again,
+// since its sequences are used up, so it is marked with keyDropped.
+func (f *JetStream) followErasedStore(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, storeWait)
+	defer cancel()
+	err := f.Store.SettleErased(ctx, f.ReportAs, func(e api.StoreErasure) error {
+		info, err := f.api.info(ctx, "")
+		if err != nil || info.Config.Metadata[keyStore] != e.Store ||
+			number(info.Config.Metadata[keyIncarnation]) > e.Incarnation || info.State.Msgs == 0 {
+			return err
+		}
+		if info.Config.NoPurge {
+			return errDenied
+		}
+		s := &stream{JetStream: f, config: info.Config}
+		if err := s.note(ctx, map[string]string{keyDropped: decimal(e.Incarnation)}); err != nil {
+			return err
+		}
+		purged, err := f.api.purge(ctx, "", 0)
+		f.Monitor.Log.Info("the messages of the erased store are purged", "messages", purged)
+		return err
+	})
+	if err == nil || errors.Is(err, jetstream.ErrStreamNotFound) || errors.Is(err, api.ErrForbidden) {
+		return nil
+	}
+	return f.explain("purge the erased store from", err)
 }
 
 // errNoPositions means that the messages of an erased stream cannot be found through its positions.

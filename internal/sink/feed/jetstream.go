@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,6 @@ import (
 )
 
 const (
-	firstPause, longestPause = 50 * time.Millisecond, 2 * time.Second // pauses between attempts
 	// Interval between checks of other processes' progress.
 	lookEvery      = 500 * time.Millisecond
 	answerWait     = 5 * time.Second
@@ -26,14 +26,13 @@ const (
 var (
 	// errOvertaken means that the stream does not end where this process left it.
 	errOvertaken = errors.New("another process has published to the stream")
-	errChanged   = errors.New("the stream's settings have changed")
+	errChanged   = fmt.Errorf("the stream's settings have changed: %w", sink.ErrRestart)
 )
-
-// temporary is an error that waiting may fix.
-type temporary struct{ error }
 
 // storeAway is a temporary error of the store. A feed waits these out even at startup.
 type storeAway struct{ error }
+
+func (a storeAway) Unwrap() error { return a.error }
 
 // JetStream feeds a stream. Set the fields, and call Run or RunPattern once.
 type JetStream struct {
@@ -49,11 +48,9 @@ type JetStream struct {
 	api        streamAPI
 	holdUps    holdUps
 	unreadable unreadable
-	reached    bool   // the stream has been found once, and will not be created again
-	tolerated  string // the unknown settings last warned about
-	// passed is how far this process has processed erasures, once some messages could not be purged. Until
-	// then it is nil.
-	passed *client.ErasureMark
+	reached    bool               // the stream has been found once, and will not be created again
+	tolerated  string             // the unknown settings last warned about
+	passed     client.ErasureMark // how far this process has come with erasures, if some messages could not be purged
 }
 
 // ConnectOptions returns the options for the connection to JetStream. They make requests fail at once while
@@ -69,38 +66,34 @@ func ConnectOptions() []nats.Option {
 // by.
 func (f *JetStream) Run(ctx context.Context) error {
 	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
+	// The store may have been erased while no feed ran.
+	if err := f.Monitor.AwaitStore(ctx, f.Store); errors.Is(err, api.ErrStoreNotFound) {
+		return cmp.Or(f.followErasedStore(ctx), err)
+	} else if err != nil {
+		return err
+	}
 	began := time.Now()
-	for pause := firstPause; ; pause = min(2*pause, longestPause) {
-		tried := time.Now()
+	return f.Monitor.Retry(ctx, func() bool { return !f.reached && time.Since(began) >= f.Timeout }, func() error {
 		err := f.work(ctx)
 		if errors.Is(err, errOvertaken) {
-			err = f.standBy(ctx)
+			err = cmp.Or(f.standBy(ctx), sink.ErrRestart)
+		}
+		recreated, away := errors.Is(err, client.ErrStoreRecreated), errors.As(err, new(storeAway))
+		if recreated || away && errors.Is(err, api.ErrStoreNotFound) {
+			err = cmp.Or(f.followErasedStore(ctx), err)
 		}
 		switch {
-		case ctx.Err() != nil:
-			return context.Cause(ctx)
-		case errors.Is(err, errChanged), errors.Is(err, errKeeps):
-			f.Monitor.Works(nil) // not a failure: just drop the status of the ended view
-			continue
-		case err == nil:
-			continue
 		case errors.Is(err, client.ErrStoreRecreated):
 			return fmt.Errorf("store %s does not have the events that are in stream %s: "+
 				"it was recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, startOver)
 		case f.To.Conn().IsClosed():
 			return f.closed()
-		case errors.As(err, new(storeAway)):
+		case away:
 			began = time.Now()
-		case !errors.As(err, new(temporary)), !f.reached && time.Since(began) >= f.Timeout:
-			return err
-		case time.Since(tried) > longestPause:
-			pause = firstPause
+			return sink.Temporary(err)
 		}
-		f.Monitor.Failed(err)
-		if err := watch.Pause(ctx, pause); err != nil {
-			return err
-		}
-	}
+		return err
+	})
 }
 
 func (f *JetStream) closed() error {
@@ -131,7 +124,7 @@ func (f *JetStream) work(ctx context.Context) error {
 		Load: func(context.Context) (client.Checkpoint, error) { return from, nil },
 	}
 	f.Monitor.Works(v.Status)
-	go func() { cancel(s.watch(ctx)) }() // ends with ctx
+	go func() { cancel(s.watch(ctx, v)) }() // ends with ctx
 	cancel(v.Run(ctx))
 	return context.Cause(ctx)
 }
@@ -169,15 +162,11 @@ func (f *JetStream) standBy(ctx context.Context) error {
 func (s *stream) report(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
-	_, err := s.Store.ReportView(ctx, s.ReportAs, api.ViewRequest{Position: s.position, Incarnation: s.incarnation})
-	if err == nil && !s.keepsErased() {
-		done := api.ErasedAckRequest{Incarnation: s.incarnation}
-		if s.erased.Incarnation == s.incarnation {
-			done.UpTo = s.erased.Number
-		}
-		_, err = s.Store.AckErased(ctx, s.ReportAs, done)
+	r := client.Report{Checkpoint: s.checkpoint()}
+	if !s.keepsErased() {
+		r.Erased = s.erased.In(s.incarnation)
 	}
-	return !isPassing(err)
+	return !isPassing(s.Store.Report(ctx, s.ReportAs, r))
 }
 
 // Codes of JetStream's errors that nats.go has no names for.
@@ -223,7 +212,7 @@ func (f *JetStream) explain(doing string, err error) error {
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, context.DeadlineExceeded):
 		words = "JetStream does not answer; is it enabled there, and may this user ask it?"
 	}
-	return temporary{say(words)}
+	return sink.Temporary(say(words))
 }
 
 // unread wraps an error from the store in storeAway, unless the error is permanent.

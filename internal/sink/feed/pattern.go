@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -15,6 +16,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/internal/sink"
 )
 
 const (
@@ -23,67 +25,65 @@ const (
 	checkEvery   = 2 * time.Second // between checks of a pattern's stream
 )
 
-// patternFeed publishes the events of all stores of a pattern, at least once.
+// patternFeed publishes the events of all stores of a pattern, at least once. It is the destination of a
+// client.Views, whose callbacks never run at the same time.
 type patternFeed struct {
 	*JetStream
-	pattern     string
-	checkpoints *checkpoints
+	pattern   string
+	continues atomic.Bool // the stream is new, and begins where the feed of its name was
+	sender    *sender
+	sent      map[string]client.Checkpoint // progress within each store's unfinished batch
+	denied    map[string]bool              // erased stores that have been warned of
 
-	mu      sync.Mutex // guards what follows, and is held while publishing or purging
-	sender  *sender
-	sent    map[string]client.Checkpoint // progress within each store's unfinished batch
-	dropped map[string]uint64            // by store, the last incarnation whose erasure this feed has processed
+	reconnects [2]uint64 // of the connections to the cluster and to JetStream; see checkConnections
+	recovered  bool      // positions of the cluster's stores may have been used twice
+
+	mu      sync.Mutex // guards what follows
+	highest uint64     // see mark
+	rewound bool
 }
 
 // RunPattern is like Run, for all stores of a pattern. It does not use Store. Without ReportAs, the feed is
 // named after the stream. If several processes run, each publishes all events.
-func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) {
+func (f *JetStream) RunPattern(ctx context.Context, pattern string) error {
 	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
-	p := &patternFeed{
-		JetStream: f, pattern: pattern, sent: map[string]client.Checkpoint{}, dropped: map[string]uint64{},
-	}
-	found, err := p.awaitStream(ctx)
+	p := &patternFeed{JetStream: f, pattern: pattern, sent: map[string]client.Checkpoint{}, denied: map[string]bool{}}
+	var first *streamInfo
+	began := time.Now()
+	err := f.Monitor.Retry(ctx, func() bool { return time.Since(began) >= f.Timeout }, func() (err error) {
+		first, err = p.open(ctx)
+		return err
+	})
 	if err != nil {
 		return err
 	}
-	f.ReportAs = cmp.Or(f.ReportAs, feedName(f.Stream, found.Created))
+	if f.ReportAs != "" && first.State.LastSeq == 0 {
+		p.continues.Store(true)
+		f.Monitor.Log.Warn("the stream is new; where stores have a checkpoint of this feed, " +
+			"it continues from there; to publish all events, leave out --name")
+	}
+	f.ReportAs = cmp.Or(f.ReportAs, feedName(f.Stream, first.Created))
 	if p.sender, err = newSender(f.To.Conn()); err != nil {
 		return f.explain("await the answers of", err)
 	}
 	defer p.sender.close()
 	f.Monitor.Log.Info("events are published at least once, in order within each store; "+
 		"JetStream drops a repeated Nats-Msg-Id only within the stream's duplicate window",
-		"subjects", f.Stream+".STORE.STREAM", "name", f.ReportAs, "duplicate_window", found.Config.Duplicates.String())
+		"subjects", f.Stream+".STORE.STREAM", "name", f.ReportAs, "duplicate_window", first.Config.Duplicates.String())
 
-	// The views have no name, because named views would acknowledge the erasure of a store for which they
-	// have no checkpoint. If that store was deleted earlier, the stream still has its messages.
 	views := &client.Views{
 		Stores: f.Client.Across(pattern), BatchSize: patternBatch, OnStuck: f.Monitor.OnStuck,
+		Name: f.ReportAs, Destination: "JetStream " + f.Stream, Remote: &client.Remote{Mark: p.mark, Locate: p.locate},
 		Apply:    func(ctx context.Context, b client.StoreBatch) error { return p.apply(ctx, []client.StoreBatch{b}) },
-		ApplyAll: p.apply, Erase: p.eraseStreams, Drop: p.forget,
-		Load: func(context.Context) (map[string]client.Progress, error) { return p.checkpoints.all(), nil },
+		ApplyAll: p.apply, Erase: p.eraseStreams, Purge: p.eraseStore,
+		Drop: func(_ context.Context, store string) error { delete(p.sent, store); return nil },
 	}
-	stuck := newTroubles(views, f.Monitor)
-	f.Monitor.WorksAcross(stuck)
-	p.checkpoints = &checkpoints{client: f.Client, name: f.ReportAs, troubles: stuck}
-	if known, err := p.checkpoints.load(ctx, pattern); err != nil {
-		return err
-	} else if known > 0 && found.State.LastSeq == 0 {
-		f.Monitor.Log.Warn("the stream is new, but stores have a checkpoint of this feed, "+
-			"and it continues from there; to publish all events, leave out --name", "stores", known)
-	}
-
+	f.Monitor.WorksAcross(views)
 	ctx, cancel := context.WithCancelCause(ctx)
-	var others sync.WaitGroup // all end with ctx
-	others.Go(func() { cancel(p.watch(ctx, stuck)) })
-	others.Go(func() { p.followErasedStores(ctx, stuck) })
-	others.Go(func() { p.checkpoints.keep(ctx) })
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	watcher.Go(func() { cancel(p.watch(ctx, views)) }) // ends with ctx
 	cancel(views.Run(ctx))
-	others.Wait()
-	p.closeBatches()
-	last, done := context.WithTimeout(context.WithoutCancel(ctx), answerWait)
-	defer done()
-	p.checkpoints.save(last)
 	return context.Cause(ctx)
 }
 
@@ -94,22 +94,8 @@ func feedName(stream string, created time.Time) string {
 	return fmt.Sprintf("%.*s-%x", api.MaxStoreName-9, stream, sum[:4])
 }
 
-// awaitStream retries opening the stream for up to Timeout.
-func (p *patternFeed) awaitStream(ctx context.Context) (*streamInfo, error) {
-	for began, pause := time.Now(), firstPause; ; pause = min(2*pause, longestPause) {
-		info, err := p.open(ctx)
-		if !errors.As(err, new(temporary)) || time.Since(began) >= p.Timeout {
-			return info, err
-		}
-		p.Monitor.Failed(err)
-		if err := watch.Pause(ctx, pause); err != nil {
-			return nil, err
-		}
-	}
-}
-
 // watch reports to the monitor while the stream is unreachable, and returns on a permanent error.
-func (p *patternFeed) watch(ctx context.Context, work *troubles) error {
+func (p *patternFeed) watch(ctx context.Context, work sink.Across) error {
 	for away := false; ; {
 		if err := watch.Pause(ctx, checkEvery); err != nil {
 			return err
@@ -117,7 +103,7 @@ func (p *patternFeed) watch(ctx context.Context, work *troubles) error {
 		switch _, err := p.open(ctx); {
 		case p.To.Conn().IsClosed():
 			return p.closed()
-		case ctx.Err() == nil && errors.As(err, new(temporary)):
+		case ctx.Err() == nil && sink.IsTemporary(err):
 			away = true
 			p.Monitor.Failed(err)
 		case err != nil:
@@ -164,7 +150,7 @@ func (p *patternFeed) open(ctx context.Context) (*streamInfo, error) {
 	}
 	if s.config.with(s.subjects(), keys) != nil {
 		if err := s.note(ctx, keys); errors.Is(err, errChanged) {
-			return nil, temporary{err}
+			return nil, sink.Temporary(err)
 		} else if err != nil {
 			return nil, err
 		}
@@ -173,14 +159,45 @@ func (p *patternFeed) open(ctx context.Context) (*streamInfo, error) {
 	return info, nil
 }
 
-// forget is called for a store that was deleted, recreated or restored. The store's messages stay in the
-// stream.
-func (p *patternFeed) forget(_ context.Context, store string) error {
-	p.checkpoints.forget(store)
+// mark is client.Remote.Mark: the stream's last sequence, plus the number of its purges. It is 0 once if look has
+// seen the stream go back, since the stream may have grown again.
+func (p *patternFeed) mark(ctx context.Context) (uint64, error) {
+	_, err := p.look(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.sent, store)
-	return nil
+	if err == nil && p.rewound {
+		p.rewound = false
+		p.continues.Store(false)
+		return 0, nil
+	}
+	return p.highest, err
+}
+
+// look describes the stream, and notices if it has gone back. It holds the lock meanwhile, so that answers
+// cannot overtake one another.
+func (p *patternFeed) look(ctx context.Context) (*streamInfo, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	info, err := p.api.info(ctx, "")
+	if err != nil {
+		return nil, p.explain("look at", err)
+	}
+	mark := info.State.LastSeq + number(info.Config.Metadata[keyPurges])
+	p.rewound, p.highest = p.rewound || mark < p.highest, mark
+	return info, nil
+}
+
+// locate is client.Remote.Locate.
+func (p *patternFeed) locate(ctx context.Context, store string, kept client.Checkpoint) (uint64, error) {
+	search, err := p.purgerOf(ctx, store)
+	if err != nil || p.continues.Load() {
+		return kept.Position, err
+	}
+	last, err := search.lastOf(ctx, kept.Incarnation)
+	if last == nil || number(last.header.Get(headerIncarnation)) != kept.Incarnation {
+		return 0, err
+	}
+	return min(last.position(), kept.Position), err
 }
 
 // prefixOf returns what the subjects of a store's messages begin with.

@@ -3,8 +3,6 @@ package feed
 import (
 	"context"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -13,7 +11,7 @@ import (
 // eraseStreams purges the subjects of a store's erased streams. In a pattern's stream, positions do not map
 // to sequences, so it lists the store's subjects, or scans its messages if the list might be too large.
 func (p *patternFeed) eraseStreams(
-	ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark,
+	ctx context.Context, store string, erased []api.Erasure, _ client.ErasureMark,
 ) error {
 	defer p.holdUps.ifSlow("stream " + p.Stream + " is searched for the messages of erased streams")()
 	search, err := p.purgerOf(ctx, store)
@@ -29,16 +27,29 @@ func (p *patternFeed) eraseStreams(
 	default:
 		err = search.byScan(ctx, erased, search.prefix+">")
 	}
-	if err == nil {
-		p.checkpoints.followed(store, to, search.kept.Load())
+	if err == nil && search.kept.Load() {
+		return client.ErrKept
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return p.countPurge(ctx)
+}
+
+// countPurge raises the stream's mark, so that a backup from before the purge has a lower one.
+func (p *patternFeed) countPurge(ctx context.Context) error {
+	info, err := p.look(ctx)
+	if err != nil {
+		return err
+	}
+	s := &stream{JetStream: p.JetStream, config: info.Config}
+	return s.note(ctx, map[string]string{keyPurges: decimal(number(info.Config.Metadata[keyPurges]) + 1)})
 }
 
 func (p *patternFeed) purgerOf(ctx context.Context, store string) (*purger, error) {
-	info, err := p.api.info(ctx, "")
+	info, err := p.look(ctx)
 	if err != nil {
-		return nil, p.explain("look at", err)
+		return nil, err
 	}
 	return &purger{
 		stream: &stream{JetStream: p.JetStream, remote: p.api.isRemote(info)}, prefix: p.prefixOf(store), found: info,
@@ -48,49 +59,18 @@ func (p *patternFeed) purgerOf(ctx context.Context, store string) (*purger, erro
 // errDenied means that the messages of an erased store cannot be purged.
 var errDenied = errors.New("the messages of the erased store stay, since the stream of JetStream denies purges")
 
-// followErasedStores purges the messages of erased stores until ctx is done. A store that fails is reported
-// as stuck and retried later, and does not hold up the others.
-func (p *patternFeed) followErasedStores(ctx context.Context, stuck *troubles) {
-	denied := map[string]bool{}
-	for e := range p.Client.FollowStoreErasures(ctx, p.pattern, p.ReportAs) {
-		switch err := p.eraseStore(ctx, e); {
-		case ctx.Err() != nil:
-			return
-		case err == nil:
-			stuck.succeeded(e.Store, 0)
-		case !errors.Is(err, errDenied):
-			stuck.note(e.Store, fmt.Errorf("follow the store's erasure: %w", err), 0, time.Time{})
-		case !denied[e.Store]:
-			denied[e.Store] = true
-			p.Monitor.Log.Warn(err.Error(), "of", e.Store)
-		}
-	}
-}
-
-// eraseStore purges the messages of the erased incarnations, and acknowledges that.
+// eraseStore purges the messages of the erased incarnations.
 func (p *patternFeed) eraseStore(ctx context.Context, e api.StoreErasure) error {
-	p.mu.Lock() // while we hold the lock, no message is in flight
-	p.dropped[e.Store] = max(p.dropped[e.Store], e.Incarnation)
-	p.mu.Unlock()
 	search, err := p.purgerOf(ctx, e.Store)
-	if err != nil {
+	switch {
+	case err != nil || search.found.State.Msgs == 0:
 		return err
-	}
-	if search.found.State.Msgs > 0 {
-		if err := p.purgeStore(ctx, search, e); err != nil {
-			return err
+	case search.found.Config.NoPurge:
+		if !p.denied[e.Store] {
+			p.denied[e.Store] = true
+			p.Monitor.Log.Warn(errDenied.Error(), "of", e.Store)
 		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, storeWait)
-	defer cancel()
-	_, err = p.Client.AckStoreErased(ctx, e.Store,
-		api.StoreErasedAckRequest{Follower: p.ReportAs, Incarnation: e.Incarnation})
-	return err
-}
-
-func (p *patternFeed) purgeStore(ctx context.Context, search *purger, e api.StoreErasure) error {
-	if search.found.Config.NoPurge {
-		return errDenied
+		return client.ErrKept
 	}
 	asking, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
@@ -102,30 +82,33 @@ func (p *patternFeed) purgeStore(ctx context.Context, search *purger, e api.Stor
 	}
 	upTo := search.found.State.LastSeq
 	if proof.Later > 0 {
-		if upTo, err = search.lastOf(ctx, proof.Erasure.Incarnation); upTo == 0 || err != nil {
+		last, err := search.lastOf(ctx, proof.Erasure.Incarnation)
+		if last == nil || err != nil {
 			return err
 		}
+		upTo = last.sequence
 	}
 	purged, err := p.api.purge(ctx, search.prefix+">", upTo)
-	if purged > 0 {
-		p.Monitor.Log.Info("the messages of an erased store are purged", "of", e.Store, "messages", purged)
+	if purged == 0 {
+		return p.explain("purge an erased store from", err)
 	}
-	return p.explain("purge an erased store from", err)
+	p.Monitor.Log.Info("the messages of an erased store are purged", "of", e.Store, "messages", purged)
+	return p.countPurge(ctx)
 }
 
-// lastOf returns the sequence of the store's last message from the given incarnation or an earlier one, or 0.
+// lastOf returns the store's last message from the given incarnation or an earlier one, or nil.
 // Messages of later incarnations all come after it, so a binary search works.
-func (p *purger) lastOf(ctx context.Context, incarnation uint64) (last uint64, _ error) {
+func (p *purger) lastOf(ctx context.Context, incarnation uint64) (last *message, _ error) {
 	for from, to := max(p.found.State.FirstSeq, 1), p.found.State.LastSeq; from <= to; {
 		middle := from + (to-from)/2
 		m, err := p.message(ctx, messageQuery{Sequence: middle, NextOf: p.prefix + ">"})
 		switch {
 		case err != nil:
-			return 0, err
+			return nil, err
 		case m == nil || number(m.header.Get(headerIncarnation)) > incarnation:
 			to = middle - 1
 		default:
-			last, from = m.sequence, m.sequence+1
+			last, from = m, m.sequence+1
 		}
 	}
 	return last, nil

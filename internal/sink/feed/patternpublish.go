@@ -2,7 +2,6 @@ package feed
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/internal/sink"
 	"github.com/quorate/quorate/natsbus/form"
 )
 
@@ -20,20 +20,11 @@ const headerStore, headerIncarnation = "Quorate-Store", "Quorate-Incarnation"
 
 // apply publishes the batches. It waits while JetStream is unreachable, and fails if JetStream refuses an event.
 func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) error {
-	for _, b := range batches {
-		// A restored store is published from its first event, whether or not the feed has seen the deletion.
-		// Each incarnation then has a complete set of messages, so those of earlier incarnations can be
-		// erased.
-		if b.From.Incarnation != 0 && b.From.Incarnation != b.To.Incarnation {
-			p.forget(ctx, b.Store)
-			return client.ErrCheckpointMoved
-		}
-	}
 	release := func() {}
 	defer func() { release() }()
-	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+	for pause := sink.FirstPause; ; pause = min(2*pause, sink.LongestPause) {
 		err := p.publish(ctx, batches)
-		if !errors.As(err, new(temporary)) {
+		if !sink.IsTemporary(err) {
 			return err
 		}
 		if _, away := p.api.info(ctx, ""); away == nil { // JetStream is up, so the error may concern one store
@@ -49,11 +40,12 @@ func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) er
 }
 
 // publish keeps at most one message of each store in flight. With more, JetStream could lose or refuse one
-// and store the next, which no condition on a sequence can prevent. When ctx is done, publish still waits for
-// the answers to the messages in flight, so that the next start does not repeat them.
+// and store the next, which no condition on a sequence can prevent. When ctx is done, publish still finishes
+// the batches, so that the next start does not repeat a part of them.
 func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) (failed error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	if err := p.checkConnections(ctx); err != nil {
+		return err
+	}
 	defer p.holdUps.ifSlow("stream " + p.Stream + " is slow to take events")()
 	rest := slices.Clone(batches)
 	fail := func(b *client.StoreBatch, err error) {
@@ -66,8 +58,6 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 		rest = p.unsent(rest)
 		if len(rest) == 0 {
 			break
-		} else if ctx.Err() != nil {
-			return context.Cause(ctx)
 		}
 		for i := range rest {
 			if err := p.sender.send(p.message(&rest[i], &rest[i].Events[0])); err != nil {
@@ -87,23 +77,31 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 	if failed == nil {
 		for _, b := range batches {
 			delete(p.sent, b.Store)
-			p.checkpoints.moved(b.Store, b.To)
 		}
 	}
 	return failed
 }
 
-// closeBatches advances the checkpoints past the published events of batches that will not be finished.
-func (p *patternFeed) closeBatches() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for store, at := range p.sent {
-		p.checkpoints.moved(store, at)
+// checkConnections looks at what may have happened while a connection was down: a recovery of the cluster, or a
+// restore of the stream.
+func (p *patternFeed) checkConnections(ctx context.Context) error {
+	now := [2]uint64{p.Client.Conn().Stats().Reconnects + 1, p.To.Conn().Stats().Reconnects}
+	if now == p.reconnects {
+		return nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, storeWait)
+	defer cancel()
+	who, err := p.Client.Whoami(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err = p.look(ctx); err == nil {
+		p.reconnects, p.recovered = now, who.Recoveries > 0
+	}
+	return err
 }
 
-// unsent removes from the batches the events that are already published, and those of an erased store that
-// were read before its erasure.
+// unsent removes from the batches the events that are already published.
 func (p *patternFeed) unsent(batches []client.StoreBatch) []client.StoreBatch {
 	rest := batches[:0]
 	for _, b := range batches {
@@ -111,7 +109,7 @@ func (p *patternFeed) unsent(batches []client.StoreBatch) []client.StoreBatch {
 			b.Events[0].Position <= sent.Position; {
 			b.Events = b.Events[1:]
 		}
-		if len(b.Events) > 0 && b.To.Incarnation > p.dropped[b.Store] {
+		if len(b.Events) > 0 {
 			rest = append(rest, b)
 		}
 	}
@@ -122,6 +120,10 @@ func (p *patternFeed) message(b *client.StoreBatch, e *api.Event) *nats.Msg {
 	h := form.EventHeaders(p.Client.Subjects(), b.Store, e)
 	h.Set(headerStore, b.Store)
 	h.Set(headerIncarnation, decimal(b.To.Incarnation))
-	h.Set(jetstream.MsgIDHeader, fmt.Sprintf("%s/%d/%d", b.Store, b.To.Incarnation, e.Position))
+	id := fmt.Sprintf("%s/%d/%d", b.Store, b.To.Incarnation, e.Position)
+	if p.recovered {
+		id += "/" + string(e.History())
+	}
+	h.Set(jetstream.MsgIDHeader, id)
 	return &nats.Msg{Subject: p.prefixOf(b.Store) + e.Stream, Data: e.Body(), Header: h}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/internal/sink"
 )
 
 // Keys of a stream's metadata.
@@ -22,6 +23,8 @@ const (
 	keyAhead       = "quorate.ahead"
 	keyAheadFrom   = "quorate.ahead_from"
 	keyErased      = "quorate.erased"
+	keyPurges      = "quorate.purges"  // of a pattern's stream: counts the erasures that were followed
+	keyDropped     = "quorate.dropped" // the incarnation whose erasure has emptied the stream
 )
 
 // stream is the state of a JetStream stream: what this process found on opening it, plus what it has added since.
@@ -212,6 +215,8 @@ func (s *stream) compare(ctx context.Context, last *message) error {
 		s.incarnation = s.store.Incarnation
 	}
 	switch {
+	case s.config.Metadata[keyDropped] != "" && s.position > 0:
+		return fmt.Errorf("stream %s was emptied when store %s was erased; %s", s.Stream, s.Store.Name(), startOver)
 	case s.incarnation != s.store.Incarnation: // client.View checks whether the new store continues the old
 		return nil
 	case s.position > s.store.LastPosition:
@@ -272,12 +277,15 @@ func (s *stream) checkpoint() client.Checkpoint {
 	return client.Checkpoint{Incarnation: s.incarnation, Position: s.position}
 }
 
-// watch returns when the stream is unreachable, or its settings or its last sequence have changed. With an
-// idle store, the feed would not notice otherwise.
-func (s *stream) watch(ctx context.Context) (err error) {
+// watch returns when the store is gone, the stream is unreachable, or its settings or its last sequence have
+// changed. With an idle store, the feed would not notice otherwise.
+func (s *stream) watch(ctx context.Context, v *client.View) (err error) {
 	for err == nil {
 		if err = watch.Pause(ctx, lookEvery); err == nil {
 			err = s.checkEnd(ctx)
+		}
+		if gone := v.Status().Err; errors.Is(gone, api.ErrStoreNotFound) {
+			return s.unread(gone)
 		}
 	}
 	return err
@@ -293,7 +301,7 @@ func (s *stream) checkEnd(ctx context.Context) error {
 	case info.State.LastSeq > s.position+s.ahead:
 		return errOvertaken
 	case info.State.LastSeq < s.position+s.ahead:
-		return temporary{fmt.Errorf("stream %s has gone back to sequence %d", s.Stream, info.State.LastSeq)}
+		return sink.Temporary(fmt.Errorf("stream %s has gone back to sequence %d", s.Stream, info.State.LastSeq))
 	}
 	return nil
 }

@@ -50,7 +50,7 @@ func (w *patternWebhook) run(ctx context.Context) error {
 		byStore: map[string]*lane[*client.Message]{},
 	}
 	sub := w.Client.Across(w.Stores).Subscription(w.name(), w.wanted)
-	sub.Erasures, sub.Prepare, sub.OnStuck = w.Erasures, w.prepare, w.Monitor.OnStuck
+	sub.Erasures, sub.Adjust, sub.OnStuck = w.Erasures, w.prepare, w.Monitor.OnStuck
 	w.troubles = newTroubles(sub, w.Monitor)
 	w.Monitor.WorksAcross(w.troubles)
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,26 +11,22 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/internal/sink"
 )
 
 // storeWebhook posts the events of one store.
 type storeWebhook struct {
 	subscriber
-	seen      atomic.Pointer[progress]
-	holdUps   holdUps
-	followsIn uint64 // the store incarnation in which the subscription is registered for erasures
+	seen    atomic.Pointer[progress]
+	holdUps holdUps
 }
 
 func (w *storeWebhook) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w.holdUps.monitor = w.Monitor
-	if err := w.postDropped(ctx); err != nil { // done first, since the store may no longer exist
-		return err
-	}
-	if err := w.Monitor.AwaitStore(ctx, w.Store); err != nil {
-		return err
-	}
+	config, _ := w.newConfig() // if it is wrong, so is the subscription's
+	w.seen.Store(&progress{config: config})
 	info, err := w.awaitSubscription(ctx)
 	if err != nil {
 		return err
@@ -39,16 +34,8 @@ func (w *storeWebhook) run(ctx context.Context) error {
 	w.seen.Store(progressOf(info, info.Cursor+info.Lag))
 	w.Monitor.Works(w.status)
 	go w.watch(ctx, info.Cursor+info.Lag) // ends with ctx
-	if w.Erasures {
-		go w.postErasures(ctx) // ends with ctx
-	}
 	for {
 		err, pause := w.consume(ctx), busyPause
-		if ctx.Err() == nil && !errors.As(err, new(*failure)) {
-			if err := w.postDropped(ctx); err != nil {
-				return err
-			}
-		}
 		if errors.Is(err, api.ErrSubscriptionNotFound) {
 			if err = w.findAgain(ctx); err == nil {
 				continue
@@ -81,7 +68,9 @@ func (w *storeWebhook) consume(ctx context.Context) error {
 	defer stop(nil)
 	var requests sync.WaitGroup
 	slots := make(chan struct{}, w.Concurrency)
-	for m, err := range w.sub.Messages(ctx, client.ConsumeOptions{Batch: w.Concurrency, AckDelay: time.Millisecond}) {
+	for m, err := range w.sub.Messages(ctx, client.ConsumeOptions{
+		Batch: w.Concurrency, AckDelay: time.Millisecond, Erasures: w.Erasures,
+	}) {
 		if err != nil {
 			requests.Wait() // inside the loop, because leaving it sends the acknowledgements
 			return err
@@ -93,9 +82,9 @@ func (w *storeWebhook) consume(ctx context.Context) error {
 		requests.Go(func() {
 			defer func() { <-slots }()
 			if ctx.Err() != nil {
-				w.nack(finish, m, api.SubscriptionNackRequest{Unseen: true})
+				m.Release()
 			} else {
-				w.deliver(finish, m, stop)
+				w.deliver(m, w.post(finish, &m.Event), stop)
 			}
 		})
 	}
@@ -108,9 +97,8 @@ func (w *storeWebhook) post(ctx context.Context, e *api.Event) *failure {
 	return w.To.post(ctx, w.Store.Name(), e)
 }
 
-// deliver posts the event, and reports the result to the subscription.
-func (w *storeWebhook) deliver(ctx context.Context, m *client.Message, stop context.CancelCauseFunc) {
-	f := w.post(ctx, &m.Event)
+// deliver reports the result of a request to the subscription.
+func (w *storeWebhook) deliver(m *client.Message, f *failure, stop context.CancelCauseFunc) {
 	if f == nil {
 		m.Ack()
 		w.Monitor.Count(1, 0)
@@ -121,44 +109,46 @@ func (w *storeWebhook) deliver(ctx context.Context, m *client.Message, stop cont
 		stop(f)
 	}
 	if f.gone {
-		w.nack(ctx, m, api.SubscriptionNackRequest{Unseen: true})
+		m.Release()
 		return
+	}
+	if isErasure(m) {
+		f.reason = "an erasure is not sent yet: " + f.reason
 	}
 	w.Monitor.Failed(f)
 	config := &w.seen.Load().config
-	how := api.SubscriptionNackRequest{
-		Reason:  strings.ToValidUTF8(f.reason[:min(len(f.reason), api.MaxReason)], ""),
-		DelayMS: int(f.delay(config, m.Attempt).Milliseconds()),
-	}
-	if w.nack(ctx, m, how) && isLastAttempt(m, config) {
+	if m.Fail(f.delay(config, m.Attempt), f) == nil && isLastAttempt(m, config) {
 		w.parked(m, f)
 	}
 }
 
-// nack rejects the event and reports whether that worked. If not, the event is redelivered after the ack wait.
-func (w *storeWebhook) nack(ctx context.Context, m *client.Message, how api.SubscriptionNackRequest) bool {
-	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
-	defer cancel()
-	how.Positions, how.Attempts = []uint64{m.Position}, []int{m.Attempt}
-	res, err := w.sub.Nack(ctx, how)
-	return err == nil && res.Done > 0
-}
-
-// awaitSubscription subscribes, waiting while the store has no leader or is being restored.
-func (w *storeWebhook) awaitSubscription(ctx context.Context) (*api.SubscriptionInfo, error) {
-	for {
-		if err := w.postDropped(ctx); err != nil {
-			return nil, err
+// awaitSubscription subscribes, waiting while the store has no leader or is being restored. The erasure of an
+// earlier store comes first, since it is not delivered once a later store has the subscription.
+func (w *storeWebhook) awaitSubscription(ctx context.Context) (info *api.SubscriptionInfo, err error) {
+	err = w.Monitor.Retry(ctx, nil, func() error {
+		err := w.Monitor.AwaitStore(ctx, w.Store)
+		if err == nil {
+			err = w.findAgain(ctx)
 		}
-		info, err := w.subscribe(ctx)
-		if ctx.Err() != nil || !isPassing(err) {
-			return info, err
+		if w.Erasures && (errors.Is(err, api.ErrStoreNotFound) || errors.Is(err, api.ErrSubscriptionNotFound)) {
+			err = w.consume(ctx) // ends with one of these two errors
 		}
-		w.Monitor.Failed(fmt.Errorf("subscribe to store %s: %w", w.Store.Name(), err))
-		if err := watch.Pause(ctx, lookEvery); err != nil {
-			return nil, err
+		switch f, failed := errors.AsType[*failure](err); {
+		case failed && f.gone:
+			return fmt.Errorf("%w, which asks for no more webhooks; it has not been notified that store %s is erased",
+				f, w.Store.Name())
+		case failed:
+			return sink.Temporary(err)
+		case errors.Is(err, api.ErrStoreNotFound):
+			return err
 		}
-	}
+		info, err = w.subscribe(ctx)
+		if isPassing(err) {
+			return sink.Temporary(fmt.Errorf("subscribe to store %s: %w", w.Store.Name(), err))
+		}
+		return err
+	})
+	return info, err
 }
 
 // progress is the last known state of the subscription.
@@ -189,7 +179,7 @@ func (w *storeWebhook) watch(ctx context.Context, target uint64) {
 			continue
 		}
 		w.seen.Store(progressOf(&info.SubscriptionInfo, target))
-		if info.Lag+info.Postponed == 0 { // failed events were parked, or sent by another process
+		if info.Lag+info.Postponed == 0 && (!w.Erasures || info.ErasuresOwed == 0) { // failed events were parked, or sent by another process
 			w.Monitor.Works(w.status)
 		}
 	}

@@ -22,7 +22,6 @@ type oneStore struct {
 	store  *client.Store
 	view   *client.View
 	parked atomic.Uint64
-	owed   atomic.Pointer[api.StoreErasure] // see watchErasures
 
 	// The session's mu guards these.
 	applied  time.Time // when the last batch ended
@@ -82,10 +81,6 @@ func (o *oneStore) beat(ctx context.Context) error {
 	}
 	defer o.mu.Unlock()
 	switch status := o.view.Status(); {
-	case o.owed.Load() != nil:
-		return errMayBeGone
-	case errors.Is(status.Err, api.ErrStoreNotFound) && o.File.follows(api.DroppedType) && !o.rebuilds:
-		return errMayBeGone
 	case errors.Is(status.Err, api.ErrStoreNotFound), errors.Is(status.Err, api.ErrRestoring):
 		// The cluster has answered, so these errors do not count as silence.
 	case min(time.Since(status.Heard), time.Since(o.applied)) > sink.SilentAfter:

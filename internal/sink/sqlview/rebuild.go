@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
@@ -49,14 +50,11 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 func (j *Job) report(ctx context.Context, r *record) error {
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
 	defer cancel()
-	store := j.Client.Store(j.Store)
-	_, err := store.ReportView(ctx, j.Name,
-		api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
-	if err == nil && j.File.follows(api.ErasedType) {
-		// The error is ignored: this can fail, because a store without events lists no view.
-		store.AckErased(ctx, j.Name, api.ErasedAckRequest{UpTo: r.Erased, Incarnation: r.Incarnation})
+	report := client.Report{Checkpoint: r.checkpoint(), Parked: r.Parked}
+	if j.File.follows(api.ErasedType) {
+		report.Erased = r.erasureMark().In(r.Incarnation)
 	}
-	return err
+	return j.Client.Store(j.Store).Report(ctx, j.Name, report)
 }
 
 // recreatedStore is an error that names a store that lacks events that the rebuild has read.

@@ -1,0 +1,61 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/quorate/quorate/api"
+)
+
+// erasedWatch follows the erasure of a View's store. The view handles it only between two reads, so that no page
+// of the store is applied after the acknowledgement.
+type erasedWatch struct {
+	view *View
+	stop func()
+
+	mu        sync.Mutex // guards what follows
+	owed      bool
+	interrupt context.CancelFunc
+}
+
+func (v *View) watchErased(ctx context.Context, follow bool) *erasedWatch {
+	w := &erasedWatch{view: v, interrupt: func() {}}
+	ctx, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	w.stop = func() { cancel(); watcher.Wait(); w.interrupt() }
+	if v.Drop != nil && v.Name != "" && follow {
+		watcher.Go(func() { // ends when stop is called
+			for range v.Store.client.FollowStoreErasures(ctx, v.Store.name, v.Name) {
+				w.mu.Lock()
+				w.owed = true
+				w.interrupt()
+				w.mu.Unlock()
+			}
+		})
+	}
+	return w
+}
+
+// settle empties the model if its store is erased, and acknowledges that. The result is done at the next erasure.
+func (w *erasedWatch) settle(ctx context.Context) (reading context.Context, _ error) {
+	w.mu.Lock()
+	v, owed := w.view, w.owed
+	w.interrupt()
+	reading, w.interrupt = context.WithCancel(ctx)
+	w.owed = false
+	w.mu.Unlock()
+	if !owed {
+		return reading, nil
+	}
+	err := v.Store.SettleErased(ctx, v.Name, func(e api.StoreErasure) error {
+		if v.Status().Incarnation > e.Incarnation {
+			return nil
+		}
+		return v.empty(ctx, v.Drop)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("follow the erasure of store %s: %w", v.Store.name, err)
+	}
+	return reading, nil
+}

@@ -1,0 +1,165 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
+)
+
+// errRewound restarts a view whose Remote has gone back in time.
+var errRewound = fmt.Errorf("the destination was restored from a backup: %w", ErrCheckpointMoved)
+
+// viewFollower registers a Views with the cluster, and reports for it.
+type viewFollower struct {
+	*Views
+	saving watch.Round[struct{}]
+
+	mu      sync.Mutex // guards what follows, and is held during a report
+	job     *viewJob
+	resumes bool
+	last    api.FollowerReport // without its age and Rewound
+	sent    time.Time          // zero if the last report has failed
+	mark    uint64             // the highest of the destination that is known
+	rewound bool               // the destination has gone back, and is not repaired yet
+	unsent  bool               // the cluster has yet to learn of a change of rewound
+	started bool               // the job has begun to read
+}
+
+// start registers the view, and reports until stop is called. If the cluster refuses, the view works regardless.
+func (f *viewFollower) start(ctx context.Context, j *viewJob, resumes bool) (stop func(), _ error) {
+	if f.Name == "" {
+		return func() {}, nil
+	}
+	f.change(func() { f.job, f.resumes, f.sent, f.started, j.follower = j, resumes, time.Time{}, false, f })
+	err := f.report(ctx, false)
+	if f.Remote != nil {
+		// The first reply has the mark to expect. The view must not write before it has compared that.
+		for ; err != nil; err = f.report(ctx, false) {
+			j.t.change(func() { j.t.status.Err = err })
+			if err := watch.Pause(ctx, firstRetry); err != nil {
+				return nil, err
+			}
+		}
+		if err := f.report(ctx, true); err != nil {
+			return nil, err
+		}
+	}
+	f.change(func() { j.rewound, f.started = f.rewound, true })
+	if j.rewound {
+		if err := j.purgeAgain(ctx); err != nil {
+			return nil, err
+		}
+	}
+	running, cancel := context.WithCancel(ctx)
+	var loop sync.WaitGroup
+	loop.Go(func() { // ends when stop is called
+		first, done := context.WithTimeout(running, reportEvery)
+		_ = f.WaitCaughtUp(first) // if that takes longer, a later report says so
+		done()
+		for ; running.Err() == nil; watch.Pause(running, reportEvery) {
+			_ = f.report(running, false) // it shows in the status, and is tried again
+		}
+	})
+	return func() {
+		cancel()
+		loop.Wait()
+		if f.Remote != nil && context.Cause(ctx) != errRewound {
+			j.sendFinalReports(ctx)
+		}
+		last, done := context.WithTimeout(context.WithoutCancel(ctx), lastReport)
+		defer done()
+		_ = f.report(last, true)
+	}, nil
+}
+
+func (f *viewFollower) change(do func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	do()
+}
+
+// saveMark returns once the cluster has a Remote's present mark. It must precede each report to a store, or a
+// destination could lose what the store has been told without the mark showing it.
+func (f *viewFollower) saveMark(ctx context.Context) error {
+	if f.Remote == nil {
+		return nil
+	}
+	_, err := f.saving.Await(ctx, func() (struct{}, error) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askAtMost)
+		defer cancel()
+		return struct{}{}, f.report(ctx, true)
+	})
+	return err
+}
+
+// report sends a report if there is news, or if one is due and onlyNews is not set. It returns an error if a
+// Remote's mark is not saved, or has fallen.
+func (f *viewFollower) report(ctx context.Context, onlyNews bool) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, askAtMost)
+	defer cancel()
+	t, was := f.job.t, f.rewound
+	status := t.Status()
+	r := api.FollowerReport{Resumes: f.resumes, Stuck: status.Stuck, FollowerSpec: api.FollowerSpec{
+		Stores: f.Stores.pattern, View: true, Destination: f.Destination,
+		Erasures: f.Erase != nil && !f.KeepsErased, Dropped: f.followsStores(),
+	}}
+	var fallen bool
+	if f.Remote != nil {
+		var err error
+		if r.Mark, err = f.Remote.Mark(ctx); err != nil {
+			return err
+		}
+		fallen, f.mark, r.Resumes = r.Mark < f.mark, r.Mark, r.Mark > 0
+		f.rewound = fallen || f.rewound && !(f.job.rewound && status.CaughtUp && status.Stuck == 0 && status.Lag == 0)
+	}
+	if status.CaughtUp && status.Stuck <= fewStuck {
+		r.CaughtUpMS = 1
+	}
+	f.unsent = f.unsent || fallen || f.rewound != was
+	due := !onlyNews && time.Since(f.sent) >= api.FollowerReportEvery
+	var err error
+	if api.IsPattern(r.Stores) && (due || f.unsent || r.Mark != f.last.Mark || r.CaughtUpMS != f.last.CaughtUpMS) {
+		err = f.send(ctx, r)
+	}
+	if f.started && (fallen || f.rewound && !f.job.rewound) {
+		f.job.reload(errRewound)
+		return errRewound
+	}
+	return err
+}
+
+// send sends the report, and takes in the reply.
+func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
+	t, asked := f.job.t, r
+	if r.CaughtUpMS > 0 {
+		t.change(func() { asked.CaughtUpMS = max(time.Since(t.listedAt).Milliseconds(), 1) })
+	}
+	if f.unsent {
+		asked.Rewound = &f.rewound
+	}
+	res, err := f.Stores.client.ReportFollower(ctx, f.Name, asked)
+	again, _ := retryable(err)
+	switch {
+	case errors.Is(err, api.ErrFeature): // the view is registered once the upgrade is finished
+		f.last = r
+		return nil
+	case again:
+		return err
+	case err == nil:
+		f.mark, f.rewound = max(f.mark, res.Mark), res.Rewound
+		if res.Twins > 0 {
+			err = fmt.Errorf("another view %s of %s writes to another destination, so proofs of erasures show both "+
+				"as unknown; give one another name, or retire it with quorate follower delete", f.Name, r.Stores)
+		}
+	}
+	f.last, f.sent, f.unsent = r, time.Now(), false
+	t.change(func() { t.refused = err })
+	return nil
+}

@@ -1,0 +1,108 @@
+package client
+
+import (
+	"context"
+	"errors"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Remote describes a destination that cannot keep checkpoints, such as a message broker. Each store then keeps
+// the view's checkpoint, two seconds late at most, so Apply gets each event at least once. A store that was
+// recreated or restored is applied from its first event.
+type Remote struct {
+	// Mark returns a number that grows with each write to the destination and each removal from it. A lower
+	// number than before means that the destination was restored from a backup. The view then asks Locate for
+	// each store, and repeats all erasures. Mark may be called from any goroutine.
+	Mark func(ctx context.Context) (uint64, error)
+	// Locate returns up to which position the destination has the store's events, given the checkpoint that the
+	// store has kept. It may be called from any goroutine.
+	Locate func(ctx context.Context, store string, kept Checkpoint) (position uint64, _ error)
+}
+
+// mustLoad reports whether the store has to be visited for the checkpoint that it keeps. A head that is sure
+// has that checkpoint, so the store can stay asleep. The tracker's mu is held.
+func (j *viewJob) mustLoad(st *tracked) bool {
+	h, s := &st.head, &st.state
+	if j.Remote == nil || h.Dropped || s.loaded >= h.Incarnation || h.Position == 0 && !st.verify {
+		return false
+	}
+	if st.verify || j.rewound || s.Progress != (Progress{}) {
+		return true
+	}
+	s.loaded = h.Incarnation
+	if b := h.Backlog; b != nil && b.View {
+		s.Progress = keptProgress(h.Incarnation, h.Position-b.Lag, b.Erasures, h.Erasures)
+		if b.Lag == 0 {
+			s.History = h.History.Events()
+		}
+	}
+	return false
+}
+
+// keptProgress returns the progress that a store's entry stands for. An entry that does not follow erasures was
+// restored from a backup, and does not show which of this store's events the destination has.
+func keptProgress(incarnation, position uint64, state string, erasures uint64) (p Progress) {
+	if state == api.FollowerDone {
+		p.Erased = ErasureMark{incarnation, erasures}
+	}
+	if state == api.FollowerDone || state == api.FollowerOwing {
+		p.Checkpoint = Checkpoint{incarnation, position}
+	}
+	return p
+}
+
+// load asks the store for the checkpoint that it keeps, unless that is loaded.
+func (j *viewJob) load(ctx context.Context, v *visit) error {
+	s := &v.st.state
+	if j.Remote == nil || v.head.Dropped || s.loaded >= v.head.Incarnation {
+		return nil
+	}
+	if s.Progress != (Progress{}) {
+		if err := j.drop(ctx, v); err != nil {
+			return err
+		}
+	}
+	var p Progress
+	err := v.ask(ctx, func(ctx context.Context) (err error) {
+		if b := v.head.Backlog; !v.verify && b != nil {
+			p = keptProgress(v.head.Incarnation, v.head.Position-b.Lag, b.Erasures, v.head.Erasures)
+		} else if entry, err := v.store.Subscription(j.Name).Info(ctx); err == nil && entry.Config.View {
+			p = keptProgress(v.head.Incarnation, entry.Cursor, entry.Erasures, 0)
+		} else if err != nil && !errors.Is(err, api.ErrSubscriptionNotFound) && !errors.Is(err, api.ErrStoreNotFound) {
+			return err
+		}
+		if j.rewound && p.Position > 0 {
+			p.Erased = ErasureMark{}
+			p.Position, err = j.Remote.Locate(ctx, v.head.Store, p.Checkpoint)
+		}
+		return err
+	})
+	v.change(func() {
+		if err == nil {
+			*s = viewed{Progress: p, loaded: v.head.Incarnation}
+		} else {
+			v.st.verify = v.st.verify || v.verify
+		}
+	})
+	return err
+}
+
+// purgeAgain repeats the erasures of all stores, after the destination was restored from a backup.
+func (j *viewJob) purgeAgain(ctx context.Context) error {
+	r := api.StoreErasuresRequest{Stores: j.Stores.pattern, Limit: api.MaxErasures}
+	for end := j.Purge == nil; !end; {
+		page, err := j.Stores.client.StoreErasures(ctx, r)
+		for i := 0; err == nil && i < len(page.Erasures); i++ {
+			err = j.Purge(ctx, page.Erasures[i])
+			if errors.Is(err, ErrKept) {
+				err = nil
+			}
+		}
+		if err != nil {
+			return err
+		}
+		r.After, end = page.Next, page.End
+	}
+	return nil
+}

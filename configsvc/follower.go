@@ -1,0 +1,169 @@
+package configsvc
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// The follower of a pattern has a stream of the config store, whose events hold its whole record. Its last
+// report is the only snapshot of that stream, so each report replaces the last, whereas events would pile up.
+const (
+	followerStream       = "follower." // followed by its id
+	eventFollowerChanged = "FollowerChanged"
+	eventFollowerDeleted = "FollowerDeleted"
+)
+
+// followerRecord is the data of an event about a follower.
+type followerRecord struct {
+	Name string `json:"name"`
+	User string `json:"user,omitempty"`
+	api.FollowerSpec
+	Created time.Time `json:"created"`
+	// From is the position in the config store after which it owes the erasures of stores.
+	From uint64 `json:"from,omitempty"`
+	// Reach has the patterns of all stores in which its user has had the right to follow at some report.
+	Reach []string `json:"reach"`
+}
+
+// id is derived from what identifies the follower, so that two processes of it find the same record.
+func (r *followerRecord) id() string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t %q", r.Name, r.User, r.Stores, r.View, r.Destination))
+	return fmt.Sprintf("%x", sum[:8])
+}
+
+// followerStatus is the data of a follower's snapshot.
+type followerStatus struct {
+	Of       time.Time `json:"of"` // the record's Created; a snapshot outlives the deletion of its follower
+	Seen     time.Time `json:"seen"`
+	CaughtUp time.Time `json:"caught_up,omitzero"` // the view has every event that was accepted before
+	Stuck    int       `json:"stuck,omitempty"`
+	Mark     uint64    `json:"mark,omitempty"`
+	Rewound  bool      `json:"rewound,omitempty"`
+}
+
+func (p *projection) applyFollower(e api.Event) error {
+	p.position = e.Position
+	id := strings.TrimPrefix(e.Stream, followerStream)
+	switch e.Type {
+	case eventFollowerDeleted:
+		delete(p.followers, id)
+		return nil
+	case eventFollowerChanged:
+		r := new(followerRecord)
+		p.followers[strings.Clone(id)] = r
+		return json.Unmarshal(e.Data, r)
+	}
+	return fmt.Errorf("config event %d of %s has the unknown type %q: this node needs a newer version",
+		e.Position, e.Stream, e.Type)
+}
+
+// Follower is a consumer, a view or a feed of a pattern, as of its last report. It never changes.
+type Follower struct {
+	api.Follower
+	From     uint64    // the position in the config store after which it owes the erasures of stores
+	caughtUp time.Time // see followerStatus
+	reach    api.Grant // see followerRecord
+	now      api.Grant // the stores in which its user has the right to follow at present
+	lostBy   time.Time // its user had lost the other stores of reach by then; zero if that is unknown
+}
+
+func newFollower(r *followerRecord, status followerStatus, users *Users) *Follower {
+	f := &Follower{
+		Follower: api.Follower{
+			ID: r.id(), Name: r.Name, User: r.User, FollowerSpec: r.FollowerSpec, Created: r.Created,
+			Seen: status.Seen, Stuck: status.Stuck, Mark: status.Mark, Rewound: status.Rewound,
+		},
+		From: r.From, caughtUp: status.CaughtUp, reach: api.Grant{Stores: r.Reach},
+	}
+	if u := users.Named(r.User); u != nil {
+		f.now.Stores, f.lostBy = ReachOf(u.Grants), u.Updated
+	}
+	return f
+}
+
+// ReachOf returns the patterns of the stores in which the grants allow a follower.
+func ReachOf(grants []api.Grant) (patterns []string) {
+	verb, _ := api.FindVerb(api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "follower"})
+	for _, g := range grants {
+		switch {
+		case g.Role == api.ClusterAdmin:
+			return []string{"*"}
+		case verb.Roles.Has(g.Role):
+			patterns = append(patterns, g.Stores...)
+		}
+	}
+	return patterns
+}
+
+// Counts reports whether the follower may have data of a store that was created at the given time. A user that
+// loses its role keeps what it has read, so the follower still counts in the stores that existed then.
+func (f *Follower) Counts(store string, created time.Time) bool {
+	return api.MatchStore(f.Stores, store) &&
+		(f.now.Covers(store) || f.reach.Covers(store) && (f.lostBy.IsZero() || created.Before(f.lostBy)))
+}
+
+// Lag returns the follower's lag in a store that has no entry for it. That is the store's position, unless the
+// follower has caught up since the store was created or last written, whichever is given as changed.
+func (f *Follower) Lag(position uint64, changed time.Time) uint64 {
+	if changed.Before(f.caughtUp) {
+		return 0
+	}
+	return position
+}
+
+// IsTwin reports whether the two write to different destinations under one name.
+func (f *Follower) IsTwin(other *Follower) bool {
+	return f.Name == other.Name && f.Destination != other.Destination
+}
+
+// FollowerList is all followers, in name order. It never changes.
+type FollowerList []*Follower
+
+func compareFollowers(a, b *Follower) int {
+	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stores, b.Stores), cmp.Compare(a.ID, b.ID))
+}
+
+// In yields the followers that count in a store that was created at the given time.
+func (l FollowerList) In(store string, created time.Time) iter.Seq[*Follower] {
+	return func(yield func(*Follower) bool) {
+		for _, f := range l {
+			if f.Counts(store, created) && !yield(f) {
+				return
+			}
+		}
+	}
+}
+
+// Find returns the user's follower with this name and what identifies it in spec, or nil.
+func (l FollowerList) Find(name, user string, spec api.FollowerSpec) *Follower {
+	i := slices.IndexFunc(l, func(f *Follower) bool {
+		return f.Name == name && f.User == user && f.Stores == spec.Stores && f.View == spec.View &&
+			f.Destination == spec.Destination
+	})
+	if i < 0 {
+		return nil
+	}
+	return l[i]
+}
+
+// Doubt returns why the follower's acknowledgements prove nothing for a store, or "".
+func (l FollowerList) Doubt(f *Follower, store string, created time.Time) string {
+	if f.Rewound {
+		return "its destination was restored from a backup, and it is repeating the erasures"
+	}
+	for other := range l.In(store, created) {
+		if f.IsTwin(other) {
+			return "two destinations share this name, and either may have acknowledged; give one another name, " +
+				"and retire its old entry with quorate follower delete"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,233 @@
+package configsvc
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// Followers records the followers of patterns, and their reports.
+type Followers struct {
+	s    *Service
+	turn sync.Mutex // held while a follower changes
+
+	mu                sync.Mutex // guards what follows
+	list              FollowerList
+	applied, position uint64 // those of the config store and the projection when list was read
+}
+
+// All returns the followers from this node's copy of the configuration.
+func (x *Followers) All() (FollowerList, *api.Error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	s := x.s
+	applied := s.cfg.Store.Applied()
+	s.mu.Lock()
+	position, users := s.state.position, s.Users()
+	if applied == x.applied && position == x.position {
+		s.mu.Unlock()
+		return x.list, nil
+	}
+	records := maps.Clone(s.state.followers)
+	s.mu.Unlock()
+	var list FollowerList
+	for _, r := range records {
+		status, err := x.status(r)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, newFollower(r, status, users))
+	}
+	slices.SortFunc(list, compareFollowers)
+	x.list, x.applied, x.position = list, applied, position
+	return list, nil
+}
+
+func (x *Followers) status(r *followerRecord) (status followerStatus, _ *api.Error) {
+	stream := followerStream + r.id()
+	noted, err := x.s.cfg.Store.LocalSnapshots(stream)
+	if err == nil && noted[stream] != nil {
+		err = json.Unmarshal(noted[stream], &status)
+	}
+	if !status.Of.Equal(r.Created) {
+		status = followerStatus{Of: r.Created, Seen: r.Created}
+	}
+	return status, api.AsError(err)
+}
+
+// Reporter is the user who sends a report.
+type Reporter struct {
+	User  string   `json:"user,omitempty"`
+	Reach []string `json:"reach"` // see ReachOf
+	Admin bool     `json:"admin,omitempty"`
+}
+
+// Report registers the follower if it is new, and records its report. This node must lead the config store.
+func (x *Followers) Report(
+	ctx context.Context, name string, by Reporter, r api.FollowerReport,
+) (*api.FollowerResponse, *api.Error) {
+	x.turn.Lock()
+	defer x.turn.Unlock()
+	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
+		return nil, err
+	}
+	record, err := x.register(ctx, name, by, r)
+	if err != nil {
+		return nil, err
+	}
+	status, err := x.note(record, r)
+	if err != nil {
+		return nil, err
+	}
+	f := newFollower(record, status, x.s.Users())
+	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}
+	all, err := x.All()
+	for _, other := range all {
+		if f.IsTwin(other) && other.Stores == f.Stores && other.User == f.User {
+			res.Twins++
+		}
+	}
+	return res, err
+}
+
+// register returns the follower's record, which it writes if it is new or has changed.
+func (x *Followers) register(
+	ctx context.Context, name string, by Reporter, r api.FollowerReport,
+) (*followerRecord, *api.Error) {
+	s := x.s
+	next := &followerRecord{Name: name, User: by.User, FollowerSpec: r.FollowerSpec, Reach: by.Reach}
+	var former *followerRecord
+	own := 0
+	s.mu.Lock()
+	old, count := s.state.followers[next.id()], len(s.state.followers)
+	next.Created, next.From = time.Now().UTC(), s.state.position
+	for _, other := range s.state.followers {
+		if other.User == by.User {
+			own++
+		} else if x.isOrphanOf(other, next) {
+			former = other
+		}
+	}
+	s.mu.Unlock()
+	switch {
+	case old != nil:
+		next.inherit(old)
+	case former != nil:
+		next.inherit(former)
+	case count >= api.MaxFollowers, own >= api.MaxFollowersPerUser && !by.Admin:
+		return nil, api.ErrTooLarge.With("the cluster has %d followers of patterns, %d of them of this user, "+
+			"and no more are possible; retire some with quorate follower delete", count, own)
+	case r.Resumes:
+		next.From = 0
+	}
+	if !reflect.DeepEqual(old, next) {
+		if err := x.write(ctx, eventFollowerChanged, next); err != nil {
+			return nil, err
+		}
+	}
+	if former != nil {
+		return next, x.write(ctx, eventFollowerDeleted, former)
+	}
+	return next, nil
+}
+
+// isOrphanOf reports whether next continues old under another user, as after a change of credentials: old's
+// user cannot connect any more, and next may follow all the stores that old did.
+func (x *Followers) isOrphanOf(old, next *followerRecord) bool {
+	users, same := x.s.Users(), *old
+	same.User = next.User
+	gone := old.User == "" && users.Required ||
+		old.User != "" && old.User != api.AdminUser && users.Named(old.User) == nil
+	covers := slices.Contains(next.Reach, "*") || slices.Contains(next.Reach, old.Stores) ||
+		!slices.ContainsFunc(old.Reach, func(pattern string) bool { return !slices.Contains(next.Reach, pattern) })
+	return gone && covers && same.id() == next.id()
+}
+
+// inherit makes r owe all that old did.
+func (r *followerRecord) inherit(old *followerRecord) {
+	r.Created, r.From = old.Created, old.From
+	r.Erasures, r.Dropped = r.Erasures || old.Erasures, r.Dropped || old.Dropped
+	reach := slices.Clone(old.Reach)
+	for _, pattern := range r.Reach {
+		if !slices.Contains(reach, pattern) {
+			reach = append(reach, pattern)
+		}
+	}
+	r.Reach = reach
+}
+
+// write appends the event, and returns once the projection has it.
+func (x *Followers) write(ctx context.Context, typ string, r *followerRecord) *api.Error {
+	data, err := json.Marshal(r)
+	if err != nil {
+		return api.AsError(err)
+	}
+	res, refused := x.s.cfg.Store.Append(&replica.Append{
+		Stream: followerStream + r.id(), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: typ, Data: data}},
+	})
+	if refused != nil {
+		return refused
+	}
+	return x.s.waitFor(ctx, func() bool { return x.s.state.position >= res.Position })
+}
+
+// note records the report. It writes nothing if another process has just reported the same.
+func (x *Followers) note(record *followerRecord, r api.FollowerReport) (followerStatus, *api.Error) {
+	old, refused := x.status(record)
+	next, now := old, time.Now().UTC()
+	next.Stuck, next.Mark = r.Stuck, max(old.Mark, r.Mark)
+	if r.Rewound != nil {
+		next.Rewound, next.Mark = *r.Rewound, r.Mark
+	}
+	// A view repeats the same moment in each report, give or take the time that the request travels.
+	if at := now.Add(-time.Duration(r.CaughtUpMS) * time.Millisecond); r.CaughtUpMS > 0 && at.After(old.CaughtUp) {
+		next.CaughtUp = at
+	}
+	if refused != nil || next == old && now.Sub(old.Seen).Abs() < api.FollowerReportEvery/2 {
+		return old, refused
+	}
+	next.Seen = now
+	data, err := json.Marshal(next)
+	if err != nil {
+		return old, api.AsError(err)
+	}
+	_, refused = replica.Await(func(done replica.Done) *api.Error {
+		return x.s.cfg.Store.PutSnapshot(followerStream+record.id(), api.SnapshotPutRequest{Data: data}, done)
+	})
+	return next, refused
+}
+
+// Delete forgets a follower of the user, or of any user for an admin. This node must lead the config store.
+func (x *Followers) Delete(
+	ctx context.Context, name string, by Reporter, r api.FollowerDeleteRequest,
+) (*api.FollowerResponse, *api.Error) {
+	x.turn.Lock()
+	defer x.turn.Unlock()
+	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
+		return nil, err
+	}
+	all, err := x.All()
+	found := slices.DeleteFunc(slices.Clone(all), func(f *Follower) bool {
+		return f.Name != name || r.ID != "" && f.ID != r.ID || !by.Admin && f.User != by.User
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case len(found) == 0:
+		return nil, api.ErrConfigNotFound.With("there is no such follower %s that this user may delete; "+
+			"quorate follower list shows them", name)
+	case len(found) > 1:
+		return nil, api.ErrBadRequest.With("%d followers have the name %s; give the id of one, "+
+			"which quorate follower list shows", len(found), name)
+	}
+	f := found[0]
+	err = x.write(ctx, eventFollowerDeleted, &followerRecord{Name: f.Name, User: f.User, FollowerSpec: f.FollowerSpec})
+	return &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}, err
+}

@@ -1,0 +1,130 @@
+package configsvc
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// This file decides which followers owe the erasure of a store. It goes by the config store alone.
+
+// Erasure is the newest erasure of a name.
+type Erasure struct {
+	api.StoreErasure
+	Created time.Time // of the oldest store that it has erased
+}
+
+// Standing is what the configuration says of a name, at one position.
+type Standing struct {
+	Incarnation uint64 // of the newest store; 0 if there never was one
+	Created     time.Time
+	Exists      bool
+	Erasure     Erasure // the zero value if no store of the name was erased
+}
+
+// Standing returns what this node's copy of the configuration says of the name.
+func (x *Eraser) Standing(name string) (st Standing) {
+	x.s.mu.Lock()
+	defer x.s.mu.Unlock()
+	if e := x.s.state.entries[name]; e != nil {
+		st = Standing{Incarnation: e.incarnation, Created: e.created, Exists: !e.deleted}
+	}
+	if i, erased := x.s.state.erasures.newest[name]; erased {
+		e := &x.s.state.erasures.list[i]
+		st.Erasure = Erasure{e.StoreErasure, e.lives[0].created}
+	}
+	return st
+}
+
+// Since returns the names of the stores that were erased after a position, this node's position, and a channel
+// that is closed when that changes.
+func (x *Eraser) Since(position uint64) (names []string, now uint64, changed <-chan struct{}) {
+	x.s.mu.Lock()
+	list, now, changed := x.s.state.erasures.after(position), x.s.state.position, x.s.changed.Next()
+	x.s.mu.Unlock()
+	for _, e := range list {
+		names = append(names, e.Store)
+	}
+	return names, now, changed
+}
+
+// IsDue reports whether the consumer of this name has yet to be told of the erasure.
+func (x *Eraser) IsDue(e api.StoreErasure, consumer string) (bool, *api.Error) {
+	a, err := x.acks(e.Store)
+	return max(a.Followers[consumer], a.Overtaken[consumer]) < e.Incarnation, err
+}
+
+// Overtake records that the consumer is never told of the erasure. This node must lead the config store.
+func (x *Eraser) Overtake(ctx context.Context, e api.StoreErasure, consumer string) *api.Error {
+	x.turn.Lock()
+	defer x.turn.Unlock()
+	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
+		return err
+	}
+	a, err := x.acks(e.Store)
+	if err != nil {
+		return err
+	}
+	if a.Overtaken[consumer] == 0 && len(a.Overtaken) >= api.MaxStoreErasureFollowers {
+		return api.ErrTooLarge.With("the erasures of store %s have %d followers, and no more are possible",
+			e.Store, len(a.Overtaken))
+	}
+	a.Overtaken[consumer] = max(a.Overtaken[consumer], e.Incarnation)
+	return x.putAcks(e.Store, a)
+}
+
+// Owed counts the erased stores that each follower has yet to acknowledge.
+func (x *Eraser) Owed(followers FollowerList) (map[*Follower]int, *api.Error) {
+	names, _, _ := x.Since(0)
+	slices.Sort(names)
+	owed := map[*Follower]int{}
+	for _, name := range slices.Compact(names) {
+		a, err := x.acks(name)
+		if err != nil {
+			return nil, err
+		}
+		e := x.Standing(name).Erasure
+		for f := range followers.In(name, e.Created) {
+			if state, _ := a.stateOf(f, e); state == api.FollowerOwing {
+				owed[f]++
+			}
+		}
+	}
+	return owed, nil
+}
+
+// stateOf returns the follower's state with respect to the erasure, or "" if the erasure does not concern it.
+func (a *acks) stateOf(f *Follower, e Erasure) (state, reason string) {
+	switch {
+	case a.Followers[f.Name] >= e.Incarnation:
+		return api.FollowerDone, ""
+	case e.Position <= f.From, !f.Dropped && !f.View:
+		return "", ""
+	case !f.Dropped:
+		return api.FollowerUnknown, ""
+	case a.Overtaken[f.Name] >= e.Incarnation:
+		return api.FollowerUnknown, "it is not told, since it would forget the later store of this name too; " +
+			"remove what it has of the earlier one, and acknowledge that with config.write.erased_ack"
+	}
+	return api.FollowerOwing, ""
+}
+
+// awaited lists the followers that are not known to be done with the erasure.
+func (a *acks) awaited(followers FollowerList, e Erasure) (list []api.ErasureFollower) {
+	for f := range followers.In(e.Store, e.Created) {
+		one := api.ErasureFollower{Name: f.Name, View: f.View, Pattern: f.Stores}
+		one.State, one.Reason = a.stateOf(f, e)
+		if doubt := followers.Doubt(f, e.Store, e.Created); doubt != "" && one.State == api.FollowerDone {
+			one.State, one.Reason = api.FollowerUnknown, doubt
+		}
+		if one.State == api.FollowerOwing {
+			one.Since = e.Time
+		}
+		if one.State != "" && one.State != api.FollowerDone && !slices.Contains(list, one) {
+			list = append(list, one)
+		}
+	}
+	return list
+}

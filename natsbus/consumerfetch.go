@@ -1,0 +1,233 @@
+package natsbus
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/natsbus/worklist"
+	"github.com/quorate/quorate/stores/delivery"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+const (
+	visitBytes    = 256 << 10 // of the events that one store of a pattern adds to a reply, beyond its first
+	fetchedBytes  = 400       // upper bound on what an event adds to a reply, beyond its own size
+	replyOverhead = 128 << 10 // room in a reply for everything but its events
+)
+
+// consumerFetch is a request to cluster.write.fetch.
+type consumerFetch struct {
+	*consumers
+	consumerScope
+	api.FetchRequest
+	r     *request
+	until time.Time
+	most  int // bytes of events that the reply may have
+	bytes int // of the events taken so far
+}
+
+func (cs *consumers) fetch(r *request) {
+	be := cs.backend.Load()
+	f := &consumerFetch{consumers: cs, r: r, most: max(r.most()-replyOverhead, r.most()/2)}
+	if !r.decode(&f.FetchRequest) {
+		return
+	}
+	f.consumerScope = consumerScope{be.Config, r.asker, r.subject.Name, f.Stores}
+	f.until, r.waits = time.Now().Add(time.Duration(f.WaitMS)*time.Millisecond), f.WaitMS > 0
+	if cs.server.Behind(r.asker, r.msg.Reply) {
+		f.most = largeReply
+	}
+	ctx, cancel := context.WithDeadline(cs.polls, f.until.Add(readTimeout))
+	defer cancel()
+	res := &api.FetchResponse{Reply: api.Reply{Type: api.TypeFetch}, Subscription: r.subject.Name}
+	err := cmp.Or(r.checkName(), f.Complete(cs.cfg.Server.Prefix), f.checkReleases())
+	if err == nil && api.IsPattern(f.Stores) {
+		err = f.fromPattern(ctx, res)
+	} else if err == nil {
+		err = f.fromStore(ctx, res)
+	}
+	if len(res.Events) > 0 && f.clientGone() {
+		f.release(res.Events)
+		res.Events = nil
+	}
+	if len(res.Events) == 0 {
+		res.Events = []api.FetchedEvent{}
+		if cs.polls.Err() != nil {
+			err = api.ErrShuttingDown.With("node %s is stopping; retry to reach another node", cs.node.name)
+		}
+	}
+	r.reply(res, err)
+}
+
+// checkReleases refuses the fetch while a store's leader may not understand it. Compat 0.4.0.
+func (f *consumerFetch) checkReleases() *api.Error {
+	if u := f.backend.Load().Directory.Upgrade(); u != nil && len(u.Old) > 0 {
+		return api.ErrFeature.With("this fetch needs the new release on every node; upgrade %s; no event is lost",
+			strings.Join(u.Old, ", "))
+	}
+	return nil
+}
+
+func (f *consumerFetch) clientGone() bool {
+	gone := f.r.askerGone()
+	return gone == nil || gone()
+}
+
+func (f *consumerFetch) fromPattern(ctx context.Context, res *api.FetchResponse) *api.Error {
+	list, unregistered, err := f.find(f.subscription, f.asker, f.FetchRequest).enter(ctx, f)
+	if err != nil {
+		return err
+	}
+	defer f.heads.gatherer.Follow()()
+	q := worklist.Request{
+		Limit: f.Limit, Until: f.until, Except: f.Except, Fits: f.fits, Release: f.release, Go: f.work.Go,
+		Visit: func(v worklist.Visit) worklist.Result { return f.visit(v, 0) },
+	}
+	res.Events = list.Fetch(ctx, q)
+	missing := f.heads.gatherer.Missing()
+	// A reply without events says that there is nothing to do, so the other nodes must confirm that.
+	if len(res.Events) == 0 && !time.Now().Before(f.until) && !f.clientGone() {
+		got, err := f.heads.gather(ctx, false)
+		if err = cmp.Or(err, f.heads.checkReach(got.Missing)); err != nil {
+			return err
+		}
+		res.Events, missing = list.Fetch(ctx, q), got.Missing
+	}
+	status, stuck := list.Report()
+	res.Stores, res.Lag, res.Behind, res.Stuck = status.Stores, status.Lag, status.Behind, status.Stuck
+	res.StuckStores, res.Missing, res.Unregistered = stuck, names(missing), unregistered
+	return nil
+}
+
+// fromStore serves a fetch for one store, which waits at that store's leader, and needs no heads.
+func (f *consumerFetch) fromStore(ctx context.Context, res *api.FetchResponse) *api.Error {
+	for {
+		known := f.records.Eraser.Standing(f.Stores)
+		got := f.visit(worklist.Visit{Store: f.Stores, Limit: f.Limit}, time.Until(f.until))
+		if got.Err != nil && f.records.Eraser.Standing(f.Stores) == known {
+			return got.Err
+		}
+		n := 0
+		for n < len(got.Events) && f.fits(&got.Events[n]) {
+			n++
+		}
+		f.release(got.Events[n:])
+		res.Events, res.Stores, res.Lag = got.Events[:n], 1, got.Lag
+		if got.More || n < len(got.Events) {
+			res.Behind = 1
+		}
+		if got.Err == nil && (n > 0 || time.Until(f.until) < askAgain) || watch.Pause(ctx, askAgain) != nil {
+			return got.Err
+		}
+	}
+}
+
+// visit fetches from one store. The erasure of an earlier store of its name comes before its events.
+func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklist.Result) {
+	name := f.subscription
+	subject := api.Subject{Store: v.Store, Class: api.ClassWrite, Verb: "subscription.fetch", Name: name}
+	if err := f.asker.Authorize(subject); err != nil {
+		return worklist.Result{Err: err}
+	}
+	known := f.records.Eraser.Standing(v.Store)
+	if f.Erasures {
+		res = f.visitErased(known.Erasure)
+	}
+	if res.Erased || res.Err != nil || !known.Exists && api.IsPattern(f.Stores) {
+		return res
+	}
+	q := delivery.Fetch{Incarnation: known.Incarnation, Update: !f.KeepExisting && v.Prepared != known.Incarnation}
+	q.Limit, q.WaitMS, q.Erasures = v.Limit, int(max(wait, 0).Milliseconds()), f.Erasures
+	subject.Verb = "subscription.create"
+	mayNotCreate := f.asker.Authorize(subject)
+	if mayNotCreate == nil && !f.OnlyExisting {
+		q.Config = f.Config
+	}
+	if record := f.follower(); record != nil {
+		q.Since = record.Created
+	}
+	if api.IsPattern(f.Stores) {
+		q.MaxBytes = visitBytes
+	}
+	got, err := askInner[api.SubscriptionFetchResponse](f.writes, f.asker, v.Store, "subscription.fetch", name, q)
+	switch {
+	case errors.Is(err, api.ErrSubscriptionNotFound) && !f.OnlyExisting && mayNotCreate != nil:
+		return worklist.Result{Err: mayNotCreate}
+	case errors.Is(err, api.ErrStoreNotFound) && api.IsPattern(f.Stores): // its row is about to say so
+		return res
+	case err != nil:
+		return worklist.Result{Err: err}
+	}
+	return f.resultOf(got, q)
+}
+
+// resultOf gives the events their receipts.
+func (f *consumerFetch) resultOf(got *api.SubscriptionFetchResponse, q delivery.Fetch) worklist.Result {
+	res, size := worklist.Result{Lag: got.Lag, Events: make([]api.FetchedEvent, len(got.Events))}, 0
+	for i, e := range got.Events {
+		res.Events[i] = api.FetchedEvent{DeliveredEvent: e, Store: got.Store, Incarnation: got.Incarnation}
+		res.Events[i].Receipt = receipt{got.Store, got.Incarnation, got.ID, e.Position, e.Erasure, e.Attempt}.String()
+		size += replica.EventBytes(&e.Event)
+	}
+	// A page also ends before an event that would exceed its bytes, whose size is not known here.
+	res.More = len(got.Events) == q.Limit || size > visitBytes/2 || size > 0 && got.Events[0].Erasure > 0
+	if len(res.Events) > 0 && sizeInReply(&res.Events[0]) > f.r.most() {
+		f.release(res.Events)
+		return worklist.Result{Err: api.ErrTooLarge.With("the event at position %d does not fit into a message of "+
+			"%d bytes; ask a node of the cluster instead of the NATS system that you are connected to",
+			res.Events[0].Position, f.r.most())}
+	}
+	return res
+}
+
+// visitErased delivers the erasure of a store, if the consumer owes it.
+func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
+	if owes, err := f.owes(e); !owes || err != nil {
+		return worklist.Result{Err: err}
+	}
+	c, err := f.drops.ask(dropQuestion{Erasure: e, Subscription: f.subscription, Config: api.SubscriptionConfig{
+		AckWaitMS: f.Config.AckWaitMS, BackoffMS: f.Config.BackoffMS, MaxBackoffMS: f.Config.MaxBackoffMS,
+	}})
+	if err != nil {
+		return worklist.Result{Err: err}
+	}
+	res := worklist.Result{Erased: !c.Settled}
+	if c.Attempt > 0 {
+		res.Events = []api.FetchedEvent{{
+			DeliveredEvent: api.DeliveredEvent{Event: e.Event(), Attempt: c.Attempt}, Store: e.Store,
+			Incarnation: e.Incarnation, Receipt: receipt{store: e.Store, incarnation: e.Incarnation}.String(),
+		}}
+	}
+	return res
+}
+
+// fits is worklist.Request.Fits. The first event always fits.
+func (f *consumerFetch) fits(e *api.FetchedEvent) bool {
+	size := sizeInReply(e)
+	if f.bytes > 0 && (f.bytes+size > f.most || f.r.acquire(size) != nil) {
+		return false
+	}
+	f.bytes += size
+	return true
+}
+
+func sizeInReply(e *api.FetchedEvent) int {
+	return replica.EventBytes(&e.Event) + len(e.DataBase64)/3 + 6*len(e.Stream) + fetchedBytes
+}
+
+// release gives back events that no consumer has seen. If that fails, they are delivered again later.
+func (f *consumerFetch) release(events []api.FetchedEvent) {
+	q := api.NackRequest{Unseen: true}
+	for i := range events {
+		q.Receipts = append(q.Receipts, events[i].Receipt)
+	}
+	if len(events) > 0 {
+		_, _ = f.settle(f.asker, f.subscription, q.Receipts, &q)
+	}
+}

@@ -1,0 +1,221 @@
+package natsbus
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/natsbus/server"
+	"github.com/quorate/quorate/natsbus/worklist"
+	"github.com/quorate/quorate/stores/delivery"
+)
+
+// Bounds on the cache of worklists. The one that was used longest ago goes first.
+const (
+	listIdle         = 5 * time.Minute
+	mostListsPerUser = 64
+	mostListed       = 2_000_000 // stores, summed over the lists
+	listOverhead     = 500       // a list itself counts as this many stores
+)
+
+// consumers answers cluster.write.fetch, ack and nack.
+type consumers struct {
+	*writes
+	heads *headsService
+	drops *drops
+
+	mu     sync.Mutex // guards cached, and their field used
+	cached map[consumerKey]*consumer
+}
+
+func newConsumers(ws *writes, heads *headsService) *consumers {
+	return &consumers{
+		writes: ws, heads: heads, drops: &drops{writes: ws, leases: map[delivery.Origin]*lease{}},
+		cached: map[consumerKey]*consumer{},
+	}
+}
+
+// consumerKey has everything that a worklist depends on.
+type consumerKey struct{ user, name, rest string }
+
+// consumer is what this node caches for the fetches of one pattern, subscription and user.
+type consumer struct {
+	used time.Time
+	list atomic.Pointer[worklist.List] // nil until the first fetch
+
+	mu       sync.Mutex // guards what follows, and is held while the list is created or the consumer registered
+	reported time.Time
+	refusal  *api.Error // of the last report, unless that may pass
+}
+
+func (cs *consumers) find(name string, asker *server.Asker, q api.FetchRequest) *consumer {
+	q.Limit, q.WaitMS, q.Except = 0, 0, nil
+	rest, _ := json.Marshal(struct { // it was decoded from JSON
+		api.FetchRequest
+		Grants []api.Grant
+	}{q, asker.Grants})
+	key := consumerKey{asker.Name, name, string(rest)}
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	c := cs.cached[key]
+	if c == nil {
+		cs.evictLocked(asker.Name)
+		c = new(consumer)
+		cs.cached[key] = c
+	}
+	c.used = time.Now()
+	return c
+}
+
+// evictLocked makes room for another list of the user.
+func (cs *consumers) evictLocked(user string) {
+	own, listed := 0, 0
+	for _, key := range slices.SortedFunc(maps.Keys(cs.cached), func(a, b consumerKey) int {
+		return cs.cached[b].used.Compare(cs.cached[a].used)
+	}) {
+		c := cs.cached[key]
+		if key.user == user {
+			own++
+		}
+		listed += listOverhead
+		if list := c.list.Load(); list != nil {
+			listed += list.Size()
+		}
+		if listed > mostListed || key.user == user && own >= mostListsPerUser || time.Since(c.used) > listIdle {
+			delete(cs.cached, key)
+		}
+	}
+}
+
+// nudge calls worklist.List.Nudge for the lists of the subscription.
+func (cs *consumers) nudge(name, store string) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for key, c := range cs.cached {
+		if list := c.list.Load(); key.name == name && list != nil {
+			list.Nudge(store)
+		}
+	}
+}
+
+// enter returns the worklist of a fetch, once the cluster knows the consumer. If the cluster refuses to
+// register it, the consumer works regardless, and unregistered says why.
+func (c *consumer) enter(ctx context.Context, f *consumerFetch) (_ *worklist.List, unregistered, _ *api.Error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	be := f.backend.Load()
+	unregistered = be.Directory.CheckUpgraded("registering the follower of a pattern")
+	if unregistered == nil {
+		if err := c.register(ctx, f); err != nil {
+			return nil, nil, err
+		}
+		unregistered = c.refusal
+	}
+	if c.list.Load() != nil {
+		return c.list.Load(), unregistered, nil
+	}
+	unsure, _, err := f.heads.confirm(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	// The list outlives the request, and must not keep it in memory.
+	scope := f.consumerScope
+	c.list.Store(worklist.New(worklist.Config{
+		Table: f.heads.table, Subscription: f.subscription, Erasures: f.Erasures, Unsure: unsure,
+		Wanted: scope.wants, Erased: scope.erasedAfter,
+	}))
+	return c.list.Load(), unregistered, nil
+}
+
+// register reports to the cluster if that is due. It waits only for the report that registers the consumer, so
+// a consumer that is known needs no majority of the config store.
+func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
+	report := api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: f.Stores, Erasures: f.Erasures, Dropped: f.Erasures}}
+	ws, asker, name := f.writes, f.asker, f.subscription
+	send := func() *api.Error {
+		_, err := askInner[api.FollowerResponse](ws, asker, api.ConfigStore, "follower", name, report)
+		return err
+	}
+	known, due := f.follower(), time.Since(c.reported) >= api.FollowerReportEvery
+	switch {
+	case known != nil && (known.Erasures || !f.Erasures):
+		if due {
+			if list := c.list.Load(); list != nil {
+				report.Stuck = list.Stuck()
+			}
+			c.reported, c.refusal = time.Now(), nil
+			f.work.Go(func() { _ = send() }) // ends with the write's time limit; the next report makes up for it
+		}
+		return nil
+	case c.refusal != nil && !due:
+		return nil
+	}
+	unsure, _, err := f.heads.confirm(ctx)
+	if err != nil {
+		return err
+	}
+	for row := range f.heads.table.All() {
+		report.Resumes = report.Resumes || f.wants(row.Store) && (row.Backlog(f.subscription) != nil || unsure(row))
+	}
+	if err = send(); err == nil {
+		err = f.backend.Load().Config.Catchup(ctx, api.ReadOptions{})
+	}
+	if err != nil && !errors.Is(err, api.ErrForbidden) && !errors.Is(err, api.ErrTooLarge) {
+		return api.ErrNotReady.With("the consumer is not registered yet: %s", err.Description)
+	}
+	c.reported, c.refusal = time.Now(), err
+	return nil
+}
+
+// consumerScope decides which stores concern a consumer.
+type consumerScope struct {
+	records               *configsvc.Service
+	asker                 *server.Asker
+	subscription, pattern string
+}
+
+// follower returns the consumer's record, or nil.
+func (s consumerScope) follower() *configsvc.Follower {
+	all, _ := s.records.Followers.All() // an unreadable state is reported as a damaged replica
+	return all.Find(s.subscription, s.asker.Name, api.FollowerSpec{Stores: s.pattern})
+}
+
+// wants reports whether the consumer follows the store. That includes a store whose role its user has lost, so
+// that the store is reported as stuck.
+func (s consumerScope) wants(store string) bool {
+	if !api.MatchStore(s.pattern, store) {
+		return false
+	}
+	if s.asker.Sees(store) {
+		return true
+	}
+	f := s.follower()
+	return f != nil && f.Counts(store, s.records.Eraser.Standing(store).Created)
+}
+
+// owes reports whether the consumer has yet to be told of the erasure, as far as this node knows.
+func (s consumerScope) owes(e configsvc.Erasure) (bool, *api.Error) {
+	if f := s.follower(); e.Incarnation == 0 || f != nil && e.Position <= f.From {
+		return false, nil
+	}
+	return s.records.Eraser.IsDue(e.StoreErasure, s.subscription)
+}
+
+// erasedAfter is worklist.Config.Erased.
+func (s consumerScope) erasedAfter(position uint64) ([]string, uint64, <-chan struct{}) {
+	names, now, changed := s.records.Eraser.Since(position)
+	return slices.DeleteFunc(names, func(store string) bool {
+		if !s.wants(store) {
+			return true
+		}
+		owes, err := s.owes(s.records.Eraser.Standing(store).Erasure)
+		return !owes && err == nil
+	}), now, changed
+}

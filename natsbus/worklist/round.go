@@ -1,0 +1,219 @@
+package worklist
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/stores/heads"
+)
+
+const (
+	mostShares = 4   // a store gets at least this fraction of a fetch's limit
+	mostAtOnce = 64  // visits of one fetch that are not slow
+	mostVisits = 256 // visits of one list; stores that catch up or are retried leave mostAtOnce of them free
+	// A fetch that has events waits this long for its other visits. A store whose events came too late for that
+	// gets more time, up to longestPatience. A fetch without events overruns its deadline by at most as much.
+	patience, longestPatience = 250 * time.Millisecond, 2 * time.Second
+	// lookAgain is the pause after changes of other stores. It limits the cost of many waiting fetches.
+	lookAgain = 10 * time.Millisecond
+)
+
+// Request is one fetch.
+type Request struct {
+	Limit  int
+	Until  time.Time // when it ends without events
+	Except []string
+	// Visit fetches from one store. It runs in a goroutine of its own, which may outlive the fetch.
+	Visit func(Visit) Result
+	// Fits reports whether the reply has room for the event, and counts it if so. It must not block.
+	Fits func(*api.FetchedEvent) bool
+	// Release gives back events that the fetch does not return.
+	Release func([]api.FetchedEvent)
+	// Go starts a goroutine.
+	Go func(func())
+}
+
+// Visit asks for events of one store.
+type Visit struct {
+	Store    string
+	Limit    int
+	Prepared uint64 // the incarnation whose subscription is known to have the config, or 0
+}
+
+// Result is the outcome of a Visit.
+type Result struct {
+	Events []api.FetchedEvent
+	Lag    uint64
+	More   bool // a limit has cut the events short
+	Erased bool // the erasure of a store of this name is not acknowledged yet
+	Err    *api.Error
+}
+
+// round is a fetch in progress. The list's mu guards it.
+type round struct {
+	*List
+	Request
+	except  map[string]bool
+	running []*visit
+	events  []api.FetchedEvent
+	over    bool
+}
+
+type visit struct {
+	Visit
+	st       *store
+	row      *heads.Row
+	erasures int
+	began    time.Time
+	slow     time.Time // from then on it no longer delays the fetch, nor counts against its limit
+}
+
+// Fetch returns events as soon as it has some. It returns none at the deadline, when ctx is done, or when
+// there are stuck stores that Report has not named yet.
+func (l *List) Fetch(ctx context.Context, q Request) []api.FetchedEvent {
+	r := &round{List: l, Request: q, except: map[string]bool{}}
+	for _, store := range q.Except {
+		r.except[store] = true
+	}
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for idle := false; ; {
+		table := l.cfg.Table.Changed()
+		news, erasures := l.refresh()
+		l.mu.Lock()
+		now, changed := time.Now(), l.changed.Next()
+		if len(r.events) == 0 && ctx.Err() == nil && now.Before(r.Until.Add(longestPatience)) {
+			r.begin(now)
+		}
+		next := r.next(now)
+		r.over = ctx.Err() != nil || !next.After(now)
+		over, hasEvents := r.over, len(r.events) > 0
+		l.mu.Unlock()
+		switch {
+		case over:
+			return r.events
+		case hasEvents:
+			table, erasures = nil, nil
+		case idle && !news:
+			watch.Pause(ctx, lookAgain)
+		}
+		timer.Reset(time.Until(next))
+		idle = false
+		select {
+		case <-table:
+			idle = true
+		case <-erasures:
+		case <-changed:
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// begin starts visits to the stores that are due, as far as their events will fit into the reply.
+func (r *round) begin(now time.Time) {
+	room, slots := r.Limit, mostAtOnce
+	for _, v := range r.running {
+		if v.slow.After(now) {
+			room, slots = room-v.Limit, slots-1
+		}
+	}
+	share := max(r.Limit/max(r.schedule.due(now, mostShares), 1), 1)
+	for ; room > 0 && slots > 0 && r.visits < mostVisits; slots-- {
+		open := lanes
+		if r.visits >= mostVisits-mostAtOnce {
+			open = slow
+		}
+		st := r.schedule.take(now, open, r.except)
+		if st == nil {
+			return
+		}
+		v := &visit{Visit: Visit{st.name, min(share, room), st.prepared}, st: st, row: st.row, erasures: st.erasures, began: now, slow: now}
+		if st.row == nil {
+			v.Limit = 1
+		} else if !st.ask {
+			v.Limit = int(min(uint64(v.Limit), r.lag(st.row)+1)) // one more shows whether that was all
+		}
+		if st.failing.IsZero() {
+			v.slow, room = now.Add(max(st.patience, patience)), room-v.Limit
+		}
+		st.busy, r.visits, r.running = true, r.visits+1, append(r.running, v)
+		r.Go(func() { r.end(v, r.Request.Visit(v.Visit)) })
+	}
+}
+
+// next returns when the fetch must look again. A time that is not after now ends it.
+func (r *round) next(now time.Time) time.Time {
+	var awaited []time.Time
+	trying := false // a visit is under way that is not a retry
+	for _, v := range r.running {
+		trying = trying || v.slow.After(v.began)
+		if v.slow.After(now) {
+			awaited = append(awaited, v.slow)
+		}
+	}
+	end := r.Until
+	switch {
+	case len(awaited) > 0:
+		return slices.MinFunc(awaited, time.Time.Compare)
+	case len(r.events) > 0, len(r.untold) > 0:
+		return now
+	case trying:
+		end = end.Add(longestPatience)
+	}
+	if due, found := r.schedule.next(r.except); found && due.Before(end) && now.Before(end) {
+		return slices.MaxFunc([]time.Time{due, now.Add(lookAgain)}, time.Time.Compare)
+	}
+	return end
+}
+
+// end takes the result of a visit. The store stays busy until the events that do not fit are released, so
+// that no later event overtakes them.
+func (r *round) end(v *visit, res Result) {
+	r.mu.Lock()
+	late, n := r.over, 0
+	for !late && n < len(res.Events) && len(r.events) < r.Limit && r.Fits(&res.Events[n]) {
+		r.events, n = append(r.events, res.Events[n]), n+1
+	}
+	r.running = slices.DeleteFunc(r.running, func(other *visit) bool { return other == v })
+	if n < len(res.Events) {
+		r.changed.Notify()
+		r.mu.Unlock()
+		r.Release(res.Events[n:])
+		r.mu.Lock()
+	}
+	defer r.mu.Unlock()
+	st, now := v.st, time.Now()
+	st.busy, st.last, st.patience, r.visits = false, now, 0, r.visits-1
+	if late && len(res.Events) > 0 {
+		st.patience = min(2*now.Sub(v.began), longestPatience)
+	}
+	if res.Err != nil {
+		r.fails(st, res.Err, now)
+	} else {
+		r.succeeds(v, res, res.More || n < len(res.Events))
+	}
+	r.plan(st, now, false)
+	r.changed.Notify()
+}
+
+func (r *round) succeeds(v *visit, res Result, more bool) {
+	st := v.st
+	if !st.failing.IsZero() || len(res.Events) > 0 || st.visited != v.row {
+		st.pause = 0
+	}
+	r.recovers(st)
+	r.setBehind(st, more)
+	if more || st.erased && !res.Erased {
+		st.visited, st.pause = nil, 0
+	} else {
+		st.visited, st.pause = v.row, min(max(2*st.pause, firstPoll), longestPoll)
+	}
+	if len(res.Events) > 0 && !res.Erased {
+		st.prepared = res.Events[0].Incarnation
+	}
+	st.ask, st.erased = more, res.Erased || st.erased && st.erasures != v.erasures
+}
