@@ -24,6 +24,9 @@ type FetchRequest struct {
 	KeepExisting bool                `json:"keep_existing,omitempty"` // Config applies only to new subscriptions
 	OnlyExisting bool                `json:"only_existing,omitempty"` // a store without the subscription is stuck
 	Except       []string            `json:"except,omitempty"`        // stores to leave out of this fetch
+	// Peek makes the fetch of a pattern return no events, and end as soon as Due is set. A consumer that waits
+	// this way takes no events while it is paused, and can abandon the request.
+	Peek bool `json:"peek,omitempty"`
 }
 
 // Complete fills in the defaults, and reports the first thing that is wrong with the request. prefix is the
@@ -35,6 +38,8 @@ func (r *FetchRequest) Complete(prefix string) *Error {
 	switch c := r.Config; {
 	case r.Stores == "":
 		return ErrBadRequest.With("stores is missing; give a pattern, as in tenant-*, or the name of a store")
+	case r.Peek && !IsPattern(r.Stores):
+		return ErrBadRequest.With("peek needs a pattern; for one store, leave it out")
 	case len(r.Except) > MaxExcept:
 		return ErrTooLarge.With("except has %d stores; at most %d are allowed", len(r.Except), MaxExcept)
 	case c.After > 0 || c.FromEnd || c.DeliverSubject != "":
@@ -71,6 +76,7 @@ type FetchResponse struct {
 	Stores       int    `json:"stores"`           // the number of stores that the fetch covers
 	Lag          uint64 `json:"lag"`              // summed over them
 	Behind       int    `json:"behind,omitempty"` // how many of them have not been fetched to their end yet
+	Due          bool   `json:"due,omitempty"`    // another fetch may get events at once
 	// Stuck counts the stores from which the node cannot fetch. It tries them again, and they hold up no
 	// other store. StuckStores lists up to MaxStuckStores of them.
 	Stuck       int            `json:"stuck,omitempty"`

@@ -110,8 +110,8 @@ func TestPages(t *testing.T) {
 		t.Errorf("got %s (%v)", raw, err)
 	}
 	// A field that is added to Event has to be added to appendEvent and event.
-	if n, d := reflect.TypeOf(Event{}).NumField(), reflect.TypeOf(DeliveredEvent{}).NumField(); n != 11 || d != 3 {
-		t.Errorf("Event has %d fields and DeliveredEvent %d, pagejson.go knows 11 and 3", n, d)
+	if n, d := reflect.TypeOf(Event{}).NumField(), reflect.TypeOf(DeliveredEvent{}).NumField(); n != 11 || d != 4 {
+		t.Errorf("Event has %d fields and DeliveredEvent %d, pagejson.go knows 11 and 4", n, d)
 	}
 }
 

@@ -31,6 +31,7 @@ func (s *Store) restartFollowers(ctx context.Context, b *Backup, o RestoreOption
 	for _, sub := range subs {
 		switch {
 		case err != nil, sub.ID == 0, sub.Config.View, sub.Created.After(record.Created): // not from the backup
+		case sub.Config.DeliverSubject != "": // it has no consumer of a pattern
 		case sub.Pattern == "":
 			kept = append(kept, sub.Name)
 		default:

@@ -69,14 +69,17 @@ func (p *Subscriptions) Messages(ctx context.Context, o ConsumeOptions) iter.Seq
 }
 
 // consume is the loop over Client.Fetch. If alone is set, an error of the one store ends it.
-func (p *Subscriptions) consume(ctx context.Context, o ConsumeOptions, r api.FetchRequest, alone bool) iter.Seq2[*Message, error] {
+func (p *Subscriptions) consume(
+	ctx context.Context, o ConsumeOptions, r api.FetchRequest, alone bool,
+) iter.Seq2[*Message, error] {
 	return func(yield func(*Message, error) bool) {
-		r.Erasures, r.WaitMS = o.Erasures, int(patternWait.Milliseconds())
+		r.Erasures = o.Erasures
 		checked := r
 		if r.Config != nil {
 			checked.Config = new(*r.Config)
 		}
-		if err := cmp.Or(api.CheckSubscriptionName(p.name), checked.Complete(p.across.client.subjects.Prefix)); err != nil {
+		err := cmp.Or(api.CheckSubscriptionName(p.name), checked.Complete(p.across.client.subjects.Prefix))
+		if err != nil {
 			yield(nil, err)
 			return
 		}
@@ -88,8 +91,10 @@ func (p *Subscriptions) consume(ctx context.Context, o ConsumeOptions, r api.Fet
 		p.latest.Store(f)
 		c := &consumer{source: f, o: o, cancel: cancel}
 		c.run(run, yield)
-		c.fetching.Wait()
-		f.work.Wait()
+		if api.IsPattern(r.Stores) { // the fetch of one store may wait for long, and releases its events by itself
+			c.fetching.Wait()
+		}
+		f.work.Wait(context.WithoutCancel(ctx))
 		f.change(func() { f.status.Err = context.Cause(run) })
 	}
 }

@@ -61,7 +61,7 @@ func TestSubscriptionsFollowAPattern(t *testing.T) {
 	for _, want := range strings.Fields("1 2 3 4 5") {
 		noError(t, in.next(all[0], want).Ack())
 	}
-	if subs, err := all[1].Subscriptions(ctxFor(t)); err != nil || len(subs) > 0 {
+	if subs, err := all[1].Subscriptions(ctxFor(t)); err != nil || len(subs) != 1 || subs[0].ID != 0 {
 		t.Errorf("a store without events has got the subscription: %v, %v", subs, err)
 	}
 	late := newStore(t, strings.TrimSuffix(across.Pattern(), "-*"))

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// patternWait is how long one Client.Fetch waits. It is short, because the end of the loop waits for the reply.
-const patternWait = time.Second
+// peekWait is how long a fetcher waits for work at once, and so how old its status may be.
+const peekWait = time.Second
 
 // fetcher is the source of one loop over Subscriptions.Messages. The node decides what it gets. It only keeps
 // the status, and calls Prepare.
@@ -25,7 +25,8 @@ type fetcher struct {
 	cancel  context.CancelCauseFunc
 	request api.FetchRequest
 	alone   bool
-	work    sync.WaitGroup // acks, nacks and calls of Prepare
+	idle    bool        // the last reply had no store due; only messages uses it
+	work    watch.Tasks // acks, nacks and calls of Prepare
 
 	mu       sync.Mutex // guards what follows
 	status   AcrossStatus
@@ -46,6 +47,12 @@ type fetched struct {
 func (f *fetcher) messages(ctx context.Context, limit int) (list []*Message, _ error) {
 	r := f.request
 	r.Limit, r.Except = min(limit, api.MaxFetch), f.except()
+	switch {
+	case !api.IsPattern(r.Stores):
+		r.WaitMS = int(fetchWait.Milliseconds())
+	case f.idle: // a peek gets no events, so it need not outlive the loop
+		ctx, r.Peek, r.WaitMS = f.run, true, int(peekWait.Milliseconds())
+	}
 	ctx, cancel := context.WithTimeout(ctx, askAtMost)
 	defer cancel()
 	f.change(func() { f.asking = true })
@@ -67,6 +74,7 @@ func (f *fetcher) messages(ctx context.Context, limit int) (list []*Message, _ e
 	}
 	var early []*Message
 	unprepared := f.take(res)
+	f.idle = !res.Due && len(unprepared) == 0
 	for _, e := range res.Events {
 		m := &Message{DeliveredEvent: e.DeliveredEvent, receipt: e.Receipt, store: f.across.Store(e.Store)}
 		if unprepared[e.Store] {
@@ -105,9 +113,9 @@ func (f *fetcher) take(res *api.FetchResponse) (unprepared map[string]bool) {
 		}
 	}
 	for _, e := range res.Events {
-		st := f.stores[e.Store]
+		st, dropped := f.stores[e.Store], e.Position == 0 && e.Erasure == 0
 		switch {
-		case !hook || e.Position == 0 && e.Erasure == 0, st != nil && st.ready && cmp.Or(st.incarnation, e.Incarnation) == e.Incarnation:
+		case !hook, dropped, st != nil && st.ready && cmp.Or(st.incarnation, e.Incarnation) == e.Incarnation:
 			failed[e.Store] = nil
 			if st != nil && e.Position > 0 {
 				st.incarnation = e.Incarnation
@@ -196,8 +204,10 @@ func (f *fetcher) except() (stores []string) {
 }
 
 // flush sends each group of verdicts in the background, so that a store without a leader delays no other.
-func (f *fetcher) flush(_ context.Context, queued []verdict) ([]verdict, error) {
-	if len(queued) > 0 {
+func (f *fetcher) flush(ctx context.Context, queued []verdict) ([]verdict, error) {
+	if f.run.Err() != nil { // the loop has ended, and its caller waits
+		f.send(ctx, queued)
+	} else if len(queued) > 0 {
 		f.work.Go(func() { // ends with its time limit
 			through, stop := outlive(f.run, finalAckTimeout)
 			defer stop()

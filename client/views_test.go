@@ -222,8 +222,8 @@ func TestViewsReportToStoresAndFollowErasures(t *testing.T) {
 	testcluster.Eventually(t, "the erasure is acknowledged", func() error {
 		return followersAre(t, all[0], "sums done 1")
 	})
-	if subs, err := all[1].Subscriptions(ctxFor(t)); err != nil || len(subs) > 0 {
-		t.Errorf("a store that has not changed was told: %v, %v", subs, err)
+	if subs, err := all[1].Subscriptions(ctxFor(t)); err != nil || len(subs) != 1 || subs[0].ID != 0 {
+		t.Errorf("a store that has not changed was told, or does not list the view: %v, %v", subs, err)
 	}
 
 	stop()

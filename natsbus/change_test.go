@@ -54,6 +54,8 @@ func TestWhichWritesANodeRepeats(t *testing.T) {
 		{"config.write.erase.a", `{"incarnation":1}`, true},
 		{"config.write.erase.a", `{"deleted":true}`, true},
 		{"config.write.erased_ack.a", `{"follower":"f","incarnation":1}`, true},
+		{"config.write.follower.f", `{"stores":"a*"}`, true},
+		{"config.write.follower_delete.f", `{}`, false},
 		{"config.write.user_put.a", `{}`, true},
 		{"config.write.user_put.a", `{"expected_version":1}`, false},
 		{"config.write.user_delete.a", `{}`, false},

@@ -86,18 +86,20 @@ func (f *consumerFetch) fromPattern(ctx context.Context, res *api.FetchResponse)
 	}
 	defer f.heads.gatherer.Follow()()
 	q := worklist.Request{
-		Limit: f.Limit, Until: f.until, Except: f.Except, Fits: f.fits, Release: f.release, Go: f.work.Go,
+		Limit: f.Limit, Until: f.until, Except: f.Except, Peek: f.Peek,
+		Fits: f.fits, Release: f.release, Go: f.work.Go,
 		Visit: func(v worklist.Visit) worklist.Result { return f.visit(v, 0) },
 	}
-	res.Events = list.Fetch(ctx, q)
+	res.Events, res.Due = list.Fetch(ctx, q)
 	missing := f.heads.gatherer.Missing()
 	// A reply without events says that there is nothing to do, so the other nodes must confirm that.
-	if len(res.Events) == 0 && !time.Now().Before(f.until) && !f.clientGone() {
+	if len(res.Events) == 0 && !res.Due && !time.Now().Before(f.until) && !f.clientGone() {
 		got, err := f.heads.gather(ctx, false)
 		if err = cmp.Or(err, f.heads.checkReach(got.Missing)); err != nil {
 			return err
 		}
-		res.Events, missing = list.Fetch(ctx, q), got.Missing
+		missing = got.Missing
+		res.Events, res.Due = list.Fetch(ctx, q)
 	}
 	status, stuck := list.Report()
 	res.Stores, res.Lag, res.Behind, res.Stuck = status.Stores, status.Lag, status.Behind, status.Stuck

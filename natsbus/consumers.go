@@ -56,7 +56,7 @@ type consumer struct {
 }
 
 func (cs *consumers) find(name string, asker *server.Asker, q api.FetchRequest) *consumer {
-	q.Limit, q.WaitMS, q.Except = 0, 0, nil
+	q.Limit, q.WaitMS, q.Except, q.Peek = 0, 0, nil, false
 	rest, _ := json.Marshal(struct { // it was decoded from JSON
 		api.FetchRequest
 		Grants []api.Grant

@@ -67,7 +67,7 @@ func (rs *reads) listFollowers(r *request) {
 			return nil, err
 		}
 		all, err := s.Followers.All()
-		if err != nil {
+		if err = cmp.Or(err, budget.TurnOf(ctx).Take(ctx)); err != nil {
 			return nil, err
 		}
 		all = slices.DeleteFunc(slices.Clone(all), func(f *configsvc.Follower) bool {

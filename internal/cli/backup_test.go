@@ -89,7 +89,8 @@ func TestRestoreNamesSharedPushes(t *testing.T) {
 	command("backup", "shop", file)
 	said := command("restore", "copy", file)
 	if !strings.Contains(said, "subscription mail pushes to mailer, as it did in store shop") ||
-		!strings.Contains(said, "quorate subscription delete copy mail\n") || strings.Contains(said, "fetched") {
+		!strings.Contains(said, "quorate subscription delete copy mail\n") ||
+		strings.Contains(said, "subscription fetched pushes") || !strings.Contains(said, "backup has them: fetched;") {
 		t.Errorf("under another name: %s", said)
 	}
 	command("store", "delete", "shop")

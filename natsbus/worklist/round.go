@@ -26,6 +26,7 @@ type Request struct {
 	Limit  int
 	Until  time.Time // when it ends without events
 	Except []string
+	Peek   bool // see api.FetchRequest
 	// Visit fetches from one store. It runs in a goroutine of its own, which may outlive the fetch.
 	Visit func(Visit) Result
 	// Fits reports whether the reply has room for the event, and counts it if so. It must not block.
@@ -72,8 +73,8 @@ type visit struct {
 }
 
 // Fetch returns events as soon as it has some. It returns none at the deadline, when ctx is done, or when
-// there are stuck stores that Report has not named yet.
-func (l *List) Fetch(ctx context.Context, q Request) []api.FetchedEvent {
+// there are stuck stores that Report has not named yet. due reports that a store is due for a visit.
+func (l *List) Fetch(ctx context.Context, q Request) (events []api.FetchedEvent, due bool) {
 	r := &round{List: l, Request: q, except: map[string]bool{}}
 	for _, store := range q.Except {
 		r.except[store] = true
@@ -85,16 +86,18 @@ func (l *List) Fetch(ctx context.Context, q Request) []api.FetchedEvent {
 		news, erasures := l.refresh()
 		l.mu.Lock()
 		now, changed := time.Now(), l.changed.Next()
-		if len(r.events) == 0 && ctx.Err() == nil && now.Before(r.Until.Add(longestPatience)) {
+		if !r.Peek && len(r.events) == 0 && ctx.Err() == nil && now.Before(r.Until.Add(longestPatience)) {
 			r.begin(now)
 		}
 		next := r.next(now)
-		r.over = ctx.Err() != nil || !next.After(now)
+		at, found := l.schedule.next(l.openLanes(), r.except)
+		due = found && !at.After(now)
+		r.over = ctx.Err() != nil || !next.After(now) || r.Peek && due
 		over, hasEvents := r.over, len(r.events) > 0
 		l.mu.Unlock()
 		switch {
 		case over:
-			return r.events
+			return r.events, due
 		case hasEvents:
 			table, erasures = nil, nil
 		case idle && !news:
@@ -122,16 +125,13 @@ func (r *round) begin(now time.Time) {
 		}
 	}
 	share := max(r.Limit/max(r.schedule.due(now, mostShares), 1), 1)
-	for ; room > 0 && slots > 0 && r.visits < mostVisits; slots-- {
-		open := lanes
-		if r.visits >= mostVisits-mostAtOnce {
-			open = slow
-		}
-		st := r.schedule.take(now, open, r.except)
+	for ; room > 0 && slots > 0; slots-- {
+		st := r.schedule.take(now, r.openLanes(), r.except)
 		if st == nil {
 			return
 		}
-		v := &visit{Visit: Visit{st.name, min(share, room), st.prepared}, st: st, row: st.row, erasures: st.erasures, began: now, slow: now}
+		v := &visit{st: st, row: st.row, erasures: st.erasures, began: now, slow: now}
+		v.Visit = Visit{st.name, min(share, room), st.prepared}
 		if st.row == nil {
 			v.Limit = 1
 		} else if !st.ask {
@@ -143,6 +143,17 @@ func (r *round) begin(now time.Time) {
 		st.busy, r.visits, r.running = true, r.visits+1, append(r.running, v)
 		r.Go(func() { r.end(v, r.Request.Visit(v.Visit)) })
 	}
+}
+
+// openLanes returns how many of the lanes may begin a visit.
+func (l *List) openLanes() lane {
+	switch {
+	case l.visits >= mostVisits:
+		return 0
+	case l.visits >= mostVisits-mostAtOnce:
+		return slow
+	}
+	return lanes
 }
 
 // next returns when the fetch must look again. A time that is not after now ends it.
@@ -164,7 +175,7 @@ func (r *round) next(now time.Time) time.Time {
 	case trying:
 		end = end.Add(longestPatience)
 	}
-	if due, found := r.schedule.next(r.except); found && due.Before(end) && now.Before(end) {
+	if due, found := r.schedule.next(r.openLanes(), r.except); found && due.Before(end) && now.Before(end) {
 		return slices.MaxFunc([]time.Time{due, now.Add(lookAgain)}, time.Time.Compare)
 	}
 	return end

@@ -85,9 +85,9 @@ func (s *schedule) take(now time.Time, n lane, except map[string]bool) (next *st
 	return nil
 }
 
-// next returns when the first store that is not excepted is due, and whether there is one.
-func (s *schedule) next(except map[string]bool) (at time.Time, found bool) {
-	for _, l := range s.lanes {
+// next returns when the first store that take could return is due, and whether there is one.
+func (s *schedule) next(n lane, except map[string]bool) (at time.Time, found bool) {
+	for _, l := range s.lanes[:n] {
 		l.Scan(func(st *store) bool {
 			if due := s.began.Add(st.at); !except[st.name] && (!found || due.Before(at)) {
 				at, found = due, true

@@ -84,6 +84,12 @@ func TestAlerts(t *testing.T) {
 			}}
 			s.Facts["n2"] = Facts{Unacked: []UnackedErasure{{"orders", "crm", noon.Add(-2 * time.Hour)}}}
 		}, sureAfter, "crm of store orders has owed an erasure"},
+		api.AlertFollower: {func(s *Situation) {
+			s.Watched.Followers = []api.Follower{
+				{Name: "crm", FollowerSpec: api.FollowerSpec{Stores: "t-*"}, Seen: noon.Add(-2 * time.Hour)},
+				{Name: "running", Seen: noon.Add(time.Hour)},
+			}
+		}, sureAfter, "crm, which follows t-*, has not reported"},
 		api.AlertVerification: {func(s *Situation) {
 			const day = 86400_000
 			s.Nodes[0].Verified = noon.AddDate(-1, 0, 0) // this node does not verify its replicas periodically
