@@ -28,7 +28,8 @@
 //
 // Everything that a file creates is first created in a separate staging schema, and then moved.
 // PostgreSQL's catalog thus shows what belongs to a view and what a statement has done (audit.go),
-// and this package does not have to understand SQL.
+// and this package does not have to understand SQL. Only the warnings about statements that reach
+// other stores go by the file's words (tenants.go).
 //
 // The objects that others have attached to a view's tables are those that the catalog lists for the
 // tables, minus those that the view's own file creates (attachments.go). To find the latter, a

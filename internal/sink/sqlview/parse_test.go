@@ -126,9 +126,13 @@ func TestNoPasswordInErrors(t *testing.T) {
 
 func FuzzParse(f *testing.F) {
 	f.Add("create table t ();\n-- on A, \"B\"\nselect $a$;$a$, E'\\'' /* */;")
+	f.Add(tenantTables + "insert into a as x (id) select stream from event on conflict (id) do update set n = 1")
+	f.Add(tenantTables + "do $$ begin delete from a x where (x.store) = 1 or id in (select 1); end $$")
 	f.Fuzz(func(t *testing.T, source string) {
 		if file, err := parse("v.sql", source); err == nil && !file.same(mustParse(t, file.source)) {
 			t.Error("the source that is kept is another view")
+		} else if err == nil {
+			file.slips()
 		}
 	})
 }

@@ -2,6 +2,7 @@ package sqlview
 
 import (
 	"errors"
+	"slices"
 	"strings"
 )
 
@@ -81,4 +82,58 @@ func dollarQuoted(sql string) (string, error) {
 		return "", errors.New("the text that begins with " + tag + " has no end")
 	}
 	return sql[:len(body)+2*len(tag)], nil
+}
+
+// unquoted returns the words without the quotes of names, and with the words of the bodies of functions and DO
+// blocks.
+func unquoted(words []string) (all []string) {
+	for i, word := range words {
+		tag, _, quoted := strings.Cut(word[1:], "$")
+		var body string
+		switch {
+		case word[0] == '$' && quoted:
+			body = word[len(tag)+2 : len(word)-len(tag)-2]
+		case word[0] == '\'' && i > 0 && (words[i-1] == "as" || words[0] == "do"):
+			body = strings.ReplaceAll(word[1:len(word)-1], "''", "'")
+		default:
+			all = append(all, strings.Trim(word, `"`))
+		}
+		for token, err := "", error(nil); body != "" && err == nil; body = body[len(token):] {
+			token, err = nextToken(body)
+			if strings.Trim(token, blanks) != "" && !strings.HasPrefix(token, "--") && !strings.HasPrefix(token, "/*") {
+				all = append(all, strings.Trim(strings.ToLower(token), `"`))
+			}
+		}
+	}
+	return all
+}
+
+// cut cuts words around the first of the separators that is outside parentheses. The result ends where the
+// statement does, or the parentheses in which the words begin.
+func cut(words []string, separators ...string) (before, after []string) {
+	depth := 0
+	for i, word := range words {
+		switch word {
+		case "(", "[", "case":
+			depth++
+		case ")", "]", "end":
+			depth--
+		}
+		if depth < 0 || word == ";" {
+			return words[:i], nil
+		} else if depth == 0 && slices.Contains(separators, word) {
+			after, _ = cut(words[i+1:])
+			return words[:i], after
+		}
+	}
+	return words, nil
+}
+
+// split is like cut, for every occurrence of the separator. It returns at least one part.
+func split(words []string, separator string) [][]string {
+	before, after := cut(words, separator)
+	if len(after) == 0 {
+		return [][]string{before}
+	}
+	return append([][]string{before}, split(after, separator)...)
 }
