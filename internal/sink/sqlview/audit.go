@@ -145,7 +145,7 @@ func (a *auditor) checkReads(ctx context.Context) error {
 		return err
 	}
 	return inexact("the file reads " + read + ", which is in use and has later events than the rebuild; " +
-		"name it without a schema, and give no function a search_path")
+		"name it without a schema, and give a function no search_path other than FROM CURRENT")
 }
 
 // knownKinds are the objects that a view can move between schemas and drop. All keep their data

@@ -38,6 +38,7 @@ func (s *session) build(ctx context.Context, schema string) error {
 		func() error { return s.auditor(r.stagingSchema()).run(ctx, s.File, s.File.setup) },
 		func() error { return s.db.exec(ctx, `discard temp`) },
 		func() error { return s.checkHandlers(ctx) },
+		func() error { return s.checkUnclaimed(ctx) },
 	)
 }
 

@@ -1,6 +1,7 @@
 package sqlview
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -49,24 +50,28 @@ func createSchema(ctx context.Context, db *conn, name string) error {
 	return db.exec(ctx, `create schema if not exists `+quote(name))
 }
 
-// checkUnclaimed fails if a table in the staging schema has the same name as a table of another view.
-func (r *record) checkUnclaimed(ctx context.Context, db *conn) error {
-	taken, err := db.texts(ctx, `select format('table "%s" already exists in schema "%s", and it belongs to view %s of %L', relname, v.schema, v.name, v.store)
-		from pg_class, quorate.views v where relnamespace = $1::text::regnamespace and v.schema = $2 and not v.rebuilding
-		and v.objects ? format('table %I.%I', v.schema, relname) and to_regclass(format('%I.%I', v.schema, relname)) is not null`,
-		r.stagingSchema(), r.Schema)
+// checkUnclaimed fails if the name of an object in the staging schema is taken in the target schema, other than
+// by the view in use.
+func (s *session) checkUnclaimed(ctx context.Context) error {
+	used, err := s.find(ctx, false)
+	if err != nil {
+		return err
+	}
+	const named = `) d, pg_identify_object(d.classid, d.objid, 0) o`
+	taken, err := s.db.texts(ctx, `with recursive `+withParts(cmp.Or(used, s.record).owned())+`
+		select format('%s already exists, and it %s', object, coalesce((select min(format('belongs to view %s of %L; if you mean that view, '
+			|| 'give its store or pattern and its --name exactly so; otherwise', name, store)) from quorate.views where objects ? object), $3))
+		from (select o.type || ' ' || replace(o.identity, $1 || '.', quote_ident($2) || '.') from (`+inSchema(s.record.stagingSchema())+named+`
+			intersect select o.type || ' ' || o.identity from (`+inSchema(s.record.Schema)+` except table ours`+named+`) t (object) order by object !~ '^table', 1`,
+		s.record.stagingSchema(), s.record.Schema, "does not belong to view "+s.Name+" of this store;")
 	if err != nil || len(taken) == 0 {
 		return err
 	}
-	return fmt.Errorf("%s; if you mean that view, give its store or pattern and its --name exactly so; "+
-		"otherwise use another name in the file, or give the view a --schema of its own", taken[0])
+	return fmt.Errorf("%s use another name in the file, or give the view a --schema of its own", taken[0])
 }
 
 // moveIn moves the objects from the staging schema to their target schema, and marks the record as in use.
 func (r *record) moveIn(ctx context.Context, db *conn) error {
-	if err := r.checkUnclaimed(ctx, db); err != nil {
-		return err
-	}
 	var classes, ids []int64
 	err := db.QueryRow(ctx, `select array_agg(classid::bigint), array_agg(objid::bigint) from (`+
 		inSchema(r.stagingSchema())+`) w`).Scan(&classes, &ids)
@@ -88,7 +93,11 @@ func (r *record) moveIn(ctx context.Context, db *conn) error {
 	if err != nil {
 		return err
 	}
-	return db.exec(ctx, `drop schema `+r.stagingSchema())
+	// A function with SET search_path FROM CURRENT has the staging schema in its path.
+	return db.execAll(ctx, `select format('select set_config(''search_path'', %L, true); alter routine %s set search_path from current',
+			replace(substr(setting, 13), '"' || $2 || '", ', ''), (pg_identify_object(tableoid, oid, 0)).identity)
+		from pg_proc, unnest(proconfig) setting where oid = any($1::oid[]) and starts_with(setting, 'search_path="' || $2 || '"')
+		union all select 'drop schema ' || $2`, ids, r.stagingSchema())
 }
 
 // checkDependents fails if dropping the view's objects would also drop objects that are not the view's.

@@ -22,8 +22,8 @@ columns as (
 ),
 states (state, verb) as (values ('D'::"char", 'disable'), ('R', 'enable replica'), ('A', 'enable always')),
 parts (step, name, host, recipe, outside, blocks_refill, shape) as (
-  select 0, name, host, case when attgenerated = 's' then
-      format('alter table %s add column %I %s generated always as (%s) stored', t, attname, format_type(atttypid, atttypmod), expression) end,
+  select 0, name, host, case when attgenerated <> '' then format('alter table %s add column %I %s generated always as (%s) %s',
+      t, attname, format_type(atttypid, atttypmod), expression, case attgenerated when 's' then 'stored' else 'virtual' end) end,
     false, attgenerated = '', concat_ws(' ', format_type(atttypid, atttypmod), nullif(attcollation, 0)::regcollation, attidentity)
   from columns where attislocal
   union all
@@ -66,7 +66,8 @@ parts (step, name, host, recipe, outside, blocks_refill, shape) as (
     end,
     outside, outside and con.contype is not distinct from 'f' or coalesce(c.relkind in ('r', 'p', 'f'), false),
     concat(case when c.relkind in ('v', 'm') then pg_get_viewdef(c.oid) end, pg_get_expr(c.relpartbound, c.oid),
-      (select concat(prosrc, proconfig, prosecdef) from pg_proc where (tableoid, oid) = (f.classid, f.objid)))
+      (select concat(prosrc, regexp_replace(array_to_string(proconfig, ' '), '"quorate_build_[0-9]+", ', ''), prosecdef)
+        from pg_proc where (tableoid, oid) = (f.classid, f.objid)))
   from found f
   left join pg_class c on (c.tableoid, c.oid) = (f.classid, f.objid)
   left join pg_index i on i.indexrelid = c.oid
