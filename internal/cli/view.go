@@ -208,6 +208,11 @@ func showViewTroubles(w *tabwriter.Writer, list ...sqlview.Status) {
 		if s.Error != "" {
 			show(s.Name, s.Error)
 		}
+		if n := len(s.Unsure); n > 0 {
+			show(s.Name, fmt.Sprintf("the lag may be higher: it is unsure for %s, for lack of a leader, of replicas "+
+				"that answer, or of a role for this user: %s", english.Count(n, "store"),
+				strings.Join(s.Unsure[:min(n, mostStuckShown)], ", ")))
+		}
 		for _, stuck := range s.Stuck[:min(len(s.Stuck), mostStuckShown)] {
 			show(fmt.Sprintf("%s: store %s is stuck since %s",
 				s.Name, shell.Cell(stuck.Store), stuck.Since.Format(time.DateTime)), stuck.Reason)

@@ -47,6 +47,7 @@ func (s *session) apply(ctx context.Context, l ledger, b client.StoreBatch, size
 		size = min(size, most)
 		if size < len(b.Events) {
 			part.Events, part.To.Position = b.Events[:size], b.Events[size-1].Position
+			part.History = b.Events[size-1].History()
 		}
 		n := len(part.Events)
 		err := l.commit(ctx, func() error { return s.write(ctx, part) }, part)
@@ -109,9 +110,12 @@ const parkedWarning = "event is parked in quorate.parked"
 // move updates the record's row, provided that the row is still as this process last saw it. It waits while a
 // rebuild replaces the tables.
 func (s *session) move(ctx context.Context, next *record) error {
-	l := s.lease()
+	l, history := s.lease(), ""
+	if s.upgraded {
+		history = `, history = ` + literal(string(next.History))
+	}
 	moved, err := s.db.Exec(ctx, `with locks as materialized (select pg_try_advisory_xact_lock_shared($1::bigint) as free, pg_advisory_xact_lock_shared($2::bigint))
-		update quorate.views set incarnation = $7, position = $8, event_position = $9, event_id = $10, updated = now(), seen = clock_timestamp()
+		update quorate.views set incarnation = $7, position = $8, event_position = $9, event_id = $10, updated = now(), seen = clock_timestamp()`+history+`
 		from locks where free and id = $3 and (worker, incarnation, position) = ($4, $5, $6)`,
 		int64(l.lock()), int64(l.tables()), next.ID, l.worker, s.record.Incarnation, s.record.Position,
 		next.Incarnation, next.Position, next.EventPosition, next.EventID)

@@ -105,6 +105,9 @@ func (s *session) madeBy(ctx context.Context, used *record, f *File) (own map[st
 			rehearsalSchema := s.record.rehearsalSchema()
 			parts, err := s.partsOf(ctx, inSchema(rehearsalSchema), rehearsalSchema, used.Schema)
 			s.rehearsed.id, s.rehearsed.names = used.ID, names(parts)
+			if err == nil {
+				s.rehearsed.rights, err = s.rightsIn(ctx, rehearsalSchema)
+			}
 			return err
 		})
 	}

@@ -3,6 +3,7 @@ package sqlview
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -69,11 +70,17 @@ func (f *File) CheckForPattern() error {
 	return nil
 }
 
-const keepsErased = `streams were erased, and the tables keep what they have of them; add "-- on $erased" to the file, and rebuild`
-
-// keeps reports whether the tables may have rows of the erased streams that no statement removes.
-func (s *session) keeps(erased []api.Erasure) bool {
-	return !s.File.follows(api.ErasedType) && erased[len(erased)-1].Time.After(s.record.Created)
+// checkKept warns if the tables may have rows of the erased streams that no statement removes. A resumed rebuild
+// begins again instead.
+func (s *session) checkKept(store string, erased []api.Erasure) error {
+	switch {
+	case s.File.follows(api.ErasedType) || !erased[len(erased)-1].Time.After(s.record.Created):
+	case s.resumed:
+		return recreatedStore(store)
+	default:
+		s.warnOnce(`streams were erased, and the tables keep what they have of them; add "-- on $erased" to the file, and rebuild`)
+	}
+	return nil
 }
 
 // writeErasures runs the file's statements for erasures, within a transaction. It forgets the parked
@@ -95,14 +102,21 @@ func (s *session) writeErasures(ctx context.Context, store string, erased []api.
 // writeDrop runs the file's statements for a store that is gone, within a transaction. It forgets the
 // store's parked events.
 func (s *session) writeDrop(ctx context.Context, store string) error {
-	if err := s.writeNotices(ctx, store,
-		api.Event{Type: api.DroppedType, Stream: store, ID: store, Time: time.Now()}); err != nil {
-		return fmt.Errorf("the statements for %s have failed: %w", api.DroppedType, err)
+	err := s.writeNotices(ctx, store, api.Event{Type: api.DroppedType, Stream: store, ID: store, Time: time.Now()})
+	if err == nil && s.hidden != "" {
+		err = hiddenRows(s.hidden)
 	}
-	if s.hidden != "" {
-		return hiddenRows(s.hidden)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNotDropped, err)
 	}
 	return s.db.exec(ctx, `delete from quorate.parked where view = $1 and store in ($2, '')`, s.record.ID, store)
+}
+
+var errNotDropped = errors.New("the statements for $dropped have failed")
+
+// keepsEarlier reports whether err means that the tables keep events that the store no longer has.
+func keepsEarlier(err error) bool {
+	return errors.Is(err, client.ErrStoreRecreated) || errors.Is(err, errNotDropped)
 }
 
 // hiddenRows is an error that names tables in which the view cannot be sure to have removed a store's rows.

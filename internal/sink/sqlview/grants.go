@@ -58,9 +58,18 @@ func copyRights(ctx context.Context, db *conn, from, to string) error {
 	return db.execAll(ctx, grants) // last, since a revoke on a table also revokes the rights on its columns
 }
 
+// rightsIn lists the rights on the objects of a schema, each as the REVOKE that takes it away. The schema must
+// come first in the search path.
+func (s *session) rightsIn(ctx context.Context, schema string) ([]string, error) {
+	return s.db.texts(ctx, `select format('revoke %s%s%s on %s %s from %s;', option, lower(privilege_type), columns, kind, target,
+			case grantee when 0 then 'public' else grantee::regrole::text end)
+		from (`+securables(inSchema(schema))+`) s, aclexplode(nullif(acl, '{}')), unnest(array['', 'grant option for ']) option
+		where grantee <> owner and (option = '' or is_grantable) order by 1`)
+}
+
 // settleRights gives each object in the staging schema the rights of the object that it replaces, or else the
-// default privileges of its target schema. The file's own grants and revokes take precedence. used is nil if
-// there is no view yet.
+// default privileges of its target schema. The file's own grants and revokes take precedence. It warns of
+// rights that stay although only the old file grants them. used is nil if there is no view yet.
 func (s *session) settleRights(ctx context.Context, used *record) error {
 	if used == nil {
 		used = &record{}
@@ -71,6 +80,10 @@ func (s *session) settleRights(ctx context.Context, used *record) error {
 		`, acldefault(class, owner)) as had, acl as wanted from (` + fresh + `) f`)
 	ofFile, err := s.db.texts(ctx, `select statement from (select 0, * from (`+revokes+
 		`) r union all select 1, * from (`+grants+`) g) s (step, statement) order by step`)
+	if err != nil {
+		return err
+	}
+	granted, err := s.rightsIn(ctx, s.record.stagingSchema())
 	if err != nil {
 		return err
 	}
@@ -85,6 +98,17 @@ func (s *session) settleRights(ctx context.Context, used *record) error {
 		// the catalog.
 		func() error { return s.repeat(ctx, true, (*statement).revokes) },
 		func() error { return s.db.exec(ctx, strings.Join(slices.Insert(ofFile, 0, "select"), ";\n")) },
+		func() error {
+			kept, err := s.rightsIn(ctx, s.record.stagingSchema())
+			kept = slices.DeleteFunc(kept, func(right string) bool {
+				return slices.Contains(granted, right) || !slices.Contains(s.rehearsed.rights, right)
+			})
+			if len(kept) > 0 {
+				s.warnOnce("rights stay that the file no longer grants; to take them away, put this before the " +
+					"file's grants, and rebuild: " + strings.Join(kept, " "))
+			}
+			return err
+		},
 	)
 }
 

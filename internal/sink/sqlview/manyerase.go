@@ -11,8 +11,8 @@ import (
 // erase applies the erasures of one store's streams to the tables.
 func (m *manyStores) erase(ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark) error {
 	return m.work(ctx, func() error {
-		if m.keeps(erased) {
-			m.warnOnce(keepsErased)
+		if err := m.checkKept(store, erased); err != nil {
+			return err
 		}
 		if m.hidden != "" { // do not record progress, so that the erasures are repeated at the next start
 			to.Number = 0

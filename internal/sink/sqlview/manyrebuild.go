@@ -65,7 +65,15 @@ func (m *manyStores) mayPass(err error) bool {
 // round catches up once. It fails with an error of type incomplete if stores are stuck, unless AllowStuck is
 // set.
 func (m *manyStores) round(ctx context.Context) error {
-	if err := m.read(ctx, (*client.Views).CatchUp); err != nil && !errors.As(err, new(*client.StuckError)) {
+	err := m.read(ctx, func(v *client.Views, reading context.Context) error {
+		if m.resumed && !m.File.follows(api.DroppedType) { // only a new beginning removes the rows of a store
+			v.Drop = func(_ context.Context, store string) error {
+				return m.work(ctx, func() error { return recreatedStore(store) })
+			}
+		}
+		return v.CatchUp(reading)
+	})
+	if err != nil && !errors.As(err, new(*client.StuckError)) {
 		return err
 	}
 	stuck := m.stuckInRead()

@@ -142,7 +142,7 @@ func (o outdatedStore) Error() string        { return string(o) }
 func (o outdatedStore) Is(target error) bool { return target == client.ErrStoreRecreated }
 
 const (
-	errRecreated    outdatedStore = `the store was recreated, or restored from an older backup, and the tables have events that it lacks; use quorate view rebuild, and add "-- on $dropped" to the file to have the view handle this itself`
+	errRecreated    outdatedStore = `the store was recreated, recovered, or restored from an older backup, and the tables have events that it lacks; use quorate view rebuild, and add "-- on $dropped" to the file to have the view handle this itself`
 	errOtherCluster outdatedStore = `the store has other events than the view has read, so this may be another cluster; if it is the right one, use quorate view rebuild`
 )
 
@@ -229,6 +229,14 @@ func (m *manyStores) noteStuck(ctx context.Context) error {
 	if err := m.holdRecord(ctx); err != nil {
 		return err
 	}
+	for _, s := range stuck {
+		if m.upgraded && keepsEarlier(s.Err) && m.stuck.reasons[s.Store] != s.Err.Error() {
+			if err := m.db.exec(ctx, `update quorate.positions set outdated = array[incarnation, position] where view = $1 and store = $2`,
+				m.record.ID, s.Store); err != nil {
+				return err
+			}
+		}
+	}
 	return m.stuck.update(ctx, stuck)
 }
 
@@ -279,7 +287,7 @@ func (m *manyStores) commit(ctx context.Context, write func() error, batches ...
 	return m.db.transact(ctx, func() error {
 		err := m.move(ctx, m.record)
 		if err == nil && len(batches) > 0 {
-			err = m.positions.move(ctx, batches)
+			err = m.positions.move(ctx, batches, m.upgraded)
 		}
 		if err != nil && !errors.Is(err, client.ErrCheckpointMoved) && !hasCode(err, "22P05") {
 			// 22P05 is excluded because only an event's id can cause it, so it concerns a single store.

@@ -112,7 +112,7 @@ func (o *oneStore) dropStaleRebuild(ctx context.Context) error {
 func (o *oneStore) load(ctx context.Context) (client.Checkpoint, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.view.Erased = o.record.erasureMark()
+	o.view.Erased, o.view.History = o.record.erasureMark(), o.record.History.at(o.record.checkpoint())
 	if err := o.followCluster(ctx); err != nil {
 		return client.Checkpoint{}, err
 	}
@@ -142,7 +142,7 @@ func (o *oneStore) applyBatch(ctx context.Context, b client.Batch) error {
 func (o *oneStore) commit(ctx context.Context, write func() error, batches ...client.StoreBatch) error {
 	next := *o.record
 	for _, b := range batches {
-		next.Incarnation, next.Position = b.To.Incarnation, b.To.Position
+		next.Incarnation, next.Position, next.History = b.To.Incarnation, b.To.Position, stamp(b.To, b.History)
 		if len(b.Events) > 0 {
 			next.lastEvent = lastOf(b.Events)
 		}
@@ -172,8 +172,8 @@ func (o *oneStore) erase(ctx context.Context, erased []api.Erasure, to client.Er
 	if err := o.mayErase(ctx); err != nil {
 		return err
 	}
-	if o.keeps(erased) {
-		o.Monitor.Log.Warn(keepsErased)
+	if err := o.checkKept(o.Store, erased); err != nil {
+		return err
 	}
 	return o.eraseInParts(erased, to, func(part []api.Erasure, to client.ErasureMark) error {
 		return o.commitErasures(ctx, part, to)

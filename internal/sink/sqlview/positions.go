@@ -23,12 +23,14 @@ func (p positions) load(ctx context.Context) (map[string]client.Progress, error)
 	all := map[string]client.Progress{}
 	var store string
 	var at client.Progress
+	var history stamped
 	rows, _ := p.db.Query(ctx,
-		`select store, incarnation, position, erased_incarnation, erased from quorate.positions where view = $1`,
+		`select store, incarnation, position, erased_incarnation, erased, coalesce(to_jsonb(p)->>'history', '') from quorate.positions p where view = $1`,
 		p.view)
 	_, err := pgx.ForEachRow(rows, []any{
-		&store, &at.Incarnation, &at.Position, &at.Erased.Incarnation, &at.Erased.Number,
+		&store, &at.Incarnation, &at.Position, &at.Erased.Incarnation, &at.Erased.Number, &history,
 	}, func() error {
+		at.History = history.at(at.Checkpoint)
 		all[store] = at
 		return nil
 	})
@@ -37,16 +39,20 @@ func (p positions) load(ctx context.Context) (map[string]client.Progress, error)
 
 // move advances the checkpoints past the batches. It fails with client.ErrCheckpointMoved unless each
 // checkpoint is at the start of its batch.
-func (p positions) move(ctx context.Context, batches []client.StoreBatch) error {
-	const set = ` set incarnation = $5, position = $6, event_position = greatest($7::bigint, p.event_position), event_id = case when $7::bigint > 0 then $8 else p.event_id end
+func (p positions) move(ctx context.Context, batches []client.StoreBatch, withHistory bool) error {
+	const set = `, event_position = greatest($7::bigint, p.event_position), event_id = case when $7::bigint > 0 then $8 else p.event_id end
 		where (p.view, p.store, p.incarnation, p.position) = ($1, $2, $3, $4)`
 	var all pgx.Batch
 	for _, b := range batches {
-		sql := `update quorate.positions p`
-		if b.From == (client.Checkpoint{}) {
-			sql = `insert into quorate.positions as p (view, store, incarnation, position, event_position, event_id)
-				values ($1, $2, $5, $6, $7::bigint, $8) on conflict (view, store) do update`
+		sql, columns, values := `update quorate.positions p`, `incarnation, position`, `$5, $6`
+		if withHistory {
+			columns, values = columns+`, history`, values+`, `+literal(string(stamp(b.To, b.History)))
 		}
+		if b.From == (client.Checkpoint{}) {
+			sql = `insert into quorate.positions as p (view, store, ` + columns + `, event_position, event_id)
+				values ($1, $2, ` + values + `, $7::bigint, $8) on conflict (view, store) do update`
+		}
+		sql += ` set (` + columns + `) = (` + values + `)`
 		last := lastOf(b.Events)
 		all.Queue(sql+set, p.view, b.Store, b.From.Incarnation, b.From.Position, b.To.Incarnation, b.To.Position,
 			last.EventPosition, last.EventID).Exec(oneRow)

@@ -63,7 +63,7 @@ func (j *Job) report(ctx context.Context, r *record) error {
 type recreatedStore string
 
 func (r recreatedStore) Error() string {
-	return "store " + string(r) + " was recreated or restored since the rebuild began"
+	return "the rebuild has read events that store " + string(r) + " no longer has, so it begins again"
 }
 
 func (s *session) rebuild(ctx context.Context) error {
@@ -121,6 +121,7 @@ func (s *session) resume(ctx context.Context, used *record, schema string) (err 
 			log = log.With("position", r.Position)
 		}
 		log.Info("resuming the interrupted rebuild")
+		s.resumed = true
 		return s.lease().take(ctx, r)
 	default:
 		if err := r.drop(ctx, s.db, &s.order); err != nil {

@@ -5,6 +5,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -18,6 +19,12 @@ var schemaSQL string
 
 //go:embed upgrade.sql
 var upgradeSQL string
+
+//go:embed history.sql
+var historySQL string
+
+// versions are the steps that create and extend the schema quorate.
+var versions = []string{"create schema if not exists quorate;\n" + schemaSQL, upgradeSQL, historySQL}
 
 // record is a row of quorate.views: a view, or its rebuild.
 type record struct {
@@ -36,12 +43,13 @@ type record struct {
 	Parked                    uint64
 	Checked                   bool
 	Cluster                   string // see cluster.go
+	History                   stamped
 }
 
 // selectRecords reads times as JSON, whatever the DateStyle is. It also works before upgrade.sql.
 const selectRecords = `select id, name, rebuilding, schema, incarnation, position, event_position, event_id,
 	erased_incarnation, erased, to_json(created), to_json(updated), error, source, (select count(*) from quorate.parked where view = id),
-	to_jsonb(v) @> '{"checked":true}', coalesce(to_jsonb(v)->>'cluster', '')
+	to_jsonb(v) @> '{"checked":true}', coalesce(to_jsonb(v)->>'cluster', ''), coalesce(to_jsonb(v)->>'history', '')
 	from quorate.views v where store = $1 `
 
 // findRecord returns the record of a view or its rebuild, or nil if there is none.
@@ -56,6 +64,21 @@ func findRecord(ctx context.Context, db *conn, store, name string, rebuilding bo
 
 func (r *record) checkpoint() client.Checkpoint {
 	return client.Checkpoint{Incarnation: r.Incarnation, Position: r.Position}
+}
+
+// stamped is a value of the column history: a checkpoint, and the history of the events up to it.
+type stamped string
+
+func stamp(at client.Checkpoint, h api.History) stamped {
+	return stamped(fmt.Sprintf("%d %d %s", at.Incarnation, at.Position, h))
+}
+
+// at returns the history of the checkpoint. It is unknown if a process has moved only the checkpoint.
+func (s stamped) at(c client.Checkpoint) api.History {
+	if h, ok := strings.CutPrefix(string(s), string(stamp(c, ""))); ok {
+		return api.History(h)
+	}
+	return ""
 }
 
 // stagingSchema returns the name of the staging schema, which holds the tables until they go into use.
@@ -116,38 +139,43 @@ func (r lastEvent) checkStore(ctx context.Context, store *client.Store) error {
 	return ctx.Err()
 }
 
-// installed reports whether the database has the table quorate.views, and whether that table has all current
-// columns.
-func installed(ctx context.Context, db *conn) (is, upgraded bool, err error) {
-	err = db.QueryRow(ctx, `select count(*) > 0, coalesce(bool_or(attname = 'worker'), false) from pg_attribute
-		join pg_class c on c.oid = attrelid join pg_namespace n on n.oid = relnamespace where (nspname, relname) = ('quorate', 'views')`).Scan(&is, &upgraded)
-	return is, upgraded, err
+// installed returns how many of the versions the database has.
+func installed(ctx context.Context, db *conn) (n int, err error) {
+	err = db.QueryRow(ctx, `select count(*) from pg_attribute join pg_class c on c.oid = attrelid join pg_namespace n on n.oid = relnamespace
+		where (nspname, relname) = ('quorate', 'views') and attname in ('id', 'worker', 'history')`).Scan(&n)
+	return n, err
 }
 
-// install creates what all views of a database share, unless it is there.
-func install(ctx context.Context, db *conn) error {
-	if _, upgraded, err := installed(ctx, db); upgraded || err != nil {
-		return err
+const notUpgraded = "the tables of schema quorate belong to another user or are locked, so they are not upgraded: " +
+	"the view may miss that a store has gone back in time, and quorate.wait_for that one was recreated; " +
+	"run a view once as their owner, and start this one again"
+
+// install creates what all views of a database share, unless it is there. A view can work without the last of
+// the versions, so install reports whether the database has it.
+func install(ctx context.Context, db *conn) (upgraded bool, _ error) {
+	if n, err := installed(ctx, db); n == len(versions) || err != nil {
+		return true, err
 	}
 	if err := lockOf("", "", forTables).take(ctx, db); err != nil {
-		return err
+		return false, err
 	}
-	switch is, upgraded, err := installed(ctx, db); {
-	case upgraded || err != nil:
-		return err
-	case !is:
-		return db.exec(ctx, "create schema if not exists quorate;\n"+schemaSQL+upgradeSQL)
+	n, err := installed(ctx, db)
+	if err != nil {
+		return false, err
 	}
 	// Other views and their readers queue up while the upgrade waits for its locks, so the first attempts are
 	// short. The last one outlasts calls of quorate.wait_for that are waiting for this very process.
-	var err error
 	for _, limit := range []time.Duration{holdUp, holdUp, holdUp, lockWait} {
-		if err = db.transact(ctx, func() error { return db.exec(ctx, waitForLocks(limit)+upgradeSQL) }); !inUse(err) {
+		sql := waitForLocks(limit) + strings.Join(versions[n:], "")
+		if err = db.transact(ctx, func() error { return db.exec(ctx, sql) }); !inUse(err) {
 			break
 		}
 	}
-	if refusalIn(err) != nil {
-		return fmt.Errorf("upgrade the tables of schema quorate, which their owner has to do once: %w", inWords(err))
+	switch {
+	case n == len(versions)-1 && (hasCode(err, "42501") || inUse(err)): // Data of 0.4.0
+		return false, nil
+	case n > 0 && refusalIn(err) != nil:
+		err = fmt.Errorf("upgrade the tables of schema quorate, which their owner has to do once: %w", inWords(err))
 	}
-	return err
+	return true, err
 }

@@ -83,12 +83,17 @@ func (s *session) adopt(ctx context.Context) (err error) {
 	return nil
 }
 
-// stopped saves the reason why the view has stopped, for quorate view status, and returns it.
+// stopped saves the reason why the view has stopped, for quorate view status and quorate.wait_for, and returns it.
 func (s *session) stopped(ctx context.Context, why error) error {
 	if lasts(why) && ctx.Err() == nil {
 		s.db.settings = ""
 		// If this fails too, the first error matters more.
-		s.db.transact(ctx, func() error { return s.setError(ctx, why.Error()) })
+		s.db.transact(ctx, func() error { return s.setError(ctx, why.Error()) }, func() error {
+			if !s.upgraded || !keepsEarlier(why) {
+				return nil
+			}
+			return s.db.exec(ctx, `update quorate.views set outdated = array[incarnation, position] where id = $1`, s.record.ID)
+		})
 	}
 	return why
 }

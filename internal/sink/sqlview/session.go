@@ -18,10 +18,13 @@ type session struct {
 	oldTables                  []string              // see auditor.old
 	hidden                     string                // see hiddenTables
 	erasedStores               chan api.StoreErasure // see watchErasedStores
+	upgraded                   bool                  // the database has the columns of history.sql
+	resumed                    bool                  // an earlier session has begun this rebuild
 	afterEvent                 []*statement
-	rehearsed                  struct { // caches the parts that the file of the view in use creates
-		id    int64
-		names map[string]bool
+	rehearsed                  struct { // caches the parts that the file of the view in use creates, and their rights
+		id     int64
+		names  map[string]bool
+		rights []string
 	}
 
 	mu      sync.Mutex // guards what is below, while the store is read
@@ -34,7 +37,17 @@ type session struct {
 func (j *Job) open(ctx context.Context, db *conn) (*session, error) {
 	s := &session{Job: j, db: db}
 	db.heldUp = j.Monitor.HeldUp
-	return s, db.transact(ctx, func() error { return install(ctx, db) }, func() (err error) {
+	if api.IsPattern(j.Store) {
+		for _, warning := range j.File.slips() {
+			j.warnOnce(warning)
+		}
+	}
+	return s, db.transact(ctx, func() (err error) {
+		if s.upgraded, err = install(ctx, db); err != nil {
+			return err
+		} else if !s.upgraded {
+			j.warnOnce(notUpgraded)
+		}
 		if s.ddlLogs, err = findDDLLogs(ctx, db); err != nil {
 			return err
 		}

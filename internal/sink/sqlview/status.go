@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -30,6 +31,8 @@ type Status struct {
 	// These are set for a pattern, which has no incarnation and no position.
 	Stores int               `json:"stores,omitempty"`
 	Stuck  []sink.StuckStore `json:"stuck_stores,omitempty"`
+	// Unsure lists the stores whose lag is unknown, in name order.
+	Unsure []string `json:"unsure_stores,omitempty"`
 }
 
 // Views lists the views of a store, or of a pattern, in name order.
@@ -55,8 +58,12 @@ func (d *Database) Views(ctx context.Context, cl *client.Client, name string) ([
 	}
 	if api.IsPattern(name) {
 		heads, err := cl.Across(name).Heads(ctx)
-		for i := range list {
-			list[i].Stores, list[i].Lag = len(heads), lagOf(kept[i], heads)
+		if err != nil {
+			return nil, err
+		}
+		who, err := cl.Whoami(ctx)
+		for i := 0; i < len(list) && err == nil; i++ {
+			list[i].compare(kept[i], heads, who)
 		}
 		return list, err
 	}
@@ -82,8 +89,8 @@ func (d *Database) Views(ctx context.Context, cl *client.Client, name string) ([
 func (d *Database) Sources(ctx context.Context, name string) (list []string, err error) {
 	err = d.with(ctx, func(db *conn) error {
 		return db.transact(ctx, func() error {
-			is, _, err := installed(ctx, db)
-			if is {
+			n, err := installed(ctx, db)
+			if n > 0 {
 				list, err = db.texts(ctx,
 					`select distinct store from quorate.views where $1 in (name, '') order by 1`, name)
 			}
@@ -93,15 +100,27 @@ func (d *Database) Sources(ctx context.Context, name string) (list []string, err
 	return list, err
 }
 
-// lagOf sums the lag over all stores. If a store's incarnation has changed, all its events count.
-func lagOf(kept map[string]client.Progress, heads map[string]api.Head) (lag uint64) {
+// compare sums the lag over all stores. If a store was recreated or has gone back in time, all its events count.
+// A store without a head is either deleted, or hidden from the user.
+func (s *Status) compare(kept map[string]client.Progress, heads map[string]api.Head, who *api.WhoamiResponse) {
+	s.Stores = len(heads)
 	for store, h := range heads {
-		lag += h.Position
-		if kept[store].Incarnation == h.Incarnation {
-			lag -= min(kept[store].Position, h.Position)
+		s.Lag += h.Position
+		if at := kept[store]; at.Incarnation == h.Incarnation &&
+			(at.Position != h.Position || !at.History.Differs(h.History.Events())) {
+			s.Lag -= min(at.Position, h.Position)
+		}
+		if h.Unsure {
+			s.Unsure = append(s.Unsure, store)
 		}
 	}
-	return lag
+	for store := range kept {
+		if _, listed := heads[store]; !listed && who.User != "" &&
+			!api.May(who.Grants, api.Subject{Store: store, Class: api.ClassRead, Verb: "all"}) {
+			s.Unsure = append(s.Unsure, store)
+		}
+	}
+	slices.Sort(s.Unsure)
 }
 
 // Delete drops a view's tables and its rebuild, and reports whether either existed.
@@ -133,10 +152,10 @@ func (d *Database) Delete(ctx context.Context, store, name string) (deleted bool
 // drop removes a view. If a process is working on the view, drop removes nothing, and returns the name of
 // that process's command in running.
 func drop(ctx context.Context, db *conn, store, name string) (deleted bool, running string, err error) {
-	if is, _, err := installed(ctx, db); !is {
+	if n, err := installed(ctx, db); n == 0 {
 		return false, "", err
 	}
-	if err := install(ctx, db); err != nil {
+	if _, err := install(ctx, db); err != nil {
 		return false, "", err
 	}
 	for _, rebuilding := range []bool{false, true} {
@@ -154,7 +173,7 @@ func drop(ctx context.Context, db *conn, store, name string) (deleted bool, runn
 
 // recordsOf returns the store's records with this name, or all its records if name is empty.
 func recordsOf(ctx context.Context, db *conn, store, name string) ([]record, error) {
-	if is, _, err := installed(ctx, db); !is {
+	if n, err := installed(ctx, db); n == 0 {
 		return nil, err
 	}
 	rows, _ := db.Query(ctx, selectRecords+`and $2 in (name, '') order by name, rebuilding`, store, name)
@@ -186,16 +205,16 @@ func (r *record) status(ctx context.Context, db *conn, store string) (Status, er
 
 // outdated reports whether the tables have events that the store lacks.
 func (r *record) outdated(ctx context.Context, store *client.Store) bool {
-	for _, err := range store.ReadAll(ctx, client.ReadOptions{From: r.Position, Incarnation: r.Incarnation, Limit: 1}) {
-		if errors.Is(err, client.ErrStoreRecreated) {
-			return true
-		}
+	probe := client.View{
+		Store: store, BatchSize: 1, History: r.History.at(r.checkpoint()),
+		Load:  func(context.Context) (client.Checkpoint, error) { return r.checkpoint(), r.checkStore(ctx, store) },
+		Apply: func(context.Context, client.Batch) error { return errUndo },
 	}
-	return errors.Is(r.checkStore(ctx, store), client.ErrStoreRecreated)
+	return errors.Is(probe.CatchUp(ctx), client.ErrStoreRecreated)
 }
 
 func (r *record) errOutdated(store string) error {
-	return fmt.Errorf("store %s was recreated, or restored from an older backup: view %s, at position %d, "+
-		"has events that the store lacks; its tables stay as they are until you use quorate view rebuild",
-		store, r.Name, r.Position)
+	return outdatedStore(fmt.Sprintf("store %s was recreated, recovered, or restored from an older backup: view %s, "+
+		"at position %d, has events that the store lacks; its tables stay as they are until you use "+
+		"quorate view rebuild", store, r.Name, r.Position))
 }

@@ -36,31 +36,3 @@ alter table quorate.parked
   add column store text not null default '', -- empty if 0.3.0 has parked the event
   drop constraint parked_pkey,
   add primary key (view, store, position);
-
-create or replace function quorate.wait_for(store text, view text, "position" bigint, timeout interval default '5s')
-returns void language plpgsql as $$
-declare
-  deadline timestamptz := clock_timestamp() + timeout;
-  reached bigint;
-begin
-  if strpos(store, '*') > 0 then
-    raise 'a position belongs to one store; give its name instead of the pattern %', store;
-  end if;
-  loop
-    select v.position into reached from quorate.views v
-    where v.store = wait_for.store and v.name = wait_for.view and not v.rebuilding;
-    if not found then
-      select min(coalesce((select p.position from quorate.positions p where p.view = v.id and p.store = wait_for.store), 0))
-      into reached from quorate.views v
-      where wait_for.store like replace(replace(v.store, '_', E'\\_'), '*', '%') and v.name = wait_for.view and not v.rebuilding;
-    end if;
-    if reached is null then
-      raise 'store % has no view % in this database', store, view;
-    end if;
-    exit when reached >= "position";
-    if clock_timestamp() >= deadline then
-      raise 'view % is at position %, and has not reached % within %', view, reached, "position", timeout;
-    end if;
-    perform pg_sleep(0.005);
-  end loop;
-end $$;

@@ -52,8 +52,11 @@ func (s *viewShop) must(err error) {
 }
 
 // manualSQL is the first view of the manual.
-func (s *viewShop) manualSQL() string {
-	page, err := os.ReadFile("../../../../docs/views.md")
+func (s *viewShop) manualSQL() string { return s.sqlOf("views.md") }
+
+// sqlOf returns the first SQL on a page of the manual.
+func (s *viewShop) sqlOf(name string) string {
+	page, err := os.ReadFile("../../../../docs/" + name)
 	s.must(err)
 	return regexp.MustCompile("(?s)```sql\n(.*?)```").FindStringSubmatch(string(page))[1]
 }
