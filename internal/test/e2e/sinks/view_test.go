@@ -56,7 +56,7 @@ func viewOfTheManual(s *viewShop) {
 		!strings.Contains(err.Error(), "is at position 4") {
 		s.Errorf("waiting for a view that does not run: %v", err)
 	}
-	s.view("run", file, "--name", "copy").Ends(1, `"orders" already exists`, "--schema")
+	s.view("run", file, "--name", "copy").Ends(1, "table public.orders already exists", "--schema")
 	s.view("rebuild", file, "--name", "copy", "--schema", `My "own"; one`, "--no-report").Ends(0)
 	s.view("delete", "orders").Ends(0)
 	s.c.StartCommand(s.T, nil, "subscription", "list", s.name, "--json").Ends(0, "[]")
