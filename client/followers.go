@@ -11,8 +11,9 @@ import (
 // Followers lists the consumers, views and feeds of patterns, in name order. A user who is neither a monitor nor
 // a cluster admin gets only its own. While an upgrade is unfinished, it fails with api.ErrFeature.
 func (c *Client) Followers(ctx context.Context) ([]api.FollowerProgress, error) {
-	res, err := callNew[api.FollowersResponse](ctx, c,
-		request{subject: c.subjects.Read(api.ConfigStore, "followers", ""), body: api.FollowersRequest{}, try: adminTry})
+	res, err := callNew[api.FollowersResponse](ctx, c, request{
+		subject: c.subjects.Read(api.ConfigStore, "followers", ""), body: api.FollowersRequest{}, try: adminTry,
+	})
 	if err != nil {
 		return nil, err
 	}

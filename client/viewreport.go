@@ -34,7 +34,8 @@ type Report struct {
 // Report reports a read model's position to the store, and acknowledges the erasures that it has followed. A
 // [View] or [Views] with a Name does this automatically.
 func (s *Store) Report(ctx context.Context, name string, r Report) error {
-	res, err := s.ReportView(ctx, name, api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
+	res, err := s.ReportView(ctx, name,
+		api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
 	// Only a successful report shows that the name belongs to a view.
 	if err != nil || !r.mustAck(res.Erasures) {
 		return err

@@ -60,7 +60,8 @@ type viewJob struct {
 func newViewJob(v *Views, loaded map[string]Progress, reload context.CancelCauseFunc) *tracker {
 	j := &viewJob{Views: v, reload: reload, kept: map[string]Progress{}}
 	j.t = &tracker{
-		across: v.Stores, job: j, stores: map[string]*tracked{}, stuck: map[string]*stuck{}, turns: turns{began: time.Now()},
+		across: v.Stores, job: j, stores: map[string]*tracked{}, stuck: map[string]*stuck{},
+		turns: turns{began: time.Now()},
 	}
 	for store, p := range loaded {
 		if api.MatchStore(v.Stores.pattern, store) {
@@ -96,7 +97,8 @@ func (j *viewJob) lag(st *tracked) uint64 {
 	return st.head.Position - min(st.state.Position, st.head.Position)
 }
 
-// plan returns when the store should be visited, or the zero time to wait until it changes. The tracker's mu is held.
+// plan returns when the store should be visited, or the zero time to wait until it changes. It is called
+// with the tracker's mu held.
 func (j *viewJob) plan(st *tracked, now time.Time) time.Time {
 	if p, was := j.kept[st.head.Store]; was && !st.head.Dropped {
 		st.state.Progress = p

@@ -59,7 +59,8 @@ func (j *viewJob) reportDue(st *tracked, now time.Time) time.Time {
 	switch {
 	case j.Remote != nil && s.Position == 0:
 		return time.Time{}
-	case j.Remote == nil && b == nil && !st.news && (st.stuck == nil || len(j.t.stuck) > fewStuck) && (!follows || h.Erasures == 0):
+	case j.Remote == nil && b == nil && !st.news && (st.stuck == nil || len(j.t.stuck) > fewStuck) &&
+		(!follows || h.Erasures == 0):
 		return time.Time{}
 	case b != nil && h.Position-b.Lag == p.Position && b.Parked == p.Parked &&
 		(!follows || b.Erasures == api.FollowerDone):
@@ -125,7 +126,8 @@ func (j *viewJob) sendFinalReports(ctx context.Context) {
 	j.t.change(func() {
 		for _, st := range j.t.stores {
 			if st.state.Position > 0 && !j.reportDue(st, time.Now()).IsZero() {
-				pending = append(pending, &visit{tracker: j.t, st: st, turn: &turn{over: true}, store: j.Stores.Store(st.head.Store)})
+				store := j.Stores.Store(st.head.Store)
+				pending = append(pending, &visit{tracker: j.t, st: st, turn: &turn{over: true}, store: store})
 			}
 		}
 	})

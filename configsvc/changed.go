@@ -31,7 +31,8 @@ func (r *recent) stores(after uint64) (names []string, ok bool) {
 	if after < r.after || after-r.after > uint64(len(r.streams)) {
 		return nil, false
 	}
-	names = slices.DeleteFunc(slices.Clone(r.streams[after-r.after:]), func(stream string) bool { return !AboutAStore(stream) })
+	names = slices.DeleteFunc(slices.Clone(r.streams[after-r.after:]),
+		func(stream string) bool { return !AboutAStore(stream) })
 	slices.Sort(names)
 	return slices.Compact(names), true
 }

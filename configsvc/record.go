@@ -66,7 +66,8 @@ type projection struct {
 func newProjection(founders []string) *projection {
 	return &projection{
 		entries: make(map[string]*entry), places: make(map[string]*places), replicas: make(map[string]int),
-		requests: make(map[string]Result), roster: FoundersRoster(founders), followers: make(map[string]*followerRecord),
+		requests: make(map[string]Result), roster: FoundersRoster(founders),
+		followers: make(map[string]*followerRecord),
 	}
 }
 

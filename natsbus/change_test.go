@@ -13,7 +13,10 @@ func TestWhichWritesANodeRepeats(t *testing.T) {
 	open("orders", 1)
 	to := b.node.routes.Get("orders")
 	// These verbs are not routed to a store's leader, and no node repeats them.
-	tried := map[string]bool{"cluster.transfer": true, "cluster.verify": true}
+	tried := map[string]bool{
+		"cluster.transfer": true, "cluster.verify": true, "cluster.fetch": true, "cluster.ack": true,
+		"cluster.nack": true,
+	}
 	for _, row := range []struct {
 		subject, body string
 		repeats       bool

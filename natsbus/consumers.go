@@ -137,7 +137,8 @@ func (c *consumer) enter(ctx context.Context, f *consumerFetch) (_ *worklist.Lis
 // register reports to the cluster if that is due. It waits only for the report that registers the consumer, so
 // a consumer that is known needs no majority of the config store.
 func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
-	report := api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: f.Stores, Erasures: f.Erasures, Dropped: f.Erasures}}
+	var report api.FollowerReport
+	report.Stores, report.Erasures, report.Dropped = f.Stores, f.Erasures, f.Erasures
 	ws, asker, name := f.writes, f.asker, f.subscription
 	send := func() *api.Error {
 		_, err := askInner[api.FollowerResponse](ws, asker, api.ConfigStore, "follower", name, report)

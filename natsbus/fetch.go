@@ -183,7 +183,8 @@ func (f *fetch) awaitWork(wait context.Context) (res *api.SubscriptionFetchRespo
 		}
 	})()
 	for _, node := range nodes {
-		raw, err := n.peers.Ask(ctx, node, askDrained, drainedQuestion{store, f.subject.Name, time.Until(f.until), f.erasures})
+		raw, err := n.peers.Ask(ctx, node, askDrained,
+			drainedQuestion{store, f.subject.Name, time.Until(f.until), f.erasures})
 		if err == nil && json.Unmarshal(raw, &res) == nil {
 			return res
 		}

@@ -100,7 +100,7 @@ func (cs *consumers) settle(
 func verdictsOf(receipts []string, q *api.NackRequest) (list []*verdict, _ *api.Error) {
 	switch n := len(receipts); {
 	case n == 0:
-		return nil, api.ErrBadRequest.With("receipts is empty; give the receipt of each event that a fetch has returned")
+		return nil, api.ErrBadRequest.With("receipts is empty; give the receipts of events that a fetch has returned")
 	case n > api.MaxFetch:
 		return nil, api.ErrTooLarge.With("%d receipts; at most %d go into one request; split it", n, api.MaxFetch)
 	case len(q.LaterMS) > 1 && len(q.LaterMS) != n:
@@ -160,7 +160,8 @@ func (cs *consumers) settleOne(asker *server.Asker, name string, v *verdict, nac
 	case errors.Is(err, api.ErrStoreNotFound), errors.Is(err, api.ErrSubscriptionNotFound):
 		// Nothing is left to settle there, but the notice of the store's erasure may be waiting for these events.
 		cs.drops.orphansOf(orphansQuestion{
-			Origin: delivery.Origin{Store: v.store, Incarnation: v.incarnation, Subscription: name}, Settled: v.Positions,
+			Origin:  delivery.Origin{Store: v.store, Incarnation: v.incarnation, Subscription: name},
+			Settled: v.Positions,
 		})
 		return 0, nil
 	}

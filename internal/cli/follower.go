@@ -31,7 +31,8 @@ func (c *followerListCmd) Run(e *env) error {
 			return err
 		}
 		return c.print(e, list, func(w *tabwriter.Writer) {
-			fmt.Fprintln(w, "FOLLOWER\tPATTERN\tKIND\tUSER\tSTORES\tLAG\tSTUCK\tERASURES OWED\tLAST SEEN\tID\tDESTINATION")
+			fmt.Fprintln(w,
+				"FOLLOWER\tPATTERN\tKIND\tUSER\tSTORES\tLAG\tSTUCK\tERASURES OWED\tLAST SEEN\tID\tDESTINATION")
 			for _, f := range list {
 				kind, lag, owed := "consumer", fmt.Sprint(f.Lag), fmt.Sprint(f.Owed)
 				if f.View {
@@ -43,7 +44,8 @@ func (c *followerListCmd) Run(e *env) error {
 				if !f.Erasures && !f.Dropped {
 					owed = "not followed"
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\n", f.Name, f.Stores, kind, shell.Cell(f.User),
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\n", f.Name, f.Stores, kind,
+					shell.Cell(f.User),
 					f.Covers, lag, f.Stuck, owed, f.Seen.Local().Format(time.DateTime), f.ID, shell.Cell(f.Destination))
 			}
 		})
@@ -99,7 +101,8 @@ func (c *followerDeleteCmd) choose(all []api.FollowerProgress) (*api.FollowerPro
 	})
 	switch len(found) {
 	case 0:
-		return nil, api.ErrConfigNotFound.With("there is no such follower %.80q; quorate follower list shows them", c.Name)
+		return nil, api.ErrConfigNotFound.With("there is no such follower %.80q; quorate follower list shows them",
+			c.Name)
 	case 1:
 		return &found[0], nil
 	}

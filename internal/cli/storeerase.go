@@ -69,7 +69,8 @@ func (c *storeEraseCmd) Run(e *env) error {
 			Changed bool `json:"changed"`
 			Deleted bool `json:"deleted,omitempty"`
 		}{report, erased.Changed, erased.Deleted}
-		return cmp.Or(c.print(e, res, func(w *tabwriter.Writer) { report.Print(w) }), report.Unfinished(c.Follower, c.Followers))
+		return cmp.Or(c.print(e, res, func(w *tabwriter.Writer) { report.Print(w) }),
+			report.Unfinished(c.Follower, c.Followers))
 	})
 }
 

@@ -255,7 +255,7 @@ func (c *viewDeleteCmd) Run(e *env) error {
 		if deleted, err := db.Delete(ctx, c.Store, c.Name); err != nil || !deleted {
 			return cmp.Or(err, missing)
 		}
-		if err := c.unlist(e.ctx, cl, stores); err != nil {
+		if err := cmp.Or(c.retire(e, cl, db), c.unlist(e.ctx, cl, stores)); err != nil {
 			return err
 		}
 		return c.print(e, map[string]any{"store": c.Store, "view": c.Name, "deleted": true}, func(w *tabwriter.Writer) {
@@ -336,4 +336,16 @@ func unlistView(ctx context.Context, entry *client.Subscription) error {
 		return nil
 	}
 	return err
+}
+
+// retire makes the cluster forget the view of a pattern that has written to this database.
+func (c *viewDeleteCmd) retire(e *env, cl *client.Client, db *sqlview.Database) error {
+	if !api.IsPattern(c.Store) {
+		return nil
+	}
+	destination, err := db.Destination(e.ctx)
+	if err != nil {
+		return err
+	}
+	return retire(e, cl, c.Name, c.Store, c.Timeout, func(f api.Follower) bool { return f.Destination == destination })
 }

@@ -153,7 +153,8 @@ func (l *List) work(st *store, now time.Time) (has bool, due time.Time) {
 	if b.NextDue != 0 {
 		due = time.UnixMicro(b.NextDue)
 	}
-	return st.ask || b.Pending || b.View || l.cfg.Erasures && (b.Owes || !b.Follows) || b.NextDue != 0 && !due.After(now), due
+	owes, overdue := l.cfg.Erasures && (b.Owes || !b.Follows), b.NextDue != 0 && !due.After(now)
+	return st.ask || b.Pending || b.View || owes || overdue, due
 }
 
 // plan schedules the store's next visit. backlog marks work that was there when the list was built.

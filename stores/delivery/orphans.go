@@ -58,7 +58,8 @@ func (o *Orphans) Left(from Origin) (left time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for other, all := range o.deadlines {
-		if other.Store == from.Store && other.Subscription == from.Subscription && other.Incarnation <= from.Incarnation {
+		if other.Store == from.Store && other.Subscription == from.Subscription &&
+			other.Incarnation <= from.Incarnation {
 			left = max(left, time.Until(last(all)))
 		}
 	}

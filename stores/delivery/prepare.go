@@ -35,7 +35,9 @@ var errNoEvents = api.ErrSubscriptionNotFound.With("the store has no events")
 // FetchSubscription asks for events. If there are none, it waits for one until the given time. done is
 // called once, with an *api.SubscriptionFetchResponse, when there are events or the wait is over. It writes
 // only if the subscription lacks something that r asks for.
-func (s *Service) FetchSubscription(name string, r Fetch, until time.Time, window Window, done replica.Done) *api.Error {
+func (s *Service) FetchSubscription(
+	name string, r Fetch, until time.Time, window Window, done replica.Done,
+) *api.Error {
 	if err := r.Check(); err != nil {
 		return err
 	}

@@ -19,7 +19,9 @@ func (s *Service) CreateSubscription(name string, config api.SubscriptionConfig,
 }
 
 // create is CreateSubscription. admit refuses a new subscription if there is no room for it.
-func (s *Service) create(name string, config api.SubscriptionConfig, admit func() *api.Error, done replica.Done) *api.Error {
+func (s *Service) create(
+	name string, config api.SubscriptionConfig, admit func() *api.Error, done replica.Done,
+) *api.Error {
 	if err := s.beginAt(name, &config); err != nil {
 		return err
 	}
@@ -220,7 +222,9 @@ func (s *Service) fetch(name string, r Fetch, until time.Time, window Window, do
 	})
 }
 
-func (s *Service) fetchResponse(name string, id uint64, events []api.DeliveredEvent, lag uint64) *api.SubscriptionFetchResponse {
+func (s *Service) fetchResponse(
+	name string, id uint64, events []api.DeliveredEvent, lag uint64,
+) *api.SubscriptionFetchResponse {
 	if events == nil {
 		events = []api.DeliveredEvent{}
 	}

@@ -78,7 +78,8 @@ func Unfollowed(res *api.ErasedResponse) error {
 		}
 	}
 	// Until an upgrade is finished, the proof passes as it does with the last release.
-	if unknown := res.FollowersUnknown; len(names) == 0 && unknown != "" && !strings.HasPrefix(unknown, api.UnknownUntilUpgraded) {
+	unknown := res.FollowersUnknown
+	if len(names) == 0 && unknown != "" && !strings.HasPrefix(unknown, api.UnknownUntilUpgraded) {
 		return errors.New("there may be other followers: " + unknown)
 	}
 	if len(names) == 0 {

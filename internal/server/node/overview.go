@@ -25,8 +25,9 @@ func (n *Node) startOverview() error {
 		Self: n.cfg.Name, Server: n.identity.ServerID(),
 		Nodes:   func() []api.NodeInfo { members, _ := n.directory.Nodes(); return members },
 		Records: n.records, Record: n.config.Load().Record, Version: n.config.Load().Version,
-		Followers: n.Followers, Backups: n.config.Load().Backups, Count: n.config.Load().Count, Changed: n.config.Load().Changed,
-		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
+		Followers: n.Followers, Backups: n.config.Load().Backups, Count: n.config.Load().Count,
+		Changed: n.config.Load().Changed,
+		Asleep:  n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
 		Short: n.isShort, Turns: raftnode.Turns,
 		Holdings: func() (overview.Holdings, uint64) {
 			// Read first, so that the holdings are at least as new as the position.

@@ -179,7 +179,8 @@ func (w *storeWebhook) watch(ctx context.Context, target uint64) {
 			continue
 		}
 		w.seen.Store(progressOf(&info.SubscriptionInfo, target))
-		if info.Lag+info.Postponed == 0 && (!w.Erasures || info.ErasuresOwed == 0) { // failed events were parked, or sent by another process
+		// Failed events were parked, or sent by another process.
+		if info.Lag+info.Postponed == 0 && (!w.Erasures || info.ErasuresOwed == 0) {
 			w.Monitor.Works(w.status)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/sink"
 )
 
 // setEvent stores the current event, which the file's statements read as the row "event".
@@ -69,7 +70,7 @@ func (b *batch) run() error {
 			_, failed = rows.Close()
 		}
 		if refusal := refusalIn(failed); refusal != nil && refusal.Routine == "AfterTriggerSetState" && b.steps[i].own {
-			err = temporary{errors.New("a deferrable trigger of the view's tables was dropped or changed")}
+			err = sink.Temporary(errors.New("a deferrable trigger of the view's tables was dropped or changed"))
 		} else if at := b.steps[i]; failed != nil {
 			err = refused{b.file.blame(at.statement, failed), at.event}
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/sink"
 )
 
 // knownCluster caches the cluster's id. It is valid while the connection's count of reconnects is unchanged.
@@ -23,7 +24,7 @@ func (s *session) inOwnCluster(ctx context.Context) (bool, error) {
 		defer cancel()
 		who, err := s.Client.Whoami(ctx)
 		if err != nil {
-			return false, temporary{fmt.Errorf("find out which cluster this is: %w", err)}
+			return false, sink.Temporary(fmt.Errorf("find out which cluster this is: %w", err))
 		}
 		s.cluster = knownCluster{who.Cluster, n}
 	}
@@ -122,4 +123,23 @@ func (m *manyStores) enterCluster(ctx context.Context, empty bool) error {
 		return m.takeCluster(ctx)
 	}
 	return m.checkCluster(ctx)
+}
+
+// Destination identifies the database to the cluster, which tells views of one name apart by it. It stays the
+// same through a failover to a standby.
+func (d *Database) Destination(ctx context.Context) (id string, err error) {
+	err = d.with(ctx, func(db *conn) error {
+		return db.transact(ctx, func() (err error) { id, err = destinationOf(ctx, db); return err })
+	})
+	return id, err
+}
+
+func destinationOf(ctx context.Context, db *conn) (id string, _ error) {
+	var system bool
+	err := db.QueryRow(ctx, `select 'PostgreSQL ' || current_database(), coalesce(has_function_privilege(to_regprocedure('pg_control_system()'), 'execute'), false)`).
+		Scan(&id, &system)
+	if err == nil && system {
+		err = db.QueryRow(ctx, `select $1 || ' of server ' || system_identifier from pg_control_system()`, id).Scan(&id)
+	}
+	return id, err
 }

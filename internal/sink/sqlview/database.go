@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/quorate/quorate/internal/sink"
 )
 
 const (
@@ -43,18 +45,18 @@ func (d *Database) with(ctx context.Context, do func(db *conn) error) error {
 	}
 	if err != nil {
 		lines := strings.Split(err.Error(), "\n") // one line for each connection attempt
-		return temporary{fmt.Errorf("%s is away: %s", d, strings.TrimSpace(lines[len(lines)-1]))}
+		return sink.Temporary(fmt.Errorf("%s is away: %s", d, strings.TrimSpace(lines[len(lines)-1])))
 	}
 	defer connected.Close(ctx)
 	db.Conn = connected
 	open.Store(true)
 	err = inWordsIfBare(do(db))
 	switch {
-	case err == nil, errors.As(err, new(temporary)):
+	case err == nil, sink.IsTemporary(err):
 	case passes(err):
-		return temporary{err}
+		return sink.Temporary(err)
 	case connected.IsClosed():
-		return temporary{fmt.Errorf("%s is away: %w", d, err)}
+		return sink.Temporary(fmt.Errorf("%s is away: %w", d, err))
 	case hasCode(err, "42501"):
 		return fmt.Errorf("%w\n  user %s lacks a right: a view needs CREATE on the database and on the schema of its "+
 			"tables, and is run by the user that has built it", err, d.config.User)

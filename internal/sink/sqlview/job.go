@@ -9,12 +9,8 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/internal/sink"
 )
-
-// Pauses between a job's connections to the database.
-const firstPause, longestPause = 50 * time.Millisecond, 3 * time.Second
 
 // askFor bounds a request to the cluster during which a job does nothing else.
 const askFor = 5 * time.Second
@@ -56,8 +52,11 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 		j.warnOfUnknownTypes(ctx)
 	}
 	began, reached := time.Now(), false
-	for pause := firstPause; ; pause = min(2*pause, longestPause) {
-		tried, pooled := time.Now(), false
+	return j.Monitor.Retry(ctx, func() bool { return !reached && time.Since(began) >= j.Timeout }, func() error {
+		pooled := false
+		if reached {
+			j.Monitor.Await(ctx, j.Client) // any error recurs when the store is read
+		}
 		err := j.Database.with(ctx, func(db *conn) error {
 			reached = true
 			s, err := j.open(ctx, db)
@@ -70,24 +69,8 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 		if pooled && !errors.Is(err, errMoved) {
 			j.release(ctx)
 		}
-		switch {
-		case err != nil && ctx.Err() != nil:
-			return context.Cause(ctx)
-		case !errors.As(err, new(temporary)), !reached && time.Since(began) >= j.Timeout:
-			return err
-		case errors.Is(err, errMoved):
-			j.Monitor.Works(nil) // not a failure: just drop the status of the ended view
-			pause = firstPause
-			continue
-		case time.Since(tried) > longestPause:
-			pause = firstPause
-		}
-		j.Monitor.Failed(err)
-		if err := watch.Pause(ctx, pause); err != nil {
-			return err
-		}
-		j.Monitor.Await(ctx, j.Client) // any error recurs when the store is read
-	}
+		return err
+	})
 }
 
 func (j *Job) warnOnce(message string) {
@@ -100,7 +83,7 @@ func (j *Job) warnOnce(message string) {
 // release gives up the lease. Through a pool, the lease does not end with the connection. If release fails,
 // the lease expires.
 func (j *Job) release(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestPause)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askFor)
 	defer cancel()
 	j.Database.with(ctx, func(db *conn) error {
 		return db.transact(ctx, func() error { return j.leaseAt(db).release(ctx) })

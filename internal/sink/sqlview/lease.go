@@ -2,10 +2,11 @@ package sqlview
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"hash/fnv"
 	"time"
+
+	"github.com/quorate/quorate/internal/sink"
 )
 
 const (
@@ -17,7 +18,7 @@ const (
 	tryEvery = 250 * time.Millisecond
 )
 
-var errMoved = temporary{errors.New("another process has changed the view")}
+var errMoved = sink.Temporary(fmt.Errorf("another process has changed the view: %w", sink.ErrRestart))
 
 // lock is an advisory lock of PostgreSQL. It is taken for one transaction.
 type lock int64

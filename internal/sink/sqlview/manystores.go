@@ -76,7 +76,7 @@ func (m *manyStores) read(ctx context.Context, run func(*client.Views, context.C
 		v.Drop = func(_ context.Context, store string) error { return m.drop(ctx, store) }
 	}
 	if m.Report && !m.rebuilds {
-		v.Name, v.Parked = m.Name, m.parkedOf
+		v.Name, v.Parked, v.Destination = m.Name, m.parkedOf, m.destination
 	}
 	m.views.Store(v)
 	m.worked.Store(time.Now().UnixNano())
@@ -163,7 +163,7 @@ func (m *manyStores) beat(ctx context.Context) error {
 		return m.failure
 	}
 	if min(time.Since(m.Status().Heard), time.Since(time.Unix(0, m.worked.Load()))) > sink.SilentAfter {
-		return temporary{fmt.Errorf("the cluster has not answered for %v", sink.SilentAfter)}
+		return sink.Temporary(fmt.Errorf("the cluster has not answered for %v", sink.SilentAfter))
 	}
 	unparked, err := m.unparkErased(ctx)
 	if err != nil {
@@ -265,7 +265,7 @@ func ofOneStore(err error) bool {
 	case errors.Is(err, client.ErrCheckpointMoved), errors.Is(err, client.ErrStoreRecreated),
 		errors.As(err, new(hiddenRows)):
 		return true
-	case refusalIn(err) == nil, errors.As(err, new(temporary)):
+	case refusalIn(err) == nil, sink.IsTemporary(err):
 		return false
 	}
 	return !passes(err) || errors.As(err, new(refused)) && (raised(err) || hasCode(err, "57014"))

@@ -84,7 +84,7 @@ func (o *oneStore) beat(ctx context.Context) error {
 	case errors.Is(status.Err, api.ErrStoreNotFound), errors.Is(status.Err, api.ErrRestoring):
 		// The cluster has answered, so these errors do not count as silence.
 	case min(time.Since(status.Heard), time.Since(o.applied)) > sink.SilentAfter:
-		return temporary{fmt.Errorf("store %s has not answered for %v", o.Store, sink.SilentAfter)}
+		return sink.Temporary(fmt.Errorf("store %s has not answered for %v", o.Store, sink.SilentAfter))
 	}
 	if unparked, err := o.unparkErased(ctx); err != nil {
 		return err

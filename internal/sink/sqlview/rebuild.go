@@ -10,6 +10,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/internal/sink"
 )
 
 const (
@@ -89,7 +90,7 @@ func (s *session) rebuild(ctx context.Context) error {
 	switch {
 	case errors.As(err, &recreated):
 		s.known = 0
-		return cmp.Or[error](s.discard(ctx), temporary{recreated})
+		return cmp.Or[error](s.discard(ctx), sink.Temporary(recreated))
 	case errors.As(err, new(incomplete)): // keep the rebuild, so that other stores are not read again
 		return err
 	case lasts(err) && ctx.Err() == nil && !s.db.IsClosed():
@@ -185,7 +186,7 @@ func (s *session) fillAndReplace(ctx context.Context) error {
 	})
 	defer s.Monitor.HeldUp("")
 	began := time.Now()
-	for old, pause := new(snapshots), firstPause; err == nil; pause = min(2*pause, readersTurn) {
+	for old, pause := new(snapshots), sink.FirstPause; err == nil; pause = min(2*pause, readersTurn) {
 		if err := comeClose(ctx, r); err != nil {
 			return err
 		}

@@ -8,15 +8,12 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/quorate/quorate/internal/sink"
 )
 
-// temporary is an error after which a job tries again.
-type temporary struct{ error }
-
-func (t temporary) Unwrap() error { return t.error }
-
 // lasts reports whether err is a permanent error, which a retry does not fix.
-func lasts(err error) bool { return err != nil && !errors.As(err, new(temporary)) && !passes(err) }
+func lasts(err error) bool { return err != nil && !sink.IsTemporary(err) && !passes(err) }
 
 func refusalIn(err error) (refusal *pgconn.PgError) {
 	errors.As(err, &refusal)

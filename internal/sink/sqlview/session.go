@@ -16,6 +16,7 @@ type session struct {
 	defaultSchema, defaultPath string                // the defaults of the database user
 	ddlLogs                    []string              // see findDDLLogs
 	oldTables                  []string              // see auditor.old
+	destination                string                // see Database.Destination
 	hidden                     string                // see hiddenTables
 	erasedStores               chan api.StoreErasure // see watchErasedStores
 	upgraded                   bool                  // the database has the columns of history.sql
@@ -47,6 +48,9 @@ func (j *Job) open(ctx context.Context, db *conn) (*session, error) {
 			return err
 		} else if !s.upgraded {
 			j.warnOnce(notUpgraded)
+		}
+		if s.destination, err = destinationOf(ctx, db); err != nil {
+			return err
 		}
 		if s.ddlLogs, err = findDDLLogs(ctx, db); err != nil {
 			return err

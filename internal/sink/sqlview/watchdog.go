@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/internal/sink"
 )
 
 const (
@@ -80,7 +81,7 @@ func (w *watchdog) run(ctx context.Context) {
 			strikes = 0
 		}
 		if strikes == 2 { // after the first strike, the answer may still be on its way
-			w.verdict = temporary{errors.New(by)}
+			w.verdict = sink.Temporary(errors.New(by))
 			w.socket.Close()
 			return
 		}
