@@ -92,11 +92,17 @@ type Follower struct {
 	Name string `json:"name"`
 	User string `json:"user,omitempty"`
 	FollowerSpec
+	Reach   []string  `json:"reach"` // patterns of the stores in which its user has or had the right to follow
 	Created time.Time `json:"created"`
 	Seen    time.Time `json:"seen"`            // when it last reported
 	Stuck   int       `json:"stuck,omitempty"` // this and the next two fields are as in FollowerReport
 	Mark    uint64    `json:"mark,omitempty"`
 	Rewound bool      `json:"rewound,omitempty"`
+}
+
+// Reaches reports whether the follower matches the store, and its user has or had the right to follow it.
+func (f *Follower) Reaches(store string) bool {
+	return MatchStore(f.Stores, store) && (&Grant{Stores: f.Reach}).Covers(store)
 }
 
 // FollowerResponse answers a FollowerReport or a FollowerDeleteRequest.

@@ -84,22 +84,22 @@ func TestPages(t *testing.T) {
 		{},
 		{{Event: somePage().Events[0], Attempt: 1, Due: somePage().Events[0].Time}},
 		{{Event: somePage().Events[0], Attempt: 1}},
+		{{Event: Event{Type: ErasedType}, Attempt: 2, Erasure: 3}},
 		{{Event: somePage().Events[0], Attempt: 1}, {Event: somePage().Events[1], Attempt: 12},
 			{Event: somePage().Events[2], Attempt: 0}},
 	} {
 		fetch := &SubscriptionFetchResponse{
 			Reply: Reply{Type: TypeRead}, Store: "orders", Subscription: `"events":[]`, Events: events, Lag: 4,
 		}
-		got, err := Marshal(fetch)
-		want, werr := marshalAny(fetch)
-		if err != nil || werr != nil || string(got) != string(want) {
-			t.Errorf("got\n%s (%v)\nwant\n%s", got, err, want)
+		likeEncodingJSON(t, fetch)
+		across := &FetchResponse{
+			Reply: Reply{Type: TypeFetch}, Stores: 2, Events: []FetchedEvent{},
+			StuckStores: []StoreFailure{{Store: "a", Error: ErrNoLeader.With(`"events":[]`)}},
 		}
-		var back, plain SubscriptionFetchResponse
-		if err := UnmarshalReply(got, &back); err != nil || json.Unmarshal(got, &plain) != nil ||
-			!reflect.DeepEqual(back, plain) {
-			t.Errorf("got\n%+v (%v)\nwant\n%+v", back, err, plain)
+		for _, e := range events {
+			across.Events = append(across.Events, FetchedEvent{e, "orders", 2, "orders.2.1.1.0.1"})
 		}
+		likeEncodingJSON(t, across)
 	}
 	// Data stays as it was sent.
 	spaced := &ReadResponse{Events: []Event{{Data: json.RawMessage("[1, 2,\n 3]"), Metadata: json.RawMessage(`{ }`)}}}
@@ -112,6 +112,20 @@ func TestPages(t *testing.T) {
 	// A field that is added to Event has to be added to appendEvent and event.
 	if n, d := reflect.TypeOf(Event{}).NumField(), reflect.TypeOf(DeliveredEvent{}).NumField(); n != 11 || d != 4 {
 		t.Errorf("Event has %d fields and DeliveredEvent %d, pagejson.go knows 11 and 4", n, d)
+	}
+}
+
+func likeEncodingJSON[T any](t *testing.T, reply *T) {
+	t.Helper()
+	got, err := Marshal(reply)
+	want, werr := marshalAny(reply)
+	if err != nil || werr != nil || string(got) != string(want) {
+		t.Errorf("got\n%s (%v)\nwant\n%s", got, err, want)
+	}
+	var back, plain T
+	if err := UnmarshalReply(got, &back); err != nil || json.Unmarshal(got, &plain) != nil ||
+		!reflect.DeepEqual(back, plain) {
+		t.Errorf("got\n%+v (%v)\nwant\n%+v", back, err, plain)
 	}
 }
 

@@ -70,9 +70,8 @@ type Follower struct {
 	api.Follower
 	From     uint64    // the position in the config store after which it owes the erasures of stores
 	caughtUp time.Time // see followerStatus
-	reach    api.Grant // see followerRecord
 	now      api.Grant // the stores in which its user has the right to follow at present
-	lostBy   time.Time // its user had lost the other stores of reach by then; zero if that is unknown
+	lostBy   time.Time // its user had lost the other stores of Reach by then; zero if that is unknown
 }
 
 func newFollower(r *followerRecord, status followerStatus, users *Users) *Follower {
@@ -81,12 +80,24 @@ func newFollower(r *followerRecord, status followerStatus, users *Users) *Follow
 			ID: r.id(), Name: r.Name, User: r.User, FollowerSpec: r.FollowerSpec, Created: r.Created,
 			Seen: status.Seen, Stuck: status.Stuck, Mark: status.Mark, Rewound: status.Rewound,
 		},
-		From: r.From, caughtUp: status.CaughtUp, reach: api.Grant{Stores: r.Reach},
+		From: r.From, caughtUp: status.CaughtUp,
 	}
 	if u := users.Named(r.User); u != nil {
 		f.now.Stores, f.lostBy = ReachOf(u.Grants), u.Updated
 	}
+	f.Reach = union(r.Reach, f.now.Stores)
 	return f
+}
+
+// union returns the patterns of a, and then the others of b.
+func union(a, b []string) []string {
+	all := slices.Clone(a)
+	for _, pattern := range b {
+		if !slices.Contains(all, pattern) {
+			all = append(all, pattern)
+		}
+	}
+	return all
 }
 
 // ReachOf returns the patterns of the stores in which the grants allow a follower.
@@ -106,8 +117,7 @@ func ReachOf(grants []api.Grant) (patterns []string) {
 // Counts reports whether the follower may have data of a store that was created at the given time. A user that
 // loses its role keeps what it has read, so the follower still counts in the stores that existed then.
 func (f *Follower) Counts(store string, created time.Time) bool {
-	return api.MatchStore(f.Stores, store) &&
-		(f.now.Covers(store) || f.reach.Covers(store) && (f.lostBy.IsZero() || created.Before(f.lostBy)))
+	return f.Reaches(store) && (f.now.Covers(store) || f.lostBy.IsZero() || created.Before(f.lostBy))
 }
 
 // Lag returns the follower's lag in a store that has no entry for it. That is the store's position, unless the

@@ -154,13 +154,7 @@ func (x *Followers) isOrphanOf(old, next *followerRecord) bool {
 func (r *followerRecord) inherit(old *followerRecord) {
 	r.Created, r.From = old.Created, old.From
 	r.Erasures, r.Dropped = r.Erasures || old.Erasures, r.Dropped || old.Dropped
-	reach := slices.Clone(old.Reach)
-	for _, pattern := range r.Reach {
-		if !slices.Contains(reach, pattern) {
-			reach = append(reach, pattern)
-		}
-	}
-	r.Reach = reach
+	r.Reach = union(old.Reach, r.Reach)
 }
 
 // write appends the event, and returns once the projection has it.

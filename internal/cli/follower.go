@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,7 +46,7 @@ func (c *followerListCmd) Run(e *env) error {
 					owed = "not followed"
 				}
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\n", f.Name, f.Stores, kind,
-					shell.Cell(f.User),
+					shell.Cell(cmp.Or(f.User, "-")),
 					f.Covers, lag, f.Stuck, owed, f.Seen.Local().Format(time.DateTime), f.ID, shell.Cell(f.Destination))
 			}
 		})
@@ -76,7 +77,7 @@ func (c *followerDeleteCmd) Run(e *env) error {
 		if err != nil {
 			return remarkf(err, "nothing was deleted")
 		}
-		deleted, err := deleteSubscriptions(e, cl, f.Name, c.Timeout, withoutShared(stores, f, all))
+		deleted, err := deleteSubscriptions(e, cl, f.Name, c.Timeout, onlyOf(stores, f, all))
 		if err != nil {
 			return err
 		}
@@ -127,11 +128,11 @@ func (c *followerDeleteCmd) confirm(e *env, f *api.FollowerProgress) error {
 	return nil
 }
 
-// withoutShared leaves out the stores whose subscription also serves another follower of the same name.
-func withoutShared(stores []string, f *api.FollowerProgress, all []api.FollowerProgress) []string {
+// onlyOf leaves out the stores whose subscription of that name is not the follower's, or also serves another.
+func onlyOf(stores []string, f *api.FollowerProgress, all []api.FollowerProgress) []string {
 	return slices.DeleteFunc(stores, func(store string) bool {
-		return slices.ContainsFunc(all, func(other api.FollowerProgress) bool {
-			return other.ID != f.ID && other.Name == f.Name && api.MatchStore(other.Stores, store)
+		return !f.Reaches(store) || slices.ContainsFunc(all, func(other api.FollowerProgress) bool {
+			return other.ID != f.ID && other.Name == f.Name && other.Reaches(store)
 		})
 	})
 }

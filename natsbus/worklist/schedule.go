@@ -19,6 +19,7 @@ const (
 // place is a store's place in the schedule.
 type place struct {
 	at     time.Duration // since schedule.began
+	number uint64        // orders the stores that are due at the same time
 	lane   lane
 	listed bool
 }
@@ -29,13 +30,14 @@ type schedule struct {
 	began time.Time
 	lanes [lanes]*btree.BTreeG[*store]
 	turn  lane
+	last  uint64 // the highest number of a place
 }
 
 func newSchedule() schedule {
 	s := schedule{began: time.Now()}
 	for i := range s.lanes {
 		s.lanes[i] = btree.NewBTreeGOptions(func(a, b *store) bool {
-			return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.name, b.name)) < 0
+			return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.number, b.number)) < 0
 		}, btree.Options{NoLocks: true})
 	}
 	return s
@@ -46,12 +48,13 @@ func newSchedule() schedule {
 func (s *schedule) put(st *store, at, now time.Time) {
 	// Measure from now: a time from another node has no monotonic reading.
 	present := now.Sub(s.began)
-	to := place{at: present + max(at.Sub(now), 0), listed: !at.IsZero()}
+	s.last++
+	to := place{at: present + max(at.Sub(now), 0), number: s.last, listed: !at.IsZero()}
 	if st.behind || !st.failing.IsZero() {
 		to.lane = slow
 	}
-	if st.listed && to.listed && to.at == present {
-		to.at = min(st.at, present)
+	if st.listed && to.listed && to.at == present && st.at <= present {
+		to.at, to.number = st.at, st.number
 	}
 	s.remove(st)
 	st.place = to

@@ -1,0 +1,145 @@
+package delivery
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/internal/storetest"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// follower consumes the subscription mail with its erasures.
+type follower struct {
+	*store
+	t *testing.T
+}
+
+// next fetches, and returns the streams of the events, and the numbers and attempts of the erasures.
+func (f follower) next(r Fetch, wait time.Duration) (got string) {
+	f.t.Helper()
+	r.Limit, r.Erasures = 10, true
+	res, err := replica.Await(func(done replica.Done) *api.Error {
+		return f.FetchSubscription("mail", r, time.Now().Add(wait), nil, done)
+	})
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	for _, e := range res.(*api.SubscriptionFetchResponse).Events {
+		if e.Erasure > 0 {
+			e.Stream = fmt.Sprintf("erasure %d/%d", e.Erasure, e.Attempt)
+		}
+		got += e.Stream + ";"
+	}
+	return got
+}
+
+func (f follower) gets(want string) {
+	f.t.Helper()
+	wait := time.Minute
+	if want == "" {
+		wait = 0
+	}
+	storetest.Want(f.t, "the fetch", f.next(Fetch{}, wait), want)
+}
+
+func (f follower) erase(stream string) {
+	storetest.MustChange(f.t, func(done replica.Done) *api.Error { return f.EraseStream(stream, api.EraseRequest{}, done) })
+}
+
+func (f follower) ack(r api.SubscriptionAckRequest) {
+	storetest.MustChange(f.t, func(done replica.Done) *api.Error { return f.AckSubscription("mail", r, done) })
+}
+
+func TestAnErasureWaitsForTheEventsOfItsStream(t *testing.T) {
+	t.Parallel()
+	f := follower{openLone(t, options{}), t}
+	createSubscription(t, f.store, api.SubscriptionConfig{AckWaitMS: 600_000})
+	for _, stream := range []string{"a", "b", "c"} {
+		appendTexts(t, f.store, stream, "x")
+	}
+	f.gets("a;b;c;")
+	f.erase("a")
+	f.erase("b")
+	f.ack(api.SubscriptionAckRequest{Positions: []uint64{2}})
+	f.gets("") // a consumer still has the event of a, and erasures keep their order
+	f.ack(api.SubscriptionAckRequest{Positions: []uint64{1}})
+	f.gets("erasure 1/1;") // the event of c does not hold it up
+	f.gets("")             // one consumer has it
+	storetest.MustChange(t, func(done replica.Done) *api.Error {
+		return f.NackSubscription("mail", api.SubscriptionNackRequest{Erasure: 1}, done)
+	})
+	f.gets("erasure 1/2;")
+	f.ack(api.SubscriptionAckRequest{Erasure: 1})
+	f.gets("erasure 2/1;")
+	f.ack(api.SubscriptionAckRequest{Erasure: 2})
+	f.gets("")
+}
+
+func TestAFetchPreparesItsSubscription(t *testing.T) {
+	t.Parallel()
+	f := follower{openLone(t, options{}), t}
+	configOf := func(attempts int) *api.SubscriptionConfig {
+		c := &api.SubscriptionConfig{MaxAttempts: attempts}
+		if err := c.Complete(""); err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	attempts := func() int {
+		sub, _, err := f.Machine.Subscription("mail")
+		if err != nil {
+			t.Fatal(err)
+		} else if sub == nil {
+			return 0
+		}
+		return sub.Config.MaxAttempts
+	}
+	storetest.Want(t, "without events", f.next(Fetch{Config: configOf(3)}, 0), "")
+	storetest.Want(t, "an empty store gets no subscription", attempts(), 0)
+
+	appendTexts(t, f.store, "a", "x")
+	appendTexts(t, f.store, "b", "x")
+	f.erase("a")
+	storetest.Want(t, "an erasure from before its time is skipped", f.next(Fetch{Config: configOf(3)}, time.Minute), "b;")
+	f.next(Fetch{Config: configOf(4)}, 0)
+	storetest.Want(t, "without Update", attempts(), 3)
+	f.next(Fetch{Config: configOf(4), Update: true}, 0)
+	storetest.Want(t, "with Update", attempts(), 4)
+
+	storetest.MustChange(t, func(done replica.Done) *api.Error {
+		return f.DeleteSubscription("mail", done)
+	})
+	storetest.Want(t, "a follower that is older than its subscription may have had the stream",
+		f.next(Fetch{Config: configOf(3), Since: time.Now().Add(-time.Hour)}, time.Minute), "erasure 1/1;")
+}
+
+func TestAnErasureWaitsForTheDeliveriesOfAnEarlierLeader(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{AckWaitMS: 30_000})
+	w.d.fetch(&fetch{erasures: true})
+	for _, c := range []struct{ takeover, erased, want time.Duration }{
+		{-10 * time.Second, -5 * time.Second, 20 * time.Second},
+		{-5 * time.Second, -25 * time.Second, 5 * time.Second}, // nothing of the stream was delivered after that
+		{-time.Minute, 0, 0},
+	} {
+		w.d.notices = notices{takeover: w.now.Add(c.takeover).UnixMicro(), next: &api.Erasure{Time: w.now.Add(c.erased)}}
+		storetest.Want(t, fmt.Sprint(c), w.d.erasureDue(w.now).Sub(w.now), c.want)
+	}
+}
+
+func TestOrphans(t *testing.T) {
+	var o Orphans
+	from, now := Origin{"orders", 2, "mail"}, time.Now()
+	o.add(from, map[uint64]time.Time{1: now.Add(time.Hour), 2: now.Add(-time.Hour)})
+	o.add(from, map[uint64]time.Time{3: now.Add(3 * time.Hour)})
+	left := func(of Origin) time.Duration { return o.Left(of).Round(time.Hour) }
+	storetest.Want(t, "the latest deadline", left(from), 3*time.Hour)
+	storetest.Want(t, "a later incarnation", left(Origin{"orders", 3, "mail"}), 3*time.Hour)
+	storetest.Want(t, "an earlier one", left(Origin{"orders", 1, "mail"}), 0)
+	storetest.Want(t, "another subscription", left(Origin{"orders", 2, "crm"}), 0)
+	o.Settle(from, []uint64{3})
+	storetest.Want(t, "after an acknowledgement", left(from), time.Hour)
+	o.Settle(from, []uint64{1})
+	storetest.Want(t, "after all", left(from), 0)
+}
