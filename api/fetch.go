@@ -10,6 +10,7 @@ const (
 const (
 	MaxExcept      = 1000
 	MaxStuckStores = 100
+	MaxDueStores   = 64
 )
 
 // FetchRequest asks any node for events of the subscriptions of one name, in all stores of a pattern. A store
@@ -24,9 +25,20 @@ type FetchRequest struct {
 	KeepExisting bool                `json:"keep_existing,omitempty"` // Config applies only to new subscriptions
 	OnlyExisting bool                `json:"only_existing,omitempty"` // a store without the subscription is stuck
 	Except       []string            `json:"except,omitempty"`        // stores to leave out of this fetch
-	// Peek makes the fetch of a pattern return no events, and end as soon as Due is set. A consumer that waits
+	// Peek makes the fetch return no events, and end as soon as Due is set. A consumer that waits
 	// this way takes no events while it is paused, and can abandon the request.
 	Peek bool `json:"peek,omitempty"`
+	// Only, if it is not empty, limits the fetch to these of the DueStores of an earlier reply. A
+	// consumer can thus prepare each store's subscription before it first fetches there. Such a fetch does not wait.
+	Only []DueStore `json:"only,omitempty"`
+}
+
+// DueStore is a store in which a subscription may have work.
+type DueStore struct {
+	Store string `json:"store"`
+	// Incarnation is 0 if the work is the notice of an erasure. A later store of that name must then not get the
+	// subscription yet, or the notice is never delivered.
+	Incarnation uint64 `json:"incarnation,omitempty"`
 }
 
 // Complete fills in the defaults, and reports the first thing that is wrong with the request. prefix is the
@@ -38,8 +50,10 @@ func (r *FetchRequest) Complete(prefix string) *Error {
 	switch c := r.Config; {
 	case r.Stores == "":
 		return ErrBadRequest.With("stores is missing; give a pattern, as in tenant-*, or the name of a store")
-	case r.Peek && !IsPattern(r.Stores):
-		return ErrBadRequest.With("peek needs a pattern; for one store, leave it out")
+	case len(r.Only) > 0 && (r.Peek || r.WaitMS > 0):
+		return ErrBadRequest.With("only cannot be combined with peek or wait_ms")
+	case len(r.Only) > MaxDueStores:
+		return ErrTooLarge.With("only has %d stores; at most %d are allowed", len(r.Only), MaxDueStores)
 	case len(r.Except) > MaxExcept:
 		return ErrTooLarge.With("except has %d stores; at most %d are allowed", len(r.Except), MaxExcept)
 	case c.After > 0 || c.FromEnd || c.DeliverSubject != "":
@@ -77,6 +91,8 @@ type FetchResponse struct {
 	Lag          uint64 `json:"lag"`              // summed over them
 	Behind       int    `json:"behind,omitempty"` // how many of them have not been fetched to their end yet
 	Due          bool   `json:"due,omitempty"`    // another fetch may get events at once
+	// DueStores has up to MaxDueStores of the stores whose turn is next, if the request had Peek or Only.
+	DueStores []DueStore `json:"due_stores,omitempty"`
 	// Stuck counts the stores from which the node cannot fetch. It tries them again, and they hold up no
 	// other store. StuckStores lists up to MaxStuckStores of them.
 	Stuck       int            `json:"stuck,omitempty"`

@@ -33,9 +33,11 @@ const (
 
 // Limits on the followers of patterns.
 const (
-	MaxFollowers        = 1000 // in a cluster
-	MaxFollowersPerUser = 100  // for a user who is not a cluster admin
-	MaxDestination      = 200  // bytes
+	MaxFollowers = 1000 // in a cluster
+	// MaxTenantFollowers is how many there may be before users are refused whose roles name no pattern.
+	MaxTenantFollowers  = 800
+	MaxFollowersPerUser = 100 // for a user who is not a cluster admin
+	MaxDestination      = 200 // bytes
 )
 
 // FollowerReportEvery is how often a running follower reports to the cluster.
@@ -52,6 +54,9 @@ type FollowerSpec struct {
 	// stay set.
 	Erasures bool `json:"erasures,omitempty"`
 	Dropped  bool `json:"dropped,omitempty"`
+	// AckWaitMS is the longest ack_wait_ms that a consumer's subscriptions have had. The notice of an erased store
+	// goes by it, since the store cannot be asked.
+	AckWaitMS int `json:"ack_wait_ms,omitempty"`
 }
 
 // FollowerReport registers a follower, and shows that it is running. A FetchRequest for a pattern does both
@@ -80,8 +85,8 @@ func (r *FollowerReport) Check() *Error {
 			"the follower of one store reports to that store", r.Stores)
 	case len(r.Destination) > MaxDestination:
 		return ErrTooLarge.With("destination has %d bytes; at most %d are allowed", len(r.Destination), MaxDestination)
-	case r.CaughtUpMS < 0 || r.CaughtUpMS > 1<<42 || r.Stuck < 0:
-		return ErrBadRequest.With("caught_up_ms or stuck is out of range; give a count from 0")
+	case r.CaughtUpMS < 0 || r.CaughtUpMS > 1<<42 || r.Stuck < 0 || r.AckWaitMS < 0 || r.AckWaitMS > MaxAckWait:
+		return ErrBadRequest.With("caught_up_ms, stuck or ack_wait_ms is out of range; give a count from 0")
 	}
 	return CheckPattern(r.Stores)
 }

@@ -125,10 +125,12 @@ type SubscriptionFetchResponse struct {
 	Store        string `json:"store,omitempty"`
 	Subscription string `json:"subscription,omitempty"`
 	// ID identifies the subscription that delivers the events; see SubscriptionAckRequest.
-	ID          uint64           `json:"id,omitempty"`
-	Incarnation uint64           `json:"incarnation,omitempty"` // the store's incarnation; see SubscriptionAckRequest
-	Events      []DeliveredEvent `json:"events"`
-	Lag         uint64           `json:"lag"`
+	ID          uint64 `json:"id,omitempty"`
+	Incarnation uint64 `json:"incarnation,omitempty"` // the store's incarnation; see SubscriptionAckRequest
+	// AckWaitMS is the subscription's setting. It is set only with events that need an acknowledgement.
+	AckWaitMS int              `json:"ack_wait_ms,omitempty"`
+	Events    []DeliveredEvent `json:"events"`
+	Lag       uint64           `json:"lag"`
 }
 
 // SubscriptionAckRequest acknowledges events by position.
@@ -144,6 +146,9 @@ type SubscriptionAckRequest struct {
 	// incarnation.
 	Incarnation uint64 `json:"incarnation,omitempty"`
 	Erasure     uint64 `json:"erasure,omitempty"` // a DeliveredEvent.Erasure, instead of positions
+	// Attempts has one attempt number for each position, or none. An event is acknowledged whatever its attempt,
+	// but erasures still wait for a later delivery of it, which another consumer may be processing.
+	Attempts []int `json:"attempts,omitempty"`
 }
 
 // SubscriptionNackRequest says that events were not processed.
@@ -400,6 +405,8 @@ func (r *SubscriptionAckRequest) Check() *Error {
 		return errErasureAlone
 	case !events && r.Erasure == 0:
 		return ErrBadRequest.With("positions is empty; name the events to acknowledge, or use up_to")
+	case len(r.Attempts) != 0 && len(r.Attempts) != len(r.Positions):
+		return errAttempts(r.Attempts, r.Positions)
 	}
 	return checkPositions(r.Positions)
 }
@@ -420,8 +427,7 @@ func (r *SubscriptionNackRequest) Check() *Error {
 		return ErrBadRequest.With("park and delay_ms do not go together: " +
 			"a parked event is not delivered again before it is replayed")
 	case len(r.Attempts) != 0 && len(r.Attempts) != len(r.Positions):
-		return ErrBadRequest.With("there are %d attempts for %d positions; one for each, or none",
-			len(r.Attempts), len(r.Positions))
+		return errAttempts(r.Attempts, r.Positions)
 	case r.Unseen && (r.Park || r.DelayMS != 0 || r.Reason != ""):
 		return ErrBadRequest.With("unseen cannot be combined with park, delay_ms or reason: " +
 			"it means that nothing was tried")
@@ -451,4 +457,9 @@ func checkPositions(positions []uint64) *Error {
 		return ErrTooLarge.With("%d positions; at most %d go into one request; split it", len(positions), MaxFetch)
 	}
 	return nil
+}
+
+func errAttempts(attempts []int, positions []uint64) *Error {
+	return ErrBadRequest.With("there are %d attempts for %d positions; one for each, or none",
+		len(attempts), len(positions))
 }

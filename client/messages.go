@@ -51,10 +51,12 @@ var ErrConsumerEnded = errors.New("the loop over Messages has ended")
 // cluster refuses one, the others are still sent.
 type Message struct {
 	api.DeliveredEvent
-	from     deliverer
-	receipt  string // set instead of from if the event came from Client.Fetch
-	consumer *consumer
-	store    *Store
+	// Requested is when the fetch was sent that got the event. Its acknowledgement deadline began no earlier.
+	Requested time.Time
+	from      deliverer
+	receipt   string // set instead of from if the event came from Client.Fetch
+	consumer  *consumer
+	store     *Store
 }
 
 // Store returns the store that the event belongs to.
@@ -180,8 +182,15 @@ type consumer struct {
 // which takes at most three seconds. If the connection is closed before then, that fetch gets no events.
 func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2[*Message, error] {
 	if o.Erasures {
-		r := api.FetchRequest{Stores: p.store.name, OnlyExisting: true}
-		return (&Subscriptions{across: p.store.client.Across(r.Stores), name: p.name}).consume(ctx, o, r, true)
+		return func(yield func(*Message, error) bool) {
+			r := api.FetchRequest{Stores: p.store.name, OnlyExisting: true}
+			asking, cancel := context.WithTimeout(ctx, askAtMost)
+			if info, err := p.Info(asking); err == nil { // an erased store cannot say how long its notice must wait
+				r.Config = &api.SubscriptionConfig{AckWaitMS: info.Config.AckWaitMS}
+			}
+			cancel()
+			(&Subscriptions{across: p.store.client.Across(r.Stores), name: p.name}).consume(ctx, o, r, true)(yield)
+		}
 	}
 	return func(yield func(*Message, error) bool) {
 		run, cancel := context.WithCancelCause(ctx)
@@ -222,12 +231,13 @@ func (c *consumer) run(ctx context.Context, yield func(*Message, error) bool) {
 }
 
 func (p *Subscription) messages(ctx context.Context, limit int) (list []*Message, _ error) {
+	began := time.Now()
 	res, err := p.Fetch(ctx, limit, fetchWait)
 	if err != nil {
 		return nil, err
 	}
 	for _, e := range res.Events {
-		list = append(list, &Message{DeliveredEvent: e, from: delivererOf(res), store: p.store})
+		list = append(list, &Message{DeliveredEvent: e, Requested: began, from: delivererOf(res), store: p.store})
 	}
 	return list, nil
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/quorate/quorate/api"
 )
@@ -16,14 +17,19 @@ func (s *Store) restartFollowers(ctx context.Context, b *Backup, o RestoreOption
 	if err != nil {
 		return err
 	}
+	lacks := func(string) bool { return true }
 	if s.name == b.Header.Store {
 		proof, err := s.client.StoreErased(ctx, s.name, api.StoreErasedRequest{ListOnly: true})
 		if errors.Is(err, api.ErrConfigNotFound) {
 			return nil
-		}
-		// Consumers are not told of an erasure that comes after this store.
-		if err != nil || proof.Erasure.Incarnation < b.Header.Incarnation || proof.Erasure.Position > record.ID {
+		} else if err != nil || proof.Erasure.Incarnation < b.Header.Incarnation {
 			return err
+		}
+		lacks = func(name string) bool { // it has been told of the erasure, or will be
+			return slices.Contains(proof.Followers, name) ||
+				slices.ContainsFunc(proof.Awaited, func(f api.ErasureFollower) bool {
+					return f.Name == name && f.State == api.FollowerOwing
+				})
 		}
 	}
 	subs, err := s.Subscriptions(ctx)
@@ -32,7 +38,7 @@ func (s *Store) restartFollowers(ctx context.Context, b *Backup, o RestoreOption
 		switch {
 		case err != nil, sub.ID == 0, sub.Config.View, sub.Created.After(record.Created): // not from the backup
 		case sub.Config.DeliverSubject != "": // it has no consumer of a pattern
-		case sub.Pattern == "":
+		case sub.Pattern == "", !lacks(sub.Name):
 			kept = append(kept, sub.Name)
 		default:
 			_, err = s.Subscription(sub.Name).Delete(ctx)

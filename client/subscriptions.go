@@ -27,8 +27,9 @@ type Subscriptions struct {
 	// may be called from any goroutine, and an error from it blocks only that store. If Prepare is nil, the
 	// subscription gets the config that was passed to Across.Subscription.
 	Prepare func(ctx context.Context, store *Store) error
-	// Adjust is like Prepare, but a store without the subscription first gets it with that config, even if the
-	// store is full. Set one of the two at most.
+	// Adjust is like Prepare, but need only update an existing subscription, and may return
+	// api.ErrSubscriptionNotFound. A store that has none then gets it with that config, even if the store is
+	// full. Set one of the two at most.
 	Adjust func(ctx context.Context, store *Store) error
 	// OnStuck is as in Views.
 	OnStuck func(store string, err error)
@@ -91,7 +92,7 @@ func (p *Subscriptions) consume(
 		p.latest.Store(f)
 		c := &consumer{source: f, o: o, cancel: cancel}
 		c.run(run, yield)
-		if api.IsPattern(r.Stores) { // the fetch of one store may wait for long, and releases its events by itself
+		if !f.waitsAtLeader() { // such a fetch may wait for long, and releases its events by itself
 			c.fetching.Wait()
 		}
 		f.work.Wait(context.WithoutCancel(ctx))

@@ -131,6 +131,37 @@ func TestSubscriptionsYieldErasures(t *testing.T) {
 	}
 }
 
+// A fetch under the old filter would move the cursor past the events that the new one selects.
+func TestSettingsApplyBeforeTheFirstFetch(t *testing.T) {
+	types := func(types ...string) api.SubscriptionConfig {
+		return api.SubscriptionConfig{Query: new(client.Select(api.QueryItem{Types: types}))}
+	}
+	update := func(c api.SubscriptionConfig) func(context.Context, *client.Store) error {
+		return func(ctx context.Context, st *client.Store) error {
+			_, err := st.Subscription("mail").Update(ctx, c.AsUpdate())
+			return err
+		}
+	}
+	cl, across, all := tenants(t, 1)
+	for i, how := range []string{"config", "config", "config", "Adjust", "Prepare", "one name", "Adjust"} {
+		typ := []string{"A", "B"}[i%2]
+		sub := across.Subscription("mail", types(typ))
+		switch how {
+		case "one name":
+			sub = cl.Across(all[0].Name()).Subscription("mail", types(typ))
+			fallthrough
+		case "Prepare":
+			sub.Prepare = update(types(typ))
+		case "Adjust":
+			sub.Adjust = update(types(typ))
+		}
+		appendTo(t, all[0], api.NewEvent{Type: typ})
+		in := consumeAll(t, sub)
+		noError(t, in.next(all[0], typ).Ack())
+		in.stop()
+	}
+}
+
 func TestAStoreThatRefusesItsSubscriptionIsNamed(t *testing.T) {
 	_, across, all := tenants(t, 2)
 	last := appendTo(t, all[0], counts(1)...)

@@ -25,8 +25,9 @@ type fetcher struct {
 	cancel  context.CancelCauseFunc
 	request api.FetchRequest
 	alone   bool
-	idle    bool        // the last reply had no store due; only messages uses it
-	work    watch.Tasks // acks, nacks and calls of Prepare
+	idle    bool           // the last reply had no store due; only messages uses it, and due
+	due     []api.DueStore // of the last reply
+	work    watch.Tasks    // acks, nacks and calls of Prepare
 
 	mu       sync.Mutex // guards what follows
 	status   AcrossStatus
@@ -38,7 +39,7 @@ type fetcher struct {
 
 // fetched is what a fetcher knows of preparing one store.
 type fetched struct {
-	incarnation uint64 // that was prepared; 0 if that is not known yet
+	incarnation uint64 // that was prepared
 	ready       bool
 	tries       int
 	again       time.Time // it is not prepared again before; zero while it is being prepared
@@ -46,16 +47,19 @@ type fetched struct {
 
 func (f *fetcher) messages(ctx context.Context, limit int) (list []*Message, _ error) {
 	r := f.request
-	r.Limit, r.Except = min(limit, api.MaxFetch), f.except()
+	r.Limit, r.Only = min(limit, api.MaxFetch), f.prepare(f.due)
+	r.Except, f.due = f.except(), nil
 	switch {
-	case !api.IsPattern(r.Stores):
+	case f.waitsAtLeader():
 		r.WaitMS = int(fetchWait.Milliseconds())
-	case f.idle: // a peek gets no events, so it need not outlive the loop
+	case len(r.Only) > 0:
+	case f.idle || f.hook() != nil: // a peek gets no events, so it need not outlive the loop
 		ctx, r.Peek, r.WaitMS = f.run, true, int(peekWait.Milliseconds())
 	}
 	ctx, cancel := context.WithTimeout(ctx, askAtMost)
 	defer cancel()
 	f.change(func() { f.asking = true })
+	began := time.Now()
 	res, err := f.across.client.Fetch(ctx, f.name, r)
 	again, _ := retryable(err)
 	switch {
@@ -63,7 +67,7 @@ func (f *fetcher) messages(ctx context.Context, limit int) (list []*Message, _ e
 	case again && f.run.Err() == nil:
 		f.change(func() { f.status.Err = err })
 		return nil, watch.Pause(f.run, staleAgain)
-	case f.alone || api.IsPattern(r.Stores) || !isAnswer(err):
+	case f.alone || !f.waitsAtLeader() || !isAnswer(err):
 		return nil, err
 	default: // the error of a pattern that is the name of one store
 		res = new(api.FetchResponse)
@@ -72,64 +76,38 @@ func (f *fetcher) messages(ctx context.Context, limit int) (list []*Message, _ e
 		}
 		defer watch.Pause(f.run, firstRetry)
 	}
-	var early []*Message
-	unprepared := f.take(res)
-	f.idle = !res.Due && len(unprepared) == 0
+	f.take(res)
+	f.idle, f.due = !res.Due, res.DueStores
 	for _, e := range res.Events {
-		m := &Message{DeliveredEvent: e.DeliveredEvent, receipt: e.Receipt, store: f.across.Store(e.Store)}
-		if unprepared[e.Store] {
-			early = append(early, m)
-		} else {
-			list = append(list, m)
-		}
-	}
-	if len(unprepared) > 0 { // their events were fetched under settings that Prepare may change
-		f.prepare(unprepared)
-		if len(early) > 0 {
-			f.send(ctx, unseen(early))
-		}
+		list = append(list, &Message{
+			DeliveredEvent: e.DeliveredEvent, Requested: began, receipt: e.Receipt, store: f.across.Store(e.Store),
+		})
 	}
 	f.change(func() { f.status.Events, f.asking = f.status.Events+uint64(len(list)), false })
 	return list, nil
 }
 
-// take updates the status, and returns the stores that must be prepared before their events are yielded.
-func (f *fetcher) take(res *api.FetchResponse) (unprepared map[string]bool) {
-	unprepared, failed := map[string]bool{}, map[string]error{}
-	hook := f.Prepare != nil || f.Adjust != nil
+// take updates the status.
+func (f *fetcher) take(res *api.FetchResponse) {
+	failed := map[string]error{}
 	f.mu.Lock()
 	for _, s := range res.StuckStores {
-		st := f.stores[s.Store]
-		missing := f.Prepare != nil && errors.Is(s.Error, api.ErrSubscriptionNotFound)
-		if missing && (st == nil || !st.ready || time.Now().After(st.again)) {
-			unprepared[s.Store] = true
-		} else if !missing {
-			failed[s.Store] = s.Error
+		failed[s.Store] = s.Error
+		if st := f.stores[s.Store]; st != nil && errors.Is(s.Error, api.ErrSubscriptionNotFound) {
+			st.ready = false // it is prepared again when the node retries it
 		}
 	}
 	for store := range f.stuck {
-		if res.Stuck == len(res.StuckStores) && failed[store] == nil && !unprepared[store] && f.excepted[store] == nil {
+		if res.Stuck == len(res.StuckStores) && failed[store] == nil && f.excepted[store] == nil {
 			failed[store] = nil
 		}
 	}
 	for _, e := range res.Events {
-		st, dropped := f.stores[e.Store], e.Position == 0 && e.Erasure == 0
-		switch {
-		case !hook, dropped, st != nil && st.ready && cmp.Or(st.incarnation, e.Incarnation) == e.Incarnation:
-			failed[e.Store] = nil
-			if st != nil && e.Position > 0 {
-				st.incarnation = e.Incarnation
-			}
-		default:
-			unprepared[e.Store] = true
-		}
+		failed[e.Store] = nil
 	}
 	s := &f.status
-	s.Stores, s.Lag, s.Missing, s.Heard, s.Err = res.Stores, res.Lag, res.Missing, time.Now(), nil
-	if f.Prepare == nil { // otherwise the node also counts the stores that only wait for Prepare
-		s.Stuck = res.Stuck
-	}
-	s.CaughtUp, s.ReportErr = s.CaughtUp || res.Behind == 0 && len(unprepared) == 0, nil
+	s.Stores, s.Lag, s.Stuck, s.Missing, s.Heard, s.Err = res.Stores, res.Lag, res.Stuck, res.Missing, time.Now(), nil
+	s.CaughtUp, s.ReportErr = s.CaughtUp || res.Behind <= len(f.excepted) && !res.Due || res.Behind == 0, nil
 	if res.Unregistered != nil && !errors.Is(res.Unregistered, api.ErrFeature) {
 		s.ReportErr = res.Unregistered
 	}
@@ -137,19 +115,32 @@ func (f *fetcher) take(res *api.FetchResponse) (unprepared map[string]bool) {
 	for store, err := range failed {
 		f.note(store, err)
 	}
-	return unprepared
 }
 
-// prepare calls Prepare or Adjust for the stores. It waits only briefly, and fetches leave out a store until its
-// call has succeeded.
-func (f *fetcher) prepare(stores map[string]bool) {
-	hook := f.Prepare
-	if hook == nil {
-		hook = f.Adjust
+// waitsAtLeader reports whether a fetch waits for events at the leader of one store, instead of peeking.
+func (f *fetcher) waitsAtLeader() bool { return !api.IsPattern(f.request.Stores) && f.hook() == nil }
+
+func (f *fetcher) hook() func(context.Context, *Store) error {
+	if f.Prepare != nil || f.Adjust == nil {
+		return f.Prepare
+	}
+	return func(ctx context.Context, store *Store) error {
+		if err := f.Adjust(ctx, store); !errors.Is(err, api.ErrSubscriptionNotFound) {
+			return err
+		}
+		return nil
+	}
+}
+
+// prepare calls Prepare or Adjust for those of the stores that need it, and returns the ones that are ready. It
+// waits only briefly, and fetches leave out a store until its call has succeeded.
+func (f *fetcher) prepare(stores []api.DueStore) []api.DueStore {
+	if f.hook() == nil {
+		return nil
 	}
 	var calls sync.WaitGroup
-	for store := range stores {
-		st := f.claim(store)
+	for _, due := range stores {
+		st := f.claim(due)
 		if st == nil {
 			continue
 		}
@@ -158,32 +149,46 @@ func (f *fetcher) prepare(stores map[string]bool) {
 			defer calls.Done()
 			ctx, cancel := context.WithTimeout(f.run, askAtMost)
 			defer cancel()
-			err := hook(ctx, f.across.Store(store))
+			err := f.hook()(ctx, f.across.Store(due.Store))
 			f.change(func() {
 				st.ready, st.again = err == nil, time.Now().Add(retryPauseAfter(st.tries, len(f.stuck)))
 				if st.ready {
-					st.tries, st.again = 0, time.Now().Add(askAtMost)
-					delete(f.excepted, store)
+					st.tries = 0
+					delete(f.excepted, due.Store)
 				}
 			})
-			f.note(store, err)
+			if err != nil {
+				f.note(due.Store, err)
+			}
 		})
 	}
 	returned, done := context.WithCancel(f.run)
 	f.work.Go(func() { calls.Wait(); done() })
 	watch.Pause(returned, slowAfter)
+	n := len(stores)
+	f.change(func() { stores = slices.DeleteFunc(stores, f.isUnprepared) })
+	if n > 0 && len(stores) == 0 { // there may be more failing stores than a fetch can leave out
+		watch.Pause(f.run, retryGap)
+	}
+	return stores
 }
 
-// claim begins to prepare the store. It returns nil if that is under way, or has just failed.
-func (f *fetcher) claim(store string) *fetched {
+// isUnprepared is called with mu held.
+func (f *fetcher) isUnprepared(due api.DueStore) bool {
+	st := f.stores[due.Store]
+	return due.Incarnation != 0 && (st == nil || !st.ready || st.incarnation != due.Incarnation)
+}
+
+// claim begins to prepare the store. It returns nil if that is done, is under way, or has just failed.
+func (f *fetcher) claim(due api.DueStore) *fetched {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	st := cmp.Or(f.stores[store], new(fetched))
-	if f.excepted[store] != nil && st.waits() {
+	st := cmp.Or(f.stores[due.Store], new(fetched))
+	if !f.isUnprepared(due) || f.excepted[due.Store] != nil && st.waits() {
 		return nil
 	}
-	*st = fetched{tries: st.tries + 1}
-	f.stores[store], f.excepted[store] = st, st
+	*st = fetched{incarnation: due.Incarnation, tries: st.tries + 1}
+	f.stores[due.Store], f.excepted[due.Store] = st, st
 	return st
 }
 

@@ -26,11 +26,43 @@ type followerRecord struct {
 	Name string `json:"name"`
 	User string `json:"user,omitempty"`
 	api.FollowerSpec
-	Created time.Time `json:"created"`
+	Created      time.Time `json:"created"`
+	DroppedSince time.Time `json:"dropped_since,omitzero"` // when it has declared Dropped
 	// From is the position in the config store after which it owes the erasures of stores.
 	From uint64 `json:"from,omitempty"`
-	// Reach has the patterns of all stores in which its user has had the right to follow at some report.
-	Reach []string `json:"reach"`
+	// Reach has the patterns of all stores in which its user has had the right to follow since it registered.
+	Reach []string             `json:"reach"`
+	Lost  map[string]time.Time `json:"lost,omitempty"` // when its user has lost those that it no longer has
+}
+
+// holding returns a copy of the record, for a user who has these patterns from the given time on.
+func (r followerRecord) holding(patterns []string, at time.Time) *followerRecord {
+	was := r.Lost
+	r.Reach, r.Lost = union(r.Reach, patterns), nil
+	for _, pattern := range r.Reach {
+		if slices.Contains(patterns, pattern) {
+			continue
+		}
+		if r.Lost == nil {
+			r.Lost = map[string]time.Time{}
+		}
+		r.Lost[pattern] = cmp.Or(was[pattern], at)
+	}
+	return &r
+}
+
+// followUser updates the reach of the user's followers.
+func (p *projection) followUser(name string, at time.Time) {
+	for id, r := range p.followers {
+		if r.User != name {
+			continue
+		}
+		var patterns []string
+		if u := userIn(&p.members.names, name); u != nil {
+			patterns = ReachOf(u.Grants)
+		}
+		p.followers[id] = r.holding(patterns, at)
+	}
 }
 
 // id is derived from what identifies the follower, so that two processes of it find the same record.
@@ -59,7 +91,11 @@ func (p *projection) applyFollower(e api.Event) error {
 	case eventFollowerChanged:
 		r := new(followerRecord)
 		p.followers[strings.Clone(id)] = r
-		return json.Unmarshal(e.Data, r)
+		err := json.Unmarshal(e.Data, r)
+		if r.User != "" && r.User != api.AdminUser { // the user may have changed since the report
+			p.followUser(r.User, e.Time)
+		}
+		return err
 	}
 	return fmt.Errorf("config event %d of %s has the unknown type %q: this node needs a newer version",
 		e.Position, e.Stream, e.Type)
@@ -68,25 +104,20 @@ func (p *projection) applyFollower(e api.Event) error {
 // Follower is a consumer, a view or a feed of a pattern, as of its last report. It never changes.
 type Follower struct {
 	api.Follower
-	From     uint64    // the position in the config store after which it owes the erasures of stores
-	caughtUp time.Time // see followerStatus
-	now      api.Grant // the stores in which its user has the right to follow at present
-	lostBy   time.Time // its user had lost the other stores of Reach by then; zero if that is unknown
+	From         uint64               // the position in the config store after which it owes the erasures of stores
+	DroppedSince time.Time            // see followerRecord
+	caughtUp     time.Time            // see followerStatus
+	lost         map[string]time.Time // see followerRecord
 }
 
-func newFollower(r *followerRecord, status followerStatus, users *Users) *Follower {
-	f := &Follower{
+func newFollower(r *followerRecord, status followerStatus) *Follower {
+	return &Follower{
 		Follower: api.Follower{
-			ID: r.id(), Name: r.Name, User: r.User, FollowerSpec: r.FollowerSpec, Created: r.Created,
+			ID: r.id(), Name: r.Name, User: r.User, FollowerSpec: r.FollowerSpec, Reach: r.Reach, Created: r.Created,
 			Seen: status.Seen, Stuck: status.Stuck, Mark: status.Mark, Rewound: status.Rewound,
 		},
-		From: r.From, caughtUp: status.CaughtUp,
+		From: r.From, DroppedSince: r.DroppedSince, caughtUp: status.CaughtUp, lost: r.Lost,
 	}
-	if u := users.Named(r.User); u != nil {
-		f.now.Stores, f.lostBy = ReachOf(u.Grants), u.Updated
-	}
-	f.Reach = union(r.Reach, f.now.Stores)
-	return f
 }
 
 // union returns the patterns of a, and then the others of b.
@@ -117,7 +148,10 @@ func ReachOf(grants []api.Grant) (patterns []string) {
 // Counts reports whether the follower may have data of a store that was created at the given time. A user that
 // loses its role keeps what it has read, so the follower still counts in the stores that existed then.
 func (f *Follower) Counts(store string, created time.Time) bool {
-	return f.Reaches(store) && (f.now.Covers(store) || f.lostBy.IsZero() || created.Before(f.lostBy))
+	return api.MatchStore(f.Stores, store) && slices.ContainsFunc(f.Reach, func(pattern string) bool {
+		at, lost := f.lost[pattern]
+		return api.MatchStore(pattern, store) && (!lost || created.Before(at))
+	})
 }
 
 // Lag returns the follower's lag in a store that has no entry for it. That is the store's position, unless the

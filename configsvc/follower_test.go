@@ -8,15 +8,29 @@ import (
 )
 
 func TestWhereAFollowerCounts(t *testing.T) {
-	f := &Follower{now: api.Grant{Stores: []string{"t-a*", "t-c*"}}, lostBy: at(5)}
-	f.Stores, f.Reach = "t-*", union([]string{"t-a*", "t-b*", "other"}, f.now.Stores)
+	p := newProjection(nil)
+	apply := func(position uint64, stream, typ, data string) {
+		t.Helper()
+		e := api.Event{Position: position, Stream: stream, Type: typ, Data: []byte(data), Time: at(int(position))}
+		if err := p.apply(e); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const writer = `{"grants":[{"role":"writer","stores":[%s]},{"role":"reader","stores":["t-d"]}]}`
+	apply(1, "user.u", eventUserChanged, fmt.Sprintf(writer, `"t-a*","t-b*","other"`))
+	apply(2, "follower.1", eventFollowerChanged, `{"user":"u","stores":"t-*","reach":["t-a*","t-b*","other"]}`)
+	apply(5, "user.u", eventUserChanged, fmt.Sprintf(writer, `"t-a*"`))
+	apply(7, "user.u", eventUserChanged, fmt.Sprintf(writer, `"t-a*","t-c*"`))
+	apply(10, "user.u", eventUserDeleted, `{}`)
+	f := newFollower(p.followers["1"], followerStatus{})
 	for _, c := range []struct {
 		store   string
 		created int
 		want    bool
 		why     string
 	}{
-		{"t-a", 9, true, "its user has the role"},
+		{"t-a", 9, true, "its user had the role"},
+		{"t-a", 11, false, "the store was created after the user was deleted"},
 		{"t-c", 1, true, "its user has got the role since its last report"},
 		{"t-b", 4, true, "it may have read the store before its user lost the role"},
 		{"t-b", 6, false, "the store is younger than that"},
@@ -54,7 +68,8 @@ func TestWhoIsAwaitedAfterTheErasureOfAStore(t *testing.T) {
 		Overtaken: map[string]uint64{"overtaken": 2},
 	}
 	var got string
-	for _, f := range a.awaited(all, Erasure{StoreErasure: api.StoreErasure{Store: "t-a", Incarnation: 2, Position: 10}}) {
+	for _, f := range a.awaited(all, Erasure{StoreErasure: api.StoreErasure{Store: "t-a", Incarnation: 2,
+		Position: 10}}) {
 		got += fmt.Sprint(f.Name, " ", f.State, ", ")
 	}
 	const want = "earlier-store owing, overtaken unknown, owing owing, restored unknown, twins unknown, view unknown, "

@@ -1,6 +1,7 @@
 package configsvc
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -30,7 +31,7 @@ func (x *Followers) All() (FollowerList, *api.Error) {
 	s := x.s
 	applied := s.cfg.Store.Applied()
 	s.mu.Lock()
-	position, users := s.state.position, s.Users()
+	position := s.state.position
 	if applied == x.applied && position == x.position {
 		s.mu.Unlock()
 		return x.list, nil
@@ -43,7 +44,7 @@ func (x *Followers) All() (FollowerList, *api.Error) {
 		if err != nil {
 			return nil, err
 		}
-		list = append(list, newFollower(r, status, users))
+		list = append(list, newFollower(r, status))
 	}
 	slices.SortFunc(list, compareFollowers)
 	x.list, x.applied, x.position = list, applied, position
@@ -86,7 +87,7 @@ func (x *Followers) Report(
 	if err != nil {
 		return nil, err
 	}
-	f := newFollower(record, status, x.s.Users())
+	f := newFollower(record, status)
 	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}
 	all, err := x.All()
 	for _, other := range all {
@@ -108,6 +109,9 @@ func (x *Followers) register(
 	s.mu.Lock()
 	old, count := s.state.followers[next.id()], len(s.state.followers)
 	next.Created, next.From = time.Now().UTC(), s.state.position
+	if r.Dropped {
+		next.DroppedSince = next.Created
+	}
 	for _, other := range s.state.followers {
 		if other.User == by.User {
 			own++
@@ -121,7 +125,8 @@ func (x *Followers) register(
 		next.inherit(old)
 	case former != nil:
 		next.inherit(former)
-	case count >= api.MaxFollowers, own >= api.MaxFollowersPerUser && !by.Admin:
+	case count >= api.MaxFollowers, own >= api.MaxFollowersPerUser && !by.Admin,
+		count >= api.MaxTenantFollowers && !slices.ContainsFunc(by.Reach, api.IsPattern):
 		return nil, api.ErrTooLarge.With("the cluster has %d followers of patterns, %d of them of this user, "+
 			"and no more are possible; retire some with quorate follower delete", count, own)
 	case r.Resumes:
@@ -152,9 +157,9 @@ func (x *Followers) isOrphanOf(old, next *followerRecord) bool {
 
 // inherit makes r owe all that old did.
 func (r *followerRecord) inherit(old *followerRecord) {
-	r.Created, r.From = old.Created, old.From
+	r.Created, r.From, r.DroppedSince = old.Created, old.From, cmp.Or(old.DroppedSince, r.DroppedSince)
 	r.Erasures, r.Dropped = r.Erasures || old.Erasures, r.Dropped || old.Dropped
-	r.Reach = union(old.Reach, r.Reach)
+	r.Reach, r.Lost, r.AckWaitMS = union(old.Reach, r.Reach), old.Lost, max(r.AckWaitMS, old.AckWaitMS)
 }
 
 // write appends the event, and returns once the projection has it.

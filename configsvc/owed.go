@@ -103,7 +103,7 @@ func (a *acks) stateOf(f *Follower, e Erasure) (state, reason string) {
 	case e.Position <= f.From, !f.Dropped && !f.View:
 		return "", ""
 	case !f.Dropped:
-		return api.FollowerUnknown, ""
+		return api.FollowerUnknown, "it does not follow the erasure of stores; a SQL view needs -- on $dropped"
 	case a.Overtaken[f.Name] >= e.Incarnation:
 		return api.FollowerUnknown, "it is not told, since it would forget the later store of this name too; " +
 			"remove what it has of the earlier one, and acknowledge that with config.write.erased_ack"

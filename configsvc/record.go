@@ -83,7 +83,11 @@ func (p *projection) apply(e api.Event) error {
 	}
 	if aboutUsers(e.Stream) {
 		p.position = e.Position
-		return p.members.apply(e)
+		err := p.members.apply(e)
+		if name, isUser := strings.CutPrefix(e.Stream, userStream); isUser {
+			p.followUser(name, e.Time)
+		}
+		return err
 	}
 	c, err := p.decode(e.Data)
 	if err != nil {

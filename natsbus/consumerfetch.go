@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -30,11 +32,14 @@ type consumerFetch struct {
 	until time.Time
 	most  int // bytes of events that the reply may have
 	bytes int // of the events taken so far
+
+	mu       sync.Mutex     // guards ackWaits
+	ackWaits map[string]int // see api.SubscriptionFetchResponse; of the stores that have delivered events
 }
 
 func (cs *consumers) fetch(r *request) {
 	be := cs.backend.Load()
-	f := &consumerFetch{consumers: cs, r: r, most: max(r.most()-replyOverhead, r.most()/2)}
+	f := &consumerFetch{consumers: cs, r: r, most: max(r.most()-replyOverhead, r.most()/2), ackWaits: map[string]int{}}
 	if !r.decode(&f.FetchRequest) {
 		return
 	}
@@ -47,7 +52,7 @@ func (cs *consumers) fetch(r *request) {
 	defer cancel()
 	res := &api.FetchResponse{Reply: api.Reply{Type: api.TypeFetch}, Subscription: r.subject.Name}
 	err := cmp.Or(r.checkName(), f.Complete(cs.cfg.Server.Prefix), f.checkReleases())
-	if err == nil && api.IsPattern(f.Stores) {
+	if err == nil && f.usesList() {
 		err = f.fromPattern(ctx, res)
 	} else if err == nil {
 		err = f.fromStore(ctx, res)
@@ -56,6 +61,7 @@ func (cs *consumers) fetch(r *request) {
 		f.release(res.Events)
 		res.Events = nil
 	}
+	f.ackUnawaited(res.Events)
 	if len(res.Events) == 0 {
 		res.Events = []api.FetchedEvent{}
 		if cs.polls.Err() != nil {
@@ -63,6 +69,31 @@ func (cs *consumers) fetch(r *request) {
 		}
 	}
 	r.reply(res, err)
+}
+
+// ackWaitOf returns how long an event waits for its acknowledgement, or 0 if it needs none.
+func (f *consumerFetch) ackWaitOf(e *api.FetchedEvent) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.ackWaits[e.Store]
+}
+
+// ackUnawaited acknowledges the events of subscriptions with api.AckNone. If that fails, they come again.
+func (f *consumerFetch) ackUnawaited(events []api.FetchedEvent) {
+	var receipts []string
+	for i := range events {
+		if e := &events[i]; e.Position > 0 && f.ackWaitOf(e) == 0 {
+			receipts = append(receipts, e.Receipt)
+		}
+	}
+	if len(receipts) > 0 {
+		_, _ = f.settle(f.asker, f.subscription, receipts, nil)
+	}
+}
+
+// usesList reports whether a worklist serves the fetch. Otherwise it waits at the leader of its one store.
+func (f *consumerFetch) usesList() bool {
+	return api.IsPattern(f.Stores) || f.Peek || len(f.Only)+len(f.Except) > 0
 }
 
 // checkReleases refuses the fetch while a store's leader may not understand it. Compat 0.4.0.
@@ -80,7 +111,8 @@ func (f *consumerFetch) clientGone() bool {
 }
 
 func (f *consumerFetch) fromPattern(ctx context.Context, res *api.FetchResponse) *api.Error {
-	list, unregistered, err := f.find(f.subscription, f.asker, f.FetchRequest).enter(ctx, f)
+	c := f.find(f.subscription, f.asker, f.FetchRequest)
+	list, unregistered, err := c.enter(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -89,6 +121,9 @@ func (f *consumerFetch) fromPattern(ctx context.Context, res *api.FetchResponse)
 		Limit: f.Limit, Until: f.until, Except: f.Except, Peek: f.Peek,
 		Fits: f.fits, Release: f.release, Go: f.work.Go,
 		Visit: func(v worklist.Visit) worklist.Result { return f.visit(v, 0) },
+	}
+	for _, due := range f.Only {
+		q.Only = append(q.Only, due.Store)
 	}
 	res.Events, res.Due = list.Fetch(ctx, q)
 	missing := f.heads.gatherer.Missing()
@@ -101,10 +136,28 @@ func (f *consumerFetch) fromPattern(ctx context.Context, res *api.FetchResponse)
 		missing = got.Missing
 		res.Events, res.Due = list.Fetch(ctx, q)
 	}
+	for i := range res.Events {
+		if f.Erasures && c.raiseAckWait(f.ackWaitOf(&res.Events[i])) {
+			_, _, _ = c.enter(ctx, f) // if this report fails, the next one makes up for it
+		}
+	}
+	if f.Peek || len(f.Only) > 0 {
+		for _, store := range list.Next(api.MaxDueStores, f.Except) {
+			res.DueStores = append(res.DueStores, f.dueStore(store))
+		}
+	}
 	status, stuck := list.Report()
 	res.Stores, res.Lag, res.Behind, res.Stuck = status.Stores, status.Lag, status.Behind, status.Stuck
 	res.StuckStores, res.Missing, res.Unregistered = stuck, names(missing), unregistered
 	return nil
+}
+
+func (f *consumerFetch) dueStore(store string) api.DueStore {
+	known := f.records.Eraser.Standing(store)
+	if owes, _ := f.owes(known.Erasure); !known.Exists || f.Erasures && owes { // the visit reports an error
+		return api.DueStore{Store: store}
+	}
+	return api.DueStore{Store: store, Incarnation: known.Incarnation}
 }
 
 // fromStore serves a fetch for one store, which waits at that store's leader, and needs no heads.
@@ -141,11 +194,14 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	if f.Erasures {
 		res = f.visitErased(known.Erasure)
 	}
-	if res.Erased || res.Err != nil || !known.Exists && api.IsPattern(f.Stores) {
+	if res.Erased || res.Err != nil || !known.Exists && f.usesList() {
 		return res
 	}
-	q := delivery.Fetch{Incarnation: known.Incarnation, Update: !f.KeepExisting && v.Prepared != known.Incarnation}
-	q.Limit, q.WaitMS, q.Erasures = v.Limit, int(max(wait, 0).Milliseconds()), f.Erasures
+	if len(f.Only) > 0 && !slices.Contains(f.Only, api.DueStore{Store: v.Store, Incarnation: known.Incarnation}) {
+		return worklist.Result{More: true} // the consumer has not prepared this incarnation
+	}
+	q := delivery.Fetch{Incarnation: known.Incarnation, Update: !f.KeepExisting}
+	q.Limit, q.WaitMS, q.Erasures, q.Tentative = v.Limit, int(max(wait, 0).Milliseconds()), f.Erasures, true
 	subject.Verb = "subscription.create"
 	mayNotCreate := f.asker.Authorize(subject)
 	if mayNotCreate == nil && !f.OnlyExisting {
@@ -154,14 +210,14 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	if record := f.follower(); record != nil {
 		q.Since = record.Created
 	}
-	if api.IsPattern(f.Stores) {
+	if f.usesList() {
 		q.MaxBytes = visitBytes
 	}
 	got, err := askInner[api.SubscriptionFetchResponse](f.writes, f.asker, v.Store, "subscription.fetch", name, q)
 	switch {
 	case errors.Is(err, api.ErrSubscriptionNotFound) && !f.OnlyExisting && mayNotCreate != nil:
 		return worklist.Result{Err: mayNotCreate}
-	case errors.Is(err, api.ErrStoreNotFound) && api.IsPattern(f.Stores): // its row is about to say so
+	case errors.Is(err, api.ErrStoreNotFound) && f.usesList(): // its row is about to say so
 		return res
 	case err != nil:
 		return worklist.Result{Err: err}
@@ -176,6 +232,11 @@ func (f *consumerFetch) resultOf(got *api.SubscriptionFetchResponse, q delivery.
 		res.Events[i] = api.FetchedEvent{DeliveredEvent: e, Store: got.Store, Incarnation: got.Incarnation}
 		res.Events[i].Receipt = receipt{got.Store, got.Incarnation, got.ID, e.Position, e.Erasure, e.Attempt}.String()
 		size += replica.EventBytes(&e.Event)
+	}
+	if len(got.Events) > 0 {
+		f.mu.Lock()
+		f.ackWaits[got.Store] = got.AckWaitMS
+		f.mu.Unlock()
 	}
 	// A page also ends before an event that would exceed its bytes, whose size is not known here.
 	res.More = len(got.Events) == q.Limit || size > visitBytes/2 || size > 0 && got.Events[0].Erasure > 0
@@ -193,9 +254,13 @@ func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
 	if owes, err := f.owes(e); !owes || err != nil {
 		return worklist.Result{Err: err}
 	}
-	c, err := f.drops.ask(dropQuestion{Erasure: e, Subscription: f.subscription, Config: api.SubscriptionConfig{
+	q := dropQuestion{Erasure: e, Subscription: f.subscription, Config: api.SubscriptionConfig{
 		AckWaitMS: f.Config.AckWaitMS, BackoffMS: f.Config.BackoffMS, MaxBackoffMS: f.Config.MaxBackoffMS,
-	}})
+	}}
+	if record := f.follower(); record != nil {
+		q.Config.AckWaitMS, q.Late = max(q.Config.AckWaitMS, record.AckWaitMS), record.DroppedSince.After(e.Time)
+	}
+	c, err := f.drops.ask(q)
 	if err != nil {
 		return worklist.Result{Err: err}
 	}
@@ -203,7 +268,8 @@ func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
 	if c.Attempt > 0 {
 		res.Events = []api.FetchedEvent{{
 			DeliveredEvent: api.DeliveredEvent{Event: e.Event(), Attempt: c.Attempt}, Store: e.Store,
-			Incarnation: e.Incarnation, Receipt: receipt{store: e.Store, incarnation: e.Incarnation}.String(),
+			Incarnation: e.Incarnation, Receipt: receipt{store: e.Store, incarnation: e.Incarnation,
+				id: c.Lease}.String(),
 		}}
 	}
 	return res

@@ -37,7 +37,7 @@ type consumers struct {
 
 func newConsumers(ws *writes, heads *headsService) *consumers {
 	return &consumers{
-		writes: ws, heads: heads, drops: &drops{writes: ws, leases: map[delivery.Origin]*lease{}},
+		writes: ws, heads: heads, drops: &drops{writes: ws, leases: map[delivery.Origin]lease{}},
 		cached: map[consumerKey]*consumer{},
 	}
 }
@@ -53,10 +53,22 @@ type consumer struct {
 	mu       sync.Mutex // guards what follows, and is held while the list is created or the consumer registered
 	reported time.Time
 	refusal  *api.Error // of the last report, unless that may pass
+	ackWait  int        // see api.FollowerSpec
+}
+
+// raiseAckWait reports whether a subscription has a longer ack_wait_ms than is known. A report is then due.
+func (c *consumer) raiseAckWait(ms int) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	longer := ms > c.ackWait
+	if longer {
+		c.ackWait, c.reported = ms, time.Time{}
+	}
+	return longer
 }
 
 func (cs *consumers) find(name string, asker *server.Asker, q api.FetchRequest) *consumer {
-	q.Limit, q.WaitMS, q.Except, q.Peek = 0, 0, nil, false
+	q.Limit, q.WaitMS, q.Except, q.Only, q.Peek = 0, 0, nil, nil, false
 	rest, _ := json.Marshal(struct { // it was decoded from JSON
 		api.FetchRequest
 		Grants []api.Grant
@@ -112,7 +124,7 @@ func (c *consumer) enter(ctx context.Context, f *consumerFetch) (_ *worklist.Lis
 	defer c.mu.Unlock()
 	be := f.backend.Load()
 	unregistered = be.Directory.CheckUpgraded("registering the follower of a pattern")
-	if unregistered == nil {
+	if unregistered == nil && api.IsPattern(f.Stores) {
 		if err := c.register(ctx, f); err != nil {
 			return nil, nil, err
 		}
@@ -129,7 +141,7 @@ func (c *consumer) enter(ctx context.Context, f *consumerFetch) (_ *worklist.Lis
 	scope := f.consumerScope
 	c.list.Store(worklist.New(worklist.Config{
 		Table: f.heads.table, Subscription: f.subscription, Erasures: f.Erasures, Unsure: unsure,
-		Wanted: scope.wants, Erased: scope.erasedAfter,
+		Wanted: scope.wants, Visible: scope.asker.Sees, Erased: scope.erasedAfter,
 	}))
 	return c.list.Load(), unregistered, nil
 }
@@ -139,6 +151,10 @@ func (c *consumer) enter(ctx context.Context, f *consumerFetch) (_ *worklist.Lis
 func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
 	var report api.FollowerReport
 	report.Stores, report.Erasures, report.Dropped = f.Stores, f.Erasures, f.Erasures
+	if f.Erasures {
+		c.ackWait = max(c.ackWait, f.Config.AckWaitMS)
+		report.AckWaitMS = c.ackWait
+	}
 	ws, asker, name := f.writes, f.asker, f.subscription
 	send := func() *api.Error {
 		_, err := askInner[api.FollowerResponse](ws, asker, api.ConfigStore, "follower", name, report)
@@ -162,9 +178,15 @@ func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
 	if err != nil {
 		return err
 	}
+	// The consumer is new only if some store would show otherwise. Compat 0.4.0: its consumers did not register.
+	witnesses := false
 	for row := range f.heads.table.All() {
-		report.Resumes = report.Resumes || f.wants(row.Store) && (row.Backlog(f.subscription) != nil || unsure(row))
+		if f.wants(row.Store) {
+			report.Resumes = report.Resumes || row.Backlog(f.subscription) != nil || unsure(row)
+			witnesses = witnesses || row.Position > 0
+		}
 	}
+	report.Resumes = report.Resumes || !witnesses
 	if err = send(); err == nil {
 		err = f.backend.Load().Config.Catchup(ctx, api.ReadOptions{})
 	}

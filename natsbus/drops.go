@@ -1,11 +1,11 @@
 package natsbus
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,12 +22,13 @@ import (
 type drops struct {
 	*writes
 	mu     sync.Mutex // guards leases
-	leases map[delivery.Origin]*lease
+	leases map[delivery.Origin]lease
 	swept  time.Time
 }
 
 // lease is a notice that is in flight or delayed.
 type lease struct {
+	id       uint64 // differs for each delivery, also between nodes; 0 while the notice is delayed
 	attempts int
 	until    time.Time
 	config   api.SubscriptionConfig
@@ -35,14 +36,18 @@ type lease struct {
 
 const (
 	orphansWait = time.Second // for a node's answer about its orphans
+	ackTravels  = time.Second // for an acknowledgement to be written
 	leaseKept   = time.Hour   // after a lease has ended, only to count the attempts
 )
 
-// dropQuestion asks the config store's leader for the notice of an erasure or, with Nack, returns it.
+// dropQuestion asks the config store's leader for the notice of an erasure. With a Lease, it returns the notice
+// instead or, without Nack, asks whether it may be acknowledged.
 type dropQuestion struct {
 	Erasure      configsvc.Erasure            `json:"erasure"`
 	Subscription string                       `json:"subscription"`
-	Config       api.SubscriptionConfig       `json:"config"` // only its times are set
+	Config       api.SubscriptionConfig       `json:"config"`         // only its times are set
+	Late         bool                         `json:"late,omitempty"` // the consumer has begun to ask for erasures after this one
+	Lease        uint64                       `json:"lease,omitempty"`
 	Nack         *api.SubscriptionNackRequest `json:"nack,omitempty"`
 }
 
@@ -52,20 +57,22 @@ func (q *dropQuestion) origin() delivery.Origin {
 
 // dropAnswer is the zero value if the consumer must ask again later.
 type dropAnswer struct {
-	Attempt int  `json:"attempt,omitempty"` // if positive, the notice is to be delivered now
-	Settled bool `json:"settled,omitempty"` // the notice is not delivered any more
+	Attempt int    `json:"attempt,omitempty"` // if positive, the notice is to be delivered now
+	Lease   uint64 `json:"lease,omitempty"`   // the lease that the consumer has
+	Settled bool   `json:"settled,omitempty"` // the notice is not delivered any more
 }
 
 // orphansQuestion asks a node for the delivery.Orphans of a store that is gone.
 type orphansQuestion struct {
 	delivery.Origin
-	Position uint64   `json:"position,omitempty"` // the node first applies the configuration up to here
-	Settled  []uint64 `json:"settled,omitempty"`
+	Position uint64          `json:"position,omitempty"` // the node first applies the configuration up to here
+	Settled  []delivery.Held `json:"settled,omitempty"`
 }
 
 type orphansAnswer struct {
-	Left    time.Duration `json:"left,omitempty"`
-	Started time.Time     `json:"started"` // the node knows nothing of what it has delivered before
+	Left    time.Duration `json:"left,omitempty"`  // for which a consumer may still have an event
+	Lease   uint64        `json:"lease,omitempty"` // a consumer may still have the notice from this node
+	Started time.Time     `json:"started"`         // the node knows nothing of what it has delivered before
 }
 
 func (d *drops) serve(b *Bus) error {
@@ -82,20 +89,28 @@ func (d *drops) ask(q dropQuestion) (*dropAnswer, *api.Error) {
 		q.Erasure.Store)
 }
 
-// settle acknowledges or rejects the notice.
-func (d *drops) settle(asker *server.Asker, name string, v *verdict, nack bool) (done int, err *api.Error) {
-	if !nack {
-		_, err = askInner[api.StoreErasedAckResponse](d.writes, asker, api.ConfigStore, "erased_ack", v.store,
-			api.StoreErasedAckRequest{Follower: name, Incarnation: v.incarnation})
-	} else if err = asker.Authorize(api.Subject{
+// settle acknowledges or rejects the notice. Neither counts while a later delivery of it is in flight: the events
+// of a new store of the name would race with the consumer that is still forgetting the old one.
+func (d *drops) settle(asker *server.Asker, name string, v *verdict, nack bool) (done int, _ *api.Error) {
+	if err := asker.Authorize(api.Subject{
 		Store: v.store, Class: api.ClassWrite, Verb: "subscription.nack", Name: name,
-	}); err == nil {
-		q := dropQuestion{Subscription: name, Nack: &v.SubscriptionNackRequest}
-		q.Erasure.Store, q.Erasure.Incarnation = v.store, v.incarnation
-		_, err = d.ask(q)
-	}
-	if err != nil {
+	}); err != nil {
 		return 0, err
+	}
+	q := dropQuestion{Subscription: name, Lease: max(v.id, 1)}
+	q.Erasure.Store, q.Erasure.Incarnation = v.store, v.incarnation
+	if nack {
+		q.Nack = &v.SubscriptionNackRequest
+	}
+	a, err := d.ask(q)
+	if err != nil || a.Lease != q.Lease {
+		return 0, err
+	}
+	if !nack {
+		if _, err := askInner[api.StoreErasedAckResponse](d.writes, asker, api.ConfigStore, "erased_ack", v.store,
+			api.StoreErasedAckRequest{Follower: name, Incarnation: v.incarnation}); err != nil {
+			return 0, err
+		}
 	}
 	return 1, nil
 }
@@ -106,8 +121,12 @@ func (d *drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *ap
 	if err := be.Config.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return a, err
 	}
-	if s, open := be.Stores.Get(api.ConfigStore); !open || s.Leadership().Role != raftnode.Serving {
+	s, open := be.Stores.Get(api.ConfigStore)
+	if !open || s.Leadership().Role != raftnode.Serving {
 		return a, api.ErrNotLeader.With("node %s does not lead the store config any more; retry", d.name)
+	}
+	if q.Lease != 0 {
+		return d.takeBack(&q), nil
 	}
 	known := be.Config.Eraser.Standing(q.Erasure.Store)
 	due, err := be.Config.Eraser.IsDue(q.Erasure.StoreErasure, q.Subscription)
@@ -116,10 +135,7 @@ func (d *drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *ap
 		return a, err
 	case !due:
 		return dropAnswer{Settled: true}, nil
-	case q.Nack != nil:
-		d.giveBack(&q)
-		return a, nil
-	case d.isLeased(&q) || d.mayHaveOrphans(&q):
+	case d.leaseOf(q.origin()).until.After(time.Now()) || d.mayBeHeld(&q, s.Leadership().Since):
 		return a, nil
 	}
 	switch overtaken, err := d.isOvertaken(&q, known); {
@@ -128,7 +144,7 @@ func (d *drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *ap
 	case overtaken:
 		return dropAnswer{Settled: true}, be.Config.Eraser.Overtake(ctx, q.Erasure.StoreErasure, q.Subscription)
 	}
-	return dropAnswer{Attempt: d.lease(&q)}, nil
+	return d.lease(&q), nil
 }
 
 // isOvertaken reports whether the consumers may have events of a later store of the name. The notice would
@@ -137,8 +153,9 @@ func (d *drops) isOvertaken(q *dropQuestion, known configsvc.Standing) (bool, *a
 	if known.Incarnation == q.Erasure.Incarnation {
 		return false, nil
 	}
-	if !known.Exists { // it cannot be asked, and may be restored with its subscription
-		return known.Created.Before(q.Erasure.Time), nil
+	// A deleted store cannot be asked, and may be restored with its subscription.
+	if q.Late && known.Incarnation > q.Erasure.Incarnation+1 || !known.Exists {
+		return q.Late || known.Created.Before(q.Erasure.Time), nil
 	}
 	// A nack of no delivery changes nothing, and the store's leader answers it from confirmed state.
 	_, err := askInner[api.SubscriptionAckResponse](d.writes, server.NoUser, q.Erasure.Store, "subscription.nack",
@@ -149,16 +166,18 @@ func (d *drops) isOvertaken(q *dropQuestion, known configsvc.Standing) (bool, *a
 	return err == nil, err
 }
 
-// mayHaveOrphans reports whether a consumer may still have an event of the erased store. Deliveries that no
-// node remembers began before the erasure, and before their node's restart.
-func (d *drops) mayHaveOrphans(q *dropQuestion) bool {
+// mayBeHeld reports whether a consumer may still have an event of the erased store, or its notice from an earlier
+// leader of the config store. A node that is silent or has restarted does not remember what it has delivered. It
+// has delivered events only before the erasure, and notices only between that and this leader's election.
+func (d *drops) mayBeHeld(q *dropQuestion, elected time.Time) bool {
 	e, ackWait := &q.Erasure, time.Duration(q.Config.AckWaitMS)*time.Millisecond
+	last := slices.MaxFunc([]time.Time{e.Time, elected}, time.Time.Compare)
 	for _, a := range d.orphansOf(orphansQuestion{Origin: q.origin(), Position: e.Position}) {
-		forgotten := time.Since(e.Time) < ackWait
+		forgotten := time.Since(last) < ackWait
 		if a != nil {
 			forgotten = forgotten && a.Started.After(e.Created) && time.Since(a.Started) < ackWait
 		}
-		if forgotten || a != nil && a.Left > 0 {
+		if forgotten || a != nil && (a.Left > 0 || a.Lease != 0) {
 			return true
 		}
 	}
@@ -187,41 +206,69 @@ func (d *drops) onOrphans(ctx context.Context, q orphansQuestion) (orphansAnswer
 	config := d.backend.Load().Config
 	err := config.AwaitConverged(ctx, max(q.Position, config.Version())) // the store's deliveries have ended
 	d.orphans.Settle(q.Origin, q.Settled)
-	return orphansAnswer{d.orphans.Left(q.Origin), d.started}, err
+	a := orphansAnswer{Left: max(time.Until(d.orphans.Until(q.Origin)), 0), Started: d.started}
+	if l := d.leaseOf(q.Origin); l.until.After(time.Now()) {
+		a.Lease = l.id
+	}
+	return a, err
 }
 
-func (d *drops) isLeased(q *dropQuestion) bool {
+// leaseKey leaves out the incarnation, so that the notice of a later erasure waits for an earlier one in flight.
+func leaseKey(o delivery.Origin) delivery.Origin {
+	o.Incarnation = 0
+	return o
+}
+
+func (d *drops) leaseOf(o delivery.Origin) lease {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	l := d.leases[q.origin()]
-	return l != nil && l.until.After(time.Now())
+	return d.leases[leaseKey(o)]
 }
 
-// lease returns the number of the attempt, or 0 if another consumer has just got the notice.
-func (d *drops) lease(q *dropQuestion) int {
+// lease hands out the notice, unless another consumer has just got it.
+func (d *drops) lease(q *dropQuestion) dropAnswer {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
 	if now.Sub(d.swept) > leaseKept {
 		d.swept = now
-		maps.DeleteFunc(d.leases, func(_ delivery.Origin, l *lease) bool { return now.Sub(l.until) > leaseKept })
+		maps.DeleteFunc(d.leases, func(_ delivery.Origin, l lease) bool { return now.Sub(l.until) > leaseKept })
 	}
-	l := cmp.Or(d.leases[q.origin()], new(lease))
+	l := d.leases[leaseKey(q.origin())]
 	if l.until.After(now) {
-		return 0
+		return dropAnswer{}
 	}
-	l.attempts, l.until, l.config = l.attempts+1, now.Add(time.Duration(q.Config.AckWaitMS)*time.Millisecond), q.Config
-	d.leases[q.origin()] = l
-	return l.attempts
+	l = lease{
+		id: uint64(now.UnixMicro()), attempts: l.attempts + 1, config: q.Config,
+		until: now.Add(time.Duration(q.Config.AckWaitMS) * time.Millisecond),
+	}
+	d.leases[leaseKey(q.origin())] = l
+	return dropAnswer{Attempt: l.attempts, Lease: l.id}
 }
 
-func (d *drops) giveBack(q *dropQuestion) {
+// takeBack ends the question's lease, unless another one is running. After an ack, it keeps the notice from
+// being delivered while that is written.
+func (d *drops) takeBack(q *dropQuestion) dropAnswer {
+	for _, a := range d.orphansOf(orphansQuestion{Origin: q.origin()}) {
+		if a != nil && a.Lease != 0 && a.Lease != q.Lease {
+			return dropAnswer{}
+		}
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if l := d.leases[q.origin()]; l != nil && l.attempts > 0 {
-		l.until = time.Now().Add(q.Nack.Redelivery(&l.config, l.attempts))
+	l, now := d.leases[leaseKey(q.origin())], time.Now()
+	switch {
+	case l.id != 0 && l.id != q.Lease && l.until.After(now):
+		return dropAnswer{}
+	case q.Nack == nil:
+		l.until, l.attempts = now.Add(ackTravels), 0
+	case l.id == q.Lease:
+		l.until = now.Add(q.Nack.Redelivery(&l.config, l.attempts))
 		if q.Nack.Unseen {
 			l.attempts--
 		}
 	}
+	l.id = 0
+	d.leases[leaseKey(q.origin())] = l
+	return dropAnswer{Lease: q.Lease}
 }

@@ -85,7 +85,11 @@ func (rs *reads) listFollowers(r *request) {
 		for row := range rs.heads.table.All() {
 			created := s.Eraser.Standing(row.Store).Created
 			for f := range all.In(row.Store, created) {
-				addProgress(progress[f], backlogOf(f, row, created), unsure(row))
+				b := backlogOf(f, row, created)
+				if !r.asker.Sees(row.Store) && !r.asker.Sees(api.ClusterStore) { // the user has lost its role
+					b.Lag = 0
+				}
+				addProgress(progress[f], b, unsure(row))
 			}
 		}
 		return res, err
@@ -202,8 +206,12 @@ func (rs *reads) followersOf(
 
 // followersUnknown returns why the cluster cannot know the followers of patterns, or "".
 func (rs *reads) followersUnknown() string {
-	if u := rs.backend.Load().Directory.Upgrade(); u != nil {
+	be := rs.backend.Load()
+	if u := be.Directory.Upgrade(); u != nil {
 		return api.UnknownUntilUpgraded + "; " + u.Advice()
+	}
+	if all, _ := be.Config.Followers.All(); len(all) >= api.MaxFollowers { // the caller reports an error
+		return "the list of followers is full; retire some with quorate follower delete"
 	}
 	return ""
 }

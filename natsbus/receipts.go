@@ -14,7 +14,7 @@ import (
 )
 
 // receipt identifies a delivery, so that any node can pass its acknowledgement on. It has a position for an
-// event, an erasure's number for an erased stream, and neither for an erased store.
+// event, an erasure's number for an erased stream, and neither for an erased store, whose id is that of its lease.
 type receipt struct {
 	store                              string
 	incarnation, id, position, erasure uint64
@@ -93,6 +93,7 @@ func (cs *consumers) settle(
 	}
 	asking.Wait()
 	slices.SortFunc(res.Failed, func(a, b api.StoreFailure) int { return cmp.Compare(a.Store, b.Store) })
+	res.Failed = slices.CompactFunc(res.Failed, func(a, b api.StoreFailure) bool { return a.Store == b.Store })
 	return res, nil
 }
 
@@ -151,7 +152,9 @@ func (cs *consumers) settleOne(asker *server.Asker, name string, v *verdict, nac
 	verb, q := "subscription.nack", api.WriteRequest(v.SubscriptionNackRequest)
 	if !nack {
 		verb = "subscription.ack"
-		q = api.SubscriptionAckRequest{Positions: v.Positions, ID: v.id, Incarnation: v.incarnation, Erasure: v.erasure}
+		q = api.SubscriptionAckRequest{
+			Positions: v.Positions, Attempts: v.Attempts, ID: v.id, Incarnation: v.incarnation, Erasure: v.erasure,
+		}
 	}
 	res, err := askInner[api.SubscriptionAckResponse](cs.writes, asker, v.store, verb, name, q)
 	switch {
@@ -159,10 +162,11 @@ func (cs *consumers) settleOne(asker *server.Asker, name string, v *verdict, nac
 		return res.Done, nil
 	case errors.Is(err, api.ErrStoreNotFound), errors.Is(err, api.ErrSubscriptionNotFound):
 		// Nothing is left to settle there, but the notice of the store's erasure may be waiting for these events.
-		cs.drops.orphansOf(orphansQuestion{
-			Origin:  delivery.Origin{Store: v.store, Incarnation: v.incarnation, Subscription: name},
-			Settled: v.Positions,
-		})
+		q := orphansQuestion{Origin: delivery.Origin{Store: v.store, Incarnation: v.incarnation, Subscription: name}}
+		for i, position := range v.Positions {
+			q.Settled = append(q.Settled, delivery.Held{Position: position, Attempt: v.Attempts[i]})
+		}
+		cs.drops.orphansOf(q)
 		return 0, nil
 	}
 	return 0, err

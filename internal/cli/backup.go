@@ -333,9 +333,7 @@ func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 	proof, err := cl.StoreErased(ctx, b.Header.Store, api.StoreErasedRequest{ListOnly: true})
 	if err == nil && proof.Erasure.Incarnation >= b.Header.Incarnation && proof.Erasure.Time.After(b.Header.Time) {
 		fmt.Fprintf(e.stderr, "quorate: note: the restore has succeeded, and has brought back the events of store %s, "+
-			"which was erased at %s. Consumers and webhooks that have dropped its data resume from "+
-			"their positions in the backup; delete their subscriptions to have all events delivered again\n",
-			b.Header.Store, rewind.Stamp(proof.Erasure.Time.Truncate(time.Second)))
+			"which was erased at %s\n", b.Header.Store, rewind.Stamp(proof.Erasure.Time.Truncate(time.Second)))
 	}
 }
 

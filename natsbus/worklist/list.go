@@ -27,6 +27,8 @@ type Config struct {
 	Subscription string
 	Erasures     bool
 	Wanted       func(store string) bool
+	// Visible reports whether a store counts in Status.Lag. Its answer for a store never changes.
+	Visible func(store string) bool
 	// Unsure reports the rows that may be stale when the list is built. Their stores are asked.
 	Unsure func(*heads.Row) bool
 	// Erased returns the stores whose erasure is to be delivered, among those that were erased after a position
@@ -56,6 +58,7 @@ type List struct {
 type store struct {
 	name string
 	row  *heads.Row // nil if the store does not exist
+	lag  uint64     // its share of Status.Lag
 	place
 
 	visited  *heads.Row // the row at the last visit; nil if that left more to fetch
@@ -63,7 +66,6 @@ type store struct {
 	pause    time.Duration
 	patience time.Duration // how long a fetch waits for a visit, if that is more than usual
 	failing  time.Time     // since when its visits fail; zero if the last one has succeeded
-	prepared uint64        // the incarnation whose subscription is known to have the config
 	ask      bool          // it must be visited, whatever its row says
 	erased   bool          // the erasure of a store of this name is to be delivered
 	erasures int           // counts such erasures, so that a visit does not settle one that came after it
@@ -126,11 +128,17 @@ func (l *List) find(name string) *store {
 
 func (l *List) setRow(st *store, row *heads.Row) {
 	if st.row != nil {
-		l.status.Stores, l.status.Lag = l.status.Stores-1, l.status.Lag-l.lag(st.row)
+		l.status.Stores--
 	}
-	st.row, st.pause = nil, 0
+	l.status.Lag -= st.lag
+	st.row, st.lag, st.pause = nil, 0, 0
 	if !row.Dropped {
-		st.row, l.status.Stores, l.status.Lag = row, l.status.Stores+1, l.status.Lag+l.lag(row)
+		st.row = row
+		l.status.Stores++
+	}
+	if !row.Dropped && l.cfg.Visible(st.name) {
+		st.lag = l.lag(row)
+		l.status.Lag += st.lag
 	}
 }
 
@@ -201,7 +209,7 @@ func (l *List) fails(st *store, err *api.Error, now time.Time) {
 	if st.failing.IsZero() {
 		st.failing = now
 	}
-	st.pause, st.prepared = min(max(2*st.pause, firstRetry), longestRetry), 0
+	st.pause = min(max(2*st.pause, firstRetry), longestRetry)
 	if err.Retryable() && now.Sub(st.failing) < stuckAfter {
 		return
 	}

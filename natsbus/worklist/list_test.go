@@ -43,7 +43,8 @@ func inCluster(t *testing.T, test func(*cluster)) {
 		c := &cluster{t: t, table: heads.NewTable(), stores: map[string]*fakeStore{}}
 		c.List = New(Config{
 			Table: c.table, Subscription: "mail", Erasures: true,
-			Wanted: func(store string) bool { return store != "other" },
+			Wanted:  func(store string) bool { return store != "other" },
+			Visible: func(string) bool { return true },
 			Unsure: func(r *heads.Row) (unsure bool) {
 				c.change(r.Store, func(st *fakeStore) { unsure = st.unsure })
 				return unsure
@@ -208,6 +209,20 @@ func TestLateEventsAreReleasedAndComeAgainInOrder(t *testing.T) {
 	})
 }
 
+func TestStoresThatLoseTheirLeaderDelayOthersLittle(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.gets(c.request(10, 0), "")
+		for i := range 100 {
+			c.change(fmt.Sprint("lost-", i), func(st *fakeStore) { st.takes, st.fails = 5*time.Second, api.ErrNoLeader })
+			c.append(fmt.Sprint("lost-", i), 10)
+		}
+		c.append("a", 1)
+		if took := c.gets(c.request(10, time.Minute), "a1"); took > 5*patience {
+			c.t.Errorf("the event came after %v", took)
+		}
+	})
+}
+
 func TestEventsThatDoNotFitAreReleased(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		c.append("a", 3)
@@ -289,6 +304,24 @@ func TestPeekAndExceptTakeNoEvents(t *testing.T) {
 			c.t.Errorf("the store had %d visits", n)
 		}
 		c.gets(c.request(10, 0), "a1")
+	})
+}
+
+func TestAFetchOfTheStoresThatWereNamed(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		q := c.request(10, 0)
+		q.Peek = true
+		for _, store := range []string{"a", "b", "c", "d"} {
+			c.append(store, 1)
+		}
+		c.gets(q, "")
+		if next := c.Next(2, []string{"a"}); !slices.Equal(next, []string{"b", "c"}) {
+			c.t.Errorf("next are %v", next)
+		}
+		q.Peek, q.Only = false, []string{"c", "unknown"}
+		c.gets(q, "c1")
+		c.gets(q, "")
+		c.gets(c.request(10, 0), "a1 b1 d1")
 	})
 }
 

@@ -26,7 +26,8 @@ type Request struct {
 	Limit  int
 	Until  time.Time // when it ends without events
 	Except []string
-	Peek   bool // see api.FetchRequest
+	Only   []string // if not empty, no other stores are visited
+	Peek   bool     // see api.FetchRequest
 	// Visit fetches from one store. It runs in a goroutine of its own, which may outlive the fetch.
 	Visit func(Visit) Result
 	// Fits reports whether the reply has room for the event, and counts it if so. It must not block.
@@ -39,9 +40,8 @@ type Request struct {
 
 // Visit asks for events of one store.
 type Visit struct {
-	Store    string
-	Limit    int
-	Prepared uint64 // the incarnation whose subscription is known to have the config, or 0
+	Store string
+	Limit int
 }
 
 // Result is the outcome of a Visit.
@@ -58,6 +58,7 @@ type round struct {
 	*List
 	Request
 	except  map[string]bool
+	taken   int // of Only
 	running []*visit
 	events  []api.FetchedEvent
 	over    bool
@@ -75,10 +76,7 @@ type visit struct {
 // Fetch returns events as soon as it has some. It returns none at the deadline, when ctx is done, or when
 // there are stuck stores that Report has not named yet. due reports that a store is due for a visit.
 func (l *List) Fetch(ctx context.Context, q Request) (events []api.FetchedEvent, due bool) {
-	r := &round{List: l, Request: q, except: map[string]bool{}}
-	for _, store := range q.Except {
-		r.except[store] = true
-	}
+	r := &round{List: l, Request: q, except: setOf(q.Except)}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for idle := false; ; {
@@ -122,16 +120,18 @@ func (r *round) begin(now time.Time) {
 	for _, v := range r.running {
 		if v.slow.After(now) {
 			room, slots = room-v.Limit, slots-1
+		} else if v.slow.After(v.began) { // more stores may have lost their leader, so try more at once
+			room += r.Limit
 		}
 	}
 	share := max(r.Limit/max(r.schedule.due(now, mostShares), 1), 1)
 	for ; room > 0 && slots > 0; slots-- {
-		st := r.schedule.take(now, r.openLanes(), r.except)
+		st := r.take(now)
 		if st == nil {
 			return
 		}
 		v := &visit{st: st, row: st.row, erasures: st.erasures, began: now, slow: now}
-		v.Visit = Visit{st.name, min(share, room), st.prepared}
+		v.Visit = Visit{st.name, min(share, room, r.Limit)}
 		if st.row == nil {
 			v.Limit = 1
 		} else if !st.ask {
@@ -143,6 +143,35 @@ func (r *round) begin(now time.Time) {
 		st.busy, r.visits, r.running = true, r.visits+1, append(r.running, v)
 		r.Go(func() { r.end(v, r.Request.Visit(v.Visit)) })
 	}
+}
+
+// take removes the next store to visit from the schedule, and returns it or nil.
+func (r *round) take(now time.Time) *store {
+	if len(r.Only) == 0 {
+		return r.schedule.take(now, r.openLanes(), r.except)
+	}
+	for ; r.taken < len(r.Only); r.taken++ {
+		if st := r.stores[r.Only[r.taken]]; st != nil && r.schedule.isDue(st, now) && st.lane < r.openLanes() {
+			r.schedule.remove(st)
+			return st
+		}
+	}
+	return nil
+}
+
+// Next returns up to most of the stores that are due, in the order in which a fetch would visit them.
+func (l *List) Next(most int, except []string) []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.schedule.first(time.Now(), l.openLanes(), setOf(except), most)
+}
+
+func setOf(stores []string) map[string]bool {
+	set := map[string]bool{}
+	for _, store := range stores {
+		set[store] = true
+	}
+	return set
 }
 
 // openLanes returns how many of the lanes may begin a visit.
@@ -175,7 +204,8 @@ func (r *round) next(now time.Time) time.Time {
 	case trying:
 		end = end.Add(longestPatience)
 	}
-	if due, found := r.schedule.next(r.openLanes(), r.except); found && due.Before(end) && now.Before(end) {
+	if due, found := r.schedule.next(r.openLanes(), r.except); found && due.Before(end) && now.Before(end) &&
+		len(r.Only) == 0 {
 		return slices.MaxFunc([]time.Time{due, now.Add(lookAgain)}, time.Time.Compare)
 	}
 	return end
@@ -222,9 +252,6 @@ func (r *round) succeeds(v *visit, res Result, more bool) {
 		st.visited, st.pause = nil, 0
 	} else {
 		st.visited, st.pause = v.row, min(max(2*st.pause, firstPoll), longestPoll)
-	}
-	if len(res.Events) > 0 && !res.Erased {
-		st.prepared = res.Events[0].Incarnation
 	}
 	st.ask, st.erased = more, res.Erased || st.erased && st.erasures != v.erasures
 }

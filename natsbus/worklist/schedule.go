@@ -88,6 +88,32 @@ func (s *schedule) take(now time.Time, n lane, except map[string]bool) (next *st
 	return nil
 }
 
+func (s *schedule) isDue(st *store, now time.Time) bool {
+	return st.listed && st.at <= now.Sub(s.began)
+}
+
+// first returns the names of up to most of the stores that take would return.
+func (s *schedule) first(now time.Time, n lane, except map[string]bool, most int) (names []string) {
+	var due [lanes][]string
+	for i, l := range s.lanes[:n] {
+		l.Scan(func(st *store) bool {
+			if s.isDue(st, now) && !except[st.name] {
+				due[i] = append(due[i], st.name)
+			}
+			return s.isDue(st, now) && len(due[i]) < most
+		})
+	}
+	s.turn = (s.turn + 1) % lanes
+	for i := range most {
+		for _, queue := range [][]string{due[s.turn], due[(s.turn+1)%lanes]} {
+			if i < len(queue) && len(names) < most {
+				names = append(names, queue[i])
+			}
+		}
+	}
+	return names
+}
+
 // next returns when the first store that take could return is due, and whether there is one.
 func (s *schedule) next(n lane, except map[string]bool) (at time.Time, found bool) {
 	for _, l := range s.lanes[:n] {

@@ -28,10 +28,13 @@ func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor ui
 		return nil
 	}
 	n := 0
-	for _, position := range r.Positions {
+	for i, position := range r.Positions {
 		it := d.items[position]
 		switch {
 		case it != nil && it.state != itemSettles:
+			if len(r.Attempts) > 0 && r.Attempts[i] != it.tries+1 {
+				d.loseSight(r.Positions[i : i+1])
+			}
 			d.markDone(it)
 			n++
 		case it == nil && d.early(position):

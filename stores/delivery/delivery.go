@@ -203,13 +203,13 @@ func (d *delivery) pushable() bool { return d.pushing && d.capacity() > 0 && d.f
 // waits reports whether there may be an event to deliver, whether or not a client wants it.
 func (d *delivery) waits() bool { return d.first() != nil || !d.end || d.overdue() }
 
-// deliverPage delivers up to limit events, and at most maxBytes. The first event may be larger than
+// deliverPage delivers as many events and bytes as the fetch takes. The first event may be larger than
 // that, but not larger than the consumer's window.
-func (d *delivery) deliverPage(now time.Time, limit, maxBytes, window int) ([]api.DeliveredEvent, error) {
+func (d *delivery) deliverPage(now time.Time, f *fetch, window int) ([]api.DeliveredEvent, error) {
 	d.dropStale()
 	var events []api.DeliveredEvent
 	size := 0
-	for limit = min(limit, d.capacity()); len(events) < limit; {
+	for limit := min(f.limit, d.capacity()); len(events) < limit; {
 		it := d.first()
 		if it == nil {
 			break
@@ -227,20 +227,20 @@ func (d *delivery) deliverPage(now time.Time, limit, maxBytes, window int) ([]ap
 			continue
 		}
 		size += replica.EventBytes(e)
-		if size > window || size > maxBytes && len(events) > 0 {
+		if size > window || size > cmp.Or(f.maxBytes, api.MaxPageBytes) && len(events) > 0 {
 			break
 		}
 		d.ready.remove(it)
 		d.drop(it)
-		d.fly(it, now)
+		d.fly(it, now, f.tentative)
 		events = append(events, api.DeliveredEvent{Event: *e, Attempt: it.tries + 1, Due: dueTime(it.due)})
 	}
 	return events, nil
 }
 
-func (d *delivery) fly(it *item, now time.Time) {
+func (d *delivery) fly(it *item, now time.Time, tentative bool) {
 	d.flying++
-	if d.cfg.Ack == api.AckNone {
+	if d.cfg.Ack == api.AckNone && !tentative {
 		it.counts = true
 		d.markDone(it)
 		return

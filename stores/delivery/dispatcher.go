@@ -38,30 +38,27 @@ type dispatcher struct {
 	takeover takeover
 }
 
-// takeover is the start of a term in which events of an earlier leader may still be in flight. It is the zero
-// value after a wake, since a store sleeps only while none are.
+// takeover is the start of a term in which events of an earlier leader may still be in flight. That includes a
+// wake, since the leader that let the store sleep knew only of its own deliveries.
 type takeover struct {
 	stamp    int64           // in Unix microseconds
 	position uint64          // of the store's last event
 	open     map[string]bool // by subscription: whether it had events that were not done
 }
 
-// takeoverOf returns the value for notices.takeover. Only a worker makes a subscription's events done, so the
-// first worker of a term finds them as the earlier leader has left them.
-func (x *dispatcher) takeoverOf(sub *fsm.Subscription) int64 {
+// takeoverOf returns the values for notices.takeover and notices.open. Only a worker makes a subscription's
+// events done, so the first worker of a term finds them as the earlier leader has left them.
+func (x *dispatcher) takeoverOf(sub *fsm.Subscription) (stamp int64, open bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	t := &x.takeover
 	if t.stamp == 0 || sub.Created.UnixMicro() >= t.stamp {
-		return 0
+		return 0, false
 	}
 	if _, known := t.open[sub.Name]; !known {
 		t.open[sub.Name] = sub.Floor < t.position || len(sub.Again) > 0 || sub.Postponed > 0
 	}
-	if !t.open[sub.Name] {
-		return 0
-	}
-	return t.stamp
+	return t.stamp, t.open[sub.Name]
 }
 
 // Pusher publishes the events of subscriptions that have a deliver_subject.
@@ -101,7 +98,7 @@ func (x *dispatcher) leads(l raftnode.Leadership) {
 		x.term, x.workers = l.Term, make(map[string]*worker)
 		x.ctx, x.cancel = context.WithCancel(context.Background())
 		x.takeover = takeover{}
-		if l.Reason != raftnode.ReasonWake && x.store.Machine.MayHaveSubscriptions() {
+		if x.store.Machine.MayHaveSubscriptions() {
 			x.takeover = takeover{x.store.Stamp(), x.store.Machine.LastPosition(), map[string]bool{}}
 		}
 		if x.pusher != nil && x.store.Machine.MayHaveSubscriptions() {

@@ -16,9 +16,9 @@ type notices struct {
 	followed uint64       // the erasures up to this number are known to be acknowledged
 	attempts int          // deliveries of next
 	again    time.Time    // next is in flight or delayed until then
-	// takeover is when this leader began to serve, in Unix microseconds, if an earlier one may have left events
-	// in flight. Otherwise it is 0.
+	// takeover is when this leader began to serve, in Unix microseconds, or 0 if the subscription is younger.
 	takeover int64
+	open     bool // the subscription had events then that were not done
 	// unseen is the last deadline of the deliveries that may still be with a consumer, but have no item.
 	unseen time.Time
 }
@@ -56,7 +56,8 @@ func (d *delivery) erasureDue(now time.Time) time.Time {
 		return time.Time{}
 	}
 	bounds := []time.Time{now, n.again, n.unseen}
-	if n.takeover > 0 {
+	// An earlier leader may have left events in flight. If they were erased then, its cursor may have passed them.
+	if n.open || n.next.Time.UnixMicro() < n.takeover {
 		left := dueTime(min(n.takeover, n.next.Time.UnixMicro())).Add(d.ackWait()).Sub(dueTime(d.events.stamp()))
 		bounds = append(bounds, now.Add(left))
 	}
@@ -108,13 +109,16 @@ func (d *delivery) loseSight(positions []uint64) {
 	}
 }
 
-// deadlines returns when each event in flight times out, by position.
-func (d *delivery) deadlines() map[uint64]time.Time {
-	all := map[uint64]time.Time{}
+// deadlines returns when each delivery that may be with a consumer times out.
+func (d *delivery) deadlines() map[Held]time.Time {
+	all := map[Held]time.Time{}
 	for _, it := range d.timers.items {
 		if it.state == itemFlies {
-			all[it.position] = it.at
+			all[Held{it.position, it.tries + 1}] = it.at
 		}
+	}
+	if !d.notices.unseen.IsZero() {
+		all[Held{}] = d.notices.unseen
 	}
 	return all
 }

@@ -45,7 +45,10 @@ func (f follower) gets(want string) {
 }
 
 func (f follower) erase(stream string) {
-	storetest.MustChange(f.t, func(done replica.Done) *api.Error { return f.EraseStream(stream, api.EraseRequest{}, done) })
+	storetest.MustChange(f.t, func(done replica.Done) *api.Error {
+		return f.EraseStream(stream, api.EraseRequest{},
+			done)
+	})
 }
 
 func (f follower) ack(r api.SubscriptionAckRequest) {
@@ -77,6 +80,19 @@ func TestAnErasureWaitsForTheEventsOfItsStream(t *testing.T) {
 	f.gets("")
 }
 
+func TestAnErasureWaitsForADeliveryThatALateAcknowledgementHasSettled(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{AckWaitMS: 30_000})
+	w.append("a")
+	storetest.Want(t, "first", w.fetch(1), "1/1 ")
+	w.pass(30 * time.Second)
+	storetest.Want(t, "second", w.fetch(1), "1/2 ")
+	storetest.Want(t, "the late one counts",
+		w.acknowledge(&api.SubscriptionAckRequest{Positions: []uint64{1}, Attempts: []int{1}}), 1)
+	w.d.fetch(&fetch{erasures: true})
+	w.d.notices.next = &api.Erasure{Hash: api.StreamHash("a")}
+	storetest.Want(t, "the erasure waits", w.d.erasureDue(w.now).Sub(w.now), 30*time.Second)
+}
+
 func TestAFetchPreparesItsSubscription(t *testing.T) {
 	t.Parallel()
 	f := follower{openLone(t, options{}), t}
@@ -102,7 +118,8 @@ func TestAFetchPreparesItsSubscription(t *testing.T) {
 	appendTexts(t, f.store, "a", "x")
 	appendTexts(t, f.store, "b", "x")
 	f.erase("a")
-	storetest.Want(t, "an erasure from before its time is skipped", f.next(Fetch{Config: configOf(3)}, time.Minute), "b;")
+	storetest.Want(t, "an erasure from before its time is skipped", f.next(Fetch{Config: configOf(3)}, time.Minute),
+		"b;")
 	f.next(Fetch{Config: configOf(4)}, 0)
 	storetest.Want(t, "without Update", attempts(), 3)
 	f.next(Fetch{Config: configOf(4), Update: true}, 0)
@@ -118,12 +135,17 @@ func TestAFetchPreparesItsSubscription(t *testing.T) {
 func TestAnErasureWaitsForTheDeliveriesOfAnEarlierLeader(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{AckWaitMS: 30_000})
 	w.d.fetch(&fetch{erasures: true})
-	for _, c := range []struct{ takeover, erased, want time.Duration }{
-		{-10 * time.Second, -5 * time.Second, 20 * time.Second},
-		{-5 * time.Second, -25 * time.Second, 5 * time.Second}, // nothing of the stream was delivered after that
-		{-time.Minute, 0, 0},
+	for _, c := range []struct {
+		open                   bool
+		takeover, erased, want time.Duration
+	}{
+		{true, -10 * time.Second, -5 * time.Second, 20 * time.Second},
+		{false, -10 * time.Second, -5 * time.Second, 0},
+		{false, -5 * time.Second, -25 * time.Second, 5 * time.Second}, // nothing was delivered after the erasure
+		{true, -time.Minute, 0, 0},
 	} {
-		w.d.notices = notices{takeover: w.now.Add(c.takeover).UnixMicro(), next: &api.Erasure{Time: w.now.Add(c.erased)}}
+		w.d.notices = notices{takeover: w.now.Add(c.takeover).UnixMicro(), open: c.open}
+		w.d.notices.next = &api.Erasure{Time: w.now.Add(c.erased)}
 		storetest.Want(t, fmt.Sprint(c), w.d.erasureDue(w.now).Sub(w.now), c.want)
 	}
 }
@@ -131,15 +153,17 @@ func TestAnErasureWaitsForTheDeliveriesOfAnEarlierLeader(t *testing.T) {
 func TestOrphans(t *testing.T) {
 	var o Orphans
 	from, now := Origin{"orders", 2, "mail"}, time.Now()
-	o.add(from, map[uint64]time.Time{1: now.Add(time.Hour), 2: now.Add(-time.Hour)})
-	o.add(from, map[uint64]time.Time{3: now.Add(3 * time.Hour)})
-	left := func(of Origin) time.Duration { return o.Left(of).Round(time.Hour) }
+	o.add(from, map[Held]time.Time{{1, 1}: now.Add(time.Hour), {2, 1}: now.Add(-time.Hour)})
+	o.add(from, map[Held]time.Time{{3, 2}: now.Add(3 * time.Hour)})
+	left := func(of Origin) time.Duration { return max(o.Until(of).Sub(now), 0) }
 	storetest.Want(t, "the latest deadline", left(from), 3*time.Hour)
 	storetest.Want(t, "a later incarnation", left(Origin{"orders", 3, "mail"}), 3*time.Hour)
 	storetest.Want(t, "an earlier one", left(Origin{"orders", 1, "mail"}), 0)
 	storetest.Want(t, "another subscription", left(Origin{"orders", 2, "crm"}), 0)
-	o.Settle(from, []uint64{3})
+	o.Settle(from, []Held{{3, 1}})
+	storetest.Want(t, "after the acknowledgement of an earlier attempt", left(from), 3*time.Hour)
+	o.Settle(from, []Held{{3, 2}})
 	storetest.Want(t, "after an acknowledgement", left(from), time.Hour)
-	o.Settle(from, []uint64{1})
+	o.Settle(from, []Held{{1, 1}})
 	storetest.Want(t, "after all", left(from), 0)
 }

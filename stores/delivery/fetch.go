@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"cmp"
 	"math"
 	"time"
 
@@ -18,12 +17,13 @@ const Unbounded = math.MaxInt
 
 // fetch is a consumer that waits for events.
 type fetch struct {
-	limit    int
-	maxBytes int // 0 for a whole page
-	erasures bool
-	until    time.Time
-	done     func(events []api.DeliveredEvent, lag uint64, err *api.Error)
-	window   Window
+	limit     int
+	maxBytes  int // 0 for a whole page
+	erasures  bool
+	tentative bool // see Fetch
+	until     time.Time
+	done      func(events []api.DeliveredEvent, lag uint64, err *api.Error)
+	window    Window
 
 	came   timing.Moment
 	waited bool // see noteWaiting
@@ -46,7 +46,7 @@ func (d *delivery) serve(now time.Time) error {
 			f.done(nil, d.lag(), nil)
 			continue
 		}
-		events, err := d.deliverPage(now, f.limit, cmp.Or(f.maxBytes, api.MaxPageBytes), window)
+		events, err := d.deliverPage(now, f, window)
 		if err != nil {
 			return err
 		}

@@ -13,17 +13,30 @@ type Origin struct {
 	Subscription string `json:"subscription"`
 }
 
+// Held identifies one delivery of an event.
+type Held struct {
+	Position uint64 `json:"position"`
+	Attempt  int    `json:"attempt"`
+}
+
 // Orphans remembers the events that were in flight when this node stopped delivering them, until they time out.
-// The notice that their store is erased must wait for them, and the store cannot say so any more. The zero
-// value is empty, and its methods may be called concurrently.
+// The notice of an erasure must wait for them, and their delivery cannot say so any more. The zero value is
+// empty, and its methods may be called concurrently. A nil Orphans records nothing.
 type Orphans struct {
 	mu        sync.Mutex // guards what follows
-	deadlines map[Origin]map[uint64]time.Time
+	deadlines map[subscriptionOf]map[orphan]time.Time
 	swept     time.Time
 }
 
-// add records when the events at these positions time out. A nil Orphans records nothing.
-func (o *Orphans) add(from Origin, deadlines map[uint64]time.Time) {
+type subscriptionOf struct{ store, name string }
+
+type orphan struct {
+	Held
+	incarnation uint64
+}
+
+// add records when the deliveries time out.
+func (o *Orphans) add(from Origin, deadlines map[Held]time.Time) {
 	if o == nil || len(deadlines) == 0 {
 		return
 	}
@@ -31,46 +44,45 @@ func (o *Orphans) add(from Origin, deadlines map[uint64]time.Time) {
 	defer o.mu.Unlock()
 	if now := time.Now(); now.Sub(o.swept) > time.Second {
 		o.swept = now
-		maps.DeleteFunc(o.deadlines, func(_ Origin, all map[uint64]time.Time) bool { return last(all).Before(now) })
+		maps.DeleteFunc(o.deadlines, func(_ subscriptionOf, all map[orphan]time.Time) bool {
+			maps.DeleteFunc(all, func(_ orphan, at time.Time) bool { return at.Before(now) })
+			return len(all) == 0
+		})
 	}
 	if o.deadlines == nil {
-		o.deadlines = map[Origin]map[uint64]time.Time{}
+		o.deadlines = map[subscriptionOf]map[orphan]time.Time{}
 	}
-	for position, at := range o.deadlines[from] {
-		if at.After(deadlines[position]) {
-			deadlines[position] = at
+	key := subscriptionOf{from.Store, from.Subscription}
+	if o.deadlines[key] == nil {
+		o.deadlines[key] = map[orphan]time.Time{}
+	}
+	for held, at := range deadlines {
+		if one := (orphan{held, from.Incarnation}); at.After(o.deadlines[key][one]) {
+			o.deadlines[key][one] = at
 		}
 	}
-	o.deadlines[from] = deadlines
 }
 
-// Settle forgets the events at these positions, which their consumer has acknowledged or rejected.
-func (o *Orphans) Settle(from Origin, positions []uint64) {
+// Settle forgets the deliveries, which their consumer has acknowledged or rejected.
+func (o *Orphans) Settle(from Origin, settled []Held) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, position := range positions {
-		delete(o.deadlines[from], position)
+	for _, held := range settled {
+		delete(o.deadlines[subscriptionOf{from.Store, from.Subscription}], orphan{held, from.Incarnation})
 	}
 }
 
-// Left returns for how much longer a consumer may have events of this incarnation or an earlier one.
-func (o *Orphans) Left(from Origin) (left time.Duration) {
+// Until returns until when a consumer may have events of this incarnation or an earlier one, or the zero time.
+func (o *Orphans) Until(from Origin) (last time.Time) {
+	if o == nil {
+		return last
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for other, all := range o.deadlines {
-		if other.Store == from.Store && other.Subscription == from.Subscription &&
-			other.Incarnation <= from.Incarnation {
-			left = max(left, time.Until(last(all)))
+	for one, at := range o.deadlines[subscriptionOf{from.Store, from.Subscription}] {
+		if one.incarnation <= from.Incarnation && at.After(last) {
+			last = at
 		}
 	}
-	return left
-}
-
-func last(deadlines map[uint64]time.Time) (at time.Time) {
-	for _, deadline := range deadlines {
-		if deadline.After(at) {
-			at = deadline
-		}
-	}
-	return at
+	return last
 }

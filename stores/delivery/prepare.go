@@ -22,8 +22,10 @@ type Fetch struct {
 	Update bool                    `json:"update,omitempty"`
 	// Since is when the consumer was registered. It may have had events from then on, through an earlier
 	// subscription of this name.
-	Since    time.Time `json:"since,omitzero"`
-	MaxBytes int       `json:"max_bytes,omitempty"` // a page ends after this many bytes; default api.MaxPageBytes
+	Since time.Time `json:"since,omitzero"`
+	// Tentative makes events wait for an acknowledgement even with api.AckNone, since the node may release them.
+	Tentative bool `json:"tentative,omitempty"`
+	MaxBytes  int  `json:"max_bytes,omitempty"` // a page ends after this many bytes; default api.MaxPageBytes
 }
 
 // clocksDiffer is an upper bound on the clock skew between two leaders.

@@ -195,9 +195,11 @@ func (s *Service) fetch(name string, r Fetch, until time.Time, window Window, do
 			done(nil, replica.ErrFellAsleep)
 		}()
 	}
+	var from *delivery // only its worker calls f.done with events
 	id := uint64(0)
 	f := &fetch{
-		limit: r.Limit, maxBytes: r.MaxBytes, erasures: r.Erasures, until: until, window: window, came: timing.Now(),
+		limit: r.Limit, maxBytes: r.MaxBytes, erasures: r.Erasures, tentative: r.Tentative,
+		until: until, window: window, came: timing.Now(),
 	}
 	f.done = func(events []api.DeliveredEvent, lag uint64, err *api.Error) {
 		if !f.waited && len(events) > 0 {
@@ -207,14 +209,18 @@ func (s *Service) fetch(name string, r Fetch, until time.Time, window Window, do
 			fail(err)
 			return
 		}
-		done(s.fetchResponse(name, id, events, lag), nil)
+		res := s.fetchResponse(name, id, events, lag)
+		if len(events) > 0 && (from.cfg.Ack != api.AckNone || events[0].Erasure > 0) {
+			res.AckWaitMS = from.cfg.AckWaitMS
+		}
+		done(res, nil)
 	}
 	return s.dispatcher.send(name, message{
 		do: func(d *delivery, now time.Time) *api.Error {
 			if s.replica.WaitsEnded() { // the fetch arrived after endWaits ran, so let it time out at once
 				f.until = now.Add(-lookGrace)
 			}
-			id = d.id
+			id, from = d.id, d
 			d.fetch(f)
 			return nil
 		},

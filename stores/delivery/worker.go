@@ -104,11 +104,13 @@ func (w *worker) run() {
 		defer w.resize(0)
 	}
 	d := newDelivery(sub, replicaSource{s})
-	d.notices.takeover = w.in.takeoverOf(sub)
+	origin := Origin{s.Name(), s.Spec().Incarnation, w.name}
+	d.notices.takeover, d.notices.open = w.in.takeoverOf(sub)
+	d.notices.unseen = w.memory.Orphans.Until(origin)
 	defer func() {
 		w.inFlight.Store(0)
 		w.waiting.Store(0)
-		w.memory.Orphans.add(Origin{s.Name(), s.Spec().Incarnation, w.name}, d.deadlines())
+		w.memory.Orphans.add(origin, d.deadlines())
 	}()
 	if err := d.again(sub); err != nil {
 		w.refuse(first, err)
@@ -311,7 +313,7 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 
 // push publishes one page of events, so that other work can come between pages.
 func (w *worker) push(d *delivery, last replica.Proof) error {
-	events, err := d.deliverPage(w.in.store.Now(), prefetch, api.MaxPageBytes, Unbounded)
+	events, err := d.deliverPage(w.in.store.Now(), &fetch{limit: prefetch}, Unbounded)
 	for i := range events {
 		if !last.Holds(w.term) { // this process was paused, and another leader may have taken over
 			if err := w.confirm(); err != nil {

@@ -19,6 +19,8 @@ type StoreReport struct {
 	*api.StoreErasedResponse
 	Users        []string `json:"users,omitzero"`
 	UsersUnknown string   `json:"users_unknown,omitempty"` // why the users could not be listed
+	// Unchecked lists the consumers of patterns that may have had the store's events, and ask for no erasures.
+	Unchecked []string `json:"unchecked,omitempty"`
 }
 
 // StoreWait specifies what AwaitStore waits for.
@@ -48,6 +50,7 @@ func AwaitStore(ctx context.Context, cl *client.Client, store string, p StoreWai
 			})
 		if !working || !time.Now().Before(end) || watch.Pause(ctx, askAgain) != nil {
 			r.findUsers(ctx, cl, p.Timeout)
+			r.findUnchecked(ctx, cl, p.Timeout)
 			return r, nil
 		}
 	}
@@ -71,6 +74,18 @@ func (r *StoreReport) findUsers(ctx context.Context, cl *client.Client, timeout 
 			}) {
 				r.Users = append(r.Users, u.User)
 			}
+		}
+	}
+}
+
+// findUnchecked is only a hint, so it lists none if the followers cannot be listed.
+func (r *StoreReport) findUnchecked(ctx context.Context, cl *client.Client, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	all, _ := cl.Followers(ctx)
+	for _, f := range all {
+		if !f.View && !f.Dropped && f.Reaches(r.Erasure.Store) && f.Created.Before(r.Erasure.Time) {
+			r.Unchecked = append(r.Unchecked, f.Name)
 		}
 	}
 }
@@ -101,6 +116,10 @@ func (r *StoreReport) Print(w io.Writer) {
 		fmt.Fprintf(w, "Followers that have acknowledged it: %s.\n", strings.Join(r.Followers, ", "))
 	}
 	PrintFollowers(w, r.Awaited, r.FollowersUnknown, time.Now())
+	if len(r.Unchecked) > 0 {
+		fmt.Fprintf(w, "Consumers that ask for no erasures, and keep what they have had: %s.\n",
+			strings.Join(r.Unchecked, ", "))
+	}
 	switch users := strings.Join(r.Users, ", "); {
 	case r.UsersUnknown != "":
 		fmt.Fprintf(w, "Users may still name it; that was not checked: %s.\n", r.UsersUnknown)

@@ -93,6 +93,11 @@ func (w *subscriber) subscribe(ctx context.Context) (*api.SubscriptionInfo, erro
 	if err != nil {
 		return nil, err
 	}
+	return w.adjust(ctx, found)
+}
+
+// adjust checks that the subscription is this webhook's, and gives it the user's settings.
+func (w *subscriber) adjust(ctx context.Context, found *api.SubscriptionResponse) (*api.SubscriptionInfo, error) {
 	switch c := found.Config; {
 	case w.Name == "" && c.Description != w.description():
 		return nil, fmt.Errorf("subscription %s of store %s serves another address; "+

@@ -82,13 +82,17 @@ func (w *patternWebhook) run(ctx context.Context) error {
 
 func (w *patternWebhook) prepare(ctx context.Context, store *client.Store) error {
 	s := w.subscriber(store, slog.LevelDebug)
-	info, err := s.subscribe(ctx)
-	if err != nil {
-		return err
+	found, err := s.sub.Info(ctx)
+	var info *api.SubscriptionInfo
+	if err == nil {
+		info, err = s.adjust(ctx, found)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.other, store.Name())
+	if err != nil {
+		return err
+	}
 	if a, b := &info.Config, &w.wanted; a.Ordered != b.Ordered || a.MaxAttempts != b.MaxAttempts ||
 		a.BackoffMS != b.BackoffMS || a.MaxBackoffMS != b.MaxBackoffMS {
 		w.other[store.Name()] = a
@@ -124,7 +128,9 @@ func (w *patternWebhook) dispatch(ctx context.Context, messages <-chan *client.M
 		}
 		select {
 		case m := <-more:
-			if !postpone(m, w.configOf(m)) {
+			if time.Since(m.Requested) > 2*w.lanes.patience { // its request might outlast its ack wait
+				m.Release()
+			} else if !postpone(m, w.configOf(m)) {
 				w.lanes.add(m.Store().Name(), m, time.Now())
 			}
 		case a := <-answers:

@@ -9,10 +9,13 @@ import (
 
 // tableVerb matches the words before the name of a table that a statement creates or changes.
 var tableVerb = regexp.MustCompile(
-	`\b(create table|update|delete from|merge into|insert into|truncate)( if not exists| table| only| \S+ ,)*$`)
+	`\b(create table|alter table|create view|update|delete from|merge into|insert into|truncate)( if not exists| table| only| \S+ ,)*$`)
 
-// allStores is the line above a statement that is meant to change the rows of other stores.
+// allStores is the comment above a statement that is meant to change the rows of other stores. A colon and the
+// reason may follow it.
 const allStores = "-- all stores"
+
+var markedAllStores = regexp.MustCompile(`(?im)^\s*` + allStores + `(:.*|\s*)$(\s*--.*$)*\z`)
 
 // table is what the text of a file shows of a table that it creates.
 type table struct {
@@ -37,13 +40,25 @@ func (f *File) slips() (warnings []string) {
 	tables, lines := map[string]*table{}, strings.Split("\n"+f.source, "\n")
 	for _, s := range statements {
 		words := unquoted(s.words)
-		for i := 1; i < len(words); i++ {
+		for i, begin := 1, 0; i < len(words); i++ {
+			if words[i] == ";" { // in the body of a function
+				begin = i + 1
+			}
 			switch m := tableVerb.FindStringSubmatch(strings.Join(words[max(i-12, 0):i], " ")); {
 			case m == nil:
 			case m[1] == "create table":
 				tables[words[i]] = newTable(words[i:])
+			case m[1] == "alter table":
+				if t := tables[words[i]]; t != nil && slices.Contains(words, "store") {
+					t.holding["store"] = append(t.holding["store"], "store")
+				}
+			case m[1] == "create view": // a change of it is one of its table
+				if _, from := cut(words[i:], "from"); len(from) > 0 {
+					tables[words[i]] = tables[from[0]]
+				}
 			default:
-				changes = append(changes, change{s.line, m[1], words, words[i:]})
+				end := i + slices.Index(append(slices.Clip(words[i:]), ";"), ";")
+				changes = append(changes, change{s.line, m[1], words[begin:end], words[i:]})
 			}
 		}
 	}
@@ -55,7 +70,7 @@ func (f *File) slips() (warnings []string) {
 	}
 	for _, c := range changes {
 		name, t := c.words[0], tables[c.words[0]]
-		if strings.HasPrefix(strings.ToLower(strings.TrimSpace(lines[c.line-1])), allStores) ||
+		if markedAllStores.MatchString(strings.Join(lines[max(c.line-20, 0):c.line], "\n")) ||
 			t.limits(c.verb, c.words, namesEventStore(c.statement, tables), slices.Contains(c.statement, "event")) {
 			continue
 		}
@@ -119,13 +134,22 @@ func (t *table) limits(verb string, words []string, namesStore, namesEvent bool)
 		_, condition = cut(words, "on")
 	case "insert into":
 		key, action := cut(conflict, "do")
-		if !slices.Contains(action, "update") {
-			return true
-		} else if slices.Contains(key, "constraint") {
+		if slices.Contains(key, "constraint") || len(key) == 0 {
 			key = t.keys
+		}
+		if !slices.Contains(action, "update") { // DO NOTHING would drop a row because another store has that stream
+			return len(action) == 0 || namesColumn(key, nil, t.holding["store"]) ||
+				!namesColumn(key, nil, t.holding["stream"])
 		}
 		_, condition = cut(action, "where")
 		condition = slices.Concat([]string{"("}, key, condition) // one condition, even if it has an OR
+	}
+	for len(condition) > 2 && condition[0] == "(" && verb != "insert into" {
+		inner, _ := cut(condition[1:])
+		if len(inner) != len(condition)-2 {
+			break
+		}
+		condition = inner
 	}
 	_, alias := cut(words[:min(3, len(words))], "as")
 	own := slices.Concat(words[:min(2, len(words))], alias)
@@ -153,15 +177,36 @@ func namesColumn(condition, own, columns []string) bool {
 	return false
 }
 
-// namesEventStore reports whether a statement has the word store, other than as a column of one of the tables.
+// namesEventStore reports whether a statement has the word store, other than as a column of one of the tables or
+// in a value that it sets.
 func namesEventStore(words []string, tables map[string]*table) bool {
 	words = slices.DeleteFunc(slices.Clone(words), func(word string) bool { return word == "as" })
-	ofTable := map[string]bool{} // the tables' names, and the words after them, which may be aliases
-	for i, word := range words[1:] {
-		ofTable[word] = ofTable[word] || tables[word] != nil || tables[words[i]] != nil
+	readsTable := func(query []string) bool { // and not the event
+		_, from := cut(query, "from")
+		_, afterEvent := cut(append(slices.Clip(from), ""), "event")
+		return len(from) > 0 && tables[from[0]] != nil && afterEvent == nil
 	}
-	for i, word := range words {
-		if word == "store" && !ofTable[qualifier(words, i)] {
+	ofTable := map[string]bool{} // the tables' names, the words after them, and the names of queries of them
+	for i, word := range words[1:] {
+		ofTable[word] = ofTable[word] || tables[word] != nil || tables[words[i]] != nil ||
+			i+2 < len(words) && words[i+2] == "(" && readsTable(words[i+3:])
+	}
+	// Outside a query, a bare name is that of the table's column, if there is one.
+	ofTable[""] = slices.ContainsFunc(words, func(word string) bool {
+		return tables[word] != nil && slices.Contains(tables[word].columns, "store")
+	})
+	for i, queryEnd := 0, 0; i < len(words); i++ {
+		switch of := qualifier(words, i); {
+		case words[i] == "set", words[i] == "then" && slices.Contains(words, "merge"):
+			values, _ := cut(words[i+1:], "from", "where")
+			i += len(values)
+		case words[i] == "select" && readsTable(words[i:]):
+			results, _ := cut(words[i+1:], "from")
+			i += len(results)
+		case words[i] == "select":
+			query, _ := cut(words[i:])
+			queryEnd = max(queryEnd, i+len(query))
+		case words[i] == "store" && (!ofTable[of] || of == "" && i < queryEnd):
 			return true
 		}
 	}

@@ -39,6 +39,16 @@ func TestStatementsThatReachOtherStores(t *testing.T) {
 		`insert into "B"` + upsert + `(id) do update set tenant = excluded.tenant returning tenant`,
 		`insert into "B"` + upsert + `on constraint "B_pkey" do update set n = 2`,
 		`insert into plain select stream, 1 from event on conflict (id) do update set n = 2`,
+		`insert into "B"` + upsert + `(id) do nothing`,
+		`insert into plain select stream, 1 from event on conflict do nothing`,
+		`delete from a where (store, id) in (select store, id from a where id = (select stream from event))`,
+		`with t as (select store, id from a where id = (select stream from event)) delete from a using t where a.store = t.store`,
+		`update a x set id = e.store from a y, event e where x.store = y.store and y.id = e.stream`,
+		`delete from a using event where (a.store = event.store and id = stream or n = 0)`,
+		`merge into plain p using event e on p.id = e.stream when not matched then insert values (e.store, 1)`,
+		`do $$ begin delete from a using event where a.store = event.store;
+			delete from a x using a y, event where x.store = y.store and y.id = stream; end $$`,
+		`create view live as select * from a; update live set n = 1 from event where id = stream`,
 		`truncate table totals, a`,
 		`do $x$ begin if true then DELETE FROM a; end if; delete from "B" where tenant = ''; end $x$`,
 		`do 'begin update a set n = 1 where id = ''store''; end'`,
@@ -47,8 +57,11 @@ func TestStatementsThatReachOtherStores(t *testing.T) {
 			!strings.Contains(got[0], "event.store") {
 			t.Errorf("%s: %q", sql, got)
 		}
-		if got := mustParse(t, tenantTables+"-- all stores: why\n"+sql).slips(); len(got) > 0 {
+		if got := mustParse(t, tenantTables+"-- all stores: why,\n-- at length\n"+sql).slips(); len(got) > 0 {
 			t.Errorf("marked as intended: %q", got)
+		}
+		if got := mustParse(t, tenantTables+"-- All stores share this table.\n"+sql).slips(); len(got) != 1 {
+			t.Errorf("after a remark: %q", got)
 		}
 	}
 	for _, sql := range []string{

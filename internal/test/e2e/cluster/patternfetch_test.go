@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -89,7 +90,8 @@ func (l looper) gets(want ...string) (events []api.FetchedEvent) {
 func TestPatternFetchAtAnyNode(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
-		stores := append(s.CreateMany("t", 2, api.StoreOptions{}), s.Create("t-far", api.StoreOptions{Nodes: "n3"}).Name())
+		stores := append(s.CreateMany("t", 2, api.StoreOptions{}),
+			s.Create("t-far", api.StoreOptions{Nodes: "n3"}).Name())
 		s.Create("other", api.StoreOptions{})
 		l := roundRobin(s, "t-*")
 		if res := l.ack(l.gets("t-0/1", "t-1/1", "t-far/1")...); res.Done != 3 || len(res.Failed) > 0 {
@@ -118,13 +120,100 @@ func TestPatternFetchAtAnyNode(t *testing.T) {
 		s.Prints("store erased t-0 --followers --wait 1s", 1, "mail", "owing")
 		l.ack(held...)
 		held = l.gets("t-0/$dropped")
-		for range s.Nodes {
+		for _, n := range s.Nodes { // one consumer has the notice, whichever node leads
+			s.Must(s.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, n.Name))
 			l.gets()
 		}
 		l.ack(held...)
 		l.ack(l.gets("t-0/1")...)
 		s.Prints("store erased t-0 --followers --wait 30s", 0, "mail")
 		s.SleepThrough("an idle consumer, after an erasure", idle, stores...)
+	})
+}
+
+// TestNoticesWaitForForgottenDeliveries: an erasure overtakes no delivery that its store or its node has lost
+// sight of.
+func TestNoticesWaitForForgottenDeliveries(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...))
+		l := roundRobin(s, "t-*")
+		const ackWait = 50 * time.Second // the fetches name no config, whose default is shorter
+		waited := func(want string, since time.Time) []api.FetchedEvent {
+			t.Helper()
+			for time.Since(since) < ackWait-5*time.Second {
+				l.gets()
+			}
+			return l.gets(want)
+		}
+		hold := func(store string) time.Time {
+			s.Must(s.Cl.CreateStore(e2e.Patiently(t), store, api.ConfigPutRequest{}))
+			s.Must(s.Cl.Store(store).Subscription("mail").Create(e2e.Patiently(t),
+				api.SubscriptionConfig{AckWaitMS: int(ackWait.Milliseconds())}))
+			e2e.Lead(t, s.Cluster, s.Cl, store, "n1")
+			s.Write(store)
+			l.gets(store + "/1")
+			return time.Now()
+		}
+
+		began := hold("t-moved")
+		e2e.Lead(t, s.Cluster, s.Cl, "t-moved", "n2")
+		testcluster.Eventually(t, "the store sleeps", func() error {
+			var info api.StoreInfoResponse
+			err := e2e.Call(s.At(s.Nodes[1]), "es.t-moved.read.info", `{"consistency":"local"}`, &info)
+			if err == nil && !info.Asleep {
+				err = errors.New("it is awake")
+			}
+			return err
+		})
+		s.Must(s.Cl.Store("t-moved").EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+		l.ack(waited("t-moved/$erased", began)...)
+
+		began = hold("t-restarted")
+		testcluster.Eventually(t, "the cluster knows the ack wait", func() error {
+			all, err := s.Cl.Followers(e2e.Patiently(t))
+			if err == nil && all[0].AckWaitMS != int(ackWait.Milliseconds()) {
+				err = fmt.Errorf("the follower is %+v", all[0])
+			}
+			return err
+		})
+		s.Nodes[0].Kill()
+		s.Nodes[0].Start()
+		s.WaitReady()
+		clear(s.Conns)
+		s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-restarted", api.StoreEraseRequest{}))
+		first := waited("t-restarted/$dropped", began)
+
+		second := waited("t-restarted/$dropped", time.Now())
+		if res := l.ack(first...); res.Done != 0 {
+			t.Errorf("a late acknowledgement, while another consumer has the notice: %+v", res)
+		}
+		if res := l.ack(second...); res.Done != 1 {
+			t.Errorf("the acknowledgement of that consumer: %+v", res)
+		}
+	})
+}
+
+// TestPatternFetchWithoutAcknowledgements: with ack none, only the events of a reply count as delivered.
+func TestPatternFetchWithoutAcknowledgements(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 1))
+		large := api.NewEvent{Type: "T", DataBase64: make([]byte, 700_000)}
+		for _, store := range s.CreateMany("t", 24, api.StoreOptions{}) { // they do not fit into one reply
+			s.Must(s.Cl.Store(store).Append(e2e.Patiently(t), "s", []api.NewEvent{large}, client.Any))
+		}
+		l, seen := roundRobin(s, "t-*"), 0
+		testcluster.Eventually(t, "all events are delivered", func() error {
+			var res api.FetchResponse
+			l.ask("fetch", `{"stores":"t-*","limit":1000,"config":{"ack":"none"}}`, &res)
+			seen += len(res.Events)
+			if len(res.Events) > 0 || res.Lag > 0 {
+				return fmt.Errorf("the lag is %d after %d events", res.Lag, seen)
+			}
+			return nil
+		})
+		if seen != 48 {
+			t.Errorf("the replies had %d events", seen)
+		}
 	})
 }
 
@@ -217,7 +306,8 @@ func TestPatternFetchThroughKills(t *testing.T) {
 				delete(s.Conns, node)
 			default:
 				id := fmt.Sprint(step)
-				s.Must(s.Cl.Store(store).Append(e2e.Patiently(t), stream, []api.NewEvent{{ID: id, Type: "T"}}, client.Any))
+				s.Must(s.Cl.Store(store).Append(e2e.Patiently(t), stream, []api.NewEvent{{ID: id, Type: "T"}},
+					client.Any))
 				ledger[key{store, stream, id}] = true
 			}
 			consume(step % 2)
