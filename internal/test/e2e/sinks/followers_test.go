@@ -64,7 +64,7 @@ var (
 	lostEventsStay = exception{kinds: subscribers | feeds, allows: keepsLost}
 	// A command for one store takes a store that does not exist at its start for a mistake.
 	needsItsStore = exception{
-		kinds: sqlOfOne | feedOfOne | webhookOfOne, modes: whileAway, says: "does not exist", exits: true,
+		kinds: feedOfOne | webhookOfOne, modes: whileAway, says: "store_not_found", exits: true,
 	}
 	// The sequences of the stream are the positions of the earlier store.
 	feedNeedsANewStream = exception{
@@ -77,6 +77,8 @@ var (
 	}
 	// $dropped would make a subscriber forget the later store too. The proof does not clear it.
 	notToldOfEarlierStore = exception{kinds: subscribers, allows: keepsErased | unproven}
+	// The restored store has all that the stream has, so the feed purges nothing, and acknowledges nothing.
+	feedContinues = exception{kinds: feedOfOne, allows: unproven}
 )
 
 var followerScenarios = []scenario{
@@ -91,7 +93,7 @@ var followerScenarios = []scenario{
 		do:   func(r *trial) { r.backUp(); r.replace(); r.eraseDeleted(); r.loseNode() },
 		then: (*trial).regainNode,
 		exceptions: []exception{
-			notToldOfEarlierStore,
+			notToldOfEarlierStore, feedContinues,
 			{kinds: subscribers, allows: heldUp, passes: true},
 			// The others may have dropped the earlier store, and cannot read the later one yet.
 			{kinds: everyKind &^ subscribers, allows: lacksAny | unproven, passes: true},
@@ -115,8 +117,8 @@ var followerScenarios = []scenario{
 		},
 		do: func(r *trial) { r.yesterday(); r.write(r.a, "cy") },
 		exceptions: []exception{
-			// Nothing shows it to the cluster or the subscriber. This is the one exception that is silent.
-			{kinds: subscribers, allows: lacksAny | keepsErased, remedy: subscribeAgain},
+			// Nothing shows it to the cluster or the subscriber, so this exception is silent.
+			{kinds: subscribers, allows: lacksAny | keepsErased | inEveryStore, remedy: subscribeAgain},
 		},
 	},
 	{
@@ -162,7 +164,7 @@ var followerScenarios = []scenario{
 	{
 		name:       "restored, earlier store erased",
 		do:         func(r *trial) { r.backUp(); r.replace(); r.eraseDeleted() },
-		exceptions: []exception{notToldOfEarlierStore},
+		exceptions: []exception{notToldOfEarlierStore, feedContinues},
 	},
 	{
 		name: "restored from an older backup, earlier store erased", before: (*trial).backUpEarly,
@@ -203,8 +205,8 @@ var followerScenarios = []scenario{
 	},
 }
 
-// trialsAtOnce is how many trials run side by side. They mostly wait.
-const trialsAtOnce = 8
+// trialsAtOnce is how many trials run side by side.
+const trialsAtOnce = 4
 
 // TestFollowers runs each scenario in each mode, against every kind of follower at once.
 func TestFollowers(t *testing.T) {

@@ -127,6 +127,7 @@ func (f *follower) command(args ...string) process {
 	return command{f.c.StartCommand(f.T, []string{
 		"QUORATE_USER=" + f.trial.name, "QUORATE_PASSWORD=" + f.token(), "QUORATE_DATABASE=" + f.url,
 		"QUORATE_WEBHOOK_SECRET=" + webhookSecret, "QUORATE_TIMEOUT=1m",
+		"GOMAXPROCS=1", // dozens of these processes share the machine
 	}, args...)}
 }
 

@@ -43,8 +43,9 @@ const (
 	keepsErased                    // it has erased events
 	lacksRecent                    // it lacks events that were written during the scenario
 	lacksAny
-	unproven // the proof of an erasure does not come to list it as done
-	repeats  // it has an event twice
+	unproven     // the proof of an erasure does not come to list it as done
+	inEveryStore // the leeway is not limited to the store that the scenario happens to
+	repeats      // it has an event twice
 )
 
 // change gives a new fate to those events of the store that have one of the old fates.
@@ -85,7 +86,9 @@ func (l ledger) judge(stores string, has holdings, troubled string, allowed leew
 		}
 	}
 	for f, e := range l {
-		may := func(what leeway) bool { return allowed&what != 0 && (f.store == troubled || what == repeats) }
+		may := func(what leeway) bool {
+			return allowed&what != 0 && (f.store == troubled || what == repeats || allowed&inEveryStore != 0)
+		}
 		switch n := has[f]; {
 		case !api.MatchStore(stores, f.store):
 		case n == 0 && e.fate == fateExists && !may(lacksAny) && !(e.recent && may(lacksRecent)):

@@ -217,7 +217,9 @@ func (r *trial) until(what string, ok func() error) {
 	}
 	defer tick.Stop()
 	var last error
-	defer func(t time.Time) { r.Logf("DEV %s %v %.150q", what, time.Since(t).Round(time.Millisecond), fmt.Sprint(last)) }(time.Now())
+	defer func(t time.Time) {
+		r.Logf("DEV %s %v %.150q", what, time.Since(t).Round(time.Millisecond), fmt.Sprint(last))
+	}(time.Now())
 	for err := ok(); err != nil; err = ok() {
 		last = err
 		if now := <-tick.C; now.After(deadline) {
