@@ -110,7 +110,10 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 		}
 	}
 	err := v.Store.Report(ctx, v.Name, now)
-	r.lastSent, r.refused = nil, isAnswer(err) && ctx.Err() == nil && !errors.Is(err, api.ErrPositionUnknown)
+	again, _ := retryable(err) // the call may give up before its deadline, as when the store has no leader
+	r.lastSent = nil
+	r.refused = isAnswer(err) && ctx.Err() == nil && !errors.Is(err, api.ErrPositionUnknown) &&
+		(!again || errors.Is(err, api.ErrFeature))
 	if err == nil {
 		r.lastSent = &now
 	}
