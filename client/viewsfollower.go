@@ -122,6 +122,9 @@ func (f *viewFollower) report(ctx context.Context, onlyNews bool) error {
 	if status.CaughtUp && status.Stuck <= fewStuck {
 		r.CaughtUpMS = 1
 	}
+	if fallen && f.started { // at once, since a write after the gap would hide the gap from Locate
+		f.job.reload(errRewound)
+	}
 	f.unsent = f.unsent || fallen || f.rewound != was
 	due := !onlyNews && time.Since(f.sent) >= api.FollowerReportEvery
 	var err error

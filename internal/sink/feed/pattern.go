@@ -173,6 +173,13 @@ func (p *patternFeed) mark(ctx context.Context) (uint64, error) {
 	return p.highest, err
 }
 
+// isRewound reports whether the stream has gone back, and mark has yet to say so.
+func (p *patternFeed) isRewound() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.rewound
+}
+
 // look describes the stream, and notices if it has gone back. It holds the lock meanwhile, so that answers
 // cannot overtake one another.
 func (p *patternFeed) look(ctx context.Context) (*streamInfo, error) {

@@ -46,6 +46,9 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 	if err := p.checkConnections(ctx); err != nil {
 		return err
 	}
+	if p.isRewound() { // a message after the gap would hide the gap from locate
+		return client.ErrCheckpointMoved
+	}
 	defer p.holdUps.ifSlow("stream " + p.Stream + " is slow to take events")()
 	rest := slices.Clone(batches)
 	fail := func(b *client.StoreBatch, err error) {
