@@ -210,7 +210,6 @@ func (r *trial) backUpDestinations() {
 	}
 	r.startAll()
 	r.yesterday = func() {
-		r.rewound = true
 		r.asPostgres("drop database %s with (force)", "alter database %[1]s_old rename to %[1]s")
 		r.hub.Stop()
 		r.hub.Opts.StoreDir = old

@@ -90,6 +90,7 @@ type follower struct {
 	model        *model // nil for SQL and JetStream
 	gate         *gate
 	slow         sync.WaitGroup
+	blamed       bool // a proof has cleared it too early
 }
 
 func (r *trial) newFollower(index int) *follower {

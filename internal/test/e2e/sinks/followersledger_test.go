@@ -45,6 +45,7 @@ const (
 	lacksAny
 	unproven     // the proof of an erasure does not come to list it as done
 	inEveryStore // the leeway is not limited to the store that the scenario happens to
+	clearedEarly // a proof clears it while it has erased events
 	repeats      // it has an event twice
 )
 

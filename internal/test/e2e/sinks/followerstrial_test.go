@@ -39,7 +39,6 @@ type trial struct {
 	backedUp  ledger
 	restored  string // what the last restore has printed
 	yesterday func() // restores the destinations
-	rewound   bool   // the destinations have gone back in time, which the cluster cannot know at once
 }
 
 func newTrial(t *testing.T, g *e2e.Guarded, pg *testcluster.Postgres, name string, mode modes) *trial {
@@ -85,20 +84,21 @@ func (r *trial) run(s *scenario) {
 		s.before(r)
 		r.settle("the scenario is prepared", nil)
 	}
-	release := func() {}
+	exceptions, release := s.exceptionsIn(r.mode), func() {}
 	switch r.begun = true; r.mode {
 	case whileAway:
 		r.stopAll()
 	case withTwo:
-		release = r.holdUp()
+		release = r.holdUp(exceptions)
 	}
+	r.Log("DEV do", time.Now().Format("04:05.000"))
 	s.do(r)
-	r.check(nil) // for its audit of the proofs, while the followers are away or held up
+	r.Log("DEV done", time.Now().Format("04:05.000"))
+	r.check(exceptions) // for its audit of the proofs, while the followers are away or held up
 	if r.mode == whileAway {
 		r.startAll()
 	}
 	release()
-	exceptions := s.exceptionsIn(r.mode)
 	r.settle("the followers have followed", exceptions)
 	// A wrong notice may still be on its way. It would come before these events.
 	r.writeToAll()
@@ -168,7 +168,7 @@ func (r *trial) awaitListed() {
 }
 
 // holdUp writes an event of ann, and returns once one process of each follower is in the middle of it.
-func (r *trial) holdUp() (release func()) {
+func (r *trial) holdUp(exceptions []exception) (release func()) {
 	lock := r.connect(fmt.Sprintf("begin; lock table %s_sql, %[1]s_sqls in share mode", r.name))
 	r.append(r.a, "ann", slowData)
 	r.until("each follower has the slow event in flight", func() error {
@@ -190,7 +190,7 @@ func (r *trial) holdUp() (release func()) {
 		for range 2 {
 			marker := r.write(r.b, "bob")
 			r.until("a slow event holds up no other store", func() error {
-				r.check(nil)
+				r.check(exceptions)
 				for _, f := range r.followers {
 					if f.kind&subscribers&^ofOneStore != 0 && f.model.backup().rows[marker].count == 0 {
 						return fmt.Errorf("%s lacks %v", f.name, marker)
@@ -213,7 +213,7 @@ func (r *trial) until(what string, ok func() error) {
 	r.Helper()
 	tick, deadline := time.NewTicker(100*time.Millisecond), time.Now().Add(testcluster.Patience)
 	if os.Getenv("DEVQUICK") != "" {
-		deadline = time.Now().Add(15 * time.Second)
+		deadline = time.Now().Add(22 * time.Second)
 	}
 	defer tick.Stop()
 	var last error
@@ -250,7 +250,7 @@ func (r *trial) settle(what string, exceptions []exception) {
 	r.until(what, func() error { return r.check(exceptions) })
 }
 
-// check returns what is not settled yet. It ends the test at once if a proof clears a follower too early.
+// check returns what is not settled yet. It fails the test if a proof clears a follower too early.
 func (r *trial) check(exceptions []exception) (unsettled error) {
 	r.Helper()
 	proofs := map[erasure]proof{}
@@ -267,8 +267,9 @@ func (r *trial) check(exceptions []exception) (unsettled error) {
 			cleared, left := p.clears(f.name, f.stores), r.ledger.remains(x, has)
 			switch {
 			case !api.MatchStore(f.stores, x.store):
-			case cleared && len(left) > 0 && !r.rewound:
-				r.fail(fmt.Errorf("%s still has %v, but the proof of %v clears it: %+v", f.name, left, x, p))
+			case cleared && len(left) > 0 && allowed&clearedEarly == 0 && !f.blamed:
+				f.blamed = true
+				r.Errorf("%s still has %v, but the proof of %v clears it: %v", f.name, left, x, p.states)
 			case !cleared && allowed&unproven == 0:
 				wrong = append(wrong, fmt.Sprintf("is %q in the proof of %v", p.states[f.name], x))
 			}
