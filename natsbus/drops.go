@@ -119,14 +119,17 @@ func (d *drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *ap
 	case q.Nack != nil:
 		d.giveBack(&q)
 		return a, nil
-	case d.isLeased(&q) || d.mayHaveOrphans(&q):
+	case d.isLeased(&q):
 		return a, nil
 	}
+	early := d.mayHaveOrphans(&q) // a notice that is never delivered need not wait for them
 	switch overtaken, err := d.isOvertaken(&q, known); {
 	case err != nil:
 		return a, err
 	case overtaken:
 		return dropAnswer{Settled: true}, be.Config.Eraser.Overtake(ctx, q.Erasure.StoreErasure, q.Subscription)
+	case early:
+		return a, nil
 	}
 	return dropAnswer{Attempt: d.lease(&q)}, nil
 }
