@@ -119,7 +119,7 @@ var followerScenarios = []scenario{
 			// The cluster cannot know it before the follower notices.
 			{kinds: everyKind, allows: clearedEarly, passes: true},
 			// Nothing shows it to the cluster or the subscriber, so this exception is silent.
-			{kinds: subscribers, allows: lacksAny | keepsErased | inEveryStore, remedy: subscribeAgain},
+			{kinds: subscribers, allows: lacksAny | keepsErased | inEveryStore, remedy: startOver},
 		},
 	},
 	{

@@ -233,6 +233,12 @@ func startAgain(*follower) {}
 
 func deleteStream(f *follower) { f.must(f.js.DeleteStream(f.Context(), f.name)) }
 
+// startOver also empties the destination, since a new subscription is not told of earlier erasures.
+func startOver(f *follower) {
+	f.model.change(func() error { clear(f.model.rows); return nil })
+	subscribeAgain(f)
+}
+
 func subscribeAgain(f *follower) {
 	if api.IsPattern(f.stores) {
 		f.operate("follower", "delete", f.name)

@@ -54,6 +54,13 @@ func newTrial(t *testing.T, g *e2e.Guarded, pg *testcluster.Postgres, name strin
 	r.url = pg.URLOf(name, name)
 	r.db = r.connect("")
 	r.grant(name + "-*")
+	t.Cleanup(func() { // or the stores of all trials would keep the shared cluster busy
+		for _, store := range r.stores {
+			ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+			r.cl.DeleteStore(ctx, store, api.ConfigDeleteRequest{}) // the test does not depend on it
+			cancel()
+		}
+	})
 	for index := range kindNames {
 		r.followers = append(r.followers, r.newFollower(index))
 	}
@@ -167,10 +174,14 @@ func (r *trial) awaitListed() {
 	})
 }
 
-// holdUp writes an event of ann, and returns once one process of each follower is in the middle of it.
+// holdUp writes an event, of ann if possible, and returns once one process of each follower is in the middle of it.
 func (r *trial) holdUp(exceptions []exception) (release func()) {
 	lock := r.connect(fmt.Sprintf("begin; lock table %s_sql, %[1]s_sqls in share mode", r.name))
-	r.append(r.a, "ann", slowData)
+	if slices.Contains(r.erasures, erasure{r.a, "ann"}) {
+		r.append(r.a, "bob", slowData)
+	} else {
+		r.append(r.a, "ann", slowData)
+	}
 	r.until("each follower has the slow event in flight", func() error {
 		for _, f := range r.followers {
 			caught := f.gate.caught.Load()
