@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"syscall"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -125,10 +126,10 @@ func (r *trial) replace() {
 func (r *trial) fill(store string) {
 	r.operate("store", "update", store, "--max-bytes", "100KB")
 	r.until(store+" is full", func() error {
-		padding := make([]byte, 30<<10)
+		padding := make([]byte, 10<<10)
 		rand.Read(padding)
 		events := []api.NewEvent{{Type: "Noted", Data: fmt.Appendf(nil, `"fill-%d"`, len(r.ledger))}}
-		events[0].Metadata = fmt.Appendf(nil, `{"padding":"%x"}`, padding[:10<<10])
+		events[0].Metadata = fmt.Appendf(nil, `{"padding":"%x"}`, padding)
 		_, err := r.cl.Store(store).Append(e2e.Patiently(r.T), "eve", events, client.Any)
 		if errors.Is(err, api.ErrStoreFull) {
 			return nil
@@ -210,12 +211,22 @@ func (r *trial) backUpDestinations() {
 	}
 	r.startAll()
 	r.yesterday = func() {
+		r.signalSQL(syscall.SIGSTOP) // a view that finds no database of its name exits, and says so
 		r.asPostgres("drop database %s with (force)", "alter database %[1]s_old rename to %[1]s")
+		r.signalSQL(syscall.SIGCONT)
 		r.hub.Stop()
 		r.hub.Opts.StoreDir = old
 		r.restartJetStream()
 		for m, state := range models {
 			m.change(func() error { m.modelState = state; return nil })
+		}
+	}
+}
+
+func (r *trial) signalSQL(s syscall.Signal) {
+	for _, f := range r.followers {
+		for i := 0; f.kind&sqlViews != 0 && i < len(f.processes); i++ {
+			f.processes[i].(command).Signal(s)
 		}
 	}
 }

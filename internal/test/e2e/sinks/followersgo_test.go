@@ -270,7 +270,9 @@ func (f *follower) startView() process {
 			return (&client.Views{
 				Stores: cl.Across(f.stores), Name: f.name, OnStuck: p.log,
 				Apply: f.applyBatch, Erase: f.eraseRows, Drop: f.dropRows,
-				Load: func(context.Context) (map[string]client.Progress, error) { return f.model.backup().progress, nil },
+				Load: func(context.Context) (map[string]client.Progress, error) {
+					return f.model.backup().progress, nil
+				},
 			}).Run(ctx)
 		}
 		at := f.model.backup().progress[f.stores]

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -98,9 +97,7 @@ func (r *trial) run(s *scenario) {
 	case withTwo:
 		release = r.holdUp(exceptions)
 	}
-	r.Log("DEV do", time.Now().Format("04:05.000"))
 	s.do(r)
-	r.Log("DEV done", time.Now().Format("04:05.000"))
 	r.check(exceptions) // for its audit of the proofs, while the followers are away or held up
 	if r.mode == whileAway {
 		r.startAll()
@@ -188,7 +185,8 @@ func (r *trial) holdUp(exceptions []exception) (release func()) {
 			if f.kind&sqlViews != 0 {
 				r.must(r.db.QueryRow(r.Context(), `select count(*) > 0 from pg_locks
 					where not granted and relation = $1::text::regclass
-					and database = (select oid from pg_database where datname = current_database())`, f.name).Scan(&caught))
+					and database = (select oid from pg_database where datname = current_database())`,
+					f.name).Scan(&caught))
 			}
 			if !caught {
 				return fmt.Errorf("%s has not", f.name)
@@ -223,16 +221,8 @@ func (r *trial) holdUp(exceptions []exception) (release func()) {
 func (r *trial) until(what string, ok func() error) {
 	r.Helper()
 	tick, deadline := time.NewTicker(100*time.Millisecond), time.Now().Add(testcluster.Patience)
-	if os.Getenv("DEVQUICK") != "" {
-		deadline = time.Now().Add(22 * time.Second)
-	}
 	defer tick.Stop()
-	var last error
-	defer func(t time.Time) {
-		r.Logf("DEV %s %v %.150q", what, time.Since(t).Round(time.Millisecond), fmt.Sprint(last))
-	}(time.Now())
 	for err := ok(); err != nil; err = ok() {
-		last = err
 		if now := <-tick.C; now.After(deadline) {
 			r.fail(fmt.Errorf("waited until %s:\n%w", what, err))
 		}
