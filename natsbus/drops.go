@@ -122,7 +122,12 @@ func (d *drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *ap
 	case d.isLeased(&q):
 		return a, nil
 	}
-	early := d.mayHaveOrphans(&q) // a notice that is never delivered need not wait for them
+	// A notice that is never delivered need not wait for orphans. But a store that was created after the erasure
+	// may be a restored one, whose subscription is about to be deleted.
+	early := d.mayHaveOrphans(&q)
+	if early && known.Created.After(q.Erasure.Time) {
+		return a, nil
+	}
 	switch overtaken, err := d.isOvertaken(&q, known); {
 	case err != nil:
 		return a, err
