@@ -159,8 +159,8 @@ var followerScenarios = []scenario{
 		exceptions: []exception{lostEventsStay, feedNeedsANewStream},
 	},
 	{
-		name: "stream erased, then restored from before", before: (*trial).backUp,
-		do: func(r *trial) { r.eraseAnn(); r.replace() },
+		name: "stream erased, then restored from before",
+		do:   func(r *trial) { r.backUp(); r.eraseAnn(); r.replace() },
 	},
 	{
 		name:       "restored, earlier store erased",
@@ -180,6 +180,8 @@ var followerScenarios = []scenario{
 			// The backup brings the subscription of one store back, at its old position.
 			{kinds: subscribers & ofOneStore, allows: lacksAny, warned: true, remedy: subscribeAgain},
 			{kinds: subscribers & ofOneStore, allows: keepsErased | unproven},
+			// A running subscriber may find its restored subscription before the restore has deleted it.
+			{kinds: subscribers, modes: whilePresent, allows: keepsErased | unproven},
 		},
 	},
 	{

@@ -90,6 +90,7 @@ func (r *trial) run(s *scenario) {
 		s.before(r)
 		r.settle("the scenario is prepared", nil)
 	}
+	r.awaitStarted()
 	exceptions, release := s.exceptionsIn(r.mode), func() {}
 	switch r.begun = true; r.mode {
 	case whileAway:
@@ -168,6 +169,21 @@ func (r *trial) awaitListed() {
 			}
 		}
 		return err
+	})
+}
+
+// awaitStarted waits until each command is past its start, where it treats a missing store differently.
+func (r *trial) awaitStarted() {
+	r.until("every command has started", func() error {
+		for _, f := range r.followers {
+			for _, p := range f.processes {
+				if _, is := p.(command); is && !strings.Contains(p.Output(), "caught up") &&
+					!strings.Contains(p.Output(), "standing by") {
+					return fmt.Errorf("%s has not", f.name)
+				}
+			}
+		}
+		return nil
 	})
 }
 
