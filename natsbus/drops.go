@@ -135,7 +135,13 @@ func (d *drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *ap
 		return a, err
 	case !due:
 		return dropAnswer{Settled: true}, nil
-	case d.leaseOf(q.origin()).until.After(time.Now()) || d.mayBeHeld(&q, s.Leadership().Since):
+	case d.leaseOf(q.origin()).until.After(time.Now()):
+		return a, nil
+	}
+	// A notice that is never delivered need not wait. But a store that was created after the erasure may be a
+	// restored one, whose subscription is about to be deleted.
+	early := d.mayBeHeld(&q, s.Leadership().Since)
+	if early && known.Created.After(q.Erasure.Time) {
 		return a, nil
 	}
 	switch overtaken, err := d.isOvertaken(&q, known); {
@@ -143,6 +149,8 @@ func (d *drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *ap
 		return a, err
 	case overtaken:
 		return dropAnswer{Settled: true}, be.Config.Eraser.Overtake(ctx, q.Erasure.StoreErasure, q.Subscription)
+	case early:
+		return a, nil
 	}
 	return d.lease(&q), nil
 }
