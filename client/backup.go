@@ -79,6 +79,9 @@ func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHe
 		Format: backupFormat, Store: s.name, Incarnation: record.Incarnation, Cluster: cluster, Version: api.Version,
 		Time: time.Now().UTC(), Options: record.Options, SameAs: record.SameAs,
 	}
+	if h.Followers, err = s.erasureFollowers(ctx); err != nil {
+		return nil, err
+	}
 	if len(before) == 0 {
 		return h, s.markErasures(ctx, h)
 	}

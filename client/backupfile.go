@@ -59,6 +59,8 @@ type BackupHeader struct {
 	Options     api.StoreOptions `json:"options"`
 	SameAs      []api.SameAs     `json:"same_as,omitempty"`   // set if the store was itself restored from a backup
 	Continues   string           `json:"continues,omitempty"` // for a part: the SHA-256 of the previous file
+	// Followers are the subscriptions that follow erasures, other than views.
+	Followers []string `json:"followers,omitempty"`
 }
 
 // SameStore reports whether both headers name the same cluster, store and incarnation.

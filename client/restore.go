@@ -71,8 +71,11 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 	if err := c.Store(store).restore(ctx, b, o); err != nil {
 		return fmt.Errorf("restore into %s: %w", store, err)
 	}
-	if err := c.Store(store).restartFollowers(ctx, b, o); err != nil {
-		return fmt.Errorf("store %s is restored, but consumers of patterns may skip its events; "+
+	if err = c.Store(store).restartFollowers(ctx, b, o); err == nil {
+		err = c.Store(store).registerFollowers(ctx, &b.Header)
+	}
+	if err != nil {
+		return fmt.Errorf("store %s is restored, but its consumers may miss events or erasures; "+
 			"repeat the restore to finish: %w", store, err)
 	}
 	return nil

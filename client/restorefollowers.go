@@ -8,6 +8,34 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
+// mostInHeader is how many names fill half of a backup's header at most.
+const mostInHeader = maxHeader / 2 / (api.MaxStoreName + len(`"",`))
+
+// erasureFollowers returns the value of BackupHeader.Followers.
+func (s *Store) erasureFollowers(ctx context.Context) (names []string, _ error) {
+	subs, err := s.Subscriptions(ctx)
+	for _, sub := range subs {
+		if sub.ID != 0 && sub.Erasures != "" && !sub.Config.View && len(names) < mostInHeader {
+			names = append(names, sub.Name)
+		}
+	}
+	return names, err
+}
+
+// registerFollowers makes the proofs of erasures wait for the backup's followers, before those have run again. A
+// copy under another name has none. It is safe to repeat.
+func (s *Store) registerFollowers(ctx context.Context, h *BackupHeader) error {
+	for i := 0; s.name == h.Store && i < len(h.Followers); i++ {
+		asking, cancel := context.WithTimeout(ctx, askPatience)
+		_, err := s.AckErased(asking, h.Followers[i], api.ErasedAckRequest{})
+		cancel()
+		if err != nil && !errors.Is(err, api.ErrSubscriptionNotFound) {
+			return err
+		}
+	}
+	return nil
+}
+
 // restartFollowers deletes the subscriptions that a backup has brought for consumers of patterns, if those
 // consumers do not have the events. Their next fetch creates them again. It is safe to repeat.
 func (s *Store) restartFollowers(ctx context.Context, b *Backup, o RestoreOptions) error {

@@ -186,7 +186,12 @@ func (j *viewJob) advance(ctx context.Context, v *visit) error {
 		}
 		if j.Drop != nil || j.Remote != nil {
 			v.change(func() { v.st.verify = true })
-			return j.drop(ctx, v)
+			if err := j.drop(ctx, v); err != nil || at.Incarnation != v.head.Incarnation {
+				return err
+			}
+			// The store has gone back in time. The checkpoint that it keeps may be a late report of lost events.
+			v.change(func() { v.st.state.loaded = at.Incarnation })
+			return nil
 		}
 		if v.head.Erasures > 0 { // the model stays in use, and a restored store's erasures concern its streams
 			return (&viewEraser{View: j.viewOf(ctx, v)}).followStopped(ctx, v.head.Incarnation, err)

@@ -1,9 +1,11 @@
 package natsbus
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/server/cluster"
 )
 
 // A node repeats a write after an unknown outcome only if that cannot remove what was written in
@@ -12,6 +14,7 @@ func TestWhichWritesANodeRepeats(t *testing.T) {
 	b, _, open := lone(t)
 	open("orders", 1)
 	to := b.node.routes.Get("orders")
+	b.backend.Load().Directory = new(cluster.Directory) // its upgrade is unfinished
 	// These verbs are not routed to a store's leader, and no node repeats them.
 	tried := map[string]bool{
 		"cluster.transfer": true, "cluster.verify": true, "cluster.fetch": true, "cluster.ack": true,
@@ -74,7 +77,7 @@ func TestWhichWritesANodeRepeats(t *testing.T) {
 	} {
 		r, _ := asked(t, b, "es."+row.subject, row.body)
 		w, err := r.verb.write(b.writes, r, to)
-		if err != nil {
+		if err != nil && !errors.Is(err, api.ErrFeature) {
 			t.Errorf("%s %s: %v", row.subject, row.body, err)
 		} else if w.Repeatable != row.repeats {
 			t.Errorf("%s %s: repeated is %v, want %v", row.subject, row.body, w.Repeatable, row.repeats)

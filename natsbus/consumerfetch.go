@@ -28,10 +28,11 @@ type consumerFetch struct {
 	*consumers
 	consumerScope
 	api.FetchRequest
-	r     *request
-	until time.Time
-	most  int // bytes of events that the reply may have
-	bytes int // of the events taken so far
+	r          *request
+	until      time.Time
+	recoveries int // see receipt
+	most       int // bytes of events that the reply may have
+	bytes      int // of the events taken so far
 
 	mu       sync.Mutex     // guards ackWaits
 	ackWaits map[string]int // see api.SubscriptionFetchResponse; of the stores that have delivered events
@@ -43,7 +44,8 @@ func (cs *consumers) fetch(r *request) {
 	if !r.decode(&f.FetchRequest) {
 		return
 	}
-	f.consumerScope = consumerScope{be.Config, r.asker, r.subject.Name, f.Stores}
+	f.consumerScope, f.recoveries = consumerScope{be.Config, r.asker, r.subject.Name, f.Stores},
+		be.Directory.Recoveries()
 	f.until, r.waits = time.Now().Add(time.Duration(f.WaitMS)*time.Millisecond), f.WaitMS > 0
 	if cs.server.Behind(r.asker, r.msg.Reply) {
 		f.most = largeReply
@@ -230,7 +232,9 @@ func (f *consumerFetch) resultOf(got *api.SubscriptionFetchResponse, q delivery.
 	res, size := worklist.Result{Lag: got.Lag, Events: make([]api.FetchedEvent, len(got.Events))}, 0
 	for i, e := range got.Events {
 		res.Events[i] = api.FetchedEvent{DeliveredEvent: e, Store: got.Store, Incarnation: got.Incarnation}
-		res.Events[i].Receipt = receipt{got.Store, got.Incarnation, got.ID, e.Position, e.Erasure, e.Attempt}.String()
+		res.Events[i].Receipt = receipt{
+			got.Store, got.Incarnation, got.ID, e.Position, e.Erasure, e.Attempt, f.recoveries,
+		}.String()
 		size += replica.EventBytes(&e.Event)
 	}
 	if len(got.Events) > 0 {
@@ -266,10 +270,10 @@ func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
 	}
 	res := worklist.Result{Erased: !c.Settled}
 	if c.Attempt > 0 {
+		r := receipt{store: e.Store, incarnation: e.Incarnation, id: c.Lease, recoveries: f.recoveries}
 		res.Events = []api.FetchedEvent{{
 			DeliveredEvent: api.DeliveredEvent{Event: e.Event(), Attempt: c.Attempt}, Store: e.Store,
-			Incarnation: e.Incarnation, Receipt: receipt{store: e.Store, incarnation: e.Incarnation,
-				id: c.Lease}.String(),
+			Incarnation: e.Incarnation, Receipt: r.String(),
 		}}
 	}
 	return res

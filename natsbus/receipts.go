@@ -19,23 +19,24 @@ type receipt struct {
 	store                              string
 	incarnation, id, position, erasure uint64
 	attempt                            int
+	recoveries                         int // of the cluster; after another one, the position may be that of another event
 }
 
 func (r receipt) String() string {
 	b := append(make([]byte, 0, 64), r.store...)
-	for _, n := range []uint64{r.incarnation, r.id, r.position, r.erasure, uint64(r.attempt)} {
+	for _, n := range []uint64{r.incarnation, r.id, r.position, r.erasure, uint64(r.attempt), uint64(r.recoveries)} {
 		b = strconv.AppendUint(append(b, '.'), n, 10)
 	}
 	return string(b)
 }
 
 func parseReceipt(text string) (receipt, bool) {
-	var n [5]uint64
+	var n [6]uint64
 	parts := strings.SplitN(text, ".", len(n)+1)
 	for i, part := range parts[1:] {
 		n[i], _ = strconv.ParseUint(part, 10, 63)
 	}
-	r := receipt{parts[0], n[0], n[1], n[2], n[3], int(n[4])}
+	r := receipt{parts[0], n[0], n[1], n[2], n[3], int(n[4]), int(n[5])}
 	return r, r.String() == text && api.CheckStoreName(r.store) == nil && r.incarnation > 0 &&
 		(r.position == 0 || r.erasure == 0)
 }
@@ -115,7 +116,8 @@ func verdictsOf(receipts []string, q *api.NackRequest) (list []*verdict, _ *api.
 			return nil, api.ErrBadRequest.With("receipts[%d]: %.100q is not a receipt; copy it from the fetch's reply",
 				i, text)
 		}
-		group := receipt{store: r.store, incarnation: r.incarnation, id: r.id, erasure: r.erasure}
+		group := receipt{store: r.store, incarnation: r.incarnation, id: r.id, erasure: r.erasure,
+			recoveries: r.recoveries}
 		key := group
 		key.position = min(r.position, 1)
 		v := byGroup[key]
@@ -146,6 +148,9 @@ func verdictsOf(receipts []string, q *api.NackRequest) (list []*verdict, _ *api.
 }
 
 func (cs *consumers) settleOne(asker *server.Asker, name string, v *verdict, nack bool) (done int, _ *api.Error) {
+	if v.recoveries != cs.backend.Load().Directory.Recoveries() {
+		return 0, nil
+	}
 	if len(v.Positions) == 0 && v.erasure == 0 {
 		return cs.drops.settle(asker, name, v, nack)
 	}

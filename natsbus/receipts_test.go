@@ -12,8 +12,8 @@ import (
 func TestReceiptsAreGroupedByTheRequestThatSettlesThem(t *testing.T) {
 	var receipts []string
 	for _, r := range []receipt{
-		{"a", 1, 7, 1, 0, 1}, {"b", 1, 7, 1, 0, 2}, {"a", 1, 7, 2, 0, 3}, {"a", 2, 7, 1, 0, 1}, {"a", 1, 7, 0, 4, 1},
-		{store: "a", incarnation: 1},
+		{"a", 1, 7, 1, 0, 1, 0}, {"b", 1, 7, 1, 0, 2, 0}, {"a", 1, 7, 2, 0, 3, 0}, {"a", 2, 7, 1, 0, 1, 0},
+		{"a", 1, 7, 0, 4, 1, 0}, {store: "a", incarnation: 1},
 	} {
 		receipts = append(receipts, r.String())
 	}
@@ -31,10 +31,11 @@ func TestReceiptsAreGroupedByTheRequestThatSettlesThem(t *testing.T) {
 }
 
 func TestBadReceiptsAreRefusedBeforeAnyIsSent(t *testing.T) {
-	const good = "a.1.7.1.0.1"
+	const good = "a.1.7.1.0.1.0"
 	for _, bad := range []string{
-		"", "a", "a.1.7.1.0", good + ".1", " " + good, "a.1.7.01.0.1", "a.0.7.1.0.1", "a.1.7.1.1.1", "*.1.7.1.0.1",
-		">.1.7.1.0.1", "a.1.7.-1.0.1", "a.1.7.1.0.99999999999999999999",
+		"", "a", "a.1.7.1.0.0", good + ".1", " " + good, "a.1.7.01.0.1.0", "a.0.7.1.0.1.0", "a.1.7.1.1.1.0",
+			"*.1.7.1.0.1.0",
+		">.1.7.1.0.1.0", "a.1.7.-1.0.1.0", "a.1.7.1.0.99999999999999999999.0",
 	} {
 		if _, err := verdictsOf([]string{good, bad}, new(api.NackRequest)); !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("%q: %v", bad, err)
@@ -48,8 +49,8 @@ func TestBadReceiptsAreRefusedBeforeAnyIsSent(t *testing.T) {
 		"none":                  {nil, api.NackRequest{}, api.ErrBadRequest},
 		"too many":              {slices.Repeat([]string{good}, api.MaxFetch+1), api.NackRequest{}, api.ErrTooLarge},
 		"too many delays":       {[]string{good}, api.NackRequest{LaterMS: api.Delays{1, 2}}, api.ErrBadRequest},
-		"park an erased stream": {[]string{good, "a.1.7.0.1.1"}, api.NackRequest{Park: true}, api.ErrBadRequest},
-		"park an erased store":  {[]string{good, "a.1.0.0.0.0"}, api.NackRequest{Park: true}, api.ErrBadRequest},
+		"park an erased stream": {[]string{good, "a.1.7.0.1.1.0"}, api.NackRequest{Park: true}, api.ErrBadRequest},
+		"park an erased store":  {[]string{good, "a.1.0.0.0.0.0"}, api.NackRequest{Park: true}, api.ErrBadRequest},
 	} {
 		if _, err := verdictsOf(c.receipts, &c.nack); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v", name, err)

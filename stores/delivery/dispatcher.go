@@ -3,6 +3,7 @@ package delivery
 import (
 	"context"
 	"errors"
+	"math"
 	"sync"
 	"time"
 
@@ -116,6 +117,8 @@ func (x *dispatcher) restored() {
 	if x.term != 0 && x.pusher != nil {
 		x.wg.Go(x.startPush) // ends when the push subscriptions have started
 	}
+	// The backup's cursors say nothing of what the earlier store has had in flight.
+	x.takeover = takeover{x.store.Stamp(), math.MaxUint64, map[string]bool{}}
 	x.swept = 0
 	x.sweepLocked()
 }

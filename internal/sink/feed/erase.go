@@ -98,14 +98,15 @@ func (f *JetStream) followErasedStore(ctx context.Context) error {
 	err := f.Store.SettleErased(ctx, f.ReportAs, func(e api.StoreErasure) error {
 		info, err := f.api.info(ctx, "")
 		if err != nil || info.Config.Metadata[keyStore] != e.Store ||
-			number(info.Config.Metadata[keyIncarnation]) > e.Incarnation || info.State.Msgs == 0 {
+			number(info.Config.Metadata[keyIncarnation]) > e.Incarnation || info.State.LastSeq == 0 {
 			return err
 		}
-		if info.Config.NoPurge {
+		if info.Config.NoPurge && info.State.Msgs > 0 {
 			return errDenied
 		}
-		s := &stream{JetStream: f, config: info.Config}
-		if err := s.note(ctx, map[string]string{keyDropped: decimal(e.Incarnation)}); err != nil {
+		s := &stream{JetStream: f, config: info.Config, dropped: true}
+		if err := s.note(ctx, map[string]string{keyDropped: decimal(e.Incarnation)}); err != nil ||
+			info.Config.NoPurge {
 			return err
 		}
 		purged, err := f.api.purge(ctx, "", 0)

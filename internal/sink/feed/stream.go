@@ -31,6 +31,7 @@ const (
 type stream struct {
 	*JetStream
 	created   int64                  // in Unix seconds
+	dropped   bool                   // it is being emptied, since its store is erased
 	remote    bool                   // the stream may be on the other side of a leaf node
 	store     *api.StoreInfoResponse // as of when the stream was opened
 	strangers uint64                 // number of messages from other programs, found when the stream was opened
@@ -124,7 +125,14 @@ func (s *stream) createWith(ctx context.Context, config jetstream.StreamConfig) 
 	return info, s.explain("create", err)
 }
 
-func (s *stream) subjects() []string { return []string{s.Stream + ".>", s.Stream} }
+// subjects returns the subjects that the stream takes. Once its store is erased it takes no events, not even those
+// that another process has already sent.
+func (s *stream) subjects() []string {
+	if s.dropped {
+		return []string{s.Stream}
+	}
+	return []string{s.Stream + ".>", s.Stream}
+}
 
 // eventAfter returns the store's next event, or the zero value.
 func (s *stream) eventAfter(ctx context.Context, position uint64) (api.Event, error) {
