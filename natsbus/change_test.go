@@ -14,7 +14,7 @@ func TestWhichWritesANodeRepeats(t *testing.T) {
 	b, _, open := lone(t)
 	open("orders", 1)
 	to := b.node.routes.Get("orders")
-	b.backend.Load().Directory = new(cluster.Directory) // its upgrade is unfinished
+	b.node.backend.Load().Directory = new(cluster.Directory) // its upgrade is unfinished
 	// These verbs are not routed to a store's leader, and no node repeats them.
 	tried := map[string]bool{
 		"cluster.transfer": true, "cluster.verify": true, "cluster.fetch": true, "cluster.ack": true,

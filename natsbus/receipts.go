@@ -19,7 +19,8 @@ type receipt struct {
 	store                              string
 	incarnation, id, position, erasure uint64
 	attempt                            int
-	recoveries                         int // of the cluster; after another one, the position may be that of another event
+	// recoveries counts those of the cluster. After another one, the position may be that of another event.
+	recoveries int
 }
 
 func (r receipt) String() string {
