@@ -114,7 +114,7 @@ func (f *Follower) Reaches(store string) bool {
 type FollowerResponse struct {
 	Reply
 	Follower
-	// Twins counts the other followers that have the same name and pattern, and another destination. The
+	// Twins counts the other followers that have the same name, an overlapping pattern, and another destination. The
 	// stores cannot tell them apart, so proofs of erasures show them all as FollowerUnknown.
 	Twins int `json:"twins,omitempty"`
 }
@@ -133,7 +133,10 @@ type FollowerProgress struct {
 	Covers int    `json:"covers"`           // the number of those stores
 	Lag    uint64 `json:"lag"`              // summed over them
 	Owed   int    `json:"owed,omitempty"`   // the stores, existing or erased, in which it owes an erasure
-	Unsure int    `json:"unsure,omitempty"` // the stores that may be further than is known
+	Parked uint64 `json:"parked,omitempty"` // summed over them too
+	// Shared is set if a follower that the list leaves out has the same name, and so may use the same subscriptions.
+	Shared bool `json:"shared,omitempty"`
+	Unsure int  `json:"unsure,omitempty"` // the stores that may be further than is known
 }
 
 // FollowersResponse lists followers in name order.

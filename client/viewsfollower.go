@@ -163,6 +163,9 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 		}
 	}
 	f.last, f.sent, f.unsent = r, time.Now(), false
+	if res != nil && res.Twins > 0 { // once they are retired, proofs wait for the next report
+		f.sent = time.Time{}
+	}
 	t.change(func() { t.refused = err })
 	return nil
 }

@@ -79,6 +79,7 @@ type followerStatus struct {
 	Stuck    int       `json:"stuck,omitempty"`
 	Mark     uint64    `json:"mark,omitempty"`
 	Rewound  bool      `json:"rewound,omitempty"`
+	Heir     bool      `json:"heir,omitempty"` // it has not caught up since a twin was retired, whose acknowledgements stay
 }
 
 func (p *projection) applyFollower(e api.Event) error {
@@ -106,6 +107,7 @@ type Follower struct {
 	api.Follower
 	From         uint64               // the position in the config store after which it owes the erasures of stores
 	DroppedSince time.Time            // see followerRecord
+	heir         bool                 // see followerStatus
 	caughtUp     time.Time            // see followerStatus
 	lost         map[string]time.Time // see followerRecord
 }
@@ -116,7 +118,7 @@ func newFollower(r *followerRecord, status followerStatus) *Follower {
 			ID: r.id(), Name: r.Name, User: r.User, FollowerSpec: r.FollowerSpec, Reach: r.Reach, Created: r.Created,
 			Seen: status.Seen, Stuck: status.Stuck, Mark: status.Mark, Rewound: status.Rewound,
 		},
-		From: r.From, DroppedSince: r.DroppedSince, caughtUp: status.CaughtUp, lost: r.Lost,
+		From: r.From, DroppedSince: r.DroppedSince, heir: status.Heir, caughtUp: status.CaughtUp, lost: r.Lost,
 	}
 }
 
@@ -163,9 +165,14 @@ func (f *Follower) Lag(position uint64, changed time.Time) uint64 {
 	return position
 }
 
-// IsTwin reports whether the two write to different destinations under one name.
+// IsTwin reports whether the two may write to different destinations under one name.
 func (f *Follower) IsTwin(other *Follower) bool {
-	return f.Name == other.Name && f.Destination != other.Destination
+	return f.Name == other.Name && (f.Destination != other.Destination || f.View && f.Stores != other.Stores)
+}
+
+// overlaps reports whether one's pattern covers the other's.
+func (f *Follower) overlaps(other *Follower) bool {
+	return api.MatchStore(f.Stores, other.Stores) || api.MatchStore(other.Stores, f.Stores)
 }
 
 // FollowerList is all followers, in name order. It never changes.
@@ -202,6 +209,9 @@ func (l FollowerList) Find(name, user string, spec api.FollowerSpec) *Follower {
 func (l FollowerList) Doubt(f *Follower, store string, created time.Time) string {
 	if f.Rewound {
 		return "its destination was restored from a backup, and it is repeating the erasures"
+	}
+	if f.heir {
+		return "a retired follower of this name may have acknowledged in its place; that is settled when it has run"
 	}
 	for other := range l.In(store, created) {
 		if f.IsTwin(other) {

@@ -91,7 +91,7 @@ func (x *Followers) Report(
 	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}
 	all, err := x.All()
 	for _, other := range all {
-		if f.IsTwin(other) && other.Stores == f.Stores && other.User == f.User {
+		if f.IsTwin(other) && f.overlaps(other) && other.User == f.User {
 			res.Twins++
 		}
 	}
@@ -182,6 +182,7 @@ func (x *Followers) note(record *followerRecord, r api.FollowerReport) (follower
 	old, refused := x.status(record)
 	next, now := old, time.Now().UTC()
 	next.Stuck, next.Mark = r.Stuck, max(old.Mark, r.Mark)
+	next.Heir = old.Heir && r.View && (r.CaughtUpMS == 0 || r.Stuck > 0)
 	if r.Rewound != nil {
 		next.Rewound, next.Mark = *r.Rewound, r.Mark
 	}
@@ -193,14 +194,38 @@ func (x *Followers) note(record *followerRecord, r api.FollowerReport) (follower
 		return old, refused
 	}
 	next.Seen = now
-	data, err := json.Marshal(next)
+	return next, x.put(record.id(), next)
+}
+
+func (x *Followers) put(id string, status followerStatus) *api.Error {
+	data, err := json.Marshal(status)
 	if err != nil {
-		return old, api.AsError(err)
+		return api.AsError(err)
 	}
-	_, refused = replica.Await(func(done replica.Done) *api.Error {
-		return x.s.cfg.Store.PutSnapshot(followerStream+record.id(), api.SnapshotPutRequest{Data: data}, done)
+	_, refused := replica.Await(func(done replica.Done) *api.Error {
+		return x.s.cfg.Store.PutSnapshot(followerStream+id, api.SnapshotPutRequest{Data: data}, done)
 	})
-	return next, refused
+	return refused
+}
+
+// bequeath marks the twins of a follower that is about to be retired. Acknowledgements go by name, so they would
+// otherwise count as the twins' own.
+func (x *Followers) bequeath(retired *Follower, all FollowerList) *api.Error {
+	for _, f := range all {
+		if !f.IsTwin(retired) || !f.overlaps(retired) {
+			continue
+		}
+		status, err := x.status(&followerRecord{Name: f.Name, User: f.User, FollowerSpec: f.FollowerSpec,
+			Created: f.Created})
+		status.Heir = true
+		if err == nil {
+			err = x.put(f.ID, status)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Delete forgets a follower of the user, or of any user for an admin. This node must lead the config store.
@@ -227,6 +252,9 @@ func (x *Followers) Delete(
 			"which quorate follower list shows", len(found), name)
 	}
 	f := found[0]
+	if err := x.bequeath(f, all); err != nil {
+		return nil, err
+	}
 	err = x.write(ctx, eventFollowerDeleted, &followerRecord{Name: f.Name, User: f.User, FollowerSpec: f.FollowerSpec})
 	return &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}, err
 }

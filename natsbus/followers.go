@@ -70,8 +70,11 @@ func (rs *reads) listFollowers(r *request) {
 		if err = cmp.Or(err, budget.TurnOf(ctx).Take(ctx)); err != nil {
 			return nil, err
 		}
+		hidden := map[string]bool{} // by name
 		all = slices.DeleteFunc(slices.Clone(all), func(f *configsvc.Follower) bool {
-			return f.User != r.asker.Name && !r.asker.Sees(api.ClusterStore)
+			hide := f.User != r.asker.Name && !r.asker.Sees(api.ClusterStore)
+			hidden[f.Name] = hidden[f.Name] || hide
+			return hide
 		})
 		owed, err := s.Eraser.Owed(all)
 		res := &api.FollowersResponse{
@@ -79,7 +82,7 @@ func (rs *reads) listFollowers(r *request) {
 		}
 		progress := map[*configsvc.Follower]*api.FollowerProgress{}
 		for i, f := range all {
-			res.Followers[i] = api.FollowerProgress{Follower: f.Follower, Owed: owed[f]}
+			res.Followers[i] = api.FollowerProgress{Follower: f.Follower, Owed: owed[f], Shared: hidden[f.Name]}
 			progress[f] = &res.Followers[i]
 		}
 		for row := range rs.heads.table.All() {
@@ -87,7 +90,7 @@ func (rs *reads) listFollowers(r *request) {
 			for f := range all.In(row.Store, created) {
 				b := backlogOf(f, row, created)
 				if !r.asker.Sees(row.Store) && !r.asker.Sees(api.ClusterStore) { // the user has lost its role
-					b.Lag = 0
+					b.Lag, b.Parked = 0, 0
 				}
 				addProgress(progress[f], b, unsure(row))
 			}
@@ -97,7 +100,7 @@ func (rs *reads) listFollowers(r *request) {
 }
 
 func addProgress(p *api.FollowerProgress, b heads.Backlog, unsure bool) {
-	p.Covers, p.Lag = p.Covers+1, p.Lag+b.Lag
+	p.Covers, p.Lag, p.Parked = p.Covers+1, p.Lag+b.Lag, p.Parked+b.Parked
 	if b.Owes {
 		p.Owed++
 	}

@@ -230,7 +230,7 @@ groups:
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#what-runs-where
 
       - alert: QuorateClusterAlert
-        expr: max by (job, cluster, kind) (quorate_alerts{kind=~"under_replicated|zone_at_risk|zone_missing|replica_behind|replicas_differ|not_serving|clock_wrong|backup_late|verification_late|migration|concentration"}) > 0
+        expr: max by (job, cluster, kind) (quorate_alerts{kind=~"under_replicated|zone_at_risk|zone_missing|replica_behind|replicas_differ|not_serving|clock_wrong|backup_late|verification_late|follower_silent|migration|concentration"}) > 0
         for: 5m
         labels:
           severity: warning

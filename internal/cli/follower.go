@@ -33,7 +33,7 @@ func (c *followerListCmd) Run(e *env) error {
 		}
 		return c.print(e, list, func(w *tabwriter.Writer) {
 			fmt.Fprintln(w,
-				"FOLLOWER\tPATTERN\tKIND\tUSER\tSTORES\tLAG\tSTUCK\tERASURES OWED\tLAST SEEN\tID\tDESTINATION")
+				"FOLLOWER\tPATTERN\tKIND\tUSER\tSTORES\tLAG\tPARKED\tSTUCK\tERASURES OWED\tLAST SEEN\tID\tDESTINATION")
 			for _, f := range list {
 				kind, lag, owed := "consumer", fmt.Sprint(f.Lag), fmt.Sprint(f.Owed)
 				if f.View {
@@ -45,9 +45,10 @@ func (c *followerListCmd) Run(e *env) error {
 				if !f.Erasures && !f.Dropped {
 					owed = "not followed"
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\n", f.Name, f.Stores, kind,
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%d\t%d\t%s\t%s\t%s\t%s\n", f.Name, f.Stores, kind,
 					shell.Cell(cmp.Or(f.User, "-")),
-					f.Covers, lag, f.Stuck, owed, f.Seen.Local().Format(time.DateTime), f.ID, shell.Cell(f.Destination))
+					f.Covers, lag, f.Parked, f.Stuck, owed, f.Seen.Local().Format(time.DateTime), f.ID,
+						shell.Cell(f.Destination))
 			}
 		})
 	})
@@ -92,6 +93,10 @@ func (c *followerDeleteCmd) Run(e *env) error {
 		}{f.Follower, deleted}, func(w *tabwriter.Writer) {
 			fmt.Fprintf(w, "follower %s of %s is retired, and its subscription is deleted in %s\n",
 				f.Name, f.Stores, english.Count(len(deleted), "store"))
+			if f.Owed > 0 {
+				fmt.Fprintf(w, "it owed erasures in %s, so its destination may keep erased data\n",
+					english.Count(f.Owed, "store"))
+			}
 		})
 	})
 }
@@ -102,8 +107,8 @@ func (c *followerDeleteCmd) choose(all []api.FollowerProgress) (*api.FollowerPro
 	})
 	switch len(found) {
 	case 0:
-		return nil, api.ErrConfigNotFound.With("there is no such follower %.80q; quorate follower list shows them",
-			c.Name)
+		return nil, api.ErrConfigNotFound.With("there is no such follower %.80q; quorate follower list shows them; "+
+			"only a cluster admin may retire those of other users", c.Name)
 	case 1:
 		return &found[0], nil
 	}
@@ -131,7 +136,7 @@ func (c *followerDeleteCmd) confirm(e *env, f *api.FollowerProgress) error {
 // onlyOf leaves out the stores whose subscription of that name is not the follower's, or also serves another.
 func onlyOf(stores []string, f *api.FollowerProgress, all []api.FollowerProgress) []string {
 	return slices.DeleteFunc(stores, func(store string) bool {
-		return !f.Reaches(store) || slices.ContainsFunc(all, func(other api.FollowerProgress) bool {
+		return f.Shared || !f.Reaches(store) || slices.ContainsFunc(all, func(other api.FollowerProgress) bool {
 			return other.ID != f.ID && other.Name == f.Name && other.Reaches(store)
 		})
 	})

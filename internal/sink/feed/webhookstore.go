@@ -131,7 +131,7 @@ func (w *storeWebhook) awaitSubscription(ctx context.Context) (info *api.Subscri
 			err = w.findAgain(ctx)
 		}
 		if w.Erasures && (errors.Is(err, api.ErrStoreNotFound) || errors.Is(err, api.ErrSubscriptionNotFound)) {
-			err = w.consume(ctx) // ends with one of these two errors
+			err = w.postDropped(ctx)
 		}
 		switch f, failed := errors.AsType[*failure](err); {
 		case failed && f.gone:
@@ -149,6 +149,21 @@ func (w *storeWebhook) awaitSubscription(ctx context.Context) (info *api.Subscri
 		return err
 	})
 	return info, err
+}
+
+// postDropped posts the notice of an erased store, if one is owed. It then fails as the store or the subscription
+// is missing, or returns once another process has created the subscription.
+func (w *storeWebhook) postDropped(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() { // ends with ctx
+		for watch.Pause(ctx, lookEvery) == nil {
+			if _, err := w.sub.Info(ctx); err == nil {
+				cancel()
+			}
+		}
+	}()
+	return w.consume(ctx)
 }
 
 // progress is the last known state of the subscription.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -103,7 +104,7 @@ func TestPatternFetchAtAnyNode(t *testing.T) {
 					t.Errorf("there is nothing to do, and the reply is %+v", res)
 				}
 			}
-			s.Prints("follower list", 0, "mail t-* consumer - 3 0 0 0")
+			s.Prints("follower list", 0, "mail t-* consumer - 3 0 0 0 0")
 		}
 		s.SleepThrough("an idle consumer", idle, stores...)
 		s.SleepThrough("the work of another store", func() {
@@ -389,6 +390,33 @@ func TestATenantsFollower(t *testing.T) {
 	})
 }
 
+// TestTwinsProveNothing: acknowledgements go by name, so those of two views of one name count for neither, even
+// after one is retired.
+func TestTwinsProveNothing(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 1))
+		st := s.Create("t-eu", api.StoreOptions{})
+		run := func(pattern string) {
+			s.Must(nil, (&client.Views{
+				Stores: s.Cl.Across(pattern), Name: "people",
+				Apply: func(context.Context, client.StoreBatch) error { return nil },
+				Erase: func(context.Context, string, []api.Erasure, client.ErasureMark) error { return nil },
+			}).CatchUp(e2e.Patiently(t)))
+		}
+		const proof = "stream erased t-eu s --followers --wait 5s"
+		run("t-*")
+		s.Must(st.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+		run("t-e*")
+		s.Prints(proof, 1, "two destinations share this name")
+		all, err := s.Cl.Followers(e2e.Patiently(t))
+		s.Must(all, err)
+		s.Prints("follower delete people --id "+all[1].ID, 0, "t-e* is retired", "deleted in 0 stores")
+		s.Prints(proof, 1, "a retired follower")
+		run("t-*")
+		s.Prints(proof, 0, "view people done")
+	})
+}
+
 // TestAFollowerThroughAnUpgrade: a consumer takes over the subscriptions of the last release without a repeat or
 // a gap. It waits while a node runs that release, and is registered once the upgrade is finished.
 func TestAFollowerThroughAnUpgrade(t *testing.T) {
@@ -438,5 +466,5 @@ func TestAFollowerThroughAnUpgrade(t *testing.T) {
 		}
 		return nil
 	})
-	s.Prints("follower list", 0, "mail t-* consumer - 1 0 0 0")
+	s.Prints("follower list", 0, "mail t-* consumer - 1 0 0 0 0")
 }

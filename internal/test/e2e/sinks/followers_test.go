@@ -172,8 +172,11 @@ var followerScenarios = []scenario{
 	},
 	{
 		name: "restored from an older backup, earlier store erased", before: (*trial).backUpEarly,
-		do:         func(r *trial) { r.replace(); r.eraseDeleted() },
-		exceptions: []exception{notToldOfEarlierStore, feedNeedsANewStream},
+		do: func(r *trial) { r.replace(); r.eraseDeleted() },
+		exceptions: []exception{
+			notToldOfEarlierStore, feedNeedsANewStream,
+			{kinds: feedOfOne, modes: whilePresent, allows: keepsErased, passes: true}, // it may have exited by then
+		},
 	},
 	{
 		name: "erased, then restored", before: (*trial).backUpEarly,
