@@ -118,6 +118,10 @@ func (f *JetStream) work(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	from := s.checkpoint()
+	if from.Incarnation > 1 && from.Incarnation == s.store.Incarnation {
+		// The stream has nothing of an earlier store, so this only acknowledges. If it fails, the next start does.
+		go f.followErasedStore(ctx) // ends with ctx
+	}
 	v := &client.View{
 		Store: f.Store, Name: f.ReportAs, BatchSize: window, Apply: p.apply,
 		Erase: s.erase, Erased: s.erasedMark(), KeepsErased: s.keepsErased(),
