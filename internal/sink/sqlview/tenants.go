@@ -27,7 +27,9 @@ type table struct {
 // slips returns a warning for each statement or function that may change the rows of other stores than the
 // event's. It goes by their words, so it does not see SQL in strings.
 func (f *File) slips() (warnings []string) {
-	statements := slices.DeleteFunc(slices.Clone(f.setup), func(s *statement) bool { return !s.begins("create") })
+	statements := slices.DeleteFunc(slices.Clone(f.setup), func(s *statement) bool {
+		return !s.begins("create") && !s.begins("alter")
+	})
 	for _, h := range f.handlers {
 		statements = append(statements, h.statements...)
 	}
@@ -70,8 +72,9 @@ func (f *File) slips() (warnings []string) {
 	}
 	for _, c := range changes {
 		name, t := c.words[0], tables[c.words[0]]
+		namesEvent := slices.Contains(c.statement, "event") || slices.Contains(c.statement, "stream")
 		if markedAllStores.MatchString(strings.Join(lines[max(c.line-20, 0):c.line], "\n")) ||
-			t.limits(c.verb, c.words, namesEventStore(c.statement, tables), slices.Contains(c.statement, "event")) {
+			t.limits(c.verb, c.words, namesEventStore(c.statement, tables), namesEvent) {
 			continue
 		}
 		column, fix := "store", "give the table a column store, and "
@@ -188,8 +191,12 @@ func namesEventStore(words []string, tables map[string]*table) bool {
 	}
 	ofTable := map[string]bool{} // the tables' names, the words after them, and the names of queries of them
 	for i, word := range words[1:] {
-		ofTable[word] = ofTable[word] || tables[word] != nil || tables[words[i]] != nil ||
-			i+2 < len(words) && words[i+2] == "(" && readsTable(words[i+3:])
+		ofTable[word] = ofTable[word] || tables[word] != nil || tables[words[i]] != nil
+		if i+3 < len(words) && words[i+2] == "(" && words[i+3] == "select" {
+			query, _ := cut(words[i+3:])
+			_, from := cut(query, "from")
+			ofTable[word] = ofTable[word] || len(from) > 0 && tables[from[0]] != nil && !namesEventStore(query, tables)
+		}
 	}
 	// Outside a query, a bare name is that of the table's column, if there is one.
 	ofTable[""] = slices.ContainsFunc(words, func(word string) bool {

@@ -43,6 +43,8 @@ func TestStatementsThatReachOtherStores(t *testing.T) {
 		`insert into plain select stream, 1 from event on conflict do nothing`,
 		`delete from a where (store, id) in (select store, id from a where id = (select stream from event))`,
 		`with t as (select store, id from a where id = (select stream from event)) delete from a using t where a.store = t.store`,
+		`with t as (select y.store from a y join event e on y.id = e.stream) delete from a using t where a.store = t.store`,
+		`do $$ begin delete from a x using a y where x.store = y.store and y.id = e.stream; end $$`,
 		`update a x set id = e.store from a y, event e where x.store = y.store and y.id = e.stream`,
 		`delete from a using event where (a.store = event.store and id = stream or n = 0)`,
 		`merge into plain p using event e on p.id = e.stream when not matched then insert values (e.store, 1)`,
