@@ -36,8 +36,8 @@ type FetchRequest struct {
 // DueStore is a store in which a subscription may have work.
 type DueStore struct {
 	Store string `json:"store"`
-	// Incarnation is 0 if the work is the notice of an erasure. A later store of that name must then not get the
-	// subscription yet, or the notice is never delivered.
+	// Incarnation is 0 if the store must not get the subscription yet: that would prevent the notice of an earlier
+	// store's erasure or, if the store is empty, a restore.
 	Incarnation uint64 `json:"incarnation,omitempty"`
 }
 

@@ -54,6 +54,8 @@ func (n *backedUp) answer(_ *nats.Conn, m *nats.Msg) []byte {
 			Incarnation: 1, Page: page.Encode(), Events: page.Count(), Next: r.After + uint64(page.Count()),
 			End: true, LastPosition: last, Applied: n.at,
 		})
+	case "subscriptions":
+		return reply(n.t, new(api.SubscriptionsResponse))
 	case "backup_keys":
 		set := n.sets[min(n.asked, len(n.sets)-1)]
 		n.asked++

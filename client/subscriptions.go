@@ -65,7 +65,7 @@ func (p *Subscriptions) Stuck() []StuckStore { return p.latest.Load().Stuck() }
 func (p *Subscriptions) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2[*Message, error] {
 	o.Erasures = o.Erasures || p.Erasures
 	return p.consume(ctx, o, api.FetchRequest{
-		Stores: p.across.pattern, Config: new(p.config), OnlyExisting: p.Prepare != nil, KeepExisting: p.Adjust != nil,
+		Stores: p.across.pattern, Config: new(p.config), OnlyExisting: p.Prepare != nil, KeepExisting: true,
 	}, false)
 }
 
@@ -92,7 +92,7 @@ func (p *Subscriptions) consume(
 		p.latest.Store(f)
 		c := &consumer{source: f, o: o, cancel: cancel}
 		c.run(run, yield)
-		if !f.waitsAtLeader() { // such a fetch may wait for long, and releases its events by itself
+		if !alone { // the fetch of one store may wait for long, and releases its events by itself
 			c.fetching.Wait()
 		}
 		f.work.Wait(context.WithoutCancel(ctx))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -25,15 +26,14 @@ type fetcher struct {
 	cancel  context.CancelCauseFunc
 	request api.FetchRequest
 	alone   bool
-	idle    bool           // the last reply had no store due; only messages uses it, and due
-	due     []api.DueStore // of the last reply
+	due     []api.DueStore // of the last reply; only messages uses it
 	work    watch.Tasks    // acks, nacks and calls of Prepare
 
 	mu       sync.Mutex // guards what follows
 	status   AcrossStatus
 	asking   bool
 	stuck    map[string]StuckStore
-	stores   map[string]*fetched // only with Prepare or Adjust
+	stores   map[string]*fetched // those that have had work
 	excepted map[string]*fetched // those that are being prepared, or have failed
 }
 
@@ -50,10 +50,9 @@ func (f *fetcher) messages(ctx context.Context, limit int) (list []*Message, _ e
 	r.Limit, r.Only = min(limit, api.MaxFetch), f.prepare(f.due)
 	r.Except, f.due = f.except(), nil
 	switch {
-	case f.waitsAtLeader():
+	case f.alone:
 		r.WaitMS = int(fetchWait.Milliseconds())
-	case len(r.Only) > 0:
-	case f.idle || f.hook() != nil: // a peek gets no events, so it need not outlive the loop
+	case len(r.Only) == 0: // a peek gets no events, so it need not outlive the loop
 		ctx, r.Peek, r.WaitMS = f.run, true, int(peekWait.Milliseconds())
 	}
 	ctx, cancel := context.WithTimeout(ctx, askAtMost)
@@ -67,17 +66,11 @@ func (f *fetcher) messages(ctx context.Context, limit int) (list []*Message, _ e
 	case again && f.run.Err() == nil:
 		f.change(func() { f.status.Err = err })
 		return nil, watch.Pause(f.run, staleAgain)
-	case f.alone || !f.waitsAtLeader() || !isAnswer(err):
+	default:
 		return nil, err
-	default: // the error of a pattern that is the name of one store
-		res = new(api.FetchResponse)
-		if refusal, _ := errors.AsType[*api.Error](err); !errors.Is(err, api.ErrStoreNotFound) {
-			res.Stuck, res.StuckStores = 1, []api.StoreFailure{{Store: r.Stores, Error: refusal}}
-		}
-		defer watch.Pause(f.run, firstRetry)
 	}
 	f.take(res)
-	f.idle, f.due = !res.Due, res.DueStores
+	f.due = res.DueStores
 	for _, e := range res.Events {
 		list = append(list, &Message{
 			DeliveredEvent: e.DeliveredEvent, Requested: began, receipt: e.Receipt, store: f.across.Store(e.Store),
@@ -117,27 +110,45 @@ func (f *fetcher) take(res *api.FetchResponse) {
 	}
 }
 
-// waitsAtLeader reports whether a fetch waits for events at the leader of one store, instead of peeking.
-func (f *fetcher) waitsAtLeader() bool { return !api.IsPattern(f.request.Stores) && f.hook() == nil }
-
-func (f *fetcher) hook() func(context.Context, *Store) error {
-	if f.Prepare != nil || f.Adjust == nil {
-		return f.Prepare
+// hook makes a store's subscription ready for this process. It is called once for each store, so that two versions
+// of a consumer do not keep undoing each other's settings.
+func (f *fetcher) hook(ctx context.Context, store *Store) error {
+	if f.Prepare != nil {
+		return f.Prepare(ctx, store)
 	}
-	return func(ctx context.Context, store *Store) error {
-		if err := f.Adjust(ctx, store); !errors.Is(err, api.ErrSubscriptionNotFound) {
-			return err
-		}
+	adjust := f.Adjust
+	if adjust == nil {
+		adjust = f.update
+	}
+	if err := adjust(ctx, store); !errors.Is(err, api.ErrSubscriptionNotFound) {
+		return err
+	}
+	switch res, err := store.Subscription(f.name).Create(ctx, f.config); {
+	case errors.Is(err, api.ErrStoreFull): // the fetch creates it regardless
 		return nil
+	case errors.Is(err, api.ErrSubscriptionExists), err == nil && !res.Created: // another process was faster
+		return adjust(ctx, store)
+	default:
+		return err
 	}
 }
 
-// prepare calls Prepare or Adjust for those of the stores that need it, and returns the ones that are ready. It
+// update gives an existing subscription the consumer's config.
+func (f *fetcher) update(ctx context.Context, store *Store) error {
+	sub, changes := store.Subscription(f.name), f.config.AsUpdate()
+	has, err := sub.Info(ctx)
+	if err != nil || has.Config.View { // the fetch refuses a view
+		return err
+	}
+	if wanted, _ := changes.Apply(has.Config); !reflect.DeepEqual(wanted, has.Config) {
+		_, err = sub.Update(ctx, changes)
+	}
+	return err
+}
+
+// prepare calls hook for those of the stores that need it, and returns the ones that are ready. It
 // waits only briefly, and fetches leave out a store until its call has succeeded.
 func (f *fetcher) prepare(stores []api.DueStore) []api.DueStore {
-	if f.hook() == nil {
-		return nil
-	}
 	var calls sync.WaitGroup
 	for _, due := range stores {
 		st := f.claim(due)
@@ -149,7 +160,7 @@ func (f *fetcher) prepare(stores []api.DueStore) []api.DueStore {
 			defer calls.Done()
 			ctx, cancel := context.WithTimeout(f.run, askAtMost)
 			defer cancel()
-			err := f.hook()(ctx, f.across.Store(due.Store))
+			err := f.hook(ctx, f.across.Store(due.Store))
 			f.change(func() {
 				st.ready, st.again = err == nil, time.Now().Add(retryPauseAfter(st.tries, len(f.stuck)))
 				if st.ready {

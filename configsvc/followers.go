@@ -217,7 +217,8 @@ func (x *Followers) bequeath(retired *Follower, all FollowerList) *api.Error {
 		}
 		status, err := x.status(&followerRecord{Name: f.Name, User: f.User, FollowerSpec: f.FollowerSpec,
 			Created: f.Created})
-		status.Heir = true
+		// With a mark, its progress is what the stores keep under the name.
+		status.Heir, status.Rewound = true, status.Rewound || status.Mark > 0
 		if err == nil {
 			err = x.put(f.ID, status)
 		}

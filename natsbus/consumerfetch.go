@@ -34,7 +34,8 @@ type consumerFetch struct {
 	most       int // bytes of events that the reply may have
 	bytes      int // of the events taken so far
 
-	mu       sync.Mutex     // guards ackWaits
+	mu       sync.Mutex     // guards what follows
+	held     int            // bytes of the node's budget for the visits' events; -1 once the fetch has ended
 	ackWaits map[string]int // see api.SubscriptionFetchResponse; of the stores that have delivered events
 }
 
@@ -50,6 +51,7 @@ func (cs *consumers) fetch(r *request) {
 	if cs.server.Behind(r.asker, r.msg.Reply) {
 		f.most = largeReply
 	}
+	defer f.end()
 	ctx, cancel := context.WithDeadline(cs.polls, f.until.Add(readTimeout))
 	defer cancel()
 	res := &api.FetchResponse{Reply: api.Reply{Type: api.TypeFetch}, Subscription: r.subject.Name}
@@ -59,7 +61,10 @@ func (cs *consumers) fetch(r *request) {
 	} else if err == nil {
 		err = f.fromStore(ctx, res)
 	}
-	if len(res.Events) > 0 && f.clientGone() {
+	if f.bytes > largeReply && cs.server.Behind(r.asker, r.msg.Reply) {
+		err = r.at.errBacklog()
+	}
+	if len(res.Events) > 0 && (err != nil || f.clientGone()) {
 		f.release(res.Events)
 		res.Events = nil
 	}
@@ -91,6 +96,30 @@ func (f *consumerFetch) ackUnawaited(events []api.FetchedEvent) {
 	if len(receipts) > 0 {
 		_, _ = f.settle(f.asker, f.subscription, receipts, nil)
 	}
+}
+
+// hold reserves memory for the events of a visit, until the fetch ends.
+func (f *consumerFetch) hold(bytes int) *api.Error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.held < 0 || bytes == 0 { // late events are released at once
+		return nil
+	}
+	if used, ok := f.r.at.memory.Acquire(f.r.share, bytes); !ok {
+		return api.ErrOverloaded.With("this user's fetches hold %d bytes at node %s, which is its share; "+
+			"send fewer at once, and retry", used, f.node.name)
+	}
+	f.held += bytes
+	return nil
+}
+
+func (f *consumerFetch) end() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.held > 0 {
+		f.r.at.memory.Release(f.r.share, f.held)
+	}
+	f.held = -1
 }
 
 // usesList reports whether a worklist serves the fetch. Otherwise it waits at the leader of its one store.
@@ -156,7 +185,9 @@ func (f *consumerFetch) fromPattern(ctx context.Context, res *api.FetchResponse)
 
 func (f *consumerFetch) dueStore(store string) api.DueStore {
 	known := f.records.Eraser.Standing(store)
-	if owes, _ := f.owes(known.Erasure); !known.Exists || f.Erasures && owes { // the visit reports an error
+	owes, _ := f.owes(known.Erasure) // the visit reports an error
+	row := f.heads.table.Find(store)
+	if !known.Exists || f.Erasures && owes || row == nil || row.Position == 0 && row.Backlog(f.subscription) == nil {
 		return api.DueStore{Store: store}
 	}
 	return api.DueStore{Store: store, Incarnation: known.Incarnation}
@@ -200,14 +231,18 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 		return res
 	}
 	if len(f.Only) > 0 && !slices.Contains(f.Only, api.DueStore{Store: v.Store, Incarnation: known.Incarnation}) {
-		return worklist.Result{More: true} // the consumer has not prepared this incarnation
+		if f.dueStore(v.Store).Incarnation != 0 {
+			return worklist.Result{More: true} // the consumer has not prepared this incarnation
+		}
+		_, err := f.hasSubscription(v.Store, name) // once the store answers, its head shows if it has events
+		return worklist.Result{Err: err}
 	}
 	q := delivery.Fetch{Incarnation: known.Incarnation, Update: !f.KeepExisting}
 	q.Limit, q.WaitMS, q.Erasures, q.Tentative = v.Limit, int(max(wait, 0).Milliseconds()), f.Erasures, true
 	subject.Verb = "subscription.create"
 	mayNotCreate := f.asker.Authorize(subject)
-	if mayNotCreate == nil && !f.OnlyExisting {
-		q.Config = f.Config
+	if !f.OnlyExisting {
+		q.Config, q.MayNotWrite = f.Config, mayNotCreate != nil
 	}
 	if record := f.follower(); record != nil {
 		q.Since = record.Created
@@ -217,7 +252,7 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	}
 	got, err := askInner[api.SubscriptionFetchResponse](f.writes, f.asker, v.Store, "subscription.fetch", name, q)
 	switch {
-	case errors.Is(err, api.ErrSubscriptionNotFound) && !f.OnlyExisting && mayNotCreate != nil:
+	case errors.Is(err, api.ErrForbidden) && mayNotCreate != nil:
 		return worklist.Result{Err: mayNotCreate}
 	case errors.Is(err, api.ErrStoreNotFound) && f.usesList(): // its row is about to say so
 		return res
@@ -241,6 +276,13 @@ func (f *consumerFetch) resultOf(got *api.SubscriptionFetchResponse, q delivery.
 		f.mu.Lock()
 		f.ackWaits[got.Store] = got.AckWaitMS
 		f.mu.Unlock()
+	}
+	if err := f.hold(size); err != nil {
+		for i := range res.Events { // only their receipts are needed
+			got.Events[i], res.Events[i].DeliveredEvent = api.DeliveredEvent{}, api.DeliveredEvent{}
+		}
+		f.release(res.Events)
+		return worklist.Result{Err: err}
 	}
 	// A page also ends before an event that would exceed its bytes, whose size is not known here.
 	res.More = len(got.Events) == q.Limit || size > visitBytes/2 || size > 0 && got.Events[0].Erasure > 0
@@ -282,7 +324,7 @@ func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
 // fits is worklist.Request.Fits. The first event always fits.
 func (f *consumerFetch) fits(e *api.FetchedEvent) bool {
 	size := sizeInReply(e)
-	if f.bytes > 0 && (f.bytes+size > f.most || f.r.acquire(size) != nil) {
+	if f.bytes > 0 && f.bytes+size > f.most {
 		return false
 	}
 	f.bytes += size

@@ -51,6 +51,7 @@ type consumer struct {
 	list atomic.Pointer[worklist.List] // nil until the first fetch
 
 	mu       sync.Mutex // guards what follows, and is held while the list is created or the consumer registered
+	missing  []string   // the nodes that were out of contact at the last fetch
 	reported time.Time
 	refusal  *api.Error // of the last report, unless that may pass
 	ackWait  int        // see api.FollowerSpec
@@ -130,7 +131,11 @@ func (c *consumer) enter(ctx context.Context, f *consumerFetch) (_ *worklist.Lis
 		}
 		unregistered = c.refusal
 	}
-	if c.list.Load() != nil {
+	// A node may have been lost with heads that this one has never seen, so the list is then built again.
+	missing := f.heads.gatherer.Missing()
+	lost := slices.ContainsFunc(missing, func(node string) bool { return !slices.Contains(c.missing, node) })
+	if c.list.Load() != nil && !lost {
+		c.missing = missing
 		return c.list.Load(), unregistered, nil
 	}
 	unsure, _, err := f.heads.confirm(ctx)
@@ -139,6 +144,7 @@ func (c *consumer) enter(ctx context.Context, f *consumerFetch) (_ *worklist.Lis
 	}
 	// The list outlives the request, and must not keep it in memory.
 	scope := f.consumerScope
+	c.missing = missing
 	c.list.Store(worklist.New(worklist.Config{
 		Table: f.heads.table, Subscription: f.subscription, Erasures: f.Erasures, Unsure: unsure,
 		Wanted: scope.wants, Visible: scope.asker.Sees, Erased: scope.erasedAfter,
@@ -165,7 +171,7 @@ func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
 	case known != nil && (known.Erasures || !f.Erasures):
 		if due {
 			if list := c.list.Load(); list != nil {
-				report.Stuck = list.Stuck()
+				report.Stuck = list.Stuck() + len(f.Except)
 			}
 			c.reported, c.refusal = time.Now(), nil
 			f.work.Go(func() { _ = send() }) // ends with the write's time limit; the next report makes up for it

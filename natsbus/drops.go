@@ -29,6 +29,7 @@ type drops struct {
 // lease is a notice that is in flight or delayed.
 type lease struct {
 	id       uint64 // differs for each delivery, also between nodes; 0 while the notice is delayed
+	acked    uint64 // an earlier delivery of this incarnation's notice was acknowledged while this one was in flight
 	attempts int
 	until    time.Time
 	config   api.SubscriptionConfig
@@ -89,8 +90,8 @@ func (d *drops) ask(q dropQuestion) (*dropAnswer, *api.Error) {
 		q.Erasure.Store)
 }
 
-// settle acknowledges or rejects the notice. Neither counts while a later delivery of it is in flight: the events
-// of a new store of the name would race with the consumer that is still forgetting the old one.
+// settle acknowledges or rejects the notice. While a later delivery of it is in flight, an ack counts only once
+// that has ended: the events of a new store of the name would race with the consumer that is still forgetting.
 func (d *drops) settle(asker *server.Asker, name string, v *verdict, nack bool) (done int, _ *api.Error) {
 	if err := asker.Authorize(api.Subject{
 		Store: v.store, Class: api.ClassWrite, Verb: "subscription.nack", Name: name,
@@ -107,12 +108,17 @@ func (d *drops) settle(asker *server.Asker, name string, v *verdict, nack bool) 
 		return 0, err
 	}
 	if !nack {
-		if _, err := askInner[api.StoreErasedAckResponse](d.writes, asker, api.ConfigStore, "erased_ack", v.store,
-			api.StoreErasedAckRequest{Follower: name, Incarnation: v.incarnation}); err != nil {
+		if err := d.ack(asker, q.origin()); err != nil {
 			return 0, err
 		}
 	}
 	return 1, nil
+}
+
+func (d *drops) ack(asker *server.Asker, of delivery.Origin) *api.Error {
+	_, err := askInner[api.StoreErasedAckResponse](d.writes, asker, api.ConfigStore, "erased_ack", of.Store,
+		api.StoreErasedAckRequest{Follower: of.Subscription, Incarnation: of.Incarnation})
+	return err
 }
 
 // decide runs on the config store's leader.
@@ -130,13 +136,15 @@ func (d *drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *ap
 	}
 	known := be.Config.Eraser.Standing(q.Erasure.Store)
 	due, err := be.Config.Eraser.IsDue(q.Erasure.StoreErasure, q.Subscription)
-	switch {
+	switch l := d.leaseOf(q.origin()); {
 	case err != nil, known.Erasure.Incarnation != q.Erasure.Incarnation: // a later erasure replaces this one
 		return a, err
 	case !due:
 		return dropAnswer{Settled: true}, nil
-	case d.leaseOf(q.origin()).until.After(time.Now()):
+	case l.until.After(time.Now()):
 		return a, nil
+	case l.acked >= q.Erasure.Incarnation:
+		return dropAnswer{Settled: true}, d.ack(server.NoUser, q.origin())
 	}
 	// A notice that is never delivered need not wait. But a store that was created after the erasure may be a
 	// restored one, whose subscription is about to be deleted.
@@ -165,9 +173,14 @@ func (d *drops) isOvertaken(q *dropQuestion, known configsvc.Standing) (bool, *a
 	if q.Late && known.Incarnation > q.Erasure.Incarnation+1 || !known.Exists {
 		return q.Late || known.Created.Before(q.Erasure.Time), nil
 	}
-	// A nack of no delivery changes nothing, and the store's leader answers it from confirmed state.
-	_, err := askInner[api.SubscriptionAckResponse](d.writes, server.NoUser, q.Erasure.Store, "subscription.nack",
-		q.Subscription, api.SubscriptionNackRequest{Positions: []uint64{math.MaxInt64}, Attempts: []int{1}})
+	return d.hasSubscription(q.Erasure.Store, q.Subscription)
+}
+
+// hasSubscription asks the store's leader. A nack of no delivery changes nothing, and is answered from confirmed
+// state.
+func (ws *writes) hasSubscription(store, name string) (bool, *api.Error) {
+	_, err := askInner[api.SubscriptionAckResponse](ws, server.NoUser, store, "subscription.nack", name,
+		api.SubscriptionNackRequest{Positions: []uint64{math.MaxInt64}, Attempts: []int{1}})
 	if errors.Is(err, api.ErrSubscriptionNotFound) {
 		return false, nil
 	}
@@ -257,16 +270,18 @@ func (d *drops) lease(q *dropQuestion) dropAnswer {
 // takeBack ends the question's lease, unless another one is running. After an ack, it keeps the notice from
 // being delivered while that is written.
 func (d *drops) takeBack(q *dropQuestion) dropAnswer {
-	for _, a := range d.orphansOf(orphansQuestion{Origin: q.origin()}) {
-		if a != nil && a.Lease != 0 && a.Lease != q.Lease {
-			return dropAnswer{}
-		}
-	}
+	other := slices.ContainsFunc(d.orphansOf(orphansQuestion{Origin: q.origin()}), func(a *orphansAnswer) bool {
+		return a != nil && a.Lease != 0 && a.Lease != q.Lease
+	})
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	l, now := d.leases[leaseKey(q.origin())], time.Now()
-	switch {
-	case l.id != 0 && l.id != q.Lease && l.until.After(now):
+	switch running := l.id != 0 && l.id != q.Lease && l.until.After(now); {
+	case running && q.Nack == nil:
+		l.acked = max(l.acked, q.Erasure.Incarnation)
+		d.leases[leaseKey(q.origin())] = l
+		fallthrough
+	case running, other:
 		return dropAnswer{}
 	case q.Nack == nil:
 		l.until, l.attempts = now.Add(ackTravels), 0

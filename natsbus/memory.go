@@ -185,6 +185,10 @@ func (r *request) admitReply(bytes int) *api.Error {
 		!r.at.server.Behind(r.asker, r.msg.Reply) {
 		return nil
 	}
+	return r.at.errBacklog()
+}
+
+func (q *requests) errBacklog() *api.Error {
 	return api.ErrOverloaded.With("node %s has too many replies that clients have not received yet; "+
-		"send fewer requests at once, and retry", r.at.name)
+		"send fewer requests at once, and retry", q.name)
 }

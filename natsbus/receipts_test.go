@@ -34,7 +34,7 @@ func TestBadReceiptsAreRefusedBeforeAnyIsSent(t *testing.T) {
 	const good = "a.1.7.1.0.1.0"
 	for _, bad := range []string{
 		"", "a", "a.1.7.1.0.0", good + ".1", " " + good, "a.1.7.01.0.1.0", "a.0.7.1.0.1.0", "a.1.7.1.1.1.0",
-			"*.1.7.1.0.1.0",
+		"*.1.7.1.0.1.0",
 		">.1.7.1.0.1.0", "a.1.7.-1.0.1.0", "a.1.7.1.0.99999999999999999999.0",
 	} {
 		if _, err := verdictsOf([]string{good, bad}, new(api.NackRequest)); !errors.Is(err, api.ErrBadRequest) {

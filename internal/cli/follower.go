@@ -48,7 +48,7 @@ func (c *followerListCmd) Run(e *env) error {
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%d\t%d\t%s\t%s\t%s\t%s\n", f.Name, f.Stores, kind,
 					shell.Cell(cmp.Or(f.User, "-")),
 					f.Covers, lag, f.Parked, f.Stuck, owed, f.Seen.Local().Format(time.DateTime), f.ID,
-						shell.Cell(f.Destination))
+					shell.Cell(f.Destination))
 			}
 		})
 	})

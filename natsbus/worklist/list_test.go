@@ -213,8 +213,10 @@ func TestStoresThatLoseTheirLeaderDelayOthersLittle(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		c.gets(c.request(10, 0), "")
 		for i := range 100 {
-			c.change(fmt.Sprint("lost-", i), func(st *fakeStore) { st.takes, st.fails = 5*time.Second,
-				api.ErrNoLeader })
+			c.change(fmt.Sprint("lost-", i), func(st *fakeStore) {
+				st.takes, st.fails = 5*time.Second,
+					api.ErrNoLeader
+			})
 			c.append(fmt.Sprint("lost-", i), 10)
 		}
 		c.append("a", 1)

@@ -37,6 +37,7 @@ type dispatcher struct {
 	swept    uint64 // the last sweep covered deletions up to this entry; see sweep
 	sweeping bool
 	takeover takeover
+	updated  map[string]time.Time // see mayUpdate
 }
 
 // takeover is the start of a term in which events of an earlier leader may still be in flight. That includes a

@@ -124,6 +124,9 @@ func TestAFetchPreparesItsSubscription(t *testing.T) {
 	storetest.Want(t, "without Update", attempts(), 3)
 	f.next(Fetch{Config: configOf(4), Update: true}, 0)
 	storetest.Want(t, "with Update", attempts(), 4)
+	appendTexts(t, f.store, "c", "x")
+	storetest.Want(t, "other settings must wait", f.next(Fetch{Config: configOf(5), Update: true}, 0), "")
+	storetest.Want(t, "and are not applied", attempts(), 4)
 
 	storetest.MustChange(t, func(done replica.Done) *api.Error {
 		return f.DeleteSubscription("mail", done)

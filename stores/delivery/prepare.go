@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"errors"
+	"maps"
 	"reflect"
 	"sort"
 	"time"
@@ -18,8 +19,9 @@ type Fetch struct {
 	Incarnation uint64 `json:"incarnation,omitempty"` // if not 0, a store of another incarnation refuses the fetch
 	// Config creates the subscription if it is missing, whatever the store's limit on bytes. With Update, an
 	// existing subscription gets these settings.
-	Config *api.SubscriptionConfig `json:"config,omitempty"`
-	Update bool                    `json:"update,omitempty"`
+	Config      *api.SubscriptionConfig `json:"config,omitempty"`
+	Update      bool                    `json:"update,omitempty"`
+	MayNotWrite bool                    `json:"may_not_write,omitempty"` // the fetch is forbidden if it needs either
 	// Since is when the consumer was registered. It may have had events from then on, through an earlier
 	// subscription of this name.
 	Since time.Time `json:"since,omitzero"`
@@ -31,7 +33,28 @@ type Fetch struct {
 // clocksDiffer is an upper bound on the clock skew between two leaders.
 const clocksDiffer = time.Minute
 
-// errNoEvents ends a fetch from a store that must stay empty, since a backup may yet be restored into it.
+// configKept is how long the settings of one fetch stay before those of another replace them. Two versions of a
+// consumer would otherwise undo each other's settings at each fetch.
+const configKept = 30 * time.Second
+
+// mayUpdate reports whether a fetch may change the subscription's settings now, and records that it does.
+func (x *dispatcher) mayUpdate(name string) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	now := x.store.Now()
+	maps.DeleteFunc(x.updated, func(_ string, at time.Time) bool { return now.Sub(at) >= configKept })
+	if _, recent := x.updated[name]; recent {
+		return false
+	}
+	if x.updated == nil {
+		x.updated = map[string]time.Time{}
+	}
+	x.updated[name] = now
+	return true
+}
+
+// errNoEvents answers a fetch without events: the subscription keeps other settings, or the store must stay empty,
+// since a backup may yet be restored into it.
 var errNoEvents = api.ErrSubscriptionNotFound.With("the store has no events")
 
 // FetchSubscription asks for events. If there are none, it waits for one until the given time. done is
@@ -81,6 +104,8 @@ func (s *Service) nextStep(name string, r *Fetch) (func(replica.Done) *api.Error
 		return nil, s.replica.APIError(err)
 	case sub == nil && r.Config != nil && machine.LastPosition() == 0:
 		return nil, errNoEvents
+	case sub == nil && r.MayNotWrite:
+		return nil, api.ErrForbidden
 	case sub == nil && r.Config != nil:
 		return func(done replica.Done) *api.Error { return s.create(name, *r.Config, s.replica.AdmitDisk, done) }, nil
 	case sub == nil || sub.Config.View: // the worker refuses the fetch
@@ -88,6 +113,11 @@ func (s *Service) nextStep(name string, r *Fetch) (func(replica.Done) *api.Error
 	case r.Config != nil && r.Update:
 		changes := r.Config.AsUpdate()
 		if wanted, _ := changes.Apply(sub.Config); !reflect.DeepEqual(wanted, sub.Config) {
+			if r.MayNotWrite {
+				return nil, api.ErrForbidden
+			} else if !s.dispatcher.mayUpdate(name) {
+				return nil, errNoEvents
+			}
 			return func(done replica.Done) *api.Error { return s.UpdateSubscription(name, changes, done) }, nil
 		}
 	}

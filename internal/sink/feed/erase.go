@@ -97,8 +97,10 @@ func (f *JetStream) followErasedStore(ctx context.Context) error {
 	defer cancel()
 	err := f.Store.SettleErased(ctx, f.ReportAs, func(e api.StoreErasure) error {
 		info, err := f.api.info(ctx, "")
-		if err != nil || info.Config.Metadata[keyStore] != e.Store ||
-			number(info.Config.Metadata[keyIncarnation]) > e.Incarnation || info.State.LastSeq == 0 {
+		if err != nil || number(info.Config.Metadata[keyIncarnation]) > e.Incarnation || info.State.LastSeq == 0 {
+			return err
+		}
+		if err := f.checkOwner(ctx, info, e); err != nil {
 			return err
 		}
 		if info.Config.NoPurge && info.State.Msgs > 0 {
@@ -110,13 +112,31 @@ func (f *JetStream) followErasedStore(ctx context.Context) error {
 			return err
 		}
 		purged, err := f.api.purge(ctx, "", 0)
-		f.Monitor.Log.Info("the messages of the erased store are purged", "messages", purged)
+		if purged > 0 {
+			f.Monitor.Log.Info("the messages of the erased store are purged", "messages", purged)
+		}
 		return err
 	})
+	if errors.Is(err, errNotOwner) {
+		f.Monitor.Log.Warn(err.Error())
+		return nil
+	}
 	if err == nil || errors.Is(err, jetstream.ErrStreamNotFound) || errors.Is(err, api.ErrForbidden) {
 		return nil
 	}
 	return f.explain("purge the erased store from", err)
+}
+
+var errNotOwner = errors.New("a store of this name was erased, but the stream is not known to have its events, " +
+	"so nothing is purged; if it has them, delete the stream")
+
+// checkOwner fails unless the stream was fed from the erased store. Another cluster may have a store of that name.
+func (f *JetStream) checkOwner(ctx context.Context, info *streamInfo, e api.StoreErasure) error {
+	who, err := f.Client.Whoami(ctx)
+	if err == nil && (info.Config.Metadata[keyStore] != e.Store || info.Config.Metadata[keyCluster] != who.Cluster) {
+		return errNotOwner
+	}
+	return err
 }
 
 // errNoPositions means that the messages of an erased stream cannot be found through its positions.

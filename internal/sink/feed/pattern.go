@@ -38,9 +38,12 @@ type patternFeed struct {
 	reconnects [2]uint64 // of the connections to the cluster and to JetStream; see checkConnections
 	recovered  bool      // positions of the cluster's stores may have been used twice
 
-	mu      sync.Mutex // guards what follows
-	highest uint64     // see mark
-	rewound bool
+	mu       sync.Mutex // guards what follows
+	highest  uint64     // see mark
+	rewound  bool
+	sentLost bool   // see isRewound
+	stored   uint64 // the sequence of this process's last message, since the stream last went back
+	intact   uint64 // one more than the sequence to which it last went back; 0 if it has not
 }
 
 // RunPattern is like Run, for all stores of a pattern. It does not use Store. Without ReportAs, the feed is
@@ -173,10 +176,15 @@ func (p *patternFeed) mark(ctx context.Context) (uint64, error) {
 	return p.highest, err
 }
 
-// isRewound reports whether the stream has gone back, and mark has yet to say so.
+// isRewound reports whether the stream has gone back, and mark has yet to say so. In either case, what was sent
+// before that counts no more.
 func (p *patternFeed) isRewound() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.sentLost {
+		p.sentLost = false
+		clear(p.sent)
+	}
 	return p.rewound
 }
 
@@ -190,8 +198,29 @@ func (p *patternFeed) look(ctx context.Context) (*streamInfo, error) {
 		return nil, p.explain("look at", err)
 	}
 	mark := info.State.LastSeq + number(info.Config.Metadata[keyPurges])
-	p.rewound, p.highest = p.rewound || mark < p.highest, mark
+	if mark < p.highest || info.State.LastSeq < p.stored {
+		p.wentBackLocked(info.State.LastSeq)
+	}
+	p.highest = mark
 	return info, nil
+}
+
+// noteStored notices that the stream has gone back from the sequences of new messages.
+func (p *patternFeed) noteStored(lowest, highest uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if lowest > 0 && lowest <= p.stored {
+		p.wentBackLocked(lowest - 1)
+	}
+	p.stored = cmp.Or(highest, p.stored)
+}
+
+func (p *patternFeed) wentBackLocked(to uint64) {
+	if !p.rewound {
+		p.rewound, p.sentLost, p.stored, p.intact = true, true, 0, to+1
+		p.Monitor.Log.Warn("the stream has gone back; each store is published again from its last message there, "+
+			"or from its first event if it has none", "sequence", to)
+	}
 }
 
 // locate is client.Remote.Locate.
@@ -200,6 +229,11 @@ func (p *patternFeed) locate(ctx context.Context, store string, kept client.Chec
 	if err != nil || p.continues.Load() {
 		return kept.Position, err
 	}
+	p.mu.Lock()
+	if p.intact > 0 { // later messages may come after a gap
+		search.found.State.LastSeq = min(search.found.State.LastSeq, p.intact-1)
+	}
+	p.mu.Unlock()
 	last, err := search.lastOf(ctx, kept.Incarnation)
 	if last == nil || number(last.header.Get(headerIncarnation)) != kept.Incarnation {
 		return 0, err

@@ -105,7 +105,7 @@ func (p *purger) lastOf(ctx context.Context, incarnation uint64) (last *message,
 		switch {
 		case err != nil:
 			return nil, err
-		case m == nil || number(m.header.Get(headerIncarnation)) > incarnation:
+		case m == nil || m.sequence > p.found.State.LastSeq || number(m.header.Get(headerIncarnation)) > incarnation:
 			to = middle - 1
 		default:
 			last, from = m, m.sequence+1

@@ -46,9 +46,6 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 	if err := p.checkConnections(ctx); err != nil {
 		return err
 	}
-	if p.isRewound() { // a message after the gap would hide the gap from locate
-		return client.ErrCheckpointMoved
-	}
 	defer p.holdUps.ifSlow("stream " + p.Stream + " is slow to take events")()
 	rest := slices.Clone(batches)
 	fail := func(b *client.StoreBatch, err error) {
@@ -58,6 +55,9 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 		}
 	}
 	for failed == nil {
+		if p.isRewound() {
+			return client.ErrCheckpointMoved
+		}
 		rest = p.unsent(rest)
 		if len(rest) == 0 {
 			break
@@ -76,6 +76,7 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 				p.Monitor.Count(1, 0)
 			}
 		}
+		p.noteStored(p.sender.lowest, p.sender.highest)
 	}
 	if failed == nil {
 		for _, b := range batches {

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -23,7 +24,8 @@ type sender struct {
 	lost    chan nats.Status // signals the loss of the connection
 	prefix  string           // prefix of the reply subjects, which end with the message's number
 
-	first, next uint64 // the messages in flight have the numbers [first, next)
+	first, next     uint64 // the messages in flight have the numbers [first, next)
+	lowest, highest uint64 // sequences of the messages that the last await has seen stored; 0 if none
 }
 
 func newSender(conn *nats.Conn) (s *sender, err error) {
@@ -58,7 +60,7 @@ var errUnanswered = context.DeadlineExceeded
 // It waits until all are answered, or until no answer has arrived for answerWait.
 func (s *sender) await(ctx context.Context) []error {
 	first, results := s.first, make([]error, s.next-s.first)
-	s.first = s.next
+	s.first, s.lowest, s.highest = s.next, 0, 0
 	for i := range results {
 		results[i] = errUnanswered
 	}
@@ -83,10 +85,19 @@ func (s *sender) await(ctx context.Context) []error {
 		n, err := strconv.ParseUint(strings.TrimPrefix(m.Subject, s.prefix), 36, 64)
 		if i := n - first; err == nil && i < uint64(len(results)) && results[i] == errUnanswered {
 			results[i] = resultOf(m)
+			s.noteSequence(m.Data)
 			open--
 		}
 	}
 	return results
+}
+
+func (s *sender) noteSequence(answer []byte) {
+	_, rest, _ := bytes.Cut(answer, []byte(`"seq":`))
+	digits := rest[:len(rest)-len(bytes.TrimLeft(rest, "0123456789"))]
+	if n := number(string(digits)); n > 0 && !bytes.Contains(rest, []byte(`"duplicate"`)) {
+		s.lowest, s.highest = min(cmp.Or(s.lowest, n), n), max(s.highest, n)
+	}
 }
 
 func resultOf(answer *nats.Msg) error {

@@ -20,6 +20,7 @@ import (
 const (
 	keyStore       = "quorate.store"
 	keyIncarnation = "quorate.incarnation"
+	keyCluster     = "quorate.cluster" // the id of the cluster whose store has last matched the stream
 	keyAhead       = "quorate.ahead"
 	keyAheadFrom   = "quorate.ahead_from"
 	keyErased      = "quorate.erased"
@@ -85,8 +86,20 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 		f.Monitor.Log.Warn("another program has published to the stream; let only feeds do that",
 			"messages", s.strangers, "last_sequence", s.aheadFrom)
 	}
+	if !f.reached && s.incarnation == s.store.Incarnation {
+		s.noteCluster(ctx)
+	}
 	f.reached = true
 	return s, s.purgePlaceholders(ctx)
+}
+
+// noteCluster records whose erasure of the store may empty the stream. The feed works without that.
+func (s *stream) noteCluster(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	if who, err := s.Client.Whoami(ctx); err == nil && s.config.Metadata[keyCluster] != who.Cluster {
+		_ = s.note(ctx, map[string]string{keyCluster: who.Cluster})
+	}
 }
 
 // storeInfo returns the store's info. It fails while the store is being restored.

@@ -100,6 +100,9 @@ func (w *storeWebhook) post(ctx context.Context, e *api.Event) *failure {
 // deliver reports the result of a request to the subscription.
 func (w *storeWebhook) deliver(m *client.Message, f *failure, stop context.CancelCauseFunc) {
 	if f == nil {
+		if isErasure(m) && m.Type == api.DroppedType {
+			w.Monitor.Log.Info("the store is erased, and the receiver has been notified")
+		}
 		m.Ack()
 		w.Monitor.Count(1, 0)
 		w.Monitor.Works(w.status)

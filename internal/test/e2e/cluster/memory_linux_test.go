@@ -38,6 +38,8 @@ type costly struct {
 
 var megabyte = `"` + strings.Repeat("x", 1<<20-100) + `"`
 
+var manyReceipts = `{"receipts":[` + strings.Repeat(`"big.1.0.1.0.1.0",`, 999) + `"big.1.0.1.0.1.0"]}`
+
 // costliest has an entry for each of api.Verbs.
 var costliest = map[string]costly{
 	"<store>.write.append.<stream>": {name: "w", payload: `{"events":[{"type":"T","data":` + megabyte + `}]}`},
@@ -105,31 +107,37 @@ var costliest = map[string]costly{
 	"config.write.erased_ack.<store>": {
 		name: "none", payload: `{"follower":"f","incarnation":1}`, refused: api.ErrConfigNotFound,
 	},
-	"config.read.erased.<store>":      {name: "none", refused: api.ErrConfigNotFound},
-	"config.read.erasures":            {},
-	"config.write.user_put.<user>":    {name: "bob"},
-	"config.write.user_delete.<user>": {name: "none", refused: api.ErrConfigNotFound},
-	"config.write.auth":               {payload: `{"name_users":true}`},
-	"config.read.users":               {},
-	"config.read.whoami":              {},
-	"config.read.ticket":              {},
-	"cluster.read.info":               {},
-	"cluster.read.leaders":            {},
-	"cluster.read.health":             {},
-	"cluster.write.transfer.<store>":  {name: "big", payload: `{"to":"n1"}`},
-	"cluster.write.verify.<store>":    {name: "big"}, // each request starts its own run
-	"cluster.write.add.<node>":        {name: "n9", refused: api.ErrUnknownNode},
-	"cluster.write.replace.<node>":    {name: "n9", refused: api.ErrUnknownNode},
-	"cluster.write.remove.<node>":     {name: "n9", refused: api.ErrUnknownNode},
-	"cluster.write.drain.<node>":      {name: "n9", refused: api.ErrUnknownNode},
-	"cluster.write.undrain.<node>":    {name: "n1"},
-	"cluster.write.set":               {payload: `{"plan":true,"replicas":1}`},
-	"cluster.write.finish_upgrade":    {payload: `{"plan":true}`},
-	"cluster.write.balance":           {payload: `{"plan":true}`},
-	"cluster.read.usage":              {payload: `{"limit":10000,"descriptions":true}`},
-	"cluster.read.alerts":             {},
-	"cluster.read.heads":              {payload: `{"limit":10000}`},
-	"cluster.read.activity":           {payload: `{"nodes":true}`},
+	"config.read.erased.<store>":          {name: "none", refused: api.ErrConfigNotFound},
+	"config.read.erasures":                {},
+	"config.write.user_put.<user>":        {name: "bob"},
+	"config.write.user_delete.<user>":     {name: "none", refused: api.ErrConfigNotFound},
+	"config.write.auth":                   {payload: `{"name_users":true}`},
+	"config.read.users":                   {},
+	"config.read.whoami":                  {},
+	"config.read.ticket":                  {},
+	"cluster.read.info":                   {},
+	"cluster.read.leaders":                {},
+	"cluster.read.health":                 {},
+	"cluster.write.transfer.<store>":      {name: "big", payload: `{"to":"n1"}`},
+	"cluster.write.verify.<store>":        {name: "big"}, // each request starts its own run
+	"cluster.write.add.<node>":            {name: "n9", refused: api.ErrUnknownNode},
+	"cluster.write.replace.<node>":        {name: "n9", refused: api.ErrUnknownNode},
+	"cluster.write.remove.<node>":         {name: "n9", refused: api.ErrUnknownNode},
+	"cluster.write.drain.<node>":          {name: "n9", refused: api.ErrUnknownNode},
+	"cluster.write.undrain.<node>":        {name: "n1"},
+	"cluster.write.set":                   {payload: `{"plan":true,"replicas":1}`},
+	"cluster.write.finish_upgrade":        {payload: `{"plan":true}`},
+	"cluster.write.balance":               {payload: `{"plan":true}`},
+	"cluster.read.usage":                  {payload: `{"limit":10000,"descriptions":true}`},
+	"cluster.read.alerts":                 {},
+	"config.write.follower.<name>":        {name: "f", payload: `{"stores":"big*"}`},
+	"config.write.follower_delete.<name>": {name: "none", refused: api.ErrConfigNotFound},
+	"config.read.followers":               {},
+	"cluster.write.fetch.<name>":          {name: "s%", payload: `{"stores":"big","limit":1000}`},
+	"cluster.write.ack.<name>":            {name: "s%", payload: manyReceipts},
+	"cluster.write.nack.<name>":           {name: "s%", payload: manyReceipts},
+	"cluster.read.heads":                  {payload: `{"limit":10000}`},
+	"cluster.read.activity":               {payload: `{"nodes":true}`},
 }
 
 // wordyConfig is a subscription's config of nearly the largest size. It selects every event.
@@ -269,7 +277,8 @@ func TestMemoryOfEveryVerb(t *testing.T) {
 		if !ok {
 			t.Fatalf("costliest has no request of %s; add its most expensive one", v.Subject())
 		}
-		if e2e.Soaking || slices.Contains([]string{"search", "subscription.create", "subscription.fetch"}, v.Verb) {
+		if e2e.Soaking ||
+			slices.Contains([]string{"search", "subscription.create", "subscription.fetch", "fetch"}, v.Verb) {
 			f.flood(v.Subject(), subjectOf(v, l.name), l, atOnce)
 		}
 	}

@@ -431,7 +431,7 @@ func patternAtLimits(s *feedShop) {
 	large := strings.Repeat("2", 1000)
 	a, taken := s.tenant("a", "x A 1", "x A "+large, "x A 3"), s.tenant("taken", "x A 1")
 	s.ok(taken.store.Subscription(s.name).Create(s.Context(), api.SubscriptionConfig{}))
-	run := s.feedAll().Says("stuck="+a.name, "position 2", "max_msg_size", "stuck="+taken.name, "a --name of its own")
+	run := s.feedAll().Says("stuck="+a.name, "position 2", "max_msg_size", "stuck="+taken.name, "a name of its own")
 	b := s.tenant("b", "x A 4")
 	s.published(b, "x 4")
 	s.published(a, "x 1")
