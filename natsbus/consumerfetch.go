@@ -98,14 +98,22 @@ func (f *consumerFetch) ackUnawaited(events []api.FetchedEvent) {
 	}
 }
 
-// hold reserves memory for the events of a visit, until the fetch ends.
-func (f *consumerFetch) hold(bytes int) *api.Error {
+// hold reserves memory for the events of a visit, until the fetch ends. If there is none, it keeps of each event
+// only what its receipt needs.
+func (f *consumerFetch) hold(events []api.DeliveredEvent) *api.Error {
+	bytes := 0
+	for i := range events {
+		bytes += replica.EventBytes(&events[i].Event)
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.held < 0 || bytes == 0 { // late events are released at once
 		return nil
 	}
 	if used, ok := f.r.at.memory.Acquire(f.r.share, bytes); !ok {
+		for i := range events {
+			events[i].Event = api.Event{Position: events[i].Position}
+		}
 		return api.ErrOverloaded.With("this user's fetches hold %d bytes at node %s, which is its share; "+
 			"send fewer at once, and retry", used, f.node.name)
 	}
@@ -250,7 +258,9 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	if f.usesList() {
 		q.MaxBytes = visitBytes
 	}
-	got, err := askInner[api.SubscriptionFetchResponse](f.writes, f.asker, v.Store, "subscription.fetch", name, q)
+	var noRoom *api.Error
+	got, err := askInnerThen(f.writes, f.asker, v.Store, "subscription.fetch", name, q,
+		func(got *api.SubscriptionFetchResponse) { noRoom = f.hold(got.Events) })
 	switch {
 	case errors.Is(err, api.ErrForbidden) && mayNotCreate != nil:
 		return worklist.Result{Err: mayNotCreate}
@@ -259,7 +269,12 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	case err != nil:
 		return worklist.Result{Err: err}
 	}
-	return f.resultOf(got, q)
+	res = f.resultOf(got, q)
+	if noRoom != nil {
+		f.release(res.Events)
+		return worklist.Result{Err: noRoom}
+	}
+	return res
 }
 
 // resultOf gives the events their receipts.
@@ -276,13 +291,6 @@ func (f *consumerFetch) resultOf(got *api.SubscriptionFetchResponse, q delivery.
 		f.mu.Lock()
 		f.ackWaits[got.Store] = got.AckWaitMS
 		f.mu.Unlock()
-	}
-	if err := f.hold(size); err != nil {
-		for i := range res.Events { // only their receipts are needed
-			got.Events[i], res.Events[i].DeliveredEvent = api.DeliveredEvent{}, api.DeliveredEvent{}
-		}
-		f.release(res.Events)
-		return worklist.Result{Err: err}
 	}
 	// A page also ends before an event that would exceed its bytes, whose size is not known here.
 	res.More = len(got.Events) == q.Limit || size > visitBytes/2 || size > 0 && got.Events[0].Erasure > 0

@@ -13,6 +13,14 @@ import (
 // askInner sends a write on behalf of a user, with that user's rights, and returns its reply. The write takes the
 // way of any other. It always ends within its own time limit, so events that a fetch gets are never dropped.
 func askInner[V any](ws *writes, asker *server.Asker, store, verb, name string, q api.WriteRequest) (*V, *api.Error) {
+	return askInnerThen(ws, asker, store, verb, name, q, func(*V) {})
+}
+
+// askInnerThen is askInner, and passes a reply to arrived while its sender still accounts for its memory. arrived
+// must not block.
+func askInnerThen[V any](
+	ws *writes, asker *server.Asker, store, verb, name string, q api.WriteRequest, arrived func(*V),
+) (*V, *api.Error) {
 	subject := api.Subject{Store: store, Class: api.ClassWrite, Verb: verb, Name: name}
 	if err := asker.Authorize(subject); err != nil {
 		return nil, err
@@ -31,6 +39,9 @@ func askInner[V any](ws *writes, asker *server.Asker, store, verb, name string, 
 			if failed == nil && result == nil {
 				result = new(V)
 				failed = api.AsError(api.UnmarshalReply(data, result))
+			}
+			if failed == nil {
+				arrived(result)
 			}
 			answered <- failed
 		},
