@@ -27,7 +27,7 @@ type followerRecord struct {
 	User string `json:"user,omitempty"`
 	api.FollowerSpec
 	Created      time.Time `json:"created"`
-	DroppedSince time.Time `json:"dropped_since,omitzero"` // when it has declared Dropped
+	DroppedSince time.Time `json:"dropped_since,omitzero"` // since when each report has had Dropped
 	// From is the position in the config store after which it owes the erasures of stores.
 	From uint64 `json:"from,omitempty"`
 	// Reach has the patterns of all stores in which its user has had the right to follow since it registered.

@@ -157,7 +157,10 @@ func (x *Followers) isOrphanOf(old, next *followerRecord) bool {
 
 // inherit makes r owe all that old did.
 func (r *followerRecord) inherit(old *followerRecord) {
-	r.Created, r.From, r.DroppedSince = old.Created, old.From, cmp.Or(old.DroppedSince, r.DroppedSince)
+	r.Created, r.From = old.Created, old.From
+	if r.Dropped {
+		r.DroppedSince = cmp.Or(old.DroppedSince, r.DroppedSince)
+	}
 	r.Erasures, r.Dropped = r.Erasures || old.Erasures, r.Dropped || old.Dropped
 	r.Reach, r.Lost, r.AckWaitMS = union(old.Reach, r.Reach), old.Lost, max(r.AckWaitMS, old.AckWaitMS)
 }

@@ -312,7 +312,8 @@ func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
 		AckWaitMS: f.Config.AckWaitMS, BackoffMS: f.Config.BackoffMS, MaxBackoffMS: f.Config.MaxBackoffMS,
 	}}
 	if record := f.follower(); record != nil {
-		q.Config.AckWaitMS, q.Late = max(q.Config.AckWaitMS, record.AckWaitMS), record.DroppedSince.After(e.Time)
+		q.Config.AckWaitMS = max(q.Config.AckWaitMS, record.AckWaitMS)
+		q.Late = record.DroppedSince.IsZero() || record.DroppedSince.After(e.Time)
 	}
 	c, err := f.drops.ask(q)
 	if err != nil {

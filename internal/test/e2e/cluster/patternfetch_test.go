@@ -184,13 +184,13 @@ func TestNoticesWaitForForgottenDeliveries(t *testing.T) {
 		s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-restarted", api.StoreEraseRequest{}))
 		first := waited("t-restarted/$dropped", began)
 
-		second := waited("t-restarted/$dropped", time.Now())
+		waited("t-restarted/$dropped", time.Now())
+		began = time.Now()
+		s.Create("t-restarted", api.StoreOptions{})
 		if res := l.ack(first...); res.Done != 0 {
 			t.Errorf("a late acknowledgement, while another consumer has the notice: %+v", res)
 		}
-		if res := l.ack(second...); res.Done != 1 {
-			t.Errorf("the acknowledgement of that consumer: %+v", res)
-		}
+		waited("t-restarted/1", began) // it counts once that consumer's time is up
 	})
 }
 

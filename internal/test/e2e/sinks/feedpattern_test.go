@@ -32,11 +32,25 @@ func TestFeedsOfAPattern(t *testing.T) {
 			{"purge", patternPurges}, {"limits", patternAtLimits},
 			{"leaf", patternPurgesAcrossALeaf}, {"guards", patternGuards},
 			{"read", patternRead}, {"names", patternNames},
-			{"stop", patternStopsInABatch},
+			{"stop", patternStopsInABatch}, {"twin", feedOfANamesake},
 		} {
 			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.URL())) })
 		}
 	})
+}
+
+// feedOfANamesake: the erasure of a store of the same name in another cluster leaves the stream alone.
+func feedOfANamesake(s *feedShop) {
+	s.add("x A 1")
+	s.feed().Says("caught up").Kill()
+	other := newFeedShop(s.T, testcluster.Start(s.T, 1), s.name).use(s.url)
+	other.add("x A 2")
+	other.eraseStore(api.StoreEraseRequest{})
+	other.feed().Ends(1, "nothing is purged")
+	s.holdsAll()
+	s.eraseStore(api.StoreEraseRequest{})
+	s.feed().Ends(1, "are purged")
+	s.holds()
 }
 
 // tenant creates the store NAME-suffix with these events.
