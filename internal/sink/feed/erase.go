@@ -91,14 +91,18 @@ func (s *stream) missesErasures(ctx context.Context) bool {
 }
 
 // followErasedStore purges the stream if it has the events of an erased store. The stream cannot be filled again,
-// since its sequences are used up, so it is marked with keyDropped.
-func (f *JetStream) followErasedStore(ctx context.Context) error {
+// since its sequences are used up, so it is marked with keyDropped. A later store of the name may have been restored
+// with all those events, so it keeps the stream from being purged until the caller has compared the two.
+func (f *JetStream) followErasedStore(ctx context.Context, compared bool) error {
 	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
 	err := f.Store.SettleErased(ctx, f.ReportAs, func(e api.StoreErasure) error {
 		info, err := f.api.info(ctx, "")
 		if err != nil || number(info.Config.Metadata[keyIncarnation]) > e.Incarnation || info.State.LastSeq == 0 {
 			return err
+		}
+		if _, err := f.Client.StoreRecord(ctx, e.Store); !compared && !errors.Is(err, api.ErrConfigNotFound) {
+			return cmp.Or(err, errLaterStore)
 		}
 		if err := f.checkOwner(ctx, info, e); err != nil {
 			return err
@@ -121,11 +125,13 @@ func (f *JetStream) followErasedStore(ctx context.Context) error {
 		f.Monitor.Log.Warn(err.Error())
 		return nil
 	}
-	if err == nil || errors.Is(err, jetstream.ErrStreamNotFound) || errors.Is(err, api.ErrForbidden) {
+	if err == errLaterStore || errors.Is(err, jetstream.ErrStreamNotFound) || errors.Is(err, api.ErrForbidden) {
 		return nil
 	}
 	return f.explain("purge the erased store from", err)
 }
+
+var errLaterStore = errors.New("the store exists again")
 
 var errNotOwner = errors.New("a store of this name was erased, but the stream is not known to have its events, " +
 	"so nothing is purged; if it has them, delete the stream")

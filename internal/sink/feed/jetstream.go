@@ -68,7 +68,7 @@ func (f *JetStream) Run(ctx context.Context) error {
 	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
 	// The store may have been erased while no feed ran.
 	if err := f.Monitor.AwaitStore(ctx, f.Store); errors.Is(err, api.ErrStoreNotFound) {
-		return cmp.Or(f.followErasedStore(ctx), err)
+		return cmp.Or(f.followErasedStore(ctx, false), err)
 	} else if err != nil {
 		return err
 	}
@@ -80,12 +80,12 @@ func (f *JetStream) Run(ctx context.Context) error {
 		}
 		recreated, away := errors.Is(err, client.ErrStoreRecreated), errors.As(err, new(storeAway))
 		if recreated || away && errors.Is(err, api.ErrStoreNotFound) {
-			err = cmp.Or(f.followErasedStore(ctx), err)
+			err = cmp.Or(f.followErasedStore(ctx, recreated), err)
 		}
 		switch {
 		case errors.Is(err, client.ErrStoreRecreated):
-			return fmt.Errorf("store %s does not have the events that are in stream %s: "+
-				"it was recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, startOver)
+			return fmt.Errorf("store %s does not have the events that were fed to stream %s: "+
+				"it was erased, recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, startOver)
 		case f.To.Conn().IsClosed():
 			return f.closed()
 		case away:
@@ -120,7 +120,7 @@ func (f *JetStream) work(ctx context.Context) error {
 	from := s.checkpoint()
 	if from.Incarnation > 1 && from.Incarnation == s.store.Incarnation {
 		// The stream has nothing of an earlier store, so this only acknowledges. If it fails, the next start does.
-		go f.followErasedStore(ctx) // ends with ctx
+		go f.followErasedStore(ctx, true) // ends with ctx
 	}
 	v := &client.View{
 		Store: f.Store, Name: f.ReportAs, BatchSize: window, Apply: p.apply,

@@ -237,7 +237,7 @@ func (s *stream) compare(ctx context.Context, last *message) error {
 	}
 	switch {
 	case s.config.Metadata[keyDropped] != "" && s.position > 0:
-		return fmt.Errorf("stream %s was emptied when store %s was erased; %s", s.Stream, s.Store.Name(), startOver)
+		return client.ErrStoreRecreated
 	case s.incarnation != s.store.Incarnation: // client.View checks whether the new store continues the old
 		return nil
 	case s.position > s.store.LastPosition:
