@@ -24,7 +24,8 @@ type life struct {
 // erasure is the record of an erasure, with the incarnations that it erases and no earlier erasure did.
 type erasure struct {
 	api.StoreErasure
-	lives []life
+	lives   []life
+	earlier *Erasure // of the same name, or nil
 }
 
 // erasures is the part of the projection that tracks erased stores.
@@ -49,11 +50,19 @@ func (x *erasures) erase(record api.StoreErasure) {
 	if n == 0 {
 		return
 	}
-	x.newest[record.Store], x.list = len(x.list), append(x.list, erasure{record, left[:n:n]})
+	e := erasure{StoreErasure: record, lives: left[:n:n]}
+	if i, again := x.newest[record.Store]; again {
+		e.earlier = new(x.list[i].described())
+	}
+	x.newest[record.Store], x.list = len(x.list), append(x.list, e)
 	x.left[record.Store] = left[n:]
 	if n == len(left) {
 		delete(x.left, record.Store)
 	}
+}
+
+func (e *erasure) described() Erasure {
+	return Erasure{StoreErasure: e.StoreErasure, Created: e.lives[0].created, earlier: e.earlier}
 }
 
 // upTo returns how many of lives have at most the given incarnation.

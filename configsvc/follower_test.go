@@ -3,6 +3,7 @@ package configsvc
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 )
@@ -75,5 +76,23 @@ func TestWhoIsAwaitedAfterTheErasureOfAStore(t *testing.T) {
 	const want = "earlier-store owing, overtaken unknown, owing owing, restored unknown, twins unknown, view unknown, "
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestASecondErasureClearsNoFollowerOfTheFirst(t *testing.T) {
+	var x erasures
+	for n := range uint64(2) {
+		x.ended(&entry{name: "t-a", incarnation: n + 1, created: at(int(10 * n))})
+		x.erase(api.StoreErasure{Store: "t-a", Incarnation: n + 1, Position: 10*n + 2})
+	}
+	var all FollowerList
+	for _, name := range []string{"done", "owing"} { // their user loses its role between the two stores
+		f := &Follower{lost: map[string]time.Time{"t-*": at(5)}}
+		f.Name, f.Stores, f.Reach, f.Dropped = name, "t-*", []string{"t-*"}, true
+		all = append(all, f)
+	}
+	a := acks{Followers: map[string]uint64{"done": 1}}
+	if got := a.awaited(all, x.list[1].described()); len(got) != 1 || got[0].Name != "owing" {
+		t.Errorf("got %+v", got)
 	}
 }

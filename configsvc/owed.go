@@ -2,6 +2,7 @@ package configsvc
 
 import (
 	"context"
+	"iter"
 	"slices"
 	"time"
 
@@ -14,6 +15,23 @@ import (
 type Erasure struct {
 	api.StoreErasure
 	Created time.Time // of the oldest store that it has erased
+	earlier *Erasure  // of the same name, or nil
+}
+
+// concerning yields each follower with the newest erasure of the name in whose stores it counts. That is not e for
+// one whose user has lost its role since an earlier erasure.
+func (e *Erasure) concerning(followers FollowerList) iter.Seq2[*Follower, Erasure] {
+	return func(yield func(*Follower, Erasure) bool) {
+		for _, f := range followers {
+			own := e
+			for own != nil && !f.Counts(own.Store, own.Created) {
+				own = own.earlier
+			}
+			if own != nil && !yield(f, *own) {
+				return
+			}
+		}
+	}
 }
 
 // Standing is what the configuration says of a name, at one position.
@@ -32,8 +50,7 @@ func (x *Eraser) Standing(name string) (st Standing) {
 		st = Standing{Incarnation: e.incarnation, Created: e.created, Exists: !e.deleted}
 	}
 	if i, erased := x.s.state.erasures.newest[name]; erased {
-		e := &x.s.state.erasures.list[i]
-		st.Erasure = Erasure{e.StoreErasure, e.lives[0].created}
+		st.Erasure = x.s.state.erasures.list[i].described()
 	}
 	return st
 }
@@ -85,8 +102,8 @@ func (x *Eraser) Owed(followers FollowerList) (map[*Follower]int, *api.Error) {
 		if err != nil {
 			return nil, err
 		}
-		e := x.Standing(name).Erasure
-		for f := range followers.In(name, e.Created) {
+		newest := x.Standing(name).Erasure
+		for f, e := range newest.concerning(followers) {
 			if state, _ := a.stateOf(f, e); state == api.FollowerOwing {
 				owed[f]++
 			}
@@ -112,8 +129,8 @@ func (a *acks) stateOf(f *Follower, e Erasure) (state, reason string) {
 }
 
 // awaited lists the followers that are not known to be done with the erasure.
-func (a *acks) awaited(followers FollowerList, e Erasure) (list []api.ErasureFollower) {
-	for f := range followers.In(e.Store, e.Created) {
+func (a *acks) awaited(followers FollowerList, newest Erasure) (list []api.ErasureFollower) {
+	for f, e := range newest.concerning(followers) {
 		one := api.ErasureFollower{Name: f.Name, View: f.View, Pattern: f.Stores}
 		one.State, one.Reason = a.stateOf(f, e)
 		if doubt := followers.Doubt(f, e.Store, e.Created); doubt != "" && one.State == api.FollowerDone {
