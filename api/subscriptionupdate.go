@@ -1,5 +1,7 @@
 package api
 
+import "reflect"
+
 // SubscriptionUpdateRequest changes the config of a subscription, which keeps its position. A nil field is
 // left unchanged, and a zero value stands for the default. The fields are those of SubscriptionConfig.
 type SubscriptionUpdateRequest struct {
@@ -21,6 +23,12 @@ type SubscriptionUpdateResponse struct {
 	Store   string `json:"store,omitempty"`
 	Changed bool   `json:"changed"` // false if the config already had these values
 	SubscriptionInfo
+}
+
+// Changes reports whether the request would change the config.
+func (r *SubscriptionUpdateRequest) Changes(c SubscriptionConfig) bool {
+	wanted, _ := r.Apply(c)
+	return !reflect.DeepEqual(wanted, c)
 }
 
 // Apply returns the config with the request's changes, and the first thing that is wrong with it.

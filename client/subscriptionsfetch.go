@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -140,7 +139,7 @@ func (f *fetcher) update(ctx context.Context, store *Store) error {
 	if err != nil || has.Config.View { // the fetch refuses a view
 		return err
 	}
-	if wanted, _ := changes.Apply(has.Config); !reflect.DeepEqual(wanted, has.Config) {
+	if changes.Changes(has.Config) {
 		_, err = sub.Update(ctx, changes)
 	}
 	return err
@@ -253,6 +252,9 @@ func (f *fetcher) send(ctx context.Context, queued []verdict) {
 			})
 		} else {
 			res, err = f.across.client.Ack(ctx, f.name, receipts...)
+		}
+		if again, _ := retryable(err); isAnswer(err) && !again && !errors.Is(err, api.ErrFeature) {
+			f.cancel(err)
 		}
 		queued = others
 		for i := 0; err == nil && i < len(res.Failed); i++ {

@@ -85,6 +85,15 @@ func (f *consumerFetch) ackWaitOf(e *api.FetchedEvent) int {
 	return f.ackWaits[e.Store]
 }
 
+func (f *consumerFetch) longestAckWait() (ms int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, wait := range f.ackWaits {
+		ms = max(ms, wait)
+	}
+	return ms
+}
+
 // ackUnawaited acknowledges the events of subscriptions with api.AckNone. If that fails, they come again.
 func (f *consumerFetch) ackUnawaited(events []api.FetchedEvent) {
 	var receipts []string
@@ -175,10 +184,8 @@ func (f *consumerFetch) fromPattern(ctx context.Context, res *api.FetchResponse)
 		missing = got.Missing
 		res.Events, res.Due = list.Fetch(ctx, q)
 	}
-	for i := range res.Events {
-		if f.Erasures && c.raiseAckWait(f.ackWaitOf(&res.Events[i])) {
-			_, _, _ = c.enter(ctx, f) // if this report fails, the next one makes up for it
-		}
+	if f.Erasures && c.raiseAckWait(f.longestAckWait()) {
+		_, _, _ = c.enter(ctx, f) // if this report fails, the next one makes up for it
 	}
 	if f.Peek || len(f.Only) > 0 {
 		for _, store := range list.Next(api.MaxDueStores, f.Except) {

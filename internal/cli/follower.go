@@ -1,14 +1,11 @@
 package cli
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
-	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -123,14 +120,7 @@ func (c *followerDeleteCmd) confirm(e *env, f *api.FollowerProgress) error {
 	fmt.Fprintf(e.stderr, "Follower %s of %s last reported at %s. Proofs of erasures will not wait for it, and a "+
 		"consumer or feed of this name would begin again at the first event.\nTo retire it, type its name: ",
 		f.Name, f.Stores, f.Seen.Local().Format(time.DateTime))
-	answer, err := bufio.NewReader(e.stdin).ReadString('\n')
-	if err != nil && err != io.EOF {
-		return err
-	}
-	if strings.TrimSpace(answer) != f.Name {
-		return errors.New("that is not the follower's name; nothing was deleted")
-	}
-	return nil
+	return e.awaitName(f.Name, "that is not the follower's name; nothing was deleted")
 }
 
 // onlyOf leaves out the stores whose subscription of that name is not the follower's, or also serves another.

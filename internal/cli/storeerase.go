@@ -111,14 +111,19 @@ func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) 
 		"Its list of erased streams goes too. If you keep backups, first save: quorate stream erased %s --json\n"+
 		"To erase it, type its name: ",
 		c.Name, record.Incarnation, record.Created.Local().Format(time.DateTime), erasure.Argument(c.Name))
+	return r, e.awaitName(c.Name, "that is not the store's name; nothing was erased")
+}
+
+// awaitName reads a line from the terminal, and fails with the refusal unless that is the name.
+func (e *env) awaitName(name, refusal string) error {
 	answer, err := bufio.NewReader(e.stdin).ReadString('\n')
 	if err != nil && err != io.EOF {
-		return r, err
+		return err
 	}
-	if strings.TrimSpace(answer) != c.Name {
-		return r, errors.New("that is not the store's name; nothing was erased")
+	if strings.TrimSpace(answer) != name {
+		return errors.New(refusal)
 	}
-	return r, nil
+	return nil
 }
 
 type storeErasedCmd struct {

@@ -3,7 +3,6 @@ package delivery
 import (
 	"errors"
 	"maps"
-	"reflect"
 	"sort"
 	"time"
 
@@ -112,7 +111,7 @@ func (s *Service) nextStep(name string, r *Fetch) (func(replica.Done) *api.Error
 		return nil, nil
 	case r.Config != nil && r.Update:
 		changes := r.Config.AsUpdate()
-		if wanted, _ := changes.Apply(sub.Config); !reflect.DeepEqual(wanted, sub.Config) {
+		if changes.Changes(sub.Config) {
 			if r.MayNotWrite {
 				return nil, api.ErrForbidden
 			} else if !s.dispatcher.mayUpdate(name) {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"reflect"
 	"strings"
 
 	"github.com/quorate/quorate/api"
@@ -108,7 +107,7 @@ func (w *subscriber) adjust(ctx context.Context, found *api.SubscriptionResponse
 			"give another --name", found.Name)
 	}
 	changes := w.changes(found.Config)
-	if wanted, _ := changes.Apply(found.Config); reflect.DeepEqual(wanted, found.Config) {
+	if !changes.Changes(found.Config) {
 		return &found.SubscriptionInfo, nil
 	}
 	updated, err := w.sub.Update(ctx, changes)
