@@ -75,6 +75,10 @@ type FollowerReport struct {
 	// Rewound, if true, declares that the destination has gone back to Mark. Proofs of erasures then show the
 	// follower as FollowerUnknown, until it reports false.
 	Rewound *bool `json:"rewound,omitempty"`
+	// Process, if not 0, tells the follower's processes apart; see FollowerResponse.Others. Ends is set in the
+	// last report of a process.
+	Process uint32 `json:"process,omitempty"`
+	Ends    bool   `json:"ends,omitempty"`
 }
 
 // Check reports the first thing that is wrong with the report.
@@ -117,6 +121,8 @@ type FollowerResponse struct {
 	// Twins counts the other followers that have the same name, an overlapping pattern, and another destination. The
 	// stores cannot tell them apart, so proofs of erasures show them all as FollowerUnknown.
 	Twins int `json:"twins,omitempty"`
+	// Others is set if another process of the follower may have been running within the last minute.
+	Others bool `json:"others,omitempty"`
 }
 
 // FollowerDeleteRequest makes the cluster forget a follower. It leaves the stores' subscriptions alone.

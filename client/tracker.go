@@ -30,8 +30,9 @@ type tracked struct {
 	head  api.Head
 	state viewed
 
-	erased *api.StoreErasure // an erasure of the whole store that the job has yet to process
-	stuck  *stuck
+	erased     *api.StoreErasure // an erasure of the whole store that the job has yet to process
+	purgeAgain time.Time         // when erased is processed a second time, or zero; see Remote
+	stuck      *stuck
 
 	place
 	lag     uint64 // this store's share of AcrossStatus.Lag
@@ -233,7 +234,7 @@ func (t *tracker) listenForErasures(ctx context.Context) {
 			if st.erased != nil && st.erased.Incarnation >= e.Incarnation {
 				return
 			}
-			st.erased = &e
+			st.erased, st.purgeAgain = &e, time.Time{}
 			if st.head.Incarnation <= e.Incarnation {
 				st.head = api.Head{Store: st.head.Store, Incarnation: e.Incarnation, Dropped: true}
 			}
@@ -297,7 +298,7 @@ func (t *tracker) beginLocked(follow bool) *visit {
 	}
 	v := &visit{
 		tracker: t, st: st, turn: turn, store: t.across.Store(st.head.Store),
-		head: st.head, erased: st.erased, verify: st.verify, retry: st.stuck != nil,
+		head: st.head, erased: st.erased, purgeAgain: st.purgeAgain, verify: st.verify, retry: st.stuck != nil,
 	}
 	st.verify = false
 	return v
@@ -371,13 +372,14 @@ func (t *tracker) Stuck() (list []StuckStore) {
 // visit is one piece of work on a store, with what the tracker knew when it began.
 type visit struct {
 	*tracker
-	st     *tracked
-	turn   *turn
-	store  *Store
-	head   api.Head
-	erased *api.StoreErasure
-	verify bool // see tracked.verify
-	retry  bool // the last visit has failed
+	st         *tracked
+	turn       *turn
+	store      *Store
+	head       api.Head
+	erased     *api.StoreErasure
+	purgeAgain time.Time
+	verify     bool // see tracked.verify
+	retry      bool // the last visit has failed
 }
 
 // change calls do through tracker.change, to modify the state of the visited store. It updates the lag under

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 
 	"github.com/quorate/quorate/api"
@@ -134,7 +135,7 @@ func (v *Views) run(ctx context.Context, follow bool) (err error) {
 			return err
 		}
 	}
-	for f := (&viewFollower{Views: v}); ; {
+	for f := (&viewFollower{Views: v, process: rand.Uint32() | 1}); ; {
 		err = v.runLoaded(ctx, follow, f)
 		if !errors.Is(err, ErrCheckpointMoved) || v.Load == nil && v.Remote == nil || ctx.Err() != nil {
 			return err

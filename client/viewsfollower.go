@@ -17,7 +17,8 @@ var errRewound = fmt.Errorf("the destination was restored from a backup: %w", Er
 // viewFollower registers a Views with the cluster, and reports for it.
 type viewFollower struct {
 	*Views
-	saving watch.Round[struct{}]
+	process uint32 // see api.FollowerReport
+	saving  watch.Round[bool]
 
 	mu      sync.Mutex // guards what follows, and is held during a report
 	job     *viewJob
@@ -28,6 +29,8 @@ type viewFollower struct {
 	rewound bool               // the destination has gone back, and is not repaired yet
 	unsent  bool               // the cluster has yet to learn of a change of rewound
 	started bool               // the job has begun to read
+	ends    bool               // the job has ended
+	others  bool               // see api.FollowerResponse
 }
 
 // start registers the view, and reports until stop is called. If the cluster refuses, the view works regardless.
@@ -35,26 +38,16 @@ func (f *viewFollower) start(ctx context.Context, j *viewJob, resumes bool) (sto
 	if f.Name == "" {
 		return func() {}, nil
 	}
-	f.change(func() { f.job, f.resumes, f.sent, f.started, j.follower = j, resumes, time.Time{}, false, f })
-	err := f.report(ctx, false)
-	if f.Remote != nil {
-		// The first reply has the mark to expect. The view must not write before it has compared that.
-		for ; err != nil; err = f.report(ctx, false) {
-			j.t.change(func() { j.t.status.Err = err })
-			if err := watch.Pause(ctx, firstRetry); err != nil {
-				return nil, err
-			}
-		}
-		if err := f.report(ctx, true); err != nil {
+	f.change(func() {
+		f.job, f.resumes, f.sent, f.started, f.ends, j.follower = j, resumes, time.Time{}, false, false, f
+	})
+	for err := f.begin(ctx, j); err != nil && f.Remote != nil; err = f.begin(ctx, j) {
+		j.t.change(func() { j.t.status.Err = err })
+		if err := watch.Pause(ctx, firstRetry); err != nil {
 			return nil, err
 		}
 	}
-	f.change(func() { j.rewound, f.started = f.rewound, true })
-	if j.rewound {
-		if err := j.purgeAgain(ctx); err != nil {
-			return nil, err
-		}
-	}
+	f.change(func() { f.started = true })
 	running, cancel := context.WithCancel(ctx)
 	var loop sync.WaitGroup
 	loop.Go(func() { // ends when stop is called
@@ -73,8 +66,25 @@ func (f *viewFollower) start(ctx context.Context, j *viewJob, resumes bool) (sto
 		}
 		last, done := context.WithTimeout(context.WithoutCancel(ctx), lastReport)
 		defer done()
-		_ = f.report(last, true)
+		f.change(func() { f.ends = true })
+		_ = f.report(last, f.Remote != nil)
 	}, nil
+}
+
+// begin sends the first report. Its reply has the mark to expect of a Remote, which the view must compare before it
+// writes.
+func (f *viewFollower) begin(ctx context.Context, j *viewJob) error {
+	if err := f.report(ctx, true); err != nil || f.Remote == nil {
+		return err
+	}
+	if err := f.report(ctx, false); err != nil {
+		return err
+	}
+	f.change(func() { j.rewound = f.rewound })
+	if j.rewound {
+		return j.purgeAgain(ctx)
+	}
+	return nil
 }
 
 func (f *viewFollower) change(do func()) {
@@ -84,22 +94,22 @@ func (f *viewFollower) change(do func()) {
 }
 
 // saveMark returns once the cluster has a Remote's present mark. It must precede each report to a store, or a
-// destination could lose what the store has been told without the mark showing it.
-func (f *viewFollower) saveMark(ctx context.Context) error {
+// destination could lose what the store has been told without the mark showing it. others is as in
+// api.FollowerResponse.
+func (f *viewFollower) saveMark(ctx context.Context) (others bool, _ error) {
 	if f.Remote == nil {
-		return nil
+		return false, nil
 	}
-	_, err := f.saving.Await(ctx, func() (struct{}, error) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askAtMost)
-		defer cancel()
-		return struct{}{}, f.report(ctx, true)
+	return f.saving.Await(ctx, func() (others bool, err error) {
+		err = f.report(context.WithoutCancel(ctx), true)
+		f.change(func() { others = f.others })
+		return others, err
 	})
-	return err
 }
 
-// report sends a report if there is news, or if one is due and onlyNews is not set. It returns an error if a
-// Remote's mark is not saved, or has fallen.
-func (f *viewFollower) report(ctx context.Context, onlyNews bool) error {
+// report sends a report if there is news, if one is due, or if always is set. It returns an error if a Remote's
+// mark is not saved, or has fallen.
+func (f *viewFollower) report(ctx context.Context, always bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, askAtMost)
@@ -116,7 +126,8 @@ func (f *viewFollower) report(ctx context.Context, onlyNews bool) error {
 		if r.Mark, err = f.Remote.Mark(ctx); err != nil {
 			return err
 		}
-		fallen, f.mark, r.Resumes = r.Mark < f.mark, r.Mark, r.Mark > 0
+		fallen, f.mark = r.Mark < f.mark, r.Mark
+		r.Resumes, r.Process, r.Ends = r.Mark > 0, f.process, f.ends
 		f.rewound = fallen || f.rewound && !(f.job.rewound && status.CaughtUp && status.Stuck == 0 && status.Lag == 0)
 	}
 	if status.CaughtUp && status.Stuck <= fewStuck {
@@ -126,7 +137,7 @@ func (f *viewFollower) report(ctx context.Context, onlyNews bool) error {
 		f.job.reload(errRewound)
 	}
 	f.unsent = f.unsent || fallen || f.rewound != was
-	due := !onlyNews && time.Since(f.sent) >= api.FollowerReportEvery
+	due := always || time.Since(f.sent) >= api.FollowerReportEvery
 	var err error
 	if api.IsPattern(r.Stores) && (due || f.unsent || r.Mark != f.last.Mark || r.CaughtUpMS != f.last.CaughtUpMS) {
 		err = f.send(ctx, r)
@@ -156,7 +167,7 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 	case again:
 		return err
 	case err == nil:
-		f.mark, f.rewound = max(f.mark, res.Mark), res.Rewound
+		f.mark, f.rewound, f.others = max(f.mark, res.Mark), res.Rewound, res.Others
 		if res.Twins > 0 {
 			err = fmt.Errorf("another view %s of %s writes to another destination, so proofs of erasures show both "+
 				"as unknown; give one another name, or retire it with quorate follower delete", f.Name, r.Stores)

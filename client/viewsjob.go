@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,12 +23,13 @@ type viewed struct {
 	followed uint64      // how far Erase has come in the checkpoint's incarnation; may be ahead of Erased
 	keeps    bool        // Erase has returned ErrKept
 	loaded   uint64      // with Remote: the incarnation for which the checkpoint is loaded
+	repeat   repetition  // with Remote
 	lastSent *sentReport // the last report to the store; nil before the first
 }
 
 func (s *viewed) moveTo(to Checkpoint, history api.History) {
 	if to.Incarnation != s.Incarnation {
-		s.target, s.followed = 0, 0
+		s.target, s.followed, s.repeat = 0, 0, repetition{}
 	}
 	s.Checkpoint, s.History = to, history
 }
@@ -104,10 +106,14 @@ func (j *viewJob) plan(st *tracked, now time.Time) time.Time {
 		st.state.Progress = p
 		delete(j.kept, st.head.Store)
 	}
-	if st.erased != nil || j.mustLoad(st) || j.mustRead(st) {
+	st.beginRepetition(now)
+	switch {
+	case st.erased != nil: // the events of a later store wait, so that no late write gets between them
+		return cmp.Or(st.purgeAgain, now)
+	case j.mustLoad(st), j.mustRead(st):
 		return now
 	}
-	return j.reportDue(st, now)
+	return cmp.Or(j.reportDue(st, now), st.state.repeat.at)
 }
 
 func (j *viewJob) mustRead(st *tracked) bool {
@@ -133,20 +139,26 @@ func (j *viewJob) mustRead(st *tracked) bool {
 
 // visit does a bounded piece of work. A store has one visit at a time.
 func (j *viewJob) visit(ctx context.Context, v *visit) error {
-	err := j.followErasedStore(ctx, v)
-	if err == nil {
-		err = j.load(ctx, v)
+	if v.erased != nil {
+		v.change(func() { v.st.verify = v.st.verify || v.verify || v.retry }) // left to the next visit
+		return j.reloadOn(j.followErasedStore(ctx, v))
 	}
+	err := j.load(ctx, v)
 	var reads bool
 	v.change(func() { reads = v.verify || v.retry || j.mustRead(v.st) })
 	if err == nil && reads {
 		err = j.advance(ctx, v)
 	}
+	if j.reloadOn(err) == nil || errors.As(err, new(held)) { // a blocked store reports its lag too
+		return cmp.Or(err, j.sendReport(ctx, v, false))
+	}
+	return err
+}
+
+// reloadOn ends the run if err is ErrCheckpointMoved. It returns err.
+func (j *viewJob) reloadOn(err error) error {
 	if errors.Is(err, ErrCheckpointMoved) {
 		j.reload(err)
-	}
-	if err == nil || errors.As(err, new(held)) { // a blocked store reports its lag too
-		return cmp.Or(err, j.sendReport(ctx, v, false))
 	}
 	return err
 }
@@ -231,12 +243,17 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit) error {
 	}()
 	// An empty store gets no checkpoint, since a backup may yet be restored into it.
 	if to != at && (to.Position > 0 || at != Checkpoint{}) {
+		read := time.Now()
 		if err := j.apply(ctx, StoreBatch{v.head.Store, Batch{page.Events, at, to, page.History}}); err != nil {
 			if errors.Is(err, ErrCheckpointMoved) {
 				return err
 			}
 			if part, ok := errors.AsType[*PartlyApplied](err); ok {
 				v.change(func() { s.moveTo(part.To, "") })
+			}
+			if j.Remote != nil && errors.Is(err, context.DeadlineExceeded) && time.Since(read) >= batchLife {
+				v.change(func() { v.st.verify = true })
+				return nil
 			}
 			return erasures.followStopped(ctx, to.Incarnation, err)
 		}
@@ -349,21 +366,22 @@ func (j *viewJob) drop(ctx context.Context, v *visit) error {
 
 // followErasedStore removes what the model has of an erased store, and acknowledges that.
 func (j *viewJob) followErasedStore(ctx context.Context, v *visit) error {
-	e := v.erased
-	if e == nil {
-		return nil
-	}
+	e, began := v.erased, time.Now()
 	var err, refused error
 	if j.Purge != nil {
 		err = j.call(func() error { return j.Purge(ctx, *e) })
 	}
-	kept := errors.Is(err, ErrKept)
+	kept, again := errors.Is(err, ErrKept), false
 	if has := v.st.state.Incarnation; (err == nil || kept) && has != 0 && has <= e.Incarnation {
 		err = j.drop(ctx, v)
 	}
 	if err == nil && !kept {
-		err = v.ask(ctx, func(ctx context.Context) (err error) {
-			refused, err = j.Stores.client.ackDropped(ctx, j.Name, *e)
+		err = v.ask(ctx, func(ctx context.Context) error {
+			others, err := j.follower.saveMark(ctx)
+			again = others && v.purgeAgain.IsZero() || v.purgeAgain.After(began)
+			if err == nil && !again {
+				refused, err = j.Stores.client.ackDropped(ctx, j.Name, *e)
+			}
 			return err
 		})
 	}
@@ -372,7 +390,11 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit) error {
 	}
 	v.change(func() {
 		j.t.status.ReportErr = refused
-		if v.st.erased == e {
+		switch {
+		case v.st.erased != e:
+		case again:
+			v.st.purgeAgain = cmp.Or(v.purgeAgain, time.Now().Add(lateWrites))
+		default:
 			v.st.erased = nil
 		}
 	})
@@ -392,12 +414,18 @@ func (j *viewJob) call(do func() error) error {
 // offer is a batch that waits for the model. The model's lock guards tried and applied.
 type offer struct {
 	batch          StoreBatch
+	ctx            context.Context
 	tried, applied bool // whether ApplyAll was called with this batch, and whether it succeeded
 }
 
 // apply passes the batch to the model, together with other waiting batches if ApplyAll is set.
 func (j *viewJob) apply(ctx context.Context, b StoreBatch) error {
-	mine := &offer{batch: b}
+	if j.Remote != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, batchLife)
+		defer cancel()
+	}
+	mine := &offer{batch: b, ctx: ctx}
 	if j.ApplyAll != nil {
 		j.offered.Lock()
 		j.offers = append(j.offers, mine)
@@ -405,7 +433,7 @@ func (j *viewJob) apply(ctx context.Context, b StoreBatch) error {
 	}
 	return j.call(func() error {
 		if j.ApplyAll != nil && !mine.tried {
-			j.applyOffers(ctx)
+			j.applyOffers()
 		}
 		switch {
 		case mine.applied:
@@ -417,16 +445,17 @@ func (j *viewJob) apply(ctx context.Context, b StoreBatch) error {
 	})
 }
 
-func (j *viewJob) applyOffers(ctx context.Context) {
+// applyOffers calls ApplyAll with the context of the oldest offer, which ends first.
+func (j *viewJob) applyOffers() {
 	j.offered.Lock()
-	offers := j.offers
+	offers := slices.DeleteFunc(j.offers, func(o *offer) bool { return o.ctx.Err() != nil })
 	j.offers = nil
 	j.offered.Unlock()
 	batches := make([]StoreBatch, len(offers))
 	for i, o := range offers {
 		batches[i] = o.batch
 	}
-	applied := len(offers) > 1 && ctx.Err() == nil && j.ApplyAll(ctx, batches) == nil
+	applied := len(offers) > 1 && j.ApplyAll(offers[0].ctx, batches) == nil
 	for _, o := range offers {
 		o.tried, o.applied = true, applied
 	}

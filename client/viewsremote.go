@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/quorate/quorate/api"
 )
@@ -10,6 +11,11 @@ import (
 // Remote describes a destination that cannot keep checkpoints, such as a message broker. Each store then keeps
 // the view's checkpoint, two seconds late at most, so Apply gets each event at least once. A store that was
 // recreated or restored is applied from its first event.
+//
+// Several processes may run the view, and one could write an event that another has just erased. So Apply must
+// begin no write after the deadline of its context, and should then return context.DeadlineExceeded. The batch is
+// read again. While there are several processes, each erasure is repeated ten seconds later, and only then
+// acknowledged.
 type Remote struct {
 	// Mark returns a number that grows with each write to the destination and each removal from it. A lower
 	// number than before means that the destination was restored from a backup. The view then asks Locate for
@@ -18,6 +24,38 @@ type Remote struct {
 	// Locate returns up to which position the destination has the store's events, given the checkpoint that the
 	// store has kept. It may be called from any goroutine.
 	Locate func(ctx context.Context, store string, kept Checkpoint) (position uint64, _ error)
+}
+
+const (
+	batchLife  = 5 * time.Second           // for which a batch may be written to a Remote
+	lateWrites = batchLife + 5*time.Second // after which no such write is on its way any more
+)
+
+// repetition is the plan to repeat erasures, since a late write may undo them.
+type repetition struct {
+	final uint64    // the erasures up to this number need no repetition, or are being repeated
+	upTo  uint64    // the erasures up to this number are repeated
+	at    time.Time // then; zero if there is no plan
+}
+
+// limit returns how many of the followed erasures may be acknowledged, and plans to repeat the others.
+func (r *repetition) limit(followed uint64, others bool) uint64 {
+	switch {
+	case !r.at.IsZero(), followed <= r.final:
+	case others:
+		r.upTo, r.at = followed, time.Now().Add(lateWrites)
+	default:
+		r.final = followed
+	}
+	return min(followed, r.final)
+}
+
+// beginRepetition takes the store's erasures back, if their repetition is due. The tracker's mu is held.
+func (st *tracked) beginRepetition(now time.Time) {
+	if s, r := &st.state, &st.state.repeat; !r.at.IsZero() && !r.at.After(now) {
+		s.Erased.Number, s.followed = min(s.Erased.Number, r.final), min(s.followed, r.final)
+		s.repeat, s.lastSent, st.verify = repetition{final: r.upTo}, nil, true
+	}
 }
 
 // mustLoad reports whether the store has to be visited for the checkpoint that it keeps. A head that is sure
@@ -33,6 +71,7 @@ func (j *viewJob) mustLoad(st *tracked) bool {
 	s.loaded = h.Incarnation
 	if b := h.Backlog; b != nil && b.View {
 		s.Progress = keptProgress(h.Incarnation, h.Position-b.Lag, b.Erasures, h.Erasures)
+		s.repeat.final = s.Erased.Number
 		if b.Lag == 0 {
 			s.History = h.History.Events()
 		}
@@ -80,7 +119,7 @@ func (j *viewJob) load(ctx context.Context, v *visit) error {
 	})
 	v.change(func() {
 		if err == nil {
-			*s = viewed{Progress: p, loaded: v.head.Incarnation}
+			*s = viewed{Progress: p, loaded: v.head.Incarnation, repeat: repetition{final: p.Erased.Number}}
 		} else {
 			v.st.verify = v.st.verify || v.verify
 		}

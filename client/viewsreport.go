@@ -92,10 +92,13 @@ func (j *viewJob) sendReport(ctx context.Context, v *visit, final bool) error {
 		return nil
 	}
 	err := v.ask(ctx, func(ctx context.Context) error {
-		if err := j.follower.saveMark(ctx); err != nil {
+		others, err := j.follower.saveMark(ctx)
+		if err != nil {
 			return err
 		}
-		return v.store.Report(ctx, j.Name, p)
+		sent := p
+		j.t.change(func() { sent.Erased.Number = v.st.state.repeat.limit(p.Erased.Number, others) })
+		return v.store.Report(ctx, j.Name, sent)
 	})
 	lastSent := &sentReport{Report: p, at: time.Now()}
 	if again, _ := retryable(err); again || err != nil && j.Remote != nil {

@@ -79,7 +79,10 @@ type followerStatus struct {
 	Stuck    int       `json:"stuck,omitempty"`
 	Mark     uint64    `json:"mark,omitempty"`
 	Rewound  bool      `json:"rewound,omitempty"`
-	Heir     bool      `json:"heir,omitempty"` // it has not caught up since a twin was retired, whose acknowledgements stay
+	// Heir means that it has not caught up since a twin was retired, whose acknowledgements stay.
+	Heir    bool      `json:"heir,omitempty"`
+	Process uint32    `json:"process,omitempty"` // that has reported last, unless it has ended
+	Others  time.Time `json:"others,omitzero"`   // when a report last followed that of another process
 }
 
 func (p *projection) applyFollower(e api.Event) error {

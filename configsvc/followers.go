@@ -89,6 +89,7 @@ func (x *Followers) Report(
 	}
 	f := newFollower(record, status)
 	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}
+	res.Others = time.Since(status.Others) < 2*api.FollowerReportEvery
 	all, err := x.All()
 	for _, other := range all {
 		if f.IsTwin(other) && f.overlaps(other) && other.User == f.User {
@@ -125,6 +126,13 @@ func (x *Followers) register(
 		next.inherit(old)
 	case former != nil:
 		next.inherit(former)
+		status, err := x.status(former)
+		if err == nil {
+			err = x.put(next.id(), status)
+		}
+		if err != nil {
+			return nil, err
+		}
 	case count >= api.MaxFollowers, own >= api.MaxFollowersPerUser && !by.Admin,
 		count >= api.MaxTenantFollowers && !slices.ContainsFunc(by.Reach, api.IsPattern):
 		return nil, api.ErrTooLarge.With("the cluster has %d followers of patterns, %d of them of this user, "+
@@ -188,6 +196,13 @@ func (x *Followers) note(record *followerRecord, r api.FollowerReport) (follower
 	next.Heir = old.Heir && r.View && (r.CaughtUpMS == 0 || r.Stuck > 0)
 	if r.Rewound != nil {
 		next.Rewound, next.Mark = *r.Rewound, r.Mark
+	}
+	next.Process = r.Process
+	if old.Process != 0 && old.Process != r.Process {
+		next.Others = now
+	}
+	if r.Ends {
+		next.Process = 0
 	}
 	// A view repeats the same moment in each report, give or take the time that the request travels.
 	if at := now.Add(-time.Duration(r.CaughtUpMS) * time.Millisecond); r.CaughtUpMS > 0 && at.After(old.CaughtUp) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -27,8 +28,8 @@ func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) er
 		if !sink.IsTemporary(err) {
 			return err
 		}
-		if _, away := p.api.info(ctx, ""); away == nil { // JetStream is up, so the error may concern one store
-			return err
+		if _, away := p.api.info(context.WithoutCancel(ctx), ""); away == nil {
+			return err // JetStream is up, so the error may concern one store
 		}
 		previous := release
 		release = p.holdUps.hold(err.Error())
@@ -40,13 +41,12 @@ func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) er
 }
 
 // publish keeps at most one message of each store in flight. With more, JetStream could lose or refuse one
-// and store the next, which no condition on a sequence can prevent. When ctx is done, publish still finishes
-// the batches, so that the next start does not repeat a part of them.
+// and store the next, which no condition on a sequence can prevent. When ctx is canceled, publish continues
+// until its deadline, so that the next start need not repeat a part of the batches.
 func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) (failed error) {
 	if err := p.checkConnections(ctx); err != nil {
 		return err
 	}
-	defer p.holdUps.ifSlow("stream " + p.Stream + " is slow to take events")()
 	rest := slices.Clone(batches)
 	fail := func(b *client.StoreBatch, err error) {
 		if failed == nil {
@@ -61,6 +61,9 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 		rest = p.unsent(rest)
 		if len(rest) == 0 {
 			break
+		}
+		if deadline, _ := ctx.Deadline(); time.Now().After(deadline) {
+			return context.DeadlineExceeded
 		}
 		for i := range rest {
 			if err := p.sender.send(p.message(&rest[i], &rest[i].Events[0])); err != nil {

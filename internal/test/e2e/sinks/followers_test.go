@@ -2,7 +2,6 @@ package sinks
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -48,7 +47,7 @@ type exception struct {
 }
 
 func (s *scenario) exceptionsIn(mode modes) (list []exception) {
-	for _, x := range append(slices.Clip(s.exceptions), feedsShareAName) {
+	for _, x := range s.exceptions {
 		if x.modes == 0 || x.modes&mode != 0 {
 			list = append(list, x)
 		}
@@ -60,8 +59,6 @@ const heldUp = lacksRecent | keepsErased | unproven
 
 // The exceptions that several scenarios have.
 var (
-	// The first process acknowledges an erasure for both. The slow one removes its late message by itself.
-	feedsShareAName = exception{kinds: feedOfAll, modes: withTwo, allows: clearedEarly}
 	// Only views take events back that were lost, but not erased.
 	lostEventsStay = exception{kinds: subscribers | feeds, allows: keepsLost}
 	// A command for one store takes a store that does not exist at its start for a mistake.

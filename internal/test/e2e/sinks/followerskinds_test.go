@@ -55,6 +55,7 @@ var kindNames = []string{
 const (
 	followerTimeout = time.Second         // of a webhook's request
 	followerAckWait = 4 * followerTimeout // as a webhook derives it
+	longestTransit  = 5 * time.Second     // of a message to JetStream, as the feed of a pattern assumes
 )
 
 // process is a command, or a goroutine that stands for a user's program.
@@ -231,7 +232,8 @@ func (f *follower) useJetStream() {
 	}
 }
 
-// gatedProxy returns the URL of a way to JetStream on which the slow event waits at the gate.
+// gatedProxy returns the URL of a way to JetStream on which the slow event waits at the gate. If it waits
+// for too long, its connection breaks.
 func (f *follower) gatedProxy() string {
 	listener, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", testcluster.FreePorts(f.T, 1)[0]))
 	f.must(err)
@@ -248,7 +250,11 @@ func (f *follower) gatedProxy() string {
 		for buffer := make([]byte, 64<<10); err == nil; {
 			var n int
 			if n, err = from.Read(buffer); f.gate.catches(buffer[:n]) {
+				caught := time.Now()
 				f.gate.wait(f.Context())
+				if f.kind == feedOfAll && time.Since(caught) >= longestTransit {
+					return
+				}
 			}
 			to.Write(buffer[:n]) // if this fails, so does the copy in the other direction
 		}
