@@ -76,6 +76,8 @@ var (
 	ErrMethod       = def(405, 20462, "method_not_allowed", "over HTTP: use POST, or GET for a read")
 	ErrSlowRequest  = def(408, 20463, "request_timeout",
 		"over HTTP: the body did not arrive in time; nothing was written")
+	ErrPrecondition = def(412, 20464, "precondition_failed",
+		"over HTTP: If-Match or If-None-Match does not hold; actual_version says where the stream is")
 	ErrForbidden = def(403, 20460, "forbidden", "the user may not do that; "+
 		"the description says who asked for what; a cluster admin grants roles: quorate auth grant")
 	ErrStoreNotFound = def(404, 20404, "store_not_found",

@@ -134,6 +134,9 @@ type ReadAllRequest struct {
 	// Erasures is ReadResponse.Erasures of the last reply. If the store has more erasures than that, the read
 	// returns without waiting, so an erasure between two reads is noticed at once.
 	Erasures *uint64 `json:"erasures,omitempty"`
+	// Streams selects the events of these streams: names, or prefixes that end in *. The read then uses no index,
+	// and reveals nothing of other streams but their share of the positions.
+	Streams *NameSet `json:"streams,omitempty"`
 }
 
 // ReadResponse is a page of events.

@@ -24,8 +24,14 @@ const (
 	maxSignerKey  = 16 << 10
 )
 
-// TokenRoles are the roles that a signed token may have.
+// TokenRoles are the roles of users that a signed token may have too.
 const TokenRoles Roles = "RWCA"
+
+// The roles that only a signed token can have. They reach the events of the streams that the token names.
+const (
+	StreamReader Role = "stream-reader"
+	StreamWriter Role = "stream-writer" // appends and reads
+)
 
 // Check reports the first thing that is wrong with the signer. It does not parse the keys.
 func (s *Signer) Check() *Error {

@@ -7,9 +7,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// History reads the changes of one store's record.
+// History reads the changes of one store's record. sees is nil for a user who sees all stores.
 func (s *Service) History(
-	ctx context.Context, store string, r api.ConfigHistoryRequest,
+	ctx context.Context, store string, r api.ConfigHistoryRequest, sees func(store string) bool,
 ) (*api.ConfigHistoryResponse, *api.Error) {
 	if err := api.CheckStoreName(store); err != nil {
 		return nil, err
@@ -26,10 +26,32 @@ func (s *Service) History(
 	if err != nil {
 		return nil, err
 	}
+	for i := 0; sees != nil && i < len(changes); i++ {
+		if changes[i].More, err = s.countSeen(&changes[i], sees); err != nil {
+			return nil, err
+		}
+	}
 	return &api.ConfigHistoryResponse{
 		Reply: api.Reply{Type: api.TypeConfigHistory}, Store: store, Changes: changes,
 		Next: page.Next, End: page.End, Applied: page.Applied,
 	}, nil
+}
+
+// countSeen counts the later changes of c's transaction that concern stores which the user sees.
+func (s *Service) countSeen(c *api.ConfigEvent, sees func(store string) bool) (n int, _ *api.Error) {
+	for after, last := c.Position, c.Position+uint64(c.More); after < last; {
+		page, err := s.cfg.Store.Page(after, last, c.More, nil)
+		if err != nil {
+			return 0, api.AsError(err)
+		}
+		for _, e := range page.Events {
+			if sees(e.Stream) {
+				n++
+			}
+		}
+		after = max(page.Next, after+1)
+	}
+	return n, nil
 }
 
 // changesOf leaves out changes of the cluster's nodes and users.

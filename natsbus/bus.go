@@ -69,6 +69,7 @@ type node struct {
 	farewell *farewell.Farewell
 	requests *requests
 	fetches  fetches
+	waiters  waiters
 	orphans  delivery.Orphans
 	started  time.Time
 	tickets  *secrets.Table[*server.Pass]
@@ -157,6 +158,7 @@ const (
 	askDrop       = "drop"       // may a consumer be told now that a store is erased?
 	askOrphans    = "orphans"    // for how long may a consumer still have events of an erased store?
 	askDrained    = "drained"    // answer when the sleeping store may have events for this fetch
+	askAbandon    = "abandon"    // stop waiting, since this request's client has left
 	askVerify     = "verify"     // verify your replica of a store, or report the progress
 	askTicket     = "ticket"     // which user does this single-use ticket belong to? Then forget it
 	askHeads      = "heads"      // which rows of your table of heads have changed?
@@ -179,6 +181,7 @@ func (b *Bus) Serve(backend Backend) error {
 		n.peers.Answer(askActivity, n.onActivity),
 		n.peers.Answer(askTicket, n.onTicket),
 		b.OnQuestion(askDrained, n.onDrained),
+		onQuestion(b, askAbandon, n.waiters.abandon),
 		b.writes.consumers.drops.serve(b),
 		b.OnQuestion(askVerify, n.onVerify),
 		n.routes.Serve(backend.Directory, backend.Config, func() {

@@ -14,7 +14,7 @@ func clusterRead[Q any](reply func(*reads, context.Context, *request, Q)) verb {
 		if !r.decode(&q) {
 			return
 		}
-		ctx := r.withTurn(rs.ctx, &q)
+		ctx := r.withTurn(r.waiter.ctx, &q)
 		if err := r.turn.Take(ctx); err != nil {
 			r.fail(err)
 			return

@@ -50,8 +50,19 @@ func (rs *reads) readChanges(r *request) {
 	configRead(nameless(func(
 		s *configsvc.Service, ctx context.Context, q api.ConfigChangesRequest,
 	) (*api.ConfigChangesResponse, *api.Error) {
-		return s.Changes(ctx, rs.polls, user, q)
+		return s.Changes(ctx, r.waiter.polls, user, q)
 	}), func(q *api.ConfigChangesRequest) int { return q.WaitMS }).read(rs, r)
+}
+
+func (rs *reads) readHistory(r *request) {
+	configRead(func(
+		s *configsvc.Service, ctx context.Context, store string, q api.ConfigHistoryRequest,
+	) (*api.ConfigHistoryResponse, *api.Error) {
+		if r.asker.Sees(api.ClusterStore) {
+			return s.History(ctx, store, q, nil)
+		}
+		return s.History(ctx, store, q, r.asker.Sees)
+	}, nil).read(rs, r)
 }
 
 func (rs *reads) readSubmission(r *request) {
@@ -82,7 +93,7 @@ func configRead[Q, V any](
 		if waitMS != nil {
 			wait = func() int { return waitMS(&q) }
 		}
-		ctx, cancel := context.WithTimeout(rs.ctx, readLimit(wait()))
+		ctx, cancel := context.WithTimeout(r.waiter.ctx, readLimit(wait()))
 		defer cancel()
 		v, err := read(rs.backend.Load().Config, r.withTurn(ctx, &q), r.subject.Name, q)
 		r.reply(v, err)

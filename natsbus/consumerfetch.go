@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -52,10 +51,10 @@ func (cs *consumers) fetch(r *request) {
 		f.most = largeReply
 	}
 	defer f.end()
-	ctx, cancel := context.WithDeadline(cs.polls, f.until.Add(readTimeout))
+	ctx, cancel := context.WithDeadline(r.waiter.polls, f.until.Add(readTimeout))
 	defer cancel()
 	res := &api.FetchResponse{Reply: api.Reply{Type: api.TypeFetch}, Subscription: r.subject.Name}
-	err := cmp.Or(r.checkName(), f.Complete(cs.cfg.Server.Prefix), f.checkReleases())
+	err := cmp.Or(r.checkName(), f.Complete(cs.cfg.Server.Prefix), cs.checkReleases("this fetch"))
 	if err == nil && f.usesList() {
 		err = f.fromPattern(ctx, res)
 	} else if err == nil {
@@ -142,15 +141,6 @@ func (f *consumerFetch) end() {
 // usesList reports whether a worklist serves the fetch. Otherwise it waits at the leader of its one store.
 func (f *consumerFetch) usesList() bool {
 	return api.IsPattern(f.Stores) || f.Peek || len(f.Only)+len(f.Except) > 0
-}
-
-// checkReleases refuses the fetch while a store's leader may not understand it. Compat 0.4.0.
-func (f *consumerFetch) checkReleases() *api.Error {
-	if u := f.backend.Load().Directory.Upgrade(); u != nil && len(u.Old) > 0 {
-		return api.ErrFeature.With("this fetch needs the new release on every node; upgrade %s; no event is lost",
-			strings.Join(u.Old, ", "))
-	}
-	return nil
 }
 
 func (f *consumerFetch) clientGone() bool {
@@ -266,7 +256,7 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 		q.MaxBytes = visitBytes
 	}
 	var noRoom *api.Error
-	got, err := askInnerThen(f.writes, f.asker, v.Store, "subscription.fetch", name, q,
+	got, err := askInnerThen(f.writes, f.r.waiter, f.asker, v.Store, "subscription.fetch", name, q,
 		func(got *api.SubscriptionFetchResponse) { noRoom = f.hold(got.Events) })
 	switch {
 	case errors.Is(err, api.ErrForbidden) && mayNotCreate != nil:

@@ -100,7 +100,7 @@ type deletedStore struct {
 func (rs *reads) deletedStores(ctx context.Context, name, consistency string) (all []deletedStore, _ *api.Error) {
 	var last deletedStore
 	for ask := (api.ConfigHistoryRequest{ReadOptions: api.ReadOptions{Consistency: consistency}}); ; {
-		page, err := rs.backend.Load().Config.History(ctx, name, ask)
+		page, err := rs.backend.Load().Config.History(ctx, name, ask, nil)
 		if err != nil {
 			return nil, err
 		}

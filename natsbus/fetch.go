@@ -59,6 +59,9 @@ func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	if !r.forwarded {
 		w.enter = f.enter
 	}
+	if r.waiter.id != "" {
+		q.Asking = r.waiter.ctx
+	}
 	return w.begins(func(s *stores.Store, done replica.Done) *api.Error {
 		return s.FetchSubscription(r.subject.Name, q, f.until, r.window(), done)
 	}), err
@@ -114,7 +117,7 @@ func (f *fetch) mayWait() bool {
 	case <-f.ended:
 		return false
 	default:
-		return f.at.polls.Err() == nil && time.Until(f.until) > askAgain
+		return f.waiter.polls.Err() == nil && time.Until(f.until) > askAgain
 	}
 }
 
@@ -129,7 +132,7 @@ func (f *fetch) hold(pause time.Duration) {
 	task := n.fetches.waiting.Add()
 	n.work.Go(func() { // ends at the fetch's deadline
 		defer n.fetches.waiting.Done(task)
-		wait, cancel := context.WithDeadline(n.polls, f.until)
+		wait, cancel := context.WithDeadline(f.waiter.polls, f.until)
 		defer cancel()
 		go func() { // exits when the context wait is done
 			select {
@@ -165,6 +168,7 @@ type drainedQuestion struct {
 	Subscription string        `json:"subscription"`
 	Wait         time.Duration `json:"wait"`
 	Erasures     bool          `json:"erasures,omitempty"`
+	Waiter       string        `json:"waiter,omitempty"`
 }
 
 // awaitWork returns the empty reply if the store sleeps until wait is done, and otherwise nil.
@@ -184,7 +188,7 @@ func (f *fetch) awaitWork(wait context.Context) (res *api.SubscriptionFetchRespo
 	})()
 	for _, node := range nodes {
 		raw, err := n.peers.Ask(ctx, node, askDrained,
-			drainedQuestion{store, f.subject.Name, time.Until(f.until), f.erasures})
+			drainedQuestion{store, f.subject.Name, time.Until(f.until), f.erasures, f.waiter.id})
 		if err == nil && json.Unmarshal(raw, &res) == nil {
 			return res
 		}
@@ -208,7 +212,9 @@ func (n *node) onDrained(ctx context.Context, raw []byte) (any, error) {
 	if err := json.Unmarshal(raw, &q); err != nil {
 		return nil, err
 	}
-	wait, cancel := context.WithTimeout(ctx, q.Wait)
+	w := n.waiterOf(q.Waiter)
+	defer n.waiters.leave(w)
+	wait, cancel := context.WithTimeout(w.polls, q.Wait)
 	defer cancel()
 	return n.backend.Load().Stores.FetchAtEnd(ctx, wait, q.Store, q.Subscription, q.Erasures), nil
 }

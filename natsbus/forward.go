@@ -14,6 +14,7 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/stores"
 )
 
@@ -86,6 +87,9 @@ func (n *node) forwardTo(
 	ctx, cancel := context.WithTimeout(n.ctx, limit+replyTravels)
 	defer cancel()
 	header := nats.Header{peer.HeaderSubject: {r.asked}}
+	if r.waiter.id != "" {
+		header.Set(server.HeaderWaiter, r.waiter.id)
+	}
 	if r.hidesFollowers() {
 		header.Set(headerNoFollowers, "yes")
 	}

@@ -25,11 +25,12 @@ type headsService struct {
 	*node
 	table    *heads.Table
 	gatherer *heads.Gatherer
+	cursors  headsCursors
 }
 
 // serve begins to answer the other nodes.
 func (h *headsService) serve(b *Bus, be *Backend) error {
-	h.table = be.Stores.Heads
+	h.table, h.cursors = be.Stores.Heads, newHeadsCursors()
 	h.gatherer = heads.NewGatherer(h.ctx,
 		heads.Config{Table: h.table, Standing: be.Stores.Standing, Voters: h.voters, Ask: h.ask})
 	if err := b.OnQuestion(askHeads, h.onQuestion); err != nil {
@@ -117,29 +118,16 @@ func mostOf(voters, missing []string) bool {
 // headsQuestion is a client's request together with its user.
 type headsQuestion struct {
 	api.HeadsRequest
-	Asker *server.Asker `json:"asker"`
+	Asker  *server.Asker `json:"asker"`
+	Waiter string        `json:"waiter,omitempty"`
 }
 
 // scope returns a hash of what the question selects, so that a client's cursor (heads.Mark) is not valid for
 // other stores, or after the user's roles have changed.
-func (q *headsQuestion) scope() uint64 {
-	h := fnv.New64a()
+func (q *headsQuestion) scope() uint32 {
+	h := fnv.New32a()
 	fmt.Fprint(h, q.Stores, " ", q.Subscription, " ", q.Asker.Grants)
-	return h.Sum64()
-}
-
-// next encodes a cursor for the client's next request.
-func (q *headsQuestion) next(m heads.Mark, node string) string {
-	return fmt.Sprintf("%x:%x:%s", m.Table^q.scope(), m.Change, node)
-}
-
-// after returns the request's cursor and the node that issued it. Both are zero if the request has no cursor.
-func (q *headsQuestion) after() (m heads.Mark, node string) {
-	if _, err := fmt.Sscanf(q.After, "%x:%x:%s", &m.Table, &m.Change, &node); err != nil {
-		return heads.Mark{}, ""
-	}
-	m.Table ^= q.scope()
-	return m, node
+	return h.Sum32()
 }
 
 func (rs *reads) readHeads(ctx context.Context, r *request, asked api.HeadsRequest) {
@@ -147,17 +135,17 @@ func (rs *reads) readHeads(ctx context.Context, r *request, asked api.HeadsReque
 		r.fail(err)
 		return
 	}
-	q := headsQuestion{asked, r.asker}
+	q := headsQuestion{asked, r.asker, r.waiter.id}
 	q.Stores, q.Limit = cmp.Or(q.Stores, "*"), max(min(cmp.Or(q.Limit, api.DefaultHeads), r.most()/headBytes), 1)
 	r.waits = q.WaitMS > 0
+	r.turn.Yield()
+	if res := rs.heads.forwardToIssuer(r, q); res != nil {
+		r.reply(res, nil)
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, readLimit(q.WaitMS))
 	defer cancel()
-	r.turn.Yield()
-	if res := rs.heads.forwardToIssuer(ctx, r, q); res != nil {
-		r.reply(res, res.Error)
-	} else {
-		r.reply(rs.heads.answer(ctx, q))
-	}
+	r.reply(rs.heads.answer(ctx, q))
 }
 
 // Heads answers cluster.read.heads for a component of this node, which may see all stores. Heads and Head
@@ -166,7 +154,7 @@ func (b *Bus) Heads(ctx context.Context, q api.HeadsRequest) (*api.HeadsResponse
 	ctx, cancel := context.WithTimeout(ctx, readLimit(q.WaitMS))
 	defer cancel()
 	q.Stores = "*"
-	return b.reads.heads.answer(ctx, headsQuestion{q, server.NoUser})
+	return b.reads.heads.answer(ctx, headsQuestion{HeadsRequest: q, Asker: server.NoUser})
 }
 
 // Head returns what this node knows of the store, without asking another one.
@@ -177,31 +165,37 @@ func (b *Bus) Head(store string) api.Head {
 	return api.Head{Store: store}
 }
 
-// forwardToIssuer forwards the request to the node that issued its cursor. A hub sends each request to a
-// different node, and each node would otherwise start the list from the beginning. It returns nil if this
-// node must answer.
-func (h *headsService) forwardToIssuer(ctx context.Context, r *request, q headsQuestion) (res *api.HeadsResponse) {
-	_, node := q.after()
-	if !r.fromHub || node == h.name {
+// forwardToIssuer forwards the request to the node that issued its cursor. A hub or a load balancer sends each
+// request to a different node, and each node would otherwise start the list from the beginning. It returns nil if
+// this node must answer.
+func (h *headsService) forwardToIssuer(r *request, q headsQuestion) (res *api.HeadsResponse) {
+	_, node, _ := h.cursors.open(q.After, q.scope())
+	if !r.fromHub && r.msg.Header.Get(server.HeaderAnyNode) == "" || node == h.name {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(h.ctx, readLimit(q.WaitMS))
+	defer cancel()
+	defer context.AfterFunc(h.polls, cancel)()
 	for _, id := range h.others() {
 		if raftnode.ServerName(id) != node {
 			continue
 		}
-		if raw, err := h.peers.Ask(ctx, id, askHeadsFor, q); err != nil || json.Unmarshal(raw, &res) != nil {
+		if raw, err := h.peers.Ask(ctx, id, askHeadsFor, q); err != nil || json.Unmarshal(raw, &res) != nil ||
+			res.Error != nil {
 			return nil
 		}
 	}
 	return res
 }
 
-func (h *headsService) onForwarded(ctx context.Context, raw []byte) (any, error) {
+func (h *headsService) onForwarded(_ context.Context, raw []byte) (any, error) {
 	var q headsQuestion
 	if err := json.Unmarshal(raw, &q); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, readLimit(q.WaitMS))
+	w := h.waiterOf(q.Waiter)
+	defer h.waiters.leave(w)
+	ctx, cancel := context.WithTimeout(w.polls, readLimit(q.WaitMS))
 	defer cancel()
 	res, err := h.answer(ctx, q)
 	if err != nil {
@@ -213,7 +207,10 @@ func (h *headsService) onForwarded(ctx context.Context, raw []byte) (any, error)
 // answer builds the reply. It reserves working memory (the budget.Turn in ctx) only once it has nothing more
 // to wait for.
 func (h *headsService) answer(ctx context.Context, q headsQuestion) (*api.HeadsResponse, *api.Error) {
-	after, _ := q.after()
+	var after heads.Mark
+	if change, _, ok := h.cursors.open(q.After, q.scope()); ok {
+		after = h.table.Mark(change)
+	}
 	query := heads.Query{After: after, Limit: q.Limit, Wanted: func(r *heads.Row) bool {
 		return api.MatchStore(q.Stores, r.Store) && q.Asker.Sees(r.Store)
 	}}
@@ -234,7 +231,8 @@ func (h *headsService) answer(ctx context.Context, q headsQuestion) (*api.HeadsR
 	}
 	res := &api.HeadsResponse{
 		Reply: api.Reply{Type: api.TypeHeads}, Heads: make([]api.Head, len(page.Rows)),
-		Next: q.next(page.Next, h.name), End: page.End, Whole: page.Whole, Missing: names(missing),
+		Next: h.cursors.seal(page.Next.Change, q.scope(), h.name), End: page.End, Whole: page.Whole,
+		Missing: names(missing),
 	}
 	for i, row := range page.Rows {
 		res.Heads[i] = row.Head(q.Subscription)

@@ -13,13 +13,13 @@ import (
 // askInner sends a write on behalf of a user, with that user's rights, and returns its reply. The write takes the
 // way of any other. It always ends within its own time limit, so events that a fetch gets are never dropped.
 func askInner[V any](ws *writes, asker *server.Asker, store, verb, name string, q api.WriteRequest) (*V, *api.Error) {
-	return askInnerThen(ws, asker, store, verb, name, q, func(*V) {})
+	return askInnerThen(ws, ws.waiterOf(""), asker, store, verb, name, q, func(*V) {})
 }
 
 // askInnerThen is askInner, and passes a reply to arrived while its sender still accounts for its memory. arrived
-// must not block.
+// must not block. A fetch stops waiting when w's client leaves.
 func askInnerThen[V any](
-	ws *writes, asker *server.Asker, store, verb, name string, q api.WriteRequest, arrived func(*V),
+	ws *writes, w *waiter, asker *server.Asker, store, verb, name string, q api.WriteRequest, arrived func(*V),
 ) (*V, *api.Error) {
 	subject := api.Subject{Store: store, Class: api.ClassWrite, Verb: verb, Name: name}
 	if err := asker.Authorize(subject); err != nil {
@@ -33,7 +33,7 @@ func askInnerThen[V any](
 	answered, asked := make(chan *api.Error, 1), ws.subjects.Write(store, verb, name)
 	r := &request{
 		at: ws.requests, msg: &nats.Msg{Subject: asked, Data: payload}, asked: asked, subject: subject,
-		verb: verbOf(subject), asker: asker, began: time.Now(),
+		verb: verbOf(subject), asker: asker, began: time.Now(), waiter: w,
 		inner: func(value any, data []byte, failed *api.Error) {
 			result, _ = value.(*V)
 			if failed == nil && result == nil {

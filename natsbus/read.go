@@ -84,10 +84,16 @@ func namedRead[Q, V any](
 		}
 		r.waits = *asked > 0
 		limit := readLimit(*asked)
-		ctx, cancel := context.WithTimeout(rs.ctx, limit)
+		ctx, cancel := context.WithTimeout(r.waiter.ctx, limit)
 		defer cancel()
 		all, _ := any(&q).(*api.ReadAllRequest)
-		rs.backend.Load().Stores.Read(ctx, rs.polls, stores.Read{
+		if all != nil && all.Streams != nil {
+			if err := rs.checkReleases("reading several streams of a store"); err != nil {
+				r.fail(err)
+				return
+			}
+		}
+		rs.backend.Load().Stores.Read(ctx, r.waiter.polls, stores.Read{
 			Store: r.subject.Store, WaitMS: asked, Passive: r.verb.has(passive), All: all,
 			Open: func() *stores.Store { return rs.openRead(ctx, r, limit) },
 			Try: func(s *stores.Store) *api.Error {

@@ -44,8 +44,9 @@ type request struct {
 	subject   api.Subject // asked, parsed
 	verb      verb
 	asker     *server.Asker
-	fromHub   bool // sent by a client of a hub, without a user
-	forwarded bool // it came from another node, and must not be sent on
+	fromHub   bool    // sent by a client of a hub, without a user
+	forwarded bool    // it came from another node, and must not be sent on
+	waiter    *waiter // nil until the request is admitted
 	// inner gets the reply to a request that this node makes on a client's behalf; see askInner.
 	inner func(value any, data []byte, failed *api.Error)
 
@@ -79,6 +80,7 @@ func (q *requests) admit(m *nats.Msg, counted *tally) *request {
 		r.fail(err)
 		return nil
 	}
+	r.waiter = q.waiterOf(m.Header.Get(server.HeaderWaiter))
 	return r
 }
 
@@ -115,7 +117,7 @@ func (r *request) askerGone() func() bool {
 		return nil
 	}
 	clients := r.at.server.Clients
-	return func() bool { return clients.Interest(reply) == 0 }
+	return func() bool { return r.waiter.hasLeft() || clients.Interest(reply) == 0 }
 }
 
 // decode reads the payload into v, strictly. It answers the request itself when it cannot.
@@ -202,6 +204,7 @@ func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
 	r.count(failed)
 	r.at.audit.note(r, failed)
 	r.release()
+	defer r.at.waiters.leave(r.waiter)
 	defer r.turn.Yield()
 	if r.msg.Reply != "" {
 		r.at.farewell.Reply(r.msg, r.subject.Verb, data, header)

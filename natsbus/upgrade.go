@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
@@ -69,4 +70,13 @@ func (co *configurator) finishUpgrade(
 		res.Steps = append(res.Steps, name+" does not answer; do not start an earlier release on it")
 	}
 	return res, nil
+}
+
+// checkReleases refuses a request that stores nothing new, while a node may not understand it. Compat 0.4.0.
+func (n *node) checkReleases(request string) *api.Error {
+	if u := n.backend.Load().Directory.Upgrade(); u != nil && len(u.Old) > 0 {
+		return api.ErrFeature.With("%s needs the new release on every node; upgrade %s; no event is lost",
+			request, strings.Join(u.Old, ", "))
+	}
+	return nil
 }

@@ -151,7 +151,7 @@ func init() {
 
 		{config, r, "get"}:        configRead((*configsvc.Service).Get, nil),
 		{config, r, "list"}:       {read: (*reads).listStores, work: 2 * longList},
-		{config, r, "history"}:    configRead((*configsvc.Service).History, nil),
+		{config, r, "history"}:    {read: (*reads).readHistory},
 		{config, r, "backup"}:     configRead((*configsvc.Service).BackupStatus, nil),
 		{config, r, "changes"}:    {read: (*reads).readChanges},
 		{config, r, "submission"}: {read: (*reads).readSubmission},

@@ -30,8 +30,9 @@ var _ route.Handler = (*writes)(nil)
 // write is a decoded write request.
 type write struct {
 	route.Write
-	enter func(*route.Route) // replaces Route.Enter; may be nil
-	added int                // bytes added to the request since it arrived
+	enter  func(*route.Route)  // replaces Route.Enter; may be nil
+	added  int                 // bytes added to the request since it arrived
+	result *api.AppendResponse // if set, there is nothing to write
 	// proves reports whether a refusal that is not retryable proves that an earlier try, whose outcome is
 	// unknown, wrote nothing. If proves is nil, every such refusal does, because the state machine looks
 	// for the earlier try first.
@@ -118,6 +119,10 @@ func (ws *writes) write(r *request, to *route.Route) {
 		r.fail(err)
 		return
 	}
+	if w.result != nil {
+		r.reply(w.result, nil)
+		return
+	}
 	if _, lost := ws.noMajority(r.subject.Store); lost { // there is no point in waiting for a leader
 		r.fail(api.ErrNoLeader.With("store %s has no leader; nothing was written", r.subject.Store))
 		return
@@ -181,6 +186,11 @@ func appendWrite(decode func(form.Request, *write) *api.Error) verb {
 
 func oneAppend(q form.Request, w *write) *api.Error {
 	a, err := q.Append()
+	if a == nil && err == nil {
+		w.result = &api.AppendResponse{
+			Reply: api.Reply{Type: api.TypeAppend}, Store: q.Subject.Store, Stream: q.Subject.Name,
+		}
+	}
 	w.added, w.Payload = q.Added, func() ([]byte, error) { return form.Payload(a) }
 	w.Begin = func(leader route.Replica, done replica.Done) *api.Error { return leader.(*stores.Store).Begin(a, done) }
 	return err

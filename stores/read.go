@@ -112,13 +112,12 @@ func (rs sleepRecords) readAtEnd(ctx, wait context.Context, name string, r *api.
 		r.Incarnation != 0 && r.Incarnation != n.spec.Incarnation {
 		return nil
 	}
-	if _, err := replica.CheckPage(r.Limit, r.WaitMS, false); err != nil ||
-		r.Query != nil && r.Query.Check("query") != nil {
+	if _, err := replica.CheckReadAll(r); err != nil {
 		return nil
 	}
 	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) &&
 		rs.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.SleepRecord)
-	waits := r.Erasures == nil || *r.Erasures >= n.Erasures
+	waits := r.Erasures == nil || r.Streams != nil || *r.Erasures >= n.Erasures
 	if !fresh || waits && rs.awaitWake(wait, name, n.Applied) == nil {
 		return nil
 	}
@@ -132,7 +131,7 @@ func (rs sleepRecords) readAtEnd(ctx, wait context.Context, name string, r *api.
 	if after > 0 {
 		res.AfterHistory, res.History = n.History.Events(), n.History.Events()
 	}
-	return res
+	return replica.Narrowed(r, res)
 }
 
 // FetchAtEnd answers a fetch from the sleep record, if the store sleeps and has nothing to deliver until wait

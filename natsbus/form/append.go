@@ -26,10 +26,11 @@ type Request struct {
 	Added int // set by decoding: the bytes that traces and the user's name add to the events
 }
 
-// Append decodes and checks a request of one append.
+// Append decodes and checks a request of one append. The result is nil for an empty batch of CloudEvents, which
+// succeeds without a write.
 func (r *Request) Append() (*replica.Append, *api.Error) {
 	a, traced, err := r.readAppend()
-	if err != nil {
+	if a == nil {
 		return nil, err
 	}
 	return a, r.complete(a, traced)
@@ -80,8 +81,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 	if expected, err = forJetStream(h, to, expected); err != nil {
 		return nil, 0, err
 	}
-	mediaType, _, _ := strings.Cut(h["content-type"], ";") // ignores parameters such as charset
-	mediaType = strings.ToLower(strings.TrimSpace(mediaType))
+	mediaType := mediaTypeOf(h["content-type"])
 	a = &replica.Append{Stream: stream, Expected: api.ExpectAny}
 	if expected != nil {
 		if stream == "" {
@@ -112,6 +112,9 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 	case mediaType == batchedMode:
 		if a.Events, err = batchedEvents(m.Data); err != nil {
 			return nil, 0, err
+		}
+		if len(a.Events) == 0 && a.Expected == api.ExpectAny {
+			return nil, 0, api.CheckStreamName(stream)
 		}
 	case formatted:
 		return nil, 0, api.ErrBadRequest.With("content-type is %s; of the formats of CloudEvents, JSON is known: "+

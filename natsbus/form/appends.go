@@ -132,6 +132,15 @@ func answerSize(a *replica.Append) int {
 	return n
 }
 
+// Valid yields the appends that were not refused during decoding.
+func (w *Appends) Valid(yield func(*replica.Append) bool) {
+	for _, a := range w.appends {
+		if a != nil && !yield(a) {
+			return
+		}
+	}
+}
+
 // Len returns how many appends the request has.
 func (w *Appends) Len() int { return len(w.appends) }
 
@@ -198,9 +207,9 @@ func (w *Appends) together(all []outcome) (any, *api.Error) {
 	r := &Results{Raw: make([]json.RawMessage, len(all)), Failed: make(map[int]*api.Error)}
 	for i, o := range all {
 		if o.err != nil {
-			r.refuse(i, o.err)
+			r.Refuse(i, o.err)
 		} else if raw, err := api.Marshal(o.reply); err != nil {
-			r.refuse(i, api.ErrInternal.With("encode the result: %v", err))
+			r.Refuse(i, api.ErrInternal.With("encode the result: %v", err))
 		} else {
 			r.Raw[i] = raw
 		}
@@ -250,8 +259,8 @@ func ResultsOf(data []byte) *Results {
 	return r
 }
 
-// refuse makes err the result of append i.
-func (r *Results) refuse(i int, err *api.Error) {
+// Refuse makes err the result of append i.
+func (r *Results) Refuse(i int, err *api.Error) {
 	if len(err.Description) > resultText {
 		err = err.With("%s…", strings.ToValidUTF8(err.Description[:resultText-len("…")], ""))
 	}
@@ -264,7 +273,7 @@ func (r *Results) refuse(i int, err *api.Error) {
 func (r *Results) Doubt(unsure *api.Error) {
 	for i, err := range r.Failed {
 		if err.Retryable() {
-			r.refuse(i, unsure)
+			r.Refuse(i, unsure)
 		}
 	}
 }

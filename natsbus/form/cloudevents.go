@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
-	"mime"
 	"strings"
 	"unicode/utf8"
 
@@ -67,11 +65,12 @@ func binaryEvent(h map[string]string, body []byte) (*api.NewEvent, *api.Error) {
 	return e, setMetadata(e, metadata)
 }
 
-func tagsOf(list string) []string {
-	if list == "" {
-		return nil
+// tagsOf reads tags that are separated by commas, or are a JSON list.
+func tagsOf(list string) (tags []string) {
+	if list == "" || strings.HasPrefix(list, "[") && json.Unmarshal([]byte(list), &tags) == nil {
+		return tags
 	}
-	tags := strings.Split(list, ",")
+	tags = strings.Split(list, ",")
 	for i := range tags {
 		tags[i] = strings.TrimSpace(tags[i])
 	}
@@ -82,15 +81,15 @@ func tagsOf(list string) []string {
 // structured mode, which is how the CloudEvents Go SDK sends it over NATS. Our append request has no
 // specversion.
 func isStructured(payload []byte) bool {
-	if !bytes.Contains(payload, []byte(`"specversion"`)) { // fast path for most payloads
+	if !bytes.Contains(payload, []byte(`"specversion"`)) && !isUTF16(payload) { // fast path for most payloads
 		return false
 	}
+	payload, _ = api.ReadJSON(payload)
 	var probe struct {
 		SpecVersion *string         `json:"specversion"`
 		Events      json.RawMessage `json:"events"`
 	}
-	return json.Unmarshal(bytes.TrimPrefix(payload, []byte("\xef\xbb\xbf")), &probe) == nil &&
-		probe.SpecVersion != nil && probe.Events == nil
+	return json.Unmarshal(payload, &probe) == nil && probe.SpecVersion != nil && probe.Events == nil
 }
 
 // setBody stores a JSON body as JSON. It refuses invalid JSON if the content type declares JSON, or if
@@ -125,15 +124,12 @@ func needsType(e *api.NewEvent, contentType string) bool {
 	return contentType != "" && (contentType != "application/json" || e.DataBase64 != nil)
 }
 
-// mediaTypeOf returns a content type without its parameters.
+// mediaTypeOf returns a content type in lower case, without its parameters, however they are written.
 func mediaTypeOf(contentType string) string {
-	if contentType == "" {
-		return ""
+	if end := strings.IndexAny(contentType, ";,"); end > 0 {
+		contentType = contentType[:end]
 	}
-	if t, _, err := mime.ParseMediaType(contentType); err == nil {
-		return t
-	}
-	return contentType
+	return strings.ToLower(strings.TrimSpace(contentType))
 }
 
 func isJSON(mediaType string) bool {
@@ -209,6 +205,9 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 		case "datacontenttype":
 			contentType = text
 		case "tags":
+			if raw[0] == '{' || raw[0] == '[' && json.Unmarshal(raw, new([]string)) != nil {
+				return nil, api.ErrBadRequest.With("tags must be a list of strings, or one string with commas")
+			}
 			e.Tags = tagsOf(text)
 		default:
 			if header := "ce-" + name; isTrace(header) {
@@ -265,14 +264,15 @@ func checkUnchanged(name, text string, raw json.RawMessage) *api.Error {
 
 // batchedEvents reads a JSON array of CloudEvents (JSON format 1.0.2, 4).
 func batchedEvents(payload []byte) ([]api.NewEvent, *api.Error) {
+	payload, flaw := api.ReadJSON(payload)
+	if flaw != "" {
+		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is: %s",
+			batchedMode, flaw)
+	}
 	var batch []json.RawMessage
-	if err := json.Unmarshal(payload, &batch); err != nil {
-		if _, other := errors.AsType[*json.UnmarshalTypeError](err); other {
-			return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is; "+
-				"send a single one as %s", batchedMode, StructuredMode)
-		}
-		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is: %v",
-			batchedMode, err)
+	if json.Unmarshal(payload, &batch) != nil || batch == nil {
+		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is; "+
+			"send a single one as %s", batchedMode, StructuredMode)
 	}
 	if len(batch) > api.MaxAppendEvents {
 		return nil, api.ErrTooLarge.With("%d events; at most %d go into one append; split it",

@@ -21,7 +21,7 @@ func DecodedSize(m *nats.Msg, to api.Subject) (size int) {
 	switch {
 	case to.Verb == "append" && len(m.Header) > 0 && hasAttributes(Lower(m.Header)): // the payload is data
 		return 0
-	case bytes.HasPrefix(text, []byte("\xff\xfe")), bytes.HasPrefix(text, []byte("\xfe\xff")): // UTF-16
+	case isUTF16(text):
 		return objectSize*bytes.Count(text, []byte("{")) + elementSize*bytes.Count(text, []byte(","))
 	}
 	inData := 0 // nesting depth inside a "data" value
@@ -44,6 +44,10 @@ func DecodedSize(m *nats.Msg, to api.Subject) (size int) {
 		}
 	}
 	return size
+}
+
+func isUTF16(text []byte) bool {
+	return bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff"))
 }
 
 // endOfText returns the index of the quotation mark that ends a JSON string, or len(text).

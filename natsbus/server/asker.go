@@ -20,6 +20,13 @@ const HeaderInfo = "Nats-Request-Info"
 // rights, so a client gains nothing by sending it.
 const HeaderRole = "Quorate-Token-Role"
 
+// The HTTP API also sets these headers. They concern only the request that has them.
+const (
+	HeaderWaiter = "Quorate-Waiter" // the id under which a request that waits can be abandoned
+	// HeaderAnyNode means that the client's next request may reach another node, as behind a load balancer.
+	HeaderAnyNode = "Quorate-Any-Node"
+)
+
 // Asker is the user who has sent a request.
 type Asker struct {
 	Name   string

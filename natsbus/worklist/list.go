@@ -38,7 +38,8 @@ type Config struct {
 
 // List tracks the work of one subscription in the stores of a pattern. Its methods may be called concurrently.
 type List struct {
-	cfg Config
+	cfg  Config
+	news watch.Signal // see follow
 
 	refreshing sync.Mutex // guards mark and position; taken before mu
 	mark       heads.Mark
@@ -52,7 +53,29 @@ type List struct {
 	stuck    map[string]*api.Error
 	untold   []string // stuck stores that no reply has named yet
 	changed  watch.Signal
+	fetches  int
+	unwatch  func() // set while there are fetches
 }
+
+// follow has the table's changes that concern the list signalled in news, until the last fetch has called stop.
+func (l *List) follow() (stop func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.fetches++
+	if l.fetches == 1 {
+		l.unwatch = l.cfg.Table.Watch(l.wants, l.news.Notify)
+	}
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.fetches--
+		if l.fetches == 0 {
+			l.unwatch()
+		}
+	}
+}
+
+func (l *List) wants(r *heads.Row) bool { return l.cfg.Wanted(r.Store) }
 
 // store is what a list knows of one store.
 type store struct {
@@ -84,13 +107,11 @@ func New(cfg Config) *List {
 	return &List{cfg: cfg, stores: map[string]*store{}, stuck: map[string]*api.Error{}, schedule: newSchedule()}
 }
 
-// refresh takes in the changes of the table and the new erasures. It reports whether any concerned the list.
-func (l *List) refresh() (news bool, erasures <-chan struct{}) {
+// refresh takes in the changes of the table and the new erasures. The result is closed at the next erasure.
+func (l *List) refresh() (erasures <-chan struct{}) {
 	l.refreshing.Lock()
 	defer l.refreshing.Unlock()
-	page := l.cfg.Table.Since(heads.Query{
-		After: l.mark, Limit: math.MaxInt, Wanted: func(r *heads.Row) bool { return l.cfg.Wanted(r.Store) },
-	})
+	page := l.cfg.Table.Since(heads.Query{After: l.mark, Limit: math.MaxInt, Wanted: l.wants})
 	var erased []string
 	l.mark = page.Next
 	if l.cfg.Erasures {
@@ -116,7 +137,7 @@ func (l *List) refresh() (news bool, erasures <-chan struct{}) {
 		st.ask = st.ask || unsure[row]
 		l.plan(st, now, page.Whole)
 	}
-	return len(erased)+len(page.Rows) > 0, erasures
+	return erasures
 }
 
 func (l *List) find(name string) *store {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/stores/heads"
 )
 
@@ -17,7 +16,7 @@ const (
 	// A fetch that has events waits this long for its other visits. A store whose events came too late for that
 	// gets more time, up to longestPatience. A fetch without events overruns its deadline by at most as much.
 	patience, longestPatience = 250 * time.Millisecond, 2 * time.Second
-	// lookAgain is the pause after changes of other stores. It limits the cost of many waiting fetches.
+	// lookAgain is the shortest pause before a fetch looks for a store that is due.
 	lookAgain = 10 * time.Millisecond
 )
 
@@ -79,9 +78,10 @@ func (l *List) Fetch(ctx context.Context, q Request) (events []api.FetchedEvent,
 	r := &round{List: l, Request: q, except: setOf(q.Except)}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for idle := false; ; {
-		table := l.cfg.Table.Changed()
-		news, erasures := l.refresh()
+	defer l.follow()()
+	for {
+		table := l.news.Next()
+		erasures := l.refresh()
 		l.mu.Lock()
 		now, changed := time.Now(), l.changed.Next()
 		if !r.Peek && len(r.events) == 0 && ctx.Err() == nil && now.Before(r.Until.Add(longestPatience)) {
@@ -98,14 +98,10 @@ func (l *List) Fetch(ctx context.Context, q Request) (events []api.FetchedEvent,
 			return r.events, due
 		case hasEvents:
 			table, erasures = nil, nil
-		case idle && !news:
-			watch.Pause(ctx, lookAgain)
 		}
 		timer.Reset(time.Until(next))
-		idle = false
 		select {
 		case <-table:
-			idle = true
 		case <-erasures:
 		case <-changed:
 		case <-timer.C:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -176,6 +177,16 @@ func (x *dispatcher) endWaits() {
 			return nil
 		}, fail: func(*api.Error) {}})
 	}
+}
+
+// endWait is endWaits for one fetch, unless that has been answered.
+func (x *dispatcher) endWait(name string, f *fetch) {
+	x.send(name, message{do: func(d *delivery, now time.Time) *api.Error {
+		if slices.Contains(d.fetches, f) {
+			f.until = now.Add(-lookGrace)
+		}
+		return nil
+	}, fail: func(*api.Error) {}})
 }
 
 // quiet reports whether no event is in flight and nothing is left to write. Waiting fetches do not count. It

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"sort"
@@ -27,6 +28,8 @@ type Fetch struct {
 	// Tentative makes events wait for an acknowledgement even with api.AckNone, since the node may release them.
 	Tentative bool `json:"tentative,omitempty"`
 	MaxBytes  int  `json:"max_bytes,omitempty"` // a page ends after this many bytes; default api.MaxPageBytes
+	// Asking, if not nil, ends the wait when it is done.
+	Asking context.Context `json:"-"`
 }
 
 // clocksDiffer is an upper bound on the clock skew between two leaders.

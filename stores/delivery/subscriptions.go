@@ -196,12 +196,13 @@ func (s *Service) fetch(name string, r Fetch, until time.Time, window Window, do
 		}()
 	}
 	var from *delivery // only its worker calls f.done with events
-	id := uint64(0)
+	id, forget := uint64(0), func() bool { return false }
 	f := &fetch{
 		limit: r.Limit, maxBytes: r.MaxBytes, erasures: r.Erasures, tentative: r.Tentative,
 		until: until, window: window, came: timing.Now(),
 	}
 	f.done = func(events []api.DeliveredEvent, lag uint64, err *api.Error) {
+		forget()
 		if !f.waited && len(events) > 0 {
 			defer func() { s.fetchTimes.Observe(timing.Now().Since(f.came)) }()
 		}
@@ -222,6 +223,9 @@ func (s *Service) fetch(name string, r Fetch, until time.Time, window Window, do
 			}
 			id, from = d.id, d
 			d.fetch(f)
+			if r.Asking != nil {
+				forget = context.AfterFunc(r.Asking, func() { s.dispatcher.endWait(name, f) })
+			}
 			return nil
 		},
 		fail: fail,

@@ -37,6 +37,9 @@ type AllQuery struct {
 	Now      int64      // Unix microseconds, for maximum ages; if 0, no event counts as expired
 	Gone     bool       // without Query: include deleted events that are not scavenged yet
 	Since    *int64     // if set, only events that happened at or after this time (Unix microseconds)
+	// Streams, if set, selects by stream. The read then looks at each event in turn, since the place where an
+	// index ends a page would reveal the types, tags and times of other streams.
+	Streams api.NameSet
 
 	low uint64 // with Backward: the last position to look at
 }
@@ -241,7 +244,7 @@ func (f *FSM) ReadAll(q AllQuery) (page AllPage, err error) {
 		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
-		if q.Since != nil {
+		if q.Since != nil && q.Streams == nil {
 			page, err = v.readSince(q)
 		} else {
 			page, err = v.readAll(&q)
@@ -252,7 +255,7 @@ func (f *FSM) ReadAll(q AllQuery) (page AllPage, err error) {
 }
 
 func (v *readTx) readAll(q *AllQuery) (page AllPage, err error) {
-	if q.Query != nil {
+	if q.Query != nil && q.Streams == nil {
 		return v.query(q)
 	}
 	st := v.st
@@ -260,7 +263,7 @@ func (v *readTx) readAll(q *AllQuery) (page AllPage, err error) {
 	p := pager{limit: q.Limit, maxBytes: q.MaxBytes}
 	name := v.names()
 	see := v.visibility(q.Now, name)
-	see.since = q.Since
+	see.since, see.query, see.streams = q.Since, q.Query, q.Streams
 	hides := func(position uint64, value []byte) (bool, error) {
 		if !q.Gone {
 			return see.hidesAt(position, value)

@@ -167,13 +167,14 @@ func (f *FSM) readAcquired(grab func(overlaid), fn func(*readTx, overlaid) error
 //
 // A read may also have a filter. Events that it does not select are skipped like deleted events.
 type visibility struct {
-	v     *readTx
-	now   int64 // Unix microseconds; if 0, no event counts as expired
-	name  func(*record) (string, error)
-	known map[uint64]streamState // cached stream states by stream number, without their custom metadata
-	left  int                    // hidden events that the page may still skip
-	since *int64                 // if set, only events that happened at or after this time (Unix microseconds)
-	query *api.Query             // if set, only events that it selects
+	v       *readTx
+	now     int64 // Unix microseconds; if 0, no event counts as expired
+	name    func(*record) (string, error)
+	known   map[uint64]streamState // cached stream states by stream number, without their custom metadata
+	left    int                    // hidden events that the page may still skip
+	since   *int64                 // if set, only events that happened at or after this time (Unix microseconds)
+	query   *api.Query             // if set, only events that it selects
+	streams api.NameSet            // if set, only events of these streams
 }
 
 // passOver is the most hidden events that a page skips. The page then ends early, and reports how far it scanned.
@@ -188,9 +189,10 @@ func (s *visibility) hides(rec *record) (bool, error) {
 	if rec.stub || s.since != nil && rec.happened() < *s.since {
 		return true, nil
 	}
-	if s.query != nil {
+	if s.query != nil || s.streams != nil {
 		stream, err := s.name(rec)
-		if err != nil || !s.query.Matches(rec.event.Type, rec.event.Tags, stream) {
+		if err != nil || s.streams != nil && !s.streams.Has(stream) ||
+			s.query != nil && !s.query.Matches(rec.event.Type, rec.event.Tags, stream) {
 			return true, err
 		}
 	}
@@ -218,7 +220,7 @@ func (s *visibility) hides(rec *record) (bool, error) {
 // hidesAt is hides for a record that is not decoded yet. A restored store may contain stubs even if no
 // stream has a state, because a backup may hold stubs without the state of their stream.
 func (s *visibility) hidesAt(position uint64, value []byte) (bool, error) {
-	if s.v.st.trimmed == 0 && s.since == nil && s.query == nil && !looksLikeStub(position, value) {
+	if s.v.st.trimmed == 0 && s.since == nil && s.query == nil && s.streams == nil && !looksLikeStub(position, value) {
 		return false, nil
 	}
 	rec, err := peekRecord(position, value)

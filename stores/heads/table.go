@@ -1,12 +1,10 @@
 package heads
 
 import (
-	"context"
 	"iter"
 	"math/rand/v2"
 	"strconv"
 	"sync"
-	"time"
 
 	"github.com/tidwall/btree"
 
@@ -42,6 +40,7 @@ type Table struct {
 	shown, own order
 	origins    map[string]*origin   // by server id
 	shared     map[string][]Backlog // see share
+	watchers   *watchers            // nil while there are none
 }
 
 // order holds rows sorted by the sequence number of their last change.
@@ -165,9 +164,6 @@ func (t *Table) refresh() {
 	}
 }
 
-// Changed returns a channel that is closed when a row may have changed.
-func (t *Table) Changed() <-chan struct{} { return t.changed.Next() }
-
 // Find returns the store's row, or nil.
 func (t *Table) Find(store string) *Row {
 	t.refresh()
@@ -216,6 +212,9 @@ type Page struct {
 	Whole bool   `json:"-"` // the page begins at the table's first row
 }
 
+// Mark returns this table's mark of the change with the number.
+func (t *Table) Mark(change uint64) Mark { return Mark{t.id, change} }
+
 // Knows reports whether the mark belongs to this table.
 func (t *Table) Knows(m Mark) bool {
 	t.mu.Lock()
@@ -249,25 +248,4 @@ func (t *Table) Since(q Query) Page {
 		return true
 	})
 	return p
-}
-
-// lookAgain is how long a waiting reader pauses after changes to rows that it does not want. It limits the
-// cost of many such readers while other stores are busy.
-const lookAgain = 10 * time.Millisecond
-
-// Await is like Since, but waits until there is a wanted row, the page is Whole, or ctx is done.
-func (t *Table) Await(ctx context.Context, q Query) Page {
-	for pause := time.Duration(0); ; pause = lookAgain {
-		changed := t.changed.Next()
-		p := t.Since(q)
-		q.After = p.Next
-		if len(p.Rows) > 0 || p.Whole || watch.Pause(ctx, pause) != nil {
-			return p
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return p
-		}
-	}
 }

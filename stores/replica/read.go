@@ -144,10 +144,7 @@ func Micros(t *time.Time) *int64 {
 // selects. With WaitMS it waits for a first event, or until a query has scanned as far as one page may. An
 // erasure ends the wait too.
 func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadResponse, *api.Error) {
-	limit, err := CheckPage(r.Limit, r.WaitMS, r.Backward)
-	if err == nil && r.Query != nil {
-		err = r.Query.Check("query")
-	}
+	limit, err := CheckReadAll(&r)
 	if err != nil {
 		return nil, err
 	}
@@ -158,6 +155,9 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 	q.Since = Micros(r.FromTime)
 	if r.After != nil {
 		q.After = *r.After
+	}
+	if r.Streams != nil {
+		q.Streams = *r.Streams
 	}
 	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err
@@ -179,7 +179,7 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 		if err == nil && r.WaitMS > 0 {
 			q.After = page.Next // do not scan these events again
 		}
-		return len(page.Events) > 0 || !page.End || page.Erasures > erasures, err
+		return len(page.Events) > 0 || !page.End || page.Erasures > erasures && r.Streams == nil, err
 	})
 	// The wait found nothing. Report a position beyond the end of the store, since later waits would find
 	// nothing either.
@@ -200,7 +200,27 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 	if !r.Backward {
 		res.AfterHistory, res.History = s.historyAt(after), s.historyAt(page.Next)
 	}
-	return res, nil
+	return Narrowed(&r, res), nil
+}
+
+// CheckReadAll checks a request for ReadAll, and returns the limit that applies.
+func CheckReadAll(r *api.ReadAllRequest) (int, *api.Error) {
+	limit, err := CheckPage(r.Limit, r.WaitMS, r.Backward)
+	if err == nil && r.Query != nil {
+		err = r.Query.Check("query")
+	}
+	if err == nil && r.Streams != nil {
+		err = r.Streams.Check("streams", api.CheckStreamName)
+	}
+	return limit, err
+}
+
+// Narrowed removes from the reply what describes other streams than those that the request names.
+func Narrowed(r *api.ReadAllRequest, res *api.ReadResponse) *api.ReadResponse {
+	if r.Streams != nil {
+		res.Erasures, res.History, res.AfterHistory = 0, "", ""
+	}
+	return res
 }
 
 // historyAt identifies the events up to the position. It is unknown for position 0, and if the state cannot
