@@ -44,7 +44,7 @@ func authAtNode(t *testing.T) func(code int, want, args string, more ...string) 
 // writeKeys writes a file with new private keys and then the rest, and returns its text.
 func writeKeys(t *testing.T, file string, keys int, rest string) (text string) {
 	for range keys {
-		key, err := signing.NewKey()
+		key, err := signing.NewKey("")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -171,7 +171,7 @@ func newParser(c *commandLine, options ...kong.Option) (*kong.Kong, error) {
 			c.settings, err = loadYAML(r)
 			return c.settings, err
 		}),
-		kong.Resolvers(nothing),
+		kong.Resolvers(addVariables),
 		kong.Vars{"version": "quorate " + api.Version},
 		kong.WithHyphenPrefixedParameters(true), // --expected-version -1
 		kong.UsageOnError(),

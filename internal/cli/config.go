@@ -61,9 +61,14 @@ func loadYAML(r io.Reader) (fileConfig, error) {
 	return c, nil
 }
 
-// nothing is a kong resolver that resolves no flag. It is needed because only with a resolver installed does
-// kong let a flag override a variable whose value cannot be parsed.
-var nothing = kong.ResolverFunc(func(*kong.Context, *kong.Path, *kong.Flag) (any, error) { return nil, nil })
+// addVariables is a kong resolver that adds up the variables of a list that has several names. Only with a
+// resolver installed does kong let a flag override a variable whose value cannot be parsed.
+var addVariables = kong.ResolverFunc(func(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
+	if values := variablesOf(flag); len(values) > 1 && flag.IsSlice() && len(flag.Aliases) > 0 {
+		return fileValue{texts: values, key: strings.Join(flag.Envs, " or "), file: "the environment"}, nil
+	}
+	return nil, nil
+})
 
 // emptyIsUnset treats empty environment variables, which compose files and scripts often leave, as unset.
 // Flags tagged emptyisvalue or protects are exempt. It also gives each alias of a flag its own variable.
@@ -116,27 +121,40 @@ func (c fileConfig) Validate(app *kong.Application) error {
 	return nil
 }
 
-// Resolve returns the flag's value in the file.
+// Resolve returns the flag's value in the file. The values of a list add up if they are given under several of its
+// names, as they do on the command line.
 func (c fileConfig) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
-	if typedOnly(flag) ||
-		slices.ContainsFunc(flag.Envs, func(name string) bool { _, set := os.LookupEnv(name); return set }) {
+	if typedOnly(flag) || len(variablesOf(flag)) > 0 {
 		return nil, nil
 	}
+	all := fileValue{file: c.file}
 	for _, name := range append([]string{flag.Name}, flag.Aliases...) {
 		node, said := c.values[name]
-		if !said {
+		if !said || all.texts != nil && !flag.IsSlice() {
 			continue
 		}
 		texts, err := textsOf(&node, flag)
 		if err != nil {
 			return nil, fmt.Errorf("%w (%s in %s)", err, c.keys[name], c.file)
 		}
-		if texts == nil && !flag.Tag.Has("protects") { // an unfilled template must not turn a protection off
-			return nil, nil
+		if texts != nil || flag.Tag.Has("protects") { // an unfilled template must not turn a protection off
+			all.texts, all.key = append(append([]string{}, all.texts...), texts...), c.keys[name]
 		}
-		return fileValue{texts: texts, key: c.keys[name], file: c.file}, nil
 	}
-	return nil, nil
+	if all.key == "" {
+		return nil, nil
+	}
+	return all, nil
+}
+
+// variablesOf returns the values of those variables of the flag that are set.
+func variablesOf(flag *kong.Flag) (values []string) {
+	for _, name := range flag.Envs {
+		if value, set := os.LookupEnv(name); set {
+			values = append(values, value)
+		}
+	}
+	return values
 }
 
 // textsOf returns the text of a YAML value, or the texts of a list, as they would be passed to the flag. It

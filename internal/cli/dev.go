@@ -29,15 +29,20 @@ func (c *devCmd) Run(e *env) error {
 	if c.Nodes < 1 || c.Nodes > api.MaxNodes {
 		return usagef("--nodes %d: 1 to %d are possible; 3 or 5 are usual", c.Nodes, api.MaxNodes)
 	}
-	if err := checkOrigins("--api-origin", c.APIOrigin); err != nil {
+	log := c.logger(e)
+	origins, err := originsOf("--api-origin", c.APIOrigin, log)
+	if err != nil {
 		return err
 	}
 	if err := c.choosePorts(e); err != nil {
 		return err
 	}
 	outliveReaders()
-	log := c.logger(e)
 	e.ignored.warn(log)
+	apiPort, err := c.chooseAPIPort(e)
+	if err != nil {
+		return err
+	}
 	addr := func(base, i int) string { return fmt.Sprintf("127.0.0.1:%d", base+c.PortOffset+i) }
 	nodes := make([]*node.Node, c.Nodes)
 	errs := make([]error, c.Nodes)
@@ -51,13 +56,7 @@ func (c *devCmd) Run(e *env) error {
 			HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(),
 			SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(),
 		}
-		cfg.APIListen, cfg.Origins = addr(devAPIPort, i), c.APIOrigin
-		if isBusy(cfg.APIListen) {
-			fmt.Fprintf(e.stderr,
-				"quorate: %s is in use, so node %s has no HTTP API; --port-offset chooses other ports\n",
-				cfg.APIListen, cfg.Name)
-			cfg.APIListen = ""
-		}
+		cfg.APIListen, cfg.Origins = addr(apiPort, i), origins
 		for j := range nodes {
 			if j != i {
 				cfg.Join = append(cfg.Join, addr(6222, j))
@@ -81,15 +80,15 @@ func (c *devCmd) Run(e *env) error {
 		return errors.Join(errs...)
 	}()
 	if started == nil {
-		var urls []string
+		var urls, apis []string
 		for _, n := range nodes {
-			urls = append(urls, n.ClientURL())
+			urls, apis = append(urls, n.ClientURL()), append(apis, "http://"+n.APIAddr())
 		}
-		file, err := writeDevEnv(c.Data, strings.Join(urls, ","))
+		file, err := writeDevEnv(c.Data, strings.Join(urls, ","), strings.Join(apis, ","))
 		if err != nil {
 			log.Warn("no file says how to reach the nodes", "error", err)
 		}
-		c.welcome(e, nodes, urls, file)
+		c.welcome(e, nodes, urls, apis, file)
 		<-e.ctx.Done()
 		removeDevEnv(c.Data)
 	}
@@ -122,23 +121,10 @@ func (c *devCmd) stop(nodes []*node.Node) error {
 	return errors.Join(errs...)
 }
 
-func (c *devCmd) welcome(e *env, nodes []*node.Node, urls []string, file string) {
-	var pages, apis []string
+func (c *devCmd) welcome(e *env, nodes []*node.Node, urls, apis []string, file string) {
+	var pages []string
 	for _, n := range nodes {
 		pages = append(pages, "http://"+n.HTTPAddr())
-		if n.APIAddr() != "" {
-			apis = append(apis, "http://"+n.APIAddr())
-		}
-	}
-	listed, curl := "", ""
-	if len(apis) > 0 {
-		listed = "\n  HTTP API   " + strings.Join(apis, "  ")
-		curl = fmt.Sprintf(`
-or curl:
-
-  curl %s/v1/orders.write.append.order-42 -d '{"events":[{"type":"OrderShipped"}]}'
-  curl -N %[1]s/v1/orders.read.all -H 'Accept: text/event-stream'
-`, apis[0])
 	}
 	if file != "" {
 		file = "\n  . " + quoted(file) + "      # the same, even if the nats CLI has a context selected"
@@ -147,7 +133,8 @@ or curl:
 %s up; data is in %s, every append is fsynced on a majority.
 
   console    %s/console/
-  dashboard  %s%s
+  dashboard  %s
+  HTTP API   %s
 
 In another terminal, have the nats CLI and quorate ask these nodes:
 
@@ -164,8 +151,13 @@ or any NATS client:
   nats req es.orders.write.append.order-42 '{"events":[{"type":"OrderPaid"}]}'
   nats req es.orders.read.stream.order-42 ''
   nats sub 'es.orders.event.>'
-%s
+
+or curl:
+
+  curl %s/v1/orders.write.append.order-42 -d '{"events":[{"type":"OrderShipped"}]}'
+  curl -N %s/v1/orders.read.all -H 'Accept: text/event-stream'
+
 Ctrl-C stops all nodes.
-`, english.Are(len(nodes), "node"), c.Data, pages[0], strings.Join(pages, "  "), listed,
-		strings.Join(urls, ","), file, curl)
+`, english.Are(len(nodes), "node"), c.Data, pages[0], strings.Join(pages, "  "), strings.Join(apis, "  "),
+		strings.Join(urls, ","), file, apis[0], apis[0])
 }

@@ -23,12 +23,12 @@ const portStep = 10
 // choosePorts finds free ports, since the user may already be running NATS. An offset that the user gave is
 // never changed: if its ports are busy, that is an error.
 func (c *devCmd) choosePorts(e *env) error {
-	taken := c.busyPort(c.PortOffset)
+	taken := c.busyPort(c.PortOffset, devPorts...)
 	if taken == 0 {
 		return nil
 	}
 	free := c.PortOffset + portStep
-	for c.busyPort(free) != 0 {
+	for c.busyPort(free, devPorts...) != 0 {
 		free += portStep
 		if free > 50_000 {
 			return fmt.Errorf("port %d is in use, and there are no free ones", taken)
@@ -43,9 +43,26 @@ func (c *devCmd) choosePorts(e *env) error {
 	return nil
 }
 
-// busyPort returns a port that is in use, or 0.
-func (c *devCmd) busyPort(offset int) int {
-	for _, first := range devPorts {
+// chooseAPIPort returns what stands for devAPIPort, after choosePorts: the first port from which those of all nodes
+// are free.
+func (c *devCmd) chooseAPIPort(e *env) (int, error) {
+	taken := c.busyPort(c.PortOffset, devAPIPort)
+	for port := devAPIPort; port+c.Nodes < devPorts[1]; port += portStep {
+		if c.busyPort(c.PortOffset, port) != 0 {
+			continue
+		}
+		if taken != 0 {
+			fmt.Fprintf(e.stderr, "quorate: port %d is in use, so the HTTP API begins at port %d\n",
+				taken, port+c.PortOffset)
+		}
+		return port, nil
+	}
+	return 0, fmt.Errorf("port %d is in use, and there are no free ones; --port-offset chooses others", taken)
+}
+
+// busyPort returns a port that is in use, or 0. ports are those of the first node.
+func (c *devCmd) busyPort(offset int, ports ...int) int {
+	for _, first := range ports {
 		for i := range c.Nodes {
 			if port := first + offset + i; isBusy(fmt.Sprintf("127.0.0.1:%d", port)) {
 				return port
@@ -75,7 +92,7 @@ const (
 
 // writeDevEnv writes a shell script that points the CLIs at these nodes, and returns its name. A context
 // selected in the nats CLI would add its credentials, so the script selects a context that has none.
-func writeDevEnv(dir, urls string) (string, error) {
+func writeDevEnv(dir, urls, apis string) (string, error) {
 	absolute, err := filepath.Abs(dir)
 	if err != nil {
 		return "", err
@@ -85,8 +102,8 @@ func writeDevEnv(dir, urls string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text := fmt.Sprintf("export NATS_URL=%s\nexport NATS_CONTEXT=%s\nunset %s\n",
-		urls, quoted(context), strings.Join([]string{
+	text := fmt.Sprintf("export NATS_URL=%s\nexport NATS_CONTEXT=%s\nexport QUORATE_API=%s\nunset %s\n",
+		urls, quoted(context), apis, strings.Join([]string{
 			"QUORATE_SERVER", "QUORATE_CONTEXT", "QUORATE_CREDS", "QUORATE_USER", "QUORATE_PASSWORD", "QUORATE_TLSCA",
 			"QUORATE_TLSCERT", "QUORATE_TLSKEY", "QUORATE_PREFIX", "QUORATE_SUBJECT_PREFIX",
 			"NATS_CREDS", "NATS_NKEY", "NATS_JWT", "NATS_SEED", "NATS_USER", "NATS_PASSWORD", "NATS_TOKEN",

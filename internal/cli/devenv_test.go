@@ -12,7 +12,7 @@ import (
 // TestDevEnv: a shell that has sourced the file of quorate dev talks to the dev nodes, even if other
 // variables name another cluster.
 func TestDevEnv(t *testing.T) {
-	file, err := writeDevEnv(t.TempDir(), "nats://127.0.0.1:1")
+	file, err := writeDevEnv(t.TempDir(), "nats://127.0.0.1:1", "")
 	if err != nil {
 		t.Fatal(err)
 	}

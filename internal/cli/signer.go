@@ -24,6 +24,7 @@ import (
 type signerFlags struct {
 	Signer    string `help:"File with the public keys of a program that signs tokens for the HTTP API: PEM, DER, a JWK or a JWK set. Of a private key, only the public part is sent. They replace the signer's keys." placeholder:"FILE" xor:"proof"`
 	NewSigner bool   `help:"Create a key for signing such tokens, in NAME.key, or if that exists in NAME.2.key and so on." xor:"proof"`
+	Algorithm string `help:"The algorithm of the new key: EdDSA, ES256 or RS256. Every JWT library has ES256. Default: EdDSA." type:"name" placeholder:"NAME" env:"-"`
 	Issuer    string `help:"The claim iss of those tokens. Default: the user's name." type:"name" placeholder:"TEXT"`
 	Audience  string `help:"Their claim aud. Default: quorate." type:"name" placeholder:"TEXT"`
 }
@@ -34,6 +35,8 @@ func (f *signerFlags) check(out string) error {
 	switch {
 	case !f.signs() && f.Issuer+f.Audience != "":
 		return usagef("--issuer and --audience describe a signer; give --signer or --new-signer as well")
+	case f.Algorithm != "" && !f.NewSigner:
+		return usagef("--algorithm is for a new key; give --new-signer as well")
 	case f.Signer != "" && out != "":
 		return usagef("--out is for a new key, and --signer names one that exists")
 	}
@@ -45,7 +48,9 @@ func (f *signerFlags) keys(e *env, user, out string) ([]json.RawMessage, *secret
 	made, text, err := &secret{}, "", error(nil)
 	if !f.NewSigner {
 		text, err = readKeyFile(f.Signer)
-	} else if text, err = signing.NewKey(); err == nil {
+	} else if text, err = signing.NewKey(f.Algorithm); err != nil {
+		return nil, nil, usagef("--new-signer: %w", err)
+	} else {
 		made.file = cmp.Or(out, freeName(user, ".", ".key"))
 		if err := writeSecret(made.file, []byte(text)); err != nil {
 			return nil, nil, err
@@ -98,7 +103,8 @@ func (f *signerFlags) put(
 		if signer.Audience != api.DefaultAudience {
 			sign += " --audience " + quoted(signer.Audience)
 		}
-		fmt.Fprintf(w, "the private key is in %s; to try it: %s --role reader --store STORE\n", made.file, sign)
+		fmt.Fprintf(w, "the private key is in %s; to try it: %s --role stream-reader --store STORE --stream STREAM\n",
+			made.file, sign)
 		if len(keys) > 1 {
 			fmt.Fprintf(w, "the old key works too, until: quorate auth rotate %s --drop-old\n", user)
 		}
@@ -168,8 +174,10 @@ func readKeyFile(path string) (string, error) {
 
 type authSignCmd struct {
 	Key      string        `arg:"" help:"File with the signer's private key: PEM, DER or a JWK."`
-	Role     string        `help:"reader, writer, consumer or admin." type:"name" required:"" placeholder:"ROLE"`
+	Role     string        `help:"stream-reader or stream-writer, for the events of some streams; or reader, writer, consumer or admin, for the whole store." type:"name" required:"" placeholder:"ROLE"`
 	Store    string        `help:"The one store that the token is for." type:"name" required:"" placeholder:"STORE"`
+	Stream   []string      `help:"For stream-reader and stream-writer: a stream's name, or a prefix that ends in *; repeat for more." emptyisvalue:"" sep:"none" placeholder:"NAME" env:"-"`
+	Type     []string      `help:"For stream-writer: a type that it may append, or a prefix that ends in *; repeat for more. Default: any." emptyisvalue:"" sep:"none" placeholder:"TYPE" env:"-"`
 	For      time.Duration `help:"How long the token is valid; at most 24h." default:"10m" placeholder:"TIME"`
 	Issuer   string        `help:"The signer's issuer. Default: the name of the key's file, up to its first dot." type:"name" placeholder:"TEXT"`
 	Audience string        `help:"The signer's audience." type:"name" default:"quorate" placeholder:"TEXT"`
@@ -186,6 +194,17 @@ func (c *authSignCmd) Run(e *env) error {
 		Store:    c.Store,
 		Role:     api.Role(c.Role),
 		Expires:  now.Add(c.For).Round(time.Second),
+		Streams:  c.Stream,
+		Types:    c.Type,
+	}
+	switch {
+	case claims.OfStreams() && c.Stream == nil:
+		return usagef("--role %s needs --stream, with a stream's name or a prefix that ends in *", c.Role)
+	case !claims.OfStreams() && c.Stream != nil:
+		return usagef("--stream needs --role stream-reader or stream-writer; the role %s reaches the whole store",
+			c.Role)
+	case claims.Role != api.StreamWriter && c.Type != nil:
+		return usagef("--type limits what --role stream-writer may append, and the role is %s", c.Role)
 	}
 	if err := claims.Check(now); err != nil {
 		return usagef("no node would accept the token: %w", err)

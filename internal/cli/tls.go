@@ -4,11 +4,10 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log/slog"
-	"net/url"
 	"os"
 	"runtime"
-	"strings"
 
+	"github.com/quorate/quorate/internal/base/hosts"
 	"github.com/quorate/quorate/internal/base/nodetls"
 	"github.com/quorate/quorate/internal/server/node"
 )
@@ -29,7 +28,7 @@ type tlsFlags struct {
 	TLSOptional     bool   `name:"tls-optional" help:"Also accept clients without TLS."`
 
 	WebsocketListen string   `help:"Where browsers connect by WebSocket; with --tls-cert, over TLS. Default: off." placeholder:"HOST:PORT"`
-	WebsocketOrigin []string `type:"name" aliases:"api-origin" help:"A web site whose pages may use WebSockets and the HTTP API, as https://shop.example; repeat for more. Also called --api-origin. Default: pages that come from the same host and port." placeholder:"URL"`
+	WebsocketOrigin []string `type:"name" aliases:"api-origin" help:"A web site whose pages may use WebSockets and the HTTP API, as https://shop.example or https://*.shop.example; repeat for more. Also called --api-origin. Default: pages that come from the same host and port." placeholder:"URL"`
 
 	WebsocketAdvertise string `help:"Where browsers reach --websocket-listen, if elsewhere. They use it to reconnect when their node dies." placeholder:"HOST[:PORT]"`
 }
@@ -69,13 +68,17 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 	if raft != nil {
 		cfg.RaftNodes = &nodetls.Link{TLS: raft}
 	}
-	cfg.Websocket, cfg.Origins, cfg.WebsocketAdvertise = f.WebsocketListen, f.WebsocketOrigin, f.WebsocketAdvertise
+	cfg.Websocket, cfg.WebsocketAdvertise = f.WebsocketListen, f.WebsocketAdvertise
 	if f.WebsocketListen == "" && cfg.APIListen == "" && len(f.WebsocketOrigin) > 0 {
 		return usagef("--websocket-origin (--api-origin) says which pages may use --websocket-listen and " +
 			"--api-listen, and neither is given")
 	}
-	if err := checkOrigins("--websocket-origin (--api-origin)", f.WebsocketOrigin); err != nil {
+	if cfg.Origins, err = originsOf("--websocket-origin (--api-origin)", f.WebsocketOrigin, log); err != nil {
 		return err
+	}
+	if _, others := cfg.Origins.Exact(); len(others) > 0 && f.WebsocketListen != "" {
+		log.Warn("these origins may use the HTTP API, but not WebSockets, which take only http and https "+
+			"without a wildcard", "origins", others)
 	}
 	if f.TLSCert == "" && f.TLSKey == "" {
 		if f.TLSOptional || f.TLSClientCA != "" {
@@ -102,15 +105,15 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 	return nil
 }
 
-func checkOrigins(flag string, origins []string) error {
-	for _, origin := range origins {
-		if u, err := url.Parse(origin); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" ||
-			strings.Trim(u.Path, "/") != "" {
-			return usagef("%s %q is not a web site; write it as the browser does, like https://shop.example",
-				flag, origin)
-		}
+func originsOf(flag string, sites []string, log *slog.Logger) (hosts.Origins, error) {
+	origins, warnings, err := hosts.ParseOrigins(sites)
+	if err != nil {
+		return nil, usagef("%s %w", flag, err)
 	}
-	return nil
+	for _, warning := range warnings {
+		log.Warn("an origin is ignored", "flag", flag, "reason", warning)
+	}
+	return origins, nil
 }
 
 // mutualTLS returns the configuration for connections between nodes, given the files of three flags with the

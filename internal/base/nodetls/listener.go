@@ -64,7 +64,10 @@ func WithConn(ctx context.Context, c net.Conn) context.Context {
 }
 
 // StateOf is State for the context of an HTTP request.
-func StateOf(ctx context.Context) *tls.ConnectionState { return State(ctx.Value(connKey{}).(net.Conn)) }
+func StateOf(ctx context.Context) *tls.ConnectionState { return State(ConnOf(ctx)) }
+
+// ConnOf returns the connection of an HTTP request, given its context.
+func ConnOf(ctx context.Context) net.Conn { return ctx.Value(connKey{}).(net.Conn) }
 
 // ClientNames returns the names in the certificate that a client has presented, if a trusted authority has
 // signed it: the common name, host names, mail addresses and URIs. The state may be nil.
@@ -116,6 +119,9 @@ func (e *either) Write(p []byte) (int, error) {
 	}
 	return (*above).Write(p)
 }
+
+// NetConn returns the connection beneath TLS.
+func (e *either) NetConn() net.Conn { return e.Conn }
 
 func (e *either) Close() error {
 	if above := e.above.Load(); above != nil {

@@ -91,13 +91,22 @@ var parsers = map[string]func([]byte) (any, error){
 	"RSA PUBLIC KEY":  func(der []byte) (any, error) { return x509.ParsePKCS1PublicKey(der) },
 	"RSA PRIVATE KEY": func(der []byte) (any, error) { return x509.ParsePKCS1PrivateKey(der) },
 	"EC PRIVATE KEY":  func(der []byte) (any, error) { return x509.ParseECPrivateKey(der) },
-	"CERTIFICATE": func(der []byte) (any, error) {
-		cert, err := x509.ParseCertificate(der)
-		if err != nil {
-			return nil, err
+	"CERTIFICATE":     certifiedKey,
+}
+
+// certifiedKey returns the key in a certificate. x509.ParseCertificate would refuse flaws that do not concern a
+// signer, such as a negative serial number.
+func certifiedKey(der []byte) (any, error) {
+	var cert struct {
+		Signed struct {
+			Version                                           int `asn1:"optional,explicit,tag:0"`
+			Serial, Algorithm, Issuer, Validity, Subject, Key asn1.RawValue
 		}
-		return cert.PublicKey, nil
-	},
+	}
+	if _, err := asn1.Unmarshal(der, &cert); err != nil {
+		return nil, err
+	}
+	return x509.ParsePKIXPublicKey(cert.Signed.Key.FullBytes)
 }
 
 func derEntry(der []byte) ([]entry, error) {
@@ -211,8 +220,9 @@ func jwkKey(members map[string]any) (k jose.JSONWebKey, _ error) {
 			members[name] = strings.NewReplacer("+", "-", "/", "_", "=", "").Replace(value)
 		}
 	}
-	delete(members, "x5t") // thumbprints of a certificate, which a signer does not use
-	delete(members, "x5t#S256")
+	for _, name := range []string{"x5c", "x5u", "x5t", "x5t#S256"} { // about a certificate, which a signer does not use
+		delete(members, name)
+	}
 	jwk, err := json.Marshal(members)
 	if err == nil {
 		err = k.UnmarshalJSON(jwk)

@@ -5,12 +5,14 @@ import (
 	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/go-jose/go-jose/v4"
 )
@@ -70,9 +72,19 @@ func CheckKey(jwk []byte) error {
 	return err
 }
 
-// NewKey returns a new private key in PEM.
-func NewKey() (string, error) {
-	_, key, err := ed25519.GenerateKey(nil)
+// NewKey returns a new private key in PEM, for the algorithm EdDSA, ES256 or RS256. The default is EdDSA.
+func NewKey(algorithm string) (_ string, err error) {
+	var key crypto.Signer
+	switch strings.ToUpper(algorithm) {
+	case "", "EDDSA", "ED25519":
+		_, key, err = ed25519.GenerateKey(nil)
+	case "ES256":
+		key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	case "RS256":
+		key, err = rsa.GenerateKey(rand.Reader, leastRSABits)
+	default:
+		err = fmt.Errorf("the algorithm is %.20q; it must be EdDSA, ES256 or RS256", algorithm)
+	}
 	if err != nil {
 		return "", err
 	}

@@ -54,9 +54,9 @@ func finder(file string) func(issuer, audience string) *api.Signer {
 // BenchmarkVerify shows which share of a verification goes into parsing the signer's keys. The token
 // is signed by the last of them.
 func BenchmarkVerify(b *testing.B) {
-	claims := Claims{"web", "quorate", "tenant-1", api.Reader, now.Add(time.Minute)}
+	claims := Claims{Issuer: "web", Audience: "quorate", Store: "t", Role: api.Reader, Expires: now.Add(time.Minute)}
 	for algorithm, create := range map[string]func() crypto.Signer{
-		"EdDSA": func() crypto.Signer { return must(PrivateKey(must(NewKey()))) },
+		"EdDSA": func() crypto.Signer { return must(PrivateKey(must(NewKey("")))) },
 		"ES256": func() crypto.Signer { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) },
 		"RS256": func() crypto.Signer { return must(rsa.GenerateKey(rand.Reader, 2048)) },
 	} {
@@ -90,7 +90,7 @@ func keyFiles() map[string]string {
 		"\ufeff" + ed + "\ufeff" + publicPEM(ec):                       "2 <nil> []",
 		"key: |\n  " + strings.ReplaceAll(publicPEM(rs), "\n", "\n  "): "1 <nil> []",
 		fmt.Sprintf("KEY=%q", publicPEM(rs)):                           "1 <nil> []",
-		fmt.Sprintf(`{"private_key":%q}`, must(NewKey())):              "1 <nil> []",
+		fmt.Sprintf(`{"private_key":%q}`, must(NewKey(""))):            "1 <nil> []",
 		strings.ReplaceAll(publicPEM(rs), "\n", " "):                   "1 <nil> []",
 		string(der):                                            "1 <nil> []",
 		string(x509.MarshalPKCS1PrivateKey(rs)):                "1 <nil> []",
@@ -111,8 +111,8 @@ func keyFiles() map[string]string {
 		inPEM("OPENSSH PRIVATE KEY", nil):                      "0 it is an SSH key",
 		`{"keys":[{"kty":"RSA","kid":"a","e":"AQAB","n":"!"},` +
 			forEncryption + "]}": `0 key 1 (kid "a"): the JWK is damaged`,
-		must(NewKey()): "1 <nil>",
-		private:        "1 <nil>",
+		must(NewKey("")): "1 <nil>",
+		private:          "1 <nil>",
 		strings.ReplaceAll("a note\n"+publicPEM(edKey)+publicPEM(ec), "\n", "\r\n"):               "2 <nil>",
 		inPEM("EC PARAMETERS", nil) + inPEM("EC PRIVATE KEY", must(x509.MarshalECPrivateKey(ec))): "1 <nil>",
 		`{"keys":[` + forEncryption + `,{"kty":"new"},` + jwk(jose.JSONWebKey{Key: ec.Public()}) +

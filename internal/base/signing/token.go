@@ -31,7 +31,15 @@ type Claims struct {
 	Store            string
 	Role             api.Role
 	Expires          time.Time
+	// These count only with api.StreamReader and api.StreamWriter. If Types is nil, any type may be appended.
+	Streams, Types api.NameSet
 }
+
+// OfStreams reports whether the token reaches only the events of its streams.
+func (c Claims) OfStreams() bool { return c.Role == api.StreamReader || c.Role == api.StreamWriter }
+
+// UserRole returns the role of users that the token's role narrows.
+func (c Claims) UserRole() api.Role { return api.Role(strings.TrimPrefix(string(c.Role), "stream-")) }
 
 // payload is a token's JSON. It leaves out the claims that do not count, so their form does not matter.
 type payload struct {
@@ -41,6 +49,12 @@ type payload struct {
 	NotBefore *jwt.NumericDate `json:"nbf,omitempty"`
 	Store     string           `json:"store"`
 	Role      api.Role         `json:"role"`
+}
+
+// streamClaims are the claims that a token for streams has besides. Like aud, each may be one string.
+type streamClaims struct {
+	Streams jwt.Audience `json:"streams"`
+	Types   jwt.Audience `json:"types"`
 }
 
 // IsToken reports whether the secret has the form of a signed token.
@@ -55,8 +69,17 @@ func (c Claims) Check(now time.Time) error {
 		return errors.New("it expires more than 24 hours from now; exp is in seconds since 1970")
 	case api.CheckStoreName(c.Store) != nil:
 		return fmt.Errorf("its store is %.80q; it must be the name of one store", c.Store)
+	case c.OfStreams():
+		err := c.Streams.Check("streams", api.CheckStreamName)
+		if err == nil && len(c.Types) > 0 {
+			err = c.Types.Check("types", api.CheckEventType)
+		}
+		if err != nil {
+			return fmt.Errorf("its claim %s", err.Description)
+		}
 	case c.Role == api.ClusterAdmin || !api.TokenRoles.Has(c.Role):
-		return fmt.Errorf("its role is %.80q; it must be reader, writer, consumer or admin", c.Role)
+		return fmt.Errorf("its role is %.80q; it must be stream-reader, stream-writer, reader, writer, consumer "+
+			"or admin", c.Role)
 	}
 	return nil
 }
@@ -75,7 +98,10 @@ func Sign(key crypto.Signer, c Claims) (string, error) {
 	return jwt.Signed(signer).Claims(payload{
 		Issuer: c.Issuer, Audience: jwt.Audience{c.Audience},
 		Expiry: jwt.NewNumericDate(c.Expires), Store: c.Store, Role: c.Role,
-	}).Serialize()
+	}).Claims(struct {
+		Streams api.NameSet `json:"streams,omitzero"`
+		Types   api.NameSet `json:"types,omitzero"`
+	}{c.Streams, c.Types}).Serialize()
 }
 
 // Verify returns the claims of a token that is valid at the time. find returns the signer with the
@@ -113,6 +139,13 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 		return Claims{}, errors.New("its claim nbf lies in the future; compare the signer's clock with the node's")
 	}
 	c.Expires = p.Expiry.Time()
+	if c.OfStreams() {
+		var narrow streamClaims
+		if parsed.UnsafeClaimsWithoutVerification(&narrow) != nil {
+			return Claims{}, errors.New("its claims streams and types must be lists of strings")
+		}
+		c.Streams, c.Types = api.NameSet(narrow.Streams), api.NameSet(narrow.Types)
+	}
 	if err := c.Check(now); err != nil {
 		return Claims{}, err
 	}

@@ -26,13 +26,17 @@ func (c caller) name() string {
 	return c.user.Name
 }
 
-// share names the caller's part of the server's budgets. Each tenant of a signer has its own.
-func (c caller) share() string {
-	if c.token == nil {
-		return c.name()
+// shareOf names the part of the server's budgets that a request uses: one for each user and store. Stores that
+// the user cannot use have one together, or made-up names would each get their own.
+func (s *Server) shareOf(c caller, asked api.Subject) string {
+	if c.token != nil || c.may(asked) && s.cfg.Node.Has(asked.Store) {
+		return c.name() + " " + asked.Store
 	}
-	return c.name() + " " + c.token.Store
+	return c.name() + " "
 }
+
+// may reports whether the user's roles allow the request.
+func (c caller) may(s api.Subject) bool { return c.user == nil || api.May(c.user.Grants, s) }
 
 // authorize refuses what a signed token does not allow. The node that gets the request checks the
 // user's roles.
@@ -40,21 +44,31 @@ func (c caller) authorize(s api.Subject) *api.Error {
 	if c.token == nil {
 		return nil
 	}
-	if s.Store != c.token.Store || !server.RoleMay(c.token.Role, s) {
+	narrow := c.token.OfStreams()
+	if s.Store != c.token.Store || !server.RoleMay(c.token.UserRole(), s) || narrow && !concernsEvents(s) {
 		return api.ErrForbidden.With("the token has the role %s in store %s, and does not allow %s.%s.%s",
 			c.token.Role, c.token.Store, s.Store, s.Class, s.Verb)
+	}
+	if narrow && s.Name != "" {
+		return c.checkStream(s.Name)
 	}
 	return nil
 }
 
 // identify returns the sender of the request. inURL is the token among its parameters, if any.
-func (s *Server) identify(r *http.Request, users *configsvc.Users, inURL string) (caller, *api.Error) {
+func (s *Server) identify(
+	r *http.Request, asked api.Subject, users *configsvc.Users, inURL string,
+) (caller, *api.Error) {
+	if inURL != "" && r.Method == http.MethodPost && !isAppend(asked) {
+		return caller{}, api.ErrBadRequest.With("%s is for GET, and for senders of CloudEvents; "+
+			"send the header Authorization: Bearer TOKEN", tokenParameter)
+	}
 	name, secret, err := credentials(r, inURL)
 	if err != nil {
 		return caller{}, err
 	}
 	if secret != "" {
-		return withToken(users, name, secret, inURL != "")
+		return withToken(users, name, secret, inURL != "" && !isAppend(asked))
 	}
 	if u := users.WithCertificate(nodetls.ClientNames(nodetls.StateOf(r.Context()))); u != nil {
 		return caller{user: u}, nil
@@ -75,9 +89,6 @@ func (s *Server) identify(r *http.Request, users *configsvc.Users, inURL string)
 func credentials(r *http.Request, inURL string) (name, secret string, _ *api.Error) {
 	header := r.Header["Authorization"]
 	switch {
-	case len(header) == 0 && inURL != "" && r.Method != http.MethodGet:
-		return "", "", api.ErrBadRequest.With("%s is for GET; send the header Authorization: Bearer TOKEN",
-			tokenParameter)
 	case len(header) == 0:
 		return "", inURL, nil
 	case len(header) > 1 || inURL != "":
@@ -97,15 +108,15 @@ func credentials(r *http.Request, inURL string) (name, secret string, _ *api.Err
 	return name, secret, nil
 }
 
-func withToken(users *configsvc.Users, name, secret string, inURL bool) (caller, *api.Error) {
-	if !inURL {
+func withToken(users *configsvc.Users, name, secret string, onlySigned bool) (caller, *api.Error) {
+	if !onlySigned {
 		if u := users.WithToken(name, secret); u != nil {
 			return caller{user: u}, nil
 		}
 	}
 	switch {
 	case signing.IsToken(secret):
-	case inURL: // a token that never expires must not be in a URL, since URLs end up in logs
+	case onlySigned: // URLs end up in logs, so they may have a token that never expires only where that is the sole way
 		return caller{}, api.ErrUnauthorized.With("%s takes only a signed token, which expires; "+
 			"send a user's token in the header Authorization", tokenParameter)
 	default:

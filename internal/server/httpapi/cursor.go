@@ -23,6 +23,7 @@ func follows(s api.Subject) bool {
 type cursor struct {
 	byVersion bool
 	request   api.ReadStreamRequest // From is the next version, or the last position
+	streams   *api.NameSet          // see api.ReadAllRequest
 }
 
 // newCursor begins at the start given in the payload, or after the event with the id, if one is given.
@@ -39,6 +40,7 @@ func newCursor(s api.Subject, payload []byte, lastID string) (*cursor, *api.Erro
 	} else {
 		var all api.ReadAllRequest
 		err = api.Unmarshal(payload, &all)
+		c.streams = all.Streams
 		*q = api.ReadStreamRequest{
 			ReadOptions: all.ReadOptions, From: all.After, Limit: all.Limit, Backward: all.Backward, WaitMS: all.WaitMS,
 			FromTime: all.FromTime, Query: all.Query, Incarnation: all.Incarnation,
@@ -58,6 +60,15 @@ func newCursor(s api.Subject, payload []byte, lastID string) (*cursor, *api.Erro
 		q.From = new(uint64)
 	}
 	return c, nil
+}
+
+// firstPage returns the request for the first page of a stream of server-sent events.
+func firstPage(s api.Subject, payload []byte, lastID string) ([]byte, *api.Error) {
+	c, err := newCursor(s, payload, lastID)
+	if err != nil {
+		return nil, err
+	}
+	return c.next()
 }
 
 // resumeAfter moves the cursor after the event with the id. It also accepts a bare position or version.
@@ -89,7 +100,7 @@ func (c *cursor) next() ([]byte, *api.Error) {
 	}
 	payload, err := api.Marshal(api.ReadAllRequest{
 		ReadOptions: q.ReadOptions, After: q.From, Limit: q.Limit, FromTime: q.FromTime,
-		Query: q.Query, Incarnation: q.Incarnation,
+		Query: q.Query, Incarnation: q.Incarnation, Streams: c.streams,
 	})
 	return payload, api.AsError(err)
 }

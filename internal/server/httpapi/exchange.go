@@ -4,23 +4,18 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/base/budget"
-	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-const (
-	// answerTime is how long to wait for a reply: a little longer than a node takes to refuse a request. It
-	// expires if the leader dies while handling the request.
-	answerTime = 11 * time.Second
-	// largeReply is the size from which a reply with events counts against the budget.
-	largeReply = 32 << 10
-)
+// answerTime is how long to wait for a reply: a little longer than a node takes to refuse a request. It expires if
+// the leader dies while handling the request.
+const answerTime = 11 * time.Second
 
 // exchange is one HTTP request that is forwarded over NATS. If it becomes a stream of server-sent events, it
 // outlives its handler.
@@ -30,39 +25,25 @@ type exchange struct {
 	asked   api.Subject // the parsed form of subject
 	header  nats.Header
 	caller  caller
+	share   string // its part of the server's budgets
 
-	// The resources that the exchange holds until end is called.
+	// The resources that the exchange holds until it ends.
 	link              *link
 	body, reply, slot holding
+	kept              atomic.Int32 // how many further calls of end it takes to end it
+	lacked            int          // the size of the last reply, if the budget had no room for it
 }
 
-// holding is an exchange's use of one budget.
-type holding struct {
-	of    *budget.Shares
-	share string
-	n     int
-}
-
-func (h *holding) grow(of *budget.Shares, share string, n int) bool {
-	_, ok := of.Acquire(share, n)
-	if ok {
-		*h = holding{of, share, h.n + n}
-	}
-	return ok
-}
-
-func (h *holding) free() {
-	if h.n > 0 {
-		h.of.Release(h.share, h.n)
-		h.n = 0
-	}
-}
+// keep delays the end of the exchange until end is called once more.
+func (x *exchange) keep() { x.kept.Add(1) }
 
 func (x *exchange) end() {
-	x.body.free()
-	x.reply.free()
-	x.slot.free()
-	x.disconnect()
+	if x.kept.Add(-1) < 0 {
+		x.body.free()
+		x.reply.free()
+		x.slot.free()
+		x.disconnect()
+	}
 }
 
 func (x *exchange) disconnect() {
@@ -77,7 +58,7 @@ func (x *exchange) disconnect() {
 func (x *exchange) connect(r *http.Request, inURL string) (refused *api.Error) {
 	s := x.server
 	for users := s.cfg.Node.Users(); users != nil; {
-		if x.caller, refused = s.identify(r, users, inURL); refused != nil {
+		if x.caller, refused = s.identify(r, x.asked, users, inURL); refused != nil {
 			return refused
 		}
 		var err error
@@ -112,66 +93,55 @@ func (x *exchange) whileValid(ctx context.Context) (context.Context, context.Can
 }
 
 // ask sends the request once, and returns the node's reply, which may be a refusal.
-func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (*nats.Msg, *api.Error) {
-	x.reply.free()
-	if waitMS > 0 {
-		var done func()
-		ctx, done = x.whileValid(ctx)
-		defer done()
+func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (reply *nats.Msg, _ *api.Error) {
+	m := &nats.Msg{Subject: x.subject, Header: x.headers(), Data: payload}
+	var err error
+	if waitMS > 0 || x.asked.IsFetch() {
+		reply, err = x.await(ctx, m, time.Duration(waitMS)*time.Millisecond)
+	} else {
+		limited, cancel := context.WithTimeout(ctx, answerTime)
+		defer cancel()
+		reply, err = x.link.nc.RequestMsgWithContext(limited, m)
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTime+time.Duration(waitMS)*time.Millisecond)
-	defer cancel()
-	m := &nats.Msg{Subject: x.subject, Header: x.header, Data: payload}
-	if x.caller.token != nil {
-		if m.Header == nil {
-			m.Header = nats.Header{}
-		}
-		m.Header.Set(server.HeaderRole, string(x.caller.token.Role))
-	}
-	reply, err := x.send(ctx, m)
 	if err != nil {
 		return nil, x.unanswered(ctx, err)
 	}
-	if n := len(reply.Data); n >= largeReply && x.changesNothing() &&
-		!x.reply.grow(x.server.replies, x.caller.share(), n) {
-		return nil, api.ErrOverloaded.With("node %s has too many replies that HTTP clients have not received yet; "+
-			"send fewer requests at once, and retry", x.server.cfg.Name)
-	}
-	return reply, nil
-}
-
-// send sends the request. A fetch gets an inbox of its own, so that the leader notices when the client has
-// gone. The leader cannot see the inbox of a logged-in user, so if such a client goes away, send waits for
-// the reply in the background and nacks the fetched events.
-func (x *exchange) send(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
-	if !x.asked.IsFetch() {
-		return x.link.nc.RequestMsgWithContext(ctx, m)
-	}
-	m.Reply = x.link.nc.NewInbox()
-	inbox, err := x.link.nc.SubscribeSync(m.Reply)
-	if err != nil {
+	if err := x.hold(len(reply.Data)); err != nil {
+		x.giveBack(reply)
 		return nil, err
 	}
-	var reply *nats.Msg
-	if err = x.link.nc.PublishMsg(m); err == nil {
-		reply, err = inbox.NextMsgWithContext(ctx)
+	return reply, x.caller.censor(x.asked, payload, reply)
+}
+
+// headers returns the headers of the NATS request.
+func (x *exchange) headers() nats.Header {
+	h := x.header
+	if h == nil {
+		h = nats.Header{}
 	}
-	if err == nil || ctx.Err() == nil || x.caller.user == nil {
-		inbox.Unsubscribe()
-		return reply, err
+	if x.caller.token != nil {
+		h.Set(server.HeaderRole, string(x.caller.token.UserRole()))
 	}
-	s, link := x.server, x.link
-	x.link = nil
-	s.work.Go(func() { // ends with the fetch, or when the link is closed
-		defer s.links.release(link)
-		defer inbox.Unsubscribe()
-		if late, err := inbox.NextMsg(answerTime + api.MaxWait*time.Millisecond); err == nil {
-			if subject, nack := form.GiveBack(s.subjects, late.Data); nack != nil {
-				link.nc.Request(subject, nack, answerTime) // if it fails, the events come again after ack_wait_ms
-			}
-		}
-	})
-	return nil, err
+	if x.asked.Store == api.ClusterStore && x.asked.Verb == "heads" {
+		h.Set(server.HeaderAnyNode, "yes")
+	}
+	return h
+}
+
+// hold reserves memory for a reply. That of a write does not compete with streams, which can wait.
+func (x *exchange) hold(size int) *api.Error {
+	s := x.server
+	switch {
+	case size < largeReply:
+	case !x.changesNothing() && !x.body.reach(s.bodies, x.share, size):
+		return api.ErrOutcomeUnknown.With("node %s has no room for the reply, since clients have not received "+
+			"earlier ones; repeat an append with the same event ids to find out what was written", s.cfg.Name)
+	case x.changesNothing() && !x.reply.reach(s.replies, x.share, size):
+		x.lacked = size
+		return api.ErrOverloaded.With("node %s has too many replies that HTTP clients have not received yet; "+
+			"send fewer requests at once, and retry", s.cfg.Name)
+	}
+	return nil
 }
 
 // changesNothing reports whether the reply may be lost without harm. That includes a fetch, whose events are
@@ -182,8 +152,10 @@ func (x *exchange) changesNothing() bool {
 
 // unanswered returns the error for a request that got no reply.
 func (x *exchange) unanswered(ctx context.Context, err error) *api.Error {
-	if ended, is := errors.AsType[*api.Error](context.Cause(ctx)); is {
-		return ended
+	for _, why := range []error{err, context.Cause(ctx)} {
+		if ended, is := errors.AsType[*api.Error](why); is {
+			return ended
+		}
 	}
 	switch {
 	case errors.Is(err, nats.ErrNoResponders):
@@ -191,7 +163,7 @@ func (x *exchange) unanswered(ctx context.Context, err error) *api.Error {
 	case !x.changesNothing():
 		return api.ErrOutcomeUnknown.With("no answer came, so the write may or may not take effect; " +
 			"repeat an append with the same event ids to find out")
-	case ctx.Err() == nil:
+	case ctx.Err() == nil && !errors.Is(err, context.DeadlineExceeded):
 		return errLinkClosed
 	}
 	return api.ErrTimeout.With("no answer came in time; retry")

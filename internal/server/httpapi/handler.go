@@ -3,16 +3,15 @@ package httpapi
 import (
 	_ "embed"
 	"errors"
-	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/nodetls"
 	"github.com/quorate/quorate/natsbus/form"
 )
 
@@ -26,18 +25,19 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h["Cache-Control"], h["X-Content-Type-Options"], h["Vary"] = []string{"no-store"},
 		[]string{"nosniff"}, []string{"Origin"}
-	if err := s.origins.admit(r, h); err != nil {
+	if err := admitOrigin(s.cfg.Origins, r, h); err != nil {
 		s.refuse(w, r, api.Subject{}, err)
 		return
 	}
 	switch {
-	case r.Method == http.MethodOptions:
+	case r.Method == http.MethodOptions && !isHandshake(r):
 		preflight(w, r)
 	case (r.URL.Path == specPath || r.URL.Path == "/openapi.json") &&
 		(r.Method == http.MethodGet || r.Method == http.MethodHead):
 		s.reply(w, http.StatusOK, spec)
 	default:
 		x := &exchange{server: s}
+		defer x.end()
 		if err := s.serve(x, w, r); err != nil {
 			s.refuse(w, r, x.asked, err)
 		}
@@ -46,155 +46,118 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serve replies, unless it returns an error.
 func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err *api.Error) {
-	streams := false
-	defer func() {
-		if !streams {
-			x.end()
-		}
-	}()
-	if x.subject, x.asked, err = subjectOf(s.subjects, r.URL.Path); err != nil {
-		return err
-	}
-	if err := checkMethod(r.Method, x.asked, w.Header()); err != nil {
-		return err
-	}
-	if s.connections.Load() > s.mostConnections {
-		w.Header().Set("Connection", "close")
-		return api.ErrOverloaded.With("node %s has %d HTTP connections, which is its limit; nothing was written; "+
-			"reuse connections, or use another node", s.cfg.Name, s.mostConnections)
-	}
 	parameters, failed := url.ParseQuery(r.URL.RawQuery)
 	if failed != nil {
 		return api.ErrBadRequest.With("the parameters cannot be read: %v; percent-encode their values", failed)
 	}
-	inURL, resume := take(parameters, tokenParameter), take(parameters, resumeParameter)
-	if err := x.connect(r, inURL); err != nil {
-		w.Header().Set("Connection", "close") // an unidentified client keeps no connection
+	path, err := withName(r.URL.Path, parameters)
+	if err != nil {
 		return err
 	}
-	if err := x.caller.authorize(x.asked); err != nil {
-		s.cfg.Node.NoteForbidden(x.caller.name(), x.asked)
+	if x.subject, x.asked, err = subjectOf(s.subjects, path); err != nil {
 		return err
 	}
+	if err := checkMethod(r, x.asked, w.Header()); err != nil {
+		return err
+	}
+	if err := x.admit(r, take(parameters, tokenParameter)); err != nil {
+		w.Header().Set("Connection", "close") // a client that is not admitted keeps no connection
+		return err
+	}
+	defer s.connections.use(nodetls.ConnOf(r.Context()), x.share)()
+	if isHandshake(r) {
+		return x.consent(w, r)
+	}
+	resume := lastEventID(r.Header, parameters)
 	payload, err := x.payload(r, parameters)
 	if err != nil {
 		return err
 	}
-	if acceptsStream(r.Header) && (follows(x.asked) || !strings.Contains(r.Header.Get("Accept"), ",")) {
-		if id := r.Header.Get("Last-Event-ID"); id != "" {
-			resume = id
-		}
-		err = x.follow(w, r, payload, resume)
-		streams = err == nil
+	if x.header, err = headersOf(r.Header, x.asked, payload); err != nil {
 		return err
 	}
-	if resume != "" {
-		return api.ErrBadRequest.With("%s resumes a stream; send Accept: %s", resumeParameter, eventStream)
+	if payload, err = x.narrow(payload); err != nil {
+		return x.refused(err)
 	}
-	if x.header, err = headersOf(r.Header, payload); err != nil {
+	streams := prefersStream(r.Header) && (follows(x.asked) || !strings.Contains(r.Header.Get("Accept"), ","))
+	switch {
+	case streams && r.Method == http.MethodHead:
+		payload, err = firstPage(x.asked, payload, resume)
+	case streams:
+		return x.follow(w, r, payload, resume)
+	case resume != "" && r.Header["Last-Event-Id"] == nil:
+		err = api.ErrBadRequest.With("%s resumes a stream; send Accept: %s", resumeParameter, eventStream)
+	}
+	if err != nil {
 		return err
 	}
-	if x.header["expected-version"] != nil && x.asked.Class != api.ClassRead && !expects(x.asked) {
-		return api.ErrBadRequest.With("%s.%s has no version to compare; nothing was written; "+
-			"leave the header Expected-Version out", x.asked.Class, x.asked.Verb)
+	return x.relay(w, r, payload)
+}
+
+// admit identifies the caller, checks its token, and takes a request from its share.
+func (x *exchange) admit(r *http.Request, inURL string) *api.Error {
+	if err := x.connect(r, inURL); err != nil {
+		return err
 	}
+	if err := x.caller.authorize(x.asked); err != nil {
+		return x.refused(err)
+	}
+	s := x.server
+	x.share = s.shareOf(x.caller, x.asked)
+	if !x.slot.grow(s.requests, x.share, 1) {
+		return api.ErrOverloaded.With("node %s has too many HTTP requests of this user and store under way; "+
+			"nothing was written; send fewer at once, or use another node", s.cfg.Name)
+	}
+	return nil
+}
+
+// refused counts and logs the error if the token does not allow the request. It returns the error.
+func (x *exchange) refused(err *api.Error) *api.Error {
+	if errors.Is(err, api.ErrForbidden) {
+		x.server.cfg.Node.NoteForbidden(x.caller.name(), x.asked)
+	}
+	return err
+}
+
+// relay passes the request to the node, and its reply to the client.
+func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte) *api.Error {
 	reply, err := x.ask(r.Context(), payload, waitOf(x.asked, payload))
 	if err != nil {
 		return err
 	}
 	status := http.StatusOK
 	if code, failed := strconv.Atoi(reply.Header.Get(api.HeaderErrorCode)); failed == nil {
+		refusal := form.ErrorOf(reply.Data)
+		if err := failedPrecondition(r.Header, refusal); err != nil {
+			return err
+		}
 		status = code
-		adviseOf(form.ErrorOf(reply.Data), w.Header())
+		adviseOf(refusal, w.Header())
+	} else if isAppend(x.asked) && prefersReply(r.Header) {
+		x.server.write(w, http.StatusAccepted)
+		return nil
 	}
-	s.reply(w, status, reply.Data)
+	x.server.reply(w, status, reply.Data)
 	return nil
 }
 
-func checkMethod(method string, s api.Subject, reply http.Header) *api.Error {
+func checkMethod(r *http.Request, s api.Subject, reply http.Header) *api.Error {
 	allowed := []string{http.MethodPost}
 	if s.Class == api.ClassRead {
-		allowed = []string{http.MethodGet, http.MethodPost}
+		allowed = []string{http.MethodGet, http.MethodHead, http.MethodPost}
 	}
-	if slices.Contains(allowed, method) {
+	if slices.Contains(allowed, r.Method) || isHandshake(r) && isAppend(s) {
 		return nil
 	}
 	reply.Set("Allow", strings.Join(allowed, ", "))
 	return api.ErrMethod.With("%s.%s takes %s, not %.20s; nothing was written",
-		s.Class, s.Verb, strings.Join(allowed, " or "), method)
-}
-
-// take removes a parameter, and returns its value.
-func take(parameters url.Values, name string) string {
-	defer delete(parameters, name)
-	return parameters.Get(name)
-}
-
-// payload returns the request's body, or what its parameters stand for.
-func (x *exchange) payload(r *http.Request, parameters url.Values) ([]byte, *api.Error) {
-	if len(parameters) > 0 && x.asked.Class != api.ClassRead {
-		return nil, api.ErrBadRequest.With("only reads take parameters; nothing was written; " +
-			"put the fields into the body, and write a ? in a name as %%3F")
-	}
-	body, err := x.readBody(r)
-	switch {
-	case err != nil || len(parameters) == 0:
-		return body, err
-	case len(body) > 0:
-		return nil, api.ErrBadRequest.With("the request has both parameters and a body; " +
-			"put all fields into one of them")
-	}
-	verb, _ := api.FindVerb(x.asked)
-	return payloadOf(messages[verb.Subject()].request, parameters)
-}
-
-// readBody takes memory from the budget as the body arrives, so a slow sender holds only about what it
-// has sent.
-func (x *exchange) readBody(r *http.Request) (body []byte, _ *api.Error) {
-	tooLarge := func() *api.Error {
-		return api.ErrTooLarge.With("the body has more than %d bytes; nothing was written; split it",
-			api.MaxAppendRequest)
-	}
-	most := api.MaxAppendRequest + 1 // one extra byte, to detect a body that is too large
-	switch encoding := r.Header.Get("Content-Encoding"); {
-	case r.ContentLength == 0:
-		return nil, nil
-	case r.ContentLength > api.MaxAppendRequest:
-		return nil, tooLarge()
-	case encoding != "" && !strings.EqualFold(encoding, "identity"):
-		return nil, api.ErrBadRequest.With("Content-Encoding %.40q is not supported; nothing was written; "+
-			"send the body uncompressed", encoding)
-	case r.ContentLength > 0:
-		most = int(r.ContentLength) + 1
-	}
-	for len(body) <= api.MaxAppendRequest {
-		if len(body) == cap(body) {
-			size := min(max(2*len(body), 8<<10), most)
-			if !x.body.grow(x.server.bodies, x.caller.share(), size-len(body)) {
-				return nil, api.ErrOverloaded.With("node %s is receiving too many large requests; "+
-					"nothing was written; send fewer at once", x.server.cfg.Name)
-			}
-			body = append(make([]byte, 0, size), body...)
-		}
-		n, err := r.Body.Read(body[len(body):cap(body)])
-		body = body[:len(body)+n]
-		switch {
-		case err == io.EOF && len(body) <= api.MaxAppendRequest:
-			return body, nil
-		case errors.Is(err, os.ErrDeadlineExceeded):
-			return nil, api.ErrSlowRequest.With("the request has not arrived within %v; nothing was written",
-				requestTime)
-		case err != nil && err != io.EOF:
-			return nil, api.ErrBadRequest.With("the body is incomplete: %v; nothing was written", err)
-		}
-	}
-	return nil, tooLarge()
+		s.Class, s.Verb, strings.Join(allowed, " or "), r.Method)
 }
 
 // refuse replies with an error of the API itself, in the form that the node's errors have.
 func (s *Server) refuse(w http.ResponseWriter, r *http.Request, asked api.Subject, err *api.Error) {
 	body, _ := form.Failure(asked, err)
-	if err.Retryable() && acceptsStream(r.Header) && fromBrowser(r) { // an EventSource gives up at any status but 200
+	if err.Retryable() && prefersStream(r.Header) && fromBrowser(r) { // an EventSource gives up at any status but 200
 		w.Header().Set("Content-Type", eventStream)
 		s.write(w, http.StatusOK, appendError([]byte(streamBegins), body))
 		return
@@ -226,7 +189,7 @@ func (s *Server) write(w http.ResponseWriter, status int, parts ...[]byte) {
 		size += len(part)
 	}
 	w.Header()["Content-Length"] = []string{strconv.Itoa(size)}
-	if s.serving.Err() != nil {
+	if s.serving.Err() != nil || s.connections.count() >= s.connections.most {
 		w.Header().Set("Connection", "close")
 	}
 	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(replyTime))

@@ -157,9 +157,7 @@ func (n *news) notify(a *audience) {
 		streams := a.following(page.Events)
 		n.mu.Unlock()
 		for _, st := range streams {
-			if q := st.query; q == nil || slices.ContainsFunc(page.Events, func(e api.Event) bool {
-				return q.Matches(e.Type, e.Tags, e.Stream)
-			}) {
+			if st.query == nil && st.cursor.streams == nil || slices.ContainsFunc(page.Events, st.selects) {
 				st.wake()
 			}
 		}
@@ -171,15 +169,15 @@ func (n *news) notify(a *audience) {
 	a.notifying = false
 }
 
-// scout returns a reader of all events after from, with the rights of one of the streams. A user
-// who may read part of a store may read all of it.
+// scout returns a reader of all events after from, with the rights of the user of one of the streams.
+// A user who may read part of a store may read all of it. Only a token may be narrower.
 func (a *audience) scout(from reach) *stream {
 	for st := range a.all {
 		asked := api.Subject{Store: st.asked.Store, Class: api.ClassRead, Verb: "all"}
 		return &stream{
 			exchange: &exchange{
 				server: st.server, subject: st.server.subjects.Read(asked.Store, asked.Verb, ""),
-				asked: asked, caller: st.caller, link: st.link,
+				asked: asked, caller: caller{user: st.caller.user}, share: st.share, link: st.link,
 			},
 			cursor: &cursor{request: api.ReadStreamRequest{From: &from.position, Incarnation: from.incarnation}},
 		}

@@ -1,9 +1,11 @@
 package httpapi
 
 import (
+	"cmp"
 	"encoding/json"
 	"iter"
 	"maps"
+	"net/http"
 	"net/url"
 	"reflect"
 	"slices"
@@ -19,7 +21,48 @@ import (
 const (
 	tokenParameter  = "access_token"  // RFC 6750, 2.3
 	resumeParameter = "last_event_id" // for a new EventSource, which cannot set the header
+	nameParameter   = "name"          // instead of the end of the path, which a proxy may normalize
 )
+
+// take removes a parameter, and returns its value.
+func take(parameters url.Values, name string) string {
+	defer delete(parameters, name)
+	return parameters.Get(name)
+}
+
+// withName removes the parameter nameParameter, and returns the path with that name at its end.
+func withName(path string, parameters url.Values) (string, *api.Error) {
+	names, given := parameters[nameParameter]
+	if !given {
+		return path, nil
+	}
+	delete(parameters, nameParameter)
+	s, err := api.Subjects{}.Parse(api.Subjects{}.Of(strings.TrimPrefix(path, root)))
+	switch verb, known := api.FindVerb(s); {
+	case err != nil || !known: // subjectOf reports it
+		return path, nil
+	case verb.Name == "":
+		return "", api.ErrBadRequest.With("%s.%s takes no name; leave the parameter %s out",
+			s.Class, s.Verb, nameParameter)
+	case len(names) > 1 || s.Name != "":
+		return "", api.ErrBadRequest.With("the request has several names; nothing was written; "+
+			"send one, in the path or in the parameter %s", nameParameter)
+	}
+	return path + "." + names[0], api.CheckStreamName(names[0])
+}
+
+// lastEventID removes the parameters with which EventSource and its polyfills resume, and returns the newest id: a
+// browser's header or a polyfill's parameter comes after the parameter that the page has put into the URL.
+func lastEventID(h http.Header, parameters url.Values) (id string) {
+	for _, name := range []string{resumeParameter, "lastEventId", "evs_last_event_id"} {
+		for _, value := range parameters[name] {
+			id = cmp.Or(value, id)
+		}
+		delete(parameters, name)
+	}
+	maps.DeleteFunc(parameters, func(name string, _ []string) bool { return strings.HasPrefix(name, "evs_") })
+	return cmp.Or(h.Get("Last-Event-ID"), id)
+}
 
 // field is a field of a message's JSON.
 type field struct {
@@ -61,7 +104,7 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 			return nil, api.ErrBadRequest.With("a signed token goes into the parameter %s", tokenParameter)
 		case of == nil:
 			object[name] = []byte("null")
-		case of == reflect.TypeFor[[]string]():
+		case of == reflect.TypeFor[[]string](), of == reflect.TypeFor[api.NameSet]():
 			object[name], _ = json.Marshal(values)
 		case len(values) > 1:
 			return nil, api.ErrBadRequest.With("parameter %s is given %d times; send it once", name, len(values))

@@ -11,11 +11,9 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"golang.org/x/net/netutil"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
-	"github.com/quorate/quorate/internal/base/budget"
 	"github.com/quorate/quorate/internal/base/hosts"
 	"github.com/quorate/quorate/internal/base/nodetls"
 	"github.com/quorate/quorate/internal/base/watch"
@@ -23,17 +21,12 @@ import (
 
 // Limits of the listener. docs/limits.md lists them.
 const (
-	maxStreams     = 24_000
-	maxConnections = 8_000 // connections other than event streams
-	spare          = 64    // further connections, which only get an error that there are too many
 	maxHeaderBytes = 16 << 10
-	maxBodyBytes   = 128 << 20 // the total of all request bodies in progress
-	maxReplyBytes  = 256 << 20 // the total of all replies that clients have not received yet
 
 	headerTime  = 10 * time.Second
 	requestTime = 30 * time.Second // for a whole request to arrive
 	replyTime   = 30 * time.Second // for a client to receive a reply, or a page of a stream
-	idleTime    = 2 * time.Minute  // longer than load balancers keep a connection, so that they close it first
+	idleTime    = 16 * time.Minute // longer than load balancers keep a connection, so that they close it first
 
 	// lastCall is how long a stopping server keeps idle connections open. In that time a busy client gets a
 	// reply that closes its connection, so it never sends a request on a connection that is being closed.
@@ -51,6 +44,10 @@ type Node interface {
 	// the node knows it.
 	Heads(ctx context.Context, q api.HeadsRequest) (*api.HeadsResponse, *api.Error)
 	Head(store string) api.Head
+	// Has reports whether the store exists, as far as the node knows.
+	Has(store string) bool
+	// Abandon has the request with this server.HeaderWaiter answered at once, if it has arrived.
+	Abandon(waiter string)
 	// NoteForbidden counts and logs a request that the API has refused without asking a node.
 	NoteForbidden(user string, s api.Subject)
 }
@@ -60,11 +57,12 @@ type Config struct {
 	Node        Node
 	Name        string // the node's name
 	Prefix      string
-	Hosts       hosts.Open  // host names, besides loopback, at which it answers without a user
-	Origins     []string    // other sites whose pages may use the API
-	TLS         *tls.Config // nil for plain HTTP
+	Hosts       hosts.Open    // host names, besides loopback, at which it answers without a user
+	Origins     hosts.Origins // other sites whose pages may use the API
+	TLS         *tls.Config   // nil for plain HTTP
 	OptionalTLS bool
 	Descriptors uint64 // the process's limit of open files; streams take at most 5/8, other connections 1/8
+	Memory      uint64 // the bytes that the process may use
 	Logger      *slog.Logger
 }
 
@@ -72,42 +70,37 @@ type Config struct {
 type Server struct {
 	cfg      Config
 	subjects api.Subjects
-	origins  origins
 	links    *links
 	news     *news
 	listener net.Listener
 	http     *http.Server
 
-	bodies, replies              *budget.Shares // divided among callers
-	streams                      *budget.Shares // the budget of event streams, divided among stores
-	mostStreams, mostConnections int64          // derived from Config.Descriptors
+	budgets
+	connections *connections
 
 	serving context.Context // done when the server begins to stop
 	drain   func()          // begins the shutdown; safe to call more than once
 	drained atomic.Int64    // when drain was first called, in Unix nanoseconds
-	work    watch.Tasks     // the background goroutines that serve event streams
+	work    watch.Tasks     // the background goroutines that serve event streams, and await replies
 
-	connections, following atomic.Int64
+	following atomic.Int64
 }
 
 // Serve answers on the listener until Close.
 func Serve(l net.Listener, cfg Config) *Server {
-	mostStreams, mostConnections := int64(min(maxStreams, cfg.Descriptors/8*5)),
-		int64(min(maxConnections, cfg.Descriptors/8))
-	l = netutil.LimitListener(l, int(mostStreams+mostConnections)+spare)
+	limitUnsent(l)
 	if cfg.TLS != nil {
 		l = nodetls.Listen(l, cfg.TLS, cfg.OptionalTLS)
 	}
 	s := &Server{
-		cfg: cfg, subjects: api.Subjects{Prefix: cfg.Prefix}, origins: newOrigins(cfg.Origins),
-		links: newLinks(cfg.Node.Connect), listener: l, bodies: budget.NewShares(maxBodyBytes),
-		replies: budget.NewShares(maxReplyBytes), streams: budget.NewShares(maxStreams),
-		mostStreams: mostStreams, mostConnections: mostConnections,
+		cfg: cfg, subjects: api.Subjects{Prefix: cfg.Prefix}, links: newLinks(cfg.Node.Connect), listener: l,
+		budgets: newBudgets(cfg.Descriptors, cfg.Memory),
 	}
+	s.connections = newConnections(s.mostRequests + spare)
 	s.http = &http.Server{
 		Handler: s, ReadHeaderTimeout: headerTime,
 		ReadTimeout: requestTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes,
-		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelWarn), ConnState: s.count,
+		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelWarn), ConnState: s.connections.track,
 		ConnContext: nodetls.WithConn,
 	}
 	serving, stop := context.WithCancel(context.Background())
@@ -121,19 +114,10 @@ func Serve(l net.Listener, cfg Config) *Server {
 	})
 	go func() { // ends when the listener is closed
 		defer close(accepted)
-		s.http.Serve(l)
+		s.http.Serve(s.connections.limit(serving, l))
 	}()
 	go s.links.sweep(serving)
 	return s
-}
-
-func (s *Server) count(_ net.Conn, state http.ConnState) {
-	switch state {
-	case http.StateNew:
-		s.connections.Add(1)
-	case http.StateClosed, http.StateHijacked:
-		s.connections.Add(-1)
-	}
 }
 
 // Addr returns where the server listens.
@@ -141,7 +125,7 @@ func (s *Server) Addr() string { return s.listener.Addr().String() }
 
 // Open returns how many connections are open: those for requests, and streams.
 func (s *Server) Open() (connections, streams int) {
-	return int(s.connections.Load()), int(s.following.Load())
+	return s.connections.count(), int(s.following.Load())
 }
 
 // Drain accepts no more connections, and ends streams and requests that wait for events. Other
@@ -153,7 +137,7 @@ func (s *Server) Shutdown(ctx context.Context) {
 	s.drain()
 	calling, cancel := context.WithDeadline(ctx, time.Unix(0, s.drained.Load()).Add(lastCall))
 	defer cancel()
-	watch.Poll(calling, time.Millisecond, func() bool { return s.connections.Load() == 0 })
+	watch.Poll(calling, time.Millisecond, func() bool { return s.connections.count() == 0 })
 	s.http.Shutdown(ctx)
 }
 

@@ -3,11 +3,13 @@ package httpapi
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +20,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/natsbus/server"
 )
 
 // mock is a node without users, whose requests the test answers.
@@ -27,9 +30,12 @@ type mock struct {
 	nats  *natsd.Server
 	asked chan *nats.Msg
 	heads chan api.Head
+	left  chan string // the ids of abandoned requests
 }
 
 func (m *mock) Users() *configsvc.Users           { return &configsvc.Users{} }
+func (m *mock) Has(string) bool                   { return true }
+func (m *mock) Abandon(id string)                 { m.left <- id }
 func (m *mock) AuthRequired() bool                { return false }
 func (m *mock) NoteForbidden(string, api.Subject) {}
 func (m *mock) Head(string) api.Head              { return api.Head{Incarnation: 1} }
@@ -59,6 +65,7 @@ func startMock(t *testing.T, descriptors uint64) *mock {
 		nats:  must(natsd.NewServer(&natsd.Options{DontListen: true, NoSigs: true, MaxPayload: api.MaxPayload})),
 		asked: make(chan *nats.Msg, 1000),
 		heads: make(chan api.Head),
+		left:  make(chan string, 1000),
 	}
 	m.nats.Start()
 	t.Cleanup(m.nats.Shutdown)
@@ -67,7 +74,7 @@ func startMock(t *testing.T, descriptors uint64) *mock {
 	must(nc.ChanSubscribe("es.>", m.asked))
 	must(0, nc.Flush())
 	m.Server = Serve(must(net.Listen("tcp", "127.0.0.1:0")),
-		Config{Node: m, Descriptors: descriptors, Logger: slog.New(slog.DiscardHandler)})
+		Config{Node: m, Descriptors: descriptors, Memory: 1 << 40, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(m.Close)
 	return m
 }
@@ -100,36 +107,105 @@ func (m *mock) awaitOpen(connections, streams int) {
 
 const following = "Accept: text/event-stream\r\n\r\n"
 
-func TestStreamsAndConnectionsAreLimited(t *testing.T) {
-	m := startMock(t, 32) // 4 connections and 20 streams
-	ask := func(headers string) net.Conn {
-		conn := m.send("GET /v1/s.read.all", headers+following)
+func TestAStoreHasAShareOfTheStreams(t *testing.T) {
+	m := startMock(t, 32) // 4 requests and 20 streams
+	ask := func(store, headers string) net.Conn {
+		conn := m.send("GET /v1/"+store+".read.all", headers+following)
 		(<-m.asked).Respond([]byte(`{"end":true}`))
 		return conn
 	}
-	follow := func() net.Conn {
-		conn := ask("")
+	follow := func(store string) net.Conn {
+		conn := ask(store, "")
 		m.gets(conn, 200)
 		return conn
 	}
 	var last net.Conn
-	for range 20 {
-		last = follow()
+	for range 10 {
+		last = follow("s")
 	}
-	m.gets(ask(""), 429)
-	inBrowser := m.gets(ask("Sec-Fetch-Dest: empty\r\n"), 200)
+	m.gets(ask("s", ""), 429)
+	m.awaitRequests(2)
+	inBrowser := m.gets(ask("s", "Sec-Fetch-Dest: empty\r\n"), 200)
 	if text := string(must(io.ReadAll(inBrowser.Body))); !strings.Contains(text, "event: error\ndata: {") ||
 		!strings.Contains(text, "overloaded") {
 		t.Errorf("a browser gets %q", text)
 	}
 	last.Close()
-	m.awaitOpen(2, 19)
-	follow()
+	m.awaitOpen(2, 9)
+	follow("s")
+	follow("other")
+}
 
-	m.gets(m.send("GET /", "\r\n"), 404)
-	m.gets(m.send("GET /", "\r\n"), 404)
-	if !m.gets(m.send("GET /v1/s.read.info", "\r\n"), 429).Close {
-		t.Error("a connection beyond the limit stays open")
+// awaitRequests waits until the store s has room for n more requests.
+func (m *mock) awaitRequests(n int) {
+	must(0, watch.Poll(m.t.Context(), time.Millisecond, func() bool {
+		_, ok := m.requests.Acquire(" s", n)
+		if ok {
+			m.requests.Release(" s", n)
+		}
+		return ok
+	}))
+}
+
+// TestAWaitKeepsItsShareUntilTheNodeHasAnswered, even if its client has left.
+func TestAWaitKeepsItsShareUntilTheNodeHasAnswered(t *testing.T) {
+	m := startMock(t, 32)
+	const waits = "GET /v1/s.read.all?wait_ms=60000"
+	first := m.send(waits, "\r\n")
+	asked := <-m.asked
+	m.send(waits, "\r\n")
+	<-m.asked
+	first.Close()
+	if id := <-m.left; id != asked.Header.Get(server.HeaderWaiter) {
+		t.Errorf("%q is abandoned instead of %v", id, asked.Header)
+	}
+	if !m.gets(m.send(waits, "\r\n"), 429).Close {
+		t.Error("a connection beyond the share stays open")
+	}
+	other := m.send("GET /v1/other.read.info", "\r\n")
+	(<-m.asked).Respond([]byte("{}"))
+	m.gets(other, 200)
+	asked.Respond([]byte("{}"))
+	m.awaitRequests(1)
+}
+
+// TestSilentConnectionsMakeRoom: they displace one another, and not the idle connection of another caller.
+func TestSilentConnectionsMakeRoom(t *testing.T) {
+	m := startMock(t, 32)
+	answered := func(conn net.Conn) {
+		(<-m.asked).Respond([]byte("{}"))
+		io.Copy(io.Discard, m.gets(conn, 200).Body)
+	}
+	idle := m.send("GET /v1/s.read.info", "\r\n")
+	answered(idle)
+	var silent []net.Conn
+	for range m.connections.most {
+		silent = append(silent, m.send("GET /v1/s.read.info", ""))
+	}
+	answered(m.send("GET /v1/other.read.info", "\r\n"))
+	if _, err := silent[0].Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("the oldest silent connection stays open: %v", err)
+	}
+	io.WriteString(idle, "GET /v1/s.read.info HTTP/1.1\r\nHost: localhost\r\n\r\n")
+	answered(idle)
+}
+
+// TestAStreamWithoutRoomReadsNothing until a reply of its store has been received.
+func TestAStreamWithoutRoomReadsNothing(t *testing.T) {
+	m := startMock(t, 4096)
+	conn := m.send("GET /v1/s.read.all", following)
+	m.replies.Acquire(" s", maxReplyBytes/2)
+	(<-m.asked).Respond([]byte(`{}`))
+	page := fmt.Appendf(nil, `{"events":[{"position":1,"data":"%s"}],"end":true}`, strings.Repeat("x", largeReply))
+	(<-m.asked).Respond(page)
+	must(0, watch.Poll(t.Context(), time.Millisecond, func() bool { // a share with a queue grants nothing
+		_, ok := m.replies.Acquire(" s", 0)
+		return !ok
+	}))
+	m.replies.Release(" s", maxReplyBytes/2)
+	(<-m.asked).Respond(page)
+	lines := bufio.NewReader(m.gets(conn, 200).Body)
+	for must(lines.ReadString('\n')) != "id: 0-1\n" {
 	}
 }
 

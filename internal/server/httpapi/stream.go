@@ -38,6 +38,14 @@ type stream struct {
 	conn   atomic.Pointer[net.Conn]
 	due    atomic.Bool // the store may have events beyond the cursor
 	broken bool        // a write has failed, and the connection is closed
+	// While the stream waits for room for its next page, room is not nil. It then gets the bytes that are reserved.
+	room chan int
+}
+
+// selects reports whether the stream may want the event. Any goroutine may call it.
+func (st *stream) selects(e api.Event) bool {
+	names := st.cursor.streams
+	return (st.query == nil || st.query.Matches(e.Type, e.Tags, e.Stream)) && (names == nil || names.Has(e.Stream))
 }
 
 // follow serves a stream of server-sent events. It reads the first page before it responds, so that an error
@@ -65,6 +73,8 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 		return err
 	}
 	s.following.Add(1)
+	x.keep()
+	x.body.free()
 	ctx, cancel := x.whileValid(x.link.open)
 	context.AfterFunc(ctx, func() {
 		st.wake()
@@ -77,6 +87,9 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 			st.send(ctx, appendError(nil, body))
 		}
 		cancel()
+		if st.room != nil {
+			st.takeRoom()
+		}
 		(*st.conn.Load()).Close()
 		s.news.leave(st)
 		x.end()
@@ -97,10 +110,13 @@ func (st *stream) begin(ctx context.Context, h http.Header) ([]byte, *api.Error)
 		return nil, err
 	}
 	// The slot is taken after the first read, which has shown that the caller may read the store.
-	if s.following.Load() >= s.mostStreams || !st.slot.grow(s.streams, st.asked.Store, 1) {
+	var slot holding
+	if !slot.grow(s.streams, st.asked.Store, 1) {
 		return nil, api.ErrOverloaded.With("node %s has no room for another stream of store %s; "+
 			"close some, or use another node", s.cfg.Name, st.asked.Store)
 	}
+	st.slot.free()
+	st.slot = slot
 	// X-Accel-Buffering keeps nginx from buffering the response.
 	text := bytes.NewBufferString("HTTP/1.1 200 OK\r\nContent-Type: " + eventStream +
 		"\r\nConnection: close\r\nX-Accel-Buffering: no\r\n")
@@ -133,8 +149,12 @@ func (st *stream) run(ctx context.Context) *api.Error {
 			beat = time.Now().Add(beatEvery)
 			st.send(ctx, []byte(":\n\n"))
 		}
+		if len(st.room) > 0 {
+			st.takeRoom()
+			due = true
+		}
 		var err *api.Error
-		if due && !st.broken {
+		if due && !st.broken && st.room == nil {
 			var reading sync.WaitGroup
 			// in a new goroutine, so that this long-lived stack stays small.
 			reading.Go(func() { err = st.sendPage(ctx) })
@@ -153,7 +173,11 @@ func (st *stream) run(ctx context.Context) *api.Error {
 func (st *stream) sendPage(ctx context.Context) *api.Error {
 	page, err := st.read(ctx)
 	switch {
+	case errors.Is(err, api.ErrOverloaded) && st.lacked > 0:
+		st.awaitRoom(ctx)
+		return nil
 	case errors.Is(err, api.ErrOverloaded):
+		st.reply.free()
 		st.due.Store(true)
 		watch.Pause(ctx, rand.N(againAfter))
 		return nil
@@ -165,6 +189,25 @@ func (st *stream) sendPage(ctx context.Context) *api.Error {
 		st.send(ctx, text)
 	}
 	return err
+}
+
+// awaitRoom reserves memory for the page that had no room, and then wakes the stream. Meanwhile the stream reads
+// no page.
+func (st *stream) awaitRoom(ctx context.Context) {
+	size, room := st.lacked, make(chan int, 1)
+	st.reply.free()
+	st.lacked, st.room = 0, room
+	go func() { // ends with ctx
+		if st.server.replies.Await(ctx, st.share, size) != nil {
+			size = 0
+		}
+		room <- size
+		st.wake()
+	}()
+}
+
+func (st *stream) takeRoom() {
+	st.reply, st.room = holding{st.server.replies, st.share, <-st.room}, nil
 }
 
 // advance appends the events of a page, which is nil for a stream that does not exist yet.

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 	"net/url"
@@ -54,12 +55,16 @@ func subjectOf(subjects api.Subjects, path string) (string, api.Subject, *api.Er
 	return subject, s, nil
 }
 
-// passed lists the HTTP headers that are forwarded to NATS, besides the attributes of a CloudEvent. No other
-// header is forwarded, because the NATS server identifies the requesting user in a header.
-var passed = append([]string{"expected-version", "tags", "nats-msg-id"}, api.TraceHeaders[:]...)
+// passed lists the HTTP headers that are forwarded to NATS, besides preconditions and the attributes of a
+// CloudEvent. No other header is forwarded, because the NATS server identifies the requesting user in a header.
+var passed = append([]string{"tags", "nats-msg-id"}, api.TraceHeaders[:]...)
 
 // headersOf returns the NATS headers of a request, or nil if it has none.
-func headersOf(h http.Header, body []byte) (out nats.Header, _ *api.Error) {
+func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api.Error) {
+	out, err := preconditionsOf(h, asked)
+	if err = cmp.Or(err, checkSchema(h)); err != nil {
+		return nil, err
+	}
 	attributes := false
 	for name, values := range h {
 		key := strings.ToLower(name)
@@ -139,21 +144,34 @@ func waitOf(s api.Subject, payload []byte) int {
 		WaitMS int `json:"wait_ms"`
 	}
 	if s.Class == api.ClassRead || s.IsFetch() {
-		api.UnmarshalReply(payload, &asked) // errors are ignored; the node reports an invalid payload
+		// The node refuses an invalid payload at once. But it may read one that this does not, as in UTF-16.
+		if len(payload) > 0 && api.UnmarshalReply(payload, &asked) != nil {
+			return api.MaxWait
+		}
 	}
 	return min(max(asked.WaitMS, 0), api.MaxWait)
 }
 
-// acceptsStream reports whether the request asks for server-sent events.
-func acceptsStream(h http.Header) bool {
-	for _, list := range h["Accept"] {
-		for entry := range strings.SplitSeq(list, ",") {
-			media, weight, _ := strings.Cut(entry, ";")
-			if strings.EqualFold(strings.TrimSpace(media), eventStream) {
-				q, err := strconv.ParseFloat(strings.TrimPrefix(strings.TrimSpace(weight), "q="), 64)
-				return err != nil || q > 0
+// prefersStream reports whether the request names server-sent events, and gives JSON no higher weight
+// (RFC 9110, 12.5.1).
+func prefersStream(h http.Header) bool {
+	weights := map[string]float64{}
+	for entry := range strings.SplitSeq(strings.ToLower(strings.Join(h["Accept"], ",")), ",") {
+		media, parameters, _ := strings.Cut(entry, ";")
+		media = strings.TrimSpace(media)
+		weights[media] = 1
+		for parameter := range strings.SplitSeq(parameters, ";") {
+			text, isWeight := strings.CutPrefix(strings.TrimSpace(parameter), "q=")
+			if q, err := strconv.ParseFloat(text, 64); isWeight && err == nil {
+				weights[media] = q
 			}
 		}
 	}
-	return false
+	stream := weights[eventStream]
+	for _, media := range []string{"application/json", "application/*", "*/*"} { // the most specific one counts
+		if q, named := weights[media]; named {
+			return stream > 0 && stream >= q
+		}
+	}
+	return stream > 0
 }

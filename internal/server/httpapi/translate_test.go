@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/hosts"
 )
 
 // outcome returns a result in the form of the test tables: the text, or the error's name.
@@ -68,7 +69,25 @@ func FuzzPath(f *testing.F) {
 	})
 }
 
+var anAppend = api.Subject{Store: "s", Class: api.ClassWrite, Verb: "append", Name: "a"}
+
 var headerBlocks = map[string]string{
+	`If-Match: "41"`:                 "map[expected-version:[41]]",
+	"If-Match: *":                    "map[expected-version:[-4]]",
+	"If-None-Match: *":               "map[expected-version:[-1]]",
+	`If-Match: W/"41"`:               "bad_request",
+	`If-Match: "1", "2"`:             "bad_request",
+	"If-Match: -2":                   "bad_request",
+	"If-Match:":                      "bad_request",
+	`If-None-Match: "41"`:            "bad_request",
+	"If-Unmodified-Since: x":         "bad_request",
+	"ES-ExpectedVersion: 3":          "map[expected-version:[3]]",
+	"X-Expected_Revision: 3":         "map[expected-version:[3]]",
+	"Nats-Expected-Last-Sequence: 3": "map[nats-expected-last-sequence:[3]]",
+	"Nats-Expected-Last-Sequence: 3\nNats-Sequence: 4": "map[]",
+	"X-Envoy-Expected-Rq-Timeout-Ms: 15000":            "map[]",
+	"Ce-Expectedversion: 3":                            "map[ce-expectedversion:[3]]",
+
 	"Nats-Request-Info: {}\nQuorate-Token-Role: admin\nCookie: a\nContent-Type: application/json": "map[]",
 	"Idempotency-Key: \"a\\\"b\"\n" +
 		"Expected-Version: 3": `map[expected-version:[3] nats-msg-id:[a"b]]`,
@@ -95,7 +114,7 @@ func TestHeaders(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := headersOf(r.Header, []byte("{}")); outcome(fmt.Sprint(got), err) != want {
+		if got, err := headersOf(r.Header, anAppend, []byte("{}")); outcome(fmt.Sprint(got), err) != want {
 			t.Errorf("%q gives %v, %v; want %s", block, got, err, want)
 		}
 	}
@@ -112,10 +131,11 @@ func FuzzHeaders(f *testing.F) {
 			return
 		}
 		credentials(r, "")
-		acceptsStream(r.Header)
-		out, _ := headersOf(r.Header, nil)
+		prefersStream(r.Header)
+		out, _ := headersOf(r.Header, anAppend, nil)
 		for name, values := range out {
-			meant := strings.HasPrefix(name, "ce-") || name == "content-type" || slices.Contains(passed, name)
+			meant := strings.HasPrefix(name, "ce-") || name == "content-type" || slices.Contains(passed, name) ||
+				name == expectedVersion || strings.HasPrefix(name, "nats-expected-")
 			if !meant || strings.ContainsAny(name+strings.Join(values, ""), "\r\n") || strings.Contains(name, ":") {
 				t.Errorf("%q becomes the header %q: %q", block, name, values)
 			}
@@ -203,7 +223,7 @@ func TestAnEventIsOneMessage(t *testing.T) {
 }
 
 func TestOrigins(t *testing.T) {
-	o := newOrigins([]string{"https://Shop.example:443/", "http://localhost:3000"})
+	o, _, _ := hosts.ParseOrigins([]string{"https://Shop.example:443/", "http://localhost:3000"})
 	for _, row := range []struct {
 		origin, site string
 		admitted     bool
@@ -218,15 +238,67 @@ func TestOrigins(t *testing.T) {
 		{"https://shop.example.org", "", false},
 		{"http://api.example", "cross-site", false},
 		{"null", "", false},
+		{"eventgrid.azure.net", "", true},
 		{"", "cross-site", false},
 		{"", "same-site", false},
 	} {
 		r, reply := httptest.NewRequest("GET", "https://api.example/", nil), http.Header{}
 		r.Header = http.Header{"Origin": {row.origin}, "Sec-Fetch-Site": {row.site}}
-		err := o.admit(r, reply)
+		err := admitOrigin(o, r, reply)
 		if readable := reply.Get("Access-Control-Allow-Origin") != ""; (err == nil) != row.admitted ||
 			readable != slices.Contains(o, row.origin) {
 			t.Errorf("%+v: %v, %v", row, err, reply)
+		}
+	}
+}
+
+func TestAccept(t *testing.T) {
+	for accept, want := range map[string]bool{
+		"text/event-stream": true, "application/json, text/event-stream": true, "Text/Event-Stream, */*": true,
+		"application/json;q=0.2, */*, text/event-stream;q=0.5": true,
+		"application/json, text/event-stream;q=0.1":            false,
+		"text/event-stream; charset=utf-8; Q=0.5, */*":         false,
+		"text/event-stream;q=0":                                false, "*/*": false, "": false,
+	} {
+		if prefersStream(http.Header{"Accept": {accept}}) != want {
+			t.Errorf("%q: want %v", accept, want)
+		}
+	}
+}
+
+func TestANameAsAParameter(t *testing.T) {
+	for target, want := range map[string]string{
+		"s.write.append?name=a%2F%2Fb%2B": "/v1/s.write.append.a//b+",
+		"s.write.subscription.ack?name=m": "/v1/s.write.subscription.ack.m",
+		"config.write.put?name=s":         "/v1/config.write.put.s",
+		"s.write.append.a?name=b":         "bad_request",
+		"s.write.append?name=a&name=b":    "bad_request",
+		"s.write.appends?name=a":          "bad_request",
+		"s.write.append?name=":            "bad_name",
+		"s.write.append?name=a+b":         "bad_name",
+	} {
+		u := must(url.Parse(root + target))
+		if got := outcome(withName(u.Path, u.Query())); got != want {
+			t.Errorf("%s gives %s, want %s", target, got, want)
+		}
+	}
+	for verb, m := range messages {
+		for f := range fieldsOf(m.request) {
+			if strings.EqualFold(f.name, nameParameter) && strings.Contains(verb, ".read.") {
+				t.Errorf("a field of %s cannot be given as a parameter", verb)
+			}
+		}
+	}
+}
+
+func TestTheNewestEventIDCounts(t *testing.T) {
+	for query, want := range map[string]string{
+		"last_event_id=1-1&lastEventId=1-2": "1-2", "last_event_id=1-1&lastEventId=": "1-1",
+		"lastEventId=1-2&lastEventId=1-3": "1-3", "evs_last_event_id=1-4&evs_preamble=true": "1-4",
+	} {
+		parameters := must(url.ParseQuery(query))
+		if got := lastEventID(nil, parameters); got != want || len(parameters) > 0 {
+			t.Errorf("%s gives %s, and leaves %v", query, got, parameters)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"runtime/debug"
 
 	"github.com/nats-io/nats.go"
 
@@ -26,7 +27,8 @@ func (n *Node) serveAPI() error {
 	}
 	n.api = httpapi.Serve(l, httpapi.Config{
 		Node: apiNode{n}, Name: cfg.Name, Prefix: cfg.Prefix, Hosts: cfg.APIHosts, Origins: cfg.Origins,
-		TLS: cfg.ClientTLS, OptionalTLS: cfg.PlainClients, Descriptors: stores.DescriptorLimit(), Logger: cfg.Logger,
+		TLS: cfg.ClientTLS, OptionalTLS: cfg.PlainClients, Descriptors: stores.DescriptorLimit(),
+		Memory: uint64(debug.SetMemoryLimit(-1)), Logger: cfg.Logger,
 	})
 	cfg.Logger.Info("the HTTP API listens", "address", n.api.Addr())
 	if cfg.ClientTLS == nil && !cfg.Insecure && beyondLoopback(cfg.APIListen) {
@@ -70,5 +72,9 @@ func (n apiNode) Heads(ctx context.Context, q api.HeadsRequest) (*api.HeadsRespo
 }
 
 func (n apiNode) Head(store string) api.Head { return n.bus.Head(store) }
+
+func (n apiNode) Has(store string) bool { return n.config.Load().Has(store) }
+
+func (n apiNode) Abandon(waiter string) { n.bus.Abandon(waiter) }
 
 func (n apiNode) NoteForbidden(user string, s api.Subject) { n.bus.NoteForbidden(user, s) }

@@ -40,7 +40,7 @@ type Config struct {
 	Websocket    string        // listen address for websocket clients; default: none
 	// Origins lists the web pages that may use the websocket and the HTTP API. By default, only pages from
 	// the listener's own host and port may.
-	Origins    []string
+	Origins    hosts.Origins
 	LeafListen string // listen address for users' NATS leaf nodes; default: none
 
 	HTTP string   // dashboard, health, metrics; default: none

@@ -170,6 +170,7 @@ func (n *Node) listen() (err error) {
 			return fmt.Errorf("--cluster-advertise: %w", err)
 		}
 	}
+	origins, _ := cfg.Origins.Exact()
 	n.bus, err = natsbus.Start(natsbus.Config{
 		Server: server.Config{
 			Name: cfg.Name, ClusterName: cfg.ClusterName, Listen: cfg.Listen, ClusterListen: cfg.ClusterListen,
@@ -185,7 +186,7 @@ func (n *Node) listen() (err error) {
 				PlainClients:       cfg.PlainClients,
 				Websocket:          cfg.Websocket,
 				LeafListen:         cfg.LeafListen,
-				Origins:            cfg.Origins,
+				Origins:            origins,
 				WebsocketAdvertise: cfg.WebsocketAdvertise,
 				LeafAdvertise:      cfg.LeafAdvertise,
 			},

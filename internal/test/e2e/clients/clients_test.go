@@ -214,7 +214,7 @@ func clientOddEvents(t *testing.T, g *e2e.Guarded, d *driver, urls []string, tok
 
 // expiringTokens returns a writer's signed token for each lifetime.
 func expiringTokens(t *testing.T, g *e2e.Guarded, store string, lives ...time.Duration) (tokens []string) {
-	pem, err := signing.NewKey()
+	pem, err := signing.NewKey("")
 	e2e.Succeeds(t)(nil, err)
 	key, err := signing.PrivateKey(pem)
 	e2e.Succeeds(t)(nil, err)

@@ -1,0 +1,148 @@
+package httpapi
+
+import (
+	"container/list"
+	"context"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/base/watch"
+)
+
+const (
+	// grace is how long a connection may be without a request before it can be closed to make room.
+	grace = 500 * time.Millisecond
+	// roomEvery is how often a new connection looks for room.
+	roomEvery = 5 * time.Millisecond
+)
+
+// connections counts the connections other than streams, and makes room for new ones.
+//
+// Admitted requests are within their callers' shares, so they never use all connections. The other connections are
+// idle, are sending headers, or were refused. One of those is closed for each new connection beyond the limit: the
+// oldest of the caller that has the most.
+type connections struct {
+	most int
+
+	mu     sync.Mutex // guards what follows
+	all    map[net.Conn]*connection
+	unused map[string]*list.List // of *connection, oldest first, by the share of their last request
+}
+
+type connection struct {
+	net.Conn
+	share string        // empty before its first request
+	place *list.Element // in unused; nil during an admitted request
+	since time.Time
+}
+
+func newConnections(most int) *connections {
+	return &connections{most: most, all: map[net.Conn]*connection{}, unused: map[string]*list.List{}}
+}
+
+// track is http.Server.ConnState.
+func (cs *connections) track(conn net.Conn, state http.ConnState) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	switch c := cs.all[conn]; {
+	case state == http.StateNew:
+		cs.all[conn] = &connection{Conn: conn}
+		cs.listLocked(cs.all[conn])
+	case c != nil && (state == http.StateClosed || state == http.StateHijacked):
+		cs.unlistLocked(c)
+		delete(cs.all, conn)
+	}
+}
+
+// use keeps the connection from being closed for another one, until done is called.
+func (cs *connections) use(conn net.Conn, share string) (done func()) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	c := cs.all[conn]
+	if c == nil { // it has just been closed
+		return func() {}
+	}
+	cs.unlistLocked(c)
+	c.share = share
+	return func() {
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+		if cs.all[conn] == c {
+			cs.listLocked(c)
+		}
+	}
+}
+
+func (cs *connections) listLocked(c *connection) {
+	if cs.unused[c.share] == nil {
+		cs.unused[c.share] = list.New()
+	}
+	c.place, c.since = cs.unused[c.share].PushBack(c), time.Now()
+}
+
+func (cs *connections) unlistLocked(c *connection) {
+	if c.place == nil {
+		return
+	}
+	cs.unused[c.share].Remove(c.place)
+	c.place = nil
+	if cs.unused[c.share].Len() == 0 {
+		delete(cs.unused, c.share)
+	}
+}
+
+func (cs *connections) count() int {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return len(cs.all)
+}
+
+// makeRoom reports whether there is room for another connection, after closing one if necessary.
+func (cs *connections) makeRoom() bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if len(cs.all) < cs.most {
+		return true
+	}
+	largest := new(list.List)
+	for _, l := range cs.unused {
+		if l.Len() > largest.Len() {
+			largest = l
+		}
+	}
+	if largest.Len() == 0 {
+		return false
+	}
+	c := largest.Front().Value.(*connection)
+	if time.Since(c.since) < grace {
+		return false
+	}
+	cs.unlistLocked(c)
+	delete(cs.all, c.Conn)
+	if secured, is := c.Conn.(interface{ NetConn() net.Conn }); is { // TLS would wait for the client to read
+		secured.NetConn().Close()
+	} else {
+		c.Close()
+	}
+	return true
+}
+
+// limit returns a listener that hands out a connection only once there is room for it, or ctx is done.
+func (cs *connections) limit(ctx context.Context, l net.Listener) net.Listener {
+	return limited{l, func() { watch.Poll(ctx, roomEvery, cs.makeRoom) }}
+}
+
+type limited struct {
+	net.Listener
+	awaitRoom func()
+}
+
+func (l limited) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err == nil {
+		l.awaitRoom()
+	}
+	return conn, err
+}

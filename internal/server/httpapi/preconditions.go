@@ -1,0 +1,86 @@
+package httpapi
+
+import (
+	"errors"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+)
+
+// A sender relies on the precondition in a header, so each is honoured or refused.
+
+const expectedVersion = "expected-version"
+
+// versionHeader matches Expected-Version as people and other event stores spell it, as in ES-ExpectedVersion.
+var versionHeader = regexp.MustCompile(`(^|[-_])expected[-_]?(stream[-_]?)?(version|revision)$`)
+
+// preconditionsOf returns the request's preconditions as NATS headers, or nil if it has none.
+func preconditionsOf(h http.Header, asked api.Subject) (out nats.Header, _ *api.Error) {
+	for name, values := range h {
+		key := strings.ToLower(name)
+		switch {
+		case asked.Class == api.ClassRead:
+			if key == "if-match" && values[0] != "*" || key == "if-unmodified-since" {
+				return nil, api.ErrBadRequest.With("a read has no entity tag or date to compare; "+
+					"leave the header %s out, and use incarnation or min_position", name)
+			}
+			continue
+		case key == "if-match", key == "if-none-match":
+			version, ok := versionOf(key, strings.Join(values, ","))
+			if !ok {
+				return nil, api.ErrBadRequest.With(`header %s is %.80q; nothing was written; send If-Match: "n" `+
+					`for the version n, If-Match: * (must exist) or If-None-Match: * (must not exist)`, name, values)
+			}
+			key, values = expectedVersion, []string{strconv.FormatInt(version, 10)}
+		case versionHeader.MatchString(key) && !strings.HasPrefix(key, "ce-"):
+			key = expectedVersion
+		case strings.HasPrefix(key, "nats-expected-") && h["Nats-Sequence"] == nil: // else JetStream has applied it
+			if asked.Verb == "append" {
+				break
+			}
+			fallthrough
+		case key == "if-unmodified-since", key == "if":
+			return nil, api.ErrBadRequest.With("header %s cannot be checked here; nothing was written; "+
+				"send Expected-Version instead", name)
+		default:
+			continue
+		}
+		if key == expectedVersion && !expects(asked) {
+			return nil, api.ErrBadRequest.With("%s.%s has no version to compare; nothing was written; "+
+				"leave the header %s out", asked.Class, asked.Verb, name)
+		}
+		if out == nil {
+			out = nats.Header{}
+		}
+		out[key] = append(out[key], values...)
+	}
+	return out, nil
+}
+
+// versionOf returns the expected version that If-Match or If-None-Match stands for. An entity tag is a version.
+func versionOf(header, value string) (version int64, ok bool) {
+	switch {
+	case header == "if-none-match":
+		return api.ExpectNoStream, value == "*"
+	case value == "*":
+		return api.ExpectExists, true
+	}
+	version, err := strconv.ParseInt(unquote(value), 10, 64)
+	return version, err == nil && version >= api.ExpectNoStream
+}
+
+// failedPrecondition returns the error with the status that HTTP demands if If-Match or If-None-Match is false.
+// Otherwise it returns nil.
+func failedPrecondition(h http.Header, err *api.Error) *api.Error {
+	if h["If-Match"] == nil && h["If-None-Match"] == nil || !errors.Is(err, api.ErrWrongVersion) {
+		return nil
+	}
+	failed := api.ErrPrecondition.With("%s", err.Description)
+	failed.ActualVersion = err.ActualVersion
+	return failed
+}

@@ -1,0 +1,50 @@
+package httpapi
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+)
+
+// This file has what senders of CloudEvents expect of a target, beyond an append.
+
+func isAppend(s api.Subject) bool { return s.Class == api.ClassWrite && s.Verb == "append" }
+
+// isHandshake reports whether a sender asks for consent to deliver events (CloudEvents, HTTP 1.1 Web Hooks 1.0.2, 4).
+func isHandshake(r *http.Request) bool {
+	return r.Method == http.MethodOptions && r.Header["Webhook-Request-Origin"] != nil
+}
+
+// consent answers the handshake of a sender that may append.
+func (x *exchange) consent(w http.ResponseWriter, r *http.Request) *api.Error {
+	if !x.caller.may(x.asked) {
+		x.server.cfg.Node.NoteForbidden(x.caller.name(), x.asked)
+		return api.ErrForbidden.With("user %s may not append to store %s; a cluster admin can allow it: "+
+			"quorate auth grant", x.caller.name(), x.asked.Store)
+	}
+	h := w.Header()
+	h.Set("Allow", "POST, OPTIONS")
+	h["WebHook-Allowed-Origin"], h["WebHook-Allowed-Rate"] = r.Header["Webhook-Request-Origin"][:1], []string{"*"}
+	x.server.write(w, http.StatusOK)
+	return nil
+}
+
+// checkSchema refuses the requests with which Azure Event Grid validates a target for its own format.
+func checkSchema(h http.Header) *api.Error {
+	if strings.EqualFold(h.Get("Aeg-Event-Type"), "SubscriptionValidation") {
+		return api.ErrBadRequest.With("this is Event Grid's own format; " +
+			"create its subscription with the event delivery schema CloudEvents v1.0")
+	}
+	return nil
+}
+
+// prefersReply reports whether the sender takes a reply's body for a further event, as Knative does.
+func prefersReply(h http.Header) bool {
+	for preference := range strings.SplitSeq(strings.Join(h["Prefer"], ","), ",") {
+		if name, _, _ := strings.Cut(preference, ";"); strings.EqualFold(strings.TrimSpace(name), "reply") {
+			return true
+		}
+	}
+	return false
+}

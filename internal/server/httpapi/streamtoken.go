@@ -1,0 +1,163 @@
+package httpapi
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// This file keeps a token of the role stream-reader or stream-writer to the events of its streams. Appends are
+// checked here, not at the store's leader, which may run a release that knows no such tokens.
+
+// concernsEvents reports whether a verb of a store only reads or appends events. A new verb is closed to these
+// tokens until it is listed here, and in narrow.
+func concernsEvents(s api.Subject) bool {
+	return slices.Contains([]string{"stream", "all", "query", "event", "append", "appends"}, s.Verb)
+}
+
+func (c caller) ofStreams() bool { return c.token != nil && c.token.OfStreams() }
+
+// checkStream does not depend on whether the stream exists.
+func (c caller) checkStream(name string) *api.Error {
+	if c.token.Streams.Has(name) {
+		return nil
+	}
+	return api.ErrForbidden.With("the token's claim streams does not include %.520s; nothing was written", name)
+}
+
+// narrow checks the payload against the token, and returns the one to send.
+func (x *exchange) narrow(payload []byte) ([]byte, *api.Error) {
+	if !x.caller.ofStreams() {
+		return payload, nil
+	}
+	m := &nats.Msg{Header: x.header, Data: payload}
+	var decoded holding
+	defer decoded.free()
+	if !decoded.reach(x.server.bodies, x.share, 2*len(payload)+form.DecodedSize(m, x.asked)) {
+		return nil, x.errBodies()
+	}
+	switch x.asked.Verb {
+	case "stream":
+		var q api.ReadStreamRequest
+		err := api.Unmarshal(payload, &q)
+		if err == nil && (q.Snapshot || q.SnapshotAt != nil) {
+			err = api.ErrForbidden.With("the token has the role %s, which reads no snapshots", x.caller.token.Role)
+		}
+		return payload, err
+	case "all", "query":
+		return x.caller.narrowRead(payload)
+	case "append", "appends":
+		return payload, x.caller.checkAppends(form.Request{Msg: m, Asked: x.subject, Subject: x.asked})
+	}
+	return payload, nil
+}
+
+// narrowRead limits a read of the whole store to the token's streams, or to those of them that it names.
+func (c caller) narrowRead(payload []byte) ([]byte, *api.Error) {
+	var q api.ReadAllRequest
+	if err := api.Unmarshal(payload, &q); err != nil || c.token.Streams.HasAll() {
+		return payload, err
+	}
+	q.Streams = cmp.Or(q.Streams, &c.token.Streams)
+	for _, entry := range *q.Streams {
+		if err := c.checkStream(entry); err != nil {
+			return nil, err
+		}
+	}
+	payload, err := api.Marshal(q)
+	return payload, api.AsError(err)
+}
+
+// checkAppends decodes the request as the node does. One append that the token does not allow refuses them all.
+func (c caller) checkAppends(q form.Request) *api.Error {
+	if q.Subject.Verb == "append" {
+		a, err := q.Append()
+		if a == nil || err != nil {
+			return err
+		}
+		return c.checkAppend(a)
+	}
+	all, err := q.Appends()
+	if err != nil {
+		return err
+	}
+	for a := range all.Valid {
+		err = cmp.Or(err, c.checkAppend(a))
+	}
+	return err
+}
+
+func (c caller) checkAppend(a *replica.Append) (err *api.Error) {
+	for i := range a.Events {
+		e := &a.Events[i]
+		err = cmp.Or(err, c.checkStream(cmp.Or(a.Stream, e.Stream)))
+		if err == nil && c.token.Types != nil && !c.token.Types.Has(e.Type) {
+			err = api.ErrForbidden.With("the token's claim types does not include %s; nothing was written", e.Type)
+		}
+	}
+	for _, condition := range a.Conditions {
+		switch {
+		case err != nil:
+		case condition.Query == nil:
+			err = c.checkStream(condition.Stream)
+		case !c.token.Streams.HasAll(): // even with stream_prefixes, its limits count the events of other streams
+			err = api.ErrForbidden.With(`a condition with a query looks at all streams, so it needs a token whose ` +
+				`claim streams is ["*"]; nothing was written; use conditions with stream and version`)
+		}
+	}
+	return err
+}
+
+// censor removes from the node's reply what the token may not see.
+func (c caller) censor(asked api.Subject, request []byte, reply *nats.Msg) *api.Error {
+	var censored any
+	switch {
+	case !c.ofStreams():
+		return nil
+	case reply.Header.Get(api.HeaderError) != "":
+		reply.Data, _ = form.Failure(asked, discreet(form.ErrorOf(reply.Data)))
+		return nil
+	case asked.Verb == "appends":
+		results := form.ResultsOf(reply.Data)
+		if results == nil {
+			return api.ErrInternal
+		}
+		for i, err := range results.Failed {
+			results.Refuse(i, discreet(err))
+		}
+		censored = results.Response()
+	case asked.Verb == "event":
+		var q api.EventRequest
+		var res api.ReadResponse
+		if api.Unmarshal(request, &q) != nil || api.UnmarshalReply(reply.Data, &res) != nil {
+			return api.ErrInternal
+		}
+		if len(res.Events) == 0 || !c.token.Streams.Has(res.Events[0].Stream) {
+			res.Events, res.Next = []api.Event{}, q.Position
+		}
+		censored = &res
+	default:
+		return nil
+	}
+	data, err := api.Marshal(censored)
+	reply.Data = data
+	return api.AsError(err)
+}
+
+// discreet returns the error without a description that could name or count other streams.
+func discreet(err *api.Error) *api.Error {
+	for _, general := range []*api.Error{
+		api.ErrEventIDConflict, api.ErrStoreFull, api.ErrReplicaDamaged, api.ErrInternal,
+	} {
+		if errors.Is(err, general) {
+			return general
+		}
+	}
+	return cmp.Or(err, api.ErrInternal)
+}

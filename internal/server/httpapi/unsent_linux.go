@@ -1,0 +1,23 @@
+package httpapi
+
+import (
+	"net"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// mostUnsent bounds what the kernel takes for a connection beyond the data that is on its way.
+const mostUnsent = 16 << 10
+
+// limitUnsent keeps the replies of clients that do not read inside the server's budget. Otherwise the kernel would
+// hold megabytes for each, which count as a container's memory. Connections inherit the setting from the listener.
+func limitUnsent(l net.Listener) {
+	if socket, is := l.(syscall.Conn); is {
+		if raw, err := socket.SyscallConn(); err == nil {
+			raw.Control(func(fd uintptr) { // the server also works without the setting
+				unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, mostUnsent)
+			})
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package httpapi
+
+import (
+	"context"
+	"crypto/rand"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/server"
+)
+
+// abandonEvery is how often the nodes are reminded of a request that has no client any more.
+const abandonEvery = time.Second
+
+// await sends a request that may wait at a node, and returns its reply. If the client leaves, its token expires or
+// the server stops, await returns at once, and the nodes are told to end the wait. Until they have, the request
+// keeps its part of the budgets, so clients that come and go cannot pile waits up.
+func (x *exchange) await(ctx context.Context, m *nats.Msg, wait time.Duration) (*nats.Msg, error) {
+	s, id := x.server, rand.Text()
+	m.Header.Set(server.HeaderWaiter, id)
+	if wait > 0 {
+		var done func()
+		ctx, done = x.whileValid(ctx)
+		defer done()
+	}
+	var reply *nats.Msg
+	var err error
+	asking, answered := context.WithTimeout(x.link.open, answerTime+wait)
+	done := make(chan struct{})
+	s.work.Go(func() { // ends with its time limit, or when the link is closed
+		defer close(done)
+		defer answered()
+		reply, err = x.link.nc.RequestMsgWithContext(asking, m)
+	})
+	select {
+	case <-done:
+		return reply, err
+	case <-ctx.Done():
+	}
+	x.keep()
+	s.work.Go(func() { // ends with the goroutine above
+		defer x.end()
+		for again := time.Tick(abandonEvery); ; {
+			s.cfg.Node.Abandon(id)
+			select {
+			case <-again:
+			case <-done:
+				x.giveBack(reply)
+				return
+			}
+		}
+	})
+	return nil, context.Cause(ctx)
+}
+
+// giveBack returns the events of a fetch that the client does not get, so that they use up no attempt. If that
+// fails, they come again after ack_wait_ms. reply may be nil.
+func (x *exchange) giveBack(reply *nats.Msg) {
+	if reply == nil || !x.asked.IsFetch() {
+		return
+	}
+	if subject, nack := form.GiveBack(x.server.subjects, reply.Data); nack != nil {
+		x.link.nc.Request(subject, nack, answerTime)
+	}
+}

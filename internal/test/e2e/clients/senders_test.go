@@ -1,0 +1,193 @@
+package clients
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+func TestPreconditionsInHeaders(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		_, at := startAPI(t, 1)
+		const path, paid = "orders.write.append.a", `{"events":[{"type":"Paid"}]}`
+		at.With("If-Match: *").Gets(412, path, paid, `"actual_version":-1`)
+		at.With("If-None-Match: *").Gets(200, path, paid)
+		at.With("If-None-Match: *").Gets(412, path, paid)
+		at.With(`If-Match: "41"`).Gets(412, path, paid, `"actual_version":0`)
+		at.With(`If-Match: "0"`, "Expected-Version: 1").Gets(400, path, paid)
+		at.With(`If-Match: "0"`).Gets(200, path, paid)
+		at.With("Nats-Expected-Last-Subject-Sequence: 0").Gets(409, path, paid)
+		at.With("Nats-Expected-Last-Sequence: 7").Gets(400, path, paid)
+		at.With("Kurrent-ExpectedVersion: 0").Gets(409, path, paid)
+		at.With(`If-None-Match: "cached"`).Gets(200, "orders.read.info", "", `"events":2,`)
+		// Every other write compares the version, or refuses it. Without the header, these would change something.
+		at.Gets(200, "config.write.user_put.u", "{}")
+		for _, v := range api.Verbs {
+			subject := exampleNames.Replace(v.Subject())
+			body := cmp.Or(map[string]string{"truncate": `{"before":1}`, "metadata": `{"max_count":1}`}[v.Verb], "{}")
+			a := at.With(`If-Match: "41"`).Ask(subject, body)
+			if v.Class == api.ClassSubmit { // it is compared when its turn comes
+				var submitted api.SubmissionResponse
+				e2e.Succeeds(t)(nil, api.UnmarshalReply([]byte(a.Body), &submitted))
+				testcluster.Eventually(t, subject+" is refused", func() error {
+					a := at.Ask("config.read.submission."+submitted.Submission, "")
+					if !strings.Contains(a.Body, "wrong_expected") {
+						return errors.New(a.Body)
+					}
+					return nil
+				})
+			} else if a.Status != 400 && a.Status != 412 {
+				t.Errorf("%s answers %s", subject, a.Body)
+			}
+		}
+		at.Gets(200, "orders.read.stream.a", "", `"last_version":1`)
+	})
+}
+
+// send sends a request with any method, and returns the reply's status and headers.
+func send(t *testing.T, at e2e.Caller, method, path, body string, headers ...string) *http.Response {
+	t.Helper()
+	r, _ := http.NewRequestWithContext(t.Context(), method, at.URL+path, strings.NewReader(body))
+	for _, line := range headers {
+		name, value, _ := strings.Cut(line, ": ")
+		r.Header.Add(name, value)
+	}
+	res, err := at.Client.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	res.Body.Close()
+	return res
+}
+
+func TestSendersOfCloudEvents(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		g, _, at := startSigned(t, 3)
+		writer, reader := g.AddWithToken(t, api.Writer, "bills"), g.AddWithToken(t, api.Reader, "bills")
+		const target, event = "bills.write.append.in", `{"specversion":"1.0","id":"1","source":"/","type":"A"}`
+
+		// Event Grid asks for consent, has its token in the URL, and gives its host name as the origin.
+		for token, status := range map[string]int{writer: 200, reader: 403, "": 401} {
+			res := send(t, at, "OPTIONS", target+"?access_token="+token, "", "WebHook-Request-Origin: eventgrid.azure.net")
+			if consents := res.Header.Get("WebHook-Allowed-Origin") == "eventgrid.azure.net"; res.StatusCode != status ||
+				consents != (status == 200) {
+				t.Errorf("the handshake gets %+v, want %d", res, status)
+			}
+		}
+		at.With("Origin: eventgrid.azure.net", "Content-Type: application/cloudevents+json; charset=utf-8").
+			Gets(200, target+"?access_token="+writer, event, `"position":1`)
+		at.Gets(400, "bills.write.subscription.create.a?access_token="+writer, "{}")
+
+		// Knative takes any reply with a body for a further event.
+		res := send(t, at, "POST", target, event, "Authorization: Bearer "+writer, "Prefer: reply")
+		if res.StatusCode != 202 || res.ContentLength != 0 {
+			t.Errorf("Knative gets %+v", res)
+		}
+		at = at.As(writer)
+		at.With("Prefer: reply").Gets(409, target, strings.Replace(event, "A", "B", 1))
+
+		batches := at.With("Content-Type: application/cloudevents-batch+json")
+		batches.Gets(200, target, "[]")
+		batches.With("Expected-Version: 7").Gets(400, target, "[]")
+		batches.Gets(200, target, "\ufeff"+`[{"specversion":"1.0","id":"2","type":"A","tags":["vip","b c"]}]`)
+		batches.Gets(400, target, `[{"specversion":"1.0","type":"A","tags":[1]}]`)
+		at.With("Ce-Type: A", `Ce-Tags: ["eu"]`, "Content-Type: Application/JSON; utf-8").Gets(200, target, `{"n":1}`)
+		at.Gets(200, "bills.read.all", "", `"tags":["vip","b c"]`, `"data":{"n":1}`, `"tags":["eu"]`, `"next":3`)
+
+		for _, accept := range []string{"application/json", "text/event-stream"} {
+			res := send(t, at, "HEAD", "bills.read.all", "", "Authorization: Bearer "+reader, "Accept: "+accept)
+			if res.StatusCode != 200 {
+				t.Errorf("HEAD gets %+v", res)
+			}
+		}
+	})
+}
+
+// TestHeadsBehindALoadBalancer: each request reaches another node. No cursor shows how often other stores change.
+func TestHeadsBehindALoadBalancer(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		g, _, _ := startSigned(t, 3)
+		token := g.AddWithToken(t, api.Reader, "tenant-*")
+		var page api.HeadsResponse
+		stores, cursors := map[string]bool{}, map[string]bool{}
+		for i := range 6 {
+			a := e2e.CallerAt(t, g.Nodes[i%3]).As(token).Gets(200, "cluster.read.heads?limit=1&after="+page.Next, "")
+			page = api.HeadsResponse{}
+			e2e.Succeeds(t)(nil, api.UnmarshalReply([]byte(a.Body), &page))
+			for _, h := range page.Heads {
+				stores[h.Store] = true
+			}
+			if page.Whole != (i == 0) || cursors[page.Next] {
+				t.Fatalf("page %d is %s", i, a.Body)
+			}
+			cursors[page.Next] = true
+		}
+		if len(stores) != 2 {
+			t.Errorf("the pages have %v", stores)
+		}
+		g.Nodes[0].Kill()
+		testcluster.Eventually(t, "another node begins the list again", func() error {
+			a := e2e.CallerAt(t, g.Nodes[1]).As(token).Ask("cluster.read.heads?after="+page.Next, "")
+			if !strings.Contains(a.Body, `"whole":true`) {
+				return errors.New(a.Body)
+			}
+			return nil
+		})
+	})
+}
+
+func TestAHistoryCountsOnlyTheUsersStores(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		_, at := startAPI(t, 1)
+		at.Gets(200, "config.write.txn",
+			`{"changes":[{"store":"a1","put":{}},{"store":"b","put":{}},{"store":"a2","put":{}},{"store":"c","put":{}}]}`)
+		at.Gets(200, "config.write.user_put.u",
+			fmt.Sprintf(`{"tokens":["%x"],"grants":[{"role":"reader","stores":["a*"]}]}`, sha256.Sum256([]byte("of-u"))))
+		at.Gets(200, "config.read.history.a1", "", `"more":3`)
+		at.As("of-u").Gets(200, "config.read.history.a1", "", `"more":1`)
+	})
+}
+
+// TestAWaitEndsWithItsClient, at whichever node it waits. With ack: none, a fetch that stayed would lose the event.
+func TestAWaitEndsWithItsClient(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		g, signer, _ := startSigned(t, 3)
+		token := signer.token(api.Admin, "tenant-mine", time.Hour)
+		for _, n := range g.Nodes {
+			at := e2e.CallerAt(t, n).As(token)
+			at.Gets(200, "tenant-mine.write.subscription.create."+n.Name, `{"ack":"none","from_end":true}`)
+			waiting := func(want bool) {
+				testcluster.Eventually(t, "the fetch waits, or has ended", func() error {
+					a := at.Ask("tenant-mine.read.subscription."+n.Name, "")
+					if strings.Contains(a.Body, `"waiting":1`) != want {
+						return errors.New(a.Body)
+					}
+					return nil
+				})
+			}
+			conn, err := net.Dial("tcp", strings.TrimPrefix(n.API, "http://"))
+			e2e.Succeeds(t)(nil, err)
+			began := time.Now()
+			fmt.Fprintf(conn, "POST /v1/tenant-mine.write.subscription.fetch.%s HTTP/1.1\r\nHost: h\r\n"+
+				"Authorization: Bearer %s\r\nContent-Length: 17\r\n\r\n"+`{"wait_ms":60000}`, n.Name, token)
+			waiting(true)
+			conn.Close()
+			waiting(false)
+			if time.Since(began) >= time.Minute {
+				t.Error("the fetch has waited until its end")
+			}
+			at.Appends("tenant-mine", "a", "For"+n.Name)
+			at.Gets(200, "tenant-mine.write.subscription.fetch."+n.Name, `{"wait_ms":10000}`, "For"+n.Name)
+		}
+	})
+}

@@ -1,0 +1,174 @@
+package clients
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/e2e"
+)
+
+// narrow returns a token for tenant-mine with the role and further claims.
+func (s teamSigner) narrow(role api.Role, claims jwt.MapClaims) string {
+	claims["iss"], claims["aud"], claims["exp"] = "shop-app", "quorate", time.Now().Add(time.Hour).Unix()
+	claims["store"], claims["role"] = "tenant-mine", role
+	token, _ := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims).SignedString(s.key)
+	return token
+}
+
+// startNarrow fills tenant-mine. The stream a has the positions 2 and 5. All that is not an event of a is marked
+// with the word secret, and the name of one such stream begins with a.
+func startNarrow(t *testing.T) (*e2e.Guarded, teamSigner, e2e.Caller, e2e.Caller) {
+	g, signer, at := startSigned(t, 3)
+	admin := at.As(signer.token(api.Admin, "tenant-mine", time.Hour))
+	const secret = `"type":"Tsecret","data":"secret","tags":["tsecret","both"],"metadata":{"m":"secret"}`
+	for _, step := range [][2]string{
+		{"append.a-secret", `{"events":[{"id":"taken",` + secret + `}]}`},
+		{"append.a", `{"events":[{"id":"own","type":"A","tags":["both"]}]}`},
+		{"append.secret", `{"events":[{` + secret + `}]}`},
+		{"append.erased-secret", `{"events":[{"id":"erased",` + secret + `}]}`},
+		{"append.a", `{"events":[{"type":"B"}]}`},
+		{"erase.erased-secret", `{}`},
+		{"snapshot.a", `{"version":0,"data":"secret"}`},
+		{"metadata.a", `{"custom":{"c":"secret"}}`},
+		{"subscription.create.a", `{"description":"secret"}`},
+		{"subscription.fetch.a", `{}`},
+		{"subscription.nack.a", `{"positions":[2],"park":true,"reason":"secret"}`},
+	} {
+		admin.Gets(200, "tenant-mine.write."+step[0], step[1])
+	}
+	return g, signer, at, admin
+}
+
+// TestAStreamTokenAtEveryRoute finds nothing but the events of the token's stream.
+func TestAStreamTokenAtEveryRoute(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		_, signer, at, admin := startNarrow(t)
+		bodies := []string{
+			`{}`, `{"position":1}`, `{"id":"taken"}`, `{"snapshot":true}`, `{"snapshot_at":0}`, `{"backward":true}`,
+			`{"query":{"all":true}}`, `{"query":{"items":[{"stream_prefixes":["s","a-"]},{"tags":["both"]}]}}`,
+			`{"streams":["*"]}`, `{"streams":["a*"]}`, `{"STREAMS":null}`, `{"streams":["a"],"streams":["*"]}`,
+			`{"from_time":"2000-01-01T00:00:00Z"}`, "\xff\xfe{\x00}\x00",
+			`{"events":[{"id":"taken","type":"A"}]}`, `{"events":[{"id":"taken","type":"A","stream":"a"}]}`,
+			`{"events":[{"id":"erased","type":"A"}]}`,
+			`{"appends":[{"stream":"a","events":[{"id":"taken","type":"A"}]}]}`,
+		}
+		for _, claims := range []struct {
+			role    api.Role
+			streams string
+			verbs   string
+		}{
+			{api.StreamReader, "a", "read.stream read.all read.query read.event"},
+			{api.StreamWriter, "a", "read.stream read.all read.query read.event write.append write.appends"},
+			{api.StreamWriter, "*", "read.stream read.all read.query read.event write.append write.appends"},
+		} {
+			tenant := at.As(signer.narrow(claims.role, jwt.MapClaims{"streams": []string{claims.streams}}))
+			for _, v := range api.Verbs {
+				path := exampleNames.Replace(strings.Replace(v.Subject(), "<store>", "tenant-mine", 1))
+				open := v.Scope == api.ScopeStore && strings.Contains(claims.verbs+" ", v.Class+"."+v.Verb+" ")
+				for i, body := range bodies {
+					a := tenant.Ask(path, body)
+					if claims.streams == "a" && (strings.Contains(a.Body, "secret") ||
+						strings.Contains(a.Body, `history":`) || strings.Contains(a.Body, `"erasures"`)) ||
+						strings.Contains(a.Body, `"snapshot":`) || (i == 0 || !open) && open == (a.Status == 403) {
+						t.Errorf("%v asks %s with %s: %s", claims, path, body, a.Body)
+					}
+				}
+			}
+		}
+		admin.Gets(200, "tenant-mine.read.info", "", `"last_position":5,`)
+	})
+}
+
+// TestAStreamTokenCannotProbe: its replies are the same whether or not another stream has what it guesses.
+func TestAStreamTokenCannotProbe(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		_, signer, at, admin := startNarrow(t)
+		admin.Gets(200, "tenant-mine.write.append.secret", `{"events":[`+
+			strings.Repeat(`{"type":"Many"},`, 9999)+`{"type":"Many"}]}`)
+		tenant := at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a"}))
+		const event = `"events":[{"type":"A","stream":"a"}]`
+		for _, probe := range [][4]string{
+			{"read.stream.%s", "", "secret", "absent"},
+			{"read.event?id=%s", "", "taken", "vacant"},
+			{"read.event?id=%s", "", "erased", "vacant"},
+			{"read.query", `{"limit":1,"query":{"items":[{"types":["%s"]}]}}`, "Tsecret", "Tabsent"},
+			{"read.query", `{"limit":1,"query":{"items":[{"types":["%s"]}]}}`, "Many", "None"},
+			{"read.all", `{"limit":1,"backward":true,"query":{"items":[{"tags":["%s"]}]}}`, "tsecret", "tabsent"},
+			{"read.all", `{"limit":1,"query":{"items":[{"stream_prefixes":["%s"]}]}}`, "a-secret", "a-absent"},
+			{"write.append", `{"events":[{"type":"A","stream":"%s"}]}`, "secret", "absent"},
+			{"write.append.a", `{` + event + `,"conditions":[{"stream":"%s","version":-1}]}`, "secret", "absent"},
+			{"write.append", `{` + event + `,"conditions":[{"query":{"items":[{"tags":["%s"]}]}}]}`, "tsecret", "tabsent"},
+			{"write.appends", `{"appends":[{` + event + `},{"stream":"%s","events":[{"type":"A"}]}]}`, "secret", "absent"},
+			{"write.append.a", `{"events":[{"type":"A","id":"%s"}]}`, "taken", "erased"},
+		} {
+			ask := func(guess string) string {
+				fill := strings.NewReplacer("%s", guess)
+				reply, _, _ := strings.Cut(tenant.Ask("tenant-mine."+fill.Replace(probe[0]), fill.Replace(probe[1])).Body,
+					`"applied"`)
+				return strings.ReplaceAll(reply, guess, "")
+			}
+			if right, wrong := ask(probe[2]), ask(probe[3]); right != wrong {
+				t.Errorf("%v gets %s and %s", probe, right, wrong)
+			}
+		}
+		admin.Gets(200, "tenant-mine.read.info", "", `"last_position":10005,`)
+	})
+}
+
+func TestWhatAStreamTokenMayDo(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		g, signer, at, admin := startNarrow(t)
+		tenant := at.As(signer.narrow(api.StreamWriter,
+			jwt.MapClaims{"streams": []string{"a", "cart.*"}, "types": []string{"A", "Cart*"}}))
+		// More streams than are all woken by each event, so that one of them reads for the others.
+		var all []*e2e.EventSource
+		for range 10 {
+			all = append(all, tenant.Follows("tenant-mine.read.all"))
+		}
+		whole := admin.Follows("tenant-mine.read.stream.secret?from=1")
+		tenant.Gets(200, "tenant-mine.read.all?limit=1", "", `"events":[{"position":2,`, `"next":2`)
+		tenant.Gets(200, "tenant-mine.read.query?query="+url.QueryEscape(`{"items":[{"types":["B"]}]}`), "",
+			`"events":[{"position":5,`)
+		tenant.Gets(200, "tenant-mine.read.all?streams=cart.1*", "", `"events":[]`)
+		tenant.Gets(200, "tenant-mine.read.event?id=own", "", `"position":2`)
+
+		admin.Appends("tenant-mine", "secret", "Later")
+		tenant.Gets(200, "tenant-mine.read.all?after=5&wait_ms=100", "", `"events":[],"next":6`)
+		tenant.Gets(200, "tenant-mine.write.append.cart.1",
+			`{"events":[{"type":"CartFilled"}],"conditions":[{"stream":"a","version":1}]}`)
+		whole.Has("1-1 Later")
+		for _, s := range all {
+			s.Has("1-2 A", "1-5 B", "1-7 CartFilled")
+		}
+		const cloudEvent = `{"specversion":"1.0","id":"1","source":"/","type":"%s"}`
+		for typ, status := range map[string]int{"A": 200, "AB": 403} {
+			tenant.Gets(status, "tenant-mine.write.append.a", `{"events":[{"type":"A"},{"type":"`+typ+`"}]}`)
+			tenant.Gets(status, "tenant-mine.write.appends", `{"appends":[{"stream":"a","events":[{"type":"`+typ+`"}]}]}`)
+			tenant.With("Ce-Type: "+typ).Gets(status, "tenant-mine.write.append.a", `{"events":[{"type":"A"}]}`)
+			tenant.Gets(status, "tenant-mine.write.append.a", fmt.Sprintf(cloudEvent, typ))
+			tenant.With("Content-Type: application/cloudevents-batch+json").
+				Gets(status, "tenant-mine.write.append.a", "["+fmt.Sprintf(cloudEvent, typ)+"]")
+		}
+		tenant.Gets(403, "tenant-mine.write.append?name=secret", `{"events":[{"type":"A"}]}`)
+		if !strings.Contains(e2e.MetricsOf(t, g.Nodes[0]), `quorate_forbidden_total{user="web"} 6`) {
+			t.Error("the refusals are not counted")
+		}
+
+		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "types": []string{}})).
+			Gets(403, "tenant-mine.write.append.a", `{"events":[{"type":"A"}]}`)
+		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "*"})).Gets(409, "tenant-mine.write.append.a",
+			`{"events":[{"type":"A"}],"conditions":[{"query":{"items":[{"tags":["both"]}]}}]}`)
+		for _, claims := range []jwt.MapClaims{{}, {"streams": []string{}}, {"streams": 1}, {"streams": "a*b"}} {
+			at.As(signer.narrow(api.StreamReader, claims)).Gets(401, "tenant-mine.read.all", "", "streams")
+		}
+		// With the other roles, a provider's claims of these names mean nothing.
+		at.As(signer.narrow(api.Reader, jwt.MapClaims{"streams": 1, "types": true})).
+			Gets(200, "tenant-mine.read.all", "", "secret")
+	})
+}
