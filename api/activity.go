@@ -12,18 +12,16 @@ type ActivityRequest struct {
 // Activity is the load from clients over a few seconds. For several nodes, it has the sum of the rates and
 // the maximum of the other fields.
 type Activity struct {
-	At int64 `json:"at,omitempty"` // start of the measured interval, in Unix seconds
+	At int64 `json:"at,omitempty"` // the start of the measured interval, in Unix seconds
 
-	// Requests per second.
-	Appends float32 `json:"appends,omitempty"`
-	Reads   float32 `json:"reads,omitempty"`
-	Errors  float32 `json:"errors,omitempty"`
+	Appends float32 `json:"appends,omitempty"` // appends per second
+	Reads   float32 `json:"reads,omitempty"`   // reads per second
+	Errors  float32 `json:"errors,omitempty"`  // failed requests per second
 
-	// Median and 99th percentile of the response time, in milliseconds.
-	AppendP50 float32 `json:"append_p50_ms,omitempty"`
-	AppendP99 float32 `json:"append_p99_ms,omitempty"`
-	ReadP50   float32 `json:"read_p50_ms,omitempty"`
-	ReadP99   float32 `json:"read_p99_ms,omitempty"`
+	AppendP50 float32 `json:"append_p50_ms,omitempty"` // the median response time of appends, in milliseconds
+	AppendP99 float32 `json:"append_p99_ms,omitempty"` // the 99th percentile response time of appends, in milliseconds
+	ReadP50   float32 `json:"read_p50_ms,omitempty"`   // the median response time of reads, in milliseconds
+	ReadP99   float32 `json:"read_p99_ms,omitempty"`   // the 99th percentile response time of reads, in milliseconds
 
 	// DiskBytes is the size of a store's replica, or the free space on a node's data disk.
 	DiskBytes int64 `json:"disk_bytes,omitempty"`
@@ -31,22 +29,22 @@ type Activity struct {
 
 // StoreActivity is the current activity of a store.
 type StoreActivity struct {
-	Store string `json:"store"`
+	Store string `json:"store"` // the store's name
 	Activity
 }
 
 // NodeActivity is the activity of a node over the last hour.
 type NodeActivity struct {
-	Node  string     `json:"node"`
-	Steps []Activity `json:"steps"`
+	Node  string     `json:"node"`  // the node's name
+	Steps []Activity `json:"steps"` // its activity in each interval of the last hour
 }
 
 // ActivityResponse is the reply to an ActivityRequest. It lists only stores for which the user has a role.
 type ActivityResponse struct {
 	Reply
-	StepSeconds int64           `json:"step_seconds"`
-	Busiest     []StoreActivity `json:"busiest"`         // most appends first
-	Steps       []Activity      `json:"steps,omitempty"` // the last hour of the store named in the request
-	Nodes       []NodeActivity  `json:"nodes,omitempty"`
-	Missing     int             `json:"missing,omitempty"` // nodes that have not answered
+	StepSeconds int64           `json:"step_seconds"`      // the length of a step, in seconds
+	Busiest     []StoreActivity `json:"busiest"`           // the busiest stores, most appends first
+	Steps       []Activity      `json:"steps,omitempty"`   // the last hour of the store named in the request
+	Nodes       []NodeActivity  `json:"nodes,omitempty"`   // the last hour of each node, if requested
+	Missing     int             `json:"missing,omitempty"` // the number of nodes that have not answered
 }

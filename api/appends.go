@@ -8,14 +8,15 @@ const MaxAppends = 1000
 // AppendsRequest carries independent appends to one store. Each is written or refused separately. They take
 // effect in the order given.
 type AppendsRequest struct {
-	// Appends holds OneAppend values. Each is encoded separately, so a malformed one does not affect the others.
+	// Appends lists up to MaxAppends values of OneAppend. Each is decoded separately, so a malformed one does not
+	// affect the others.
 	Appends []json.RawMessage `json:"appends"`
 }
 
 // OneAppend is an append among several in one request.
 type OneAppend struct {
-	Stream string `json:"stream,omitempty"` // empty if every event names its own stream
-	Trace  *Trace `json:"trace,omitempty"`  // if nil, the headers of the request apply
+	Stream string `json:"stream,omitempty"` // the target stream; empty if every event names its own
+	Trace  *Trace `json:"trace,omitempty"`  // what caused this append; if nil, the request's headers apply
 	AppendRequest
 }
 
@@ -34,17 +35,17 @@ func Among(encoded []byte, stream string, trace *Trace) json.RawMessage {
 
 // Trace identifies what caused an append. Its fields have the same meaning as the headers of the same names.
 type Trace struct {
-	Parent      string `json:"traceparent,omitempty"`
-	State       string `json:"tracestate,omitempty"`
-	Correlation string `json:"correlation-id,omitempty"`
-	Causation   string `json:"causation-id,omitempty"`
+	Parent      string `json:"traceparent,omitempty"`    // the trace and parent span, as in W3C trace context
+	State       string `json:"tracestate,omitempty"`     // the vendor data of W3C trace context
+	Correlation string `json:"correlation-id,omitempty"` // the id shared by all messages of one workflow
+	Causation   string `json:"causation-id,omitempty"`   // the id of the message that caused the append
 }
 
 // AppendsResponse has a result for each append of an AppendsRequest, in their order.
 type AppendsResponse struct {
 	Reply
-	// Results holds the reply that each append would get on its own: an AppendResponse, an
-	// AppendSeveralResponse, or a Reply with an error.
+	// Results holds the reply that each append would get on its own: an AppendResponse, an AppendSeveralResponse, or an
+	// error.
 	Results []json.RawMessage `json:"results"`
 }
 

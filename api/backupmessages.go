@@ -12,46 +12,46 @@ const (
 // BackupRequest asks for a page of events in the form in which a backup holds them, including hidden events.
 type BackupRequest struct {
 	ReadOptions
-	After uint64 `json:"after,omitempty"` // exclusive position
+	After uint64 `json:"after,omitempty"` // start after this position
 	UpTo  uint64 `json:"up_to,omitempty"` // last position to return; 0 means the store's last position
 }
 
 // BackupResponse is a page of events.
 type BackupResponse struct {
 	Reply
-	Store        string `json:"store,omitempty"`
-	Incarnation  uint64 `json:"incarnation"`
-	Page         []byte `json:"page,omitempty"` // see DecodeBackupEvents
-	Events       int    `json:"events"`         // number of events on the page
-	Next         uint64 `json:"next"`           // the After of the next page
-	End          bool   `json:"end"`            // no requested event comes after this page
-	LastPosition uint64 `json:"last_position"`
-	Applied      uint64 `json:"applied"`
-	// Follows is the History of the events that precede this page, up to BackupRequest.After.
+	Store        string `json:"store,omitempty"` // the store's name
+	Incarnation  uint64 `json:"incarnation"`     // the store's incarnation, which grows when its name is reused
+	Page         []byte `json:"page,omitempty"`  // the events, in the binary format of backups
+	Events       int    `json:"events"`          // number of events on the page
+	Next         uint64 `json:"next"`            // the After of the next page
+	End          bool   `json:"end"`             // true if no requested event comes after this page
+	LastPosition uint64 `json:"last_position"`   // the position of the store's last event
+	Applied      uint64 `json:"applied"`         // the Raft index that the answering node had applied
+	// Follows is the history of the events that precede this page, up to the request's After.
 	Follows History `json:"follows,omitempty"`
 }
 
 // BackupKeysRequest asks for a store's state other than its events, as of one moment.
 type BackupKeysRequest struct {
 	ReadOptions
-	Set  string `json:"set,omitempty"`  // Set of the first reply; if empty, the node takes a new snapshot of the keys
-	Page int    `json:"page,omitempty"` // from 0
+	Set  string `json:"set,omitempty"`  // the Set of the first reply; if empty, the node reads the keys afresh
+	Page int    `json:"page,omitempty"` // the number of the page, from 0
 }
 
-// BackupKeysResponse is a page of a snapshot ("set") of the store's keys. The node keeps the set for a minute
+// BackupKeysResponse is a page of a set, which is a snapshot of the store's keys. The node keeps the set for a minute
 // after the last request for a page.
 type BackupKeysResponse struct {
 	Reply
-	Store       string    `json:"store,omitempty"`
-	Incarnation uint64    `json:"incarnation"`
-	Set         string    `json:"set,omitempty"` // empty if there are no more pages
-	Pages       int       `json:"pages"`
-	Page        []byte    `json:"page,omitempty"` // see DecodeBackupKeys
-	Keys        uint64    `json:"keys"`           // total of all pages
-	Position    uint64    `json:"position"`       // the store's last position when the keys were read
-	Time        time.Time `json:"time,omitzero"`  // just after the keys were read, by the clock that stamps events
-	Applied     uint64    `json:"applied"`
-	History     History   `json:"history,omitempty"` // the store's History when the keys were read
+	Store       string    `json:"store,omitempty"`   // the store's name
+	Incarnation uint64    `json:"incarnation"`       // the store's incarnation, which grows when its name is reused
+	Set         string    `json:"set,omitempty"`     // the id for requesting further pages; empty if there are none
+	Pages       int       `json:"pages"`             // the number of pages in the set
+	Page        []byte    `json:"page,omitempty"`    // the keys, in the binary format of backups
+	Keys        uint64    `json:"keys"`              // the number of keys on all pages
+	Position    uint64    `json:"position"`          // the store's last position when the keys were read
+	Time        time.Time `json:"time,omitzero"`     // just after the keys were read, by the clock that stamps events
+	Applied     uint64    `json:"applied"`           // the Raft index that the answering node had applied
+	History     History   `json:"history,omitempty"` // the store's history when the keys were read
 }
 
 // Steps of a restore.
@@ -67,22 +67,23 @@ const (
 type RestoreRequest struct {
 	// Restore identifies the restore: 1 to 64 of A-Z a-z 0-9 _ -. All steps of a restore use the same id, and
 	// no other restore uses it.
-	Restore      string    `json:"restore"`
+	Restore string `json:"restore"`
+	// Step is RestoreBegin, RestoreEvents, RestoreKeys, RestoreErased or RestoreEnd.
 	Step         string    `json:"step"`
-	Page         []byte    `json:"page,omitempty"`         // for RestoreEvents and RestoreKeys
-	Events       uint64    `json:"events,omitempty"`       // for RestoreEnd: the count, which is also the last position
-	Keys         uint64    `json:"keys,omitempty"`         // for RestoreEnd: the count
-	Erased       []Erasure `json:"erased,omitempty"`       // for RestoreErased: 1 to MaxErasures
-	EventsDigest Digest    `json:"events_digest,omitzero"` // for RestoreEnd
-	KeysDigest   Digest    `json:"keys_digest,omitzero"`   // for RestoreEnd
+	Page         []byte    `json:"page,omitempty"`         // a page of the backup, for RestoreEvents and RestoreKeys
+	Events       uint64    `json:"events,omitempty"`       // for RestoreEnd: the number of events in the backup
+	Keys         uint64    `json:"keys,omitempty"`         // for RestoreEnd: the number of keys in the backup
+	Erased       []Erasure `json:"erased,omitempty"`       // for RestoreErased: 1 to MaxErasures erasures
+	EventsDigest Digest    `json:"events_digest,omitzero"` // for RestoreEnd: the digest of all events, in hex
+	KeysDigest   Digest    `json:"keys_digest,omitzero"`   // for RestoreEnd: the digest of all keys, in hex
 }
 
 // RestoreResponse reports the progress of a restore. A page that does not follow the data restored so far
 // changes nothing, and the response shows where to resume.
 type RestoreResponse struct {
 	Reply
-	Store    string `json:"store,omitempty"`
-	Position uint64 `json:"position"` // of the last event restored so far
-	Keys     uint64 `json:"keys"`     // number of keys restored so far
-	Done     bool   `json:"done"`     // the end step was carried out
+	Store    string `json:"store,omitempty"` // the store's name
+	Position uint64 `json:"position"`        // the position of the last event restored so far
+	Keys     uint64 `json:"keys"`            // number of keys restored so far
+	Done     bool   `json:"done"`            // true once the step RestoreEnd was carried out
 }

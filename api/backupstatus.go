@@ -10,9 +10,9 @@ const MaxBackupEvery = 3650 * 24 * time.Hour
 
 // GoodBackup describes a backup that was read back and found intact.
 type GoodBackup struct {
-	Time        time.Time `json:"time"` // when the store was in the state that the backup holds
-	Incarnation uint64    `json:"incarnation"`
-	Position    uint64    `json:"position"`
+	Time        time.Time `json:"time"`        // when the store was in the state that the backup holds
+	Incarnation uint64    `json:"incarnation"` // the incarnation of the store that was backed up
+	Position    uint64    `json:"position"`    // the position of the backup's last event
 	// Applied is the Raft index that read.backup_keys returned. If it is set, the backup counts as up to date
 	// until the store changes.
 	Applied uint64 `json:"applied,omitempty"`
@@ -22,9 +22,9 @@ type GoodBackup struct {
 
 // BackupReportRequest informs the cluster about a store's backups. Omitted fields keep their values.
 type BackupReportRequest struct {
-	Last    *GoodBackup `json:"last,omitempty"`     // ignored if the cluster knows of a newer backup
-	Cluster string      `json:"cluster,omitempty"`  // where Last was taken; any other cluster refuses the request
-	EveryMS *int64      `json:"every_ms,omitempty"` // how often a backup is expected; 0 means never
+	Last    *GoodBackup `json:"last,omitempty"`     // the latest good backup; ignored if a newer one is known
+	Cluster string      `json:"cluster,omitempty"`  // the id of the backed-up cluster; any other refuses the request
+	EveryMS *int64      `json:"every_ms,omitempty"` // the expected interval of backups, from 1,000 ms; 0 means none
 }
 
 // Check reports the first thing that is wrong with the request.
@@ -44,9 +44,9 @@ func (r *BackupReportRequest) Check() *Error {
 
 // BackupStatus is what the cluster knows of a store's backups.
 type BackupStatus struct {
-	Store   string      `json:"store,omitempty"`
-	Last    *GoodBackup `json:"last,omitempty"` // the last good backup of the store's current incarnation
-	EveryMS int64       `json:"every_ms,omitempty"`
+	Store   string      `json:"store,omitempty"`    // the store's name
+	Last    *GoodBackup `json:"last,omitempty"`     // the last good backup of the store's current incarnation
+	EveryMS int64       `json:"every_ms,omitempty"` // the expected interval of backups, in ms; 0 means none
 	// Current says that the store has not changed since Last, as of a few seconds ago.
 	Current bool `json:"current,omitempty"`
 	// Since is when the oldest change that is in no backup was made: the store's first change after Last, or

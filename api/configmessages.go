@@ -19,16 +19,17 @@ const MaxStoreChanges = 128
 
 // StoreChange is a change of one store's record: Put or Delete.
 type StoreChange struct {
-	Store           string    `json:"store"`
-	Put             *StorePut `json:"put,omitempty"`
-	Delete          bool      `json:"delete,omitempty"`
-	ExpectedVersion *int64    `json:"expected_version,omitempty"` // of the record; -1: the store must not exist
+	Store  string    `json:"store"`            // the store's name
+	Put    *StorePut `json:"put,omitempty"`    // create the store or change its options
+	Delete bool      `json:"delete,omitempty"` // delete the store, instead of Put
+	// ExpectedVersion is the version that the store's record must have; -1 means that the store must not exist.
+	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 }
 
 // StorePut creates a store or changes its options.
 type StorePut struct {
-	Options *StoreOptions `json:"options,omitempty"`
-	SameAs  []SameAs      `json:"same_as,omitempty"` // as in ConfigPutRequest
+	Options *StoreOptions `json:"options,omitempty"` // if given, replaces all of the store's options
+	SameAs  []SameAs      `json:"same_as,omitempty"` // for a restore: the stores that the backup was taken from
 }
 
 // Limits of the SameAs list of a put.
@@ -73,7 +74,7 @@ func (c *StoreChange) Check() *Error {
 
 // ConfigTxnRequest changes the records of several stores, all or none.
 type ConfigTxnRequest struct {
-	Changes []StoreChange `json:"changes"`
+	Changes []StoreChange `json:"changes"` // 1 to MaxStoreChanges changes, each of a different store
 	// RequestID makes the request idempotent. A request that is sent again with the same id is carried out
 	// only once, and gets the first result.
 	RequestID string `json:"request_id,omitempty"`
@@ -117,31 +118,31 @@ func CheckRequestID(id string) *Error {
 
 // ChangedStore is a record as a change has left it.
 type ChangedStore struct {
-	Store       string `json:"store"`
-	Kind        string `json:"kind"`    // created, updated, deleted
-	Version     uint64 `json:"version"` // of the record
-	Incarnation uint64 `json:"incarnation"`
+	Store       string `json:"store"`       // the store's name
+	Kind        string `json:"kind"`        // "created", "updated" or "deleted"
+	Version     uint64 `json:"version"`     // the record's version after the change
+	Incarnation uint64 `json:"incarnation"` // the store's incarnation, which grows when its name is reused
 }
 
 // ConfigTxnResponse is the result of a transaction.
 type ConfigTxnResponse struct {
 	Reply
-	RequestID string         `json:"request_id,omitempty"`
-	Position  uint64         `json:"position"` // of the last change
-	Changes   []ChangedStore `json:"changes"`  // in the order of the request
+	RequestID string         `json:"request_id,omitempty"` // the id that the request gave
+	Position  uint64         `json:"position"`             // the position of the last change in the config store
+	Changes   []ChangedStore `json:"changes"`              // the changed records, in the order of the request
 }
 
 // ConfigSubmitPutRequest is a ConfigPutRequest that one node accepts at once, and passes to the leader later.
 type ConfigSubmitPutRequest struct {
 	ConfigPutRequest
-	RequestID string `json:"request_id,omitempty"` // becomes the submission's id; generated if empty
+	RequestID string `json:"request_id,omitempty"` // the submission's id, which makes a retry safe; generated if empty
 }
 
 // ConfigSubmitDeleteRequest is a ConfigDeleteRequest that one node accepts at once, and passes to the leader
 // later.
 type ConfigSubmitDeleteRequest struct {
 	ConfigDeleteRequest
-	RequestID string `json:"request_id,omitempty"`
+	RequestID string `json:"request_id,omitempty"` // the submission's id, which makes a retry safe; generated if empty
 }
 
 // States of a submission.
@@ -154,61 +155,59 @@ const (
 // SubmissionResponse reports the state of a submission.
 type SubmissionResponse struct {
 	Reply
-	Submission string `json:"submission"` // its id
-	State      string `json:"state,omitempty"`
-	Store      string `json:"store,omitempty"`
-	// Set if the submission is done.
-	Version     *uint64 `json:"version,omitempty"` // of the record
-	Incarnation uint64  `json:"incarnation,omitempty"`
-	Position    uint64  `json:"position,omitempty"`
+	Submission  string  `json:"submission"`            // the submission's id
+	State       string  `json:"state,omitempty"`       // SubmissionWaiting, SubmissionDone or SubmissionRefused
+	Store       string  `json:"store,omitempty"`       // the store that the submission changes
+	Version     *uint64 `json:"version,omitempty"`     // once done: the version of the store's record
+	Incarnation uint64  `json:"incarnation,omitempty"` // once done: the store's incarnation
+	Position    uint64  `json:"position,omitempty"`    // once done: the change's position in the config store
 	// Changes is set instead of Store, Version and Incarnation if the id belongs to a transaction.
-	Changes []ChangedStore `json:"changes,omitempty"`
-	// Set if the submission is not done: the node that has it, when that node accepted it, and why it was
-	// refused or is still waiting.
-	Node     string    `json:"node,omitempty"`
-	Accepted time.Time `json:"accepted,omitzero"`
-	Reason   *Error    `json:"reason,omitempty"`
+	Changes  []ChangedStore `json:"changes,omitempty"`
+	Node     string         `json:"node,omitempty"`    // unless done: the node that has the submission
+	Accepted time.Time      `json:"accepted,omitzero"` // unless done: when a node accepted the submission
+	Reason   *Error         `json:"reason,omitempty"`  // why the submission was refused, or is still waiting
 }
 
 // ConfigHistoryRequest reads the changes of one record.
 type ConfigHistoryRequest struct {
 	ReadOptions
 	From     *uint64 `json:"from,omitempty"`     // first version to return; default 0, or the last if Backward
-	Limit    int     `json:"limit,omitempty"`    // changes, 1 to 10,000; default 100
-	Backward bool    `json:"backward,omitempty"` // newest first
+	Limit    int     `json:"limit,omitempty"`    // the most changes to return, 1 to 10,000; default 100
+	Backward bool    `json:"backward,omitempty"` // return the newest first
 }
 
 // ConfigHistoryResponse is a page of a record's changes.
 type ConfigHistoryResponse struct {
 	Reply
-	Store   string        `json:"store,omitempty"`
-	Changes []ConfigEvent `json:"changes"`
-	Next    uint64        `json:"next"` // the From of the next page
-	End     bool          `json:"end"`
-	Applied uint64        `json:"applied"`
+	Store   string        `json:"store,omitempty"` // the store's name
+	Changes []ConfigEvent `json:"changes"`         // the record's changes, in the requested order
+	Next    uint64        `json:"next"`            // the From of the next page
+	End     bool          `json:"end"`             // true if no change comes after this page
+	Applied uint64        `json:"applied"`         // the Raft index that the answering node had applied
 }
 
 // ConfigChangesRequest reads, in position order, the changes of the stores that the user has a role for.
 type ConfigChangesRequest struct {
 	ReadOptions
-	After  uint64 `json:"after,omitempty"`   // a position, exclusive
-	Limit  int    `json:"limit,omitempty"`   // changes, 1 to 10,000; default 100; a transaction is never split
-	WaitMS int    `json:"wait_ms,omitempty"` // 0 to 60,000: how long to wait for at least one change
+	After uint64 `json:"after,omitempty"` // start after this position of the config store
+	// Limit is the most changes to return, 1 to 10,000; default 100. A transaction is never split.
+	Limit  int `json:"limit,omitempty"`
+	WaitMS int `json:"wait_ms,omitempty"` // how long to wait for a change, 0 to MaxWait ms
 }
 
 // ConfigChangesResponse is a page of changes.
 type ConfigChangesResponse struct {
 	Reply
-	Changes []ConfigEvent `json:"changes"`
-	Next    uint64        `json:"next"` // the After of the next page
-	End     bool          `json:"end"`
-	Applied uint64        `json:"applied"`
+	Changes []ConfigEvent `json:"changes"` // the changes in position order; may be empty although End is false
+	Next    uint64        `json:"next"`    // the After of the next page
+	End     bool          `json:"end"`     // true if no change comes after this page
+	Applied uint64        `json:"applied"` // the Raft index that the answering node had applied
 }
 
 // StoreOptions are a store's options. A put replaces all of them.
 type StoreOptions struct {
 	Description string `json:"description,omitempty"` // free text, at most MaxDescription bytes
-	Limits      Limits `json:"limits,omitzero"`
+	Limits      Limits `json:"limits,omitzero"`       // limits on the store's size and appends
 	// Replicas is how many nodes have a replica. The default is the cluster's setting.
 	Replicas int `json:"replicas,omitempty"`
 	// Nodes names the nodes that have a replica. If it is empty, the cluster chooses them.
@@ -246,14 +245,15 @@ func (n *NodeNames) UnmarshalJSON(raw []byte) error {
 // SameAs names the store that a restored backup was taken from. Up to Position, that store and the restored
 // one have the same events.
 type SameAs struct {
-	Incarnation uint64 `json:"incarnation"`
-	Position    uint64 `json:"position"`
+	Incarnation uint64 `json:"incarnation"` // the incarnation of the store that was backed up
+	Position    uint64 `json:"position"`    // the position up to which both stores have the same events
 }
 
 // ConfigPutRequest creates a store or changes its options.
 type ConfigPutRequest struct {
-	Options         *StoreOptions `json:"options,omitempty"`
-	ExpectedVersion *int64        `json:"expected_version,omitempty"` // of the record; -1: the store must not exist
+	Options *StoreOptions `json:"options,omitempty"` // if given, replaces all of the store's options
+	// ExpectedVersion is the version that the store's record must have; -1 means that the store must not exist.
+	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 	// SameAs is set when a store is created to restore a backup into it. The store gets a higher incarnation
 	// than any in the list.
 	SameAs []SameAs `json:"same_as,omitempty"`
@@ -261,46 +261,46 @@ type ConfigPutRequest struct {
 
 // ConfigDeleteRequest drops a store.
 type ConfigDeleteRequest struct {
-	ExpectedVersion *int64 `json:"expected_version,omitempty"`
+	ExpectedVersion *int64 `json:"expected_version,omitempty"` // the version that the store's record must have
 }
 
 // ConfigPutResponse is the result of a put or delete.
 type ConfigPutResponse struct {
 	Reply
-	Store       string `json:"store,omitempty"`
-	Version     uint64 `json:"version"`     // of the record
-	Incarnation uint64 `json:"incarnation"` // counts the stores that have had this name
-	Created     bool   `json:"created,omitempty"`
-	Deleted     bool   `json:"deleted,omitempty"`
-	Leader      string `json:"leader,omitempty"` // after a create: the node that serves the store
+	Store       string `json:"store,omitempty"`   // the store's name
+	Version     uint64 `json:"version"`           // the version of the store's record
+	Incarnation uint64 `json:"incarnation"`       // counts the stores that have had this name
+	Created     bool   `json:"created,omitempty"` // true if the request created the store
+	Deleted     bool   `json:"deleted,omitempty"` // true if the request deleted the store
+	Leader      string `json:"leader,omitempty"`  // after a create: the node that serves the store
 }
 
 // StoreRecord is a store's record in the config store.
 type StoreRecord struct {
-	Store       string       `json:"store"`
-	ID          uint64       `json:"id"` // position of the record's creation; unique forever
-	Version     uint64       `json:"version"`
-	Incarnation uint64       `json:"incarnation"`
-	SameAs      []SameAs     `json:"same_as,omitempty"` // set if the store was created to restore a backup into it
-	Options     StoreOptions `json:"options"`
-	Members     []string     `json:"members"`           // server ids: name~disk
+	Store       string       `json:"store"`             // the store's name
+	ID          uint64       `json:"id"`                // position of the record's creation; unique forever
+	Version     uint64       `json:"version"`           // the record's version, which grows with each change
+	Incarnation uint64       `json:"incarnation"`       // the store's incarnation, which grows when its name is reused
+	SameAs      []SameAs     `json:"same_as,omitempty"` // the stores whose backup this one was created to restore
+	Options     StoreOptions `json:"options"`           // the store's current options
+	Members     []string     `json:"members"`           // the server ids (name~disk) of the voting replicas
 	Readers     []string     `json:"readers,omitempty"` // server ids of the replicas that never vote
-	Created     time.Time    `json:"created"`
-	Updated     time.Time    `json:"updated"`
+	Created     time.Time    `json:"created"`           // when the store was created
+	Updated     time.Time    `json:"updated"`           // when the record last changed
 }
 
 // ConfigGetResponse is one record.
 type ConfigGetResponse struct {
 	Reply
 	*StoreRecord
-	Applied uint64 `json:"applied"`
+	Applied uint64 `json:"applied"` // the Raft index that the answering node had applied
 }
 
 // ConfigListRequest asks for the records of all stores, or for a page of them.
 type ConfigListRequest struct {
 	ReadOptions
 	After string `json:"after,omitempty"` // continue after this name
-	Limit int    `json:"limit,omitempty"` // 0 means as many as fit into a message
+	Limit int    `json:"limit,omitempty"` // the most records to return; 0 means as many as fit into a message
 	// Contains selects only the stores whose names contain this text, ignoring case.
 	Contains string `json:"contains,omitempty"`
 }
@@ -308,9 +308,9 @@ type ConfigListRequest struct {
 // ConfigListResponse is all records, in name order, or a page of them.
 type ConfigListResponse struct {
 	Reply
-	Stores  []StoreRecord `json:"stores"`
+	Stores  []StoreRecord `json:"stores"`         // the records of the stores that the user has a role for
 	Next    string        `json:"next,omitempty"` // the After of the next page; empty on the last page
-	Applied uint64        `json:"applied"`
+	Applied uint64        `json:"applied"`        // the Raft index that the answering node had applied
 	// Position is the position of the last change that the records reflect. Pass it to read.changes to get
 	// the later changes.
 	Position uint64 `json:"position,omitempty"`
@@ -319,15 +319,15 @@ type ConfigListResponse struct {
 // ConfigEvent is a change of a record. It is published on es.config.event.<store>, and read.history and
 // read.changes return it.
 type ConfigEvent struct {
-	Type        string    `json:"type"`
-	ID          string    `json:"id"`
-	Time        time.Time `json:"time"`
-	Kind        string    `json:"kind"` // created, updated, deleted
-	Store       string    `json:"store"`
-	Version     uint64    `json:"version"`
-	Incarnation uint64    `json:"incarnation"`
+	Type        string    `json:"type"`        // always TypeConfigEvent
+	ID          string    `json:"id"`          // the change's unique id
+	Time        time.Time `json:"time"`        // when the change was made
+	Kind        string    `json:"kind"`        // "created", "updated" or "deleted"
+	Store       string    `json:"store"`       // the store's name
+	Version     uint64    `json:"version"`     // the record's version after the change
+	Incarnation uint64    `json:"incarnation"` // the store's incarnation, which grows when its name is reused
 
-	Position uint64        `json:"position,omitempty"` // among all records' changes; read.changes resumes after it
+	Position uint64        `json:"position,omitempty"` // the position among the changes of all records
 	Options  *StoreOptions `json:"options,omitempty"`  // the new options; nil for a deletion
 	On       []string      `json:"on,omitempty"`       // nodes that have a replica after the change
 	// RequestID is the id of the submission or transaction that made the change.

@@ -16,9 +16,9 @@ const (
 
 // Erasure is the record that a stream was erased. The store does not keep the stream's name.
 type Erasure struct {
-	Number   uint64    `json:"number"` // counts erasures from 1, within one incarnation of a store
-	Hash     Digest    `json:"hash"`   // see StreamHash
-	Time     time.Time `json:"time"`
+	Number   uint64    `json:"number"`   // counts erasures from 1, within one incarnation of a store
+	Hash     Digest    `json:"hash"`     // the SHA-256 of the stream's name, in hexadecimal
+	Time     time.Time `json:"time"`     // when the stream was erased
 	Position uint64    `json:"position"` // the store's position at the time; no event of the stream comes after it
 }
 
@@ -27,7 +27,8 @@ func StreamHash(stream string) Digest { return sha256.Sum256([]byte(stream)) }
 
 // EraseRequest deletes a stream permanently, and makes every node remove it from its files.
 type EraseRequest struct {
-	ExpectedVersion *int64 `json:"expected_version,omitempty"` // the stream's last version, or ExpectExists
+	// ExpectedVersion is the stream's exact last version, -2 (any, the default) or -4 (must exist).
+	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 }
 
 // Check reports the first thing that is wrong with the request.
@@ -37,25 +38,26 @@ func (r *EraseRequest) Check() *Error { return checkWritten(r.ExpectedVersion) }
 // files is reported by an ErasedResponse.
 type EraseResponse struct {
 	Reply
-	Store   string  `json:"store,omitempty"`
-	Erasure Erasure `json:"erasure"`
-	Changed bool    `json:"changed"` // false if the stream was already erased
+	Store   string  `json:"store,omitempty"` // the store's name
+	Erasure Erasure `json:"erasure"`         // the record of the stream's erasure
+	Changed bool    `json:"changed"`         // false if the stream was already erased
 }
 
 // ErasedRequest lists erasures in order, and asks every node for its progress with them.
 type ErasedRequest struct {
 	ReadOptions
-	Stream   string `json:"stream,omitempty"`    // only the erasure of this stream
-	After    uint64 `json:"after,omitempty"`     // continue after this number
-	Limit    int    `json:"limit,omitempty"`     // 1 to 10,000; default 100; a page has MaxErasures at most
-	ListOnly bool   `json:"list_only,omitempty"` // do not ask the nodes
+	Stream string `json:"stream,omitempty"` // only the erasure of this stream
+	After  uint64 `json:"after,omitempty"`  // continue after the erasure with this number
+	// Limit is the most erasures to return, 1 to 10,000; default 100. A page never has more than MaxErasures.
+	Limit    int  `json:"limit,omitempty"`
+	ListOnly bool `json:"list_only,omitempty"` // do not ask the nodes
 	// Subscription leaves out the erasures that this subscription has acknowledged.
 	Subscription string `json:"subscription,omitempty"`
 	// Deleted selects a deleted store of this name, by its incarnation. Its erasures are listed as far as the
 	// nodes find them in their removed/ folders. No store of this name need exist.
 	Deleted uint64 `json:"deleted,omitempty"`
-	// PositionsUpTo asks for ErasedResponse.Positions, at or below this position. For the next page, ask
-	// again with the last position returned minus one. It cannot be combined with Deleted.
+	// PositionsUpTo asks for Positions in the reply, at or below this position. For the next page, ask again with the
+	// last position returned minus one. It cannot be combined with Deleted.
 	PositionsUpTo uint64 `json:"positions_up_to,omitempty"`
 }
 
@@ -68,12 +70,12 @@ const MaxErasures = 1000
 // ErasedResponse is a page of erasures.
 type ErasedResponse struct {
 	Reply
-	Store       string        `json:"store,omitempty"`
-	Incarnation uint64        `json:"incarnation"`
-	Erasures    []Erasure     `json:"erasures"`
+	Store       string        `json:"store,omitempty"` // the store's name
+	Incarnation uint64        `json:"incarnation"`     // the store's incarnation, which grows when its name is reused
+	Erasures    []Erasure     `json:"erasures"`        // up to MaxErasures erasures, in order
 	Last        uint64        `json:"last"`            // the number of the store's last erasure
-	Gone        bool          `json:"gone"`            // every node reports ErasureGone
-	Nodes       []ErasureNode `json:"nodes,omitempty"` // progress with the page's erasures and all earlier ones
+	Gone        bool          `json:"gone"`            // true if every node reports ErasureGone
+	Nodes       []ErasureNode `json:"nodes,omitempty"` // each node's progress with these and all earlier erasures
 	// Followers reports the progress of views, feeds and subscriptions with the same erasures. Gone does not
 	// depend on them. It is nil with ListOnly, for a deleted store, and for a user who
 	// may not list subscriptions.
@@ -88,19 +90,18 @@ type ErasedResponse struct {
 	Positions []uint64 `json:"positions,omitzero"`
 }
 
-// ErasedAckRequest acknowledges that a subscription's consumers have processed erasures. From the first such
-// request on, the subscription is listed in ErasedResponse.Followers. With UpTo 0, the request has no other
-// effect.
+// ErasedAckRequest acknowledges that a subscription's consumers have processed erasures. From the first such request
+// on, read.erased lists the subscription as a follower. With UpTo 0, the request has no other effect.
 type ErasedAckRequest struct {
 	UpTo        uint64 `json:"up_to"`                 // the number of the last processed erasure
-	Incarnation uint64 `json:"incarnation,omitempty"` // of the store that listed that erasure
+	Incarnation uint64 `json:"incarnation,omitempty"` // the incarnation of the store that listed that erasure
 }
 
 // ErasedAckResponse reports up to which erasure the subscription has acknowledged. UpTo never decreases.
 type ErasedAckResponse struct {
 	Reply
-	Store string `json:"store,omitempty"`
-	UpTo  uint64 `json:"up_to"`
+	Store string `json:"store,omitempty"` // the store's name
+	UpTo  uint64 `json:"up_to"`           // the number of the last acknowledged erasure
 }
 
 // States of an ErasureNode.
@@ -113,12 +114,12 @@ const (
 
 // ErasureNode is a node's progress with erasures.
 type ErasureNode struct {
-	Name  string `json:"name"`
-	State string `json:"state"`
+	Name  string `json:"name"`  // the node's name
+	State string `json:"state"` // ErasureGone, ErasurePending, ErasureKept or ErasureDown
 	// Since is, for ErasureGone, a time by which the node had finished. For ErasureDown, it is the last
 	// contact with the node.
 	Since  time.Time `json:"since,omitzero"`
-	Reason string    `json:"reason,omitempty"` // set if pending or kept
+	Reason string    `json:"reason,omitempty"` // why the state is ErasurePending or ErasureKept
 }
 
 // In a backup an erasure is a key, and the stream's events are stubs whose stream and id are a zero

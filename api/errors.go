@@ -12,12 +12,16 @@ const (
 	HeaderErrorCode = "Nats-Service-Error-Code"
 )
 
-// Error is the error in the reply to a failed request. Errors match by ErrCode, so errors.Is(err,
-// api.ErrNoLeader) is true for every no_leader error, whatever its description.
+// Error is the error in the reply to a failed request.
+//
+// In Go, errors match by ErrCode, so errors.Is(err, api.ErrNoLeader) is true for every no_leader error, whatever its
+// description.
 type Error struct {
-	Code        int    `json:"code"`        // as in HTTP: after 4xx, change the request; after 503 or 504, retry
-	ErrCode     int    `json:"err_code"`    // stable number from the table; never reused
-	Name        string `json:"name"`        // stable name from the table, such as "no_leader"
+	// Code is the status, as in HTTP. After 429 or 503, send the request again later. After 504, the outcome of a write
+	// is unknown.
+	Code        int    `json:"code"`
+	ErrCode     int    `json:"err_code"`    // the error's stable number, which is never reused
+	Name        string `json:"name"`        // the error's stable name, such as "no_leader"
 	Description string `json:"description"` // a sentence for people: what happened and what to do
 
 	// ActualVersion is the stream's last version when a version expectation failed; -1 means that
@@ -27,22 +31,21 @@ type Error struct {
 	Leader string `json:"leader,omitempty"`
 	// RetryAfterMS is how many milliseconds to wait before a retry, if the node knows.
 	RetryAfterMS int64 `json:"retry_after_ms,omitempty"`
-	// Failed is every condition of an append that did not hold, in the order of the request.
+	// Failed is every condition of an append or a transaction that did not hold, in the order of the request.
 	Failed []FailedCondition `json:"failed,omitempty"`
 }
 
 // FailedCondition is a condition that did not hold when the append was to be written.
 type FailedCondition struct {
-	Index int `json:"index"` // index in Conditions; -1 stands for the append's expected_version
-	// For a condition on a stream: the expected version and the stream's last version. -1 means that the
-	// stream does not exist.
-	Stream          string `json:"stream,omitempty"`
-	ExpectedVersion *int64 `json:"expected_version,omitempty"`
-	ActualVersion   *int64 `json:"actual_version,omitempty"`
-	// For a condition on a query: the position of the last matching event, and the position after which no
-	// event was allowed to match.
-	Position uint64  `json:"position,omitempty"`
-	After    *uint64 `json:"after,omitempty"`
+	// Index is the place in the request's Conditions, or in a transaction's Changes, from 0. The value -1 stands for
+	// the append's ExpectedVersion.
+	Index           int    `json:"index"`
+	Stream          string `json:"stream,omitempty"`           // the condition's stream, or the store in a transaction
+	ExpectedVersion *int64 `json:"expected_version,omitempty"` // for a stream: the version that was expected
+	// ActualVersion is, for a stream, its last version; -1 means that it does not exist.
+	ActualVersion *int64  `json:"actual_version,omitempty"`
+	Position      uint64  `json:"position,omitempty"` // for a query: the position of the last matching event
+	After         *uint64 `json:"after,omitempty"`    // for a query: the position given in the condition
 }
 
 // Error returns "name: description".

@@ -13,29 +13,30 @@ const (
 	MaxDueStores   = 64
 )
 
-// FetchRequest asks any node for events of the subscriptions of one name, in all stores of a pattern. A store
-// gets the subscription once it has events.
+// FetchRequest asks any node for events of the subscriptions of one name, in all stores of a pattern. A store gets the
+// subscription once it has events. Limit and WaitMS apply to all stores together. Erasures also asks for events of the
+// type DroppedType.
 type FetchRequest struct {
 	Stores string `json:"stores"` // a pattern, or the name of one store
-	// Limit and WaitMS apply to all stores together. Erasures also asks for events of the type DroppedType.
 	SubscriptionFetchRequest
 	// Config is given to each store's subscription when it next has work. It cannot have After, FromEnd or
 	// DeliverSubject. If Config is nil, new subscriptions get the defaults, and existing ones stay as they are.
 	Config       *SubscriptionConfig `json:"config,omitempty"`
-	KeepExisting bool                `json:"keep_existing,omitempty"` // Config applies only to new subscriptions
-	OnlyExisting bool                `json:"only_existing,omitempty"` // a store without the subscription is stuck
-	Except       []string            `json:"except,omitempty"`        // stores to leave out of this fetch
+	KeepExisting bool                `json:"keep_existing,omitempty"` // apply Config only to new subscriptions
+	// OnlyExisting makes the fetch create no subscription. A store that lacks it counts as stuck.
+	OnlyExisting bool     `json:"only_existing,omitempty"`
+	Except       []string `json:"except,omitempty"` // up to MaxExcept stores to leave out
 	// Peek makes the fetch return no events, and end as soon as Due is set. A consumer that waits
 	// this way takes no events while it is paused, and can abandon the request.
 	Peek bool `json:"peek,omitempty"`
-	// Only, if it is not empty, limits the fetch to these of the DueStores of an earlier reply. A
-	// consumer can thus prepare each store's subscription before it first fetches there. Such a fetch does not wait.
+	// Only limits the fetch to these of the DueStores of an earlier reply, unless it is empty. A consumer can thus
+	// prepare each store's subscription before it first fetches there. Such a fetch does not wait.
 	Only []DueStore `json:"only,omitempty"`
 }
 
 // DueStore is a store in which a subscription may have work.
 type DueStore struct {
-	Store string `json:"store"`
+	Store string `json:"store"` // the store's name
 	// Incarnation is 0 if the store must not get the subscription yet: that would prevent the notice of an earlier
 	// store's erasure or, if the store is empty, a restore.
 	Incarnation uint64 `json:"incarnation,omitempty"`
@@ -72,51 +73,50 @@ func (r *FetchRequest) Complete(prefix string) *Error {
 // FetchedEvent is a delivered event of one of the stores, or the notice of an erasure, whose position is 0.
 type FetchedEvent struct {
 	DeliveredEvent
-	Store       string `json:"store"`
-	Incarnation uint64 `json:"incarnation"`
-	Receipt     string `json:"receipt"` // identifies this delivery in an AckRequest or a NackRequest
+	Store       string `json:"store"`       // the store that the event comes from
+	Incarnation uint64 `json:"incarnation"` // the store's incarnation, which grows when its name is reused
+	Receipt     string `json:"receipt"`     // identifies this delivery in an AckRequest or a NackRequest
 }
 
 // StoreFailure is an error that concerns one of several stores.
 type StoreFailure struct {
-	Store string `json:"store"`
-	Error *Error `json:"error"`
+	Store string `json:"store"` // the store's name
+	Error *Error `json:"error"` // what went wrong in this store
 }
 
 // FetchResponse has events in order within each store. It may have none.
 type FetchResponse struct {
 	Reply
-	Subscription string `json:"subscription,omitempty"`
-	Stores       int    `json:"stores"`           // the number of stores that the fetch covers
-	Lag          uint64 `json:"lag"`              // summed over them
-	Behind       int    `json:"behind,omitempty"` // how many of them have not been fetched to their end yet
-	Due          bool   `json:"due,omitempty"`    // another fetch may get events at once
-	// DueStores has up to MaxDueStores of the stores whose turn is next, if the request had Peek or Only.
+	Subscription string `json:"subscription,omitempty"` // the subscription's name
+	Stores       int    `json:"stores"`                 // the number of stores that the fetch covers
+	Lag          uint64 `json:"lag"`                    // the sum of the subscription's lags in all covered stores
+	Behind       int    `json:"behind,omitempty"`       // the number of stores not yet fetched to their end
+	Due          bool   `json:"due,omitempty"`          // true if another fetch may get events at once
+	// DueStores lists up to MaxDueStores of the stores whose turn is next, if the request had Peek or Only.
 	DueStores []DueStore `json:"due_stores,omitempty"`
-	// Stuck counts the stores from which the node cannot fetch. It tries them again, and they hold up no
-	// other store. StuckStores lists up to MaxStuckStores of them.
+	// Stuck counts the stores from which the node cannot fetch. It tries them again, and they delay no other store.
 	Stuck       int            `json:"stuck,omitempty"`
-	StuckStores []StoreFailure `json:"stuck_stores,omitempty"`
-	Missing     []string       `json:"missing,omitempty"` // as in HeadsResponse
-	// Unregistered is why the cluster does not know the consumer as a Follower. Events are delivered regardless.
+	StuckStores []StoreFailure `json:"stuck_stores,omitempty"` // up to MaxStuckStores of the stuck stores
+	Missing     []string       `json:"missing,omitempty"`      // the voting nodes that the answering node cannot reach
+	// Unregistered is why the cluster does not know the consumer as a follower. It gets events regardless.
 	Unregistered *Error         `json:"unregistered,omitempty"`
-	Events       []FetchedEvent `json:"events"`
+	Events       []FetchedEvent `json:"events"` // the delivered events, in order within each store
 }
 
 // AckRequest acknowledges deliveries of any stores.
 type AckRequest struct {
-	Receipts []string `json:"receipts"` // at most MaxFetch
+	Receipts []string `json:"receipts"` // the Receipt of each processed event; at most MaxFetch
 }
 
-// NackRequest says that deliveries were not processed. Its other fields are as in SubscriptionNackRequest. The
-// notice of an erasure cannot be parked.
+// NackRequest reports that deliveries of any stores were not processed. The notice of an erasure cannot be parked.
 type NackRequest struct {
-	Receipts []string `json:"receipts"`
-	DelayMS  int      `json:"delay_ms,omitempty"`
-	Park     bool     `json:"park,omitempty"`
-	Reason   string   `json:"reason,omitempty"`
-	Unseen   bool     `json:"unseen,omitempty"`
-	LaterMS  Delays   `json:"later_ms,omitempty"`
+	Receipts []string `json:"receipts"`           // the Receipt of each such event; at most MaxFetch
+	DelayMS  int      `json:"delay_ms,omitempty"` // the minimum delay before redelivery, in ms; up to an hour
+	Park     bool     `json:"park,omitempty"`     // park the events at once, so that others can proceed
+	Reason   string   `json:"reason,omitempty"`   // the reason to keep with a parked event; at most 256 bytes
+	Unseen   bool     `json:"unseen,omitempty"`   // no consumer saw the events, so no attempt is counted
+	// LaterMS postpones the events by up to 90 days, in milliseconds: one delay for all, or one for each.
+	LaterMS Delays `json:"later_ms,omitempty"`
 }
 
 // AckResponse answers an AckRequest or a NackRequest.

@@ -11,14 +11,14 @@ const (
 
 // ErasureFollower is the progress of a subscription, a view or a feed with erasures.
 type ErasureFollower struct {
-	Name  string `json:"name"`
-	View  bool   `json:"view,omitempty"` // it is a view, or a feed to JetStream
-	State string `json:"state"`
-	UpTo  uint64 `json:"up_to"` // the number of the last erasure that it has acknowledged
+	Name  string `json:"name"`           // the name of the subscription, view or feed
+	View  bool   `json:"view,omitempty"` // true for a view, or a feed to JetStream
+	State string `json:"state"`          // FollowerDone, FollowerOwing or FollowerUnknown
+	UpTo  uint64 `json:"up_to"`          // the number of the last erasure that it has acknowledged
 	// Since is set if State is FollowerOwing. It is the time of the oldest unacknowledged erasure, or of the
 	// follower's creation if that is later.
 	Since   time.Time `json:"since,omitzero"`
-	Pattern string    `json:"pattern,omitempty"` // set for a Follower of a pattern
+	Pattern string    `json:"pattern,omitempty"` // the pattern of stores, if it follows one
 	Reason  string    `json:"reason,omitempty"`  // why State is FollowerUnknown, if there is a particular reason
 }
 
@@ -46,16 +46,14 @@ const FollowerReportEvery = 30 * time.Second
 // FollowerSpec describes a consumer, a view or a feed of a pattern. Its name, its user, Stores, View and
 // Destination identify it.
 type FollowerSpec struct {
-	Stores string `json:"stores"`         // the pattern
-	View   bool   `json:"view,omitempty"` // it keeps its own checkpoints, and does not fetch
+	Stores string `json:"stores"`         // the pattern of the stores that it follows
+	View   bool   `json:"view,omitempty"` // true if it keeps its own checkpoints, and does not fetch
 	// Destination tells views of one name apart, by where they keep their data.
 	Destination string `json:"destination,omitempty"`
-	// Erasures and Dropped declare that it follows the erasures of streams, and of stores. Once declared, they
-	// stay set.
-	Erasures bool `json:"erasures,omitempty"`
-	Dropped  bool `json:"dropped,omitempty"`
-	// AckWaitMS is the longest ack_wait_ms that a consumer's subscriptions have had. The notice of an erased store
-	// goes by it, since the store cannot be asked.
+	Erasures    bool   `json:"erasures,omitempty"` // true if it follows erasures of streams; once set, it stays set
+	Dropped     bool   `json:"dropped,omitempty"`  // true if it follows erasures of stores; once set, it stays set
+	// AckWaitMS is the longest acknowledgement wait that a consumer's subscriptions have had, in milliseconds. It
+	// applies to the notice of an erased store, since that store cannot be asked.
 	AckWaitMS int `json:"ack_wait_ms,omitempty"`
 }
 
@@ -66,19 +64,17 @@ type FollowerReport struct {
 	// Resumes declares that the follower already has data. It then also owes the erasures of stores from
 	// before its registration.
 	Resumes bool `json:"resumes,omitempty"`
-	// CaughtUpMS, if positive, declares that a view has every event that is older than this many milliseconds.
+	// CaughtUpMS declares, if positive, that a view has every event that is older than this many milliseconds.
 	CaughtUpMS int64 `json:"caught_up_ms,omitempty"`
 	Stuck      int   `json:"stuck,omitempty"` // the number of stores that it cannot follow
 	// Mark is a number that grows with each write to the destination. The cluster keeps the highest, so that
 	// the follower can notice a destination that was restored from a backup.
 	Mark uint64 `json:"mark,omitempty"`
-	// Rewound, if true, declares that the destination has gone back to Mark. Proofs of erasures then show the
-	// follower as FollowerUnknown, until it reports false.
-	Rewound *bool `json:"rewound,omitempty"`
-	// Process, if not 0, tells the follower's processes apart; see FollowerResponse.Others. Ends is set in the
-	// last report of a process.
-	Process uint32 `json:"process,omitempty"`
-	Ends    bool   `json:"ends,omitempty"`
+	// Rewound is true if the destination has gone back to Mark. Proofs of erasures then show the follower as
+	// FollowerUnknown, until it reports false.
+	Rewound *bool  `json:"rewound,omitempty"`
+	Process uint32 `json:"process,omitempty"` // a random number that tells the follower's processes apart; 0 means none
+	Ends    bool   `json:"ends,omitempty"`    // true in the last report of a process
 }
 
 // Check reports the first thing that is wrong with the report.
@@ -97,16 +93,17 @@ func (r *FollowerReport) Check() *Error {
 
 // Follower is what the cluster knows of a consumer, a view or a feed of a pattern.
 type Follower struct {
-	ID   string `json:"id"`
-	Name string `json:"name"`
-	User string `json:"user,omitempty"`
+	ID   string `json:"id"`             // the id that tells followers of one name apart
+	Name string `json:"name"`           // the name of its subscription or view
+	User string `json:"user,omitempty"` // the user that it runs as, if any
 	FollowerSpec
-	Reach   []string  `json:"reach"` // patterns of the stores in which its user has or had the right to follow
-	Created time.Time `json:"created"`
-	Seen    time.Time `json:"seen"`            // when it last reported
-	Stuck   int       `json:"stuck,omitempty"` // this and the next two fields are as in FollowerReport
-	Mark    uint64    `json:"mark,omitempty"`
-	Rewound bool      `json:"rewound,omitempty"`
+	// Reach lists the patterns of the stores in which its user has or had the right to follow.
+	Reach   []string  `json:"reach"`
+	Created time.Time `json:"created"`           // when it first registered
+	Seen    time.Time `json:"seen"`              // when it last reported
+	Stuck   int       `json:"stuck,omitempty"`   // the number of stores that it cannot follow
+	Mark    uint64    `json:"mark,omitempty"`    // the highest mark that it has reported
+	Rewound bool      `json:"rewound,omitempty"` // true while it reports that its destination has gone back
 }
 
 // Reaches reports whether the follower matches the store, and its user has or had the right to follow it.
@@ -127,7 +124,7 @@ type FollowerResponse struct {
 
 // FollowerDeleteRequest makes the cluster forget a follower. It leaves the stores' subscriptions alone.
 type FollowerDeleteRequest struct {
-	ID string `json:"id,omitempty"` // needed if several followers have the name
+	ID string `json:"id,omitempty"` // the follower's id; needed if several followers have the name
 }
 
 // FollowersRequest lists the user's own followers, or all of them for a monitor or a cluster admin.
@@ -136,17 +133,17 @@ type FollowersRequest struct{ ReadOptions }
 // FollowerProgress is a follower with its progress over all stores in which it counts.
 type FollowerProgress struct {
 	Follower
-	Covers int    `json:"covers"`           // the number of those stores
-	Lag    uint64 `json:"lag"`              // summed over them
-	Owed   int    `json:"owed,omitempty"`   // the stores, existing or erased, in which it owes an erasure
-	Parked uint64 `json:"parked,omitempty"` // summed over them too
+	Covers int    `json:"covers"`           // the number of stores in which it counts
+	Lag    uint64 `json:"lag"`              // the sum of its lags in all covered stores
+	Owed   int    `json:"owed,omitempty"`   // the number of stores, existing or erased, in which it owes an erasure
+	Parked uint64 `json:"parked,omitempty"` // the number of its parked events in all covered stores
 	// Shared is set if a follower that the list leaves out has the same name, and so may use the same subscriptions.
 	Shared bool `json:"shared,omitempty"`
-	Unsure int  `json:"unsure,omitempty"` // the stores that may be further than is known
+	Unsure int  `json:"unsure,omitempty"` // the number of stores that may be further ahead than is known
 }
 
 // FollowersResponse lists followers in name order.
 type FollowersResponse struct {
 	Reply
-	Followers []FollowerProgress `json:"followers"`
+	Followers []FollowerProgress `json:"followers"` // the followers that the user may see
 }

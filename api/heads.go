@@ -17,31 +17,31 @@ const (
 
 // Head reports how far a store has advanced. It is a lower bound, and never includes uncommitted writes.
 type Head struct {
-	Store       string `json:"store"`
-	Incarnation uint64 `json:"incarnation"`
+	Store       string `json:"store"`       // the store's name
+	Incarnation uint64 `json:"incarnation"` // the store's incarnation, which grows when its name is reused
 	// Applied grows with every change of the store: events, snapshots, acknowledgements.
 	Applied  uint64 `json:"applied,omitempty"`
-	Position uint64 `json:"position,omitempty"` // of the last event
+	Position uint64 `json:"position,omitempty"` // the position of the store's last event
 	Erasures uint64 `json:"erasures,omitempty"` // the number of the last erasure
-	Dropped  bool   `json:"dropped,omitempty"`  // the store was deleted
+	Dropped  bool   `json:"dropped,omitempty"`  // true if the store was deleted
 	// History identifies the store's contents at Applied. Equal numbers alone do not prove that a store
 	// is unchanged.
 	History History `json:"history,omitempty"`
 	// Unsure reports that the store may be ahead of this head, because it has no leader or too few of its
 	// replicas have answered. It is set only if the request did not wait for a change.
 	Unsure bool `json:"unsure,omitempty"`
-	// Backlog is the backlog of HeadsRequest.Subscription. It is nil if the store has no subscription of that name.
+	// Backlog is the backlog of the subscription that the request names. It is nil if the store has none of that name.
 	Backlog *Backlog `json:"backlog,omitempty"`
 }
 
 // Backlog is what a subscription or a view has left to do in one store.
 type Backlog struct {
-	Lag     uint64    `json:"lag,omitempty"` // positions between its cursor and the store's last position
-	Parked  uint64    `json:"parked,omitempty"`
-	Failing uint64    `json:"failing,omitempty"`
-	Pending bool      `json:"pending,omitempty"` // a fetch may get events
+	Lag     uint64    `json:"lag,omitempty"`     // positions between its cursor and the store's last position
+	Parked  uint64    `json:"parked,omitempty"`  // the number of parked events
+	Failing uint64    `json:"failing,omitempty"` // the number of events that have failed and are still owed
+	Pending bool      `json:"pending,omitempty"` // true if a fetch may get events
 	NextDue time.Time `json:"next_due,omitzero"` // when the first postponed event is due
-	View    bool      `json:"view,omitempty"`    // the backlog belongs to a view, to which nothing is delivered
+	View    bool      `json:"view,omitempty"`    // true for a view, to which nothing is delivered
 	// Erasures is FollowerDone or FollowerOwing, or empty if the subscription or view does not follow
 	// erasures.
 	Erasures string `json:"erasures,omitempty"`
@@ -49,12 +49,12 @@ type Backlog struct {
 
 // HeadsRequest asks which stores have changed.
 type HeadsRequest struct {
-	Stores       string `json:"stores,omitempty"`       // a pattern; default: *
+	Stores       string `json:"stores,omitempty"`       // a store's name, or a pattern; default: *
 	Subscription string `json:"subscription,omitempty"` // include this subscription's backlog in each head
 	// After is the last reply's Next. Without it, or if the node does not recognize it, all stores are listed.
 	After  string `json:"after,omitempty"`
-	Limit  int    `json:"limit,omitempty"`   // 1 to MaxHeads; default DefaultHeads
-	WaitMS int    `json:"wait_ms,omitempty"` // 0 to MaxWait: how long to wait for a change
+	Limit  int    `json:"limit,omitempty"`   // the most heads to return, 1 to MaxHeads; default DefaultHeads
+	WaitMS int    `json:"wait_ms,omitempty"` // how long to wait for a change, 0 to MaxWait ms
 }
 
 // Check reports the first thing that is wrong with the request.
@@ -79,10 +79,10 @@ func (r *HeadsRequest) Check() *Error {
 // HeadsResponse is a page of heads, in the order in which they changed.
 type HeadsResponse struct {
 	Reply
-	Heads []Head `json:"heads"`
+	Heads []Head `json:"heads"`           // one head for each store; a store may come again on a later page
 	Next  string `json:"next"`            // the After of the next request
-	End   bool   `json:"end"`             // no further change is known
-	Whole bool   `json:"whole,omitempty"` // this page starts a list of all stores, which ends at the page with End set
+	End   bool   `json:"end"`             // true if no further change is known
+	Whole bool   `json:"whole,omitempty"` // true if this page starts a list of all stores, which lasts until End
 	// Missing names the voting nodes with which the answering node has no contact.
 	Missing []string `json:"missing,omitempty"`
 }

@@ -8,9 +8,9 @@ import (
 // Limits are the limits of one store, set in its record. A zero value means the cluster-wide limit if there
 // is one, and otherwise no limit. The store's leader enforces them before anything is written.
 type Limits struct {
-	MaxEventBytes   int `json:"max_event_bytes,omitempty"`   // data and metadata of one event
-	MaxAppendBytes  int `json:"max_append_bytes,omitempty"`  // data and metadata of all events of one append
-	MaxAppendEvents int `json:"max_append_events,omitempty"` // events in one append
+	MaxEventBytes   int `json:"max_event_bytes,omitempty"`   // the most bytes of data and metadata in one event
+	MaxAppendBytes  int `json:"max_append_bytes,omitempty"`  // the most bytes of data and metadata in one append
+	MaxAppendEvents int `json:"max_append_events,omitempty"` // the most events in one append
 	// MaxStreams limits the number of streams. Existing streams still accept appends at the limit.
 	MaxStreams int64 `json:"max_streams,omitempty"`
 	// MaxBytes limits the store's size on the leader's disk, without the log. Appends that are in progress

@@ -13,50 +13,50 @@ const (
 // AppendRequest appends events atomically: all of them or none. Either the subject names the stream, or every
 // event names its own.
 type AppendRequest struct {
-	Events []NewEvent `json:"events"`
-	// ExpectedVersion applies to the stream that the subject names. It is an exact version, -1 (must not
-	// exist), -2 (any, the default) or -4 (must exist).
+	Events []NewEvent `json:"events"` // 1 to 10,000 events, in the order in which they are written
+	// ExpectedVersion is the version that the stream must have: its exact last version, -1 (must not exist), -2 (any,
+	// the default) or -4 (must exist). An append to several streams uses Conditions instead.
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
-	// Conditions must all hold in the state before the append. There may be at most MaxConditions.
+	// Conditions lists up to MaxConditions conditions, which must all hold in the state before the append.
 	Conditions []Condition `json:"conditions,omitempty"`
 }
 
 // AppendResponse is the result of an append.
 type AppendResponse struct {
 	Reply
-	Store         string `json:"store,omitempty"`
-	Stream        string `json:"stream,omitempty"`
-	FirstVersion  uint64 `json:"first_version"`
-	Version       uint64 `json:"version"` // of the last event
-	FirstPosition uint64 `json:"first_position"`
-	Position      uint64 `json:"position"` // of the last event
-	// These event ids were already appended; the result is that of the first append.
+	Store         string `json:"store,omitempty"`  // the store's name
+	Stream        string `json:"stream,omitempty"` // the stream's name
+	FirstVersion  uint64 `json:"first_version"`    // the version of the first appended event
+	Version       uint64 `json:"version"`          // the version of the last appended event
+	FirstPosition uint64 `json:"first_position"`   // the position of the first appended event
+	Position      uint64 `json:"position"`         // the position of the last appended event
+	// Duplicate is true if these event ids were already appended. The result is then that of the first append.
 	Duplicate bool `json:"duplicate"`
 }
 
 // AppendSeveralResponse is the result of an append over several streams.
 type AppendSeveralResponse struct {
 	Reply
-	Store         string         `json:"store,omitempty"`
-	FirstPosition uint64         `json:"first_position"`
-	Position      uint64         `json:"position"` // of the last event
-	Duplicate     bool           `json:"duplicate"`
-	Results       []StreamResult `json:"results"` // one per stream, in the order in which the request first names them
+	Store         string         `json:"store,omitempty"` // the store's name
+	FirstPosition uint64         `json:"first_position"`  // the position of the first appended event
+	Position      uint64         `json:"position"`        // the position of the last appended event
+	Duplicate     bool           `json:"duplicate"`       // true if these event ids were already appended
+	Results       []StreamResult `json:"results"`         // one result per stream, in the order of first appearance
 }
 
 // StreamResult is the result for one stream of an append to several streams.
 type StreamResult struct {
-	Stream        string `json:"stream"`
-	FirstVersion  uint64 `json:"first_version"`
-	Version       uint64 `json:"version"`        // of the append's last event in this stream
-	FirstPosition uint64 `json:"first_position"` // of the append's first event in this stream
-	Position      uint64 `json:"position"`       // of the append's last event in this stream
+	Stream        string `json:"stream"`         // the stream's name
+	FirstVersion  uint64 `json:"first_version"`  // the version of the append's first event in this stream
+	Version       uint64 `json:"version"`        // the version of the append's last event in this stream
+	FirstPosition uint64 `json:"first_position"` // the position of the append's first event in this stream
+	Position      uint64 `json:"position"`       // the position of the append's last event in this stream
 }
 
 // Reply is the part every JSON reply has in common.
 type Reply struct {
-	Type  string `json:"type"`
-	Error *Error `json:"error,omitempty"`
+	Type  string `json:"type"`            // the kind of reply, such as TypeAppend
+	Error *Error `json:"error,omitempty"` // what went wrong, if the request failed
 }
 
 // Failure returns the reply's error; nil when it has none.
@@ -94,17 +94,19 @@ const (
 
 // ReadOptions are the options that every read accepts.
 type ReadOptions struct {
-	Consistency string `json:"consistency,omitempty"`  // Linearizable (default) or Local
-	MinPosition uint64 `json:"min_position,omitempty"` // the serving node must have applied this position first
+	// Consistency is Linearizable (the default), which sees every acknowledged write, or Local, which reads the
+	// answering node's state without asking other nodes.
+	Consistency string `json:"consistency,omitempty"`
+	MinPosition uint64 `json:"min_position,omitempty"` // the answering node must have applied this position first
 }
 
 // ReadStreamRequest reads one stream.
 type ReadStreamRequest struct {
 	ReadOptions
 	From     *uint64 `json:"from,omitempty"`     // first version to return; default 0, or the last if Backward
-	Limit    int     `json:"limit,omitempty"`    // events, 1 to 10,000; default 100
-	Backward bool    `json:"backward,omitempty"` // newest first
-	WaitMS   int     `json:"wait_ms,omitempty"`  // 0 to 60,000: how long to wait for at least one event
+	Limit    int     `json:"limit,omitempty"`    // the most events to return, 1 to 10,000; default 100
+	Backward bool    `json:"backward,omitempty"` // return the newest first
+	WaitMS   int     `json:"wait_ms,omitempty"`  // how long to wait for an event, 0 to MaxWait ms
 	// FromTime skips events that happened before this time.
 	FromTime *time.Time `json:"from_time,omitempty"`
 	// Query filters the events by types and tags. Stream prefixes are not allowed here.
@@ -121,17 +123,17 @@ type ReadStreamRequest struct {
 // ReadAllRequest reads the store in position order, or what a query selects of it.
 type ReadAllRequest struct {
 	ReadOptions
-	After    *uint64 `json:"after,omitempty"` // exclusive; default 0, or the end when backward
-	Limit    int     `json:"limit,omitempty"`
-	Backward bool    `json:"backward,omitempty"`
-	WaitMS   int     `json:"wait_ms,omitempty"`
-	Query    *Query  `json:"query,omitempty"` // if nil, all events are returned
+	After    *uint64 `json:"after,omitempty"`    // start after this position; default 0, or the end if Backward
+	Limit    int     `json:"limit,omitempty"`    // the most events to return, 1 to 10,000; default 100
+	Backward bool    `json:"backward,omitempty"` // return the newest first
+	WaitMS   int     `json:"wait_ms,omitempty"`  // how long to wait for an event, 0 to MaxWait ms
+	Query    *Query  `json:"query,omitempty"`    // selects the events; if nil, all are returned
 	// FromTime skips events that happened before this time.
 	FromTime *time.Time `json:"from_time,omitempty"`
 	// Incarnation is the store's incarnation at the time when the caller saved After. If the store does not
 	// have the same events up to After, the read is refused with ErrPositionUnknown.
 	Incarnation uint64 `json:"incarnation,omitempty"`
-	// Erasures is ReadResponse.Erasures of the last reply. If the store has more erasures than that, the read
+	// Erasures is the number of erasures that the last reply reported. If the store has more than that, the read
 	// returns without waiting, so an erasure between two reads is noticed at once.
 	Erasures *uint64 `json:"erasures,omitempty"`
 }
@@ -139,27 +141,28 @@ type ReadAllRequest struct {
 // ReadResponse is a page of events.
 type ReadResponse struct {
 	Reply
-	Store string `json:"store,omitempty"`
+	Store string `json:"store,omitempty"` // the store's name
 	// Incarnation is the store's incarnation. Positions and versions from another incarnation do not apply to it.
 	Incarnation uint64 `json:"incarnation,omitempty"`
-	// Continues repeats the request's Incarnation if the store has a different incarnation, but also has the
-	// events that the caller has read so far.
+	// Continues repeats the request's Incarnation if the store has a different incarnation, but also has the events
+	// that the caller has read so far.
 	Continues uint64    `json:"continues,omitempty"`
-	Stream    string    `json:"stream,omitempty"`
-	Snapshot  *Snapshot `json:"snapshot,omitempty"` // if one was requested and exists
-	Events    []Event   `json:"events"`
-	Next      uint64    `json:"next"` // the From (stream) or After (all) of the next page
-	End       bool      `json:"end"`  // no event came after this page when it was read
+	Stream    string    `json:"stream,omitempty"`   // the stream's name, if a stream was read
+	Snapshot  *Snapshot `json:"snapshot,omitempty"` // the snapshot, if one was requested and exists
+	Events    []Event   `json:"events"`             // the page's events; may be empty although End is false
+	Next      uint64    `json:"next"`               // the From (stream) or After (all) of the next page
+	End       bool      `json:"end"`                // true if no event came after this page when it was read
 	// Scanned is set for a query. All events up to this position were examined, or down to it if Backward.
 	Scanned      *uint64 `json:"scanned,omitempty"`
-	LastVersion  *int64  `json:"last_version,omitempty"`  // of the stream, when one was read
-	LastPosition uint64  `json:"last_position,omitempty"` // of the store
-	Erasures     uint64  `json:"erasures,omitempty"`      // for all and query: the number of erased streams
-	Applied      uint64  `json:"applied"`                 // Raft index the serving node had applied
-	// History identifies the events up to Next, and AfterHistory those up to the request's After. A reader that
-	// keeps the former with its position compares it with the latter when it resumes. They are set for all
-	// and query, forward, and are empty if unknown.
-	History      History `json:"history,omitempty"`
+	LastVersion  *int64  `json:"last_version,omitempty"`  // the stream's last version, if a stream was read
+	LastPosition uint64  `json:"last_position,omitempty"` // the position of the store's last event
+	Erasures     uint64  `json:"erasures,omitempty"`      // in read.all and read.query: the number of erased streams
+	Applied      uint64  `json:"applied"`                 // the Raft index that the answering node had applied
+	// History identifies the events up to Next. Keep it with your position, and compare it with AfterHistory when you
+	// resume. It is set by a forward read.all or read.query, and is empty if unknown.
+	History History `json:"history,omitempty"`
+	// AfterHistory identifies the events up to the request's After. If it differs from the History that you kept, the
+	// store has gone back in time. It is set by a forward read.all or read.query, and is empty if unknown.
 	AfterHistory History `json:"after_history,omitempty"`
 }
 
@@ -168,56 +171,57 @@ type StreamsRequest struct {
 	ReadOptions
 	After  string `json:"after,omitempty"`  // continue after this name
 	Prefix string `json:"prefix,omitempty"` // only names with this prefix
-	Limit  int    `json:"limit,omitempty"`  // 1 to 10,000; default 100
+	Limit  int    `json:"limit,omitempty"`  // the most streams to return, 1 to 10,000; default 100
 }
 
 // StreamInfo describes one stream.
 type StreamInfo struct {
-	Name    string `json:"name"`
-	Events  uint64 `json:"events"`
-	Version int64  `json:"version"` // of the last event
+	Name    string `json:"name"`    // the stream's name
+	Events  uint64 `json:"events"`  // the number of events that readers can see
+	Version int64  `json:"version"` // the version of the stream's last event
 }
 
 // StreamsResponse is a page of streams.
 type StreamsResponse struct {
 	Reply
-	Store   string       `json:"store,omitempty"`
-	Streams []StreamInfo `json:"streams"`
-	Next    string       `json:"next,omitempty"` // the After of the next page
-	End     bool         `json:"end"`
-	Applied uint64       `json:"applied"`
+	Store   string       `json:"store,omitempty"` // the store's name
+	Streams []StreamInfo `json:"streams"`         // the streams that exist, in name order
+	Next    string       `json:"next,omitempty"`  // the After of the next page
+	End     bool         `json:"end"`             // true if no stream comes after this page
+	Applied uint64       `json:"applied"`         // the Raft index that the answering node had applied
 }
 
 // InfoRequest asks for information about a store.
 type InfoRequest struct {
 	ReadOptions
-	// At is the position whose History is wanted, or 0 for the last position. A node of 0.4.0 refuses the field.
+	// At is the position whose history is wanted, or 0 for the last position. A node of 0.4.0 refuses the field.
 	At uint64 `json:"at,omitempty"`
 }
 
 // StoreInfoResponse describes a store as the serving node sees it.
 type StoreInfoResponse struct {
 	Reply
-	Store        string   `json:"store,omitempty"`
-	Incarnation  uint64   `json:"incarnation"`
-	Leader       string   `json:"leader"` // node name; empty while there is none
-	Term         uint64   `json:"term"`
-	Asleep       bool     `json:"asleep,omitempty"` // closed until its next write; Leader is where it will wake
-	Node         string   `json:"node"`             // the node that answered
-	Members      []string `json:"members"`
+	Store        string   `json:"store,omitempty"`   // the store's name
+	Incarnation  uint64   `json:"incarnation"`       // the store's incarnation, which grows when its name is reused
+	Leader       string   `json:"leader"`            // the leader's node name; empty while there is none
+	Term         uint64   `json:"term"`              // the store's Raft term
+	Asleep       bool     `json:"asleep,omitempty"`  // true if closed until its next write; it wakes at Leader
+	Node         string   `json:"node"`              // the node that answered
+	Members      []string `json:"members"`           // the names of the nodes that have a voting replica
 	Readers      []string `json:"readers,omitempty"` // nodes whose replicas never vote
-	Streams      uint64   `json:"streams"`
-	Events       uint64   `json:"events"`
-	LastPosition uint64   `json:"last_position"`
-	DiskBytes    int64    `json:"disk_bytes"` // size of this node's replica, without the shared log
-	// Bytes is the part of DiskBytes that is in use, plus data that is yet to be written. Limits.MaxBytes
-	// applies to it.
+	Streams      uint64   `json:"streams"`           // the number of streams ever written, including deleted ones
+	Events       uint64   `json:"events"`            // the number of events ever appended, including deleted ones
+	LastPosition uint64   `json:"last_position"`     // the position of the store's last event
+	DiskBytes    int64    `json:"disk_bytes"`        // size of this node's replica, without the shared log
+	// Bytes is the part of DiskBytes that is in use, plus data that is yet to be written. The store's limit
+	// Limits.MaxBytes applies to it.
 	Bytes  int64  `json:"bytes"`
-	Limits Limits `json:"limits,omitzero"`
-	// Restoring reports that a backup is being restored. Meanwhile the store refuses all other writes and reads.
+	Limits Limits `json:"limits,omitzero"` // the store's own limits
+	// Restoring is true while a backup is being restored. Meanwhile the store refuses other requests, except read.info
+	// and read.backup.
 	Restoring bool   `json:"restoring,omitempty"`
-	Applied   uint64 `json:"applied"`
-	// History identifies the events up to InfoRequest.At. It is empty if At is beyond LastPosition.
+	Applied   uint64 `json:"applied"` // the Raft index that the answering node had applied
+	// History identifies the events up to the request's At. It is empty if At is beyond LastPosition.
 	History History `json:"history,omitempty"`
 }
 

@@ -2,11 +2,10 @@ package api
 
 import "time"
 
-// Revision numbers the changes of the leadership table, the cluster's single record of which node leads each
-// store. Term is the term of the node that numbers the changes, and N counts from 1 within that term.
+// Revision numbers the changes of the leadership table, the cluster's single record of which node leads each store.
 type Revision struct {
-	Term uint64 `json:"term"`
-	N    uint64 `json:"n"`
+	Term uint64 `json:"term"` // the term of the node that numbers the changes
+	N    uint64 `json:"n"`    // the number of the change within that term, from 1
 }
 
 // LeadersRequest asks which node leads each store.
@@ -14,12 +13,10 @@ type LeadersRequest struct {
 	// After selects only the entries that have changed since this revision. If the revision is not known any
 	// more, the whole table is returned.
 	After *Revision `json:"after,omitempty"`
-	// WaitMS is how long to wait for a change after the revision: 0 to MaxWait.
-	WaitMS int `json:"wait_ms,omitempty"`
-	// AfterStore and Limit ask for a page of the whole table in name order: up to Limit stores after
-	// AfterStore. Limit 0 means as many as fit into a message.
-	AfterStore string `json:"after_store,omitempty"`
-	Limit      int    `json:"limit,omitempty"`
+	// WaitMS is how long to wait for a change after the revision, 0 to MaxWait ms.
+	WaitMS     int    `json:"wait_ms,omitempty"`
+	AfterStore string `json:"after_store,omitempty"` // continue the whole table after this store's name
+	Limit      int    `json:"limit,omitempty"`       // the most stores on a page; 0 means as many as fit into a message
 	// Awake omits stores that are asleep or stranded from the whole table. A list of changes still includes
 	// stores that fall asleep.
 	Awake bool `json:"awake,omitempty"`
@@ -71,23 +68,22 @@ var AlertKinds = []string{
 
 // Alert is something that a person should look at.
 type Alert struct {
-	Kind      string    `json:"kind"`
-	Subject   string    `json:"subject"`   // the node or store concerned; if several, their number
-	Value     float64   `json:"value"`     // what was measured
-	Threshold float64   `json:"threshold"` // the value at which the alert is raised
-	Since     time.Time `json:"since"`
+	Kind      string    `json:"kind"`             // the kind of alert, such as AlertNoLeader or AlertDisk
+	Subject   string    `json:"subject"`          // the node or store concerned; if several, their number
+	Value     float64   `json:"value"`            // what was measured
+	Threshold float64   `json:"threshold"`        // the value at which the alert is raised
+	Since     time.Time `json:"since"`            // when the problem began
 	Text      string    `json:"text"`             // what it means and what to do
 	Run       string    `json:"run,omitempty"`    // a command that helps; Text ends with it
-	Stores    []string  `json:"stores,omitempty"` // the first few, if several stores are concerned
+	Stores    []string  `json:"stores,omitempty"` // the first few stores, if several are concerned
 }
 
 // AlertsResponse is all alerts that are raised now, the worst first.
 type AlertsResponse struct {
 	Reply
-	Alerts []Alert `json:"alerts"`
-	// Thresholds has, for each kind, the value at which an alert is raised.
-	Thresholds map[string]float64 `json:"thresholds"`
-	By         string             `json:"by"` // the node that watches the cluster; empty if none does
+	Alerts     []Alert            `json:"alerts"`     // the raised alerts, the worst first
+	Thresholds map[string]float64 `json:"thresholds"` // the value at which an alert is raised, by kind
+	By         string             `json:"by"`         // the node that watches the cluster; empty if none does
 }
 
 // AlertEvent is published on es.cluster.event.alert.<kind> when an alert is raised or cleared.
@@ -110,10 +106,10 @@ const (
 
 // Move is a planned transfer of a store's leadership to another node.
 type Move struct {
-	Store string `json:"store"`
-	From  string `json:"from"`
-	To    string `json:"to"`
-	Why   string `json:"why"`
+	Store string `json:"store"` // the store's name
+	From  string `json:"from"`  // the node that leads the store now
+	To    string `json:"to"`    // the node that is to lead it
+	Why   string `json:"why"`   // the reason for the move, for people
 }
 
 // BalanceRequest asks for leaderships and replicas to be spread at once.
@@ -124,19 +120,18 @@ type BalanceRequest struct {
 // BalanceResponse says which leaderships and replicas move, or would.
 type BalanceResponse struct {
 	Reply
-	Planned bool   `json:"planned,omitempty"`
-	Moves   []Move `json:"moves"`
+	Planned bool   `json:"planned,omitempty"` // true if the request asked for a plan, and nothing was moved
+	Moves   []Move `json:"moves"`             // the transfers of leadership
 	// Homes counts the sleeping stores that are assigned another node to wake at. Up to 1,000 of them are
 	// listed at the end of Moves.
 	Homes int `json:"homes,omitempty"`
 	// Reason explains why no leadership moves now although some should. It is empty if nothing prevents the moves.
-	Reason string `json:"reason,omitempty"`
-	// Replicas counts the replicas that move. ReplicaMoves has the first 1,000 stores, and ReplicaReason is
-	// like Reason, for replicas.
-	Replicas      int           `json:"replicas,omitempty"`
-	ReplicaMoves  []ReplicaMove `json:"replica_moves,omitempty"`
-	ReplicaReason string        `json:"replica_reason,omitempty"`
-	ZoneRisks     []ZoneRisk    `json:"zone_risks,omitempty"` // zones whose loss would stop stores even after the moves
+	Reason       string        `json:"reason,omitempty"`
+	Replicas     int           `json:"replicas,omitempty"`      // the number of replicas that move
+	ReplicaMoves []ReplicaMove `json:"replica_moves,omitempty"` // the moves of replicas, for the first 1,000 stores
+	// ReplicaReason explains why no replica moves now although some should.
+	ReplicaReason string     `json:"replica_reason,omitempty"`
+	ZoneRisks     []ZoneRisk `json:"zone_risks,omitempty"` // zones whose loss would stop stores even after all moves
 }
 
 // Values of ClusterSettings.Balance.

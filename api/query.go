@@ -8,30 +8,32 @@ import (
 // Query selects the events that match at least one of its items, or all events. Reads and conditions use the
 // same queries.
 type Query struct {
-	Items []QueryItem `json:"items,omitempty"` // 1 to MaxQueryItems
-	All   bool        `json:"all,omitempty"`   // every event, instead of items
+	Items []QueryItem `json:"items,omitempty"` // 1 to MaxQueryItems items, of which an event must match one
+	All   bool        `json:"all,omitempty"`   // select every event, instead of Items
 }
 
 // QueryItem matches an event that is of one of the types (or of a type that begins with one of TypePrefixes),
 // has all of the tags, and lies in a stream whose name begins with one of StreamPrefixes. An empty field
 // matches everything; at least one of the four is needed.
 type QueryItem struct {
+	// Types lists the types that match, in addition to those that TypePrefixes selects.
 	Types          []string `json:"types,omitempty"`
-	TypePrefixes   []string `json:"type_prefixes,omitempty"`
-	Tags           []string `json:"tags,omitempty"`
-	StreamPrefixes []string `json:"stream_prefixes,omitempty"`
+	TypePrefixes   []string `json:"type_prefixes,omitempty"`   // a type that begins with one of these matches
+	Tags           []string `json:"tags,omitempty"`            // the event has all of these tags
+	StreamPrefixes []string `json:"stream_prefixes,omitempty"` // the stream's name begins with one of these
 }
 
 // Condition is what must hold for an append to be written. It is exactly one of: Stream with
 // Version, or Query with After.
 type Condition struct {
-	// Stream is checked before any event of the append is written. The append need not write to it.
+	// Stream names the stream whose version is checked before the append. The append need not write to it.
 	Stream string `json:"stream,omitempty"`
-	// Version is what the stream's last version must be: exactly n, ExpectNoStream or ExpectExists.
+	// Version is what the stream's last version must be: an exact version, ExpectNoStream (the stream must not exist)
+	// or ExpectExists (it must exist).
 	Version *int64 `json:"version,omitempty"`
 	// Query makes the append fail if a matching event comes after the position After.
 	Query *Query `json:"query,omitempty"`
-	After uint64 `json:"after,omitempty"` // a position, exclusive; 0 checks the whole store
+	After uint64 `json:"after,omitempty"` // only events after this position count; 0 checks the whole store
 }
 
 // Check reports the first thing that is wrong with the query. at names the query in the error.

@@ -71,6 +71,7 @@ var hears = map[string]Roles{
 
 // Grant gives a user a role.
 type Grant struct {
+	// Role is Reader, Writer, Consumer, Admin, Provisioner, Monitor or ClusterAdmin.
 	Role Role `json:"role"`
 	// Stores lists the stores that the role applies to, as names or as patterns in which * stands for any
 	// characters. It is empty for monitor and cluster-admin, which apply to the cluster.

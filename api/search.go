@@ -32,8 +32,8 @@ const (
 // event or none.
 type EventRequest struct {
 	ReadOptions
-	Position uint64 `json:"position,omitempty"`
-	ID       string `json:"id,omitempty"`
+	Position uint64 `json:"position,omitempty"` // the event's position, from 1
+	ID       string `json:"id,omitempty"`       // the event's id, instead of Position
 	// Source is the source of a CloudEvent, whose id is unique only within its source. If the source has no
 	// event with the id, an event without a source is looked up instead.
 	Source string `json:"source,omitempty"`
@@ -56,12 +56,15 @@ func (r *EventRequest) Check() *Error {
 type SearchRequest struct {
 	ReadOptions
 	QueryItem
-	Stream   string     `json:"stream,omitempty"`
-	Contains []string   `json:"contains,omitempty"` // see Containing
-	FromTime *time.Time `json:"from_time,omitempty"`
-	Backward bool       `json:"backward,omitempty"`
-	From     *uint64    `json:"from,omitempty"`  // the Next of the previous page
-	Limit    int        `json:"limit,omitempty"` // 1 to MaxSearchLimit, which is the default
+	Stream string `json:"stream,omitempty"` // search only this stream
+	// Contains lists up to MaxSearchTexts texts. Each must occur in the event's stream, id, type, tags, data or
+	// metadata. Case is ignored.
+	Contains []string   `json:"contains,omitempty"`
+	FromTime *time.Time `json:"from_time,omitempty"` // skip events that happened before this time
+	Backward bool       `json:"backward,omitempty"`  // search from the newest event
+	From     *uint64    `json:"from,omitempty"`      // the Next of the previous page
+	// Limit is the most events to return, 1 to MaxSearchLimit; default MaxSearchLimit.
+	Limit int `json:"limit,omitempty"`
 }
 
 // Check reports the first thing that is wrong with the request.
@@ -91,24 +94,24 @@ func (r *SearchRequest) Check() *Error {
 // SearchResponse is a page of a search.
 type SearchResponse struct {
 	Reply
-	Store  string         `json:"store,omitempty"`
-	Events []EventSummary `json:"events"`
+	Store  string         `json:"store,omitempty"` // the store's name
+	Events []EventSummary `json:"events"`          // the matches; may be empty although End is false
 	// Next is the last position that was examined. In a search of one stream, it is the next version to examine.
 	Next         uint64 `json:"next"`
-	End          bool   `json:"end"` // no events are left to examine
-	LastPosition uint64 `json:"last_position"`
+	End          bool   `json:"end"`           // true if no events are left to examine
+	LastPosition uint64 `json:"last_position"` // the position of the store's last event
 }
 
 // EventSummary is an event without its metadata, and with the beginning of its data.
 type EventSummary struct {
-	Position uint64    `json:"position"`
-	Stream   string    `json:"stream"`
-	Version  uint64    `json:"version"`
-	ID       string    `json:"id"`
-	Type     string    `json:"type"`
-	Time     time.Time `json:"time"`
-	Tags     []string  `json:"tags,omitempty"`
-	Bytes    int       `json:"bytes"`                    // of the data
+	Position uint64    `json:"position"`                 // the event's position in the store
+	Stream   string    `json:"stream"`                   // the name of the event's stream
+	Version  uint64    `json:"version"`                  // the event's version in its stream
+	ID       string    `json:"id"`                       // the event's id
+	Type     string    `json:"type"`                     // the event's type
+	Time     time.Time `json:"time"`                     // when the event happened
+	Tags     []string  `json:"tags,omitempty"`           // the labels that queries can select
+	Bytes    int       `json:"bytes"`                    // the size of the event's data, in bytes
 	Preview  []byte    `json:"preview_base64,omitempty"` // the first MaxPreview bytes of the data
 }
 
@@ -220,13 +223,13 @@ func codeUnit(text []byte) (unit rune, ok bool) {
 // TypesRequest asks which types of events a store has had.
 type TypesRequest struct {
 	ReadOptions
-	Prefix string `json:"prefix,omitempty"`
+	Prefix string `json:"prefix,omitempty"` // only types with this prefix
 }
 
 // TypesResponse lists the types in order.
 type TypesResponse struct {
 	Reply
-	Store   string   `json:"store,omitempty"`
-	Types   []string `json:"types"`
-	TooMany bool     `json:"too_many,omitempty"` // there are more than MaxListedTypes, and none is listed
+	Store   string   `json:"store,omitempty"`    // the store's name
+	Types   []string `json:"types"`              // the types, including those of deleted events
+	TooMany bool     `json:"too_many,omitempty"` // true if there are more than MaxListedTypes; none is listed then
 }

@@ -12,9 +12,9 @@ type SnapshotPutRequest struct {
 	Version uint64 `json:"version"`
 	// Type names the kind of state and its format, in at most MaxEventType bytes.
 	Type       string          `json:"type,omitempty"`
-	Data       json.RawMessage `json:"data,omitempty"`        // kept as sent
-	DataBase64 []byte          `json:"data_base64,omitempty"` // instead of data, for bytes that are not JSON
-	Metadata   json.RawMessage `json:"metadata,omitempty"`    // a JSON object
+	Data       json.RawMessage `json:"data,omitempty"`        // the state as any JSON, kept as sent
+	DataBase64 []byte          `json:"data_base64,omitempty"` // the state as bytes that are not JSON, instead of Data
+	Metadata   json.RawMessage `json:"metadata,omitempty"`    // a JSON object; with the state, at most 1 MiB
 	// Keep is how many of the newest snapshots are kept. 0 keeps all, up to MaxSnapshots.
 	Keep int `json:"keep,omitempty"`
 }
@@ -22,41 +22,41 @@ type SnapshotPutRequest struct {
 // SnapshotPutResponse is the result of a put.
 type SnapshotPutResponse struct {
 	Reply
-	Store    string `json:"store,omitempty"`
-	Stream   string `json:"stream,omitempty"`
-	Version  uint64 `json:"version"`
-	Replaced bool   `json:"replaced,omitempty"` // a snapshot of that version existed
-	Dropped  int    `json:"dropped,omitempty"`  // older snapshots dropped because of Keep
+	Store    string `json:"store,omitempty"`    // the store's name
+	Stream   string `json:"stream,omitempty"`   // the stream's name
+	Version  uint64 `json:"version"`            // the version of the stored snapshot
+	Replaced bool   `json:"replaced,omitempty"` // true if a snapshot of that version existed
+	Dropped  int    `json:"dropped,omitempty"`  // the number of older snapshots dropped because of Keep
 }
 
 // SnapshotDeleteRequest drops snapshots of a stream: one, those up to a version, or all.
 type SnapshotDeleteRequest struct {
-	Version *uint64 `json:"version,omitempty"` // only this one
-	UpTo    *uint64 `json:"up_to,omitempty"`   // this one and older ones
+	Version *uint64 `json:"version,omitempty"` // drop only the snapshot of this version
+	UpTo    *uint64 `json:"up_to,omitempty"`   // drop the snapshots up to and including this version
 }
 
-// SnapshotDeleteResponse says how many were dropped.
+// SnapshotDeleteResponse reports how many snapshots were dropped.
 type SnapshotDeleteResponse struct {
 	Reply
-	Store   string `json:"store,omitempty"`
-	Stream  string `json:"stream,omitempty"`
-	Deleted int    `json:"deleted"`
+	Store   string `json:"store,omitempty"`  // the store's name
+	Stream  string `json:"stream,omitempty"` // the stream's name
+	Deleted int    `json:"deleted"`          // the number of snapshots dropped
 }
 
 // SnapshotRequest reads the newest snapshot of a stream, or the newest that is not above a version.
 type SnapshotRequest struct {
 	ReadOptions
-	At *uint64 `json:"at,omitempty"` // at most this version; if nil, the newest
+	At *uint64 `json:"at,omitempty"` // the highest version to consider; if nil, the newest is returned
 }
 
 // Snapshot is a stored state of an aggregate.
 type Snapshot struct {
-	Version    uint64          `json:"version"`
-	Type       string          `json:"type,omitempty"`
-	Time       time.Time       `json:"time"`
-	Data       json.RawMessage `json:"data,omitempty"`
-	DataBase64 []byte          `json:"data_base64,omitempty"`
-	Metadata   json.RawMessage `json:"metadata,omitempty"`
+	Version    uint64          `json:"version"`               // the version of the last event in the state
+	Type       string          `json:"type,omitempty"`        // the kind of state and its format
+	Time       time.Time       `json:"time"`                  // when the snapshot was stored
+	Data       json.RawMessage `json:"data,omitempty"`        // the state, if it is JSON
+	DataBase64 []byte          `json:"data_base64,omitempty"` // the state, if it is not JSON
+	Metadata   json.RawMessage `json:"metadata,omitempty"`    // the snapshot's metadata, a JSON object
 }
 
 // Body returns the snapshot's data as bytes, whichever of the two forms holds it.
@@ -70,10 +70,10 @@ func (s *Snapshot) Body() []byte {
 // SnapshotResponse is one snapshot.
 type SnapshotResponse struct {
 	Reply
-	Store    string    `json:"store,omitempty"`
-	Stream   string    `json:"stream,omitempty"`
-	Snapshot *Snapshot `json:"snapshot,omitempty"`
-	Applied  uint64    `json:"applied"`
+	Store    string    `json:"store,omitempty"`    // the store's name
+	Stream   string    `json:"stream,omitempty"`   // the stream's name
+	Snapshot *Snapshot `json:"snapshot,omitempty"` // the newest snapshot that the request allows
+	Applied  uint64    `json:"applied"`            // the Raft index that the answering node had applied
 }
 
 // SnapshotsRequest lists the snapshots of a stream, newest first.
@@ -81,19 +81,19 @@ type SnapshotsRequest struct{ ReadOptions }
 
 // SnapshotInfo describes a snapshot without its data.
 type SnapshotInfo struct {
-	Version uint64    `json:"version"`
-	Type    string    `json:"type,omitempty"`
-	Time    time.Time `json:"time"`
-	Bytes   int       `json:"bytes"` // of data
+	Version uint64    `json:"version"`        // the version of the last event in the state
+	Type    string    `json:"type,omitempty"` // the kind of state and its format
+	Time    time.Time `json:"time"`           // when the snapshot was stored
+	Bytes   int       `json:"bytes"`          // the size of the state, in bytes
 }
 
 // SnapshotsResponse lists snapshots, newest first.
 type SnapshotsResponse struct {
 	Reply
-	Store     string         `json:"store,omitempty"`
-	Stream    string         `json:"stream,omitempty"`
-	Snapshots []SnapshotInfo `json:"snapshots"`
-	Applied   uint64         `json:"applied"`
+	Store     string         `json:"store,omitempty"`  // the store's name
+	Stream    string         `json:"stream,omitempty"` // the stream's name
+	Snapshots []SnapshotInfo `json:"snapshots"`        // the stream's snapshots, newest first
+	Applied   uint64         `json:"applied"`          // the Raft index that the answering node had applied
 }
 
 // Check reports the first thing that is wrong with the request.

@@ -19,10 +19,10 @@ const MaxStoreErasureFollowers = 100
 
 // StoreErasure records that a store was erased, together with all earlier stores of the same name.
 type StoreErasure struct {
-	Store       string    `json:"store"`
+	Store       string    `json:"store"`       // the store's name
 	Incarnation uint64    `json:"incarnation"` // this incarnation and all earlier ones are erased
-	Position    uint64    `json:"position"`    // in the config store
-	Time        time.Time `json:"time"`
+	Position    uint64    `json:"position"`    // the erasure's position in the config store
+	Time        time.Time `json:"time"`        // when the store was erased
 }
 
 // Event returns the erasure as consumers and webhooks receive it. Its stream is the store's name.
@@ -40,17 +40,18 @@ type StoreEraseRequest struct {
 	// Incarnation is the last incarnation to erase. A later store of the name is not touched.
 	Incarnation uint64 `json:"incarnation,omitempty"`
 	// Deleted erases only stores that are deleted already. A store that exists is not touched.
-	Deleted         bool   `json:"deleted,omitempty"`
-	ExpectedVersion *int64 `json:"expected_version,omitempty"` // of the record; -1: the store must not exist
+	Deleted bool `json:"deleted,omitempty"`
+	// ExpectedVersion is the version that the store's record must have; -1 means that the store must not exist.
+	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 }
 
 // StoreEraseResponse confirms that the erasure is recorded. Whether the data is gone from the nodes' files is
 // reported by a StoreErasedResponse.
 type StoreEraseResponse struct {
 	Reply
-	Erasure StoreErasure `json:"erasure"`
+	Erasure StoreErasure `json:"erasure"`           // the record of the store's erasure
 	Changed bool         `json:"changed"`           // false if the store was already erased
-	Deleted bool         `json:"deleted,omitempty"` // the store existed until this request
+	Deleted bool         `json:"deleted,omitempty"` // true if the store existed until this request
 }
 
 // StoreErasedRequest asks every node for its progress with the newest erasure of a store name.
@@ -62,19 +63,18 @@ type StoreErasedRequest struct {
 // StoreErasedResponse is the proof of a store's erasure.
 type StoreErasedResponse struct {
 	Reply
-	Erasure StoreErasure  `json:"erasure"`
-	Gone    bool          `json:"gone"` // every node reports ErasureGone
-	Nodes   []ErasureNode `json:"nodes,omitempty"`
-	// Later is the incarnation of the newest store of the name, if that store is not erased. Exists reports
-	// that it is not deleted either.
+	Erasure StoreErasure  `json:"erasure"`         // the newest erasure of a store of this name
+	Gone    bool          `json:"gone"`            // true if every node reports ErasureGone
+	Nodes   []ErasureNode `json:"nodes,omitempty"` // each node's progress; left out with ListOnly
+	// Later is the incarnation of the newest store of the name, if that store is not erased.
 	Later  uint64 `json:"later,omitempty"`
-	Exists bool   `json:"exists,omitempty"`
+	Exists bool   `json:"exists,omitempty"` // true if the store that Later names is not deleted either
 	// Followers lists the followers that have acknowledged this erasure, in name order. It is nil for a user
 	// who may neither erase the store nor list its subscriptions.
 	Followers []string `json:"followers,omitzero"`
-	// Awaited lists the followers of patterns that have not, with the state FollowerOwing or FollowerUnknown.
+	// Awaited lists the followers of patterns whose state for this erasure is FollowerOwing or FollowerUnknown.
 	Awaited []ErasureFollower `json:"awaited,omitempty"`
-	// FollowersUnknown is as in ErasedResponse, for Awaited.
+	// FollowersUnknown is why Awaited may lack followers. It is empty if the list is complete.
 	FollowersUnknown string `json:"followers_unknown,omitempty"`
 	// Backup is the last backup that was reported for the name, if it is of an erased incarnation.
 	Backup *GoodBackup `json:"backup,omitempty"`
@@ -85,9 +85,10 @@ type StoreErasuresRequest struct {
 	ReadOptions
 	Stores   string `json:"stores,omitempty"`   // a name, or a pattern as in roles; default *
 	Follower string `json:"follower,omitempty"` // omit the erasures that this follower has acknowledged
-	After    uint64 `json:"after,omitempty"`    // exclusive position to continue from
-	Limit    int    `json:"limit,omitempty"`    // 1 to 10,000; default 100; a page has MaxErasures at most
-	WaitMS   int    `json:"wait_ms,omitempty"`  // how long to wait for a first erasure
+	After    uint64 `json:"after,omitempty"`    // start after this position of the config store
+	// Limit is the most erasures to return, 1 to 10,000; default 100. A page never has more than MaxErasures.
+	Limit  int `json:"limit,omitempty"`
+	WaitMS int `json:"wait_ms,omitempty"` // how long to wait for an erasure, 0 to MaxWait ms
 }
 
 // Check reports the first thing that is wrong with the pattern or the follower.
@@ -106,15 +107,15 @@ func (r *StoreErasuresRequest) Check() *Error {
 // StoreErasuresResponse is a page of erasures. It may be empty although End is false.
 type StoreErasuresResponse struct {
 	Reply
-	Erasures []StoreErasure `json:"erasures"`
-	Next     uint64         `json:"next"` // After of the next request
-	End      bool           `json:"end"`  // there are no further erasures at present
+	Erasures []StoreErasure `json:"erasures"` // up to MaxErasures erasures, in position order
+	Next     uint64         `json:"next"`     // the After of the next request
+	End      bool           `json:"end"`      // true if there are no further erasures at present
 }
 
 // StoreErasedAckRequest acknowledges that a follower has processed a store's erasures up to an incarnation.
 type StoreErasedAckRequest struct {
-	Follower    string `json:"follower"` // named like a subscription, but no subscription need exist
-	Incarnation uint64 `json:"incarnation"`
+	Follower    string `json:"follower"`    // the follower's name, formed like a subscription's; none need exist
+	Incarnation uint64 `json:"incarnation"` // the last incarnation whose erasure it has processed
 }
 
 // Check reports the first thing that is wrong with the request.
@@ -139,7 +140,7 @@ func checkFollower(name string) *Error {
 // decreases.
 type StoreErasedAckResponse struct {
 	Reply
-	Store       string `json:"store"`
-	Follower    string `json:"follower"`
-	Incarnation uint64 `json:"incarnation"`
+	Store       string `json:"store"`       // the store's name
+	Follower    string `json:"follower"`    // the follower's name
+	Incarnation uint64 `json:"incarnation"` // the last incarnation whose erasure it has acknowledged
 }

@@ -8,48 +8,52 @@ const TypeStreamState = "io.quorate.v1.stream_state_response"
 // DeleteStreamRequest deletes a stream, after which its events cannot be read. If the stream is written
 // again, its versions continue where they ended. Positions do not change.
 type DeleteStreamRequest struct {
-	ExpectedVersion *int64 `json:"expected_version,omitempty"` // the stream's last version, or ExpectExists
-	Hard            bool   `json:"hard,omitempty"`             // a tombstone: the stream can never be written again
+	// ExpectedVersion is the stream's exact last version, -2 (any, the default) or -4 (must exist).
+	ExpectedVersion *int64 `json:"expected_version,omitempty"`
+	Hard            bool   `json:"hard,omitempty"` // delete forever: the stream can never be written again
 }
 
 // TruncateStreamRequest deletes the oldest events of a stream.
 type TruncateStreamRequest struct {
-	Before          uint64 `json:"before"` // first version to keep; a later request cannot lower it
+	Before uint64 `json:"before"` // first version to keep; a later request cannot lower it
+	// ExpectedVersion is the stream's exact last version, -2 (any, the default) or -4 (must exist).
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 }
 
 // StreamMetadataRequest replaces a stream's metadata. An omitted limit means no limit. The stream need not
 // exist yet.
 type StreamMetadataRequest struct {
-	MaxAge          uint64          `json:"max_age,omitempty"`   // seconds; older events are deleted
-	MaxCount        uint64          `json:"max_count,omitempty"` // only this many of the newest events are kept
-	Custom          json.RawMessage `json:"custom,omitempty"`    // any JSON object, at most MaxStreamMetadata bytes
-	ExpectedVersion *int64          `json:"expected_version,omitempty"`
+	MaxAge   uint64          `json:"max_age,omitempty"`   // events older than this many seconds are deleted
+	MaxCount uint64          `json:"max_count,omitempty"` // only this many of the newest events are kept
+	Custom   json.RawMessage `json:"custom,omitempty"`    // any JSON object, at most MaxStreamMetadata bytes
+	// ExpectedVersion is the stream's exact last version, -1 (must not exist), -2 (any, the default) or -4 (must
+	// exist).
+	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 }
 
 // StreamState is the state of a stream apart from its events.
 type StreamState struct {
-	Stream       string          `json:"stream"`
-	FirstVersion uint64          `json:"first_version"`    // of the first remaining event; Version+1 if none remains
-	Version      int64           `json:"version"`          // of the last event ever written; -1 if none was
-	Deleted      bool            `json:"deleted"`          // soft-deleted; the next append recreates it at Version+1
-	Tombstoned   bool            `json:"tombstoned"`       // hard-deleted; appends are refused forever
-	Erased       bool            `json:"erased,omitempty"` // implies Tombstoned
-	MaxAge       uint64          `json:"max_age,omitempty"`
-	MaxCount     uint64          `json:"max_count,omitempty"`
-	Custom       json.RawMessage `json:"custom,omitempty"`
+	Stream       string          `json:"stream"`              // the stream's name
+	FirstVersion uint64          `json:"first_version"`       // the first remaining version, or Version + 1 if none
+	Version      int64           `json:"version"`             // the last version ever written; -1 if there was none
+	Deleted      bool            `json:"deleted"`             // true if soft-deleted; the next append recreates it
+	Tombstoned   bool            `json:"tombstoned"`          // true if hard-deleted; appends are refused forever
+	Erased       bool            `json:"erased,omitempty"`    // true if the stream was erased, which implies Tombstoned
+	MaxAge       uint64          `json:"max_age,omitempty"`   // events older than this many seconds are deleted
+	MaxCount     uint64          `json:"max_count,omitempty"` // only this many of the newest events are kept
+	Custom       json.RawMessage `json:"custom,omitempty"`    // the stream's own metadata, a JSON object
 }
 
 // StreamStateResponse answers write.delete, write.truncate, write.metadata and read.metadata.
 type StreamStateResponse struct {
 	Reply
-	Store string `json:"store,omitempty"`
+	Store string `json:"store,omitempty"` // the store's name
 	StreamState
-	Changed bool   `json:"changed"` // false if the write changed nothing, as after a retry
-	Applied uint64 `json:"applied,omitempty"`
+	Changed bool   `json:"changed"`           // false for a read, and if the write changed nothing, as after a retry
+	Applied uint64 `json:"applied,omitempty"` // in a read: the Raft index that the answering node had applied
 }
 
-// StreamStateRequest asks for a stream's StreamState.
+// StreamStateRequest asks for the state of a stream apart from its events.
 type StreamStateRequest struct{ ReadOptions }
 
 // Limits of a stream's metadata.

@@ -16,7 +16,8 @@ type SubscriptionConfig struct {
 	After   uint64 `json:"after,omitempty"`    // start after this position; 0 starts at the first event
 	FromEnd bool   `json:"from_end,omitempty"` // start after the last event that exists at creation
 	Query   *Query `json:"query,omitempty"`    // deliver only matching events; if nil, every event
-	// AckWaitMS is how long an event may stay unacknowledged before it is delivered again. Default: 30,000.
+	// AckWaitMS is how many milliseconds an event may stay unacknowledged before it is delivered again, up to a day.
+	// Default: 30,000.
 	AckWaitMS int `json:"ack_wait_ms,omitempty"`
 	// MaxInFlight limits the events that are delivered and not acknowledged. Default: 1,000.
 	MaxInFlight int `json:"max_in_flight,omitempty"`
@@ -29,17 +30,17 @@ type SubscriptionConfig struct {
 	// Ack is AckExplicit (the default), or AckNone, with which a delivery counts as an acknowledgement.
 	Ack         string `json:"ack,omitempty"`
 	Description string `json:"description,omitempty"` // free text, at most 256 bytes
-	// FromTime starts the subscription at the first event that happened at or after this time, or after the
-	// last event if there is none. Events that happened earlier are skipped. Once the subscription is
-	// created, After holds the resulting position.
+	// FromTime starts the subscription at the first event that happened at or after this time, or after the last event
+	// if there is none. It skips events that happened earlier. Once the subscription is created, After holds the
+	// resulting position.
 	FromTime *time.Time `json:"from_time,omitempty"`
 	// FromTimeOnly is set by the store. Subscriptions that were created with 0.2.0 lack it, and also deliver
 	// events that happened before FromTime but were appended later.
 	FromTimeOnly bool `json:"from_time_only,omitempty"`
-	// BackoffMS is the pause after an event's first failed delivery. It doubles with each further failure, up
-	// to MaxBackoffMS, or an hour. Default: no pause.
+	// BackoffMS is the pause after an event's first failed delivery, in milliseconds. It doubles with each further
+	// failure, up to MaxBackoffMS. Default: no pause.
 	BackoffMS    int `json:"backoff_ms,omitempty"`
-	MaxBackoffMS int `json:"max_backoff_ms,omitempty"`
+	MaxBackoffMS int `json:"max_backoff_ms,omitempty"` // the longest pause in ms, up to a day; default: an hour
 	// View is set by the store for the entry of a view, which delivers nothing; see ViewRequest.
 	View bool `json:"view,omitempty"`
 }
@@ -59,17 +60,17 @@ const (
 
 // SubscriptionInfo describes a subscription.
 type SubscriptionInfo struct {
-	Name    string             `json:"name"`
-	ID      uint64             `json:"id,omitempty"` // unique in the store and never reused, even for the same name
-	Config  SubscriptionConfig `json:"config"`
-	Created time.Time          `json:"created"`
+	Name    string             `json:"name"`         // the subscription's name
+	ID      uint64             `json:"id,omitempty"` // an id that the store never reuses, even for the same name
+	Config  SubscriptionConfig `json:"config"`       // the subscription's settings
+	Created time.Time          `json:"created"`      // when the subscription was created
 	// Cursor is the position up to which every event is acknowledged, parked, postponed or not selected.
 	Cursor uint64 `json:"cursor"`
 	Lag    uint64 `json:"lag"`    // positions between the cursor and the store's last position
-	Parked uint64 `json:"parked"` // number of parked events; see SubscriptionReplayRequest
-	Acked  uint64 `json:"acked"`  // events acknowledged since it was created
+	Parked uint64 `json:"parked"` // the number of parked events
+	Acked  uint64 `json:"acked"`  // the number of events acknowledged since its creation
 
-	Postponed uint64    `json:"postponed,omitempty"` // postponed events that are not done
+	Postponed uint64    `json:"postponed,omitempty"` // the number of postponed events that are not done
 	NextDue   time.Time `json:"next_due,omitzero"`   // when the first postponed event is due
 
 	// Failing counts the events whose delivery has failed, and that are neither done nor parked. Of
@@ -78,32 +79,34 @@ type SubscriptionInfo struct {
 
 	// Erasures is FollowerDone, FollowerOwing or FollowerUnknown. It is empty for a subscription that
 	// does not follow erasures.
-	Erasures          string    `json:"erasures,omitempty"`
-	ErasuresOwed      uint64    `json:"erasures_owed,omitempty"`
-	ErasuresOwedSince time.Time `json:"erasures_owed_since,omitzero"` // see ErasureFollower.Since
-	// Pattern is set in a list of subscriptions, for a Follower of a pattern. One that has not reached the store
-	// yet has no ID, and the whole store counts as its lag, unless it is known to have caught up.
+	Erasures     string `json:"erasures,omitempty"`
+	ErasuresOwed uint64 `json:"erasures_owed,omitempty"` // the number of erasures that it has not acknowledged
+	// ErasuresOwedSince is the time of the oldest unacknowledged erasure, or of the subscription's creation if that is
+	// later.
+	ErasuresOwedSince time.Time `json:"erasures_owed_since,omitzero"`
+	// Pattern is set in a list of subscriptions, for a follower of a pattern. One that has not reached the store yet
+	// has no ID, and the whole store counts as its lag, unless it is known to have caught up.
 	Pattern string `json:"pattern,omitempty"`
 
-	// Only the leader knows these fields. They are nil in a local read at another node, or if the leader does
-	// not answer.
-	InFlight *int `json:"in_flight,omitempty"` // delivered and not acknowledged
-	Waiting  *int `json:"waiting,omitempty"`   // waiting fetch requests
+	// InFlight counts the events that are delivered and not acknowledged. Only the leader knows it, so it is nil in a
+	// local read at another node, or if the leader does not answer.
+	InFlight *int `json:"in_flight,omitempty"`
+	Waiting  *int `json:"waiting,omitempty"` // the number of waiting fetches; nil whenever InFlight is
 }
 
 // SubscriptionCreateResponse is the result of a create. If the subscription exists with the same config,
 // Created is false. If it exists with another config, the request is refused.
 type SubscriptionCreateResponse struct {
 	Reply
-	Store   string `json:"store,omitempty"`
-	Created bool   `json:"created"`
+	Store   string `json:"store,omitempty"` // the store's name
+	Created bool   `json:"created"`         // false if the subscription already existed with the same config
 	SubscriptionInfo
 }
 
 // SubscriptionFetchRequest asks for events. Concurrent fetches divide the events among them.
 type SubscriptionFetchRequest struct {
-	Limit  int `json:"limit,omitempty"`   // events, 1 to MaxFetch; default 10
-	WaitMS int `json:"wait_ms,omitempty"` // 0 to MaxWait: how long to wait for at least one event
+	Limit  int `json:"limit,omitempty"`   // the most events to return, 1 to MaxFetch; default 10
+	WaitMS int `json:"wait_ms,omitempty"` // how long to wait for an event, 0 to MaxWait ms
 	// Erasures also asks for an event of the type ErasedType for each erased stream, and makes the subscription
 	// a follower of erasures. Such an event comes alone, once no event of its stream is in flight.
 	Erasures bool `json:"erasures,omitempty"`
@@ -112,8 +115,8 @@ type SubscriptionFetchRequest struct {
 // DeliveredEvent is an event with the number of its delivery attempt.
 type DeliveredEvent struct {
 	Event
-	Attempt int `json:"attempt"` // 1 the first time
-	// Due is the time to which the event was postponed; zero if it was not.
+	Attempt int `json:"attempt"` // the number of this delivery attempt, from 1
+	// Due is the time to which the event was postponed, if it was.
 	Due time.Time `json:"due,omitzero"`
 	// Erasure is set for the notice of an erased stream, whose position is 0. It is the erasure's number.
 	Erasure uint64 `json:"erasure,omitempty"`
@@ -122,21 +125,22 @@ type DeliveredEvent struct {
 // SubscriptionFetchResponse is the result of a fetch. Events may be empty.
 type SubscriptionFetchResponse struct {
 	Reply
-	Store        string `json:"store,omitempty"`
-	Subscription string `json:"subscription,omitempty"`
-	// ID identifies the subscription that delivers the events; see SubscriptionAckRequest.
+	Store        string `json:"store,omitempty"`        // the store's name
+	Subscription string `json:"subscription,omitempty"` // the subscription's name
+	// ID identifies the subscription that delivers the events. Send it with an ack or a nack.
 	ID          uint64 `json:"id,omitempty"`
-	Incarnation uint64 `json:"incarnation,omitempty"` // the store's incarnation; see SubscriptionAckRequest
-	// AckWaitMS is the subscription's setting. It is set only with events that need an acknowledgement.
+	Incarnation uint64 `json:"incarnation,omitempty"` // the store's incarnation; send it with an ack or a nack
+	// AckWaitMS is how many milliseconds the consumer has to acknowledge. It is set only with events that need an
+	// acknowledgement.
 	AckWaitMS int              `json:"ack_wait_ms,omitempty"`
-	Events    []DeliveredEvent `json:"events"`
-	Lag       uint64           `json:"lag"`
+	Events    []DeliveredEvent `json:"events"` // the delivered events; empty if none came in time
+	Lag       uint64           `json:"lag"`    // positions between the cursor and the store's last position
 }
 
 // SubscriptionAckRequest acknowledges events by position.
 type SubscriptionAckRequest struct {
-	Positions []uint64 `json:"positions,omitempty"` // at most MaxFetch
-	UpTo      uint64   `json:"up_to,omitempty"`     // every event in flight up to this position
+	Positions []uint64 `json:"positions,omitempty"` // the positions of the processed events; at most MaxFetch
+	UpTo      uint64   `json:"up_to,omitempty"`     // acknowledge every event in flight up to this position
 	// ID identifies the subscription that delivered the events. If that subscription has since been deleted,
 	// the request is refused, and does not affect a new subscription of the same name. 0 means the
 	// subscription that currently has the name.
@@ -145,7 +149,7 @@ type SubscriptionAckRequest struct {
 	// recreated since uses the same ids and positions, and refuses the request. 0 means the current
 	// incarnation.
 	Incarnation uint64 `json:"incarnation,omitempty"`
-	Erasure     uint64 `json:"erasure,omitempty"` // a DeliveredEvent.Erasure, instead of positions
+	Erasure     uint64 `json:"erasure,omitempty"` // the number of a delivered erasure, instead of Positions
 	// Attempts has one attempt number for each position, or none. An event is acknowledged whatever its attempt,
 	// but erasures still wait for a later delivery of it, which another consumer may be processing.
 	Attempts []int `json:"attempts,omitempty"`
@@ -153,22 +157,23 @@ type SubscriptionAckRequest struct {
 
 // SubscriptionNackRequest says that events were not processed.
 type SubscriptionNackRequest struct {
-	Positions   []uint64 `json:"positions"`
-	DelayMS     int      `json:"delay_ms,omitempty"`    // minimum delay before redelivery; 0 to one hour
+	Positions   []uint64 `json:"positions"`             // the positions of the events; at most MaxFetch
+	DelayMS     int      `json:"delay_ms,omitempty"`    // the minimum delay before redelivery, in ms; up to an hour
 	Park        bool     `json:"park,omitempty"`        // park the events at once, so that others can proceed
-	Reason      string   `json:"reason,omitempty"`      // kept with a parked event; at most 256 bytes
-	ID          uint64   `json:"id,omitempty"`          // as in SubscriptionAckRequest
-	Incarnation uint64   `json:"incarnation,omitempty"` // likewise
+	Reason      string   `json:"reason,omitempty"`      // the reason to keep with a parked event; at most 256 bytes
+	ID          uint64   `json:"id,omitempty"`          // the subscription's id, as the fetch gave it; 0 is not checked
+	Incarnation uint64   `json:"incarnation,omitempty"` // the store's incarnation from the fetch; 0 is not checked
 	// Attempts identifies the deliveries that are meant, with one attempt number for each position. A later
 	// delivery of an event, which another consumer may be processing, is not affected, so the request may be
 	// sent twice. If Attempts is empty, the request applies to whichever delivery is in flight.
 	Attempts []int `json:"attempts,omitempty"`
 	// Unseen reports that no consumer has looked at the events, so the delivery does not count as an attempt.
 	Unseen bool `json:"unseen,omitempty"`
-	// LaterMS postpones the events by 0 to MaxLater milliseconds: one delay for all, or one for each. Unlike
+	// LaterMS postpones the events by up to 90 days, in milliseconds: one delay for all, or one for each. Unlike
 	// DelayMS, this is durable, does not count as an attempt, and does not block other events.
 	LaterMS Delays `json:"later_ms,omitempty"`
-	// Erasure is a DeliveredEvent.Erasure, instead of positions. It cannot be parked, and LaterMS only delays it.
+	// Erasure is the number of a delivered erasure, instead of Positions. It cannot be parked, and LaterMS only delays
+	// it.
 	Erasure uint64 `json:"erasure,omitempty"`
 }
 
@@ -199,68 +204,69 @@ func (r *SubscriptionNackRequest) Redelivery(c *SubscriptionConfig, attempt int)
 // Repeatable reports whether the request has no other effect when it is carried out twice.
 func (r *SubscriptionNackRequest) Repeatable() bool { return len(r.Attempts) > 0 && !r.Unseen }
 
-// SubscriptionAckResponse is the reply to ack, nack and replay.
+// SubscriptionAckResponse is the reply to ack, nack, replay and drop.
 type SubscriptionAckResponse struct {
 	Reply
-	Store        string `json:"store,omitempty"`
-	Subscription string `json:"subscription,omitempty"`
-	Done         int    `json:"done"` // number of events whose state the request has changed
-	Cursor       uint64 `json:"cursor"`
+	Store        string `json:"store,omitempty"`        // the store's name
+	Subscription string `json:"subscription,omitempty"` // the subscription's name
+	Done         int    `json:"done"`                   // number of events whose state the request has changed
+	// Cursor is the position up to which every event is acknowledged, parked, postponed or not selected.
+	Cursor uint64 `json:"cursor"`
 }
 
 // SubscriptionReplayRequest redelivers parked events, starting again at attempt 1.
 type SubscriptionReplayRequest struct {
-	Positions []uint64 `json:"positions,omitempty"` // if empty, all parked events
+	Positions []uint64 `json:"positions,omitempty"` // the positions of parked events; if empty, all of them
 }
 
-// SubscriptionDeleteResponse answers delete.
+// SubscriptionDeleteResponse confirms that a subscription was deleted.
 type SubscriptionDeleteResponse struct {
 	Reply
-	Store        string `json:"store,omitempty"`
-	Subscription string `json:"subscription,omitempty"`
-	Deleted      bool   `json:"deleted"`
+	Store        string `json:"store,omitempty"`        // the store's name
+	Subscription string `json:"subscription,omitempty"` // the subscription's name
+	Deleted      bool   `json:"deleted"`                // true if the request deleted the subscription
 }
 
 // SubscriptionsResponse lists subscriptions in name order.
 type SubscriptionsResponse struct {
 	Reply
-	Store         string             `json:"store,omitempty"`
-	Subscriptions []SubscriptionInfo `json:"subscriptions"`
-	Applied       uint64             `json:"applied"`
+	Store         string             `json:"store,omitempty"` // the store's name
+	Subscriptions []SubscriptionInfo `json:"subscriptions"`   // the store's subscriptions and views
+	Applied       uint64             `json:"applied"`         // the Raft index that the answering node had applied
 }
 
 // SubscriptionResponse is one subscription.
 type SubscriptionResponse struct {
 	Reply
-	Store string `json:"store,omitempty"`
+	Store string `json:"store,omitempty"` // the store's name
 	SubscriptionInfo
-	Applied uint64 `json:"applied"`
+	Applied uint64 `json:"applied"` // the Raft index that the answering node had applied
 }
 
 // ParkedRequest lists a subscription's parked events by position.
 type ParkedRequest struct {
 	ReadOptions
-	After uint64 `json:"after,omitempty"` // exclusive position
-	Limit int    `json:"limit,omitempty"` // 1 to 1,000; default 100
+	After uint64 `json:"after,omitempty"` // start after this position
+	Limit int    `json:"limit,omitempty"` // the most events to return, 1 to 1,000; default 100
 }
 
 // ParkedEvent is an event that a subscription has stopped trying to deliver.
 type ParkedEvent struct {
 	Event
-	Attempts int       `json:"attempts"`
-	Reason   string    `json:"reason,omitempty"`
-	ParkedAt time.Time `json:"parked_at"`
+	Attempts int       `json:"attempts"`         // the number of failed deliveries
+	Reason   string    `json:"reason,omitempty"` // why the event was parked
+	ParkedAt time.Time `json:"parked_at"`        // when the event was parked
 }
 
 // ParkedResponse is a page of parked events.
 type ParkedResponse struct {
 	Reply
-	Store        string        `json:"store,omitempty"`
-	Subscription string        `json:"subscription,omitempty"`
-	Events       []ParkedEvent `json:"events"`
-	Next         uint64        `json:"next"` // the After of the next page
-	End          bool          `json:"end"`
-	Applied      uint64        `json:"applied"`
+	Store        string        `json:"store,omitempty"`        // the store's name
+	Subscription string        `json:"subscription,omitempty"` // the subscription's name
+	Events       []ParkedEvent `json:"events"`                 // the parked events; may be empty although End is false
+	Next         uint64        `json:"next"`                   // the After of the next page
+	End          bool          `json:"end"`                    // true if no parked event comes after this page
+	Applied      uint64        `json:"applied"`                // the Raft index that the answering node had applied
 }
 
 // Types of the replies about subscriptions.

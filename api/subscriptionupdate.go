@@ -2,26 +2,26 @@ package api
 
 import "reflect"
 
-// SubscriptionUpdateRequest changes the config of a subscription, which keeps its position. A nil field is
-// left unchanged, and a zero value stands for the default. The fields are those of SubscriptionConfig.
+// SubscriptionUpdateRequest changes the config of a subscription, which keeps its position. A field that is nil stays
+// unchanged, and a zero value stands for the default. SubscriptionConfig has the defaults.
 type SubscriptionUpdateRequest struct {
-	Query          *Query  `json:"query,omitempty"` // applies after the cursor; All removes the filter
-	AckWaitMS      *int    `json:"ack_wait_ms,omitempty"`
-	MaxInFlight    *int    `json:"max_in_flight,omitempty"`
-	MaxAttempts    *int    `json:"max_attempts,omitempty"`
-	BackoffMS      *int    `json:"backoff_ms,omitempty"`
-	MaxBackoffMS   *int    `json:"max_backoff_ms,omitempty"`
-	Ordered        *bool   `json:"ordered,omitempty"`
-	DeliverSubject *string `json:"deliver_subject,omitempty"`
-	Ack            *string `json:"ack,omitempty"`
-	Description    *string `json:"description,omitempty"`
+	Query          *Query  `json:"query,omitempty"`           // the filter for events after the cursor; All removes it
+	AckWaitMS      *int    `json:"ack_wait_ms,omitempty"`     // the time to acknowledge an event, in ms
+	MaxInFlight    *int    `json:"max_in_flight,omitempty"`   // the most events delivered and not acknowledged
+	MaxAttempts    *int    `json:"max_attempts,omitempty"`    // failed deliveries before parking; -1 means never
+	BackoffMS      *int    `json:"backoff_ms,omitempty"`      // the pause after a first failed delivery, in ms
+	MaxBackoffMS   *int    `json:"max_backoff_ms,omitempty"`  // the longest pause between deliveries, in ms
+	Ordered        *bool   `json:"ordered,omitempty"`         // make an event wait for earlier ones of its stream
+	DeliverSubject *string `json:"deliver_subject,omitempty"` // the NATS subject for push delivery; "" ends it
+	Ack            *string `json:"ack,omitempty"`             // AckExplicit or AckNone, with which no ack is needed
+	Description    *string `json:"description,omitempty"`     // free text, at most 256 bytes
 }
 
 // SubscriptionUpdateResponse is the subscription after an update.
 type SubscriptionUpdateResponse struct {
 	Reply
-	Store   string `json:"store,omitempty"`
-	Changed bool   `json:"changed"` // false if the config already had these values
+	Store   string `json:"store,omitempty"` // the store's name
+	Changed bool   `json:"changed"`         // false if the config already had these values
 	SubscriptionInfo
 }
 

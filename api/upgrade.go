@@ -11,9 +11,8 @@ type FinishUpgradeRequest struct {
 // Upgrade describes an upgrade that is not finished. Until it is, the cluster writes nothing that the
 // previous release cannot read, and refuses requests for new features with ErrFeature.
 type Upgrade struct {
-	// Old names the nodes that run the previous release, and Down those that are down.
-	Old  []string `json:"old,omitempty"`
-	Down []string `json:"down,omitempty"`
+	Old  []string `json:"old,omitempty"`  // the nodes that run the previous release
+	Down []string `json:"down,omitempty"` // the nodes that are down
 }
 
 // Ready reports whether the upgrade can be finished.

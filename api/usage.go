@@ -46,6 +46,8 @@ var TroubleKinds = []TroubleKind{
 
 // Trouble is one thing that is wrong with a store.
 type Trouble struct {
+	// Kind is TroubleNoMajority, TroubleNoLeader, TroubleRestoring, TroubleErasure, TroubleParked, TroubleFailing,
+	// TroubleFarBehind or TroubleStalled.
 	Kind TroubleKind `json:"kind"`
 	// Subscription is the subscription or view that is most affected. It is empty if the trouble is the
 	// store's own, or if the user may not list the store's subscriptions.
@@ -54,20 +56,20 @@ type Trouble struct {
 
 // StoreUsage is how much a store holds, and what its subscriptions and views have left to do.
 type StoreUsage struct {
-	Store     string    `json:"store"`
-	Events    uint64    `json:"events"`              // all that were appended, including deleted ones
+	Store     string    `json:"store"`               // the store's name
+	Events    uint64    `json:"events"`              // the number of events ever appended, including deleted ones
 	Bytes     int64     `json:"bytes"`               // bytes that one replica uses
-	LastWrite time.Time `json:"last_write,omitzero"` // when the last event was accepted; zero if none or unknown
-	// Lag is the lag of the subscription or view that is furthest behind. LagOf names it, unless the user may
-	// not list the store's subscriptions.
-	Lag      uint64    `json:"lag"`
+	LastWrite time.Time `json:"last_write,omitzero"` // when the last event was accepted, if that is known
+	Lag       uint64    `json:"lag"`                 // the lag of the subscription or view that is furthest behind
+	// LagOf names the subscription or view that is furthest behind, if the user may list the store's subscriptions.
 	LagOf    string    `json:"lag_of,omitempty"`
-	Parked   uint64    `json:"parked"`             // of all subscriptions and views
-	Failing  uint64    `json:"failing"`            // of all subscriptions
-	Troubles []Trouble `json:"troubles,omitempty"` // the worst first
-	// Unsure reports that the store may be ahead of these figures; see Head.Unsure.
+	Parked   uint64    `json:"parked"`             // the parked events of all subscriptions and views
+	Failing  uint64    `json:"failing"`            // the failing events of all subscriptions
+	Troubles []Trouble `json:"troubles,omitempty"` // what is wrong with the store, the worst first
+	// Unsure is true if the store may be ahead of these figures, because it has no leader or too few of its replicas
+	// have answered.
 	Unsure      bool   `json:"unsure,omitempty"`
-	Description string `json:"description,omitempty"` // only with UsageRequest.Descriptions
+	Description string `json:"description,omitempty"` // the store's description, if the request had Descriptions
 }
 
 // UsageSort is an order of stores. Names ascend; all other orders begin with the largest, newest
@@ -117,17 +119,19 @@ func (u *StoreUsage) severity() uint64 {
 
 // UsageRequest asks for the usage of the stores that the user has a role for.
 type UsageRequest struct {
-	Stores   string    `json:"stores,omitempty"`   // a pattern; default: *
-	Contains string    `json:"contains,omitempty"` // a part of the name, ignoring case
-	Sort     UsageSort `json:"sort,omitempty"`     // default: SortName
-	Reverse  bool      `json:"reverse,omitempty"`
+	Stores   string `json:"stores,omitempty"`   // a store's name, or a pattern; default: *
+	Contains string `json:"contains,omitempty"` // only names that contain this text, ignoring case
+	// Sort is SortName (the default), SortEvents, SortBytes, SortLastWrite, SortLag, SortParked or SortTrouble. Names
+	// ascend; the other orders begin with the largest, newest or worst.
+	Sort    UsageSort `json:"sort,omitempty"`
+	Reverse bool      `json:"reverse,omitempty"` // reverse the order
 	// After is the Next of the previous page. In name order the pages have each store exactly once.
 	// In another order, a store that changes between two pages may be on both or on neither.
 	After        string `json:"after,omitempty"`
-	Limit        int    `json:"limit,omitempty"` // 1 to MaxUsage; default DefaultUsage
-	Descriptions bool   `json:"descriptions,omitempty"`
-	// Consistency is Linearizable by default. With Local, a node that reaches no majority answers
-	// with what it knows.
+	Limit        int    `json:"limit,omitempty"`        // the page size, 1 to MaxUsage; default DefaultUsage
+	Descriptions bool   `json:"descriptions,omitempty"` // also return each store's description
+	// Consistency is Linearizable (the default) or Local. With Local, a node that reaches no majority answers with what
+	// it knows.
 	Consistency string `json:"consistency,omitempty"`
 }
 
@@ -161,12 +165,12 @@ func (r *UsageRequest) Compare(a, b StoreUsage) int {
 
 // UsageTotals are sums over all stores that a request selects, on whichever page they are.
 type UsageTotals struct {
-	Stores    int                 `json:"stores"`
-	Events    uint64              `json:"events"`
-	Bytes     int64               `json:"bytes"`
-	InTrouble int                 `json:"in_trouble"`         // number of stores with at least one Trouble
+	Stores    int                 `json:"stores"`             // the number of selected stores
+	Events    uint64              `json:"events"`             // the number of events ever appended to them
+	Bytes     int64               `json:"bytes"`              // the bytes that one replica of each uses
+	InTrouble int                 `json:"in_trouble"`         // the number of stores with any trouble
 	Troubles  map[TroubleKind]int `json:"troubles,omitempty"` // number of stores with each kind of trouble
-	Unsure    int                 `json:"unsure,omitempty"`   // number of stores with Unsure set
+	Unsure    int                 `json:"unsure,omitempty"`   // the number of stores whose figures may be behind
 }
 
 // Add counts a store.
@@ -192,8 +196,8 @@ func (t *UsageTotals) Add(u *StoreUsage) {
 // UsageResponse is a page of stores.
 type UsageResponse struct {
 	Reply
-	Stores  []StoreUsage `json:"stores"`
-	Next    string       `json:"next,omitempty"` // the After of the next page; empty on the last page
-	Totals  UsageTotals  `json:"totals"`
+	Stores  []StoreUsage `json:"stores"`            // the stores of this page, in the requested order
+	Next    string       `json:"next,omitempty"`    // the After of the next page; empty on the last page
+	Totals  UsageTotals  `json:"totals"`            // sums over the selected stores of all pages
 	Missing []string     `json:"missing,omitempty"` // voters that have not answered
 }

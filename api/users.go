@@ -39,28 +39,29 @@ type UserPutRequest struct {
 	// Certificates are names in TLS client certificates. They apply on nodes that have --tls-client-ca.
 	Certificates []string `json:"certificates,omitzero"`
 	Grants       []Grant  `json:"grants,omitzero"` // replaces all grants; [] removes every role
-	// Signer replaces the user's signer. A Signer without keys removes it.
-	Signer          *Signer `json:"signer,omitempty"`
-	ExpectedVersion *int64  `json:"expected_version,omitempty"` // of the user's record; -1: there must be no such user
+	// Signer replaces the user's signer. One without keys removes it.
+	Signer *Signer `json:"signer,omitempty"`
+	// ExpectedVersion is the version that the user's record must have; -1 means that the user must not exist.
+	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 }
 
 // UserDeleteRequest removes a user, and ends its connections.
 type UserDeleteRequest struct {
-	ExpectedVersion *int64 `json:"expected_version,omitempty"`
+	ExpectedVersion *int64 `json:"expected_version,omitempty"` // the version that the user's record must have
 }
 
 // UserResponse is the reply to a UserPutRequest or a UserDeleteRequest.
 type UserResponse struct {
 	Reply
-	User    string `json:"user,omitempty"`
-	Version uint64 `json:"version"`
-	Created bool   `json:"created,omitempty"`
-	Deleted bool   `json:"deleted,omitempty"`
+	User    string `json:"user,omitempty"`    // the user's name
+	Version uint64 `json:"version"`           // the version of the user's record
+	Created bool   `json:"created,omitempty"` // true if the request created the user
+	Deleted bool   `json:"deleted,omitempty"` // true if the request removed the user
 }
 
 // AuthRequest sets whether clients must authenticate as a user. Omitted fields keep their values.
 type AuthRequest struct {
-	Required *bool `json:"required,omitempty"`
+	Required *bool `json:"required,omitempty"` // whether clients must authenticate as a user
 	// NameUsers records the appending user in each event, while authentication is required. It is on by default.
 	NameUsers *bool `json:"name_users,omitempty"`
 }
@@ -68,47 +69,47 @@ type AuthRequest struct {
 // AuthResponse has the settings that apply after an AuthRequest.
 type AuthResponse struct {
 	Reply
-	Required  bool `json:"required"`
-	NameUsers bool `json:"name_users"`
+	Required  bool `json:"required"`   // true if clients must authenticate as a user
+	NameUsers bool `json:"name_users"` // true if events record the appending user
 }
 
 // UserRecord is a user's record in the configuration. It has the number of tokens, but not the tokens.
 type UserRecord struct {
-	User         string    `json:"user"`
-	Version      uint64    `json:"version"`
-	Keys         []string  `json:"keys,omitempty"`
-	Tokens       int       `json:"tokens,omitempty"`
-	Certificates []string  `json:"certificates,omitempty"`
-	Signer       *Signer   `json:"signer,omitempty"`
-	Grants       []Grant   `json:"grants"`
-	By           string    `json:"by,omitempty"` // the user who changed it last; empty for an anonymous client
-	Updated      time.Time `json:"updated"`
+	User         string    `json:"user"`                   // the user's name
+	Version      uint64    `json:"version"`                // the record's version, which grows with each change
+	Keys         []string  `json:"keys,omitempty"`         // the public keys of NATS users and accounts
+	Tokens       int       `json:"tokens,omitempty"`       // the number of the user's tokens
+	Certificates []string  `json:"certificates,omitempty"` // the names in TLS client certificates
+	Signer       *Signer   `json:"signer,omitempty"`       // the signer of the user's tokens for the HTTP API
+	Grants       []Grant   `json:"grants"`                 // the user's roles
+	By           string    `json:"by,omitempty"`           // the user who changed it last; empty if anonymous
+	Updated      time.Time `json:"updated"`                // when the record last changed
 }
 
 // UsersRequest asks for the users, or for a page of them.
 type UsersRequest struct {
 	ReadOptions
-	After string `json:"after,omitempty"` // exclusive name to continue from
-	Limit int    `json:"limit,omitempty"` // 0 means as many as fit into a message
+	After string `json:"after,omitempty"` // continue after this name
+	Limit int    `json:"limit,omitempty"` // the most users to return; 0 means as many as fit into a message
 	User  string `json:"user,omitempty"`  // only the user of this name, if there is one
 }
 
 // UsersResponse lists the users in name order, or a page of them.
 type UsersResponse struct {
 	Reply
-	Required  bool         `json:"required"`
-	NameUsers bool         `json:"name_users"`
-	Users     []UserRecord `json:"users"`
+	Required  bool         `json:"required"`       // true if clients must authenticate as a user
+	NameUsers bool         `json:"name_users"`     // true if events record the appending user
+	Users     []UserRecord `json:"users"`          // the users of this page
 	Next      string       `json:"next,omitempty"` // the After of the next page; empty on the last page
 }
 
 // WhoamiResponse identifies the user who sent the request.
 type WhoamiResponse struct {
 	Reply
-	User     string  `json:"user"` // empty for a client without credentials
-	Grants   []Grant `json:"grants"`
-	Required bool    `json:"required"` // if true, a client without a user may do nothing
-	Cluster  string  `json:"cluster,omitempty"`
+	User     string  `json:"user"`              // the user's name; empty for a client without credentials
+	Grants   []Grant `json:"grants"`            // the user's roles
+	Required bool    `json:"required"`          // if true, a client without a user may do nothing
+	Cluster  string  `json:"cluster,omitempty"` // the cluster's id
 	// Recoveries counts how often the cluster was recovered. Each time, stores may have lost their last events,
 	// and given those positions to others.
 	Recoveries int `json:"recoveries,omitempty"`
@@ -184,11 +185,11 @@ const TypeTicket = "io.quorate.v1.ticket_response"
 // TicketResponse has the address of the answering node's console, and a ticket to sign in there.
 type TicketResponse struct {
 	Reply
-	Node string `json:"node"`
-	URL  string `json:"url,omitempty"` // of the node's --http listener; empty if it has none
-	User string `json:"user,omitempty"`
+	Node string `json:"node"`           // the node that answered
+	URL  string `json:"url,omitempty"`  // the address of the node's --http listener; empty if it has none
+	User string `json:"user,omitempty"` // the user that the ticket signs in
 	// Ticket signs the user in once, at any node. It is a secret. A client without a user gets
 	// none.
 	Ticket  string `json:"ticket,omitempty"`
-	ValidMS int64  `json:"valid_ms,omitempty"`
+	ValidMS int64  `json:"valid_ms,omitempty"` // how long the ticket is valid, in milliseconds
 }

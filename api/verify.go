@@ -16,19 +16,21 @@ func (VerifyRequest) Retry() Retry { return RetrySafe }
 // VerifyResponse reports the progress of a verification.
 type VerifyResponse struct {
 	Reply
-	Store    string            `json:"store"`
-	Run      string            `json:"run"`
-	Done     bool              `json:"done"`
-	Sound    bool              `json:"sound"` // it is done, and every replica is sound or was repaired
-	Replicas []VerifiedReplica `json:"replicas"`
+	Store    string            `json:"store"`    // the store's name
+	Run      string            `json:"run"`      // the verification's id; repeat the request with it until Done
+	Done     bool              `json:"done"`     // true once the verification has ended
+	Sound    bool              `json:"sound"`    // true if it is done, and every replica is sound or was repaired
+	Replicas []VerifiedReplica `json:"replicas"` // the result on each node
 }
 
 // VerifiedReplica is what a verification has found on one node.
 type VerifiedReplica struct {
-	Node     string `json:"node"`
+	Node string `json:"node"` // the node that has the replica
+	// State is ReplicaVerifying or ReplicaRepairing at first, and then ReplicaSound, ReplicaRepaired, ReplicaDamaged or
+	// ReplicaUnknown.
 	State    string `json:"state"`
 	Events   uint64 `json:"events"`            // the last position of a sound replica
-	Compared int    `json:"compared"`          // other replicas with which it was compared
+	Compared int    `json:"compared"`          // the number of other replicas with which it was compared
 	Problem  string `json:"problem,omitempty"` // what was wrong, or why the state is unknown
 	Action   string `json:"action,omitempty"`  // what was done about it, or why nothing could be
 }

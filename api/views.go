@@ -6,8 +6,8 @@ const TypeView = "io.quorate.v1.view_response"
 // ViewRequest reports the position of a view to its store. A view is a reader that keeps its own position.
 // The store lists it among its subscriptions, so that its lag is visible even when the reader is down.
 type ViewRequest struct {
-	Position uint64 `json:"position"` // may decrease, as after a rebuild
-	// The store incarnation that Position refers to; 0 means the current one.
+	Position uint64 `json:"position"` // the position up to which the view is done; may decrease, as after a rebuild
+	// Incarnation is the incarnation of the store that Position refers to; 0 means the current one.
 	Incarnation uint64 `json:"incarnation,omitempty"`
 	Parked      uint64 `json:"parked,omitempty"` // how many events the view has parked
 }
@@ -15,9 +15,9 @@ type ViewRequest struct {
 // ViewResponse answers a ViewRequest.
 type ViewResponse struct {
 	Reply
-	Store string `json:"store,omitempty"`
-	View  string `json:"view,omitempty"`
-	Lag   uint64 `json:"lag"`
-	// Erasures is as in SubscriptionInfo. It is empty while the store has no events.
+	Store string `json:"store,omitempty"` // the store's name
+	View  string `json:"view,omitempty"`  // the view's name
+	Lag   uint64 `json:"lag"`             // positions between the view's and the store's last position
+	// Erasures is FollowerDone, FollowerOwing or FollowerUnknown. It is empty while the store has no events.
 	Erasures string `json:"erasures,omitempty"`
 }

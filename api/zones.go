@@ -28,10 +28,10 @@ func (n NodeInfo) ZoneMissingText() string {
 
 // ZoneRisk is a zone whose loss would leave stores without a majority.
 type ZoneRisk struct {
-	Zone   string   `json:"zone"`
-	Config bool     `json:"config,omitempty"` // the zone has at least half of the nodes that vote
-	Stores int      `json:"stores,omitempty"`
-	First  []string `json:"first,omitempty"` // names of up to ten of the affected stores
+	Zone   string   `json:"zone"`             // the zone's name
+	Config bool     `json:"config,omitempty"` // true if the zone has at least half of the nodes that vote
+	Stores int      `json:"stores,omitempty"` // the number of stores that its loss would stop
+	First  []string `json:"first,omitempty"`  // names of up to ten of the affected stores
 }
 
 // Text describes the risk for people.
@@ -52,18 +52,18 @@ func (r ZoneRisk) Text() string {
 
 // ReplicaMove is a planned move of a store's replicas to other nodes.
 type ReplicaMove struct {
-	Store string   `json:"store"`
+	Store string   `json:"store"`           // the store's name
 	On    []string `json:"on"`              // the nodes that have its replicas
 	From  []string `json:"from"`            // the nodes in On that lose their replica
-	To    []string `json:"to"`              // the same number of nodes, which each get a replica
+	To    []string `json:"to"`              // the nodes that each get a replica, as many as in From
 	Zones bool     `json:"zones,omitempty"` // the reason: true if a zone has too many replicas, false if a node has
 }
 
 // Spreading reports the cluster's progress in spreading replicas over its nodes and zones.
 type Spreading struct {
-	Left   int            `json:"left"`              // replicas that have yet to move, or are on their way
+	Left   int            `json:"left"`              // the replicas that have yet to move, or are on their way
 	Moved  int            `json:"moved,omitempty"`   // replicas moved since the moves last began or resumed
-	LeftMS int64          `json:"left_ms,omitempty"` // estimated from the pace so far; 0 if unknown
+	LeftMS int64          `json:"left_ms,omitempty"` // the estimated time left, in milliseconds; 0 if unknown
 	ToCome map[string]int `json:"to_come,omitempty"` // by node: replicas whose move to it has not begun
 	Reason string         `json:"reason,omitempty"`  // why no further move begins; empty if nothing prevents it
 }
