@@ -48,6 +48,8 @@ ETCD        := $(TOOLS)/etcd-$(shell awk '/etcd\/server\/v3/{print $$NF}' bench/
 E2E_PROGRAMS := ip:iproute2 iptables:iptables nsenter:util-linux mkfs.ext4:e2fsprogs promtool:prometheus chromium:chromium
 # The manual's tutorial, recipes and examples use these.
 E2E_PROGRAMS += jq:jq curl:curl openssl:openssl node:nodejs rclone:rclone
+# The recipes for proxies are tested too.
+E2E_PROGRAMS += /usr/sbin/nginx:nginx-light /usr/sbin/haproxy:haproxy
 # deploy/rollout.sh is tested with the real kubectl.
 E2E_PROGRAMS += kubectl:kubernetes-client
 # The clients in Python and Java are tested too.

@@ -1,7 +1,7 @@
 # Three nodes of Quorate, with users and with TLS between them. It needs the secret "quorate", and
 # the image in a registry of yours: see docs/kubernetes.md.
 ---
-# Clients connect to nats://quorate:4222.
+# Clients connect to nats://quorate:4222, or to the HTTP API at http://quorate:5222.
 apiVersion: v1
 kind: Service
 metadata:
@@ -11,6 +11,7 @@ spec:
   selector: {app.kubernetes.io/name: quorate}
   ports:
     - {name: nats, port: 4222, targetPort: nats, appProtocol: tcp}
+    - {name: api, port: 5222, targetPort: api, appProtocol: http}
     - {name: http, port: 8222, targetPort: http}
 ---
 # Nodes find each other by this one.
@@ -91,6 +92,7 @@ spec:
             - --cluster-listen=0.0.0.0:6222
             - --raft-listen=0.0.0.0:7222
             - --http=0.0.0.0:8222
+            - --api-listen=0.0.0.0:5222
             # Addresses, since DNS keeps returning a pod's old one for a while after a restart.
             - --client-advertise=$(POD_IP)
             - --cluster-advertise=$(POD_IP)
@@ -113,6 +115,7 @@ spec:
             limits: {memory: 2Gi}
           ports:
             - {name: nats, containerPort: 4222}
+            - {name: api, containerPort: 5222}
             - {name: routes, containerPort: 6222}
             - {name: raft, containerPort: 7222}
             - {name: http, containerPort: 8222}

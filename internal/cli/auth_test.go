@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"encoding/base64"
 	"fmt"
 	"os"
 	"strings"
@@ -54,6 +55,29 @@ func writeKeys(t *testing.T, file string, keys int, rest string) (text string) {
 		t.Fatal(err)
 	}
 	return text + rest
+}
+
+func TestSigningForStreams(t *testing.T) {
+	auth := authAtNode(t)
+	auth(2, "EdDSA, ES256 or RS256", "add web --role writer --store a --new-signer --algorithm HS256")
+	auth(2, "give --new-signer", "add web --role writer --store a --token --algorithm ES256")
+	auth(0, "web.key", "add web --role writer --store a --new-signer --algorithm es256")
+	const sign = "sign web.key --store a --role "
+	var text string
+	for _, part := range strings.Split(auth(0, ".", sign+"stream-writer --stream a,b --stream c.* --type T"), ".")[:2] {
+		decoded, _ := base64.RawURLEncoding.DecodeString(part)
+		text += string(decoded)
+	}
+	for _, want := range []string{`"alg":"ES256"`, `"streams":["a,b","c.*"]`, `"types":["T"]`} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the token lacks %s: %s", want, text)
+		}
+	}
+	auth(2, "needs --stream", sign+"stream-reader")
+	auth(2, "reaches the whole store", sign+"reader --stream a")
+	auth(2, "--type limits", sign+"writer --type T")
+	auth(2, "only at the end", sign+"stream-reader --stream a*b")
+	auth(2, "empty", sign+"stream-writer --stream a --type", "")
 }
 
 func TestDropOldKeepsTheKeysOfAFile(t *testing.T) {

@@ -12,13 +12,16 @@ import (
 // TestDevEnv: a shell that has sourced the file of quorate dev talks to the dev nodes, even if other
 // variables name another cluster.
 func TestDevEnv(t *testing.T) {
-	file, err := writeDevEnv(t.TempDir(), "nats://127.0.0.1:1", "")
+	file, err := writeDevEnv(t.TempDir(), "nats://127.0.0.1:1", "http://127.0.0.1:2")
 	if err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
+	}
+	if !strings.Contains(string(text), "\nexport QUORATE_API=http://127.0.0.1:2\n") {
+		t.Errorf("the script lacks the HTTP API:\n%s", text)
 	}
 	words := strings.FieldsFunc(string(text), func(r rune) bool { return r == ' ' || r == '=' || r == '\n' })
 	said := map[string]bool{}

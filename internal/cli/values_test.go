@@ -6,6 +6,7 @@ import (
 	"io"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -152,6 +153,24 @@ func TestEncodings(t *testing.T) {
 	}
 }
 
+// TestBothNamesOfAListAddUp: as on the command line, so in a file and in variables.
+func TestBothNamesOfAListAddUp(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "q.yaml")
+	write(t, file, "websocket-origin: https://a.example\napi-origin: [https://b.example]\n")
+	check := func(args ...string) {
+		t.Helper()
+		got, err := parseServer(t, args...)
+		slices.Sort(got.WebsocketOrigin)
+		if fmt.Sprint(got.WebsocketOrigin) != "[https://a.example https://b.example]" {
+			t.Errorf("%v: %v, %v", args, got.WebsocketOrigin, err)
+		}
+	}
+	check("--config", file)
+	t.Setenv("QUORATE_WEBSOCKET_ORIGIN", "https://a.example")
+	t.Setenv("QUORATE_API_ORIGIN", "https://b.example")
+	check()
+}
+
 // TestLeftVariables: the command prints a note if a variable, rather than a typed flag, changes what is
 // written or read.
 func TestLeftVariables(t *testing.T) {
@@ -189,7 +208,7 @@ func TestMistypedVariables(t *testing.T) {
 		"QUORATE_EXPCET": "QUORATE_EXPECT", "QUORATE_CLUSTERLISTEN": "QUORATE_CLUSTER_LISTEN", "QUORATE_EXPECT": "",
 		"QUORATE_HTTP": "", "QUORATE_NOACK": "QUORATE_NO_ACK", "QUORATE_PORT": "", "QUORATE_SERVICE_HOST": "",
 		"QUORATE_SERVICE_PORT": "", "QUORATE_PORT_4222_TCP": "", "QUORATE_PORT_4222_TCP_ADDR": "",
-		"QUORATE_SERVICE_PORT_HTTP": "", "EXPCET": "",
+		"QUORATE_SERVICE_PORT_HTTP": "", "EXPCET": "", "QUORATE_API": "",
 	} {
 		var said bytes.Buffer
 		warnOfMistyped(&said, ctx, []string{variable + "=3"})

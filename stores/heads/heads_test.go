@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // replica is a source whose row a test sets.
@@ -51,6 +54,23 @@ func TestASourceIsAskedOnlyWhenTheTableIsRead(t *testing.T) {
 	if table.Find("a").Applied != 5 || table.Find("b") != nil || open.asked != 1 {
 		t.Errorf("the table has %+v and %+v, and has asked %d times", table.Find("a"), table.Find("b"), open.asked)
 	}
+}
+
+func TestAChangeWakesOnlyTheWatchersThatWantIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := NewTable()
+		var mine, other atomic.Int32
+		defer table.Watch(func(r *Row) bool { return r.Store == "a" }, func() { mine.Add(1) })()
+		defer table.Watch(func(r *Row) bool { return r.Store == "b" }, func() { other.Add(1) })()
+		for applied := range uint64(3) {
+			table.Raise(Row{Store: "a", Incarnation: 1, Applied: applied})
+			time.Sleep(lookAgain) // virtual time
+			synctest.Wait()
+		}
+		if mine.Load() != 3 || other.Load() != 0 {
+			t.Errorf("3 changes of a have woken its watcher %d times, and another %d times", mine.Load(), other.Load())
+		}
+	})
 }
 
 // TestPagesMissNoChange: a reader with small pages ends with the table's rows, whatever changes

@@ -1,6 +1,7 @@
 package signing
 
 import (
+	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -11,6 +12,7 @@ import (
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
+	"math/big"
 	"strings"
 	"testing"
 	"time"
@@ -86,7 +88,15 @@ func keyFiles() map[string]string {
 	der := must(x509.MarshalPKIXPublicKey(edKey.Public()))
 	padded := fmt.Sprintf(`{"kty":"RSA","e":"AQAB","n":%q,"x5t":%q}`,
 		base64.StdEncoding.EncodeToString(rs.N.Bytes()), base64.StdEncoding.EncodeToString(make([]byte, 20)))
+	// A certificate with the serial number -128, which crypto/x509 refuses.
+	template := &x509.Certificate{SerialNumber: big.NewInt(127)}
+	negative := bytes.Replace(must(x509.CreateCertificate(rand.Reader, template, template, rs.Public(), rs)),
+		[]byte{2, 1, 127}, []byte{2, 1, 128}, 1)
+	certified := fmt.Sprintf(`%s,"x5c":[%q]}`, padded[:len(padded)-1], base64.StdEncoding.EncodeToString(negative))
 	return map[string]string{
+		certified:                      "1 <nil> []",
+		inPEM("CERTIFICATE", negative): "1 <nil> []",
+
 		"\ufeff" + ed + "\ufeff" + publicPEM(ec):                       "2 <nil> []",
 		"key: |\n  " + strings.ReplaceAll(publicPEM(rs), "\n", "\n  "): "1 <nil> []",
 		fmt.Sprintf("KEY=%q", publicPEM(rs)):                           "1 <nil> []",

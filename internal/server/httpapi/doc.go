@@ -3,8 +3,13 @@
 //
 // Each user has one NATS connection inside the process (links.go), and is a client like any other
 // there. Roles, limits and the audit therefore need no code here. All tokens of a signer share its
-// user's connection, so a tenant costs nothing. What narrows such a token to its store is the one
-// check of rights that this package makes itself (caller.go).
+// user's connection, so a tenant costs nothing. What narrows such a token to its store (caller.go)
+// or to some streams (streamtoken.go) is the one check of rights that this package makes itself.
+//
+// Whatever a request holds counts against a budget, of which each user and store has a share
+// (budgets.go). A request that waits at a node keeps its share until the node has answered, and the
+// node is told when the client leaves (wait.go). A connection without a request counts against no
+// share, so it is closed when another needs room (connections.go).
 //
 // No request is ever repeated: only the client knows whether that is safe.
 //

@@ -45,6 +45,7 @@ var security = []object{{"token": []string{}}, {"basic": []string{}}, {}}
 
 const introduction = "Quorate is an event store. Each path is a NATS subject without its prefix. " +
 	"A reply leaves out most optional fields whose value is 0, false or empty, and an empty list may be null. " +
+	"A name at the end of a path may be sent in the parameter `name` instead, which no proxy rewrites. " +
 	"In Quorate's manual, subjects.md describes the requests in full, and docs/http.md the HTTP API."
 
 // describe builds the OpenAPI document.
@@ -78,7 +79,8 @@ func describe(t *testing.T) object {
 				"token": {"type": "http", "scheme": "bearer", "description": "A user's token, or a signed one."},
 				"basic": {"type": "http", "scheme": "basic", "description": "A user's name and token."},
 				"tokenInURL": {
-					"type": "apiKey", "in": "query", "name": tokenParameter, "description": "A signed token, for GET.",
+					"type": "apiKey", "in": "query", "name": tokenParameter,
+					"description": "A signed token, for GET. An append takes a user's token here too.",
 				},
 			},
 		},

@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 // Caller sends requests to the HTTP API of one node.
 type Caller struct {
 	t       *testing.T
+	ctx     context.Context
 	URL     string
 	Client  *http.Client
 	headers []string // such as "Accept: text/event-stream"
@@ -26,12 +28,18 @@ type Caller struct {
 func CallerAt(t *testing.T, n *testcluster.Node) Caller {
 	transport := &http.Transport{ResponseHeaderTimeout: testcluster.Patience}
 	t.Cleanup(transport.CloseIdleConnections)
-	return Caller{t: t, URL: n.API + "/v1/", Client: &http.Client{Transport: transport}}
+	return Caller{t: t, ctx: t.Context(), URL: n.API + "/v1/", Client: &http.Client{Transport: transport}}
 }
 
 // With returns a caller that also sends the headers, each as "Name: value".
 func (c Caller) With(headers ...string) Caller {
 	c.headers = append(headers, c.headers...)
+	return c
+}
+
+// Until returns a caller that leaves when ctx is done.
+func (c Caller) Until(ctx context.Context) Caller {
+	c.ctx = ctx
 	return c
 }
 
@@ -44,7 +52,7 @@ func (c Caller) Send(path, body string) (*http.Response, error) {
 	if body == "" {
 		method = http.MethodGet
 	}
-	r, err := http.NewRequestWithContext(c.t.Context(), method, c.URL+path, strings.NewReader(body))
+	r, err := http.NewRequestWithContext(c.ctx, method, c.URL+path, strings.NewReader(body))
 	if err != nil {
 		return nil, err
 	}

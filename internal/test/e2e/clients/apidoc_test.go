@@ -13,14 +13,17 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestTheHTTPPage pastes the commands of docs/http.md into a shell, and expects the output that the page
-// shows. In that output, … stands for any text.
-func TestTheHTTPPage(t *testing.T) {
+func TestTheHTTPPage(t *testing.T)   { pastePage(t, "http.md") }
+func TestTheTokensPage(t *testing.T) { pastePage(t, "tokens.md") }
+
+// pastePage pastes the commands of a page into a shell, and expects the output that the page shows. In that
+// output, … stands for any text.
+func pastePage(t *testing.T, name string) {
 	t.Parallel()
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("NOT RUN: there is no curl; make e2e installs it, as root on Debian")
 	}
-	page, err := os.ReadFile("../../../../docs/http.md")
+	page, err := os.ReadFile("../../../../docs/" + name)
 	dir := t.TempDir()
 	e2e.Succeeds(t)(nil, err)
 	e2e.Succeeds(t)(nil, os.Symlink(testcluster.Binary(t), filepath.Join(dir, "quorate")))

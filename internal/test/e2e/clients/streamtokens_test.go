@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"errors"
 	"fmt"
 	"net/url"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 // narrow returns a token for tenant-mine with the role and further claims.
@@ -170,5 +172,45 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 		// With the other roles, a provider's claims of these names mean nothing.
 		at.As(signer.narrow(api.Reader, jwt.MapClaims{"streams": 1, "types": true})).
 			Gets(200, "tenant-mine.read.all", "", "secret")
+	})
+}
+
+// TestAStreamTokenDuringAnUpgrade: a node of the last release refuses the token, and never answers for it with the
+// events of other streams.
+func TestAStreamTokenDuringAnUpgrade(t *testing.T) {
+	old := testcluster.Released(t, testcluster.LastRelease)
+	t.Parallel()
+	c, signer := testcluster.New(t, 3), newTeamSigner()
+	c.ServeAPI()
+	c.Use(old)
+	c.StartAll()
+	cl := c.Client()
+	e2e.Succeeds(t)(cl.CreateStore(e2e.Patiently(t), "tenant-mine",
+		api.ConfigPutRequest{Options: api.StoreOptions{Nodes: "n3"}}))
+	e2e.Succeeds(t)(cl.PutUser(e2e.Patiently(t),
+		"web", api.UserPutRequest{Signer: signerOf(signer), Grants: []api.Grant{e2e.GrantOf(api.Writer, "tenant-*")}}))
+	e2e.AppendAs(t, cl, "tenant-mine", "secret")
+	upgrade := func(nodes ...*testcluster.Node) {
+		c.Use(testcluster.Binary(t))
+		for _, n := range nodes {
+			n.Stop()
+			n.Start()
+			c.WaitReady()
+		}
+	}
+	token := signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a"})
+	upgrade(c.Nodes[0])
+	e2e.CallerAt(t, c.Nodes[2]).As(token).Gets(401, "tenant-mine.read.all", "", "role")
+	tenant := e2e.CallerAt(t, c.Nodes[0]).As(token)
+	tenant.Appends("tenant-mine", "a", "A")
+	tenant.Gets(403, "tenant-mine.write.append.secret", `{"events":[{"type":"A"}]}`)
+	tenant.Gets(200, "tenant-mine.read.event?position=1", "", `"events":[]`)
+	tenant.Gets(api.ErrFeature.Code, "tenant-mine.read.all", "", "0.4.0")
+	upgrade(c.Nodes[1:]...)
+	testcluster.Eventually(t, "the token reads the store", func() error {
+		if a := tenant.Ask("tenant-mine.read.all", ""); !strings.Contains(a.Body, `"events":[{"position":2,`) {
+			return errors.New(a.Body)
+		}
+		return nil
 	})
 }

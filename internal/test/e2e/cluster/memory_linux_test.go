@@ -150,14 +150,18 @@ type flooded struct {
 	t     *testing.T
 	node  *testcluster.Node
 	quiet *nats.Conn
+	// visit uses the store "quiet" in a further way, if it is not nil.
+	visit func()
 }
 
 func newFlooded(t *testing.T) *flooded {
 	t.Setenv("GOMEMLIMIT", strconv.Itoa(memoryCap/4*3)) // as a node sets it under the cap
-	c := testcluster.Start(t, 1)
+	c := testcluster.New(t, 1)
+	c.ServeAPI()
+	c.StartAll()
 	c.CreateStore(c.Client(), "big")
 	c.CreateStore(c.Client(), "quiet")
-	f := &flooded{t, c.Nodes[0], c.Connect()}
+	f := &flooded{t: t, node: c.Nodes[0], quiet: c.Connect()}
 	for range 20 {
 		f.must("es.big.write.append.a", `{"events":[{"type":"Large","data":`+megabyte+`}]}`)
 	}
@@ -203,6 +207,9 @@ func (f *flooded) measure(what string, flood func() map[string]int) map[string]i
 		asked := time.Now()
 		f.must("es.quiet.write.append.a", `{"events":[{"type":"T"}]}`)
 		f.must("es.quiet.read.stream.a", `{"limit":1}`)
+		if f.visit != nil {
+			f.visit()
+		}
 		slowest = max(slowest, time.Since(asked))
 		select {
 		case <-time.After(20 * time.Millisecond):

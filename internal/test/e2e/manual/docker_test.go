@@ -64,11 +64,11 @@ func TestDocker(t *testing.T) {
 		strings.HasPrefix(user, "0") || user == "root" {
 		t.Errorf("the image runs as %q", user)
 	}
-	ports := testcluster.FreePorts(t, 6)
+	ports := testcluster.FreePorts(t, 9)
 	env = []string{"QUORATE_IMAGE=" + image}
 	for i, p := range ports[:3] {
 		env = append(env, fmt.Sprintf("QUORATE_PORT_%d=%d", i+1, p), fmt.Sprintf("QUORATE_PAGE_PORT_%d=%d",
-			i+1, ports[3+i]))
+			i+1, ports[3+i]), fmt.Sprintf("QUORATE_API_PORT_%d=%d", i+1, ports[6+i]))
 	}
 	up := append(compose, "-p", project, "-f", "docker/compose.yaml")
 	t.Cleanup(func() {
@@ -130,6 +130,8 @@ func TestDocker(t *testing.T) {
 	} else {
 		res.Body.Close()
 	}
+	e2e.CallerAt(t, &testcluster.Node{API: fmt.Sprint("http://127.0.0.1:", ports[8])}).
+		Gets(200, "orders.read.all", "", `"e1"`)
 	// The health check must ignore the proxy, at whose address nothing listens.
 	must("docker", "exec", "-e", "HTTP_PROXY=http://127.0.0.1:1", containers[0], "/quorate", "health")
 	must("bash", "-o", "pipefail",

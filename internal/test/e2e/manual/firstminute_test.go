@@ -109,7 +109,8 @@ func TestFirstMinute(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 	defer cancel()
-	paste := exec.CommandContext(ctx, "bash", "-e", "-c", script+curl+" --fail --noproxy 127.0.0.1")
+	paste := exec.CommandContext(ctx, "bash", "-e", "-c", script+curl+" --fail --noproxy 127.0.0.1\n"+
+		"curl --fail --noproxy 127.0.0.1 ${QUORATE_API%%,*}/v1/orders.read.info")
 	paste.Dir, paste.Env = dir, env
 	out, err := paste.CombinedOutput()
 	if err != nil || strings.Contains(string(out), `"error":`) || !strings.Contains(string(out), `"duplicate":true`) ||
@@ -120,7 +121,7 @@ func TestFirstMinute(t *testing.T) {
 		t.Errorf("the system that the nats CLI has selected was asked %d times", n)
 	}
 	nodes.Process.Signal(os.Interrupt)
-	if err := <-ended; err != nil || !strings.Contains(said.String(), "node n1 has no HTTP API") {
+	if err := <-ended; err != nil || !strings.Contains(said.String(), "so the HTTP API begins at port") {
 		t.Errorf("Ctrl-C: %v\n%s", err, &said)
 	}
 }

@@ -1,0 +1,136 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/signing"
+	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// TestOneTenantAtEveryRoute sends 10,000 requests with one token, each on its own connection, while another tenant
+// of the same signer appends and opens streams. With -v it prints the node's peak memory for each route. Except under
+// make soak, it tests one route of each kind.
+func TestOneTenantAtEveryRoute(t *testing.T) {
+	f := newFlooded(t)
+	sign := f.addSigner()
+	other, tenant := e2e.CallerAt(t, f.node).As(sign("quiet")), sign("big")
+	other.Client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: testcluster.Patience}
+	f.visit = func() {
+		other.Gets(200, "quiet.write.append.a", `{"events":[{"type":"T"}]}`)
+		res, err := other.With("Accept: text/event-stream").Send("quiet.read.stream.none", "")
+		if err != nil || res.StatusCode != http.StatusOK {
+			t.Fatalf("the other tenant's stream: %v, %v", res, err)
+		}
+		res.Body.Close()
+	}
+	f.must("es.big.write.subscription.create.idle", `{"query":{"items":[{"types":["None"]}]}}`)
+	const stream = "Accept: text/event-stream\r\n"
+	f.floodHTTP(tenant, "big.write.subscription.fetch.idle", "", `{"wait_ms":60000}`)
+	f.floodHTTP(tenant, "big.read.all", stream, "")
+	if e2e.Soaking {
+		f.floodHTTP(tenant, "big.read.stream.none", stream, "")
+		f.floodHTTP(tenant, "big.read.stream.a", "", `{"snapshot":true,"from":20,"wait_ms":60000}`)
+	}
+	for _, v := range api.Verbs {
+		if l := costliest[v.Subject()]; e2e.Soaking || v.Subject() == "<store>.write.append.<stream>" {
+			f.floodHTTP(tenant, strings.TrimPrefix(subjectOf(v, l.name), "es."), "", l.payload)
+		}
+	}
+}
+
+// addSigner returns a function that signs the widest token for a store.
+func (f *flooded) addSigner() func(store string) string {
+	text, _ := signing.NewKey("")
+	key, _ := signing.PrivateKey(text)
+	public, _ := signing.PublicKeys(text)
+	user, _ := json.Marshal(api.UserPutRequest{
+		Signer: &api.Signer{Keys: public}, Grants: []api.Grant{e2e.GrantOf(api.Admin, "*")},
+	})
+	f.must("es.config.write.user_put.web", string(user))
+	return func(store string) string {
+		token, err := signing.Sign(key, signing.Claims{
+			Issuer: "web", Audience: api.DefaultAudience, Store: store, Role: api.Admin,
+			Expires: time.Now().Add(12 * time.Hour),
+		})
+		e2e.Succeeds(f.t)(nil, err)
+		return token
+	}
+}
+
+// floodHTTP sends the request from clients of four kinds: they wait for the reply, never read it, stall before the
+// last byte of the request, or vanish after it. When all have left, the node must hold nothing of theirs.
+func (f *flooded) floodHTTP(token, path, headers, body string) {
+	var limit syscall.Rlimit
+	e2e.Succeeds(f.t)(nil, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	ctx, leave := context.WithCancel(f.t.Context())
+	defer leave()
+	var sending, staying sync.WaitGroup
+	payload := []byte(cmp.Or(body, "{}"))
+	f.measure(path+" "+strings.TrimSpace(headers), func() map[string]int {
+		for i := range int(min(10_000, limit.Cur-500)) {
+			sending.Add(1)
+			staying.Go(func() {
+				sent := sync.OnceFunc(sending.Done)
+				defer sent()
+				conn, err := net.DialTimeout("tcp", strings.TrimPrefix(f.node.API, "http://"), testcluster.Patience)
+				if err != nil {
+					return
+				}
+				defer conn.Close()
+				defer context.AfterFunc(ctx, func() { conn.Close() })()
+				tcp := conn.(*net.TCPConn)
+				tcp.SetLinger(0) // so that the ports can be used again
+				tcp.SetWriteBuffer(16 << 10)
+				fmt.Fprintf(conn, "POST /v1/%s HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\n%sContent-Length: %d\r\n\r\n",
+					strings.ReplaceAll(path, "%", strconv.Itoa(i%atOnce)), token, headers, len(payload))
+				kind := []string{"waits", "is deaf", "stalls", "vanishes"}[i%4]
+				conn.Write(payload[:len(payload)-1])
+				if kind != "stalls" {
+					conn.Write(payload[len(payload)-1:])
+				}
+				sent()
+				if kind == "waits" {
+					io.Copy(io.Discard, conn)
+				} else if kind != "vanishes" {
+					<-ctx.Done()
+				}
+			})
+		}
+		sending.Wait()
+		return nil
+	})
+	f.measure("  all are sent", func() map[string]int { return nil })
+	leave()
+	staying.Wait()
+	open := regexp.MustCompile(`(?m)^quorate_api_(connections|streams) .*`)
+	testcluster.Eventually(f.t, "the node has closed all connections", func() error {
+		got := open.FindAllString(e2e.MetricsOf(f.t, f.node), -1)
+		if !slices.Equal(got, []string{"quorate_api_connections 0", "quorate_api_streams 0"}) {
+			return fmt.Errorf("it has %v", got)
+		}
+		return nil
+	})
+	again := e2e.CallerAt(f.t, f.node).As(token).With("Connection: close")
+	testcluster.Eventually(f.t, "the tenant has its share again", func() error {
+		if a := again.Ask("big.read.all", ""); a.Error != nil {
+			return a.Error
+		}
+		return nil
+	})
+}
