@@ -186,7 +186,7 @@ func TestAStreamTokenDuringAnUpgrade(t *testing.T) {
 	c.StartAll()
 	cl := c.Client()
 	e2e.Succeeds(t)(cl.CreateStore(e2e.Patiently(t), "tenant-mine",
-		api.ConfigPutRequest{Options: api.StoreOptions{Nodes: "n3"}}))
+		api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n3"}}))
 	e2e.Succeeds(t)(cl.PutUser(e2e.Patiently(t),
 		"web", api.UserPutRequest{Signer: signerOf(signer), Grants: []api.Grant{e2e.GrantOf(api.Writer, "tenant-*")}}))
 	e2e.AppendAs(t, cl, "tenant-mine", "secret")
@@ -205,7 +205,7 @@ func TestAStreamTokenDuringAnUpgrade(t *testing.T) {
 	tenant.Appends("tenant-mine", "a", "A")
 	tenant.Gets(403, "tenant-mine.write.append.secret", `{"events":[{"type":"A"}]}`)
 	tenant.Gets(200, "tenant-mine.read.event?position=1", "", `"events":[]`)
-	tenant.Gets(api.ErrFeature.Code, "tenant-mine.read.all", "", "0.4.0")
+	tenant.Gets(api.ErrFeature.Code, "tenant-mine.read.all", "", "upgrade n2, n3")
 	upgrade(c.Nodes[1:]...)
 	testcluster.Eventually(t, "the token reads the store", func() error {
 		if a := tenant.Ask("tenant-mine.read.all", ""); !strings.Contains(a.Body, `"events":[{"position":2,`) {

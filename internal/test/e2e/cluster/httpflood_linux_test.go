@@ -60,7 +60,7 @@ func (f *flooded) addSigner() func(store string) string {
 	key, _ := signing.PrivateKey(text)
 	public, _ := signing.PublicKeys(text)
 	user, _ := json.Marshal(api.UserPutRequest{
-		Signer: &api.Signer{Keys: public}, Grants: []api.Grant{e2e.GrantOf(api.Admin, "*")},
+		Signer: &api.Signer{Issuer: "web", Keys: public}, Grants: []api.Grant{e2e.GrantOf(api.Admin, "*")},
 	})
 	f.must("es.config.write.user_put.web", string(user))
 	return func(store string) string {
