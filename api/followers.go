@@ -120,6 +120,7 @@ type FollowerResponse struct {
 	Twins int `json:"twins,omitempty"`
 	// Others is set if another process of the follower may have been running within the last minute.
 	Others bool `json:"others,omitempty"`
+	New    bool `json:"new,omitempty"` // true if this report has registered the follower
 }
 
 // FollowerDeleteRequest makes the cluster forget a follower. It leaves the stores' subscriptions alone.

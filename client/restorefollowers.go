@@ -36,41 +36,64 @@ func (s *Store) registerFollowers(ctx context.Context, h *BackupHeader) error {
 	return nil
 }
 
-// restartFollowers deletes the subscriptions that a backup has brought for consumers of patterns, if those
-// consumers do not have the events. Their next fetch creates them again. It is safe to repeat.
+// restartFollowers makes the followers of patterns that lack the restored events begin at the first one. It is safe
+// to repeat.
 func (s *Store) restartFollowers(ctx context.Context, b *Backup, o RestoreOptions) error {
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
+	subs, err := s.Subscriptions(ctx)
+	for _, sub := range subs {
+		// A view's entry from the backup proves nothing, and the events' times hide that they are new here.
+		reported := sub.ID != 0 && (sub.Erasures == api.FollowerDone || sub.Erasures == api.FollowerOwing)
+		if err == nil && sub.Config.View && sub.Pattern != "" && !reported {
+			_, err = s.ReportView(ctx, sub.Name, api.ViewRequest{})
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.restartConsumers(ctx, b, subs, o)
+}
+
+// restartConsumers deletes the subscriptions that a backup has brought for consumers of patterns, if those
+// consumers do not have the events. Their next fetch creates them again.
+func (s *Store) restartConsumers(ctx context.Context, b *Backup, subs []api.SubscriptionInfo, o RestoreOptions) error {
 	record, err := s.client.StoreRecord(ctx, s.name)
 	if err != nil {
 		return err
 	}
-	lacks := func(string) bool { return true }
+	proof := new(api.StoreErasedResponse)
 	if s.name == b.Header.Store {
-		proof, err := s.client.StoreErased(ctx, s.name, api.StoreErasedRequest{ListOnly: true})
+		proof, err = s.client.StoreErased(ctx, s.name, api.StoreErasedRequest{ListOnly: true})
 		if errors.Is(err, api.ErrConfigNotFound) {
 			return nil
 		} else if err != nil || proof.Erasure.Incarnation < b.Header.Incarnation {
 			return err
 		}
-		lacks = func(name string) bool { // it has been told of the erasure, or will be
-			return slices.Contains(proof.Followers, name) ||
-				slices.ContainsFunc(proof.Awaited, func(f api.ErasureFollower) bool {
-					return f.Name == name && f.State == api.FollowerOwing
-				})
-		}
 	}
-	subs, err := s.Subscriptions(ctx)
 	var restarted, kept []string
 	for _, sub := range subs {
+		told := slices.Contains(proof.Followers, sub.Name)
+		owes := slices.ContainsFunc(proof.Awaited, func(f api.ErasureFollower) bool {
+			return f.Name == sub.Name && f.State == api.FollowerOwing
+		})
 		switch {
-		case err != nil, sub.ID == 0, sub.Config.View, sub.Created.After(record.Created): // not from the backup
+		case err != nil, sub.ID == 0, sub.Config.View:
+		case sub.Created.After(record.Created) && sub.Created.After(b.Summary.Time): // not from the backup
 		case sub.Config.DeliverSubject != "": // it has no consumer of a pattern
-		case sub.Pattern == "", !lacks(sub.Name):
-			kept = append(kept, sub.Name)
-		default:
+		case sub.Pattern != "" && (s.name != b.Header.Store || told || owes):
 			_, err = s.Subscription(sub.Name).Delete(ctx)
 			restarted = append(restarted, sub.Name)
+		case told && proof.FollowersUnknown != "": // its consumer may be one that creates no subscription
+			if _, err = s.Subscription(sub.Name).Delete(ctx); err == nil {
+				_, err = s.Subscription(sub.Name).Create(ctx, sub.Config)
+			}
+			if errors.Is(err, api.ErrSubscriptionExists) {
+				err = nil
+			}
+			restarted = append(restarted, sub.Name)
+		default:
+			kept = append(kept, sub.Name)
 		}
 	}
 	if err == nil && o.Subscriptions != nil && len(restarted)+len(kept) > 0 {

@@ -189,8 +189,9 @@ func (t *tracker) retryLocked() {
 
 func (t *tracker) raiseLocked(st *tracked, h api.Head) {
 	was := st.head
-	h.Store = was.Store // share the string with the map's key
-	st.news = st.news || !t.listing || st.list != 0 && advanced(&was, &h)
+	h.Store = was.Store                                  // share the string with the map's key
+	appears := t.listed && (st.list == 0 || was.Dropped) // as when the user gets a role
+	st.news = st.news || !t.listing || appears || st.list != 0 && advanced(&was, &h)
 	wentBack := h.Incarnation == was.Incarnation && !h.Dropped && h.Position < was.Position
 	st.head, st.list, st.verify = h, t.list, st.verify || h.Unsure || wentBack
 	if !t.listed && !st.awaited {

@@ -27,6 +27,8 @@ type viewFollower struct {
 	sent    time.Time          // zero if the last report has failed
 	mark    uint64             // the highest of the destination that is known
 	rewound bool               // the destination has gone back, and is not repaired yet
+	repairs *viewJob           // the job that has begun since it last went back, or nil
+	known   bool               // the cluster had a mark before the last report
 	unsent  bool               // the cluster has yet to learn of a change of rewound
 	started bool               // the job has begun to read
 	ends    bool               // the job has ended
@@ -77,11 +79,16 @@ func (f *viewFollower) begin(ctx context.Context, j *viewJob) error {
 	if err := f.report(ctx, true); err != nil || f.Remote == nil {
 		return err
 	}
+	f.change(func() { j.doubted = j.doubted || !f.known && f.mark > 0 })
 	if err := f.report(ctx, false); err != nil {
 		return err
 	}
-	f.change(func() { j.rewound = f.rewound })
-	if j.rewound {
+	f.change(func() {
+		if j.rewound = f.rewound; j.rewound {
+			f.repairs = j
+		}
+	})
+	if j.rewound || j.doubted {
 		return j.purgeAgain(ctx)
 	}
 	return nil
@@ -128,7 +135,11 @@ func (f *viewFollower) report(ctx context.Context, always bool) error {
 		}
 		fallen, f.mark = r.Mark < f.mark, r.Mark
 		r.Resumes, r.Process, r.Ends = r.Mark > 0, f.process, f.ends
-		f.rewound = fallen || f.rewound && !(f.job.rewound && status.CaughtUp && status.Stuck == 0 && status.Lag == 0)
+		if fallen {
+			f.rewound, f.repairs = true, nil
+		} else if f.repairs == f.job && status.CaughtUp && f.job.isRepaired() {
+			f.rewound, f.repairs = false, nil
+		}
 	}
 	if status.CaughtUp && status.Stuck <= fewStuck {
 		r.CaughtUpMS = 1
@@ -142,7 +153,7 @@ func (f *viewFollower) report(ctx context.Context, always bool) error {
 	if api.IsPattern(r.Stores) && (due || f.unsent || r.Mark != f.last.Mark || r.CaughtUpMS != f.last.CaughtUpMS) {
 		err = f.send(ctx, r)
 	}
-	if f.started && (fallen || f.rewound && !f.job.rewound) {
+	if f.started && f.rewound && f.repairs != f.job {
 		f.job.reload(errRewound)
 		return errRewound
 	}
@@ -167,7 +178,7 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 	case again:
 		return err
 	case err == nil:
-		f.mark, f.rewound, f.others = max(f.mark, res.Mark), res.Rewound, res.Others
+		f.mark, f.rewound, f.others, f.known = max(f.mark, res.Mark), res.Rewound, res.Others, !res.New
 		if res.Twins > 0 {
 			err = fmt.Errorf("another view %s of %s writes to another destination, so proofs of erasures show both "+
 				"as unknown; give one another name, or retire it with quorate follower delete", f.Name, r.Stores)

@@ -50,9 +50,11 @@ type viewJob struct {
 	*Views
 	t        *tracker
 	follower *viewFollower // nil without a Name
-	rewound  bool          // see Remote; it does not change during a run
-	reload   context.CancelCauseFunc
-	kept     map[string]Progress // progress with deleted stores, kept if Drop is nil; guarded by the tracker's mu
+	// These do not change during a run: the Remote has gone back in time, or the cluster has no mark to tell by.
+	rewound, doubted bool
+
+	reload context.CancelCauseFunc
+	kept   map[string]Progress // progress with deleted stores, kept if Drop is nil; guarded by the tracker's mu
 
 	model   sync.Mutex // held while one of the caller's callbacks runs
 	offered sync.Mutex // guards offers

@@ -22,8 +22,9 @@ type Remote struct {
 	// each store, and repeats all erasures. Mark may be called from any goroutine.
 	Mark func(ctx context.Context) (uint64, error)
 	// Locate returns up to which position the destination has the store's events, given the checkpoint that the
-	// store has kept. It may be called from any goroutine.
-	Locate func(ctx context.Context, store string, kept Checkpoint) (position uint64, _ error)
+	// store has kept. If the cluster has no earlier mark, as before an upgrade is finished, the view asks too, with
+	// rewound unset. Locate may be called from any goroutine.
+	Locate func(ctx context.Context, store string, kept Checkpoint, rewound bool) (position uint64, _ error)
 }
 
 const (
@@ -65,7 +66,7 @@ func (j *viewJob) mustLoad(st *tracked) bool {
 	if j.Remote == nil || h.Dropped || s.loaded >= h.Incarnation || h.Position == 0 && !st.verify {
 		return false
 	}
-	if st.verify || j.rewound || s.Progress != (Progress{}) {
+	if st.verify || j.rewound || j.doubted || s.Progress != (Progress{}) {
 		return true
 	}
 	s.loaded = h.Incarnation
@@ -111,9 +112,9 @@ func (j *viewJob) load(ctx context.Context, v *visit) error {
 		} else if err != nil && !errors.Is(err, api.ErrSubscriptionNotFound) && !errors.Is(err, api.ErrStoreNotFound) {
 			return err
 		}
-		if j.rewound && p.Position > 0 {
+		if (j.rewound || j.doubted) && p.Position > 0 {
 			p.Erased = ErasureMark{}
-			p.Position, err = j.Remote.Locate(ctx, v.head.Store, p.Checkpoint)
+			p.Position, err = j.Remote.Locate(ctx, v.head.Store, p.Checkpoint, j.rewound)
 		}
 		return err
 	})
@@ -125,6 +126,24 @@ func (j *viewJob) load(ctx context.Context, v *visit) error {
 		}
 	})
 	return err
+}
+
+// isRepaired reports whether all erasures are repeated, and no store keeps a checkpoint beyond what the destination
+// has. The next start can then trust the checkpoints, even that of a store that is stuck.
+func (j *viewJob) isRepaired() bool {
+	j.t.mu.Lock()
+	defer j.t.mu.Unlock()
+	for _, st := range j.t.stores {
+		h, s := &st.head, &st.state
+		if h.Dropped || h.Position == 0 {
+			continue
+		}
+		if s.loaded < h.Incarnation || h.Backlog != nil && h.Position-h.Backlog.Lag > s.Position ||
+			j.Erase != nil && max(s.Erased.In(h.Incarnation).Number, s.followed) < h.Erasures {
+			return false
+		}
+	}
+	return true
 }
 
 // purgeAgain repeats the erasures of all stores, after the destination was restored from a backup.

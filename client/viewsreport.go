@@ -68,10 +68,12 @@ func (j *viewJob) reportDue(st *tracked, now time.Time) time.Time {
 	case s.lastSent == nil:
 		return now
 	}
-	if t := s.lastSent; t.outcome == refused || t.outcome == reported && t.Report == p {
-		if now.Sub(t.at) < reportAgain { // usually the head does not reflect the report yet
-			return time.Time{}
-		}
+	switch t := s.lastSent; {
+	case now.Sub(t.at) >= reportAgain:
+	case t.outcome == reported && t.Report == p && b != nil && b.Lag == h.Position && p.Position > 0:
+		// A restore may have reset the entry after that report.
+	case t.outcome == refused, t.outcome == reported && t.Report == p: // usually the head does not reflect it yet
+		return time.Time{}
 	}
 	return s.lastSent.at.Add(reportEvery)
 }

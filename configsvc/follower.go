@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -33,11 +34,19 @@ type followerRecord struct {
 	// Reach has the patterns of all stores in which its user has had the right to follow since it registered.
 	Reach []string             `json:"reach"`
 	Lost  map[string]time.Time `json:"lost,omitempty"` // when its user has lost those that it no longer has
+	// Gained has the time at which its user has last got each pattern, unless that was before it registered.
+	Gained map[string]time.Time `json:"gained,omitempty"`
 }
 
 // holding returns a copy of the record, for a user who has these patterns from the given time on.
 func (r followerRecord) holding(patterns []string, at time.Time) *followerRecord {
-	was := r.Lost
+	was, gained := r.Lost, map[string]time.Time{}
+	for _, pattern := range patterns {
+		if _, lost := was[pattern]; lost || !slices.Contains(r.Reach, pattern) {
+			maps.Copy(gained, r.Gained)
+			gained[pattern], r.Gained = at, gained
+		}
+	}
 	r.Reach, r.Lost = union(r.Reach, patterns), nil
 	for _, pattern := range r.Reach {
 		if slices.Contains(patterns, pattern) {
@@ -112,7 +121,7 @@ type Follower struct {
 	DroppedSince time.Time            // see followerRecord
 	heir         bool                 // see followerStatus
 	caughtUp     time.Time            // see followerStatus
-	lost         map[string]time.Time // see followerRecord
+	lost, gained map[string]time.Time // see followerRecord
 }
 
 func newFollower(r *followerRecord, status followerStatus) *Follower {
@@ -121,7 +130,8 @@ func newFollower(r *followerRecord, status followerStatus) *Follower {
 			ID: r.id(), Name: r.Name, User: r.User, FollowerSpec: r.FollowerSpec, Reach: r.Reach, Created: r.Created,
 			Seen: status.Seen, Stuck: status.Stuck, Mark: status.Mark, Rewound: status.Rewound,
 		},
-		From: r.From, DroppedSince: r.DroppedSince, heir: status.Heir, caughtUp: status.CaughtUp, lost: r.Lost,
+		From: r.From, DroppedSince: r.DroppedSince, heir: status.Heir, caughtUp: status.CaughtUp,
+		lost: r.Lost, gained: r.Gained,
 	}
 }
 
@@ -150,8 +160,8 @@ func ReachOf(grants []api.Grant) (patterns []string) {
 	return patterns
 }
 
-// Counts reports whether the follower may have data of a store that was created at the given time. A user that
-// loses its role keeps what it has read, so the follower still counts in the stores that existed then.
+// Counts reports whether the follower may have data of a store with the given Standing.Origin. A user that loses its
+// role keeps what it has read, so the follower still counts in the stores that existed then.
 func (f *Follower) Counts(store string, created time.Time) bool {
 	return api.MatchStore(f.Stores, store) && slices.ContainsFunc(f.Reach, func(pattern string) bool {
 		at, lost := f.lost[pattern]
@@ -160,9 +170,14 @@ func (f *Follower) Counts(store string, created time.Time) bool {
 }
 
 // Lag returns the follower's lag in a store that has no entry for it. That is the store's position, unless the
-// follower has caught up since the store was created or last written, whichever is given as changed.
-func (f *Follower) Lag(position uint64, changed time.Time) uint64 {
-	if changed.Before(f.caughtUp) {
+// follower could read the store when it last caught up, and the store has not been created or written since. changed
+// is the later of those two times.
+func (f *Follower) Lag(store string, position uint64, changed time.Time) uint64 {
+	if changed.Before(f.caughtUp) && slices.ContainsFunc(f.Reach, func(pattern string) bool {
+		lostAt, lost := f.lost[pattern]
+		return api.MatchStore(pattern, store) && f.gained[pattern].Before(f.caughtUp) &&
+			(!lost || changed.Before(lostAt))
+	}) {
 		return 0
 	}
 	return position

@@ -79,6 +79,7 @@ func (x *Followers) Report(
 	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return nil, err
 	}
+	began := time.Now()
 	record, err := x.register(ctx, name, by, r)
 	if err != nil {
 		return nil, err
@@ -89,6 +90,7 @@ func (x *Followers) Report(
 	}
 	f := newFollower(record, status)
 	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}
+	res.New = !record.Created.Before(began)
 	res.Others = time.Since(status.Others) < 2*api.FollowerReportEvery
 	all, err := x.All()
 	for _, other := range all {
@@ -170,7 +172,8 @@ func (r *followerRecord) inherit(old *followerRecord) {
 		r.DroppedSince = cmp.Or(old.DroppedSince, r.DroppedSince)
 	}
 	r.Erasures, r.Dropped = r.Erasures || old.Erasures, r.Dropped || old.Dropped
-	r.Reach, r.Lost, r.AckWaitMS = union(old.Reach, r.Reach), old.Lost, max(r.AckWaitMS, old.AckWaitMS)
+	r.Reach, r.Lost, r.Gained = union(old.Reach, r.Reach), old.Lost, old.Gained
+	r.AckWaitMS = max(r.AckWaitMS, old.AckWaitMS)
 }
 
 // write appends the event, and returns once the projection has it.

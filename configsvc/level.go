@@ -17,7 +17,8 @@ import (
 // Every node that is admitted supports level 2, so a request that needs it raises the roster at once. Only
 // an operator raises it further, by finishing an upgrade. A new cluster begins at Level.
 const (
-	ReadersLevel = 2
+	ReadersLevel   = 2
+	followersLevel = 3
 	// Level is the highest feature level of the roster that this program supports.
 	Level = 3
 )

@@ -1,6 +1,7 @@
 package configsvc
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -38,6 +39,7 @@ func (e *Erasure) concerning(followers FollowerList) iter.Seq2[*Follower, Erasur
 type Standing struct {
 	Incarnation uint64 // of the newest store; 0 if there never was one
 	Created     time.Time
+	Origin      time.Time // Created or, for a restored store, that of the oldest store of the name that is not erased
 	Exists      bool
 	Erasure     Erasure // the zero value if no store of the name was erased
 }
@@ -47,7 +49,10 @@ func (x *Eraser) Standing(name string) (st Standing) {
 	x.s.mu.Lock()
 	defer x.s.mu.Unlock()
 	if e := x.s.state.entries[name]; e != nil {
-		st = Standing{Incarnation: e.incarnation, Created: e.created, Exists: !e.deleted}
+		st = Standing{Incarnation: e.incarnation, Created: e.created, Origin: e.created, Exists: !e.deleted}
+		if left := x.s.state.erasures.left[name]; len(e.sameAs) > 0 && len(left) > 0 {
+			st.Origin = left[0].created
+		}
 	}
 	if i, erased := x.s.state.erasures.newest[name]; erased {
 		st.Erasure = x.s.state.erasures.list[i].described()
@@ -65,6 +70,20 @@ func (x *Eraser) Since(position uint64) (names []string, now uint64, changed <-c
 		names = append(names, e.Store)
 	}
 	return names, now, changed
+}
+
+// OldestUnrecorded returns when the oldest erased store of the pattern was created, among those that followers may have
+// read before the cluster began to register them. It returns the zero time if there is none.
+func (x *Eraser) OldestUnrecorded(pattern string) (created time.Time) {
+	x.s.mu.Lock()
+	list, upgraded := x.s.state.erasures.list, x.s.state.upgraded
+	x.s.mu.Unlock()
+	for _, e := range list {
+		if at := e.lives[0].created; at.Before(cmp.Or(created, upgraded)) && api.MatchStore(pattern, e.Store) {
+			created = at
+		}
+	}
+	return created
 }
 
 // IsDue reports whether the consumer of this name has yet to be told of the erasure.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 	"weak"
 
 	"github.com/quorate/quorate/api"
@@ -52,6 +53,7 @@ type projection struct {
 	// Cached result of list; weak because it is larger than the rest of the projection.
 	listed    weak.Pointer[[]api.StoreRecord]
 	roster    Roster
+	upgraded  time.Time // when the roster was raised to followersLevel; zero if the cluster was formed at it
 	members   members
 	position  uint64
 	stores    int // the number of stores that exist

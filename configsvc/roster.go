@@ -137,6 +137,9 @@ func (p *projection) applyRoster(e api.Event) error {
 		return fmt.Errorf("config event %d finishes an upgrade to a later release: this node needs a newer version",
 			e.Position)
 	}
+	if p.roster.Level < followersLevel && c.Roster.Level >= followersLevel {
+		p.upgraded = e.Time
+	}
 	c.Roster.Epoch = e.Version + 1
 	p.roster, p.position = c.Roster, e.Position
 	for _, at := range p.places {

@@ -251,6 +251,8 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	}
 	if record := f.follower(); record != nil {
 		q.Since = record.Created
+	} else if api.IsPattern(f.Stores) { // it may have had any event
+		q.Since = time.Unix(0, 0)
 	}
 	if f.usesList() {
 		q.MaxBytes = visitBytes

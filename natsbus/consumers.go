@@ -185,11 +185,13 @@ func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
 		return err
 	}
 	// The consumer is new only if some store would show otherwise. Compat 0.4.0: its consumers did not register.
-	witnesses := false
+	// That store must be older than the erased ones that such a consumer may have read.
+	witnesses, erased := false, f.records.Eraser.OldestUnrecorded(f.Stores)
 	for row := range f.heads.table.All() {
 		if f.wants(row.Store) {
 			report.Resumes = report.Resumes || row.Backlog(f.subscription) != nil || unsure(row)
-			witnesses = witnesses || row.Position > 0
+			witnesses = witnesses ||
+				row.Position > 0 && (erased.IsZero() || f.records.Eraser.Standing(row.Store).Created.Before(erased))
 		}
 	}
 	report.Resumes = report.Resumes || !witnesses
@@ -226,7 +228,7 @@ func (s consumerScope) wants(store string) bool {
 		return true
 	}
 	f := s.follower()
-	return f != nil && f.Counts(store, s.records.Eraser.Standing(store).Created)
+	return f != nil && f.Counts(store, s.records.Eraser.Standing(store).Origin)
 }
 
 // owes reports whether the consumer has yet to be told of the erasure, as far as this node knows.

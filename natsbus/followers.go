@@ -86,9 +86,9 @@ func (rs *reads) listFollowers(r *request) {
 			progress[f] = &res.Followers[i]
 		}
 		for row := range rs.heads.table.All() {
-			created := s.Eraser.Standing(row.Store).Created
-			for f := range all.In(row.Store, created) {
-				b := backlogOf(f, row, created)
+			known := s.Eraser.Standing(row.Store)
+			for f := range all.In(row.Store, known.Origin) {
+				b := backlogOf(f, row, known.Created)
 				if !r.asker.Sees(row.Store) && !r.asker.Sees(api.ClusterStore) { // the user has lost its role
 					b.Lag, b.Parked = 0, 0
 				}
@@ -117,7 +117,7 @@ func backlogOf(f *configsvc.Follower, row *heads.Row, created time.Time) heads.B
 		b = *listed
 	} else {
 		changed := slices.MaxFunc([]time.Time{created, time.UnixMicro(row.Written)}, time.Time.Compare)
-		b.Lag = f.Lag(row.Position, changed)
+		b.Lag = f.Lag(row.Store, row.Position, changed)
 		if b.Lag > 0 {
 			b.Oldest = changed.UnixMicro() // the oldest event that waits is no younger
 		}
@@ -135,10 +135,10 @@ func (rs *reads) backlogsOf() func(*heads.Row) []heads.Backlog {
 		if len(all) == 0 {
 			return list
 		}
-		created := config.Eraser.Standing(row.Store).Created
-		for f := range all.In(row.Store, created) {
+		known := config.Eraser.Standing(row.Store)
+		for f := range all.In(row.Store, known.Origin) {
 			if !slices.ContainsFunc(list, func(b heads.Backlog) bool { return b.Name == f.Name }) {
-				list = append(list, backlogOf(f, row, created))
+				list = append(list, backlogOf(f, row, known.Created))
 			}
 		}
 		return list
@@ -152,13 +152,13 @@ func (rs *reads) listSubscriptions(r *request) {
 		if err != nil {
 			return nil, err
 		}
-		all, created, _ := rs.followersOf(ctx, s.Name(), o)
+		all, known, _ := rs.followersOf(ctx, s.Name(), o)
 		row, _ := s.HeadRow()
-		for f := range all.In(s.Name(), created) {
+		for f := range all.In(s.Name(), known.Origin) {
 			i, listed := slices.BinarySearchFunc(res.Subscriptions, f.Name,
 				func(sub api.SubscriptionInfo, name string) int { return cmp.Compare(sub.Name, name) })
 			if !listed {
-				res.Subscriptions = slices.Insert(res.Subscriptions, i, standIn(f, &row, created))
+				res.Subscriptions = slices.Insert(res.Subscriptions, i, standIn(f, &row, known.Created))
 			}
 			res.Subscriptions[i].Pattern = f.Stores
 		}
@@ -187,11 +187,11 @@ func standIn(f *configsvc.Follower, row *heads.Row, created time.Time) api.Subsc
 // configWait bounds how long a read of a store waits for the config store's leader.
 const configWait = time.Second
 
-// followersOf returns the followers of patterns, and when the store was created. unknown is why the list may be
+// followersOf returns the followers of patterns, and the store's standing. unknown is why the list may be
 // incomplete, or "".
 func (rs *reads) followersOf(
 	ctx context.Context, store string, o api.ReadOptions,
-) (all configsvc.FollowerList, created time.Time, unknown string) {
+) (all configsvc.FollowerList, _ configsvc.Standing, unknown string) {
 	be := rs.backend.Load()
 	ctx, cancel := context.WithTimeout(budget.WithTurn(ctx, nil), configWait)
 	defer cancel()
@@ -204,7 +204,7 @@ func (rs *reads) followersOf(
 	if err = cmp.Or(err, stale); err != nil {
 		unknown = "the configuration cannot be read: " + err.Description
 	}
-	return all, be.Config.Eraser.Standing(store).Created, unknown
+	return all, be.Config.Eraser.Standing(store), unknown
 }
 
 // followersUnknown returns why the cluster cannot know the followers of patterns, or "".
@@ -222,9 +222,9 @@ func (rs *reads) followersUnknown() string {
 // addFollowers completes the proof of an erasure with the followers of patterns. One that the store does not
 // list has not acknowledged anything.
 func (rs *reads) addFollowers(ctx context.Context, s *stores.Store, q api.ErasedRequest, res *api.ErasedResponse) {
-	all, created, unknown := rs.followersOf(ctx, s.Name(), q.ReadOptions)
+	all, known, unknown := rs.followersOf(ctx, s.Name(), q.ReadOptions)
 	res.FollowersUnknown = unknown
-	for f := range all.In(s.Name(), created) {
+	for f := range all.In(s.Name(), known.Origin) {
 		i, listed := slices.BinarySearchFunc(res.Followers, f.Name,
 			func(other api.ErasureFollower, name string) int { return cmp.Compare(other.Name, name) })
 		if !listed && !f.Erasures && !f.View {
@@ -234,7 +234,7 @@ func (rs *reads) addFollowers(ctx context.Context, s *stores.Store, q api.Erased
 			res.Followers = slices.Insert(res.Followers, i, api.ErasureFollower{Name: f.Name, View: f.View})
 		}
 		one := &res.Followers[i]
-		one.Pattern, one.Reason = f.Stores, all.Doubt(f, s.Name(), created)
+		one.Pattern, one.Reason = f.Stores, all.Doubt(f, s.Name(), known.Origin)
 		switch {
 		case listed && one.Reason == "":
 		case !f.Erasures || one.Reason != "":

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -73,7 +74,12 @@ func (s *Service) FetchSubscription(
 	}
 	switch step, err := s.nextStep(name, &r); {
 	case err == errNoEvents:
-		go done(s.fetchResponse(name, 0, nil, 0), nil) // ends when the reply is sent
+		sub, _, err := s.replica.Machine.Subscription(name)
+		if err != nil {
+			return s.apiError(err)
+		}
+		sub = cmp.Or(sub, &fsm.Subscription{})
+		go done(s.fetchResponse(name, 0, nil, sub.LastPosition-sub.Floor), nil) // ends when the reply is sent
 		return nil
 	case err != nil:
 		return err

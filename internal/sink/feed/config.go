@@ -35,6 +35,11 @@ func (c *streamConfig) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, &c.settings)
 }
 
+// removesOldestFirst reports whether a message stays at least as long as the earlier ones, unless it is purged.
+func (c *streamConfig) removesOldestFirst() bool {
+	return string(c.settings["retention"]) == `"limits"`
+}
+
 // safeSettings lists the stream settings under which each event still gets the sequence that the feed
 // expects. If values are listed for a setting, only those are safe.
 var safeSettings = map[string][]string{

@@ -31,26 +31,34 @@ type patternFeed struct {
 	*JetStream
 	pattern   string
 	continues atomic.Bool // the stream is new, and begins where the feed of its name was
+	named     bool        // the user has given the name, so the stream may have begun where another one ended
 	sender    *sender
 	sent      map[string]client.Checkpoint // progress within each store's unfinished batch
+	unsettled map[string][]string          // by store: the ids of messages that were sent, and never answered
 	denied    map[string]bool              // erased stores that have been warned of
+	id        string                       // see keyID
 
-	reconnects [2]uint64 // of the connections to the cluster and to JetStream; see checkConnections
+	// checkConnections sets these.
+	reconnects [2]uint64 // of the connections to the cluster and to JetStream
 	recovered  bool      // positions of the cluster's stores may have been used twice
+	guest      string    // the cluster's id if another cluster has fed the stream first, and otherwise empty
 
 	mu       sync.Mutex // guards what follows
 	highest  uint64     // see mark
 	rewound  bool
 	sentLost bool   // see isRewound
-	stored   uint64 // the sequence of this process's last message, since the stream last went back
-	intact   uint64 // one more than the sequence to which it last went back; 0 if it has not
+	stored   uint64 // the highest sequence that this process has seen, since the stream last went back
+	intact   uint64 // one more than the lowest sequence to which it has gone back; 0 if it has not
 }
 
 // RunPattern is like Run, for all stores of a pattern. It does not use Store. Without ReportAs, the feed is
 // named after the stream. If several processes run, each publishes all events.
 func (f *JetStream) RunPattern(ctx context.Context, pattern string) error {
 	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
-	p := &patternFeed{JetStream: f, pattern: pattern, sent: map[string]client.Checkpoint{}, denied: map[string]bool{}}
+	p := &patternFeed{
+		JetStream: f, pattern: pattern, named: f.ReportAs != "",
+		sent: map[string]client.Checkpoint{}, unsettled: map[string][]string{}, denied: map[string]bool{},
+	}
 	var first *streamInfo
 	began := time.Now()
 	err := f.Monitor.Retry(ctx, func() bool { return time.Since(began) >= f.Timeout }, func() (err error) {
@@ -60,7 +68,7 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) error {
 	if err != nil {
 		return err
 	}
-	if f.ReportAs != "" && first.State.LastSeq == 0 {
+	if p.named && first.State.LastSeq == 0 {
 		p.continues.Store(true)
 		f.Monitor.Log.Warn("the stream is new; where stores have a checkpoint of this feed, " +
 			"it continues from there; to publish all events, leave out --name")
@@ -76,7 +84,8 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) error {
 
 	views := &client.Views{
 		Stores: f.Client.Across(pattern), BatchSize: patternBatch, OnStuck: f.Monitor.OnStuck,
-		Name: f.ReportAs, Destination: "JetStream " + f.Stream, Remote: &client.Remote{Mark: p.mark, Locate: p.locate},
+		Name: f.ReportAs, Destination: fmt.Sprintf("JetStream %.150s (%s)", f.Stream, p.id),
+		Remote:   &client.Remote{Mark: p.mark, Locate: p.locate},
 		Apply:    func(ctx context.Context, b client.StoreBatch) error { return p.apply(ctx, []client.StoreBatch{b}) },
 		ApplyAll: p.apply, Erase: p.eraseStreams, Purge: p.eraseStore,
 		Drop: func(_ context.Context, store string) error { delete(p.sent, store); return nil },
@@ -93,8 +102,12 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) error {
 // feedName returns a name that is unique to one stream, even among streams of the same name. Stores keep the
 // checkpoints under this name, so a feed that shared it with another feed or a view would skip events.
 func feedName(stream string, created time.Time) string {
+	return fmt.Sprintf("%.*s-%s", api.MaxStoreName-9, stream, idOf(created))
+}
+
+func idOf(created time.Time) string {
 	sum := sha256.Sum256(fmt.Append(nil, created.UnixNano()))
-	return fmt.Sprintf("%.*s-%x", api.MaxStoreName-9, stream, sum[:4])
+	return fmt.Sprintf("%x", sum[:4])
 }
 
 // watch reports to the monitor while the stream is unreachable, and returns on a permanent error.
@@ -151,6 +164,7 @@ func (p *patternFeed) open(ctx context.Context) (*streamInfo, error) {
 	if err := s.tolerate(strings.Join(unknown, ", "), fed); err != nil {
 		return nil, err
 	}
+	keys[keyID] = cmp.Or(s.config.Metadata[keyID], p.id, idOf(info.Created))
 	if s.config.with(s.subjects(), keys) != nil {
 		if err := s.note(ctx, keys); errors.Is(err, errChanged) {
 			return nil, sink.Temporary(err)
@@ -158,7 +172,9 @@ func (p *patternFeed) open(ctx context.Context) (*streamInfo, error) {
 			return nil, err
 		}
 	}
-	p.reached = true
+	if !p.reached {
+		p.reached, p.id = true, keys[keyID]
+	}
 	return info, nil
 }
 
@@ -201,32 +217,41 @@ func (p *patternFeed) look(ctx context.Context) (*streamInfo, error) {
 	if mark < p.highest || info.State.LastSeq < p.stored {
 		p.wentBackLocked(info.State.LastSeq)
 	}
-	p.highest = mark
+	p.highest, p.stored = mark, info.State.LastSeq
 	return info, nil
 }
 
-// noteStored notices that the stream has gone back from the sequences of new messages.
-func (p *patternFeed) noteStored(lowest, highest uint64) {
+// lastSeen returns the highest sequence that the stream is known to have had.
+func (p *patternFeed) lastSeen() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if lowest > 0 && lowest <= p.stored {
+	return p.stored
+}
+
+// noteStored notices that the stream has gone back from the sequences of new messages. seen is what lastSeen has
+// returned before they were sent.
+func (p *patternFeed) noteStored(seen, lowest, highest uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if lowest > 0 && lowest <= seen {
 		p.wentBackLocked(lowest - 1)
 	}
-	p.stored = cmp.Or(highest, p.stored)
+	p.stored = max(highest, p.stored)
 }
 
 func (p *patternFeed) wentBackLocked(to uint64) {
 	if !p.rewound {
-		p.rewound, p.sentLost, p.stored, p.intact = true, true, 0, to+1
+		p.rewound, p.sentLost, p.stored = true, true, 0
 		p.Monitor.Log.Warn("the stream has gone back; each store is published again from its last message there, "+
 			"or from its first event if it has none", "sequence", to)
 	}
+	p.intact = min(cmp.Or(p.intact, to+1), to+1)
 }
 
 // locate is client.Remote.Locate.
-func (p *patternFeed) locate(ctx context.Context, store string, kept client.Checkpoint) (uint64, error) {
+func (p *patternFeed) locate(ctx context.Context, store string, kept client.Checkpoint, rewound bool) (uint64, error) {
 	search, err := p.purgerOf(ctx, store)
-	if err != nil || p.continues.Load() {
+	if err != nil || p.continues.Load() || !rewound && !search.found.Config.removesOldestFirst() {
 		return kept.Position, err
 	}
 	p.mu.Lock()
@@ -235,7 +260,10 @@ func (p *patternFeed) locate(ctx context.Context, store string, kept client.Chec
 	}
 	p.mu.Unlock()
 	last, err := search.lastOf(ctx, kept.Incarnation)
-	if last == nil || number(last.header.Get(headerIncarnation)) != kept.Incarnation {
+	switch {
+	case last == nil && !rewound && (search.found.State.FirstSeq > 1 || p.named): // it may have had them, or never
+		return kept.Position, err
+	case last == nil || number(last.header.Get(headerIncarnation)) != kept.Incarnation:
 		return 0, err
 	}
 	return min(last.position(), kept.Position), err

@@ -1,8 +1,13 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"math"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -14,7 +19,7 @@ func (p *patternFeed) eraseStreams(
 	ctx context.Context, store string, erased []api.Erasure, _ client.ErasureMark,
 ) error {
 	defer p.holdUps.ifSlow("stream " + p.Stream + " is searched for the messages of erased streams")()
-	search, err := p.purgerOf(ctx, store)
+	search, err := p.beginPurge(ctx, store)
 	switch {
 	case err != nil:
 	case search.found.State.Msgs == 0:
@@ -46,6 +51,33 @@ func (p *patternFeed) countPurge(ctx context.Context) error {
 	return s.note(ctx, map[string]string{keyPurges: decimal(number(info.Config.Metadata[keyPurges]) + 1)})
 }
 
+// beginPurge first uses up the ids of the store's unanswered messages, with empty ones. If such a message arrives
+// after the purge, as over a connection that has stalled, JetStream drops it as a duplicate.
+func (p *patternFeed) beginPurge(ctx context.Context, store string) (*purger, error) {
+	if err := p.checkConnections(ctx); err != nil {
+		return nil, err
+	}
+	if ids := p.unsettled[store]; ids != nil {
+		var err error
+		for _, id := range ids {
+			empty := &nats.Msg{Subject: p.Stream, Header: nats.Header{jetstream.MsgIDHeader: {id}}}
+			err = cmp.Or(err, p.sender.send(empty))
+		}
+		// A stream that refuses them, as a full one does, must still be purged.
+		for _, answer := range p.sender.await(ctx) {
+			if answer == errUnanswered || errors.Is(answer, nats.ErrNoResponders) {
+				err = answer
+			}
+		}
+		if err != nil {
+			return nil, p.explain("settle unanswered messages in", err)
+		}
+		delete(p.unsettled, store)
+		_, _ = p.api.purge(ctx, p.Stream, 0) // the empty messages do no harm if they stay
+	}
+	return p.purgerOf(ctx, store)
+}
+
 func (p *patternFeed) purgerOf(ctx context.Context, store string) (*purger, error) {
 	info, err := p.look(ctx)
 	if err != nil {
@@ -59,18 +91,33 @@ func (p *patternFeed) purgerOf(ctx context.Context, store string) (*purger, erro
 // errDenied means that the messages of an erased store cannot be purged.
 var errDenied = errors.New("the messages of the erased store stay, since the stream of JetStream denies purges")
 
+var errOtherCluster = errors.New("a store of this name was erased, but its messages are from another cluster, " +
+	"so they stay; if they are that store's, purge its subjects, and restart the feed")
+
+// keep warns once that the messages of an erased store stay.
+func (p *patternFeed) keep(store string, why error) error {
+	if !p.denied[store] {
+		p.denied[store] = true
+		p.Monitor.Log.Warn(why.Error(), "of", store)
+	}
+	return client.ErrKept
+}
+
 // eraseStore purges the messages of the erased incarnations.
 func (p *patternFeed) eraseStore(ctx context.Context, e api.StoreErasure) error {
-	search, err := p.purgerOf(ctx, e.Store)
+	search, err := p.beginPurge(ctx, e.Store)
 	switch {
 	case err != nil || search.found.State.Msgs == 0:
 		return err
 	case search.found.Config.NoPurge:
-		if !p.denied[e.Store] {
-			p.denied[e.Store] = true
-			p.Monitor.Log.Warn(errDenied.Error(), "of", e.Store)
+		return p.keep(e.Store, errDenied)
+	case p.guest != "":
+		last, err := search.lastOf(ctx, math.MaxUint64)
+		if err != nil {
+			return err
+		} else if last != nil && last.header.Get(headerCluster) != p.guest {
+			return p.keep(e.Store, errOtherCluster)
 		}
-		return client.ErrKept
 	}
 	asking, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()

@@ -19,6 +19,9 @@ import (
 // These headers name a message's store and its incarnation. Unlike ce-source, no event can set them.
 const headerStore, headerIncarnation = "Quorate-Store", "Quorate-Incarnation"
 
+// headerCluster names a message's cluster, unless that has fed the stream first.
+const headerCluster = "Quorate-Cluster"
+
 // apply publishes the batches. It waits while JetStream is unreachable, and fails if JetStream refuses an event.
 func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) error {
 	release := func() {}
@@ -65,6 +68,7 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 		if deadline, _ := ctx.Deadline(); time.Now().After(deadline) {
 			return context.DeadlineExceeded
 		}
+		seen := p.lastSeen()
 		for i := range rest {
 			if err := p.sender.send(p.message(&rest[i], &rest[i].Events[0])); err != nil {
 				fail(&rest[i], err)
@@ -72,14 +76,16 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 			}
 		}
 		for i, err := range p.sender.await(context.WithoutCancel(ctx)) {
-			if b := &rest[i]; err != nil {
+			b := &rest[i]
+			p.noteAnswer(b, err)
+			if err != nil {
 				fail(b, err)
 			} else {
 				p.sent[b.Store] = client.Checkpoint{Incarnation: b.To.Incarnation, Position: b.Events[0].Position}
 				p.Monitor.Count(1, 0)
 			}
 		}
-		p.noteStored(p.sender.lowest, p.sender.highest)
+		p.noteStored(seen, p.sender.lowest, p.sender.highest)
 	}
 	if failed == nil {
 		for _, b := range batches {
@@ -89,8 +95,23 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 	return failed
 }
 
-// checkConnections looks at what may have happened while a connection was down: a recovery of the cluster, or a
-// restore of the stream.
+// noteAnswer remembers the batch's first message while that may still be on its way. Once a repetition of it is
+// stored, JetStream would drop it.
+func (p *patternFeed) noteAnswer(b *client.StoreBatch, err error) {
+	ids := p.unsettled[b.Store]
+	if ids == nil && err != errUnanswered {
+		return
+	}
+	switch id := p.idOf(b, &b.Events[0]); {
+	case err == errUnanswered && !slices.Contains(ids, id):
+		p.unsettled[b.Store] = append(ids, id)
+	case err == nil && slices.Equal(ids, []string{id}):
+		delete(p.unsettled, b.Store)
+	}
+}
+
+// checkConnections looks at what may have happened while a connection was down: a recovery or a replacement of the
+// cluster, or a restore of the stream.
 func (p *patternFeed) checkConnections(ctx context.Context) error {
 	now := [2]uint64{p.Client.Conn().Stats().Reconnects + 1, p.To.Conn().Stats().Reconnects}
 	if now == p.reconnects {
@@ -102,7 +123,23 @@ func (p *patternFeed) checkConnections(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err = p.look(ctx); err == nil {
+	info, err := p.look(ctx)
+	if err != nil {
+		return err
+	}
+	switch first := info.Config.Metadata[keyCluster]; {
+	case first == "":
+		p.guest = ""
+		s := &stream{JetStream: p.JetStream, config: info.Config}
+		err = s.note(ctx, map[string]string{keyCluster: who.Cluster})
+	case first == who.Cluster:
+		p.guest = ""
+	case p.guest != who.Cluster:
+		p.guest = who.Cluster
+		p.Monitor.Log.Warn("the stream was first fed from another cluster; unless this one replaces that, " +
+			"stores of the same name share subjects, so check --server")
+	}
+	if err == nil {
 		p.reconnects, p.recovered = now, who.Recoveries > 0
 	}
 	return err
@@ -127,10 +164,17 @@ func (p *patternFeed) message(b *client.StoreBatch, e *api.Event) *nats.Msg {
 	h := form.EventHeaders(p.Client.Subjects(), b.Store, e)
 	h.Set(headerStore, b.Store)
 	h.Set(headerIncarnation, decimal(b.To.Incarnation))
+	if p.guest != "" {
+		h.Set(headerCluster, p.guest)
+	}
+	h.Set(jetstream.MsgIDHeader, p.idOf(b, e))
+	return &nats.Msg{Subject: p.prefixOf(b.Store) + e.Stream, Data: e.Body(), Header: h}
+}
+
+func (p *patternFeed) idOf(b *client.StoreBatch, e *api.Event) string {
 	id := fmt.Sprintf("%s/%d/%d", b.Store, b.To.Incarnation, e.Position)
-	if p.recovered {
+	if p.recovered || p.guest != "" {
 		id += "/" + string(e.History())
 	}
-	h.Set(jetstream.MsgIDHeader, id)
-	return &nats.Msg{Subject: p.prefixOf(b.Store) + e.Stream, Data: e.Body(), Header: h}
+	return id
 }

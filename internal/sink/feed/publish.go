@@ -29,6 +29,7 @@ func (p *publisher) apply(ctx context.Context, b client.Batch) error {
 		if err := p.mark(ctx); err != nil {
 			return err
 		}
+		p.noteCluster(ctx)
 	}
 	// Send the first message alone. If another publisher has taken its sequence, JetStream refuses it, but
 	// would accept a second message sent along with it.

@@ -19,13 +19,16 @@ const window = 3000
 // nats.go's asynchronous publisher, which has a future and a decoded answer for each message.
 type sender struct {
 	conn    *nats.Conn
+	onError nats.ErrHandler // the connection's own
 	inbox   *nats.Subscription
 	answers chan *nats.Msg
 	lost    chan nats.Status // signals the loss of the connection
+	denied  chan error       // the server's refusals of subjects, which come instead of an answer
 	prefix  string           // prefix of the reply subjects, which end with the message's number
 
-	first, next     uint64 // the messages in flight have the numbers [first, next)
-	lowest, highest uint64 // sequences of the messages that the last await has seen stored; 0 if none
+	subjects        []string // of the messages in flight
+	first, next     uint64   // the messages in flight have the numbers [first, next)
+	lowest, highest uint64   // sequences of the messages that the last await has seen stored; 0 if none
 }
 
 func newSender(conn *nats.Conn) (s *sender, err error) {
@@ -34,11 +37,21 @@ func newSender(conn *nats.Conn) (s *sender, err error) {
 		return nil, err
 	}
 	s.lost = conn.StatusChanged(nats.RECONNECTING, nats.CLOSED)
+	s.denied, s.onError = make(chan error, window), conn.ErrorHandler()
+	conn.SetErrorHandler(func(c *nats.Conn, sub *nats.Subscription, err error) {
+		if errors.Is(err, nats.ErrPermissionViolation) && len(s.denied) < window {
+			s.denied <- err
+		}
+		if s.onError != nil {
+			s.onError(c, sub, err)
+		}
+	})
 	return s, nil
 }
 
 func (s *sender) close() {
 	s.conn.RemoveStatusListener(s.lost)
+	s.conn.SetErrorHandler(s.onError)
 	s.inbox.Unsubscribe()
 }
 
@@ -48,7 +61,7 @@ func (s *sender) send(m *nats.Msg) error {
 	m.Reply = string(strconv.AppendUint(append(reply[:0], s.prefix...), s.next, 36))
 	err := s.conn.PublishMsg(m)
 	if err == nil {
-		s.next++
+		s.next, s.subjects = s.next+1, append(s.subjects, m.Subject)
 	}
 	return err
 }
@@ -60,7 +73,8 @@ var errUnanswered = context.DeadlineExceeded
 // It waits until all are answered, or until no answer has arrived for answerWait.
 func (s *sender) await(ctx context.Context) []error {
 	first, results := s.first, make([]error, s.next-s.first)
-	s.first, s.lowest, s.highest = s.next, 0, 0
+	subjects := s.subjects
+	s.first, s.subjects, s.lowest, s.highest = s.next, subjects[:0], 0, 0
 	for i := range results {
 		results[i] = errUnanswered
 	}
@@ -74,6 +88,15 @@ func (s *sender) await(ctx context.Context) []error {
 			silence.Reset(answerWait)
 			select {
 			case m = <-s.answers:
+			case err := <-s.denied:
+				for i, subject := range subjects {
+					if results[i] == errUnanswered && strings.Contains(err.Error(), strconv.Quote(subject)) {
+						results[i] = err
+						open--
+						break
+					}
+				}
+				continue
 			case <-silence.C:
 			case <-s.lost:
 			case <-ctx.Done():

@@ -20,7 +20,8 @@ import (
 const (
 	keyStore       = "quorate.store"
 	keyIncarnation = "quorate.incarnation"
-	keyCluster     = "quorate.cluster" // the id of the cluster whose store has last matched the stream
+	keyCluster     = "quorate.cluster" // the cluster whose store has last matched the stream, or a pattern's first
+	keyID          = "quorate.id"      // tells a pattern's stream from others of its name, but not from its backups
 	keyAhead       = "quorate.ahead"
 	keyAheadFrom   = "quorate.ahead_from"
 	keyErased      = "quorate.erased"

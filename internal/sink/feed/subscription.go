@@ -95,14 +95,22 @@ func (w *subscriber) subscribe(ctx context.Context) (*api.SubscriptionInfo, erro
 	return w.adjust(ctx, found)
 }
 
+// checkAddress fails if the subscription has the default name, and serves another receiver.
+func (w *subscriber) checkAddress(c api.SubscriptionConfig) error {
+	if w.Name != "" || c.Description == w.description() {
+		return nil
+	}
+	return fmt.Errorf("subscription %s of store %s serves another address; "+
+		"give a second receiver a --name of its own, or say --name %[1]s if the receiver has moved",
+		DefaultName, w.Store.Name())
+}
+
 // adjust checks that the subscription is this webhook's, and gives it the user's settings.
 func (w *subscriber) adjust(ctx context.Context, found *api.SubscriptionResponse) (*api.SubscriptionInfo, error) {
-	switch c := found.Config; {
-	case w.Name == "" && c.Description != w.description():
-		return nil, fmt.Errorf("subscription %s of store %s serves another address; "+
-			"give a second receiver a --name of its own, or say --name %[1]s if the receiver has moved",
-			DefaultName, w.Store.Name())
-	case c.DeliverSubject != "" || c.Ack == api.AckNone || c.View:
+	if err := w.checkAddress(found.Config); err != nil {
+		return nil, err
+	}
+	if c := found.Config; c.DeliverSubject != "" || c.Ack == api.AckNone || c.View {
 		return nil, fmt.Errorf("subscription %s is a view, pushes its events, or takes no acknowledgements; "+
 			"give another --name", found.Name)
 	}

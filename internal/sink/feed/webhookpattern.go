@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -44,6 +45,9 @@ func (w *patternWebhook) run(ctx context.Context) error {
 	if w.wanted, wrong = w.newConfig(); wrong != nil {
 		return wrong
 	}
+	if err := w.checkName(ctx); err != nil {
+		return err
+	}
 	w.other = map[string]*api.SubscriptionConfig{}
 	w.lanes = lanes[*client.Message]{
 		concurrency: w.Concurrency, slowAfter: min(slowAnswer, w.To.timeout/2), patience: w.To.timeout,
@@ -78,6 +82,46 @@ func (w *patternWebhook) run(ctx context.Context) error {
 	stop()
 	loop.Wait()
 	return context.Cause(ctx)
+}
+
+// mostProbed is how many stores checkName wakes at most.
+const mostProbed = 16
+
+// checkName fails at the first start if the default name is another receiver's. The notice of an erased store goes by
+// the name alone, so this feed would take that receiver's.
+func (w *patternWebhook) checkName(ctx context.Context) (taken error) {
+	if w.Name != "" || !w.Erasures {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, storeWait)
+	defer cancel()
+	known, err := w.Client.Followers(ctx)
+	if err != nil || slices.ContainsFunc(known, func(f api.FollowerProgress) bool {
+		return f.Name == DefaultName && f.Stores == w.Stores
+	}) {
+		return nil
+	}
+	for q, probed := (api.HeadsRequest{Stores: w.Stores, Subscription: DefaultName}), 0; ; {
+		page, err := w.Client.Heads(ctx, q)
+		if err != nil {
+			return taken
+		}
+		for _, h := range page.Heads {
+			if h.Backlog == nil {
+				continue
+			}
+			s := w.subscriber(w.Client.Store(h.Store), slog.LevelDebug)
+			if found, err := s.sub.Info(ctx); err == nil {
+				taken = s.checkAddress(found.Config)
+			}
+			if probed++; taken == nil || probed == mostProbed { // its own subscription shows that it has run before
+				return taken
+			}
+		}
+		if q.After = page.Next; page.End {
+			return taken
+		}
+	}
 }
 
 func (w *patternWebhook) prepare(ctx context.Context, store *client.Store) error {

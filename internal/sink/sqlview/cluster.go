@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -125,8 +126,8 @@ func (m *manyStores) enterCluster(ctx context.Context, empty bool) error {
 	return m.checkCluster(ctx)
 }
 
-// Destination identifies the database to the cluster, which tells views of one name apart by it. It stays the
-// same through a failover to a standby.
+// Destination identifies the database to the cluster, which tells views of one name apart by it. A physical copy
+// differs only in its address. That is the one in the URL, so it stays the same through a failover to a standby.
 func (d *Database) Destination(ctx context.Context) (id string, err error) {
 	err = d.with(ctx, func(db *conn) error {
 		return db.transact(ctx, func() (err error) { id, err = destinationOf(ctx, db); return err })
@@ -141,5 +142,11 @@ func destinationOf(ctx context.Context, db *conn) (id string, _ error) {
 	if err == nil && system {
 		err = db.QueryRow(ctx, `select $1 || ' of server ' || system_identifier from pg_control_system()`, id).Scan(&id)
 	}
-	return id, err
+	c := db.database.config
+	address := fmt.Sprint(c.Host, ":", c.Port)
+	for _, other := range c.Fallbacks {
+		address = min(address, fmt.Sprint(other.Host, ":", other.Port))
+	}
+	id += " at " + address
+	return strings.ToValidUTF8(id[:min(len(id), api.MaxDestination)], ""), err
 }
