@@ -42,6 +42,10 @@ func TestWhereAFollowerCounts(t *testing.T) {
 			t.Errorf("%s: want %v, since %s", c.store, c.want, c.why)
 		}
 	}
+	f.caughtUp = at(6)
+	if a, c := f.Lag("t-a", 3, at(1)), f.Lag("t-c", 3, at(1)); a != 0 || c != 3 {
+		t.Errorf("its lag is %d in a store that it has read, and %d in one that its user has got since", a, c)
+	}
 }
 
 func TestWhoIsAwaitedAfterTheErasureOfAStore(t *testing.T) {

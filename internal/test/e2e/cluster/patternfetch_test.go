@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -467,4 +468,36 @@ func TestAFollowerThroughAnUpgrade(t *testing.T) {
 		return nil
 	})
 	s.Prints("follower list", 0, "mail t-* consumer - 1 0 0 0 0")
+}
+
+// TestAConsumerThatIsNotRegisteredYet: the cluster cannot know what it has had before the upgrade is finished, so it
+// is told of each erasure that may concern it.
+func TestAConsumerThatIsNotRegisteredYet(t *testing.T) {
+	old := testcluster.Released(t, testcluster.LastRelease)
+	t.Parallel()
+	c := testcluster.New(t, 1)
+	c.Use(old)
+	c.StartAll()
+	s := newSleepers(t, c)
+	st := s.Create("t-0", api.StoreOptions{})
+	c.Use(testcluster.Binary(t))
+	s.RestartEach(c.Nodes, func(*testcluster.Node) {})
+	l := roundRobin(s, "t-*")
+	l.ack(l.gets("t-0/1")...)
+
+	backup := filepath.Join(t.TempDir(), "backup")
+	s.Prints("backup t-0 "+backup, 0)
+	s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-0", api.StoreEraseRequest{}))
+	s.Must(s.Cl.AckStoreErased(e2e.Patiently(t), "t-0", api.StoreErasedAckRequest{Follower: "mail", Incarnation: 1}))
+	s.Prints("restore t-0 "+backup, 0)
+	l.ack(l.gets("t-0/1")...)
+
+	s.Must(st.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+	s.Must(st.Subscription("mail").Delete(e2e.Patiently(t)))
+	l.ack(l.gets("t-0/$erased")...)
+
+	s.Must(s.Cl.FinishUpgrade(e2e.Patiently(t), api.FinishUpgradeRequest{}))
+	s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-0", api.StoreEraseRequest{}))
+	s.Create("t-1", api.StoreOptions{})
+	l.gets("t-0/$dropped", "t-1/1")
 }

@@ -18,6 +18,7 @@ type broker struct {
 	events int
 	// removed is called once, after the first removal.
 	removed func()
+	onStuck func(string, error) // if it is nil, no store may get stuck
 }
 
 func (b *broker) with(do func()) {
@@ -44,10 +45,13 @@ func (b *broker) run(s *feedShop, apply func(context.Context, client.StoreBatch)
 		Remote: &client.Remote{Mark: func(context.Context) (mark uint64, _ error) {
 			b.with(func() { mark = b.mark })
 			return mark, nil
-		}},
+		}, Locate: func(context.Context, string, client.Checkpoint, bool) (uint64, error) { return 0, nil }},
 		Erase:   func(context.Context, string, []api.Erasure, client.ErasureMark) error { return b.remove() },
 		Purge:   func(context.Context, api.StoreErasure) error { return b.remove() },
 		OnStuck: func(store string, err error) { s.Errorf("%s is stuck: %v", store, err) },
+	}
+	if b.onStuck != nil {
+		v.OnStuck = b.onStuck
 	}
 	var running sync.WaitGroup
 	running.Go(func() { v.Run(s.Context()) }) // ends with the test

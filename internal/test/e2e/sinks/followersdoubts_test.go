@@ -1,0 +1,159 @@
+package sinks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	server "github.com/nats-io/nats-server/v2/server"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// TestWhatAFollowerMustNotBelieve has the cases in which the ledger of TestFollowers has too few parties: a second
+// cluster, a second destination, or a second accident.
+func TestWhatAFollowerMustNotBelieve(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		c, h := testcluster.Start(t, 1), newJetStream(t).Start()
+		for _, row := range []struct {
+			name string
+			test func(*feedShop)
+		}{
+			{"rewinds", eachRewindIsRepaired}, {"unanswered", anUnansweredMessageCannotLandLater},
+			{"guest", anotherClusterAtTheStream}, {"moved", twoStreamsOfOneName}, {"denied", aDeniedSubjectIsRefused},
+			{"copy", aRestoredCopyHasLag}, {"taken", aDefaultNameThatIsTaken}, {"settings", aFetchThatIsHeldBackHasLag},
+		} {
+			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.URL())) })
+		}
+	})
+}
+
+// proves waits until the proof of the store's erased streams shows the follower in the state.
+func (s *feedShop) proves(name, state string) {
+	s.Helper()
+	testcluster.Eventually(s.T, name+" is "+state, func() error {
+		proof, err := s.store.Erased(s.Context(), api.ErasedRequest{})
+		if err == nil && !slices.ContainsFunc(proof.Followers, func(f api.ErasureFollower) bool {
+			return f.Name == name && f.State == state
+		}) {
+			err = fmt.Errorf("the proof lists %+v", proof.Followers)
+		}
+		return err
+	})
+}
+
+// eachRewindIsRepaired: also under one process, and while another store is stuck.
+func eachRewindIsRepaired(s *feedShop) {
+	a, stuck, b := s.tenant("a", "x A 1", "y A 2"), s.tenant("stuck", "x A 1"), new(broker)
+	b.onStuck = func(string, error) {}
+	b.run(s, func(ctx context.Context, batch client.StoreBatch) error {
+		if batch.Store == stuck.name {
+			return errors.New("refused")
+		}
+		return b.write(ctx, batch)
+	})
+	a.erase("x")
+	for range 3 {
+		a.proves("late", api.FollowerDone)
+		repeated := make(chan struct{})
+		b.with(func() { b.mark, b.removed = 0, func() { close(repeated) } })
+		select {
+		case <-repeated:
+		case <-time.After(testcluster.Patience):
+			s.Fatal("the erasure is not repeated")
+		}
+	}
+	a.proves("late", api.FollowerDone)
+}
+
+func anUnansweredMessageCannotLandLater(s *feedShop) {
+	a := s.tenant("a", "x A 1")
+	s.feedAll().Says("caught up")
+	config := s.stream().CachedInfo().Config
+	stalled, err := s.js.Conn().SubscribeSync(s.name + ".*.late")
+	s.must(err)
+	s.must(s.js.DeleteStream(s.Context(), s.name))
+	a.add("late A 2")
+	m, err := stalled.NextMsg(testcluster.Patience)
+	s.must(errors.Join(err, stalled.Unsubscribe()))
+	a.erase("late")
+	s.ok(s.js.CreateStream(s.Context(), config))
+	a.proves(s.name, api.FollowerDone)
+	m.Reply = ""
+	if ack, err := s.js.PublishMsg(s.Context(), m); err != nil || !ack.Duplicate {
+		s.Errorf("the erased event is stored after the proof: %+v, %v", ack, err)
+	}
+}
+
+// anotherClusterAtTheStream: its ids are its own, and its erasures leave the first cluster's tenants alone.
+func anotherClusterAtTheStream(s *feedShop) {
+	a, b := s.tenant("a", "x A 1"), s.tenant("b", "x A 2")
+	s.feedAll().Says("caught up").Kill()
+	other := newFeedShop(s.T, testcluster.Start(s.T, 1), s.name).use(s.url)
+	other.tenant("a", "x A 3").eraseStore(api.StoreEraseRequest{})
+	otherB := other.tenant("b", "x A 4")
+	other.feedAll().Says("first fed from another cluster", "so they stay")
+	s.published(a, "x 1")
+	s.published(b, "x 2", "x 4")
+	otherB.eraseStore(api.StoreEraseRequest{})
+	s.published(b)
+}
+
+func twoStreamsOfOneName(s *feedShop) {
+	a := s.tenant("a", "x A 1")
+	s.feedAll().Says("caught up").Kill()
+	s.use(newJetStream(s.T).Start().URL()).feedAll().Says("writes to another destination")
+	a.erase("x")
+	a.proves(s.name, api.FollowerUnknown)
+}
+
+// aDeniedSubjectIsRefused: waiting for an answer instead would hold up the other stores.
+func aDeniedSubjectIsRefused(s *feedShop) {
+	h := newJetStream(s.T)
+	h.Opts.NoAuthUser, h.Opts.Users = "feed", []*server.User{{Username: "feed", Permissions: &server.Permissions{
+		Publish: &server.SubjectPermission{Deny: []string{s.name + "." + s.name + "-a.>"}},
+	}}}
+	s.tenant("a", "x A 1")
+	s.use(h.Start().URL()).feedAll().Says("to stream " + s.name + ": nats: permissions violation")
+	s.published(s.tenant("b", "x A 2"), "x 2")
+}
+
+// aRestoredCopyHasLag: the backup has the entry of a view that has never read the copy.
+func aRestoredCopyHasLag(s *feedShop) {
+	a, backup := s.tenant("a", "x A 1", "x A 2"), filepath.Join(s.dir, "backup")
+	run := s.feedAll().Says("caught up")
+	run.Signal(syscall.SIGTERM)
+	run.Ends(0)
+	s.quorate("backup", a.name, backup).Ends(0)
+	s.quorate("restore", s.name+"-copy", backup).Ends(0)
+	if info, err := s.cl.Store(s.name + "-copy").Subscription(s.name).Info(s.Context()); err != nil || info.Lag != 2 {
+		s.Errorf("the feed's entry in the copy: %+v, %v", info, err)
+	}
+}
+
+func aDefaultNameThatIsTaken(s *feedShop) {
+	url := strings.Replace(s.url, "nats", "http", 1)
+	a := s.tenant("a", "x A 1")
+	s.ok(a.store.Subscription("webhook").Create(s.Context(), api.SubscriptionConfig{Description: "webhooks to b"}))
+	s.all().webhooks(url, "--erasures").Ends(1, "serves another address")
+}
+
+func aFetchThatIsHeldBackHasLag(s *feedShop) {
+	s.add(slices.Repeat([]string{"x A 1"}, 5)...)
+	for attempts := 5; attempts <= 7; attempts++ { // the third settings come too soon after the second
+		res, failed := e2e.Request[api.FetchResponse](s.T, s.cl.Conn(), "es.cluster.write.fetch.mail",
+			fmt.Sprintf(`{"stores":%q,"limit":1,"config":{"max_attempts":%d}}`, s.name, attempts))
+		if failed != nil || res.Lag != 5 {
+			s.Errorf("%+v, %v", res, failed)
+		}
+	}
+}
