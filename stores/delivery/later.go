@@ -51,7 +51,7 @@ func (d *delivery) resume() error {
 	if !d.overdue() {
 		return nil
 	}
-	p, limit := &d.postponed, min(d.lacking(), api.MaxFetch)
+	p, limit := &d.postponed, min(max(d.lacking(), 0), api.MaxFetch)
 	list, err := d.events.stateMachine().Postponed(d.name, p.next, limit+1)
 	if err != nil {
 		return err

@@ -168,3 +168,17 @@ func TestAViewLeavesAnEmptyStoreFitForARestore(t *testing.T) {
 	// Fails the test if the restore is refused.
 	w.apply(fsm.ChangeBody(&fsm.RestoreChange{Op: fsm.RestoreBegin, Restore: "r"}))
 }
+
+// More events are ready than fetches want at the moment when a postponed one is due.
+func TestADueEventIsNotForgottenAmongReadyOnes(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 10})
+	w.append("a", "a", "a")
+	storetest.Want(t, "fetch", w.fetch(3), "1/1 2/1 3/1 ")
+	w.later(time.Second, 1, 3)
+	w.nack(api.SubscriptionNackRequest{Positions: []uint64{2}})
+	w.pass(2 * time.Second)
+	if err := w.d.read(); err != nil {
+		t.Fatal(err)
+	}
+	storetest.Want(t, "all", w.fetch(10), "1/1 2/2 3/1 ")
+}
