@@ -53,15 +53,21 @@ func TestAChangeInALaterListIsReported(t *testing.T) {
 	}{
 		"first list":    {[]api.Head{first}, false},
 		"unchanged":     {[]api.Head{first, first}, false},
-		"visible again": {[]api.Head{first, hidden, first}, false},
+		"visible again": {[]api.Head{first, hidden, first}, true}, // its user may have got the role since the start
+		"new":           {[]api.Head{{Store: "t-0", Incarnation: 1}, first}, true},
 		"appended":      {[]api.Head{first, {Store: "t-1", Incarnation: 1, Position: 3}}, true},
 		"recreated":     {[]api.Head{first, {Store: "t-1", Incarnation: 2, Position: 1}}, true},
 	} {
-		tr := listedViews(nil)
+		tr := listedViews(nil, c.lists[0])
 		j := tr.job
 		j.Name = "sums"
-		for _, h := range c.lists {
-			tr.takeLocked(&api.HeadsResponse{Heads: []api.Head{h}, Whole: true, End: true})
+		for i, h := range c.lists {
+			if i > 0 {
+				tr.takeLocked(&api.HeadsResponse{Heads: []api.Head{h}, Whole: true, End: true})
+			}
+			if h.Store != "t-1" {
+				continue
+			}
 			if !h.Dropped {
 				tr.stores["t-1"].state.moveTo(Checkpoint{Incarnation: h.Incarnation, Position: h.Position}, "")
 			}

@@ -44,7 +44,8 @@ func startProxy(t *testing.T, c *testcluster.Cluster, program string, changes ..
 		at, shown := strings.TrimPrefix(n.API, "http://"), fmt.Sprintf("10.0.0.%d:5222", i+1)
 		changes = append(changes, shown+";", at+";", shown, at+" port "+n.HTTP[strings.LastIndex(n.HTTP, ":")+1:])
 	}
-	recipe := regexp.MustCompile("(?s)```" + program + "\n(.*?)```").FindStringSubmatch(read("../../../../docs/proxies.md"))
+	recipe := regexp.MustCompile("(?s)```" + program + "\n(.*?)```").
+		FindStringSubmatch(read("../../../../docs/proxies.md"))
 	recipe[1] = strings.NewReplacer(changes...).Replace(recipe[1])
 	args := []string{"-db", "-f", write("haproxy.cfg", recipe[1])}
 	if program == "nginx" {

@@ -78,9 +78,10 @@ func TestSendersOfCloudEvents(t *testing.T) {
 
 		// Event Grid asks for consent, has its token in the URL, and gives its host name as the origin.
 		for token, status := range map[string]int{writer: 200, reader: 403, "": 401} {
-			res := send(t, at, "OPTIONS", target+"?access_token="+token, "", "WebHook-Request-Origin: eventgrid.azure.net")
-			if consents := res.Header.Get("WebHook-Allowed-Origin") == "eventgrid.azure.net"; res.StatusCode != status ||
-				consents != (status == 200) {
+			res := send(t, at, "OPTIONS", target+"?access_token="+token, "",
+				"WebHook-Request-Origin: eventgrid.azure.net")
+			consents := res.Header.Get("WebHook-Allowed-Origin") == "eventgrid.azure.net"
+			if res.StatusCode != status || consents != (status == 200) {
 				t.Errorf("the handshake gets %+v, want %d", res, status)
 			}
 		}

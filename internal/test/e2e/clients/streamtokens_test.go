@@ -106,7 +106,8 @@ func TestAStreamTokenCannotProbe(t *testing.T) {
 			{"write.append", `{"events":[{"type":"A","stream":"%s"}]}`, "secret", "absent"},
 			{"write.append.a", `{` + event + `,"conditions":[{"stream":"%s","version":-1}]}`, "secret", "absent"},
 			{"write.append", `{` + event + `,"conditions":[{"query":{"items":[{"tags":["%s"]}]}}]}`, "tsecret", "tabsent"},
-			{"write.appends", `{"appends":[{` + event + `},{"stream":"%s","events":[{"type":"A"}]}]}`, "secret", "absent"},
+			{"write.appends", `{"appends":[{` + event + `},{"stream":"%s","events":[{"type":"A"}]}]}`,
+				"secret", "absent"},
 			{"write.append.a", `{"events":[{"type":"A","id":"%s"}]}`, "taken", "erased"},
 		} {
 			ask := func(guess string) string {

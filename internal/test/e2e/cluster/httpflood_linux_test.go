@@ -97,7 +97,8 @@ func (f *flooded) floodHTTP(token, path, headers, body string) {
 				tcp := conn.(*net.TCPConn)
 				tcp.SetLinger(0) // so that the ports can be used again
 				tcp.SetWriteBuffer(16 << 10)
-				fmt.Fprintf(conn, "POST /v1/%s HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\n%sContent-Length: %d\r\n\r\n",
+				fmt.Fprintf(conn,
+					"POST /v1/%s HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\n%sContent-Length: %d\r\n\r\n",
 					strings.ReplaceAll(path, "%", strconv.Itoa(i%atOnce)), token, headers, len(payload))
 				kind := []string{"waits", "is deaf", "stalls", "vanishes"}[i%4]
 				conn.Write(payload[:len(payload)-1])
