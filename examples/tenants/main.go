@@ -89,10 +89,10 @@ func react(ctx context.Context, cl *client.Client) error {
 			return err
 		}
 		switch left := time.Until(m.Time.Add(*trial)); {
-		case m.Type == api.DroppedType:
+		case m.Position == 0 && m.Type == api.DroppedType:
 			fmt.Println(m.Store().Name(), "was erased: forget what you have of it")
 			m.Ack()
-		case m.Type == api.ErasedType: // this program keeps no data of erased streams
+		case m.Position == 0: // api.ErasedType; this program keeps no data of erased streams
 			m.Ack()
 		case left > 0:
 			m.Later(left)

@@ -7,7 +7,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/signing"
 	"github.com/quorate/quorate/internal/server/node"
 	"github.com/quorate/quorate/internal/test/testcluster"
@@ -73,6 +75,13 @@ func TestSigningForStreams(t *testing.T) {
 			t.Errorf("the token lacks %s: %s", want, text)
 		}
 	}
+	keys, _ := os.ReadFile("web.key")
+	public, _ := signing.PublicKeys(string(keys))
+	if _, err := signing.Verify(strings.TrimSpace(auth(0, ".", sign+"stream-reader --stream a")), time.Now(),
+		func(string, string) *api.Signer { return &api.Signer{Keys: public} }); err != nil {
+		t.Errorf("a token without types: %v", err)
+	}
+	auth(1, "use prefixes", sign+"stream-reader"+strings.Repeat(" --stream "+strings.Repeat("s", 40), 200))
 	auth(2, "needs --stream", sign+"stream-reader")
 	auth(2, "reaches the whole store", sign+"reader --stream a")
 	auth(2, "--type limits", sign+"writer --type T")

@@ -103,13 +103,13 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 			return nil, 0, err
 		}
 		a.Events = []api.NewEvent{*e}
-	case hasAttributes(h):
+	case hasAttributes(h) && mediaType != BatchedMode:
 		e, err := binaryEvent(h, m.Data)
 		if err != nil {
 			return nil, 0, err
 		}
 		a.Events = []api.NewEvent{*e}
-	case mediaType == batchedMode:
+	case mediaType == BatchedMode:
 		if a.Events, err = batchedEvents(m.Data); err != nil {
 			return nil, 0, err
 		}
@@ -118,7 +118,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		}
 	case formatted:
 		return nil, 0, api.ErrBadRequest.With("content-type is %s; of the formats of CloudEvents, JSON is known: "+
-			"send %s or %s, or the attributes in ce- headers", mediaType, StructuredMode, batchedMode)
+			"send %s or %s, or the attributes in ce- headers", mediaType, StructuredMode, BatchedMode)
 	default:
 		var r api.AppendRequest
 		if err := api.Unmarshal(m.Data, &r); err != nil {

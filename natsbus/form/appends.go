@@ -132,13 +132,18 @@ func answerSize(a *replica.Append) int {
 	return n
 }
 
-// Valid yields the appends that were not refused during decoding.
-func (w *Appends) Valid(yield func(*replica.Append) bool) {
-	for _, a := range w.appends {
-		if a != nil && !yield(a) {
-			return
+// Check returns the first error with which decoding or check refuses one of the appends.
+func (w *Appends) Check(check func(*replica.Append) *api.Error) *api.Error {
+	for i, a := range w.appends {
+		err := w.refused[i]
+		if err == nil {
+			err = check(a)
+		}
+		if err != nil {
+			return err.With("appends[%d]: %s", i, err.Description)
 		}
 	}
+	return nil
 }
 
 // Len returns how many appends the request has.

@@ -2,6 +2,7 @@ package form
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"strings"
@@ -14,7 +15,7 @@ import (
 // The prefix alone stands for JSON (NATS binding 1.0.3, 3).
 const (
 	StructuredMode = "application/cloudevents+json"
-	batchedMode    = "application/cloudevents-batch+json"
+	BatchedMode    = "application/cloudevents-batch+json"
 	anyFormat      = "application/cloudevents"
 )
 
@@ -48,9 +49,9 @@ func binaryEvent(h map[string]string, body []byte) (*api.NewEvent, *api.Error) {
 			metadata[k] = v
 		}
 	}
-	e.Tags = tagsOf(h["tags"])
-	if e.Tags == nil {
-		e.Tags = tagsOf(h["ce-tags"])
+	var err *api.Error
+	if e.Tags, err = tagsOf(cmp.Or(h["tags"], h["ce-tags"])); err != nil {
+		return nil, err
 	}
 	contentType := h["content-type"]
 	if contentType == "" { // the binding uses content-type, but some senders use an ordinary ce- attribute
@@ -66,15 +67,17 @@ func binaryEvent(h map[string]string, body []byte) (*api.NewEvent, *api.Error) {
 }
 
 // tagsOf reads tags that are separated by commas, or are a JSON list.
-func tagsOf(list string) (tags []string) {
-	if list == "" || strings.HasPrefix(list, "[") && json.Unmarshal([]byte(list), &tags) == nil {
-		return tags
+func tagsOf(list string) (tags []string, _ *api.Error) {
+	switch {
+	case list == "":
+	case list[0] != '[' && list[0] != '{' || !json.Valid([]byte(list)):
+		for tag := range strings.SplitSeq(list, ",") {
+			tags = append(tags, strings.TrimSpace(tag))
+		}
+	case json.Unmarshal([]byte(list), &tags) != nil:
+		return nil, api.ErrBadRequest.With("tags must be a list of strings, or one string with commas")
 	}
-	tags = strings.Split(list, ",")
-	for i := range tags {
-		tags[i] = strings.TrimSpace(tags[i])
-	}
-	return tags
+	return tags, nil
 }
 
 // isStructured reports whether a payload that came without a content type is nevertheless a CloudEvent in
@@ -163,7 +166,7 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 	var attributes map[string]json.RawMessage
 	if json.Unmarshal(payload, &attributes) != nil {
 		return nil, api.ErrBadRequest.With("the payload is not a CloudEvent as JSON, which is one object; "+
-			"send an array of them as %s", batchedMode)
+			"send an array of them as %s", BatchedMode)
 	}
 	e := &api.NewEvent{}
 	metadata, trace := map[string]string{}, map[string]string{}
@@ -205,10 +208,10 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 		case "datacontenttype":
 			contentType = text
 		case "tags":
-			if raw[0] == '{' || raw[0] == '[' && json.Unmarshal(raw, new([]string)) != nil {
-				return nil, api.ErrBadRequest.With("tags must be a list of strings, or one string with commas")
+			var err *api.Error
+			if e.Tags, err = tagsOf(text); err != nil {
+				return nil, err
 			}
-			e.Tags = tagsOf(text)
 		default:
 			if header := "ce-" + name; isTrace(header) {
 				trace[header] = text
@@ -216,6 +219,9 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 				metadata[header] = text
 			}
 		}
+	}
+	if encoded != nil && string(data) == "null" {
+		data = nil
 	}
 	if data != nil && encoded != nil {
 		return nil, api.ErrBadRequest.With("the CloudEvent has data and data_base64; send one of them")
@@ -267,12 +273,12 @@ func batchedEvents(payload []byte) ([]api.NewEvent, *api.Error) {
 	payload, flaw := api.ReadJSON(payload)
 	if flaw != "" {
 		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is: %s",
-			batchedMode, flaw)
+			BatchedMode, flaw)
 	}
 	var batch []json.RawMessage
 	if json.Unmarshal(payload, &batch) != nil || batch == nil {
 		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is; "+
-			"send a single one as %s", batchedMode, StructuredMode)
+			"send a single one as %s", BatchedMode, StructuredMode)
 	}
 	if len(batch) > api.MaxAppendEvents {
 		return nil, api.ErrTooLarge.With("%d events; at most %d go into one append; split it",

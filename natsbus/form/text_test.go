@@ -20,7 +20,7 @@ func TestNoFormChangesText(t *testing.T) {
 		"a structured source":  received(nil, event+`"source":"\ud83d"}`),
 		"an attribute's name":  received(nil, event+`"\ud83d":"a"}`),
 		"text as data":         received(nil, event+`"datacontenttype":"text/plain","data":"\ud83d"}`),
-		"a batch":              received(nats.Header{"content-type": {batchedMode}}, "["+event+`"tags":"\ud83d"}]`),
+		"a batch":              received(nats.Header{"content-type": {BatchedMode}}, "["+event+`"tags":"\ud83d"}]`),
 	} {
 		a, _, err := decodeAppend(m, "s")
 		if err == nil {

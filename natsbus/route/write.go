@@ -104,6 +104,9 @@ func (r *Route) forward(w *Write, leader, run string, done func(Outcome)) *api.E
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(w.Slow, ForwardWait))
 	header := nats.Header{peer.HeaderSubject: {server.Asked(w.Msg.Subject)}, headerRun: {run}}
+	if id := w.Msg.Header.Get(server.HeaderWaiter); id != "" {
+		header.Set(server.HeaderWaiter, id)
+	}
 	if r.justOpened() {
 		header.Set(headerLate, "1")
 	}

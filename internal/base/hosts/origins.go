@@ -12,6 +12,9 @@ import (
 // "*." stands for all of its subdomains.
 type Origins []string
 
+// maxOrigin is more than any scheme, host and port need.
+const maxOrigin = 512
+
 // ParseOrigins normalizes sites as a browser does. A site that no browser would name is left out, with a warning.
 func ParseOrigins(sites []string) (o Origins, warnings []string, _ error) {
 	for _, site := range sites {
@@ -36,7 +39,8 @@ func ParseOrigins(sites []string) (o Origins, warnings []string, _ error) {
 
 // Has reports whether the value of a header Origin names one of the sites.
 func (o Origins) Has(origin string) bool {
-	return slices.ContainsFunc(o, func(site string) bool {
+	origin = strings.ToLower(origin)
+	return len(origin) <= maxOrigin && slices.ContainsFunc(o, func(site string) bool {
 		scheme, domain, wild := strings.Cut(site, "*")
 		if !wild {
 			return origin == site

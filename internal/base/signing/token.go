@@ -85,7 +85,7 @@ func (c Claims) Check(now time.Time) error {
 }
 
 // Sign returns a token with the claims.
-func Sign(key crypto.Signer, c Claims) (string, error) {
+func Sign(key crypto.Signer, c Claims) (token string, _ error) {
 	algorithm, err := algorithmOf(key.Public())
 	if err != nil {
 		return "", err
@@ -95,13 +95,17 @@ func Sign(key crypto.Signer, c Claims) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return jwt.Signed(signer).Claims(payload{
+	token, err = jwt.Signed(signer).Claims(payload{
 		Issuer: c.Issuer, Audience: jwt.Audience{c.Audience},
 		Expiry: jwt.NewNumericDate(c.Expires), Store: c.Store, Role: c.Role,
 	}).Claims(struct {
-		Streams api.NameSet `json:"streams,omitzero"`
-		Types   api.NameSet `json:"types,omitzero"`
+		Streams api.NameSet `json:"streams,omitempty"`
+		Types   api.NameSet `json:"types,omitempty"`
 	}{c.Streams, c.Types}).Serialize()
+	if len(token) > MaxToken {
+		return "", fmt.Errorf("the token has %d bytes, and nodes accept %d; use prefixes", len(token), MaxToken)
+	}
+	return token, err
 }
 
 // Verify returns the claims of a token that is valid at the time. find returns the signer with the

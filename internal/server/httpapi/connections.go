@@ -121,12 +121,15 @@ func (cs *connections) makeRoom() bool {
 	}
 	cs.unlistLocked(c)
 	delete(cs.all, c.Conn)
-	if secured, is := c.Conn.(interface{ NetConn() net.Conn }); is { // TLS would wait for the client to read
-		secured.NetConn().Close()
-	} else {
-		c.Close()
-	}
+	beneathTLS(c.Conn).Close() // TLS would wait for the client to read
 	return true
+}
+
+func beneathTLS(conn net.Conn) net.Conn {
+	if secured, is := conn.(interface{ NetConn() net.Conn }); is {
+		return secured.NetConn()
+	}
+	return conn
 }
 
 // limit returns a listener that hands out a connection only once there is room for it, or ctx is done.

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,7 @@ type exchange struct {
 	subject string
 	asked   api.Subject // the parsed form of subject
 	header  nats.Header
+	conn    net.Conn
 	caller  caller
 	share   string // its part of the server's budgets
 
@@ -96,11 +98,20 @@ func (x *exchange) whileValid(ctx context.Context) (context.Context, context.Can
 func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (reply *nats.Msg, _ *api.Error) {
 	m := &nats.Msg{Subject: x.subject, Header: x.headers(), Data: payload}
 	var err error
+	if x.asked.IsFetch() { // with ack: none, events cannot be given back
+		if err := x.hold(api.MaxPageBytes); err != nil {
+			return nil, err
+		}
+		x.reply.free()
+	}
 	if waitMS > 0 || x.asked.IsFetch() {
 		reply, err = x.await(ctx, m, time.Duration(waitMS)*time.Millisecond)
 	} else {
 		limited, cancel := context.WithTimeout(ctx, answerTime)
 		defer cancel()
+		if x.asked.Class == api.ClassRead {
+			defer x.server.reads.enter(limited, x.share)()
+		}
 		reply, err = x.link.nc.RequestMsgWithContext(limited, m)
 	}
 	if err != nil {
@@ -130,13 +141,16 @@ func (x *exchange) headers() nats.Header {
 
 // hold reserves memory for a reply. That of a write does not compete with streams, which can wait.
 func (x *exchange) hold(size int) *api.Error {
-	s := x.server
+	s, share := x.server, x.share
+	if x.asked.IsFetch() { // readers that stall do not hold up consumers
+		share += " fetch"
+	}
 	switch {
 	case size < largeReply:
 	case !x.changesNothing() && !x.body.reach(s.bodies, x.share, size):
 		return api.ErrOutcomeUnknown.With("node %s has no room for the reply, since clients have not received "+
 			"earlier ones; repeat an append with the same event ids to find out what was written", s.cfg.Name)
-	case x.changesNothing() && !x.reply.reach(s.replies, x.share, size):
+	case x.changesNothing() && !x.reply.reach(s.replies, share, size):
 		x.lacked = size
 		return api.ErrOverloaded.With("node %s has too many replies that HTTP clients have not received yet; "+
 			"send fewer requests at once, and retry", s.cfg.Name)

@@ -64,7 +64,8 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 		w.Header().Set("Connection", "close") // a client that is not admitted keeps no connection
 		return err
 	}
-	defer s.connections.use(nodetls.ConnOf(r.Context()), x.share)()
+	x.conn = nodetls.ConnOf(r.Context())
+	defer s.connections.use(x.conn, x.share)()
 	if isHandshake(r) {
 		return x.consent(w, r)
 	}
@@ -157,7 +158,8 @@ func checkMethod(r *http.Request, s api.Subject, reply http.Header) *api.Error {
 // refuse replies with an error of the API itself, in the form that the node's errors have.
 func (s *Server) refuse(w http.ResponseWriter, r *http.Request, asked api.Subject, err *api.Error) {
 	body, _ := form.Failure(asked, err)
-	if err.Retryable() && prefersStream(r.Header) && fromBrowser(r) { // an EventSource gives up at any status but 200
+	// An EventSource gives up at any status but 200.
+	if err.Retryable() && follows(asked) && prefersStream(r.Header) && fromBrowser(r) {
 		w.Header().Set("Content-Type", eventStream)
 		s.write(w, http.StatusOK, appendError([]byte(streamBegins), body))
 		return

@@ -29,12 +29,17 @@ func admitOrigin(o hosts.Origins, r *http.Request, reply http.Header) *api.Error
 		"start the node with --api-origin to allow it", cmp.Or(origin, "the browser does not name it"))
 }
 
+// mostEchoed bounds a header that a reply repeats. A proxy takes a node for broken if its headers exceed 4 KiB.
+const mostEchoed = 1 << 10
+
 // preflight answers a browser's CORS preflight request.
 func preflight(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Allow", "GET, HEAD, POST, OPTIONS")
 	h.Set("Access-Control-Allow-Methods", "GET, HEAD, POST")
-	h["Access-Control-Allow-Headers"] = r.Header["Access-Control-Request-Headers"] // unknown headers are dropped later
+	if asked := strings.Join(r.Header["Access-Control-Request-Headers"], ","); asked != "" && len(asked) <= mostEchoed {
+		h.Set("Access-Control-Allow-Headers", asked) // unknown headers are dropped later
+	}
 	h.Set("Access-Control-Max-Age", "7200")
 	w.WriteHeader(http.StatusNoContent)
 }

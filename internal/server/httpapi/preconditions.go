@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -25,8 +26,9 @@ func preconditionsOf(h http.Header, asked api.Subject) (out nats.Header, _ *api.
 		key := strings.ToLower(name)
 		switch {
 		case asked.Class == api.ClassRead:
-			if key == "if-match" && values[0] != "*" || key == "if-unmodified-since" {
-				return nil, api.ErrBadRequest.With("a read has no entity tag or date to compare; "+
+			if key == "if-match" && values[0] != "*" || key == "if-none-match" && values[0] == "*" ||
+				key == "if-unmodified-since" || versionHeader.MatchString(key) {
+				return nil, api.ErrBadRequest.With("a read checks no precondition; "+
 					"leave the header %s out, and use incarnation or min_position", name)
 			}
 			continue
@@ -77,10 +79,15 @@ func versionOf(header, value string) (version int64, ok bool) {
 // failedPrecondition returns the error with the status that HTTP demands if If-Match or If-None-Match is false.
 // Otherwise it returns nil.
 func failedPrecondition(h http.Header, err *api.Error) *api.Error {
-	if h["If-Match"] == nil && h["If-None-Match"] == nil || !errors.Is(err, api.ErrWrongVersion) {
+	if err == nil || h["If-Match"] == nil && h["If-None-Match"] == nil {
 		return nil
 	}
 	failed := api.ErrPrecondition.With("%s", err.Description)
-	failed.ActualVersion = err.ActualVersion
+	failed.ActualVersion, failed.Failed = err.ActualVersion, err.Failed
+	if i := slices.IndexFunc(err.Failed, func(c api.FailedCondition) bool { return c.Index < 0 }); i >= 0 {
+		failed.ActualVersion = err.Failed[i].ActualVersion
+	} else if !errors.Is(err, api.ErrWrongVersion) {
+		return nil
+	}
 	return failed
 }

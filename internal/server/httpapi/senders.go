@@ -23,9 +23,17 @@ func (x *exchange) consent(w http.ResponseWriter, r *http.Request) *api.Error {
 		return api.ErrForbidden.With("user %s may not append to store %s; a cluster admin can allow it: "+
 			"quorate auth grant", x.caller.name(), x.asked.Store)
 	}
-	h := w.Header()
+	h, sender := w.Header(), r.Header.Get("WebHook-Request-Origin")
+	switch {
+	case x.asked.Name == "":
+		return api.ErrBadName.With("a CloudEvent goes to one stream; add its name to the URL, after a dot")
+	case !x.server.cfg.Node.Has(x.asked.Store):
+		return api.ErrStoreNotFound.With("there is no store %s; create it first", x.asked.Store)
+	case len(sender) > mostEchoed:
+		return api.ErrBadRequest.With("header WebHook-Request-Origin has %d bytes; send a host name", len(sender))
+	}
 	h.Set("Allow", "POST, OPTIONS")
-	h["WebHook-Allowed-Origin"], h["WebHook-Allowed-Rate"] = r.Header["Webhook-Request-Origin"][:1], []string{"*"}
+	h["WebHook-Allowed-Origin"], h["WebHook-Allowed-Rate"] = []string{sender}, []string{"*"}
 	x.server.write(w, http.StatusOK)
 	return nil
 }

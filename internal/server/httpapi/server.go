@@ -77,6 +77,7 @@ type Server struct {
 
 	budgets
 	connections *connections
+	reads       turnstile
 
 	serving context.Context // done when the server begins to stop
 	drain   func()          // begins the shutdown; safe to call more than once

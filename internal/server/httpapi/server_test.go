@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -286,4 +287,89 @@ func TestAnEventWakesOnlyItsStreams(t *testing.T) {
 		answer("all", fmt.Sprintf(`{"events":[%s],"next":%d,"end":true}`, step[0], i+1))
 		answer(step[1], `{"end":true}`)
 	}
+}
+
+const aFetch = "Content-Length: 17\r\n\r\n" + `{"wait_ms":60000}`
+
+func TestAWaitIsAbandonedHoweverItEnds(t *testing.T) {
+	m := startMock(t, 1000)
+	for how, end := range map[string]func(net.Conn){
+		"the link is closed": func(net.Conn) { m.links.closeIf(func(*link) bool { return true }) },
+		"a byte comes first": func(conn net.Conn) {
+			if runtime.GOOS == "linux" {
+				fmt.Fprint(conn, "\r\n")
+			}
+			conn.Close()
+		},
+	} {
+		conn := m.send("POST /v1/a.write.subscription.fetch.s", aFetch)
+		asked := <-m.asked
+		end(conn)
+		for id := ""; id != asked.Header.Get(server.HeaderWaiter); {
+			select {
+			case id = <-m.left:
+			case <-time.After(50 * time.Second):
+				t.Fatalf("%s, and the fetch waits on", how)
+			}
+		}
+		must(0, asked.Respond([]byte("{}")))
+	}
+}
+
+// With ack: none, a refusal after the fetch would lose its events.
+func TestAFetchWithoutRoomIsNotSent(t *testing.T) {
+	m := startMock(t, 1000)
+	m.replies.Acquire(" a", maxReplyBytes/2)
+	conn := m.send("POST /v1/a.write.subscription.fetch.s", aFetch)
+	must(0, (<-m.asked).Respond(make([]byte, api.MaxPageBytes)))
+	m.gets(conn, http.StatusOK)
+	for size := maxReplyBytes; size > 0; size /= 2 {
+		m.replies.Acquire(" a fetch", size)
+	}
+	m.gets(m.send("POST /v1/a.write.subscription.fetch.s", aFetch), http.StatusTooManyRequests)
+	if len(m.asked) > 0 {
+		t.Error("the refused fetch was sent")
+	}
+}
+
+func TestReadsOfOneStoreTakeTurns(t *testing.T) {
+	m := startMock(t, 1000)
+	for range readsAtOnce + 1 {
+		m.send("GET /v1/a.read.all", "\r\n")
+	}
+	first := <-m.asked
+	for range readsAtOnce - 1 {
+		<-m.asked
+	}
+	must(0, watch.Poll(t.Context(), time.Millisecond, func() bool {
+		m.reads.mu.Lock()
+		defer m.reads.mu.Unlock()
+		return m.reads.of[" a"].callers == readsAtOnce+1
+	}))
+	m.send("GET /v1/b.read.all", "\r\n")
+	other := <-m.asked
+	must(0, first.Respond([]byte("{}")))
+	if last := <-m.asked; other.Subject != "es.b.read.all" || last.Subject != "es.a.read.all" {
+		t.Errorf("the node was asked %s, and then %s", other.Subject, last.Subject)
+	}
+}
+
+func TestALargeFilterCountsAsSeveralStreams(t *testing.T) {
+	m := startMock(t, 32) // 20 streams
+	body := `{"streams":["a"` + strings.Repeat(`,"`+strings.Repeat("s", 500)+`"`, 200) + `]}`
+	conn := m.send("POST /v1/a.read.all", fmt.Sprintf("Content-Length: %d\r\n%s%s", len(body), following, body))
+	must(0, (<-m.asked).Respond([]byte(`{"end":true}`)))
+	m.gets(conn, http.StatusTooManyRequests)
+}
+
+// Only an EventSource needs the status 200 for a temporary error.
+func TestARefusedAppendOfAPageHasItsStatus(t *testing.T) {
+	m := startMock(t, 1000)
+	for size := maxRequests; size > 0; size /= 2 {
+		for ok := true; ok; _, ok = m.requests.Acquire(" a", size) {
+		}
+	}
+	const page = "Sec-Fetch-Dest: empty\r\nAccept: text/event-stream, application/json\r\n\r\n"
+	m.gets(m.send("POST /v1/a.write.append.s", page), http.StatusTooManyRequests)
+	m.gets(m.send("GET /v1/a.read.all", page), http.StatusOK)
 }

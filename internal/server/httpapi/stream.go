@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -60,7 +61,7 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 	st := &stream{exchange: x, cursor: cursor, query: cursor.request.Query}
 	s.news.join(st)
 	task := s.work.Add() // added before the hijack, while the HTTP server still tracks this request
-	first, err := st.begin(r.Context(), w.Header())
+	first, err := st.begin(r.Context(), w.Header(), slotsFor(r, payload))
 	if err == nil {
 		conn, _, failed := http.NewResponseController(w).Hijack()
 		if err = api.AsError(failed); err == nil {
@@ -99,8 +100,18 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 	return nil
 }
 
+// slotsFor returns as how many streams a request counts. A stream keeps its filter, its headers and its token.
+func slotsFor(r *http.Request, payload []byte) int {
+	const decoded = 5 // a list of short strings takes this many times its JSON
+	size := len(payload) + len(r.URL.RawQuery)
+	for _, values := range r.Header {
+		size += len(strings.Join(values, ""))
+	}
+	return 1 + decoded*size/streamBytes
+}
+
 // begin returns the start of the response, with the first page.
-func (st *stream) begin(ctx context.Context, h http.Header) ([]byte, *api.Error) {
+func (st *stream) begin(ctx context.Context, h http.Header, slots int) ([]byte, *api.Error) {
 	s := st.server
 	page, err := st.read(ctx)
 	if page != nil {
@@ -111,7 +122,7 @@ func (st *stream) begin(ctx context.Context, h http.Header) ([]byte, *api.Error)
 	}
 	// The slot is taken after the first read, which has shown that the caller may read the store.
 	var slot holding
-	if !slot.grow(s.streams, st.asked.Store, 1) {
+	if !slot.grow(s.streams, st.asked.Store, slots) {
 		return nil, api.ErrOverloaded.With("node %s has no room for another stream of store %s; "+
 			"close some, or use another node", s.cfg.Name, st.asked.Store)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/nats-io/nats.go"
 
@@ -53,7 +54,7 @@ func (x *exchange) narrow(payload []byte) ([]byte, *api.Error) {
 	case "all", "query":
 		return x.caller.narrowRead(payload)
 	case "append", "appends":
-		return payload, x.caller.checkAppends(form.Request{Msg: m, Asked: x.subject, Subject: x.asked})
+		return x.narrowAppends(form.Request{Msg: m, Asked: x.subject, Subject: x.asked})
 	}
 	return payload, nil
 }
@@ -74,30 +75,50 @@ func (c caller) narrowRead(payload []byte) ([]byte, *api.Error) {
 	return payload, api.AsError(err)
 }
 
-// checkAppends decodes the request as the node does. One append that the token does not allow refuses them all.
-func (c caller) checkAppends(q form.Request) *api.Error {
+// narrowAppends decodes and checks the appends, and returns them re-encoded, without headers. The leader might
+// read the original differently, or accept an append that is invalid here. So one append that is invalid, or that
+// the token does not allow, refuses them all.
+func (x *exchange) narrowAppends(q form.Request) ([]byte, *api.Error) {
+	x.header = nil
 	if q.Subject.Verb == "append" {
 		a, err := q.Append()
-		if a == nil || err != nil {
-			return err
+		if err != nil {
+			return nil, err
 		}
-		return c.checkAppend(a)
+		if a == nil {
+			x.header = nats.Header{"content-type": {form.BatchedMode}}
+			return []byte("[]"), nil
+		}
+		payload, failed := form.Payload(a)
+		return payload, cmp.Or(x.caller.checkAppend(a), api.AsError(failed))
 	}
 	all, err := q.Appends()
+	if err == nil {
+		err = all.Check(x.caller.checkAppend)
+	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	for a := range all.Valid {
-		err = cmp.Or(err, c.checkAppend(a))
+	payload, failed := all.Payload()
+	return payload, api.AsError(failed)
+}
+
+// mayAppend reports whether the token allows the type. Followers could take an event such as $dropped for a notice,
+// so a type that begins with $ needs an entry that does.
+func (c caller) mayAppend(typ string) bool {
+	if strings.HasPrefix(typ, "$") {
+		return slices.ContainsFunc(c.token.Types, func(entry string) bool {
+			return entry != "*" && api.NameSet{entry}.Has(typ)
+		})
 	}
-	return err
+	return c.token.Types == nil || c.token.Types.Has(typ)
 }
 
 func (c caller) checkAppend(a *replica.Append) (err *api.Error) {
 	for i := range a.Events {
 		e := &a.Events[i]
 		err = cmp.Or(err, c.checkStream(cmp.Or(a.Stream, e.Stream)))
-		if err == nil && c.token.Types != nil && !c.token.Types.Has(e.Type) {
+		if err == nil && !c.mayAppend(e.Type) {
 			err = api.ErrForbidden.With("the token's claim types does not include %s; nothing was written", e.Type)
 		}
 	}

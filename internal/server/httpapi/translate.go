@@ -78,7 +78,7 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 		}
 		for _, value := range values {
 			to := key
-			if attribute {
+			if attribute && !prefersReply(h) { // Knative does not encode them
 				value = decodeAttribute(value)
 			} else if key == "idempotency-key" {
 				to, value = "nats-msg-id", unquote(value)

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"time"
@@ -34,10 +35,20 @@ func (x *exchange) await(ctx context.Context, m *nats.Msg, wait time.Duration) (
 		defer answered()
 		reply, err = x.link.nc.RequestMsgWithContext(asking, m)
 	})
-	select {
-	case <-done:
-		return reply, err
-	case <-ctx.Done():
+	check := time.NewTicker(abandonEvery)
+	defer check.Stop()
+	for left := false; !left; {
+		select {
+		case <-done:
+			if err != nil { // the request may still wait, as when its link was closed
+				s.cfg.Node.Abandon(id)
+			}
+			return reply, err
+		case <-ctx.Done():
+			left = true
+		case <-check.C: // net/http stops watching a connection once it has got a byte beyond the request
+			left = hasHungUp(x.conn)
+		}
 	}
 	x.keep()
 	s.work.Go(func() { // ends with the goroutine above
@@ -52,7 +63,7 @@ func (x *exchange) await(ctx context.Context, m *nats.Msg, wait time.Duration) (
 			}
 		}
 	})
-	return nil, context.Cause(ctx)
+	return nil, cmp.Or(context.Cause(ctx), context.Canceled)
 }
 
 // giveBack returns the events of a fetch that the client does not get, so that they use up no attempt. If that

@@ -21,7 +21,9 @@ func (n *Node) serveAPI() error {
 	if cfg.APIListen == "" {
 		return nil
 	}
-	l, err := net.Listen("tcp", cfg.APIListen)
+	var plain net.ListenConfig
+	plain.SetMultipathTCP(false) // its sockets ignore the bound on what the kernel holds for a client
+	l, err := plain.Listen(context.Background(), "tcp", cfg.APIListen)
 	if err != nil {
 		return fmt.Errorf("--api-listen: %w", err)
 	}

@@ -42,7 +42,7 @@ func startProxy(t *testing.T, c *testcluster.Cluster, program string, changes ..
 		"/etc/ssl/events.pem", write("events.pem", read(cert)+read(key)), "/var/log/nginx", dir)
 	for i, n := range c.Nodes {
 		at, shown := strings.TrimPrefix(n.API, "http://"), fmt.Sprintf("10.0.0.%d:5222", i+1)
-		changes = append(changes, shown+";", at+";", shown, at+" port "+n.HTTP[strings.LastIndex(n.HTTP, ":")+1:])
+		changes = append(changes, shown+" ", at+" ", shown, at+" port "+n.HTTP[strings.LastIndex(n.HTTP, ":")+1:])
 	}
 	recipe := regexp.MustCompile("(?s)```" + program + "\n(.*?)```").
 		FindStringSubmatch(read("../../../../docs/proxies.md"))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/sim"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
@@ -29,6 +30,9 @@ func TestPreconditionsInHeaders(t *testing.T) {
 		at.With("Nats-Expected-Last-Subject-Sequence: 0").Gets(409, path, paid)
 		at.With("Nats-Expected-Last-Sequence: 7").Gets(400, path, paid)
 		at.With("Kurrent-ExpectedVersion: 0").Gets(409, path, paid)
+		at.With(`If-Match: "41"`).
+			Gets(412, path, `{"events":[{"type":"A"}],"conditions":[{"stream":"b","version":5}]}`, `"actual_version":1`)
+		at.With("Expected-Version: 1").Gets(400, "orders.read.stream.a", "")
 		at.With(`If-None-Match: "cached"`).Gets(200, "orders.read.info", "", `"events":2,`)
 		// Every other write compares the version, or refuses it. Without the header, these would change something.
 		at.Gets(200, "config.write.user_put.u", "{}")
@@ -73,7 +77,7 @@ func send(t *testing.T, at e2e.Caller, method, path, body string, headers ...str
 func TestSendersOfCloudEvents(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, _, at := startSigned(t, 3)
-		writer, reader := g.AddWithToken(t, api.Writer, "bills"), g.AddWithToken(t, api.Reader, "bills")
+		writer, reader := g.AddWithToken(t, api.Writer, "bills*"), g.AddWithToken(t, api.Reader, "bills")
 		const target, event = "bills.write.append.in", `{"specversion":"1.0","id":"1","source":"/","type":"A"}`
 
 		// Event Grid asks for consent, has its token in the URL, and gives its host name as the origin.
@@ -83,6 +87,13 @@ func TestSendersOfCloudEvents(t *testing.T) {
 			consents := res.Header.Get("WebHook-Allowed-Origin") == "eventgrid.azure.net"
 			if res.StatusCode != status || consents != (status == 200) {
 				t.Errorf("the handshake gets %+v, want %d", res, status)
+			}
+		}
+		for path, status := range map[string]int{"bills.write.append": 400, "bills2.write.append.a": 404} {
+			res := send(t, at, "OPTIONS", path+"?access_token="+writer, "",
+				"WebHook-Request-Origin: eventgrid.azure.net")
+			if res.StatusCode != status {
+				t.Errorf("the handshake for %s gets %+v", path, res)
 			}
 		}
 		at.With("Origin: eventgrid.azure.net", "Content-Type: application/cloudevents+json; charset=utf-8").
@@ -104,6 +115,11 @@ func TestSendersOfCloudEvents(t *testing.T) {
 		batches.Gets(400, target, `[{"specversion":"1.0","type":"A","tags":[1]}]`)
 		at.With("Ce-Type: A", `Ce-Tags: ["eu"]`, "Content-Type: Application/JSON; utf-8").Gets(200, target, `{"n":1}`)
 		at.Gets(200, "bills.read.all", "", `"tags":["vip","b c"]`, `"data":{"n":1}`, `"tags":["eu"]`, `"next":3`)
+		at.With("Ce-Type: A", `Ce-Tags: ["vip",42]`).Gets(400, target, "{}")
+		batches.With("Ce-Type: Z").
+			Gets(200, target, `[{"specversion":"1.0","type":"B","data":null,"data_base64":"/w=="}]`)
+		send(t, at, "POST", target, "{}", "Authorization: Bearer "+writer, "Prefer: reply", "Ce-Type: a%2Fb")
+		at.Gets(200, "bills.read.all?after=3", "", `"type":"B"`, `"data_base64":"/w=="`, `"type":"a%2Fb"`)
 
 		for _, accept := range []string{"application/json", "text/event-stream"} {
 			res := send(t, at, "HEAD", "bills.read.all", "", "Authorization: Bearer "+reader, "Accept: "+accept)
@@ -164,7 +180,7 @@ func TestAWaitEndsWithItsClient(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, signer, _ := startSigned(t, 3)
 		token := signer.token(api.Admin, "tenant-mine", time.Hour)
-		for _, n := range g.Nodes {
+		for i, n := range g.Nodes {
 			at := e2e.CallerAt(t, n).As(token)
 			at.Gets(200, "tenant-mine.write.subscription.create."+n.Name, `{"ack":"none","from_end":true}`)
 			waiting := func(want bool) {
@@ -182,10 +198,13 @@ func TestAWaitEndsWithItsClient(t *testing.T) {
 			fmt.Fprintf(conn, "POST /v1/tenant-mine.write.subscription.fetch.%s HTTP/1.1\r\nHost: h\r\n"+
 				"Authorization: Bearer %s\r\nContent-Length: 17\r\n\r\n"+`{"wait_ms":60000}`, n.Name, token)
 			waiting(true)
+			e2e.Succeeds(t)(g.Admin.Transfer(e2e.Patiently(t), "tenant-mine", g.Nodes[(i+1)%3].Name))
+			waiting(true) // it is forwarded to the new leader, and would end there in 1.5 s at the earliest
 			conn.Close()
+			left := time.Now()
 			waiting(false)
-			if time.Since(began) >= time.Minute {
-				t.Error("the fetch has waited until its end")
+			if time.Since(began) >= time.Minute || sim.Available() && time.Since(left) >= 500*time.Millisecond {
+				t.Errorf("the fetch has waited for %v after its client had left", time.Since(left))
 			}
 			at.Appends("tenant-mine", "a", "For"+n.Name)
 			at.Gets(200, "tenant-mine.write.subscription.fetch."+n.Name, `{"wait_ms":10000}`, "For"+n.Name)

@@ -105,15 +105,16 @@ func TestAStreamTokenCannotProbe(t *testing.T) {
 			{"read.all", `{"limit":1,"query":{"items":[{"stream_prefixes":["%s"]}]}}`, "a-secret", "a-absent"},
 			{"write.append", `{"events":[{"type":"A","stream":"%s"}]}`, "secret", "absent"},
 			{"write.append.a", `{` + event + `,"conditions":[{"stream":"%s","version":-1}]}`, "secret", "absent"},
-			{"write.append", `{` + event + `,"conditions":[{"query":{"items":[{"tags":["%s"]}]}}]}`, "tsecret", "tabsent"},
+			{"write.append", `{` + event + `,"conditions":[{"query":{"items":[{"tags":["%s"]}]}}]}`,
+				"tsecret", "tabsent"},
 			{"write.appends", `{"appends":[{` + event + `},{"stream":"%s","events":[{"type":"A"}]}]}`,
 				"secret", "absent"},
 			{"write.append.a", `{"events":[{"type":"A","id":"%s"}]}`, "taken", "erased"},
 		} {
 			ask := func(guess string) string {
 				fill := strings.NewReplacer("%s", guess)
-				reply, _, _ := strings.Cut(tenant.Ask("tenant-mine."+fill.Replace(probe[0]), fill.Replace(probe[1])).Body,
-					`"applied"`)
+				a := tenant.Ask("tenant-mine."+fill.Replace(probe[0]), fill.Replace(probe[1]))
+				reply, _, _ := strings.Cut(a.Body, `"applied"`)
 				return strings.ReplaceAll(reply, guess, "")
 			}
 			if right, wrong := ask(probe[2]), ask(probe[3]); right != wrong {
@@ -163,6 +164,16 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 			t.Error("the refusals are not counted")
 		}
 
+		// This event is too large until the leader has named the user in its metadata.
+		tenant.Gets(413, "tenant-mine.write.appends", `{"appends":[{"stream":"secret","events":[{"type":"Z",`+
+			`"metadata":{},"data":"`+strings.Repeat("x", 1<<20-3)+`"}]}]}`)
+		for types, status := range map[string]int{"*": 403, "$d*": 200} {
+			at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "types": types})).
+				Gets(status, "tenant-mine.write.append.a", `{"events":[{"type":"$dropped"}]}`)
+		}
+		tenant.With("Content-Type: application/cloudevents-batch+json", "Ce-Type: Z").
+			Gets(200, "tenant-mine.write.append.a", "[]")
+		admin.Gets(200, "tenant-mine.read.query", `{"query":{"items":[{"types":["Z"]}]}}`, `"events":[]`)
 		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "types": []string{}})).
 			Gets(403, "tenant-mine.write.append.a", `{"events":[{"type":"A"}]}`)
 		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "*"})).Gets(409, "tenant-mine.write.append.a",
@@ -205,6 +216,12 @@ func TestAStreamTokenDuringAnUpgrade(t *testing.T) {
 	tenant := e2e.CallerAt(t, c.Nodes[0]).As(token)
 	tenant.Appends("tenant-mine", "a", "A")
 	tenant.Gets(403, "tenant-mine.write.append.secret", `{"events":[{"type":"A"}]}`)
+	// The leader would read these differently.
+	tenant.Gets(400, "tenant-mine.write.appends",
+		`{"appends":[{"stream":"secret","events":[{"type":"A","tags":["\ud83d"]}]}]}`)
+	tenant.With("Content-Type: application/cloudevents+json, application/json", "Ce-Type: Z").
+		Gets(200, "tenant-mine.write.append.a", `{"specversion":"1.0","id":"1","source":"/","type":"B"}`)
+	tenant.Gets(200, "tenant-mine.read.event?position=3", "", `"type":"B"`)
 	tenant.Gets(200, "tenant-mine.read.event?position=1", "", `"events":[]`)
 	tenant.Gets(api.ErrFeature.Code, "tenant-mine.read.all", "", "upgrade n2, n3")
 	upgrade(c.Nodes[1:]...)

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -117,6 +118,9 @@ func (f *flooded) floodHTTP(token, path, headers, body string) {
 		return nil
 	})
 	f.measure("  all are sent", func() map[string]int { return nil })
+	if unsent := f.unsentInKernel(); unsent > memoryCap/4 {
+		f.t.Errorf("%s: the kernel holds %d MB for the node's clients", path, unsent/1e6)
+	}
 	leave()
 	staying.Wait()
 	open := regexp.MustCompile(`(?m)^quorate_api_(connections|streams) .*`)
@@ -134,4 +138,18 @@ func (f *flooded) floodHTTP(token, path, headers, body string) {
 		}
 		return nil
 	})
+}
+
+// unsentInKernel sums the send queues of the API's connections, which count as a container's memory.
+func (f *flooded) unsentInKernel() (bytes int) {
+	table, err := os.ReadFile("/proc/net/tcp")
+	e2e.Succeeds(f.t)(nil, err)
+	for line := range strings.Lines(string(table)) {
+		var row, host, port, other, unsent int
+		fmt.Sscanf(line, "%d: %X:%X %X:%X %X %X:", &row, &host, &port, &other, &other, &other, &unsent)
+		if strings.HasSuffix(f.node.API, fmt.Sprint(":", port)) {
+			bytes += unsent
+		}
+	}
+	return bytes
 }

@@ -5,3 +5,5 @@ package httpapi
 import "net"
 
 func limitUnsent(net.Listener) {}
+
+func hasHungUp(net.Conn) bool { return false }

@@ -21,3 +21,16 @@ func limitUnsent(l net.Listener) {
 		}
 	}
 }
+
+// hasHungUp reports whether the client is known to have closed the connection, even if data is left to read.
+func hasHungUp(conn net.Conn) (has bool) {
+	if socket, is := beneathTLS(conn).(syscall.Conn); is {
+		if raw, err := socket.SyscallConn(); err == nil {
+			raw.Control(func(fd uintptr) {
+				n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
+				has = n > 0
+			})
+		}
+	}
+	return has
+}
