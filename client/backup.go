@@ -79,7 +79,7 @@ func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHe
 		Format: backupFormat, Store: s.name, Incarnation: record.Incarnation, Cluster: cluster, Version: api.Version,
 		Time: time.Now().UTC(), Options: record.Options, SameAs: record.SameAs,
 	}
-	if h.Followers, err = s.erasureFollowers(ctx); err != nil {
+	if err := s.noteFollowers(ctx, h); err != nil {
 		return nil, err
 	}
 	if len(before) == 0 {

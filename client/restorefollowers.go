@@ -8,18 +8,24 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// mostInHeader is how many names fill half of a backup's header at most.
-const mostInHeader = maxHeader / 2 / (api.MaxStoreName + len(`"",`))
+// mostInHeader is how many names fill a quarter of a backup's header at most.
+const mostInHeader = maxHeader / 4 / (api.MaxStoreName + len(`"",`))
 
-// erasureFollowers returns the value of BackupHeader.Followers.
-func (s *Store) erasureFollowers(ctx context.Context) (names []string, _ error) {
+// noteFollowers sets the header's Followers and Patterns.
+func (s *Store) noteFollowers(ctx context.Context, h *BackupHeader) error {
 	subs, err := s.Subscriptions(ctx)
 	for _, sub := range subs {
-		if sub.ID != 0 && sub.Erasures != "" && !sub.Config.View && len(names) < mostInHeader {
-			names = append(names, sub.Name)
+		if sub.ID != 0 && sub.Erasures != "" && !sub.Config.View && len(h.Followers) < 2*mostInHeader {
+			h.Followers = append(h.Followers, sub.Name)
+		}
+		if sub.ID != 0 && sub.Pattern != "" && len(h.Patterns) < mostInHeader/2 {
+			if h.Patterns == nil {
+				h.Patterns = map[string]string{}
+			}
+			h.Patterns[sub.Name] = sub.Pattern
 		}
 	}
-	return names, err
+	return err
 }
 
 // registerFollowers makes the proofs of erasures wait for the backup's followers, before those have run again. A
@@ -42,7 +48,12 @@ func (s *Store) restartFollowers(ctx context.Context, b *Backup, o RestoreOption
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
 	subs, err := s.Subscriptions(ctx)
-	for _, sub := range subs {
+	for i := range subs {
+		sub := &subs[i]
+		// The follower's user may get its role for this store later.
+		if was := b.Header.Patterns[sub.Name]; was != "" && api.MatchStore(was, s.name) {
+			sub.Pattern = was
+		}
 		// A view's entry from the backup proves nothing, and the events' times hide that they are new here.
 		reported := sub.ID != 0 && (sub.Erasures == api.FollowerDone || sub.Erasures == api.FollowerOwing)
 		if err == nil && sub.Config.View && sub.Pattern != "" && !reported {

@@ -101,6 +101,9 @@ func (t *tracker) run(ctx context.Context, follow bool) error {
 	var work sync.WaitGroup
 	defer work.Wait()
 	defer cancel(nil)
+	if t.job.followsStores() && !follow {
+		t.listErasures(ctx)
+	}
 	work.Go(func() { // ends with ctx
 		if err := t.listen(ctx, follow); err != nil {
 			cancel(err)
@@ -230,21 +233,41 @@ func (t *tracker) findLocked(name string) *tracked {
 // listenForErasures receives the erasures of whole stores that the follower has not acknowledged.
 func (t *tracker) listenForErasures(ctx context.Context) {
 	for e := range t.across.client.FollowStoreErasures(ctx, t.across.pattern, t.job.Name) {
-		t.change(func() {
-			st := t.findLocked(e.Store)
-			if st.erased != nil && st.erased.Incarnation >= e.Incarnation {
-				return
-			}
-			st.erased, st.purgeAgain = &e, time.Time{}
-			if st.head.Incarnation <= e.Incarnation {
-				st.head = api.Head{Store: st.head.Store, Incarnation: e.Incarnation, Dropped: true}
-			}
-			if st.stuck != nil {
-				st.stuck.tries = 0
-			}
-			t.planLocked(st)
-		})
+		t.change(func() { t.takeErasureLocked(e) })
 	}
+}
+
+// listErasures is listenForErasures for a run that ends. If it fails, the erasures stay owed.
+func (t *tracker) listErasures(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, askAtMost)
+	defer cancel()
+	for r := (api.StoreErasuresRequest{Stores: t.across.pattern, Follower: t.job.Name, Limit: api.MaxErasures}); ; {
+		page, err := t.across.client.StoreErasures(ctx, r)
+		if err != nil {
+			return
+		}
+		for _, e := range page.Erasures {
+			t.change(func() { t.takeErasureLocked(e) })
+		}
+		if r.After = page.Next; page.End {
+			return
+		}
+	}
+}
+
+func (t *tracker) takeErasureLocked(e api.StoreErasure) {
+	st := t.findLocked(e.Store)
+	if st.erased != nil && st.erased.Incarnation >= e.Incarnation {
+		return
+	}
+	st.erased, st.purgeAgain = &e, time.Time{}
+	if st.head.Incarnation <= e.Incarnation {
+		st.head = api.Head{Store: st.head.Store, Incarnation: e.Incarnation, Dropped: true}
+	}
+	if st.stuck != nil {
+		st.stuck.tries = 0
+	}
+	t.planLocked(st)
 }
 
 // planLocked schedules the store's next visit. It is called after each change of the store.

@@ -154,6 +154,7 @@ func (v *View) applyPages(ctx, reading context.Context, follow bool) (unread, er
 			return unread, nil
 		}
 		to := Checkpoint{Incarnation: max(page.Incarnation, at.Incarnation), Position: max(page.Next, at.Position)}
+		erasures.confirm(ctx, at, to.Incarnation)
 		v.state.answered(page.LastPosition, v.Erased.In(to.Incarnation))
 		if to != at {
 			if err := v.Apply(ctx, Batch{page.Events, at, to, page.History}); err != nil {

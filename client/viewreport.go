@@ -87,7 +87,11 @@ func (v *View) report(ctx context.Context) (stop func()) {
 
 func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	v := r.view
+	sure := v.state.confirmedMark() == v.Store.client.connections()
 	at, followed, confirmed := v.state.progress()
+	if !sure {
+		followed.Number = 0
+	}
 	now := Report{Checkpoint: at}
 	if v.Parked != nil {
 		now.Parked = v.Parked()

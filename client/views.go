@@ -46,9 +46,10 @@ type Views struct {
 	// ErrStoreRecreated.
 	Drop func(ctx context.Context, store string) error
 	// Purge removes an erased store from a model that keeps deleted ones. It is called before Drop, and also for
-	// a store of which the view has no checkpoint. It must leave the data of later incarnations alone.
+	// a store of which the view has no checkpoint. It must leave the data of later incarnations alone, and
+	// needs a Name.
 	Purge func(ctx context.Context, e api.StoreErasure) error
-	// Remote is set instead of Load for a destination that cannot keep checkpoints. It needs a Name.
+	// Remote is set instead of Load for a destination that cannot keep checkpoints. It needs a Name, Erase and Purge.
 	Remote *Remote
 	// KeepsErased is as in View. It applies to erased streams, not to erased stores.
 	KeepsErased bool
@@ -91,7 +92,8 @@ type StoreBatch struct {
 var ErrCheckpointMoved = errors.New("the checkpoint that is kept is another one")
 
 // ErrKept is returned by Erase or Purge if some of the erased data cannot be removed. The work continues, but the
-// view acknowledges neither this erasure nor the later ones of that store, until it is run again.
+// view acknowledges neither this erasure nor the later ones of that store. Do not store the mark of that call: the
+// next run then tries again.
 var ErrKept = errors.New("the erased data cannot be removed")
 
 // PartlyApplied is returned by the Apply callback of [Views] when it has stored only the events before one
@@ -124,6 +126,13 @@ func (v *Views) run(ctx context.Context, follow bool) (err error) {
 	defer func() { v.change(func() { v.running, v.ended = false, err }) }()
 	if v.Stores == nil || v.Apply == nil {
 		return errors.New("a client.Views needs Stores and an Apply")
+	}
+	if v.Purge != nil && v.Name == "" {
+		return errors.New("a client.Views with Purge needs a Name, under which it learns of erased stores")
+	}
+	if v.Remote != nil && (v.Erase == nil || v.KeepsErased || v.Purge == nil) {
+		return errors.New("a client.Views with Remote needs Erase and Purge, and cannot have KeepsErased; " +
+			"if the destination cannot remove data, let them return ErrKept")
 	}
 	if v.Query != nil {
 		if err := v.Query.Check("query"); err != nil {
@@ -212,7 +221,7 @@ func (v *Views) WaitFor(ctx context.Context, store string, position uint64) erro
 	return v.await(ctx, func(t *tracker) bool {
 		st := t.stores[store]
 		return position == 0 || st != nil && !st.head.Dropped && st.state.Incarnation == st.head.Incarnation &&
-			st.state.Position >= position
+			st.state.Position >= position && (st.state.target > 0 || !t.job.mustRead(st))
 	})
 }
 

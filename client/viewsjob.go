@@ -22,6 +22,7 @@ type viewed struct {
 	target   uint64      // the store's last position when it was first read; 0 before that
 	followed uint64      // how far Erase has come in the checkpoint's incarnation; may be ahead of Erased
 	keeps    bool        // Erase has returned ErrKept
+	markAt   uint32      // the list of heads during which Erased was confirmed; see Store.confirmMark
 	loaded   uint64      // with Remote: the incarnation for which the checkpoint is loaded
 	repeat   repetition  // with Remote
 	lastSent *sentReport // the last report to the store; nil before the first
@@ -123,7 +124,7 @@ func (j *viewJob) mustRead(st *tracked) bool {
 	switch {
 	case h.Dropped:
 		return s.Progress != Progress{}
-	case st.verify:
+	case st.verify, j.mustConfirm(st):
 		return true
 	case s.read == headMarkOf(h):
 		return false
@@ -137,6 +138,44 @@ func (j *viewJob) mustRead(st *tracked) bool {
 		return s.target == 0
 	}
 	return j.Erase != nil && h.Erasures > s.Erased.In(h.Incarnation).Number
+}
+
+// mustConfirm reports whether the store lacks an acknowledgement, and the view's mark may be of lost erasures. After a
+// restart of the nodes there is a new list of heads. The tracker's mu is held.
+func (j *viewJob) mustConfirm(st *tracked) bool {
+	h, s := &st.head, &st.state
+	return j.Name != "" && s.markAt != j.t.list && j.report(st).Erased.Number > 0 && h.Erasures > 0 &&
+		(h.Backlog == nil || h.Backlog.Erasures != api.FollowerDone)
+}
+
+// confirm takes back the erasures that the store has no acknowledgement of, if that is due.
+func (j *viewJob) confirm(ctx context.Context, v *visit, page *api.ReadResponse) error {
+	var r Report
+	var list uint32
+	s := &v.st.state
+	v.change(func() { r, list = j.report(v.st), j.t.list })
+	if j.Name == "" || s.markAt == list {
+		return nil
+	}
+	acked := min(r.Erased.Number, page.Erasures)
+	if acked > 0 {
+		if err := v.ask(ctx, func(ctx context.Context) (err error) {
+			acked, err = v.store.confirmMark(ctx, j.Name, r, j.Remote != nil)
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	v.change(func() {
+		if s.markAt = list; r.Erased.Number > 0 {
+			s.lastSent = nil
+		}
+		if acked < r.Erased.Number {
+			s.Erased.Number, s.followed = min(s.Erased.Number, acked), min(s.followed, acked)
+			s.repeat.final = min(s.repeat.final, acked)
+		}
+	})
+	return nil
 }
 
 // visit does a bounded piece of work. A store has one visit at a time.
@@ -234,6 +273,10 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit) error {
 		v.change(func() { v.st.verify = true })
 		return j.drop(ctx, v)
 	}
+	if err := j.confirm(ctx, v, page); err != nil {
+		return err
+	}
+	one.Erased = s.Erased
 	erasures := viewEraser{View: one}
 	defer func() {
 		_, followed, _ := one.state.progress()
@@ -292,7 +335,11 @@ func (j *viewJob) viewOf(ctx context.Context, v *visit) *View {
 	one := &View{Store: v.store, Query: j.Query, BatchSize: j.BatchSize, Erased: s.Erased, History: s.History}
 	if j.Erase != nil {
 		one.Erase = func(_ context.Context, erased []api.Erasure, to ErasureMark) error {
-			err := j.call(func() error { return j.Erase(ctx, v.head.Store, erased, to) })
+			saved := to
+			if s.keeps { // so that the next run tries again
+				saved.Number = s.followed
+			}
+			err := j.call(func() error { return j.Erase(ctx, v.head.Store, erased, saved) })
 			kept := errors.Is(err, ErrKept)
 			if err == nil || kept {
 				v.change(func() {
@@ -324,7 +371,16 @@ func (j *viewJob) deleted(ctx context.Context, v *visit) error {
 		}
 		return j.drop(ctx, v)
 	default:
-		v.change(func() { j.kept[v.head.Store], *s = s.Progress, viewed{} })
+		erased, err := j.purgeIfErased(ctx, v)
+		v.change(func() {
+			if !erased && err == nil {
+				j.kept[v.head.Store] = s.Progress
+			}
+			if err == nil {
+				*s = viewed{}
+			}
+		})
+		return err
 	}
 	return nil
 }
@@ -341,21 +397,30 @@ func (s *Store) checkHad(ctx context.Context, incarnation uint64) error {
 	return err
 }
 
-// drop forgets a store that is gone. If the store is erased, another process may have acknowledged that before
-// this one applied its last batch, so Purge is called regardless.
+// purgeIfErased calls Purge if the store that the view has read is erased. That may be acknowledged already: by another
+// process before this one applied its last batch, or before the model was restored from a backup.
+func (j *viewJob) purgeIfErased(ctx context.Context, v *visit) (erased bool, err error) {
+	if j.Purge == nil || v.erased != nil {
+		return false, nil
+	}
+	var proof *api.StoreErasedResponse
+	err = v.ask(ctx, func(ctx context.Context) (err error) {
+		proof, err = j.Stores.client.StoreErased(ctx, v.head.Store, api.StoreErasedRequest{ListOnly: true})
+		return err
+	})
+	if erased = err == nil && proof.Erasure.Incarnation >= v.st.state.Incarnation; erased {
+		err = j.call(func() error { return j.Purge(ctx, proof.Erasure) })
+	}
+	if errors.Is(err, api.ErrConfigNotFound) || errors.Is(err, ErrKept) {
+		err = nil
+	}
+	return erased, err
+}
+
+// drop forgets a store that is gone.
 func (j *viewJob) drop(ctx context.Context, v *visit) error {
-	if j.Purge != nil && v.erased == nil {
-		var proof *api.StoreErasedResponse
-		err := v.ask(ctx, func(ctx context.Context) (err error) {
-			proof, err = j.Stores.client.StoreErased(ctx, v.head.Store, api.StoreErasedRequest{ListOnly: true})
-			return err
-		})
-		if err == nil && proof.Erasure.Incarnation >= v.st.state.Incarnation {
-			err = j.call(func() error { return j.Purge(ctx, proof.Erasure) })
-		}
-		if err != nil && !errors.Is(err, api.ErrConfigNotFound) && !errors.Is(err, ErrKept) {
-			return err
-		}
+	if _, err := j.purgeIfErased(ctx, v); err != nil {
+		return err
 	}
 	if j.Drop != nil {
 		if err := j.call(func() error { return j.Drop(ctx, v.head.Store) }); err != nil {
@@ -366,17 +431,41 @@ func (j *viewJob) drop(ctx context.Context, v *visit) error {
 	return nil
 }
 
+// hasContinued reports whether the view may have carried its checkpoint from the erased store over to one that was
+// restored from it. Purge would then remove events that exist, so they must be applied again.
+func (j *viewJob) hasContinued(ctx context.Context, v *visit) (has bool, _ error) {
+	if j.Purge == nil || j.Remote != nil || v.st.state.Incarnation <= v.erased.Incarnation {
+		return false, nil
+	}
+	err := v.ask(ctx, func(ctx context.Context) error {
+		record, err := j.Stores.client.StoreRecord(ctx, v.head.Store)
+		if errors.Is(err, api.ErrConfigNotFound) {
+			return nil
+		}
+		has = err == nil && len(record.SameAs) > 0 && record.Created.Before(v.erased.Time)
+		return err
+	})
+	return has, err
+}
+
 // followErasedStore removes what the model has of an erased store, and acknowledges that.
 func (j *viewJob) followErasedStore(ctx context.Context, v *visit) error {
 	e, began := v.erased, time.Now()
-	var err, refused error
-	if j.Purge != nil {
+	var refused error
+	continued, err := j.hasContinued(ctx, v)
+	if err == nil && j.Purge != nil && (!continued || j.Drop != nil) {
 		err = j.call(func() error { return j.Purge(ctx, *e) })
 	}
 	kept, again := errors.Is(err, ErrKept), false
-	if has := v.st.state.Incarnation; (err == nil || kept) && has != 0 && has <= e.Incarnation {
+	if has := v.st.state.Incarnation; (err == nil || kept) &&
+		(has != 0 && has <= e.Incarnation || continued && j.Drop != nil) {
 		err = j.drop(ctx, v)
 	}
+	v.change(func() {
+		if p, was := j.kept[e.Store]; was && p.Incarnation <= e.Incarnation {
+			delete(j.kept, e.Store)
+		}
+	})
 	if err == nil && !kept {
 		err = v.ask(ctx, func(ctx context.Context) error {
 			others, err := j.follower.saveMark(ctx)

@@ -99,7 +99,13 @@ func (j *viewJob) sendReport(ctx context.Context, v *visit, final bool) error {
 			return err
 		}
 		sent := p
-		j.t.change(func() { sent.Erased.Number = v.st.state.repeat.limit(p.Erased.Number, others) })
+		j.t.change(func() {
+			if s := &v.st.state; s.markAt == j.t.list {
+				sent.Erased.Number = s.repeat.limit(p.Erased.Number, others)
+			} else {
+				sent.Erased.Number = 0
+			}
+		})
 		return v.store.Report(ctx, j.Name, sent)
 	})
 	lastSent := &sentReport{Report: p, at: time.Now()}

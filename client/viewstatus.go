@@ -51,6 +51,7 @@ type viewState struct {
 	confirmed bool        // the store has accepted the checkpoint as part of its history
 	target    uint64      // the store's last position when confirmed was set
 	followed  ErasureMark // how far Erase has come; after Apply has failed, it is ahead of View.Erased
+	markAt    uint64      // the connection during which the mark was confirmed; see Store.confirmMark
 	keeps     bool        // Erase has returned ErrKept in this run, so followed stays where it is
 	changed   watch.Signal
 }
@@ -66,6 +67,12 @@ func (s *viewState) progress() (at Checkpoint, followed ErasureMark, confirmed b
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.Checkpoint, s.followed, s.confirmed
+}
+
+func (s *viewState) confirmedMark() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.markAt
 }
 
 func (s *viewState) follows(to ErasureMark) { s.change(func() { s.followLocked(to) }) }
@@ -86,7 +93,7 @@ func (s *viewState) change(do func()) {
 func (s *viewState) begin() (ok bool) {
 	s.change(func() {
 		if ok = !s.running; ok {
-			s.running, s.confirmed, s.CaughtUp, s.Err = true, false, false, nil
+			s.running, s.confirmed, s.CaughtUp, s.Err, s.markAt = true, false, false, nil, 0
 		}
 	})
 	return ok

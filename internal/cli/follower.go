@@ -138,8 +138,13 @@ func retire(e *env, cl *client.Client, name, pattern string, timeout time.Durati
 	defer cancel()
 	all, err := cl.Followers(ctx)
 	for _, f := range all {
-		if err == nil && f.Name == name && f.Stores == pattern && is(f.Follower) {
+		switch {
+		case err != nil, f.Name != name, f.Stores != pattern:
+		case is(f.Follower):
 			_, err = cl.DeleteFollower(ctx, name, api.FollowerDeleteRequest{ID: f.ID})
+		case f.Destination != "":
+			fmt.Fprintf(e.stderr, "quorate: note: the follower %s stays, which writes to %s; if that is the same, "+
+				"retire it with quorate follower delete %[1]s --id %[3]s\n", name, shell.Cell(f.Destination), f.ID)
 		}
 	}
 	if err == nil || errors.Is(err, api.ErrFeature) { // no follower is registered before an upgrade is finished

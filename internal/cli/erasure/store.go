@@ -49,6 +49,9 @@ func AwaitStore(ctx context.Context, cl *client.Client, store string, p StoreWai
 				return p.All || f.State == api.FollowerOwing && time.Now().Before(grace)
 			})
 		if !working || !time.Now().Before(end) || watch.Pause(ctx, askAgain) != nil {
+			if p.All && r.FollowersUnknown == "" {
+				r.checkFollowersKnown(ctx, cl, p.Timeout)
+			}
 			r.findUsers(ctx, cl, p.Timeout)
 			r.findUnchecked(ctx, cl, p.Timeout)
 			return r, nil
@@ -136,6 +139,15 @@ func (r *StoreReport) Print(w io.Writer) {
 			b.Time.Local().Format(toMinute), b.Position)
 	} else if r.Later == 0 { // only without a later store of this name, whose report would replace this one's
 		fmt.Fprintln(w, "The cluster knows of no backup.")
+	}
+}
+
+// checkFollowersKnown notices a reply that lists no followers of patterns because its node has none. Compat 0.4.0.
+func (r *StoreReport) checkFollowersKnown(ctx context.Context, cl *client.Client, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if _, err := cl.Followers(ctx); errors.Is(err, api.ErrFeature) {
+		r.FollowersUnknown = api.UnknownUntilUpgraded
 	}
 }
 

@@ -32,16 +32,18 @@ type patternFeed struct {
 	pattern   string
 	continues atomic.Bool // the stream is new, and begins where the feed of its name was
 	named     bool        // the user has given the name, so the stream may have begun where another one ended
+	trusts    sync.Once   // warns that it takes a checkpoint on trust
 	sender    *sender
 	sent      map[string]client.Checkpoint // progress within each store's unfinished batch
-	unsettled map[string][]string          // by store: the ids of messages that were sent, and never answered
+	unsettled map[string][]unanswered      // by store
 	denied    map[string]bool              // erased stores that have been warned of
 	id        string                       // see keyID
 
 	// checkConnections sets these.
 	reconnects [2]uint64 // of the connections to the cluster and to JetStream
-	recovered  bool      // positions of the cluster's stores may have been used twice
-	guest      string    // the cluster's id if another cluster has fed the stream first, and otherwise empty
+	// If the cluster was recovered, events that were accepted after this time may have the positions of lost ones.
+	recovered time.Time
+	guest     string // the cluster's id if another cluster has fed the stream first, and otherwise empty
 
 	mu       sync.Mutex // guards what follows
 	highest  uint64     // see mark
@@ -57,7 +59,7 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) error {
 	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
 	p := &patternFeed{
 		JetStream: f, pattern: pattern, named: f.ReportAs != "",
-		sent: map[string]client.Checkpoint{}, unsettled: map[string][]string{}, denied: map[string]bool{},
+		sent: map[string]client.Checkpoint{}, unsettled: map[string][]unanswered{}, denied: map[string]bool{},
 	}
 	var first *streamInfo
 	began := time.Now()
@@ -262,6 +264,11 @@ func (p *patternFeed) locate(ctx context.Context, store string, kept client.Chec
 	last, err := search.lastOf(ctx, kept.Incarnation)
 	switch {
 	case last == nil && !rewound && (search.found.State.FirstSeq > 1 || p.named): // it may have had them, or never
+		p.trusts.Do(func() {
+			p.Monitor.Log.Warn("the stream has no message of some stores; the feed cannot tell yet whether it was "+
+				"restored from a backup, and takes them as published; if it was, start over with another --stream",
+				"example", store)
+		})
 		return kept.Position, err
 	case last == nil || number(last.header.Get(headerIncarnation)) != kept.Incarnation:
 		return 0, err

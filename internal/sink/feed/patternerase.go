@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -19,7 +20,9 @@ func (p *patternFeed) eraseStreams(
 	ctx context.Context, store string, erased []api.Erasure, _ client.ErasureMark,
 ) error {
 	defer p.holdUps.ifSlow("stream " + p.Stream + " is searched for the messages of erased streams")()
-	search, err := p.beginPurge(ctx, store)
+	search, err := p.beginPurge(ctx, store, func(m unanswered) bool {
+		return slices.ContainsFunc(erased, func(e api.Erasure) bool { return e.Hash == m.stream })
+	})
 	switch {
 	case err != nil:
 	case search.found.State.Msgs == 0:
@@ -51,17 +54,19 @@ func (p *patternFeed) countPurge(ctx context.Context) error {
 	return s.note(ctx, map[string]string{keyPurges: decimal(number(info.Config.Metadata[keyPurges]) + 1)})
 }
 
-// beginPurge first uses up the ids of the store's unanswered messages, with empty ones. If such a message arrives
-// after the purge, as over a connection that has stalled, JetStream drops it as a duplicate.
-func (p *patternFeed) beginPurge(ctx context.Context, store string) (*purger, error) {
+// beginPurge first uses up the ids of the unanswered messages that are erased, with empty ones. If such a message
+// arrives after the purge, as over a connection that has stalled, JetStream drops it as a duplicate.
+func (p *patternFeed) beginPurge(ctx context.Context, store string, erased func(unanswered) bool) (*purger, error) {
 	if err := p.checkConnections(ctx); err != nil {
 		return nil, err
 	}
-	if ids := p.unsettled[store]; ids != nil {
+	if slices.ContainsFunc(p.unsettled[store], erased) {
 		var err error
-		for _, id := range ids {
-			empty := &nats.Msg{Subject: p.Stream, Header: nats.Header{jetstream.MsgIDHeader: {id}}}
-			err = cmp.Or(err, p.sender.send(empty))
+		for _, m := range p.unsettled[store] {
+			if erased(m) {
+				empty := &nats.Msg{Subject: p.Stream, Header: nats.Header{jetstream.MsgIDHeader: {m.id}}}
+				err = cmp.Or(err, p.sender.send(empty))
+			}
 		}
 		// A stream that refuses them, as a full one does, must still be purged.
 		for _, answer := range p.sender.await(ctx) {
@@ -72,7 +77,7 @@ func (p *patternFeed) beginPurge(ctx context.Context, store string) (*purger, er
 		if err != nil {
 			return nil, p.explain("settle unanswered messages in", err)
 		}
-		delete(p.unsettled, store)
+		p.settle(store, erased)
 		_, _ = p.api.purge(ctx, p.Stream, 0) // the empty messages do no harm if they stay
 	}
 	return p.purgerOf(ctx, store)
@@ -105,7 +110,7 @@ func (p *patternFeed) keep(store string, why error) error {
 
 // eraseStore purges the messages of the erased incarnations.
 func (p *patternFeed) eraseStore(ctx context.Context, e api.StoreErasure) error {
-	search, err := p.beginPurge(ctx, e.Store)
+	search, err := p.beginPurge(ctx, e.Store, func(m unanswered) bool { return m.incarnation <= e.Incarnation })
 	switch {
 	case err != nil || search.found.State.Msgs == 0:
 		return err

@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -95,18 +96,31 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 	return failed
 }
 
-// noteAnswer remembers the batch's first message while that may still be on its way. Once a repetition of it is
-// stored, JetStream would drop it.
+// unanswered is a message that may still be on its way.
+type unanswered struct {
+	id          string
+	incarnation uint64
+	stream      api.Digest
+}
+
+// noteAnswer remembers the batch's first message until a repetition of it is stored. From then on JetStream would
+// drop it.
 func (p *patternFeed) noteAnswer(b *client.StoreBatch, err error) {
-	ids := p.unsettled[b.Store]
-	if ids == nil && err != errUnanswered {
+	if p.unsettled[b.Store] == nil && err != errUnanswered {
 		return
 	}
-	switch id := p.idOf(b, &b.Events[0]); {
-	case err == errUnanswered && !slices.Contains(ids, id):
-		p.unsettled[b.Store] = append(ids, id)
-	case err == nil && slices.Equal(ids, []string{id}):
-		delete(p.unsettled, b.Store)
+	m := unanswered{p.idOf(b, &b.Events[0]), b.To.Incarnation, api.StreamHash(b.Events[0].Stream)}
+	if err == errUnanswered && !slices.Contains(p.unsettled[b.Store], m) {
+		p.unsettled[b.Store] = append(p.unsettled[b.Store], m)
+	} else if err == nil {
+		p.settle(b.Store, func(other unanswered) bool { return other == m })
+	}
+}
+
+func (p *patternFeed) settle(store string, is func(unanswered) bool) {
+	p.unsettled[store] = slices.DeleteFunc(p.unsettled[store], is)
+	if len(p.unsettled[store]) == 0 {
+		delete(p.unsettled, store)
 	}
 }
 
@@ -127,22 +141,28 @@ func (p *patternFeed) checkConnections(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	switch first := info.Config.Metadata[keyCluster]; {
-	case first == "":
+	keys := map[string]string{keyCluster: cmp.Or(info.Config.Metadata[keyCluster], who.Cluster)}
+	if who.Recoveries > 0 { // the events of the stream's messages keep their ids
+		keys[keyRecovered] = cmp.Or(info.Config.Metadata[keyRecovered],
+			decimal(uint64(max(info.State.LastTime.UnixMicro(), 1))))
+	}
+	if s := (&stream{JetStream: p.JetStream, config: info.Config}); s.config.with(s.subjects(), keys) != nil {
+		if err := s.note(ctx, keys); err != nil {
+			return err
+		}
+	}
+	if keys[keyCluster] == who.Cluster {
 		p.guest = ""
-		s := &stream{JetStream: p.JetStream, config: info.Config}
-		err = s.note(ctx, map[string]string{keyCluster: who.Cluster})
-	case first == who.Cluster:
-		p.guest = ""
-	case p.guest != who.Cluster:
+	} else if p.guest != who.Cluster {
 		p.guest = who.Cluster
 		p.Monitor.Log.Warn("the stream was first fed from another cluster; unless this one replaces that, " +
 			"stores of the same name share subjects, so check --server")
 	}
-	if err == nil {
-		p.reconnects, p.recovered = now, who.Recoveries > 0
+	p.reconnects, p.recovered = now, time.Time{}
+	if who.Recoveries > 0 {
+		p.recovered = time.UnixMicro(int64(number(keys[keyRecovered])))
 	}
-	return err
+	return nil
 }
 
 // unsent removes from the batches the events that are already published.
@@ -173,7 +193,7 @@ func (p *patternFeed) message(b *client.StoreBatch, e *api.Event) *nats.Msg {
 
 func (p *patternFeed) idOf(b *client.StoreBatch, e *api.Event) string {
 	id := fmt.Sprintf("%s/%d/%d", b.Store, b.To.Incarnation, e.Position)
-	if p.recovered || p.guest != "" {
+	if p.guest != "" || !p.recovered.IsZero() && cmp.Or(e.Taken, e.Time).After(p.recovered) {
 		id += "/" + string(e.History())
 	}
 	return id

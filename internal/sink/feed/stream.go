@@ -20,8 +20,9 @@ import (
 const (
 	keyStore       = "quorate.store"
 	keyIncarnation = "quorate.incarnation"
-	keyCluster     = "quorate.cluster" // the cluster whose store has last matched the stream, or a pattern's first
-	keyID          = "quorate.id"      // tells a pattern's stream from others of its name, but not from its backups
+	keyCluster     = "quorate.cluster"   // the cluster whose store has last matched the stream, or a pattern's first
+	keyID          = "quorate.id"        // tells a pattern's stream from others of its name, but not from its backups
+	keyRecovered   = "quorate.recovered" // of a pattern's stream: see patternFeed.recovered
 	keyAhead       = "quorate.ahead"
 	keyAheadFrom   = "quorate.ahead_from"
 	keyErased      = "quorate.erased"

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -87,7 +86,7 @@ func (w *patternWebhook) run(ctx context.Context) error {
 // mostProbed is how many stores checkName wakes at most.
 const mostProbed = 16
 
-// checkName fails at the first start if the default name is another receiver's. The notice of an erased store goes by
+// checkName fails if the default name is another receiver's. The notice of an erased store goes by
 // the name alone, so this feed would take that receiver's.
 func (w *patternWebhook) checkName(ctx context.Context) (taken error) {
 	if w.Name != "" || !w.Erasures {
@@ -95,12 +94,6 @@ func (w *patternWebhook) checkName(ctx context.Context) (taken error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
-	known, err := w.Client.Followers(ctx)
-	if err != nil || slices.ContainsFunc(known, func(f api.FollowerProgress) bool {
-		return f.Name == DefaultName && f.Stores == w.Stores
-	}) {
-		return nil
-	}
 	for q, probed := (api.HeadsRequest{Stores: w.Stores, Subscription: DefaultName}), 0; ; {
 		page, err := w.Client.Heads(ctx, q)
 		if err != nil {

@@ -76,14 +76,20 @@ func eachRewindIsRepaired(s *feedShop) {
 }
 
 func anUnansweredMessageCannotLandLater(s *feedShop) {
-	a := s.tenant("a", "x A 1")
+	a, b := s.tenant("a", "x A 1"), s.tenant("b", "x A 1")
 	s.feedAll().Says("caught up")
 	config := s.stream().CachedInfo().Config
 	stalled, err := s.js.Conn().SubscribeSync(s.name + ".*.late")
 	s.must(err)
 	s.must(s.js.DeleteStream(s.Context(), s.name))
+	b.add("late A 3")
+	s.ok(stalled.NextMsg(testcluster.Patience))
+	b.erase("x")
 	a.add("late A 2")
 	m, err := stalled.NextMsg(testcluster.Patience)
+	for err == nil && !strings.Contains(m.Subject, a.name) {
+		m, err = stalled.NextMsg(testcluster.Patience)
+	}
 	s.must(errors.Join(err, stalled.Unsubscribe()))
 	a.erase("late")
 	s.ok(s.js.CreateStream(s.Context(), config))
@@ -92,6 +98,7 @@ func anUnansweredMessageCannotLandLater(s *feedShop) {
 	if ack, err := s.js.PublishMsg(s.Context(), m); err != nil || !ack.Duplicate {
 		s.Errorf("the erased event is stored after the proof: %+v, %v", ack, err)
 	}
+	s.published(b, "late 3") // it was not erased
 }
 
 // anotherClusterAtTheStream: its ids are its own, and its erasures leave the first cluster's tenants alone.
@@ -144,6 +151,8 @@ func aDefaultNameThatIsTaken(s *feedShop) {
 	url := strings.Replace(s.url, "nats", "http", 1)
 	a := s.tenant("a", "x A 1")
 	s.ok(a.store.Subscription("webhook").Create(s.Context(), api.SubscriptionConfig{Description: "webhooks to b"}))
+	s.ok(s.cl.ReportFollower(s.Context(), "webhook",
+		api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: s.all().name}}))
 	s.all().webhooks(url, "--erasures").Ends(1, "serves another address")
 }
 

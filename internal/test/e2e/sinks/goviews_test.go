@@ -1,0 +1,141 @@
+package sinks
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// roll is the read model of a job that calls CatchUp. It keeps deleted stores, unless it has a Drop.
+type roll struct {
+	*feedShop
+	rows     map[string]uint64 // the incarnation of each "store/stream"
+	progress map[string]client.Progress
+	drops    bool
+	keeps    string // a stream that it cannot remove
+}
+
+func newRoll(s *feedShop) *roll {
+	return &roll{feedShop: s, rows: map[string]uint64{}, progress: map[string]client.Progress{}}
+}
+
+func (r *roll) remove(store string, upTo uint64) error {
+	maps.DeleteFunc(r.rows, func(row string, of uint64) bool { return strings.HasPrefix(row, store+"/") && of <= upTo })
+	if r.progress[store].Incarnation <= upTo {
+		delete(r.progress, store)
+	}
+	return nil
+}
+
+// has runs the job, and expects these rows, without the shop's name.
+func (r *roll) has(want ...string) {
+	r.Helper()
+	v := &client.Views{
+		Stores: r.cl.Across(r.all().name), Name: "roll",
+		Load: func(context.Context) (map[string]client.Progress, error) { return maps.Clone(r.progress), nil },
+		Apply: func(_ context.Context, b client.StoreBatch) error {
+			for _, e := range b.Events {
+				r.rows[b.Store+"/"+e.Stream] = b.To.Incarnation
+			}
+			r.progress[b.Store] = client.Progress{Checkpoint: b.To, Erased: r.progress[b.Store].Erased}
+			return nil
+		},
+		Erase: func(_ context.Context, store string, erased []api.Erasure, to client.ErasureMark) error {
+			for _, e := range erased {
+				if e.Hash == api.StreamHash(r.keeps) {
+					return client.ErrKept
+				}
+				maps.DeleteFunc(r.rows, func(row string, _ uint64) bool {
+					return api.StreamHash(strings.TrimPrefix(row, store+"/")) == e.Hash
+				})
+			}
+			r.progress[store] = client.Progress{Checkpoint: r.progress[store].Checkpoint, Erased: to}
+			return nil
+		},
+		Purge: func(_ context.Context, e api.StoreErasure) error { return r.remove(e.Store, e.Incarnation) },
+	}
+	if r.drops {
+		v.Drop = func(_ context.Context, store string) error { return r.remove(store, 1<<62) }
+	}
+	r.must(v.CatchUp(e2e.Patiently(r.T)))
+	got := strings.ReplaceAll(fmt.Sprint(slices.Sorted(maps.Keys(r.rows))), r.name+"-", "")
+	if got != fmt.Sprint(want) {
+		r.Errorf("the model has %s, want %s", got, want)
+	}
+}
+
+func TestGoViewsThatKeepDeletedStores(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 1)
+		t.Run("a model from yesterday", func(t *testing.T) {
+			r := newRoll(newFeedShop(t, c, "yesterday"))
+			a := r.tenant("a", "x A 1")
+			r.has("a/x")
+			rows, progress := maps.Clone(r.rows), maps.Clone(r.progress)
+			a.eraseStore(api.StoreEraseRequest{})
+			r.has()
+			a.provesFollower("roll")
+			r.rows, r.progress = rows, progress
+			r.has()
+		})
+		for _, drops := range []bool{false, true} {
+			t.Run(fmt.Sprint("the store before a restore is erased, drops ", drops), func(t *testing.T) {
+				r := newRoll(newFeedShop(t, c, fmt.Sprint("restored", drops)))
+				a, backup := r.tenant("a", "x A 1"), filepath.Join(r.dir, "backup")
+				r.drops = drops
+				r.has("a/x")
+				r.quorate("backup", a.name, backup).Ends(0)
+				a.deleteStore()
+				r.quorate("restore", a.name, backup).Ends(0)
+				a.add("y A 2")
+				r.has("a/x", "a/y")
+				a.eraseStore(api.StoreEraseRequest{Deleted: true})
+				r.has("a/x", "a/y")
+			})
+		}
+		t.Run("an erasure that was refused is tried again", func(t *testing.T) {
+			r := newRoll(newFeedShop(t, c, "kept"))
+			a := r.tenant("a", "x A 1", "y A 2")
+			r.has("a/x", "a/y")
+			r.keeps = "x"
+			a.erase("x")
+			r.has("a/x", "a/y")
+			a.proves("roll", api.FollowerOwing)
+			r.keeps = ""
+			r.has("a/y")
+			a.proves("roll", api.FollowerDone)
+		})
+	})
+}
+
+// TestTheMarkOfALostErasure: the view has followed erasure 1, which a recovery has lost. Another has its number.
+func TestTheMarkOfALostErasure(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		r := newRoll(newFeedShop(t, testcluster.Start(t, 1), "shop"))
+		a, lost := r.tenant("a", "x A 1", "y A 2"), client.ErasureMark{Incarnation: 1, Number: 1}
+		r.has("a/x", "a/y")
+		r.progress[a.name] = client.Progress{Checkpoint: r.progress[a.name].Checkpoint, Erased: lost}
+		a.erase("y")
+		r.has("a/x")
+
+		calls := 0
+		one := &client.View{
+			Store: a.store, Name: "one", Erased: lost, Apply: func(context.Context, client.Batch) error { return nil },
+			Erase: func(context.Context, []api.Erasure, client.ErasureMark) error { calls++; return nil },
+		}
+		r.must(one.CatchUp(e2e.Patiently(t)))
+		r.must(one.CatchUp(e2e.Patiently(t)))
+		if a.proves("one", api.FollowerDone); calls != 1 {
+			t.Errorf("the view of one store has got the erasure %d times", calls)
+		}
+	})
+}
