@@ -128,8 +128,12 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 		if err != nil {
 			return err
 		}
+		reading, interrupt := context.WithCancel(reading)
+		v.state.change(func() { v.state.interrupt = interrupt })
 		unread, err := v.applyPages(ctx, reading, follow)
-		if err == nil && reading.Err() != nil && ctx.Err() == nil {
+		interrupted := reading.Err() != nil
+		interrupt()
+		if err == nil && interrupted && ctx.Err() == nil {
 			continue
 		}
 		if unread == nil {

@@ -89,15 +89,16 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	v := r.view
 	sure := v.state.confirmedMark() == v.Store.client.connections()
 	at, followed, confirmed := v.state.progress()
-	if !sure {
-		followed.Number = 0
-	}
 	now := Report{Checkpoint: at}
 	if v.Parked != nil {
 		now.Parked = v.Parked()
 	}
 	if v.Erase != nil && !v.KeepsErased {
 		now.Erased = followed
+	}
+	if now.Erased.Number > 0 && !sure { // the next page confirms the mark
+		now.Erased.Number = 0
+		v.state.change(func() { v.state.interrupt() })
 	}
 	same := r.lastSent != nil && *r.lastSent == now
 	refused := r.refused && r.askedOf == followed.Incarnation

@@ -53,6 +53,7 @@ type viewState struct {
 	followed  ErasureMark // how far Erase has come; after Apply has failed, it is ahead of View.Erased
 	markAt    uint64      // the connection during which the mark was confirmed; see Store.confirmMark
 	keeps     bool        // Erase has returned ErrKept in this run, so followed stays where it is
+	interrupt func()      // ends the wait for the next page, so that a page comes at once
 	changed   watch.Signal
 }
 

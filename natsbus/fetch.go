@@ -63,6 +63,8 @@ func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 		q.Asking = r.waiter.ctx
 	}
 	return w.begins(func(s *stores.Store, done replica.Done) *api.Error {
+		q := q
+		q.Tentative = q.Tentative || r.waiter.id != "" // the HTTP API confirms; a leader of 0.4.0 knows no such field
 		return s.FetchSubscription(r.subject.Name, q, f.until, r.window(), done)
 	}), err
 }

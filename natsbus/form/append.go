@@ -47,12 +47,16 @@ func (r *Request) complete(a *replica.Append, traced int) *api.Error {
 	return a.Check()
 }
 
-// Payload returns the append as it is forwarded.
-func Payload(a *replica.Append) ([]byte, error) { return api.Marshal(requestOf(a)) }
-
-// requestOf is the append as nodes send it to one another: every event has its id.
-func requestOf(a *replica.Append) api.AppendRequest {
+// Payload returns the append as it is forwarded: every event has its id.
+func Payload(a *replica.Append) ([]byte, error) {
 	replica.StampIDs(a)
+	return Encode(a)
+}
+
+// Encode returns the append as a client would send it in JSON.
+func Encode(a *replica.Append) ([]byte, error) { return api.Marshal(requestOf(a)) }
+
+func requestOf(a *replica.Append) api.AppendRequest {
 	r := api.AppendRequest{Events: a.Events, Conditions: a.Conditions}
 	if a.Stream != "" {
 		r.ExpectedVersion = &a.Expected

@@ -1,6 +1,7 @@
 package form
 
 import (
+	"bytes"
 	"encoding/json"
 
 	"github.com/quorate/quorate/api"
@@ -38,4 +39,22 @@ func GiveBack(subjects api.Subjects, answer []byte) (subject string, payload []b
 	}
 	payload, _ = api.Marshal(nack) // cannot fail: nack has only numbers
 	return subjects.Write(res.Store, "subscription.nack", res.Subscription), payload
+}
+
+// Confirm returns the request that acknowledges the events in the answer to a subscription's fetch, if its client
+// need not do that. Otherwise the payload is nil.
+func Confirm(subjects api.Subjects, answer []byte) (subject string, payload []byte) {
+	if head, _, _ := bytes.Cut(answer, []byte(`"events":`)); bytes.Contains(head, []byte(`"ack_wait_ms":`)) {
+		return "", nil // the usual case, which needs no decoding
+	}
+	var res api.SubscriptionFetchResponse
+	if json.Unmarshal(answer, &res) != nil || len(res.Events) == 0 || res.AckWaitMS > 0 {
+		return "", nil
+	}
+	ack := api.SubscriptionAckRequest{ID: res.ID}
+	for i := range res.Events {
+		ack.Positions = append(ack.Positions, res.Events[i].Position)
+	}
+	payload, _ = api.Marshal(ack) // cannot fail: it has only numbers
+	return subjects.Write(res.Store, "subscription.ack", res.Subscription), payload
 }

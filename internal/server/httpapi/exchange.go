@@ -98,7 +98,7 @@ func (x *exchange) whileValid(ctx context.Context) (context.Context, context.Can
 func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (reply *nats.Msg, _ *api.Error) {
 	m := &nats.Msg{Subject: x.subject, Header: x.headers(), Data: payload}
 	var err error
-	if x.asked.IsFetch() { // with ack: none, events cannot be given back
+	if x.asked.IsFetch() { // a fetch of a pattern cannot give back what needs no acknowledgement
 		if err := x.hold(api.MaxPageBytes); err != nil {
 			return nil, err
 		}
@@ -109,9 +109,6 @@ func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (reply *
 	} else {
 		limited, cancel := context.WithTimeout(ctx, answerTime)
 		defer cancel()
-		if x.asked.Class == api.ClassRead {
-			defer x.server.reads.enter(limited, x.share)()
-		}
 		reply, err = x.link.nc.RequestMsgWithContext(limited, m)
 	}
 	if err != nil {
@@ -121,6 +118,7 @@ func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (reply *
 		x.giveBack(reply)
 		return nil, err
 	}
+	x.confirm(reply)
 	return reply, x.caller.censor(x.asked, payload, reply)
 }
 

@@ -46,6 +46,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serve replies, unless it returns an error.
 func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err *api.Error) {
+	if len(r.Header) > maxHeaders {
+		return api.ErrBadRequest.With("the request has %d headers; at most %d are allowed", len(r.Header), maxHeaders)
+	}
 	parameters, failed := url.ParseQuery(r.URL.RawQuery)
 	if failed != nil {
 		return api.ErrBadRequest.With("the parameters cannot be read: %v; percent-encode their values", failed)
@@ -66,13 +69,13 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	}
 	x.conn = nodetls.ConnOf(r.Context())
 	defer s.connections.use(x.conn, x.share)()
-	if isHandshake(r) {
-		return x.consent(w, r)
-	}
 	resume := lastEventID(r.Header, parameters)
 	payload, err := x.payload(r, parameters)
 	if err != nil {
 		return err
+	}
+	if isHandshake(r) {
+		return x.consent(w, r)
 	}
 	if x.header, err = headersOf(r.Header, x.asked, payload); err != nil {
 		return err
@@ -132,7 +135,9 @@ func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte)
 		if err := failedPrecondition(r.Header, refusal); err != nil {
 			return err
 		}
-		status = code
+		if r.Method != http.MethodHead || !prefersStream(r.Header) || !errors.Is(refusal, api.ErrStreamNotFound) {
+			status = code // except where a GET would wait for the stream
+		}
 		adviseOf(refusal, w.Header())
 	} else if isAppend(x.asked) && prefersReply(r.Header) {
 		x.server.write(w, http.StatusAccepted)

@@ -22,6 +22,7 @@ import (
 // Limits of the listener. docs/limits.md lists them.
 const (
 	maxHeaderBytes = 16 << 10
+	maxHeaders     = 200 // each takes far more memory than its bytes
 
 	headerTime  = 10 * time.Second
 	requestTime = 30 * time.Second // for a whole request to arrive
@@ -77,7 +78,6 @@ type Server struct {
 
 	budgets
 	connections *connections
-	reads       turnstile
 
 	serving context.Context // done when the server begins to stop
 	drain   func()          // begins the shutdown; safe to call more than once

@@ -332,28 +332,6 @@ func TestAFetchWithoutRoomIsNotSent(t *testing.T) {
 	}
 }
 
-func TestReadsOfOneStoreTakeTurns(t *testing.T) {
-	m := startMock(t, 1000)
-	for range readsAtOnce + 1 {
-		m.send("GET /v1/a.read.all", "\r\n")
-	}
-	first := <-m.asked
-	for range readsAtOnce - 1 {
-		<-m.asked
-	}
-	must(0, watch.Poll(t.Context(), time.Millisecond, func() bool {
-		m.reads.mu.Lock()
-		defer m.reads.mu.Unlock()
-		return m.reads.of[" a"].callers == readsAtOnce+1
-	}))
-	m.send("GET /v1/b.read.all", "\r\n")
-	other := <-m.asked
-	must(0, first.Respond([]byte("{}")))
-	if last := <-m.asked; other.Subject != "es.b.read.all" || last.Subject != "es.a.read.all" {
-		t.Errorf("the node was asked %s, and then %s", other.Subject, last.Subject)
-	}
-}
-
 func TestALargeFilterCountsAsSeveralStreams(t *testing.T) {
 	m := startMock(t, 32) // 20 streams
 	body := `{"streams":["a"` + strings.Repeat(`,"`+strings.Repeat("s", 500)+`"`, 200) + `]}`
@@ -372,4 +350,43 @@ func TestARefusedAppendOfAPageHasItsStatus(t *testing.T) {
 	const page = "Sec-Fetch-Dest: empty\r\nAccept: text/event-stream, application/json\r\n\r\n"
 	m.gets(m.send("POST /v1/a.write.append.s", page), http.StatusTooManyRequests)
 	m.gets(m.send("GET /v1/a.read.all", page), http.StatusOK)
+}
+
+// The leader holds the events of ack: none until the API has them, with room and a client.
+func TestAFetchWithoutAcknowledgementsIsConfirmed(t *testing.T) {
+	m := startMock(t, 1000)
+	const fetched = `{"type":"` + api.TypeSubscriptionFetch + `","store":"a","subscription":"s","id":7,` +
+		`"events":[{"position":3,"attempt":1,"data":"%s"}]}`
+	conn := m.send("POST /v1/a.write.subscription.fetch.s", aFetch)
+	must(0, (<-m.asked).Respond(fmt.Appendf(nil, fetched, "")))
+	ack := <-m.asked
+	must(0, ack.Respond([]byte("{}")))
+	m.gets(conn, http.StatusOK)
+
+	conn = m.send("POST /v1/a.write.subscription.fetch.s", aFetch)
+	asked := <-m.asked
+	for size := maxReplyBytes; size > 0; size /= 2 {
+		m.replies.Acquire(" a fetch", size)
+	}
+	must(0, asked.Respond(fmt.Appendf(nil, fetched, strings.Repeat("x", largeReply))))
+	nack := <-m.asked
+	must(0, nack.Respond([]byte("{}")))
+	m.gets(conn, http.StatusTooManyRequests)
+	if got := ack.Subject + string(ack.Data) + nack.Subject; got !=
+		`es.a.write.subscription.ack.s{"positions":[3],"id":7}es.a.write.subscription.nack.s` {
+		t.Error(got)
+	}
+}
+
+// Without chunks, some clients wait for more bytes, and take the death of a node for the end of the reply.
+func TestAStreamHasChunks(t *testing.T) {
+	m := startMock(t, 1000)
+	conn := m.send("GET /v1/s.read.all", following)
+	must(0, (<-m.asked).Respond([]byte(`{"end":true}`)))
+	res := m.gets(conn, http.StatusOK)
+	m.Drain()
+	if text, err := io.ReadAll(res.Body); err != nil || len(res.TransferEncoding) != 1 ||
+		!strings.Contains(string(text), "shutting_down") {
+		t.Errorf("%v, %v: %s", res.TransferEncoding, err, text)
+	}
 }

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,11 +34,12 @@ const (
 // from the connection, and so notices when the client goes. A deadline interrupts that read.
 type stream struct {
 	*exchange
-	cursor *cursor
-	query  *api.Query // the cursor's query, for use by other goroutines
-	conn   atomic.Pointer[net.Conn]
-	due    atomic.Bool // the store may have events beyond the cursor
-	broken bool        // a write has failed, and the connection is closed
+	cursor  *cursor
+	query   *api.Query // the cursor's query, for use by other goroutines
+	conn    atomic.Pointer[net.Conn]
+	due     atomic.Bool // the store may have events beyond the cursor
+	chunked bool        // a client then gets each message at once, and can tell a broken stream from one that has ended
+	broken  bool        // a write has failed, and the connection is closed
 	// While the stream waits for room for its next page, room is not nil. It then gets the bytes that are reserved.
 	room chan int
 }
@@ -58,10 +59,10 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 	if err != nil {
 		return err
 	}
-	st := &stream{exchange: x, cursor: cursor, query: cursor.request.Query}
+	st := &stream{exchange: x, cursor: cursor, query: cursor.request.Query, chunked: r.ProtoAtLeast(1, 1)}
 	s.news.join(st)
 	task := s.work.Add() // added before the hijack, while the HTTP server still tracks this request
-	first, err := st.begin(r.Context(), w.Header(), slotsFor(r, payload))
+	first, err := st.begin(r.Context(), slotsFor(r, payload))
 	if err == nil {
 		conn, _, failed := http.NewResponseController(w).Hijack()
 		if err = api.AsError(failed); err == nil {
@@ -81,11 +82,15 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 		st.wake()
 		(*st.conn.Load()).SetWriteDeadline(time.Now().Add(lastWords))
 	})
+	st.write(ctx, net.Buffers{st.head(w.Header())})
 	st.send(ctx, first)
 	go func() { // ends with ctx, or when the client has gone
 		if err := st.run(ctx); err != nil {
 			body, _ := form.Failure(x.asked, err)
 			st.send(ctx, appendError(nil, body))
+			if st.chunked {
+				st.write(ctx, net.Buffers{[]byte("0\r\n\r\n")})
+			}
 		}
 		cancel()
 		if st.room != nil {
@@ -100,18 +105,16 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 	return nil
 }
 
-// slotsFor returns as how many streams a request counts. A stream keeps its filter, its headers and its token.
+// slotsFor returns as how many streams a request counts. A stream keeps its filter and its token.
 func slotsFor(r *http.Request, payload []byte) int {
 	const decoded = 5 // a list of short strings takes this many times its JSON
 	size := len(payload) + len(r.URL.RawQuery)
-	for _, values := range r.Header {
-		size += len(strings.Join(values, ""))
-	}
+	size += len(r.Header.Get("Authorization"))
 	return 1 + decoded*size/streamBytes
 }
 
-// begin returns the start of the response, with the first page.
-func (st *stream) begin(ctx context.Context, h http.Header, slots int) ([]byte, *api.Error) {
+// begin returns the start of the response's body, with the first page.
+func (st *stream) begin(ctx context.Context, slots int) ([]byte, *api.Error) {
 	s := st.server
 	page, err := st.read(ctx)
 	if page != nil {
@@ -128,12 +131,18 @@ func (st *stream) begin(ctx context.Context, h http.Header, slots int) ([]byte, 
 	}
 	st.slot.free()
 	st.slot = slot
-	// X-Accel-Buffering keeps nginx from buffering the response.
+	return st.advance([]byte(streamBegins), page)
+}
+
+// head returns the response's status line and headers. X-Accel-Buffering keeps nginx from buffering the body.
+func (st *stream) head(h http.Header) []byte {
 	text := bytes.NewBufferString("HTTP/1.1 200 OK\r\nContent-Type: " + eventStream +
 		"\r\nConnection: close\r\nX-Accel-Buffering: no\r\n")
+	if st.chunked {
+		text.WriteString("Transfer-Encoding: chunked\r\n")
+	}
 	h.Write(text)
-	text.WriteString("\r\n" + streamBegins)
-	return st.advance(text.Bytes(), page)
+	return append(text.Bytes(), "\r\n"...)
 }
 
 // wake makes the stream check for new events. Any goroutine may call it.
@@ -250,16 +259,26 @@ func (st *stream) read(ctx context.Context) (*api.ReadResponse, *api.Error) {
 	return &page, nil
 }
 
-// send writes whole messages, and then frees the page that they are from. If that fails, it closes the
-// connection, since no message may follow a part of one.
+// send writes whole messages, and then frees the page that they are from.
 func (st *stream) send(ctx context.Context, text []byte) {
 	defer st.reply.free()
+	switch {
+	case len(text) == 0:
+	case st.chunked:
+		st.write(ctx, net.Buffers{fmt.Appendf(nil, "%x\r\n", len(text)), text, []byte("\r\n")})
+	default:
+		st.write(ctx, net.Buffers{text})
+	}
+}
+
+// write closes the connection if it fails, since no message may follow a part of one.
+func (st *stream) write(ctx context.Context, parts net.Buffers) {
 	conn := *st.conn.Load()
 	conn.SetWriteDeadline(time.Now().Add(replyTime))
 	if ctx.Err() != nil {
 		conn.SetWriteDeadline(time.Now().Add(lastWords))
 	}
-	if _, err := conn.Write(text); err != nil {
+	if _, err := parts.WriteTo(conn); err != nil {
 		conn.Close()
 		st.broken = true
 	}

@@ -75,11 +75,18 @@ func (c caller) narrowRead(payload []byte) ([]byte, *api.Error) {
 	return payload, api.AsError(err)
 }
 
-// narrowAppends decodes and checks the appends, and returns them re-encoded, without headers. The leader might
+// narrowAppends decodes and checks the appends, and returns them re-encoded. The leader might
 // read the original differently, or accept an append that is invalid here. So one append that is invalid, or that
 // the token does not allow, refuses them all.
 func (x *exchange) narrowAppends(q form.Request) ([]byte, *api.Error) {
-	x.header = nil
+	// The leader applies these, within the store's limits. They name no stream and no type.
+	x.header = nats.Header{}
+	for name, values := range q.Msg.Header {
+		if name == "nats-msg-id" || slices.Contains(api.TraceHeaders[:], name) && !strings.HasPrefix(name, "ce-") {
+			x.header[name] = values
+			delete(q.Msg.Header, name)
+		}
+	}
 	if q.Subject.Verb == "append" {
 		a, err := q.Append()
 		if err != nil {
@@ -89,7 +96,7 @@ func (x *exchange) narrowAppends(q form.Request) ([]byte, *api.Error) {
 			x.header = nats.Header{"content-type": {form.BatchedMode}}
 			return []byte("[]"), nil
 		}
-		payload, failed := form.Payload(a)
+		payload, failed := form.Encode(a)
 		return payload, cmp.Or(x.caller.checkAppend(a), api.AsError(failed))
 	}
 	all, err := q.Appends()
@@ -99,7 +106,7 @@ func (x *exchange) narrowAppends(q form.Request) ([]byte, *api.Error) {
 	if err != nil {
 		return nil, err
 	}
-	payload, failed := all.Payload()
+	payload, failed := all.Encode()
 	return payload, api.AsError(failed)
 }
 

@@ -62,7 +62,7 @@ var passed = append([]string{"tags", "nats-msg-id"}, api.TraceHeaders[:]...)
 // headersOf returns the NATS headers of a request, or nil if it has none.
 func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api.Error) {
 	out, err := preconditionsOf(h, asked)
-	if err = cmp.Or(err, checkSchema(h)); err != nil {
+	if err = cmp.Or(err, checkSchema(h)); err != nil || asked.Class == api.ClassRead {
 		return nil, err
 	}
 	attributes := false
@@ -138,10 +138,12 @@ func unquote(value string) string {
 	return value
 }
 
-// waitOf returns the request's wait_ms: how many milliseconds it may wait for new data.
+// waitOf returns the request's wait_ms: how many milliseconds it may wait for new data. A read with
+// min_position may wait too, within the usual time for an answer.
 func waitOf(s api.Subject, payload []byte) int {
 	var asked struct {
-		WaitMS int `json:"wait_ms"`
+		WaitMS      int    `json:"wait_ms"`
+		MinPosition uint64 `json:"min_position"`
 	}
 	if s.Class == api.ClassRead || s.IsFetch() {
 		// The node refuses an invalid payload at once. But it may read one that this does not, as in UTF-16.
@@ -149,7 +151,7 @@ func waitOf(s api.Subject, payload []byte) int {
 			return api.MaxWait
 		}
 	}
-	return min(max(asked.WaitMS, 0), api.MaxWait)
+	return min(max(asked.WaitMS, int(min(asked.MinPosition, 1))), api.MaxWait)
 }
 
 // prefersStream reports whether the request names server-sent events, and gives JSON no higher weight

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/server"
 )
@@ -42,6 +43,9 @@ func (x *exchange) await(ctx context.Context, m *nats.Msg, wait time.Duration) (
 		case <-done:
 			if err != nil { // the request may still wait, as when its link was closed
 				s.cfg.Node.Abandon(id)
+			} else if hasHungUp(x.conn) {
+				x.giveBack(reply)
+				return nil, context.Canceled
 			}
 			return reply, err
 		case <-ctx.Done():
@@ -74,5 +78,16 @@ func (x *exchange) giveBack(reply *nats.Msg) {
 	}
 	if subject, nack := form.GiveBack(x.server.subjects, reply.Data); nack != nil {
 		x.link.nc.Request(subject, nack, answerTime)
+	}
+}
+
+// confirm acknowledges the events of a fetch that need no acknowledgement from the client. The leader holds them
+// until then, since only the API knows that the client is still there. If that fails, they come again.
+func (x *exchange) confirm(reply *nats.Msg) {
+	if !x.asked.IsFetch() || x.asked.Store == api.ClusterStore {
+		return
+	}
+	if subject, ack := form.Confirm(x.server.subjects, reply.Data); ack != nil {
+		x.link.nc.Request(subject, ack, answerTime)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -138,5 +139,34 @@ func TestANameSurvivesAProxyThatRewritesPaths(t *testing.T) {
 	for _, name := range awkwardNames {
 		at.Gets(200, "tenant-mine.write.append?name="+url.QueryEscape(name), event)
 		direct.As(token).Gets(200, "tenant-mine.read.stream."+url.PathEscape(name), "", `"last_version":0`)
+	}
+}
+
+func TestProxiesInFrontOfNodesWithTLS(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../../../docs/proxies.md")
+	e2e.Succeeds(t)(nil, err)
+	authority := e2e.NewAuthority(t, "nodes")
+	cert, key := authority.Issue(t, "quorate.internal")
+	c := testcluster.New(t, 3, "--tls-cert", cert, "--tls-key", key, "--api-host", "127.0.0.1")
+	c.ServeAPI()
+	for _, n := range c.Nodes {
+		n.Start()
+	}
+	rows := regexp.MustCompile("(?m)^\\| (nginx|HAProxy) \\| `(.*)` \\| `(.*)` \\|$").
+		FindAllStringSubmatch(string(page), -1)
+	for _, row := range rows {
+		at := startProxy(t, c, strings.ToLower(row[1]), row[2],
+			strings.Replace(row[3], "/etc/ssl/ca.crt", authority.File, 1))
+		testcluster.Eventually(t, row[1]+" reaches a node", func() error {
+			res, err := at.Send("cluster.read.info", "")
+			if err == nil && (res.Body.Close() != nil || res.StatusCode != http.StatusOK) {
+				return errors.New(res.Status)
+			}
+			return err
+		})
+	}
+	if len(rows) != 2 {
+		t.Errorf("the page has %d rows for TLS", len(rows))
 	}
 }

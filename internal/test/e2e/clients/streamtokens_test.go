@@ -184,6 +184,20 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 		// With the other roles, a provider's claims of these names mean nothing.
 		at.As(signer.narrow(api.Reader, jwt.MapClaims{"streams": 1, "types": true})).
 			Gets(200, "tenant-mine.read.all", "", "secret")
+
+		// Headers about the cause never refuse an append.
+		e2e.Succeeds(t)(g.Admin.CreateStore(t.Context(), "tenant-mine",
+			api.ConfigPutRequest{Options: &api.StoreOptions{Limits: api.Limits{MaxEventBytes: 100}}}))
+		testcluster.Eventually(t, "the limit applies", func() error {
+			if a := admin.Ask("tenant-mine.write.append.b",
+				`{"events":[{"type":"A","data":"`+strings.Repeat("x", 200)+`"}]}`); a.Status != 413 {
+				return errors.New(a.Body)
+			}
+			return nil
+		})
+		tenant.With("Traceparent: 00-"+strings.Repeat("1", 32)+"-"+strings.Repeat("1", 16)+"-01").
+			Gets(200, "tenant-mine.write.append.a", `{"events":[{"type":"A","data":"`+strings.Repeat("x", 70)+`"}]}`)
+		tenant.Gets(400, "tenant-mine.read.all?streams=a,cart.1", "", "comma")
 	})
 }
 

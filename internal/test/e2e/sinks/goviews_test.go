@@ -137,5 +137,14 @@ func TestTheMarkOfALostErasure(t *testing.T) {
 		if a.proves("one", api.FollowerDone); calls != 1 {
 			t.Errorf("the view of one store has got the erasure %d times", calls)
 		}
+
+		// An idle view that has reconnected still acknowledges, here for an entry that was deleted.
+		nc := r.c.Connect()
+		one.Store = client.New(nc).Store(a.name)
+		e2e.Background(t, func(ctx context.Context) { one.Run(ctx) })
+		r.must(one.WaitCaughtUp(e2e.Patiently(t)))
+		r.ok(a.store.Subscription("one").Delete(t.Context()))
+		r.must(nc.ForceReconnect())
+		a.proves("one", api.FollowerDone)
 	})
 }
