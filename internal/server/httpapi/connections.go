@@ -32,7 +32,7 @@ type connections struct {
 }
 
 type connection struct {
-	net.Conn
+	*counted
 	share string        // empty before its first request
 	place *list.Element // in unused; nil during an admitted request
 	since time.Time
@@ -44,11 +44,15 @@ func newConnections(most int) *connections {
 
 // track is http.Server.ConnState.
 func (cs *connections) track(conn net.Conn, state http.ConnState) {
+	outer := conn.(*counted)
+	if conn = outer.Conn; state == http.StateIdle {
+		outer.expectRequest()
+	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	switch c := cs.all[conn]; {
 	case state == http.StateNew:
-		cs.all[conn] = &connection{Conn: conn}
+		cs.all[conn] = &connection{counted: outer}
 		cs.listLocked(cs.all[conn])
 	case c != nil && (state == http.StateClosed || state == http.StateHijacked):
 		cs.unlistLocked(c)
@@ -65,6 +69,7 @@ func (cs *connections) use(conn net.Conn, share string) (done func()) {
 		return func() {}
 	}
 	cs.unlistLocked(c)
+	c.endHeaders()
 	c.share = share
 	return func() {
 		cs.mu.Lock()
@@ -144,8 +149,9 @@ type limited struct {
 
 func (l limited) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
-	if err == nil {
-		l.awaitRoom()
+	if err != nil {
+		return nil, err
 	}
-	return conn, err
+	l.awaitRoom()
+	return &counted{Conn: conn}, nil
 }

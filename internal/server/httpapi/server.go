@@ -102,7 +102,9 @@ func Serve(l net.Listener, cfg Config) *Server {
 		Handler: s, ReadHeaderTimeout: headerTime,
 		ReadTimeout: requestTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelWarn), ConnState: s.connections.track,
-		ConnContext: nodetls.WithConn,
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			return nodetls.WithConn(ctx, c.(*counted).Conn)
+		},
 	}
 	serving, stop := context.WithCancel(context.Background())
 	s.news = &news{node: cfg.Node, ctx: serving, work: &s.work, of: map[string]*audience{}}

@@ -390,3 +390,13 @@ func TestAStreamHasChunks(t *testing.T) {
 		t.Errorf("%v, %v: %s", res.TransferEncoding, err, text)
 	}
 }
+
+func TestHeaderLinesAreCountedAsTheyArrive(t *testing.T) {
+	m := startMock(t, 1000)
+	body := "{" + strings.Repeat("\n ", 3*maxHeaders) + "}"
+	conn := m.send("POST /v1/s.read.all", fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(body), body))
+	must(0, (<-m.asked).Respond([]byte("{}")))
+	m.gets(conn, http.StatusOK)
+	fmt.Fprint(conn, "GET /v1/s.read.all HTTP/1.1\r\n"+strings.Repeat("a:\r\n", maxHeaders+1))
+	m.gets(conn, http.StatusBadRequest)
+}

@@ -64,9 +64,9 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 	task := s.work.Add() // added before the hijack, while the HTTP server still tracks this request
 	first, err := st.begin(r.Context(), slotsFor(r, payload))
 	if err == nil {
-		conn, _, failed := http.NewResponseController(w).Hijack()
+		_, _, failed := http.NewResponseController(w).Hijack()
 		if err = api.AsError(failed); err == nil {
-			st.conn.Store(&conn)
+			st.conn.Store(&x.conn)
 		}
 	}
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"maps"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -78,7 +79,7 @@ func TestTokensOfAnotherLibrary(t *testing.T) {
 	}
 	for method, key := range map[other.SigningMethod]crypto.Signer{other.SigningMethodEdDSA: edKey,
 		other.SigningMethodES256: ec, other.SigningMethodRS256: rs} {
-		if got, err := signing.Verify(token(method, key, nil), now, find); got != want {
+		if got, err := signing.Verify(token(method, key, nil), now, find); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, %v", method.Alg(), got, err)
 		}
 		ours := must(signing.Sign(key, want))
@@ -133,7 +134,7 @@ func FuzzVerify(f *testing.F) {
 	f.Add(good)
 	f.Add(token(other.SigningMethodNone, other.UnsafeAllowNoneSignatureType, nil))
 	f.Fuzz(func(t *testing.T, text string) {
-		if got, err := signing.Verify(text, now, find); err == nil && got != want {
+		if got, err := signing.Verify(text, now, find); err == nil && !reflect.DeepEqual(got, want) {
 			t.Errorf("%q is accepted as %+v", text, got)
 		}
 	})
