@@ -98,6 +98,8 @@ type FetchResponse struct {
 	Stuck       int            `json:"stuck,omitempty"`
 	StuckStores []StoreFailure `json:"stuck_stores,omitempty"` // up to MaxStuckStores of the stuck stores
 	Missing     []string       `json:"missing,omitempty"`      // the voting nodes that the answering node cannot reach
+	// Unconfirmed has the receipts that the HTTP API acknowledges for the client. No client gets it.
+	Unconfirmed []string `json:"unconfirmed,omitempty"`
 	// Unregistered is why the cluster does not know the consumer as a follower. It gets events regardless.
 	Unregistered *Error         `json:"unregistered,omitempty"`
 	Events       []FetchedEvent `json:"events"` // the delivered events, in order within each store

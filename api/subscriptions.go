@@ -130,6 +130,8 @@ type SubscriptionFetchResponse struct {
 	// ID identifies the subscription that delivers the events. Send it with an ack or a nack.
 	ID          uint64 `json:"id,omitempty"`
 	Incarnation uint64 `json:"incarnation,omitempty"` // the store's incarnation; send it with an ack or a nack
+	// Unconfirmed tells the HTTP API to acknowledge the events for the client. No client gets it.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// AckWaitMS is how many milliseconds the consumer has to acknowledge. It is set only with events that need an
 	// acknowledgement.
 	AckWaitMS int              `json:"ack_wait_ms,omitempty"`

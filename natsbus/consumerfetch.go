@@ -67,7 +67,7 @@ func (cs *consumers) fetch(r *request) {
 		f.release(res.Events)
 		res.Events = nil
 	}
-	f.ackUnawaited(res.Events)
+	f.ackUnawaited(res)
 	if len(res.Events) == 0 {
 		res.Events = []api.FetchedEvent{}
 		if cs.polls.Err() != nil {
@@ -93,15 +93,18 @@ func (f *consumerFetch) longestAckWait() (ms int) {
 	return ms
 }
 
-// ackUnawaited acknowledges the events of subscriptions with api.AckNone. If that fails, they come again.
-func (f *consumerFetch) ackUnawaited(events []api.FetchedEvent) {
+// ackUnawaited acknowledges the events of subscriptions with api.AckNone. If that fails, they come again. Over
+// HTTP, it leaves that to the API, which knows whether the client gets them.
+func (f *consumerFetch) ackUnawaited(res *api.FetchResponse) {
 	var receipts []string
-	for i := range events {
-		if e := &events[i]; e.Position > 0 && f.ackWaitOf(e) == 0 {
+	for i := range res.Events {
+		if e := &res.Events[i]; e.Position > 0 && f.ackWaitOf(e) == 0 {
 			receipts = append(receipts, e.Receipt)
 		}
 	}
-	if len(receipts) > 0 {
+	if f.r.waiter.id != "" {
+		res.Unconfirmed = receipts
+	} else if len(receipts) > 0 {
 		_, _ = f.settle(f.asker, f.subscription, receipts, nil)
 	}
 }

@@ -18,6 +18,7 @@ type devCmd struct {
 	Data       string   `help:"Directory for all nodes' data." default:"dev-data" placeholder:"DIR"`
 	PortOffset int      `help:"Added to all ports: 4222…, 5222…, 6222…, 7222…, 8222… Default: 0, or the first with which all are free." placeholder:"N"`
 	APIOrigin  []string `name:"api-origin" type:"name" help:"A web site whose pages may use the HTTP API, as http://localhost:3000; repeat for more." placeholder:"URL"`
+	APIHost    []string `name:"api-host" type:"name" help:"A further host name under which the HTTP API answers without a user, as through the proxy of a front end; repeat for more." placeholder:"HOST"`
 	diskFlags
 	sleepFlags
 	patrolFlags
@@ -56,7 +57,7 @@ func (c *devCmd) Run(e *env) error {
 			HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(),
 			SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(),
 		}
-		cfg.APIListen, cfg.Origins = addr(apiPort, i), origins
+		cfg.APIListen, cfg.Origins, cfg.APIHosts = addr(apiPort, i), origins, c.APIHost
 		for j := range nodes {
 			if j != i {
 				cfg.Join = append(cfg.Join, addr(6222, j))

@@ -225,20 +225,11 @@ func (w *Appends) together(all []outcome) (any, *api.Error) {
 // Payload returns the request as it is forwarded. An append that this node has refused is replaced by its
 // refusal, since that may depend on the user, which only this node knows.
 func (w *Appends) Payload() ([]byte, error) {
-	for _, a := range w.appends {
-		if a != nil {
-			replica.StampIDs(a)
-		}
-	}
-	return w.Encode()
-}
-
-// Encode is like Payload, but gives no event an id.
-func (w *Appends) Encode() ([]byte, error) {
 	q := api.AppendsRequest{Appends: make([]json.RawMessage, len(w.appends))}
 	for i, a := range w.appends {
 		var one any = refusal{w.refused[i]}
 		if a != nil {
+			replica.StampIDs(a)
 			one = api.OneAppend{Stream: a.Stream, AppendRequest: requestOf(a)}
 		}
 		raw, err := api.Marshal(one)

@@ -41,20 +41,30 @@ func GiveBack(subjects api.Subjects, answer []byte) (subject string, payload []b
 	return subjects.Write(res.Store, "subscription.nack", res.Subscription), payload
 }
 
-// Confirm returns the request that acknowledges the events in the answer to a subscription's fetch, if its client
-// need not do that. Otherwise the payload is nil.
-func Confirm(subjects api.Subjects, answer []byte) (subject string, payload []byte) {
-	if head, _, _ := bytes.Cut(answer, []byte(`"events":`)); bytes.Contains(head, []byte(`"ack_wait_ms":`)) {
-		return "", nil // the usual case, which needs no decoding
+// Confirm returns the request that acknowledges what a fetch's answer marks as unconfirmed, and the answer without
+// that mark. The payload is nil if there is no mark.
+func Confirm(subjects api.Subjects, answer []byte) (subject string, payload, unmarked []byte) {
+	if head, _, _ := bytes.Cut(answer, []byte(`"events":`)); !bytes.Contains(head, []byte(`"unconfirmed":`)) {
+		return "", nil, answer
 	}
-	var res api.SubscriptionFetchResponse
-	if json.Unmarshal(answer, &res) != nil || len(res.Events) == 0 || res.AckWaitMS > 0 {
-		return "", nil
+	// Encoding what was just decoded cannot fail.
+	var all api.FetchResponse
+	if json.Unmarshal(answer, &all) == nil { // in the answer of one subscription, the mark is no list
+		payload, _ = api.Marshal(api.AckRequest{Receipts: all.Unconfirmed})
+		all.Unconfirmed = nil
+		unmarked, _ = api.Marshal(&all)
+		return subjects.Write(api.ClusterStore, "ack", all.Subscription), payload, unmarked
 	}
-	ack := api.SubscriptionAckRequest{ID: res.ID}
-	for i := range res.Events {
-		ack.Positions = append(ack.Positions, res.Events[i].Position)
+	var one api.SubscriptionFetchResponse
+	if json.Unmarshal(answer, &one) != nil {
+		return "", nil, answer
 	}
-	payload, _ = api.Marshal(ack) // cannot fail: it has only numbers
-	return subjects.Write(res.Store, "subscription.ack", res.Subscription), payload
+	ack := api.SubscriptionAckRequest{ID: one.ID, Incarnation: one.Incarnation}
+	for i := range one.Events {
+		ack.Positions = append(ack.Positions, one.Events[i].Position)
+	}
+	one.Unconfirmed = false
+	payload, _ = api.Marshal(ack)
+	unmarked, _ = api.Marshal(&one)
+	return subjects.Write(one.Store, "subscription.ack", one.Subscription), payload, unmarked
 }

@@ -3,6 +3,7 @@ package form
 import (
 	"bytes"
 	"encoding/json"
+	"strings"
 
 	"github.com/quorate/quorate/api"
 )
@@ -42,9 +43,10 @@ func (r *Request) nameUser(events []api.NewEvent) (added int, _ *api.Error) {
 	return added, nil
 }
 
-// namesUser reports whether metadata names the user who appended the event.
+// namesUser reports whether metadata names the user who appended the event. Go's readers match keys in any case.
 func namesUser(metadata json.RawMessage) bool {
-	if !bytes.Contains(metadata, []byte(api.MetadataUser)) && !bytes.ContainsRune(metadata, '\\') {
+	if !bytes.Contains(metadata, []byte("-u")) && !bytes.Contains(metadata, []byte("-U")) &&
+		!bytes.ContainsRune(metadata, '\\') {
 		// With a backslash, the key might be written with escapes, so such metadata is parsed below.
 		return false
 	}
@@ -52,6 +54,10 @@ func namesUser(metadata json.RawMessage) bool {
 	if json.Unmarshal(metadata, &own) != nil {
 		return false
 	}
-	_, named := own[api.MetadataUser]
-	return named
+	for key := range own {
+		if strings.EqualFold(key, api.MetadataUser) {
+			return true
+		}
+	}
+	return false
 }

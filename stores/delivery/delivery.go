@@ -238,6 +238,9 @@ func (d *delivery) deliverPage(now time.Time, f *fetch, window int) ([]api.Deliv
 	return events, nil
 }
 
+// confirmWait is how long a node has to acknowledge a tentative event for a consumer that need not do so.
+const confirmWait = 30 * time.Second
+
 func (d *delivery) fly(it *item, now time.Time, tentative bool) {
 	d.flying++
 	if d.cfg.Ack == api.AckNone && !tentative {
@@ -247,6 +250,9 @@ func (d *delivery) fly(it *item, now time.Time, tentative bool) {
 	}
 	it.since = now
 	it.state, it.at = itemFlies, now.Add(d.ackWait())
+	if d.cfg.Ack == api.AckNone {
+		it.at = now.Add(confirmWait)
+	}
 	d.timers.add(it)
 	if d.cfg.Ordered {
 		d.lanes[it.stream].flying++

@@ -214,6 +214,7 @@ func (s *Service) fetch(name string, r Fetch, until time.Time, window Window, do
 		if len(events) > 0 && (from.cfg.Ack != api.AckNone || events[0].Erasure > 0) {
 			res.AckWaitMS = from.cfg.AckWaitMS
 		}
+		res.Unconfirmed = r.Tentative && len(events) > 0 && res.AckWaitMS == 0
 		done(res, nil)
 	}
 	return s.dispatcher.send(name, message{

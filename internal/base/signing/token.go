@@ -145,7 +145,8 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	c.Expires = p.Expiry.Time()
 	if c.OfStreams() {
 		var narrow streamClaims
-		if parsed.UnsafeClaimsWithoutVerification(&narrow) != nil {
+		if parsed.UnsafeClaimsWithoutVerification(&narrow) != nil ||
+			len(narrow.Streams) == 1 && strings.HasPrefix(narrow.Streams[0], `["`) { // a list inside a string
 			return Claims{}, errors.New("its claims streams and types must be lists of strings")
 		}
 		c.Streams, c.Types = api.NameSet(narrow.Streams), api.NameSet(narrow.Types)

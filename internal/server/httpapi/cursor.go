@@ -1,6 +1,8 @@
 package httpapi
 
 import (
+	"bytes"
+	"fmt"
 	"math"
 	"strconv"
 	"strings"
@@ -133,8 +135,19 @@ func (c *cursor) advance(text []byte, page *api.ReadResponse) ([]byte, *api.Erro
 		}
 		text = append(strconv.AppendUint(append(text, "id: "...), page.Incarnation, 10), '-')
 		text = append(strconv.AppendUint(text, number, 10), "\ndata: "...)
-		text = append(append(text, data...), "\n\n"...) // compact JSON has no line break
+		text = append(append(text, onOneLine(data)...), "\n\n"...)
 	}
 	c.request.From, c.request.Incarnation = new(max(page.Next, *c.request.From)), page.Incarnation
 	return text, nil
+}
+
+// onOneLine escapes the characters of compact JSON that some libraries take for the end of a line. An event's text
+// could otherwise pass for a message's id.
+func onOneLine(data []byte) []byte {
+	for _, r := range "\u0085\u2028\u2029" {
+		if bytes.ContainsRune(data, r) {
+			data = bytes.ReplaceAll(data, []byte(string(r)), fmt.Appendf(nil, `\u%04x`, r))
+		}
+	}
+	return data
 }

@@ -95,16 +95,10 @@ func (x *exchange) whileValid(ctx context.Context) (context.Context, context.Can
 }
 
 // ask sends the request once, and returns the node's reply, which may be a refusal.
-func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (reply *nats.Msg, _ *api.Error) {
+func (x *exchange) ask(ctx context.Context, payload []byte) (reply *nats.Msg, _ *api.Error) {
 	m := &nats.Msg{Subject: x.subject, Header: x.headers(), Data: payload}
 	var err error
-	if x.asked.IsFetch() { // a fetch of a pattern cannot give back what needs no acknowledgement
-		if err := x.hold(api.MaxPageBytes); err != nil {
-			return nil, err
-		}
-		x.reply.free()
-	}
-	if waitMS > 0 || x.asked.IsFetch() {
+	if waitMS, mayWait := waitOf(x.asked, payload); mayWait {
 		reply, err = x.await(ctx, m, time.Duration(waitMS)*time.Millisecond)
 	} else {
 		limited, cancel := context.WithTimeout(ctx, answerTime)

@@ -25,16 +25,14 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h["Cache-Control"], h["X-Content-Type-Options"], h["Vary"] = []string{"no-store"},
 		[]string{"nosniff"}, []string{"Origin"}
-	if err := admitOrigin(s.cfg.Origins, r, h); err != nil {
-		s.refuse(w, r, api.Subject{}, err)
-		return
-	}
-	switch {
-	case r.Method == http.MethodOptions && !isHandshake(r):
-		preflight(w, r)
+	switch foreign := admitOrigin(s.cfg.Origins, r, h); {
 	case (r.URL.Path == specPath || r.URL.Path == "/openapi.json") &&
 		(r.Method == http.MethodGet || r.Method == http.MethodHead):
 		s.reply(w, http.StatusOK, spec)
+	case foreign != nil:
+		s.refuse(w, r, api.Subject{}, foreign)
+	case r.Method == http.MethodOptions && !isHandshake(r):
+		preflight(w, r)
 	default:
 		x := &exchange{server: s}
 		defer x.end()
@@ -46,8 +44,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serve replies, unless it returns an error.
 func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err *api.Error) {
-	if len(r.Header) > maxHeaders {
-		return api.ErrBadRequest.With("the request has %d headers; at most %d are allowed", len(r.Header), maxHeaders)
+	lines := 0
+	for _, values := range r.Header {
+		lines += len(values)
+	}
+	if lines > maxHeaders {
+		return api.ErrBadRequest.With("the request has %d headers; at most %d are allowed", lines, maxHeaders)
 	}
 	parameters, failed := url.ParseQuery(r.URL.RawQuery)
 	if failed != nil {
@@ -125,7 +127,7 @@ func (x *exchange) refused(err *api.Error) *api.Error {
 
 // relay passes the request to the node, and its reply to the client.
 func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte) *api.Error {
-	reply, err := x.ask(r.Context(), payload, waitOf(x.asked, payload))
+	reply, err := x.ask(r.Context(), payload)
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,11 @@ func admitOrigin(o hosts.Origins, r *http.Request, reply http.Header) *api.Error
 	case o.Has(origin):
 		reply["Access-Control-Allow-Origin"], reply["Access-Control-Expose-Headers"] = []string{origin},
 			[]string{"Retry-After"}
-		reply["Access-Control-Allow-Credentials"] = []string{"true"} // sendBeacon sends nothing without it
+		// sendBeacon sends nothing without this. A request without a token could use the visitor's certificate.
+		if r.Header["Authorization"] != nil || r.URL.Query().Has(tokenParameter) || r.Method == http.MethodOptions &&
+			strings.Contains(strings.ToLower(r.Header.Get("Access-Control-Request-Headers")), "authorization") {
+			reply["Access-Control-Allow-Credentials"] = []string{"true"}
+		}
 		return nil
 	case site == "same-origin", site == "none": // the page is this site's, or the visitor has typed the address
 		return nil

@@ -209,6 +209,10 @@ func (c components) property(p property) (s schema) {
 	if (kind == reflect.Slice || kind == reflect.Map) && always && !strings.HasSuffix(p.owner.Name(), "Request") {
 		s.Nullable, s.NoPointer = true, true
 	}
+	// Unless these are nullable, generated clients send an empty list for none, or leave out a version of 0.
+	if (kind == reflect.Slice || kind == reflect.Pointer) && !p.required() && s.GoType == "" {
+		s.Nullable, s.OmitIfEmpty = true, true
+	}
 	s.Description = c.description(p.owner, p.Name)
 	return s
 }

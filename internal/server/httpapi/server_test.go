@@ -316,20 +316,12 @@ func TestAWaitIsAbandonedHoweverItEnds(t *testing.T) {
 	}
 }
 
-// With ack: none, a refusal after the fetch would lose its events.
-func TestAFetchWithoutRoomIsNotSent(t *testing.T) {
+func TestStalledReadsHoldUpNoFetch(t *testing.T) {
 	m := startMock(t, 1000)
 	m.replies.Acquire(" a", maxReplyBytes/2)
 	conn := m.send("POST /v1/a.write.subscription.fetch.s", aFetch)
 	must(0, (<-m.asked).Respond(make([]byte, api.MaxPageBytes)))
 	m.gets(conn, http.StatusOK)
-	for size := maxReplyBytes; size > 0; size /= 2 {
-		m.replies.Acquire(" a fetch", size)
-	}
-	m.gets(m.send("POST /v1/a.write.subscription.fetch.s", aFetch), http.StatusTooManyRequests)
-	if len(m.asked) > 0 {
-		t.Error("the refused fetch was sent")
-	}
 }
 
 func TestALargeFilterCountsAsSeveralStreams(t *testing.T) {
@@ -356,11 +348,18 @@ func TestARefusedAppendOfAPageHasItsStatus(t *testing.T) {
 func TestAFetchWithoutAcknowledgementsIsConfirmed(t *testing.T) {
 	m := startMock(t, 1000)
 	const fetched = `{"type":"` + api.TypeSubscriptionFetch + `","store":"a","subscription":"s","id":7,` +
-		`"events":[{"position":3,"attempt":1,"data":"%s"}]}`
+		`"incarnation":2,"unconfirmed":true,"events":[{"position":3,"attempt":1,"data":"%s"}]}`
 	conn := m.send("POST /v1/a.write.subscription.fetch.s", aFetch)
 	must(0, (<-m.asked).Respond(fmt.Appendf(nil, fetched, "")))
 	ack := <-m.asked
 	must(0, ack.Respond([]byte("{}")))
+	if text := must(io.ReadAll(m.gets(conn, http.StatusOK).Body)); strings.Contains(string(text), "unconfirmed") {
+		t.Errorf("the client gets %s", text)
+	}
+
+	// The last release sends no ack_wait_ms even if the client must acknowledge.
+	conn = m.send("POST /v1/a.write.subscription.fetch.s", aFetch)
+	must(0, (<-m.asked).Respond(fmt.Appendf(nil, strings.Replace(fetched, `"unconfirmed":true,`, "", 1), "")))
 	m.gets(conn, http.StatusOK)
 
 	conn = m.send("POST /v1/a.write.subscription.fetch.s", aFetch)
@@ -373,7 +372,7 @@ func TestAFetchWithoutAcknowledgementsIsConfirmed(t *testing.T) {
 	must(0, nack.Respond([]byte("{}")))
 	m.gets(conn, http.StatusTooManyRequests)
 	if got := ack.Subject + string(ack.Data) + nack.Subject; got !=
-		`es.a.write.subscription.ack.s{"positions":[3],"id":7}es.a.write.subscription.nack.s` {
+		`es.a.write.subscription.ack.s{"positions":[3],"id":7,"incarnation":2}es.a.write.subscription.nack.s` {
 		t.Error(got)
 	}
 }

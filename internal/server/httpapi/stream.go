@@ -246,7 +246,7 @@ func (st *stream) read(ctx context.Context) (*api.ReadResponse, *api.Error) {
 	if err != nil {
 		return nil, err
 	}
-	reply, err := st.ask(ctx, payload, 0)
+	reply, err := st.ask(ctx, payload)
 	if err != nil {
 		return nil, err
 	}

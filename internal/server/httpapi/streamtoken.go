@@ -106,8 +106,15 @@ func (x *exchange) narrowAppends(q form.Request) ([]byte, *api.Error) {
 	if err != nil {
 		return nil, err
 	}
-	payload, failed := all.Encode()
-	return payload, api.AsError(failed)
+	var sent api.AppendsRequest
+	err = api.Unmarshal(q.Msg.Data, &sent)
+	for i := 0; err == nil && i < len(sent.Appends); i++ {
+		var one api.OneAppend
+		err = api.Unmarshal(sent.Appends[i], &one)
+		sent.Appends[i], _ = api.Marshal(one) // it was just decoded
+	}
+	payload, failed := api.Marshal(sent)
+	return payload, cmp.Or(err, api.AsError(failed))
 }
 
 // mayAppend reports whether the token allows the type. Followers could take an event such as $dropped for a notice,

@@ -85,6 +85,9 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 			}
 			if !utf8.ValidString(value) ||
 				strings.ContainsFunc(value, func(r rune) bool { return unicode.IsControl(r) && r != '\t' }) {
+				if slices.Contains(api.TraceHeaders, key) { // these never refuse an append
+					continue
+				}
 				return nil, api.ErrBadRequest.With("header %s has a control character, or is not UTF-8; "+
 					"nothing was written", name)
 			}
@@ -138,9 +141,9 @@ func unquote(value string) string {
 	return value
 }
 
-// waitOf returns the request's wait_ms: how many milliseconds it may wait for new data. A read with
-// min_position may wait too, within the usual time for an answer.
-func waitOf(s api.Subject, payload []byte) int {
+// waitOf returns the request's wait_ms, and whether it may wait at a node. A read with min_position may do so within
+// the usual time for an answer.
+func waitOf(s api.Subject, payload []byte) (ms int, mayWait bool) {
 	var asked struct {
 		WaitMS      int    `json:"wait_ms"`
 		MinPosition uint64 `json:"min_position"`
@@ -148,10 +151,10 @@ func waitOf(s api.Subject, payload []byte) int {
 	if s.Class == api.ClassRead || s.IsFetch() {
 		// The node refuses an invalid payload at once. But it may read one that this does not, as in UTF-16.
 		if len(payload) > 0 && api.UnmarshalReply(payload, &asked) != nil {
-			return api.MaxWait
+			return api.MaxWait, true
 		}
 	}
-	return min(max(asked.WaitMS, int(min(asked.MinPosition, 1))), api.MaxWait)
+	return min(max(asked.WaitMS, 0), api.MaxWait), asked.WaitMS > 0 || asked.MinPosition > 0 || s.IsFetch()
 }
 
 // prefersStream reports whether the request names server-sent events, and gives JSON no higher weight

@@ -302,3 +302,9 @@ func TestTheNewestEventIDCounts(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyOneKindOfLineBreakEndsAMessage(t *testing.T) {
+	if got := string(onOneLine([]byte("\"ü\u2028id: 9\u0085\""))); got != `"ü\u2028id: 9\u0085"` {
+		t.Error(got)
+	}
+}

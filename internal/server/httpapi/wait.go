@@ -8,7 +8,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/server"
 )
@@ -84,10 +83,11 @@ func (x *exchange) giveBack(reply *nats.Msg) {
 // confirm acknowledges the events of a fetch that need no acknowledgement from the client. The leader holds them
 // until then, since only the API knows that the client is still there. If that fails, they come again.
 func (x *exchange) confirm(reply *nats.Msg) {
-	if !x.asked.IsFetch() || x.asked.Store == api.ClusterStore {
+	if !x.asked.IsFetch() {
 		return
 	}
-	if subject, ack := form.Confirm(x.server.subjects, reply.Data); ack != nil {
+	subject, ack, unmarked := form.Confirm(x.server.subjects, reply.Data)
+	if reply.Data = unmarked; ack != nil {
 		x.link.nc.Request(subject, ack, answerTime)
 	}
 }

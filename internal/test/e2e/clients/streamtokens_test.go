@@ -164,6 +164,7 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 			t.Error("the refusals are not counted")
 		}
 
+		tenant.Gets(403, "tenant-mine.write.append.a", `{"events":[{"type":"A","metadata":{"Quorate-User":"boss"}}]}`)
 		// This event is too large until the leader has named the user in its metadata.
 		tenant.Gets(413, "tenant-mine.write.appends", `{"appends":[{"stream":"secret","events":[{"type":"Z",`+
 			`"metadata":{},"data":"`+strings.Repeat("x", 1<<20-3)+`"}]}]}`)
@@ -178,7 +179,8 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 			Gets(403, "tenant-mine.write.append.a", `{"events":[{"type":"A"}]}`)
 		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "*"})).Gets(409, "tenant-mine.write.append.a",
 			`{"events":[{"type":"A"}],"conditions":[{"query":{"items":[{"tags":["both"]}]}}]}`)
-		for _, claims := range []jwt.MapClaims{{}, {"streams": []string{}}, {"streams": 1}, {"streams": "a*b"}} {
+		for _, claims := range []jwt.MapClaims{{}, {"streams": []string{}}, {"streams": 1}, {"streams": "a*b"},
+			{"streams": `["a"]`}} {
 			at.As(signer.narrow(api.StreamReader, claims)).Gets(401, "tenant-mine.read.all", "", "streams")
 		}
 		// With the other roles, a provider's claims of these names mean nothing.
@@ -230,6 +232,11 @@ func TestAStreamTokenDuringAnUpgrade(t *testing.T) {
 	tenant := e2e.CallerAt(t, c.Nodes[0]).As(token)
 	tenant.Appends("tenant-mine", "a", "A")
 	tenant.Gets(403, "tenant-mine.write.append.secret", `{"events":[{"type":"A"}]}`)
+	// Its fetches do not say whether they need an acknowledgement.
+	local := e2e.CallerAt(t, c.Nodes[0])
+	local.Gets(200, "tenant-mine.write.subscription.create.s", "{}")
+	local.Gets(200, "tenant-mine.write.subscription.fetch.s", "{}", `"position":2`)
+	local.Gets(200, "tenant-mine.read.subscription.s", "", `"lag":2`)
 	// The leader would read these differently.
 	tenant.Gets(400, "tenant-mine.write.appends",
 		`{"appends":[{"stream":"secret","events":[{"type":"A","tags":["\ud83d"]}]}]}`)
