@@ -11,6 +11,11 @@ type NameSet []string
 // MaxNameSet is the maximum number of entries of a NameSet.
 const MaxNameSet = 256
 
+// LooksLikeAList reports whether a string that stands for one name was probably meant as several.
+func LooksLikeAList(name string) bool {
+	return strings.HasPrefix(name, "[") || strings.Contains(name, ",")
+}
+
 // Has reports whether the set has the name.
 func (s NameSet) Has(name string) bool {
 	return slices.ContainsFunc(s, func(entry string) bool {

@@ -1,6 +1,7 @@
 package form
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -133,6 +134,13 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		}
 		if err := fill(a, &r); err != nil {
 			return nil, 0, err
+		}
+	}
+	for i := 0; isCloudEvent && i < len(a.Events); i++ {
+		if e := &a.Events[i]; e.Tags == nil {
+			if e.Tags, err = tagsOf(cmp.Or(h["tags"], h["ce-tags"])); err != nil {
+				return nil, 0, err
+			}
 		}
 	}
 	added = addTraces(a.Events, traceOf(h), len(m.Data), limits)

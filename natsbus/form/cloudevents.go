@@ -2,7 +2,6 @@ package form
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"strings"
@@ -48,10 +47,6 @@ func binaryEvent(h map[string]string, body []byte) (*api.NewEvent, *api.Error) {
 			}
 			metadata[k] = v
 		}
-	}
-	var err *api.Error
-	if e.Tags, err = tagsOf(cmp.Or(h["tags"], h["ce-tags"])); err != nil {
-		return nil, err
 	}
 	contentType := h["content-type"]
 	if contentType == "" { // the binding uses content-type, but some senders use an ordinary ce- attribute

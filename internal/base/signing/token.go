@@ -145,8 +145,11 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	c.Expires = p.Expiry.Time()
 	if c.OfStreams() {
 		var narrow streamClaims
+		var one struct {
+			Stream string `json:"streams"`
+		}
 		if parsed.UnsafeClaimsWithoutVerification(&narrow) != nil ||
-			len(narrow.Streams) == 1 && strings.HasPrefix(narrow.Streams[0], `["`) { // a list inside a string
+			parsed.UnsafeClaimsWithoutVerification(&one) == nil && api.LooksLikeAList(one.Stream) {
 			return Claims{}, errors.New("its claims streams and types must be lists of strings")
 		}
 		c.Streams, c.Types = api.NameSet(narrow.Streams), api.NameSet(narrow.Types)

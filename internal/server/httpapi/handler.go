@@ -25,7 +25,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h["Cache-Control"], h["X-Content-Type-Options"], h["Vary"] = []string{"no-store"},
 		[]string{"nosniff"}, []string{"Origin"}
-	switch foreign := admitOrigin(s.cfg.Origins, r, h); {
+	foreign := admitOrigin(s.cfg.Origins, r, h)
+	allowCredentials(r, h)
+	switch {
 	case (r.URL.Path == specPath || r.URL.Path == "/openapi.json") &&
 		(r.Method == http.MethodGet || r.Method == http.MethodHead):
 		s.reply(w, http.StatusOK, spec)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/hosts"
+	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
 // admitOrigin refuses the request of a page whose site is not listed, and lets other pages read the reply.
@@ -19,11 +20,6 @@ func admitOrigin(o hosts.Origins, r *http.Request, reply http.Header) *api.Error
 	case o.Has(origin):
 		reply["Access-Control-Allow-Origin"], reply["Access-Control-Expose-Headers"] = []string{origin},
 			[]string{"Retry-After"}
-		// sendBeacon sends nothing without this. A request without a token could use the visitor's certificate.
-		if r.Header["Authorization"] != nil || r.URL.Query().Has(tokenParameter) || r.Method == http.MethodOptions &&
-			strings.Contains(strings.ToLower(r.Header.Get("Access-Control-Request-Headers")), "authorization") {
-			reply["Access-Control-Allow-Credentials"] = []string{"true"}
-		}
 		return nil
 	case site == "same-origin", site == "none": // the page is this site's, or the visitor has typed the address
 		return nil
@@ -32,6 +28,14 @@ func admitOrigin(o hosts.Origins, r *http.Request, reply http.Header) *api.Error
 	}
 	return api.ErrForbidden.With("the request comes from a page of another site (%.200s); "+
 		"start the node with --api-origin to allow it", cmp.Or(origin, "the browser does not name it"))
+}
+
+// allowCredentials lets a listed site's sendBeacon through, which sends nothing otherwise. A page must not read with
+// the visitor's certificate, which is the only credential that a browser adds by itself.
+func allowCredentials(r *http.Request, reply http.Header) {
+	if reply["Access-Control-Allow-Origin"] != nil && nodetls.ClientNames(nodetls.StateOf(r.Context())) == nil {
+		reply["Access-Control-Allow-Credentials"] = []string{"true"}
+	}
 }
 
 // mostEchoed bounds a header that a reply repeats. A proxy takes a node for broken if its headers exceed 4 KiB.

@@ -104,8 +104,8 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 			return nil, api.ErrBadRequest.With("a signed token goes into the parameter %s", tokenParameter)
 		case of == nil:
 			object[name] = []byte("null")
-		case of == reflect.TypeFor[api.NameSet]() && strings.Contains(strings.Join(values, ""), ","):
-			return nil, api.ErrBadRequest.With("parameter %s has a comma; repeat it for each name, "+
+		case of == reflect.TypeFor[api.NameSet]() && slices.ContainsFunc(values, api.LooksLikeAList):
+			return nil, api.ErrBadRequest.With("parameter %s has a comma or a bracket; repeat it for each name, "+
 				"or use POST if a name has one", name)
 		case of == reflect.TypeFor[[]string](), of == reflect.TypeFor[api.NameSet]():
 			object[name], _ = json.Marshal(values)

@@ -116,10 +116,11 @@ func TestSendersOfCloudEvents(t *testing.T) {
 		at.With("Ce-Type: A", `Ce-Tags: ["eu"]`, "Content-Type: Application/JSON; utf-8").Gets(200, target, `{"n":1}`)
 		at.Gets(200, "bills.read.all", "", `"tags":["vip","b c"]`, `"data":{"n":1}`, `"tags":["eu"]`, `"next":3`)
 		at.With("Ce-Type: A", `Ce-Tags: ["vip",42]`).Gets(400, target, "{}")
-		batches.With("Ce-Type: Z").
+		batches.With("Ce-Type: Z", "Tags: grid").
 			Gets(200, target, `[{"specversion":"1.0","type":"B","data":null,"data_base64":"/w=="}]`)
 		send(t, at, "POST", target, "{}", "Authorization: Bearer "+writer, "Prefer: reply", "Ce-Type: a%2Fb")
-		at.Gets(200, "bills.read.all?after=3", "", `"type":"B"`, `"data_base64":"/w=="`, `"type":"a%2Fb"`)
+		at.Gets(200, "bills.read.all?after=3", "", `"type":"B"`, `"data_base64":"/w=="`, `"type":"a%2Fb"`,
+			`"tags":["grid"]`)
 
 		for _, accept := range []string{"application/json", "text/event-stream"} {
 			res := send(t, at, "HEAD", "bills.read.all", "", "Authorization: Bearer "+reader, "Accept: "+accept)

@@ -180,7 +180,7 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "*"})).Gets(409, "tenant-mine.write.append.a",
 			`{"events":[{"type":"A"}],"conditions":[{"query":{"items":[{"tags":["both"]}]}}]}`)
 		for _, claims := range []jwt.MapClaims{{}, {"streams": []string{}}, {"streams": 1}, {"streams": "a*b"},
-			{"streams": `["a"]`}} {
+			{"streams": `["a"]`}, {"streams": "a,b"}} {
 			at.As(signer.narrow(api.StreamReader, claims)).Gets(401, "tenant-mine.read.all", "", "streams")
 		}
 		// With the other roles, a provider's claims of these names mean nothing.
