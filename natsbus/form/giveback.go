@@ -15,6 +15,7 @@ func GiveBack(subjects api.Subjects, answer []byte) (subject string, payload []b
 		Store        string `json:"store"`
 		Subscription string `json:"subscription"`
 		ID           uint64 `json:"id"`
+		Incarnation  uint64 `json:"incarnation"`
 		Events       []struct {
 			Position uint64 `json:"position"`
 			Attempt  int    `json:"attempt"`
@@ -26,7 +27,8 @@ func GiveBack(subjects api.Subjects, answer []byte) (subject string, payload []b
 		res.Type != api.TypeSubscriptionFetch && res.Type != api.TypeFetch {
 		return "", nil
 	}
-	nack, all := api.SubscriptionNackRequest{ID: res.ID, Unseen: true}, api.NackRequest{Unseen: true}
+	nack := api.SubscriptionNackRequest{ID: res.ID, Incarnation: res.Incarnation, Unseen: true}
+	all := api.NackRequest{Unseen: true}
 	for _, e := range res.Events {
 		all.Receipts, nack.Erasure = append(all.Receipts, e.Receipt), e.Erasure
 		if e.Erasure == 0 {

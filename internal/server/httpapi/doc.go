@@ -8,8 +8,9 @@
 //
 // Whatever a request holds counts against a budget, of which each user and store has a share
 // (budgets.go). A request that waits at a node keeps its share until the node has answered, and the
-// node is told when the client leaves (wait.go). A connection without a request counts against no
-// share, so it is closed when another needs room (connections.go).
+// node is told when the client leaves (wait.go). The leader holds the events of a fetch until the API
+// has sent them, even with ack: none. A connection without a request counts against no share, so it
+// is closed when another needs room (connections.go).
 //
 // No request is ever repeated: only the client knows whether that is safe.
 //
@@ -20,6 +21,9 @@
 //
 // Rejected: a read with wait_ms for each stream, as in package client. That takes 53 KB for a
 // stream, and each append to its store would wake it.
+//
+// Rejected: a limit on each share's reads at a time, to keep the shared connection free. It makes
+// thousands of followers wait in turn for the leader.
 //
 // Rejected: REST resources, gRPC and the Durable Streams protocol, since each is a second contract.
 // Rejected: an auth callout, which is a service that must be up for each login.

@@ -112,7 +112,6 @@ func (x *exchange) ask(ctx context.Context, payload []byte) (reply *nats.Msg, _ 
 		x.giveBack(reply)
 		return nil, err
 	}
-	x.confirm(reply)
 	return reply, x.caller.censor(x.asked, payload, reply)
 }
 

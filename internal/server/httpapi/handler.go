@@ -46,7 +46,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serve replies, unless it returns an error.
 func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err *api.Error) {
-	lines := 0
+	lines := len(r.Trailer)
 	for _, values := range r.Header {
 		lines += len(values)
 	}
@@ -147,7 +147,11 @@ func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte)
 		x.server.write(w, http.StatusAccepted)
 		return nil
 	}
-	x.server.reply(w, status, reply.Data)
+	if x.asked.IsFetch() {
+		x.deliver(w, status, reply)
+	} else {
+		x.server.reply(w, status, reply.Data)
+	}
 	return nil
 }
 

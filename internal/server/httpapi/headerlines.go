@@ -11,7 +11,7 @@ import (
 type counted struct {
 	net.Conn
 	lines atomic.Int32 // of the present request; negative once its headers have ended
-	empty bool         // the present line has no text so far
+	text  bool         // the present line is not empty
 }
 
 var errHeaderLines = errors.New("too many header lines")
@@ -30,12 +30,12 @@ func (c *counted) Read(p []byte) (int, error) {
 	for i := 0; i < n && c.lines.Load() >= 0; i++ {
 		switch {
 		case p[i] != '\n':
-			c.empty = c.empty && p[i] == '\r'
-		case c.empty && c.lines.Load() > 1: // a line break may precede a request
-			c.endHeaders()
-		default:
+			c.text = c.text || p[i] != '\r'
+		case c.text:
 			c.lines.Add(1)
-			c.empty = true
+			c.text = false
+		case c.lines.Load() > 0: // empty lines may also precede a request
+			c.endHeaders()
 		}
 	}
 	return n, err

@@ -110,8 +110,10 @@ func (x *exchange) narrowAppends(q form.Request) ([]byte, *api.Error) {
 	err = api.Unmarshal(q.Msg.Data, &sent)
 	for i := 0; err == nil && i < len(sent.Appends); i++ {
 		var one api.OneAppend
+		var failed error
 		err = api.Unmarshal(sent.Appends[i], &one)
-		sent.Appends[i], _ = api.Marshal(one) // it was just decoded
+		sent.Appends[i], failed = api.Marshal(one)
+		err = cmp.Or(err, api.AsError(failed))
 	}
 	payload, failed := api.Marshal(sent)
 	return payload, cmp.Or(err, api.AsError(failed))

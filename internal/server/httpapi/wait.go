@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"net/http"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -80,14 +81,14 @@ func (x *exchange) giveBack(reply *nats.Msg) {
 	}
 }
 
-// confirm acknowledges the events of a fetch that need no acknowledgement from the client. The leader holds them
-// until then, since only the API knows that the client is still there. If that fails, they come again.
-func (x *exchange) confirm(reply *nats.Msg) {
-	if !x.asked.IsFetch() {
-		return
-	}
+// deliver sends the reply of a fetch, and then acknowledges the events for which the client need not do that. The
+// leader holds them meanwhile, since only the API knows that the client gets them. If that fails, they come again.
+func (x *exchange) deliver(w http.ResponseWriter, status int, reply *nats.Msg) {
 	subject, ack, unmarked := form.Confirm(x.server.subjects, reply.Data)
-	if reply.Data = unmarked; ack != nil {
+	x.server.reply(w, status, unmarked)
+	if http.NewResponseController(w).Flush() != nil {
+		x.giveBack(reply)
+	} else if ack != nil {
 		x.link.nc.Request(subject, ack, answerTime)
 	}
 }
