@@ -8,9 +8,9 @@
 //
 // Whatever a request holds counts against a budget, of which each user and store has a share
 // (budgets.go). A request that waits at a node keeps its share until the node has answered, and the
-// node is told when the client leaves (wait.go). The leader holds the events of a fetch until the API
-// has sent them, even with ack: none. A connection without a request counts against no share, so it
-// is closed when another needs room (connections.go).
+// node is told when the client leaves (wait.go). The leader holds the events of a fetch until the
+// API has sent them, even with ack: none. A connection without a request counts against no share,
+// so it is closed when another needs room (connections.go).
 //
 // No request is ever repeated: only the client knows whether that is safe.
 //
