@@ -41,7 +41,8 @@ type patternFeed struct {
 
 	// checkConnections sets these.
 	reconnects [2]uint64 // of the connections to the cluster and to JetStream
-	// If the cluster was recovered, events that were accepted after this time may have the positions of lost ones.
+	earlier    uint64    // the stream's last sequence when they were made
+	// If the cluster has gone back, events that were accepted after this time may have the positions of lost ones.
 	recovered time.Time
 	guest     string // the cluster's id if another cluster has fed the stream first, and otherwise empty
 

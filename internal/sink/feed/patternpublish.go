@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -79,9 +80,13 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 		for i, err := range p.sender.await(context.WithoutCancel(ctx)) {
 			b := &rest[i]
 			p.noteAnswer(b, err)
+			reused := false
+			if err == nil {
+				reused, err = p.checkDuplicate(ctx, b, p.sender.originals[i])
+			}
 			if err != nil {
 				fail(b, err)
-			} else {
+			} else if !reused {
 				p.sent[b.Store] = client.Checkpoint{Incarnation: b.To.Incarnation, Position: b.Events[0].Position}
 				p.Monitor.Count(1, 0)
 			}
@@ -94,6 +99,37 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 		}
 	}
 	return failed
+}
+
+// checkDuplicate reports whether JetStream has dropped the batch's first event for another one with the same id, as
+// after the cluster's machines were restored from snapshots. The event then gets a longer id, and must be sent
+// again. original is the sequence of the message that has the id, or 0. A restore breaks connections, so only a
+// message from before them can be another event.
+func (p *patternFeed) checkDuplicate(ctx context.Context, b *client.StoreBatch, original uint64) (bool, error) {
+	e := &b.Events[0]
+	if original == 0 || original > p.earlier || p.hasLongID(e) {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeWait)
+	defer cancel()
+	info, err := p.look(ctx)
+	if err != nil {
+		return false, err
+	}
+	s, accepted := &stream{JetStream: p.JetStream, config: info.Config}, cmp.Or(e.Taken, e.Time)
+	// Across a leaf node the original may be too large to be read. Like a purged one, it proves nothing.
+	if !p.api.isRemote(info) || s.isReadable(e) {
+		m, err := s.message(ctx, messageQuery{Sequence: original})
+		if err != nil || m != nil && m.isCopyOf(p.message(b, e)) {
+			return false, err
+		}
+	}
+	since := min(accepted.UnixMicro()-1, cmp.Or(int64(number(s.config.Metadata[keyRecovered])), math.MaxInt64))
+	if err := s.note(ctx, map[string]string{keyRecovered: decimal(uint64(since))}); err != nil {
+		return false, err
+	}
+	p.recovered = time.UnixMicro(since)
+	return true, nil
 }
 
 // unanswered is a message that may still be on its way.
@@ -158,9 +194,9 @@ func (p *patternFeed) checkConnections(ctx context.Context) error {
 		p.Monitor.Log.Warn("the stream was first fed from another cluster; unless this one replaces that, " +
 			"stores of the same name share subjects, so check --server")
 	}
-	p.reconnects, p.recovered = now, time.Time{}
-	if who.Recoveries > 0 {
-		p.recovered = time.UnixMicro(int64(number(keys[keyRecovered])))
+	p.reconnects, p.earlier, p.recovered = now, info.State.LastSeq, time.Time{}
+	if since := cmp.Or(keys[keyRecovered], info.Config.Metadata[keyRecovered]); since != "" {
+		p.recovered = time.UnixMicro(int64(number(since)))
 	}
 	return nil
 }
@@ -193,8 +229,13 @@ func (p *patternFeed) message(b *client.StoreBatch, e *api.Event) *nats.Msg {
 
 func (p *patternFeed) idOf(b *client.StoreBatch, e *api.Event) string {
 	id := fmt.Sprintf("%s/%d/%d", b.Store, b.To.Incarnation, e.Position)
-	if p.guest != "" || !p.recovered.IsZero() && cmp.Or(e.Taken, e.Time).After(p.recovered) {
+	if p.hasLongID(e) {
 		id += "/" + string(e.History())
 	}
 	return id
+}
+
+// hasLongID reports whether another event may have had the same store, incarnation and position.
+func (p *patternFeed) hasLongID(e *api.Event) bool {
+	return p.guest != "" || !p.recovered.IsZero() && cmp.Or(e.Taken, e.Time).After(p.recovered)
 }

@@ -29,10 +29,14 @@ type sender struct {
 	subjects        []string // of the messages in flight
 	first, next     uint64   // the messages in flight have the numbers [first, next)
 	lowest, highest uint64   // sequences of the messages that the last await has seen stored; 0 if none
+	// For each result of the last await that JetStream has dropped as a duplicate: the sequence of the original.
+	originals map[int]uint64
 }
 
 func newSender(conn *nats.Conn) (s *sender, err error) {
-	s = &sender{conn: conn, answers: make(chan *nats.Msg, 2*window), prefix: conn.NewInbox() + "."}
+	s = &sender{
+		conn: conn, answers: make(chan *nats.Msg, 2*window), prefix: conn.NewInbox() + ".", originals: map[int]uint64{},
+	}
 	if s.inbox, err = conn.ChanSubscribe(s.prefix+"*", s.answers); err != nil {
 		return nil, err
 	}
@@ -75,6 +79,7 @@ func (s *sender) await(ctx context.Context) []error {
 	first, results := s.first, make([]error, s.next-s.first)
 	subjects := s.subjects
 	s.first, s.subjects, s.lowest, s.highest = s.next, subjects[:0], 0, 0
+	clear(s.originals)
 	for i := range results {
 		results[i] = errUnanswered
 	}
@@ -108,17 +113,20 @@ func (s *sender) await(ctx context.Context) []error {
 		n, err := strconv.ParseUint(strings.TrimPrefix(m.Subject, s.prefix), 36, 64)
 		if i := n - first; err == nil && i < uint64(len(results)) && results[i] == errUnanswered {
 			results[i] = resultOf(m)
-			s.noteSequence(m.Data)
+			s.noteSequence(int(i), m.Data)
 			open--
 		}
 	}
 	return results
 }
 
-func (s *sender) noteSequence(answer []byte) {
+func (s *sender) noteSequence(result int, answer []byte) {
 	_, rest, _ := bytes.Cut(answer, []byte(`"seq":`))
 	digits := rest[:len(rest)-len(bytes.TrimLeft(rest, "0123456789"))]
-	if n := number(string(digits)); n > 0 && !bytes.Contains(rest, []byte(`"duplicate"`)) {
+	switch n := number(string(digits)); {
+	case bytes.Contains(rest, []byte(`"duplicate"`)):
+		s.originals[result] = n
+	case n > 0:
 		s.lowest, s.highest = min(cmp.Or(s.lowest, n), n), max(s.highest, n)
 	}
 }

@@ -143,6 +143,14 @@ func (m *message) isFed() bool {
 	return m.position() > 0 && m.header.Get(jetstream.ExpectedLastSeqHeader) == decimal(m.sequence-1)
 }
 
+// isCopyOf reports whether both messages have the same event.
+func (m *message) isCopyOf(other *nats.Msg) bool {
+	same := func(name string) bool {
+		return strings.TrimSpace(m.header.Get(name)) == strings.TrimSpace(other.Header.Get(name))
+	}
+	return m.subject == other.Subject && same(headerID) && same("ce-time")
+}
+
 func (m *message) position() uint64 { return number(m.header.Get(headerPosition)) }
 
 // message reads a message from the stream's leader. It returns nil if there is no such message.

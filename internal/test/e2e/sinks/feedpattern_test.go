@@ -1,7 +1,9 @@
 package sinks
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -29,7 +31,7 @@ func TestFeedsOfAPattern(t *testing.T) {
 			{"purge", patternPurges}, {"limits", patternAtLimits},
 			{"leaf", patternPurgesAcrossALeaf}, {"guards", patternGuards},
 			{"read", patternRead}, {"names", patternNames},
-			{"stop", patternStopsInABatch}, {"twin", feedOfANamesake},
+			{"stop", patternStopsInABatch}, {"twin", feedOfANamesake}, {"snapshot", patternAfterASnapshot},
 		} {
 			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.URL())) })
 		}
@@ -48,6 +50,31 @@ func feedOfANamesake(s *feedShop) {
 	s.eraseStore(api.StoreEraseRequest{})
 	s.feed().Ends(1, "are purged")
 	s.holds()
+}
+
+// patternAfterASnapshot: JetStream does not drop a new event that has the position of one that the cluster has lost.
+func patternAfterASnapshot(outer *feedShop) {
+	c := testcluster.Start(outer.T, 1)
+	s, n := newFeedShop(outer.T, c, outer.name).use(outer.url), c.Nodes[0]
+	a, snapshot := s.tenant("a", "x A 1"), filepath.Join(s.dir, "snapshot")
+	run := s.feedAll().Says("caught up")
+	a.follower(s.name, api.FollowerDone, 0)
+	run.Kill()
+	restart := func(between func() error) {
+		n.Stop()
+		s.must(between())
+		n.Start()
+		c.WaitReady()
+	}
+	restart(func() error { return os.CopyFS(snapshot, os.DirFS(n.Data)) })
+	a.add("x A 2")
+	run = s.feedAll()
+	s.published(a, "x 1", "x 2")
+	run.Kill()
+	restart(func() error { return errors.Join(os.RemoveAll(n.Data), os.CopyFS(n.Data, os.DirFS(snapshot))) })
+	a.add("x A 3", "x A 4")
+	s.feedAll()
+	s.published(a, "x 1", "x 2", "x 3", "x 4")
 }
 
 // tenant creates the store NAME-suffix with these events.
