@@ -54,13 +54,17 @@ E2E_PROGRAMS += /usr/sbin/nginx:nginx-light /usr/sbin/haproxy:haproxy
 E2E_PROGRAMS += kubectl:kubernetes-client
 # The clients in Python and Java are tested too.
 E2E_PROGRAMS += python3:python3 javac:default-jdk-headless
+# The clients' packages are installed, and their types checked. The tutorial in Python signs tokens.
+E2E_PROGRAMS += npm:npm tsc:node-typescript mypy:mypy
+E2E_LIBRARIES := /usr/lib/python3*/ensurepip:python3-venv /usr/lib/python3/dist-packages/jwt:python3-jwt
+E2E_LIBRARIES += /usr/lib/python3/dist-packages/cryptography:python3-cryptography
 # Views are kept in PostgreSQL, whose server Debian keeps off the PATH, and also through a pool.
 E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql /usr/sbin/pgbouncer:pgbouncer
 
 # The commits of the releases that tests build, the last one last; see internal/test/testcluster/released.go.
 RELEASES := f78ee51 1969993 b74e3a06
 
-.PHONY: help run build test unit race virtual e2e c-compiler e2e-programs soak soak-virtual soak-processes compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
+.PHONY: help run build test unit race virtual e2e c-compiler e2e-programs soak soak-virtual soak-processes compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release packages release-test tools clean
 
 # A target with two colons prints its time. Make runs the rules of such a target in their order: this
 # one first, then the target's own with its prerequisites, then the one at the end of this file.
@@ -112,6 +116,7 @@ c-compiler: # The race detector needs one, except on macOS.
 e2e-programs: # Without root, or without apt-get, the tests that need them say that they are not run.
 	@test "$$(id -u)" = 0 && command -v apt-get >/dev/null || exit 0; missing=; \
 	for p in $(E2E_PROGRAMS); do command -v $${p%%:*} >/dev/null || missing="$$missing $${p##*:}"; done; \
+	for p in $(E2E_LIBRARIES); do ls -d $${p%%:*} >/dev/null 2>&1 || missing="$$missing $${p##*:}"; done; \
 	test -e /usr/include/nats/nats.h || missing="$$missing gcc libc6-dev libnats-dev"; \
 	test -z "$$missing" || { $(APT_INSTALL) $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
@@ -140,6 +145,7 @@ lint:: $(STATICCHECK) lint-systems lint-api ## gofmt, go vet, staticcheck; wheth
 	$(GO) vet ./...
 	$(STATICCHECK)/staticcheck ./...
 	cd $(E2E) && $(GO) vet ./... && $(STATICCHECK)/staticcheck ./...
+	cd otelquorate && $(GO) vet ./... && $(STATICCHECK)/staticcheck ./...
 	cd bench && $(GO) vet ./... && $(STATICCHECK)/staticcheck ./...
 	cd release && $(GO) vet ./... && $(STATICCHECK)/staticcheck ./...
 
@@ -200,6 +206,9 @@ docker:: ## Build the container image quorate:dev from scratch.
 
 release:: ## Make archives, packages and images of this commit in dist/, as its tag or VERSION=1.2.3 says.
 	@cd release && $(GO) run . -version "$${VERSION:-}"
+
+packages:: ## Make only the clients' packages for npm, pip and Maven, from the working tree, in dist/.
+	@cd release && $(GO) run . -clients ../dist
 
 release-test:: ## Make a release twice and compare; install, upgrade and remove it in containers. Some minutes.
 	cd release && QUORATE_RELEASE_TEST=1 $(GO) test -count=1 -v -timeout 60m -run 'TestRelease$$' .

@@ -76,6 +76,8 @@ type FetchedEvent struct {
 	Store       string `json:"store"`       // the store that the event comes from
 	Incarnation uint64 `json:"incarnation"` // the store's incarnation, which grows when its name is reused
 	Receipt     string `json:"receipt"`     // identifies this delivery in an AckRequest or a NackRequest
+	// AckWaitMS is how long the subscription waits for the acknowledgement. It is 0 if it waits for none.
+	AckWaitMS int `json:"ack_wait_ms,omitempty"`
 }
 
 // StoreFailure is an error that concerns one of several stores.

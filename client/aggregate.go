@@ -95,7 +95,7 @@ func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S],
 			return g, nil
 		}
 		next, incarnation := res.Next, res.Incarnation
-		res, err = call[api.ReadResponse](ctx, a.Store.client, request{
+		res, err = a.Store.readPage(ctx, request{
 			subject: a.Store.client.subjects.Read(a.Store.name, "stream", stream),
 			body:    api.ReadStreamRequest{From: &next, Limit: defaultPageSize},
 		})

@@ -34,8 +34,10 @@ func (s *Store) Name() string { return s.name }
 // events again to learn the outcome), and the other errors of package api.
 func (s *Store) Append(
 	ctx context.Context, stream string, events []api.NewEvent, expected int64, conditions ...api.Condition,
-) (*api.AppendResponse, error) {
+) (_ *api.AppendResponse, err error) {
 	stamp(events)
+	ctx, end := s.client.span(ctx, Operation{Kind: OperationAppend, Store: s.name, Events: len(events)})
+	defer func() { end(err) }()
 	return call[api.AppendResponse](ctx, s.client, request{
 		subject: s.client.subjects.Write(s.name, "append", stream), header: traceHeader(ctx),
 		body: api.AppendRequest{Events: events, ExpectedVersion: &expected, Conditions: conditions},
@@ -47,8 +49,10 @@ func (s *Store) Append(
 // hold. Ids, retries and errors are as with Append.
 func (s *Store) AppendSeveral(
 	ctx context.Context, events []api.NewEvent, conditions ...api.Condition,
-) (*api.AppendSeveralResponse, error) {
+) (_ *api.AppendSeveralResponse, err error) {
 	stamp(events)
+	ctx, end := s.client.span(ctx, Operation{Kind: OperationAppend, Store: s.name, Events: len(events)})
+	defer func() { end(err) }()
 	return call[api.AppendSeveralResponse](ctx, s.client, request{
 		subject: s.client.subjects.Write(s.name, "append", ""), header: traceHeader(ctx),
 		body: api.AppendRequest{Events: events, Conditions: conditions}, with: s.client.gathererOf(s.name),

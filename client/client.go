@@ -18,6 +18,7 @@ type Client struct {
 	try      time.Duration
 	losses   losses
 	replies  replies
+	tracer   Tracer // may be nil
 
 	gatherers sync.Map // by store: *gatherer
 }

@@ -47,7 +47,7 @@ func (s *Store) newCursor(ctx context.Context, o ReadOptions, ask pageRequest) (
 // seekEnd moves the cursor past all existing events.
 func (c *cursor) seekEnd(ctx context.Context) error {
 	last := uint64(theEnd)
-	res, err := call[api.ReadResponse](ctx, c.store.client, c.ask(c.demand, 0, &last, 1, 0))
+	res, err := c.store.readPage(ctx, c.ask(c.demand, 0, &last, 1, 0))
 	switch {
 	case errors.Is(err, api.ErrStreamNotFound):
 		*c.next, c.incarnation = 0, 0
@@ -105,14 +105,14 @@ func (c *cursor) fetchOnce(ctx context.Context) (*api.ReadResponse, error) {
 	r := c.request(c.demand, 0, !c.atOnce)
 	c.atOnce = false
 	if c.incarnation == 0 {
-		return call[api.ReadResponse](ctx, c.store.client, r)
+		return c.store.readPage(ctx, r)
 	}
 	r.final = api.ErrPositionAhead
-	res, err := call[api.ReadResponse](ctx, c.store.client, r)
+	res, err := c.store.readPage(ctx, r)
 	// Either the node lags, or the store was recreated and has not reached this position. A linearizable read
 	// shows which.
 	if errors.Is(err, api.ErrPositionAhead) || errors.Is(err, api.ErrRestoring) && c.demand.Consistency == api.Local {
-		res, err = call[api.ReadResponse](ctx, c.store.client, c.request(api.ReadOptions{}, 0, true))
+		res, err = c.store.readPage(ctx, c.request(api.ReadOptions{}, 0, true))
 	}
 	if err != nil || res.Incarnation == c.incarnation {
 		return res, err
@@ -151,7 +151,7 @@ func (n notThisStore) Unwrap() error        { return n.error }
 // request is repeated.
 func (s *Store) continued(ctx context.Context, of uint64, proven bool, r request) (*api.ReadResponse, error) {
 	for {
-		res, err := call[api.ReadResponse](ctx, s.client, r)
+		res, err := s.readPage(ctx, r)
 		if err != nil {
 			return nil, err
 		}

@@ -98,7 +98,7 @@ func (k *decided[S]) fold(ctx context.Context, s *Store, d *Decision[S]) error {
 			subject: s.client.subjects.Read(s.name, "query", ""),
 			body:    api.ReadAllRequest{After: &k.after, Limit: defaultPageSize, Query: &d.Query},
 		}
-		res, err := call[api.ReadResponse](ctx, s.client, r)
+		res, err := s.readPage(ctx, r)
 		if err != nil {
 			return err
 		}

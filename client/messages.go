@@ -57,6 +57,8 @@ type Message struct {
 	receipt   string // set instead of from if the event came from Client.Fetch
 	consumer  *consumer
 	store     *Store
+	ctx       context.Context
+	endSpan   func(error) // nil without a Tracer; only the first call counts
 }
 
 // Store returns the store that the event belongs to.
@@ -64,6 +66,7 @@ func (m *Message) Store() *Store { return m.store }
 
 // Ack reports that the event was processed.
 func (m *Message) Ack() error {
+	m.end(nil)
 	return m.consumer.queue(m.verdict(false, api.SubscriptionNackRequest{}))
 }
 
@@ -81,6 +84,7 @@ func (m *Message) Fail(delay time.Duration, reason error) error {
 		text := strings.ToValidUTF8(reason.Error(), "\uFFFD")
 		// ToValidUTF8 drops a rune that the truncation has split.
 		how.Reason = strings.ToValidUTF8(text[:min(len(text), api.MaxReason)], "")
+		m.end(reason)
 	}
 	return m.nack(how)
 }
@@ -115,7 +119,36 @@ func (m *Message) nack(how api.SubscriptionNackRequest) error {
 	if err := full.Check(); err != nil {
 		return err
 	}
+	if how.Unseen || len(how.LaterMS) > 0 {
+		m.end(nil)
+	} else {
+		m.end(errRejected)
+	}
 	return m.consumer.queue(m.verdict(true, how))
+}
+
+// errRejected ends the span of a message that is rejected or parked without an error.
+var errRejected = errors.New("the message is rejected")
+
+// begin hands the message to the consumer's loop.
+func (m *Message) begin(ctx context.Context, c *consumer) {
+	m.consumer, m.ctx = c, ctx
+	tracer := m.store.client.tracer
+	if tracer == nil {
+		return
+	}
+	causes, once := causesOf(nil, m.Event), new(sync.Once)
+	ctx, end := tracer.Start(CausedBy(ctx, m.Event), Operation{
+		Kind: OperationProcess, Store: m.store.name, Name: c.name, Events: 1,
+		Causes: causes, Continues: causes != nil && m.ContinuesTrace(),
+	})
+	m.ctx, m.endSpan = ctx, func(err error) { once.Do(func() { end(err) }) }
+}
+
+func (m *Message) end(err error) {
+	if m.endSpan != nil {
+		m.endSpan(err)
+	}
 }
 
 // verdict is the caller's ack or nack of one event.
@@ -165,6 +198,7 @@ type source interface {
 // consumer fetches batches of events, and sends the acks and nacks for them.
 type consumer struct {
 	source   source
+	name     string // the subscription's
 	o        ConsumeOptions
 	cancel   context.CancelCauseFunc
 	wake     chan struct{} // signals that there are verdicts to send; capacity 1
@@ -194,7 +228,7 @@ func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2
 	}
 	return func(yield func(*Message, error) bool) {
 		run, cancel := context.WithCancelCause(ctx)
-		(&consumer{source: p, o: o, cancel: cancel}).run(run, yield)
+		(&consumer{source: p, name: p.name, o: o, cancel: cancel}).run(run, yield)
 	}
 }
 
@@ -218,8 +252,11 @@ func (c *consumer) run(ctx context.Context, yield func(*Message, error) bool) {
 		}
 		for len(rest) > 0 {
 			m := rest[0]
-			m.consumer, rest = c, rest[1:]
-			if !yield(m, nil) {
+			rest = rest[1:]
+			m.begin(ctx, c)
+			more := yield(m, nil)
+			m.end(nil)
+			if !more {
 				return
 			}
 			if ctx.Err() != nil {

@@ -9,7 +9,7 @@ import (
 // Event returns the event at a position or with an id. found is false if there is none, or if it was deleted
 // from its stream.
 func (s *Store) Event(ctx context.Context, r api.EventRequest) (e api.Event, found bool, err error) {
-	res, err := call[api.ReadResponse](ctx, s.client,
+	res, err := s.readPage(ctx,
 		request{subject: s.client.subjects.Read(s.name, "event", ""), body: r})
 	if err != nil || len(res.Events) == 0 {
 		return e, false, err

@@ -58,7 +58,7 @@ func (s *Store) DeleteSnapshots(ctx context.Context, stream string, r api.Snapsh
 
 // readAggregate reads a first page of the stream: its newest snapshot and the events after it.
 func (s *Store) readAggregate(ctx context.Context, stream string, withSnapshot bool) (*api.ReadResponse, error) {
-	return call[api.ReadResponse](ctx, s.client, request{
+	return s.readPage(ctx, request{
 		subject: s.client.subjects.Read(s.name, "stream", stream),
 		body:    api.ReadStreamRequest{Snapshot: withSnapshot, Limit: defaultPageSize},
 	})

@@ -90,7 +90,7 @@ func (p *Subscriptions) consume(
 			stuck: map[string]StuckStore{}, stores: map[string]*fetched{}, excepted: map[string]*fetched{},
 		}
 		p.latest.Store(f)
-		c := &consumer{source: f, o: o, cancel: cancel}
+		c := &consumer{source: f, name: p.name, o: o, cancel: cancel}
 		c.run(run, yield)
 		if !alone { // the fetch of one store may wait for long, and releases its events by itself
 			c.fetching.Wait()

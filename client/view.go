@@ -161,7 +161,9 @@ func (v *View) applyPages(ctx, reading context.Context, follow bool) (unread, er
 		erasures.confirm(ctx, at, to.Incarnation)
 		v.state.answered(page.LastPosition, v.Erased.In(to.Incarnation))
 		if to != at {
-			if err := v.Apply(ctx, Batch{page.Events, at, to, page.History}); err != nil {
+			b := StoreBatch{Store: v.Store.name, Batch: Batch{page.Events, at, to, page.History}}
+			apply := func(ctx context.Context) error { return v.Apply(ctx, b.Batch) }
+			if err := v.Store.client.applying(ctx, v.Name, []StoreBatch{b}, apply); err != nil {
 				return nil, erasures.followStopped(ctx, to.Incarnation, err)
 			}
 		}

@@ -532,7 +532,8 @@ func (j *viewJob) apply(ctx context.Context, b StoreBatch) error {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		}
-		return j.Apply(ctx, b)
+		apply := func(ctx context.Context) error { return j.Apply(ctx, b) }
+		return j.Stores.client.applying(ctx, j.Name, []StoreBatch{b}, apply)
 	})
 }
 
@@ -546,7 +547,8 @@ func (j *viewJob) applyOffers() {
 	for i, o := range offers {
 		batches[i] = o.batch
 	}
-	applied := len(offers) > 1 && j.ApplyAll(offers[0].ctx, batches) == nil
+	apply := func(ctx context.Context) error { return j.ApplyAll(ctx, batches) }
+	applied := len(offers) > 1 && j.Stores.client.applying(offers[0].ctx, j.Name, batches, apply) == nil
 	for _, o := range offers {
 		o.tried, o.applied = true, applied
 	}

@@ -283,7 +283,9 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 func (f *consumerFetch) resultOf(got *api.SubscriptionFetchResponse, q delivery.Fetch) worklist.Result {
 	res, size := worklist.Result{Lag: got.Lag, Events: make([]api.FetchedEvent, len(got.Events))}, 0
 	for i, e := range got.Events {
-		res.Events[i] = api.FetchedEvent{DeliveredEvent: e, Store: got.Store, Incarnation: got.Incarnation}
+		res.Events[i] = api.FetchedEvent{
+			DeliveredEvent: e, Store: got.Store, Incarnation: got.Incarnation, AckWaitMS: got.AckWaitMS,
+		}
 		res.Events[i].Receipt = receipt{
 			got.Store, got.Incarnation, got.ID, e.Position, e.Erasure, e.Attempt, f.recoveries,
 		}.String()
@@ -326,7 +328,7 @@ func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
 		r := receipt{store: e.Store, incarnation: e.Incarnation, id: c.Lease, recoveries: f.recoveries}
 		res.Events = []api.FetchedEvent{{
 			DeliveredEvent: api.DeliveredEvent{Event: e.Event(), Attempt: c.Attempt}, Store: e.Store,
-			Incarnation: e.Incarnation, Receipt: r.String(),
+			Incarnation: e.Incarnation, Receipt: r.String(), AckWaitMS: q.Config.AckWaitMS,
 		}}
 	}
 	return res

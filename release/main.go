@@ -1,7 +1,7 @@
 // Release makes the files of a release from the commit that is checked out. See docs/releasing.md.
 //
-// Their bytes depend on the commit, its tag, the version and the version of Go, and on nothing else: sources
-// come from git, all timestamps are the commit's, and owners and modes are set explicitly.
+// Their bytes depend on the commit, its tag, the version and the versions of Go and javac, and on nothing else:
+// sources come from git, all timestamps are the commit's, and owners and modes are set explicitly.
 package main
 
 import (
@@ -18,18 +18,19 @@ func main() {
 	repository := flag.String("repository", "..", "the root of the clone")
 	version := flag.String("version", "", "the version to make; default: that of the sources")
 	image := flag.String("image", "", "make no release, but print an image of the working tree with this `name`")
+	clients := flag.String("clients", "", "make no release, but put the working tree's client packages into this `folder`")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	if err := run(*repository, *version, *image); err != nil {
+	if err := run(*repository, *version, *image, *clients); err != nil {
 		fmt.Fprintln(os.Stderr, "release:", err)
 		os.Exit(1)
 	}
 }
 
-func run(repository, version, image string) error {
+func run(repository, version, image, clients string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	work, err := os.MkdirTemp("", "quorate-release-")
@@ -40,7 +41,22 @@ func run(repository, version, image string) error {
 	if image != "" {
 		return printImage(ctx, repository, work, image)
 	}
+	if clients != "" {
+		return writeClients(ctx, repository, work, clients)
+	}
 	return makeRelease(ctx, repository, work, version)
+}
+
+func writeClients(ctx context.Context, repository, work, dir string) error {
+	s, err := workingTree(ctx, repository)
+	if err != nil {
+		return err
+	}
+	files, err := makeAll(s.clientPackages(ctx, work))
+	if err != nil {
+		return err
+	}
+	return writeFiles(dir, files)
 }
 
 // printImage writes an image of the working tree to standard output, for this machine's architecture.

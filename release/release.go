@@ -38,6 +38,10 @@ func makeRelease(ctx context.Context, repository, work, version string) error {
 	if err != nil {
 		return err
 	}
+	clients, err := makeAll(s.clientPackages(ctx, work))
+	if err != nil {
+		return err
+	}
 	var programs []*program
 	for _, on := range platforms {
 		fmt.Printf("compiling %s for %s/%s\n", s.version, on.os, on.arch)
@@ -51,20 +55,28 @@ func makeRelease(ctx context.Context, repository, work, version string) error {
 	if err != nil {
 		return err
 	}
-	files := []file{plain("release-notes.md", notes)}
-	for _, a := range s.artifacts(ctx, programs, packages) {
-		fmt.Println("making", a.name)
-		content, err := a.make()
-		if err != nil {
-			return fmt.Errorf("%s: %w", a.name, err)
-		}
-		files = append(files, plain(a.name, content))
+	files, err := makeAll(s.artifacts(ctx, programs, packages))
+	if err != nil {
+		return err
 	}
+	files = slices.Concat(files, clients, []file{plain("release-notes.md", notes)})
 	if err := writeDist(filepath.Join(repository, "dist"), files); err != nil {
 		return err
 	}
 	fmt.Printf("dist/ has Quorate %s, made from commit %.12s\n", s.version, s.commit)
 	return nil
+}
+
+func makeAll(artifacts []artifact) (files []file, _ error) {
+	for _, a := range artifacts {
+		fmt.Println("making", a.name)
+		content, err := a.make()
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", a.name, err)
+		}
+		files = append(files, plain(a.name, content))
+	}
+	return files, nil
 }
 
 func (s *source) fileName(end string) string { return "quorate_" + s.version + "_" + end }

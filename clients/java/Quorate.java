@@ -1,26 +1,29 @@
-// A client of Quorate's HTTP API, for Java 17 or later. Copy this file into your program, and add
-// your package line. SPDX-License-Identifier: Apache-2.0
+// A client of Quorate's HTTP API, for Java 17 or later. It needs no other file. The jar has it in the
+// package io.quorate. SPDX-License-Identifier: Apache-2.0
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import java.io.ByteArrayOutputStream;
+import java.lang.reflect.Array;
 import java.math.*;
 import java.net.*;
 import java.net.http.*;
 import java.nio.*;
 import java.security.cert.CertificateException;
-import java.time.Duration;
+import java.time.*;
+import java.time.format.DateTimeFormatter;
 import java.util.*;
 import java.util.concurrent.*;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.*;
 import java.util.regex.Pattern;
-import java.util.stream.Stream;
+import java.util.stream.*;
 
 /**
  * A client that threads may share. JSON values are Map, List, String, Boolean, null, Number and
- * RawJson; numbers are read as Long, BigInteger or BigDecimal. Interrupt a thread to stop its call.
+ * RawJson; numbers are read as Long, BigInteger or BigDecimal. Records, enums, arrays, UUIDs and
+ * times can be written too. Interrupt a thread to stop its call.
  */
 public final class Quorate {
   /** Expected versions other than a stream's last version. */
@@ -32,6 +35,7 @@ public final class Quorate {
     private Supplier<String> renew;
     private long timeout = 30_000, tryTimeout = 3_000, silence = 45_000;
     private BiConsumer<QuorateException, String> onRetry = (error, url) -> {};
+    private Tracer tracer;
 
     public Options token(String token) { this.token = token; renew = null; return this; }
     /** The function is called for the first request, and again after a 401. */
@@ -44,11 +48,16 @@ public final class Quorate {
     public Options silence(Duration d) { silence = d.toMillis(); return this; }
     /** For your log: gets the error and the node's URL. */
     public Options onRetry(BiConsumer<QuorateException, String> f) { onRetry = f; return this; }
+    public Options trace(Tracer tracer) { this.tracer = tracer; return this; }
   }
 
   /** An event of a store. Its fields also have time, metadata, tags, incarnation and attempt. */
   public record Event(long position, String stream, long version, String id, String type, Object data,
-      Map<String, Object> fields) {}
+      Map<String, Object> fields) {
+    /** The store from which consume got the event. */
+    public String store() { return (String) fields.get("store"); }
+    public Instant time() { return Instant.parse((String) fields.get("time")); }
+  }
 
   public record Appended(long firstVersion, long version, long firstPosition, long position,
       boolean duplicate, List<String> ids) {}
@@ -57,6 +66,92 @@ public final class Quorate {
   public record RawJson(String text) {}
 
   public interface Handler { void handle(Event event) throws Exception; }
+
+  /** A handler that returns ack(), later() or park(). */
+  public interface Reaction { Verdict handle(Event event) throws Exception; }
+
+  /** What becomes of an event. */
+  public static final class Verdict {
+    private final Map<String, Object> nack; // null for an ack
+
+    private Verdict(Map<String, Object> nack) { this.nack = nack; }
+  }
+
+  /** The event is done. */
+  public static Verdict ack() { return new Verdict(null); }
+
+  /** The event comes again after the delay, of up to 90 days. */
+  public static Verdict later(Duration delay) {
+    if (delay.compareTo(Duration.ofDays(90)) > 0) throw new IllegalArgumentException("later takes up to 90 days; it got " + delay);
+    return new Verdict(Map.of("later_ms", delay.isNegative() ? 0 : delay.plusNanos(999_999).toMillis()));
+  }
+
+  /** The event is set aside, until an operator replays it. */
+  public static Verdict park(String reason) { return new Verdict(Map.of("park", true, "reason", reason(String.valueOf(reason)))); }
+
+  /** The settings of consume. */
+  public static final class ConsumeOptions {
+    private Map<String, ?> create;
+    private boolean erasures;
+    private int limit = 10, concurrency = 8;
+    private BiConsumer<Exception, Event> onError;
+
+    /** Creates the subscription, or gives an existing one these settings. */
+    public ConsumeOptions create(Map<String, ?> config) {
+      for (String key : config.keySet()) {
+        if (!Consumption.SETTINGS.containsKey(key) && !Set.of("from_time", "after", "from_end").contains(key)) {
+          throw new IllegalArgumentException("a subscription has no setting " + key);
+        }
+      }
+      create = config;
+      return this;
+    }
+
+    /** The handler also gets $erased and $dropped, with the position 0. */
+    public ConsumeOptions erasures(boolean on) { erasures = on; return this; }
+    /** How many events a fetch gets. */
+    public ConsumeOptions limit(int events) { limit = events; return this; }
+    /** How many stores of a pattern are handled at once, in threads. With 1, the caller's thread does it. */
+    public ConsumeOptions concurrency(int stores) { concurrency = positive("concurrency", stores); return this; }
+    /** Replaces the log. It gets the handler's errors with their events, and outages and stuck stores with null. */
+    public ConsumeOptions onError(BiConsumer<Exception, Event> f) { onError = f; return this; }
+  }
+
+  /**
+   * How to fold events into a state, and which events to append in a state. The functions may be called several
+   * times, and must have no side effects. attempts is how often to decide while other clients keep writing.
+   */
+  public record Decision<S>(Supplier<S> initial, BiFunction<S, Event, S> evolve,
+      Function<S, List<? extends Map<String, ?>>> decide, int attempts) {
+    public Decision { positive("attempts", attempts); }
+
+    public Decision(Supplier<S> initial, BiFunction<S, Event, S> evolve, Function<S, List<? extends Map<String, ?>>> decide) {
+      this(initial, evolve, decide, 30);
+    }
+  }
+
+  /**
+   * The state of update includes the new events, and that of decide does not. A read model that has reached the
+   * position has the decision and its causes. Only update has a version, which is the stream's.
+   */
+  public record Decided<S>(S state, List<Map<String, Object>> events, long position, long version) {}
+
+  /**
+   * What a span stands for: "append", "read" or "process". Only the last has a subscription. Its cause has the
+   * event's traceparent and tracestate, if any, and continues says that the span may be a child of that.
+   */
+  public record Operation(String kind, String store, int events, String subscription, Map<String, String> cause,
+      boolean continues) {}
+
+  /** Records operations as spans. Each span ends in the thread that has started it. */
+  public interface Tracer { Span start(Operation operation); }
+
+  public interface Span {
+    /** Returns traceparent and tracestate. */
+    Map<String, String> headers();
+    /** Gets the name of the operation's error, or null. */
+    void end(String error);
+  }
 
   @SuppressWarnings("serial")
   public static final class QuorateException extends RuntimeException {
@@ -80,8 +175,13 @@ public final class Quorate {
     private boolean passing() { return code() == 429 || code() == 503 || code() == 504; }
   }
 
-  /** REPEAT is a write that is safe to repeat. A FETCH is tried without a deadline. */
-  private enum Kind { READ, FETCH, REPEAT, ONCE }
+  /** A GLANCE is a read that is not worth waiting for. REPEAT is a write that is safe to repeat. */
+  private enum Kind { READ, GLANCE, REPEAT, ONCE }
+
+  private record Route(String store, String subject, String path) {}
+
+  /** One call of the token function, which serves all requests that need its result. */
+  private record Asked(CompletableFuture<String> result, long until) {}
 
   /** What the tries of one request have in common. */
   private static final class Tries {
@@ -89,10 +189,13 @@ public final class Quorate {
     int failures, node;
     boolean renewed;
     String token;
+    Asked asked;
   }
 
   // The store looks for an append's ids before it reports these, so no earlier try was written.
   private static final Set<String> CONFLICTS = Set.of("wrong_expected_version", "condition_failed", "event_id_conflict");
+  private static final Pattern STORE = Pattern.compile("[\\w-]{1,64}");
+  private static final Pattern CHANGED_BY_PROXIES = Pattern.compile("[\\x00- %?#;\\\\+]|/[/.]|[/.]\\z");
   private static final long START = System.nanoTime();
 
   private final List<String> urls;
@@ -100,18 +203,34 @@ public final class Quorate {
   private final HttpClient http;
   private final AtomicInteger node = new AtomicInteger();
   private String token;
+  private Asked asked; // guarded by this
+  private volatile boolean reached; // a node has answered
 
   public Quorate(List<String> urls) { this(urls, new Options()); }
 
   /** The client uses the first URL until that node fails. */
   public Quorate(List<String> urls, Options options) {
     if (urls.isEmpty()) throw new IllegalArgumentException("urls must list at least one node");
-    this.urls = urls.stream().map(url -> url.strip().replaceAll("/+$", "")).toList();
-    this.urls.forEach(url -> HttpRequest.newBuilder(URI.create(url))); // refuses what is not an HTTP URL
     this.options = options;
     token = options.token;
+    this.urls = urls.stream().map(this::parse).toList();
     http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1)
         .connectTimeout(Duration.ofMillis(options.tryTimeout)).build();
+  }
+
+  /** Returns the URL without its credentials, which become the token. */
+  private String parse(String text) {
+    try {
+      URI url = new URI(text.strip().replaceAll("/+$", ""));
+      HttpRequest.newBuilder(url); // refuses what is not an HTTP URL
+      if (url.getRawQuery() == null && url.getRawFragment() == null) {
+        if (token == null && url.getUserInfo() != null) token = url.getUserInfo().replaceFirst("^[^:]*:(?=.)|:$", "");
+        return url.getScheme() + "://" + url.getRawAuthority().replaceFirst(".*@", "") + url.getRawPath();
+      }
+    } catch (URISyntaxException | IllegalArgumentException e) {
+      // its text quotes the URL, which may have a token
+    }
+    throw new IllegalArgumentException("a URL is not like http://host:5222; a token belongs in the options");
   }
 
   public Appended append(String store, String stream, List<? extends Map<String, ?>> events) {
@@ -125,20 +244,30 @@ public final class Quorate {
   /** Appends atomically. Events without an id get one, so that retries never write twice. */
   public Appended append(String store, String stream, List<? extends Map<String, ?>> events,
       long expectedVersion, List<? extends Map<String, ?>> conditions) {
+    return write(route(store, "write.append", name("stream", stream)), withIds(events),
+        Map.of("expected_version", expectedVersion, "conditions", conditions));
+  }
+
+  private static List<Map<String, Object>> withIds(List<? extends Map<String, ?>> events) {
     List<Map<String, Object>> named = new ArrayList<>();
     for (Map<String, ?> event : events) {
       Map<String, Object> copy = new LinkedHashMap<>(event);
-      copy.compute("id", (key, id) -> id == null || id.equals("") ? UUID.randomUUID().toString() : id);
+      copy.compute("id", (key, id) -> id == null || id.equals("") ? UUID.randomUUID().toString() : Json.textOr(id));
       named.add(copy);
     }
+    return named;
+  }
+
+  private Appended write(Route route, List<Map<String, Object>> events, Map<String, ?> more) {
+    Map<String, Object> body = new HashMap<>(more);
+    body.put("events", events);
     try {
-      var reply = call(subject(store, "write.append." + name("stream", stream)),
-          Map.of("events", named, "expected_version", expectedVersion, "conditions", conditions), Kind.REPEAT);
+      var reply = traced("append", route, events.size(), headers -> call(route, body, Kind.REPEAT, headers));
       return new Appended(number(reply, "first_version"), number(reply, "version"), number(reply, "first_position"),
           number(reply, "position"), Boolean.TRUE.equals(reply.get("duplicate")),
-          named.stream().map(event -> (String) event.get("id")).toList());
+          events.stream().map(event -> event.get("id").toString()).toList());
     } catch (QuorateException error) {
-      error.events = named;
+      error.events = events;
       throw error;
     }
   }
@@ -156,7 +285,7 @@ public final class Quorate {
 
       @Override public boolean hasNext() {
         while (events.isEmpty() && !end) {
-          var page = call(readSubject(store, selection), fields, Kind.READ);
+          var page = page(readRoute(store, selection), fields);
           for (var event : objects(page.get("events"))) {
             event.put("incarnation", page.get("incarnation"));
             events.add(event(event));
@@ -179,21 +308,22 @@ public final class Quorate {
   public void follow(String store, Map<String, ?> selection, Consumer<Event> action) {
     Map<String, Object> fields = new HashMap<>(selection);
     fields.remove("stream");
-    String subject = readSubject(store, selection), last = null;
+    Route route = readRoute(store, selection);
+    String last = null;
     byte[] body = encode(fields);
     Tries tries = new Tries();
     boolean inAction = false;
     while (!stopped()) {
-      choose(tries);
-      var request = post(tries, subject, body).header("Accept", "text/event-stream");
-      if (last != null) request.header("Last-Event-ID", last);
       try (Lines lines = new Lines(options.silence)) {
+        var request = post(tries, route, body).header("Accept", "text/event-stream");
+        if (last != null) request.header("Last-Event-ID", last);
         var response = await(http.sendAsync(request.build(), info -> lines.attach()), options.silence);
         if (response.statusCode() != 200
             || !response.headers().firstValue("Content-Type").orElse("").startsWith("text/event-stream")) {
           throw refusal(response, decode(lines.rest()));
         }
         tries.renewed = false;
+        reached = true;
         Map<String, String> message = new HashMap<>();
         for (String line; !stopped() && (line = lines.next()) != null; ) {
           String[] field = line.split(":", 2);
@@ -218,82 +348,499 @@ public final class Quorate {
     }
   }
 
+  /** Folds a stream, decides, and appends. If another client has written meanwhile, it decides again. */
+  public <S> Decided<S> update(String store, String stream, Decision<S> decision) {
+    return new StreamFold<>(store, name("stream", stream), decision).decide("wrong_expected_version");
+  }
+
+  /** Like update, for the events that a query selects. New events that name no stream go to stream, which may be null. */
+  public <S> Decided<S> decide(String store, Map<String, ?> query, String stream, Decision<S> decision) {
+    return new QueryFold<>(store, Objects.requireNonNull(query, "query"), stream, decision).decide("condition_failed");
+  }
+
   public void consume(String store, String subscription, Handler handler) { consume(store, subscription, 10, handler); }
 
-  /**
-   * Calls the handler for each event of a subscription, until the thread is interrupted. An event is
-   * acknowledged when the handler returns, and delivered again when it throws. A fetch gets at most
-   * limit events.
-   */
+  /** Acknowledges an event when the handler returns. A fetch gets at most limit events. */
   public void consume(String store, String subscription, int limit, Handler handler) {
-    UnaryOperator<String> subject = verb -> subject(store, "write.subscription." + verb + "." + name("subscription", subscription));
-    while (!stopped()) {
-      Map<String, Object> batch;
-      try {
-        batch = call(subject.apply("fetch"), Map.of("limit", limit, "wait_ms", 10_000L), Kind.FETCH);
-      } catch (QuorateException error) {
-        if (stopped()) return;
-        throw error;
-      }
-      Object id = batch.get("id");
-      var events = new ArrayDeque<>(objects(batch.get("events")));
-      while (!events.isEmpty() && !stopped()) {
-        var event = events.remove();
-        List<Object> positions = List.of(event.get("position")), attempts = List.of(event.get("attempt"));
-        try {
-          handler.handle(event(event));
-        } catch (Exception error) {
-          if (error instanceof InterruptedException) Thread.currentThread().interrupt();
-          ByteBuffer reason = ByteBuffer.allocate(256);
-          UTF_8.newEncoder().encode(CharBuffer.wrap(error.toString()), reason, true);
-          settle(subject.apply("nack"), Kind.REPEAT, Map.of("id", id, "positions", positions, "attempts", attempts,
-              "reason", UTF_8.decode(reason.flip()).toString()));
-          continue;
-        }
-        settle(subject.apply("ack"), Kind.REPEAT, Map.of("id", id, "positions", positions));
-      }
-      if (!events.isEmpty()) {
-        settle(subject.apply("nack"), Kind.ONCE, Map.of("id", id, "unseen", true,
-            "positions", events.stream().map(e -> e.get("position")).toList(),
-            "attempts", events.stream().map(e -> e.get("attempt")).toList()));
-      }
-    }
+    consume(store, subscription, new ConsumeOptions().limit(limit), event -> { handler.handle(event); return ack(); });
+  }
+
+  /**
+   * Calls the handler for each event of a subscription, in a store or in all stores of a pattern, until the thread
+   * is interrupted. An event is delivered again after a pause when the handler throws.
+   */
+  public void consume(String stores, String subscription, ConsumeOptions options, Reaction handler) {
+    new Consumption(name("store", stores), name("subscription", subscription), options, Objects.requireNonNull(handler)).run();
   }
 
   /** Sends any request, such as "orders.read.info". A write is repeated only if it had no effect. */
   public Map<String, Object> request(String subject, Map<String, ?> body) {
-    return call(subject, body, subject.matches("(?s)[^.]*\\.read\\..*") ? Kind.READ : Kind.ONCE);
+    var parts = SUBJECT.matcher(name("subject", subject));
+    if (!parts.matches()) throw failure(400, "bad_subject", subject + " is not like orders.read.info", null);
+    String verb = parts.group(2);
+    Route route = route(parts.group(1), verb, parts.group(3) == null ? null : name("last", parts.group(3)));
+    if (verb.matches("write\\.appends?")) return traced("append", route, 0, headers -> call(route, body, Kind.ONCE, headers));
+    return call(route, body, verb.startsWith("read.") ? Kind.READ : Kind.ONCE, Map.of());
   }
 
-  /** Acks or nacks, also in a thread that is interrupted. After an outage the event is delivered again. */
-  private void settle(String subject, Kind kind, Map<String, ?> body) {
-    boolean interrupted = Thread.interrupted();
-    try {
-      call(subject, body, kind);
-    } catch (QuorateException error) {
-      if (stopped() && !interrupted && kind == Kind.REPEAT) settle(subject, kind, body);
-      else if (!stopped() && !error.passing()) throw error;
-    } finally {
-      if (interrupted) Thread.currentThread().interrupt();
+  private static final Pattern SUBJECT =
+      Pattern.compile("(?s)([^.]*)\\.(write\\.subscription\\.[\\w-]+|[\\w-]+\\.[\\w-]+)(?:\\.(.*))?");
+
+  /** The state that a decision is based on. */
+  private abstract class Fold<S> {
+    private static final int PAGE = 1000, RESTARTS = 10;
+
+    final Route reads;
+    final Decision<S> decision;
+    S state;
+    long version, position, incarnation;
+
+    Fold(Route reads, Decision<S> decision) {
+      this.reads = reads;
+      this.decision = decision;
+    }
+
+    /** Folds the new events. Returns false if the state has events that are gone. */
+    abstract boolean read();
+
+    abstract Appended append(List<Map<String, Object>> events);
+
+    abstract void advance(List<Map<String, Object>> events, Appended reply);
+
+    void restart() {
+      state = decision.initial().get();
+      version = NO_STREAM;
+      position = incarnation = 0;
+    }
+
+    void evolve(Map<String, Object> fields) { state = decision.evolve().apply(state, event(fields)); }
+
+    Map<String, Object> next(Map<String, ?> selection) {
+      Map<String, Object> fields = new HashMap<>(selection);
+      fields.putAll(Map.of("limit", PAGE, "incarnation", incarnation));
+      var page = page(reads, fields);
+      incarnation = number(page, "incarnation");
+      return page;
+    }
+
+    void catchUp() {
+      for (int restarts = 0; restarts < RESTARTS; restarts++) {
+        if (read()) return;
+        restart();
+      }
+      throw failure(409, "position_unknown", reads.subject() + ": events were removed while they were read, " + RESTARTS + " times", null);
+    }
+
+    Decided<S> decide(String conflict) {
+      restart();
+      for (int attempt = 1; ; attempt++) {
+        catchUp();
+        var events = withIds(decision.decide().apply(state));
+        if (events.isEmpty()) return new Decided<>(state, events, position, version);
+        Appended reply;
+        try {
+          reply = append(events);
+        } catch (QuorateException error) {
+          if (!error.name().equals(conflict) || attempt == decision.attempts()) throw error;
+          sleep(ThreadLocalRandom.current().nextLong(1L << Math.min(attempt + 1, 9)));
+          continue;
+        }
+        advance(events, reply);
+        return new Decided<>(state, events, position, version);
+      }
     }
   }
 
-  private Map<String, Object> call(String subject, Map<String, ?> fields, Kind kind) {
+  private final class StreamFold<S> extends Fold<S> {
+    private final String stream;
+
+    StreamFold(String store, String stream, Decision<S> decision) {
+      super(route(store, "read.stream", stream), decision);
+      this.stream = stream;
+    }
+
+    @Override boolean read() {
+      // Begin at the last known event. If it is gone, so are others that the state includes.
+      for (long from = Math.max(version, 0); ; ) {
+        Map<String, Object> page;
+        try {
+          page = next(Map.of("from", from));
+        } catch (QuorateException error) {
+          if (!Set.of("stream_not_found", "position_unknown").contains(error.name())) throw error;
+          return error.name().equals("stream_not_found") && version == NO_STREAM;
+        }
+        var events = objects(page.get("events"));
+        if (version != NO_STREAM && (events.isEmpty() || number(events.get(0), "version") != from)) return false;
+        for (var event : events) {
+          if (number(event, "version") <= version) continue;
+          version = number(event, "version");
+          position = number(event, "position");
+          evolve(event);
+        }
+        if (Boolean.TRUE.equals(page.get("end"))) {
+          if (page.get("last_version") instanceof Long last) version = Math.max(version, last); // its last events may be gone
+          return true;
+        }
+        from = number(page, "next");
+      }
+    }
+
+    @Override Appended append(List<Map<String, Object>> events) {
+      return write(route(reads.store(), "write.append", stream), events, Map.of("expected_version", version));
+    }
+
+    /** Folds the events that were just appended, as a read would return them. */
+    @Override void advance(List<Map<String, Object>> events, Appended reply) {
+      if (reply.duplicate() && reply.version() <= version) return; // a repeated command
+      if (reply.duplicate() && reply.firstVersion() != version + 1) {
+        catchUp();
+        return;
+      }
+      long i = 0;
+      for (var event : objects(Json.read(Json.write(events)))) {
+        event.putIfAbsent("time", Instant.now().toString());
+        version = reply.firstVersion() + i;
+        position = reply.firstPosition() + i++;
+        event.putAll(Map.of("stream", stream, "version", version, "position", position));
+        evolve(event);
+      }
+    }
+  }
+
+  private final class QueryFold<S> extends Fold<S> {
+    private final Map<String, ?> query;
+    private final String stream;
+
+    QueryFold(String store, Map<String, ?> query, String stream, Decision<S> decision) {
+      super(route(store, "read.query", null), decision);
+      this.query = query;
+      this.stream = stream;
+    }
+
+    @Override boolean read() {
+      while (true) {
+        Map<String, Object> page;
+        try {
+          page = next(Map.of("query", query, "after", position));
+        } catch (QuorateException error) {
+          if (error.name().equals("position_unknown")) return false;
+          throw error;
+        }
+        objects(page.get("events")).forEach(this::evolve);
+        position = number(page, page.containsKey("scanned") ? "scanned" : "next");
+        if (Boolean.TRUE.equals(page.get("end"))) return true;
+      }
+    }
+
+    @Override Appended append(List<Map<String, Object>> events) {
+      for (var event : events) event.put("stream", name("stream", event.getOrDefault("stream", stream)));
+      return write(route(reads.store(), "write.append", null), events,
+          Map.of("conditions", List.of(Map.of("query", query, "after", position))));
+    }
+
+    @Override void advance(List<Map<String, Object>> events, Appended reply) { position = Math.max(position, reply.position()); }
+  }
+
+  /** From the time stale on, an event is given back, lest its handler run after its deadline. */
+  private record Delivery(Event event, String store, long attempt, Object receipt, Map<String, Object> sender, long stale) {}
+
+  /** One call of consume. Each store's events of a fetch are handled in order, in a lane. */
+  private final class Consumption {
+    private static final long SLOW = 1000; // after so long, the other stores are fetched without one that is still being handled
+    private static final long LONGEST_NACK = 3600_000;
+    private static final Duration TRACE_LIFE = Duration.ofMinutes(5);
+    /** What an update must send to restore the default of each setting. */
+    private static final Map<String, Object> SETTINGS = Map.of("query", Map.of("all", true), "ack_wait_ms", 0,
+        "max_in_flight", 0, "max_attempts", 0, "backoff_ms", 0, "max_backoff_ms", 0, "ordered", false, "description", "");
+
+    private final String stores, name;
+    private final ConsumeOptions settings;
+    private final Reaction handler;
+    private final boolean pattern, anyNode; // anyNode: the verbs of the cluster, and not those of the store
+    private final Thread caller = Thread.currentThread();
+    private final ExecutorService pool; // null if the caller's thread runs the lanes
+    private final Map<String, CompletableFuture<Void>> lanes = new HashMap<>();
+    private final Set<Thread> working = ConcurrentHashMap.newKeySet();
+    private volatile boolean ending;
+    private Set<String> problems = Set.of();
+
+    Consumption(String stores, String name, ConsumeOptions settings, Reaction handler) {
+      this.stores = stores;
+      this.name = name;
+      this.settings = settings;
+      this.handler = handler;
+      pattern = stores.contains("*");
+      anyNode = pattern || settings.erasures;
+      pool = pattern && settings.concurrency > 1
+          ? Executors.newFixedThreadPool(settings.concurrency, work -> new Thread(work, "quorate consumer " + name)) : null;
+    }
+
+    void run() {
+      try {
+        for (boolean prepared = anyNode || settings.create == null; !stopped() && !ending; ) {
+          Map<String, Object> batch;
+          try {
+            if (!prepared) prepare();
+            prepared = true;
+            batch = fetch();
+          } catch (QuorateException error) {
+            if (stopped()) break;
+            if (!error.passing()) throw error;
+            report(error, null);
+            sleep(Math.max(number(error.details, "retry_after_ms"), SLOW));
+            continue;
+          }
+          start(batch);
+        }
+      } finally {
+        ending = true;
+        working.forEach(Thread::interrupt);
+        if (pool != null) pool.shutdown();
+        lanes.values().forEach(lane -> lane.exceptionally(error -> null).join());
+      }
+      busy();
+    }
+
+    private void report(Exception error, Event event) {
+      var log = System.getLogger("quorate");
+      if (settings.onError != null) settings.onError.accept(error, event);
+      else if (event == null) log.log(System.Logger.Level.WARNING, name + ": " + error.getMessage());
+      else log.log(System.Logger.Level.WARNING, name + ", event " + event.position() + " of " + event.store(), error);
+    }
+
+    private Map<String, Object> send(String verb, Map<String, ?> body, Kind kind) {
+      return call(anyNode ? route("cluster", "write." + verb, name) : route(stores, "write.subscription." + verb, name),
+          body, kind, Map.of());
+    }
+
+    private void prepare() {
+      try {
+        send("create", settings.create, Kind.REPEAT);
+      } catch (QuorateException error) {
+        if (!error.name().equals("subscription_exists")) throw error;
+        Map<String, Object> changes = new HashMap<>(SETTINGS);
+        changes.replaceAll((key, unset) -> Objects.requireNonNullElse(settings.create.get(key), unset));
+        send("update", changes, Kind.REPEAT);
+      }
+    }
+
+    private Map<String, Object> fetch() {
+      var busy = busy();
+      Map<String, Object> request = new HashMap<>(Map.of("limit", settings.limit, "wait_ms", busy.isEmpty() ? 10_000 : SLOW / 4));
+      if (anyNode) {
+        request.putAll(Map.of("stores", stores, "erasures", settings.erasures, "except", busy,
+            "only_existing", !pattern && settings.create == null));
+        request.put("config", settings.create);
+      }
+      return send("fetch", request, Kind.READ);
+    }
+
+    /** Returns the stores whose lanes have not ended, or throws the error of one that has failed. */
+    private List<String> busy() {
+      for (var each = lanes.values().iterator(); each.hasNext(); ) {
+        var lane = each.next();
+        if (!lane.isDone()) continue;
+        each.remove();
+        try {
+          lane.join();
+        } catch (CompletionException e) {
+          if (e.getCause() instanceof Error error) throw error;
+          throw e.getCause() instanceof RuntimeException error ? error : e;
+        }
+      }
+      return List.copyOf(lanes.keySet());
+    }
+
+    private void start(Map<String, Object> batch) {
+      Map<String, Deque<Delivery>> byStore = new LinkedHashMap<>();
+      Map<String, Object> sender = new HashMap<>(batch);
+      sender.keySet().retainAll(Set.of("id", "incarnation"));
+      for (var fields : objects(batch.get("events"))) {
+        long wait = Math.max(number(fields, "ack_wait_ms"), number(batch, "ack_wait_ms"));
+        long stale = wait > 0 && !byStore.isEmpty() ? now() + wait / 2 : Long.MAX_VALUE;
+        fields.remove("ack_wait_ms");
+        fields.putIfAbsent("store", stores);
+        fields.putIfAbsent("incarnation", batch.get("incarnation"));
+        Event event = event(fields);
+        byStore.computeIfAbsent(event.store(), store -> new ArrayDeque<>())
+            .add(new Delivery(event, event.store(), number(fields, "attempt"), fields.remove("receipt"), sender, stale));
+      }
+      reportProblems(batch);
+      if (pool == null) {
+        byStore.values().forEach(this::lane);
+        return;
+      }
+      byStore.forEach((store, deliveries) -> lanes.put(store, CompletableFuture.runAsync(() -> laneInPool(deliveries), pool)));
+      awaitQuietly(CompletableFuture.allOf(byStore.keySet().stream().map(lanes::get).toArray(CompletableFuture<?>[]::new)), SLOW);
+      while (busy().size() >= settings.concurrency && !stopped()) {
+        awaitQuietly(CompletableFuture.anyOf(lanes.values().toArray(CompletableFuture<?>[]::new)), Long.MAX_VALUE);
+      }
+    }
+
+    /** Reports each of the fetch's problems when it appears. */
+    private void reportProblems(Map<String, Object> batch) {
+      Map<String, Object> found = new TreeMap<>();
+      for (var stuck : objects(batch.get("stuck_stores"))) found.put((String) stuck.get("store"), stuck.get("error"));
+      if (batch.get("unregistered") != null) found.put("", batch.get("unregistered"));
+      found.forEach((store, error) -> { if (!problems.contains(store)) report(errorOf(store, error), null); });
+      problems = found.keySet();
+    }
+
+    private QuorateException errorOf(Object store, Object error) {
+      Map<String, Object> details = object(error);
+      if (!store.equals("")) details.putAll(Map.of("store", store, "description", "store " + store + ": " + details.get("description")));
+      return new QuorateException(details, null);
+    }
+
+    private void laneInPool(Deque<Delivery> deliveries) {
+      working.add(Thread.currentThread());
+      try {
+        lane(deliveries);
+      } finally {
+        working.remove(Thread.currentThread());
+        if (Thread.interrupted() && !ending) caller.interrupt(); // the handler stops the consumer
+      }
+    }
+
+    private void lane(Deque<Delivery> deliveries) {
+      try {
+        while (!deliveries.isEmpty() && !stopped() && !ending && now() < deliveries.element().stale()) {
+          if (!handle(deliveries.remove())) break;
+        }
+      } finally {
+        if (!deliveries.isEmpty()) settle(List.copyOf(deliveries), Map.of("unseen", true));
+      }
+    }
+
+    /** Handles an event, and reports whether its store has taken the verdict. */
+    private boolean handle(Delivery delivery) {
+      Event event = delivery.event();
+      Map<String, Object> nack;
+      Span span = options.tracer == null ? null : options.tracer.start(processing(delivery));
+      try {
+        nack = Objects.requireNonNull(handler.handle(event), "the handler has returned null, and no verdict").nack;
+        if (nack != null && event.position() == 0) { // the notice of an erasure can only be delayed
+          if (nack.containsKey("park")) throw new IllegalArgumentException(event.type() + " cannot be parked: " + nack.get("reason"));
+          nack = Map.of("delay_ms", Math.min(number(nack, "later_ms"), LONGEST_NACK));
+        }
+      } catch (Exception error) {
+        if (span != null) span.end(nameOf(error));
+        if (error instanceof InterruptedException) Thread.currentThread().interrupt();
+        if (stopped()) return settle(List.of(delivery), Map.of("reason", reason(error.toString())));
+        nack = new HashMap<>(Map.of("reason", reason(error.toString())));
+        if (!hasBackoff(delivery.store())) nack.put("delay_ms", Math.min(1000L << Math.min(delivery.attempt() - 1, 6), 60_000));
+        boolean taken = settle(List.of(delivery), nack);
+        report(error, event);
+        return taken;
+      } catch (Error error) {
+        if (span != null) span.end(nameOf(error));
+        throw error;
+      }
+      if (span != null) span.end(null);
+      return settle(List.of(delivery), nack);
+    }
+
+    /** Describes the handling of an event. Only a prompt first attempt belongs to the event's own trace. */
+    private Operation processing(Delivery delivery) {
+      Map<String, Object> fields = delivery.event().fields();
+      Map<String, String> cause = new HashMap<>();
+      if (fields.get("metadata") instanceof Map<?, ?> metadata && metadata.get("traceparent") instanceof String parent) {
+        cause.put("traceparent", parent);
+        if (metadata.get("tracestate") instanceof String state) cause.put("tracestate", state);
+      }
+      boolean continues = !cause.isEmpty() && delivery.attempt() == 1 && !fields.containsKey("due")
+          && Instant.parse((String) fields.getOrDefault("taken", fields.get("time"))).plus(TRACE_LIFE).isAfter(Instant.now());
+      return new Operation("process", delivery.store(), 1, name, cause, continues);
+    }
+
+    private boolean hasBackoff(String store) {
+      try {
+        Map<String, ?> config = settings.create != null ? settings.create
+            : object(call(route(store, "read.subscription", name), Map.of(), Kind.GLANCE, Map.of()).get("config"));
+        return config != null && number(config, "backoff_ms") > 0;
+      } catch (QuorateException unknown) {
+        return false;
+      }
+    }
+
+    /**
+     * Acks or nacks, also in a thread that is interrupted, and reports whether the store has taken that. If not, the
+     * events are delivered again.
+     */
+    private boolean settle(List<Delivery> deliveries, Map<String, Object> nack) {
+      Map<String, Object> body = new HashMap<>(nack == null ? Map.of() : nack);
+      if (anyNode) {
+        body.put("receipts", deliveries.stream().map(Delivery::receipt).toList());
+      } else {
+        body.putAll(deliveries.get(0).sender());
+        body.put("positions", deliveries.stream().map(delivery -> delivery.event().position()).toList());
+        if (nack != null) body.put("attempts", deliveries.stream().map(Delivery::attempt).toList());
+      }
+      Kind kind = body.containsKey("unseen") ? Kind.ONCE : Kind.REPEAT;
+      boolean interrupted = Thread.interrupted();
+      List<Map<String, Object>> failed;
+      try {
+        failed = objects(send(nack == null ? "ack" : "nack", body, kind).get("failed"));
+      } catch (QuorateException error) {
+        if (stopped() && !interrupted && kind == Kind.REPEAT) return settle(deliveries, nack);
+        // If the subscription or its store is gone, the next fetch says so.
+        if (stopped() || error.passing() || Set.of("subscription_not_found", "store_not_found").contains(error.name())) return false;
+        throw error;
+      } finally {
+        if (interrupted) Thread.currentThread().interrupt();
+      }
+      for (var each : failed) report(errorOf(each.get("store"), each.get("error")), null);
+      return failed.isEmpty();
+    }
+  }
+
+  private static String reason(String text) {
+    ByteBuffer reason = ByteBuffer.allocate(256);
+    UTF_8.newEncoder().encode(CharBuffer.wrap(text), reason, true);
+    return UTF_8.decode(reason.flip()).toString();
+  }
+
+  private Map<String, Object> page(Route route, Map<String, ?> fields) {
+    if (number(fields, "wait_ms") > 0) return call(route, fields, Kind.READ, Map.of());
+    return traced("read", route, 0, headers -> call(route, fields, Kind.READ, Map.of()));
+  }
+
+  private <T> T traced(String kind, Route route, int events, Function<Map<String, String>, T> work) {
+    if (options.tracer == null) return work.apply(Map.of());
+    Span span = options.tracer.start(new Operation(kind, route.store(), events, null, Map.of(), false));
+    String error = null;
+    try {
+      return work.apply(span.headers());
+    } catch (RuntimeException | Error e) {
+      // Every aggregate begins with a missing stream.
+      if (!kind.equals("read") || !nameOf(e).equals("stream_not_found")) error = nameOf(e);
+      throw e;
+    } finally {
+      span.end(error);
+    }
+  }
+
+  /** A span gets only the name of an error, since its text may have personal data. */
+  private static String nameOf(Throwable error) { return error instanceof QuorateException e ? e.name() : error.getClass().getName(); }
+
+  private Map<String, Object> call(Route route, Map<String, ?> fields, Kind kind, Map<String, String> headers) {
     byte[] body = encode(fields);
     long wait = number(fields, "wait_ms"), patience = kind == Kind.ONCE ? options.timeout : options.tryTimeout;
     Tries tries = new Tries();
-    if (kind != Kind.FETCH) tries.deadline = now() + options.timeout + wait;
+    tries.deadline = now() + (kind == Kind.GLANCE ? options.tryTimeout : options.timeout) + wait;
     boolean unknown = false;
     try {
       while (true) {
-        choose(tries);
-        if (stopped()) throw failure(499, "interrupted", "the thread was interrupted", null);
+        if (stopped()) throw interrupted();
         try {
-          var response = await(http.sendAsync(post(tries, subject, body).build(), HttpResponse.BodyHandlers.ofString(UTF_8)),
+          var request = post(tries, route, body);
+          headers.forEach((name, value) -> { if (value.matches("[ -~]*")) request.header(name, value); });
+          var response = await(http.sendAsync(request.build(), HttpResponse.BodyHandlers.ofString(UTF_8)),
               Math.min(patience + wait, Math.max(tries.deadline - now(), options.tryTimeout)));
           var reply = decode(response.body());
-          if (response.statusCode() == 200 && reply.containsKey("type") && reply.get("error") == null) return reply;
-          throw refusal(response, reply);
+          if (response.statusCode() != 200 || !reply.containsKey("type") || reply.get("error") != null) throw refusal(response, reply);
+          reached = true;
+          return reply;
         } catch (QuorateException error) {
           unknown |= error.code() == 504 && (kind == Kind.REPEAT || kind == Kind.ONCE);
           if (error.getCause() instanceof TimeoutException) patience = Math.min(2 * patience, options.timeout);
@@ -302,31 +849,52 @@ public final class Quorate {
       }
     } catch (QuorateException error) {
       if (!unknown || CONFLICTS.contains(error.name())) throw error;
-      throw failure(504, "outcome_unknown", subject + " may or may not take effect: " + error.getMessage(), error);
+      throw failure(504, "outcome_unknown", route.subject() + " may or may not take effect: " + error.getMessage(), error);
     }
   }
 
   /** Chooses the node and the token of the next try. */
-  private synchronized void choose(Tries tries) {
-    try {
-      if (token == null && options.renew != null) token = options.renew.get();
-    } catch (RuntimeException cause) {
-      throw failure(401, "unauthorized", "the token function failed: " + cause, cause);
-    }
-    tries.token = token;
+  private void choose(Tries tries) {
+    tries.asked = null;
     tries.node = node.get();
-    if (token != null && !token.strip().matches("[ -~]*")) { // HttpRequest's exception would quote it
-      if (options.renew != null) token = null;
+    Asked mine = options.renew == null ? null : askToken();
+    if (mine != null) awaitQuietly(mine.result(), Math.min(mine.until(), tries.deadline) - now());
+    if (mine != null && !mine.result().isDone()) {
+      throw stopped() ? interrupted() : failure(503, "no_token", "the token function does not return", null);
+    }
+    try {
+      tries.token = mine == null ? token : mine.result().join();
+    } catch (CompletionException e) {
+      forget(mine);
+      throw failure(401, "unauthorized", "the token function failed: " + e.getCause(), e.getCause());
+    }
+    if (tries.token == null) forget(mine);
+    if (tries.token != null && !tries.token.strip().matches("[ -~]*")) { // HttpRequest's exception would quote it
+      forget(mine);
       throw failure(401, "unauthorized", "the token has a line break or another invalid character", null);
     }
+    tries.asked = mine;
+    tries.node = node.get();
   }
+
+  /** Calls the token function in a thread of its own, since it may never return. */
+  private synchronized Asked askToken() {
+    if (asked == null || !asked.result().isDone() && asked.until() <= now()) {
+      asked = new Asked(CompletableFuture.supplyAsync(options.renew, work -> {
+        Thread thread = new Thread(work, "quorate token");
+        thread.setDaemon(true);
+        thread.start();
+      }), now() + options.timeout);
+    }
+    return asked;
+  }
+
+  private synchronized void forget(Asked used) { if (asked == used) asked = null; }
 
   /** Reports whether another try may help, after the pause that it needs. */
   private boolean retry(Tries tries, QuorateException error) {
-    if (error.code() == 401 && options.renew != null) {
-      synchronized (this) {
-        if (Objects.equals(token, tries.token)) token = null;
-      }
+    if (error.code() == 401 && tries.asked != null) {
+      forget(tries.asked);
       return !tries.renewed && (tries.renewed = true);
     }
     if (!error.passing() || stopped()) return false;
@@ -336,17 +904,26 @@ public final class Quorate {
     long pause = Math.max(ThreadLocalRandom.current().nextLong(backoff / 2, backoff), number(error.details, "retry_after_ms"));
     if (now() + pause >= tries.deadline) return false;
     options.onRetry.accept(error, urls.get(tries.node));
-    try {
-      Thread.sleep(pause);
-    } catch (InterruptedException e) {
-      Thread.currentThread().interrupt();
-    }
+    sleep(pause);
     return true;
   }
 
-  private HttpRequest.Builder post(Tries tries, String subject, byte[] body) {
-    if (!UTF_8.newEncoder().canEncode(subject)) throw failure(400, "bad_name", "a name has half of a surrogate pair", null);
-    URI uri = URI.create(urls.get(tries.node) + "/v1/" + URLEncoder.encode(subject, UTF_8).replace("+", "%20"));
+  private static void sleep(long ms) { awaitQuietly(new CompletableFuture<>(), ms); }
+
+  /** Waits for the future's end, the time or an interrupt, whichever comes first. */
+  private static void awaitQuietly(Future<?> future, long ms) {
+    try {
+      future.get(ms, MILLISECONDS);
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+    } catch (ExecutionException | TimeoutException e) {
+      // the caller looks at the future
+    }
+  }
+
+  private HttpRequest.Builder post(Tries tries, Route route, byte[] body) {
+    choose(tries);
+    URI uri = URI.create(urls.get(tries.node) + "/v1/" + route.path());
     var request = HttpRequest.newBuilder(uri).header("Content-Type", "application/json")
         .POST(HttpRequest.BodyPublishers.ofByteArray(body));
     return tries.token == null || tries.token.isBlank() ? request : request.header("Authorization", "Bearer " + tries.token.strip());
@@ -421,14 +998,19 @@ public final class Quorate {
     return new QuorateException(new HashMap<>(Map.of("code", code, "name", name, "description", description)), cause);
   }
 
+  private static QuorateException interrupted() { return failure(499, "interrupted", "the thread was interrupted", null); }
+
   /** Returns the error in a reply. A proxy's 5xx does not say whether a node got the request. */
-  private static QuorateException refusal(HttpResponse<?> response, Map<String, Object> reply) {
+  private QuorateException refusal(HttpResponse<?> response, Map<String, Object> reply) {
     if (reply.containsKey("type") && reply.get("error") instanceof Map<?, ?> e && e.get("name") instanceof String) {
       return new QuorateException(object(e), null);
     }
     int status = response.statusCode();
     boolean refused = status >= 300 && status < 500;
-    var error = failure(refused ? status : 504, refused ? "http_error" : "no_answer", "HTTP " + status + " without a node's reply", null);
+    String description = "HTTP " + status + " without a node's reply";
+    // Some proxies remove a route while none of its nodes is ready.
+    var error = status == 404 && reached ? failure(503, "unreachable", description, null)
+        : failure(refused ? status : 504, refused ? "http_error" : "no_answer", description, null);
     response.headers().firstValue("Retry-After").filter(s -> s.matches("\\d{1,9}"))
         .ifPresent(s -> error.details.put("retry_after_ms", 1000 * Long.parseLong(s)));
     return error;
@@ -449,19 +1031,40 @@ public final class Quorate {
   }
 
   private static String name(String what, Object name) {
-    if (name instanceof String s) return s;
-    throw failure(400, "bad_name", "the " + what + " name is " + name + "; it must be a string", null);
+    if (!(Json.textOr(name) instanceof String text)) {
+      throw failure(400, "bad_name", "the " + what + " name is " + name + "; it must be a string", null);
+    }
+    if (text.isEmpty() || !UTF_8.newEncoder().canEncode(text)) {
+      throw failure(400, "bad_name", "the " + what + " name is empty, or has half of a surrogate pair", null);
+    }
+    return text;
   }
 
-  private static String subject(String store, String rest) {
-    if (name("store", store).contains(".")) throw failure(400, "bad_name", "the store name " + store + " has a dot", null);
-    return store + "." + rest;
+  private static int positive(String name, int value) {
+    if (value < 1) throw new IllegalArgumentException(name + " must be 1 or more");
+    return value;
   }
 
-  private static String readSubject(String store, Map<String, ?> selection) {
-    Object stream = selection.get("stream");
-    if (stream != null) return subject(store, "read.stream." + name("stream", stream));
-    return subject(store, selection.get("query") != null ? "read.query" : "read.all");
+  /**
+   * A proxy may normalize a path, so a name that it could change travels as a parameter. Other names stay in the
+   * path, where nodes of 0.4.0 understand them too.
+   */
+  private static Route route(String store, String verb, String name) {
+    if (!STORE.matcher(name("store", store)).matches()) {
+      throw failure(400, "bad_name", "the store name " + Json.write(store) + " is not 1 to 64 letters, digits, _ or -", null);
+    }
+    String subject = store + "." + verb;
+    if (name == null) return new Route(store, subject, subject);
+    String joint = CHANGED_BY_PROXIES.matcher(name).find() ? "?name=" : ".";
+    return new Route(store, subject + "." + name, subject + joint + URLEncoder.encode(name, UTF_8).replace("+", "%20"));
+  }
+
+  private static Route readRoute(String store, Map<String, ?> selection) {
+    if (Boolean.TRUE.equals(selection.get("snapshot")) || selection.get("snapshot_at") != null) {
+      throw failure(400, "bad_request", "read and follow give only events, so they would drop the snapshot; use request for it", null);
+    }
+    if (selection.containsKey("stream")) return route(store, "read.stream", name("stream", selection.get("stream")));
+    return route(store, selection.get("query") != null ? "read.query" : "read.all", null);
   }
 
   private static Event event(Map<String, Object> e) {
@@ -498,10 +1101,52 @@ public final class Quorate {
       throw json.invalid();
     }
 
-    /** A Map without an order is sorted, so that a retry from another JVM has the same data. */
-    public static String write(Object value) { return write(new StringBuilder(), value).toString(); }
+    /** A Map or a Set without an order is sorted, so that a retry from another JVM has the same data. */
+    public static String write(Object value) {
+      try {
+        return write(new StringBuilder(), value).toString();
+      } catch (StackOverflowError e) {
+        throw new IllegalArgumentException("a value contains itself, or is too deep");
+      }
+    }
 
-    private static StringBuilder write(StringBuilder out, Object value) {
+    /** Returns the text of a value that is written as one, and otherwise the value. */
+    private static Object textOr(Object value) {
+      if (value instanceof Enum<?> constant) return constant.name();
+      if (value instanceof OffsetDateTime time) return DateTimeFormatter.ISO_OFFSET_DATE_TIME.format(time);
+      if (value instanceof ZonedDateTime time) return textOr(time.toOffsetDateTime());
+      if (value instanceof LocalDateTime time) return DateTimeFormatter.ISO_LOCAL_DATE_TIME.format(time);
+      if (value instanceof LocalTime time) return DateTimeFormatter.ISO_LOCAL_TIME.format(time);
+      boolean spellsItself = value instanceof CharSequence || value instanceof Character || value instanceof UUID
+          || value instanceof Instant || value instanceof LocalDate || value instanceof Duration || value instanceof URI;
+      return spellsItself ? value.toString() : value;
+    }
+
+    /** Returns a Map or a List for another container, and otherwise the value. */
+    private static Object plain(Object value) {
+      if (value instanceof Optional<?> optional) return plain(optional.orElse(null));
+      if (value instanceof Set<?> set && !(set instanceof LinkedHashSet || set instanceof SortedSet || set instanceof EnumSet)) {
+        return set.stream().map(Json::write).sorted().map(RawJson::new).toList();
+      }
+      if (value instanceof byte[]) throw new IllegalArgumentException("not a JSON value: byte[]; give bytes in Base64");
+      if (value != null && value.getClass().isArray()) {
+        return IntStream.range(0, Array.getLength(value)).mapToObj(i -> Array.get(value, i)).toList();
+      }
+      if (!(value instanceof Record) || value instanceof RawJson) return textOr(value);
+      Map<String, Object> fields = new LinkedHashMap<>();
+      for (var component : value.getClass().getRecordComponents()) {
+        try {
+          component.getAccessor().trySetAccessible();
+          fields.put(component.getName(), component.getAccessor().invoke(value));
+        } catch (ReflectiveOperationException e) {
+          throw new IllegalArgumentException("cannot read " + value.getClass().getName() + "; open its package", e);
+        }
+      }
+      return fields;
+    }
+
+    private static StringBuilder write(StringBuilder out, Object given) {
+      Object value = plain(given);
       String comma = "";
       if (value instanceof Map<?, ?> map) {
         out.append('{');

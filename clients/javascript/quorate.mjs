@@ -1,129 +1,647 @@
-// A client of Quorate's HTTP API, for Node 18 or later and for browsers. Copy this file into your
-// program. SPDX-License-Identifier: Apache-2.0
+// A client of Quorate's HTTP API, for Node 18 or later, browsers and workers. It needs no other file.
+// quorate.d.mts has its types and their documentation. SPDX-License-Identifier: Apache-2.0
 
-/**
- * @typedef {{type: string, id?: string, data?: any, data_base64?: string, metadata?: object,
- *   tags?: string[], time?: string}} NewEvent
- * @typedef {NewEvent & {id: string, stream: string, version: number, position: number,
- *   time: string, incarnation?: number, attempt?: number}} Event
- * @typedef {{stream?: string, query?: object, after?: number, from?: number, incarnation?: number,
- *   from_time?: string, signal?: AbortSignal}} Selection
- */
-
-/** Expected versions other than a stream's last version. */
 export const NO_STREAM = -1, ANY = -2, STREAM_EXISTS = -4;
 
-/** The JSON text of a value that is too deep, or of a number that is too long or out of range. */
+// A program may load this module twice, with import and with require. Brands work across the copies.
+const KIND = Symbol.for("quorate.kind");
+
 export class RawJson {
-  /** @param {string} text */
   constructor(text) { this.text = text; }
+  get [KIND]() { return "RawJson"; }
+  static [Symbol.hasInstance](value) { return value?.[KIND] === "RawJson"; }
 }
 
 export class QuorateError extends Error {
-  /** @param {{code: number, name: string, description: string} & Record<string, any>} details */
   constructor(details, cause = undefined) {
     super(details.description, cause === undefined ? {} : { cause });
     this.code = details.code;
     this.name = details.name;
     this.description = details.description;
-    /** @type {number | undefined} */
     this.actualVersion = details.actual_version;
-    /** The whole error as the node sent it. */
     this.details = details;
-    /** @type {NewEvent[] | undefined} Of an append: its events with their ids, to send again. */
     this.events = undefined;
+  }
+
+  get [KIND]() { return "QuorateError"; }
+  static [Symbol.hasInstance](value) {
+    return this === QuorateError ? value?.[KIND] === "QuorateError" : super[Symbol.hasInstance](value);
   }
 }
 
-export class Quorate {
-  #urls; #node = 0; #tokenSource; #token; #timeout; #tryTimeout; #silence; #onRetry;
+export function later(ms) {
+  if (typeof ms !== "number" || !(ms <= LONGEST_LATER)) {
+    throw new RangeError(`later takes milliseconds, for up to 90 days; it got ${ms}`);
+  }
+  return { [KIND]: "Verdict", later_ms: Math.ceil(Math.max(ms, 0)) };
+}
 
-  /**
-   * @param {string[]} urls of the nodes; the first is used until it fails
-   * @param {object} [options]
-   * @param {string | (() => string | Promise<string>)} [options.token] a function is called for the
-   *   first request, and again after a 401
-   * @param {number} [options.timeoutMs] for a request with all its tries
-   * @param {number} [options.tryTimeoutMs] for the first try of a request that is safe to repeat
-   * @param {number} [options.silenceMs] after which follow takes a connection for dead
-   * @param {(error: QuorateError, url: string) => void} [options.onRetry] for your log
-   */
-  constructor(urls, { token, timeoutMs = 30e3, tryTimeoutMs = 3e3, silenceMs = 45e3, onRetry } = {}) {
-    if (!Array.isArray(urls) || !urls.length) throw new TypeError("urls must list at least one node");
-    this.#urls = urls.map((url) => {
-      if (!/^https?:$/.test(new URL(url).protocol)) throw new TypeError(`${url} is not an HTTP URL`);
-      return url.trim().replace(/\/+$/, "");
-    });
-    this.#tokenSource = token;
-    this.#timeout = timeoutMs;
-    this.#tryTimeout = tryTimeoutMs;
-    this.#silence = silenceMs;
-    this.#onRetry = onRetry;
+export function park(reason) {
+  return { [KIND]: "Verdict", park: true, reason: reasonOf(reason ?? "") };
+}
+
+export class Quorate {
+  #nodes;
+
+  constructor(urls, options = {}) {
+    const { token, timeoutMs = 30e3, tryTimeoutMs = 3e3, silenceMs = 45e3, onRetry, trace } =
+      known("new Quorate", options, "token timeoutMs tryTimeoutMs silenceMs onRetry trace", warn);
+    this.#nodes = new Nodes(urls, { token, timeoutMs, tryTimeoutMs, silenceMs, onRetry, trace });
   }
 
-  /**
-   * Appends the events atomically. Events without an id get one, so that retries never write twice.
-   * @param {string} store
-   * @param {string} stream
-   * @param {NewEvent[]} events
-   * @param {{conditions?: object[], signal?: AbortSignal}} [options]
-   * @returns {Promise<{first_version: number, version: number, first_position: number,
-   *   position: number, duplicate: boolean, ids: string[]}>}
-   */
-  async append(store, stream, events, expectedVersion = ANY, { conditions, signal } = {}) {
+  async append(store, stream, events, expectedVersion = ANY, options = {}) {
     if (!Number.isInteger(expectedVersion) && typeof expectedVersion !== "bigint") {
-      throw failure(400, "bad_request", `the expected version is ${expectedVersion}; give an integer, or ANY`);
+      throw badRequest(`the expected version is ${expectedVersion}; give an integer, or ANY`);
     }
-    events = events.map((event) => ({ ...event, id: event.id || randomId() }));
-    const body = { events, expected_version: expectedVersion, conditions };
+    const { conditions, signal } = appendOptions(options);
+    const route = routeOf(store, "write.append", nameOf("stream", stream));
+    return this.#append(route, await withIds(events), expectedVersion, conditions, signal);
+  }
+
+  async *read(store, selection = {}) {
+    const { route, fields, signal } = selectionOf(store, selection);
+    for (;;) {
+      const page = await this.#nodes.page(route, fields, signal);
+      for (const event of page.events ?? []) yield { ...event, incarnation: page.incarnation };
+      if (page.end) return;
+      fields[selection.stream == null ? "after" : "from"] = page.next;
+      fields.incarnation = page.incarnation;
+    }
+  }
+
+  async *follow(store, selection = {}) {
+    const { route, fields, signal } = selectionOf(store, selection);
+    yield* this.#nodes.follow(route, fields, signal);
+  }
+
+  async update(store, stream, decision) {
+    const { signal } = decisionOf("update", decision, "");
+    const route = routeOf(store, "write.append", nameOf("stream", stream));
+    const fold = new StreamFold(this.#nodes, routeOf(store, "read.stream", stream), decision);
+    const { events, reply } = await fold.decide("wrong_expected_version",
+      (events) => this.#append(route, events, fold.version, undefined, signal));
+    if (reply) await fold.advance(stream, events, reply);
+    return { state: fold.state, events, version: fold.version, position: fold.position };
+  }
+
+  async decide(store, decision) {
+    const { query, stream, signal } = decisionOf("decide", decision, " query stream");
+    if (!query) throw new TypeError("decide needs a query, which selects the events that the decision depends on");
+    const route = routeOf(store, "write.append");
+    const fold = new QueryFold(this.#nodes, routeOf(store, "read.query"), decision);
+    const { events, reply } = await fold.decide("condition_failed", (events) => {
+      for (const event of events) if (!("stream" in event)) event.stream = stream;
+      for (const event of events) nameOf("stream", event.stream);
+      return this.#append(route, events, undefined, [{ query, after: fold.position }], signal);
+    });
+    return { state: fold.state, events, position: Math.max(reply?.position ?? 0, fold.position) };
+  }
+
+  async consume(stores, subscription, handler, options = {}) {
+    const names = "limit signal create erasures concurrency onError";
+    const isNew = String(stores).includes("*") || options?.create || options?.erasures;
+    await new Consumer(this.#nodes, stores, subscription, handler, known("consume", options, names, isNew ? refuse : warn)).run();
+  }
+
+  async request(subject, body = {}, options = {}) {
+    const { signal } = known("request", options, "signal", refuseConditions);
+    const [store, group, ...rest] = nameOf("subject", subject).split(".");
+    const verb = [group, ...rest.splice(0, group === "write" && rest[0] === "subscription" ? 2 : 1)].join(".");
+    if (!/^[\w.-]*$/.test(verb)) throw failure(400, "bad_subject", `${verb} is no verb`);
+    const route = routeOf(store, verb, rest.length ? nameOf("last", rest.join(".")) : undefined);
+    const call = (headers) => this.#nodes.call(route, body, group === "read" ? "read" : "once", signal, headers);
+    return /^write\.appends?$/.test(verb) ? this.#nodes.traced({ kind: "append", store }, call) : call();
+  }
+
+  async #append(route, events, expected_version, conditions, signal) {
     try {
-      const subject = subjectOf(store, `write.append.${nameOf("stream", stream)}`);
-      const reply = await this.#call(subject, body, "repeat", signal);
-      return { ...reply, ids: events.map((event) => event.id) };
+      const reply = await this.#nodes.traced({ kind: "append", store: route.store, events: events.length },
+        (headers) => this.#nodes.call(route, { events, expected_version, conditions }, "repeat", signal, headers));
+      reply.ids = events.map((event) => event.id);
+      return reply;
     } catch (error) {
       if (error instanceof QuorateError) error.events = events;
       throw error;
     }
   }
+}
 
-  /**
-   * Yields the events of a stream or of the store, one page after the other.
-   * @param {string} store
-   * @param {Selection & {limit?: number, backward?: boolean}} [selection] limit is a page's size
-   * @returns {AsyncGenerator<Event>}
-   */
-  async *read(store, { stream, signal, ...fields } = {}) {
-    const subject = readSubject(store, stream, fields);
-    for (;;) {
-      const page = await this.#call(subject, fields, "read", signal);
-      for (const event of page.events ?? []) yield { ...event, incarnation: page.incarnation };
-      if (page.end) return;
-      fields[stream == null ? "after" : "from"] = page.next;
-      fields.incarnation = page.incarnation;
+// Arguments
+
+const badRequest = (description) => failure(400, "bad_request", description);
+const refuse = (problem) => { throw new TypeError(problem); };
+const warned = new Set();
+
+function warn(problem) {
+  if (warned.size < 100 && warned.size < warned.add(problem).size) console.warn(`quorate: ${problem}`);
+}
+
+/** Returns the options, and reports those whose names are not listed. */
+function known(call, options, names, report) {
+  if (options == null) return {};
+  if (typeof options !== "object" || Array.isArray(options) || typeof options.aborted === "boolean") {
+    report(`${call} takes its options in an object, with the keys: ${names}`, "", options);
+    return {};
+  }
+  for (const key in options) {
+    if (!` ${names} `.includes(` ${key} `)) report(`${call} has no option ${key}; it has: ${names}`, key, options[key]);
+  }
+  return options;
+}
+
+/** Refuses an unknown option that looks like a condition, since the write would ignore it. */
+function refuseConditions(problem, key, value) {
+  const isCondition = (v) => v instanceof Object && ["version", "query", "after", "items"].some((name) => name in v);
+  if (/cond|expect|version|revision|^(stream|query|after|if.*)$/i.test(key) || (!key && typeof value === "number") ||
+    [value].flat().some(isCondition)) throw badRequest(`${problem}; nothing was written`);
+  warn(problem);
+}
+
+function appendOptions(options) {
+  const given = Array.isArray(options) ? { conditions: options } : known("append", options, "conditions signal", refuseConditions);
+  const { conditions } = given;
+  if (conditions != null && !(Array.isArray(conditions) && conditions.every((c) => c && typeof c === "object"))) {
+    throw badRequest("conditions must be an array, as in [{ stream, version }]");
+  }
+  return given;
+}
+
+function decisionOf(call, decision, more) {
+  const given = known(call, decision, `initial evolve decide attempts signal${more}`, refuse);
+  for (const name of ["initial", "evolve", "decide"]) {
+    if (typeof given[name] !== "function") throw new TypeError(`${call} needs the function ${name}`);
+  }
+  positive("attempts", given.attempts);
+  return given;
+}
+
+function positive(name, value) {
+  if (value !== undefined && !(Number.isInteger(value) && value > 0)) throw new RangeError(`${name} must be 1 or more`);
+  return value;
+}
+
+function selectionOf(store, selection) {
+  if (typeof selection !== "object" || !selection) throw badRequest("give a selection, as in { stream: name }");
+  const { stream, signal, ...fields } = selection;
+  if (fields.snapshot || fields.snapshot_at != null) {
+    throw badRequest("read and follow yield only events, so they would drop the snapshot; use request for it");
+  }
+  if (stream !== undefined) return { route: routeOf(store, "read.stream", nameOf("stream", stream)), fields, signal };
+  if ("stream" in selection) warn("the stream of a read is undefined, so it reads all streams; leave the key out if you mean that");
+  return { route: routeOf(store, fields.query ? "read.query" : "read.all"), fields, signal };
+}
+
+function nameOf(what, name) {
+  if (typeof name !== "string") throw failure(400, "bad_name", `the ${what} name is ${name}; it must be a string`);
+  if (!name || /\p{Cs}/u.test(name)) throw failure(400, "bad_name", `the ${what} name is empty, or has half of a surrogate pair`);
+  return name;
+}
+
+/**
+ * A proxy may normalize a path, so a name that it could change travels as a parameter. Other names stay in the
+ * path, where nodes of 0.4.0 understand them too.
+ */
+function routeOf(store, verb, name = undefined) {
+  if (!/^[\w-]{1,64}$/.test(nameOf("store", store))) {
+    throw failure(400, "bad_name", `the store name ${JSON.stringify(store)} is not 1 to 64 letters, digits, _ or -`);
+  }
+  const subject = `${store}.${verb}`;
+  if (name === undefined) return { store, subject, path: subject };
+  const joint = /[\0- %?#;\\+]|\/[/.]|[/.]$/.test(name) ? "?name=" : ".";
+  return { store, subject: `${subject}.${name}`, path: subject + joint + encodeURIComponent(name) };
+}
+
+const NODE_CRYPTO = "node:crypto"; // for Node 18; as a variable, so that bundlers leave it alone
+let random;
+
+/** Returns copies of the events, each with an id. */
+async function withIds(events) {
+  if (!Array.isArray(events) || !events.every((event) => event && typeof event === "object")) {
+    throw badRequest("events must be an array, as in [{ type, data }]; [] has none");
+  }
+  random ??= globalThis.crypto ?? (await import(/* webpackIgnore: true */ /* @vite-ignore */ NODE_CRYPTO)).webcrypto;
+  return events.map((event) => ({ ...event, id: event.id == null || event.id === "" ? randomId() : event.id }));
+}
+
+// A page that is served without TLS has no randomUUID.
+const randomId = () => random.randomUUID?.().replaceAll("-", "") ??
+  Array.from(random.getRandomValues(new Uint8Array(16)), (b) => b.toString(16).padStart(2, "0")).join("");
+
+// Decisions
+
+const PAGE = 1000, ATTEMPTS = 30, RESTARTS = 10;
+
+/** The state that a decision is based on. A subclass's read folds new events, and returns false to start again. */
+class Fold {
+  constructor(nodes, route, decision) {
+    Object.assign(this, { nodes, route, decision });
+  }
+
+  async restart() {
+    Object.assign(this, { state: await this.decision.initial(), version: NO_STREAM, position: 0, incarnation: undefined });
+  }
+
+  async evolve(event) {
+    const state = this.decision.evolve(this.state, event);
+    this.state = state instanceof Promise ? await state : state;
+  }
+
+  async page(fields) {
+    const page = await this.nodes.page(this.route, { ...fields, limit: PAGE, incarnation: this.incarnation }, this.decision.signal);
+    this.incarnation = page.incarnation;
+    return page;
+  }
+
+  async catchUp() {
+    for (let restarts = 0; restarts < RESTARTS; restarts++) {
+      if (await this.read()) return;
+      await this.restart();
+    }
+    throw failure(409, "position_unknown", `${this.route.subject}: events were removed while they were read, ${RESTARTS} times`);
+  }
+
+  async decide(conflict, append) {
+    await this.restart();
+    for (let attempt = 1; ; attempt++) {
+      await this.catchUp();
+      const events = await withIds(await this.decision.decide(this.state));
+      try {
+        return { events, reply: events.length ? await append(events) : undefined };
+      } catch (error) {
+        if (error?.name !== conflict || attempt >= (this.decision.attempts ?? ATTEMPTS)) throw error;
+      }
+      await sleep(Math.random() * 2 ** Math.min(attempt + 1, 9), this.decision.signal);
+    }
+  }
+}
+
+class StreamFold extends Fold {
+  async read() {
+    // Begin at the last known event. If it is gone, so are others that the state includes.
+    for (let from = Math.max(this.version, 0); ;) {
+      let page;
+      try {
+        page = await this.page({ from });
+      } catch (error) {
+        if (!["stream_not_found", "position_unknown"].includes(error?.name)) throw error;
+        return error.name === "stream_not_found" && this.version === NO_STREAM;
+      }
+      const events = page.events ?? [];
+      if (this.version !== NO_STREAM && events[0]?.version !== from) return false;
+      for (const event of events) {
+        if (event.version <= this.version) continue;
+        await this.evolve(event);
+        [this.version, this.position] = [event.version, event.position];
+      }
+      if (page.end) {
+        this.version = Math.max(this.version, page.last_version ?? NO_STREAM); // its last events may be gone
+        return true;
+      }
+      from = page.next;
     }
   }
 
-  /**
-   * Yields past events and then new ones, until you leave the loop or the signal aborts.
-   * @param {string} store
-   * @param {Selection} [selection]
-   * @returns {AsyncGenerator<Event>}
-   */
-  async *follow(store, { stream, signal, ...fields } = {}) {
-    const subject = readSubject(store, stream, fields), body = encode(fields);
+  /** Folds the events that were just appended, as a read would return them. */
+  async advance(stream, events, reply) {
+    if (reply.duplicate && reply.version <= this.version) return; // a repeated command
+    if (reply.duplicate && reply.first_version !== this.version + 1) return this.catchUp();
+    for (const [i, event] of parse(stringify(events)).entries()) {
+      const time = event.time ?? new Date().toISOString();
+      await this.evolve({ ...event, stream, time, version: reply.first_version + i, position: reply.first_position + i });
+    }
+    [this.version, this.position] = [reply.version, reply.position];
+  }
+}
+
+class QueryFold extends Fold {
+  async read() {
+    for (;;) {
+      let page;
+      try {
+        page = await this.page({ query: this.decision.query, after: this.position });
+      } catch (error) {
+        if (error?.name === "position_unknown") return false;
+        throw error;
+      }
+      for (const event of page.events ?? []) await this.evolve(event);
+      this.position = page.scanned ?? page.next;
+      if (page.end) return true;
+    }
+  }
+}
+
+// Consumers
+
+const LONGEST_LATER = 90 * 86400e3, LONGEST_NACK = 3600e3, TRACE_LIFE = 300e3;
+const SLOW = 1e3; // after so long, the other stores are fetched without one that is still being handled
+// What an update must send to restore the default of each setting.
+const SETTINGS = {
+  query: { all: true }, ack_wait_ms: 0, max_in_flight: 0, max_attempts: 0, backoff_ms: 0, max_backoff_ms: 0,
+  ordered: false, description: "",
+};
+
+/** One call of consume. Each store's events of a fetch are handled in order, in a lane. */
+class Consumer {
+  #lanes = new Map(); #queue = []; #running = 0; #stop = new AbortController(); #failed; #problems = new Set();
+
+  constructor(nodes, stores, name, handler, { limit = 10, signal, create, erasures, concurrency, onError }) {
+    if (typeof handler !== "function") throw new TypeError("consume needs a function that handles an event");
+    Object.assign(this, { nodes, stores, name: nameOf("subscription", name), handler, limit, signal, erasures });
+    this.concurrency = positive("concurrency", concurrency) ?? 8;
+    this.onError = onError ?? ((error, event) => console.warn(
+      `quorate: ${name}${event ? `, event ${event.position} of ${event.store}` : ""}:`, event ? error : String(error)));
+    this.pattern = nameOf("store", stores).includes("*");
+    this.anyNode = this.pattern || Boolean(erasures); // the verbs of the cluster, and not those of the store
+    if (create != null) {
+      this.create = known("create", create, `${Object.keys(SETTINGS).join(" ")} from_time after from_end`, refuse);
+    }
+  }
+
+  async run() {
+    const stop = () => this.#stop.abort(), { signal } = this.#stop;
+    this.signal?.addEventListener("abort", stop);
+    if (this.signal?.aborted) stop();
+    try {
+      for (let prepared = this.anyNode || !this.create; !signal.aborted;) {
+        try {
+          if (!prepared) await this.#prepare();
+          prepared = true;
+          await this.#round();
+        } catch (error) {
+          if (signal.aborted) break;
+          if (!passing(error)) throw error;
+          this.onError(error);
+          await sleep(Math.max(error.details.retry_after_ms ?? 0, SLOW), signal);
+        }
+      }
+    } finally {
+      stop();
+      this.signal?.removeEventListener("abort", stop);
+      await Promise.all(this.#lanes.values());
+    }
+    if (this.#failed) throw this.#failed.error;
+  }
+
+  #call(verb, body, kind, signal = undefined) {
+    const route = this.anyNode ? routeOf("cluster", `write.${verb}`, this.name)
+      : routeOf(this.stores, `write.subscription.${verb}`, this.name);
+    return this.nodes.call(route, body, kind, signal);
+  }
+
+  async #prepare() {
+    try {
+      await this.#call("create", this.create, "repeat", this.#stop.signal);
+    } catch (error) {
+      if (error?.name !== "subscription_exists") throw error;
+      const settings = Object.entries(SETTINGS).map(([key, unset]) => [key, this.create[key] ?? unset]);
+      await this.#call("update", Object.fromEntries(settings), "repeat", this.#stop.signal);
+    }
+  }
+
+  async #round() {
+    const request = { limit: this.limit, wait_ms: this.#lanes.size ? SLOW / 4 : 10e3 };
+    if (this.anyNode) {
+      const { stores, erasures, create: config } = this;
+      Object.assign(request, { stores, erasures, config, only_existing: !this.pattern && !config, except: [...this.#lanes.keys()] });
+    }
+    const batch = await this.#call("fetch", request, "read", this.#stop.signal), fetched = performance.now();
+    const byStore = new Map(), started = [];
+    for (const { receipt, ack_wait_ms: waitMs = batch.ack_wait_ms, ...fields } of batch.events ?? []) {
+      const event = { store: this.stores, incarnation: batch.incarnation, ...fields };
+      const { store, position, attempt, incarnation } = event;
+      // An event that has waited long is given back, lest its handler run after its deadline.
+      const stale = waitMs && byStore.size ? fetched + waitMs / 2 : Infinity;
+      if (!byStore.has(store)) byStore.set(store, []);
+      byStore.get(store).push({ event, receipt, stale, store, position, attempt, incarnation, id: batch.id });
+    }
+    for (const [store, deliveries] of byStore) {
+      const lane = this.#lane(deliveries).catch((error) => {
+        this.#failed ??= { error };
+        this.#stop.abort();
+      }).finally(() => this.#lanes.delete(store));
+      this.#lanes.set(store, lane);
+      started.push(lane);
+    }
+    this.#report(batch);
+    if (started.length) await (this.pattern ? within(SLOW, Promise.all(started)) : started[0]);
+    while (this.#lanes.size >= this.concurrency) await Promise.race(this.#lanes.values());
+  }
+
+  /** Reports each of the fetch's problems when it appears. */
+  #report({ stuck_stores: stuck = [], unregistered }) {
+    const before = this.#problems, problems = [...stuck, ...(unregistered ? [{ store: "", error: unregistered }] : [])];
+    this.#problems = new Set(problems.map(({ store }) => store));
+    for (const problem of problems) if (!before.has(problem.store)) this.onError(errorOfStore(problem));
+  }
+
+  async #lane(deliveries) {
+    if (this.#running < this.concurrency) this.#running++;
+    else await new Promise((resolve) => this.#queue.push(resolve));
+    try {
+      while (deliveries.length && !this.#stop.signal.aborted && performance.now() < deliveries[0].stale) {
+        if (!(await this.#handle(deliveries.shift()))) break;
+      }
+    } finally {
+      if (this.#queue.length) this.#queue.shift()();
+      else this.#running--;
+      if (deliveries.length) await this.#settle("nack", deliveries, { unseen: true });
+    }
+  }
+
+  /** Handles an event, and reports whether its store has taken the verdict. */
+  async #handle(delivery) {
+    const { event, store, position, attempt } = delivery;
+    let result;
+    try {
+      result = await this.nodes.traced(this.nodes.trace && processing(event, this.name), async () => {
+        const returned = await this.handler(event);
+        if (returned?.[KIND] === "Verdict" && returned.park && position === 0) {
+          throw new Error(`${event.type} cannot be parked: ${returned.reason}`);
+        }
+        return returned;
+      });
+    } catch (error) {
+      if (error?.[KIND] !== "Verdict") {
+        const failed = { reason: reasonOf(error), delay_ms: await this.#pause(store, attempt) };
+        const taken = await this.#settle("nack", [delivery], failed);
+        this.onError(error, event);
+        return taken;
+      }
+      result = error;
+    }
+    if (/Generator]$/.test(Object.prototype.toString.call(result))) {
+      await this.#settle("nack", [delivery], { unseen: true });
+      throw new TypeError("the handler is a generator, so calling it handles nothing");
+    }
+    if (result?.[KIND] !== "Verdict") return this.#settle("ack", [delivery]);
+    // A notice of an erasure can only be delayed.
+    return this.#settle("nack", [delivery], position ? result : { delay_ms: Math.min(result.later_ms ?? 0, LONGEST_NACK) });
+  }
+
+  /** Returns the pause after a failed attempt, or undefined if the subscription has a backoff of its own. */
+  async #pause(store, attempt) {
+    const config = this.create ?? await this.nodes.call(routeOf(store, "read.subscription", this.name), {}, "glance")
+      .then((info) => info.config, () => undefined);
+    return config?.backoff_ms ? undefined : Math.min(1e3 * 2 ** (attempt - 1), 60e3);
+  }
+
+  /** Reports whether the store has taken the verdict. If not, the events are delivered again. */
+  async #settle(verb, deliveries, how = {}) {
+    const [{ id, incarnation }] = deliveries, each = (key) => deliveries.map((delivery) => delivery[key]);
+    const which = this.anyNode ? { receipts: each("receipt") }
+      : { id, incarnation, positions: each("position"), attempts: verb === "nack" ? each("attempt") : undefined };
+    try {
+      const { failed } = await this.#call(verb, { ...which, ...how }, how.unseen ? "once" : "repeat");
+      if (failed?.length) this.onError(errorOfStore(failed[0]));
+      return !failed?.length;
+    } catch (error) {
+      // If the subscription or its store is gone, the next fetch says so.
+      if (!passing(error) && !["subscription_not_found", "store_not_found"].includes(error?.name)) throw error;
+      return false;
+    }
+  }
+}
+
+const errorOfStore = ({ store, error }) =>
+  new QuorateError(store ? { ...error, store, description: `store ${store}: ${error.description}` } : error);
+
+function reasonOf(error) {
+  let text = "an error without a text";
+  try { text = String(error); } catch { /* an object without a prototype */ }
+  return new TextDecoder().decode(new TextEncoder().encode(text).slice(0, 256), { stream: true });
+}
+
+// Traces
+
+/** Describes the handling of an event. Only a prompt first attempt belongs to the event's own trace. */
+function processing({ store, metadata, attempt, due, taken, time }, subscription) {
+  const { traceparent, tracestate } = metadata ?? {};
+  const cause = typeof traceparent === "string" ? { traceparent, tracestate: typeof tracestate === "string" ? tracestate : undefined } : undefined;
+  const continues = Boolean(cause) && attempt === 1 && !due && Date.now() - Date.parse(taken ?? time) < TRACE_LIFE;
+  return { kind: "process", store, subscription, events: 1, cause, continues };
+}
+
+export function tracing(otel, options = {}) {
+  const { linksOnly } = known("tracing", options, "linksOnly", refuse), { trace, context, SpanKind } = otel;
+  const kinds = { append: SpanKind.PRODUCER, read: SpanKind.CLIENT, process: SpanKind.CONSUMER };
+  return async ({ kind, store, subscription, events, cause, continues }, run) => {
+    const [, traceId, spanId, flags] = /^[\da-f]{2}-([\da-f]{32})-([\da-f]{16})-([\da-f]{2})(?:-|$)/.exec(cause?.traceparent) ?? [];
+    const traceState = cause?.tracestate ? otel.createTraceState?.(cause.tracestate) : undefined;
+    const linked = traceId && { traceId, spanId, traceFlags: parseInt(flags, 16), traceState, isRemote: true };
+    const child = linked && continues && !linksOnly;
+    const parent = child ? trace.setSpanContext(context.active(), linked) : context.active();
+    const attributes = { "messaging.system": "quorate", "messaging.operation.name": kind, "messaging.destination.name": store };
+    if (subscription) attributes["messaging.destination.subscription.name"] = subscription;
+    if (events > 1) attributes["messaging.batch.message_count"] = events;
+    const span = trace.getTracer("quorate").startSpan(kind,
+      { kind: kinds[kind], attributes, links: linked ? [{ context: linked }] : [], root: kind === "process" && !child }, parent);
+    const own = span.spanContext(), headers = {};
+    if (trace.isSpanContextValid(own)) {
+      headers.traceparent = `00-${own.traceId}-${own.spanId}-${own.traceFlags.toString(16).padStart(2, "0")}`;
+      if (own.traceState?.serialize()) headers.tracestate = own.traceState.serialize();
+    }
+    try {
+      return await context.with(trace.setSpan(parent, span), () => run(headers));
+    } catch (error) {
+      // Only the name, since the text may have personal data. Every aggregate begins with a missing stream.
+      if (error?.[KIND] !== "Verdict" && !(kind === "read" && error?.name === "stream_not_found")) {
+        span.setAttribute("error.type", String(error?.name ?? "Error"));
+        span.setStatus({ code: otel.SpanStatusCode.ERROR });
+      }
+      throw error;
+    } finally {
+      span.end();
+    }
+  };
+}
+
+// Requests
+
+const LONGEST_TIMER = 2 ** 31 - 1;
+// The store looks for an append's ids before it reports these, so no earlier try was written.
+const CONFLICTS = ["wrong_expected_version", "condition_failed", "event_id_conflict"];
+// Node's codes for a connection that timed out, or whose certificate it does not accept.
+const UNSENT = /^(UND_ERR_CONNECT_TIMEOUT|ERR_TLS_CERT_|CERT_|UNABLE_TO_|(DEPTH_ZERO_)?SELF_SIGNED_CERT|INVALID_(CA|PURPOSE))/;
+
+const failure = (code, name, description, cause) => new QuorateError({ code, name, description }, cause);
+const passing = (error) => error instanceof QuorateError && [429, 503, 504].includes(error.code);
+
+/** Sends requests to the nodes, and repeats them where that is safe. */
+class Nodes {
+  #urls; #node = 0; #token; #reached = false;
+
+  constructor(urls, options) {
+    Object.assign(this, options);
+    if (typeof urls === "string") urls = urls.split(",");
+    if (!Array.isArray(urls) || !urls.length) throw new TypeError("urls must list at least one node");
+    this.#urls = urls.map((text, i) => {
+      let url;
+      try { url = new URL(String(text).trim()); } catch { /* its error quotes the URL, which may have a token */ }
+      if (!/^https?:$/.test(url?.protocol) || url.search || url.hash) {
+        throw new TypeError(`URL ${i + 1} is not like http://host:5222; a token belongs in the option token`);
+      }
+      this.token ??= decodeURIComponent(url.password || url.username) || undefined;
+      return url.origin + url.pathname.replace(/\/+$/, "");
+    });
+  }
+
+  traced(operation, run) {
+    return this.trace ? this.trace(operation, run) : run();
+  }
+
+  page(route, fields, signal) {
+    const call = () => this.call(route, fields, "read", signal);
+    return fields.wait_ms ? call() : this.traced({ kind: "read", store: route.store }, call);
+  }
+
+  /** kind is "read", "glance" for a read that is not worth waiting for, "repeat" for a write that is safe to repeat, or "once". */
+  async call({ subject, path }, fields, kind, signal = undefined, headers = undefined) {
+    const body = encode(fields), wait = fields?.wait_ms ?? 0, timeout = kind === "glance" ? this.tryTimeoutMs : this.timeoutMs;
+    const tries = { failures: 0, deadline: performance.now() + timeout + wait, signal };
+    let patience = kind === "once" ? timeout : this.tryTimeoutMs, unknown = false;
+    try {
+      for (;;) {
+        signal?.throwIfAborted();
+        const exchange = new Exchange(signal);
+        try {
+          await this.#choose(tries);
+          const ms = Math.min(patience + wait, Math.max(tries.deadline - performance.now(), this.tryTimeoutMs));
+          const [response, text] = await exchange.within(ms,
+            exchange.post(tries, path, body, headers).then(async (r) => [r, await exchange.text()]));
+          const reply = tryParse(text);
+          if (!response.ok || !reply?.type || reply.error) throw this.#refusal(response, reply);
+          this.#reached = true;
+          return reply;
+        } catch (error) {
+          if (error?.code === 504 && (kind === "repeat" || kind === "once")) unknown = true;
+          if (exchange.timedOut) patience = Math.min(2 * patience, this.timeoutMs);
+          signal?.throwIfAborted();
+          if ((unknown && kind === "once") || !(await this.#retry(tries, error))) throw error;
+        } finally {
+          exchange.close();
+        }
+      }
+    } catch (error) {
+      if (!unknown || CONFLICTS.includes(error?.name)) throw error;
+      throw failure(504, "outcome_unknown", `${subject} may or may not take effect: ${error}`, error);
+    }
+  }
+
+  async *follow({ path }, fields, signal) {
+    const body = encode(fields), silence = this.silenceMs;
     const tries = { failures: 0, deadline: Infinity, signal }, headers = { Accept: "text/event-stream" };
     while (!signal?.aborted) {
-      await this.#choose(tries);
       const exchange = new Exchange(signal);
       try {
-        const response = await exchange.within(this.#silence, exchange.post(tries, subject, body, headers));
+        await this.#choose(tries);
+        const response = await exchange.within(silence, exchange.post(tries, path, body, headers));
         if (!response.ok || !response.headers.get("Content-Type")?.startsWith("text/event-stream")) {
-          throw refusal(response, tryParse(await exchange.within(this.#silence, exchange.text())));
+          throw this.#refusal(response, tryParse(await exchange.within(silence, exchange.text())));
         }
-        tries.renewed = false;
-        for await (const message of exchange.messages(this.#silence)) {
+        [tries.renewed, this.#reached] = [false, true];
+        for await (const message of exchange.messages(silence)) {
           if (signal?.aborted) return;
-          if (message.event === "error") throw refusal(response, tryParse(message.data));
+          if (message.event === "error") throw this.#refusal(response, tryParse(message.data));
           if (message.id) headers["Last-Event-ID"] = message.id;
           if (!message.data) continue;
           tries.failures = 0;
@@ -139,108 +657,36 @@ export class Quorate {
     }
   }
 
-  /**
-   * Calls the handler for each event of a subscription, until the signal aborts. An event is
-   * acknowledged when the handler returns, and delivered again when it throws.
-   * @param {string} store
-   * @param {string} subscription
-   * @param {(event: Event) => unknown} handler
-   * @param {{limit?: number, signal?: AbortSignal}} [options] limit is how many events a fetch gets
-   */
-  async consume(store, subscription, handler, { limit = 10, signal } = {}) {
-    const subject = (verb) => subjectOf(store, `write.subscription.${verb}.${nameOf("subscription", subscription)}`);
-    // An outage here is no error: the subscription delivers the event again.
-    const settle = (verb, body, kind = "repeat") => this.#call(subject(verb), body, kind).catch((error) => {
-      if (!passing(error)) throw error;
-    });
-    while (!signal?.aborted) {
-      let batch;
-      try {
-        batch = await this.#call(subject("fetch"), { limit, wait_ms: 10e3 }, "read", signal, Infinity);
-      } catch (error) {
-        if (signal?.aborted) return;
-        throw error;
-      }
-      const { id } = batch, events = batch.events ?? [];
-      while (events.length && !signal?.aborted) {
-        const event = events.shift(), positions = [event.position], attempts = [event.attempt];
-        try {
-          await handler(event);
-        } catch (error) {
-          await settle("nack", { id, positions, attempts, reason: cut(String(error), 256) });
-          continue;
-        }
-        await settle("ack", { id, positions });
-      }
-      if (events.length) {
-        const positions = events.map((e) => e.position), attempts = events.map((e) => e.attempt);
-        await settle("nack", { id, positions, attempts, unseen: true }, "once");
-      }
-    }
-  }
-
-  /**
-   * Sends any request, such as "orders.read.info". A write is repeated only if it had no effect.
-   * @param {string} subject without the prefix "es."
-   * @param {object} [body]
-   * @param {{signal?: AbortSignal}} [options]
-   * @returns {Promise<any>}
-   */
-  request(subject, body = {}, { signal } = {}) {
-    return this.#call(subject, body, subject.split(".")[1] === "read" ? "read" : "once", signal);
-  }
-
-  /** @param {"read" | "repeat" | "once"} kind "repeat" is a write that is safe to repeat */
-  async #call(subject, fields, kind, signal = undefined, timeout = this.#timeout) {
-    const body = encode(fields), wait = fields.wait_ms ?? 0;
-    const tries = { failures: 0, deadline: performance.now() + timeout + wait, signal };
-    let patience = kind === "once" ? timeout : this.#tryTimeout, unknown = false;
-    try {
-      for (;;) {
-        await this.#choose(tries);
-        signal?.throwIfAborted();
-        const exchange = new Exchange(signal);
-        const ms = Math.min(patience + wait, Math.max(tries.deadline - performance.now(), this.#tryTimeout));
-        try {
-          const [response, text] = await exchange.within(ms,
-            exchange.post(tries, subject, body).then(async (r) => [r, await exchange.text()]));
-          const reply = tryParse(text);
-          if (response.ok && reply?.type && !reply.error) return reply;
-          throw refusal(response, reply);
-        } catch (error) {
-          if (error.code === 504 && kind !== "read") unknown = true;
-          if (exchange.timedOut) patience = Math.min(2 * patience, this.#timeout);
-          signal?.throwIfAborted();
-          if ((unknown && kind === "once") || !(await this.#retry(tries, error))) throw error;
-        } finally {
-          exchange.close();
-        }
-      }
-    } catch (error) {
-      if (!unknown || CONFLICTS.includes(error?.name)) throw error;
-      throw failure(504, "outcome_unknown", `${subject} may or may not take effect: ${error}`, error);
-    }
-  }
-
   /** Chooses the node and the token of the next try. */
   async #choose(tries) {
-    const source = this.#tokenSource;
-    const asked = (this.#token ??= (async () => (typeof source === "function" ? source() : source))());
-    try {
-      Object.assign(tries, { asked, token: String((await asked) ?? "").trim(), node: this.#node, url: this.#urls[this.#node] });
-    } catch (error) {
-      this.#token = undefined;
-      throw failure(401, "unauthorized", `the token function failed: ${error}`, error);
+    Object.assign(tries, { node: this.#node, url: this.#urls[this.#node], asked: undefined });
+    const asked = (this.#token ??= this.#askToken());
+    if (!asked.result) {
+      await within(Math.min(asked.until, tries.deadline) - performance.now(), asked.done, tries.signal);
+      tries.signal?.throwIfAborted();
+      Object.assign(tries, { node: this.#node, url: this.#urls[this.#node] });
     }
-    if (/[^ -~]/.test(tries.token)) { // the error of Headers would quote it
-      this.#token = undefined;
-      throw failure(401, "unauthorized", "the token has a line break or another invalid character");
-    }
+    const { token, error } = asked.result ?? {};
+    if (token !== undefined) return Object.assign(tries, { token, asked });
+    if (this.#token === asked && (error || performance.now() + 5 >= asked.until)) this.#token = undefined;
+    throw error?.() ?? failure(503, "no_token", "the token function does not return");
+  }
+
+  /** Calls the token function, once for all requests that need its result. */
+  #askToken() {
+    const asked = { until: performance.now() + this.timeoutMs }, source = this.token;
+    const refused = (description, cause) => ({ error: () => failure(401, "unauthorized", description, cause) });
+    asked.done = (async () => String((typeof source === "function" ? await source() : await source) ?? "").trim())().then(
+      // The error of fetch would quote such a token.
+      (token) => (/[^ -~]/.test(token) ? refused("the token has a line break or another invalid character") : { token }),
+      (error) => refused(`the token function failed: ${error}`, error),
+    ).then((result) => { asked.result = result; });
+    return asked;
   }
 
   /** Reports whether another try may help, after the pause that it needs. */
   async #retry(tries, error) {
-    if (error.code === 401 && typeof this.#tokenSource === "function") {
+    if (error?.code === 401 && tries.asked && typeof this.token === "function") {
       if (this.#token === tries.asked) this.#token = undefined;
       return !tries.renewed && (tries.renewed = true);
     }
@@ -250,9 +696,20 @@ export class Quorate {
     const backoff = Math.min(50 * 2 ** tries.failures++, 1e3) * (0.5 + Math.random() / 2);
     const pause = Math.max(backoff, error.details.retry_after_ms ?? 0);
     if (performance.now() + pause >= tries.deadline) return false;
-    this.#onRetry?.(error, tries.url);
+    this.onRetry?.(error, tries.url);
     await sleep(pause, tries.signal);
     return true;
+  }
+
+  /** Returns the error in a reply. A proxy's 5xx does not say whether a node got the request. */
+  #refusal({ status, type, headers }, reply) {
+    if (reply?.type && reply.error?.name) return new QuorateError(reply.error);
+    if (type === "opaqueredirect") return failure(302, "http_error", "a redirect in place of a node's reply");
+    let [code, name] = status >= 300 && status < 500 ? [status, "http_error"] : [504, "no_answer"];
+    // Some proxies remove a route while none of its nodes is ready.
+    if (status === 404 && this.#reached) [code, name] = [503, "unreachable"];
+    const description = `HTTP ${status} without a node's reply`;
+    return new QuorateError({ code, name, description, retry_after_ms: 1e3 * headers.get("Retry-After") || 0 });
   }
 }
 
@@ -274,11 +731,11 @@ class Exchange {
     this.#reader?.cancel().catch(() => {});
   };
 
-  post({ url, token }, subject, body, more = {}) {
-    const headers = new Headers({ "Content-Type": "application/json", ...more });
-    if (token) headers.set("Authorization", `Bearer ${token}`);
+  post({ url, token }, path, body, more) {
+    const headers = { "Content-Type": "application/json", ...more };
+    if (token) headers.Authorization = `Bearer ${token}`;
     const request = { method: "POST", headers, body, redirect: "manual", signal: this.#controller.signal };
-    return fetch(`${url}/v1/${encodeURIComponent(subject)}`, request).then((response) => {
+    return fetch(`${url}/v1/${path}`, request).then((response) => {
       this.#reader = response.body?.getReader();
       if (this.#controller.signal.aborted) this.close();
       return response;
@@ -295,7 +752,7 @@ class Exchange {
   }
 
   async within(ms, promise) {
-    const timer = setTimeout(() => { this.timedOut = true; this.close(); }, Math.min(ms, 2 ** 31 - 1));
+    const timer = setTimeout(() => { this.timedOut = true; this.close(); }, Math.min(ms, LONGEST_TIMER));
     try {
       return await new Promise((resolve, reject) => { this.#reject = reject; promise.then(resolve, reject); });
     } catch (error) {
@@ -329,77 +786,96 @@ class Exchange {
   }
 }
 
-// The store looks for an append's ids before it reports these, so no earlier try was written.
-const CONFLICTS = ["wrong_expected_version", "condition_failed", "event_id_conflict"];
-// Node's codes for a connection that timed out, or whose certificate it does not accept.
-const UNSENT = /^(UND_ERR_CONNECT_TIMEOUT|ERR_TLS_CERT_|CERT_|UNABLE_TO_|(DEPTH_ZERO_)?SELF_SIGNED_CERT|INVALID_(CA|PURPOSE))/;
-
-const failure = (code, name, description, cause) => new QuorateError({ code, name, description }, cause);
-const passing = (error) => error instanceof QuorateError && [429, 503, 504].includes(error.code);
-
-/** Returns the error in a reply. A proxy's 5xx does not say whether a node got the request. */
-function refusal({ status, headers }, reply) {
-  if (reply?.type && reply.error?.name) return new QuorateError(reply.error);
-  const [code, name] = status >= 300 && status < 500 ? [status, "http_error"] : [504, "no_answer"];
-  const description = `HTTP ${status} without a node's reply`;
-  return new QuorateError({ code, name, description, retry_after_ms: 1e3 * headers.get("Retry-After") || 0 });
-}
-
-function encode(fields) {
-  const body = new TextEncoder().encode(stringify(fields));
-  if (body.length > 4 << 20) throw failure(413, "payload_too_large", "the request has more than 4 MiB");
-  return body;
-}
-
-function nameOf(what, name) {
-  if (typeof name !== "string") throw failure(400, "bad_name", `the ${what} name is ${name}; it must be a string`);
-  return name;
-}
-
-function subjectOf(store, rest) {
-  if (nameOf("store", store).includes(".")) throw failure(400, "bad_name", `the store name ${store} has a dot`);
-  return `${store}.${rest}`;
-}
-
-function readSubject(store, stream, { query }) {
-  return subjectOf(store, stream != null ? `read.stream.${nameOf("stream", stream)}` : query ? "read.query" : "read.all");
-}
-
-function sleep(ms, signal) {
+/** Waits for the promise, the time or the signal, whichever comes first. */
+function within(ms, promise, signal = undefined) {
   return new Promise((resolve) => {
     const wake = () => { clearTimeout(timer); signal?.removeEventListener("abort", wake); resolve(); };
-    const timer = setTimeout(wake, signal?.aborted ? 0 : ms);
+    const timer = setTimeout(wake, signal?.aborted ? 0 : Math.min(Math.max(ms, 0), LONGEST_TIMER));
     signal?.addEventListener("abort", wake);
+    promise?.then(wake, wake);
   });
 }
 
-const cut = (text, bytes) => new TextDecoder().decode(new TextEncoder().encode(text).slice(0, bytes), { stream: true });
+const sleep = (ms, signal) => within(ms, undefined, signal);
 
-const NODE_CRYPTO = "node:crypto"; // for Node 18; as a variable, so that bundlers leave it alone
-const random = globalThis.crypto ?? (await import(NODE_CRYPTO)).webcrypto;
-const randomId = () => Array.from(random.getRandomValues(new Uint8Array(16)), (b) => b.toString(16).padStart(2, "0")).join("");
+// JSON
 
-// A BigInt or a RawJson passes through JSON.parse and JSON.stringify as this prefix and an index.
-const MARK = randomId();
 const MAX_DEPTH = 200, MAX_DIGITS = 4300; // beyond these, a value is a RawJson
+const MAX_REQUEST = 4 << 20;
 
-/** As JSON.stringify, and writes a BigInt as a number and a RawJson as its text. Refuses NaN. */
-export function stringify(value) {
-  const texts = [];
-  return JSON.stringify(value, (key, v) => {
-    if (typeof v === "number" && !Number.isFinite(v)) { // JSON.stringify would write null
-      throw failure(400, "bad_request", `${key || "the value"} is ${v}, which JSON cannot express`);
-    }
-    return typeof v === "bigint" || v instanceof RawJson ? MARK + (texts.push(v.text ?? v) - 1) : v;
-  }).replace(new RegExp(`"${MARK}(\\d+)"`, "g"), (_, index) => texts[index]);
+function encode(fields) {
+  const body = stringify(fields);
+  if (body.length > MAX_REQUEST / 3 && new TextEncoder().encode(body).length > MAX_REQUEST) {
+    throw failure(413, "payload_too_large", "the request has more than 4 MiB");
+  }
+  return body;
 }
 
-/** As JSON.parse, and returns a BigInt or a RawJson for what a plain value cannot hold. */
+export function stringify(value) {
+  try {
+    return textOf(value, "the value");
+  } catch (error) {
+    const overflow = error instanceof RangeError ? /stack/.test(error.message) : error?.name === "InternalError";
+    throw overflow ? badRequest("a value contains itself, or is too deep") : error;
+  }
+}
+
+/** Returns undefined for a value that JSON.stringify leaves out too. */
+function textOf(value, key) {
+  if (typeof value === "bigint") return String(value); // whatever a library has put into BigInt.prototype.toJSON
+  if (typeof value === "number" && !Number.isFinite(value)) throw unfit(key, value);
+  if (typeof value !== "object" || !value) return JSON.stringify(value);
+  if (value instanceof RawJson) return value.text;
+  if (typeof value.toJSON === "function") {
+    const converted = value.toJSON(key);
+    if (converted === null && (value instanceof Date || "isValid" in value)) throw unfit(key, "an invalid date");
+    if (converted !== value) return textOf(converted, key);
+  }
+  if (Array.isArray(value)) return `[${Array.from(value, (item) => textOf(item, key) ?? "null").join()}]`;
+  if (Object.getPrototypeOf(value) !== Object.prototype) {
+    if (JSON.isRawJSON?.(value)) return value.rawJSON;
+    const plain = plainOf(value, key);
+    if (plain !== value) return textOf(plain, key);
+  }
+  let text = "";
+  for (const name of Object.keys(value)) {
+    const item = textOf(value[name], name);
+    if (item !== undefined) text += `${text && ","}${JSON.stringify(name)}:${item}`;
+  }
+  return `{${text}}`;
+}
+
+/** Converts or refuses an object whose content is not in its keys. JSON.stringify would write {} for it. */
+function plainOf(value, key) {
+  const tag = Object.prototype.toString.call(value).slice(8, -1);
+  if (["Number", "String", "Boolean", "BigInt"].includes(tag)) return value.valueOf();
+  if (tag === "Set") return [...value];
+  if (tag === "Error") return { name: value.name, message: value.message, ...value };
+  if (tag === "Map") {
+    if ([...value.keys()].some((name) => !["string", "number", "bigint"].includes(typeof name))) {
+      throw unfit(key, "a Map whose keys are not texts");
+    }
+    return Object.fromEntries(value);
+  }
+  if (ArrayBuffer.isView(value) || tag === "ArrayBuffer") throw unfit(key, `bytes (${tag}); give them in Base64`);
+  if (tag === "Promise") throw unfit(key, "a Promise; await it");
+  if (Object.keys(value).length) return value;
+  const members = Object.entries(Object.getOwnPropertyDescriptors(Object.getPrototypeOf(value) ?? {}));
+  if (tag !== "Object" || members.some(([name, member]) => member.get && name !== "__proto__")) {
+    throw unfit(key, `a ${value.constructor?.name ?? tag} without keys or toJSON`);
+  }
+  return value;
+}
+
+const unfit = (key, what) => badRequest(`JSON cannot express ${key}, which is ${what}`);
+
 export function parse(text) {
+  if (text.length < 2 * MAX_DEPTH && !/\d{16}|\d[eE]/.test(text)) return JSON.parse(text);
   const values = [];
   let marked = "", at = 0, depth = 0, opened;
+  // The text has no other number that is out of range, so this cannot be mistaken for one of its values.
   const mark = (start, end, value) => {
-    marked += `${text.slice(at, start)}"${MARK}${values.push(value) - 1}"`;
+    marked += `${text.slice(at, start)}[1e999,${values.push(value) - 1}]`;
     at = end;
   };
   for (const { 0: token, index } of text.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"?|[[\]{}]|-?\d[\d.eE+-]*/g)) {
@@ -413,8 +889,7 @@ export function parse(text) {
     }
   }
   if (!values.length) return JSON.parse(text);
-  return JSON.parse(marked + text.slice(at),
-    (_, v) => (typeof v === "string" && v.startsWith(MARK) ? values[v.slice(MARK.length)] : v));
+  return JSON.parse(marked + text.slice(at), (_, v) => (Array.isArray(v) && v[0] === Infinity ? values[v[1]] : v));
 }
 
 function numberOf(token) {

@@ -1,12 +1,22 @@
-"""A client of Quorate's HTTP API, for Python 3.9 or later. Copy this file into your program."""
+"""A client of Quorate's HTTP API, blocking or for asyncio, for Python 3.9 or later. It needs no other file."""
 # SPDX-License-Identifier: Apache-2.0
 
 from __future__ import annotations
 
+import abc
+import asyncio
+import concurrent.futures
 import contextlib
+import contextvars
 import dataclasses
+import datetime
+import decimal
+import enum
+import functools
 import http.client
+import inspect
 import json
+import logging
 import math
 import os
 import random
@@ -18,18 +28,104 @@ import threading
 import time
 import urllib.parse
 import uuid
-from typing import Any, Callable, Iterable, Iterator
+import warnings
+from collections.abc import (AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Iterable,
+                             Iterator, Mapping, Sequence, Set)
+from typing import (Any, ContextManager, Generic, Literal, NamedTuple, Optional, Protocol, TypedDict, TypeVar,
+                    Union, cast)
 
 NO_STREAM, ANY, STREAM_EXISTS = -1, -2, -4  # expected versions other than a stream's last version
 
 Json = dict[str, Any]
 
-_PASSING = (429, 503, 504)
-# The store looks for an append's ids before it reports these, so no earlier try was written.
-_CONFLICTS = ("wrong_expected_version", "condition_failed", "event_id_conflict")
-_MAX_DEPTH, _MAX_DIGITS = 200, 4300  # beyond these, a value is a RawJson
-# Skips to the next bracket that is not in a string.
-_BRACKET = re.compile(r'[^][{}"]*(?:"[^"\\]*(?:\\.[^"\\]*)*"?[^][{}"]*)*(.?)', re.DOTALL)
+_T = TypeVar("_T")
+_S = TypeVar("_S")  # the state of a decision
+_New = TypeVar("_New", bound=Mapping[str, Any])  # an event to append
+_E = TypeVar("_E", bound=Mapping[str, Any])  # a stored event
+
+_log = logging.getLogger("quorate")
+
+
+# Types
+
+
+class Envelope(TypedDict, total=False):
+    """The fields of an event besides type and data. Derive a class from it for each of your types."""
+
+    id: str
+    stream: str
+    metadata: Json
+    tags: list[str]
+    data_base64: str
+    time: str
+    # These are set by the store.
+    version: int
+    position: int
+    incarnation: int
+    # These are set by consume.
+    store: str
+    attempt: int
+    due: str
+
+
+class Event(Envelope, total=False):
+    """An event of any type."""
+
+    type: str
+    data: Any
+
+
+class Erasure(Envelope):
+    """Says that a stream (stream is the SHA-256 of its name) or a whole store is erased. Its position is 0."""
+
+    type: Literal["$erased", "$dropped"]
+
+
+class Appended(TypedDict):
+    first_version: int
+    version: int
+    first_position: int
+    position: int
+    duplicate: bool
+    ids: list[str]
+
+
+class QueryItem(TypedDict, total=False):
+    types: Sequence[str]
+    type_prefixes: Sequence[str]
+    tags: Sequence[str]
+    stream_prefixes: Sequence[str]
+
+
+class Query(TypedDict, total=False):
+    """Selects the events that match any of the items."""
+
+    items: Sequence[QueryItem]
+    all: bool
+
+
+class SubscriptionConfig(TypedDict, total=False):
+    query: Query
+    from_time: Union[str, datetime.datetime]
+    after: int
+    from_end: bool
+    ack_wait_ms: int
+    max_in_flight: int
+    max_attempts: int
+    backoff_ms: int
+    max_backoff_ms: int
+    ordered: bool
+    description: str
+
+
+@dataclasses.dataclass(frozen=True)
+class Decided(Generic[_S]):
+    """The result of update or decide."""
+
+    state: _S  # of update: with the new events; of decide: without them
+    events: list[Json]  # those that were appended, with their ids
+    position: int  # a read model that has reached it has the decision and its causes
+    version: int | None = None  # of update: the stream's
 
 
 @dataclasses.dataclass(frozen=True)
@@ -55,63 +151,92 @@ class QuorateError(Exception):
         return f"{self.name}: {self.description}"
 
 
+class Verdict(Exception):
+    """What a handler returns, or raises, in place of an acknowledgement."""
+
+    def __init__(self, nack: Json) -> None:
+        super().__init__(nack)
+        self._nack = nack
+
+
+def later(delay: float | datetime.timedelta) -> Verdict:
+    """Return this from a handler to get the event again after so many seconds, for up to 90 days."""
+    seconds = delay.total_seconds() if isinstance(delay, datetime.timedelta) else delay
+    if not seconds <= 90 * 86400:
+        raise ValueError(f"later takes seconds or a timedelta, for up to 90 days; it got {delay!r}")
+    return Verdict({"later_ms": math.ceil(max(seconds, 0) * 1000)})
+
+
+def park(reason: str) -> Verdict:
+    """Return this from a handler to set the event aside, until an operator replays it."""
+    return Verdict({"park": True, "reason": _reason(str(reason))})
+
+
 class Stop(threading.Event):
-    """Ends follow and consume when another thread calls set(), also while they wait."""
+    """Ends the blocking client's follow and consume when another thread calls set(), also while they wait."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._sockets: set[socket.socket] = set()
+        self._callbacks: set[Callable[[], object]] = set()
 
     def set(self) -> None:
         super().set()
-        for sock in self._sockets.copy():
+        for callback in self._callbacks.copy():
             with contextlib.suppress(OSError):
-                socket.socket.shutdown(sock, socket.SHUT_RDWR)  # below TLS, which is being read
+                callback()
 
     @contextlib.contextmanager
-    def _watching(self, sock: socket.socket) -> Iterator[None]:
-        self._sockets.add(sock)
+    def _calling(self, callback: Callable[[], object]) -> Iterator[None]:
+        self._callbacks.add(callback)
         try:
             if self.is_set():
-                raise _failure(504, "no_answer", "stopped")
+                callback()
             yield
-        except (OSError, http.client.HTTPException) as cause:
-            raise _failure(504, "no_answer", repr(cause)) from cause
         finally:
-            self._sockets.discard(sock)
+            self._callbacks.discard(callback)
 
 
-class _Tries:
-    """What the tries of one request have in common."""
+@dataclasses.dataclass(frozen=True)
+class Operation:
+    """What a span stands for."""
 
-    def __init__(self, deadline: float, stop: Stop | None) -> None:
-        self.deadline, self.stop = deadline, stop or Stop()
-        self.failures, self.renewed, self.node = 0, False, 0
-        self.token: str | None = None
+    kind: Literal["append", "read", "process"]
+    store: str
+    events: int = 0
+    subscription: str | None = None
+    cause: Mapping[str, str] | None = None  # traceparent and tracestate of the event that is processed
+    continues: bool = False  # the span may be a child of its cause
 
 
-class Quorate:
-    """A client that threads may share. It uses the first URL until that node fails.
+Trace = Callable[[Operation], ContextManager[Optional[Mapping[str, str]]]]  # gives the headers of the trace
+OnError = Callable[[Exception, Optional[Event]], object]
 
-    A token function is called for the first request, and again after a 401. Times are in seconds:
-    timeout is for a request with all its tries, try_timeout for the first try of one that is safe
-    to repeat, and after silence follow takes a connection for dead. on_retry is for your log.
-    """
 
-    def __init__(self, urls: Iterable[str], token: str | Callable[[], str] | None = None, *,
+# Clients
+
+
+class _Client:
+    _io_class: Callable[[_Nodes], _Io]
+
+    def __init__(self, urls: Iterable[str], token: str | Callable[[], str | Awaitable[str]] | None = None, *,
                  timeout: float = 30, try_timeout: float = 3, silence: float = 45,
-                 on_retry: Callable[[QuorateError, str], object] | None = None) -> None:
-        self._urls = [urllib.parse.urlsplit(url.strip().rstrip("/")) for url in urls]
-        if not self._urls or any(u.scheme not in ("http", "https") or not u.hostname for u in self._urls):
-            raise ValueError("urls must be a list of at least one HTTP URL")
-        self._renew, self._token = (token, None) if callable(token) else (None, token)
-        self._timeout, self._try_timeout, self._silence = timeout, try_timeout, silence
-        self._on_retry, self._node = on_retry, 0
-        self._lock, self._token_lock = threading.Lock(), threading.Lock()
-        # By process and node: after a fork, a child must not use its parent's connections.
-        self._idle: dict[tuple[int, int], list[http.client.HTTPConnection]] = {}
+                 on_retry: Callable[[QuorateError, str], object] | None = None, trace: Trace | None = None,
+                 decimals: bool = False) -> None:
+        """The client uses the first URL until that node fails. A text may have several, with commas.
 
-    def __enter__(self) -> Quorate:
+        A token function is called for the first request, and again after a 401. Times are in seconds:
+        timeout is for a request with all its tries, try_timeout for the first try of one that is safe
+        to repeat, and after silence follow takes a connection for dead. on_retry is for your log. With
+        decimals, numbers with a fraction are read as Decimal.
+        """
+        self._nodes = _Nodes(urls, token, timeout, try_timeout, silence, on_retry, trace, decimals)
+        self._nodes.io = type(self)._io_class(self._nodes)
+
+
+class _Blocking(_Client, Generic[_New, _E]):
+    _io_class = staticmethod(lambda nodes: _BlockingIo(nodes))
+
+    def __enter__(self: _T) -> _T:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -119,212 +244,1000 @@ class Quorate:
 
     def close(self) -> None:
         """Closes the idle connections."""
-        with self._lock:
-            for connections in self._idle.values():
-                while connections:
-                    connections.pop().close()
+        self._nodes.io.close()
 
-    def append(self, store: str, stream: str, events: Iterable[Json], expected_version: int = ANY,
-               *, conditions: Iterable[Json] = ()) -> Json:
+    def append(self, store: str, stream: str, events: Iterable[_New], expected_version: int = ANY,
+               *, conditions: Iterable[Mapping[str, Any]] = ()) -> Appended:
         """Appends atomically. Events without an id get one, so that retries never write twice."""
-        if not isinstance(expected_version, int):
-            raise _failure(400, "bad_request", f"the expected version is {expected_version!r}; give an integer, or ANY")
-        events = [{**event, "id": event.get("id") or uuid.uuid4().hex} for event in events]
-        body = {"events": events, "expected_version": expected_version, "conditions": list(conditions)}
-        try:
-            reply = self._call(_subject(store, f"write.append.{_name('stream', stream)}"), body, "repeat")
-        except QuorateError as error:
-            error.events = events
-            raise
-        return {**reply, "ids": [event["id"] for event in events]}
+        return _run(_append(self._nodes, store, stream, events, expected_version, conditions))
 
-    def read(self, store: str, stream: str | None = None, **fields: Any) -> Iterator[Json]:
+    def read(self, store: str, stream: str | None = cast(None, ...), **fields: Any) -> Generator[_E, None, None]:
         """Yields the events of a stream or of the store, one page after the other.
 
         The fields are those of the request, such as query, after, from_, and a page's limit.
         """
-        subject, fields = _selection(store, stream, fields)
-        while True:
-            page = self._call(subject, fields, "read")
-            for event in page.get("events") or ():
-                yield {**event, "incarnation": page["incarnation"]}
-            if page.get("end"):
-                return
-            fields["after" if stream is None else "from"] = page["next"]
-            fields["incarnation"] = page["incarnation"]
+        return _iterate(_read(self._nodes, *_selection(store, stream, fields)))
 
-    def follow(self, store: str, stream: str | None = None, *, stop: Stop | None = None,
-               **fields: Any) -> Iterator[Json]:
+    def follow(self, store: str, stream: str | None = cast(None, ...), *, stop: Stop | None = None,
+               **fields: Any) -> Generator[_E, None, None]:
         """Yields past events and then new ones, until you leave the loop or stop is set."""
-        subject, fields = _selection(store, stream, fields)
-        tries, body, headers = _Tries(math.inf, stop), _encode(fields), {"Accept": "text/event-stream"}
-        while not tries.stop.is_set():
-            self._choose(tries)
-            try:
-                with self._post(tries, subject, body, headers, self._silence) as response:
-                    if response.status != 200 or response.headers.get_content_type() != "text/event-stream":
-                        raise _refusal(response, _decode(response.read()))
-                    tries.renewed = False
-                    for message in _messages(response):
-                        if tries.stop.is_set():
-                            return
-                        if message.get(b"event") == b"error":
-                            raise _refusal(response, _decode(message.get(b"data", b"")))
-                        if b"id" in message:
-                            headers["Last-Event-ID"] = message[b"id"].decode()
-                        if b"data" in message:
-                            tries.failures = 0
-                            incarnation = int(message[b"id"].split(b"-")[0])
-                            yield {**loads(message[b"data"].decode()), "incarnation": incarnation}
-                    raise _failure(504, "no_answer", "the node ended the stream")
-            except QuorateError as error:
-                if not self._retry(tries, error) and not tries.stop.is_set():
-                    raise
+        return _iterate(self._nodes.follow(*_selection(store, stream, fields), stop or Stop()))
 
-    def consume(self, store: str, subscription: str, handler: Callable[[Json], object], *,
-                limit: int = 10, stop: Stop | None = None) -> None:
-        """Calls the handler for each event of a subscription, until stop is set.
+    def update(self, store: str, stream: str, *, initial: Callable[[], _S], evolve: Callable[[_S, _E], _S],
+               decide: Callable[[_S], Iterable[_New]], attempts: int = 30) -> Decided[_S]:
+        """Folds a stream, decides, and appends. If another client has written meanwhile, it decides again.
 
-        An event is acknowledged when the handler returns, and delivered again when it raises.
+        The functions may be called several times, and must have no side effects.
         """
-        def subject(verb: str) -> str:
-            return _subject(store, f"write.subscription.{verb}.{_name('subscription', subscription)}")
+        return _run(_StreamFold(self._nodes, store, initial, evolve, decide, attempts).update(stream))
 
-        def settle(verb: str, kind: str = "repeat", **body: Any) -> None:
-            try:
-                self._call(subject(verb), {"id": batch["id"], **body}, kind)
-            except QuorateError as error:
-                if error.code not in _PASSING:  # after an outage the event is delivered again
-                    raise
+    def decide(self, store: str, *, query: Query, initial: Callable[[], _S], evolve: Callable[[_S, _E], _S],
+               decide: Callable[[_S], Iterable[_New]], stream: str | None = None, attempts: int = 30) -> Decided[_S]:
+        """Like update, for the events that a query selects. New events that name no stream go to stream."""
+        return _run(_QueryFold(self._nodes, store, initial, evolve, decide, attempts).update(query, stream))
 
-        stop = stop or Stop()
-        while not stop.is_set():
-            try:
-                batch = self._call(subject("fetch"), {"limit": limit, "wait_ms": 10000}, "read", stop, math.inf)
-            except QuorateError:
-                if stop.is_set():
-                    return
-                raise
-            events = batch.get("events") or []
-            while events and not stop.is_set():
-                event = events.pop(0)
-                positions, attempts = [event["position"]], [event["attempt"]]
-                try:
-                    handler(event)
-                except Exception as error:
-                    reason = f"{type(error).__name__}: {error}".encode(errors="replace")[:256]
-                    settle("nack", positions=positions, attempts=attempts, reason=reason.decode(errors="ignore"))
-                else:
-                    settle("ack", positions=positions)
-            if events:
-                settle("nack", "once", positions=[e["position"] for e in events],
-                       attempts=[e["attempt"] for e in events], unseen=True)
+    def consume(self, store: str, subscription: str, handler: Callable[[_E], object], *, limit: int = 10,
+                stop: Stop | None = None, create: SubscriptionConfig | None = None, erasures: bool = False,
+                concurrency: int = 8, on_error: OnError | None = None) -> None:
+        """Calls the handler for each event of a subscription, in a store or a pattern, until stop is set.
 
-    def request(self, subject: str, body: Json | None = None) -> Json:
+        An event is acknowledged when the handler returns anything but later() or park(), and is delivered
+        again after a pause when it raises. Several stores of a pattern are handled at once, in threads;
+        with concurrency=1 the handler runs in this one. on_error replaces the log.
+        """
+        if inspect.iscoroutinefunction(handler):
+            raise TypeError(_NEEDS_ASYNC)
+        consumer = _Consumer(self._nodes, store, subscription, handler, limit, create, erasures, concurrency, on_error)
+        with (stop or Stop())._calling(consumer.stop.set):
+            _run(consumer.run())
+
+    def request(self, subject: str, body: Mapping[str, Any] | None = None) -> Json:
         """Sends any request, such as "orders.read.info". A write is repeated only if it had no effect."""
-        return self._call(subject, body or {}, "read" if subject.split(".")[1:2] == ["read"] else "once")
+        return _run(_request(self._nodes, subject, body))
 
-    def _call(self, subject: str, fields: Json, kind: str, stop: Stop | None = None,
-              timeout: float | None = None) -> Json:
-        """kind is "read", "repeat" for a write that is safe to repeat, or "once"."""
-        body, wait = _encode(fields), fields.get("wait_ms", 0) / 1000
-        tries = _Tries(time.monotonic() + (timeout or self._timeout) + wait, stop)
-        patience, unknown = self._timeout if kind == "once" else self._try_timeout, False
+
+class _Async(_Client, Generic[_New, _E]):
+    _io_class = staticmethod(lambda nodes: _AsyncIo(nodes))
+
+    async def __aenter__(self: _T) -> _T:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def aclose(self) -> None:
+        """Closes the idle connections."""
+        self._nodes.io.close()
+        await asyncio.sleep(0)  # in which the loop closes their sockets
+
+    async def append(self, store: str, stream: str, events: Iterable[_New], expected_version: int = ANY,
+                     *, conditions: Iterable[Mapping[str, Any]] = ()) -> Appended:
+        """As Quorate.append. If it is cancelled, the events may or may not be written."""
+        return await _append(self._nodes, store, stream, events, expected_version, conditions)
+
+    def read(self, store: str, stream: str | None = cast(None, ...), **fields: Any) -> AsyncGenerator[_E, None]:
+        """As Quorate.read."""
+        return _read(self._nodes, *_selection(store, stream, fields))
+
+    def follow(self, store: str, stream: str | None = cast(None, ...), **fields: Any) -> AsyncGenerator[_E, None]:
+        """Yields past events and then new ones, until you leave the loop or the task is cancelled."""
+        return self._nodes.follow(*_selection(store, stream, fields), Stop())
+
+    async def update(self, store: str, stream: str, *, initial: Callable[[], _S], evolve: Callable[[_S, _E], _S],
+                     decide: Callable[[_S], Iterable[_New] | Awaitable[Iterable[_New]]],
+                     attempts: int = 30) -> Decided[_S]:
+        """As Quorate.update."""
+        return await _StreamFold(self._nodes, store, initial, evolve, decide, attempts).update(stream)
+
+    async def decide(self, store: str, *, query: Query, initial: Callable[[], _S], evolve: Callable[[_S, _E], _S],
+                     decide: Callable[[_S], Iterable[_New] | Awaitable[Iterable[_New]]], stream: str | None = None,
+                     attempts: int = 30) -> Decided[_S]:
+        """As Quorate.decide."""
+        return await _QueryFold(self._nodes, store, initial, evolve, decide, attempts).update(query, stream)
+
+    async def consume(self, store: str, subscription: str, handler: Callable[[_E], object], *, limit: int = 10,
+                      create: SubscriptionConfig | None = None, erasures: bool = False, concurrency: int = 8,
+                      on_error: OnError | None = None) -> None:
+        """As Quorate.consume, until the task is cancelled. The handler's result is awaited.
+
+        Cancelling also cancels the handlers that are running, and gives their events back.
+        """
+        await _Consumer(self._nodes, store, subscription, handler, limit, create, erasures, concurrency, on_error).run()
+
+    async def request(self, subject: str, body: Mapping[str, Any] | None = None) -> Json:
+        """As Quorate.request."""
+        return await _request(self._nodes, subject, body)
+
+
+class Quorate(_Blocking[Mapping[str, Any], Event]):
+    """A blocking client. Threads may share it, and it survives a fork."""
+
+
+class AsyncQuorate(_Async[Mapping[str, Any], Event]):
+    """A client for asyncio. Cancelling a task ends its request."""
+
+
+class TypedQuorate(_Blocking[_E, _E]):
+    """Quorate, for a type checker: TypedQuorate[Placed | Paid](urls), with classes derived from Envelope."""
+
+
+class TypedAsyncQuorate(_Async[_E, _E]):
+    """AsyncQuorate, for a type checker, like TypedQuorate."""
+
+
+# Both clients share all that follows, down to _Io. The blocking client's _Io never suspends a coroutine, so it can
+# run one without an event loop.
+
+_NEEDS_ASYNC = "the blocking client cannot await a function's result; use AsyncQuorate"
+
+
+def _run(coroutine: Coroutine[Any, Any, _T]) -> _T:
+    try:
+        coroutine.send(None)
+    except StopIteration as done:
+        return cast(_T, done.value)
+    raise AssertionError("a blocking call was suspended")
+
+
+def _iterate(items: AsyncGenerator[_T, None]) -> Generator[_T, None, None]:
+    try:
+        while True:
+            try:
+                item = _run(cast("Coroutine[Any, Any, _T]", items.__anext__()))
+            except StopAsyncIteration:
+                return
+            yield item
+    finally:
+        _run(cast("Coroutine[Any, Any, None]", items.aclose()))
+
+
+# Arguments
+
+
+class _Route(NamedTuple):
+    store: str
+    subject: str
+    path: str
+
+
+_STORE = re.compile(r"[A-Za-z0-9_-]{1,64}")
+_SURROGATE = re.compile("[\ud800-\udfff]")
+_CHANGED_BY_PROXIES = re.compile(r"[\0- %?#;\\+]|/[/.]|[/.]\Z")
+
+
+def _name(what: str, name: object) -> str:
+    if isinstance(name, enum.Enum):
+        name = name.value
+    if isinstance(name, uuid.UUID):
+        name = str(name)
+    if not isinstance(name, str):
+        raise _failure(400, "bad_name", f"the {what} name is {name!r}; it must be a string")
+    if not name or _SURROGATE.search(name):
+        raise _failure(400, "bad_name", f"the {what} name is empty, or has half of a surrogate pair")
+    return str.__str__(name)  # a subclass may format itself otherwise
+
+
+def _route(store: str, verb: str, name: str | None = None) -> _Route:
+    """A proxy may normalize a path, so a name that it could change travels as a parameter.
+
+    Other names stay in the path, where nodes of 0.4.0 understand them too.
+    """
+    store = _name("store", store)
+    if not _STORE.fullmatch(store):
+        raise _failure(400, "bad_name", f"the store name {store!r} is not 1 to 64 letters, digits, _ or -")
+    subject = f"{store}.{verb}"
+    if name is None:
+        return _Route(store, subject, subject)
+    joint = "?name=" if _CHANGED_BY_PROXIES.search(name) else "."
+    return _Route(store, f"{subject}.{name}", subject + joint + urllib.parse.quote(name, safe=""))
+
+
+def _selection(store: str, stream: object, fields: Json) -> tuple[_Route, Json]:
+    fields = {name.rstrip("_"): value for name, value in fields.items() if value is not None}
+    if fields.get("snapshot") or "snapshot_at" in fields:
+        raise _bad_request("read and follow yield only events, so they would drop the snapshot; use request for it")
+    if stream is None:
+        warnings.warn("the stream of a read is None, so it reads all streams; leave it out if you mean that", stacklevel=3)
+    elif stream is not ...:
+        return _route(store, "read.stream", _name("stream", stream)), fields
+    return _route(store, "read.query" if "query" in fields else "read.all"), fields
+
+
+def _objects(what: str, items: object) -> list[Mapping[str, Any]]:
+    listed = list(items) if isinstance(items, Iterable) and not isinstance(items, (Mapping, str)) else [None]
+    if not all(isinstance(item, Mapping) for item in listed):
+        raise _bad_request(f"{what} must be a list of dicts; [] has none")
+    return cast("list[Mapping[str, Any]]", listed)
+
+
+def _with_ids(events: object) -> list[Json]:
+    def id_of(given: object) -> object:
+        return os.urandom(16).hex() if given in (None, "") else str(given) if isinstance(given, uuid.UUID) else given
+
+    return [{**event, "id": id_of(event.get("id"))} for event in _objects("events", events)]
+
+
+def _positive(name: str, value: int) -> int:
+    if not isinstance(value, int) or value < 1:
+        raise ValueError(f"{name} must be 1 or more")
+    return value
+
+
+# Calls
+
+
+async def _append(nodes: _Nodes, store: str, stream: str, events: object, expected: int, conditions: object) -> Appended:
+    if not isinstance(expected, int) or isinstance(expected, bool):
+        raise _bad_request(f"the expected version is {expected!r}; give an integer, or ANY")
+    route = _route(store, "write.append", _name("stream", stream))
+    listed = _objects("conditions", conditions) if conditions != () else []
+    return await _write(nodes, route, _with_ids(events), expected_version=expected, conditions=listed)
+
+
+async def _write(nodes: _Nodes, route: _Route, events: list[Json], **fields: object) -> Appended:
+    try:
+        with nodes.trace(Operation("append", route.store, len(events))) if nodes.trace else _NO_SPAN as headers:
+            reply = await nodes.call(route, {"events": events, **fields}, "repeat", headers=headers)
+    except QuorateError as error:
+        error.events = events
+        raise
+    reply["ids"] = [event["id"] for event in events]
+    return cast(Appended, reply)
+
+
+async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[Any, None]:
+    while True:
+        page = await nodes.page(route, fields)
+        for event in page.get("events") or ():
+            yield {**event, "incarnation": page["incarnation"]}
+        if page.get("end"):
+            return
+        fields["from" if route.subject.split(".")[2] == "stream" else "after"] = page["next"]
+        fields["incarnation"] = page["incarnation"]
+
+
+async def _request(nodes: _Nodes, subject: str, body: Mapping[str, Any] | None) -> Json:
+    store, *tokens = _name("subject", subject).split(".")
+    split = 3 if tokens[:2] == ["write", "subscription"] else 2
+    verb, name = ".".join(tokens[:split]), _name("last", ".".join(tokens[split:])) if tokens[split:] else None
+    if not re.fullmatch(r"[A-Za-z0-9_.-]*", verb):
+        raise _failure(400, "bad_subject", f"{verb!r} is no verb")
+    appends = verb in ("write.append", "write.appends")
+    with nodes.trace(Operation("append", store)) if nodes.trace and appends else _NO_SPAN as headers:
+        kind: _Kind = "read" if tokens[:1] == ["read"] else "once"
+        return await nodes.call(_route(store, verb, name), body or {}, kind, headers=headers)
+
+
+# Decisions
+
+_PAGE, _RESTARTS = 1000, 10
+
+
+class _Fold(abc.ABC, Generic[_S]):
+    """The state that a decision is based on."""
+
+    route: _Route
+    state: _S
+
+    def __init__(self, nodes: _Nodes, store: str, initial: Callable[[], _S], evolve: Callable[[_S, Any], _S],
+                 decide: Callable[[_S], object], attempts: int) -> None:
+        if not all(map(callable, (initial, evolve, decide))):
+            raise TypeError("initial, evolve and decide must be functions")
+        self.nodes, self.store, self.attempts = nodes, store, _positive("attempts", attempts)
+        self._initial, self._evolve, self._decide = initial, evolve, decide
+        self.version, self.position, self.incarnation = NO_STREAM, 0, 0
+
+    @abc.abstractmethod
+    async def read(self) -> bool:
+        """Folds the new events. Returns False if the state has events that are gone."""
+
+    async def restart(self) -> None:
+        self.state = await self.nodes.io.result(self._initial())
+        self.version, self.position, self.incarnation = NO_STREAM, 0, 0
+
+    async def evolve(self, event: Json) -> None:
+        self.state = await self.nodes.io.result(self._evolve(self.state, event))
+
+    async def page(self, fields: Json) -> Json:
+        page = await self.nodes.page(self.route, {**fields, "limit": _PAGE, "incarnation": self.incarnation})
+        self.incarnation = page["incarnation"]
+        return page
+
+    async def catch_up(self) -> None:
+        for _ in range(_RESTARTS):
+            if await self.read():
+                return
+            await self.restart()
+        raise _failure(409, "position_unknown",
+                       f"{self.route.subject}: events were removed while they were read, {_RESTARTS} times")
+
+    async def decide(self, conflict: str,
+                     append: Callable[[list[Json]], Awaitable[Appended]]) -> tuple[list[Json], Appended | None]:
+        await self.restart()
+        attempt = 1
+        while True:
+            await self.catch_up()
+            events = _with_ids(await self.nodes.io.result(self._decide(self.state)))
+            try:
+                return events, await append(events) if events else None
+            except QuorateError as error:
+                if error.name != conflict or attempt == self.attempts:
+                    raise
+            attempt += 1
+            await self.nodes.io.sleep(_jitter.random() * 2 ** min(attempt, 9) / 1000, None)
+
+
+class _StreamFold(_Fold[_S]):
+    async def update(self, stream: str) -> Decided[_S]:
+        stream = _name("stream", stream)
+        self.route, route = _route(self.store, "read.stream", stream), _route(self.store, "write.append", stream)
+        events, reply = await self.decide(
+            "wrong_expected_version", lambda events: _write(self.nodes, route, events, expected_version=self.version))
+        if reply:
+            await self.advance(stream, events, reply)
+        return Decided(self.state, events, self.position, self.version)
+
+    async def read(self) -> bool:
+        start = max(self.version, 0)  # the last known event; if it is gone, so are others that the state includes
+        while True:
+            try:
+                page = await self.page({"from": start})
+            except QuorateError as error:
+                if error.name not in ("stream_not_found", "position_unknown"):
+                    raise
+                return error.name == "stream_not_found" and self.version == NO_STREAM
+            events = page.get("events") or []
+            if self.version != NO_STREAM and not (events and events[0]["version"] == start):
+                return False
+            for event in events:
+                version, position = event["version"], event["position"]
+                if version > self.version:
+                    await self.evolve(event)
+                    self.version, self.position = version, position
+            if page.get("end"):
+                self.version = max(self.version, page.get("last_version", NO_STREAM))  # its last events may be gone
+                return True
+            start = page["next"]
+
+    async def advance(self, stream: str, events: list[Json], reply: Appended) -> None:
+        """Folds the events that were just appended, as a read would return them."""
+        if reply.get("duplicate") and reply["version"] <= self.version:  # a repeated command
+            return
+        if reply.get("duplicate") and reply["first_version"] != self.version + 1:
+            return await self.catch_up()
+        now = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+        for i, event in enumerate(loads(dumps(events), decimals=self.nodes.decimals)):
+            await self.evolve({**event, "time": event.get("time") or now, "stream": stream,
+                               "version": reply["first_version"] + i, "position": reply["first_position"] + i})
+        self.version, self.position = reply["version"], reply["position"]
+
+
+class _QueryFold(_Fold[_S]):
+    async def update(self, query: Query, stream: str | None) -> Decided[_S]:
+        if not query:
+            raise TypeError("decide needs a query, which selects the events that the decision depends on")
+        self.route, self.query = _route(self.store, "read.query"), query
+
+        async def append(events: list[Json]) -> Appended:
+            for event in events:
+                event["stream"] = _name("stream", event.get("stream", stream))
+            conditions = [{"query": query, "after": self.position}]
+            return await _write(self.nodes, _route(self.store, "write.append"), events, conditions=conditions)
+
+        events, reply = await self.decide("condition_failed", append)
+        return Decided(self.state, events, max(self.position, reply["position"] if reply else 0))
+
+    async def read(self) -> bool:
+        while True:
+            try:
+                page = await self.page({"query": self.query, "after": self.position})
+            except QuorateError as error:
+                if error.name == "position_unknown":
+                    return False
+                raise
+            for event in page.get("events") or ():
+                await self.evolve(event)
+            self.position = page.get("scanned", page["next"])
+            if page.get("end"):
+                return True
+
+
+# Consumers
+
+_SLOW = 1.0  # after so many seconds, the other stores are fetched without one that is still being handled
+_LONGEST_NACK_MS, _TRACE_LIFE = 3600_000, 300
+# What an update must send to restore the default of each setting.
+_SETTINGS: Json = {"query": {"all": True}, "ack_wait_ms": 0, "max_in_flight": 0, "max_attempts": 0, "backoff_ms": 0,
+                   "max_backoff_ms": 0, "ordered": False, "description": ""}
+
+
+class _Delivery(NamedTuple):
+    event: Json  # the handler may change it
+    store: str
+    position: int
+    attempt: int
+    receipt: str
+    sender: Json  # the subscription's id and the store's incarnation
+    stale: float  # from then on it is given back, lest its handler run after its deadline
+
+
+class _Unhandled(TypeError):
+    """Calling the handler has not run it."""
+
+
+class _Consumer:
+    """One call of consume. Each store's events of a fetch are handled in order, in a lane."""
+
+    def __init__(self, nodes: _Nodes, stores: str, name: str, handler: Callable[[Any], object], limit: int,
+                 create: Mapping[str, Any] | None, erasures: bool, concurrency: int, on_error: OnError | None) -> None:
+        if not callable(handler):
+            raise TypeError("consume needs a function that handles an event")
+        for key in set(create or ()) - set(SubscriptionConfig.__annotations__):
+            raise TypeError(f"create has no option {key}; it has: {' '.join(SubscriptionConfig.__annotations__)}")
+        self.nodes, self.stores, self.name = nodes, _name("store", stores), _name("subscription", name)
+        self.handler, self.limit, self.create, self.erasures = handler, limit, create, erasures
+        self.pattern = "*" in self.stores
+        self.any_node = self.pattern or erasures  # the verbs of the cluster, and not those of the store
+        self.concurrency = _positive("concurrency", concurrency) if self.pattern else 1
+        self.on_error: Callable[[Exception, Any], object] = on_error or self.log
+        self.stop, self.problems = Stop(), set[str]()
+        self.lanes = nodes.io.lanes(self.concurrency)
+
+    def log(self, error: Exception, event: Json | None) -> None:
+        if event:
+            _log.warning("%s, event %s of %s", self.name, event.get("position"), event.get("store"), exc_info=error)
+        else:
+            _log.warning("%s: %s", self.name, error)
+
+    async def report(self, error: Exception, event: Json | None = None) -> None:
+        await self.nodes.io.result(self.on_error(error, event))
+
+    async def run(self) -> None:
+        prepared = self.any_node or self.create is None
+        try:
+            while not self.stop.is_set():
+                try:
+                    if not prepared:
+                        await self.prepare(self.create or {})
+                    prepared = True
+                    batch = await self.fetch()
+                except QuorateError as error:
+                    if self.stop.is_set():
+                        break
+                    if error.code not in _PASSING:
+                        raise
+                    await self.report(error)
+                    await self.nodes.io.sleep(max(error.details.get("retry_after_ms", 0) / 1000, _SLOW), self.stop)
+                else:
+                    await self.handle_batch(batch)
+        finally:
+            self.stop.set()
+            await self.lanes.close()
+
+    async def call(self, verb: str, body: Mapping[str, Any], kind: _Kind, stop: Stop | None = None) -> Json:
+        route = (_route("cluster", f"write.{verb}", self.name) if self.any_node
+                 else _route(self.stores, f"write.subscription.{verb}", self.name))
+        return await self.nodes.call(route, body, kind, stop)
+
+    async def prepare(self, config: Mapping[str, Any]) -> None:
+        try:
+            await self.call("create", config, "repeat", self.stop)
+        except QuorateError as error:
+            if error.name != "subscription_exists":
+                raise
+            await self.call("update", {key: config.get(key) or unset for key, unset in _SETTINGS.items()}, "repeat", self.stop)
+
+    async def fetch(self) -> Json:
+        busy = self.lanes.busy()
+        request: Json = {"limit": self.limit, "wait_ms": 250 if busy else 10_000}
+        if self.any_node:
+            request.update({"stores": self.stores, "erasures": self.erasures, "config": self.create, "except": busy,
+                            "only_existing": not self.pattern and self.create is None})
+        return await self.call("fetch", request, "read", self.stop)
+
+    async def handle_batch(self, batch: Json) -> None:
+        by_store: dict[str, list[_Delivery]] = {}
+        sender, fetched = {key: batch[key] for key in ("id", "incarnation") if key in batch}, time.monotonic()
+        for fields in batch.get("events") or ():
+            event: Json = {"store": self.stores, "incarnation": batch.get("incarnation"), **fields}
+            receipt, wait_ms = event.pop("receipt", ""), event.pop("ack_wait_ms", batch.get("ack_wait_ms"))
+            stale = fetched + wait_ms / 2000 if wait_ms and by_store else math.inf
+            by_store.setdefault(event["store"], []).append(
+                _Delivery(event, event["store"], event["position"], event["attempt"], receipt, sender, stale))
+        problems = {stuck["store"]: stuck["error"] for stuck in batch.get("stuck_stores") or ()}
+        if batch.get("unregistered"):
+            problems[""] = batch["unregistered"]
+        before, self.problems = self.problems, set(problems)
+        for store in sorted(self.problems - before):
+            await self.report(_error_of_store(store, problems[store]))
+        await self.lanes.start({store: functools.partial(self.lane, each) for store, each in by_store.items()})
+
+    async def lane(self, deliveries: list[_Delivery], turn: Callable[[], Awaitable[object]]) -> None:
+        try:
+            await turn()
+            taken = True
+            while taken and deliveries and not self.stop.is_set() and time.monotonic() < deliveries[0].stale:
+                nack, error = await self.handle(deliveries[0])
+                done = deliveries.pop(0)
+                taken = await self.nodes.io.finish(self.settle([done], nack))
+                if error:
+                    await self.report(error, done.event)
+        except BaseException:
+            self.stop.set()
+            raise
+        finally:
+            if deliveries:
+                await self.nodes.io.finish(self.settle(deliveries, {"unseen": True}))
+
+    async def handle(self, delivery: _Delivery) -> tuple[Json | None, Exception | None]:
+        """Calls the handler. Returns the fields of a nack, or None for an ack, and the handler's error."""
+        trace, result = self.nodes.trace, None
+        try:
+            with trace(_processing(delivery.event, self.name)) if trace else _NO_SPAN:
+                try:
+                    result = await self.nodes.io.result(self.handler(delivery.event))
+                except Verdict as verdict:
+                    result = verdict
+                if inspect.isgenerator(result) or inspect.isasyncgen(result):
+                    raise _Unhandled("the handler is a generator, so calling it handles nothing")
+                if isinstance(result, Verdict) and "park" in result._nack and not delivery.position:
+                    raise ValueError(f"the notice of an erasure cannot be parked: {result._nack['reason']}")
+        except _Unhandled:
+            raise
+        except Exception as error:
+            return {"reason": _reason(f"{type(error).__name__}: {error}"), **await self.pause(delivery)}, error
+        if not isinstance(result, Verdict):
+            return None, None
+        if not delivery.position:  # the notice of an erasure can only be delayed
+            return {"delay_ms": min(result._nack["later_ms"], _LONGEST_NACK_MS)}, None
+        return result._nack, None
+
+    async def pause(self, delivery: _Delivery) -> Json:
+        """Returns the delay after a failed attempt, unless the subscription has a backoff of its own."""
+        config = self.create
+        if config is None:
+            with contextlib.suppress(QuorateError):
+                route = _route(delivery.store, "read.subscription", self.name)
+                config = (await self.nodes.call(route, {}, "glance")).get("config")
+        return {} if config and config.get("backoff_ms") else {"delay_ms": min(1000 << min(delivery.attempt - 1, 6), 60_000)}
+
+    async def settle(self, deliveries: list[_Delivery], nack: Json | None) -> bool:
+        """Reports whether the store has taken the verdict. If not, the events are delivered again."""
+        body = dict(nack or {})
+        if self.any_node:
+            body["receipts"] = [d.receipt for d in deliveries]
+        else:
+            body.update(deliveries[0].sender, positions=[d.position for d in deliveries])
+            if nack:
+                body["attempts"] = [d.attempt for d in deliveries]
+        try:
+            reply = await self.call("nack" if nack else "ack", body, "once" if "unseen" in body else "repeat")
+        except QuorateError as error:
+            # If the subscription or its store is gone, the next fetch says so.
+            if error.code not in _PASSING and error.name not in ("subscription_not_found", "store_not_found"):
+                raise
+            return False
+        for failed in reply.get("failed") or ():
+            await self.report(_error_of_store(failed["store"], failed["error"]))
+        return not reply.get("failed")
+
+
+def _error_of_store(store: str, error: Json) -> QuorateError:
+    return QuorateError({**error, "store": store, "description": f"store {store}: {error['description']}"} if store else error)
+
+
+def _reason(text: str) -> str:
+    return text.encode(errors="replace")[:256].decode(errors="ignore")
+
+
+# Traces
+
+_NO_SPAN: ContextManager[Mapping[str, str] | None] = contextlib.nullcontext()
+_TRACEPARENT = re.compile(r"[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(?:-|\Z)")
+
+
+def _processing(event: Json, subscription: str) -> Operation:
+    """Describes the handling of an event. Only a prompt first attempt belongs to the event's own trace."""
+    metadata = event.get("metadata")
+    cause = {key: metadata[key] for key in ("traceparent", "tracestate")
+             if isinstance(metadata, dict) and isinstance(metadata.get(key), str)}
+    if "traceparent" not in cause:
+        return Operation("process", event["store"], 1, subscription)
+    # The cluster's times sort as text.
+    oldest = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(time.time() - _TRACE_LIFE))
+    continues = event["attempt"] == 1 and "due" not in event and event.get("taken", event["time"]) > oldest
+    return Operation("process", event["store"], 1, subscription, cause, continues)
+
+
+def tracing(otel: Any, *, links_only: bool = False) -> Trace:
+    """Returns a hook that records spans. Pass the module opentelemetry.trace.
+
+    With links_only, each event's handling begins a new trace.
+    """
+    tracer = otel.get_tracer("quorate")
+    kinds = {"append": otel.SpanKind.PRODUCER, "read": otel.SpanKind.CLIENT, "process": otel.SpanKind.CONSUMER}
+
+    @contextlib.contextmanager
+    def hook(op: Operation) -> Iterator[Mapping[str, str]]:
+        attributes: Json = {"messaging.system": "quorate", "messaging.operation.name": op.kind,
+                            "messaging.destination.name": op.store}
+        if op.subscription:
+            attributes["messaging.destination.subscription.name"] = op.subscription
+        if op.events > 1:
+            attributes["messaging.batch.message_count"] = op.events
+        links, parent = [], otel.INVALID_SPAN
+        match = _TRACEPARENT.match(op.cause["traceparent"]) if op.cause else None
+        if op.cause and match:
+            state = otel.TraceState.from_header([op.cause.get("tracestate", "")])
+            linked = otel.SpanContext(int(match[1], 16), int(match[2], 16), True, otel.TraceFlags(int(match[3], 16)), state)
+            links = [otel.Link(linked)]
+            if op.continues and not links_only:
+                parent = otel.NonRecordingSpan(linked)
+        context = otel.set_span_in_context(parent) if op.kind == "process" else None
+        with tracer.start_as_current_span(op.kind, context, kinds[op.kind], attributes, links,
+                                          record_exception=False, set_status_on_exception=False) as span:
+            own, headers = span.get_span_context(), {}
+            if own.is_valid:
+                headers["traceparent"] = f"00-{own.trace_id:032x}-{own.span_id:016x}-{own.trace_flags:02x}"
+                if own.trace_state:
+                    headers["tracestate"] = own.trace_state.to_header()
+            try:
+                yield headers
+            except Exception as error:
+                # Only the name, since the text may have personal data. Every aggregate begins with a missing stream.
+                name = error.name if isinstance(error, QuorateError) else type(error).__name__
+                if (op.kind, name) != ("read", "stream_not_found"):
+                    span.set_attribute("error.type", name)
+                    span.set_status(otel.Status(otel.StatusCode.ERROR))
+                raise
+
+    return hook
+
+
+# Requests
+
+# "glance" is a read that is not worth waiting for, and "repeat" a write that is safe to repeat.
+_Kind = Literal["read", "glance", "repeat", "once"]
+_PASSING = (429, 503, 504)
+# The store looks for an append's ids before it reports these, so no earlier try was written.
+_CONFLICTS = ("wrong_expected_version", "condition_failed", "event_id_conflict")
+_jitter = random.SystemRandom()  # leaves a program's seeded numbers alone
+
+
+def _failure(code: int, name: str, description: str, **more: Any) -> QuorateError:
+    return QuorateError({"code": code, "name": name, "description": description, **more})
+
+
+def _bad_request(description: str) -> QuorateError:
+    return _failure(400, "bad_request", description)
+
+
+class _Url(NamedTuple):
+    text: str  # without credentials
+    secure: bool
+    netloc: str
+    host: str
+    port: int
+    path: str
+
+
+class _Asked:
+    """One call of the token function, which serves all requests of a process that need its result."""
+
+    def __init__(self, until: float) -> None:
+        self.until, self.result = until, concurrent.futures.Future[object]()
+        self.result.set_running_or_notify_cancel()  # so that no waiting task can cancel it
+
+
+class _Tries:
+    """What the tries of one request have in common."""
+
+    def __init__(self, deadline: float, stop: Stop | None) -> None:
+        self.deadline, self.stop = deadline, stop
+        self.failures, self.renewed, self.node = 0, False, 0
+        self.asked: _Asked | None = None
+
+    def stopped(self) -> bool:
+        return self.stop is not None and self.stop.is_set()
+
+
+class _Nodes:
+    """Sends requests to the nodes, and repeats them where that is safe. It has no lock, which a fork could copy."""
+
+    io: _Io
+
+    def __init__(self, urls: Iterable[str], token: object, timeout: float, try_timeout: float, silence: float,
+                 on_retry: Callable[[QuorateError, str], object] | None, trace: Trace | None, decimals: bool) -> None:
+        self.token = token
+        self.urls = [self.parse(i, url) for i, url in enumerate(urls.split(",") if isinstance(urls, str) else urls)]
+        if not self.urls:
+            raise ValueError("urls must list at least one node")
+        self.timeout, self.try_timeout, self.silence = timeout, try_timeout, silence
+        self.on_retry, self.trace, self.decimals = on_retry, trace, decimals
+        self.node, self.reached = 0, False
+        self.asked: dict[int, _Asked] = {}  # by process
+
+    def parse(self, i: int, text: str) -> _Url:
+        with contextlib.suppress(ValueError):  # its text quotes the URL, which may have a token
+            url = urllib.parse.urlsplit(text.strip())
+            if url.scheme in ("http", "https") and url.hostname and not url.query and not url.fragment:
+                if self.token is None:
+                    self.token = urllib.parse.unquote(url.password or url.username or "")
+                netloc, path, secure = url.netloc.rpartition("@")[2], url.path.rstrip("/"), url.scheme == "https"
+                return _Url(f"{url.scheme}://{netloc}{path}", secure, netloc, url.hostname,
+                            url.port or (443 if secure else 80), urllib.parse.quote(path, safe="/%:@!$&'()*+,;="))
+        raise ValueError(f"URL {i + 1} is not like http://host:5222; a token belongs in the argument token")
+
+    async def page(self, route: _Route, fields: Json) -> Json:
+        with self.trace(Operation("read", route.store)) if self.trace and not fields.get("wait_ms") else _NO_SPAN:
+            return await self.call(route, fields, "read")
+
+    async def call(self, route: _Route, fields: Mapping[str, Any], kind: _Kind, stop: Stop | None = None,
+                   headers: Mapping[str, str] | None = None) -> Json:
+        body, wait = _encode(fields), (fields.get("wait_ms") or 0) / 1000
+        tries = _Tries(time.monotonic() + (self.try_timeout if kind == "glance" else self.timeout) + wait, stop)
+        patience, unknown = self.timeout if kind == "once" else self.try_timeout, False
         try:
             while True:
-                self._choose(tries)
-                seconds = min(patience + wait, max(tries.deadline - time.monotonic(), self._try_timeout))
                 try:
-                    with self._post(tries, subject, body, {}, seconds) as response:
-                        reply = _decode(response.read())
-                    if response.status == 200 and "type" in reply and not reply.get("error"):
-                        return reply
-                    raise _refusal(response, reply)
+                    seconds = min(patience + wait, max(tries.deadline - time.monotonic(), self.try_timeout))
+                    with contextlib.closing(await self.post(tries, route, body, headers, seconds)) as response:
+                        reply = self.decode(await _whole(response))
+                    if response.status != 200 or "type" not in reply or reply.get("error"):
+                        raise self.refusal(response, reply)
+                    self.reached = True
+                    return reply
                 except QuorateError as error:
-                    unknown = unknown or (error.code == 504 and kind != "read")
+                    unknown = unknown or (error.code == 504 and kind in ("repeat", "once"))
                     if isinstance(error.__cause__, socket.timeout):
-                        patience = min(2 * patience, self._timeout)
-                    if (unknown and kind == "once") or not self._retry(tries, error):
+                        patience = min(2 * patience, self.timeout)
+                    if (unknown and kind == "once") or not await self.retry(tries, error):
                         raise
         except QuorateError as error:
             if not unknown or error.name in _CONFLICTS:
                 raise
-            raise _failure(504, "outcome_unknown", f"{subject} may or may not take effect: {error}") from error
+            raise _failure(504, "outcome_unknown", f"{route.subject} may or may not take effect: {error}") from error
 
-    def _choose(self, tries: _Tries) -> None:
-        """Chooses the node and the token of the next try."""
-        with self._token_lock:
-            if self._renew and self._token is None:
-                try:
-                    self._token = self._renew()
-                except Exception as cause:
-                    raise _failure(401, "unauthorized", f"the token function failed: {cause!r}") from cause
-            tries.token, tries.node = self._token, self._node
-            if not re.fullmatch(r"\s*[ -~]*\s*", tries.token or ""):  # http.client's error would quote it
-                if self._renew:
-                    self._token = None
-                raise _failure(401, "unauthorized", "the token has a line break or another invalid character")
+    async def follow(self, route: _Route, fields: Json, stop: Stop) -> AsyncGenerator[Any, None]:
+        tries, body, headers = _Tries(math.inf, stop), _encode(fields), {"Accept": "text/event-stream"}
+        while not stop.is_set():
+            try:
+                with contextlib.closing(await self.post(tries, route, body, headers, self.silence)) as response:
+                    if response.status != 200 or not response.header("content-type").startswith("text/event-stream"):
+                        raise self.refusal(response, self.decode(await _whole(response)))
+                    tries.renewed, self.reached, parser = False, True, _Messages()
+                    while part := await response.read():
+                        response.rest()
+                        for message in parser.feed(part):
+                            if stop.is_set():
+                                return
+                            if message.get(b"event") == b"error":
+                                raise self.refusal(response, self.decode(message.get(b"data", b"")))
+                            if b"id" in message:
+                                headers["Last-Event-ID"] = message[b"id"].decode()
+                            if b"data" in message:
+                                tries.failures, incarnation = 0, int(message[b"id"].split(b"-")[0])
+                                yield {**loads(message[b"data"].decode(), decimals=self.decimals), "incarnation": incarnation}
+                    raise _failure(504, "no_answer", "the node ended the stream")
+            except QuorateError as error:
+                if not await self.retry(tries, error) and not stop.is_set():
+                    raise
 
-    def _retry(self, tries: _Tries, error: QuorateError) -> bool:
+    async def post(self, tries: _Tries, route: _Route, body: bytes, more: Mapping[str, str] | None,
+                   seconds: float) -> _Response:
+        tries.asked, tries.node = None, self.node
+        token = await self.ask_token(tries) if callable(self.token) else self.token
+        text = (token.decode("latin-1") if isinstance(token, bytes) else str(token or "")).strip()
+        if not (text.isascii() and text.isprintable()):  # the error of http.client would quote it
+            self.forget(tries.asked)
+            tries.asked = None
+            raise _failure(401, "unauthorized", "the token has a line break or another invalid character")
+        headers = {"Content-Type": "application/json"}
+        for name, value in more.items() if more else ():
+            if (name + value).isascii() and (name + value).isprintable():
+                headers[name] = value
+        if text:
+            headers["Authorization"] = f"Bearer {text}"
+        tries.node = self.node
+        url = self.urls[tries.node]
+        return await self.io.post(url, f"{url.path}/v1/{route.path}", body, headers, seconds, tries.stop)
+
+    async def ask_token(self, tries: _Tries) -> object:
+        asked = self.asked.get(os.getpid())
+        if not asked or not asked.result.done() and asked.until <= time.monotonic():
+            self.forget(asked)
+            mine = _Asked(time.monotonic() + self.timeout)
+            asked = self.asked.setdefault(os.getpid(), mine)
+            if asked is mine:
+                self.io.call_aside(cast("Callable[[], object]", self.token), mine.result)
+        if not asked.result.done():
+            await self.io.wait(asked.result, min(asked.until, tries.deadline) - time.monotonic(), tries.stop)
+        if not asked.result.done():
+            raise _failure(503, "no_token", "the token function does not return")
+        cause = asked.result.exception()
+        if cause or asked.result.result() is None:
+            self.forget(asked)
+        if cause:
+            raise _failure(401, "unauthorized", f"the token function failed: {cause!r}") from cause
+        tries.asked = asked
+        return asked.result.result()
+
+    def forget(self, asked: _Asked | None) -> None:
+        if asked and self.asked.get(os.getpid()) is asked:
+            self.asked.pop(os.getpid(), None)
+
+    async def retry(self, tries: _Tries, error: QuorateError) -> bool:
         """Reports whether another try may help, after the pause that it needs."""
-        if error.code == 401 and self._renew:
-            with self._token_lock:
-                if self._token == tries.token:
-                    self._token = None
+        if error.code == 401 and tries.asked:
+            self.forget(tries.asked)
             again, tries.renewed = not tries.renewed, True
             return again
-        if error.code not in _PASSING or tries.stop.is_set():
+        if error.code not in _PASSING or tries.stopped():
             return False
-        with self._lock:
-            if self._node == tries.node:
-                self._node = (tries.node + 1) % len(self._urls)
-        backoff = min(0.05 * 2 ** min(tries.failures, 5), 1) * random.uniform(0.5, 1)
+        if self.node == tries.node:
+            self.node = (tries.node + 1) % len(self.urls)
+        backoff = min(0.05 * 2 ** min(tries.failures, 5), 1) * _jitter.uniform(0.5, 1)
         pause = max(backoff, error.details.get("retry_after_ms", 0) / 1000)
         tries.failures, tries.renewed = tries.failures + 1, False
         if time.monotonic() + pause >= tries.deadline:
             return False
-        if self._on_retry:
-            self._on_retry(error, self._urls[tries.node].geturl())
-        return not tries.stop.wait(pause)
+        if self.on_retry:
+            self.on_retry(error, self.urls[tries.node].text)
+        await self.io.sleep(pause, tries.stop)
+        return not tries.stopped()
 
-    @contextlib.contextmanager
-    def _post(self, tries: _Tries, subject: str, body: bytes, headers: dict[str, str],
-              seconds: float) -> Iterator[http.client.HTTPResponse]:
-        path = f"{self._urls[tries.node].path}/v1/{urllib.parse.quote(subject, safe='')}"
-        headers = {"Content-Type": "application/json", **headers}
-        if tries.token:
-            headers["Authorization"] = f"Bearer {tries.token.strip()}"
-        connection = self._connect(tries.node, min(seconds, self._try_timeout))
+    def refusal(self, response: _Response, reply: Json) -> QuorateError:
+        """Returns the error in a reply. A proxy's 5xx does not say whether a node got the request."""
+        if "type" in reply and isinstance(reply.get("error"), dict) and "name" in reply["error"]:
+            return QuorateError(reply["error"])
+        code, name = (response.status, "http_error") if 300 <= response.status < 500 else (504, "no_answer")
+        if code == 404 and self.reached:  # some proxies remove a route while none of its nodes is ready
+            code, name = 503, "unreachable"
+        after = response.header("retry-after")
+        return _failure(code, name, f"HTTP {response.status} without a node's reply",
+                        retry_after_ms=1000 * int(after) if after.isdecimal() else 0)
+
+    def decode(self, body: bytes) -> Json:
         try:
-            with tries.stop._watching(connection.sock):
-                connection.sock.settimeout(seconds)
-                # A node may refuse a large request, and close, before it has read all of it.
-                with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
-                    connection.request("POST", path, body, headers)
-                with connection.getresponse() as response:
-                    yield response
-        except BaseException:
-            connection.close()
-            raise
-        if connection.sock is None or tries.stop.is_set():
-            connection.close()
-        else:
-            with self._lock:
-                self._idle.setdefault((os.getpid(), tries.node), []).append(connection)
+            reply = loads(body.decode(), decimals=self.decimals)
+        except ValueError:
+            return {}
+        return reply if isinstance(reply, dict) else {}
 
-    def _connect(self, node: int, seconds: float) -> http.client.HTTPConnection:
-        with self._lock:
-            idle = self._idle.get((os.getpid(), node))
-            while idle:
+
+async def _whole(response: _Response) -> bytes:
+    parts = []
+    while part := await response.read():
+        parts.append(part)
+    return b"".join(parts)
+
+
+class _Messages:
+    """Splits an event stream into its complete messages."""
+
+    def __init__(self) -> None:
+        self.line: list[bytes] = []
+        self.message: dict[bytes, bytes] = {}
+
+    def feed(self, part: bytes) -> Iterator[dict[bytes, bytes]]:
+        *ends, rest = part.split(b"\n")
+        for end in ends:
+            line, self.line = b"".join([*self.line, end]), []
+            if line in (b"", b"\r"):
+                yield self.message
+                self.message = {}
+            else:
+                field, _, value = line.partition(b":")
+                self.message[field] = value.strip()
+        self.line.append(rest)
+
+
+# Input and output
+
+_MOST_IDLE = 256  # connections to a node
+_Lane = Callable[[Callable[[], Awaitable[object]]], Coroutine[Any, Any, None]]  # awaits its turn, and then works
+
+
+class _Response(Protocol):
+    status: int
+
+    def header(self, name: str) -> str:
+        """Takes a name in lower case."""
+
+    async def read(self) -> bytes:
+        """Returns the next part of the body, which is empty at its end."""
+
+    def rest(self) -> None:
+        """Stops the time limit. The next read begins a new one."""
+
+    def close(self) -> None:
+        """Keeps the connection for another request if the whole body was read."""
+
+
+class _Lanes(Protocol):
+    """Runs a consumer's lanes, some at once. If one fails, start or close raises its error."""
+
+    def busy(self) -> list[str]:
+        """Returns the stores whose lanes have not ended."""
+
+    async def start(self, lanes: dict[str, _Lane]) -> None:
+        """Waits for the lanes for _SLOW at most, and then until there is room for another."""
+
+    async def close(self) -> None:
+        """Waits for all lanes."""
+
+
+class _Io(Protocol):
+    async def post(self, url: _Url, path: str, body: bytes, headers: dict[str, str], seconds: float,
+                   stop: Stop | None) -> _Response:
+        """Raises unreachable if nothing was sent, and otherwise no_answer."""
+
+    async def sleep(self, seconds: float, stop: Stop | None) -> None: ...
+
+    async def wait(self, future: concurrent.futures.Future[object], seconds: float, stop: Stop | None) -> None: ...
+
+    def call_aside(self, function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
+        """Calls a function that may never return."""
+
+    async def result(self, returned: object) -> Any:
+        """Waits for what a user's function has begun."""
+
+    async def finish(self, work: Coroutine[Any, Any, _T]) -> _T:
+        """Gives the work some time to end, even if the caller is cancelled."""
+
+    def lanes(self, concurrency: int) -> _Lanes: ...
+
+    def close(self) -> None: ...
+
+
+def _call_in_thread(function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
+    def call() -> None:
+        try:
+            result.set_result(function())
+        except BaseException as error:
+            result.set_exception(error)
+
+    threading.Thread(target=contextvars.copy_context().run, args=(call,), name="quorate token", daemon=True).start()
+
+
+def _no_answer(cause: BaseException) -> QuorateError:
+    error = _failure(504, "no_answer", repr(cause))
+    error.__cause__ = cause
+    return error
+
+
+class _BlockingIo:
+    def __init__(self, nodes: _Nodes) -> None:
+        self.connect_timeout = nodes.try_timeout
+        # By process and node: after a fork, a child must not use its parent's connections.
+        self.idle: dict[tuple[int, _Url], list[http.client.HTTPConnection]] = {}
+
+    async def post(self, url: _Url, path: str, body: bytes, headers: dict[str, str], seconds: float,
+                   stop: Stop | None) -> _Response:
+        idle = self.idle.setdefault((os.getpid(), url), [])
+        connection = self.reuse(idle) or self.connect(url, min(seconds, self.connect_timeout))
+        response = _BlockingResponse(connection, idle, stop)
+        try:
+            response.begin(path, body, headers, seconds)
+        except BaseException:
+            response.close()
+            raise
+        return response
+
+    def reuse(self, idle: list[http.client.HTTPConnection]) -> http.client.HTTPConnection | None:
+        with contextlib.suppress(IndexError):
+            while True:
                 connection = idle.pop()
                 with selectors.DefaultSelector() as selector:
                     selector.register(connection.sock, selectors.EVENT_READ)
                     if not selector.select(0):  # it is readable once the node has closed it
                         return connection
                 connection.close()
-        url = self._urls[node]
-        kind = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
-        connection = kind(url.netloc, timeout=seconds)
+        return None
+
+    def connect(self, url: _Url, seconds: float) -> http.client.HTTPConnection:
+        kind = http.client.HTTPSConnection if url.secure else http.client.HTTPConnection
+        connection: http.client.HTTPConnection = kind(url.netloc, timeout=seconds)
         try:
             connection.connect()
         except OSError as cause:
@@ -332,67 +1245,400 @@ class Quorate:
             raise _failure(503, "unreachable", f"{url.netloc}: {cause}") from cause
         return connection
 
+    async def sleep(self, seconds: float, stop: Stop | None) -> None:
+        (stop or threading.Event()).wait(seconds)
 
-def _failure(code: int, name: str, description: str, **more: Any) -> QuorateError:
-    return QuorateError({"code": code, "name": name, "description": description, **more})
+    async def wait(self, future: concurrent.futures.Future[object], seconds: float, stop: Stop | None) -> None:
+        woken = threading.Event()
+        future.add_done_callback(lambda _: woken.set())
+        with (stop or Stop())._calling(woken.set):
+            woken.wait(None if seconds == math.inf else seconds)
+
+    def call_aside(self, function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
+        _call_in_thread(lambda: _run(self.result(function())), result)
+
+    async def result(self, returned: object) -> Any:
+        if isinstance(returned, concurrent.futures.Future):
+            return returned.result()
+        if inspect.isawaitable(returned):
+            if inspect.iscoroutine(returned):
+                returned.close()
+            raise _Unhandled(_NEEDS_ASYNC)
+        return returned
+
+    async def finish(self, work: Coroutine[Any, Any, _T]) -> _T:
+        return await work
+
+    def lanes(self, concurrency: int) -> _Lanes:
+        if concurrency == 1:
+            return _OneLane()
+        return _ThreadLanes(concurrency)
+
+    def close(self) -> None:
+        for idle in list(self.idle.values()):
+            with contextlib.suppress(IndexError):
+                while True:
+                    idle.pop().close()
 
 
-def _refusal(response: http.client.HTTPResponse, reply: Json) -> QuorateError:
-    """Returns the error in a reply. A proxy's 5xx does not say whether a node got the request."""
-    if "type" in reply and isinstance(reply.get("error"), dict) and "name" in reply["error"]:
-        return QuorateError(reply["error"])
-    code, name = (response.status, "http_error") if 300 <= response.status < 500 else (504, "no_answer")
-    after = response.getheader("Retry-After", "")
-    return _failure(code, name, f"HTTP {response.status} without a node's reply",
-                    retry_after_ms=1000 * int(after) if after.isdecimal() else 0)
+class _BlockingResponse:
+    status = 0
 
+    def __init__(self, connection: http.client.HTTPConnection, idle: list[http.client.HTTPConnection],
+                 stop: Stop | None) -> None:
+        self.connection, self.idle, self.stop, self.complete = connection, idle, stop, False
+        self.cleanup = contextlib.ExitStack()
 
-def _messages(lines: Iterable[bytes]) -> Iterator[dict[bytes, bytes]]:
-    """Yields the complete messages of an event stream."""
-    message: dict[bytes, bytes] = {}
-    for line in lines:
-        if line in (b"\n", b"\r\n"):
-            yield message
-            message = {}
+    def begin(self, path: str, body: bytes, headers: dict[str, str], seconds: float) -> None:
+        sock = self.connection.sock
+        try:
+            if self.stop:  # it shuts the socket down below TLS, which is being read
+                self.cleanup.enter_context(self.stop._calling(lambda: socket.socket.shutdown(sock, socket.SHUT_RDWR)))
+            sock.settimeout(None if seconds == math.inf else seconds)
+            # A node may refuse a large request, and close, before it has read all of it.
+            with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
+                self.connection.request("POST", path, body, headers)
+            self.response = self.cleanup.enter_context(self.connection.getresponse())
+        except (OSError, http.client.HTTPException) as cause:
+            raise _no_answer(cause)
+        self.status = self.response.status
+
+    def header(self, name: str) -> str:
+        return self.response.getheader(name, "")
+
+    async def read(self) -> bytes:
+        try:
+            part = self.response.read1(1 << 16)
+        except (OSError, http.client.HTTPException) as cause:
+            raise _no_answer(cause)
+        self.complete = not part and not self.response.length
+        return part
+
+    def rest(self) -> None:
+        pass  # the limit applies to each wait for the network
+
+    def close(self) -> None:
+        self.cleanup.close()
+        if self.complete and self.connection.sock and not (self.stop and self.stop.is_set()) and len(self.idle) < _MOST_IDLE:
+            self.idle.append(self.connection)
         else:
-            field, _, value = line.partition(b":")
-            message[field] = value.strip()
+            self.connection.close()
 
 
-def _name(what: str, name: object) -> str:
-    if not isinstance(name, str):
-        raise _failure(400, "bad_name", f"the {what} name is {name!r}; it must be a string")
-    return name
+async def _at_once() -> None:
+    pass
 
 
-def _subject(store: str, rest: str) -> str:
-    if "." in _name("store", store):
-        raise _failure(400, "bad_name", f"the store name {store} has a dot")
-    return f"{store}.{rest}"
+class _OneLane:
+    """Runs each lane in the consumer's own thread or task."""
+
+    def busy(self) -> list[str]:
+        return []
+
+    async def start(self, lanes: dict[str, _Lane]) -> None:
+        for lane in lanes.values():
+            await lane(_at_once)
+
+    async def close(self) -> None:
+        pass
 
 
-def _selection(store: str, stream: str | None, fields: Json) -> tuple[str, Json]:
-    fields = {name.rstrip("_"): value for name, value in fields.items() if value is not None}
-    verb = f"stream.{_name('stream', stream)}" if stream is not None else "query" if "query" in fields else "all"
-    return _subject(store, f"read.{verb}"), fields
+class _ThreadLanes:
+    def __init__(self, concurrency: int) -> None:
+        self.concurrency, self.pool = concurrency, concurrent.futures.ThreadPoolExecutor(concurrency, "quorate consumer")
+        self.running: dict[str, concurrent.futures.Future[None]] = {}
+
+    def busy(self) -> list[str]:
+        for store, future in list(self.running.items()):
+            if future.done():
+                self.running.pop(store).result()
+        return list(self.running)
+
+    def run(self, context: contextvars.Context, lane: _Lane) -> None:
+        context.run(lambda: _run(lane(_at_once)))
+
+    async def start(self, lanes: dict[str, _Lane]) -> None:
+        for store, lane in lanes.items():
+            self.running[store] = self.pool.submit(self.run, contextvars.copy_context(), lane)
+        concurrent.futures.wait([self.running[store] for store in lanes], _SLOW)
+        while len(self.busy()) >= self.concurrency:
+            concurrent.futures.wait(self.running.values(), return_when=concurrent.futures.FIRST_COMPLETED)
+
+    async def close(self) -> None:
+        self.pool.shutdown()
+        self.busy()
+
+
+class _TaskLanes:
+    def __init__(self, concurrency: int) -> None:
+        self.concurrency, self.turns = concurrency, asyncio.Semaphore(concurrency)
+        self.running: dict[str, asyncio.Task[None]] = {}
+
+    def busy(self) -> list[str]:
+        for store, task in list(self.running.items()):
+            if task.done():
+                self.running.pop(store).result()
+        return list(self.running)
+
+    async def run(self, lane: _Lane) -> None:
+        async with contextlib.AsyncExitStack() as stack:
+            await lane(lambda: stack.enter_async_context(self.turns))
+
+    async def start(self, lanes: dict[str, _Lane]) -> None:
+        for store, lane in lanes.items():
+            self.running[store] = asyncio.create_task(self.run(lane))
+        if lanes:
+            await asyncio.wait([self.running[store] for store in lanes], timeout=_SLOW)
+        while len(self.busy()) >= self.concurrency:
+            await asyncio.wait(self.running.values(), return_when=asyncio.FIRST_COMPLETED)
+
+    async def close(self) -> None:
+        for task in self.running.values():
+            if not task.done():
+                task.cancel()
+        for outcome in await asyncio.gather(*self.running.values(), return_exceptions=True):
+            if isinstance(outcome, Exception):
+                raise outcome
+
+
+_Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class _AsyncIo:
+    def __init__(self, nodes: _Nodes) -> None:
+        self.try_timeout = nodes.try_timeout
+        self.idle: dict[tuple[asyncio.AbstractEventLoop, _Url], list[_Connection]] = {}  # a connection needs its loop
+        self.tasks: set[asyncio.Task[Any]] = set()  # a loop has only weak references
+
+    @functools.cached_property
+    def tls(self) -> ssl.SSLContext:
+        return ssl.create_default_context()
+
+    async def post(self, url: _Url, path: str, body: bytes, headers: dict[str, str], seconds: float,
+                   stop: Stop | None) -> _Response:
+        idle = self.idle.setdefault((asyncio.get_running_loop(), url), [])
+        while idle and (idle[-1][0].at_eof() or idle[-1][1].is_closing()):
+            idle.pop()[1].transport.abort()
+        connection = idle.pop() if idle else await self.connect(url, min(seconds, self.try_timeout))
+        lines = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
+        host = url.netloc if url.netloc.isascii() else url.netloc.encode("idna").decode()
+        connection[1].write(f"POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {len(body)}\r\n{lines}\r\n".encode() + body)
+        response = _AsyncResponse(connection, idle, seconds)
+        try:
+            await response.begin()
+        except BaseException:
+            response.close()
+            raise
+        return response
+
+    async def connect(self, url: _Url, seconds: float) -> _Connection:
+        for key in list(self.idle):
+            if key[0].is_closed():
+                self.idle.pop(key, None)
+        # Before Python 3.12, wait_for can swallow a cancellation.
+        opening = asyncio.ensure_future(asyncio.open_connection(url.host, url.port, ssl=self.tls if url.secure else None))
+        try:
+            await asyncio.wait([opening], timeout=seconds)
+            if not opening.done():
+                raise TimeoutError("timed out")
+            return opening.result()
+        except BaseException as cause:
+            if not opening.cancel() and not opening.cancelled() and not opening.exception():
+                opening.result()[1].transport.abort()
+            if isinstance(cause, OSError):
+                raise _failure(503, "unreachable", f"{url.netloc}: {cause}") from cause
+            raise
+
+    async def sleep(self, seconds: float, stop: Stop | None) -> None:
+        await asyncio.sleep(seconds)
+
+    async def wait(self, future: concurrent.futures.Future[object], seconds: float, stop: Stop | None) -> None:
+        waited = asyncio.wrap_future(future)
+        waited.add_done_callback(lambda _: waited.cancelled() or waited.exception())  # the caller reads the error
+        try:
+            await asyncio.wait([waited], timeout=seconds)
+        finally:
+            waited.cancel()
+
+    def spawn(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
+        task = asyncio.create_task(work)
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
+        return task
+
+    def call_aside(self, function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
+        async def call() -> None:
+            try:
+                if inspect.iscoroutinefunction(function):
+                    returned: object = function()
+                else:
+                    begun = _Asked(0).result
+                    _call_in_thread(function, begun)
+                    returned = await asyncio.wrap_future(begun)
+                result.set_result(await self.result(returned))
+            except BaseException as error:
+                result.set_exception(error if isinstance(error, Exception) else RuntimeError("it was cancelled"))
+
+        self.spawn(call())
+
+    async def result(self, returned: object) -> Any:
+        if isinstance(returned, concurrent.futures.Future):
+            returned = asyncio.wrap_future(returned)
+        try:
+            while inspect.isawaitable(returned):  # an async function that returns a coroutine has forgotten its await
+                returned = await returned
+        except asyncio.CancelledError as cause:
+            if getattr(asyncio.current_task(), "cancelling", lambda: True)():  # it exists since Python 3.11
+                raise
+            raise RuntimeError("the function has awaited something that was cancelled") from cause
+        return returned
+
+    async def finish(self, work: Coroutine[Any, Any, _T]) -> _T:
+        task = self.spawn(work)
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            await asyncio.wait([task], timeout=self.try_timeout)
+            task.cancel()
+            raise
+
+    def lanes(self, concurrency: int) -> _Lanes:
+        if concurrency == 1:
+            return _OneLane()
+        return _TaskLanes(concurrency)
+
+    def close(self) -> None:
+        for (loop, _), idle in list(self.idle.items()):
+            while idle and not loop.is_closed():
+                loop.call_soon_threadsafe(idle.pop()[1].transport.abort)
+
+
+class _AsyncResponse:
+    """Reads a response of HTTP/1.1. When its time is up, the connection is aborted, which ends any read."""
+
+    status = 0
+
+    def __init__(self, connection: _Connection, idle: list[_Connection], seconds: float) -> None:
+        self.connection, self.idle, self.seconds = connection, idle, seconds
+        self.timer: asyncio.TimerHandle | None = None
+        self.headers: dict[str, str] = {}
+        self.timed_out = self.chunked = self.complete = self.reusable = False
+        self.left: float = 0  # bytes of the body, or of its current chunk
+
+    def watch(self) -> None:
+        self.timer = self.timer or asyncio.get_running_loop().call_later(min(self.seconds, 1e9), self.time_out)
+
+    def time_out(self) -> None:
+        self.timed_out = True
+        self.connection[1].transport.abort()
+
+    def rest(self) -> None:
+        if self.timer:
+            self.timer.cancel()
+        self.timer = None
+
+    async def begin(self) -> None:
+        self.watch()
+        try:
+            while self.status < 200:
+                first, *lines = (await self.connection[0].readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
+                self.status = int(first[9:12])
+            for line in lines[:-2]:
+                name, _, value = line.partition(":")
+                self.headers[name.lower()] = value.strip()
+            self.chunked = "chunked" in self.header("transfer-encoding").lower()
+            if not self.chunked and self.status not in (204, 304):
+                self.left = int(self.headers["content-length"]) if "content-length" in self.headers else math.inf
+        except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as cause:
+            raise _no_answer(socket.timeout("timed out") if self.timed_out else cause)
+        self.reusable = first.startswith("HTTP/1.1") and "close" not in self.header("connection").lower()
+
+    def header(self, name: str) -> str:
+        return self.headers.get(name, "")
+
+    async def read(self) -> bytes:
+        self.watch()
+        reader = self.connection[0]
+        try:
+            while self.chunked and self.left == 0 and not self.complete:
+                size = (await reader.readuntil(b"\n")).partition(b";")[0].strip()  # empty after a chunk's data
+                if size and int(size, 16) == 0:
+                    while (await reader.readuntil(b"\n")).strip():  # trailers
+                        pass
+                    break
+                self.left = int(size or b"0", 16)
+            if self.left <= 0:
+                self.complete = True
+                return b""
+            part = await reader.read(int(min(self.left, 1 << 16)))
+            if not part and (self.left != math.inf or self.timed_out):
+                raise EOFError("the connection was closed within the body")
+        except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as cause:
+            raise _no_answer(socket.timeout("timed out") if self.timed_out else cause)
+        self.left -= len(part)
+        return part
+
+    def close(self) -> None:
+        self.rest()
+        transport = self.connection[1].transport
+        if self.complete and self.reusable and not transport.get_write_buffer_size() and len(self.idle) < _MOST_IDLE:
+            self.idle.append(self.connection)
+        else:
+            with contextlib.suppress(RuntimeError):  # a generator may be collected after its loop is closed
+                transport.abort()
+
+
+# JSON
+
+_MAX_DEPTH, _MAX_DIGITS = 200, 4300  # beyond these, a value is a RawJson
+# Skips to the next bracket that is not in a string.
+_BRACKET = re.compile(r'[^][{}"]*(?:"[^"\\]*(?:\\.[^"\\]*)*"?[^][{}"]*)*(.?)', re.DOTALL)
 
 
 def dumps(value: Any) -> str:
-    """As json.dumps, and writes a RawJson as its text."""
-    mark, texts = uuid.uuid4().hex, []
+    """As json.dumps, and also writes a RawJson, a Decimal, and the usual types of the standard library."""
+    mark, texts = "", []
 
-    def raw(item: object) -> str:
-        if not isinstance(item, RawJson):
-            raise TypeError(f"not a JSON value: {type(item).__name__}")
-        texts.append(item.text)
+    def convert(item: object) -> object:
+        nonlocal mark
+        if isinstance(item, decimal.Decimal) and not item.is_finite():
+            raise ValueError(f"JSON cannot express {item}")
+        if not isinstance(item, (RawJson, decimal.Decimal)):
+            return _plain(item)
+        mark = mark or os.urandom(16).hex()
+        texts.append(item.text if isinstance(item, RawJson) else str(decimal.Decimal(item)))
         return mark
 
-    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=raw)
-    return "".join(part + item for part, item in zip(text.split(f'"{mark}"'), [*texts, ""]))
+    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=convert)
+    return "".join(part + item for part, item in zip(text.split(f'"{mark}"'), [*texts, ""])) if mark else text
 
 
-def loads(text: str) -> Any:
+def _plain(item: Any) -> object:
+    if isinstance(item, enum.Enum):
+        return item.value
+    if isinstance(item, uuid.UUID):
+        return str(item)
+    if isinstance(item, (datetime.date, datetime.time)):
+        return item.isoformat()
+    if dataclasses.is_dataclass(item) and not isinstance(item, type):
+        return {field.name: getattr(item, field.name) for field in dataclasses.fields(item)}
+    if callable(getattr(item, "model_dump", None)):  # Pydantic
+        return item.model_dump(mode="json")
+    if isinstance(item, Mapping):
+        return dict(item)
+    if isinstance(item, Set):  # sorted, so that a retry from another process has the same data
+        try:
+            return sorted(item)
+        except TypeError:
+            return sorted(item, key=dumps)
+    hint = "; give bytes in Base64" if isinstance(item, (bytes, bytearray, memoryview)) else ""
+    raise TypeError(f"not a JSON value: {type(item).__name__}{hint}")
+
+
+def loads(text: str, *, decimals: bool = False) -> Any:
     """As json.loads, and returns a RawJson where that would fail, or give infinity or a false 0."""
+    if len(text) < 2 * _MAX_DEPTH:
+        return _SHORT[decimals].decode(text)
     kept, deep, depth, at = [], [], 0, 0
     for match in _BRACKET.finditer(text):
         if match[1] in ("[", "{"):
@@ -408,7 +1654,7 @@ def loads(text: str) -> Any:
     rest = iter(deep)  # NaN, which JSON does not have, stands in for each
     return json.loads("NaN".join([*kept, text[at:]]), parse_constant=lambda word: next(rest, RawJson(word)),
                       parse_int=lambda word: RawJson(word) if len(word) > _MAX_DIGITS else int(word),
-                      parse_float=_float)
+                      parse_float=_decimal if decimals else _float)
 
 
 def _float(word: str) -> float | RawJson:
@@ -417,16 +1663,16 @@ def _float(word: str) -> float | RawJson:
     return RawJson(word) if lost else number
 
 
-def _encode(value: Json) -> bytes:
+def _decimal(word: str) -> decimal.Decimal | RawJson:
+    return RawJson(word) if isinstance(_float(word), RawJson) else decimal.Decimal(word)
+
+
+_SHORT = {decimals: json.JSONDecoder(parse_float=_decimal if decimals else _float, parse_constant=RawJson)
+          for decimals in (False, True)}
+
+
+def _encode(value: Mapping[str, Any]) -> bytes:
     body = dumps(value).encode(errors="backslashreplace")  # which is JSON's escape for a lone surrogate
     if len(body) > 4 << 20:
         raise _failure(413, "payload_too_large", "the request has more than 4 MiB")
     return body
-
-
-def _decode(body: bytes) -> Json:
-    try:
-        reply = loads(body.decode())
-    except ValueError:
-        return {}
-    return reply if isinstance(reply, dict) else {}

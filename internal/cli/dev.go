@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -19,6 +20,8 @@ type devCmd struct {
 	PortOffset int      `help:"Added to all ports: 4222…, 5222…, 6222…, 7222…, 8222… Default: 0, or the first with which all are free." placeholder:"N"`
 	APIOrigin  []string `name:"api-origin" type:"name" help:"A web site whose pages may use the HTTP API, as http://localhost:3000; repeat for more." placeholder:"URL"`
 	APIHost    []string `name:"api-host" type:"name" help:"A further host name under which the HTTP API answers without a user, as through the proxy of a front end; repeat for more." placeholder:"HOST"`
+	TraceURL   string   `name:"trace-url" help:"The console links an event to its trace at this address, as https://traces.example/trace/{trace_id}." placeholder:"URL"`
+	UntilEOF   bool     `name:"until-eof" help:"Also stop when standard input ends, so that the nodes cannot outlive the test that has started them."`
 	diskFlags
 	sleepFlags
 	patrolFlags
@@ -55,7 +58,7 @@ func (c *devCmd) Run(e *env) error {
 			Name: fmt.Sprintf("n%d", i+1), Data: filepath.Join(c.Data, fmt.Sprintf("n%d", i+1)),
 			Listen: addr(4222, i), ClusterListen: addr(6222, i), RaftListen: addr(7222, i),
 			HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(),
-			SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(),
+			SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(), TraceURL: c.TraceURL,
 		}
 		cfg.APIListen, cfg.Origins, cfg.APIHosts = addr(apiPort, i), origins, c.APIHost
 		for j := range nodes {
@@ -90,7 +93,13 @@ func (c *devCmd) Run(e *env) error {
 			log.Warn("no file says how to reach the nodes", "error", err)
 		}
 		c.welcome(e, nodes, urls, apis, file)
-		<-e.ctx.Done()
+		if c.UntilEOF {
+			go func() { // ends with standard input, or with the process
+				io.Copy(io.Discard, e.stdin)
+				cancel()
+			}()
+		}
+		<-ctx.Done()
 		removeDevEnv(c.Data)
 	}
 	if err := c.stop(nodes); started == nil && err != nil {

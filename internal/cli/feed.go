@@ -52,6 +52,7 @@ type webhookFlags struct {
 	FromEnd    bool   `help:"A new subscription begins after the last existing event."`
 	FromTime   string `help:"A new subscription begins with the events of this time: 2026-03-04, 2026-03-04T05:06:07Z." env:"QUORATE_FEED_FROM_TIME" placeholder:"TIME"`
 	Erasures   bool   `help:"Also send a webhook of the type $$erased for each stream that is erased, and $$dropped for a store."`
+	NoTrace    bool   `help:"Do not send an event's trace in the headers traceparent and tracestate."`
 	filterFlags
 	Ordered        *bool          `help:"An event waits for those before it in its stream."`
 	Backoff        *time.Duration `help:"The pause after the first failed request; it doubles with each further one. Initially 5s." placeholder:"DURATION"`
@@ -255,6 +256,7 @@ func (c *feedCmd) toWebhook(e *env, secure *tls.Config) error {
 	if w.To, err = feed.NewReceiver(c.To, secrets, secure, c.RequestTimeout); err != nil {
 		return usagef("--to: %w", err)
 	}
+	w.To.NoTrace = c.NoTrace
 	if w.Settings, err = c.settings(); err != nil {
 		return err
 	}

@@ -47,6 +47,7 @@ type serverCmd struct {
 	RaftAdvertise string   `help:"Where other nodes reach --raft-listen, if elsewhere." placeholder:"HOST[:PORT]"`
 	HTTP          string   `name:"http" help:"Where the console, /healthz, /readyz and /metrics are served; empty or none turns them off." default:"127.0.0.1:8222" emptyisvalue:"" placeholder:"HOST:PORT"`
 	ConsoleHost   []string `type:"name" help:"Without users, the console serves only this machine. This also serves it under the host name, which shows every event to anyone who can reach --http. Repeat for more." placeholder:"HOST"`
+	TraceURL      string   `name:"trace-url" help:"The console links an event to its trace at this address, as https://traces.example/trace/{trace_id}." placeholder:"URL"`
 	Join          []string `port:"6222" help:"--cluster-listen of another node; repeat for more, or separate them by commas." placeholder:"HOST:PORT"`
 	Expect        int      `help:"How many nodes form the cluster; ignored once it is formed. Default: 1; with --join, the node waits for quorate cluster add." placeholder:"N"`
 	ClusterName   string   `type:"name" help:"Nodes of another cluster name are refused." default:"quorate"`
@@ -132,6 +133,7 @@ func (c *serverCmd) config(log *slog.Logger) node.Config {
 	return node.Config{
 		Revision: revision(), Name: c.Name, Zone: c.Zone, KeepMoved: c.keepMoved(), Data: c.Data, Listen: c.Listen,
 		ClusterListen: c.ClusterListen, RaftListen: c.RaftListen, RaftAdvertise: c.RaftAdvertise, HTTP: c.HTTP,
+		TraceURL:     c.TraceURL,
 		ConsoleHosts: c.ConsoleHost, APIListen: c.APIListen, APIHosts: c.APIHost, Join: c.Join, Expect: c.Expect,
 		ClusterName: c.ClusterName, Prefix: c.Prefix, Inboxes: c.InboxPrefix, Pprof: c.Pprof, Logger: log,
 		Admins: c.Admin, Insecure: c.Insecure, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(),

@@ -42,6 +42,7 @@ type Config struct {
 	Name, Prefix string                   // the node's name, and the subject prefix
 	Hosts        hosts.Open               // host names, besides loopback, at which it answers without users
 	Secured      func(*http.Request) bool // whether a request came with TLS
+	TraceURL     TraceURL
 }
 
 const (

@@ -13,6 +13,7 @@ type eventData struct {
 	api.Event
 	Content, Meta              *body
 	By, Causation, Correlation string
+	Trace, TraceURL            string
 	Cause                      *api.Event // nil if the index of ids does not have it
 	Deliveries                 []api.Delivery
 	More                       int // the number of further deliveries
@@ -67,7 +68,7 @@ func eventPage(v *visit) (any, error) {
 	return d, nil
 }
 
-// trace reads the event's user, causation and correlation from its metadata.
+// trace reads the event's user, trace, causation and correlation from its metadata.
 func (d *eventData) trace(v *visit) error {
 	var metadata map[string]json.RawMessage
 	json.Unmarshal(d.Metadata, &metadata) // an event may have no metadata
@@ -78,6 +79,9 @@ func (d *eventData) trace(v *visit) error {
 		return s
 	}
 	d.By, d.Causation, d.Correlation = text(api.MetadataUser), text(api.HeaderCausation), text(api.HeaderCorrelation)
+	if m := traceparent.FindStringSubmatch(text(api.HeaderTraceparent)); m != nil {
+		d.Trace, d.TraceURL = m[1], v.console.TraceURL.of(m[1])
+	}
 	if api.CheckEventID(d.Causation) != nil {
 		return nil
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/base/hosts"
 	"github.com/quorate/quorate/internal/base/nodetls"
 	"github.com/quorate/quorate/internal/server/cluster"
+	"github.com/quorate/quorate/internal/server/console"
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
 )
@@ -72,6 +73,7 @@ type Config struct {
 	APIListen string // the HTTP API; default: none
 
 	ConsoleHosts, APIHosts hosts.Open // host names at which each answers without users; default: loopback only
+	TraceURL               string     // see console.TraceURL
 
 	Leaf server.LeafConfig // another NATS system, whose clients the node serves; default: none
 
@@ -141,6 +143,9 @@ func (c *Config) validate() error {
 func (c *Config) validateAddresses() error {
 	if err := c.ConsoleHosts.Check(); err != nil {
 		return fmt.Errorf("--console-host: %w", err)
+	}
+	if err := console.TraceURL(c.TraceURL).Check(); err != nil {
+		return fmt.Errorf("--trace-url: %w", err)
 	}
 	if err := c.APIHosts.Check(); err != nil {
 		return fmt.Errorf("--api-host: %w", err)

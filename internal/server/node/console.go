@@ -32,7 +32,8 @@ func (n *Node) newHTTP() *http.Server {
 	})
 	mux.Handle(console.Path, console.New(console.Config{
 		Node: visitors{n}, Name: n.cfg.Name, Prefix: n.cfg.Prefix, Hosts: n.cfg.ConsoleHosts,
-		Secured: func(r *http.Request) bool { return nodetls.StateOf(r.Context()) != nil },
+		TraceURL: console.TraceURL(n.cfg.TraceURL),
+		Secured:  func(r *http.Request) bool { return nodetls.StateOf(r.Context()) != nil },
 	}))
 	return &http.Server{
 		Handler: mux, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: maxHeaderBytes,

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 )
 
 const (
@@ -32,6 +33,8 @@ const (
 
 // Receiver is the one address that webhooks go to.
 type Receiver struct {
+	NoTrace bool // leave out the headers of an event's trace
+
 	url     *url.URL
 	secrets Secrets
 	timeout time.Duration
@@ -77,7 +80,8 @@ type payload struct {
 	Metadata   json.RawMessage `json:"metadata,omitempty"`
 }
 
-func (r *Receiver) request(ctx context.Context, store string, e *api.Event) (*http.Request, error) {
+func (r *Receiver) request(ctx context.Context, m *client.Message) (*http.Request, error) {
+	store, e := m.Store().Name(), &m.Event
 	body, err := api.Marshal(payload{
 		Type: e.Type, Timestamp: api.FormatTime(e.Time), Data: e.Data, DataBase64: e.DataBase64, Store: store,
 		Stream: e.Stream, Version: e.Version, Position: e.Position, ID: e.ID, Tags: e.Tags, Metadata: e.Metadata,
@@ -97,6 +101,16 @@ func (r *Receiver) request(ctx context.Context, store string, e *api.Event) (*ht
 		"Content-Type": {"application/json"}, "User-Agent": {"quorate/" + api.Version},
 		"webhook-id": {id}, "webhook-timestamp": {now}, "webhook-signature": {r.secrets.sign(id, now, body)},
 		"Idempotency-Key": nil, // not sent; lets net/http retry if an idle connection was closed
+	}
+	if !r.NoTrace && m.ContinuesTrace() {
+		// Unlike TraceOf, CausedBy leaves out values that a header cannot have.
+		t := client.TraceFrom(client.CausedBy(context.Background(), m.Event))
+		if t.Parent != "" {
+			req.Header.Set(api.HeaderTraceparent, t.Parent)
+		}
+		if t.Parent != "" && t.State != "" {
+			req.Header.Set(api.HeaderTracestate, t.State)
+		}
 	}
 	if user := r.url.User; user != nil {
 		password, _ := user.Password()
@@ -130,10 +144,10 @@ func (f *failure) delay(c *api.SubscriptionConfig, attempt int) time.Duration {
 }
 
 // post sends the event once, and returns nil if the receiver has taken it.
-func (r *Receiver) post(ctx context.Context, store string, e *api.Event) *failure {
+func (r *Receiver) post(ctx context.Context, m *client.Message) *failure {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	req, err := r.request(ctx, store, e)
+	req, err := r.request(ctx, m)
 	if err != nil {
 		return &failure{reason: err.Error()}
 	}

@@ -154,7 +154,7 @@ func (w *patternWebhook) dispatch(ctx context.Context, messages <-chan *client.M
 	for ctx.Err() == nil {
 		for r := w.lanes.next(time.Now()); r != nil; r = w.lanes.next(time.Now()) {
 			// The goroutine exits when its request ends.
-			go func() { answers <- answer{r, w.To.post(finish, r.message.Store().Name(), &r.message.Event)} }()
+			go func() { answers <- answer{r, w.To.post(finish, r.message)} }()
 		}
 		more, tending := messages, tend
 		if w.lanes.full() {

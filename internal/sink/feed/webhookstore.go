@@ -84,7 +84,7 @@ func (w *storeWebhook) consume(ctx context.Context) error {
 			if ctx.Err() != nil {
 				m.Release()
 			} else {
-				w.deliver(m, w.post(finish, &m.Event), stop)
+				w.deliver(m, w.post(finish, m), stop)
 			}
 		})
 	}
@@ -92,9 +92,9 @@ func (w *storeWebhook) consume(ctx context.Context) error {
 }
 
 // post sends one request. If the receiver is slow to answer, it reports that to the monitor.
-func (w *storeWebhook) post(ctx context.Context, e *api.Event) *failure {
+func (w *storeWebhook) post(ctx context.Context, m *client.Message) *failure {
 	defer w.holdUps.ifSlow(w.To.String() + " is slow to answer")()
-	return w.To.post(ctx, w.Store.Name(), e)
+	return w.To.post(ctx, m)
 }
 
 // deliver reports the result of a request to the subscription.

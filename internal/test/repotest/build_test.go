@@ -18,7 +18,9 @@ func TestModulesNameOnePatchedToolchain(t *testing.T) {
 	inRoot(t)
 	toolchain := regexp.MustCompile(`(?m)^toolchain (\S+)$`)
 	first := ""
-	for _, dir := range []string{".", e2eModule, "bench", "bench/etcd", "bench/nats", "release", "release/nfpm"} {
+	for _, dir := range []string{
+		".", e2eModule, "otelquorate", "bench", "bench/etcd", "bench/nats", "release", "release/nfpm",
+	} {
 		raw, err := os.ReadFile(dir + "/go.mod")
 		if err != nil {
 			t.Fatal(err)
