@@ -75,6 +75,8 @@ func (s Subjects) Submit(verb, store string) string {
 }
 
 func (s Subjects) verb(store, class, verb, name string) string {
+	// A store's name may come from a tenant. With a dot in it, it could choose the verb; this way it is invalid.
+	store = strings.ReplaceAll(store, ".", "%2E")
 	if name == "" {
 		return s.Of(store, class, verb)
 	}

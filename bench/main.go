@@ -140,6 +140,7 @@ func run(ctx context.Context, c config) error {
 	default:
 		b.users(ctx)
 		b.http(ctx)
+		b.clients(ctx)
 		b.view(ctx)
 		b.feed(ctx)
 		b.profile(ctx)

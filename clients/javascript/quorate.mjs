@@ -557,13 +557,14 @@ export function tracing(otel, options = {}) {
 
 // Requests
 
-const LONGEST_TIMER = 2 ** 31 - 1;
+const LONGEST_TIMER = 2 ** 31 - 1, UTF8 = new TextDecoder();
 // The store looks for an append's ids before it reports these, so no earlier try was written.
 const CONFLICTS = ["wrong_expected_version", "condition_failed", "event_id_conflict"];
 // Node's codes for a connection that timed out, or whose certificate it does not accept.
 const UNSENT = /^(UND_ERR_CONNECT_TIMEOUT|ERR_TLS_CERT_|CERT_|UNABLE_TO_|(DEPTH_ZERO_)?SELF_SIGNED_CERT|INVALID_(CA|PURPOSE))/;
 
 const failure = (code, name, description, cause) => new QuorateError({ code, name, description }, cause);
+const redirected = () => failure(302, "http_error", "a redirect in place of a node's reply");
 const passing = (error) => error instanceof QuorateError && [429, 503, 504].includes(error.code);
 
 /** Sends requests to the nodes, and repeats them where that is safe. */
@@ -606,8 +607,10 @@ class Nodes {
         try {
           await this.#choose(tries);
           const ms = Math.min(patience + wait, Math.max(tries.deadline - performance.now(), this.tryTimeoutMs));
+          // With "error", Node does not copy each request, which saves a fifth. But it hides a redirect's status.
+          const redirect = this.#reached && globalThis.process?.versions?.undici ? "error" : "manual";
           const [response, text] = await exchange.within(ms,
-            exchange.post(tries, path, body, headers).then(async (r) => [r, await exchange.text()]));
+            exchange.post(tries, path, body, headers, redirect).then(async (r) => [r, await exchange.text()]));
           const reply = tryParse(text);
           if (!response.ok || !reply?.type || reply.error) throw this.#refusal(response, reply);
           this.#reached = true;
@@ -704,7 +707,7 @@ class Nodes {
   /** Returns the error in a reply. A proxy's 5xx does not say whether a node got the request. */
   #refusal({ status, type, headers }, reply) {
     if (reply?.type && reply.error?.name) return new QuorateError(reply.error);
-    if (type === "opaqueredirect") return failure(302, "http_error", "a redirect in place of a node's reply");
+    if (type === "opaqueredirect") return redirected();
     let [code, name] = status >= 300 && status < 500 ? [status, "http_error"] : [504, "no_answer"];
     // Some proxies remove a route while none of its nodes is ready.
     if (status === 404 && this.#reached) [code, name] = [503, "unreachable"];
@@ -715,7 +718,7 @@ class Nodes {
 
 /** One HTTP exchange, which ends on a time-out, on the caller's signal, or when it is closed. */
 class Exchange {
-  #controller = new AbortController(); #signal; #reader; #reject; timedOut = false;
+  #controller = new AbortController(); #signal; #reader; #reject; #complete = false; timedOut = false;
 
   constructor(signal) {
     this.#signal = signal;
@@ -725,16 +728,17 @@ class Exchange {
 
   close = () => {
     this.#signal?.removeEventListener("abort", this.close);
+    if (this.#complete) return; // aborting is slow
     this.#controller.abort();
     // After a garbage collection, the fetch of some versions of Node 18 ignores its signal.
     this.#reject?.(new Error("closed"));
     this.#reader?.cancel().catch(() => {});
   };
 
-  post({ url, token }, path, body, more) {
+  post({ url, token }, path, body, more, redirect = "manual") {
     const headers = { "Content-Type": "application/json", ...more };
     if (token) headers.Authorization = `Bearer ${token}`;
-    const request = { method: "POST", headers, body, redirect: "manual", signal: this.#controller.signal };
+    const request = { method: "POST", headers, body, redirect, window: null, signal: this.#controller.signal };
     return fetch(`${url}/v1/${path}`, request).then((response) => {
       this.#reader = response.body?.getReader();
       if (this.#controller.signal.aborted) this.close();
@@ -743,12 +747,10 @@ class Exchange {
   }
 
   async text() {
-    const decoder = new TextDecoder();
-    for (let text = ""; ;) {
-      const part = await this.#reader?.read();
-      if (!part?.value) return text;
-      text += decoder.decode(part.value, { stream: true });
-    }
+    const parts = [];
+    for (let part; (part = await this.#reader?.read())?.value;) parts.push(part.value);
+    this.#complete = true;
+    return UTF8.decode(parts.length === 1 ? parts[0] : await new Blob(parts).arrayBuffer());
   }
 
   async within(ms, promise) {
@@ -757,6 +759,7 @@ class Exchange {
       return await new Promise((resolve, reject) => { this.#reject = reject; promise.then(resolve, reject); });
     } catch (error) {
       const cause = error?.cause?.errors?.[0] ?? error?.cause; // only Node says why fetch failed
+      if (cause?.message === "unexpected redirect") throw redirected();
       if (["connect", "getaddrinfo"].includes(cause?.syscall) || UNSENT.test(cause?.code)) {
         throw failure(503, "unreachable", String(cause), error);
       }

@@ -401,11 +401,14 @@ class _Route(NamedTuple):
 
 
 _STORE = re.compile(r"[A-Za-z0-9_-]{1,64}")
+_PLAIN = re.compile(r"[A-Za-z0-9_-]+")
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _CHANGED_BY_PROXIES = re.compile(r"[\0- %?#;\\+]|/[/.]|[/.]\Z")
 
 
 def _name(what: str, name: object) -> str:
+    if type(name) is str and name and name.isascii():
+        return name
     if isinstance(name, enum.Enum):
         name = name.value
     if isinstance(name, uuid.UUID):
@@ -428,6 +431,8 @@ def _route(store: str, verb: str, name: str | None = None) -> _Route:
     subject = f"{store}.{verb}"
     if name is None:
         return _Route(store, subject, subject)
+    if _PLAIN.fullmatch(name):
+        return _Route(store, f"{subject}.{name}", f"{subject}.{name}")
     joint = "?name=" if _CHANGED_BY_PROXIES.search(name) else "."
     return _Route(store, f"{subject}.{name}", subject + joint + urllib.parse.quote(name, safe=""))
 
@@ -444,17 +449,22 @@ def _selection(store: str, stream: object, fields: Json) -> tuple[_Route, Json]:
 
 
 def _objects(what: str, items: object) -> list[Mapping[str, Any]]:
-    listed = list(items) if isinstance(items, Iterable) and not isinstance(items, (Mapping, str)) else [None]
-    if not all(isinstance(item, Mapping) for item in listed):
-        raise _bad_request(f"{what} must be a list of dicts; [] has none")
-    return cast("list[Mapping[str, Any]]", listed)
+    if type(items) is not list:
+        items = list(items) if isinstance(items, Iterable) and not isinstance(items, (Mapping, str)) else [None]
+    for item in items:
+        if not isinstance(item, (dict, Mapping)):
+            raise _bad_request(f"{what} must be a list of dicts; [] has none")
+    return items
 
 
 def _with_ids(events: object) -> list[Json]:
-    def id_of(given: object) -> object:
-        return os.urandom(16).hex() if given in (None, "") else str(given) if isinstance(given, uuid.UUID) else given
+    return [{**event, "id": _id(event.get("id"))} for event in _objects("events", events)]
 
-    return [{**event, "id": id_of(event.get("id"))} for event in _objects("events", events)]
+
+def _id(given: object) -> object:
+    if given is None or given == "":
+        return os.urandom(16).hex()
+    return str(given) if isinstance(given, uuid.UUID) else given
 
 
 def _positive(name: str, value: int) -> int:
@@ -470,11 +480,13 @@ async def _append(nodes: _Nodes, store: str, stream: str, events: object, expect
     if not isinstance(expected, int) or isinstance(expected, bool):
         raise _bad_request(f"the expected version is {expected!r}; give an integer, or ANY")
     route = _route(store, "write.append", _name("stream", stream))
-    listed = _objects("conditions", conditions) if conditions != () else []
-    return await _write(nodes, route, _with_ids(events), expected_version=expected, conditions=listed)
+    fields: Json = {"expected_version": expected}
+    if conditions != ():
+        fields["conditions"] = _objects("conditions", conditions)
+    return await _write(nodes, route, _with_ids(events), fields)
 
 
-async def _write(nodes: _Nodes, route: _Route, events: list[Json], **fields: object) -> Appended:
+async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json) -> Appended:
     try:
         with nodes.trace(Operation("append", route.store, len(events))) if nodes.trace else _NO_SPAN as headers:
             reply = await nodes.call(route, {"events": events, **fields}, "repeat", headers=headers)
@@ -572,7 +584,7 @@ class _StreamFold(_Fold[_S]):
         stream = _name("stream", stream)
         self.route, route = _route(self.store, "read.stream", stream), _route(self.store, "write.append", stream)
         events, reply = await self.decide(
-            "wrong_expected_version", lambda events: _write(self.nodes, route, events, expected_version=self.version))
+            "wrong_expected_version", lambda events: _write(self.nodes, route, events, {"expected_version": self.version}))
         if reply:
             await self.advance(stream, events, reply)
         return Decided(self.state, events, self.position, self.version)
@@ -622,7 +634,7 @@ class _QueryFold(_Fold[_S]):
             for event in events:
                 event["stream"] = _name("stream", event.get("stream", stream))
             conditions = [{"query": query, "after": self.position}]
-            return await _write(self.nodes, _route(self.store, "write.append"), events, conditions=conditions)
+            return await _write(self.nodes, _route(self.store, "write.append"), events, {"conditions": conditions})
 
         events, reply = await self.decide("condition_failed", append)
         return Decided(self.state, events, max(self.position, reply["position"] if reply else 0))
@@ -932,10 +944,11 @@ class _Asked:
 class _Tries:
     """What the tries of one request have in common."""
 
+    failures, renewed, node = 0, False, 0
+    asked: _Asked | None = None
+
     def __init__(self, deadline: float, stop: Stop | None) -> None:
         self.deadline, self.stop = deadline, stop
-        self.failures, self.renewed, self.node = 0, False, 0
-        self.asked: _Asked | None = None
 
     def stopped(self) -> bool:
         return self.stop is not None and self.stop.is_set()
@@ -981,8 +994,11 @@ class _Nodes:
             while True:
                 try:
                     seconds = min(patience + wait, max(tries.deadline - time.monotonic(), self.try_timeout))
-                    with contextlib.closing(await self.post(tries, route, body, headers, seconds)) as response:
+                    response = await self.post(tries, route, body, headers, seconds)
+                    try:
                         reply = self.decode(await _whole(response))
+                    finally:
+                        response.close()
                     if response.status != 200 or "type" not in reply or reply.get("error"):
                         raise self.refusal(response, reply)
                     self.reached = True
@@ -1107,7 +1123,7 @@ class _Nodes:
 
 async def _whole(response: _Response) -> bytes:
     parts = []
-    while part := await response.read():
+    while not response.complete and (part := await response.read()):
         parts.append(part)
     return b"".join(parts)
 
@@ -1140,6 +1156,7 @@ _Lane = Callable[[Callable[[], Awaitable[object]]], Coroutine[Any, Any, None]]  
 
 class _Response(Protocol):
     status: int
+    complete: bool  # the whole body was read
 
     def header(self, name: str) -> str:
         """Takes a name in lower case."""
@@ -1404,10 +1421,36 @@ class _TaskLanes:
 _Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
+class _Pool:
+    """The connections of one event loop to one node. One timer serves them all, which is faster than one each."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop, self.idle = loop, list[_Connection]()
+        self.deadlines: dict[_AsyncResponse, float] = {}
+        self.timer: asyncio.TimerHandle | None = None
+
+    def watch(self, response: _AsyncResponse) -> None:
+        deadline = self.deadlines[response] = self.loop.time() + min(response.seconds, 1e9)
+        if not self.timer or deadline < self.timer.when():
+            self.set_timer(deadline)
+
+    def set_timer(self, when: float) -> None:
+        if self.timer:
+            self.timer.cancel()
+        self.timer = self.loop.call_at(when, self.expire)
+
+    def expire(self) -> None:
+        now, self.timer = self.loop.time(), None
+        for response in [response for response, deadline in self.deadlines.items() if deadline <= now]:
+            response.time_out()
+        if self.deadlines:
+            self.set_timer(max(min(self.deadlines.values()), now + 0.05))
+
+
 class _AsyncIo:
     def __init__(self, nodes: _Nodes) -> None:
         self.try_timeout = nodes.try_timeout
-        self.idle: dict[tuple[asyncio.AbstractEventLoop, _Url], list[_Connection]] = {}  # a connection needs its loop
+        self.pools: dict[tuple[asyncio.AbstractEventLoop, str], _Pool] = {}
         self.tasks: set[asyncio.Task[Any]] = set()  # a loop has only weak references
 
     @functools.cached_property
@@ -1416,14 +1459,16 @@ class _AsyncIo:
 
     async def post(self, url: _Url, path: str, body: bytes, headers: dict[str, str], seconds: float,
                    stop: Stop | None) -> _Response:
-        idle = self.idle.setdefault((asyncio.get_running_loop(), url), [])
+        key = asyncio.get_running_loop(), url.text
+        pool = self.pools.get(key) or self.pools.setdefault(key, _Pool(key[0]))
+        idle = pool.idle
         while idle and (idle[-1][0].at_eof() or idle[-1][1].is_closing()):
             idle.pop()[1].transport.abort()
         connection = idle.pop() if idle else await self.connect(url, min(seconds, self.try_timeout))
         lines = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
         host = url.netloc if url.netloc.isascii() else url.netloc.encode("idna").decode()
         connection[1].write(f"POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {len(body)}\r\n{lines}\r\n".encode() + body)
-        response = _AsyncResponse(connection, idle, seconds)
+        response = _AsyncResponse(connection, pool, seconds)
         try:
             await response.begin()
         except BaseException:
@@ -1432,9 +1477,9 @@ class _AsyncIo:
         return response
 
     async def connect(self, url: _Url, seconds: float) -> _Connection:
-        for key in list(self.idle):
+        for key in list(self.pools):
             if key[0].is_closed():
-                self.idle.pop(key, None)
+                self.pools.pop(key, None)
         # Before Python 3.12, wait_for can swallow a cancellation.
         opening = asyncio.ensure_future(asyncio.open_connection(url.host, url.port, ssl=self.tls if url.secure else None))
         try:
@@ -1508,56 +1553,48 @@ class _AsyncIo:
         return _TaskLanes(concurrency)
 
     def close(self) -> None:
-        for (loop, _), idle in list(self.idle.items()):
-            while idle and not loop.is_closed():
-                loop.call_soon_threadsafe(idle.pop()[1].transport.abort)
+        for pool in list(self.pools.values()):
+            while pool.idle and not pool.loop.is_closed():
+                pool.loop.call_soon_threadsafe(pool.idle.pop()[1].transport.abort)
 
 
 class _AsyncResponse:
     """Reads a response of HTTP/1.1. When its time is up, the connection is aborted, which ends any read."""
 
-    status = 0
+    status, head = 0, ""  # head is in lower case
+    timed_out = chunked = complete = False
+    left: float = 0  # bytes of the body, or of its current chunk
 
-    def __init__(self, connection: _Connection, idle: list[_Connection], seconds: float) -> None:
-        self.connection, self.idle, self.seconds = connection, idle, seconds
-        self.timer: asyncio.TimerHandle | None = None
-        self.headers: dict[str, str] = {}
-        self.timed_out = self.chunked = self.complete = self.reusable = False
-        self.left: float = 0  # bytes of the body, or of its current chunk
-
-    def watch(self) -> None:
-        self.timer = self.timer or asyncio.get_running_loop().call_later(min(self.seconds, 1e9), self.time_out)
+    def __init__(self, connection: _Connection, pool: _Pool, seconds: float) -> None:
+        self.connection, self.pool, self.seconds = connection, pool, seconds
 
     def time_out(self) -> None:
+        self.rest()
         self.timed_out = True
         self.connection[1].transport.abort()
 
     def rest(self) -> None:
-        if self.timer:
-            self.timer.cancel()
-        self.timer = None
+        self.pool.deadlines.pop(self, None)
 
     async def begin(self) -> None:
-        self.watch()
+        self.pool.watch(self)
         try:
             while self.status < 200:
-                first, *lines = (await self.connection[0].readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
-                self.status = int(first[9:12])
-            for line in lines[:-2]:
-                name, _, value = line.partition(":")
-                self.headers[name.lower()] = value.strip()
-            self.chunked = "chunked" in self.header("transfer-encoding").lower()
+                self.head = (await self.connection[0].readuntil(b"\r\n\r\n")).lower().decode("latin-1")
+                self.status = int(self.head[9:12])
+            self.chunked = "chunked" in self.header("transfer-encoding")
             if not self.chunked and self.status not in (204, 304):
-                self.left = int(self.headers["content-length"]) if "content-length" in self.headers else math.inf
+                length = self.header("content-length")
+                self.left = int(length) if length else math.inf
         except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as cause:
             raise _no_answer(socket.timeout("timed out") if self.timed_out else cause)
-        self.reusable = first.startswith("HTTP/1.1") and "close" not in self.header("connection").lower()
 
     def header(self, name: str) -> str:
-        return self.headers.get(name, "")
+        return self.head.partition(f"\n{name}:")[2].partition("\r")[0].strip()
 
     async def read(self) -> bytes:
-        self.watch()
+        if self not in self.pool.deadlines:
+            self.pool.watch(self)
         reader = self.connection[0]
         try:
             while self.chunked and self.left == 0 and not self.complete:
@@ -1576,13 +1613,15 @@ class _AsyncResponse:
         except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as cause:
             raise _no_answer(socket.timeout("timed out") if self.timed_out else cause)
         self.left -= len(part)
+        self.complete = self.left == 0 and not self.chunked
         return part
 
     def close(self) -> None:
         self.rest()
         transport = self.connection[1].transport
-        if self.complete and self.reusable and not transport.get_write_buffer_size() and len(self.idle) < _MOST_IDLE:
-            self.idle.append(self.connection)
+        reusable = self.complete and self.head.startswith("http/1.1") and "close" not in self.header("connection")
+        if reusable and not transport.get_write_buffer_size() and len(self.pool.idle) < _MOST_IDLE:
+            self.pool.idle.append(self.connection)
         else:
             with contextlib.suppress(RuntimeError):  # a generator may be collected after its loop is closed
                 transport.abort()
@@ -1597,20 +1636,22 @@ _BRACKET = re.compile(r'[^][{}"]*(?:"[^"\\]*(?:\\.[^"\\]*)*"?[^][{}"]*)*(.?)', r
 
 def dumps(value: Any) -> str:
     """As json.dumps, and also writes a RawJson, a Decimal, and the usual types of the standard library."""
-    mark, texts = "", []
+    try:
+        return _ENCODER.encode(value)
+    except TypeError:
+        pass  # it may have a RawJson or a Decimal, for which a mark stands in
+    mark, texts = os.urandom(16).hex(), []
 
     def convert(item: object) -> object:
-        nonlocal mark
         if isinstance(item, decimal.Decimal) and not item.is_finite():
             raise ValueError(f"JSON cannot express {item}")
         if not isinstance(item, (RawJson, decimal.Decimal)):
             return _plain(item)
-        mark = mark or os.urandom(16).hex()
         texts.append(item.text if isinstance(item, RawJson) else str(decimal.Decimal(item)))
         return mark
 
     text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=convert)
-    return "".join(part + item for part, item in zip(text.split(f'"{mark}"'), [*texts, ""])) if mark else text
+    return "".join(part + item for part, item in zip(text.split(f'"{mark}"'), [*texts, ""]))
 
 
 def _plain(item: Any) -> object:
@@ -1620,7 +1661,7 @@ def _plain(item: Any) -> object:
         return str(item)
     if isinstance(item, (datetime.date, datetime.time)):
         return item.isoformat()
-    if dataclasses.is_dataclass(item) and not isinstance(item, type):
+    if dataclasses.is_dataclass(item) and not isinstance(item, (type, RawJson)):
         return {field.name: getattr(item, field.name) for field in dataclasses.fields(item)}
     if callable(getattr(item, "model_dump", None)):  # Pydantic
         return item.model_dump(mode="json")
@@ -1633,6 +1674,9 @@ def _plain(item: Any) -> object:
             return sorted(item, key=dumps)
     hint = "; give bytes in Base64" if isinstance(item, (bytes, bytearray, memoryview)) else ""
     raise TypeError(f"not a JSON value: {type(item).__name__}{hint}")
+
+
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_plain)
 
 
 def loads(text: str, *, decimals: bool = False) -> Any:

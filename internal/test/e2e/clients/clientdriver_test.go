@@ -2,19 +2,15 @@ package clients
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"reflect"
-	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -27,68 +23,41 @@ import (
 
 const clientsDir = "../../../../clients"
 
-// language says how programs that use one of the clients are run.
+// language says how the driver of one of the clients is run.
 type language struct {
 	name, client, driver string
-	fence, example       string // the example's code fence in the clients' README, and its file name
 	runtime              string
 }
 
-var languages = []language{
-	{"javascript", "quorate.mjs", "driver.mjs", "js", "example.mjs", "node"},
-	{"python", "quorate.py", "driver.py", "python", "example.py", "python3"},
-	{"java", "Quorate.java", "Driver.java", "java", "Example.java", "javac"},
+// httpClients speak HTTP. The Go client speaks NATS, and its driver runs in this process.
+var httpClients = []language{
+	{"javascript", "javascript/quorate.mjs", "driver.mjs", "node"},
+	{"python", "python/quorate.py", "driver.py", "python3"},
+	{"asyncio", "python/quorate.py", "driver.py", "python3"},
+	{"java", "java/Quorate.java", "Driver.java", "javac"},
 }
+
+func (l language) overHTTP() bool { return l.runtime != "" }
 
 func (l language) skip(t *testing.T) {
 	t.Skipf("NOT RUN: there is no %s; make e2e installs it, as root on Debian", l.runtime)
 }
 
-// prepare copies the client beside its driver and its example, as a user would, and returns the folder.
-func (l language) prepare(t *testing.T) string {
+// command copies the client's one file beside its driver, as a user may, and returns the driver's command.
+func (l language) command(t *testing.T) *exec.Cmd {
 	t.Helper()
 	dir := t.TempDir()
-	read := func(path ...string) []byte {
-		text, err := os.ReadFile(filepath.Join(path...))
-		e2e.Succeeds(t)(nil, err)
-		return text
-	}
-	example := regexp.MustCompile("(?s)```" + l.fence + "\n(.*?)```").FindSubmatch(read(clientsDir, "README.md"))
-	if example == nil {
-		t.Fatalf("the README has no example in %s", l.name)
-	}
-	for name, text := range map[string][]byte{
-		l.client:  read(clientsDir, l.name, l.client),
-		l.driver:  read("testdata/clients", l.driver),
-		l.example: example[1],
-	} {
-		e2e.Succeeds(t)(nil, os.WriteFile(filepath.Join(dir, name), text, 0o600))
-	}
-	if l.runtime == "javac" {
-		cmd := exec.CommandContext(t.Context(), "javac", "-J-XX:TieredStopAtLevel=1",
-			"--release", "17", l.client, l.driver, l.example)
-		cmd.Dir = dir
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
-	}
-	return dir
-}
-
-func (l language) command(t *testing.T, dir, file string) *exec.Cmd {
-	args := []string{l.runtime, file}
+	e2e.Run(t, "cp", filepath.Join(clientsDir, l.client), filepath.Join("testdata/clients", l.driver), dir)
+	args := []string{"python3", l.driver, l.name}
 	switch l.runtime {
 	case "node":
-		args = []string{"node", "--expose-gc", file}
+		args = []string{"node", "--expose-gc", l.driver}
 	case "javac":
-		args = []string{
-			"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
-			"-cp", ".", strings.TrimSuffix(file, ".java"),
-		}
+		e2e.Run(t, "javac", "-J-XX:TieredStopAtLevel=1", "--release", "17",
+			filepath.Join(dir, "Quorate.java"), filepath.Join(dir, l.driver))
+		args = []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-cp", ".", "Driver"}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*testcluster.Patience)
-	t.Cleanup(cancel)
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
 	cmd.Dir = dir
 	return cmd
 }
@@ -99,19 +68,29 @@ type obj = map[string]any
 // driver is a program that calls one of the clients. It reads commands, one JSON object per line, and runs
 // them concurrently. Each has a number, "call", and an "op":
 //
-//	new      urls, token or tokens (which a function returns in turn), timeout, try_timeout, silence
+//	new      urls, token or tokens (which a function returns in turn), timeout, try_timeout, silence, trace
 //	append   client, store, stream, events, expected, conditions
 //	request  client, subject, body
 //	read     client, store, selection, take (leave the loop after so many events)
 //	follow   client, store, selection
-//	consume  client, store, subscription, failures
+//	update   client, store, stream, most, attempts, id, hold
+//	decide   the same, for the events that have the stream's name as a tag
+//	consume  client, store, subscription, create, erasures, failures, hold
 //	stop     target
+//	release  target
 //
-// The handler of consume throws on the first "failures" events of the type Fails, and stops the consumer on
-// the type Last. The driver prints a line for each event, each retry and the end of each command.
+// The token function never returns the token "hangs". With trace, each span gets that traceparent.
+//
+// The state of a decision is the number of events. Below most, it appends an event with that number. It reports
+// each state that it decides on as the position of an event, and with hold then waits for its release.
+//
+// The handler of consume goes by an event's type. Fails throws, the first "failures" times. Parks is parked, and
+// Later is postponed once by as many milliseconds as its data says. Waits waits for the release, and Last stops
+// the consumer.
+//
+// The driver prints a line for each event, each retry, each span and the end of each command.
 type driver struct {
 	language
-	dir   string
 	in    io.Writer
 	ended chan struct{}
 	mu    sync.Mutex
@@ -120,8 +99,27 @@ type driver struct {
 
 type driverEvent struct {
 	api.Event
+	Store       string
 	Incarnation uint64
 	Attempt     int
+	Due         time.Time
+}
+
+type driverSpan struct {
+	Kind, Store, Subscription string
+	Events                    int
+	Cause                     struct{ Traceparent string }
+	Continues, Failed         bool
+}
+
+// driverLine is a line that a driver prints.
+type driverLine struct {
+	driverEnd
+	Call  int
+	Event *driverEvent
+	Span  *driverSpan
+	Retry string
+	Done  bool
 }
 
 // driverEnd is the result of a command that a driver has executed.
@@ -139,14 +137,14 @@ type driverCall struct {
 	done    chan struct{}
 	end     driverEnd
 	events  []driverEvent
+	spans   []driverSpan
 	retries []string // the URLs that have failed
 }
 
 // startDriver starts a driver that lives as long as t.
 func startDriver(t *testing.T, l language) *driver {
 	t.Helper()
-	dir := l.prepare(t)
-	cmd := l.command(t, dir, l.driver)
+	cmd := l.command(t)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	in, err := cmd.StdinPipe()
@@ -154,7 +152,7 @@ func startDriver(t *testing.T, l language) *driver {
 	out, err := cmd.StdoutPipe()
 	e2e.Succeeds(t)(nil, err)
 	e2e.Succeeds(t)(nil, cmd.Start())
-	d := &driver{language: l, dir: dir, in: in, ended: make(chan struct{})}
+	d := &driver{language: l, in: in, ended: make(chan struct{})}
 	go func() {
 		defer close(d.ended)
 		err := d.listen(json.NewDecoder(out))
@@ -170,27 +168,27 @@ func startDriver(t *testing.T, l language) *driver {
 
 func (d *driver) listen(lines *json.Decoder) error {
 	for {
-		var line struct {
-			driverEnd
-			Call  int
-			Event *driverEvent
-			Retry string
-			Done  bool
-		}
+		var line driverLine
 		if err := lines.Decode(&line); err != nil {
 			return err
 		}
-		d.mu.Lock()
-		switch c := d.calls[line.Call]; {
-		case line.Done:
-			c.end = line.driverEnd
-			close(c.done)
-		case line.Event != nil:
-			c.events = append(c.events, *line.Event)
-		default:
-			c.retries = append(c.retries, line.Retry)
-		}
-		d.mu.Unlock()
+		d.take(line)
+	}
+}
+
+func (d *driver) take(line driverLine) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch c := d.calls[line.Call]; {
+	case line.Done:
+		c.end = line.driverEnd
+		close(c.done)
+	case line.Event != nil:
+		c.events = append(c.events, *line.Event)
+	case line.Span != nil:
+		c.spans = append(c.spans, *line.Span)
+	default:
+		c.retries = append(c.retries, line.Retry)
 	}
 }
 
@@ -255,6 +253,32 @@ func (c *driverCall) stop(t *testing.T) {
 	t.Helper()
 	c.d.start("stop", obj{"target": c.number}).succeeds(t)
 	c.succeeds(t)
+}
+
+// release lets a decision or a handler continue.
+func (c *driverCall) release(t *testing.T) *driverCall {
+	t.Helper()
+	c.d.start("release", obj{"target": c.number}).succeeds(t)
+	return c
+}
+
+// gets waits until the call has reported an event for which is returns true, and returns that.
+func (c *driverCall) gets(t *testing.T, what string, is func(driverEvent) bool) (found driverEvent) {
+	t.Helper()
+	testcluster.Eventually(t, fmt.Sprintf("%s in %s gets %s", c.op, c.d.name, what), func() error {
+		events, _ := c.seen()
+		if i := slices.IndexFunc(events, is); i >= 0 {
+			found = events[i]
+			return nil
+		}
+		select {
+		case <-c.done:
+			return fmt.Errorf("it has ended: %v", c.end.Error)
+		default:
+			return fmt.Errorf("it has %d other events", len(events))
+		}
+	})
+	return found
 }
 
 type driverAppended struct {

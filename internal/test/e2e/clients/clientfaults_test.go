@@ -24,7 +24,7 @@ import (
 // nodes do not give on demand.
 func TestClientsWithFaults(t *testing.T) {
 	t.Parallel()
-	for _, l := range languages {
+	for _, l := range httpClients {
 		t.Run(l.name, func(t *testing.T) {
 			if _, err := exec.LookPath(l.runtime); err != nil {
 				l.skip(t)
@@ -55,7 +55,7 @@ func startMockNodes(t *testing.T, script ...http.HandlerFunc) *mockNodes {
 			body, _ := io.ReadAll(r.Body) // a truncated body fails the comparisons
 			m.mu.Lock()
 			step := script[min(len(m.got), len(script)-1)]
-			m.got = append(m.got, mockRequest{node, strings.TrimPrefix(r.URL.Path, "/v1/s."), string(body),
+			m.got = append(m.got, mockRequest{node, strings.TrimPrefix(r.URL.RequestURI(), "/v1/s."), string(body),
 				strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "),
 				r.Header.Get("Last-Event-ID"), time.Now()})
 			m.mu.Unlock()
@@ -146,7 +146,8 @@ func clientFaults(t *testing.T, d *driver) {
 			steps{drop, refuse(409, "wrong_expected_version")}, "0,1", 409, "wrong_expected_version"},
 		"a pause beyond the deadline": {"append", one, nil,
 			steps{reply(429, errorBody(429, "rate_limited", `,"retry_after_ms":60000`))}, "0", 429, "rate_limited"},
-		"a proxy refuses": {"append", one, nil, steps{reply(404, "<html>")}, "0", 404, "http_error"},
+		"a proxy refuses":   {"append", one, nil, steps{reply(404, "<html>")}, "0", 404, "http_error"},
+		"a proxy redirects": {"append", one, nil, steps{reply(302, "<html>")}, "0", 302, "http_error"},
 		"a read is repeated": {"request", read, nil,
 			steps{drop, reply(200, `{"type":`), refuse(504, "timeout"), ok}, "0,1,0,1", 0, ""},
 		"a write is repeated after refusals": {"request", write, nil,
@@ -289,16 +290,89 @@ func clientFaults(t *testing.T, d *driver) {
 		}
 	})
 	t.Run("consume says which delivery it means", func(t *testing.T) {
-		batch := reply(200, `{"type":"t","id":9,"events":[{"position":1,"type":"Fails","attempt":3},{"position":2,"type":"Last","attempt":1},{"position":3,"type":"A","attempt":2}]}`)
-		m := startMockNodes(t, drop, batch, ok, drop, ok)
-		connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w", "failures": 1}).succeeds(t)
-		mustEqual(t, "requests", m.each(func(r mockRequest) any {
+		batch := reply(200, `{"type":"t","id":9,"incarnation":7,"events":[{"position":1,"type":"Fails","attempt":3},`+
+			`{"position":2,"type":"Fails","attempt":9},{"position":3,"type":"Fails","attempt":1},`+
+			`{"position":4,"type":"Last","attempt":1},{"position":5,"type":"A","attempt":2}]}`)
+		withBackoff := reply(200, `{"type":"t","config":{"backoff_ms":5}}`)
+		m := startMockNodes(t, drop, batch, ok, ok, refuse(403, "forbidden"), ok, withBackoff, ok, ok)
+		connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w", "failures": 3}).succeeds(t)
+		mustEqual(t, "requests", strings.Split(m.each(func(r mockRequest) any {
 			body := exactJSON(t, []byte(r.body)).(obj)
 			delete(body, "reason")
-			return fmt.Sprint(strings.Split(r.verb, ".")[2], " ", body)
-		}), "fetch map[limit:10 wait_ms:10000],fetch map[limit:10 wait_ms:10000],nack "+
-			"map[attempts:[3] id:9 positions:[1]],"+
-			"ack map[id:9 positions:[2]],ack map[id:9 positions:[2]],nack map[attempts:[2] "+
-			"id:9 positions:[3] unseen:true]")
+			return fmt.Sprint(strings.TrimPrefix(r.verb, "write.subscription."), " ", body)
+		}), ","), []string{
+			"fetch.w map[limit:10 wait_ms:10000]", "fetch.w map[limit:10 wait_ms:10000]",
+			"read.subscription.w map[]", "nack.w map[attempts:[3] delay_ms:4000 id:9 incarnation:7 positions:[1]]",
+			"read.subscription.w map[]", "nack.w map[attempts:[9] delay_ms:60000 id:9 incarnation:7 positions:[2]]",
+			"read.subscription.w map[]", "nack.w map[attempts:[1] id:9 incarnation:7 positions:[3]]",
+			"ack.w map[id:9 incarnation:7 positions:[4]]",
+			"nack.w map[attempts:[2] id:9 incarnation:7 positions:[5] unseen:true]",
+		})
+	})
+	t.Run("consume repeats an ack, and gives back what has waited too long", func(t *testing.T) {
+		batch := reply(200, `{"type":"t","id":9,"ack_wait_ms":2,"events":[{"position":1,"attempt":1,"type":"A"},`+
+			`{"position":2,"attempt":1,"type":"A"}]}`)
+		m := startMockNodes(t, batch, drop, ok, ok, hang)
+		call := connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w"})
+		m.await(t, 5)
+		call.stop(t)
+		mustEqual(t, "events", call.positions(), []uint64{1})
+		mustEqual(t, "requests", m.each(func(r mockRequest) any { return strings.Split(r.verb, ".")[2] }),
+			"fetch,ack,ack,nack,fetch")
+	})
+	t.Run("a decision with an unknown outcome is not made again", func(t *testing.T) {
+		m := startMockNodes(t, refuse(404, "stream_not_found"), drop, refuse(403, "forbidden"))
+		call := connect(t, m.urls, nil).start("update", obj{"store": "s", "stream": "x", "most": 1})
+		call.fails(t, 504, "outcome_unknown")
+		mustEqual(t, "decisions and their events", fmt.Sprint(len(call.positions()), len(call.end.Unsent)), "1 1")
+	})
+	t.Run("a stream is cut between two pages", func(t *testing.T) {
+		page := func(version int, end bool) http.HandlerFunc {
+			return reply(200, fmt.Sprintf(`{"type":"t","incarnation":7,"events":[{"version":%d,"position":9}],`+
+				`"next":%d,"end":%t,"last_version":5}`, version, version+1, end))
+		}
+		m := startMockNodes(t, page(0, false), page(4, true), page(4, true), refuse(403, "forbidden"))
+		call := connect(t, m.urls, nil).start("update", obj{"store": "s", "stream": "x", "most": 9})
+		call.fails(t, 403, "forbidden")
+		mustEqual(t, "states", call.positions(), []uint64{1})
+		mustEqual(t, "expected version", exactJSON(t, []byte(m.requests()[3].body)).(obj)["expected_version"],
+			any(json.Number("5")))
+	})
+	t.Run("names that a proxy could change are parameters", func(t *testing.T) {
+		for name, sent := range map[string]string{
+			"a/b.ü": ".a%2Fb.%C3%BC", "a//b": "?name=a%2F%2Fb", "a/../b": "?name=a%2F..%2Fb", "a/": "?name=a%2F",
+			"a%2Fb+c": "?name=a%252Fb%2Bc",
+		} {
+			m := startMockNodes(t, ok)
+			q := connect(t, m.urls, nil)
+			q.start("append", obj{"store": "s", "stream": name, "events": ofTypes("A")}).succeeds(t)
+			q.start("request", obj{"subject": "s.write.delete." + name}).succeeds(t)
+			q.start("append", obj{"store": "x/../s", "stream": name, "events": ofTypes("A")}).fails(t, 400, "bad_name")
+			mustEqual(t, "URLs", m.each(func(r mockRequest) any { return r.verb }),
+				"write.append"+sent+",write.delete"+sent)
+		}
+	})
+	t.Run("a snapshot is refused", func(t *testing.T) {
+		q := connect(t, startMockNodes(t, refuse(403, "forbidden")).urls, nil)
+		q.start("read", obj{"store": "s", "selection": obj{"stream": "x", "snapshot": true}}).fails(t, 400, "bad_request")
+	})
+	t.Run("a token function hangs", func(t *testing.T) {
+		m := startMockNodes(t, ok)
+		q := connect(t, m.urls, obj{"tokens": []string{"hangs", "a"}, "timeout": 300})
+		q.start("append", one).fails(t, 503, "no_token")
+		testcluster.Eventually(t, "it is called again", func() error { return q.start("append", one).wait() })
+		connect(t, m.urls, obj{"tokens": []string{"hangs"}, "timeout": 600_000}).start("follow", obj{"store": "s"}).stop(t)
+	})
+	t.Run("a token in the URL", func(t *testing.T) {
+		m := startMockNodes(t, drop, ok)
+		q := connect(t, []string{strings.Replace(m.urls[0], "//", "//app:se%2Fcret@", 1)}, nil)
+		q.start("append", one).succeeds(t)
+		_, retries := q.seen()
+		mustEqual(t, "tokens", m.each(tokenOf), "se/cret,se/cret")
+		mustEqual(t, "the logged URL", retries, m.urls[:1])
+	})
+	t.Run("a proxy loses its route", func(t *testing.T) {
+		m := startMockNodes(t, stream(event(1)), reply(404, "no route"), stream(event(2), hang))
+		connect(t, m.urls, nil).start("follow", obj{"store": "s"}).reaches(t, 2).stop(t)
 	})
 }

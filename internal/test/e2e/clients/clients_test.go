@@ -1,10 +1,8 @@
 package clients
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -20,7 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestClients runs the same scenario through the clients in JavaScript, Python and Java.
+// TestClients is the conformance suite: it runs the same scenarios through every client.
 func TestClients(t *testing.T) {
 	t.Parallel()
 	boss := e2e.NewIdentity(t)
@@ -30,31 +28,66 @@ func TestClients(t *testing.T) {
 	c.Login = boss.Login()
 	g := &e2e.Guarded{Cluster: c, Boss: boss, Admin: c.Client()}
 	token := g.AddWithToken(t, api.Writer, "orders*")
-	g.CreateStore(g.Admin, "orders") // shared by all examples, since a reader tries them in turn
-	var drivers []*driver
-	for i, l := range languages {
-		if _, err := exec.LookPath(l.runtime); err != nil {
-			t.Run(l.name, l.skip)
-			continue
-		}
-		d := startDriver(t, l)
-		drivers = append(drivers, d)
-		t.Run(l.name+"/example", func(t *testing.T) {
-			cmd := l.command(t, d.dir, l.example)
-			cmd.Env = append(os.Environ(), "QUORATE_API="+strings.Join(urls, ","), "QUORATE_TOKEN="+token)
-			var stderr bytes.Buffer
-			cmd.Stderr = &stderr
-			if out, err := cmd.Output(); err != nil ||
-				string(out) != fmt.Sprintf("0 OrderPlaced 12\nmail for order-%d\n", i+1) {
-				t.Errorf("%v\n%s%s", err, out, &stderr)
+	drivers := startDrivers(t, c)
+	var all sync.WaitGroup
+	for _, d := range drivers {
+		all.Go(func() {
+			t.Run(d.name+"/verbs", func(t *testing.T) { clientVerbs(t, g, d, urls, token) })
+			t.Run(d.name+"/odd events", func(t *testing.T) { clientOddEvents(t, g, d, urls, token) })
+			for name, scenario := range serviceScenarios {
+				t.Run(d.name+"/"+name, func(t *testing.T) { scenario(newService(t, g, d, name, urls, token)) })
 			}
 		})
-		t.Run(l.name+"/verbs", func(t *testing.T) { clientVerbs(t, g, d, urls, token) })
-		t.Run(l.name+"/odd events", func(t *testing.T) { clientOddEvents(t, g, d, urls, token) })
 	}
-	if len(drivers) > 0 {
-		clientsThroughRestarts(t, g, drivers, urls)
+	all.Wait()
+	if !t.Failed() {
+		load := startServiceLoad(t, g, drivers, urls, token)
+		clientsThroughRestarts(t, g, drivers, urls, token)
+		load.check()
 	}
+}
+
+func startDrivers(t *testing.T, c *testcluster.Cluster) []*driver {
+	drivers := []*driver{startGoDriver(t, c)}
+	for _, l := range httpClients {
+		if _, err := exec.LookPath(l.runtime); err != nil {
+			t.Run(l.name, l.skip)
+		} else {
+			drivers = append(drivers, startDriver(t, l))
+		}
+	}
+	return drivers
+}
+
+// TestClientsLetStoresSleep: consumers of 200 stores wake none that is unchanged, also when they start again, and
+// a deadline fires in a store that has fallen asleep.
+func TestClientsLetStoresSleep(t *testing.T) {
+	t.Parallel()
+	c := testcluster.New(t, 1, e2e.SleepSoon...)
+	urls := c.ServeAPI()
+	c.StartAll()
+	s, drivers := e2e.NewSleepers(t, c), startDrivers(t, c)
+	stores := s.CreateMany("tenant", 200, api.StoreOptions{})
+	start := func() (consumers []*driverCall) {
+		for _, d := range drivers {
+			consumers = append(consumers, d.connect(t, urls, nil).
+				start("consume", obj{"store": "tenant-*", "subscription": d.name, "create": obj{}}))
+		}
+		return consumers
+	}
+	for _, consumer := range start() {
+		for _, store := range stores {
+			consumer.gets(t, "the event of "+store, func(e driverEvent) bool { return e.Store == store })
+		}
+		consumer.stop(t)
+	}
+	s.SleepThrough("consumers start, and wait for a deadline", func() {
+		consumers := start()
+		s.Must(s.Cl.Store(stores[0]).Append(t.Context(), "s", []api.NewEvent{client.Event("Later", 3000)}, client.Any))
+		for _, consumer := range consumers {
+			consumer.gets(t, "the postponed event", func(e driverEvent) bool { return !e.Due.IsZero() })
+		}
+	}, stores[1:]...)
 }
 
 // clientVerbs tries every call of a client against healthy nodes.
@@ -155,7 +188,7 @@ func clientVerbs(t *testing.T, g *e2e.Guarded, d *driver, urls []string, token s
 	}
 	// The node refuses this request before it has read the body.
 	large := slices.Repeat([]obj{{"type": "A", "data": strings.Repeat("x", 1_000_000)}}, 4)
-	d.connect(t, urls, obj{"tokens": []string{"wrong", token}}).
+	d.connect(t, urls, obj{"tokens": []string{"wrong", token}, "token": token}).
 		start("append", obj{"store": store, "stream": "big", "events": large}).succeeds(t)
 
 	e2e.Succeeds(t)(g.Admin.DeleteStore(t.Context(), store, api.ConfigDeleteRequest{}))
@@ -204,12 +237,12 @@ func clientOddEvents(t *testing.T, g *e2e.Guarded, d *driver, urls []string, tok
 	for i, e := range storedEvents(t, g.Admin.Store(store))[last:] {
 		same("appended", i, e.Data)
 	}
+	if !d.overHTTP() { // a string of Go has no surrogates
+		return
+	}
 	half := json.RawMessage(`"a\ud83d"`) // half of a surrogate pair
 	q.start("append", obj{"store": store, "stream": "s", "events": []obj{{"type": half}}}).fails(t, 400, "bad_request")
-	// The URL encoders of the other languages refuse such a stream name themselves.
-	if strings.EqualFold(d.name, "java") {
-		q.start("append", obj{"store": store, "stream": half, "events": []obj{{"type": "A"}}}).fails(t, 400, "bad_name")
-	}
+	q.start("append", obj{"store": store, "stream": half, "events": []obj{{"type": "A"}}}).fails(t, 400, "bad_name")
 }
 
 // expiringTokens returns a writer's signed token for each lifetime.
@@ -237,7 +270,7 @@ func expiringTokens(t *testing.T, g *e2e.Guarded, store string, lives ...time.Du
 
 // clientsThroughRestarts makes all clients append, follow and consume in one store, while its leader is
 // killed, every node is restarted, and their first token expires.
-func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, urls []string) {
+func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, urls []string, token string) {
 	const store = "orders-shared"
 	g.CreateStore(g.Admin, store)
 	leader := g.Node(g.Leader(g.Admin, store).Leader)
@@ -263,7 +296,8 @@ func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, url
 		u := &user{driver: d}
 		users = append(users, u)
 		for range 3 {
-			u.clients = append(u.clients, d.connect(t, urls, obj{"tokens": tokens}))
+			// NATS takes no signed tokens, so the driver in Go uses the user's.
+			u.clients = append(u.clients, d.connect(t, urls, obj{"tokens": tokens, "token": token}))
 		}
 		e2e.Succeeds(t)(g.Admin.Store(store).Subscription(d.name).Create(t.Context(), api.SubscriptionConfig{
 			AckWaitMS: 2000, MaxAttempts: -1,
@@ -356,6 +390,9 @@ func clientsThroughRestarts(t *testing.T, g *e2e.Guarded, drivers []*driver, url
 			mustEqual(t, fmt.Sprintf("%s has handled version %d", u.name, i), handled[own[i]], true)
 		}
 		for i, c := range u.clients {
+			if !u.overHTTP() {
+				break
+			}
 			_, retries := c.seen()
 			mustEqual(t, fmt.Sprintf("the nodes that client %d in %s has left", i, u.name),
 				slices.Compact(slices.Sorted(slices.Values(retries))), slices.Sorted(slices.Values(urls)))

@@ -3,12 +3,13 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.io.*;
 import java.time.Duration;
 import java.util.*;
-import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.*;
 
-/** Carries out the commands of clients_test.go, which describes them. */
+/** Carries out the commands of clientdriver_test.go, which describes them. */
 public record Driver(Map<String, Object> command) {
   static final Map<Object, Quorate> clients = new ConcurrentHashMap<>();
   static final Map<Object, Thread> threads = new ConcurrentHashMap<>();
+  static final Map<Object, CompletableFuture<Void>> releases = new ConcurrentHashMap<>();
   static final PrintStream out = new PrintStream(System.out, true, UTF_8);
 
   @SuppressWarnings("unchecked")
@@ -18,6 +19,7 @@ public record Driver(Map<String, Object> command) {
       Driver driver = new Driver((Map<String, Object>) Quorate.Json.read(line));
       Thread thread = new Thread(driver::serve);
       threads.put(driver.get("call"), thread);
+      releases.put(driver.get("call"), new CompletableFuture<>());
       thread.start();
     });
     System.exit(0);
@@ -37,7 +39,20 @@ public record Driver(Map<String, Object> command) {
       case "new" -> {
         var options = new Quorate.Options().token(this.<String>get("token")).onRetry((e, url) -> say("retry", url));
         List<String> tokens = get("tokens");
-        if (tokens != null) options.token(() -> tokens.remove(0));
+        if (tokens != null) options.token(() -> {
+          String token = tokens.remove(0);
+          return token.equals("hangs") ? new CompletableFuture<String>().join() : token;
+        });
+        if (get("trace") instanceof String parent) options.trace(op -> new Quorate.Span() {
+          public Map<String, String> headers() { return Map.of("traceparent", parent); }
+
+          @SuppressWarnings("unchecked")
+          public void end(String error) {
+            var span = (Map<String, Object>) Quorate.Json.read(Quorate.Json.write(op));
+            span.put("failed", error != null);
+            say("span", span);
+          }
+        });
         if (get("timeout") instanceof Long ms) options.timeout(Duration.ofMillis(ms));
         if (get("try_timeout") instanceof Long ms) options.tryTimeout(Duration.ofMillis(ms));
         if (get("silence") instanceof Long ms) options.silence(Duration.ofMillis(ms));
@@ -59,19 +74,39 @@ public record Driver(Map<String, Object> command) {
         }
       }
       case "follow" -> q.follow(get("store"), get("selection", Map.of()), this::report);
+      case "update", "decide" -> {
+        String stream = get("stream");
+        var decision = new Quorate.Decision<Long>(() -> 0L, (count, event) -> count + 1, count -> {
+          say("event", map("position", count));
+          hold();
+          return count >= this.<Long>get("most") ? List.of()
+              : List.of(map("type", "Counted", "id", get("id"), "data", count, "tags", List.of(stream)));
+        }, get("attempts", 30L).intValue());
+        return get("op").equals("update") ? q.update(get("store"), stream, decision)
+            : q.decide(get("store"), Map.of("items", List.of(Map.of("tags", List.of(stream)))), stream, decision);
+      }
       case "consume" -> {
         long[] failures = {get("failures", 0L)};
-        q.consume(get("store"), get("subscription"), event -> {
+        var options = new Quorate.ConsumeOptions().erasures(get("erasures", false)).onError((error, event) -> {});
+        if (get("create") != null) options.create(get("create"));
+        q.consume(get("store"), get("subscription"), options, event -> {
           report(event);
+          if (event.type().equals("Waits")) hold();
           if (event.type().equals("Last")) Thread.currentThread().interrupt();
           if (event.type().equals("Fails") && failures[0]-- > 0) throw new IOException("\u20ac".repeat(200));
+          if (event.type().equals("Parks")) return Quorate.park("no use");
+          boolean early = event.type().equals("Later") && !event.fields().containsKey("due");
+          return early ? Quorate.later(Duration.ofMillis((Long) event.data())) : Quorate.ack();
         });
       }
+      case "release" -> releases.get(get("target")).complete(null);
       case "stop" -> threads.get(get("target")).interrupt();
       default -> throw new IllegalArgumentException(command.toString());
     }
     return null;
   }
+
+  void hold() { if (get("hold", false)) releases.get(get("call")).join(); }
 
   void report(Quorate.Event e) {
     var fields = new HashMap<>(e.fields());

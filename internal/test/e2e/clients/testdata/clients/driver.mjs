@@ -1,18 +1,30 @@
-// Carries out the commands of clients_test.go, which describes them.
+// Carries out the commands of clientdriver_test.go, which describes them.
 import { createInterface } from "node:readline";
-import { Quorate, QuorateError, parse, stringify } from "./quorate.mjs";
+import { Quorate, QuorateError, later, park, parse, stringify } from "./quorate.mjs";
 
-const clients = new Map(), stops = new Map();
+const clients = new Map(), stops = new Map(), releases = new Map();
 
 async function run(c, say) {
   const q = clients.get(c.client), stop = new AbortController(), { signal } = stop;
   stops.set(c.call, stop);
+  const released = new Promise((resolve) => releases.set(c.call, resolve)), held = () => c.hold && released;
   switch (c.op) {
     case "new": {
-      const token = c.tokens ? async () => c.tokens.shift() ?? Promise.reject(new Error("no token left")) : c.token;
+      const next = (token) => (token === "hangs" ? new Promise(() => {}) : token ?? Promise.reject(new Error("no token left")));
+      const token = c.tokens ? async () => next(c.tokens.shift()) : c.token;
       const onRetry = (error, url) => say({ retry: url });
+      const trace = c.trace && (async (span, run) => {
+        try {
+          return await run({ traceparent: c.trace });
+        } catch (error) {
+          span.failed = error.name !== "stream_not_found";
+          throw error;
+        } finally {
+          say({ span });
+        }
+      });
       clients.set(c.call, new Quorate(c.urls,
-        { token, timeoutMs: c.timeout, tryTimeoutMs: c.try_timeout, silenceMs: c.silence, onRetry }));
+        { token, timeoutMs: c.timeout, tryTimeoutMs: c.try_timeout, silenceMs: c.silence, onRetry, trace }));
       return;
     }
     case "append":
@@ -28,12 +40,32 @@ async function run(c, say) {
     case "follow":
       for await (const event of q.follow(c.store, { ...c.selection, signal })) say({ event });
       return;
+    case "update":
+    case "decide": {
+      const decision = {
+        initial: () => 0,
+        evolve: (count) => count + 1,
+        decide: async (count) => {
+          say({ event: { position: count } });
+          await held();
+          return count >= c.most ? [] : [{ type: "Counted", id: c.id, data: count, tags: [c.stream] }];
+        },
+        attempts: c.attempts,
+      };
+      return c.op === "update" ? q.update(c.store, c.stream, decision)
+        : q.decide(c.store, { ...decision, stream: c.stream, query: { items: [{ tags: [c.stream] }] } });
+    }
     case "consume":
       return q.consume(c.store, c.subscription, async (event) => {
         say({ event });
+        if (event.type === "Waits") await held();
         if (event.type === "Last") stop.abort();
         if (event.type === "Fails" && c.failures-- > 0) throw new Error("€".repeat(200));
-      }, { signal });
+        if (event.type === "Parks") return park("no use");
+        if (event.type === "Later" && !event.due) return later(event.data);
+      }, { signal, create: c.create, erasures: c.erasures, onError() {} });
+    case "release":
+      return releases.get(c.target)();
     case "stop":
       globalThis.gc(); // after which Debian 12's Node 18 ignores the signal of a fetch
       return stops.get(c.target).abort();

@@ -1,0 +1,44 @@
+import io.quorate.*;
+import java.math.BigDecimal;
+import java.time.*;
+import java.util.*;
+
+/** Checks what is particular to the client for Java. */
+public class Checks {
+  enum Name { AUDIT; @Override public String toString() { return "other"; } }
+
+  private record Line(Name name, BigDecimal price, Optional<String> note) {}
+
+  public static void main(String[] args) {
+    var midnight = OffsetDateTime.parse("2020-01-02T00:00+01:00");
+    equal(Quorate.Json.write(List.of(new Line(Name.AUDIT, new BigDecimal("0.10"), Optional.empty()), Set.of(2, 1), new int[] {3}, midnight)),
+        "[{\"name\":\"AUDIT\",\"price\":0.10,\"note\":null},[1,2],[3],\"2020-01-02T00:00:00+01:00\"]");
+    for (Object value : List.of(Double.NaN, new byte[1], new Object())) fails(() -> Quorate.Json.write(value), "");
+    fails(() -> new Quorate.ConsumeOptions().create(Map.of("backoff", 1)), "no setting backoff");
+    try (var node = TestNode.start()) {
+      var q = node.client();
+      String store = node.createStore();
+      var id = UUID.randomUUID();
+      equal(q.append(store, "o", List.of(Map.of("type", "OrderPlaced", "id", id, "time", midnight))).ids(), List.of(id.toString()));
+      fails(() -> q.read(store, Collections.singletonMap("stream", null)).iterator().hasNext(), "bad_name");
+      Orders.pay(q, store, "o");
+      Orders.pay(q, store, "o");
+      Orders.takeName(q, store, "ada");
+      fails(() -> Orders.takeName(q, store, "ada"), "is taken");
+      equal(q.request(store + ".read.info", Map.of()).get("last_position"), 3L);
+    }
+    System.out.println("ok");
+  }
+
+  static void equal(Object got, Object want) { if (!got.equals(want)) throw new AssertionError(got + " is not " + want); }
+
+  static void fails(Runnable call, String text) {
+    try {
+      call.run();
+    } catch (RuntimeException e) {
+      if (e.getMessage().contains(text)) return;
+      throw e;
+    }
+    throw new AssertionError("no error with " + text);
+  }
+}

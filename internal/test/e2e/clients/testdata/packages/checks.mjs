@@ -1,0 +1,64 @@
+// Checks what is particular to the client for JavaScript.
+import { deepEqual, equal, ok, rejects, throws } from "node:assert/strict";
+import { webcrypto } from "node:crypto";
+import { existsSync } from "node:fs";
+import { createRequire } from "node:module";
+
+// A worker has no random values while it loads a module.
+for (const name of ["getRandomValues", "randomUUID"]) Object.defineProperty(webcrypto, name, { value: null, configurable: true });
+const { ANY, Quorate, QuorateError, later, stringify, tracing } = await import("quorate");
+for (const name of ["getRandomValues", "randomUUID"]) delete webcrypto[name];
+
+const require = createRequire(import.meta.url), required = require("quorate");
+deepEqual(Object.keys(required).sort(), Object.keys(await import("quorate")).sort());
+ok(existsSync(require.resolve("quorate").replace(/js$/, "d.ts")));
+await rejects(require("quorate/testing").startQuorate({ bin: "./none" }), /QUORATE_BIN/);
+const node = await require("quorate/testing").startQuorate(), store = await node.createStore(), q = new Quorate(node.url);
+await rejects(node.client.request("none.read.info"), QuorateError);
+
+BigInt.prototype.toJSON = function () { return String(this); };
+equal(stringify([new Map([["a", new Set([1])]]), 2n ** 64n, new Date(0), new RangeError("x"), { u: undefined }, [undefined], Object(1)]),
+  '[{"a":[1]},18446744073709551616,"1970-01-01T00:00:00.000Z",{"name":"RangeError","message":"x"},{},[null],1]');
+const circle = {};
+circle.self = circle;
+for (const value of [NaN, new Date("x"), new Uint8Array(1), Promise.resolve(), /x/, new Map([[{}, 1]]), new WeakSet(), circle,
+  new (class { get hidden() { return 1; } })()]) throws(() => stringify({ value }), { name: "bad_request" });
+
+const events = [{ type: "A" }], taken = { stream: "s", version: -1 }, warnings = [];
+console.warn = (text) => warnings.push(text);
+await q.append(store, "s", events, ANY, { colour: "red" });
+await rejects(q.append(store, "s", events, ANY, [taken]), { name: "condition_failed" });
+for (const options of [taken, { condition: taken }, { condtions: [taken] }, { conditions: taken }, { expectedVersion: -1 }]) {
+  await rejects(q.append(store, "s", events, ANY, options), { name: "bad_request" });
+}
+await rejects(q.read(store, { stream: null }).next(), { name: "bad_name" });
+await q.read(store, { stream: undefined }).next();
+ok(/colour.*,.*undefined/.test(warnings), warnings);
+await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide: Array, atempts: 1 }), /no option atempts/);
+await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide() {} }), { name: "bad_request" });
+await rejects(q.consume("test-*", "w", Object, { erasure: true }), /no option erasure/);
+await rejects(q.consume(store, "w", function* () {}, { create: {} }), /generator/);
+throws(() => later(NaN), RangeError);
+throws(() => new Quorate("http://app:secret@:1"), (error) => !JSON.stringify([error, error.message]).includes("secret"));
+
+// The verdict of one copy of the module reaches the other, and a handler's append joins its event's trace.
+const spans = [], active = new (await import("node:async_hooks")).AsyncLocalStorage();
+const startSpan = (name, { root, links }, parent) => {
+  const spanId = String(spans.length + 1).padStart(16, "0"), traceId = (!root && parent?.traceId) || spanId + spanId;
+  const span = { name, traceId, links: links.length, spanContext: () => ({ traceId, spanId, traceFlags: 0 }), end() {} };
+  return spans[spans.push(span) - 1];
+};
+const traced = new Quorate(node.url, { trace: tracing({
+  SpanKind: {}, context: { active: () => active.getStore(), with: (context, run) => active.run(context, run) },
+  trace: { getTracer: () => ({ startSpan }), setSpan: (_, span) => span, setSpanContext: (_, c) => c, isSpanContextValid: () => true },
+}) });
+const other = await node.createStore(), stop = new AbortController();
+await traced.append(other, "s", events);
+await traced.consume(other, "w", async (e) => {
+  if (e.due) return stop.abort();
+  if (e.position > 1) return required.later(0);
+  await traced.append(other, "s", events);
+}, { create: {}, signal: stop.signal });
+deepEqual(spans.map((s) => `${s.name} ${s.traceId.at(-1)} ${s.links}`),
+  ["append 1 0", "process 1 1", "append 1 0", "process 1 1", "process 5 1"]);
+console.log("ok"); // the node ends with this process

@@ -1,0 +1,132 @@
+"""Checks what is particular to the clients for Python."""
+import asyncio
+import contextlib
+import contextvars
+import dataclasses
+import datetime
+import enum
+import os
+import resource
+import threading
+import types
+import unittest
+import uuid
+from decimal import Decimal
+
+from quorate import AsyncQuorate, Quorate, QuorateError, Stop, dumps, later, tracing
+from quorate.testing import start_quorate
+
+check, ONE = unittest.TestCase(), [{"type": "A"}]
+
+
+def values(q, store):
+    class Name(str, enum.Enum):
+        AUDIT = "audit"
+
+    Line = dataclasses.make_dataclass("Line", ["price"])
+    data = [enum.Enum("Size", {"L": 3}).L, uuid.UUID(int=1), Line(Decimal("0.10")), {2, 1}, datetime.date(2020, 1, 2)]
+    check.assertEqual(dumps(data), '[3,"00000000-0000-0000-0000-000000000001",{"price":0.10},[1,2],"2020-01-02"]')
+    for value in (float("nan"), Decimal("NaN"), b"x", object()):
+        check.assertRaises((TypeError, ValueError), dumps, value)
+    time, exact = datetime.datetime(2020, 1, 2, tzinfo=datetime.timezone.utc), Decimal("12345678901234567.89")
+    q.append(store, Name.AUDIT, [{"type": Name.AUDIT, "id": uuid.UUID(int=2), "time": time, "data": exact}])
+    with Quorate(node.url, decimals=True) as exactly:
+        [e] = exactly.read(store, "audit")
+    check.assertEqual((e["type"], e["id"][-1], e["time"][:10], e["data"]), ("audit", "2", "2020-01-02", exact))
+    check.assertRaisesRegex(QuorateError, "list of dicts", q.append, store, "s", ONE, conditions={"stream": "s"})
+    check.assertWarns(UserWarning, q.read, store, None)
+    check.assertRaises(ValueError, later, float("nan"))
+    check.assertRaisesRegex(TypeError, "no option", q.consume, store, "w", print, create={"backoff": 1})
+
+
+def handlers_that_do_not_run(q, store):
+    async def asynchronous(event):
+        pass
+
+    q.append(store, "s", ONE)
+    for handler in (asynchronous, lambda e: asynchronous(e), lambda e: (yield)):
+        check.assertRaises(TypeError, q.consume, store, "w", handler, create={})
+    check.assertEqual(q.request(f"{store}.write.subscription.fetch.w", {"wait_ms": 30000})["events"][0]["attempt"], 1)
+
+
+def fork_during_a_token(q, store):
+    parent, asking, forked = os.getpid(), threading.Event(), threading.Event()
+    client = Quorate(node.url, lambda: "" if os.getpid() != parent else asking.set() or forked.wait() and "")
+    thread = threading.Thread(target=lambda: client.request(f"{store}.read.info") and client.close())
+    thread.start()
+    asking.wait()
+    if not (child := os.fork()):
+        os._exit(client.request(f"{store}.read.info")["store"] != store)
+    forked.set()
+    thread.join()
+    check.assertEqual(os.waitpid(child, 0)[1], 0)
+
+
+def a_thousand_followers(q, store):
+    async def follow(client, waiting):
+        async for event in client.follow(store):
+            if event["position"] == 2:
+                return threading.active_count()
+            waiting.set_result(None)
+
+    async def main():
+        async with AsyncQuorate(node.url) as client:
+            await client.append(store, "s", ONE)
+            waiting = [asyncio.get_running_loop().create_future() for _ in range(1000)]
+            followers = asyncio.gather(*(follow(client, each) for each in waiting))
+            await asyncio.gather(*waiting)
+            await client.append(store, "s", ONE)
+            check.assertLessEqual(max(await followers), 2)
+
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(4096, resource.getrlimit(resource.RLIMIT_NOFILE)[1]),) * 2)
+    asyncio.run(main())
+
+
+def cancelling_gives_events_back(q, store):
+    async def main():
+        async def handle(event):
+            task.cancel()
+            await asyncio.Event().wait()
+
+        async with AsyncQuorate(node.url) as client:
+            await client.append(store, "s", ONE * 2)
+            task = asyncio.ensure_future(client.consume(store + "*", "w", handle, create={"ack_wait_ms": 3600_000}))
+            await asyncio.wait([task])
+            check.assertTrue(task.cancelled())
+
+    asyncio.run(main())
+    check.assertEqual([e["attempt"] for e in q.request(f"{store}.write.subscription.fetch.w")["events"]], [1, 1])
+
+
+def a_handler_joins_the_trace(q, store):
+    spans, active, space = [], contextvars.ContextVar("span", default=None), types.SimpleNamespace
+
+    @contextlib.contextmanager
+    def start(name, context, kind, attributes, links, **_):
+        parent, number = active.get() if context is None else context[0], len(spans) + 1
+        own = space(is_valid=True, trace_id=parent or number, span_id=number, trace_flags=0, trace_state=None)
+        spans.append(f"{name} {own.trace_id} {len(links)}")
+        before = active.set(own.trace_id)
+        yield space(get_span_context=lambda: own)
+        active.reset(before)
+
+    def handle(event):
+        if "due" in event:
+            return stop.set()
+        return later(0) if event["position"] > 1 else traced.append(store, "s", ONE)
+
+    otel = space(get_tracer=lambda _: space(start_as_current_span=start), INVALID_SPAN=None, Link=int, TraceFlags=int,
+                 SpanKind=space(PRODUCER=1, CLIENT=2, CONSUMER=3), TraceState=space(from_header=list),
+                 SpanContext=lambda trace_id, *_: trace_id, NonRecordingSpan=int, set_span_in_context=lambda span: [span])
+    with Quorate(node.url, trace=tracing(otel)) as traced:
+        stop = Stop()
+        traced.append(store, "s", ONE)
+        traced.consume(store + "*", "w", handle, create={}, stop=stop)
+    check.assertEqual(spans, ["append 1 0", "process 1 1", "append 1 0", "process 1 1", "process 5 1"])
+
+
+with start_quorate() as node:
+    for each in (values, handlers_that_do_not_run, fork_during_a_token, a_thousand_followers, cancelling_gives_events_back,
+                 a_handler_joins_the_trace):
+        each(node.client, node.create_store())
+print("ok")
