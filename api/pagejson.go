@@ -49,7 +49,11 @@ func appendFetched(r *FetchResponse) ([]byte, error) {
 		func(i int) *Event { at = &r.Events[i]; return &at.Event }, func(b []byte, _ *Event) []byte {
 			b = appendText(append(appendDelivered(b, &at.DeliveredEvent), `,"store":`...), at.Store)
 			b = strconv.AppendUint(append(b, `,"incarnation":`...), at.Incarnation, 10)
-			return append(appendText(append(b, `,"receipt":`...), at.Receipt), '}')
+			b = appendText(append(b, `,"receipt":`...), at.Receipt)
+			if at.AckWaitMS != 0 {
+				b = strconv.AppendInt(append(b, `,"ack_wait_ms":`...), int64(at.AckWaitMS), 10)
+			}
+			return append(b, '}')
 		})
 }
 
@@ -343,6 +347,12 @@ func (s *pageScanner) event(e, before *Event, attempt *int, fetched *FetchedEven
 			bit, ok = 1<<13, fetched != nil && s.number(&fetched.Incarnation)
 		case "receipt":
 			bit, ok = 1<<14, fetched != nil && s.text(&fetched.Receipt, "")
+		case "ack_wait_ms":
+			var n uint64
+			bit, ok = 1<<15, fetched != nil && s.number(&n) && n < 1<<31
+			if ok {
+				fetched.AckWaitMS = int(n)
+			}
 		default:
 			return false
 		}

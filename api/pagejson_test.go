@@ -96,8 +96,8 @@ func TestPages(t *testing.T) {
 			Reply: Reply{Type: TypeFetch}, Stores: 2, Events: []FetchedEvent{},
 			StuckStores: []StoreFailure{{Store: "a", Error: ErrNoLeader.With(`"events":[]`)}},
 		}
-		for _, e := range events {
-			across.Events = append(across.Events, FetchedEvent{e, "orders", 2, "orders.2.1.1.0.1"})
+		for i, e := range events {
+			across.Events = append(across.Events, FetchedEvent{e, "orders", 2, "orders.2.1.1.0.1", 1 - i%2})
 		}
 		likeEncodingJSON(t, across)
 	}

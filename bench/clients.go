@@ -15,8 +15,8 @@ func (b *bench) clients(ctx context.Context) {
 	var rows []*result
 	commands := [][]string{{"node", "clients/rate.mjs"}, {"python3", "-B", "clients/rate.py"}}
 	for _, of := range [][2]string{{"JavaScript", "fetch"}, {"asyncio", "asyncio's streams"}} {
-		rows = append(rows, newResult(topicAppends, fmt.Sprintf("the client for %s: appends/s of %d callers", of[0], httpClients),
-			"times those of bare requests").goal(goal{AtLeast: 0.9}).
+		name := fmt.Sprintf("the client for %s: appends/s of %d callers", of[0], httpClients)
+		rows = append(rows, newResult(topicAppends, name, "times those of bare requests").goal(goal{AtLeast: 0.9}).
 			note(fmt.Sprintf("256 bytes, one store; the bare requests use %s, and encode and decode the same JSON; "+
 				"medians of %d pairs", of[1], httpPairs)))
 	}

@@ -100,7 +100,8 @@ func (s *source) npmPackage() ([]byte, error) {
 		add(name+".js", []byte(script))
 		add(name+".d.ts", []byte(asScripts.Replace(string(from[name+".d.mts"]))))
 		manifest.Exports[entry[0]] = npmEntry{
-			npmFiles{"./" + name + ".d.mts", "./" + name + ".mjs"}, npmFiles{"./" + name + ".d.ts", "./" + name + ".js"},
+			npmFiles{"./" + name + ".d.mts", "./" + name + ".mjs"},
+			npmFiles{"./" + name + ".d.ts", "./" + name + ".js"},
 		}
 	}
 	text, err := json.MarshalIndent(manifest, "", "  ")
@@ -137,7 +138,8 @@ func commonJS(module string) (string, error) {
 			return "", fmt.Errorf("line %d cannot be converted to CommonJS: %s", i+1, line)
 		}
 		for _, name := range names {
-			lines[i], exports = strings.TrimPrefix(line, "export "), exports+fmt.Sprintf("exports.%s = %[1]s;\n", name[1])
+			lines[i] = strings.TrimPrefix(line, "export ")
+			exports += fmt.Sprintf("exports.%s = %[1]s;\n", name[1])
 		}
 	}
 	// Jest's sandbox has no import().
@@ -184,19 +186,21 @@ Requires-Python: >=3.9
 Description-Content-Type: text/markdown
 
 %s`, version, clientDescription, homepage, licence, from["README.md"])),
-		plain(info+"WHEEL", []byte("Wheel-Version: 1.0\nGenerator: quorate\nRoot-Is-Purelib: true\nTag: py3-none-any\n")),
+		plain(info+"WHEEL",
+			[]byte("Wheel-Version: 1.0\nGenerator: quorate\nRoot-Is-Purelib: true\nTag: py3-none-any\n")),
 	}
 	var record []byte
 	for _, f := range files {
 		sum := sha256.Sum256(f.content)
-		record = fmt.Appendf(record, "%s,sha256=%s,%d\n", f.name, base64.RawURLEncoding.EncodeToString(sum[:]), len(f.content))
+		record = fmt.Appendf(record, "%s,sha256=%s,%d\n",
+			f.name, base64.RawURLEncoding.EncodeToString(sum[:]), len(f.content))
 	}
 	return zipOf(append(files, plain(info+"RECORD", fmt.Appendf(record, "%sRECORD,,\n", info))), s.time)
 }
 
 // javaSources adds the package line, which the files lack so that they can be copied into any package.
 func (s *source) javaSources() (files []file, _ error) {
-	for _, name := range []string{"Quorate.java", "TestNode.java"} {
+	for _, name := range []string{"Quorate.java", "LocalNode.java"} {
 		content, err := s.read("clients/java/" + name)
 		if err != nil {
 			return nil, err
@@ -228,7 +232,7 @@ func (s *source) jar(ctx context.Context, dir string) ([]byte, error) {
 	files := []file{
 		plain("META-INF/MANIFEST.MF", fmt.Appendf(nil, "Manifest-Version: 1.0\r\nAutomatic-Module-Name: io.quorate\r\n"+
 			"Implementation-Title: quorate-client\r\nImplementation-Version: %s\r\n\r\n", s.version)),
-		plain("META-INF/LICENSE", from["LICENSE"]), plain("META-INF/README.md", from["README.md"]),
+		plain("META-INF/LICENSE", from["LICENSE"]), plain("META-INF/README", from["README.md"]),
 		plain("META-INF/maven/io.quorate/quorate-client/pom.xml", s.pom()),
 	}
 	entries, err := os.ReadDir(filepath.Join(dir, "io/quorate"))

@@ -18,7 +18,7 @@ func main() {
 	repository := flag.String("repository", "..", "the root of the clone")
 	version := flag.String("version", "", "the version to make; default: that of the sources")
 	image := flag.String("image", "", "make no release, but print an image of the working tree with this `name`")
-	clients := flag.String("clients", "", "make no release, but put the working tree's client packages into this `folder`")
+	clients := flag.String("clients", "", "make no release, but put the clients' packages into this `folder`")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()

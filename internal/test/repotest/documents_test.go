@@ -149,7 +149,7 @@ func (r *repository) missingNames() (faults []string) {
 					r.files[path.Join(path.Dir(s.file), name)] || r.files[path.Clean(name)]
 			})
 			for _, name := range testName.FindAllString(text, -1) {
-				if !r.tests[name] {
+				if !r.tests[name] && name != "TestCase" { // Python's
 					names = append(names, name)
 				}
 			}

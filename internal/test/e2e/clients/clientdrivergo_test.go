@@ -72,7 +72,7 @@ func (g *goDriver) Write(line []byte) (int, error) {
 		switch {
 		case err == nil, ctx.Err() != nil:
 		case errors.Is(err, client.ErrStoreRecreated):
-			end.Error = api.ErrPositionAhead
+			end.Error = api.ErrPositionUnknown
 		case !errors.As(err, &end.Error):
 			end.Error = &api.Error{Description: err.Error()}
 		}
@@ -205,7 +205,8 @@ func (c *goCommand) decide(ctx context.Context, store *client.Store) (d driverDe
 		})
 		return d, err
 	}
-	g, err := (&client.Aggregates[int]{Store: store, Evolve: evolve, Attempts: c.Attempts}).Update(ctx, c.Stream, decide)
+	counters := client.Aggregates[int]{Store: store, Evolve: evolve, Attempts: c.Attempts}
+	g, err := counters.Update(ctx, c.Stream, decide)
 	if err != nil {
 		return d, err
 	}

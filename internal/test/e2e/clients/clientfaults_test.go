@@ -354,14 +354,16 @@ func clientFaults(t *testing.T, d *driver) {
 	})
 	t.Run("a snapshot is refused", func(t *testing.T) {
 		q := connect(t, startMockNodes(t, refuse(403, "forbidden")).urls, nil)
-		q.start("read", obj{"store": "s", "selection": obj{"stream": "x", "snapshot": true}}).fails(t, 400, "bad_request")
+		q.start("read", obj{"store": "s", "selection": obj{"stream": "x", "snapshot": true}}).
+			fails(t, 400, "bad_request")
 	})
 	t.Run("a token function hangs", func(t *testing.T) {
 		m := startMockNodes(t, ok)
 		q := connect(t, m.urls, obj{"tokens": []string{"hangs", "a"}, "timeout": 300})
 		q.start("append", one).fails(t, 503, "no_token")
 		testcluster.Eventually(t, "it is called again", func() error { return q.start("append", one).wait() })
-		connect(t, m.urls, obj{"tokens": []string{"hangs"}, "timeout": 600_000}).start("follow", obj{"store": "s"}).stop(t)
+		connect(t, m.urls, obj{"tokens": []string{"hangs"}, "timeout": 600_000}).
+			start("follow", obj{"store": "s"}).stop(t)
 	})
 	t.Run("a token in the URL", func(t *testing.T) {
 		m := startMockNodes(t, drop, ok)

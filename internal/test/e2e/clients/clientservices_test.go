@@ -218,7 +218,8 @@ func (s *service) tenants() {
 	leaving := tenant("leaving", "A")
 	s.settles(leaving, 1, 0)
 	s.ok(s.g.Admin.Store(leaving).EraseStream(s.Context(), "s", api.EraseRequest{}))
-	mustEqual(t, "the erased stream", gets(leaving, api.ErasedType).Stream, fmt.Sprintf("%x", [32]byte(api.StreamHash("s"))))
+	mustEqual(t, "the erased stream", gets(leaving, api.ErasedType).Stream,
+		fmt.Sprintf("%x", [32]byte(api.StreamHash("s"))))
 	s.ok(s.g.Admin.EraseStore(s.Context(), leaving, api.StoreEraseRequest{}))
 	mustEqual(t, "the position of a notice", gets(leaving, api.DroppedType).Position, 0)
 	testcluster.Eventually(t, "the proof lists the consumer", func() error {
@@ -248,7 +249,8 @@ func (s *service) traces() {
 		{"type": "Fails"}, {"type": "Later", "data": 1}, {"type": "A", "metadata": obj{"traceparent": 5}},
 	}}).succeeds(t)
 	mustEqual(t, "the stored trace", client.TraceOf(storedEvents(t, s.store)[0]).Parent, parent)
-	call := s.q.start("consume", obj{"store": s.name, "subscription": "work", "create": obj{"backoff_ms": 1}, "failures": 1})
+	call := s.q.start("consume",
+		obj{"store": s.name, "subscription": "work", "create": obj{"backoff_ms": 1}, "failures": 1})
 	s.settles(s.name, 4, 0)
 	call.stop(t)
 
@@ -291,7 +293,8 @@ func startServiceLoad(t *testing.T, g *e2e.Guarded, drivers []*driver, urls []st
 		q := d.connect(t, urls, obj{"token": token})
 		if i < len(drivers) {
 			l.consumers = append(l.consumers, q.start("consume", obj{
-				"store": "orders-many-*", "subscription": d.name, "create": obj{"ack_wait_ms": 2000, "max_attempts": -1},
+				"store": "orders-many-*", "subscription": d.name,
+				"create": obj{"ack_wait_ms": 2000, "max_attempts": -1},
 			}))
 		}
 		op := []string{"update", "decide"}[i/10]
@@ -322,7 +325,8 @@ func (l *serviceLoad) check() {
 	for _, tenant := range l.tenants {
 		for _, stored := range storedEvents(l.T, l.g.Admin.Store(tenant)) {
 			for _, c := range l.consumers {
-				c.gets(l.T, "an event of "+tenant, func(e driverEvent) bool { return e.Store == tenant && e.ID == stored.ID })
+				c.gets(l.T, "an event of "+tenant,
+					func(e driverEvent) bool { return e.Store == tenant && e.ID == stored.ID })
 			}
 		}
 	}

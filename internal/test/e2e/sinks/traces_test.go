@@ -104,7 +104,8 @@ func (s *tracedShop) hooks(args ...string) <-chan string {
 		got <- r.Header.Get("traceparent")
 	}))
 	s.Cleanup(receiver.Close)
-	s.quorate(append([]string{"feed", s.name, "--to", receiver.URL, "--secret", webhookSecret, "--ordered"}, args...)...)
+	args = append([]string{"feed", s.name, "--to", receiver.URL, "--secret", webhookSecret, "--ordered"}, args...)
+	s.quorate(args...)
 	return got
 }
 
@@ -133,7 +134,8 @@ func (s *tracedShop) chain() {
 		s.ok(s.traced.Append(m.Context(), "secret", []api.NewEvent{client.Event("Mailed", 1)}, client.Any))
 		m.Fail(0, errors.New("secret"))
 	})
-	s.has("append of request 0", "request of none 0", "append of process 0", "append of process 0", "process of append 1")
+	s.has("append of request 0", "request of none 0",
+		"append of process 0", "append of process 0", "process of append 1")
 	events := s.events()
 	if header := s.next(s.hooks("--type", "Mailed")); !strings.Contains(header, id) ||
 		client.TraceOf(events[1]).Causation != events[0].ID {

@@ -15,7 +15,7 @@ public class Checks {
         "[{\"name\":\"AUDIT\",\"price\":0.10,\"note\":null},[1,2],[3],\"2020-01-02T00:00:00+01:00\"]");
     for (Object value : List.of(Double.NaN, new byte[1], new Object())) fails(() -> Quorate.Json.write(value), "");
     fails(() -> new Quorate.ConsumeOptions().create(Map.of("backoff", 1)), "no setting backoff");
-    try (var node = TestNode.start()) {
+    try (var node = LocalNode.start()) {
       var q = node.client();
       String store = node.createStore();
       var id = UUID.randomUUID();

@@ -10,7 +10,7 @@ import java.util.concurrent.*;
 import java.util.regex.Pattern;
 
 /** A node with ports and files of its own. Closing it ends the node, and deletes the files. */
-public final class TestNode implements AutoCloseable {
+public final class LocalNode implements AutoCloseable {
   private static final int PATIENCE = 60, TRIES = 10;
   private static final Pattern ADDRESSES = Pattern.compile("(?s)NATS_URL=(\\S+)\n.*QUORATE_API=(\\S+)\n");
 
@@ -19,19 +19,19 @@ public final class TestNode implements AutoCloseable {
   private String server, url;
   private Quorate client;
 
-  private TestNode() throws IOException {}
+  private LocalNode() throws IOException {}
 
   /** Starts the program that QUORATE_BIN names, or quorate in the PATH. */
-  public static TestNode start() {
+  public static LocalNode start() {
     String program = System.getenv().getOrDefault("QUORATE_BIN", "");
     return start(program.isEmpty() ? "quorate" : program);
   }
 
-  public static TestNode start(String program) {
+  public static LocalNode start(String program) {
     for (int tries = 1; ; tries++) {
-      TestNode node = null;
+      LocalNode node = null;
       try {
-        node = new TestNode();
+        node = new LocalNode();
         if (node.serves(program)) return node;
         String said = node.read("log");
         if (tries == TRIES || !said.contains("in use")) throw new IllegalStateException("quorate dev does not start: " + said);
