@@ -21,6 +21,10 @@ type AppendRequest struct {
 	Conditions []Condition `json:"conditions,omitempty"`
 }
 
+// HeaderIncarnation makes an append fail with ErrPositionUnknown unless the store has that incarnation. It is a header
+// and no field, so that a node of 0.4.0 ignores it.
+const HeaderIncarnation = "store-incarnation"
+
 // AppendResponse is the result of an append.
 type AppendResponse struct {
 	Reply

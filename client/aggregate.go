@@ -60,8 +60,14 @@ var errCut = errors.New("its events were cut off or deleted between two pages")
 // truncated and no snapshot directly precedes the remaining events, the state is built from those events
 // alone.
 func (a *Aggregates[S]) Load(ctx context.Context, stream string) (*Aggregate[S], error) {
+	return a.loadFrom(ctx, stream, new(uint64))
+}
+
+// loadFrom is Load, and sets basis to the incarnation of the store if the stream exists.
+func (a *Aggregates[S]) loadFrom(ctx context.Context, stream string, basis *uint64) (*Aggregate[S], error) {
 	for attempt := 1; ; attempt++ {
-		g, err := a.load(ctx, stream)
+		*basis = 0
+		g, err := a.load(ctx, stream, basis)
 		if !errors.Is(err, errCut) {
 			return g, err
 		}
@@ -76,7 +82,7 @@ func (a *Aggregates[S]) Load(ctx context.Context, stream string) (*Aggregate[S],
 // load is one attempt of Load. The events of one page are consistent, even if some between them have expired.
 // Two pages are consistent if the second begins where the first ended: a truncation or a delete removes the
 // start of the stream, so it would leave a gap there.
-func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S], error) {
+func (a *Aggregates[S]) load(ctx context.Context, stream string, basis *uint64) (*Aggregate[S], error) {
 	g, res, err := a.firstPage(ctx, stream)
 	if errors.Is(err, api.ErrStreamNotFound) {
 		return &Aggregate[S]{Stream: stream, State: a.fresh(), Version: NoStream}, nil
@@ -89,6 +95,7 @@ func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S],
 			return nil, err
 		}
 		if res.End {
+			*basis = res.Incarnation
 			if res.LastVersion != nil {
 				g.Version = max(g.Version, *res.LastVersion) // also if the last events were deleted
 			}
@@ -245,7 +252,8 @@ func (a *Aggregates[S]) Update(
 		attempts = defaultAttempts
 	}
 	for attempt := 1; ; attempt++ {
-		g, err := a.Load(ctx, stream)
+		var basis uint64
+		g, err := a.loadFrom(ctx, stream, &basis)
 		if err != nil {
 			return nil, err
 		}
@@ -253,7 +261,8 @@ func (a *Aggregates[S]) Update(
 		if err != nil {
 			return g, err
 		}
-		if _, err = a.Save(ctx, g, events...); !errors.Is(err, api.ErrWrongVersion) {
+		_, err = a.Save(context.WithValue(ctx, basisKey{}, basis), g, events...)
+		if !errors.Is(err, api.ErrWrongVersion) && !isOfAnotherStore(err) {
 			return g, err
 		}
 		if attempt == attempts {

@@ -2,7 +2,9 @@ package client
 
 import (
 	"context"
+	"strconv"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
 	"github.com/quorate/quorate/api"
@@ -39,9 +41,9 @@ func (s *Store) Append(
 	ctx, end := s.client.span(ctx, Operation{Kind: OperationAppend, Store: s.name, Events: len(events)})
 	defer func() { end(err) }()
 	return call[api.AppendResponse](ctx, s.client, request{
-		subject: s.client.subjects.Write(s.name, "append", stream), header: traceHeader(ctx),
+		subject: s.client.subjects.Write(s.name, "append", stream), header: appendHeader(ctx),
 		body: api.AppendRequest{Events: events, ExpectedVersion: &expected, Conditions: conditions},
-		with: s.client.gathererOf(s.name), stream: stream,
+		with: s.client.gathererOf(s.name, basisOf(ctx)), stream: stream,
 	})
 }
 
@@ -54,9 +56,30 @@ func (s *Store) AppendSeveral(
 	ctx, end := s.client.span(ctx, Operation{Kind: OperationAppend, Store: s.name, Events: len(events)})
 	defer func() { end(err) }()
 	return call[api.AppendSeveralResponse](ctx, s.client, request{
-		subject: s.client.subjects.Write(s.name, "append", ""), header: traceHeader(ctx),
-		body: api.AppendRequest{Events: events, Conditions: conditions}, with: s.client.gathererOf(s.name),
+		subject: s.client.subjects.Write(s.name, "append", ""), header: appendHeader(ctx),
+		body: api.AppendRequest{Events: events, Conditions: conditions},
+		with: s.client.gathererOf(s.name, basisOf(ctx)),
 	})
+}
+
+// basisKey holds the incarnation of the store whose events an append was decided on.
+type basisKey struct{}
+
+func basisOf(ctx context.Context) uint64 {
+	incarnation, _ := ctx.Value(basisKey{}).(uint64)
+	return incarnation
+}
+
+func appendHeader(ctx context.Context) nats.Header { return withBasis(traceHeader(ctx), basisOf(ctx)) }
+
+func withBasis(h nats.Header, incarnation uint64) nats.Header {
+	if incarnation == 0 {
+		return h
+	} else if h == nil {
+		h = nats.Header{}
+	}
+	h.Set(api.HeaderIncarnation, strconv.FormatUint(incarnation, 10))
+	return h
 }
 
 func stamp(events []api.NewEvent) {

@@ -183,7 +183,8 @@ func call[T any, P interface {
 			last = err
 		}
 		if !again || maybe && r.retry() == api.RetryNever {
-			settled := isAnswer(err) && !maybe && r.retry() == api.RetrySafe // the reply covers earlier tries too
+			// The reply covers earlier tries too, unless it comes from another incarnation of the store.
+			settled := isAnswer(err) && !maybe && r.retry() == api.RetrySafe && !errors.Is(err, api.ErrPositionUnknown)
 			return nil, explain(r, nil, err, (unknown || early != nil) && !settled)
 		}
 		// Give up early if the reply to another try would arrive after the deadline.

@@ -20,7 +20,7 @@ type Client struct {
 	replies  replies
 	tracer   Tracer // may be nil
 
-	gatherers sync.Map // by store: *gatherer
+	gatherers sync.Map // by store and basis: *gatherer
 }
 
 // Option changes how a Client works.

@@ -41,7 +41,7 @@ const defaultAttempts = 30
 //
 // The error of d.Decide is returned unchanged. When the attempts are used up, the error matches
 // api.ErrCondition. If the store was dropped and recreated since the first read, the error matches
-// ErrStoreRecreated, unless that happened between the last read and the append.
+// ErrStoreRecreated.
 func Decide[S any](ctx context.Context, s *Store, d Decision[S]) (S, *api.AppendSeveralResponse, error) {
 	known := decided[S]{state: d.State}
 	attempts := d.Attempts
@@ -61,8 +61,9 @@ func Decide[S any](ctx context.Context, s *Store, d Decision[S]) (S, *api.Append
 				events[i].Stream = d.Stream
 			}
 		}
-		res, err := s.AppendSeveral(ctx, events, NothingNew(d.Query, known.after))
-		if !errors.Is(err, api.ErrCondition) {
+		based := context.WithValue(ctx, basisKey{}, known.of)
+		res, err := s.AppendSeveral(based, events, NothingNew(d.Query, known.after))
+		if !errors.Is(err, api.ErrCondition) && !isOfAnotherStore(err) { // the next read reports the latter
 			return known.state, res, err
 		}
 		if attempt == attempts {
@@ -71,6 +72,11 @@ func Decide[S any](ctx context.Context, s *Store, d Decision[S]) (S, *api.Append
 		}
 		giveWay(ctx, attempt)
 	}
+}
+
+// isOfAnotherStore reports whether an append was refused because of its basis, and was certainly not written.
+func isOfAnotherStore(err error) bool {
+	return errors.Is(err, api.ErrPositionUnknown) && !errors.Is(err, ErrOutcomeUnknown)
 }
 
 // giveWay waits for a random time that grows with each attempt, so that clients that decide on the same

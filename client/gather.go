@@ -29,6 +29,7 @@ import (
 type gatherer struct {
 	client *Client
 	store  string
+	basis  uint64 // the incarnation that all its appends require, or 0
 
 	mu        sync.Mutex  // guards what follows
 	out       int         // requests in flight
@@ -97,10 +98,14 @@ type unsent struct{ error }
 func (u unsent) Unwrap() error { return u.error }
 
 // gathererOf returns the store's gatherer.
-func (c *Client) gathererOf(store string) *gatherer {
-	g, ok := c.gatherers.Load(store)
+func (c *Client) gathererOf(store string, basis uint64) *gatherer {
+	key := struct {
+		store string
+		basis uint64
+	}{store, basis}
+	g, ok := c.gatherers.Load(key)
 	if !ok {
-		g, _ = c.gatherers.LoadOrStore(store, &gatherer{client: c, store: store})
+		g, _ = c.gatherers.LoadOrStore(key, &gatherer{client: c, store: store, basis: basis})
 	}
 	return g.(*gatherer)
 }
@@ -293,7 +298,7 @@ func (g *gatherer) ask(group []*gathered, turn uint64) {
 	m := &nats.Msg{Subject: group[0].request.subject, Header: group[0].request.header, Data: group[0].payload}
 	limit := group[0].limit
 	if len(group) > 1 {
-		m = &nats.Msg{Subject: g.subject(), Data: together(group)}
+		m = &nats.Msg{Subject: g.subject(), Header: withBasis(nil, g.basis), Data: together(group)}
 		for _, a := range group {
 			limit = min(limit, a.limit)
 		}

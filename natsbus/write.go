@@ -170,11 +170,15 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 func appendWrite(decode func(form.Request, *write) *api.Error) verb {
 	return verb{traits: appends, write: func(ws *writes, r *request, to *route.Route) (*write, *api.Error) {
 		q := form.Request{Msg: r.msg, Asked: r.asked, Subject: r.subject, Came: r.began, Forwarded: r.forwarded}
+		var incarnation uint64
 		if s, here := to.Replica().(*stores.Store); here {
-			q.Limits = s.Limits()
+			q.Limits, incarnation = s.Limits(), s.Spec().Incarnation
 		} else {
 			record, _ := ws.backend.Load().Config.Record(r.subject.Store)
-			q.Limits = record.Options.Limits
+			q.Limits, incarnation = record.Options.Limits, record.Incarnation
+		}
+		if err := checkIncarnation(r, incarnation); err != nil {
+			return nil, err
 		}
 		if users := r.at.server.Users(); r.asker != server.NoUser && users.Required && users.NameUsers {
 			q.User, q.Imports = r.asker.Name, r.asker.MayAdmin(r.subject.Store)
@@ -182,6 +186,19 @@ func appendWrite(decode func(form.Request, *write) *api.Error) verb {
 		w := newWrite(nil).of(api.AppendRequest{})
 		return w, decode(q, w)
 	}}
+}
+
+// checkIncarnation refuses an append that was decided on the events of another store of the same name.
+func checkIncarnation(r *request, has uint64) *api.Error {
+	switch wants, err := form.Incarnation(r.msg); {
+	case err != nil, wants == 0, wants == has:
+		return err
+	case wants > has:
+		return api.ErrNotReady.With("this node does not know incarnation %d of store %s yet", wants, r.subject.Store)
+	default:
+		return api.ErrPositionUnknown.With("store %s was recreated or restored since it was read; "+
+			"nothing was written; read it again", r.subject.Store)
+	}
 }
 
 func oneAppend(q form.Request, w *write) *api.Error {

@@ -142,8 +142,7 @@ func commonJS(module string) (string, error) {
 			exports += fmt.Sprintf("exports.%s = %[1]s;\n", name[1])
 		}
 	}
-	// Jest's sandbox has no import().
-	return `"use strict"; ` + strings.ReplaceAll(strings.Join(lines, "\n"), "await import(", "require(") + exports, nil
+	return `"use strict"; ` + strings.Join(lines, "\n") + exports, nil
 }
 
 var preRelease = regexp.MustCompile(`^(?:(a)lpha|(b)eta|(rc))\.?(\d*)$`)

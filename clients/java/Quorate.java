@@ -70,11 +70,17 @@ public final class Quorate {
   /** A handler that returns ack(), later() or park(). */
   public interface Reaction { Verdict handle(Event event) throws Exception; }
 
+  // A lambda such as event -> later(delay) also compiles as a Handler, which discards its result.
+  private static final ThreadLocal<Verdict> LAST_VERDICT = new ThreadLocal<>();
+
   /** What becomes of an event. */
   public static final class Verdict {
     private final Map<String, Object> nack; // null for an ack
 
-    private Verdict(Map<String, Object> nack) { this.nack = nack; }
+    private Verdict(Map<String, Object> nack) {
+      this.nack = nack;
+      LAST_VERDICT.set(this);
+    }
   }
 
   /** The event is done. */
@@ -132,9 +138,10 @@ public final class Quorate {
 
   /**
    * The state of update includes the new events, and that of decide does not. A read model that has reached the
-   * position has the decision and its causes. Only update has a version, which is the stream's.
+   * position has the decision and its causes. Only update has a version, which is the stream's. duplicate says
+   * that the events have ids of yours, and were written earlier.
    */
-  public record Decided<S>(S state, List<Map<String, Object>> events, long position, long version) {}
+  public record Decided<S>(S state, List<Map<String, Object>> events, long position, long version, boolean duplicate) {}
 
   /**
    * What a span stands for: "append", "read" or "process". Only the last has a subscription. Its cause has the
@@ -175,8 +182,8 @@ public final class Quorate {
     private boolean passing() { return code() == 429 || code() == 503 || code() == 504; }
   }
 
-  /** A GLANCE is a read that is not worth waiting for. REPEAT is a write that is safe to repeat. */
-  private enum Kind { READ, GLANCE, REPEAT, ONCE }
+  /** REPEAT is a write that is safe to repeat. */
+  private enum Kind { READ, REPEAT, ONCE }
 
   private record Route(String store, String subject, String path) {}
 
@@ -188,14 +195,16 @@ public final class Quorate {
     long deadline = Long.MAX_VALUE;
     int failures, node;
     boolean renewed;
-    String token;
+    String token, path;
     Asked asked;
+
+    Tries(Route route) { path = route.path(); }
   }
 
   // The store looks for an append's ids before it reports these, so no earlier try was written.
   private static final Set<String> CONFLICTS = Set.of("wrong_expected_version", "condition_failed", "event_id_conflict");
   private static final Pattern STORE = Pattern.compile("[\\w-]{1,64}");
-  private static final Pattern CHANGED_BY_PROXIES = Pattern.compile("[\\x00- %?#;\\\\+]|/[/.]|[/.]\\z");
+  private static final Pattern CHANGED_BY_PROXIES = Pattern.compile("[\\x00- %?#;\\\\]|/[/.]|[/.]\\z");
   private static final long START = System.nanoTime();
 
   private final List<String> urls;
@@ -245,7 +254,7 @@ public final class Quorate {
   public Appended append(String store, String stream, List<? extends Map<String, ?>> events,
       long expectedVersion, List<? extends Map<String, ?>> conditions) {
     return write(route(store, "write.append", name("stream", stream)), withIds(events),
-        Map.of("expected_version", expectedVersion, "conditions", conditions));
+        Map.of("expected_version", expectedVersion, "conditions", conditions), 0);
   }
 
   private static List<Map<String, Object>> withIds(List<? extends Map<String, ?>> events) {
@@ -258,11 +267,15 @@ public final class Quorate {
     return named;
   }
 
-  private Appended write(Route route, List<Map<String, Object>> events, Map<String, ?> more) {
+  private Appended write(Route route, List<Map<String, Object>> events, Map<String, ?> more, long incarnation) {
     Map<String, Object> body = new HashMap<>(more);
     body.put("events", events);
     try {
-      var reply = traced("append", route, events.size(), headers -> call(route, body, Kind.REPEAT, headers));
+      var reply = traced("append", route, events.size(), trace -> {
+        var headers = new HashMap<>(trace);
+        if (incarnation > 0) headers.put("Store-Incarnation", Long.toString(incarnation));
+        return call(route, body, Kind.REPEAT, headers);
+      });
       return new Appended(number(reply, "first_version"), number(reply, "version"), number(reply, "first_position"),
           number(reply, "position"), Boolean.TRUE.equals(reply.get("duplicate")),
           events.stream().map(event -> event.get("id").toString()).toList());
@@ -311,11 +324,11 @@ public final class Quorate {
     Route route = readRoute(store, selection);
     String last = null;
     byte[] body = encode(fields);
-    Tries tries = new Tries();
+    Tries tries = new Tries(route);
     boolean inAction = false;
     while (!stopped()) {
       try (Lines lines = new Lines(options.silence)) {
-        var request = post(tries, route, body).header("Accept", "text/event-stream");
+        var request = post(tries, body).header("Accept", "text/event-stream");
         if (last != null) request.header("Last-Event-ID", last);
         var response = await(http.sendAsync(request.build(), info -> lines.attach()), options.silence);
         if (response.statusCode() != 200
@@ -362,7 +375,11 @@ public final class Quorate {
 
   /** Acknowledges an event when the handler returns. A fetch gets at most limit events. */
   public void consume(String store, String subscription, int limit, Handler handler) {
-    consume(store, subscription, new ConsumeOptions().limit(limit), event -> { handler.handle(event); return ack(); });
+    consume(store, subscription, new ConsumeOptions().limit(limit), event -> {
+      LAST_VERDICT.remove();
+      handler.handle(event);
+      return Objects.requireNonNullElseGet(LAST_VERDICT.get(), Quorate::ack);
+    });
   }
 
   /**
@@ -393,7 +410,7 @@ public final class Quorate {
     final Route reads;
     final Decision<S> decision;
     S state;
-    long version, position, incarnation;
+    long version, position, incarnation, erasures;
 
     Fold(Route reads, Decision<S> decision) {
       this.reads = reads;
@@ -410,6 +427,7 @@ public final class Quorate {
     void restart() {
       state = decision.initial().get();
       version = NO_STREAM;
+      erasures = -1; // not known yet
       position = incarnation = 0;
     }
 
@@ -417,8 +435,9 @@ public final class Quorate {
 
     Map<String, Object> next(Map<String, ?> selection) {
       Map<String, Object> fields = new HashMap<>(selection);
-      fields.putAll(Map.of("limit", PAGE, "incarnation", incarnation));
+      fields.put("limit", PAGE);
       var page = page(reads, fields);
+      if (incarnation != 0 && incarnation != number(page, "incarnation")) throw failure(409, "position_unknown", "the store was recreated", null);
       incarnation = number(page, "incarnation");
       return page;
     }
@@ -436,17 +455,23 @@ public final class Quorate {
       for (int attempt = 1; ; attempt++) {
         catchUp();
         var events = withIds(decision.decide().apply(state));
-        if (events.isEmpty()) return new Decided<>(state, events, position, version);
+        if (events.isEmpty()) return new Decided<>(state, events, position, version, false);
         Appended reply;
         try {
           reply = append(events);
         } catch (QuorateException error) {
-          if (!error.name().equals(conflict) || attempt == decision.attempts()) throw error;
+          if (!Set.of(conflict, "position_unknown").contains(error.name()) || attempt == decision.attempts()) throw error;
           sleep(ThreadLocalRandom.current().nextLong(1L << Math.min(attempt + 1, 9)));
           continue;
         }
-        advance(events, reply);
-        return new Decided<>(state, events, position, version);
+        try {
+          advance(events, reply);
+        } catch (RuntimeException cause) {
+          var error = failure(500, "state_unknown", "the events are written, but cannot be folded: " + cause, cause);
+          error.events = events;
+          throw error;
+        }
+        return new Decided<>(state, events, position, version, reply.duplicate());
       }
     }
   }
@@ -486,13 +511,12 @@ public final class Quorate {
     }
 
     @Override Appended append(List<Map<String, Object>> events) {
-      return write(route(reads.store(), "write.append", stream), events, Map.of("expected_version", version));
+      return write(route(reads.store(), "write.append", stream), events, Map.of("expected_version", version), incarnation);
     }
 
     /** Folds the events that were just appended, as a read would return them. */
     @Override void advance(List<Map<String, Object>> events, Appended reply) {
-      if (reply.duplicate() && reply.version() <= version) return; // a repeated command
-      if (reply.duplicate() && reply.firstVersion() != version + 1) {
+      if (reply.duplicate()) { // they may be old, or gone
         catchUp();
         return;
       }
@@ -526,6 +550,8 @@ public final class Quorate {
           if (error.name().equals("position_unknown")) return false;
           throw error;
         }
+        if (erasures >= 0 && erasures != number(page, "erasures")) return false;
+        erasures = number(page, "erasures");
         objects(page.get("events")).forEach(this::evolve);
         position = number(page, page.containsKey("scanned") ? "scanned" : "next");
         if (Boolean.TRUE.equals(page.get("end"))) return true;
@@ -535,7 +561,7 @@ public final class Quorate {
     @Override Appended append(List<Map<String, Object>> events) {
       for (var event : events) event.put("stream", name("stream", event.getOrDefault("stream", stream)));
       return write(route(reads.store(), "write.append", null), events,
-          Map.of("conditions", List.of(Map.of("query", query, "after", position))));
+          Map.of("conditions", List.of(Map.of("query", query, "after", position))), incarnation);
     }
 
     @Override void advance(List<Map<String, Object>> events, Appended reply) { position = Math.max(position, reply.position()); }
@@ -546,7 +572,8 @@ public final class Quorate {
 
   /** One call of consume. Each store's events of a fetch are handled in order, in a lane. */
   private final class Consumption {
-    private static final long SLOW = 1000; // after so long, the other stores are fetched without one that is still being handled
+    private static final long POLL = 250; // between fetches while a store is being handled
+    private static final long SETTLE = 10_000; // for the tries of an ack or a nack, and for a handler to finish at the end
     private static final long LONGEST_NACK = 3600_000;
     private static final Duration TRACE_LIFE = Duration.ofMinutes(5);
     /** What an update must send to restore the default of each setting. */
@@ -587,16 +614,18 @@ public final class Quorate {
             if (stopped()) break;
             if (!error.passing()) throw error;
             report(error, null);
-            sleep(Math.max(number(error.details, "retry_after_ms"), SLOW));
+            sleep(Math.max(number(error.details, "retry_after_ms"), 1000));
             continue;
           }
           start(batch);
         }
       } finally {
         ending = true;
-        working.forEach(Thread::interrupt);
         if (pool != null) pool.shutdown();
-        lanes.values().forEach(lane -> lane.exceptionally(error -> null).join());
+        var all = CompletableFuture.allOf(lanes.values().toArray(CompletableFuture<?>[]::new)).exceptionally(error -> null);
+        all.copy().completeOnTimeout(null, SETTLE, MILLISECONDS).join();
+        working.forEach(Thread::interrupt);
+        all.join();
       }
       busy();
     }
@@ -608,31 +637,32 @@ public final class Quorate {
       else log.log(System.Logger.Level.WARNING, name + ", event " + event.position() + " of " + event.store(), error);
     }
 
-    private Map<String, Object> send(String verb, Map<String, ?> body, Kind kind) {
+    private Map<String, Object> send(String verb, Map<String, ?> body, Kind kind, long timeout) {
       return call(anyNode ? route("cluster", "write." + verb, name) : route(stores, "write.subscription." + verb, name),
-          body, kind, Map.of());
+          body, kind, Map.of(), timeout);
     }
 
     private void prepare() {
       try {
-        send("create", settings.create, Kind.REPEAT);
+        send("create", settings.create, Kind.REPEAT, options.timeout);
       } catch (QuorateException error) {
         if (!error.name().equals("subscription_exists")) throw error;
         Map<String, Object> changes = new HashMap<>(SETTINGS);
         changes.replaceAll((key, unset) -> Objects.requireNonNullElse(settings.create.get(key), unset));
-        send("update", changes, Kind.REPEAT);
+        changes.put("ack", "explicit");
+        send("update", changes, Kind.REPEAT, options.timeout);
       }
     }
 
     private Map<String, Object> fetch() {
       var busy = busy();
-      Map<String, Object> request = new HashMap<>(Map.of("limit", settings.limit, "wait_ms", busy.isEmpty() ? 10_000 : SLOW / 4));
+      Map<String, Object> request = new HashMap<>(Map.of("limit", settings.limit, "wait_ms", busy.isEmpty() ? 10_000 : 0));
       if (anyNode) {
         request.putAll(Map.of("stores", stores, "erasures", settings.erasures, "except", busy,
             "only_existing", !pattern && settings.create == null));
         request.put("config", settings.create);
       }
-      return send("fetch", request, Kind.READ);
+      return send("fetch", request, Kind.READ, options.timeout);
     }
 
     /** Returns the stores whose lanes have not ended, or throws the error of one that has failed. */
@@ -671,9 +701,9 @@ public final class Quorate {
         return;
       }
       byStore.forEach((store, deliveries) -> lanes.put(store, CompletableFuture.runAsync(() -> laneInPool(deliveries), pool)));
-      awaitQuietly(CompletableFuture.allOf(byStore.keySet().stream().map(lanes::get).toArray(CompletableFuture<?>[]::new)), SLOW);
-      while (busy().size() >= settings.concurrency && !stopped()) {
-        awaitQuietly(CompletableFuture.anyOf(lanes.values().toArray(CompletableFuture<?>[]::new)), Long.MAX_VALUE);
+      while (!lanes.isEmpty() && !stopped()) {
+        awaitQuietly(CompletableFuture.anyOf(lanes.values().toArray(CompletableFuture<?>[]::new)), POLL);
+        if (busy().size() < settings.concurrency) break;
       }
     }
 
@@ -718,17 +748,20 @@ public final class Quorate {
       Map<String, Object> nack;
       Span span = options.tracer == null ? null : options.tracer.start(processing(delivery));
       try {
-        nack = Objects.requireNonNull(handler.handle(event), "the handler has returned null, and no verdict").nack;
+        boolean poses = settings.erasures && event.position() > 0 && Set.of("$erased", "$dropped").contains(event.type());
+        Verdict verdict = poses ? park("it poses as an erasure") : handler.handle(event);
+        nack = Objects.requireNonNull(verdict, "the handler has returned null, and no verdict").nack;
         if (nack != null && event.position() == 0) { // the notice of an erasure can only be delayed
           if (nack.containsKey("park")) throw new IllegalArgumentException(event.type() + " cannot be parked: " + nack.get("reason"));
           nack = Map.of("delay_ms", Math.min(number(nack, "later_ms"), LONGEST_NACK));
         }
       } catch (Exception error) {
         if (span != null) span.end(nameOf(error));
-        if (error instanceof InterruptedException) Thread.currentThread().interrupt();
-        if (stopped()) return settle(List.of(delivery), Map.of("reason", reason(error.toString())));
-        nack = new HashMap<>(Map.of("reason", reason(error.toString())));
-        if (!hasBackoff(delivery.store())) nack.put("delay_ms", Math.min(1000L << Math.min(delivery.attempt() - 1, 6), 60_000));
+        if (Stream.<Throwable>iterate(error, Objects::nonNull, Throwable::getCause).limit(20)
+            .anyMatch(InterruptedException.class::isInstance)) Thread.currentThread().interrupt();
+        if (stopped()) return settle(List.of(delivery), Map.of("unseen", true)); // it is not the event's fault
+        nack = new HashMap<>(pause(delivery));
+        nack.put("reason", reason(error.toString()));
         boolean taken = settle(List.of(delivery), nack);
         report(error, event);
         return taken;
@@ -753,14 +786,18 @@ public final class Quorate {
       return new Operation("process", delivery.store(), 1, name, cause, continues);
     }
 
-    private boolean hasBackoff(String store) {
+    /** Returns the delay after a failed attempt, unless the subscription has a backoff of its own. */
+    private Map<String, Object> pause(Delivery delivery) {
+      Map<String, ?> config = settings.create;
       try {
-        Map<String, ?> config = settings.create != null ? settings.create
-            : object(call(route(store, "read.subscription", name), Map.of(), Kind.GLANCE, Map.of()).get("config"));
-        return config != null && number(config, "backoff_ms") > 0;
+        Route route = route(delivery.store(), "read.subscription", name);
+        if (config == null) config = object(call(route, Map.of(), Kind.READ, Map.of(), options.tryTimeout).get("config"));
       } catch (QuorateException unknown) {
-        return false;
+        // it is taken to have none
       }
+      if (config != null && number(config, "backoff_ms") > 0) return Map.of();
+      long longest = config == null || number(config, "max_backoff_ms") == 0 ? 60_000 : number(config, "max_backoff_ms");
+      return Map.of("delay_ms", Math.min(1000L << Math.min(delivery.attempt() - 1, 12), Math.min(longest, LONGEST_NACK)));
     }
 
     /**
@@ -778,19 +815,26 @@ public final class Quorate {
       }
       Kind kind = body.containsKey("unseen") ? Kind.ONCE : Kind.REPEAT;
       boolean interrupted = Thread.interrupted();
-      List<Map<String, Object>> failed;
+      Event event = deliveries.get(0).event();
+      QuorateException problem = null;
       try {
-        failed = objects(send(nack == null ? "ack" : "nack", body, kind).get("failed"));
+        long timeout = kind == Kind.ONCE ? options.tryTimeout : Math.min(SETTLE, options.timeout);
+        var reply = send(nack == null ? "ack" : "nack", body, kind, timeout);
+        if (Objects.equals(reply.get("done"), 0L) && (body.containsKey("later_ms") || body.containsKey("park"))) {
+          problem = failure(409, "too_late", "store " + event.store() + " no longer waited for later or park", null);
+        }
+        for (var failed : objects(reply.get("failed"))) problem = errorOf(failed.get("store"), failed.get("error"));
       } catch (QuorateException error) {
         if (stopped() && !interrupted && kind == Kind.REPEAT) return settle(deliveries, nack);
         // If the subscription or its store is gone, the next fetch says so.
-        if (stopped() || error.passing() || Set.of("subscription_not_found", "store_not_found").contains(error.name())) return false;
-        throw error;
+        if (stopped() || Set.of("subscription_not_found", "store_not_found").contains(error.name())) return false;
+        if (!error.passing()) throw error;
+        problem = error;
       } finally {
         if (interrupted) Thread.currentThread().interrupt();
       }
-      for (var each : failed) report(errorOf(each.get("store"), each.get("error")), null);
-      return failed.isEmpty();
+      if (problem != null) report(problem, event);
+      return problem == null;
     }
   }
 
@@ -824,16 +868,20 @@ public final class Quorate {
   private static String nameOf(Throwable error) { return error instanceof QuorateException e ? e.name() : error.getClass().getName(); }
 
   private Map<String, Object> call(Route route, Map<String, ?> fields, Kind kind, Map<String, String> headers) {
+    return call(route, fields, kind, headers, options.timeout);
+  }
+
+  private Map<String, Object> call(Route route, Map<String, ?> fields, Kind kind, Map<String, String> headers, long timeout) {
     byte[] body = encode(fields);
     long wait = number(fields, "wait_ms"), patience = kind == Kind.ONCE ? options.timeout : options.tryTimeout;
-    Tries tries = new Tries();
-    tries.deadline = now() + (kind == Kind.GLANCE ? options.tryTimeout : options.timeout) + wait;
+    Tries tries = new Tries(route);
+    tries.deadline = now() + timeout + wait;
     boolean unknown = false;
     try {
       while (true) {
         if (stopped()) throw interrupted();
         try {
-          var request = post(tries, route, body);
+          var request = post(tries, body);
           headers.forEach((name, value) -> { if (value.matches("[ -~]*")) request.header(name, value); });
           var response = await(http.sendAsync(request.build(), HttpResponse.BodyHandlers.ofString(UTF_8)),
               Math.min(patience + wait, Math.max(tries.deadline - now(), options.tryTimeout)));
@@ -842,7 +890,7 @@ public final class Quorate {
           reached = true;
           return reply;
         } catch (QuorateException error) {
-          unknown |= error.code() == 504 && (kind == Kind.REPEAT || kind == Kind.ONCE);
+          unknown |= error.code() == 504 && kind != Kind.READ;
           if (error.getCause() instanceof TimeoutException) patience = Math.min(2 * patience, options.timeout);
           if (unknown && kind == Kind.ONCE || !stopped() && !retry(tries, error)) throw error;
         }
@@ -865,7 +913,6 @@ public final class Quorate {
     try {
       tries.token = mine == null ? token : mine.result().join();
     } catch (CompletionException e) {
-      forget(mine);
       throw failure(401, "unauthorized", "the token function failed: " + e.getCause(), e.getCause());
     }
     if (tries.token == null) forget(mine);
@@ -879,7 +926,8 @@ public final class Quorate {
 
   /** Calls the token function in a thread of its own, since it may never return. */
   private synchronized Asked askToken() {
-    if (asked == null || !asked.result().isDone() && asked.until() <= now()) {
+    // A failure, or a call that hangs, counts only for the requests that have waited for it.
+    if (asked == null || (asked.result().isDone() ? asked.result().isCompletedExceptionally() : asked.until() <= now())) {
       asked = new Asked(CompletableFuture.supplyAsync(options.renew, work -> {
         Thread thread = new Thread(work, "quorate token");
         thread.setDaemon(true);
@@ -896,6 +944,12 @@ public final class Quorate {
     if (error.code() == 401 && tries.asked != null) {
       forget(tries.asked);
       return !tries.renewed && (tries.renewed = true);
+    }
+    // Compat 0.4.0: its nodes know no parameter name. A proxy rarely changes a path unless it has // or /. in it.
+    if (error.description().matches("(only reads take parameters|the request has both parameters and a body).*")
+        && tries.path.matches(".*\\?name=(?!.*%2F(%2F|\\.)).*")) {
+      tries.path = tries.path.replace("?name=", ".");
+      return true;
     }
     if (!error.passing() || stopped()) return false;
     tries.renewed = false;
@@ -921,9 +975,9 @@ public final class Quorate {
     }
   }
 
-  private HttpRequest.Builder post(Tries tries, Route route, byte[] body) {
+  private HttpRequest.Builder post(Tries tries, byte[] body) {
     choose(tries);
-    URI uri = URI.create(urls.get(tries.node) + "/v1/" + route.path());
+    URI uri = URI.create(urls.get(tries.node) + "/v1/" + tries.path);
     var request = HttpRequest.newBuilder(uri).header("Content-Type", "application/json")
         .POST(HttpRequest.BodyPublishers.ofByteArray(body));
     return tries.token == null || tries.token.isBlank() ? request : request.header("Authorization", "Bearer " + tries.token.strip());
@@ -1101,7 +1155,7 @@ public final class Quorate {
       throw json.invalid();
     }
 
-    /** A Map or a Set without an order is sorted, so that a retry from another JVM has the same data. */
+    /** A Map without an order, and a Set.of, is sorted, so that a retry from another JVM has the same data. */
     public static String write(Object value) {
       try {
         return write(new StringBuilder(), value).toString();
@@ -1125,7 +1179,7 @@ public final class Quorate {
     /** Returns a Map or a List for another container, and otherwise the value. */
     private static Object plain(Object value) {
       if (value instanceof Optional<?> optional) return plain(optional.orElse(null));
-      if (value instanceof Set<?> set && !(set instanceof LinkedHashSet || set instanceof SortedSet || set instanceof EnumSet)) {
+      if (value instanceof Set<?> set && set.getClass().getName().startsWith("java.util.ImmutableCollections")) {
         return set.stream().map(Json::write).sorted().map(RawJson::new).toList();
       }
       if (value instanceof byte[]) throw new IllegalArgumentException("not a JSON value: byte[]; give bytes in Base64");
@@ -1150,8 +1204,11 @@ public final class Quorate {
       String comma = "";
       if (value instanceof Map<?, ?> map) {
         out.append('{');
+        Set<String> keys = new HashSet<>();
         for (var entry : (map instanceof LinkedHashMap || map instanceof SortedMap ? map : new TreeMap<>(map)).entrySet()) {
-          write(write(out.append(comma), entry.getKey().toString()).append(':'), entry.getValue());
+          String key = entry.getKey().toString();
+          if (!keys.add(key)) throw new IllegalArgumentException("a Map has two keys that are written as " + key);
+          write(write(out.append(comma), key).append(':'), entry.getValue());
           comma = ",";
         }
         return out.append('}');

@@ -22,8 +22,17 @@ export type NewEvent<E = AnyEvents> = { [T in TypeOf<E>]: { type: T } & DataOf<E
   time?: string | Date;
 };
 
+/** What a value has become when it is read: JSON has no dates, sets or maps, and one kind of number. */
+export type Stored<T> = unknown extends T ? T
+  : T extends string | number | boolean | null | undefined ? T
+  : T extends bigint ? bigint | number
+  : T extends { toJSON(): infer J } ? J
+  : T extends ReadonlyMap<unknown, infer V> ? Record<string, Stored<V>>
+  : T extends ReadonlySet<infer V> ? Stored<V>[]
+  : { [K in keyof T]: Stored<T[K]> };
+
 /** A stored event. A test of its type narrows its data. */
-export type Event<E = AnyEvents> = { [T in TypeOf<E>]: { type: T; data: E[T] } }[TypeOf<E>] & {
+export type Event<E = AnyEvents> = { [T in TypeOf<E>]: { type: T; data: Stored<E[T]> } }[TypeOf<E>] & {
   id: string;
   stream: string;
   version: number;
@@ -133,6 +142,8 @@ export interface Decided<E, S> {
   state: S;
   /** The events that were appended. */
   events: (NewEvent<E> & { id: string })[];
+  /** The events have ids of yours, and were written earlier. */
+  duplicate: boolean;
   /** A read model that has reached this position has the decision and its causes. */
   position: number;
 }

@@ -55,7 +55,7 @@ export class Quorate {
     }
     const { conditions, signal } = appendOptions(options);
     const route = routeOf(store, "write.append", nameOf("stream", stream));
-    return this.#append(route, await withIds(events), expectedVersion, conditions, signal);
+    return this.#append(route, { events: withIds(events), expected_version: expectedVersion, conditions }, signal);
   }
 
   async *read(store, selection = {}) {
@@ -79,9 +79,14 @@ export class Quorate {
     const route = routeOf(store, "write.append", nameOf("stream", stream));
     const fold = new StreamFold(this.#nodes, routeOf(store, "read.stream", stream), decision);
     const { events, reply } = await fold.decide("wrong_expected_version",
-      (events) => this.#append(route, events, fold.version, undefined, signal));
-    if (reply) await fold.advance(stream, events, reply);
-    return { state: fold.state, events, version: fold.version, position: fold.position };
+      (events) => this.#append(route, { events, expected_version: fold.version }, signal, fold.incarnation));
+    try {
+      if (reply) await fold.advance(stream, events, reply);
+    } catch (cause) {
+      const error = failure(500, "state_unknown", `the events are written, but cannot be folded: ${cause}`, cause);
+      throw Object.assign(error, { events });
+    }
+    return { state: fold.state, events, duplicate: Boolean(reply?.duplicate), version: fold.version, position: fold.position };
   }
 
   async decide(store, decision) {
@@ -92,9 +97,9 @@ export class Quorate {
     const { events, reply } = await fold.decide("condition_failed", (events) => {
       for (const event of events) if (!("stream" in event)) event.stream = stream;
       for (const event of events) nameOf("stream", event.stream);
-      return this.#append(route, events, undefined, [{ query, after: fold.position }], signal);
+      return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, fold.incarnation);
     });
-    return { state: fold.state, events, position: Math.max(reply?.position ?? 0, fold.position) };
+    return { state: fold.state, events, duplicate: Boolean(reply?.duplicate), position: Math.max(reply?.position ?? 0, fold.position) };
   }
 
   async consume(stores, subscription, handler, options = {}) {
@@ -109,14 +114,14 @@ export class Quorate {
     const verb = [group, ...rest.splice(0, group === "write" && rest[0] === "subscription" ? 2 : 1)].join(".");
     if (!/^[\w.-]*$/.test(verb)) throw failure(400, "bad_subject", `${verb} is no verb`);
     const route = routeOf(store, verb, rest.length ? nameOf("last", rest.join(".")) : undefined);
-    const call = (headers) => this.#nodes.call(route, body, group === "read" ? "read" : "once", signal, headers);
-    return /^write\.appends?$/.test(verb) ? this.#nodes.traced({ kind: "append", store }, call) : call();
+    if (/^write\.appends?$/.test(verb)) return this.#nodes.append(route, body, "once", signal);
+    return this.#nodes.call(route, body, group === "read" ? "read" : "once", { signal });
   }
 
-  async #append(route, events, expected_version, conditions, signal) {
+  async #append(route, body, signal, incarnation = undefined) {
+    const { events } = body;
     try {
-      const reply = await this.#nodes.traced({ kind: "append", store: route.store, events: events.length },
-        (headers) => this.#nodes.call(route, { events, expected_version, conditions }, "repeat", signal, headers));
+      const reply = await this.#nodes.append(route, body, "repeat", signal, incarnation);
       reply.ids = events.map((event) => event.id);
       return reply;
     } catch (error) {
@@ -207,25 +212,32 @@ function routeOf(store, verb, name = undefined) {
   }
   const subject = `${store}.${verb}`;
   if (name === undefined) return { store, subject, path: subject };
-  const joint = /[\0- %?#;\\+]|\/[/.]|[/.]$/.test(name) ? "?name=" : ".";
+  const joint = /[\0- %?#;\\]|\/[/.]|[/.]$/.test(name) ? "?name=" : ".";
   return { store, subject: `${subject}.${name}`, path: subject + joint + encodeURIComponent(name) };
 }
 
-const NODE_CRYPTO = "node:crypto"; // for Node 18; as a variable, so that bundlers leave it alone
-let random;
+const EVENT_FIELDS = ["type", "id", "data", "data_base64", "metadata", "tags", "time", "stream"];
 
 /** Returns copies of the events, each with an id. */
-async function withIds(events) {
+function withIds(events) {
   if (!Array.isArray(events) || !events.every((event) => event && typeof event === "object")) {
     throw badRequest("events must be an array, as in [{ type, data }]; [] has none");
   }
-  random ??= globalThis.crypto ?? (await import(/* webpackIgnore: true */ /* @vite-ignore */ NODE_CRYPTO)).webcrypto;
-  return events.map((event) => ({ ...event, id: event.id == null || event.id === "" ? randomId() : event.id }));
+  return events.map((given) => {
+    const event = typeof given.toJSON === "function" ? given.toJSON() : given, copy = { ...event };
+    for (const name of EVENT_FIELDS) if (!(name in copy) && event[name] !== undefined) copy[name] = event[name]; // a getter
+    if (copy.id == null || copy.id === "") copy.id = randomId();
+    return copy;
+  });
 }
 
-// A page that is served without TLS has no randomUUID.
-const randomId = () => random.randomUUID?.().replaceAll("-", "") ??
-  Array.from(random.getRandomValues(new Uint8Array(16)), (b) => b.toString(16).padStart(2, "0")).join("");
+/** A page that is served without TLS has no randomUUID, and Node 18 has no global crypto. */
+function randomId() {
+  const { crypto } = globalThis;
+  if (crypto?.randomUUID) return crypto.randomUUID().replaceAll("-", "");
+  const bytes = crypto?.getRandomValues(new Uint8Array(16)) ?? new Uint8Array(16).map(() => 256 * Math.random());
+  return Array.from(bytes, (b) => b.toString(16).padStart(2, "0")).join("");
+}
 
 // Decisions
 
@@ -238,17 +250,18 @@ class Fold {
   }
 
   async restart() {
-    Object.assign(this, { state: await this.decision.initial(), version: NO_STREAM, position: 0, incarnation: undefined });
+    Object.assign(this, { state: await this.decision.initial(), version: NO_STREAM, position: 0 });
+    this.incarnation = this.erasures = undefined;
   }
 
   async evolve(event) {
     const state = this.decision.evolve(this.state, event);
-    this.state = state instanceof Promise ? await state : state;
+    this.state = typeof state?.then === "function" ? await state : state;
   }
 
   async page(fields) {
-    const page = await this.nodes.page(this.route, { ...fields, limit: PAGE, incarnation: this.incarnation }, this.decision.signal);
-    this.incarnation = page.incarnation;
+    const page = await this.nodes.page(this.route, { ...fields, limit: PAGE }, this.decision.signal);
+    if ((this.incarnation ??= page.incarnation) !== page.incarnation) throw failure(409, "position_unknown", "the store was recreated");
     return page;
   }
 
@@ -264,11 +277,11 @@ class Fold {
     await this.restart();
     for (let attempt = 1; ; attempt++) {
       await this.catchUp();
-      const events = await withIds(await this.decision.decide(this.state));
+      const events = withIds(await this.decision.decide(this.state));
       try {
         return { events, reply: events.length ? await append(events) : undefined };
       } catch (error) {
-        if (error?.name !== conflict || attempt >= (this.decision.attempts ?? ATTEMPTS)) throw error;
+        if (![conflict, "position_unknown"].includes(error?.name) || attempt >= (this.decision.attempts ?? ATTEMPTS)) throw error;
       }
       await sleep(Math.random() * 2 ** Math.min(attempt + 1, 9), this.decision.signal);
     }
@@ -290,8 +303,8 @@ class StreamFold extends Fold {
       if (this.version !== NO_STREAM && events[0]?.version !== from) return false;
       for (const event of events) {
         if (event.version <= this.version) continue;
-        await this.evolve(event);
         [this.version, this.position] = [event.version, event.position];
+        await this.evolve(event);
       }
       if (page.end) {
         this.version = Math.max(this.version, page.last_version ?? NO_STREAM); // its last events may be gone
@@ -303,8 +316,7 @@ class StreamFold extends Fold {
 
   /** Folds the events that were just appended, as a read would return them. */
   async advance(stream, events, reply) {
-    if (reply.duplicate && reply.version <= this.version) return; // a repeated command
-    if (reply.duplicate && reply.first_version !== this.version + 1) return this.catchUp();
+    if (reply.duplicate) return this.catchUp(); // they may be old, or gone
     for (const [i, event] of parse(stringify(events)).entries()) {
       const time = event.time ?? new Date().toISOString();
       await this.evolve({ ...event, stream, time, version: reply.first_version + i, position: reply.first_position + i });
@@ -323,6 +335,7 @@ class QueryFold extends Fold {
         if (error?.name === "position_unknown") return false;
         throw error;
       }
+      if ((this.erasures ??= page.erasures ?? 0) !== (page.erasures ?? 0)) return false;
       for (const event of page.events ?? []) await this.evolve(event);
       this.position = page.scanned ?? page.next;
       if (page.end) return true;
@@ -333,7 +346,8 @@ class QueryFold extends Fold {
 // Consumers
 
 const LONGEST_LATER = 90 * 86400e3, LONGEST_NACK = 3600e3, TRACE_LIFE = 300e3;
-const SLOW = 1e3; // after so long, the other stores are fetched without one that is still being handled
+const POLL = 250; // between fetches while a store is being handled
+const SETTLE = 10e3; // for the tries of an ack or a nack
 // What an update must send to restore the default of each setting.
 const SETTINGS = {
   query: { all: true }, ack_wait_ms: 0, max_in_flight: 0, max_attempts: 0, backoff_ms: 0, max_backoff_ms: 0,
@@ -342,7 +356,7 @@ const SETTINGS = {
 
 /** One call of consume. Each store's events of a fetch are handled in order, in a lane. */
 class Consumer {
-  #lanes = new Map(); #queue = []; #running = 0; #stop = new AbortController(); #failed; #problems = new Set();
+  #lanes = new Map(); #queue = []; #running = 0; #stop = new AbortController(); #failed; #ended; #problems = new Set();
 
   constructor(nodes, stores, name, handler, { limit = 10, signal, create, erasures, concurrency, onError }) {
     if (typeof handler !== "function") throw new TypeError("consume needs a function that handles an event");
@@ -370,8 +384,8 @@ class Consumer {
         } catch (error) {
           if (signal.aborted) break;
           if (!passing(error)) throw error;
-          this.onError(error);
-          await sleep(Math.max(error.details.retry_after_ms ?? 0, SLOW), signal);
+          await this.onError(error);
+          await sleep(Math.max(error.details.retry_after_ms ?? 0, 1e3), signal);
         }
       }
     } finally {
@@ -382,30 +396,30 @@ class Consumer {
     if (this.#failed) throw this.#failed.error;
   }
 
-  #call(verb, body, kind, signal = undefined) {
+  #call(verb, body, kind, options = { signal: this.#stop.signal }) {
     const route = this.anyNode ? routeOf("cluster", `write.${verb}`, this.name)
       : routeOf(this.stores, `write.subscription.${verb}`, this.name);
-    return this.nodes.call(route, body, kind, signal);
+    return this.nodes.call(route, body, kind, options);
   }
 
   async #prepare() {
     try {
-      await this.#call("create", this.create, "repeat", this.#stop.signal);
+      await this.#call("create", this.create, "repeat");
     } catch (error) {
       if (error?.name !== "subscription_exists") throw error;
       const settings = Object.entries(SETTINGS).map(([key, unset]) => [key, this.create[key] ?? unset]);
-      await this.#call("update", Object.fromEntries(settings), "repeat", this.#stop.signal);
+      await this.#call("update", { ...Object.fromEntries(settings), ack: "explicit" }, "repeat");
     }
   }
 
   async #round() {
-    const request = { limit: this.limit, wait_ms: this.#lanes.size ? SLOW / 4 : 10e3 };
+    const request = { limit: this.limit, wait_ms: this.#lanes.size ? 0 : 10e3 };
     if (this.anyNode) {
       const { stores, erasures, create: config } = this;
       Object.assign(request, { stores, erasures, config, only_existing: !this.pattern && !config, except: [...this.#lanes.keys()] });
     }
-    const batch = await this.#call("fetch", request, "read", this.#stop.signal), fetched = performance.now();
-    const byStore = new Map(), started = [];
+    const batch = await this.#call("fetch", request, "read"), fetched = performance.now();
+    const byStore = new Map();
     for (const { receipt, ack_wait_ms: waitMs = batch.ack_wait_ms, ...fields } of batch.events ?? []) {
       const event = { store: this.stores, incarnation: batch.incarnation, ...fields };
       const { store, position, attempt, incarnation } = event;
@@ -418,20 +432,23 @@ class Consumer {
       const lane = this.#lane(deliveries).catch((error) => {
         this.#failed ??= { error };
         this.#stop.abort();
-      }).finally(() => this.#lanes.delete(store));
+      }).finally(() => {
+        this.#lanes.delete(store);
+        this.#ended?.();
+      });
       this.#lanes.set(store, lane);
-      started.push(lane);
     }
-    this.#report(batch);
-    if (started.length) await (this.pattern ? within(SLOW, Promise.all(started)) : started[0]);
-    while (this.#lanes.size >= this.concurrency) await Promise.race(this.#lanes.values());
+    await this.#report(batch);
+    const room = this.pattern ? this.concurrency : 1;
+    if (this.#lanes.size) await within(POLL, new Promise((resolve) => { this.#ended = resolve; }));
+    while (this.#lanes.size >= room) await new Promise((resolve) => { this.#ended = resolve; });
   }
 
   /** Reports each of the fetch's problems when it appears. */
-  #report({ stuck_stores: stuck = [], unregistered }) {
+  async #report({ stuck_stores: stuck = [], unregistered }) {
     const before = this.#problems, problems = [...stuck, ...(unregistered ? [{ store: "", error: unregistered }] : [])];
     this.#problems = new Set(problems.map(({ store }) => store));
-    for (const problem of problems) if (!before.has(problem.store)) this.onError(errorOfStore(problem));
+    for (const problem of problems) if (!before.has(problem.store)) await this.onError(errorOfStore(problem));
   }
 
   async #lane(deliveries) {
@@ -453,55 +470,65 @@ class Consumer {
     const { event, store, position, attempt } = delivery;
     let result;
     try {
-      result = await this.nodes.traced(this.nodes.trace && processing(event, this.name), async () => {
-        const returned = await this.handler(event);
-        if (returned?.[KIND] === "Verdict" && returned.park && position === 0) {
-          throw new Error(`${event.type} cannot be parked: ${returned.reason}`);
-        }
-        return returned;
-      });
+      result = await this.nodes.traced(this.nodes.trace && processing(event, this.name), () => this.#judge(delivery));
     } catch (error) {
-      if (error?.[KIND] !== "Verdict") {
-        const failed = { reason: reasonOf(error), delay_ms: await this.#pause(store, attempt) };
-        const taken = await this.#settle("nack", [delivery], failed);
-        this.onError(error, event);
-        return taken;
-      }
-      result = error;
+      const taken = await this.#settle("nack", [delivery], { reason: reasonOf(error), delay_ms: await this.#pause(store, attempt) });
+      await this.onError(error, event);
+      return taken;
     }
     if (/Generator]$/.test(Object.prototype.toString.call(result))) {
       await this.#settle("nack", [delivery], { unseen: true });
       throw new TypeError("the handler is a generator, so calling it handles nothing");
     }
-    if (result?.[KIND] !== "Verdict") return this.#settle("ack", [delivery]);
+    if (!isVerdict(result)) return this.#settle("ack", [delivery]);
     // A notice of an erasure can only be delayed.
-    return this.#settle("nack", [delivery], position ? result : { delay_ms: Math.min(result.later_ms ?? 0, LONGEST_NACK) });
+    return this.#settle("nack", [delivery], position ? result : { delay_ms: Math.min(result.later_ms, LONGEST_NACK) });
+  }
+
+  /** Returns what the handler returns, or the verdict that it throws. */
+  async #judge({ event, position }) {
+    const { handler } = this;
+    if (this.erasures && position && ["$erased", "$dropped"].includes(event.type)) return park("it poses as an erasure");
+    let result;
+    try {
+      result = await handler(event);
+    } catch (error) {
+      if (!isVerdict(error)) throw error;
+      result = error;
+    }
+    if (isVerdict(result) && result.park && !position) throw new Error(`the notice of an erasure cannot be parked: ${result.reason}`);
+    return result;
   }
 
   /** Returns the pause after a failed attempt, or undefined if the subscription has a backoff of its own. */
   async #pause(store, attempt) {
-    const config = this.create ?? await this.nodes.call(routeOf(store, "read.subscription", this.name), {}, "glance")
-      .then((info) => info.config, () => undefined);
-    return config?.backoff_ms ? undefined : Math.min(1e3 * 2 ** (attempt - 1), 60e3);
+    const config = this.create ?? await this.nodes.call(routeOf(store, "read.subscription", this.name), {}, "read",
+      { timeout: this.nodes.tryTimeoutMs }).then((info) => info.config, () => undefined);
+    return config?.backoff_ms ? undefined : Math.min(1e3 * 2 ** (attempt - 1), config?.max_backoff_ms || 60e3, LONGEST_NACK);
   }
 
   /** Reports whether the store has taken the verdict. If not, the events are delivered again. */
   async #settle(verb, deliveries, how = {}) {
-    const [{ id, incarnation }] = deliveries, each = (key) => deliveries.map((delivery) => delivery[key]);
+    const [{ id, incarnation, store, event }] = deliveries, each = (key) => deliveries.map((delivery) => delivery[key]);
     const which = this.anyNode ? { receipts: each("receipt") }
       : { id, incarnation, positions: each("position"), attempts: verb === "nack" ? each("attempt") : undefined };
+    let problem;
     try {
-      const { failed } = await this.#call(verb, { ...which, ...how }, how.unseen ? "once" : "repeat");
-      if (failed?.length) this.onError(errorOfStore(failed[0]));
-      return !failed?.length;
+      const timeout = how.unseen ? this.nodes.tryTimeoutMs : Math.min(SETTLE, this.nodes.timeoutMs);
+      const { failed, done } = await this.#call(verb, { ...which, ...how }, how.unseen ? "once" : "repeat", { timeout });
+      if (failed?.length) problem = errorOfStore(failed[0]);
+      else if (done === 0 && isVerdict(how)) problem = failure(409, "too_late", `store ${store} no longer waited for later or park`);
     } catch (error) {
-      // If the subscription or its store is gone, the next fetch says so.
-      if (!passing(error) && !["subscription_not_found", "store_not_found"].includes(error?.name)) throw error;
-      return false;
+      if (["subscription_not_found", "store_not_found"].includes(error?.name)) return false; // the next fetch says so
+      if (!passing(error)) throw error;
+      problem = error;
     }
+    if (problem) await this.onError(problem, event);
+    return !problem;
   }
 }
 
+const isVerdict = (value) => value?.[KIND] === "Verdict";
 const errorOfStore = ({ store, error }) =>
   new QuorateError(store ? { ...error, store, description: `store ${store}: ${error.description}` } : error);
 
@@ -544,7 +571,7 @@ export function tracing(otel, options = {}) {
       return await context.with(trace.setSpan(parent, span), () => run(headers));
     } catch (error) {
       // Only the name, since the text may have personal data. Every aggregate begins with a missing stream.
-      if (error?.[KIND] !== "Verdict" && !(kind === "read" && error?.name === "stream_not_found")) {
+      if (kind !== "read" || error?.name !== "stream_not_found") {
         span.setAttribute("error.type", String(error?.name ?? "Error"));
         span.setStatus({ code: otel.SpanStatusCode.ERROR });
       }
@@ -560,6 +587,7 @@ export function tracing(otel, options = {}) {
 const LONGEST_TIMER = 2 ** 31 - 1, UTF8 = new TextDecoder();
 // The store looks for an append's ids before it reports these, so no earlier try was written.
 const CONFLICTS = ["wrong_expected_version", "condition_failed", "event_id_conflict"];
+const NO_PARAMETERS = /^(only reads take parameters|the request has both parameters and a body)/;
 // Node's codes for a connection that timed out, or whose certificate it does not accept.
 const UNSENT = /^(UND_ERR_CONNECT_TIMEOUT|ERR_TLS_CERT_|CERT_|UNABLE_TO_|(DEPTH_ZERO_)?SELF_SIGNED_CERT|INVALID_(CA|PURPOSE))/;
 
@@ -591,14 +619,20 @@ class Nodes {
   }
 
   page(route, fields, signal) {
-    const call = () => this.call(route, fields, "read", signal);
+    const call = () => this.call(route, fields, "read", { signal });
     return fields.wait_ms ? call() : this.traced({ kind: "read", store: route.store }, call);
   }
 
-  /** kind is "read", "glance" for a read that is not worth waiting for, "repeat" for a write that is safe to repeat, or "once". */
-  async call({ subject, path }, fields, kind, signal = undefined, headers = undefined) {
-    const body = encode(fields), wait = fields?.wait_ms ?? 0, timeout = kind === "glance" ? this.tryTimeoutMs : this.timeoutMs;
-    const tries = { failures: 0, deadline: performance.now() + timeout + wait, signal };
+  append(route, fields, kind, signal, incarnation = undefined) {
+    const body = new RawJson(stringify(fields)); // at once, since the caller may change its objects
+    return this.traced({ kind: "append", store: route.store, events: fields.events?.length }, (headers) => this.call(
+      route, body, kind, { signal, headers: incarnation ? { ...headers, "Store-Incarnation": incarnation } : headers }));
+  }
+
+  /** kind is "read", "repeat" for a write that is safe to repeat, or "once". */
+  async call({ subject, path }, fields, kind, { signal, headers, timeout = this.timeoutMs }) {
+    const body = encode(fields), wait = fields?.wait_ms ?? 0;
+    const tries = { failures: 0, deadline: performance.now() + timeout + wait, signal, path };
     let patience = kind === "once" ? timeout : this.tryTimeoutMs, unknown = false;
     try {
       for (;;) {
@@ -610,13 +644,13 @@ class Nodes {
           // With "error", Node does not copy each request, which saves a fifth. But it hides a redirect's status.
           const redirect = this.#reached && globalThis.process?.versions?.undici ? "error" : "manual";
           const [response, text] = await exchange.within(ms,
-            exchange.post(tries, path, body, headers, redirect).then(async (r) => [r, await exchange.text()]));
+            exchange.post(tries, body, headers, redirect).then(async (r) => [r, await exchange.text()]));
           const reply = tryParse(text);
           if (!response.ok || !reply?.type || reply.error) throw this.#refusal(response, reply);
           this.#reached = true;
           return reply;
         } catch (error) {
-          if (error?.code === 504 && (kind === "repeat" || kind === "once")) unknown = true;
+          if (error?.code === 504 && kind !== "read") unknown = true;
           if (exchange.timedOut) patience = Math.min(2 * patience, this.timeoutMs);
           signal?.throwIfAborted();
           if ((unknown && kind === "once") || !(await this.#retry(tries, error))) throw error;
@@ -632,12 +666,12 @@ class Nodes {
 
   async *follow({ path }, fields, signal) {
     const body = encode(fields), silence = this.silenceMs;
-    const tries = { failures: 0, deadline: Infinity, signal }, headers = { Accept: "text/event-stream" };
+    const tries = { failures: 0, deadline: Infinity, signal, path }, headers = { Accept: "text/event-stream" };
     while (!signal?.aborted) {
       const exchange = new Exchange(signal);
       try {
         await this.#choose(tries);
-        const response = await exchange.within(silence, exchange.post(tries, path, body, headers));
+        const response = await exchange.within(silence, exchange.post(tries, body, headers));
         if (!response.ok || !response.headers.get("Content-Type")?.startsWith("text/event-stream")) {
           throw this.#refusal(response, tryParse(await exchange.within(silence, exchange.text())));
         }
@@ -663,6 +697,8 @@ class Nodes {
   /** Chooses the node and the token of the next try. */
   async #choose(tries) {
     Object.assign(tries, { node: this.#node, url: this.#urls[this.#node], asked: undefined });
+    const before = this.#token; // a failure, or a call that hangs, counts only for the requests that have waited for it
+    if (before?.result ? before.result.error : before?.until <= performance.now() + 5) this.#token = undefined;
     const asked = (this.#token ??= this.#askToken());
     if (!asked.result) {
       await within(Math.min(asked.until, tries.deadline) - performance.now(), asked.done, tries.signal);
@@ -671,7 +707,6 @@ class Nodes {
     }
     const { token, error } = asked.result ?? {};
     if (token !== undefined) return Object.assign(tries, { token, asked });
-    if (this.#token === asked && (error || performance.now() + 5 >= asked.until)) this.#token = undefined;
     throw error?.() ?? failure(503, "no_token", "the token function does not return");
   }
 
@@ -692,6 +727,11 @@ class Nodes {
     if (error?.code === 401 && tries.asked && typeof this.token === "function") {
       if (this.#token === tries.asked) this.#token = undefined;
       return !tries.renewed && (tries.renewed = true);
+    }
+    // Compat 0.4.0: its nodes know no parameter name. A proxy rarely changes a path unless it has // or /. in it.
+    if (error?.code === 400 && NO_PARAMETERS.test(error.description) && /\?name=(?!.*%2F(%2F|\.))/.test(tries.path)) {
+      tries.path = tries.path.replace("?name=", ".");
+      return true;
     }
     if (!passing(error)) return false;
     tries.renewed = false;
@@ -735,7 +775,7 @@ class Exchange {
     this.#reader?.cancel().catch(() => {});
   };
 
-  post({ url, token }, path, body, more, redirect = "manual") {
+  post({ url, token, path }, body, more, redirect = "manual") {
     const headers = { "Content-Type": "application/json", ...more };
     if (token) headers.Authorization = `Bearer ${token}`;
     const request = { method: "POST", headers, body, redirect, window: null, signal: this.#controller.signal };

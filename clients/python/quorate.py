@@ -19,11 +19,13 @@ import json
 import logging
 import math
 import os
+import queue
 import random
 import re
 import selectors
 import socket
 import ssl
+import sys
 import threading
 import time
 import urllib.parse
@@ -125,6 +127,7 @@ class Decided(Generic[_S]):
     state: _S  # of update: with the new events; of decide: without them
     events: list[Json]  # those that were appended, with their ids
     position: int  # a read model that has reached it has the decision and its causes
+    duplicate: bool  # the events have ids of yours, and were written earlier
     version: int | None = None  # of update: the stream's
 
 
@@ -340,7 +343,7 @@ class _Async(_Client, Generic[_New, _E]):
                       on_error: OnError | None = None) -> None:
         """As Quorate.consume, until the task is cancelled. The handler's result is awaited.
 
-        Cancelling also cancels the handlers that are running, and gives their events back.
+        Handlers that are running then get ten seconds to finish. Cancel again to cancel them at once.
         """
         await _Consumer(self._nodes, store, subscription, handler, limit, create, erasures, concurrency, on_error).run()
 
@@ -376,17 +379,26 @@ def _run(coroutine: Coroutine[Any, Any, _T]) -> _T:
         coroutine.send(None)
     except StopIteration as done:
         return cast(_T, done.value)
+    except RuntimeError as error:
+        if isinstance(error.__cause__, StopIteration):  # of a user's function; a coroutine converts it
+            raise error.__cause__ from None
+        raise
     raise AssertionError("a blocking call was suspended")
 
 
 def _iterate(items: AsyncGenerator[_T, None]) -> Generator[_T, None, None]:
+    hooks = sys.get_asyncgen_hooks()  # with these, an event loop of the caller would close the generator at its end
+    sys.set_asyncgen_hooks(None, None)
+    step = items.__anext__()
+    sys.set_asyncgen_hooks(*hooks)
     try:
         while True:
             try:
-                item = _run(cast("Coroutine[Any, Any, _T]", items.__anext__()))
+                item = _run(cast("Coroutine[Any, Any, _T]", step))
             except StopAsyncIteration:
                 return
             yield item
+            step = items.__anext__()
     finally:
         _run(cast("Coroutine[Any, Any, None]", items.aclose()))
 
@@ -403,7 +415,7 @@ class _Route(NamedTuple):
 _STORE = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _PLAIN = re.compile(r"[A-Za-z0-9_-]+")
 _SURROGATE = re.compile("[\ud800-\udfff]")
-_CHANGED_BY_PROXIES = re.compile(r"[\0- %?#;\\+]|/[/.]|[/.]\Z")
+_CHANGED_BY_PROXIES = re.compile(r"[\0- %?#;\\]|/[/.]|[/.]\Z")
 
 
 def _name(what: str, name: object) -> str:
@@ -486,9 +498,11 @@ async def _append(nodes: _Nodes, store: str, stream: str, events: object, expect
     return await _write(nodes, route, _with_ids(events), fields)
 
 
-async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json) -> Appended:
+async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json, incarnation: int = 0) -> Appended:
     try:
         with nodes.trace(Operation("append", route.store, len(events))) if nodes.trace else _NO_SPAN as headers:
+            if incarnation:
+                headers = {**(headers or {}), "Store-Incarnation": str(incarnation)}
             reply = await nodes.call(route, {"events": events, **fields}, "repeat", headers=headers)
     except QuorateError as error:
         error.events = events
@@ -537,7 +551,7 @@ class _Fold(abc.ABC, Generic[_S]):
             raise TypeError("initial, evolve and decide must be functions")
         self.nodes, self.store, self.attempts = nodes, store, _positive("attempts", attempts)
         self._initial, self._evolve, self._decide = initial, evolve, decide
-        self.version, self.position, self.incarnation = NO_STREAM, 0, 0
+        self.version, self.position, self.incarnation, self.erasures = NO_STREAM, 0, 0, -1
 
     @abc.abstractmethod
     async def read(self) -> bool:
@@ -545,13 +559,15 @@ class _Fold(abc.ABC, Generic[_S]):
 
     async def restart(self) -> None:
         self.state = await self.nodes.io.result(self._initial())
-        self.version, self.position, self.incarnation = NO_STREAM, 0, 0
+        self.version, self.position, self.incarnation, self.erasures = NO_STREAM, 0, 0, -1
 
     async def evolve(self, event: Json) -> None:
         self.state = await self.nodes.io.result(self._evolve(self.state, event))
 
     async def page(self, fields: Json) -> Json:
-        page = await self.nodes.page(self.route, {**fields, "limit": _PAGE, "incarnation": self.incarnation})
+        page = await self.nodes.page(self.route, {**fields, "limit": _PAGE})
+        if self.incarnation not in (0, page["incarnation"]):
+            raise _failure(409, "position_unknown", "the store was recreated")
         self.incarnation = page["incarnation"]
         return page
 
@@ -573,7 +589,7 @@ class _Fold(abc.ABC, Generic[_S]):
             try:
                 return events, await append(events) if events else None
             except QuorateError as error:
-                if error.name != conflict or attempt == self.attempts:
+                if error.name not in (conflict, "position_unknown") or attempt == self.attempts:
                     raise
             attempt += 1
             await self.nodes.io.sleep(_jitter.random() * 2 ** min(attempt, 9) / 1000, None)
@@ -583,11 +599,16 @@ class _StreamFold(_Fold[_S]):
     async def update(self, stream: str) -> Decided[_S]:
         stream = _name("stream", stream)
         self.route, route = _route(self.store, "read.stream", stream), _route(self.store, "write.append", stream)
-        events, reply = await self.decide(
-            "wrong_expected_version", lambda events: _write(self.nodes, route, events, {"expected_version": self.version}))
-        if reply:
-            await self.advance(stream, events, reply)
-        return Decided(self.state, events, self.position, self.version)
+        events, reply = await self.decide("wrong_expected_version", lambda events: _write(
+            self.nodes, route, events, {"expected_version": self.version}, self.incarnation))
+        try:
+            if reply:
+                await self.advance(stream, events, reply)
+        except Exception as cause:
+            error = _failure(500, "state_unknown", f"the events are written, but cannot be folded: {cause!r}")
+            error.events = events
+            raise error from cause
+        return Decided(self.state, events, self.position, bool(reply and reply.get("duplicate")), self.version)
 
     async def read(self) -> bool:
         start = max(self.version, 0)  # the last known event; if it is gone, so are others that the state includes
@@ -613,9 +634,7 @@ class _StreamFold(_Fold[_S]):
 
     async def advance(self, stream: str, events: list[Json], reply: Appended) -> None:
         """Folds the events that were just appended, as a read would return them."""
-        if reply.get("duplicate") and reply["version"] <= self.version:  # a repeated command
-            return
-        if reply.get("duplicate") and reply["first_version"] != self.version + 1:
+        if reply.get("duplicate"):  # they may be old, or gone
             return await self.catch_up()
         now = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         for i, event in enumerate(loads(dumps(events), decimals=self.nodes.decimals)):
@@ -634,10 +653,11 @@ class _QueryFold(_Fold[_S]):
             for event in events:
                 event["stream"] = _name("stream", event.get("stream", stream))
             conditions = [{"query": query, "after": self.position}]
-            return await _write(self.nodes, _route(self.store, "write.append"), events, {"conditions": conditions})
+            return await _write(self.nodes, _route(self.store, "write.append"), events, {"conditions": conditions}, self.incarnation)
 
         events, reply = await self.decide("condition_failed", append)
-        return Decided(self.state, events, max(self.position, reply["position"] if reply else 0))
+        position = max(self.position, reply["position"] if reply else 0)
+        return Decided(self.state, events, position, bool(reply and reply.get("duplicate")))
 
     async def read(self) -> bool:
         while True:
@@ -647,6 +667,9 @@ class _QueryFold(_Fold[_S]):
                 if error.name == "position_unknown":
                     return False
                 raise
+            if self.erasures not in (-1, page.get("erasures", 0)):
+                return False
+            self.erasures = page.get("erasures", 0)
             for event in page.get("events") or ():
                 await self.evolve(event)
             self.position = page.get("scanned", page["next"])
@@ -656,11 +679,12 @@ class _QueryFold(_Fold[_S]):
 
 # Consumers
 
-_SLOW = 1.0  # after so many seconds, the other stores are fetched without one that is still being handled
+_POLL = 0.25  # seconds between fetches while a store is being handled
+_SETTLE = 10  # seconds for the tries of an ack or a nack, and for a handler to finish once its consumer is cancelled
 _LONGEST_NACK_MS, _TRACE_LIFE = 3600_000, 300
 # What an update must send to restore the default of each setting.
 _SETTINGS: Json = {"query": {"all": True}, "ack_wait_ms": 0, "max_in_flight": 0, "max_attempts": 0, "backoff_ms": 0,
-                   "max_backoff_ms": 0, "ordered": False, "description": ""}
+                   "max_backoff_ms": 0, "ordered": False, "description": "", "ack": "explicit"}
 
 
 class _Delivery(NamedTuple):
@@ -719,17 +743,18 @@ class _Consumer:
                     if error.code not in _PASSING:
                         raise
                     await self.report(error)
-                    await self.nodes.io.sleep(max(error.details.get("retry_after_ms", 0) / 1000, _SLOW), self.stop)
+                    await self.nodes.io.sleep(max(error.details.get("retry_after_ms", 0) / 1000, 1), self.stop)
                 else:
                     await self.handle_batch(batch)
         finally:
             self.stop.set()
             await self.lanes.close()
 
-    async def call(self, verb: str, body: Mapping[str, Any], kind: _Kind, stop: Stop | None = None) -> Json:
+    async def call(self, verb: str, body: Mapping[str, Any], kind: _Kind, stop: Stop | None = None,
+                   timeout: float | None = None) -> Json:
         route = (_route("cluster", f"write.{verb}", self.name) if self.any_node
                  else _route(self.stores, f"write.subscription.{verb}", self.name))
-        return await self.nodes.call(route, body, kind, stop)
+        return await self.nodes.call(route, body, kind, stop, timeout=timeout)
 
     async def prepare(self, config: Mapping[str, Any]) -> None:
         try:
@@ -741,7 +766,7 @@ class _Consumer:
 
     async def fetch(self) -> Json:
         busy = self.lanes.busy()
-        request: Json = {"limit": self.limit, "wait_ms": 250 if busy else 10_000}
+        request: Json = {"limit": self.limit, "wait_ms": 0 if busy else 10_000}
         if self.any_node:
             request.update({"stores": self.stores, "erasures": self.erasures, "config": self.create, "except": busy,
                             "only_existing": not self.pattern and self.create is None})
@@ -787,9 +812,15 @@ class _Consumer:
         try:
             with trace(_processing(delivery.event, self.name)) if trace else _NO_SPAN:
                 try:
+                    if self.erasures and delivery.position and delivery.event["type"] in ("$erased", "$dropped"):
+                        raise park("it poses as an erasure")
                     result = await self.nodes.io.result(self.handler(delivery.event))
                 except Verdict as verdict:
                     result = verdict
+                except asyncio.CancelledError as cause:
+                    if self.stop.is_set():
+                        raise
+                    raise RuntimeError("the handler has awaited something that was cancelled") from cause
                 if inspect.isgenerator(result) or inspect.isasyncgen(result):
                     raise _Unhandled("the handler is a generator, so calling it handles nothing")
                 if isinstance(result, Verdict) and "park" in result._nack and not delivery.position:
@@ -810,8 +841,11 @@ class _Consumer:
         if config is None:
             with contextlib.suppress(QuorateError):
                 route = _route(delivery.store, "read.subscription", self.name)
-                config = (await self.nodes.call(route, {}, "glance")).get("config")
-        return {} if config and config.get("backoff_ms") else {"delay_ms": min(1000 << min(delivery.attempt - 1, 6), 60_000)}
+                config = (await self.nodes.call(route, {}, "read", timeout=self.nodes.try_timeout)).get("config")
+        if config and config.get("backoff_ms"):
+            return {}
+        longest = min((config or {}).get("max_backoff_ms") or 60_000, _LONGEST_NACK_MS)
+        return {"delay_ms": min(1000 << min(delivery.attempt - 1, 12), longest)}
 
     async def settle(self, deliveries: list[_Delivery], nack: Json | None) -> bool:
         """Reports whether the store has taken the verdict. If not, the events are delivered again."""
@@ -822,16 +856,23 @@ class _Consumer:
             body.update(deliveries[0].sender, positions=[d.position for d in deliveries])
             if nack:
                 body["attempts"] = [d.attempt for d in deliveries]
+        unseen, problem = "unseen" in body, None
         try:
-            reply = await self.call("nack" if nack else "ack", body, "once" if "unseen" in body else "repeat")
+            reply = await self.call("nack" if nack else "ack", body, "once" if unseen else "repeat",
+                                    timeout=self.nodes.try_timeout if unseen else min(_SETTLE, self.nodes.timeout))
+            if reply.get("failed"):
+                problem = _error_of_store(reply["failed"][0]["store"], reply["failed"][0]["error"])
+            elif reply.get("done") == 0 and ("later_ms" in body or "park" in body):
+                problem = _failure(409, "too_late", f"store {deliveries[0].store} no longer waited for later or park")
         except QuorateError as error:
-            # If the subscription or its store is gone, the next fetch says so.
-            if error.code not in _PASSING and error.name not in ("subscription_not_found", "store_not_found"):
+            if error.name in ("subscription_not_found", "store_not_found"):  # the next fetch says so
+                return False
+            if error.code not in _PASSING:
                 raise
-            return False
-        for failed in reply.get("failed") or ():
-            await self.report(_error_of_store(failed["store"], failed["error"]))
-        return not reply.get("failed")
+            problem = error
+        if problem:
+            await self.report(problem, deliveries[0].event)
+        return not problem
 
 
 def _error_of_store(store: str, error: Json) -> QuorateError:
@@ -869,8 +910,7 @@ def tracing(otel: Any, *, links_only: bool = False) -> Trace:
     tracer = otel.get_tracer("quorate")
     kinds = {"append": otel.SpanKind.PRODUCER, "read": otel.SpanKind.CLIENT, "process": otel.SpanKind.CONSUMER}
 
-    @contextlib.contextmanager
-    def hook(op: Operation) -> Iterator[Mapping[str, str]]:
+    def hook(op: Operation) -> _Span:
         attributes: Json = {"messaging.system": "quorate", "messaging.operation.name": op.kind,
                             "messaging.destination.name": op.store}
         if op.subscription:
@@ -886,33 +926,42 @@ def tracing(otel: Any, *, links_only: bool = False) -> Trace:
             if op.continues and not links_only:
                 parent = otel.NonRecordingSpan(linked)
         context = otel.set_span_in_context(parent) if op.kind == "process" else None
-        with tracer.start_as_current_span(op.kind, context, kinds[op.kind], attributes, links,
-                                          record_exception=False, set_status_on_exception=False) as span:
-            own, headers = span.get_span_context(), {}
-            if own.is_valid:
-                headers["traceparent"] = f"00-{own.trace_id:032x}-{own.span_id:016x}-{own.trace_flags:02x}"
-                if own.trace_state:
-                    headers["tracestate"] = own.trace_state.to_header()
-            try:
-                yield headers
-            except Exception as error:
-                # Only the name, since the text may have personal data. Every aggregate begins with a missing stream.
-                name = error.name if isinstance(error, QuorateError) else type(error).__name__
-                if (op.kind, name) != ("read", "stream_not_found"):
-                    span.set_attribute("error.type", name)
-                    span.set_status(otel.Status(otel.StatusCode.ERROR))
-                raise
+        return _Span(otel, op, tracer.start_as_current_span(op.kind, context, kinds[op.kind], attributes, links))
 
     return hook
 
 
+@dataclasses.dataclass
+class _Span:
+    otel: Any
+    op: Operation
+    current: ContextManager[Any]
+
+    def __enter__(self) -> Mapping[str, str]:
+        self.span = self.current.__enter__()
+        own, headers = self.span.get_span_context(), {}
+        if own.is_valid:
+            headers["traceparent"] = f"00-{own.trace_id:032x}-{own.span_id:016x}-{own.trace_flags:02x}"
+            if own.trace_state:
+                headers["tracestate"] = own.trace_state.to_header()
+        return headers
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        # Only the name, since the text may have personal data. Every aggregate begins with a missing stream.
+        name = error.name if isinstance(error, QuorateError) else type(error).__name__
+        if isinstance(error, Exception) and (self.op.kind, name) != ("read", "stream_not_found"):
+            self.span.set_attribute("error.type", name)
+            self.span.set_status(self.otel.Status(self.otel.StatusCode.ERROR))
+        self.current.__exit__(None, None, None)
+
+
 # Requests
 
-# "glance" is a read that is not worth waiting for, and "repeat" a write that is safe to repeat.
-_Kind = Literal["read", "glance", "repeat", "once"]
+_Kind = Literal["read", "repeat", "once"]  # "repeat" is a write that is safe to repeat
 _PASSING = (429, 503, 504)
 # The store looks for an append's ids before it reports these, so no earlier try was written.
 _CONFLICTS = ("wrong_expected_version", "condition_failed", "event_id_conflict")
+_NO_PARAMETERS = ("only reads take parameters", "the request has both parameters and a body")
 _jitter = random.SystemRandom()  # leaves a program's seeded numbers alone
 
 
@@ -947,8 +996,8 @@ class _Tries:
     failures, renewed, node = 0, False, 0
     asked: _Asked | None = None
 
-    def __init__(self, deadline: float, stop: Stop | None) -> None:
-        self.deadline, self.stop = deadline, stop
+    def __init__(self, path: str, deadline: float, stop: Stop | None) -> None:
+        self.path, self.deadline, self.stop = path, deadline, stop
 
     def stopped(self) -> bool:
         return self.stop is not None and self.stop.is_set()
@@ -986,15 +1035,15 @@ class _Nodes:
             return await self.call(route, fields, "read")
 
     async def call(self, route: _Route, fields: Mapping[str, Any], kind: _Kind, stop: Stop | None = None,
-                   headers: Mapping[str, str] | None = None) -> Json:
+                   headers: Mapping[str, str] | None = None, timeout: float | None = None) -> Json:
         body, wait = _encode(fields), (fields.get("wait_ms") or 0) / 1000
-        tries = _Tries(time.monotonic() + (self.try_timeout if kind == "glance" else self.timeout) + wait, stop)
+        tries = _Tries(route.path, time.monotonic() + (timeout or self.timeout) + wait, stop)
         patience, unknown = self.timeout if kind == "once" else self.try_timeout, False
         try:
             while True:
                 try:
                     seconds = min(patience + wait, max(tries.deadline - time.monotonic(), self.try_timeout))
-                    response = await self.post(tries, route, body, headers, seconds)
+                    response = await self.post(tries, body, headers, seconds)
                     try:
                         reply = self.decode(await _whole(response))
                     finally:
@@ -1004,7 +1053,7 @@ class _Nodes:
                     self.reached = True
                     return reply
                 except QuorateError as error:
-                    unknown = unknown or (error.code == 504 and kind in ("repeat", "once"))
+                    unknown = unknown or (error.code == 504 and kind != "read")
                     if isinstance(error.__cause__, socket.timeout):
                         patience = min(2 * patience, self.timeout)
                     if (unknown and kind == "once") or not await self.retry(tries, error):
@@ -1015,10 +1064,10 @@ class _Nodes:
             raise _failure(504, "outcome_unknown", f"{route.subject} may or may not take effect: {error}") from error
 
     async def follow(self, route: _Route, fields: Json, stop: Stop) -> AsyncGenerator[Any, None]:
-        tries, body, headers = _Tries(math.inf, stop), _encode(fields), {"Accept": "text/event-stream"}
+        tries, body, headers = _Tries(route.path, math.inf, stop), _encode(fields), {"Accept": "text/event-stream"}
         while not stop.is_set():
             try:
-                with contextlib.closing(await self.post(tries, route, body, headers, self.silence)) as response:
+                with contextlib.closing(await self.post(tries, body, headers, self.silence)) as response:
                     if response.status != 200 or not response.header("content-type").startswith("text/event-stream"):
                         raise self.refusal(response, self.decode(await _whole(response)))
                     tries.renewed, self.reached, parser = False, True, _Messages()
@@ -1039,8 +1088,7 @@ class _Nodes:
                 if not await self.retry(tries, error) and not stop.is_set():
                     raise
 
-    async def post(self, tries: _Tries, route: _Route, body: bytes, more: Mapping[str, str] | None,
-                   seconds: float) -> _Response:
+    async def post(self, tries: _Tries, body: bytes, more: Mapping[str, str] | None, seconds: float) -> _Response:
         tries.asked, tries.node = None, self.node
         token = await self.ask_token(tries) if callable(self.token) else self.token
         text = (token.decode("latin-1") if isinstance(token, bytes) else str(token or "")).strip()
@@ -1056,11 +1104,12 @@ class _Nodes:
             headers["Authorization"] = f"Bearer {text}"
         tries.node = self.node
         url = self.urls[tries.node]
-        return await self.io.post(url, f"{url.path}/v1/{route.path}", body, headers, seconds, tries.stop)
+        return await self.io.post(url, f"{url.path}/v1/{tries.path}", body, headers, seconds, tries.stop)
 
     async def ask_token(self, tries: _Tries) -> object:
         asked = self.asked.get(os.getpid())
-        if not asked or not asked.result.done() and asked.until <= time.monotonic():
+        # A failure, or a call that hangs, counts only for the requests that have waited for it.
+        if not asked or (asked.result.exception() if asked.result.done() else asked.until <= time.monotonic()):
             self.forget(asked)
             mine = _Asked(time.monotonic() + self.timeout)
             asked = self.asked.setdefault(os.getpid(), mine)
@@ -1071,10 +1120,10 @@ class _Nodes:
         if not asked.result.done():
             raise _failure(503, "no_token", "the token function does not return")
         cause = asked.result.exception()
-        if cause or asked.result.result() is None:
-            self.forget(asked)
         if cause:
             raise _failure(401, "unauthorized", f"the token function failed: {cause!r}") from cause
+        if asked.result.result() is None:
+            self.forget(asked)
         tries.asked = asked
         return asked.result.result()
 
@@ -1088,6 +1137,10 @@ class _Nodes:
             self.forget(tries.asked)
             again, tries.renewed = not tries.renewed, True
             return again
+        # Compat 0.4.0: its nodes know no parameter name. A proxy rarely changes a path unless it has // or /. in it.
+        if error.description.startswith(_NO_PARAMETERS) and re.search(r"\?name=(?!.*%2F(%2F|\.))", tries.path):
+            tries.path = tries.path.replace("?name=", ".")
+            return True
         if error.code not in _PASSING or tries.stopped():
             return False
         if self.node == tries.node:
@@ -1178,7 +1231,7 @@ class _Lanes(Protocol):
         """Returns the stores whose lanes have not ended."""
 
     async def start(self, lanes: dict[str, _Lane]) -> None:
-        """Waits for the lanes for _SLOW at most, and then until there is room for another."""
+        """Starts the lanes. Waits for _POLL or until one ends, and then until there is room for another."""
 
     async def close(self) -> None:
         """Waits for all lanes."""
@@ -1207,14 +1260,23 @@ class _Io(Protocol):
     def close(self) -> None: ...
 
 
-def _call_in_thread(function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
-    def call() -> None:
-        try:
-            result.set_result(function())
-        except BaseException as error:
-            result.set_exception(error)
+def _resolve(result: concurrent.futures.Future[_T], function: Callable[[], _T]) -> None:
+    try:
+        result.set_result(function())
+    except BaseException as error:
+        result.set_exception(error)
 
-    threading.Thread(target=contextvars.copy_context().run, args=(call,), name="quorate token", daemon=True).start()
+
+def _call_in_thread(function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
+    context = contextvars.copy_context()
+
+    def call() -> None:
+        context.run(lambda: _resolve(result, function))
+
+    try:
+        threading.Thread(target=call, name="quorate token", daemon=True).start()
+    except RuntimeError:  # the interpreter is shutting down
+        call()
 
 
 def _no_answer(cause: BaseException) -> QuorateError:
@@ -1347,7 +1409,7 @@ async def _at_once() -> None:
 
 
 class _OneLane:
-    """Runs each lane in the consumer's own thread or task."""
+    """Runs each lane in the consumer's own thread."""
 
     def busy(self) -> list[str]:
         return []
@@ -1361,8 +1423,11 @@ class _OneLane:
 
 
 class _ThreadLanes:
+    """Has threads of its own, since a ThreadPoolExecutor takes no work once the main thread has ended."""
+
     def __init__(self, concurrency: int) -> None:
-        self.concurrency, self.pool = concurrency, concurrent.futures.ThreadPoolExecutor(concurrency, "quorate consumer")
+        self.concurrency, self.threads = concurrency, list[threading.Thread]()
+        self.waiting: queue.SimpleQueue[tuple[_Lane, concurrent.futures.Future[None]] | None] = queue.SimpleQueue()
         self.running: dict[str, concurrent.futures.Future[None]] = {}
 
     def busy(self) -> list[str]:
@@ -1371,18 +1436,30 @@ class _ThreadLanes:
                 self.running.pop(store).result()
         return list(self.running)
 
-    def run(self, context: contextvars.Context, lane: _Lane) -> None:
-        context.run(lambda: _run(lane(_at_once)))
+    def work(self) -> None:
+        for lane, future in iter(self.waiting.get, None):
+            _resolve(future, lambda: _run(lane(_at_once)))
 
     async def start(self, lanes: dict[str, _Lane]) -> None:
+        with contextlib.suppress(RuntimeError):  # some versions start no thread once the main thread has ended
+            while len(self.threads) < min(self.concurrency, len(self.running) + len(lanes)):
+                thread = threading.Thread(target=contextvars.copy_context().run, args=(self.work,), name="quorate", daemon=True)
+                thread.start()
+                self.threads.append(thread)
+        if not self.threads:
+            return await _OneLane().start(lanes)
         for store, lane in lanes.items():
-            self.running[store] = self.pool.submit(self.run, contextvars.copy_context(), lane)
-        concurrent.futures.wait([self.running[store] for store in lanes], _SLOW)
+            self.running[store] = concurrent.futures.Future()
+            self.waiting.put((lane, self.running[store]))
+        concurrent.futures.wait(self.running.values(), _POLL, concurrent.futures.FIRST_COMPLETED)
         while len(self.busy()) >= self.concurrency:
-            concurrent.futures.wait(self.running.values(), return_when=concurrent.futures.FIRST_COMPLETED)
+            concurrent.futures.wait(self.running.values(), None, concurrent.futures.FIRST_COMPLETED)
 
     async def close(self) -> None:
-        self.pool.shutdown()
+        for _ in self.threads:
+            self.waiting.put(None)
+        for thread in self.threads:
+            thread.join()
         self.busy()
 
 
@@ -1404,16 +1481,20 @@ class _TaskLanes:
     async def start(self, lanes: dict[str, _Lane]) -> None:
         for store, lane in lanes.items():
             self.running[store] = asyncio.create_task(self.run(lane))
-        if lanes:
-            await asyncio.wait([self.running[store] for store in lanes], timeout=_SLOW)
+        if self.running:
+            await asyncio.wait(self.running.values(), timeout=_POLL, return_when=asyncio.FIRST_COMPLETED)
         while len(self.busy()) >= self.concurrency:
             await asyncio.wait(self.running.values(), return_when=asyncio.FIRST_COMPLETED)
 
     async def close(self) -> None:
-        for task in self.running.values():
-            if not task.done():
+        try:
+            if self.running:
+                await asyncio.wait(self.running.values(), timeout=_SETTLE)
+        finally:
+            for task in self.running.values():
                 task.cancel()
-        for outcome in await asyncio.gather(*self.running.values(), return_exceptions=True):
+            outcomes = await asyncio.gather(*self.running.values(), return_exceptions=True)
+        for outcome in outcomes:
             if isinstance(outcome, Exception):
                 raise outcome
 
@@ -1529,13 +1610,8 @@ class _AsyncIo:
     async def result(self, returned: object) -> Any:
         if isinstance(returned, concurrent.futures.Future):
             returned = asyncio.wrap_future(returned)
-        try:
-            while inspect.isawaitable(returned):  # an async function that returns a coroutine has forgotten its await
-                returned = await returned
-        except asyncio.CancelledError as cause:
-            if getattr(asyncio.current_task(), "cancelling", lambda: True)():  # it exists since Python 3.11
-                raise
-            raise RuntimeError("the function has awaited something that was cancelled") from cause
+        while inspect.isawaitable(returned):  # an async function that returns a coroutine has forgotten its await
+            returned = await returned
         return returned
 
     async def finish(self, work: Coroutine[Any, Any, _T]) -> _T:
@@ -1548,8 +1624,6 @@ class _AsyncIo:
             raise
 
     def lanes(self, concurrency: int) -> _Lanes:
-        if concurrency == 1:
-            return _OneLane()
         return _TaskLanes(concurrency)
 
     def close(self) -> None:
@@ -1663,8 +1737,6 @@ def _plain(item: Any) -> object:
         return item.isoformat()
     if dataclasses.is_dataclass(item) and not isinstance(item, (type, RawJson)):
         return {field.name: getattr(item, field.name) for field in dataclasses.fields(item)}
-    if callable(getattr(item, "model_dump", None)):  # Pydantic
-        return item.model_dump(mode="json")
     if isinstance(item, Mapping):
         return dict(item)
     if isinstance(item, Set):  # sorted, so that a retry from another process has the same data
@@ -1673,6 +1745,8 @@ def _plain(item: Any) -> object:
         except TypeError:
             return sorted(item, key=dumps)
     hint = "; give bytes in Base64" if isinstance(item, (bytes, bytearray, memoryview)) else ""
+    if hasattr(item, "model_dump"):  # Pydantic; only its owner knows whether aliases and secrets are to be stored
+        hint = '; give its model_dump(mode="json")'
     raise TypeError(f"not a JSON value: {type(item).__name__}{hint}")
 
 

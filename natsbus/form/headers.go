@@ -34,12 +34,21 @@ func Lower(h nats.Header) map[string]string {
 				out[key] = value
 			case isList(key):
 				out[key] = old + "," + value
-			case key == api.HeaderTraceparent && value != old:
+			case key == api.HeaderTraceparent && traceIDOf(value) != traceIDOf(old):
 				out[key] = severalParents
 			}
 		}
 	}
 	return out
+}
+
+// traceIDOf returns the id in a traceparent, or the whole value if it has none. A client's hook and an instrumented
+// HTTP library each add a header, with different spans of one trace.
+func traceIDOf(parent string) string {
+	if fields := strings.Split(parent, "-"); len(fields) >= 4 {
+		return fields[1]
+	}
+	return parent
 }
 
 func isList(key string) bool {
@@ -78,6 +87,18 @@ func ExpectedVersion(m *nats.Msg, inPayload *int64) (*int64, *api.Error) {
 		err = sameVersion(inPayload, inHeader)
 	}
 	return cmp.Or(inPayload, inHeader), err
+}
+
+// Incarnation returns the incarnation of the store for which the message is meant, or 0 if any will do.
+func Incarnation(m *nats.Msg) (incarnation uint64, _ *api.Error) {
+	for _, text := range valuesOf(m.Header, api.HeaderIncarnation) {
+		n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
+		if err != nil || incarnation != 0 && n != incarnation {
+			return 0, api.ErrBadRequest.With("header Store-Incarnation is %.40q; send one number", text)
+		}
+		incarnation = n
+	}
+	return incarnation, nil
 }
 
 func sameVersion(inPayload, inHeader *int64) *api.Error {

@@ -128,3 +128,12 @@ func TestTraceHeadersKeepToLimits(t *testing.T) {
 		}
 	}
 }
+
+func TestTwoParentsOfOneTraceKeepTheFirst(t *testing.T) {
+	for second, want := range map[string]string{"00-a-c-01": "00-a-b-01", "00-x-b-01": ""} {
+		got := traceOf(Lower(nats.Header{"traceparent": {"00-a-b-01", second}}))["traceparent"]
+		if got != want {
+			t.Errorf("with %s, %q is kept, want %q", second, got, want)
+		}
+	}
+}

@@ -82,7 +82,8 @@ func (x *exchange) narrowAppends(q form.Request) ([]byte, *api.Error) {
 	// The leader applies these, within the store's limits. They name no stream and no type.
 	x.header = nats.Header{}
 	for name, values := range q.Msg.Header {
-		if name == "nats-msg-id" || slices.Contains(api.TraceHeaders[:], name) && !strings.HasPrefix(name, "ce-") {
+		if name == "nats-msg-id" || name == api.HeaderIncarnation ||
+			slices.Contains(api.TraceHeaders[:], name) && !strings.HasPrefix(name, "ce-") {
 			x.header[name] = values
 			delete(q.Msg.Header, name)
 		}

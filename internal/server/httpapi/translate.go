@@ -57,7 +57,7 @@ func subjectOf(subjects api.Subjects, path string) (string, api.Subject, *api.Er
 
 // passed lists the HTTP headers that are forwarded to NATS, besides preconditions and the attributes of a
 // CloudEvent. No other header is forwarded, because the NATS server identifies the requesting user in a header.
-var passed = append([]string{"tags", "nats-msg-id"}, api.TraceHeaders[:]...)
+var passed = append([]string{"tags", "nats-msg-id", api.HeaderIncarnation}, api.TraceHeaders[:]...)
 
 // headersOf returns the NATS headers of a request, or nil if it has none.
 func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api.Error) {

@@ -79,7 +79,7 @@ type obj = map[string]any
 //	stop     target
 //	release  target
 //
-// The token function never returns the token "hangs". With trace, each span gets that traceparent.
+// The token function hangs or fails at the tokens "hangs" and "fails". With trace, each span gets that traceparent.
 //
 // The state of a decision is the number of events. Below most, it appends an event with that number. It reports
 // each state that it decides on as the position of an event, and with hold then waits for its release.

@@ -338,6 +338,14 @@ func clientFaults(t *testing.T, d *driver) {
 		mustEqual(t, "expected version", exactJSON(t, []byte(m.requests()[3].body)).(obj)["expected_version"],
 			any(json.Number("5")))
 	})
+	t.Run("a stream's first event is another in a recreated store", func(t *testing.T) {
+		const page = `{"type":"t","incarnation":%d,"events":[{"version":0,"position":1}],"end":true}`
+		m := startMockNodes(t, reply(200, fmt.Sprintf(page, 7)), refuse(409, "position_unknown"),
+			reply(200, fmt.Sprintf(page, 8)), refuse(404, "stream_not_found"), refuse(403, "forbidden"))
+		call := connect(t, m.urls, nil).start("update", obj{"store": "s", "stream": "x", "most": 9})
+		call.fails(t, 403, "forbidden")
+		mustEqual(t, "states", call.positions(), []uint64{1, 0})
+	})
 	t.Run("names that a proxy could change are parameters", func(t *testing.T) {
 		for name, sent := range map[string]string{
 			"a/b.ü": ".a%2Fb.%C3%BC", "a//b": "?name=a%2F%2Fb", "a/../b": "?name=a%2F..%2Fb", "a/": "?name=a%2F",
@@ -351,6 +359,21 @@ func clientFaults(t *testing.T, d *driver) {
 			mustEqual(t, "URLs", m.each(func(r mockRequest) any { return r.verb }),
 				"write.append"+sent+",write.delete"+sent)
 		}
+	})
+	t.Run("a token function fails once", func(t *testing.T) {
+		q := connect(t, startMockNodes(t, ok).urls, obj{"tokens": []any{"fails", "a"}})
+		q.start("append", one).fails(t, 401, "unauthorized")
+		q.start("append", one).succeeds(t)
+	})
+	t.Run("a node of 0.4.0 knows no parameter", func(t *testing.T) {
+		old := reply(400,
+			`{"type":"t","error":{"code":400,"name":"bad_request","description":"only reads take parameters"}}`)
+		m := startMockNodes(t, old, ok, old)
+		q := connect(t, m.urls, nil)
+		q.start("request", obj{"subject": "s.write.delete.a#"}).succeeds(t)
+		q.start("request", obj{"subject": "s.write.delete.a//"}).fails(t, 400, "bad_request")
+		mustEqual(t, "URLs", m.each(func(r mockRequest) any { return r.verb }),
+			"write.delete?name=a%23,write.delete.a%23,write.delete?name=a%2F%2F")
 	})
 	t.Run("a snapshot is refused", func(t *testing.T) {
 		q := connect(t, startMockNodes(t, refuse(403, "forbidden")).urls, nil)

@@ -143,6 +143,20 @@ func (s *service) conflicts() {
 	mustEqual(t, "the states of a deleted stream", call.succeeds(t).positions(), []uint64{2, 1})
 	call = disturbed("update", "s", 2, func() { s.recreate("A") })
 	mustEqual(t, "the states in a recreated store", call.succeeds(t).positions(), []uint64{2, 1})
+	// The stream has the expected version again, and no event is after the position.
+	call = disturbed("update", "t", 2, func() { s.recreate(); s.add(s.name, "t", "A", "A") })
+	mustEqual(t, "the states in a store that looks the same", call.succeeds(t).positions(), []uint64{2, 2})
+	call = disturbed("decide", "u", 2, func() { s.recreate() })
+	if !s.q.d.overHTTP() { // a Decision has one initial state, so it cannot start again
+		call.fails(t, 409, "position_unknown")
+		return
+	}
+	mustEqual(t, "the states of a query in a recreated store", call.succeeds(t).positions(), []uint64{2, 0})
+	s.ok(s.store.Append(s.Context(), "erased", []api.NewEvent{{Type: "A", Tags: []string{"v"}}}, client.Any))
+	call = s.decide("decide", "v", obj{"hold": true}).reaches(t, 1)
+	s.ok(s.store.EraseStream(s.Context(), "erased", api.EraseRequest{}))
+	s.add(s.name, "v", "A")
+	mustEqual(t, "the states around an erasure", call.release(t).succeeds(t).positions(), []uint64{1, 1})
 }
 
 func (s *service) verdicts() {
@@ -213,6 +227,9 @@ func (s *service) tenants() {
 		return call.gets(t, kind+" of "+store, func(e driverEvent) bool { return e.Store == store && e.Type == kind })
 	}
 	gets(slow, "Waits")
+	if s.q.d.overHTTP() { // in Go, a message's position tells them apart
+		s.settles(tenant("posing", api.DroppedType), 1, 1)
+	}
 	s.settles(deleted, 1, 0)
 	s.ok(s.g.Admin.DeleteStore(s.Context(), deleted, api.ConfigDeleteRequest{}))
 	leaving := tenant("leaving", "A")

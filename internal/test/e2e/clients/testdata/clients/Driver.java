@@ -41,6 +41,7 @@ public record Driver(Map<String, Object> command) {
         List<String> tokens = get("tokens");
         if (tokens != null) options.token(() -> {
           String token = tokens.remove(0);
+          if (token.equals("fails")) throw new IllegalStateException();
           return token.equals("hangs") ? new CompletableFuture<String>().join() : token;
         });
         if (get("trace") instanceof String parent) options.trace(op -> new Quorate.Span() {

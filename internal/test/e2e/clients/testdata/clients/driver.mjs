@@ -10,7 +10,7 @@ async function run(c, say) {
   const released = new Promise((resolve) => releases.set(c.call, resolve)), held = () => c.hold && released;
   switch (c.op) {
     case "new": {
-      const next = (token) => (token === "hangs" ? new Promise(() => {}) : token ?? Promise.reject(new Error("no token left")));
+      const next = (token) => (token === "hangs" ? new Promise(() => {}) : token && token !== "fails" ? token : Promise.reject(new Error("no token")));
       const token = c.tokens ? async () => next(c.tokens.shift()) : c.token;
       const onRetry = (error, url) => say({ retry: url });
       const trace = c.trace && (async (span, run) => {

@@ -33,6 +33,7 @@ class Command:
 
     def token(self):
         token = self.c["tokens"].pop(0)
+        assert token != "fails"
         return threading.Event().wait() if token == "hangs" else token
 
     @contextlib.contextmanager

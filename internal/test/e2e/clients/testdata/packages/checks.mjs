@@ -38,6 +38,13 @@ await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide: Ar
 await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide() {} }), { name: "bad_request" });
 await rejects(q.consume("test-*", "w", Object, { erasure: true }), /no option erasure/);
 await rejects(q.consume(store, "w", function* () {}, { create: {} }), /generator/);
+const reused = { n: 1 }, sent = q.append(store, "reused", [new (class { type = "A"; get data() { return reused; } })()]);
+reused.n = 2;
+await sent;
+deepEqual((await q.read(store, { stream: "reused" }).next()).value.data, { n: 1 });
+await rejects(q.update(store, "new", { initial: Object, evolve: JSON.parse, decide: () => events }), { name: "state_unknown" });
+const repeated = () => q.update(store, "twice", { initial: () => 0, evolve: (n) => n + 1, decide: () => [{ type: "A", id: "1" }] });
+deepEqual([await repeated(), await repeated()].map((d) => [d.state, d.duplicate]), [[1, false], [1, true]]);
 throws(() => later(NaN), RangeError);
 throws(() => new Quorate("http://app:secret@:1"), (error) => !JSON.stringify([error, error.message]).includes("secret"));
 

@@ -39,6 +39,21 @@ def values(q, store):
     check.assertRaisesRegex(TypeError, "no option", q.consume, store, "w", print, create={"backoff": 1})
 
 
+def errors_of_decisions(q, store):
+    check.assertRaises(StopIteration, q.update, store, "s", initial=int, evolve=max, decide=lambda _: next(iter(())))
+    check.assertRaisesRegex(QuorateError, "state_unknown", q.update, store, "s", initial=int, evolve=max, decide=lambda _: ONE)
+
+
+def a_read_outlives_an_event_loop(q, store):
+    async def begin():
+        return next(events)
+
+    q.append(store, "s", ONE * 3)
+    events = q.read(store, limit=1)
+    asyncio.run(begin())
+    check.assertEqual(len(list(events)), 2)
+
+
 def handlers_that_do_not_run(q, store):
     async def asynchronous(event):
         pass
@@ -82,20 +97,24 @@ def a_thousand_followers(q, store):
     asyncio.run(main())
 
 
-def cancelling_gives_events_back(q, store):
+def cancelling_lets_a_handler_finish(q, store):
     async def main():
         async def handle(event):
+            if event["position"] == 1:
+                raise asyncio.CancelledError  # of something that it has awaited
             task.cancel()
-            await asyncio.Event().wait()
+            await client.request(f"{store}.read.info")
 
         async with AsyncQuorate(node.url) as client:
-            await client.append(store, "s", ONE * 2)
-            task = asyncio.ensure_future(client.consume(store + "*", "w", handle, create={"ack_wait_ms": 3600_000}))
+            await client.append(store, "s", ONE * 3)
+            task = asyncio.ensure_future(client.consume(
+                store, "w", handle, create={"ack_wait_ms": 3600_000, "max_attempts": 1}, on_error=lambda *_: None))
             await asyncio.wait([task])
             check.assertTrue(task.cancelled())
 
     asyncio.run(main())
-    check.assertEqual([e["attempt"] for e in q.request(f"{store}.write.subscription.fetch.w")["events"]], [1, 1])
+    events = q.request(f"{store}.write.subscription.fetch.w")["events"]
+    check.assertEqual([(e["position"], e["attempt"]) for e in events], [(3, 1)])
 
 
 def a_handler_joins_the_trace(q, store):
@@ -126,7 +145,7 @@ def a_handler_joins_the_trace(q, store):
 
 
 with start_quorate() as node:
-    for each in (values, handlers_that_do_not_run, fork_during_a_token, a_thousand_followers, cancelling_gives_events_back,
-                 a_handler_joins_the_trace):
+    for each in (values, handlers_that_do_not_run, fork_during_a_token, a_thousand_followers, cancelling_lets_a_handler_finish,
+                 errors_of_decisions, a_read_outlives_an_event_loop, a_handler_joins_the_trace):
         each(node.client, node.create_store())
 print("ok")

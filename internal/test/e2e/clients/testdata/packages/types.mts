@@ -2,7 +2,7 @@
 import { later, Quorate, type Delivery } from "quorate";
 import { startQuorate } from "quorate/testing";
 
-type Events = { Placed: { total: number }; Paid: {}; Closed: undefined };
+type Events = { Placed: { total: number }; Paid: { at?: Date }; Closed: undefined };
 
 export async function use(q: Quorate<Events>, untyped: Quorate) {
   await q.append("s", "x", [{ type: "Placed", data: { total: 1 } }, { type: "Closed" }]);
@@ -18,7 +18,7 @@ export async function use(q: Quorate<Events>, untyped: Quorate) {
   for await (const e of q.read("s")) {
     if (e.type === "Placed") e.data.total.toFixed();
     // @ts-expect-error
-    if (e.type === "Paid") e.data.total;
+    if (e.type === "Paid") e.data.at?.getTime(); // it is read as a text
   }
   // @ts-expect-error
   await q.update("s", "x", { initial: () => 0, evolve: (n) => n, decide: () => [{ type: "Placed", data: {} }] });
