@@ -46,6 +46,8 @@ type Aggregate[S any] struct {
 	// Position is the value to pass to View.WaitFor to wait until a read model has the events in State. It is
 	// the position of the last such event, or a later position if State comes from a snapshot alone.
 	Position uint64
+
+	basis uint64 // the incarnation of the store that State was read from, or 0
 }
 
 // loadAttempts limits how often Load starts over because the stream was truncated meanwhile.
@@ -60,14 +62,8 @@ var errCut = errors.New("its events were cut off or deleted between two pages")
 // truncated and no snapshot directly precedes the remaining events, the state is built from those events
 // alone.
 func (a *Aggregates[S]) Load(ctx context.Context, stream string) (*Aggregate[S], error) {
-	return a.loadFrom(ctx, stream, new(uint64))
-}
-
-// loadFrom is Load, and sets basis to the incarnation of the store if the stream exists.
-func (a *Aggregates[S]) loadFrom(ctx context.Context, stream string, basis *uint64) (*Aggregate[S], error) {
 	for attempt := 1; ; attempt++ {
-		*basis = 0
-		g, err := a.load(ctx, stream, basis)
+		g, err := a.load(ctx, stream)
 		if !errors.Is(err, errCut) {
 			return g, err
 		}
@@ -82,7 +78,7 @@ func (a *Aggregates[S]) loadFrom(ctx context.Context, stream string, basis *uint
 // load is one attempt of Load. The events of one page are consistent, even if some between them have expired.
 // Two pages are consistent if the second begins where the first ended: a truncation or a delete removes the
 // start of the stream, so it would leave a gap there.
-func (a *Aggregates[S]) load(ctx context.Context, stream string, basis *uint64) (*Aggregate[S], error) {
+func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S], error) {
 	g, res, err := a.firstPage(ctx, stream)
 	if errors.Is(err, api.ErrStreamNotFound) {
 		return &Aggregate[S]{Stream: stream, State: a.fresh(), Version: NoStream}, nil
@@ -95,7 +91,7 @@ func (a *Aggregates[S]) load(ctx context.Context, stream string, basis *uint64) 
 			return nil, err
 		}
 		if res.End {
-			*basis = res.Incarnation
+			g.basis = res.Incarnation
 			if res.LastVersion != nil {
 				g.Version = max(g.Version, *res.LastVersion) // also if the last events were deleted
 			}
@@ -183,9 +179,10 @@ func (a *Aggregates[S]) evolve(g *Aggregate[S], events []api.Event) error {
 }
 
 // Save appends events to the aggregate's stream, updates g with them, and stores a snapshot when one is due.
-// It fails with api.ErrWrongVersion if another client has written to the stream since g was loaded. Events
-// whose ids are already in the stream, such as those of a repeated command, are not written twice, even if
-// others have written to the stream since. g is then updated with them, unless it already includes them.
+// It fails with api.ErrWrongVersion if another client has written to the stream since g was loaded, or the store
+// was recreated or restored. Events whose ids are already in the stream, such as those of a repeated command, are
+// not written twice, even if others have written to the stream since. g is then updated with them, unless it
+// already includes them.
 func (a *Aggregates[S]) Save(
 	ctx context.Context, g *Aggregate[S], events ...api.NewEvent,
 ) (*api.AppendResponse, error) {
@@ -199,8 +196,10 @@ func (a *Aggregates[S]) SaveIf(
 	if len(events) == 0 {
 		return nil, nil
 	}
-	res, err := a.Store.Append(ctx, g.Stream, events, g.Version, conditions...)
-	if err != nil {
+	res, err := a.Store.Append(context.WithValue(ctx, basisKey{}, g.basis), g.Stream, events, g.Version, conditions...)
+	if isOfAnotherStore(err) {
+		return nil, fmt.Errorf("%w: %w", api.ErrWrongVersion.With("load the aggregate again"), err)
+	} else if err != nil {
 		return nil, err
 	}
 	before := g.Version
@@ -252,8 +251,7 @@ func (a *Aggregates[S]) Update(
 		attempts = defaultAttempts
 	}
 	for attempt := 1; ; attempt++ {
-		var basis uint64
-		g, err := a.loadFrom(ctx, stream, &basis)
+		g, err := a.Load(ctx, stream)
 		if err != nil {
 			return nil, err
 		}
@@ -261,8 +259,7 @@ func (a *Aggregates[S]) Update(
 		if err != nil {
 			return g, err
 		}
-		_, err = a.Save(context.WithValue(ctx, basisKey{}, basis), g, events...)
-		if !errors.Is(err, api.ErrWrongVersion) && !isOfAnotherStore(err) {
+		if _, err = a.Save(ctx, g, events...); !errors.Is(err, api.ErrWrongVersion) {
 			return g, err
 		}
 		if attempt == attempts {

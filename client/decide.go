@@ -41,7 +41,7 @@ const defaultAttempts = 30
 //
 // The error of d.Decide is returned unchanged. When the attempts are used up, the error matches
 // api.ErrCondition. If the store was dropped and recreated since the first read, the error matches
-// ErrStoreRecreated.
+// ErrStoreRecreated. Events that are deleted or erased during the call stay in the state.
 func Decide[S any](ctx context.Context, s *Store, d Decision[S]) (S, *api.AppendSeveralResponse, error) {
 	known := decided[S]{state: d.State}
 	attempts := d.Attempts
@@ -63,7 +63,10 @@ func Decide[S any](ctx context.Context, s *Store, d Decision[S]) (S, *api.Append
 		}
 		based := context.WithValue(ctx, basisKey{}, known.of)
 		res, err := s.AppendSeveral(based, events, NothingNew(d.Query, known.after))
-		if !errors.Is(err, api.ErrCondition) && !isOfAnotherStore(err) { // the next read reports the latter
+		if isOfAnotherStore(err) {
+			return known.state, nil, fmt.Errorf("%w: %w", ErrStoreRecreated, err)
+		}
+		if !errors.Is(err, api.ErrCondition) {
 			return known.state, res, err
 		}
 		if attempt == attempts {

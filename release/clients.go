@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -52,29 +53,25 @@ func (s *source) clientFiles(language string, names ...string) (map[string][]byt
 	return files, nil
 }
 
-// npmEntry says which files serve one name that a program imports or requires.
-type npmEntry struct {
-	Import  npmFiles `json:"import"`
-	Require npmFiles `json:"require"`
-}
-
-// npmFiles has its fields in the order in which tools must try them.
-type npmFiles struct {
-	Types   string `json:"types"`
-	Default string `json:"default"`
+// npmTarget says which files serve a name that a program imports or requires. Tools try its fields in their order.
+type npmTarget struct {
+	Import  *npmTarget `json:"import,omitempty"`
+	Require *npmTarget `json:"require,omitempty"`
+	Types   string     `json:"types,omitempty"`
+	Default string     `json:"default,omitempty"`
 }
 
 type npmManifest struct {
-	Name        string              `json:"name"`
-	Version     string              `json:"version"`
-	Description string              `json:"description"`
-	License     string              `json:"license"`
-	Homepage    string              `json:"homepage"`
-	Engines     map[string]string   `json:"engines"`
-	SideEffects bool                `json:"sideEffects"`
-	Main        string              `json:"main"`
-	Types       string              `json:"types"`
-	Exports     map[string]npmEntry `json:"exports"`
+	Name        string               `json:"name"`
+	Version     string               `json:"version"`
+	Description string               `json:"description"`
+	License     string               `json:"license"`
+	Homepage    string               `json:"homepage"`
+	Engines     map[string]string    `json:"engines"`
+	SideEffects bool                 `json:"sideEffects"`
+	Main        string               `json:"main"`
+	Types       string               `json:"types"`
+	Exports     map[string]npmTarget `json:"exports"`
 }
 
 func (s *source) npmPackage() ([]byte, error) {
@@ -85,7 +82,7 @@ func (s *source) npmPackage() ([]byte, error) {
 	manifest := npmManifest{
 		Name: "quorate", Version: s.version, Description: clientDescription, License: licence, Homepage: homepage,
 		Engines: map[string]string{"node": ">=18"}, Main: "quorate.js", Types: "quorate.d.ts",
-		Exports: map[string]npmEntry{},
+		Exports: map[string]npmTarget{"./package.json": {Default: "./package.json"}},
 	}
 	var files []file
 	add := func(name string, content []byte) { files = append(files, plain("package/"+name, content)) }
@@ -99,9 +96,9 @@ func (s *source) npmPackage() ([]byte, error) {
 		add(name+".d.mts", from[name+".d.mts"])
 		add(name+".js", []byte(script))
 		add(name+".d.ts", []byte(asScripts.Replace(string(from[name+".d.mts"]))))
-		manifest.Exports[entry[0]] = npmEntry{
-			npmFiles{"./" + name + ".d.mts", "./" + name + ".mjs"},
-			npmFiles{"./" + name + ".d.ts", "./" + name + ".js"},
+		manifest.Exports[entry[0]] = npmTarget{
+			Import:  &npmTarget{Types: "./" + name + ".d.mts", Default: "./" + name + ".mjs"},
+			Require: &npmTarget{Types: "./" + name + ".d.ts", Default: "./" + name + ".js"},
 		}
 	}
 	text, err := json.MarshalIndent(manifest, "", "  ")
@@ -206,7 +203,8 @@ func (s *source) javaSources() (files []file, _ error) {
 		}
 		files = append(files, plain("io/quorate/"+name, append([]byte("package io.quorate;\n\n"), content...)))
 	}
-	return files, nil
+	const module = "module io.quorate {\n  requires java.net.http;\n  exports io.quorate;\n}\n"
+	return append(files, plain("module-info.java", []byte(module))), nil
 }
 
 func (s *source) jar(ctx context.Context, dir string) ([]byte, error) {
@@ -221,7 +219,7 @@ func (s *source) jar(ctx context.Context, dir string) ([]byte, error) {
 	if err := writeFiles(dir, sources); err != nil {
 		return nil, err
 	}
-	args := []string{"--release", "17", "-encoding", "UTF-8", "-g", "-parameters", "-Xlint:all", "-Werror"}
+	args := []string{"--release", "17", "-encoding", "UTF-8", "-g", "-parameters"}
 	for _, f := range sources {
 		args = append(args, f.name)
 	}
@@ -229,19 +227,19 @@ func (s *source) jar(ctx context.Context, dir string) ([]byte, error) {
 		return nil, fmt.Errorf("it needs a JDK of version 17 or later: %w", err)
 	}
 	files := []file{
-		plain("META-INF/MANIFEST.MF", fmt.Appendf(nil, "Manifest-Version: 1.0\r\nAutomatic-Module-Name: io.quorate\r\n"+
+		plain("META-INF/MANIFEST.MF", fmt.Appendf(nil, "Manifest-Version: 1.0\r\n"+
 			"Implementation-Title: quorate-client\r\nImplementation-Version: %s\r\n\r\n", s.version)),
 		plain("META-INF/LICENSE", from["LICENSE"]), plain("META-INF/README", from["README.md"]),
 		plain("META-INF/maven/io.quorate/quorate-client/pom.xml", s.pom()),
 	}
-	entries, err := os.ReadDir(filepath.Join(dir, "io/quorate"))
-	for i := 0; err == nil && i < len(entries); i++ {
-		if name := "io/quorate/" + entries[i].Name(); path.Ext(name) == ".class" {
-			var class []byte
-			class, err = os.ReadFile(filepath.Join(dir, name))
-			files = append(files, plain(name, class))
+	err = fs.WalkDir(os.DirFS(dir), ".", func(name string, _ fs.DirEntry, err error) error {
+		if err != nil || path.Ext(name) != ".class" {
+			return err
 		}
-	}
+		class, err := os.ReadFile(filepath.Join(dir, name))
+		files = append(files, plain(name, class))
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

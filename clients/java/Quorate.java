@@ -54,8 +54,6 @@ public final class Quorate {
   /** An event of a store. Its fields also have time, metadata, tags, incarnation and attempt. */
   public record Event(long position, String stream, long version, String id, String type, Object data,
       Map<String, Object> fields) {
-    /** The store from which consume got the event. */
-    public String store() { return (String) fields.get("store"); }
     public Instant time() { return Instant.parse((String) fields.get("time")); }
   }
 
@@ -67,40 +65,37 @@ public final class Quorate {
 
   public interface Handler { void handle(Event event) throws Exception; }
 
-  /** A handler that returns ack(), later() or park(). */
-  public interface Reaction { Verdict handle(Event event) throws Exception; }
-
-  // A lambda such as event -> later(delay) also compiles as a Handler, which discards its result.
-  private static final ThreadLocal<Verdict> LAST_VERDICT = new ThreadLocal<>();
+  /** A handler that returns one of the message's verdicts. */
+  public interface Reaction { Verdict handle(Message message) throws Exception; }
 
   /** What becomes of an event. */
   public static final class Verdict {
     private final Map<String, Object> nack; // null for an ack
 
-    private Verdict(Map<String, Object> nack) {
-      this.nack = nack;
-      LAST_VERDICT.set(this);
+    private Verdict(Map<String, Object> nack) { this.nack = nack; }
+  }
+
+  /** A delivered event. Its verdicts take effect when a Reaction returns one. */
+  public record Message(Event event, String store, long attempt) {
+    /** The event is done. */
+    public Verdict ack() { return new Verdict(null); }
+
+    /** The event comes again after the delay, of up to 90 days. */
+    public Verdict later(Duration delay) {
+      if (delay.compareTo(Duration.ofDays(90)) > 0) throw new IllegalArgumentException("later takes up to 90 days; it got " + delay);
+      return new Verdict(Map.of("later_ms", delay.isNegative() ? 0 : delay.plusNanos(999_999).toMillis()));
     }
+
+    /** The event is set aside, until an operator replays it. */
+    public Verdict park(String reason) { return new Verdict(Map.of("park", true, "reason", reason(String.valueOf(reason)))); }
   }
-
-  /** The event is done. */
-  public static Verdict ack() { return new Verdict(null); }
-
-  /** The event comes again after the delay, of up to 90 days. */
-  public static Verdict later(Duration delay) {
-    if (delay.compareTo(Duration.ofDays(90)) > 0) throw new IllegalArgumentException("later takes up to 90 days; it got " + delay);
-    return new Verdict(Map.of("later_ms", delay.isNegative() ? 0 : delay.plusNanos(999_999).toMillis()));
-  }
-
-  /** The event is set aside, until an operator replays it. */
-  public static Verdict park(String reason) { return new Verdict(Map.of("park", true, "reason", reason(String.valueOf(reason)))); }
 
   /** The settings of consume. */
   public static final class ConsumeOptions {
     private Map<String, ?> create;
     private boolean erasures;
     private int limit = 10, concurrency = 8;
-    private BiConsumer<Exception, Event> onError;
+    private BiConsumer<Throwable, Message> onError;
 
     /** Creates the subscription, or gives an existing one these settings. */
     public ConsumeOptions create(Map<String, ?> config) {
@@ -117,10 +112,10 @@ public final class Quorate {
     public ConsumeOptions erasures(boolean on) { erasures = on; return this; }
     /** How many events a fetch gets. */
     public ConsumeOptions limit(int events) { limit = events; return this; }
-    /** How many stores of a pattern are handled at once, in threads. With 1, the caller's thread does it. */
+    /** How many stores of a pattern are handled at once, each in a thread. */
     public ConsumeOptions concurrency(int stores) { concurrency = positive("concurrency", stores); return this; }
-    /** Replaces the log. It gets the handler's errors with their events, and outages and stuck stores with null. */
-    public ConsumeOptions onError(BiConsumer<Exception, Event> f) { onError = f; return this; }
+    /** Replaces the log. It gets the handler's errors with their messages, and outages and stuck stores with null. */
+    public ConsumeOptions onError(BiConsumer<Throwable, Message> f) { onError = f; return this; }
   }
 
   /**
@@ -139,7 +134,7 @@ public final class Quorate {
   /**
    * The state of update includes the new events, and that of decide does not. A read model that has reached the
    * position has the decision and its causes. Only update has a version, which is the stream's. duplicate says
-   * that the events have ids of yours, and were written earlier.
+   * that an earlier try has written the events, or an earlier call with the same ids.
    */
   public record Decided<S>(S state, List<Map<String, Object>> events, long position, long version, boolean duplicate) {}
 
@@ -164,6 +159,7 @@ public final class Quorate {
   public static final class QuorateException extends RuntimeException {
     private final Map<String, Object> details;
     private List<Map<String, Object>> events;
+    private transient Sent sent;
 
     private QuorateException(Map<String, Object> details, Throwable cause) {
       super(details.get("name") + ": " + details.get("description"), cause);
@@ -184,6 +180,8 @@ public final class Quorate {
 
   /** REPEAT is a write that is safe to repeat. */
   private enum Kind { READ, REPEAT, ONCE }
+
+  private record Sent(Route route, List<Map<String, Object>> events, Map<String, ?> more, long incarnation) {}
 
   private record Route(String store, String subject, String path) {}
 
@@ -267,20 +265,32 @@ public final class Quorate {
     return named;
   }
 
+  /** Sends a failed append again, with its ids and conditions. After outcome_unknown, that writes it at most once. */
+  public Appended resend(QuorateException error) {
+    if (error.sent == null) throw new IllegalArgumentException("resend takes the error of append, update or decide");
+    return write(error.sent, error.name().equals("outcome_unknown"));
+  }
+
   private Appended write(Route route, List<Map<String, Object>> events, Map<String, ?> more, long incarnation) {
-    Map<String, Object> body = new HashMap<>(more);
+    return write(new Sent(route, events, more, incarnation), false);
+  }
+
+  private Appended write(Sent sent, boolean unknown) {
+    var events = sent.events();
+    Map<String, Object> body = new HashMap<>(sent.more());
     body.put("events", events);
     try {
-      var reply = traced("append", route, events.size(), trace -> {
+      var reply = traced("append", sent.route(), events.size(), trace -> {
         var headers = new HashMap<>(trace);
-        if (incarnation > 0) headers.put("Store-Incarnation", Long.toString(incarnation));
-        return call(route, body, Kind.REPEAT, headers);
+        if (sent.incarnation() > 0) headers.put("Store-Incarnation", Long.toString(sent.incarnation()));
+        return call(sent.route(), body, Kind.REPEAT, headers, options.timeout, unknown);
       });
       return new Appended(number(reply, "first_version"), number(reply, "version"), number(reply, "first_position"),
           number(reply, "position"), Boolean.TRUE.equals(reply.get("duplicate")),
           events.stream().map(event -> event.get("id").toString()).toList());
     } catch (QuorateException error) {
       error.events = events;
+      error.sent = sent;
       throw error;
     }
   }
@@ -373,21 +383,19 @@ public final class Quorate {
 
   public void consume(String store, String subscription, Handler handler) { consume(store, subscription, 10, handler); }
 
-  /** Acknowledges an event when the handler returns. A fetch gets at most limit events. */
+  /** Acknowledges an event when the handler returns. For one store, it runs in this thread. A fetch gets at most limit events. */
   public void consume(String store, String subscription, int limit, Handler handler) {
-    consume(store, subscription, new ConsumeOptions().limit(limit), event -> {
-      LAST_VERDICT.remove();
-      handler.handle(event);
-      return Objects.requireNonNullElseGet(LAST_VERDICT.get(), Quorate::ack);
-    });
+    Reaction acks = message -> { handler.handle(message.event()); return message.ack(); };
+    boolean threads = name("store", store).contains("*");
+    new Consumption(store, name("subscription", subscription), new ConsumeOptions().limit(limit), acks, threads).run();
   }
 
   /**
    * Calls the handler for each event of a subscription, in a store or in all stores of a pattern, until the thread
-   * is interrupted. An event is delivered again after a pause when the handler throws.
+   * is interrupted. The handler runs in other threads. When it throws, the event is delivered again after a pause.
    */
   public void consume(String stores, String subscription, ConsumeOptions options, Reaction handler) {
-    new Consumption(name("store", stores), name("subscription", subscription), options, Objects.requireNonNull(handler)).run();
+    new Consumption(name("store", stores), name("subscription", subscription), options, Objects.requireNonNull(handler), true).run();
   }
 
   /** Sends any request, such as "orders.read.info". A write is repeated only if it had no effect. */
@@ -568,7 +576,10 @@ public final class Quorate {
   }
 
   /** From the time stale on, an event is given back, lest its handler run after its deadline. */
-  private record Delivery(Event event, String store, long attempt, Object receipt, Map<String, Object> sender, long stale) {}
+  private record Delivery(Event event, String store, long attempt, Object receipt, Map<String, Object> sender,
+      long stale, long deadline) {
+    Message message() { return new Message(event, store, attempt); }
+  }
 
   /** One call of consume. Each store's events of a fetch are handled in order, in a lane. */
   private final class Consumption {
@@ -588,23 +599,25 @@ public final class Quorate {
     private final ExecutorService pool; // null if the caller's thread runs the lanes
     private final Map<String, CompletableFuture<Void>> lanes = new HashMap<>();
     private final Set<Thread> working = ConcurrentHashMap.newKeySet();
+    private final int room; // for lanes at once
     private volatile boolean ending;
+    private Map<String, ?> unchanged; // settings of a subscription that the consumer must not change
     private Set<String> problems = Set.of();
 
-    Consumption(String stores, String name, ConsumeOptions settings, Reaction handler) {
+    Consumption(String stores, String name, ConsumeOptions settings, Reaction handler, boolean threads) {
       this.stores = stores;
       this.name = name;
       this.settings = settings;
       this.handler = handler;
       pattern = stores.contains("*");
       anyNode = pattern || settings.erasures;
-      pool = pattern && settings.concurrency > 1
-          ? Executors.newFixedThreadPool(settings.concurrency, work -> new Thread(work, "quorate consumer " + name)) : null;
+      room = pattern ? settings.concurrency : 1;
+      pool = threads ? Executors.newFixedThreadPool(room, work -> new Thread(work, "quorate consumer " + name)) : null;
     }
 
     void run() {
       try {
-        for (boolean prepared = anyNode || settings.create == null; !stopped() && !ending; ) {
+        for (boolean prepared = false; !stopped() && !ending; ) {
           Map<String, Object> batch;
           try {
             if (!prepared) prepare();
@@ -630,19 +643,33 @@ public final class Quorate {
       busy();
     }
 
-    private void report(Exception error, Event event) {
+    private void report(Throwable error, Message message) {
       var log = System.getLogger("quorate");
-      if (settings.onError != null) settings.onError.accept(error, event);
-      else if (event == null) log.log(System.Logger.Level.WARNING, name + ": " + error.getMessage());
-      else log.log(System.Logger.Level.WARNING, name + ", event " + event.position() + " of " + event.store(), error);
+      if (settings.onError != null) settings.onError.accept(error, message);
+      else if (message == null) log.log(System.Logger.Level.WARNING, name + ": " + error.getMessage());
+      else log.log(System.Logger.Level.WARNING, name + ", event " + message.event().position() + " of " + message.store(), error);
     }
 
     private Map<String, Object> send(String verb, Map<String, ?> body, Kind kind, long timeout) {
       return call(anyNode ? route("cluster", "write." + verb, name) : route(stores, "write.subscription." + verb, name),
-          body, kind, Map.of(), timeout);
+          body, kind, Map.of(), timeout, false);
+    }
+
+    /** Returns the subscription's settings, or none if the store does not have it. */
+    private Map<String, ?> config(String store, long timeout) {
+      try {
+        return object(call(route(store, "read.subscription", name), Map.of(), Kind.READ, Map.of(), timeout, false).getOrDefault("config", Map.of()));
+      } catch (QuorateException error) {
+        if (error.code() != 404) throw error;
+        return Map.of();
+      }
     }
 
     private void prepare() {
+      if (settings.erasures && !pattern && settings.create == null) { // an erased store cannot say how long its notice must wait
+        unchanged = Map.of("ack_wait_ms", number(config(stores, options.timeout), "ack_wait_ms"));
+      }
+      if (anyNode || settings.create == null) return;
       try {
         send("create", settings.create, Kind.REPEAT, options.timeout);
       } catch (QuorateException error) {
@@ -659,8 +686,8 @@ public final class Quorate {
       Map<String, Object> request = new HashMap<>(Map.of("limit", settings.limit, "wait_ms", busy.isEmpty() ? 10_000 : 0));
       if (anyNode) {
         request.putAll(Map.of("stores", stores, "erasures", settings.erasures, "except", busy,
-            "only_existing", !pattern && settings.create == null));
-        request.put("config", settings.create);
+            "only_existing", unchanged != null, "keep_existing", unchanged != null));
+        request.put("config", unchanged != null ? unchanged : settings.create);
       }
       return send("fetch", request, Kind.READ, options.timeout);
     }
@@ -691,9 +718,9 @@ public final class Quorate {
         fields.remove("ack_wait_ms");
         fields.putIfAbsent("store", stores);
         fields.putIfAbsent("incarnation", batch.get("incarnation"));
-        Event event = event(fields);
-        byStore.computeIfAbsent(event.store(), store -> new ArrayDeque<>())
-            .add(new Delivery(event, event.store(), number(fields, "attempt"), fields.remove("receipt"), sender, stale));
+        String store = (String) fields.get("store");
+        byStore.computeIfAbsent(store, key -> new ArrayDeque<>()).add(new Delivery(event(fields), store,
+            number(fields, "attempt"), fields.remove("receipt"), sender, stale, wait > 0 ? now() + wait : Long.MAX_VALUE));
       }
       reportProblems(batch);
       if (pool == null) {
@@ -703,7 +730,7 @@ public final class Quorate {
       byStore.forEach((store, deliveries) -> lanes.put(store, CompletableFuture.runAsync(() -> laneInPool(deliveries), pool)));
       while (!lanes.isEmpty() && !stopped()) {
         awaitQuietly(CompletableFuture.anyOf(lanes.values().toArray(CompletableFuture<?>[]::new)), POLL);
-        if (busy().size() < settings.concurrency) break;
+        if (busy().size() < room) break;
       }
     }
 
@@ -735,7 +762,13 @@ public final class Quorate {
     private void lane(Deque<Delivery> deliveries) {
       try {
         while (!deliveries.isEmpty() && !stopped() && !ending && now() < deliveries.element().stale()) {
-          if (!handle(deliveries.remove())) break;
+          Delivery next = deliveries.remove();
+          // An event that has failed before may hang the handler, and would use up the attempts of those that wait.
+          if (next.attempt() > 1 && !deliveries.isEmpty() && next.deadline() < Long.MAX_VALUE) {
+            settle(List.copyOf(deliveries), Map.of("unseen", true));
+            deliveries.clear();
+          }
+          if (!handle(next)) break;
         }
       } finally {
         if (!deliveries.isEmpty()) settle(List.copyOf(deliveries), Map.of("unseen", true));
@@ -745,25 +778,25 @@ public final class Quorate {
     /** Handles an event, and reports whether its store has taken the verdict. */
     private boolean handle(Delivery delivery) {
       Event event = delivery.event();
+      Message message = delivery.message();
       Map<String, Object> nack;
       Span span = options.tracer == null ? null : options.tracer.start(processing(delivery));
       try {
         boolean poses = settings.erasures && event.position() > 0 && Set.of("$erased", "$dropped").contains(event.type());
-        Verdict verdict = poses ? park("it poses as an erasure") : handler.handle(event);
+        Verdict verdict = poses ? message.park("it poses as an erasure") : handler.handle(message);
         nack = Objects.requireNonNull(verdict, "the handler has returned null, and no verdict").nack;
         if (nack != null && event.position() == 0) { // the notice of an erasure can only be delayed
           if (nack.containsKey("park")) throw new IllegalArgumentException(event.type() + " cannot be parked: " + nack.get("reason"));
           nack = Map.of("delay_ms", Math.min(number(nack, "later_ms"), LONGEST_NACK));
         }
-      } catch (Exception error) {
+      } catch (Exception | StackOverflowError | AssertionError error) {
         if (span != null) span.end(nameOf(error));
-        if (Stream.<Throwable>iterate(error, Objects::nonNull, Throwable::getCause).limit(20)
-            .anyMatch(InterruptedException.class::isInstance)) Thread.currentThread().interrupt();
+        if (error instanceof InterruptedException) Thread.currentThread().interrupt();
         if (stopped()) return settle(List.of(delivery), Map.of("unseen", true)); // it is not the event's fault
         nack = new HashMap<>(pause(delivery));
         nack.put("reason", reason(error.toString()));
         boolean taken = settle(List.of(delivery), nack);
-        report(error, event);
+        report(error, message);
         return taken;
       } catch (Error error) {
         if (span != null) span.end(nameOf(error));
@@ -790,8 +823,7 @@ public final class Quorate {
     private Map<String, Object> pause(Delivery delivery) {
       Map<String, ?> config = settings.create;
       try {
-        Route route = route(delivery.store(), "read.subscription", name);
-        if (config == null) config = object(call(route, Map.of(), Kind.READ, Map.of(), options.tryTimeout).get("config"));
+        if (config == null) config = config(delivery.store(), options.tryTimeout);
       } catch (QuorateException unknown) {
         // it is taken to have none
       }
@@ -815,13 +847,15 @@ public final class Quorate {
       }
       Kind kind = body.containsKey("unseen") ? Kind.ONCE : Kind.REPEAT;
       boolean interrupted = Thread.interrupted();
-      Event event = deliveries.get(0).event();
+      Delivery first = deliveries.get(0);
+      boolean late = first.deadline() == Long.MAX_VALUE ? body.containsKey("later_ms") || body.containsKey("park")
+          : kind != Kind.ONCE && now() > first.deadline();
       QuorateException problem = null;
       try {
         long timeout = kind == Kind.ONCE ? options.tryTimeout : Math.min(SETTLE, options.timeout);
         var reply = send(nack == null ? "ack" : "nack", body, kind, timeout);
-        if (Objects.equals(reply.get("done"), 0L) && (body.containsKey("later_ms") || body.containsKey("park"))) {
-          problem = failure(409, "too_late", "store " + event.store() + " no longer waited for later or park", null);
+        if (Objects.equals(reply.get("done"), 0L) && late) {
+          problem = failure(409, "too_late", "store " + first.store() + " no longer waited for the handler", null);
         }
         for (var failed : objects(reply.get("failed"))) problem = errorOf(failed.get("store"), failed.get("error"));
       } catch (QuorateException error) {
@@ -833,7 +867,7 @@ public final class Quorate {
       } finally {
         if (interrupted) Thread.currentThread().interrupt();
       }
-      if (problem != null) report(problem, event);
+      if (problem != null) report(problem, first.message());
       return problem == null;
     }
   }
@@ -868,15 +902,16 @@ public final class Quorate {
   private static String nameOf(Throwable error) { return error instanceof QuorateException e ? e.name() : error.getClass().getName(); }
 
   private Map<String, Object> call(Route route, Map<String, ?> fields, Kind kind, Map<String, String> headers) {
-    return call(route, fields, kind, headers, options.timeout);
+    return call(route, fields, kind, headers, options.timeout, false);
   }
 
-  private Map<String, Object> call(Route route, Map<String, ?> fields, Kind kind, Map<String, String> headers, long timeout) {
+  /** unknown says that an earlier try may have taken effect. */
+  private Map<String, Object> call(Route route, Map<String, ?> fields, Kind kind, Map<String, String> headers, long timeout,
+      boolean unknown) {
     byte[] body = encode(fields);
     long wait = number(fields, "wait_ms"), patience = kind == Kind.ONCE ? options.timeout : options.tryTimeout;
     Tries tries = new Tries(route);
     tries.deadline = now() + timeout + wait;
-    boolean unknown = false;
     try {
       while (true) {
         if (stopped()) throw interrupted();

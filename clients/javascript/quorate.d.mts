@@ -142,7 +142,7 @@ export interface Decided<E, S> {
   state: S;
   /** The events that were appended. */
   events: (NewEvent<E> & { id: string })[];
-  /** The events have ids of yours, and were written earlier. */
+  /** The events were written by an earlier try, or by an earlier call with the same ids. */
   duplicate: boolean;
   /** A read model that has reached this position has the decision and its causes. */
   position: number;
@@ -252,6 +252,9 @@ export class Quorate<E = AnyEvents> {
   /** With erasures, the handler also learns of erased streams and stores. */
   consume(stores: string, subscription: string, handler: (event: Delivery<E> | Erasure) => unknown,
     options: ConsumeOptions<E> & { erasures: boolean }): Promise<void>;
+
+  /** Sends a failed append again, with its ids and conditions. After outcome_unknown, that writes it at most once. */
+  resend(error: QuorateError, options?: { signal?: AbortSignal }): Promise<Appended>;
 
   /** Sends any request, such as "orders.read.info". A write is repeated only if it had no effect. */
   request<Reply = any>(subject: string, body?: object, options?: { signal?: AbortSignal }): Promise<Reply>;

@@ -4,7 +4,7 @@
 export const NO_STREAM = -1, ANY = -2, STREAM_EXISTS = -4;
 
 // A program may load this module twice, with import and with require. Brands work across the copies.
-const KIND = Symbol.for("quorate.kind");
+const KIND = Symbol.for("quorate.kind"), SENT = Symbol.for("quorate.sent");
 
 export class RawJson {
   constructor(text) { this.text = text; }
@@ -33,11 +33,11 @@ export function later(ms) {
   if (typeof ms !== "number" || !(ms <= LONGEST_LATER)) {
     throw new RangeError(`later takes milliseconds, for up to 90 days; it got ${ms}`);
   }
-  return { [KIND]: "Verdict", later_ms: Math.ceil(Math.max(ms, 0)) };
+  return { quorateVerdict: { later_ms: Math.ceil(Math.max(ms, 0)) } }; // plain, so that a worker can return it
 }
 
 export function park(reason) {
-  return { [KIND]: "Verdict", park: true, reason: reasonOf(reason ?? "") };
+  return { quorateVerdict: { park: true, reason: reasonOf(reason ?? "") } };
 }
 
 export class Quorate {
@@ -114,18 +114,27 @@ export class Quorate {
     const verb = [group, ...rest.splice(0, group === "write" && rest[0] === "subscription" ? 2 : 1)].join(".");
     if (!/^[\w.-]*$/.test(verb)) throw failure(400, "bad_subject", `${verb} is no verb`);
     const route = routeOf(store, verb, rest.length ? nameOf("last", rest.join(".")) : undefined);
-    if (/^write\.appends?$/.test(verb)) return this.#nodes.append(route, body, "once", signal);
+    if (/^write\.appends?$/.test(verb)) return this.#nodes.append(route, stringify(body), "once", { signal });
     return this.#nodes.call(route, body, group === "read" ? "read" : "once", { signal });
   }
 
-  async #append(route, body, signal, incarnation = undefined) {
+  async resend(error, options = {}) {
+    const { signal } = known("resend", options, "signal", refuse), sent = error?.[SENT];
+    if (!sent) throw new TypeError("resend takes the error of append, update or decide");
+    return this.#append(sent.route, sent.body, signal, sent.incarnation, sent.text, error.name === "outcome_unknown");
+  }
+
+  // The text is made at once, since the caller may change its objects.
+  async #append(route, body, signal, incarnation = undefined, text = stringify(body), unknown = false) {
     const { events } = body;
     try {
-      const reply = await this.#nodes.append(route, body, "repeat", signal, incarnation);
+      const reply = await this.#nodes.append(route, text, "repeat", { signal, incarnation, unknown, events: events.length });
       reply.ids = events.map((event) => event.id);
       return reply;
     } catch (error) {
-      if (error instanceof QuorateError) error.events = events;
+      if (error instanceof QuorateError) {
+        Object.defineProperty(error, SENT, { value: { route, body, incarnation, text }, configurable: true }).events = events;
+      }
       throw error;
     }
   }
@@ -376,7 +385,7 @@ class Consumer {
     this.signal?.addEventListener("abort", stop);
     if (this.signal?.aborted) stop();
     try {
-      for (let prepared = this.anyNode || !this.create; !signal.aborted;) {
+      for (let prepared = false; !signal.aborted;) {
         try {
           if (!prepared) await this.#prepare();
           prepared = true;
@@ -403,6 +412,10 @@ class Consumer {
   }
 
   async #prepare() {
+    if (this.erasures && !this.pattern && !this.create) { // an erased store cannot say how long its notice must wait
+      this.unchanged = { ack_wait_ms: (await this.#config(this.stores))?.ack_wait_ms };
+    }
+    if (this.anyNode || !this.create) return;
     try {
       await this.#call("create", this.create, "repeat");
     } catch (error) {
@@ -415,8 +428,9 @@ class Consumer {
   async #round() {
     const request = { limit: this.limit, wait_ms: this.#lanes.size ? 0 : 10e3 };
     if (this.anyNode) {
-      const { stores, erasures, create: config } = this;
-      Object.assign(request, { stores, erasures, config, only_existing: !this.pattern && !config, except: [...this.#lanes.keys()] });
+      const { stores, erasures, create, unchanged } = this, only = Boolean(unchanged);
+      Object.assign(request, { stores, erasures, config: create ?? unchanged, only_existing: only, keep_existing: only });
+      request.except = [...this.#lanes.keys()];
     }
     const batch = await this.#call("fetch", request, "read"), fetched = performance.now();
     const byStore = new Map();
@@ -425,8 +439,9 @@ class Consumer {
       const { store, position, attempt, incarnation } = event;
       // An event that has waited long is given back, lest its handler run after its deadline.
       const stale = waitMs && byStore.size ? fetched + waitMs / 2 : Infinity;
+      const deadline = waitMs ? fetched + waitMs : Infinity;
       if (!byStore.has(store)) byStore.set(store, []);
-      byStore.get(store).push({ event, receipt, stale, store, position, attempt, incarnation, id: batch.id });
+      byStore.get(store).push({ event, receipt, stale, deadline, store, position, attempt, incarnation, id: batch.id });
     }
     for (const [store, deliveries] of byStore) {
       const lane = this.#lane(deliveries).catch((error) => {
@@ -456,6 +471,10 @@ class Consumer {
     else await new Promise((resolve) => this.#queue.push(resolve));
     try {
       while (deliveries.length && !this.#stop.signal.aborted && performance.now() < deliveries[0].stale) {
+        // An event that has failed before may hang the handler, and would use up the attempts of those that wait.
+        if (deliveries[0].attempt > 1 && deliveries[1]?.deadline < Infinity) {
+          await this.#settle("nack", deliveries.splice(1), { unseen: true });
+        }
         if (!(await this.#handle(deliveries.shift()))) break;
       }
     } finally {
@@ -480,9 +499,10 @@ class Consumer {
       await this.#settle("nack", [delivery], { unseen: true });
       throw new TypeError("the handler is a generator, so calling it handles nothing");
     }
-    if (!isVerdict(result)) return this.#settle("ack", [delivery]);
+    const verdict = result?.quorateVerdict;
+    if (!verdict) return this.#settle("ack", [delivery]);
     // A notice of an erasure can only be delayed.
-    return this.#settle("nack", [delivery], position ? result : { delay_ms: Math.min(result.later_ms, LONGEST_NACK) });
+    return this.#settle("nack", [delivery], position ? verdict : { delay_ms: Math.min(verdict.later_ms, LONGEST_NACK) });
   }
 
   /** Returns what the handler returns, or the verdict that it throws. */
@@ -493,31 +513,40 @@ class Consumer {
     try {
       result = await handler(event);
     } catch (error) {
-      if (!isVerdict(error)) throw error;
+      if (!error?.quorateVerdict) throw error;
       result = error;
     }
-    if (isVerdict(result) && result.park && !position) throw new Error(`the notice of an erasure cannot be parked: ${result.reason}`);
+    if (result?.quorateVerdict?.park && !position) throw new Error("the notice of an erasure cannot be parked");
     return result;
+  }
+
+  /** Returns the subscription's settings, or undefined if the store does not have it. */
+  async #config(store, options = { signal: this.#stop.signal }) {
+    try {
+      return (await this.nodes.call(routeOf(store, "read.subscription", this.name), {}, "read", options)).config;
+    } catch (error) {
+      if (error?.code !== 404) throw error;
+    }
   }
 
   /** Returns the pause after a failed attempt, or undefined if the subscription has a backoff of its own. */
   async #pause(store, attempt) {
-    const config = this.create ?? await this.nodes.call(routeOf(store, "read.subscription", this.name), {}, "read",
-      { timeout: this.nodes.tryTimeoutMs }).then((info) => info.config, () => undefined);
+    const config = this.create ?? await this.#config(store, { timeout: this.nodes.tryTimeoutMs }).catch(() => undefined);
     return config?.backoff_ms ? undefined : Math.min(1e3 * 2 ** (attempt - 1), config?.max_backoff_ms || 60e3, LONGEST_NACK);
   }
 
   /** Reports whether the store has taken the verdict. If not, the events are delivered again. */
   async #settle(verb, deliveries, how = {}) {
-    const [{ id, incarnation, store, event }] = deliveries, each = (key) => deliveries.map((delivery) => delivery[key]);
+    const [{ id, incarnation, store, event, deadline }] = deliveries, each = (key) => deliveries.map((delivery) => delivery[key]);
     const which = this.anyNode ? { receipts: each("receipt") }
       : { id, incarnation, positions: each("position"), attempts: verb === "nack" ? each("attempt") : undefined };
+    const late = deadline === Infinity ? how.park || "later_ms" in how : !how.unseen && performance.now() > deadline;
     let problem;
     try {
       const timeout = how.unseen ? this.nodes.tryTimeoutMs : Math.min(SETTLE, this.nodes.timeoutMs);
       const { failed, done } = await this.#call(verb, { ...which, ...how }, how.unseen ? "once" : "repeat", { timeout });
       if (failed?.length) problem = errorOfStore(failed[0]);
-      else if (done === 0 && isVerdict(how)) problem = failure(409, "too_late", `store ${store} no longer waited for later or park`);
+      else if (done === 0 && late) problem = failure(409, "too_late", `store ${store} no longer waited for the handler`);
     } catch (error) {
       if (["subscription_not_found", "store_not_found"].includes(error?.name)) return false; // the next fetch says so
       if (!passing(error)) throw error;
@@ -528,7 +557,6 @@ class Consumer {
   }
 }
 
-const isVerdict = (value) => value?.[KIND] === "Verdict";
 const errorOfStore = ({ store, error }) =>
   new QuorateError(store ? { ...error, store, description: `store ${store}: ${error.description}` } : error);
 
@@ -623,17 +651,18 @@ class Nodes {
     return fields.wait_ms ? call() : this.traced({ kind: "read", store: route.store }, call);
   }
 
-  append(route, fields, kind, signal, incarnation = undefined) {
-    const body = new RawJson(stringify(fields)); // at once, since the caller may change its objects
-    return this.traced({ kind: "append", store: route.store, events: fields.events?.length }, (headers) => this.call(
-      route, body, kind, { signal, headers: incarnation ? { ...headers, "Store-Incarnation": incarnation } : headers }));
+  append(route, text, kind, { signal, incarnation, unknown, events }) {
+    return this.traced({ kind: "append", store: route.store, events }, (trace) => {
+      const headers = incarnation ? { ...trace, "Store-Incarnation": incarnation } : trace;
+      return this.call(route, new RawJson(text), kind, { signal, headers, unknown });
+    });
   }
 
-  /** kind is "read", "repeat" for a write that is safe to repeat, or "once". */
-  async call({ subject, path }, fields, kind, { signal, headers, timeout = this.timeoutMs }) {
+  /** kind is "read", "repeat" for a write that is safe to repeat, or "once". unknown: an earlier try may have taken effect. */
+  async call({ subject, path }, fields, kind, { signal, headers, timeout = this.timeoutMs, unknown = false }) {
     const body = encode(fields), wait = fields?.wait_ms ?? 0;
     const tries = { failures: 0, deadline: performance.now() + timeout + wait, signal, path };
-    let patience = kind === "once" ? timeout : this.tryTimeoutMs, unknown = false;
+    let patience = kind === "once" ? timeout : this.tryTimeoutMs;
     try {
       for (;;) {
         signal?.throwIfAborted();
@@ -864,15 +893,15 @@ export function stringify(value) {
 }
 
 /** Returns undefined for a value that JSON.stringify leaves out too. */
-function textOf(value, key) {
+function textOf(value, key, converted = false) {
   if (typeof value === "bigint") return String(value); // whatever a library has put into BigInt.prototype.toJSON
   if (typeof value === "number" && !Number.isFinite(value)) throw unfit(key, value);
   if (typeof value !== "object" || !value) return JSON.stringify(value);
   if (value instanceof RawJson) return value.text;
-  if (typeof value.toJSON === "function") {
-    const converted = value.toJSON(key);
-    if (converted === null && (value instanceof Date || "isValid" in value)) throw unfit(key, "an invalid date");
-    if (converted !== value) return textOf(converted, key);
+  if (!converted && typeof value.toJSON === "function") {
+    const json = value.toJSON(key);
+    if (json === null && ("getTime" in value || "isValid" in value)) throw unfit(key, "an invalid date");
+    return textOf(json, key, true);
   }
   if (Array.isArray(value)) return `[${Array.from(value, (item) => textOf(item, key) ?? "null").join()}]`;
   if (Object.getPrototypeOf(value) !== Object.prototype) {

@@ -32,9 +32,13 @@ import urllib.parse
 import uuid
 import warnings
 from collections.abc import (AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Iterable,
-                             Iterator, Mapping, Sequence, Set)
+                             Iterator, Mapping, MappingView, Sequence)
 from typing import (Any, ContextManager, Generic, Literal, NamedTuple, Optional, Protocol, TypedDict, TypeVar,
                     Union, cast)
+
+# Names that a program may have from elsewhere, such as Event, must be imported one by one.
+__all__ = ["ANY", "NO_STREAM", "STREAM_EXISTS", "AsyncQuorate", "Json", "Quorate", "QuorateError", "RawJson", "Stop",
+           "TypedAsyncQuorate", "TypedQuorate", "dumps", "later", "loads", "park", "tracing"]
 
 NO_STREAM, ANY, STREAM_EXISTS = -1, -2, -4  # expected versions other than a stream's last version
 
@@ -127,7 +131,7 @@ class Decided(Generic[_S]):
     state: _S  # of update: with the new events; of decide: without them
     events: list[Json]  # those that were appended, with their ids
     position: int  # a read model that has reached it has the decision and its causes
-    duplicate: bool  # the events have ids of yours, and were written earlier
+    duplicate: bool  # the events were written by an earlier try, or by an earlier call with the same ids
     version: int | None = None  # of update: the stream's
 
 
@@ -149,6 +153,7 @@ class QuorateError(Exception):
         self.description: str = details["description"]
         self.actual_version: int | None = details.get("actual_version")
         self.events: list[Json] | None = None
+        self._sent: tuple[_Route, list[Json], Json, int] | None = None
 
     def __str__(self) -> str:
         return f"{self.name}: {self.description}"
@@ -294,6 +299,10 @@ class _Blocking(_Client, Generic[_New, _E]):
         with (stop or Stop())._calling(consumer.stop.set):
             _run(consumer.run())
 
+    def resend(self, error: QuorateError) -> Appended:
+        """Sends a failed append again, with its ids and conditions. After outcome_unknown, that writes it at most once."""
+        return _run(_resend(self._nodes, error))
+
     def request(self, subject: str, body: Mapping[str, Any] | None = None) -> Json:
         """Sends any request, such as "orders.read.info". A write is repeated only if it had no effect."""
         return _run(_request(self._nodes, subject, body))
@@ -346,6 +355,10 @@ class _Async(_Client, Generic[_New, _E]):
         Handlers that are running then get ten seconds to finish. Cancel again to cancel them at once.
         """
         await _Consumer(self._nodes, store, subscription, handler, limit, create, erasures, concurrency, on_error).run()
+
+    async def resend(self, error: QuorateError) -> Appended:
+        """As Quorate.resend."""
+        return await _resend(self._nodes, error)
 
     async def request(self, subject: str, body: Mapping[str, Any] | None = None) -> Json:
         """As Quorate.request."""
@@ -498,14 +511,21 @@ async def _append(nodes: _Nodes, store: str, stream: str, events: object, expect
     return await _write(nodes, route, _with_ids(events), fields)
 
 
-async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json, incarnation: int = 0) -> Appended:
+async def _resend(nodes: _Nodes, error: QuorateError) -> Appended:
+    if not isinstance(error, QuorateError) or not error._sent:
+        raise TypeError("resend takes the error of append, update or decide")
+    return await _write(nodes, *error._sent, unknown=error.name == "outcome_unknown")
+
+
+async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json, incarnation: int = 0,
+                 unknown: bool = False) -> Appended:
     try:
         with nodes.trace(Operation("append", route.store, len(events))) if nodes.trace else _NO_SPAN as headers:
             if incarnation:
                 headers = {**(headers or {}), "Store-Incarnation": str(incarnation)}
-            reply = await nodes.call(route, {"events": events, **fields}, "repeat", headers=headers)
+            reply = await nodes.call(route, {"events": events, **fields}, "repeat", headers=headers, unknown=unknown)
     except QuorateError as error:
-        error.events = events
+        error.events, error._sent = events, (route, events, fields, incarnation)
         raise
     reply["ids"] = [event["id"] for event in events]
     return cast(Appended, reply)
@@ -695,6 +715,7 @@ class _Delivery(NamedTuple):
     receipt: str
     sender: Json  # the subscription's id and the store's incarnation
     stale: float  # from then on it is given back, lest its handler run after its deadline
+    deadline: float
 
 
 class _Unhandled(TypeError):
@@ -717,6 +738,7 @@ class _Consumer:
         self.concurrency = _positive("concurrency", concurrency) if self.pattern else 1
         self.on_error: Callable[[Exception, Any], object] = on_error or self.log
         self.stop, self.problems = Stop(), set[str]()
+        self.unchanged: Json | None = None  # settings of a subscription that the consumer must not change
         self.lanes = nodes.io.lanes(self.concurrency)
 
     def log(self, error: Exception, event: Json | None) -> None:
@@ -729,12 +751,12 @@ class _Consumer:
         await self.nodes.io.result(self.on_error(error, event))
 
     async def run(self) -> None:
-        prepared = self.any_node or self.create is None
+        prepared = False
         try:
             while not self.stop.is_set():
                 try:
                     if not prepared:
-                        await self.prepare(self.create or {})
+                        await self.prepare()
                     prepared = True
                     batch = await self.fetch()
                 except QuorateError as error:
@@ -756,7 +778,22 @@ class _Consumer:
                  else _route(self.stores, f"write.subscription.{verb}", self.name))
         return await self.nodes.call(route, body, kind, stop, timeout=timeout)
 
-    async def prepare(self, config: Mapping[str, Any]) -> None:
+    async def config(self, store: str, stop: Stop | None = None, timeout: float | None = None) -> Json:
+        """Returns the subscription's settings, or none if the store does not have it."""
+        try:
+            info = await self.nodes.call(_route(store, "read.subscription", self.name), {}, "read", stop, timeout=timeout)
+        except QuorateError as error:
+            if error.code != 404:
+                raise
+            return {}
+        return info.get("config") or {}
+
+    async def prepare(self) -> None:
+        config = self.create
+        if self.erasures and not self.pattern and config is None:  # an erased store cannot say how long its notice must wait
+            self.unchanged = {"ack_wait_ms": (await self.config(self.stores, self.stop)).get("ack_wait_ms", 0)}
+        if self.any_node or config is None:
+            return
         try:
             await self.call("create", config, "repeat", self.stop)
         except QuorateError as error:
@@ -768,8 +805,8 @@ class _Consumer:
         busy = self.lanes.busy()
         request: Json = {"limit": self.limit, "wait_ms": 0 if busy else 10_000}
         if self.any_node:
-            request.update({"stores": self.stores, "erasures": self.erasures, "config": self.create, "except": busy,
-                            "only_existing": not self.pattern and self.create is None})
+            request.update({"stores": self.stores, "erasures": self.erasures, "config": self.unchanged or self.create,
+                            "except": busy, "only_existing": bool(self.unchanged), "keep_existing": bool(self.unchanged)})
         return await self.call("fetch", request, "read", self.stop)
 
     async def handle_batch(self, batch: Json) -> None:
@@ -779,8 +816,9 @@ class _Consumer:
             event: Json = {"store": self.stores, "incarnation": batch.get("incarnation"), **fields}
             receipt, wait_ms = event.pop("receipt", ""), event.pop("ack_wait_ms", batch.get("ack_wait_ms"))
             stale = fetched + wait_ms / 2000 if wait_ms and by_store else math.inf
+            deadline = fetched + wait_ms / 1000 if wait_ms else math.inf
             by_store.setdefault(event["store"], []).append(
-                _Delivery(event, event["store"], event["position"], event["attempt"], receipt, sender, stale))
+                _Delivery(event, event["store"], event["position"], event["attempt"], receipt, sender, stale, deadline))
         problems = {stuck["store"]: stuck["error"] for stuck in batch.get("stuck_stores") or ()}
         if batch.get("unregistered"):
             problems[""] = batch["unregistered"]
@@ -794,6 +832,10 @@ class _Consumer:
             await turn()
             taken = True
             while taken and deliveries and not self.stop.is_set() and time.monotonic() < deliveries[0].stale:
+                # An event that has failed before may hang the handler, and would use up the attempts of those that wait.
+                if deliveries[0].attempt > 1 and deliveries[1:] and deliveries[1].deadline < math.inf:
+                    waiting, deliveries = deliveries[1:], deliveries[:1]
+                    await self.nodes.io.finish(self.settle(waiting, {"unseen": True}))
                 nack, error = await self.handle(deliveries[0])
                 done = deliveries.pop(0)
                 taken = await self.nodes.io.finish(self.settle([done], nack))
@@ -818,6 +860,7 @@ class _Consumer:
                 except Verdict as verdict:
                     result = verdict
                 except asyncio.CancelledError as cause:
+                    await self.nodes.io.sleep(0.01, None)  # the end of asyncio.run cancels the consumer a moment later
                     if self.stop.is_set():
                         raise
                     raise RuntimeError("the handler has awaited something that was cancelled") from cause
@@ -840,8 +883,7 @@ class _Consumer:
         config = self.create
         if config is None:
             with contextlib.suppress(QuorateError):
-                route = _route(delivery.store, "read.subscription", self.name)
-                config = (await self.nodes.call(route, {}, "read", timeout=self.nodes.try_timeout)).get("config")
+                config = await self.config(delivery.store, timeout=self.nodes.try_timeout)
         if config and config.get("backoff_ms"):
             return {}
         longest = min((config or {}).get("max_backoff_ms") or 60_000, _LONGEST_NACK_MS)
@@ -856,14 +898,15 @@ class _Consumer:
             body.update(deliveries[0].sender, positions=[d.position for d in deliveries])
             if nack:
                 body["attempts"] = [d.attempt for d in deliveries]
-        unseen, problem = "unseen" in body, None
+        unseen, problem, deadline = "unseen" in body, None, deliveries[0].deadline
+        late = "later_ms" in body or "park" in body if deadline == math.inf else not unseen and time.monotonic() > deadline
         try:
             reply = await self.call("nack" if nack else "ack", body, "once" if unseen else "repeat",
                                     timeout=self.nodes.try_timeout if unseen else min(_SETTLE, self.nodes.timeout))
             if reply.get("failed"):
                 problem = _error_of_store(reply["failed"][0]["store"], reply["failed"][0]["error"])
-            elif reply.get("done") == 0 and ("later_ms" in body or "park" in body):
-                problem = _failure(409, "too_late", f"store {deliveries[0].store} no longer waited for later or park")
+            elif reply.get("done") == 0 and late:
+                problem = _failure(409, "too_late", f"store {deliveries[0].store} no longer waited for the handler")
         except QuorateError as error:
             if error.name in ("subscription_not_found", "store_not_found"):  # the next fetch says so
                 return False
@@ -1035,10 +1078,11 @@ class _Nodes:
             return await self.call(route, fields, "read")
 
     async def call(self, route: _Route, fields: Mapping[str, Any], kind: _Kind, stop: Stop | None = None,
-                   headers: Mapping[str, str] | None = None, timeout: float | None = None) -> Json:
+                   headers: Mapping[str, str] | None = None, timeout: float | None = None, unknown: bool = False) -> Json:
+        """unknown says that an earlier try may have taken effect."""
         body, wait = _encode(fields), (fields.get("wait_ms") or 0) / 1000
         tries = _Tries(route.path, time.monotonic() + (timeout or self.timeout) + wait, stop)
-        patience, unknown = self.timeout if kind == "once" else self.try_timeout, False
+        patience = self.timeout if kind == "once" else self.try_timeout
         try:
             while True:
                 try:
@@ -1117,7 +1161,7 @@ class _Nodes:
                 self.io.call_aside(cast("Callable[[], object]", self.token), mine.result)
         if not asked.result.done():
             await self.io.wait(asked.result, min(asked.until, tries.deadline) - time.monotonic(), tries.stop)
-        if not asked.result.done():
+        if not asked.result.done() or isinstance(asked.result.exception(), asyncio.CancelledError):  # with its event loop
             raise _failure(503, "no_token", "the token function does not return")
         cause = asked.result.exception()
         if cause:
@@ -1203,7 +1247,7 @@ class _Messages:
 
 # Input and output
 
-_MOST_IDLE = 256  # connections to a node
+_MOST_IDLE = 64  # connections to a node
 _Lane = Callable[[Callable[[], Awaitable[object]]], Coroutine[Any, Any, None]]  # awaits its turn, and then works
 
 
@@ -1502,16 +1546,30 @@ class _TaskLanes:
 _Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
+def _is_flushed(connection: _Connection) -> bool:
+    with contextlib.suppress(AttributeError):  # see _abort
+        return not connection[1].transport.get_write_buffer_size()
+    return False
+
+
+def _abort(connection: _Connection) -> None:
+    # Its loop may be closed. Before Python 3.11, a transport with TLS that is closed already has lost its parts.
+    with contextlib.suppress(RuntimeError, AttributeError):
+        connection[1].transport.abort()
+
+
 class _Pool:
     """The connections of one event loop to one node. One timer serves them all, which is faster than one each."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.loop, self.idle = loop, list[_Connection]()
+        self.loop, self.idle, self.used = loop, list[_Connection](), 0.0
+        self.process = os.getpid()  # after a fork, the child must leave the parent's connections alone
         self.deadlines: dict[_AsyncResponse, float] = {}
         self.timer: asyncio.TimerHandle | None = None
 
     def watch(self, response: _AsyncResponse) -> None:
-        deadline = self.deadlines[response] = self.loop.time() + min(response.seconds, 1e9)
+        self.used = self.loop.time()
+        deadline = self.deadlines[response] = self.used + min(response.seconds, 1e9)
         if not self.timer or deadline < self.timer.when():
             self.set_timer(deadline)
 
@@ -1543,8 +1601,10 @@ class _AsyncIo:
         key = asyncio.get_running_loop(), url.text
         pool = self.pools.get(key) or self.pools.setdefault(key, _Pool(key[0]))
         idle = pool.idle
+        if idle and pool.loop.time() > pool.used + 0.2:  # the loop may not have run since a connection was closed
+            await asyncio.sleep(0.001)
         while idle and (idle[-1][0].at_eof() or idle[-1][1].is_closing()):
-            idle.pop()[1].transport.abort()
+            _abort(idle.pop())
         connection = idle.pop() if idle else await self.connect(url, min(seconds, self.try_timeout))
         lines = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
         host = url.netloc if url.netloc.isascii() else url.netloc.encode("idna").decode()
@@ -1558,8 +1618,8 @@ class _AsyncIo:
         return response
 
     async def connect(self, url: _Url, seconds: float) -> _Connection:
-        for key in list(self.pools):
-            if key[0].is_closed():
+        for key, pool in list(self.pools.items()):
+            if pool.loop.is_closed() and pool.process == os.getpid():
                 self.pools.pop(key, None)
         # Before Python 3.12, wait_for can swallow a cancellation.
         opening = asyncio.ensure_future(asyncio.open_connection(url.host, url.port, ssl=self.tls if url.secure else None))
@@ -1603,14 +1663,16 @@ class _AsyncIo:
                     returned = await asyncio.wrap_future(begun)
                 result.set_result(await self.result(returned))
             except BaseException as error:
-                result.set_exception(error if isinstance(error, Exception) else RuntimeError("it was cancelled"))
+                result.set_exception(error)
 
         self.spawn(call())
 
     async def result(self, returned: object) -> Any:
         if isinstance(returned, concurrent.futures.Future):
             returned = asyncio.wrap_future(returned)
-        while inspect.isawaitable(returned):  # an async function that returns a coroutine has forgotten its await
+        if inspect.isawaitable(returned):
+            returned = await returned
+        while inspect.iscoroutine(returned):  # an async function has forgotten an await
             returned = await returned
         return returned
 
@@ -1628,8 +1690,8 @@ class _AsyncIo:
 
     def close(self) -> None:
         for pool in list(self.pools.values()):
-            while pool.idle and not pool.loop.is_closed():
-                pool.loop.call_soon_threadsafe(pool.idle.pop()[1].transport.abort)
+            while pool.idle and not pool.loop.is_closed() and pool.process == os.getpid():
+                pool.loop.call_soon_threadsafe(_abort, pool.idle.pop())
 
 
 class _AsyncResponse:
@@ -1645,7 +1707,7 @@ class _AsyncResponse:
     def time_out(self) -> None:
         self.rest()
         self.timed_out = True
-        self.connection[1].transport.abort()
+        _abort(self.connection)
 
     def rest(self) -> None:
         self.pool.deadlines.pop(self, None)
@@ -1692,13 +1754,12 @@ class _AsyncResponse:
 
     def close(self) -> None:
         self.rest()
-        transport = self.connection[1].transport
         reusable = self.complete and self.head.startswith("http/1.1") and "close" not in self.header("connection")
-        if reusable and not transport.get_write_buffer_size() and len(self.pool.idle) < _MOST_IDLE:
+        # A node may have answered before it has read the whole request.
+        if reusable and len(self.pool.idle) < _MOST_IDLE and _is_flushed(self.connection):
             self.pool.idle.append(self.connection)
         else:
-            with contextlib.suppress(RuntimeError):  # a generator may be collected after its loop is closed
-                transport.abort()
+            _abort(self.connection)
 
 
 # JSON
@@ -1739,7 +1800,9 @@ def _plain(item: Any) -> object:
         return {field.name: getattr(item, field.name) for field in dataclasses.fields(item)}
     if isinstance(item, Mapping):
         return dict(item)
-    if isinstance(item, Set):  # sorted, so that a retry from another process has the same data
+    if isinstance(item, MappingView):
+        return list(cast("Iterable[object]", item))
+    if isinstance(item, (set, frozenset)):  # sorted, so that a retry from another process has the same data
         try:
             return sorted(item)
         except TypeError:

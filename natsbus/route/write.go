@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strconv"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -106,6 +107,10 @@ func (r *Route) forward(w *Write, leader, run string, done func(Outcome)) *api.E
 	header := nats.Header{peer.HeaderSubject: {server.Asked(w.Msg.Subject)}, headerRun: {run}}
 	if id := w.Msg.Header.Get(server.HeaderWaiter); id != "" {
 		header.Set(server.HeaderWaiter, id)
+	}
+	// This node may not know yet that the store was recreated.
+	if incarnation, _ := form.Incarnation(w.Msg); incarnation > 0 {
+		header.Set(api.HeaderIncarnation, strconv.FormatUint(incarnation, 10))
 	}
 	if r.justOpened() {
 		header.Set(headerLate, "1")

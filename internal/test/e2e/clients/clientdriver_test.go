@@ -76,6 +76,7 @@ type obj = map[string]any
 //	update   client, store, stream, most, attempts, id, hold
 //	decide   the same, for the events that have the stream's name as a tag
 //	consume  client, store, subscription, create, erasures, failures, hold
+//	resend   client, target (the command that has failed)
 //	stop     target
 //	release  target
 //

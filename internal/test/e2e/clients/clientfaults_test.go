@@ -320,10 +320,28 @@ func clientFaults(t *testing.T, d *driver) {
 		mustEqual(t, "requests", m.each(func(r mockRequest) any { return strings.Split(r.verb, ".")[2] }),
 			"fetch,ack,ack,nack,fetch")
 	})
+	t.Run("an event that has failed before is handled alone", func(t *testing.T) {
+		batch := reply(200, `{"type":"t","ack_wait_ms":3600000,"events":[{"position":1,"attempt":2,"type":"Last"},`+
+			`{"position":2,"attempt":1,"type":"A"}]}`)
+		m := startMockNodes(t, batch, ok)
+		connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w"}).succeeds(t)
+		mustEqual(t, "requests", m.each(func(r mockRequest) any { return strings.Split(r.verb, ".")[2] }),
+			"fetch,nack,ack")
+	})
+	t.Run("the notice of an erased store waits as long as its subscription", func(t *testing.T) {
+		m := startMockNodes(t, reply(200, `{"type":"t","config":{"ack_wait_ms":7}}`), refuse(403, "forbidden"))
+		connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w", "erasures": true}).
+			fails(t, 403, "forbidden")
+		fetch := exactJSON(t, []byte(m.requests()[1].body)).(obj)
+		mustEqual(t, "the fetch", fmt.Sprint(fetch["config"], fetch["keep_existing"]), "map[ack_wait_ms:7] true")
+	})
 	t.Run("a decision with an unknown outcome is not made again", func(t *testing.T) {
 		m := startMockNodes(t, refuse(404, "stream_not_found"), drop, refuse(403, "forbidden"))
-		call := connect(t, m.urls, nil).start("update", obj{"store": "s", "stream": "x", "most": 1})
+		q := connect(t, m.urls, nil)
+		call := q.start("update", obj{"store": "s", "stream": "x", "most": 1})
 		call.fails(t, 504, "outcome_unknown")
+		q.start("resend", obj{"target": call.number}).fails(t, 504, "outcome_unknown")
+		mustEqual(t, "what is sent again", m.requests()[3].body, m.requests()[1].body)
 		mustEqual(t, "decisions and their events", fmt.Sprint(len(call.positions()), len(call.end.Unsent)), "1 1")
 	})
 	t.Run("a stream is cut between two pages", func(t *testing.T) {

@@ -10,6 +10,7 @@ public record Driver(Map<String, Object> command) {
   static final Map<Object, Quorate> clients = new ConcurrentHashMap<>();
   static final Map<Object, Thread> threads = new ConcurrentHashMap<>();
   static final Map<Object, CompletableFuture<Void>> releases = new ConcurrentHashMap<>();
+  static final Map<Object, Quorate.QuorateException> errors = new ConcurrentHashMap<>();
   static final PrintStream out = new PrintStream(System.out, true, UTF_8);
 
   @SuppressWarnings("unchecked")
@@ -29,6 +30,7 @@ public record Driver(Map<String, Object> command) {
     try {
       say("done", true, "result", run(clients.get(get("client", 0L))));
     } catch (Quorate.QuorateException e) {
+      errors.put(get("call"), e);
       say("done", true, "unsent", e.events(), "error",
           map("code", e.code(), "name", e.name(), "description", e.description(), "actual_version", e.actualVersion()));
     }
@@ -90,15 +92,19 @@ public record Driver(Map<String, Object> command) {
         long[] failures = {get("failures", 0L)};
         var options = new Quorate.ConsumeOptions().erasures(get("erasures", false)).onError((error, event) -> {});
         if (get("create") != null) options.create(get("create"));
-        q.consume(get("store"), get("subscription"), options, event -> {
+        q.consume(get("store"), get("subscription"), options, m -> {
+          var event = m.event();
           report(event);
           if (event.type().equals("Waits")) hold();
           if (event.type().equals("Last")) Thread.currentThread().interrupt();
           if (event.type().equals("Fails") && failures[0]-- > 0) throw new IOException("\u20ac".repeat(200));
-          if (event.type().equals("Parks")) return Quorate.park("no use");
+          if (event.type().equals("Parks")) return m.park("no use");
           boolean early = event.type().equals("Later") && !event.fields().containsKey("due");
-          return early ? Quorate.later(Duration.ofMillis((Long) event.data())) : Quorate.ack();
+          return early ? m.later(Duration.ofMillis((Long) event.data())) : m.ack();
         });
+      }
+      case "resend" -> {
+        return q.resend(errors.get(get("target")));
       }
       case "release" -> releases.get(get("target")).complete(null);
       case "stop" -> threads.get(get("target")).interrupt();

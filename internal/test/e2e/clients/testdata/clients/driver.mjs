@@ -2,7 +2,7 @@
 import { createInterface } from "node:readline";
 import { Quorate, QuorateError, later, park, parse, stringify } from "./quorate.mjs";
 
-const clients = new Map(), stops = new Map(), releases = new Map();
+const clients = new Map(), stops = new Map(), releases = new Map(), errors = new Map();
 
 async function run(c, say) {
   const q = clients.get(c.client), stop = new AbortController(), { signal } = stop;
@@ -64,6 +64,8 @@ async function run(c, say) {
         if (event.type === "Parks") return park("no use");
         if (event.type === "Later" && !event.due) return later(event.data);
       }, { signal, create: c.create, erasures: c.erasures, onError() {} });
+    case "resend":
+      return q.resend(errors.get(c.target));
     case "release":
       return releases.get(c.target)();
     case "stop":
@@ -76,6 +78,7 @@ for await (const line of createInterface({ input: process.stdin })) {
   const c = parse(line), say = (fields) => console.log(stringify({ call: c.call, ...fields }));
   run(c, say).then((result) => say({ done: true, result }), (e) => {
     if (!(e instanceof QuorateError)) throw e;
+    errors.set(c.call, e);
     const error = { code: e.code, name: e.name, description: e.description, actual_version: e.actualVersion };
     say({ done: true, error, unsent: e.events });
   });

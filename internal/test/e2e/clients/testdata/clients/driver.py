@@ -106,6 +106,8 @@ class Command:
                              erasures=c.get("erasures", False), on_error=lambda *_: None, **stop)
         elif op == "stop":
             commands[c["target"]].end()
+        elif op == "resend":
+            return q.resend(commands[c["target"]].error)
         elif op == "release":
             commands[c["target"]].released.set()
 
@@ -121,6 +123,7 @@ class Command:
         except asyncio.CancelledError:
             self.say(done=True)
         except QuorateError as e:
+            self.error = e
             error = {"code": e.code, "name": e.name, "description": e.description, "actual_version": e.actual_version}
             self.say(done=True, error=error, unsent=e.events)
         except Exception:

@@ -27,9 +27,12 @@ public class Checks {
       fails(() -> Orders.takeName(q, store, "ada"), "is taken");
       equal(q.request(store + ".read.info", Map.of()).get("last_position"), 3L);
       equal(Quorate.Json.write(Collections.unmodifiableSet(new LinkedHashSet<>(List.of(2, 1)))), "[2,1]");
-      // The verdict of a lambda counts, although it compiles as a Handler. A stop uses no attempt.
-      q.request(store + ".write.subscription.create.w", Map.of("max_attempts", 1));
-      q.consume(store, "w", e -> { if (e.position() == 1) Quorate.park("no"); else throw new RuntimeException(new InterruptedException()); });
+      // An Error of the handler is the event's failure. A stop uses no attempt.
+      var options = new Quorate.ConsumeOptions().create(Map.of("max_attempts", 1)).onError((error, m) -> {});
+      q.consume(store, "w", options, m -> {
+        if (m.event().position() == 1) throw new StackOverflowError();
+        throw new InterruptedException();
+      });
       equal(Thread.interrupted(), true);
       equal(q.request(store + ".read.subscription.w", Map.of()).get("parked"), 1L);
     }

@@ -19,6 +19,7 @@ await rejects(node.client.request("none.read.info"), QuorateError);
 BigInt.prototype.toJSON = function () { return String(this); };
 equal(stringify([new Map([["a", new Set([1])]]), 2n ** 64n, new Date(0), new RangeError("x"), { u: undefined }, [undefined], Object(1)]),
   '[{"a":[1]},18446744073709551616,"1970-01-01T00:00:00.000Z",{"name":"RangeError","message":"x"},{},[null],1]');
+equal(stringify({ a: 1, toJSON() { return { ...this }; } }), '{"a":1}');
 const circle = {};
 circle.self = circle;
 for (const value of [NaN, new Date("x"), new Uint8Array(1), Promise.resolve(), /x/, new Map([[{}, 1]]), new WeakSet(), circle,
@@ -63,7 +64,7 @@ const other = await node.createStore(), stop = new AbortController();
 await traced.append(other, "s", events);
 await traced.consume(other, "w", async (e) => {
   if (e.due) return stop.abort();
-  if (e.position > 1) return required.later(0);
+  if (e.position > 1) return structuredClone(required.later(0));
   await traced.append(other, "s", events);
 }, { create: {}, signal: stop.signal });
 deepEqual(spans.map((s) => `${s.name} ${s.traceId.at(-1)} ${s.links}`),

@@ -26,6 +26,7 @@ def values(q, store):
     Line = dataclasses.make_dataclass("Line", ["price"])
     data = [enum.Enum("Size", {"L": 3}).L, uuid.UUID(int=1), Line(Decimal("0.10")), {2, 1}, datetime.date(2020, 1, 2)]
     check.assertEqual(dumps(data), '[3,"00000000-0000-0000-0000-000000000001",{"price":0.10},[1,2],"2020-01-02"]')
+    check.assertEqual(dumps({2: 0, 1: 0}.keys()), "[2,1]")
     for value in (float("nan"), Decimal("NaN"), b"x", object()):
         check.assertRaises((TypeError, ValueError), dumps, value)
     time, exact = datetime.datetime(2020, 1, 2, tzinfo=datetime.timezone.utc), Decimal("12345678901234567.89")
