@@ -179,10 +179,10 @@ func (a *Aggregates[S]) evolve(g *Aggregate[S], events []api.Event) error {
 }
 
 // Save appends events to the aggregate's stream, updates g with them, and stores a snapshot when one is due.
-// It fails with api.ErrWrongVersion if another client has written to the stream since g was loaded, or the store
-// was recreated or restored. Events whose ids are already in the stream, such as those of a repeated command, are
-// not written twice, even if others have written to the stream since. g is then updated with them, unless it
-// already includes them.
+// It fails with api.ErrWrongVersion if another client has written to the stream since g was loaded, or if Load
+// found the stream in a store that has since been recreated or restored. Events whose ids are already in the
+// stream, such as those of a repeated command, are not written twice, even if others have written to the stream
+// since. g is then updated with them, unless it already includes them.
 func (a *Aggregates[S]) Save(
 	ctx context.Context, g *Aggregate[S], events ...api.NewEvent,
 ) (*api.AppendResponse, error) {

@@ -181,7 +181,7 @@ public final class Quorate {
   /** REPEAT is a write that is safe to repeat. */
   private enum Kind { READ, REPEAT, ONCE }
 
-  private record Sent(Route route, List<Map<String, Object>> events, Map<String, ?> more, long incarnation) {}
+  private record Sent(Route route, List<Map<String, Object>> events, byte[] body, long incarnation) {}
 
   private record Route(String store, String subject, String path) {}
 
@@ -251,8 +251,14 @@ public final class Quorate {
   /** Appends atomically. Events without an id get one, so that retries never write twice. */
   public Appended append(String store, String stream, List<? extends Map<String, ?>> events,
       long expectedVersion, List<? extends Map<String, ?>> conditions) {
+    return append(store, stream, events, expectedVersion, conditions, 0);
+  }
+
+  /** With an incarnation other than 0, it fails if the store was recreated or restored since. */
+  public Appended append(String store, String stream, List<? extends Map<String, ?>> events,
+      long expectedVersion, List<? extends Map<String, ?>> conditions, long incarnation) {
     return write(route(store, "write.append", name("stream", stream)), withIds(events),
-        Map.of("expected_version", expectedVersion, "conditions", conditions), 0);
+        Map.of("expected_version", expectedVersion, "conditions", conditions), incarnation);
   }
 
   private static List<Map<String, Object>> withIds(List<? extends Map<String, ?>> events) {
@@ -272,18 +278,18 @@ public final class Quorate {
   }
 
   private Appended write(Route route, List<Map<String, Object>> events, Map<String, ?> more, long incarnation) {
-    return write(new Sent(route, events, more, incarnation), false);
+    Map<String, Object> body = new HashMap<>(more);
+    body.put("events", events);
+    return write(new Sent(route, events, encode(body), incarnation), false);
   }
 
   private Appended write(Sent sent, boolean unknown) {
     var events = sent.events();
-    Map<String, Object> body = new HashMap<>(sent.more());
-    body.put("events", events);
     try {
       var reply = traced("append", sent.route(), events.size(), trace -> {
         var headers = new HashMap<>(trace);
         if (sent.incarnation() > 0) headers.put("Store-Incarnation", Long.toString(sent.incarnation()));
-        return call(sent.route(), body, Kind.REPEAT, headers, options.timeout, unknown);
+        return call(sent.route(), sent.body(), 0, Kind.REPEAT, headers, options.timeout, unknown);
       });
       return new Appended(number(reply, "first_version"), number(reply, "version"), number(reply, "first_position"),
           number(reply, "position"), Boolean.TRUE.equals(reply.get("duplicate")),
@@ -652,13 +658,13 @@ public final class Quorate {
 
     private Map<String, Object> send(String verb, Map<String, ?> body, Kind kind, long timeout) {
       return call(anyNode ? route("cluster", "write." + verb, name) : route(stores, "write.subscription." + verb, name),
-          body, kind, Map.of(), timeout, false);
+          encode(body), number(body, "wait_ms"), kind, Map.of(), timeout, false);
     }
 
     /** Returns the subscription's settings, or none if the store does not have it. */
     private Map<String, ?> config(String store, long timeout) {
       try {
-        return object(call(route(store, "read.subscription", name), Map.of(), Kind.READ, Map.of(), timeout, false).getOrDefault("config", Map.of()));
+        return object(call(route(store, "read.subscription", name), encode(Map.of()), 0, Kind.READ, Map.of(), timeout, false).getOrDefault("config", Map.of()));
       } catch (QuorateException error) {
         if (error.code() != 404) throw error;
         return Map.of();
@@ -848,12 +854,12 @@ public final class Quorate {
       Kind kind = body.containsKey("unseen") ? Kind.ONCE : Kind.REPEAT;
       boolean interrupted = Thread.interrupted();
       Delivery first = deliveries.get(0);
-      boolean late = first.deadline() == Long.MAX_VALUE ? body.containsKey("later_ms") || body.containsKey("park")
-          : kind != Kind.ONCE && now() > first.deadline();
       QuorateException problem = null;
       try {
         long timeout = kind == Kind.ONCE ? options.tryTimeout : Math.min(SETTLE, options.timeout);
         var reply = send(nack == null ? "ack" : "nack", body, kind, timeout);
+        boolean late = first.deadline() == Long.MAX_VALUE ? body.containsKey("later_ms") || body.containsKey("park")
+            : kind != Kind.ONCE && now() > first.deadline();
         if (Objects.equals(reply.get("done"), 0L) && late) {
           problem = failure(409, "too_late", "store " + first.store() + " no longer waited for the handler", null);
         }
@@ -902,14 +908,13 @@ public final class Quorate {
   private static String nameOf(Throwable error) { return error instanceof QuorateException e ? e.name() : error.getClass().getName(); }
 
   private Map<String, Object> call(Route route, Map<String, ?> fields, Kind kind, Map<String, String> headers) {
-    return call(route, fields, kind, headers, options.timeout, false);
+    return call(route, encode(fields), number(fields, "wait_ms"), kind, headers, options.timeout, false);
   }
 
   /** unknown says that an earlier try may have taken effect. */
-  private Map<String, Object> call(Route route, Map<String, ?> fields, Kind kind, Map<String, String> headers, long timeout,
+  private Map<String, Object> call(Route route, byte[] body, long wait, Kind kind, Map<String, String> headers, long timeout,
       boolean unknown) {
-    byte[] body = encode(fields);
-    long wait = number(fields, "wait_ms"), patience = kind == Kind.ONCE ? options.timeout : options.tryTimeout;
+    long patience = kind == Kind.ONCE ? options.timeout : options.tryTimeout;
     Tries tries = new Tries(route);
     tries.deadline = now() + timeout + wait;
     try {
@@ -1201,12 +1206,13 @@ public final class Quorate {
 
     /** Returns the text of a value that is written as one, and otherwise the value. */
     private static Object textOr(Object value) {
+      if (value instanceof CharSequence text) return text.toString();
       if (value instanceof Enum<?> constant) return constant.name();
       if (value instanceof OffsetDateTime time) return DateTimeFormatter.ISO_OFFSET_DATE_TIME.format(time);
       if (value instanceof ZonedDateTime time) return textOr(time.toOffsetDateTime());
       if (value instanceof LocalDateTime time) return DateTimeFormatter.ISO_LOCAL_DATE_TIME.format(time);
       if (value instanceof LocalTime time) return DateTimeFormatter.ISO_LOCAL_TIME.format(time);
-      boolean spellsItself = value instanceof CharSequence || value instanceof Character || value instanceof UUID
+      boolean spellsItself = value instanceof Character || value instanceof UUID
           || value instanceof Instant || value instanceof LocalDate || value instanceof Duration || value instanceof URI;
       return spellsItself ? value.toString() : value;
     }
@@ -1221,7 +1227,7 @@ public final class Quorate {
       if (value != null && value.getClass().isArray()) {
         return IntStream.range(0, Array.getLength(value)).mapToObj(i -> Array.get(value, i)).toList();
       }
-      if (!(value instanceof Record) || value instanceof RawJson) return textOr(value);
+      if (!(value instanceof Record) || value instanceof RawJson || value instanceof CharSequence) return textOr(value);
       Map<String, Object> fields = new LinkedHashMap<>();
       for (var component : value.getClass().getRecordComponents()) {
         try {

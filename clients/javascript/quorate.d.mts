@@ -37,8 +37,10 @@ export type Event<E = AnyEvents> = { [T in TypeOf<E>]: { type: T; data: Stored<E
   stream: string;
   version: number;
   position: number;
-  /** In RFC 3339. */
+  /** In RFC 3339. Its writer may have chosen it. */
   time: string;
+  /** When the store took the event, if its writer has chosen the time. */
+  taken?: string;
   data_base64?: string;
   metadata?: Record<string, unknown>;
   tags?: string[];
@@ -66,7 +68,10 @@ export interface Erasure extends Delivered {
   id: string;
   stream: string;
   time: string;
-  data?: undefined;
+  /** Of $erased: the number of the erasure. */
+  erasure?: number;
+  /** Of $dropped. */
+  data?: { incarnation: number };
 }
 
 /** Selects the events that match any of the items. */
@@ -228,7 +233,7 @@ export class Quorate<E = AnyEvents> {
 
   /** Appends the events atomically. Events without an id get one, so that retries never write twice. */
   append(store: string, stream: string, events: readonly NewEvent<E>[], expectedVersion?: number | bigint,
-    options?: { conditions?: readonly Condition<E>[]; signal?: AbortSignal }): Promise<Appended>;
+    options?: { conditions?: readonly Condition<E>[]; incarnation?: number; signal?: AbortSignal }): Promise<Appended>;
 
   /** Yields the events of a stream or of the store, and reads each page when it is needed. */
   read(store: string, selection?: ReadSelection<E>): AsyncGenerator<Event<E>, void>;

@@ -33,12 +33,17 @@ export function later(ms) {
   if (typeof ms !== "number" || !(ms <= LONGEST_LATER)) {
     throw new RangeError(`later takes milliseconds, for up to 90 days; it got ${ms}`);
   }
-  return { quorateVerdict: { later_ms: Math.ceil(Math.max(ms, 0)) } }; // plain, so that a worker can return it
+  return verdict({ later_ms: Math.ceil(Math.max(ms, 0)) });
 }
 
 export function park(reason) {
-  return { quorateVerdict: { park: true, reason: reasonOf(reason ?? "") } };
+  return verdict({ park: true, reason: reasonOf(reason ?? "") });
 }
+
+// A Map survives the way from a worker, and cannot come from an event's data.
+const verdict = (nack) => new Map([["quorate.nack", nack]]);
+const nackOf = (value) => (tagOf(value) === "Map" ? value.get("quorate.nack") : undefined);
+const tagOf = (value) => Object.prototype.toString.call(value).slice(8, -1);
 
 export class Quorate {
   #nodes;
@@ -53,9 +58,9 @@ export class Quorate {
     if (!Number.isInteger(expectedVersion) && typeof expectedVersion !== "bigint") {
       throw badRequest(`the expected version is ${expectedVersion}; give an integer, or ANY`);
     }
-    const { conditions, signal } = appendOptions(options);
+    const { conditions, incarnation, signal } = appendOptions(options);
     const route = routeOf(store, "write.append", nameOf("stream", stream));
-    return this.#append(route, { events: withIds(events), expected_version: expectedVersion, conditions }, signal);
+    return this.#append(route, { events: withIds(events), expected_version: expectedVersion, conditions }, signal, incarnation);
   }
 
   async *read(store, selection = {}) {
@@ -166,13 +171,13 @@ function known(call, options, names, report) {
 /** Refuses an unknown option that looks like a condition, since the write would ignore it. */
 function refuseConditions(problem, key, value) {
   const isCondition = (v) => v instanceof Object && ["version", "query", "after", "items"].some((name) => name in v);
-  if (/cond|expect|version|revision|^(stream|query|after|if.*)$/i.test(key) || (!key && typeof value === "number") ||
+  if (/cond|incar|expect|version|revision|^(stream|query|after|if.*)$/i.test(key) || (!key && typeof value === "number") ||
     [value].flat().some(isCondition)) throw badRequest(`${problem}; nothing was written`);
   warn(problem);
 }
 
 function appendOptions(options) {
-  const given = Array.isArray(options) ? { conditions: options } : known("append", options, "conditions signal", refuseConditions);
+  const given = Array.isArray(options) ? { conditions: options } : known("append", options, "conditions incarnation signal", refuseConditions);
   const { conditions } = given;
   if (conditions != null && !(Array.isArray(conditions) && conditions.every((c) => c && typeof c === "object"))) {
     throw badRequest("conditions must be an array, as in [{ stream, version }]");
@@ -233,19 +238,23 @@ function withIds(events) {
     throw badRequest("events must be an array, as in [{ type, data }]; [] has none");
   }
   return events.map((given) => {
-    const event = typeof given.toJSON === "function" ? given.toJSON() : given, copy = { ...event };
-    for (const name of EVENT_FIELDS) if (!(name in copy) && event[name] !== undefined) copy[name] = event[name]; // a getter
+    const copy = { ...given }, json = given.toJSON?.();
+    for (const name of EVENT_FIELDS) { // an instance may have them as getters, or only in its toJSON
+      const value = given[name] !== undefined ? given[name] : json?.[name];
+      if (value !== undefined) copy[name] = value;
+    }
     if (copy.id == null || copy.id === "") copy.id = randomId();
     return copy;
   });
 }
 
-/** A page that is served without TLS has no randomUUID, and Node 18 has no global crypto. */
+let idsMade = 0;
+
 function randomId() {
-  const { crypto } = globalThis;
-  if (crypto?.randomUUID) return crypto.randomUUID().replaceAll("-", "");
-  const bytes = crypto?.getRandomValues(new Uint8Array(16)) ?? new Uint8Array(16).map(() => 256 * Math.random());
-  return Array.from(bytes, (b) => b.toString(16).padStart(2, "0")).join("");
+  const words = globalThis.crypto?.getRandomValues(new Uint32Array(4))
+    // Node 18 has no global crypto, and a program may have seeded Math.random.
+    ?? Uint32Array.of(Math.random() * 2 ** 32, Math.random() * 2 ** 32, performance.timeOrigin * 1e3, idsMade++);
+  return words.reduce((text, word) => text + word.toString(16).padStart(8, "0"), "");
 }
 
 // Decisions
@@ -495,14 +504,14 @@ class Consumer {
       await this.onError(error, event);
       return taken;
     }
-    if (/Generator]$/.test(Object.prototype.toString.call(result))) {
+    if (tagOf(result).endsWith("Generator")) {
       await this.#settle("nack", [delivery], { unseen: true });
       throw new TypeError("the handler is a generator, so calling it handles nothing");
     }
-    const verdict = result?.quorateVerdict;
-    if (!verdict) return this.#settle("ack", [delivery]);
+    const nack = nackOf(result);
+    if (!nack) return this.#settle("ack", [delivery]);
     // A notice of an erasure can only be delayed.
-    return this.#settle("nack", [delivery], position ? verdict : { delay_ms: Math.min(verdict.later_ms, LONGEST_NACK) });
+    return this.#settle("nack", [delivery], position ? nack : { delay_ms: Math.min(nack.later_ms, LONGEST_NACK) });
   }
 
   /** Returns what the handler returns, or the verdict that it throws. */
@@ -513,10 +522,10 @@ class Consumer {
     try {
       result = await handler(event);
     } catch (error) {
-      if (!error?.quorateVerdict) throw error;
+      if (!nackOf(error)) throw error;
       result = error;
     }
-    if (result?.quorateVerdict?.park && !position) throw new Error("the notice of an erasure cannot be parked");
+    if (nackOf(result)?.park && !position) throw new Error("the notice of an erasure cannot be parked");
     return result;
   }
 
@@ -540,11 +549,11 @@ class Consumer {
     const [{ id, incarnation, store, event, deadline }] = deliveries, each = (key) => deliveries.map((delivery) => delivery[key]);
     const which = this.anyNode ? { receipts: each("receipt") }
       : { id, incarnation, positions: each("position"), attempts: verb === "nack" ? each("attempt") : undefined };
-    const late = deadline === Infinity ? how.park || "later_ms" in how : !how.unseen && performance.now() > deadline;
     let problem;
     try {
       const timeout = how.unseen ? this.nodes.tryTimeoutMs : Math.min(SETTLE, this.nodes.timeoutMs);
       const { failed, done } = await this.#call(verb, { ...which, ...how }, how.unseen ? "once" : "repeat", { timeout });
+      const late = deadline === Infinity ? how.park || "later_ms" in how : !how.unseen && performance.now() > deadline;
       if (failed?.length) problem = errorOfStore(failed[0]);
       else if (done === 0 && late) problem = failure(409, "too_late", `store ${store} no longer waited for the handler`);
     } catch (error) {
@@ -805,8 +814,8 @@ class Exchange {
   };
 
   post({ url, token, path }, body, more, redirect = "manual") {
-    const headers = { "Content-Type": "application/json", ...more };
-    if (token) headers.Authorization = `Bearer ${token}`;
+    const headers = new Headers({ "Content-Type": "application/json", ...more });
+    if (token) headers.set("Authorization", `Bearer ${token}`);
     const request = { method: "POST", headers, body, redirect, window: null, signal: this.#controller.signal };
     return fetch(`${url}/v1/${path}`, request).then((response) => {
       this.#reader = response.body?.getReader();
@@ -819,7 +828,9 @@ class Exchange {
     const parts = [];
     for (let part; (part = await this.#reader?.read())?.value;) parts.push(part.value);
     this.#complete = true;
-    return UTF8.decode(parts.length === 1 ? parts[0] : await new Blob(parts).arrayBuffer());
+    if (parts.length === 1) return UTF8.decode(parts[0]);
+    const decoder = new TextDecoder();
+    return parts.map((part) => decoder.decode(part, { stream: true })).join("");
   }
 
   async within(ms, promise) {
@@ -919,10 +930,10 @@ function textOf(value, key, converted = false) {
 
 /** Converts or refuses an object whose content is not in its keys. JSON.stringify would write {} for it. */
 function plainOf(value, key) {
-  const tag = Object.prototype.toString.call(value).slice(8, -1);
+  const tag = tagOf(value);
   if (["Number", "String", "Boolean", "BigInt"].includes(tag)) return value.valueOf();
   if (tag === "Set") return [...value];
-  if (tag === "Error") return { name: value.name, message: value.message, ...value };
+  if (tag === "Error" || tag === "DOMException") return { name: value.name, message: value.message, ...value };
   if (tag === "Map") {
     if ([...value.keys()].some((name) => !["string", "number", "bigint"].includes(typeof name))) {
       throw unfit(key, "a Map whose keys are not texts");

@@ -68,10 +68,12 @@ class Envelope(TypedDict, total=False):
     version: int
     position: int
     incarnation: int
+    taken: str  # when the store took the event, if its writer has chosen the time
     # These are set by consume.
     store: str
     attempt: int
     due: str
+    erasure: int
 
 
 class Event(Envelope, total=False):
@@ -153,7 +155,7 @@ class QuorateError(Exception):
         self.description: str = details["description"]
         self.actual_version: int | None = details.get("actual_version")
         self.events: list[Json] | None = None
-        self._sent: tuple[_Route, list[Json], Json, int] | None = None
+        self._sent: tuple[_Route, list[Json], bytes, int] | None = None
 
     def __str__(self) -> str:
         return f"{self.name}: {self.description}"
@@ -186,6 +188,10 @@ class Stop(threading.Event):
     def __init__(self) -> None:
         super().__init__()
         self._callbacks: set[Callable[[], object]] = set()
+        self._outer: Stop | None = None  # a subclass may have an is_set of its own
+
+    def is_set(self) -> bool:
+        return super().is_set() or self._outer is not None and self._outer.is_set()
 
     def set(self) -> None:
         super().set()
@@ -255,9 +261,9 @@ class _Blocking(_Client, Generic[_New, _E]):
         self._nodes.io.close()
 
     def append(self, store: str, stream: str, events: Iterable[_New], expected_version: int = ANY,
-               *, conditions: Iterable[Mapping[str, Any]] = ()) -> Appended:
+               *, conditions: Iterable[Mapping[str, Any]] = (), incarnation: int = 0) -> Appended:
         """Appends atomically. Events without an id get one, so that retries never write twice."""
-        return _run(_append(self._nodes, store, stream, events, expected_version, conditions))
+        return _run(_append(self._nodes, store, stream, events, expected_version, conditions, incarnation))
 
     def read(self, store: str, stream: str | None = cast(None, ...), **fields: Any) -> Generator[_E, None, None]:
         """Yields the events of a stream or of the store, one page after the other.
@@ -296,6 +302,7 @@ class _Blocking(_Client, Generic[_New, _E]):
         if inspect.iscoroutinefunction(handler):
             raise TypeError(_NEEDS_ASYNC)
         consumer = _Consumer(self._nodes, store, subscription, handler, limit, create, erasures, concurrency, on_error)
+        consumer.stop._outer = stop
         with (stop or Stop())._calling(consumer.stop.set):
             _run(consumer.run())
 
@@ -323,9 +330,9 @@ class _Async(_Client, Generic[_New, _E]):
         await asyncio.sleep(0)  # in which the loop closes their sockets
 
     async def append(self, store: str, stream: str, events: Iterable[_New], expected_version: int = ANY,
-                     *, conditions: Iterable[Mapping[str, Any]] = ()) -> Appended:
+                     *, conditions: Iterable[Mapping[str, Any]] = (), incarnation: int = 0) -> Appended:
         """As Quorate.append. If it is cancelled, the events may or may not be written."""
-        return await _append(self._nodes, store, stream, events, expected_version, conditions)
+        return await _append(self._nodes, store, stream, events, expected_version, conditions, incarnation)
 
     def read(self, store: str, stream: str | None = cast(None, ...), **fields: Any) -> AsyncGenerator[_E, None]:
         """As Quorate.read."""
@@ -501,14 +508,15 @@ def _positive(name: str, value: int) -> int:
 # Calls
 
 
-async def _append(nodes: _Nodes, store: str, stream: str, events: object, expected: int, conditions: object) -> Appended:
+async def _append(nodes: _Nodes, store: str, stream: str, events: object, expected: int, conditions: object,
+                  incarnation: int) -> Appended:
     if not isinstance(expected, int) or isinstance(expected, bool):
         raise _bad_request(f"the expected version is {expected!r}; give an integer, or ANY")
     route = _route(store, "write.append", _name("stream", stream))
     fields: Json = {"expected_version": expected}
     if conditions != ():
         fields["conditions"] = _objects("conditions", conditions)
-    return await _write(nodes, route, _with_ids(events), fields)
+    return await _write(nodes, route, _with_ids(events), fields, incarnation)
 
 
 async def _resend(nodes: _Nodes, error: QuorateError) -> Appended:
@@ -517,15 +525,16 @@ async def _resend(nodes: _Nodes, error: QuorateError) -> Appended:
     return await _write(nodes, *error._sent, unknown=error.name == "outcome_unknown")
 
 
-async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json, incarnation: int = 0,
+async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json | bytes, incarnation: int,
                  unknown: bool = False) -> Appended:
+    body = fields if isinstance(fields, bytes) else _encode({"events": events, **fields})
     try:
         with nodes.trace(Operation("append", route.store, len(events))) if nodes.trace else _NO_SPAN as headers:
             if incarnation:
                 headers = {**(headers or {}), "Store-Incarnation": str(incarnation)}
-            reply = await nodes.call(route, {"events": events, **fields}, "repeat", headers=headers, unknown=unknown)
+            reply = await nodes.call(route, body, "repeat", headers=headers, unknown=unknown)
     except QuorateError as error:
-        error.events, error._sent = events, (route, events, fields, incarnation)
+        error.events, error._sent = events, (route, events, body, incarnation)
         raise
     reply["ids"] = [event["id"] for event in events]
     return cast(Appended, reply)
@@ -899,10 +908,10 @@ class _Consumer:
             if nack:
                 body["attempts"] = [d.attempt for d in deliveries]
         unseen, problem, deadline = "unseen" in body, None, deliveries[0].deadline
-        late = "later_ms" in body or "park" in body if deadline == math.inf else not unseen and time.monotonic() > deadline
         try:
             reply = await self.call("nack" if nack else "ack", body, "once" if unseen else "repeat",
                                     timeout=self.nodes.try_timeout if unseen else min(_SETTLE, self.nodes.timeout))
+            late = "later_ms" in body or "park" in body if deadline == math.inf else not unseen and time.monotonic() > deadline
             if reply.get("failed"):
                 problem = _error_of_store(reply["failed"][0]["store"], reply["failed"][0]["error"])
             elif reply.get("done") == 0 and late:
@@ -1077,10 +1086,10 @@ class _Nodes:
         with self.trace(Operation("read", route.store)) if self.trace and not fields.get("wait_ms") else _NO_SPAN:
             return await self.call(route, fields, "read")
 
-    async def call(self, route: _Route, fields: Mapping[str, Any], kind: _Kind, stop: Stop | None = None,
+    async def call(self, route: _Route, fields: Mapping[str, Any] | bytes, kind: _Kind, stop: Stop | None = None,
                    headers: Mapping[str, str] | None = None, timeout: float | None = None, unknown: bool = False) -> Json:
         """unknown says that an earlier try may have taken effect."""
-        body, wait = _encode(fields), (fields.get("wait_ms") or 0) / 1000
+        body, wait = (fields, 0) if isinstance(fields, bytes) else (_encode(fields), (fields.get("wait_ms") or 0) / 1000)
         tries = _Tries(route.path, time.monotonic() + (timeout or self.timeout) + wait, stop)
         patience = self.timeout if kind == "once" else self.try_timeout
         try:
@@ -1135,7 +1144,7 @@ class _Nodes:
     async def post(self, tries: _Tries, body: bytes, more: Mapping[str, str] | None, seconds: float) -> _Response:
         tries.asked, tries.node = None, self.node
         token = await self.ask_token(tries) if callable(self.token) else self.token
-        text = (token.decode("latin-1") if isinstance(token, bytes) else str(token or "")).strip()
+        text = str.strip(token if isinstance(token, str) else token.decode("latin-1") if isinstance(token, bytes) else str(token or ""))
         if not (text.isascii() and text.isprintable()):  # the error of http.client would quote it
             self.forget(tries.asked)
             tries.asked = None
@@ -1670,10 +1679,10 @@ class _AsyncIo:
     async def result(self, returned: object) -> Any:
         if isinstance(returned, concurrent.futures.Future):
             returned = asyncio.wrap_future(returned)
-        if inspect.isawaitable(returned):
-            returned = await returned
-        while inspect.iscoroutine(returned):  # an async function has forgotten an await
-            returned = await returned
+        awaited = None
+        # An async function may have forgotten an await. Some objects give themselves when they are awaited.
+        while inspect.isawaitable(returned) and returned is not awaited:
+            awaited, returned = returned, await returned
         return returned
 
     async def finish(self, work: Coroutine[Any, Any, _T]) -> _T:

@@ -228,7 +228,7 @@ func (m *member) write(msg *nats.Msg, forwarded bool, reply func(Outcome)) *Writ
 				return api.ErrNotLeader
 			}
 			if err, m.refusal = m.refusal, nil; err == nil {
-				m.written = append(m.written, string(msg.Data))
+				m.written = append(m.written, string(msg.Data)+msg.Header.Get(api.HeaderIncarnation))
 			}
 			go done(nil, err)
 			return nil
@@ -446,6 +446,22 @@ func TestTheNewLeaderDiesInAHandOver(t *testing.T) {
 	w.elect("a")
 	client.check()
 	w.awaitDirect(a, c)
+}
+
+// A node that forwards a write may not know that its store was recreated, so the leader must check that.
+func TestAForwardedWriteKeepsItsIncarnation(t *testing.T) {
+	w := newWorld(t)
+	m, outcome := w.all[2], make(chan Outcome, 1)
+	msg := &nats.Msg{Subject: "es.orders.write.x", Data: []byte("of "), Header: nats.Header{"Store-Incarnation": {"7"}}}
+	m.Find(orders.Name).Enter(m.write(msg, false, func(o Outcome) { outcome <- o }))
+	if o := <-outcome; o.Err != nil {
+		t.Fatal(o.Err)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !slices.Equal(w.written, []string{"of 7"}) {
+		t.Errorf("written: %q", w.written)
+	}
 }
 
 // The former leader's replica is removed while the next leader has no slot for the hand-over.

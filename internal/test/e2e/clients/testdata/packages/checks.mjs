@@ -46,6 +46,7 @@ deepEqual((await q.read(store, { stream: "reused" }).next()).value.data, { n: 1 
 await rejects(q.update(store, "new", { initial: Object, evolve: JSON.parse, decide: () => events }), { name: "state_unknown" });
 const repeated = () => q.update(store, "twice", { initial: () => 0, evolve: (n) => n + 1, decide: () => [{ type: "A", id: "1" }] });
 deepEqual([await repeated(), await repeated()].map((d) => [d.state, d.duplicate]), [[1, false], [1, true]]);
+await rejects(q.append(store, "s", events, ANY, { incarnation: "x" }), /Store-Incarnation/);
 throws(() => later(NaN), RangeError);
 throws(() => new Quorate("http://app:secret@:1"), (error) => !JSON.stringify([error, error.message]).includes("secret"));
 
@@ -65,7 +66,8 @@ await traced.append(other, "s", events);
 await traced.consume(other, "w", async (e) => {
   if (e.due) return stop.abort();
   if (e.position > 1) return structuredClone(required.later(0));
-  await traced.append(other, "s", events);
+  await traced.append(other, "s", events, ANY, { incarnation: e.incarnation });
+  return JSON.parse(stringify(later(0))); // data is no verdict
 }, { create: {}, signal: stop.signal });
 deepEqual(spans.map((s) => `${s.name} ${s.traceId.at(-1)} ${s.links}`),
   ["append 1 0", "process 1 1", "append 1 0", "process 1 1", "process 5 1"]);

@@ -41,6 +41,13 @@ def values(q, store):
 
 
 def errors_of_decisions(q, store):
+    reused = {"n": 1}
+    with check.assertRaises(QuorateError) as failed:
+        q.append(store, "r", [{"type": "A", "data": reused}], 0)
+    reused["n"] = 2
+    q.append(store, "r", ONE)
+    q.resend(failed.exception)
+    check.assertEqual(list(q.read(store, "r"))[1]["data"], {"n": 1})
     check.assertRaises(StopIteration, q.update, store, "s", initial=int, evolve=max, decide=lambda _: next(iter(())))
     check.assertRaisesRegex(QuorateError, "state_unknown", q.update, store, "s", initial=int, evolve=max, decide=lambda _: ONE)
 
