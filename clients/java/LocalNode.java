@@ -9,7 +9,7 @@ import java.util.*;
 import java.util.concurrent.*;
 import java.util.regex.Pattern;
 
-/** A node with ports and files of its own. Closing it ends the node, and deletes the files. */
+/** A node with ports and files of its own. Closing it ends the node and deletes the files, as the JVM's exit does. */
 public final class LocalNode implements AutoCloseable {
   private static final int PATIENCE = 60, TRIES = 10;
   private static final Pattern ADDRESSES = Pattern.compile("(?s)NATS_URL=(\\S+)\n.*QUORATE_API=(\\S+)\n");
@@ -19,7 +19,7 @@ public final class LocalNode implements AutoCloseable {
   private String server, url;
   private Quorate client;
 
-  private LocalNode() throws IOException {}
+  private LocalNode() throws IOException { Runtime.getRuntime().addShutdownHook(new Thread(this::close)); }
 
   /** Starts the program that QUORATE_BIN names, or quorate in the PATH. */
   public static LocalNode start() {
@@ -83,7 +83,7 @@ public final class LocalNode implements AutoCloseable {
     return name;
   }
 
-  @Override public void close() {
+  @Override public synchronized void close() {
     if (process != null) process.destroyForcibly().onExit().join();
     if (!Files.exists(folder)) return;
     try (var files = Files.walk(folder)) {

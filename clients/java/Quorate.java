@@ -54,6 +54,7 @@ public final class Quorate {
   /** An event of a store. Its fields also have time, metadata, tags, incarnation and attempt. */
   public record Event(long position, String stream, long version, String id, String type, Object data,
       Map<String, Object> fields) {
+    public long incarnation() { return number(fields, "incarnation"); }
     public Instant time() { return Instant.parse((String) fields.get("time")); }
   }
 
@@ -123,12 +124,17 @@ public final class Quorate {
    * times, and must have no side effects. attempts is how often to decide while other clients keep writing.
    */
   public record Decision<S>(Supplier<S> initial, BiFunction<S, Event, S> evolve,
-      Function<S, List<? extends Map<String, ?>>> decide, int attempts) {
+      Function<S, List<? extends Map<String, ?>>> decide, int attempts, long incarnation) {
     public Decision { positive("attempts", attempts); }
 
     public Decision(Supplier<S> initial, BiFunction<S, Event, S> evolve, Function<S, List<? extends Map<String, ?>>> decide) {
-      this(initial, evolve, decide, 30);
+      this(initial, evolve, decide, 30, 0);
     }
+
+    public Decision<S> attempts(int most) { return new Decision<>(initial, evolve, decide, most, incarnation); }
+
+    /** Takes that of the event that has caused the decision. If the store was recreated since, nothing is written. */
+    public Decision<S> incarnation(long required) { return new Decision<>(initial, evolve, decide, attempts, required); }
   }
 
   /**
@@ -346,7 +352,7 @@ public final class Quorate {
       try (Lines lines = new Lines(options.silence)) {
         var request = post(tries, body).header("Accept", "text/event-stream");
         if (last != null) request.header("Last-Event-ID", last);
-        var response = await(http.sendAsync(request.build(), info -> lines.attach()), options.silence);
+        var response = await(send(request, info -> lines.attach()), options.silence).info();
         if (response.statusCode() != 200
             || !response.headers().firstValue("Content-Type").orElse("").startsWith("text/event-stream")) {
           throw refusal(response, decode(lines.rest()));
@@ -445,7 +451,12 @@ public final class Quorate {
       position = incarnation = 0;
     }
 
-    void evolve(Map<String, Object> fields) { state = decision.evolve().apply(state, event(fields)); }
+    void evolve(Map<String, Object> fields) {
+      fields.put("incarnation", incarnation);
+      state = decision.evolve().apply(state, event(fields));
+    }
+
+    long basis() { return decision.incarnation() != 0 ? decision.incarnation() : incarnation; }
 
     Map<String, Object> next(Map<String, ?> selection) {
       Map<String, Object> fields = new HashMap<>(selection);
@@ -474,7 +485,8 @@ public final class Quorate {
         try {
           reply = append(events);
         } catch (QuorateException error) {
-          if (!Set.of(conflict, "position_unknown").contains(error.name()) || attempt == decision.attempts()) throw error;
+          boolean again = error.name().equals(conflict) || error.name().equals("position_unknown") && decision.incarnation() == 0;
+          if (!again || attempt == decision.attempts()) throw error;
           sleep(ThreadLocalRandom.current().nextLong(1L << Math.min(attempt + 1, 9)));
           continue;
         }
@@ -525,7 +537,7 @@ public final class Quorate {
     }
 
     @Override Appended append(List<Map<String, Object>> events) {
-      return write(route(reads.store(), "write.append", stream), events, Map.of("expected_version", version), incarnation);
+      return write(route(reads.store(), "write.append", stream), events, Map.of("expected_version", version), basis());
     }
 
     /** Folds the events that were just appended, as a read would return them. */
@@ -575,7 +587,7 @@ public final class Quorate {
     @Override Appended append(List<Map<String, Object>> events) {
       for (var event : events) event.put("stream", name("stream", event.getOrDefault("stream", stream)));
       return write(route(reads.store(), "write.append", null), events,
-          Map.of("conditions", List.of(Map.of("query", query, "after", position))), incarnation);
+          Map.of("conditions", List.of(Map.of("query", query, "after", position))), basis());
     }
 
     @Override void advance(List<Map<String, Object>> events, Appended reply) { position = Math.max(position, reply.position()); }
@@ -583,7 +595,7 @@ public final class Quorate {
 
   /** From the time stale on, an event is given back, lest its handler run after its deadline. */
   private record Delivery(Event event, String store, long attempt, Object receipt, Map<String, Object> sender,
-      long stale, long deadline) {
+      long stale, boolean awaited) {
     Message message() { return new Message(event, store, attempt); }
   }
 
@@ -689,7 +701,9 @@ public final class Quorate {
 
     private Map<String, Object> fetch() {
       var busy = busy();
-      Map<String, Object> request = new HashMap<>(Map.of("limit", settings.limit, "wait_ms", busy.isEmpty() ? 10_000 : 0));
+      // Each event may be of another store, and none must wait for a lane.
+      int limit = pattern ? Math.min(settings.limit, room - busy.size()) : settings.limit;
+      Map<String, Object> request = new HashMap<>(Map.of("limit", limit, "wait_ms", busy.isEmpty() ? 10_000 : 0));
       if (anyNode) {
         request.putAll(Map.of("stores", stores, "erasures", settings.erasures, "except", busy,
             "only_existing", unchanged != null, "keep_existing", unchanged != null));
@@ -718,7 +732,10 @@ public final class Quorate {
       Map<String, Deque<Delivery>> byStore = new LinkedHashMap<>();
       Map<String, Object> sender = new HashMap<>(batch);
       sender.keySet().retainAll(Set.of("id", "incarnation"));
-      for (var fields : objects(batch.get("events"))) {
+      var events = new ArrayList<>(objects(batch.get("events")));
+      // Events that keep failing come last, lest they starve the others.
+      events.sort(Comparator.comparingLong(e -> e.containsKey("ack_wait_ms") || batch.containsKey("ack_wait_ms") ? number(e, "attempt") : 0));
+      for (var fields : events) {
         long wait = Math.max(number(fields, "ack_wait_ms"), number(batch, "ack_wait_ms"));
         long stale = wait > 0 && !byStore.isEmpty() ? now() + wait / 2 : Long.MAX_VALUE;
         fields.remove("ack_wait_ms");
@@ -726,7 +743,7 @@ public final class Quorate {
         fields.putIfAbsent("incarnation", batch.get("incarnation"));
         String store = (String) fields.get("store");
         byStore.computeIfAbsent(store, key -> new ArrayDeque<>()).add(new Delivery(event(fields), store,
-            number(fields, "attempt"), fields.remove("receipt"), sender, stale, wait > 0 ? now() + wait : Long.MAX_VALUE));
+            number(fields, "attempt"), fields.remove("receipt"), sender, stale, wait > 0));
       }
       reportProblems(batch);
       if (pool == null) {
@@ -770,7 +787,7 @@ public final class Quorate {
         while (!deliveries.isEmpty() && !stopped() && !ending && now() < deliveries.element().stale()) {
           Delivery next = deliveries.remove();
           // An event that has failed before may hang the handler, and would use up the attempts of those that wait.
-          if (next.attempt() > 1 && !deliveries.isEmpty() && next.deadline() < Long.MAX_VALUE) {
+          if (next.attempt() > 1 && !deliveries.isEmpty() && next.awaited()) {
             settle(List.copyOf(deliveries), Map.of("unseen", true));
             deliveries.clear();
           }
@@ -858,9 +875,9 @@ public final class Quorate {
       try {
         long timeout = kind == Kind.ONCE ? options.tryTimeout : Math.min(SETTLE, options.timeout);
         var reply = send(nack == null ? "ack" : "nack", body, kind, timeout);
-        boolean late = first.deadline() == Long.MAX_VALUE ? body.containsKey("later_ms") || body.containsKey("park")
-            : kind != Kind.ONCE && now() > first.deadline();
-        if (Objects.equals(reply.get("done"), 0L) && late) {
+        boolean counts = first.event().position() > 0
+            && (nack == null ? first.awaited() : body.containsKey("later_ms") || body.containsKey("park"));
+        if (Objects.equals(reply.get("done"), 0L) && counts) {
           problem = failure(409, "too_late", "store " + first.store() + " no longer waited for the handler", null);
         }
         for (var failed : objects(reply.get("failed"))) problem = errorOf(failed.get("store"), failed.get("error"));
@@ -923,11 +940,13 @@ public final class Quorate {
         try {
           var request = post(tries, body);
           headers.forEach((name, value) -> { if (value.matches("[ -~]*")) request.header(name, value); });
-          var response = await(http.sendAsync(request.build(), HttpResponse.BodyHandlers.ofString(UTF_8)),
+          var answer = await(send(request, HttpResponse.BodyHandlers.ofString(UTF_8)),
               Math.min(patience + wait, Math.max(tries.deadline - now(), options.tryTimeout)));
-          var reply = decode(response.body());
+          var response = answer.info();
+          var reply = decode(answer.body());
           if (response.statusCode() != 200 || !reply.containsKey("type") || reply.get("error") != null) throw refusal(response, reply);
           reached = true;
+          if (unknown) reply.remove("done"); // an earlier try may have done it
           return reply;
         } catch (QuorateException error) {
           unknown |= error.code() == 504 && kind != Kind.READ;
@@ -1023,6 +1042,21 @@ public final class Quorate {
     return tries.token == null || tries.token.isBlank() ? request : request.header("Authorization", "Bearer " + tries.token.strip());
   }
 
+  private record Answer<T>(HttpResponse.ResponseInfo info, T body) {}
+
+  /** The future of sendAsync completes in the JVM's common pool, which the program may keep busy. This one does not. */
+  private <T> Future<Answer<T>> send(HttpRequest.Builder request, HttpResponse.BodyHandler<T> handler) {
+    var answer = new CompletableFuture<Answer<T>>();
+    var sent = http.sendAsync(request.build(), info -> {
+      var subscriber = handler.apply(info);
+      subscriber.getBody().thenAccept(body -> answer.complete(new Answer<>(info, body)));
+      return subscriber;
+    });
+    sent.whenComplete((response, error) -> { if (error != null) answer.completeExceptionally(error); });
+    answer.whenComplete((done, error) -> { if (answer.isCancelled()) sent.cancel(true); });
+    return answer;
+  }
+
   private static <T> T await(Future<T> future, long ms) {
     try {
       return future.get(ms, MILLISECONDS);
@@ -1095,7 +1129,7 @@ public final class Quorate {
   private static QuorateException interrupted() { return failure(499, "interrupted", "the thread was interrupted", null); }
 
   /** Returns the error in a reply. A proxy's 5xx does not say whether a node got the request. */
-  private QuorateException refusal(HttpResponse<?> response, Map<String, Object> reply) {
+  private QuorateException refusal(HttpResponse.ResponseInfo response, Map<String, Object> reply) {
     if (reply.containsKey("type") && reply.get("error") instanceof Map<?, ?> e && e.get("name") instanceof String) {
       return new QuorateException(object(e), null);
     }

@@ -132,6 +132,8 @@ export interface Decision<E, S, More = {}> {
   decide: (state: S) => readonly (NewEvent<E> & More)[] | Promise<readonly (NewEvent<E> & More)[]>;
   /** How often to decide while other clients keep writing. Default: 30. */
   attempts?: number;
+  /** Of the event that has caused the decision. If the store was recreated since, nothing is written. */
+  incarnation?: number;
   signal?: AbortSignal;
 }
 
@@ -172,7 +174,7 @@ export interface SubscriptionConfig<E = AnyEvents> {
 export interface ConsumeOptions<E = AnyEvents> {
   /** Creates the subscription, or gives an existing one these settings. */
   create?: SubscriptionConfig<E>;
-  /** How many events a fetch gets. Default: 10. */
+  /** How many events a fetch gets, and for a pattern at most concurrency. Default: 10. */
   limit?: number;
   /** How many stores of a pattern are handled at once. Default: 8. */
   concurrency?: number;

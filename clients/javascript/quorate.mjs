@@ -40,8 +40,10 @@ export function park(reason) {
   return verdict({ park: true, reason: reasonOf(reason ?? "") });
 }
 
-// A Map survives the way from a worker, and cannot come from an event's data.
-const verdict = (nack) => new Map([["quorate.nack", nack]]);
+// A Map survives the way from a worker, and cannot come from an event's data. As JSON it would look like success.
+const verdict = (nack) => Object.assign(new Map([["quorate.nack", nack]]), {
+  toJSON: () => refuse("later and park cannot travel as JSON; call them in the consumer's process"),
+});
 const nackOf = (value) => (tagOf(value) === "Map" ? value.get("quorate.nack") : undefined);
 const tagOf = (value) => Object.prototype.toString.call(value).slice(8, -1);
 
@@ -84,7 +86,7 @@ export class Quorate {
     const route = routeOf(store, "write.append", nameOf("stream", stream));
     const fold = new StreamFold(this.#nodes, routeOf(store, "read.stream", stream), decision);
     const { events, reply } = await fold.decide("wrong_expected_version",
-      (events) => this.#append(route, { events, expected_version: fold.version }, signal, fold.incarnation));
+      (events) => this.#append(route, { events, expected_version: fold.version }, signal, decision.incarnation ?? fold.incarnation));
     try {
       if (reply) await fold.advance(stream, events, reply);
     } catch (cause) {
@@ -102,7 +104,7 @@ export class Quorate {
     const { events, reply } = await fold.decide("condition_failed", (events) => {
       for (const event of events) if (!("stream" in event)) event.stream = stream;
       for (const event of events) nameOf("stream", event.stream);
-      return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, fold.incarnation);
+      return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, decision.incarnation ?? fold.incarnation);
     });
     return { state: fold.state, events, duplicate: Boolean(reply?.duplicate), position: Math.max(reply?.position ?? 0, fold.position) };
   }
@@ -186,7 +188,7 @@ function appendOptions(options) {
 }
 
 function decisionOf(call, decision, more) {
-  const given = known(call, decision, `initial evolve decide attempts signal${more}`, refuse);
+  const given = known(call, decision, `initial evolve decide attempts incarnation signal${more}`, refuse);
   for (const name of ["initial", "evolve", "decide"]) {
     if (typeof given[name] !== "function") throw new TypeError(`${call} needs the function ${name}`);
   }
@@ -238,9 +240,10 @@ function withIds(events) {
     throw badRequest("events must be an array, as in [{ type, data }]; [] has none");
   }
   return events.map((given) => {
-    const copy = { ...given }, json = given.toJSON?.();
+    const json = given.toJSON?.(), [first, second] = Object.hasOwn(given, "toJSON") ? [json, given] : [given, json];
+    const { toJSON, ...copy } = first;
     for (const name of EVENT_FIELDS) { // an instance may have them as getters, or only in its toJSON
-      const value = given[name] !== undefined ? given[name] : json?.[name];
+      const value = first[name] !== undefined ? first[name] : second?.[name];
       if (value !== undefined) copy[name] = value;
     }
     if (copy.id == null || copy.id === "") copy.id = randomId();
@@ -273,7 +276,7 @@ class Fold {
   }
 
   async evolve(event) {
-    const state = this.decision.evolve(this.state, event);
+    const state = this.decision.evolve(this.state, Object.assign(event, { incarnation: this.incarnation }));
     this.state = typeof state?.then === "function" ? await state : state;
   }
 
@@ -299,7 +302,8 @@ class Fold {
       try {
         return { events, reply: events.length ? await append(events) : undefined };
       } catch (error) {
-        if (![conflict, "position_unknown"].includes(error?.name) || attempt >= (this.decision.attempts ?? ATTEMPTS)) throw error;
+        const again = error?.name === conflict || (error?.name === "position_unknown" && !this.decision.incarnation);
+        if (!again || attempt >= (this.decision.attempts ?? ATTEMPTS)) throw error;
       }
       await sleep(Math.random() * 2 ** Math.min(attempt + 1, 9), this.decision.signal);
     }
@@ -374,7 +378,7 @@ const SETTINGS = {
 
 /** One call of consume. Each store's events of a fetch are handled in order, in a lane. */
 class Consumer {
-  #lanes = new Map(); #queue = []; #running = 0; #stop = new AbortController(); #failed; #ended; #problems = new Set();
+  #lanes = new Map(); #stop = new AbortController(); #failed; #ended; #problems = new Set();
 
   constructor(nodes, stores, name, handler, { limit = 10, signal, create, erasures, concurrency, onError }) {
     if (typeof handler !== "function") throw new TypeError("consume needs a function that handles an event");
@@ -435,22 +439,25 @@ class Consumer {
   }
 
   async #round() {
-    const request = { limit: this.limit, wait_ms: this.#lanes.size ? 0 : 10e3 };
+    // Each event may be of another store, and none must wait for a lane.
+    const limit = this.pattern ? Math.min(this.limit, this.concurrency - this.#lanes.size) : this.limit;
+    const request = { limit, wait_ms: this.#lanes.size ? 0 : 10e3 };
     if (this.anyNode) {
       const { stores, erasures, create, unchanged } = this, only = Boolean(unchanged);
       Object.assign(request, { stores, erasures, config: create ?? unchanged, only_existing: only, keep_existing: only });
       request.except = [...this.#lanes.keys()];
     }
     const batch = await this.#call("fetch", request, "read"), fetched = performance.now();
-    const byStore = new Map();
-    for (const { receipt, ack_wait_ms: waitMs = batch.ack_wait_ms, ...fields } of batch.events ?? []) {
+    // Events that keep failing come last, lest they starve the others.
+    const turn = (event) => (event.ack_wait_ms ?? batch.ack_wait_ms ? event.attempt : 0);
+    const byStore = new Map(), events = (batch.events ?? []).sort((a, b) => turn(a) - turn(b));
+    for (const { receipt, ack_wait_ms: waitMs = batch.ack_wait_ms, ...fields } of events) {
       const event = { store: this.stores, incarnation: batch.incarnation, ...fields };
       const { store, position, attempt, incarnation } = event;
       // An event that has waited long is given back, lest its handler run after its deadline.
       const stale = waitMs && byStore.size ? fetched + waitMs / 2 : Infinity;
-      const deadline = waitMs ? fetched + waitMs : Infinity;
       if (!byStore.has(store)) byStore.set(store, []);
-      byStore.get(store).push({ event, receipt, stale, deadline, store, position, attempt, incarnation, id: batch.id });
+      byStore.get(store).push({ event, receipt, stale, waitMs, store, position, attempt, incarnation, id: batch.id });
     }
     for (const [store, deliveries] of byStore) {
       const lane = this.#lane(deliveries).catch((error) => {
@@ -476,19 +483,15 @@ class Consumer {
   }
 
   async #lane(deliveries) {
-    if (this.#running < this.concurrency) this.#running++;
-    else await new Promise((resolve) => this.#queue.push(resolve));
     try {
       while (deliveries.length && !this.#stop.signal.aborted && performance.now() < deliveries[0].stale) {
         // An event that has failed before may hang the handler, and would use up the attempts of those that wait.
-        if (deliveries[0].attempt > 1 && deliveries[1]?.deadline < Infinity) {
+        if (deliveries[0].attempt > 1 && deliveries[1]?.waitMs) {
           await this.#settle("nack", deliveries.splice(1), { unseen: true });
         }
         if (!(await this.#handle(deliveries.shift()))) break;
       }
     } finally {
-      if (this.#queue.length) this.#queue.shift()();
-      else this.#running--;
       if (deliveries.length) await this.#settle("nack", deliveries, { unseen: true });
     }
   }
@@ -546,16 +549,16 @@ class Consumer {
 
   /** Reports whether the store has taken the verdict. If not, the events are delivered again. */
   async #settle(verb, deliveries, how = {}) {
-    const [{ id, incarnation, store, event, deadline }] = deliveries, each = (key) => deliveries.map((delivery) => delivery[key]);
+    const [{ id, incarnation, store, event, position, waitMs }] = deliveries, each = (key) => deliveries.map((delivery) => delivery[key]);
     const which = this.anyNode ? { receipts: each("receipt") }
       : { id, incarnation, positions: each("position"), attempts: verb === "nack" ? each("attempt") : undefined };
     let problem;
     try {
       const timeout = how.unseen ? this.nodes.tryTimeoutMs : Math.min(SETTLE, this.nodes.timeoutMs);
       const { failed, done } = await this.#call(verb, { ...which, ...how }, how.unseen ? "once" : "repeat", { timeout });
-      const late = deadline === Infinity ? how.park || "later_ms" in how : !how.unseen && performance.now() > deadline;
+      const counts = position && (verb === "ack" ? waitMs : how.park || "later_ms" in how);
       if (failed?.length) problem = errorOfStore(failed[0]);
-      else if (done === 0 && late) problem = failure(409, "too_late", `store ${store} no longer waited for the handler`);
+      else if (done === 0 && counts) problem = failure(409, "too_late", `store ${store} no longer waited for the handler`);
     } catch (error) {
       if (["subscription_not_found", "store_not_found"].includes(error?.name)) return false; // the next fetch says so
       if (!passing(error)) throw error;
@@ -686,6 +689,7 @@ class Nodes {
           const reply = tryParse(text);
           if (!response.ok || !reply?.type || reply.error) throw this.#refusal(response, reply);
           this.#reached = true;
+          if (unknown) delete reply.done; // an earlier try may have done it
           return reply;
         } catch (error) {
           if (error?.code === 504 && kind !== "read") unknown = true;

@@ -278,17 +278,20 @@ class _Blocking(_Client, Generic[_New, _E]):
         return _iterate(self._nodes.follow(*_selection(store, stream, fields), stop or Stop()))
 
     def update(self, store: str, stream: str, *, initial: Callable[[], _S], evolve: Callable[[_S, _E], _S],
-               decide: Callable[[_S], Iterable[_New]], attempts: int = 30) -> Decided[_S]:
+               decide: Callable[[_S], Iterable[_New]], attempts: int = 30,
+               incarnation: int = 0) -> Decided[_S]:
         """Folds a stream, decides, and appends. If another client has written meanwhile, it decides again.
 
-        The functions may be called several times, and must have no side effects.
+        The functions may be called several times, and must have no side effects. With the incarnation of
+        the event that has caused the decision, nothing is written if the store was recreated since.
         """
-        return _run(_StreamFold(self._nodes, store, initial, evolve, decide, attempts).update(stream))
+        return _run(_StreamFold(self._nodes, store, initial, evolve, decide, attempts, incarnation).update(stream))
 
     def decide(self, store: str, *, query: Query, initial: Callable[[], _S], evolve: Callable[[_S, _E], _S],
-               decide: Callable[[_S], Iterable[_New]], stream: str | None = None, attempts: int = 30) -> Decided[_S]:
+               decide: Callable[[_S], Iterable[_New]], stream: str | None = None, attempts: int = 30,
+               incarnation: int = 0) -> Decided[_S]:
         """Like update, for the events that a query selects. New events that name no stream go to stream."""
-        return _run(_QueryFold(self._nodes, store, initial, evolve, decide, attempts).update(query, stream))
+        return _run(_QueryFold(self._nodes, store, initial, evolve, decide, attempts, incarnation).update(query, stream))
 
     def consume(self, store: str, subscription: str, handler: Callable[[_E], object], *, limit: int = 10,
                 stop: Stop | None = None, create: SubscriptionConfig | None = None, erasures: bool = False,
@@ -344,15 +347,15 @@ class _Async(_Client, Generic[_New, _E]):
 
     async def update(self, store: str, stream: str, *, initial: Callable[[], _S], evolve: Callable[[_S, _E], _S],
                      decide: Callable[[_S], Iterable[_New] | Awaitable[Iterable[_New]]],
-                     attempts: int = 30) -> Decided[_S]:
+                     attempts: int = 30, incarnation: int = 0) -> Decided[_S]:
         """As Quorate.update."""
-        return await _StreamFold(self._nodes, store, initial, evolve, decide, attempts).update(stream)
+        return await _StreamFold(self._nodes, store, initial, evolve, decide, attempts, incarnation).update(stream)
 
     async def decide(self, store: str, *, query: Query, initial: Callable[[], _S], evolve: Callable[[_S, _E], _S],
                      decide: Callable[[_S], Iterable[_New] | Awaitable[Iterable[_New]]], stream: str | None = None,
-                     attempts: int = 30) -> Decided[_S]:
+                     attempts: int = 30, incarnation: int = 0) -> Decided[_S]:
         """As Quorate.decide."""
-        return await _QueryFold(self._nodes, store, initial, evolve, decide, attempts).update(query, stream)
+        return await _QueryFold(self._nodes, store, initial, evolve, decide, attempts, incarnation).update(query, stream)
 
     async def consume(self, store: str, subscription: str, handler: Callable[[_E], object], *, limit: int = 10,
                       create: SubscriptionConfig | None = None, erasures: bool = False, concurrency: int = 8,
@@ -575,10 +578,11 @@ class _Fold(abc.ABC, Generic[_S]):
     state: _S
 
     def __init__(self, nodes: _Nodes, store: str, initial: Callable[[], _S], evolve: Callable[[_S, Any], _S],
-                 decide: Callable[[_S], object], attempts: int) -> None:
+                 decide: Callable[[_S], object], attempts: int, required: int) -> None:
         if not all(map(callable, (initial, evolve, decide))):
             raise TypeError("initial, evolve and decide must be functions")
         self.nodes, self.store, self.attempts = nodes, store, _positive("attempts", attempts)
+        self.required = required  # an incarnation, or 0
         self._initial, self._evolve, self._decide = initial, evolve, decide
         self.version, self.position, self.incarnation, self.erasures = NO_STREAM, 0, 0, -1
 
@@ -591,6 +595,7 @@ class _Fold(abc.ABC, Generic[_S]):
         self.version, self.position, self.incarnation, self.erasures = NO_STREAM, 0, 0, -1
 
     async def evolve(self, event: Json) -> None:
+        event["incarnation"] = self.incarnation
         self.state = await self.nodes.io.result(self._evolve(self.state, event))
 
     async def page(self, fields: Json) -> Json:
@@ -618,7 +623,8 @@ class _Fold(abc.ABC, Generic[_S]):
             try:
                 return events, await append(events) if events else None
             except QuorateError as error:
-                if error.name not in (conflict, "position_unknown") or attempt == self.attempts:
+                again = error.name == conflict or (error.name == "position_unknown" and not self.required)
+                if not again or attempt == self.attempts:
                     raise
             attempt += 1
             await self.nodes.io.sleep(_jitter.random() * 2 ** min(attempt, 9) / 1000, None)
@@ -629,7 +635,7 @@ class _StreamFold(_Fold[_S]):
         stream = _name("stream", stream)
         self.route, route = _route(self.store, "read.stream", stream), _route(self.store, "write.append", stream)
         events, reply = await self.decide("wrong_expected_version", lambda events: _write(
-            self.nodes, route, events, {"expected_version": self.version}, self.incarnation))
+            self.nodes, route, events, {"expected_version": self.version}, self.required or self.incarnation))
         try:
             if reply:
                 await self.advance(stream, events, reply)
@@ -682,7 +688,7 @@ class _QueryFold(_Fold[_S]):
             for event in events:
                 event["stream"] = _name("stream", event.get("stream", stream))
             conditions = [{"query": query, "after": self.position}]
-            return await _write(self.nodes, _route(self.store, "write.append"), events, {"conditions": conditions}, self.incarnation)
+            return await _write(self.nodes, _route(self.store, "write.append"), events, {"conditions": conditions}, self.required or self.incarnation)
 
         events, reply = await self.decide("condition_failed", append)
         position = max(self.position, reply["position"] if reply else 0)
@@ -724,7 +730,7 @@ class _Delivery(NamedTuple):
     receipt: str
     sender: Json  # the subscription's id and the store's incarnation
     stale: float  # from then on it is given back, lest its handler run after its deadline
-    deadline: float
+    awaited: bool  # the store waits for its acknowledgement
 
 
 class _Unhandled(TypeError):
@@ -812,7 +818,9 @@ class _Consumer:
 
     async def fetch(self) -> Json:
         busy = self.lanes.busy()
-        request: Json = {"limit": self.limit, "wait_ms": 0 if busy else 10_000}
+        # Each event may be of another store, and none must wait for a lane.
+        limit = min(self.limit, self.concurrency - len(busy)) if self.pattern else self.limit
+        request: Json = {"limit": limit, "wait_ms": 0 if busy else 10_000}
         if self.any_node:
             request.update({"stores": self.stores, "erasures": self.erasures, "config": self.unchanged or self.create,
                             "except": busy, "only_existing": bool(self.unchanged), "keep_existing": bool(self.unchanged)})
@@ -821,13 +829,13 @@ class _Consumer:
     async def handle_batch(self, batch: Json) -> None:
         by_store: dict[str, list[_Delivery]] = {}
         sender, fetched = {key: batch[key] for key in ("id", "incarnation") if key in batch}, time.monotonic()
-        for fields in batch.get("events") or ():
+        # Events that keep failing come last, lest they starve the others.
+        for fields in sorted(batch.get("events") or (), key=lambda e: e["attempt"] * ("ack_wait_ms" in {**batch, **e})):
             event: Json = {"store": self.stores, "incarnation": batch.get("incarnation"), **fields}
             receipt, wait_ms = event.pop("receipt", ""), event.pop("ack_wait_ms", batch.get("ack_wait_ms"))
             stale = fetched + wait_ms / 2000 if wait_ms and by_store else math.inf
-            deadline = fetched + wait_ms / 1000 if wait_ms else math.inf
             by_store.setdefault(event["store"], []).append(
-                _Delivery(event, event["store"], event["position"], event["attempt"], receipt, sender, stale, deadline))
+                _Delivery(event, event["store"], event["position"], event["attempt"], receipt, sender, stale, bool(wait_ms)))
         problems = {stuck["store"]: stuck["error"] for stuck in batch.get("stuck_stores") or ()}
         if batch.get("unregistered"):
             problems[""] = batch["unregistered"]
@@ -836,13 +844,12 @@ class _Consumer:
             await self.report(_error_of_store(store, problems[store]))
         await self.lanes.start({store: functools.partial(self.lane, each) for store, each in by_store.items()})
 
-    async def lane(self, deliveries: list[_Delivery], turn: Callable[[], Awaitable[object]]) -> None:
+    async def lane(self, deliveries: list[_Delivery]) -> None:
         try:
-            await turn()
             taken = True
             while taken and deliveries and not self.stop.is_set() and time.monotonic() < deliveries[0].stale:
                 # An event that has failed before may hang the handler, and would use up the attempts of those that wait.
-                if deliveries[0].attempt > 1 and deliveries[1:] and deliveries[1].deadline < math.inf:
+                if deliveries[0].attempt > 1 and deliveries[1:] and deliveries[1].awaited:
                     waiting, deliveries = deliveries[1:], deliveries[:1]
                     await self.nodes.io.finish(self.settle(waiting, {"unseen": True}))
                 nack, error = await self.handle(deliveries[0])
@@ -907,14 +914,14 @@ class _Consumer:
             body.update(deliveries[0].sender, positions=[d.position for d in deliveries])
             if nack:
                 body["attempts"] = [d.attempt for d in deliveries]
-        unseen, problem, deadline = "unseen" in body, None, deliveries[0].deadline
+        unseen, problem = "unseen" in body, None
+        counts = deliveries[0].position and ("later_ms" in body or "park" in body if nack else deliveries[0].awaited)
         try:
             reply = await self.call("nack" if nack else "ack", body, "once" if unseen else "repeat",
                                     timeout=self.nodes.try_timeout if unseen else min(_SETTLE, self.nodes.timeout))
-            late = "later_ms" in body or "park" in body if deadline == math.inf else not unseen and time.monotonic() > deadline
             if reply.get("failed"):
                 problem = _error_of_store(reply["failed"][0]["store"], reply["failed"][0]["error"])
-            elif reply.get("done") == 0 and late:
+            elif reply.get("done") == 0 and counts:
                 problem = _failure(409, "too_late", f"store {deliveries[0].store} no longer waited for the handler")
         except QuorateError as error:
             if error.name in ("subscription_not_found", "store_not_found"):  # the next fetch says so
@@ -1104,6 +1111,8 @@ class _Nodes:
                     if response.status != 200 or "type" not in reply or reply.get("error"):
                         raise self.refusal(response, reply)
                     self.reached = True
+                    if unknown:  # an earlier try may have done it
+                        reply.pop("done", None)
                     return reply
                 except QuorateError as error:
                     unknown = unknown or (error.code == 504 and kind != "read")
@@ -1257,7 +1266,7 @@ class _Messages:
 # Input and output
 
 _MOST_IDLE = 64  # connections to a node
-_Lane = Callable[[Callable[[], Awaitable[object]]], Coroutine[Any, Any, None]]  # awaits its turn, and then works
+_Lane = Callable[[], Coroutine[Any, Any, None]]
 
 
 class _Response(Protocol):
@@ -1390,8 +1399,8 @@ class _BlockingIo:
         _call_in_thread(lambda: _run(self.result(function())), result)
 
     async def result(self, returned: object) -> Any:
-        if isinstance(returned, concurrent.futures.Future):
-            return returned.result()
+        while isinstance(returned, concurrent.futures.Future):
+            returned = returned.result()
         if inspect.isawaitable(returned):
             if inspect.iscoroutine(returned):
                 returned.close()
@@ -1457,10 +1466,6 @@ class _BlockingResponse:
             self.connection.close()
 
 
-async def _at_once() -> None:
-    pass
-
-
 class _OneLane:
     """Runs each lane in the consumer's own thread."""
 
@@ -1469,7 +1474,7 @@ class _OneLane:
 
     async def start(self, lanes: dict[str, _Lane]) -> None:
         for lane in lanes.values():
-            await lane(_at_once)
+            await lane()
 
     async def close(self) -> None:
         pass
@@ -1491,7 +1496,7 @@ class _ThreadLanes:
 
     def work(self) -> None:
         for lane, future in iter(self.waiting.get, None):
-            _resolve(future, lambda: _run(lane(_at_once)))
+            _resolve(future, lambda: _run(lane()))
 
     async def start(self, lanes: dict[str, _Lane]) -> None:
         with contextlib.suppress(RuntimeError):  # some versions start no thread once the main thread has ended
@@ -1518,7 +1523,7 @@ class _ThreadLanes:
 
 class _TaskLanes:
     def __init__(self, concurrency: int) -> None:
-        self.concurrency, self.turns = concurrency, asyncio.Semaphore(concurrency)
+        self.concurrency = concurrency
         self.running: dict[str, asyncio.Task[None]] = {}
 
     def busy(self) -> list[str]:
@@ -1527,13 +1532,9 @@ class _TaskLanes:
                 self.running.pop(store).result()
         return list(self.running)
 
-    async def run(self, lane: _Lane) -> None:
-        async with contextlib.AsyncExitStack() as stack:
-            await lane(lambda: stack.enter_async_context(self.turns))
-
     async def start(self, lanes: dict[str, _Lane]) -> None:
         for store, lane in lanes.items():
-            self.running[store] = asyncio.create_task(self.run(lane))
+            self.running[store] = asyncio.create_task(lane())
         if self.running:
             await asyncio.wait(self.running.values(), timeout=_POLL, return_when=asyncio.FIRST_COMPLETED)
         while len(self.busy()) >= self.concurrency:
@@ -1677,12 +1678,14 @@ class _AsyncIo:
         self.spawn(call())
 
     async def result(self, returned: object) -> Any:
-        if isinstance(returned, concurrent.futures.Future):
-            returned = asyncio.wrap_future(returned)
         awaited = None
         # An async function may have forgotten an await. Some objects give themselves when they are awaited.
-        while inspect.isawaitable(returned) and returned is not awaited:
-            awaited, returned = returned, await returned
+        while returned is not awaited:
+            awaited = returned
+            if isinstance(returned, concurrent.futures.Future):
+                returned = asyncio.wrap_future(returned)
+            if inspect.isawaitable(returned):
+                returned = await returned
         return returned
 
     async def finish(self, work: Coroutine[Any, Any, _T]) -> _T:

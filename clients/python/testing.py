@@ -9,6 +9,7 @@ import os
 import pathlib
 import random
 import re
+import shutil
 import subprocess
 import tempfile
 import time
@@ -37,8 +38,7 @@ class Node:
 def start_quorate(*, bin: str | os.PathLike[str] | None = None) -> Iterator[Node]:
     """Starts a node with ports and files of its own. The program is bin, QUORATE_BIN, or quorate in the PATH."""
     for _ in range(_TRIES):
-        with tempfile.TemporaryDirectory(prefix="quorate-") as name:
-            folder = pathlib.Path(name)
+        with _folder() as folder:
             with _process(bin or os.environ.get("QUORATE_BIN") or "quorate", folder) as process:
                 addresses = _addresses(process, folder)
                 if addresses:
@@ -52,6 +52,16 @@ def start_quorate(*, bin: str | os.PathLike[str] | None = None) -> Iterator[Node
 
 
 @contextlib.contextmanager
+def _folder() -> Iterator[pathlib.Path]:
+    folder, owner = pathlib.Path(tempfile.mkdtemp(prefix="quorate-")), os.getpid()
+    try:
+        yield folder
+    finally:
+        if os.getpid() == owner:  # and not a child that it has forked
+            shutil.rmtree(folder, ignore_errors=True)
+
+
+@contextlib.contextmanager
 def _process(program: str | os.PathLike[str], folder: pathlib.Path) -> Iterator[subprocess.Popen[bytes]]:
     # The node ends with its standard input, and so with this process, even if that is killed.
     command = [program, "dev", "--nodes=1", f"--data={folder}", "--log-level=warn", "--until-eof",
@@ -59,14 +69,17 @@ def _process(program: str | os.PathLike[str], folder: pathlib.Path) -> Iterator[
     env = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")}
     try:
         with open(folder / "log", "wb") as log:
-            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=log, env=env)
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, env=env)
     except OSError as error:
         raise RuntimeError(f"{error}; put quorate into the PATH, or set QUORATE_BIN") from error
-    with process:
-        try:
-            yield process
-        finally:
+    owner = os.getpid()
+    try:
+        yield process
+    finally:
+        if os.getpid() == owner:
             process.kill()
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.communicate(timeout=_PATIENCE)  # also waits for a node that a script has started
 
 
 def _addresses(process: subprocess.Popen[bytes], folder: pathlib.Path) -> re.Match[str] | None:

@@ -73,7 +73,7 @@ type obj = map[string]any
 //	request  client, subject, body
 //	read     client, store, selection, take (leave the loop after so many events)
 //	follow   client, store, selection
-//	update   client, store, stream, most, attempts, id, hold
+//	update   client, store, stream, most, attempts, id, incarnation, hold
 //	decide   the same, for the events that have the stream's name as a tag
 //	consume  client, store, subscription, create, erasures, failures, hold
 //	resend   client, target (the command that has failed)

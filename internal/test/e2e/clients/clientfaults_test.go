@@ -320,13 +320,14 @@ func clientFaults(t *testing.T, d *driver) {
 		mustEqual(t, "requests", m.each(func(r mockRequest) any { return strings.Split(r.verb, ".")[2] }),
 			"fetch,ack,ack,nack,fetch")
 	})
-	t.Run("an event that has failed before is handled alone", func(t *testing.T) {
-		batch := reply(200, `{"type":"t","ack_wait_ms":3600000,"events":[{"position":1,"attempt":2,"type":"Last"},`+
-			`{"position":2,"attempt":1,"type":"A"}]}`)
+	t.Run("events that have failed before come last, and one in a fetch", func(t *testing.T) {
+		batch := reply(200, `{"type":"t","ack_wait_ms":3600000,"events":[{"position":1,"attempt":3,"type":"A"},`+
+			`{"position":2,"attempt":2,"type":"Last"},{"position":3,"attempt":1,"type":"A"}]}`)
 		m := startMockNodes(t, batch, ok)
-		connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w"}).succeeds(t)
+		call := connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w"}).succeeds(t)
+		mustEqual(t, "events", call.positions(), []uint64{3, 2})
 		mustEqual(t, "requests", m.each(func(r mockRequest) any { return strings.Split(r.verb, ".")[2] }),
-			"fetch,nack,ack")
+			"fetch,ack,nack,ack")
 	})
 	t.Run("the notice of an erased store waits as long as its subscription", func(t *testing.T) {
 		m := startMockNodes(t, reply(200, `{"type":"t","config":{"ack_wait_ms":7}}`), refuse(403, "forbidden"))

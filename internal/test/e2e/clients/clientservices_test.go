@@ -151,6 +151,7 @@ func (s *service) conflicts() {
 		call.fails(t, 409, "position_unknown")
 		return
 	}
+	s.decide("update", "late", obj{"incarnation": 1}).fails(t, 409, "position_unknown")
 	mustEqual(t, "the states of a query in a recreated store", call.succeeds(t).positions(), []uint64{2, 0})
 	s.ok(s.store.Append(s.Context(), "erased", []api.NewEvent{{Type: "A", Tags: []string{"v"}}}, client.Any))
 	call = s.decide("decide", "v", obj{"hold": true}).reaches(t, 1)

@@ -84,7 +84,7 @@ public record Driver(Map<String, Object> command) {
           hold();
           return count >= this.<Long>get("most") ? List.of()
               : List.of(map("type", "Counted", "id", get("id"), "data", count, "tags", List.of(stream)));
-        }, get("attempts", 30L).intValue());
+        }, get("attempts", 30L).intValue(), get("incarnation", 0L));
         return get("op").equals("update") ? q.update(get("store"), stream, decision)
             : q.decide(get("store"), Map.of("items", List.of(Map.of("tags", List.of(stream)))), stream, decision);
       }

@@ -51,6 +51,7 @@ async function run(c, say) {
           return count >= c.most ? [] : [{ type: "Counted", id: c.id, data: count, tags: [c.stream] }];
         },
         attempts: c.attempts,
+        incarnation: c.incarnation,
       };
       return c.op === "update" ? q.update(c.store, c.stream, decision)
         : q.decide(c.store, { ...decision, stream: c.stream, query: { items: [{ tags: [c.stream] }] } });

@@ -83,7 +83,8 @@ class Command:
     def begin(self):
         """Returns a result, something to await, or events."""
         c, q, op, stop = self.c, self.q, self.c["op"], {} if ASYNC else {"stop": self.stop}
-        decision = dict(initial=int, evolve=lambda count, _: count + 1, decide=self.decide, attempts=c.get("attempts", 30))
+        decision = dict(initial=int, evolve=lambda count, _: count + 1, decide=self.decide, attempts=c.get("attempts", 30),
+                        incarnation=c.get("incarnation", 0))
         if op == "new":
             times = {k: c[k] / 1000 for k in ("timeout", "try_timeout", "silence") if k in c}
             clients[c["call"]] = (AsyncQuorate if ASYNC else Quorate)(

@@ -67,7 +67,7 @@ await traced.consume(other, "w", async (e) => {
   if (e.due) return stop.abort();
   if (e.position > 1) return structuredClone(required.later(0));
   await traced.append(other, "s", events, ANY, { incarnation: e.incarnation });
-  return JSON.parse(stringify(later(0))); // data is no verdict
+  throws(() => JSON.stringify(later(0)), TypeError);
 }, { create: {}, signal: stop.signal });
 deepEqual(spans.map((s) => `${s.name} ${s.traceId.at(-1)} ${s.links}`),
   ["append 1 0", "process 1 1", "append 1 0", "process 1 1", "process 5 1"]);
