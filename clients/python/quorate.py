@@ -516,7 +516,7 @@ async def _append(nodes: _Nodes, store: str, stream: str, events: object, expect
     if not isinstance(expected, int) or isinstance(expected, bool):
         raise _bad_request(f"the expected version is {expected!r}; give an integer, or ANY")
     route = _route(store, "write.append", _name("stream", stream))
-    fields: Json = {"expected_version": expected}
+    fields: Json = {} if expected == ANY else {"expected_version": expected}
     if conditions != ():
         fields["conditions"] = _objects("conditions", conditions)
     return await _write(nodes, route, _with_ids(events), fields, incarnation)
@@ -531,11 +531,13 @@ async def _resend(nodes: _Nodes, error: QuorateError) -> Appended:
 async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json | bytes, incarnation: int,
                  unknown: bool = False) -> Appended:
     body = fields if isinstance(fields, bytes) else _encode({"events": events, **fields})
+    headers = {"Store-Incarnation": str(incarnation)} if incarnation else None
     try:
-        with nodes.trace(Operation("append", route.store, len(events))) if nodes.trace else _NO_SPAN as headers:
-            if incarnation:
-                headers = {**(headers or {}), "Store-Incarnation": str(incarnation)}
-            reply = await nodes.call(route, body, "repeat", headers=headers, unknown=unknown)
+        if nodes.trace:
+            with nodes.trace(Operation("append", route.store, len(events))) as trace:
+                reply = await nodes.call(route, body, "repeat", None, {**(trace or {}), **(headers or {})}, None, unknown)
+        else:
+            reply = await nodes.call(route, body, "repeat", None, headers, None, unknown)
     except QuorateError as error:
         error.events, error._sent = events, (route, events, body, incarnation)
         raise
@@ -1153,7 +1155,9 @@ class _Nodes:
     async def post(self, tries: _Tries, body: bytes, more: Mapping[str, str] | None, seconds: float) -> _Response:
         tries.asked, tries.node = None, self.node
         token = await self.ask_token(tries) if callable(self.token) else self.token
-        text = str.strip(token if isinstance(token, str) else token.decode("latin-1") if isinstance(token, bytes) else str(token or ""))
+        if not isinstance(token, str):
+            token = token.decode("latin-1") if isinstance(token, bytes) else str(token or "")
+        text = str.strip(token)  # a subclass may format itself otherwise
         if not (text.isascii() and text.isprintable()):  # the error of http.client would quote it
             self.forget(tries.asked)
             tries.asked = None
@@ -1557,9 +1561,10 @@ _Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 def _is_flushed(connection: _Connection) -> bool:
-    with contextlib.suppress(AttributeError):  # see _abort
+    try:
         return not connection[1].transport.get_write_buffer_size()
-    return False
+    except AttributeError:  # see _abort
+        return False
 
 
 def _abort(connection: _Connection) -> None:
@@ -1616,9 +1621,9 @@ class _AsyncIo:
         while idle and (idle[-1][0].at_eof() or idle[-1][1].is_closing()):
             _abort(idle.pop())
         connection = idle.pop() if idle else await self.connect(url, min(seconds, self.try_timeout))
-        lines = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
+        lines = "\r\n".join(map(": ".join, headers.items()))
         host = url.netloc if url.netloc.isascii() else url.netloc.encode("idna").decode()
-        connection[1].write(f"POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {len(body)}\r\n{lines}\r\n".encode() + body)
+        connection[1].write(f"POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {len(body)}\r\n{lines}\r\n\r\n".encode() + body)
         response = _AsyncResponse(connection, pool, seconds)
         try:
             await response.begin()
@@ -1730,7 +1735,7 @@ class _AsyncResponse:
             while self.status < 200:
                 self.head = (await self.connection[0].readuntil(b"\r\n\r\n")).lower().decode("latin-1")
                 self.status = int(self.head[9:12])
-            self.chunked = "chunked" in self.header("transfer-encoding")
+            self.chunked = "chunked" in self.head and "chunked" in self.header("transfer-encoding")
             if not self.chunked and self.status not in (204, 304):
                 length = self.header("content-length")
                 self.left = int(length) if length else math.inf
@@ -1766,7 +1771,7 @@ class _AsyncResponse:
 
     def close(self) -> None:
         self.rest()
-        reusable = self.complete and self.head.startswith("http/1.1") and "close" not in self.header("connection")
+        reusable = self.complete and self.head.startswith("http/1.1") and not ("close" in self.head and "close" in self.header("connection"))
         # A node may have answered before it has read the whole request.
         if reusable and len(self.pool.idle) < _MOST_IDLE and _is_flushed(self.connection):
             self.pool.idle.append(self.connection)
