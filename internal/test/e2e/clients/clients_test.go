@@ -79,6 +79,15 @@ func TestClientsLetStoresSleep(t *testing.T) {
 		for _, store := range stores {
 			consumer.gets(t, "the event of "+store, func(e driverEvent) bool { return e.Store == store })
 		}
+		testcluster.Eventually(t, consumer.d.name+" has acknowledged them", func() error {
+			followers, err := s.Cl.Followers(t.Context())
+			if err == nil && !slices.ContainsFunc(followers, func(f api.FollowerProgress) bool {
+				return f.Name == consumer.d.name && f.Lag == 0
+			}) {
+				err = fmt.Errorf("%+v", followers)
+			}
+			return err
+		})
 		consumer.stop(t)
 	}
 	s.SleepThrough("consumers start, and wait for a deadline", func() {
