@@ -34,8 +34,6 @@ func (s *source) clientPackages(ctx context.Context, work string) []artifact {
 	}
 }
 
-var linkToPage = regexp.MustCompile(`\]\((\.[^)]*)\)`)
-
 // clientFiles reads the files of a client by their names, with the licence. The links of its README lead to the
 // repository, since a package has no other pages.
 func (s *source) clientFiles(language string, names ...string) (map[string][]byte, error) {
@@ -47,7 +45,7 @@ func (s *source) clientFiles(language string, names ...string) (map[string][]byt
 		}
 		files[path.Base(name)] = content
 	}
-	files["README.md"] = linkToPage.ReplaceAllFunc(files["README.md"], func(link []byte) []byte {
+	files["README.md"] = relativeLink.ReplaceAllFunc(files["README.md"], func(link []byte) []byte {
 		return []byte("](" + s.url(path.Join(dir, string(link[2:len(link)-1]))) + ")")
 	})
 	return files, nil

@@ -690,7 +690,8 @@ class _QueryFold(_Fold[_S]):
             for event in events:
                 event["stream"] = _name("stream", event.get("stream", stream))
             conditions = [{"query": query, "after": self.position}]
-            return await _write(self.nodes, _route(self.store, "write.append"), events, {"conditions": conditions}, self.required or self.incarnation)
+            route = _route(self.store, "write.append")
+            return await _write(self.nodes, route, events, {"conditions": conditions}, self.required or self.incarnation)
 
         events, reply = await self.decide("condition_failed", append)
         position = max(self.position, reply["position"] if reply else 0)
@@ -1043,12 +1044,17 @@ class _Url(NamedTuple):
     path: str
 
 
+def _running_future() -> concurrent.futures.Future[object]:
+    future = concurrent.futures.Future[object]()
+    future.set_running_or_notify_cancel()  # so that no waiting task can cancel it
+    return future
+
+
 class _Asked:
     """One call of the token function, which serves all requests of a process that need its result."""
 
     def __init__(self, until: float) -> None:
-        self.until, self.result = until, concurrent.futures.Future[object]()
-        self.result.set_running_or_notify_cancel()  # so that no waiting task can cancel it
+        self.until, self.result = until, _running_future()
 
 
 class _Tries:
@@ -1484,6 +1490,14 @@ class _OneLane:
         pass
 
 
+def _still_running(lanes: dict[str, concurrent.futures.Future[None]] | dict[str, asyncio.Task[None]]) -> list[str]:
+    """Removes the lanes that have ended, and raises the error of one that has failed."""
+    for store in list(lanes):
+        if lanes[store].done():
+            lanes.pop(store).result()
+    return list(lanes)
+
+
 class _ThreadLanes:
     """Has threads of its own, since a ThreadPoolExecutor takes no work once the main thread has ended."""
 
@@ -1493,10 +1507,7 @@ class _ThreadLanes:
         self.running: dict[str, concurrent.futures.Future[None]] = {}
 
     def busy(self) -> list[str]:
-        for store, future in list(self.running.items()):
-            if future.done():
-                self.running.pop(store).result()
-        return list(self.running)
+        return _still_running(self.running)
 
     def work(self) -> None:
         for lane, future in iter(self.waiting.get, None):
@@ -1531,10 +1542,7 @@ class _TaskLanes:
         self.running: dict[str, asyncio.Task[None]] = {}
 
     def busy(self) -> list[str]:
-        for store, task in list(self.running.items()):
-            if task.done():
-                self.running.pop(store).result()
-        return list(self.running)
+        return _still_running(self.running)
 
     async def start(self, lanes: dict[str, _Lane]) -> None:
         for store, lane in lanes.items():
@@ -1673,7 +1681,7 @@ class _AsyncIo:
                 if inspect.iscoroutinefunction(function):
                     returned: object = function()
                 else:
-                    begun = _Asked(0).result
+                    begun = _running_future()
                     _call_in_thread(function, begun)
                     returned = await asyncio.wrap_future(begun)
                 result.set_result(await self.result(returned))
