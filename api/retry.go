@@ -29,8 +29,12 @@ func safeIf(safe bool) Retry {
 func (AppendRequest) Retry() Retry { return RetrySafe }
 
 // Retry depends on whether the request can match a stream that an append has recreated. ExpectAny and
-// ExpectExists can, and an exact version cannot. A stream is never recreated after a hard delete.
+// ExpectExists can, and an exact version cannot. A stream is never recreated after a hard delete, and a
+// request id identifies the first try.
 func (r DeleteStreamRequest) Retry() Retry {
+	if r.RequestID != "" {
+		return RetrySafe
+	}
 	if !r.Hard && r.ExpectedVersion != nil && *r.ExpectedVersion >= 0 {
 		return RetryGuarded
 	}
@@ -40,9 +44,9 @@ func (r DeleteStreamRequest) Retry() Retry {
 // Retry is safe: Before is a fixed version.
 func (TruncateStreamRequest) Retry() Retry { return RetrySafe }
 
-// Retry is never allowed: it could bring back a limit that was lifted, which removes events.
+// Retry needs a request id, or it could bring back a limit that was lifted, which removes events.
 // ExpectedVersion does not help, because metadata does not change the stream's version.
-func (StreamMetadataRequest) Retry() Retry { return RetryNever }
+func (r StreamMetadataRequest) Retry() Retry { return safeIf(r.RequestID != "") }
 
 // Retry is safe: an erased stream cannot be written again.
 func (EraseRequest) Retry() Retry { return RetrySafe }

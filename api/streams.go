@@ -11,6 +11,8 @@ type DeleteStreamRequest struct {
 	// ExpectedVersion is the stream's exact last version, -2 (any, the default) or -4 (must exist).
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 	Hard            bool   `json:"hard,omitempty"` // delete forever: the stream can never be written again
+	// RequestID makes a retry safe: the same request with the same id changes nothing.
+	RequestID string `json:"request_id,omitempty"`
 }
 
 // TruncateStreamRequest deletes the oldest events of a stream.
@@ -29,6 +31,8 @@ type StreamMetadataRequest struct {
 	// ExpectedVersion is the stream's exact last version, -1 (must not exist), -2 (any, the default) or -4 (must
 	// exist).
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
+	// RequestID makes a retry safe: the same request with the same id changes nothing.
+	RequestID string `json:"request_id,omitempty"`
 }
 
 // StreamState is the state of a stream apart from its events.

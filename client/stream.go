@@ -7,8 +7,8 @@ import (
 )
 
 // DeleteStream deletes the stream. Its events cannot be read any more, and the next append recreates it at
-// the next version. With Hard, it can never be written again. Set ExpectedVersion to the version that you
-// have read, so that the request can be retried. Without it, a retry might delete events that another client
+// the next version. With Hard, it can never be written again. Set RequestID, or ExpectedVersion to the version that
+// you have read, so that the request can be retried. With neither, a retry might delete events that another client
 // has appended meanwhile, so the error after a timeout is ErrOutcomeUnknown. The error is also
 // ErrOutcomeUnknown if a retry after a timeout is refused, because another client may have recreated the
 // stream after the first try deleted it. StreamState reports the current state.
@@ -27,9 +27,9 @@ func (s *Store) TruncateStream(
 }
 
 // SetStreamMetadata replaces the stream's metadata: the maximum age and number of its events, and a custom
-// JSON object. It is not retried after a timeout, and the error is then ErrOutcomeUnknown. A retry might
-// overwrite what another client has set since, even with an ExpectedVersion, because metadata does not change
-// the version.
+// JSON object. Without a RequestID it is not retried after a timeout, and the error is then ErrOutcomeUnknown. A
+// retry might overwrite what another client has set since, even with an ExpectedVersion, because metadata does not
+// change the version.
 func (s *Store) SetStreamMetadata(
 	ctx context.Context, stream string, r api.StreamMetadataRequest,
 ) (*api.StreamStateResponse, error) {

@@ -59,15 +59,35 @@ func changeWrite[Q api.WriteRequest](
 // changeFunc begins a change at the leader. name is what the subject has after the verb.
 type changeFunc[Q api.WriteRequest] = func(s *stores.Store, name string, q Q, done replica.Done) *api.Error
 
-// streamWrite returns a verb that changes a stream. expected returns the request's expected version, if it has one.
-func streamWrite[Q api.WriteRequest](do changeFunc[Q], expected func(*Q) **int64) verb {
+// guards points to the fields of a request that headers can set. requestID is nil if the request has no such field.
+type guards struct {
+	expected  **int64
+	requestID *string
+}
+
+// streamWrite returns a verb that changes a stream. guardsOf is nil if the request has none.
+func streamWrite[Q api.WriteRequest](do changeFunc[Q], guardsOf func(*Q) guards) verb {
 	return changeWrite((*request).checkName, do, func(r *request, w *write, q *Q) *api.Error {
-		if expected == nil {
+		if guardsOf == nil {
 			return nil
 		}
-		raw, err := expecting(r, r.msg.Data, q, expected(q))
+		g := guardsOf(q)
+		raw, err := expecting(r, r.msg.Data, q, g.expected)
 		w.Payload = func() ([]byte, error) { return raw, nil }
-		return err
+		if err != nil || g.requestID == nil {
+			return err
+		}
+		// Compat 0.4.0: it ignores the header, and its leaders refuse the field.
+		unavailable := r.at.backend.Load().Directory.CheckUpgraded("a request_id for a stream")
+		if *g.requestID != "" {
+			return unavailable
+		}
+		if key := form.IdempotencyKey(r.msg); key != "" && unavailable == nil {
+			*g.requestID = key
+			keyed := *q
+			w.Payload = func() ([]byte, error) { return api.Marshal(keyed) }
+		}
+		return nil
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/stores"
 	"github.com/quorate/quorate/stores/replica"
 )
@@ -126,7 +127,7 @@ func (w *configWrite) decodeTxn(r *request) *api.Error {
 			return err
 		}
 	}
-	w.txn.RequestID = r.asker.RequestKey(cmp.Or(key, nuid.Next()))
+	w.txn.RequestID = r.asker.RequestKey(cmp.Or(key, form.ConfigRequestID(r.msg, w.txn.Changes...), nuid.Next()))
 	if w.txn.RequestID == key {
 		return nil
 	}

@@ -82,17 +82,17 @@ func init() {
 		{store, w, "appends"}:         appendWrite(severalAppends),
 		{store, w, "snapshot"}:        streamWrite((*open).PutSnapshot, nil),
 		{store, w, "snapshot_delete"}: streamWrite((*open).DeleteSnapshots, nil),
-		{store, w, "delete"}: streamWrite((*open).DeleteStream, func(q *api.DeleteStreamRequest) **int64 {
-			return &q.ExpectedVersion
+		{store, w, "delete"}: streamWrite((*open).DeleteStream, func(q *api.DeleteStreamRequest) guards {
+			return guards{&q.ExpectedVersion, &q.RequestID}
 		}),
-		{store, w, "erase"}: streamWrite((*open).EraseStream, func(q *api.EraseRequest) **int64 {
-			return &q.ExpectedVersion
+		{store, w, "erase"}: streamWrite((*open).EraseStream, func(q *api.EraseRequest) guards {
+			return guards{expected: &q.ExpectedVersion}
 		}),
-		{store, w, "truncate"}: streamWrite((*open).TruncateStream, func(q *api.TruncateStreamRequest) **int64 {
-			return &q.ExpectedVersion
+		{store, w, "truncate"}: streamWrite((*open).TruncateStream, func(q *api.TruncateStreamRequest) guards {
+			return guards{expected: &q.ExpectedVersion}
 		}),
 		{store, w, "metadata"}: streamWrite((*open).PutStreamMetadata,
-			func(q *api.StreamMetadataRequest) **int64 { return &q.ExpectedVersion }),
+			func(q *api.StreamMetadataRequest) guards { return guards{&q.ExpectedVersion, &q.RequestID} }),
 		{store, w, "restore"}:    changeWrite((*request).checkNoName, restore, nil),
 		{store, w, "erased_ack"}: changeWrite(nil, (*open).AckErased, nil),
 		{store, w, "view"}:       changeWrite(nil, (*open).ReportView, nil),

@@ -71,6 +71,10 @@ func requestOf(a *replica.Append) api.AppendRequest {
 	return r
 }
 
+// MustExist is the header with which the HTTP API adds a condition to an append: its stream exists. An expected
+// version alone also holds for a stream that was deleted at that version.
+const MustExist = "quorate-must-exist"
+
 // readAppend decodes an append in any of its forms: our JSON, a CloudEvent in binary mode
 // (attributes in ce-* headers, any body), or CloudEvents in structured or batched mode. See
 // CloudEvents 1.0.2 with its JSON format, and the NATS binding 1.0.3, the first one with a binary
@@ -141,6 +145,9 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		if err := fill(a, &r); err != nil {
 			return nil, 0, err
 		}
+	}
+	if h[MustExist] != "" && stream != "" {
+		a.Conditions = append(a.Conditions, api.Condition{Stream: stream, Version: new(int64(api.ExpectExists))})
 	}
 	if isCloudEvent {
 		if added, err = addTags(a.Events, h, len(m.Data)); err != nil {

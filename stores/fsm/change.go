@@ -24,6 +24,8 @@ const (
 
 	// KindConfined is KindOrigin for an append with Append.Confined, which 0.4.0 does not know.
 	KindConfined = 9
+
+	kindOnce = 10 // once.go
 )
 
 // Change is a command that is not an append: it changes a store's data other than events. Like an append,
@@ -45,6 +47,8 @@ func decodeChange(kind byte, r *reader) (Change, error) {
 		return decodeSnapshotChange(r), nil
 	case kindStream:
 		return decodeStreamChange(r), nil
+	case kindOnce:
+		return decodeOnce(r), nil
 	case kindRestore:
 		return decodeRestoreChange(r), nil
 	case kindSubscription:

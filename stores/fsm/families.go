@@ -87,6 +87,10 @@ var families = []family{
 		omitted: always[string],
 	},
 	{
+		prefix:  keyOnce, // a change that had a request id
+		omitted: always[string],
+	},
+	{
 		prefix:  keyRestore, // the progress and the notes of a restore
 		omitted: always[string],
 		admit:   (*applier).admitNone,

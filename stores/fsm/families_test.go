@@ -49,13 +49,16 @@ func TestEveryPrefixHasAFamily(t *testing.T) {
 }
 
 // TestEveryFamilyIsRestored: a store that uses every feature has keys of all families and no others.
-// A restore of its backup brings them back, except for how far subscriptions have followed erasures.
+// A restore of its backup brings them back, except for request ids and how far subscriptions have followed erasures.
 func TestEveryFamilyIsRestored(t *testing.T) {
 	f := openNew(t)
 	restoreInto(t, f, backUp(t, filledWithAll(t), "first", 500))
 	carry(t, f, &SubscriptionProgress{
 		Name: "mail", ID: 1, Time: testTime, Postponed: []Postponed{{Attempt{5, 1}, testTime}},
 	}, eraseOf("s2"), &ErasedAck{Name: "mail", UpTo: 1})
+	once := &StreamChange{Op: StreamMetadata, Stream: "once", Expected: api.ExpectAny, MaxCount: 1}
+	once.Identify("r1")
+	carry(t, f, once)
 	want, used := keysOf(t, f), map[*family]bool{}
 	for key := range want {
 		used[familyOf(key)] = true
@@ -73,6 +76,7 @@ func TestEveryFamilyIsRestored(t *testing.T) {
 	restoreInto(t, restored, backUp(t, f, "second", 500))
 	got := keysOf(t, restored)
 	delete(want, followedKey("mail"))
+	delete(want, "o"+string(once.digest))
 	want["z"] = got["z"] // this key records the restore itself, so it differs
 	if !maps.Equal(got, want) {
 		t.Errorf("the restored store has the keys\n%q, want\n%q", got, want)

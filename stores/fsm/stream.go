@@ -46,6 +46,8 @@ type StreamChange struct {
 	Before           uint64
 	MaxAge, MaxCount uint64
 	Custom           []byte // a JSON object, or nil
+
+	digest []byte // see Identify
 }
 
 // StreamResult is the result of a StreamChange.
@@ -55,7 +57,12 @@ type StreamResult struct {
 }
 
 // Kind implements Change.
-func (c *StreamChange) Kind() int { return kindStream }
+func (c *StreamChange) Kind() int {
+	if c.digest != nil {
+		return kindOnce
+	}
+	return kindStream
+}
 
 func (c *StreamChange) encode(b []byte) []byte {
 	b = append(b, c.Op)
@@ -65,7 +72,11 @@ func (c *StreamChange) encode(b []byte) []byte {
 	b = binary.AppendUvarint(b, c.Before)
 	b = binary.AppendUvarint(b, c.MaxAge)
 	b = binary.AppendUvarint(b, c.MaxCount)
-	return appendBytes(b, c.Custom)
+	b = appendBytes(b, c.Custom)
+	if c.digest != nil {
+		b = appendBytes(b, c.digest)
+	}
+	return b
 }
 
 func decodeStreamChange(r *reader) *StreamChange {
@@ -304,12 +315,20 @@ func (c *StreamChange) check() *api.Error {
 	return (&api.DeleteStreamRequest{ExpectedVersion: &c.Expected}).Check()
 }
 
-// apply implements Change. A change that is already in effect succeeds whatever version is expected, so a
-// retry is safe, as it is for appends.
+// apply implements Change.
 func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
-	if c.Op == StreamErase {
+	switch {
+	case c.Op == StreamErase:
 		return c.erase(a)
+	case c.digest != nil:
+		return c.applyOnce(a)
 	}
+	return c.applyChange(a)
+}
+
+// applyChange lets a change that is already in effect succeed whatever version is expected, so a retry is safe, as
+// it is for appends.
+func (c *StreamChange) applyChange(a *applier) (any, *api.Error, error) {
 	if err := c.check(); err != nil {
 		return nil, err, nil
 	}

@@ -19,7 +19,7 @@ func (s *writer) DeleteStream(stream string, r api.DeleteStreamRequest, done Don
 	if r.Hard {
 		c.Op = fsm.StreamTombstone
 	}
-	return s.changeStream(c, done)
+	return s.changeStream(c, r.RequestID, done)
 }
 
 // TruncateStream deletes the oldest events of a stream.
@@ -29,7 +29,7 @@ func (s *writer) TruncateStream(stream string, r api.TruncateStreamRequest, done
 	}
 	return s.changeStream(&fsm.StreamChange{
 		Op: fsm.StreamTruncate, Stream: stream, Expected: orAny(r.ExpectedVersion), Before: r.Before,
-	}, done)
+	}, "", done)
 }
 
 // PutStreamMetadata replaces the metadata of a stream.
@@ -50,7 +50,7 @@ func (s *writer) PutStreamMetadata(stream string, r api.StreamMetadataRequest, d
 			return s.Refuse(leadership, err, done)
 		}
 	}
-	return s.changeStream(c, done)
+	return s.changeStream(c, r.RequestID, done)
 }
 
 // admitMetadata refuses metadata when the store is full, unless the stream already has it.
@@ -69,8 +69,9 @@ func (s *writer) admitMetadata(c *fsm.StreamChange) *api.Error {
 	return nil
 }
 
-func (s *writer) changeStream(c *fsm.StreamChange, done Done) *api.Error {
+func (s *writer) changeStream(c *fsm.StreamChange, requestID string, done Done) *api.Error {
 	c.Time = s.Stamp()
+	c.Identify(requestID)
 	return s.Change(c, func(value any) any {
 		v := value.(fsm.StreamResult)
 		s.cfg.OnGone()

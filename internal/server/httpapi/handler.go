@@ -159,7 +159,7 @@ func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte)
 	status := http.StatusOK
 	if code, failed := strconv.Atoi(reply.Header.Get(api.HeaderErrorCode)); failed == nil {
 		refusal := form.ErrorOf(reply.Data)
-		if err := failedPrecondition(r.Header, refusal); err != nil {
+		if err := failedPrecondition(r.Header, x.asked.Name, refusal); err != nil {
 			return err
 		}
 		status = code

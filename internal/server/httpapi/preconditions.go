@@ -50,6 +50,9 @@ func preconditionsOf(h http.Header, asked api.Subject) (out nats.Header, _ *api.
 					`for the version n, If-Match: * (must exist) or If-None-Match: * (must not exist)`, name, values)
 			}
 			key, values = expectedVersion, []string{strconv.FormatInt(version, 10)}
+			if version >= 0 && asked.Verb == "append" {
+				out = with(out, form.MustExist, "true")
+			}
 		case form.NamesVersion(key):
 			key = expectedVersion
 		case key == api.HeaderIncarnation && asked.Class != api.ClassWrite:
@@ -69,12 +72,18 @@ func preconditionsOf(h http.Header, asked api.Subject) (out nats.Header, _ *api.
 			return nil, api.ErrBadRequest.With("%s.%s has no version to compare; nothing was written; "+
 				"leave the header %s out", asked.Class, asked.Verb, name)
 		}
-		if out == nil {
-			out = nats.Header{}
-		}
-		out[key] = append(out[key], values...)
+		out = with(out, key, values...)
 	}
 	return out, nil
+}
+
+// with adds values to the headers, which may be nil.
+func with(h nats.Header, key string, values ...string) nats.Header {
+	if h == nil {
+		h = nats.Header{}
+	}
+	h[key] = append(h[key], values...)
+	return h
 }
 
 // versionOf returns the expected version that If-Match or If-None-Match stands for. An entity tag is a version.
@@ -91,13 +100,16 @@ func versionOf(header, value string) (version int64, ok bool) {
 
 // failedPrecondition returns the error with the status that HTTP demands if If-Match or If-None-Match is false.
 // Otherwise it returns nil.
-func failedPrecondition(h http.Header, err *api.Error) *api.Error {
+func failedPrecondition(h http.Header, stream string, err *api.Error) *api.Error {
 	if err == nil || h["If-Match"] == nil && h["If-None-Match"] == nil {
 		return nil
 	}
 	failed := api.ErrPrecondition.With("%s", err.Description)
 	failed.ActualVersion, failed.Failed = err.ActualVersion, err.Failed
-	if i := slices.IndexFunc(err.Failed, func(c api.FailedCondition) bool { return c.Index < 0 }); i >= 0 {
+	ofHeader := func(c api.FailedCondition) bool { // the expected version, or form.MustExist
+		return c.Index < 0 || c.Stream == stream && c.ExpectedVersion != nil && *c.ExpectedVersion == api.ExpectExists
+	}
+	if i := slices.IndexFunc(err.Failed, ofHeader); i >= 0 {
 		failed.ActualVersion = err.Failed[i].ActualVersion
 	} else if !errors.Is(err, api.ErrWrongVersion) {
 		return nil

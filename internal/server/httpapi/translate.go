@@ -78,9 +78,6 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 			return nil, api.ErrBadRequest.With("header %s has several values; nothing was written; send one", name)
 		}
 		attributes = attributes || attribute
-		if out == nil {
-			out = nats.Header{}
-		}
 		for _, value := range values {
 			to := key
 			if attribute && !prefersReply(h) { // Knative does not encode them
@@ -101,9 +98,9 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 					"nothing was written", name)
 			}
 			if attribute && strings.Trim(value, " \t") != value {
-				out[form.Padded+to] = []string{url.PathEscape(value)}
+				out = with(out, form.Padded+to, url.PathEscape(value))
 			}
-			out[to] = append(out[to], value)
+			out = with(out, to, value)
 		}
 	}
 	if ids := out["nats-msg-id"]; len(slices.Compact(ids)) > 1 {
@@ -115,10 +112,7 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 	switch lower := strings.ToLower(contentType); {
 	case lower == "application/x-www-form-urlencoded" && json.Valid(body): // curl -d sends this type for any body
 	case attributes && contentType != "", strings.HasPrefix(lower, "application/cloudevents"):
-		if out == nil {
-			out = nats.Header{}
-		}
-		out["content-type"] = []string{contentType}
+		out = with(out, "content-type", contentType)
 	}
 	return out, nil
 }

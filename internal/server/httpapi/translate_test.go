@@ -18,6 +18,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/hosts"
 	"github.com/quorate/quorate/internal/base/signing"
+	"github.com/quorate/quorate/natsbus/form"
 )
 
 // outcome returns a result in the form of the test tables: the text, or the error's name.
@@ -76,10 +77,10 @@ func FuzzPath(f *testing.F) {
 var anAppend = api.Subject{Store: "s", Class: api.ClassWrite, Verb: "append", Name: "a"}
 
 var headerBlocks = map[string]string{
-	`If-Match: "41"`:                 "map[expected-version:[41]]",
+	`If-Match: "41"`:                 "map[expected-version:[41] quorate-must-exist:[true]]",
 	"If-Match: *":                    "map[expected-version:[-4]]",
 	"If-None-Match: *":               "map[expected-version:[-1]]",
-	`X-If-Match: "41"`:               "map[expected-version:[41]]",
+	`X-If-Match: "41"`:               "map[expected-version:[41] quorate-must-exist:[true]]",
 	"If_None_Match: *":               "map[expected-version:[-1]]",
 	"X-Store-Incarnation: 2":         "map[store-incarnation:[2]]",
 	"Idempotency_Key: k":             "map[nats-msg-id:[k]]",
@@ -144,7 +145,8 @@ func FuzzHeaders(f *testing.F) {
 		out, _ := headersOf(r.Header, anAppend, nil)
 		for name, values := range out {
 			meant := strings.HasPrefix(name, "ce-") || name == "content-type" || slices.Contains(passed, name) ||
-				name == expectedVersion || strings.HasPrefix(name, "nats-expected-")
+				name == expectedVersion || strings.HasPrefix(name, "nats-expected-") || name == form.MustExist ||
+				strings.HasPrefix(name, form.Padded)
 			if !meant || strings.ContainsAny(name+strings.Join(values, ""), "\r\n") || strings.Contains(name, ":") {
 				t.Errorf("%q becomes the header %q: %q", block, name, values)
 			}

@@ -77,6 +77,56 @@ func TestPreconditionsInHeaders(t *testing.T) {
 	})
 }
 
+// TestIfMatchOfADeletedStream: unlike an expected version, an entity tag does not outlive its stream.
+func TestIfMatchOfADeletedStream(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		_, at := startAPI(t, 1)
+		const path, paid = "orders.write.append.a", `{"events":[{"id":"paid","type":"Paid"}]}`
+		at.Gets(200, path, `{"events":[{"type":"Placed"}]}`)
+		at.With(`If-Match: "0"`).Gets(200, path, paid, `"version":1`)
+		at.Gets(200, "orders.write.delete.a", "{}")
+		at.With(`If-Match: "0"`).Gets(200, path, paid, `"duplicate":true`)
+		at.With(`If-Match: "1"`).Gets(412, path, `{"events":[{"type":"A"}]}`, `"actual_version":-1`)
+		at.With(`X-If-Match: "1"`, "ce-type: A").Gets(409, path, "{}")
+		at.With("Expected-Version: 1").Gets(200, path, `{"events":[{"type":"A"}]}`, `"version":2`)
+	})
+}
+
+// TestAnIdempotencyKeyOutsideAppends: a repetition, at any node, undoes nothing that was written since the first try.
+func TestAnIdempotencyKeyOutsideAppends(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		c, at := startAPI(t, 3)
+		const event = `{"events":[{"type":"A"}]}`
+		const txn = `{"changes":[{"store":"tenant","delete":true}]}`
+		keyed := at.With("Idempotency-Key: a key")
+		at.Gets(200, "orders.write.append.a", event)
+		keyed.Gets(200, "orders.write.delete.a", "{}", `"changed":true`)
+		keyed.Gets(200, "orders.write.metadata.a", `{"max_count":1}`, `"changed":true`)
+		at.Gets(200, "orders.write.metadata.a", "{}")
+		at.Gets(200, "orders.write.append.a", event)
+		at.Gets(200, "orders.write.append.a", event)
+		at.Gets(200, "config.write.put.tenant", "{}")
+		keyed.Gets(200, "config.write.txn", txn)
+		at.Gets(200, "config.write.put.tenant", "{}")
+		for _, node := range c.Nodes {
+			keyed := e2e.CallerAt(t, node).With("Idempotency-Key: a key")
+			keyed.Gets(200, "orders.write.delete.a", "{}", `"changed":false`, `"deleted":false`)
+			keyed.Gets(200, "orders.write.metadata.a", `{"max_count": 1}`, `"changed":false`)
+			keyed.Gets(200, "config.write.txn", txn)
+		}
+		at.Gets(200, "orders.write.delete.a", `{"request_id":"a key"}`, `"changed":false`)
+		at.Gets(200, "orders.read.metadata.a", "", `"first_version":1`)
+		at.Gets(200, "config.read.get.tenant", "")
+
+		// The key is another request's if anything else differs.
+		keyed.Gets(200, "orders.write.metadata.a", `{"max_count":2}`, `"changed":true`)
+		keyed.Gets(404, "orders.write.delete.b", "{}")
+		at.Gets(200, "orders.write.append.b", event)
+		keyed.Gets(200, "orders.write.delete.b", "{}", `"changed":true`)
+		keyed.Gets(200, "config.write.txn", `{"changes":[{"store":"other","put":{}}]}`)
+	})
+}
+
 // send sends a request with any method, and returns the reply's status and headers.
 func send(t *testing.T, at e2e.Caller, method, path, body string, headers ...string) *http.Response {
 	t.Helper()

@@ -350,4 +350,7 @@ func TestAStreamTokenDuringAnUpgrade(t *testing.T) {
 		}
 		return nil
 	})
+	// The cluster can still go back to a release that cannot remember a request id.
+	local.Gets(api.ErrFeature.Code, "tenant-mine.write.delete.a", `{"request_id":"r"}`, "request_id")
+	local.With("Idempotency-Key: r").Gets(200, "tenant-mine.write.delete.a", "{}", `"changed":true`)
 }
