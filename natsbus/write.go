@@ -31,9 +31,9 @@ var _ route.Handler = (*writes)(nil)
 // write is a decoded write request.
 type write struct {
 	route.Write
-	enter  func(*route.Route)  // replaces Route.Enter; may be nil
-	added  int                 // bytes added to the request since it arrived
-	result *api.AppendResponse // if set, there is nothing to write
+	enter  func(*route.Route) // replaces Route.Enter; may be nil
+	added  int                // bytes added to the request since it arrived
+	result *api.Reply         // if set, there is nothing to write
 	// proves reports whether a refusal that is not retryable proves that an earlier try, whose outcome is
 	// unknown, wrote nothing. If proves is nil, every such refusal does, because the state machine looks
 	// for the earlier try first.
@@ -213,9 +213,7 @@ func (ws *writes) checkIncarnation(r *request, to *route.Route) *api.Error {
 func oneAppend(q form.Request, w *write) *api.Error {
 	a, err := q.Append()
 	if a == nil && err == nil {
-		w.result = &api.AppendResponse{
-			Reply: api.Reply{Type: api.TypeAppend}, Store: q.Subject.Store, Stream: q.Subject.Name,
-		}
+		w.result = &api.Reply{Type: api.TypeAppend} // any version or position in it would be wrong
 	}
 	w.added, w.Payload = q.Held(), func() ([]byte, error) { return form.Payload(a) }
 	w.Begin = func(leader route.Replica, done replica.Done) *api.Error { return leader.(*stores.Store).Begin(a, done) }

@@ -2,6 +2,7 @@ package stores
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/quorate/quorate/stores/replica"
@@ -58,7 +59,20 @@ func (m *Manager) loadLocked() load {
 // recently used ones fall asleep. The rest is for connections, the log, and replicas that other nodes wake.
 func (m *Manager) hasFilesLocked(more int) bool {
 	open := m.count[opening] + m.count[readOnly] + m.count[awake] + m.count[closing]
-	return open+more <= int(m.files.Load())*3/4 || !m.cfg.maySleep()
+	return open+more <= m.mostOpen()
+}
+
+func (m *Manager) mostOpen() int {
+	if !m.cfg.maySleep() {
+		return math.MaxInt
+	}
+	return int(m.files.Load()) * 3 / 4
+}
+
+// MostDescriptors returns how many file descriptors the replicas of this node may need at once.
+func (m *Manager) MostDescriptors() int {
+	here, copying := m.Replicas()
+	return min(here+copying, m.mostOpen())
 }
 
 func (m *Manager) startLocked(sl *slot, now clocks) {

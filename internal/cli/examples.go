@@ -48,7 +48,7 @@ var examples = map[string]string{
 	"auth add":            `auth add shop --role writer --store orders; auth add till --role reader --store 'tenant-*' --token; auth add signup --role provisioner --store 'tenant-*'; auth add web --role writer --store 'tenant-*' --new-signer`,
 	"auth grant":          `auth grant shop --role reader --store bills`,
 	"auth rotate":         `auth rotate shop; auth rotate web --new-signer`,
-	"auth sign":           `auth sign web.key --role reader --store tenant-42 --for 10m`,
+	"auth sign":           `auth sign web.key --role stream-reader --store tenant-42 --stream cart-7 --for 10m`,
 	"watch alerts":        `watch alerts`,
 	"verify":              `verify orders; verify --all --quiet`,
 	"recover":             `recover --data /var/lib/quorate --lost n2,n3`,

@@ -14,7 +14,8 @@ import (
 // waiting.
 type Shares struct {
 	mu     sync.Mutex // guards what follows
-	free   int
+	total  int
+	free   int // below 0 if more is held than a new total allows
 	used   map[string]int
 	queues map[string]*queue
 	order  list.List // of *queue; the first is served next
@@ -34,7 +35,15 @@ type waiter struct {
 
 // NewShares divides n units.
 func NewShares(n int) *Shares {
-	return &Shares{free: n, used: make(map[string]int), queues: make(map[string]*queue)}
+	return &Shares{total: n, free: n, used: make(map[string]int), queues: make(map[string]*queue)}
+}
+
+// Resize changes the number of units. Stores keep what they hold.
+func (s *Shares) Resize(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.total, s.free = n, s.free+n-s.total
+	s.grantLocked()
 }
 
 // Acquire gives the store n more units if there is room, and returns how many it holds. It does not overtake

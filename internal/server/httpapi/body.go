@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -50,6 +52,24 @@ func (x *exchange) reserveDecoded(m *nats.Msg) (h holding, _ *api.Error) {
 		return h, x.errBodies()
 	}
 	return h, nil
+}
+
+// decode calls a function that decodes the payload. A large one waits for its turn, so that one tenant's requests
+// cannot keep another's from the processors. It gets its own goroutine, since deep nesting would leave the
+// connection's with a stack of megabytes.
+func (x *exchange) decode(payload []byte, do func() *api.Error) (err *api.Error) {
+	const small = 512
+	if len(payload) <= small {
+		return do()
+	}
+	if x.server.decoders.Await(x.link.open, x.share, 1) != nil {
+		return errLinkClosed
+	}
+	defer x.server.decoders.Release(x.share, 1)
+	var decoding sync.WaitGroup
+	decoding.Go(func() { err = do() })
+	decoding.Wait()
+	return err
 }
 
 // readBody takes memory from the budget as the body arrives, so a slow sender holds only about what it
@@ -100,4 +120,20 @@ func (x *exchange) readBody(r *http.Request) (body []byte, _ *api.Error) {
 func (x *exchange) errBodies() *api.Error {
 	return api.ErrOverloaded.With("node %s is receiving too many large requests; "+
 		"nothing was written; send fewer at once", x.server.cfg.Name)
+}
+
+// discardLargeBody is called before a refusal is written, and its result afterwards. Some clients read nothing until
+// they have sent their whole body. If the connection were closed before that, they would see it break, and retry.
+func discardLargeBody(w http.ResponseWriter, r *http.Request) (discard func()) {
+	const buffered = 64 << 10 // the kernel takes this much without a read
+	c := http.NewResponseController(w)
+	if r.ContentLength >= 0 && r.ContentLength <= buffered || r.Header["Expect"] != nil || c.EnableFullDuplex() != nil {
+		return func() {}
+	}
+	w.Header().Set("Connection", "close")
+	return func() {
+		if c.Flush() == nil && c.SetReadDeadline(time.Now().Add(discardTime)) == nil {
+			io.CopyN(io.Discard, r.Body, 4*api.MaxAppendRequest)
+		}
+	}
 }

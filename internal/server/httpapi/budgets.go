@@ -1,6 +1,8 @@
 package httpapi
 
 import (
+	"runtime"
+
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/budget"
 )
@@ -24,20 +26,31 @@ const (
 // budgets are what requests hold. Each is divided among the callers; see budget.Shares.
 type budgets struct {
 	requests, streams, bodies, replies *budget.Shares
-	mostRequests, mostBodies           int
+	decoders                           *budget.Shares // see exchange.decode
+	mostBodies                         int
 }
 
-// newBudgets derives the budgets from the process's limits of open files and of memory.
-func newBudgets(descriptors, memory uint64) budgets {
+// newBudgets derives the budgets from the process's limit of memory. Server.fit sizes requests and streams.
+func newBudgets(memory uint64) budgets {
 	const least = 4 * api.MaxPayload // so that the largest message fits into a share
-	requests := int(min(maxRequests, descriptors/8, memory/3/requestBytes))
 	bodies := int(min(maxBodyBytes, max(memory/8, least)))
 	return budgets{
-		requests: budget.NewShares(requests), mostRequests: requests,
-		streams: budget.NewShares(int(min(maxStreams, descriptors/8*5, memory/3/streamBytes))),
-		bodies:  budget.NewShares(bodies), mostBodies: bodies,
-		replies: budget.NewShares(int(min(maxReplyBytes, max(memory/6, least)))),
+		requests: budget.NewShares(0), streams: budget.NewShares(0),
+		bodies: budget.NewShares(bodies), mostBodies: bodies,
+		replies:  budget.NewShares(int(min(maxReplyBytes, max(memory/6, least)))),
+		decoders: budget.NewShares(2 * runtime.GOMAXPROCS(0)),
 	}
+}
+
+// fit sizes what needs a file descriptor by how many the node can spare, which changes with the number of its stores.
+func (s *Server) fit() {
+	const fewest = 24
+	sixth := uint64(max(s.cfg.Node.SpareDescriptors()-spare, fewest) / 6)
+	eighth := s.cfg.Descriptors / 8
+	requests := int(min(maxRequests, eighth, sixth, s.cfg.Memory/3/requestBytes))
+	s.requests.Resize(requests)
+	s.streams.Resize(int(min(maxStreams, 5*min(eighth, sixth), s.cfg.Memory/3/streamBytes)))
+	s.connections.most.Store(int64(requests + spare))
 }
 
 // holding is an exchange's use of one budget.

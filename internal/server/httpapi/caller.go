@@ -85,6 +85,8 @@ func (s *Server) identify(
 	return caller{}, nil
 }
 
+var errSeveralTokens = api.ErrBadRequest.With("the request has several tokens; send one")
+
 // credentials returns the request's token, and the user's name if it has one.
 func credentials(r *http.Request, inURL string) (name, secret string, _ *api.Error) {
 	header := r.Header["Authorization"]
@@ -92,7 +94,7 @@ func credentials(r *http.Request, inURL string) (name, secret string, _ *api.Err
 	case len(header) == 0:
 		return "", inURL, nil
 	case len(header) > 1 || inURL != "":
-		return "", "", api.ErrBadRequest.With("the request has several tokens; send one")
+		return "", "", errSeveralTokens
 	}
 	if scheme, rest, _ := strings.Cut(header[0], " "); strings.EqualFold(scheme, "Bearer") {
 		secret = strings.Trim(rest, " \t\"'\ufeff")

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/internal/base/watch"
@@ -24,7 +25,7 @@ const (
 // idle, are sending headers, or were refused. One of those is closed for each new connection beyond the limit: the
 // oldest of the caller that has the most, unless it is the server that keeps it waiting.
 type connections struct {
-	most int
+	most atomic.Int64
 
 	mu     sync.Mutex // guards what follows
 	all    map[net.Conn]*connection
@@ -38,8 +39,8 @@ type connection struct {
 	since time.Time
 }
 
-func newConnections(most int) *connections {
-	return &connections{most: most, all: map[net.Conn]*connection{}, unused: map[string]*list.List{}}
+func newConnections() *connections {
+	return &connections{all: map[net.Conn]*connection{}, unused: map[string]*list.List{}}
 }
 
 // track is http.Server.ConnState.
@@ -105,11 +106,13 @@ func (cs *connections) count() int {
 	return len(cs.all)
 }
 
+func (cs *connections) isFull() bool { return cs.count() >= int(cs.most.Load()) }
+
 // makeRoom reports whether there is room for another connection, after closing one if necessary.
 func (cs *connections) makeRoom() bool {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if len(cs.all) < cs.most {
+	if len(cs.all) < int(cs.most.Load()) {
 		return true
 	}
 	largest := new(list.List)
@@ -156,9 +159,13 @@ func beneathTLS(conn net.Conn) net.Conn {
 	return conn
 }
 
-// limit returns a listener that hands out a connection only once there is room for it, or ctx is done.
-func (cs *connections) limit(ctx context.Context, l net.Listener) net.Listener {
-	return limited{l, func() { watch.Poll(ctx, roomEvery, cs.makeRoom) }}
+// limit returns a listener that hands out a connection only once there is room for it, or ctx is done. It
+// calls fit first, which may change the limit.
+func (cs *connections) limit(ctx context.Context, l net.Listener, fit func()) net.Listener {
+	return limited{l, func() {
+		fit()
+		watch.Poll(ctx, roomEvery, cs.makeRoom)
+	}}
 }
 
 type limited struct {

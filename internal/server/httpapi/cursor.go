@@ -32,7 +32,7 @@ type cursor struct {
 	byVersion bool
 	request   api.ReadStreamRequest // From is the next version, or the last position
 	streams   *api.NameSet          // see api.ReadAllRequest
-	selection []byte                // see selectionOf
+	selection []byte                // identifies the streams that are followed; nil for all
 	resumption
 	last    mark        // of the last id, or of what was passed since; may be zero
 	history api.History // of the events up to From, if the pages have shown it
@@ -42,7 +42,8 @@ type cursor struct {
 type resumption struct {
 	lastID string
 	marked bool // the client wants ids with marks
-	// disguise is applied to each history in a mark, unless it is nil.
+	narrow bool // the client has a token for streams, and must not see a history
+	// disguise is applied to each history in a mark, if the client is narrow or follows only some streams.
 	disguise func(h api.History, selection []byte) api.History
 }
 
@@ -54,7 +55,7 @@ type mark struct {
 
 // markOf returns a mark as the client gets it.
 func (c *cursor) markOf(position uint64, history api.History) mark {
-	if c.disguise != nil {
+	if c.narrow || c.selection != nil {
 		history = c.disguise(history, c.selection)
 	}
 	return mark{position, history}
@@ -70,7 +71,7 @@ func newCursor(s api.Subject, payload []byte, resume resumption) (*cursor, *api.
 	q := &c.request
 	var err *api.Error
 	if c.byVersion {
-		err = api.Unmarshal(payload, q)
+		err, c.selection = api.Unmarshal(payload, q), []byte(s.Name)
 	} else {
 		var all api.ReadAllRequest
 		err = api.Unmarshal(payload, &all)
@@ -107,8 +108,9 @@ func (st *stream) checkMark(ctx context.Context) *api.Error {
 		return nil
 	}
 	has, err := st.markAt(ctx, m.position)
-	// The client may have got the mark with a token for streams, and continue with a wider one.
-	differs := (st.cursor.disguise != nil || m.history != has.history) &&
+	// A client that has followed the whole store may continue with some of its streams. One that has got the mark with
+	// a token for streams may continue with a wider token.
+	differs := (st.cursor.narrow || st.cursor.byVersion || m.history != has.history) &&
 		m.history.Differs(st.server.disguise(has.history, st.cursor.selection))
 	if err == nil && (has.position < m.position || differs) {
 		return errOtherEvents(st.asked.Store)
@@ -137,7 +139,7 @@ func (x *exchange) markAt(ctx context.Context, position uint64) (mark, *api.Erro
 
 func errOtherEvents(store string) *api.Error {
 	return api.ErrPositionUnknown.With("store %s does not have the events that you have received: it was "+
-		"recreated, restored or recovered, this is another cluster, or your token has other streams; "+
+		"recreated, restored or recovered, this is another cluster, or you have followed other streams; "+
 		"follow it from the beginning", store)
 }
 

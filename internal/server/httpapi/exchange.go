@@ -102,8 +102,19 @@ func (x *exchange) ask(ctx context.Context, payload []byte) (reply *nats.Msg, _ 
 		return nil, errExpired
 	}
 	m := &nats.Msg{Subject: x.subject, Header: x.headers(), Data: payload}
+	var waitMS int
+	var mayWait bool
+	if x.changesNothing() { // no other request waits
+		err := x.decode(payload, func() *api.Error {
+			waitMS, mayWait = waitOf(x.asked, payload)
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
 	var err error
-	if waitMS, mayWait := waitOf(x.asked, payload); mayWait {
+	if mayWait {
 		reply, err = x.await(ctx, m, time.Duration(waitMS)*time.Millisecond)
 	} else {
 		// A client that has only shut down its sending side looks like one that has left, but still wants the reply.
@@ -112,7 +123,7 @@ func (x *exchange) ask(ctx context.Context, payload []byte) (reply *nats.Msg, _ 
 		}
 		limited, cancel := context.WithTimeout(ctx, answerTime)
 		defer cancel()
-		reply, err = x.link.nc.RequestMsgWithContext(limited, m)
+		reply, err = x.link.request(limited, m)
 	}
 	if err != nil {
 		return nil, x.unanswered(ctx, err)

@@ -73,7 +73,11 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if err := checkMethod(r, x.asked, w.Header()); err != nil {
 		return err
 	}
-	if err := x.admit(r, take(parameters, tokenParameter)); err != nil {
+	inURL, err := tokenOf(parameters)
+	if err != nil {
+		return err
+	}
+	if err := x.admit(r, inURL); err != nil {
 		w.Header().Set("Connection", "close") // a client that is not admitted keeps no connection
 		return err
 	}
@@ -83,9 +87,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if err != nil {
 		return err
 	}
-	if x.caller.ofStreams() {
-		resume.disguise = s.disguise
-	}
+	resume.disguise, resume.narrow = s.disguise, x.caller.ofStreams()
 	payload, err := x.payload(r, parameters)
 	if err != nil {
 		return err
@@ -102,8 +104,14 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if err := x.checkIncarnation(); err != nil {
 		return err
 	}
-	if payload, err = x.narrow(payload); err != nil {
-		return x.refused(err)
+	if x.caller.ofStreams() {
+		err := x.decode(payload, func() (err *api.Error) {
+			payload, err = x.narrow(payload)
+			return err
+		})
+		if err != nil {
+			return x.refused(err)
+		}
 	}
 	streams := prefersStream(r.Header) && (follows(x.asked) || !strings.Contains(r.Header.Get("Accept"), ","))
 	if streams {
@@ -113,13 +121,20 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 			return err
 		}
 		defer decoded.free()
+		var at *cursor
+		err = x.decode(payload, func() (err *api.Error) {
+			at, err = newCursor(x.asked, payload, resume)
+			return err
+		})
+		switch {
+		case err != nil:
+			return err
+		case r.Method == http.MethodHead:
+			return x.probe(w, r, at)
+		}
+		return x.follow(w, r, at, slotsFor(r, payload))
 	}
-	switch {
-	case streams && r.Method == http.MethodHead:
-		return x.probe(w, r, payload, resume)
-	case streams:
-		return x.follow(w, r, payload, resume)
-	case resume.lastID != "" && (r.Header["Last-Event-Id"] == nil || follows(x.asked)):
+	if resume.lastID != "" && (r.Header["Last-Event-Id"] == nil || follows(x.asked)) {
 		return api.ErrBadRequest.With("a last event id resumes a stream; send Accept: %s", eventStream)
 	}
 	return x.relay(w, r, payload)
@@ -201,6 +216,9 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, asked api.Subjec
 		return
 	}
 	adviseOf(err, w.Header())
+	if !err.Retryable() {
+		defer discardLargeBody(w, r)()
+	}
 	s.reply(w, err.Code, body)
 }
 
@@ -227,7 +245,13 @@ func (s *Server) write(w http.ResponseWriter, status int, parts ...[]byte) {
 		size += len(part)
 	}
 	w.Header()["Content-Length"] = []string{strconv.Itoa(size)}
-	if s.serving.Err() != nil || s.connections.count() >= s.connections.most {
+	s.send(w, status, parts...)
+}
+
+// send is write without Content-Length. Every reply to a request that is admitted must pass through it, unless it
+// is a stream, or its client could keep a connection of a full server.
+func (s *Server) send(w http.ResponseWriter, status int, parts ...[]byte) {
+	if s.serving.Err() != nil || s.connections.isFull() {
 		w.Header().Set("Connection", "close")
 	}
 	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(replyTime))

@@ -27,8 +27,7 @@ type links struct {
 
 type link struct {
 	connect func() error // only the first call connects
-	nc      *nats.Conn
-	open    context.Context // done when nc is closed
+	*inbox
 
 	users int
 	used  bool // since the last sweep
@@ -38,15 +37,18 @@ var errLinkClosed = api.ErrNotReady.With("the request was interrupted, " +
 	"since the user has changed or the node is stopping; retry")
 
 func (ls *links) newLink(user string) *link {
-	open, closed := context.WithCancelCause(context.Background())
-	l := &link{open: open}
-	l.connect = sync.OnceValue(func() (err error) {
-		if l.nc, err = ls.connect(user); err != nil {
-			closed(err)
+	l := &link{}
+	l.connect = sync.OnceValue(func() error {
+		nc, err := ls.connect(user)
+		if err != nil {
 			return err
 		}
-		l.nc.SetClosedHandler(func(*nats.Conn) { closed(errLinkClosed) })
-		return nil
+		open, closed := context.WithCancelCause(context.Background())
+		nc.SetClosedHandler(func(*nats.Conn) { closed(errLinkClosed) })
+		if l.inbox, err = newInbox(open, nc); err != nil {
+			nc.Close()
+		}
+		return err
 	})
 	return l
 }

@@ -79,6 +79,13 @@ func (c components) pathItem(v api.Verb, m message, summary string) pathItem {
 		}
 		item.Parameters = append(item.Parameters,
 			parameter{Name: name, In: "path", Description: placeholders[name], Required: true, Schema: &stringSchema})
+		if name == "stream" {
+			item.Parameters = append(item.Parameters, parameter{
+				Name: nameParameter, In: "query", Schema: &stringSchema,
+				Description: "The stream's name, if the path has `" + nameElsewhere + "` in its place. Use it behind " +
+					"a proxy that normalizes paths, which changes a name such as `a//b`.",
+			})
+		}
 	}
 	if v.Class == api.ClassRead {
 		item.Get = c.get(v, m, summary)

@@ -25,10 +25,23 @@ const (
 	nameParameter   = "name"          // instead of the end of the path, which a proxy may normalize
 )
 
+// nameElsewhere may end a path that comes with nameParameter. A generated client cannot leave that part out.
+const nameElsewhere = "-"
+
 // take removes a parameter, and returns its value.
 func take(parameters url.Values, name string) string {
 	defer delete(parameters, name)
 	return parameters.Get(name)
+}
+
+// tokenOf removes the parameter tokenParameter, and returns its value. An empty or repeated one does not count.
+func tokenOf(parameters url.Values) (string, *api.Error) {
+	tokens := slices.Compact(slices.DeleteFunc(parameters[tokenParameter], func(t string) bool { return t == "" }))
+	delete(parameters, tokenParameter)
+	if len(tokens) > 1 {
+		return "", errSeveralTokens
+	}
+	return cmp.Or(tokens...), nil
 }
 
 // withName removes the parameter nameParameter, and returns the path with that name at its end.
@@ -45,9 +58,12 @@ func withName(path string, parameters url.Values) (string, *api.Error) {
 	case verb.Name == "":
 		return "", api.ErrBadRequest.With("%s.%s takes no name; leave the parameter %s out",
 			s.Class, s.Verb, nameParameter)
-	case len(names) > 1 || s.Name != "":
+	case len(names) > 1 || s.Name != "" && s.Name != nameElsewhere:
 		return "", api.ErrBadRequest.With("the request has several names; nothing was written; "+
 			"send one, in the path or in the parameter %s", nameParameter)
+	}
+	if s.Name != "" {
+		path = strings.TrimSuffix(path, "."+nameElsewhere)
 	}
 	return path + "." + names[0], api.CheckStreamName(names[0])
 }

@@ -27,6 +27,7 @@ const (
 	headerTime  = 10 * time.Second
 	requestTime = 30 * time.Second // for a whole request to arrive
 	replyTime   = 30 * time.Second // for a client to receive a reply, or a page of a stream
+	discardTime = 2 * time.Second  // for the rest of a body that is refused
 	idleTime    = 16 * time.Minute // longer than load balancers keep a connection, so that they close it first
 
 	// lastCall is how long a stopping server keeps idle connections open. In that time a busy client gets a
@@ -48,6 +49,8 @@ type Node interface {
 	Head(store string) api.Head
 	// Incarnation asks the configuration for that of the newest store of the name; 0 if there was none.
 	Incarnation(ctx context.Context, store string) (uint64, *api.Error)
+	// SpareDescriptors returns how many file descriptors the node's stores and its other work leave free.
+	SpareDescriptors() int
 	// Has reports whether the store exists, as far as the node knows.
 	Has(store string) bool
 	// HasOldPeers reports whether another node runs the previous release.
@@ -102,9 +105,9 @@ func Serve(l net.Listener, cfg Config) *Server {
 	}
 	s := &Server{
 		cfg: cfg, subjects: api.Subjects{Prefix: cfg.Prefix}, links: newLinks(cfg.Node.Connect), listener: l,
-		budgets: newBudgets(cfg.Descriptors, cfg.Memory),
+		budgets: newBudgets(cfg.Memory), connections: newConnections(),
 	}
-	s.connections = newConnections(s.mostRequests + spare)
+	s.fit()
 	s.http = &http.Server{
 		Handler: s, DisableGeneralOptionsHandler: true, ReadHeaderTimeout: headerTime,
 		ReadTimeout: requestTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes,
@@ -124,7 +127,7 @@ func Serve(l net.Listener, cfg Config) *Server {
 	})
 	go func() { // ends when the listener is closed
 		defer close(accepted)
-		s.http.Serve(s.connections.limit(serving, l))
+		s.http.Serve(s.connections.limit(serving, l, s.fit))
 	}()
 	go s.links.sweep(serving)
 	return s

@@ -12,6 +12,7 @@ import (
 	"os"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,10 +32,12 @@ type mock struct {
 	nats  *natsd.Server
 	asked chan *nats.Msg
 	heads chan api.Head
-	left  chan string // the ids of abandoned requests
+	left  chan string  // the ids of abandoned requests
+	taken atomic.Int64 // file descriptors, of a million
 }
 
 func (m *mock) Users() *configsvc.Users           { return &configsvc.Users{} }
+func (m *mock) SpareDescriptors() int             { return 1<<20 - int(m.taken.Load()) }
 func (m *mock) Has(string) bool                   { return true }
 func (m *mock) HasOldPeers() bool                 { return false }
 func (m *mock) CheckUpgraded(string) *api.Error   { return nil }
@@ -188,7 +191,7 @@ func TestSilentConnectionsMakeRoom(t *testing.T) {
 	idle := m.send("GET /v1/s.read.info", "\r\n")
 	answered(idle)
 	var silent []net.Conn
-	for range m.connections.most {
+	for range m.connections.most.Load() {
 		silent = append(silent, m.send("GET /v1/s.read.info", ""))
 	}
 	answered(m.send("GET /v1/other.read.info", "\r\n"))
@@ -200,7 +203,8 @@ func TestSilentConnectionsMakeRoom(t *testing.T) {
 }
 
 func TestARequestThatWaitsForTheServerKeepsItsConnection(t *testing.T) {
-	cs := newConnections(2)
+	cs := newConnections()
+	cs.most.Store(2)
 	add := func(sent string) *connection {
 		near, far := net.Pipe()
 		t.Cleanup(func() { far.Close() })
@@ -215,7 +219,8 @@ func TestARequestThatWaitsForTheServerKeepsItsConnection(t *testing.T) {
 	if !cs.makeRoom() || cs.all[complete.Conn] == nil || cs.all[partial.Conn] != nil {
 		t.Fatal("the connection with the partial request is not the one that has made room")
 	}
-	cs.most, complete.since = 1, time.Now().Add(-grace)
+	cs.most.Store(1)
+	complete.since = time.Now().Add(-grace)
 	complete.judged.Store(true)
 	if !cs.makeRoom() {
 		t.Error("a refused request keeps its connection")

@@ -53,16 +53,12 @@ func (st *stream) selects(e api.Event) bool {
 // follow serves a stream of server-sent events. It reads the first page before it responds, so that an error
 // gets the right HTTP status. It then takes over the connection and the exchange, and continues in the
 // background.
-func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte, resume resumption) (err *api.Error) {
+func (x *exchange) follow(w http.ResponseWriter, r *http.Request, cursor *cursor, slots int) *api.Error {
 	s := x.server
-	cursor, err := newCursor(x.asked, payload, resume)
-	if err != nil {
-		return err
-	}
 	st := &stream{exchange: x, cursor: cursor, query: cursor.request.Query, chunked: r.ProtoAtLeast(1, 1)}
 	s.news.join(st)
 	task := s.work.Add() // added before the hijack, while the HTTP server still tracks this request
-	first, err := st.begin(r.Context(), slotsFor(r, payload))
+	first, err := st.begin(r.Context(), slots)
 	if err == nil {
 		_, _, failed := http.NewResponseController(w).Hijack()
 		if err = api.AsError(failed); err == nil {
@@ -124,13 +120,11 @@ func slotsFor(r *http.Request, payload []byte) int {
 }
 
 // probe answers a HEAD with the status that a GET would get.
-func (x *exchange) probe(w http.ResponseWriter, r *http.Request, payload []byte, resume resumption) *api.Error {
-	cursor, err := newCursor(x.asked, payload, resume)
-	if err == nil {
-		_, err = (&stream{exchange: x, cursor: cursor}).firstPage(r.Context())
-	}
+func (x *exchange) probe(w http.ResponseWriter, r *http.Request, cursor *cursor) *api.Error {
+	_, err := (&stream{exchange: x, cursor: cursor}).firstPage(r.Context())
 	if err == nil {
 		w.Header().Set("Content-Type", eventStream)
+		x.server.send(w, http.StatusOK)
 	}
 	return err
 }
@@ -193,6 +187,7 @@ func (st *stream) appendMissingStart(ctx context.Context, text []byte) ([]byte, 
 // no-transform keeps others from compressing it, which buffers too.
 func (st *stream) head(h http.Header) []byte {
 	h.Set("Cache-Control", "no-store, no-transform")
+	h.Set("Date", time.Now().UTC().Format(http.TimeFormat))
 	text := bytes.NewBufferString("HTTP/1.1 200 OK\r\nContent-Type: " + eventStream +
 		"\r\nConnection: close\r\nX-Accel-Buffering: no\r\n")
 	if st.chunked {

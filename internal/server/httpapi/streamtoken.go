@@ -65,11 +65,8 @@ func (c caller) checkStream(name string) *api.Error {
 	return api.ErrForbidden.With("the token's claim streams does not include %.520s; nothing was written", name)
 }
 
-// narrow checks the payload against the token, and returns the one to send.
+// narrow checks the payload against a token for streams, and returns the one to send.
 func (x *exchange) narrow(payload []byte) ([]byte, *api.Error) {
-	if !x.caller.ofStreams() {
-		return payload, nil
-	}
 	m := &nats.Msg{Header: x.header, Data: payload}
 	if x.asked.Class == api.ClassWrite {
 		x.header = takeLeadersHeaders(m.Header)

@@ -350,7 +350,7 @@ func TestSpacesHideNoReservedType(t *testing.T) {
 
 func TestATraceAttributeHidesNoPayload(t *testing.T) {
 	x := &exchange{
-		server: &Server{budgets: newBudgets(1000, 1<<30)}, asked: anAppend,
+		server: &Server{budgets: newBudgets(1 << 30)}, asked: anAppend,
 		header: nats.Header{"ce-correlationid": {"c"}},
 		caller: caller{token: &signing.Claims{Role: api.StreamWriter}},
 	}

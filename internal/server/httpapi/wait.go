@@ -30,7 +30,7 @@ func (x *exchange) await(ctx context.Context, m *nats.Msg, wait time.Duration) (
 	var reply *nats.Msg
 	var err error
 	asking, answered := context.WithTimeout(x.link.open, answerTime+wait)
-	request := x.link.nc.RequestMsgWithContext
+	request := x.link.request
 	if x.asked.IsFetch() && x.caller.user == nil && s.cfg.Node.HasOldPeers() {
 		request = x.requestAlone
 		defer answered()
@@ -97,7 +97,7 @@ func (x *exchange) giveBack(reply *nats.Msg) {
 		return
 	}
 	if subject, nack := form.GiveBack(x.server.subjects, reply.Data); nack != nil {
-		x.link.nc.Request(subject, nack, answerTime)
+		x.settle(subject, nack)
 	}
 }
 
@@ -109,6 +109,13 @@ func (x *exchange) deliver(w http.ResponseWriter, status int, reply *nats.Msg) {
 	if http.NewResponseController(w).Flush() != nil {
 		x.giveBack(reply)
 	} else if ack != nil {
-		x.link.nc.Request(subject, ack, answerTime)
+		x.settle(subject, ack)
 	}
+}
+
+// settle sends a verdict on the events of a fetch, and waits for the reply.
+func (x *exchange) settle(subject string, verdict []byte) {
+	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
+	defer cancel()
+	x.link.request(ctx, &nats.Msg{Subject: subject, Data: verdict})
 }

@@ -148,7 +148,7 @@ func (n *Node) awaitUsers() (stop func()) {
 		defer close(known)
 		for ; ctx.Err() == nil; watch.Pause(ctx, nextTry) {
 			try, cancel := context.WithTimeout(ctx, firstTry)
-			err := n.config.Load().Catchup(try, api.ReadOptions{})
+			err := n.learnUsers(try)
 			cancel()
 			if ctx.Err() != nil {
 				return
@@ -158,10 +158,6 @@ func (n *Node) awaitUsers() (stop func()) {
 					"the configuration has no leader", "error", err)
 				continue
 			}
-			n.usersTurn.Lock()
-			n.upToDate = true
-			n.setUsersLocked(n.config.Load().Users()) // read under the lock, or it could overwrite newer users
-			n.usersTurn.Unlock()
 			n.bus.Server.LetIn()
 			return
 		}
@@ -174,6 +170,18 @@ func (n *Node) awaitUsers() (stop func()) {
 		cancel()
 		<-known
 	}
+}
+
+// learnUsers catches up with the leader of the config store, and takes the users from it.
+func (n *Node) learnUsers(ctx context.Context) *api.Error {
+	if err := n.config.Load().Catchup(ctx, api.ReadOptions{}); err != nil {
+		return err
+	}
+	n.usersTurn.Lock()
+	defer n.usersTurn.Unlock()
+	n.upToDate = true
+	n.setUsersLocked(n.config.Load().Users()) // read under the lock, or it could overwrite newer users
+	return nil
 }
 
 // beyondLoopback reports whether clients of other machines can reach the address.

@@ -289,6 +289,16 @@ func TestFollowerOfAnotherHistory(t *testing.T) {
 			}
 		}
 
+		// An id holds only for the streams that were followed, and that of the whole store for all of them.
+		for path, other := range map[string]string{
+			"orders.read.stream.a?history":           "orders.read.stream.b?history",
+			"orders.read.all?history=true&streams=a": "orders.read.all?history&streams=a&streams=b",
+		} {
+			at.With("Last-Event-ID: "+ids[path], "Accept: text/event-stream").Gets(409, other, "", "other streams")
+		}
+		whole := at.Follows("orders.read.all?history").Next()
+		at.With("Last-Event-ID: " + whole).Follows("orders.read.all?history&streams=a").Next()
+
 		at.Appends("orders", "gone", "G")
 		at.Gets(200, "orders.write.delete.gone", `{"expected_version":0}`)
 		for _, path := range []string{

@@ -1,0 +1,111 @@
+package httpapi
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+)
+
+func TestStreamsLeaveDescriptorsToTheStores(t *testing.T) {
+	m := startMock(t, 1<<20)
+	m.taken.Store(1<<20 - spare - 24) // 4 requests and 20 streams are left
+	follow := func(status int) {
+		t.Helper()
+		conn := m.send("GET /v1/s.read.all", following)
+		(<-m.asked).Respond([]byte(`{"end":true}`))
+		m.gets(conn, status)
+	}
+	for range 10 {
+		follow(200)
+	}
+	follow(429)
+	m.taken.Store(0)
+	follow(200)
+}
+
+func TestAProbeKeepsNoConnectionOfAFullServer(t *testing.T) {
+	m := startMock(t, 32)
+	conn := m.send("HEAD /v1/s.read.all", following)
+	asked := <-m.asked
+	m.connections.most.Store(1)
+	asked.Respond([]byte(`{"end":true}`))
+	if res := m.gets(conn, 200); !res.Close {
+		t.Error("the connection stays open")
+	}
+}
+
+// TestARefusalReachesAClientThatSendsFirst: such a client would take a broken connection for an unknown outcome.
+func TestARefusalReachesAClientThatSendsFirst(t *testing.T) {
+	m := startMock(t, 32)
+	body := strings.Repeat(" ", 3*api.MaxAppendRequest)
+	conn := m.send("POST /v1/s.write.append.a", fmt.Sprintf("Content-Length: %d\r\n\r\n", len(body)))
+	if _, err := io.WriteString(conn, body); err != nil {
+		t.Fatal(err)
+	}
+	m.gets(conn, http.StatusRequestEntityTooLarge)
+}
+
+func TestAnInboxDropsNoReply(t *testing.T) {
+	m := startMock(t, 32)
+	l := must(m.links.get(""))
+	replied := make(chan error, 1)
+	go func() { // ends with the reply
+		_, err := l.request(t.Context(), nats.NewMsg("es.s.read.info"))
+		replied <- err
+	}()
+	asked := <-m.asked
+	l.mu.Lock() // as if the inbox's goroutine got no processor
+	for range nats.DefaultSubPendingBytesLimit>>20 + 2 {
+		must(0, l.nc.Publish(l.prefix+"other", make([]byte, 1<<20)))
+		must(0, l.nc.Flush())
+	}
+	must(0, l.nc.Publish(asked.Reply, make([]byte, 1<<20)))
+	must(0, l.nc.Flush())
+	l.mu.Unlock()
+	if err := l.nc.LastError(); err != nil {
+		t.Fatal(err)
+	}
+	must(0, <-replied)
+}
+
+func TestSeveralTokensInAURL(t *testing.T) {
+	m := startMock(t, 32)
+	m.gets(m.send("GET /v1/s.read.all?access_token=a&access_token=b", "\r\n"), 400)
+	m.gets(m.send("GET /v1/s.read.all?access_token=&access_token=b&access_token=b", "\r\n"), 401)
+}
+
+func TestAStoreHasAShareOfTheDecoders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, decoding, end := &Server{budgets: newBudgets(1 << 30)}, map[string]*atomic.Int64{}, make(chan struct{})
+		decode := func(share string, requests int) {
+			count := new(atomic.Int64)
+			decoding[share] = count
+			for range requests {
+				x := &exchange{server: s, share: share, link: &link{inbox: &inbox{open: t.Context()}}}
+				go x.decode(make([]byte, 10_000), func() *api.Error { // ends with end
+					count.Add(1)
+					<-end
+					return nil
+				})
+			}
+			synctest.Wait()
+		}
+		decode("busy", 1000)
+		decode("other", 1)
+		if busy, other := decoding["busy"].Load(), decoding["other"].Load(); busy != int64(runtime.GOMAXPROCS(0)) ||
+			other != 1 {
+			t.Errorf("%d requests of the busy store are being decoded, and %d of the other", busy, other)
+		}
+		close(end)
+		synctest.Wait()
+	})
+}
