@@ -41,10 +41,9 @@ type cursor struct {
 // resumption is what a request says about the ids of its messages.
 type resumption struct {
 	lastID string
-	marked bool // the client wants ids with marks
-	narrow bool // the client has a token for streams, and must not see a history
-	// disguise is applied to each history in a mark, if the client is narrow or follows only some streams.
-	disguise func(h api.History, selection []byte) api.History
+	marked bool   // the client wants ids with marks
+	narrow bool   // the client has a token for streams, and must not see a history
+	secret string // the cluster's id, which no such token can read
 }
 
 // mark identifies the events of a store up to a position, and so shows whether the store has gone back in time.
@@ -55,10 +54,21 @@ type mark struct {
 
 // markOf returns a mark as the client gets it.
 func (c *cursor) markOf(position uint64, history api.History) mark {
-	if c.narrow || c.selection != nil {
-		history = c.disguise(history, c.selection)
+	switch {
+	case c.narrow:
+		history = disguise(c.secret, history, c.selection)
+	case c.selection != nil: // without a key, so that it holds in another cluster into which the store is restored
+		history = disguise("", history, c.selection)
 	}
 	return mark{position, history}
+}
+
+// accepts reports whether the client's mark can stand for the store's, which is at the same position.
+func (c *cursor) accepts(has mark) bool {
+	got := c.last.history
+	return !got.Differs(c.markOf(has.position, has.history).history) ||
+		got == disguise(c.secret, has.history, c.selection) || // its earlier token was narrower
+		got == has.history && !c.narrow && !c.byVersion // it has followed the whole store
 }
 
 // newCursor begins at the start given in the payload, or after the event with the last id, if one is given.
@@ -108,11 +118,7 @@ func (st *stream) checkMark(ctx context.Context) *api.Error {
 		return nil
 	}
 	has, err := st.markAt(ctx, m.position)
-	// A client that has followed the whole store may continue with some of its streams. One that has got the mark with
-	// a token for streams may continue with a wider token.
-	differs := (st.cursor.narrow || st.cursor.byVersion || m.history != has.history) &&
-		m.history.Differs(st.server.disguise(has.history, st.cursor.selection))
-	if err == nil && (has.position < m.position || differs) {
+	if err == nil && (has.position < m.position || !st.cursor.accepts(has)) {
 		return errOtherEvents(st.asked.Store)
 	}
 	return err

@@ -87,7 +87,6 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if err != nil {
 		return err
 	}
-	resume.disguise, resume.narrow = s.disguise, x.caller.ofStreams()
 	payload, err := x.payload(r, parameters)
 	if err != nil {
 		return err
@@ -121,6 +120,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 			return err
 		}
 		defer decoded.free()
+		resume.narrow, resume.secret = x.caller.ofStreams(), s.cfg.Node.ClusterID()
 		var at *cursor
 		err = x.decode(payload, func() (err *api.Error) {
 			at, err = newCursor(x.asked, payload, resume)

@@ -36,14 +36,14 @@ func (c caller) missesStreams() bool { return c.ofStreams() && !c.token.Streams.
 // hasExpired reports whether a token for streams has expired since the request's headers arrived.
 func (c caller) hasExpired() bool { return c.ofStreams() && time.Now().After(c.token.Expires) }
 
-// disguise returns a history in a form from which a token cannot compute the version and time of another stream's
-// event. The key is the cluster's id, which no such token can read. The result also depends on the streams that are
-// followed, so that a token with further ones cannot resume past their events.
-func (s *Server) disguise(h api.History, selection []byte) api.History {
+// disguise returns a history in a form from which a token that lacks the key cannot compute the version and time of
+// another stream's event. The result also depends on the streams that are followed, so that a follower of further
+// ones cannot resume past their events.
+func disguise(key string, h api.History, selection []byte) api.History {
 	if h == "" {
 		return ""
 	}
-	mac := hmac.New(sha256.New, []byte(s.cfg.Node.ClusterID()))
+	mac := hmac.New(sha256.New, []byte(key))
 	mac.Write(append([]byte(h), selection...))
 	return api.History(hex.EncodeToString(mac.Sum(nil)[:8]))
 }

@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -16,6 +18,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
@@ -157,6 +160,34 @@ func TestStreamsEndWithTheirTokens(t *testing.T) {
 		all.Has("1-1 A", "not_ready", "end")
 		at.As(second.token(api.Reader, "tenant-mine", time.Hour)).Gets(401, "tenant-mine.read.all",
 			"", "no user has a signer")
+	})
+}
+
+// TestAPausedNodeRefusesARevokedToken: the requests have queued at the node before it continues.
+func TestAPausedNodeRefusesARevokedToken(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		g, signer, other := startSigned(t, 3)
+		paused, token := g.Nodes[2], signer.token(api.Writer, "tenant-mine", time.Hour)
+		for _, store := range []string{"config", "tenant-mine"} {
+			e2e.Succeeds(t)(g.Admin.Transfer(e2e.Patiently(t), store, "n1"))
+		}
+		at := e2e.CallerAt(t, paused).As(token)
+		at.Appends("tenant-mine", "a", "A")
+		admin := client.New(g.Nodes[0].Connect())
+		paused.Signal(syscall.SIGSTOP)
+		e2e.Succeeds(t)(admin.PutUser(e2e.Patiently(t), "web", api.UserPutRequest{Signer: signerOf(newTeamSigner())}))
+		other.As(token).Gets(401, "tenant-mine.read.all", "")
+		var requests sync.WaitGroup
+		for range 10 {
+			requests.Go(func() {
+				a := at.Ask("tenant-mine.write.append.a", `{"events":[{"type":"B"}]}`)
+				if a.Status != 401 && !strings.Contains(a.Body, "does not know yet who may") {
+					t.Errorf("the revoked token gets %s", a.Body)
+				}
+			})
+		}
+		time.AfterFunc(4*time.Second, func() { paused.Signal(syscall.SIGCONT) })
+		requests.Wait()
 	})
 }
 

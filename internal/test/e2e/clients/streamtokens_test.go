@@ -241,11 +241,13 @@ func TestMarksOfAStreamToken(t *testing.T) {
 		narrow, wide := tenant.Follows(path), admin.Follows(path)
 		narrow.Has(":")
 		wide.Has(":")
-		own, plain := narrow.LastID, wide.LastID
-		if !strings.HasPrefix(own, "1-6-6.") || own == plain {
-			t.Fatalf("the token gets the id %s, and an admin %s", own, plain)
+		own := narrow.LastID
+		for _, plain := range []string{wide.LastID, admin.Follows("tenant-mine.read.all?after=5&history").Next()} {
+			if !strings.HasPrefix(own, "1-6-6.") || own == plain {
+				t.Fatalf("the token gets the id %s, and an admin %s", own, plain)
+			}
+			tenant.With("Last-Event-ID: "+plain, "Accept: text/event-stream").Gets(409, path, "")
 		}
-		tenant.With("Last-Event-ID: "+plain, "Accept: text/event-stream").Gets(409, path, "")
 		admin.Appends("tenant-mine", "a", "C")
 		for _, caller := range []e2e.Caller{tenant, admin} {
 			if next := caller.With("Last-Event-ID: " + own).Follows(path).Next(); !strings.HasPrefix(next, "1-7-") {
