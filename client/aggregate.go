@@ -242,7 +242,7 @@ func (a *Aggregates[S]) follow(
 }
 
 // Update loads the aggregate, calls decide to choose the events, and saves them. If another client wrote to
-// the stream meanwhile, it starts over. It returns the aggregate with the events applied. decide may be
+// the stream or deleted it meanwhile, it starts over. It returns the aggregate with the events applied. decide may be
 // called several times, and must have no side effects. Its error is returned unchanged.
 func (a *Aggregates[S]) Update(
 	ctx context.Context, stream string, decide func(S) ([]api.NewEvent, error),
@@ -260,7 +260,14 @@ func (a *Aggregates[S]) Update(
 		if err != nil {
 			return g, err
 		}
-		if _, err = a.Save(ctx, g, events...); !errors.Is(err, api.ErrWrongVersion) {
+		var exists []api.Condition
+		if g.Version != NoStream { // a deleted stream still matches its last version
+			exists = []api.Condition{StreamAt(stream, Exists)}
+		}
+		if _, err = a.SaveIf(ctx, g, exists, events...); errors.Is(err, api.ErrCondition) {
+			err = api.ErrWrongVersion.With("stream %s was deleted since it was read; nothing was written", stream)
+		}
+		if !errors.Is(err, api.ErrWrongVersion) {
 			return g, err
 		}
 		if attempt == attempts {

@@ -388,12 +388,12 @@ public final class Quorate {
 
   /** Folds a stream, decides, and appends. If another client has written meanwhile, it decides again. */
   public <S> Decided<S> update(String store, String stream, Decision<S> decision) {
-    return new StreamFold<>(store, name("stream", stream), decision).decide("wrong_expected_version");
+    return new StreamFold<>(store, name("stream", stream), decision).decide();
   }
 
   /** Like update, for the events that a query selects. New events that name no stream go to stream, which may be null. */
   public <S> Decided<S> decide(String store, Map<String, ?> query, String stream, Decision<S> decision) {
-    return new QueryFold<>(store, Objects.requireNonNull(query, "query"), stream, decision).decide("condition_failed");
+    return new QueryFold<>(store, Objects.requireNonNull(query, "query"), stream, decision).decide();
   }
 
   public void consume(String store, String subscription, Handler handler) { consume(store, subscription, 10, handler); }
@@ -429,6 +429,7 @@ public final class Quorate {
   /** The state that a decision is based on. */
   private abstract class Fold<S> {
     private static final int PAGE = 1000, RESTARTS = 10;
+    private static final Set<String> OUTDATED = Set.of("wrong_expected_version", "condition_failed");
 
     final Route reads;
     final Decision<S> decision;
@@ -478,7 +479,7 @@ public final class Quorate {
       throw failure(409, "position_unknown", reads.subject() + ": events were removed while they were read, " + RESTARTS + " times", null);
     }
 
-    Decided<S> decide(String conflict) {
+    Decided<S> decide() {
       restart();
       for (int attempt = 1; ; attempt++) {
         catchUp();
@@ -488,7 +489,7 @@ public final class Quorate {
         try {
           reply = append(events);
         } catch (QuorateException error) {
-          boolean again = error.name().equals(conflict) || error.name().equals("position_unknown") && decision.incarnation() == 0;
+          boolean again = OUTDATED.contains(error.name()) || error.name().equals("position_unknown") && decision.incarnation() == 0;
           if (!again || attempt == decision.attempts()) throw error;
           sleep(ThreadLocalRandom.current().nextLong(1L << Math.min(attempt + 1, 9)));
           continue;
@@ -541,7 +542,10 @@ public final class Quorate {
     }
 
     @Override Appended append(List<Map<String, Object>> events) {
-      return write(route(reads.store(), "write.append", stream), events, Map.of("expected_version", version), basis());
+      Map<String, Object> fields = new HashMap<>(Map.of("expected_version", version));
+      // A deleted stream still matches its last version.
+      if (version != NO_STREAM) fields.put("conditions", List.of(Map.of("stream", stream, "version", STREAM_EXISTS)));
+      return write(route(reads.store(), "write.append", stream), events, fields, basis());
     }
 
     /** Folds the events that were just appended, as a read would return them. */

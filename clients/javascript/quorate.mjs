@@ -85,8 +85,12 @@ export class Quorate {
     const { signal } = decisionOf("update", decision, "");
     const route = routeOf(store, "write.append", nameOf("stream", stream));
     const fold = new StreamFold(this.#nodes, routeOf(store, "read.stream", stream), decision);
-    const { events, reply } = await fold.decide("wrong_expected_version",
-      (events) => this.#append(route, { events, expected_version: fold.version }, signal, decision.incarnation ?? fold.incarnation));
+    const { events, reply } = await fold.decide((events) => {
+      // A deleted stream still matches its last version.
+      const conditions = fold.version === NO_STREAM ? undefined : [{ stream, version: STREAM_EXISTS }];
+      const body = { events, expected_version: fold.version, conditions };
+      return this.#append(route, body, signal, decision.incarnation ?? fold.incarnation);
+    });
     try {
       if (reply) await fold.advance(stream, events, reply);
     } catch (cause) {
@@ -101,7 +105,7 @@ export class Quorate {
     if (!query) throw new TypeError("decide needs a query, which selects the events that the decision depends on");
     const route = routeOf(store, "write.append");
     const fold = new QueryFold(this.#nodes, routeOf(store, "read.query"), decision);
-    const { events, reply } = await fold.decide("condition_failed", (events) => {
+    const { events, reply } = await fold.decide((events) => {
       for (const event of events) if (!("stream" in event)) event.stream = stream;
       for (const event of events) nameOf("stream", event.stream);
       return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, decision.incarnation ?? fold.incarnation);
@@ -263,6 +267,7 @@ function randomId() {
 // Decisions
 
 const PAGE = 1000, ATTEMPTS = 30, RESTARTS = 10;
+const OUTDATED = ["wrong_expected_version", "condition_failed"]; // the errors after which a decision is taken again
 
 /** The state that a decision is based on. A subclass's read folds new events, and returns false to start again. */
 class Fold {
@@ -294,7 +299,7 @@ class Fold {
     throw failure(409, "position_unknown", `${this.route.subject}: events were removed while they were read, ${RESTARTS} times`);
   }
 
-  async decide(conflict, append) {
+  async decide(append) {
     await this.restart();
     for (let attempt = 1; ; attempt++) {
       await this.catchUp();
@@ -302,7 +307,7 @@ class Fold {
       try {
         return { events, reply: events.length ? await append(events) : undefined };
       } catch (error) {
-        const again = error?.name === conflict || (error?.name === "position_unknown" && !this.decision.incarnation);
+        const again = OUTDATED.includes(error?.name) || (error?.name === "position_unknown" && !this.decision.incarnation);
         if (!again || attempt >= (this.decision.attempts ?? ATTEMPTS)) throw error;
       }
       await sleep(Math.random() * 2 ** Math.min(attempt + 1, 9), this.decision.signal);

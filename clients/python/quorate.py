@@ -583,6 +583,7 @@ async def _request(nodes: _Nodes, subject: str, body: Mapping[str, Any] | None) 
 # Decisions
 
 _PAGE, _RESTARTS = 1000, 10
+_OUTDATED = ("wrong_expected_version", "condition_failed")  # the errors after which a decision is taken again
 
 
 class _Fold(abc.ABC, Generic[_S]):
@@ -627,8 +628,7 @@ class _Fold(abc.ABC, Generic[_S]):
         raise _failure(409, "position_unknown",
                        f"{self.route.subject}: events were removed while they were read, {_RESTARTS} times")
 
-    async def decide(self, conflict: str,
-                     append: Callable[[list[Json]], Awaitable[Appended]]) -> tuple[list[Json], Appended | None]:
+    async def decide(self, append: Callable[[list[Json]], Awaitable[Appended]]) -> tuple[list[Json], Appended | None]:
         await self.restart()
         attempt = 1
         while True:
@@ -637,7 +637,7 @@ class _Fold(abc.ABC, Generic[_S]):
             try:
                 return events, await append(events) if events else None
             except QuorateError as error:
-                again = error.name == conflict or (error.name == "position_unknown" and not self.required)
+                again = error.name in _OUTDATED or (error.name == "position_unknown" and not self.required)
                 if not again or attempt == self.attempts:
                     raise
             attempt += 1
@@ -648,8 +648,14 @@ class _StreamFold(_Fold[_S]):
     async def update(self, stream: str) -> Decided[_S]:
         stream = _name("stream", stream)
         self.route, route = _route(self.store, "read.stream", stream), _route(self.store, "write.append", stream)
-        events, reply = await self.decide("wrong_expected_version", lambda events: _write(
-            self.nodes, route, events, {"expected_version": self.version}, self.required or self.incarnation))
+
+        async def append(events: list[Json]) -> Appended:
+            fields: Json = {"expected_version": self.version}
+            if self.version != NO_STREAM:  # a deleted stream still matches its last version
+                fields["conditions"] = [{"stream": stream, "version": STREAM_EXISTS}]
+            return await _write(self.nodes, route, events, fields, self.required or self.incarnation)
+
+        events, reply = await self.decide(append)
         try:
             if reply:
                 await self.advance(stream, events, reply)
@@ -706,7 +712,7 @@ class _QueryFold(_Fold[_S]):
             route = _route(self.store, "write.append")
             return await _write(self.nodes, route, events, {"conditions": conditions}, self.required or self.incarnation)
 
-        events, reply = await self.decide("condition_failed", append)
+        events, reply = await self.decide(append)
         position = max(self.position, reply["position"] if reply else 0)
         return Decided(self.state, events, position, bool(reply and reply.get("duplicate")))
 

@@ -141,6 +141,10 @@ func (s *service) conflicts() {
 		s.add(s.name, "deleted", "A")
 	})
 	mustEqual(t, "the states of a deleted stream", call.succeeds(t).positions(), []uint64{2, 1})
+	call = disturbed("update", "gone", 2, func() {
+		s.ok(s.store.DeleteStream(s.Context(), "gone", api.DeleteStreamRequest{}))
+	})
+	mustEqual(t, "the states of a stream that stays deleted", call.succeeds(t).positions(), []uint64{2, 0})
 	call = disturbed("update", "s", 2, func() { s.recreate("A") })
 	mustEqual(t, "the states in a recreated store", call.succeeds(t).positions(), []uint64{2, 1})
 	// The stream has the expected version again, and no event is after the position.
