@@ -1823,7 +1823,7 @@ _BRACKET = re.compile(r'[^][{}"]*(?:"[^"\\]*(?:\\.[^"\\]*)*"?[^][{}"]*)*(.?)', r
 def dumps(value: Any) -> str:
     """As json.dumps, and also writes a RawJson, a Decimal, and the usual types of the standard library."""
     try:
-        return _ENCODER.encode(value)
+        return _with_distinct_keys(_ENCODER.encode(value))
     except TypeError:
         pass  # it may have a RawJson or a Decimal, for which a mark stands in
     mark, texts = os.urandom(16).hex(), []
@@ -1837,7 +1837,22 @@ def dumps(value: Any) -> str:
         return mark
 
     text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=convert)
+    text = _with_distinct_keys(text)
     return "".join(part + item for part, item in zip(text.split(f'"{mark}"'), [*texts, ""]))
+
+
+_CONVERTED_KEY = re.compile(r'"(?:[-\d][-+.\de]*|true|false|null)":')
+
+
+def _with_distinct_keys(text: str) -> str:
+    """Refuses keys such as 7 and "7" in one dict, of which a reader would get only the last."""
+    def check(pairs: list[tuple[str, object]]) -> None:
+        if len(dict(pairs)) < len(pairs):
+            raise ValueError('JSON cannot express a dict with two keys that are written alike, such as 7 and "7"')
+
+    if _CONVERTED_KEY.search(text):
+        json.loads(text, object_pairs_hook=check)
+    return text
 
 
 def _plain(item: Any) -> object:

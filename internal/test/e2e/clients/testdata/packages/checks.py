@@ -28,7 +28,7 @@ def values(q, store):
     data = [enum.Enum("Size", {"L": 3}).L, uuid.UUID(int=1), Line(Decimal("0.10")), {2, 1}, datetime.date(2020, 1, 2)]
     check.assertEqual(dumps(data), '[3,"00000000-0000-0000-0000-000000000001",{"price":0.10},[1,2],"2020-01-02"]')
     check.assertEqual(dumps({2: 0, 1: 0}.keys()), "[2,1]")
-    for value in (float("nan"), Decimal("NaN"), b"x", object()):
+    for value in (float("nan"), Decimal("NaN"), b"x", object(), {7: 1, "7": 2}, [Decimal(1), {None: 1, "null": 2}]):
         check.assertRaises((TypeError, ValueError), dumps, value)
     time, exact = datetime.datetime(2020, 1, 2, tzinfo=datetime.timezone.utc), Decimal("12345678901234567.89")
     q.append(store, Name.AUDIT, [{"type": Name.AUDIT, "id": uuid.UUID(int=2), "time": time, "data": exact}])
