@@ -262,6 +262,7 @@ type ConfigPutRequest struct {
 // ConfigDeleteRequest drops a store.
 type ConfigDeleteRequest struct {
 	ExpectedVersion *int64 `json:"expected_version,omitempty"` // the version that the store's record must have
+	RequestID       string `json:"request_id,omitempty"`       // makes a retry safe, as in a transaction
 }
 
 // ConfigPutResponse is the result of a put or delete.

@@ -113,6 +113,8 @@ type ReadStreamRequest struct {
 	WaitMS   int     `json:"wait_ms,omitempty"`  // how long to wait for an event, 0 to MaxWait ms
 	// FromTime skips events that happened before this time.
 	FromTime *time.Time `json:"from_time,omitempty"`
+	// NoIndex makes FromTime look at each event. Otherwise the end of a page can reveal times of other streams' events.
+	NoIndex bool `json:"no_index,omitempty"`
 	// Query filters the events by types and tags. Stream prefixes are not allowed here.
 	Query *Query `json:"query,omitempty"`
 	// Snapshot asks for the newest snapshot too. If From is nil, the events are those after the snapshot, so

@@ -108,8 +108,8 @@ func (SubscriptionDeleteRequest) Retry() Retry { return RetryNever }
 // Retry is safe unless a version is expected, which the first try changes.
 func (r ConfigPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil) }
 
-// Retry is never allowed: it could delete a store that was created since.
-func (ConfigDeleteRequest) Retry() Retry { return RetryNever }
+// Retry needs a request id, or it could delete a store that was created since.
+func (r ConfigDeleteRequest) Retry() Retry { return safeIf(r.RequestID != "") }
 
 // Retry is safe if the request cannot affect a store that was created after the first try. It is RetryGuarded
 // if the request expects a version, because the first try changes the version.

@@ -77,18 +77,27 @@ func streamWrite[Q api.WriteRequest](do changeFunc[Q], guardsOf func(*Q) guards)
 		if err != nil || g.requestID == nil {
 			return err
 		}
-		// Compat 0.4.0: it ignores the header, and its leaders refuse the field.
-		unavailable := r.at.backend.Load().Directory.CheckUpgraded("a request_id for a stream")
-		if *g.requestID != "" {
-			return unavailable
+		id, err := r.requestID(*g.requestID, form.IdempotencyKey(r.msg))
+		if id != *g.requestID {
+			*g.requestID = id
+			w.Payload = func() ([]byte, error) { return api.Marshal(q) }
 		}
-		if key := form.IdempotencyKey(r.msg); key != "" && unavailable == nil {
-			*g.requestID = key
-			keyed := *q
-			w.Payload = func() ([]byte, error) { return api.Marshal(keyed) }
-		}
-		return nil
+		return err
 	})
+}
+
+// requestID returns the id of a write that has none in the previous release. Compat 0.4.0: it ignores the header, and
+// its leaders refuse the field.
+func (r *request) requestID(inPayload, inHeader string) (string, *api.Error) {
+	id := cmp.Or(inPayload, inHeader)
+	if id == "" {
+		return "", nil
+	}
+	unavailable := r.at.backend.Load().Directory.CheckUpgraded("a request_id for this write")
+	if unavailable != nil && inPayload == "" {
+		return "", nil
+	}
+	return id, unavailable
 }
 
 // expecting sets version, a field of q, from the header Expected-Version. It returns raw, or q with

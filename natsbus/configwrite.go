@@ -85,9 +85,28 @@ func (w *configWrite) decode(r *request) *api.Error {
 		w.asked = &q
 		w.raw, err = decodeExpecting(r, w.raw, &q, &q.ExpectedVersion)
 		change.Delete, change.ExpectedVersion = true, q.ExpectedVersion
+		if err == nil {
+			err = w.identifyDelete(r, &q)
+		}
 	}
 	w.txn.Changes = []api.StoreChange{change}
 	return err
+}
+
+// identifyDelete turns the request id of a delete into a key, as decodeTxn does.
+func (w *configWrite) identifyDelete(r *request, q *api.ConfigDeleteRequest) *api.Error {
+	id, err := r.requestID(q.RequestID, form.ConfigRequestID(r.msg))
+	switch {
+	case id == "" || err != nil:
+		return err
+	case r.forwarded:
+		w.txn.RequestID = id
+		return api.CheckRequestID(configsvc.RequestID(id))
+	}
+	q.RequestID = r.asker.RequestKey(id)
+	raw, failed := api.Marshal(q)
+	w.txn.RequestID, w.raw = q.RequestID, raw
+	return cmp.Or(api.CheckRequestID(id), api.AsError(failed))
 }
 
 // checkNamed refuses a request whose subject lacks a valid store name.
@@ -127,7 +146,7 @@ func (w *configWrite) decodeTxn(r *request) *api.Error {
 			return err
 		}
 	}
-	w.txn.RequestID = r.asker.RequestKey(cmp.Or(key, form.ConfigRequestID(r.msg, w.txn.Changes...), nuid.Next()))
+	w.txn.RequestID = r.asker.RequestKey(cmp.Or(key, form.ConfigRequestID(r.msg), nuid.Next()))
 	if w.txn.RequestID == key {
 		return nil
 	}

@@ -111,7 +111,7 @@ func submitted(r *request) (id string, change api.StoreChange, err *api.Error) {
 		err = change.Check()
 	}
 	if id == "" {
-		id = cmp.Or(form.ConfigRequestID(r.msg, change), nuid.Next())
+		id = cmp.Or(form.ConfigRequestID(r.msg), nuid.Next())
 	} else if err == nil {
 		err = api.CheckRequestID(id)
 	}

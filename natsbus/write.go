@@ -213,7 +213,7 @@ func (ws *writes) checkIncarnation(r *request, to *route.Route) *api.Error {
 func oneAppend(q form.Request, w *write) *api.Error {
 	a, err := q.Append()
 	if a == nil && err == nil {
-		w.result = &api.Reply{Type: api.TypeAppend} // any version or position in it would be wrong
+		w.result = form.EmptyBatch
 	}
 	w.added, w.Payload = q.Held(), func() ([]byte, error) { return form.Payload(a) }
 	w.Begin = func(leader route.Replica, done replica.Done) *api.Error { return leader.(*stores.Store).Begin(a, done) }

@@ -33,6 +33,9 @@ type Config struct {
 	OnClosing     func(s *Store, dropped bool)    // called before a store is closed, for any reason
 	OnFatal       func(error)                     // called after a failed write or fsync
 	CheckUpgraded func(feature string) *api.Error // see replica.Host
+	// FreeDescriptors returns how many file descriptors the node's connections leave to the replicas. It must not
+	// block. If it is nil, they take none.
+	FreeDescriptors func() int
 	// Peers returns the server ids of all nodes, since any of them may lead a store that this node asks
 	// about. If it is nil, only the servers in the store's spec are asked.
 	Peers func() []string
@@ -79,6 +82,9 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
+	if c.FreeDescriptors == nil {
+		c.FreeDescriptors = func() int { return mostFiles }
+	}
 	if c.Now == nil {
 		c.Now = time.Now
 	}

@@ -79,7 +79,7 @@ func (z sleeper) sweep() (short bool) {
 	for _, s := range open {
 		z.noticeWrites(s)
 	}
-	tooMany := len(open) - int(m.files.Load())/2
+	tooMany := len(open) - m.filesLeft()/2
 	if tooMany > 0 || surplus > 0 {
 		slices.SortFunc(open, func(a, b *Store) int { return cmp.Compare(b.Unused(), a.Unused()) })
 	}

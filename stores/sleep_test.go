@@ -331,6 +331,17 @@ func TestStoresThatWakeInTheBackgroundAreCounted(t *testing.T) {
 	storetest.Want(t, "closed stores", count.Load(), 0)
 }
 
+func TestStoresYieldFilesToConnections(t *testing.T) {
+	t.Parallel()
+	var taken atomic.Int64
+	free := func() int { return 100 - int(taken.Load()) }
+	c := newSleepers(t, 1, Config{SleepAfter: time.Hour, FreeDescriptors: free})
+	c.add(7)
+	taken.Store(97)
+	c.may.Store(true)
+	c.await("a third of the free files is left", func() bool { return c.nodes[0].Sleep().Awake <= 2 })
+}
+
 func TestSleepComesSoonWhenFilesAreShort(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{SleepAfter: time.Hour})

@@ -2,7 +2,6 @@ package stores
 
 import (
 	"context"
-	"math"
 	"time"
 
 	"github.com/quorate/quorate/stores/replica"
@@ -59,20 +58,19 @@ func (m *Manager) loadLocked() load {
 // recently used ones fall asleep. The rest is for connections, the log, and replicas that other nodes wake.
 func (m *Manager) hasFilesLocked(more int) bool {
 	open := m.count[opening] + m.count[readOnly] + m.count[awake] + m.count[closing]
-	return open+more <= m.mostOpen()
+	return open+more <= m.filesLeft()*3/4 || !m.cfg.maySleep()
 }
 
-func (m *Manager) mostOpen() int {
-	if !m.cfg.maySleep() {
-		return math.MaxInt
-	}
-	return int(m.files.Load()) * 3 / 4
-}
+// filesLeft is Manager.files, or less if three quarters of that are not free.
+func (m *Manager) filesLeft() int { return min(int(m.files.Load()), m.cfg.FreeDescriptors()/3*4) }
 
-// MostDescriptors returns how many file descriptors the replicas of this node may need at once.
+// MostDescriptors returns how many file descriptors the replicas of this node may want at once.
 func (m *Manager) MostDescriptors() int {
 	here, copying := m.Replicas()
-	return min(here+copying, m.mostOpen())
+	if !m.cfg.maySleep() {
+		return here + copying
+	}
+	return min(here+copying, int(m.files.Load())*3/4)
 }
 
 func (m *Manager) startLocked(sl *slot, now clocks) {

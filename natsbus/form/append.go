@@ -43,6 +43,12 @@ func (r *Request) Append() (*replica.Append, *api.Error) {
 	return a, r.complete(a, traced)
 }
 
+// EmptyBatch is the reply to an empty batch. Any version or position in it would be wrong.
+var EmptyBatch = &api.Reply{Type: api.TypeAppend}
+
+// IsOfEmptyBatch reports whether the reply is EmptyBatch.
+func IsOfEmptyBatch(reply []byte) bool { return string(reply) == `{"type":"`+api.TypeAppend+`"}` }
+
 // complete records the user in a decoded append's events, and validates the append.
 func (r *Request) complete(a *replica.Append, traced int) *api.Error {
 	named, err := r.nameUser(a.Events)

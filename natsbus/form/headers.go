@@ -104,16 +104,15 @@ func ExpectedVersion(m *nats.Msg, inPayload *int64) (*int64, *api.Error) {
 // IdempotencyKey returns the message's Nats-Msg-Id, which is the Idempotency-Key of an HTTP request, or "".
 func IdempotencyKey(m *nats.Msg) string { return Lower(m.Header)["nats-msg-id"] }
 
-// ConfigRequestID returns a request id for the changes, from the message's idempotency key. It is "" if the message
-// has none. The id covers the changes, so a key that is reused for others does not refuse them.
-func ConfigRequestID(m *nats.Msg, changes ...api.StoreChange) string {
+// ConfigRequestID returns the message's idempotency key as the id of a change of the configuration, or "". A key
+// that is no valid id is hashed.
+func ConfigRequestID(m *nats.Msg) string {
 	key := IdempotencyKey(m)
-	if key == "" {
-		return ""
+	if key == "" || api.CheckRequestID(key) == nil {
+		return key
 	}
-	encoded, _ := api.Marshal(changes) // they were decoded from JSON
-	digest := sha256.Sum256(append(encoded, key...))
-	return hex.EncodeToString(digest[:16])
+	digest := sha256.Sum256([]byte(key))
+	return hex.EncodeToString(digest[:])
 }
 
 // Incarnation returns the incarnation of the store for which the message is meant, or 0 if any will do.

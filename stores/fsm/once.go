@@ -16,14 +16,12 @@ const keyOnce = 'o'
 const digestSize = 16
 
 // Identify gives the change a request id, unless that is empty. The digest covers the change too, so an id that is
-// reused for another change does not suppress that one.
+// reused for another change does not suppress that one. The change must not have its Time yet.
 func (c *StreamChange) Identify(id string) {
 	if id == "" {
 		return
 	}
-	timeless := *c
-	timeless.Time = 0
-	digest := sha256.Sum256(timeless.encode(appendBytes(nil, id)))
+	digest := sha256.Sum256(c.encode(appendBytes(nil, id)))
 	c.digest = digest[:digestSize]
 }
 
@@ -36,11 +34,21 @@ func decodeOnce(r *reader) *StreamChange {
 	return c
 }
 
+func (c *StreamChange) onceKey() string { return string(rune(keyOnce)) + string(c.digest) }
+
+// HasApplied reports whether the change has a request id with which it was applied already.
+func (f *FSM) HasApplied(c *StreamChange) (repeats bool, err error) {
+	err = f.read(func(v *readTx) error {
+		repeats = c.digest != nil && v.sealed(c.onceKey()) != nil
+		return nil
+	})
+	return repeats, err
+}
+
 // applyOnce applies a change that has a digest. A repetition changes nothing, and returns the stream's current state.
 // A change that is refused is not remembered.
 func (c *StreamChange) applyOnce(a *applier) (any, *api.Error, error) {
-	key := string(rune(keyOnce)) + string(c.digest)
-	seen, err := a.key(key)
+	seen, err := a.key(c.onceKey())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -49,7 +57,7 @@ func (c *StreamChange) applyOnce(a *applier) (any, *api.Error, error) {
 		if refused != nil || err != nil {
 			return nil, refused, err
 		}
-		return result, nil, a.putKey(key, []byte{1})
+		return result, nil, a.putKey(c.onceKey(), []byte{1})
 	}
 	h, err := a.head(c.Stream)
 	if err != nil {

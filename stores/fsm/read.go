@@ -17,8 +17,9 @@ type StreamQuery struct {
 	Backward bool
 	Now      int64 // Unix microseconds, for maximum ages; if 0, no event counts as expired
 
-	Since *int64     // if set, only events that happened at or after this time (Unix microseconds)
-	Query *api.Query // if set, only events that it selects by type and tags
+	Since   *int64     // if set, only events that happened at or after this time (Unix microseconds)
+	NoIndex bool       // Since does not use the time index; see AllQuery.Streams
+	Query   *api.Query // if set, only events that it selects by type and tags
 
 	Snapshot   bool   // also return the newest snapshot at or below version SnapshotAt
 	SnapshotAt uint64 // a stream version; see Snapshot
@@ -94,7 +95,7 @@ func (f *FSM) ReadStream(stream string, q StreamQuery) (page StreamPage, err err
 		see := v.visibility(q.Now, func(*record) (string, error) { return stream, nil })
 		see.since, see.query = q.Since, q.Query
 		first := s.first
-		if q.Since != nil {
+		if q.Since != nil && !q.NoIndex {
 			if first, err = v.firstSince(&h, &q, first); err != nil {
 				return err
 			}

@@ -67,7 +67,7 @@ func (s *reader) ReadStream(
 		Limit: limit, MaxBytes: api.MaxPageBytes, Backward: r.Backward,
 		FromEnd: r.Backward && r.From == nil, Now: s.AgedBy(),
 	}
-	q.Since, q.Query = Micros(r.FromTime), r.Query
+	q.Since, q.NoIndex, q.Query = Micros(r.FromTime), r.NoIndex, r.Query
 	if r.From != nil {
 		q.From = *r.From
 	}

@@ -19,7 +19,8 @@ func (s *writer) DeleteStream(stream string, r api.DeleteStreamRequest, done Don
 	if r.Hard {
 		c.Op = fsm.StreamTombstone
 	}
-	return s.changeStream(c, r.RequestID, done)
+	c.Identify(r.RequestID)
+	return s.changeStream(c, done)
 }
 
 // TruncateStream deletes the oldest events of a stream.
@@ -29,7 +30,7 @@ func (s *writer) TruncateStream(stream string, r api.TruncateStreamRequest, done
 	}
 	return s.changeStream(&fsm.StreamChange{
 		Op: fsm.StreamTruncate, Stream: stream, Expected: orAny(r.ExpectedVersion), Before: r.Before,
-	}, "", done)
+	}, done)
 }
 
 // PutStreamMetadata replaces the metadata of a stream.
@@ -44,19 +45,23 @@ func (s *writer) PutStreamMetadata(stream string, r api.StreamMetadataRequest, d
 		Op: fsm.StreamMetadata, Stream: stream, Expected: orAny(r.ExpectedVersion), MaxAge: r.MaxAge,
 		MaxCount: r.MaxCount, Custom: api.CompactJSON(r.Custom),
 	}
+	c.Identify(r.RequestID)
 	if len(c.Custom) > 0 {
 		leadership := s.Leadership()
 		if err := s.admitMetadata(c); err != nil {
 			return s.Refuse(leadership, err, done)
 		}
 	}
-	return s.changeStream(c, r.RequestID, done)
+	return s.changeStream(c, done)
 }
 
-// admitMetadata refuses metadata when the store is full, unless the stream already has it.
+// admitMetadata refuses metadata when the store is full, unless the stream has it, or the request is a retry.
 func (s *writer) admitMetadata(c *fsm.StreamChange) *api.Error {
 	refused := s.AdmitBytes()
 	if refused == nil {
+		return nil
+	}
+	if repeats, err := s.Machine.HasApplied(c); repeats && err == nil {
 		return nil
 	}
 	state, _, _, err := s.Machine.StreamState(c.Stream)
@@ -69,9 +74,8 @@ func (s *writer) admitMetadata(c *fsm.StreamChange) *api.Error {
 	return nil
 }
 
-func (s *writer) changeStream(c *fsm.StreamChange, requestID string, done Done) *api.Error {
+func (s *writer) changeStream(c *fsm.StreamChange, done Done) *api.Error {
 	c.Time = s.Stamp()
-	c.Identify(requestID)
 	return s.Change(c, func(value any) any {
 		v := value.(fsm.StreamResult)
 		s.cfg.OnGone()

@@ -15,7 +15,7 @@ import (
 type Shares struct {
 	mu     sync.Mutex // guards what follows
 	total  int
-	free   int // below 0 if more is held than a new total allows
+	free   int
 	used   map[string]int
 	queues map[string]*queue
 	order  list.List // of *queue; the first is served next
@@ -38,11 +38,14 @@ func NewShares(n int) *Shares {
 	return &Shares{total: n, free: n, used: make(map[string]int), queues: make(map[string]*queue)}
 }
 
-// Resize changes the number of units. Stores keep what they hold.
+// Resize changes the number of units. It takes none away while less than half of them would be free, so the stores
+// that hold many leave room for the others.
 func (s *Shares) Resize(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.total, s.free = n, s.free+n-s.total
+	held := s.total - s.free
+	s.total = max(n, min(s.total, 2*held))
+	s.free = s.total - held
 	s.grantLocked()
 }
 

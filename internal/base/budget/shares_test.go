@@ -108,3 +108,20 @@ func TestAwait(t *testing.T) {
 		}
 	})
 }
+
+func TestASmallerTotalLeavesRoomForOthers(t *testing.T) {
+	s := NewShares(100)
+	acquires := func(store string, n int, want bool) {
+		t.Helper()
+		if _, ok := s.Acquire(store, n); ok != want {
+			t.Fatalf("%s gets %d units: %t", store, n, ok)
+		}
+	}
+	acquires("noisy", 50, true)
+	s.Resize(10)
+	acquires("other", 1, true)
+	s.Release("noisy", 50)
+	s.Resize(10)
+	acquires("noisy", 10, false)
+	acquires("noisy", 4, true)
+}

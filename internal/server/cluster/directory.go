@@ -85,7 +85,6 @@ type Directory struct {
 	trouble   atomic.Pointer[trouble]           // nil until look is called
 	sent      atomic.Pointer[configsvc.DiskUse] // the use of the data disk in the last hello that was sent
 	users     atomic.Uint64                     // see UsersElsewhere
-	pulse     pulse                             // see Resumed
 	news      chan struct{}                     // capacity 1; signalled by Announce
 	reached   chan struct{}                     // capacity 1; signalled by Look
 	reporting sync.Mutex                        // held while OnMember is called, so that changes are reported in order

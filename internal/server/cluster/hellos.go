@@ -211,7 +211,6 @@ func (d *Directory) setUp(serverID string, up, left bool) {
 
 // age marks nodes as down if they have sent no hello for downAfter.
 func (d *Directory) age() {
-	d.pulse.beat(d.cfg.Now())
 	d.mu.Lock()
 	d.noteUsersLocked()
 	var gone []string

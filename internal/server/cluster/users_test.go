@@ -33,24 +33,3 @@ func TestUsersElsewhere(t *testing.T) {
 		t.Errorf("nodes that are down count with %d", got)
 	}
 }
-
-func TestResumed(t *testing.T) {
-	now := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
-	_, d := formedAt(t, &now)
-	for range 10 {
-		d.age()
-		now = now.Add(helloFormed)
-	}
-	if at, unsure := d.Resumed(); !at.IsZero() || unsure != 0 {
-		t.Errorf("a process that has run all the time has resumed at %v", at)
-	}
-	now = now.Add(10 * time.Second)
-	want := now
-	for range 3 { // the first request comes before the next hello
-		if at, unsure := d.Resumed(); !at.Equal(want) || unsure == 0 {
-			t.Errorf("it has resumed at %v, and is unsure for %v; want %v", at, unsure, want)
-		}
-		now = now.Add(helloFormed)
-		d.age()
-	}
-}

@@ -27,7 +27,11 @@ func (x *exchange) payload(r *http.Request, parameters url.Values) ([]byte, *api
 	}
 	// The parsed parameters take much memory, so they are converted before the wait for a body.
 	verb, _ := api.FindVerb(x.asked)
-	payload, wrong := payloadOf(messages[verb.Subject()].request, parameters)
+	var payload []byte
+	wrong := x.decode(len(r.URL.RawQuery), func() (wrong *api.Error) {
+		payload, wrong = payloadOf(messages[verb.Subject()].request, parameters)
+		return wrong
+	})
 	if !x.body.reach(x.server.bodies, x.share, len(payload)) {
 		return nil, x.errBodies()
 	}
@@ -54,12 +58,12 @@ func (x *exchange) reserveDecoded(m *nats.Msg) (h holding, _ *api.Error) {
 	return h, nil
 }
 
-// decode calls a function that decodes the payload. A large one waits for its turn, so that one tenant's requests
+// decode calls a function that decodes this many bytes. For many, it waits for its turn, so that one tenant's requests
 // cannot keep another's from the processors. It gets its own goroutine, since deep nesting would leave the
 // connection's with a stack of megabytes.
-func (x *exchange) decode(payload []byte, do func() *api.Error) (err *api.Error) {
+func (x *exchange) decode(size int, do func() *api.Error) (err *api.Error) {
 	const small = 512
-	if len(payload) <= small {
+	if size <= small {
 		return do()
 	}
 	if x.server.decoders.Await(x.link.open, x.share, 1) != nil {

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -9,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -91,7 +93,7 @@ func TestAStoreHasAShareOfTheDecoders(t *testing.T) {
 			decoding[share] = count
 			for range requests {
 				x := &exchange{server: s, share: share, link: &link{inbox: &inbox{open: t.Context()}}}
-				go x.decode(make([]byte, 10_000), func() *api.Error { // ends with end
+				go x.decode(10_000, func() *api.Error { // ends with end
 					count.Add(1)
 					<-end
 					return nil
@@ -107,5 +109,24 @@ func TestAStoreHasAShareOfTheDecoders(t *testing.T) {
 		}
 		close(end)
 		synctest.Wait()
+	})
+}
+
+func TestTheNodeCatchesUpAfterAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tries := 0
+		p := &pauses{catchUp: func(context.Context) bool { tries++; return tries > 1 }}
+		after := func(d time.Duration, want int) {
+			t.Helper()
+			<-time.After(d)
+			if p.await(t.Context()); tries != want {
+				t.Errorf("after %v, the node has tried %d times to catch up, want %d", d, tries, want)
+			}
+		}
+		after(0, 0)
+		after(longPause, 0)
+		after(longPause+1, 2)
+		go p.watch(t.Context()) // ends with the test
+		after(time.Minute, 2)
 	})
 }

@@ -32,7 +32,7 @@ type cursor struct {
 	byVersion bool
 	request   api.ReadStreamRequest // From is the next version, or the last position
 	streams   *api.NameSet          // see api.ReadAllRequest
-	selection []byte                // identifies the streams that are followed; nil for all
+	selection []byte                // identifies the streams and the query; nil for the whole store
 	resumption
 	last    mark        // of the last id, or of what was passed since; may be zero
 	history api.History // of the events up to From, if the pages have shown it
@@ -66,9 +66,12 @@ func (c *cursor) markOf(position uint64, history api.History) mark {
 // accepts reports whether the client's mark can stand for the store's, which is at the same position.
 func (c *cursor) accepts(has mark) bool {
 	got := c.last.history
-	return !got.Differs(c.markOf(has.position, has.history).history) ||
-		got == disguise(c.secret, has.history, c.selection) || // its earlier token was narrower
-		got == has.history && !c.narrow && !c.byVersion // it has followed the whole store
+	if !got.Differs(c.markOf(has.position, has.history).history) ||
+		got == disguise(c.secret, has.history, c.selection) { // its earlier token may have been narrower
+		return true
+	}
+	// A client that has followed the whole store may continue with a part of it.
+	return !c.byVersion && (got == disguise(c.secret, has.history, nil) || got == has.history && !c.narrow)
 }
 
 // newCursor begins at the start given in the payload, or after the event with the last id, if one is given.
@@ -81,7 +84,8 @@ func newCursor(s api.Subject, payload []byte, resume resumption) (*cursor, *api.
 	q := &c.request
 	var err *api.Error
 	if c.byVersion {
-		err, c.selection = api.Unmarshal(payload, q), []byte(s.Name)
+		err = api.Unmarshal(payload, q)
+		c.selection = append(selectionOf(nil, q.Query), s.Name...)
 	} else {
 		var all api.ReadAllRequest
 		err = api.Unmarshal(payload, &all)
@@ -89,7 +93,7 @@ func newCursor(s api.Subject, payload []byte, resume resumption) (*cursor, *api.
 			err = api.ErrBadRequest.With("a stream reports no erasures; leave erasures out, and follow them with a " +
 				"subscription, or ask without Accept: " + eventStream)
 		}
-		c.streams, c.selection = all.Streams, selectionOf(all.Streams)
+		c.streams, c.selection = all.Streams, selectionOf(all.Streams, all.Query)
 		*q = api.ReadStreamRequest{
 			ReadOptions: all.ReadOptions, From: all.After, Limit: all.Limit, Backward: all.Backward, WaitMS: all.WaitMS,
 			FromTime: all.FromTime, Query: all.Query, Incarnation: all.Incarnation,
@@ -145,8 +149,8 @@ func (x *exchange) markAt(ctx context.Context, position uint64) (mark, *api.Erro
 
 func errOtherEvents(store string) *api.Error {
 	return api.ErrPositionUnknown.With("store %s does not have the events that you have received: it was "+
-		"recreated, restored or recovered, this is another cluster, or you have followed other streams; "+
-		"follow it from the beginning", store)
+		"recreated, restored or recovered, this is another cluster, or you have followed other streams or another "+
+		"query; follow it from the beginning", store)
 }
 
 // resumeAfter moves the cursor after the event with the id. It also accepts a bare position or version.

@@ -61,7 +61,7 @@ func (x *exchange) disconnect() {
 // connection. A change between the two steps would not, so in that case the caller is identified again.
 func (x *exchange) connect(r *http.Request, inURL string) (refused *api.Error) {
 	s := x.server
-	for users := s.cfg.Node.Users(); users != nil; {
+	for users := s.users(); users != nil; {
 		if x.caller, refused = s.identify(r, x.asked, users, inURL); refused != nil {
 			return refused
 		}
@@ -78,6 +78,22 @@ func (x *exchange) connect(r *http.Request, inURL string) (refused *api.Error) {
 	}
 	return api.ErrNotReady.With("node %s is starting or stopping, was removed, or does not know yet who may use the "+
 		"cluster; nothing was written; retry shortly, or use another node", s.cfg.Name)
+}
+
+// confirm fails if the caller may have lost its right since it was admitted. The node then closes its link, which this
+// side notices only later, so after each change of the users the link is tested.
+func (x *exchange) confirm() *api.Error {
+	users := x.server.users()
+	if users == nil {
+		return errLinkClosed
+	}
+	if x.link.confirmed.Load() != users {
+		if x.link.nc.FlushTimeout(answerTime) != nil {
+			return errLinkClosed
+		}
+		x.link.confirmed.Store(users)
+	}
+	return nil
 }
 
 var errExpired = api.ErrUnauthorized.With("the token has expired; continue with a new one")
@@ -101,11 +117,14 @@ func (x *exchange) ask(ctx context.Context, payload []byte) (reply *nats.Msg, _ 
 	if x.caller.hasExpired() {
 		return nil, errExpired
 	}
+	if err := x.confirm(); err != nil { // the body may have come long after the headers
+		return nil, err
+	}
 	m := &nats.Msg{Subject: x.subject, Header: x.headers(), Data: payload}
 	var waitMS int
 	var mayWait bool
 	if x.changesNothing() { // no other request waits
-		err := x.decode(payload, func() *api.Error {
+		err := x.decode(len(payload), func() *api.Error {
 			waitMS, mayWait = waitOf(x.asked, payload)
 			return nil
 		})
@@ -133,7 +152,7 @@ func (x *exchange) ask(ctx context.Context, payload []byte) (reply *nats.Msg, _ 
 		size += growthOnOneLine(reply.Data)
 	}
 	refused := x.hold(size)
-	if x.changesNothing() && x.server.cfg.Node.Users() == nil { // the caller may have lost its right while it waited
+	if x.changesNothing() && x.confirm() != nil { // the caller may have lost its right while it waited
 		refused = errLinkClosed
 	} else if x.changesNothing() && x.caller.hasExpired() {
 		refused = errExpired

@@ -59,6 +59,9 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if lines > maxHeaders {
 		return api.ErrBadRequest.With("the request has %d headers; at most %d are allowed", lines, maxHeaders)
 	}
+	if n := strings.Count(r.URL.RawQuery, "&") + 1; n > maxParameters {
+		return api.ErrBadRequest.With("the URL has %d parameters; at most %d are allowed; use POST", n, maxParameters)
+	}
 	parameters, failed := url.ParseQuery(r.URL.RawQuery)
 	if failed != nil {
 		return api.ErrBadRequest.With("the parameters cannot be read: %v; percent-encode their values", failed)
@@ -104,7 +107,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 		return err
 	}
 	if x.caller.ofStreams() {
-		err := x.decode(payload, func() (err *api.Error) {
+		err := x.decode(len(payload), func() (err *api.Error) {
 			payload, err = x.narrow(payload)
 			return err
 		})
@@ -122,7 +125,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 		defer decoded.free()
 		resume.narrow, resume.secret = x.caller.ofStreams(), s.cfg.Node.ClusterID()
 		var at *cursor
-		err = x.decode(payload, func() (err *api.Error) {
+		err = x.decode(len(payload), func() (err *api.Error) {
 			at, err = newCursor(x.asked, payload, resume)
 			return err
 		})
@@ -179,7 +182,7 @@ func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte)
 		}
 		status = code
 		adviseOf(refusal, w.Header())
-	} else if isAppend(x.asked) && prefersReply(r.Header) {
+	} else if isAppend(x.asked) && (prefersReply(r.Header) || form.IsOfEmptyBatch(reply.Data)) {
 		x.server.write(w, http.StatusAccepted)
 		return nil
 	}

@@ -3,11 +3,13 @@ package httpapi
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
@@ -28,6 +30,7 @@ type links struct {
 type link struct {
 	connect func() error // only the first call connects
 	*inbox
+	confirmed atomic.Pointer[configsvc.Users] // those with which it was last seen to be open
 
 	users int
 	used  bool // since the last sweep

@@ -36,7 +36,7 @@ type (
 	body struct {
 		Description string  `json:"description,omitempty"`
 		Required    bool    `json:"required,omitempty"`
-		Content     content `json:"content"`
+		Content     content `json:"content,omitzero"`
 	}
 	// content has JSON first, because some generators use only the first media type.
 	content struct {
@@ -139,6 +139,8 @@ func (c components) post(v api.Verb, m message, summary string) *operation {
 	}
 	if v.Verb == "append" {
 		op.addHeader("Idempotency-Key", "The id of events that have none, which makes a retry safe.", stringSchema)
+		op.Responses["202"] = body{Description: "The CloudEvents are written, if there were any. This is the reply " +
+			"to an empty batch, and to a request with `Prefer: reply`."}
 	}
 	// An append to several streams has the field, but refuses it.
 	if _, has := m.request.FieldByName("ExpectedVersion"); has && (v.Verb != "append" || v.Name != "") {

@@ -158,8 +158,9 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 		case of == nil && name == "token":
 			return nil, api.ErrBadRequest.With("a signed token goes into the parameter %s", tokenParameter)
 		case of == nil:
-			object[name] = []byte("null")
-		case isList && !strings.EqualFold(name, "contains") && slices.ContainsFunc(values, api.LooksLikeAList):
+			payload, err := json.Marshal(map[string]json.RawMessage{name: nil})
+			return payload, api.AsError(err)
+		case of == reflect.TypeFor[api.NameSet]() && slices.ContainsFunc(values, api.LooksLikeAList):
 			return nil, api.ErrBadRequest.With("parameter %s has a comma or a bracket; repeat it for each name, "+
 				"or use POST if a name has one", name)
 		case isList:

@@ -111,6 +111,10 @@ func failedPrecondition(h http.Header, stream string, err *api.Error) *api.Error
 	}
 	if i := slices.IndexFunc(err.Failed, ofHeader); i >= 0 {
 		failed.ActualVersion = err.Failed[i].ActualVersion
+		if len(err.Failed) == 1 && err.Failed[i].Index >= 0 { // the sender knows nothing of that condition
+			failed.Description = "stream " + stream + " does not exist; nothing was written; read and decide again"
+			failed.Failed = nil
+		}
 	} else if !errors.Is(err, api.ErrWrongVersion) {
 		return nil
 	}

@@ -23,6 +23,7 @@ import (
 const (
 	maxHeaderBytes = 16 << 10
 	maxHeaders     = 200 // each takes far more memory than its bytes
+	maxParameters  = 600 // they are parsed before the request is admitted
 
 	headerTime  = 10 * time.Second
 	requestTime = 30 * time.Second // for a whole request to arrive
@@ -39,6 +40,8 @@ const (
 type Node interface {
 	// Users returns who may use the cluster, or nil while the node does not serve.
 	Users() *configsvc.Users
+	// CatchUp brings Users up to date with the cluster, and reports whether it could.
+	CatchUp(ctx context.Context) bool
 	AuthRequired() bool
 	ClusterID() string
 	// Connect returns a NATS connection of the user; "" is a client without credentials.
@@ -83,6 +86,7 @@ type Server struct {
 	subjects api.Subjects
 	links    *links
 	news     *news
+	pauses   *pauses
 	listener net.Listener
 	http     *http.Server
 
@@ -105,7 +109,7 @@ func Serve(l net.Listener, cfg Config) *Server {
 	}
 	s := &Server{
 		cfg: cfg, subjects: api.Subjects{Prefix: cfg.Prefix}, links: newLinks(cfg.Node.Connect), listener: l,
-		budgets: newBudgets(cfg.Memory), connections: newConnections(),
+		budgets: newBudgets(cfg.Memory), connections: newConnections(), pauses: &pauses{catchUp: cfg.Node.CatchUp},
 	}
 	s.fit()
 	s.http = &http.Server{
@@ -130,7 +134,14 @@ func Serve(l net.Listener, cfg Config) *Server {
 		s.http.Serve(s.connections.limit(serving, l, s.fit))
 	}()
 	go s.links.sweep(serving)
+	go s.pauses.watch(serving)
 	return s
+}
+
+// users returns who may use the cluster, or nil if the node does not know.
+func (s *Server) users() *configsvc.Users {
+	s.pauses.await(s.serving)
+	return s.cfg.Node.Users()
 }
 
 // Addr returns where the server listens.

@@ -36,7 +36,10 @@ type mock struct {
 	taken atomic.Int64 // file descriptors, of a million
 }
 
-func (m *mock) Users() *configsvc.Users           { return &configsvc.Users{} }
+var noUsers = &configsvc.Users{}
+
+func (m *mock) Users() *configsvc.Users           { return noUsers }
+func (m *mock) CatchUp(context.Context) bool      { return true }
 func (m *mock) SpareDescriptors() int             { return 1<<20 - int(m.taken.Load()) }
 func (m *mock) Has(string) bool                   { return true }
 func (m *mock) HasOldPeers() bool                 { return false }

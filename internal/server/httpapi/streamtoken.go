@@ -48,12 +48,20 @@ func disguise(key string, h api.History, selection []byte) api.History {
 	return api.History(hex.EncodeToString(mac.Sum(nil)[:8]))
 }
 
-// selectionOf returns a hash of the streams in any order, or nil for all streams.
-func selectionOf(streams *api.NameSet) []byte {
-	if streams == nil || streams.HasAll() {
+// selectionOf returns a hash of the streams in any order and of the query, or nil if they select everything.
+func selectionOf(streams *api.NameSet, query *api.Query) []byte {
+	var selection []byte
+	if streams != nil && !streams.HasAll() {
+		selection = fmt.Appendf(nil, "%q", slices.Compact(slices.Sorted(slices.Values(*streams))))
+	}
+	if query != nil && !query.All {
+		items, _ := api.Marshal(query.Items) // they were decoded from JSON
+		selection = append(selection, items...)
+	}
+	if selection == nil {
 		return nil
 	}
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q", slices.Compact(slices.Sorted(slices.Values(*streams)))))
+	sum := sha256.Sum256(selection)
 	return sum[:]
 }
 
@@ -80,8 +88,14 @@ func (x *exchange) narrow(payload []byte) ([]byte, *api.Error) {
 	case "stream":
 		var q api.ReadStreamRequest
 		err := api.Unmarshal(payload, &q)
-		if err == nil && (q.Snapshot || q.SnapshotAt != nil) {
+		switch {
+		case err != nil:
+		case q.Snapshot || q.SnapshotAt != nil:
 			err = api.ErrForbidden.With("the token has the role %s, which reads no snapshots", x.caller.token.Role)
+		case q.FromTime != nil && x.caller.missesStreams() && !x.server.cfg.Node.HasOldPeers(): // Compat 0.4.0
+			q.NoIndex = true
+			payload, failed := api.Marshal(q)
+			return payload, api.AsError(failed)
 		}
 		return payload, err
 	case "all", "query":

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -83,7 +82,10 @@ func (c Caller) Ask(path, body string) (a Answer) {
 	}
 	defer res.Body.Close()
 	raw, err := io.ReadAll(res.Body)
-	if err := cmp.Or(err, json.Unmarshal(raw, &a.Reply)); err != nil {
+	if err == nil && (len(raw) > 0 || res.StatusCode != http.StatusAccepted) {
+		err = json.Unmarshal(raw, &a.Reply)
+	}
+	if err != nil {
 		c.t.Fatalf("%s: %s, %v: %s", path, res.Status, err, raw)
 	}
 	a.Status, a.Header, a.Body = res.StatusCode, res.Header, string(raw)

@@ -290,11 +290,14 @@ func TestFollowerOfAnotherHistory(t *testing.T) {
 		}
 
 		// An id holds only for the streams that were followed, and that of the whole store for all of them.
+		ofA := url.QueryEscape(`{"items":[{"stream_prefixes":["a"]}]}`)
 		for path, other := range map[string]string{
 			"orders.read.stream.a?history":           "orders.read.stream.b?history",
 			"orders.read.all?history=true&streams=a": "orders.read.all?history&streams=a&streams=b",
+			"orders.read.all?history&query=" + ofA:   "orders.read.all?history",
 		} {
-			at.With("Last-Event-ID: "+ids[path], "Accept: text/event-stream").Gets(409, other, "", "other streams")
+			at.With("Last-Event-ID: "+at.Follows(path).Next(), "Accept: text/event-stream").
+				Gets(409, other, "", "other streams")
 		}
 		whole := at.Follows("orders.read.all?history").Next()
 		at.With("Last-Event-ID: " + whole).Follows("orders.read.all?history&streams=a").Next()

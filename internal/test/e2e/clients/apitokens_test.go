@@ -174,9 +174,12 @@ func TestAPausedNodeRefusesARevokedToken(t *testing.T) {
 		at := e2e.CallerAt(t, paused).As(token)
 		at.Appends("tenant-mine", "a", "A")
 		admin := client.New(g.Nodes[0].Connect())
+		following := at.Follows("tenant-mine.read.all")
+		following.Has("1-1 A")
 		paused.Signal(syscall.SIGSTOP)
 		e2e.Succeeds(t)(admin.PutUser(e2e.Patiently(t), "web", api.UserPutRequest{Signer: signerOf(newTeamSigner())}))
 		other.As(token).Gets(401, "tenant-mine.read.all", "")
+		e2e.AppendAs(t, admin, "tenant-mine", "secret")
 		var requests sync.WaitGroup
 		for range 10 {
 			requests.Go(func() {
@@ -186,8 +189,9 @@ func TestAPausedNodeRefusesARevokedToken(t *testing.T) {
 				}
 			})
 		}
-		time.AfterFunc(4*time.Second, func() { paused.Signal(syscall.SIGCONT) })
+		time.AfterFunc(100*time.Millisecond, func() { paused.Signal(syscall.SIGCONT) })
 		requests.Wait()
+		following.Has("not_ready", "end")
 	})
 }
 

@@ -71,7 +71,9 @@ func TestPreconditionsInHeaders(t *testing.T) {
 		}
 		at.Gets(200, "orders.read.stream.a", "", `"ce-subject":" a "`, `"tags":["x","y","z"]`)
 		at.Gets(200, path, `{"events":[{"type":"B","data":null,"data_base64":"AA=="}]}`)
-		at.Gets(400, "orders.read.search?types=A,B", "", "repeat it for each name")
+		at.Gets(400, "orders.read.all?streams=a,b", "", "repeat it for each name")
+		at.Gets(200, path, `{"events":[{"type":"Shop.Placed, Shop"}]}`)
+		at.Gets(200, "orders.read.search?types=Shop.Placed%2C%20Shop", "", `"type":"Shop.Placed, Shop"`)
 		at.Gets(400, "orders.read.all?streams=a&erasures=0", "", "reports no erasures")
 		at.With("ce-type: A", "ce-id: 1", "ce-id: 2").Gets(400, path, "{}", "several values")
 	})
@@ -86,7 +88,7 @@ func TestIfMatchOfADeletedStream(t *testing.T) {
 		at.With(`If-Match: "0"`).Gets(200, path, paid, `"version":1`)
 		at.Gets(200, "orders.write.delete.a", "{}")
 		at.With(`If-Match: "0"`).Gets(200, path, paid, `"duplicate":true`)
-		at.With(`If-Match: "1"`).Gets(412, path, `{"events":[{"type":"A"}]}`, `"actual_version":-1`)
+		at.With(`If-Match: "1"`).Gets(412, path, `{"events":[{"type":"A"}]}`, `"actual_version":-1`, "stream a does not")
 		at.With(`X-If-Match: "1"`, "ce-type: A").Gets(409, path, "{}")
 		at.With("Expected-Version: 1").Gets(200, path, `{"events":[{"type":"A"}]}`, `"version":2`)
 	})
@@ -108,22 +110,38 @@ func TestAnIdempotencyKeyOutsideAppends(t *testing.T) {
 		at.Gets(200, "config.write.put.tenant", "{}")
 		keyed.Gets(200, "config.write.txn", txn)
 		at.Gets(200, "config.write.put.tenant", "{}")
+		at.With("Idempotency-Key: drop-1").Gets(200, "config.write.delete.tenant", "{}", `"deleted":true`)
+		at.Gets(200, "config.write.put.tenant", "{}")
 		for _, node := range c.Nodes {
 			keyed := e2e.CallerAt(t, node).With("Idempotency-Key: a key")
 			keyed.Gets(200, "orders.write.delete.a", "{}", `"changed":false`, `"deleted":false`)
 			keyed.Gets(200, "orders.write.metadata.a", `{"max_count": 1}`, `"changed":false`)
 			keyed.Gets(200, "config.write.txn", txn)
+			e2e.CallerAt(t, node).With("Idempotency-Key: drop-1").Gets(200, "config.write.delete.tenant", "{}")
 		}
+		at.Gets(200, "config.write.delete.tenant", `{"request_id":"drop-1"}`, `"deleted":true`)
+		at.Gets(200, "config.read.submission.drop-1", "", `"state":"done"`)
 		at.Gets(200, "orders.write.delete.a", `{"request_id":"a key"}`, `"changed":false`)
 		at.Gets(200, "orders.read.metadata.a", "", `"first_version":1`)
 		at.Gets(200, "config.read.get.tenant", "")
 
-		// The key is another request's if anything else differs.
+		// For a stream, the key is another request's if anything else differs.
 		keyed.Gets(200, "orders.write.metadata.a", `{"max_count":2}`, `"changed":true`)
 		keyed.Gets(404, "orders.write.delete.b", "{}")
 		at.Gets(200, "orders.write.append.b", event)
 		keyed.Gets(200, "orders.write.delete.b", "{}", `"changed":true`)
-		keyed.Gets(200, "config.write.txn", `{"changes":[{"store":"other","put":{}}]}`)
+		keyed.Gets(409, "config.write.txn", `{"changes":[{"store":"other","put":{}}]}`, "event_id_conflict")
+
+		keyed.Gets(200, "orders.write.metadata.c", `{"custom":{"a":1}}`, `"changed":true`)
+		at.Gets(200, "orders.write.metadata.c", "{}")
+		at.Gets(200, "config.write.put.orders", `{"options":{"limits":{"max_bytes":1}}}`)
+		testcluster.Eventually(t, "the store is full", func() error {
+			if a := at.Ask("orders.write.append.a", event); a.Status != 507 {
+				return errors.New(a.Body)
+			}
+			return nil
+		})
+		keyed.Gets(200, "orders.write.metadata.c", `{"custom":{"a":1}}`, `"changed":false`)
 	})
 }
 
@@ -178,7 +196,7 @@ func TestSendersOfCloudEvents(t *testing.T) {
 		at.With("Prefer: reply").Gets(409, target, strings.Replace(event, "A", "B", 1))
 
 		batches := at.With("Content-Type: application/cloudevents-batch+json")
-		batches.Gets(200, target, "[]")
+		batches.Gets(202, target, "[]")
 		batches.With("Expected-Version: 7").Gets(400, target, "[]")
 		batches.Gets(200, target, "\ufeff"+`[{"specversion":"1.0","id":"2","type":"A","tags":["vip","b c"]}]`)
 		batches.Gets(400, target, `[{"specversion":"1.0","type":"A","tags":[1]}]`)

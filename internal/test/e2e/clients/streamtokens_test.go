@@ -175,7 +175,7 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 				Gets(status, "tenant-mine.write.append.a", `{"events":[{"type":"$dropped"}]}`)
 		}
 		tenant.With("Content-Type: application/cloudevents-batch+json", "Ce-Type: Z").
-			Gets(200, "tenant-mine.write.append.a", "[]")
+			Gets(202, "tenant-mine.write.append.a", "[]")
 		admin.Gets(200, "tenant-mine.read.query", `{"query":{"items":[{"types":["Z"]}]}}`, `"events":[]`)
 		for _, claim := range []string{"type", "Types", "event_types", "eventTypes", "type_prefixes"} {
 			at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", claim: []string{"A"}})).
@@ -253,6 +253,24 @@ func TestMarksOfAStreamToken(t *testing.T) {
 			if next := caller.With("Last-Event-ID: " + own).Follows(path).Next(); !strings.HasPrefix(next, "1-7-") {
 				t.Errorf("after %s comes %s", own, next)
 			}
+		}
+	})
+}
+
+// TestAPageRevealsNoTimeOfAnotherStream: the read looks at the whole stream, whatever the store's time index says.
+func TestAPageRevealsNoTimeOfAnotherStream(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		_, signer, at, admin := startNarrow(t)
+		tenant := at.As(signer.narrow(api.StreamReader, jwt.MapClaims{"streams": "a"}))
+		in := func(hours time.Duration) string { return time.Now().Add(hours * time.Hour).UTC().Format(time.RFC3339) }
+		admin.Gets(200, "tenant-mine.write.append.secret", `{"events":[{"type":"S","time":"`+in(2)+`"}]}`)
+		admin.Appends("tenant-mine", "a", "A", "A")
+		const path = "tenant-mine.read.stream.a?backward&from_time="
+		before := tenant.Gets(200, path+in(1), "")
+		after := tenant.Gets(200, path+in(3), "")
+		const next = `"next":0,`
+		if !strings.Contains(before.Body, next) || !strings.Contains(after.Body, next) {
+			t.Errorf("before the other stream's event, the page is %s, and after it %s", before.Body, after.Body)
 		}
 	})
 }
