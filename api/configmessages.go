@@ -256,7 +256,8 @@ type ConfigPutRequest struct {
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 	// SameAs is set when a store is created to restore a backup into it. The store gets a higher incarnation
 	// than any in the list.
-	SameAs []SameAs `json:"same_as,omitempty"`
+	SameAs    []SameAs `json:"same_as,omitempty"`
+	RequestID string   `json:"request_id,omitempty"` // makes a retry safe, as in a transaction
 }
 
 // ConfigDeleteRequest drops a store.

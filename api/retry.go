@@ -105,8 +105,8 @@ type SubscriptionDeleteRequest struct{}
 // Retry is never allowed: it could delete a subscription that was created since.
 func (SubscriptionDeleteRequest) Retry() Retry { return RetryNever }
 
-// Retry is safe unless a version is expected, which the first try changes.
-func (r ConfigPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil) }
+// Retry is safe unless a version is expected, which the first try changes. A request id makes it safe too.
+func (r ConfigPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil || r.RequestID != "") }
 
 // Retry needs a request id, or it could delete a store that was created since.
 func (r ConfigDeleteRequest) Retry() Retry { return safeIf(r.RequestID != "") }
@@ -118,7 +118,7 @@ func (r StoreEraseRequest) Retry() Retry {
 	if bounded && r.ExpectedVersion != nil {
 		return RetryGuarded
 	}
-	return safeIf(bounded)
+	return safeIf(bounded || r.RequestID != "")
 }
 
 // Retry is safe: an acknowledgement only moves forward.

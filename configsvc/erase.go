@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -30,7 +31,7 @@ func (x *Eraser) Erase(
 	ctx context.Context, name string, r api.StoreEraseRequest,
 ) (_ *api.StoreEraseResponse, deletion *Result, _ *api.Error) {
 	s, res := x.s, &api.StoreEraseResponse{Reply: api.Reply{Type: api.TypeStoreErase}}
-	done, err := s.write(ctx, "", []wish{{
+	done, err := s.write(ctx, r.RequestID, []wish{{
 		store:    name,
 		expected: r.ExpectedVersion,
 		decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
@@ -47,6 +48,12 @@ func (x *Eraser) Erase(
 			return eventDeleted, c, nil
 		},
 	}})
+	if done != nil && errors.Is(err, api.ErrEventIDConflict) { // write takes no erasure for the same request
+		if first, ok := x.erasureAt(done.Position); ok && first.Store == name {
+			res.Erasure, res.Deleted = first, false
+			return res, nil, nil
+		}
+	}
 	res.Changed = err == nil
 	if res.Changed {
 		err = s.waitFor(ctx, func() bool { return s.state.position >= done.Position })
@@ -65,6 +72,16 @@ func (x *Eraser) Erase(
 		res.Erasure = s.state.erasures.after(done.Position - 1)[0].StoreErasure
 	}
 	return res, deletion, nil
+}
+
+// erasureAt returns the erasure at a position of the config store, if the change there is one.
+func (x *Eraser) erasureAt(position uint64) (_ api.StoreErasure, ok bool) {
+	x.s.mu.Lock()
+	defer x.s.mu.Unlock()
+	if from := x.s.state.erasures.after(position - 1); len(from) > 0 && from[0].Position == position {
+		return from[0].StoreErasure, true
+	}
+	return api.StoreErasure{}, false
 }
 
 // lastToErase returns the newest incarnation that the request covers and that is not erased yet.

@@ -26,6 +26,9 @@ func (s *Service) checkSame(ctx context.Context, id string, done *Result, wishes
 	for i := 0; same && i < len(wishes); i++ {
 		made, asked := &done.Changes[i], &wishes[i].asked
 		same = made.Store == asked.Store && asked.Delete == (made.Kind == Deleted)
+		if v := asked.ExpectedVersion; v != nil && *v >= 0 { // a request for another version is another request
+			same = same && uint64(*v)+1 == made.Version
+		}
 		if !same || asked.Delete {
 			continue
 		}

@@ -3,8 +3,12 @@ package configsvc
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/replica"
@@ -25,18 +29,44 @@ func (s *Service) announceUsers() {
 	s.cfg.OnUsers(next)
 }
 
-// PutUser creates or changes a user on behalf of the user by. This node must lead the config store. PutUser
+// UnnoticedPause is the longest pause of a node's process after which its HTTP API need not catch up with the users. If
+// a node does not confirm a change of them, the reply waits this long, so that no such pause can span the change.
+const UnnoticedPause = 750 * time.Millisecond
+
+// Author is who asks for a change of the users.
+type Author struct {
+	User string
+	Key  string // the request's idempotency key, or ""
+}
+
+// target is where a change of the users is appended.
+type target struct {
+	stream  string
+	eventID string // makes the append of a repeated request a duplicate; empty without a key
+}
+
+func (a Author) target(stream string, expected *int64) target {
+	if a.Key == "" {
+		return target{stream: stream}
+	}
+	version := *cmp.Or(expected, new(int64(api.ExpectAny)))
+	id := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d", a.User, a.Key, stream, version))
+	return target{stream, hex.EncodeToString(id[:16])}
+}
+
+// PutUser creates or changes a user on behalf of the author. This node must lead the config store. PutUser
 // returns when the change is committed, with its position in the config store.
 func (s *Service) PutUser(
-	ctx context.Context, name string, r api.UserPutRequest, by string,
+	ctx context.Context, name string, r api.UserPutRequest, by Author,
 ) (_ *api.UserResponse, position uint64, _ *api.Error) {
 	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name}
-	position, err := s.changeUsers(ctx, userStream+name, &res.Version, func(now *Users) (string, any, *api.Error) {
+	to := by.target(userStream+name, r.ExpectedVersion)
+	position, err := s.changeUsers(ctx, to, &res.Version, func(now *Users) (string, any, *api.Error) {
 		old := now.Named(name)
 		if err := checkUserVersion(name, old, r.ExpectedVersion); err != nil {
 			return "", nil, err
 		}
-		c := userChange{By: by}
+		c := userChange{By: by.User}
 		res.Created = old == nil
 		if old != nil {
 			c.Keys, c.Tokens, c.Certificates, c.Grants = old.Keys, old.Tokens, old.Certificates, old.Grants
@@ -86,12 +116,13 @@ func (s *Service) PutUser(
 	return res, position, err
 }
 
-// DeleteUser removes a user on behalf of the user by.
+// DeleteUser removes a user on behalf of the author.
 func (s *Service) DeleteUser(
-	ctx context.Context, name string, r api.UserDeleteRequest, by string,
+	ctx context.Context, name string, r api.UserDeleteRequest, by Author,
 ) (_ *api.UserResponse, position uint64, _ *api.Error) {
 	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name, Deleted: true}
-	position, err := s.changeUsers(ctx, userStream+name, &res.Version, func(now *Users) (string, any, *api.Error) {
+	to := by.target(userStream+name, r.ExpectedVersion)
+	position, err := s.changeUsers(ctx, to, &res.Version, func(now *Users) (string, any, *api.Error) {
 		old := now.Named(name)
 		if old == nil {
 			return "", nil, api.ErrConfigNotFound.With("there is no user %q", name)
@@ -99,18 +130,19 @@ func (s *Service) DeleteUser(
 		if err := checkUserVersion(name, old, r.ExpectedVersion); err != nil {
 			return "", nil, err
 		}
-		return eventUserDeleted, userChange{By: by}, s.stillReachable(now, name, &User{})
+		return eventUserDeleted, userChange{By: by.User}, s.stillReachable(now, name, &User{})
 	})
 	return res, position, err
 }
 
-// SetAuth sets whether clients need a user, on behalf of the user by.
+// SetAuth sets whether clients need a user, on behalf of the author.
 func (s *Service) SetAuth(
-	ctx context.Context, r api.AuthRequest, by string,
+	ctx context.Context, r api.AuthRequest, by Author,
 ) (_ *api.AuthResponse, position uint64, _ *api.Error) {
 	res := &api.AuthResponse{Reply: api.Reply{Type: api.TypeAuth}}
 	var version uint64
-	position, err := s.changeUsers(ctx, authStream, &version, func(now *Users) (string, any, *api.Error) {
+	to := by.target(authStream, nil)
+	position, err := s.changeUsers(ctx, to, &version, func(now *Users) (string, any, *api.Error) {
 		res.Required, res.NameUsers = now.Required, now.NameUsers
 		if r.Required != nil {
 			res.Required = *r.Required
@@ -122,7 +154,7 @@ func (s *Service) SetAuth(
 			return "", nil, api.ErrBadRequest.With("no user could change anything afterwards: " +
 				"there is no cluster admin with a key; add one first: quorate auth add NAME --role cluster-admin")
 		}
-		return eventAuthChanged, authChange{Required: res.Required, Unnamed: !res.NameUsers, By: by}, nil
+		return eventAuthChanged, authChange{Required: res.Required, Unnamed: !res.NameUsers, By: by.User}, nil
 	})
 	return res, position, err
 }
@@ -157,7 +189,7 @@ func checkUserVersion(name string, old *User, expected *int64) *api.Error {
 // are serialized, since whether one is allowed depends on other streams too. A mutex is enough because only
 // one node leads the config store.
 func (s *Service) changeUsers(
-	ctx context.Context, stream string, version *uint64, decide func(now *Users) (string, any, *api.Error),
+	ctx context.Context, to target, version *uint64, decide func(now *Users) (string, any, *api.Error),
 ) (position uint64, _ *api.Error) {
 	s.userTurn.Lock()
 	defer s.userTurn.Unlock()
@@ -171,7 +203,7 @@ func (s *Service) changeUsers(
 			return 0, err
 		}
 		expected := int64(api.ExpectNoStream)
-		if v, ok := now.versions.Get(stream); ok {
+		if v, ok := now.versions.Get(to.stream); ok {
 			expected = int64(v)
 		}
 		data, merr := json.Marshal(change)
@@ -179,7 +211,7 @@ func (s *Service) changeUsers(
 			return 0, api.AsError(merr)
 		}
 		res, aerr := s.store.Load().Append(&replica.Append{
-			Stream: stream, Expected: expected, Events: []api.NewEvent{{Type: typ, Data: data}},
+			Stream: to.stream, Expected: expected, Events: []api.NewEvent{{ID: to.eventID, Type: typ, Data: data}},
 		})
 		switch {
 		case aerr == nil:
@@ -187,6 +219,9 @@ func (s *Service) changeUsers(
 			return res.Position, nil
 		case errors.Is(aerr, api.ErrWrongVersion) && ctx.Err() == nil:
 			continue
+		case errors.Is(aerr, api.ErrEventIDConflict):
+			return 0, aerr.With("the idempotency key was used before, for a change with another result; " +
+				"nothing was written; give a new request a new one")
 		}
 		return 0, aerr
 	}

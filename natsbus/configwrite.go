@@ -78,35 +78,37 @@ func (w *configWrite) decode(r *request) *api.Error {
 	if w.verb == "put" {
 		var q api.ConfigPutRequest
 		w.asked = &q
-		w.raw, err = decodeExpecting(r, w.raw, &q, &q.ExpectedVersion)
+		w.raw, err = decodeGuarded(r, &q, guards{&q.ExpectedVersion, &q.RequestID})
+		w.txn.RequestID = q.RequestID
 		change.Put, change.ExpectedVersion = &api.StorePut{Options: q.Options, SameAs: q.SameAs}, q.ExpectedVersion
 	} else {
 		var q api.ConfigDeleteRequest
 		w.asked = &q
-		w.raw, err = decodeExpecting(r, w.raw, &q, &q.ExpectedVersion)
+		w.raw, err = decodeGuarded(r, &q, guards{&q.ExpectedVersion, &q.RequestID})
+		w.txn.RequestID = q.RequestID
 		change.Delete, change.ExpectedVersion = true, q.ExpectedVersion
-		if err == nil {
-			err = w.identifyDelete(r, &q)
-		}
 	}
 	w.txn.Changes = []api.StoreChange{change}
 	return err
 }
 
-// identifyDelete turns the request id of a delete into a key, as decodeTxn does.
-func (w *configWrite) identifyDelete(r *request, q *api.ConfigDeleteRequest) *api.Error {
-	id, err := r.requestID(q.RequestID, form.ConfigRequestID(r.msg))
+// decodeGuarded is decodeExpecting for a request that may have an id. It turns that into a request key, as decodeTxn
+// does.
+func decodeGuarded[Q any](r *request, q *Q, g guards) ([]byte, *api.Error) {
+	raw, err := decodeExpecting(r, r.msg.Data, q, g.expected)
+	if err != nil {
+		return raw, err
+	}
+	id, err := r.requestID(*g.requestID, form.ConfigRequestID(r.msg))
 	switch {
 	case id == "" || err != nil:
-		return err
+		return raw, err
 	case r.forwarded:
-		w.txn.RequestID = id
-		return api.CheckRequestID(configsvc.RequestID(id))
+		return raw, configsvc.CheckRequestKey(id)
 	}
-	q.RequestID = r.asker.RequestKey(id)
+	*g.requestID = r.asker.RequestKey(id)
 	raw, failed := api.Marshal(q)
-	w.txn.RequestID, w.raw = q.RequestID, raw
-	return cmp.Or(api.CheckRequestID(id), api.AsError(failed))
+	return raw, cmp.Or(api.CheckRequestID(id), api.AsError(failed))
 }
 
 // checkNamed refuses a request whose subject lacks a valid store name.

@@ -172,6 +172,10 @@ func (co *configurator) followed(ctx context.Context, res *configsvc.Result) (le
 // opened returns the name of the leader of a store that was created or changed, once it serves. By then, a
 // newly created store can be reached from every node.
 func (co *configurator) opened(ctx context.Context, c api.ChangedStore) (leader string, late *api.Error) {
+	now := co.backend.Load().Config.Eraser.Standing(c.Store)
+	if now.Incarnation > c.Incarnation || now.Incarnation == c.Incarnation && !now.Exists {
+		return "", nil // the request is a repetition, and the store has been deleted since
+	}
 	q := route.Store{Name: c.Store, Incarnation: c.Incarnation}
 	// Wait for an existing store too: an earlier try of this request, whose reply was lost, may have created
 	// it.

@@ -12,7 +12,7 @@ import (
 func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 	var q api.StoreEraseRequest
 	store := r.subject.Name
-	raw, err := decodeExpecting(r, r.msg.Data, &q, &q.ExpectedVersion)
+	raw, err := decodeGuarded(r, &q, guards{&q.ExpectedVersion, &q.RequestID})
 	w := co.slowWrite(raw, func(ctx context.Context) (any, *api.Error) {
 		be := co.backend.Load()
 		res, deletion, err := be.Config.Eraser.Erase(ctx, store, q)

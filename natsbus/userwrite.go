@@ -11,8 +11,10 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/signing"
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
 )
@@ -31,13 +33,14 @@ type userWrite struct {
 // userOrder is the request as one node forwards it to another.
 type userOrder struct {
 	Request json.RawMessage `json:"request"`
-	By      string          `json:"by,omitempty"` // the user who sent the request
+	By      string          `json:"by,omitempty"`  // the user who sent the request
+	Key     string          `json:"key,omitempty"` // its idempotency key
 }
 
 // userWrite decodes a change of users.
 func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 	u := &userWrite{configurator: co, verb: r.subject.Verb, name: r.subject.Name, userOrder: userOrder{
-		Request: r.msg.Data, By: r.asker.Name,
+		Request: r.msg.Data, By: r.asker.Name, Key: form.IdempotencyKey(r.msg),
 	}}
 	w := co.slowWrite(nil, u.carryOut)
 	w.Payload = func() ([]byte, error) {
@@ -45,7 +48,7 @@ func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 		if len(raw) == 0 {
 			raw = []byte("{}")
 		}
-		return json.Marshal(userOrder{Request: raw, By: u.By})
+		return json.Marshal(userOrder{Request: raw, By: u.By, Key: u.Key})
 	}
 	err := u.decode(r)
 	switch u.verb {
@@ -103,20 +106,28 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	be := w.backend.Load()
 	var res any
 	var position uint64
+	by := configsvc.Author{User: w.By, Key: w.Key}
 	var err *api.Error
 	switch w.verb {
 	case "user_put":
-		res, position, err = be.Config.PutUser(ctx, w.name, w.put, w.By)
+		res, position, err = be.Config.PutUser(ctx, w.name, w.put, by)
 	case "user_delete":
-		res, position, err = be.Config.DeleteUser(ctx, w.name, w.drop, w.By)
+		res, position, err = be.Config.DeleteUser(ctx, w.name, w.drop, by)
 	default:
-		res, position, err = be.Config.SetAuth(ctx, w.auth, w.By)
+		res, position, err = be.Config.SetAuth(ctx, w.auth, by)
 	}
 	if err != nil {
 		return nil, err
 	}
 	nodes := be.Directory.Voters()
+	unnoticed := time.After(configsvc.UnnoticedPause)
 	done := w.carriedOut(ctx, w.others(), position) // includes reader nodes, since they authenticate clients too
+	if len(done) < len(be.Directory.Members()) {
+		select {
+		case <-unnoticed:
+		case <-ctx.Done():
+		}
+	}
 	done = slices.DeleteFunc(done, func(id string) bool { return !slices.Contains(nodes, id) })
 	if len(done) <= len(nodes)/2 {
 		return nil, api.ErrTimeout.With("it is written, and every node will follow, but %d of the %d nodes have; "+

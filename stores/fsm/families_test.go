@@ -76,7 +76,7 @@ func TestEveryFamilyIsRestored(t *testing.T) {
 	restoreInto(t, restored, backUp(t, f, "second", 500))
 	got := keysOf(t, restored)
 	delete(want, followedKey("mail"))
-	delete(want, "o"+string(once.digest))
+	delete(want, once.onceKey())
 	want["z"] = got["z"] // this key records the restore itself, so it differs
 	if !maps.Equal(got, want) {
 		t.Errorf("the restored store has the keys\n%q, want\n%q", got, want)

@@ -21,13 +21,14 @@ const answerTime = 11 * time.Second
 // exchange is one HTTP request that is forwarded over NATS. If it becomes a stream of server-sent events, it
 // outlives its handler.
 type exchange struct {
-	server  *Server
-	subject string
-	asked   api.Subject // the parsed form of subject
-	header  nats.Header
-	conn    net.Conn
-	caller  caller
-	share   string // its part of the server's budgets
+	server    *Server
+	subject   string
+	asked     api.Subject // the parsed form of subject
+	header    nats.Header
+	mustExist bool // the request has the header form.MustExist, or had it before it was narrowed
+	conn      net.Conn
+	caller    caller
+	share     string // its part of the server's budgets
 
 	// The resources that the exchange holds until it ends.
 	link              *link

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	_ "embed"
 	"errors"
 	"net/http"
@@ -103,6 +104,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if x.header, err = headersOf(r.Header, x.asked, payload); err != nil {
 		return err
 	}
+	x.mustExist = x.header[form.MustExist] != nil
 	if err := x.checkIncarnation(); err != nil {
 		return err
 	}
@@ -177,7 +179,11 @@ func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte)
 	status := http.StatusOK
 	if code, failed := strconv.Atoi(reply.Header.Get(api.HeaderErrorCode)); failed == nil {
 		refusal := form.ErrorOf(reply.Data)
-		if err := failedPrecondition(r.Header, x.asked.Name, refusal); err != nil {
+		var reworded *api.Error
+		if x.mustExist && refusal != nil {
+			reworded = withoutMustExist(x.asked.Name, refusal)
+		}
+		if err := cmp.Or(failedPrecondition(r.Header, cmp.Or(reworded, refusal)), reworded); err != nil {
 			return err
 		}
 		status = code

@@ -42,6 +42,7 @@ type (
 	content struct {
 		JSON       media  `json:"application/json"`
 		CloudEvent *media `json:"application/cloudevents+json,omitempty"`
+		Batch      *media `json:"application/cloudevents-batch+json,omitempty"`
 	}
 	media struct {
 		Schema schema `json:"schema"`
@@ -136,6 +137,7 @@ func (c components) post(v api.Verb, m message, summary string) *operation {
 	if v.Verb == "append" && v.Name != "" {
 		event := schema{Description: "A CloudEvent in structured mode.", Type: "object", Values: objectSchema.Values}
 		op.RequestBody.Content.CloudEvent = &media{event}
+		op.RequestBody.Content.Batch = &media{schema{Type: "array", Items: &event}}
 	}
 	if v.Verb == "append" {
 		op.addHeader("Idempotency-Key", "The id of events that have none, which makes a retry safe.", stringSchema)
@@ -146,7 +148,10 @@ func (c components) post(v api.Verb, m message, summary string) *operation {
 	if _, has := m.request.FieldByName("ExpectedVersion"); has && (v.Verb != "append" || v.Name != "") {
 		op.addHeader("Expected-Version", "An alternative to the field `expected_version`.", integerSchema)
 	}
-	if v.Scope == api.ScopeStore && len(op.Parameters) > 0 {
+	if _, has := m.request.FieldByName("RequestID"); has {
+		op.addHeader("Idempotency-Key", "An alternative to the field `request_id`.", stringSchema)
+	}
+	if v.Scope == api.ScopeStore && v.Class == api.ClassWrite {
 		op.addHeader("Store-Incarnation", "The write fails unless the store has this incarnation.", integerSchema)
 	}
 	return op

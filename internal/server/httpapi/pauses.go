@@ -5,13 +5,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
 const (
 	pulseEvery = 250 * time.Millisecond
-	// longPause is shorter than the time for which a change of the users waits for a node that hangs.
-	longPause = 750 * time.Millisecond
+	longPause  = configsvc.UnnoticedPause
 	// catchUpTime bounds the wait after a pause. By then, the node knows from the others whether it lacks a change.
 	catchUpTime = 5 * time.Second
 )

@@ -98,23 +98,33 @@ func versionOf(header, value string) (version int64, ok bool) {
 	return version, err == nil && version >= api.ExpectNoStream
 }
 
+// withoutMustExist returns the error that the sender gets if the condition of form.MustExist has failed, of which it
+// knows nothing. Otherwise it returns nil.
+func withoutMustExist(stream string, err *api.Error) *api.Error {
+	n := len(err.Failed) - 1 // that condition is the last
+	if n < 0 || err.Failed[n].Stream != stream || *err.Failed[n].ExpectedVersion != api.ExpectExists {
+		return nil
+	}
+	actual := err.Failed[n].ActualVersion
+	failed := api.ErrWrongVersion.With("stream %s does not exist; nothing was written; read and decide again", stream)
+	if own := slices.DeleteFunc(err.Failed[:n], func(c api.FailedCondition) bool { return c.Index < 0 }); len(own) > 0 {
+		failed = api.ErrCondition.With("%s; conditions do not hold either, see failed", failed.Description)
+		failed.Failed = append([]api.FailedCondition{{Index: -1, Stream: stream, ActualVersion: actual}}, own...)
+	}
+	failed.ActualVersion = actual
+	return failed
+}
+
 // failedPrecondition returns the error with the status that HTTP demands if If-Match or If-None-Match is false.
 // Otherwise it returns nil.
-func failedPrecondition(h http.Header, stream string, err *api.Error) *api.Error {
+func failedPrecondition(h http.Header, err *api.Error) *api.Error {
 	if err == nil || h["If-Match"] == nil && h["If-None-Match"] == nil {
 		return nil
 	}
 	failed := api.ErrPrecondition.With("%s", err.Description)
 	failed.ActualVersion, failed.Failed = err.ActualVersion, err.Failed
-	ofHeader := func(c api.FailedCondition) bool { // the expected version, or form.MustExist
-		return c.Index < 0 || c.Stream == stream && c.ExpectedVersion != nil && *c.ExpectedVersion == api.ExpectExists
-	}
-	if i := slices.IndexFunc(err.Failed, ofHeader); i >= 0 {
+	if i := slices.IndexFunc(err.Failed, func(c api.FailedCondition) bool { return c.Index < 0 }); i >= 0 {
 		failed.ActualVersion = err.Failed[i].ActualVersion
-		if len(err.Failed) == 1 && err.Failed[i].Index >= 0 { // the sender knows nothing of that condition
-			failed.Description = "stream " + stream + " does not exist; nothing was written; read and decide again"
-			failed.Failed = nil
-		}
 	} else if !errors.Is(err, api.ErrWrongVersion) {
 		return nil
 	}

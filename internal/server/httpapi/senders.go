@@ -47,6 +47,9 @@ func checkSchema(h http.Header) *api.Error {
 	return nil
 }
 
+// fromKnative reports whether Knative delivers the event to a subscriber, or to a sink for dead letters.
+func fromKnative(h http.Header) bool { return prefersReply(h) || h["Ce-Knativeerrordest"] != nil }
+
 // prefersReply reports whether the sender takes a reply's body for a further event, as Knative does.
 func prefersReply(h http.Header) bool {
 	for preference := range strings.SplitSeq(strings.Join(h["Prefer"], ","), ",") {

@@ -48,21 +48,28 @@ func disguise(key string, h api.History, selection []byte) api.History {
 	return api.History(hex.EncodeToString(mac.Sum(nil)[:8]))
 }
 
-// selectionOf returns a hash of the streams in any order and of the query, or nil if they select everything.
+// selectionOf returns a hash of the streams and the query, each in any order, or nil if they select everything.
 func selectionOf(streams *api.NameSet, query *api.Query) []byte {
-	var selection []byte
+	selection := ""
 	if streams != nil && !streams.HasAll() {
-		selection = fmt.Appendf(nil, "%q", slices.Compact(slices.Sorted(slices.Values(*streams))))
+		selection = setOf(*streams)
 	}
 	if query != nil && !query.All {
-		items, _ := api.Marshal(query.Items) // they were decoded from JSON
-		selection = append(selection, items...)
+		items := make([]string, len(query.Items))
+		for i, item := range query.Items {
+			items[i] = setOf(item.Types) + setOf(item.TypePrefixes) + setOf(item.Tags) + setOf(item.StreamPrefixes)
+		}
+		selection += "query" + setOf(items)
 	}
-	if selection == nil {
+	if selection == "" {
 		return nil
 	}
-	sum := sha256.Sum256(selection)
+	sum := sha256.Sum256([]byte(selection))
 	return sum[:]
+}
+
+func setOf(list []string) string {
+	return fmt.Sprintf("%q", slices.Compact(slices.Sorted(slices.Values(list))))
 }
 
 // checkStream does not depend on whether the stream exists.

@@ -80,7 +80,7 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 		attributes = attributes || attribute
 		for _, value := range values {
 			to := key
-			if attribute && !prefersReply(h) { // Knative does not encode them
+			if attribute && !fromKnative(h) { // it does not encode them
 				value = decodeAttribute(value)
 			} else if key == "idempotency-key" {
 				copies := slices.Compact(strings.Split(value, ", ")) // fetch joins a repeated header

@@ -299,6 +299,10 @@ func TestFollowerOfAnotherHistory(t *testing.T) {
 			at.With("Last-Event-ID: "+at.Follows(path).Next(), "Accept: text/event-stream").
 				Gets(409, other, "", "other streams")
 		}
+		ofTypes := func(types string) string {
+			return "orders.read.all?history&query=" + url.QueryEscape(`{"items":[{"types":[`+types+`]}]}`)
+		}
+		at.With("Last-Event-ID: " + at.Follows(ofTypes(`"A1","A2"`)).Next()).Follows(ofTypes(`"A2","A1"`))
 		whole := at.Follows("orders.read.all?history").Next()
 		at.With("Last-Event-ID: " + whole).Follows("orders.read.all?history&streams=a").Next()
 

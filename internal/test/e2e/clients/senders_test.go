@@ -89,7 +89,9 @@ func TestIfMatchOfADeletedStream(t *testing.T) {
 		at.Gets(200, "orders.write.delete.a", "{}")
 		at.With(`If-Match: "0"`).Gets(200, path, paid, `"duplicate":true`)
 		at.With(`If-Match: "1"`).Gets(412, path, `{"events":[{"type":"A"}]}`, `"actual_version":-1`, "stream a does not")
-		at.With(`X-If-Match: "1"`, "ce-type: A").Gets(409, path, "{}")
+		at.With(`X-If-Match: "1"`, "ce-type: A").Gets(409, path, "{}", `"wrong_expected_version"`)
+		at.With(`If-Match: "1"`).Gets(412, path, `{"events":[{"type":"A"}],"conditions":[{"stream":"b","version":5}]}`,
+			`"failed":[{"index":-1,`, `{"index":0,"stream":"b"`)
 		at.With("Expected-Version: 1").Gets(200, path, `{"events":[{"type":"A"}]}`, `"version":2`)
 	})
 }
@@ -125,8 +127,10 @@ func TestAnIdempotencyKeyOutsideAppends(t *testing.T) {
 		at.Gets(200, "orders.read.metadata.a", "", `"first_version":1`)
 		at.Gets(200, "config.read.get.tenant", "")
 
-		// For a stream, the key is another request's if anything else differs.
-		keyed.Gets(200, "orders.write.metadata.a", `{"max_count":2}`, `"changed":true`)
+		// A key holds for one change, once that has succeeded.
+		keyed.Gets(409, "orders.write.metadata.a", `{"max_count":2}`, "event_id_conflict")
+		at.With("Idempotency-Key: drop-1", `If-Match: "4"`).Gets(409, "config.write.delete.tenant", "{}", "id_conflict")
+		at.With("Idempotency-Key: drop-1").Gets(409, "config.write.erase.tenant", "{}", "event_id_conflict")
 		keyed.Gets(404, "orders.write.delete.b", "{}")
 		at.Gets(200, "orders.write.append.b", event)
 		keyed.Gets(200, "orders.write.delete.b", "{}", `"changed":true`)
@@ -142,6 +146,29 @@ func TestAnIdempotencyKeyOutsideAppends(t *testing.T) {
 			return nil
 		})
 		keyed.Gets(200, "orders.write.metadata.c", `{"custom":{"a":1}}`, `"changed":false`)
+	})
+}
+
+// TestAnIdempotencyKeyInTheConfiguration: each write is undone before it is repeated, and stays undone.
+func TestAnIdempotencyKeyInTheConfiguration(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		c, at := startAPI(t, 3)
+		at.Gets(200, "config.write.put.erased", "{}")
+		at.Gets(200, "config.write.user_put.removed", "{}")
+		for i, w := range []struct{ write, undo, guard string }{
+			{"put.tenant", "delete.tenant", "If-None-Match: *"},
+			{"erase.erased", "put.erased", "If-Match: *"},
+			{"user_put.added", "user_delete.added", "If-None-Match: *"},
+			{"user_delete.removed", "user_put.removed", "If-Match: *"},
+		} {
+			key := fmt.Sprint("Idempotency-Key: k", i)
+			at.With(key).Gets(200, "config.write."+w.write, "{}")
+			at.Gets(200, "config.write."+w.undo, "{}")
+			for _, node := range c.Nodes {
+				e2e.CallerAt(t, node).With(key).Gets(200, "config.write."+w.write, "{}")
+			}
+			at.With(w.guard).Gets(200, "config.write."+w.write, "{}")
+		}
 	})
 }
 

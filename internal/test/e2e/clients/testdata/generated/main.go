@@ -117,18 +117,18 @@ func readQuery(c *ClientWithResponses) {
 }
 
 func subscribe(c *ClientWithResponses) {
-	created := must(c.WriteSubscriptionCreateWithResponse(ctx, store, "mail", SubscriptionConfig{
+	created := must(c.WriteSubscriptionCreateWithResponse(ctx, store, "mail", nil, SubscriptionConfig{
 		Query: &Query{Items: &[]QueryItem{{Types: &[]string{"Counted"}}}},
 	}))
 	expect(created.JSON200 != nil && created.JSON200.Created && created.JSON200.Config.Query != nil, created.Body)
 
-	fetched := must(c.WriteSubscriptionFetchWithResponse(ctx, store, "mail",
+	fetched := must(c.WriteSubscriptionFetchWithResponse(ctx, store, "mail", nil,
 		SubscriptionFetchRequest{WaitMs: new(int64(60_000))}))
 	expect(fetched.JSON200 != nil && len(fetched.JSON200.Events) == 1, fetched.Body)
 	event := fetched.JSON200.Events[0]
 	expect(event.Type == "Counted" && event.Attempt == 1, fetched.Body)
 
-	acked := must(c.WriteSubscriptionAckWithResponse(ctx, store, "mail", SubscriptionAckRequest{
+	acked := must(c.WriteSubscriptionAckWithResponse(ctx, store, "mail", nil, SubscriptionAckRequest{
 		Positions: &[]int64{event.Position}, Id: fetched.JSON200.Id, Incarnation: fetched.JSON200.Incarnation,
 	}))
 	expect(acked.JSON200 != nil && acked.JSON200.Done == 1, acked.Body)
@@ -136,7 +136,7 @@ func subscribe(c *ClientWithResponses) {
 
 // appendSeparately gets each of the three forms that a result of write.appends has.
 func appendSeparately(c *ClientWithResponses) {
-	r := must(c.WriteAppendsWithResponse(ctx, store, AppendsRequest{Appends: []OneAppend{
+	r := must(c.WriteAppendsWithResponse(ctx, store, nil, AppendsRequest{Appends: []OneAppend{
 		{Stream: new("a"), Events: []NewEvent{{Type: "A"}}},
 		{Events: []NewEvent{{Stream: new("b"), Type: "B"}}},
 		{Stream: new(stream), ExpectedVersion: new(int64(-1)), Events: []NewEvent{{Type: "C"}}},
