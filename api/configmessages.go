@@ -257,13 +257,13 @@ type ConfigPutRequest struct {
 	// SameAs is set when a store is created to restore a backup into it. The store gets a higher incarnation
 	// than any in the list.
 	SameAs    []SameAs `json:"same_as,omitempty"`
-	RequestID string   `json:"request_id,omitempty"` // makes a retry safe, as in a transaction
+	RequestID string   `json:"request_id,omitempty"` // makes a retry of the same request safe
 }
 
 // ConfigDeleteRequest drops a store.
 type ConfigDeleteRequest struct {
 	ExpectedVersion *int64 `json:"expected_version,omitempty"` // the version that the store's record must have
-	RequestID       string `json:"request_id,omitempty"`       // makes a retry safe, as in a transaction
+	RequestID       string `json:"request_id,omitempty"`       // makes a retry of the same request safe
 }
 
 // ConfigPutResponse is the result of a put or delete.

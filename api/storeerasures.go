@@ -43,7 +43,7 @@ type StoreEraseRequest struct {
 	Deleted bool `json:"deleted,omitempty"`
 	// ExpectedVersion is the version that the store's record must have; -1 means that the store must not exist.
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
-	RequestID       string `json:"request_id,omitempty"` // makes a retry safe, as in a transaction
+	RequestID       string `json:"request_id,omitempty"` // makes a retry of the same request safe
 }
 
 // StoreEraseResponse confirms that the erasure is recorded. Whether the data is gone from the nodes' files is

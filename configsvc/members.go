@@ -55,7 +55,7 @@ func (m *members) apply(e api.Event) error {
 	case eventUserDeleted:
 		m.replace(name, nil)
 	case eventAuthChanged:
-		m.decided = true
+		m.decided, m.auth = true, authChange{} // the event omits what is false
 		err = json.Unmarshal(e.Data, &m.auth)
 	default:
 		err = fmt.Errorf("the type %q is unknown: this node needs a newer version", e.Type)

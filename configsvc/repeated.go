@@ -26,9 +26,9 @@ func (s *Service) checkSame(ctx context.Context, id string, done *Result, wishes
 	for i := 0; same && i < len(wishes); i++ {
 		made, asked := &done.Changes[i], &wishes[i].asked
 		same = made.Store == asked.Store && asked.Delete == (made.Kind == Deleted)
-		if v := asked.ExpectedVersion; v != nil && *v >= 0 { // a request for another version is another request
-			same = same && uint64(*v)+1 == made.Version
-		}
+		// The first try has met its expected version.
+		before, existed := int64(made.Version)-1, made.Kind != Created
+		same = same && checkExpected(made.Store, asked.ExpectedVersion, before, existed) == nil
 		if !same || asked.Delete {
 			continue
 		}

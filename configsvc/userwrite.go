@@ -3,11 +3,8 @@ package configsvc
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -36,23 +33,11 @@ const UnnoticedPause = 750 * time.Millisecond
 // Author is who asks for a change of the users.
 type Author struct {
 	User string
-	Key  string // the request's idempotency key, or ""
+	Key  string // if not empty, identifies the request, whose repetition then changes nothing
 }
 
-// target is where a change of the users is appended.
-type target struct {
-	stream  string
-	eventID string // makes the append of a repeated request a duplicate; empty without a key
-}
-
-func (a Author) target(stream string, expected *int64) target {
-	if a.Key == "" {
-		return target{stream: stream}
-	}
-	version := *cmp.Or(expected, new(int64(api.ExpectAny)))
-	id := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d", a.User, a.Key, stream, version))
-	return target{stream, hex.EncodeToString(id[:16])}
-}
+// target is where a change of the users is appended, and the id of its event. An empty id is generated.
+type target struct{ stream, eventID string }
 
 // PutUser creates or changes a user on behalf of the author. This node must lead the config store. PutUser
 // returns when the change is committed, with its position in the config store.
@@ -60,7 +45,7 @@ func (s *Service) PutUser(
 	ctx context.Context, name string, r api.UserPutRequest, by Author,
 ) (_ *api.UserResponse, position uint64, _ *api.Error) {
 	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name}
-	to := by.target(userStream+name, r.ExpectedVersion)
+	to := target{userStream + name, by.Key}
 	position, err := s.changeUsers(ctx, to, &res.Version, func(now *Users) (string, any, *api.Error) {
 		old := now.Named(name)
 		if err := checkUserVersion(name, old, r.ExpectedVersion); err != nil {
@@ -121,7 +106,7 @@ func (s *Service) DeleteUser(
 	ctx context.Context, name string, r api.UserDeleteRequest, by Author,
 ) (_ *api.UserResponse, position uint64, _ *api.Error) {
 	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name, Deleted: true}
-	to := by.target(userStream+name, r.ExpectedVersion)
+	to := target{userStream + name, by.Key}
 	position, err := s.changeUsers(ctx, to, &res.Version, func(now *Users) (string, any, *api.Error) {
 		old := now.Named(name)
 		if old == nil {
@@ -141,7 +126,7 @@ func (s *Service) SetAuth(
 ) (_ *api.AuthResponse, position uint64, _ *api.Error) {
 	res := &api.AuthResponse{Reply: api.Reply{Type: api.TypeAuth}}
 	var version uint64
-	to := by.target(authStream, nil)
+	to := target{authStream, by.Key}
 	position, err := s.changeUsers(ctx, to, &version, func(now *Users) (string, any, *api.Error) {
 		res.Required, res.NameUsers = now.Required, now.NameUsers
 		if r.Required != nil {
@@ -219,9 +204,9 @@ func (s *Service) changeUsers(
 			return res.Position, nil
 		case errors.Is(aerr, api.ErrWrongVersion) && ctx.Err() == nil:
 			continue
-		case errors.Is(aerr, api.ErrEventIDConflict):
-			return 0, aerr.With("the idempotency key was used before, for a change with another result; " +
-				"nothing was written; give a new request a new one")
+		case errors.Is(aerr, api.ErrEventIDConflict): // a repetition, after other changes of the record
+			*version = uint64(expected)
+			return now.Position, nil
 		}
 		return 0, aerr
 	}

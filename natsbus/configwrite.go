@@ -3,6 +3,9 @@ package natsbus
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
 
 	"github.com/nats-io/nuid"
 
@@ -93,22 +96,30 @@ func (w *configWrite) decode(r *request) *api.Error {
 }
 
 // decodeGuarded is decodeExpecting for a request that may have an id. It turns that into a request key, as decodeTxn
-// does.
+// does. The key covers the whole request, since the events of the first try do not show what it has asked for.
 func decodeGuarded[Q any](r *request, q *Q, g guards) ([]byte, *api.Error) {
 	raw, err := decodeExpecting(r, r.msg.Data, q, g.expected)
 	if err != nil {
 		return raw, err
 	}
-	id, err := r.requestID(*g.requestID, form.ConfigRequestID(r.msg))
+	id, err := r.requestID(*g.requestID, form.IdempotencyKey(r.msg))
 	switch {
 	case id == "" || err != nil:
 		return raw, err
 	case r.forwarded:
 		return raw, configsvc.CheckRequestKey(id)
 	}
-	*g.requestID = r.asker.RequestKey(id)
+	*g.requestID = ""
+	*g.requestID = r.asker.RequestKey(fingerprint(r, id, q))
 	raw, failed := api.Marshal(q)
-	return raw, cmp.Or(api.CheckRequestID(id), api.AsError(failed))
+	return raw, api.AsError(failed)
+}
+
+// fingerprint returns an id that only a repetition of the decoded request with the same key has.
+func fingerprint[Q any](r *request, key string, q *Q) string {
+	encoded, _ := api.Marshal(q) // it was decoded from JSON
+	sum := sha256.Sum256(fmt.Appendf(encoded, "%q %q %q", key, r.subject.Verb, r.subject.Name))
+	return hex.EncodeToString(sum[:16])
 }
 
 // checkNamed refuses a request whose subject lacks a valid store name.

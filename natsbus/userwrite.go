@@ -34,13 +34,13 @@ type userWrite struct {
 type userOrder struct {
 	Request json.RawMessage `json:"request"`
 	By      string          `json:"by,omitempty"`  // the user who sent the request
-	Key     string          `json:"key,omitempty"` // its idempotency key
+	Key     string          `json:"key,omitempty"` // see configsvc.Author
 }
 
 // userWrite decodes a change of users.
 func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 	u := &userWrite{configurator: co, verb: r.subject.Verb, name: r.subject.Name, userOrder: userOrder{
-		Request: r.msg.Data, By: r.asker.Name, Key: form.IdempotencyKey(r.msg),
+		Request: r.msg.Data, By: r.asker.Name,
 	}}
 	w := co.slowWrite(nil, u.carryOut)
 	w.Payload = func() ([]byte, error) {
@@ -51,6 +51,13 @@ func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 		return json.Marshal(userOrder{Request: raw, By: u.By, Key: u.Key})
 	}
 	err := u.decode(r)
+	if key := form.IdempotencyKey(r.msg); key != "" {
+		u.Key = fingerprint(r, u.By+" "+key, &struct {
+			Put  api.UserPutRequest
+			Drop api.UserDeleteRequest
+			Auth api.AuthRequest
+		}{u.put, u.drop, u.auth})
+	}
 	switch u.verb {
 	case "user_put":
 		return w.of(u.put), err

@@ -39,14 +39,15 @@ func NewShares(n int) *Shares {
 }
 
 // Resize changes the number of units. It takes none away while less than half of them would be free, so the stores
-// that hold many leave room for the others.
-func (s *Shares) Resize(n int) {
+// that hold many leave room for the others. It returns the new number.
+func (s *Shares) Resize(n int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	held := s.total - s.free
 	s.total = max(n, min(s.total, 2*held))
 	s.free = s.total - held
 	s.grantLocked()
+	return s.total
 }
 
 // Acquire gives the store n more units if there is room, and returns how many it holds. It does not overtake

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/go-jose/go-jose/v4"
@@ -222,6 +223,10 @@ func jwkKey(members map[string]any) (k jose.JSONWebKey, _ error) {
 	}
 	for _, name := range []string{"x5c", "x5u", "x5t", "x5t#S256"} { // about a certificate, which a signer does not use
 		delete(members, name)
+	}
+	signs := func(op any) bool { return op == "sign" || op == "verify" }
+	if ops, _ := members["key_ops"].([]any); len(ops) > 0 && !slices.ContainsFunc(ops, signs) {
+		members["use"] = "enc" // go-jose reads only this
 	}
 	jwk, err := json.Marshal(members)
 	if err == nil {

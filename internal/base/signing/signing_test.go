@@ -127,6 +127,8 @@ func keyFiles() map[string]string {
 		inPEM("EC PARAMETERS", nil) + inPEM("EC PRIVATE KEY", must(x509.MarshalECPrivateKey(ec))): "1 <nil>",
 		`{"keys":[` + forEncryption + `,{"kty":"new"},` + jwk(jose.JSONWebKey{Key: ec.Public()}) +
 			"]}": `1 <nil> [key 1: the key's use is "enc"; it must be one for signatures key 2: use an`,
+		strings.Replace(forEncryption, `"use":"enc"`, `"key_ops":["encrypt"]`, 1): "0 the key's use",
+		strings.Replace(forEncryption, `"use":"enc"`, `"key_ops":["verify"]`, 1):  "1 <nil>",
 		forEncryption:   "0 the key's use",
 		publicPEM(p384): "0 use an Ed25519",
 		publicPEM(must(rsa.GenerateKey(rand.Reader, 1024))): "0 use an Ed25519",

@@ -47,8 +47,7 @@ func (s *Server) fit() {
 	const fewest = 24
 	sixth := uint64(max(s.cfg.Node.SpareDescriptors()-spare, fewest) / 6)
 	eighth := s.cfg.Descriptors / 8
-	requests := int(min(maxRequests, eighth, sixth, s.cfg.Memory/3/requestBytes))
-	s.requests.Resize(requests)
+	requests := s.requests.Resize(int(min(maxRequests, eighth, sixth, s.cfg.Memory/3/requestBytes)))
 	s.streams.Resize(int(min(maxStreams, 5*min(eighth, sixth), s.cfg.Memory/3/streamBytes)))
 	s.connections.most.Store(int64(requests + spare))
 }

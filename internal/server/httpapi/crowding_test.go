@@ -130,3 +130,15 @@ func TestTheNodeCatchesUpAfterAPause(t *testing.T) {
 		after(time.Minute, 2)
 	})
 }
+
+func TestWaitsThatBeganEarlierLeaveRoomForConnections(t *testing.T) {
+	m := startMock(t, 1<<20)
+	for range 2 * spare {
+		m.send("GET /v1/s.read.all?wait_ms=60000", "\r\n")
+		<-m.asked
+	}
+	m.taken.Store(1 << 20)
+	conn := m.send("GET /v1/other.read.info", "\r\n")
+	(<-m.asked).Respond([]byte("{}"))
+	m.gets(conn, 200)
+}

@@ -150,6 +150,8 @@ func (c components) post(v api.Verb, m message, summary string) *operation {
 	}
 	if _, has := m.request.FieldByName("RequestID"); has {
 		op.addHeader("Idempotency-Key", "An alternative to the field `request_id`.", stringSchema)
+	} else if strings.HasPrefix(v.Verb, "user_") || v.Verb == "auth" {
+		op.addHeader("Idempotency-Key", "With the same key, a repetition of the request changes nothing.", stringSchema)
 	}
 	if v.Scope == api.ScopeStore && v.Class == api.ClassWrite {
 		op.addHeader("Store-Incarnation", "The write fails unless the store has this incarnation.", integerSchema)

@@ -89,7 +89,7 @@ func (n apiNode) Incarnation(ctx context.Context, store string) (uint64, *api.Er
 }
 
 // sharedDescriptors is how many file descriptors the stores and the HTTP API may take together. A sixteenth is left
-// to the log, the other nodes and NATS clients.
+// to the log, the other nodes, and NATS clients that connect later.
 var sharedDescriptors = sync.OnceValue(func() int { return int(min(stores.DescriptorLimit(), 1<<30)) / 16 * 15 })
 
 // freeDescriptors is stores.Config.FreeDescriptors. The API leaves room for the stores that the node has, but it
@@ -105,7 +105,7 @@ func (n *Node) freeDescriptors() int {
 func (n apiNode) SpareDescriptors() int {
 	spare := sharedDescriptors()
 	if n.serving.Load() {
-		spare -= n.stores.MostDescriptors()
+		spare -= n.stores.MostDescriptors() + n.bus.Server.NATS.NumClients()
 	}
 	return spare
 }

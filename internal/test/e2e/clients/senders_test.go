@@ -122,15 +122,18 @@ func TestAnIdempotencyKeyOutsideAppends(t *testing.T) {
 			e2e.CallerAt(t, node).With("Idempotency-Key: drop-1").Gets(200, "config.write.delete.tenant", "{}")
 		}
 		at.Gets(200, "config.write.delete.tenant", `{"request_id":"drop-1"}`, `"deleted":true`)
-		at.Gets(200, "config.read.submission.drop-1", "", `"state":"done"`)
+		at.With("Idempotency-Key: t-1").Gets(200, "config.write.txn", `{"changes":[{"store":"orders","put":{}}]}`)
+		at.Gets(200, "config.read.submission.t-1", "", `"state":"done"`)
+		at.With("Idempotency-Key: t-1").
+			Gets(409, "config.write.txn", `{"changes":[{"store":"orders","put":{},"expected_version":-1}]}`)
 		at.Gets(200, "orders.write.delete.a", `{"request_id":"a key"}`, `"changed":false`)
 		at.Gets(200, "orders.read.metadata.a", "", `"first_version":1`)
 		at.Gets(200, "config.read.get.tenant", "")
 
 		// A key holds for one change, once that has succeeded.
 		keyed.Gets(409, "orders.write.metadata.a", `{"max_count":2}`, "event_id_conflict")
-		at.With("Idempotency-Key: drop-1", `If-Match: "4"`).Gets(409, "config.write.delete.tenant", "{}", "id_conflict")
-		at.With("Idempotency-Key: drop-1").Gets(409, "config.write.erase.tenant", "{}", "event_id_conflict")
+		at.With("Idempotency-Key: drop-1", `If-Match: "41"`).Gets(412, "config.write.delete.tenant", "{}")
+		at.With("Idempotency-Key: drop-1").Gets(200, "config.write.erase.tenant", "{}", `"changed":true`)
 		keyed.Gets(404, "orders.write.delete.b", "{}")
 		at.Gets(200, "orders.write.append.b", event)
 		keyed.Gets(200, "orders.write.delete.b", "{}", `"changed":true`)
@@ -168,6 +171,20 @@ func TestAnIdempotencyKeyInTheConfiguration(t *testing.T) {
 				e2e.CallerAt(t, node).With(key).Gets(200, "config.write."+w.write, "{}")
 			}
 			at.With(w.guard).Gets(200, "config.write."+w.write, "{}")
+		}
+		keyed := at.With("Idempotency-Key: u")
+		keyed.Gets(200, "config.write.user_put.u", `{"certificates":["a"]}`)
+		keyed.Gets(200, "config.write.user_put.u", `{"grants":[{"role":"reader","stores":["s"]}]}`, `"version":1`)
+		keyed.Gets(200, "config.write.user_put.u", `{"certificates":["a"]}`, `"version":1`)
+	})
+}
+
+func TestNamingUsersCanBeTurnedOnAgain(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		_, at := startAPI(t, 1)
+		for _, setting := range []string{`"name_users":false`, `"name_users":true`} {
+			at.Gets(200, "config.write.auth", "{"+setting+"}")
+			at.Gets(200, "config.read.users", "", setting)
 		}
 	})
 }
