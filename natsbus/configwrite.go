@@ -109,7 +109,7 @@ func decodeGuarded[Q any](r *request, q *Q, g guards) ([]byte, *api.Error) {
 	case r.forwarded:
 		return raw, configsvc.CheckRequestKey(id)
 	}
-	*g.requestID = ""
+	*g.requestID = "" // so that an id in the payload and one in the header give the same fingerprint
 	*g.requestID = r.asker.RequestKey(fingerprint(r, id, q))
 	raw, failed := api.Marshal(q)
 	return raw, api.AsError(failed)

@@ -28,12 +28,6 @@ const (
 // nameElsewhere may end a path that comes with nameParameter. A generated client cannot leave that part out.
 const nameElsewhere = "-"
 
-// take removes a parameter, and returns its value.
-func take(parameters url.Values, name string) string {
-	defer delete(parameters, name)
-	return parameters.Get(name)
-}
-
 // tokenOf removes the parameter tokenParameter, and returns its value. An empty or repeated one does not count.
 func tokenOf(parameters url.Values) (string, *api.Error) {
 	tokens := slices.Compact(slices.DeleteFunc(parameters[tokenParameter], func(t string) bool { return t == "" }))
@@ -106,8 +100,9 @@ const markHeader = "Last-Event-History"
 func resumptionOf(h http.Header, parameters url.Values) (r resumption, _ *api.Error) {
 	r.lastID = strings.Clone(lastEventID(h, parameters)) // the stream outlives the headers
 	if parameters.Has(marksParameter) && prefersStream(h) {
+		defer parameters.Del(marksParameter)
 		var err error
-		if r.marked, err = strconv.ParseBool(cmp.Or(take(parameters, marksParameter), "true")); err != nil {
+		if r.marked, err = strconv.ParseBool(cmp.Or(parameters.Get(marksParameter), "true")); err != nil {
 			return r, api.ErrBadRequest.With("parameter %s must be true or false", marksParameter)
 		}
 	}
