@@ -31,9 +31,10 @@ begin
       raise 'store % has no view % in this database', store, view;
     end if;
     exit when case when earlier then 0 else reached end >= "position";
-    if clock_timestamp() >= deadline and earlier and reached > 0 then
-      raise 'view % has the events of an earlier store %; see quorate view status', view, store;
-    elsif clock_timestamp() >= deadline then
+    if clock_timestamp() >= deadline then
+      if earlier and reached > 0 then
+        raise 'view % has the events of an earlier store %; see quorate view status', view, store;
+      end if;
       raise 'view % is at position %, and has not reached % within %', view, reached, "position", timeout;
     end if;
     perform pg_sleep(0.005);
