@@ -276,6 +276,7 @@ func (r *restorer) acknowledged(at *api.RestoreResponse) (n int) {
 	for n < len(r.queue) && r.has(&r.queue[n]) {
 		n++
 	}
+	clear(r.queue[:n]) // frees their pages
 	r.queue = r.queue[n:]
 	if n > 0 {
 		r.reportProgress(r.at.Position, false)

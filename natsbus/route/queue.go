@@ -133,6 +133,7 @@ func (q *queue) pump() {
 			}
 			return
 		}
+		clear(q.waiting[:1]) // frees the write's payload
 		q.waiting = q.waiting[1:]
 		if late {
 			q.giveUp(w, q.whyLate(w))

@@ -3,10 +3,12 @@ package delivery
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/fsm"
@@ -219,4 +221,16 @@ func TestFetchWithASmallWindow(t *testing.T) {
 	storetest.Want(t, "the large one", behind(), api.ErrOverloaded.Name)
 	storetest.Want(t, "floor", w.state().Floor, 2)
 	storetest.Want(t, "another consumer", w.fetch(10), "3/1 ")
+}
+
+// An idle subscription must not keep the last page that it delivered, which is outside every budget.
+func TestAnAnsweredFetchIsFreed(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{})
+	w.fill(2)
+	page := weak.Make(&w.take(1)[0])
+	runtime.GC()
+	if page.Value() != nil {
+		t.Error("the delivery still refers to the page")
+	}
+	runtime.KeepAlive(w)
 }

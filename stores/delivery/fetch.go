@@ -32,6 +32,12 @@ type fetch struct {
 // fetch adds a consumer that waits.
 func (d *delivery) fetch(f *fetch) { d.fetches = append(d.fetches, f) }
 
+// dropFirstFetch also clears the slot, because an answered fetch refers to its events.
+func (d *delivery) dropFirstFetch() {
+	d.fetches[0] = nil
+	d.fetches = d.fetches[1:]
+}
+
 // serve answers the waiting fetches in order, as long as there are events. A consumer gets no events that it
 // cannot receive, because they would stay in flight until they time out.
 func (d *delivery) serve(now time.Time) error {
@@ -42,7 +48,7 @@ func (d *delivery) serve(now time.Time) error {
 			window = f.window()
 		}
 		if window == 0 {
-			d.fetches = d.fetches[1:]
+			d.dropFirstFetch()
 			f.done(nil, d.lag(), nil)
 			continue
 		}
@@ -52,10 +58,10 @@ func (d *delivery) serve(now time.Time) error {
 		}
 		switch { // if neither case applies, the ready events were deleted from the store
 		case len(events) > 0:
-			d.fetches = d.fetches[1:]
+			d.dropFirstFetch()
 			f.done(events, d.lag(), nil)
 		case d.servable(): // the next event does not fit
-			d.fetches = d.fetches[1:]
+			d.dropFirstFetch()
 			f.done(nil, 0, api.ErrOverloaded.With("too many replies have not been received yet, "+
 				"so subscription %s has delivered nothing; send fewer requests at once, and retry", d.name))
 		}
