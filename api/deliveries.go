@@ -68,6 +68,8 @@ type DeliveriesResponse struct {
 type SubscriptionDropRequest struct {
 	Positions []uint64 `json:"positions,omitempty"` // the positions of the parked events to drop
 	All       bool     `json:"all,omitempty"`       // drop all parked events, instead of Positions
+	// RequestID makes a retry safe: the same request with the same id changes nothing.
+	RequestID string `json:"request_id,omitempty"`
 }
 
 // Check reports the first thing that is wrong with the request.

@@ -57,8 +57,10 @@ func (ErasedAckRequest) Retry() Retry { return RetrySafe }
 // Retry returns RetryGuarded: the first try may have filled the store, so that the second is refused.
 func (SnapshotPutRequest) Retry() Retry { return RetryGuarded }
 
-// Retry is safe if the request names versions, so that newer snapshots stay.
-func (r SnapshotDeleteRequest) Retry() Retry { return safeIf(r.Version != nil || r.UpTo != nil) }
+// Retry is safe if the request names versions or has an id, so that newer snapshots stay.
+func (r SnapshotDeleteRequest) Retry() Retry {
+	return safeIf(r.Version != nil || r.UpTo != nil || r.RequestID != "")
+}
 
 // Retry is safe: a step that is done changes nothing.
 func (RestoreRequest) Retry() Retry { return RetrySafe }
@@ -93,17 +95,16 @@ func (FollowerReport) Retry() Retry { return RetrySafe }
 // Retry is never allowed: it could delete a follower that has registered since.
 func (FollowerDeleteRequest) Retry() Retry { return RetryNever }
 
-// Retry is safe if the request names positions, so that events parked later stay parked.
-func (r SubscriptionReplayRequest) Retry() Retry { return safeIf(len(r.Positions) > 0) }
+// Retry is safe if the request names positions or has an id, so that events parked later stay parked.
+func (r SubscriptionReplayRequest) Retry() Retry {
+	return safeIf(len(r.Positions) > 0 || r.RequestID != "")
+}
 
-// Retry is safe if the request names positions, so that events parked later stay parked.
-func (r SubscriptionDropRequest) Retry() Retry { return safeIf(!r.All) }
+// Retry is safe if the request names positions or has an id, so that events parked later stay parked.
+func (r SubscriptionDropRequest) Retry() Retry { return safeIf(!r.All || r.RequestID != "") }
 
-// SubscriptionDeleteRequest deletes a subscription. It has no fields.
-type SubscriptionDeleteRequest struct{}
-
-// Retry is never allowed: it could delete a subscription that was created since.
-func (SubscriptionDeleteRequest) Retry() Retry { return RetryNever }
+// Retry needs a request id, or it could delete a subscription that was created since.
+func (r SubscriptionDeleteRequest) Retry() Retry { return safeIf(r.RequestID != "") }
 
 // Retry is safe unless a version is expected, which the first try changes. A request id makes it safe too.
 func (r ConfigPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil || r.RequestID != "") }

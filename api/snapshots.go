@@ -33,6 +33,8 @@ type SnapshotPutResponse struct {
 type SnapshotDeleteRequest struct {
 	Version *uint64 `json:"version,omitempty"` // drop only the snapshot of this version
 	UpTo    *uint64 `json:"up_to,omitempty"`   // drop the snapshots up to and including this version
+	// RequestID makes a retry safe: the same request with the same id changes nothing.
+	RequestID string `json:"request_id,omitempty"`
 }
 
 // SnapshotDeleteResponse reports how many snapshots were dropped.

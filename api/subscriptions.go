@@ -229,6 +229,14 @@ type SubscriptionAckResponse struct {
 // SubscriptionReplayRequest redelivers parked events, starting again at attempt 1.
 type SubscriptionReplayRequest struct {
 	Positions []uint64 `json:"positions,omitempty"` // the positions of parked events; if empty, all of them
+	// RequestID makes a retry safe: the same request with the same id changes nothing.
+	RequestID string `json:"request_id,omitempty"`
+}
+
+// SubscriptionDeleteRequest deletes a subscription.
+type SubscriptionDeleteRequest struct {
+	// RequestID makes a retry safe: the same request with the same id changes nothing.
+	RequestID string `json:"request_id,omitempty"`
 }
 
 // SubscriptionDeleteResponse confirms that a subscription was deleted.

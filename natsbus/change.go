@@ -59,21 +59,20 @@ func changeWrite[Q api.WriteRequest](
 // changeFunc begins a change at the leader. name is what the subject has after the verb.
 type changeFunc[Q api.WriteRequest] = func(s *stores.Store, name string, q Q, done replica.Done) *api.Error
 
-// guards points to the fields of a request that headers can set. requestID is nil if the request has no such field.
+// guards points to the fields of a request that headers can set. Each is nil if the request has no such field.
 type guards struct {
 	expected  **int64
 	requestID *string
 }
 
-// streamWrite returns a verb that changes a stream. guardsOf is nil if the request has none.
-func streamWrite[Q api.WriteRequest](do changeFunc[Q], guardsOf func(*Q) guards) verb {
-	return changeWrite((*request).checkName, do, func(r *request, w *write, q *Q) *api.Error {
-		if guardsOf == nil {
-			return nil
-		}
-		g := guardsOf(q)
-		raw, err := expecting(r, r.msg.Data, q, g.expected)
+// guardedWrite returns a verb that changes a stream or a subscription, and has guards.
+func guardedWrite[Q api.WriteRequest](do changeFunc[Q], guardsOf func(*Q) guards) verb {
+	return namedWrite(do, func(r *request, w *write, q *Q) (err *api.Error) {
+		g, raw := guardsOf(q), r.msg.Data
 		w.Payload = func() ([]byte, error) { return raw, nil }
+		if g.expected != nil {
+			raw, err = expecting(r, raw, q, g.expected)
+		}
 		if err != nil || g.requestID == nil {
 			return err
 		}
@@ -120,17 +119,13 @@ func decodeExpecting[Q any](r *request, raw []byte, q *Q, version **int64) ([]by
 	return expecting(r, raw, q, version)
 }
 
-// subscriptionWrite returns a verb that changes a subscription.
-func subscriptionWrite[Q api.WriteRequest](do changeFunc[Q], prepare func(*request, *write, *Q) *api.Error) verb {
+// namedWrite returns a verb that changes the stream or the subscription that its subject names.
+func namedWrite[Q api.WriteRequest](do changeFunc[Q], prepare func(*request, *write, *Q) *api.Error) verb {
 	return changeWrite((*request).checkName, do, prepare)
 }
 
 func restore(s *stores.Store, _ string, q api.RestoreRequest, done replica.Done) *api.Error {
 	return s.Restore(q, done)
-}
-
-func deleteSubscription(s *stores.Store, name string, _ api.SubscriptionDeleteRequest, done replica.Done) *api.Error {
-	return s.DeleteSubscription(name, done)
 }
 
 func completeSubscription(r *request, _ *write, q *api.SubscriptionConfig) *api.Error {

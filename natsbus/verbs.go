@@ -78,35 +78,39 @@ func init() {
 	changesMembers := configures((*configurator).memberWrite)
 
 	verbs = map[verbKey]verb{
-		{store, w, "append"}:          appendWrite(oneAppend),
-		{store, w, "appends"}:         appendWrite(severalAppends),
-		{store, w, "snapshot"}:        streamWrite((*open).PutSnapshot, nil),
-		{store, w, "snapshot_delete"}: streamWrite((*open).DeleteSnapshots, nil),
-		{store, w, "delete"}: streamWrite((*open).DeleteStream, func(q *api.DeleteStreamRequest) guards {
+		{store, w, "append"}:   appendWrite(oneAppend),
+		{store, w, "appends"}:  appendWrite(severalAppends),
+		{store, w, "snapshot"}: namedWrite((*open).PutSnapshot, nil),
+		{store, w, "snapshot_delete"}: guardedWrite((*open).DeleteSnapshots,
+			func(q *api.SnapshotDeleteRequest) guards { return guards{requestID: &q.RequestID} }),
+		{store, w, "delete"}: guardedWrite((*open).DeleteStream, func(q *api.DeleteStreamRequest) guards {
 			return guards{&q.ExpectedVersion, &q.RequestID}
 		}),
-		{store, w, "erase"}: streamWrite((*open).EraseStream, func(q *api.EraseRequest) guards {
+		{store, w, "erase"}: guardedWrite((*open).EraseStream, func(q *api.EraseRequest) guards {
 			return guards{expected: &q.ExpectedVersion}
 		}),
-		{store, w, "truncate"}: streamWrite((*open).TruncateStream, func(q *api.TruncateStreamRequest) guards {
+		{store, w, "truncate"}: guardedWrite((*open).TruncateStream, func(q *api.TruncateStreamRequest) guards {
 			return guards{expected: &q.ExpectedVersion}
 		}),
-		{store, w, "metadata"}: streamWrite((*open).PutStreamMetadata,
+		{store, w, "metadata"}: guardedWrite((*open).PutStreamMetadata,
 			func(q *api.StreamMetadataRequest) guards { return guards{&q.ExpectedVersion, &q.RequestID} }),
 		{store, w, "restore"}:    changeWrite((*request).checkNoName, restore, nil),
 		{store, w, "erased_ack"}: changeWrite(nil, (*open).AckErased, nil),
 		{store, w, "view"}:       changeWrite(nil, (*open).ReportView, nil),
 
-		{store, w, "subscription.create"}: subscriptionWrite((*open).CreateSubscription,
+		{store, w, "subscription.create"}: namedWrite((*open).CreateSubscription,
 			completeSubscription).with(audited),
-		{store, w, "subscription.update"}: subscriptionWrite((*open).UpdateSubscription,
+		{store, w, "subscription.update"}: namedWrite((*open).UpdateSubscription,
 			checkSubscriptionUpdate).with(audited),
-		{store, w, "subscription.fetch"}:  {write: decodeFetch, traits: fetchesEvents},
-		{store, w, "subscription.ack"}:    orPushAck(subscriptionWrite((*open).AckSubscription, nil)).with(settles),
-		{store, w, "subscription.nack"}:   subscriptionWrite((*open).NackSubscription, nil).with(settles),
-		{store, w, "subscription.replay"}: subscriptionWrite((*open).ReplaySubscription, nil).with(audited),
-		{store, w, "subscription.drop"}:   subscriptionWrite((*open).DropParked, nil),
-		{store, w, "subscription.delete"}: subscriptionWrite(deleteSubscription, nil),
+		{store, w, "subscription.fetch"}: {write: decodeFetch, traits: fetchesEvents},
+		{store, w, "subscription.ack"}:   orPushAck(namedWrite((*open).AckSubscription, nil)).with(settles),
+		{store, w, "subscription.nack"}:  namedWrite((*open).NackSubscription, nil).with(settles),
+		{store, w, "subscription.replay"}: guardedWrite((*open).ReplaySubscription,
+			func(q *api.SubscriptionReplayRequest) guards { return guards{requestID: &q.RequestID} }).with(audited),
+		{store, w, "subscription.drop"}: guardedWrite((*open).DropParked,
+			func(q *api.SubscriptionDropRequest) guards { return guards{requestID: &q.RequestID} }),
+		{store, w, "subscription.delete"}: guardedWrite((*open).DeleteSubscription,
+			func(q *api.SubscriptionDeleteRequest) guards { return guards{requestID: &q.RequestID} }),
 
 		{store, r, "stream"}: namedRead((*open).ReadStream, func(q *api.ReadStreamRequest) *int {
 			return &q.WaitMS

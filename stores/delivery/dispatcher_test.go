@@ -96,7 +96,7 @@ func TestConsumersShareAStore(t *testing.T) {
 				t.Error(err)
 			}
 			if _, err := storetest.Ask[api.SubscriptionDeleteResponse](&a, func(done replica.Done) *api.Error {
-				return s.DeleteSubscription("other", done)
+				return s.DeleteSubscription("other", api.SubscriptionDeleteRequest{}, done)
 			}); err != nil {
 				t.Error(err)
 			}
@@ -328,7 +328,7 @@ func TestAckNamesItsSubscription(t *testing.T) {
 		t.Fatalf("%+v of %d, %v", old, created.ID, err)
 	}
 	if _, err := storetest.Ask[api.SubscriptionDeleteResponse](&a, func(done replica.Done) *api.Error {
-		return s.DeleteSubscription("mail", done)
+		return s.DeleteSubscription("mail", api.SubscriptionDeleteRequest{}, done)
 	}); err != nil {
 		t.Fatal(err)
 	}

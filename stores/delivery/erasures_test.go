@@ -180,7 +180,7 @@ func TestAFetchPreparesItsSubscription(t *testing.T) {
 	storetest.Want(t, "new ones need not", f.next(Fetch{Config: configOf(5), Update: true}, time.Minute), "c;")
 
 	storetest.MustChange(t, func(done replica.Done) *api.Error {
-		return f.DeleteSubscription("mail", done)
+		return f.DeleteSubscription("mail", api.SubscriptionDeleteRequest{}, done)
 	})
 	storetest.Want(t, "a follower that is older than its subscription may have had the stream",
 		f.next(Fetch{Config: configOf(3), Since: time.Now().Add(-time.Hour)}, time.Minute), "erasure 1/1;")

@@ -114,7 +114,7 @@ func (s *Service) forgetAside(ctx context.Context, sub *fsm.Subscription, postpo
 		s.notifyWorker(sub.Name, func(d *delivery) *api.Error { d.loseSight(positions...); return nil })
 		err = s.AckSubscription(sub.Name, api.SubscriptionAckRequest{ID: sub.ID, Positions: positions}, done)
 	} else {
-		err = s.unpark(sub.Name, positions, true, done)
+		err = s.unpark(sub.Name, "", positions, true, done)
 	}
 	if err == nil {
 		select {

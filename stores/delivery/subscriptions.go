@@ -111,8 +111,8 @@ func (s *Service) UpdateSubscription(name string, r api.SubscriptionUpdateReques
 
 // DeleteSubscription deletes a subscription with its parked and postponed events. The result is an
 // *api.SubscriptionDeleteResponse.
-func (s *Service) DeleteSubscription(name string, done replica.Done) *api.Error {
-	return s.replica.Change(&fsm.SubscriptionDelete{Name: name}, func(value any) any {
+func (s *Service) DeleteSubscription(name string, r api.SubscriptionDeleteRequest, done replica.Done) *api.Error {
+	return s.replica.Change(fsm.Once(r.RequestID, &fsm.SubscriptionDelete{Name: name}), func(value any) any {
 		s.notifyWorker(name, func(d *delivery) *api.Error {
 			// Keep the worker if it belongs to a subscription that was created after the delete.
 			if sub, _, err := s.replica.Machine.Subscription(name); err == nil && sub != nil && sub.ID == d.id {
@@ -134,7 +134,7 @@ func (s *Service) ReplaySubscription(name string, r api.SubscriptionReplayReques
 	if err := r.Check(); err != nil {
 		return err
 	}
-	return s.unpark(name, r.Positions, false, done)
+	return s.unpark(name, r.RequestID, r.Positions, false, done)
 }
 
 // DropParked forgets parked events. The result is an *api.SubscriptionAckResponse.
@@ -142,10 +142,10 @@ func (s *Service) DropParked(name string, r api.SubscriptionDropRequest, done re
 	if err := r.Check(); err != nil {
 		return err
 	}
-	return s.unpark(name, r.Positions, true, done)
+	return s.unpark(name, r.RequestID, r.Positions, true, done)
 }
 
-func (s *Service) unpark(name string, positions []uint64, drop bool, done replica.Done) *api.Error {
+func (s *Service) unpark(name, requestID string, positions []uint64, drop bool, done replica.Done) *api.Error {
 	if sub, _, _ := s.replica.Machine.Subscription(name); sub.RefuseView() != nil {
 		return sub.RefuseView()
 	}
@@ -154,7 +154,7 @@ func (s *Service) unpark(name string, positions []uint64, drop bool, done replic
 	if len(c.Positions) > 0 && c.Positions[0] == 0 {
 		return api.ErrBadRequest.With("positions begin at 1")
 	}
-	return s.replica.Change(c, func(value any) any {
+	return s.replica.Change(fsm.Once(requestID, c), func(value any) any {
 		s.notifyWorker(name, func(d *delivery) *api.Error {
 			sub, _, err := s.replica.Machine.Subscription(name)
 			if err == nil && sub != nil && sub.ID == d.id {

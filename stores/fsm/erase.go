@@ -240,6 +240,8 @@ func streamsOf(command any) (streams []string) {
 		streams = []string{c.Stream}
 	case *SnapshotChange:
 		streams = []string{c.Stream}
+	case *once:
+		return streamsOf(c.change)
 	}
 	return slices.DeleteFunc(streams, isAlias)
 }

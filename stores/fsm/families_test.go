@@ -56,9 +56,8 @@ func TestEveryFamilyIsRestored(t *testing.T) {
 	carry(t, f, &SubscriptionProgress{
 		Name: "mail", ID: 1, Time: testTime, Postponed: []Postponed{{Attempt{5, 1}, testTime}},
 	}, eraseOf("s2"), &ErasedAck{Name: "mail", UpTo: 1})
-	once := &StreamChange{Op: StreamMetadata, Stream: "once", Expected: api.ExpectAny, MaxCount: 1}
-	once.Identify("r1")
-	carry(t, f, once)
+	identified := Once("r1", &StreamChange{Op: StreamMetadata, Stream: "once", Expected: api.ExpectAny, MaxCount: 1})
+	carry(t, f, identified)
 	want, used := keysOf(t, f), map[*family]bool{}
 	for key := range want {
 		used[familyOf(key)] = true
@@ -76,7 +75,7 @@ func TestEveryFamilyIsRestored(t *testing.T) {
 	restoreInto(t, restored, backUp(t, f, "second", 500))
 	got := keysOf(t, restored)
 	delete(want, followedKey("mail"))
-	delete(want, once.onceKey())
+	delete(want, identified.(*once).key())
 	want["z"] = got["z"] // this key records the restore itself, so it differs
 	if !maps.Equal(got, want) {
 		t.Errorf("the restored store has the keys\n%q, want\n%q", got, want)

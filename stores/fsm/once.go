@@ -7,67 +7,114 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A change of a stream that has a request id is carried out once. The command:
+// A change that has a request id is carried out once. The command is an envelope:
 //
-//	once  the body of a stream command, see stream.go · digest (bytes)
+//	once  digest (bytes) · kind (1) · the body of a command of that kind
 //
-// The digest is a hash of the id, the stream and the operation, followed by a hash of the whole change. The store
+// The digest is a hash of the id and the change's target, followed by a hash of the whole change. The store
 // remembers the second under keyOnce and the first.
 const keyOnce = 'o'
 
 const hashSize = 16
 
-// Identify gives the change a request id, unless that is empty. The change must not have its Time yet.
-func (c *StreamChange) Identify(id string) {
-	if id != "" {
-		name := sha256.Sum256(append(appendBytes(appendBytes(nil, id), c.Stream), c.Op))
-		whole := sha256.Sum256(c.encode(nil))
-		c.digest = append(name[:hashSize], whole[:hashSize]...)
-	}
+// Repeatable is a Change that can have a request id.
+type Repeatable interface {
+	Change
+	// target returns the operation, and the stream or subscription that it changes. An id holds for one target.
+	target() (op byte, name string)
+	// repeated returns the result of a repetition.
+	repeated(a *applier) (value any, err error)
 }
 
-func decodeOnce(r *reader) *StreamChange {
-	c := decodeStreamChange(r)
-	c.digest = r.Bytes()
-	if len(c.digest) != 2*hashSize || c.Op == StreamErase {
+type once struct {
+	change Repeatable
+	digest []byte
+}
+
+// Once gives the change a request id, unless that is empty. The change must not have its Time yet.
+func Once(id string, c Repeatable) Change {
+	if id == "" {
+		return c
+	}
+	op, name := c.target()
+	key := sha256.Sum256(append(appendBytes(appendBytes(nil, id), name), byte(c.Kind()), op))
+	whole := sha256.Sum256(c.encode(nil))
+	return &once{c, append(key[:hashSize], whole[:hashSize]...)}
+}
+
+func (o *once) Kind() int { return kindOnce }
+
+func (o *once) encode(b []byte) []byte {
+	return o.change.encode(append(appendBytes(b, o.digest), byte(o.change.Kind())))
+}
+
+func decodeOnce(r *reader) *once {
+	o := &once{digest: r.Bytes()}
+	if kind := r.Byte(); kind != kindOnce {
+		c, _ := decodeChange(kind, r) // an unknown kind gives nil
+		o.change, _ = c.(Repeatable)
+	}
+	if len(o.digest) != 2*hashSize || o.change == nil {
 		r.Fail()
 	}
-	return c
+	return o
 }
 
-func (c *StreamChange) onceKey() string { return string(rune(keyOnce)) + string(c.digest[:hashSize]) }
+func (o *once) key() string { return string(rune(keyOnce)) + string(o.digest[:hashSize]) }
 
 // HasApplied reports whether the change has a request id with which a change was applied already.
-func (f *FSM) HasApplied(c *StreamChange) (repeats bool, err error) {
+func (f *FSM) HasApplied(c Change) (repeats bool, err error) {
+	o, identified := c.(*once)
 	err = f.read(func(v *readTx) error {
-		repeats = c.digest != nil && v.sealed(c.onceKey()) != nil
+		repeats = identified && v.sealed(o.key()) != nil
 		return nil
 	})
 	return repeats, err
 }
 
-// applyOnce applies a change that has a digest. A repetition changes nothing, and returns the stream's current state.
-// A change that is refused is not remembered.
-func (c *StreamChange) applyOnce(a *applier) (any, *api.Error, error) {
-	seen, err := a.key(c.onceKey())
+// apply does not remember a change that is refused.
+func (o *once) apply(a *applier) (any, *api.Error, error) {
+	seen, err := a.key(o.key())
 	if err != nil {
 		return nil, nil, err
 	}
 	if seen == nil {
-		result, refused, err := c.applyChange(a)
+		result, refused, err := o.change.apply(a)
 		if refused != nil || err != nil {
 			return nil, refused, err
 		}
-		return result, nil, a.putKey(c.onceKey(), c.digest[hashSize:])
+		return result, nil, a.putKey(o.key(), o.digest[hashSize:])
 	}
-	if !bytes.Equal(seen, c.digest[hashSize:]) {
+	if !bytes.Equal(seen, o.digest[hashSize:]) {
+		_, name := o.change.target()
 		return nil, api.ErrEventIDConflict.With("the request_id or idempotency key was used before, for another "+
-			"change of stream %s; nothing was changed; give a new request a new one", c.Stream), nil
+			"change of %s; nothing was changed; give a new request a new one", name), nil
 	}
+	result, err := o.change.repeated(a)
+	return result, nil, err
+}
+
+func (c *StreamChange) target() (byte, string)       { return c.Op, c.Stream }
+func (c *SnapshotChange) target() (byte, string)     { return SnapshotDrop, c.Stream }
+func (c *SubscriptionDelete) target() (byte, string) { return opDelete, c.Name }
+
+func (c *SubscriptionReplay) target() (byte, string) {
+	if c.Drop {
+		return opDrop, c.Name
+	}
+	return opReplay, c.Name
+}
+
+func (c *SnapshotChange) repeated(*applier) (any, error)     { return SnapshotResult{}, nil }
+func (c *SubscriptionDelete) repeated(*applier) (any, error) { return false, nil }
+func (c *SubscriptionReplay) repeated(*applier) (any, error) { return []uint64(nil), nil }
+
+// repeated returns the stream's current state.
+func (c *StreamChange) repeated(a *applier) (any, error) {
 	h, err := a.head(c.Stream)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	s, err := a.streamState(c.Stream)
-	return StreamResult{State: s.api(c.Stream, h.count)}, nil, err
+	return StreamResult{State: s.api(c.Stream, h.count)}, err
 }

@@ -46,8 +46,6 @@ type StreamChange struct {
 	Before           uint64
 	MaxAge, MaxCount uint64
 	Custom           []byte // a JSON object, or nil
-
-	digest []byte // see Identify
 }
 
 // StreamResult is the result of a StreamChange.
@@ -57,12 +55,7 @@ type StreamResult struct {
 }
 
 // Kind implements Change.
-func (c *StreamChange) Kind() int {
-	if c.digest != nil {
-		return kindOnce
-	}
-	return kindStream
-}
+func (c *StreamChange) Kind() int { return kindStream }
 
 func (c *StreamChange) encode(b []byte) []byte {
 	b = append(b, c.Op)
@@ -72,11 +65,7 @@ func (c *StreamChange) encode(b []byte) []byte {
 	b = binary.AppendUvarint(b, c.Before)
 	b = binary.AppendUvarint(b, c.MaxAge)
 	b = binary.AppendUvarint(b, c.MaxCount)
-	b = appendBytes(b, c.Custom)
-	if c.digest != nil {
-		b = appendBytes(b, c.digest)
-	}
-	return b
+	return appendBytes(b, c.Custom)
 }
 
 func decodeStreamChange(r *reader) *StreamChange {
@@ -316,19 +305,12 @@ func (c *StreamChange) check() *api.Error {
 }
 
 // apply implements Change.
+// apply lets a change that is already in effect succeed whatever version is expected, so a retry is safe, as it is
+// for appends.
 func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
-	switch {
-	case c.Op == StreamErase:
+	if c.Op == StreamErase {
 		return c.erase(a)
-	case c.digest != nil:
-		return c.applyOnce(a)
 	}
-	return c.applyChange(a)
-}
-
-// applyChange lets a change that is already in effect succeed whatever version is expected, so a retry is safe, as
-// it is for appends.
-func (c *StreamChange) applyChange(a *applier) (any, *api.Error, error) {
 	if err := c.check(); err != nil {
 		return nil, err, nil
 	}

@@ -81,7 +81,7 @@ func (s *writer) DeleteSnapshots(stream string, r api.SnapshotDeleteRequest, don
 	case r.UpTo != nil:
 		c.Op, c.Version = fsm.SnapshotDropUpTo, *r.UpTo
 	}
-	return s.Change(c, func(value any) any {
+	return s.Change(fsm.Once(r.RequestID, c), func(value any) any {
 		return &api.SnapshotDeleteResponse{
 			Reply:   api.Reply{Type: api.TypeSnapshotDelete},
 			Store:   s.Name(),

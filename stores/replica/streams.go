@@ -19,8 +19,7 @@ func (s *writer) DeleteStream(stream string, r api.DeleteStreamRequest, done Don
 	if r.Hard {
 		c.Op = fsm.StreamTombstone
 	}
-	c.Identify(r.RequestID)
-	return s.changeStream(c, done)
+	return s.changeStream(c, r.RequestID, done)
 }
 
 // TruncateStream deletes the oldest events of a stream.
@@ -30,7 +29,7 @@ func (s *writer) TruncateStream(stream string, r api.TruncateStreamRequest, done
 	}
 	return s.changeStream(&fsm.StreamChange{
 		Op: fsm.StreamTruncate, Stream: stream, Expected: orAny(r.ExpectedVersion), Before: r.Before,
-	}, done)
+	}, "", done)
 }
 
 // PutStreamMetadata replaces the metadata of a stream.
@@ -45,23 +44,22 @@ func (s *writer) PutStreamMetadata(stream string, r api.StreamMetadataRequest, d
 		Op: fsm.StreamMetadata, Stream: stream, Expected: orAny(r.ExpectedVersion), MaxAge: r.MaxAge,
 		MaxCount: r.MaxCount, Custom: api.CompactJSON(r.Custom),
 	}
-	c.Identify(r.RequestID)
 	if len(c.Custom) > 0 {
 		leadership := s.Leadership()
-		if err := s.admitMetadata(c); err != nil {
+		if err := s.admitMetadata(c, r.RequestID); err != nil {
 			return s.Refuse(leadership, err, done)
 		}
 	}
-	return s.changeStream(c, done)
+	return s.changeStream(c, r.RequestID, done)
 }
 
 // admitMetadata refuses metadata when the store is full, unless the stream has it, or the request is a retry.
-func (s *writer) admitMetadata(c *fsm.StreamChange) *api.Error {
+func (s *writer) admitMetadata(c *fsm.StreamChange, requestID string) *api.Error {
 	refused := s.AdmitBytes()
 	if refused == nil {
 		return nil
 	}
-	if repeats, err := s.Machine.HasApplied(c); repeats && err == nil {
+	if repeats, err := s.Machine.HasApplied(fsm.Once(requestID, c)); repeats && err == nil {
 		return nil
 	}
 	state, _, _, err := s.Machine.StreamState(c.Stream)
@@ -74,9 +72,10 @@ func (s *writer) admitMetadata(c *fsm.StreamChange) *api.Error {
 	return nil
 }
 
-func (s *writer) changeStream(c *fsm.StreamChange, done Done) *api.Error {
+func (s *writer) changeStream(c *fsm.StreamChange, requestID string, done Done) *api.Error {
+	identified := fsm.Once(requestID, c)
 	c.Time = s.Stamp()
-	return s.Change(c, func(value any) any {
+	return s.Change(identified, func(value any) any {
 		v := value.(fsm.StreamResult)
 		s.cfg.OnGone()
 		return &api.StreamStateResponse{

@@ -96,6 +96,43 @@ func TestIfMatchOfADeletedStream(t *testing.T) {
 	})
 }
 
+// TestAnIdempotencyKeyOfSubscriptionsAndSnapshots: a repetition spares what was parked or created since.
+func TestAnIdempotencyKeyOfSubscriptionsAndSnapshots(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		c, at := startAPI(t, 3)
+		position := 0
+		park := func() {
+			position++
+			at.Gets(200, "orders.write.append.a", `{"events":[{"type":"A"}]}`)
+			at.Gets(200, "orders.write.subscription.fetch.mail", `{"wait_ms":5000}`)
+			at.Gets(200, "orders.write.subscription.nack.mail", fmt.Sprintf(`{"positions":[%d],"park":true}`, position))
+		}
+		subscribe := func() { at.Gets(200, "orders.write.subscription.create.mail", `{"from_end":true}`) }
+		snapshot := func() { at.Gets(200, "orders.write.snapshot.a", `{"version":0,"data":1}`) }
+		for _, w := range []struct {
+			prepare                      func()
+			verb, body, changed, repeats string
+		}{
+			{subscribe, "subscription.delete.mail", "{}", `"deleted":true`, `"deleted":false`},
+			{park, "subscription.drop.mail", `{"all":true}`, `"done":1`, `"done":0`},
+			{snapshot, "snapshot_delete.a", "{}", `"deleted":1`, `"deleted":0`},
+			{func() {}, "subscription.replay.mail", "{}", `"done":1`, `"done":0`},
+		} {
+			w.prepare()
+			at.With("Idempotency-Key: k").Gets(200, "orders.write."+w.verb, w.body, w.changed)
+			w.prepare()
+			for _, node := range c.Nodes {
+				e2e.CallerAt(t, node).With("Idempotency-Key: k").Gets(200, "orders.write."+w.verb, w.body, w.repeats)
+			}
+		}
+		park()
+		at.Gets(200, "orders.write.subscription.replay.mail", `{"request_id":"k"}`, `"done":0`)
+		at.Gets(409, "orders.write.subscription.replay.mail", `{"request_id":"k","positions":[3]}`, "event_id_conflict")
+		at.Gets(200, "orders.write.subscription.replay.mail", `{"request_id":"l"}`, `"done":1`)
+		at.Gets(200, "orders.read.snapshot.a", "")
+	})
+}
+
 // TestAnIdempotencyKeyOutsideAppends: a repetition, at any node, undoes nothing that was written since the first try.
 func TestAnIdempotencyKeyOutsideAppends(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
