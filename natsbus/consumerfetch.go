@@ -234,6 +234,7 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	known := f.records.Eraser.Standing(v.Store)
 	if f.Erasures {
 		res = f.visitErased(known.Erasure)
+		res.Erased = res.Erased || f.awaitsNotice(v.Store, known)
 	}
 	if res.Erased || res.Err != nil || !known.Exists && f.usesList() {
 		return res
@@ -322,10 +323,9 @@ func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
 		return worklist.Result{Err: err}
 	}
 	q := dropQuestion{Erasure: e, Subscription: f.subscription, Config: api.SubscriptionConfig{
-		AckWaitMS: f.Config.AckWaitMS, BackoffMS: f.Config.BackoffMS, MaxBackoffMS: f.Config.MaxBackoffMS,
+		AckWaitMS: f.noticeWait(), BackoffMS: f.Config.BackoffMS, MaxBackoffMS: f.Config.MaxBackoffMS,
 	}}
 	if record := f.follower(); record != nil {
-		q.Config.AckWaitMS = max(q.Config.AckWaitMS, record.AckWaitMS)
 		q.Late = record.DroppedSince.IsZero() || record.DroppedSince.After(e.Time)
 	}
 	c, err := f.drops.ask(q)
@@ -341,6 +341,25 @@ func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
 		}}
 	}
 	return res
+}
+
+// noticeWait returns the longest ack wait that the consumer is known to have in any store, in milliseconds.
+func (f *consumerFetch) noticeWait() int {
+	if record := f.follower(); record != nil {
+		return max(f.Config.AckWaitMS, record.AckWaitMS)
+	}
+	return f.Config.AckWaitMS
+}
+
+// awaitsNotice reports whether a consumer may still be forgetting a stream of an earlier store of the name. It would
+// forget this store's events of that stream too.
+func (f *consumerFetch) awaitsNotice(store string, known configsvc.Standing) bool {
+	if !known.Exists || known.Incarnation == 1 ||
+		time.Since(known.Created) >= time.Duration(f.noticeWait())*time.Millisecond {
+		return false
+	}
+	of := delivery.Origin{Store: store, Incarnation: known.Incarnation, Subscription: f.subscription}
+	return surveyor{f.node}.survey(f.ctx, orphansQuestion{Origin: of}, time.Time{}).notice
 }
 
 // fits is worklist.Request.Fits. The first event always fits.

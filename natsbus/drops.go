@@ -195,7 +195,9 @@ func (d *drops) mayBeHeld(q *dropQuestion, created, elected time.Time) bool {
 func (d *drops) onOrphans(ctx context.Context, q orphansQuestion) (orphansAnswer, *api.Error) {
 	d.orphans.Settle(q.Origin, q.Settled)
 	err := d.backend.Load().Config.AwaitConverged(ctx, q.Position) // the store's deliveries have ended
-	a := orphansAnswer{Held: d.orphans.Has(q.Origin, q.Except), Started: d.started}
+	a := orphansAnswer{
+		Held: d.orphans.Has(q.Origin, q.Except), Notice: d.orphans.HasNotice(q.Origin), Started: d.started,
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if l := d.leases[leaseKey(q.Origin)]; l.id != 0 && l.until.After(time.Now()) {

@@ -26,15 +26,17 @@ type orphansQuestion struct {
 }
 
 type orphansAnswer struct {
-	Held    bool      `json:"held,omitempty"`  // a consumer may still have an event
-	Lease   uint64    `json:"lease,omitempty"` // a consumer may still have the notice from this node
-	Started time.Time `json:"started"`         // the node knows nothing of what it has delivered before
+	Held    bool      `json:"held,omitempty"`   // a consumer may still have an event
+	Notice  bool      `json:"notice,omitempty"` // see delivery.Orphans.HasNotice
+	Lease   uint64    `json:"lease,omitempty"`  // a consumer may still have the notice from this node
+	Started time.Time `json:"started"`          // the node knows nothing of what it has delivered before
 }
 
 // findings is what the nodes have answered.
 type findings struct {
 	delivery.Survey
 	leases []uint64
+	notice bool
 }
 
 // survey asks the nodes. What they have forgotten counts only if it may have happened after since.
@@ -59,7 +61,7 @@ func (s surveyor) survey(ctx context.Context, q orphansQuestion, since time.Time
 		if a.Lease != 0 {
 			found.leases = append(found.leases, a.Lease)
 		}
-		found.Held = found.Held || a.Held
+		found.Held, found.notice = found.Held || a.Held, found.notice || a.Notice
 		return nil
 	})
 	return found

@@ -48,7 +48,7 @@ type Result struct {
 	Events []api.FetchedEvent
 	Lag    uint64
 	More   bool // a limit has cut the events short
-	Erased bool // the erasure of a store of this name is not acknowledged yet
+	Erased bool // an erasure in or of an earlier store of this name is not acknowledged yet
 	Err    *api.Error
 }
 
