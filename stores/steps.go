@@ -61,16 +61,21 @@ func (m *Manager) hasFilesLocked(more int) bool {
 	return open+more <= m.filesLeft()*3/4 || !m.cfg.maySleep()
 }
 
-// filesLeft is Manager.files, or less if three quarters of that are not free.
-func (m *Manager) filesLeft() int { return min(int(m.files.Load()), m.cfg.FreeDescriptors()/3*4) }
+// filesLeft is Manager.files, or less if three quarters of that are not free. Some remain however many
+// connections there are.
+func (m *Manager) filesLeft() int {
+	files := int(m.files.Load())
+	return min(files, max(m.cfg.FreeDescriptors()/3*4, files/16))
+}
 
-// MostDescriptors returns how many file descriptors the replicas of this node may want at once.
+// MostDescriptors returns how many file descriptors the replicas of this node need. Above one half they fall
+// asleep, so they can do without more.
 func (m *Manager) MostDescriptors() int {
 	here, copying := m.Replicas()
 	if !m.cfg.maySleep() {
 		return here + copying
 	}
-	return min(here+copying, int(m.files.Load())*3/4)
+	return min(here+copying, int(m.files.Load())/2)
 }
 
 func (m *Manager) startLocked(sl *slot, now clocks) {

@@ -92,22 +92,29 @@ func (n apiNode) Incarnation(ctx context.Context, store string) (uint64, *api.Er
 // to the log, the other nodes, and NATS clients that connect later.
 var sharedDescriptors = sync.OnceValue(func() int { return int(min(stores.DescriptorLimit(), 1<<30)) / 16 * 15 })
 
+// descriptorsLeft is sharedDescriptors less those of the NATS clients.
+func (n *Node) descriptorsLeft() int {
+	if !n.serving.Load() {
+		return sharedDescriptors()
+	}
+	return sharedDescriptors() - n.bus.Server.NATS.NumClients()
+}
+
 // freeDescriptors is stores.Config.FreeDescriptors. The API leaves room for the stores that the node has, but it
 // cannot foresee new ones.
 func (n *Node) freeDescriptors() int {
 	if n.api == nil {
-		return sharedDescriptors()
+		return n.descriptorsLeft()
 	}
 	connections, streams := n.api.Open()
-	return sharedDescriptors() - connections - streams
+	return n.descriptorsLeft() - connections - streams
 }
 
 func (n apiNode) SpareDescriptors() int {
-	spare := sharedDescriptors()
-	if n.serving.Load() {
-		spare -= n.stores.MostDescriptors() + n.bus.Server.NATS.NumClients()
+	if !n.serving.Load() {
+		return n.descriptorsLeft()
 	}
-	return spare
+	return n.descriptorsLeft() - n.stores.MostDescriptors()
 }
 
 func (n apiNode) Has(store string) bool { return n.config.Load().Has(store) }
