@@ -126,7 +126,7 @@ func (s *Service) SetAuth(
 ) (_ *api.AuthResponse, position uint64, _ *api.Error) {
 	res := &api.AuthResponse{Reply: api.Reply{Type: api.TypeAuth}}
 	var version uint64
-	to := target{authStream, by.Key}
+	to, changed := target{authStream, by.Key}, false
 	position, err := s.changeUsers(ctx, to, &version, func(now *Users) (string, any, *api.Error) {
 		res.Required, res.NameUsers = now.Required, now.NameUsers
 		if r.Required != nil {
@@ -139,8 +139,12 @@ func (s *Service) SetAuth(
 			return "", nil, api.ErrBadRequest.With("no user could change anything afterwards: " +
 				"there is no cluster admin with a key; add one first: quorate auth add NAME --role cluster-admin")
 		}
+		changed = true
 		return eventAuthChanged, authChange{Required: res.Required, Unnamed: !res.NameUsers, By: by.User}, nil
 	})
+	if now := s.Users(); !changed { // a repetition
+		res.Required, res.NameUsers = now.Required, now.NameUsers
+	}
 	return res, position, err
 }
 
@@ -182,6 +186,15 @@ func (s *Service) changeUsers(
 		if err := s.Catchup(ctx, api.ReadOptions{}); err != nil { // proves leadership, and sees earlier writes
 			return 0, err
 		}
+		if to.eventID != "" {
+			first, err := s.store.Load().Event(ctx, api.EventRequest{ID: to.eventID})
+			if err != nil {
+				return 0, err
+			} else if len(first.Events) > 0 { // a repetition
+				*version = first.Events[0].Version
+				return first.Events[0].Position, nil
+			}
+		}
 		now := s.Users()
 		typ, change, err := decide(now)
 		if err != nil {
@@ -204,9 +217,6 @@ func (s *Service) changeUsers(
 			return res.Position, nil
 		case errors.Is(aerr, api.ErrWrongVersion) && ctx.Err() == nil:
 			continue
-		case errors.Is(aerr, api.ErrEventIDConflict): // a repetition, after other changes of the record
-			*version = uint64(expected)
-			return now.Position, nil
 		}
 		return 0, aerr
 	}

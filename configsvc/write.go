@@ -2,8 +2,10 @@ package configsvc
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -177,10 +179,17 @@ func (s *Service) write(ctx context.Context, id string, wishes []wish) (*Result,
 			fresh = true
 			continue
 		}
+		if id != "" { // the store refuses it if another write with the id is not projected yet
+			events[0].ID = fmt.Sprintf("%.16x", sha256.Sum256([]byte(id)))
+		}
 		result, err := s.append(events, last)
 		switch {
 		case err == nil:
 			return result, nil
+		case errors.Is(err, api.ErrEventIDConflict):
+			if err = s.AwaitRequest(ctx, id); err == nil {
+				continue
+			}
 		case (errors.Is(err, api.ErrWrongVersion) || errors.Is(err, api.ErrCondition)) && ctx.Err() == nil:
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/nats-io/nats.go"
 
@@ -101,8 +102,15 @@ func ExpectedVersion(m *nats.Msg, inPayload *int64) (*int64, *api.Error) {
 	return cmp.Or(inPayload, inHeader), err
 }
 
-// IdempotencyKey returns the message's Nats-Msg-Id, which is the Idempotency-Key of an HTTP request, or "".
-func IdempotencyKey(m *nats.Msg) string { return Lower(m.Header)["nats-msg-id"] }
+// IdempotencyKey returns the message's Nats-Msg-Id, which is the Idempotency-Key of an HTTP request, or "". One that
+// is not UTF-8 is quoted, so that it stays the same in JSON.
+func IdempotencyKey(m *nats.Msg) string {
+	key := Lower(m.Header)["nats-msg-id"]
+	if !utf8.ValidString(key) {
+		return strconv.QuoteToASCII(key)
+	}
+	return key
+}
 
 // ConfigRequestID returns the message's idempotency key as the id of a change of the configuration, or "". A key
 // that is no valid id is hashed.

@@ -130,3 +130,11 @@ func TestTagsCannotMultiplyARequest(t *testing.T) {
 		t.Errorf("a million tags: %v", err)
 	}
 }
+
+// A write is forwarded as JSON, which would change the key.
+func TestAnIdempotencyKeyIsUTF8(t *testing.T) {
+	keyOf := func(key string) string { return IdempotencyKey(&nats.Msg{Header: nats.Header{"Nats-Msg-Id": {key}}}) }
+	if a, b, c := keyOf("\xe9"), keyOf("\xe8"), keyOf("é"); a != `"\xe9"` || b != `"\xe8"` || c != "é" {
+		t.Errorf("the keys are %q, %q and %q", a, b, c)
+	}
+}

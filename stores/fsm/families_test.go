@@ -56,8 +56,7 @@ func TestEveryFamilyIsRestored(t *testing.T) {
 	carry(t, f, &SubscriptionProgress{
 		Name: "mail", ID: 1, Time: testTime, Postponed: []Postponed{{Attempt{5, 1}, testTime}},
 	}, eraseOf("s2"), &ErasedAck{Name: "mail", UpTo: 1})
-	identified := Once("r1", &StreamChange{Op: StreamMetadata, Stream: "once", Expected: api.ExpectAny, MaxCount: 1})
-	carry(t, f, identified)
+	carry(t, f, Once("r1", &StreamChange{Op: StreamMetadata, Stream: "once", Expected: api.ExpectAny, MaxCount: 1}))
 	want, used := keysOf(t, f), map[*family]bool{}
 	for key := range want {
 		used[familyOf(key)] = true
@@ -75,7 +74,7 @@ func TestEveryFamilyIsRestored(t *testing.T) {
 	restoreInto(t, restored, backUp(t, f, "second", 500))
 	got := keysOf(t, restored)
 	delete(want, followedKey("mail"))
-	delete(want, identified.(*once).key())
+	maps.DeleteFunc(want, func(key, _ string) bool { return key[0] == keyOnce })
 	want["z"] = got["z"] // this key records the restore itself, so it differs
 	if !maps.Equal(got, want) {
 		t.Errorf("the restored store has the keys\n%q, want\n%q", got, want)

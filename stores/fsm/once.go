@@ -3,6 +3,8 @@ package fsm
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
+	"errors"
 
 	"github.com/quorate/quorate/api"
 )
@@ -11,11 +13,18 @@ import (
 //
 //	once  digest (bytes) · kind (1) · the body of a command of that kind
 //
-// The digest is a hash of the id and the change's target, followed by a hash of the whole change. The store
-// remembers the second under keyOnce and the first.
+// The digest is a hash of the id and the change's target, followed by a hash of the id and the whole change. A store
+// remembers the last onceKept of them, since no quota bounds them:
+//
+//	o first hash  the second hash
+//	o slot (4)    the key of the digest in that slot of a ring
+//	o             the next slot (4)
 const keyOnce = 'o'
 
-const hashSize = 16
+const (
+	hashSize = 16
+	onceKept = 100_000 // part of the format: replicas with different values would diverge
+)
 
 // Repeatable is a Change that can have a request id.
 type Repeatable interface {
@@ -38,7 +47,7 @@ func Once(id string, c Repeatable) Change {
 	}
 	op, name := c.target()
 	key := sha256.Sum256(append(appendBytes(appendBytes(nil, id), name), byte(c.Kind()), op))
-	whole := sha256.Sum256(c.encode(nil))
+	whole := sha256.Sum256(c.encode(appendBytes(nil, id)))
 	return &once{c, append(key[:hashSize], whole[:hashSize]...)}
 }
 
@@ -83,7 +92,7 @@ func (o *once) apply(a *applier) (any, *api.Error, error) {
 		if refused != nil || err != nil {
 			return nil, refused, err
 		}
-		return result, nil, a.putKey(o.key(), o.digest[hashSize:])
+		return result, nil, o.remember(a)
 	}
 	if !bytes.Equal(seen, o.digest[hashSize:]) {
 		_, name := o.change.target()
@@ -94,7 +103,33 @@ func (o *once) apply(a *applier) (any, *api.Error, error) {
 	return result, nil, err
 }
 
-func (c *StreamChange) target() (byte, string)       { return c.Op, c.Stream }
+// remember stores the digest, in place of the oldest one if the ring is full.
+func (o *once) remember(a *applier) error {
+	const prefix = string(rune(keyOnce))
+	next, err := a.key(prefix)
+	if err != nil {
+		return err
+	}
+	var n uint32
+	if next != nil {
+		n = binary.BigEndian.Uint32(next)
+	}
+	slot := string(binary.BigEndian.AppendUint32([]byte(prefix), n))
+	oldest, err := a.key(slot)
+	if oldest != nil {
+		_, err = a.dropKey(string(oldest))
+	}
+	return errors.Join(err, a.putKey(o.key(), o.digest[hashSize:]), a.putKey(slot, []byte(o.key())),
+		a.putKey(prefix, binary.BigEndian.AppendUint32(nil, (n+1)%onceKept)))
+}
+
+func (c *StreamChange) target() (byte, string) {
+	if c.Op == StreamTombstone { // the same verb
+		return StreamDelete, c.Stream
+	}
+	return c.Op, c.Stream
+}
+
 func (c *SnapshotChange) target() (byte, string)     { return SnapshotDrop, c.Stream }
 func (c *SubscriptionDelete) target() (byte, string) { return opDelete, c.Name }
 

@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -169,6 +171,7 @@ func TestAnIdempotencyKeyOutsideAppends(t *testing.T) {
 
 		// A key holds for one change, once that has succeeded.
 		keyed.Gets(409, "orders.write.metadata.a", `{"max_count":2}`, "event_id_conflict")
+		keyed.Gets(409, "orders.write.delete.a", `{"hard":true}`, "event_id_conflict")
 		at.With("Idempotency-Key: drop-1", `If-Match: "41"`).Gets(412, "config.write.delete.tenant", "{}")
 		at.With("Idempotency-Key: drop-1").Gets(200, "config.write.erase.tenant", "{}", `"changed":true`)
 		keyed.Gets(404, "orders.write.delete.b", "{}")
@@ -212,7 +215,37 @@ func TestAnIdempotencyKeyInTheConfiguration(t *testing.T) {
 		keyed := at.With("Idempotency-Key: u")
 		keyed.Gets(200, "config.write.user_put.u", `{"certificates":["a"]}`)
 		keyed.Gets(200, "config.write.user_put.u", `{"grants":[{"role":"reader","stores":["s"]}]}`, `"version":1`)
-		keyed.Gets(200, "config.write.user_put.u", `{"certificates":["a"]}`, `"version":1`)
+		keyed.Gets(200, "config.write.user_put.u", `{"certificates":["a"]}`, `"version":0`)
+		for range 2 { // the repetition is not refused because of the first try
+			at.With("Idempotency-Key: v", "If-None-Match: *").Gets(200, "config.write.user_put.v", "{}")
+			keyed.Gets(200, "config.write.user_delete.u", "{}")
+			keyed.Gets(200, "config.write.auth", `{"name_users":true}`, `"name_users":true`)
+		}
+	})
+}
+
+// TestTransactionsThatRaceForAnID: only one of them is carried out.
+func TestTransactionsThatRaceForAnID(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		nc := c.Connect()
+		var done atomic.Int32
+		var all sync.WaitGroup
+		for i := range 8 {
+			all.Go(func() { // exits when the reply arrives
+				txn := fmt.Sprintf(`{"request_id":"r","changes":[{"store":"s%d","put":{}}]}`, i)
+				switch err := e2e.Call(nc, "es.config.write.txn", txn, new(api.ConfigTxnResponse)); {
+				case err == nil:
+					done.Add(1)
+				case !errors.Is(err, api.ErrEventIDConflict):
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+		if done.Load() != 1 {
+			t.Errorf("%d transactions were carried out", done.Load())
+		}
 	})
 }
 
