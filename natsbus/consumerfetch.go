@@ -60,6 +60,9 @@ func (cs *consumers) fetch(r *request) {
 	} else if err == nil {
 		err = f.fromStore(ctx, res)
 	}
+	if f.Erasures && len(res.Events) > 0 {
+		res.Events = f.withoutErased(ctx, res.Events)
+	}
 	if f.bytes > largeReply && cs.server.Behind(r.asker, r.msg.Reply) {
 		err = r.at.errBacklog()
 	}
@@ -75,6 +78,24 @@ func (cs *consumers) fetch(r *request) {
 		}
 	}
 	r.reply(res, err)
+}
+
+// withoutErased removes the events of stores that are erased, whose notice may have gone out already: a leader that
+// was paused delivers until it learns of the erasure. Without a leader of config, it goes by what this node knows.
+func (f *consumerFetch) withoutErased(ctx context.Context, events []api.FetchedEvent) []api.FetchedEvent {
+	ctx, cancel := context.WithTimeout(ctx, orphansWait)
+	defer cancel()
+	_ = f.records.Catchup(ctx, api.ReadOptions{})
+	var erased []api.FetchedEvent
+	events = slices.DeleteFunc(events, func(e api.FetchedEvent) bool {
+		gone := e.Position+e.Erasure > 0 && e.Incarnation <= f.records.Eraser.Standing(e.Store).Erasure.Incarnation
+		if gone {
+			erased = append(erased, e)
+		}
+		return gone
+	})
+	f.release(erased)
+	return events
 }
 
 // ackWaitOf returns how long an event waits for its acknowledgement, or 0 if it needs none.
@@ -215,7 +236,7 @@ func (f *consumerFetch) fromStore(ctx context.Context, res *api.FetchResponse) *
 		}
 		f.release(got.Events[n:])
 		res.Events, res.Stores, res.Lag = got.Events[:n], 1, got.Lag
-		if got.More || n < len(got.Events) {
+		if got.More || got.Erased || n < len(got.Events) {
 			res.Behind = 1
 		}
 		if got.Err == nil && (n > 0 || time.Until(f.until) < askAgain) || watch.Pause(ctx, askAgain) != nil {
@@ -232,9 +253,10 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 		return worklist.Result{Err: err}
 	}
 	known := f.records.Eraser.Standing(v.Store)
+	origin := delivery.Origin{Store: v.Store, Incarnation: known.Incarnation, Subscription: name}
 	if f.Erasures {
 		res = f.visitErased(known.Erasure)
-		res.Erased = res.Erased || f.awaitsNotice(v.Store, known)
+		res.Erased = res.Erased || f.successors.wait(f.ctx, origin, known, f.noticeWait())
 	}
 	if res.Erased || res.Err != nil || !known.Exists && f.usesList() {
 		return res
@@ -280,6 +302,9 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 		return res
 	case err != nil:
 		return worklist.Result{Err: err}
+	}
+	if f.Erasures && got.ID != 0 {
+		f.successors.begin(origin, known)
 	}
 	res = f.resultOf(got, q)
 	if noRoom != nil {
@@ -349,17 +374,6 @@ func (f *consumerFetch) noticeWait() int {
 		return max(f.Config.AckWaitMS, record.AckWaitMS)
 	}
 	return f.Config.AckWaitMS
-}
-
-// awaitsNotice reports whether a consumer may still be forgetting a stream of an earlier store of the name. It would
-// forget this store's events of that stream too.
-func (f *consumerFetch) awaitsNotice(store string, known configsvc.Standing) bool {
-	if !known.Exists || known.Incarnation == 1 ||
-		time.Since(known.Created) >= time.Duration(f.noticeWait())*time.Millisecond {
-		return false
-	}
-	of := delivery.Origin{Store: store, Incarnation: known.Incarnation, Subscription: f.subscription}
-	return surveyor{f.node}.survey(f.ctx, orphansQuestion{Origin: of}, time.Time{}).notice
 }
 
 // fits is worklist.Request.Fits. The first event always fits.

@@ -28,8 +28,9 @@ const (
 // consumers answers cluster.write.fetch, ack and nack.
 type consumers struct {
 	*writes
-	heads *headsService
-	drops *drops
+	heads      *headsService
+	drops      *drops
+	successors *successors
 
 	mu     sync.Mutex // guards cached, and their field used
 	cached map[consumerKey]*consumer
@@ -38,7 +39,8 @@ type consumers struct {
 func newConsumers(ws *writes, heads *headsService) *consumers {
 	return &consumers{
 		writes: ws, heads: heads, drops: &drops{writes: ws, leases: map[delivery.Origin]lease{}},
-		cached: map[consumerKey]*consumer{},
+		successors: &successors{surveyor: surveyor{ws.node}, begun: map[delivery.Origin]time.Time{}},
+		cached:     map[consumerKey]*consumer{},
 	}
 }
 

@@ -141,9 +141,9 @@ func (d *drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *ap
 		return dropAnswer{Settled: true}, d.ack(server.NoUser, q.origin())
 	}
 	// A notice that is never delivered need not wait. But a store that was created after the erasure may be a
-	// restored one, whose subscription is about to be deleted.
+	// restored one, whose subscription is about to be deleted, and an earlier leader may have delivered the notice.
 	early := d.mayBeHeld(&q, known.Erasure.FirstCreated(), s.Leadership().Since)
-	if early && known.Created.After(q.Erasure.Time) {
+	if early && (known.Created.After(q.Erasure.Time) || s.Leadership().Since.After(q.Erasure.Time)) {
 		return a, nil
 	}
 	switch overtaken, err := d.isOvertaken(&q, known); {

@@ -245,6 +245,9 @@ func (rs *reads) addFollowers(ctx context.Context, s *stores.Store, q api.Erased
 		case listed && one.Reason == "" && (f.Erasures || !f.View):
 		case !f.Erasures || one.Reason != "":
 			one.State = api.FollowerUnknown
+		case len(res.Erasures) > 0 && s.Machine.LastPosition() == 0 && known.Origin.Before(known.Created):
+			one.State, one.Reason = api.FollowerUnknown, "the store was restored without events; "+
+				"its followers are told of erasures once it has one"
 		case len(res.Erasures) == 0 || s.Machine.LastPosition() == 0:
 			one.State = api.FollowerDone
 		default:

@@ -1,7 +1,9 @@
 package natsbus
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -73,7 +75,9 @@ func (s surveyor) ofStore(ctx context.Context, of delivery.Origin, except uint64
 	if be == nil { // the node is starting
 		return delivery.Survey{Held: true}
 	}
-	return s.survey(ctx, orphansQuestion{Origin: of, Except: except}, be.Config.Eraser.Standing(of.Store).Origin).Survey
+	known := be.Config.Eraser.Standing(of.Store) // a consumer may still have the stream's events of a deleted store
+	since := slices.MinFunc([]time.Time{cmp.Or(known.Deleted, known.Origin), known.Origin}, time.Time.Compare)
+	return s.survey(ctx, orphansQuestion{Origin: of, Except: except}, since).Survey
 }
 
 // settle tells the store's former leaders that the consumer is done with these deliveries. Nodes drop a store one by

@@ -106,7 +106,7 @@ func (w *world) append(streams ...string) {
 // turn does one round of the work that a worker does in worker.turn.
 func (w *world) turn() {
 	w.t.Helper()
-	if err := w.d.renew(); err != nil {
+	if err := w.d.renew(w.now); err != nil {
 		w.t.Fatalf("%v", err)
 	}
 	w.d.tick(w.now)

@@ -45,7 +45,8 @@ type loss struct {
 	stream   string // empty if it concerns all
 }
 
-// election is when this leader began to serve. An earlier one may have delivered the events up to position.
+// election is when this leader began to serve, or the delivery was renewed. The events up to position may have been
+// delivered before that.
 type election struct {
 	at       time.Time
 	position uint64

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/fsm"
@@ -208,7 +209,7 @@ func (d *delivery) followConfig() error {
 
 // renew restarts the delivery from the committed state, if it is outdated and all outcomes that consumers
 // have reported are written. Fetches keep waiting.
-func (d *delivery) renew() error {
+func (d *delivery) renew(now time.Time) error {
 	if !d.outdated || d.underway != nil || d.pending.size()+len(d.pending.waits) > 0 {
 		return nil
 	}
@@ -220,7 +221,8 @@ func (d *delivery) renew() error {
 	old := *d
 	*d = *newDelivery(s, d.events)
 	d.fetches, d.deferred = old.fetches, old.deferred
-	d.notices, d.leases, d.elected = old.notices, old.leases, old.elected
+	d.notices, d.leases = old.notices, old.leases
+	d.elected = election{now, d.events.stateMachine().LastPosition()} // attempts are repeated from here on
 	return d.again(s)
 }
 

@@ -266,7 +266,7 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 			return err, false
 		}
 	}
-	if err := d.renew(); err != nil {
+	if err := d.renew(s.Now()); err != nil {
 		return s.LeaderError(err), false
 	}
 	d.tick(s.Now())

@@ -210,28 +210,6 @@ func TestAnErasedStreamWaitsForExactlyWhatIsHeld(t *testing.T) {
 	})
 }
 
-// TestASuccessorWaitsForAnErasedStream: a consumer that still forgets a stream of a deleted store would forget the
-// stream of that name in the next store too.
-func TestASuccessorWaitsForAnErasedStream(t *testing.T) {
-	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
-		s, l := startWithConsumer(t, time.Hour)
-		for _, c := range []struct{ pattern, store string }{{"t-*", "t-0"}, {"u-0", "u-0"}} {
-			l.pattern = c.pattern
-			store := s.Create(c.store, api.StoreOptions{})
-			l.ack(l.gets(c.store + "/1")...)
-			s.Must(store.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
-			held := l.gets(c.store + "/$erased")
-			s.Must(s.Cl.DeleteStore(e2e.Patiently(t), c.store, api.ConfigDeleteRequest{}))
-			s.Create(c.store, api.StoreOptions{})
-			for range 2 * len(s.Nodes) {
-				l.gets()
-			}
-			l.ack(held...)
-			l.ack(l.gets(c.store + "/1")...)
-		}
-	})
-}
-
 // TestTheNoticeOfAStoreThroughAChangeOfLeader: the leader of config alone knows who has the notice.
 func TestTheNoticeOfAStoreThroughAChangeOfLeader(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {

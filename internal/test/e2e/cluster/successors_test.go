@@ -1,0 +1,175 @@
+package cluster
+
+import (
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/e2e"
+)
+
+// getsNothing fetches in vain for the given time.
+func (l looper) getsNothing(d time.Duration) {
+	l.t.Helper()
+	for began := time.Now(); time.Since(began) < d; {
+		l.gets()
+	}
+}
+
+func (s *sleepers) recreate(store string) {
+	s.Must(s.Cl.DeleteStore(e2e.Patiently(s.T), store, api.ConfigDeleteRequest{}))
+	s.Create(store, api.StoreOptions{})
+}
+
+// restartLeader makes the node n3, which must lead the store, forget what it has delivered.
+func (s *sleepers) restartLeader() {
+	s.Nodes[2].Kill()
+	s.Nodes[2].Start()
+	s.WaitReady()
+	clear(s.Conns)
+}
+
+// TestASuccessorWaitsForAnErasedStream: a consumer that still forgets a stream of a deleted store would forget the
+// stream of that name in the next store too.
+func TestASuccessorWaitsForAnErasedStream(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s, l := startWithConsumer(t, time.Hour)
+		holdNotice := func(store string) []api.FetchedEvent {
+			st := s.Create(store, api.StoreOptions{})
+			e2e.Lead(t, s.Cluster, s.Cl, store, "n3")
+			l.ack(l.gets(store + "/1")...)
+			s.Must(st.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+			return l.gets(store + "/$erased")
+		}
+		for _, c := range []struct{ pattern, store string }{{"t-*", "t-0"}, {"u-0", "u-0"}} {
+			l.pattern = c.pattern
+			held := holdNotice(c.store)
+			s.recreate(c.store)
+			hasty := l
+			hasty.config = `{"ack_wait_ms":1000}`
+			hasty.getsNothing(5 * time.Second)
+			if res := l.fetch(0); res.Behind != 1 && c.pattern == c.store {
+				t.Errorf("the fetch does not say that the store is behind: %+v", res)
+			}
+			l.ack(held...)
+			l.ack(l.gets(c.store + "/1")...)
+		}
+
+		l.pattern, l.config = "v-0", `{"ack_wait_ms":20000}`
+		holdNotice("v-0")
+		began := time.Now()
+		s.restartLeader()
+		s.recreate("v-0")
+		l.getsNothing(19*time.Second - time.Since(began))
+		l.gets("v-0/1")
+	})
+}
+
+// TestASuccessorWaitsForAnErasedStore: it does so whichever pattern the fetch has, and whoever leads config.
+func TestASuccessorWaitsForAnErasedStore(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s, l := startWithConsumer(t, time.Hour)
+		e2e.Lead(t, s.Cluster, s.Cl, api.ConfigStore, "n1")
+		s.Create("t-0", api.StoreOptions{})
+		l.ack(l.gets("t-0/1")...)
+		s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-0", api.StoreEraseRequest{}))
+		held := l.gets("t-0/$dropped")
+		s.Create("t-0", api.StoreOptions{})
+		for _, pattern := range []string{"t-0", "t-0*"} {
+			other := l
+			other.pattern = pattern
+			other.getsNothing(3 * time.Second)
+		}
+		l.ack(held...)
+		l.ack(l.gets("t-0/1")...)
+
+		s.Create("t-1", api.StoreOptions{})
+		l.ack(l.gets("t-1/1")...)
+		s.recreate("t-1")
+		s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-1", api.StoreEraseRequest{Deleted: true}))
+		held = l.gets("t-1/$dropped")
+		s.Must(s.Cl.Store("t-1").Subscription("mail").Create(e2e.Patiently(t), api.SubscriptionConfig{}))
+		e2e.Lead(t, s.Cluster, s.Cl, api.ConfigStore, "n2")
+		l.getsNothing(3 * time.Second)
+		l.ack(held...)
+		l.gets("t-1/1")
+	})
+}
+
+// TestAnErasedStreamWaitsForEventsOfADeletedStore: the node that has delivered them has restarted since.
+func TestAnErasedStreamWaitsForEventsOfADeletedStore(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s, l := startWithConsumer(t, 20*time.Second)
+		s.Create("t-0", api.StoreOptions{})
+		e2e.Lead(t, s.Cluster, s.Cl, "t-0", "n3")
+		l.gets("t-0/1")
+		began := time.Now()
+		s.restartLeader()
+		s.recreate("t-0")
+		s.Must(s.Cl.Store("t-0").EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+		l.getsNothing(19*time.Second - time.Since(began))
+		l.gets("t-0/$erased")
+	})
+}
+
+// TestAPausedLeaderDeliversNothingAfterDropped: it has the only replica, so nothing else stops it.
+func TestAPausedLeaderDeliversNothingAfterDropped(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s, l := startWithConsumer(t, 3*time.Second)
+		s.Create("t-0", api.StoreOptions{Nodes: "n3"})
+		e2e.Lead(t, s.Cluster, s.Cl, api.ConfigStore, "n1")
+		l.gets("t-0/1") // it is due again after the pause
+		paused, others := looperOf(t, s.At(s.Nodes[2]), "t-0"), looperOf(t, s.At(s.Nodes[0]), "t-*")
+		paused.config, others.config = l.config, l.config
+		late := make(chan []api.FetchedEvent)
+		go func() { late <- paused.fetch(9000).Events }() // exits when the reply arrives
+		others.getsNothing(time.Second)
+		s.Nodes[2].Signal(syscall.SIGSTOP)
+		_ = e2e.Call(s.At(s.Nodes[0]), "es.config.write.erase.t-0", "{}", new(api.StoreEraseResponse)) // may time out
+		others.ack(others.gets("t-0/$dropped")...)
+		s.Nodes[2].Signal(syscall.SIGCONT)
+		if events := <-late; len(events) > 0 {
+			t.Errorf("after $dropped came %+v", events)
+		}
+	})
+}
+
+// TestNoFollowerIsDoneAfterAnEmptyRestore: such a store has the erasure, but no subscription that could deliver it.
+func TestNoFollowerIsDoneAfterAnEmptyRestore(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		s, l := startWithConsumer(t, time.Hour)
+		store, file := s.Cl.Store("t-0"), filepath.Join(t.TempDir(), "backup")
+		s.run("store", "create", "t-0")
+		s.run("backup", "t-0", file)
+		s.Write("t-0")
+		l.ack(l.gets("t-0/1")...)
+		s.Must(store.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+		s.Must(s.Cl.DeleteStore(e2e.Patiently(t), "t-0", api.ConfigDeleteRequest{}))
+		s.run("restore", "t-0", file)
+		proof, err := store.Erased(e2e.Patiently(t), api.ErasedRequest{})
+		s.Must(proof, err)
+		if len(proof.Followers) != 1 || proof.Followers[0].State != api.FollowerUnknown {
+			t.Errorf("the followers are %+v", proof.Followers)
+		}
+	})
+}
+
+// TestAPlainAckAfterANewFilter: the new filter repeats the attempt, so the ack may be of either delivery.
+func TestAPlainAckAfterANewFilter(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s, l := startWithConsumer(t, 20*time.Second)
+		l.pattern = "t-0"
+		store := s.Create("t-0", api.StoreOptions{})
+		l.gets("t-0/1")
+		l.getsNothing(13 * time.Second)
+		l.config = `{"ack_wait_ms":20000,"ordered":true}`
+		l.gets("t-0/1")
+		s.Must(nil, l.send("t-0.write.subscription.ack.mail", `{"positions":[1],"attempts":[1]}`,
+			new(api.SubscriptionAckResponse)))
+		s.Must(store.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+		l.getsNothing(18 * time.Second)
+		l.gets("t-0/$erased")
+	})
+}

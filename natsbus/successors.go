@@ -1,0 +1,67 @@
+package natsbus
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/stores/delivery"
+)
+
+// successors holds back the events of a recreated store while a consumer may have a notice about an earlier store of
+// the name. That consumer would forget the new events too.
+type successors struct {
+	surveyor
+	mu sync.Mutex // guards what follows
+	// begun has the subscriptions that have waited long enough, each with its lastNotice.
+	begun map[delivery.Origin]time.Time
+	swept time.Time
+}
+
+const longestAckWait = api.MaxAckWait * time.Millisecond
+
+// lastNotice returns the last change of the name that can cause such a notice. It returns the zero time if none can
+// be in flight.
+func lastNotice(known configsvc.Standing) time.Time {
+	at := slices.MaxFunc([]time.Time{known.Created, known.Erasure.Time}, time.Time.Compare)
+	if !known.Exists || known.Incarnation == 1 || time.Since(at) >= longestAckWait {
+		return time.Time{}
+	}
+	return at
+}
+
+// wait asks the nodes, unless the subscription has begun.
+func (s *successors) wait(ctx context.Context, of delivery.Origin, known configsvc.Standing, ackWaitMS int) bool {
+	last := lastNotice(known)
+	s.mu.Lock()
+	begun := s.begun[of].Equal(last)
+	s.mu.Unlock()
+	if begun || last.IsZero() {
+		return false
+	}
+	found := s.survey(ctx, orphansQuestion{Origin: of}, known.Deleted)
+	// The notice of an erased store has waited for what nodes have forgotten, and a restored store keeps its erasures.
+	unsure := !known.Deleted.IsZero() && known.Origin.Equal(known.Created)
+	found.Held = false // events may overtake events
+	return found.notice || len(found.leases) > 0 ||
+		unsure && found.HoldsUp(time.Now(), known.Created, time.Duration(ackWaitMS)*time.Millisecond)
+}
+
+// begin records that the store has the subscription, so that no further notice goes out; see drops.isOvertaken.
+func (s *successors) begin(of delivery.Origin, known configsvc.Standing) {
+	last := lastNotice(known)
+	if last.IsZero() {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.swept) > time.Hour {
+		s.swept = time.Now()
+		maps.DeleteFunc(s.begun, func(_ delivery.Origin, at time.Time) bool { return time.Since(at) >= longestAckWait })
+	}
+	s.begun[of] = last
+}
