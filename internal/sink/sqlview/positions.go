@@ -24,8 +24,13 @@ func (p positions) load(ctx context.Context) (map[string]client.Progress, error)
 	var store string
 	var at client.Progress
 	var history stamped
+	var column string // tables that are not upgraded lack it
+	if err := p.db.QueryRow(ctx, `select coalesce(min(attname::text), quote_literal('')) from pg_attribute
+		where attrelid = 'quorate.positions'::regclass and attname = 'history'`).Scan(&column); err != nil {
+		return nil, err
+	}
 	rows, _ := p.db.Query(ctx,
-		`select store, incarnation, position, erased_incarnation, erased, coalesce(to_jsonb(p)->>'history', '') from quorate.positions p where view = $1`,
+		`select store, incarnation, position, erased_incarnation, erased, `+column+` from quorate.positions where view = $1`,
 		p.view)
 	_, err := pgx.ForEachRow(rows, []any{
 		&store, &at.Incarnation, &at.Position, &at.Erased.Incarnation, &at.Erased.Number, &history,

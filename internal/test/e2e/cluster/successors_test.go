@@ -67,7 +67,7 @@ func TestASuccessorWaitsForAnErasedStream(t *testing.T) {
 	})
 }
 
-// TestASuccessorWaitsForAnErasedStore: it does so whichever pattern the fetch has, and whoever leads config.
+// TestASuccessorWaitsForAnErasedStore: it does so for any pattern, and under a new leader of config.
 func TestASuccessorWaitsForAnErasedStore(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s, l := startWithConsumer(t, time.Hour)
