@@ -57,8 +57,7 @@ func (m *Manager) loadLocked() load {
 // initiative. Such replicas may use up to three quarters of the file descriptors. Above one half, the least
 // recently used ones fall asleep. The rest is for connections, the log, and replicas that other nodes wake.
 func (m *Manager) hasFilesLocked(more int) bool {
-	open := m.count[opening] + m.count[readOnly] + m.count[awake] + m.count[closing]
-	return open+more <= m.filesLeft()*3/4 || !m.cfg.maySleep()
+	return m.countOpenLocked()+more <= m.filesLeft()*3/4 || !m.cfg.maySleep()
 }
 
 // filesLeft is Manager.files, or less if three quarters of that are not free. Some remain however many
@@ -68,14 +67,20 @@ func (m *Manager) filesLeft() int {
 	return min(files, max(m.cfg.FreeDescriptors()/3*4, files/16))
 }
 
-// MostDescriptors returns how many file descriptors the replicas of this node need. Above one half they fall
-// asleep, so they can do without more.
+// MostDescriptors returns how many file descriptors the replicas of this node need. Above one half of the limit, those
+// that are not in use fall asleep.
 func (m *Manager) MostDescriptors() int {
 	here, copying := m.Replicas()
 	if !m.cfg.maySleep() {
 		return here + copying
 	}
-	return min(here+copying, int(m.files.Load())/2)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return max(m.countOpenLocked(), min(here+copying, int(m.files.Load())/2))
+}
+
+func (m *Manager) countOpenLocked() int {
+	return m.count[opening] + m.count[readOnly] + m.count[awake] + m.count[closing]
 }
 
 func (m *Manager) startLocked(sl *slot, now clocks) {

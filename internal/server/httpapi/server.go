@@ -152,6 +152,13 @@ func (s *Server) Open() (connections, streams int) {
 	return s.connections.count(), int(s.following.Load())
 }
 
+// Links returns the number of the API's in-process NATS connections.
+func (s *Server) Links() int {
+	s.links.mu.Lock()
+	defer s.links.mu.Unlock()
+	return len(s.links.of)
+}
+
 // Drain accepts no more connections, and ends streams and requests that wait for events. Other
 // requests are still carried out, and each reply closes its connection.
 func (s *Server) Drain() { s.drain() }

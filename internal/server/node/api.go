@@ -92,19 +92,19 @@ func (n apiNode) Incarnation(ctx context.Context, store string) (uint64, *api.Er
 // to the log, the other nodes, and NATS clients that connect later.
 var sharedDescriptors = sync.OnceValue(func() int { return int(min(stores.DescriptorLimit(), 1<<30)) / 16 * 15 })
 
-// descriptorsLeft is sharedDescriptors less those of the NATS clients.
+// descriptorsLeft is sharedDescriptors less those of the NATS clients. The API's own links need none.
 func (n *Node) descriptorsLeft() int {
 	if !n.serving.Load() {
 		return sharedDescriptors()
 	}
-	return sharedDescriptors() - n.bus.Server.NATS.NumClients()
+	return sharedDescriptors() - max(n.bus.Server.NATS.NumClients()-n.api.Links(), 0)
 }
 
 // freeDescriptors is stores.Config.FreeDescriptors. The API leaves room for the stores that the node has, but it
 // cannot foresee new ones.
 func (n *Node) freeDescriptors() int {
 	if n.api == nil {
-		return n.descriptorsLeft()
+		return sharedDescriptors()
 	}
 	connections, streams := n.api.Open()
 	return n.descriptorsLeft() - connections - streams
