@@ -45,14 +45,14 @@ func (s *Service) PutUser(
 	ctx context.Context, name string, r api.UserPutRequest, by Author,
 ) (_ *api.UserResponse, position uint64, _ *api.Error) {
 	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name}
-	to := target{userStream + name, by.Key}
+	to, decided := target{userStream + name, by.Key}, false
 	position, err := s.changeUsers(ctx, to, &res.Version, func(now *Users) (string, any, *api.Error) {
 		old := now.Named(name)
 		if err := checkUserVersion(name, old, r.ExpectedVersion); err != nil {
 			return "", nil, err
 		}
 		c := userChange{By: by.User}
-		res.Created = old == nil
+		res.Created, decided = old == nil, true
 		if old != nil {
 			c.Keys, c.Tokens, c.Certificates, c.Grants = old.Keys, old.Tokens, old.Certificates, old.Grants
 		}
@@ -98,7 +98,19 @@ func (s *Service) PutUser(
 		}
 		return eventUserChanged, c, s.stillReachable(now, name, &User{Keys: c.Keys, Tokens: c.Tokens, Grants: c.Grants})
 	})
+	if err == nil && !decided { // a repetition
+		res.Created, err = s.createsUser(ctx, to.stream, res.Version)
+	}
 	return res, position, err
+}
+
+// createsUser reports whether the change with this version has created its user.
+func (s *Service) createsUser(ctx context.Context, stream string, version uint64) (bool, *api.Error) {
+	if version == 0 {
+		return true, nil
+	}
+	page, err := s.store.Load().ReadStream(ctx, stream, api.ReadStreamRequest{From: new(version - 1), Limit: 1})
+	return err == nil && len(page.Events) > 0 && page.Events[0].Type == eventUserDeleted, err
 }
 
 // DeleteUser removes a user on behalf of the author.
@@ -126,7 +138,7 @@ func (s *Service) SetAuth(
 ) (_ *api.AuthResponse, position uint64, _ *api.Error) {
 	res := &api.AuthResponse{Reply: api.Reply{Type: api.TypeAuth}}
 	var version uint64
-	to, changed := target{authStream, by.Key}, false
+	to, decided := target{authStream, by.Key}, false
 	position, err := s.changeUsers(ctx, to, &version, func(now *Users) (string, any, *api.Error) {
 		res.Required, res.NameUsers = now.Required, now.NameUsers
 		if r.Required != nil {
@@ -139,10 +151,10 @@ func (s *Service) SetAuth(
 			return "", nil, api.ErrBadRequest.With("no user could change anything afterwards: " +
 				"there is no cluster admin with a key; add one first: quorate auth add NAME --role cluster-admin")
 		}
-		changed = true
+		decided = true
 		return eventAuthChanged, authChange{Required: res.Required, Unnamed: !res.NameUsers, By: by.User}, nil
 	})
-	if now := s.Users(); !changed { // a repetition
+	if now := s.Users(); !decided { // a repetition
 		res.Required, res.NameUsers = now.Required, now.NameUsers
 	}
 	return res, position, err

@@ -70,7 +70,7 @@ func guardedWrite[Q api.WriteRequest](do changeFunc[Q], guardsOf func(*Q) guards
 	return namedWrite(do, func(r *request, w *write, q *Q) (err *api.Error) {
 		g, raw := guardsOf(q), r.msg.Data
 		w.Payload = func() ([]byte, error) { return raw, nil }
-		if err = form.Readable(r.msg); err == nil && g.expected != nil {
+		if g.expected != nil {
 			raw, err = expecting(r, raw, q, g.expected)
 		}
 		if err != nil || g.requestID == nil {

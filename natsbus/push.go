@@ -83,9 +83,6 @@ func newPushAck(r *request) (*write, *api.Error) {
 	if err := api.CheckSubscriptionName(name); err != nil {
 		return nil, err
 	}
-	if err := form.Readable(r.msg); err != nil {
-		return nil, err
-	}
 	h := form.Lower(r.msg.Header)
 	code, why := h[strings.ToLower(api.HeaderErrorCode)], h[strings.ToLower(api.HeaderError)]
 	raw := r.msg.Data

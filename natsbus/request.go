@@ -99,6 +99,9 @@ func (q *requests) check(r *request) *api.Error {
 	if r.asker, r.fromHub, err = q.server.Identify(r.msg.Header); err == nil {
 		err = r.asker.Authorize(subject)
 	}
+	if err == nil && subject.Class != api.ClassRead { // a header may be a guard
+		err = form.Readable(r.msg)
+	}
 	if err != nil || subject.Store == api.ClusterStore && subject.Class == api.ClassRead {
 		// Cluster reads skip the check below, so that an operator can diagnose the problem that it reports.
 		return err

@@ -18,7 +18,7 @@ import (
 func TestHeadersThatCannotBeRead(t *testing.T) {
 	b := alone(t)
 	got := make(chan *nats.Msg, 1)
-	if _, err := b.Server.Clients.ChanSubscribe("es.orders.write.append.s", got); err != nil {
+	if _, err := b.Server.Clients.ChanSubscribe("es.*.write.>", got); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.Server.Clients.Flush(t.Context()); err != nil {
@@ -39,12 +39,13 @@ func TestHeadersThatCannotBeRead(t *testing.T) {
 		"NATS/1.0\r\nExpected-Version:-1\r\n\r\n": true,  // no space after the colon
 		"NATS/1.0\r\n\r\n":                        true,
 	} {
-		fmt.Fprintf(conn, "HPUB es.orders.write.append.s %d %d\r\n%s%s\r\n",
-			len(block), len(block)+len(data), block, data)
-		m := <-got
-		if _, err := decodeAppend(b.writes.admit(m, false)); ok != (err == nil) ||
-			!ok && !errors.Is(err, api.ErrBadRequest) {
-			t.Errorf("%q: %v", block, err)
+		for _, subject := range []string{"es.orders.write.append.s", "es.config.write.txn"} {
+			fmt.Fprintf(conn, "HPUB %s %d %d\r\n%s%s\r\n", subject, len(block), len(block)+len(data), block, data)
+			m := <-got
+			if err := b.writes.requests.check(&request{msg: m, asked: subject}); ok != (err == nil) ||
+				!ok && !errors.Is(err, api.ErrBadRequest) {
+				t.Errorf("%s with %q: %v", subject, block, err)
+			}
 		}
 	}
 }

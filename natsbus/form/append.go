@@ -90,9 +90,6 @@ const MustExist = "quorate-must-exist"
 // headers add to the events.
 func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 	m, to, limits := r.Msg, r.Subject, r.Limits
-	if err := Readable(m); err != nil {
-		return nil, 0, err
-	}
 	stream := to.Name
 	h := Lower(m.Header)
 	expected, err := expectedVersion(valuesOf(m.Header, "expected-version"))

@@ -92,9 +92,6 @@ func Readable(m *nats.Msg) *api.Error {
 // ExpectedVersion returns the version that the message expects of its stream or record: inPayload, or else
 // the value of its header.
 func ExpectedVersion(m *nats.Msg, inPayload *int64) (*int64, *api.Error) {
-	if err := Readable(m); err != nil {
-		return nil, err
-	}
 	inHeader, err := expectedVersion(valuesOf(m.Header, "expected-version"))
 	if err == nil {
 		err = sameVersion(inPayload, inHeader)
@@ -115,7 +112,7 @@ func IdempotencyKey(m *nats.Msg) string {
 // ConfigRequestID returns the message's idempotency key as the id of a change of the configuration, or "". A key
 // that is no valid id is hashed.
 func ConfigRequestID(m *nats.Msg) string {
-	key := IdempotencyKey(m)
+	key := Lower(m.Header)["nats-msg-id"]
 	if key == "" || api.CheckRequestID(key) == nil {
 		return key
 	}

@@ -23,7 +23,7 @@ const keyOnce = 'o'
 
 const (
 	hashSize = 16
-	onceKept = 100_000 // part of the format: replicas with different values would diverge
+	onceKept = 10_000 // part of the format: replicas with different values would diverge
 )
 
 // Repeatable is a Change that can have a request id.

@@ -217,7 +217,8 @@ func TestAnIdempotencyKeyInTheConfiguration(t *testing.T) {
 		keyed.Gets(200, "config.write.user_put.u", `{"grants":[{"role":"reader","stores":["s"]}]}`, `"version":1`)
 		keyed.Gets(200, "config.write.user_put.u", `{"certificates":["a"]}`, `"version":0`)
 		for range 2 { // the repetition is not refused because of the first try
-			at.With("Idempotency-Key: v", "If-None-Match: *").Gets(200, "config.write.user_put.v", "{}")
+			at.With("Idempotency-Key: v", "If-None-Match: *").Gets(200, "config.write.user_put.v", "{}",
+				`"created":true`)
 			keyed.Gets(200, "config.write.user_delete.u", "{}")
 			keyed.Gets(200, "config.write.auth", `{"name_users":true}`, `"name_users":true`)
 		}
