@@ -334,6 +334,18 @@ func (s *Service) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 	return turn.Take(ctx)
 }
 
+// Refresh tries to bring this node's copy of the configuration up to date. It waits neither for a leader nor for
+// stores to open.
+func (s *Service) Refresh(ctx context.Context) {
+	store := s.store.Load()
+	if store.Seen().Leader == "" {
+		return
+	}
+	if info, err := store.Info(ctx, api.InfoRequest{}); err == nil {
+		_ = s.waitFor(ctx, func() bool { return s.state.position >= info.LastPosition })
+	}
+}
+
 // AwaitConverged returns once this node has opened and closed its stores as the configuration says at the
 // position, or later; or ctx's error.
 func (s *Service) AwaitConverged(ctx context.Context, position uint64) *api.Error {

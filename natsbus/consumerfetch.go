@@ -61,7 +61,7 @@ func (cs *consumers) fetch(r *request) {
 		err = f.fromStore(ctx, res)
 	}
 	if f.Erasures && len(res.Events) > 0 {
-		res.Events = f.withoutErased(ctx, res.Events)
+		res.Events = f.withoutDropped(ctx, res.Events)
 	}
 	if f.bytes > largeReply && cs.server.Behind(r.asker, r.msg.Reply) {
 		err = r.at.errBacklog()
@@ -80,21 +80,23 @@ func (cs *consumers) fetch(r *request) {
 	r.reply(res, err)
 }
 
-// withoutErased removes the events of stores that are erased, whose notice may have gone out already: a leader that
-// was paused delivers until it learns of the erasure. Without a leader of config, it goes by what this node knows.
-func (f *consumerFetch) withoutErased(ctx context.Context, events []api.FetchedEvent) []api.FetchedEvent {
+// withoutDropped removes what comes from stores that are gone. A leader that was paused delivers until it learns of
+// that, which may be after the store's notice, or its successor's events.
+func (f *consumerFetch) withoutDropped(ctx context.Context, events []api.FetchedEvent) []api.FetchedEvent {
 	ctx, cancel := context.WithTimeout(ctx, orphansWait)
 	defer cancel()
-	_ = f.records.Catchup(ctx, api.ReadOptions{})
-	var erased []api.FetchedEvent
+	f.records.Refresh(ctx)
+	var dropped []api.FetchedEvent
 	events = slices.DeleteFunc(events, func(e api.FetchedEvent) bool {
-		gone := e.Position+e.Erasure > 0 && e.Incarnation <= f.records.Eraser.Standing(e.Store).Erasure.Incarnation
+		known := f.records.Eraser.Standing(e.Store)
+		gone := e.Position+e.Erasure > 0 &&
+			(e.Incarnation < known.Incarnation || e.Incarnation == known.Incarnation && !known.Exists)
 		if gone {
-			erased = append(erased, e)
+			dropped = append(dropped, e)
 		}
 		return gone
 	})
-	f.release(erased)
+	f.release(dropped)
 	return events
 }
 
@@ -256,7 +258,7 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	origin := delivery.Origin{Store: v.Store, Incarnation: known.Incarnation, Subscription: name}
 	if f.Erasures {
 		res = f.visitErased(known.Erasure)
-		res.Erased = res.Erased || f.successors.wait(f.ctx, origin, known, f.noticeWait())
+		res.Erased = res.Erased || f.successors.wait(f.ctx, origin, known)
 	}
 	if res.Erased || res.Err != nil || !known.Exists && f.usesList() {
 		return res
@@ -348,9 +350,10 @@ func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
 		return worklist.Result{Err: err}
 	}
 	q := dropQuestion{Erasure: e, Subscription: f.subscription, Config: api.SubscriptionConfig{
-		AckWaitMS: f.noticeWait(), BackoffMS: f.Config.BackoffMS, MaxBackoffMS: f.Config.MaxBackoffMS,
+		AckWaitMS: f.Config.AckWaitMS, BackoffMS: f.Config.BackoffMS, MaxBackoffMS: f.Config.MaxBackoffMS,
 	}}
 	if record := f.follower(); record != nil {
+		q.Config.AckWaitMS = max(q.Config.AckWaitMS, record.AckWaitMS)
 		q.Late = record.DroppedSince.IsZero() || record.DroppedSince.After(e.Time)
 	}
 	c, err := f.drops.ask(q)
@@ -366,14 +369,6 @@ func (f *consumerFetch) visitErased(e configsvc.Erasure) worklist.Result {
 		}}
 	}
 	return res
-}
-
-// noticeWait returns the longest ack wait that the consumer is known to have in any store, in milliseconds.
-func (f *consumerFetch) noticeWait() int {
-	if record := f.follower(); record != nil {
-		return max(f.Config.AckWaitMS, record.AckWaitMS)
-	}
-	return f.Config.AckWaitMS
 }
 
 // fits is worklist.Request.Fits. The first event always fits.

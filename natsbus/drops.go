@@ -142,8 +142,8 @@ func (d *drops) decide(ctx context.Context, q dropQuestion) (a dropAnswer, _ *ap
 	}
 	// A notice that is never delivered need not wait. But a store that was created after the erasure may be a
 	// restored one, whose subscription is about to be deleted, and an earlier leader may have delivered the notice.
-	early := d.mayBeHeld(&q, known.Erasure.FirstCreated(), s.Leadership().Since)
-	if early && (known.Created.After(q.Erasure.Time) || s.Leadership().Since.After(q.Erasure.Time)) {
+	early, leased := d.mayBeHeld(&q, known.Erasure.FirstCreated(), s.Leadership().Since)
+	if leased || early && known.Created.After(q.Erasure.Time) {
 		return a, nil
 	}
 	switch overtaken, err := d.isOvertaken(&q, known); {
@@ -184,12 +184,13 @@ func (ws *writes) hasSubscription(store, name string) (bool, *api.Error) {
 
 // mayBeHeld reports whether a consumer may still have an event of the erased store, or its notice from an earlier
 // leader of the config store. Events were delivered only before the erasure, and notices only between that and this
-// leader's election.
-func (d *drops) mayBeHeld(q *dropQuestion, created, elected time.Time) bool {
+// leader's election. leased reports that a node knows of such a notice.
+func (d *drops) mayBeHeld(q *dropQuestion, created, elected time.Time) (may, leased bool) {
 	e := &q.Erasure
 	found := surveyor{d.node}.survey(d.ctx, orphansQuestion{Origin: q.origin(), Position: e.Position}, created)
 	last := slices.MaxFunc([]time.Time{e.Time, elected}, time.Time.Compare)
-	return len(found.leases) > 0 || found.HoldsUp(time.Now(), last, time.Duration(q.Config.AckWaitMS)*time.Millisecond)
+	leased = len(found.leases) > 0
+	return leased || found.HoldsUp(time.Now(), last, time.Duration(q.Config.AckWaitMS)*time.Millisecond), leased
 }
 
 func (d *drops) onOrphans(ctx context.Context, q orphansQuestion) (orphansAnswer, *api.Error) {

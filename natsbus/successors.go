@@ -34,8 +34,9 @@ func lastNotice(known configsvc.Standing) time.Time {
 	return at
 }
 
-// wait asks the nodes, unless the subscription has begun.
-func (s *successors) wait(ctx context.Context, of delivery.Origin, known configsvc.Standing, ackWaitMS int) bool {
+// wait asks the nodes, unless the subscription has begun. It does not wait for what a node may have forgotten, which
+// would stall each recreated store while a node is down.
+func (s *successors) wait(ctx context.Context, of delivery.Origin, known configsvc.Standing) bool {
 	last := lastNotice(known)
 	s.mu.Lock()
 	begun := s.begun[of].Equal(last)
@@ -43,12 +44,8 @@ func (s *successors) wait(ctx context.Context, of delivery.Origin, known configs
 	if begun || last.IsZero() {
 		return false
 	}
-	found := s.survey(ctx, orphansQuestion{Origin: of}, known.Deleted)
-	// The notice of an erased store has waited for what nodes have forgotten, and a restored store keeps its erasures.
-	unsure := !known.Deleted.IsZero() && known.Origin.Equal(known.Created)
-	found.Held = false // events may overtake events
-	return found.notice || len(found.leases) > 0 ||
-		unsure && found.HoldsUp(time.Now(), known.Created, time.Duration(ackWaitMS)*time.Millisecond)
+	found := s.survey(ctx, orphansQuestion{Origin: of}, time.Time{})
+	return found.notice || len(found.leases) > 0
 }
 
 // begin records that the store has the subscription, so that no further notice goes out; see drops.isOvertaken.

@@ -222,7 +222,12 @@ func (d *delivery) renew(now time.Time) error {
 	*d = *newDelivery(s, d.events)
 	d.fetches, d.deferred = old.fetches, old.deferred
 	d.notices, d.leases = old.notices, old.leases
-	d.elected = election{now, d.events.stateMachine().LastPosition()} // attempts are repeated from here on
+	d.elected = old.elected
+	for _, it := range old.items {
+		if it.state == itemFlies { // its attempt is repeated, as after an election
+			d.elected = election{now, max(d.elected.position, it.position)}
+		}
+	}
 	return d.again(s)
 }
 

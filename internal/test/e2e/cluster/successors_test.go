@@ -57,13 +57,10 @@ func TestASuccessorWaitsForAnErasedStream(t *testing.T) {
 			l.ack(l.gets(c.store + "/1")...)
 		}
 
-		l.pattern, l.config = "v-0", `{"ack_wait_ms":20000}`
-		holdNotice("v-0")
-		began := time.Now()
-		s.restartLeader()
-		s.recreate("v-0")
-		l.getsNothing(19*time.Second - time.Since(began))
-		l.gets("v-0/1")
+		// With no notice in flight, a node that is down holds nothing up.
+		s.Nodes[2].Kill()
+		s.recreate("u-0")
+		l.gets("u-0/1")
 	})
 }
 
@@ -171,5 +168,16 @@ func TestAPlainAckAfterANewFilter(t *testing.T) {
 		s.Must(store.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
 		l.getsNothing(18 * time.Second)
 		l.gets("t-0/$erased")
+
+		// If nothing is in flight at the change, the ack can be of only one delivery.
+		l.pattern, l.config = "t-1", `{"ack_wait_ms":3600000}`
+		store = s.Create("t-1", api.StoreOptions{})
+		l.ack(l.gets("t-1/1")...)
+		s.Write("t-1")
+		l.config = `{"ack_wait_ms":3600000,"ordered":true}`
+		l.gets("t-1/2")
+		s.Must(nil, l.send("t-1.write.subscription.ack.mail", `{"positions":[2]}`, new(api.SubscriptionAckResponse)))
+		s.Must(store.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+		l.gets("t-1/$erased")
 	})
 }
