@@ -304,7 +304,6 @@ func (c *StreamChange) check() *api.Error {
 	return (&api.DeleteStreamRequest{ExpectedVersion: &c.Expected}).Check()
 }
 
-// apply implements Change.
 // apply lets a change that is already in effect succeed whatever version is expected, so a retry is safe, as it is
 // for appends.
 func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
