@@ -60,12 +60,8 @@ func (m *Manager) hasFilesLocked(more int) bool {
 	return m.countOpenLocked()+more <= m.filesLeft()*3/4 || !m.cfg.maySleep()
 }
 
-// filesLeft is Manager.files, or less if three quarters of that are not free. Some remain however many
-// connections there are.
-func (m *Manager) filesLeft() int {
-	files := int(m.files.Load())
-	return min(files, max(m.cfg.FreeDescriptors()/3*4, files/16))
-}
+// filesLeft is Manager.files, or less if three quarters of that are not free.
+func (m *Manager) filesLeft() int { return min(int(m.files.Load()), m.cfg.FreeDescriptors()/3*4) }
 
 // MostDescriptors returns how many file descriptors the replicas of this node need. Above one half of the limit, those
 // that are not in use fall asleep.
