@@ -19,6 +19,22 @@ func startWithConsumer(t *testing.T, ackWait time.Duration) (*sleepers, looper) 
 	return s, l
 }
 
+// getsNothing fetches in vain for the given time.
+func (l looper) getsNothing(d time.Duration) {
+	l.t.Helper()
+	for began := time.Now(); time.Since(began) < d; {
+		l.gets()
+	}
+}
+
+// crash kills and restarts a node, which forgets what it has delivered.
+func (s *sleepers) crash(n *testcluster.Node) {
+	n.Kill()
+	n.Start()
+	s.WaitReady()
+	clear(s.Conns)
+}
+
 // TestNoticesWaitForForgottenDeliveries: an erasure overtakes no delivery that its store or its node has lost
 // sight of.
 func TestNoticesWaitForForgottenDeliveries(t *testing.T) {
@@ -28,9 +44,7 @@ func TestNoticesWaitForForgottenDeliveries(t *testing.T) {
 		const ackWait = 50 * time.Second // the fetches name no config, whose default is shorter
 		waited := func(want string, since time.Time) []api.FetchedEvent {
 			t.Helper()
-			for time.Since(since) < ackWait-5*time.Second {
-				l.gets()
-			}
+			l.getsNothing(ackWait - 5*time.Second - time.Since(since))
 			return l.gets(want)
 		}
 		hold := func(store string) time.Time {
@@ -64,10 +78,7 @@ func TestNoticesWaitForForgottenDeliveries(t *testing.T) {
 			}
 			return err
 		})
-		s.Nodes[0].Kill()
-		s.Nodes[0].Start()
-		s.WaitReady()
-		clear(s.Conns)
+		s.crash(s.Nodes[0])
 		s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-restarted", api.StoreEraseRequest{}))
 		first := waited("t-restarted/$dropped", began)
 
@@ -128,15 +139,10 @@ func TestNoticesWaitForANodeThatHasForgotten(t *testing.T) {
 		began := time.Now()
 		l.gets("t-0/1")
 		s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-0", api.StoreEraseRequest{}))
-		s.Nodes[2].Kill()
-		s.Nodes[2].Start()
-		s.WaitReady()
-		clear(s.Conns)
+		s.crash(s.Nodes[2])
 		s.Create("t-0", api.StoreOptions{})
 		s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-0", api.StoreEraseRequest{}))
-		for time.Since(began) < ackWait-time.Second {
-			l.gets()
-		}
+		l.getsNothing(ackWait - time.Second - time.Since(began))
 		l.gets("t-0/$dropped")
 	})
 }

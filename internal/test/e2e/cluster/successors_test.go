@@ -10,25 +10,9 @@ import (
 	"github.com/quorate/quorate/internal/test/e2e"
 )
 
-// getsNothing fetches in vain for the given time.
-func (l looper) getsNothing(d time.Duration) {
-	l.t.Helper()
-	for began := time.Now(); time.Since(began) < d; {
-		l.gets()
-	}
-}
-
 func (s *sleepers) recreate(store string) {
 	s.Must(s.Cl.DeleteStore(e2e.Patiently(s.T), store, api.ConfigDeleteRequest{}))
 	s.Create(store, api.StoreOptions{})
-}
-
-// restartLeader makes the node n3, which must lead the store, forget what it has delivered.
-func (s *sleepers) restartLeader() {
-	s.Nodes[2].Kill()
-	s.Nodes[2].Start()
-	s.WaitReady()
-	clear(s.Conns)
 }
 
 // TestASuccessorWaitsForAnErasedStream: a consumer that still forgets a stream of a deleted store would forget the
@@ -103,7 +87,7 @@ func TestAnErasedStreamWaitsForEventsOfADeletedStore(t *testing.T) {
 		e2e.Lead(t, s.Cluster, s.Cl, "t-0", "n3")
 		l.gets("t-0/1")
 		began := time.Now()
-		s.restartLeader()
+		s.crash(s.Nodes[2])
 		s.recreate("t-0")
 		s.Must(s.Cl.Store("t-0").EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
 		l.getsNothing(19*time.Second - time.Since(began))
@@ -153,8 +137,8 @@ func TestNoFollowerIsDoneAfterAnEmptyRestore(t *testing.T) {
 	})
 }
 
-// TestAPlainAckAfterANewFilter: the new filter repeats the attempt, so the ack may be of either delivery.
-func TestAPlainAckAfterANewFilter(t *testing.T) {
+// TestAckWithoutReceiptAfterFilterChange: the change repeats the attempt, so the ack may refer to either delivery.
+func TestAckWithoutReceiptAfterFilterChange(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s, l := startWithConsumer(t, 20*time.Second)
 		l.pattern = "t-0"
