@@ -214,30 +214,22 @@ func (v *readTx) addVersion(
 		return front{}, true, nil
 	}
 	value, err := v.record(position)
+	if err == nil {
+		f, err = decodeFront(position, value)
+	}
+	if err == nil && (f.stream != h.number || f.version != version) {
+		err = misled(h, version, position, f.stream, f.version)
+	}
 	if err != nil {
 		return front{}, false, err
 	}
 	if hidden, err := see.hidesAt(position, value); hidden || err != nil {
-		if err == nil {
-			f, err = decodeFront(position, value)
-		}
-		if err == nil && (f.stream != h.number || f.version != version) {
-			err = misled(h, version, position, f.stream, f.version)
-		}
 		return f, false, err
 	}
-	full, err = p.add(position, value, func(rec *record) (string, error) {
-		if rec.stream != h.number || rec.version != version {
-			return "", fmt.Errorf("%w: pointers of %q version %d lead to event %d, which is "+
-				"version %d of stream number %d", ErrDamaged, stream, version, position, rec.version, rec.stream)
-		}
-		return stream, nil
-	})
-	if full || err != nil {
+	if full, err = p.add(position, value, func(*record) (string, error) { return stream, nil }); full || err != nil {
 		return front{}, full, err
 	}
-	f, err = decodeFront(position, value)
-	return f, false, err
+	return f, false, nil
 }
 
 // ReadAll reads a page of the store in position order.

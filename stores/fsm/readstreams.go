@@ -45,38 +45,42 @@ func (f *FSM) grabHeads(set api.NameSet, o overlaid) {
 
 // completeHeads adds the heads of the set's streams that only the disk has. It reports false if there are too many.
 func (v *readTx) completeHeads(set api.NameSet, o overlaid) (complete bool, _ error) {
-	var names []string
+	var named, listed []string
 	for _, entry := range set {
 		prefix, isPrefix := strings.CutSuffix(entry, "*")
 		if !isPrefix {
-			names = append(names, entry)
+			named = append(named, entry)
 			continue
 		}
 		list, err := v.disk.list(prefix)
-		for ; err == nil && len(names) <= mostMerged; err = list.next() {
+		for ; err == nil && len(listed) <= mostMerged; err = list.next() {
 			name, ok := list.peek()
 			if !ok || !strings.HasPrefix(name, prefix) {
 				break
 			}
-			names = append(names, name)
+			listed = append(listed, name)
 		}
 		if err != nil {
 			return false, err
 		}
 	}
-	if len(names) > mostMerged || len(o) > mostMerged {
+	if len(named)+len(listed) > mostMerged || len(o) > mostMerged {
 		return false, nil
 	}
-	for _, name := range names {
-		if _, known := o[name]; !known {
-			h, err := v.disk.head(name)
-			if err != nil {
-				return false, err
-			}
-			o[name] = h
+	if err := o.load(listed, v.disk.listedHead); err != nil {
+		return false, err
+	}
+	return true, o.load(named, v.disk.head)
+}
+
+// load reads the heads of those streams that the memtables do not have.
+func (o overlaid) load(names []string, read func(name string) (head, error)) (err error) {
+	for i := 0; i < len(names) && err == nil; i++ {
+		if _, known := o[names[i]]; !known {
+			o[names[i]], err = read(names[i])
 		}
 	}
-	return true, nil
+	return err
 }
 
 // eachOf is each for the events of the set's streams, and perhaps others. o is from grabHeads.

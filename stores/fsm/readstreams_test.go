@@ -74,3 +74,10 @@ func TestAReadOfSomeStreamsCostsWhatTheyHave(t *testing.T) {
 		}
 	}
 }
+
+func TestAListedStreamWithoutAHeadIsNotTakenForEmpty(t *testing.T) {
+	f := damaged(t, goodHeads(func(m map[string]head) { delete(m, "a") }))
+	wantDamaged(t, "the read", f.read(func(v *readTx) error {
+		return v.eachOf(api.NameSet{"a*"}, overlaid{}, 1, func(uint64, []byte) (bool, error) { return true, nil })
+	}))
+}

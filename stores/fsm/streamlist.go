@@ -69,11 +69,8 @@ func (f *FSM) Streams(prefix, after string, limit int) (page []api.StreamInfo, n
 			}
 			h, known := o[name]
 			if !known {
-				if h, err = v.disk.head(name); err != nil {
+				if h, err = v.disk.listedHead(name); err != nil {
 					return err
-				}
-				if h.count == 0 {
-					return fmt.Errorf("%w: stream %q is listed and has no head", ErrDamaged, name)
 				}
 			}
 			s, err := v.streamState(name)
@@ -94,6 +91,15 @@ func (f *FSM) Streams(prefix, after string, limit int) (page []api.StreamInfo, n
 		}
 	})
 	return page, next, end, err
+}
+
+// listedHead returns the head of a stream that the list has.
+func (d *disk) listedHead(name string) (head, error) {
+	h, err := d.head(name)
+	if err == nil && h.count == 0 {
+		err = fmt.Errorf("%w: stream %q is listed and has no head", ErrDamaged, name)
+	}
+	return h, err
 }
 
 // lister walks the streams on disk in name order, over all runs of the list.
