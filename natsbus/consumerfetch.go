@@ -47,7 +47,7 @@ func (cs *consumers) fetch(r *request) {
 	f.consumerScope, f.recoveries = consumerScope{be.Config, r.asker, r.subject.Name, f.Stores},
 		be.Directory.Recoveries()
 	f.until, r.waits = time.Now().Add(time.Duration(f.WaitMS)*time.Millisecond), f.WaitMS > 0
-	if cs.server.Behind(r.asker, r.msg.Reply) {
+	if r.isBehind() {
 		f.most = largeReply
 	}
 	defer f.end()
@@ -63,7 +63,7 @@ func (cs *consumers) fetch(r *request) {
 	if f.Erasures && len(res.Events) > 0 {
 		res.Events = f.withoutRaces(ctx, res.Events)
 	}
-	if f.bytes > largeReply && cs.server.Behind(r.asker, r.msg.Reply) {
+	if f.bytes > largeReply && r.isBehind() {
 		err = r.at.errBacklog()
 	}
 	if len(res.Events) > 0 && (err != nil || f.clientGone()) {

@@ -80,7 +80,7 @@ func (r *request) window() delivery.Window {
 		switch {
 		case gone():
 			return 0
-		case r.at.server.Behind(r.asker, r.msg.Reply):
+		case r.isBehind():
 			return largeReply
 		}
 		return delivery.Unbounded

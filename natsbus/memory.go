@@ -182,12 +182,17 @@ func (p *Publisher) Memory(store string) delivery.Memory {
 
 // admitReply refuses a large reply to a read whose client is not keeping up with what it is sent.
 func (r *request) admitReply(bytes int) *api.Error {
-	if bytes < largeReply || r.subject.Class != api.ClassRead || r.forwarded ||
-		!r.at.server.Behind(r.asker, r.msg.Reply) {
+	if bytes < largeReply || r.forwarded {
 		return nil
 	}
-	return r.at.errBacklog()
+	if r.subject.Class == api.ClassRead && r.isBehind() {
+		return r.at.errBacklog()
+	}
+	r.at.server.NoteReply(r.asker, r.subject.Store, bytes)
+	return nil
 }
+
+func (r *request) isBehind() bool { return r.at.server.Behind(r.asker, r.subject.Store, r.msg.Reply) }
 
 func (q *requests) errBacklog() *api.Error {
 	return api.ErrOverloaded.With("node %s has too many replies that clients have not received yet; "+

@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"maps"
 	"net"
 	"reflect"
 	"slices"
@@ -19,6 +20,8 @@ import (
 // total.
 const (
 	farBehind = maxPending / 2 // backlog, in bytes, from which a user or connection gets no large replies
+	// The same for a signed token whose store has little part in its signer's backlog.
+	farBehindOthers = maxPending / 4 * 3
 	// Total backlog of all clients, in bytes; above it, those furthest behind are disconnected.
 	maxBacklog = 192 << 20
 	checkEvery = 16 << 20 // bytes that the server sends between two checks
@@ -29,22 +32,37 @@ type backlog struct {
 	checking sync.Mutex // guards sent, and is held during a check
 	sent     int64
 	trouble  atomic.Pointer[trouble] // nil if all clients keep up
+	tokens   recentReplies           // those to signed tokens
 }
 
 type trouble struct {
-	full    bool     // the backlog is too large, and no client has more than one message of it
-	users   []string // users that are far behind
-	inboxes []string // inboxes of anonymous connections that are far behind
+	full    bool           // the backlog is too large, and no client has more than one message of it
+	users   map[string]int // the backlogs of users that are far behind
+	inboxes []string       // inboxes of anonymous connections that are far behind
 }
 
 // Behind reports whether a large reply would only add to what clients have not received yet. A user's
 // replies come on a subject that does not identify the connection, so all connections of the user count as
-// one.
-func (s *Server) Behind(asker *Asker, reply string) bool {
+// one. The tokens of a signer are one user, but of many tenants, so the stores that cause a backlog are refused first.
+func (s *Server) Behind(asker *Asker, store, reply string) bool {
 	s.checkBacklog(false)
 	t := s.backlog.trouble.Load()
-	return t != nil && (t.full || slices.Contains(t.users, asker.Name) ||
-		slices.ContainsFunc(t.inboxes, func(inbox string) bool { return natsd.SubjectMatchesFilter(reply, inbox) }))
+	if t == nil {
+		return false
+	}
+	limit := farBehind
+	if asker.only != "" && !s.backlog.tokens.isBusy(store) {
+		limit = farBehindOthers
+	}
+	return t.full || t.users[asker.Name] >= limit ||
+		slices.ContainsFunc(t.inboxes, func(inbox string) bool { return natsd.SubjectMatchesFilter(reply, inbox) })
+}
+
+// NoteReply records a large reply of the store, for Behind.
+func (s *Server) NoteReply(asker *Asker, store string, bytes int) {
+	if asker.only != "" {
+		s.backlog.tokens.add(store, bytes)
+	}
 }
 
 // checkBacklog examines the connections if the server has sent enough since the last check. With recheck,
@@ -65,23 +83,19 @@ func (s *Server) checkBacklog(recheck bool) {
 		total += c.Pending
 	}
 	slices.SortFunc(conns, func(x, y *natsd.ConnInfo) int { return cmp.Compare(y.Pending, x.Pending) })
-	t, ofUser := new(trouble), make(map[string]int)
+	t := &trouble{users: map[string]int{}}
 	for _, c := range conns {
 		switch user, _ := s.login.clientOf(c); {
 		case total > maxBacklog && c.Pending > api.MaxPayload:
 			total -= c.Pending
 			expireWrite(s.NATS, c.Cid)
 		case user != Anonymous:
-			ofUser[user] += c.Pending
+			t.users[user] += c.Pending
 		case c.Pending >= farBehind:
 			t.inboxes = append(t.inboxes, s.inboxesOf(c.Cid)...)
 		}
 	}
-	for user, pending := range ofUser {
-		if pending >= farBehind {
-			t.users = append(t.users, user)
-		}
-	}
+	maps.DeleteFunc(t.users, func(_ string, pending int) bool { return pending < farBehind })
 	t.full = total > maxBacklog
 	if !t.full && len(t.users)+len(t.inboxes) == 0 {
 		t = nil

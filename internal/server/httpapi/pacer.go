@@ -10,8 +10,8 @@ import (
 
 const mostPaced = 32
 
-// pacer bounds the streams of one share that wait for a page at once. All stores of a user have one link, whose backlog
-// would make the node refuse the reads of other stores.
+// pacer bounds the streams of one share that wait for a page at once. All stores of a user have one link, and the node
+// refuses reads while that has a backlog.
 type pacer struct {
 	places chan struct{} // has an element for each such stream
 	failed watch.Signal
