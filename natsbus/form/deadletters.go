@@ -3,23 +3,38 @@ package form
 import (
 	"encoding/base64"
 	"regexp"
+	"strings"
 )
 
-// credentials matches a token in a URL, as a parameter or as a password.
-var credentials = regexp.MustCompile(`([?&]access_token=)[^&#"\s]*|(://[^/:@"\s]*:)[^/@"\s]*(@)`)
+var (
+	// credentials matches a token in a URL, as a parameter or before the host. An error may have escaped the URL for
+	// JSON, HTML or another URL.
+	credentials = regexp.MustCompile(
+		`(?i)(access_token(?:=|%3D|\\+u003d|&#61;|&#x3d;))[^&#"'<\\\s]*|(:\\*/\\*/)[^/?@"\s]*(@)`)
+	encodedText = regexp.MustCompile(`[A-Za-z0-9+/]{16,}=*`)
+)
 
 // removeCredentials removes tokens from the metadata of a dead letter of Knative. That has the URL of the append that
 // has failed, and an error that may quote it.
 func removeCredentials(metadata map[string]string) {
-	const url, failure, kept = "ce-knativeerrordest", "ce-knativeerrordata", "$1$2$3"
-	if text, has := metadata[url]; has {
-		metadata[url] = credentials.ReplaceAllString(text, kept)
-	}
-	if text, has := metadata[failure]; has {
-		if decoded, err := base64.StdEncoding.DecodeString(text); err != nil {
-			metadata[failure] = credentials.ReplaceAllString(text, kept)
-		} else if credentials.Match(decoded) {
-			metadata[failure] = base64.StdEncoding.EncodeToString(credentials.ReplaceAll(decoded, []byte(kept)))
+	for _, name := range []string{"ce-knativeerrordest", "ce-knativeerrordata"} {
+		if text, has := metadata[name]; has {
+			metadata[name] = withoutCredentials(text, 3)
 		}
 	}
+}
+
+// withoutCredentials also looks into so many levels of base64. Knative encodes an error on each hop, and cuts it off.
+func withoutCredentials(text string, levels int) string {
+	text = credentials.ReplaceAllString(text, "$1$2$3")
+	if levels == 0 {
+		return text
+	}
+	return encodedText.ReplaceAllStringFunc(text, func(encoded string) string {
+		decoded, _ := base64.RawStdEncoding.DecodeString(strings.TrimRight(encoded, "=")) // as far as it goes
+		if clean := withoutCredentials(string(decoded), levels-1); clean != string(decoded) {
+			return base64.StdEncoding.EncodeToString([]byte(clean))
+		}
+		return encoded
+	})
 }
