@@ -66,7 +66,8 @@ func TestSigningForStreams(t *testing.T) {
 	auth(0, "web.key", "add web --role writer --store a --new-signer --algorithm es256")
 	const sign = "sign web.key --store a --role "
 	var text string
-	for _, part := range strings.Split(auth(0, ".", sign+"stream-writer --stream a,b --stream c.* --type T"), ".")[:2] {
+	words := strings.Fields(auth(0, "taken as one name", sign+"stream-writer --stream a,b --stream c.* --type T"))
+	for _, part := range strings.Split(words[len(words)-1], ".")[:2] {
 		decoded, _ := base64.RawURLEncoding.DecodeString(part)
 		text += string(decoded)
 	}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -214,6 +215,11 @@ func (c *authSignCmd) Run(e *env) error {
 		return usagef("%s: %w", shownKeyFile(c.Key), err)
 	}
 	warnOfSkipped(e, c.Key, text)
+	for _, name := range slices.Concat(c.Stream, c.Type) {
+		if api.LooksLikeAList(name) {
+			fmt.Fprintf(e.stderr, "quorate: %q is taken as one name; for several, repeat the flag\n", name)
+		}
+	}
 	key, err := signing.PrivateKey(text)
 	if err != nil {
 		return usagef("%s: %w", c.Key, err)
