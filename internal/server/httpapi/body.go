@@ -127,7 +127,8 @@ func (x *exchange) errBodies() *api.Error {
 }
 
 // discardLargeBody is called before a refusal is written, and its result afterwards. Some clients read nothing until
-// they have sent their whole body. If the connection were closed before that, they would see it break, and retry.
+// they have sent their whole body. If the connection were closed before that, they would see it break, and could
+// not tell whether anything was written.
 func discardLargeBody(w http.ResponseWriter, r *http.Request) (discard func()) {
 	const buffered = 64 << 10 // the kernel takes this much without a read
 	c := http.NewResponseController(w)

@@ -55,6 +55,14 @@ func TestARefusalReachesAClientThatSendsFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.gets(conn, http.StatusRequestEntityTooLarge)
+
+	m.awaitRequests(2)
+	m.requests.Acquire(" s", 2)
+	conn = m.send("POST /v1/s.write.append.a", fmt.Sprintf("Content-Length: %d\r\n\r\n", len(body)))
+	if _, err := io.WriteString(conn, body); err != nil {
+		t.Fatal(err)
+	}
+	m.gets(conn, http.StatusTooManyRequests)
 }
 
 func TestAnInboxDropsNoReply(t *testing.T) {

@@ -148,6 +148,10 @@ func (x *exchange) ask(ctx context.Context, payload []byte) (reply *nats.Msg, _ 
 	if err != nil {
 		return nil, x.unanswered(ctx, err)
 	}
+	// First, or a full budget would show a token the size of an event that it may not read.
+	if err := x.caller.censor(x.asked, payload, reply); err != nil {
+		return nil, err
+	}
 	size := len(reply.Data)
 	if x.streams {
 		size += growthOnOneLine(reply.Data)
@@ -162,7 +166,7 @@ func (x *exchange) ask(ctx context.Context, payload []byte) (reply *nats.Msg, _ 
 		x.giveBack(reply)
 		return nil, refused
 	}
-	return reply, x.caller.censor(x.asked, payload, reply)
+	return reply, nil
 }
 
 // headers returns the headers of the NATS request.

@@ -225,9 +225,7 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, asked api.Subjec
 		return
 	}
 	adviseOf(err, w.Header())
-	if !err.Retryable() {
-		defer discardLargeBody(w, r)()
-	}
+	defer discardLargeBody(w, r)()
 	s.reply(w, err.Code, body)
 }
 

@@ -160,6 +160,8 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 		case of == reflect.TypeFor[api.NameSet]() && slices.ContainsFunc(values, api.LooksLikeAList):
 			return nil, api.ErrBadRequest.With("parameter %s has a comma or a bracket; repeat it for each name, "+
 				"or use POST if a name has one", name)
+		case isList && (strings.EqualFold(name, "types") || strings.EqualFold(name, "type_prefixes")):
+			object[name], _ = json.Marshal(withParts(values))
 		case isList:
 			object[name], _ = json.Marshal(values)
 		case len(values) > 1:
@@ -175,6 +177,18 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 	}
 	payload, err := json.Marshal(object)
 	return payload, api.AsError(err)
+}
+
+// withParts adds the parts of each value that is a list such as A,B. The value stays, since a type may have a comma.
+// One with a space, as .NET names a type and its assembly, is no list.
+func withParts(types []string) []string {
+	for _, value := range types {
+		if parts := strings.Split(value, ","); len(parts) > 1 && !slices.Contains(parts, "") &&
+			!strings.Contains(value, ", ") {
+			types = append(types, parts...)
+		}
+	}
+	return types
 }
 
 // valueOf converts a parameter to JSON. If the parameter is invalid, it returns nil and a description of the

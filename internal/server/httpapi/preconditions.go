@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/nats-io/nats.go"
 
@@ -17,7 +18,11 @@ import (
 
 // A sender relies on the precondition in a header, so each is honoured or refused.
 
-const expectedVersion = "expected-version"
+const (
+	expectedVersion   = "expected-version"
+	jetStreamExpects  = "nats-expected-" // a prefix
+	jetStreamSequence = "nats-sequence"
+)
 
 // guards are the headers that keep a write from doing harm.
 var guards = []string{"if-match", "if-none-match", "if-unmodified-since", api.HeaderIncarnation, "idempotency-key"}
@@ -25,14 +30,26 @@ var guards = []string{"if-match", "if-none-match", "if-unmodified-since", api.He
 // keyOf returns a header's name in lower case. A guard is also recognized with X- or underscores.
 func keyOf(name string) string {
 	key := strings.ToLower(name)
-	if plain := strings.TrimPrefix(strings.ReplaceAll(key, "_", "-"), "x-"); slices.Contains(guards, plain) {
+	plain := strings.TrimPrefix(strings.ReplaceAll(key, "_", "-"), "x-")
+	if slices.Contains(guards, plain) || strings.HasPrefix(plain, jetStreamExpects) || plain == jetStreamSequence {
 		return plain
 	}
 	return key
 }
 
+// fromJetStream reports whether JetStream has stored the message, and so has applied its conditions.
+func fromJetStream(h http.Header) bool {
+	for name, values := range h {
+		if values[0] != "" && keyOf(name) == jetStreamSequence {
+			return true
+		}
+	}
+	return false
+}
+
 // preconditionsOf returns the request's preconditions as NATS headers, or nil if it has none.
 func preconditionsOf(h http.Header, asked api.Subject) (out nats.Header, _ *api.Error) {
+	applied := sync.OnceValue(func() bool { return fromJetStream(h) })
 	for name, values := range h {
 		key := keyOf(name)
 		switch {
@@ -57,7 +74,7 @@ func preconditionsOf(h http.Header, asked api.Subject) (out nats.Header, _ *api.
 			key = expectedVersion
 		case key == api.HeaderIncarnation && asked.Class != api.ClassWrite:
 			return nil, api.ErrBadRequest.With("header %s cannot be checked here; nothing was written", name)
-		case strings.HasPrefix(key, "nats-expected-") && h["Nats-Sequence"] == nil: // else JetStream has applied it
+		case strings.HasPrefix(key, jetStreamExpects) && !applied():
 			if asked.Verb == "append" {
 				break
 			}

@@ -111,10 +111,22 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 	contentType := h.Get("Content-Type")
 	switch lower := strings.ToLower(contentType); {
 	case lower == "application/x-www-form-urlencoded" && json.Valid(body): // curl -d sends this type for any body
+	case isDefaultType(lower) && fitsType(body, out["ce-datacontenttype"]): // the sender has meant that one
 	case attributes && contentType != "", strings.HasPrefix(lower, "application/cloudevents"):
 		out = with(out, "content-type", contentType)
 	}
 	return out, nil
+}
+
+// isDefaultType reports whether curl or fetch sends this content type, in lower case, if the program names none.
+func isDefaultType(contentType string) bool {
+	return contentType == "application/x-www-form-urlencoded" || contentType == "text/plain;charset=utf-8"
+}
+
+// fitsType reports whether a type is declared that the body may have.
+func fitsType(body []byte, declared []string) bool {
+	return len(declared) > 0 && declared[0] != "" &&
+		(!strings.Contains(strings.ToLower(declared[0]), "json") || json.Valid(body))
 }
 
 // decodeAttribute reads the value of a ce- header as CloudEvents' HTTP binding 1.0.2 specifies (3.1.3.2).

@@ -98,6 +98,12 @@ var headerBlocks = map[string]string{
 	"X-Envoy-Expected-Rq-Timeout-Ms: 15000":            "map[]",
 	"Ce-Expectedversion: 3":                            "map[ce-expectedversion:[3]]",
 
+	"X-Nats-Expected-Stream: a":                     "map[nats-expected-stream:[a]]",
+	"Nats_Expected_Stream: a\nNats-Sequence:":       "map[nats-expected-stream:[a]]",
+	"X-Nats-Expected-Stream: a\nX-Nats-Sequence: 4": "map[]",
+	"Ce-Datacontenttype: application/json\nContent-Type: text/plain;charset=UTF-8": "map[" +
+		"ce-datacontenttype:[application/json]]",
+
 	"Nats-Request-Info: {}\nQuorate-Token-Role: admin\nCookie: a\nContent-Type: application/json": "map[]",
 	"Idempotency-Key: \"a\\\"b\"\n" +
 		"Expected-Version: 3": `map[expected-version:[3] nats-msg-id:[a"b]]`,
@@ -127,6 +133,17 @@ func TestHeaders(t *testing.T) {
 		}
 		if got, err := headersOf(r.Header, anAppend, []byte("{}")); outcome(fmt.Sprint(got), err) != want {
 			t.Errorf("%q gives %v, %v; want %s", block, got, err, want)
+		}
+	}
+}
+
+func TestADeclaredTypeWinsOverADefaultIfTheBodyFits(t *testing.T) {
+	const ofCurl = "application/x-www-form-urlencoded"
+	for declared, want := range map[string]string{"application/xml": "", "application/json": ofCurl, "": ofCurl} {
+		got, _ := headersOf(http.Header{"Ce-Datacontenttype": {declared}, "Content-Type": {ofCurl}}, anAppend,
+			[]byte("<a/>"))
+		if got.Get("content-type") != want {
+			t.Errorf("with %q, the headers are %v; want the content type %q", declared, got, want)
 		}
 	}
 }
@@ -178,6 +195,10 @@ func TestParameters(t *testing.T) {
 	got, _ := payloadOf(messages["<store>.read.search"].request, url.Values{"contains": {"a,b", "1"}})
 	if want := `{"contains":["a,b","1"]}`; string(got) != want {
 		t.Errorf("a list gives %s, want %s", got, want)
+	}
+	got, _ = payloadOf(messages["<store>.read.search"].request, url.Values{"types": {"A,B", "Shop.C, Shop", "D,"}})
+	if want := `{"types":["A,B","Shop.C, Shop","D,","A","B"]}`; string(got) != want {
+		t.Errorf("types give %s, want %s", got, want)
 	}
 }
 
