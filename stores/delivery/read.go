@@ -64,10 +64,7 @@ func (d *delivery) read() error {
 		return err
 	}
 	for i := range page.Events {
-		e := &page.Events[i]
-		// Old events may be imported after newer ones. An event that the store timestamped counts as new,
-		// even if the clock was slow.
-		if from := d.cfg.FromTime; !d.cfg.FromTimeOnly || e.Taken.IsZero() || !e.Time.Before(*from) {
+		if e := &page.Events[i]; !fsm.IsTooOld(e, &d.cfg, d.created) {
 			d.see(e)
 		}
 	}
@@ -202,7 +199,7 @@ func (d *delivery) followConfig() error {
 	if s.Config.Ordered != d.cfg.Ordered || !reflect.DeepEqual(s.Config.Query, d.cfg.Query) {
 		d.outdated = true
 	} else {
-		d.cfg, d.encoded = s.Config, s.Encoded
+		d.cfg, d.encoded, d.revision = s.Config, s.Encoded, d.revision+1
 	}
 	return nil
 }
