@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -48,7 +49,26 @@ func (a *Append) Check() *api.Error {
 			return err
 		}
 	}
-	return api.CheckConditions(a.Conditions)
+	if err := api.CheckConditions(a.Conditions); err != nil {
+		return err
+	}
+	return checkPrefixes(a.Conditions)
+}
+
+// checkPrefixes refuses a condition that would hold only because no stream's name has a *. api.CheckConditions cannot,
+// since it also judges the commands in the log.
+func checkPrefixes(conditions []api.Condition) *api.Error {
+	for i, c := range conditions {
+		for j := 0; c.Query != nil && j < len(c.Query.Items); j++ {
+			for _, prefix := range c.Query.Items[j].StreamPrefixes {
+				if strings.HasSuffix(prefix, "*") {
+					return api.ErrBadRequest.With("conditions[%d]: the stream prefix %q matches no stream; "+
+						"nothing was written; leave out the *", i, prefix)
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // checkTimes refuses events whose time is in the future.
