@@ -49,6 +49,16 @@ public final class Quorate {
     /** For your log: gets the error and the node's URL. */
     public Options onRetry(BiConsumer<QuorateException, String> f) { onRetry = f; return this; }
     public Options trace(Tracer tracer) { this.tracer = tracer; return this; }
+
+    private Options copy() {
+      Options copy = new Options().onRetry(onRetry).trace(tracer);
+      copy.token = token;
+      copy.renew = renew;
+      copy.timeout = timeout;
+      copy.tryTimeout = tryTimeout;
+      copy.silence = silence;
+      return copy;
+    }
   }
 
   /** An event of a store. Its fields also have time, metadata, tags, incarnation and attempt. */
@@ -105,7 +115,7 @@ public final class Quorate {
           throw new IllegalArgumentException("a subscription has no setting " + key);
         }
       }
-      create = config;
+      create = object(Json.read(Json.write(config))); // the caller may change its map
       return this;
     }
 
@@ -181,7 +191,7 @@ public final class Quorate {
     public Map<String, Object> details() { return details; }
     /** Of an append: its events with their ids, to send again. */
     public List<Map<String, Object>> events() { return events; }
-    private boolean passing() { return code() == 429 || code() == 503 || code() == 504; }
+    private boolean passing() { return code() == 408 || code() == 429 || code() == 503 || code() == 504; }
   }
 
   /** REPEAT is a write that is safe to repeat. */
@@ -224,7 +234,7 @@ public final class Quorate {
   /** The client uses the first URL until that node fails. */
   public Quorate(List<String> urls, Options options) {
     if (urls.isEmpty()) throw new IllegalArgumentException("urls must list at least one node");
-    this.options = options;
+    this.options = options.copy();
     token = options.token;
     this.urls = urls.stream().map(this::parse).toList();
     http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1)
@@ -295,7 +305,7 @@ public final class Quorate {
     try {
       var reply = traced("append", sent.route(), events.size(), trace -> {
         var headers = new HashMap<>(trace);
-        if (sent.incarnation() > 0) headers.put("Store-Incarnation", Long.toString(sent.incarnation()));
+        if (sent.incarnation() != 0) headers.put("Store-Incarnation", Long.toString(sent.incarnation()));
         return call(sent.route(), sent.body(), 0, Kind.REPEAT, headers, options.timeout, unknown);
       });
       return new Appended(number(reply, "first_version"), number(reply, "version"), number(reply, "first_position"),
@@ -312,7 +322,8 @@ public final class Quorate {
    * Returns the events of a stream or of the store, and reads each page when it is needed. The
    * selection has "stream", or none, and fields of the request: query, after, from, a page's limit.
    */
-  public Iterable<Event> read(String store, Map<String, ?> selection) {
+  public Iterable<Event> read(String store, Map<String, ?> selected) {
+    Map<String, ?> selection = new HashMap<>(selected);
     return () -> new Iterator<>() {
       final Map<String, Object> fields = new HashMap<>(selection);
       final Object stream = fields.remove("stream");
@@ -483,6 +494,9 @@ public final class Quorate {
       restart();
       for (int attempt = 1; ; attempt++) {
         catchUp();
+        if (incarnation != 0 && incarnation != basis()) {
+          throw failure(409, "position_unknown", "the store was recreated or restored since that incarnation", null);
+        }
         var events = withIds(decision.decide().apply(state));
         if (events.isEmpty()) return new Decided<>(state, events, position, version, false);
         Appended reply;
@@ -550,13 +564,16 @@ public final class Quorate {
 
     /** Folds the events that were just appended, as a read would return them. */
     @Override void advance(List<Map<String, Object>> events, Appended reply) {
-      if (reply.duplicate()) { // they may be old, or gone
+      var written = objects(Json.read(Json.write(events)));
+      // Duplicates may be old, or gone. Only the store knows what it has made of an event's own time.
+      if (reply.duplicate() || written.stream().anyMatch(e -> e.get("time") != null
+          || e.get("metadata") instanceof Map<?, ?> metadata && metadata.containsKey("ce-time"))) {
         catchUp();
         return;
       }
       long i = 0;
-      for (var event : objects(Json.read(Json.write(events)))) {
-        event.putIfAbsent("time", Instant.now().toString());
+      for (var event : written) {
+        event.put("time", Instant.now().toString());
         version = reply.firstVersion() + i;
         position = reply.firstPosition() + i++;
         event.putAll(Map.of("stream", stream, "version", version, "position", position));
@@ -611,6 +628,7 @@ public final class Quorate {
   private final class Consumption {
     private static final long POLL = 250; // between fetches while a store is being handled
     private static final long SETTLE = 10_000; // for the tries of an ack or a nack, and for a handler to finish at the end
+    private static final long CHECK_AGAIN = 10_000; // after the settings were restored, since the other process may do the same
     private static final long LONGEST_NACK = 3600_000;
     private static final Duration TRACE_LIFE = Duration.ofMinutes(5);
     /** What an update must send to restore the default of each setting. */
@@ -629,11 +647,13 @@ public final class Quorate {
     private volatile boolean ending;
     private Map<String, ?> unchanged; // settings of a subscription that the consumer must not change
     private Set<String> problems = Set.of();
+    private long revision, checked, nextCheck;
 
     Consumption(String stores, String name, ConsumeOptions settings, Reaction handler, boolean threads) {
       this.stores = stores;
       this.name = name;
-      this.settings = settings;
+      this.settings = new ConsumeOptions().erasures(settings.erasures).limit(settings.limit).onError(settings.onError);
+      this.settings.create = settings.create;
       this.handler = handler;
       pattern = stores.contains("*");
       anyNode = pattern || settings.erasures;
@@ -700,17 +720,33 @@ public final class Quorate {
         send("create", settings.create, Kind.REPEAT, options.timeout);
       } catch (QuorateException error) {
         if (!error.name().equals("subscription_exists")) throw error;
-        Map<String, Object> changes = new HashMap<>(SETTINGS);
-        changes.replaceAll((key, unset) -> Objects.requireNonNullElse(settings.create.get(key), unset));
-        changes.put("ack", "explicit");
-        send("update", changes, Kind.REPEAT, options.timeout);
+        update();
       }
     }
 
+    /** Reports whether it has changed anything. */
+    private boolean update() {
+      Map<String, Object> changes = new HashMap<>(SETTINGS);
+      changes.replaceAll((key, unset) -> Objects.requireNonNullElse(settings.create.get(key), unset));
+      changes.put("ack", "explicit");
+      return Boolean.TRUE.equals(send("update", changes, Kind.REPEAT, options.timeout).get("changed"));
+    }
+
+    /** Restores the settings if they may have changed. The cluster's fetch carries them, and has no revision. */
+    private void keepSettings() {
+      if (settings.create == null || revision == checked || now() < nextCheck) return;
+      boolean changed = update();
+      checked = revision;
+      if (!changed) return;
+      nextCheck = now() + CHECK_AGAIN;
+      report(failure(409, "settings_changed", "another process had changed the subscription, which may have skipped events", null), null);
+    }
+
     private Map<String, Object> fetch() {
+      keepSettings();
       var busy = busy();
       // Each event may be of another store, and none must wait for a lane.
-      int limit = pattern ? Math.min(settings.limit, room - busy.size()) : settings.limit;
+      int limit = pattern ? Math.min(settings.limit == 0 ? room : settings.limit, room - busy.size()) : settings.limit;
       Map<String, Object> request = new HashMap<>(Map.of("limit", limit, "wait_ms", busy.isEmpty() ? 10_000 : 0));
       if (anyNode) {
         request.putAll(Map.of("stores", stores, "erasures", settings.erasures, "except", busy,
@@ -737,6 +773,7 @@ public final class Quorate {
     }
 
     private void start(Map<String, Object> batch) {
+      if (batch.get("revision") instanceof Long seen) revision = seen;
       Map<String, Deque<Delivery>> byStore = new LinkedHashMap<>();
       Map<String, Object> sender = new HashMap<>(batch);
       sender.keySet().retainAll(Set.of("id", "incarnation"));
@@ -822,7 +859,8 @@ public final class Quorate {
         }
       } catch (Exception | StackOverflowError | AssertionError error) {
         if (span != null) span.end(nameOf(error));
-        if (error instanceof InterruptedException) Thread.currentThread().interrupt();
+        if (pool != null && !ending) Thread.interrupted(); // the handler's own time limit may have interrupted it
+        else if (error instanceof InterruptedException) Thread.currentThread().interrupt();
         if (stopped()) return settle(List.of(delivery), Map.of("unseen", true)); // it is not the event's fault
         nack = new HashMap<>(pause(delivery));
         nack.put("reason", reason(error.toString()));
@@ -1291,13 +1329,28 @@ public final class Quorate {
       return text;
     }
 
+    /** Sorts a Map without an order by its keys, and by their texts where the keys have no order or are level. */
+    @SuppressWarnings("unchecked")
+    private static List<Map.Entry<?, ?>> entriesOf(Map<?, ?> map) {
+      List<Map.Entry<?, ?>> entries = new ArrayList<>(map.entrySet());
+      if (map instanceof LinkedHashMap || map instanceof SortedMap) return entries;
+      entries.sort(Comparator.comparing(entry -> keyOf(entry.getKey())));
+      List<Map.Entry<?, ?>> natural = new ArrayList<>(entries);
+      try {
+        natural.sort((a, b) -> ((Comparable<Object>) a.getKey()).compareTo(b.getKey()));
+        return natural;
+      } catch (ClassCastException noOrder) {
+        return entries;
+      }
+    }
+
     private static StringBuilder write(StringBuilder out, Object given) {
       Object value = plain(given);
       String comma = "";
       if (value instanceof Map<?, ?> map) {
         out.append('{');
         Set<String> keys = new HashSet<>();
-        for (var entry : (map instanceof LinkedHashMap || map instanceof SortedMap ? map : new TreeMap<>(map)).entrySet()) {
+        for (var entry : entriesOf(map)) {
           String key = keyOf(entry.getKey());
           if (!keys.add(key)) throw new IllegalArgumentException("a Map has two keys that are written as " + key);
           write(write(out.append(comma), key).append(':'), entry.getValue());

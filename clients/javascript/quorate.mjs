@@ -89,7 +89,7 @@ export class Quorate {
       // A deleted stream still matches its last version.
       const conditions = fold.version === NO_STREAM ? undefined : [{ stream, version: STREAM_EXISTS }];
       const body = { events, expected_version: fold.version, conditions };
-      return this.#append(route, body, signal, decision.incarnation ?? fold.incarnation);
+      return this.#append(route, body, signal, fold.incarnation || decision.incarnation);
     });
     try {
       if (reply) await fold.advance(stream, events, reply);
@@ -108,7 +108,7 @@ export class Quorate {
     const { events, reply } = await fold.decide((events) => {
       for (const event of events) if (!("stream" in event)) event.stream = stream;
       for (const event of events) nameOf("stream", event.stream);
-      return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, decision.incarnation ?? fold.incarnation);
+      return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, fold.incarnation || decision.incarnation);
     });
     return { state: fold.state, events, duplicate: Boolean(reply?.duplicate), position: Math.max(reply?.position ?? 0, fold.position) };
   }
@@ -200,6 +200,12 @@ function decisionOf(call, decision, more) {
   return given;
 }
 
+/** Returns the text of an incarnation, or "" for none. */
+function incarnationOf(given) {
+  if (!/^\d*$/.test(given ?? "")) throw badRequest(`Store-Incarnation is ${given}; give the incarnation of an event`);
+  return String(given ?? "").replace(/^0+/, "");
+}
+
 function positive(name, value) {
   if (value !== undefined && !(Number.isInteger(value) && value > 0)) throw new RangeError(`${name} must be 1 or more`);
   return value;
@@ -250,7 +256,7 @@ function withIds(events) {
       const value = first[name] !== undefined ? first[name] : second?.[name];
       if (value !== undefined) copy[name] = value;
     }
-    if (copy.id == null || copy.id === "") copy.id = randomId();
+    if (!copy.id) copy.id = randomId();
     return copy;
   });
 }
@@ -303,6 +309,10 @@ class Fold {
     await this.restart();
     for (let attempt = 1; ; attempt++) {
       await this.catchUp();
+      const required = incarnationOf(this.decision.incarnation);
+      if (required && this.incarnation && required !== String(this.incarnation)) {
+        throw failure(409, "position_unknown", "the store was recreated or restored since that incarnation");
+      }
       const events = withIds(await this.decision.decide(this.state));
       try {
         return { events, reply: events.length ? await append(events) : undefined };
@@ -344,9 +354,10 @@ class StreamFold extends Fold {
 
   /** Folds the events that were just appended, as a read would return them. */
   async advance(stream, events, reply) {
-    if (reply.duplicate) return this.catchUp(); // they may be old, or gone
-    for (const [i, event] of parse(stringify(events)).entries()) {
-      const time = event.time ?? new Date().toISOString();
+    const written = parse(stringify(events)), time = new Date().toISOString();
+    // Duplicates may be old, or gone. Only the store knows what it has made of an event's own time.
+    if (reply.duplicate || written.some((event) => event.time || event.metadata?.["ce-time"])) return this.catchUp();
+    for (const [i, event] of written.entries()) {
       await this.evolve({ ...event, stream, time, version: reply.first_version + i, position: reply.first_position + i });
     }
     [this.version, this.position] = [reply.version, reply.position];
@@ -376,6 +387,7 @@ class QueryFold extends Fold {
 const LONGEST_LATER = 90 * 86400e3, LONGEST_NACK = 3600e3, TRACE_LIFE = 300e3;
 const POLL = 250; // between fetches while a store is being handled
 const SETTLE = 10e3; // for the tries of an ack or a nack
+const CHECK_AGAIN = 10e3; // after the settings were restored, since the other process may do the same
 // What an update must send to restore the default of each setting.
 const SETTINGS = {
   query: { all: true }, ack_wait_ms: 0, max_in_flight: 0, max_attempts: 0, backoff_ms: 0, max_backoff_ms: 0,
@@ -385,6 +397,7 @@ const SETTINGS = {
 /** One call of consume. Each store's events of a fetch are handled in order, in a lane. */
 class Consumer {
   #lanes = new Map(); #stop = new AbortController(); #failed; #ended; #problems = new Set();
+  #revision; #checked; #nextCheck = 0;
 
   constructor(nodes, stores, name, handler, { limit = 10, signal, create, erasures, concurrency, onError }) {
     if (typeof handler !== "function") throw new TypeError("consume needs a function that handles an event");
@@ -395,7 +408,8 @@ class Consumer {
     this.pattern = nameOf("store", stores).includes("*");
     this.anyNode = this.pattern || Boolean(erasures); // the verbs of the cluster, and not those of the store
     if (create != null) {
-      this.create = known("create", create, `${Object.keys(SETTINGS).join(" ")} from_time after from_end`, refuse);
+      known("create", create, `${Object.keys(SETTINGS).join(" ")} from_time after from_end`, refuse);
+      this.create = parse(stringify(create)); // the caller may change its object
     }
   }
 
@@ -439,14 +453,29 @@ class Consumer {
       await this.#call("create", this.create, "repeat");
     } catch (error) {
       if (error?.name !== "subscription_exists") throw error;
-      const settings = Object.entries(SETTINGS).map(([key, unset]) => [key, this.create[key] ?? unset]);
-      await this.#call("update", { ...Object.fromEntries(settings), ack: "explicit" }, "repeat");
+      await this.#update();
     }
   }
 
+  #update() {
+    const settings = Object.entries(SETTINGS).map(([key, unset]) => [key, this.create[key] ?? unset]);
+    return this.#call("update", { ...Object.fromEntries(settings), ack: "explicit" }, "repeat");
+  }
+
+  /** Restores the settings if they may have changed. The cluster's fetch carries them, and has no revision. */
+  async #keepSettings() {
+    if (!this.create || this.#revision === this.#checked || performance.now() < this.#nextCheck) return;
+    const { changed } = await this.#update();
+    this.#checked = this.#revision;
+    if (!changed) return;
+    this.#nextCheck = performance.now() + CHECK_AGAIN;
+    await this.onError(failure(409, "settings_changed", "another process had changed the subscription, which may have skipped events"));
+  }
+
   async #round() {
+    await this.#keepSettings();
     // Each event may be of another store, and none must wait for a lane.
-    const limit = this.pattern ? Math.min(this.limit, this.concurrency - this.#lanes.size) : this.limit;
+    const limit = this.pattern ? Math.min(this.limit || Infinity, this.concurrency - this.#lanes.size) : this.limit;
     const request = { limit, wait_ms: this.#lanes.size ? 0 : 10e3 };
     if (this.anyNode) {
       const { stores, erasures, create, unchanged } = this, only = Boolean(unchanged);
@@ -454,6 +483,7 @@ class Consumer {
       request.except = [...this.#lanes.keys()];
     }
     const batch = await this.#call("fetch", request, "read"), fetched = performance.now();
+    this.#revision = batch.revision ?? this.#revision;
     // Events that keep failing come last, lest they starve the others.
     const turn = (event) => (event.ack_wait_ms ?? batch.ack_wait_ms ? event.attempt : 0);
     const byStore = new Map(), events = (batch.events ?? []).sort((a, b) => turn(a) - turn(b));
@@ -530,6 +560,7 @@ class Consumer {
     let result;
     try {
       result = await handler(event);
+      if (Array.isArray(result)) result = (await Promise.all(result)).find(nackOf); // as from items.map(async …)
     } catch (error) {
       if (!nackOf(error)) throw error;
       result = error;
@@ -639,7 +670,7 @@ const UNSENT = /^(UND_ERR_CONNECT_TIMEOUT|ERR_TLS_CERT_|CERT_|UNABLE_TO_|(DEPTH_
 
 const failure = (code, name, description, cause) => new QuorateError({ code, name, description }, cause);
 const redirected = () => failure(302, "http_error", "a redirect in place of a node's reply");
-const passing = (error) => error instanceof QuorateError && [429, 503, 504].includes(error.code);
+const passing = (error) => error instanceof QuorateError && [408, 429, 503, 504].includes(error.code);
 
 /** Sends requests to the nodes, and repeats them where that is safe. */
 class Nodes {
@@ -670,8 +701,9 @@ class Nodes {
   }
 
   append(route, text, kind, { signal, incarnation, unknown, events }) {
+    const required = incarnation === undefined ? "" : incarnationOf(incarnation);
     return this.traced({ kind: "append", store: route.store, events }, (trace) => {
-      const headers = incarnation ? { ...trace, "Store-Incarnation": incarnation } : trace;
+      const headers = required ? { ...trace, "Store-Incarnation": required } : trace;
       return this.call(route, new RawJson(text), kind, { signal, headers, unknown });
     });
   }
@@ -957,11 +989,18 @@ function plainOf(value, key) {
   if (ArrayBuffer.isView(value) || tag === "ArrayBuffer") throw unfit(key, `bytes (${tag}); give them in Base64`);
   if (tag === "Promise") throw unfit(key, "a Promise; await it");
   if (Object.keys(value).length) return value;
-  const members = Object.entries(Object.getOwnPropertyDescriptors(Object.getPrototypeOf(value) ?? {}));
-  if (tag !== "Object" || members.some(([name, member]) => member.get && name !== "__proto__")) {
+  if (tag !== "Object" || hidesContent(Object.getPrototypeOf(value))) {
     throw unfit(key, `a ${value.constructor?.name ?? tag} without keys or toJSON`);
   }
   return value;
+}
+
+/** Reports whether a class or one of its bases has private fields, or getters other than for an event's type. */
+function hidesContent(prototype) {
+  if (!prototype) return false;
+  const members = Object.entries(Object.getOwnPropertyDescriptors(prototype));
+  return members.some(([name, { get, value }]) => (get ? !["__proto__", "type"].includes(name)
+    : name === "constructor" && /this\.#/.test(value))) || hidesContent(Object.getPrototypeOf(prototype));
 }
 
 const unfit = (key, what) => badRequest(`JSON cannot express ${key}, which is ${what}`);

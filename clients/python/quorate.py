@@ -514,6 +514,13 @@ def _id(given: object) -> object:
     return str(given) if isinstance(given, uuid.UUID) else given
 
 
+def _incarnation(given: object) -> int:
+    text = str(given or 0).strip()
+    if not text.isdecimal():
+        raise _bad_request(f"Store-Incarnation is {given!r}; give the incarnation of an event")
+    return int(text)
+
+
 def _positive(name: str, value: int) -> int:
     if not isinstance(value, int) or value < 1:
         raise ValueError(f"{name} must be 1 or more")
@@ -531,7 +538,7 @@ async def _append(nodes: _Nodes, store: str, stream: str, events: object, expect
     fields: Json = {} if expected == ANY else {"expected_version": expected}
     if conditions != ():
         fields["conditions"] = _objects("conditions", conditions)
-    return await _write(nodes, route, _with_ids(events), fields, incarnation)
+    return await _write(nodes, route, _with_ids(events), fields, incarnation and _incarnation(incarnation))
 
 
 async def _resend(nodes: _Nodes, error: QuorateError) -> Appended:
@@ -597,7 +604,7 @@ class _Fold(abc.ABC, Generic[_S]):
         if not all(map(callable, (initial, evolve, decide))):
             raise TypeError("initial, evolve and decide must be functions")
         self.nodes, self.store, self.attempts = nodes, store, _positive("attempts", attempts)
-        self.required = required  # an incarnation, or 0
+        self.required = _incarnation(required)  # 0 for any
         self._initial, self._evolve, self._decide = initial, evolve, decide
         self.version, self.position, self.incarnation, self.erasures = NO_STREAM, 0, 0, -1
 
@@ -633,6 +640,8 @@ class _Fold(abc.ABC, Generic[_S]):
         attempt = 1
         while True:
             await self.catch_up()
+            if self.required and self.incarnation not in (0, self.required):
+                raise _failure(409, "position_unknown", "the store was recreated or restored since that incarnation")
             events = _with_ids(await self.nodes.io.result(self._decide(self.state)))
             try:
                 return events, await append(events) if events else None
@@ -690,11 +699,13 @@ class _StreamFold(_Fold[_S]):
 
     async def advance(self, stream: str, events: list[Json], reply: Appended) -> None:
         """Folds the events that were just appended, as a read would return them."""
-        if reply.get("duplicate"):  # they may be old, or gone
+        written = loads(dumps(events), decimals=self.nodes.decimals)
+        # Duplicates may be old, or gone. Only the store knows what it has made of an event's own time.
+        if reply.get("duplicate") or any(e.get("time") or "ce-time" in (e.get("metadata") or ()) for e in written):
             return await self.catch_up()
         now = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-        for i, event in enumerate(loads(dumps(events), decimals=self.nodes.decimals)):
-            await self.evolve({**event, "time": event.get("time") or now, "stream": stream,
+        for i, event in enumerate(written):
+            await self.evolve({**event, "time": now, "stream": stream,
                                "version": reply["first_version"] + i, "position": reply["first_position"] + i})
         self.version, self.position = reply["version"], reply["position"]
 
@@ -738,6 +749,7 @@ class _QueryFold(_Fold[_S]):
 
 _POLL = 0.25  # seconds between fetches while a store is being handled
 _SETTLE = 10  # seconds for the tries of an ack or a nack, and for a handler to finish once its consumer is cancelled
+_CHECK_AGAIN = 10  # seconds after the settings were restored, since the other process may do the same
 _LONGEST_NACK_MS, _TRACE_LIFE = 3600_000, 300
 # What an update must send to restore the default of each setting.
 _SETTINGS: Json = {"query": {"all": True}, "ack_wait_ms": 0, "max_in_flight": 0, "max_attempts": 0, "backoff_ms": 0,
@@ -769,7 +781,8 @@ class _Consumer:
         for key in set(create or ()) - set(SubscriptionConfig.__annotations__):
             raise TypeError(f"create has no option {key}; it has: {' '.join(SubscriptionConfig.__annotations__)}")
         self.nodes, self.stores, self.name = nodes, _name("store", stores), _name("subscription", name)
-        self.handler, self.limit, self.create, self.erasures = handler, limit, create, erasures
+        self.handler, self.limit, self.create, self.erasures = handler, limit, loads(dumps(create)), erasures
+        self.revision, self.checked, self.next_check = 0, 0, 0.0
         self.pattern = "*" in self.stores
         self.any_node = self.pattern or erasures  # the verbs of the cluster, and not those of the store
         self.concurrency = _positive("concurrency", concurrency) if self.pattern else 1
@@ -836,12 +849,27 @@ class _Consumer:
         except QuorateError as error:
             if error.name != "subscription_exists":
                 raise
-            await self.call("update", {key: config.get(key) or unset for key, unset in _SETTINGS.items()}, "repeat", self.stop)
+            await self.update()
+
+    async def update(self) -> Json:
+        settings = {key: self.create.get(key) or unset for key, unset in _SETTINGS.items()}
+        return await self.call("update", settings, "repeat", self.stop)
+
+    async def keep_settings(self) -> None:
+        """Restores the settings if they may have changed. The cluster's fetch carries them, and has no revision."""
+        if self.create is None or self.revision == self.checked or time.monotonic() < self.next_check:
+            return
+        changed, self.checked = (await self.update()).get("changed"), self.revision
+        if changed:
+            self.next_check = time.monotonic() + _CHECK_AGAIN
+            await self.report(_failure(409, "settings_changed",
+                                       "another process had changed the subscription, which may have skipped events"))
 
     async def fetch(self) -> Json:
+        await self.keep_settings()
         busy = self.lanes.busy()
         # Each event may be of another store, and none must wait for a lane.
-        limit = min(self.limit, self.concurrency - len(busy)) if self.pattern else self.limit
+        limit = min(self.limit or self.concurrency, self.concurrency - len(busy)) if self.pattern else self.limit
         request: Json = {"limit": limit, "wait_ms": 0 if busy else 10_000}
         if self.any_node:
             request.update({"stores": self.stores, "erasures": self.erasures, "config": self.unchanged or self.create,
@@ -849,6 +877,7 @@ class _Consumer:
         return await self.call("fetch", request, "read", self.stop)
 
     async def handle_batch(self, batch: Json) -> None:
+        self.revision = batch.get("revision", self.revision)
         by_store: dict[str, list[_Delivery]] = {}
         sender, fetched = {key: batch[key] for key in ("id", "incarnation") if key in batch}, time.monotonic()
         # Events that keep failing come last, lest they starve the others.
@@ -880,6 +909,10 @@ class _Consumer:
                     if self.erasures:  # a thread of the handler may still run, so notices must wait for this event
                         deliveries.pop(0)
                     raise
+                except SystemExit as ended:
+                    if ended.code not in (None, 0, 130, 143):  # those are how a program answers a signal
+                        await self.settle([deliveries.pop(0)], {"reason": _reason(f"SystemExit: {ended.code}")})
+                    raise
                 done = deliveries.pop(0)
                 taken = await self.nodes.io.finish(self.settle([done], nack))
                 if error:
@@ -900,6 +933,9 @@ class _Consumer:
                     if self.erasures and delivery.position and delivery.event["type"] in ("$erased", "$dropped"):
                         raise park("it poses as an erasure")
                     result = await self.nodes.io.result(self.handler(delivery.event))
+                    if isinstance(result, (list, tuple)):  # as from [send(each) for each in ...]
+                        results = [await self.nodes.io.result(each) for each in result]
+                        result = next((each for each in results if isinstance(each, Verdict)), None)
                 except Verdict as verdict:
                     result = verdict
                 except asyncio.CancelledError as cause:
@@ -1044,7 +1080,7 @@ class _Span:
 # Requests
 
 _Kind = Literal["read", "repeat", "once"]  # "repeat" is a write that is safe to repeat
-_PASSING = (429, 503, 504)
+_PASSING = (408, 429, 503, 504)
 # The store looks for an append's ids before it reports these, so no earlier try was written.
 _CONFLICTS = ("wrong_expected_version", "condition_failed", "event_id_conflict")
 _NO_PARAMETERS = ("only reads take parameters", "the request has both parameters and a body")
@@ -1218,6 +1254,11 @@ class _Nodes:
         if not asked.result.done() or isinstance(asked.result.exception(), asyncio.CancelledError):  # with its event loop
             raise _failure(503, "no_token", "the token function does not return")
         cause = asked.result.exception()
+        # Compat 0.4.0: its client called the function in this thread, to which a database connection may be bound.
+        if cause and isinstance(self.io, _BlockingIo) and "thread" in str(cause).lower():
+            asked = _Asked(math.inf)
+            _resolve(asked.result, cast("Callable[[], object]", self.token))
+            self.asked[os.getpid()], cause = asked, asked.result.exception()
         if cause:
             raise _failure(401, "unauthorized", f"the token function failed: {cause!r}") from cause
         if asked.result.result() is None:

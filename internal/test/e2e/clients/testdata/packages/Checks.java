@@ -15,6 +15,8 @@ public class Checks {
         "[{\"name\":\"AUDIT\",\"price\":0.10,\"note\":null},[1,2],[3],\"2020-01-02T00:00:00+01:00\"]");
     for (Object value : List.of(Double.NaN, new byte[1], new Object())) fails(() -> Quorate.Json.write(value), "");
     equal(Quorate.Json.write(Map.of(Name.AUDIT, Map.of(7, 1))), "{\"other\":{\"7\":1}}");
+    equal(Quorate.Json.write(Map.of(new BigDecimal("1.00"), 1, new BigDecimal("1.0"), 2)), "{\"1.0\":2,\"1.00\":1}");
+    equal(Quorate.Json.write(Map.of(Locale.UK, Map.of(10, 1, 9, 2), Locale.FRANCE, 0)), "{\"en_GB\":{\"9\":2,\"10\":1},\"fr_FR\":0}");
     fails(() -> Quorate.Json.write(new LinkedHashMap<>(Map.of(new Object(), 1))), "not a JSON key");
     fails(() -> new Quorate.ConsumeOptions().create(Map.of("backoff", 1)), "no setting backoff");
     try (var node = LocalNode.start()) {
@@ -29,14 +31,18 @@ public class Checks {
       fails(() -> Orders.takeName(q, store, "ada"), "is taken");
       equal(q.request(store + ".read.info", Map.of()).get("last_position"), 3L);
       equal(Quorate.Json.write(Collections.unmodifiableSet(new LinkedHashSet<>(List.of(2, 1)))), "[2,1]");
-      // An Error of the handler is the event's failure. A stop uses no attempt.
+      // An Error of the handler is the event's failure, and so is an interrupt that is not from the consumer's stop.
       var options = new Quorate.ConsumeOptions().create(Map.of("max_attempts", 1)).onError((error, m) -> {});
       q.consume(store, "w", options, m -> {
         if (m.event().position() == 1) throw new StackOverflowError();
-        throw new InterruptedException();
+        options.create(Map.of());
+        if (m.event().position() == 2) throw new InterruptedException();
+        Thread.currentThread().interrupt();
+        return m.ack();
       });
       equal(Thread.interrupted(), true);
-      equal(q.request(store + ".read.subscription.w", Map.of()).get("parked"), 1L);
+      equal(q.request(store + ".read.subscription.w", Map.of()).get("parked"), 2L);
+      fails(() -> q.append(store, "p", List.of(Map.of("type", "A")), Quorate.ANY, List.of(), -1), "bad_request");
       equal(q.append(store, "p", List.of(Map.of("type", "A", "id", Optional.empty()))).ids().get(0).length(), 36);
     }
     System.out.println("ok");

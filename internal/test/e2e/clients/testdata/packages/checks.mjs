@@ -24,6 +24,7 @@ const circle = {};
 circle.self = circle;
 for (const value of [NaN, new Date("x"), new Uint8Array(1), Promise.resolve(), /x/, new Map([[{}, 1]]), new WeakSet(), circle,
   new Map([[7, "a"], ["7", "b"]]),
+  new (class extends (class { #id = 1; toString() { return this.#id; } }) {})(),
   new (class { get hidden() { return 1; } })()]) throws(() => stringify({ value }), { name: "bad_request" });
 
 const events = [{ type: "A" }], taken = { stream: "s", version: -1 }, warnings = [];
@@ -47,7 +48,18 @@ deepEqual((await q.read(store, { stream: "reused" }).next()).value.data, { n: 1 
 await rejects(q.update(store, "new", { initial: Object, evolve: JSON.parse, decide: () => events }), { name: "state_unknown" });
 const repeated = () => q.update(store, "twice", { initial: () => 0, evolve: (n) => n + 1, decide: () => [{ type: "A", id: "1" }] });
 deepEqual([await repeated(), await repeated()].map((d) => [d.state, d.duplicate]), [[1, false], [1, true]]);
-await rejects(q.append(store, "s", events, ANY, { incarnation: "x" }), /Store-Incarnation/);
+for (const incarnation of ["x", NaN]) await rejects(q.append(store, "s", events, ANY, { incarnation }), /Store-Incarnation/);
+await q.append(store, "marker", [{ type: "A", id: false, data: new (class { get type() { return "A"; } })() }]);
+const timed = { initial: String, evolve: (_, e) => e.time, decide: () => [{ type: "A", time: "2020-01-31T23:30:00-05:00" }] };
+equal((await q.update(store, "timed", timed)).state, "2020-02-01T04:30:00.000000Z");
+// A consumer keeps the settings that it was given, and awaits a list.
+const listed = await node.createStore(), create = { max_attempts: 1 }, failed = new AbortController();
+await q.append(listed, "s", events);
+const consuming = q.consume(listed + "*", "list", () => [Promise.reject(new Error("no"))],
+  { create, limit: 0, signal: failed.signal, onError: () => failed.abort() });
+create.max_attempts = 5;
+await consuming;
+equal((await q.request(`${listed}.read.subscription.list`)).parked, 1);
 throws(() => later(NaN), RangeError);
 throws(() => new Quorate("http://app:secret@:1"), (error) => !JSON.stringify([error, error.message]).includes("secret"));
 

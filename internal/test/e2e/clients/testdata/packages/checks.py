@@ -7,6 +7,7 @@ import datetime
 import enum
 import os
 import resource
+import sys
 import threading
 import types
 import typing
@@ -14,7 +15,7 @@ import unittest
 import uuid
 from decimal import Decimal
 
-from quorate import AsyncQuorate, Quorate, QuorateError, Stop, dumps, later, tracing
+from quorate import AsyncQuorate, Quorate, QuorateError, Stop, dumps, later, park, tracing
 from quorate.testing import start_quorate
 
 check, ONE = unittest.TestCase(), [{"type": "A"}]
@@ -171,6 +172,30 @@ def a_handler_joins_the_trace(q, store):
     check.assertEqual(spans, ["append 1 0", "process 1 1", "append 1 0", "process 1 1", "process 5 1"])
 
 
+def odd_handlers(q, store):
+    q.append(store, "s", ONE * 2)
+    create, stop = {"max_attempts": 1}, Stop()
+    with check.assertRaises(SystemExit):
+        q.consume(store, "w", lambda e: create.clear() or sys.exit(2), create=create)
+    q.consume(store, "w", lambda e: [stop.set(), park("in a list")], stop=stop)
+    check.assertEqual(q.request(store + ".read.subscription.w")["parked"], 2)
+
+
+def incarnations_and_times(q, store):
+    timed = [{"type": "A", "metadata": {"ce-time": "2020-01-31T23:30:00-05:00"}}]
+    decided = q.update(store, "s", initial=str, evolve=lambda _, e: e["time"], decide=lambda _: timed, incarnation="1\n")
+    check.assertEqual(decided.state, "2020-02-01T04:30:00.000000Z")
+    with check.assertRaisesRegex(QuorateError, "Store-Incarnation"):
+        q.append(store, "s", ONE, incarnation="é\n")
+
+
+def a_token_of_this_thread(_, store):
+    own = threading.local()
+    own.token = ""
+    with Quorate(node.url, lambda: own.token) as q:
+        q.request(store + ".read.info")
+
+
 def generic_subclasses(*_):
     T = typing.TypeVar("T")
 
@@ -187,6 +212,7 @@ def generic_subclasses(*_):
 with start_quorate() as node:
     for each in (values, handlers_that_do_not_run, fork_during_a_token, a_thousand_followers, cancelling_lets_a_handler_finish,
                  a_cancelled_handler_keeps_its_event, errors_of_decisions, a_read_outlives_an_event_loop,
-                 a_handler_joins_the_trace, generic_subclasses):
+                 a_handler_joins_the_trace, odd_handlers, incarnations_and_times,
+                 a_token_of_this_thread, generic_subclasses):
         each(node.client, node.create_store())
 print("ok")
