@@ -205,7 +205,9 @@ func setMetadata(e *api.NewEvent, metadata map[string]string) *api.Error {
 	if len(metadata) == 0 {
 		return nil
 	}
-	removeCredentials(metadata)
+	for name, value := range metadata {
+		metadata[name] = WithoutTokens(name, value)
+	}
 	raw, err := api.MarshalRequest(metadata)
 	if err != nil {
 		return api.AsError(err)

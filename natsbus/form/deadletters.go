@@ -14,14 +14,13 @@ var (
 	encodedText = regexp.MustCompile(`[A-Za-z0-9+/]{16,}=*`)
 )
 
-// removeCredentials removes tokens from the metadata of a dead letter of Knative. That has the URL of the append that
-// has failed, and an error that may quote it.
-func removeCredentials(metadata map[string]string) {
-	for _, name := range []string{"ce-knativeerrordest", "ce-knativeerrordata"} {
-		if text, has := metadata[name]; has {
-			metadata[name] = withoutCredentials(text, 3)
-		}
+// WithoutTokens returns an attribute's value as it may be stored. A dead letter of Knative has the URL of the append
+// that has failed, and an error that may quote it.
+func WithoutTokens(header, value string) string {
+	if header != "ce-knativeerrordest" && header != "ce-knativeerrordata" {
+		return value
 	}
+	return withoutCredentials(value, 3)
 }
 
 // withoutCredentials also looks into so many levels of base64. Knative encodes an error on each hop, and cuts it off.

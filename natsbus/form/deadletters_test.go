@@ -30,9 +30,8 @@ func TestATokenIsFoundInEveryFormOfAnError(t *testing.T) {
 			func(s string) string { return encode(`{"body":"` + encode("it failed: "+s) + `"}`) },
 		} {
 			for _, secret := range []string{"s3cr-e.t_", "s3cr-e.t_:", "u:s3cr-e.t_"} {
-				metadata := map[string]string{"ce-knativeerrordata": wrap(fmt.Sprintf(form, secret))}
-				removeCredentials(metadata)
-				if got, want := metadata["ce-knativeerrordata"], wrap(fmt.Sprintf(form, "")); got != want {
+				got := WithoutTokens("ce-knativeerrordata", wrap(fmt.Sprintf(form, secret)))
+				if want := wrap(fmt.Sprintf(form, "")); got != want {
 					t.Errorf("%s at level %d: %s, want %s", form, level, got, want)
 				}
 			}

@@ -169,7 +169,7 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 }
 
 var typesClaim = regexp.MustCompile(
-	`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?(event[-_]?)?types?([-_]?(prefix(es)?|patterns?|list))?$|[._]types$`)
+	`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?(event[-_]?)?types?([-_]?(prefix(es)?|patterns?|list))?$|[-._]types$`)
 
 // misspeltTypes returns the name of a claim that seems to be meant as types, or "". Without types, a token may append
 // any. Some libraries put a token's own kind into type.

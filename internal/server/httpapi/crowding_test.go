@@ -67,7 +67,7 @@ func TestARefusalReachesAClientThatSendsFirst(t *testing.T) {
 
 func TestAnInboxDropsNoReply(t *testing.T) {
 	m := startMock(t, 32)
-	l := must(m.links.get(""))
+	l := must(m.links.get(linkKey{}))
 	replied := make(chan error, 1)
 	go func() { // ends with the reply
 		_, err := l.request(t.Context(), nats.NewMsg("es.s.read.info"))

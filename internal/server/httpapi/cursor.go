@@ -36,6 +36,9 @@ type cursor struct {
 	resumption
 	last    mark        // of the last id, or of what was passed since; may be zero
 	history api.History // of the events up to From, if the pages have shown it
+	// missingIn is the store's incarnation if the stream was missing at the start. A read cannot name it, since it
+	// would then fail until the stream has reached From.
+	missingIn uint64
 }
 
 // resumption is what a request says about the ids of its messages.
@@ -216,6 +219,9 @@ func (c *cursor) checkStart(first *api.ReadResponse) *api.Error {
 	at, end, what := *c.request.From, first.LastPosition, "position"
 	if c.byVersion && first.LastVersion != nil {
 		end, what = uint64(*first.LastVersion+1), "version"
+	}
+	if at > 0 && c.request.Incarnation == 0 && c.missingIn != 0 && c.missingIn != first.Incarnation {
+		return errOtherEvents(first.Store)
 	}
 	if at <= end {
 		return nil

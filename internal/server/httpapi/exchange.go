@@ -60,14 +60,15 @@ func (x *exchange) disconnect() {
 
 // connect identifies the caller, and finds its NATS connection. A later change of the user closes that
 // connection. A change between the two steps would not, so in that case the caller is identified again.
-func (x *exchange) connect(r *http.Request, inURL string) (refused *api.Error) {
+// apart is the store of the linkKey.
+func (x *exchange) connect(r *http.Request, inURL, apart string) (refused *api.Error) {
 	s := x.server
 	for users := s.users(); users != nil; {
 		if x.caller, refused = s.identify(r, x.asked, users, inURL); refused != nil {
 			return refused
 		}
 		var err error
-		x.link, err = s.links.get(x.caller.name())
+		x.link, err = s.links.get(linkKey{x.caller.name(), apart})
 		users = s.cfg.Node.Users()
 		if users != nil && users.Named(x.caller.name()) == x.caller.user {
 			if err != nil {

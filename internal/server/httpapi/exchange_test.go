@@ -15,7 +15,8 @@ func TestAForeignEventTakesNothingFromTheBudget(t *testing.T) {
 	token := &signing.Claims{Role: api.StreamReader, Streams: api.NameSet{"own"}, Expires: time.Now().Add(time.Hour)}
 	for stream, charged := range map[string]bool{"own": true, "other": false} {
 		x := &exchange{
-			server: m.Server, subject: "es.s.read.event", caller: caller{token: token}, link: must(m.links.get("")),
+			server: m.Server, subject: "es.s.read.event", caller: caller{token: token},
+			link:  must(m.links.get(linkKey{})),
 			asked: api.Subject{Store: "s", Class: api.ClassRead, Verb: "event"},
 		}
 		go func() {
@@ -26,5 +27,15 @@ func TestAForeignEventTakesNothingFromTheBudget(t *testing.T) {
 			t.Errorf("an event of the stream %s takes %d bytes, %v", stream, x.reply.n, err)
 		}
 		x.end()
+	}
+}
+
+func TestATokenForStreamsWrapsNoCloudEvent(t *testing.T) {
+	x := &exchange{caller: caller{token: &signing.Claims{Role: api.StreamWriter, Streams: api.NameSet{"*"}}}}
+	for kind, refused := range map[string]bool{"Application/CloudEvents+json": true, "text/xml": false} {
+		err := x.checkEvent(&api.NewEvent{Type: "A", Metadata: []byte(`{"content-type":"` + kind + `"}`)})
+		if (err != nil) != refused {
+			t.Errorf("%s: %v", kind, err)
+		}
 	}
 }

@@ -145,9 +145,12 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	return x.relay(w, r, payload)
 }
 
+// fewRequests is how many requests of a store may be under way before its fetches get a link of their own.
+const fewRequests = 8
+
 // admit identifies the caller, checks its token, and takes a request from its share.
 func (x *exchange) admit(r *http.Request, inURL string) *api.Error {
-	if err := x.connect(r, inURL); err != nil {
+	if err := x.connect(r, inURL, ""); err != nil {
 		return err
 	}
 	if err := x.caller.authorize(x.asked); err != nil {
@@ -155,9 +158,16 @@ func (x *exchange) admit(r *http.Request, inURL string) *api.Error {
 	}
 	s := x.server
 	x.share = s.shareOf(x.caller, x.asked)
-	if !x.slot.grow(s.requests, x.share, 1) {
+	used, ok := s.requests.Acquire(x.share, 1)
+	if !ok {
 		return api.ErrOverloaded.With("node %s has too many HTTP requests of this user and store under way; "+
 			"nothing was written; send fewer at once, or use another node", s.cfg.Name)
+	}
+	x.slot = holding{s.requests, x.share, 1}
+	// A leader on another node cannot see a link's backlog, so many fetches could overrun the one that tenants share.
+	if x.caller.token != nil && x.asked.IsFetch() && used > fewRequests {
+		x.disconnect()
+		return x.connect(r, inURL, x.asked.Store)
 	}
 	return nil
 }

@@ -23,9 +23,12 @@ type links struct {
 	connect func(user string) (*nats.Conn, error)
 
 	mu     sync.Mutex // guards what follows, and the counts of each link
-	of     map[string]*link
+	of     map[linkKey]*link
 	closed bool
 }
+
+// linkKey names a link. Only one for the fetches of a single store has that store.
+type linkKey struct{ user, store string }
 
 type link struct {
 	connect func() error // only the first call connects
@@ -57,17 +60,17 @@ func (ls *links) newLink(user string) *link {
 }
 
 func newLinks(connect func(user string) (*nats.Conn, error)) *links {
-	return &links{connect: connect, of: map[string]*link{}}
+	return &links{connect: connect, of: map[linkKey]*link{}}
 }
 
-// get returns the user's link, which is not swept until it is released.
-func (ls *links) get(user string) (*link, error) {
+// get returns a link, which is not swept until it is released.
+func (ls *links) get(key linkKey) (*link, error) {
 	for range 2 {
 		ls.mu.Lock()
-		l := ls.of[user]
+		l := ls.of[key]
 		if l == nil && !ls.closed {
-			l = ls.newLink(user)
-			ls.of[user] = l
+			l = ls.newLink(key.user)
+			ls.of[key] = l
 		}
 		if l == nil {
 			ls.mu.Unlock()
@@ -80,8 +83,8 @@ func (ls *links) get(user string) (*link, error) {
 			return l, nil
 		}
 		ls.mu.Lock()
-		if ls.of[user] == l {
-			delete(ls.of, user)
+		if ls.of[key] == l {
+			delete(ls.of, key)
 		}
 		ls.mu.Unlock()
 		if err != nil {
@@ -118,10 +121,10 @@ func (ls *links) close() {
 func (ls *links) closeIf(ends func(*link) bool) {
 	var ended []*link
 	ls.mu.Lock()
-	for user, l := range ls.of {
+	for key, l := range ls.of {
 		if ends(l) {
 			ended = append(ended, l)
-			delete(ls.of, user)
+			delete(ls.of, key)
 		}
 	}
 	ls.mu.Unlock()

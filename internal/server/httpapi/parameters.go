@@ -160,6 +160,8 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 		case of == reflect.TypeFor[api.NameSet]() && slices.ContainsFunc(values, api.LooksLikeAList):
 			return nil, api.ErrBadRequest.With("parameter %s has a comma or a bracket; repeat it for each name, "+
 				"or use POST if a name has one", name)
+		case isList && len(values) == 1 && !strings.EqualFold(name, "contains") && isListOfTexts(values[0]):
+			object[name] = []byte(values[0])
 		case isList && (strings.EqualFold(name, "types") || strings.EqualFold(name, "type_prefixes")):
 			object[name], _ = json.Marshal(withParts(values))
 		case isList:
@@ -177,6 +179,11 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 	}
 	payload, err := json.Marshal(object)
 	return payload, api.AsError(err)
+}
+
+func isListOfTexts(value string) bool {
+	var list []string
+	return json.Unmarshal([]byte(value), &list) == nil && len(list) > 0
 }
 
 // withParts adds the parts of each value that is a list such as A,B. The value stays, since a type may have a comma.

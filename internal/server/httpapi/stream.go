@@ -140,6 +140,7 @@ func (st *stream) firstPage(ctx context.Context) (*api.ReadResponse, *api.Error)
 	if page != nil {
 		return page, st.cursor.checkStart(page)
 	} else if errors.Is(err, api.ErrStreamNotFound) {
+		st.cursor.missingIn = err.Incarnation
 		return nil, nil
 	}
 	return nil, err
@@ -171,20 +172,17 @@ func (st *stream) begin(ctx context.Context, slots int) ([]byte, *api.Error) {
 	return st.cursor.appendStart(text, page), err
 }
 
-// appendMissingStart is cursor.appendStart for a stream that does not exist, unless the client has an id. It also
-// gives the cursor the store's incarnation, or the start would skip events of a recreated store.
+// appendMissingStart is cursor.appendStart for a stream that does not exist, unless the client has an id.
 func (st *stream) appendMissingStart(ctx context.Context, text []byte) ([]byte, *api.Error) {
 	c := st.cursor
-	needsID := c.marked && c.lastID == ""
-	if *c.request.From == 0 || c.request.Incarnation != 0 && !needsID {
+	if !c.marked || c.lastID != "" || *c.request.From == 0 {
 		return text, nil
 	}
 	scout := st.scout(api.ReadStreamRequest{From: new(uint64), Limit: 1, Incarnation: c.request.Incarnation})
-	store, err := st.pacer.do(ctx, func() (*api.ReadResponse, *api.Error) { return scout.read(ctx) })
+	store, err := scout.read(ctx)
 	if err != nil {
 		return nil, discreet(err)
-	}
-	if c.request.Incarnation = store.Incarnation; !needsID || store.LastPosition == 0 {
+	} else if store.LastPosition == 0 {
 		return text, nil
 	}
 	m, err := st.markAt(ctx, store.LastPosition)

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"io"
 	"strings"
 	"testing"
 
@@ -11,12 +12,18 @@ import (
 func TestAFollowerOfAMissingStreamStaysInItsIncarnation(t *testing.T) {
 	m := startMock(t, 4096)
 	conn := m.send("GET /v1/s.read.stream.a?from=3", following)
-	missing, _ := form.Failure(api.Subject{Store: "s", Class: api.ClassRead, Verb: "stream"}, api.ErrStreamNotFound)
-	(<-m.asked).Respond(missing)
-	(<-m.asked).Respond([]byte(`{"incarnation":1,"last_position":3}`))
-	m.gets(conn, 200)
+	missing := *api.ErrStreamNotFound
+	missing.Incarnation = 1
+	reply, _ := form.Failure(api.Subject{Store: "s", Class: api.ClassRead, Verb: "stream"}, &missing)
+	(<-m.asked).Respond(reply)
+	res := m.gets(conn, 200)
 	m.heads <- api.Head{Store: "s", Incarnation: 2, Position: 5}
-	if next := string((<-m.asked).Data); !strings.Contains(next, `"incarnation":1`) {
-		t.Errorf("the next read is %s", next)
+	next := <-m.asked
+	if strings.Contains(string(next.Data), "incarnation") {
+		t.Errorf("the read %s fails for as long as the stream is missing", next.Data)
+	}
+	next.Respond([]byte(`{"incarnation":2,"last_version":4,"next":5,"end":true,"events":[{"version":3}]}`))
+	if text := string(must(io.ReadAll(res.Body))); !strings.Contains(text, "position_unknown") {
+		t.Errorf("the follower gets %s", text)
 	}
 }

@@ -228,6 +228,9 @@ func (x *exchange) checkEvent(e *api.NewEvent) *api.Error {
 	case len(e.Metadata) > maxTokenMetadata:
 		return api.ErrTooLarge.With("an event has %d bytes of metadata; a token for streams allows %d; "+
 			"nothing was written; put more into the data", len(e.Metadata), maxTokenMetadata)
+	case announcesEvent(e): // Compat 0.4.0: its leaders and feeds publish that type, and the data then forges an event
+		return api.ErrForbidden.With("with a token for streams, the data cannot have the content type of a " +
+			"CloudEvent; nothing was written; send the inner event by itself")
 	case c.missesStreams() && len(e.Metadata) > 0:
 		err := x.server.cfg.Node.CheckUpgraded("an event with a source, from a token that names streams,")
 		if err != nil && hasSource(e) {
@@ -235,6 +238,14 @@ func (x *exchange) checkEvent(e *api.NewEvent) *api.Error {
 		}
 	}
 	return nil
+}
+
+func announcesEvent(e *api.NewEvent) bool {
+	var metadata map[string]json.RawMessage
+	var kind string
+	return len(e.Metadata) > 0 && json.Unmarshal(e.Metadata, &metadata) == nil &&
+		json.Unmarshal(metadata["content-type"], &kind) == nil &&
+		strings.Contains(strings.ToLower(kind), "application/cloudevents")
 }
 
 func hasSource(e *api.NewEvent) bool {

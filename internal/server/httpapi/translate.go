@@ -73,6 +73,10 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 		if !attribute && key != "idempotency-key" && !slices.Contains(passed, key) {
 			continue
 		}
+		if key == "idempotency-key" && !strings.EqualFold(name, key) &&
+			(asked.Verb == "appends" || h["Idempotency-Key"] != nil || h["Nats-Msg-Id"] != nil) {
+			continue // Compat 0.4.0: it ignores other spellings, so these must refuse nothing
+		}
 		if attribute && key != "ce-tags" && !slices.Contains(api.TraceHeaders, key) &&
 			slices.ContainsFunc(values, func(v string) bool { return v != values[0] }) {
 			return nil, api.ErrBadRequest.With("header %s has several values; nothing was written; send one", name)
@@ -97,6 +101,7 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 				return nil, api.ErrBadRequest.With("header %s has a control character, or is not UTF-8; "+
 					"nothing was written", name)
 			}
+			value = form.WithoutTokens(key, value) // Compat 0.4.0: its leaders keep them
 			if attribute && strings.Trim(value, " \t") != value {
 				out = with(out, form.Padded+to, url.PathEscape(value))
 			}
@@ -118,14 +123,15 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 	return out, nil
 }
 
-// isDefaultType reports whether curl or fetch sends this content type, in lower case, if the program names none.
+// isDefaultType reports whether HTTP libraries send this content type, in lower case, if the program names none.
 func isDefaultType(contentType string) bool {
-	return contentType == "application/x-www-form-urlencoded" || contentType == "text/plain;charset=utf-8"
+	media, _, _ := strings.Cut(contentType, ";")
+	return media == "application/x-www-form-urlencoded" || media == "text/plain" || media == "application/octet-stream"
 }
 
 // fitsType reports whether a type is declared that the body may have.
 func fitsType(body []byte, declared []string) bool {
-	return len(declared) > 0 && declared[0] != "" &&
+	return len(declared) > 0 && declared[0] != "" && !isDefaultType(declared[0]) &&
 		(!strings.Contains(strings.ToLower(declared[0]), "json") || json.Valid(body))
 }
 

@@ -98,9 +98,12 @@ var headerBlocks = map[string]string{
 	"X-Envoy-Expected-Rq-Timeout-Ms: 15000":            "map[]",
 	"Ce-Expectedversion: 3":                            "map[ce-expectedversion:[3]]",
 
-	"X-Nats-Expected-Stream: a":                     "map[nats-expected-stream:[a]]",
-	"Nats_Expected_Stream: a\nNats-Sequence:":       "map[nats-expected-stream:[a]]",
-	"X-Nats-Expected-Stream: a\nX-Nats-Sequence: 4": "map[]",
+	"Idempotency-Key: a\nX-Idempotency-Key: b":                        "map[nats-msg-id:[a]]",
+	"Ce-Knativeerrordest: /?access_token=t":                           "map[ce-knativeerrordest:[/?access_token=]]",
+	"Ce-Datacontenttype: a/b\nContent-Type: application/octet-stream": "map[ce-datacontenttype:[a/b]]",
+	"X-Nats-Expected-Stream: a":                                       "map[nats-expected-stream:[a]]",
+	"Nats_Expected_Stream: a\nNats-Sequence:":                         "map[nats-expected-stream:[a]]",
+	"X-Nats-Expected-Stream: a\nX-Nats-Sequence: 4":                   "map[]",
 	"Ce-Datacontenttype: application/json\nContent-Type: text/plain;charset=UTF-8": "map[" +
 		"ce-datacontenttype:[application/json]]",
 
@@ -199,6 +202,10 @@ func TestParameters(t *testing.T) {
 	got, _ = payloadOf(messages["<store>.read.search"].request, url.Values{"types": {"A,B", "Shop.C, Shop", "D,"}})
 	if want := `{"types":["A,B","Shop.C, Shop","D,","A","B"]}`; string(got) != want {
 		t.Errorf("types give %s, want %s", got, want)
+	}
+	got, _ = payloadOf(messages["<store>.read.search"].request, url.Values{"tags": {`["a"]`}, "contains": {`["a"]`}})
+	if want := `{"contains":["[\"a\"]"],"tags":["a"]}`; string(got) != want {
+		t.Errorf("JSON lists give %s, want %s", got, want)
 	}
 }
 
