@@ -64,6 +64,36 @@ func startSigned(t *testing.T, nodes int, flags ...string) (*e2e.Guarded, teamSi
 	return g, signer, e2e.CallerAt(t, c.Nodes[0])
 }
 
+// TestManyFetchesOfATenantLeaveTheSignersLink: their replies could overrun it, and cut off all other tenants.
+func TestManyFetchesOfATenantLeaveTheSignersLink(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		g, signer, at := startSigned(t, 1)
+		tenant := at.As(signer.token(api.Writer, "tenant-mine", time.Hour))
+		tenant.Gets(200, "tenant-mine.write.subscription.create.w", "{}")
+		hasLinks := func(n int) error {
+			if !strings.Contains(e2e.MetricsOf(t, g.Nodes[0]), fmt.Sprintf("quorate_clients{user=\"web\"} %d\n", n)) {
+				return fmt.Errorf("the signer does not have %d links", n)
+			}
+			return nil
+		}
+		e2e.Succeeds(t)(nil, hasLinks(1))
+		const fetches = 12
+		var waiting sync.WaitGroup
+		for range fetches {
+			waiting.Go(func() {
+				a := tenant.Ask("tenant-mine.write.subscription.fetch.w", `{"limit":1,"wait_ms":60000}`)
+				if !strings.Contains(a.Body, `"type":"A"`) {
+					t.Errorf("a fetch gets %s", a.Body)
+				}
+			})
+		}
+		testcluster.Eventually(t, "the fetches have a link", func() error { return hasLinks(2) })
+		tenant.Gets(200, "tenant-mine.write.append.s",
+			`{"events":[`+strings.Repeat(`{"type":"A"},`, fetches-1)+`{"type":"A"}]}`)
+		waiting.Wait()
+	})
+}
+
 func TestASignedTokenHasOneStoreAndOneRole(t *testing.T) {
 	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
 		g, signer, at := startSigned(t, 3, "--log-level", "debug")
