@@ -99,22 +99,6 @@ func TestSubscribersGetWhatASlowClockTimed(t *testing.T) {
 	}
 }
 
-func TestASubscriptionMayBeginInTheFuture(t *testing.T) {
-	_, s := openLone(t, Config{})
-	from := time.Now().Add(10 * time.Minute).Truncate(time.Second)
-	createSubscription(t, s, api.SubscriptionConfig{FromTime: &from})
-	if _, err := s.Append(&replica.Append{
-		Stream:   "s",
-		Expected: api.ExpectAny,
-		Events:   []api.NewEvent{{ID: "early", Type: "A"}, {ID: "due", Type: "A", Time: &from}},
-	}); err != nil {
-		t.Fatal(err)
-	}
-	if res, err := fetchAll(s); err != nil || len(res.Events) != 1 || res.Events[0].ID != "due" {
-		t.Errorf("%+v, %v", res, err)
-	}
-}
-
 // history fills the store with one event a day, of types A and B in turn, and one late event from the first day.
 func history(t *testing.T, s *Store) (day func(n int) *time.Time) {
 	t.Helper()

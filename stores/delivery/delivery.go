@@ -24,7 +24,6 @@ type delivery struct {
 	cfg    api.SubscriptionConfig
 	events source
 
-	created   time.Time
 	revision  uint32 // see api.SubscriptionFetchResponse
 	encoded   []byte // cfg as it is encoded in the replicated state
 	outdated  bool   // query or order have changed; see followConfig
@@ -129,7 +128,7 @@ const timedOut = "not acknowledged in time"
 func newDelivery(s *fsm.Subscription, events source) *delivery {
 	d := &delivery{
 		name: s.Name, id: s.ID, cfg: s.Config, events: events, floor: s.Floor, scanned: s.Floor, parked: s.Parked,
-		created: s.Created, revision: 1 + rand.Uint32N(1<<30),
+		revision: 1 + rand.Uint32N(1<<30),
 		cachedAt: events.stateMachine().Gone().Last(),
 		encoded:  s.Encoded, postponed: postponed{count: int(s.Postponed), next: fsm.Postponed{Due: s.NextDue}},
 		items: make(map[uint64]*item), skip: make(map[uint64]bool), attempts: make(map[uint64]int),

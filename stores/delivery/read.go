@@ -64,7 +64,10 @@ func (d *delivery) read() error {
 		return err
 	}
 	for i := range page.Events {
-		if e := &page.Events[i]; !fsm.IsTooOld(e, &d.cfg, d.created) {
+		e := &page.Events[i]
+		// Old events may be imported after newer ones. An event that the store timestamped counts as new,
+		// even if the clock was slow.
+		if from := d.cfg.FromTime; !d.cfg.FromTimeOnly || e.Taken.IsZero() || !e.Time.Before(*from) {
 			d.see(e)
 		}
 	}

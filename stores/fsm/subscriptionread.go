@@ -242,14 +242,6 @@ func (v *readTx) outcome(s *Subscription, e *api.Event) (api.Delivery, error) {
 	return d, err
 }
 
-// IsTooOld reports whether the from_time of a subscription leaves out an event after its starting position. Old events
-// may be imported after newer ones. One that the store has timestamped counts as new, even if the clock was slow,
-// unless from_time was further ahead than clocks differ.
-func IsTooOld(e *api.Event, c *api.SubscriptionConfig, created time.Time) bool {
-	return c.FromTimeOnly && c.FromTime != nil && e.Time.Before(*c.FromTime) &&
-		(!e.Taken.IsZero() || c.FromTime.Sub(created) > 5*time.Minute)
-}
-
 // stateOf returns the state of an event that is neither parked nor postponed. The starting position of a
 // FromEnd subscription is not stored, so in that case timestamps decide.
 func (s *Subscription) stateOf(e *api.Event) string {
@@ -260,7 +252,7 @@ func (s *Subscription) stateOf(e *api.Event) string {
 	case c.Query != nil && !c.Query.Matches(e.Type, e.Tags, e.Stream):
 		return api.DeliveryNotSelected
 	case e.Position <= c.After, c.FromEnd && !open && !cmp.Or(e.Taken, e.Time).After(s.Created),
-		IsTooOld(e, c, s.Created):
+		c.FromTimeOnly && c.FromTime != nil && !e.Taken.IsZero() && e.Time.Before(*c.FromTime):
 		return api.DeliveryBeforeStart
 	case open:
 		return api.DeliveryWaiting

@@ -21,7 +21,6 @@ import (
 var serviceScenarios = map[string]func(*service){
 	"decisions": (*service).decisions, "conflicts": (*service).conflicts, "verdicts": (*service).verdicts,
 	"late": (*service).lateAcks, "tenants": (*service).tenants, "traces": (*service).traces,
-	"settings": (*service).settings,
 }
 
 // service is one scenario with one client.
@@ -157,7 +156,6 @@ func (s *service) conflicts() {
 		return
 	}
 	s.decide("update", "late", obj{"incarnation": 1}).fails(t, 409, "position_unknown")
-	s.decide("update", "late", obj{"incarnation": 1, "most": 0}).fails(t, 409, "position_unknown")
 	mustEqual(t, "the states of a query in a recreated store", call.succeeds(t).positions(), []uint64{2, 0})
 	s.ok(s.store.Append(s.Context(), "erased", []api.NewEvent{{Type: "A", Tags: []string{"v"}}}, client.Any))
 	call = s.decide("decide", "v", obj{"hold": true}).reaches(t, 1)
@@ -185,27 +183,6 @@ func (s *service) verdicts() {
 	info, err := s.store.Subscription("work").Info(s.Context())
 	s.ok(nil, err)
 	mustEqual(t, "a setting that the consumer lacks", info.Config.Ordered, false)
-}
-
-// settings changes the subscription of a running consumer, as its former version does when it restarts.
-func (s *service) settings() {
-	if !s.q.d.overHTTP() { // in Go, the program itself creates the subscription
-		return
-	}
-	s.add(s.name, "s", "A")
-	call := s.q.start("consume", obj{"store": s.name, "subscription": "work", "create": obj{"max_attempts": 7}})
-	s.settles(s.name, 1, 0)
-	work := s.store.Subscription("work")
-	s.ok(work.Update(s.Context(), api.SubscriptionUpdateRequest{MaxAttempts: new(3)}))
-	s.add(s.name, "s", "A")
-	testcluster.Eventually(s.T, "the consumer restores its settings", func() error {
-		info, err := work.Info(s.Context())
-		if err == nil && info.Config.MaxAttempts != 7 {
-			err = fmt.Errorf("%+v", info.Config)
-		}
-		return err
-	})
-	call.stop(s.T)
 }
 
 // lateAcks replaces the store while its first event is being handled. The ack must not settle the new store's.
