@@ -568,7 +568,9 @@ public final class Quorate {
       // Duplicates may be old, or gone. Only the store knows what it has made of an event's own time.
       if (reply.duplicate() || written.stream().anyMatch(e -> e.get("time") != null
           || e.get("metadata") instanceof Map<?, ?> metadata && metadata.containsKey("ce-time"))) {
+        long writtenTo = incarnation;
         catchUp();
+        if (writtenTo != 0 && writtenTo != incarnation) throw failure(409, "position_unknown", "the store was recreated", null);
         return;
       }
       long i = 0;
@@ -588,7 +590,7 @@ public final class Quorate {
 
     QueryFold(String store, Map<String, ?> query, String stream, Decision<S> decision) {
       super(route(store, "read.query", null), decision);
-      this.query = query;
+      this.query = object(Json.read(Json.write(query))); // the caller may change its map
       this.stream = stream;
     }
 
@@ -628,7 +630,6 @@ public final class Quorate {
   private final class Consumption {
     private static final long POLL = 250; // between fetches while a store is being handled
     private static final long SETTLE = 10_000; // for the tries of an ack or a nack, and for a handler to finish at the end
-    private static final long CHECK_AGAIN = 10_000; // after the settings were restored, since the other process may do the same
     private static final long LONGEST_NACK = 3600_000;
     private static final Duration TRACE_LIFE = Duration.ofMinutes(5);
     /** What an update must send to restore the default of each setting. */
@@ -647,7 +648,8 @@ public final class Quorate {
     private volatile boolean ending;
     private Map<String, ?> unchanged; // settings of a subscription that the consumer must not change
     private Set<String> problems = Set.of();
-    private long revision, checked, nextCheck;
+    private long revision, checked;
+    private Object applied; // the subscription's config after prepare
 
     Consumption(String stores, String name, ConsumeOptions settings, Reaction handler, boolean threads) {
       this.stores = stores;
@@ -717,33 +719,28 @@ public final class Quorate {
       }
       if (anyNode || settings.create == null) return;
       try {
-        send("create", settings.create, Kind.REPEAT, options.timeout);
+        applied = send("create", settings.create, Kind.REPEAT, options.timeout).get("config");
       } catch (QuorateException error) {
         if (!error.name().equals("subscription_exists")) throw error;
-        update();
+        Map<String, Object> changes = new HashMap<>(SETTINGS);
+        changes.replaceAll((key, unset) -> Objects.requireNonNullElse(settings.create.get(key), unset));
+        changes.put("ack", "explicit");
+        applied = send("update", changes, Kind.REPEAT, options.timeout).get("config");
       }
     }
 
-    /** Reports whether it has changed anything. */
-    private boolean update() {
-      Map<String, Object> changes = new HashMap<>(SETTINGS);
-      changes.replaceAll((key, unset) -> Objects.requireNonNullElse(settings.create.get(key), unset));
-      changes.put("ack", "explicit");
-      return Boolean.TRUE.equals(send("update", changes, Kind.REPEAT, options.timeout).get("changed"));
-    }
-
-    /** Restores the settings if they may have changed. The cluster's fetch carries them, and has no revision. */
-    private void keepSettings() {
-      if (settings.create == null || revision == checked || now() < nextCheck) return;
-      boolean changed = update();
+    /** Reports settings of another process. If it restored its own, an old version would undo those of a new one. */
+    private void checkSettings() {
+      if (applied == null || revision == checked) return;
+      var found = config(stores, options.timeout);
       checked = revision;
-      if (!changed) return;
-      nextCheck = now() + CHECK_AGAIN;
-      report(failure(409, "settings_changed", "another process had changed the subscription, which may have skipped events", null), null);
+      if (found.isEmpty() || found.equals(applied)) return;
+      report(failure(409, "settings_changed",
+          "the subscription no longer has the settings of this consumer; restart it if they are the right ones", null), null);
     }
 
     private Map<String, Object> fetch() {
-      keepSettings();
+      checkSettings();
       var busy = busy();
       // Each event may be of another store, and none must wait for a lane.
       int limit = pattern ? Math.min(settings.limit == 0 ? room : settings.limit, room - busy.size()) : settings.limit;
@@ -836,7 +833,7 @@ public final class Quorate {
             settle(List.copyOf(deliveries), Map.of("unseen", true));
             deliveries.clear();
           }
-          if (!handle(next)) break;
+          if (!handle(next) && next.awaited()) break; // with ack: none, the rest would not come again
         }
       } finally {
         if (!deliveries.isEmpty()) settle(List.copyOf(deliveries), Map.of("unseen", true));
@@ -995,7 +992,8 @@ public final class Quorate {
           if (unknown) reply.remove("done"); // an earlier try may have done it
           return reply;
         } catch (QuorateException error) {
-          unknown |= error.code() == 504 && kind != Kind.READ;
+          if (error.code() == 408 && kind == Kind.ONCE) throw error; // a proxy may have passed it on
+          unknown |= (error.code() == 408 || error.code() == 504) && kind != Kind.READ;
           if (error.getCause() instanceof TimeoutException) patience = Math.min(2 * patience, options.timeout);
           if (unknown && kind == Kind.ONCE || !stopped() && !retry(tries, error)) throw error;
         }

@@ -89,7 +89,7 @@ export class Quorate {
       // A deleted stream still matches its last version.
       const conditions = fold.version === NO_STREAM ? undefined : [{ stream, version: STREAM_EXISTS }];
       const body = { events, expected_version: fold.version, conditions };
-      return this.#append(route, body, signal, fold.incarnation || decision.incarnation);
+      return this.#append(route, body, signal, fold.incarnation || fold.decision.incarnation);
     });
     try {
       if (reply) await fold.advance(stream, events, reply);
@@ -101,14 +101,16 @@ export class Quorate {
   }
 
   async decide(store, decision) {
-    const { query, stream, signal } = decisionOf("decide", decision, " query stream");
-    if (!query) throw new TypeError("decide needs a query, which selects the events that the decision depends on");
+    const { stream, signal } = decisionOf("decide", decision, " query stream");
+    if (!decision.query) throw new TypeError("decide needs a query, which selects the events that the decision depends on");
+    const query = new RawJson(stringify(decision.query)); // the caller may change its object
     const route = routeOf(store, "write.append");
     const fold = new QueryFold(this.#nodes, routeOf(store, "read.query"), decision);
+    fold.query = query;
     const { events, reply } = await fold.decide((events) => {
       for (const event of events) if (!("stream" in event)) event.stream = stream;
       for (const event of events) nameOf("stream", event.stream);
-      return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, fold.incarnation || decision.incarnation);
+      return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, fold.incarnation || fold.decision.incarnation);
     });
     return { state: fold.state, events, duplicate: Boolean(reply?.duplicate), position: Math.max(reply?.position ?? 0, fold.position) };
   }
@@ -278,7 +280,9 @@ const OUTDATED = ["wrong_expected_version", "condition_failed"]; // the errors a
 /** The state that a decision is based on. A subclass's read folds new events, and returns false to start again. */
 class Fold {
   constructor(nodes, route, decision) {
-    Object.assign(this, { nodes, route, decision });
+    const { signal, attempts, incarnation } = decision; // the caller may change its object
+    Object.assign(this, { nodes, route, decision: { signal, attempts, incarnation } });
+    for (const name of ["initial", "evolve", "decide"]) this.decision[name] = decision[name].bind(decision);
   }
 
   async restart() {
@@ -356,7 +360,12 @@ class StreamFold extends Fold {
   async advance(stream, events, reply) {
     const written = parse(stringify(events)), time = new Date().toISOString();
     // Duplicates may be old, or gone. Only the store knows what it has made of an event's own time.
-    if (reply.duplicate || written.some((event) => event.time || event.metadata?.["ce-time"])) return this.catchUp();
+    if (reply.duplicate || written.some((event) => event.time || event.metadata?.["ce-time"])) {
+      const { incarnation } = this;
+      await this.catchUp();
+      if (incarnation && this.incarnation !== incarnation) throw failure(409, "position_unknown", "the store was recreated");
+      return;
+    }
     for (const [i, event] of written.entries()) {
       await this.evolve({ ...event, stream, time, version: reply.first_version + i, position: reply.first_position + i });
     }
@@ -369,7 +378,7 @@ class QueryFold extends Fold {
     for (;;) {
       let page;
       try {
-        page = await this.page({ query: this.decision.query, after: this.position });
+        page = await this.page({ query: this.query, after: this.position });
       } catch (error) {
         if (error?.name === "position_unknown") return false;
         throw error;
@@ -387,7 +396,7 @@ class QueryFold extends Fold {
 const LONGEST_LATER = 90 * 86400e3, LONGEST_NACK = 3600e3, TRACE_LIFE = 300e3;
 const POLL = 250; // between fetches while a store is being handled
 const SETTLE = 10e3; // for the tries of an ack or a nack
-const CHECK_AGAIN = 10e3; // after the settings were restored, since the other process may do the same
+const SETTINGS_CHANGED = "the subscription no longer has the settings of this consumer; restart it if they are the right ones";
 // What an update must send to restore the default of each setting.
 const SETTINGS = {
   query: { all: true }, ack_wait_ms: 0, max_in_flight: 0, max_attempts: 0, backoff_ms: 0, max_backoff_ms: 0,
@@ -397,7 +406,7 @@ const SETTINGS = {
 /** One call of consume. Each store's events of a fetch are handled in order, in a lane. */
 class Consumer {
   #lanes = new Map(); #stop = new AbortController(); #failed; #ended; #problems = new Set();
-  #revision; #checked; #nextCheck = 0;
+  #revision; #checked; #applied;
 
   constructor(nodes, stores, name, handler, { limit = 10, signal, create, erasures, concurrency, onError }) {
     if (typeof handler !== "function") throw new TypeError("consume needs a function that handles an event");
@@ -450,30 +459,24 @@ class Consumer {
     }
     if (this.anyNode || !this.create) return;
     try {
-      await this.#call("create", this.create, "repeat");
+      this.#applied = stringify((await this.#call("create", this.create, "repeat")).config);
     } catch (error) {
       if (error?.name !== "subscription_exists") throw error;
-      await this.#update();
+      const settings = Object.entries(SETTINGS).map(([key, unset]) => [key, this.create[key] ?? unset]);
+      this.#applied = stringify((await this.#call("update", { ...Object.fromEntries(settings), ack: "explicit" }, "repeat")).config);
     }
   }
 
-  #update() {
-    const settings = Object.entries(SETTINGS).map(([key, unset]) => [key, this.create[key] ?? unset]);
-    return this.#call("update", { ...Object.fromEntries(settings), ack: "explicit" }, "repeat");
-  }
-
-  /** Restores the settings if they may have changed. The cluster's fetch carries them, and has no revision. */
-  async #keepSettings() {
-    if (!this.create || this.#revision === this.#checked || performance.now() < this.#nextCheck) return;
-    const { changed } = await this.#update();
+  /** Reports settings of another process. If it restored its own, an old version would undo those of a new one. */
+  async #checkSettings() {
+    if (!this.#applied || this.#revision === this.#checked) return;
+    const found = stringify(await this.#config(this.stores));
     this.#checked = this.#revision;
-    if (!changed) return;
-    this.#nextCheck = performance.now() + CHECK_AGAIN;
-    await this.onError(failure(409, "settings_changed", "another process had changed the subscription, which may have skipped events"));
+    if (found && found !== this.#applied) await this.onError(failure(409, "settings_changed", SETTINGS_CHANGED));
   }
 
   async #round() {
-    await this.#keepSettings();
+    await this.#checkSettings();
     // Each event may be of another store, and none must wait for a lane.
     const limit = this.pattern ? Math.min(this.limit || Infinity, this.concurrency - this.#lanes.size) : this.limit;
     const request = { limit, wait_ms: this.#lanes.size ? 0 : 10e3 };
@@ -525,7 +528,8 @@ class Consumer {
         if (deliveries[0].attempt > 1 && deliveries[1]?.waitMs) {
           await this.#settle("nack", deliveries.splice(1), { unseen: true });
         }
-        if (!(await this.#handle(deliveries.shift()))) break;
+        const next = deliveries.shift();
+        if (!(await this.#handle(next)) && next.waitMs) break; // with ack: none, the rest would not come again
       }
     } finally {
       if (deliveries.length) await this.#settle("nack", deliveries, { unseen: true });
@@ -560,7 +564,7 @@ class Consumer {
     let result;
     try {
       result = await handler(event);
-      if (Array.isArray(result)) result = (await Promise.all(result)).find(nackOf); // as from items.map(async …)
+      if (Array.isArray(result)) result = await verdictOfAll(result);
     } catch (error) {
       if (!nackOf(error)) throw error;
       result = error;
@@ -604,6 +608,15 @@ class Consumer {
     if (problem) await this.onError(problem, event);
     return !problem;
   }
+}
+
+/** Waits for all of a list, as from items.map(async …). Throws its first error, or returns its most urgent verdict. */
+async function verdictOfAll(list) {
+  const outcomes = await Promise.allSettled(list.flat(Infinity));
+  const failed = outcomes.find(({ status, reason }) => status === "rejected" && !nackOf(reason));
+  if (failed) throw failed.reason;
+  const delay = (verdict) => nackOf(verdict).later_ms ?? -1;
+  return outcomes.map(({ value, reason }) => value ?? reason).filter(nackOf).sort((a, b) => delay(a) - delay(b))[0];
 }
 
 const errorOfStore = ({ store, error }) =>
@@ -730,7 +743,8 @@ class Nodes {
           if (unknown) delete reply.done; // an earlier try may have done it
           return reply;
         } catch (error) {
-          if (error?.code === 504 && kind !== "read") unknown = true;
+          if (error?.code === 408 && kind === "once") throw error; // a proxy may have passed it on
+          if ([408, 504].includes(error?.code) && kind !== "read") unknown = true;
           if (exchange.timedOut) patience = Math.min(2 * patience, this.timeoutMs);
           signal?.throwIfAborted();
           if ((unknown && kind === "once") || !(await this.#retry(tries, error))) throw error;
@@ -995,12 +1009,14 @@ function plainOf(value, key) {
   return value;
 }
 
-/** Reports whether a class or one of its bases has private fields, or getters other than for an event's type. */
+/** Reports whether a class has getters other than for an event's type, or has private fields. */
 function hidesContent(prototype) {
-  if (!prototype) return false;
-  const members = Object.entries(Object.getOwnPropertyDescriptors(prototype));
-  return members.some(([name, { get, value }]) => (get ? !["__proto__", "type"].includes(name)
-    : name === "constructor" && /this\.#/.test(value))) || hidesContent(Object.getPrototypeOf(prototype));
+  const members = Object.entries(Object.getOwnPropertyDescriptors(prototype ?? {}));
+  if (members.some(([name, { get }]) => get && !["__proto__", "type"].includes(name))) return true;
+  for (; prototype; prototype = Object.getPrototypeOf(prototype)) {
+    if (/this\.#|__classPrivateField|__private(Add|Set)/.test(prototype.constructor)) return true; // also if compiled
+  }
+  return false;
 }
 
 const unfit = (key, what) => badRequest(`JSON cannot express ${key}, which is ${what}`);

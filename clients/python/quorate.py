@@ -509,7 +509,7 @@ def _with_ids(events: object) -> list[Json]:
 
 
 def _id(given: object) -> object:
-    if given is None or given == "":
+    if given is None or given is False or given == "":
         return os.urandom(16).hex()
     return str(given) if isinstance(given, uuid.UUID) else given
 
@@ -702,7 +702,11 @@ class _StreamFold(_Fold[_S]):
         written = loads(dumps(events), decimals=self.nodes.decimals)
         # Duplicates may be old, or gone. Only the store knows what it has made of an event's own time.
         if reply.get("duplicate") or any(e.get("time") or "ce-time" in (e.get("metadata") or ()) for e in written):
-            return await self.catch_up()
+            written_to = self.incarnation
+            await self.catch_up()
+            if written_to not in (0, self.incarnation):
+                raise _failure(409, "position_unknown", "the store was recreated")
+            return
         now = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         for i, event in enumerate(written):
             await self.evolve({**event, "time": now, "stream": stream,
@@ -714,12 +718,12 @@ class _QueryFold(_Fold[_S]):
     async def update(self, query: Query, stream: str | None) -> Decided[_S]:
         if not query:
             raise TypeError("decide needs a query, which selects the events that the decision depends on")
-        self.route, self.query = _route(self.store, "read.query"), query
+        self.route, self.query = _route(self.store, "read.query"), loads(dumps(query))  # the caller may change its dict
 
         async def append(events: list[Json]) -> Appended:
             for event in events:
                 event["stream"] = _name("stream", event.get("stream", stream))
-            conditions = [{"query": query, "after": self.position}]
+            conditions = [{"query": self.query, "after": self.position}]
             route = _route(self.store, "write.append")
             return await _write(self.nodes, route, events, {"conditions": conditions}, self.required or self.incarnation)
 
@@ -749,7 +753,7 @@ class _QueryFold(_Fold[_S]):
 
 _POLL = 0.25  # seconds between fetches while a store is being handled
 _SETTLE = 10  # seconds for the tries of an ack or a nack, and for a handler to finish once its consumer is cancelled
-_CHECK_AGAIN = 10  # seconds after the settings were restored, since the other process may do the same
+_SETTINGS_CHANGED = "the subscription no longer has the settings of this consumer; restart it if they are the right ones"
 _LONGEST_NACK_MS, _TRACE_LIFE = 3600_000, 300
 # What an update must send to restore the default of each setting.
 _SETTINGS: Json = {"query": {"all": True}, "ack_wait_ms": 0, "max_in_flight": 0, "max_attempts": 0, "backoff_ms": 0,
@@ -782,7 +786,8 @@ class _Consumer:
             raise TypeError(f"create has no option {key}; it has: {' '.join(SubscriptionConfig.__annotations__)}")
         self.nodes, self.stores, self.name = nodes, _name("store", stores), _name("subscription", name)
         self.handler, self.limit, self.create, self.erasures = handler, limit, loads(dumps(create)), erasures
-        self.revision, self.checked, self.next_check = 0, 0, 0.0
+        self.revision, self.checked, self.process = 0, 0, os.getpid()
+        self.applied: Json | None = None  # the subscription's config after prepare
         self.pattern = "*" in self.stores
         self.any_node = self.pattern or erasures  # the verbs of the cluster, and not those of the store
         self.concurrency = _positive("concurrency", concurrency) if self.pattern else 1
@@ -845,28 +850,23 @@ class _Consumer:
         if self.any_node or config is None:
             return
         try:
-            await self.call("create", config, "repeat", self.stop)
+            reply = await self.call("create", config, "repeat", self.stop)
         except QuorateError as error:
             if error.name != "subscription_exists":
                 raise
-            await self.update()
+            reply = await self.call("update", {key: config.get(key) or unset for key, unset in _SETTINGS.items()}, "repeat", self.stop)
+        self.applied = reply.get("config")
 
-    async def update(self) -> Json:
-        settings = {key: self.create.get(key) or unset for key, unset in _SETTINGS.items()}
-        return await self.call("update", settings, "repeat", self.stop)
-
-    async def keep_settings(self) -> None:
-        """Restores the settings if they may have changed. The cluster's fetch carries them, and has no revision."""
-        if self.create is None or self.revision == self.checked or time.monotonic() < self.next_check:
+    async def check_settings(self) -> None:
+        """Reports settings of another process. If it restored its own, an old version would undo those of a new one."""
+        if not self.applied or self.revision == self.checked:
             return
-        changed, self.checked = (await self.update()).get("changed"), self.revision
-        if changed:
-            self.next_check = time.monotonic() + _CHECK_AGAIN
-            await self.report(_failure(409, "settings_changed",
-                                       "another process had changed the subscription, which may have skipped events"))
+        found, self.checked = await self.config(self.stores, self.stop), self.revision
+        if found and found != self.applied:
+            await self.report(_failure(409, "settings_changed", _SETTINGS_CHANGED))
 
     async def fetch(self) -> Json:
-        await self.keep_settings()
+        await self.check_settings()
         busy = self.lanes.busy()
         # Each event may be of another store, and none must wait for a lane.
         limit = min(self.limit or self.concurrency, self.concurrency - len(busy)) if self.pattern else self.limit
@@ -910,11 +910,11 @@ class _Consumer:
                         deliveries.pop(0)
                     raise
                 except SystemExit as ended:
-                    if ended.code not in (None, 0, 130, 143):  # those are how a program answers a signal
-                        await self.settle([deliveries.pop(0)], {"reason": _reason(f"SystemExit: {ended.code}")})
+                    await self.settle([deliveries.pop(0)], {"reason": _reason(f"SystemExit: {ended.code}")})
                     raise
                 done = deliveries.pop(0)
                 taken = await self.nodes.io.finish(self.settle([done], nack))
+                taken = taken or not done.awaited  # with ack: none, the rest would not come again
                 if error:
                     await self.report(error, done.event)
         except BaseException:
@@ -933,9 +933,8 @@ class _Consumer:
                     if self.erasures and delivery.position and delivery.event["type"] in ("$erased", "$dropped"):
                         raise park("it poses as an erasure")
                     result = await self.nodes.io.result(self.handler(delivery.event))
-                    if isinstance(result, (list, tuple)):  # as from [send(each) for each in ...]
-                        results = [await self.nodes.io.result(each) for each in result]
-                        result = next((each for each in results if isinstance(each, Verdict)), None)
+                    if isinstance(result, (list, tuple, set)):
+                        result = await self.verdict_of_all(result)
                 except Verdict as verdict:
                     result = verdict
                 except asyncio.CancelledError as cause:
@@ -957,6 +956,26 @@ class _Consumer:
             return {"delay_ms": min(result._nack["later_ms"], _LONGEST_NACK_MS)}, None
         return result._nack, None
 
+    async def verdict_of_all(self, items: Iterable[object]) -> Verdict | None:
+        """Waits for all of a list such as [send(each) for ...]. Raises its first error, or returns its most urgent verdict."""
+        errors, verdicts = list[Exception](), list[Verdict]()
+        for item in items:
+            try:
+                result = await self.nodes.io.result(item)
+                if isinstance(result, (list, tuple, set)):
+                    result = await self.verdict_of_all(result)
+            except Verdict as verdict:
+                result = verdict
+            except Exception as error:
+                errors.append(error)
+                continue
+            if isinstance(result, Verdict):
+                verdicts.append(result)
+        if errors:
+            raise errors[0]
+        verdicts.sort(key=lambda verdict: verdict._nack.get("later_ms", -1))
+        return verdicts[0] if verdicts else None
+
     async def pause(self, delivery: _Delivery) -> Json:
         """Returns the delay after a failed attempt, unless the subscription has a backoff of its own."""
         config = self.create
@@ -970,6 +989,8 @@ class _Consumer:
 
     async def settle(self, deliveries: list[_Delivery], nack: Json | None) -> bool:
         """Reports whether the store has taken the verdict. If not, the events are delivered again."""
+        if os.getpid() != self.process:  # a child of the handler is exiting
+            return False
         body = dict(nack or {})
         if self.any_node:
             body["receipts"] = [d.receipt for d in deliveries]
@@ -1183,7 +1204,9 @@ class _Nodes:
                         reply.pop("done", None)
                     return reply
                 except QuorateError as error:
-                    unknown = unknown or (error.code == 504 and kind != "read")
+                    if error.code == 408 and kind == "once":  # a proxy may have passed it on
+                        raise
+                    unknown = unknown or (error.code in (408, 504) and kind != "read")
                     if isinstance(error.__cause__, socket.timeout):
                         patience = min(2 * patience, self.timeout)
                     if (unknown and kind == "once") or not await self.retry(tries, error):
@@ -1255,7 +1278,7 @@ class _Nodes:
             raise _failure(503, "no_token", "the token function does not return")
         cause = asked.result.exception()
         # Compat 0.4.0: its client called the function in this thread, to which a database connection may be bound.
-        if cause and isinstance(self.io, _BlockingIo) and "thread" in str(cause).lower():
+        if isinstance(self.io, _BlockingIo) and (isinstance(cause, AttributeError) or "thread" in str(cause).lower()):
             asked = _Asked(math.inf)
             _resolve(asked.result, cast("Callable[[], object]", self.token))
             self.asked[os.getpid()], cause = asked, asked.result.exception()

@@ -156,6 +156,7 @@ func (s *service) conflicts() {
 		return
 	}
 	s.decide("update", "late", obj{"incarnation": 1}).fails(t, 409, "position_unknown")
+	s.decide("update", "late", obj{"incarnation": 1, "most": 0}).fails(t, 409, "position_unknown")
 	mustEqual(t, "the states of a query in a recreated store", call.succeeds(t).positions(), []uint64{2, 0})
 	s.ok(s.store.Append(s.Context(), "erased", []api.NewEvent{{Type: "A", Tags: []string{"v"}}}, client.Any))
 	call = s.decide("decide", "v", obj{"hold": true}).reaches(t, 1)

@@ -43,6 +43,11 @@ public class Checks {
       equal(Thread.interrupted(), true);
       equal(q.request(store + ".read.subscription.w", Map.of()).get("parked"), 2L);
       fails(() -> q.append(store, "p", List.of(Map.of("type", "A")), Quorate.ANY, List.of(), -1), "bad_request");
+      var reporting = new Quorate.ConsumeOptions().create(Map.of()).limit(1).onError((error, m) -> { throw (RuntimeException) error; });
+      fails(() -> q.consume(store, "changed", reporting, m -> {
+        q.request(store + ".write.subscription.update.changed", Map.of("description", "other"));
+        return m.ack();
+      }), "settings_changed");
       equal(q.append(store, "p", List.of(Map.of("type", "A", "id", Optional.empty()))).ids().get(0).length(), 36);
     }
     System.out.println("ok");

@@ -52,6 +52,9 @@ for (const incarnation of ["x", NaN]) await rejects(q.append(store, "s", events,
 await q.append(store, "marker", [{ type: "A", id: false, data: new (class { get type() { return "A"; } })() }]);
 const timed = { initial: String, evolve: (_, e) => e.time, decide: () => [{ type: "A", time: "2020-01-31T23:30:00-05:00" }] };
 equal((await q.update(store, "timed", timed)).state, "2020-02-01T04:30:00.000000Z");
+const deciding = q.update(store, "copied", timed);
+timed.decide = () => [];
+equal((await deciding).events.length, 1);
 // A consumer keeps the settings that it was given, and awaits a list.
 const listed = await node.createStore(), create = { max_attempts: 1 }, failed = new AbortController();
 await q.append(listed, "s", events);
@@ -60,6 +63,14 @@ const consuming = q.consume(listed + "*", "list", () => [Promise.reject(new Erro
 create.max_attempts = 5;
 await consuming;
 equal((await q.request(`${listed}.read.subscription.list`)).parked, 1);
+const changed = new AbortController(), reports = [];
+await q.consume(listed, "changed", async (e) => {
+  if (e.position > 1) return;
+  await q.request(`${listed}.write.subscription.update.changed`, { description: "other" });
+  await q.append(listed, "s", events);
+}, { create: {}, signal: changed.signal, onError: (error) => changed.abort(reports.push(error.name)) });
+deepEqual(reports, ["settings_changed"]);
+equal((await q.request(`${listed}.read.subscription.changed`)).config.description, "other");
 throws(() => later(NaN), RangeError);
 throws(() => new Quorate("http://app:secret@:1"), (error) => !JSON.stringify([error, error.message]).includes("secret"));
 

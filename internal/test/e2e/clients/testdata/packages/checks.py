@@ -177,8 +177,20 @@ def odd_handlers(q, store):
     create, stop = {"max_attempts": 1}, Stop()
     with check.assertRaises(SystemExit):
         q.consume(store, "w", lambda e: create.clear() or sys.exit(2), create=create)
-    q.consume(store, "w", lambda e: [stop.set(), park("in a list")], stop=stop)
+    q.consume(store, "w", lambda e: [stop.set(), later(60), [park("in a list")]], stop=stop)
     check.assertEqual(q.request(store + ".read.subscription.w")["parked"], 2)
+
+
+def settings_of_another_process(q, store):
+    def handle(event):
+        if event["position"] == 1:
+            q.request(store + ".write.subscription.update.w", {"description": "other"})
+            q.append(store, "s", ONE)
+
+    q.append(store, "s", ONE)
+    stop, reports = Stop(), []
+    q.consume(store, "w", handle, create={}, stop=stop, on_error=lambda error, _: (reports.append(error.name), stop.set()))
+    check.assertEqual(reports, ["settings_changed"])
 
 
 def incarnations_and_times(q, store):
@@ -213,6 +225,6 @@ with start_quorate() as node:
     for each in (values, handlers_that_do_not_run, fork_during_a_token, a_thousand_followers, cancelling_lets_a_handler_finish,
                  a_cancelled_handler_keeps_its_event, errors_of_decisions, a_read_outlives_an_event_loop,
                  a_handler_joins_the_trace, odd_handlers, incarnations_and_times,
-                 a_token_of_this_thread, generic_subclasses):
+                 a_token_of_this_thread, settings_of_another_process, generic_subclasses):
         each(node.client, node.create_store())
 print("ok")
