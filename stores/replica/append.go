@@ -55,15 +55,15 @@ func (a *Append) Check() *api.Error {
 	return checkPrefixes(a.Conditions)
 }
 
-// checkPrefixes refuses a condition that would hold only because no stream's name has a *. api.CheckConditions cannot,
-// since it also judges the commands in the log.
+// checkPrefixes refuses a condition that would hold only because no stream's name has a wildcard.
+// api.CheckConditions cannot, since it also judges the commands in the log.
 func checkPrefixes(conditions []api.Condition) *api.Error {
 	for i, c := range conditions {
 		for j := 0; c.Query != nil && j < len(c.Query.Items); j++ {
 			for _, prefix := range c.Query.Items[j].StreamPrefixes {
-				if strings.HasSuffix(prefix, "*") {
+				if strings.ContainsAny(prefix, "*>") {
 					return api.ErrBadRequest.With("conditions[%d]: the stream prefix %q matches no stream; "+
-						"nothing was written; leave out the *", i, prefix)
+						"nothing was written; a prefix has no * or >", i, prefix)
 				}
 			}
 		}

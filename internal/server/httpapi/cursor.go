@@ -220,7 +220,7 @@ func (c *cursor) checkStart(first *api.ReadResponse) *api.Error {
 	if c.byVersion && first.LastVersion != nil {
 		end, what = uint64(*first.LastVersion+1), "version"
 	}
-	if at > 0 && c.request.Incarnation == 0 && c.missingIn != 0 && c.missingIn != first.Incarnation {
+	if c.request.Incarnation == 0 && c.missingIn != 0 && c.missingIn != first.Incarnation {
 		return errOtherEvents(first.Store)
 	}
 	if at <= end {

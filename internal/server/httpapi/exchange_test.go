@@ -32,10 +32,12 @@ func TestAForeignEventTakesNothingFromTheBudget(t *testing.T) {
 
 func TestATokenForStreamsWrapsNoCloudEvent(t *testing.T) {
 	x := &exchange{caller: caller{token: &signing.Claims{Role: api.StreamWriter, Streams: api.NameSet{"*"}}}}
-	for kind, refused := range map[string]bool{"Application/CloudEvents+json": true, "text/xml": false} {
-		err := x.checkEvent(&api.NewEvent{Type: "A", Metadata: []byte(`{"content-type":"` + kind + `"}`)})
-		if (err != nil) != refused {
-			t.Errorf("%s: %v", kind, err)
+	for metadata, refused := range map[string]bool{
+		`{"content-type":"Application/CloudEvents+json"}`: true, `{"content-type":"text/xml"}`: false,
+		`{"ce-datacontenttype":"application/cloudevents"}`: true,
+	} {
+		if err := x.checkEvent(&api.NewEvent{Type: "A", Metadata: []byte(metadata)}); (err != nil) != refused {
+			t.Errorf("%s: %v", metadata, err)
 		}
 	}
 }

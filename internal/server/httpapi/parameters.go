@@ -162,8 +162,6 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 				"or use POST if a name has one", name)
 		case isList && len(values) == 1 && !strings.EqualFold(name, "contains") && isListOfTexts(values[0]):
 			object[name] = []byte(values[0])
-		case isList && (strings.EqualFold(name, "types") || strings.EqualFold(name, "type_prefixes")):
-			object[name], _ = json.Marshal(withParts(values))
 		case isList:
 			object[name], _ = json.Marshal(values)
 		case len(values) > 1:
@@ -184,18 +182,6 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 func isListOfTexts(value string) bool {
 	var list []string
 	return json.Unmarshal([]byte(value), &list) == nil && len(list) > 0
-}
-
-// withParts adds the parts of each value that is a list such as A,B. The value stays, since a type may have a comma.
-// One with a space, as .NET names a type and its assembly, is no list.
-func withParts(types []string) []string {
-	for _, value := range types {
-		if parts := strings.Split(value, ","); len(parts) > 1 && !slices.Contains(parts, "") &&
-			!strings.Contains(value, ", ") {
-			types = append(types, parts...)
-		}
-	}
-	return types
 }
 
 // valueOf converts a parameter to JSON. If the parameter is invalid, it returns nil and a description of the

@@ -24,8 +24,9 @@ const (
 	jetStreamSequence = "nats-sequence"
 )
 
-// guards are the headers that keep a write from doing harm.
-var guards = []string{"if-match", "if-none-match", "if-unmodified-since", api.HeaderIncarnation, "idempotency-key"}
+// guards are the headers that keep a write from doing harm. Idempotency-Key is not among them: 0.4.0 ignores its other
+// spellings, so they must refuse nothing.
+var guards = []string{"if-match", "if-none-match", "if-unmodified-since", api.HeaderIncarnation}
 
 // keyOf returns a header's name in lower case. A guard is also recognized with X- or underscores.
 func keyOf(name string) string {

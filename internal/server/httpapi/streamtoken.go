@@ -241,11 +241,11 @@ func (x *exchange) checkEvent(e *api.NewEvent) *api.Error {
 }
 
 func announcesEvent(e *api.NewEvent) bool {
-	var metadata map[string]json.RawMessage
-	var kind string
-	return len(e.Metadata) > 0 && json.Unmarshal(e.Metadata, &metadata) == nil &&
-		json.Unmarshal(metadata["content-type"], &kind) == nil &&
-		strings.Contains(strings.ToLower(kind), "application/cloudevents")
+	if len(e.Metadata) == 0 {
+		return false
+	}
+	kind := (&api.Event{Metadata: e.Metadata}).CloudAttributes("")["datacontenttype"]
+	return strings.Contains(strings.ToLower(kind), "application/cloudevents")
 }
 
 func hasSource(e *api.NewEvent) bool {

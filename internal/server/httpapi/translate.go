@@ -73,10 +73,6 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 		if !attribute && key != "idempotency-key" && !slices.Contains(passed, key) {
 			continue
 		}
-		if key == "idempotency-key" && !strings.EqualFold(name, key) &&
-			(asked.Verb == "appends" || h["Idempotency-Key"] != nil || h["Nats-Msg-Id"] != nil) {
-			continue // Compat 0.4.0: it ignores other spellings, so these must refuse nothing
-		}
 		if attribute && key != "ce-tags" && !slices.Contains(api.TraceHeaders, key) &&
 			slices.ContainsFunc(values, func(v string) bool { return v != values[0] }) {
 			return nil, api.ErrBadRequest.With("header %s has several values; nothing was written; send one", name)

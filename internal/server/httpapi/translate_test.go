@@ -83,7 +83,7 @@ var headerBlocks = map[string]string{
 	`X-If-Match: "41"`:               "map[expected-version:[41] quorate-must-exist:[true]]",
 	"If_None_Match: *":               "map[expected-version:[-1]]",
 	"X-Store-Incarnation: 2":         "map[store-incarnation:[2]]",
-	"Idempotency_Key: k":             "map[nats-msg-id:[k]]",
+	"Idempotency_Key: k":             "map[]",
 	"X-If-Unmodified-Since: x":       "bad_request",
 	`If-Match: W/"41"`:               "bad_request",
 	`If-Match: "1", "2"`:             "bad_request",
@@ -198,10 +198,6 @@ func TestParameters(t *testing.T) {
 	got, _ := payloadOf(messages["<store>.read.search"].request, url.Values{"contains": {"a,b", "1"}})
 	if want := `{"contains":["a,b","1"]}`; string(got) != want {
 		t.Errorf("a list gives %s, want %s", got, want)
-	}
-	got, _ = payloadOf(messages["<store>.read.search"].request, url.Values{"types": {"A,B", "Shop.C, Shop", "D,"}})
-	if want := `{"types":["A,B","Shop.C, Shop","D,","A","B"]}`; string(got) != want {
-		t.Errorf("types give %s, want %s", got, want)
 	}
 	got, _ = payloadOf(messages["<store>.read.search"].request, url.Values{"tags": {`["a"]`}, "contains": {`["a"]`}})
 	if want := `{"contains":["[\"a\"]"],"tags":["a"]}`; string(got) != want {
