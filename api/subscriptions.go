@@ -130,8 +130,7 @@ type SubscriptionFetchResponse struct {
 	// ID identifies the subscription that delivers the events. Send it with an ack or a nack.
 	ID          uint64 `json:"id,omitempty"`
 	Incarnation uint64 `json:"incarnation,omitempty"` // the store's incarnation; send it with an ack or a nack
-	// Revision differs from that of an earlier reply if the subscription's config may have changed since. It is left
-	// out while the store sleeps.
+	// Revision is a checksum of the subscription's config, by which a consumer notices a change.
 	Revision uint32 `json:"revision,omitempty"`
 	// Unconfirmed tells the HTTP API to acknowledge the events for the client. No client gets it.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`

@@ -165,6 +165,6 @@ func (m *Manager) FetchAtEnd(
 	}
 	return &api.SubscriptionFetchResponse{
 		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: name, Subscription: subscription, ID: sub.ID,
-		Incarnation: n.spec.Incarnation, Events: []api.DeliveredEvent{},
+		Incarnation: n.spec.Incarnation, Revision: sub.Revision, Events: []api.DeliveredEvent{},
 	}
 }

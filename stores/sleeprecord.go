@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/delivery"
+	"github.com/quorate/quorate/stores/fsm"
 	"github.com/quorate/quorate/stores/heads"
 	"github.com/quorate/quorate/stores/replica"
 )
@@ -37,8 +38,9 @@ type summary struct {
 
 // drained is a subscription that has nothing to deliver before Until.
 type drained struct {
-	ID    uint64 `json:"id"`
-	Until int64  `json:"until,omitempty"`
+	ID       uint64 `json:"id"`
+	Until    int64  `json:"until,omitempty"`
+	Revision uint32 `json:"revision,omitempty"`
 }
 
 // sleepRecord is everything that the log records about a sleeping store.
@@ -99,7 +101,7 @@ func (s *Store) summarize() (*summary, error) {
 			sum.Due = sooner(sum.Due, sub.NextDue)
 		}
 		if !waits {
-			sum.Drained[sub.Name] = drained{sub.ID, sub.NextDue}
+			sum.Drained[sub.Name] = drained{sub.ID, sub.NextDue, fsm.RevisionOf(sub.Encoded)}
 		}
 	}
 	return sum, err

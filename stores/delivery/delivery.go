@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"cmp"
-	"math/rand/v2"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -24,7 +23,6 @@ type delivery struct {
 	cfg    api.SubscriptionConfig
 	events source
 
-	revision  uint32 // see api.SubscriptionFetchResponse
 	encoded   []byte // cfg as it is encoded in the replicated state
 	outdated  bool   // query or order have changed; see followConfig
 	postponed postponed
@@ -128,7 +126,6 @@ const timedOut = "not acknowledged in time"
 func newDelivery(s *fsm.Subscription, events source) *delivery {
 	d := &delivery{
 		name: s.Name, id: s.ID, cfg: s.Config, events: events, floor: s.Floor, scanned: s.Floor, parked: s.Parked,
-		revision: 1 + rand.Uint32N(1<<30),
 		cachedAt: events.stateMachine().Gone().Last(),
 		encoded:  s.Encoded, postponed: postponed{count: int(s.Postponed), next: fsm.Postponed{Due: s.NextDue}},
 		items: make(map[uint64]*item), skip: make(map[uint64]bool), attempts: make(map[uint64]int),

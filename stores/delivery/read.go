@@ -202,7 +202,7 @@ func (d *delivery) followConfig() error {
 	if s.Config.Ordered != d.cfg.Ordered || !reflect.DeepEqual(s.Config.Query, d.cfg.Query) {
 		d.outdated = true
 	} else {
-		d.cfg, d.encoded, d.revision = s.Config, s.Encoded, d.revision+1
+		d.cfg, d.encoded = s.Config, s.Encoded
 	}
 	return nil
 }

@@ -211,7 +211,7 @@ func (s *Service) fetch(name string, r Fetch, until time.Time, window Window, do
 			return
 		}
 		res := s.fetchResponse(name, id, events, lag)
-		res.Revision = from.revision
+		res.Revision = fsm.RevisionOf(from.encoded)
 		if len(events) > 0 && (from.cfg.Ack != api.AckNone || events[0].Erasure > 0) {
 			res.AckWaitMS = from.cfg.AckWaitMS
 		}

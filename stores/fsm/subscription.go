@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"hash/crc32"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -69,6 +70,9 @@ type Subscription struct {
 	NextDue      int64  // when the first postponed event is due, in Unix microseconds
 	LastPosition uint64 // position of the store's last event
 }
+
+// RevisionOf returns the api.SubscriptionFetchResponse.Revision of an encoded config.
+func RevisionOf(encoded []byte) uint32 { return crc32.ChecksumIEEE(encoded)>>1 | 1 }
 
 // Progress is the progress of a subscription. An event that the filter selects is done if it is at or below
 // Floor or in Done, unless it is in Again or postponed.
