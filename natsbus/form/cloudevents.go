@@ -21,6 +21,11 @@ const (
 	anyFormat      = "application/cloudevents"
 )
 
+// AnnouncesEvent reports whether a receiver would take data of the content type for an event in structured mode.
+func AnnouncesEvent(contentType string) bool {
+	return strings.Contains(strings.ToLower(contentType), anyFormat)
+}
+
 func hasAttributes(h map[string]string) bool {
 	for k := range h {
 		if strings.HasPrefix(k, "ce-") {

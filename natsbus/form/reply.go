@@ -71,8 +71,7 @@ func EventHeaders(subjects api.Subjects, store string, e *api.Event) nats.Header
 		h["ce-"+name] = []string{value}
 	}
 	h["content-type"] = h["ce-datacontenttype"]
-	// Such a type announces structured mode: a receiver would take the data for the event.
-	if kind := strings.ToLower(attributes["datacontenttype"]); strings.Contains(kind, "application/cloudevents") {
+	if AnnouncesEvent(attributes["datacontenttype"]) {
 		h["content-type"] = []string{"application/octet-stream"}
 	}
 	for _, name := range api.TraceHeaders {

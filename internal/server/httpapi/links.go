@@ -17,7 +17,7 @@ import (
 // sweep.
 const sweepEvery = 10 * time.Second
 
-// links keeps one NATS connection for each user that has requests. The node closes it when the user loses a
+// links keeps one NATS connection for each linkKey that has requests. The node closes it when its user loses a
 // right or a credential, which ends the user's streams.
 type links struct {
 	connect func(user string) (*nats.Conn, error)

@@ -241,11 +241,8 @@ func (x *exchange) checkEvent(e *api.NewEvent) *api.Error {
 }
 
 func announcesEvent(e *api.NewEvent) bool {
-	if len(e.Metadata) == 0 {
-		return false
-	}
-	kind := (&api.Event{Metadata: e.Metadata}).CloudAttributes("")["datacontenttype"]
-	return strings.Contains(strings.ToLower(kind), "application/cloudevents")
+	stored := api.Event{Metadata: e.Metadata}
+	return len(e.Metadata) > 0 && form.AnnouncesEvent(stored.CloudAttributes("")["datacontenttype"])
 }
 
 func hasSource(e *api.NewEvent) bool {
