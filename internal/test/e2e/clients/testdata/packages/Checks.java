@@ -42,6 +42,11 @@ public class Checks {
       });
       equal(Thread.interrupted(), true);
       equal(q.request(store + ".read.subscription.w", Map.of()).get("parked"), 2L);
+      // A stop uses no attempt.
+      q.append(store, "stop", List.of(Map.of("type", "A")));
+      q.consume(store, "w", event -> { throw new InterruptedException(); });
+      equal(Thread.interrupted(), true);
+      equal(q.request(store + ".read.subscription.w", Map.of()).get("parked"), 2L);
       fails(() -> q.append(store, "p", List.of(Map.of("type", "A")), Quorate.ANY, List.of(), -1), "bad_request");
       var reporting = new Quorate.ConsumeOptions().create(Map.of()).limit(1).onError((error, m) -> { throw (RuntimeException) error; });
       fails(() -> q.consume(store, "changed", reporting, m -> {
