@@ -112,6 +112,7 @@ func TestTransfer(t *testing.T) {
 	ctx := testContext(t)
 	old := c.leader(t)
 	old.mustWrite("a")
+	term := old.group.Term() // it may have served and lost an earlier one while the members started
 	to := c.followers(old)[0]
 	if err := old.group.Transfer(to.node.ServerID()); err != nil {
 		t.Fatal(err)
@@ -130,7 +131,7 @@ func TestTransfer(t *testing.T) {
 		t.Errorf("got previous leader %q, want %s", view.Previous, old.node.ServerID())
 	}
 	views := old.seen()
-	i := slices.IndexFunc(views, func(l Leadership) bool { return l.Role == Serving })
+	i := slices.IndexFunc(views, func(l Leadership) bool { return l.Role == Serving && l.Term == term })
 	if i < 0 || i+1 >= len(views) || views[i+1].Role != Follower || views[i+1].Reason != "transfer" {
 		t.Errorf("the old leader's views are %+v, want a loss with reason transfer", views)
 	}
