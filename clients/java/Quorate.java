@@ -49,16 +49,6 @@ public final class Quorate {
     /** For your log: gets the error and the node's URL. */
     public Options onRetry(BiConsumer<QuorateException, String> f) { onRetry = f; return this; }
     public Options trace(Tracer tracer) { this.tracer = tracer; return this; }
-
-    private Options copy() {
-      Options copy = new Options().onRetry(onRetry).trace(tracer);
-      copy.token = token;
-      copy.renew = renew;
-      copy.timeout = timeout;
-      copy.tryTimeout = tryTimeout;
-      copy.silence = silence;
-      return copy;
-    }
   }
 
   /** An event of a store. Its fields also have time, metadata, tags, incarnation and attempt. */
@@ -225,6 +215,7 @@ public final class Quorate {
   private final Options options;
   private final HttpClient http;
   private final AtomicInteger node = new AtomicInteger();
+  private final Supplier<String> renew;
   private String token;
   private Asked asked; // guarded by this
   private volatile boolean reached; // a node has answered
@@ -234,8 +225,9 @@ public final class Quorate {
   /** The client uses the first URL until that node fails. */
   public Quorate(List<String> urls, Options options) {
     if (urls.isEmpty()) throw new IllegalArgumentException("urls must list at least one node");
-    this.options = options.copy();
+    this.options = options;
     token = options.token;
+    renew = options.renew;
     this.urls = urls.stream().map(this::parse).toList();
     http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1)
         .connectTimeout(Duration.ofMillis(options.tryTimeout)).build();
@@ -1008,9 +1000,11 @@ public final class Quorate {
   private void choose(Tries tries) {
     tries.asked = null;
     tries.node = node.get();
-    Asked mine = options.renew == null ? null : askToken();
+    // The options may since have been given the token of another client.
+    Supplier<String> function = renew != null || token != null ? renew : options.renew;
+    Asked mine = function == null ? null : askToken(function);
     if (mine != null) awaitQuietly(mine.result(), Math.min(mine.until(), tries.deadline) - now());
-    if (mine != null && !mine.result().isDone()) {
+    if (mine != null && (!mine.result().isDone() || mine.result().isCompletedExceptionally() && stopped())) {
       throw stopped() ? interrupted() : failure(503, "no_token", "the token function does not return", null);
     }
     try {
@@ -1027,17 +1021,16 @@ public final class Quorate {
     tries.node = node.get();
   }
 
-  /** Calls the token function in a thread of its own, since it may never return. */
-  private synchronized Asked askToken() {
-    // A failure, or a call that hangs, counts only for the requests that have waited for it.
-    if (asked == null || (asked.result().isDone() ? asked.result().isCompletedExceptionally() : asked.until() <= now())) {
-      asked = new Asked(CompletableFuture.supplyAsync(options.renew, work -> {
-        Thread thread = new Thread(work, "quorate token");
-        thread.setDaemon(true);
-        thread.start();
-      }), now() + options.timeout);
+  /** Calls the token function in this thread, whose locks and locals it may need, unless another one has done so. */
+  private Asked askToken(Supplier<String> function) {
+    var mine = new Asked(new CompletableFuture<>(), now() + options.timeout);
+    synchronized (this) {
+      // A failure, or a call that hangs, counts only for the requests that have waited for it.
+      if (asked != null && (asked.result().isDone() ? !asked.result().isCompletedExceptionally() : asked.until() > now())) return asked;
+      asked = mine;
     }
-    return asked;
+    mine.result().completeAsync(function, Runnable::run);
+    return mine;
   }
 
   private synchronized void forget(Asked used) { if (asked == used) asked = null; }

@@ -1271,17 +1271,12 @@ class _Nodes:
             mine = _Asked(time.monotonic() + self.timeout)
             asked = self.asked.setdefault(os.getpid(), mine)
             if asked is mine:
-                self.io.call_aside(cast("Callable[[], object]", self.token), mine.result)
+                self.io.ask_token(cast("Callable[[], object]", self.token), mine.result)
         if not asked.result.done():
             await self.io.wait(asked.result, min(asked.until, tries.deadline) - time.monotonic(), tries.stop)
         if not asked.result.done() or isinstance(asked.result.exception(), asyncio.CancelledError):  # with its event loop
             raise _failure(503, "no_token", "the token function does not return")
         cause = asked.result.exception()
-        # Compat 0.4.0: its client called the function in this thread, to which a database connection may be bound.
-        if isinstance(self.io, _BlockingIo) and (isinstance(cause, AttributeError) or "thread" in str(cause).lower()):
-            asked = _Asked(math.inf)
-            _resolve(asked.result, cast("Callable[[], object]", self.token))
-            self.asked[os.getpid()], cause = asked, asked.result.exception()
         if cause:
             raise _failure(401, "unauthorized", f"the token function failed: {cause!r}") from cause
         if asked.result.result() is None:
@@ -1408,8 +1403,7 @@ class _Io(Protocol):
 
     async def wait(self, future: concurrent.futures.Future[object], seconds: float, stop: Stop | None) -> None: ...
 
-    def call_aside(self, function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
-        """Calls a function that may never return."""
+    def ask_token(self, function: Callable[[], object], result: concurrent.futures.Future[object]) -> None: ...
 
     async def result(self, returned: object) -> Any:
         """Waits for what a user's function has begun."""
@@ -1495,8 +1489,11 @@ class _BlockingIo:
         with (stop or Stop())._calling(woken.set):
             woken.wait(None if seconds == math.inf else seconds)
 
-    def call_aside(self, function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
-        _call_in_thread(lambda: _run(self.result(function())), result)
+    def ask_token(self, function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
+        """Calls it in this thread, whose locks, locals or database connection it may need."""
+        _resolve(result, lambda: _run(self.result(function())))
+        if (error := result.exception()) and not isinstance(error, Exception):
+            raise error
 
     async def result(self, returned: object) -> Any:
         while isinstance(returned, concurrent.futures.Future):
@@ -1765,7 +1762,7 @@ class _AsyncIo:
         task.add_done_callback(self.tasks.discard)
         return task
 
-    def call_aside(self, function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
+    def ask_token(self, function: Callable[[], object], result: concurrent.futures.Future[object]) -> None:
         async def call() -> None:
             try:
                 if inspect.iscoroutinefunction(function):

@@ -80,7 +80,8 @@ type obj = map[string]any
 //	stop     target
 //	release  target
 //
-// The token function hangs or fails at the tokens "hangs" and "fails". With trace, each span gets that traceparent.
+// The token function hangs or fails at the tokens "hangs" and "fails". In Python and Java, it reports an event before
+// it hangs. With trace, each span gets that traceparent.
 //
 // The state of a decision is the number of events. Below most, it appends an event with that number. It reports
 // each state that it decides on as the position of an event, and with hold then waits for its release.

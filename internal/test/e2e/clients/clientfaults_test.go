@@ -2,6 +2,7 @@ package clients
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -406,6 +407,17 @@ func clientFaults(t *testing.T, d *driver) {
 	t.Run("a token function hangs", func(t *testing.T) {
 		m := startMockNodes(t, ok)
 		q := connect(t, m.urls, obj{"tokens": []string{"hangs", "a"}, "timeout": 300})
+		if d.name == "python" || d.name == "java" { // the function runs in the thread of the first request
+			q.start("append", one)
+			testcluster.Eventually(t, "it hangs", func() error {
+				if len(q.positions()) == 0 {
+					return errors.New("it was not called")
+				}
+				return nil
+			})
+			testcluster.Eventually(t, "it is called again", func() error { return q.start("append", one).wait() })
+			return
+		}
 		q.start("append", one).fails(t, 503, "no_token")
 		testcluster.Eventually(t, "it is called again", func() error { return q.start("append", one).wait() })
 		connect(t, m.urls, obj{"tokens": []string{"hangs"}, "timeout": 600_000}).

@@ -44,6 +44,7 @@ public record Driver(Map<String, Object> command) {
         if (tokens != null) options.token(() -> {
           String token = tokens.remove(0);
           if (token.equals("fails")) throw new IllegalStateException();
+          if (token.equals("hangs")) say("event", map("position", 1));
           return token.equals("hangs") ? new CompletableFuture<String>().join() : token;
         });
         if (get("trace") instanceof String parent) options.trace(op -> new Quorate.Span() {

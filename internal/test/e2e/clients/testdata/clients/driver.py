@@ -34,7 +34,10 @@ class Command:
     def token(self):
         token = self.c["tokens"].pop(0)
         assert token != "fails"
-        return threading.Event().wait() if token == "hangs" else token
+        if token == "hangs":
+            self.say(event={"position": 1})
+            threading.Event().wait()
+        return token
 
     @contextlib.contextmanager
     def trace(self, operation):

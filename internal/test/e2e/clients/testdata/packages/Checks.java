@@ -54,6 +54,14 @@ public class Checks {
         return m.ack();
       }), "settings_changed");
       equal(q.append(store, "p", List.of(Map.of("type", "A", "id", Optional.empty()))).ids().get(0).length(), 36);
+      // A client keeps its token, and calls a token function in the caller's thread.
+      var shared = new Quorate.Options();
+      var without = new Quorate(List.of(node.url()), shared);
+      var caller = Thread.currentThread();
+      var first = new Quorate(List.of(node.url()), shared.token(() -> Thread.currentThread() == caller ? "" : "wrong"));
+      shared.token(() -> "another");
+      equal(first.request(store + ".read.info", Map.of()).get("store"), store);
+      fails(() -> without.request(store + ".read.info", Map.of()), "unauthorized");
     }
     System.out.println("ok");
   }

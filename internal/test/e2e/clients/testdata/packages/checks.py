@@ -202,10 +202,16 @@ def incarnations_and_times(q, store):
 
 
 def a_token_of_this_thread(_, store):
-    own = threading.local()
+    own, lock = threading.local(), threading.RLock()
     own.token = ""
-    with Quorate(node.url, lambda: own.token) as q:
+
+    def token():
+        with lock:
+            return own.token
+
+    with lock, Quorate(node.url, token) as q:
         q.request(store + ".read.info")
+    check.assertRaises(SystemExit, Quorate(node.url, sys.exit).request, store + ".read.info")
 
 
 def generic_subclasses(*_):
