@@ -17,6 +17,7 @@ type acks struct {
 	// has its name.
 	Overtaken progress          `json:"erasure_overtaken,omitempty"`
 	Notices   map[string]Notice `json:"erasure_notices,omitempty"` // by consumer
+	Held      []heldNotice      `json:"erasure_held,omitempty"`    // see StreamNotices
 }
 
 // progress has an incarnation for each follower, which stands for the earlier ones too.

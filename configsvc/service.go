@@ -64,10 +64,11 @@ type Config struct {
 
 // Service serves the records and keeps the node's stores in step with them.
 type Service struct {
-	Eraser    *Eraser
-	Followers *Followers
-	Notices   Notices
-	Placer    *Placer
+	Eraser        *Eraser
+	Followers     *Followers
+	Notices       Notices
+	StreamNotices StreamNotices
+	Placer        *Placer
 
 	cfg    Config
 	store  atomic.Pointer[stores.Store] // cfg.Store, or the replica that has replaced it in a repair
@@ -113,7 +114,7 @@ func Start(cfg Config) (*Service, error) {
 	}
 	s.store.Store(cfg.Store)
 	s.Eraser, s.Followers, s.Placer = &Eraser{s: s}, &Followers{s: s}, &Placer{s: s}
-	s.Notices = Notices{s.Eraser}
+	s.Notices, s.StreamNotices = Notices{s.Eraser}, StreamNotices{s.Eraser}
 	s.state.roster.Level = cfg.FormedAt
 	s.state.members.auth.Required = cfg.RequireUsers
 	feed := cfg.Store.Feed(0)
@@ -336,16 +337,13 @@ func (s *Service) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 	return turn.Take(ctx)
 }
 
-// Refresh tries to bring this node's copy of the configuration up to date. It waits neither for a leader nor for
-// stores to open.
-func (s *Service) Refresh(ctx context.Context) {
-	store := s.store.Load()
-	if store.Seen().Leader == "" {
-		return
+// Refresh is Catchup without the wait for stores to open.
+func (s *Service) Refresh(ctx context.Context) *api.Error {
+	info, err := s.store.Load().Info(ctx, api.InfoRequest{})
+	if err != nil {
+		return err
 	}
-	if info, err := store.Info(ctx, api.InfoRequest{}); err == nil {
-		_ = s.waitFor(ctx, func() bool { return s.state.position >= info.LastPosition })
-	}
+	return s.waitFor(ctx, func() bool { return s.state.position >= info.LastPosition })
 }
 
 // AwaitConverged returns once this node has opened and closed its stores as the configuration says at the

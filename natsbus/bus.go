@@ -157,6 +157,7 @@ const (
 	askActivity    = "activity"     // how busy were you?
 	askDrop        = "drop"         // may a consumer be told now that a store is erased?
 	askDropVerdict = "drop_verdict" // a consumer has acknowledged or rejected that notice
+	askHold        = "hold"         // a consumer has the notice of an erased stream, or is done with it
 	askOrphans     = "orphans"      // may a consumer still have events that the node has delivered?
 	askDrained     = "drained"      // answer when the sleeping store may have events for this fetch
 	askAbandon     = "abandon"      // stop waiting, since this request's client has left
@@ -184,6 +185,7 @@ func (b *Bus) Serve(backend Backend) error {
 		b.OnQuestion(askDrained, n.onDrained),
 		onQuestion(b, askAbandon, n.waiters.abandon),
 		b.writes.consumers.drops.serve(b), onQuestion(b, askOrphans, surveyor{b.writes.node}.answer),
+		onQuestion(b, askHold, streamNotices{b.writes.node}.record),
 		b.OnQuestion(askVerify, n.onVerify),
 		n.routes.Serve(backend.Directory, backend.Config, func() {
 			for _, s := range backend.Stores.List() {

@@ -20,6 +20,8 @@ const (
 	visitBytes    = 256 << 10 // of the events that one store of a pattern adds to a reply, beyond its first
 	fetchedBytes  = 400       // upper bound on what an event adds to a reply, beyond its own size
 	replyOverhead = 128 << 10 // room in a reply for everything but its events
+
+	confirmErasuresWait = 2 * time.Second // less than clients wait for a reply
 )
 
 // consumerFetch is a request to cluster.write.fetch.
@@ -61,7 +63,9 @@ func (cs *consumers) fetch(r *request) {
 		err = f.fromStore(ctx, res)
 	}
 	if f.Erasures && len(res.Events) > 0 {
-		res.Events = f.withoutRaces(ctx, res.Events)
+		if err = cmp.Or(err, f.confirmErasures(ctx)); err == nil {
+			res.Events = f.withoutRaces(res.Events)
+		}
 	}
 	if f.bytes > largeReply && r.isBehind() {
 		err = r.at.errBacklog()
@@ -80,12 +84,20 @@ func (cs *consumers) fetch(r *request) {
 	r.reply(res, err)
 }
 
+// confirmErasures fails unless this node knows of all erased stores. One that is cut off may still lead such a store.
+func (f *consumerFetch) confirmErasures(ctx context.Context) *api.Error {
+	ctx, cancel := context.WithTimeout(ctx, confirmErasuresWait)
+	defer cancel()
+	if err := f.records.Refresh(ctx); err != nil {
+		return api.ErrNotReady.With("node %s cannot find out which stores are erased, so it has delivered nothing: %s",
+			f.node.name, err.Description)
+	}
+	return nil
+}
+
 // withoutRaces removes the events that could race with the notice of an erased store. A leader that was paused delivers
 // until it learns that its store is gone, and a notice may have gone out while a later store was asked.
-func (f *consumerFetch) withoutRaces(ctx context.Context, events []api.FetchedEvent) []api.FetchedEvent {
-	ctx, cancel := context.WithTimeout(ctx, orphansWait)
-	defer cancel()
-	f.records.Refresh(ctx)
+func (f *consumerFetch) withoutRaces(events []api.FetchedEvent) []api.FetchedEvent {
 	oldest := map[string]uint64{} // the oldest incarnation whose events may be delivered, by store
 	var removed []api.FetchedEvent
 	events = slices.DeleteFunc(events, func(e api.FetchedEvent) bool {
@@ -270,10 +282,11 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 		return worklist.Result{Err: err}
 	}
 	known := f.records.Eraser.Standing(v.Store)
-	origin := delivery.Origin{Store: v.Store, Incarnation: known.Incarnation, Subscription: name}
 	if f.Erasures {
 		res = f.visitErased(known)
-		res.Erased = res.Erased || f.isForgetting(known.Erasure) || f.successors.wait(f.ctx, origin, known)
+		held, err := f.records.StreamNotices.HeldBefore(
+			configsvc.Addressed{Store: v.Store, Incarnation: known.Incarnation, Consumer: name})
+		res.Erased, res.Err = res.Erased || held || f.isForgetting(known.Erasure), cmp.Or(res.Err, err)
 	}
 	if res.Erased || res.Err != nil || !known.Exists && f.usesList() {
 		return res
@@ -320,13 +333,13 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	case err != nil:
 		return worklist.Result{Err: err}
 	}
-	if f.Erasures && got.ID != 0 {
-		f.successors.begin(origin, known)
-	}
 	res = f.resultOf(got, q)
-	if noRoom != nil {
+	if err = noRoom; err == nil {
+		err = streamNotices{f.node}.hold(got)
+	}
+	if err != nil {
 		f.release(res.Events)
-		return worklist.Result{Err: noRoom}
+		return worklist.Result{Err: err}
 	}
 	return res
 }

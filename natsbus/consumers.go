@@ -14,7 +14,6 @@ import (
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/natsbus/worklist"
-	"github.com/quorate/quorate/stores/delivery"
 )
 
 // Bounds on the cache of worklists. The one that was used longest ago goes first.
@@ -28,20 +27,15 @@ const (
 // consumers answers cluster.write.fetch, ack and nack.
 type consumers struct {
 	*writes
-	heads      *headsService
-	drops      drops
-	successors *successors
+	heads *headsService
+	drops drops
 
 	mu     sync.Mutex // guards cached, and their field used
 	cached map[consumerKey]*consumer
 }
 
 func newConsumers(ws *writes, heads *headsService) *consumers {
-	return &consumers{
-		writes: ws, heads: heads, drops: drops{ws},
-		successors: &successors{surveyor: surveyor{ws.node}, begun: map[delivery.Origin]time.Time{}},
-		cached:     map[consumerKey]*consumer{},
-	}
+	return &consumers{writes: ws, heads: heads, drops: drops{ws}, cached: map[consumerKey]*consumer{}}
 }
 
 // consumerKey has everything that a worklist depends on.

@@ -50,13 +50,15 @@ func (d drops) serve(b *Bus) error {
 }
 
 // askConfigLeader is askPeer for the config store's leader.
-func askConfigLeader[A any, Q dropQuestion | dropVerdict](n *node, what string, q Q) (*A, *api.Error) {
+func askConfigLeader[A any, Q dropQuestion | dropVerdict | holdQuestion](
+	n *node, what string, q Q,
+) (*A, *api.Error) {
 	ctx, cancel := context.WithTimeout(n.ctx, readTimeout+replyTravels)
 	defer cancel()
 	if s, open := n.backend.Load().Stores.Get(api.ConfigStore); open && s.Seen().Leader != "" {
 		return askPeer[A](ctx, n, s.Seen().Leader, what, q)
 	}
-	return nil, api.ErrNoLeader.With("the store config has no leader, which delivers the erasures of stores")
+	return nil, api.ErrNoLeader.With("the store config has no leader, which orders erasures with events")
 }
 
 // settle acknowledges or rejects the notice.

@@ -169,6 +169,9 @@ func (cs *consumers) settleOne(asker *server.Asker, name string, v *verdict, nac
 	if gone || err == nil && res.Orphaned || err != nil && err.Retryable() && !errors.Is(err, api.ErrOverloaded) {
 		surveyor{cs.node}.settle(cs.ctx, name, v)
 	}
+	if v.erasure > 0 && (gone || err == nil || err.Retryable()) {
+		streamNotices{cs.node}.release(name, v.receipt)
+	}
 	switch {
 	case gone:
 		return 0, nil

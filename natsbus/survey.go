@@ -28,27 +28,18 @@ type orphansQuestion struct {
 }
 
 type orphansAnswer struct {
-	Held    bool      `json:"held,omitempty"`   // a consumer may still have an event
-	Notice  bool      `json:"notice,omitempty"` // see delivery.Orphans.HasNotice
-	Started time.Time `json:"started"`          // the node knows nothing of what it has delivered before
+	Held    bool      `json:"held,omitempty"` // a consumer may still have an event
+	Started time.Time `json:"started"`        // the node knows nothing of what it has delivered before
 }
 
 func (s surveyor) answer(ctx context.Context, q orphansQuestion) (orphansAnswer, *api.Error) {
 	s.orphans.Settle(q.Origin, q.Settled)
 	err := s.backend.Load().Config.AwaitConverged(ctx, q.Position) // the store's deliveries have ended
-	return orphansAnswer{
-		Held: s.orphans.Has(q.Origin, q.Except), Notice: s.orphans.HasNotice(q.Origin), Started: s.started,
-	}, err
-}
-
-// findings is what the nodes have answered.
-type findings struct {
-	delivery.Survey
-	notice bool
+	return orphansAnswer{Held: s.orphans.Has(q.Origin, q.Except), Started: s.started}, err
 }
 
 // survey asks the nodes. What they have forgotten counts only if it may have happened after since.
-func (s surveyor) survey(ctx context.Context, q orphansQuestion, since time.Time) (found findings) {
+func (s surveyor) survey(ctx context.Context, q orphansQuestion, since time.Time) (found delivery.Survey) {
 	be := s.backend.Load()
 	forgets := func(at time.Time) {
 		if at.After(since) && at.After(found.Forgotten) {
@@ -66,7 +57,7 @@ func (s surveyor) survey(ctx context.Context, q orphansQuestion, since time.Time
 			a = &orphansAnswer{Started: time.Now(), Held: id == s.cfg.ServerID}
 		}
 		forgets(a.Started)
-		found.Held, found.notice = found.Held || a.Held, found.notice || a.Notice
+		found.Held = found.Held || a.Held
 		return nil
 	})
 	return found
@@ -80,7 +71,7 @@ func (s surveyor) ofStore(ctx context.Context, of delivery.Origin, except uint64
 	}
 	known := be.Config.Eraser.Standing(of.Store) // a consumer may still have the stream's events of a deleted store
 	since := slices.MinFunc([]time.Time{cmp.Or(known.Deleted, known.Origin), known.Origin}, time.Time.Compare)
-	return s.survey(ctx, orphansQuestion{Origin: of, Except: except}, since).Survey
+	return s.survey(ctx, orphansQuestion{Origin: of, Except: except}, since)
 }
 
 // settle tells the store's former leaders that the consumer is done with these deliveries. Nodes drop a store one by

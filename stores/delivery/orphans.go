@@ -112,26 +112,6 @@ func (o *Orphans) Has(from Origin, except uint64) bool {
 	return false
 }
 
-// HasNotice reports whether a consumer may have the notice of an erased stream from an earlier incarnation.
-func (o *Orphans) HasNotice(from Origin) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, l := range o.of[from.key()] {
-		if l.incarnation >= from.Incarnation || !l.isOpen(time.Now()) {
-			continue
-		}
-		for held := range l.deadlines {
-			if held.Position == 0 {
-				return true
-			}
-		}
-		if !l.ended {
-			return true
-		}
-	}
-	return false
-}
-
 // Survey is what all nodes say of their Orphans.
 type Survey struct {
 	Held bool // some node has one

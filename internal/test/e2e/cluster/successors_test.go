@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 // recreate gives the deletion an id, so that the client repeats it if its node has just been killed.
@@ -23,7 +25,7 @@ func (s *sleepers) recreate(store string) {
 }
 
 // TestASuccessorWaitsForAnErasedStream: a consumer that still forgets a stream of a deleted store would forget the
-// stream of that name in the next store too.
+// stream of that name in the next store too. The node that has delivered the notice forgets it.
 func TestASuccessorWaitsForAnErasedStream(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s, l := startWithConsumer(t, time.Hour)
@@ -37,6 +39,7 @@ func TestASuccessorWaitsForAnErasedStream(t *testing.T) {
 		for _, c := range []struct{ pattern, store string }{{"t-*", "t-0"}, {"u-0", "u-0"}} {
 			l.pattern = c.pattern
 			held := holdNotice(c.store)
+			s.crash(s.Nodes[2])
 			s.recreate(c.store)
 			hasty := l
 			hasty.config = `{"ack_wait_ms":1000}`
@@ -120,6 +123,29 @@ func TestAPausedLeaderDeliversNothingAfterDropped(t *testing.T) {
 		s.Nodes[2].Signal(syscall.SIGCONT)
 		if events := <-late; len(events) > 0 {
 			t.Errorf("after $dropped came %+v", events)
+		}
+	})
+}
+
+// TestALeaderThatIsCutOffDeliversNothingAfterDropped: it has the only replica, and does not hear of the erasure.
+func TestALeaderThatIsCutOffDeliversNothingAfterDropped(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		nw := testcluster.NewNetwork(t, 3)
+		c := testcluster.NewAt(t, nw.Places())
+		c.StartAll()
+		s := newSleepers(t, c)
+		s.Create("t-0", api.StoreOptions{Nodes: "n3"})
+		e2e.Lead(t, s.Cluster, s.Cl, api.ConfigStore, "n1")
+		others := looperOf(t, s.At(s.Nodes[0]), "t-*")
+		others.config = `{"ack_wait_ms":3000}`
+		others.gets("t-0/1") // it is due again by the time of the notice
+		nw.Hosts[2].Isolate()
+		_ = e2e.Call(s.At(s.Nodes[0]), "es.config.write.erase.t-0", "{}", new(api.StoreEraseResponse)) // may time out
+		others.ack(others.gets("t-0/$dropped")...)
+		var res api.FetchResponse
+		err := e2e.Call(s.At(s.Nodes[2]), "es.cluster.write.fetch.mail", `{"stores":"t-0","erasures":true}`, &res)
+		if !errors.Is(err, api.ErrNotReady) || !strings.Contains(err.Error(), "which stores are erased") {
+			t.Errorf("after $dropped came %+v, %v", res.Events, err)
 		}
 	})
 }
