@@ -36,9 +36,19 @@ type backlog struct {
 }
 
 type trouble struct {
-	full    bool           // the backlog is too large, and no client has more than one message of it
-	users   map[string]int // the backlogs of users that are far behind
-	inboxes []string       // inboxes of anonymous connections that are far behind
+	full    bool             // the backlog is too large, and no client has more than one message of it
+	users   map[receiver]int // the backlogs of users that are far behind
+	inboxes []string         // inboxes of anonymous connections that are far behind
+}
+
+// receiver stands for the connections of a user, or for those that VisitFor has opened for it and a store.
+type receiver struct{ user, store string }
+
+func receiverOf(user string, c *natsd.ConnInfo) receiver {
+	if store, apart := strings.CutPrefix(c.Name, visitorOf); apart && c.IP == "" {
+		return receiver{user, store}
+	}
+	return receiver{user: user}
 }
 
 // Behind reports whether a large reply would only add to what clients have not received yet. A user's
@@ -54,7 +64,7 @@ func (s *Server) Behind(asker *Asker, store, reply string) bool {
 	if asker.only != "" && !s.backlog.tokens.isBusy(store) {
 		limit = farBehindOthers
 	}
-	return t.full || t.users[asker.Name] >= limit ||
+	return t.full || t.users[receiver{user: asker.Name}] >= limit || t.users[receiver{asker.Name, store}] > 0 ||
 		slices.ContainsFunc(t.inboxes, func(inbox string) bool { return natsd.SubjectMatchesFilter(reply, inbox) })
 }
 
@@ -83,19 +93,19 @@ func (s *Server) checkBacklog(recheck bool) {
 		total += c.Pending
 	}
 	slices.SortFunc(conns, func(x, y *natsd.ConnInfo) int { return cmp.Compare(y.Pending, x.Pending) })
-	t := &trouble{users: map[string]int{}}
+	t := &trouble{users: map[receiver]int{}}
 	for _, c := range conns {
 		switch user, _ := s.login.clientOf(c); {
 		case total > maxBacklog && c.Pending > api.MaxPayload:
 			total -= c.Pending
 			expireWrite(s.NATS, c.Cid)
 		case user != Anonymous:
-			t.users[user] += c.Pending
+			t.users[receiverOf(user, c)] += c.Pending
 		case c.Pending >= farBehind:
 			t.inboxes = append(t.inboxes, s.inboxesOf(c.Cid)...)
 		}
 	}
-	maps.DeleteFunc(t.users, func(_ string, pending int) bool { return pending < farBehind })
+	maps.DeleteFunc(t.users, func(_ receiver, pending int) bool { return pending < farBehind })
 	t.full = total > maxBacklog
 	if !t.full && len(t.users)+len(t.inboxes) == 0 {
 		t = nil

@@ -48,9 +48,19 @@ func (s *Server) PassWith(token string) *Pass {
 
 // Visit opens an in-process connection that sends requests like any other client: as the user of the pass,
 // or without credentials if p is nil. The error is nats.ErrAuthorization if the pass is not valid.
-func (s *Server) Visit(p *Pass) (*nats.Conn, error) {
+func (s *Server) Visit(p *Pass) (*nats.Conn, error) { return s.visit(p, "visitor") }
+
+// visitorOf followed by a store is the name of a connection that VisitFor has opened.
+const visitorOf = "visitor of "
+
+// VisitFor is Visit for the requests to one store. The connection's backlog holds up only that store.
+func (s *Server) VisitFor(p *Pass, store string) (*nats.Conn, error) {
+	return s.visit(p, visitorOf+store)
+}
+
+func (s *Server) visit(p *Pass, name string) (*nats.Conn, error) {
 	options := []nats.Option{
-		nats.InProcessServer(s.NATS), nats.Name("visitor"), nats.NoReconnect(), nats.Timeout(startTimeout),
+		nats.InProcessServer(s.NATS), nats.Name(name), nats.NoReconnect(), nats.Timeout(startTimeout),
 	}
 	if p != nil {
 		// The login would close the connection without giving a reason.

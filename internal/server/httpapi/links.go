@@ -20,7 +20,7 @@ const sweepEvery = 10 * time.Second
 // links keeps one NATS connection for each linkKey that has requests. The node closes it when its user loses a
 // right or a credential, which ends the user's streams.
 type links struct {
-	connect func(user string) (*nats.Conn, error)
+	connect func(user, store string) (*nats.Conn, error)
 
 	mu     sync.Mutex // guards what follows, and the counts of each link
 	of     map[linkKey]*link
@@ -42,10 +42,10 @@ type link struct {
 var errLinkClosed = api.ErrNotReady.With("the request was interrupted, " +
 	"since the user has changed or the node is stopping; retry")
 
-func (ls *links) newLink(user string) *link {
+func (ls *links) newLink(key linkKey) *link {
 	l := &link{}
 	l.connect = sync.OnceValue(func() error {
-		nc, err := ls.connect(user)
+		nc, err := ls.connect(key.user, key.store)
 		if err != nil {
 			return err
 		}
@@ -59,7 +59,7 @@ func (ls *links) newLink(user string) *link {
 	return l
 }
 
-func newLinks(connect func(user string) (*nats.Conn, error)) *links {
+func newLinks(connect func(user, store string) (*nats.Conn, error)) *links {
 	return &links{connect: connect, of: map[linkKey]*link{}}
 }
 
@@ -69,7 +69,7 @@ func (ls *links) get(key linkKey) (*link, error) {
 		ls.mu.Lock()
 		l := ls.of[key]
 		if l == nil && !ls.closed {
-			l = ls.newLink(key.user)
+			l = ls.newLink(key)
 			ls.of[key] = l
 		}
 		if l == nil {

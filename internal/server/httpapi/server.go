@@ -44,8 +44,9 @@ type Node interface {
 	CatchUp(ctx context.Context) bool
 	AuthRequired() bool
 	ClusterID() string
-	// Connect returns a NATS connection of the user; "" is a client without credentials.
-	Connect(user string) (*nats.Conn, error)
+	// Connect returns a NATS connection of the user; "" is a client without credentials. With a store, the
+	// connection serves only that one.
+	Connect(user, store string) (*nats.Conn, error)
 	// Heads answers cluster.read.heads for all stores. Head returns the last position of one store, as far as
 	// the node knows it.
 	Heads(ctx context.Context, q api.HeadsRequest) (*api.HeadsResponse, *api.Error)

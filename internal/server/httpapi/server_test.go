@@ -60,7 +60,7 @@ func (m *mock) Heads(ctx context.Context, _ api.HeadsRequest) (*api.HeadsRespons
 
 func (m *mock) Incarnation(context.Context, string) (uint64, *api.Error) { return 1, nil }
 
-func (m *mock) Connect(string) (*nats.Conn, error) {
+func (m *mock) Connect(_, _ string) (*nats.Conn, error) {
 	return nats.Connect("", nats.InProcessServer(m.nats), nats.NoReconnect())
 }
 
@@ -81,7 +81,7 @@ func startMock(t *testing.T, descriptors uint64) *mock {
 	}
 	m.nats.Start()
 	t.Cleanup(m.nats.Shutdown)
-	nc := must(m.Connect(""))
+	nc := must(m.Connect("", ""))
 	t.Cleanup(nc.Close)
 	must(nc.ChanSubscribe("es.>", m.asked))
 	must(0, nc.Flush())

@@ -69,9 +69,12 @@ func (n apiNode) CatchUp(ctx context.Context) bool {
 
 // Connect connects as the user. The server.Pass needs no credentials, since the API checks them with each
 // request.
-func (n apiNode) Connect(user string) (*nats.Conn, error) {
-	if user == "" {
+func (n apiNode) Connect(user, store string) (*nats.Conn, error) {
+	switch {
+	case user == "":
 		return n.bus.Server.Visit(nil)
+	case store != "":
+		return n.bus.Server.VisitFor(&server.Pass{User: user}, store)
 	}
 	return n.bus.Server.Visit(&server.Pass{User: user})
 }
