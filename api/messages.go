@@ -61,7 +61,15 @@ type StreamResult struct {
 type Reply struct {
 	Type  string `json:"type"`            // the kind of reply, such as TypeAppend
 	Error *Error `json:"error,omitempty"` // what went wrong, if the request failed
+	// Warning says why a request that has succeeded may not have done what its sender meant.
+	Warning string `json:"warning,omitempty"`
 }
+
+// HeaderWarning repeats Reply.Warning.
+const HeaderWarning = "Quorate-Warning"
+
+// Caveat returns the reply's warning; "" when it has none.
+func (r *Reply) Caveat() string { return r.Warning }
 
 // Failure returns the reply's error; nil when it has none.
 func (r *Reply) Failure() *Error { return r.Error }

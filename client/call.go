@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"sync"
@@ -215,8 +216,16 @@ func understood[T any, P interface {
 	if failure := v.Failure(); failure != nil {
 		return nil, failure
 	}
+	if r, is := any(v).(interface{ Caveat() string }); is && r.Caveat() != "" {
+		if _, again := warned.LoadOrStore(r.Caveat(), true); !again {
+			slog.Warn("quorate: " + r.Caveat())
+		}
+	}
 	return (*T)(v), nil
 }
+
+// warned has the warnings that were logged. Nodes have only a few.
+var warned sync.Map
 
 // check refuses a subject that would reach no node, such as one with an empty token, which NATS does not
 // accept. Otherwise the request would be retried until ctx ends.

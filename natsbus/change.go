@@ -46,6 +46,7 @@ func changeWrite[Q api.WriteRequest](
 		var q Q
 		name, w := r.subject.Name, change(r.msg.Data)
 		err := api.Unmarshal(r.msg.Data, &q)
+		r.warning = form.WarningFor(&q, r.msg.Data)
 		if err == nil && prepare != nil {
 			err = prepare(r, w, &q)
 		}

@@ -59,6 +59,7 @@ type request struct {
 	began   time.Time
 	tally   *tally        // where it is counted; nil when another node counts it
 	waits   bool          // it is a read that asks to wait for events
+	warning string        // for the reply, if that is no error
 	results *form.Results // set for a request of several appends
 }
 
@@ -135,8 +136,10 @@ func (r *request) decode(v any) bool {
 	}
 	if err != nil {
 		r.fail(err)
+		return false
 	}
-	return err == nil
+	r.warning = form.WarningFor(v, r.msg.Data)
+	return true
 }
 
 func tooLarge(n int) *api.Error {
@@ -203,6 +206,9 @@ func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
 	if err := r.admitReply(len(data)); err != nil {
 		data, header = form.Failure(r.subject, err)
 		failed = err
+	}
+	if r.warning != "" && failed == nil && !r.forwarded && len(data)+form.WarningBytes(r.warning) <= r.most() {
+		data, header = form.WithWarning(data, header, r.warning)
 	}
 	r.count(failed)
 	r.at.audit.note(r, failed)

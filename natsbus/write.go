@@ -170,6 +170,9 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 	if err != nil {
 		return nil, err
 	}
+	if !w.Repeatable && !r.isFetch() && form.IdempotencyKey(r.msg) != "" {
+		r.warning = form.WarnKeyIgnored
+	}
 	if r.verb.has(appends) { // w.added is what they hold
 		r.releaseBytes(decoded)
 	}
@@ -177,7 +180,7 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 }
 
 // appendWrite returns a verb that appends.
-func appendWrite(decode func(form.Request, *write) *api.Error) verb {
+func appendWrite(decode func(*form.Request, *write) *api.Error) verb {
 	return verb{traits: appends, write: func(ws *writes, r *request, to *route.Route) (*write, *api.Error) {
 		q := form.Request{Msg: r.msg, Asked: r.asked, Subject: r.subject, Came: r.began, Forwarded: r.forwarded}
 		if s, here := to.Replica().(*stores.Store); here {
@@ -190,7 +193,9 @@ func appendWrite(decode func(form.Request, *write) *api.Error) verb {
 			q.User, q.Imports = r.asker.Name, r.asker.MayAdmin(r.subject.Store)
 		}
 		w := newWrite(nil).of(api.AppendRequest{})
-		return w, decode(q, w)
+		err := decode(&q, w)
+		r.warning = q.Warning
+		return w, err
 	}}
 }
 
@@ -210,7 +215,7 @@ func (ws *writes) checkIncarnation(r *request, to *route.Route) *api.Error {
 	return form.CheckIncarnation(r.subject.Store, wants, record.Incarnation)
 }
 
-func oneAppend(q form.Request, w *write) *api.Error {
+func oneAppend(q *form.Request, w *write) *api.Error {
 	a, err := q.Append()
 	if a == nil && err == nil {
 		w.result = form.EmptyBatch
@@ -220,7 +225,7 @@ func oneAppend(q form.Request, w *write) *api.Error {
 	return err
 }
 
-func severalAppends(q form.Request, w *write) *api.Error {
+func severalAppends(q *form.Request, w *write) *api.Error {
 	all, err := q.Appends()
 	if err != nil {
 		return err

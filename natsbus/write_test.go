@@ -205,5 +205,5 @@ func TestForwardedFetchOfWhoHasGone(t *testing.T) {
 // decodeAppend decodes an append to a store without limits.
 func decodeAppend(r *request) (*write, *api.Error) {
 	w := newWrite(nil).of(api.AppendRequest{})
-	return w, oneAppend(form.Request{Msg: r.msg, Asked: r.asked, Subject: r.subject, Came: r.began}, w)
+	return w, oneAppend(&form.Request{Msg: r.msg, Asked: r.asked, Subject: r.subject, Came: r.began}, w)
 }

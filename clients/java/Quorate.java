@@ -209,6 +209,7 @@ public final class Quorate {
   private static final Set<String> CONFLICTS = Set.of("wrong_expected_version", "condition_failed", "event_id_conflict");
   private static final Pattern STORE = Pattern.compile("[\\w-]{1,64}");
   private static final Pattern CHANGED_BY_PROXIES = Pattern.compile("[\\x00- %?#;\\\\]|/[/.]|[/.]\\z");
+  private static final Set<String> WARNED = ConcurrentHashMap.newKeySet();
   private static final long START = System.nanoTime();
 
   private final List<String> urls;
@@ -365,6 +366,7 @@ public final class Quorate {
         }
         tries.renewed = false;
         reached = true;
+        warn(response);
         Map<String, String> message = new HashMap<>();
         for (String line; !stopped() && (line = lines.next()) != null; ) {
           String[] field = line.split(":", 2);
@@ -981,6 +983,7 @@ public final class Quorate {
           var reply = decode(answer.body());
           if (response.statusCode() != 200 || !reply.containsKey("type") || reply.get("error") != null) throw refusal(response, reply);
           reached = true;
+          warn(response);
           if (unknown) reply.remove("done"); // an earlier try may have done it
           return reply;
         } catch (QuorateException error) {
@@ -1243,6 +1246,12 @@ public final class Quorate {
   private static List<Map<String, Object>> objects(Object value) { return value == null ? List.of() : (List<Map<String, Object>>) value; }
   private static long number(Map<String, ?> object, String key) { return object.get(key) instanceof Number n ? n.longValue() : 0; }
   private static long now() { return (System.nanoTime() - START) / 1_000_000; }
+  /** Logs a node's warning once. */
+  private static void warn(HttpResponse.ResponseInfo response) {
+    response.headers().firstValue("Quorate-Warning").filter(text -> WARNED.size() < 100 && WARNED.add(text))
+        .ifPresent(text -> System.getLogger("quorate").log(System.Logger.Level.WARNING, text));
+  }
+
   private static boolean stopped() { return Thread.currentThread().isInterrupted(); }
 
   /** Reads and writes JSON. Both throw IllegalArgumentException for what is not JSON. */

@@ -740,6 +740,7 @@ class Nodes {
           const reply = tryParse(text);
           if (!response.ok || !reply?.type || reply.error) throw this.#refusal(response, reply);
           this.#reached = true;
+          if (reply.warning) warn(reply.warning);
           if (unknown) delete reply.done; // an earlier try may have done it
           return reply;
         } catch (error) {
@@ -771,6 +772,7 @@ class Nodes {
           throw this.#refusal(response, tryParse(await exchange.within(silence, exchange.text())));
         }
         [tries.renewed, this.#reached] = [false, true];
+        if (response.headers.has("Quorate-Warning")) warn(response.headers.get("Quorate-Warning"));
         for await (const message of exchange.messages(silence)) {
           if (signal?.aborted) return;
           if (message.event === "error") throw this.#refusal(response, tryParse(message.data));

@@ -1125,6 +1125,13 @@ class _Url(NamedTuple):
     path: str
 
 
+@functools.lru_cache(100)
+def _warn(warning: str | None) -> None:
+    """Logs a node's warning once."""
+    if warning:
+        _log.warning("%s", warning)
+
+
 def _running_future() -> concurrent.futures.Future[object]:
     future = concurrent.futures.Future[object]()
     future.set_running_or_notify_cancel()  # so that no waiting task can cancel it
@@ -1200,6 +1207,7 @@ class _Nodes:
                     if response.status != 200 or "type" not in reply or reply.get("error"):
                         raise self.refusal(response, reply)
                     self.reached = True
+                    _warn(reply.get("warning"))
                     if unknown:  # an earlier try may have done it
                         reply.pop("done", None)
                     return reply
@@ -1225,6 +1233,7 @@ class _Nodes:
                     if response.status != 200 or not response.header("content-type").startswith("text/event-stream"):
                         raise self.refusal(response, self.decode(await _whole(response)))
                     tries.renewed, self.reached, parser = False, True, _Messages()
+                    _warn(response.header("quorate-warning"))
                     while part := await response.read():
                         response.rest()
                         for message in parser.feed(part):

@@ -23,8 +23,9 @@ type Request struct {
 	User    string // recorded in each event, unless empty
 	Imports bool   // the user may send events that name another user
 
-	Added  int // set by decoding: the bytes that headers and the user's name add to the events
-	events int // that were decoded
+	Added   int    // set by decoding: the bytes that headers and the user's name add to the events
+	Warning string // set by decoding one append; see api.Reply
+	events  int    // that were decoded
 }
 
 // Held returns the memory that the decoded appends take beyond the request's own bytes, apart from a few events.
@@ -158,6 +159,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		}
 	}
 	added += addTraces(a.Events, traceOf(h), len(m.Data)+added, limits)
+	r.Warning = warningOfAppend(a.Events, h)
 	if id := h["nats-msg-id"]; id != "" {
 		identify(a.Events, id)
 	}

@@ -10,7 +10,7 @@ var (
 	// credentials matches a token in a URL, as a parameter or before the host. An error may have escaped the URL for
 	// JSON, HTML or another URL.
 	credentials = regexp.MustCompile(
-		`(?i)(access_token(?:=|%3D|\\+u003d|&#61;|&#x3d;))[^&#"'<\\\s]*|(:\\*/\\*/)[^/?@"\s]*(@)`)
+		`(?i)(access_token(?:=|%(?:25)*3D|\\+u003d|&#61;|&#x3d;))[^&#"'<\\\s]*|(:\\*/\\*/)[^/?@"\s]*(@)`)
 	encodedText = regexp.MustCompile(`[A-Za-z0-9+/]{16,}=*`)
 )
 

@@ -24,6 +24,7 @@ func TestATokenIsFoundInEveryFormOfAnError(t *testing.T) {
 	for _, form := range []string{
 		`http://%s@h/v1`, `{"url":"http:\/\/%s@h\/v1"}`, `{"url":"http://h/v1?name=a\u0026access_token=%s"}`,
 		`<a>http://h/v1?name=a&amp;access_token=%s</a>`, `/login?next=%%2Fv1%%3Faccess_token%%3D%s`,
+		`/login?next=%%252Fv1%%253Faccess_token%%253D%s`,
 	} {
 		for level, wrap := range []func(string) string{
 			func(s string) string { return s }, encode,

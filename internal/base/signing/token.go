@@ -3,6 +3,7 @@ package signing
 import (
 	"crypto"
 	"crypto/ed25519"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -34,6 +35,8 @@ type Claims struct {
 	Expires          time.Time
 	// These count only with api.StreamReader and api.StreamWriter. If Types is nil, any type may be appended.
 	Streams, Types api.NameSet
+	// Unlimited is set by Verify if a token of another role has one of those claims.
+	Unlimited bool
 }
 
 // OfStreams reports whether the token reaches only the events of its streams.
@@ -50,6 +53,9 @@ type payload struct {
 	NotBefore *jwt.NumericDate `json:"nbf,omitempty"`
 	Store     string           `json:"store"`
 	Role      api.Role         `json:"role"`
+	// These show whether the token has streamClaims.
+	Streams json.RawMessage `json:"streams,omitempty"`
+	Types   json.RawMessage `json:"types,omitempty"`
 }
 
 // streamClaims are the claims that a token for streams has besides. Like aud, each may be one string.
@@ -146,7 +152,7 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	case p.NotBefore != nil && p.NotBefore.Time().After(now.Add(leeway)):
 		return Claims{}, errors.New("its claim nbf lies in the future; compare the signer's clock with the node's")
 	}
-	c.Expires = p.Expiry.Time()
+	c.Expires, c.Unlimited = p.Expiry.Time(), !c.OfStreams() && len(p.Streams)+len(p.Types) > 0
 	if c.OfStreams() {
 		var narrow streamClaims
 		var one struct {

@@ -25,7 +25,8 @@ type exchange struct {
 	subject   string
 	asked     api.Subject // the parsed form of subject
 	header    nats.Header
-	mustExist bool // the request has the header form.MustExist, or had it before it was narrowed
+	mustExist bool   // the request has the header form.MustExist, or had it before it was narrowed
+	warning   string // see api.Reply
 	conn      net.Conn
 	caller    caller
 	share     string // its part of the server's budgets

@@ -95,6 +95,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if err != nil {
 		return err
 	}
+	x.warning = x.warningOf(r, parameters)
 	if isHandshake(r) {
 		return x.consent(w, r)
 	}
@@ -198,9 +199,16 @@ func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte)
 		}
 		status = code
 		adviseOf(refusal, w.Header())
-	} else if isAppend(x.asked) && (prefersReply(r.Header) || form.IsOfEmptyBatch(reply.Data)) {
-		x.server.write(w, http.StatusAccepted)
-		return nil
+	} else {
+		withoutBody := isAppend(x.asked) && (prefersReply(r.Header) || form.IsOfEmptyBatch(reply.Data))
+		if x.warning != "" && reply.Header.Get(api.HeaderWarning) == "" {
+			reply.Data, reply.Header = form.WithWarning(reply.Data, reply.Header, x.warning)
+		}
+		warn(w.Header(), reply.Header.Get(api.HeaderWarning))
+		if withoutBody {
+			x.server.write(w, http.StatusAccepted)
+			return nil
+		}
 	}
 	if x.asked.IsFetch() {
 		x.deliver(w, status, reply)

@@ -19,7 +19,7 @@ func admitOrigin(o hosts.Origins, r *http.Request, reply http.Header) *api.Error
 	switch _, host, isURL := strings.Cut(origin, "://"); {
 	case o.Has(origin):
 		reply["Access-Control-Allow-Origin"], reply["Access-Control-Expose-Headers"] = []string{origin},
-			[]string{"Retry-After"}
+			[]string{"Retry-After, " + api.HeaderWarning}
 		return nil
 	case site == "same-origin", site == "none": // the page is this site's, or the visitor has typed the address
 		return nil

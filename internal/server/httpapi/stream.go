@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,6 +81,7 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, cursor *cursor
 		st.wake()
 		(*st.conn.Load()).SetWriteDeadline(time.Now().Add(lastWords))
 	})
+	warn(w.Header(), x.warning)
 	st.write(ctx, net.Buffers{st.head(w.Header())})
 	st.send(ctx, first)
 	go func() { // ends with ctx, or when the client has gone
@@ -165,10 +167,14 @@ func (st *stream) begin(ctx context.Context, slots int) ([]byte, *api.Error) {
 	}
 	st.slot.free()
 	st.slot = slot
-	if page == nil {
-		return st.appendMissingStart(ctx, []byte(streamBegins))
+	text := []byte(streamBegins)
+	if st.warning = cmp.Or(st.warning, form.WarningFor(&st.cursor.request, nil)); st.warning != "" {
+		text = fmt.Appendf(text, ": warning: %s\n\n", st.warning)
 	}
-	text, err := st.advance(ctx, []byte(streamBegins), page)
+	if page == nil {
+		return st.appendMissingStart(ctx, text)
+	}
+	text, err = st.advance(ctx, text, page)
 	return st.cursor.appendStart(text, page), err
 }
 

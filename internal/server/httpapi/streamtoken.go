@@ -100,13 +100,13 @@ func (x *exchange) narrow(payload []byte) ([]byte, *api.Error) {
 		case q.Snapshot || q.SnapshotAt != nil:
 			err = api.ErrForbidden.With("the token has the role %s, which reads no snapshots", x.caller.token.Role)
 		case q.FromTime != nil && x.caller.missesStreams() && !x.server.cfg.Node.HasOldPeers(): // Compat 0.4.0
-			q.NoIndex = true
+			q.NoIndex, x.warning = true, cmp.Or(x.warning, form.WarningFor(&q, payload))
 			payload, failed := api.Marshal(q)
 			return payload, api.AsError(failed)
 		}
 		return payload, err
 	case "all", "query":
-		return x.caller.narrowRead(payload)
+		return x.narrowRead(payload)
 	case "append", "appends":
 		return x.narrowAppends(form.Request{Msg: m, Asked: x.subject, Subject: x.asked}, &decoded)
 	}
@@ -114,11 +114,13 @@ func (x *exchange) narrow(payload []byte) ([]byte, *api.Error) {
 }
 
 // narrowRead limits a read of the whole store to the token's streams, or to those of them that it names.
-func (c caller) narrowRead(payload []byte) ([]byte, *api.Error) {
+func (x *exchange) narrowRead(payload []byte) ([]byte, *api.Error) {
+	c := x.caller
 	var q api.ReadAllRequest
 	if err := api.Unmarshal(payload, &q); err != nil || c.token.Streams.HasAll() {
 		return payload, err
 	}
+	x.warning = cmp.Or(x.warning, form.WarningFor(&q, payload))
 	q.Streams, q.WithHistory = cmp.Or(q.Streams, &c.token.Streams), false
 	for _, entry := range *q.Streams {
 		if err := c.checkStream(entry); err != nil {
@@ -148,6 +150,7 @@ func takeLeadersHeaders(h nats.Header) nats.Header {
 func (x *exchange) narrowAppends(q form.Request, decoded *holding) ([]byte, *api.Error) {
 	if q.Subject.Verb == "append" {
 		a, err := q.Append()
+		x.warning = cmp.Or(x.warning, q.Warning)
 		if err != nil {
 			return nil, err
 		}

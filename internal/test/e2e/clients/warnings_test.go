@@ -1,0 +1,74 @@
+package clients
+
+import (
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/e2e"
+)
+
+// TestADoubtfulRequestSucceedsWithAWarning: the right form of each request gets none, at the leader or another node.
+func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		g, signer, _ := startSigned(t, 3)
+		wide := signer.token(api.Admin, "tenant-mine", time.Hour)
+		narrow := signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": []string{"s"}})
+		query := func(item string) string { return `{"query":{"items":[{` + item + `}]}}` }
+		const event, identified = `{"events":[{"type":"A"}]}`, `{"events":[{"type":"A","id":"own"}]}`
+		const cloud = "ce-type: A|ce-source: /s|Content-Type: application/json|"
+		future := `{"from_time":"` + time.Now().Add(time.Hour).Format(time.RFC3339) + `"}`
+		cases := []struct{ token, path, headers, body, warning string }{
+			{wide, "write.append.s", "Idempotency-Key: k", event, ""},
+			{wide, "write.append.s", "Idempotency-Key: own", identified, ""},
+			{wide, "write.append.s", "Idempotency-Key: other", identified, "same ids"},
+			{narrow, "write.append.s", "Idempotency-Key: other", identified, "same ids"},
+			{wide, "write.append.s", "X-Idempotency-Key: k", event, "name it Idempotency-Key"},
+			{wide, "write.append.s", `Idempotency-Key: ""`, event, "is empty"},
+			{wide, "write.append.s", cloud + "ce-id: 1|ce-tags: vip", "{}", ""},
+			{wide, "write.append.s", cloud + "ce-id: 2|ce-tags: [vip]", "{}", "brackets"},
+			{narrow, "write.append.s", cloud + "ce-id: 3|ce-expectedversion: 0", "{}", "not checked"},
+			{wide, "write.snapshot.s", "", `{"version":0,"data":1}`, ""},
+			{wide, "write.snapshot.s", "", `{"data":1}`, "no version"},
+			{wide, "write.subscription.create.a", "", query(`"stream_prefixes":["s"]`), ""},
+			{wide, "write.subscription.update.a", "", query(`"stream_prefixes":["s.>"]`), "no wildcards"},
+			{wide, "write.subscription.create.b", "", future, "future"},
+			{wide, "write.subscription.nack.b", "Idempotency-Key: k", `{"positions":[99]}`, "twice"},
+			{wide, "write.metadata.s", "Idempotency-Key: k", `{"custom":{}}`, ""},
+			{wide, "read.all", "", query(`"types":["Order*"]`), "no wildcards"},
+			{wide, "read.stream.s", "", query(`"types":[],"tags":["vip"]`), "empty list"},
+			{narrow, "read.query", "", query(`"types":[],"tags":["vip"]`), "empty list"},
+			{wide, "read.streams?prefix=s*", "", "", "no wildcards"},
+			{wide, "read.search?types=A,B", "", "", "comma"},
+			{wide, "read.search?types=" + url.QueryEscape(`["A,B"]`), "", "", ""},
+			{wide, "read.all?backward&limit=", "", "", ""},
+			{wide, "read.all?backward=", "", "", "flag"},
+			{signer.narrow(api.Reader, jwt.MapClaims{"streams": "s"}), "read.all", "", "", "limit nothing"},
+		}
+		for _, node := range g.Nodes {
+			for _, c := range cases {
+				at := e2e.CallerAt(t, node).As(c.token).With(strings.FieldsFunc(c.headers, func(r rune) bool {
+					return r == '|'
+				})...)
+				a := at.Gets(200, "tenant-mine."+c.path, c.body)
+				if !strings.Contains(a.Warning, c.warning) || (a.Warning == "") != (c.warning == "") ||
+					a.Header.Get(api.HeaderWarning) != a.Warning {
+					t.Errorf("%s %s %s: %q in the header, and %s", c.path, c.headers, c.body,
+						a.Header.Get(api.HeaderWarning), a.Body)
+				}
+			}
+			e2e.CallerAt(t, node).As(wide).Gets(200, "tenant-mine.write.subscription.delete.a", "{}")
+		}
+		res, err := e2e.CallerAt(t, g.Nodes[0]).As(narrow).With("Accept: text/event-stream").
+			Send("tenant-mine.read.all", query(`"type_prefixes":["Order*"]`))
+		e2e.Succeeds(t)(nil, err)
+		defer res.Body.Close()
+		if got := res.Header.Get(api.HeaderWarning); !strings.Contains(got, "no wildcards") {
+			t.Errorf("a stream has the warning %q", got)
+		}
+	})
+}

@@ -1,0 +1,122 @@
+package form
+
+import (
+	"bytes"
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+)
+
+// A valid request that probably does not mean what its sender thinks is carried out, since a program may rely on it,
+// and its reply has a warning. No warning quotes the request, so each fits into a header, and clients log it once.
+const (
+	warnWildcard  = "* and > are no wildcards here, but part of the name; to select by prefix, give the prefix alone"
+	warnEmptyList = "an empty list of types, tags or prefixes counts as omitted, so it excludes no event"
+	warnNoVersion = "the snapshot has no version, so it stands for the stream's first event; " +
+		"send the version of the last event that its state includes"
+	warnFuture = "from_time lies in the future, which does not delay the start; new events are delivered at once"
+	warnOwnIDs = "the idempotency key is not used, since each event has an id; a retry must have the same ids"
+	warnTags   = "the brackets in the header are part of the tags; separate tags by commas, or send a list in JSON"
+	warnExpect = "an attribute of a CloudEvent is stored, not checked; send the header Expected-Version instead"
+
+	// WarnKeyIgnored is for a write that has an idempotency key, and must not be repeated regardless.
+	WarnKeyIgnored = "the idempotency key is not used by this write, so a retry may take effect twice"
+)
+
+// WarningFor returns the warning for a decoded request other than an append, or "". payload is its JSON.
+func WarningFor(request any, payload []byte) string {
+	switch q := request.(type) {
+	case *api.ReadAllRequest:
+		return ofQuery(q.Query)
+	case *api.ReadStreamRequest:
+		return ofQuery(q.Query)
+	case *api.SearchRequest:
+		return ofItem(&q.QueryItem)
+	case *api.StreamsRequest:
+		return ofItem(&api.QueryItem{StreamPrefixes: []string{q.Prefix}})
+	case *api.SubscriptionConfig:
+		return ofSubscription(q)
+	case *api.SubscriptionUpdateRequest:
+		return ofQuery(q.Query)
+	case *api.FetchRequest:
+		return ofSubscription(q.Config)
+	case *api.SnapshotPutRequest:
+		var given struct{ Version *uint64 }
+		if q.Version == 0 && api.UnmarshalReply(payload, &given) == nil && given.Version == nil {
+			return warnNoVersion
+		}
+	}
+	return ""
+}
+
+func ofSubscription(c *api.SubscriptionConfig) string {
+	const clocksDiffer = time.Minute
+	switch {
+	case c == nil:
+		return ""
+	case c.FromTime != nil && time.Until(*c.FromTime) > clocksDiffer:
+		return warnFuture
+	}
+	return ofQuery(c.Query)
+}
+
+func ofQuery(q *api.Query) (warning string) {
+	for i := 0; q != nil && i < len(q.Items); i++ {
+		warning = cmp.Or(warning, ofItem(&q.Items[i]))
+	}
+	return warning
+}
+
+func ofItem(it *api.QueryItem) string {
+	isPattern := func(name string) bool { return strings.Contains(name, "*") || strings.HasSuffix(name, ".>") }
+	for _, list := range [][]string{it.Types, it.TypePrefixes, it.Tags, it.StreamPrefixes} {
+		switch {
+		case list != nil && len(list) == 0:
+			return warnEmptyList
+		case slices.ContainsFunc(list, isPattern) || slices.Contains(list, ">"):
+			return warnWildcard
+		}
+	}
+	return ""
+}
+
+// warningOfAppend returns the warning for the events and their headers, or "". It is called before identify.
+func warningOfAppend(events []api.NewEvent, h map[string]string) string {
+	if len(h) == 0 || len(events) == 0 {
+		return ""
+	}
+	for name := range h {
+		if strings.HasPrefix(name, "ce-") && expectedName.MatchString(name[len("ce-"):]) {
+			return warnExpect
+		}
+	}
+	if tags := events[0].Tags; len(tags) > 0 && strings.HasPrefix(tags[0], "[") &&
+		strings.HasPrefix(cmp.Or(h["tags"], h["ce-tags"]), tags[0]) {
+		return warnTags
+	}
+	if key := h["nats-msg-id"]; key != "" &&
+		!slices.ContainsFunc(events, func(e api.NewEvent) bool { return e.ID == "" || e.ID == key }) {
+		return warnOwnIDs
+	}
+	return ""
+}
+
+// WithWarning returns a successful reply with the warning, both in its JSON and in a copy of its headers.
+func WithWarning(reply []byte, h nats.Header, warning string) ([]byte, nats.Header) {
+	h = maps.Clone(h)
+	if h == nil {
+		h = nats.Header{}
+	}
+	h.Set(api.HeaderWarning, warning)
+	text, _ := api.Marshal(warning) // cannot fail: it is a string
+	return slices.Concat(bytes.TrimSuffix(reply, []byte("}")), []byte(`,"warning":`), text, []byte("}")), h
+}
+
+// WarningBytes returns at most how much WithWarning adds to a message.
+func WarningBytes(warning string) int { return 2*len(warning) + 100 }
