@@ -77,6 +77,8 @@ type FollowerReport struct {
 	// Description is that of a consumer's subscriptions, of up to MaxDestination bytes.
 	Description string `json:"description,omitempty"`
 	Ends        bool   `json:"ends,omitempty"` // true in the last report of a process
+	// Filter is a checksum of a consumer's query, or 0. It shows which version of the consumer is the newer.
+	Filter uint32 `json:"filter,omitempty"`
 }
 
 // Check reports the first thing that is wrong with the report.

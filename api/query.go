@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -182,4 +183,20 @@ func (c *Condition) check() *Error {
 			*c.Version)
 	}
 	return CheckStreamName(c.Stream)
+}
+
+// Key returns a text that is the same for queries that differ only in order. It is "" if q is nil or selects all.
+func (q *Query) Key() string {
+	if q == nil || q.All {
+		return ""
+	}
+	items := make([]string, len(q.Items))
+	for i, it := range q.Items {
+		items[i] = setOf(it.Types) + setOf(it.TypePrefixes) + setOf(it.Tags) + setOf(it.StreamPrefixes)
+	}
+	return setOf(items)
+}
+
+func setOf(list []string) string {
+	return fmt.Sprintf("%q", slices.Compact(slices.Sorted(slices.Values(list))))
 }

@@ -25,9 +25,12 @@ type SubscriptionUpdateResponse struct {
 	SubscriptionInfo
 }
 
-// Changes reports whether the request would change the config.
+// Changes reports whether the request would change the config, other than in the order of its query's lists.
 func (r *SubscriptionUpdateRequest) Changes(c SubscriptionConfig) bool {
 	wanted, _ := r.Apply(c)
+	if wanted.Query.Key() == c.Query.Key() {
+		wanted.Query = c.Query
+	}
 	return !reflect.DeepEqual(wanted, c)
 }
 

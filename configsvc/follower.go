@@ -103,6 +103,7 @@ type followerStatus struct {
 	Heir    time.Time `json:"twin_retired,omitzero"`
 	Process uint32    `json:"process,omitempty"` // that has reported last, unless it has ended
 	Others  time.Time `json:"others,omitzero"`   // when a report last followed that of another process
+	Filters filters   `json:"filters,omitzero"`
 }
 
 func (p *projection) applyFollower(e api.Event) error {
@@ -130,6 +131,7 @@ type Follower struct {
 	api.Follower
 	From               uint64               // see followerRecord
 	DroppedSince       time.Time            // see followerRecord
+	Filter             uint32               // that of its newest version; see api.FollowerReport
 	heir               time.Time            // see followerStatus
 	caughtUp, repaired time.Time            // see followerStatus
 	lost, gained       map[string]time.Time // see followerRecord
@@ -143,7 +145,7 @@ func newFollower(r *followerRecord, status followerStatus) *Follower {
 			Rewound: status.Rewound || r.gainedSince(status.Repaired),
 		},
 		From: r.From, DroppedSince: r.DroppedSince, heir: status.Heir, caughtUp: status.CaughtUp,
-		repaired: status.Repaired, lost: r.Lost, gained: r.Gained,
+		repaired: status.Repaired, lost: r.Lost, gained: r.Gained, Filter: status.Filters.Recent[0],
 	}
 }
 

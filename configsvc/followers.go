@@ -217,7 +217,7 @@ func (x *Followers) note(record *followerRecord, r api.FollowerReport) (follower
 		next.Repaired = time.Time{}
 	}
 	next.Description = cmp.Or(r.Description, old.Description)
-	next.Process = r.Process
+	next.Process, next.Filters = r.Process, old.Filters.report(r.Filter, now)
 	if old.Process != 0 && old.Process != r.Process {
 		next.Others = now
 	}
@@ -227,7 +227,8 @@ func (x *Followers) note(record *followerRecord, r api.FollowerReport) (follower
 	if r.CaughtUpMS > 0 && caughtUp.After(old.CaughtUp) {
 		next.CaughtUp = caughtUp
 	}
-	if refused != nil || next == old && now.Sub(old.Seen).Abs() < api.FollowerReportEvery/2 {
+	replaced := r.Filter != 0 && r.Filter != next.Filters.Recent[0] // that version does not run
+	if refused != nil || replaced || next == old && now.Sub(old.Seen).Abs() < api.FollowerReportEvery/2 {
 		return old, refused
 	}
 	next.Seen = now

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"hash/crc32"
 	"slices"
 	"sync"
 	"time"
@@ -31,9 +32,10 @@ type consumerFetch struct {
 	api.FetchRequest
 	r          *request
 	until      time.Time
-	recoveries int // see receipt
-	most       int // bytes of events that the reply may have
-	bytes      int // of the events taken so far
+	filter     uint32 // see api.FollowerReport; 0 unless the fetch updates subscriptions
+	recoveries int    // see receipt
+	most       int    // bytes of events that the reply may have
+	bytes      int    // of the events taken so far
 
 	mu       sync.Mutex     // guards what follows
 	held     int            // bytes of the node's budget for the visits' events; -1 once the fetch has ended
@@ -57,6 +59,9 @@ func (cs *consumers) fetch(r *request) {
 	defer cancel()
 	res := &api.FetchResponse{Reply: api.Reply{Type: api.TypeFetch}, Subscription: r.subject.Name}
 	err := cmp.Or(r.checkName(), f.Complete(cs.cfg.Server.Prefix), cs.checkReleases("this fetch"))
+	if err == nil && !f.KeepExisting && !f.OnlyExisting {
+		f.filter = crc32.ChecksumIEEE([]byte(f.Config.Query.Key())) | 1
+	}
 	if err == nil && f.usesList() {
 		err = f.fromPattern(ctx, res)
 	} else if err == nil {
@@ -125,6 +130,15 @@ func (f *consumerFetch) isForgetting(e configsvc.Erasure) bool {
 	}
 	notice, err := f.records.Notices.Of(e.Store, f.subscription)
 	return notice.InFlight() || err != nil
+}
+
+// checkFilter refuses a version of the consumer that another has replaced. record may be nil.
+func (f *consumerFetch) checkFilter(record *configsvc.Follower) *api.Error {
+	if record == nil || f.filter == 0 || f.filter == record.Filter {
+		return nil
+	}
+	return api.ErrNotReady.With("another consumer has replaced this query of subscription %s; "+
+		"this one continues %v after the other's last report", f.subscription, configsvc.FilterKept)
 }
 
 // ackWaitOf returns how long an event waits for its acknowledgement, or 0 if it needs none.
@@ -306,6 +320,9 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 		q.Config, q.MayNotWrite = f.Config, mayNotCreate != nil
 	}
 	if record := f.follower(); record != nil {
+		if err := f.checkFilter(record); err != nil { // the fetch may have waited
+			return worklist.Result{Err: err}
+		}
 		q.Since = record.Created
 	} else if api.IsPattern(f.Stores) { // it may have had any event
 		q.Since = time.Unix(0, 0)

@@ -1,6 +1,7 @@
 package natsbus
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,6 +24,9 @@ const (
 	mostListed       = 2_000_000 // stores, summed over the lists
 	listOverhead     = 500       // a list itself counts as this many stores
 )
+
+// askFilterAgain is the pause between the reports of a consumer whose filter is not the present one.
+const askFilterAgain = time.Second
 
 // consumers answers cluster.write.fetch, ack and nack.
 type consumers struct {
@@ -152,7 +156,7 @@ func (c *consumer) enter(ctx context.Context, f *consumerFetch) (_ *worklist.Lis
 // a consumer that is known needs no majority of the config store.
 func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
 	var report api.FollowerReport
-	report.Stores, report.Erasures, report.Dropped = f.Stores, f.Erasures, f.Erasures
+	report.Stores, report.Erasures, report.Dropped, report.Filter = f.Stores, f.Erasures, f.Erasures, f.filter
 	if f.Erasures {
 		c.ackWait = max(c.ackWait, f.Config.AckWaitMS)
 		report.AckWaitMS = c.ackWait
@@ -167,6 +171,14 @@ func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
 	}
 	known, due := f.follower(), time.Since(c.reported) >= api.FollowerReportEvery
 	switch {
+	case known != nil && f.checkFilter(known) != nil:
+		if time.Since(c.reported) >= askFilterAgain {
+			c.reported = time.Now()
+			if err := cmp.Or(send(), f.records.Refresh(ctx)); err != nil {
+				return api.ErrNotReady.With("the consumer's query is not registered yet: %s", err.Description)
+			}
+		}
+		return f.checkFilter(f.follower())
 	case known != nil && (known.Erasures || !f.Erasures):
 		if due {
 			if list := c.list.Load(); list != nil {

@@ -52,24 +52,16 @@ func disguise(key string, h api.History, selection []byte) api.History {
 func selectionOf(streams *api.NameSet, query *api.Query) []byte {
 	selection := ""
 	if streams != nil && !streams.HasAll() {
-		selection = setOf(*streams)
+		selection = fmt.Sprintf("%q", slices.Compact(slices.Sorted(slices.Values(*streams))))
 	}
-	if query != nil && !query.All {
-		items := make([]string, len(query.Items))
-		for i, item := range query.Items {
-			items[i] = setOf(item.Types) + setOf(item.TypePrefixes) + setOf(item.Tags) + setOf(item.StreamPrefixes)
-		}
-		selection += "query" + setOf(items)
+	if key := query.Key(); key != "" {
+		selection += "query" + key
 	}
 	if selection == "" {
 		return nil
 	}
 	sum := sha256.Sum256([]byte(selection))
 	return sum[:]
-}
-
-func setOf(list []string) string {
-	return fmt.Sprintf("%q", slices.Compact(slices.Sorted(slices.Values(list))))
 }
 
 // checkStream does not depend on whether the stream exists.

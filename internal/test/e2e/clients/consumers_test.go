@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -114,6 +115,34 @@ func TestTwoVersionsOfAConsumer(t *testing.T) {
 		fetch(503, `"A"`, "another consumer has replaced this config")
 		fetch(200, `"A","B","C"`, `"type":"B"`)
 		fetch(503, `"A","B"`)
+	})
+}
+
+// TestAnOlderVersionSkipsNothingInANewStore: its query would pass the events that only the newer version wants.
+func TestAnOlderVersionSkipsNothingInANewStore(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		_, at := startAPI(t, 1)
+		body := func(types string) string {
+			return `{"stores":"t-*","wait_ms":1000,"config":{"query":{"items":[{"types":[` + types + `]}]}}}`
+		}
+		const fetch = "cluster.write.fetch.mail"
+		at.Gets(200, fetch, body(`"A"`))
+		at.Gets(200, fetch, body(`"A","B"`))
+		at.Gets(200, "config.write.put.t-1", "{}")
+		at.Appends("t-1", "s", "B", "A")
+		at.Gets(503, fetch, body(`"A"`), "another consumer has replaced this query")
+		at.Gets(200, fetch, body(`"B","A"`), `"type":"B"`)
+		at.Gets(200, "t-1.write.append.s", `{"events":[{"type":"B"}]}`)
+		at.Gets(200, fetch, body(`"A","B"`), `"position":3`)
+
+		// The older version returns once the newer one has stopped.
+		for began := time.Now(); at.Ask(fetch, body(`"A"`)).Status != 200; {
+			if time.Since(began) > 2*time.Minute {
+				t.Fatal("the older version does not continue")
+			}
+			at.Gets(200, "t-1.read.all", `{"after":3,"wait_ms":5000}`)
+		}
+		at.Gets(503, fetch, body(`"A","B"`))
 	})
 }
 
