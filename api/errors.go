@@ -29,6 +29,8 @@ type Error struct {
 	ActualVersion *int64 `json:"actual_version,omitempty"`
 	// Incarnation is that of the store in which a read has not found a stream.
 	Incarnation uint64 `json:"incarnation,omitempty"`
+	// Forever is true if the stream that was not found is erased or hard-deleted, and so cannot come back.
+	Forever bool `json:"forever,omitempty"`
 	// Leader is the node that leads the store, if the answering node is not the leader and knows which node is.
 	Leader string `json:"leader,omitempty"`
 	// RetryAfterMS is how many milliseconds to wait before a retry, if the node knows.

@@ -23,6 +23,8 @@ type FetchRequest struct {
 	// DeliverSubject. If Config is nil, new subscriptions get the defaults, and existing ones stay as they are.
 	Config       *SubscriptionConfig `json:"config,omitempty"`
 	KeepExisting bool                `json:"keep_existing,omitempty"` // apply Config only to new subscriptions
+	// SetQuery excepts the query from KeepExisting, so that no store's subscription passes an event that it selects.
+	SetQuery bool `json:"set_query,omitempty"`
 	// OnlyExisting makes the fetch create no subscription. A store that lacks it counts as stuck.
 	OnlyExisting bool     `json:"only_existing,omitempty"`
 	Except       []string `json:"except,omitempty"` // up to MaxExcept stores to leave out
@@ -46,7 +48,7 @@ type DueStore struct {
 // prefix of the cluster's own subjects.
 func (r *FetchRequest) Complete(prefix string) *Error {
 	if r.Config == nil {
-		r.Config, r.KeepExisting = new(SubscriptionConfig), true
+		r.Config, r.KeepExisting, r.SetQuery = new(SubscriptionConfig), true, false
 	}
 	switch c := r.Config; {
 	case r.Stores == "":
@@ -119,6 +121,9 @@ type NackRequest struct {
 	Park     bool     `json:"park,omitempty"`     // park the events at once, so that others can proceed
 	Reason   string   `json:"reason,omitempty"`   // the reason to keep with a parked event; at most 256 bytes
 	Unseen   bool     `json:"unseen,omitempty"`   // no consumer saw the events, so no attempt is counted
+	// Running reports that work on the events may continue, as after a time-out. The notice of an erasure then waits
+	// for their ack_wait_ms to pass.
+	Running bool `json:"running,omitempty"`
 	// LaterMS postpones the events by up to 90 days, in milliseconds: one delay for all, or one for each.
 	LaterMS Delays `json:"later_ms,omitempty"`
 }

@@ -87,6 +87,8 @@ type SubscriptionInfo struct {
 	// Pattern is set in a list of subscriptions, for a follower of a pattern. One that has not reached the store yet
 	// has no ID, and the whole store counts as its lag, unless it is known to have caught up.
 	Pattern string `json:"pattern,omitempty"`
+	// Registered is set with Pattern: when the first of the followers of this name was registered.
+	Registered time.Time `json:"registered,omitzero"`
 
 	// InFlight counts the events that are delivered and not acknowledged. Only the leader knows it, so it is nil in a
 	// local read at another node, or if the leader does not answer.
@@ -178,7 +180,8 @@ type SubscriptionNackRequest struct {
 	// Leases is what a node sends for receipts, instead of Attempts: one for each position, or one for the erasure.
 	Leases []uint64 `json:"leases,omitempty"`
 	// Unseen reports that no consumer has looked at the events, so the delivery does not count as an attempt.
-	Unseen bool `json:"unseen,omitempty"`
+	Unseen  bool `json:"unseen,omitempty"`
+	Running bool `json:"running,omitempty"` // see NackRequest; a node sends it for receipts
 	// LaterMS postpones the events by up to 90 days, in milliseconds: one delay for all, or one for each. Unlike
 	// DelayMS, this is durable, does not count as an attempt, and does not block other events.
 	LaterMS Delays `json:"later_ms,omitempty"`

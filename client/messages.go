@@ -83,13 +83,15 @@ func (m *Message) Nack(delay time.Duration) error {
 }
 
 // Fail is Nack with a reason, which is kept if this was the last attempt and the event is parked.
-// The error's text is cut to api.MaxReason bytes. A nil error gives no reason.
+// The error's text is cut to api.MaxReason bytes. A nil error gives no reason. If the error matches ErrOutcomeUnknown,
+// the work may still take effect, so the notice of an erasure waits as if the event had not been answered.
 func (m *Message) Fail(delay time.Duration, reason error) error {
 	how := api.SubscriptionNackRequest{DelayMS: int(delay / time.Millisecond)}
 	if reason != nil {
 		text := strings.ToValidUTF8(reason.Error(), "\uFFFD")
 		// ToValidUTF8 drops a rune that the truncation has split.
 		how.Reason = strings.ToValidUTF8(text[:min(len(text), api.MaxReason)], "")
+		how.Running = m.receipt != "" && errors.Is(reason, ErrOutcomeUnknown)
 		m.end(reason)
 	}
 	return m.nack(how)
@@ -176,7 +178,7 @@ func (m *Message) verdict(nack bool, how api.SubscriptionNackRequest) verdict {
 func (v *verdict) goesWith(o *verdict) bool {
 	a, b := &v.how, &o.how
 	return v.from == o.from && v.nack == o.nack && a.DelayMS == b.DelayMS && a.Park == b.Park &&
-		a.Reason == b.Reason && a.Unseen == b.Unseen && len(a.LaterMS) == len(b.LaterMS)
+		a.Reason == b.Reason && a.Unseen == b.Unseen && a.Running == b.Running && len(a.LaterMS) == len(b.LaterMS)
 }
 
 // nextGroup splits off the verdicts that go into one request with the first. how has their options.

@@ -79,12 +79,9 @@ func (s *Store) deleteRetired(
 		len(h.Patterns) == 0 {
 		return subs, err
 	}
-	followers, _ := s.client.Followers(ctx) // the user may see few of them, or none
 	var restarted []string
 	for _, sub := range subs {
-		successor := slices.ContainsFunc(followers, func(f api.FollowerProgress) bool {
-			return f.Name == sub.Name && f.Stores == h.Patterns[sub.Name] && f.Created.After(b.Summary.Time)
-		})
+		successor := sub.Pattern == h.Patterns[sub.Name] && sub.Registered.After(b.Summary.Time)
 		if h.Patterns[sub.Name] == "" || sub.ID == 0 || sub.Config.View || sub.Created.After(b.Summary.Time) ||
 			sub.Pattern != "" && !successor {
 			rest = append(rest, sub)

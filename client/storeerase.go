@@ -104,7 +104,7 @@ func (s *Store) SettleErased(ctx context.Context, follower string, remove func(a
 		err = remove(proof.Erasure)
 	}
 	if err == nil && follower != "" && !slices.ContainsFunc(proof.Awaited, func(f api.ErasureFollower) bool {
-		return f.Name == follower // that of a pattern must acknowledge it itself
+		return f.Name == follower && f.Pattern != "" // that of a pattern must acknowledge it itself
 	}) {
 		_, err = s.client.ackDropped(ctx, follower, proof.Erasure)
 	}

@@ -29,7 +29,7 @@ type Subscriptions struct {
 	Prepare func(ctx context.Context, store *Store) error
 	// Adjust is like Prepare, but need only update an existing subscription, and may return
 	// api.ErrSubscriptionNotFound. A store that has none then gets it with that config, even if the store is
-	// full. Set one of the two at most.
+	// full. If that config has a Query, all stores get it regardless. Set one of the two at most.
 	Adjust func(ctx context.Context, store *Store) error
 	// OnStuck is as in Views.
 	OnStuck func(store string, err error)
@@ -45,8 +45,9 @@ type Subscriptions struct {
 // The cluster knows the consumer as a follower from its first fetch on; see Client.Followers.
 //
 // A store gets the subscription once it has events, which wakes the store once. An existing subscription with
-// another config is updated when it next has work. The config cannot have After, FromEnd or DeliverSubject;
-// to leave out old events, give it a FromTime.
+// another config is updated when it next has work. While two versions of a consumer with different queries run, only
+// the one that has appeared later gets events. The config cannot have After, FromEnd or DeliverSubject; to leave
+// out old events, give it a FromTime.
 func (a *Across) Subscription(name string, config api.SubscriptionConfig) *Subscriptions {
 	return &Subscriptions{across: a, name: name, config: config}
 }
@@ -66,6 +67,7 @@ func (p *Subscriptions) Messages(ctx context.Context, o ConsumeOptions) iter.Seq
 	o.Erasures = o.Erasures || p.Erasures
 	return p.consume(ctx, o, api.FetchRequest{
 		Stores: p.across.pattern, Config: new(p.config), OnlyExisting: p.Prepare != nil, KeepExisting: true,
+		SetQuery: p.Adjust == nil || p.config.Query != nil,
 	}, false)
 }
 

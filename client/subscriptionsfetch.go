@@ -258,7 +258,7 @@ func (f *fetcher) send(ctx context.Context, queued []verdict) {
 		if group[0].nack {
 			res, err = f.across.client.Nack(ctx, f.name, api.NackRequest{
 				Receipts: receipts, DelayMS: how.DelayMS, Park: how.Park, Reason: how.Reason, Unseen: how.Unseen,
-				LaterMS: how.LaterMS,
+				LaterMS: how.LaterMS, Running: how.Running,
 			})
 		} else {
 			res, err = f.across.client.Ack(ctx, f.name, receipts...)

@@ -201,7 +201,7 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 	case errors.Is(err, api.ErrFeature): // the view is registered once the upgrade is finished
 		f.last = r
 		return nil
-	case again:
+	case again, err != nil && !isAnswer(err): // as when a restart of the job has ended ctx
 		return err
 	case err == nil:
 		f.mark, f.rewound, f.others = max(f.mark, res.Mark), res.Rewound, res.Others

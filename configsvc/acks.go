@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"slices"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/replica"
@@ -17,7 +18,9 @@ type acks struct {
 	// has its name.
 	Overtaken progress          `json:"erasure_overtaken,omitempty"`
 	Notices   map[string]Notice `json:"erasure_notices,omitempty"` // by consumer
-	Held      []heldNotice      `json:"erasure_held,omitempty"`    // see StreamNotices
+	// Expected has the incarnations that subscriptions and views have had without being registered as followers.
+	Expected progress     `json:"erasure_expected,omitempty"`
+	Held     []heldNotice `json:"erasure_held,omitempty"` // see StreamNotices
 }
 
 // progress has an incarnation for each follower, which stands for the earlier ones too.
@@ -41,7 +44,7 @@ func errTooManyFollowers(store string) *api.Error {
 }
 
 func (x *Eraser) acks(name string) (acks, *api.Error) {
-	a := acks{Followers: progress{}, Overtaken: progress{}, Notices: map[string]Notice{}}
+	a := acks{Followers: progress{}, Overtaken: progress{}, Expected: progress{}, Notices: map[string]Notice{}}
 	state, _, _, err := x.s.store.Load().Machine.StreamState(name)
 	if err == nil && len(state.Custom) > 0 {
 		err = json.Unmarshal(state.Custom, &a)
@@ -104,4 +107,22 @@ func (x *Eraser) checkErased(name string, incarnation uint64) *api.Error {
 			"acknowledge what config.read.erasures lists", name, erased, incarnation)
 	}
 	return nil
+}
+
+// Expect makes the proof of the store's erasure list these of its subscriptions and views, unless they are registered
+// as followers. Such a follower may not have run since a restore or an upgrade. This node must lead the config store.
+func (x *Eraser) Expect(ctx context.Context, store string, incarnation uint64, names []string) *api.Error {
+	all, err := x.s.Followers.All()
+	for f := range all.In(store, x.Standing(store).Origin) {
+		names = slices.DeleteFunc(names, func(name string) bool { return name == f.Name })
+	}
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	return x.changeAcks(ctx, store, func(a *acks) *api.Error {
+		for _, name := range names {
+			_ = a.Expected.raise(Addressed{store, incarnation, name}) // those that fit keep the proof from passing
+		}
+		return nil
+	})
 }

@@ -224,7 +224,9 @@ func (x *Followers) note(record *followerRecord, r api.FollowerReport) (follower
 	if r.Ends {
 		next.Process = 0
 	}
-	if r.CaughtUpMS > 0 && caughtUp.After(old.CaughtUp) {
+	if r.View && !r.Resumes && r.CaughtUpMS == 0 { // its destination is empty again
+		next.CaughtUp = time.Time{}
+	} else if r.CaughtUpMS > 0 && caughtUp.After(old.CaughtUp) {
 		next.CaughtUp = caughtUp
 	}
 	replaced := r.Filter != 0 && r.Filter != next.Filters.Recent[0] // that version does not run

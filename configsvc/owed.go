@@ -3,6 +3,7 @@ package configsvc
 import (
 	"cmp"
 	"iter"
+	"maps"
 	"slices"
 	"time"
 
@@ -189,6 +190,13 @@ func (a *acks) awaited(followers FollowerList, newest Erasure) (list []api.Erasu
 		}
 		if one.State != "" && one.State != api.FollowerDone && !slices.Contains(list, one) {
 			list = append(list, one)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.Expected)) {
+		if had := a.Expected[name]; a.Followers[name] < had && had <= newest.Incarnation &&
+			!slices.ContainsFunc(list, func(f api.ErasureFollower) bool { return f.Name == name }) {
+			list = append(list, api.ErasureFollower{Name: name, State: api.FollowerUnknown,
+				Reason: "it has followed the erasures of the store's streams, and has not acknowledged this one"})
 		}
 	}
 	return list

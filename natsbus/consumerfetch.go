@@ -59,7 +59,7 @@ func (cs *consumers) fetch(r *request) {
 	defer cancel()
 	res := &api.FetchResponse{Reply: api.Reply{Type: api.TypeFetch}, Subscription: r.subject.Name}
 	err := cmp.Or(r.checkName(), f.Complete(cs.cfg.Server.Prefix), cs.checkReleases("this fetch"))
-	if err == nil && !f.KeepExisting && !f.OnlyExisting {
+	if err == nil && (!f.KeepExisting || f.SetQuery) && !f.OnlyExisting {
 		f.filter = crc32.ChecksumIEEE([]byte(f.Config.Query.Key())) | 1
 	}
 	if err == nil && f.usesList() {
@@ -317,7 +317,7 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	subject.Verb = "subscription.create"
 	mayNotCreate := f.asker.Authorize(subject)
 	if !f.OnlyExisting {
-		q.Config, q.MayNotWrite = f.Config, mayNotCreate != nil
+		q.Config, q.SetQuery, q.MayNotWrite = f.Config, f.SetQuery, mayNotCreate != nil
 	}
 	if record := f.follower(); record != nil {
 		if err := f.checkFilter(record); err != nil { // the fetch may have waited

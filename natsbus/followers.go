@@ -163,7 +163,10 @@ func (rs *reads) listSubscriptions(r *request) {
 			if !listed {
 				res.Subscriptions = slices.Insert(res.Subscriptions, i, standIn(f, &row, known.Created))
 			}
-			res.Subscriptions[i].Pattern = f.Stores
+			sub := &res.Subscriptions[i]
+			if sub.Pattern = f.Stores; sub.Registered.IsZero() || f.Created.Before(sub.Registered) {
+				sub.Registered = f.Created
+			}
 		}
 		return res, nil
 	}, nil).read(rs, r)

@@ -123,7 +123,7 @@ func verdictsOf(receipts []string, q *api.NackRequest) (list []*verdict, _ *api.
 		if v == nil {
 			v = &verdict{key, api.SubscriptionNackRequest{
 				ID: r.id, Incarnation: r.incarnation, Erasure: r.erasure,
-				DelayMS: q.DelayMS, Park: q.Park, Reason: q.Reason, Unseen: q.Unseen,
+				DelayMS: q.DelayMS, Park: q.Park, Reason: q.Reason, Unseen: q.Unseen, Running: q.Running,
 			}}
 			byGroup[key], list = v, append(list, v)
 		}
@@ -153,6 +153,9 @@ func (cs *consumers) settleOne(asker *server.Asker, name string, v *verdict, nac
 	if v.recoveries != cs.backend.Load().Directory.Recoveries() {
 		return 0, nil
 	}
+	if len(v.Positions) == 0 && v.Running { // the notice stays in flight until it times out
+		return 0, nil
+	}
 	if len(v.Positions) == 0 && v.erasure == 0 {
 		return cs.drops.settle(asker, name, v, nack)
 	}
@@ -166,7 +169,8 @@ func (cs *consumers) settleOne(asker *server.Asker, name string, v *verdict, nac
 	res, err := askInner[api.SubscriptionAckResponse](cs.writes, asker, v.store, verb, name, q)
 	gone := errors.Is(err, api.ErrStoreNotFound) || errors.Is(err, api.ErrSubscriptionNotFound)
 	// The consumer is done, whatever the store has heard.
-	if gone || err == nil && res.Orphaned || err != nil && err.Retryable() && !errors.Is(err, api.ErrOverloaded) {
+	unheard := gone || err == nil && res.Orphaned || err != nil && err.Retryable() && !errors.Is(err, api.ErrOverloaded)
+	if unheard && !v.Running {
 		surveyor{cs.node}.settle(cs.ctx, name, v)
 	}
 	if v.erasure > 0 && (gone || err == nil || err.Retryable()) {

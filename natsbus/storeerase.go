@@ -15,6 +15,9 @@ func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 	raw, err := decodeGuarded(r, &q, guards{&q.ExpectedVersion, &q.RequestID})
 	w := co.slowWrite(raw, func(ctx context.Context) (any, *api.Error) {
 		be := co.backend.Load()
+		if err := co.expectFollowers(ctx, store, q); err != nil {
+			return nil, err
+		}
 		res, deletion, err := be.Config.Eraser.Erase(ctx, store, q)
 		if deletion != nil {
 			_, _ = co.awaitDropped(ctx, deletion) // the proof lists any node that is late
@@ -22,6 +25,22 @@ func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 		return res, err
 	})
 	return w.of(q), cmp.Or(checkNamed(r), err)
+}
+
+// expectFollowers records who follows erasures in the store, while its head still says so.
+func (co *configurator) expectFollowers(ctx context.Context, store string, q api.StoreEraseRequest) *api.Error {
+	be := co.backend.Load()
+	row := be.Stores.Heads.Find(store)
+	if row == nil || q.Deleted || q.Incarnation != 0 && q.Incarnation != row.Incarnation {
+		return nil
+	}
+	var names []string
+	for _, b := range row.Backlogs {
+		if b.Follows {
+			names = append(names, b.Name)
+		}
+	}
+	return be.Config.Eraser.Expect(ctx, store, row.Incarnation, names)
 }
 
 // erasedAckWrite decodes a follower's acknowledgement of a store's erasure.

@@ -44,9 +44,19 @@ func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 	if err != nil {
 		return err
 	}
+	owing := c.owing(e, cl) // first, since a store without the subscription counts as owing each of its erasures
 	deleted, err := deleteSubscriptions(e, cl, c.Name, c.Timeout, stores)
-	if err == nil {
-		err = retire(e, cl, c.Name, c.Store, c.Timeout, func(api.Follower) bool { return true })
+	if err == nil && owing > 0 {
+		fmt.Fprintf(e.stderr, "quorate: note: the follower %s stays, since it owes erasures in %s; if it is out of "+
+			"use, retire it with quorate follower delete %[1]s\n", c.Name, english.Count(owing, "store"))
+	} else if err == nil {
+		err = retire(e, cl, c.Name, c.Store, c.Timeout, func(f api.Follower) bool {
+			if f.Erasures || f.Dropped {
+				fmt.Fprintf(e.stderr, "quorate: note: the follower %s is retired; "+
+					"it is not told of what is erased before it runs again\n", c.Name)
+			}
+			return true
+		})
 	}
 	if err != nil {
 		return err
@@ -54,6 +64,19 @@ func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 	return c.print(e, map[string][]string{"deleted_in": deleted}, func(w *tabwriter.Writer) {
 		fmt.Fprintf(w, "subscription %s is deleted in %s\n", c.Name, english.Count(len(deleted), "store"))
 	})
+}
+
+// owing returns in how many stores the followers of this name and pattern owe an erasure.
+func (c *subscriptionDeleteCmd) owing(e *env, cl *client.Client) (stores int) {
+	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
+	defer cancel()
+	all, _ := cl.Followers(ctx) // retire asks again, and reports an error
+	for _, f := range all {
+		if f.Name == c.Name && f.Stores == c.Store {
+			stores += f.Owed
+		}
+	}
+	return stores
 }
 
 // storesWith returns the stores of the pattern that have, or may have, a subscription or a view of the name. Only

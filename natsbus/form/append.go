@@ -1,6 +1,7 @@
 package form
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -117,7 +118,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		return nil, 0, api.ErrBadName.With("the stream name is missing; "+
 			"a CloudEvent goes to the one stream that the subject names: append to %s.<stream>", r.Asked)
 	case structured:
-		e, err := StructuredEvent(m.Data)
+		e, err := r.structuredEvent(m.Data)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -129,7 +130,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		}
 		a.Events = []api.NewEvent{*e}
 	case mediaType == BatchedMode:
-		if a.Events, err = batchedEvents(m.Data); err != nil {
+		if a.Events, err = r.batchedEvents(m.Data); err != nil {
 			return nil, 0, err
 		}
 		if len(a.Events) == 0 && a.Expected == api.ExpectAny {
@@ -159,7 +160,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		}
 	}
 	added += addTraces(a.Events, traceOf(h), len(m.Data)+added, limits)
-	r.Warning = warningOfAppend(a.Events, h)
+	r.Warning = cmp.Or(r.Warning, warningOfAppend(a.Events, h))
 	if id := h["nats-msg-id"]; id != "" {
 		identify(a.Events, id)
 	}

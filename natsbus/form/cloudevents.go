@@ -223,6 +223,10 @@ func setMetadata(e *api.NewEvent, metadata map[string]string) *api.Error {
 
 // StructuredEvent decodes a CloudEvent in structured JSON mode.
 func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
+	return new(Request).structuredEvent(payload)
+}
+
+func (r *Request) structuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 	payload, flaw := api.ReadJSON(payload)
 	if flaw != "" {
 		return nil, api.ErrBadRequest.With("the payload is not a CloudEvent as JSON: %s", flaw)
@@ -265,6 +269,11 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 		if strings.EqualFold(name, "specversion") && text != "1.0" {
 			return nil, api.ErrBadRequest.With("%s is %q; 1.0 is known", name, text)
 		}
+		// General JSON mappers spell these two with capitals. As extensions, they would not identify the event.
+		if lower := strings.ToLower(name); (lower == "id" || lower == "source") && attributes[lower] == nil {
+			name = lower
+		}
+		r.Warning = cmp.Or(r.Warning, warningOfAttribute(name))
 		switch name {
 		case "id":
 			e.ID = text
@@ -369,7 +378,7 @@ func checkUnchanged(name, text string, raw json.RawMessage) *api.Error {
 }
 
 // batchedEvents reads a JSON array of CloudEvents (JSON format 1.0.2, 4).
-func batchedEvents(payload []byte) ([]api.NewEvent, *api.Error) {
+func (r *Request) batchedEvents(payload []byte) ([]api.NewEvent, *api.Error) {
 	payload, flaw := api.ReadJSON(payload)
 	if flaw != "" {
 		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is: %s",
@@ -386,7 +395,7 @@ func batchedEvents(payload []byte) ([]api.NewEvent, *api.Error) {
 	}
 	events := make([]api.NewEvent, 0, len(batch))
 	for i, raw := range batch {
-		e, err := StructuredEvent(raw)
+		e, err := r.structuredEvent(raw)
 		if err != nil {
 			return nil, err.With("[%d]: %s", i, err.Description)
 		}

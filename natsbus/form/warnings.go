@@ -20,10 +20,12 @@ const (
 	warnEmptyList = "an empty list of types, tags or prefixes counts as omitted, so it excludes no event"
 	warnNoVersion = "the snapshot has no version, so it stands for the stream's first event; " +
 		"send the version of the last event that its state includes"
-	warnFuture = "from_time lies in the future, which does not delay the start; new events are delivered at once"
-	warnOwnIDs = "the idempotency key is not used, since each event has an id; a retry must have the same ids"
-	warnTags   = "the brackets in the header are part of the tags; separate tags by commas, or send a list in JSON"
-	warnExpect = "an attribute of a CloudEvent is stored, not checked; send the header Expected-Version instead"
+	warnFuture  = "from_time lies in the future, which does not delay the start; new events are delivered at once"
+	warnOwnIDs  = "the idempotency key is not used, since each event has an id; a retry must have the same ids"
+	warnTags    = "the brackets in the header are part of the tags; separate tags by commas, or send a list in JSON"
+	warnExpect  = "an attribute of a CloudEvent is stored, not checked; send the header Expected-Version instead"
+	warnCapital = "an attribute of the CloudEvent has a capital letter, so it is stored as an extension; " +
+		"write its name in lower case"
 
 	// WarnKeyIgnored is for a write that has an idempotency key, and must not be repeated regardless.
 	WarnKeyIgnored = "the idempotency key is not used by this write, so a retry may take effect twice"
@@ -92,8 +94,8 @@ func warningOfAppend(events []api.NewEvent, h map[string]string) string {
 		return ""
 	}
 	for name := range h {
-		if strings.HasPrefix(name, "ce-") && expectedName.MatchString(name[len("ce-"):]) {
-			return warnExpect
+		if attribute, is := strings.CutPrefix(name, "ce-"); is && warningOfAttribute(attribute) != "" {
+			return warningOfAttribute(attribute)
 		}
 	}
 	if tags := events[0].Tags; len(tags) > 0 && strings.HasPrefix(tags[0], "[") &&
@@ -103,6 +105,18 @@ func warningOfAppend(events []api.NewEvent, h map[string]string) string {
 	if key := h["nats-msg-id"]; key != "" &&
 		!slices.ContainsFunc(events, func(e api.NewEvent) bool { return e.ID == "" || e.ID == key }) {
 		return warnOwnIDs
+	}
+	return ""
+}
+
+// warningOfAttribute returns the warning for the name of a CloudEvent's attribute, or "".
+func warningOfAttribute(name string) string {
+	known := []string{"id", "source", "type", "time", "subject", "datacontenttype", "dataschema", "tags"}
+	switch lower := strings.ToLower(name); {
+	case strings.HasPrefix(lower, "expected") && expectedName.MatchString(name):
+		return warnExpect
+	case lower != name && slices.Contains(known, lower):
+		return warnCapital
 	}
 	return ""
 }

@@ -97,7 +97,7 @@ func (d *delivery) nack(
 		}
 		if may, must := d.judge(it, i, r.Attempts, r.Leases); !may {
 			continue
-		} else if !must {
+		} else if !must || r.Running {
 			d.loseSight(position)
 		}
 		n++

@@ -19,9 +19,10 @@ type Fetch struct {
 	api.SubscriptionFetchRequest
 	Incarnation uint64 `json:"incarnation,omitempty"` // if not 0, a store of another incarnation refuses the fetch
 	// Config creates the subscription if it is missing, whatever the store's limit on bytes. With Update, an
-	// existing subscription gets these settings.
+	// existing subscription gets these settings, and with SetQuery their query.
 	Config      *api.SubscriptionConfig `json:"config,omitempty"`
 	Update      bool                    `json:"update,omitempty"`
+	SetQuery    bool                    `json:"set_query,omitempty"`
 	MayNotWrite bool                    `json:"may_not_write,omitempty"` // the fetch is forbidden if it needs either
 	// Since is when the consumer was registered. It may have had events from then on, through an earlier
 	// subscription of this name.
@@ -96,7 +97,7 @@ func (s *Service) FetchSubscription(
 				done(nil, err)
 				return
 			}
-			r.Update = r.Update && err != nil
+			r.Update, r.SetQuery = r.Update && err != nil, r.SetQuery && err != nil
 			go func() { // ends when the fetch is handed over; it must not read the state on Raft's goroutine
 				if err := s.FetchSubscription(name, r, until, window, done); err != nil {
 					done(nil, err)
@@ -125,8 +126,11 @@ func (s *Service) nextStep(name string, r *Fetch) (func(replica.Done) *api.Error
 		return func(done replica.Done) *api.Error { return s.create(name, *r.Config, s.replica.AdmitDisk, done) }, nil
 	case sub == nil || sub.Config.View: // the worker refuses the fetch
 		return nil, nil
-	case r.Config != nil && r.Update:
+	case r.Config != nil && (r.Update || r.SetQuery):
 		changes := r.Config.AsUpdate()
+		if !r.Update {
+			changes = api.SubscriptionUpdateRequest{Query: changes.Query}
+		}
 		switch differs := changes.Changes(sub.Config); {
 		case differs && r.MayNotWrite:
 			return nil, api.ErrForbidden

@@ -287,7 +287,11 @@ func (s *Service) NackSubscription(name string, r api.SubscriptionNackRequest, d
 	if err := r.Check(); err != nil {
 		return err
 	}
-	return s.sendAck(name, r.ID, r.Incarnation, HeldOf(r.Leases, r.Positions),
+	var settled []Held
+	if !r.Running {
+		settled = HeldOf(r.Leases, r.Positions)
+	}
+	return s.sendAck(name, r.ID, r.Incarnation, settled,
 		done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
 			d.nack(now, &r, done)
 			return nil

@@ -278,11 +278,16 @@ func tombstoned(stream string) *api.Error {
 
 // missing returns the reason why readers cannot see the stream, or nil if they can.
 func missing(stream string, s *streamState, count uint64) *api.Error {
+	forever := func(how string) *api.Error {
+		err := api.ErrStreamNotFound.With("stream %s was %s", stream, how)
+		err.Forever = true
+		return err
+	}
 	switch {
 	case s.erasure > 0:
-		return api.ErrStreamNotFound.With("stream %s was erased", stream)
+		return forever("erased")
 	case s.tombstoned:
-		return api.ErrStreamNotFound.With("stream %s was deleted forever by a hard delete", stream)
+		return forever("deleted forever by a hard delete")
 	case count == 0:
 		return api.ErrStreamNotFound.With("stream %s has no events; append one, or check the name", stream)
 	case s.deleted:

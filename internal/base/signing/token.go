@@ -53,7 +53,8 @@ type payload struct {
 	NotBefore *jwt.NumericDate `json:"nbf,omitempty"`
 	Store     string           `json:"store"`
 	Role      api.Role         `json:"role"`
-	// These show whether the token has streamClaims.
+	// These show whether the token has streamClaims, or is meant to.
+	Stream  json.RawMessage `json:"stream,omitempty"`
 	Streams json.RawMessage `json:"streams,omitempty"`
 	Types   json.RawMessage `json:"types,omitempty"`
 }
@@ -152,7 +153,7 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	case p.NotBefore != nil && p.NotBefore.Time().After(now.Add(leeway)):
 		return Claims{}, errors.New("its claim nbf lies in the future; compare the signer's clock with the node's")
 	}
-	c.Expires, c.Unlimited = p.Expiry.Time(), !c.OfStreams() && len(p.Streams)+len(p.Types) > 0
+	c.Expires, c.Unlimited = p.Expiry.Time(), !c.OfStreams() && len(p.Stream)+len(p.Streams)+len(p.Types) > 0
 	if c.OfStreams() {
 		var narrow streamClaims
 		var one struct {
@@ -183,7 +184,8 @@ func misspeltTypes(token *jwt.JSONWebToken) string {
 	var claims map[string]any
 	_ = token.UnsafeClaimsWithoutVerification(&claims) // they have been read before
 	for name, value := range claims {
-		if typesClaim.MatchString(name) && value != "access" && value != "bearer" {
+		kind, _ := value.(string)
+		if typesClaim.MatchString(name) && !strings.EqualFold(kind, "access") && !strings.EqualFold(kind, "bearer") {
 			return name
 		}
 		// An inner type usually describes something else, such as the user.

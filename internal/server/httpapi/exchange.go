@@ -68,6 +68,9 @@ func (x *exchange) connect(r *http.Request, inURL, apart string) (refused *api.E
 		if x.caller, refused = s.identify(r, x.asked, users, inURL); refused != nil {
 			return refused
 		}
+		if x.caller.user != nil && s.cfg.Node.HasStaleUsers() {
+			break
+		}
 		var err error
 		x.link, err = s.links.get(linkKey{x.caller.name(), apart})
 		users = s.cfg.Node.Users()

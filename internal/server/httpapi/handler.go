@@ -95,7 +95,6 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if err != nil {
 		return err
 	}
-	x.warning = x.warningOf(r, parameters)
 	if isHandshake(r) {
 		return x.consent(w, r)
 	}
@@ -106,6 +105,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 		return err
 	}
 	x.mustExist = x.header[form.MustExist] != nil
+	x.warning = x.warningOf(r, parameters)
 	if err := x.checkIncarnation(); err != nil {
 		return err
 	}

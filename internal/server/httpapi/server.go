@@ -40,6 +40,8 @@ const (
 type Node interface {
 	// Users returns who may use the cluster, or nil while the node does not serve.
 	Users() *configsvc.Users
+	// HasStaleUsers reports whether Users is from the node's disk. That serves only clients without credentials.
+	HasStaleUsers() bool
 	// CatchUp brings Users up to date with the cluster, and reports whether it could.
 	CatchUp(ctx context.Context) bool
 	AuthRequired() bool

@@ -58,6 +58,8 @@ func (m *mock) Heads(ctx context.Context, _ api.HeadsRequest) (*api.HeadsRespons
 	}
 }
 
+func (m *mock) HasStaleUsers() bool { return false }
+
 func (m *mock) Incarnation(context.Context, string) (uint64, *api.Error) { return 1, nil }
 
 func (m *mock) Connect(_, _ string) (*nats.Conn, error) {

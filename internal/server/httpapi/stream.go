@@ -14,9 +14,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/server"
 )
 
 const (
@@ -109,7 +112,12 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, cursor *cursor
 // all of it. Only a token may be narrower.
 func (x *exchange) scout(r api.ReadStreamRequest) *stream {
 	asked := api.Subject{Store: x.asked.Store, Class: api.ClassRead, Verb: "all"}
+	header := nats.Header{}
+	if x.caller.token != nil { // by this, the node knows that other tenants share the link
+		header.Set(server.HeaderRole, string(x.caller.token.UserRole()))
+	}
 	return &stream{cursor: &cursor{request: r}, exchange: &exchange{
+		header: header,
 		server: x.server, subject: x.server.subjects.Read(asked.Store, asked.Verb, ""),
 		asked: asked, caller: caller{user: x.caller.user}, share: x.share, link: x.link, passing: true,
 	}}
@@ -142,7 +150,9 @@ func (st *stream) firstPage(ctx context.Context) (*api.ReadResponse, *api.Error)
 	if page != nil {
 		return page, st.cursor.checkStart(page)
 	} else if errors.Is(err, api.ErrStreamNotFound) {
-		st.cursor.missingIn = err.Incarnation
+		if st.cursor.missingIn = err.Incarnation; err.Forever {
+			st.warning = warnForever
+		}
 		return nil, nil
 	}
 	return nil, err
@@ -168,6 +178,9 @@ func (st *stream) begin(ctx context.Context, slots int) ([]byte, *api.Error) {
 	st.slot.free()
 	st.slot = slot
 	text := []byte(streamBegins)
+	if page != nil && st.cursor.missesEvents(page) {
+		st.warning = warnRemoved
+	}
 	if st.warning = cmp.Or(st.warning, form.WarningFor(&st.cursor.request, nil)); st.warning != "" {
 		text = fmt.Appendf(text, ": warning: %s\n\n", st.warning)
 	}

@@ -113,7 +113,12 @@ func (x *exchange) narrowRead(payload []byte) ([]byte, *api.Error) {
 		return payload, err
 	}
 	x.warning = cmp.Or(x.warning, form.WarningFor(&q, payload))
-	q.Streams, q.WithHistory = cmp.Or(q.Streams, &c.token.Streams), false
+	if q.WithHistory {
+		return nil, api.ErrForbidden.With("with_history would reveal other streams to the token; "+
+			"to notice a store that has gone back in time, follow it with Accept: %s and the parameter history",
+			eventStream)
+	}
+	q.Streams = cmp.Or(q.Streams, &c.token.Streams)
 	for _, entry := range *q.Streams {
 		if err := c.checkStream(entry); err != nil {
 			return nil, err

@@ -111,7 +111,7 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 	}
 	contentType := h.Get("Content-Type")
 	switch lower := strings.ToLower(contentType); {
-	case lower == "application/x-www-form-urlencoded" && json.Valid(body): // curl -d sends this type for any body
+	case strings.HasPrefix(lower, "application/x-www-form-urlencoded") && json.Valid(body): // curl's type for any body
 	case isDefaultType(lower) && fitsType(body, out["ce-datacontenttype"]): // the sender has meant that one
 	case attributes && contentType != "", strings.HasPrefix(lower, "application/cloudevents"):
 		out = with(out, "content-type", contentType)

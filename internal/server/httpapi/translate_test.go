@@ -119,6 +119,8 @@ var headerBlocks = map[string]string{
 	"Ce-Source: a%20b\nCe-Knativeerrordest: x":                    "map[ce-knativeerrordest:[x] ce-source:[a%20b]]",
 	"Ce-Type: A\nContent-Type: application/x-www-form-urlencoded": "map[ce-type:[A]]",
 	"Ce-Type: A%0D%0ANats-Request-Info: x":                        "bad_request",
+	"Ce-Type: A\nContent-Type: application/x-www-form-urlencoded; " +
+		"charset=UTF-8": "map[ce-type:[A]]",
 	"Content-Type: application/cloudevents+json\n" +
 		"Traceparent: 00": "map[content-type:[application/cloudevents+json] " +
 		"traceparent:[00]]",

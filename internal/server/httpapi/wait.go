@@ -117,5 +117,13 @@ func (x *exchange) deliver(w http.ResponseWriter, status int, reply *nats.Msg) {
 func (x *exchange) settle(subject string, verdict []byte) {
 	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
 	defer cancel()
-	x.link.request(ctx, &nats.Msg{Subject: subject, Data: verdict})
+	_, err := x.link.request(ctx, &nats.Msg{Subject: subject, Data: verdict})
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	// A change of the user's keys has closed the link.
+	if fresh, err := x.server.links.get(linkKey{user: x.caller.name()}); err == nil {
+		defer x.server.links.release(fresh)
+		fresh.request(ctx, &nats.Msg{Subject: subject, Data: verdict})
+	}
 }

@@ -14,25 +14,42 @@ import (
 const (
 	warnWideToken = "the token's claims streams and types limit nothing in its role; " +
 		"sign it with the role stream-reader or stream-writer"
+	warnJoined = "an entry of the token's claim streams or types has a comma or a bracket, and stands for one name; " +
+		"sign it with a list"
+	warnSlash = "the slash at the end of the path is part of the name; if you mean that, use the parameter name"
+
 	warnKeyName  = "the header with the idempotency key is ignored under this name; name it Idempotency-Key"
 	warnEmptyKey = "the header Idempotency-Key is empty, so a retry may take effect twice"
-	warnComma    = "a comma is part of a name; repeat the parameter for each name, or write the list in JSON"
-	warnFlag     = "a flag without a value is true; write =true or =false"
+	warnOldKey   = "until the cluster's upgrade is finished, this write does not use the idempotency key, " +
+		"so a retry may take effect twice"
+	warnOldMatch = "while a node runs 0.4.0, If-Match may also hold for a stream that was deleted at that version"
+	warnNoLength = "the request has a content type, but no Content-Length, so it has no body"
+
+	warnList = "a comma or a bracket is part of a name; repeat the parameter for each name, or write the list in JSON"
+	warnFlag = "a flag without a value is true; write =true or =false"
+
+	warnRemoved = "events at which the stream was to continue have been removed"
+	warnForever = "the stream was erased or deleted forever, so no event will come"
 )
 
-// warningOf returns the warning for the caller, the headers or the parameters of a request, or "".
+// warningOf returns the warning for the caller, the path, the headers or the parameters of a request, or "".
 func (x *exchange) warningOf(r *http.Request, parameters url.Values) string {
-	if x.caller.token != nil && x.caller.token.Unlimited {
+	switch t := x.caller.token; {
+	case t != nil && t.Unlimited:
 		return warnWideToken
-	}
-	if x.asked.Class != api.ClassRead {
-		return warningOfKey(r.Header)
+	case t != nil &&
+		(slices.ContainsFunc(t.Streams, api.LooksLikeAList) || slices.ContainsFunc(t.Types, api.LooksLikeAList)):
+		return warnJoined
+	case strings.HasSuffix(r.URL.EscapedPath(), "/"):
+		return warnSlash
+	case x.asked.Class != api.ClassRead:
+		return x.warningOfWrite(r)
 	}
 	for name, values := range parameters {
 		switch name = strings.ToLower(name); {
-		case slices.Contains([]string{"types", "type_prefixes", "stream_prefixes"}, name):
-			if slices.ContainsFunc(values, hasLooseComma) {
-				return warnComma
+		case slices.Contains([]string{"types", "type_prefixes", "tags", "stream_prefixes"}, name):
+			if slices.ContainsFunc(values, isPrintedList) {
+				return warnList
 			}
 		case values[0] == "" && x.isFlag(name) && strings.Contains(strings.ToLower("&"+r.URL.RawQuery), "&"+name+"="):
 			return warnFlag // as a library writes a value that is missing
@@ -41,17 +58,27 @@ func (x *exchange) warningOf(r *http.Request, parameters url.Values) string {
 	return ""
 }
 
-func hasLooseComma(value string) bool { return strings.Contains(value, ",") && !isListOfTexts(value) }
+func isPrintedList(value string) bool { return api.LooksLikeAList(value) && !isListOfTexts(value) }
 
-func warningOfKey(h http.Header) string {
-	if key, given := h["Idempotency-Key"]; given {
-		if unquote(key[0]) == "" {
-			return warnEmptyKey
-		}
+func (x *exchange) warningOfWrite(r *http.Request) string {
+	node, h := x.server.cfg.Node, r.Header
+	key, hasKey := h["Idempotency-Key"]
+	switch {
+	case isAppend(x.asked) && r.ContentLength == 0 && h["Content-Length"] == nil && h["Content-Type"] != nil:
+		return warnNoLength
+	case hasKey && unquote(key[0]) == "":
+		return warnEmptyKey
+	// Compat 0.4.0: its leaders get a write without this node seeing it, and cannot warn.
+	case hasKey && !isAppend(x.asked) && x.asked.Verb != "txn" && x.asked.Class != api.ClassSubmit &&
+		node.CheckUpgraded("") != nil:
+		return warnOldKey
+	case x.mustExist && node.HasOldPeers():
+		return warnOldMatch
+	case hasKey || h["Nats-Msg-Id"] != nil:
 		return ""
 	}
 	for name := range h {
-		if strings.Contains(strings.ToLower(name), "idempot") && h["Nats-Msg-Id"] == nil {
+		if strings.Contains(strings.ToLower(name), "idempot") {
 			return warnKeyName
 		}
 	}

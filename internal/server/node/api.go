@@ -62,6 +62,8 @@ func (n apiNode) Users() *configsvc.Users {
 	return n.bus.Server.Users()
 }
 
+func (n apiNode) HasStaleUsers() bool { return n.staleUsers.Load() }
+
 // CatchUp has nothing to do while the node starts, which ends with learning the users.
 func (n apiNode) CatchUp(ctx context.Context) bool {
 	return !n.serving.Load() || n.learnUsers(ctx) == nil

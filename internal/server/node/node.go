@@ -50,15 +50,16 @@ type Node struct {
 
 	memberLines memberLines
 
-	usersTurn sync.Mutex    // guards the fields guard and upToDate once the configuration is open
-	guard     guard         // the content of guardFile
-	upToDate  bool          // the newest users are known
-	formed    bool          // the disk belonged to a cluster when the node was started
-	forget    func()        // stops what awaitUsers started; nil before that
-	required  atomic.Bool   // clients need a user
-	usersAt   atomic.Uint64 // see configsvc.Users.Position
-	agreed    atomic.Bool   // the stored configuration also requires clients to log in
-	forming   bool          // the cluster that this node waits to form requires users
+	usersTurn  sync.Mutex    // guards the fields guard and upToDate once the configuration is open
+	guard      guard         // the content of guardFile
+	upToDate   bool          // the newest users are known
+	formed     bool          // the disk belonged to a cluster when the node was started
+	forget     func()        // stops what awaitUsers started; nil before that
+	required   atomic.Bool   // clients need a user
+	usersAt    atomic.Uint64 // see configsvc.Users.Position
+	staleUsers atomic.Bool   // the node has started with users, and has not learnt the newest yet
+	agreed     atomic.Bool   // the stored configuration also requires clients to log in
+	forming    bool          // the cluster that this node waits to form requires users
 }
 
 // Start starts a node and returns once it serves requests. It gives up if ctx is done before the cluster is

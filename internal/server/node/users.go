@@ -139,6 +139,7 @@ func (n *Node) awaitUsers() (stop func()) {
 		n.bus.Server.LetIn() // clients may have been held back until the configuration was read
 		return func() {}
 	}
+	n.staleUsers.Store(true)
 	ctx, cancel := context.WithCancel(context.Background())
 	if !n.required.Load() && n.formed {
 		n.bus.Server.LetIn()
@@ -181,6 +182,7 @@ func (n *Node) learnUsers(ctx context.Context) *api.Error {
 	defer n.usersTurn.Unlock()
 	n.upToDate = true
 	n.setUsersLocked(n.config.Load().Users()) // read under the lock, or it could overwrite newer users
+	n.staleUsers.Store(false)
 	return nil
 }
 

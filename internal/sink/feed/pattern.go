@@ -60,6 +60,10 @@ type patternFeed struct {
 // keyIntact keeps patternFeed.intact in the stream's metadata during a repair, for the next process.
 const keyIntact = "quorate.intact"
 
+// keyRepaired has the time of the last repair, in microseconds. It is part of the mark, so that the mark also falls if
+// the stream is then restored from a backup that is longer than the repaired stream.
+const keyRepaired = "quorate.repaired"
+
 // RunPattern is like Run, for all stores of a pattern. It does not use Store. Without ReportAs, the feed is
 // named after the stream. If several processes run, each publishes all events.
 func (f *JetStream) RunPattern(ctx context.Context, pattern string) error {
@@ -187,8 +191,8 @@ func (p *patternFeed) open(ctx context.Context) (*streamInfo, error) {
 	return info, nil
 }
 
-// mark is client.Remote.Mark: the stream's last sequence, plus the number of its purges. It is 0 once if look has
-// seen the stream go back, since the stream may have grown again.
+// mark is client.Remote.Mark: the stream's last sequence, plus the number of its purges and keyRepaired. It is 0 once
+// if look has seen the stream go back, since the stream may have grown again.
 func (p *patternFeed) mark(ctx context.Context) (uint64, error) {
 	info, err := p.look(ctx)
 	p.mu.Lock()
@@ -204,12 +208,16 @@ func (p *patternFeed) mark(ctx context.Context) (uint64, error) {
 	return p.highest, err
 }
 
-// saveIntactLocked updates keyIntact. If that fails, the next mark tries again.
+// saveIntactLocked updates keyIntact and keyRepaired. If that fails, the next mark tries again.
 func (p *patternFeed) saveIntactLocked(ctx context.Context, info *streamInfo) {
 	saved := number(info.Config.Metadata[keyIntact])
-	if lower := p.intact > 0 && (saved == 0 || p.intact < saved); lower || p.repaired && saved > 0 {
+	if lower := p.intact > 0 && (saved == 0 || p.intact < saved); lower || p.repaired {
 		s := &stream{JetStream: p.JetStream, config: info.Config}
-		if s.note(ctx, map[string]string{keyIntact: decimal(p.intact)}) != nil {
+		keys := map[string]string{keyIntact: decimal(p.intact)}
+		if p.repaired && p.intact == 0 { // any earlier, the mark would hide from a successor that it has to repair
+			keys[keyRepaired] = decimal(max(uint64(time.Now().UnixMicro()), number(info.Config.Metadata[keyRepaired])))
+		}
+		if s.note(ctx, keys) != nil {
 			return
 		}
 	}
@@ -245,7 +253,7 @@ func (p *patternFeed) look(ctx context.Context) (*streamInfo, error) {
 	if err != nil {
 		return nil, p.explain("look at", err)
 	}
-	mark := info.State.LastSeq + number(info.Config.Metadata[keyPurges])
+	mark := info.State.LastSeq + number(info.Config.Metadata[keyPurges]) + number(info.Config.Metadata[keyRepaired])
 	if mark < p.highest || info.State.LastSeq < p.stored {
 		p.wentBackLocked(info.State.LastSeq)
 	}

@@ -125,8 +125,12 @@ type failure struct {
 	gone       bool // the receiver wants no more webhooks
 	busy       bool // other events would fail too
 	away       bool // the receiver is unreachable, so events of other stores would fail too
+	unanswered bool // the receiver may still be working on the request
 	retryAfter time.Duration
 }
+
+// Is lets client.Message.Fail tell a request that has timed out from one that was refused.
+func (f *failure) Is(target error) bool { return f.unanswered && target == client.ErrOutcomeUnknown }
 
 func (f *failure) Error() string { return f.reason }
 
@@ -155,7 +159,7 @@ func (r *Receiver) post(ctx context.Context, m *client.Message) *failure {
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
-		return &failure{reason: fmt.Sprintf("%s does not answer within %v", r, r.timeout)}
+		return &failure{reason: fmt.Sprintf("%s does not answer within %v", r, r.timeout), unanswered: true}
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return &failure{reason: fmt.Sprintf("%s: %v; --to-tlsca names the CA to trust", r, err), busy: true, away: true}
 	default:
@@ -178,7 +182,7 @@ func (r *Receiver) judge(res *http.Response) *failure {
 	}
 	f := &failure{
 		reason: strings.TrimSpace(fmt.Sprintf("%s answers %d %s", r, code, http.StatusText(code))),
-		gone:   code == http.StatusGone,
+		gone:   code == http.StatusGone, unanswered: code == http.StatusGatewayTimeout,
 		busy: code == http.StatusTooManyRequests ||
 			code >= http.StatusBadGateway && code <= http.StatusGatewayTimeout,
 		retryAfter: retryAfter(res.Header.Get("Retry-After"), time.Now()),

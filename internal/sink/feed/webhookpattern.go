@@ -20,8 +20,9 @@ const (
 // patternWebhook posts the events of all stores of a pattern.
 type patternWebhook struct {
 	*Webhook
-	wanted   api.SubscriptionConfig // config for a new subscription
-	troubles *troubles
+	wanted     api.SubscriptionConfig // config for a new subscription
+	troubles   *troubles
+	keptFilter sync.Once // warns of that
 
 	mu    sync.Mutex                         // guards other
 	other map[string]*api.SubscriptionConfig // configs of the stores whose retry settings differ from wanted
@@ -44,6 +45,7 @@ func (w *patternWebhook) run(ctx context.Context) error {
 	if w.wanted, wrong = w.newConfig(); wrong != nil {
 		return wrong
 	}
+	w.wanted.Query = w.Settings.Query // nil keeps each store's, unlike a query for all events
 	if err := w.checkName(ctx); err != nil {
 		return err
 	}
@@ -136,6 +138,12 @@ func (w *patternWebhook) prepare(ctx context.Context, store *client.Store) error
 	delete(w.other, store.Name())
 	if err != nil {
 		return err
+	}
+	if info.Config.Query != nil && w.wanted.Query == nil {
+		w.keptFilter.Do(func() {
+			w.Monitor.Log.Warn("some stores keep an earlier filter, whereas new stores get all events; "+
+				"give the filter again, or remove it there with quorate subscription update --all", "example", store.Name())
+		})
 	}
 	if a, b := &info.Config, &w.wanted; a.Ordered != b.Ordered || a.MaxAttempts != b.MaxAttempts ||
 		a.BackoffMS != b.BackoffMS || a.MaxBackoffMS != b.MaxBackoffMS {

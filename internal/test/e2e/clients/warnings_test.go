@@ -21,6 +21,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		query := func(item string) string { return `{"query":{"items":[{` + item + `}]}}` }
 		const event, identified = `{"events":[{"type":"A"}]}`, `{"events":[{"type":"A","id":"own"}]}`
 		const cloud = "ce-type: A|ce-source: /s|Content-Type: application/json|"
+		const structured = `{"specversion":"1.0","type":"A","source":"/s",`
 		future := `{"from_time":"` + time.Now().Add(time.Hour).Format(time.RFC3339) + `"}`
 		cases := []struct{ token, path, headers, body, warning string }{
 			{wide, "write.append.s", "Idempotency-Key: k", event, ""},
@@ -32,6 +33,11 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", cloud + "ce-id: 1|ce-tags: vip", "{}", ""},
 			{wide, "write.append.s", cloud + "ce-id: 2|ce-tags: [vip]", "{}", "brackets"},
 			{narrow, "write.append.s", cloud + "ce-id: 3|ce-expectedversion: 0", "{}", "not checked"},
+			{wide, "write.append.s", "", structured + `"id":"4","expectedversion":0}`, "not checked"},
+			{wide, "write.append.s", "", structured + `"Id":"5"}`, ""},
+			{wide, "write.append.s", "", structured + `"id":"6","Subject":"x"}`, "capital"},
+			{wide, "write.append.s/", "", event, "slash"},
+			{wide, "write.append.s%2F", "", event, ""},
 			{wide, "write.snapshot.s", "", `{"version":0,"data":1}`, ""},
 			{wide, "write.snapshot.s", "", `{"data":1}`, "no version"},
 			{wide, "write.subscription.create.a", "", query(`"stream_prefixes":["s"]`), ""},
@@ -44,10 +50,12 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{narrow, "read.query", "", query(`"types":[],"tags":["vip"]`), "empty list"},
 			{wide, "read.streams?prefix=s*", "", "", "no wildcards"},
 			{wide, "read.search?types=A,B", "", "", "comma"},
+			{wide, "read.search?tags=[vip]", "", "", "bracket"},
 			{wide, "read.search?types=" + url.QueryEscape(`["A,B"]`), "", "", ""},
 			{wide, "read.all?backward&limit=", "", "", ""},
 			{wide, "read.all?backward=", "", "", "flag"},
 			{signer.narrow(api.Reader, jwt.MapClaims{"streams": "s"}), "read.all", "", "", "limit nothing"},
+			{signer.narrow(api.StreamReader, jwt.MapClaims{"streams": []string{"s,t"}}), "read.all", "", "", "comma"},
 		}
 		for _, node := range g.Nodes {
 			for _, c := range cases {
@@ -63,12 +71,26 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			}
 			e2e.CallerAt(t, node).As(wide).Gets(200, "tenant-mine.write.subscription.delete.a", "{}")
 		}
-		res, err := e2e.CallerAt(t, g.Nodes[0]).As(narrow).With("Accept: text/event-stream").
-			Send("tenant-mine.read.all", query(`"type_prefixes":["Order*"]`))
-		e2e.Succeeds(t)(nil, err)
-		defer res.Body.Close()
-		if got := res.Header.Get(api.HeaderWarning); !strings.Contains(got, "no wildcards") {
-			t.Errorf("a stream has the warning %q", got)
+		at := e2e.CallerAt(t, g.Nodes[0]).As(wide)
+		at.Gets(200, "tenant-mine.write.append.s", structured+`"id":"5"}`, `"duplicate":true`)
+		follows := func(path, body, warning string) {
+			t.Helper()
+			res, err := at.With("Accept: text/event-stream").Send("tenant-mine.read."+path, body)
+			e2e.Succeeds(t)(nil, err)
+			defer res.Body.Close()
+			if got := res.Header.Get(api.HeaderWarning); !strings.Contains(got, warning) || warning == "" && got != "" {
+				t.Errorf("a stream of %s has the warning %q", path, got)
+			}
 		}
+		follows("all", query(`"type_prefixes":["Order*"]`), "no wildcards")
+		at.Gets(200, "tenant-mine.write.truncate.s", `{"before":3}`)
+		follows("stream.s", "", "")
+		follows("stream.s?last_event_id=2", "", "")
+		follows("stream.s?last_event_id=1", "", "removed")
+		at.Gets(200, "tenant-mine.write.delete.s", "{}")
+		follows("stream.s", "", "")
+		at.Gets(200, "tenant-mine.write.erase.s", "{}")
+		follows("stream.s", "", "forever")
+		e2e.CallerAt(t, g.Nodes[0]).As(narrow).Gets(403, "tenant-mine.read.all?with_history", "")
 	})
 }
