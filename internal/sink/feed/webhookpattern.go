@@ -142,7 +142,8 @@ func (w *patternWebhook) prepare(ctx context.Context, store *client.Store) error
 	if info.Config.Query != nil && w.wanted.Query == nil {
 		w.keptFilter.Do(func() {
 			w.Monitor.Log.Warn("some stores keep an earlier filter, whereas new stores get all events; "+
-				"give the filter again, or remove it there with quorate subscription update --all", "example", store.Name())
+				"give the filter again, or remove it there with quorate subscription update --all",
+				"example", store.Name())
 		})
 	}
 	if a, b := &info.Config, &w.wanted; a.Ordered != b.Ordered || a.MaxAttempts != b.MaxAttempts ||
