@@ -110,7 +110,8 @@ func Start(cfg Config) (_ *Bus, err error) {
 		return nil, err
 	}
 	b := &Bus{
-		Server: n.server, node: n, Publisher: &Publisher{n}, Leaderships: &Leaderships{n}, config: &configurator{n},
+		Server: n.server, node: n, Publisher: &Publisher{n}, Leaderships: &Leaderships{n},
+		config: &configurator{n, &headsService{node: n}},
 	}
 	n.ctx, b.cancel = context.WithCancel(context.Background())
 	n.polls, b.endPolls = context.WithCancel(n.ctx)
@@ -130,7 +131,7 @@ func Start(cfg Config) (_ *Bus, err error) {
 	n.requests.activity = activity.NewRing(time.Now(), n.diskBytes)
 	n.tickets = secrets.NewTable[*server.Pass](ticketLife, ticketsPerUser)
 	b.submissions = newSubmissions(n, b.config)
-	b.reads = &reads{n, b.Leaderships, b.submissions, &headsService{node: n}}
+	b.reads = &reads{n, b.Leaderships, b.submissions, b.config.heads}
 	b.writes = &writes{n, b.config, b.Leaderships, b.Publisher, nil}
 	b.writes.consumers = newConsumers(b.writes, b.reads.heads)
 	n.routes = route.New(n.ctx, route.Config{

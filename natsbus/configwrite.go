@@ -18,7 +18,10 @@ import (
 
 // configurator carries out the requests that the leader of the store config decides: changes of stores, of
 // users and of the cluster's nodes.
-type configurator struct{ *node }
+type configurator struct {
+	*node
+	heads *headsService
+}
 
 // slowWrite returns a write that waits for other nodes, and so is not ordered with the client's other writes.
 func (co *configurator) slowWrite(raw []byte, carryOut func(context.Context) (any, *api.Error)) *write {

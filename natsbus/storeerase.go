@@ -29,9 +29,14 @@ func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 
 // expectFollowers records who follows erasures in the store, while its head still says so.
 func (co *configurator) expectFollowers(ctx context.Context, store string, q api.StoreEraseRequest) *api.Error {
-	be := co.backend.Load()
-	row := be.Stores.Heads.Find(store)
-	if row == nil || q.Deleted || q.Incarnation != 0 && q.Incarnation != row.Incarnation {
+	if q.Deleted {
+		return nil
+	}
+	asking, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	table, _ := co.heads.Known(asking) // a node that is silent must not hold up the erasure
+	row := table.Find(store)
+	if row == nil || q.Incarnation != 0 && q.Incarnation != row.Incarnation {
 		return nil
 	}
 	var names []string
@@ -40,7 +45,7 @@ func (co *configurator) expectFollowers(ctx context.Context, store string, q api
 			names = append(names, b.Name)
 		}
 	}
-	return be.Config.Eraser.Expect(ctx, store, row.Incarnation, names)
+	return co.backend.Load().Config.Eraser.Expect(ctx, store, row.Incarnation, names)
 }
 
 // erasedAckWrite decodes a follower's acknowledgement of a store's erasure.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/signing"
+	"github.com/quorate/quorate/natsbus/server"
 )
 
 // TestAForeignEventTakesNothingFromTheBudget: a refusal would show the token how large the event is.
@@ -39,5 +40,31 @@ func TestATokenForStreamsWrapsNoCloudEvent(t *testing.T) {
 		if err := x.checkEvent(&api.NewEvent{Type: "A", Metadata: []byte(metadata)}); (err != nil) != refused {
 			t.Errorf("%s: %v", metadata, err)
 		}
+	}
+}
+
+// TestAVerdictOutlivesItsLink: a change of the user's keys closes the link, but the client has got the events.
+func TestAVerdictOutlivesItsLink(t *testing.T) {
+	m := startMock(t, 4096)
+	x := &exchange{server: m.Server, link: must(m.links.get(linkKey{}))}
+	defer x.end()
+	x.link.nc.Close()
+	got := make(chan string, 1)
+	go func() {
+		ack := <-m.asked
+		got <- string(ack.Data)
+		ack.Respond([]byte("{}"))
+	}()
+	x.settle("es.s.write.subscription.ack.w", []byte("verdict"))
+	if len(got) == 0 || <-got != "verdict" {
+		t.Error("the verdict is not sent")
+	}
+}
+
+// TestAScoutIsATokensRequest: the node refuses a signer's own requests earlier than those of its tenants.
+func TestAScoutIsATokensRequest(t *testing.T) {
+	x := &exchange{server: new(Server), caller: caller{token: &signing.Claims{Role: api.StreamReader}}}
+	if got := x.scout(api.ReadStreamRequest{}).headers().Get(server.HeaderRole); got != string(api.Reader) {
+		t.Errorf("the scout has the role %q", got)
 	}
 }

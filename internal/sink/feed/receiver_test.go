@@ -1,12 +1,16 @@
 package feed
 
 import (
+	"errors"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/client"
 )
 
 // This is the test vector of the Standard Webhooks libraries.
@@ -51,6 +55,15 @@ func TestRetryAfter(t *testing.T) {
 	} {
 		if got := retryAfter(header, now); got != want {
 			t.Errorf("%q: got %v, want %v", header, got, want)
+		}
+	}
+}
+
+func TestOnlyATimeOutMayStillTakeEffect(t *testing.T) {
+	r := &Receiver{url: new(url.URL)}
+	for code, want := range map[int]bool{http.StatusGatewayTimeout: true, http.StatusInternalServerError: false} {
+		if got := errors.Is(r.judge(&http.Response{StatusCode: code}), client.ErrOutcomeUnknown); got != want {
+			t.Errorf("after %d, the outcome is unknown: %t", code, got)
 		}
 	}
 }

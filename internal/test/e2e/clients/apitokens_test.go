@@ -225,6 +225,35 @@ func TestAPausedNodeRefusesARevokedToken(t *testing.T) {
 	})
 }
 
+// TestANodeThatStartsAloneRefusesTokens: a key may have been dropped while it was down.
+func TestANodeThatStartsAloneRefusesTokens(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c, signer := testcluster.New(t, 3), newTeamSigner()
+		c.ServeAPI()
+		c.StartAll()
+		cl, must := c.Client(), e2e.Succeeds(t)
+		must(cl.CreateStore(e2e.Patiently(t), "tenant-mine", api.ConfigPutRequest{}))
+		must(cl.PutUser(e2e.Patiently(t), "web",
+			api.UserPutRequest{Signer: signerOf(signer), Grants: []api.Grant{e2e.GrantOf(api.Writer, "tenant-*")}}))
+		at, token := e2e.CallerAt(t, c.Nodes[2]), signer.token(api.Writer, "tenant-mine", time.Hour)
+		at.As(token).Appends("tenant-mine", "a", "A")
+		at.As(token).Gets(200, "tenant-mine.read.all", "")
+		c.Nodes[2].Stop()
+		c.Nodes[0].Kill()
+		c.Nodes[1].Kill()
+		c.Nodes[2].Start()
+		const local = "tenant-mine.read.all?consistency=local"
+		testcluster.Eventually(t, "the node serves", func() error {
+			res, err := at.Send(local, "")
+			if err == nil && res.Body.Close() == nil && res.StatusCode != 200 {
+				err = errors.New(res.Status)
+			}
+			return err
+		})
+		at.As(token).Gets(503, local, "", "does not know yet who may")
+	})
+}
+
 // TestSignersThroughAnUpgrade: signers work while an upgrade is unfinished, whichever release leads.
 func TestSignersThroughAnUpgrade(t *testing.T) {
 	old := testcluster.Released(t, testcluster.LastRelease)

@@ -146,6 +146,25 @@ func TestAnOlderVersionSkipsNothingInANewStore(t *testing.T) {
 	})
 }
 
+// TestTheNewestGoConsumerKeepsItsQuery: an older process may update a subscription after the newer one has.
+func TestTheNewestGoConsumerKeepsItsQuery(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c, at := startAPI(t, 1)
+		at.Appends("orders", "s", "A")
+		both := &api.Query{Items: []api.QueryItem{{Types: []string{"A", "B"}}}}
+		mail := c.Client().Across("ord*").Subscription("mail", api.SubscriptionConfig{Query: both})
+		for m, err := range mail.Messages(e2e.Patiently(t), client.ConsumeOptions{}) {
+			if e2e.Succeeds(t)(nil, err); m.Type == "B" {
+				return
+			}
+			m.Ack()
+			at.Gets(200, "orders.write.subscription.update.mail", `{"query":{"items":[{"types":["A"]}]}}`)
+			at.Appends("orders", "s", "B")
+		}
+		t.Error("the event B is skipped")
+	})
+}
+
 // The notice of a store's erasure waits for what a consumer has from a former leader, but no longer once the next
 // leader has taken the acknowledgement.
 func TestAFormerLeaderLearnsOfAnAcknowledgement(t *testing.T) {

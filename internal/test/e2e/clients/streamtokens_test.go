@@ -187,7 +187,7 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 			`{"events":[{"type":"A","time":"2020-01-01T00:00:00+24:00"}]}`, "offset of 24 hours")
 		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "app": obj{"types": []string{"A"}}})).
 			Gets(401, "tenant-mine.read.all", "", "app.types")
-		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "type": "access"})).
+		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "type": "Bearer"})).
 			Gets(403, "tenant-mine.write.append.a", `{"events":[{"type":"A","metadata":{"quorate-user":"x"}}]}`)
 		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "types": []string{}})).
 			Gets(403, "tenant-mine.write.append.a", `{"events":[{"type":"A"}]}`)
@@ -352,6 +352,8 @@ func TestAStreamTokenDuringAnUpgrade(t *testing.T) {
 	local.Gets(200, "tenant-mine.write.subscription.create.s", "{}")
 	local.Gets(200, "tenant-mine.write.subscription.fetch.s", "{}", `"position":2`)
 	local.Gets(200, "tenant-mine.read.subscription.s", "", `"lag":2`)
+	// It cannot warn of a key that it ignores.
+	local.With("Idempotency-Key: k").Gets(200, "tenant-mine.write.metadata.a", `{"custom":{}}`, "may take effect twice")
 	// The leader would read these differently.
 	tenant.Gets(400, "tenant-mine.write.appends",
 		`{"appends":[{"stream":"secret","events":[{"type":"A","tags":["\ud83d"]}]}]}`)

@@ -272,7 +272,7 @@ func aRepairOutlivesItsProcess(s *feedShop) {
 	a, run := s.tenant("a", "x A 1", "x A 2", "x A 3"), s.feedAll().Says("caught up")
 	all := s.published(a, "x 1", "x 2", "x 3")
 	s.rewind(run, map[string]string{"quorate.intact": "2"}, all[0], all[2])
-	s.feedAll()
+	run = s.feedAll()
 	s.published(a, "x 1", "x 3", "x 2")
 	testcluster.Eventually(s.T, "the repair has ended", func() error {
 		if intact := s.stream().CachedInfo().Config.Metadata["quorate.intact"]; intact != "0" {
@@ -280,6 +280,13 @@ func aRepairOutlivesItsProcess(s *feedShop) {
 		}
 		return nil
 	})
+
+	// The next backup is from before the repair, and counts more purges than the repaired stream.
+	a.add("x A 4")
+	s.published(a, "x 1", "x 3", "x 2", "x 4")
+	s.rewind(run, map[string]string{"quorate.repaired": "0", "quorate.purges": "9"}, all...)
+	s.feedAll().Says("being repaired")
+	s.published(a, "x 1", "x 2", "x 3", "x 4")
 }
 
 func aRepairSkipsAnotherClustersMessages(s *feedShop) {
