@@ -214,6 +214,18 @@ def a_token_of_this_thread(_, store):
     check.assertRaises(SystemExit, Quorate(node.url, sys.exit).request, store + ".read.info")
 
 
+def warnings_of_a_node(q, store):
+    q.append(store, "s", ONE)
+    with check.assertLogs("quorate") as logs:
+        for prefix in ("a*", "b*"):
+            q.request(store + ".read.streams", {"prefix": prefix})
+        with contextlib.closing(q.follow(store, query={"items": [{"types": [], "stream_prefixes": ["s"]}]})) as events:
+            next(events)
+    [of_reply, of_stream] = logs.output
+    check.assertIn("no wildcards", of_reply)
+    check.assertIn("empty list", of_stream)
+
+
 def generic_subclasses(*_):
     T = typing.TypeVar("T")
 
@@ -231,6 +243,6 @@ with start_quorate() as node:
     for each in (values, handlers_that_do_not_run, fork_during_a_token, a_thousand_followers, cancelling_lets_a_handler_finish,
                  a_cancelled_handler_keeps_its_event, errors_of_decisions, a_read_outlives_an_event_loop,
                  a_handler_joins_the_trace, odd_handlers, incarnations_and_times,
-                 a_token_of_this_thread, settings_of_another_process, generic_subclasses):
+                 a_token_of_this_thread, settings_of_another_process, warnings_of_a_node, generic_subclasses):
         each(node.client, node.create_store())
 print("ok")
