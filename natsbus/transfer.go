@@ -18,6 +18,9 @@ func (ls *Leaderships) replyTransfer(r *request) {
 	if !r.decode(&t) {
 		return
 	}
+	if t.To == "" && form.IdempotencyKey(r.msg) != "" {
+		r.warning = form.WarnKeyIgnored
+	}
 	v, err := ls.transferTo(ls.ctx, r.subject.Name, t.To, false)
 	if errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded && ls.forwardToMembers(r, route.AskWrite, writeTimeout) {
 		return

@@ -12,6 +12,17 @@ import (
 	"github.com/quorate/quorate/internal/test/e2e"
 )
 
+func TestATransferThatARetryRepeatsWarnsOfItsKey(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		_, at := startAPI(t, 3)
+		at = at.With("Idempotency-Key: k")
+		at.Gets(200, "cluster.write.transfer.orders", "{}", "twice")
+		if a := at.Gets(200, "cluster.write.transfer.orders", `{"to":"n2"}`); a.Warning != "" {
+			t.Errorf("a transfer to a named node warns: %s", a.Warning)
+		}
+	})
+}
+
 // TestADoubtfulRequestSucceedsWithAWarning: the right form of each request gets none, at the leader or another node.
 func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
