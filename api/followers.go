@@ -79,6 +79,9 @@ type FollowerReport struct {
 	Ends        bool   `json:"ends,omitempty"` // true in the last report of a process
 	// Filter is a checksum of a consumer's query, or 0. It shows which version of the consumer is the newer.
 	Filter uint32 `json:"filter,omitempty"`
+	// Rebuilt declares that the reporter has refilled a view's destination, but does not run the view. A follower of
+	// another user with that destination then counts in the reporter's stores too.
+	Rebuilt bool `json:"rebuilt,omitempty"`
 }
 
 // Check reports the first thing that is wrong with the report.
@@ -146,7 +149,7 @@ type FollowerProgress struct {
 	Owed    int    `json:"owed,omitempty"`    // the number of stores, existing or erased, in which it owes an erasure
 	Parked  uint64 `json:"parked,omitempty"`  // the number of its parked events in all covered stores
 	Failing int    `json:"failing,omitempty"` // the number of stores with events that have failed and are still owed
-	// Shared is set if a follower that the list leaves out has the same name, and so may use the same subscriptions.
+	// Shared is set if a follower that the list leaves out has the same name in one of its stores.
 	Shared bool `json:"shared,omitempty"`
 	Unsure int  `json:"unsure,omitempty"` // the number of stores that may be further ahead than is known
 }

@@ -81,7 +81,7 @@ func (s *Store) deleteRetired(
 	}
 	var restarted []string
 	for _, sub := range subs {
-		successor := sub.Pattern == h.Patterns[sub.Name] && sub.Registered.After(b.Summary.Time)
+		successor := sub.Registered.After(b.Summary.Time)
 		if h.Patterns[sub.Name] == "" || sub.ID == 0 || sub.Config.View || sub.Created.After(b.Summary.Time) ||
 			sub.Pattern != "" && !successor {
 			rest = append(rest, sub)
@@ -121,7 +121,8 @@ func (s *Store) replaced(ctx context.Context, h *BackupHeader) (*api.StoreErased
 func (s *Store) lacksEvents(consumer string, h *BackupHeader, proof *api.StoreErasedResponse) bool {
 	return s.name != h.Store || slices.Contains(proof.Followers, consumer) ||
 		slices.ContainsFunc(proof.Awaited, func(f api.ErasureFollower) bool {
-			return f.Name == consumer && f.State == api.FollowerOwing
+			// One that has missed the newest erasure may have followed an earlier one.
+			return f.Name == consumer && (f.State == api.FollowerOwing || h.Incarnation < proof.Erasure.Incarnation)
 		})
 }
 

@@ -98,6 +98,7 @@ func (p *Subscriptions) consume(
 			c.fetching.Wait()
 		}
 		f.work.Wait(context.WithoutCancel(ctx))
+		f.end(ctx)
 		f.change(func() { f.status.Err = context.Cause(run) })
 	}
 }

@@ -89,6 +89,16 @@ func (f *fetcher) messages(ctx context.Context, limit int) (list []*Message, _ e
 	return list, nil
 }
 
+// end tells the cluster that the loop has ended. If that fails, an earlier query waits until this one has timed out.
+func (f *fetcher) end(ctx context.Context) {
+	if r := f.request; api.IsPattern(r.Stores) && r.SetQuery && !r.OnlyExisting && !f.Status().Heard.IsZero() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), replyTravels)
+		defer cancel()
+		r.Ends = true
+		_, _ = f.across.client.Fetch(ctx, f.name, r)
+	}
+}
+
 // take updates the status.
 func (f *fetcher) take(res *api.FetchResponse) {
 	failed := map[string]error{}

@@ -109,6 +109,9 @@ func (x *Eraser) checkErased(name string, incarnation uint64) *api.Error {
 	return nil
 }
 
+// UnseenFollowers stands for the subscriptions and views of a store that could not be asked before its erasure.
+const UnseenFollowers = "unseen-followers"
+
 // Expect makes the proof of the store's erasure list these of its subscriptions and views, unless they are registered
 // as followers. Such a follower may not have run since a restore or an upgrade. This node must lead the config store.
 func (x *Eraser) Expect(ctx context.Context, store string, incarnation uint64, names []string) *api.Error {

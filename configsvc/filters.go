@@ -14,14 +14,21 @@ const FilterKept = 2 * api.FollowerReportEvery
 // filters records which version of a consumer is the newest, by the order in which their filters were first reported.
 // An older version must not fetch, since its filter would skip events in stores that the newest has not reached.
 type filters struct {
-	Recent [8]uint32 `json:"recent"` // the present one first
-	Seen   time.Time `json:"seen"`   // when the present one was last reported
+	Recent    [8]uint32 `json:"recent"`             // the present one first
+	Seen      time.Time `json:"seen"`               // when the present one was last reported; zero once it has ended
+	Contested time.Time `json:"contested,omitzero"` // about when a replaced one was last reported
 }
 
-// report returns the filters after a report. It changes nothing if the present one has just been reported.
+// report returns the filters after a report. It changes nothing if the same has just been reported.
 func (f filters) report(filter uint32, now time.Time) filters {
-	switch i, age := slices.Index(f.Recent[:], filter), now.Sub(f.Seen); {
-	case filter == 0, i == 0 && age.Abs() < api.FollowerReportEvery/2, i > 0 && age < FilterKept:
+	isRecent := func(at time.Time) bool { return now.Sub(at).Abs() < api.FollowerReportEvery/2 }
+	switch i := slices.Index(f.Recent[:], filter); {
+	case filter == 0, i == 0 && isRecent(f.Seen):
+		return f
+	case i > 0 && now.Sub(f.Seen) < FilterKept:
+		if !isRecent(f.Contested) {
+			f.Contested = now
+		}
 		return f
 	case i < 0:
 		copy(f.Recent[1:], f.Recent[:])
@@ -29,5 +36,14 @@ func (f filters) report(filter uint32, now time.Time) filters {
 		copy(f.Recent[1:], f.Recent[:i])
 	}
 	f.Recent[0], f.Seen = filter, now
+	return f
+}
+
+// end returns the filters after a process has ended. A replaced filter may then return at once, unless it is waiting
+// already: that version is being phased out, and the present one may only be restarting.
+func (f filters) end(filter uint32, now time.Time) filters {
+	if filter == f.Recent[0] && f.Recent[1] != 0 && now.Sub(f.Contested) >= FilterKept {
+		f.Seen = time.Time{}
+	}
 	return f
 }

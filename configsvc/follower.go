@@ -36,6 +36,29 @@ type followerRecord struct {
 	Lost  map[string]time.Time `json:"lost,omitempty"` // when its user has lost those that it no longer has
 	// Gained has the time at which its user has last got each pattern, unless that was before it registered.
 	Gained map[string]time.Time `json:"gained,omitempty"`
+	// Provisional is set if only rebuilds have reported the view. The user who first runs it takes it over.
+	Provisional bool `json:"provisional,omitempty"`
+}
+
+// isLike reports whether the two differ at most in their users.
+func (r followerRecord) isLike(other *followerRecord) bool {
+	r.User = other.User
+	return r.id() == other.id()
+}
+
+// having returns a copy of the record for a destination that has just got data of these patterns. Those that its user
+// lacks count as lost once the record is written.
+func (r followerRecord) having(patterns []string) *followerRecord {
+	for _, all := range []string{"*", r.Stores} {
+		if _, lost := r.Lost[all]; !lost && slices.Contains(r.Reach, all) {
+			return &r
+		}
+	}
+	patterns = slices.DeleteFunc(slices.Clone(patterns),
+		func(pattern string) bool { return !api.PatternsOverlap(pattern, r.Stores) })
+	r.Reach, r.Lost = union(r.Reach, patterns), maps.Clone(r.Lost)
+	maps.DeleteFunc(r.Lost, func(pattern string, _ time.Time) bool { return slices.Contains(patterns, pattern) })
+	return &r
 }
 
 // holding returns a copy of the record, for a user who has these patterns from the given time on.
@@ -196,6 +219,9 @@ func (f *Follower) Lag(store string, position uint64, changed time.Time) uint64 
 	}
 	return position
 }
+
+// IsHindered reports whether there may be stores that the follower cannot follow although it runs.
+func (f *Follower) IsHindered() bool { return f.Stuck > 0 || len(f.lost) > 0 }
 
 // IsTwin reports whether the two may write to different destinations under one name.
 func (f *Follower) IsTwin(other *Follower) bool {

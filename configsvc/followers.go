@@ -79,6 +79,10 @@ func (x *Followers) Report(
 	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return nil, err
 	}
+	if done, err := x.reportAside(ctx, name, by, r); done || err != nil {
+		return &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower},
+			Follower: api.Follower{Name: name, FollowerSpec: r.FollowerSpec, Reach: by.Reach}}, err
+	}
 	began := time.Now()
 	record, err := x.register(ctx, name, by, r)
 	if err != nil {
@@ -101,6 +105,58 @@ func (x *Followers) Report(
 	return res, err
 }
 
+// reportAside handles the reports that show no running follower. It returns true if none is to be registered.
+func (x *Followers) reportAside(
+	ctx context.Context, name string, by Reporter, r api.FollowerReport,
+) (done bool, err *api.Error) {
+	own := &followerRecord{Name: name, User: by.User, FollowerSpec: r.FollowerSpec}
+	switch {
+	case r.Ends && r.Filter != 0:
+		return true, x.endFilter(own.id(), r.Filter)
+	case r.Rebuilt:
+		return x.widen(ctx, own, by.Reach)
+	}
+	return false, nil
+}
+
+func (x *Followers) endFilter(id string, filter uint32) *api.Error {
+	x.s.mu.Lock()
+	record := x.s.state.followers[id]
+	x.s.mu.Unlock()
+	if record == nil {
+		return nil
+	}
+	status, err := x.status(record)
+	ended := status.Filters.end(filter, time.Now())
+	if err != nil || ended == status.Filters {
+		return err
+	}
+	status.Filters = ended
+	return x.put(id, status)
+}
+
+// widen makes a view that other users run count in the stores that a rebuild may have read. It returns true if only
+// other users run it.
+func (x *Followers) widen(ctx context.Context, rebuild *followerRecord, reach []string) (bool, *api.Error) {
+	var others []*followerRecord
+	x.s.mu.Lock()
+	own := x.s.state.followers[rebuild.id()]
+	for _, r := range x.s.state.followers {
+		if r != own && r.isLike(rebuild) {
+			others = append(others, r)
+		}
+	}
+	x.s.mu.Unlock()
+	for _, old := range others {
+		if next := old.having(reach); !reflect.DeepEqual(old, next) {
+			if err := x.write(ctx, eventFollowerChanged, next); err != nil {
+				return false, err
+			}
+		}
+	}
+	return own == nil && len(others) > 0, nil
+}
+
 // register returns the follower's record, which it writes if it is new or has changed.
 func (x *Followers) register(
 	ctx context.Context, name string, by Reporter, r api.FollowerReport,
@@ -112,6 +168,7 @@ func (x *Followers) register(
 	s.mu.Lock()
 	old, count := s.state.followers[next.id()], len(s.state.followers)
 	next.Created, next.From = time.Now().UTC(), s.state.position
+	next.Provisional = r.Rebuilt && (old == nil || old.Provisional)
 	if r.Dropped {
 		next.DroppedSince = next.Created
 	}
@@ -132,6 +189,9 @@ func (x *Followers) register(
 			status.Mark, err = max(status.Mark, own.Mark), cmp.Or(err, failed)
 			// Under its own user it has not compared the former one's mark.
 			status.Rewound, next.From = status.Rewound || status.Mark > 0, min(old.From, former.From)
+		}
+		if err == nil && old == nil { // a status needs a record
+			err, old = x.write(ctx, eventFollowerChanged, next), next
 		}
 		if err == nil {
 			err = x.put(next.id(), status)
@@ -160,15 +220,14 @@ func (x *Followers) register(
 }
 
 // isOrphanOf reports whether next continues old under another user, as after a change of credentials: old's
-// user cannot connect any more, and next may follow all the stores that old did.
+// user cannot connect any more or has only rebuilt it, and next may follow all the stores that old did.
 func (x *Followers) isOrphanOf(old, next *followerRecord) bool {
-	users, same := x.s.Users(), *old
-	same.User = next.User
-	gone := old.User == "" && users.Required ||
+	users := x.s.Users()
+	gone := old.Provisional && !next.Provisional || old.User == "" && users.Required ||
 		old.User != "" && old.User != api.AdminUser && users.Named(old.User) == nil
 	covers := slices.Contains(next.Reach, "*") || slices.Contains(next.Reach, old.Stores) ||
 		!slices.ContainsFunc(old.Reach, func(pattern string) bool { return !slices.Contains(next.Reach, pattern) })
-	return gone && covers && same.id() == next.id()
+	return gone && covers && old.isLike(next)
 }
 
 // inherit makes r owe all that old did.
@@ -229,11 +288,15 @@ func (x *Followers) note(record *followerRecord, r api.FollowerReport) (follower
 	} else if r.CaughtUpMS > 0 && caughtUp.After(old.CaughtUp) {
 		next.CaughtUp = caughtUp
 	}
-	replaced := r.Filter != 0 && r.Filter != next.Filters.Recent[0] // that version does not run
-	if refused != nil || replaced || next == old && now.Sub(old.Seen).Abs() < api.FollowerReportEvery/2 {
+	if filters := next.Filters; r.Filter != 0 && r.Filter != filters.Recent[0] { // that version does not run
+		next = old
+		next.Filters = filters
+	} else if next != old || now.Sub(old.Seen).Abs() >= api.FollowerReportEvery/2 {
+		next.Seen = now
+	}
+	if refused != nil || next == old {
 		return old, refused
 	}
-	next.Seen = now
 	return next, x.put(record.id(), next)
 }
 

@@ -195,8 +195,12 @@ func (a *acks) awaited(followers FollowerList, newest Erasure) (list []api.Erasu
 	for _, name := range slices.Sorted(maps.Keys(a.Expected)) {
 		if had := a.Expected[name]; a.Followers[name] < had && had <= newest.Incarnation &&
 			!slices.ContainsFunc(list, func(f api.ErasureFollower) bool { return f.Name == name }) {
-			list = append(list, api.ErasureFollower{Name: name, State: api.FollowerUnknown,
-				Reason: "it has followed the erasures of the store's streams, and has not acknowledged this one"})
+			reason := "the store has listed it, and it has not acknowledged this erasure"
+			if name == UnseenFollowers {
+				reason = "no replica could list the store's own subscriptions and views; once they have forgotten " +
+					"the store, acknowledge under this name with config.write.erased_ack"
+			}
+			list = append(list, api.ErasureFollower{Name: name, State: api.FollowerUnknown, Reason: reason})
 		}
 	}
 	return list

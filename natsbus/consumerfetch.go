@@ -62,9 +62,13 @@ func (cs *consumers) fetch(r *request) {
 	if err == nil && (!f.KeepExisting || f.SetQuery) && !f.OnlyExisting {
 		f.filter = crc32.ChecksumIEEE([]byte(f.Config.Query.Key())) | 1
 	}
-	if err == nil && f.usesList() {
+	switch {
+	case err != nil:
+	case f.Ends:
+		err = f.reportEnd()
+	case f.usesList():
 		err = f.fromPattern(ctx, res)
-	} else if err == nil {
+	default:
 		err = f.fromStore(ctx, res)
 	}
 	if f.Erasures && len(res.Events) > 0 {
@@ -139,6 +143,16 @@ func (f *consumerFetch) checkFilter(record *configsvc.Follower) *api.Error {
 	}
 	return api.ErrNotReady.With("another consumer has replaced this query of subscription %s; "+
 		"this one continues %v after the other's last report", f.subscription, configsvc.FilterKept)
+}
+
+// reportEnd tells the cluster that a process of the consumer has stopped.
+func (f *consumerFetch) reportEnd() *api.Error {
+	if record := f.follower(); record == nil || f.filter == 0 {
+		return nil
+	}
+	report := api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: f.Stores}, Filter: f.filter, Ends: true}
+	_, err := askInner[api.FollowerResponse](f.writes, f.asker, api.ConfigStore, "follower", f.subscription, report)
+	return err
 }
 
 // ackWaitOf returns how long an event waits for its acknowledgement, or 0 if it needs none.

@@ -70,10 +70,12 @@ func (rs *reads) listFollowers(r *request) {
 		if err = cmp.Or(err, budget.TurnOf(ctx).Take(ctx)); err != nil {
 			return nil, err
 		}
-		hidden := map[string]bool{} // by name
+		hidden := map[string]configsvc.FollowerList{} // by name
 		all = slices.DeleteFunc(slices.Clone(all), func(f *configsvc.Follower) bool {
 			hide := f.User != r.asker.Name && !r.asker.Sees(api.ClusterStore)
-			hidden[f.Name] = hidden[f.Name] || hide
+			if hide {
+				hidden[f.Name] = append(hidden[f.Name], f)
+			}
 			return hide
 		})
 		owed, err := s.Eraser.Owed(all)
@@ -82,7 +84,7 @@ func (rs *reads) listFollowers(r *request) {
 		}
 		progress := map[*configsvc.Follower]*api.FollowerProgress{}
 		for i, f := range all {
-			res.Followers[i] = api.FollowerProgress{Follower: f.Follower, Owed: owed[f].Stores, Shared: hidden[f.Name]}
+			res.Followers[i] = api.FollowerProgress{Follower: f.Follower, Owed: owed[f].Stores}
 			progress[f] = &res.Followers[i]
 		}
 		for row := range rs.heads.table.All() {
@@ -93,6 +95,9 @@ func (rs *reads) listFollowers(r *request) {
 					b.Lag, b.Parked = 0, 0
 				}
 				addProgress(progress[f], b, unsure(row))
+				for range hidden[f.Name].In(row.Store, known.Origin) {
+					progress[f].Shared = true
+				}
 			}
 		}
 		return res, err
@@ -129,6 +134,30 @@ func backlogOf(f *configsvc.Follower, row *heads.Row, created time.Time) heads.B
 	return b
 }
 
+// OwedUnlisted returns, for each follower of a pattern, a store in which it owes the erasure of a stream although the
+// store does not know that it follows erasures. It looks only at followers that cannot follow all their stores.
+func (b *Bus) OwedUnlisted(ctx context.Context, all configsvc.FollowerList) map[*configsvc.Follower]string {
+	all = slices.DeleteFunc(slices.Clone(all),
+		func(f *configsvc.Follower) bool { return !f.Erasures || !f.IsHindered() })
+	if len(all) == 0 {
+		return nil
+	}
+	table, _ := b.reads.heads.Known(ctx) // the rows that it has stay true
+	config, owed := b.reads.backend.Load().Config, map[*configsvc.Follower]string{}
+	for row := range table.All() {
+		if row.Erasures == 0 || row.Dropped {
+			continue
+		}
+		known := config.Eraser.Standing(row.Store)
+		for f := range all.In(row.Store, known.Origin) {
+			if b := backlogOf(f, row, known.Created); b.Owes && !b.Follows && (owed[f] == "" || row.Store < owed[f]) {
+				owed[f] = row.Store
+			}
+		}
+	}
+	return owed
+}
+
 // backlogsOf returns a function that adds the followers of patterns to the backlogs of a row.
 func (rs *reads) backlogsOf() func(*heads.Row) []heads.Backlog {
 	config := rs.backend.Load().Config
@@ -155,7 +184,7 @@ func (rs *reads) listSubscriptions(r *request) {
 		if err != nil {
 			return nil, err
 		}
-		all, known, _ := rs.followersOf(ctx, s.Name(), o)
+		all, known, _ := rs.followersOf(ctx, s, o)
 		row, _ := s.HeadRow()
 		for f := range all.In(s.Name(), known.Origin) {
 			i, listed := slices.BinarySearchFunc(res.Subscriptions, f.Name,
@@ -196,8 +225,8 @@ const configWait = time.Second
 // followersOf returns the followers of patterns, and the store's standing. unknown is why the list may be
 // incomplete, or "".
 func (rs *reads) followersOf(
-	ctx context.Context, store string, o api.ReadOptions,
-) (all configsvc.FollowerList, _ configsvc.Standing, unknown string) {
+	ctx context.Context, s *stores.Store, o api.ReadOptions,
+) (all configsvc.FollowerList, known configsvc.Standing, unknown string) {
 	be := rs.backend.Load()
 	ctx, cancel := context.WithTimeout(budget.WithTurn(ctx, nil), configWait)
 	defer cancel()
@@ -210,7 +239,13 @@ func (rs *reads) followersOf(
 	if err = cmp.Or(err, stale); err != nil {
 		unknown = "the configuration cannot be read: " + err.Description
 	}
-	return all, be.Config.Eraser.Standing(store), unknown
+	// The configuration knows nothing of a restore by a user who may not create stores.
+	if known = be.Config.Eraser.Standing(s.Name()); !known.Deleted.IsZero() && known.Deleted.Before(known.Origin) {
+		if restored, err := s.Machine.IsRestored(); restored || err != nil {
+			known.Origin = known.Deleted
+		}
+	}
+	return all, known, unknown
 }
 
 // followersUnknown returns why the cluster cannot know the followers of patterns, or "".
@@ -228,7 +263,7 @@ func (rs *reads) followersUnknown() string {
 // addFollowers completes the proof of an erasure with the followers of patterns. One that the store does not
 // list has not acknowledged anything.
 func (rs *reads) addFollowers(ctx context.Context, s *stores.Store, q api.ErasedRequest, res *api.ErasedResponse) {
-	all, known, unknown := rs.followersOf(ctx, s.Name(), q.ReadOptions)
+	all, known, unknown := rs.followersOf(ctx, s, q.ReadOptions)
 	res.FollowersUnknown = unknown
 	for f := range all.In(s.Name(), known.Origin) {
 		i, listed := slices.BinarySearchFunc(res.Followers, f.Name,

@@ -3,6 +3,7 @@ package natsbus
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
@@ -29,23 +30,29 @@ func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 
 // expectFollowers records who follows erasures in the store, while its head still says so.
 func (co *configurator) expectFollowers(ctx context.Context, store string, q api.StoreEraseRequest) *api.Error {
-	if q.Deleted {
+	eraser := co.backend.Load().Config.Eraser
+	known := eraser.Standing(store)
+	if q.Deleted || !known.Exists || q.Incarnation != 0 && q.Incarnation != known.Incarnation {
 		return nil
 	}
 	asking, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
-	table, _ := co.heads.Known(asking) // a node that is silent must not hold up the erasure
-	row := table.Find(store)
-	if row == nil || q.Incarnation != 0 && q.Incarnation != row.Incarnation {
-		return nil
+	got, err := co.heads.gatherer.Gather(asking, false) // a node that is silent must not hold up the erasure
+	row := co.heads.table.Find(store)
+	if row != nil && row.Incarnation != known.Incarnation {
+		row = nil
 	}
 	var names []string
-	for _, b := range row.Backlogs {
-		if b.Follows {
+	answered := func(node string) bool { return !slices.Contains(got.Missing, node) }
+	if err != nil && (row == nil || row.Doubtful()) || !slices.ContainsFunc(co.heads.storeNodes(store), answered) {
+		names = append(names, configsvc.UnseenFollowers)
+	}
+	for i := 0; row != nil && i < len(row.Backlogs); i++ {
+		if b := row.Backlogs[i]; b.Follows || b.View {
 			names = append(names, b.Name)
 		}
 	}
-	return co.backend.Load().Config.Eraser.Expect(ctx, store, row.Incarnation, names)
+	return eraser.Expect(ctx, store, known.Incarnation, names)
 }
 
 // erasedAckWrite decodes a follower's acknowledgement of a store's erasure.

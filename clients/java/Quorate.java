@@ -366,11 +366,11 @@ public final class Quorate {
         }
         tries.renewed = false;
         reached = true;
-        warn(response);
         Map<String, String> message = new HashMap<>();
         for (String line; !stopped() && (line = lines.next()) != null; ) {
           String[] field = line.split(":", 2);
           if (field.length == 2) message.put(field[0], field[1].trim());
+          if (line.startsWith(": warning: ")) warn(line.substring(11).trim());
           if (!line.isBlank()) continue;
           if ("error".equals(message.get("event"))) throw refusal(response, decode(message.get("data")));
           last = message.getOrDefault("id", last);
@@ -983,7 +983,7 @@ public final class Quorate {
           var reply = decode(answer.body());
           if (response.statusCode() != 200 || !reply.containsKey("type") || reply.get("error") != null) throw refusal(response, reply);
           reached = true;
-          warn(response);
+          response.headers().firstValue("Quorate-Warning").ifPresent(Quorate::warn);
           if (unknown) reply.remove("done"); // an earlier try may have done it
           return reply;
         } catch (QuorateException error) {
@@ -1247,9 +1247,8 @@ public final class Quorate {
   private static long number(Map<String, ?> object, String key) { return object.get(key) instanceof Number n ? n.longValue() : 0; }
   private static long now() { return (System.nanoTime() - START) / 1_000_000; }
   /** Logs a node's warning once. */
-  private static void warn(HttpResponse.ResponseInfo response) {
-    response.headers().firstValue("Quorate-Warning").filter(text -> WARNED.size() < 100 && WARNED.add(text))
-        .ifPresent(text -> System.getLogger("quorate").log(System.Logger.Level.WARNING, text));
+  private static void warn(String text) {
+    if (WARNED.size() < 100 && WARNED.add(text)) System.getLogger("quorate").log(System.Logger.Level.WARNING, text);
   }
 
   private static boolean stopped() { return Thread.currentThread().isInterrupted(); }

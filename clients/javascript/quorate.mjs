@@ -772,7 +772,6 @@ class Nodes {
           throw this.#refusal(response, tryParse(await exchange.within(silence, exchange.text())));
         }
         [tries.renewed, this.#reached] = [false, true];
-        if (response.headers.has("Quorate-Warning")) warn(response.headers.get("Quorate-Warning"));
         for await (const message of exchange.messages(silence)) {
           if (signal?.aborted) return;
           if (message.event === "error") throw this.#refusal(response, tryParse(message.data));
@@ -921,6 +920,7 @@ class Exchange {
       for (const line of lines) {
         const field = /^(id|event|data): ?/.exec(line);
         if (field) message[field[1]] = line.slice(field[0].length).trimEnd();
+        if (line.startsWith(": warning: ")) warn(line.slice(11).trimEnd());
         if (line.trim()) continue;
         yield message;
         message = {};

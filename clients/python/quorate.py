@@ -1233,7 +1233,6 @@ class _Nodes:
                     if response.status != 200 or not response.header("content-type").startswith("text/event-stream"):
                         raise self.refusal(response, self.decode(await _whole(response)))
                     tries.renewed, self.reached, parser = False, True, _Messages()
-                    _warn(response.header("quorate-warning"))
                     while part := await response.read():
                         response.rest()
                         for message in parser.feed(part):
@@ -1361,6 +1360,8 @@ class _Messages:
             if line in (b"", b"\r"):
                 yield self.message
                 self.message = {}
+            elif line.startswith(b": warning: "):
+                _warn(line[11:].decode(errors="replace").strip())
             else:
                 field, _, value = line.partition(b":")
                 self.message[field] = value.strip()

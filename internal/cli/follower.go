@@ -76,6 +76,7 @@ func (c *followerDeleteCmd) Run(e *env) error {
 		if err != nil {
 			return remarkf(err, "nothing was deleted")
 		}
+		candidates := len(stores)
 		deleted, err := deleteSubscriptions(e, cl, f.Name, c.Timeout, onlyOf(stores, f, all))
 		if err != nil {
 			return err
@@ -91,6 +92,10 @@ func (c *followerDeleteCmd) Run(e *env) error {
 		}{f.Follower, deleted}, func(w *tabwriter.Writer) {
 			fmt.Fprintf(w, "follower %s of %s is retired, and its subscription is deleted in %s\n",
 				f.Name, f.Stores, english.Count(len(deleted), "store"))
+			if kept := candidates - len(deleted); kept > 0 && f.Shared {
+				fmt.Fprintf(w, "it stays in %s, since another user's follower has this name; "+
+					"a cluster admin can delete it there\n", english.Count(kept, "store"))
+			}
 			if f.Owed > 0 {
 				fmt.Fprintf(w, "it owed erasures in %s, so its destination may keep erased data\n",
 					english.Count(f.Owed, "store"))

@@ -25,7 +25,7 @@ type Request struct {
 	Imports bool   // the user may send events that name another user
 
 	Added   int    // set by decoding: the bytes that headers and the user's name add to the events
-	Warning string // set by decoding one append; see api.Reply
+	Warning string // set by decoding; see api.Reply
 	events  int    // that were decoded
 }
 
@@ -58,7 +58,7 @@ func (r *Request) complete(a *replica.Append, traced int) *api.Error {
 		return err
 	}
 	r.Added, r.events = r.Added+traced+named, r.events+len(a.Events)
-	a.Came = timing.At(r.Came)
+	a.Came, r.Warning = timing.At(r.Came), cmp.Or(r.Warning, ofConditions(a.Conditions))
 	return a.Check()
 }
 
@@ -109,7 +109,8 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		}
 		a.Expected = *expected
 	}
-	structured := mediaType == StructuredMode ||
+	mislabelled := mediaType == StructuredMode && isOnlyData(m.Data, h)
+	structured := mediaType == StructuredMode && !mislabelled ||
 		!hasAttributes(h) && (mediaType == anyFormat || mediaType == "" && isStructured(m.Data))
 	formatted := structured || strings.HasPrefix(mediaType, anyFormat) && !hasAttributes(h)
 	isCloudEvent := formatted || hasAttributes(h)
@@ -123,12 +124,16 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 			return nil, 0, err
 		}
 		a.Events = []api.NewEvent{*e}
-	case isBinary(h):
+		r.Warning = cmp.Or(r.Warning, ofHeadersBeside(a.Events, h))
+	case isBinary(h), mislabelled:
 		e, err := binaryEvent(h, m.Data)
 		if err != nil {
 			return nil, 0, err
 		}
-		a.Events = []api.NewEvent{*e}
+		a.Events, r.Warning = []api.NewEvent{*e}, ofTime(h["ce-time"])
+		if mislabelled {
+			r.Warning = warnMode
+		}
 	case mediaType == BatchedMode:
 		if a.Events, err = r.batchedEvents(m.Data); err != nil {
 			return nil, 0, err
@@ -136,6 +141,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		if len(a.Events) == 0 && a.Expected == api.ExpectAny {
 			return nil, 0, api.CheckStreamName(stream)
 		}
+		r.Warning = cmp.Or(r.Warning, ofHeadersBeside(a.Events, h))
 	case formatted:
 		return nil, 0, api.ErrBadRequest.With("content-type is %s; of the formats of CloudEvents, JSON is known: "+
 			"send %s or %s, or the attributes in ce- headers", mediaType, StructuredMode, BatchedMode)
@@ -158,6 +164,8 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		if added, err = addTags(a.Events, h, len(m.Data)); err != nil {
 			return nil, 0, err
 		}
+	} else if h["tags"] != "" {
+		r.Warning = warnNoTags
 	}
 	added += addTraces(a.Events, traceOf(h), len(m.Data)+added, limits)
 	r.Warning = cmp.Or(r.Warning, warningOfAppend(a.Events, h))

@@ -156,6 +156,21 @@ func isStructured(payload []byte) bool {
 	return json.Unmarshal(payload, &probe) == nil && probe.SpecVersion != nil && probe.Events == nil
 }
 
+// isOnlyData reports whether a body that is announced as a structured CloudEvent is the data of the event in the
+// headers. Some senders set that content type in binary mode.
+func isOnlyData(body []byte, h map[string]string) bool {
+	if h["ce-type"] == "" {
+		return false
+	}
+	body, _ = api.ReadJSON(body)
+	var probe struct{ SpecVersion, Type json.RawMessage }
+	if json.Unmarshal(body, &probe) != nil || probe.SpecVersion != nil {
+		return false
+	}
+	var typ string
+	return json.Unmarshal(probe.Type, &typ) != nil || typ != h["ce-type"]
+}
+
 // setBody stores a JSON body as JSON. It refuses invalid JSON if the content type declares JSON, or if
 // there is no content type and the body was plainly meant as JSON: an event that every reader takes for
 // JSON and cannot parse can never be fixed. Any other body is stored as bytes, as is every body with a
@@ -273,7 +288,9 @@ func (r *Request) structuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 		if lower := strings.ToLower(name); (lower == "id" || lower == "source") && attributes[lower] == nil {
 			name = lower
 		}
-		r.Warning = cmp.Or(r.Warning, warningOfAttribute(name))
+		if r.Warning = cmp.Or(r.Warning, warningOfAttribute(name)); name == "time" {
+			r.Warning = cmp.Or(r.Warning, ofTime(text))
+		}
 		switch name {
 		case "id":
 			e.ID = text

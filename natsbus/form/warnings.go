@@ -3,6 +3,7 @@ package form
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -26,6 +27,13 @@ const (
 	warnExpect  = "an attribute of a CloudEvent is stored, not checked; send the header Expected-Version instead"
 	warnCapital = "an attribute of the CloudEvent has a capital letter, so it is stored as an extension; " +
 		"write its name in lower case"
+	warnTime = "the CloudEvent's time lies in the future or is not in RFC 3339, so it stays in the metadata, " +
+		"and the event gets the present time"
+	warnBeside = "a ce- header beside a structured or batched CloudEvent is not used; " +
+		"put the attribute into the event"
+	warnMode = "the body has no specversion, so it is stored as the data of the event in the ce- headers; " +
+		"send the content type of that data"
+	warnNoTags = "the header Tags is used only for CloudEvents; put the tags into each event"
 
 	// WarnKeyIgnored is for a write that has an idempotency key, and must not be repeated regardless.
 	WarnKeyIgnored = "the idempotency key is not used by this write, so a retry may take effect twice"
@@ -42,6 +50,8 @@ func WarningFor(request any, payload []byte) string {
 		return ofItem(&q.QueryItem)
 	case *api.StreamsRequest:
 		return ofItem(&api.QueryItem{StreamPrefixes: []string{q.Prefix}})
+	case *api.TypesRequest:
+		return ofItem(&api.QueryItem{TypePrefixes: []string{q.Prefix}})
 	case *api.SubscriptionConfig:
 		return ofSubscription(q)
 	case *api.SubscriptionUpdateRequest:
@@ -83,6 +93,40 @@ func ofItem(it *api.QueryItem) string {
 			return warnEmptyList
 		case slices.ContainsFunc(list, isPattern) || slices.Contains(list, ">"):
 			return warnWildcard
+		}
+	}
+	return ""
+}
+
+func ofConditions(conditions []api.Condition) (warning string) {
+	for i := range conditions {
+		warning = cmp.Or(warning, ofQuery(conditions[i].Query))
+	}
+	return warning
+}
+
+// ofTime returns the warning for the time of a CloudEvent, which may be "".
+func ofTime(text string) string {
+	if t, ok := api.ParseTime(text, nil); text == "" || ok && api.CheckEventTime(t, time.Now()) == nil {
+		return ""
+	}
+	return warnTime
+}
+
+// ofHeadersBeside returns the warning for ce- headers that say something else than a structured or batched event.
+func ofHeadersBeside(events []api.NewEvent, h map[string]string) string {
+	if !hasAttributes(h) || len(events) == 0 {
+		return ""
+	}
+	has := map[string]string{}
+	_ = json.Unmarshal(events[0].Metadata, &has) // there may be none
+	has["ce-id"], has["ce-type"] = events[0].ID, events[0].Type
+	for name, value := range h {
+		if name == "ce-specversion" || name == "ce-tags" || name == "ce-datacontenttype" || isTrace(name) {
+			continue
+		}
+		if strings.HasPrefix(name, "ce-") && has[name] != value && (has[name] == "" || name != "ce-time") {
+			return warnBeside
 		}
 	}
 	return ""

@@ -88,15 +88,26 @@ func (v *readTx) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, 
 // Follows reports whether the subscription follows erasures and, if not, whether the store is a restored one.
 func (f *FSM) Follows(name string) (follows, restored bool, err error) {
 	err = f.read(func(v *readTx) error {
-		follows = v.sealed(followedKey(name)) != nil
-		if follows || v.st.kinds < kindRestore {
-			return nil
+		if follows = v.sealed(followedKey(name)) != nil; !follows {
+			restored, err = v.isRestored()
 		}
-		p, err := v.restore()
-		restored = p != nil
 		return err
 	})
 	return follows, restored, err
+}
+
+// IsRestored reports whether the store's events are from a backup.
+func (f *FSM) IsRestored() (restored bool, err error) {
+	err = f.read(func(v *readTx) error { restored, err = v.isRestored(); return err })
+	return restored, err
+}
+
+func (v *readTx) isRestored() (bool, error) {
+	if v.st.kinds < kindRestore {
+		return false, nil
+	}
+	p, err := v.restore()
+	return p != nil, err
 }
 
 // Followers lists, in name order, the progress of followers and views in acknowledging the erasures up to

@@ -71,7 +71,8 @@ func To(b *client.Backup, p Point) (*client.Backup, *Report, error) {
 	r.report.Time, r.report.After = p.Time, r.after.Last().Moment
 	cut, err := b.Cut(r.report.Position, r.keys)
 	if err == nil && next > 0 {
-		r.report.Before, cut.Header.Options = r.before.Last().Moment, r.before.Last().Header.Options
+		r.report.Before = r.before.Last().Moment
+		describeAs(cut, r.before.Last())
 	}
 	return cut, &r.report, err
 }
@@ -92,9 +93,15 @@ func (r *rewinder) asOf(b *client.Backup, files client.BackupChain) (*client.Bac
 	report := &Report{Time: r.point.Time, Position: f.Summary.Position, Before: f.Moment, Lost: r.report.Lost}
 	cut, err := b.Cut(report.Position, files.Keys())
 	if err == nil {
-		cut.Header.Options = f.Header.Options
+		describeAs(cut, f)
 	}
 	return cut, report, err
+}
+
+// describeAs gives a cut the options and the followers of the file that its subscriptions are from.
+func describeAs(cut *client.Backup, f *client.BackupFile) {
+	h := &cut.Header
+	h.Options, h.Patterns, cut.Summary.Time = f.Header.Options, f.Header.Patterns, f.Summary.Time
 }
 
 // readEvents finds the last event before the point, and counts the streams' events.

@@ -230,15 +230,6 @@ func (c *cursor) checkStart(first *api.ReadResponse) *api.Error {
 		"if it was recreated or restored, follow it from the beginning", first.Store, what)
 }
 
-// missesEvents reports whether a client that continues one stream lacks events that come before the page.
-func (c *cursor) missesEvents(page *api.ReadResponse) bool {
-	q, first := &c.request, page.Next
-	if len(page.Events) > 0 {
-		first = page.Events[0].Version
-	}
-	return c.byVersion && q.Query == nil && q.FromTime == nil && *q.From > 0 && first > *q.From
-}
-
 // advance moves past the page, and appends its events to a stream's text.
 func (c *cursor) advance(text []byte, page *api.ReadResponse) ([]byte, *api.Error) {
 	if c.history.Differs(page.AfterHistory) {

@@ -54,12 +54,13 @@ type audience struct {
 // reach identifies the end of a store: its incarnation and last position.
 type reach struct {
 	incarnation, position uint64
+	erasures              uint64
 	history               api.History // of the events
 	dropped               bool
 }
 
 func reachOf(h api.Head) reach {
-	return reach{h.Incarnation, h.Position, h.History.Events(), h.Dropped}
+	return reach{h.Incarnation, h.Position, h.Erasures, h.History.Events(), h.Dropped}
 }
 
 func (n *news) join(st *stream) {
@@ -132,12 +133,18 @@ func (n *news) listen() {
 }
 
 // wakeUnheardLocked wakes the streams of stores whose heads this node cannot trust. If their reads fail, the
-// clients resume elsewhere.
+// clients resume elsewhere. It also wakes those that a local replica has answered although its store is gone.
 func (n *news) wakeUnheardLocked() {
 	n.doubted = time.Now()
 	for store, a := range n.of {
 		if n.node.Head(store).Unsure {
 			a.wakeAll()
+			continue
+		}
+		for st := range a.all {
+			if read := st.incarnation.Load(); read != 0 && (a.head.dropped || read < a.head.incarnation) {
+				st.wake()
+			}
 		}
 	}
 }
@@ -161,7 +168,8 @@ func (n *news) notify(a *audience) {
 	defer n.mu.Unlock()
 	for a.notified != a.head && n.ctx.Err() == nil {
 		from, to := a.notified, a.head
-		if a.count <= fewStreams || to.dropped || to.incarnation != from.incarnation || to.position <= from.position {
+		if a.count <= fewStreams || to.dropped || to.incarnation != from.incarnation || to.position <= from.position ||
+			to.erasures != from.erasures {
 			a.wakeAll()
 			a.notified = to
 			break

@@ -48,6 +48,8 @@ type stream struct {
 	// While the stream waits for room for its next page, room is not nil. It then gets the bytes that are reserved.
 	room  chan int
 	pacer *pacer
+
+	incarnation atomic.Uint64 // of the store that has answered the last read
 }
 
 // selects reports whether the stream may want the event. Any goroutine may call it.
@@ -150,9 +152,7 @@ func (st *stream) firstPage(ctx context.Context) (*api.ReadResponse, *api.Error)
 	if page != nil {
 		return page, st.cursor.checkStart(page)
 	} else if errors.Is(err, api.ErrStreamNotFound) {
-		if st.cursor.missingIn = err.Incarnation; err.Forever {
-			st.warning = warnForever
-		}
+		st.cursor.missingIn, st.warning = err.Incarnation, cmp.Or(st.cursor.warningOf(nil, err), st.warning)
 		return nil, nil
 	}
 	return nil, err
@@ -177,13 +177,8 @@ func (st *stream) begin(ctx context.Context, slots int) ([]byte, *api.Error) {
 	}
 	st.slot.free()
 	st.slot = slot
-	text := []byte(streamBegins)
-	if page != nil && st.cursor.missesEvents(page) {
-		st.warning = warnRemoved
-	}
-	if st.warning = cmp.Or(st.warning, form.WarningFor(&st.cursor.request, nil)); st.warning != "" {
-		text = fmt.Appendf(text, ": warning: %s\n\n", st.warning)
-	}
+	st.warning = cmp.Or(st.cursor.warningOf(page, nil), st.warning, form.WarningFor(&st.cursor.request, nil))
+	text := appendWarning([]byte(streamBegins), st.warning)
 	if page == nil {
 		return st.appendMissingStart(ctx, text)
 	}
@@ -305,7 +300,7 @@ func (st *stream) sendPage(ctx context.Context) *api.Error {
 	case err != nil && !errors.Is(err, api.ErrStreamNotFound):
 		return err
 	}
-	text, err := st.advance(ctx, nil, page)
+	text, err := st.advance(ctx, appendWarning(nil, st.cursor.warningOf(page, err)), page)
 	if err == nil {
 		st.send(ctx, text)
 	}
@@ -377,8 +372,10 @@ func (st *stream) read(ctx context.Context) (*api.ReadResponse, *api.Error) {
 	if err := api.UnmarshalReply(reply.Data, &page); err != nil {
 		return nil, api.AsError(err)
 	} else if page.Error != nil {
+		st.incarnation.Store(page.Error.Incarnation)
 		return nil, page.Error
 	}
+	st.incarnation.Store(page.Incarnation)
 	return &page, nil
 }
 

@@ -172,6 +172,7 @@ func (x *exchange) narrowAppends(q form.Request, decoded *holding) ([]byte, *api
 	}
 	q.Msg.Data = payload
 	all, err := q.Appends()
+	x.warning = cmp.Or(x.warning, q.Warning)
 	if err == nil {
 		err = all.Check(x.checkAppend)
 	}

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"fmt"
 	"net/http"
 	"net/url"
 	"reflect"
@@ -64,7 +65,7 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 	node, h := x.server.cfg.Node, r.Header
 	key, hasKey := h["Idempotency-Key"]
 	switch {
-	case isAppend(x.asked) && r.ContentLength == 0 && h["Content-Length"] == nil && h["Content-Type"] != nil:
+	case r.ContentLength == 0 && h["Content-Length"] == nil && h["Content-Type"] != nil:
 		return warnNoLength
 	case hasKey && unquote(key[0]) == "":
 		return warnEmptyKey
@@ -101,4 +102,30 @@ func warn(reply http.Header, warning string) {
 	if warning != "" {
 		reply.Set(api.HeaderWarning, warning)
 	}
+}
+
+// warningOf returns the warning for the outcome of the cursor's next read, or "". A client that selects some of a
+// stream's events cannot be told of a gap.
+func (c *cursor) warningOf(page *api.ReadResponse, err *api.Error) string {
+	if err != nil && err.Forever {
+		return warnForever
+	} else if page == nil {
+		return ""
+	}
+	q, first := &c.request, page.Next
+	if len(page.Events) > 0 {
+		first = page.Events[0].Version
+	}
+	if c.byVersion && q.Query == nil && q.FromTime == nil && *q.From > 0 && first > *q.From {
+		return warnRemoved
+	}
+	return ""
+}
+
+// appendWarning appends the warning, if there is one, to server-sent events as a comment.
+func appendWarning(text []byte, warning string) []byte {
+	if warning == "" {
+		return text
+	}
+	return fmt.Appendf(text, ": warning: %s\n\n", warning)
 }

@@ -55,12 +55,14 @@ type apiNode struct{ *Node }
 
 func (n apiNode) Users() *configsvc.Users {
 	// A node that is removed, or cut off from the config store, would accept revoked tokens.
-	if !n.serving.Load() || !n.bus.Server.KnowsUsers() || n.directory.IsGone(n.identity.ServerID()) ||
-		n.usersAt.Load() < n.directory.UsersElsewhere() {
+	if !n.serving.Load() || !n.bus.Server.KnowsUsers() || n.directory.IsGone(n.identity.ServerID()) || n.lacksUsers() {
 		return nil
 	}
 	return n.bus.Server.Users()
 }
+
+// lacksUsers reports whether other nodes have long known of a change of the users that this one lacks.
+func (n *Node) lacksUsers() bool { return n.usersAt.Load() < n.directory.UsersElsewhere() }
 
 func (n apiNode) HasStaleUsers() bool { return n.staleUsers.Load() }
 

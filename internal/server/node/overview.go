@@ -25,7 +25,7 @@ func (n *Node) startOverview() error {
 		Self: n.cfg.Name, Server: n.identity.ServerID(),
 		Nodes:   func() []api.NodeInfo { members, _ := n.directory.Nodes(); return members },
 		Records: n.records, Record: n.config.Load().Record, Version: n.config.Load().Version,
-		OwedDrops: n.owedDrops(),
+		OwedDrops: (&owedErasures{node: n}).all,
 		Followers: n.Followers, Backups: n.config.Load().Backups, Count: n.config.Load().Count,
 		Changed: n.config.Load().Changed,
 		Asleep:  n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
@@ -217,6 +217,9 @@ func (n *Node) waits() string {
 			return why
 		}
 		return "the node is opening its stores"
+	case n.api != nil && n.lacksUsers():
+		return "a change of the users has not reached the node, so its HTTP API refuses requests; " +
+			"check that the other nodes can reach its Raft port"
 	}
 	if n.complete.Load() { // replicas that arrive later are moving here from other nodes
 		return ""
@@ -299,32 +302,4 @@ func (n *Node) Followers() (list []api.Follower) {
 		}
 	}
 	return list
-}
-
-// owedEvery is how often the watcher looks for erased stores that followers owe, which reads all erasures.
-const owedEvery = 10 * time.Second
-
-// owedDrops returns a function that lists the oldest erased store that each follower of a pattern owes.
-func (n *Node) owedDrops() func() []overview.UnackedErasure {
-	var mu sync.Mutex
-	var list []overview.UnackedErasure
-	var at time.Time
-	return func() []overview.UnackedErasure {
-		mu.Lock()
-		defer mu.Unlock()
-		config := n.config.Load()
-		all, _ := config.Followers.All() // an unreadable state is reported as a damaged replica
-		if len(all) == 0 {
-			return nil
-		}
-		if time.Since(at) >= owedEvery {
-			owed, _ := config.Eraser.Owed(all)
-			list, at = nil, time.Now()
-			for f, o := range owed {
-				since := slices.MaxFunc([]time.Time{o.Oldest.Time, f.Created}, time.Time.Compare)
-				list = append(list, overview.UnackedErasure{Store: o.Oldest.Store, Subscription: f.Name, Since: since})
-			}
-		}
-		return list
-	}
 }

@@ -48,7 +48,7 @@ type Watched struct {
 
 	Backups   []api.BackupStatus
 	Followers []api.Follower
-	OwedDrops []UnackedErasure // of erased stores
+	OwedDrops []UnackedErasure // by followers of patterns, which no store reports
 	Risks     []api.ZoneRisk
 }
 

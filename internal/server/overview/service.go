@@ -49,7 +49,7 @@ type Config struct {
 	Survey       func(ctx context.Context) []api.StoreLeader
 	Clocks       func() map[string]time.Duration // by member: how far its clock is ahead of this node's; may be nil
 	Certificates func() []Certificate            // those that this node presents or trusts; may be nil
-	OwedDrops    func() []UnackedErasure         // of erased stores; may be nil
+	OwedDrops    func() []UnackedErasure         // see Watched; may be nil
 	Followers    func() []api.Follower           // of patterns; may be nil
 	Backups      func() []api.BackupStatus       // the backup status of each store that has a backup; may be nil
 	Ask          func(ctx context.Context, serverID, what string, question []byte) ([]byte, error)

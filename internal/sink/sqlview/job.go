@@ -32,7 +32,6 @@ type Job struct {
 	AllowStuck bool
 
 	rebuilds bool
-	replaces bool // the rebuild has found a view in use
 	order    lockOrder
 	worker   string            // identifies this process in a lease
 	known    int64             // id of the record that the job has worked on; 0 if none yet

@@ -29,6 +29,7 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 	j.rebuilds = true
 	var r *record
 	var destination string
+	stuck := map[string]client.Checkpoint{}
 	err = j.persist(ctx, func(s *session) error {
 		destination = s.destination
 		if err := s.rebuild(ctx); err != nil {
@@ -39,39 +40,52 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 			if r != nil {
 				built, err = r.status(ctx, s.db, s.Store)
 			}
+			if err != nil || len(built.Stuck) == 0 {
+				return err
+			}
+			all, err := positions{s.db, r.ID}.load(ctx)
+			for _, one := range built.Stuck {
+				stuck[one.Store] = all[one.Store].Checkpoint
+			}
 			return err
 		})
 	})
 	built.Stores = j.Monitor.Status().Stores
 	if err == nil && j.Report && r != nil {
-		j.Monitor.Reported(j.report(ctx, r, destination))
+		j.Monitor.Reported(j.report(ctx, r, destination, stuck))
 	}
 	return built, err
 }
 
-// report reports the rebuilt view's position to the store, since no process may be running the view. The view of a
-// pattern is only registered, which wakes no store.
-func (j *Job) report(ctx context.Context, r *record, destination string) error {
+// report reports the rebuilt view's position to the store, since no process may be running the view.
+func (j *Job) report(ctx context.Context, r *record, destination string, stuck map[string]client.Checkpoint) error {
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
 	defer cancel()
 	if api.IsPattern(j.Store) {
-		if j.replaces { // the process that runs it has registered it, perhaps as another user
-			return nil
-		}
-		_, err := j.Client.ReportFollower(ctx, j.Name, api.FollowerReport{Resumes: true, FollowerSpec: api.FollowerSpec{
-			Stores: j.Store, View: true, Destination: destination,
-			Erasures: j.File.follows(api.ErasedType), Dropped: j.File.follows(api.DroppedType),
-		}})
-		if errors.Is(err, api.ErrFeature) {
-			return nil
-		}
-		return err
+		return j.reportAcross(ctx, destination, stuck)
 	}
 	report := client.Report{Checkpoint: r.checkpoint(), Parked: r.Parked}
 	if j.File.follows(api.ErasedType) {
 		report.Erased = r.erasureMark().In(r.Incarnation)
 	}
 	return j.Client.Store(j.Store).Report(ctx, j.Name, report)
+}
+
+// reportAcross registers the view of a pattern. It reports only to the stuck stores, and so wakes no other.
+func (j *Job) reportAcross(ctx context.Context, destination string, stuck map[string]client.Checkpoint) error {
+	report := api.FollowerReport{Resumes: true, Rebuilt: true, Stuck: len(stuck), FollowerSpec: api.FollowerSpec{
+		Stores: j.Store, View: true, Destination: destination,
+		Erasures: j.File.follows(api.ErasedType), Dropped: j.File.follows(api.DroppedType),
+	}}
+	_, err := j.Client.ReportFollower(ctx, j.Name, report)
+	if errors.Is(err, api.ErrFeature) {
+		err = nil
+	}
+	for store, at := range stuck { // one that cannot be reached is named as stuck already
+		_, _ = j.Client.Store(store).ReportView(ctx, j.Name,
+			api.ViewRequest{Position: at.Position, Incarnation: at.Incarnation})
+	}
+	return err
 }
 
 // recreatedStore is an error that names a store that lacks events that the rebuild has read.
@@ -88,7 +102,6 @@ func (s *session) rebuild(ctx context.Context) error {
 		// If the view in use is our rebuild, the previous session's commit succeeded after all.
 		return err
 	}
-	s.replaces = used != nil
 	schema := func() string {
 		if used != nil {
 			return cmp.Or(s.Schema, used.Schema)

@@ -126,9 +126,10 @@ func (c Caller) Appends(store, stream string, types ...string) {
 
 // EventSource reads server-sent events.
 type EventSource struct {
-	t      *testing.T
-	lines  *bufio.Reader
-	LastID string
+	t        *testing.T
+	lines    *bufio.Reader
+	LastID   string
+	Warnings []string
 }
 
 // Follows opens the path as a stream of server-sent events, until the test ends.
@@ -142,7 +143,7 @@ func (c Caller) Follows(path string) *EventSource {
 	return &EventSource{t: c.t, lines: bufio.NewReader(res.Body)}
 }
 
-// next returns an event's id and type, an error's name, ":" for a heartbeat, or "end".
+// next returns an event's id and type, an error's name, ":" for a heartbeat, or "end". It keeps warnings aside.
 func (s *EventSource) next() string {
 	for {
 		line, err := s.lines.ReadString('\n')
@@ -155,6 +156,8 @@ func (s *EventSource) next() string {
 			return "end"
 		case field == ":":
 			return field
+		case field == "" && value != "":
+			s.Warnings = append(s.Warnings, value)
 		case field == "id":
 			s.LastID = value
 		case field != "data":

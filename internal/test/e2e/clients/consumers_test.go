@@ -146,6 +146,30 @@ func TestAnOlderVersionSkipsNothingInANewStore(t *testing.T) {
 	})
 }
 
+// TestAnEarlierQueryReturnsWhenTheLaterEnds: unless it has run beside the later one, which may only be restarting.
+func TestAnEarlierQueryReturnsWhenTheLaterEnds(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		_, at := startAPI(t, 1)
+		fetch := func(status int, typ, more string) {
+			t.Helper()
+			at.Gets(200, "orders.read.all", `{"wait_ms":1000}`) // a node reports a new query once a second
+			at.Gets(status, "cluster.write.fetch.mail",
+				`{"stores":"t-*","config":{"query":{"items":[{"types":["`+typ+`"]}]}}`+more+`}`)
+		}
+		const ends = `,"ends":true`
+		fetch(200, "A", "")
+		fetch(200, "B", "")
+		fetch(200, "B", ends)
+		fetch(200, "A", "")
+		fetch(503, "B", "")
+		fetch(200, "A", ends)
+		fetch(503, "B", "")
+		at.Gets(200, "config.write.follower_delete.mail", "{}")
+		fetch(200, "A", ends)
+		at.Gets(200, "config.read.followers", "", `"followers":[]`)
+	})
+}
+
 // TestTheNewestGoConsumerKeepsItsQuery: an older process may update a subscription after the newer one has.
 func TestTheNewestGoConsumerKeepsItsQuery(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {

@@ -33,6 +33,8 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		const event, identified = `{"events":[{"type":"A"}]}`, `{"events":[{"type":"A","id":"own"}]}`
 		const cloud = "ce-type: A|ce-source: /s|Content-Type: application/json|"
 		const structured = `{"specversion":"1.0","type":"A","source":"/s",`
+		const envelope = "Content-Type: application/cloudevents+json|"
+		guarded := func(item string) string { return `"events":[{"type":"A"}],"conditions":[` + query(item) + `]}` }
 		future := `{"from_time":"` + time.Now().Add(time.Hour).Format(time.RFC3339) + `"}`
 		cases := []struct{ token, path, headers, body, warning string }{
 			{wide, "write.append.s", "Idempotency-Key: k", event, ""},
@@ -47,6 +49,19 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", "", structured + `"id":"4","expectedversion":0}`, "not checked"},
 			{wide, "write.append.s", "", structured + `"Id":"5"}`, ""},
 			{wide, "write.append.s", "", structured + `"id":"6","Subject":"x"}`, "capital"},
+			{wide, "write.append.s", cloud + "ce-id: 7|ce-time: 2020-01-01T10:00:00+01:00", "{}", ""},
+			{wide, "write.append.s", cloud + "ce-id: 8|ce-time: 2020-01-01T10:00:00", "{}", "present time"},
+			{narrow, "write.append.s", "", structured + `"id":"9","time":"2020-01-01T10:00:00Z"}`, ""},
+			{narrow, "write.append.s", "", structured + `"id":"10","time":"noon"}`, "present time"},
+			{wide, "write.append.s", envelope + "ce-id: 11|ce-source: /s|ce-type: A", structured + `"id":"11"}`, ""},
+			{wide, "write.append.s", envelope + "ce-id: 12", structured + `"data":1}`, "beside"},
+			{wide, "write.append.s", envelope + "ce-id: 13|ce-type: A", `{"id":"13","type":"A"}`, ""},
+			{wide, "write.append.s", envelope + "ce-id: 14|ce-type: A", `{"id":"sku","type":"book"}`, "no specversion"},
+			{wide, "write.append.s", "Tags: vip", event, "only for CloudEvents"},
+			{wide, "write.append.s", "", "{" + guarded(`"types":["None"]`), ""},
+			{wide, "write.append.s", "", "{" + guarded(`"types":["None*"]`), "no wildcards"},
+			{wide, "write.appends", "", `{"appends":[{"stream":"s",` + guarded(`"tags":["n*"]`) + "]}", "no wildcards"},
+			{wide, "read.types?prefix=A*", "", "", "no wildcards"},
 			{wide, "write.append.s/", "", event, "slash"},
 			{wide, "write.append.s%2F", "", event, ""},
 			{wide, "write.snapshot.s", "", `{"version":0,"data":1}`, ""},
@@ -84,6 +99,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		}
 		at := e2e.CallerAt(t, g.Nodes[0]).As(wide)
 		at.Gets(200, "tenant-mine.write.append.s", structured+`"id":"5"}`, `"duplicate":true`)
+		at.Gets(200, "tenant-mine.read.event?id=14", "", `"type":"A"`, `"data":{"id":"sku","type":"book"}`)
 		follows := func(path, body, warning string) {
 			t.Helper()
 			res, err := at.With("Accept: text/event-stream").Send("tenant-mine.read."+path, body)
@@ -103,5 +119,28 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		at.Gets(200, "tenant-mine.write.erase.s", "{}")
 		follows("stream.s", "", "forever")
 		e2e.CallerAt(t, g.Nodes[0]).As(narrow).Gets(403, "tenant-mine.read.all?with_history", "")
+	})
+}
+
+// TestAConnectedFollowerIsWarned: there are too many followers for each change to wake them all.
+func TestAConnectedFollowerIsWarned(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		_, at := startAPI(t, 1)
+		at.Appends("orders", "s", "A")
+		for range 10 {
+			at.Follows("orders.read.stream.other")
+		}
+		s := at.Follows("orders.read.stream.s")
+		s.Has("1-0 A")
+		at.Gets(200, "orders.write.metadata.s", `{"max_count":1}`)
+		at.Appends("orders", "s", "B")
+		s.Has("1-1 B")
+		at.Gets(200, "orders.write.append.s", `{"events":[{"type":"C"},{"type":"D"}]}`)
+		s.Has("1-3 D", ":")
+		at.Gets(200, "orders.write.erase.s", "{}")
+		s.Has(":")
+		if w := s.Warnings; len(w) != 2 || !strings.Contains(w[0], "removed") || !strings.Contains(w[1], "forever") {
+			t.Errorf("the warnings are %q", w)
+		}
 	})
 }

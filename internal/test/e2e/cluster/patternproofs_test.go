@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -45,7 +46,7 @@ func TestAStoresProofListsAFollowerThatIsNotRegistered(t *testing.T) {
 		s.Must(st.Subscription("mail").Create(e2e.Patiently(t), api.SubscriptionConfig{}))
 		s.Must(st.Subscription("plain").Create(e2e.Patiently(t), api.SubscriptionConfig{}))
 		s.Must(st.AckErased(e2e.Patiently(t), "mail", api.ErasedAckRequest{}))
-		s.Prints("store erase t-0 --followers --wait 3s", 1, "subscription mail", "has not acknowledged this one")
+		s.Prints("store erase t-0 --followers --wait 3s", 1, "subscription mail", "has not acknowledged this erasure")
 		l.ack(l.gets("t-0/$dropped")...)
 		s.Prints("store erased t-0 --followers --wait 30s", 0)
 	})
@@ -104,5 +105,138 @@ func TestAViewThatStartsEmptyHasLag(t *testing.T) {
 				t.Errorf("after %+v, the view is %+v", c.report, all[1])
 			}
 		}
+	})
+}
+
+// TestAStoresProofDoubtsWhatItCouldNotSee: the store's only node is down, or its view has followed no erasure yet.
+func TestAStoresProofDoubtsWhatItCouldNotSee(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		s := newSleepers(t, c)
+		s.Must(s.Create("viewed", api.StoreOptions{}).ReportView(e2e.Patiently(t), "people", api.ViewRequest{}))
+		s.Prints("store erase viewed --followers --wait 3s", 1, "people", "has not acknowledged this erasure")
+
+		s.Create("plain", api.StoreOptions{})
+		s.Prints("store create away --nodes n3", 0)
+		s.Write("away")
+		c.Nodes[2].Kill()
+		s.Write("plain")
+		for _, store := range []string{"plain", "away"} {
+			testcluster.Eventually(t, "the store is erased", func() error {
+				_, err := s.Cl.EraseStore(e2e.Patiently(t), store, api.StoreEraseRequest{})
+				return err
+			})
+		}
+		c.Nodes[2].Start()
+		s.Prints("store erased plain --followers --wait 1m", 0)
+		s.Prints("store erased away --followers --wait 10s", 1, "unseen-followers")
+		s.Asks(c.Nodes[0], "config.write.erased_ack.away", `{"follower":"unseen-followers","incarnation":1}`)
+		s.Prints("store erased away --followers --wait 1m", 0)
+	})
+}
+
+// listed returns the followers that a client sees.
+func listed(t *testing.T, cl *client.Client) []api.FollowerProgress {
+	t.Helper()
+	all, err := cl.Followers(e2e.Patiently(t))
+	e2e.Succeeds(t)(all, err)
+	return all
+}
+
+// TestARebuildCountsForWhoeverRunsTheView: it may come before the first run, and have more roles.
+func TestARebuildCountsForWhoeverRunsTheView(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		g := e2e.StartGuarded(t, 1)
+		s := newSleepers(t, g.Cluster)
+		s.CreateMany("t", 2, api.StoreOptions{})
+		userOf := func(name, stores string) *client.Client {
+			return client.New(g.Nodes[0].Connect(g.AddUser(name, e2e.GrantOf(api.Writer, stores)).Login()))
+		}
+		wide, narrow := userOf("wide", "t-*"), userOf("narrow", "t-0")
+		report := func(cl *client.Client, view string, rebuilt bool) {
+			s.Must(cl.ReportFollower(e2e.Patiently(t), view, api.FollowerReport{
+				FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true}, Rebuilt: rebuilt,
+			}))
+		}
+		report(s.Cl, "first", true)
+		report(wide, "first", false)
+		report(narrow, "later", false)
+		report(s.Cl, "later", true)
+		s.Create("t-new", api.StoreOptions{})
+		var got []string
+		for _, f := range listed(t, s.Cl) {
+			got = append(got, fmt.Sprint(f.Name, " ", f.User, " ", f.Covers))
+		}
+		if want := []string{"first wide 3", "later narrow 2"}; !slices.Equal(got, want) {
+			t.Errorf("the followers are %q, want %q", got, want)
+		}
+
+		// No store has an entry for either view, so none reports what they owe.
+		s.Prints("cluster set --threshold erasure_owed=2s --creds "+e2e.CredsOf(t, g.Boss), 0)
+		alerts := s.erasureAlerts(g.Nodes[0])
+		s.Must(s.Cl.Store("t-1").EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+		if e := s.nextAlert(alerts, time.Minute, "raised"); !slices.Equal(e.Stores, []string{"t-1"}) {
+			t.Errorf("the alert is %+v", e)
+		}
+	})
+}
+
+// TestFollowersShareANameOnlyInCommonStores: a tenant may use the default name, as others do.
+func TestFollowersShareANameOnlyInCommonStores(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		g := e2e.StartGuarded(t, 1)
+		s := newSleepers(t, g.Cluster)
+		s.CreateMany("t", 2, api.StoreOptions{})
+		follow := func(user, stores string, gets ...string) *client.Client {
+			nc := g.Nodes[0].Connect(g.AddUser(user, e2e.GrantOf(api.Admin, stores)).Login())
+			looperOf(t, nc, "t-*").gets(gets...)
+			return client.New(nc)
+		}
+		first := follow("first", "t-0", "t-0/1")
+		follow("second", "t-1", "t-1/1")
+		if listed(t, first)[0].Shared {
+			t.Error("followers without a common store share their subscriptions")
+		}
+		follow("both", "t-*")
+		if !listed(t, first)[0].Shared {
+			t.Error("followers with a common store do not share its subscription")
+		}
+	})
+}
+
+// TestARestoreByAStoresAdminKeepsItsFollowers: the configuration takes the store for a new one.
+func TestARestoreByAStoresAdminKeepsItsFollowers(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		g := e2e.StartGuarded(t, 1)
+		s, backup := newSleepers(t, g.Cluster), filepath.Join(t.TempDir(), "backup")
+		boss := " --creds " + e2e.CredsOf(t, g.Boss)
+		tenant := " --creds " + e2e.CredsOf(t, g.AddUser("tenant", e2e.GrantOf(api.Admin, "t-0")))
+		s.Create("t-0", api.StoreOptions{})
+		worker := client.New(g.Nodes[0].Connect(g.AddUser("worker", e2e.GrantOf(api.Writer, "t-*")).Login()))
+		s.Must(worker.ReportFollower(e2e.Patiently(t), "people",
+			api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true}}))
+		s.Prints("backup t-0 "+backup+tenant, 0)
+		s.Prints("auth grant worker --role writer --store t-1 --only"+boss, 0)
+		s.Must(s.Cl.DeleteStore(e2e.Patiently(t), "t-0", api.ConfigDeleteRequest{}))
+		s.Prints("store create t-0"+boss, 0)
+		s.Prints("restore t-0 "+backup+tenant, 0)
+		s.Prints("stream erase t-0 s --followers --wait 3s"+tenant, 1, "people")
+	})
+}
+
+// TestARestoreToAPointBringsNoRetiredCursor: only the earlier file of the backup names the consumer.
+func TestARestoreToAPointBringsNoRetiredCursor(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s, l := startWithConsumer(t, time.Second)
+		backup := filepath.Join(t.TempDir(), "backup")
+		s.Create("t-0", api.StoreOptions{})
+		l.ack(l.gets("t-0/1")...)
+		s.Prints("backup t-0 "+backup, 0)
+		s.Prints("follower delete mail", 0)
+		s.Write("t-0")
+		s.Prints("backup --continue "+backup, 0)
+		s.Must(s.Cl.DeleteStore(e2e.Patiently(t), "t-0", api.ConfigDeleteRequest{}))
+		s.Prints("restore t-0 "+backup+" --up-to 1", 0, "from its first event: mail")
+		l.gets("t-0/1")
 	})
 }

@@ -54,7 +54,7 @@ public class Checks {
         return m.ack();
       }), "settings_changed");
       equal(q.append(store, "p", List.of(Map.of("type", "A", "id", Optional.empty()))).ids().get(0).length(), 36);
-      // A node's warning is logged once, from a reply or from the headers of a stream.
+      // A node's warning is logged once, from a reply or from a stream.
       var logger = java.util.logging.Logger.getLogger("quorate");
       var warnings = new Vector<String>();
       logger.setFilter(record -> !warnings.add(record.getMessage().replaceAll(".*(no wildcards|empty list).*", "$1")));
