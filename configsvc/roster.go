@@ -276,6 +276,9 @@ func (s *Service) Version() uint64 {
 	return s.state.position
 }
 
+// Applied returns how far this node has the config store's log. It takes none of the service's locks.
+func (s *Service) Applied() uint64 { return s.store.Load().Applied() }
+
 // Converged returns the Version up to which this node has opened and closed its stores.
 func (s *Service) Converged() uint64 {
 	s.mu.Lock()

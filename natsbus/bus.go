@@ -53,6 +53,8 @@ type Backend struct {
 
 // node is what the handlers of all requests share.
 type node struct {
+	superseded superseded
+
 	cfg      Config
 	name     string
 	subjects api.Subjects
@@ -204,6 +206,7 @@ func (b *Bus) Serve(backend Backend) error {
 	b.service.Store(service)
 	n.work.Go(b.submissions.run)
 	go n.turnActivity()                                    // ends when the node closes
+	go n.superseded.watch(n.polls, b.reads.heads)          // ends when the node stops
 	go backend.Config.WatchBackups(n.polls, b.reads.heads) // ends when the node stops
 	return n.hub.Serve(n.ctx, len(backend.Directory.Members()))
 }

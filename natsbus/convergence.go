@@ -23,7 +23,7 @@ import (
 // moment later. A node closes the old store before it opens the new one. So once the new store has a
 // leader, or a majority reports that it has applied the drop, the old store cannot acknowledge anything,
 // even where it is still open. The remaining nodes are asked so that requests that arrive through them get
-// the right reply.
+// the right reply. If the two stores are on different nodes, and those of the old one are skipped, see superseded.
 
 // Time limits of these questions.
 const (

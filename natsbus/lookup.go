@@ -42,6 +42,9 @@ func (n *node) checkStoreOf(verb, store string) *api.Error {
 
 // store returns the open store. It waits for one that was created a moment ago.
 func (n *node) store(ctx context.Context, name string) (*stores.Store, *api.Error) {
+	if err := n.superseded.check(name, n.name); err != nil {
+		return nil, err
+	}
 	be := n.backend.Load()
 	if s, ok := be.Stores.Get(name); ok {
 		return s, nil

@@ -197,6 +197,16 @@ func (rr *Router) Find(store string) *Route {
 	return r
 }
 
+// Supersede ends the route of an earlier store of the name, although the records still have that store. Its
+// subscription is not taken over, since this node cannot find the later store's leader.
+func (rr *Router) Supersede(by Store) {
+	if old := rr.Get(by.Name); old != nil && old.store.Incarnation < by.Incarnation {
+		old.drop()
+		rr.remove(old)
+	}
+	rr.ensure(by, false)
+}
+
 // ensure returns the store's route, creating it if needed. opens means that an open replica proves that the
 // store exists. ensure returns nil if a later store has the name, or the node does not serve.
 func (rr *Router) ensure(store Store, opens bool) *Route {

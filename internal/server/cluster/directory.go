@@ -54,8 +54,8 @@ type Config struct {
 	// this one waits to be let in.
 	Guarded   func() bool
 	OnGuarded func()
-	// Users returns the value for Hello.Users. It may be nil.
-	Users func() uint64
+	// Users and Config return the values for those fields of Hello. They may be nil.
+	Users, Config func() uint64
 	// OnMember is called, in order, when another member comes up or goes down. It must not block.
 	OnMember func(Change)
 	// OnHeard is called when a server's hellos start to arrive or name another address, so that Resolve has a
@@ -84,6 +84,7 @@ type Directory struct {
 
 	trouble   atomic.Pointer[trouble]           // nil until look is called
 	sent      atomic.Pointer[configsvc.DiskUse] // the use of the data disk in the last hello that was sent
+	config    atomic.Uint64                     // see ConfigElsewhere
 	users     atomic.Uint64                     // see UsersElsewhere
 	news      chan struct{}                     // capacity 1; signalled by Announce
 	reached   chan struct{}                     // capacity 1; signalled by Look

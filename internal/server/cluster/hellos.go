@@ -233,11 +233,15 @@ func (d *Directory) hello() Hello {
 	if d.cfg.Disk != nil {
 		short, noRoom, used = d.cfg.Disk() // before taking the lock, since a disk may hang
 	}
+	var config uint64
+	if d.cfg.Config != nil {
+		config = d.cfg.Config()
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	h := Hello{
 		Name: d.cfg.Name, ServerID: d.cfg.ServerID, Raft: d.cfg.Raft, Version: api.Version, Level: configsvc.Level,
-		ErasesStores: true, Commands: commandsOf040,
+		ErasesStores: true, Commands: commandsOf040, Config: config,
 		Prefix: d.cfg.Prefix, Admins: d.cfg.Admins, Expect: d.cfg.Expect, State: d.disk.State, Plan: d.disk.Plan,
 	}
 	h.setZone(d.cfg.Zone)

@@ -5,9 +5,13 @@ import "time"
 // usersTravel is how long a change of the users may take to reach a node.
 const usersTravel = 3 * time.Second
 
-// UsersElsewhere returns the position of the newest change of the users that another voter has known for a while.
-// A node that lacks it is cut off from the config store, though it may still reach other stores.
+// UsersElsewhere returns the position of the newest change of the users that another voter has known for a while,
+// even if that voter is down. A node that lacks it is cut off from the config store, though it may still reach other
+// stores.
 func (d *Directory) UsersElsewhere() uint64 { return d.users.Load() }
+
+// ConfigElsewhere returns the highest Hello.Config of the other voters that are up.
+func (d *Directory) ConfigElsewhere() uint64 { return d.config.Load() }
 
 // knownUsers follows the Hello.Users of a node.
 type knownUsers struct {
@@ -25,11 +29,14 @@ func (k knownUsers) after(position uint64, now time.Time) knownUsers {
 }
 
 func (d *Directory) noteUsersLocked() {
-	var newest uint64
+	var newest, furthest uint64
 	for _, id := range d.votersLocked() {
-		if s := d.seen[id]; s.up && !s.hello.Apart && !s.hello.Back && !d.partedLocked(s.hello) {
-			newest = max(newest, s.users.settled)
+		if s := d.seen[id]; !s.hello.Apart && !s.hello.Back && !d.partedLocked(s.hello) {
+			if newest = max(newest, s.users.settled); s.up {
+				furthest = max(furthest, s.hello.Config)
+			}
 		}
 	}
 	d.users.Store(newest)
+	d.config.Store(furthest)
 }

@@ -29,7 +29,7 @@ func TestUsersElsewhere(t *testing.T) {
 	now = now.Add(downAfter + 1)
 	d.age()
 	d.age()
-	if got := d.UsersElsewhere(); got != 0 {
-		t.Errorf("nodes that are down count with %d", got)
+	if got := d.UsersElsewhere(); got != 9 {
+		t.Errorf("once the others are down, the position is %d", got)
 	}
 }

@@ -285,6 +285,14 @@ func (n *Node) Alerts() *api.AlertsResponse {
 	return n.overview.Alerts()
 }
 
+// configApplied returns 0 until the configuration is open.
+func (n *Node) configApplied() uint64 {
+	if config := n.config.Load(); config != nil {
+		return config.Applied()
+	}
+	return 0
+}
+
 // Backups returns the stores that have a good backup, or are expected to.
 func (n *Node) Backups() []api.BackupStatus {
 	if !n.serving.Load() {
