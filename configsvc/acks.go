@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"slices"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/replica"
@@ -109,21 +108,25 @@ func (x *Eraser) checkErased(name string, incarnation uint64) *api.Error {
 	return nil
 }
 
-// UnseenFollowers stands for the subscriptions and views of a store that could not be asked before its erasure.
+// UnseenFollowers stands for the subscriptions and views of a store that cannot be listed by their own names.
 const UnseenFollowers = "unseen-followers"
 
 // Expect makes the proof of the store's erasure list these of its subscriptions and views, unless they are registered
-// as followers. Such a follower may not have run since a restore or an upgrade. This node must lead the config store.
-func (x *Eraser) Expect(ctx context.Context, store string, incarnation uint64, names []string) *api.Error {
+// as followers. Such a follower may not have run since a restore or an upgrade. isView has their names, and is
+// changed. This node must lead the config store.
+func (x *Eraser) Expect(ctx context.Context, store string, incarnation uint64, isView map[string]bool) *api.Error {
 	all, err := x.s.Followers.All()
 	for f := range all.In(store, x.Standing(store).Origin) {
-		names = slices.DeleteFunc(names, func(name string) bool { return name == f.Name })
+		if view, listed := isView[f.Name]; listed && view != f.View { // f would acknowledge in its place
+			isView[UnseenFollowers] = false
+		}
+		delete(isView, f.Name)
 	}
-	if err != nil || len(names) == 0 {
+	if err != nil || len(isView) == 0 {
 		return err
 	}
 	return x.changeAcks(ctx, store, func(a *acks) *api.Error {
-		for _, name := range names {
+		for name := range isView {
 			_ = a.Expected.raise(Addressed{store, incarnation, name}) // those that fit keep the proof from passing
 		}
 		return nil

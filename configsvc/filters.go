@@ -16,6 +16,7 @@ const FilterKept = 2 * api.FollowerReportEvery
 type filters struct {
 	Recent    [8]uint32 `json:"recent"`             // the present one first
 	Seen      time.Time `json:"seen"`               // when the present one was last reported; zero once it has ended
+	Since     time.Time `json:"since,omitzero"`     // when it became the present one
 	Contested time.Time `json:"contested,omitzero"` // about when a replaced one was last reported
 }
 
@@ -35,6 +36,9 @@ func (f filters) report(filter uint32, now time.Time) filters {
 	default:
 		copy(f.Recent[1:], f.Recent[:i])
 	}
+	if f.Since.IsZero() || f.Recent[0] != filter {
+		f.Since = now
+	}
 	f.Recent[0], f.Seen = filter, now
 	return f
 }
@@ -42,8 +46,18 @@ func (f filters) report(filter uint32, now time.Time) filters {
 // end returns the filters after a process has ended. A replaced filter may then return at once, unless it is waiting
 // already: that version is being phased out, and the present one may only be restarting.
 func (f filters) end(filter uint32, now time.Time) filters {
-	if filter == f.Recent[0] && f.Recent[1] != 0 && now.Sub(f.Contested) >= FilterKept {
+	if filter == f.Recent[0] && now.Sub(f.Contested) >= FilterKept {
 		f.Seen = time.Time{}
 	}
 	return f
+}
+
+// IsSuperseded reports whether a running consumer of another user or pattern has brought a newer filter to the
+// subscription that it shares with f in the store.
+func (l FollowerList) IsSuperseded(f *Follower, store string, created time.Time) bool {
+	return slices.ContainsFunc(l, func(other *Follower) bool {
+		return other.Name == f.Name && other.Filter != 0 && other.Filter != f.Filter &&
+			other.filters.Since.After(f.filters.Since) && time.Since(other.filters.Seen) < FilterKept &&
+			other.Counts(store, created)
+	})
 }

@@ -152,9 +152,10 @@ func (p *projection) applyFollower(e api.Event) error {
 // Follower is a consumer, a view or a feed of a pattern, as of its last report. It never changes.
 type Follower struct {
 	api.Follower
-	From               uint64               // see followerRecord
-	DroppedSince       time.Time            // see followerRecord
-	Filter             uint32               // that of its newest version; see api.FollowerReport
+	From               uint64    // see followerRecord
+	DroppedSince       time.Time // see followerRecord
+	Filter             uint32    // that of its newest version; see api.FollowerReport
+	filters            filters
 	heir               time.Time            // see followerStatus
 	caughtUp, repaired time.Time            // see followerStatus
 	lost, gained       map[string]time.Time // see followerRecord
@@ -169,6 +170,7 @@ func newFollower(r *followerRecord, status followerStatus) *Follower {
 		},
 		From: r.From, DroppedSince: r.DroppedSince, heir: status.Heir, caughtUp: status.CaughtUp,
 		repaired: status.Repaired, lost: r.Lost, gained: r.Gained, Filter: status.Filters.Recent[0],
+		filters: status.Filters,
 	}
 }
 
@@ -184,8 +186,17 @@ func union(a, b []string) []string {
 }
 
 // ReachOf returns the patterns of the stores in which the grants allow a follower.
-func ReachOf(grants []api.Grant) (patterns []string) {
-	verb, _ := api.FindVerb(api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "follower"})
+func ReachOf(grants []api.Grant) []string {
+	return allowing(grants, api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "follower"})
+}
+
+// Readable returns the patterns of the stores whose events the grants let a view read.
+func Readable(grants []api.Grant) []string {
+	return allowing(grants, api.Subject{Store: "any", Class: api.ClassRead, Verb: "all"})
+}
+
+func allowing(grants []api.Grant, s api.Subject) (patterns []string) {
+	verb, _ := api.FindVerb(s)
 	for _, g := range grants {
 		switch {
 		case g.Role == api.ClusterAdmin:
@@ -219,9 +230,6 @@ func (f *Follower) Lag(store string, position uint64, changed time.Time) uint64 
 	}
 	return position
 }
-
-// IsHindered reports whether there may be stores that the follower cannot follow although it runs.
-func (f *Follower) IsHindered() bool { return f.Stuck > 0 || len(f.lost) > 0 }
 
 // IsTwin reports whether the two may write to different destinations under one name.
 func (f *Follower) IsTwin(other *Follower) bool {

@@ -185,6 +185,7 @@ func (x *Followers) register(
 		next.inherit(former)
 		status, err := x.status(former)
 		if old != nil { // it has run beside the former one, without some of its stores
+			next.keepReachOf(old)
 			own, failed := x.status(old)
 			status.Mark, err = max(status.Mark, own.Mark), cmp.Or(err, failed)
 			// Under its own user it has not compared the former one's mark.
@@ -239,6 +240,21 @@ func (r *followerRecord) inherit(old *followerRecord) {
 	r.Erasures, r.Dropped = r.Erasures || old.Erasures, r.Dropped || old.Dropped
 	r.Reach, r.Lost, r.Gained = union(old.Reach, r.Reach), old.Lost, old.Gained
 	r.AckWaitMS = max(r.AckWaitMS, old.AckWaitMS)
+}
+
+// keepReachOf makes r count wherever other does.
+func (r *followerRecord) keepReachOf(other *followerRecord) {
+	lost := map[string]time.Time{}
+	maps.Copy(lost, r.Lost)
+	for _, pattern := range other.Reach {
+		at, isLost := other.Lost[pattern]
+		if was, wasLost := lost[pattern]; !isLost {
+			delete(lost, pattern) // unless r's user has it, it counts as lost once the record is written
+		} else if wasLost && at.After(was) || !slices.Contains(r.Reach, pattern) {
+			lost[pattern] = at
+		}
+	}
+	r.Reach, r.Lost = union(r.Reach, other.Reach), lost
 }
 
 // write appends the event, and returns once the projection has it.
@@ -312,8 +328,9 @@ func (x *Followers) put(id string, status followerStatus) *api.Error {
 }
 
 // bequeath marks the twins of a follower that is about to be retired. Acknowledgements go by name, so they would
-// otherwise count as the twins' own.
-func (x *Followers) bequeath(retired *Follower, all FollowerList) *api.Error {
+// otherwise count as the twins' own. A twin of the same user may be the same destination at a new address, so it also
+// counts in the stores whose roles that user has lost.
+func (x *Followers) bequeath(ctx context.Context, retired *Follower, all FollowerList) *api.Error {
 	for _, f := range all {
 		if !f.IsTwin(retired) || !f.overlaps(retired) {
 			continue
@@ -324,6 +341,13 @@ func (x *Followers) bequeath(retired *Follower, all FollowerList) *api.Error {
 		status.Heir, status.Rewound = time.Now().UTC(), status.Rewound || status.Mark > 0
 		if err == nil {
 			err = x.put(f.ID, status)
+		}
+		if err == nil && f.User == retired.User && len(retired.lost) > 0 {
+			x.s.mu.Lock()
+			next := *x.s.state.followers[f.ID]
+			x.s.mu.Unlock()
+			next.keepReachOf(&followerRecord{Reach: retired.Reach, Lost: retired.lost})
+			err = x.write(ctx, eventFollowerChanged, &next)
 		}
 		if err != nil {
 			return err
@@ -356,7 +380,7 @@ func (x *Followers) Delete(
 			"which quorate follower list shows", len(found), name)
 	}
 	f := found[0]
-	if err := x.bequeath(f, all); err != nil {
+	if err := x.bequeath(ctx, f, all); err != nil {
 		return nil, err
 	}
 	err = x.write(ctx, eventFollowerDeleted, &followerRecord{Name: f.Name, User: f.User, FollowerSpec: f.FollowerSpec})

@@ -197,8 +197,9 @@ func (a *acks) awaited(followers FollowerList, newest Erasure) (list []api.Erasu
 			!slices.ContainsFunc(list, func(f api.ErasureFollower) bool { return f.Name == name }) {
 			reason := "the store has listed it, and it has not acknowledged this erasure"
 			if name == UnseenFollowers {
-				reason = "no replica could list the store's own subscriptions and views; once they have forgotten " +
-					"the store, acknowledge under this name with config.write.erased_ack"
+				reason = "no majority could list the store's own subscriptions and views, or one has the name of " +
+					"a pattern's follower; once they have forgotten the store, " +
+					"acknowledge under this name with config.write.erased_ack"
 			}
 			list = append(list, api.ErasureFollower{Name: name, State: api.FollowerUnknown, Reason: reason})
 		}

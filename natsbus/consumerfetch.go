@@ -141,6 +141,10 @@ func (f *consumerFetch) checkFilter(record *configsvc.Follower) *api.Error {
 	if record == nil || f.filter == 0 || f.filter == record.Filter {
 		return nil
 	}
+	return f.errReplaced()
+}
+
+func (f *consumerFetch) errReplaced() *api.Error {
 	return api.ErrNotReady.With("another consumer has replaced this query of subscription %s; "+
 		"this one continues %v after the other's last report", f.subscription, configsvc.FilterKept)
 }
@@ -336,6 +340,10 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	if record := f.follower(); record != nil {
 		if err := f.checkFilter(record); err != nil { // the fetch may have waited
 			return worklist.Result{Err: err}
+		}
+		all, _ := f.records.Followers.All() // an unreadable state is reported as a damaged replica
+		if f.filter != 0 && all.IsSuperseded(record, v.Store, known.Origin) {
+			return worklist.Result{Err: f.errReplaced()}
 		}
 		q.Since = record.Created
 	} else if api.IsPattern(f.Stores) { // it may have had any event

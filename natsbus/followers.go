@@ -32,6 +32,9 @@ func decodeFollowerOrder[Q api.WriteRequest](
 		u := configsvc.User{Grants: r.asker.Grants}
 		o.By = configsvc.Reporter{User: r.asker.Name, Reach: configsvc.ReachOf(u.Grants), Admin: u.IsAdmin()}
 		err = api.Unmarshal(r.msg.Data, &o.Request)
+		if report, is := any(o.Request).(api.FollowerReport); is && report.Rebuilt {
+			o.By.Reach = configsvc.Readable(u.Grants)
+		}
 	}
 	if err == nil && check != nil {
 		err = check(&o.Request)
@@ -135,10 +138,9 @@ func backlogOf(f *configsvc.Follower, row *heads.Row, created time.Time) heads.B
 }
 
 // OwedUnlisted returns, for each follower of a pattern, a store in which it owes the erasure of a stream although the
-// store does not know that it follows erasures. It looks only at followers that cannot follow all their stores.
+// store does not know that it follows erasures.
 func (b *Bus) OwedUnlisted(ctx context.Context, all configsvc.FollowerList) map[*configsvc.Follower]string {
-	all = slices.DeleteFunc(slices.Clone(all),
-		func(f *configsvc.Follower) bool { return !f.Erasures || !f.IsHindered() })
+	all = slices.DeleteFunc(slices.Clone(all), func(f *configsvc.Follower) bool { return !f.Erasures })
 	if len(all) == 0 {
 		return nil
 	}

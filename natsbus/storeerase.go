@@ -3,10 +3,10 @@ package natsbus
 import (
 	"cmp"
 	"context"
-	"slices"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/stores/heads"
 )
 
 // eraseWrite decodes the erasure of a store.
@@ -37,22 +37,21 @@ func (co *configurator) expectFollowers(ctx context.Context, store string, q api
 	}
 	asking, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
-	got, err := co.heads.gatherer.Gather(asking, false) // a node that is silent must not hold up the erasure
+	got, _ := co.heads.gatherer.Gather(asking, false) // a node that is silent must not hold up the erasure
 	row := co.heads.table.Find(store)
-	if row != nil && row.Incarnation != known.Incarnation {
-		row = nil
+	if row == nil || row.Incarnation != known.Incarnation {
+		row = &heads.Row{Store: store, Unsure: true}
 	}
-	var names []string
-	answered := func(node string) bool { return !slices.Contains(got.Missing, node) }
-	if err != nil && (row == nil || row.Doubtful()) || !slices.ContainsFunc(co.heads.storeNodes(store), answered) {
-		names = append(names, configsvc.UnseenFollowers)
+	isView := map[string]bool{}
+	if co.heads.unheard(row, got.Missing) {
+		isView[configsvc.UnseenFollowers] = false
 	}
-	for i := 0; row != nil && i < len(row.Backlogs); i++ {
-		if b := row.Backlogs[i]; b.Follows || b.View {
-			names = append(names, b.Name)
+	for _, b := range row.Backlogs {
+		if b.Follows || b.View {
+			isView[b.Name] = b.View
 		}
 	}
-	return eraser.Expect(ctx, store, known.Incarnation, names)
+	return eraser.Expect(ctx, store, known.Incarnation, isView)
 }
 
 // erasedAckWrite decodes a follower's acknowledgement of a store's erasure.

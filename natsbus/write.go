@@ -170,7 +170,8 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 	if err != nil {
 		return nil, err
 	}
-	if !w.Repeatable && !r.isFetch() && form.IdempotencyKey(r.msg) != "" {
+	overwrites := r.subject.Verb == "snapshot" || r.subject.Verb == "subscription.update" // what has come in between
+	if (!w.Repeatable || overwrites || r.isFetch()) && form.IdempotencyKey(r.msg) != "" {
 		r.warning = form.WarnKeyIgnored
 	}
 	if r.verb.has(appends) { // w.added is what they hold

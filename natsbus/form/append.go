@@ -130,7 +130,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		a.Events, r.Warning = []api.NewEvent{*e}, ofTime(h["ce-time"])
+		a.Events, r.Warning = []api.NewEvent{*e}, cmp.Or(ofData(e.Data), ofTime(h["ce-time"]))
 		if mislabelled {
 			r.Warning = warnMode
 		}

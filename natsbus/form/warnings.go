@@ -33,6 +33,8 @@ const (
 		"put the attribute into the event"
 	warnMode = "the body has no specversion, so it is stored as the data of the event in the ce- headers; " +
 		"send the content type of that data"
+	warnWrapped = "the ce- headers make the request a CloudEvent, so the append in its body is stored as data; " +
+		"leave those headers out"
 	warnNoTags = "the header Tags is used only for CloudEvents; put the tags into each event"
 
 	// WarnKeyIgnored is for a write that has an idempotency key, and must not be repeated regardless.
@@ -111,6 +113,22 @@ func ofTime(text string) string {
 		return ""
 	}
 	return warnTime
+}
+
+// ofData returns the warning for the body of a CloudEvent in binary mode.
+func ofData(body []byte) string {
+	var r struct { // of all events, only the first is decoded
+		Events [1]struct{ Type string }
+	}
+	var rest struct {
+		Events, Conditions json.RawMessage
+		Expected           *int64 `json:"expected_version"`
+	}
+	if bytes.Contains(body, []byte(`"events"`)) && json.Unmarshal(body, &r) == nil && r.Events[0].Type != "" &&
+		api.Unmarshal(body, &rest) == nil {
+		return warnWrapped
+	}
+	return ""
 }
 
 // ofHeadersBeside returns the warning for ce- headers that say something else than a structured or batched event.

@@ -55,7 +55,11 @@ func (d *delivery) read() error {
 	if len(d.fetches) > 0 {
 		limit = max(limit, d.fetches[0].limit)
 	}
-	page, err := d.events.page(d.scanned, 0, min(limit, d.room()), d.cfg.Query)
+	var upTo uint64
+	if d.trails() && len(d.fetches) == 0 && !d.pushing { // the next fetch may bring a query that selects more
+		upTo = slices.Max(slices.Collect(maps.Keys(d.skip)))
+	}
+	page, err := d.events.page(d.scanned, upTo, min(limit, d.room()), d.cfg.Query)
 	// the page may extend past a config update that the worker has not been notified of
 	if err == nil && d.cfg.Query != nil {
 		err = d.followConfig()
@@ -71,7 +75,9 @@ func (d *delivery) read() error {
 			d.see(e)
 		}
 	}
-	d.scanned, d.end = page.Next, page.End
+	if d.scanned, d.end = page.Next, page.End; page.End && upTo > 0 && upTo < page.LastPosition {
+		d.scanned, d.end = upTo, false
+	}
 	d.miss()
 	return nil
 }

@@ -58,3 +58,20 @@ func TestEachLookGoesOnBehindTheLast(t *testing.T) {
 	}
 	storetest.Want(t, "the rare one", poll(), "4/1 ")
 }
+
+// A newer version of the consumer may be about to change the query.
+func TestALateAckScansNoFurtherThanItsEvent(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{
+		Query: &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"old"}}}},
+	})
+	w.append("old")
+	w.fetch(1)
+	w.append("new", "new")
+	w.fail()
+	w.ack(1)
+	w.turn()
+	w.commit()
+	if w.d.scanned != 1 || w.state().Floor != 1 {
+		t.Errorf("the scan has reached %d, and the cursor %d", w.d.scanned, w.state().Floor)
+	}
+}

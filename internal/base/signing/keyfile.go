@@ -1,6 +1,7 @@
 package signing
 
 import (
+	"crypto"
 	"crypto/x509"
 	"encoding/asn1"
 	"encoding/base64"
@@ -40,6 +41,7 @@ func keysIn(file string) (keys []jose.JSONWebKey, skipped []error, _ error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	takeFromCertificates(entries)
 	for _, e := range entries {
 		if e.err == nil {
 			if _, err := usable(&e.key); err != nil {
@@ -107,7 +109,31 @@ func certifiedKey(der []byte) (any, error) {
 	if _, err := asn1.Unmarshal(der, &cert); err != nil {
 		return nil, err
 	}
-	return x509.ParsePKIXPublicKey(cert.Signed.Key.FullBytes)
+	key, err := x509.ParsePKIXPublicKey(cert.Signed.Key.FullBytes)
+	return certified{key, string(cert.Signed.Issuer.FullBytes), string(cert.Signed.Subject.FullBytes)}, err
+}
+
+// certified is the key of a certificate.
+type certified struct {
+	key             crypto.PublicKey
+	issuer, subject string
+}
+
+// takeFromCertificates replaces each certificate by its key. The authorities of a chain are no signers.
+func takeFromCertificates(entries []entry) {
+	issuers := map[string]bool{}
+	for _, e := range entries {
+		if c, is := e.key.Key.(certified); is && c.issuer != c.subject {
+			issuers[c.issuer] = true
+		}
+	}
+	for i := range entries {
+		if c, is := entries[i].key.Key.(certified); is {
+			if entries[i].key.Key = c.key; issuers[c.subject] {
+				entries[i].err = unsuitable{errors.New("it is the authority that has issued another certificate")}
+			}
+		}
+	}
 }
 
 func derEntry(der []byte) ([]entry, error) {

@@ -9,6 +9,7 @@ import (
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
@@ -93,7 +94,14 @@ func keyFiles() map[string]string {
 	negative := bytes.Replace(must(x509.CreateCertificate(rand.Reader, template, template, rs.Public(), rs)),
 		[]byte{2, 1, 127}, []byte{2, 1, 128}, 1)
 	certified := fmt.Sprintf(`%s,"x5c":[%q]}`, padded[:len(padded)-1], base64.StdEncoding.EncodeToString(negative))
+	authority := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "authority"}}
+	issued := func(to *x509.Certificate, key crypto.PublicKey) string {
+		return inPEM("CERTIFICATE", must(x509.CreateCertificate(rand.Reader, to, authority, key, rs)))
+	}
 	return map[string]string{
+		issued(authority, rs.Public()):                                 "1 <nil> []",
+		issued(template, ec.Public()) + issued(authority, rs.Public()): "1 <nil> [key 2 ",
+
 		certified:                      "1 <nil> []",
 		inPEM("CERTIFICATE", negative): "1 <nil> []",
 

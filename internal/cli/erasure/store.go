@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -108,7 +109,9 @@ func PrintStoreErasure(w io.Writer, e api.StoreErasure) {
 
 // Print prints the nodes' progress, and what still contains or names the store.
 func (r *StoreReport) Print(w io.Writer) {
-	PrintNodes(w, r.Nodes, time.Now())
+	nodes := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) // the followers' names do not widen its column
+	PrintNodes(nodes, r.Nodes, time.Now())
+	nodes.Flush()
 	switch {
 	case r.Exists:
 		fmt.Fprintf(w, "A later store of this name exists (incarnation %d), and is not erased.\n", r.Later)

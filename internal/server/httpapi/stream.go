@@ -300,7 +300,11 @@ func (st *stream) sendPage(ctx context.Context) *api.Error {
 	case err != nil && !errors.Is(err, api.ErrStreamNotFound):
 		return err
 	}
-	text, err := st.advance(ctx, appendWarning(nil, st.cursor.warningOf(page, err)), page)
+	var text []byte
+	if warning := st.cursor.warningOf(page, err); warning != "" && st.warning != warnForever {
+		text, st.warning = appendWarning(nil, warning), warning
+	}
+	text, err = st.advance(ctx, text, page)
 	if err == nil {
 		st.send(ctx, text)
 	}

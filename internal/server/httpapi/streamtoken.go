@@ -158,6 +158,9 @@ func (x *exchange) narrowAppends(q form.Request, decoded *holding) ([]byte, *api
 		if !decoded.reach(x.server.bodies, x.share, decoded.n+2*q.Added) {
 			return nil, x.errBodies()
 		}
+		if x.header["nats-msg-id"] == nil && x.server.cfg.Node.HasOldPeers() {
+			replica.StampIDs(a) // Compat 0.4.0: its ids count the events of all stores
+		}
 		payload, failed := form.Encode(a)
 		if len(payload) > api.MaxAppendRequest {
 			return nil, api.ErrTooLarge.With("with a token for streams, data that is not JSON counts in base64, which "+
@@ -166,7 +169,7 @@ func (x *exchange) narrowAppends(q form.Request, decoded *holding) ([]byte, *api
 		}
 		return payload, cmp.Or(x.checkAppend(a), api.AsError(failed))
 	}
-	payload, err := plainAppends(q.Msg.Data)
+	payload, err := plainAppends(q.Msg.Data, x.server.cfg.Node.HasOldPeers())
 	if err != nil {
 		return nil, err
 	}
@@ -179,8 +182,9 @@ func (x *exchange) narrowAppends(q form.Request, decoded *holding) ([]byte, *api
 	return payload, err
 }
 
-// plainAppends re-encodes a request of several appends, and bounds their traces as form.TakeTrace does.
-func plainAppends(request []byte) ([]byte, *api.Error) {
+// plainAppends re-encodes a request of several appends, and bounds their traces as form.TakeTrace does. With
+// identify, it gives each event an id.
+func plainAppends(request []byte, identify bool) ([]byte, *api.Error) {
 	var sent api.AppendsRequest
 	if err := api.Unmarshal(request, &sent); err != nil {
 		return nil, err
@@ -189,6 +193,9 @@ func plainAppends(request []byte) ([]byte, *api.Error) {
 		var one api.OneAppend
 		if err := api.Unmarshal(sent.Appends[i], &one); err != nil {
 			return nil, err.With("appends[%d]: %s", i, err.Description)
+		}
+		if identify {
+			replica.StampIDs(&replica.Append{Events: one.Events})
 		}
 		if t := one.Trace; t != nil {
 			for _, id := range []*string{&t.Correlation, &t.Causation} {

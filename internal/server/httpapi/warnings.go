@@ -116,7 +116,7 @@ func (c *cursor) warningOf(page *api.ReadResponse, err *api.Error) string {
 	if len(page.Events) > 0 {
 		first = page.Events[0].Version
 	}
-	if c.byVersion && q.Query == nil && q.FromTime == nil && *q.From > 0 && first > *q.From {
+	if c.byVersion && q.Query == nil && q.FromTime == nil && (*q.From > 0 || c.missingIn != 0) && first > *q.From {
 		return warnRemoved
 	}
 	return ""

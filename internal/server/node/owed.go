@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -22,7 +23,7 @@ type owedErasures struct {
 	mu    sync.Mutex // guards what follows
 	list  []overview.UnackedErasure
 	at    time.Time
-	found map[string]time.Time // by follower's id: since when it is known to owe the erasure of a stream
+	found map[string]time.Time // by follower's id and store: since when it is known to owe the erasure of a stream
 }
 
 // all lists each follower's oldest erased store, and one store with an erased stream.
@@ -52,10 +53,9 @@ func (o *owedErasures) ofStreams(all configsvc.FollowerList) (list []overview.Un
 	defer cancel()
 	found := map[string]time.Time{}
 	for f, store := range o.node.bus.OwedUnlisted(ctx, all) {
-		if found[f.ID] = o.found[f.ID]; found[f.ID].IsZero() {
-			found[f.ID] = time.Now()
-		}
-		list = append(list, overview.UnackedErasure{Store: store, Subscription: f.Name, Since: found[f.ID]})
+		key := f.ID + store
+		found[key] = cmp.Or(o.found[key], time.Now())
+		list = append(list, overview.UnackedErasure{Store: store, Subscription: f.Name, Since: found[key]})
 	}
 	o.found = found
 	return list

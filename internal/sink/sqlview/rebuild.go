@@ -115,6 +115,11 @@ func (s *session) rebuild(ctx context.Context) error {
 		return err
 	}
 	s.known = s.record.ID
+	if used != nil && s.Report && api.IsPattern(s.Store) { // these tables count in proofs, even if the rebuild stops
+		asking, cancel := context.WithTimeout(ctx, s.Timeout)
+		s.Monitor.Reported(s.reportAcross(asking, s.destination, nil))
+		cancel()
+	}
 	err := s.fillAndReplace(ctx)
 	var recreated recreatedStore
 	switch {

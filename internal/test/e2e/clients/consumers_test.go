@@ -146,6 +146,24 @@ func TestAnOlderVersionSkipsNothingInANewStore(t *testing.T) {
 	})
 }
 
+// TestAnOlderVersionWithAnotherPatternSkipsNothing: both versions use the store's one subscription.
+func TestAnOlderVersionWithAnotherPatternSkipsNothing(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		_, at := startAPI(t, 1)
+		fetch := func(stores, types string, texts ...string) {
+			t.Helper()
+			at.Gets(200, "cluster.write.fetch.mail",
+				`{"stores":"`+stores+`","wait_ms":1000,"config":{"query":{"items":[{"types":[`+types+`]}]}}}`, texts...)
+		}
+		fetch("t-*", `"A"`)
+		fetch("t*", `"A","B"`)
+		at.Gets(200, "config.write.put.t-1", "{}")
+		at.Appends("t-1", "s", "B", "A")
+		fetch("t-*", `"A"`, `"events":[]`)
+		fetch("t*", `"A","B"`, `"type":"B"`)
+	})
+}
+
 // TestAnEarlierQueryReturnsWhenTheLaterEnds: unless it has run beside the later one, which may only be restarting.
 func TestAnEarlierQueryReturnsWhenTheLaterEnds(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {

@@ -240,3 +240,39 @@ func TestARestoreToAPointBringsNoRetiredCursor(t *testing.T) {
 		l.gets("t-0/1")
 	})
 }
+
+// TestAViewKeepsTheStoresThatItHasRead: its user has lost a role, and it moves, or its former user is removed.
+func TestAViewKeepsTheStoresThatItHasRead(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		g := e2e.StartGuarded(t, 1)
+		s, boss := newSleepers(t, g.Cluster), " --creds "+e2e.CredsOf(t, g.Boss)
+		s.CreateMany("t", 2, api.StoreOptions{})
+		userOf := func(name string, grants ...api.Grant) *client.Client {
+			return client.New(g.Nodes[0].Connect(g.AddUser(name, grants...).Login()))
+		}
+		report := func(cl *client.Client, view, destination string, rebuilt bool) string {
+			res, err := cl.ReportFollower(e2e.Patiently(t), view, api.FollowerReport{Rebuilt: rebuilt,
+				FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Destination: destination}})
+			s.Must(res, err)
+			return res.ID
+		}
+		former := userOf("former", e2e.GrantOf(api.Writer, "t-0"))
+		worker := userOf("worker", e2e.GrantOf(api.Writer, "t-*"))
+		report(former, "handed", "", false)
+		report(worker, "handed", "", false)
+		old := report(worker, "moved", "old", false)
+		s.Prints("auth grant worker --role writer --store t-0 --only"+boss, 0)
+		s.Prints("auth remove former"+boss, 0)
+		report(worker, "handed", "", false)
+		report(worker, "moved", "new", false)
+		s.Must(s.Cl.DeleteFollower(e2e.Patiently(t), "moved", api.FollowerDeleteRequest{ID: old}))
+		report(userOf("reader", e2e.GrantOf(api.Reader, "t-*"), e2e.GrantOf(api.Consumer, "t-0")), "read", "", true)
+		var got []string
+		for _, f := range listed(t, s.Cl) {
+			got = append(got, fmt.Sprint(f.Name, " ", f.Covers))
+		}
+		if want := []string{"handed 2", "moved 2", "read 2"}; !slices.Equal(got, want) {
+			t.Errorf("the followers are %q, want %q", got, want)
+		}
+	})
+}
