@@ -34,7 +34,7 @@ type FetchRequest struct {
 	// Only limits the fetch to these of the DueStores of an earlier reply, unless it is empty. A consumer can thus
 	// prepare each store's subscription before it first fetches there. Such a fetch does not wait.
 	Only []DueStore `json:"only,omitempty"`
-	// Ends reports that the consumer stops, and fetches nothing. A query that it has replaced may then return at once.
+	// Ends reports that the consumer stops, and fetches nothing. A query that it has replaced may then return sooner.
 	Ends bool `json:"ends,omitempty"`
 }
 

@@ -120,7 +120,9 @@ func (x *Eraser) Expect(ctx context.Context, store string, incarnation uint64, i
 		if view, listed := isView[f.Name]; listed && view != f.View { // f would acknowledge in its place
 			isView[UnseenFollowers] = false
 		}
-		delete(isView, f.Name)
+		if f.Dropped || f.View {
+			delete(isView, f.Name)
+		}
 	}
 	if err != nil || len(isView) == 0 {
 		return err

@@ -11,12 +11,16 @@ import (
 // replaced may return.
 const FilterKept = 2 * api.FollowerReportEvery
 
+// endedFor is how long a filter's other processes have to report, after one has ended.
+const endedFor = 3 * time.Second
+
 // filters records which version of a consumer is the newest, by the order in which their filters were first reported.
 // An older version must not fetch, since its filter would skip events in stores that the newest has not reached.
 type filters struct {
 	Recent    [8]uint32 `json:"recent"`             // the present one first
-	Seen      time.Time `json:"seen"`               // when the present one was last reported; zero once it has ended
+	Seen      time.Time `json:"seen"`               // when the present one was last reported
 	Since     time.Time `json:"since,omitzero"`     // when it became the present one
+	Ended     time.Time `json:"ended,omitzero"`     // when one of its processes has stopped, unless it was reported since
 	Contested time.Time `json:"contested,omitzero"` // about when a replaced one was last reported
 }
 
@@ -24,10 +28,10 @@ type filters struct {
 func (f filters) report(filter uint32, now time.Time) filters {
 	isRecent := func(at time.Time) bool { return now.Sub(at).Abs() < api.FollowerReportEvery/2 }
 	switch i := slices.Index(f.Recent[:], filter); {
-	case filter == 0, i == 0 && isRecent(f.Seen):
+	case filter == 0, i == 0 && isRecent(f.Seen) && f.Ended.IsZero():
 		return f
-	case i > 0 && now.Sub(f.Seen) < FilterKept:
-		if !isRecent(f.Contested) {
+	case i > 0 && now.Sub(f.Seen) < FilterKept && (f.Ended.IsZero() || now.Sub(f.Ended) < endedFor):
+		if f.Ended.IsZero() && !isRecent(f.Contested) {
 			f.Contested = now
 		}
 		return f
@@ -39,25 +43,37 @@ func (f filters) report(filter uint32, now time.Time) filters {
 	if f.Since.IsZero() || f.Recent[0] != filter {
 		f.Since = now
 	}
-	f.Recent[0], f.Seen = filter, now
+	f.Recent[0], f.Seen, f.Ended = filter, now, time.Time{}
 	return f
 }
 
-// end returns the filters after a process has ended. A replaced filter may then return at once, unless it is waiting
+// end returns the filters after a process has ended. A replaced filter may then return soon, unless it is waiting
 // already: that version is being phased out, and the present one may only be restarting.
 func (f filters) end(filter uint32, now time.Time) filters {
 	if filter == f.Recent[0] && now.Sub(f.Contested) >= FilterKept {
-		f.Seen = time.Time{}
+		f.Ended = now
 	}
 	return f
 }
 
+// HasEnded reports whether a process of the consumer has stopped, and no other has reported since.
+func (f *Follower) HasEnded() bool { return !f.filters.Ended.IsZero() }
+
 // IsSuperseded reports whether a running consumer of another user or pattern has brought a newer filter to the
 // subscription that it shares with f in the store.
-func (l FollowerList) IsSuperseded(f *Follower, store string, created time.Time) bool {
+func (l FollowerList) IsSuperseded(f *Follower, store string, users *Users) bool {
 	return slices.ContainsFunc(l, func(other *Follower) bool {
 		return other.Name == f.Name && other.Filter != 0 && other.Filter != f.Filter &&
 			other.filters.Since.After(f.filters.Since) && time.Since(other.filters.Seen) < FilterKept &&
-			other.Counts(store, created)
+			other.mayUpdate(store, users)
 	})
+}
+
+// mayUpdate reports whether the consumer can change its subscription in the store.
+func (f *Follower) mayUpdate(store string, users *Users) bool {
+	if u := users.Named(f.User); u != nil {
+		update := api.Subject{Store: store, Class: api.ClassWrite, Verb: "subscription.update"}
+		return f.Reaches(store) && (&api.Grant{Stores: allowing(u.Grants, update)}).Covers(store)
+	}
+	return f.Reaches(store)
 }

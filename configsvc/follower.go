@@ -46,6 +46,14 @@ func (r followerRecord) isLike(other *followerRecord) bool {
 	return r.id() == other.id()
 }
 
+// withoutAddress returns a copy of the record without the " at host:port" with which a SQL view's destination ends.
+func (r followerRecord) withoutAddress() *followerRecord {
+	if at := strings.LastIndex(r.Destination, " at "); at >= 0 {
+		r.Destination = r.Destination[:at]
+	}
+	return &r
+}
+
 // having returns a copy of the record for a destination that has just got data of these patterns. Those that its user
 // lacks count as lost once the record is written.
 func (r followerRecord) having(patterns []string) *followerRecord {

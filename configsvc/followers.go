@@ -88,7 +88,10 @@ func (x *Followers) Report(
 	if err != nil {
 		return nil, err
 	}
-	status, err := x.note(record, r)
+	status, err := x.status(record)
+	if !r.Rebuilt || r.Stuck > 0 { // a rebuild shows no running follower
+		status, err = x.note(record, r)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -135,14 +138,14 @@ func (x *Followers) endFilter(id string, filter uint32) *api.Error {
 	return x.put(id, status)
 }
 
-// widen makes a view that other users run count in the stores that a rebuild may have read. It returns true if only
-// other users run it.
+// widen makes a view that runs as another user, or through another address, count in the stores that a rebuild may
+// have read. It returns true if the view runs only that way.
 func (x *Followers) widen(ctx context.Context, rebuild *followerRecord, reach []string) (bool, *api.Error) {
 	var others []*followerRecord
 	x.s.mu.Lock()
 	own := x.s.state.followers[rebuild.id()]
 	for _, r := range x.s.state.followers {
-		if r != own && r.isLike(rebuild) {
+		if r != own && r.withoutAddress().isLike(rebuild.withoutAddress()) {
 			others = append(others, r)
 		}
 	}

@@ -342,7 +342,7 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 			return worklist.Result{Err: err}
 		}
 		all, _ := f.records.Followers.All() // an unreadable state is reported as a damaged replica
-		if f.filter != 0 && all.IsSuperseded(record, v.Store, known.Origin) {
+		if f.filter != 0 && all.IsSuperseded(record, v.Store, f.records.Users()) {
 			return worklist.Result{Err: f.errReplaced()}
 		}
 		q.Since = record.Created

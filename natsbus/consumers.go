@@ -180,7 +180,7 @@ func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
 		}
 		return f.checkFilter(f.follower())
 	case known != nil && (known.Erasures || !f.Erasures):
-		if due {
+		if due || known.HasEnded() && time.Since(c.reported) >= askFilterAgain {
 			if list := c.list.Load(); list != nil {
 				report.Stuck = list.Stuck() + len(f.Except)
 			}

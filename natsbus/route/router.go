@@ -207,6 +207,13 @@ func (rr *Router) Supersede(by Store) {
 	rr.ensure(by, false)
 }
 
+// Reinstate undoes Supersede, unless the later store has a replica here. The caller must call Lead for an open replica.
+func (rr *Router) Reinstate(store string) {
+	if r := rr.Get(store); r != nil && r.Replica() == nil {
+		rr.remove(r)
+	}
+}
+
 // ensure returns the store's route, creating it if needed. opens means that an open replica proves that the
 // store exists. ensure returns nil if a later store has the name, or the node does not serve.
 func (rr *Router) ensure(store Store, opens bool) *Route {

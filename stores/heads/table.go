@@ -178,13 +178,18 @@ func (t *Table) Find(store string) *Row {
 // All yields the rows of the stores that exist, each once, in no useful order.
 func (t *Table) All() iter.Seq[*Row] {
 	return func(yield func(*Row) bool) {
-		t.refresh()
-		for _, r := range t.snapshot(&t.shown).Values() {
+		for _, r := range t.WithDropped() {
 			if !r.Dropped && !yield(r) {
 				return
 			}
 		}
 	}
+}
+
+// WithDropped is All with the rows of deleted stores.
+func (t *Table) WithDropped() []*Row {
+	t.refresh()
+	return t.snapshot(&t.shown).Values()
 }
 
 // snapshot returns a copy of the rows. It is cheap, because the B-tree is copy-on-write.

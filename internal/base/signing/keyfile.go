@@ -110,27 +110,31 @@ func certifiedKey(der []byte) (any, error) {
 		return nil, err
 	}
 	key, err := x509.ParsePKIXPublicKey(cert.Signed.Key.FullBytes)
-	return certified{key, string(cert.Signed.Issuer.FullBytes), string(cert.Signed.Subject.FullBytes)}, err
+	whole, flaw := x509.ParseCertificate(der)
+	return certified{
+		key, string(cert.Signed.Issuer.FullBytes), string(cert.Signed.Subject.FullBytes), flaw == nil && whole.IsCA,
+	}, err
 }
 
 // certified is the key of a certificate.
 type certified struct {
 	key             crypto.PublicKey
 	issuer, subject string
+	isCA            bool
 }
 
 // takeFromCertificates replaces each certificate by its key. The authorities of a chain are no signers.
 func takeFromCertificates(entries []entry) {
-	issuers := map[string]bool{}
+	issuers, hasLeaf := map[string]bool{}, false
 	for _, e := range entries {
-		if c, is := e.key.Key.(certified); is && c.issuer != c.subject {
-			issuers[c.issuer] = true
+		if c, is := e.key.Key.(certified); is {
+			issuers[c.issuer], hasLeaf = issuers[c.issuer] || c.issuer != c.subject, hasLeaf || !c.isCA
 		}
 	}
 	for i := range entries {
 		if c, is := entries[i].key.Key.(certified); is {
-			if entries[i].key.Key = c.key; issuers[c.subject] {
-				entries[i].err = unsuitable{errors.New("it is the authority that has issued another certificate")}
+			if entries[i].key.Key = c.key; issuers[c.subject] || c.isCA && hasLeaf {
+				entries[i].err = unsuitable{errors.New("it is an authority, in a file with other certificates")}
 			}
 		}
 	}

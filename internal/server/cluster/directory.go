@@ -84,6 +84,7 @@ type Directory struct {
 
 	trouble   atomic.Pointer[trouble]           // nil until look is called
 	sent      atomic.Pointer[configsvc.DiskUse] // the use of the data disk in the last hello that was sent
+	refuted   atomic.Uint64                     // see RefuteUsers
 	config    atomic.Uint64                     // see ConfigElsewhere
 	users     atomic.Uint64                     // see UsersElsewhere
 	news      chan struct{}                     // capacity 1; signalled by Announce

@@ -6,9 +6,17 @@ import "time"
 const usersTravel = 3 * time.Second
 
 // UsersElsewhere returns the position of the newest change of the users that another voter has known for a while,
-// even if that voter is down. A node that lacks it is cut off from the config store, though it may still reach other
-// stores.
-func (d *Directory) UsersElsewhere() uint64 { return d.users.Load() }
+// even if that voter has stopped since. A node that lacks it is cut off from the config store, though it may still
+// reach other stores.
+func (d *Directory) UsersElsewhere() uint64 {
+	if position := d.users.Load(); position != d.refuted.Load() {
+		return position
+	}
+	return 0
+}
+
+// RefuteUsers records that the config store has no such change, so the voter must have another history.
+func (d *Directory) RefuteUsers(position uint64) { d.refuted.Store(position) }
 
 // ConfigElsewhere returns the highest Hello.Config of the other voters that are up.
 func (d *Directory) ConfigElsewhere() uint64 { return d.config.Load() }
@@ -29,12 +37,10 @@ func (k knownUsers) after(position uint64, now time.Time) knownUsers {
 }
 
 func (d *Directory) noteUsersLocked() {
-	var newest, furthest uint64
+	newest, furthest := d.users.Load(), uint64(0)
 	for _, id := range d.votersLocked() {
-		if s := d.seen[id]; !s.hello.Apart && !s.hello.Back && !d.partedLocked(s.hello) {
-			if newest = max(newest, s.users.settled); s.up {
-				furthest = max(furthest, s.hello.Config)
-			}
+		if s := d.seen[id]; s.up && !s.hello.Apart && !s.hello.Back && !d.partedLocked(s.hello) {
+			newest, furthest = max(newest, s.users.settled), max(furthest, s.hello.Config)
 		}
 	}
 	d.users.Store(newest)

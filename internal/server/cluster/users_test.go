@@ -32,4 +32,6 @@ func TestUsersElsewhere(t *testing.T) {
 	if got := d.UsersElsewhere(); got != 9 {
 		t.Errorf("once the others are down, the position is %d", got)
 	}
+	d.RefuteUsers(9)
+	pass(0, 5, 0)
 }

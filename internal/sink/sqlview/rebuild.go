@@ -51,7 +51,7 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 		})
 	})
 	built.Stores = j.Monitor.Status().Stores
-	if err == nil && j.Report && r != nil {
+	if j.Report && (err == nil && r != nil || errors.As(err, new(incomplete))) { // a kept rebuild has rows too
 		j.Monitor.Reported(j.report(ctx, r, destination, stuck))
 	}
 	return built, err

@@ -155,13 +155,16 @@ func TestARebuildCountsForWhoeverRunsTheView(t *testing.T) {
 		wide, narrow := userOf("wide", "t-*"), userOf("narrow", "t-0")
 		report := func(cl *client.Client, view string, rebuilt bool) {
 			s.Must(cl.ReportFollower(e2e.Patiently(t), view, api.FollowerReport{
-				FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true}, Rebuilt: rebuilt,
+				FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true, Destination: "db at host:1"},
+				Rebuilt:      rebuilt,
 			}))
 		}
 		report(s.Cl, "first", true)
 		report(wide, "first", false)
 		report(narrow, "later", false)
-		report(s.Cl, "later", true)
+		s.Must(s.Cl.ReportFollower(e2e.Patiently(t), "later", api.FollowerReport{
+			FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Destination: "db at tunnel:1"}, Rebuilt: true,
+		}))
 		s.Create("t-new", api.StoreOptions{})
 		var got []string
 		for _, f := range listed(t, s.Cl) {
