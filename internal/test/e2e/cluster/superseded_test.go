@@ -63,7 +63,6 @@ func TestADeletedStoreTakesNoWriteOfItsSuccessor(t *testing.T) {
 		if e2e.Call(cl.Conn(), "es.config.write.delete.s", "{}", new(api.ConfigPutResponse)) == nil {
 			t.Fatal("n1 has carried out the deletion")
 		}
-		create("n2")
 		atOld := c.Nodes[0].Connect()
 		testcluster.Eventually(t, "n1 refuses reads", func() error {
 			var res api.ReadResponse
@@ -72,6 +71,7 @@ func TestADeletedStoreTakesNoWriteOfItsSuccessor(t *testing.T) {
 			}
 			return nil
 		})
+		create("n2")
 
 		acknowledged := 0
 		for _, node := range c.Nodes {
