@@ -48,13 +48,21 @@ func TestLateAckSparesARestoredStore(t *testing.T) {
 }
 
 func TestLateAckAndNackSpareARecreatedStore(t *testing.T) {
-	_, across, all := tenants(t, 1)
+	cl, across, all := tenants(t, 1)
 	st := all[0]
 	appendTo(t, st, counts(1, 2)...)
 	in := consumeAll(t, across.Subscription("mail", api.SubscriptionConfig{}))
 	one, two := in.next(st, "1"), in.next(st, "2")
-	noError(t, recreate(ctxFor(t), st, counts(3, 4, 5)))
-	in.next(st, "3")
+	_, err := cl.Transfer(ctxFor(t), st.Name(), "")
+	noError(t, err, recreate(ctxFor(t), st, counts(3, 4, 5)))
+	// A new leader delivers the old events again if it is asked before the deletion.
+	three := in.next(st, "Counted")
+	for three.Incarnation == one.Incarnation {
+		three = in.next(st, "Counted")
+	}
+	if string(three.Data) != "3" {
+		t.Fatalf("the new store begins with %s", three.Data)
+	}
 	in.next(st, "4")
 	five := in.next(st, "5")
 	noError(t, one.Ack(), two.Park("late"), five.Ack())
