@@ -10,7 +10,10 @@ import (
 	"github.com/quorate/quorate/natsbus/route"
 )
 
-const supersededEvery = 500 * time.Millisecond
+const (
+	supersededEvery = 500 * time.Millisecond
+	stuckAfter      = 2500 * time.Millisecond // longer than a catch-up takes after a restart or an election
+)
 
 // superseded has the stores that the cluster has deleted, while this node's configuration is stuck before that. Their
 // replicas would answer in place of later stores of their names, and the writes would be lost. They stay on disk,
@@ -38,8 +41,11 @@ func (s *superseded) watch(ctx context.Context, b *Bus) {
 		if be.Config.Applied() >= be.Directory.ConfigElsewhere() && !lacks(users) && s.names.Load() == nil {
 			continue
 		}
-		asking, cancel := context.WithTimeout(ctx, supersededEvery)
+		asking, cancel := context.WithTimeout(ctx, stuckAfter)
 		err := be.Config.Refresh(asking)
+		for err != nil && watch.Pause(asking, supersededEvery/5) == nil {
+			err = be.Config.Refresh(asking)
+		}
 		cancel()
 		if err != nil {
 			s.set(b, s.find(ctx, b.reads.heads))
