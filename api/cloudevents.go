@@ -65,8 +65,8 @@ func FitTracestate(value string) string {
 
 // CloudAttributes returns the event's CloudEvents attributes, by name: the required ones, subject (the
 // stream), time, datacontenttype, and the extensions version, position and tags. Attributes that came with
-// the event are returned unchanged, except those that describe where it is stored. source is used if the
-// event came without a source.
+// the event are returned unchanged. If it came with another subject, version or position, those are in
+// originalsubject, originalversion and originalposition. source is used if the event came without a source.
 func (e *Event) CloudAttributes(source string) map[string]string {
 	a := map[string]string{"source": source, "time": FormatTime(e.Time), "datacontenttype": "application/json"}
 	if e.Data == nil {
@@ -110,12 +110,23 @@ func (e *Event) CloudAttributes(source string) map[string]string {
 			}
 		}
 	}
-	a["specversion"], a["id"], a["type"], a["subject"] = "1.0", e.ID, e.Type, e.Stream
-	a["version"], a["position"] = strconv.FormatUint(e.Version, 10), strconv.FormatUint(e.Position, 10)
+	a["specversion"], a["id"], a["type"] = "1.0", e.ID, e.Type
+	displace(a, "subject", e.Stream)
+	displace(a, "version", strconv.FormatUint(e.Version, 10))
+	displace(a, "position", strconv.FormatUint(e.Position, 10))
 	if len(e.Tags) > 0 {
 		a["tags"] = strings.Join(e.Tags, ",")
 	}
 	return a
+}
+
+// displace sets an attribute. Another value that came with the event moves to the extension "original" + name, unless
+// an earlier store has set that.
+func displace(a map[string]string, name, value string) {
+	if sent := a[name]; sent != "" && sent != value && a["original"+name] == "" {
+		a["original"+name] = sent
+	}
+	a[name] = value
 }
 
 // isAttribute reports whether name may name a CloudEvents attribute: lower-case letters and digits.

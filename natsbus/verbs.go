@@ -36,6 +36,7 @@ const (
 	settles                         // an ack or a nack; they come in bursts, which the subscription bounds
 	ofConsumer                      // it concerns the subscriptions of several stores, and its budget is its user's
 	audited                         // it has effects outside the store; requests of admins are audited anyway
+	overwrites                      // a repetition undoes what has come in between
 )
 
 func (v verb) has(t trait) bool { return v.traits&t != 0 }
@@ -80,7 +81,7 @@ func init() {
 	verbs = map[verbKey]verb{
 		{store, w, "append"}:   appendWrite(oneAppend),
 		{store, w, "appends"}:  appendWrite(severalAppends),
-		{store, w, "snapshot"}: namedWrite((*open).PutSnapshot, nil),
+		{store, w, "snapshot"}: namedWrite((*open).PutSnapshot, nil).with(overwrites),
 		{store, w, "snapshot_delete"}: guardedWrite((*open).DeleteSnapshots,
 			func(q *api.SnapshotDeleteRequest) guards { return guards{requestID: &q.RequestID} }),
 		{store, w, "delete"}: guardedWrite((*open).DeleteStream, func(q *api.DeleteStreamRequest) guards {
@@ -101,7 +102,7 @@ func init() {
 		{store, w, "subscription.create"}: namedWrite((*open).CreateSubscription,
 			completeSubscription).with(audited),
 		{store, w, "subscription.update"}: namedWrite((*open).UpdateSubscription,
-			checkSubscriptionUpdate).with(audited),
+			checkSubscriptionUpdate).with(audited | overwrites),
 		{store, w, "subscription.fetch"}: {write: decodeFetch, traits: fetchesEvents},
 		{store, w, "subscription.ack"}:   orPushAck(namedWrite((*open).AckSubscription, nil)).with(settles),
 		{store, w, "subscription.nack"}:  namedWrite((*open).NackSubscription, nil).with(settles),

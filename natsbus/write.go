@@ -170,8 +170,7 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 	if err != nil {
 		return nil, err
 	}
-	overwrites := r.subject.Verb == "snapshot" || r.subject.Verb == "subscription.update" // what has come in between
-	if (!w.Repeatable || overwrites || r.isFetch()) && form.IdempotencyKey(r.msg) != "" {
+	if (!w.Repeatable || r.verb.has(overwrites) || r.isFetch()) && form.IdempotencyKey(r.msg) != "" {
 		r.warning = form.WarnKeyIgnored
 	}
 	if r.verb.has(appends) { // w.added is what they hold

@@ -283,6 +283,7 @@ func TestLiveHeaders(t *testing.T) {
 		"ce-source": {"/shop"}, "ce-subject": {"s"}, "ce-version": {"3"}, "ce-position": {"9"}, "ce-tags": {"a,b"},
 		// One header is for the NATS binding (1.0.3, 3.1.3.1), and the other for the HTTP binding.
 		"ce-datacontenttype": {"application/json"}, "content-type": {"application/json"},
+		"ce-originalsubject": {"x"}, "ce-originalposition": {"77"},
 		"ce-region":      {"eu"},
 		"ce-traceparent": {"00-a-b-01"}, "traceparent": {"00-a-b-01"},
 		"ce-correlationid": {"c1"}, "correlation-id": {"c1"},

@@ -109,7 +109,10 @@ func ofConditions(conditions []api.Condition) (warning string) {
 
 // ofTime returns the warning for the time of a CloudEvent, which may be "".
 func ofTime(text string) string {
-	if t, ok := api.ParseTime(text, nil); text == "" || ok && api.CheckEventTime(t, time.Now()) == nil {
+	if text == "" {
+		return ""
+	}
+	if t, ok := api.ParseTime(text, nil); ok && api.CheckEventTime(t, time.Now()) == nil {
 		return ""
 	}
 	return warnTime
@@ -156,8 +159,10 @@ func warningOfAppend(events []api.NewEvent, h map[string]string) string {
 		return ""
 	}
 	for name := range h {
-		if attribute, is := strings.CutPrefix(name, "ce-"); is && warningOfAttribute(attribute) != "" {
-			return warningOfAttribute(attribute)
+		if attribute, is := strings.CutPrefix(name, "ce-"); is {
+			if warning := warningOfAttribute(attribute); warning != "" {
+				return warning
+			}
 		}
 	}
 	if tags := events[0].Tags; len(tags) > 0 && strings.HasPrefix(tags[0], "[") &&
