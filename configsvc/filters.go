@@ -59,13 +59,24 @@ func (f filters) end(filter uint32, now time.Time) filters {
 // HasEnded reports whether a process of the consumer has stopped, and no other has reported since.
 func (f *Follower) HasEnded() bool { return !f.filters.Ended.IsZero() }
 
-// IsSuperseded reports whether a running consumer of another user or pattern has brought a newer filter to the
-// subscription that it shares with f in the store.
-func (l FollowerList) IsSuperseded(f *Follower, store string, users *Users) bool {
-	return slices.ContainsFunc(l, func(other *Follower) bool {
-		return other.Name == f.Name && other.Filter != 0 && other.Filter != f.Filter &&
-			other.filters.Since.After(f.filters.Since) && time.Since(other.filters.Seen) < FilterKept &&
-			other.mayUpdate(store, users)
+// HasReplaced reports whether another filter than this one is that of the consumer's newest version. f may be nil.
+func (f *Follower) HasReplaced(filter uint32) bool {
+	return f != nil && filter != 0 && filter != f.filters.Recent[0]
+}
+
+// IsSuperseded reports whether a newer version of the consumer than that with the filter uses its subscription in the
+// store. own is the consumer's record, or nil, as for a fetch from one store. The newer version may have another user
+// or pattern.
+func (l FollowerList) IsSuperseded(name string, own *Follower, filter uint32, store string, users *Users) bool {
+	return own.HasReplaced(filter) || slices.ContainsFunc(l, func(other *Follower) bool {
+		if other.Name != name || !other.HasReplaced(filter) || time.Since(other.filters.Seen) >= FilterKept {
+			return false
+		}
+		isNewer := slices.Contains(other.filters.Recent[:], filter)
+		if own != nil {
+			isNewer = other.filters.Since.After(own.filters.Since)
+		}
+		return isNewer && other.mayUpdate(store, users)
 	})
 }
 

@@ -162,7 +162,6 @@ type Follower struct {
 	api.Follower
 	From               uint64    // see followerRecord
 	DroppedSince       time.Time // see followerRecord
-	Filter             uint32    // that of its newest version; see api.FollowerReport
 	filters            filters
 	heir               time.Time            // see followerStatus
 	caughtUp, repaired time.Time            // see followerStatus
@@ -177,8 +176,7 @@ func newFollower(r *followerRecord, status followerStatus) *Follower {
 			Rewound: status.Rewound || r.gainedSince(status.Repaired),
 		},
 		From: r.From, DroppedSince: r.DroppedSince, heir: status.Heir, caughtUp: status.CaughtUp,
-		repaired: status.Repaired, lost: r.Lost, gained: r.Gained, Filter: status.Filters.Recent[0],
-		filters: status.Filters,
+		repaired: status.Repaired, lost: r.Lost, gained: r.Gained, filters: status.Filters,
 	}
 }
 

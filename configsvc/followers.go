@@ -65,9 +65,10 @@ func (x *Followers) status(r *followerRecord) (status followerStatus, _ *api.Err
 
 // Reporter is the user who sends a report.
 type Reporter struct {
-	User  string   `json:"user,omitempty"`
-	Reach []string `json:"reach"` // see ReachOf
-	Admin bool     `json:"admin,omitempty"`
+	User     string   `json:"user,omitempty"`
+	Reach    []string `json:"reach"`    // see ReachOf
+	Readable []string `json:"readable"` // see Readable; a rebuild's tables may have all of these stores
+	Admin    bool     `json:"admin,omitempty"`
 }
 
 // Report registers the follower if it is new, and records its report. This node must lead the config store.
@@ -79,6 +80,9 @@ func (x *Followers) Report(
 	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return nil, err
 	}
+	if r.Rebuilt {
+		by.Reach = by.Readable
+	}
 	if done, err := x.reportAside(ctx, name, by, r); done || err != nil {
 		return &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower},
 			Follower: api.Follower{Name: name, FollowerSpec: r.FollowerSpec, Reach: by.Reach}}, err
@@ -89,8 +93,8 @@ func (x *Followers) Report(
 		return nil, err
 	}
 	status, err := x.status(record)
-	if !r.Rebuilt || r.Stuck > 0 { // a rebuild shows no running follower
-		status, err = x.note(record, r)
+	if err == nil && (!r.Rebuilt || r.Stuck > 0) { // a rebuild shows no running follower
+		status, err = x.note(record, status, r)
 	}
 	if err != nil {
 		return nil, err
@@ -276,8 +280,9 @@ func (x *Followers) write(ctx context.Context, typ string, r *followerRecord) *a
 }
 
 // note records the report. It writes nothing if another process has just reported the same.
-func (x *Followers) note(record *followerRecord, r api.FollowerReport) (followerStatus, *api.Error) {
-	old, refused := x.status(record)
+func (x *Followers) note(
+	record *followerRecord, old followerStatus, r api.FollowerReport,
+) (followerStatus, *api.Error) {
 	next, now := old, time.Now().UTC()
 	next.Stuck, next.Mark = r.Stuck, max(old.Mark, r.Mark)
 	caughtUp := now.Add(-time.Duration(r.CaughtUpMS) * time.Millisecond)
@@ -313,8 +318,8 @@ func (x *Followers) note(record *followerRecord, r api.FollowerReport) (follower
 	} else if next != old || now.Sub(old.Seen).Abs() >= api.FollowerReportEvery/2 {
 		next.Seen = now
 	}
-	if refused != nil || next == old {
-		return old, refused
+	if next == old {
+		return old, nil
 	}
 	return next, x.put(record.id(), next)
 }

@@ -136,14 +136,6 @@ func (f *consumerFetch) isForgetting(e configsvc.Erasure) bool {
 	return notice.InFlight() || err != nil
 }
 
-// checkFilter refuses a version of the consumer that another has replaced. record may be nil.
-func (f *consumerFetch) checkFilter(record *configsvc.Follower) *api.Error {
-	if record == nil || f.filter == 0 || f.filter == record.Filter {
-		return nil
-	}
-	return f.errReplaced()
-}
-
 func (f *consumerFetch) errReplaced() *api.Error {
 	return api.ErrNotReady.With("another consumer has replaced this query of subscription %s; "+
 		"this one continues %v after the other's last report", f.subscription, configsvc.FilterKept)
@@ -337,20 +329,17 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 	if !f.OnlyExisting {
 		q.Config, q.SetQuery, q.MayNotWrite = f.Config, f.SetQuery, mayNotCreate != nil
 	}
-	if record := f.follower(); record != nil {
-		if err := f.checkFilter(record); err != nil { // the fetch may have waited
-			return worklist.Result{Err: err}
-		}
-		all, _ := f.records.Followers.All() // an unreadable state is reported as a damaged replica
-		if f.filter != 0 && all.IsSuperseded(record, v.Store, f.records.Users()) {
-			return worklist.Result{Err: f.errReplaced()}
-		}
+	all, _ := f.records.Followers.All() // an unreadable state is reported as a damaged replica
+	record := f.followerIn(all)
+	switch {
+	case all.IsSuperseded(name, record, f.filter, v.Store, f.records.Users()): // the fetch may have waited
+		return worklist.Result{Err: f.errReplaced()}
+	case record != nil:
 		q.Since = record.Created
-	} else if api.IsPattern(f.Stores) { // it may have had any event
+	case api.IsPattern(f.Stores): // it may have had any event
 		q.Since = time.Unix(0, 0)
 	}
 	if f.Erasures { // consumers of one name share the subscription
-		all, _ := f.records.Followers.All() // an unreadable state is reported as a damaged replica
 		for _, other := range all {
 			if other.Name == name && !other.View && other.Counts(v.Store, known.Origin) &&
 				(q.Since.IsZero() || other.Created.Before(q.Since)) {

@@ -171,14 +171,17 @@ func (c *consumer) register(ctx context.Context, f *consumerFetch) *api.Error {
 	}
 	known, due := f.follower(), time.Since(c.reported) >= api.FollowerReportEvery
 	switch {
-	case known != nil && f.checkFilter(known) != nil:
+	case known.HasReplaced(f.filter):
 		if time.Since(c.reported) >= askFilterAgain {
 			c.reported = time.Now()
 			if err := cmp.Or(send(), f.records.Refresh(ctx)); err != nil {
 				return api.ErrNotReady.With("the consumer's query is not registered yet: %s", err.Description)
 			}
 		}
-		return f.checkFilter(f.follower())
+		if f.follower().HasReplaced(f.filter) {
+			return f.errReplaced()
+		}
+		return nil
 	case known != nil && (known.Erasures || !f.Erasures):
 		if due || known.HasEnded() && time.Since(c.reported) >= askFilterAgain {
 			if list := c.list.Load(); list != nil {
@@ -226,6 +229,10 @@ type consumerScope struct {
 // follower returns the consumer's record, or nil.
 func (s consumerScope) follower() *configsvc.Follower {
 	all, _ := s.records.Followers.All() // an unreadable state is reported as a damaged replica
+	return s.followerIn(all)
+}
+
+func (s consumerScope) followerIn(all configsvc.FollowerList) *configsvc.Follower {
 	return all.Find(s.subscription, s.asker.Name, api.FollowerSpec{Stores: s.pattern})
 }
 

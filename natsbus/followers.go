@@ -30,11 +30,11 @@ func decodeFollowerOrder[Q api.WriteRequest](
 		err = api.Unmarshal(r.msg.Data, &o)
 	} else {
 		u := configsvc.User{Grants: r.asker.Grants}
-		o.By = configsvc.Reporter{User: r.asker.Name, Reach: configsvc.ReachOf(u.Grants), Admin: u.IsAdmin()}
-		err = api.Unmarshal(r.msg.Data, &o.Request)
-		if report, is := any(o.Request).(api.FollowerReport); is && report.Rebuilt {
-			o.By.Reach = configsvc.Readable(u.Grants)
+		o.By = configsvc.Reporter{
+			User: r.asker.Name, Reach: configsvc.ReachOf(u.Grants), Readable: configsvc.Readable(u.Grants),
+			Admin: u.IsAdmin(),
 		}
+		err = api.Unmarshal(r.msg.Data, &o.Request)
 	}
 	if err == nil && check != nil {
 		err = check(&o.Request)
@@ -147,7 +147,7 @@ func (b *Bus) OwedUnlisted(ctx context.Context, all configsvc.FollowerList) map[
 	table, _ := b.reads.heads.Known(ctx) // the rows that it has stay true
 	config, owed := b.reads.backend.Load().Config, map[*configsvc.Follower]string{}
 	for row := range table.All() {
-		if row.Erasures == 0 || row.Dropped {
+		if row.Erasures == 0 {
 			continue
 		}
 		known := config.Eraser.Standing(row.Store)

@@ -113,12 +113,14 @@ func (m *Monitor) Reported(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err != nil && !m.unlisted {
-		advice := "that needs a name of its own, and the role consumer or writer"
-		if refusal, refused := errors.AsType[*api.Error](err); !refused || refusal.Retryable() ||
-			errors.Is(err, context.DeadlineExceeded) {
-			advice = "the store cannot take the report at present, as when it has no majority"
+		var advice string
+		switch refusal, refused := errors.AsType[*api.Error](err); {
+		case refused && refusal.Retryable(), errors.Is(err, context.DeadlineExceeded):
+			advice = "; the store cannot take the report at present, as when it has no majority"
+		case refused:
+			advice = "; that needs a name of its own, and the role consumer or writer"
 		}
-		m.Log.Warn("the work continues, but the store shows neither its lag nor which erasures it has followed; "+
+		m.Log.Warn("the work continues, but the store shows neither its lag nor which erasures it has followed"+
 			advice, "reason", WithRole(err))
 	}
 	m.unlisted = err != nil

@@ -2,6 +2,7 @@ package clients
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -131,6 +132,7 @@ func TestAnOlderVersionSkipsNothingInANewStore(t *testing.T) {
 		at.Gets(200, "config.write.put.t-1", "{}")
 		at.Appends("t-1", "s", "B", "A")
 		at.Gets(503, fetch, body(`"A"`), "another consumer has replaced this query")
+		at.Gets(503, fetch, strings.Replace(body(`"A"`), "t-*", "t-1", 1), "another consumer has replaced this query")
 		at.Gets(200, fetch, body(`"B","A"`), `"type":"B"`)
 		at.Gets(200, "t-1.write.append.s", `{"events":[{"type":"B"}]}`)
 		at.Gets(200, fetch, body(`"A","B"`), `"position":3`)

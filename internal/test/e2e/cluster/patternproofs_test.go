@@ -143,8 +143,8 @@ func listed(t *testing.T, cl *client.Client) []api.FollowerProgress {
 	return all
 }
 
-// TestARebuildCountsForWhoeverRunsTheView: it may come before the first run, and have more roles.
-func TestARebuildCountsForWhoeverRunsTheView(t *testing.T) {
+// TestARebuildCountsForTheUserOfTheView: it may come before the first run, and have more roles.
+func TestARebuildCountsForTheUserOfTheView(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		g := e2e.StartGuarded(t, 1)
 		s := newSleepers(t, g.Cluster)
