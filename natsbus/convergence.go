@@ -121,8 +121,12 @@ func (co *configurator) onConverged(ctx context.Context, q convergedQuestion) er
 	return nil
 }
 
-// onReaches answers once writes of this node's clients reach the store's leader.
+// onReaches answers once writes of this node's clients reach the store's leader. It first stops an earlier store of the
+// name, whose deletion may never arrive here.
 func (co *configurator) onReaches(ctx context.Context, q route.Store) error {
+	if co.superseded.isOutdated(q.Name, q.Incarnation) {
+		co.superseded.add(map[string]uint64{q.Name: q.Incarnation})
+	}
 	_, err := co.awaitServing(ctx, q)
 	return err
 }

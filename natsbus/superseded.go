@@ -2,6 +2,8 @@ package natsbus
 
 import (
 	"context"
+	"maps"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,22 +21,30 @@ const (
 // replicas would answer in place of later stores of their names, and the writes would be lost. They stay on disk,
 // since the other node may be wrong, as after machines were restored from snapshots.
 type superseded struct {
+	bus   *Bus
+	mu    sync.Mutex                        // held while names changes
 	names atomic.Pointer[map[string]uint64] // the first incarnation that may exist; nil if there is none
 }
 
 // check refuses a read of such a store.
 func (s *superseded) check(store, node string) *api.Error {
-	if names := s.names.Load(); names != nil && (*names)[store] > 0 {
+	if first := s.all()[store]; first > 0 && s.isOutdated(store, first) {
 		return api.ErrNotReady.With("store %s was deleted or recreated, and that change has not reached node %s; "+
 			"ask another node", store, node)
 	}
 	return nil
 }
 
+// isOutdated reports whether this node's configuration has a store of the name from before the incarnation.
+func (s *superseded) isOutdated(store string, first uint64) bool {
+	own := s.bus.node.backend.Load().Config.Eraser.Standing(store)
+	return own.Exists && own.Incarnation < first
+}
+
 // watch checks what other nodes claim to know of the configuration, until ctx is done. A catch-up with the config
 // store's leader settles all claims.
-func (s *superseded) watch(ctx context.Context, b *Bus) {
-	be := b.node.backend.Load()
+func (s *superseded) watch(ctx context.Context) {
+	be := s.bus.node.backend.Load()
 	lacks := func(users uint64) bool { return be.Config.Users().Position < users }
 	for watch.Pause(ctx, supersededEvery) == nil {
 		users := be.Directory.UsersElsewhere()
@@ -48,37 +58,46 @@ func (s *superseded) watch(ctx context.Context, b *Bus) {
 		}
 		cancel()
 		if err != nil {
-			s.set(b, s.find(ctx, b.reads.heads))
+			s.add(s.find(ctx))
 			continue
 		}
-		if s.set(b, nil); lacks(users) {
+		if s.clear(); lacks(users) {
 			be.Directory.RefuteUsers(users)
 		}
 	}
 }
 
-// find learns of deletions from the other nodes' heads. It keeps what a silent node has reported earlier.
-func (s *superseded) find(ctx context.Context, h *headsService) map[string]uint64 {
+// find learns of deletions from the other nodes' heads.
+func (s *superseded) find(ctx context.Context) map[string]uint64 {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
-	table, _ := h.Known(ctx) // the next round asks the silent nodes again
-	eraser, names := h.backend.Load().Config.Eraser, map[string]uint64{}
-	add := func(store string, first uint64) {
-		if own := eraser.Standing(store); own.Exists && own.Incarnation < first {
-			names[store] = max(names[store], first)
-		}
-	}
-	for store, first := range s.all() {
-		add(store, first)
-	}
+	table, _ := s.bus.reads.heads.Known(ctx) // the next round asks the silent nodes again
+	names := map[string]uint64{}
 	for _, row := range table.WithDropped() {
 		if row.Dropped {
-			add(row.Store, row.Incarnation+1)
+			names[row.Store] = row.Incarnation + 1
 		} else if row.Incarnation > 1 {
-			add(row.Store, row.Incarnation)
+			names[row.Store] = row.Incarnation
 		}
 	}
 	return names
+}
+
+// add takes over names, and keeps what was reported earlier.
+func (s *superseded) add(names map[string]uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for store, first := range s.all() {
+		names[store] = max(names[store], first)
+	}
+	maps.DeleteFunc(names, func(store string, first uint64) bool { return !s.isOutdated(store, first) })
+	s.setLocked(names)
+}
+
+func (s *superseded) clear() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.setLocked(nil)
 }
 
 func (s *superseded) all() map[string]uint64 {
@@ -88,8 +107,9 @@ func (s *superseded) all() map[string]uint64 {
 	return nil
 }
 
-// set ends the routes of the stores, and gives the others theirs back.
-func (s *superseded) set(b *Bus, names map[string]uint64) {
+// setLocked ends the routes of the stores, and gives the others theirs back.
+func (s *superseded) setLocked(names map[string]uint64) {
+	b := s.bus
 	routes, was := b.node.routes, s.all()
 	for store, first := range names {
 		routes.Supersede(route.Store{Name: store, Incarnation: first})
@@ -99,12 +119,13 @@ func (s *superseded) set(b *Bus, names map[string]uint64) {
 	} else {
 		s.names.Store(&names)
 	}
-	for store := range was {
-		if names[store] > 0 {
+	be := b.node.backend.Load()
+	for store, first := range was {
+		if own := be.Config.Eraser.Standing(store); names[store] > 0 || own.Exists && own.Incarnation >= first {
 			continue
 		}
 		routes.Reinstate(store)
-		if open, is := b.node.backend.Load().Stores.Get(store); is {
+		if open, is := be.Stores.Get(store); is {
 			b.OnArrived(open)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -44,34 +45,67 @@ func stallingRelay(t *testing.T, to string) (address string, stall func()) {
 	return address, func() { stalled.Store(true) }
 }
 
-// TestADeletedStoreTakesNoWriteOfItsSuccessor: its only node gets requests, but no change of the configuration.
-func TestADeletedStoreTakesNoWriteOfItsSuccessor(t *testing.T) {
+// startStuck returns a cluster whose node n1 has the only replica of store s. That node gets requests, but no change of
+// the configuration.
+func startStuck(t *testing.T) (*testcluster.Cluster, *client.Client) {
+	c := testcluster.New(t, 3)
+	relay, stall := stallingRelay(t, c.Nodes[0].Raft)
+	c.Nodes[0].Flags("--raft-advertise", relay)
+	c.StartAll()
+	cl, must := client.New(c.Nodes[1].Connect()), e2e.Succeeds(t)
+	must(cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n2"))
+	must(cl.CreateStore(e2e.Patiently(t), "s", onNode("n1")))
+	e2e.AppendAs(t, cl, "s", "old")
+	stall()
+	return c, cl
+}
+
+func onNode(name string) api.ConfigPutRequest {
+	return api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: api.NodeNames(name)}}
+}
+
+func awaitRefusal(t *testing.T, stuck *testcluster.Node) {
+	nc := stuck.Connect()
+	testcluster.Eventually(t, "the stuck node refuses reads", func() error {
+		var res api.ReadResponse
+		if err := e2e.Call(nc, "es.s.read.all", "{}", &res); err == nil && res.Incarnation == 1 {
+			return errors.New("it returns the deleted store's events")
+		}
+		return nil
+	})
+}
+
+// TestACreationStopsTheDeletedStoreAtOnce: the stuck node does not wait until its catch-up has failed.
+func TestACreationStopsTheDeletedStoreAtOnce(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
-		c := testcluster.New(t, 3)
-		relay, stall := stallingRelay(t, c.Nodes[0].Raft)
-		c.Nodes[0].Flags("--raft-advertise", relay)
-		c.StartAll()
-		cl, must := client.New(c.Nodes[1].Connect()), e2e.Succeeds(t)
-		create := func(node string) {
-			must(cl.CreateStore(e2e.Patiently(t), "s",
-				api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: api.NodeNames(node)}}))
-		}
-		must(cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n2"))
-		create("n1")
-		e2e.AppendAs(t, cl, "s", "old")
-		stall()
-		if e2e.Call(cl.Conn(), "es.config.write.delete.s", "{}", new(api.ConfigPutResponse)) == nil {
-			t.Fatal("n1 has carried out the deletion")
-		}
-		atOld := c.Nodes[0].Connect()
-		testcluster.Eventually(t, "n1 refuses reads", func() error {
-			var res api.ReadResponse
-			if err := e2e.Call(atOld, "es.s.read.all", "{}", &res); err == nil && res.Incarnation == 1 {
-				return errors.New("it returns the deleted store's events")
+		c, cl := startStuck(t)
+		began, must := time.Now(), e2e.Succeeds(t)
+		must(nil, cl.Conn().PublishRequest("es.config.write.delete.s", cl.Conn().NewInbox(), []byte("{}")))
+		testcluster.Eventually(t, "the deletion is recorded", func() error {
+			if _, err := cl.StoreRecord(e2e.Patiently(t), "s"); !errors.Is(err, api.ErrConfigNotFound) {
+				return fmt.Errorf("the record is there: %v", err)
 			}
 			return nil
 		})
-		create("n2")
+		must(nil, cl.Conn().PublishRequest("es.config.write.put.s", cl.Conn().NewInbox(),
+			[]byte(`{"options":{"nodes":["n2"]}}`)))
+		awaitRefusal(t, c.Nodes[0])
+		if took := time.Since(began); took > 2*time.Second { // of virtual time
+			t.Errorf("the deleted store has served for %v", took)
+		}
+	})
+}
+
+// TestADeletedStoreTakesNoWriteOfItsSuccessor: its only node is stuck.
+func TestADeletedStoreTakesNoWriteOfItsSuccessor(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c, cl := startStuck(t)
+		if e2e.Call(cl.Conn(), "es.config.write.delete.s", "{}", new(api.ConfigPutResponse)) == nil {
+			t.Fatal("n1 has carried out the deletion")
+		}
+		awaitRefusal(t, c.Nodes[0])
+		must := e2e.Succeeds(t)
+		must(cl.CreateStore(e2e.Patiently(t), "s", onNode("n2")))
 
 		acknowledged := 0
 		for _, node := range c.Nodes {
