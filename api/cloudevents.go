@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -102,6 +103,9 @@ func (e *Event) CloudAttributes(source string) map[string]string {
 			}
 		}
 		if text, ok := metadata["content-type"].(string); ok && text != "" && !strings.ContainsAny(text, "\r\n\x00") {
+			if e.Data != nil { // it is stored as UTF-8
+				text = wideCharset.ReplaceAllString(text, "")
+			}
 			a["datacontenttype"] = text
 		}
 		for _, h := range TraceHeaders {
@@ -119,6 +123,8 @@ func (e *Event) CloudAttributes(source string) map[string]string {
 	}
 	return a
 }
+
+var wideCharset = regexp.MustCompile(`(?i);\s*charset="?utf-?16[^;]*`)
 
 // displace sets an attribute. Another value that came with the event moves to the extension "original" + name, unless
 // an earlier store has set that.

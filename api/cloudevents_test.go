@@ -96,3 +96,15 @@ func TestOnlyAValidTimeReplacesThatOfTheEvent(t *testing.T) {
 		}
 	}
 }
+
+func TestConvertedJSONLosesItsCharset(t *testing.T) {
+	metadata := json.RawMessage(`{"content-type":"application/json; charset=UTF-16LE"}`)
+	for want, e := range map[string]Event{
+		"application/json":                   {Data: json.RawMessage("1"), Metadata: metadata},
+		"application/json; charset=UTF-16LE": {DataBase64: []byte("1\x00"), Metadata: metadata},
+	} {
+		if got := e.CloudAttributes("/s")["datacontenttype"]; got != want {
+			t.Errorf("the type is %q, want %q", got, want)
+		}
+	}
+}

@@ -109,7 +109,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		}
 		a.Expected = *expected
 	}
-	mislabelled := mediaType == StructuredMode && isOnlyData(m.Data, h)
+	mislabelled := isOnlyData(mediaType, m.Data, h)
 	structured := mediaType == StructuredMode && !mislabelled ||
 		!hasAttributes(h) && (mediaType == anyFormat || mediaType == "" && isStructured(m.Data))
 	formatted := structured || strings.HasPrefix(mediaType, anyFormat) && !hasAttributes(h)

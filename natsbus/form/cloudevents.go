@@ -48,7 +48,8 @@ func binaryEvent(h map[string]string, body []byte) (*api.NewEvent, *api.Error) {
 	metadata := map[string]string{}
 	for k, v := range h {
 		switch {
-		case k == "ce-id", k == "ce-type", k == "ce-specversion", k == "ce-tags", k == "ce-datacontenttype", isTrace(k):
+		case k == "ce-id", k == "ce-type", k == "ce-specversion", k == "ce-tags", k == "ce-datacontenttype":
+		case IsTraceAttribute(k):
 		case strings.HasPrefix(k, "ce-"):
 			if strings.ContainsRune(k, utf8.RuneError) {
 				return nil, api.ErrBadRequest.With("the name of header %q is not valid UTF-8; use a-z and 0-9", k)
@@ -156,13 +157,21 @@ func isStructured(payload []byte) bool {
 	return json.Unmarshal(payload, &probe) == nil && probe.SpecVersion != nil && probe.Events == nil
 }
 
-// isOnlyData reports whether a body that is announced as a structured CloudEvent is the data of the event in the
-// headers. Some senders set that content type in binary mode.
-func isOnlyData(body []byte, h map[string]string) bool {
-	if h["ce-type"] == "" {
+// isOnlyData reports whether a body that is announced as a structured CloudEvent or a batch is the data of the
+// event in the headers. Some senders set those content types in binary mode.
+func isOnlyData(mediaType string, body []byte, h map[string]string) bool {
+	if h["ce-type"] == "" || mediaType != StructuredMode && mediaType != BatchedMode {
 		return false
 	}
 	body, _ = api.ReadJSON(body)
+	if mediaType == BatchedMode {
+		var first [1]json.RawMessage
+		if json.Unmarshal(body, &first) == nil && !bytes.HasPrefix(first[0], []byte("{")) {
+			return true
+		} else if first[0] != nil {
+			body = first[0]
+		}
+	}
 	var probe struct{ SpecVersion, Type json.RawMessage }
 	if json.Unmarshal(body, &probe) != nil || probe.SpecVersion != nil {
 		return false
@@ -314,7 +323,7 @@ func (r *Request) structuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 			if namesData.MatchString(name) && strings.ContainsFunc(name, isNoAttributeLetter) {
 				misspelled = name
 			}
-			if header := "ce-" + name; isTrace(header) {
+			if header := "ce-" + name; IsTraceAttribute(header) {
 				trace[header] = text
 			} else {
 				metadata[header] = text

@@ -38,7 +38,7 @@ func Lower(h nats.Header) map[string]string {
 				out[key] = value
 			case isList(key):
 				out[key] = old + "," + value
-			case key == api.HeaderTraceparent && traceIDOf(value) != traceIDOf(old):
+			case strings.TrimPrefix(key, "ce-") == api.HeaderTraceparent && traceIDOf(value) != traceIDOf(old):
 				out[key] = severalParents
 			}
 		}
@@ -65,7 +65,8 @@ func traceIDOf(parent string) string {
 }
 
 func isList(key string) bool {
-	return key == "tags" || key == "ce-tags" || key == api.HeaderTracestate
+	name := strings.TrimPrefix(key, "ce-")
+	return name == "tags" || name == api.HeaderTracestate
 }
 
 // valuesOf returns all values of a header, whose name is given in lower case.

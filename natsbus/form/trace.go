@@ -78,9 +78,9 @@ func TakeTrace(h nats.Header) nats.Header {
 	return taken
 }
 
-// isTrace reports whether the header is a CloudEvents attribute that is stored as the corresponding trace
-// header.
-func isTrace(header string) bool { return slices.Contains(traceAttributes, header) }
+// IsTraceAttribute reports whether the header is a CloudEvents attribute that is stored as the corresponding
+// trace header.
+func IsTraceAttribute(header string) bool { return slices.Contains(traceAttributes, header) }
 
 var traceAttributes = func() (headers []string) {
 	for _, name := range api.TraceHeaders {

@@ -143,7 +143,7 @@ func ofHeadersBeside(events []api.NewEvent, h map[string]string) string {
 	_ = json.Unmarshal(events[0].Metadata, &has) // there may be none
 	has["ce-id"], has["ce-type"] = events[0].ID, events[0].Type
 	for name, value := range h {
-		if name == "ce-specversion" || name == "ce-tags" || name == "ce-datacontenttype" || isTrace(name) {
+		if name == "ce-specversion" || name == "ce-tags" || name == "ce-datacontenttype" || IsTraceAttribute(name) {
 			continue
 		}
 		if strings.HasPrefix(name, "ce-") && has[name] != value && (has[name] == "" || name != "ce-time") {

@@ -429,6 +429,17 @@ func TestAckNoneCountsUntilCommitted(t *testing.T) {
 	storetest.Want(t, "all is done", w.fetch(9), "")
 }
 
+func TestAckNoneCountsNoAttemptIfANodeDies(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{Ack: api.AckNone, MaxAttempts: 1})
+	w.append("a")
+	w.wait(9, 0)
+	w.d.fetches[0].tentative = true
+	w.turn()
+	storetest.Want(t, "it waits for the node", w.fetch(9), "")
+	w.pass(confirmWait)
+	storetest.Want(t, "it comes again", w.fetch(9), "1/1 ")
+}
+
 // One event that is never acknowledged limits how far the others can advance, even across many leaders.
 func TestOneStuckEventBoundsTheRest(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 1000, MaxAttempts: -1})

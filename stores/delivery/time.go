@@ -20,6 +20,10 @@ func (d *delivery) tick(now time.Time) {
 			d.offer(it.stream, it)
 			continue
 		}
+		if d.cfg.Ack == api.AckNone { // the node that has fetched it is gone, and no consumer has failed
+			d.redeliver(it, now, 0)
+			continue
+		}
 		d.failed(it, now, 0, false, timedOut)
 		d.writeSoon(now)
 	}

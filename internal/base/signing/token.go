@@ -53,10 +53,6 @@ type payload struct {
 	NotBefore *jwt.NumericDate `json:"nbf,omitempty"`
 	Store     string           `json:"store"`
 	Role      api.Role         `json:"role"`
-	// These show whether the token has streamClaims, or is meant to.
-	Stream  json.RawMessage `json:"stream,omitempty"`
-	Streams json.RawMessage `json:"streams,omitempty"`
-	Types   json.RawMessage `json:"types,omitempty"`
 }
 
 // streamClaims are the claims that a token for streams has besides. Like aud, each may be one string.
@@ -153,7 +149,7 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	case p.NotBefore != nil && p.NotBefore.Time().After(now.Add(leeway)):
 		return Claims{}, errors.New("its claim nbf lies in the future; compare the signer's clock with the node's")
 	}
-	c.Expires, c.Unlimited = p.Expiry.Time(), !c.OfStreams() && len(p.Stream)+len(p.Streams)+len(p.Types) > 0
+	c.Expires, c.Unlimited = p.Expiry.Time(), !c.OfStreams() && hasLimits(parsed)
 	if c.OfStreams() {
 		var narrow streamClaims
 		var one struct {
@@ -173,6 +169,20 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 		return Claims{}, err
 	}
 	return c, nil
+}
+
+var limitingClaim = regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(streams?|types)$`)
+
+// hasLimits reports whether the token has the claim streams or types, also as identity providers name them.
+func hasLimits(token *jwt.JSONWebToken) bool {
+	var claims map[string]json.RawMessage
+	_ = token.UnsafeClaimsWithoutVerification(&claims) // they have been read before
+	for name := range claims {
+		if limitingClaim.MatchString(name) {
+			return true
+		}
+	}
+	return false
 }
 
 var typesClaim = regexp.MustCompile(

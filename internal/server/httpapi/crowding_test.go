@@ -140,6 +140,22 @@ func TestTheNodeCatchesUpAfterAPause(t *testing.T) {
 	})
 }
 
+func TestANodeThatCannotCatchUpAfterAPauseKeepsTrying(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reachable atomic.Bool
+		p := &pauses{catchUp: func(context.Context) bool { return reachable.Load() }}
+		p.await(t.Context())
+		<-time.After(longPause + 1)
+		if p.await(t.Context()); !p.failed.Load() {
+			t.Error("the node trusts its users")
+		}
+		reachable.Store(true)
+		if <-time.After(2 * pulseEvery); p.failed.Load() {
+			t.Error("the node has not caught up")
+		}
+	})
+}
+
 func TestWaitsThatBeganEarlierLeaveRoomForConnections(t *testing.T) {
 	m := startMock(t, 1<<20)
 	for range 2 * spare {

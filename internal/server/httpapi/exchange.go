@@ -68,7 +68,7 @@ func (x *exchange) connect(r *http.Request, inURL, apart string) (refused *api.E
 		if x.caller, refused = s.identify(r, x.asked, users, inURL); refused != nil {
 			return refused
 		}
-		if x.caller.user != nil && s.cfg.Node.HasStaleUsers() {
+		if x.caller.user != nil && s.hasStaleUsers() {
 			break
 		}
 		var err error
@@ -90,7 +90,7 @@ func (x *exchange) connect(r *http.Request, inURL, apart string) (refused *api.E
 // side notices only later, so after each change of the users the link is tested.
 func (x *exchange) confirm() *api.Error {
 	users := x.server.users()
-	if users == nil {
+	if users == nil || x.caller.user != nil && x.server.hasStaleUsers() {
 		return errLinkClosed
 	}
 	if x.link.confirmed.Load() != users {

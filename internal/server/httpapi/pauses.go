@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/configsvc"
@@ -12,7 +13,7 @@ import (
 const (
 	pulseEvery = 250 * time.Millisecond
 	longPause  = configsvc.UnnoticedPause
-	// catchUpTime bounds the wait after a pause. By then, the node knows from the others whether it lacks a change.
+	// catchUpTime bounds the wait of requests after a pause.
 	catchUpTime = 5 * time.Second
 )
 
@@ -25,7 +26,8 @@ type pauses struct {
 	last   time.Time  // of the last pulse
 	behind bool       // there was a pause, and no catchUp has begun since
 
-	turn sync.Mutex // held during catchUp
+	turn   sync.Mutex  // held during catchUp
+	failed atomic.Bool // the node has not caught up since a pause, and keeps trying
 }
 
 // watch takes the pulse until ctx is done.
@@ -49,9 +51,18 @@ func (p *pauses) pulse(catchesUp bool) (behind bool) {
 func (p *pauses) await(ctx context.Context) {
 	p.turn.Lock()
 	defer p.turn.Unlock()
-	if p.pulse(true) {
-		ctx, cancel := context.WithTimeout(ctx, catchUpTime)
-		defer cancel()
-		watch.Poll(ctx, pulseEvery, func() bool { return p.catchUp(ctx) })
+	if !p.failed.Load() && p.pulse(true) && !p.try(ctx) {
+		p.failed.Store(true)
+		go func() { // ends with ctx
+			for ctx.Err() == nil && p.failed.Load() {
+				p.failed.Store(!p.try(ctx))
+			}
+		}()
 	}
+}
+
+func (p *pauses) try(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, catchUpTime)
+	defer cancel()
+	return watch.Poll(ctx, pulseEvery, func() bool { return p.catchUp(ctx) }) == nil
 }

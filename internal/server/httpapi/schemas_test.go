@@ -210,7 +210,7 @@ func (c components) property(p property) (s schema) {
 		s.Nullable, s.NoPointer = true, true
 	}
 	// Unless these are nullable, generated clients send an empty list for none, or leave out a version of 0.
-	if (kind == reflect.Slice || kind == reflect.Pointer) && !p.required() && s.GoType == "" {
+	if (kind == reflect.Slice || kind == reflect.Pointer) && !p.required() && s.GoType == "" && s.AllOf == nil {
 		s.Nullable, s.OmitIfEmpty = true, true
 	}
 	s.Description = c.description(p.owner, p.Name)

@@ -147,6 +147,10 @@ func (s *Server) users() *configsvc.Users {
 	return s.cfg.Node.Users()
 }
 
+// hasStaleUsers reports whether the node may lack a change of the users, since it has not caught up after its start or
+// a pause. It then serves only clients without credentials.
+func (s *Server) hasStaleUsers() bool { return s.cfg.Node.HasStaleUsers() || s.pauses.failed.Load() }
+
 // Addr returns where the server listens.
 func (s *Server) Addr() string { return s.listener.Addr().String() }
 

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"cmp"
 	"encoding/json"
+	"mime"
 	"net/http"
 	"net/url"
 	"slices"
@@ -73,7 +74,11 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 		if !attribute && key != "idempotency-key" && !slices.Contains(passed, key) {
 			continue
 		}
-		if attribute && key != "ce-tags" && !slices.Contains(api.TraceHeaders, key) &&
+		isTrace := slices.Contains(api.TraceHeaders, key) || form.IsTraceAttribute(key) // these never refuse an append
+		if strings.HasSuffix(key, api.HeaderTraceparent) && isTrace {
+			values = strings.Split(strings.Join(values, ", "), ", ") // fetch joins a repeated header
+		}
+		if attribute && key != "ce-tags" && !isTrace &&
 			slices.ContainsFunc(values, func(v string) bool { return v != values[0] }) {
 			return nil, api.ErrBadRequest.With("header %s has several values; nothing was written; send one", name)
 		}
@@ -91,7 +96,7 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 			}
 			if !utf8.ValidString(value) ||
 				strings.ContainsFunc(value, func(r rune) bool { return unicode.IsControl(r) && r != '\t' }) {
-				if slices.Contains(api.TraceHeaders, key) { // these never refuse an append
+				if isTrace {
 					continue
 				}
 				return nil, api.ErrBadRequest.With("header %s has a control character, or is not UTF-8; "+
@@ -113,6 +118,9 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 	switch lower := strings.ToLower(contentType); {
 	case strings.HasPrefix(lower, "application/x-www-form-urlencoded") && json.Valid(body): // curl's type for any body
 	case isDefaultType(lower) && fitsType(body, out["ce-datacontenttype"]): // the sender has meant that one
+		if declared := withCharsetOf(contentType, out["ce-datacontenttype"][0]); declared != "" {
+			out = with(out, "content-type", declared)
+		}
 	case attributes && contentType != "", strings.HasPrefix(lower, "application/cloudevents"):
 		out = with(out, "content-type", contentType)
 	}
@@ -129,6 +137,18 @@ func isDefaultType(contentType string) bool {
 func fitsType(body []byte, declared []string) bool {
 	return len(declared) > 0 && declared[0] != "" && !isDefaultType(declared[0]) &&
 		(!strings.Contains(strings.ToLower(declared[0]), "json") || json.Valid(body))
+}
+
+// withCharsetOf returns the declared type with the charset in which a library has encoded the body, or "" if that adds
+// nothing.
+func withCharsetOf(contentType, declared string) string {
+	_, parameters, _ := mime.ParseMediaType(contentType)
+	charset, lower := parameters["charset"], strings.ToLower(declared)
+	if charset == "" || strings.EqualFold(charset, "utf-8") || strings.Contains(lower, "charset=") ||
+		strings.Contains(lower, "json") {
+		return ""
+	}
+	return declared + "; charset=" + charset
 }
 
 // decodeAttribute reads the value of a ce- header as CloudEvents' HTTP binding 1.0.2 specifies (3.1.3.2).

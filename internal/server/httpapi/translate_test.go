@@ -107,6 +107,12 @@ var headerBlocks = map[string]string{
 	"Ce-Datacontenttype: application/json\nContent-Type: text/plain;charset=UTF-8": "map[" +
 		"ce-datacontenttype:[application/json]]",
 
+	"Ce-Datacontenttype: text/csv\nContent-Type: text/plain; charset=ISO-8859-1": "map[" +
+		"ce-datacontenttype:[text/csv] content-type:[text/csv; charset=ISO-8859-1]]",
+	"Traceparent: 00-a-b-01, 00-a-c-01":      "map[traceparent:[00-a-b-01 00-a-c-01]]",
+	"Ce-Tracestate: a=1\nCe-Tracestate: b=2": "map[ce-tracestate:[a=1 b=2]]",
+	"Ce-Type: A\nCe-Correlationid: \xe9":     "map[ce-type:[A]]",
+
 	"Nats-Request-Info: {}\nQuorate-Token-Role: admin\nCookie: a\nContent-Type: application/json": "map[]",
 	"Idempotency-Key: \"a\\\"b\"\n" +
 		"Expected-Version: 3": `map[expected-version:[3] nats-msg-id:[a"b]]`,

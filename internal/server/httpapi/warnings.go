@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
 )
 
 // These add to the warnings of package form what only the API can see.
@@ -24,6 +25,8 @@ const (
 	warnOldKey   = "until the cluster's upgrade is finished, this write does not use the idempotency key, " +
 		"so a retry may take effect twice"
 	warnOldMatch = "while a node runs 0.4.0, If-Match may also hold for a stream that was deleted at that version"
+	warnOldSpace = "while a node runs 0.4.0, the spaces around a CloudEvent's attribute may be dropped, " +
+		"so a retry may be stored twice"
 	warnNoLength = "the request has a content type, but no Content-Length, so it has no body"
 
 	warnList = "a comma or a bracket is part of a name; repeat the parameter for each name, or write the list in JSON"
@@ -69,10 +72,11 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 		return warnNoLength
 	case hasKey && unquote(key[0]) == "":
 		return warnEmptyKey
-	// Compat 0.4.0: its leaders get a write without this node seeing it, and cannot warn.
-	case hasKey && !isAppend(x.asked) && x.asked.Verb != "txn" && x.asked.Class != api.ClassSubmit &&
-		node.CheckUpgraded("") != nil:
+	case x.header["nats-msg-id"] != nil && x.mayIgnoreKey():
 		return warnOldKey
+	case x.header[form.Padded+"ce-id"] != nil && node.HasOldPeers(),
+		x.header[form.Padded+"ce-source"] != nil && node.HasOldPeers():
+		return warnOldSpace
 	case x.mustExist && node.HasOldPeers():
 		return warnOldMatch
 	case hasKey || h["Nats-Msg-Id"] != nil:
@@ -84,6 +88,19 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 		}
 	}
 	return ""
+}
+
+// mayIgnoreKey reports whether the write may not use an idempotency key yet. Compat 0.4.0: its nodes get a write or its
+// retry without this node seeing it, and cannot warn.
+func (x *exchange) mayIgnoreKey() bool {
+	switch node := x.server.cfg.Node; {
+	case isAppend(x.asked):
+		return false
+	case x.asked.Verb == "txn", x.asked.Class == api.ClassSubmit: // that release keeps their ids, from the body
+		return node.HasOldPeers()
+	default:
+		return node.CheckUpgraded("") != nil
+	}
 }
 
 // isFlag reports whether the request has a boolean field of this name.

@@ -175,7 +175,7 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 				Gets(status, "tenant-mine.write.append.a", `{"events":[{"type":"$dropped"}]}`)
 		}
 		tenant.With("Content-Type: application/cloudevents-batch+json", "Ce-Type: Z").
-			Gets(202, "tenant-mine.write.append.a", "[]")
+			Gets(403, "tenant-mine.write.append.a", "[]", "does not include Z")
 		admin.Gets(200, "tenant-mine.read.query", `{"query":{"items":[{"types":["Z"]}]}}`, `"events":[]`)
 		for _, claim := range []string{"type", "Types", "event_types", "eventTypes", "type_prefixes", "x-types"} {
 			at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", claim: []string{"A"}})).
@@ -354,6 +354,10 @@ func TestAStreamTokenDuringAnUpgrade(t *testing.T) {
 	local.Gets(200, "tenant-mine.read.subscription.s", "", `"lag":2`)
 	// It cannot warn of a key that it ignores.
 	local.With("Idempotency-Key: k").Gets(200, "tenant-mine.write.metadata.a", `{"custom":{}}`, "may take effect twice")
+	local.With("Nats-Msg-Id: k").Gets(200, "tenant-mine.write.metadata.a", `{"custom":{}}`, "may take effect twice")
+	local.With("Idempotency-Key: k").Gets(200, "config.submit.put.other", "{}", "may take effect twice")
+	local.Gets(200, "config.write.put.padded", "{}")
+	local.With("Ce-Type: A", "Ce-Id: 7%20").Gets(200, "padded.write.append.a", "{}", "may be stored twice")
 	// The leader would read these differently.
 	tenant.Gets(400, "tenant-mine.write.appends",
 		`{"appends":[{"stream":"secret","events":[{"type":"A","tags":["\ud83d"]}]}]}`)

@@ -34,6 +34,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		const cloud = "ce-type: A|ce-source: /s|Content-Type: application/json|"
 		const structured = `{"specversion":"1.0","type":"A","source":"/s",`
 		const envelope = "Content-Type: application/cloudevents+json|"
+		const batch = "Content-Type: application/cloudevents-batch+json|"
 		guarded := func(item string) string { return `"events":[{"type":"A"}],"conditions":[` + query(item) + `]}` }
 		future := `{"from_time":"` + time.Now().Add(time.Hour).Format(time.RFC3339) + `"}`
 		cases := []struct{ token, path, headers, body, warning string }{
@@ -57,6 +58,9 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", envelope + "ce-id: 12", structured + `"data":1}`, "beside"},
 			{wide, "write.append.s", envelope + "ce-id: 13|ce-type: A", `{"id":"13","type":"A"}`, ""},
 			{wide, "write.append.s", envelope + "ce-id: 14|ce-type: A", `{"id":"sku","type":"book"}`, "no specversion"},
+			{wide, "write.append.s", batch + "ce-id: 17|ce-type: A", "[]", "no specversion"},
+			{wide, "write.append.s", batch + "ce-id: 18|ce-type: A", `[{"sku":1}]`, "no specversion"},
+			{wide, "write.append.s", batch + "ce-id: 19|ce-type: A", "[" + structured + `"id":"19"}]`, ""},
 			{wide, "write.append.s", cloud + "ce-id: 15", event, "stored as data"},
 			{wide, "write.append.s", cloud + "ce-id: 16", `{"day":1,"events":[{"type":"A"}]}`, ""},
 			{wide, "write.append.s", "Tags: vip", event, "only for CloudEvents"},
@@ -84,6 +88,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "read.all?backward&limit=", "", "", ""},
 			{wide, "read.all?backward=", "", "", "flag"},
 			{signer.narrow(api.Reader, jwt.MapClaims{"streams": "s"}), "read.all", "", "", "limit nothing"},
+			{signer.narrow(api.Reader, jwt.MapClaims{"custom:streams": "s"}), "read.all", "", "", "limit nothing"},
 			{signer.narrow(api.StreamReader, jwt.MapClaims{"streams": []string{"s,t"}}), "read.all", "", "", "comma"},
 		}
 		for _, node := range g.Nodes {
