@@ -54,6 +54,7 @@ type Backend struct {
 // node is what the handlers of all requests share.
 type node struct {
 	superseded superseded
+	absence    absence
 
 	cfg      Config
 	name     string
@@ -115,7 +116,7 @@ func Start(cfg Config) (_ *Bus, err error) {
 		Server: n.server, node: n, Publisher: &Publisher{n}, Leaderships: &Leaderships{n},
 		config: &configurator{n, &headsService{node: n}},
 	}
-	n.superseded.bus = b
+	n.superseded.bus, n.absence.superseded = b, &n.superseded
 	n.ctx, b.cancel = context.WithCancel(context.Background())
 	n.polls, b.endPolls = context.WithCancel(n.ctx)
 	if n.peers, err = peer.New(n.ctx, n.server, cfg.ServerID, &n.work); err == nil {
@@ -207,6 +208,7 @@ func (b *Bus) Serve(backend Backend) error {
 	b.service.Store(service)
 	n.work.Go(b.submissions.run)
 	go n.turnActivity()                                    // ends when the node closes
+	go n.absence.watch(n.polls)                            // ends when the node stops
 	go n.superseded.watch(n.polls)                         // ends when the node stops
 	go backend.Config.WatchBackups(n.polls, b.reads.heads) // ends when the node stops
 	return n.hub.Serve(n.ctx, len(backend.Directory.Members()))

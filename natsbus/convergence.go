@@ -189,8 +189,19 @@ func (co *configurator) opened(ctx context.Context, c api.ChangedStore) (leader 
 			"but no leader serves the store yet: %v; it will be there shortly", c.Store, c.Version, err)
 	}
 	if c.Kind == configsvc.Created {
-		// Reader nodes are skipped: they look the store up on demand.
-		co.awaitNodes(ctx, co.otherVoters(), askReaches, q)
+		up := co.otherVoters() // reader nodes look the store up on demand
+		var asking sync.WaitGroup
+		if c.Incarnation > 1 { // a node whose Raft port is down may still get requests for the earlier store
+			down := slices.DeleteFunc(slices.Clone(co.backend.Load().Directory.Voters()),
+				func(id string) bool { return id == co.cfg.ServerID || slices.Contains(up, id) })
+			asking.Go(func() {
+				peer.Each(ctx, down, laterAfter, func(ctx context.Context, id string) error {
+					return co.peers.Confirm(ctx, id, askReaches, q)
+				})
+			})
+		}
+		co.awaitNodes(ctx, up, askReaches, q)
+		asking.Wait()
 	}
 	return raftnode.ServerName(id), nil
 }

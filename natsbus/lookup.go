@@ -47,6 +47,11 @@ func (n *node) store(ctx context.Context, name string) (*stores.Store, *api.Erro
 	}
 	be := n.backend.Load()
 	if s, ok := be.Stores.Get(name); ok {
+		if name != api.ConfigStore && n.absence.isUnsettled() && s.Seen().Leader == n.cfg.ServerID {
+			if n.absence.await(ctx); n.superseded.isGone(storeOf(s)) {
+				return nil, errSuperseded(name, n.name)
+			}
+		}
 		return s, nil
 	}
 	known, aerr := n.knows(ctx, name)

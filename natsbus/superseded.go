@@ -29,10 +29,24 @@ type superseded struct {
 // check refuses a read of such a store.
 func (s *superseded) check(store, node string) *api.Error {
 	if first := s.all()[store]; first > 0 && s.isOutdated(store, first) {
-		return api.ErrNotReady.With("store %s was deleted or recreated, and that change has not reached node %s; "+
-			"ask another node", store, node)
+		return errSuperseded(store, node)
 	}
 	return nil
+}
+
+func errSuperseded(store, node string) *api.Error {
+	return api.ErrNotReady.With("store %s was deleted or recreated, and that change has not reached node %s; "+
+		"ask another node", store, node)
+}
+
+// isGone reports whether this node knows that the store was deleted.
+func (s *superseded) isGone(store route.Store) bool {
+	if store.Name == api.ConfigStore {
+		return false
+	}
+	own := s.bus.node.backend.Load().Config.Eraser.Standing(store.Name)
+	return own.Incarnation == store.Incarnation && !own.Exists ||
+		max(own.Incarnation, s.all()[store.Name]) > store.Incarnation
 }
 
 // isOutdated reports whether this node's configuration has a store of the name from before the incarnation.
@@ -51,20 +65,23 @@ func (s *superseded) watch(ctx context.Context) {
 		if be.Config.Applied() >= be.Directory.ConfigElsewhere() && !lacks(users) && s.names.Load() == nil {
 			continue
 		}
-		asking, cancel := context.WithTimeout(ctx, stuckAfter)
-		err := be.Config.Refresh(asking)
-		for err != nil && watch.Pause(asking, supersededEvery/5) == nil {
-			err = be.Config.Refresh(asking)
-		}
-		cancel()
-		if err != nil {
-			s.add(s.find(ctx))
-			continue
-		}
-		if s.clear(); lacks(users) {
+		if s.settle(ctx) && lacks(users) {
 			be.Directory.RefuteUsers(users)
 		}
 	}
+}
+
+// settle catches up with the config store's leader, and reports whether it could. Otherwise it asks the other nodes.
+func (s *superseded) settle(ctx context.Context) (caughtUp bool) {
+	config := s.bus.node.backend.Load().Config
+	asking, cancel := context.WithTimeout(ctx, stuckAfter)
+	defer cancel()
+	if watch.Poll(asking, supersededEvery/5, func() bool { return config.Refresh(asking) == nil }) != nil {
+		s.add(s.find(ctx))
+		return false
+	}
+	s.clear()
+	return true
 }
 
 // find learns of deletions from the other nodes' heads.

@@ -129,16 +129,25 @@ func (ws *writes) write(r *request, to *route.Route) {
 		return
 	}
 	w.Msg, w.Forwarded, w.Reply = r.msg, r.forwarded, func(o route.Outcome) {
-		if o.Err == route.ErrDropped {
-			ws.ifExists(r, ws.refuseDropped)
+		if o.Remote == nil && r.subject.Store != api.ConfigStore && ws.absence.isUnsettled() {
+			ws.work.Go(func() { ws.absence.await(ws.polls); ws.answer(r, w, to, o) }) // ends when the node stops
 		} else {
-			r.conclude(w, o)
+			ws.answer(r, w, to, o)
 		}
 	}
 	if w.enter != nil {
 		w.enter(to)
 	} else {
 		to.Enter(&w.Write)
+	}
+}
+
+// answer replies with the outcome, unless that is from this node's replica of a deleted store.
+func (ws *writes) answer(r *request, w *write, to *route.Route, o route.Outcome) {
+	if o.Err == route.ErrDropped || o.Remote == nil && ws.superseded.isGone(to.Store()) {
+		ws.ifExists(r, ws.refuseDropped)
+	} else {
+		r.conclude(w, o)
 	}
 }
 

@@ -86,6 +86,9 @@ func (r *Route) has(replica Replica) bool {
 // Dropped reports whether the store is gone.
 func (r *Route) Dropped() bool { return r.dropped.Load() }
 
+// Store returns the store that the route leads to.
+func (r *Route) Store() Store { return r.store }
+
 // lead records the replica, which is nil once it closes, and its leadership.
 func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
 	r.mu.Lock()

@@ -1,10 +1,13 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
+	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -55,7 +58,9 @@ func startStuck(t *testing.T) (*testcluster.Cluster, *client.Client) {
 	cl, must := client.New(c.Nodes[1].Connect()), e2e.Succeeds(t)
 	must(cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n2"))
 	must(cl.CreateStore(e2e.Patiently(t), "s", onNode("n1")))
-	e2e.AppendAs(t, cl, "s", "old")
+	for range 20 { // so many that the store has a write subscription
+		e2e.AppendAs(t, cl, "s", "old")
+	}
 	stall()
 	return c, cl
 }
@@ -125,4 +130,50 @@ func TestADeletedStoreTakesNoWriteOfItsSuccessor(t *testing.T) {
 			t.Errorf("the store has %d of %d acknowledged events", info.LastPosition, acknowledged)
 		}
 	})
+}
+
+// TestANodeThatReturnsLosesNoWrite: it has the only replica of a store that was erased and recreated meanwhile. It
+// stays stuck, since in virtual time its catch-up would beat any write.
+func TestANodeThatReturnsLosesNoWrite(t *testing.T) {
+	for name, leave := range map[string]func(*testcluster.Node) (end func()){
+		"killed": func(n *testcluster.Node) func() { n.Kill(); return n.Start },
+		"paused": func(n *testcluster.Node) func() {
+			n.Signal(syscall.SIGSTOP)
+			return func() { n.Signal(syscall.SIGCONT) }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+				c, cl := startStuck(t)
+				end, must := leave(c.Nodes[0]), e2e.Succeeds(t)
+				must(cl.EraseStore(e2e.Patiently(t), "s", api.StoreEraseRequest{}))
+				must(cl.CreateStore(e2e.Patiently(t), "s", onNode("n2")))
+
+				var acknowledged atomic.Uint64
+				var writers sync.WaitGroup
+				writing, stop := context.WithTimeout(t.Context(), 10*time.Second) // the load lasts so long
+				defer stop()
+				writeAt := func(node *testcluster.Node) {
+					nc := node.Connect()
+					writers.Go(func() {
+						for tick := time.Tick(20 * time.Millisecond); writing.Err() == nil; <-tick {
+							if e2e.Call(nc, "es.s.write.append.new", `{"events":[{"type":"A"}]}`,
+								new(api.AppendResponse)) == nil {
+								acknowledged.Add(1)
+							}
+						}
+					})
+				}
+				writeAt(c.Nodes[1])
+				writeAt(c.Nodes[2])
+				end()
+				writeAt(c.Nodes[0])
+				writers.Wait()
+				info, err := cl.Store("s").Info(e2e.Patiently(t))
+				if must(info, err); info.LastPosition < acknowledged.Load() || info.LastPosition == 0 {
+					t.Errorf("the store has %d of %d acknowledged events", info.LastPosition, acknowledged.Load())
+				}
+			})
+		})
+	}
 }
