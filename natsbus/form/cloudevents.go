@@ -224,6 +224,23 @@ func isJSON(mediaType string) bool {
 	return mediaType == "" || mediaType == "application/json" || strings.HasSuffix(mediaType, "+json")
 }
 
+// IsJSON reports whether a body of the content type must be JSON.
+func IsJSON(contentType string) bool { return isJSON(mediaTypeOf(contentType)) }
+
+var charsetParameter = regexp.MustCompile(`(?i);\s*charset\s*=\s*"?([^;"\s]*)[^;]*`)
+
+// WithCharset returns the content type for data in the charset, unless that is "". A type without one stands for UTF-8.
+func WithCharset(contentType, charset string) string {
+	has := "utf-8"
+	if m := charsetParameter.FindStringSubmatch(contentType); m != nil {
+		has = m[1]
+	}
+	if charset == "" || strings.EqualFold(has, charset) {
+		return contentType
+	}
+	return charsetParameter.ReplaceAllString(contentType, "") + "; charset=" + charset
+}
+
 // declaresJSON reports whether the data of a structured event is a JSON value rather than text wrapped in a
 // JSON string (CloudEvents' JSON format 1.0.2, 3.1.1).
 func declaresJSON(mediaType string) bool {
@@ -347,6 +364,10 @@ func (r *Request) structuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 			return nil, err
 		}
 		e.DataBase64 = []byte(text) // the text itself, without JSON's quoting
+		if strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf }) ||
+			strings.Contains(strings.ToLower(contentType), "utf-16") {
+			contentType = WithCharset(contentType, "utf-8")
+		}
 	case data != nil:
 		e.Data = data
 	case contentType == "" &&

@@ -357,3 +357,13 @@ func TestTraceHeadersCount(t *testing.T) {
 		t.Errorf("without them: %v, %d bytes are added", err, added)
 	}
 }
+
+func TestTheTextOfAStructuredEventIsUTF8(t *testing.T) {
+	for text, want := range map[string]string{"Müller": "charset=utf-8", "Miller": "charset=latin1"} {
+		e, err := StructuredEvent([]byte(
+			`{"specversion":"1.0","type":"A","datacontenttype":"text/plain; charset=latin1","data":"` + text + `"}`))
+		if err != nil || string(e.DataBase64) != text || !strings.Contains(string(e.Metadata), want) {
+			t.Errorf("%s: %+v, %v", text, e, err)
+		}
+	}
+}

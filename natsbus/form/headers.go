@@ -36,7 +36,7 @@ func Lower(h nats.Header) map[string]string {
 			switch {
 			case !has:
 				out[key] = value
-			case isList(key):
+			case IsList(key):
 				out[key] = old + "," + value
 			case strings.TrimPrefix(key, "ce-") == api.HeaderTraceparent && traceIDOf(value) != traceIDOf(old):
 				out[key] = severalParents
@@ -64,7 +64,8 @@ func traceIDOf(parent string) string {
 	return parent
 }
 
-func isList(key string) bool {
+// IsList reports whether the header, in lower case, has a list whose elements may come in several headers.
+func IsList(key string) bool {
 	name := strings.TrimPrefix(key, "ce-")
 	return name == "tags" || name == api.HeaderTracestate
 }

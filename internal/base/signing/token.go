@@ -3,7 +3,6 @@ package signing
 import (
 	"crypto"
 	"crypto/ed25519"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -149,7 +148,7 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	case p.NotBefore != nil && p.NotBefore.Time().After(now.Add(leeway)):
 		return Claims{}, errors.New("its claim nbf lies in the future; compare the signer's clock with the node's")
 	}
-	c.Expires, c.Unlimited = p.Expiry.Time(), !c.OfStreams() && hasLimits(parsed)
+	c.Expires, c.Unlimited = p.Expiry.Time(), !c.OfStreams() && findClaim(parsed, limitingClaim) != ""
 	if c.OfStreams() {
 		var narrow streamClaims
 		var one struct {
@@ -160,7 +159,8 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 			return Claims{}, errors.New("its claims streams and types must be lists of strings")
 		}
 		c.Streams, c.Types = api.NameSet(narrow.Streams), api.NameSet(narrow.Types)
-		if name := misspeltTypes(parsed); name != "" && c.Types == nil && c.Role == api.StreamWriter {
+		// Without types, a token may append any.
+		if name := findClaim(parsed, typesClaim); name != "" && c.Types == nil && c.Role == api.StreamWriter {
 			return Claims{}, fmt.Errorf(`it has the claim %.40q, which limits nothing; name it types, `+
 				`or add the claim types with ["*"]`, name)
 		}
@@ -171,36 +171,31 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	return c, nil
 }
 
-var limitingClaim = regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(streams?|types)$`)
+// These match claims as people and identity providers name them.
+var (
+	typesClaim    = claimNamed(`(event[-_]?)?type`)
+	limitingClaim = claimNamed(`(stream|types|event[-_]?type)`) // many tokens have a type that means something else
+)
 
-// hasLimits reports whether the token has the claim streams or types, also as identity providers name them.
-func hasLimits(token *jwt.JSONWebToken) bool {
-	var claims map[string]json.RawMessage
-	_ = token.UnsafeClaimsWithoutVerification(&claims) // they have been read before
-	for name := range claims {
-		if limitingClaim.MatchString(name) {
-			return true
-		}
-	}
-	return false
+func claimNamed(noun string) *regexp.Regexp {
+	return regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?` + noun +
+		`s?([-_]?(prefix(es)?|patterns?|list))?$|[-._]` + noun + `s$`)
 }
 
-var typesClaim = regexp.MustCompile(
-	`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?(event[-_]?)?types?([-_]?(prefix(es)?|patterns?|list))?$|[-._]types$`)
-
-// misspeltTypes returns the name of a claim that seems to be meant as types, or "". Without types, a token may append
-// any. Some libraries put a token's own kind into type.
-func misspeltTypes(token *jwt.JSONWebToken) string {
+// findClaim returns the name of a claim that matches, or "". Some libraries put a token's own kind into type.
+func findClaim(token *jwt.JSONWebToken, names *regexp.Regexp) string {
 	var claims map[string]any
 	_ = token.UnsafeClaimsWithoutVerification(&claims) // they have been read before
 	for name, value := range claims {
 		kind, _ := value.(string)
-		if typesClaim.MatchString(name) && !strings.EqualFold(kind, "access") && !strings.EqualFold(kind, "bearer") {
+		if names.MatchString(name) && !strings.EqualFold(kind, "access") && !strings.EqualFold(kind, "bearer") {
 			return name
 		}
-		// An inner type usually describes something else, such as the user.
-		if inner, _ := value.(map[string]any); inner["types"] != nil {
-			return name + ".types"
+		inner, _ := value.(map[string]any)
+		for part := range inner {
+			if strings.HasSuffix(part, "s") && names.MatchString(part) { // an inner type usually describes the user
+				return name + "." + part
+			}
 		}
 	}
 	return ""

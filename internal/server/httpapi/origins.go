@@ -53,7 +53,8 @@ func (s *Server) preflight(w http.ResponseWriter, r *http.Request) {
 	s.send(w, http.StatusNoContent)
 }
 
-// fromBrowser reports whether a web page has sent the request.
+// fromBrowser reports whether a web page has sent the request, or the EventSource of Node.js.
 func fromBrowser(r *http.Request) bool {
-	return r.Header["Origin"] != nil || r.Header["Sec-Fetch-Dest"] != nil
+	return r.Header["Origin"] != nil || r.Header["Sec-Fetch-Dest"] != nil ||
+		r.Header["Sec-Fetch-Mode"] != nil && r.Header.Get("Cache-Control") == "no-cache"
 }

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"cmp"
-	"encoding/json"
 	"mime"
 	"net/http"
 	"net/url"
@@ -103,7 +102,7 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 					"nothing was written", name)
 			}
 			value = form.WithoutTokens(key, value) // Compat 0.4.0: its leaders keep them
-			if attribute && strings.Trim(value, " \t") != value {
+			if attribute && !form.IsList(key) && strings.Trim(value, " \t") != value {
 				out = with(out, form.Padded+to, url.PathEscape(value))
 			}
 			out = with(out, to, value)
@@ -111,44 +110,49 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 	}
 	if ids := out["nats-msg-id"]; len(slices.Compact(ids)) > 1 {
 		return nil, api.ErrBadRequest.With("the request has several idempotency keys; send one")
+	} else if len(ids) > 0 && strings.Trim(ids[0], " \t") == "" {
+		delete(out, "nats-msg-id")
 	} else if len(ids) > 0 {
 		out["nats-msg-id"] = ids[:1]
 	}
-	contentType := h.Get("Content-Type")
-	switch lower := strings.ToLower(contentType); {
-	case strings.HasPrefix(lower, "application/x-www-form-urlencoded") && json.Valid(body): // curl's type for any body
-	case isDefaultType(lower) && fitsType(body, out["ce-datacontenttype"]): // the sender has meant that one
-		if declared := withCharsetOf(contentType, out["ce-datacontenttype"][0]); declared != "" {
-			out = with(out, "content-type", declared)
-		}
-	case attributes && contentType != "", strings.HasPrefix(lower, "application/cloudevents"):
+	contentType := contentTypeOf(h.Get("Content-Type"), out.Get("ce-datacontenttype"), body)
+	if attributes && contentType != "" || strings.HasPrefix(strings.ToLower(contentType), "application/cloudevents") {
 		out = with(out, "content-type", contentType)
 	}
 	return out, nil
 }
 
+// contentTypeOf returns the content type that the sender has meant, or "" for none or the declared one. A library sends
+// a type of its own, but knows best in which charset it has encoded the body.
+func contentTypeOf(sent, declared string, body []byte) string {
+	lower := strings.ToLower(sent)
+	if !isDefaultType(lower) {
+		return sent
+	}
+	isForm, isDeclared := strings.HasPrefix(lower, formType), declared != "" && !isDefaultType(declared)
+	if meansJSON := isDeclared && form.IsJSON(declared); isForm || meansJSON {
+		if _, flaw := api.ReadJSON(body); flaw == "" {
+			return ""
+		} else if meansJSON {
+			return sent
+		}
+	}
+	if !isDeclared {
+		return sent
+	}
+	_, parameters, _ := mime.ParseMediaType(sent)
+	if meant := form.WithCharset(declared, parameters["charset"]); meant != declared {
+		return meant
+	}
+	return ""
+}
+
+const formType = "application/x-www-form-urlencoded" // curl's type for any body
+
 // isDefaultType reports whether HTTP libraries send this content type, in lower case, if the program names none.
 func isDefaultType(contentType string) bool {
 	media, _, _ := strings.Cut(contentType, ";")
-	return media == "application/x-www-form-urlencoded" || media == "text/plain" || media == "application/octet-stream"
-}
-
-// fitsType reports whether a type is declared that the body may have.
-func fitsType(body []byte, declared []string) bool {
-	return len(declared) > 0 && declared[0] != "" && !isDefaultType(declared[0]) &&
-		(!strings.Contains(strings.ToLower(declared[0]), "json") || json.Valid(body))
-}
-
-// withCharsetOf returns the declared type with the charset in which a library has encoded the body, or "" if that adds
-// nothing.
-func withCharsetOf(contentType, declared string) string {
-	_, parameters, _ := mime.ParseMediaType(contentType)
-	charset, lower := parameters["charset"], strings.ToLower(declared)
-	if charset == "" || strings.EqualFold(charset, "utf-8") || strings.Contains(lower, "charset=") ||
-		strings.Contains(lower, "json") {
-		return ""
-	}
-	return declared + "; charset=" + charset
+	return media == formType || media == "text/plain" || media == "application/octet-stream"
 }
 
 // decodeAttribute reads the value of a ce- header as CloudEvents' HTTP binding 1.0.2 specifies (3.1.3.2).

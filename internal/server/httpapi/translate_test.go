@@ -109,6 +109,10 @@ var headerBlocks = map[string]string{
 
 	"Ce-Datacontenttype: text/csv\nContent-Type: text/plain; charset=ISO-8859-1": "map[" +
 		"ce-datacontenttype:[text/csv] content-type:[text/csv; charset=ISO-8859-1]]",
+	"Ce-Datacontenttype: a/xml; charset=utf-8\nContent-Type: text/plain; charset=latin1": "map[" +
+		"ce-datacontenttype:[a/xml; charset=utf-8] content-type:[a/xml; charset=latin1]]",
+	"Ce-Tags: paid\nCe-Tags: vip%20":         "map[ce-tags:[paid vip ]]",
+	"Idempotency-Key: \" \"":                 "map[]",
 	"Traceparent: 00-a-b-01, 00-a-c-01":      "map[traceparent:[00-a-b-01 00-a-c-01]]",
 	"Ce-Tracestate: a=1\nCe-Tracestate: b=2": "map[ce-tracestate:[a=1 b=2]]",
 	"Ce-Type: A\nCe-Correlationid: \xe9":     "map[ce-type:[A]]",
@@ -134,6 +138,23 @@ var headerBlocks = map[string]string{
 
 func requestWith(block string) (*http.Request, error) {
 	return http.ReadRequest(bufio.NewReader(strings.NewReader("GET / HTTP/1.1\n" + block + "\n\n")))
+}
+
+func TestTheContentTypeThatIsMeant(t *testing.T) {
+	const latin = "text/plain; charset=ISO-8859-1"
+	for _, c := range []struct{ sent, declared, body, want string }{
+		{formType, "", "\ufeff{}", ""},
+		{formType, "", "a=1", formType},
+		{"text/plain", "application/json", "\ufeff{}", ""},
+		{"text/plain", "application/x-ndjson", "{}\n{}", ""},
+		{latin, "application/json", "\"M\xfcller\"", latin},
+		{latin, "text/json", "\"M\xfcller\"", "text/json; charset=ISO-8859-1"},
+		{"text/plain;charset=UTF-8", "text/csv; charset=latin1", "ü", "text/csv; charset=UTF-8"},
+	} {
+		if got := contentTypeOf(c.sent, c.declared, []byte(c.body)); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
 }
 
 func TestHeaders(t *testing.T) {

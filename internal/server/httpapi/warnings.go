@@ -21,7 +21,7 @@ const (
 	warnSlash = "the slash at the end of the path is part of the name; if you mean that, use the parameter name"
 
 	warnKeyName  = "the header with the idempotency key is ignored under this name; name it Idempotency-Key"
-	warnEmptyKey = "the header Idempotency-Key is empty, so a retry may take effect twice"
+	warnEmptyKey = "the idempotency key is empty, so a retry may take effect twice"
 	warnOldKey   = "until the cluster's upgrade is finished, this write does not use the idempotency key, " +
 		"so a retry may take effect twice"
 	warnOldMatch = "while a node runs 0.4.0, If-Match may also hold for a stream that was deleted at that version"
@@ -66,20 +66,20 @@ func isPrintedList(value string) bool { return api.LooksLikeAList(value) && !isL
 
 func (x *exchange) warningOfWrite(r *http.Request) string {
 	node, h := x.server.cfg.Node, r.Header
-	key, hasKey := h["Idempotency-Key"]
+	hasKey := h["Idempotency-Key"] != nil || h["Nats-Msg-Id"] != nil
 	switch {
 	case r.ContentLength == 0 && h["Content-Length"] == nil && h["Content-Type"] != nil:
 		return warnNoLength
-	case hasKey && unquote(key[0]) == "":
+	case hasKey && x.header["nats-msg-id"] == nil:
 		return warnEmptyKey
-	case x.header["nats-msg-id"] != nil && x.mayIgnoreKey():
+	case hasKey && x.mayIgnoreKey():
 		return warnOldKey
 	case x.header[form.Padded+"ce-id"] != nil && node.HasOldPeers(),
 		x.header[form.Padded+"ce-source"] != nil && node.HasOldPeers():
 		return warnOldSpace
 	case x.mustExist && node.HasOldPeers():
 		return warnOldMatch
-	case hasKey || h["Nats-Msg-Id"] != nil:
+	case hasKey:
 		return ""
 	}
 	for name := range h {

@@ -89,6 +89,8 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "read.all?backward=", "", "", "flag"},
 			{signer.narrow(api.Reader, jwt.MapClaims{"streams": "s"}), "read.all", "", "", "limit nothing"},
 			{signer.narrow(api.Reader, jwt.MapClaims{"custom:streams": "s"}), "read.all", "", "", "limit nothing"},
+			{signer.narrow(api.Reader, jwt.MapClaims{"ext": obj{"streams": "s"}}), "read.all", "", "", "limit nothing"},
+			{signer.narrow(api.Reader, jwt.MapClaims{"type": "user"}), "read.all", "", "", ""},
 			{signer.narrow(api.StreamReader, jwt.MapClaims{"streams": []string{"s,t"}}), "read.all", "", "", "comma"},
 		}
 		for _, node := range g.Nodes {
