@@ -61,6 +61,8 @@ type BackupHeader struct {
 	Continues   string           `json:"continues,omitempty"` // for a part: the SHA-256 of the previous file
 	// Followers are the subscriptions that follow erasures, other than views.
 	Followers []string `json:"followers,omitempty"`
+	// Views are the views of patterns that count in the store, and have no entry there.
+	Views []string `json:"views,omitempty"`
 	// Patterns has the pattern of each subscription or view that belongs to the follower of one.
 	Patterns map[string]string `json:"patterns,omitempty"`
 }

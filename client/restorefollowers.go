@@ -11,12 +11,15 @@ import (
 // mostInHeader is how many names fill a quarter of a backup's header at most.
 const mostInHeader = maxHeader / 4 / (api.MaxStoreName + len(`"",`))
 
-// noteFollowers sets the header's Followers and Patterns.
+// noteFollowers sets the header's Followers, Views and Patterns.
 func (s *Store) noteFollowers(ctx context.Context, h *BackupHeader) error {
 	subs, err := s.Subscriptions(ctx)
 	for _, sub := range subs {
 		if sub.ID != 0 && sub.Erasures != "" && !sub.Config.View && len(h.Followers) < 2*mostInHeader {
 			h.Followers = append(h.Followers, sub.Name)
+		}
+		if sub.ID == 0 && sub.Config.View && len(h.Views) < mostInHeader/4 {
+			h.Views = append(h.Views, sub.Name)
 		}
 		if sub.ID != 0 && sub.Pattern != "" && len(h.Patterns) < mostInHeader/2 {
 			if h.Patterns == nil {
@@ -39,7 +42,26 @@ func (s *Store) registerFollowers(ctx context.Context, h *BackupHeader) error {
 			return err
 		}
 	}
-	return nil
+	return s.registerViews(ctx, h)
+}
+
+// registerViews is registerFollowers for the views that only the backup's cluster knows.
+func (s *Store) registerViews(ctx context.Context, h *BackupHeader) error {
+	if s.name != h.Store || len(h.Views) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	if cluster, err := s.client.clusterID(ctx); err != nil || cluster == h.Cluster {
+		return err
+	}
+	subs, err := s.Subscriptions(ctx)
+	for _, name := range h.Views {
+		if err == nil && !slices.ContainsFunc(subs, func(sub api.SubscriptionInfo) bool { return sub.Name == name }) {
+			_, err = s.ReportView(ctx, name, api.ViewRequest{})
+		}
+	}
+	return err
 }
 
 // restartFollowers makes the followers of patterns that lack the restored events begin at the first one. It is safe

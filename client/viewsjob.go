@@ -16,20 +16,21 @@ const viewWorkers = 16
 // viewed is the progress of a Views with one store. Only a visit to the store changes it.
 type viewed struct {
 	Progress
-	read      headMark    // the head at which the store was last read to its end
-	target    uint64      // the store's last position when it was first read; 0 before that
-	followed  uint64      // how far Erase has come in the checkpoint's incarnation; may be ahead of Erased
-	keeps     bool        // Erase has returned ErrKept
-	undropped bool        // Drop has failed, though the erasure of the store is acknowledged
-	markAt    uint32      // the list of heads during which Erased was confirmed; see Store.confirmMark
-	loaded    uint64      // with Remote: the incarnation for which the checkpoint is loaded
-	repeat    repetition  // with Remote
-	lastSent  *sentReport // the last report to the store; nil before the first
+	read         headMark    // the head at which the store was last read to its end
+	target       uint64      // the store's last position when it was first read; 0 before that
+	followed     uint64      // how far Erase has come in the checkpoint's incarnation; may be ahead of Erased
+	keeps        bool        // Erase has returned ErrKept
+	undropped    bool        // Drop has failed, though the erasure of the store is acknowledged
+	acknowledged uint64      // see noteAcknowledged
+	markAt       uint32      // the list of heads during which Erased was confirmed; see Store.confirmMark
+	loaded       uint64      // with Remote: the incarnation for which the checkpoint is loaded
+	repeat       repetition  // with Remote
+	lastSent     *sentReport // the last report to the store; nil before the first
 }
 
 func (s *viewed) moveTo(to Checkpoint, history api.History) {
 	if to.Incarnation != s.Incarnation {
-		s.target, s.followed, s.repeat = 0, 0, repetition{}
+		s.target, s.followed, s.acknowledged, s.repeat = 0, 0, 0, repetition{}
 	}
 	s.Checkpoint, s.History = to, history
 }
@@ -191,7 +192,11 @@ func (j *viewJob) visit(ctx context.Context, v *visit) error {
 	if err == nil && reads {
 		err = j.advance(ctx, v)
 	}
-	if j.reloadOn(err) == nil || errors.As(err, new(held)) { // a blocked store reports its lag too
+	blocked := errors.As(j.reloadOn(err), new(held))
+	if blocked && j.Remote == nil {
+		j.noteAcknowledged(ctx, v)
+	}
+	if err == nil || blocked { // a blocked store reports its lag too
 		return cmp.Or(err, j.sendReport(ctx, v, false))
 	}
 	return err

@@ -160,15 +160,28 @@ func (j *viewJob) lacksAcknowledged() bool {
 	j.t.mu.Lock()
 	defer j.t.mu.Unlock()
 	for name := range j.t.stuck {
-		st := j.t.stores[name]
-		if st == nil || st.state.Position == 0 {
-			continue
-		}
-		h, followed := &st.head, j.report(st).Erased
-		if st.state.undropped || followed != (ErasureMark{}) && h.Incarnation == st.state.Incarnation &&
-			h.Backlog != nil && h.Backlog.Erasures == api.FollowerDone && followed.Number < h.Erasures {
+		if st := j.t.stores[name]; st != nil && st.state.Position > 0 &&
+			(st.state.undropped || j.report(st).Erased.Number < st.state.acknowledged) {
 			return true
 		}
 	}
 	return false
+}
+
+// noteAcknowledged asks a stuck store how many erasures it counts as followed, if the model has not followed all.
+func (j *viewJob) noteAcknowledged(ctx context.Context, v *visit) {
+	var r Report
+	v.change(func() { r = j.report(v.st) })
+	if j.Name == "" || r.Erased == (ErasureMark{}) || r.Erased.Number >= v.head.Erasures ||
+		v.st.state.Incarnation != v.head.Incarnation {
+		return
+	}
+	r.Erased.Number = v.head.Erasures
+	_ = v.ask(ctx, func(ctx context.Context) error { // the next try asks again
+		n, err := v.store.confirmMark(ctx, j.Name, r, true)
+		if err == nil {
+			v.change(func() { v.st.state.acknowledged = n })
+		}
+		return err
+	})
 }

@@ -24,13 +24,15 @@ type filters struct {
 	Contested time.Time `json:"contested,omitzero"` // about when a replaced one was last reported
 }
 
-// report returns the filters after a report. It changes nothing if the same has just been reported.
-func (f filters) report(filter uint32, now time.Time) filters {
+// report returns the filters after a report. It changes nothing if the same has just been reported. Reports could be
+// made since the time heard, so an outage does not count as the silence of the present filter.
+func (f filters) report(filter uint32, now, heard time.Time) filters {
 	isRecent := func(at time.Time) bool { return now.Sub(at).Abs() < api.FollowerReportEvery/2 }
 	switch i := slices.Index(f.Recent[:], filter); {
 	case filter == 0, i == 0 && isRecent(f.Seen) && f.Ended.IsZero():
 		return f
-	case i > 0 && now.Sub(f.Seen) < FilterKept && (f.Ended.IsZero() || now.Sub(f.Ended) < endedFor):
+	case i > 0 && min(now.Sub(f.Seen), now.Sub(heard)) < FilterKept &&
+		(f.Ended.IsZero() || now.Sub(f.Ended) < endedFor):
 		if f.Ended.IsZero() && !isRecent(f.Contested) {
 			f.Contested = now
 		}
@@ -65,18 +67,13 @@ func (f *Follower) HasReplaced(filter uint32) bool {
 }
 
 // IsSuperseded reports whether a newer version of the consumer than that with the filter uses its subscription in the
-// store. own is the consumer's record, or nil, as for a fetch from one store. The newer version may have another user
-// or pattern.
+// store. The newer version may have another user or pattern. own is the consumer's record. Without one, as for a fetch
+// from one store, it counts as the older.
 func (l FollowerList) IsSuperseded(name string, own *Follower, filter uint32, store string, users *Users) bool {
 	return own.HasReplaced(filter) || slices.ContainsFunc(l, func(other *Follower) bool {
-		if other.Name != name || !other.HasReplaced(filter) || time.Since(other.filters.Seen) >= FilterKept {
-			return false
-		}
-		isNewer := slices.Contains(other.filters.Recent[:], filter)
-		if own != nil {
-			isNewer = other.filters.Since.After(own.filters.Since)
-		}
-		return isNewer && other.mayUpdate(store, users)
+		return other.Name == name && other.filters.Recent[0] != 0 && other.HasReplaced(filter) &&
+			time.Since(other.filters.Seen) < FilterKept &&
+			(own == nil || other.filters.Since.After(own.filters.Since)) && other.mayUpdate(store, users)
 	})
 }
 

@@ -16,8 +16,10 @@ import (
 
 // Followers records the followers of patterns, and their reports.
 type Followers struct {
-	s    *Service
-	turn sync.Mutex // held while a follower changes
+	s     *Service
+	turn  sync.Mutex // held while a follower changes; guards term and heard
+	term  uint64     // of the config store, at the last report
+	heard time.Time  // when the first report of that term came
 
 	mu                sync.Mutex // guards what follows
 	list              FollowerList
@@ -79,6 +81,9 @@ func (x *Followers) Report(
 	defer x.turn.Unlock()
 	if err := x.s.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return nil, err
+	}
+	if term := x.s.store.Load().Leadership().Term; term != x.term {
+		x.term, x.heard = term, time.Now()
 	}
 	if r.Rebuilt {
 		by.Reach = by.Readable
@@ -300,7 +305,7 @@ func (x *Followers) note(
 		next.Repaired = time.Time{}
 	}
 	next.Description = cmp.Or(r.Description, old.Description)
-	next.Process, next.Filters = r.Process, old.Filters.report(r.Filter, now)
+	next.Process, next.Filters = r.Process, old.Filters.report(r.Filter, now, x.heard)
 	if old.Process != 0 && old.Process != r.Process {
 		next.Others = now
 	}
@@ -336,29 +341,32 @@ func (x *Followers) put(id string, status followerStatus) *api.Error {
 }
 
 // bequeath marks the twins of a follower that is about to be retired. Acknowledgements go by name, so they would
-// otherwise count as the twins' own. A twin of the same user may be the same destination at a new address, so it also
-// counts in the stores whose roles that user has lost.
+// otherwise count as the twins' own. The view may also have moved to a new address or user. It then keeps counting in
+// the stores that it cannot read any more.
 func (x *Followers) bequeath(ctx context.Context, retired *Follower, all FollowerList) *api.Error {
 	for _, f := range all {
-		if !f.IsTwin(retired) || !f.overlaps(retired) {
-			continue
+		x.s.mu.Lock()
+		next := *x.s.state.followers[f.ID]
+		x.s.mu.Unlock()
+		hasMoved := f != retired && f.Name == retired.Name && f.Stores == retired.Stores && f.Destination != "" &&
+			f.Destination == retired.Destination
+		if f.IsTwin(retired) && f.overlaps(retired) {
+			status, err := x.status(&next)
+			if err != nil {
+				return err
+			}
+			// With a mark, its progress is what the stores keep under the name.
+			status.Heir, status.Rewound = time.Now().UTC(), status.Rewound || status.Mark > 0
+			if err := x.put(f.ID, status); err != nil {
+				return err
+			}
+			hasMoved = f.User == retired.User && len(retired.lost) > 0
 		}
-		status, err := x.status(&followerRecord{Name: f.Name, User: f.User, FollowerSpec: f.FollowerSpec,
-			Created: f.Created})
-		// With a mark, its progress is what the stores keep under the name.
-		status.Heir, status.Rewound = time.Now().UTC(), status.Rewound || status.Mark > 0
-		if err == nil {
-			err = x.put(f.ID, status)
-		}
-		if err == nil && f.User == retired.User && len(retired.lost) > 0 {
-			x.s.mu.Lock()
-			next := *x.s.state.followers[f.ID]
-			x.s.mu.Unlock()
+		if hasMoved {
 			next.keepReachOf(&followerRecord{Reach: retired.Reach, Lost: retired.lost})
-			err = x.write(ctx, eventFollowerChanged, &next)
-		}
-		if err != nil {
-			return err
+			if err := x.write(ctx, eventFollowerChanged, &next); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

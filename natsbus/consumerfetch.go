@@ -233,14 +233,23 @@ func (f *consumerFetch) fromPattern(ctx context.Context, res *api.FetchResponse)
 	}
 	defer f.heads.gatherer.Follow()()
 	q := worklist.Request{
-		Limit: f.Limit, Until: f.until, Except: f.Except, Peek: f.Peek,
+		Limit: f.Limit, Except: f.Except, Peek: f.Peek,
 		Fits: f.fits, Release: f.release, Go: f.work.Go,
 		Visit: func(v worklist.Visit) worklist.Result { return f.visit(v, 0) },
 	}
 	for _, due := range f.Only {
 		q.Only = append(q.Only, due.Store)
 	}
-	res.Events, res.Due = list.Fetch(ctx, q)
+	for { // a long wait is split, since the consumer has to report meanwhile
+		q.Until = slices.MinFunc([]time.Time{f.until, time.Now().Add(api.FollowerReportEvery / 2)}, time.Time.Compare)
+		res.Events, res.Due = list.Fetch(ctx, q)
+		if len(res.Events) > 0 || res.Due || q.Until.Equal(f.until) || time.Now().Before(q.Until) || f.clientGone() {
+			break
+		}
+		if list, unregistered, err = c.enter(ctx, f); err != nil {
+			return err
+		}
+	}
 	missing := f.heads.gatherer.Missing()
 	// A reply without events says that there is nothing to do, so the other nodes must confirm that.
 	if len(res.Events) == 0 && !res.Due && !time.Now().Before(f.until) && !f.clientGone() {
@@ -338,14 +347,6 @@ func (f *consumerFetch) visit(v worklist.Visit, wait time.Duration) (res worklis
 		q.Since = record.Created
 	case api.IsPattern(f.Stores): // it may have had any event
 		q.Since = time.Unix(0, 0)
-	}
-	if f.Erasures { // consumers of one name share the subscription
-		for _, other := range all {
-			if other.Name == name && !other.View && other.Counts(v.Store, known.Origin) &&
-				(q.Since.IsZero() || other.Created.Before(q.Since)) {
-				q.Since = other.Created
-			}
-		}
 	}
 	if f.usesList() {
 		q.MaxBytes = visitBytes

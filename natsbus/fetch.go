@@ -33,7 +33,7 @@ type fetches struct {
 	waiting watch.Tasks
 }
 
-func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
+func decodeFetch(ws *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	if err := r.checkName(); err != nil {
 		return nil, err
 	}
@@ -46,6 +46,9 @@ func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	}
 	if err == nil {
 		err = q.Check()
+	}
+	if q.Erasures && !r.forwarded {
+		q.Since = ws.oldestConsumer(r.subject.Store, r.subject.Name, q.Since)
 	}
 	w := &write{Write: route.Write{Slow: route.ForwardWait}}
 	w.of(q)

@@ -221,6 +221,19 @@ func standIn(f *configsvc.Follower, row *heads.Row, created time.Time) api.Subsc
 	return info
 }
 
+// oldestConsumer returns when the first consumer of a pattern was registered that shares the subscription, unless since
+// is earlier and not zero.
+func (n *node) oldestConsumer(store, subscription string, since time.Time) time.Time {
+	config := n.backend.Load().Config
+	all, _ := config.Followers.All() // an unreadable state is reported as a damaged replica
+	for f := range all.In(store, config.Eraser.Standing(store).Origin) {
+		if f.Name == subscription && !f.View && (since.IsZero() || f.Created.Before(since)) {
+			since = f.Created
+		}
+	}
+	return since
+}
+
 // configWait bounds how long a read of a store waits for the config store's leader.
 const configWait = time.Second
 

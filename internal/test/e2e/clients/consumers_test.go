@@ -2,6 +2,7 @@ package clients
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -145,6 +146,27 @@ func TestAnOlderVersionSkipsNothingInANewStore(t *testing.T) {
 			at.Gets(200, "t-1.read.all", `{"after":3,"wait_ms":5000}`)
 		}
 		at.Gets(503, fetch, body(`"A","B"`))
+	})
+}
+
+// TestAnOlderVersionWaitsWhileTheNewerIsQuiet: the newer one waits for events, or for the cluster.
+func TestAnOlderVersionWaitsWhileTheNewerIsQuiet(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c, at := startAPI(t, 1)
+		fetch := func(status int, types string, waitMS int) {
+			t.Helper()
+			at.Gets(status, "cluster.write.fetch.mail", fmt.Sprintf(
+				`{"stores":"t-*","wait_ms":%d,"config":{"query":{"items":[{"types":[%s]}]}}}`, waitMS, types))
+		}
+		fetch(200, `"A"`, 1000)
+		fetch(200, `"A","B"`, 25_000)
+		fetch(200, `"A","B"`, 40_000)
+		fetch(503, `"A"`, 0)
+		c.Nodes[0].Stop()
+		<-time.After(2 * time.Minute) // the fault is an outage of this length
+		c.Nodes[0].Start()
+		c.WaitReady()
+		fetch(503, `"A"`, 0)
 	})
 }
 

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -277,5 +278,87 @@ func TestAViewKeepsTheStoresThatItHasRead(t *testing.T) {
 		if want := []string{"handed 2", "moved 2", "read 2"}; !slices.Equal(got, want) {
 			t.Errorf("the followers are %q, want %q", got, want)
 		}
+	})
+}
+
+// TestAViewKeepsItsStoresUnderANarrowerUser: its earlier entry is retired, and its tables keep their rows.
+func TestAViewKeepsItsStoresUnderANarrowerUser(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		g := e2e.StartGuarded(t, 1)
+		s := newSleepers(t, g.Cluster)
+		s.CreateMany("t", 2, api.StoreOptions{})
+		report := func(user, stores string) string {
+			cl := client.New(g.Nodes[0].Connect(g.AddUser(user, e2e.GrantOf(api.Writer, stores)).Login()))
+			res, err := cl.ReportFollower(e2e.Patiently(t), "people", api.FollowerReport{
+				FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true, Destination: "db"},
+			})
+			s.Must(res, err)
+			return res.ID
+		}
+		wide := report("wide", "t-*")
+		report("narrow", "t-0")
+		s.Must(s.Cl.DeleteFollower(e2e.Patiently(t), "people", api.FollowerDeleteRequest{ID: wide}))
+		if all := listed(t, s.Cl); len(all) != 1 || all[0].Covers != 2 {
+			t.Errorf("the followers are %+v", all)
+		}
+	})
+}
+
+// TestAnotherClusterLearnsOfAViewFromTheBackup: the view has never reported to the store.
+func TestAnotherClusterLearnsOfAViewFromTheBackup(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s, backup := newSleepers(t, testcluster.Start(t, 1)), filepath.Join(t.TempDir(), "backup")
+		s.Create("t-0", api.StoreOptions{})
+		s.Must(s.Cl.ReportFollower(e2e.Patiently(t), "people",
+			api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true}}))
+		s.Prints("backup t-0 "+backup, 0)
+		other := newSleepers(t, testcluster.Start(t, 1))
+		other.Prints("restore t-0 "+backup, 0)
+		other.Prints("stream erase t-0 s --followers --wait 3s", 1, "people")
+	})
+}
+
+// TestAFetchFromOneStoreSkipsNoErasureOfAPatternsConsumer: the store has lost the subscription that they share.
+func TestAFetchFromOneStoreSkipsNoErasureOfAPatternsConsumer(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s, l := startWithConsumer(t, time.Second)
+		st := s.Create("t-0", api.StoreOptions{})
+		l.ack(l.gets("t-0/1")...)
+		s.Must(st.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+		s.Must(st.Subscription("mail").Delete(e2e.Patiently(t)))
+		s.Must(st.Subscription("mail").Create(e2e.Patiently(t), api.SubscriptionConfig{}))
+		var res api.SubscriptionFetchResponse
+		s.Must(nil, e2e.Call(s.Cl.Conn(), "es.t-0.write.subscription.fetch.mail",
+			`{"erasures":true,"wait_ms":1500}`, &res))
+		if len(res.Events) != 1 || res.Events[0].Type != api.ErasedType {
+			t.Errorf("the fetch gets %+v", res.Events)
+		}
+	})
+}
+
+// TestARestoredViewStaysUnknownAfterAnotherErasure: it cannot repeat the erasure that it has acknowledged.
+func TestARestoredViewStaysUnknownAfterAnotherErasure(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 1))
+		st := s.Create("t-0", api.StoreOptions{})
+		e2e.AppendAs(t, s.Cl, "t-0", "other")
+		viewOf := func(kept map[string]client.Progress, erased error) *client.Views {
+			return &client.Views{
+				Stores: s.Cl.Across("t-*"), Name: "people", OnStuck: func(string, error) {},
+				Load:  func(context.Context) (map[string]client.Progress, error) { return kept, nil },
+				Apply: func(context.Context, client.StoreBatch) error { return nil },
+				Erase: func(context.Context, string, []api.Erasure, client.ErasureMark) error { return erased },
+			}
+		}
+		s.Must(st.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
+		s.Must(nil, viewOf(nil, nil).CatchUp(e2e.Patiently(t)))
+		s.Prints("stream erased t-0 s --followers --wait 3s", 0)
+
+		s.Must(st.EraseStream(e2e.Patiently(t), "other", api.EraseRequest{}))
+		yesterday := map[string]client.Progress{"t-0": {Checkpoint: client.Checkpoint{Incarnation: 1, Position: 2}}}
+		if viewOf(yesterday, errors.New("a row is still referenced")).CatchUp(e2e.Patiently(t)) == nil {
+			t.Fatal("the view is not stuck")
+		}
+		s.Prints("stream erased t-0 s --followers --wait 3s", 1, "restored from a backup")
 	})
 }
