@@ -22,16 +22,21 @@ const (
 type absence struct {
 	superseded *superseded
 
-	present atomic.Int64 // when the node last was known not to be back from one, in Unix nanoseconds
+	pulse           atomic.Int64  // when the process was last seen running, in Unix nanoseconds
+	pauses, settled atomic.Uint64 // how many pauses there were, with the start, and how many of them are settled
 	// asked is set while the node has not caught up with the configuration since an absence, or since its links have
 	// changed. A link that it lacks ends an absence.
 	asked atomic.Pointer[[]server.Link]
 }
 
-// isUnsettled reports whether the node is back, and has yet to find out what it has missed. It goes by the wall clock,
-// since the monotonic one stands still while a machine is suspended.
+// wasPaused goes by the wall clock, since the monotonic one stands still while a machine is suspended.
+func (a *absence) wasPaused(now time.Time) bool {
+	return now.Sub(time.Unix(0, a.pulse.Load())) > configsvc.UnnoticedPause
+}
+
+// isUnsettled reports whether the node is back, and has yet to find out what it has missed.
 func (a *absence) isUnsettled() bool {
-	if time.Since(time.Unix(0, a.present.Load())) > configsvc.UnnoticedPause {
+	if a.wasPaused(time.Now()) || a.settled.Load() != a.pauses.Load() {
 		return true
 	}
 	asked := a.asked.Load()
@@ -39,35 +44,45 @@ func (a *absence) isUnsettled() bool {
 		func(l server.Link) bool { return !slices.Contains(*asked, l) })
 }
 
-// await returns once the absence is settled, or ctx is done.
-func (a *absence) await(ctx context.Context) {
-	_ = watch.Poll(ctx, settledEvery, func() bool { return !a.isUnsettled() }) // the caller then goes by what is known
+// await reports whether the absence is settled before ctx is done.
+func (a *absence) await(ctx context.Context) bool {
+	return watch.Poll(ctx, settledEvery, func() bool { return !a.isUnsettled() }) == nil
 }
 
-// watch takes the pulse, and settles each absence, until ctx is done.
+// takePulse counts the pauses until ctx is done. It waits for nothing else, so it also notices one during a catch-up.
+func (a *absence) takePulse(ctx context.Context) {
+	for ; ctx.Err() == nil; watch.Pause(ctx, pulseEvery) {
+		now := time.Now()
+		if a.wasPaused(now) {
+			a.pauses.Add(1)
+		}
+		a.pulse.Store(now.UnixNano())
+	}
+}
+
+// watch settles each absence, until ctx is done.
 func (a *absence) watch(ctx context.Context) {
 	n := a.superseded.bus.node
 	for known := n.server.Links(); ctx.Err() == nil; {
-		now, links := time.Now(), n.server.Links()
+		pauses, links := a.pauses.Load(), n.server.Links()
 		kept := slices.DeleteFunc(known, func(l server.Link) bool { return !slices.Contains(links, l) })
 		if len(kept) < max(len(known), len(links)) || n.cfg.CutOff() {
 			a.asked.CompareAndSwap(nil, &kept)
 		}
-		known = slices.Clone(links)
+		known = links
 		if a.isUnsettled() {
-			if a.superseded.settle(ctx) {
-				a.asked.Store(nil)
-			} else {
-				a.asked.Store(new(n.server.Links()))
-			}
-			now = time.Now()
+			a.asked.Store(a.superseded.settle(ctx))
+			a.settled.Store(pauses)
 		}
-		a.present.Store(now.UnixNano())
-		pulse, cancel := context.WithTimeout(ctx, pulseEvery)
-		if a.asked.Load() != nil && n.backend.Load().Config.Refresh(pulse) == nil {
+		if a.wasPaused(time.Now()) || a.pauses.Load() != pauses {
+			watch.Pause(ctx, settledEvery)
+			continue
+		}
+		round, cancel := context.WithTimeout(ctx, pulseEvery)
+		if a.asked.Load() != nil && n.backend.Load().Config.Refresh(round) == nil {
 			a.asked.Store(nil)
 		}
-		<-pulse.Done()
+		<-round.Done()
 		cancel()
 	}
 }

@@ -208,7 +208,8 @@ func (b *Bus) Serve(backend Backend) error {
 	b.service.Store(service)
 	n.work.Go(b.submissions.run)
 	go n.turnActivity()                                    // ends when the node closes
-	go n.absence.watch(n.polls)                            // ends when the node stops
+	go n.absence.takePulse(n.ctx)                          // ends when the node closes
+	go n.absence.watch(n.ctx)                              // ends when the node closes
 	go n.superseded.watch(n.polls)                         // ends when the node stops
 	go backend.Config.WatchBackups(n.polls, b.reads.heads) // ends when the node stops
 	return n.hub.Serve(n.ctx, len(backend.Directory.Members()))

@@ -42,16 +42,11 @@ func (n *node) checkStoreOf(verb, store string) *api.Error {
 
 // store returns the open store. It waits for one that was created a moment ago.
 func (n *node) store(ctx context.Context, name string) (*stores.Store, *api.Error) {
-	if err := n.superseded.check(name, n.name); err != nil {
+	if err := n.admitRead(ctx, name); err != nil {
 		return nil, err
 	}
 	be := n.backend.Load()
 	if s, ok := be.Stores.Get(name); ok {
-		if name != api.ConfigStore && n.absence.isUnsettled() && s.Seen().Leader == n.cfg.ServerID {
-			if n.absence.await(ctx); n.superseded.isGone(storeOf(s)) {
-				return nil, errSuperseded(name, n.name)
-			}
-		}
 		return s, nil
 	}
 	known, aerr := n.knows(ctx, name)

@@ -93,6 +93,12 @@ func namedRead[Q, V any](
 				return
 			}
 		}
+		if all != nil { // a sleeping store may answer this without being opened
+			if err := rs.admitRead(ctx, r.subject.Store); err != nil {
+				r.fail(err)
+				return
+			}
+		}
 		rs.backend.Load().Stores.Read(ctx, r.waiter.polls, stores.Read{
 			Store: r.subject.Store, WaitMS: asked, Passive: r.verb.has(passive), All: all,
 			Open: func() *stores.Store { return rs.openRead(ctx, r, limit) },

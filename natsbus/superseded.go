@@ -10,6 +10,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/natsbus/server"
 )
 
 const (
@@ -39,6 +40,21 @@ func errSuperseded(store, node string) *api.Error {
 		"ask another node", store, node)
 }
 
+// admitRead is check, once an absence is settled. A replica that follows another node need not wait for that.
+func (n *node) admitRead(ctx context.Context, store string) *api.Error {
+	if be := n.backend.Load(); store != api.ConfigStore && n.absence.isUnsettled() {
+		if s, open := be.Stores.Get(store); !open || s.Seen().Leader == "" || s.Seen().Leader == n.cfg.ServerID {
+			was := be.Config.Eraser.Standing(store)
+			if !n.absence.await(ctx) {
+				return api.ErrNotReady.With("node %s is catching up with the configuration; retry shortly", n.name)
+			} else if was.Exists && n.superseded.isGone(route.Store{Name: store, Incarnation: was.Incarnation}) {
+				return errSuperseded(store, n.name)
+			}
+		}
+	}
+	return n.superseded.check(store, n.name)
+}
+
 // isGone reports whether this node knows that the store was deleted.
 func (s *superseded) isGone(store route.Store) bool {
 	if store.Name == api.ConfigStore {
@@ -65,32 +81,35 @@ func (s *superseded) watch(ctx context.Context) {
 		if be.Config.Applied() >= be.Directory.ConfigElsewhere() && !lacks(users) && s.names.Load() == nil {
 			continue
 		}
-		if s.settle(ctx) && lacks(users) {
+		if s.settle(ctx) == nil && lacks(users) {
 			be.Directory.RefuteUsers(users)
 		}
 	}
 }
 
-// settle catches up with the config store's leader, and reports whether it could. Otherwise it asks the other nodes.
-func (s *superseded) settle(ctx context.Context) (caughtUp bool) {
+// settle catches up with the config store's leader, and returns nil. If it cannot, it asks the other nodes, and returns
+// the links that it had to them.
+func (s *superseded) settle(ctx context.Context) (asked *[]server.Link) {
 	config := s.bus.node.backend.Load().Config
 	asking, cancel := context.WithTimeout(ctx, stuckAfter)
 	defer cancel()
 	if watch.Poll(asking, supersededEvery/5, func() bool { return config.Refresh(asking) == nil }) != nil {
+		links := s.bus.Server.Links()
 		s.add(s.find(ctx))
-		return false
+		return &links
 	}
 	s.clear()
-	return true
+	return nil
 }
 
 // find learns of deletions from the other nodes' heads.
 func (s *superseded) find(ctx context.Context) map[string]uint64 {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
-	table, _ := s.bus.reads.heads.Known(ctx) // the next round asks the silent nodes again
+	h := s.bus.reads.heads
+	h.gatherer.AskAll(ctx) // the next round asks the silent nodes again
 	names := map[string]uint64{}
-	for _, row := range table.WithDropped() {
+	for _, row := range h.table.WithDropped() {
 		if row.Dropped {
 			names[row.Store] = row.Incarnation + 1
 		} else if row.Incarnation > 1 {

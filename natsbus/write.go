@@ -130,7 +130,13 @@ func (ws *writes) write(r *request, to *route.Route) {
 	}
 	w.Msg, w.Forwarded, w.Reply = r.msg, r.forwarded, func(o route.Outcome) {
 		if o.Remote == nil && r.subject.Store != api.ConfigStore && ws.absence.isUnsettled() {
-			ws.work.Go(func() { ws.absence.await(ws.polls); ws.answer(r, w, to, o) }) // ends when the node stops
+			ws.work.Go(func() { // ends when the node closes
+				if ws.absence.await(ws.ctx) {
+					ws.answer(r, w, to, o)
+				} else {
+					r.fail(api.ErrOutcomeUnknown)
+				}
+			})
 		} else {
 			ws.answer(r, w, to, o)
 		}

@@ -144,6 +144,21 @@ func (g *Gatherer) gather(strict bool) Gathered {
 	return got
 }
 
+// AskAll is like Gather, but also asks the voters that count as down, as all do for a node without Raft traffic.
+func (g *Gatherer) AskAll(ctx context.Context) {
+	ids := slices.Concat(g.voters())
+	pulled := make(chan struct{}, len(ids))
+	for _, id := range ids {
+		go func() { _, _ = g.pull(id, Question{}); pulled <- struct{}{} }() // each page has a time limit
+	}
+	for range ids {
+		select {
+		case <-pulled:
+		case <-ctx.Done():
+		}
+	}
+}
+
 // voters returns the other voters, and passes them to the table.
 func (g *Gatherer) voters() (up, down []string) {
 	up, down = g.cfg.Voters()

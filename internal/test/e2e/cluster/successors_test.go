@@ -112,10 +112,18 @@ func TestAPausedLeaderDeliversNothingAfterDropped(t *testing.T) {
 		s.Create("t-0", api.StoreOptions{Nodes: "n3"})
 		e2e.Lead(t, s.Cluster, s.Cl, api.ConfigStore, "n1")
 		l.gets("t-0/1") // it is due again after the pause
-		paused, others := looperOf(t, s.At(s.Nodes[2]), "t-0"), looperOf(t, s.At(s.Nodes[0]), "t-*")
-		paused.config, others.config = l.config, l.config
+		paused, others := s.At(s.Nodes[2]), looperOf(t, s.At(s.Nodes[0]), "t-*")
+		others.config = l.config
 		late := make(chan []api.FetchedEvent)
-		go func() { late <- paused.fetch(9000).Events }() // exits when the reply arrives
+		go func() { // exits when the reply arrives
+			var res api.FetchResponse
+			err := e2e.Call(paused, "es.cluster.write.fetch.mail",
+				`{"stores":"t-0","erasures":true,"wait_ms":9000,"config":`+l.config+`}`, &res)
+			if err != nil && !errors.Is(err, api.ErrStoreNotFound) {
+				t.Errorf("the fetch has failed: %v", err)
+			}
+			late <- res.Events
+		}()
 		others.getsNothing(time.Second)
 		s.Nodes[2].Signal(syscall.SIGSTOP)
 		_ = e2e.Call(s.At(s.Nodes[0]), "es.config.write.erase.t-0", "{}", new(api.StoreEraseResponse)) // may time out

@@ -50,10 +50,10 @@ func stallingRelay(t *testing.T, to string) (address string, stall func()) {
 
 // startStuck returns a cluster whose node n1 has the only replica of store s. That node gets requests, but no change of
 // the configuration.
-func startStuck(t *testing.T) (*testcluster.Cluster, *client.Client) {
+func startStuck(t *testing.T, flags ...string) (*testcluster.Cluster, *client.Client) {
 	c := testcluster.New(t, 3)
 	relay, stall := stallingRelay(t, c.Nodes[0].Raft)
-	c.Nodes[0].Flags("--raft-advertise", relay)
+	c.Nodes[0].Flags(append([]string{"--raft-advertise", relay}, flags...)...)
 	c.StartAll()
 	cl, must := client.New(c.Nodes[1].Connect()), e2e.Succeeds(t)
 	must(cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n2"))
@@ -176,4 +176,50 @@ func TestANodeThatReturnsLosesNoWrite(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestAThawedNodeReadsNoErasedStoreThatSleeps: no replica is open that would ask a leader.
+func TestAThawedNodeReadsNoErasedStoreThatSleeps(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c, cl := startStuck(t, e2e.SleepSoon...)
+		nc, must := c.Nodes[0].Connect(), e2e.Succeeds(t)
+		testcluster.Eventually(t, "the store sleeps", func() error {
+			if !c.Leader(cl, "s").Asleep {
+				return errors.New("it is awake")
+			}
+			return nil
+		})
+		c.Nodes[0].Signal(syscall.SIGSTOP)
+		must(cl.EraseStore(e2e.Patiently(t), "s", api.StoreEraseRequest{}))
+		c.Nodes[0].Signal(syscall.SIGCONT)
+		for _, request := range []string{`{"after":20}`, "{}"} {
+			if err := e2e.Call(nc, "es.s.read.all", request, new(api.ReadResponse)); !errors.Is(err, api.ErrNotReady) {
+				t.Errorf("a read with %s gets %v", request, err)
+			}
+		}
+	})
+}
+
+// TestAStoppingNodeIsNotAbsent: it leads a store that no other node can take over, and so answers reads to the end.
+func TestAStoppingNodeIsNotAbsent(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		e2e.Succeeds(t)(c.Client().CreateStore(e2e.Patiently(t), "s", onNode("n1")))
+		reading, stop := context.WithCancel(t.Context())
+		var readers sync.WaitGroup
+		for _, node := range c.Nodes[:2] {
+			nc := node.Connect()
+			readers.Go(func() {
+				for tick := time.Tick(20 * time.Millisecond); reading.Err() == nil; <-tick {
+					_ = nc.PublishRequest("es.s.read.all", nc.NewInbox(), nil) // only the stop is judged
+				}
+			})
+		}
+		began := time.Now()
+		if code := c.Nodes[0].Stop(); code != 0 || time.Since(began) > 5*time.Second { // of virtual time
+			t.Errorf("the node exits with %d after %v", code, time.Since(began))
+		}
+		stop()
+		readers.Wait()
+	})
 }
