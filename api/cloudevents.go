@@ -104,7 +104,12 @@ func (e *Event) CloudAttributes(source string) map[string]string {
 		}
 		if text, ok := metadata["content-type"].(string); ok && text != "" && !strings.ContainsAny(text, "\r\n\x00") {
 			if e.Data != nil { // it is stored as UTF-8
-				text = wideCharset.ReplaceAllString(text, "")
+				text = charset.ReplaceAllStringFunc(text, func(parameter string) string {
+					if strings.Contains(strings.ToLower(parameter), "utf-8") {
+						return parameter
+					}
+					return ""
+				})
 			}
 			a["datacontenttype"] = text
 		}
@@ -124,7 +129,7 @@ func (e *Event) CloudAttributes(source string) map[string]string {
 	return a
 }
 
-var wideCharset = regexp.MustCompile(`(?i);\s*charset="?utf-?16[^;]*`)
+var charset = regexp.MustCompile(`(?i);\s*charset=[^;]*`)
 
 // displace sets an attribute. Another value that came with the event moves to the extension "original" + name, unless
 // an earlier store has set that.

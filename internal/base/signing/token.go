@@ -1,6 +1,7 @@
 package signing
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ed25519"
 	"errors"
@@ -82,6 +83,9 @@ func (c Claims) Check(now time.Time) error {
 		}
 		if err != nil {
 			return fmt.Errorf("its claim %s", err.Description)
+		}
+		if entry := cmp.Or(exclusionIn(c.Streams), exclusionIn(c.Types)); entry != "" {
+			return fmt.Errorf("its entry %.80q excludes nothing; list only what the token may use", entry)
 		}
 	case c.Role == api.ClusterAdmin || !api.TokenRoles.Has(c.Role):
 		return fmt.Errorf("its role is %.80q; it must be stream-reader, stream-writer, reader, writer, consumer "+
@@ -171,31 +175,45 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	return c, nil
 }
 
+// exclusionIn returns an entry that seems to take back a part of another one, or "".
+func exclusionIn(names api.NameSet) string {
+	for _, entry := range names {
+		if rest := strings.TrimLeft(entry, "!-"); len(rest) == len(entry)-1 && names.Has(rest) {
+			return entry
+		}
+	}
+	return ""
+}
+
 // These match claims as people and identity providers name them.
 var (
-	typesClaim    = claimNamed(`(event[-_]?)?type`)
-	limitingClaim = claimNamed(`(stream|types|event[-_]?type)`) // many tokens have a type that means something else
+	typesClaim = claimNamed(`(event[-_]?)?type`, `Types`)
+	// Many tokens have a type that means something else.
+	limitingClaim = claimNamed(`(stream|types|event[-_]?type)`, `Streams`)
 )
 
-func claimNamed(noun string) *regexp.Regexp {
+func claimNamed(noun, camel string) *regexp.Regexp {
 	return regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?` + noun +
-		`s?([-_]?(prefix(es)?|patterns?|list))?$|[-._]` + noun + `s$`)
+		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._]` + noun + `s$|(?-i:[a-z]` + camel + `)$`)
 }
 
 // findClaim returns the name of a claim that matches, or "". Some libraries put a token's own kind into type.
 func findClaim(token *jwt.JSONWebToken, names *regexp.Regexp) string {
 	var claims map[string]any
 	_ = token.UnsafeClaimsWithoutVerification(&claims) // they have been read before
+	return findIn(claims, names, false)
+}
+
+func findIn(claims map[string]any, names *regexp.Regexp, nested bool) string {
 	for name, value := range claims {
 		kind, _ := value.(string)
-		if names.MatchString(name) && !strings.EqualFold(kind, "access") && !strings.EqualFold(kind, "bearer") {
+		if names.MatchString(name) && !strings.EqualFold(kind, "access") && !strings.EqualFold(kind, "bearer") &&
+			(!nested || strings.HasSuffix(name, "s")) { // an inner type usually describes the user
 			return name
 		}
 		inner, _ := value.(map[string]any)
-		for part := range inner {
-			if strings.HasSuffix(part, "s") && names.MatchString(part) { // an inner type usually describes the user
-				return name + "." + part
-			}
+		if found := findIn(inner, names, true); found != "" {
+			return name + "." + found
 		}
 	}
 	return ""

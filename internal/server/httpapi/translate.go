@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"encoding/json"
 	"mime"
 	"net/http"
 	"net/url"
@@ -131,7 +132,7 @@ func contentTypeOf(sent, declared string, body []byte) string {
 	}
 	isForm, isDeclared := strings.HasPrefix(lower, formType), declared != "" && !isDefaultType(declared)
 	if meansJSON := isDeclared && form.IsJSON(declared); isForm || meansJSON {
-		if _, flaw := api.ReadJSON(body); flaw == "" {
+		if _, flaw := api.ReadJSON(body); flaw == "" || isForm && json.Valid(body) { // the node refuses bad UTF-8
 			return ""
 		} else if meansJSON {
 			return sent

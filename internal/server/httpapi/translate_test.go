@@ -145,6 +145,7 @@ func TestTheContentTypeThatIsMeant(t *testing.T) {
 	for _, c := range []struct{ sent, declared, body, want string }{
 		{formType, "", "\ufeff{}", ""},
 		{formType, "", "a=1", formType},
+		{formType, "", "\"M\xfcller\"", ""},
 		{"text/plain", "application/json", "\ufeff{}", ""},
 		{"text/plain", "application/x-ndjson", "{}\n{}", ""},
 		{latin, "application/json", "\"M\xfcller\"", latin},

@@ -24,7 +24,10 @@ const (
 	warnEmptyKey = "the idempotency key is empty, so a retry may take effect twice"
 	warnOldKey   = "until the cluster's upgrade is finished, this write does not use the idempotency key, " +
 		"so a retry may take effect twice"
-	warnOldMatch = "while a node runs 0.4.0, If-Match may also hold for a stream that was deleted at that version"
+	warnOldMatch = "a node of 0.4.0 ignores this precondition, or holds If-Match for a deleted stream; " +
+		"until all nodes are upgraded, send Expected-Version"
+	warnNotJSON  = "ce-datacontenttype names JSON, but the body is not JSON in UTF-8, so it is stored as bytes"
+	warnIDName   = "a header that seems to have the event's id or an attribute is ignored; name it as in ce-id"
 	warnOldSpace = "while a node runs 0.4.0, the spaces around a CloudEvent's attribute may be dropped, " +
 		"so a retry may be stored twice"
 	warnNoLength = "the request has a content type, but no Content-Length, so it has no body"
@@ -77,14 +80,18 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 	case x.header[form.Padded+"ce-id"] != nil && node.HasOldPeers(),
 		x.header[form.Padded+"ce-source"] != nil && node.HasOldPeers():
 		return warnOldSpace
-	case x.mustExist && node.HasOldPeers():
+	case x.header[expectedVersion] != nil && h["Expected-Version"] == nil && node.HasOldPeers():
 		return warnOldMatch
-	case hasKey:
-		return ""
+	case isDefaultType(strings.ToLower(x.header.Get("content-type"))) && x.header.Get("ce-datacontenttype") != "" &&
+		form.IsJSON(x.header.Get("ce-datacontenttype")):
+		return warnNotJSON
 	}
 	for name := range h {
-		if strings.Contains(strings.ToLower(name), "idempot") {
+		switch name = strings.ToLower(name); {
+		case !hasKey && strings.Contains(name, "idempot"):
 			return warnKeyName
+		case isAppend(x.asked) && (strings.HasPrefix(name, "ce_") || name == "es-eventid" && !hasKey):
+			return warnIDName
 		}
 	}
 	return ""

@@ -177,10 +177,14 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 		tenant.With("Content-Type: application/cloudevents-batch+json", "Ce-Type: Z").
 			Gets(403, "tenant-mine.write.append.a", "[]", "does not include Z")
 		admin.Gets(200, "tenant-mine.read.query", `{"query":{"items":[{"types":["Z"]}]}}`, `"events":[]`)
-		for _, claim := range []string{"type", "Types", "event_types", "eventTypes", "type_prefixes", "x-types"} {
+		for _, claim := range []string{"type", "Types", "event_types", "eventTypes", "x-types", "writeTypes"} {
 			at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", claim: []string{"A"}})).
 				Gets(401, "tenant-mine.read.all", "", "name it types")
 		}
+		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "b": obj{"c": obj{"type_prefixes": "A"}}})).
+			Gets(401, "tenant-mine.read.all", "", "b.c.type_prefixes")
+		at.As(signer.narrow(api.StreamReader, jwt.MapClaims{"streams": []string{"*", "!admin-*"}})).
+			Gets(401, "tenant-mine.read.all", "", "excludes nothing")
 		at.As(signer.narrow(api.StreamReader, jwt.MapClaims{"streams": "a", "types": "A"})).
 			Gets(401, "tenant-mine.read.all", "", "limits only appends")
 		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a"})).Gets(400, "tenant-mine.write.append.a",
@@ -357,6 +361,7 @@ func TestAStreamTokenDuringAnUpgrade(t *testing.T) {
 	local.With("Nats-Msg-Id: k").Gets(200, "tenant-mine.write.metadata.a", `{"custom":{}}`, "may take effect twice")
 	local.With("Idempotency-Key: k").Gets(200, "config.submit.put.other", "{}", "may take effect twice")
 	local.Gets(200, "config.write.put.padded", "{}")
+	local.With("If-None-Match: *").Gets(200, "padded.write.append.seat", `{"events":[{"type":"A"}]}`, "0.4.0 ignores")
 	local.With("Ce-Type: A", "Ce-Id: 7%20").Gets(200, "padded.write.append.a", "{}", "may be stored twice")
 	// The leader would read these differently.
 	tenant.Gets(400, "tenant-mine.write.appends",
