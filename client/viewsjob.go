@@ -19,9 +19,9 @@ type viewed struct {
 	read         headMark    // the head at which the store was last read to its end
 	target       uint64      // the store's last position when it was first read; 0 before that
 	followed     uint64      // how far Erase has come in the checkpoint's incarnation; may be ahead of Erased
+	acknowledged uint64      // see noteAcknowledged
 	keeps        bool        // Erase has returned ErrKept
 	undropped    bool        // Drop has failed, though the erasure of the store is acknowledged
-	acknowledged uint64      // see noteAcknowledged
 	markAt       uint32      // the list of heads during which Erased was confirmed; see Store.confirmMark
 	loaded       uint64      // with Remote: the incarnation for which the checkpoint is loaded
 	repeat       repetition  // with Remote

@@ -175,6 +175,7 @@ const (
 // Serve begins to reply to requests.
 func (b *Bus) Serve(backend Backend) error {
 	n := b.node
+	n.superseded.standing = backend.Config.Eraser.Standing
 	n.backend.Store(&backend)
 	err := errors.Join(
 		n.peers.Handle(askRead, b.reads.onForwarded),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
@@ -96,6 +98,9 @@ func lone(t *testing.T) (b *Bus, m *stores.Manager, open func(name string, id ui
 		OnFatal:      func(err error) { t.Error(err) },
 	})
 	t.Cleanup(func() { m.Close(); m.CloseConfig() })
+	// It has no configuration that it could lag behind.
+	b.node.superseded.standing = func(string) configsvc.Standing { return configsvc.Standing{} }
+	b.node.absence.pulse.Store(math.MaxInt64)
 	b.node.backend.Store(&Backend{Stores: m})
 	if err := b.node.routes.Serve(nothing{identity.ServerID()}, nothing{}, func() {}); err != nil {
 		t.Fatal(err)

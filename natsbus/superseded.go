@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/natsbus/server"
@@ -22,7 +23,9 @@ const (
 // replicas would answer in place of later stores of their names, and the writes would be lost. They stay on disk,
 // since the other node may be wrong, as after machines were restored from snapshots.
 type superseded struct {
-	bus   *Bus
+	bus      *Bus
+	standing func(store string) configsvc.Standing // in this node's configuration; set before the node serves
+
 	mu    sync.Mutex                        // held while names changes
 	names atomic.Pointer[map[string]uint64] // the first incarnation that may exist; nil if there is none
 }
@@ -44,7 +47,7 @@ func errSuperseded(store, node string) *api.Error {
 func (n *node) admitRead(ctx context.Context, store string) *api.Error {
 	if be := n.backend.Load(); store != api.ConfigStore && n.absence.isUnsettled() {
 		if s, open := be.Stores.Get(store); !open || s.Seen().Leader == "" || s.Seen().Leader == n.cfg.ServerID {
-			was := be.Config.Eraser.Standing(store)
+			was := n.superseded.standing(store)
 			if !n.absence.await(ctx) {
 				return api.ErrNotReady.With("node %s is catching up with the configuration; retry shortly", n.name)
 			} else if was.Exists && n.superseded.isGone(route.Store{Name: store, Incarnation: was.Incarnation}) {
@@ -60,14 +63,14 @@ func (s *superseded) isGone(store route.Store) bool {
 	if store.Name == api.ConfigStore {
 		return false
 	}
-	own := s.bus.node.backend.Load().Config.Eraser.Standing(store.Name)
+	own := s.standing(store.Name)
 	return own.Incarnation == store.Incarnation && !own.Exists ||
 		max(own.Incarnation, s.all()[store.Name]) > store.Incarnation
 }
 
 // isOutdated reports whether this node's configuration has a store of the name from before the incarnation.
 func (s *superseded) isOutdated(store string, first uint64) bool {
-	own := s.bus.node.backend.Load().Config.Eraser.Standing(store)
+	own := s.standing(store)
 	return own.Exists && own.Incarnation < first
 }
 
@@ -157,7 +160,7 @@ func (s *superseded) setLocked(names map[string]uint64) {
 	}
 	be := b.node.backend.Load()
 	for store, first := range was {
-		if own := be.Config.Eraser.Standing(store); names[store] > 0 || own.Exists && own.Incarnation >= first {
+		if own := s.standing(store); names[store] > 0 || own.Exists && own.Incarnation >= first {
 			continue
 		}
 		routes.Reinstate(store)
