@@ -177,7 +177,9 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 		tenant.With("Content-Type: application/cloudevents-batch+json", "Ce-Type: Z").
 			Gets(403, "tenant-mine.write.append.a", "[]", "does not include Z")
 		admin.Gets(200, "tenant-mine.read.query", `{"query":{"items":[{"types":["Z"]}]}}`, `"events":[]`)
-		for _, claim := range []string{"type", "Types", "event_types", "eventTypes", "x-types", "writeTypes"} {
+		for _, claim := range []string{
+			"type", "Types", "event_types", "eventTypes", "type_prefixes", "x-types", "writeTypes",
+		} {
 			at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", claim: []string{"A"}})).
 				Gets(401, "tenant-mine.read.all", "", "name it types")
 		}
