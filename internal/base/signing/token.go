@@ -163,8 +163,9 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 			return Claims{}, errors.New("its claims streams and types must be lists of strings")
 		}
 		c.Streams, c.Types = api.NameSet(narrow.Streams), api.NameSet(narrow.Types)
-		// Without types, a token may append any.
-		if name := findClaim(parsed, typesClaim); name != "" && c.Types == nil && c.Role == api.StreamWriter {
+	}
+	if c.Role == api.StreamWriter && c.Types == nil { // it may append any type
+		if name := findClaim(parsed, typesClaim); name != "" {
 			return Claims{}, fmt.Errorf(`it has the claim %.40q, which limits nothing; name it types, `+
 				`or add the claim types with ["*"]`, name)
 		}

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 func TestWaitReturnsWhenTheStateIsReached(t *testing.T) {
@@ -87,5 +88,23 @@ func TestDrainAwaitsEarlierTasksAndWaitAll(t *testing.T) {
 				t.Errorf("after task %d: %d drained, %d waited", step.task, len(drained), len(waited))
 			}
 		}
+	})
+}
+
+func TestPulseCountsEachPauseOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPulse(time.Second)
+		after := func(d time.Duration, want uint64) {
+			t.Helper()
+			if <-time.After(d); p.Pauses() != want {
+				t.Errorf("after %v, there are %d pauses, want %d", d, p.Pauses(), want)
+			}
+		}
+		after(time.Second, 0)
+		after(1, 1)
+		after(0, 1)
+		after(time.Hour, 2)
+		go p.Take(t.Context()) // ends with the test
+		after(time.Hour, 2)
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
 )
 
 func TestStreamsLeaveDescriptorsToTheStores(t *testing.T) {
@@ -124,7 +125,7 @@ func TestAStoreHasAShareOfTheDecoders(t *testing.T) {
 func TestTheNodeCatchesUpAfterAPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries := 0
-		p := &pauses{catchUp: func(context.Context) bool { tries++; return tries > 1 }}
+		p := newPauses(func(context.Context) bool { tries++; return tries > 1 })
 		after := func(d time.Duration, want int) {
 			t.Helper()
 			<-time.After(d)
@@ -133,9 +134,9 @@ func TestTheNodeCatchesUpAfterAPause(t *testing.T) {
 			}
 		}
 		after(0, 0)
-		after(longPause, 0)
-		after(longPause+1, 2)
-		go p.watch(t.Context()) // ends with the test
+		after(configsvc.UnnoticedPause, 0)
+		after(configsvc.UnnoticedPause+1, 2)
+		go p.pulse.Take(t.Context()) // ends with the test
 		after(time.Minute, 2)
 	})
 }
@@ -143,14 +144,14 @@ func TestTheNodeCatchesUpAfterAPause(t *testing.T) {
 func TestANodeThatCannotCatchUpAfterAPauseKeepsTrying(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reachable atomic.Bool
-		p := &pauses{catchUp: func(context.Context) bool { return reachable.Load() }}
+		p := newPauses(func(context.Context) bool { return reachable.Load() })
 		p.await(t.Context())
-		<-time.After(longPause + 1)
+		<-time.After(configsvc.UnnoticedPause + 1)
 		if p.await(t.Context()); !p.failed.Load() {
 			t.Error("the node trusts its users")
 		}
 		reachable.Store(true)
-		if <-time.After(2 * pulseEvery); p.failed.Load() {
+		if <-time.After(2 * catchUpEvery); p.failed.Load() {
 			t.Error("the node has not caught up")
 		}
 	})

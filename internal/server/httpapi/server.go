@@ -112,7 +112,7 @@ func Serve(l net.Listener, cfg Config) *Server {
 	}
 	s := &Server{
 		cfg: cfg, subjects: api.Subjects{Prefix: cfg.Prefix}, links: newLinks(cfg.Node.Connect), listener: l,
-		budgets: newBudgets(cfg.Memory), connections: newConnections(), pauses: &pauses{catchUp: cfg.Node.CatchUp},
+		budgets: newBudgets(cfg.Memory), connections: newConnections(), pauses: newPauses(cfg.Node.CatchUp),
 	}
 	s.fit()
 	s.http = &http.Server{
@@ -137,7 +137,7 @@ func Serve(l net.Listener, cfg Config) *Server {
 		s.http.Serve(s.connections.limit(serving, l, s.fit))
 	}()
 	go s.links.sweep(serving)
-	go s.pauses.watch(serving)
+	go s.pauses.pulse.Take(serving)
 	return s
 }
 
