@@ -90,8 +90,8 @@ func (s *superseded) watch(ctx context.Context) {
 	}
 }
 
-// settle catches up with the config store's leader. If it cannot, it asks the other nodes, and returns the links that it
-// had to them.
+// settle catches up with the config store's leader. If it cannot, it asks the other nodes, and returns the links that
+// it had to them.
 func (s *superseded) settle(ctx context.Context) (asked []server.Link, caughtUp bool) {
 	config := s.bus.node.backend.Load().Config
 	asking, cancel := context.WithTimeout(ctx, stuckAfter)
