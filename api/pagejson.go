@@ -143,6 +143,8 @@ func appendText(b []byte, s string) []byte {
 // with a newer cluster.
 func UnmarshalReply(data []byte, v any) error {
 	switch page := v.(type) {
+	case *HeadsResponse: // a list that grows would take four times the memory
+		page.Heads = slices.Grow(page.Heads, min(bytes.Count(data, []byte(`{"store":`)), MaxHeads))
 	case *AppendResponse:
 		if page.decodeReply(data) {
 			return nil

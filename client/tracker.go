@@ -30,9 +30,8 @@ type tracked struct {
 	head  api.Head
 	state viewed
 
-	erased     *api.StoreErasure // an erasure of the whole store that the job has yet to process
-	purgeAgain time.Time         // when erased is processed a second time, or zero; see Remote
-	stuck      *stuck
+	erased *owedErasure // nil if there is none
+	stuck  *stuck
 
 	place
 	lag     uint64 // this store's share of AcrossStatus.Lag
@@ -40,6 +39,12 @@ type tracked struct {
 	news    bool   // the store has changed during this run
 	verify  bool   // head may be stale, so the job must ask the store itself
 	awaited bool   // AcrossStatus.CaughtUp waits for this store
+}
+
+// owedErasure is the erasure of a whole store that the job has yet to process.
+type owedErasure struct {
+	api.StoreErasure
+	again time.Time // when it is processed a second time, or zero; see Remote. Only a visit sets it
 }
 
 type stuck struct {
@@ -260,7 +265,7 @@ func (t *tracker) takeErasureLocked(e api.StoreErasure) {
 	if st.erased != nil && st.erased.Incarnation >= e.Incarnation {
 		return
 	}
-	st.erased, st.purgeAgain = &e, time.Time{}
+	st.erased = &owedErasure{StoreErasure: e}
 	if st.head.Incarnation <= e.Incarnation {
 		st.head = api.Head{Store: st.head.Store, Incarnation: e.Incarnation, Dropped: true}
 	}
@@ -322,8 +327,7 @@ func (t *tracker) beginLocked(follow bool) *visit {
 	}
 	v := &visit{
 		tracker: t, st: st, turn: turn, store: t.across.Store(st.head.Store),
-		head: st.head, erased: st.erased, purgeAgain: st.purgeAgain, verify: st.verify, retry: st.stuck != nil,
-		news: st.news,
+		head: st.head, erased: st.erased, verify: st.verify, retry: st.stuck != nil, news: st.news,
 	}
 	st.verify = false
 	return v
@@ -413,8 +417,7 @@ type visit struct {
 	turn         *turn
 	store        *Store
 	head         api.Head
-	erased       *api.StoreErasure
-	purgeAgain   time.Time
+	erased       *owedErasure
 	verify, news bool // see tracked
 	retry        bool // the last visit has failed
 }

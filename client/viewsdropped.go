@@ -124,7 +124,7 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit) error {
 	var refused error
 	continued, err := j.hasContinued(ctx, v)
 	if err == nil && j.Purge != nil && (!continued || j.Drop != nil) {
-		err = j.call(func() error { return j.Purge(ctx, *e) })
+		err = j.call(func() error { return j.Purge(ctx, e.StoreErasure) })
 	}
 	kept, again := errors.Is(err, ErrKept), false
 	if has := v.st.state.Incarnation; (err == nil || kept) &&
@@ -142,7 +142,7 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit) error {
 	if err == nil && !kept {
 		err = v.ask(ctx, func(ctx context.Context) error {
 			others, err := j.follower.saveMark(ctx)
-			again = others && v.purgeAgain.IsZero() || v.purgeAgain.After(began)
+			again = others && e.again.IsZero() || e.again.After(began)
 			if err == nil && !again && !api.IsPattern(j.Stores.pattern) {
 				err = v.store.SettleErased(ctx, j.Name, func(newest api.StoreErasure) error {
 					if newest.Incarnation > e.Incarnation { // its own visit acknowledges both
@@ -151,7 +151,7 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit) error {
 					return nil
 				})
 			} else if err == nil && !again {
-				refused, err = j.Stores.client.ackDropped(ctx, j.Name, *e)
+				refused, err = j.Stores.client.ackDropped(ctx, j.Name, e.StoreErasure)
 			}
 			return err
 		})
@@ -164,7 +164,7 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit) error {
 		switch {
 		case v.st.erased != e:
 		case again:
-			v.st.purgeAgain = cmp.Or(v.purgeAgain, time.Now().Add(lateWrites))
+			e.again = cmp.Or(e.again, time.Now().Add(lateWrites))
 		default:
 			v.st.erased = nil
 		}

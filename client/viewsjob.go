@@ -114,11 +114,11 @@ func (j *viewJob) plan(st *tracked, now time.Time) time.Time {
 	st.beginRepetition(now)
 	switch {
 	case st.erased != nil: // the events of a later store wait, so that no late write gets between them
-		return cmp.Or(st.purgeAgain, now)
+		return cmp.Or(st.erased.again, now)
 	case j.mustLoad(st), j.mustRead(st):
 		return now
 	}
-	return cmp.Or(j.reportDue(st, now), st.state.repeat.at)
+	return cmp.Or(j.reportDue(st, now), st.state.repeat.due())
 }
 
 func (j *viewJob) mustRead(st *tracked) bool {

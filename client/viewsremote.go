@@ -38,19 +38,31 @@ const (
 	lateWrites = batchLife + 5*time.Second // after which no such write is on its way any more
 )
 
-// repetition is the plan to repeat erasures, since a late write may undo them.
+// repetition repeats a store's erasures, since a late write may undo them.
 type repetition struct {
-	final uint64    // the erasures up to this number need no repetition, or are being repeated
-	upTo  uint64    // the erasures up to this number are repeated
-	at    time.Time // then; zero if there is no plan
+	final uint64 // the erasures up to this number need no repetition, or are being repeated
+	plan  *repetitionPlan
+}
+
+type repetitionPlan struct {
+	upTo uint64 // the number of the last erasure to repeat
+	at   time.Time
+}
+
+// due returns the zero time if there is no plan.
+func (r *repetition) due() time.Time {
+	if r.plan == nil {
+		return time.Time{}
+	}
+	return r.plan.at
 }
 
 // limit returns how many of the followed erasures may be acknowledged, and plans to repeat the others.
 func (r *repetition) limit(followed uint64, others bool) uint64 {
 	switch {
-	case !r.at.IsZero(), followed <= r.final:
+	case r.plan != nil, followed <= r.final:
 	case others:
-		r.upTo, r.at = followed, time.Now().Add(lateWrites)
+		r.plan = &repetitionPlan{followed, time.Now().Add(lateWrites)}
 	default:
 		r.final = followed
 	}
@@ -59,9 +71,9 @@ func (r *repetition) limit(followed uint64, others bool) uint64 {
 
 // beginRepetition takes the store's erasures back, if their repetition is due. The tracker's mu is held.
 func (st *tracked) beginRepetition(now time.Time) {
-	if s, r := &st.state, &st.state.repeat; !r.at.IsZero() && !r.at.After(now) {
+	if s, r := &st.state, &st.state.repeat; r.plan != nil && !r.plan.at.After(now) {
 		s.Erased.Number, s.followed = min(s.Erased.Number, r.final), min(s.followed, r.final)
-		s.repeat, s.lastSent, st.verify = repetition{final: r.upTo}, nil, true
+		s.repeat, s.lastSent, st.verify = repetition{final: r.plan.upTo}, nil, true
 	}
 }
 

@@ -137,6 +137,7 @@ func run(e *env, args []string) int {
 	e.ignored = c.settings.ignoredBy(ctx.Flags())
 	printOrigins(e.stderr, ctx)
 	warnOfMistyped(e.stderr, ctx, os.Environ())
+	forgetOtherCommands(ctx)
 	if commandOf(ctx) != "server" {
 		go e.hangups.endWithTerminal(running, end)
 	}
@@ -180,6 +181,13 @@ func newParser(c *commandLine, options ...kong.Option) (*kong.Kong, error) {
 		}}),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
 	}, options...)...)
+}
+
+// forgetOtherCommands frees the description of the commands that do not run, which takes some megabytes.
+func forgetOtherCommands(ctx *kong.Context) {
+	for node := ctx.Selected(); node != nil && node.Parent != nil; node = node.Parent {
+		node.Parent.Children = []*kong.Node{node}
+	}
 }
 
 type exitPanic struct{}

@@ -32,7 +32,9 @@ func meant(k *kong.Kong) error {
 	return kong.Visit(k.Model, func(node kong.Visitable, next kong.Next) error {
 		if v, ok := node.(*kong.Value); ok && (v.Flag == nil || v.Name != "help" && v.Name != "version") {
 			v.Mapper = meaning{isBool: elementOf(v.Target.Type()).Kind() == reflect.Bool, flags: flags}
-			v.Help = documents.ReplaceAllStringFunc(v.Help, documentURL)
+			if strings.Contains(v.Help, ".md") { // the search would take a fifth of each command's start
+				v.Help = documents.ReplaceAllStringFunc(v.Help, documentURL)
+			}
 			if kind := kinds[v.Tag.PlaceHolder]; v.Tag.Type == "" && v.Flag != nil {
 				v.Tag.Type = kind
 			}
