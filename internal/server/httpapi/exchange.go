@@ -166,6 +166,8 @@ func (x *exchange) ask(ctx context.Context, payload []byte) (reply *nats.Msg, _ 
 		refused = errLinkClosed
 	} else if x.changesNothing() && x.caller.hasExpired() {
 		refused = errExpired
+	} else if x.asked.IsFetch() && hasHungUp(x.conn) { // last, since the checks above may wait
+		refused = api.ErrTimeout.With("the client has closed its connection, so the events go to another fetch")
 	}
 	if refused != nil {
 		x.giveBack(reply)

@@ -393,6 +393,7 @@ func TestAFetchWithoutAcknowledgementsIsConfirmed(t *testing.T) {
 		`"incarnation":2,"unconfirmed":true,"events":[{"position":3,"attempt":1,"data":"%s"}]}`
 	conn := m.send("POST /v1/a.write.subscription.fetch.s", aFetch)
 	must(0, (<-m.asked).Respond(fmt.Appendf(nil, fetched, "")))
+	must(0, (<-m.asked).RespondMsg(&nats.Msg{Header: nats.Header{api.HeaderErrorCode: {"429"}}}))
 	ack := <-m.asked
 	must(0, ack.Respond([]byte("{}")))
 	if text := must(io.ReadAll(m.gets(conn, http.StatusOK).Body)); strings.Contains(string(text), "unconfirmed") {

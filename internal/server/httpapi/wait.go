@@ -5,16 +5,24 @@ import (
 	"context"
 	"crypto/rand"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// abandonEvery is how often the nodes are reminded of a request that has no client any more.
-const abandonEvery = time.Second
+const (
+	// abandonEvery is how often the nodes are reminded of a request that has no client any more.
+	abandonEvery = time.Second
+	// settleTime is how long a leader holds events that need no acknowledgement from the client.
+	settleTime       = 30 * time.Second
+	firstSettlePause = 10 * time.Millisecond
+)
 
 // await sends a request that may wait at a node, and returns its reply. If the client leaves, its token expires or
 // the server stops, await returns at once, and the nodes are told to end the wait. Until they have, the request
@@ -48,9 +56,6 @@ func (x *exchange) await(ctx context.Context, m *nats.Msg, wait time.Duration) (
 		case <-done:
 			if err != nil { // the request may still wait, as when its link was closed
 				s.cfg.Node.Abandon(id)
-			} else if hasHungUp(x.conn) {
-				x.giveBack(reply)
-				return nil, context.Canceled
 			}
 			return reply, err
 		case <-ctx.Done():
@@ -113,17 +118,35 @@ func (x *exchange) deliver(w http.ResponseWriter, status int, reply *nats.Msg) {
 	}
 }
 
-// settle sends a verdict on the events of a fetch, and waits for the reply.
+// settle sends a verdict on the events of a fetch until the leader has taken it, for up to settleTime.
 func (x *exchange) settle(subject string, verdict []byte) {
-	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
+	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
 	defer cancel()
-	_, err := x.link.request(ctx, &nats.Msg{Subject: subject, Data: verdict})
+	for pause := firstSettlePause; ; pause = min(2*pause, time.Second) {
+		reply, err := x.sendVerdict(ctx, subject, verdict)
+		if err != nil {
+			return
+		}
+		code, _ := strconv.Atoi(reply.Header.Get(api.HeaderErrorCode))
+		if code != http.StatusTooManyRequests && code != http.StatusServiceUnavailable ||
+			watch.Pause(x.server.serving, pause) != nil {
+			return
+		}
+	}
+}
+
+func (x *exchange) sendVerdict(ctx context.Context, subject string, verdict []byte) (*nats.Msg, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	reply, err := x.link.request(ctx, &nats.Msg{Subject: subject, Data: verdict})
 	if err == nil || ctx.Err() != nil {
-		return
+		return reply, err
 	}
 	// A change of the user's keys has closed the link.
-	if fresh, err := x.server.links.get(linkKey{user: x.caller.name()}); err == nil {
-		defer x.server.links.release(fresh)
-		fresh.request(ctx, &nats.Msg{Subject: subject, Data: verdict})
+	fresh, failed := x.server.links.get(linkKey{user: x.caller.name()})
+	if failed != nil {
+		return nil, err
 	}
+	defer x.server.links.release(fresh)
+	return fresh.request(ctx, &nats.Msg{Subject: subject, Data: verdict})
 }
