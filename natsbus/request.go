@@ -1,6 +1,7 @@
 package natsbus
 
 import (
+	"cmp"
 	"sync/atomic"
 	"time"
 
@@ -60,6 +61,7 @@ type request struct {
 	tally   *tally        // where it is counted; nil when another node counts it
 	waits   bool          // it is a read that asks to wait for events
 	warning string        // for the reply, if that is no error
+	afters  form.Afters   // of appends; they may give the reply a warning
 	results *form.Results // set for a request of several appends
 }
 
@@ -207,8 +209,11 @@ func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
 		data, header = form.Failure(r.subject, err)
 		failed = err
 	}
-	if r.warning != "" && failed == nil && !r.forwarded && len(data)+form.WarningBytes(r.warning) <= r.most() {
-		data, header = form.WithWarning(data, header, r.warning)
+	if failed == nil && !r.forwarded {
+		warning := cmp.Or(r.afters.WarningFor(r.subject.Verb, data), r.warning)
+		if warning != "" && len(data)+form.WarningBytes(warning) <= r.most() {
+			data, header = form.WithWarning(data, header, warning)
+		}
 	}
 	r.count(failed)
 	r.at.audit.note(r, failed)

@@ -209,7 +209,7 @@ func appendWrite(decode func(*form.Request, *write) *api.Error) verb {
 		}
 		w := newWrite(nil).of(api.AppendRequest{})
 		err := decode(&q, w)
-		r.warning = q.Warning
+		r.warning, r.afters = q.Warning, q.Afters
 		return w, err
 	}}
 }

@@ -26,6 +26,7 @@ type Request struct {
 
 	Added   int    // set by decoding: the bytes that headers and the user's name add to the events
 	Warning string // set by decoding; see api.Reply
+	Afters  Afters // set by decoding
 	events  int    // that were decoded
 }
 
@@ -42,6 +43,7 @@ func (r *Request) Append() (*replica.Append, *api.Error) {
 	if a == nil {
 		return nil, err
 	}
+	r.noteAfters(0, a)
 	return a, r.complete(a, traced)
 }
 
@@ -130,7 +132,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		a.Events, r.Warning = []api.NewEvent{*e}, cmp.Or(ofData(e.Data), ofTime(h["ce-time"]))
+		a.Events, r.Warning = []api.NewEvent{*e}, cmp.Or(ofData(e, h["content-type"]), ofTime(h["ce-time"]))
 		if mislabelled {
 			r.Warning = warnMode
 		}

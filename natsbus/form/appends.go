@@ -45,6 +45,8 @@ func (r *Request) Appends() (*Appends, *api.Error) {
 		}
 		if w.refused[i] != nil {
 			w.appends[i] = nil
+		} else {
+			r.noteAfters(i, w.appends[i])
 		}
 		answer += answerSize(w.appends[i])
 	}

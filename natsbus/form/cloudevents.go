@@ -224,6 +224,9 @@ func isJSON(mediaType string) bool {
 	return mediaType == "" || mediaType == "application/json" || strings.HasSuffix(mediaType, "+json")
 }
 
+// TypeOfForm is the content type that curl and other libraries send with any body.
+const TypeOfForm = "application/x-www-form-urlencoded"
+
 // IsJSON reports whether a body of the content type must be JSON.
 func IsJSON(contentType string) bool { return isJSON(mediaTypeOf(contentType)) }
 

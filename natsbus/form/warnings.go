@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // A valid request that probably does not mean what its sender thinks is carried out, since a program may rely on it,
@@ -35,6 +36,9 @@ const (
 		"send the content type of that data"
 	warnWrapped = "the ce- headers make the request a CloudEvent, so the append in its body is stored as data; " +
 		"leave those headers out"
+	warnForm  = "the body seems to be invalid JSON, and has the content type of a form, so it is stored as bytes"
+	warnAhead = "a condition's after lies beyond the store's last position, so the condition has checked nothing; " +
+		"send the scanned position of a read from this store"
 	warnNoTags = "the header Tags is used only for CloudEvents; put the tags into each event"
 
 	// WarnKeyIgnored is for a write that has an idempotency key, and must not be repeated regardless.
@@ -118,8 +122,53 @@ func ofTime(text string) string {
 	return warnTime
 }
 
-// ofData returns the warning for the body of a CloudEvent in binary mode.
-func ofData(body []byte) string {
+// Afters has the highest Condition.After of each of a request's appends that has one, by the index of the append.
+type Afters map[int]uint64
+
+func (r *Request) noteAfters(index int, a *replica.Append) {
+	for _, c := range a.Conditions {
+		if c.After > r.Afters[index] {
+			if r.Afters == nil {
+				r.Afters = Afters{}
+			}
+			r.Afters[index] = c.After
+		}
+	}
+}
+
+// WarningFor returns the warning for the successful reply to the appends, or "".
+func (afters Afters) WarningFor(verb string, reply []byte) string {
+	if len(afters) == 0 {
+		return ""
+	}
+	type result struct {
+		FirstPosition uint64 `json:"first_position"`
+		Duplicate     bool   `json:"duplicate"`
+	}
+	var all struct {
+		result
+		Results []result `json:"results"`
+	}
+	if json.Unmarshal(reply, &all) != nil {
+		return ""
+	}
+	if verb != "appends" {
+		all.Results = []result{all.result}
+	}
+	for i, r := range all.Results {
+		if r.FirstPosition > 0 && !r.Duplicate && afters[i] >= r.FirstPosition {
+			return warnAhead
+		}
+	}
+	return ""
+}
+
+// ofData returns the warning for the data of a CloudEvent in binary mode.
+func ofData(e *api.NewEvent, contentType string) string {
+	if mediaTypeOf(contentType) == TypeOfForm && api.MeantAsJSON(e.DataBase64) {
+		return warnForm
+	}
+	body := e.Data
 	var r struct { // of all events, only the first is decoded
 		Events [1]struct{ Type string }
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -35,8 +36,8 @@ type Claims struct {
 	Expires          time.Time
 	// These count only with api.StreamReader and api.StreamWriter. If Types is nil, any type may be appended.
 	Streams, Types api.NameSet
-	// Unlimited is set by Verify if a token of another role has one of those claims.
-	Unlimited bool
+	// HasIdleClaim is set by Verify if a claim seems to limit streams or types, and does not.
+	HasIdleClaim bool
 }
 
 // OfStreams reports whether the token reaches only the events of its streams.
@@ -152,7 +153,7 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	case p.NotBefore != nil && p.NotBefore.Time().After(now.Add(leeway)):
 		return Claims{}, errors.New("its claim nbf lies in the future; compare the signer's clock with the node's")
 	}
-	c.Expires, c.Unlimited = p.Expiry.Time(), !c.OfStreams() && findClaim(parsed, limitingClaim) != ""
+	c.Expires = p.Expiry.Time()
 	if c.OfStreams() {
 		var narrow streamClaims
 		var one struct {
@@ -164,11 +165,10 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 		}
 		c.Streams, c.Types = api.NameSet(narrow.Streams), api.NameSet(narrow.Types)
 	}
-	if c.Role == api.StreamWriter && c.Types == nil { // it may append any type
-		if name := findClaim(parsed, typesClaim); name != "" {
-			return Claims{}, fmt.Errorf(`it has the claim %.40q, which limits nothing; name it types, `+
-				`or add the claim types with ["*"]`, name)
-		}
+	var others map[string]any
+	_ = parsed.UnsafeClaimsWithoutVerification(&others) // they have been read before
+	if err := c.checkOthers(others); err != nil {
+		return Claims{}, err
 	}
 	if err := c.Check(now); err != nil {
 		return Claims{}, err
@@ -176,10 +176,34 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 	return c, nil
 }
 
+// checkOthers looks for claims that seem to limit the token, and do not. It refuses one only if a mistake is likely,
+// since a provider may add claims of any name.
+func (c *Claims) checkOthers(claims map[string]any) error {
+	if c.OfStreams() {
+		delete(claims, "streams")
+	}
+	if c.Role == api.StreamWriter || c.Types.HasAll() {
+		delete(claims, "types")
+	}
+	if c.OfStreams() && c.Types == nil {
+		switch name := findClaim(claims, typesClaim, false); {
+		case name == "":
+		case c.Role == api.StreamWriter: // it may append any type
+			return fmt.Errorf(`it has the claim %.40q, which limits nothing; name it types, `+
+				`or add the claim types with ["*"]`, name)
+		default:
+			c.HasIdleClaim = true
+		}
+	}
+	c.HasIdleClaim = c.HasIdleClaim || findClaim(claims, limitingClaim, false) != ""
+	return nil
+}
+
 // exclusionIn returns an entry that seems to take back a part of another one, or "".
 func exclusionIn(names api.NameSet) string {
 	for _, entry := range names {
-		if rest := strings.TrimLeft(entry, "!-"); len(rest) == len(entry)-1 && names.Has(rest) {
+		if rest := strings.TrimLeft(entry, "!-"); len(rest) == len(entry)-1 && names.Has(rest) &&
+			!slices.Contains(names, rest) { // 42 and -42 are two names
 			return entry
 		}
 	}
@@ -195,17 +219,12 @@ var (
 
 func claimNamed(noun, camel string) *regexp.Regexp {
 	return regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?` + noun +
-		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._]` + noun + `s$|(?-i:[a-z]` + camel + `)$`)
+		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._]` + noun + `s$|(?-i:[a-z]` + camel + `)$|^` + noun +
+		`s(?-i:[-._A-Z])`)
 }
 
 // findClaim returns the name of a claim that matches, or "". Some libraries put a token's own kind into type.
-func findClaim(token *jwt.JSONWebToken, names *regexp.Regexp) string {
-	var claims map[string]any
-	_ = token.UnsafeClaimsWithoutVerification(&claims) // they have been read before
-	return findIn(claims, names, false)
-}
-
-func findIn(claims map[string]any, names *regexp.Regexp, nested bool) string {
+func findClaim(claims map[string]any, names *regexp.Regexp, nested bool) string {
 	for name, value := range claims {
 		kind, _ := value.(string)
 		if names.MatchString(name) && !strings.EqualFold(kind, "access") && !strings.EqualFold(kind, "bearer") &&
@@ -213,7 +232,7 @@ func findIn(claims map[string]any, names *regexp.Regexp, nested bool) string {
 			return name
 		}
 		inner, _ := value.(map[string]any)
-		if found := findIn(inner, names, true); found != "" {
+		if found := findClaim(inner, names, true); found != "" {
 			return name + "." + found
 		}
 	}

@@ -130,7 +130,7 @@ func contentTypeOf(sent, declared string, body []byte) string {
 	if !isDefaultType(lower) {
 		return sent
 	}
-	isForm, isDeclared := strings.HasPrefix(lower, formType), declared != "" && !isDefaultType(declared)
+	isForm, isDeclared := strings.HasPrefix(lower, form.TypeOfForm), declared != "" && !isDefaultType(declared)
 	if meansJSON := isDeclared && form.IsJSON(declared); isForm || meansJSON {
 		if _, flaw := api.ReadJSON(body); flaw == "" || isForm && json.Valid(body) { // the node refuses bad UTF-8
 			return ""
@@ -148,12 +148,10 @@ func contentTypeOf(sent, declared string, body []byte) string {
 	return ""
 }
 
-const formType = "application/x-www-form-urlencoded" // curl's type for any body
-
 // isDefaultType reports whether HTTP libraries send this content type, in lower case, if the program names none.
 func isDefaultType(contentType string) bool {
 	media, _, _ := strings.Cut(contentType, ";")
-	return media == formType || media == "text/plain" || media == "application/octet-stream"
+	return media == form.TypeOfForm || media == "text/plain" || media == "application/octet-stream"
 }
 
 // decodeAttribute reads the value of a ce- header as CloudEvents' HTTP binding 1.0.2 specifies (3.1.3.2).

@@ -143,9 +143,9 @@ func requestWith(block string) (*http.Request, error) {
 func TestTheContentTypeThatIsMeant(t *testing.T) {
 	const latin = "text/plain; charset=ISO-8859-1"
 	for _, c := range []struct{ sent, declared, body, want string }{
-		{formType, "", "\ufeff{}", ""},
-		{formType, "", "a=1", formType},
-		{formType, "", "\"M\xfcller\"", ""},
+		{form.TypeOfForm, "", "\ufeff{}", ""},
+		{form.TypeOfForm, "", "a=1", form.TypeOfForm},
+		{form.TypeOfForm, "", "\"M\xfcller\"", ""},
 		{"text/plain", "application/json", "\ufeff{}", ""},
 		{"text/plain", "application/x-ndjson", "{}\n{}", ""},
 		{latin, "application/json", "\"M\xfcller\"", latin},

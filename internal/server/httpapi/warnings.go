@@ -16,6 +16,8 @@ import (
 const (
 	warnWideToken = "the token's claims streams and types limit nothing in its role; " +
 		"sign it with the role stream-reader or stream-writer"
+	warnIdleClaim = "a claim of the token seems to limit streams or types, and does not; " +
+		"only streams limits reads, and only streams and types limit appends"
 	warnJoined = "an entry of the token's claim streams or types has a comma or a bracket, and stands for one name; " +
 		"sign it with a list"
 	warnSlash = "the slash at the end of the path is part of the name; if you mean that, use the parameter name"
@@ -42,7 +44,9 @@ const (
 // warningOf returns the warning for the caller, the path, the headers or the parameters of a request, or "".
 func (x *exchange) warningOf(r *http.Request, parameters url.Values) string {
 	switch t := x.caller.token; {
-	case t != nil && t.Unlimited:
+	case t != nil && t.HasIdleClaim && t.OfStreams():
+		return warnIdleClaim
+	case t != nil && t.HasIdleClaim:
 		return warnWideToken
 	case t != nil &&
 		(slices.ContainsFunc(t.Streams, api.LooksLikeAList) || slices.ContainsFunc(t.Types, api.LooksLikeAList)):

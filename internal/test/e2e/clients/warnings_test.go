@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -36,6 +37,15 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		const envelope = "Content-Type: application/cloudevents+json|"
 		const batch = "Content-Type: application/cloudevents-batch+json|"
 		guarded := func(item string) string { return `"events":[{"type":"A"}],"conditions":[` + query(item) + `]}` }
+		after := func(position int) string {
+			return fmt.Sprintf(`"events":[{"type":"A"}],"conditions":[{"after":%d,`, position) +
+				`"query":{"items":[{"tags":["n"]}]}}]}`
+		}
+		const asForm = "ce-type: A|Content-Type: application/x-www-form-urlencoded"
+		with := func(role api.Role, claim string, value ...string) string {
+			list := append([]string{}, value...)
+			return signer.narrow(role, jwt.MapClaims{"streams": []string{"s", "-s"}, claim: list})
+		}
 		future := `{"from_time":"` + time.Now().Add(time.Hour).Format(time.RFC3339) + `"}`
 		cases := []struct{ token, path, headers, body, warning string }{
 			{wide, "write.append.s", "Idempotency-Key: k", event, ""},
@@ -70,6 +80,13 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", "", "{" + guarded(`"types":["None"]`), ""},
 			{wide, "write.append.s", "", "{" + guarded(`"types":["None*"]`), "no wildcards"},
 			{wide, "write.appends", "", `{"appends":[{"stream":"s",` + guarded(`"tags":["n*"]`) + "]}", "no wildcards"},
+			{wide, "write.append.s", "", "{" + after(1), ""},
+			{wide, "write.append.s", "", "{" + after(1e9), "beyond"},
+			{wide, "write.appends", "", `{"appends":[{"stream":"s",` + after(1) + "]}", ""},
+			{wide, "write.appends", "", `{"appends":[{"stream":"s",` + after(1) + `,{"stream":"s",` + after(1e9) + "]}",
+				"beyond"},
+			{wide, "write.append.s", asForm, "a=1", ""},
+			{wide, "write.append.s", asForm, `{"a":NaN}`, "invalid JSON"},
 			{wide, "read.types?prefix=A*", "", "", "no wildcards"},
 			{wide, "write.append.s/", "", event, "slash"},
 			{wide, "write.append.s%2F", "", event, ""},
@@ -95,6 +112,13 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{signer.narrow(api.Reader, jwt.MapClaims{"ext": obj{"streams": "s"}}), "read.all", "", "", "limit nothing"},
 			{signer.narrow(api.Reader, jwt.MapClaims{"type": "user"}), "read.all", "", "", ""},
 			{signer.narrow(api.StreamReader, jwt.MapClaims{"streams": []string{"s,t"}}), "read.all", "", "", "comma"},
+			{with(api.StreamReader, "types", "*"), "read.all", "", "", ""},
+			{with(api.StreamReader, "types"), "read.all", "", "", "seems to limit"},
+			{with(api.StreamReader, "type", "A"), "read.all", "", "", "seems to limit"},
+			{with(api.StreamReader, "event_types", "A"), "read.all", "", "", "seems to limit"},
+			{with(api.StreamWriter, "types", "A"), "read.all", "", "", ""},
+			{with(api.StreamWriter, "deniedStreams", "s"), "read.all", "", "", "seems to limit"},
+			{with(api.StreamWriter, "streams_except", "s"), "read.all", "", "", "seems to limit"},
 		}
 		for _, node := range g.Nodes {
 			for _, c := range cases {
