@@ -114,15 +114,12 @@ func (s *session) move(ctx context.Context, next *record) error {
 	if s.upgraded {
 		history = `, history = ` + literal(string(next.History))
 	}
-	moved, err := s.db.Exec(ctx, `with locks as materialized (select pg_try_advisory_xact_lock_shared($1::bigint) as free, pg_advisory_xact_lock_shared($2::bigint))
+	return movedIfMissing(s.db.QueryRow(ctx, `with locks as materialized (select pg_try_advisory_xact_lock_shared($1::bigint) as free, pg_advisory_xact_lock_shared($2::bigint))
 		update quorate.views set incarnation = $7, position = $8, event_position = $9, event_id = $10, updated = now(), seen = clock_timestamp()`+history+`
-		from locks where free and id = $3 and (worker, incarnation, position) = ($4, $5, $6)`,
+		from locks where free and id = $3 and (worker, incarnation, position) = ($4, $5, $6) and `+renewedAt+` >= $11
+		returning `+renewedAt,
 		int64(l.lock()), int64(l.tables()), next.ID, l.worker, s.record.Incarnation, s.record.Position,
-		next.Incarnation, next.Position, next.EventPosition, next.EventID)
-	if err == nil && moved.RowsAffected() == 0 {
-		return errMoved
-	}
-	return err
+		next.Incarnation, next.Position, next.EventPosition, next.EventID, s.db.renewed).Scan(&s.db.renewed))
 }
 
 // write runs the statements for the events, and audits what they did besides writing rows. If they did

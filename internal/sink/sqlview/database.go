@@ -73,6 +73,9 @@ type conn struct {
 	settings string          // statements with which each transaction begins
 
 	open bool // a transaction is open
+	// renewed is the last time that this connection has written into its lease. An earlier time there shows that the
+	// tables were restored from a dump.
+	renewed int64
 	// pid is the server process of the session, if the connection has a session to itself. It is nil if the
 	// connection goes through a pool.
 	pid atomic.Pointer[uint32]
@@ -87,7 +90,12 @@ var limits = fmt.Sprintf(`select pg_backend_pid(), extract(epoch from now()), se
 	silentAfter.Milliseconds(), lockWait.Milliseconds())
 
 // transact runs the steps in one transaction. A nested call uses a savepoint.
-func (c *conn) transact(ctx context.Context, steps ...func() error) error {
+func (c *conn) transact(ctx context.Context, steps ...func() error) (err error) {
+	defer func(renewed int64) {
+		if err != nil {
+			c.renewed = renewed
+		}
+	}(c.renewed)
 	if c.open {
 		return c.finish(ctx, c.exec(ctx, `savepoint part`), steps, `release part`, `rollback to part; release part`)
 	}

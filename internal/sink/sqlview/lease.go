@@ -2,9 +2,12 @@ package sqlview
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/quorate/quorate/internal/sink"
 )
@@ -18,7 +21,11 @@ const (
 	tryEvery = 250 * time.Millisecond
 )
 
-var errMoved = sink.Temporary(fmt.Errorf("another process has changed the view: %w", sink.ErrRestart))
+var errMoved = sink.Temporary(fmt.Errorf("another process, or a restore of the database, has changed the view: %w",
+	sink.ErrRestart))
+
+// renewedAt is an SQL expression for the column seen, as conn.renewed has it.
+const renewedAt = `(extract(epoch from seen) * 1000000)::bigint`
 
 // lock is an advisory lock of PostgreSQL. It is taken for one transaction.
 type lock int64
@@ -94,18 +101,24 @@ func (l lease) vacant(ctx context.Context) (is bool, err error) {
 
 // take assigns a vacant lease to this process.
 func (l lease) take(ctx context.Context, r *record) error {
-	return l.db.exec(ctx,
-		`update quorate.views set worker = $2, worker_pid = $3, seen = clock_timestamp() where id = $1`,
-		r.ID, l.worker, l.db.pid.Load())
+	err := l.db.QueryRow(ctx,
+		`update quorate.views set worker = $2, worker_pid = $3, seen = clock_timestamp() where id = $1 returning `+renewedAt,
+		r.ID, l.worker, l.db.pid.Load()).Scan(&l.db.renewed)
+	return movedIfMissing(err)
 }
 
-// renew extends the lease. It fails with errMoved unless the record exists and this process holds its lease.
+// renew extends the lease. It fails with errMoved unless the record is as this process has left it.
 func (l lease) renew(ctx context.Context, r *record) error {
-	var has bool
-	err := l.db.QueryRow(ctx, `with renewed as (update quorate.views set seen = clock_timestamp() where id = $1 and worker = $2 and seen < now() - $3::interval)
-		select pg_try_advisory_xact_lock_shared($4::bigint) and exists (select from quorate.views where id = $1 and worker = $2)`,
-		r.ID, l.worker, renewEvery, int64(l.lock())).Scan(&has)
-	if err == nil && !has {
+	const held = `id = $1 and worker = $2 and ` + renewedAt + ` >= $5`
+	return movedIfMissing(l.db.QueryRow(ctx, `with renewed as (update quorate.views set seen = clock_timestamp()
+			where `+held+` and seen < now() - $3::interval returning `+renewedAt+` as at)
+		select coalesce((select at from renewed), $5)
+		where pg_try_advisory_xact_lock_shared($4::bigint) and exists (select from quorate.views where `+held+`)`,
+		r.ID, l.worker, renewEvery, int64(l.lock()), l.db.renewed).Scan(&l.db.renewed))
+}
+
+func movedIfMissing(err error) error {
+	if errors.Is(err, pgx.ErrNoRows) {
 		return errMoved
 	}
 	return err
