@@ -136,6 +136,9 @@ type FollowerResponse struct {
 // FollowerDeleteRequest makes the cluster forget a follower. It leaves the stores' subscriptions alone.
 type FollowerDeleteRequest struct {
 	ID string `json:"id,omitempty"` // the follower's id; needed if several followers have the name
+	// Restart keeps the follower, with the erasures that it owes, and forgets only where it was: a store that is
+	// restored from an earlier backup is delivered from its first event.
+	Restart bool `json:"restart,omitempty"`
 }
 
 // FollowersRequest lists the user's own followers, or all of them for a monitor or a cluster admin.

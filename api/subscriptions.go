@@ -87,7 +87,7 @@ type SubscriptionInfo struct {
 	// Pattern is set in a list of subscriptions, for a follower of a pattern. One that has not reached the store yet
 	// has no ID, and the whole store counts as its lag, unless it is known to have caught up.
 	Pattern string `json:"pattern,omitempty"`
-	// Registered is set with Pattern: when the first of the followers of this name was registered.
+	// Registered is set with Pattern: when the first of the followers of this name was registered, or restarted.
 	Registered time.Time `json:"registered,omitzero"`
 
 	// InFlight counts the events that are delivered and not acknowledged. Only the leader knows it, so it is nil in a

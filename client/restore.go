@@ -33,7 +33,8 @@ type RestoreOptions struct {
 
 	// Subscriptions is called if the store has another name than the backup's, or replaces a store that was
 	// erased. Consumers then have none of its events. Those of patterns begin again at the first event, and the
-	// other subscriptions keep their positions. Those that push are not listed.
+	// other subscriptions keep their positions. Those that push are not listed. After any other restore, it lists the
+	// consumers of patterns.
 	Subscriptions func(restarted, kept []string)
 	// OptionDropped is called for each of the options "nodes", "replicas", "leaders" and "readers" that
 	// the store was created without, because it does not fit the cluster.

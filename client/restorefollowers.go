@@ -91,7 +91,7 @@ func (s *Store) restartFollowers(ctx context.Context, b *Backup, early []string,
 	return s.restartConsumers(ctx, b, subs, early, o)
 }
 
-// deleteRetired deletes the subscriptions of consumers that were retired since the backup, as quorate follower delete
+// deleteRetired deletes the entries of followers that were retired since the backup, as quorate follower delete
 // has done in the stores that existed. It returns the others.
 func (s *Store) deleteRetired(
 	ctx context.Context, b *Backup, subs []api.SubscriptionInfo, o RestoreOptions,
@@ -103,13 +103,13 @@ func (s *Store) deleteRetired(
 	}
 	var restarted []string
 	for _, sub := range subs {
-		successor := sub.Registered.After(b.Summary.Time)
-		if h.Patterns[sub.Name] == "" || sub.ID == 0 || sub.Config.View || sub.Created.After(b.Summary.Time) ||
+		successor := sub.Registered.After(b.Summary.Time) && !sub.Config.View // a view has its own checkpoints
+		if h.Patterns[sub.Name] == "" || sub.ID == 0 || sub.Created.After(b.Summary.Time) ||
 			sub.Pattern != "" && !successor {
 			rest = append(rest, sub)
 		} else if _, err := s.Subscription(sub.Name).Delete(ctx); err != nil {
 			return nil, err
-		} else {
+		} else if !sub.Config.View {
 			restarted = append(restarted, sub.Name)
 		}
 	}
@@ -175,7 +175,7 @@ func (s *Store) restartConsumers(
 		return err
 	}
 	proof, err := s.replaced(ctx, &b.Header)
-	if proof == nil {
+	if err != nil {
 		return err
 	}
 	var kept []string
@@ -189,6 +189,9 @@ func (s *Store) restartConsumers(
 		case err != nil, sub.ID == 0, sub.Config.View:
 		case sub.Created.After(record.Created) && sub.Created.After(b.Summary.Time): // not from the backup
 		case sub.Config.DeliverSubject != "": // it has no consumer of a pattern
+		case proof == nil && sub.Pattern == "":
+		case proof == nil: // the cluster cannot tell whether it has been started over since the backup
+			kept = append(kept, sub.Name)
 		case sub.Pattern != "" && s.lacksEvents(sub.Name, &b.Header, proof):
 			_, err = s.Subscription(sub.Name).Delete(ctx)
 			restarted = append(restarted, sub.Name)

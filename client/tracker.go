@@ -41,6 +41,11 @@ type tracked struct {
 	awaited bool   // AcrossStatus.CaughtUp waits for this store
 }
 
+// hasEarlierStore reports whether the checkpoint belongs to another store of the name.
+func (st *tracked) hasEarlierStore() bool {
+	return st.state.Incarnation != 0 && st.state.Incarnation != st.head.Incarnation
+}
+
 // owedErasure is the erasure of a whole store that the job has yet to process.
 type owedErasure struct {
 	api.StoreErasure
@@ -389,7 +394,8 @@ func (t *tracker) reachesAll() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for name, s := range t.stuck {
-		if st := t.stores[name]; !s.held && st != nil && !st.head.Dropped {
+		st := t.stores[name]
+		if st != nil && !st.head.Dropped && (!s.held || st.erased != nil || st.hasEarlierStore()) {
 			return false
 		}
 	}

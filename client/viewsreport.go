@@ -51,7 +51,7 @@ func (j *viewJob) report(st *tracked) Report {
 // already knows, so a report that was lost in a crash is sent at the next start.
 func (j *viewJob) reportDue(st *tracked, now time.Time) time.Time {
 	h, s := &st.head, &st.state
-	if j.Name == "" || h.Dropped || h.Position == 0 || s.Incarnation != h.Incarnation && s.Incarnation != 0 {
+	if j.Name == "" || h.Dropped || h.Position == 0 || st.hasEarlierStore() {
 		return time.Time{}
 	}
 	p, b := j.report(st), h.Backlog

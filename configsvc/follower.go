@@ -29,6 +29,7 @@ type followerRecord struct {
 	api.FollowerSpec
 	Created      time.Time `json:"created"`
 	DroppedSince time.Time `json:"dropped_since,omitzero"` // since when each report has had Dropped
+	Restarted    time.Time `json:"restarted,omitzero"`     // see api.FollowerDeleteRequest
 	// From is the position in the config store after which it owes the erasures of stores.
 	From uint64 `json:"from,omitempty"`
 	// Reach has the patterns of all stores in which its user has had the right to follow since it registered.
@@ -162,6 +163,7 @@ type Follower struct {
 	api.Follower
 	From               uint64    // see followerRecord
 	DroppedSince       time.Time // see followerRecord
+	Begun              time.Time // when it was registered, or last restarted
 	filters            filters
 	heir               time.Time            // see followerStatus
 	caughtUp, repaired time.Time            // see followerStatus
@@ -177,6 +179,7 @@ func newFollower(r *followerRecord, status followerStatus) *Follower {
 		},
 		From: r.From, DroppedSince: r.DroppedSince, heir: status.Heir, caughtUp: status.CaughtUp,
 		repaired: status.Repaired, lost: r.Lost, gained: r.Gained, filters: status.Filters,
+		Begun: cmp.Or(r.Restarted, r.Created),
 	}
 }
 

@@ -245,7 +245,7 @@ func (x *Followers) isOrphanOf(old, next *followerRecord) bool {
 
 // inherit makes r owe all that old did.
 func (r *followerRecord) inherit(old *followerRecord) {
-	r.Created, r.From = old.Created, old.From
+	r.Created, r.Restarted, r.From = old.Created, old.Restarted, old.From
 	if r.Dropped {
 		r.DroppedSince = cmp.Or(old.DroppedSince, r.DroppedSince)
 	}
@@ -345,13 +345,11 @@ func (x *Followers) put(id string, status followerStatus) *api.Error {
 // the stores that it cannot read any more.
 func (x *Followers) bequeath(ctx context.Context, retired *Follower, all FollowerList) *api.Error {
 	for _, f := range all {
-		x.s.mu.Lock()
-		next := *x.s.state.followers[f.ID]
-		x.s.mu.Unlock()
+		next := x.copyOf(f)
 		hasMoved := f != retired && f.Name == retired.Name && f.Stores == retired.Stores && f.Destination != "" &&
 			f.Destination == retired.Destination
 		if f.IsTwin(retired) && f.overlaps(retired) {
-			status, err := x.status(&next)
+			status, err := x.status(next)
 			if err != nil {
 				return err
 			}
@@ -364,7 +362,7 @@ func (x *Followers) bequeath(ctx context.Context, retired *Follower, all Followe
 		}
 		if hasMoved {
 			next.keepReachOf(&followerRecord{Reach: retired.Reach, Lost: retired.lost})
-			if err := x.write(ctx, eventFollowerChanged, &next); err != nil {
+			if err := x.write(ctx, eventFollowerChanged, next); err != nil {
 				return err
 			}
 		}
@@ -396,9 +394,22 @@ func (x *Followers) Delete(
 			"which quorate follower list shows", len(found), name)
 	}
 	f := found[0]
+	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}
+	if r.Restart {
+		next := x.copyOf(f)
+		next.Restarted = time.Now().UTC()
+		return res, x.write(ctx, eventFollowerChanged, next)
+	}
 	if err := x.bequeath(ctx, f, all); err != nil {
 		return nil, err
 	}
 	err = x.write(ctx, eventFollowerDeleted, &followerRecord{Name: f.Name, User: f.User, FollowerSpec: f.FollowerSpec})
-	return &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}, err
+	return res, err
+}
+
+// copyOf returns a copy of the follower's record. The turn is held, so it exists.
+func (x *Followers) copyOf(f *Follower) *followerRecord {
+	x.s.mu.Lock()
+	defer x.s.mu.Unlock()
+	return new(*x.s.state.followers[f.ID])
 }

@@ -195,8 +195,8 @@ func (rs *reads) listSubscriptions(r *request) {
 				res.Subscriptions = slices.Insert(res.Subscriptions, i, standIn(f, &row, known.Created))
 			}
 			sub := &res.Subscriptions[i]
-			if sub.Pattern = f.Stores; sub.Registered.IsZero() || f.Created.Before(sub.Registered) {
-				sub.Registered = f.Created
+			if sub.Pattern = f.Stores; sub.Registered.IsZero() || f.Begun.Before(sub.Registered) {
+				sub.Registered = f.Begun
 			}
 		}
 		return res, nil

@@ -318,6 +318,7 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 	show.end()
 	if err == nil && !before {
 		c.noteIfErased(e, cl, backup)
+		c.noteOtherCluster(e, cl, &backup.Header)
 		c.noteSharedPushes(e, cl, backup.Header.Store)
 	}
 	if p := show.progressed; err != nil && p.Events > 0 && !p.Check {
@@ -337,7 +338,18 @@ func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 	}
 }
 
-// noteSubscriptions prints what has become of a backup's subscriptions in a store whose events no consumer has.
+// noteOtherCluster prints a note if the store has moved. The backup of an idle store is older than its followers.
+func (c *restoreCmd) noteOtherCluster(e *env, cl *client.Client, h *client.BackupHeader) {
+	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
+	defer cancel()
+	if who, err := cl.Whoami(ctx); err == nil && who.Cluster != h.Cluster && c.Store == h.Store {
+		fmt.Fprintf(e.stderr, "quorate: note: proofs of erasures do not wait for the views and feeds that began after "+
+			"%s in the backup's cluster, until they have run against this one\n",
+			rewind.Stamp(h.Time.Truncate(time.Second)))
+	}
+}
+
+// noteSubscriptions prints what has become of a backup's subscriptions.
 func noteSubscriptions(e *env, store string, restarted, kept []string) {
 	if len(restarted) > 0 {
 		fmt.Fprintf(e.stderr, "quorate: note: these consumers of patterns get the store from its first event: %s\n",

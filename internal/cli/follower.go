@@ -153,6 +153,11 @@ func retire(e *env, cl *client.Client, name, pattern string, timeout time.Durati
 				"retire it with quorate follower delete %[1]s --id %[3]s\n", name, shell.Cell(f.Destination), f.ID)
 		}
 	}
+	return notRetired(err, name)
+}
+
+// notRetired adds advice to the error with which retiring a follower has failed, if it has.
+func notRetired(err error, name string) error {
 	if err == nil || errors.Is(err, api.ErrFeature) { // no follower is registered before an upgrade is finished
 		return nil
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -44,20 +45,12 @@ func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 	if err != nil {
 		return err
 	}
-	owing := c.owing(e, cl) // first, since a store without the subscription counts as owing each of its erasures
+	followers, unlisted := c.followers(e, cl) // first, since a store without the subscription owes each of its erasures
 	deleted, err := deleteSubscriptions(e, cl, c.Name, c.Timeout, stores)
-	if err == nil && owing > 0 {
-		fmt.Fprintf(e.stderr, "quorate: note: the follower %s stays, since it owes erasures in %s; if it is out of "+
-			"use, retire it with quorate follower delete %[1]s\n", c.Name, english.Count(owing, "store"))
-	} else if err == nil {
-		err = retire(e, cl, c.Name, c.Store, c.Timeout, func(f api.Follower) bool {
-			if f.Erasures || f.Dropped {
-				fmt.Fprintf(e.stderr, "quorate: note: the follower %s is retired; "+
-					"it is not told of what is erased before it runs again\n", c.Name)
-			}
-			return true
-		})
+	if err != nil {
+		return err
 	}
+	err = notRetired(cmp.Or(unlisted, c.retire(e, cl, followers)), c.Name)
 	if err != nil {
 		return err
 	}
@@ -66,17 +59,39 @@ func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 	})
 }
 
-// owing returns in how many stores the followers of this name and pattern owe an erasure.
-func (c *subscriptionDeleteCmd) owing(e *env, cl *client.Client) (stores int) {
+// followers returns the followers of this name and pattern.
+func (c *subscriptionDeleteCmd) followers(e *env, cl *client.Client) ([]api.FollowerProgress, error) {
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()
-	all, _ := cl.Followers(ctx) // retire asks again, and reports an error
-	for _, f := range all {
-		if f.Name == c.Name && f.Stores == c.Store {
-			stores += f.Owed
+	all, err := cl.Followers(ctx)
+	return slices.DeleteFunc(all, func(f api.FollowerProgress) bool {
+		return f.Name != c.Name || f.Stores != c.Store
+	}), err
+}
+
+// retire makes the cluster forget the followers or, if they owe an erasure, only where they were.
+func (c *subscriptionDeleteCmd) retire(e *env, cl *client.Client, followers []api.FollowerProgress) error {
+	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
+	defer cancel()
+	owing := 0
+	for _, f := range followers {
+		owing += f.Owed
+	}
+	if owing > 0 {
+		fmt.Fprintf(e.stderr, "quorate: note: the follower %s stays, since it owes erasures in %s; if it is out of "+
+			"use, retire it with quorate follower delete %[1]s\n", c.Name, english.Count(owing, "store"))
+	}
+	for _, f := range followers {
+		r := api.FollowerDeleteRequest{ID: f.ID, Restart: owing > 0}
+		if _, err := cl.DeleteFollower(ctx, c.Name, r); err != nil {
+			return err
+		}
+		if owing == 0 && (f.Erasures || f.Dropped) {
+			fmt.Fprintf(e.stderr, "quorate: note: the follower %s is retired; "+
+				"it is not told of what is erased before it runs again\n", c.Name)
 		}
 	}
-	return stores
+	return nil
 }
 
 // storesWith returns the stores of the pattern that have, or may have, a subscription or a view of the name. Only

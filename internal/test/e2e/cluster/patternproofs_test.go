@@ -362,3 +362,30 @@ func TestARestoredViewStaysUnknownAfterAnotherErasure(t *testing.T) {
 		s.Prints("stream erased t-0 s --followers --wait 3s", 1, "restored from a backup")
 	})
 }
+
+// TestARestoreAfterFollowersHaveChanged: a consumer is started over while it owes an erasure, and a view is retired.
+func TestARestoreAfterFollowersHaveChanged(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s, l := startWithConsumer(t, time.Second)
+		backup := filepath.Join(t.TempDir(), "backup")
+		s.CreateMany("t", 2, api.StoreOptions{})
+		l.ack(l.gets("t-0/1", "t-1/1")...)
+		s.Must(s.Cl.ReportFollower(e2e.Patiently(t), "people",
+			api.FollowerReport{FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true}}))
+		s.Must(s.Cl.Store("t-0").ReportView(e2e.Patiently(t), "people", api.ViewRequest{}))
+		s.Prints("backup t-0 "+backup, 0)
+		remove := func() { s.Must(s.Cl.DeleteStore(e2e.Patiently(t), "t-0", api.ConfigDeleteRequest{})) }
+		remove()
+		s.Prints("restore t-0 "+backup, 0, "continue where the backup has them: mail")
+
+		remove()
+		s.Prints("follower delete people", 0)
+		s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-1", api.StoreEraseRequest{}))
+		s.Prints("subscription delete t-* mail", 0, "stays")
+		s.Prints("restore t-0 "+backup, 0, "from its first event: mail")
+		if subs, err := s.Cl.Store("t-0").Subscriptions(e2e.Patiently(t)); len(subs) != 1 || subs[0].Lag != 1 {
+			t.Errorf("the store lists %+v, %v", subs, err)
+		}
+		newSleepers(t, testcluster.Start(t, 1)).Prints("restore t-0 "+backup, 0, "do not wait for the views")
+	})
+}

@@ -1,6 +1,8 @@
 package sinks
 
 import (
+	"slices"
+	"os/exec"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
@@ -37,6 +39,48 @@ func TestViewsOfAPattern(t *testing.T) {
 		"refused": patternRebuildRefused, "elsewhere": patternOfAnotherCluster,
 		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped,
 		"moved": viewOfAnotherCluster, "unparks": parkedOfErasedStores,
+		"dumped": viewsNoticeARestoredDump, "undropped": aStoreThatIsNotDroppedHasLag,
+	})
+}
+
+// viewsNoticeARestoredDump: their connections stay open, and the dump has their leases.
+func viewsNoticeARestoredDump(s *viewShop) {
+	e2e.Needs(s.T, "pg_dump", "psql")
+	one, dump := s.tenant(1), filepath.Join(s.dir, "dump")
+	one.add("a A 1", "b A 2")
+	s.tenant(2).add("a A 4")
+	s.tenants().view("run", s.file("sums", sumsSQL+onErased+onDropped)).Says("caught up")
+	one.view("run", s.file("own", strings.ReplaceAll(sumsSQL+onErased, "sums", "own"))).Says("caught up")
+	const both = "select (select sum(n) from sums), (select sum(n) from own)"
+	s.must(exec.Command("pg_dump", "--clean", "-f", dump, s.url).Run())
+	one.erase("a")
+	s.tenant(2).eraseStore()
+	s.gets(both, "2|2")
+	// Each transaction of a view begins with this table, so there is no deadlock.
+	s.must(exec.Command("psql", "-X1", "-v", "ON_ERROR_STOP=1", "-c", "lock quorate.views", "-f", dump, s.url).Run())
+	s.gets(both, "2|2")
+}
+
+func aStoreThatIsNotDroppedHasLag(s *viewShop) {
+	s.tenant(1).add("a A 1")
+	file := s.file("blocked", sumsSQL+onDropped)
+	run := s.tenants().view("run", file).Says("caught up")
+	s.sql(`create table notes (store text, stream text, foreign key (store, stream) references sums);
+		insert into notes select store, stream from sums`)
+	run.Signal(syscall.SIGTERM)
+	run.Ends(0)
+	s.tenant(1).deleteStore()
+	s.tenant(1).add("a A 1", "a A 1")
+	run = s.tenants().view("run", file).Says("caught up")
+	run.Signal(syscall.SIGTERM)
+	run.Ends(0)
+	testcluster.Eventually(s.T, "the view reports the store", func() error {
+		all, err := s.cl.Followers(s.Context())
+		if i := slices.IndexFunc(all, func(f api.FollowerProgress) bool { return f.Name == "blocked" }); err == nil &&
+			all[i].Lag != 2 {
+			return fmt.Errorf("it is %+v", all[i])
+		}
+		return err
 	})
 }
 
