@@ -186,15 +186,21 @@ func fill(a *replica.Append, r *api.AppendRequest) *api.Error {
 		}
 		a.Expected = *r.ExpectedVersion
 	}
-	for i := range a.Events {
-		if string(a.Events[i].Metadata) == "null" {
-			a.Events[i].Metadata = nil
+	DropNulls(a.Events)
+	return nil
+}
+
+// DropNulls removes the fields that are null only because many encoders write every field.
+func DropNulls(events []api.NewEvent) {
+	for i := range events {
+		e := &events[i]
+		if string(e.Metadata) == "null" {
+			e.Metadata = nil
 		}
-		if string(a.Events[i].Data) == "null" && a.Events[i].DataBase64 != nil { // many encoders write every field
-			a.Events[i].Data = nil
+		if string(e.Data) == "null" && e.DataBase64 != nil {
+			e.Data = nil
 		}
 	}
-	return nil
 }
 
 // errNoStreamToExpect refuses an expected version without a stream. It refuses -2 (any) too, because a client

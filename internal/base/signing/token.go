@@ -199,29 +199,26 @@ func (c *Claims) checkOthers(claims map[string]any) error {
 	return nil
 }
 
-// exclusionIn returns an entry that seems to take back a part of another one, or "".
+// exclusionIn returns an entry that seems to take back a part of another one, or "". -42 is a name like 42.
 func exclusionIn(names api.NameSet) string {
 	for _, entry := range names {
-		if rest := strings.TrimLeft(entry, "!-"); len(rest) == len(entry)-1 && names.Has(rest) &&
-			!slices.Contains(names, rest) { // 42 and -42 are two names
+		if excluding.MatchString(entry) && slices.ContainsFunc(names, func(other string) bool {
+			return other[0] != entry[0] && (api.NameSet{other}.Has(entry[1:]) || api.NameSet{entry[1:]}.Has(other))
+		}) {
 			return entry
 		}
 	}
 	return ""
 }
 
-// These match claims as people and identity providers name them.
 var (
-	typesClaim = claimNamed(`(event[-_]?)?type`, `Types`)
-	// Many tokens have a type that means something else.
-	limitingClaim = claimNamed(`(stream|types|event[-_]?type)`, `Streams`)
+	excluding = regexp.MustCompile(`^(![^!]|-[^-\d])`)
+	// typesClaim matches the names that people mistake for types.
+	typesClaim = regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?(event[-_]?)?type` +
+		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._](event[-_]?)?types$|(?-i:[a-z]Types)$`)
+	// limitingClaim ignores a namespace. Many tokens have a type that means something else.
+	limitingClaim = regexp.MustCompile(`(?i)(stream|types|event[-_]?type|type[-_]?prefix)[^:/]*$`)
 )
-
-func claimNamed(noun, camel string) *regexp.Regexp {
-	return regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?` + noun +
-		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._]` + noun + `s$|(?-i:[a-z]` + camel + `)$|^` + noun +
-		`s(?-i:[-._A-Z])`)
-}
 
 // findClaim returns the name of a claim that matches, or "". Some libraries put a token's own kind into type.
 func findClaim(claims map[string]any, names *regexp.Regexp, nested bool) string {

@@ -55,7 +55,7 @@ func TestAVerdictOutlivesItsLink(t *testing.T) {
 		got <- string(ack.Data)
 		ack.Respond([]byte("{}"))
 	}()
-	x.settle("es.s.write.subscription.ack.w", []byte("verdict"))
+	x.settle("es.s.write.subscription.ack.w", []byte("verdict"), false)
 	if len(got) == 0 || <-got != "verdict" {
 		t.Error("the verdict is not sent")
 	}

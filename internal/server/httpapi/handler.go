@@ -165,8 +165,8 @@ func (x *exchange) admit(r *http.Request, inURL string) *api.Error {
 			"nothing was written; send fewer at once, or use another node", s.cfg.Name)
 	}
 	x.slot = holding{s.requests, x.share, 1}
-	// A leader on another node cannot see a link's backlog, so many fetches could overrun the one that tenants share.
-	if x.caller.token != nil && x.asked.IsFetch() && used > fewRequests {
+	// A leader on another node cannot see a link's backlog, so many fetches could overrun the one that stores share.
+	if x.asked.IsFetch() && x.asked.Store != api.ClusterStore && used > fewRequests {
 		x.disconnect()
 		return x.connect(r, inURL, x.asked.Store)
 	}

@@ -101,6 +101,7 @@ type Server struct {
 	drained atomic.Int64    // when drain was first called, in Unix nanoseconds
 	work    watch.Tasks     // the background goroutines that serve event streams, and await replies
 
+	settling  watch.Tasks // the verdicts on fetched events that are under way
 	following atomic.Int64
 }
 
@@ -177,6 +178,7 @@ func (s *Server) Shutdown(ctx context.Context) {
 	defer cancel()
 	watch.Poll(calling, time.Millisecond, func() bool { return s.connections.count() == 0 })
 	s.http.Shutdown(ctx)
+	s.settling.Wait(ctx)
 }
 
 // Close ends all connections at once.
@@ -185,4 +187,5 @@ func (s *Server) Close() {
 	s.http.Close()
 	s.links.close()
 	s.work.Wait(context.Background())
+	s.settling.Wait(context.Background())
 }

@@ -393,12 +393,16 @@ func TestAFetchWithoutAcknowledgementsIsConfirmed(t *testing.T) {
 		`"incarnation":2,"unconfirmed":true,"events":[{"position":3,"attempt":1,"data":"%s"}]}`
 	conn := m.send("POST /v1/a.write.subscription.fetch.s", aFetch)
 	must(0, (<-m.asked).Respond(fmt.Appendf(nil, fetched, "")))
-	must(0, (<-m.asked).RespondMsg(&nats.Msg{Header: nats.Header{api.HeaderErrorCode: {"429"}}}))
+	must(0, (<-m.asked).Respond([]byte(`{"error":{"code":429}}`)))
+	must(0, (<-m.asked).Respond([]byte(`{"failed":[{"error":{"code":503}}]}`)))
 	ack := <-m.asked
-	must(0, ack.Respond([]byte("{}")))
 	if text := must(io.ReadAll(m.gets(conn, http.StatusOK).Body)); strings.Contains(string(text), "unconfirmed") {
 		t.Errorf("the client gets %s", text)
 	}
+	fmt.Fprint(conn, "GET /v1/b.read.info HTTP/1.1\r\nHost: localhost\r\n\r\n") // it does not wait for the ack
+	must(0, (<-m.asked).Respond([]byte("{}")))
+	m.gets(conn, http.StatusOK)
+	must(0, ack.Respond([]byte("{}")))
 
 	// The last release sends no ack_wait_ms even if the client must acknowledge.
 	conn = m.send("POST /v1/a.write.subscription.fetch.s", aFetch)

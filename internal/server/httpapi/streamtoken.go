@@ -194,6 +194,7 @@ func plainAppends(request []byte, identify bool) ([]byte, *api.Error) {
 		if err := api.Unmarshal(sent.Appends[i], &one); err != nil {
 			return nil, err.With("appends[%d]: %s", i, err.Description)
 		}
+		form.DropNulls(one.Events)
 		if identify {
 			replica.StampIDs(&replica.Append{Events: one.Events})
 		}
@@ -308,6 +309,9 @@ func (c caller) censor(asked api.Subject, request []byte, reply *nats.Msg) *api.
 		return nil
 	}
 	data, err := api.Marshal(censored)
+	if warning := reply.Header.Get(api.HeaderWarning); warning != "" {
+		data, _ = form.WithWarning(data, nil, warning)
+	}
 	reply.Data = data
 	return api.AsError(err)
 }

@@ -5,7 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"net/http"
-	"strconv"
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -21,6 +21,7 @@ const (
 	abandonEvery = time.Second
 	// settleTime is how long a leader holds events that need no acknowledgement from the client.
 	settleTime       = 30 * time.Second
+	briefSettle      = 250 * time.Millisecond
 	firstSettlePause = 10 * time.Millisecond
 )
 
@@ -102,7 +103,7 @@ func (x *exchange) giveBack(reply *nats.Msg) {
 		return
 	}
 	if subject, nack := form.GiveBack(x.server.subjects, reply.Data); nack != nil {
-		x.settle(subject, nack)
+		x.settle(subject, nack, false) // a repetition could hit the next delivery
 	}
 }
 
@@ -114,25 +115,38 @@ func (x *exchange) deliver(w http.ResponseWriter, status int, reply *nats.Msg) {
 	if http.NewResponseController(w).Flush() != nil {
 		x.giveBack(reply)
 	} else if ack != nil {
-		x.settle(subject, ack)
+		x.settle(subject, ack, true)
 	}
 }
 
-// settle sends a verdict on the events of a fetch until the leader has taken it, for up to settleTime.
-func (x *exchange) settle(subject string, verdict []byte) {
-	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
-	defer cancel()
-	for pause := firstSettlePause; ; pause = min(2*pause, time.Second) {
-		reply, err := x.sendVerdict(ctx, subject, verdict)
-		if err != nil {
-			return
+// settle sends a verdict on the events of a fetch, and with repeats again while it is put off. If that takes long, it
+// continues in the background, since a proxy sends other clients' requests over the same connection.
+func (x *exchange) settle(subject string, verdict []byte, repeats bool) {
+	brief, done := context.WithTimeout(context.Background(), briefSettle)
+	x.keep()
+	x.server.settling.Go(func() { // ends after settleTime at the latest
+		defer done()
+		defer x.end()
+		ctx, cancel := context.WithTimeout(context.Background(), settleTime)
+		defer cancel()
+		for pause := firstSettlePause; ; pause = min(2*pause, time.Second) {
+			reply, err := x.sendVerdict(ctx, subject, verdict)
+			if err != nil || !repeats || !isPutOff(reply) || watch.Pause(x.server.serving, pause) != nil {
+				return
+			}
 		}
-		code, _ := strconv.Atoi(reply.Header.Get(api.HeaderErrorCode))
-		if code != http.StatusTooManyRequests && code != http.StatusServiceUnavailable ||
-			watch.Pause(x.server.serving, pause) != nil {
-			return
-		}
+	})
+	<-brief.Done()
+}
+
+// isPutOff reports whether a store has refused a verdict for the moment.
+func isPutOff(reply *nats.Msg) bool {
+	passes := func(err *api.Error) bool {
+		return err != nil && (err.Code == http.StatusTooManyRequests || err.Code == http.StatusServiceUnavailable)
 	}
+	var res api.AckResponse
+	return api.UnmarshalReply(reply.Data, &res) == nil && (passes(res.Error) ||
+		slices.ContainsFunc(res.Failed, func(f api.StoreFailure) bool { return passes(f.Error) }))
 }
 
 func (x *exchange) sendVerdict(ctx context.Context, subject string, verdict []byte) (*nats.Msg, error) {

@@ -185,8 +185,13 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 		}
 		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "b": obj{"c": obj{"type_prefixes": "A"}}})).
 			Gets(401, "tenant-mine.read.all", "", "b.c.type_prefixes")
-		at.As(signer.narrow(api.StreamReader, jwt.MapClaims{"streams": []string{"*", "!admin-*"}})).
-			Gets(401, "tenant-mine.read.all", "", "excludes nothing")
+		for _, streams := range [][]string{{"*", "!admin-*"}, {"a", "!a"}, {"admin-1", "-admin-*"}} {
+			at.As(signer.narrow(api.StreamReader, jwt.MapClaims{"streams": streams})).
+				Gets(401, "tenant-mine.read.all", "", "excludes nothing")
+		}
+		const empty = `"events":[{"id":"empty","type":"A","data":null,"data_base64":""}]}`
+		tenant.Gets(200, "tenant-mine.write.appends", `{"appends":[{"stream":"a",`+empty+"]}")
+		tenant.Gets(200, "tenant-mine.write.append.a", "{"+empty, `"duplicate":true`)
 		at.As(signer.narrow(api.StreamReader, jwt.MapClaims{"streams": "a", "types": "A"})).
 			Gets(401, "tenant-mine.read.all", "", "limits only appends")
 		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a"})).Gets(400, "tenant-mine.write.append.a",

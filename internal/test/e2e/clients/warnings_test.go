@@ -44,7 +44,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		const asForm = "ce-type: A|Content-Type: application/x-www-form-urlencoded"
 		with := func(role api.Role, claim string, value ...string) string {
 			list := append([]string{}, value...)
-			return signer.narrow(role, jwt.MapClaims{"streams": []string{"s", "-s"}, claim: list})
+			return signer.narrow(role, jwt.MapClaims{"streams": []string{"s", "42", "-42"}, "types": "*", claim: list})
 		}
 		future := `{"from_time":"` + time.Now().Add(time.Hour).Format(time.RFC3339) + `"}`
 		cases := []struct{ token, path, headers, body, warning string }{
@@ -114,7 +114,12 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{signer.narrow(api.StreamReader, jwt.MapClaims{"streams": []string{"s,t"}}), "read.all", "", "", "comma"},
 			{with(api.StreamReader, "types", "*"), "read.all", "", "", ""},
 			{with(api.StreamReader, "types"), "read.all", "", "", "seems to limit"},
-			{with(api.StreamReader, "type", "A"), "read.all", "", "", "seems to limit"},
+			{signer.narrow(api.StreamReader, jwt.MapClaims{"streams": "s", "type": "A"}), "read.all", "", "", "seems"},
+			{with(api.StreamWriter, "denied_types", "A"), "read.all", "", "", "seems to limit"},
+			{with(api.StreamWriter, "stream_denylist", "s"), "read.all", "", "", "seems to limit"},
+			{with(api.StreamWriter, "https://stream.example/plan", "gold"), "read.all", "", "", ""},
+			{with(api.StreamWriter, "streams", "*"), "write.appends", "", `{"appends":[{"stream":"s",` + after(1e9) + "]}",
+				"beyond"},
 			{with(api.StreamReader, "event_types", "A"), "read.all", "", "", "seems to limit"},
 			{with(api.StreamWriter, "types", "A"), "read.all", "", "", ""},
 			{with(api.StreamWriter, "deniedStreams", "s"), "read.all", "", "", "seems to limit"},

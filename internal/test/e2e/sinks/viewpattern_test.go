@@ -1,11 +1,11 @@
 package sinks
 
 import (
-	"slices"
-	"os/exec"
 	"fmt"
 	"math/rand/v2"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
