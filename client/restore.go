@@ -31,10 +31,9 @@ type RestoreOptions struct {
 	// LeftOut is called with a summary of all erasures, right before the restore ends.
 	LeftOut func(LeftOut)
 
-	// Subscriptions is called if the store has another name than the backup's, or replaces a store that was
-	// erased. Consumers then have none of its events. Those of patterns begin again at the first event, and the
-	// other subscriptions keep their positions. Those that push are not listed. After any other restore, it lists the
-	// consumers of patterns.
+	// Subscriptions is called with the backup's subscriptions, apart from those that push. Consumers of patterns begin
+	// again at the first event if the store has another name than the backup's, if it replaces a store that was erased,
+	// or if they were retired. The others keep their positions.
 	Subscriptions func(restarted, kept []string)
 	// OptionDropped is called for each of the options "nodes", "replicas", "leaders" and "readers" that
 	// the store was created without, because it does not fit the cluster.

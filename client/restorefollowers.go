@@ -101,11 +101,18 @@ func (s *Store) deleteRetired(
 		len(h.Patterns) == 0 {
 		return subs, err
 	}
+	proof, err := s.replaced(ctx, h)
+	if err != nil {
+		return nil, err
+	}
 	var restarted []string
 	for _, sub := range subs {
+		// A view that has lost its role does not count in a store that replaces an erased one, but may have its data.
+		awaited := sub.Config.View && proof != nil &&
+			slices.ContainsFunc(proof.Awaited, func(f api.ErasureFollower) bool { return f.Name == sub.Name })
 		successor := sub.Registered.After(b.Summary.Time) && !sub.Config.View // a view has its own checkpoints
 		if h.Patterns[sub.Name] == "" || sub.ID == 0 || sub.Created.After(b.Summary.Time) ||
-			sub.Pattern != "" && !successor {
+			sub.Pattern != "" && !successor || awaited {
 			rest = append(rest, sub)
 		} else if _, err := s.Subscription(sub.Name).Delete(ctx); err != nil {
 			return nil, err
@@ -189,8 +196,7 @@ func (s *Store) restartConsumers(
 		case err != nil, sub.ID == 0, sub.Config.View:
 		case sub.Created.After(record.Created) && sub.Created.After(b.Summary.Time): // not from the backup
 		case sub.Config.DeliverSubject != "": // it has no consumer of a pattern
-		case proof == nil && sub.Pattern == "":
-		case proof == nil: // the cluster cannot tell whether it has been started over since the backup
+		case proof == nil: // the cluster cannot always tell whether it has been started over since the backup
 			kept = append(kept, sub.Name)
 		case sub.Pattern != "" && s.lacksEvents(sub.Name, &b.Header, proof):
 			_, err = s.Subscription(sub.Name).Delete(ctx)

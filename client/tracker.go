@@ -208,6 +208,7 @@ func (t *tracker) raiseLocked(st *tracked, h api.Head) {
 	wentBack := h.Incarnation == was.Incarnation && !h.Dropped && h.Position < was.Position
 	st.head, st.list, st.verify = h, t.list, st.verify || h.Unsure || wentBack
 	if !t.listed && !st.awaited {
+		t.job.warnOfNamesake(&h)
 		st.awaited = true
 		t.awaited++
 	}

@@ -206,6 +206,7 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 	case err == nil:
 		f.mark, f.rewound, f.others = max(f.mark, res.Mark), res.Rewound, res.Others
 		f.checked = f.checked || res.Mark > 0
+		t.change(func() { f.job.isNew = f.job.isNew || res.New && !r.Resumes && (f.Load != nil || f.Remote != nil) })
 		if res.Twins > 0 {
 			err = fmt.Errorf("another view %s of %s writes to another destination, so proofs of erasures show both "+
 				"as unknown; give one another name, or retire it with quorate follower delete", f.Name, r.Stores)

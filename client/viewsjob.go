@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -55,6 +56,7 @@ type viewJob struct {
 	rewound, doubted bool
 
 	unpurged bool // see noteUnpurged; guarded by the tracker's mu
+	isNew    bool // this run has registered a view that had no data; guarded by the tracker's mu
 
 	reload context.CancelCauseFunc
 	kept   map[string]Progress // progress with deleted stores, kept if Drop is nil; guarded by the tracker's mu
@@ -76,6 +78,15 @@ func newViewJob(v *Views, loaded map[string]Progress, reload context.CancelCause
 		}
 	}
 	return j.t
+}
+
+// warnOfNamesake is called with the first head of each store, and with the tracker's mu held. It warns once.
+func (j *viewJob) warnOfNamesake(h *api.Head) {
+	if j.isNew && h.Backlog != nil && h.Backlog.View && h.Backlog.Lag < h.Position {
+		j.isNew = false
+		slog.Warn("quorate: a store already has a view of this name, for which this one will acknowledge erasures; "+
+			"if that view is still in use, give this one another name", "store", h.Store, "view", j.Name)
+	}
 }
 
 // followsStores reports whether the view acknowledges the erasures of stores.

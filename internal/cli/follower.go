@@ -41,6 +41,8 @@ func (c *followerListCmd) Run(e *env) error {
 				}
 				if !f.Erasures && !f.Dropped {
 					owed = "not followed"
+				} else if f.Rewound {
+					owed = "unknown"
 				}
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%d\t%d\t%s\t%s\t%s\t%s\n", f.Name, f.Stores, kind,
 					shell.Cell(cmp.Or(f.User, "-")),

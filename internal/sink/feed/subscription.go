@@ -119,12 +119,30 @@ func (w *subscriber) adjust(ctx context.Context, found *api.SubscriptionResponse
 	if !changes.Changes(found.Config) {
 		return &found.SubscriptionInfo, nil
 	}
+	if err := w.checkFilter(ctx, found.Config); err != nil {
+		return nil, err
+	}
 	updated, err := w.sub.Update(ctx, changes)
 	if err != nil {
 		return nil, err
 	}
 	w.Monitor.Log.Log(ctx, w.logLevel, "the subscription is updated", "in", w.Store.Name(), "to", w.To.String())
 	return &updated.SubscriptionInfo, nil
+}
+
+// checkFilter keeps the feed of one store from changing the filter of a pattern's follower, which would miss events.
+func (w *subscriber) checkFilter(ctx context.Context, c api.SubscriptionConfig) error {
+	if api.IsPattern(w.Stores) || !(&api.SubscriptionUpdateRequest{Query: w.Settings.Query}).Changes(c) {
+		return nil
+	}
+	all, err := w.Store.Subscriptions(ctx)
+	for _, sub := range all {
+		if sub.Name == w.name() && sub.Pattern != "" {
+			return fmt.Errorf("subscription %s also serves the follower of %s, which has another filter; give this "+
+				"feed another --name, or retire that with quorate follower delete", sub.Name, sub.Pattern)
+		}
+	}
+	return err
 }
 
 func (w *subscriber) create(ctx context.Context) error {

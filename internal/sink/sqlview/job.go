@@ -64,7 +64,13 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 				return err
 			}
 			pooled = db.pid.Load() == nil
-			return work(s)
+			if err = work(s); lasts(err) && ctx.Err() == nil {
+				db.settings = ""
+				if errors.Is(db.transact(ctx, func() error { return j.checkRestored(ctx, db) }), errRestoring) {
+					return errRestoring // it has taken the tables away
+				}
+			}
+			return err
 		})
 		if pooled && !errors.Is(err, errMoved) {
 			j.release(ctx)

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"golang.org/x/time/rate"
 
 	"github.com/quorate/quorate/api"
@@ -188,19 +187,12 @@ func (m *manyStores) beat(ctx context.Context) error {
 func (m *manyStores) load(ctx context.Context) (kept map[string]client.Progress, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	parked := map[string]uint64{}
+	var parked map[string]uint64
 	err = m.db.transact(ctx,
 		func() error { return m.holdRecord(ctx) },
 		func() error { return m.stuck.reset(ctx) },
 		func() (err error) { kept, err = m.positions.load(ctx); return err },
-		func() error {
-			var store string
-			var n uint64
-			rows, _ := m.db.Query(ctx, `select store, count(*) from quorate.parked where view = $1 group by store`,
-				m.record.ID)
-			_, err := pgx.ForEachRow(rows, []any{&store, &n}, func() error { parked[store] = n; return nil })
-			return err
-		},
+		func() (err error) { parked, err = m.positions.parked(ctx); return err },
 	)
 	if err == nil {
 		err = m.enterCluster(ctx, len(kept) == 0)

@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 )
 
@@ -40,6 +41,33 @@ func (p positions) load(ctx context.Context) (map[string]client.Progress, error)
 		return nil
 	})
 	return all, err
+}
+
+// parked returns the number of parked events of each store that has any.
+func (p positions) parked(ctx context.Context) (map[string]uint64, error) {
+	all := map[string]uint64{}
+	var store string
+	var n uint64
+	rows, _ := p.db.Query(ctx, `select store, count(*) from quorate.parked where view = $1 group by store`, p.view)
+	_, err := pgx.ForEachRow(rows, []any{&store, &n}, func() error { all[store] = n; return nil })
+	return all, err
+}
+
+// unfinished returns the reports for the stores that are stuck, or have parked events.
+func (p positions) unfinished(ctx context.Context, status Status) (map[string]api.ViewRequest, error) {
+	parked, err := p.parked(ctx)
+	for _, one := range status.Stuck {
+		parked[one.Store] += 0
+	}
+	if err != nil || len(parked) == 0 {
+		return nil, err
+	}
+	all, err := p.load(ctx)
+	reports := map[string]api.ViewRequest{}
+	for store, n := range parked {
+		reports[store] = api.ViewRequest{Position: all[store].Position, Incarnation: all[store].Incarnation, Parked: n}
+	}
+	return reports, err
 }
 
 // move advances the checkpoints past the batches. It fails with client.ErrCheckpointMoved unless each

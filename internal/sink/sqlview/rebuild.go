@@ -29,7 +29,7 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 	j.rebuilds = true
 	var r *record
 	var destination string
-	stuck := map[string]client.Checkpoint{}
+	var unfinished map[string]api.ViewRequest
 	err = j.persist(ctx, func(s *session) error {
 		destination = s.destination
 		if err := s.rebuild(ctx); err != nil {
@@ -40,29 +40,27 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 			if r != nil {
 				built, err = r.status(ctx, s.db, s.Store)
 			}
-			if err != nil || len(built.Stuck) == 0 {
-				return err
-			}
-			all, err := positions{s.db, r.ID}.load(ctx)
-			for _, one := range built.Stuck {
-				stuck[one.Store] = all[one.Store].Checkpoint
+			if err == nil && r != nil && api.IsPattern(s.Store) {
+				unfinished, err = positions{s.db, r.ID}.unfinished(ctx, built)
 			}
 			return err
 		})
 	})
 	built.Stores = j.Monitor.Status().Stores
 	if j.Report && (err == nil && r != nil || errors.As(err, new(incomplete))) { // a kept rebuild has rows too
-		j.Monitor.Reported(j.report(ctx, r, destination, stuck))
+		j.Monitor.Reported(j.report(ctx, r, destination, len(built.Stuck), unfinished))
 	}
 	return built, err
 }
 
 // report reports the rebuilt view's position to the store, since no process may be running the view.
-func (j *Job) report(ctx context.Context, r *record, destination string, stuck map[string]client.Checkpoint) error {
+func (j *Job) report(
+	ctx context.Context, r *record, destination string, stuck int, unfinished map[string]api.ViewRequest,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
 	defer cancel()
 	if api.IsPattern(j.Store) {
-		return j.reportAcross(ctx, destination, stuck)
+		return j.reportAcross(ctx, destination, stuck, unfinished)
 	}
 	report := client.Report{Checkpoint: r.checkpoint(), Parked: r.Parked}
 	if j.File.follows(api.ErasedType) {
@@ -71,9 +69,11 @@ func (j *Job) report(ctx context.Context, r *record, destination string, stuck m
 	return j.Client.Store(j.Store).Report(ctx, j.Name, report)
 }
 
-// reportAcross registers the view of a pattern. It reports only to the stuck stores, and so wakes no other.
-func (j *Job) reportAcross(ctx context.Context, destination string, stuck map[string]client.Checkpoint) error {
-	report := api.FollowerReport{Resumes: true, Rebuilt: true, Stuck: len(stuck), FollowerSpec: api.FollowerSpec{
+// reportAcross registers the view of a pattern. It reports only to the unfinished stores, and so wakes no other.
+func (j *Job) reportAcross(
+	ctx context.Context, destination string, stuck int, unfinished map[string]api.ViewRequest,
+) error {
+	report := api.FollowerReport{Resumes: true, Rebuilt: true, Stuck: stuck, FollowerSpec: api.FollowerSpec{
 		Stores: j.Store, View: true, Destination: destination,
 		Erasures: j.File.follows(api.ErasedType), Dropped: j.File.follows(api.DroppedType),
 	}}
@@ -81,9 +81,8 @@ func (j *Job) reportAcross(ctx context.Context, destination string, stuck map[st
 	if errors.Is(err, api.ErrFeature) {
 		err = nil
 	}
-	for store, at := range stuck { // one that cannot be reached is named as stuck already
-		_, _ = j.Client.Store(store).ReportView(ctx, j.Name,
-			api.ViewRequest{Position: at.Position, Incarnation: at.Incarnation})
+	for store, r := range unfinished { // the rebuild has named them, and the view reports again when it runs
+		_, _ = j.Client.Store(store).ReportView(ctx, j.Name, r)
 	}
 	return err
 }
@@ -117,7 +116,7 @@ func (s *session) rebuild(ctx context.Context) error {
 	s.known = s.record.ID
 	if used != nil && s.Report && api.IsPattern(s.Store) { // these tables count in proofs, even if the rebuild stops
 		asking, cancel := context.WithTimeout(ctx, s.Timeout)
-		s.Monitor.Reported(s.reportAcross(asking, s.destination, nil))
+		s.Monitor.Reported(s.reportAcross(asking, s.destination, 0, nil))
 		cancel()
 	}
 	err := s.fillAndReplace(ctx)

@@ -66,7 +66,7 @@ func (s *session) adopt(ctx context.Context) (err error) {
 	case err != nil, r == nil && s.known == 0:
 		return err
 	case r == nil:
-		return fmt.Errorf("view %s was deleted from the database", s.Name)
+		return s.errDeleted()
 	case s.known == 0 && !r.builtFrom(s.File):
 		return fmt.Errorf("%s has changed since view %s was built; quorate view rebuild, with the same arguments, "+
 			"builds new tables alongside those in use", s.File.path, s.Name)

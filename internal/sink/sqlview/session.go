@@ -1,7 +1,9 @@
 package sqlview
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -43,7 +45,12 @@ func (j *Job) open(ctx context.Context, db *conn) (*session, error) {
 			j.warnOnce(warning)
 		}
 	}
-	return s, db.transact(ctx, func() (err error) {
+	return s, db.transact(ctx, func() error { return j.checkRestored(ctx, db) }, func() (err error) {
+		if j.known != 0 { // a restore may be about to create the schema
+			if n, err := installed(ctx, db); n == 0 {
+				return cmp.Or(err, j.errDeleted())
+			}
+		}
 		if s.upgraded, err = install(ctx, db); err != nil {
 			return err
 		} else if !s.upgraded {
@@ -60,6 +67,8 @@ func (j *Job) open(ctx context.Context, db *conn) (*session, error) {
 			Scan(&s.defaultSchema, &s.defaultPath)
 	})
 }
+
+func (j *Job) errDeleted() error { return fmt.Errorf("view %s was deleted from the database", j.Name) }
 
 func (j *Job) leaseAt(db *conn) lease {
 	return lease{db: db, store: j.Store, view: j.Name, rebuilding: j.rebuilds, worker: j.worker}

@@ -389,3 +389,25 @@ func TestARestoreAfterFollowersHaveChanged(t *testing.T) {
 		newSleepers(t, testcluster.Start(t, 1)).Prints("restore t-0 "+backup, 0, "do not wait for the views")
 	})
 }
+
+// TestARestoreKeepsAViewThatHasLostItsRole: it is not retired, and has yet to follow the store's erasure.
+func TestARestoreKeepsAViewThatHasLostItsRole(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		g := e2e.StartGuarded(t, 1)
+		s, boss := newSleepers(t, g.Cluster), " --creds "+e2e.CredsOf(t, g.Boss)
+		backup := filepath.Join(t.TempDir(), "backup")
+		s.Create("t-0", api.StoreOptions{})
+		worker := client.New(g.Nodes[0].Connect(g.AddUser("worker", e2e.GrantOf(api.Writer, "t-*")).Login()))
+		s.Must(worker.ReportFollower(e2e.Patiently(t), "people", api.FollowerReport{
+			FollowerSpec: api.FollowerSpec{Stores: "t-*", View: true, Erasures: true, Dropped: true},
+		}))
+		s.Must(worker.Store("t-0").ReportView(e2e.Patiently(t), "people", api.ViewRequest{}))
+		s.Prints("backup t-0 "+backup+boss, 0)
+		s.Must(s.Cl.EraseStore(e2e.Patiently(t), "t-0", api.StoreEraseRequest{}))
+		s.Prints("auth grant worker --role writer --store t-1 --only"+boss, 0)
+		s.Prints("restore t-0 "+backup+boss, 0)
+		if subs, err := s.Cl.Store("t-0").Subscriptions(e2e.Patiently(t)); len(subs) != 1 {
+			t.Errorf("the store lists %+v, %v", subs, err)
+		}
+	})
+}

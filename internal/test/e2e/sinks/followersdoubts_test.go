@@ -37,7 +37,7 @@ func TestWhatAFollowerMustNotBelieve(t *testing.T) {
 			{"namesake", aNamesakeOfOneStoreProvesNothing}, {"skipped", aDeletedStoreInBetweenOvertakes},
 			{"gap", aRepairOutlivesItsProcess}, {"foreign", aRepairSkipsAnotherClustersMessages},
 			{"replay", aFetchOfOneStoreGetsWhatThePatternOwes}, {"retired", aRestoreBringsNoRetiredCursor},
-			{"abroad", aBackupOfAnotherClusterReplacesAnErasedStore},
+			{"abroad", aBackupOfAnotherClusterReplacesAnErasedStore}, {"narrowed", aFeedOfOneStoreKeepsAPatternsFilter},
 		} {
 			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.URL())) })
 		}
@@ -331,4 +331,10 @@ func aBackupOfAnotherClusterReplacesAnErasedStore(s *feedShop) {
 	s.consumes(s.all().name, api.DroppedType)
 	s.quorate("restore", a.name, backup).Ends(0)
 	s.consumes(s.all().name, "A")
+}
+
+func aFeedOfOneStoreKeepsAPatternsFilter(s *feedShop) {
+	a := s.tenant("a", "x A 1")
+	s.consumes(s.all().name, "A")
+	a.webhooks(strings.Replace(s.url, "nats", "http", 1), "--name", s.name, "--type", "B").Ends(1, "another filter")
 }

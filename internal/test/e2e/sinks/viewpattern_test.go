@@ -40,6 +40,7 @@ func TestViewsOfAPattern(t *testing.T) {
 		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped,
 		"moved": viewOfAnotherCluster, "unparks": parkedOfErasedStores,
 		"dumped": viewsNoticeARestoredDump, "undropped": aStoreThatIsNotDroppedHasLag,
+		"loading": aViewWaitsForADumpToLoad, "namesake": aNewViewWarnsOfANamesake,
 	})
 }
 
@@ -59,6 +60,30 @@ func viewsNoticeARestoredDump(s *viewShop) {
 	// Each transaction of a view begins with this table, so there is no deadlock.
 	s.must(exec.Command("psql", "-X1", "-v", "ON_ERROR_STOP=1", "-c", "lock quorate.views", "-f", dump, s.url).Run())
 	s.gets(both, "2|2")
+}
+
+// aViewWaitsForADumpToLoad: its checkpoints are there, and its rows are not.
+func aViewWaitsForADumpToLoad(s *viewShop) {
+	s.tenant(1).add("a A 1", `a A "x"`)
+	s.tenant(2).add("a A 2")
+	file := s.file("sums", sumsSQL+onDropped)
+	s.tenants().view("rebuild", file, "--on-error", "park").Ends(0)
+	s.tenant(1).listed("sums", 2, 1)
+	s.tenant(2).eraseStore()
+	restore := s.connect(`set application_name = pg_restore; alter table quorate.parked drop constraint parked_view_fkey;
+		create temp table dump as table sums; truncate sums`)
+	s.tenants().view("run", file).Says("the database is being restored")
+	_, err := restore.Exec(s.Context(),
+		`insert into sums table dump; alter table quorate.parked add foreign key (view) references quorate.views`)
+	s.must(err)
+	s.gets(sumsByTenant, "1|1")
+}
+
+func aNewViewWarnsOfANamesake(s *viewShop) {
+	one := s.tenant(1)
+	one.add("a A 1")
+	s.must(one.store.Report(s.Context(), "twice", client.Report{Checkpoint: client.Checkpoint{Position: 1}}))
+	s.tenants().view("run", s.file("twice", sumsSQL)).Says("already has a view of this name")
 }
 
 func aStoreThatIsNotDroppedHasLag(s *viewShop) {
