@@ -57,6 +57,7 @@ func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 			Drop api.UserDeleteRequest
 			Auth api.AuthRequest
 		}{u.put, u.drop, u.auth})
+		w.keyed = co.backend.Load().Directory.CheckUpgraded("") == nil
 	}
 	switch u.verb {
 	case "user_put":

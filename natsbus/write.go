@@ -34,6 +34,7 @@ type write struct {
 	enter  func(*route.Route) // replaces Route.Enter; may be nil
 	added  int                // bytes added to the request since it arrived
 	result *api.Reply         // if set, there is nothing to write
+	keyed  bool               // its idempotency key makes a retry safe, although its body does not
 	// proves reports whether a refusal that is not retryable proves that an earlier try, whose outcome is
 	// unknown, wrote nothing. If proves is nil, every such refusal does, because the state machine looks
 	// for the earlier try first.
@@ -185,7 +186,7 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 	if err != nil {
 		return nil, err
 	}
-	if (!w.Repeatable || r.verb.has(overwrites) || r.isFetch()) && form.IdempotencyKey(r.msg) != "" {
+	if (!w.Repeatable && !w.keyed || r.verb.has(overwrites) || r.isFetch()) && form.IdempotencyKey(r.msg) != "" {
 		r.warning = form.WarnKeyIgnored
 	}
 	if r.verb.has(appends) { // w.added is what they hold

@@ -60,7 +60,7 @@ func (r *Request) complete(a *replica.Append, traced int) *api.Error {
 		return err
 	}
 	r.Added, r.events = r.Added+traced+named, r.events+len(a.Events)
-	a.Came, r.Warning = timing.At(r.Came), cmp.Or(r.Warning, ofConditions(a.Conditions))
+	a.Came, r.Warning = timing.At(r.Came), cmp.Or(r.Warning, WarningOfConditions(a.Conditions))
 	return a.Check()
 }
 

@@ -20,6 +20,7 @@ import (
 const (
 	warnWildcard  = "* and > are no wildcards here, but part of the name; to select by prefix, give the prefix alone"
 	warnEmptyList = "an empty list of types, tags or prefixes counts as omitted, so it excludes no event"
+	warnReplayAll = "an empty list of positions counts as omitted, so all parked events are replayed"
 	warnNoVersion = "the snapshot has no version, so it stands for the stream's first event; " +
 		"send the version of the last event that its state includes"
 	warnFuture  = "from_time lies in the future, which does not delay the start; new events are delivered at once"
@@ -64,6 +65,10 @@ func WarningFor(request any, payload []byte) string {
 		return ofQuery(q.Query)
 	case *api.FetchRequest:
 		return ofSubscription(q.Config)
+	case *api.SubscriptionReplayRequest:
+		if q.Positions != nil && len(q.Positions) == 0 {
+			return warnReplayAll
+		}
 	case *api.SnapshotPutRequest:
 		var given struct{ Version *uint64 }
 		if q.Version == 0 && api.UnmarshalReply(payload, &given) == nil && given.Version == nil {
@@ -104,7 +109,8 @@ func ofItem(it *api.QueryItem) string {
 	return ""
 }
 
-func ofConditions(conditions []api.Condition) (warning string) {
+// WarningOfConditions returns the warning for the conditions of an append, or "".
+func WarningOfConditions(conditions []api.Condition) (warning string) {
 	for i := range conditions {
 		warning = cmp.Or(warning, ofQuery(conditions[i].Query))
 	}

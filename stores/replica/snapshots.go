@@ -12,6 +12,7 @@ import (
 // PutSnapshot keeps a snapshot of an aggregate; see Begin for what it returns and when done is
 // called. The result is an *api.SnapshotPutResponse.
 func (s *writer) PutSnapshot(stream string, r api.SnapshotPutRequest, done Done) *api.Error {
+	r.Metadata = unlessNull(r.Metadata)
 	if err := r.Check(); err != nil {
 		return err
 	}

@@ -34,6 +34,7 @@ func (s *writer) TruncateStream(stream string, r api.TruncateStreamRequest, done
 
 // PutStreamMetadata replaces the metadata of a stream.
 func (s *writer) PutStreamMetadata(stream string, r api.StreamMetadataRequest, done Done) *api.Error {
+	r.Custom = unlessNull(r.Custom)
 	if err := r.Check(); err != nil {
 		return err
 	}
@@ -153,4 +154,12 @@ func (s *writer) refuseErased(command any) *api.Error {
 		return s.APIError(err)
 	}
 	return refused
+}
+
+// unlessNull returns nil for an object that is null, since many encoders write every field.
+func unlessNull(object []byte) []byte {
+	if string(object) == "null" {
+		return nil
+	}
+	return object
 }

@@ -29,10 +29,15 @@ func (c caller) name() string {
 // shareOf names the part of the server's budgets that a request uses: one for each user and store. Stores that
 // the user cannot use have one together, or made-up names would each get their own.
 func (s *Server) shareOf(c caller, asked api.Subject) string {
-	if c.token != nil || c.may(asked) && s.cfg.Node.Has(asked.Store) {
+	if s.hasShare(c, asked) {
 		return c.name() + " " + asked.Store
 	}
 	return c.name() + " "
+}
+
+// hasShare reports whether the request's store has a share of its own. Names that a caller makes up have none.
+func (s *Server) hasShare(c caller, asked api.Subject) bool {
+	return c.token != nil || c.may(asked) && s.cfg.Node.Has(asked.Store)
 }
 
 // may reports whether the user's roles allow the request.

@@ -166,7 +166,7 @@ func (x *exchange) admit(r *http.Request, inURL string) *api.Error {
 	}
 	x.slot = holding{s.requests, x.share, 1}
 	// A leader on another node cannot see a link's backlog, so many fetches could overrun the one that stores share.
-	if x.asked.IsFetch() && x.asked.Store != api.ClusterStore && used > fewRequests {
+	if x.asked.IsFetch() && x.asked.Store != api.ClusterStore && used > fewRequests && s.hasShare(x.caller, x.asked) {
 		x.disconnect()
 		return x.connect(r, inURL, x.asked.Store)
 	}

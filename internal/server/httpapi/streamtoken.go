@@ -169,7 +169,7 @@ func (x *exchange) narrowAppends(q form.Request, decoded *holding) ([]byte, *api
 		}
 		return payload, cmp.Or(x.checkAppend(a), api.AsError(failed))
 	}
-	payload, err := plainAppends(q.Msg.Data, x.server.cfg.Node.HasOldPeers())
+	payload, err := x.plainAppends(q.Msg.Data, x.server.cfg.Node.HasOldPeers())
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +184,7 @@ func (x *exchange) narrowAppends(q form.Request, decoded *holding) ([]byte, *api
 
 // plainAppends re-encodes a request of several appends, and bounds their traces as form.TakeTrace does. With
 // identify, it gives each event an id.
-func plainAppends(request []byte, identify bool) ([]byte, *api.Error) {
+func (x *exchange) plainAppends(request []byte, identify bool) ([]byte, *api.Error) {
 	var sent api.AppendsRequest
 	if err := api.Unmarshal(request, &sent); err != nil {
 		return nil, err
@@ -194,6 +194,7 @@ func plainAppends(request []byte, identify bool) ([]byte, *api.Error) {
 		if err := api.Unmarshal(sent.Appends[i], &one); err != nil {
 			return nil, err.With("appends[%d]: %s", i, err.Description)
 		}
+		x.warning = cmp.Or(x.warning, form.WarningOfConditions(one.Conditions)) // encoding drops empty lists
 		form.DropNulls(one.Events)
 		if identify {
 			replica.StampIDs(&replica.Append{Events: one.Events})

@@ -32,7 +32,8 @@ const (
 	warnIDName   = "a header that seems to have the event's id or an attribute is ignored; name it as in ce-id"
 	warnOldSpace = "while a node runs 0.4.0, the spaces around a CloudEvent's attribute may be dropped, " +
 		"so a retry may be stored twice"
-	warnNoLength = "the request has a content type, but no Content-Length, so it has no body"
+	warnRetention = "Nats-TTL and Nats-Rollup are ignored; use write.metadata or write.truncate"
+	warnNoLength  = "the request has a content type, but no Content-Length, so it has no body"
 
 	warnList = "a comma or a bracket is part of a name; repeat the parameter for each name, or write the list in JSON"
 	warnFlag = "a flag without a value is true; write =true or =false"
@@ -94,8 +95,10 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 		switch name = strings.ToLower(name); {
 		case !hasKey && strings.Contains(name, "idempot"):
 			return warnKeyName
-		case isAppend(x.asked) && (strings.HasPrefix(name, "ce_") || name == "es-eventid" && !hasKey):
+		case isAppend(x.asked) && (strings.HasPrefix(name, "ce_") || strings.HasSuffix(name, "-eventid") && !hasKey):
 			return warnIDName
+		case isAppend(x.asked) && (name == "nats-ttl" || name == "nats-rollup"):
+			return warnRetention
 		}
 	}
 	return ""

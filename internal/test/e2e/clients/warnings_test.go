@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"net/url"
 	"strings"
@@ -74,6 +75,12 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", cloud + "ce-id: 15", event, "stored as data"},
 			{wide, "write.append.s", cloud + "ce-id: 16", `{"day":1,"events":[{"type":"A"}]}`, ""},
 			{wide, "write.append.s", "ES-EventId: 7", event, "as in ce-id"},
+			{wide, "write.append.s", "Kurrent-EventId: 7", event, "as in ce-id"},
+			{wide, "write.append.s", "Nats-TTL: 1h", event, "are ignored"},
+			{wide, "write.snapshot.s", "", `{"version":0,"data":1,"metadata":null}`, ""},
+			{wide, "write.metadata.s", "", `{"custom":null}`, ""},
+			{with(api.StreamWriter, "streams", "*"), "write.appends", "",
+				`{"appends":[{"stream":"s",` + guarded(`"types":[],"tags":["n"]`) + "]}", "empty list"},
 			{wide, "write.append.s", "ce-type: A|ce-datacontenttype: application/json|Content-Type: text/plain",
 				"\"Jos\xe9\"", "stored as bytes"},
 			{wide, "write.append.s", "Tags: vip", event, "only for CloudEvents"},
@@ -96,6 +103,8 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.subscription.update.a", "", query(`"stream_prefixes":["s.>"]`), "no wildcards"},
 			{wide, "write.subscription.update.a", "Idempotency-Key: k", `{"max_attempts":3}`, "twice"},
 			{wide, "write.subscription.create.b", "", future, "future"},
+			{wide, "write.subscription.replay.b", "", `{"positions":[]}`, "all parked"},
+			{wide, "write.subscription.replay.b", "", `{}`, ""},
 			{wide, "write.subscription.nack.b", "Idempotency-Key: k", `{"positions":[99]}`, "twice"},
 			{wide, "write.metadata.s", "Idempotency-Key: k", `{"custom":{}}`, ""},
 			{wide, "read.all", "", query(`"types":["Order*"]`), "no wildcards"},
@@ -183,6 +192,23 @@ func TestAConnectedFollowerIsWarned(t *testing.T) {
 		s.Has(":")
 		if w := s.Warnings; len(w) != 2 || !strings.Contains(w[0], "removed") || !strings.Contains(w[1], "forever") {
 			t.Errorf("the warnings are %q", w)
+		}
+	})
+}
+
+// TestRequiringUsersIsReverted: the node has started without users.
+func TestRequiringUsersIsReverted(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		_, at := startAPI(t, 1)
+		const token = "a-token-of-the-boss"
+		put := fmt.Sprintf(`{"tokens":["%x"],"grants":[{"role":"cluster-admin"}]}`, sha256.Sum256([]byte(token)))
+		at.Gets(200, "config.write.user_put.boss", put)
+		at.As(token).Gets(200, "config.write.auth", `{"required":true}`)
+		at.Gets(401, "orders.read.info", "")
+		at.As(token).Gets(200, "config.write.auth", `{"required":false}`)
+		at.Gets(200, "orders.read.info", "")
+		if a := at.With("Idempotency-Key: k").Gets(200, "config.write.user_delete.boss", "{}"); a.Warning != "" {
+			t.Errorf("a key that is used gets the warning %q", a.Warning)
 		}
 	})
 }
