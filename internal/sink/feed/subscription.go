@@ -119,8 +119,10 @@ func (w *subscriber) adjust(ctx context.Context, found *api.SubscriptionResponse
 	if !changes.Changes(found.Config) {
 		return &found.SubscriptionInfo, nil
 	}
-	if err := w.checkFilter(ctx, found.Config); err != nil {
-		return nil, err
+	if (&api.SubscriptionUpdateRequest{Query: w.Settings.Query}).Changes(found.Config) {
+		if err := w.checkUnshared(ctx); err != nil {
+			return nil, err
+		}
 	}
 	updated, err := w.sub.Update(ctx, changes)
 	if err != nil {
@@ -130,15 +132,15 @@ func (w *subscriber) adjust(ctx context.Context, found *api.SubscriptionResponse
 	return &updated.SubscriptionInfo, nil
 }
 
-// checkFilter keeps the feed of one store from changing the filter of a pattern's follower, which would miss events.
-func (w *subscriber) checkFilter(ctx context.Context, c api.SubscriptionConfig) error {
-	if api.IsPattern(w.Stores) || !(&api.SubscriptionUpdateRequest{Query: w.Settings.Query}).Changes(c) {
+// checkUnshared keeps the feed of one store from selecting events for a pattern's follower, which would miss some.
+func (w *subscriber) checkUnshared(ctx context.Context) error {
+	if api.IsPattern(w.Stores) {
 		return nil
 	}
 	all, err := w.Store.Subscriptions(ctx)
 	for _, sub := range all {
 		if sub.Name == w.name() && sub.Pattern != "" {
-			return fmt.Errorf("subscription %s also serves the follower of %s, which has another filter; give this "+
+			return fmt.Errorf("subscription %s also serves the follower of %s, which would miss events; give this "+
 				"feed another --name, or retire that with quorate follower delete", sub.Name, sub.Pattern)
 		}
 	}
@@ -149,6 +151,11 @@ func (w *subscriber) create(ctx context.Context) error {
 	config, wrong := w.newConfig()
 	if wrong != nil {
 		return wrong
+	}
+	if config.Query != nil || config.FromEnd || config.FromTime != nil {
+		if err := w.checkUnshared(ctx); err != nil {
+			return err
+		}
 	}
 	res, err := w.sub.Create(ctx, config)
 	if err == nil && res.Created {

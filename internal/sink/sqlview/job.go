@@ -1,6 +1,7 @@
 package sqlview
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -33,6 +34,7 @@ type Job struct {
 
 	rebuilds bool
 	order    lockOrder
+	restores restores
 	worker   string            // identifies this process in a lease
 	known    int64             // id of the record that the job has worked on; 0 if none yet
 	warned   map[string]bool   // see warnOf
@@ -64,7 +66,9 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 				return err
 			}
 			pooled = db.pid.Load() == nil
-			if err = work(s); lasts(err) && ctx.Err() == nil {
+			err = work(s)
+			j.restores.renewed = cmp.Or(db.renewed, j.restores.renewed)
+			if lasts(err) && ctx.Err() == nil {
 				db.settings = ""
 				if errors.Is(db.transact(ctx, func() error { return j.checkRestored(ctx, db) }), errRestoring) {
 					return errRestoring // it has taken the tables away
@@ -77,6 +81,10 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 		}
 		return err
 	})
+}
+
+func (j *Job) checkRestored(ctx context.Context, db *conn) error {
+	return j.restores.check(ctx, j.leaseAt(db))
 }
 
 func (j *Job) warnOnce(message string) {

@@ -117,6 +117,14 @@ func (l lease) renew(ctx context.Context, r *record) error {
 		r.ID, l.worker, renewEvery, int64(l.lock()), l.db.renewed).Scan(&l.db.renewed))
 }
 
+// hasGoneBack reports whether the lease is missing, or older than a renewal.
+func (l lease) hasGoneBack(ctx context.Context, renewed int64) (has bool, err error) {
+	err = l.db.QueryRow(ctx, `select not exists (select from quorate.views
+		where (store, name, rebuilding) = ($1, $2, $3) and `+renewedAt+` >= $4)`,
+		l.store, l.view, l.rebuilding, renewed).Scan(&has)
+	return has, err
+}
+
 func movedIfMissing(err error) error {
 	if errors.Is(err, pgx.ErrNoRows) {
 		return errMoved

@@ -67,7 +67,7 @@ func (s *session) adopt(ctx context.Context) (err error) {
 		return err
 	case r == nil:
 		return s.errDeleted()
-	case s.known == 0 && !r.builtFrom(s.File):
+	case (s.known == 0 || r.ID < s.known) && !r.builtFrom(s.File): // a lower id comes from a dump
 		return fmt.Errorf("%s has changed since view %s was built; quorate view rebuild, with the same arguments, "+
 			"builds new tables alongside those in use", s.File.path, s.Name)
 	case s.known == 0 && s.Schema != "" && s.Schema != r.Schema:

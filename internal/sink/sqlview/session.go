@@ -102,7 +102,9 @@ func (s *session) acquire(ctx context.Context, steps ...func() error) error {
 		err := s.db.transact(ctx, func() (err error) {
 			vacant, err = s.lease().vacant(ctx)
 			if vacant {
-				err = s.db.transact(ctx, steps...)
+				if err = s.checkRestored(ctx, s.db); err == nil {
+					err = s.db.transact(ctx, steps...)
+				}
 			} else if err == nil && !s.rebuilds && s.known == 0 { // the other process is creating the view
 				err = s.adopt(ctx)
 			}

@@ -336,5 +336,7 @@ func aBackupOfAnotherClusterReplacesAnErasedStore(s *feedShop) {
 func aFeedOfOneStoreKeepsAPatternsFilter(s *feedShop) {
 	a := s.tenant("a", "x A 1")
 	s.consumes(s.all().name, "A")
-	a.webhooks(strings.Replace(s.url, "nats", "http", 1), "--name", s.name, "--type", "B").Ends(1, "another filter")
+	for _, one := range []*feedShop{a, s.tenant("unreached")} {
+		one.webhooks(strings.Replace(s.url, "nats", "http", 1), "--name", s.name, "--type", "B").Ends(1, "miss events")
+	}
 }

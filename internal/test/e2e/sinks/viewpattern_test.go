@@ -72,11 +72,16 @@ func aViewWaitsForADumpToLoad(s *viewShop) {
 	s.tenant(2).eraseStore()
 	restore := s.connect(`set application_name = pg_restore; alter table quorate.parked drop constraint parked_view_fkey;
 		create temp table dump as table sums; truncate sums`)
-	s.tenants().view("run", file).Says("the database is being restored")
+	run := s.tenants().view("run", file).Says("the database is being restored")
 	_, err := restore.Exec(s.Context(),
 		`insert into sums table dump; alter table quorate.parked add foreign key (view) references quorate.views`)
 	s.must(err)
 	s.gets(sumsByTenant, "1|1")
+	// A dump from before a rebuild has an earlier record, with other SQL.
+	s.sql(`with was as (delete from quorate.views returning *)
+		insert into quorate.views (id, store, name, rebuilding, schema, source) overriding system value
+		select -id, store, name, rebuilding, schema, replace(source, 'on *', 'on A') from was`)
+	run.Ends(1, "has changed since")
 }
 
 func aNewViewWarnsOfANamesake(s *viewShop) {
