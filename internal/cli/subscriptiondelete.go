@@ -50,8 +50,7 @@ func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 	if err != nil {
 		return err
 	}
-	err = notRetired(cmp.Or(unlisted, c.retire(e, cl, followers)), c.Name)
-	if err != nil {
+	if err := notRetired(cmp.Or(unlisted, c.retire(e, cl, followers)), c.Name); err != nil {
 		return err
 	}
 	return c.print(e, map[string][]string{"deleted_in": deleted}, func(w *tabwriter.Writer) {

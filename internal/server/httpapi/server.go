@@ -101,6 +101,7 @@ type Server struct {
 	drained atomic.Int64    // when drain was first called, in Unix nanoseconds
 	work    watch.Tasks     // the background goroutines that serve event streams, and await replies
 
+	endPulse  func()
 	settling  watch.Tasks // the verdicts on fetched events that are under way
 	following atomic.Int64
 }
@@ -138,7 +139,9 @@ func Serve(l net.Listener, cfg Config) *Server {
 		s.http.Serve(s.connections.limit(serving, l, s.fit))
 	}()
 	go s.links.sweep(serving)
-	go s.pauses.pulse.Take(serving)
+	open, closed := context.WithCancel(context.Background())
+	s.endPulse = closed
+	go s.pauses.pulse.Take(open) // also while it drains, or the last requests would seem to follow a pause
 	return s
 }
 
@@ -186,6 +189,7 @@ func (s *Server) Close() {
 	s.drain()
 	s.http.Close()
 	s.links.close()
+	s.endPulse()
 	s.work.Wait(context.Background())
 	s.settling.Wait(context.Background())
 }

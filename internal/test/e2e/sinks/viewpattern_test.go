@@ -74,7 +74,8 @@ func aViewWaitsForADumpToLoad(s *viewShop) {
 		create temp table dump as table sums; truncate sums`)
 	run := s.tenants().view("run", file).Says("the database is being restored")
 	_, err := restore.Exec(s.Context(),
-		`insert into sums table dump; alter table quorate.parked add foreign key (view) references quorate.views`)
+		`insert into sums table dump;
+		alter table quorate.parked add foreign key (view) references quorate.views on delete cascade`)
 	s.must(err)
 	s.gets(sumsByTenant, "1|1")
 	// A dump from before a rebuild has an earlier record, with other SQL.
