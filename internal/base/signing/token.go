@@ -217,7 +217,7 @@ var (
 	typesClaim = regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?(event[-_]?)?type` +
 		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._](event[-_]?)?types$|(?-i:[a-z]Types)$`)
 	// limitingClaim ignores a namespace. Many tokens have a type that means something else.
-	limitingClaim = regexp.MustCompile(`(?i)(stream|types|event[-_]?type|type[-_]?prefix)[^:/]*$`)
+	limitingClaim = regexp.MustCompile(`(?i)((^|[^a-z])stream|(?-i:Stream)|types|event[-_]?type|type[-_]?prefix)[^:/]*$`)
 )
 
 // findClaim returns the name of a claim that matches, or "". Some libraries put a token's own kind into type.
@@ -228,9 +228,12 @@ func findClaim(claims map[string]any, names *regexp.Regexp, nested bool) string 
 			(!nested || strings.HasSuffix(name, "s")) { // an inner type usually describes the user
 			return name
 		}
-		inner, _ := value.(map[string]any)
-		if found := findClaim(inner, names, true); found != "" {
-			return name + "." + found
+		list, _ := value.([]any)
+		for _, one := range append(list, value) {
+			inner, _ := one.(map[string]any)
+			if found := findClaim(inner, names, true); found != "" {
+				return name + "." + found
+			}
 		}
 	}
 	return ""

@@ -65,11 +65,11 @@ func (x *exchange) disconnect() {
 func (x *exchange) connect(r *http.Request, inURL, apart string) (refused *api.Error) {
 	s := x.server
 	for users := s.users(); users != nil; {
-		if x.caller, refused = s.identify(r, x.asked, users, inURL); refused != nil {
-			return refused
-		}
-		if x.caller.user != nil && s.hasStaleUsers() {
+		x.caller, refused = s.identify(r, x.asked, users, inURL)
+		if (x.caller.user != nil || refused != nil && errors.Is(refused, api.ErrUnauthorized)) && s.hasStaleUsers() {
 			break
+		} else if refused != nil {
+			return refused
 		}
 		var err error
 		x.link, err = s.links.get(linkKey{x.caller.name(), apart})

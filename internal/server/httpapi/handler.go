@@ -4,6 +4,7 @@ import (
 	"cmp"
 	_ "embed"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -98,6 +99,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if isHandshake(r) {
 		return x.consent(w, r)
 	}
+	maps.DeleteFunc(r.Trailer, func(_ string, values []string) bool { return len(values) == 0 }) // only announced
 	if late, err := headersOf(r.Trailer, x.asked, nil); len(late) > 0 || err != nil {
 		return api.ErrBadRequest.With("a trailer has what belongs into a header; nothing was written")
 	}
@@ -201,8 +203,8 @@ func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte)
 		adviseOf(refusal, w.Header())
 	} else {
 		withoutBody := isAppend(x.asked) && (prefersReply(r.Header) || form.IsOfEmptyBatch(reply.Data))
-		if x.warning != "" && reply.Header.Get(api.HeaderWarning) == "" {
-			reply.Data, reply.Header = form.WithWarning(reply.Data, reply.Header, x.warning)
+		if warning := cmp.Or(x.warning, x.caller.warning()); warning != "" && reply.Header[api.HeaderWarning] == nil {
+			reply.Data, reply.Header = form.WithWarning(reply.Data, reply.Header, warning)
 		}
 		warn(w.Header(), reply.Header.Get(api.HeaderWarning))
 		if withoutBody {

@@ -489,3 +489,10 @@ func TestAWriteMayOutliveItsUsersConnection(t *testing.T) {
 	m.links.closeIf(func(*link) bool { return true })
 	m.gets(conn, api.ErrOutcomeUnknown.Code)
 }
+
+func TestATrailerMayBeAnnouncedAndLeftOut(t *testing.T) {
+	m := startMock(t, 1000)
+	conn := m.send("POST /v1/s.read.all", "Transfer-Encoding: chunked\r\nTrailer: If-Match\r\n\r\n0\r\n\r\n")
+	must(0, (<-m.asked).Respond([]byte("{}")))
+	m.gets(conn, http.StatusOK)
+}

@@ -86,7 +86,7 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, cursor *cursor
 		st.wake()
 		(*st.conn.Load()).SetWriteDeadline(time.Now().Add(lastWords))
 	})
-	warn(w.Header(), x.warning)
+	warn(w.Header(), cmp.Or(x.warning, x.caller.warning()))
 	st.write(ctx, net.Buffers{st.head(w.Header())})
 	st.send(ctx, first)
 	go func() { // ends with ctx, or when the client has gone

@@ -33,6 +33,7 @@ const (
 	warnOldSpace = "while a node runs 0.4.0, the spaces around a CloudEvent's attribute may be dropped, " +
 		"so a retry may be stored twice"
 	warnRetention = "Nats-TTL and Nats-Rollup are ignored; use write.metadata or write.truncate"
+	warnHard      = `the header about a hard deletion is ignored; send "hard":true`
 	warnNoLength  = "the request has a content type, but no Content-Length, so it has no body"
 
 	warnList = "a comma or a bracket is part of a name; repeat the parameter for each name, or write the list in JSON"
@@ -42,16 +43,23 @@ const (
 	warnForever = "the stream was erased or deleted forever, so no event will come"
 )
 
-// warningOf returns the warning for the caller, the path, the headers or the parameters of a request, or "".
-func (x *exchange) warningOf(r *http.Request, parameters url.Values) string {
-	switch t := x.caller.token; {
-	case t != nil && t.HasIdleClaim && t.OfStreams():
+// warning returns the warning for the caller's token, or "". It applies to each request, so any other comes first.
+func (c caller) warning() string {
+	switch t := c.token; {
+	case t == nil:
+	case t.HasIdleClaim && t.OfStreams():
 		return warnIdleClaim
-	case t != nil && t.HasIdleClaim:
+	case t.HasIdleClaim:
 		return warnWideToken
-	case t != nil &&
-		(slices.ContainsFunc(t.Streams, api.LooksLikeAList) || slices.ContainsFunc(t.Types, api.LooksLikeAList)):
+	case slices.ContainsFunc(t.Streams, api.LooksLikeAList), slices.ContainsFunc(t.Types, api.LooksLikeAList):
 		return warnJoined
+	}
+	return ""
+}
+
+// warningOf returns the warning for the path, the headers or the parameters of a request, or "".
+func (x *exchange) warningOf(r *http.Request, parameters url.Values) string {
+	switch {
 	case strings.HasSuffix(r.URL.EscapedPath(), "/"):
 		return warnSlash
 	case x.asked.Class != api.ClassRead:
@@ -99,6 +107,8 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 			return warnIDName
 		case isAppend(x.asked) && (name == "nats-ttl" || name == "nats-rollup"):
 			return warnRetention
+		case x.asked.Verb == "delete" && strings.HasSuffix(name, "-harddelete"):
+			return warnHard
 		}
 	}
 	return ""

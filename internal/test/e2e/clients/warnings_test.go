@@ -125,6 +125,9 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{with(api.StreamReader, "types"), "read.all", "", "", "seems to limit"},
 			{signer.narrow(api.StreamReader, jwt.MapClaims{"streams": "s", "type": "A"}), "read.all", "", "", "seems"},
 			{with(api.StreamWriter, "denied_types", "A"), "read.all", "", "", "seems to limit"},
+			{with(api.StreamWriter, "upstream_idp", "a"), "read.all", "", "", ""},
+			{with(api.StreamWriter, "stream_id", "a"), "write.append.s", "X-Idempotency-Key: k", event, "name it"},
+			{signer.narrow(api.Reader, jwt.MapClaims{"a": []obj{{"streams": "s"}}}), "read.all", "", "", "nothing"},
 			{with(api.StreamWriter, "stream_denylist", "s"), "read.all", "", "", "seems to limit"},
 			{with(api.StreamWriter, "https://stream.example/plan", "gold"), "read.all", "", "", ""},
 			{with(api.StreamWriter, "streams", "*"), "write.appends", "", `{"appends":[{"stream":"s",` + after(1e9) + "]}",
@@ -165,7 +168,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		follows("stream.s", "", "")
 		follows("stream.s?last_event_id=2", "", "")
 		follows("stream.s?last_event_id=1", "", "removed")
-		at.Gets(200, "tenant-mine.write.delete.s", "{}")
+		at.With("ES-HardDelete: true").Gets(200, "tenant-mine.write.delete.s", "{}", "hard deletion is ignored")
 		follows("stream.s", "", "")
 		at.Gets(200, "tenant-mine.write.erase.s", "{}")
 		follows("stream.s", "", "forever")
