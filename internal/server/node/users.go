@@ -136,7 +136,9 @@ const nextTry = 250 * time.Millisecond
 // called.
 func (n *Node) awaitUsers() (stop func()) {
 	if !n.isGuarded() {
-		n.trustUsers()       // its disk has none that could be outdated
+		n.usersTurn.Lock()
+		n.upToDate = true // its disk has no users that could be outdated
+		n.usersTurn.Unlock()
 		n.bus.Server.LetIn() // clients may have been held back until the configuration was read
 		return func() {}
 	}
@@ -179,17 +181,12 @@ func (n *Node) learnUsers(ctx context.Context) *api.Error {
 	if err := n.config.Load().Catchup(ctx, api.ReadOptions{}); err != nil {
 		return err
 	}
-	n.trustUsers()
-	return nil
-}
-
-// trustUsers takes the users from this node's configuration, and follows all their changes from then on.
-func (n *Node) trustUsers() {
 	n.usersTurn.Lock()
 	defer n.usersTurn.Unlock()
 	n.upToDate = true
 	n.setUsersLocked(n.config.Load().Users()) // read under the lock, or it could overwrite newer users
 	n.staleUsers.Store(false)
+	return nil
 }
 
 // beyondLoopback reports whether clients of other machines can reach the address.
