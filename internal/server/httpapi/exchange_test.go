@@ -56,6 +56,7 @@ func TestAVerdictOutlivesItsLink(t *testing.T) {
 		ack.Respond([]byte("{}"))
 	}()
 	x.settle("es.s.write.subscription.ack.w", []byte("verdict"), false)
+	x.server.settling.Wait(t.Context())
 	if len(got) == 0 || <-got != "verdict" {
 		t.Error("the verdict is not sent")
 	}
