@@ -6,13 +6,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/server"
 )
 
 const (
-	pulseEvery   = 250 * time.Millisecond
+	absenceEvery = 250 * time.Millisecond
 	settledEvery = 5 * time.Millisecond // how often a reply that is held back looks
 )
 
@@ -22,21 +21,19 @@ const (
 type absence struct {
 	superseded *superseded
 
-	pulse           atomic.Int64  // when the process was last seen running, in Unix nanoseconds
-	pauses, settled atomic.Uint64 // how many pauses there were, with the start, and how many of them are settled
+	pulse   *watch.Pulse
+	settled atomic.Uint64 // how many of the stops are settled
 	// asked is set while the node has not caught up with the configuration since an absence, or since its links have
 	// changed. A link that it lacks ends an absence.
 	asked atomic.Pointer[[]server.Link]
 }
 
-// wasPaused goes by the wall clock, since the monotonic one stands still while a machine is suspended.
-func (a *absence) wasPaused(now time.Time) bool {
-	return now.Sub(time.Unix(0, a.pulse.Load())) > configsvc.UnnoticedPause
-}
+// stops counts the pauses, and the time before the start.
+func (a *absence) stops() uint64 { return 1 + a.pulse.Pauses() }
 
 // isUnsettled reports whether the node is back, and has yet to find out what it has missed.
 func (a *absence) isUnsettled() bool {
-	if a.wasPaused(time.Now()) || a.settled.Load() != a.pauses.Load() {
+	if a.settled.Load() != a.stops() {
 		return true
 	}
 	asked := a.asked.Load()
@@ -49,36 +46,28 @@ func (a *absence) await(ctx context.Context) bool {
 	return watch.Poll(ctx, settledEvery, func() bool { return !a.isUnsettled() }) == nil
 }
 
-// takePulse counts the pauses until ctx is done. It waits for nothing else, so it also notices one during a catch-up.
-func (a *absence) takePulse(ctx context.Context) {
-	for ; ctx.Err() == nil; watch.Pause(ctx, pulseEvery) {
-		now := time.Now()
-		if a.wasPaused(now) {
-			a.pauses.Add(1)
-		}
-		a.pulse.Store(now.UnixNano())
-	}
-}
-
 // watch settles each absence, until ctx is done.
 func (a *absence) watch(ctx context.Context) {
 	n := a.superseded.bus.node
 	for known := n.server.Links(); ctx.Err() == nil; {
-		pauses, links := a.pauses.Load(), n.server.Links()
+		stops, links := a.stops(), n.server.Links()
 		kept := slices.DeleteFunc(known, func(l server.Link) bool { return !slices.Contains(links, l) })
 		if len(kept) < max(len(known), len(links)) || n.cfg.CutOff() {
 			a.asked.CompareAndSwap(nil, &kept)
 		}
 		known = links
 		if a.isUnsettled() {
-			a.asked.Store(a.superseded.settle(ctx))
-			a.settled.Store(pauses)
+			if asked, caughtUp := a.superseded.settle(ctx); caughtUp {
+				a.asked.Store(nil)
+			} else {
+				a.asked.Store(&asked)
+			}
+			a.settled.Store(stops)
 		}
-		if a.wasPaused(time.Now()) || a.pauses.Load() != pauses {
-			watch.Pause(ctx, settledEvery)
+		if a.stops() != stops {
 			continue
 		}
-		round, cancel := context.WithTimeout(ctx, pulseEvery)
+		round, cancel := context.WithTimeout(ctx, absenceEvery)
 		if a.asked.Load() != nil && n.backend.Load().Config.Refresh(round) == nil {
 			a.asked.Store(nil)
 		}

@@ -116,7 +116,7 @@ func Start(cfg Config) (_ *Bus, err error) {
 		Server: n.server, node: n, Publisher: &Publisher{n}, Leaderships: &Leaderships{n},
 		config: &configurator{n, &headsService{node: n}},
 	}
-	n.superseded.bus, n.absence.superseded = b, &n.superseded
+	n.superseded.bus, n.absence.superseded, n.absence.pulse = b, &n.superseded, watch.NewPulse(configsvc.UnnoticedPause)
 	n.ctx, b.cancel = context.WithCancel(context.Background())
 	n.polls, b.endPolls = context.WithCancel(n.ctx)
 	if n.peers, err = peer.New(n.ctx, n.server, cfg.ServerID, &n.work); err == nil {
@@ -209,7 +209,7 @@ func (b *Bus) Serve(backend Backend) error {
 	b.service.Store(service)
 	n.work.Go(b.submissions.run)
 	go n.turnActivity()                                    // ends when the node closes
-	go n.absence.takePulse(n.ctx)                          // ends when the node closes
+	go n.absence.pulse.Take(n.ctx)                         // ends when the node closes
 	go n.absence.watch(n.ctx)                              // ends when the node closes
 	go n.superseded.watch(n.polls)                         // ends when the node stops
 	go backend.Config.WatchBackups(n.polls, b.reads.heads) // ends when the node stops

@@ -14,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
@@ -100,7 +101,8 @@ func lone(t *testing.T) (b *Bus, m *stores.Manager, open func(name string, id ui
 	t.Cleanup(func() { m.Close(); m.CloseConfig() })
 	// It has no configuration that it could lag behind.
 	b.node.superseded.standing = func(string) configsvc.Standing { return configsvc.Standing{} }
-	b.node.absence.pulse.Store(math.MaxInt64)
+	b.node.absence.pulse = watch.NewPulse(math.MaxInt64)
+	b.node.absence.settled.Store(b.node.absence.stops())
 	b.node.backend.Store(&Backend{Stores: m})
 	if err := b.node.routes.Serve(nothing{identity.ServerID()}, nothing{}, func() {}); err != nil {
 		t.Fatal(err)

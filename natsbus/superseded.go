@@ -84,25 +84,25 @@ func (s *superseded) watch(ctx context.Context) {
 		if be.Config.Applied() >= be.Directory.ConfigElsewhere() && !lacks(users) && s.names.Load() == nil {
 			continue
 		}
-		if s.settle(ctx) == nil && lacks(users) {
+		if _, caughtUp := s.settle(ctx); caughtUp && lacks(users) {
 			be.Directory.RefuteUsers(users)
 		}
 	}
 }
 
-// settle catches up with the config store's leader, and returns nil. If it cannot, it asks the other nodes, and returns
-// the links that it had to them.
-func (s *superseded) settle(ctx context.Context) (asked *[]server.Link) {
+// settle catches up with the config store's leader. If it cannot, it asks the other nodes, and returns the links that
+// it had to them.
+func (s *superseded) settle(ctx context.Context) (asked []server.Link, caughtUp bool) {
 	config := s.bus.node.backend.Load().Config
 	asking, cancel := context.WithTimeout(ctx, stuckAfter)
 	defer cancel()
 	if watch.Poll(asking, supersededEvery/5, func() bool { return config.Refresh(asking) == nil }) != nil {
-		links := s.bus.Server.Links()
+		asked = s.bus.Server.Links()
 		s.add(s.find(ctx))
-		return &links
+		return asked, false
 	}
 	s.clear()
-	return nil
+	return nil, true
 }
 
 // find learns of deletions from the other nodes' heads.
