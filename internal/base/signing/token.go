@@ -199,11 +199,13 @@ func (c *Claims) checkOthers(claims map[string]any) error {
 	return nil
 }
 
-// exclusionIn returns an entry that seems to take back a part of another one, or "". -42 is a name like 42.
+// exclusionIn returns an entry that seems to take back a part of another one, or "". Beside 42, -42 is a name.
 func exclusionIn(names api.NameSet) string {
 	for _, entry := range names {
+		isNumber := negative.MatchString(entry)
 		if excluding.MatchString(entry) && slices.ContainsFunc(names, func(other string) bool {
-			return other[0] != entry[0] && (api.NameSet{other}.Has(entry[1:]) || api.NameSet{entry[1:]}.Has(other))
+			return other == "*" || !isNumber && other[0] != entry[0] &&
+				(api.NameSet{other}.Has(entry[1:]) || api.NameSet{entry[1:]}.Has(other))
 		}) {
 			return entry
 		}
@@ -212,7 +214,8 @@ func exclusionIn(names api.NameSet) string {
 }
 
 var (
-	excluding = regexp.MustCompile(`^(![^!]|-[^-\d])`)
+	excluding = regexp.MustCompile(`^(![^!]|-[^-])`)
+	negative  = regexp.MustCompile(`^-\d`)
 	// typesClaim matches the names that people mistake for types.
 	typesClaim = regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?(event[-_]?)?type` +
 		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._](event[-_]?)?types$|(?-i:[a-z]Types)$`)

@@ -185,7 +185,7 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 		}
 		at.As(signer.narrow(api.StreamWriter, jwt.MapClaims{"streams": "a", "b": obj{"c": obj{"type_prefixes": "A"}}})).
 			Gets(401, "tenant-mine.read.all", "", "b.c.type_prefixes")
-		for _, streams := range [][]string{{"*", "!admin-*"}, {"a", "!a"}, {"admin-1", "-admin-*"}} {
+		for _, streams := range [][]string{{"*", "!admin-*"}, {"a", "!a"}, {"admin-1", "-admin-*"}, {"*", "-42"}} {
 			at.As(signer.narrow(api.StreamReader, jwt.MapClaims{"streams": streams})).
 				Gets(401, "tenant-mine.read.all", "", "excludes nothing")
 		}
