@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"errors"
 	"strings"
 	"time"
 )
@@ -235,8 +236,8 @@ func (n NodeNames) MarshalJSON() ([]byte, error) { return json.Marshal(n.List())
 // UnmarshalJSON implements json.Unmarshaler.
 func (n *NodeNames) UnmarshalJSON(raw []byte) error {
 	var names []string
-	if err := json.Unmarshal(raw, &names); err != nil {
-		return err
+	if json.Unmarshal(raw, &names) != nil {
+		return errors.New(`the options nodes and leaders need an array of node names, such as ["n1"]`)
 	}
 	*n = NodeNames(strings.Join(names, ","))
 	return nil

@@ -199,6 +199,14 @@ func (r *request) count(failed *api.Error) {
 	}
 }
 
+// lastPosition returns that of the request's store, as far as this node knows it.
+func (r *request) lastPosition() uint64 {
+	if row := r.at.backend.Load().Stores.Heads.Find(r.subject.Store); row != nil {
+		return row.Position
+	}
+	return 0
+}
+
 func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
 	if r.inner != nil {
 		r.release()
@@ -210,7 +218,7 @@ func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
 		failed = err
 	}
 	if failed == nil && !r.forwarded {
-		warning := cmp.Or(r.afters.WarningFor(r.subject.Verb, data), r.warning)
+		warning := cmp.Or(r.afters.WarningFor(r.subject.Verb, data, r.lastPosition), r.warning)
 		if warning != "" && len(data)+form.WarningBytes(warning) <= r.most() {
 			data, header = form.WithWarning(data, header, warning)
 		}

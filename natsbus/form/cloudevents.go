@@ -26,9 +26,10 @@ func AnnouncesEvent(contentType string) bool {
 	return strings.Contains(strings.ToLower(contentType), anyFormat)
 }
 
+// hasAttributes reports whether the headers are those of a CloudEvent. A tracer may add its own to any append.
 func hasAttributes(h map[string]string) bool {
 	for k := range h {
-		if strings.HasPrefix(k, "ce-") {
+		if strings.HasPrefix(k, "ce-") && !IsTraceAttribute(k) {
 			return true
 		}
 	}

@@ -142,8 +142,9 @@ func (r *Request) noteAfters(index int, a *replica.Append) {
 	}
 }
 
-// WarningFor returns the warning for the successful reply to the appends, or "".
-func (afters Afters) WarningFor(verb string, reply []byte) string {
+// WarningFor returns the warning for the successful reply to the appends, or "". last returns the store's last
+// position, since a duplicate may have been sent after a later read.
+func (afters Afters) WarningFor(verb string, reply []byte, last func() uint64) string {
 	if len(afters) == 0 {
 		return ""
 	}
@@ -162,7 +163,7 @@ func (afters Afters) WarningFor(verb string, reply []byte) string {
 		all.Results = []result{all.result}
 	}
 	for i, r := range all.Results {
-		if r.FirstPosition > 0 && !r.Duplicate && afters[i] >= r.FirstPosition {
+		if r.FirstPosition > 0 && afters[i] >= r.FirstPosition && (!r.Duplicate || afters[i] > last()) {
 			return warnAhead
 		}
 	}
@@ -174,7 +175,10 @@ func ofData(e *api.NewEvent, contentType string) string {
 	if mediaTypeOf(contentType) == TypeOfForm && api.MeantAsJSON(e.DataBase64) {
 		return warnForm
 	}
-	body := e.Data
+	body := []byte(e.Data)
+	if body == nil {
+		body = e.DataBase64
+	}
 	var r struct { // of all events, only the first is decoded
 		Events [1]struct{ Type string }
 	}
@@ -191,21 +195,40 @@ func ofData(e *api.NewEvent, contentType string) string {
 
 // ofHeadersBeside returns the warning for ce- headers that say something else than a structured or batched event.
 func ofHeadersBeside(events []api.NewEvent, h map[string]string) string {
-	if !hasAttributes(h) || len(events) == 0 {
+	if !hasAttributes(h) {
 		return ""
 	}
-	has := map[string]string{}
-	_ = json.Unmarshal(events[0].Metadata, &has) // there may be none
-	has["ce-id"], has["ce-type"] = events[0].ID, events[0].Type
-	for name, value := range h {
-		if name == "ce-specversion" || name == "ce-tags" || name == "ce-datacontenttype" || IsTraceAttribute(name) {
-			continue
+	tags, _ := tagsOf(h["ce-tags"]) // addTags reports an error
+	for i := range events {
+		e, has := &events[i], map[string]string{}
+		_ = json.Unmarshal(e.Metadata, &has) // there may be none
+		has["ce-id"], has["ce-type"] = e.ID, e.Type
+		has["ce-datacontenttype"] = cmp.Or(has["content-type"], "application/json")
+		for name, value := range h {
+			if strings.HasPrefix(name, "ce-") && !agrees(name, value, has[name]) {
+				return warnBeside
+			}
 		}
-		if strings.HasPrefix(name, "ce-") && has[name] != value && (has[name] == "" || name != "ce-time") {
+		if e.Tags != nil && slices.ContainsFunc(tags, func(tag string) bool { return !slices.Contains(e.Tags, tag) }) {
 			return warnBeside
 		}
 	}
 	return ""
+}
+
+// agrees reports whether a ce- header says what the event's attribute does, or is not to be compared with it.
+func agrees(name, header, attribute string) bool {
+	switch name {
+	case "ce-specversion", "ce-tags":
+		return true
+	case "ce-datacontenttype":
+		return mediaTypeOf(header) == mediaTypeOf(attribute)
+	case "ce-time":
+		a, _ := api.ParseTime(header, nil)
+		b, valid := api.ParseTime(attribute, nil)
+		return header == attribute || valid && a.Equal(b)
+	}
+	return header == attribute || IsTraceAttribute(name)
 }
 
 // warningOfAppend returns the warning for the events and their headers, or "". It is called before identify.

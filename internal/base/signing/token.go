@@ -220,15 +220,18 @@ var (
 	typesClaim = regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?(event[-_]?)?type` +
 		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._](event[-_]?)?types$|(?-i:[a-z]Types)$`)
 	// limitingClaim ignores a namespace. Many tokens have a type that means something else.
-	limitingClaim = regexp.MustCompile(`(?i)((^|[^a-z])stream|(?-i:Stream)|types|event[-_]?type|type[-_]?prefix)[^:/]*$`)
+	limitingClaim = regexp.MustCompile(`(?i)(stream|types|event[-_]?type|type[-_]?prefix)[^:/]*$`)
+	otherWords    = strings.NewReplacer("upstream", "", "downstream", "", "Upstream", "", "Downstream", "")
 )
 
 // findClaim returns the name of a claim that matches, or "". Some libraries put a token's own kind into type.
 func findClaim(claims map[string]any, names *regexp.Regexp, nested bool) string {
 	for name, value := range claims {
 		kind, _ := value.(string)
-		if names.MatchString(name) && !strings.EqualFold(kind, "access") && !strings.EqualFold(kind, "bearer") &&
-			(!nested || strings.HasSuffix(name, "s")) { // an inner type usually describes the user
+		// An inner type usually describes the user.
+		isOthers := nested && names == typesClaim && !strings.HasSuffix(name, "s")
+		if names.MatchString(otherWords.Replace(name)) && !isOthers &&
+			!strings.EqualFold(kind, "access") && !strings.EqualFold(kind, "bearer") {
 			return name
 		}
 		list, _ := value.([]any)

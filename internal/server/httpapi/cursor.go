@@ -165,7 +165,7 @@ func (c *cursor) resumeAfter(id string) *api.Error {
 	number, err := strconv.ParseUint(first, 10, 64)
 	second, third, marked := strings.Cut(second, "-")
 	if paired && err == nil {
-		c.request.Incarnation = number
+		c.request.Incarnation = cmp.Or(number, c.request.Incarnation)
 		number, err = strconv.ParseUint(second, 10, 64)
 	}
 	if marked && err == nil {
@@ -184,11 +184,13 @@ func (c *cursor) resumeAfter(id string) *api.Error {
 }
 
 // passed returns the position up to which the page moves the cursor beyond its last event, or 0. The mark must
-// follow it there, unless the page has a history.
+// follow it there, unless the page has a history. A start in the middle of a stream counts as such a move.
 func (c *cursor) passed(page *api.ReadResponse) uint64 {
-	n := len(page.Events)
+	n, from := len(page.Events), *c.request.From
 	switch {
 	case !c.marked || page.History != "":
+		return 0
+	case c.byVersion && page.Next <= from && (from == 0 || c.last.position > 0):
 		return 0
 	case c.byVersion && (n == 0 || page.Events[n-1].Version+1 < page.Next):
 		return page.LastPosition
@@ -220,7 +222,7 @@ func (c *cursor) checkStart(first *api.ReadResponse) *api.Error {
 	if c.byVersion && first.LastVersion != nil {
 		end, what = uint64(*first.LastVersion+1), "version"
 	}
-	if c.request.Incarnation == 0 && c.missingIn != 0 && c.missingIn != first.Incarnation {
+	if at > 0 && c.request.Incarnation == 0 && c.missingIn != 0 && c.missingIn != first.Incarnation {
 		return errOtherEvents(first.Store)
 	}
 	if at <= end {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	_ "embed"
 	"errors"
-	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -99,9 +98,8 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if isHandshake(r) {
 		return x.consent(w, r)
 	}
-	maps.DeleteFunc(r.Trailer, func(_ string, values []string) bool { return len(values) == 0 }) // only announced
-	if late, err := headersOf(r.Trailer, x.asked, nil); len(late) > 0 || err != nil {
-		return api.ErrBadRequest.With("a trailer has what belongs into a header; nothing was written")
+	if err := checkTrailers(r, x.asked); err != nil {
+		return err
 	}
 	if x.header, err = headersOf(r.Header, x.asked, payload); err != nil {
 		return err

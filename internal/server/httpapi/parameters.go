@@ -3,6 +3,7 @@ package httpapi
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"iter"
 	"maps"
 	"net/http"
@@ -70,13 +71,23 @@ func lastEventID(h http.Header, parameters url.Values) (id string) {
 		delete(parameters, name)
 	}
 	maps.DeleteFunc(parameters, func(name string, _ []string) bool { return strings.HasPrefix(name, "evs_") })
-	for _, value := range append(given, strings.Split(strings.Join(h["Last-Event-Id"], ","), ",")...) {
+	given = append(given, strings.Split(strings.Join(h["Last-Event-Id"], ","), ",")...)
+	for _, value := range given {
 		// No message has the id 0-0, so it can only be a client's initial value.
 		if value = strings.TrimSpace(value); value != "" && value != "0-0" && !precedes(value, id) {
 			id = value
 		}
 	}
-	return id
+	if _, err := strconv.ParseUint(id, 10, 64); err != nil {
+		return id
+	}
+	var incarnation uint64 // a bare number does not lift its check
+	for _, value := range given {
+		if c := new(cursor); c.resumeAfter(value) == nil {
+			incarnation = max(incarnation, c.request.Incarnation)
+		}
+	}
+	return strings.TrimPrefix(fmt.Sprint(incarnation, "-", id), "0-")
 }
 
 // precedes reports whether both ids are valid, and a is the earlier one. A follower continues in a restored store,
@@ -160,8 +171,8 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 		case of == reflect.TypeFor[api.NameSet]() && slices.ContainsFunc(values, api.LooksLikeAList):
 			return nil, api.ErrBadRequest.With("parameter %s has a comma or a bracket; repeat it for each name, "+
 				"or use POST if a name has one", name)
-		case isList && len(values) == 1 && !strings.EqualFold(name, "contains") && isListOfTexts(values[0]):
-			object[name] = []byte(values[0])
+		case isList && !strings.EqualFold(name, "contains"):
+			object[name], _ = json.Marshal(unpackLists(values))
 		case isList:
 			object[name], _ = json.Marshal(values)
 		case len(values) > 1:
@@ -179,9 +190,16 @@ func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error)
 	return payload, api.AsError(err)
 }
 
-func isListOfTexts(value string) bool {
-	var list []string
-	return json.Unmarshal([]byte(value), &list) == nil && len(list) > 0
+// unpackLists replaces each value that is a list of texts in JSON with its entries.
+func unpackLists(values []string) (all []string) {
+	for _, value := range values {
+		var list []string
+		if json.Unmarshal([]byte(value), &list) != nil || len(list) == 0 {
+			list = []string{value}
+		}
+		all = append(all, list...)
+	}
+	return all
 }
 
 // valueOf converts a parameter to JSON. If the parameter is invalid, it returns nil and a description of the

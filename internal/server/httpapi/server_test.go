@@ -490,9 +490,13 @@ func TestAWriteMayOutliveItsUsersConnection(t *testing.T) {
 	m.gets(conn, api.ErrOutcomeUnknown.Code)
 }
 
-func TestATrailerMayBeAnnouncedAndLeftOut(t *testing.T) {
+// TestAnAnnouncedPreconditionIsRefused: nginx passes the announcement on, and drops the trailer.
+func TestAnAnnouncedPreconditionIsRefused(t *testing.T) {
 	m := startMock(t, 1000)
-	conn := m.send("POST /v1/s.read.all", "Transfer-Encoding: chunked\r\nTrailer: If-Match\r\n\r\n0\r\n\r\n")
+	const path, chunked = "POST /v1/s.write.append.a", "Transfer-Encoding: chunked\r\n"
+	m.gets(m.send(path, chunked+"Trailer: If-Match\r\n\r\n0\r\n\r\n"), http.StatusBadRequest)
+	m.gets(m.send(path, "Content-Length: 0\r\nTrailer: Digest, Expected-Version\r\n\r\n"), http.StatusBadRequest)
+	conn := m.send(path, chunked+"Trailer: Digest\r\n\r\n0\r\n\r\n")
 	must(0, (<-m.asked).Respond([]byte("{}")))
 	m.gets(conn, http.StatusOK)
 }

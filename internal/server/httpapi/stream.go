@@ -86,7 +86,7 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, cursor *cursor
 		st.wake()
 		(*st.conn.Load()).SetWriteDeadline(time.Now().Add(lastWords))
 	})
-	warn(w.Header(), cmp.Or(x.warning, x.caller.warning()))
+	warn(w.Header(), x.warning)
 	st.write(ctx, net.Buffers{st.head(w.Header())})
 	st.send(ctx, first)
 	go func() { // ends with ctx, or when the client has gone
@@ -152,7 +152,12 @@ func (st *stream) firstPage(ctx context.Context) (*api.ReadResponse, *api.Error)
 	if page != nil {
 		return page, st.cursor.checkStart(page)
 	} else if errors.Is(err, api.ErrStreamNotFound) {
-		st.cursor.missingIn, st.warning = err.Incarnation, cmp.Or(st.cursor.warningOf(nil, err), st.warning)
+		// Compat 0.4.0: its error has no incarnation.
+		st.cursor.missingIn = cmp.Or(err.Incarnation, st.server.cfg.Node.Head(st.asked.Store).Incarnation)
+		if *st.cursor.request.From > 0 {
+			st.warning = warnMissing
+		}
+		st.warning = cmp.Or(st.cursor.warningOf(nil, err), st.warning)
 		return nil, nil
 	}
 	return nil, err
@@ -177,7 +182,8 @@ func (st *stream) begin(ctx context.Context, slots int) ([]byte, *api.Error) {
 	}
 	st.slot.free()
 	st.slot = slot
-	st.warning = cmp.Or(st.cursor.warningOf(page, nil), st.warning, form.WarningFor(&st.cursor.request, nil))
+	st.warning = cmp.Or(st.cursor.warningOf(page, nil), st.warning, form.WarningFor(&st.cursor.request, nil),
+		st.caller.warning())
 	text := appendWarning([]byte(streamBegins), st.warning)
 	if page == nil {
 		return st.appendMissingStart(ctx, text)
@@ -353,10 +359,11 @@ func (st *stream) advance(ctx context.Context, text []byte, page *api.ReadRespon
 	if !page.End {
 		st.due.Store(true)
 	}
+	passed := st.cursor.passed(page)
 	text, err := st.cursor.advance(text, page)
-	if position := st.cursor.passed(page); err == nil && position > st.cursor.last.position {
+	if err == nil && passed > st.cursor.last.position {
 		var m mark
-		if m, err = st.markAt(ctx, position); m.history != "" {
+		if m, err = st.markAt(ctx, passed); m.history != "" {
 			st.cursor.last = st.cursor.markOf(m.position, m.history)
 		}
 	}

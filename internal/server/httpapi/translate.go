@@ -3,6 +3,7 @@ package httpapi
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"mime"
 	"net/http"
 	"net/url"
@@ -82,7 +83,7 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 			slices.ContainsFunc(values, func(v string) bool { return v != values[0] }) {
 			return nil, api.ErrBadRequest.With("header %s has several values; nothing was written; send one", name)
 		}
-		attributes = attributes || attribute
+		attributes = attributes || attribute && !isTrace
 		for _, value := range values {
 			to := key
 			if attribute && !fromKnative(h) { // it does not encode them
@@ -222,4 +223,21 @@ func prefersStream(h http.Header) bool {
 		}
 	}
 	return stream > 0
+}
+
+// checkTrailers refuses a trailer that would count as a header. One that is only announced is refused too, since a
+// proxy may have dropped it.
+func checkTrailers(r *http.Request, asked api.Subject) *api.Error {
+	names := slices.AppendSeq(slices.Clone(r.Header["Trailer"]), maps.Keys(r.Trailer))
+	if len(names) == 0 {
+		return nil
+	}
+	trailers := http.Header{}
+	for name := range strings.SplitSeq(strings.Join(names, ","), ",") {
+		trailers.Set(strings.TrimSpace(name), "1")
+	}
+	if late, err := headersOf(trailers, asked, nil); len(late) > 0 || err != nil {
+		return api.ErrBadRequest.With("a trailer has what belongs into a header; nothing was written")
+	}
+	return nil
 }

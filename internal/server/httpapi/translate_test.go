@@ -376,7 +376,8 @@ func TestTheNewestEventIDCounts(t *testing.T) {
 func TestTheLaterIDCounts(t *testing.T) {
 	for _, c := range [][3]string{
 		{"1-2", "1-9", "1-9"}, {"1-9", "1-2", "1-9"}, {"2-1", "1-9", "2-1"}, {"x", "1-9", "x"},
-		{"1-2", "2-5", "2-5"}, {"1-2", "5", "5"}, {"1-2", "1-2-2.h", "1-2-2.h"},
+		{"1-2", "2-5", "2-5"}, {"1-2", "5", "1-5"}, {"3", "1-3", "1-3"}, {"0-0", "5", "5"},
+		{"1-2", "1-2-2.h", "1-2-2.h"},
 	} {
 		if got := lastEventID(http.Header{"Last-Event-Id": {c[0]}}, url.Values{"lastEventId": {c[1]}}); got != c[2] {
 			t.Errorf("the header %s and the parameter %s give %s", c[0], c[1], got)

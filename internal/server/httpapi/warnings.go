@@ -40,6 +40,7 @@ const (
 	warnFlag = "a flag without a value is true; write =true or =false"
 
 	warnRemoved = "events at which the stream was to continue have been removed"
+	warnMissing = "the stream that was to continue does not exist; if it was deleted, its remaining events are skipped"
 	warnForever = "the stream was erased or deleted forever, so no event will come"
 )
 
@@ -78,7 +79,9 @@ func (x *exchange) warningOf(r *http.Request, parameters url.Values) string {
 	return ""
 }
 
-func isPrintedList(value string) bool { return api.LooksLikeAList(value) && !isListOfTexts(value) }
+func isPrintedList(value string) bool {
+	return api.LooksLikeAList(value) && unpackLists([]string{value})[0] == value
+}
 
 func (x *exchange) warningOfWrite(r *http.Request) string {
 	node, h := x.server.cfg.Node, r.Header

@@ -104,6 +104,14 @@ func TestFollowerOfAnotherHistory(t *testing.T) {
 		whole := at.Follows("orders.read.all?history").Next()
 		at.With("Last-Event-ID: " + whole).Follows("orders.read.all?history&streams=a").Next()
 
+		// A follower that resumes without a new event keeps its id, which any later state of the store accepts.
+		ofB := at.Follows("orders.read.stream.b?history").Next()
+		again := at.With("Last-Event-ID: " + ofB).Follows("orders.read.stream.b?history")
+		if again.Has(":"); again.LastID != ofB {
+			t.Errorf("the id %s has become %s", ofB, again.LastID)
+		}
+		at.With("Last-Event-ID: 0-1", "Accept: text/event-stream").Gets(409, "orders.read.all?incarnation=2", "")
+
 		at.Appends("orders", "gone", "G")
 		at.Gets(200, "orders.write.delete.gone", `{"expected_version":0}`)
 		for _, path := range []string{

@@ -300,3 +300,23 @@ func TestAnAdminOfOneNodeShutsNobodyOut(t *testing.T) {
 		nc.SetDisconnectErrHandler(nil)
 	})
 }
+
+func TestAChangeOfUsersNamesANodeThatIsAway(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		for _, user := range []string{"a", "b"} {
+			e2e.Quorate(t, c, "", "auth", "add", user, "--role", "reader", "--store", "*", "--token")
+		}
+		if _, stderr, code := e2e.Quorate(t, c, "", "auth", "remove", "a"); code != 0 || stderr != "" {
+			t.Errorf("with all nodes: exit code %d, %s", code, stderr)
+		}
+		c.Nodes[2].Stop()
+		testcluster.Eventually(t, "n3 counts as down", func() error {
+			_, stderr, _ := e2e.Quorate(t, c, "", "auth", "rotate", "b", "--token")
+			if !strings.Contains(stderr, "n3") {
+				return errors.New("the command prints: " + stderr)
+			}
+			return nil
+		})
+	})
+}

@@ -73,6 +73,17 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", batch + "ce-id: 18|ce-type: A", `[{"sku":1}]`, "no specversion"},
 			{wide, "write.append.s", batch + "ce-id: 19|ce-type: A", "[" + structured + `"id":"19"}]`, ""},
 			{wide, "write.append.s", cloud + "ce-id: 15", event, "stored as data"},
+			{wide, "write.append.s", "ce-type: A|Content-Type: text/plain", event, "stored as data"},
+			{wide, "write.append.s", "ce-correlationid: c", event, ""},
+			{wide, "write.append.s", envelope + "ce-tags: a", structured + `"id":"20","tags":"b"}`, "beside"},
+			{wide, "write.append.s", envelope + "ce-tags: a", structured + `"id":"21","tags":"b,a"}`, ""},
+			{wide, "write.append.s", envelope + "ce-datacontenttype: text/plain", structured + `"id":"22"}`, "beside"},
+			{wide, "write.append.s", envelope + "ce-time: 2020-01-01T10:00:00+01:00",
+				structured + `"id":"23","time":"2020-01-01T09:00:00Z"}`, ""},
+			{wide, "write.append.s", envelope + "ce-time: 2020-01-01T10:00:00Z",
+				structured + `"id":"24","time":"2020-01-01T09:00:00Z"}`, "beside"},
+			{wide, "write.append.s", batch + "ce-x: a",
+				"[" + structured + `"id":"25","x":"a"},` + structured + `"id":"26"}]`, "beside"},
 			{wide, "write.append.s", cloud + "ce-id: 16", `{"day":1,"events":[{"type":"A"}]}`, ""},
 			{wide, "write.append.s", "ES-EventId: 7", event, "as in ce-id"},
 			{wide, "write.append.s", "Kurrent-EventId: 7", event, "as in ce-id"},
@@ -89,6 +100,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.appends", "", `{"appends":[{"stream":"s",` + guarded(`"tags":["n*"]`) + "]}", "no wildcards"},
 			{wide, "write.append.s", "", "{" + after(1), ""},
 			{wide, "write.append.s", "", "{" + after(1e9), "beyond"},
+			{wide, "write.append.s", "Idempotency-Key: repeated", "{" + after(1e9), "beyond"},
 			{wide, "write.appends", "", `{"appends":[{"stream":"s",` + after(1) + "]}", ""},
 			{wide, "write.appends", "", `{"appends":[{"stream":"s",` + after(1) + `,{"stream":"s",` + after(1e9) + "]}",
 				"beyond"},
@@ -125,6 +137,8 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{with(api.StreamReader, "types"), "read.all", "", "", "seems to limit"},
 			{signer.narrow(api.StreamReader, jwt.MapClaims{"streams": "s", "type": "A"}), "read.all", "", "", "seems"},
 			{with(api.StreamWriter, "denied_types", "A"), "read.all", "", "", "seems to limit"},
+			{with(api.StreamWriter, "deniedstreams", "s"), "read.all", "", "", "seems to limit"},
+			{signer.narrow(api.Reader, jwt.MapClaims{"a": obj{"stream_prefix": "s"}}), "read.all", "", "", "nothing"},
 			{with(api.StreamWriter, "upstream_idp", "a"), "read.all", "", "", ""},
 			{with(api.StreamWriter, "stream_id", "a"), "write.append.s", "X-Idempotency-Key: k", event, "name it"},
 			{signer.narrow(api.Reader, jwt.MapClaims{"a": []obj{{"streams": "s"}}}), "read.all", "", "", "nothing"},
@@ -154,6 +168,12 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		at := e2e.CallerAt(t, g.Nodes[0]).As(wide)
 		at.Gets(200, "tenant-mine.write.append.s", structured+`"id":"5"}`, `"duplicate":true`)
 		at.Gets(200, "tenant-mine.read.event?id=14", "", `"type":"A"`, `"data":{"id":"sku","type":"book"}`)
+		at.Gets(200, "tenant-mine.read.search?types=B&types="+url.QueryEscape(`["A"]`), "", `"type":"A"`)
+		misled := e2e.CallerAt(t, g.Nodes[0]).As(signer.narrow(api.Reader, jwt.MapClaims{"streams": "s"})).
+			Follows("tenant-mine.read.all")
+		if misled.Next(); len(misled.Warnings) != 1 || !strings.Contains(misled.Warnings[0], "limit nothing") {
+			t.Errorf("a follower with a wide token has the comments %q", misled.Warnings)
+		}
 		follows := func(path, body, warning string) {
 			t.Helper()
 			res, err := at.With("Accept: text/event-stream").Send("tenant-mine.read."+path, body)
@@ -170,6 +190,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 		follows("stream.s?last_event_id=1", "", "removed")
 		at.With("ES-HardDelete: true").Gets(200, "tenant-mine.write.delete.s", "{}", "hard deletion is ignored")
 		follows("stream.s", "", "")
+		follows("stream.s?last_event_id=1", "", "does not exist")
 		at.Gets(200, "tenant-mine.write.erase.s", "{}")
 		follows("stream.s", "", "forever")
 		e2e.CallerAt(t, g.Nodes[0]).As(narrow).Gets(403, "tenant-mine.read.all?with_history", "")
