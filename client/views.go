@@ -52,6 +52,10 @@ type Views struct {
 	// Forget is called before the erasure of a store is acknowledged, if the view then has no checkpoint of that
 	// name. It removes what the model keeps apart from applied events, such as error texts. It needs Drop or Purge.
 	Forget func(ctx context.Context, store string) error
+	// Mark, if not nil, returns a number that is stored with the model, and grows with each Erase and Drop. If Load
+	// finds a lower one than the cluster knows, the model was restored from a backup. Proofs then show the view as
+	// unknown wherever it has yet to repeat the erasures. Mark must be fast, and may be called from any goroutine.
+	Mark func() uint64
 	// Remote is set instead of Load for a destination that cannot keep checkpoints. It needs a Name, Erase and Purge.
 	Remote *Remote
 	// KeepsErased is as in View. It applies to erased streams, not to erased stores.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -28,7 +29,9 @@ type viewFollower struct {
 	mark    uint64             // the highest of the destination that is known
 	rewound bool               // the destination has gone back, and is not repaired yet
 	repairs *viewJob           // the job that has begun since it last went back, or nil
-	checked bool               // the stores' checkpoints are known to fit the destination
+	checked bool               // the destination has been compared with what the cluster knows of it
+	loaded  uint64             // Views.Mark when the job began
+	behind  bool               // the model was restored from a backup, and has yet to catch up
 	unsent  bool               // the cluster has yet to learn of a change of rewound
 	started bool               // the job has begun to read
 	ends    bool               // the job has ended
@@ -42,6 +45,9 @@ func (f *viewFollower) start(ctx context.Context, j *viewJob, resumes bool) (sto
 	}
 	f.change(func() {
 		f.job, f.resumes, f.sent, f.started, f.ends, j.follower = j, resumes, time.Time{}, false, false, f
+		if f.Remote == nil && f.Mark != nil {
+			f.loaded, f.checked = f.Mark(), false
+		}
 	})
 	for err := f.begin(ctx, j); err != nil && f.Remote != nil; err = f.begin(ctx, j) {
 		j.t.change(func() { j.t.status.Err = err })
@@ -76,8 +82,10 @@ func (f *viewFollower) start(ctx context.Context, j *viewJob, resumes bool) (sto
 // begin sends the first report. Its reply has the mark to expect of a Remote, which the view must compare before it
 // writes.
 func (f *viewFollower) begin(ctx context.Context, j *viewJob) error {
-	if err := f.report(ctx, true); err != nil || f.Remote == nil {
+	if err := f.report(ctx, true); err != nil {
 		return err
+	} else if f.Remote == nil {
+		return f.report(ctx, false)
 	}
 	f.change(func() {
 		f.checked = f.checked || f.mark == 0
@@ -154,7 +162,11 @@ func (f *viewFollower) report(ctx context.Context, always bool) error {
 			f.checked, f.sent = true, time.Time{}
 		}
 	} else {
-		f.rewound = f.job.lacksAcknowledged()
+		f.behind = f.behind && !(was && !f.unsent && status.CaughtUp) // the cluster must learn of it first
+		f.rewound = f.behind || f.job.lacksAcknowledged()
+		if f.checked && f.Mark != nil {
+			r.Mark = f.Mark()
+		}
 	}
 	if status.CaughtUp && status.Stuck <= fewStuck && t.reachesAll() {
 		r.CaughtUpMS = 1
@@ -205,6 +217,9 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 		return err
 	case err == nil:
 		f.mark, f.rewound, f.others = max(f.mark, res.Mark), res.Rewound, res.Others
+		if f.Remote == nil && !f.checked {
+			f.checkModel(res)
+		}
 		f.checked = f.checked || res.Mark > 0
 		t.change(func() { f.job.isNew = f.job.isNew || res.New && !r.Resumes && (f.Load != nil || f.Remote != nil) })
 		if res.Twins > 0 {
@@ -218,4 +233,13 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 	}
 	t.change(func() { t.refused = err })
 	return nil
+}
+
+// checkModel compares a model that keeps its checkpoints with the first reply of the cluster.
+func (f *viewFollower) checkModel(res *api.FollowerResponse) {
+	restored := f.Mark != nil && f.loaded < res.Mark
+	if f.checked, f.behind = true, f.behind || restored || res.Rewound; restored {
+		slog.Warn("quorate: the read model was restored from a backup; it repeats its erasures, but cannot in a store "+
+			"that is deleted or that its user may not read; rebuild it if it has rows of such a store", "view", f.Name)
+	}
 }

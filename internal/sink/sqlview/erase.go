@@ -138,7 +138,7 @@ func (s *session) writeNotices(ctx context.Context, store string, notices ...api
 }
 
 func (s *session) noteErased(ctx context.Context) error {
-	return s.db.exec(ctx, `update quorate.views set erased_at = now() where id = $1`, s.record.ID)
+	return s.db.exec(ctx, `update quorate.views set erased_at = greatest(now(), erased_at + '1 us') where id = $1`, s.record.ID)
 }
 
 // hiddenTables names the view's tables in which an administrator's policy can keep a statement from seeing,

@@ -88,12 +88,26 @@ func (m *manyStores) forget(ctx context.Context, store string) error {
 // commitRemoval calls remove. In the same transaction it drops an interrupted rebuild that still has the
 // removed data.
 func (m *manyStores) commitRemoval(ctx context.Context, store string, remove func() error) error {
-	return m.commit(ctx, func() error {
+	var mark uint64
+	err := m.commit(ctx, func() error {
 		if err := remove(); err != nil {
+			return err
+		}
+		if err := m.readMark(ctx, &mark); err != nil {
 			return err
 		}
 		return m.dropRebuildIf(ctx, missedIn(`store = $2`), store)
 	})
+	if err == nil {
+		m.mark.Store(mark)
+	}
+	return err
+}
+
+// readMark reads the client.Views.Mark of the tables: the time of their last removal, or of their rebuild.
+func (m *manyStores) readMark(ctx context.Context, mark *uint64) error {
+	return m.db.QueryRow(ctx, `select coalesce(extract(epoch from erased_at) * 1000000, 0)::bigint
+		from quorate.views where id = $1`, m.record.ID).Scan(mark)
 }
 
 // missedIn returns an SQL condition that holds if the rebuild r has rows of a store that the view v has

@@ -26,6 +26,7 @@ type manyStores struct {
 	positions positions
 	views     atomic.Pointer[client.Views] // the Views of the current read
 	worked    atomic.Int64                 // when the database was last written, in Unix nanoseconds
+	mark      atomic.Uint64                // see readMark
 	parkLog   *rate.Limiter
 	// gaps holds the gaps that the rebuild need not close, with an error if the store cannot be read.
 	gaps   map[gap]error
@@ -76,7 +77,7 @@ func (m *manyStores) read(ctx context.Context, run func(*client.Views, context.C
 		v.Forget = func(_ context.Context, store string) error { return m.forget(ctx, store) }
 	}
 	if m.Report && !m.rebuilds {
-		v.Name, v.Parked, v.Destination = m.Name, m.parkedOf, m.destination
+		v.Name, v.Parked, v.Destination, v.Mark = m.Name, m.parkedOf, m.destination, m.mark.Load
 	}
 	m.views.Store(v)
 	m.worked.Store(time.Now().UnixNano())
@@ -188,8 +189,10 @@ func (m *manyStores) load(ctx context.Context) (kept map[string]client.Progress,
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var parked map[string]uint64
+	var mark uint64
 	err = m.db.transact(ctx,
 		func() error { return m.holdRecord(ctx) },
+		func() error { return m.readMark(ctx, &mark) },
 		func() error { return m.stuck.reset(ctx) },
 		func() (err error) { kept, err = m.positions.load(ctx); return err },
 		func() (err error) { parked, err = m.positions.parked(ctx); return err },
@@ -201,6 +204,7 @@ func (m *manyStores) load(ctx context.Context) (kept map[string]client.Progress,
 		return nil, m.fail(err)
 	}
 	m.failing = map[string]error{}
+	m.mark.Store(mark)
 	m.count(func() { m.parked = parked })
 	return kept, nil
 }

@@ -87,7 +87,7 @@ func (r *record) moveIn(ctx context.Context, db *conn) error {
 	if err != nil {
 		return err
 	}
-	err = db.exec(ctx, `update quorate.views set rebuilding = false, objects = to_jsonb(array(
+	err = db.exec(ctx, `update quorate.views set rebuilding = false, erased_at = clock_timestamp(), objects = to_jsonb(array(
 		select o.type || ' ' || o.identity from unnest($2::oid[], $3::oid[]) w (class, id), pg_identify_object(w.class, w.id, 0) o))
 		where id = $1`, r.ID, classes, ids)
 	if err != nil {

@@ -47,8 +47,13 @@ func TestWhatAFollowerMustNotBelieve(t *testing.T) {
 // proves waits until the proof of the store's erased streams shows the follower in the state.
 func (s *feedShop) proves(name, state string) {
 	s.Helper()
-	testcluster.Eventually(s.T, name+" is "+state, func() error {
-		proof, err := s.store.Erased(s.Context(), api.ErasedRequest{})
+	awaitProof(s.T, s.store, name, state)
+}
+
+func awaitProof(t *testing.T, store *client.Store, name, state string) {
+	t.Helper()
+	testcluster.Eventually(t, name+" is "+state+" in "+store.Name(), func() error {
+		proof, err := store.Erased(t.Context(), api.ErasedRequest{})
 		if err == nil && !slices.ContainsFunc(proof.Followers, func(f api.ErasureFollower) bool {
 			return f.Name == name && f.State == state
 		}) {

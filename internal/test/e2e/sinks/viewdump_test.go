@@ -1,11 +1,16 @@
 package sinks
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 // viewsNoticeARestoredDump: their connections stay open, and the dump has their leases.
@@ -47,4 +52,55 @@ func aViewWaitsForADumpToLoad(s *viewShop) {
 		insert into quorate.views (id, store, name, rebuilding, schema, source) overriding system value
 		select -id, store, name, rebuilding, schema, replace(source, 'on *', 'on A') from was`)
 	run.Ends(1, "has changed since")
+}
+
+// aRestoredViewProvesOnlyWhatItRepeats: its user has lost the role for one store.
+func aRestoredViewProvesOnlyWhatItRepeats(s *viewShop) {
+	e2e.Needs(s.T, "pg_dump", "psql")
+	kept, lost, dump := s.tenant(1), s.tenant(2), filepath.Join(s.dir, "dump")
+	grant := func(stores ...string) {
+		_, err := s.cl.PutUser(s.Context(), s.name, api.UserPutRequest{
+			Tokens: []string{fmt.Sprintf("%x", sha256.Sum256([]byte("secret")))},
+			Grants: []api.Grant{{Role: api.Writer, Stores: stores}},
+		})
+		s.must(err)
+	}
+	start := func() *testcluster.Command {
+		server := strings.Replace(s.c.Nodes[0].URL(), "//", "//"+s.name+":secret@", 1)
+		return s.tenants().view("run", s.file("marked", sumsSQL+onErased), "--server", server).Says("caught up")
+	}
+	stop := func(run *testcluster.Command) *testcluster.Command {
+		run.Signal(syscall.SIGTERM)
+		run.Ends(0)
+		return run
+	}
+	grant(kept.name, lost.name)
+	kept.add("a A 1", "b A 2")
+	lost.add("a A 4", "b A 8")
+	run := start()
+	s.must(exec.Command("pg_dump", "--clean", "-f", dump, s.url).Run())
+	for _, one := range []*viewShop{kept, lost} {
+		one.erase("a")
+		one.proves("marked", api.FollowerDone)
+	}
+	stop(run)
+	s.tenants().view("rebuild", s.file("marked", sumsSQL+onErased)).Ends(0)
+	grant(kept.name)
+	s.lacks(stop(start()), "restored")
+	lost.proves("marked", api.FollowerDone)
+
+	s.must(exec.Command("psql", "-X1", "-v", "ON_ERROR_STOP=1", "-f", dump, s.url).Run())
+	start().Says("restored from a backup")
+	lost.proves("marked", api.FollowerUnknown)
+	kept.proves("marked", api.FollowerDone)
+	lost.proves("marked", api.FollowerUnknown)
+	s.has(sumsByTenant, "1|2, 2|12")
+	grant(kept.name, lost.name)
+	lost.proves("marked", api.FollowerDone)
+	s.has(sumsByTenant, "1|2, 2|8")
+}
+
+func (s *viewShop) proves(name, state string) {
+	s.Helper()
+	awaitProof(s.T, s.store, name, state)
 }
