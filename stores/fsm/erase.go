@@ -329,7 +329,9 @@ type ErasureQuery struct {
 
 func (v *readTx) erasures(q ErasureQuery) (list []api.Erasure, err error) {
 	if q.Subscription != "" {
-		if v.sealed(subscriptionKey(q.Subscription)) == nil {
+		if exists, err := v.has(subscriptionKey(q.Subscription)); err != nil {
+			return nil, err
+		} else if !exists {
 			return nil, noSubscription(q.Subscription)
 		}
 		followed, err := v.counter(followedKey(q.Subscription))

@@ -106,8 +106,11 @@ func (n *restoredNames) note() error {
 
 // awaitsErasure reports whether a restore has seen the stream's alias. Such a stream is not scavenged under
 // its name, because the name would stay in the bucket swept, where a scrub might not find it.
-func (v *readTx) awaitsErasure(stream string) bool {
-	return v.st.kinds >= KindExtended && v.sealed(noteEvent+aliasOf(stream)[1:]) != nil
+func (v *readTx) awaitsErasure(stream string) (bool, error) {
+	if v.st.kinds < KindExtended {
+		return false, nil
+	}
+	return v.has(noteEvent + aliasOf(stream)[1:])
 }
 
 // nameInMemory returns the stream name that has the alias, among the heads in the batch and the memtables.

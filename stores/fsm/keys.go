@@ -78,28 +78,82 @@ func (m *memtable) writeKeys(tx *bolt.Tx) (err error) {
 
 // key returns the value under the key, or nil if there is none. The value may share the readTx's memory.
 func (v *readTx) key(key string) ([]byte, error) {
-	sealed := v.sealed(key)
+	sealed, err := v.sealed(key)
 	if sealed == nil {
-		return nil, nil
+		return nil, err
 	}
 	return unseal([]byte(key), sealed)
 }
 
-func (v *readTx) sealed(key string) []byte {
+func (v *readTx) has(key string) (bool, error) {
+	sealed, err := v.sealed(key)
+	return sealed != nil, err
+}
+
+func (v *readTx) sealed(key string) ([]byte, error) {
 	for _, m := range []*keyMap{v.upperKeys, v.lowerKeys} {
 		if m != nil {
 			if sealed, ok := m.Get(key); ok {
-				return sealed
+				return sealed, nil
 			}
 		}
 	}
-	return v.disk.keys.Get([]byte(key))
+	if sealed := v.disk.keys.Get([]byte(key)); sealed != nil {
+		return sealed, nil
+	}
+	return nil, v.disk.checkSeek(key, key)
+}
+
+// checkSeek fails if damage to a key's name may hide a key with the prefix from a search for from. The nearest intact
+// key on each side must be on its proper side. Damage to a mere neighbour is left to those that read it.
+func (d *disk) checkSeek(prefix, from string) error {
+	for _, before := range []bool{false, true} {
+		cursor := d.keys.Cursor()
+		step := cursor.Next
+		k, sealed := cursor.Seek([]byte(from))
+		if before {
+			if step = cursor.Prev; k == nil {
+				k, sealed = cursor.Last()
+			} else {
+				k, sealed = step()
+			}
+		}
+		var damaged error
+		for first := string(k); k != nil; k, sealed = step() {
+			_, err := unseal(k, sealed)
+			if err != nil && hasLost(prefix, k, sealed) {
+				return err
+			} else if err != nil {
+				damaged = err
+				continue
+			}
+			key := string(k)
+			if (key < from) != before {
+				return fmt.Errorf("%w: keys: a search for %q ends at %q", ErrDamaged, from, k)
+			}
+			hidden := key == from || strings.HasPrefix(key, prefix) && !strings.HasPrefix(first, prefix)
+			if damaged != nil && !before && hidden { // the search has stopped short of it
+				return damaged
+			}
+			break
+		}
+	}
+	return nil
+}
+
+// hasLost reports whether the key had the prefix when it was sealed.
+func hasLost(prefix string, k, sealed []byte) bool {
+	_, err := unseal(append([]byte(prefix), k[min(len(k), len(prefix)):]...), sealed)
+	return err == nil
 }
 
 // scan calls fn for the keys that begin with prefix and are not below from, in order, until it returns
 // false. The value is sealed; see unseal. It shares the readTx's memory.
 func (v *readTx) scan(prefix, from string, fn func(key string, sealed []byte) (more bool, err error)) error {
 	from = max(prefix, from)
+	if err := v.disk.checkSeek(prefix, from); err != nil {
+		return err
+	}
 	upper, lower := seekKeys(v.upperKeys, from), seekKeys(v.lowerKeys, from)
 	cursor := v.disk.keys.Cursor()
 	k, value := cursor.Seek([]byte(from))
@@ -114,6 +168,10 @@ func (v *readTx) scan(prefix, from string, fn func(key string, sealed []byte) (m
 			}
 		}
 		if layer == 0 || !strings.HasPrefix(key, prefix) {
+			if k != nil && hasLost(prefix, k, value) {
+				_, err := unseal(k, value)
+				return err
+			}
 			return nil
 		}
 		for _, l := range []*layerKeys{lower, upper} {
@@ -177,7 +235,10 @@ func (a *applier) putKey(key string, value []byte) error {
 		return err
 	}
 	a.cut = a.cut || key[0] == keyStream
-	old := v.sealed(key)
+	old, err := v.sealed(key)
+	if err != nil {
+		return err
+	}
 	if old == nil {
 		a.st.keys++
 		if key[0] == keyStream {
@@ -197,11 +258,11 @@ func (a *applier) dropKey(key string) (was bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	sealed := v.sealed(key)
+	sealed, err := v.sealed(key)
 	if sealed != nil {
 		a.dropKnownKey(strings.Clone(key), sealed)
 	}
-	return sealed != nil, nil
+	return sealed != nil, err
 }
 
 // dropKnownKey deletes a key that is known to exist with the value sealed. It retains the string key.

@@ -5,6 +5,7 @@ package fsm
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	bolt "go.etcd.io/bbolt"
 	"pgregory.net/rapid"
 )
 
@@ -248,4 +250,57 @@ func TestKeysModel(t *testing.T) {
 			"old view": m.OldView, "reopen": m.Reopen,
 		})
 	})
+}
+
+// TestAFlippedBitHidesNoKey flips each bit of each key's name in the file. Neither that key nor another may then seem
+// to be absent, in a lookup or a scan.
+func TestAFlippedBitHidesNoKey(t *testing.T) {
+	names := []string{"a-first", "m-one", "m-three", "m-two", "z-last"}
+	path := filepath.Join(t.TempDir(), "keys.db")
+	use := func(writes bool, fn func(*bolt.Tx) error) {
+		db, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true})
+		if err == nil {
+			err = errors.Join(within(db, writes, fn), db.Close())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	use(true, func(tx *bolt.Tx) error {
+		b, err := tx.CreateBucket(bucketKeys)
+		for _, name := range names {
+			err = errors.Join(err, b.Put([]byte(name), seal([]byte(name), []byte("value"))))
+		}
+		return err
+	})
+	sound, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, flipped := range names {
+		for bit := range 8 * len(flipped) {
+			file := bytes.Clone(sound)
+			file[bytes.Index(file, []byte(flipped))+bit/8] ^= 1 << (bit % 8)
+			if err := os.WriteFile(path, file, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			use(false, func(tx *bolt.Tx) error {
+				v, found := &readTx{disk: &disk{keys: tx.Bucket(bucketKeys)}}, 0
+				for _, name := range names {
+					if value, err := v.key(name); value == nil && !errors.Is(err, ErrDamaged) {
+						t.Errorf("bit %d of %s hides %s: %v", bit, flipped, name, err)
+					}
+				}
+				err := v.scan("m-", "", func(key string, sealed []byte) (bool, error) {
+					found++
+					_, err := unseal([]byte(key), sealed)
+					return true, err
+				})
+				if found != 3 && !errors.Is(err, ErrDamaged) {
+					t.Errorf("with bit %d of %s, a scan finds %d keys: %v", bit, flipped, found, err)
+				}
+				return nil
+			})
+		}
+	}
 }

@@ -75,8 +75,10 @@ func (o *once) key() string { return string(rune(keyOnce)) + string(o.digest[:ha
 func (f *FSM) HasApplied(c Change) (repeats bool, err error) {
 	o, identified := c.(*once)
 	err = f.read(func(v *readTx) error {
-		repeats = identified && v.sealed(o.key()) != nil
-		return nil
+		if identified {
+			repeats, err = v.has(o.key())
+		}
+		return err
 	})
 	return repeats, err
 }

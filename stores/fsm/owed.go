@@ -67,11 +67,11 @@ func (v *readTx) failing(s *Subscription, now int64) (n uint64, err error) {
 // follower returns the subscription's progress in acknowledging the erasures up to the number upTo.
 func (v *readTx) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, err error) {
 	f = api.ErasureFollower{Name: s.Name, View: s.Config.View}
-	if v.sealed(followedKey(s.Name)) == nil {
+	if follows, err := v.has(followedKey(s.Name)); !follows {
 		if f.View {
 			f.State = api.FollowerUnknown
 		}
-		return f, nil
+		return f, err
 	}
 	if f.UpTo, err = v.counter(followedKey(s.Name)); err != nil || f.UpTo >= upTo {
 		f.State = api.FollowerDone
@@ -88,7 +88,7 @@ func (v *readTx) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, 
 // Follows reports whether the subscription follows erasures and, if not, whether the store is a restored one.
 func (f *FSM) Follows(name string) (follows, restored bool, err error) {
 	err = f.read(func(v *readTx) error {
-		if follows = v.sealed(followedKey(name)) != nil; !follows {
+		if follows, err = v.has(followedKey(name)); !follows && err == nil {
 			restored, err = v.isRestored()
 		}
 		return err

@@ -209,7 +209,8 @@ func (v *readTx) postponedFits(key string, _ []byte) bool {
 	name, rest := splitKey(key)
 	n, err := v.counter(key)
 	count, _ := v.counter(postponedCountKey(name))
-	if err != nil || count == 0 || count > api.MaxPostponed || v.sealed(progressKey(name)) == nil {
+	progresses, _ := v.has(progressKey(name))
+	if err != nil || count == 0 || count > api.MaxPostponed || !progresses {
 		return false
 	}
 	if len(rest) <= 8 {
@@ -219,6 +220,7 @@ func (v *readTx) postponedFits(key string, _ []byte) bool {
 	byPosition := postponedKey(name, position)
 	due, _ := v.counter(byPosition)
 	byTime := dueKey(name, int64(due), position)
-	known := key == byPosition && v.sealed(byTime) != nil || key == byTime && n <= 1<<30
+	isDue, _ := v.has(byTime)
+	known := key == byPosition && isDue || key == byTime && n <= 1<<30
 	return known && position > 0 && position <= v.st.position && int64(due) > 0 && writable(int64(due))
 }

@@ -189,7 +189,11 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 			return false, err
 		}
 		from, err := d.swept(name)
-		if err != nil || !s.worth(from, thorough) || v.awaitsErasure(name) {
+		skip := err != nil || !s.worth(from, thorough)
+		if !skip {
+			skip, err = v.awaitsErasure(name)
+		}
+		if skip || err != nil {
 			last = name
 			return true, err
 		}
