@@ -71,6 +71,9 @@ const HeaderWarning = "Quorate-Warning"
 // Caveat returns the reply's warning; "" when it has none.
 func (r *Reply) Caveat() string { return r.Warning }
 
+// Warn sets the warning.
+func (r *Reply) Warn(warning string) { r.Warning = warning }
+
 // Failure returns the reply's error; nil when it has none.
 func (r *Reply) Failure() *Error { return r.Error }
 

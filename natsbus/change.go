@@ -89,7 +89,7 @@ func guardedWrite[Q api.WriteRequest](do changeFunc[Q], guardsOf func(*Q) guards
 // requestID returns the id of a write that has none in the previous release. Compat 0.4.0: it ignores the header, and
 // its leaders refuse the field.
 func (r *request) requestID(inPayload, inHeader string) (string, *api.Error) {
-	id := cmp.Or(inPayload, inHeader)
+	id := r.ownID(inPayload, inHeader)
 	if id == "" {
 		return "", nil
 	}
@@ -98,6 +98,14 @@ func (r *request) requestID(inPayload, inHeader string) (string, *api.Error) {
 		return "", nil
 	}
 	return id, unavailable
+}
+
+// ownID returns the request id of the payload, or else that of the header.
+func (r *request) ownID(inPayload, inHeader string) string {
+	if inPayload != "" && inHeader != "" && inPayload != inHeader {
+		r.warning = form.WarnOwnID
+	}
+	return cmp.Or(inPayload, inHeader)
 }
 
 // expecting sets version, a field of q, from the header Expected-Version. It returns raw, or q with

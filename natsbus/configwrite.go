@@ -162,7 +162,7 @@ func (w *configWrite) decodeTxn(r *request) *api.Error {
 			return err
 		}
 	}
-	w.txn.RequestID = r.asker.RequestKey(cmp.Or(key, form.ConfigRequestID(r.msg), nuid.Next()))
+	w.txn.RequestID = r.asker.RequestKey(cmp.Or(r.ownID(key, form.ConfigRequestID(r.msg)), nuid.Next()))
 	if w.txn.RequestID == key {
 		return nil
 	}

@@ -2,6 +2,7 @@ package natsbus
 
 import (
 	"cmp"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/natsbus/server"
+	"github.com/quorate/quorate/raftnode"
 )
 
 // Time limits of a request at a node.
@@ -177,7 +179,11 @@ func (r *request) reply(v any, err *api.Error) {
 		r.fail(api.ErrTooLarge.With("the reply has %d bytes, and a message may have %d; %s", len(raw), most, hint))
 		return
 	}
-	r.send(raw, nil, nil)
+	var header nats.Header
+	if w, has := v.(interface{ Caveat() string }); has && w.Caveat() != "" {
+		header = nats.Header{api.HeaderWarning: {w.Caveat()}}
+	}
+	r.send(raw, header, nil)
 }
 
 // fail refuses the request.
@@ -199,12 +205,15 @@ func (r *request) count(failed *api.Error) {
 	}
 }
 
-// lastPosition returns that of the request's store, as far as this node knows it.
+// lastPosition returns that of the request's store. Only its leader knows it, so elsewhere it is the highest number.
 func (r *request) lastPosition() uint64 {
-	if row := r.at.backend.Load().Stores.Heads.Find(r.subject.Store); row != nil {
-		return row.Position
+	all := r.at.backend.Load().Stores
+	if s, open := all.Get(r.subject.Store); open && s.Leadership().Role == raftnode.Serving {
+		if row := all.Heads.Find(r.subject.Store); row != nil {
+			return row.Position
+		}
 	}
-	return 0
+	return math.MaxUint64
 }
 
 func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
@@ -217,8 +226,11 @@ func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
 		data, header = form.Failure(r.subject, err)
 		failed = err
 	}
-	if failed == nil && !r.forwarded {
-		warning := cmp.Or(r.afters.WarningFor(r.subject.Verb, data, r.lastPosition), r.warning)
+	if failed == nil && header[api.HeaderWarning] == nil {
+		warning := r.afters.WarningFor(r.subject.Verb, data, r.lastPosition)
+		if !r.forwarded {
+			warning = cmp.Or(warning, r.warning)
+		}
 		if warning != "" && len(data)+form.WarningBytes(warning) <= r.most() {
 			data, header = form.WithWarning(data, header, warning)
 		}

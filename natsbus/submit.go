@@ -110,11 +110,10 @@ func submitted(r *request) (id string, change api.StoreChange, err *api.Error) {
 	if err == nil {
 		err = change.Check()
 	}
-	if id == "" {
-		id = cmp.Or(form.ConfigRequestID(r.msg), nuid.Next())
-	} else if err == nil {
+	if id != "" && err == nil {
 		err = api.CheckRequestID(id)
 	}
+	id = cmp.Or(r.ownID(id, form.ConfigRequestID(r.msg)), nuid.Next())
 	return r.asker.RequestKey(id), change, err
 }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nkeys"
@@ -112,7 +113,7 @@ func (w *userWrite) decode(r *request) (err *api.Error) {
 
 func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	be := w.backend.Load()
-	var res any
+	var res interface{ Warn(string) }
 	var position uint64
 	by := configsvc.Author{User: w.By, Key: w.Key}
 	var err *api.Error
@@ -130,7 +131,11 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	nodes := be.Directory.Voters()
 	unnoticed := time.After(configsvc.UnnoticedPause)
 	done := w.carriedOut(ctx, w.others(), position) // includes reader nodes, since they authenticate clients too
-	if len(done) < len(be.Directory.Members()) {
+	if missing := slices.DeleteFunc(slices.Clone(be.Directory.Members()), func(id string) bool {
+		return slices.Contains(done, id)
+	}); len(missing) > 0 {
+		res.Warn("the change has not reached " + strings.Join(names(missing), ", ") +
+			"; such a node may admit the same clients as before, until it is back in the cluster")
 		select {
 		case <-unnoticed:
 		case <-ctx.Done():

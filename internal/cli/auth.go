@@ -207,7 +207,7 @@ func (c *authGrantCmd) Run(e *env) error {
 	if err != nil {
 		return err
 	}
-	return c.revoking(e, func(ctx context.Context, cl *client.Client) error {
+	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		user, err := userNamed(ctx, cl, c.Name)
 		if err != nil {
 			return err
@@ -248,7 +248,7 @@ type authRemoveCmd struct {
 }
 
 func (c *authRemoveCmd) Run(e *env) error {
-	return c.revoking(e, func(ctx context.Context, cl *client.Client) error {
+	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		res, err := cl.DeleteUser(ctx, c.Name, api.UserDeleteRequest{})
 		if err != nil {
 			return err
@@ -277,7 +277,7 @@ func (c *authRotateCmd) Run(e *env) error {
 	if err := c.signerFlags.check(c.Out); err != nil {
 		return err
 	}
-	return c.revoking(e, func(ctx context.Context, cl *client.Client) error {
+	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		user, err := userNamed(ctx, cl, c.Name)
 		if err != nil {
 			return err
@@ -396,7 +396,7 @@ func (c *authRequireCmd) Run(e *env) error {
 		}
 		r.NameUsers = &on
 	}
-	return c.revoking(e, func(ctx context.Context, cl *client.Client) error {
+	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		if required {
 			if err := c.stillIn(ctx, cl); err != nil {
 				return err

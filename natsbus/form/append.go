@@ -132,7 +132,8 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		a.Events, r.Warning = []api.NewEvent{*e}, cmp.Or(ofData(e, h["content-type"]), ofTime(h["ce-time"]))
+		a.Events = []api.NewEvent{*e}
+		r.Warning = cmp.Or(ofData(e, h["content-type"]), ofTime(h["ce-time"]), ofType(h))
 		if mislabelled {
 			r.Warning = warnMode
 		}

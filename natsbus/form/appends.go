@@ -67,7 +67,8 @@ func headersOfAppends(r *Request) (map[string]string, *api.Error) {
 		return nil, err
 	}
 	for name := range h {
-		if name == "expected-version" || name == "nats-msg-id" || name == "tags" || strings.HasPrefix(name, "ce-") {
+		if name == "expected-version" || name == "nats-msg-id" || name == "tags" ||
+			strings.HasPrefix(name, "ce-") && !IsTraceAttribute(name) {
 			return nil, api.ErrBadRequest.With("header %s is about one append, and write.appends carries several; "+
 				"say it in each of appends, or use write.append; nothing was written", name)
 		}

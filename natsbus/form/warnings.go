@@ -40,8 +40,12 @@ const (
 	warnForm  = "the body seems to be invalid JSON, and has the content type of a form, so it is stored as bytes"
 	warnAhead = "a condition's after lies beyond the store's last position, so the condition has checked nothing; " +
 		"send the scanned position of a read from this store"
+	warnOtherType = "ce-datacontenttype differs from the content type, which is stored instead; " +
+		"send only one of them, and if that names JSON, a body in UTF-8"
 	warnNoTags = "the header Tags is used only for CloudEvents; put the tags into each event"
 
+	// WarnOwnID is for a write with both an idempotency key and another request id.
+	WarnOwnID = "the idempotency key is not used, since the payload has a request_id; a retry must have the same one"
 	// WarnKeyIgnored is for a write that has an idempotency key, and must not be repeated regardless.
 	WarnKeyIgnored = "the idempotency key is not used by this write, so a retry may take effect twice"
 )
@@ -170,6 +174,15 @@ func (afters Afters) WarningFor(verb string, reply []byte, last func() uint64) s
 	return ""
 }
 
+// ofType returns the warning for the two content types of a CloudEvent in binary mode.
+func ofType(h map[string]string) string {
+	sent, declared := h["content-type"], h["ce-datacontenttype"]
+	if sent != "" && declared != "" && mediaTypeOf(sent) != mediaTypeOf(declared) {
+		return warnOtherType
+	}
+	return ""
+}
+
 // ofData returns the warning for the data of a CloudEvent in binary mode.
 func ofData(e *api.NewEvent, contentType string) string {
 	if mediaTypeOf(contentType) == TypeOfForm && api.MeantAsJSON(e.DataBase64) {
@@ -179,6 +192,10 @@ func ofData(e *api.NewEvent, contentType string) string {
 	if body == nil {
 		body = e.DataBase64
 	}
+	if !bytes.Contains(body, []byte("vents")) && !bytes.Contains(body, []byte("VENTS")) && !isUTF16(body) {
+		return "" // the fast path
+	}
+	body, _ = api.ReadJSON(body)
 	var r struct { // of all events, only the first is decoded
 		Events [1]struct{ Type string }
 	}
@@ -186,8 +203,7 @@ func ofData(e *api.NewEvent, contentType string) string {
 		Events, Conditions json.RawMessage
 		Expected           *int64 `json:"expected_version"`
 	}
-	if bytes.Contains(body, []byte(`"events"`)) && json.Unmarshal(body, &r) == nil && r.Events[0].Type != "" &&
-		api.Unmarshal(body, &rest) == nil {
+	if json.Unmarshal(body, &r) == nil && r.Events[0].Type != "" && api.Unmarshal(body, &rest) == nil {
 		return warnWrapped
 	}
 	return ""

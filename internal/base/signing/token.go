@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"crypto"
 	"crypto/ed25519"
+	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -166,7 +168,9 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 		c.Streams, c.Types = api.NameSet(narrow.Streams), api.NameSet(narrow.Types)
 	}
 	var others map[string]any
-	_ = parsed.UnsafeClaimsWithoutVerification(&others) // they have been read before
+	// Both have succeeded above. go-jose would give up at a key that an inner object repeats.
+	raw, _ := base64.RawURLEncoding.DecodeString(strings.Split(token, ".")[1])
+	_ = json.Unmarshal(raw, &others)
 	if err := c.checkOthers(others); err != nil {
 		return Claims{}, err
 	}
@@ -219,9 +223,10 @@ var (
 	// typesClaim matches the names that people mistake for types.
 	typesClaim = regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?(event[-_]?)?type` +
 		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._](event[-_]?)?types$|(?-i:[a-z]Types)$`)
-	// limitingClaim ignores a namespace. Many tokens have a type that means something else.
-	limitingClaim = regexp.MustCompile(`(?i)(stream|types|event[-_]?type|type[-_]?prefix)[^:/]*$`)
-	otherWords    = strings.NewReplacer("upstream", "", "downstream", "", "Upstream", "", "Downstream", "")
+	// limitingClaim leaves out type, which means something else in many tokens.
+	limitingClaim = regexp.MustCompile(`(?i)stream|types|event[-_]?type|type[-_]?prefix`)
+	// otherWords matches the parts of a name that say nothing about streams, such as the host of a namespace.
+	otherWords = regexp.MustCompile(`(?i)^\w+://[^/]*|(up|down)stream`)
 )
 
 // findClaim returns the name of a claim that matches, or "". Some libraries put a token's own kind into type.
@@ -230,7 +235,7 @@ func findClaim(claims map[string]any, names *regexp.Regexp, nested bool) string 
 		kind, _ := value.(string)
 		// An inner type usually describes the user.
 		isOthers := nested && names == typesClaim && !strings.HasSuffix(name, "s")
-		if names.MatchString(otherWords.Replace(name)) && !isOthers &&
+		if names.MatchString(otherWords.ReplaceAllString(name, "")) && !isOthers &&
 			!strings.EqualFold(kind, "access") && !strings.EqualFold(kind, "bearer") {
 			return name
 		}

@@ -152,6 +152,7 @@ func contentTypeOf(sent, declared string, body []byte) string {
 // isDefaultType reports whether HTTP libraries send this content type, in lower case, if the program names none.
 func isDefaultType(contentType string) bool {
 	media, _, _ := strings.Cut(contentType, ";")
+	media = strings.TrimSpace(media)
 	return media == form.TypeOfForm || media == "text/plain" || media == "application/octet-stream"
 }
 

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -28,16 +29,18 @@ const (
 		"so a retry may take effect twice"
 	warnOldMatch = "a node of 0.4.0 ignores this precondition, or holds If-Match for a deleted stream; " +
 		"until all nodes are upgraded, send Expected-Version"
-	warnNotJSON  = "ce-datacontenttype names JSON, but the body is not JSON in UTF-8, so it is stored as bytes"
 	warnIDName   = "a header that seems to have the event's id or an attribute is ignored; name it as in ce-id"
 	warnOldSpace = "while a node runs 0.4.0, the spaces around a CloudEvent's attribute may be dropped, " +
 		"so a retry may be stored twice"
 	warnRetention = "Nats-TTL and Nats-Rollup are ignored; use write.metadata or write.truncate"
+	warnCondition = "a header that seems to have a precondition is ignored; send Expected-Version or Store-Incarnation"
 	warnHard      = `the header about a hard deletion is ignored; send "hard":true`
 	warnNoLength  = "the request has a content type, but no Content-Length, so it has no body"
 
-	warnList = "a comma or a bracket is part of a name; repeat the parameter for each name, or write the list in JSON"
-	warnFlag = "a flag without a value is true; write =true or =false"
+	warnList     = "a comma or a bracket is part of a name; repeat the parameter for each name, or send a JSON list"
+	warnContains = "a value of contains is one text, even if it is JSON; repeat the parameter for each text"
+	warnEmpty    = "an empty query, stream or from_time counts as omitted, so it excludes no event"
+	warnFlag     = "a flag without a value is true; write =true or =false"
 
 	warnRemoved = "events at which the stream was to continue have been removed"
 	warnMissing = "the stream that was to continue does not exist; if it was deleted, its remaining events are skipped"
@@ -68,6 +71,10 @@ func (x *exchange) warningOf(r *http.Request, parameters url.Values) string {
 	}
 	for name, values := range parameters {
 		switch name = strings.ToLower(name); {
+		case name == "contains" && slices.ContainsFunc(values, isJSONList):
+			return warnContains
+		case values[0] == "" && slices.Contains([]string{"query", "stream", "from_time"}, name):
+			return warnEmpty
 		case slices.Contains([]string{"types", "type_prefixes", "tags", "stream_prefixes"}, name):
 			if slices.ContainsFunc(values, isPrintedList) {
 				return warnList
@@ -79,8 +86,18 @@ func (x *exchange) warningOf(r *http.Request, parameters url.Values) string {
 	return ""
 }
 
-func isPrintedList(value string) bool {
-	return api.LooksLikeAList(value) && unpackLists([]string{value})[0] == value
+func isPrintedList(value string) bool { return api.LooksLikeAList(value) && !isJSONList(value) }
+func isJSONList(value string) bool    { return unpackLists([]string{value})[0] != value }
+
+// conditionName matches the names of headers that seem to have a precondition.
+var conditionName = regexp.MustCompile(`(^|[-_])(expect(ed|s)|if([-_]|match|none)|incarnation|precondition)`)
+
+// isIdleCondition reports whether a header of a write seems to have a precondition, and is none that is checked.
+func isIdleCondition(name string) bool {
+	key := keyOf(name)
+	return conditionName.MatchString(key) && !slices.Contains(guards, key) && !form.NamesVersion(key) &&
+		!strings.HasPrefix(key, jetStreamExpects) && !strings.HasPrefix(key, "ce-") &&
+		!strings.HasPrefix(key, "x-envoy-") && key != "if-modified-since"
 }
 
 func (x *exchange) warningOfWrite(r *http.Request) string {
@@ -98,9 +115,6 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 		return warnOldSpace
 	case x.header[expectedVersion] != nil && h["Expected-Version"] == nil && node.HasOldPeers():
 		return warnOldMatch
-	case isDefaultType(strings.ToLower(x.header.Get("content-type"))) && x.header.Get("ce-datacontenttype") != "" &&
-		form.IsJSON(x.header.Get("ce-datacontenttype")):
-		return warnNotJSON
 	}
 	for name := range h {
 		switch name = strings.ToLower(name); {
@@ -112,6 +126,8 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 			return warnRetention
 		case x.asked.Verb == "delete" && strings.HasSuffix(name, "-harddelete"):
 			return warnHard
+		case isIdleCondition(name):
+			return warnCondition
 		}
 	}
 	return ""

@@ -304,19 +304,17 @@ func TestAnAdminOfOneNodeShutsNobodyOut(t *testing.T) {
 func TestAChangeOfUsersNamesANodeThatIsAway(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		c := testcluster.Start(t, 3)
-		for _, user := range []string{"a", "b"} {
-			e2e.Quorate(t, c, "", "auth", "add", user, "--role", "reader", "--store", "*", "--token")
-		}
-		if _, stderr, code := e2e.Quorate(t, c, "", "auth", "remove", "a"); code != 0 || stderr != "" {
-			t.Errorf("with all nodes: exit code %d, %s", code, stderr)
+		cl := client.New(c.Nodes[0].Connect())
+		put, err := cl.PutUser(e2e.Patiently(t), "a", api.UserPutRequest{
+			Keys: []string{e2e.NewIdentity(t).Key}, Grants: []api.Grant{e2e.GrantOf(api.Reader, "*")},
+		})
+		if err != nil || put.Warning != "" {
+			t.Fatalf("with all nodes: %+v, %v", put, err)
 		}
 		c.Nodes[2].Stop()
-		testcluster.Eventually(t, "n3 counts as down", func() error {
-			_, stderr, _ := e2e.Quorate(t, c, "", "auth", "rotate", "b", "--token")
-			if !strings.Contains(stderr, "n3") {
-				return errors.New("the command prints: " + stderr)
-			}
-			return nil
-		})
+		if res, err := cl.DeleteUser(e2e.Patiently(t), "a", api.UserDeleteRequest{}); err != nil ||
+			!strings.Contains(res.Warning, "has not reached n3;") {
+			t.Errorf("without n3: %+v, %v", res, err)
+		}
 	})
 }

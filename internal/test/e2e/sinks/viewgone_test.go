@@ -1,0 +1,102 @@
+package sinks
+
+import (
+	"path/filepath"
+
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+func patternOfAnotherCluster(s *viewShop) {
+	file := s.file("sums", sumsSQL+onDropped)
+	s.tenant(1).add("a A 1")
+	s.tenant(2).add("a A 2")
+	s.tenants().view("rebuild", file).Ends(0)
+	s.c = testcluster.Start(s.T, 1)
+	s.cl = s.c.Client()
+	s.tenant(1).add("a A 10") // same incarnation and position as in the first cluster
+	s.tenant(2).deleteStore()
+	s.tenants().view("run", file).Ends(1, "another cluster")
+	s.has(sumsByTenant, "1|1, 2|2")
+	s.tenants().view("rebuild", file).Ends(0)
+	s.tenants().view("run", file).Says("caught up")
+	s.has(sumsByTenant, "1|10")
+}
+
+// viewOfAnotherCluster: the view can move to another cluster only if that cluster has a copy of the store.
+func viewOfAnotherCluster(s *viewShop) {
+	file, backup := s.file("sums", sumsSQL+onDropped), filepath.Join(s.dir, "backup")
+	refused := func() {
+		s.view("run", file).Ends(1, "another cluster")
+		s.has("select n from sums", "1")
+	}
+	move := func() {
+		s.c = testcluster.Start(s.T, 1)
+		s.cl = s.c.Client()
+		s.store = s.cl.Store(s.name)
+	}
+	s.add("a A 1")
+	s.view("rebuild", file).Ends(0)
+	plain := s.file("plain", sumsSQL+onErased)
+	s.view("rebuild", plain, "--schema", "plain").Ends(0)
+	s.quorate("backup", s.name, backup)
+	move()
+	refused() // the other cluster has no such store
+	s.c.CreateStore(s.cl, s.name)
+	s.add("b A 10", "a A 10")
+	refused()
+	s.erase("a")
+	s.view("run", plain).Ends(1, "another cluster")
+	s.has("select n from plain.sums", "1")
+	s.eraseStore()
+	refused()
+
+	move()
+	s.quorate("restore", s.name, backup)
+	s.view("run", file).Says("caught up")
+	s.has("select n from sums", "1")
+	s.deleteStore()
+	s.gets("select n from sums", "")
+}
+
+func viewOfADroppedStore(s *viewShop) {
+	const sums = "select coalesce(sum(n), 0), (select count(*) from quorate.parked) from sums"
+	file := s.file("sums", sumsSQL+onDropped)
+	create := func(events ...string) { s.c.CreateStore(s.cl, s.name); s.add(events...) }
+	s.add("a A 1", `a A "x"`)
+	run := s.view("run", file, "--on-error", "park").Says("caught up")
+	s.has(sums, "1|1")
+	s.deleteStore()
+	s.gets(sums, "0|0")
+	create("a A 2")
+	s.gets(sums, "2|0")
+	s.eraseStore()
+	s.acknowledged("sums")
+	s.has(sums, "0|0")
+	create("a A 3")
+	s.gets(sums, "3|0")
+
+	run.Kill()
+	s.eraseStore()
+	create("a A 4", "a A 4")
+	run = s.view("run", file)
+	s.acknowledged("sums")
+	s.gets(sums, "8|0")
+	run.Kill()
+	s.eraseStore()
+	s.view("run", file)
+	s.acknowledged("sums")
+	s.has(sums, "0|0")
+	s.view("run", file, "--name", "other").Ends(1, "store_not_found")
+}
+
+// viewOfEventsTypedDropped: "-- on $dropped" also selects ordinary events of that type, as in 0.3.0. Their
+// position distinguishes them from the store's deletion, which has position 0.
+func viewOfEventsTypedDropped(s *viewShop) {
+	const seen = "select position from seen order by 1 desc"
+	s.add("a A 1", "a $dropped 2")
+	s.view("run", s.file("seen", "create table seen (position bigint);\n-- on $dropped\n"+
+		"insert into seen select position from event;\n")).Says("caught up")
+	s.has(seen, "2")
+	s.deleteStore()
+	s.gets(seen, "2, 0")
+}
