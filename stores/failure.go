@@ -28,13 +28,13 @@ const (
 	retryAtMost = time.Minute
 )
 
-// isDamage reports whether a copy from another node fixes the error.
-func isDamage(err error) bool {
+// IsDamage reports whether a copy from another node fixes the error.
+func IsDamage(err error) bool {
 	return errors.Is(err, fsm.ErrDamaged) || errors.Is(err, raftnode.ErrDamaged) || errors.Is(err, wal.ErrCorrupt)
 }
 
 // lasts reports whether opening the replica again would end with the same error.
-func lasts(err error) bool { return isDamage(err) || errors.Is(err, raftnode.ErrNotMember) }
+func lasts(err error) bool { return IsDamage(err) || errors.Is(err, raftnode.ErrNotMember) }
 
 // Lasts reports whether the failure is permanent, because the replica is damaged or this node is not a member
 // of the group. After any other failure, opening is retried.

@@ -34,7 +34,7 @@ func (m *Manager) Open(spec replica.Spec) (*Store, error) {
 // missing, OpenOrCopy waits until it has been copied from other nodes.
 func (m *Manager) OpenOrCopy(ctx context.Context, spec replica.Spec) (*Store, error) {
 	s, err := m.Open(spec)
-	if comes := errors.Is(err, ErrElsewhere) || isDamage(err) && m.repairer.irreparable(spec) == ""; !comes {
+	if comes := errors.Is(err, ErrElsewhere) || IsDamage(err) && m.repairer.irreparable(spec) == ""; !comes {
 		return s, err
 	}
 	m.mu.Lock()
@@ -130,7 +130,7 @@ func (m *Manager) failLocked(sl *slot, err error, joins bool) {
 		wait = min(2*sl.failure.wait, retryAtMost)
 	}
 	sl.failure = &Failure{Err: err, joining: joins, wait: wait}
-	if isDamage(err) || sl.open != nil {
+	if IsDamage(err) || sl.open != nil {
 		m.enterLocked(sl, damaged)
 	} else {
 		m.enterLocked(sl, failed)

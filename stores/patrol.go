@@ -182,7 +182,7 @@ func (p *Patrol) takeTurns(ctx context.Context, due []turn, at time.Time) {
 		if ctx.Err() != nil {
 			return
 		}
-		if err != nil && !isDamage(err) {
+		if err != nil && !IsDamage(err) {
 			p.timetable.Missed[turn.id] = turn.verified
 		}
 		p.timetable.Through = turn.at
@@ -208,7 +208,7 @@ func (p *Patrol) check(ctx context.Context, sl *slot, pause func()) (s *Store, c
 	if err == nil {
 		compared, err = s.Check(ctx, pause)
 	}
-	if err != nil && !isDamage(err) {
+	if err != nil && !IsDamage(err) {
 		m.cfg.Logger.Debug("a replica could not be verified", "store", name, "error", err)
 		return s, 0, err
 	}

@@ -158,13 +158,13 @@ func (vs *Verifications) verify(
 				r.State = api.ReplicaSound
 			}
 			return r
-		case isDamage(err) && r.Problem == "":
+		case IsDamage(err) && r.Problem == "":
 			r.Problem, problem, damaged = err.Error(), err, s
 		}
 		if tries == maxFailedTries {
 			return end(err)
 		}
-		if isDamage(err) || errors.Is(err, ErrElsewhere) {
+		if IsDamage(err) || errors.Is(err, ErrElsewhere) {
 			repairing(api.VerifiedReplica{State: api.ReplicaRepairing, Problem: r.Problem})
 		}
 		if err := vs.awaitRepair(ctx, sl); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/nodetls"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/internal/server/cluster"
 	"github.com/quorate/quorate/internal/server/dashboard"
 	"github.com/quorate/quorate/internal/server/httpapi"
@@ -236,7 +237,32 @@ func (n *Node) openStores(ctx context.Context) error {
 	if err := n.exchangeDisks(); err != nil {
 		return err
 	}
-	founders := n.directory.Founders()
+	err := n.openConfig(ctx)
+	if _, open := n.stores.Get(api.ConfigStore); open && stores.IsDamage(err) && n.awaitConfigRepair(ctx) {
+		err = n.openConfig(ctx)
+	}
+	return err
+}
+
+// configRepairWait is how long a starting node waits for the other nodes to repair its replica of the config store.
+const configRepairWait = 30 * time.Second
+
+// awaitConfigRepair has the replica of the config store examined, and reports whether it has become sound in time.
+func (n *Node) awaitConfigRepair(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, configRepairWait)
+	defer cancel()
+	return watch.Poll(ctx, time.Second, func() bool {
+		config, open := n.stores.Get(api.ConfigStore)
+		if !open {
+			return false
+		}
+		_, err := config.Check(ctx, func() {})
+		return err == nil
+	}) == nil
+}
+
+func (n *Node) openConfig(ctx context.Context) error {
+	cfg, founders := &n.cfg, n.directory.Founders()
 	config, err := n.stores.OpenOrCopy(ctx,
 		replica.Spec{Name: api.ConfigStore, ID: 0, Incarnation: 1, Members: founders, Wanted: n.directory.Members()})
 	if err != nil {

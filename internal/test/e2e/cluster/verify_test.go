@@ -125,6 +125,21 @@ func TestARepairedConfigIsFollowed(t *testing.T) {
 	})
 }
 
+func TestANodeStartsWithADamagedConfigEvent(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3))
+		s.Create("MARK-store", api.StoreOptions{})
+		s.Nodes[1].Stop()
+		if (replicaFiles{t, &api.StoreRecord{Incarnation: 1}}).flip(s.Nodes[1], "MARK-store") == 0 {
+			t.Fatal("config is not damaged")
+		}
+		s.Nodes[1].Start()
+		s.WaitReady()
+		s.Must(client.New(s.Nodes[1].Connect()).StoreRecord(e2e.Patiently(t), "MARK-store"))
+		s.verifies("config", 0, "3 sound")
+	})
+}
+
 // TestVerifyAnOpenFileThatGoesBack: a state file falls back to its previous commit if the newer of its two
 // header pages is damaged.
 func TestVerifyAnOpenFileThatGoesBack(t *testing.T) {
