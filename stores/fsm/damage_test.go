@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -485,4 +486,19 @@ func TestIDThatLeadsElsewhere(t *testing.T) {
 	f.cfg.OnFatal = func(err error) { fatal = err }
 	f.Apply(entry(2, cmd("a", api.ExpectAny, "a2")))
 	wantDamaged(t, "OnFatal", fatal)
+}
+
+// A flush that began the stretch again would seal a time that hides its earlier events.
+func TestAFlushKeepsAMissingStretchOfTimesOpen(t *testing.T) {
+	f := damaged(t, del(bucketTimes, u64(0)))
+	mustApply(t, f, cmd("a", -2, "a3"))
+	if err := errors.Join(f.Flush(), f.db.View(func(tx *bolt.Tx) error {
+		latest, _, err := latestOf(tx.Bucket(bucketTimes), 0)
+		if latest != math.MaxInt64 {
+			t.Errorf("the stretch ends at %d", latest)
+		}
+		return err
+	})); err != nil {
+		t.Fatal(err)
+	}
 }

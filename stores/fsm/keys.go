@@ -101,57 +101,51 @@ func (v *readTx) sealed(key string) ([]byte, error) {
 	if sealed := v.disk.keys.Get([]byte(key)); sealed != nil {
 		return sealed, nil
 	}
-	return nil, v.disk.checkSeek(key, key)
+	return nil, v.disk.checkSeek(key, key, true)
 }
 
-// checkSeek fails if damage to a key's name may hide a key with the prefix from a search for from. The nearest intact
-// key on each side must be on its proper side. Damage to a mere neighbour is left to those that read it.
-func (d *disk) checkSeek(prefix, from string) error {
-	for _, before := range []bool{false, true} {
-		cursor := d.keys.Cursor()
+// checkSeek fails if damage may hide a key with the prefix from a search for from. missed means that a lookup has not
+// found from. The nearest key on each side must be intact and on its proper side. A large one of another family, such
+// as a snapshot, is not read; the key beyond it vouches for its place.
+func (d *disk) checkSeek(prefix, from string, missed bool) error {
+	family := []byte(prefix[:min(len(prefix), 1)])
+	for _, side := range []int{1, -1} {
+		cursor, nearer := d.keys.Cursor(), []byte(from)
 		step := cursor.Next
-		k, sealed := cursor.Seek([]byte(from))
-		if before {
+		k, sealed := cursor.Seek(nearer)
+		if side < 0 {
 			if step = cursor.Prev; k == nil {
 				k, sealed = cursor.Last()
 			} else {
 				k, sealed = step()
 			}
 		}
-		var damaged error
-		for first := string(k); k != nil; k, sealed = step() {
-			_, err := unseal(k, sealed)
-			if err != nil && hasLost(prefix, k, sealed) {
-				return err
-			} else if err != nil {
-				damaged = err
-				continue
+		for i := 0; i < 2 && k != nil; i++ {
+			order := bytes.Compare(k, nearer)
+			if order != side && (order != 0 || missed || side < 0 || i > 0) {
+				return fmt.Errorf("%w: keys: a search for %q meets %q", ErrDamaged, from, k)
 			}
-			key := string(k)
-			if (key < from) != before {
-				return fmt.Errorf("%w: keys: a search for %q ends at %q", ErrDamaged, from, k)
+			if bytes.HasPrefix(k, family) || len(sealed) <= smallValue {
+				if _, err := unseal(k, sealed); err != nil {
+					return err
+				}
+				break
 			}
-			hidden := key == from || strings.HasPrefix(key, prefix) && !strings.HasPrefix(first, prefix)
-			if damaged != nil && !before && hidden { // the search has stopped short of it
-				return damaged
-			}
-			break
+			nearer = k
+			k, sealed = step()
 		}
 	}
 	return nil
 }
 
-// hasLost reports whether the key had the prefix when it was sealed.
-func hasLost(prefix string, k, sealed []byte) bool {
-	_, err := unseal(append([]byte(prefix), k[min(len(k), len(prefix)):]...), sealed)
-	return err == nil
-}
+// smallValue is the size up to which a key is checked merely for being next to another.
+const smallValue = 1024
 
 // scan calls fn for the keys that begin with prefix and are not below from, in order, until it returns
 // false. The value is sealed; see unseal. It shares the readTx's memory.
 func (v *readTx) scan(prefix, from string, fn func(key string, sealed []byte) (more bool, err error)) error {
 	from = max(prefix, from)
-	if err := v.disk.checkSeek(prefix, from); err != nil {
+	if err := v.disk.checkSeek(prefix, from, false); err != nil {
 		return err
 	}
 	upper, lower := seekKeys(v.upperKeys, from), seekKeys(v.lowerKeys, from)
@@ -168,7 +162,7 @@ func (v *readTx) scan(prefix, from string, fn func(key string, sealed []byte) (m
 			}
 		}
 		if layer == 0 || !strings.HasPrefix(key, prefix) {
-			if k != nil && hasLost(prefix, k, value) {
+			if k != nil && len(value) <= smallValue { // it may have lost the prefix
 				_, err := unseal(k, value)
 				return err
 			}

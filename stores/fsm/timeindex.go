@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
@@ -66,6 +67,8 @@ func (m *memtable) writeTimes(tx *bolt.Tx) error {
 		latest, known, err := latestOf(b, stretch)
 		if err != nil {
 			return err
+		} else if !known && position > max(from, stretch*timesStretch+1) {
+			latest, known = math.MaxInt64, true // damage has hidden the entry, so its events may have any time
 		}
 		for ; position <= to && (position-1)/timesStretch == stretch; position++ {
 			at, err := happenedAt(position, m.events[position-m.base.position-1])

@@ -40,6 +40,8 @@ type Claims struct {
 	Streams, Types api.NameSet
 	// HasIdleClaim is set by Verify if a claim seems to limit streams or types, and does not.
 	HasIdleClaim bool
+	// IsBound is set by Verify if the token is bound to a key or a certificate (RFC 7800), which no node checks.
+	IsBound bool
 }
 
 // OfStreams reports whether the token reaches only the events of its streams.
@@ -183,6 +185,9 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 // checkOthers looks for claims that seem to limit the token, and do not. It refuses one only if a mistake is likely,
 // since a provider may add claims of any name.
 func (c *Claims) checkOthers(claims map[string]any) error {
+	if c.IsBound = claims["cnf"] != nil; c.IsBound && c.OfStreams() {
+		return errors.New("its claim cnf binds it to a key or a certificate, which a node cannot check; leave it out")
+	}
 	if c.OfStreams() {
 		delete(claims, "streams")
 	}
@@ -223,6 +228,7 @@ var (
 	// typesClaim matches the names that people mistake for types.
 	typesClaim = regexp.MustCompile(`(?i)^(.*[:/]|extension_)?(allowed[-_]?)?(event[-_]?)?type` +
 		`s?([-_]?(prefix(es)?|patterns?|list|names))?$|[-._](event[-_]?)?types$|(?-i:[a-z]Types)$`)
+	kindClaim = regexp.MustCompile(`(?i)(^|[:/]|extension_)type$`)
 	// limitingClaim leaves out type, which means something else in many tokens.
 	limitingClaim = regexp.MustCompile(`(?i)stream|types|event[-_]?type|type[-_]?prefix`)
 	// otherWords matches the parts of a name that say nothing about streams, such as the host of a namespace.
@@ -235,8 +241,9 @@ func findClaim(claims map[string]any, names *regexp.Regexp, nested bool) string 
 		kind, _ := value.(string)
 		// An inner type usually describes the user.
 		isOthers := nested && names == typesClaim && !strings.HasSuffix(name, "s")
-		if names.MatchString(otherWords.ReplaceAllString(name, "")) && !isOthers &&
-			!strings.EqualFold(kind, "access") && !strings.EqualFold(kind, "bearer") {
+		isKind := kindClaim.MatchString(name) &&
+			(strings.EqualFold(kind, "access") || strings.EqualFold(kind, "bearer"))
+		if names.MatchString(otherWords.ReplaceAllString(name, "")) && !isOthers && !isKind {
 			return name
 		}
 		list, _ := value.([]any)

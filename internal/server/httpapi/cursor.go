@@ -272,7 +272,8 @@ func (c *cursor) appendID(text []byte, incarnation, number uint64) []byte {
 // appendStart appends a message with only an id, if the first page has given the client none. A client that has begun
 // in the middle could otherwise resume in another history before its first event.
 func (c *cursor) appendStart(text []byte, first *api.ReadResponse) []byte {
-	if !c.marked || len(first.Events) > 0 || *c.request.From == 0 {
+	hasMark := strings.Count(c.lastID, "-") > 1 // a later one would fail in a restored store that has all its events
+	if !c.marked || hasMark || len(first.Events) > 0 || *c.request.From == 0 {
 		return text
 	}
 	number := *c.request.From

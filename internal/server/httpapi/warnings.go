@@ -21,6 +21,7 @@ const (
 		"only streams limits reads, and only streams and types limit appends"
 	warnJoined = "an entry of the token's claim streams or types has a comma or a bracket, and stands for one name; " +
 		"sign it with a list"
+	warnBound = "the token's claim cnf is not checked, so whoever has the token may use it"
 	warnSlash = "the slash at the end of the path is part of the name; if you mean that, use the parameter name"
 
 	warnKeyName  = "the header with the idempotency key is ignored under this name; name it Idempotency-Key"
@@ -35,6 +36,7 @@ const (
 	warnRetention = "Nats-TTL and Nats-Rollup are ignored; use write.metadata or write.truncate"
 	warnCondition = "a header that seems to have a precondition is ignored; send Expected-Version or Store-Incarnation"
 	warnHard      = `the header about a hard deletion is ignored; send "hard":true`
+	warnSeveral   = "the request has several content types or encodings, and only the first counts"
 	warnNoLength  = "the request has a content type, but no Content-Length, so it has no body"
 
 	warnList     = "a comma or a bracket is part of a name; repeat the parameter for each name, or send a JSON list"
@@ -51,6 +53,8 @@ const (
 func (c caller) warning() string {
 	switch t := c.token; {
 	case t == nil:
+	case t.IsBound:
+		return warnBound
 	case t.HasIdleClaim && t.OfStreams():
 		return warnIdleClaim
 	case t.HasIdleClaim:
@@ -90,14 +94,19 @@ func isPrintedList(value string) bool { return api.LooksLikeAList(value) && !isJ
 func isJSONList(value string) bool    { return unpackLists([]string{value})[0] != value }
 
 // conditionName matches the names of headers that seem to have a precondition.
-var conditionName = regexp.MustCompile(`(^|[-_])(expect(ed|s)|if([-_]|match|none)|incarnation|precondition)`)
+var conditionName = regexp.MustCompile(`expect(ed|s|[-_]?ver)|incarnation|condition|(^|[-_])if([-_]|match|none|unmod)`)
 
 // isIdleCondition reports whether a header of a write seems to have a precondition, and is none that is checked.
 func isIdleCondition(name string) bool {
 	key := keyOf(name)
 	return conditionName.MatchString(key) && !slices.Contains(guards, key) && !form.NamesVersion(key) &&
-		!strings.HasPrefix(key, jetStreamExpects) && !strings.HasPrefix(key, "ce-") &&
+		!strings.HasPrefix(key, jetStreamExpects) &&
+		(!strings.HasPrefix(key, "ce-") || strings.Contains(key[len("ce-"):], "-")) &&
 		!strings.HasPrefix(key, "x-envoy-") && key != "if-modified-since"
+}
+
+func differ(values []string) bool {
+	return slices.ContainsFunc(values, func(v string) bool { return v != values[0] })
 }
 
 func (x *exchange) warningOfWrite(r *http.Request) string {
@@ -106,6 +115,8 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 	switch {
 	case r.ContentLength == 0 && h["Content-Length"] == nil && h["Content-Type"] != nil:
 		return warnNoLength
+	case differ(h["Content-Type"]), differ(h["Content-Encoding"]):
+		return warnSeveral
 	case hasKey && x.header["nats-msg-id"] == nil:
 		return warnEmptyKey
 	case hasKey && x.mayIgnoreKey():
@@ -118,7 +129,7 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 	}
 	for name := range h {
 		switch name = strings.ToLower(name); {
-		case !hasKey && strings.Contains(name, "idempot"):
+		case !hasKey && (strings.Contains(name, "idempot") || name == "repeatability-request-id"):
 			return warnKeyName
 		case isAppend(x.asked) && (strings.HasPrefix(name, "ce_") || strings.HasSuffix(name, "-eventid") && !hasKey):
 			return warnIDName

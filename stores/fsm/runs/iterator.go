@@ -62,8 +62,8 @@ func (s *Set) Iterate(r *Run, from []byte) (*Iterator, error) {
 	if !it.OK {
 		return nil, fmt.Errorf("%w: run %d has no block for the key %x", ErrDamaged, r.ID, from)
 	}
-	if it.block.end != nil && bytes.Compare(from, it.block.end) >= 0 {
-		return nil, fmt.Errorf("%w: run %d: the block for the key %x ends before it", ErrDamaged, r.ID, from)
+	if bytes.Compare(from, it.fence) < 0 || it.block.end != nil && bytes.Compare(from, it.block.end) >= 0 {
+		return nil, fmt.Errorf("%w: run %d: the key %x lies outside its block", ErrDamaged, r.ID, from)
 	}
 	it.i = it.block.find(from)
 	return it, it.load()

@@ -105,10 +105,12 @@ func TestFollowerOfAnotherHistory(t *testing.T) {
 		at.With("Last-Event-ID: " + whole).Follows("orders.read.all?history&streams=a").Next()
 
 		// A follower that resumes without a new event keeps its id, which any later state of the store accepts.
-		ofB := at.Follows("orders.read.stream.b?history").Next()
-		again := at.With("Last-Event-ID: " + ofB).Follows("orders.read.stream.b?history")
-		if again.Has(":"); again.LastID != ofB {
-			t.Errorf("the id %s has become %s", ofB, again.LastID)
+		for _, path := range []string{"orders.read.stream.b?history", "orders.read.all?history&streams=b"} {
+			id := at.Follows(path).Next()
+			again := at.With("Last-Event-ID: " + id).Follows(path)
+			if again.Has(":"); again.LastID != "" {
+				t.Errorf("the id %s of %s has become %s", id, path, again.LastID)
+			}
 		}
 		at.With("Last-Event-ID: 0-1", "Accept: text/event-stream").Gets(409, "orders.read.all?incarnation=2", "")
 

@@ -189,6 +189,8 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 			at.As(signer.narrow(api.StreamReader, jwt.MapClaims{"streams": streams})).
 				Gets(401, "tenant-mine.read.all", "", "excludes nothing")
 		}
+		at.As(signer.narrow(api.StreamReader, jwt.MapClaims{"streams": "a", "cnf": obj{"jkt": "a"}})).
+			Gets(401, "tenant-mine.read.all", "", "claim cnf")
 		const empty = `"events":[{"id":"empty","type":"A","data":null,"data_base64":""}]}`
 		tenant.Gets(200, "tenant-mine.write.appends", `{"appends":[{"stream":"a",`+empty+"]}")
 		tenant.Gets(200, "tenant-mine.write.append.a", "{"+empty, `"duplicate":true`)
