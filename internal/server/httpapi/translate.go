@@ -238,7 +238,7 @@ func checkTrailers(r *http.Request, asked api.Subject) *api.Error {
 		trailers.Set(strings.TrimSpace(name), "1")
 	}
 	if late, err := headersOf(trailers, asked, nil); len(late) > 0 || err != nil {
-		return api.ErrBadRequest.With("a trailer has what belongs into a header; nothing was written")
+		return api.ErrBadRequest.With("a trailer cannot be checked; nothing was written; send it as a header")
 	}
 	return nil
 }

@@ -53,14 +53,14 @@ const (
 func (c caller) warning() string {
 	switch t := c.token; {
 	case t == nil:
-	case t.IsBound:
-		return warnBound
 	case t.HasIdleClaim && t.OfStreams():
 		return warnIdleClaim
 	case t.HasIdleClaim:
 		return warnWideToken
 	case slices.ContainsFunc(t.Streams, api.LooksLikeAList), slices.ContainsFunc(t.Types, api.LooksLikeAList):
 		return warnJoined
+	case t.IsBound:
+		return warnBound
 	}
 	return ""
 }
