@@ -2,7 +2,9 @@ package fsm
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"strings"
 
 	"github.com/tidwall/btree"
@@ -105,10 +107,9 @@ func (v *readTx) sealed(key string) ([]byte, error) {
 }
 
 // checkSeek fails if damage may hide a key with the prefix from a search for from. missed means that a lookup has not
-// found from. The nearest key on each side must be intact and on its proper side. A large one of another family, such
-// as a snapshot, is not read; the key beyond it vouches for its place.
+// found from. The two nearest keys on each side must be in order, and none may have lost the prefix. Other damage
+// to them is left to their readers, since it must not stop a store's only replica.
 func (d *disk) checkSeek(prefix, from string, missed bool) error {
-	family := []byte(prefix[:min(len(prefix), 1)])
 	for _, side := range []int{1, -1} {
 		cursor, nearer := d.keys.Cursor(), []byte(from)
 		step := cursor.Next
@@ -125,7 +126,7 @@ func (d *disk) checkSeek(prefix, from string, missed bool) error {
 			if order != side && (order != 0 || missed || side < 0 || i > 0) {
 				return fmt.Errorf("%w: keys: a search for %q meets %q", ErrDamaged, from, k)
 			}
-			if bytes.HasPrefix(k, family) || len(sealed) <= smallValue {
+			if hasLost(prefix, k, sealed) {
 				if _, err := unseal(k, sealed); err != nil {
 					return err
 				}
@@ -138,8 +139,16 @@ func (d *disk) checkSeek(prefix, from string, missed bool) error {
 	return nil
 }
 
-// smallValue is the size up to which a key is checked merely for being next to another.
-const smallValue = 1024
+// hasLost reports whether the key had the prefix when it was sealed. It reads no large value, such as a snapshot's.
+func hasLost(prefix string, k, sealed []byte) bool {
+	const small = 1024
+	if len(sealed) < 4 || len(sealed) > small {
+		return false
+	}
+	body := len(sealed) - 4
+	sum := crc32.Update(crc32.Checksum([]byte(prefix), castagnoli), castagnoli, k[min(len(k), len(prefix)):])
+	return crc32.Update(sum, castagnoli, sealed[:body]) == binary.BigEndian.Uint32(sealed[body:])
+}
 
 // scan calls fn for the keys that begin with prefix and are not below from, in order, until it returns
 // false. The value is sealed; see unseal. It shares the readTx's memory.
@@ -162,7 +171,7 @@ func (v *readTx) scan(prefix, from string, fn func(key string, sealed []byte) (m
 			}
 		}
 		if layer == 0 || !strings.HasPrefix(key, prefix) {
-			if k != nil && len(value) <= smallValue { // it may have lost the prefix
+			if k != nil && hasLost(prefix, k, value) {
 				_, err := unseal(k, value)
 				return err
 			}
