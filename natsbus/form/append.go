@@ -93,7 +93,7 @@ const MustExist = "quorate-must-exist"
 // If the subject names no stream, every event names its own. added is the number of bytes that
 // headers add to the events.
 func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
-	m, to, limits := r.Msg, r.Subject, r.Limits
+	m, to := r.Msg, r.Subject
 	stream := to.Name
 	h := Lower(m.Header)
 	expected, err := expectedVersion(valuesOf(m.Header, "expected-version"))
@@ -170,7 +170,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 	} else if h["tags"] != "" {
 		r.Warning = warnNoTags
 	}
-	added += addTraces(a.Events, traceOf(h), len(m.Data)+added, limits)
+	added += r.addTraces(a.Events, h, len(m.Data)+added)
 	r.Warning = cmp.Or(r.Warning, warningOfAppend(a.Events, h))
 	if id := h["nats-msg-id"]; id != "" {
 		identify(a.Events, id)

@@ -25,7 +25,7 @@ func (r *Request) Appends() (*Appends, *api.Error) {
 		return nil, api.ErrBadSubject.With("write.appends takes no name after it: "+
 			"each of appends names its stream; leave %q out", r.Subject.Name)
 	}
-	trace, err := headersOfAppends(r)
+	h, err := headersOfAppends(r)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (r *Request) Appends() (*Appends, *api.Error) {
 	answer := 0
 	for i, raw := range q.Appends {
 		if w.refused[i] = refusedBefore(r, raw); w.refused[i] == nil {
-			w.appends[i], w.refused[i] = readOne(r, raw, trace)
+			w.appends[i], w.refused[i] = readOne(r, raw, h)
 		}
 		if w.refused[i] != nil {
 			w.appends[i] = nil
@@ -57,7 +57,7 @@ func (r *Request) Appends() (*Appends, *api.Error) {
 	return w, nil
 }
 
-// headersOfAppends returns the request's trace headers. It refuses headers that apply to a single append only.
+// headersOfAppends returns the request's headers. It refuses those that apply to a single append only.
 func headersOfAppends(r *Request) (map[string]string, *api.Error) {
 	if err := Readable(r.Msg); err != nil {
 		return nil, err
@@ -73,11 +73,11 @@ func headersOfAppends(r *Request) (map[string]string, *api.Error) {
 				"say it in each of appends, or use write.append; nothing was written", name)
 		}
 	}
-	return traceOf(h), nil
+	return h, nil
 }
 
 // readOne decodes and checks one of the request's appends.
-func readOne(r *Request, raw json.RawMessage, trace map[string]string) (*replica.Append, *api.Error) {
+func readOne(r *Request, raw json.RawMessage, h map[string]string) (*replica.Append, *api.Error) {
 	var one api.OneAppend
 	if err := api.Unmarshal(raw, &one); err != nil {
 		return nil, err
@@ -87,12 +87,12 @@ func readOne(r *Request, raw json.RawMessage, trace map[string]string) (*replica
 		return nil, err
 	}
 	if t := one.Trace; t != nil {
-		trace = traceOf(map[string]string{
+		h = map[string]string{
 			api.HeaderTraceparent: t.Parent, api.HeaderTracestate: t.State, api.HeaderCorrelation: t.Correlation,
 			api.HeaderCausation: t.Causation,
-		})
+		}
 	}
-	return a, r.complete(a, addTraces(a.Events, trace, len(r.Msg.Data)+r.Added, r.Limits))
+	return a, r.complete(a, r.addTraces(a.Events, h, len(r.Msg.Data)+r.Added))
 }
 
 // refusal stands for an append that was refused by the node that forwards the others.

@@ -2,7 +2,9 @@ package form
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
+	"maps"
 	"slices"
 	"unicode/utf8"
 
@@ -14,6 +16,22 @@ import (
 // severalParents stands for traceparent headers that contradict one another: none of them is known
 // to be the cause.
 const severalParents = ","
+
+// CauseHeaders are the trace headers that applications rely on, so none is left out without a warning.
+var CauseHeaders = []string{api.HeaderCorrelation, api.HeaderCausation}
+
+// causeIn returns the value of one of CauseHeaders.
+func causeIn(h map[string]string, name string) string {
+	return cmp.Or(h["ce-"+api.ExtensionOf(name)], h[name])
+}
+
+// ofCauses returns the warning if one of CauseHeaders was sent and is not kept, or "".
+func ofCauses(sent, kept map[string]string) string {
+	if hasTrace(sent) && slices.ContainsFunc(CauseHeaders, func(n string) bool { return causeIn(sent, n) != kept[n] }) {
+		return WarnNoCause
+	}
+	return ""
+}
 
 // traceOf returns the headers that identify what caused an append: W3C trace context, correlation and
 // causation. The CloudEvents extensions for them, which describe the event itself, take precedence over
@@ -29,12 +47,8 @@ func traceOf(h map[string]string) map[string]string {
 		return nil
 	}
 	trace := map[string]string{}
-	for _, name := range []string{api.HeaderCorrelation, api.HeaderCausation} {
-		value := h["ce-"+api.ExtensionOf(name)]
-		if value == "" {
-			value = h[name]
-		}
-		if value != "" && utf8.ValidString(value) {
+	for _, name := range CauseHeaders {
+		if value := causeIn(h, name); value != "" && utf8.ValidString(value) {
 			trace[name] = value
 		}
 	}
@@ -58,24 +72,23 @@ func traceOf(h map[string]string) map[string]string {
 
 // TakeTrace removes the headers about the cause, whose names must be in lower case, and returns them as plain headers.
 // It leaves out a correlation or a causation of more than api.MaxTraceHeader bytes.
-func TakeTrace(h nats.Header) nats.Header {
-	taken := nats.Header{}
-	for name, value := range traceOf(Lower(h)) {
-		if len(value) <= api.MaxTraceHeader {
-			taken[name] = []string{value}
-		}
+func TakeTrace(h nats.Header) (taken nats.Header, warning string) {
+	taken, sent := nats.Header{}, Lower(h)
+	kept := traceOf(sent)
+	maps.DeleteFunc(kept, func(_, value string) bool { return len(value) > api.MaxTraceHeader })
+	for name, value := range kept {
+		taken[name] = []string{value}
 	}
 	for i, name := range api.TraceHeaders {
-		isID := name == api.HeaderCorrelation || name == api.HeaderCausation
-		if isID && h[Padded+traceAttributes[i]] != nil && taken[name] != nil { // a plain header would lose its spaces
-			delete(taken, name)
+		if slices.Contains(CauseHeaders, name) && h[Padded+traceAttributes[i]] != nil && taken[name] != nil {
+			delete(taken, name) // a plain header would lose its spaces
 			continue
 		}
 		delete(h, name)
 		delete(h, traceAttributes[i])
 		delete(h, Padded+traceAttributes[i])
 	}
-	return taken
+	return taken, ofCauses(sent, kept)
 }
 
 // IsTraceAttribute reports whether the header is a CloudEvents attribute that is stored as the corresponding
@@ -98,12 +111,22 @@ func hasTrace(h map[string]string) bool {
 	return false
 }
 
-// addTraces adds the trace to the events, as far as no limit is exceeded, and returns how many bytes it has
-// added. If there is no room in all events, only the first gets the trace, since an append is written
+// addTraces adds the trace of the headers to the events, as far as no limit is exceeded, and returns how many bytes it
+// has added. If there is no room in all events, only the first gets the trace, since an append is written
 // atomically. sent is the size of the request.
-func addTraces(events []api.NewEvent, trace map[string]string, sent int, limits api.Limits) (added int) {
+func (r *Request) addTraces(events []api.NewEvent, h map[string]string, sent int) (added int) {
+	trace := traceOf(h)
+	added, toAll := fitTraces(events, trace, sent, r.Limits)
+	if !toAll {
+		trace = nil
+	}
+	r.Warning = cmp.Or(r.Warning, ofCauses(h, trace))
+	return added
+}
+
+func fitTraces(events []api.NewEvent, trace map[string]string, sent int, limits api.Limits) (added int, toAll bool) {
 	if len(trace) == 0 || len(events) == 0 {
-		return 0
+		return 0, true
 	}
 	var alone api.NewEvent
 	addTrace(&alone, trace)
@@ -112,11 +135,12 @@ func addTraces(events []api.NewEvent, trace map[string]string, sent int, limits 
 		total += size(&events[i])
 	}
 	if limits.MaxAppendBytes > 0 && total+most > limits.MaxAppendBytes {
-		return 0
+		return 0, false
 	}
+	toAll = true
 	if all := most * len(events); sent+all > api.MaxAppendRequest ||
 		limits.MaxAppendBytes > 0 && total+all > limits.MaxAppendBytes {
-		events = events[:1]
+		events, toAll = events[:1], len(events) == 1
 	}
 	room := api.MaxEventData
 	if limits.MaxEventBytes > 0 {
@@ -128,9 +152,11 @@ func addTraces(events []api.NewEvent, trace map[string]string, sent int, limits 
 		if size(&with) <= room {
 			added += len(with.Metadata) - len(events[i].Metadata)
 			events[i] = with
+		} else {
+			toAll = false
 		}
 	}
-	return added
+	return added, toAll
 }
 
 // size returns the size of an event as limits count it.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -106,15 +107,19 @@ func TestTraceHeadersKeepToLimits(t *testing.T) {
 		{"the store's appends are small", events(3), api.Limits{MaxAppendBytes: 1000}, []int{1, 0, 0}},
 		{"and smaller still", events(3), api.Limits{MaxAppendBytes: 400}, []int{0, 0, 0}},
 	} {
-		a, added, err := (&Request{
+		r := &Request{
 			Msg: received(header, row.data), Subject: api.Subject{Store: "orders", Name: "s"}, Limits: row.limits,
-		}).readAppend()
+		}
+		a, added, err := r.readAppend()
 		if err == nil {
 			err = a.Check()
 		}
 		if err != nil {
 			t.Errorf("%s: %v", row.name, err)
 			continue
+		}
+		if (r.Warning == WarnNoCause) != slices.Contains(row.with, 0) {
+			t.Errorf("%s: the warning is %q", row.name, r.Warning)
 		}
 		sum := 0
 		for i := range a.Events {

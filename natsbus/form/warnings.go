@@ -44,6 +44,9 @@ const (
 		"send only one of them, and if that names JSON, a body in UTF-8"
 	warnNoTags = "the header Tags is used only for CloudEvents; put the tags into each event"
 
+	// WarnNoCause is for an append that is stored without one of CauseHeaders.
+	WarnNoCause = "an event is stored without its correlation or causation id, which is too long, " +
+		"has a control character or is not UTF-8"
 	// WarnOwnID is for a write with both an idempotency key and another request id.
 	WarnOwnID = "the idempotency key is not used, since the payload has a request_id; a retry must have the same one"
 	// WarnKeyIgnored is for a write that has an idempotency key, and must not be repeated regardless.

@@ -76,7 +76,7 @@ func (c caller) checkStream(name string) *api.Error {
 func (x *exchange) narrow(payload []byte) ([]byte, *api.Error) {
 	m := &nats.Msg{Header: x.header, Data: payload}
 	if x.asked.Class == api.ClassWrite {
-		x.header = takeLeadersHeaders(m.Header)
+		x.takeLeadersHeaders(m.Header)
 	}
 	decoded, err := x.reserveDecoded(m)
 	if err != nil {
@@ -128,17 +128,17 @@ func (x *exchange) narrowRead(payload []byte) ([]byte, *api.Error) {
 	return payload, api.AsError(err)
 }
 
-// takeLeadersHeaders removes and returns the headers that the leader applies, within the store's limits. They name no
-// stream and no type.
-func takeLeadersHeaders(h nats.Header) nats.Header {
-	taken := form.TakeTrace(h)
+// takeLeadersHeaders keeps as the request's headers only those that the leader applies, within the store's limits, and
+// removes them from h. They name no stream and no type.
+func (x *exchange) takeLeadersHeaders(h nats.Header) {
+	taken, warning := form.TakeTrace(h)
 	for _, name := range []string{"nats-msg-id", api.HeaderIncarnation} {
 		if values := h[name]; values != nil {
 			taken[name] = values
 			delete(h, name)
 		}
 	}
-	return taken
+	x.header, x.warning = taken, cmp.Or(x.warning, warning)
 }
 
 // narrowAppends decodes and checks the appends, and returns them re-encoded. The leader might
@@ -202,7 +202,7 @@ func (x *exchange) plainAppends(request []byte, identify bool) ([]byte, *api.Err
 		if t := one.Trace; t != nil {
 			for _, id := range []*string{&t.Correlation, &t.Causation} {
 				if len(*id) > api.MaxTraceHeader {
-					*id = ""
+					*id, x.warning = "", cmp.Or(x.warning, form.WarnNoCause)
 				}
 			}
 		}

@@ -105,6 +105,12 @@ func isIdleCondition(name string) bool {
 		!strings.HasPrefix(key, "x-envoy-") && key != "if-modified-since"
 }
 
+func namesCause(header string) bool {
+	return slices.ContainsFunc(form.CauseHeaders, func(name string) bool {
+		return header == name || header == "ce-"+api.ExtensionOf(name)
+	})
+}
+
 func differ(values []string) bool {
 	return slices.ContainsFunc(values, func(v string) bool { return v != values[0] })
 }
@@ -127,8 +133,10 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 	case x.header[expectedVersion] != nil && h["Expected-Version"] == nil && node.HasOldPeers():
 		return warnOldMatch
 	}
-	for name := range h {
+	for name, values := range h {
 		switch name = strings.ToLower(name); {
+		case isAppend(x.asked) && namesCause(name) && values[0] != "" && x.header[name] == nil:
+			return form.WarnNoCause
 		case !hasKey && (strings.Contains(name, "idempot") || name == "repeatability-request-id"):
 			return warnKeyName
 		case isAppend(x.asked) && (strings.HasPrefix(name, "ce_") || strings.HasSuffix(name, "-eventid") && !hasKey):

@@ -47,6 +47,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			list := append([]string{}, value...)
 			return signer.narrow(role, jwt.MapClaims{"streams": []string{"s", "42", "-42"}, "types": "*", claim: list})
 		}
+		long := strings.Repeat("c", api.MaxTraceHeader+1)
 		future := `{"from_time":"` + time.Now().Add(time.Hour).Format(time.RFC3339) + `"}`
 		cases := []struct{ token, path, headers, body, warning string }{
 			{wide, "write.append.s", "Idempotency-Key: k", event, ""},
@@ -76,6 +77,13 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", "ce-type: A|Content-Type: text/plain", event, "stored as data"},
 			{wide, "write.append.s", "ce-type: A|Content-Type: text/plain", "\ufeff" + event, "stored as data"},
 			{wide, "write.append.s", "ce-correlationid: c", event, ""},
+			{wide, "write.append.s", "ce-correlationid: a%0Ab", event, "without its correlation"},
+			{wide, "write.append.s", "Causation-Id: Jos\xe9", event, "without its correlation"},
+			{wide, "write.append.s", "Causation-Id: " + long, event, ""},
+			{narrow, "write.append.s", "Causation-Id: " + long, event, "without its correlation"},
+			{narrow, "write.append.s", "Causation-Id: c|ce-correlationid: %20c|traceparent: " + long, event, ""},
+			{narrow, "write.appends", "", `{"appends":[{"stream":"s","trace":{"causation-id":"` + long + `"},` +
+				event[1:] + "]}", "without its correlation"},
 			{wide, "write.appends", "ce-correlationid: c", `{"appends":[{"stream":"s","events":[{"type":"A"}]}]}`, ""},
 			{wide, "write.append.s", cloud + "ce-datacontenttype: application/x+json", "{}", "differs"},
 			{wide, "write.append.s", "Expected-Position: 1", event, "seems to have a precondition"},
