@@ -38,6 +38,9 @@ type RestoreOptions struct {
 	// OptionDropped is called for each of the options "nodes", "replicas", "leaders" and "readers" that
 	// the store was created without, because it does not fit the cluster.
 	OptionDropped func(option string, why *api.Error)
+	// IncarnationKept is called if the user may not recreate the empty store that has the backup's name. Clients of the
+	// original store may then skip events without an error, or have to begin again.
+	IncarnationKept func()
 }
 
 // Restore restores the backup into the store. The store must be empty, or is created with the options of the
@@ -56,7 +59,7 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 		if c.mayNot(first, api.Subject{Store: store, Class: api.ClassWrite, Verb: "restore"}) {
 			err = api.ErrForbidden
 		} else {
-			err = c.createFor(first, store, b, b.Header.Options, o)
+			err = c.createFor(first, &api.StoreRecord{Store: store, Options: b.Header.Options}, b, o)
 		}
 	} else if err == nil {
 		err = c.renew(first, record, b, o)
@@ -83,24 +86,24 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 }
 
 // createFor creates the store such that readers of the original store can distinguish the two, and can resume
-// at any position up to which both are equal.
-func (c *Client) createFor(
-	ctx context.Context, store string, b *Backup, options api.StoreOptions, o RestoreOptions,
-) error {
-	same, err := c.sameAs(ctx, store, b)
+// at any position up to which both are equal. empty is the record of the empty store that it replaces, or has only
+// the name and the options.
+func (c *Client) createFor(ctx context.Context, empty *api.StoreRecord, b *Backup, o RestoreOptions) error {
+	same, err := c.sameAs(ctx, empty, b)
 	if err != nil {
 		return err
 	}
-	_, err = c.CreateStore(ctx, store, api.ConfigPutRequest{Options: &options, SameAs: same})
+	_, err = c.CreateStore(ctx, empty.Store, api.ConfigPutRequest{Options: &empty.Options, SameAs: same})
 	var why *api.Error
 	if !errors.As(err, &why) || !errors.Is(why, api.ErrBadRequest) && !errors.Is(why, api.ErrUnknownNode) {
 		return err
 	}
-	rest, dropped := withoutRefused(options, why)
-	if rest == options {
+	rest, dropped := withoutRefused(empty.Options, why)
+	if rest == empty.Options {
 		return err
 	}
-	if err = c.createFor(ctx, store, b, rest, o); err == nil && o.OptionDropped != nil {
+	empty.Options = rest
+	if err = c.createFor(ctx, empty, b, o); err == nil && o.OptionDropped != nil {
 		o.OptionDropped(dropped, why)
 	}
 	return err
@@ -132,6 +135,9 @@ func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup, 
 		return nil
 	}
 	if c.mayNot(ctx, api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "delete", Name: record.Store}) {
+		if o.IncarnationKept != nil && record.Store == b.Header.Store {
+			o.IncarnationKept()
+		}
 		return nil
 	}
 	st := c.Store(record.Store)
@@ -147,7 +153,7 @@ func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup, 
 	if err != nil {
 		return err
 	}
-	return c.createFor(ctx, record.Store, b, record.Options, o)
+	return c.createFor(ctx, record, b, o)
 }
 
 // origin identifies the store that was backed up, up to the backup's position.
@@ -157,9 +163,9 @@ func (b *Backup) origin() api.SameAs {
 
 // sameAs returns the history that the restored store will share with the stores that the backup comes from.
 // It omits an incarnation number that a different store of this name has used, so that a client of that store
-// is not mistaken for a client of the backup's store.
-func (c *Client) sameAs(ctx context.Context, store string, b *Backup) ([]api.SameAs, error) {
-	same := append(slices.Clone(b.Header.SameAs), b.origin())
+// is not mistaken for a client of the backup's store. The clients of an empty store have read nothing.
+func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) ([]api.SameAs, error) {
+	store, same := empty.Store, append(slices.Clone(b.Header.SameAs), b.origin())
 	same = same[max(0, len(same)-api.MaxSameAs):]
 	cluster, err := c.clusterID(ctx)
 	if err != nil || cluster == b.Header.Cluster && store == b.Header.Store {
@@ -173,7 +179,8 @@ func (c *Client) sameAs(ctx context.Context, store string, b *Backup) ([]api.Sam
 		return nil, err
 	}
 	return slices.DeleteFunc(same, func(s api.SameAs) bool {
-		return len(before.Changes) > 0 && s.Incarnation <= before.Changes[0].Incarnation
+		return len(before.Changes) > 0 && s.Incarnation <= before.Changes[0].Incarnation &&
+			s.Incarnation != empty.Incarnation
 	}), nil
 }
 

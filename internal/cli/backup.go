@@ -314,8 +314,15 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 		fmt.Fprintf(e.stderr, "quorate: created %s without --%s (%s); set it with quorate store update\n",
 			c.Store, option, why.Description)
 	}
+	var kept bool
+	o.IncarnationKept = func() { kept = true }
 	err = cl.Restore(e.ctx, c.Store, backup, o)
 	show.end()
+	if err == nil && !before && kept {
+		fmt.Fprintf(e.stderr, "quorate: warning: %s keeps its incarnation, since this user may not recreate it; "+
+			"clients of the original may miss events without an error, so have them read from the beginning, or "+
+			"delete the store and restore it with the role provisioner too\n", c.Store)
+	}
 	if err == nil && !before {
 		c.noteIfErased(e, cl, backup)
 		c.noteOtherCluster(e, cl, &backup.Header)

@@ -243,6 +243,9 @@ func (c *cursor) advance(text []byte, page *api.ReadResponse) ([]byte, *api.Erro
 		if err != nil {
 			return nil, api.AsError(err)
 		}
+		if i > 0 && c.showsGaps() && e.Version > page.Events[i-1].Version+1 {
+			text = appendWarning(text, warnRemoved)
+		}
 		number := e.Position
 		if c.byVersion {
 			number = e.Version

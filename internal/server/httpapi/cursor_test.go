@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/quorate/quorate/api"
@@ -24,6 +25,19 @@ func TestTheMarkFollowsTheCursorPastEventsThatAreLeftOut(t *testing.T) {
 		c.cursor.marked, c.cursor.request.From, c.page.LastPosition = true, new(uint64(1)), 9
 		if got := c.cursor.passed(&c.page); got != c.want {
 			t.Errorf("%s: got position %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+// A restore to a point in time may leave a gap in a stream's versions.
+func TestAGapWithinAPageIsAnnounced(t *testing.T) {
+	page := &api.ReadResponse{Events: []api.Event{{Version: 0}, {Version: 1}, {Version: 4}}, Next: 5}
+	for query, want := range map[*api.Query]int{nil: 1, {}: 0} {
+		c := cursor{byVersion: true, request: api.ReadStreamRequest{From: new(uint64), Query: query}}
+		text, err := c.advance(nil, page)
+		if err != nil || strings.Count(string(text), "warning") != want ||
+			strings.Count(string(text), warnRemoved+"\n\nid: 0-4") != want {
+			t.Errorf("with the query %v: %s, %v", query, text, err)
 		}
 	}
 }

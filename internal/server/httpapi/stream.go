@@ -361,6 +361,9 @@ func (st *stream) advance(ctx context.Context, text []byte, page *api.ReadRespon
 	}
 	passed := st.cursor.passed(page)
 	text, err := st.cursor.advance(text, page)
+	if err == nil && passed > 0 && st.cursor.last.position == 0 && st.cursor.byVersion {
+		passed = cmp.Or(st.positionBefore(ctx), passed)
+	}
 	if err == nil && passed > st.cursor.last.position {
 		var m mark
 		if m, err = st.markAt(ctx, passed); m.history != "" {
@@ -368,6 +371,18 @@ func (st *stream) advance(ctx context.Context, text []byte, page *api.ReadRespon
 		}
 	}
 	return text, err
+}
+
+// positionBefore returns the position of the stream's last event before the cursor, or 0 if that cannot be read. The
+// mark of a later position would be refused by a restored store that lacks only events of other streams.
+func (st *stream) positionBefore(ctx context.Context) uint64 {
+	version := *st.cursor.request.From - 1
+	scout := st.scout(api.ReadStreamRequest{From: &version, Limit: 1, Incarnation: st.cursor.request.Incarnation})
+	scout.subject, scout.asked, scout.cursor.byVersion = st.subject, st.asked, true
+	if page, _ := scout.read(ctx); page != nil && len(page.Events) > 0 && page.Events[0].Version == version {
+		return page.Events[0].Position
+	}
+	return 0
 }
 
 func (st *stream) read(ctx context.Context) (*api.ReadResponse, *api.Error) {

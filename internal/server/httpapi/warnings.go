@@ -183,8 +183,12 @@ func warn(reply http.Header, warning string) {
 	}
 }
 
-// warningOf returns the warning for the outcome of the cursor's next read, or "". A client that selects some of a
-// stream's events cannot be told of a gap.
+// showsGaps reports whether a version that is skipped has been removed, and is not just unselected.
+func (c *cursor) showsGaps() bool {
+	return c.byVersion && c.request.Query == nil && c.request.FromTime == nil
+}
+
+// warningOf returns the warning for the outcome of the cursor's next read, or "".
 func (c *cursor) warningOf(page *api.ReadResponse, err *api.Error) string {
 	if err != nil && err.Forever {
 		return warnForever
@@ -195,7 +199,7 @@ func (c *cursor) warningOf(page *api.ReadResponse, err *api.Error) string {
 	if len(page.Events) > 0 {
 		first = page.Events[0].Version
 	}
-	if c.byVersion && q.Query == nil && q.FromTime == nil && (*q.From > 0 || c.missingIn != 0) && first > *q.From {
+	if c.showsGaps() && (*q.From > 0 || c.missingIn != 0) && first > *q.From {
 		return warnRemoved
 	}
 	return ""

@@ -3,6 +3,7 @@ package clients
 import (
 	"fmt"
 	"net/url"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -128,6 +129,34 @@ func TestFollowerOfAnotherHistory(t *testing.T) {
 		late := other.Follows("orders.read.stream.c?from=4")
 		other.Appends("orders", "c", "C1")
 		late.Has("position_unknown", "end")
+	})
+}
+
+// TestFollowersResumeAfterARestore: it is into another cluster, where the store has been created beforehand.
+func TestFollowersResumeAfterARestore(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c, at := startAPI(t, 1)
+		backup := filepath.Join(t.TempDir(), "backup")
+		at.Appends("orders", "a", "A1", "A2")
+		c.StartCommand(t, nil, "backup", "orders", backup).Ends(0)
+		at.Appends("orders", "b", "B1")
+		const path = "orders.read.stream.a?from=2&history"
+		idle := at.Follows(path)
+		idle.Has(":")
+
+		next, other := startAPI(t, 1)
+		next.StartCommand(t, nil, "restore", "orders", backup).Ends(0)
+		other.Appends("orders", "a", "A3")
+		if id := other.With("Last-Event-ID: " + idle.LastID).Follows(path).Next(); !strings.HasPrefix(id, "2-2-3.") {
+			t.Errorf("a follower from the stream's end resumes after %s with %s", idle.LastID, id)
+		}
+		other.With("Last-Event-ID: 1-1").Follows("orders.read.all").Has("2-2 A2")
+		other.With("Last-Event-ID: 1-3", "Accept: text/event-stream").Gets(409, "orders.read.all", "")
+
+		g := e2e.StartGuarded(t, 1)
+		g.CreateStore(g.Admin, "orders")
+		creds := e2e.CredsOf(t, g.AddUser("ops", e2e.GrantOf(api.Admin, "orders")))
+		g.StartCommand(t, nil, "restore", "orders", backup, "--creds", creds).Ends(0, "keeps its incarnation")
 	})
 }
 
