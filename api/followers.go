@@ -67,6 +67,8 @@ type FollowerReport struct {
 	// CaughtUpMS declares, if positive, that a view has every event that is older than this many milliseconds.
 	CaughtUpMS int64 `json:"caught_up_ms,omitempty"`
 	Stuck      int   `json:"stuck,omitempty"` // the number of stores that it cannot follow
+	// Lag is a view's own count until it has caught up. The stores know less if its destination was restored.
+	Lag uint64 `json:"lag,omitempty"`
 	// Mark is a number that grows with each write to the destination. The cluster keeps the highest, so that
 	// the follower can notice a destination that was restored from a backup.
 	Mark uint64 `json:"mark,omitempty"`
@@ -80,7 +82,8 @@ type FollowerReport struct {
 	// Filter is a checksum of a consumer's query, or 0. It shows which version of the consumer is the newer.
 	Filter uint32 `json:"filter,omitempty"`
 	// Rebuilt declares that the reporter has refilled a view's destination, but does not run the view. A follower of
-	// another user with that destination then counts in the reporter's stores too.
+	// another user with that destination then counts in the reporter's stores too. With Ends, the destination has
+	// nothing from before the rebuild, which settles a restore.
 	Rebuilt bool `json:"rebuilt,omitempty"`
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -20,6 +21,7 @@ type viewFollower struct {
 	*Views
 	process uint32 // see api.FollowerReport
 	saving  watch.Round[bool]
+	saved   atomic.Uint64 // the mark of the last report that was answered
 
 	mu      sync.Mutex // guards what follows, and is held during a report
 	job     *viewJob
@@ -82,10 +84,10 @@ func (f *viewFollower) start(ctx context.Context, j *viewJob, resumes bool) (sto
 // begin sends the first report. Its reply has the mark to expect of a Remote, which the view must compare before it
 // writes.
 func (f *viewFollower) begin(ctx context.Context, j *viewJob) error {
-	if err := f.report(ctx, true); err != nil {
+	if f.Remote == nil {
+		return f.reportMark(ctx)
+	} else if err := f.report(ctx, true); err != nil {
 		return err
-	} else if f.Remote == nil {
-		return f.report(ctx, false)
 	}
 	f.change(func() {
 		f.checked = f.checked || f.mark == 0
@@ -108,20 +110,31 @@ func (f *viewFollower) begin(ctx context.Context, j *viewJob) error {
 	return nil
 }
 
+// reportMark sends Views.Mark. That takes a second report if the first one has only learnt the cluster's mark.
+func (f *viewFollower) reportMark(ctx context.Context) error {
+	if err := f.report(ctx, true); err != nil {
+		return err
+	}
+	return f.report(ctx, false)
+}
+
 func (f *viewFollower) change(do func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	do()
 }
 
-// saveMark returns once the cluster has a Remote's present mark. It must precede each report to a store, or a
-// destination could lose what the store has been told without the mark showing it. others is as in
-// api.FollowerResponse.
+// saveMark returns once the cluster has the destination's present mark. It must precede each acknowledgement, and
+// with a Remote each report to a store, or a destination could lose what was reported without the mark showing it.
+// others is as in api.FollowerResponse.
 func (f *viewFollower) saveMark(ctx context.Context) (others bool, _ error) {
-	if f.Remote == nil {
+	if f.Remote == nil && (f.Mark == nil || f.Mark() <= f.saved.Load()) {
 		return false, nil
 	}
 	return f.saving.Await(ctx, func() (others bool, err error) {
+		if f.Remote == nil {
+			return false, f.reportMark(context.WithoutCancel(ctx))
+		}
 		err = f.report(context.WithoutCancel(ctx), true)
 		f.change(func() { others = f.others })
 		return others, err
@@ -142,6 +155,11 @@ func (f *viewFollower) report(ctx context.Context, always bool) error {
 		Stores: f.Stores.pattern, View: true, Destination: f.Destination,
 		Erasures: f.Erase != nil && !f.KeepsErased, Dropped: f.followsStores(),
 	}}
+	if !status.CaughtUp {
+		r.Lag = status.Lag
+	} else if status.Stuck <= fewStuck && t.reachesAll() {
+		r.CaughtUpMS = 1
+	}
 	var fallen bool
 	if f.Remote != nil {
 		var err error
@@ -162,22 +180,20 @@ func (f *viewFollower) report(ctx context.Context, always bool) error {
 			f.checked, f.sent = true, time.Time{}
 		}
 	} else {
-		f.behind = f.behind && !(was && !f.unsent && status.CaughtUp) // the cluster must learn of it first
+		f.behind = f.behind && !(was && !f.unsent && r.CaughtUpMS > 0) // the cluster must learn of it first
 		f.rewound = f.behind || f.job.lacksAcknowledged()
 		if f.checked && f.Mark != nil {
 			r.Mark = f.Mark()
 		}
-	}
-	if status.CaughtUp && status.Stuck <= fewStuck && t.reachesAll() {
-		r.CaughtUpMS = 1
 	}
 	if fallen && f.started { // at once, since a write after the gap would hide the gap from Locate
 		f.job.reload(errRewound)
 	}
 	f.unsent = f.unsent || fallen || f.rewound != was
 	due := always || time.Since(f.sent) >= api.FollowerReportEvery
+	news := f.unsent || r.Mark != f.last.Mark || r.CaughtUpMS != f.last.CaughtUpMS || (r.Lag > 0) != (f.last.Lag > 0)
 	var err error
-	if api.IsPattern(r.Stores) && (due || f.unsent || r.Mark != f.last.Mark || r.CaughtUpMS != f.last.CaughtUpMS) {
+	if api.IsPattern(r.Stores) && (due || news) {
 		err = f.send(ctx, r)
 	}
 	if f.Remote != nil && f.started && f.rewound && f.repairs != f.job {
@@ -228,6 +244,7 @@ func (f *viewFollower) send(ctx context.Context, r api.FollowerReport) error {
 		}
 	}
 	f.last, f.sent, f.unsent = r, time.Now(), false
+	f.saved.Store(r.Mark)
 	if res != nil && res.Twins > 0 { // once they are retired, proofs wait for the next report
 		f.sent = time.Time{}
 	}

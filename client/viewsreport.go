@@ -82,21 +82,25 @@ func (j *viewJob) reportDue(st *tracked, now time.Time) time.Time {
 // store keeps the checkpoint.
 func (j *viewJob) sendReport(ctx context.Context, v *visit, final bool) error {
 	var p Report
-	var due bool
+	var due, needsMark bool
 	j.t.change(func() {
 		now := time.Now()
 		at := j.reportDue(v.st, now)
 		// Report at once on reaching the target, because CatchUp ends there.
 		first := v.st.state.target > 0 && v.st.state.Position == v.st.state.target
 		p, due = j.report(v.st), !at.IsZero() && (first || final || !at.After(now))
+		b := v.st.head.Backlog
+		needsMark = j.Remote != nil || p.Erased.Number > 0 && (b == nil || b.Erasures != api.FollowerDone)
 	})
 	if !due || ctx.Err() != nil {
 		return nil
 	}
-	err := v.ask(ctx, func(ctx context.Context) error {
-		others, err := j.follower.saveMark(ctx)
-		if err != nil {
-			return err
+	err := v.ask(ctx, func(ctx context.Context) (err error) {
+		var others bool
+		if needsMark {
+			if others, err = j.follower.saveMark(ctx); err != nil {
+				return err
+			}
 		}
 		sent := p
 		j.t.change(func() {

@@ -124,6 +124,7 @@ type followerStatus struct {
 	Seen     time.Time `json:"seen"`
 	CaughtUp time.Time `json:"caught_up,omitzero"` // the view has every event that was accepted before
 	Stuck    int       `json:"stuck,omitempty"`
+	Lag      uint64    `json:"lag,omitempty"`
 	Mark     uint64    `json:"mark,omitempty"`
 	Rewound  bool      `json:"rewound,omitempty"`
 	// Repaired is when its last repair began. It stays while its user lacks a role, and so some stores are not
@@ -164,6 +165,7 @@ type Follower struct {
 	From               uint64    // see followerRecord
 	DroppedSince       time.Time // see followerRecord
 	Begun              time.Time // when it was registered, or last restarted
+	OwnLag             uint64    // see api.FollowerReport.Lag
 	filters            filters
 	heir               time.Time            // see followerStatus
 	caughtUp, repaired time.Time            // see followerStatus
@@ -179,7 +181,7 @@ func newFollower(r *followerRecord, status followerStatus) *Follower {
 		},
 		From: r.From, DroppedSince: r.DroppedSince, heir: status.Heir, caughtUp: status.CaughtUp,
 		repaired: status.Repaired, lost: r.Lost, gained: r.Gained, filters: status.Filters,
-		Begun: cmp.Or(r.Restarted, r.Created),
+		Begun: cmp.Or(r.Restarted, r.Created), OwnLag: status.Lag,
 	}
 }
 
@@ -280,6 +282,9 @@ func (l FollowerList) Find(name, user string, spec api.FollowerSpec) *Follower {
 
 // Doubt returns why the follower's acknowledgements prove nothing for a store, or "".
 func (l FollowerList) Doubt(f *Follower, store string, created time.Time) string {
+	if !f.heir.IsZero() && f.View {
+		return "a retired follower of this name may have acknowledged in its place; that is settled when it has run"
+	}
 	if f.Rewound {
 		return "its destination was restored from a backup, and it is repeating the erasures"
 	}
@@ -288,9 +293,6 @@ func (l FollowerList) Doubt(f *Follower, store string, created time.Time) string
 		return api.MatchStore(pattern, store) && (!lost || lostAt.After(f.repaired))
 	}) {
 		return "its destination was restored from a backup, and it needs its role back to repeat the erasures"
-	}
-	if !f.heir.IsZero() && f.View {
-		return "a retired follower of this name may have acknowledged in its place; that is settled when it has run"
 	}
 	for other := range l.In(store, created) {
 		if f.IsTwin(other) {

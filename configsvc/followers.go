@@ -101,6 +101,11 @@ func (x *Followers) Report(
 	if err == nil && (!r.Rebuilt || r.Stuck > 0) { // a rebuild shows no running follower
 		status, err = x.note(record, status, r)
 	}
+	if err == nil && r.Rebuilt && r.Ends {
+		status.Lag, status.Rewound, status.Repaired = 0, false, time.Time{}
+		status.Mark = max(status.Mark, r.Mark)
+		err = x.put(record.id(), status)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -289,7 +294,7 @@ func (x *Followers) note(
 	record *followerRecord, old followerStatus, r api.FollowerReport,
 ) (followerStatus, *api.Error) {
 	next, now := old, time.Now().UTC()
-	next.Stuck, next.Mark = r.Stuck, max(old.Mark, r.Mark)
+	next.Stuck, next.Lag, next.Mark = r.Stuck, r.Lag, max(old.Mark, r.Mark)
 	caughtUp := now.Add(-time.Duration(r.CaughtUpMS) * time.Millisecond)
 	if r.View && r.CaughtUpMS > 0 && r.Stuck == 0 && caughtUp.After(old.Heir) {
 		next.Heir = time.Time{}
@@ -348,17 +353,20 @@ func (x *Followers) bequeath(ctx context.Context, retired *Follower, all Followe
 		next := x.copyOf(f)
 		hasMoved := f != retired && f.Name == retired.Name && f.Stores == retired.Stores && f.Destination != "" &&
 			f.Destination == retired.Destination
+		was, err := x.status(next)
+		status := was
 		if f.IsTwin(retired) && f.overlaps(retired) {
-			status, err := x.status(next)
-			if err != nil {
-				return err
-			}
-			// With a mark, its progress is what the stores keep under the name.
+			// With a mark, its progress may be what the stores keep under the name.
 			status.Heir, status.Rewound = time.Now().UTC(), status.Rewound || status.Mark > 0
-			if err := x.put(f.ID, status); err != nil {
-				return err
-			}
 			hasMoved = f.User == retired.User && len(retired.lost) > 0
+		} else if hasMoved && (f.Mark < retired.Mark || retired.Rewound || !retired.repaired.IsZero()) {
+			status.Rewound = true // the destination lacks what the retired follower has acknowledged
+		}
+		if err == nil && status != was {
+			err = x.put(f.ID, status)
+		}
+		if err != nil {
+			return err
 		}
 		if hasMoved {
 			next.keepReachOf(&followerRecord{Reach: retired.Reach, Lost: retired.lost})

@@ -103,6 +103,9 @@ func (rs *reads) listFollowers(r *request) {
 				}
 			}
 		}
+		for f, p := range progress {
+			p.Lag = max(p.Lag, f.OwnLag)
+		}
 		return res, err
 	}), nil).read(rs, r)
 }

@@ -124,8 +124,16 @@ func (p *patternFeed) keep(store string, why error) error {
 	return client.ErrKept
 }
 
-// eraseStore purges the messages of the erased incarnations.
+// eraseStore raises the mark even if no message is left, since a backup of the stream may have some.
 func (p *patternFeed) eraseStore(ctx context.Context, e api.StoreErasure) error {
+	if err := p.purgeStore(ctx, e); err != nil {
+		return err
+	}
+	return p.countPurge(ctx)
+}
+
+// purgeStore purges the messages of the erased incarnations.
+func (p *patternFeed) purgeStore(ctx context.Context, e api.StoreErasure) error {
 	search, err := p.beginPurge(ctx, e.Store, func(m unanswered) bool { return m.incarnation <= e.Incarnation })
 	switch {
 	case err != nil || search.found.State.Msgs == 0:
@@ -160,11 +168,10 @@ func (p *patternFeed) eraseStore(ctx context.Context, e api.StoreErasure) error 
 		upTo = last.sequence
 	}
 	purged, err := p.api.purge(ctx, search.prefix+">", upTo)
-	if purged == 0 {
-		return p.explain("purge an erased store from", err)
+	if purged > 0 {
+		p.Monitor.Log.Info("the messages of an erased store are purged", "of", e.Store, "messages", purged)
 	}
-	p.Monitor.Log.Info("the messages of an erased store are purged", "of", e.Store, "messages", purged)
-	return p.countPurge(ctx)
+	return p.explain("purge an erased store from", err)
 }
 
 // lastOf returns the store's last message from the given incarnation or an earlier one, or nil. Those of an

@@ -93,7 +93,7 @@ func (m *manyStores) commitRemoval(ctx context.Context, store string, remove fun
 		if err := remove(); err != nil {
 			return err
 		}
-		if err := m.readMark(ctx, &mark); err != nil {
+		if err := m.readMark(ctx, m.record, &mark); err != nil {
 			return err
 		}
 		return m.dropRebuildIf(ctx, missedIn(`store = $2`), store)
@@ -105,9 +105,9 @@ func (m *manyStores) commitRemoval(ctx context.Context, store string, remove fun
 }
 
 // readMark reads the client.Views.Mark of the tables: the time of their last removal, or of their rebuild.
-func (m *manyStores) readMark(ctx context.Context, mark *uint64) error {
-	return m.db.QueryRow(ctx, `select coalesce(extract(epoch from erased_at) * 1000000, 0)::bigint
-		from quorate.views where id = $1`, m.record.ID).Scan(mark)
+func (s *session) readMark(ctx context.Context, r *record, mark *uint64) error {
+	return s.db.QueryRow(ctx, `select coalesce(extract(epoch from erased_at) * 1000000, 0)::bigint
+		from quorate.views where id = $1`, r.ID).Scan(mark)
 }
 
 // missedIn returns an SQL condition that holds if the rebuild r has rows of a store that the view v has

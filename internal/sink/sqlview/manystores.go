@@ -192,7 +192,7 @@ func (m *manyStores) load(ctx context.Context) (kept map[string]client.Progress,
 	var mark uint64
 	err = m.db.transact(ctx,
 		func() error { return m.holdRecord(ctx) },
-		func() error { return m.readMark(ctx, &mark) },
+		func() error { return m.readMark(ctx, m.record, &mark) },
 		func() error { return m.stuck.reset(ctx) },
 		func() (err error) { kept, err = m.positions.load(ctx); return err },
 		func() (err error) { parked, err = m.positions.parked(ctx); return err },

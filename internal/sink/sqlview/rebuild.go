@@ -28,11 +28,13 @@ const (
 func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 	j.rebuilds = true
 	var r *record
-	var destination string
+	var resumed bool
+	var across api.FollowerReport
 	var unfinished map[string]api.ViewRequest
 	err = j.persist(ctx, func(s *session) error {
-		destination = s.destination
-		if err := s.rebuild(ctx); err != nil {
+		err := s.rebuild(ctx)
+		across, resumed = s.rebuiltReport(), resumed || s.resumed
+		if err != nil {
 			return err
 		}
 		return s.db.transact(ctx, func() (err error) {
@@ -40,27 +42,32 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 			if r != nil {
 				built, err = r.status(ctx, s.db, s.Store)
 			}
-			if err == nil && r != nil && api.IsPattern(s.Store) {
-				unfinished, err = positions{s.db, r.ID}.unfinished(ctx, built)
+			if err != nil || r == nil || !api.IsPattern(s.Store) {
+				return err
 			}
-			return err
+			if unfinished, err = (positions{s.db, r.ID}).unfinished(ctx, built); err != nil {
+				return err
+			}
+			// A resumed rebuild may come from a backup, with rows of a store that it cannot read any more.
+			across.Stuck, across.Ends = len(built.Stuck), !resumed
+			return s.readMark(ctx, r, &across.Mark)
 		})
 	})
 	built.Stores = j.Monitor.Status().Stores
 	if j.Report && (err == nil && r != nil || errors.As(err, new(incomplete))) { // a kept rebuild has rows too
-		j.Monitor.Reported(j.report(ctx, r, destination, len(built.Stuck), unfinished))
+		j.Monitor.Reported(j.report(ctx, r, across, unfinished))
 	}
 	return built, err
 }
 
 // report reports the rebuilt view's position to the store, since no process may be running the view.
 func (j *Job) report(
-	ctx context.Context, r *record, destination string, stuck int, unfinished map[string]api.ViewRequest,
+	ctx context.Context, r *record, across api.FollowerReport, unfinished map[string]api.ViewRequest,
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
 	defer cancel()
 	if api.IsPattern(j.Store) {
-		return j.reportAcross(ctx, destination, stuck, unfinished)
+		return j.reportAcross(ctx, across, unfinished)
 	}
 	report := client.Report{Checkpoint: r.checkpoint(), Parked: r.Parked}
 	if j.File.follows(api.ErasedType) {
@@ -69,14 +76,17 @@ func (j *Job) report(
 	return j.Client.Store(j.Store).Report(ctx, j.Name, report)
 }
 
+func (s *session) rebuiltReport() api.FollowerReport {
+	return api.FollowerReport{Resumes: true, Rebuilt: true, FollowerSpec: api.FollowerSpec{
+		Stores: s.Store, View: true, Destination: s.destination,
+		Erasures: s.File.follows(api.ErasedType), Dropped: s.File.follows(api.DroppedType),
+	}}
+}
+
 // reportAcross registers the view of a pattern. It reports only to the unfinished stores, and so wakes no other.
 func (j *Job) reportAcross(
-	ctx context.Context, destination string, stuck int, unfinished map[string]api.ViewRequest,
+	ctx context.Context, report api.FollowerReport, unfinished map[string]api.ViewRequest,
 ) error {
-	report := api.FollowerReport{Resumes: true, Rebuilt: true, Stuck: stuck, FollowerSpec: api.FollowerSpec{
-		Stores: j.Store, View: true, Destination: destination,
-		Erasures: j.File.follows(api.ErasedType), Dropped: j.File.follows(api.DroppedType),
-	}}
 	_, err := j.Client.ReportFollower(ctx, j.Name, report)
 	if errors.Is(err, api.ErrFeature) {
 		err = nil
@@ -116,7 +126,7 @@ func (s *session) rebuild(ctx context.Context) error {
 	s.known = s.record.ID
 	if used != nil && s.Report && api.IsPattern(s.Store) { // these tables count in proofs, even if the rebuild stops
 		asking, cancel := context.WithTimeout(ctx, s.Timeout)
-		s.Monitor.Reported(s.reportAcross(asking, s.destination, 0, nil))
+		s.Monitor.Reported(s.reportAcross(asking, s.rebuiltReport(), nil))
 		cancel()
 	}
 	err := s.fillAndReplace(ctx)

@@ -99,10 +99,10 @@ func (r *record) erasureMark() client.ErasureMark {
 	return client.ErasureMark{Incarnation: r.ErasedIncarnation, Number: r.Erased}
 }
 
-// followsDrops reports whether the view's file has the heading $dropped.
-func (r *record) followsDrops() bool {
+// follows reports whether the view's file has a heading for the type of notice.
+func (r *record) follows(notice string) bool {
 	built, err := parse("", r.Source)
-	return err == nil && built.follows(api.DroppedType)
+	return err == nil && built.follows(notice)
 }
 
 func (r *record) builtFrom(f *File) bool {

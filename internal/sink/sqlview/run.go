@@ -9,7 +9,13 @@ import (
 // Run creates the view's tables if they are not there, and keeps them in step with the store until
 // ctx is done. While another process does that, it stands by.
 func (j *Job) Run(ctx context.Context) error {
-	return j.persist(ctx, func(s *session) error { return s.run(ctx) })
+	return j.persist(ctx, func(s *session) error {
+		err := s.run(ctx)
+		if lasts(err) && ctx.Err() == nil && s.record != nil && s.Report {
+			s.checkAcknowledged(ctx)
+		}
+		return err
+	})
 }
 
 func (s *session) run(ctx context.Context) error {

@@ -77,7 +77,7 @@ func (d *Database) Views(ctx context.Context, cl *client.Client, name string) ([
 		s.Lag = info.LastPosition - min(s.Position, info.LastPosition)
 		if r.outdated(ctx, store) {
 			s.Lag = info.LastPosition
-			if !r.followsDrops() {
+			if !r.follows(api.DroppedType) {
 				s.State, s.Error = "failed", r.errOutdated(name).Error()
 			}
 		}

@@ -65,8 +65,8 @@ func aRestoredViewProvesOnlyWhatItRepeats(s *viewShop) {
 		})
 		s.must(err)
 	}
+	server := strings.Replace(s.c.Nodes[0].URL(), "//", "//"+s.name+":secret@", 1)
 	start := func() *testcluster.Command {
-		server := strings.Replace(s.c.Nodes[0].URL(), "//", "//"+s.name+":secret@", 1)
 		return s.tenants().view("run", s.file("marked", sumsSQL+onErased), "--server", server).Says("caught up")
 	}
 	stop := func(run *testcluster.Command) *testcluster.Command {
@@ -90,7 +90,7 @@ func aRestoredViewProvesOnlyWhatItRepeats(s *viewShop) {
 	lost.proves("marked", api.FollowerDone)
 
 	s.must(exec.Command("psql", "-X1", "-v", "ON_ERROR_STOP=1", "-f", dump, s.url).Run())
-	start().Says("restored from a backup")
+	run = start().Says("restored from a backup")
 	lost.proves("marked", api.FollowerUnknown)
 	kept.proves("marked", api.FollowerDone)
 	lost.proves("marked", api.FollowerUnknown)
@@ -98,6 +98,45 @@ func aRestoredViewProvesOnlyWhatItRepeats(s *viewShop) {
 	grant(kept.name, lost.name)
 	lost.proves("marked", api.FollowerDone)
 	s.has(sumsByTenant, "1|2, 2|8")
+
+	stop(run)
+	grant(kept.name)
+	s.must(exec.Command("psql", "-X1", "-v", "ON_ERROR_STOP=1", "-f", dump, s.url).Run())
+	run = start().Says("restored from a backup")
+	kept.proves("marked", api.FollowerDone)
+	stop(run)
+	lost.proves("marked", api.FollowerUnknown)
+	s.tenants().view("rebuild", s.file("marked", sumsSQL+onErased), "--server", server, "--allow-stuck").Ends(0)
+	s.has(sumsByTenant, "1|2")
+	lost.proves("marked", api.FollowerDone)
+}
+
+// aDumpOfAnotherFileKeepsNoProof: the views cannot run, as after a deployment has been rolled back only in part.
+func aDumpOfAnotherFileKeepsNoProof(s *viewShop) {
+	e2e.Needs(s.T, "pg_dump", "psql")
+	one, dump := s.tenant(1), filepath.Join(s.dir, "dump")
+	one.add("a A 1", "b A 2")
+	both := func(verb, more string, code int, says ...string) {
+		s.tenants().view(verb, s.file("rolled", more+sumsSQL+onErased)).Ends(code, says...)
+		one.view(verb, s.file("own", strings.ReplaceAll(more+sumsSQL+onErased, "sums", "own"))).Ends(code, says...)
+	}
+	const more = "create table more_sums ();\n"
+	both("rebuild", "", 0)
+	s.must(exec.Command("pg_dump", "--clean", "-f", dump, s.url).Run())
+	one.erase("a")
+	both("rebuild", more, 0)
+	run := s.tenants().view("run", s.file("rolled", more+sumsSQL+onErased))
+	one.proves("rolled", api.FollowerDone)
+	one.proves("own", api.FollowerDone)
+	run.Signal(syscall.SIGTERM)
+	run.Ends(0)
+	both("run", "", 1, "has changed since") // that alone withdraws nothing
+	one.proves("rolled", api.FollowerDone)
+
+	s.must(exec.Command("psql", "-X1", "-v", "ON_ERROR_STOP=1", "-f", dump, s.url).Run())
+	both("run", more, 1, "has changed since")
+	one.proves("rolled", api.FollowerUnknown)
+	s.has("select (select sum(n) from sums), (select sum(n) from own)", "3|2")
 }
 
 func (s *viewShop) proves(name, state string) {

@@ -40,7 +40,7 @@ func TestViewsOfAPattern(t *testing.T) {
 		"moved": viewOfAnotherCluster, "unparks": parkedOfErasedStores,
 		"dumped": viewsNoticeARestoredDump, "undropped": aStoreThatIsNotDroppedHasLag,
 		"loading": aViewWaitsForADumpToLoad, "taken": aNewViewWarnsOfATakenName,
-		"marked": aRestoredViewProvesOnlyWhatItRepeats,
+		"marked": aRestoredViewProvesOnlyWhatItRepeats, "rolled": aDumpOfAnotherFileKeepsNoProof,
 	})
 }
 
