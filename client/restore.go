@@ -163,7 +163,8 @@ func (b *Backup) origin() api.SameAs {
 
 // sameAs returns the history that the restored store will share with the stores that the backup comes from.
 // It omits an incarnation number that a different store of this name has used, so that a client of that store
-// is not mistaken for a client of the backup's store. The clients of an empty store have read nothing.
+// is not mistaken for a client of the backup's store. An empty store of the backup's name is not a different store: it
+// was created in this cluster to stand in for the backup's, and nobody has read from it.
 func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) ([]api.SameAs, error) {
 	store, same := empty.Store, append(slices.Clone(b.Header.SameAs), b.origin())
 	same = same[max(0, len(same)-api.MaxSameAs):]
@@ -179,8 +180,8 @@ func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) 
 		return nil, err
 	}
 	return slices.DeleteFunc(same, func(s api.SameAs) bool {
-		return len(before.Changes) > 0 && s.Incarnation <= before.Changes[0].Incarnation &&
-			s.Incarnation != empty.Incarnation
+		standIn := store == b.Header.Store && s.Incarnation == empty.Incarnation
+		return len(before.Changes) > 0 && s.Incarnation <= before.Changes[0].Incarnation && !standIn
 	}), nil
 }
 
