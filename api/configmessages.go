@@ -237,7 +237,7 @@ func (n NodeNames) MarshalJSON() ([]byte, error) { return json.Marshal(n.List())
 func (n *NodeNames) UnmarshalJSON(raw []byte) error {
 	var names []string
 	if json.Unmarshal(raw, &names) != nil {
-		return errors.New(`the options nodes and leaders need an array of node names, such as ["n1"]`)
+		return errors.New(`the options nodes, leaders and readers need an array of node names, such as ["n1"]`)
 	}
 	*n = NodeNames(strings.Join(names, ","))
 	return nil
