@@ -31,6 +31,7 @@ type patternFeed struct {
 	*JetStream
 	pattern   string
 	continues atomic.Bool // the stream is new, and begins where the feed of its name was
+	repairing atomic.Bool // from beginRepair to endRepair
 	named     bool        // the user has given the name, so the stream may have begun where another one ended
 	trusts    sync.Once   // warns that it takes a checkpoint on trust
 	sender    *sender
@@ -98,7 +99,7 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) error {
 	views := &client.Views{
 		Stores: f.Client.Across(pattern), BatchSize: patternBatch, OnStuck: f.Monitor.OnStuck,
 		Name: f.ReportAs, Destination: fmt.Sprintf("JetStream %.150s (%s)", f.Stream, p.id),
-		Remote:   &client.Remote{Mark: p.mark, Locate: p.locate, OnRepair: p.warnOfRepair, OnRepaired: p.endRepair},
+		Remote:   &client.Remote{Mark: p.mark, Locate: p.locate, OnRepair: p.beginRepair, OnRepaired: p.endRepair},
 		Apply:    func(ctx context.Context, b client.StoreBatch) error { return p.apply(ctx, []client.StoreBatch{b}) },
 		ApplyAll: p.apply, Erase: p.eraseStreams, Purge: p.eraseStore,
 		Drop: func(_ context.Context, store string) error { delete(p.sent, store); return nil },
@@ -225,6 +226,7 @@ func (p *patternFeed) saveIntactLocked(ctx context.Context, info *streamInfo) {
 }
 
 func (p *patternFeed) endRepair() {
+	p.repairing.Store(false)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.rewound {
@@ -288,7 +290,8 @@ func (p *patternFeed) wentBackLocked(to uint64) {
 	p.intact = min(cmp.Or(p.intact, to+1), to+1)
 }
 
-func (p *patternFeed) warnOfRepair() {
+func (p *patternFeed) beginRepair() {
+	p.repairing.Store(true)
 	p.Monitor.Log.Warn("the stream is being repaired; streams that were erased from stores that have been deleted or " +
 		"recreated since may be back in it, until you erase those stores with quorate store erase --deleted")
 }

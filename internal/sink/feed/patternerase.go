@@ -44,14 +44,24 @@ func (p *patternFeed) eraseStreams(
 	return p.countPurge(ctx)
 }
 
-// countPurge raises the stream's mark, so that a backup from before the purge has a lower one.
+// countPurge raises the stream's mark, so that a backup from before the purge has a lower one. JetStream has no
+// conditional update, so a write can undo those of another process, which would look like a restore. It is therefore
+// left out if another process is seen to raise the count after the purge.
 func (p *patternFeed) countPurge(ctx context.Context) error {
+	first, err := p.look(ctx)
+	if err != nil {
+		return err
+	}
 	info, err := p.look(ctx)
 	if err != nil {
 		return err
 	}
-	s := &stream{JetStream: p.JetStream, config: info.Config}
-	return s.note(ctx, map[string]string{keyPurges: decimal(number(info.Config.Metadata[keyPurges]) + 1)})
+	count := number(info.Config.Metadata[keyPurges])
+	if count > number(first.Config.Metadata[keyPurges]) {
+		return nil
+	}
+	_, err = p.api.update(ctx, info.Config.with(info.Config.Subjects, map[string]string{keyPurges: decimal(count + 1)}))
+	return p.explain("write the metadata of", err)
 }
 
 // beginPurge first uses up the ids of the unanswered messages that are erased, with empty ones. If such a message
@@ -124,28 +134,29 @@ func (p *patternFeed) keep(store string, why error) error {
 	return client.ErrKept
 }
 
-// eraseStore raises the mark even if no message is left, since a backup of the stream may have some.
+// eraseStore raises the mark even if no message is left, since a backup of the stream may have some. A repair need not
+// do so for each store, because its end raises the mark.
 func (p *patternFeed) eraseStore(ctx context.Context, e api.StoreErasure) error {
-	if err := p.purgeStore(ctx, e); err != nil {
+	if purged, err := p.purgeStore(ctx, e); err != nil || !purged && p.repairing.Load() {
 		return err
 	}
 	return p.countPurge(ctx)
 }
 
-// purgeStore purges the messages of the erased incarnations.
-func (p *patternFeed) purgeStore(ctx context.Context, e api.StoreErasure) error {
+// purgeStore purges the messages of the erased incarnations, and reports whether there were any.
+func (p *patternFeed) purgeStore(ctx context.Context, e api.StoreErasure) (bool, error) {
 	search, err := p.beginPurge(ctx, e.Store, func(m unanswered) bool { return m.incarnation <= e.Incarnation })
 	switch {
 	case err != nil || search.found.State.Msgs == 0:
-		return err
+		return false, err
 	case search.found.Config.NoPurge:
-		return p.keep(e.Store, errDenied)
+		return false, p.keep(e.Store, errDenied)
 	case search.guest != "":
 		last, err := search.lastOf(ctx, math.MaxUint64)
 		if err != nil {
-			return err
+			return false, err
 		} else if last != nil && search.isForeign(last) {
-			return p.keep(e.Store, errOtherCluster)
+			return false, p.keep(e.Store, errOtherCluster)
 		}
 	}
 	asking, cancel := context.WithTimeout(ctx, storeWait)
@@ -154,16 +165,16 @@ func (p *patternFeed) purgeStore(ctx context.Context, e api.StoreErasure) error 
 	// search.found.
 	proof, err := p.Client.StoreErased(asking, e.Store, api.StoreErasedRequest{ListOnly: true})
 	if err != nil {
-		return err
+		return false, err
 	}
 	upTo := search.found.State.LastSeq
 	if proof.Later > 0 {
 		last, err := search.lastOf(ctx, proof.Erasure.Incarnation)
 		if last == nil || err != nil {
-			return err
+			return false, err
 		}
 		if search.isForeign(last) {
-			return p.keep(e.Store, errOtherCluster)
+			return false, p.keep(e.Store, errOtherCluster)
 		}
 		upTo = last.sequence
 	}
@@ -171,7 +182,7 @@ func (p *patternFeed) purgeStore(ctx context.Context, e api.StoreErasure) error 
 	if purged > 0 {
 		p.Monitor.Log.Info("the messages of an erased store are purged", "of", e.Store, "messages", purged)
 	}
-	return p.explain("purge an erased store from", err)
+	return purged > 0, p.explain("purge an erased store from", err)
 }
 
 // lastOf returns the store's last message from the given incarnation or an earlier one, or nil. Those of an
