@@ -94,6 +94,9 @@ func (x *Followers) Report(
 	}
 	began := time.Now()
 	record, err := x.register(ctx, name, by, r)
+	if err == nil && r.Rebuilt && r.Rewound != nil && *r.Rewound {
+		err = x.noteRestore(record)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +134,7 @@ func (x *Followers) reportAside(
 	case r.Ends && r.Filter != 0:
 		return true, x.endFilter(own.id(), r.Filter)
 	case r.Rebuilt:
-		return x.widen(ctx, own, by.Reach)
+		return x.widen(ctx, own, by.Reach, r.Rewound != nil && *r.Rewound)
 	}
 	return false, nil
 }
@@ -153,8 +156,10 @@ func (x *Followers) endFilter(id string, filter uint32) *api.Error {
 }
 
 // widen makes a view that runs as another user, or through another address, count in the stores that a rebuild may
-// have read. It returns true if the view runs only that way.
-func (x *Followers) widen(ctx context.Context, rebuild *followerRecord, reach []string) (bool, *api.Error) {
+// have read, and passes on a restore that the rebuild has noticed. It returns true if the view runs only that way.
+func (x *Followers) widen(
+	ctx context.Context, rebuild *followerRecord, reach []string, rewound bool,
+) (bool, *api.Error) {
 	var others []*followerRecord
 	x.s.mu.Lock()
 	own := x.s.state.followers[rebuild.id()]
@@ -170,8 +175,23 @@ func (x *Followers) widen(ctx context.Context, rebuild *followerRecord, reach []
 				return false, err
 			}
 		}
+		if rewound {
+			if err := x.noteRestore(old); err != nil {
+				return false, err
+			}
+		}
 	}
 	return own == nil && len(others) > 0, nil
+}
+
+// noteRestore records that the destination has gone back, without showing the follower as running.
+func (x *Followers) noteRestore(r *followerRecord) *api.Error {
+	status, err := x.status(r)
+	if err != nil {
+		return err
+	}
+	status.Rewound, status.Repaired = true, time.Now().UTC()
+	return x.put(r.id(), status)
 }
 
 // register returns the follower's record, which it writes if it is new or has changed.

@@ -1,6 +1,7 @@
 package sqlview
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -14,36 +15,46 @@ func (s *session) checkAcknowledged(ctx context.Context) {
 	asking, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	s.db.settings = ""
-	var lacks bool
-	var err error
 	if api.IsPattern(s.Store) {
-		lacks, err = s.withdrawErasures(asking)
-	} else if lacks = s.lacksErasures(asking); lacks {
-		err = s.repeatErasures(ctx)
-	}
-	if err != nil {
-		s.Monitor.Log.Warn("the database was restored from a backup, and the tables have erased data although proofs "+
-			"show the view as done; rebuild it", "reason", err)
-	} else if lacks && api.IsPattern(s.Store) {
-		s.Monitor.Log.Warn("the database was restored from a backup, so the tables may have erased data; proofs show " +
-			"the view as unknown until it has run or is rebuilt")
+		s.withdrawErasures(asking, s.record)
+	} else if s.lacksErasures(asking) {
+		s.warnIfUnrepaired(s.repeatErasures(ctx))
 	}
 }
 
-// withdrawErasures reports to the cluster if the mark of a pattern's tables has fallen.
-func (s *session) withdrawErasures(ctx context.Context) (fallen bool, _ error) {
-	all, _ := s.Client.Followers(ctx) // the next start asks again
-	i := slices.IndexFunc(all, func(f api.FollowerProgress) bool {
-		return f.Name == s.Name && f.Stores == s.Store && f.Destination == s.destination
-	})
-	r := api.FollowerReport{Resumes: true, Rewound: new(true)}
-	if i < 0 || s.db.transact(ctx, func() error { return s.readMark(ctx, s.record, &r.Mark) }) != nil ||
-		r.Mark >= all[i].Mark {
-		return false, nil
+func (s *session) warnIfUnrepaired(err error) {
+	if err != nil {
+		s.Monitor.Log.Warn("the database was restored from a backup, and the tables have erased data although proofs "+
+			"show the view as done; rebuild it", "reason", err)
 	}
-	r.FollowerSpec, r.Stuck = all[i].FollowerSpec, all[i].Stuck
+}
+
+// withdrawErasures reports to the cluster if the mark of a pattern's tables has fallen. A destination that the cluster
+// does not know is compared with the view's others, since a backup may have been loaded into a new server.
+func (s *session) withdrawErasures(ctx context.Context, used *record) {
+	all, _ := s.Client.Followers(ctx) // the next start asks again
+	all = slices.DeleteFunc(all, func(f api.FollowerProgress) bool { return f.Name != s.Name || f.Stores != s.Store })
+	elsewhere := func(f api.FollowerProgress) bool { return f.Destination != s.destination }
+	if own := slices.DeleteFunc(slices.Clone(all), elsewhere); len(own) > 0 {
+		all = own
+	}
+	r := api.FollowerReport{Resumes: true, Rewound: new(true), Rebuilt: s.rebuilds}
+	if len(all) == 0 || s.db.transact(ctx, func() error { return s.readMark(ctx, used, &r.Mark) }) != nil {
+		return
+	}
+	known := slices.MaxFunc(all, func(a, b api.FollowerProgress) int { return cmp.Compare(a.Mark, b.Mark) })
+	if r.Mark >= known.Mark {
+		return
+	}
+	if r.FollowerSpec = known.FollowerSpec; !s.rebuilds { // a rebuild that is stuck would count as running
+		r.Stuck = known.Stuck
+	}
+	r.Destination = s.destination
 	_, err := s.Client.ReportFollower(ctx, s.Name, r)
-	return true, err
+	if s.warnIfUnrepaired(err); err == nil {
+		s.Monitor.Log.Warn("the database was restored from a backup, so the tables may have erased data; proofs show " +
+			"the view as unknown until it has run or is rebuilt")
+	}
 }
 
 // lacksErasures reports whether the view of one store has acknowledged an erasure that its tables have not had.
@@ -57,8 +68,8 @@ func (s *session) lacksErasures(ctx context.Context) (lacks bool) {
 		acknowledged = owed.Erasures[0].Number - 1
 	}
 	_ = s.db.transact(ctx, func() error { // the next start asks again
-		return s.db.QueryRow(ctx, `select $3 > erased_last and incarnation = $2 from quorate.views where id = $1`,
-			s.record.ID, owed.Incarnation, acknowledged).Scan(&lacks)
+		return s.db.QueryRow(ctx, `select $3 > case when incarnation = $2 then erased_last else 0 end
+			from quorate.views where id = $1`, s.record.ID, owed.Incarnation, acknowledged).Scan(&lacks)
 	})
 	return lacks
 }

@@ -126,6 +126,7 @@ func (s *session) rebuild(ctx context.Context) error {
 	s.known = s.record.ID
 	if used != nil && s.Report && api.IsPattern(s.Store) { // these tables count in proofs, even if the rebuild stops
 		asking, cancel := context.WithTimeout(ctx, s.Timeout)
+		s.withdrawErasures(asking, used) // the new tables' mark will hide a restore
 		s.Monitor.Reported(s.reportAcross(asking, s.rebuiltReport(), nil))
 		cancel()
 	}

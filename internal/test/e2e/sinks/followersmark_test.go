@@ -25,6 +25,7 @@ func TestADestinationThatGoesBack(t *testing.T) {
 		}{
 			{"saved", theMarkIsSavedBeforeTheProof}, {"behind", aRestoredModelHasLag},
 			{"empty", anErasureThatPurgesNothingRaisesTheMark}, {"down", aRepairAwaitsAStoreThatIsDown},
+			{"quiet", aRepairCountsOnlyRealPurges},
 		} {
 			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name)) })
 		}
@@ -127,6 +128,20 @@ func anErasureThatPurgesNothingRaisesTheMark(s *feedShop) {
 	}
 }
 
+// aRepairCountsOnlyRealPurges: with two processes, each write of the count may look like a further restore.
+func aRepairCountsOnlyRealPurges(s *feedShop) {
+	a := s.use(newJetStream(s.T).Start().URL()).tenant("a", "x A 1", "x A 2")
+	b, run := s.tenant("b", "x A 1"), s.feedAll().Says("caught up")
+	b.eraseStore(api.StoreEraseRequest{})
+	b.acknowledged(s.name)
+	s.rewind(run, map[string]string{"quorate.purges": "0"}, s.published(a, "x 1", "x 2")[0])
+	s.feedAll().Says("being repaired")
+	s.published(a, "x 1", "x 2")
+	if purges := s.stream().CachedInfo().Config.Metadata["quorate.purges"]; purges != "0" {
+		s.Errorf("the repair has counted %s purges", purges)
+	}
+}
+
 func aRepairAwaitsAStoreThatIsDown(s *feedShop) {
 	node := s.c.Nodes[2]
 	s.ok(s.cl.CreateStore(s.Context(), s.name+"-a",
@@ -174,6 +189,15 @@ func TestAViewChangesItsUserOrAddress(t *testing.T) {
 			if f := proof.Followers[i]; !strings.Contains(f.Reason, c.doubt) || (f.Reason == "") != (c.doubt == "") {
 				t.Errorf("the proof has %+v", f)
 			}
+		}
+
+		spec := api.FollowerSpec{Stores: "t-*", View: true, Erasures: true, Destination: "db"}
+		must(old.ReportFollower(ctx, "same", api.FollowerReport{FollowerSpec: spec, Rebuilt: true, Rewound: new(true)}))
+		all, err := g.Admin.Followers(ctx)
+		must(all, err)
+		all = slices.DeleteFunc(all, func(f api.FollowerProgress) bool { return f.Name != "same" })
+		if len(all) != 1 || !all[0].Rewound {
+			t.Errorf("after another user's rebuild has noticed a restore, the followers are %+v", all)
 		}
 	})
 }

@@ -137,6 +137,16 @@ func aDumpOfAnotherFileKeepsNoProof(s *viewShop) {
 	both("run", more, 1, "has changed since")
 	one.proves("rolled", api.FollowerUnknown)
 	s.has("select (select sum(n) from sums), (select sum(n) from own)", "3|2")
+
+	// The dump is from an earlier incarnation of the store, and the database has another address.
+	s.tenants().view("rebuild", s.file("rolled", sumsSQL+onErased)).Ends(0)
+	load := exec.Command("psql", "-X1", "-v", "ON_ERROR_STOP=1", "-f", dump, "-c",
+		"update quorate.views set incarnation = 7, erased_last = 7 where name = 'own'", s.url)
+	s.must(load.Run())
+	one.view("run", s.file("own", strings.ReplaceAll(more+sumsSQL+onErased, "sums", "own"))).Ends(1)
+	s.has("select sum(n) from own", "2")
+	s.tenants().view("rebuild", s.file("rolled", sumsSQL+onErased),
+		"--database", strings.Replace(s.url, "127.0.0.1", "localhost", 1)).Ends(0, "restored from a backup")
 }
 
 func (s *viewShop) proves(name, state string) {
