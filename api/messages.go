@@ -186,6 +186,9 @@ type ReadResponse struct {
 	// AfterHistory identifies the events up to the request's After. If it differs from the History that you kept, the
 	// store has gone back in time. It is set by a forward read.all or read.query, and is empty if unknown.
 	AfterHistory History `json:"after_history,omitempty"`
+	// Selection identifies the streams to which a token has limited a read.all or read.query over HTTP. A page with
+	// another selection does not continue this one, since the earlier events of further streams would be missing.
+	Selection string `json:"selection,omitempty"`
 }
 
 // StreamsRequest lists streams in name order.

@@ -164,7 +164,7 @@ func (b *Backup) origin() api.SameAs {
 // sameAs returns the history that the restored store will share with the stores that the backup comes from.
 // It omits an incarnation number that a different store of this name has used, so that a client of that store
 // is not mistaken for a client of the backup's store. An empty store of the backup's name is not a different store: it
-// was created in this cluster to stand in for the backup's, and nobody has read from it.
+// was created in this cluster to stand in for the backup's, and has had no events to read.
 func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) ([]api.SameAs, error) {
 	store, same := empty.Store, append(slices.Clone(b.Header.SameAs), b.origin())
 	same = same[max(0, len(same)-api.MaxSameAs):]

@@ -321,11 +321,16 @@ public final class Quorate {
       final Map<String, Object> fields = new HashMap<>(selection);
       final Object stream = fields.remove("stream");
       final Deque<Event> events = new ArrayDeque<>();
+      Object streams;
       boolean end;
 
       @Override public boolean hasNext() {
         while (events.isEmpty() && !end) {
           var page = page(readRoute(store, selection), fields);
+          if (streams != null && !streams.equals(page.getOrDefault("selection", ""))) {
+            throw failure(409, "position_unknown", "the new token has other streams; read again from the start", null);
+          }
+          streams = page.getOrDefault("selection", "");
           for (var event : objects(page.get("events"))) {
             event.put("incarnation", page.get("incarnation"));
             events.add(event(event));
@@ -439,7 +444,8 @@ public final class Quorate {
     final Route reads;
     final Decision<S> decision;
     S state;
-    long version, position, incarnation, erasures;
+    long version, position, incarnation;
+    String extent; // of a query; if it changes, the earlier pages do too
 
     Fold(Route reads, Decision<S> decision) {
       this.reads = reads;
@@ -456,7 +462,7 @@ public final class Quorate {
     void restart() {
       state = decision.initial().get();
       version = NO_STREAM;
-      erasures = -1; // not known yet
+      extent = null;
       position = incarnation = 0;
     }
 
@@ -597,8 +603,9 @@ public final class Quorate {
           if (error.name().equals("position_unknown")) return false;
           throw error;
         }
-        if (erasures >= 0 && erasures != number(page, "erasures")) return false;
-        erasures = number(page, "erasures");
+        String found = page.get("erasures") + " " + page.get("selection");
+        if (extent != null && !extent.equals(found)) return false;
+        extent = found;
         objects(page.get("events")).forEach(this::evolve);
         position = number(page, page.containsKey("scanned") ? "scanned" : "next");
         if (Boolean.TRUE.equals(page.get("end"))) return true;

@@ -67,8 +67,11 @@ export class Quorate {
 
   async *read(store, selection = {}) {
     const { route, fields, signal } = selectionOf(store, selection);
-    for (;;) {
+    for (let streams; ; ) {
       const page = await this.#nodes.page(route, fields, signal);
+      if ((streams ??= page.selection ?? "") !== (page.selection ?? "")) {
+        throw failure(409, "position_unknown", "the new token has other streams; read again from the start");
+      }
       for (const event of page.events ?? []) yield { ...event, incarnation: page.incarnation };
       if (page.end) return;
       fields[selection.stream == null ? "after" : "from"] = page.next;
@@ -287,7 +290,7 @@ class Fold {
 
   async restart() {
     Object.assign(this, { state: await this.decision.initial(), version: NO_STREAM, position: 0 });
-    this.incarnation = this.erasures = undefined;
+    this.incarnation = this.extent = undefined;
   }
 
   async evolve(event) {
@@ -383,7 +386,8 @@ class QueryFold extends Fold {
         if (error?.name === "position_unknown") return false;
         throw error;
       }
-      if ((this.erasures ??= page.erasures ?? 0) !== (page.erasures ?? 0)) return false;
+      const extent = `${page.erasures} ${page.selection}`; // if it changes, the earlier pages do too
+      if ((this.extent ??= extent) !== extent) return false;
       for (const event of page.events ?? []) await this.evolve(event);
       this.position = page.scanned ?? page.next;
       if (page.end) return true;

@@ -565,8 +565,12 @@ async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json 
 
 
 async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[Any, None]:
+    streams = None
     while True:
         page = await nodes.page(route, fields)
+        if streams not in (None, page.get("selection", "")):
+            raise _failure(409, "position_unknown", "the new token has other streams; read again from the start")
+        streams = page.get("selection", "")
         for event in page.get("events") or ():
             yield {**event, "incarnation": page["incarnation"]}
         if page.get("end"):
@@ -606,7 +610,7 @@ class _Fold(abc.ABC, Generic[_S]):
         self.nodes, self.store, self.attempts = nodes, store, _positive("attempts", attempts)
         self.required = _incarnation(required)  # 0 for any
         self._initial, self._evolve, self._decide = initial, evolve, decide
-        self.version, self.position, self.incarnation, self.erasures = NO_STREAM, 0, 0, -1
+        self.version, self.position, self.incarnation, self.extent = NO_STREAM, 0, 0, ""
 
     @abc.abstractmethod
     async def read(self) -> bool:
@@ -614,7 +618,7 @@ class _Fold(abc.ABC, Generic[_S]):
 
     async def restart(self) -> None:
         self.state = await self.nodes.io.result(self._initial())
-        self.version, self.position, self.incarnation, self.erasures = NO_STREAM, 0, 0, -1
+        self.version, self.position, self.incarnation, self.extent = NO_STREAM, 0, 0, ""
 
     async def evolve(self, event: Json) -> None:
         event["incarnation"] = self.incarnation
@@ -739,9 +743,10 @@ class _QueryFold(_Fold[_S]):
                 if error.name == "position_unknown":
                     return False
                 raise
-            if self.erasures not in (-1, page.get("erasures", 0)):
+            extent = f"{page.get('erasures')} {page.get('selection')}"  # if it changes, the earlier pages do too
+            if self.extent not in ("", extent):
                 return False
-            self.erasures = page.get("erasures", 0)
+            self.extent = extent
             for event in page.get("events") or ():
                 await self.evolve(event)
             self.position = page.get("scanned", page["next"])

@@ -16,8 +16,12 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 )
 
+// eventarcParameter is added to a target's URL by Google's Eventarc.
+const eventarcParameter = "__GCP_CloudEventsMode"
+
 // payload returns the request's body, or what its parameters stand for.
 func (x *exchange) payload(r *http.Request, parameters url.Values) ([]byte, *api.Error) {
+	delete(parameters, eventarcParameter)
 	if len(parameters) > 0 && x.asked.Class != api.ClassRead {
 		return nil, api.ErrBadRequest.With("only reads take parameters; nothing was written; " +
 			"put the fields into the body, and write a ? in a name as %%3F")

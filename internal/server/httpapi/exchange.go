@@ -27,6 +27,7 @@ type exchange struct {
 	header    nats.Header
 	mustExist bool   // the request has the header form.MustExist, or had it before it was narrowed
 	warning   string // see api.Reply
+	selection []byte // see api.ReadResponse
 	conn      net.Conn
 	caller    caller
 	share     string // its part of the server's budgets

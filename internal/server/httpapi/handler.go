@@ -1,9 +1,11 @@
 package httpapi
 
 import (
+	"bytes"
 	"cmp"
 	_ "embed"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -201,6 +203,9 @@ func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte)
 		adviseOf(refusal, w.Header())
 	} else {
 		withoutBody := isAppend(x.asked) && (prefersReply(r.Header) || form.IsOfEmptyBatch(reply.Data))
+		if x.selection != nil {
+			reply.Data = fmt.Appendf(bytes.TrimSuffix(reply.Data, []byte("}")), `,"selection":"%x"}`, x.selection[:8])
+		}
 		if warning := cmp.Or(x.warning, x.caller.warning()); warning != "" && reply.Header[api.HeaderWarning] == nil {
 			reply.Data, reply.Header = form.WithWarning(reply.Data, reply.Header, warning)
 		}

@@ -118,7 +118,9 @@ func (x *exchange) narrowRead(payload []byte) ([]byte, *api.Error) {
 			"to notice a store that has gone back in time, follow it with Accept: %s and the parameter history",
 			eventStream)
 	}
-	q.Streams = cmp.Or(q.Streams, &c.token.Streams)
+	if q.Streams == nil {
+		q.Streams, x.selection = &c.token.Streams, selectionOf(&c.token.Streams, nil)
+	}
 	for _, entry := range *q.Streams {
 		if err := c.checkStream(entry); err != nil {
 			return nil, err

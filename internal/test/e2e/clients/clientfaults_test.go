@@ -181,6 +181,15 @@ func clientFaults(t *testing.T, d *driver) {
 		})
 	}
 
+	t.Run("the token's streams change between pages", func(t *testing.T) {
+		const page = `{"type":"t","incarnation":1,"events":[{"position":%d,"stream":"x","type":"Counted"}],"next":%[1]d,%s}`
+		script := steps{reply(200, fmt.Sprintf(page, 1, `"selection":"a"`)), reply(200, fmt.Sprintf(page, 2, `"end":true`))}
+		connect(t, startMockNodes(t, script...).urls, nil).start("read", obj{"store": "s", "take": 9}).
+			fails(t, 409, "position_unknown")
+		m := startMockNodes(t, script...)
+		call := connect(t, m.urls, nil).start("decide", obj{"store": "s", "stream": "x", "most": 1})
+		mustEqual(t, "the state of a decision that begins again", call.decided(t).State, 1)
+	})
 	t.Run("a node does not answer", func(t *testing.T) {
 		silent, well := startMockNodes(t, hang), startMockNodes(t, ok)
 		connect(t, []string{silent.urls[0], well.urls[0]}, obj{"try_timeout": 200}).start("append", one).succeeds(t)

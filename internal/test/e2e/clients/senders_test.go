@@ -300,6 +300,8 @@ func TestSendersOfCloudEvents(t *testing.T) {
 		}
 		at.With("Origin: eventgrid.azure.net", "Content-Type: application/cloudevents+json; charset=utf-8").
 			Gets(200, target+"?access_token="+writer, event, `"position":1`)
+		at.With("Content-Type: application/cloudevents+json").
+			Gets(200, target+"?__GCP_CloudEventsMode=CE_PUBSUB_BINDING&access_token="+writer, event, `"position":1`)
 		at.Gets(400, "bills.write.subscription.create.a?access_token="+writer, "{}")
 
 		// Knative takes any reply with a body for a further event.

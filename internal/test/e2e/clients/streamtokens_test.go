@@ -136,7 +136,8 @@ func TestWhatAStreamTokenMayDo(t *testing.T) {
 			all = append(all, tenant.Follows("tenant-mine.read.all"))
 		}
 		whole := admin.Follows("tenant-mine.read.stream.secret?from=1")
-		tenant.Gets(200, "tenant-mine.read.all?limit=1", "", `"events":[{"position":2,`, `"next":2`)
+		tenant.Gets(200, "tenant-mine.read.all?limit=1", "", `"events":[{"position":2,`, `"next":2`,
+			`"selection":"`)
 		tenant.Gets(200, "tenant-mine.read.query?query="+url.QueryEscape(`{"items":[{"types":["B"]}]}`), "",
 			`"events":[{"position":5,`)
 		tenant.Gets(200, "tenant-mine.read.all?streams=cart.1*", "", `"events":[]`)
