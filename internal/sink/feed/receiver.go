@@ -129,7 +129,7 @@ type failure struct {
 	retryAfter time.Duration
 }
 
-// Is lets client.Message.Fail tell a request that has timed out from one that was refused.
+// Is lets client.Message.Fail tell a request that has got no answer from one that was refused.
 func (f *failure) Is(target error) bool { return f.unanswered && target == client.ErrOutcomeUnknown }
 
 func (f *failure) Error() string { return f.reason }
@@ -155,20 +155,24 @@ func (r *Receiver) post(ctx context.Context, m *client.Message) *failure {
 	if err != nil {
 		return &failure{reason: err.Error()}
 	}
+	return r.send(req)
+}
+
+func (r *Receiver) send(req *http.Request) *failure {
 	res, err := r.transport.RoundTrip(req)
 	switch {
 	case err == nil:
-	case ctx.Err() != nil:
+	case req.Context().Err() != nil:
 		return &failure{reason: fmt.Sprintf("%s does not answer within %v", r, r.timeout), unanswered: true}
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return &failure{reason: fmt.Sprintf("%s: %v; --to-tlsca names the CA to trust", r, err), busy: true, away: true}
 	default:
 		failed, ok := errors.AsType[*net.OpError](err)
 		away := ok && failed.Op == "dial" || errors.As(err, new(*tls.CertificateVerificationError))
-		return &failure{reason: fmt.Sprintf("%s: %v", r, err), busy: true, away: away}
+		return &failure{reason: fmt.Sprintf("%s: %v", r, err), busy: true, away: away, unanswered: !away}
 	}
 	defer res.Body.Close()
-	// After 101 the body is the connection itself, which ctx does not limit.
+	// After 101 the body is the connection itself, which the context does not limit.
 	if res.StatusCode != http.StatusSwitchingProtocols {
 		io.CopyN(io.Discard, res.Body, maxAnswer) // drain the body so that the connection can be reused
 	}
@@ -182,7 +186,7 @@ func (r *Receiver) judge(res *http.Response) *failure {
 	}
 	f := &failure{
 		reason: strings.TrimSpace(fmt.Sprintf("%s answers %d %s", r, code, http.StatusText(code))),
-		gone:   code == http.StatusGone, unanswered: code == http.StatusGatewayTimeout,
+		gone:   code == http.StatusGone, unanswered: code == http.StatusGatewayTimeout || code == http.StatusBadGateway,
 		busy: code == http.StatusTooManyRequests ||
 			code >= http.StatusBadGateway && code <= http.StatusGatewayTimeout,
 		retryAfter: retryAfter(res.Header.Get("Retry-After"), time.Now()),

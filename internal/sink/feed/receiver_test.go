@@ -3,6 +3,7 @@ package feed
 import (
 	"errors"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -59,9 +60,18 @@ func TestRetryAfter(t *testing.T) {
 	}
 }
 
-func TestOnlyATimeOutMayStillTakeEffect(t *testing.T) {
-	r := &Receiver{url: new(url.URL)}
-	for code, want := range map[int]bool{http.StatusGatewayTimeout: true, http.StatusInternalServerError: false} {
+func TestARequestWithoutAnAnswerMayStillTakeEffect(t *testing.T) {
+	abort := func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+	server := httptest.NewServer(http.HandlerFunc(abort))
+	to, _ := url.Parse(server.URL)
+	r := &Receiver{url: to, transport: new(http.Transport)}
+	for _, want := range []bool{true, false} { // the connection breaks, and then is refused
+		if f := r.send(&http.Request{URL: to, Header: http.Header{}}); errors.Is(f, client.ErrOutcomeUnknown) != want {
+			t.Errorf("after %q, the outcome is unknown: %t", f, !want)
+		}
+		server.Close()
+	}
+	for code, want := range map[int]bool{502: true, 504: true, 500: false, 503: false} {
 		if got := errors.Is(r.judge(&http.Response{StatusCode: code}), client.ErrOutcomeUnknown); got != want {
 			t.Errorf("after %d, the outcome is unknown: %t", code, got)
 		}
