@@ -55,6 +55,8 @@ public final class Quorate {
   public record Event(long position, String stream, long version, String id, String type, Object data,
       Map<String, Object> fields) {
     public long incarnation() { return number(fields, "incarnation"); }
+    /** Of an event from follow. Save it, and pass it to follow to resume. */
+    public String checkpoint() { return (String) fields.get("checkpoint"); }
     public Instant time() { return Instant.parse((String) fields.get("time")); }
   }
 
@@ -321,7 +323,7 @@ public final class Quorate {
       final Map<String, Object> fields = new HashMap<>(selection);
       final Object stream = fields.remove("stream");
       final Deque<Event> events = new ArrayDeque<>();
-      Object streams;
+      Object streams, history;
       boolean end;
 
       @Override public boolean hasNext() {
@@ -330,7 +332,11 @@ public final class Quorate {
           if (streams != null && !streams.equals(page.getOrDefault("selection", ""))) {
             throw failure(409, "position_unknown", "the new token has other streams; read again from the start", null);
           }
+          if (history != null && !history.equals(page.getOrDefault("after_history", history))) {
+            throw failure(409, "position_unknown", "the store has gone back in time; read again from the start", null);
+          }
           streams = page.getOrDefault("selection", "");
+          history = page.get("history");
           for (var event : objects(page.get("events"))) {
             event.put("incarnation", page.get("incarnation"));
             events.add(event(event));
@@ -354,7 +360,10 @@ public final class Quorate {
     Map<String, Object> fields = new HashMap<>(selection);
     fields.remove("stream");
     Route route = readRoute(store, selection);
-    String last = null;
+    String last = Objects.toString(fields.remove("checkpoint"), "");
+    if (!last.matches("(\\d+-\\d+(-[\\w.]+)?)?")) {
+      throw failure(400, "bad_request", "checkpoint must be that of an event from follow", null);
+    }
     byte[] body = encode(fields);
     Tries tries = new Tries(route);
     boolean inAction = false;
@@ -362,8 +371,8 @@ public final class Quorate {
       try (Lines lines = new Lines(options.silence)) {
         var request = post(tries, body).header("Accept", "text/event-stream");
         String[] id = (last + "-none").split("-"); // 0.4.0 takes only its first two parts
-        if (last != null) request.header("Last-Event-ID", id[0] + "-" + id[1]);
-        request.header("Last-Event-History", last == null ? "none" : id[2]);
+        if (!last.isEmpty()) request.header("Last-Event-ID", id[0] + "-" + id[1]);
+        request.header("Last-Event-History", last.isEmpty() ? "none" : id[2]);
         var response = await(send(request, info -> lines.attach()), options.silence).info();
         if (response.statusCode() != 200
             || !response.headers().firstValue("Content-Type").orElse("").startsWith("text/event-stream")) {
@@ -382,6 +391,7 @@ public final class Quorate {
           if (message.containsKey("data")) {
             var event = object(Json.read(message.get("data")));
             event.put("incarnation", Json.read(last.split("-")[0]));
+            event.put("checkpoint", last);
             tries.failures = 0;
             inAction = true;
             action.accept(event(event));
@@ -445,6 +455,7 @@ public final class Quorate {
     final Decision<S> decision;
     S state;
     long version, position, incarnation;
+    boolean partial; // the token has only some streams; a renewed one might be allowed the append
     String extent; // of a query; if it changes, the earlier pages do too
 
     Fold(Route reads, Decision<S> decision) {
@@ -606,6 +617,7 @@ public final class Quorate {
         String found = page.get("erasures") + " " + page.get("selection");
         if (extent != null && !extent.equals(found)) return false;
         extent = found;
+        partial = page.containsKey("selection");
         objects(page.get("events")).forEach(this::evolve);
         position = number(page, page.containsKey("scanned") ? "scanned" : "next");
         if (Boolean.TRUE.equals(page.get("end"))) return true;
@@ -613,6 +625,7 @@ public final class Quorate {
     }
 
     @Override Appended append(List<Map<String, Object>> events) {
+      if (partial) throw failure(403, "forbidden", "decide needs a token whose claim streams is [\"*\"]; nothing was written", null);
       for (var event : events) event.put("stream", name("stream", event.getOrDefault("stream", stream)));
       return write(route(reads.store(), "write.append", null), events,
           Map.of("conditions", List.of(Map.of("query", query, "after", position))), basis());

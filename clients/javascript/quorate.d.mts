@@ -46,6 +46,8 @@ export type Event<E = AnyEvents> = { [T in TypeOf<E>]: { type: T; data: Stored<E
   tags?: string[];
   /** The store's incarnation. Save it with a position. */
   incarnation?: number;
+  /** Of an event from follow. Save it, and pass it to follow to resume. */
+  checkpoint?: string;
   attempt?: number;
 };
 
@@ -241,7 +243,7 @@ export class Quorate<E = AnyEvents> {
   read(store: string, selection?: ReadSelection<E>): AsyncGenerator<Event<E>, void>;
 
   /** Yields past events and then new ones, until you leave the loop or the signal aborts. */
-  follow(store: string, selection?: Selection<E>): AsyncGenerator<Event<E>, void>;
+  follow(store: string, selection?: Selection<E> & { checkpoint?: string | null }): AsyncGenerator<Event<E>, void>;
 
   /** Folds a stream, decides, and appends. If another client has written meanwhile, it decides again. */
   update<S>(store: string, stream: string, decision: Decision<E, S>): Promise<Decided<E, S> & { version: number }>;

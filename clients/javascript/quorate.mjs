@@ -67,11 +67,15 @@ export class Quorate {
 
   async *read(store, selection = {}) {
     const { route, fields, signal } = selectionOf(store, selection);
-    for (let streams; ; ) {
+    for (let streams, history; ; ) {
       const page = await this.#nodes.page(route, fields, signal);
       if ((streams ??= page.selection ?? "") !== (page.selection ?? "")) {
         throw failure(409, "position_unknown", "the new token has other streams; read again from the start");
       }
+      if (history && page.after_history && history !== page.after_history) {
+        throw failure(409, "position_unknown", "the store has gone back in time; read again from the start");
+      }
+      history = page.history;
       for (const event of page.events ?? []) yield { ...event, incarnation: page.incarnation };
       if (page.end) return;
       fields[selection.stream == null ? "after" : "from"] = page.next;
@@ -111,6 +115,7 @@ export class Quorate {
     const fold = new QueryFold(this.#nodes, routeOf(store, "read.query"), decision);
     fold.query = query;
     const { events, reply } = await fold.decide((events) => {
+      if (fold.partial) throw failure(403, "forbidden", 'decide needs a token whose claim streams is ["*"]; nothing was written');
       for (const event of events) if (!("stream" in event)) event.stream = stream;
       for (const event of events) nameOf("stream", event.stream);
       return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, fold.incarnation || fold.decision.incarnation);
@@ -388,6 +393,7 @@ class QueryFold extends Fold {
       }
       const extent = `${page.erasures} ${page.selection}`; // if it changes, the earlier pages do too
       if ((this.extent ??= extent) !== extent) return false;
+      this.partial = Boolean(page.selection); // a renewed token might be allowed the append
       for (const event of page.events ?? []) await this.evolve(event);
       this.position = page.scanned ?? page.next;
       if (page.end) return true;
@@ -763,10 +769,18 @@ class Nodes {
     }
   }
 
-  async *follow({ path }, fields, signal) {
+  async *follow({ path }, { checkpoint, ...fields }, signal) {
     const body = encode(fields), silence = this.silenceMs;
     const tries = { failures: 0, deadline: Infinity, signal, path };
     const headers = { Accept: "text/event-stream", "Last-Event-History": "none" };
+    const resumeAfter = (id) => {
+      const [incarnation, number, history = "none"] = id.split("-"); // 0.4.0 takes only two parts
+      Object.assign(headers, { "Last-Event-ID": `${incarnation}-${number}`, "Last-Event-History": history });
+    };
+    if (checkpoint != null && checkpoint !== "") {
+      if (!/^\d+-\d+(-[\w.]+)?$/.test(checkpoint)) throw badRequest("checkpoint must be that of an event from follow");
+      resumeAfter(String(checkpoint));
+    }
     while (!signal?.aborted) {
       const exchange = new Exchange(signal);
       try {
@@ -779,11 +793,10 @@ class Nodes {
         for await (const message of exchange.messages(silence)) {
           if (signal?.aborted) return;
           if (message.event === "error") throw this.#refusal(response, tryParse(message.data));
-          const [incarnation, number, history = "none"] = message.id?.split("-") ?? []; // 0.4.0 takes only two parts
-          if (number) Object.assign(headers, { "Last-Event-ID": `${incarnation}-${number}`, "Last-Event-History": history });
+          if (message.id?.includes("-")) resumeAfter(message.id);
           if (!message.data) continue;
           tries.failures = 0;
-          yield { ...parse(message.data), incarnation: parse(incarnation) };
+          yield { ...parse(message.data), incarnation: parse(message.id.split("-")[0]), checkpoint: message.id };
         }
         throw failure(504, "no_answer", "the node ended the stream");
       } catch (error) {

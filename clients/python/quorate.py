@@ -69,6 +69,7 @@ class Envelope(TypedDict, total=False):
     position: int
     incarnation: int
     taken: str  # when the store took the event, if its writer has chosen the time
+    checkpoint: str  # set by follow; save it, and pass it to follow to resume
     # These are set by consume.
     store: str
     attempt: int
@@ -565,12 +566,14 @@ async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json 
 
 
 async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[Any, None]:
-    streams = None
+    streams = history = None
     while True:
         page = await nodes.page(route, fields)
         if streams not in (None, page.get("selection", "")):
             raise _failure(409, "position_unknown", "the new token has other streams; read again from the start")
-        streams = page.get("selection", "")
+        if history and page.get("after_history", history) != history:
+            raise _failure(409, "position_unknown", "the store has gone back in time; read again from the start")
+        streams, history = page.get("selection", ""), page.get("history")
         for event in page.get("events") or ():
             yield {**event, "incarnation": page["incarnation"]}
         if page.get("end"):
@@ -719,12 +722,16 @@ class _StreamFold(_Fold[_S]):
 
 
 class _QueryFold(_Fold[_S]):
+    partial = False  # the token has only some streams; a renewed one might be allowed the append
+
     async def update(self, query: Query, stream: str | None) -> Decided[_S]:
         if not query:
             raise TypeError("decide needs a query, which selects the events that the decision depends on")
         self.route, self.query = _route(self.store, "read.query"), loads(dumps(query))  # the caller may change its dict
 
         async def append(events: list[Json]) -> Appended:
+            if self.partial:
+                raise _failure(403, "forbidden", 'decide needs a token whose claim streams is ["*"]; nothing was written')
             for event in events:
                 event["stream"] = _name("stream", event.get("stream", stream))
             conditions = [{"query": self.query, "after": self.position}]
@@ -746,7 +753,7 @@ class _QueryFold(_Fold[_S]):
             extent = f"{page.get('erasures')} {page.get('selection')}"  # if it changes, the earlier pages do too
             if self.extent not in ("", extent):
                 return False
-            self.extent = extent
+            self.extent, self.partial = extent, "selection" in page
             for event in page.get("events") or ():
                 await self.evolve(event)
             self.position = page.get("scanned", page["next"])
@@ -1230,9 +1237,15 @@ class _Nodes:
             raise _failure(504, "outcome_unknown", f"{route.subject} may or may not take effect: {error}") from error
 
     async def follow(self, route: _Route, fields: Json, stop: Stop) -> AsyncGenerator[Any, None]:
+        last = fields.pop("checkpoint", "")
+        if not (isinstance(last, str) and re.fullmatch(r"(\d+-\d+(-[\w.]+)?)?", last, re.ASCII)):
+            raise _bad_request("checkpoint must be that of an event from follow")
         tries, body = _Tries(route.path, math.inf, stop), _encode(fields)
         headers = {"Accept": "text/event-stream", "Last-Event-History": "none"}
         while not stop.is_set():
+            if last:  # 0.4.0 takes only its first two parts
+                parts = [*last.split("-"), "none"]
+                headers["Last-Event-ID"], headers["Last-Event-History"] = "-".join(parts[:2]), parts[2]
             try:
                 with contextlib.closing(await self.post(tries, body, headers, self.silence)) as response:
                     if response.status != 200 or not response.header("content-type").startswith("text/event-stream"):
@@ -1245,12 +1258,10 @@ class _Nodes:
                                 return
                             if message.get(b"event") == b"error":
                                 raise self.refusal(response, self.decode(message.get(b"data", b"")))
-                            if b"id" in message:  # 0.4.0 takes only its first two parts
-                                parts = [*message[b"id"].decode().split("-"), "none"]
-                                headers["Last-Event-ID"], headers["Last-Event-History"] = "-".join(parts[:2]), parts[2]
+                            last = message.get(b"id", b"").decode() or last
                             if b"data" in message:
-                                tries.failures, incarnation = 0, int(message[b"id"].split(b"-")[0])
-                                yield {**loads(message[b"data"].decode(), decimals=self.decimals), "incarnation": incarnation}
+                                tries.failures, event = 0, loads(message[b"data"].decode(), decimals=self.decimals)
+                                yield {**event, "incarnation": int(last.split("-")[0]), "checkpoint": last}
                     raise _failure(504, "no_answer", "the node ended the stream")
             except QuorateError as error:
                 if not await self.retry(tries, error) and not stop.is_set():

@@ -103,6 +103,7 @@ type driverEvent struct {
 	api.Event
 	Store       string
 	Incarnation uint64
+	Checkpoint  string
 	Attempt     int
 	Due         time.Time
 }

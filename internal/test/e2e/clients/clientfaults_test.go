@@ -189,6 +189,24 @@ func clientFaults(t *testing.T, d *driver) {
 		m := startMockNodes(t, script...)
 		call := connect(t, m.urls, nil).start("decide", obj{"store": "s", "stream": "x", "most": 1})
 		mustEqual(t, "the state of a decision that begins again", call.decided(t).State, 1)
+		partial := startMockNodes(t, reply(200, fmt.Sprintf(page, 1, `"selection":"a","end":true`)))
+		connect(t, partial.urls, nil).start("decide", obj{"store": "s", "stream": "x", "most": 9}).
+			fails(t, 403, "forbidden")
+	})
+	t.Run("the store goes back between pages", func(t *testing.T) {
+		m := startMockNodes(t, reply(200, `{"type":"t","incarnation":1,"next":1,"history":"a"}`),
+			reply(200, `{"type":"t","incarnation":1,"next":2,"after_history":"b","end":true}`))
+		connect(t, m.urls, nil).start("read", obj{"store": "s", "take": 9}).fails(t, 409, "position_unknown")
+	})
+	t.Run("follow resumes at a checkpoint", func(t *testing.T) {
+		m := startMockNodes(t, stream(strings.Replace(event(3), "7-3", "7-3-3.def", 1), hang))
+		q := connect(t, m.urls, nil)
+		q.start("follow", obj{"store": "s", "selection": obj{"checkpoint": "2\n"}}).fails(t, 400, "bad_request")
+		call := q.start("follow", obj{"store": "s", "selection": obj{"checkpoint": "7-2-2.abc"}})
+		call.reaches(t, 3).stop(t)
+		mustEqual(t, "requests", m.each(func(r mockRequest) any { return r.last + r.body }), "7-2 2.abc{}")
+		events, _ := call.seen()
+		mustEqual(t, "the checkpoint", events[0].Checkpoint, "7-3-3.def")
 	})
 	t.Run("a node does not answer", func(t *testing.T) {
 		silent, well := startMockNodes(t, hang), startMockNodes(t, ok)
