@@ -85,6 +85,9 @@ type FollowerReport struct {
 	// another user with that destination then counts in the reporter's stores too. With Ends, the destination has
 	// nothing from before the rebuild, which settles a restore.
 	Rebuilt bool `json:"rebuilt,omitempty"`
+	// Checks registers nothing. The reply has the highest Mark of the followers with this destination, of any user.
+	// With Rewound, those with a higher Mark than the report's count as rewound.
+	Checks bool `json:"checks,omitempty"`
 }
 
 // Check reports the first thing that is wrong with the report.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -52,6 +53,14 @@ func (r followerRecord) withoutAddress() *followerRecord {
 	if at := strings.LastIndex(r.Destination, " at "); at >= 0 {
 		r.Destination = r.Destination[:at]
 	}
+	return &r
+}
+
+// serverID is the part of a SQL view's destination that names the server.
+var serverID = regexp.MustCompile(` of server -?\d+`)
+
+func (r followerRecord) withoutServer() *followerRecord {
+	r.Destination = serverID.ReplaceAllString(r.Destination, "")
 	return &r
 }
 

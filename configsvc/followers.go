@@ -85,6 +85,9 @@ func (x *Followers) Report(
 	if term := x.s.store.Load().Leadership().Term; term != x.term {
 		x.term, x.heard = term, time.Now()
 	}
+	if r.Checks {
+		return x.check(&followerRecord{Name: name, FollowerSpec: r.FollowerSpec}, r)
+	}
 	if r.Rebuilt {
 		by.Reach = by.Readable
 	}
@@ -94,9 +97,6 @@ func (x *Followers) Report(
 	}
 	began := time.Now()
 	record, err := x.register(ctx, name, by, r)
-	if err == nil && r.Rebuilt && r.Rewound != nil && *r.Rewound {
-		err = x.noteRestore(record)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func (x *Followers) reportAside(
 	case r.Ends && r.Filter != 0:
 		return true, x.endFilter(own.id(), r.Filter)
 	case r.Rebuilt:
-		return x.widen(ctx, own, by.Reach, r.Rewound != nil && *r.Rewound)
+		return x.widen(ctx, own, by, r.Ends)
 	}
 	return false, nil
 }
@@ -153,45 +153,6 @@ func (x *Followers) endFilter(id string, filter uint32) *api.Error {
 	}
 	status.Filters = ended
 	return x.put(id, status)
-}
-
-// widen makes a view that runs as another user, or through another address, count in the stores that a rebuild may
-// have read, and passes on a restore that the rebuild has noticed. It returns true if the view runs only that way.
-func (x *Followers) widen(
-	ctx context.Context, rebuild *followerRecord, reach []string, rewound bool,
-) (bool, *api.Error) {
-	var others []*followerRecord
-	x.s.mu.Lock()
-	own := x.s.state.followers[rebuild.id()]
-	for _, r := range x.s.state.followers {
-		if r != own && r.withoutAddress().isLike(rebuild.withoutAddress()) {
-			others = append(others, r)
-		}
-	}
-	x.s.mu.Unlock()
-	for _, old := range others {
-		if next := old.having(reach); !reflect.DeepEqual(old, next) {
-			if err := x.write(ctx, eventFollowerChanged, next); err != nil {
-				return false, err
-			}
-		}
-		if rewound {
-			if err := x.noteRestore(old); err != nil {
-				return false, err
-			}
-		}
-	}
-	return own == nil && len(others) > 0, nil
-}
-
-// noteRestore records that the destination has gone back, without showing the follower as running.
-func (x *Followers) noteRestore(r *followerRecord) *api.Error {
-	status, err := x.status(r)
-	if err != nil {
-		return err
-	}
-	status.Rewound, status.Repaired = true, time.Now().UTC()
-	return x.put(r.id(), status)
 }
 
 // register returns the follower's record, which it writes if it is new or has changed.

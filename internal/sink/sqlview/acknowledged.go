@@ -1,10 +1,8 @@
 package sqlview
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/quorate/quorate/api"
 )
@@ -17,44 +15,42 @@ func (s *session) checkAcknowledged(ctx context.Context) {
 	s.db.settings = ""
 	if api.IsPattern(s.Store) {
 		s.withdrawErasures(asking, s.record)
-	} else if s.lacksErasures(asking) {
-		s.warnIfUnrepaired(s.repeatErasures(ctx))
+	} else if own := s.hasFed(asking, s.record); s.lacksErasures(asking) {
+		if err := s.repeatErasures(ctx); err != nil && own {
+			s.Monitor.Log.Warn(warnUnrepaired, "reason", err)
+		}
 	}
 }
 
-func (s *session) warnIfUnrepaired(err error) {
-	if err != nil {
-		s.Monitor.Log.Warn("the database was restored from a backup, and the tables have erased data although proofs "+
-			"show the view as done; rebuild it", "reason", err)
-	}
+const warnUnrepaired = "the database was restored from a backup, and the tables have erased data although proofs " +
+	"show the view as done; rebuild it"
+
+// hasFed reports whether the tables are known to have the events of the connected cluster.
+func (s *session) hasFed(ctx context.Context, r *record) bool {
+	_, err := s.inOwnCluster(ctx)
+	return err == nil && s.cluster.id == r.Cluster
 }
 
-// withdrawErasures reports to the cluster if the mark of a pattern's tables has fallen. A destination that the cluster
-// does not know is compared with the view's others, since a backup may have been loaded into a new server.
+// withdrawErasures reports to the cluster if the mark of a pattern's tables has fallen. If it cannot find out, the next
+// start asks again.
 func (s *session) withdrawErasures(ctx context.Context, used *record) {
-	all, _ := s.Client.Followers(ctx) // the next start asks again
-	all = slices.DeleteFunc(all, func(f api.FollowerProgress) bool { return f.Name != s.Name || f.Stores != s.Store })
-	elsewhere := func(f api.FollowerProgress) bool { return f.Destination != s.destination }
-	if own := slices.DeleteFunc(slices.Clone(all), elsewhere); len(own) > 0 {
-		all = own
-	}
-	r := api.FollowerReport{Resumes: true, Rewound: new(true), Rebuilt: s.rebuilds}
-	if len(all) == 0 || s.db.transact(ctx, func() error { return s.readMark(ctx, used, &r.Mark) }) != nil {
+	r := api.FollowerReport{Checks: true,
+		FollowerSpec: api.FollowerSpec{Stores: s.Store, View: true, Destination: s.destination}}
+	if !s.hasFed(ctx, used) {
 		return
 	}
-	known := slices.MaxFunc(all, func(a, b api.FollowerProgress) int { return cmp.Compare(a.Mark, b.Mark) })
-	if r.Mark >= known.Mark {
+	known, err := s.Client.ReportFollower(ctx, s.Name, r)
+	if err != nil || s.db.transact(ctx, func() error { return s.readMark(ctx, used, &r.Mark) }) != nil ||
+		r.Mark >= known.Mark {
 		return
 	}
-	if r.FollowerSpec = known.FollowerSpec; !s.rebuilds { // a rebuild that is stuck would count as running
-		r.Stuck = known.Stuck
+	r.Rewound = new(true)
+	if _, err := s.Client.ReportFollower(ctx, s.Name, r); err != nil {
+		s.Monitor.Log.Warn(warnUnrepaired, "reason", err)
+		return
 	}
-	r.Destination = s.destination
-	_, err := s.Client.ReportFollower(ctx, s.Name, r)
-	if s.warnIfUnrepaired(err); err == nil {
-		s.Monitor.Log.Warn("the database was restored from a backup, so the tables may have erased data; proofs show " +
-			"the view as unknown until it has run or is rebuilt")
-	}
+	s.Monitor.Log.Warn("the database was restored from a backup, so the tables may have erased data; proofs show " +
+		"the view as unknown until it has run or is rebuilt")
 }
 
 // lacksErasures reports whether the view of one store has acknowledged an erasure that its tables have not had.

@@ -191,13 +191,29 @@ func TestAViewChangesItsUserOrAddress(t *testing.T) {
 			}
 		}
 
-		spec := api.FollowerSpec{Stores: "t-*", View: true, Erasures: true, Destination: "db"}
-		must(old.ReportFollower(ctx, "same", api.FollowerReport{FollowerSpec: spec, Rebuilt: true, Rewound: new(true)}))
-		all, err := g.Admin.Followers(ctx)
-		must(all, err)
-		all = slices.DeleteFunc(all, func(f api.FollowerProgress) bool { return f.Name != "same" })
-		if len(all) != 1 || !all[0].Rewound {
-			t.Errorf("after another user's rebuild has noticed a restore, the followers are %+v", all)
+		spec := api.FollowerSpec{Stores: "t-*", View: true, Destination: "db of server 1 at a"}
+		must(heir.ReportFollower(ctx, "sql", api.FollowerReport{FollowerSpec: spec, Mark: 5}))
+		restored := api.FollowerReport{Checks: true, Mark: 4, Rewound: new(true)}
+		rebuilt := api.FollowerReport{Rebuilt: true, Ends: true}
+		for i, c := range []struct {
+			by          *client.Client
+			destination string
+			report      api.FollowerReport
+			rewound     bool
+		}{
+			{old, "db of server 2 at b", restored, false}, {old, "db of server 1 at b", restored, true},
+			{old, "db of server 1 at b", rebuilt, true}, {heir, "db of server 1 at b", rebuilt, false},
+			{g.Admin, "db of server 2 at a", restored, true}, {g.Admin, "db of server 1 at a", rebuilt, false},
+		} {
+			spec.Destination = c.destination
+			c.report.FollowerSpec = spec
+			must(c.by.ReportFollower(ctx, "sql", c.report))
+			all, err := g.Admin.Followers(ctx)
+			must(all, err)
+			all = slices.DeleteFunc(all, func(f api.FollowerProgress) bool { return f.Name != "sql" })
+			if len(all) != 1 || all[0].Rewound != c.rewound {
+				t.Errorf("after report %d, the followers are %+v", i, all)
+			}
 		}
 	})
 }

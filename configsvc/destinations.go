@@ -1,0 +1,79 @@
+package configsvc
+
+import (
+	"context"
+	"reflect"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// This file takes reports about a view's destination from a process that does not run the view. That process may have
+// another user, or reach the destination through another address.
+
+func (x *Followers) where(matches func(*followerRecord) bool) (found []*followerRecord) {
+	x.s.mu.Lock()
+	defer x.s.mu.Unlock()
+	for _, r := range x.s.state.followers {
+		if matches(r) {
+			found = append(found, r)
+		}
+	}
+	return found
+}
+
+// check answers api.FollowerReport.Checks. A server that has replaced another at its address counts as the same.
+func (x *Followers) check(asked *followerRecord, r api.FollowerReport) (*api.FollowerResponse, *api.Error) {
+	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}}
+	res.Name, res.FollowerSpec, res.Reach = asked.Name, r.FollowerSpec, []string{}
+	alike := x.where(func(f *followerRecord) bool { return f.withoutAddress().isLike(asked.withoutAddress()) })
+	if len(alike) == 0 {
+		alike = x.where(func(f *followerRecord) bool { return f.withoutServer().isLike(asked.withoutServer()) })
+	}
+	for _, f := range alike {
+		status, err := x.status(f)
+		if err == nil && r.Rewound != nil && *r.Rewound && r.Mark < status.Mark {
+			status.Rewound, status.Repaired = true, time.Now().UTC()
+			err = x.put(f.id(), status)
+		}
+		if err != nil {
+			return nil, err
+		}
+		res.Mark = max(res.Mark, status.Mark)
+	}
+	return res, nil
+}
+
+// widen makes the view count in the stores that a rebuild may have read. A rebuild that has ended also settles a
+// restore, if it is by the view's user or an admin. widen returns true if the view runs only under another identity.
+func (x *Followers) widen(ctx context.Context, rebuild *followerRecord, by Reporter, ended bool) (bool, *api.Error) {
+	alike := x.where(func(f *followerRecord) bool { return f.withoutAddress().isLike(rebuild.withoutAddress()) })
+	elsewhere := len(alike) > 0
+	for _, old := range alike {
+		if old.id() == rebuild.id() {
+			elsewhere = false
+			continue
+		}
+		var err *api.Error
+		if next := old.having(by.Reach); !reflect.DeepEqual(old, next) {
+			err = x.write(ctx, eventFollowerChanged, next)
+		}
+		if err == nil && ended && (by.Admin || old.User == by.User) {
+			err = x.settle(old)
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	return elsewhere, nil
+}
+
+// settle records that the destination has nothing from before a restore.
+func (x *Followers) settle(r *followerRecord) *api.Error {
+	status, err := x.status(r)
+	if err != nil || !status.Rewound && status.Repaired.IsZero() {
+		return err
+	}
+	status.Rewound, status.Repaired = false, time.Time{}
+	return x.put(r.id(), status)
+}
