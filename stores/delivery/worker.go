@@ -371,6 +371,10 @@ func (w *worker) propose(d *delivery, p *fsm.SubscriptionProgress) {
 				case err == nil:
 					d.committed(value.(uint64))
 					w.in.sweepAfter(p)
+				// The end of the term has one answer for those who do not wait for this change.
+				case errors.Is(err, api.ErrNoLeader), errors.Is(err, api.ErrOutcomeUnknown),
+					errors.Is(err, api.ErrShuttingDown):
+					return w.gone()
 				default:
 					return err
 				}

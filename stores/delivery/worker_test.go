@@ -84,6 +84,31 @@ func TestAWorkerWaitsForTheChangeOfTheOneBefore(t *testing.T) {
 	}
 }
 
+// A fetch has written nothing, so it does not get the error of a change that the end of the term has cut off.
+func TestAFetchIsNotToldOfALostChange(t *testing.T) {
+	s := openLone(t, options{})
+	if err := appendTo(s, "a", "", 1); err != nil {
+		t.Fatal(err)
+	}
+	createSubscription(t, s, api.SubscriptionConfig{})
+	if first, err := fetchAll(s); err != nil || len(first.Events) != 1 {
+		t.Fatal(first, err)
+	}
+	s.dispatcher.submit = func(_ fsm.Change, done replica.Done) { done(nil, api.ErrOutcomeUnknown) }
+	fetch, ack := make(chan *api.Error, 1), make(chan *api.Error, 1)
+	if err := s.FetchSubscription("mail", fetchOf(1), time.Now().Add(time.Hour), nil,
+		func(_ any, err *api.Error) { fetch <- err }); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}},
+		func(_ any, err *api.Error) { ack <- err }); err != nil {
+		t.Fatal(err)
+	}
+	if fetch, ack := <-fetch, <-ack; !errors.Is(fetch, api.ErrNotLeader) || !errors.Is(ack, api.ErrOutcomeUnknown) {
+		t.Errorf("the fetch gets %v, and the ack %v", fetch, ack)
+	}
+}
+
 // A worker does not wait beyond the end of the term, and a worker whose term is over submits nothing to the store.
 func TestAWorkerWaitsNoLongerThanTheTerm(t *testing.T) {
 	s, answer, told, proceed := ackUnderWay(t)
