@@ -12,9 +12,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -159,7 +161,10 @@ func (r *Receiver) post(ctx context.Context, m *client.Message) *failure {
 }
 
 func (r *Receiver) send(req *http.Request) *failure {
-	res, err := r.transport.RoundTrip(req)
+	// The error does not show whether the request has left: when a kept connection breaks, the transport dials again.
+	var sent atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }}
+	res, err := r.transport.RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
 	switch {
 	case err == nil:
 	case req.Context().Err() != nil:
@@ -169,7 +174,7 @@ func (r *Receiver) send(req *http.Request) *failure {
 	default:
 		failed, ok := errors.AsType[*net.OpError](err)
 		away := ok && failed.Op == "dial" || errors.As(err, new(*tls.CertificateVerificationError))
-		return &failure{reason: fmt.Sprintf("%s: %v", r, err), busy: true, away: away, unanswered: !away}
+		return &failure{reason: fmt.Sprintf("%s: %v", r, err), busy: true, away: away, unanswered: sent.Load()}
 	}
 	defer res.Body.Close()
 	// After 101 the body is the connection itself, which the context does not limit.

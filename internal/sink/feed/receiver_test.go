@@ -61,15 +61,22 @@ func TestRetryAfter(t *testing.T) {
 }
 
 func TestARequestWithoutAnAnswerMayStillTakeEffect(t *testing.T) {
-	abort := func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
-	server := httptest.NewServer(http.HandlerFunc(abort))
+	var server *httptest.Server
+	server = httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Step") == "breaks" {
+			server.Listener.Close()
+			panic(http.ErrAbortHandler)
+		}
+	}))
+	defer server.Close()
 	to, _ := url.Parse(server.URL)
 	r := &Receiver{url: to, transport: new(http.Transport)}
-	for _, want := range []bool{true, false} { // the connection breaks, and then is refused
-		if f := r.send(&http.Request{URL: to, Header: http.Header{}}); errors.Is(f, client.ErrOutcomeUnknown) != want {
-			t.Errorf("after %q, the outcome is unknown: %t", f, !want)
+	for _, step := range []string{"succeeds", "breaks", "is refused"} {
+		f := r.send(&http.Request{URL: to, Header: http.Header{"Step": {step}}})
+		unknown := f != nil && errors.Is(f, client.ErrOutcomeUnknown)
+		if (f == nil) != (step == "succeeds") || unknown != (step == "breaks") {
+			t.Errorf("a request that %s gives %#v", step, f)
 		}
-		server.Close()
 	}
 	for code, want := range map[int]bool{502: true, 504: true, 500: false, 503: false} {
 		if got := errors.Is(r.judge(&http.Response{StatusCode: code}), client.ErrOutcomeUnknown); got != want {
