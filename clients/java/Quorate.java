@@ -384,7 +384,7 @@ public final class Quorate {
         for (String line; !stopped() && (line = lines.next()) != null; ) {
           String[] field = line.split(":", 2);
           if (field.length == 2) message.put(field[0], field[1].trim());
-          if (line.startsWith(": warning: ")) warn(line.substring(11).trim());
+          if (line.startsWith(": warning: ")) log(Json.write(route.subject()) + ":" + line.substring(10).stripTrailing());
           if (!line.isBlank()) continue;
           if ("error".equals(message.get("event"))) throw refusal(response, decode(message.get("data")));
           last = message.getOrDefault("id", last);
@@ -1268,8 +1268,10 @@ public final class Quorate {
   private static long now() { return (System.nanoTime() - START) / 1_000_000; }
   /** Logs a node's warning once. */
   private static void warn(String text) {
-    if (WARNED.size() < 100 && WARNED.add(text)) System.getLogger("quorate").log(System.Logger.Level.WARNING, text);
+    if (WARNED.size() < 100 && WARNED.add(text)) log(text);
   }
+
+  private static void log(String warning) { System.getLogger("quorate").log(System.Logger.Level.WARNING, warning); }
 
   private static boolean stopped() { return Thread.currentThread().isInterrupted(); }
 

@@ -769,7 +769,7 @@ class Nodes {
     }
   }
 
-  async *follow({ path }, { checkpoint, ...fields }, signal) {
+  async *follow({ path, subject }, { checkpoint, ...fields }, signal) {
     const body = encode(fields), silence = this.silenceMs;
     const tries = { failures: 0, deadline: Infinity, signal, path };
     const headers = { Accept: "text/event-stream", "Last-Event-History": "none" };
@@ -790,7 +790,7 @@ class Nodes {
           throw this.#refusal(response, tryParse(await exchange.within(silence, exchange.text())));
         }
         [tries.renewed, this.#reached] = [false, true];
-        for await (const message of exchange.messages(silence)) {
+        for await (const message of exchange.messages(silence, subject)) {
           if (signal?.aborted) return;
           if (message.event === "error") throw this.#refusal(response, tryParse(message.data));
           if (message.id?.includes("-")) resumeAfter(message.id);
@@ -925,8 +925,8 @@ class Exchange {
     }
   }
 
-  /** Yields the complete messages of an event stream. */
-  async *messages(silence) {
+  /** Yields the complete messages of an event stream. It logs every warning, since each may be about other events. */
+  async *messages(silence, subject) {
     const decoder = new TextDecoder();
     for (let rest = "", message = {}; ;) {
       const { done, value } = await this.within(silence, this.#reader.read());
@@ -937,7 +937,7 @@ class Exchange {
       for (const line of lines) {
         const field = /^(id|event|data): ?/.exec(line);
         if (field) message[field[1]] = line.slice(field[0].length).trimEnd();
-        if (line.startsWith(": warning: ")) warn(line.slice(11).trimEnd());
+        if (line.startsWith(": warning: ")) console.warn(`quorate: ${JSON.stringify(subject)}: ${line.slice(11).trimEnd()}`);
         if (line.trim()) continue;
         yield message;
         message = {};

@@ -1250,7 +1250,7 @@ class _Nodes:
                 with contextlib.closing(await self.post(tries, body, headers, self.silence)) as response:
                     if response.status != 200 or not response.header("content-type").startswith("text/event-stream"):
                         raise self.refusal(response, self.decode(await _whole(response)))
-                    tries.renewed, self.reached, parser = False, True, _Messages()
+                    tries.renewed, self.reached, parser = False, True, _Messages(route.subject)
                     while part := await response.read():
                         response.rest()
                         for message in parser.feed(part):
@@ -1363,9 +1363,10 @@ async def _whole(response: _Response) -> bytes:
 
 
 class _Messages:
-    """Splits an event stream into its complete messages."""
+    """Splits an event stream into its complete messages. It logs every warning, since each may be about other events."""
 
-    def __init__(self) -> None:
+    def __init__(self, subject: str) -> None:
+        self.subject = subject
         self.line: list[bytes] = []
         self.message: dict[bytes, bytes] = {}
 
@@ -1377,7 +1378,7 @@ class _Messages:
                 yield self.message
                 self.message = {}
             elif line.startswith(b": warning: "):
-                _warn(line[11:].decode(errors="replace").strip())
+                _log.warning("%r: %s", self.subject, line[11:].decode(errors="replace").strip())
             else:
                 field, _, value = line.partition(b":")
                 self.message[field] = value.strip()

@@ -54,14 +54,15 @@ public class Checks {
         return m.ack();
       }), "settings_changed");
       equal(q.append(store, "p", List.of(Map.of("type", "A", "id", Optional.empty()))).ids().get(0).length(), 36);
-      // A node's warning is logged once, from a reply or from a stream.
+      // A node's warning is logged once from replies, and each time from a stream.
       var logger = java.util.logging.Logger.getLogger("quorate");
       var warnings = new Vector<String>();
       logger.setFilter(record -> !warnings.add(record.getMessage().replaceAll(".*(no wildcards|empty list).*", "$1")));
       for (String prefix : List.of("a*", "b*")) q.request(store + ".read.streams", Map.of("prefix", prefix));
       var query = Map.of("items", List.of(Map.of("types", List.of(), "stream_prefixes", List.of("o"))));
       fails(() -> q.follow(store, Map.of("query", query), event -> { throw new IllegalStateException("enough"); }), "enough");
-      equal(warnings, List.of("no wildcards", "empty list"));
+      fails(() -> q.follow(store, Map.of("query", query), event -> { throw new IllegalStateException("enough"); }), "enough");
+      equal(warnings, List.of("no wildcards", "empty list", "empty list"));
       logger.setFilter(null);
       // A client keeps its token, and calls a token function in the caller's thread.
       var shared = new Quorate.Options();

@@ -37,10 +37,11 @@ for (const options of [taken, { condition: taken }, { condtions: [taken] }, { co
 await rejects(q.read(store, { stream: null }).next(), { name: "bad_name" });
 await q.read(store, { stream: undefined }).next();
 ok(/colour.*,.*undefined/.test(warnings), warnings);
-// A node's warning is logged once, from a reply or from a stream.
+// A node's warning is logged once from replies, and each time from a stream.
 for (const prefix of ["a*", "b*"]) await q.request(`${store}.read.streams`, { prefix });
 for await (const _ of q.follow(store, { query: { items: [{ types: [], stream_prefixes: ["s"] }] } })) break;
-deepEqual(warnings.slice(2).map((text) => text.match(/no wildcards|empty list/)?.[0]), ["no wildcards", "empty list"]);
+for await (const _ of q.follow(store, { query: { items: [{ types: [], stream_prefixes: ["s"] }] } })) break;
+deepEqual(warnings.slice(2).map((text) => text.match(/no wildcards|empty list/)?.[0]), ["no wildcards", "empty list", "empty list"]);
 await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide: Array, atempts: 1 }), /no option atempts/);
 await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide() {} }), { name: "bad_request" });
 await rejects(q.consume("test-*", "w", Object, { erasure: true }), /no option erasure/);

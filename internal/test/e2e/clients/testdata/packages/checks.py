@@ -219,9 +219,9 @@ def warnings_of_a_node(q, store):
     with check.assertLogs("quorate") as logs:
         for prefix in ("a*", "b*"):
             q.request(store + ".read.streams", {"prefix": prefix})
-        with contextlib.closing(q.follow(store, query={"items": [{"types": [], "stream_prefixes": ["s"]}]})) as events:
-            next(events)
-    [of_reply, of_stream] = logs.output
+            with contextlib.closing(q.follow(store, query={"items": [{"types": [], "stream_prefixes": ["s"]}]})) as events:
+                next(events)
+    [of_reply, of_stream, _] = logs.output
     check.assertIn("no wildcards", of_reply)
     check.assertIn("empty list", of_stream)
 
