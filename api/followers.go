@@ -86,7 +86,8 @@ type FollowerReport struct {
 	// nothing from before the rebuild, which settles a restore.
 	Rebuilt bool `json:"rebuilt,omitempty"`
 	// Checks registers nothing. The reply has the highest Mark of the followers with this destination, of any user.
-	// With Rewound, those with a higher Mark than the report's count as rewound.
+	// It has the Destination only if one of them has exactly that. With Rewound, those with a higher Mark count as
+	// rewound.
 	Checks bool `json:"checks,omitempty"`
 }
 

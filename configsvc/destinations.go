@@ -25,7 +25,7 @@ func (x *Followers) where(matches func(*followerRecord) bool) (found []*follower
 // check answers api.FollowerReport.Checks. A server that has replaced another at its address counts as the same.
 func (x *Followers) check(asked *followerRecord, r api.FollowerReport) (*api.FollowerResponse, *api.Error) {
 	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}}
-	res.Name, res.FollowerSpec, res.Reach = asked.Name, r.FollowerSpec, []string{}
+	res.Name, res.Stores, res.Reach = asked.Name, asked.Stores, []string{}
 	alike := x.where(func(f *followerRecord) bool { return f.withoutAddress().isLike(asked.withoutAddress()) })
 	if len(alike) == 0 {
 		alike = x.where(func(f *followerRecord) bool { return f.withoutServer().isLike(asked.withoutServer()) })
@@ -39,13 +39,16 @@ func (x *Followers) check(asked *followerRecord, r api.FollowerReport) (*api.Fol
 		if err != nil {
 			return nil, err
 		}
-		res.Mark = max(res.Mark, status.Mark)
+		if res.Mark = max(res.Mark, status.Mark); f.isLike(asked) {
+			res.Destination = asked.Destination
+		}
 	}
 	return res, nil
 }
 
-// widen makes the view count in the stores that a rebuild may have read. A rebuild that has ended also settles a
-// restore, if it is by the view's user or an admin. widen returns true if the view runs only under another identity.
+// widen makes the view count in the stores that a rebuild may have read. An admin's rebuild also settles a
+// restore, but not through another address, which could be a copy. widen returns true if the view runs only under
+// another user or address.
 func (x *Followers) widen(ctx context.Context, rebuild *followerRecord, by Reporter, ended bool) (bool, *api.Error) {
 	alike := x.where(func(f *followerRecord) bool { return f.withoutAddress().isLike(rebuild.withoutAddress()) })
 	elsewhere := len(alike) > 0
@@ -58,7 +61,7 @@ func (x *Followers) widen(ctx context.Context, rebuild *followerRecord, by Repor
 		if next := old.having(by.Reach); !reflect.DeepEqual(old, next) {
 			err = x.write(ctx, eventFollowerChanged, next)
 		}
-		if err == nil && ended && (by.Admin || old.User == by.User) {
+		if err == nil && ended && by.Admin && old.isLike(rebuild) {
 			err = x.settle(old)
 		}
 		if err != nil {

@@ -36,12 +36,11 @@ func (s *session) hasFed(ctx context.Context, r *record) bool {
 func (s *session) withdrawErasures(ctx context.Context, used *record) {
 	r := api.FollowerReport{Checks: true,
 		FollowerSpec: api.FollowerSpec{Stores: s.Store, View: true, Destination: s.destination}}
-	if !s.hasFed(ctx, used) {
+	known, err := s.Client.ReportFollower(ctx, s.Name, r)
+	if err != nil || known.Destination == "" && !s.hasFed(ctx, used) { // another cluster's database may look alike
 		return
 	}
-	known, err := s.Client.ReportFollower(ctx, s.Name, r)
-	if err != nil || s.db.transact(ctx, func() error { return s.readMark(ctx, used, &r.Mark) }) != nil ||
-		r.Mark >= known.Mark {
+	if s.db.transact(ctx, func() error { return s.readMark(ctx, used, &r.Mark) }) != nil || r.Mark >= known.Mark {
 		return
 	}
 	r.Rewound = new(true)

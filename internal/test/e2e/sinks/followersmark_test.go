@@ -202,7 +202,8 @@ func TestAViewChangesItsUserOrAddress(t *testing.T) {
 			rewound     bool
 		}{
 			{old, "db of server 2 at b", restored, false}, {old, "db of server 1 at b", restored, true},
-			{old, "db of server 1 at b", rebuilt, true}, {heir, "db of server 1 at b", rebuilt, false},
+			{old, "db of server 1 at a", rebuilt, true}, {g.Admin, "db of server 1 at b", rebuilt, true},
+			{heir, "db of server 1 at a", rebuilt, false},
 			{g.Admin, "db of server 2 at a", restored, true}, {g.Admin, "db of server 1 at a", rebuilt, false},
 		} {
 			spec.Destination = c.destination
