@@ -22,13 +22,17 @@ func (x *Followers) where(matches func(*followerRecord) bool) (found []*follower
 	return found
 }
 
-// check answers api.FollowerReport.Checks. A server that has replaced another at its address counts as the same.
-func (x *Followers) check(asked *followerRecord, r api.FollowerReport) (*api.FollowerResponse, *api.Error) {
+// check answers api.FollowerReport.Checks. A server that has replaced another at its address counts as the same, but
+// only for the view's user or an admin, since an address is easy to guess.
+func (x *Followers) check(name string, by Reporter, r api.FollowerReport) (*api.FollowerResponse, *api.Error) {
+	asked := &followerRecord{Name: name, FollowerSpec: r.FollowerSpec}
 	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}}
 	res.Name, res.Stores, res.Reach = asked.Name, asked.Stores, []string{}
 	alike := x.where(func(f *followerRecord) bool { return f.withoutAddress().isLike(asked.withoutAddress()) })
 	if len(alike) == 0 {
-		alike = x.where(func(f *followerRecord) bool { return f.withoutServer().isLike(asked.withoutServer()) })
+		alike = x.where(func(f *followerRecord) bool {
+			return (by.Admin || f.User == by.User) && f.withoutServer().isLike(asked.withoutServer())
+		})
 	}
 	for _, f := range alike {
 		status, err := x.status(f)

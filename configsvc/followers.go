@@ -86,7 +86,7 @@ func (x *Followers) Report(
 		x.term, x.heard = term, time.Now()
 	}
 	if r.Checks {
-		return x.check(&followerRecord{Name: name, FollowerSpec: r.FollowerSpec}, r)
+		return x.check(name, by, r)
 	}
 	if r.Rebuilt {
 		by.Reach = by.Readable

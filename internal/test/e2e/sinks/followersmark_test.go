@@ -203,7 +203,7 @@ func TestAViewChangesItsUserOrAddress(t *testing.T) {
 		}{
 			{old, "db of server 2 at b", restored, false}, {old, "db of server 1 at b", restored, true},
 			{old, "db of server 1 at a", rebuilt, true}, {g.Admin, "db of server 1 at b", rebuilt, true},
-			{heir, "db of server 1 at a", rebuilt, false},
+			{heir, "db of server 1 at a", rebuilt, false}, {old, "db of server 2 at a", restored, false},
 			{g.Admin, "db of server 2 at a", restored, true}, {g.Admin, "db of server 1 at a", rebuilt, false},
 		} {
 			spec.Destination = c.destination
