@@ -197,6 +197,9 @@ func (b *Bus) Serve(backend Backend) error {
 			for _, s := range backend.Stores.List() {
 				b.OnArrived(s)
 			}
+			// Serve goes on to wait for replies, which this node's leaders hold back until its absence is settled.
+			go n.absence.pulse.Take(n.ctx) // ends when the node closes
+			go n.absence.watch(n.ctx)      // ends when the node closes
 		}),
 	)
 	if err != nil {
@@ -209,8 +212,6 @@ func (b *Bus) Serve(backend Backend) error {
 	b.service.Store(service)
 	n.work.Go(b.submissions.run)
 	go n.turnActivity()                                    // ends when the node closes
-	go n.absence.pulse.Take(n.ctx)                         // ends when the node closes
-	go n.absence.watch(n.ctx)                              // ends when the node closes
 	go n.superseded.watch(n.polls)                         // ends when the node stops
 	go backend.Config.WatchBackups(n.polls, b.reads.heads) // ends when the node stops
 	return n.hub.Serve(n.ctx, len(backend.Directory.Members()))

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/e2e"
@@ -73,6 +75,34 @@ func TestReadyAfterAPlannedStop(t *testing.T) {
 		c.WaitReady()
 		if open := len(n.OpenStores()) - 1; open != stores { // not counting the store config
 			t.Errorf("the node is ready with %d of %d stores open", open, stores)
+		}
+	})
+}
+
+// TestAStartingLeaderRepliesAtOnce: before a node serves, it waits until another node has replied to the writes
+// that it has. Those that the starting node leads must not wait for it to serve.
+func TestAStartingLeaderRepliesAtOnce(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		s, n := newSleepers(t, c), c.Nodes[0]
+		s.Create("own", api.StoreOptions{Nodes: "n1"})
+		n.Stop()
+		var replies []*nats.Subscription
+		for _, other := range c.Nodes[1:] {
+			nc := s.At(other)
+			reply, err := nc.SubscribeSync(nats.NewInbox())
+			s.Must(nil, err)
+			s.Must(nil, nc.PublishRequest("es.own.write.append.s", reply.Subject, []byte(`{"events":[{"type":"T"}]}`)))
+			replies = append(replies, reply)
+		}
+		began := time.Now()
+		n.Start()
+		for _, reply := range replies {
+			m, err := reply.NextMsg(testcluster.Patience)
+			s.Must(nil, err)
+			if took := time.Since(began); m.Header.Get(api.HeaderError) != "" || took > time.Second {
+				t.Errorf("after %v, a write got %s", took, m.Data)
+			}
 		}
 	})
 }
