@@ -156,7 +156,8 @@ type ReadAllRequest struct {
 	// Streams selects the events of these streams: names, or prefixes that end in *. The read then uses no index,
 	// and reveals nothing of other streams but their share of the positions.
 	Streams *NameSet `json:"streams,omitempty"`
-	// WithHistory keeps the histories in the reply to a read with Streams. A token for some streams cannot set it.
+	// WithHistory asks for the plain histories in a read with Streams, whose pages otherwise have ones that can only be
+	// compared with each other. A token for some streams cannot set it.
 	WithHistory bool `json:"with_history,omitempty"`
 }
 
@@ -181,10 +182,10 @@ type ReadResponse struct {
 	Erasures     uint64  `json:"erasures,omitempty"`      // in read.all and read.query: the number of erased streams
 	Applied      uint64  `json:"applied"`                 // the Raft index that the answering node had applied
 	// History identifies the events up to Next. Keep it with your position, and compare it with AfterHistory when you
-	// resume. It is set by a forward read.all or read.query, and is empty if unknown.
+	// resume. It is set by a forward read, and is empty if unknown.
 	History History `json:"history,omitempty"`
-	// AfterHistory identifies the events up to the request's After. If it differs from the History that you kept, the
-	// store has gone back in time. It is set by a forward read.all or read.query, and is empty if unknown.
+	// AfterHistory identifies the events up to the request's After or From. If it differs from the History that you
+	// kept, the store has gone back in time. It is set by a forward read, and is empty if unknown.
 	AfterHistory History `json:"after_history,omitempty"`
 	// Selection identifies the streams to which a token has limited a read.all or read.query over HTTP. A page with
 	// another selection does not continue this one, since the earlier events of further streams would be missing.

@@ -25,6 +25,7 @@ type cursor struct {
 	next            *uint64         // where the next page begins; nil means the end
 	incarnation     uint64          // the incarnation being read; 0 if unknown
 	lastIncarnation uint64          // the incarnation of the last page
+	history         api.History     // of the events before next, if the last page has shown it
 	remembered      bool            // next came from the caller, and the store is not known to have reached it
 	atOnce          bool            // the next request does not wait for events
 	done            bool
@@ -88,6 +89,10 @@ func (c *cursor) fetch(ctx context.Context) (*api.ReadResponse, error) {
 				continue
 			}
 		}
+		if err == nil && c.history.Differs(res.AfterHistory) {
+			err = api.ErrPositionUnknown.With("store %s has gone back in time, and no longer has all events that "+
+				"were read; read it from the beginning", res.Store)
+		}
 		switch {
 		case errors.Is(err, api.ErrPositionUnknown):
 			return nil, notThisStore{err}
@@ -130,6 +135,7 @@ func (c *cursor) advance(res *api.ReadResponse) {
 		c.o.OnIncarnation(res.Incarnation)
 	}
 	c.next, c.incarnation, c.lastIncarnation = &res.Next, max(c.incarnation, res.Incarnation), res.Incarnation
+	c.history = res.History
 	c.demand = api.ReadOptions{Consistency: api.Local, MinPosition: max(c.demand.MinPosition, res.LastPosition)}
 	if c.o.Follow {
 		c.demand.MinPosition = 0

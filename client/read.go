@@ -59,7 +59,7 @@ const (
 // api.ErrStoreNotFound instead.
 //
 // A store that was restored from a backup also counts as another store. However, a reader that had read no
-// further than the backup continues in it.
+// further than the backup continues in it. The same holds for a store that has lost events in a recovery.
 var ErrStoreRecreated = errors.New("the store was dropped and created again")
 
 // recreated is ErrStoreRecreated with both incarnations.

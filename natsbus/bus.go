@@ -197,7 +197,7 @@ func (b *Bus) Serve(backend Backend) error {
 			for _, s := range backend.Stores.List() {
 				b.OnArrived(s)
 			}
-			// Serve goes on to wait for replies, which this node's leaders hold back until its absence is settled.
+			// Serve then waits for replies, which this node's leaders hold back until its absence is settled.
 			go n.absence.pulse.Take(n.ctx) // ends when the node closes
 			go n.absence.watch(n.ctx)      // ends when the node closes
 		}),

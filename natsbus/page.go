@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/hub"
 )
 
@@ -44,10 +45,18 @@ func (r *request) most() int {
 	return api.MaxPayload
 }
 
+// shown returns a history as the client gets it. In a read of some streams, it may be that of another stream's event.
+func (r *request) shown(h api.History) api.History {
+	if r.narrows == nil || r.narrows.WithHistory {
+		return h
+	}
+	return form.Disguise(r.at.backend.Load().Directory.ClusterID(), h, []byte("page"))
+}
+
 // fit shortens a page of events or a list of stores to as many entries as fit into most bytes, but at least
 // one, and returns it encoded. The client continues from next. raw is the whole page, encoded. Any other
 // kind of answer is returned unchanged.
-func fit(verb string, answer any, raw []byte, most int) []byte {
+func (r *request) fit(answer any, raw []byte, most int) []byte {
 	var page *api.ReadResponse
 	switch v := answer.(type) {
 	case *api.ReadResponse:
@@ -83,11 +92,11 @@ func fit(verb string, answer any, raw []byte, most int) []byte {
 		last, first := &short.Events[n-1], &short.Events[n]
 		short.Events = short.Events[:n]
 		short.Next = last.Position
-		if verb == "stream" { // pages of a stream continue from a version
-			short.Next = first.Version
+		if r.subject.Verb == "stream" { // pages of a stream continue from a version
+			short.Next = min(first.Version, last.Version+1) // backward, and forward
 		}
 		if short.History != "" {
-			short.History = last.History()
+			short.History = r.shown(last.History())
 		}
 		if short.Scanned != nil {
 			short.Scanned = &last.Position

@@ -26,7 +26,7 @@ func TestPagesOfAllStores(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			raw = fit("list", answer, raw, c.most)
+			raw = new(request).fit(answer, raw, c.most)
 			var page api.ConfigListResponse
 			if err := json.Unmarshal(raw, &page); err != nil || len(raw) > c.most && len(page.Stores) > 1 {
 				t.Fatalf("%+v: a page of %d stores in %d bytes, %v", c, len(page.Stores), len(raw), err)

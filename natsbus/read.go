@@ -92,6 +92,7 @@ func namedRead[Q, V any](
 				r.fail(err)
 				return
 			}
+			r.narrows = all
 		}
 		if all != nil { // a sleeping store may answer this without being opened
 			if err := rs.admitRead(ctx, r.subject.Store); err != nil {

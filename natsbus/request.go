@@ -65,6 +65,8 @@ type request struct {
 	warning string        // for the reply, if that is no error
 	afters  form.Afters   // of appends; they may give the reply a warning
 	results *form.Results // set for a request of several appends
+
+	narrows *api.ReadAllRequest // set for a read of some streams
 }
 
 // admit checks the reply subject, the subject and the sender's rights. It returns nil when it has refused the
@@ -156,6 +158,9 @@ func (r *request) reply(v any, err *api.Error) {
 		r.fail(err)
 		return
 	}
+	if page, is := v.(*api.ReadResponse); is && r.narrows != nil {
+		page.Erasures, page.History, page.AfterHistory = 0, r.shown(page.History), r.shown(page.AfterHistory)
+	}
 	if r.inner != nil {
 		r.release()
 		r.inner(v, nil, nil)
@@ -169,7 +174,7 @@ func (r *request) reply(v any, err *api.Error) {
 	}
 	most := r.most()
 	if len(raw) > most {
-		raw = fit(r.subject.Verb, v, raw, most)
+		raw = r.fit(v, raw, most)
 	}
 	if len(raw) > most {
 		hint := "ask for less with limit"

@@ -131,7 +131,7 @@ func (rs sleepRecords) readAtEnd(ctx, wait context.Context, name string, r *api.
 	if after > 0 {
 		res.AfterHistory, res.History = n.History.Events(), n.History.Events()
 	}
-	return replica.Narrowed(r, res)
+	return res
 }
 
 // FetchAtEnd answers a fetch from the sleep record, if the store sleeps and has nothing to deliver until wait

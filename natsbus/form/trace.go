@@ -17,17 +17,25 @@ import (
 // to be the cause.
 const severalParents = ","
 
-// CauseHeaders are the trace headers that applications rely on, so none is left out without a warning.
-var CauseHeaders = []string{api.HeaderCorrelation, api.HeaderCausation}
+// causeHeaders are the trace headers that applications rely on, so none is left out without a warning.
+var causeHeaders = []string{api.HeaderCorrelation, api.HeaderCausation}
 
-// causeIn returns the value of one of CauseHeaders.
+// NamesCause reports whether a header, in lower case, has a correlation or a causation.
+func NamesCause(header string) bool {
+	if i := slices.Index(traceAttributes, header); i >= 0 {
+		header = api.TraceHeaders[i]
+	}
+	return slices.Contains(causeHeaders, header)
+}
+
+// causeIn returns the value of one of causeHeaders.
 func causeIn(h map[string]string, name string) string {
 	return cmp.Or(h["ce-"+api.ExtensionOf(name)], h[name])
 }
 
-// ofCauses returns the warning if one of CauseHeaders was sent and is not kept, or "".
+// ofCauses returns the warning if one of causeHeaders was sent and is not kept, or "".
 func ofCauses(sent, kept map[string]string) string {
-	if hasTrace(sent) && slices.ContainsFunc(CauseHeaders, func(n string) bool { return causeIn(sent, n) != kept[n] }) {
+	if hasTrace(sent) && slices.ContainsFunc(causeHeaders, func(n string) bool { return causeIn(sent, n) != kept[n] }) {
 		return WarnNoCause
 	}
 	return ""
@@ -47,7 +55,7 @@ func traceOf(h map[string]string) map[string]string {
 		return nil
 	}
 	trace := map[string]string{}
-	for _, name := range CauseHeaders {
+	for _, name := range causeHeaders {
 		if value := causeIn(h, name); value != "" && utf8.ValidString(value) {
 			trace[name] = value
 		}
@@ -80,7 +88,7 @@ func TakeTrace(h nats.Header) (taken nats.Header, warning string) {
 		taken[name] = []string{value}
 	}
 	for i, name := range api.TraceHeaders {
-		if slices.Contains(CauseHeaders, name) && h[Padded+traceAttributes[i]] != nil && taken[name] != nil {
+		if slices.Contains(causeHeaders, name) && h[Padded+traceAttributes[i]] != nil && taken[name] != nil {
 			delete(taken, name) // a plain header would lose its spaces
 			continue
 		}

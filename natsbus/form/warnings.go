@@ -44,7 +44,7 @@ const (
 		"send only one of them, and if that names JSON, a body in UTF-8"
 	warnNoTags = "the header Tags is used only for CloudEvents; put the tags into each event"
 
-	// WarnNoCause is for an append that is stored without one of CauseHeaders.
+	// WarnNoCause is for an append that is stored without its correlation or causation.
 	WarnNoCause = "an event is stored without its correlation or causation id, which is too long, " +
 		"has a control character or is not UTF-8"
 	// WarnOwnID is for a write with both an idempotency key and another request id.
@@ -292,8 +292,13 @@ func WithWarning(reply []byte, h nats.Header, warning string) ([]byte, nats.Head
 		h = nats.Header{}
 	}
 	h.Set(api.HeaderWarning, warning)
-	text, _ := api.Marshal(warning) // cannot fail: it is a string
-	return slices.Concat(bytes.TrimSuffix(reply, []byte("}")), []byte(`,"warning":`), text, []byte("}")), h
+	return WithField(reply, "warning", warning), h
+}
+
+// WithField returns a copy of a successful reply with one more field.
+func WithField(reply []byte, name, value string) []byte {
+	text, _ := api.Marshal(value) // cannot fail: it is a string
+	return slices.Concat(bytes.TrimSuffix(reply, []byte("}")), []byte(`,"`+name+`":`), text, []byte("}"))
 }
 
 // WarningBytes returns at most how much WithWarning adds to a message.

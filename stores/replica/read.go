@@ -118,6 +118,16 @@ func (s *reader) ReadStream(
 	if r.Query != nil {
 		res.Scanned = &page.Scanned
 	}
+	if !r.Backward {
+		if r.From != nil {
+			res.AfterHistory = s.historyBelow(stream, *r.From)
+		}
+		if n := len(page.Events); n > 0 && page.Events[n-1].Version+1 == page.Next {
+			res.History = page.Events[n-1].History()
+		} else {
+			res.History = s.historyBelow(stream, page.Next)
+		}
+	}
 	return res, nil
 }
 
@@ -206,7 +216,7 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 	if !r.Backward {
 		res.AfterHistory, res.History = s.historyAt(after), s.historyAt(page.Next)
 	}
-	return Narrowed(&r, res), nil
+	return res, nil
 }
 
 // streamsOf returns the streams of a query that has only stream prefixes, for which there is no index. Otherwise it
@@ -239,15 +249,13 @@ func CheckReadAll(r *api.ReadAllRequest) (int, *api.Error) {
 	return limit, err
 }
 
-// Narrowed removes from the reply what describes other streams than those that the request names.
-func Narrowed(r *api.ReadAllRequest, res *api.ReadResponse) *api.ReadResponse {
-	if r.Streams != nil {
-		res.Erasures = 0
+// historyBelow identifies the store's events up to the stream's last one below the version.
+func (s *reader) historyBelow(stream string, version uint64) api.History {
+	position, err := s.Machine.LastRead(stream, version)
+	if err != nil {
+		return ""
 	}
-	if r.Streams != nil && !r.WithHistory {
-		res.History, res.AfterHistory = "", ""
-	}
-	return res
+	return s.historyAt(position)
 }
 
 // historyAt identifies the events up to the position. It is unknown for position 0, and if the state cannot

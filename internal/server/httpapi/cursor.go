@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
 )
 
 // pageEvents is how many events a stream reads at a time.
@@ -56,13 +57,14 @@ type mark struct {
 	history  api.History
 }
 
-// markOf returns a mark as the client gets it.
+// markOf returns a mark as the client gets it. That depends on the selection, so that a follower of further streams
+// cannot resume past their events.
 func (c *cursor) markOf(position uint64, history api.History) mark {
 	switch {
 	case c.narrow:
-		history = disguise(c.secret, history, c.selection)
+		history = form.Disguise(c.secret, history, c.selection)
 	case c.selection != nil: // without a key, so that it holds in another cluster into which the store is restored
-		history = disguise("", history, c.selection)
+		history = form.Disguise("", history, c.selection)
 	}
 	return mark{position, history}
 }
@@ -71,11 +73,11 @@ func (c *cursor) markOf(position uint64, history api.History) mark {
 func (c *cursor) accepts(has mark) bool {
 	got := c.last.history
 	if !got.Differs(c.markOf(has.position, has.history).history) ||
-		got == disguise(c.secret, has.history, c.selection) { // its earlier token may have been narrower
+		got == form.Disguise(c.secret, has.history, c.selection) { // its earlier token may have been narrower
 		return true
 	}
 	// A client that has followed the whole store may continue with a part of it.
-	return !c.byVersion && (got == disguise(c.secret, has.history, nil) || got == has.history && !c.narrow)
+	return !c.byVersion && (got == form.Disguise(c.secret, has.history, nil) || got == has.history && !c.narrow)
 }
 
 // newCursor begins at the start given in the payload, or after the event with the last id, if one is given.
@@ -184,11 +186,11 @@ func (c *cursor) resumeAfter(id string) *api.Error {
 }
 
 // passed returns the position up to which the page moves the cursor beyond its last event, or 0. The mark must
-// follow it there, unless the page has a history. A start in the middle of a stream counts as such a move.
+// follow it there, unless the history is of that position. A start in the middle of a stream counts as such a move.
 func (c *cursor) passed(page *api.ReadResponse) uint64 {
 	n, from := len(page.Events), *c.request.From
 	switch {
-	case !c.marked || page.History != "":
+	case !c.marked || !c.byVersion && page.History != "":
 		return 0
 	case c.byVersion && page.Next <= from && (from == 0 || c.last.position > 0):
 		return 0

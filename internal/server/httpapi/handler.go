@@ -1,11 +1,10 @@
 package httpapi
 
 import (
-	"bytes"
 	"cmp"
 	_ "embed"
+	"encoding/hex"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -204,7 +203,7 @@ func (x *exchange) relay(w http.ResponseWriter, r *http.Request, payload []byte)
 	} else {
 		withoutBody := isAppend(x.asked) && (prefersReply(r.Header) || form.IsOfEmptyBatch(reply.Data))
 		if x.selection != nil {
-			reply.Data = fmt.Appendf(bytes.TrimSuffix(reply.Data, []byte("}")), `,"selection":"%x"}`, x.selection[:8])
+			reply.Data = form.WithField(reply.Data, "selection", hex.EncodeToString(x.selection[:8]))
 		}
 		if warning := cmp.Or(x.warning, x.caller.warning()); warning != "" && reply.Header[api.HeaderWarning] == nil {
 			reply.Data, reply.Header = form.WithWarning(reply.Data, reply.Header, warning)

@@ -323,7 +323,8 @@ func (st *stream) sendPage(ctx context.Context) *api.Error {
 // nextPage reads a later page, and fails if that does not continue what was sent.
 func (st *stream) nextPage(ctx context.Context) (*api.ReadResponse, *api.Error) {
 	page, err := st.read(ctx)
-	if err == nil && page.AfterHistory == "" { // the page of one stream has no history, nor has one from 0.4.0
+	// A page from 0.4.0 has no history. That of one stream may end before the mark.
+	if err == nil && (page.AfterHistory == "" || st.cursor.history == "" || st.cursor.byVersion) {
 		err = st.checkMark(ctx)
 	}
 	if err != nil {

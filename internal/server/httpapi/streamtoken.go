@@ -2,9 +2,7 @@ package httpapi
 
 import (
 	"cmp"
-	"crypto/hmac"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -35,18 +33,6 @@ func (c caller) missesStreams() bool { return c.ofStreams() && !c.token.Streams.
 
 // hasExpired reports whether a token for streams has expired since the request's headers arrived.
 func (c caller) hasExpired() bool { return c.ofStreams() && time.Now().After(c.token.Expires) }
-
-// disguise returns a history in a form from which a token that lacks the key cannot compute the version and time of
-// another stream's event. The result also depends on the streams that are followed, so that a follower of further
-// ones cannot resume past their events.
-func disguise(key string, h api.History, selection []byte) api.History {
-	if h == "" {
-		return ""
-	}
-	mac := hmac.New(sha256.New, []byte(key))
-	mac.Write(append([]byte(h), selection...))
-	return api.History(hex.EncodeToString(mac.Sum(nil)[:8]))
-}
 
 // selectionOf returns a hash of the streams and the query, each in any order, or nil if they select everything.
 func selectionOf(streams *api.NameSet, query *api.Query) []byte {
@@ -114,9 +100,8 @@ func (x *exchange) narrowRead(payload []byte) ([]byte, *api.Error) {
 	}
 	x.warning = cmp.Or(x.warning, form.WarningFor(&q, payload))
 	if q.WithHistory {
-		return nil, api.ErrForbidden.With("with_history would reveal other streams to the token; "+
-			"to notice a store that has gone back in time, follow it with Accept: %s and the parameter history",
-			eventStream)
+		return nil, api.ErrForbidden.With("with_history would reveal other streams to the token; leave it out, " +
+			"and compare each page's after_history with the history of the one before")
 	}
 	if q.Streams == nil {
 		q.Streams, x.selection = &c.token.Streams, selectionOf(&c.token.Streams, nil)

@@ -105,12 +105,6 @@ func isIdleCondition(name string) bool {
 		!strings.HasPrefix(key, "x-envoy-") && key != "if-modified-since"
 }
 
-func namesCause(header string) bool {
-	return slices.ContainsFunc(form.CauseHeaders, func(name string) bool {
-		return header == name || header == "ce-"+api.ExtensionOf(name)
-	})
-}
-
 func differ(values []string) bool {
 	return slices.ContainsFunc(values, func(v string) bool { return v != values[0] })
 }
@@ -135,7 +129,7 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 	}
 	for name, values := range h {
 		switch name = strings.ToLower(name); {
-		case isAppend(x.asked) && namesCause(name) && values[0] != "" && x.header[name] == nil:
+		case isAppend(x.asked) && form.NamesCause(name) && values[0] != "" && x.header[name] == nil:
 			return form.WarnNoCause
 		case !hasKey && (strings.Contains(name, "idempot") || name == "repeatability-request-id"):
 			return warnKeyName

@@ -1,9 +1,11 @@
 package clients
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -55,10 +57,20 @@ func TestAStreamTokenAtEveryRoute(t *testing.T) {
 			`{}`, `{"position":1}`, `{"id":"taken"}`, `{"snapshot":true}`, `{"snapshot_at":0}`, `{"backward":true}`,
 			`{"query":{"all":true}}`, `{"query":{"items":[{"stream_prefixes":["s","a-"]},{"tags":["both"]}]}}`,
 			`{"streams":["*"]}`, `{"streams":["a*"]}`, `{"STREAMS":null}`, `{"streams":["a"],"streams":["*"]}`,
+			`{"after":1}`, `{"after":3}`, `{"after":4,"with_history":true}`, `{"from":1}`,
 			`{"from_time":"2000-01-01T00:00:00Z"}`, "\xff\xfe{\x00}\x00",
 			`{"events":[{"id":"taken","type":"A"}]}`, `{"events":[{"id":"taken","type":"A","stream":"a"}]}`,
 			`{"events":[{"id":"erased","type":"A"}]}`,
 			`{"appends":[{"stream":"a","events":[{"id":"taken","type":"A"}]}]}`,
+		}
+		hidden := []string{"secret", `"erasures"`}
+		for _, position := range []string{"1", "3", "4"} {
+			var info api.StoreInfoResponse
+			body := admin.Gets(200, "tenant-mine.read.info?at="+position, "", `"history"`).Body
+			if err := json.Unmarshal([]byte(body), &info); err != nil {
+				t.Fatal(err)
+			}
+			hidden = append(hidden, string(info.History.Events()))
 		}
 		for _, claims := range []struct {
 			role    api.Role
@@ -75,8 +87,8 @@ func TestAStreamTokenAtEveryRoute(t *testing.T) {
 				open := v.Scope == api.ScopeStore && strings.Contains(claims.verbs+" ", v.Class+"."+v.Verb+" ")
 				for i, body := range bodies {
 					a := tenant.Ask(path, body)
-					if claims.streams == "a" && (strings.Contains(a.Body, "secret") ||
-						strings.Contains(a.Body, `history":`) || strings.Contains(a.Body, `"erasures"`)) ||
+					shows := func(text string) bool { return strings.Contains(a.Body, text) }
+					if claims.streams == "a" && slices.ContainsFunc(hidden, shows) ||
 						strings.Contains(a.Body, `"snapshot":`) || (i == 0 || !open) && open == (a.Status == 403) {
 						t.Errorf("%v asks %s with %s: %s", claims, path, body, a.Body)
 					}

@@ -2,9 +2,12 @@ package cluster
 
 import (
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,6 +15,7 @@ import (
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
+	"github.com/quorate/quorate/natsbus/hub"
 )
 
 // run runs a command that must succeed.
@@ -158,6 +162,75 @@ func TestAHeadGoesBackWithItsStore(t *testing.T) {
 		s.run("restore", "far", dir, "--check")
 		if files := backupFiles(t, dir, "far"); len(files) != 2 {
 			t.Errorf("the backups are %v", files)
+		}
+	})
+}
+
+// TestPagesOfALostHistory: between two pages, the store loses its last events and gets others. Each kind of read shows
+// that, also if its pages are cut to size, and none takes a truncation for it.
+func TestPagesOfALostHistory(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 1))
+		s.run("store", "create", "shop")
+		write := func() {
+			for range 3 {
+				for _, event := range [][2]string{{"a", "T"}, {"b", "T"}, {"a", "U"}} {
+					s.run("append", "shop", event[0], event[1], `"`+strings.Repeat("x", 500)+`"`)
+				}
+			}
+		}
+		write()
+		restore := s.snapshotMachines(s.Nodes...)
+		write()
+		const query = `"query":{"items":[{"types":["T"]}]}`
+		ask := func(read [3]string, start uint64, headers ...string) *api.ReadResponse {
+			page, err := e2e.Request[api.ReadResponse](t, s.At(s.Nodes[0]), "es.shop.read."+read[0],
+				fmt.Sprintf(`{%q:%d,%s}`, read[1], start, read[2]), headers...)
+			if err != nil {
+				t.Fatal(read, err)
+			}
+			return page
+		}
+		reads := [][3]string{
+			{"stream.a", "from", `"limit":9`}, {"stream.a", "from", query},
+			{"all", "after", `"streams":["a"]`}, {"query", "after", `"streams":["b"],` + query},
+		}
+		var pages []*api.ReadResponse
+		for _, read := range reads {
+			short := ask(read, 0, hub.HeaderMost, "2000")
+			if after := ask(read, short.Next).AfterHistory; short.End || !short.History.Same(after) {
+				t.Errorf("%v: the page %+v is continued with %q", read, short, after)
+			}
+			pages = append(pages, ask(read, 0))
+		}
+		s.Asks(s.Nodes[0], "shop.write.truncate.a", `{"before":11}`)
+		for i, read := range reads {
+			if after := ask(read, pages[i].Next).AfterHistory; !pages[i].History.Same(after) {
+				t.Errorf("%v: after a truncation, %q is continued with %q", read, pages[i].History, after)
+			}
+		}
+
+		read, resume := make(chan struct{}), make(chan struct{})
+		ended := make(chan error, 1)
+		go func() { // its first page has all events of the stream
+			o := client.ReadOptions{Follow: true, Limit: 7, OnPage: sync.OnceFunc(func() { close(read); <-resume })}
+			var last error
+			for _, last = range s.Cl.Store("shop").ReadStream(t.Context(), "b", o) {
+			}
+			ended <- last
+		}()
+		<-read
+		restore()
+		write()
+		write()
+		for i, read := range reads {
+			if after := ask(read, pages[i].Next).AfterHistory; !pages[i].History.Differs(after) {
+				t.Errorf("%v: in another history, %q is continued with %q", read, pages[i].History, after)
+			}
+		}
+		close(resume)
+		if err := <-ended; !errors.Is(err, client.ErrStoreRecreated) || !errors.Is(err, api.ErrPositionUnknown) {
+			t.Errorf("the Go client's read ends with %v", err)
 		}
 	})
 }
