@@ -182,10 +182,10 @@ type ReadResponse struct {
 	Erasures     uint64  `json:"erasures,omitempty"`      // in read.all and read.query: the number of erased streams
 	Applied      uint64  `json:"applied"`                 // the Raft index that the answering node had applied
 	// History identifies the events up to Next. Keep it with your position, and compare it with AfterHistory when you
-	// resume. It is set by a forward read, and is empty if unknown.
+	// resume. It is empty if unknown.
 	History History `json:"history,omitempty"`
 	// AfterHistory identifies the events up to the request's After or From. If it differs from the History that you
-	// kept, the store has gone back in time. It is set by a forward read, and is empty if unknown.
+	// kept, the store has gone back in time. It is empty if unknown.
 	AfterHistory History `json:"after_history,omitempty"`
 	// Selection identifies the streams to which a token has limited a read.all or read.query over HTTP. A page with
 	// another selection does not continue this one, since the earlier events of further streams would be missing.

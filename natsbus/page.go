@@ -92,12 +92,13 @@ func (r *request) fit(answer any, raw []byte, most int) []byte {
 		last, first := &short.Events[n-1], &short.Events[n]
 		short.Events = short.Events[:n]
 		short.Next = last.Position
+		reached := last
 		if r.subject.Verb == "stream" { // pages of a stream continue from a version
-			short.Next = min(first.Version, last.Version+1) // backward, and forward
+			if short.Next = last.Version + 1; first.Version < last.Version {
+				short.Next, reached = first.Version, first
+			}
 		}
-		if short.History != "" {
-			short.History = r.shown(last.History())
-		}
+		short.History = r.shown(reached.History())
 		if short.Scanned != nil {
 			short.Scanned = &last.Position
 		}

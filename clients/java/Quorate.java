@@ -344,6 +344,8 @@ public final class Quorate {
           end = Boolean.TRUE.equals(page.get("end"));
           fields.put(stream == null ? "after" : "from", page.get("next"));
           fields.put("incarnation", page.get("incarnation"));
+          // A node that lags would begin at its own end.
+          if (Boolean.TRUE.equals(fields.get("backward"))) fields.put("min_position", number(page, "last_position"));
         }
         return !events.isEmpty();
       }
@@ -360,11 +362,16 @@ public final class Quorate {
     Map<String, Object> fields = new HashMap<>(selection);
     fields.remove("stream");
     Route route = readRoute(store, selection);
-    String last = Objects.toString(fields.remove("checkpoint"), "");
-    if (!last.matches("(\\d+-\\d+(-[\\w.]+)?)?")) {
+    String saved = Objects.toString(fields.remove("checkpoint"), "");
+    if (!saved.matches("(\\d+-\\d+(-[\\w.]+)?(@.+)?)?")) {
       throw failure(400, "bad_request", "checkpoint must be that of an event from follow", null);
     }
+    String[] parts = saved.split("@", 2);
+    String last = parts[0];
+    if (!last.isEmpty()) fields.remove("from_time"); // a later one, such as the present, would skip events
+    if (parts.length == 2) fields.put("from_time", parts[1]);
     byte[] body = encode(fields);
+    String since = fields.get("from_time") == null ? "" : "@" + object(Json.read(Json.write(fields))).get("from_time");
     Tries tries = new Tries(route);
     boolean inAction = false;
     while (!stopped()) {
@@ -391,7 +398,7 @@ public final class Quorate {
           if (message.containsKey("data")) {
             var event = object(Json.read(message.get("data")));
             event.put("incarnation", Json.read(last.split("-")[0]));
-            event.put("checkpoint", last);
+            event.put("checkpoint", last + since);
             tries.failures = 0;
             inAction = true;
             action.accept(event(event));

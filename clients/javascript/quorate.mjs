@@ -80,6 +80,7 @@ export class Quorate {
       if (page.end) return;
       fields[selection.stream == null ? "after" : "from"] = page.next;
       fields.incarnation = page.incarnation;
+      if (fields.backward) fields.min_position = page.last_position; // a node that lags would begin at its own end
     }
   }
 
@@ -770,7 +771,6 @@ class Nodes {
   }
 
   async *follow({ path, subject }, { checkpoint, ...fields }, signal) {
-    const body = encode(fields), silence = this.silenceMs;
     const tries = { failures: 0, deadline: Infinity, signal, path };
     const headers = { Accept: "text/event-stream", "Last-Event-History": "none" };
     const resumeAfter = (id) => {
@@ -778,9 +778,13 @@ class Nodes {
       Object.assign(headers, { "Last-Event-ID": `${incarnation}-${number}`, "Last-Event-History": history });
     };
     if (checkpoint != null && checkpoint !== "") {
-      if (!/^\d+-\d+(-[\w.]+)?$/.test(checkpoint)) throw badRequest("checkpoint must be that of an event from follow");
-      resumeAfter(String(checkpoint));
+      const [, id, since] = /^(\d+-\d+(?:-[\w.]+)?)(?:@(.+))?$/.exec(checkpoint) ?? [];
+      if (!id) throw badRequest("checkpoint must be that of an event from follow");
+      resumeAfter(id);
+      fields.from_time = since; // a later one, such as the present, would skip events
     }
+    const body = encode(fields), silence = this.silenceMs;
+    const since = fields.from_time == null ? "" : `@${parse(stringify(fields)).from_time}`;
     while (!signal?.aborted) {
       const exchange = new Exchange(signal);
       try {
@@ -796,7 +800,7 @@ class Nodes {
           if (message.id?.includes("-")) resumeAfter(message.id);
           if (!message.data) continue;
           tries.failures = 0;
-          yield { ...parse(message.data), incarnation: parse(message.id.split("-")[0]), checkpoint: message.id };
+          yield { ...parse(message.data), incarnation: parse(message.id.split("-")[0]), checkpoint: message.id + since };
         }
         throw failure(504, "no_answer", "the node ended the stream");
       } catch (error) {

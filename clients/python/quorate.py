@@ -580,6 +580,8 @@ async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[An
             return
         fields["from" if route.subject.split(".")[2] == "stream" else "after"] = page["next"]
         fields["incarnation"] = page["incarnation"]
+        if fields.get("backward"):  # a node that lags would begin at its own end
+            fields["min_position"] = page.get("last_position", 0)
 
 
 async def _request(nodes: _Nodes, subject: str, body: Mapping[str, Any] | None) -> Json:
@@ -1237,10 +1239,15 @@ class _Nodes:
             raise _failure(504, "outcome_unknown", f"{route.subject} may or may not take effect: {error}") from error
 
     async def follow(self, route: _Route, fields: Json, stop: Stop) -> AsyncGenerator[Any, None]:
-        last = fields.pop("checkpoint", "")
-        if not (isinstance(last, str) and re.fullmatch(r"(\d+-\d+(-[\w.]+)?)?", last, re.ASCII)):
+        saved = fields.pop("checkpoint", "")
+        if not (isinstance(saved, str) and re.fullmatch(r"(\d+-\d+(-[\w.]+)?(@.+)?)?", saved, re.ASCII)):
             raise _bad_request("checkpoint must be that of an event from follow")
+        last, _, since = saved.partition("@")
+        if last:  # a later from_time, such as the present, would skip events
+            fields.pop("from_time", None)
+            fields.update({"from_time": since} if since else {})
         tries, body = _Tries(route.path, math.inf, stop), _encode(fields)
+        since = f"@{loads(dumps(fields))['from_time']}" if "from_time" in fields else ""
         headers = {"Accept": "text/event-stream", "Last-Event-History": "none"}
         while not stop.is_set():
             if last:  # 0.4.0 takes only its first two parts
@@ -1261,7 +1268,7 @@ class _Nodes:
                             last = message.get(b"id", b"").decode() or last
                             if b"data" in message:
                                 tries.failures, event = 0, loads(message[b"data"].decode(), decimals=self.decimals)
-                                yield {**event, "incarnation": int(last.split("-")[0]), "checkpoint": last}
+                                yield {**event, "incarnation": int(last.split("-")[0]), "checkpoint": last + since}
                     raise _failure(504, "no_answer", "the node ended the stream")
             except QuorateError as error:
                 if not await self.retry(tries, error) and not stop.is_set():

@@ -118,15 +118,17 @@ func (s *reader) ReadStream(
 	if r.Query != nil {
 		res.Scanned = &page.Scanned
 	}
-	if !r.Backward {
-		if r.From != nil {
-			res.AfterHistory = s.historyBelow(stream, *r.From)
-		}
-		if n := len(page.Events); n > 0 && page.Events[n-1].Version+1 == page.Next {
-			res.History = page.Events[n-1].History()
-		} else {
-			res.History = s.historyBelow(stream, page.Next)
-		}
+	var own uint64 // backward, a history includes the event at which a page begins
+	if r.Backward {
+		own = 1
+	}
+	if r.From != nil {
+		res.AfterHistory = s.historyBelow(stream, *r.From+own)
+	}
+	if n := len(page.Events); !r.Backward && n > 0 && page.Events[n-1].Version+1 == page.Next {
+		res.History = page.Events[n-1].History()
+	} else if !r.Backward || !page.End {
+		res.History = s.historyBelow(stream, page.Next+own)
 	}
 	return res, nil
 }
@@ -213,9 +215,7 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 	if r.Query != nil {
 		res.Scanned = &page.Next
 	}
-	if !r.Backward {
-		res.AfterHistory, res.History = s.historyAt(after), s.historyAt(page.Next)
-	}
+	res.AfterHistory, res.History = s.historyAt(after), s.historyAt(page.Next)
 	return res, nil
 }
 

@@ -258,6 +258,9 @@ func (c *cursor) advance(text []byte, page *api.ReadResponse) ([]byte, *api.Erro
 		text = c.appendID(text, page.Incarnation, number)
 		text = append(append(append(text, "data: "...), onOneLine(data)...), "\n\n"...)
 	}
+	if n := len(page.Events); n > 0 && c.showsGaps() && page.Next > page.Events[n-1].Version+1 {
+		text = appendWarning(text, warnRemoved)
+	}
 	if page.Next >= *c.request.From {
 		c.history = page.History
 	}

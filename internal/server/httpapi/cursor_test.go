@@ -30,12 +30,12 @@ func TestTheMarkFollowsTheCursorPastEventsThatAreLeftOut(t *testing.T) {
 }
 
 // A restore to a point in time may leave a gap in a stream's versions.
-func TestAGapWithinAPageIsAnnounced(t *testing.T) {
-	page := &api.ReadResponse{Events: []api.Event{{Version: 0}, {Version: 1}, {Version: 4}}, Next: 5}
+func TestGapsInAndAfterAPageAreAnnounced(t *testing.T) {
+	page := &api.ReadResponse{Events: []api.Event{{Version: 0}, {Version: 1}, {Version: 4}}, Next: 7}
 	for query, want := range map[*api.Query]int{nil: 1, {}: 0} {
 		c := cursor{byVersion: true, request: api.ReadStreamRequest{From: new(uint64), Query: query}}
 		text, err := c.advance(nil, page)
-		if err != nil || strings.Count(string(text), "warning") != want ||
+		if err != nil || strings.Count(string(text), "warning") != 2*want ||
 			strings.Count(string(text), warnRemoved+"\n\nid: 0-4") != want {
 			t.Errorf("with the query %v: %s, %v", query, text, err)
 		}

@@ -119,8 +119,10 @@ func (x *exchange) narrowRead(payload []byte) ([]byte, *api.Error) {
 // removes them from h. They name no stream and no type.
 func (x *exchange) takeLeadersHeaders(h nats.Header) {
 	taken, warning := form.TakeTrace(h)
-	for _, name := range []string{"nats-msg-id", api.HeaderIncarnation} {
-		if values := h[name]; values != nil {
+	for name, values := range h {
+		// A cause with spaces around it is still there. One append takes it into its payload, and several do not.
+		if name == "nats-msg-id" || name == api.HeaderIncarnation ||
+			x.asked.Verb == "appends" && form.NamesCause(strings.TrimPrefix(name, form.Padded)) {
 			taken[name] = values
 			delete(h, name)
 		}

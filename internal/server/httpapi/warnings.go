@@ -127,15 +127,16 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 	case x.header[expectedVersion] != nil && h["Expected-Version"] == nil && node.HasOldPeers():
 		return warnOldMatch
 	}
+	appends := isAppend(x.asked) || x.asked.Verb == "appends"
 	for name, values := range h {
 		switch name = strings.ToLower(name); {
-		case isAppend(x.asked) && form.NamesCause(name) && values[0] != "" && x.header[name] == nil:
+		case appends && form.NamesCause(name) && values[0] != "" && x.header[name] == nil:
 			return form.WarnNoCause
 		case !hasKey && (strings.Contains(name, "idempot") || name == "repeatability-request-id"):
 			return warnKeyName
-		case isAppend(x.asked) && (strings.HasPrefix(name, "ce_") || strings.HasSuffix(name, "-eventid") && !hasKey):
+		case appends && (strings.HasPrefix(name, "ce_") || strings.HasSuffix(name, "-eventid") && !hasKey):
 			return warnIDName
-		case isAppend(x.asked) && (name == "nats-ttl" || name == "nats-rollup"):
+		case appends && (name == "nats-ttl" || name == "nats-rollup"):
 			return warnRetention
 		case x.asked.Verb == "delete" && strings.HasSuffix(name, "-harddelete"):
 			return warnHard

@@ -208,6 +208,33 @@ func clientFaults(t *testing.T, d *driver) {
 		events, _ := call.seen()
 		mustEqual(t, "the checkpoint", events[0].Checkpoint, "7-3-3.def")
 	})
+	t.Run("a checkpoint keeps its from_time", func(t *testing.T) {
+		const began, now = "2026-01-01T00:00:00Z", "2026-02-02T00:00:00Z"
+		for checkpoint, want := range map[string]string{"": now, "7-2": "", "7-2-2.abc@" + began: began} {
+			m := startMockNodes(t, stream(event(3), hang))
+			call := connect(t, m.urls, nil).
+				start("follow", obj{"store": "s", "selection": obj{"checkpoint": checkpoint, "from_time": now}})
+			call.reaches(t, 3).stop(t)
+			var sent struct {
+				FromTime string `json:"from_time"`
+			}
+			if err := json.Unmarshal([]byte(m.requests()[0].body), &sent); err != nil {
+				t.Fatal(err)
+			}
+			events, _ := call.seen()
+			mustEqual(t, "the from_time after "+checkpoint, sent.FromTime, want)
+			mustEqual(t, "the next checkpoint", events[0].Checkpoint, strings.TrimSuffix("7-3@"+want, "@"))
+		}
+	})
+	t.Run("a backward read does not continue at a node that lags", func(t *testing.T) {
+		m := startMockNodes(t, reply(200, `{"type":"t","incarnation":1,"next":9,"last_position":10}`),
+			reply(200, `{"type":"t","incarnation":1,"next":0,"end":true}`))
+		connect(t, m.urls, nil).start("read", obj{"store": "s", "selection": obj{"backward": true}, "take": 9}).
+			succeeds(t)
+		if body := m.requests()[1].body; !strings.Contains(body, `"min_position":10`) {
+			t.Errorf("the second page is asked for with %s", body)
+		}
+	})
 	t.Run("a node does not answer", func(t *testing.T) {
 		silent, well := startMockNodes(t, hang), startMockNodes(t, ok)
 		connect(t, []string{silent.urls[0], well.urls[0]}, obj{"try_timeout": 200}).start("append", one).succeeds(t)

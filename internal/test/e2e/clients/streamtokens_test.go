@@ -252,6 +252,9 @@ func TestHeadersOfAStreamToken(t *testing.T) {
 		tenant.With("Correlation-Id: c", "Causation-Id: "+strings.Repeat("x", 513)).
 			Gets(200, "tenant-mine.write.append.a", `{"events":[{"type":"A"}]}`)
 		tenant.Gets(200, "tenant-mine.read.event?position=6", "", `"web","correlation-id":"c"}`)
+		tenant.With("Ce-Correlationid: c%20").
+			Gets(200, "tenant-mine.write.appends", `{"appends":[{"stream":"a","events":[{"type":"A"}]}]}`)
+		tenant.Gets(200, "tenant-mine.read.stream.a?backward&limit=1", "", `"correlation-id":"c "}`)
 		tenant.With("Content-Type: application/cloudevents-batch+json", "Store-Incarnation: 9").
 			Gets(503, "tenant-mine.write.append.a", "[]", "incarnation 9")
 	})

@@ -48,6 +48,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			return signer.narrow(role, jwt.MapClaims{"streams": []string{"s", "42", "-42"}, "types": "*", claim: list})
 		}
 		long := strings.Repeat("c", api.MaxTraceHeader+1)
+		const appends = `{"appends":[{"stream":"s","events":[{"type":"A"}]}]}`
 		future := `{"from_time":"` + time.Now().Add(time.Hour).Format(time.RFC3339) + `"}`
 		cases := []struct{ token, path, headers, body, warning string }{
 			{wide, "write.append.s", "Idempotency-Key: k", event, ""},
@@ -84,7 +85,9 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{narrow, "write.append.s", "Causation-Id: c|ce-correlationid: %20c|traceparent: " + long, event, ""},
 			{narrow, "write.appends", "", `{"appends":[{"stream":"s","trace":{"causation-id":"` + long + `"},` +
 				event[1:] + "]}", "without its correlation"},
-			{wide, "write.appends", "ce-correlationid: c", `{"appends":[{"stream":"s","events":[{"type":"A"}]}]}`, ""},
+			{wide, "write.appends", "ce-correlationid: c", appends, ""},
+			{wide, "write.appends", "Causation-Id: Jos\xe9", appends, "without its correlation"},
+			{wide, "write.appends", "Nats-TTL: 1h", appends, "Nats-TTL"},
 			{wide, "write.append.s", cloud + "ce-datacontenttype: application/x+json", "{}", "differs"},
 			{wide, "write.append.s", "Expected-Position: 1", event, "seems to have a precondition"},
 			{wide, "write.append.s", "StoreIncarnation: 9", event, "seems to have a precondition"},

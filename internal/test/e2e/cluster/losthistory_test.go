@@ -195,6 +195,7 @@ func TestPagesOfALostHistory(t *testing.T) {
 			{"stream.a", "from", `"limit":9`}, {"stream.a", "from", query},
 			{"all", "after", `"streams":["a"]`}, {"query", "after", `"streams":["b"],` + query},
 		}
+		backward := [][3]string{{"stream.a", "from", `"backward":true`}, {"all", "after", `"backward":true`}}
 		var pages []*api.ReadResponse
 		for _, read := range reads {
 			short := ask(read, 0, hub.HeaderMost, "2000")
@@ -203,7 +204,15 @@ func TestPagesOfALostHistory(t *testing.T) {
 			}
 			pages = append(pages, ask(read, 0))
 		}
-		s.Asks(s.Nodes[0], "shop.write.truncate.a", `{"before":11}`)
+		for _, read := range backward {
+			short := ask(read, 99, hub.HeaderMost, "2000")
+			if after := ask(read, short.Next).AfterHistory; short.End || !short.History.Same(after) {
+				t.Errorf("%v: the page %+v is continued with %q", read, short, after)
+			}
+			read[2] += `,"limit":1`
+			reads, pages = append(reads, read), append(pages, ask(read, 99))
+		}
+		s.Asks(s.Nodes[0], "shop.write.truncate.a", `{"before":10}`)
 		for i, read := range reads {
 			if after := ask(read, pages[i].Next).AfterHistory; !pages[i].History.Same(after) {
 				t.Errorf("%v: after a truncation, %q is continued with %q", read, pages[i].History, after)
