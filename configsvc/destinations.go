@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// This file takes reports about a view's destination from a process that does not run the view. That process may have
-// another user, or reach the destination through another address.
+// This file takes reports about a view's destination from a process that does not run the view, or has another user,
+// or reaches the destination through another address.
 
 func (x *Followers) where(matches func(*followerRecord) bool) (found []*followerRecord) {
 	x.s.mu.Lock()
@@ -35,11 +35,7 @@ func (x *Followers) check(name string, by Reporter, r api.FollowerReport) (*api.
 		})
 	}
 	for _, f := range alike {
-		status, err := x.status(f)
-		if err == nil && r.Rewound != nil && *r.Rewound && r.Mark < status.Mark {
-			status.Rewound, status.Repaired = true, time.Now().UTC()
-			err = x.put(f.id(), status)
-		}
+		status, err := x.rewind(f, r)
 		if err != nil {
 			return nil, err
 		}
@@ -48,6 +44,32 @@ func (x *Followers) check(name string, by Reporter, r api.FollowerReport) (*api.
 		}
 	}
 	return res, nil
+}
+
+// rewind returns the follower's status. If another process reports that their destination has gone back below the
+// follower's mark, it records that first.
+func (x *Followers) rewind(f *followerRecord, r api.FollowerReport) (followerStatus, *api.Error) {
+	status, err := x.status(f)
+	if err == nil && r.Rewound != nil && *r.Rewound && r.Mark < status.Mark {
+		status.Rewound, status.Repaired = true, time.Now().UTC()
+		err = x.put(f.id(), status)
+	}
+	return status, err
+}
+
+// markOfOthers passes a report to the follower's entries under other users. It returns the highest mark among those
+// that are not rewound, which a follower without a mark of its own must find in its destination.
+func (x *Followers) markOfOthers(own *followerRecord, r api.FollowerReport) (mark uint64, _ *api.Error) {
+	for _, f := range x.where(func(f *followerRecord) bool {
+		return f.Destination != "" && f.Destination == own.Destination && f.User != own.User && f.isLike(own)
+	}) {
+		if status, err := x.rewind(f, r); err != nil {
+			return 0, err
+		} else if !status.Rewound {
+			mark = max(mark, status.Mark)
+		}
+	}
+	return mark, nil
 }
 
 // widen makes the view count in the stores that a rebuild may have read. An admin's rebuild also settles a

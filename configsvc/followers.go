@@ -112,6 +112,11 @@ func (x *Followers) Report(
 	if err != nil {
 		return nil, err
 	}
+	inherited, err := x.markOfOthers(record, r)
+	if err != nil {
+		return nil, err
+	}
+	status.Mark = cmp.Or(status.Mark, inherited)
 	f := newFollower(record, status)
 	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}
 	res.New = !record.Created.Before(began)

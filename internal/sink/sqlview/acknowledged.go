@@ -7,16 +7,21 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// checkAcknowledged is called when the view cannot run. If its tables come from a backup, they may lack erasures that
-// it has acknowledged, and proofs would stay done. The cluster is asked first, since another process may be at work.
-func (s *session) checkAcknowledged(ctx context.Context) {
+// checkAcknowledged is called when the view in use cannot run, or is about to be rebuilt. If its tables come from a
+// backup, they may lack erasures that it has acknowledged, and proofs would stay done. The cluster is asked first,
+// since another process may be at work.
+func (s *session) checkAcknowledged(ctx context.Context, used *record) {
 	asking, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
-	s.db.settings = ""
+	job := *s.Job
+	job.rebuilds, s.db.settings = false, ""
+	of := &session{Job: &job, db: s.db, record: used, destination: s.destination, defaultSchema: s.defaultSchema,
+		defaultPath: s.defaultPath, ddlLogs: s.ddlLogs, upgraded: s.upgraded}
 	if api.IsPattern(s.Store) {
-		s.withdrawErasures(asking, s.record)
-	} else if own := s.hasFed(asking, s.record); s.lacksErasures(asking) {
-		if err := s.repeatErasures(ctx); err != nil && own {
+		of.withdrawErasures(asking)
+	} else if gone := of.keepsErasedStore(asking); gone || of.lacksErasures(asking) {
+		own := of.hasFed(asking)
+		if err := of.repeatErasures(ctx, gone); err != nil && own {
 			s.Monitor.Log.Warn(warnUnrepaired, "reason", err)
 		}
 	}
@@ -26,21 +31,21 @@ const warnUnrepaired = "the database was restored from a backup, and the tables 
 	"show the view as done; rebuild it"
 
 // hasFed reports whether the tables are known to have the events of the connected cluster.
-func (s *session) hasFed(ctx context.Context, r *record) bool {
-	_, err := s.inOwnCluster(ctx)
-	return err == nil && s.cluster.id == r.Cluster
+func (s *session) hasFed(ctx context.Context) bool {
+	own, _ := s.inOwnCluster(ctx)
+	return own
 }
 
 // withdrawErasures reports to the cluster if the mark of a pattern's tables has fallen. If it cannot find out, the next
 // start asks again.
-func (s *session) withdrawErasures(ctx context.Context, used *record) {
+func (s *session) withdrawErasures(ctx context.Context) {
 	r := api.FollowerReport{Checks: true,
 		FollowerSpec: api.FollowerSpec{Stores: s.Store, View: true, Destination: s.destination}}
 	known, err := s.Client.ReportFollower(ctx, s.Name, r)
-	if err != nil || known.Destination == "" && !s.hasFed(ctx, used) { // another cluster's database may look alike
+	if err != nil || known.Destination == "" && !s.hasFed(ctx) { // another cluster's database may look alike
 		return
 	}
-	if s.db.transact(ctx, func() error { return s.readMark(ctx, used, &r.Mark) }) != nil || r.Mark >= known.Mark {
+	if s.db.transact(ctx, func() error { return s.readMark(ctx, s.record, &r.Mark) }) != nil || r.Mark >= known.Mark {
 		return
 	}
 	r.Rewound = new(true)
@@ -50,6 +55,15 @@ func (s *session) withdrawErasures(ctx context.Context, used *record) {
 	}
 	s.Monitor.Log.Warn("the database was restored from a backup, so the tables may have erased data; proofs show " +
 		"the view as unknown until it has run or is rebuilt")
+}
+
+// keepsErasedStore reports whether the tables have events of an erased store, which their file would remove.
+func (s *session) keepsErasedStore(ctx context.Context) bool {
+	if s.record.Position == 0 || !s.record.follows(api.DroppedType) {
+		return false
+	}
+	proof, err := s.Client.StoreErased(ctx, s.Store, api.StoreErasedRequest{ListOnly: true})
+	return err == nil && proof.Erasure.Incarnation >= s.record.Incarnation
 }
 
 // lacksErasures reports whether the view of one store has acknowledged an erasure that its tables have not had.
@@ -69,16 +83,16 @@ func (s *session) lacksErasures(ctx context.Context) (lacks bool) {
 	return lacks
 }
 
-// repeatErasures runs the erasures of one store with the SQL that the tables were built from. A store cannot be made to
-// forget an acknowledgement.
-func (s *session) repeatErasures(ctx context.Context) (err error) {
-	if !s.record.follows(api.ErasedType) {
+// repeatErasures runs the erasures of one store, or of the whole of it if it is gone, with the SQL that the tables were
+// built from. A store cannot be made to forget an acknowledgement.
+func (s *session) repeatErasures(ctx context.Context, gone bool) (err error) {
+	if !gone && !s.record.follows(api.ErasedType) {
 		return errors.New(`they were built from a file without "-- on $erased"`)
 	}
 	if s.File, err = parse(s.File.path, s.record.Source); err != nil {
 		return err
 	}
-	var vacant bool
+	vacant, renewed := false, s.db.renewed
 	err = s.db.transact(ctx, func() (err error) {
 		if vacant, err = s.lease().vacant(ctx); vacant {
 			err = s.lease().take(ctx, s.record)
@@ -88,9 +102,15 @@ func (s *session) repeatErasures(ctx context.Context) (err error) {
 	if err != nil || !vacant { // the process that runs the view repeats them
 		return err
 	}
+	defer func() {
+		s.db.settings, s.db.renewed = "", renewed
+		_ = s.db.transact(ctx, func() error { return s.lease().release(ctx) }) // or else it expires
+	}()
 	r, err := s.newReader(ctx)
 	if err != nil {
 		return err
+	} else if gone {
+		return r.(*oneStore).drop(ctx)
 	}
 	return r.(*oneStore).eraseOutdated(ctx)
 }

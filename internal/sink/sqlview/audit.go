@@ -66,6 +66,9 @@ func (a *auditor) check(ctx context.Context, do func() error) error {
 	if err == nil && writes[0] != writes[1] && (a.creates || !a.inUse) {
 		err = a.checkCatalog(ctx)
 	}
+	if err == nil && a.inUse && a.creates {
+		err = a.checkStrays(ctx)
+	}
 	if err == nil && state != a.state {
 		err = inexact(keepsState)
 	}
@@ -134,6 +137,24 @@ func (a *auditor) checkLocks(ctx context.Context) error {
 	}
 	return inexact(fmt.Sprintf("the file changes %s, which is not one of the view's own tables, "+
 		"so a rebuild would change it twice; %s", strings.Join(outside, ", "), keepInside))
+}
+
+// checkStrays finds a table in the schema that the statements of a view in use have written, and that the view does not
+// own. It cannot tell if a trigger, a rule or a foreign key may have done so.
+func (a *auditor) checkStrays(ctx context.Context) error {
+	strays, err := a.db.texts(ctx, `with written as (select c.* from pg_locks l join pg_class c on c.oid = l.relation
+			where l.pid = pg_backend_pid() and l.mode = 'RowExclusiveLock' and c.relnamespace = (select oid from pg_namespace where nspname = $1))
+		select o.identity from written c, pg_identify_object('pg_class'::regclass, c.oid, 0) o
+		where relkind in ('r', 'p') and not relispartition and (c.oid::text = any($2::text[])) is not true
+		and not (select objects ? ('table ' || o.identity) from quorate.views where id = $3)
+		and not exists (select from pg_constraint where conrelid = c.oid and contype = 'f' and concat(confdeltype, confupdtype) ~ '[cnd]')
+		and not exists (select from written w where relhasrules and relkind <> 'v' or exists (select from pg_trigger where tgrelid = w.oid and not tgisinternal))`,
+		a.schema, a.logs, a.record.ID)
+	if err != nil || len(strays) == 0 {
+		return err
+	}
+	return inexact("the file writes " + strays[0] + ", which is not one of the view's own tables; " +
+		"if pg_restore --clean has left it, it counts events twice, so drop the tables that the dump lacks and rebuild")
 }
 
 // checkReads fails if the transaction has read one of the tables in use.

@@ -87,7 +87,10 @@ func (r *record) moveIn(ctx context.Context, db *conn) error {
 	if err != nil {
 		return err
 	}
-	err = db.exec(ctx, `update quorate.views set rebuilding = false, erased_at = clock_timestamp(), objects = to_jsonb(array(
+	if err := r.markInUse(ctx, db); err != nil {
+		return err
+	}
+	err = db.exec(ctx, `update quorate.views set objects = to_jsonb(array(
 		select o.type || ' ' || o.identity from unnest($2::oid[], $3::oid[]) w (class, id), pg_identify_object(w.class, w.id, 0) o))
 		where id = $1`, r.ID, classes, ids)
 	if err != nil {
@@ -98,6 +101,11 @@ func (r *record) moveIn(ctx context.Context, db *conn) error {
 			replace(substr(setting, 13), '"' || $2 || '", ', ''), (pg_identify_object(tableoid, oid, 0)).identity)
 		from pg_proc, unnest(proconfig) setting where oid = any($1::oid[]) and starts_with(setting, 'search_path="' || $2 || '"')
 		union all select 'drop schema ' || $2`, ids, r.stagingSchema())
+}
+
+// markInUse ends the rebuild, and raises the tables' mark above that of any earlier ones.
+func (r *record) markInUse(ctx context.Context, db *conn) error {
+	return db.exec(ctx, `update quorate.views set rebuilding = false, erased_at = clock_timestamp() where id = $1`, r.ID)
 }
 
 // checkDependents fails if dropping the view's objects would also drop objects that are not the view's.

@@ -120,13 +120,15 @@ func (s *session) rebuild(ctx context.Context) error {
 	if err := s.mayBuild(ctx, schema()); err != nil {
 		return err
 	}
+	if used != nil && s.Report { // the rebuild may fail, and its mark will hide a restore
+		s.checkAcknowledged(ctx, used)
+	}
 	if err := s.acquire(ctx, find, func() error { return s.resume(ctx, used, schema()) }); err != nil {
 		return err
 	}
 	s.known = s.record.ID
 	if used != nil && s.Report && api.IsPattern(s.Store) { // these tables count in proofs, even if the rebuild stops
 		asking, cancel := context.WithTimeout(ctx, s.Timeout)
-		s.withdrawErasures(asking, used) // the new tables' mark will hide a restore
 		s.Monitor.Reported(s.reportAcross(asking, s.rebuiltReport(), nil))
 		cancel()
 	}

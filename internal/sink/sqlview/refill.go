@@ -71,7 +71,7 @@ func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 				r.ID, used.ID)
 		},
 		func() error { return db.exec(ctx, `delete from quorate.views where id = $1`, used.ID) },
-		func() error { return db.exec(ctx, `update quorate.views set rebuilding = false where id = $1`, r.ID) },
+		func() error { return r.markInUse(ctx, db) },
 		func() error { return db.exec(ctx, `drop schema `+r.stagingSchema()+` cascade`) },
 	)
 }

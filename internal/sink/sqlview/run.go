@@ -12,7 +12,7 @@ func (j *Job) Run(ctx context.Context) error {
 	return j.persist(ctx, func(s *session) error {
 		err := s.run(ctx)
 		if lasts(err) && ctx.Err() == nil && s.record != nil && s.Report {
-			s.checkAcknowledged(ctx)
+			s.checkAcknowledged(ctx, s.record)
 		}
 		return err
 	})
@@ -73,7 +73,7 @@ func (s *session) adopt(ctx context.Context) (err error) {
 		return err
 	case r == nil:
 		return s.errDeleted()
-	case (s.known == 0 || r.ID < s.known) && !r.builtFrom(s.File): // a lower id comes from a dump
+	case (s.known == 0 || r.ID <= s.known) && !r.builtFrom(s.File): // a dump takes the ids back
 		return fmt.Errorf("%s has changed since view %s was built; quorate view rebuild, with the same arguments, "+
 			"builds new tables alongside those in use", s.File.path, s.Name)
 	case s.known == 0 && s.Schema != "" && s.Schema != r.Schema:

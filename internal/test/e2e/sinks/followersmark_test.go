@@ -191,7 +191,24 @@ func TestAViewChangesItsUserOrAddress(t *testing.T) {
 			}
 		}
 
-		spec := api.FollowerSpec{Stores: "t-*", View: true, Destination: "db of server 1 at a"}
+		// Under a new user, a view learns the mark that its destination must have, until it reports a lower one.
+		spec := api.FollowerSpec{Stores: "t-*", View: true, Destination: "db"}
+		must(old.ReportFollower(ctx, "new", api.FollowerReport{FollowerSpec: spec, Mark: 5}))
+		for i, step := range []struct {
+			report api.FollowerReport
+			mark   uint64
+		}{{mark: 5}, {mark: 5}, {report: api.FollowerReport{Rewound: new(true)}}, {}} {
+			step.report.FollowerSpec = spec
+			if res, err := heir.ReportFollower(ctx, "new", step.report); err != nil || res.Mark != step.mark {
+				t.Errorf("report %d of the new user gets %+v, %v", i, res, err)
+			}
+		}
+		res, err := old.ReportFollower(ctx, "new", api.FollowerReport{FollowerSpec: spec})
+		if err != nil || !res.Rewound {
+			t.Errorf("under the old user, the view is %+v, %v", res, err)
+		}
+
+		spec = api.FollowerSpec{Stores: "t-*", View: true, Destination: "db of server 1 at a"}
 		must(heir.ReportFollower(ctx, "sql", api.FollowerReport{FollowerSpec: spec, Mark: 5}))
 		restored := api.FollowerReport{Checks: true, Mark: 4, Rewound: new(true)}
 		rebuilt := api.FollowerReport{Rebuilt: true, Ends: true}

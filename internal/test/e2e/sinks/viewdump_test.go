@@ -149,6 +149,68 @@ func aDumpOfAnotherFileKeepsNoProof(s *viewShop) {
 		"--database", strings.Replace(s.url, "127.0.0.1", "localhost", 1)).Ends(0, "restored from a backup")
 }
 
+// aViewThatCannotRunRepeatsItsErasures: its rebuild fails, and then its file has changed.
+func aViewThatCannotRunRepeatsItsErasures(s *viewShop) {
+	e2e.Needs(s.T, "pg_dump", "psql")
+	dump, sql := filepath.Join(s.dir, "dump"), sumsSQL+onErased+onDropped
+	restore := func() { s.must(exec.Command("psql", "-X1", "-v", "ON_ERROR_STOP=1", "-f", dump, s.url).Run()) }
+	one := s.tenant(1)
+	one.add("a A 1", "b A 2")
+	one.view("rebuild", s.file("sums", sql)).Ends(0)
+	s.must(exec.Command("pg_dump", "--clean", "-f", dump, s.url).Run())
+	one.erase("a")
+	one.view("rebuild", s.file("sums", sql)).Ends(0)
+	one.proves("sums", api.FollowerDone)
+	restore()
+	one.add(`b A "x"`)
+	one.view("rebuild", s.file("sums", sql)).Ends(1, "cannot cast")
+	s.has("select sum(n) from sums", "2")
+
+	one.eraseStore()
+	restore()
+	one.view("run", s.file("sums", "create table more_sums ();\n"+sql)).Ends(1, "has changed since")
+	s.has("select count(*) from sums", "0")
+}
+
+// aRefillKeepsTheMark: the new tables have had no removal of their own.
+func aRefillKeepsTheMark(s *viewShop) {
+	s.tenant(1).add("a A 1")
+	s.tenant(2).add("a A 2")
+	file := s.file("refilled", sumsSQL+onDropped)
+	run := s.tenants().view("run", file).Says("caught up")
+	s.tenant(2).eraseStore()
+	s.tenant(2).acknowledged("refilled")
+	run.Signal(syscall.SIGTERM)
+	run.Ends(0)
+	s.sql("create index on sums (n)")
+	s.tenants().view("rebuild", file).Ends(0, "the tables stay")
+	run = s.tenants().view("run", file).Says("caught up")
+	run.Signal(syscall.SIGTERM)
+	run.Ends(0)
+	s.lacks(run, "restored")
+}
+
+// aDumpLeavesATableAndAnID: pg_restore --clean keeps a table that the dump lacks, and a rebuild in a restored
+// database gets an id that was in use.
+func aDumpLeavesATableAndAnID(s *viewShop) {
+	one := s.tenant(1)
+	one.add("a A 1")
+	run := one.view("run", s.file("sums", `create table sums (n int);
+-- on A
+do $$ declare t text := (select 'of_' || stream from event); begin
+  execute format('create table if not exists %I (n int); insert into %1$I values (1)', t);
+end $$;
+`)).Says("caught up")
+	one.add("b A 1", "b A 1")
+	s.gets("select count(*) from of_b", "2")
+	s.lacks(run, "own tables")
+	s.sql("create table of_c (n int)")
+	one.add("c A 1")
+	run.Says("the file writes public.of_c")
+	s.sql(`update quorate.views set source = replace(source, '(1)', '(2)'), worker = ''`)
+	run.Ends(1, "has changed since")
+}
+
 func (s *viewShop) proves(name, state string) {
 	s.Helper()
 	awaitProof(s.T, s.store, name, state)

@@ -41,6 +41,8 @@ func TestViewsOfAPattern(t *testing.T) {
 		"dumped": viewsNoticeARestoredDump, "undropped": aStoreThatIsNotDroppedHasLag,
 		"loading": aViewWaitsForADumpToLoad, "taken": aNewViewWarnsOfATakenName,
 		"marked": aRestoredViewProvesOnlyWhatItRepeats, "rolled": aDumpOfAnotherFileKeepsNoProof,
+		"unable": aViewThatCannotRunRepeatsItsErasures, "refilled": aRefillKeepsTheMark,
+		"stray": aDumpLeavesATableAndAnID,
 	})
 }
 
