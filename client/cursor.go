@@ -74,17 +74,17 @@ func (c *cursor) request(demand api.ReadOptions, of uint64, wait bool) request {
 	return c.ask(demand, of, c.next, size, waitMS)
 }
 
-// fetch returns the next page. It refuses a position from the caller that the store never reached.
+// fetch returns the next page. It refuses a position that the store never reached, or no longer has.
 func (c *cursor) fetch(ctx context.Context) (*api.ReadResponse, error) {
 	for {
 		res, err := c.fetchOnce(ctx)
-		if err == nil && c.remembered {
+		if hasRead := c.history != "" && !c.o.Backward; err == nil && (c.remembered || hasRead) {
 			switch unknown := beyond(res, *c.next); {
 			case unknown == nil:
 				c.remembered = false
 			case c.demand.Consistency != api.Local:
 				err = unknown
-			case c.o.Follow: // the node may be lagging
+			case c.o.Follow || hasRead: // the node may be lagging
 				c.demand.Consistency, c.atOnce = api.Linearizable, true
 				continue
 			}
@@ -134,8 +134,10 @@ func (c *cursor) advance(res *api.ReadResponse) {
 	if res.Incarnation > 0 && res.Incarnation != c.lastIncarnation && c.o.OnIncarnation != nil {
 		c.o.OnIncarnation(res.Incarnation)
 	}
+	if res.History != "" || c.next == nil || res.Next != *c.next {
+		c.history = res.History
+	}
 	c.next, c.incarnation, c.lastIncarnation = &res.Next, max(c.incarnation, res.Incarnation), res.Incarnation
-	c.history = res.History
 	c.demand = api.ReadOptions{Consistency: api.Local, MinPosition: max(c.demand.MinPosition, res.LastPosition)}
 	if c.o.Follow {
 		c.demand.MinPosition = 0

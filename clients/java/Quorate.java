@@ -345,7 +345,7 @@ public final class Quorate {
           fields.put(stream == null ? "after" : "from", page.get("next"));
           fields.put("incarnation", page.get("incarnation"));
           // A node that lags would begin at its own end.
-          if (Boolean.TRUE.equals(fields.get("backward"))) fields.put("min_position", number(page, "last_position"));
+          if (Boolean.TRUE.equals(fields.get("backward"))) fields.remove("consistency");
         }
         return !events.isEmpty();
       }

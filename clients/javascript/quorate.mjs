@@ -80,7 +80,7 @@ export class Quorate {
       if (page.end) return;
       fields[selection.stream == null ? "after" : "from"] = page.next;
       fields.incarnation = page.incarnation;
-      if (fields.backward) fields.min_position = page.last_position; // a node that lags would begin at its own end
+      if (fields.backward) delete fields.consistency; // a node that lags would begin at its own end
     }
   }
 

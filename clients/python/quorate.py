@@ -581,7 +581,7 @@ async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[An
         fields["from" if route.subject.split(".")[2] == "stream" else "after"] = page["next"]
         fields["incarnation"] = page["incarnation"]
         if fields.get("backward"):  # a node that lags would begin at its own end
-            fields["min_position"] = page.get("last_position", 0)
+            fields.pop("consistency", None)
 
 
 async def _request(nodes: _Nodes, subject: str, body: Mapping[str, Any] | None) -> Json:

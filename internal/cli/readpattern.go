@@ -96,7 +96,7 @@ func (r *patternRead) run(ctx context.Context) error {
 		Stores: r.stores, Query: r.query(), BatchSize: patternPage, Apply: r.print, OnStuck: r.onStuck,
 		Load: func(context.Context) (map[string]client.Progress, error) { return start, nil },
 		Drop: func(_ context.Context, store string) error {
-			r.note("store %s was deleted; a later store of that name is read from its first event", store)
+			r.note("store %s was deleted, or has lost events; what it has next is read from its first event", store)
 			return nil
 		},
 	}

@@ -118,18 +118,7 @@ func (s *reader) ReadStream(
 	if r.Query != nil {
 		res.Scanned = &page.Scanned
 	}
-	var own uint64 // backward, a history includes the event at which a page begins
-	if r.Backward {
-		own = 1
-	}
-	if r.From != nil {
-		res.AfterHistory = s.historyBelow(stream, *r.From+own)
-	}
-	if n := len(page.Events); !r.Backward && n > 0 && page.Events[n-1].Version+1 == page.Next {
-		res.History = page.Events[n-1].History()
-	} else if !r.Backward || !page.End {
-		res.History = s.historyBelow(stream, page.Next+own)
-	}
+	s.addHistories(res, &r)
 	return res, nil
 }
 
@@ -216,6 +205,9 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 		res.Scanned = &page.Next
 	}
 	res.AfterHistory, res.History = s.historyAt(after), s.historyAt(page.Next)
+	if r.Backward && after > page.LastPosition { // it has begun at the end
+		res.AfterHistory, _ = s.Machine.HistoryAt(page.LastPosition)
+	}
 	return res, nil
 }
 
@@ -247,6 +239,27 @@ func CheckReadAll(r *api.ReadAllRequest) (int, *api.Error) {
 		err = r.Streams.Check("streams", api.CheckStreamName)
 	}
 	return limit, err
+}
+
+// addHistories sets the histories of a stream's page.
+func (s *reader) addHistories(page *api.ReadResponse, r *api.ReadStreamRequest) {
+	n := len(page.Events)
+	switch {
+	case r.From == nil:
+	case r.Backward:
+		page.AfterHistory = s.historyBelow(page.Stream, min(*r.From, uint64(*page.LastVersion))+1)
+	default:
+		page.AfterHistory = s.historyBelow(page.Stream, *r.From)
+	}
+	switch {
+	case r.Backward && page.End:
+	case r.Backward:
+		page.History = s.historyBelow(page.Stream, page.Next+1)
+	case n > 0 && page.Events[n-1].Version+1 == page.Next:
+		page.History = page.Events[n-1].History()
+	default:
+		page.History = s.historyBelow(page.Stream, page.Next)
+	}
 }
 
 // historyBelow identifies the store's events up to the stream's last one below the version.

@@ -229,11 +229,10 @@ func clientFaults(t *testing.T, d *driver) {
 	t.Run("a backward read does not continue at a node that lags", func(t *testing.T) {
 		m := startMockNodes(t, reply(200, `{"type":"t","incarnation":1,"next":9,"last_position":10}`),
 			reply(200, `{"type":"t","incarnation":1,"next":0,"end":true}`))
-		connect(t, m.urls, nil).start("read", obj{"store": "s", "selection": obj{"backward": true}, "take": 9}).
-			succeeds(t)
-		if body := m.requests()[1].body; !strings.Contains(body, `"min_position":10`) {
-			t.Errorf("the second page is asked for with %s", body)
-		}
+		local := obj{"backward": true, "consistency": "local"}
+		connect(t, m.urls, nil).start("read", obj{"store": "s", "selection": local, "take": 9}).succeeds(t)
+		isLocal := func(r mockRequest) any { return strings.Contains(r.body, "local") }
+		mustEqual(t, "which pages are local", m.each(isLocal), "true false")
 	})
 	t.Run("a node does not answer", func(t *testing.T) {
 		silent, well := startMockNodes(t, hang), startMockNodes(t, ok)

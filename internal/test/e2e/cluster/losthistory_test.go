@@ -219,27 +219,43 @@ func TestPagesOfALostHistory(t *testing.T) {
 			}
 		}
 
-		read, resume := make(chan struct{}), make(chan struct{})
-		ended := make(chan error, 1)
-		go func() { // its first page has all events of the stream
-			o := client.ReadOptions{Follow: true, Limit: 7, OnPage: sync.OnceFunc(func() { close(read); <-resume })}
-			var last error
-			for _, last = range s.Cl.Store("shop").ReadStream(t.Context(), "b", o) {
+		// pausedRead reads a page. Its result reads the rest, and checks the error.
+		pausedRead := func(o client.ReadOptions) (resume func()) {
+			read, resumed, ended := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+			o.OnPage = sync.OnceFunc(func() { close(read); <-resumed })
+			go func() { // ends with the read
+				var last error
+				for _, last = range s.Cl.Store("shop").ReadStream(e2e.Patiently(t), "b", o) {
+				}
+				ended <- last
+			}()
+			<-read
+			return func() {
+				close(resumed)
+				err := <-ended
+				if !errors.Is(err, client.ErrStoreRecreated) || !errors.Is(err, api.ErrPositionUnknown) {
+					t.Errorf("the Go client's read with %+v ends with %v", o, err)
+				}
 			}
-			ended <- last
-		}()
-		<-read
+		}
+		follows := client.ReadOptions{Follow: true, Limit: 7}
+		whileShorter := []func(){pausedRead(follows), pausedRead(client.ReadOptions{PageSize: 5}),
+			pausedRead(client.ReadOptions{Backward: true, FromEnd: true, PageSize: 1})}
+		onceLonger := pausedRead(follows)
 		restore()
+		for range 9 {
+			s.run("append", "shop", "c", "T", "0")
+		}
+		for _, resume := range whileShorter {
+			resume()
+		}
 		write()
 		write()
+		onceLonger()
 		for i, read := range reads {
 			if after := ask(read, pages[i].Next).AfterHistory; !pages[i].History.Differs(after) {
 				t.Errorf("%v: in another history, %q is continued with %q", read, pages[i].History, after)
 			}
-		}
-		close(resume)
-		if err := <-ended; !errors.Is(err, client.ErrStoreRecreated) || !errors.Is(err, api.ErrPositionUnknown) {
-			t.Errorf("the Go client's read ends with %v", err)
 		}
 	})
 }
