@@ -98,7 +98,7 @@ func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S],
 			}
 			return g, nil
 		}
-		next, incarnation := res.Next, res.Incarnation
+		next, incarnation, history := res.Next, res.Incarnation, res.History
 		res, err = a.Store.readPage(ctx, request{
 			subject: a.Store.client.subjects.Read(a.Store.name, "stream", stream),
 			body:    api.ReadStreamRequest{From: &next, Limit: defaultPageSize},
@@ -110,7 +110,7 @@ func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S],
 			return nil, err
 		}
 		if res.Incarnation != incarnation && res.Incarnation > 0 && incarnation > 0 ||
-			g.Version != NoStream && begins(res) != next {
+			g.Version != NoStream && begins(res) != next || history.Differs(res.AfterHistory) {
 			return nil, errCut
 		}
 	}

@@ -145,8 +145,9 @@ func call[T any, P interface {
 			send = r.with.once
 		}
 		limit := r.try + r.wait
-		if r.first > 0 {
-			limit += lostWait // other tries run meanwhile, and nodes may need the full limit to refuse a read
+		// Nodes may need the full limit to refuse a read. Await that if other tries run meanwhile, or it is final.
+		if r.first > 0 || r.final == api.ErrPositionAhead {
+			limit += lostWait
 		}
 		data, err := send(ctx, r, limit, payload)
 		r.first = 0

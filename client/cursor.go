@@ -59,6 +59,7 @@ func (c *cursor) seekEnd(ctx context.Context) error {
 	default:
 		*c.next, c.incarnation = res.LastPosition, res.Incarnation
 	}
+	c.atOnce = true // to learn the history
 	return nil
 }
 
@@ -90,8 +91,7 @@ func (c *cursor) fetch(ctx context.Context) (*api.ReadResponse, error) {
 			}
 		}
 		if err == nil && c.history.Differs(res.AfterHistory) {
-			err = api.ErrPositionUnknown.With("store %s has gone back in time, and no longer has all events that "+
-				"were read; read it from the beginning", res.Store)
+			return nil, errGoneBack(res.Store)
 		}
 		switch {
 		case errors.Is(err, api.ErrPositionUnknown):
@@ -117,6 +117,7 @@ func (c *cursor) fetchOnce(ctx context.Context) (*api.ReadResponse, error) {
 	// Either the node lags, or the store was recreated and has not reached this position. A linearizable read
 	// shows which.
 	if errors.Is(err, api.ErrPositionAhead) || errors.Is(err, api.ErrRestoring) && c.demand.Consistency == api.Local {
+		c.demand.MinPosition = 0 // the store may have lost events that were not read yet
 		res, err = c.store.readPage(ctx, c.request(api.ReadOptions{}, 0, true))
 	}
 	if err != nil || res.Incarnation == c.incarnation {
@@ -151,6 +152,11 @@ type notThisStore struct{ error }
 
 func (n notThisStore) Is(target error) bool { return target == ErrStoreRecreated }
 func (n notThisStore) Unwrap() error        { return n.error }
+
+func errGoneBack(store string) error {
+	return notThisStore{api.ErrPositionUnknown.With("store %s has gone back in time, and no longer has all events "+
+		"that were read; read it from the beginning", store)}
+}
 
 // continued repeats the request r after a page came from an unexpected incarnation. The parameter of is the
 // incarnation read so far, and the node reports whether the events read from it are in this store too. proven

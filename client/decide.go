@@ -43,8 +43,8 @@ const defaultAttempts = 30
 // nothing is appended and the response is nil.
 //
 // The error of d.Decide is returned unchanged. When the attempts are used up, the error matches
-// api.ErrCondition. If the store was dropped and recreated since the first read, the error matches
-// ErrStoreRecreated.
+// api.ErrCondition. If the store was dropped and recreated since the first read, or has lost events that
+// were read, the error matches ErrStoreRecreated.
 //
 // If a stream is erased between two of its reads, Decide begins again, so that erased data cannot reach a new event.
 // That needs d.Initial, unless d.State is the zero value: Evolve may have changed what State points to.
@@ -111,7 +111,8 @@ type decided[S any] struct {
 	after uint64 // the position up to which the store was read
 	of    uint64 // the incarnation that was read; 0 if not known yet
 
-	erasures uint64 // the number of erased streams at the last read
+	erasures uint64      // the number of erased streams at the last read
+	history  api.History // of the events up to after
 }
 
 // fold evolves the state with the matching events after k.after.
@@ -128,10 +129,13 @@ func (k *decided[S]) fold(ctx context.Context, s *Store, d *Decision[S]) error {
 		if k.of > 0 && res.Incarnation > 0 && res.Incarnation != k.of {
 			return fmt.Errorf("%s: %w", r.subject, recreated(res.Incarnation, k.of))
 		}
-		k.of = max(k.of, res.Incarnation)
+		if k.history.Differs(res.AfterHistory) {
+			return errGoneBack(s.name)
+		}
+		k.of, k.history = max(k.of, res.Incarnation), res.History
 		erased := k.after > 0 && res.Erasures != k.erasures
 		if k.erasures = res.Erasures; erased && d.Initial != nil {
-			k.state, k.after = d.Initial(), 0
+			k.state, k.after, k.history = d.Initial(), 0, ""
 			continue
 		}
 		for _, e := range res.Events {

@@ -116,7 +116,7 @@ func (x *Followers) Report(
 	if err != nil {
 		return nil, err
 	}
-	status.Mark = cmp.Or(status.Mark, inherited)
+	status.Mark = max(status.Mark, inherited)
 	f := newFollower(record, status)
 	res := &api.FollowerResponse{Reply: api.Reply{Type: api.TypeFollower}, Follower: f.Follower}
 	res.New = !record.Created.Before(began)

@@ -344,8 +344,6 @@ public final class Quorate {
           end = Boolean.TRUE.equals(page.get("end"));
           fields.put(stream == null ? "after" : "from", page.get("next"));
           fields.put("incarnation", page.get("incarnation"));
-          // A node that lags would begin at its own end.
-          if (Boolean.TRUE.equals(fields.get("backward"))) fields.remove("consistency");
         }
         return !events.isEmpty();
       }
@@ -371,7 +369,7 @@ public final class Quorate {
     if (!last.isEmpty()) fields.remove("from_time"); // a later one, such as the present, would skip events
     if (parts.length == 2) fields.put("from_time", parts[1]);
     byte[] body = encode(fields);
-    String since = fields.get("from_time") == null ? "" : "@" + object(Json.read(Json.write(fields))).get("from_time");
+    String since = object(Json.read(Json.write(fields))).get("from_time") instanceof String time ? "@" + time : "";
     Tries tries = new Tries(route);
     boolean inAction = false;
     while (!stopped()) {
@@ -464,6 +462,7 @@ public final class Quorate {
     long version, position, incarnation;
     boolean partial; // the token has only some streams; a renewed one might be allowed the append
     String extent; // of a query; if it changes, the earlier pages do too
+    Object id, next, history; // of the last event, and of the last page
 
     Fold(Route reads, Decision<S> decision) {
       this.reads = reads;
@@ -480,12 +479,13 @@ public final class Quorate {
     void restart() {
       state = decision.initial().get();
       version = NO_STREAM;
-      extent = null;
+      history = extent = null;
       position = incarnation = 0;
     }
 
     void evolve(Map<String, Object> fields) {
       fields.put("incarnation", incarnation);
+      id = fields.get("id");
       state = decision.evolve().apply(state, event(fields));
     }
 
@@ -496,7 +496,13 @@ public final class Quorate {
       fields.put("limit", PAGE);
       var page = page(reads, fields);
       if (incarnation != 0 && incarnation != number(page, "incarnation")) throw failure(409, "position_unknown", "the store was recreated", null);
+      if (history != null && Objects.equals(next, fields.getOrDefault("from", fields.get("after")))
+          && !history.equals(page.getOrDefault("after_history", history))) {
+        throw failure(409, "position_unknown", "the store has gone back in time", null);
+      }
       incarnation = number(page, "incarnation");
+      next = page.get("next");
+      history = page.get("history");
       return page;
     }
 
@@ -559,6 +565,7 @@ public final class Quorate {
         }
         var events = objects(page.get("events"));
         if (version != NO_STREAM && (events.isEmpty() || number(events.get(0), "version") != from)) return false;
+        if (from == version && !Objects.equals(events.get(0).get("id"), id)) return false; // the store has gone back in time
         for (var event : events) {
           if (number(event, "version") <= version) continue;
           version = number(event, "version");

@@ -80,7 +80,6 @@ export class Quorate {
       if (page.end) return;
       fields[selection.stream == null ? "after" : "from"] = page.next;
       fields.incarnation = page.incarnation;
-      if (fields.backward) delete fields.consistency; // a node that lags would begin at its own end
     }
   }
 
@@ -296,10 +295,11 @@ class Fold {
 
   async restart() {
     Object.assign(this, { state: await this.decision.initial(), version: NO_STREAM, position: 0 });
-    this.incarnation = this.extent = undefined;
+    this.incarnation = this.extent = this.history = undefined;
   }
 
   async evolve(event) {
+    this.id = event.id;
     const state = this.decision.evolve(this.state, Object.assign(event, { incarnation: this.incarnation }));
     this.state = typeof state?.then === "function" ? await state : state;
   }
@@ -307,6 +307,10 @@ class Fold {
   async page(fields) {
     const page = await this.nodes.page(this.route, { ...fields, limit: PAGE }, this.decision.signal);
     if ((this.incarnation ??= page.incarnation) !== page.incarnation) throw failure(409, "position_unknown", "the store was recreated");
+    if (this.history && this.next === (fields.from ?? fields.after) && this.history !== (page.after_history ?? this.history)) {
+      throw failure(409, "position_unknown", "the store has gone back in time");
+    }
+    [this.next, this.history] = [page.next, page.history];
     return page;
   }
 
@@ -352,6 +356,7 @@ class StreamFold extends Fold {
       }
       const events = page.events ?? [];
       if (this.version !== NO_STREAM && events[0]?.version !== from) return false;
+      if (from === this.version && events[0].id !== this.id) return false; // the store has gone back in time
       for (const event of events) {
         if (event.version <= this.version) continue;
         [this.version, this.position] = [event.version, event.position];

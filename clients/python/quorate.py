@@ -580,8 +580,6 @@ async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[An
             return
         fields["from" if route.subject.split(".")[2] == "stream" else "after"] = page["next"]
         fields["incarnation"] = page["incarnation"]
-        if fields.get("backward"):  # a node that lags would begin at its own end
-            fields.pop("consistency", None)
 
 
 async def _request(nodes: _Nodes, subject: str, body: Mapping[str, Any] | None) -> Json:
@@ -616,6 +614,9 @@ class _Fold(abc.ABC, Generic[_S]):
         self.required = _incarnation(required)  # 0 for any
         self._initial, self._evolve, self._decide = initial, evolve, decide
         self.version, self.position, self.incarnation, self.extent = NO_STREAM, 0, 0, ""
+        self.id: object = None  # of the last event
+        self.next: object = None  # of the last page, like history
+        self.history: object = None
 
     @abc.abstractmethod
     async def read(self) -> bool:
@@ -623,17 +624,20 @@ class _Fold(abc.ABC, Generic[_S]):
 
     async def restart(self) -> None:
         self.state = await self.nodes.io.result(self._initial())
-        self.version, self.position, self.incarnation, self.extent = NO_STREAM, 0, 0, ""
+        self.version, self.position, self.incarnation, self.extent, self.history = NO_STREAM, 0, 0, "", None
 
     async def evolve(self, event: Json) -> None:
-        event["incarnation"] = self.incarnation
+        event["incarnation"], self.id = self.incarnation, event.get("id")
         self.state = await self.nodes.io.result(self._evolve(self.state, event))
 
     async def page(self, fields: Json) -> Json:
         page = await self.nodes.page(self.route, {**fields, "limit": _PAGE})
         if self.incarnation not in (0, page["incarnation"]):
             raise _failure(409, "position_unknown", "the store was recreated")
-        self.incarnation = page["incarnation"]
+        continues = self.history and self.next == fields.get("from", fields.get("after"))
+        if continues and page.get("after_history", self.history) != self.history:
+            raise _failure(409, "position_unknown", "the store has gone back in time")
+        self.incarnation, self.next, self.history = page["incarnation"], page.get("next"), page.get("history")
         return page
 
     async def catch_up(self) -> None:
@@ -695,6 +699,8 @@ class _StreamFold(_Fold[_S]):
                 return error.name == "stream_not_found" and self.version == NO_STREAM
             events = page.get("events") or []
             if self.version != NO_STREAM and not (events and events[0]["version"] == start):
+                return False
+            if start == self.version and events[0].get("id") != self.id:  # the store has gone back in time
                 return False
             for event in events:
                 version, position = event["version"], event["position"]

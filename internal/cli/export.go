@@ -102,6 +102,9 @@ func (c *exportCmd) unwritten(err error) error {
 // events, which would block the next attempt.
 func (c *exportCmd) cutOff(err error, n int, position uint64) error {
 	switch {
+	case n > 0 && errors.Is(err, client.ErrStoreRecreated):
+		return remarkf(err, "%s written, which the store may no longer have; export it again",
+			english.Were(n, "event"))
 	case n > 0 && c.File != "-":
 		return remarkf(err, "%s written; resume with: quorate export %s --after %d >> %s",
 			english.Were(n, "event"), c.Store, position, c.File)

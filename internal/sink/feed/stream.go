@@ -1,12 +1,14 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -80,6 +82,9 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 	}
 	if err := s.compare(ctx, last); err != nil {
 		return nil, err
+	}
+	if last == nil {
+		s.compareTimes(ctx, info.State.LastTime)
 	}
 	if err := s.mark(ctx); err != nil {
 		return nil, err
@@ -253,6 +258,23 @@ func (s *stream) compare(ctx context.Context, last *message) error {
 		return client.ErrStoreRecreated
 	}
 	return err
+}
+
+// clocksDiffer is how far JetStream's clock may be behind the cluster's without a warning from compareTimes.
+const clocksDiffer = time.Second
+
+// compareTimes stands in for compare if the stream's last message is gone, as from a work queue. That message cannot
+// have had an event that the store accepted later. It only warns, since it relies on two clocks.
+func (s *stream) compareTimes(ctx context.Context, published time.Time) {
+	if s.position == 0 || published.Unix() <= 0 || s.incarnation != s.store.Incarnation {
+		return
+	}
+	e, err := s.eventAfter(ctx, s.position-1)
+	if err == nil && e.Position == s.position && cmp.Or(e.Taken, e.Time).Sub(published) > clocksDiffer {
+		s.Monitor.Log.Warn("the stream's last message is older than the event at its position; unless JetStream's "+
+			"clock is behind, the store has lost events in a recovery, and those that took their places are not "+
+			"published; "+startOver, "position", s.position)
+	}
 }
 
 // mark records in the stream's metadata the part of the feed's state that cannot be derived from the last

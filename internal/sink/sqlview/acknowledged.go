@@ -2,7 +2,8 @@ package sqlview
 
 import (
 	"context"
-	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/quorate/quorate/api"
 )
@@ -28,7 +29,7 @@ func (s *session) checkAcknowledged(ctx context.Context, used *record) {
 }
 
 const warnUnrepaired = "the database was restored from a backup, and the tables have erased data although proofs " +
-	"show the view as done; rebuild it"
+	"show the view as done; rebuild it, or delete it if its store is gone"
 
 // hasFed reports whether the tables are known to have the events of the connected cluster.
 func (s *session) hasFed(ctx context.Context) bool {
@@ -57,13 +58,13 @@ func (s *session) withdrawErasures(ctx context.Context) {
 		"the view as unknown until it has run or is rebuilt")
 }
 
-// keepsErasedStore reports whether the tables have events of an erased store, which their file would remove.
+// keepsErasedStore reports whether the tables have events of a store whose erasure the view has acknowledged.
 func (s *session) keepsErasedStore(ctx context.Context) bool {
-	if s.record.Position == 0 || !s.record.follows(api.DroppedType) {
+	if s.record.Position == 0 {
 		return false
 	}
 	proof, err := s.Client.StoreErased(ctx, s.Store, api.StoreErasedRequest{ListOnly: true})
-	return err == nil && proof.Erasure.Incarnation >= s.record.Incarnation
+	return err == nil && proof.Erasure.Incarnation >= s.record.Incarnation && slices.Contains(proof.Followers, s.Name)
 }
 
 // lacksErasures reports whether the view of one store has acknowledged an erasure that its tables have not had.
@@ -86,8 +87,12 @@ func (s *session) lacksErasures(ctx context.Context) (lacks bool) {
 // repeatErasures runs the erasures of one store, or of the whole of it if it is gone, with the SQL that the tables were
 // built from. A store cannot be made to forget an acknowledgement.
 func (s *session) repeatErasures(ctx context.Context, gone bool) (err error) {
-	if !gone && !s.record.follows(api.ErasedType) {
-		return errors.New(`they were built from a file without "-- on $erased"`)
+	notice := api.ErasedType
+	if gone {
+		notice = api.DroppedType
+	}
+	if !s.record.follows(notice) {
+		return fmt.Errorf(`they were built from a file without "-- on %s"`, notice)
 	}
 	if s.File, err = parse(s.File.path, s.record.Source); err != nil {
 		return err

@@ -46,7 +46,7 @@ type Job struct {
 func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 	j.worker, j.warned, j.warnedOf = rand.Text(), map[string]bool{}, map[string]uint64{}
 	switch err := j.Monitor.Await(ctx, j.Client); {
-	case errors.Is(err, api.ErrStoreNotFound) && j.File.follows(api.DroppedType) && !j.rebuilds:
+	case errors.Is(err, api.ErrStoreNotFound) && j.File.follows(api.DroppedType):
 		j.absent = err // the store may have been deleted while the view was not running
 	case err != nil:
 		return err

@@ -117,11 +117,14 @@ func (s *session) rebuild(ctx context.Context) error {
 		}
 		return cmp.Or(s.Schema, s.defaultSchema)
 	}
-	if err := s.mayBuild(ctx, schema()); err != nil {
-		return err
-	}
 	if used != nil && s.Report { // the rebuild may fail, and its mark will hide a restore
 		s.checkAcknowledged(ctx, used)
+	}
+	if s.absent != nil {
+		return s.absent
+	}
+	if err := s.mayBuild(ctx, schema()); err != nil {
+		return err
 	}
 	if err := s.acquire(ctx, find, func() error { return s.resume(ctx, used, schema()) }); err != nil {
 		return err

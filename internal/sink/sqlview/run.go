@@ -58,6 +58,9 @@ func (s *session) run(ctx context.Context) error {
 	}
 	r, err := s.newReader(ctx)
 	if err == nil {
+		err = s.db.transact(ctx, func() error { return s.setError(ctx, "") })
+	}
+	if err == nil {
 		defer s.watchErasedStores(ctx)()
 		err = r.follow(ctx)
 	}

@@ -149,7 +149,6 @@ func (s *session) newReader(ctx context.Context) (reader, error) {
 		func() error { return s.findAfterEvent(ctx) },
 		func() error { return s.findOldTables(ctx) },
 		func() (err error) { s.hidden, err = s.hiddenTables(ctx); return err },
-		func() error { return s.setError(ctx, "") },
 	)
 	if err != nil {
 		return nil, err

@@ -226,13 +226,23 @@ func clientFaults(t *testing.T, d *driver) {
 			mustEqual(t, "the next checkpoint", events[0].Checkpoint, strings.TrimSuffix("7-3@"+want, "@"))
 		}
 	})
-	t.Run("a backward read does not continue at a node that lags", func(t *testing.T) {
-		m := startMockNodes(t, reply(200, `{"type":"t","incarnation":1,"next":9,"last_position":10}`),
-			reply(200, `{"type":"t","incarnation":1,"next":0,"end":true}`))
-		local := obj{"backward": true, "consistency": "local"}
-		connect(t, m.urls, nil).start("read", obj{"store": "s", "selection": local, "take": 9}).succeeds(t)
-		isLocal := func(r mockRequest) any { return strings.Contains(r.body, "local") }
-		mustEqual(t, "which pages are local", m.each(isLocal), "true false")
+	t.Run("the store goes back during a decision", func(t *testing.T) {
+		page := func(version int, id, more string) http.HandlerFunc {
+			return reply(200, fmt.Sprintf(`{"type":"t","incarnation":1,"next":%d,%s,"events":`+
+				`[{"position":%[1]d,"version":%[3]d,"id":%q,"stream":"x","type":"Counted"}]}`, version+1, more, version, id))
+		}
+		const end = `"end":true`
+		ok := reply(200, `{"type":"t","first_version":1,"version":1,"first_position":2,"position":2}`)
+		conflict := reply(409, `{"type":"t","error":{"code":409,"name":"wrong_expected_version","description":"d"}}`)
+		pages := steps{page(0, "a", `"history":"a"`), page(1, "b", `"after_history":"b",`+end), page(0, "c", end), ok}
+		for _, verb := range []string{"update", "decide"} {
+			m := startMockNodes(t, pages...)
+			call := connect(t, m.urls, nil).start(verb, obj{"store": "s", "stream": "x", "most": 1})
+			mustEqual(t, "the state after two pages of "+verb, call.decided(t).State, 1)
+		}
+		m := startMockNodes(t, page(0, "a", end), conflict, page(0, "b", end), page(0, "b", end), ok)
+		connect(t, m.urls, nil).start("update", obj{"store": "s", "stream": "x", "most": 9}).decided(t)
+		mustEqual(t, "the requests of an update that begins again", len(m.requests()), 5)
 	})
 	t.Run("a node does not answer", func(t *testing.T) {
 		silent, well := startMockNodes(t, hang), startMockNodes(t, ok)

@@ -241,7 +241,8 @@ func TestPagesOfALostHistory(t *testing.T) {
 		follows := client.ReadOptions{Follow: true, Limit: 7}
 		whileShorter := []func(){pausedRead(follows), pausedRead(client.ReadOptions{PageSize: 5}),
 			pausedRead(client.ReadOptions{Backward: true, FromEnd: true, PageSize: 1})}
-		onceLonger := pausedRead(follows)
+		onceLonger := []func(){pausedRead(follows),
+			pausedRead(client.ReadOptions{Follow: true, FromEnd: true, Limit: 1})}
 		restore()
 		for range 9 {
 			s.run("append", "shop", "c", "T", "0")
@@ -251,11 +252,53 @@ func TestPagesOfALostHistory(t *testing.T) {
 		}
 		write()
 		write()
-		onceLonger()
+		s.run("append", "shop", "b", "T", "0")
+		for _, resume := range onceLonger {
+			resume()
+		}
 		for i, read := range reads {
 			if after := ask(read, pages[i].Next).AfterHistory; !pages[i].History.Differs(after) {
 				t.Errorf("%v: in another history, %q is continued with %q", read, pages[i].History, after)
 			}
+		}
+	})
+}
+
+// TestAReadOutlastsALossOfLaterEvents, while a decision that has read them ends.
+func TestAReadOutlastsALossOfLaterEvents(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 1))
+		s.Cl = client.New(s.Connect()) // its tries last as long as a node waits for a position
+		shop := s.Create("shop", api.StoreOptions{})
+		write := func(events int) {
+			for range events {
+				s.run("append", "shop", "a", "T", "0")
+			}
+		}
+		write(3)
+		restore := s.snapshotMachines(s.Nodes...)
+		write(2)
+		read := 0
+		o := client.ReadOptions{PageSize: 1, OnPage: sync.OnceFunc(restore)}
+		for _, err := range shop.ReadAll(e2e.Patiently(t), o) {
+			if read++; err != nil {
+				t.Fatal(err)
+			}
+		}
+		info, err := shop.Info(e2e.Patiently(t))
+		if err != nil || uint64(read) != info.LastPosition {
+			t.Errorf("%d events were read of %+v, %v", read, info, err)
+		}
+
+		write(1)
+		lose := sync.OnceFunc(func() { restore(); write(2) })
+		_, _, err = client.Decide(e2e.Patiently(t), shop, client.Decision[int]{
+			Query: client.SelectAll(), Stream: "a",
+			Evolve: func(n int, _ api.Event) (int, error) { return n + 1, nil },
+			Decide: func(int) ([]api.NewEvent, error) { lose(); return []api.NewEvent{{Type: "T"}}, nil },
+		})
+		if !errors.Is(err, client.ErrStoreRecreated) {
+			t.Errorf("the decision ends with %v", err)
 		}
 	})
 }

@@ -1,7 +1,9 @@
 package sinks
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -139,6 +141,32 @@ func feedOfAnotherStore(s *feedShop) {
 	s.ok(s.js.UpdateStream(s.Context(), config))
 	s.feed().Ends(1, "restored from an older backup")
 	s.holds("1 a 1", "2 a 2")
+}
+
+// TestAFeedIntoAWorkQueueAfterALoss: no message is left that would show which events the feed has published.
+func TestAFeedIntoAWorkQueueAfterALoss(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newFeedShop(t, testcluster.Start(t, 1), "queue").use(newJetStream(t).Start().URL())
+		node, disk := s.c.Nodes[0], filepath.Join(s.dir, "disk")
+		s.add("a A 1")
+		node.Stop()
+		s.must(os.CopyFS(disk, os.DirFS(node.Data)))
+		node.Start()
+		s.c.WaitReady()
+		s.add("a A 2")
+		s.feed().Says("caught up").Kill()
+		s.must(s.stream().DeleteMsg(s.Context(), 2))
+		run := s.feed().Says("caught up")
+		run.Kill()
+		s.lacks(run, "recovery")
+		node.Stop()
+		s.must(errors.Join(os.RemoveAll(node.Data), os.Rename(disk, node.Data)))
+		<-time.After(time.Minute) // the outage, in virtual time
+		node.Start()
+		s.c.WaitReady()
+		s.add("b A 2")
+		s.feed().Says("lost events in a recovery")
+	})
 }
 
 // feedAtLimits: an event that the stream does not accept is not skipped.

@@ -197,7 +197,7 @@ func TestAViewChangesItsUserOrAddress(t *testing.T) {
 		for i, step := range []struct {
 			report api.FollowerReport
 			mark   uint64
-		}{{mark: 5}, {mark: 5}, {report: api.FollowerReport{Rewound: new(true)}}, {}} {
+		}{{mark: 5}, {api.FollowerReport{Mark: 3}, 5}, {report: api.FollowerReport{Rewound: new(true)}}, {}} {
 			step.report.FollowerSpec = spec
 			if res, err := heir.ReportFollower(ctx, "new", step.report); err != nil || res.Mark != step.mark {
 				t.Errorf("report %d of the new user gets %+v, %v", i, res, err)

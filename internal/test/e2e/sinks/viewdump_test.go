@@ -167,9 +167,23 @@ func aViewThatCannotRunRepeatsItsErasures(s *viewShop) {
 	s.has("select sum(n) from sums", "2")
 
 	one.eraseStore()
+	changed := "create table more_sums ();\n" + sql
+	refused := one.view("run", s.file("sums", changed))
+	refused.Ends(1, "has changed since") // it has not acknowledged the erasure, so no proof is wrong
+	s.lacks(refused, "restored")
+	s.has("select sum(n) from sums", "2")
+	run := one.view("run", s.file("sums", sql))
+	one.acknowledged("sums")
+	run.Signal(syscall.SIGTERM)
+	run.Ends(0)
+	for verb, says := range map[string]string{"run": "has changed since", "rebuild": "store_not_found"} {
+		restore()
+		one.view(verb, s.file("sums", changed)).Ends(1, says)
+		s.has("select count(*) from sums", "0")
+	}
 	restore()
-	one.view("run", s.file("sums", "create table more_sums ();\n"+sql)).Ends(1, "has changed since")
-	s.has("select count(*) from sums", "0")
+	s.sql(`update quorate.views set source = split_part(source, '-- on $dropped', 1)`)
+	one.view("run", s.file("sums", sql)).Ends(1, "have erased data")
 }
 
 // aRefillKeepsTheMark: the new tables have had no removal of their own.
