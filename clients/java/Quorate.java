@@ -313,6 +313,13 @@ public final class Quorate {
     }
   }
 
+  /** Throws unless the page continues one that has ended with this history. */
+  private static void checkHistory(Object history, Map<String, Object> page) {
+    if (history != null && !history.equals(page.getOrDefault("after_history", history))) {
+      throw failure(409, "position_unknown", "the store has gone back in time; read again from the start", null);
+    }
+  }
+
   /**
    * Returns the events of a stream or of the store, and reads each page when it is needed. The
    * selection has "stream", or none, and fields of the request: query, after, from, a page's limit.
@@ -332,9 +339,7 @@ public final class Quorate {
           if (streams != null && !streams.equals(page.getOrDefault("selection", ""))) {
             throw failure(409, "position_unknown", "the new token has other streams; read again from the start", null);
           }
-          if (history != null && !history.equals(page.getOrDefault("after_history", history))) {
-            throw failure(409, "position_unknown", "the store has gone back in time; read again from the start", null);
-          }
+          checkHistory(history, page);
           streams = page.getOrDefault("selection", "");
           history = page.get("history");
           for (var event : objects(page.get("events"))) {
@@ -496,10 +501,7 @@ public final class Quorate {
       fields.put("limit", PAGE);
       var page = page(reads, fields);
       if (incarnation != 0 && incarnation != number(page, "incarnation")) throw failure(409, "position_unknown", "the store was recreated", null);
-      if (history != null && Objects.equals(next, fields.getOrDefault("from", fields.get("after")))
-          && !history.equals(page.getOrDefault("after_history", history))) {
-        throw failure(409, "position_unknown", "the store has gone back in time", null);
-      }
+      if (Objects.equals(next, fields.getOrDefault("from", fields.get("after")))) checkHistory(history, page);
       incarnation = number(page, "incarnation");
       next = page.get("next");
       history = page.get("history");

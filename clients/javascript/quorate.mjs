@@ -72,9 +72,7 @@ export class Quorate {
       if ((streams ??= page.selection ?? "") !== (page.selection ?? "")) {
         throw failure(409, "position_unknown", "the new token has other streams; read again from the start");
       }
-      if (history && page.after_history && history !== page.after_history) {
-        throw failure(409, "position_unknown", "the store has gone back in time; read again from the start");
-      }
+      checkHistory(history, page);
       history = page.history;
       for (const event of page.events ?? []) yield { ...event, incarnation: page.incarnation };
       if (page.end) return;
@@ -285,6 +283,13 @@ function randomId() {
 const PAGE = 1000, ATTEMPTS = 30, RESTARTS = 10;
 const OUTDATED = ["wrong_expected_version", "condition_failed"]; // the errors after which a decision is taken again
 
+/** Throws unless the page continues one that has ended with this history. */
+function checkHistory(history, page) {
+  if (history && page.after_history && history !== page.after_history) {
+    throw failure(409, "position_unknown", "the store has gone back in time; read again from the start");
+  }
+}
+
 /** The state that a decision is based on. A subclass's read folds new events, and returns false to start again. */
 class Fold {
   constructor(nodes, route, decision) {
@@ -307,9 +312,7 @@ class Fold {
   async page(fields) {
     const page = await this.nodes.page(this.route, { ...fields, limit: PAGE }, this.decision.signal);
     if ((this.incarnation ??= page.incarnation) !== page.incarnation) throw failure(409, "position_unknown", "the store was recreated");
-    if (this.history && this.next === (fields.from ?? fields.after) && this.history !== (page.after_history ?? this.history)) {
-      throw failure(409, "position_unknown", "the store has gone back in time");
-    }
+    if (this.next === (fields.from ?? fields.after)) checkHistory(this.history, page);
     [this.next, this.history] = [page.next, page.history];
     return page;
   }

@@ -565,14 +565,19 @@ async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json 
     return cast(Appended, reply)
 
 
+def _check_history(history: object, page: Json) -> None:
+    """Raises an error unless the page continues one that has ended with this history."""
+    if history and page.get("after_history", history) != history:
+        raise _failure(409, "position_unknown", "the store has gone back in time; read again from the start")
+
+
 async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[Any, None]:
     streams = history = None
     while True:
         page = await nodes.page(route, fields)
         if streams not in (None, page.get("selection", "")):
             raise _failure(409, "position_unknown", "the new token has other streams; read again from the start")
-        if history and page.get("after_history", history) != history:
-            raise _failure(409, "position_unknown", "the store has gone back in time; read again from the start")
+        _check_history(history, page)
         streams, history = page.get("selection", ""), page.get("history")
         for event in page.get("events") or ():
             yield {**event, "incarnation": page["incarnation"]}
@@ -634,9 +639,8 @@ class _Fold(abc.ABC, Generic[_S]):
         page = await self.nodes.page(self.route, {**fields, "limit": _PAGE})
         if self.incarnation not in (0, page["incarnation"]):
             raise _failure(409, "position_unknown", "the store was recreated")
-        continues = self.history and self.next == fields.get("from", fields.get("after"))
-        if continues and page.get("after_history", self.history) != self.history:
-            raise _failure(409, "position_unknown", "the store has gone back in time")
+        if self.next == fields.get("from", fields.get("after")):
+            _check_history(self.history, page)
         self.incarnation, self.next, self.history = page["incarnation"], page.get("next"), page.get("history")
         return page
 
