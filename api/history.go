@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // History identifies the contents of a store. After a recovery, or once machines were restored from
@@ -31,12 +32,14 @@ func HistoryAt(position, version uint64, accepted int64) History {
 }
 
 // History returns the History of the store's events up to and including this one.
-func (e *Event) History() History {
-	accepted := e.Taken
-	if accepted.IsZero() {
-		accepted = e.Time
+func (e *Event) History() History { return HistoryAt(e.Position, e.Version, e.Accepted().UnixMicro()) }
+
+// Accepted returns when the store accepted the event, whatever time its writer gave it.
+func (e *Event) Accepted() time.Time {
+	if e.Taken.IsZero() {
+		return e.Time
 	}
-	return HistoryAt(e.Position, e.Version, accepted.UnixMicro())
+	return e.Taken
 }
 
 // WithKeys returns the History of a store that has these events, and keys with this checksum.

@@ -50,7 +50,7 @@ const (
 // attempt, it was not postponed, and the store took the event less than five minutes ago. Otherwise a replay
 // would add spans to traces that are months old.
 func (m *Message) ContinuesTrace() bool {
-	return m.Attempt == 1 && m.Due.IsZero() && time.Since(cmp.Or(m.Taken, m.Time)) < traceLife
+	return m.Attempt == 1 && m.Due.IsZero() && time.Since(m.Accepted()) < traceLife
 }
 
 // Context returns the context for reacting to the message: CausedBy its event, and within its span if the

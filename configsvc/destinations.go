@@ -60,9 +60,10 @@ func (x *Followers) rewind(f *followerRecord, r api.FollowerReport) (followerSta
 // markOfOthers passes a report to the follower's entries under other users. It returns the highest mark among those
 // that are not rewound, since the destination must have reached that too.
 func (x *Followers) markOfOthers(own *followerRecord, r api.FollowerReport) (mark uint64, _ *api.Error) {
-	for _, f := range x.where(func(f *followerRecord) bool {
-		return f.Destination != "" && f.Destination == own.Destination && f.User != own.User && f.isLike(own)
-	}) {
+	if own.Destination == "" {
+		return 0, nil
+	}
+	for _, f := range x.where(func(f *followerRecord) bool { return f.User != own.User && f.isLike(own) }) {
 		if status, err := x.rewind(f, r); err != nil {
 			return 0, err
 		} else if !status.Rewound {

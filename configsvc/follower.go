@@ -43,9 +43,9 @@ type followerRecord struct {
 }
 
 // isLike reports whether the two differ at most in their users.
-func (r followerRecord) isLike(other *followerRecord) bool {
-	r.User = other.User
-	return r.id() == other.id()
+func (r *followerRecord) isLike(other *followerRecord) bool {
+	return r.Name == other.Name && r.Stores == other.Stores && r.View == other.View &&
+		r.Destination == other.Destination
 }
 
 // withoutAddress returns a copy of the record without the " at host:port" with which a SQL view's destination ends.

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -169,7 +168,7 @@ func (r *patternRead) print(_ context.Context, b client.StoreBatch) error {
 	for i := range b.Events {
 		event := &b.Events[i]
 		if r.Stream != "" && event.Stream != r.Stream || !r.since.IsZero() && event.Time.Before(r.since) ||
-			!r.contains(event) || r.unsure[b.Store] && cmp.Or(event.Taken, event.Time).Before(r.began) {
+			!r.contains(event) || r.unsure[b.Store] && event.Accepted().Before(r.began) {
 			continue
 		}
 		err := r.showOf(b.Store, event)

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -251,7 +250,7 @@ func (s *Subscription) stateOf(e *api.Event) string {
 		return api.DeliveryWaiting
 	case c.Query != nil && !c.Query.Matches(e.Type, e.Tags, e.Stream):
 		return api.DeliveryNotSelected
-	case e.Position <= c.After, c.FromEnd && !open && !cmp.Or(e.Taken, e.Time).After(s.Created),
+	case e.Position <= c.After, c.FromEnd && !open && !e.Accepted().After(s.Created),
 		c.FromTimeOnly && c.FromTime != nil && !e.Taken.IsZero() && e.Time.Before(*c.FromTime):
 		return api.DeliveryBeforeStart
 	case open:

@@ -116,7 +116,7 @@ func (p *patternFeed) checkDuplicate(ctx context.Context, b *client.StoreBatch, 
 	if err != nil {
 		return false, err
 	}
-	s, accepted := &stream{JetStream: p.JetStream, config: info.Config}, cmp.Or(e.Taken, e.Time)
+	s, accepted := &stream{JetStream: p.JetStream, config: info.Config}, e.Accepted()
 	// Across a leaf node the original may be too large to be read. Like a purged one, it proves nothing.
 	if !p.api.isRemote(info) || s.isReadable(e) {
 		m, err := s.message(ctx, messageQuery{Sequence: original})
@@ -238,5 +238,5 @@ func (p *patternFeed) idOf(b *client.StoreBatch, e *api.Event) string {
 
 // hasLongID reports whether another event may have had the same store, incarnation and position.
 func (p *patternFeed) hasLongID(e *api.Event) bool {
-	return p.guest != "" || !p.recovered.IsZero() && cmp.Or(e.Taken, e.Time).After(p.recovered)
+	return p.guest != "" || !p.recovered.IsZero() && e.Accepted().After(p.recovered)
 }

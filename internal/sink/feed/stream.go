@@ -1,7 +1,6 @@
 package feed
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,11 +79,8 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 		f.reached || last != nil || s.config.Metadata[keyStore] != ""); err != nil {
 		return nil, err
 	}
-	if err := s.compare(ctx, last); err != nil {
+	if err := s.compare(ctx, last, info.State.LastTime); err != nil {
 		return nil, err
-	}
-	if last == nil {
-		s.compareTimes(ctx, info.State.LastTime)
 	}
 	if err := s.mark(ctx); err != nil {
 		return nil, err
@@ -236,9 +232,13 @@ func (s *stream) isReadable(e *api.Event) bool {
 	return s.api.isReadable(len(e.Body()) + 2*len(e.Metadata) + len(e.Tags)*api.MaxTag + otherHeaders)
 }
 
+// clocksDiffer is how far JetStream's clock may be behind the cluster's without a warning from compare.
+const clocksDiffer = time.Second
+
 // compare returns an error if the stream has events that the store never had. Comparing incarnations is not
-// enough, since the store may be in another cluster.
-func (s *stream) compare(ctx context.Context, last *message) error {
+// enough, since the store may be in another cluster. If the last message is gone, as from a work queue, only the time
+// at which it was published is left. That relies on two clocks, and so leads only to a warning.
+func (s *stream) compare(ctx context.Context, last *message, published time.Time) error {
 	if s.incarnation == 0 || s.position == 0 {
 		s.incarnation = s.store.Incarnation
 	}
@@ -249,32 +249,24 @@ func (s *stream) compare(ctx context.Context, last *message) error {
 		return nil
 	case s.position > s.store.LastPosition:
 		return client.ErrStoreRecreated
-	case last == nil || last.header.Get(headerID) == "":
+	case s.position == 0, last != nil && last.header.Get(headerID) == "":
 		return nil
 	}
-	position := last.position()
-	e, err := s.eventAfter(ctx, position-1)
-	if err == nil && e.Position == position && strings.TrimSpace(e.ID) != strings.TrimSpace(last.header.Get(headerID)) {
+	position := s.position
+	if last != nil {
+		position = last.position()
+	}
+	switch e, err := s.eventAfter(ctx, position-1); {
+	case err != nil || e.Position != position:
+		return err
+	case last != nil && strings.TrimSpace(e.ID) != strings.TrimSpace(last.header.Get(headerID)):
 		return client.ErrStoreRecreated
-	}
-	return err
-}
-
-// clocksDiffer is how far JetStream's clock may be behind the cluster's without a warning from compareTimes.
-const clocksDiffer = time.Second
-
-// compareTimes stands in for compare if the stream's last message is gone, as from a work queue. That message cannot
-// have had an event that the store accepted later. It only warns, since it relies on two clocks.
-func (s *stream) compareTimes(ctx context.Context, published time.Time) {
-	if s.position == 0 || published.Unix() <= 0 || s.incarnation != s.store.Incarnation {
-		return
-	}
-	e, err := s.eventAfter(ctx, s.position-1)
-	if err == nil && e.Position == s.position && cmp.Or(e.Taken, e.Time).Sub(published) > clocksDiffer {
+	case last == nil && published.Unix() > 0 && e.Accepted().Sub(published) > clocksDiffer:
 		s.Monitor.Log.Warn("the stream's last message is older than the event at its position; unless JetStream's "+
 			"clock is behind, the store has lost events in a recovery, and those that took their places are not "+
 			"published; "+startOver, "position", s.position)
 	}
+	return nil
 }
 
 // mark records in the stream's metadata the part of the feed's state that cannot be derived from the last

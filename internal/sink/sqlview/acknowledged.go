@@ -21,7 +21,7 @@ func (s *session) checkAcknowledged(ctx context.Context, used *record) {
 	if api.IsPattern(s.Store) {
 		of.withdrawErasures(asking)
 	} else if gone := of.keepsErasedStore(asking); gone || of.lacksErasures(asking) {
-		own := of.hasFed(asking)
+		own, _ := of.inOwnCluster(asking)
 		if err := of.repeatErasures(ctx, gone); err != nil && own {
 			s.Monitor.Log.Warn(warnUnrepaired, "reason", err)
 		}
@@ -31,19 +31,16 @@ func (s *session) checkAcknowledged(ctx context.Context, used *record) {
 const warnUnrepaired = "the database was restored from a backup, and the tables have erased data although proofs " +
 	"show the view as done; rebuild it, or delete it if its store is gone"
 
-// hasFed reports whether the tables are known to have the events of the connected cluster.
-func (s *session) hasFed(ctx context.Context) bool {
-	own, _ := s.inOwnCluster(ctx)
-	return own
-}
-
 // withdrawErasures reports to the cluster if the mark of a pattern's tables has fallen. If it cannot find out, the next
 // start asks again.
 func (s *session) withdrawErasures(ctx context.Context) {
 	r := api.FollowerReport{Checks: true,
 		FollowerSpec: api.FollowerSpec{Stores: s.Store, View: true, Destination: s.destination}}
 	known, err := s.Client.ReportFollower(ctx, s.Name, r)
-	if err != nil || known.Destination == "" && !s.hasFed(ctx) { // another cluster's database may look alike
+	if err != nil {
+		return
+	}
+	if own, _ := s.inOwnCluster(ctx); known.Destination == "" && !own { // another cluster's database may look alike
 		return
 	}
 	if s.db.transact(ctx, func() error { return s.readMark(ctx, s.record, &r.Mark) }) != nil || r.Mark >= known.Mark {

@@ -2,7 +2,6 @@ package sqlview
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/base64"
 	"strconv"
 	"strings"
@@ -18,7 +17,7 @@ import (
 func appendEvent(b []byte, store string, e *api.Event) (_ []byte, changed bool) {
 	for _, field := range []string{
 		store, strconv.FormatUint(e.Position, 10), e.Stream, strconv.FormatUint(e.Version, 10), e.ID, e.Type,
-		e.Time.Format(time.RFC3339Nano), cmp.Or(e.Taken, e.Time).Format(time.RFC3339Nano), strings.Join(e.Tags, ","),
+		e.Time.Format(time.RFC3339Nano), e.Accepted().Format(time.RFC3339Nano), strings.Join(e.Tags, ","),
 	} {
 		b = append(append(b, field...), 1)
 	}

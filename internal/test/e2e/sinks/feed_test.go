@@ -148,6 +148,9 @@ func TestAFeedIntoAWorkQueueAfterALoss(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newFeedShop(t, testcluster.Start(t, 1), "queue").use(newJetStream(t).Start().URL())
 		node, disk := s.c.Nodes[0], filepath.Join(s.dir, "disk")
+		s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{
+			Name: s.name, Subjects: []string{s.name + ".>"}, Retention: jetstream.WorkQueuePolicy,
+		}))
 		s.add("a A 1")
 		node.Stop()
 		s.must(os.CopyFS(disk, os.DirFS(node.Data)))
@@ -155,7 +158,13 @@ func TestAFeedIntoAWorkQueueAfterALoss(t *testing.T) {
 		s.c.WaitReady()
 		s.add("a A 2")
 		s.feed().Says("caught up").Kill()
-		s.must(s.stream().DeleteMsg(s.Context(), 2))
+		worker, err := s.stream().CreateConsumer(s.Context(), jetstream.ConsumerConfig{})
+		s.must(err)
+		for range 2 {
+			m, err := worker.Next()
+			s.must(err)
+			s.must(m.DoubleAck(s.Context()))
+		}
 		run := s.feed().Says("caught up")
 		run.Kill()
 		s.lacks(run, "recovery")
