@@ -34,7 +34,8 @@ type View struct {
 	// event. If Reset and Drop are nil, Run ends with ErrStoreRecreated instead.
 	Reset func(ctx context.Context) error
 	// Drop is like Reset, but is also called when the store is deleted or erased. Run then waits for a new store
-	// of the name. With a Name, the view acknowledges the erasure of its store.
+	// of the name. With a Name, the view acknowledges the erasure of its store, and first calls Drop even if the
+	// model is empty.
 	Drop func(ctx context.Context) error
 	// Erase removes erased streams from the model. Use api.StreamHash to identify them. No event of those
 	// streams is applied afterwards. An erasure may be repeated, or may concern a stream that the model never
@@ -48,7 +49,8 @@ type View struct {
 	// view does not report to the store that it follows erasures.
 	KeepsErased bool
 	// Erased is the last ErasureMark that was passed to Erase, and Run advances it. If you persist it, set
-	// this field before Run or in Load. Otherwise all erasures are repeated in a new process.
+	// this field before Run or in Load. Otherwise all erasures are repeated in a new process. Without a Name,
+	// those after the last event are repeated in any case, since a recovery may have replaced them.
 	Erased ErasureMark
 	// History is that of the last Batch, and Run advances it. If you persist it, set this field before Run or
 	// in Load. The view then also notices a store that has gone back in time, as after a recovery, and has
@@ -62,8 +64,9 @@ type View struct {
 	// store too. Parked is called from another goroutine.
 	Parked func() uint64
 
-	state   viewState
-	reached api.History // the value that Run has last given to History
+	state      viewState
+	reached    api.History // the value that Run has last given to History
+	lastErased time.Time   // the time of the last erasure that Run has advanced Erased to
 }
 
 // Checkpoint is the position of a read model. The zero value is before the first event.
@@ -158,7 +161,9 @@ func (v *View) applyPages(ctx, reading context.Context, follow bool) (unread, er
 			return unread, nil
 		}
 		to := Checkpoint{Incarnation: max(page.Incarnation, at.Incarnation), Position: max(page.Next, at.Position)}
-		erasures.confirm(ctx, at, to.Incarnation)
+		if unread := erasures.confirm(ctx, at, to.Incarnation); unread != nil {
+			return unread, nil
+		}
 		v.state.answered(page.LastPosition, v.Erased.In(to.Incarnation))
 		if to != at {
 			b := StoreBatch{Store: v.Store.name, Batch: Batch{page.Events, at, to, page.History}}

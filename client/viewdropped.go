@@ -49,8 +49,11 @@ func (w *erasedWatch) settle(ctx context.Context) (reading context.Context, _ er
 		return reading, nil
 	}
 	err := v.Store.SettleErased(ctx, v.Name, func(e api.StoreErasure) error {
-		if v.Status().Incarnation > e.Incarnation {
+		switch at := v.Status().Checkpoint; {
+		case at.Incarnation > e.Incarnation:
 			return nil
+		case at == Checkpoint{}: // the model may have data of the store elsewhere, such as in a rebuild
+			return v.Drop(ctx)
 		}
 		return v.empty(ctx, v.Drop)
 	})

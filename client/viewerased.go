@@ -30,61 +30,6 @@ const (
 	lastErasures   = 10 * time.Second     // how long Run follows erasures after Apply has failed
 )
 
-// confirmMark returns how many of the erasures in r the store has the view's acknowledgement of. A store that has
-// gone back in time gives the numbers of lost erasures to others, which the view would take for followed. So after a
-// start or a reconnect, a view repeats what is not acknowledged before it acknowledges anything. If it cannot report
-// at all, its mark stays. With reported, the view is known to have an entry.
-func (s *Store) confirmMark(ctx context.Context, name string, r Report, reported bool) (uint64, error) {
-	var err error
-	if !reported {
-		_, err = s.ReportView(ctx, name,
-			api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
-	}
-	var owed *api.ErasedResponse
-	if err == nil {
-		owed, err = s.Erased(ctx, api.ErasedRequest{Subscription: name, ListOnly: true, Limit: 1})
-	}
-	switch again, _ := retryable(err); {
-	case errors.Is(err, api.ErrSubscriptionNotFound):
-		return 0, nil
-	case errors.Is(err, api.ErrFeature), isAnswer(err) && !again:
-		return r.Erased.Number, nil
-	case err != nil:
-		return 0, err
-	case len(owed.Erasures) > 0:
-		return min(r.Erased.Number, owed.Erasures[0].Number-1), nil
-	}
-	return min(r.Erased.Number, owed.Last), nil
-}
-
-// confirm calls confirmMark if that is due. If it fails, the view acknowledges nothing until a later page.
-func (v *viewEraser) confirm(ctx context.Context, at Checkpoint, incarnation uint64) {
-	connection := v.Store.client.connections()
-	if v.Name == "" || v.Erase == nil || v.KeepsErased || v.state.confirmedMark() == connection {
-		return
-	}
-	if mark := v.Erased.In(incarnation); mark.Number > 0 {
-		ctx, cancel := context.WithTimeout(ctx, lastReport)
-		defer cancel()
-		r := Report{Checkpoint: Checkpoint{incarnation, at.Position}, Erased: mark}
-		if v.Parked != nil {
-			r.Parked = v.Parked()
-		}
-		acked, err := v.Store.confirmMark(ctx, v.Name, r, false)
-		if err != nil {
-			return
-		}
-		v.Erased.Number, v.due = acked, 0
-	}
-	v.state.change(func() {
-		v.state.followLocked(v.Erased.In(incarnation))
-		v.state.markAt = connection
-	})
-}
-
-// connections counts the client's connections so far.
-func (c *Client) connections() uint64 { return c.Conn().Stats().Reconnects + 1 }
-
 // viewEraser passes each erasure to a view once no more events of its stream can arrive. Until then, a page
 // may be older than the erasure, or come from a lagging replica.
 type viewEraser struct {
@@ -108,7 +53,7 @@ func (v *viewEraser) follow(ctx context.Context, at Checkpoint, last uint64) (un
 		if err := v.erase(ctx, ready, to); err != nil {
 			return nil, fmt.Errorf("follow erasures: %w", err)
 		}
-		v.Erased = to
+		v.Erased, v.lastErased = to, ready[len(ready)-1].Time
 		v.state.follows(to)
 	}
 	return nil, nil

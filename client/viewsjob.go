@@ -161,31 +161,33 @@ func (j *viewJob) mustConfirm(st *tracked) bool {
 		(h.Backlog == nil || h.Backlog.Erasures != api.FollowerDone)
 }
 
-// confirm takes back the erasures that the store has no acknowledgement of, if that is due.
+// confirm takes back the erasures that the view may not have followed, if that is due.
 func (j *viewJob) confirm(ctx context.Context, v *visit, page *api.ReadResponse) error {
-	var r Report
 	var list uint32
-	s := &v.st.state
-	v.change(func() { r, list = j.report(v.st), j.t.list })
-	if j.Name == "" || s.markAt == list {
+	s, m := &v.st.state, doubtedMark{name: j.Name, reported: j.Remote != nil}
+	v.change(func() { m.Report, list = j.report(v.st), j.t.list })
+	if s.markAt == list {
 		return nil
 	}
-	acked := min(r.Erased.Number, page.Erasures)
-	if acked > 0 {
+	if j.KeepsErased && j.Erase != nil {
+		m.name, m.Erased = "", s.Erased.In(m.Incarnation)
+	}
+	sure := min(m.Erased.Number, page.Erasures)
+	if sure > 0 {
 		if err := v.ask(ctx, func(ctx context.Context) (err error) {
-			acked, err = v.store.confirmMark(ctx, j.Name, r, j.Remote != nil)
+			sure, err = v.store.confirmMark(ctx, m)
 			return err
 		}); err != nil {
 			return err
 		}
 	}
 	v.change(func() {
-		if s.markAt = list; r.Erased.Number > 0 {
+		if s.markAt = list; m.Erased.Number > 0 {
 			s.lastSent = nil
 		}
-		if acked < r.Erased.Number {
-			s.Erased.Number, s.followed = min(s.Erased.Number, acked), min(s.followed, acked)
-			s.repeat.final = min(s.repeat.final, acked)
+		if sure < m.Erased.Number {
+			s.Erased.Number, s.followed = min(s.Erased.Number, sure), min(s.followed, sure)
+			s.repeat.final = min(s.repeat.final, sure)
 		}
 	})
 	return nil

@@ -26,8 +26,9 @@ func (o *oneStore) followThroughDrops(ctx context.Context) error {
 func (o *oneStore) drop(ctx context.Context) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.record.checkpoint() == (client.Checkpoint{}) {
-		return nil
+	if o.record.checkpoint() == (client.Checkpoint{}) { // only a rebuild can have rows
+		return o.commitAs(ctx, *o.record, func() error { return o.noteErased(ctx) },
+			func() error { return o.dropStaleRebuild(ctx) })
 	}
 	if o.record.Position > 0 {
 		if err := o.checkCluster(ctx); err != nil {

@@ -22,6 +22,7 @@ type roll struct {
 	progress map[string]client.Progress
 	drops    bool
 	keeps    string // a stream that it cannot remove
+	unnamed  bool
 }
 
 func newRoll(s *feedShop) *roll {
@@ -65,6 +66,9 @@ func (r *roll) has(want ...string) {
 	}
 	if r.drops {
 		v.Drop = func(_ context.Context, store string) error { return r.remove(store, 1<<62) }
+	}
+	if r.unnamed {
+		v.Name, v.Purge = "", nil
 	}
 	r.must(v.CatchUp(e2e.Patiently(r.T)))
 	got := strings.ReplaceAll(fmt.Sprint(slices.Sorted(maps.Keys(r.rows))), r.name+"-", "")
@@ -146,5 +150,44 @@ func TestTheMarkOfALostErasure(t *testing.T) {
 		r.ok(a.store.Subscription("one").Delete(t.Context()))
 		r.must(nc.ForceReconnect())
 		a.proves("one", api.FollowerDone)
+	})
+}
+
+// TestALostErasureWithoutReports: the store has no acknowledgements that would show which erasures a view has had.
+func TestALostErasureWithoutReports(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		r := newRoll(newFeedShop(t, testcluster.Start(t, 1), "shop"))
+		a := r.tenant("a", "w A 1", "x A 2")
+		a.erase("w")
+		a.add("y A 3")
+		r.unnamed = true
+		r.has("a/x", "a/y")
+		at, lost := r.progress[a.name].Checkpoint, client.ErasureMark{Incarnation: 1, Number: 3}
+		r.progress[a.name] = client.Progress{Checkpoint: at, Erased: lost}
+		a.erase("y")
+		a.add("z A 4")
+		a.erase("z")
+		r.has("a/x")
+
+		for _, name := range []string{"", "keeps"} {
+			var got []uint64
+			one := &client.View{
+				Store: a.store, Name: name, KeepsErased: name != "", Erased: lost,
+				Apply: func(context.Context, client.Batch) error { return nil },
+				Erase: func(_ context.Context, erased []api.Erasure, _ client.ErasureMark) error {
+					for _, e := range erased {
+						got = append(got, e.Number)
+					}
+					return nil
+				},
+				Load: func(context.Context) (client.Checkpoint, error) { return at, nil },
+			}
+			r.must(one.CatchUp(e2e.Patiently(t)))
+			one.Load = nil
+			r.must(one.CatchUp(e2e.Patiently(t)))
+			if fmt.Sprint(got) != "[2 3]" {
+				t.Errorf("the view %q has got the erasures %v", name, got)
+			}
+		}
 	})
 }

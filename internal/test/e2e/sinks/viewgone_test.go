@@ -89,6 +89,21 @@ func viewOfADroppedStore(s *viewShop) {
 	s.view("run", file, "--name", "other").Ends(1, "store_not_found")
 }
 
+// viewWithOnlyARebuild: the view has stopped at its first event, so only an interrupted rebuild has rows.
+func viewWithOnlyARebuild(s *viewShop) {
+	file := s.file("people", peopleSQL+"\n-- on $dropped\ndelete from people;")
+	s.add(`a A "none"`, "b A 2")
+	s.view("run", file).Ends(1, "position 1")
+	reader := s.connect("begin; table people")
+	s.view("rebuild", file, "--on-error", "park").Says("readers hold").Kill()
+	reader.Close(s.Context())
+	s.has(leftOversSQL, "2")
+	s.eraseStore()
+	s.view("run", file)
+	s.acknowledged("people")
+	s.has(leftOversSQL, "0")
+}
+
 // viewOfEventsTypedDropped: "-- on $dropped" also selects ordinary events of that type, as in 0.3.0. Their
 // position distinguishes them from the store's deletion, which has position 0.
 func viewOfEventsTypedDropped(s *viewShop) {

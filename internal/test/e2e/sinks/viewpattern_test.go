@@ -36,7 +36,7 @@ func TestViewsOfAPattern(t *testing.T) {
 		"follows": patternFollows, "stuck": patternStuck, "parks": patternParks,
 		"dropped": patternDropped, "kept": patternWithoutDropped, "erased": patternErased, "rebuilt": patternRebuilt,
 		"refused": patternRebuildRefused, "elsewhere": patternOfAnotherCluster,
-		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped,
+		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped, "rebuild": viewWithOnlyARebuild,
 		"moved": viewOfAnotherCluster, "unparks": parkedOfErasedStores,
 		"dumped": viewsNoticeARestoredDump, "undropped": aStoreThatIsNotDroppedHasLag,
 		"loading": aViewWaitsForADumpToLoad, "taken": aNewViewWarnsOfATakenName,
