@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 )
 
 // An interrupted export explains how to resume, and leaves no empty file that would block the next try.
@@ -36,5 +37,9 @@ func TestExportCutOff(t *testing.T) {
 		if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) == row.stays {
 			t.Errorf("%s, %d events: %v", row.file, row.events, err)
 		}
+	}
+	err := (&exportCmd{Store: "orders", File: file}).cutOff(client.ErrStoreRecreated, 7, 9)
+	if !strings.Contains(err.Error(), "export it again") { // resuming would join two stores
+		t.Errorf("after the store has gone back: %v", err)
 	}
 }

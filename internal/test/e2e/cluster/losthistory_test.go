@@ -303,6 +303,28 @@ func TestAReadOutlastsALossOfLaterEvents(t *testing.T) {
 	})
 }
 
+// TestAReadOfAPatternOutlivesALoss: a store loses the last event before the end at which the command began.
+func TestAReadOfAPatternOutlivesALoss(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 1))
+		s.run("store", "create", "shop-1")
+		s.run("append", "shop-1", "a", "Kept", "0")
+		restore := s.snapshotMachines(s.Nodes...)
+		s.run("append", "shop-1", "a", "Lost", "0")
+		s.run("store", "create", "shop-2")
+		read := s.StartCommand(t, nil, "read", "shop-*", "--follow", "--from-end")
+		testcluster.Eventually(t, "the command follows", func() error {
+			if s.run("append", "shop-2", "a", "Probe", "0"); !strings.Contains(read.Output(), "Probe") {
+				return errors.New("it has printed no event")
+			}
+			return nil
+		})
+		restore()
+		s.run("append", "shop-1", "a", "Replacement", "0")
+		read.Says("has lost events", "Replacement")
+	})
+}
+
 // TestUsageFollowsFreedSpace: a client checks the usage right after a delete, and the space is freed
 // without another entry.
 func TestUsageFollowsFreedSpace(t *testing.T) {
