@@ -35,7 +35,7 @@ func TestViewsOfAPattern(t *testing.T) {
 	viewTests(t, map[string]func(*viewShop){
 		"follows": patternFollows, "stuck": patternStuck, "parks": patternParks,
 		"dropped": patternDropped, "kept": patternWithoutDropped, "erased": patternErased, "rebuilt": patternRebuilt,
-		"refused": patternRebuildRefused, "elsewhere": patternOfAnotherCluster,
+		"refused": patternRebuildRefused, "elsewhere": patternOfAnotherCluster, "lost": patternRebuildOfALostErasure,
 		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped, "rebuild": viewWithOnlyARebuild,
 		"moved": viewOfAnotherCluster, "unparks": parkedOfErasedStores,
 		"dumped": viewsNoticeARestoredDump, "undropped": aStoreThatIsNotDroppedHasLag,
@@ -375,6 +375,18 @@ func patternRebuildRefused(s *viewShop) {
 	s.has(sumsByTenant, "1|1, 2|5")
 	all.view("rebuild", strict, "--on-error", "park").Ends(0, "1 event is parked")
 	s.has(sumsByTenant, "1|3, 2|5")
+}
+
+// patternRebuildOfALostErasure: a kept rebuild has followed an erasure that was lost, and another has its number.
+func patternRebuildOfALostErasure(s *viewShop) {
+	all, file := s.tenants(), s.file("sums", sumsSQL+onErased)
+	s.tenant(1).add(`a A "x"`)
+	s.tenant(2).add("a A 5", "b A 6")
+	all.view("rebuild", file).Ends(1, "The rebuild is kept")
+	s.sql("update quorate.positions set erased_incarnation = incarnation, erased = 1")
+	s.tenant(2).erase("b")
+	all.view("rebuild", file, "--allow-stuck").Ends(0, "resuming the interrupted rebuild")
+	s.has(sumsByTenant, "2|5")
 }
 
 // TestViewOfAPatternAsAUser: roles for the pattern are all that the view needs, no store wakes, and a rebuild
