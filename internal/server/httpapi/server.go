@@ -108,7 +108,7 @@ type Server struct {
 
 // Serve answers on the listener until Close.
 func Serve(l net.Listener, cfg Config) *Server {
-	limitUnsent(l)
+	limitBuffers(l, cfg.Memory)
 	if cfg.TLS != nil {
 		l = nodetls.Listen(l, cfg.TLS, cfg.OptionalTLS)
 	}

@@ -5,18 +5,27 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/quorate/quorate/api"
 )
 
-// mostUnsent bounds what the kernel takes for a connection beyond the data that is on its way.
-const mostUnsent = 16 << 10
+const (
+	// mostUnsent bounds what the kernel takes for a connection beyond the data that is on its way.
+	mostUnsent = 16 << 10
+	// leastUnread gives the receive buffer with which Linux begins a connection; the kernel doubles the value.
+	leastUnread = 64 << 10
+)
 
-// limitUnsent keeps the replies of clients that do not read inside the server's budget. Otherwise the kernel would
-// hold megabytes for each, which count as a container's memory. Connections inherit the setting from the listener.
-func limitUnsent(l net.Listener) {
+// limitBuffers bounds what the kernel holds for a connection: replies that its client does not read, and requests that
+// it sends while an earlier one waits. Otherwise that could be megabytes, which count as a container's memory.
+// Connections inherit the settings from the listener.
+func limitBuffers(l net.Listener, memory uint64) {
+	unread := int(min(max(memory>>16, leastUnread), api.MaxPayload))
 	if socket, is := l.(syscall.Conn); is {
 		if raw, err := socket.SyscallConn(); err == nil {
-			raw.Control(func(fd uintptr) { // the server also works without the setting
+			raw.Control(func(fd uintptr) { // the server also works without the settings
 				unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, mostUnsent)
+				unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, unread)
 			})
 		}
 	}

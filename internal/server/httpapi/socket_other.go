@@ -4,7 +4,7 @@ package httpapi
 
 import "net"
 
-func limitUnsent(net.Listener) {}
+func limitBuffers(net.Listener, uint64) {}
 
 func hasHungUp(net.Conn) bool { return false }
 
