@@ -313,6 +313,8 @@ public final class Quorate {
     }
   }
 
+  private static Object acceptedAt(Map<String, Object> event) { return event.getOrDefault("taken", event.get("time")); }
+
   /** Throws unless the page continues one that has ended with this history. */
   private static void checkHistory(Object history, Map<String, Object> page) {
     if (history != null && !history.equals(page.getOrDefault("after_history", history))) {
@@ -467,7 +469,8 @@ public final class Quorate {
     long version, position, incarnation;
     boolean partial; // the token has only some streams; a renewed one might be allowed the append
     String extent; // of a query; if it changes, the earlier pages do too
-    Object id, next, history; // of the last event, and of the last page
+    Object accepted; // when the store accepted the last event
+    Object next, history; // of the last page
 
     Fold(Route reads, Decision<S> decision) {
       this.reads = reads;
@@ -490,7 +493,7 @@ public final class Quorate {
 
     void evolve(Map<String, Object> fields) {
       fields.put("incarnation", incarnation);
-      id = fields.get("id");
+      accepted = acceptedAt(fields);
       state = decision.evolve().apply(state, event(fields));
     }
 
@@ -567,7 +570,7 @@ public final class Quorate {
         }
         var events = objects(page.get("events"));
         if (version != NO_STREAM && (events.isEmpty() || number(events.get(0), "version") != from)) return false;
-        if (from == version && !Objects.equals(events.get(0).get("id"), id)) return false; // the store has gone back in time
+        if (from == version && !Objects.equals(acceptedAt(events.get(0)), accepted)) return false; // the store has gone back in time
         for (var event : events) {
           if (number(event, "version") <= version) continue;
           version = number(event, "version");

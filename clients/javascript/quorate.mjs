@@ -304,7 +304,7 @@ class Fold {
   }
 
   async evolve(event) {
-    this.id = event.id;
+    this.accepted = event.taken ?? event.time;
     const state = this.decision.evolve(this.state, Object.assign(event, { incarnation: this.incarnation }));
     this.state = typeof state?.then === "function" ? await state : state;
   }
@@ -359,7 +359,7 @@ class StreamFold extends Fold {
       }
       const events = page.events ?? [];
       if (this.version !== NO_STREAM && events[0]?.version !== from) return false;
-      if (from === this.version && events[0].id !== this.id) return false; // the store has gone back in time
+      if (from === this.version && (events[0].taken ?? events[0].time) !== this.accepted) return false; // the store has gone back in time
       for (const event of events) {
         if (event.version <= this.version) continue;
         [this.version, this.position] = [event.version, event.position];

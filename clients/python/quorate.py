@@ -619,7 +619,7 @@ class _Fold(abc.ABC, Generic[_S]):
         self.required = _incarnation(required)  # 0 for any
         self._initial, self._evolve, self._decide = initial, evolve, decide
         self.version, self.position, self.incarnation, self.extent = NO_STREAM, 0, 0, ""
-        self.id: object = None  # of the last event
+        self.accepted: object = None  # when the store accepted the last event
         self.next: object = None  # of the last page, like history
         self.history: object = None
 
@@ -632,7 +632,7 @@ class _Fold(abc.ABC, Generic[_S]):
         self.version, self.position, self.incarnation, self.extent, self.history = NO_STREAM, 0, 0, "", None
 
     async def evolve(self, event: Json) -> None:
-        event["incarnation"], self.id = self.incarnation, event.get("id")
+        event["incarnation"], self.accepted = self.incarnation, event.get("taken", event.get("time"))
         self.state = await self.nodes.io.result(self._evolve(self.state, event))
 
     async def page(self, fields: Json) -> Json:
@@ -704,8 +704,8 @@ class _StreamFold(_Fold[_S]):
             events = page.get("events") or []
             if self.version != NO_STREAM and not (events and events[0]["version"] == start):
                 return False
-            if start == self.version and events[0].get("id") != self.id:  # the store has gone back in time
-                return False
+            if start == self.version and events[0].get("taken", events[0].get("time")) != self.accepted:
+                return False  # the store has gone back in time
             for event in events:
                 version, position = event["version"], event["position"]
                 if version > self.version:

@@ -205,7 +205,8 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 		res.Scanned = &page.Next
 	}
 	res.AfterHistory, res.History = s.historyAt(after), s.historyAt(page.Next)
-	if r.Backward && after > page.LastPosition { // it has begun at the end
+	// A backward read has begun at the end. Any other has lost its position, unless this replica may lag.
+	if after > page.LastPosition && (r.Backward || r.Consistency != api.Local) {
 		res.AfterHistory, _ = s.Machine.HistoryAt(page.LastPosition)
 	}
 	return res, nil
@@ -248,6 +249,8 @@ func (s *reader) addHistories(page *api.ReadResponse, r *api.ReadStreamRequest) 
 	case r.From == nil:
 	case r.Backward:
 		page.AfterHistory = s.historyBelow(page.Stream, min(*r.From, uint64(*page.LastVersion))+1)
+	case r.Consistency != api.Local: // beyond the end, it differs from any history that the reader has kept
+		page.AfterHistory = s.historyBelow(page.Stream, min(*r.From, uint64(*page.LastVersion+1)))
 	default:
 		page.AfterHistory = s.historyBelow(page.Stream, *r.From)
 	}

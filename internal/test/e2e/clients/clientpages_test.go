@@ -57,9 +57,10 @@ func changesBetweenPages(t *testing.T, d *driver) {
 		}
 	})
 	t.Run("the store goes back during a decision", func(t *testing.T) {
-		page := func(version int, id, more string) http.HandlerFunc {
+		page := func(version int, taken, more string) http.HandlerFunc {
 			return mockReply(200, fmt.Sprintf(`{"type":"t","incarnation":1,"next":%d,%s,"events":`+
-				`[{"position":%[1]d,"version":%[3]d,"id":%q,"stream":"x","type":"Counted"}]}`, version+1, more, version, id))
+				`[{"position":%[1]d,"version":%[3]d,"taken":%q,"stream":"x","type":"Counted"}]}`,
+				version+1, more, version, taken))
 		}
 		const end = `"end":true`
 		ok := mockReply(200, `{"type":"t","first_version":1,"version":1,"first_position":2,"position":2}`)

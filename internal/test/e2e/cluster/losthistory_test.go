@@ -244,6 +244,12 @@ func TestPagesOfALostHistory(t *testing.T) {
 		onceLonger := []func(){pausedRead(follows),
 			pausedRead(client.ReadOptions{Follow: true, FromEnd: true, Limit: 1})}
 		restore()
+		s.WaitReady()
+		for i, read := range reads[:len(reads)-len(backward)] {
+			if after := ask(read, pages[i].Next).AfterHistory; !pages[i].History.Differs(after) {
+				t.Errorf("%v: beyond the store's end, %q is continued with %q", read, pages[i].History, after)
+			}
+		}
 		for range 9 {
 			s.run("append", "shop", "c", "T", "0")
 		}
