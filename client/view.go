@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,9 +65,9 @@ type View struct {
 	// store too. Parked is called from another goroutine.
 	Parked func() uint64
 
-	state      viewState
-	reached    api.History // the value that Run has last given to History
-	lastErased time.Time   // the time of the last erasure that Run has advanced Erased to
+	state   viewState
+	reached api.History // the value that Run has last given to History
+	unsaved bool        // Erased was lowered, and Erase has not got it since
 }
 
 // Checkpoint is the position of a read model. The zero value is before the first event.
@@ -96,6 +97,7 @@ type Batch struct {
 func (v *View) Run(ctx context.Context) error { return v.run(ctx, true) }
 
 // CatchUp is like Run, but returns nil once it has applied every event that was acknowledged before the call.
+// With Drop, it does not wait for a new store if this one is gone, but returns api.ErrStoreNotFound.
 func (v *View) CatchUp(ctx context.Context) error { return v.run(ctx, false) }
 
 // longestAbsence is the longest pause between two checks of a store that is deleted or being restored.
@@ -111,6 +113,11 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 		return errors.New("the view runs already")
 	}
 	defer func() { v.state.end(err) }()
+	v.state.change(func() {
+		if v.state.keeps { // try again
+			v.Erased, v.state.keeps = v.state.followed, false
+		}
+	})
 	if v.Load != nil {
 		at, err := v.Load(ctx)
 		if err != nil {
@@ -145,7 +152,13 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 		if _, answered := v.state.checkpoint(); answered {
 			pause = staleAgain
 		}
-		if err := v.recover(ctx, unread, pause); err != nil {
+		err = v.recover(ctx, unread, pause, follow)
+		if errors.Is(err, ErrStoreRecreated) && v.Name != "" {
+			v.Store.ReportOutdated(ctx, v.Name)
+		}
+		if errors.Is(err, api.ErrStoreNotFound) && v.Name != "" && v.Drop != nil {
+			return cmp.Or(v.settleErased(ctx), err)
+		} else if err != nil {
 			return err
 		}
 	}
@@ -161,8 +174,11 @@ func (v *View) applyPages(ctx, reading context.Context, follow bool) (unread, er
 			return unread, nil
 		}
 		to := Checkpoint{Incarnation: max(page.Incarnation, at.Incarnation), Position: max(page.Next, at.Position)}
-		if unread := erasures.confirm(ctx, at, to.Incarnation); unread != nil {
+		if unread := erasures.confirm(ctx, at, page); unread != nil {
 			return unread, nil
+		}
+		if unread, err := erasures.saveMark(ctx, at, page); unread != nil || err != nil {
+			return unread, err
 		}
 		v.state.answered(page.LastPosition, v.Erased.In(to.Incarnation))
 		if to != at {
@@ -186,7 +202,7 @@ func (v *View) applyPages(ctx, reading context.Context, follow bool) (unread, er
 
 // recover returns nil if reading is to be tried again after the error. It pauses if the store is
 // not there.
-func (v *View) recover(ctx context.Context, unread error, pause time.Duration) error {
+func (v *View) recover(ctx context.Context, unread error, pause time.Duration, follow bool) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -201,8 +217,8 @@ func (v *View) recover(ctx context.Context, unread error, pause time.Duration) e
 		v.state.interrupted(fmt.Errorf("store %s does not exist; the view continues when it is created: %w",
 			v.Store.name, unread))
 		if _, err := v.Store.client.StoreRecord(ctx, v.Store.name); errors.Is(err, api.ErrConfigNotFound) {
-			if err := v.empty(ctx, v.Drop); err != nil {
-				return err
+			if err := v.empty(ctx, v.Drop); err != nil || !follow {
+				return cmp.Or(err, unread)
 			}
 		}
 	}

@@ -24,6 +24,7 @@ func (v *View) watchErased(ctx context.Context, follow bool) *erasedWatch {
 	ctx, cancel := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
 	w.stop = func() { cancel(); watcher.Wait(); w.interrupt() }
+	w.owed = v.Drop != nil && v.Name != "" && !follow // an earlier store may have been erased
 	if v.Drop != nil && v.Name != "" && follow {
 		watcher.Go(func() { // ends when stop is called
 			for range v.Store.client.FollowStoreErasures(ctx, v.Store.name, v.Name) {
@@ -48,6 +49,10 @@ func (w *erasedWatch) settle(ctx context.Context) (reading context.Context, _ er
 	if !owed {
 		return reading, nil
 	}
+	return reading, v.settleErased(ctx)
+}
+
+func (v *View) settleErased(ctx context.Context) error {
 	err := v.Store.SettleErased(ctx, v.Name, func(e api.StoreErasure) error {
 		switch at := v.Status().Checkpoint; {
 		case at.Incarnation > e.Incarnation:
@@ -58,7 +63,7 @@ func (w *erasedWatch) settle(ctx context.Context) (reading context.Context, _ er
 		return v.empty(ctx, v.Drop)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("follow the erasure of store %s: %w", v.Store.name, err)
+		return fmt.Errorf("follow the erasure of store %s: %w", v.Store.name, err)
 	}
-	return reading, nil
+	return nil
 }

@@ -53,8 +53,8 @@ func (v *viewEraser) follow(ctx context.Context, at Checkpoint, last uint64) (un
 		if err := v.erase(ctx, ready, to); err != nil {
 			return nil, fmt.Errorf("follow erasures: %w", err)
 		}
-		v.Erased, v.lastErased = to, ready[len(ready)-1].Time
-		v.state.follows(to)
+		v.Erased = to
+		v.state.follows(to, ready[len(ready)-1])
 	}
 	return nil, nil
 }
@@ -70,8 +70,9 @@ func (v *viewEraser) erase(ctx context.Context, erased []api.Erasure, to Erasure
 	err := v.Erase(ctx, erased, to)
 	if errors.Is(err, ErrKept) {
 		v.state.change(func() { v.state.keeps = true })
-		return nil
+		err = nil
 	}
+	v.unsaved = v.unsaved && err != nil
 	return err
 }
 
@@ -106,7 +107,7 @@ func (v *viewEraser) followStopped(ctx context.Context, incarnation uint64, stop
 		if err == nil && len(left) > 0 {
 			if err = v.erase(ctx, left, mark); err == nil {
 				followed.Number = left[len(left)-1].Number
-				v.state.follows(followed)
+				v.state.follows(followed, left[len(left)-1])
 			}
 		}
 		if err != nil { // not wrapped: the caller decides by Apply's error

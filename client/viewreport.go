@@ -29,6 +29,8 @@ type Report struct {
 	Parked uint64
 	// Erased is how far the model has followed erasures. It is the zero value if the model does not follow them.
 	Erased ErasureMark
+
+	last api.Erasure // the store must still have this erasure for the mark to hold; zero if unknown
 }
 
 // Report reports the position of this one store's read model, and acknowledges the erasures that it has followed. A
@@ -54,9 +56,26 @@ func (s *Store) report(ctx context.Context, name string, r Report) error {
 	if err != nil || !r.mustAck(res.Erasures) {
 		return err
 	}
+	if err := s.checkErasure(ctx, r.last); err != nil {
+		return err
+	}
 	_, err = s.AckErased(ctx, name, api.ErasedAckRequest{UpTo: r.Erased.Number, Incarnation: r.Erased.Incarnation})
 	if errors.Is(err, api.ErrSubscriptionNotFound) { // the store has no events, or the entry was just deleted
 		return nil
+	}
+	return err
+}
+
+// ReportOutdated lists a read model that cannot continue in a restored store, unless the store lists it already. The
+// model keeps that store's streams, so proofs of erasures must show it. A [View] with a Name does this automatically.
+func (s *Store) ReportOutdated(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	record, err := s.client.StoreRecord(ctx, s.name)
+	if err == nil && len(record.SameAs) > 0 {
+		if _, err = s.Subscription(name).Info(ctx); errors.Is(err, api.ErrSubscriptionNotFound) {
+			_, err = s.ReportView(ctx, name, api.ViewRequest{})
+		}
 	}
 	return err
 }
@@ -101,8 +120,9 @@ func (v *View) report(ctx context.Context) (stop func()) {
 
 func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	v := r.view
-	sure := v.state.confirmedMark() == v.Store.client.connections()
+	markAt, _ := v.state.confirmedMark()
 	at, followed, confirmed := v.state.progress()
+	_, last := v.state.confirmedMark() // not older than followed
 	now := Report{Checkpoint: at}
 	if v.Parked != nil {
 		now.Parked = v.Parked()
@@ -110,7 +130,7 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	if v.Erase != nil && !v.KeepsErased {
 		now.Erased = followed
 	}
-	if now.Erased.Number > 0 && !sure { // the next page confirms the mark
+	if now.Erased.Number > 0 && markAt != v.Store.client.connections() { // the next page confirms the mark
 		now.Erased.Number = 0
 		v.state.change(func() { v.state.interrupt() })
 	}
@@ -128,7 +148,12 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 			return
 		}
 	}
-	err := v.Store.Report(ctx, v.Name, now)
+	sent := now
+	sent.last = last
+	err := v.Store.Report(ctx, v.Name, sent)
+	if err == errErasureLost {
+		v.state.change(func() { v.state.markAt = 0; v.state.interrupt() })
+	}
 	again, _ := retryable(err) // the call may give up before its deadline, as when the store has no leader
 	r.lastSent = nil
 	r.refused = isAnswer(err) && ctx.Err() == nil && !errors.Is(err, api.ErrPositionUnknown) &&

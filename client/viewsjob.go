@@ -22,6 +22,7 @@ type viewed struct {
 	followed     uint64      // how far Erase has come in the checkpoint's incarnation; may be ahead of Erased
 	acknowledged uint64      // see noteAcknowledged
 	keeps        bool        // Erase has returned ErrKept
+	unsaved      bool        // see View.unsaved
 	undropped    bool        // Drop has failed, though the erasure of the store is acknowledged
 	markAt       uint32      // the list of heads during which Erased was confirmed; see Store.confirmMark
 	loaded       uint64      // with Remote: the incarnation for which the checkpoint is loaded
@@ -187,7 +188,7 @@ func (j *viewJob) confirm(ctx context.Context, v *visit, page *api.ReadResponse)
 		}
 		if sure < m.Erased.Number {
 			s.Erased.Number, s.followed = min(s.Erased.Number, sure), min(s.followed, sure)
-			s.repeat.final = min(s.repeat.final, sure)
+			s.repeat.final, s.unsaved = min(s.repeat.final, sure), j.Remote == nil
 		}
 	})
 	return nil
@@ -295,16 +296,23 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit) error {
 	if err := j.confirm(ctx, v, page); err != nil {
 		return err
 	}
-	one.Erased = s.Erased
+	one.Erased, one.unsaved = s.Erased, s.unsaved
 	erasures := viewEraser{View: one}
 	defer func() {
 		_, followed, _ := one.state.progress()
 		v.change(func() {
-			if !s.keeps {
+			if s.unsaved = one.unsaved; !s.keeps {
 				s.followed = max(s.followed, followed.Number)
 			}
 		})
 	}()
+	if one.unsaved {
+		if err := v.ask(ctx, func(ctx context.Context) error {
+			return errors.Join(erasures.saveMark(ctx, at, page))
+		}); err != nil {
+			return err
+		}
+	}
 	// An empty store gets no checkpoint, since a backup may yet be restored into it.
 	if to != at && (to.Position > 0 || at != Checkpoint{}) {
 		read := time.Now()

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
@@ -52,6 +53,7 @@ type viewState struct {
 	target    uint64      // the store's last position when confirmed was set
 	followed  ErasureMark // how far Erase has come; after Apply has failed, it is ahead of View.Erased
 	markAt    uint64      // the connection during which the mark was confirmed; see Store.confirmMark
+	last      api.Erasure // the store's erasure at the mark, which a recovery may replace; zero if there is none
 	keeps     bool        // Erase has returned ErrKept in this run, so followed stays where it is
 	interrupt func()      // ends the wait for the next page, so that a page comes at once
 	changed   watch.Signal
@@ -70,13 +72,18 @@ func (s *viewState) progress() (at Checkpoint, followed ErasureMark, confirmed b
 	return s.Checkpoint, s.followed, s.confirmed
 }
 
-func (s *viewState) confirmedMark() uint64 {
+func (s *viewState) confirmedMark() (connection uint64, last api.Erasure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.markAt
+	return s.markAt, s.last
 }
 
-func (s *viewState) follows(to ErasureMark) { s.change(func() { s.followLocked(to) }) }
+func (s *viewState) follows(to ErasureMark, last api.Erasure) {
+	s.change(func() {
+		s.followLocked(to)
+		s.last = last
+	})
+}
 
 func (s *viewState) followLocked(to ErasureMark) {
 	if !s.keeps {

@@ -308,6 +308,9 @@ func (c *viewDeleteCmd) unlist(ctx context.Context, cl *client.Client, stores []
 	for _, store := range stores {
 		asking, cancel := context.WithTimeout(ctx, c.Timeout)
 		err := unlistView(asking, cl.Store(store).Subscription(c.Name))
+		if err == nil && store == c.Store { // the erasure of the store may await the view
+			err = cl.Store(store).SettleErased(asking, c.Name, func(api.StoreErasure) error { return nil })
+		}
 		cancel()
 		if err != nil {
 			first, left = cmp.Or(first, err), append(left, store)

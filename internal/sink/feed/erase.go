@@ -27,7 +27,7 @@ func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.Eras
 	case kept || s.keepsErased():
 		s.passed = to
 		return client.ErrKept
-	case to == s.erased || to.Number == 0: // the feed is held up; these erasures will be delivered again
+	case to == s.erased.In(to.Incarnation): // the feed is held up; these erasures will be delivered again
 		return nil
 	}
 	// An update needs the leader of the whole JetStream cluster. If it fails, the only cost is repeated work.
@@ -81,10 +81,16 @@ func (s *stream) notedMark() (mark client.ErasureMark) {
 }
 
 // missesErasures reports whether the store has erasures that no process is known to have applied to the
-// stream.
-func (s *stream) missesErasures(ctx context.Context) bool {
+// stream. With byStore, only the store's record counts, since a recovery may have replaced those up to the mark.
+func (s *stream) missesErasures(ctx context.Context, byStore bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
+	if byStore {
+		res, err := s.Store.Erased(ctx, api.ErasedRequest{Subscription: s.ReportAs, ListOnly: true, Limit: 1})
+		if err == nil {
+			return len(res.Erasures) > 0
+		}
+	}
 	res, err := s.Store.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
 	return err == nil && res.Last > 0 &&
 		s.erasedMark() != client.ErasureMark{Incarnation: res.Incarnation, Number: res.Last}

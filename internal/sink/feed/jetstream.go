@@ -84,6 +84,9 @@ func (f *JetStream) Run(ctx context.Context) error {
 		}
 		switch {
 		case errors.Is(err, client.ErrStoreRecreated):
+			if f.ReportAs != "" {
+				f.Monitor.Reported(f.Store.ReportOutdated(ctx, f.ReportAs))
+			}
 			return fmt.Errorf("store %s does not have the events that were fed to stream %s: "+
 				"it was erased, recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, startOver)
 		case f.To.Conn().IsClosed():
@@ -154,7 +157,9 @@ func (f *JetStream) standBy(ctx context.Context) error {
 		if idleChecks == reportWhenIdle && f.ReportAs != "" && !s.report(ctx) {
 			idleChecks = 0
 		}
-		stalled = s.position < s.store.LastPosition || s.incarnation != s.store.Incarnation || s.missesErasures(ctx)
+		byStore := idleChecks > 2*reportWhenIdle && f.ReportAs != "" && !s.keepsErased()
+		stalled = s.position < s.store.LastPosition || s.incarnation != s.store.Incarnation ||
+			s.missesErasures(ctx, byStore)
 		if err := watch.Pause(ctx, lookEvery); err != nil {
 			return err
 		}
@@ -168,7 +173,7 @@ func (s *stream) report(ctx context.Context) bool {
 	defer cancel()
 	r := client.Report{Checkpoint: s.checkpoint()}
 	if !s.keepsErased() {
-		r.Erased = s.erased.In(s.incarnation)
+		r.Erased.Incarnation = s.incarnation // only a process that works acknowledges erasures
 	}
 	return !isPassing(s.Store.Report(ctx, s.ReportAs, r))
 }

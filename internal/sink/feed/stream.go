@@ -160,6 +160,25 @@ func (s *stream) eventAfter(ctx context.Context, position uint64) (api.Event, er
 	return api.Event{}, nil
 }
 
+// eventUpTo returns the store's last event up to the position, or the zero value. It gives up after two pages, since
+// all of a large store may have expired.
+func (s *stream) eventUpTo(ctx context.Context, position uint64) (api.Event, error) {
+	reading, cancel := context.WithTimeout(ctx, storeWait)
+	defer cancel()
+	pages := 0
+	o := client.ReadOptions{From: position + 1, Backward: true, Limit: 1, OnPage: func() {
+		if pages++; pages > 2 {
+			cancel()
+		}
+	}}
+	for e, err := range s.Store.ReadAll(reading, o) {
+		if err == nil || pages <= 2 {
+			return e, s.unread(err)
+		}
+	}
+	return api.Event{}, nil
+}
+
 // tolerate returns an error if the stream has settings that are not known to be safe. If a feed has already
 // published to the stream, it only warns, once.
 func (s *stream) tolerate(unknown string, fed bool) error {
@@ -249,15 +268,21 @@ func (s *stream) compare(ctx context.Context, last *message, published time.Time
 		return nil
 	case s.position > s.store.LastPosition:
 		return client.ErrStoreRecreated
-	case s.position == 0, last != nil && last.header.Get(headerID) == "":
+	case s.position == 0:
 		return nil
 	}
 	position := s.position
 	if last != nil {
 		position = last.position()
 	}
-	switch e, err := s.eventAfter(ctx, position-1); {
-	case err != nil || e.Position != position:
+	e, err := s.eventUpTo(ctx, position)
+	if err == nil && e.Position < position { // the store has removed the later ones
+		if last = nil; e.Position > 0 && e.Position+s.ahead > s.aheadFrom {
+			last, err = s.messageAt(ctx, e.Position+s.ahead)
+		}
+	}
+	switch {
+	case err != nil, last != nil && last.header.Get(headerID) == "":
 		return err
 	case last != nil && strings.TrimSpace(e.ID) != strings.TrimSpace(last.header.Get(headerID)):
 		return client.ErrStoreRecreated

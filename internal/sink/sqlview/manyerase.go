@@ -36,6 +36,12 @@ func (m *manyStores) commitErasures(
 		if redacted, err = m.stuck.redact(ctx, store, to.Incarnation, last); err != nil {
 			return err
 		}
+		if to.Number == last { // a recovery may have given its number to an erasure that a rebuild has followed
+			const missed = `exists (select from quorate.positions where view = r.id and store = $2 and position <= $3)`
+			if err := m.dropRebuildIf(ctx, missed, store, erased[len(erased)-1].Position); err != nil {
+				return err
+			}
+		}
 		// If the store seems to belong to another cluster, keep the view's last event, which may be the only
 		// way to recognize that.
 		return m.positions.mark(ctx, store, to, last, m.failing[store] == errOtherCluster)

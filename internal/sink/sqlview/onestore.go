@@ -50,7 +50,11 @@ func (o *oneStore) follow(ctx context.Context) error {
 	err := o.read(ctx, o.view.Run)
 	if errors.Is(err, client.ErrStoreRecreated) {
 		err = o.record.errOutdated(o.Store)
-		if failed := o.eraseOutdated(ctx); failed != nil {
+		failed := o.eraseOutdated(ctx)
+		if o.Report && failed == nil {
+			failed = o.store.ReportOutdated(ctx, o.Name)
+		}
+		if failed != nil {
 			err = fmt.Errorf("%w; following erasures failed too: %v", err, failed)
 		}
 	}
@@ -58,6 +62,9 @@ func (o *oneStore) follow(ctx context.Context) error {
 }
 
 func (o *oneStore) catchUp(ctx context.Context) error {
+	// If the store is gone or has other events, the rebuild's tables are dropped.
+	o.view.Drop = func(context.Context) error { return nil }
+	o.view.Reset = func(context.Context) error { return client.ErrStoreRecreated }
 	err := o.read(ctx, o.view.CatchUp)
 	if errors.Is(err, client.ErrStoreRecreated) {
 		return recreatedStore(o.Store)
@@ -176,7 +183,7 @@ func (o *oneStore) erase(ctx context.Context, erased []api.Erasure, to client.Er
 }
 
 func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
-	next := *o.record
+	next, last := *o.record, erased[len(erased)-1]
 	if o.hidden == "" { // otherwise record no progress, so that the erasures are repeated at the next start
 		next.ErasedIncarnation, next.Erased = to.Incarnation, to.Number
 	}
@@ -186,7 +193,10 @@ func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to 
 	var unparked uint64
 	err := o.commitAs(ctx, next,
 		func() (err error) { unparked, err = o.writeErasures(ctx, o.Store, erased); return err },
-		func() error { return o.mark(ctx, &next, erased[len(erased)-1].Number) },
+		func() error { return o.mark(ctx, &next, last.Number) },
+		func() error { // a recovery may have given its number to an erasure that the rebuild has followed
+			return o.dropRebuildIf(ctx, `r.position <= $2 and $3`, last.Position, to.Number == last.Number)
+		},
 	)
 	o.applied = time.Now()
 	if err == nil {

@@ -223,6 +223,7 @@ func (s *session) findOldTables(ctx context.Context) error {
 func (s *session) discard(ctx context.Context) error {
 	s.db.settings = "" // the settings may have caused the failure
 	return s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error {
+		s.db.renewed, s.restores.renewed = 0, 0 // the lease will be missing, which is no sign of a restore
 		return s.record.drop(ctx, s.db, &s.order)
 	})
 }

@@ -147,15 +147,11 @@ func feedOfAnotherStore(s *feedShop) {
 func TestAFeedIntoAWorkQueueAfterALoss(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newFeedShop(t, testcluster.Start(t, 1), "queue").use(newJetStream(t).Start().URL())
-		node, disk := s.c.Nodes[0], filepath.Join(s.dir, "disk")
 		s.ok(s.js.CreateStream(s.Context(), jetstream.StreamConfig{
 			Name: s.name, Subjects: []string{s.name + ".>"}, Retention: jetstream.WorkQueuePolicy,
 		}))
 		s.add("a A 1")
-		node.Stop()
-		s.must(os.CopyFS(disk, os.DirFS(node.Data)))
-		node.Start()
-		s.c.WaitReady()
+		goBack := s.snapshotMachine()
 		s.add("a A 2")
 		s.feed().Says("caught up").Kill()
 		worker, err := s.stream().CreateConsumer(s.Context(), jetstream.ConsumerConfig{})
@@ -168,14 +164,45 @@ func TestAFeedIntoAWorkQueueAfterALoss(t *testing.T) {
 		run := s.feed().Says("caught up")
 		run.Kill()
 		s.lacks(run, "recovery")
-		node.Stop()
-		s.must(errors.Join(os.RemoveAll(node.Data), os.Rename(disk, node.Data)))
-		<-time.After(time.Minute) // the outage, in virtual time
-		node.Start()
-		s.c.WaitReady()
+		goBack()
 		s.add("b A 2")
 		s.feed().Says("lost events in a recovery")
 	})
+}
+
+// TestAFeedAfterALossAndADelete: the store no longer has the event that took the place of the feed's last one.
+func TestAFeedAfterALossAndADelete(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newFeedShop(t, testcluster.Start(t, 1), "shop").use(newJetStream(t).Start().URL())
+		s.add("a A 1")
+		goBack := s.snapshotMachine()
+		s.add("a A 2", "b A 3")
+		s.feed().Says("caught up").Kill()
+		s.erase("b")
+		s.feed().Says("caught up").Kill()
+		s.add("b2 A 4")
+		s.feed().Says("caught up").Kill()
+		goBack()
+		s.add("c A 2", "d A 3", "d A 4")
+		s.erase("d")
+		s.feed().Ends(1, "does not have the events that were fed")
+	})
+}
+
+// snapshotMachine copies the disk of the only node. The function that it returns puts the copy back, after an outage.
+func (s *feedShop) snapshotMachine() (restore func()) {
+	node, disk := s.c.Nodes[0], filepath.Join(s.dir, "disk")
+	node.Stop()
+	s.must(os.CopyFS(disk, os.DirFS(node.Data)))
+	node.Start()
+	s.c.WaitReady()
+	return func() {
+		node.Stop()
+		s.must(errors.Join(os.RemoveAll(node.Data), os.Rename(disk, node.Data)))
+		<-time.After(time.Minute) // in virtual time
+		node.Start()
+		s.c.WaitReady()
+	}
 }
 
 // feedAtLimits: an event that the stream does not accept is not skipped.

@@ -2,6 +2,7 @@ package sinks
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -189,5 +190,69 @@ func TestALostErasureWithoutReports(t *testing.T) {
 				t.Errorf("the view %q has got the erasures %v", name, got)
 			}
 		}
+	})
+}
+
+// TestALoweredMarkIsSavedFirst: with the new checkpoint and the old mark, the next start would skip the erasure.
+func TestALoweredMarkIsSavedFirst(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newFeedShop(t, testcluster.Start(t, 1), "shop")
+		a := s.tenant("a", "x A 1", "y A 2")
+		a.erase("x")
+		a.add("y A 3")
+		lost := client.Progress{
+			Checkpoint: client.Checkpoint{Incarnation: 1, Position: 1},
+			Erased:     client.ErasureMark{Incarnation: 1, Number: 1},
+		}
+		var calls []string
+		apply := func(b client.Batch) error { calls = append(calls, fmt.Sprint("apply ", b.To.Position)); return nil }
+		erase := func(to client.ErasureMark) error { calls = append(calls, fmt.Sprint("mark ", to.Number)); return nil }
+		one := &client.View{
+			Store: a.store, Erased: lost.Erased,
+			Load:  func(context.Context) (client.Checkpoint, error) { return lost.Checkpoint, nil },
+			Apply: func(_ context.Context, b client.Batch) error { return apply(b) },
+			Erase: func(_ context.Context, _ []api.Erasure, to client.ErasureMark) error { return erase(to) },
+		}
+		all := &client.Views{
+			Stores: s.cl.Across(s.all().name),
+			Load: func(context.Context) (map[string]client.Progress, error) {
+				return map[string]client.Progress{a.name: lost}, nil
+			},
+			Apply: func(_ context.Context, b client.StoreBatch) error { return apply(b.Batch) },
+			Erase: func(_ context.Context, _ string, _ []api.Erasure, to client.ErasureMark) error { return erase(to) },
+		}
+		for i, catchUp := range []func(context.Context) error{one.CatchUp, all.CatchUp} {
+			calls = nil
+			if s.must(catchUp(e2e.Patiently(t))); strings.Join(calls, ", ") != "mark 0, apply 3, mark 1" {
+				t.Errorf("view %d has had the calls %q", i, calls)
+			}
+		}
+	})
+}
+
+// TestAViewThatOnlyCatchesUp, as from cron, follows erasures as one that runs does.
+func TestAViewThatOnlyCatchesUp(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		a := newFeedShop(t, testcluster.Start(t, 1), "shop").tenant("a", "x A 1")
+		rows, kept := 0, client.ErrKept
+		v := &client.View{
+			Store: a.store, Name: "nightly",
+			Apply: func(_ context.Context, b client.Batch) error { rows += len(b.Events); return nil },
+			Erase: func(context.Context, []api.Erasure, client.ErasureMark) error { return kept },
+			Drop:  func(context.Context) error { rows = 0; return nil },
+		}
+		a.must(v.CatchUp(e2e.Patiently(t)))
+		a.erase("x")
+		a.must(v.CatchUp(e2e.Patiently(t)))
+		a.proves(v.Name, api.FollowerOwing)
+		kept = nil
+		a.must(v.CatchUp(e2e.Patiently(t)))
+		a.proves(v.Name, api.FollowerDone)
+
+		a.eraseStore(api.StoreEraseRequest{})
+		if err := v.CatchUp(e2e.Patiently(t)); !errors.Is(err, api.ErrStoreNotFound) || rows != 0 {
+			t.Errorf("without its store, the view has %d rows, and ends with %v", rows, err)
+		}
+		a.acknowledged(v.Name)
 	})
 }

@@ -3,6 +3,7 @@ package sinks
 import (
 	"path/filepath"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
@@ -102,6 +103,48 @@ func viewWithOnlyARebuild(s *viewShop) {
 	s.view("run", file)
 	s.acknowledged("people")
 	s.has(leftOversSQL, "0")
+}
+
+// viewRebuildOfAnErasedStore: the rebuild ends, and a deleted view holds up no proof. An open psql is no restore.
+func viewRebuildOfAnErasedStore(s *viewShop) {
+	file := s.file("people", peopleSQL)
+	s.add("a A 1")
+	s.view("rebuild", file).Ends(0)
+	s.connect("set application_name = psql; begin; table people")
+	rebuild := s.view("rebuild", file).Says("readers hold")
+	s.eraseStore()
+	s.lacks(rebuild.Ends(1, "store_not_found"), "restored")
+	s.has(leftOversSQL, "0")
+	s.sql("select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'psql' and usename = user")
+	s.view("delete", "people").Ends(0)
+	s.acknowledged("people")
+}
+
+// viewYoungerThanTheBackup: the restored store does not list the view, whose tables stay in use.
+func viewYoungerThanTheBackup(s *viewShop) {
+	backup := filepath.Join(s.dir, "backup")
+	s.add("a A 1")
+	s.quorate("backup", s.name, backup)
+	s.add("b A 2")
+	run := s.view("run", s.file("people", peopleSQL)).Says("caught up")
+	s.deleteStore()
+	s.quorate("restore", s.name, backup)
+	run.Ends(1, "older backup")
+	s.erase("a")
+	s.proves("people", api.FollowerUnknown)
+}
+
+// viewRebuildOfALostErasure: an interrupted rebuild has followed an erasure that was lost, and another has its number.
+func viewRebuildOfALostErasure(s *viewShop) {
+	file := s.file("people", peopleSQL)
+	s.add("a A 1")
+	s.view("run", file).Says("caught up")
+	s.connect("begin; table people")
+	s.view("rebuild", file).Says("readers hold").Kill()
+	s.sql("update quorate.views set erased_incarnation = incarnation, erased = 1 where rebuilding")
+	s.gets("select count(*) from quorate.views join pg_stat_activity on pid = worker_pid where rebuilding", "0")
+	s.erase("a")
+	s.gets(leftOversSQL, "0")
 }
 
 // viewOfEventsTypedDropped: "-- on $dropped" also selects ordinary events of that type, as in 0.3.0. Their

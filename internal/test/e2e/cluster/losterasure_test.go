@@ -1,0 +1,100 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// TestALostErasureBehindAHub: a view has followed an erasure that the store loses, and another gets its number. The
+// view's connection never breaks, and it does not see the store in between.
+func TestALostErasureBehindAHub(t *testing.T) {
+	for _, name := range []string{"", "reports"} {
+		t.Run(name, func(t *testing.T) {
+			e2e.Virtual(t, e2e.Never, func(t *testing.T) { lostErasureBehindAHub(t, name) })
+		})
+	}
+}
+
+func lostErasureBehindAHub(t *testing.T, name string) {
+	h := e2e.NewHub(t, "app").Start()
+	s := newSleepers(t, testcluster.Start(t, 1, "--leaf-remote", h.Remote(), "--leaf-creds", h.Creds["app"]))
+	s.run("store", "create", "orders")
+	s.run("append", "orders", "a", "T", "0")
+	s.run("append", "orders", "b", "T", "0")
+	restore := s.snapshotMachines(s.Nodes...)
+	h.Serves("app", 1)
+
+	var mu sync.Mutex // guards erased
+	var erased []api.Digest
+	follows := func(stream string) {
+		testcluster.Eventually(t, "the view erases "+stream, func() error {
+			mu.Lock()
+			defer mu.Unlock()
+			if !slices.Contains(erased, api.StreamHash(stream)) {
+				return fmt.Errorf("it has had %d erasures", len(erased))
+			}
+			return nil
+		})
+	}
+	line := new(mutedLine)
+	v := &client.View{
+		Store: client.New(h.Connect("app", nats.SetCustomDialer(line))).Store("orders"), Name: name,
+		Apply: func(context.Context, client.Batch) error { return nil },
+		Erase: func(_ context.Context, some []api.Erasure, _ client.ErasureMark) error {
+			mu.Lock()
+			defer mu.Unlock()
+			for _, e := range some {
+				erased = append(erased, e.Hash)
+			}
+			return nil
+		},
+	}
+	e2e.Background(t, func(ctx context.Context) { v.Run(ctx) })
+	s.run("stream", "erase", "orders", "a")
+	follows("a")
+
+	line.muted.Store(true)
+	restore()
+	s.run("stream", "erase", "orders", "b")
+	if name == "" { // nothing else makes it look
+		s.run("append", "orders", "c", "T", "0")
+	}
+	line.muted.Store(false)
+	<-time.After(time.Minute) // in virtual time: an idle view checks its entry that often
+	follows("b")
+}
+
+// mutedLine is one connection, which loses what is sent while it is muted.
+type mutedLine struct {
+	net.Conn
+	muted atomic.Bool
+}
+
+func (l *mutedLine) Dial(network, address string) (_ net.Conn, err error) {
+	if l.Conn != nil {
+		return nil, errors.New("the connection has broken")
+	}
+	l.Conn, err = net.Dial(network, address)
+	return l, err
+}
+
+func (l *mutedLine) Write(p []byte) (int, error) {
+	if l.muted.Load() {
+		return len(p), nil
+	}
+	return l.Conn.Write(p)
+}
