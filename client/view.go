@@ -115,7 +115,8 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 	defer func() { v.state.end(err) }()
 	v.state.change(func() {
 		if v.state.keeps { // try again
-			v.Erased, v.state.keeps = v.state.followed, false
+			v.Erased.Number = min(v.Erased.Number, v.state.followed.In(v.Erased.Incarnation).Number)
+			v.state.keeps = false
 		}
 	})
 	if v.Load != nil {

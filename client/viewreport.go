@@ -149,10 +149,14 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 		}
 	}
 	sent := now
-	sent.last = last
+	if now.Erased.Number > 0 { // otherwise it may be of an earlier store
+		sent.last = last
+	}
 	err := v.Store.Report(ctx, v.Name, sent)
 	if err == errErasureLost {
 		v.state.change(func() { v.state.markAt = 0; v.state.interrupt() })
+		r.lastSent = nil
+		return
 	}
 	again, _ := retryable(err) // the call may give up before its deadline, as when the store has no leader
 	r.lastSent = nil
