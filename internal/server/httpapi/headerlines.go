@@ -14,10 +14,11 @@ type counted struct {
 	lines atomic.Int32 // of the present request; negative once its headers have ended
 	// encoded is set if the present request has the header Transfer-Encoding, which net/http drops in HTTP/1.0.
 	encoded atomic.Bool
-	judged  atomic.Bool // a request has been admitted or refused
-	refused atomic.Bool // the present request is refused
-	matched int         // how much of transferEncoding begins the present line; -1 if it begins otherwise
-	text    bool        // the present line is not empty
+	judged  atomic.Bool  // a request has been admitted or refused
+	refused atomic.Bool  // the present request is refused
+	stall   atomic.Int32 // see closeStuffed
+	matched int          // how much of transferEncoding begins the present line; -1 if it begins otherwise
+	text    bool         // the present line is not empty
 }
 
 var errHeaderLines = errors.New("too many header lines")

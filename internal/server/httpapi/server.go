@@ -108,7 +108,7 @@ type Server struct {
 
 // Serve answers on the listener until Close.
 func Serve(l net.Listener, cfg Config) *Server {
-	limitBuffers(l, cfg.Memory)
+	limitUnsent(l)
 	if cfg.TLS != nil {
 		l = nodetls.Listen(l, cfg.TLS, cfg.OptionalTLS)
 	}
@@ -139,6 +139,7 @@ func Serve(l net.Listener, cfg Config) *Server {
 		s.http.Serve(s.connections.limit(serving, l, s.fit))
 	}()
 	go s.links.sweep(serving)
+	go s.connections.closeStuffed(serving)
 	open, closed := context.WithCancel(context.Background())
 	s.endPulse = closed
 	go s.pauses.pulse.Take(open) // also while it drains, or the last requests would seem to follow a pause

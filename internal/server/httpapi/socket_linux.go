@@ -5,27 +5,18 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/quorate/quorate/api"
 )
 
-const (
-	// mostUnsent bounds what the kernel takes for a connection beyond the data that is on its way.
-	mostUnsent = 16 << 10
-	// leastUnread gives the receive buffer with which Linux begins a connection; the kernel doubles the value.
-	leastUnread = 64 << 10
-)
+// mostUnsent bounds what the kernel takes for a connection beyond the data that is on its way.
+const mostUnsent = 16 << 10
 
-// limitBuffers bounds what the kernel holds for a connection: replies that its client does not read, and requests that
-// it sends while an earlier one waits. Otherwise that could be megabytes, which count as a container's memory.
-// Connections inherit the settings from the listener.
-func limitBuffers(l net.Listener, memory uint64) {
-	unread := int(min(max(memory>>16, leastUnread), api.MaxPayload))
+// limitUnsent keeps the replies of clients that do not read inside the server's budget. Otherwise the kernel would
+// hold megabytes for each, which count as a container's memory. Connections inherit the setting from the listener.
+func limitUnsent(l net.Listener) {
 	if socket, is := l.(syscall.Conn); is {
 		if raw, err := socket.SyscallConn(); err == nil {
-			raw.Control(func(fd uintptr) { // the server also works without the settings
+			raw.Control(func(fd uintptr) { // the server also works without the setting
 				unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, mostUnsent)
-				unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, unread)
 			})
 		}
 	}
@@ -37,14 +28,25 @@ func hasHungUp(conn net.Conn) bool { return polls(conn, unix.POLLRDHUP) }
 // hasInput reports whether the connection is known to have something to read.
 func hasInput(conn net.Conn) bool { return polls(conn, unix.POLLIN) }
 
+// unread returns how many bytes the kernel is known to hold for the server to read.
+func unread(conn net.Conn) (n int) {
+	control(conn, func(fd int) { n, _ = unix.IoctlGetInt(fd, unix.SIOCINQ) })
+	return n
+}
+
 func polls(conn net.Conn, event int16) (has bool) {
+	control(conn, func(fd int) {
+		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: event}}, 0)
+		has = n > 0
+	})
+	return has
+}
+
+// control calls do with the connection's socket, if it has an open one.
+func control(conn net.Conn, do func(fd int)) {
 	if socket, is := beneathTLS(conn).(syscall.Conn); is {
 		if raw, err := socket.SyscallConn(); err == nil {
-			raw.Control(func(fd uintptr) {
-				n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: event}}, 0)
-				has = n > 0
-			})
+			raw.Control(func(fd uintptr) { do(int(fd)) })
 		}
 	}
-	return has
 }

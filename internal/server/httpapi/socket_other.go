@@ -4,8 +4,10 @@ package httpapi
 
 import "net"
 
-func limitBuffers(net.Listener, uint64) {}
+func limitUnsent(net.Listener) {}
 
 func hasHungUp(net.Conn) bool { return false }
 
 func hasInput(net.Conn) bool { return false }
+
+func unread(net.Conn) int { return 0 }

@@ -32,6 +32,7 @@ func (x *exchange) await(ctx context.Context, m *nats.Msg, wait time.Duration) (
 	s, id := x.server, rand.Text()
 	m.Header.Set(server.HeaderWaiter, id)
 	if wait > 0 {
+		noteWait(ctx)
 		var done func()
 		ctx, done = x.whileValid(ctx)
 		defer done()
