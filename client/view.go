@@ -50,9 +50,11 @@ type View struct {
 	// view does not report to the store that it follows erasures.
 	KeepsErased bool
 	// Erased is the last ErasureMark that was passed to Erase, and Run advances it. If you persist it, set
-	// this field before Run or in Load. Otherwise all erasures are repeated in a new process. Without a Name,
-	// those after the last event are repeated in any case, since a recovery may have replaced them.
+	// this field before Run or in Load. Otherwise all erasures are repeated in a new process.
 	Erased ErasureMark
+	// ErasedTime is the Time of the erasure that has the number of Erased, and Run advances it. If you persist it too,
+	// a view without a Name also notices at its start that a recovery has replaced that erasure, and repeats them all.
+	ErasedTime time.Time
 	// History is that of the last Batch, and Run advances it. If you persist it, set this field before Run or
 	// in Load. The view then also notices a store that has gone back in time, as after a recovery, and has
 	// other events up to the checkpoint. It treats such a store like one that was recreated.
@@ -67,7 +69,7 @@ type View struct {
 
 	state   viewState
 	reached api.History // the value that Run has last given to History
-	unsaved bool        // Erased was lowered, and Erase has not got it since
+	seen    storeSeen
 }
 
 // Checkpoint is the position of a read model. The zero value is before the first event.
@@ -129,6 +131,9 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 		}
 		v.state.moveTo(at)
 	}
+	if _, last := v.state.confirmedMark(); v.ErasedTime.Equal(last.Time) && v.Erased.Number != last.Number {
+		v.ErasedTime = time.Time{} // the mark has changed without it
+	}
 	if v.Name != "" {
 		defer v.report(ctx)()
 	}
@@ -155,7 +160,7 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 		}
 		err = v.recover(ctx, unread, pause, follow)
 		if errors.Is(err, ErrStoreRecreated) && v.Name != "" {
-			v.Store.ReportOutdated(ctx, v.Name)
+			v.Store.ReportOutdated(ctx, v.Name, v.Status().Incarnation)
 		}
 		if errors.Is(err, api.ErrStoreNotFound) && v.Name != "" && v.Drop != nil {
 			return cmp.Or(v.settleErased(ctx), err)
@@ -175,12 +180,7 @@ func (v *View) applyPages(ctx, reading context.Context, follow bool) (unread, er
 			return unread, nil
 		}
 		to := Checkpoint{Incarnation: max(page.Incarnation, at.Incarnation), Position: max(page.Next, at.Position)}
-		if unread := erasures.confirm(ctx, at, page); unread != nil {
-			return unread, nil
-		}
-		if unread, err := erasures.saveMark(ctx, at, page); unread != nil || err != nil {
-			return unread, err
-		}
+		erasures.confirm(ctx, at, page)
 		v.state.answered(page.LastPosition, v.Erased.In(to.Incarnation))
 		if to != at {
 			b := StoreBatch{Store: v.Store.name, Batch: Batch{page.Events, at, to, page.History}}

@@ -53,7 +53,7 @@ func (v *viewEraser) follow(ctx context.Context, at Checkpoint, last uint64) (un
 		if err := v.erase(ctx, ready, to); err != nil {
 			return nil, fmt.Errorf("follow erasures: %w", err)
 		}
-		v.Erased = to
+		v.Erased, v.ErasedTime = to, ready[len(ready)-1].Time
 		v.state.follows(to, ready[len(ready)-1])
 	}
 	return nil, nil
@@ -72,7 +72,6 @@ func (v *viewEraser) erase(ctx context.Context, erased []api.Erasure, to Erasure
 		v.state.change(func() { v.state.keeps = true })
 		err = nil
 	}
-	v.unsaved = v.unsaved && err != nil
 	return err
 }
 

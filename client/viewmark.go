@@ -3,46 +3,36 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
+	"time"
 
 	"github.com/quorate/quorate/api"
 )
 
 // A store that has gone back in time gives the numbers of lost erasures to others, which a view would take for
-// followed. So after a start or a reconnect, a view lowers its mark to what is certain, and repeats the rest. It does
-// the same when it finds that the store has another erasure at the mark, since a hub's client never reconnects.
+// followed. The time of the erasure at the mark shows that. A view that lacks the time relies on what it has
+// acknowledged, and without that too, it trusts its mark: a repeat can do harm, so it needs a reason.
 
 // doubtedMark is a view's mark that has yet to be confirmed.
 type doubtedMark struct {
 	Report
-	name     string // under which the view acknowledges erasures; empty if it does not
-	reported bool   // the view is known to have an entry in the store
+	time     time.Time // of the erasure at the mark; zero if unknown
+	name     string    // under which the view acknowledges erasures; empty if it does not
+	reported bool      // the view is known to have an entry in the store
 }
 
-// confirmMark returns how many of the store's erasures the view has certainly followed.
-func (s *Store) confirmMark(ctx context.Context, m doubtedMark) (uint64, error) {
-	if m.name != "" && m.Erased.Number > 0 {
-		if n, err := s.acknowledged(ctx, m); err != errCannotReport {
-			return n, err
+// confirmMark returns the store's erasure up to which the view has followed them all, or the zero value.
+func (s *Store) confirmMark(ctx context.Context, m doubtedMark) (_ api.Erasure, err error) {
+	n := m.Erased.Number
+	if m.time.IsZero() && m.name != "" && n > 0 {
+		if n, err = s.acknowledged(ctx, m); err != nil && err != errCannotReport {
+			return api.Erasure{}, err
 		}
 	}
-	// A view that has followed a lost erasure starts again, unless no event came after that. So an erasure that has
-	// taken its number was made at the checkpoint or later.
-	for n := m.Erased.Number; n > 0; {
-		after := n - min(n, api.MaxErasures)
-		page, err := s.Erased(ctx, api.ErasedRequest{After: after, Limit: int(n - after), ListOnly: true})
-		if err != nil || page.Incarnation != m.Erased.Incarnation {
-			return m.Erased.Number, err
-		}
-		for _, e := range slices.Backward(page.Erasures) {
-			if e.Position < m.Position || e.Number == m.last.Number && e.Time.Equal(m.last.Time) {
-				return e.Number, nil
-			}
-		}
-		n = min(after, page.Last)
+	e, err := s.erasure(ctx, n)
+	if !m.time.IsZero() && !e.Time.Equal(m.time) {
+		return api.Erasure{}, err
 	}
-	return 0, nil
+	return e, err
 }
 
 var errCannotReport = errors.New("the view cannot report to its store")
@@ -95,69 +85,51 @@ func (s *Store) checkErasure(ctx context.Context, e api.Erasure) error {
 	return err
 }
 
-// confirm calls confirmMark before a page if that is due. If it fails, a view that reports acknowledges nothing until a
-// later page. Any other view must not leave its checkpoint, and gets the error.
-func (v *viewEraser) confirm(ctx context.Context, at Checkpoint, page *api.ReadResponse) (unread error) {
-	connection := v.Store.client.connections()
-	switch markAt, last := v.state.confirmedMark(); {
+// doubts reports whether the mark must be confirmed before the page.
+func (v *viewEraser) doubts(at Checkpoint, page *api.ReadResponse) bool {
+	confirmed, last := v.state.confirmedMark()
+	before := v.seen
+	v.seen = storeSeen{v.Store.client.Conn().Stats().Reconnects, page.Applied}
+	switch {
 	case v.Erase == nil:
-		return nil
-	case markAt != connection:
-	case last.Position < at.Position: // the history of the later events would show its loss
-		return nil
-	case page.Next == at.Position && page.Erasures == last.Number: // the store may sleep
-		return nil
-	default:
-		if err := v.Store.checkErasure(ctx, last); err != errErasureLost {
-			return err
-		}
-		v.state.change(func() { v.state.markAt = 0 })
+		return false
+	case !confirmed:
+		return true
+	case last.Number == 0, last.Position < at.Position: // the history of the later events would show a loss
+		return false
 	}
-	at.Incarnation = max(at.Incarnation, page.Incarnation)
-	m := doubtedMark{Report: Report{Checkpoint: at, Erased: v.Erased.In(at.Incarnation)}}
-	if _, m.last = v.state.confirmedMark(); v.Name != "" && !v.KeepsErased {
+	// To ask would wake a store that sleeps. A hub's client never reconnects, and has only the page's other signs.
+	return page.Next != at.Position || page.Erasures != last.Number ||
+		v.seen.reconnects != before.reconnects && v.seen.applied != before.applied
+}
+
+// storeSeen is the connection over which a view has got its last page, and the Raft index of that page.
+type storeSeen struct{ reconnects, applied uint64 }
+
+// confirm lowers the mark to what is certain, if it is in doubt. If that fails, the view acknowledges nothing until
+// a later page.
+func (v *viewEraser) confirm(ctx context.Context, at Checkpoint, page *api.ReadResponse) {
+	if !v.doubts(at, page) {
+		return
+	}
+	if page.Erasures <= v.Erased.Number { // otherwise the next erasure would replace the evidence
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, lastReport)
 		defer cancel()
+	}
+	at.Incarnation = max(at.Incarnation, page.Incarnation)
+	m := doubtedMark{Report: Report{Checkpoint: at, Erased: v.Erased.In(at.Incarnation)}, time: v.ErasedTime}
+	if v.Name != "" && !v.KeepsErased {
 		if m.name = v.Name; v.Parked != nil {
 			m.Parked = v.Parked()
 		}
 	}
-	sure, err := v.Store.confirmMark(ctx, m)
+	last, err := v.Store.confirmMark(ctx, m)
 	if err == nil {
-		m.last, err = v.Store.erasure(ctx, sure)
+		if m.Erased.Number > 0 {
+			v.Erased.Number, v.ErasedTime, v.due = last.Number, last.Time, 0
+		}
+		v.state.follows(v.Erased.In(at.Incarnation), last)
 	}
-	if err != nil && m.name != "" {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	if sure < m.Erased.Number {
-		v.Erased.Number, v.due, v.unsaved = sure, 0, true
-	}
-	v.state.follows(v.Erased.In(at.Incarnation), m.last)
-	v.state.change(func() { v.state.markAt = connection })
-	return nil
+	v.state.change(func() { v.state.markSure = err == nil })
 }
-
-// saveMark has Erase save a mark that was lowered, before the checkpoint passes an erasure that the saved one would
-// cover. If none is due yet, Erase gets the next one early.
-func (v *viewEraser) saveMark(ctx context.Context, at Checkpoint, page *api.ReadResponse) (unread, err error) {
-	if v.unsaved && v.Erased.Incarnation == at.Incarnation {
-		unread, err = v.follow(ctx, at, page.Erasures)
-	}
-	if !v.unsaved || v.Erased.Number >= page.Erasures || unread != nil || err != nil {
-		return unread, err
-	}
-	next, unread := v.Store.erasure(ctx, v.Erased.Number+1)
-	if next.Number == 0 || next.Position >= page.Next {
-		return unread, nil
-	}
-	if err := v.erase(ctx, []api.Erasure{next}, v.Erased); err != nil {
-		return nil, fmt.Errorf("follow erasures: %w", err)
-	}
-	return nil, nil
-}
-
-// connections counts the client's connections so far.
-func (c *Client) connections() uint64 { return c.Conn().Stats().Reconnects + 1 }

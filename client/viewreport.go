@@ -66,13 +66,14 @@ func (s *Store) report(ctx context.Context, name string, r Report) error {
 	return err
 }
 
-// ReportOutdated lists a read model that cannot continue in a restored store, unless the store lists it already. The
-// model keeps that store's streams, so proofs of erasures must show it. A [View] with a Name does this automatically.
-func (s *Store) ReportOutdated(ctx context.Context, name string) error {
+// ReportOutdated lists a read model that has read an incarnation and cannot continue, since the store was restored or
+// has gone back in time. The model keeps that store's streams, so proofs of erasures must show it. A [View] with a Name
+// does this automatically.
+func (s *Store) ReportOutdated(ctx context.Context, name string, incarnation uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
 	record, err := s.client.StoreRecord(ctx, s.name)
-	if err == nil && len(record.SameAs) > 0 {
+	if err == nil && (len(record.SameAs) > 0 || record.Incarnation == incarnation) {
 		if _, err = s.Subscription(name).Info(ctx); errors.Is(err, api.ErrSubscriptionNotFound) {
 			_, err = s.ReportView(ctx, name, api.ViewRequest{})
 		}
@@ -120,7 +121,7 @@ func (v *View) report(ctx context.Context) (stop func()) {
 
 func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	v := r.view
-	markAt, _ := v.state.confirmedMark()
+	sure, _ := v.state.confirmedMark()
 	at, followed, confirmed := v.state.progress()
 	_, last := v.state.confirmedMark() // not older than followed
 	now := Report{Checkpoint: at}
@@ -130,7 +131,7 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	if v.Erase != nil && !v.KeepsErased {
 		now.Erased = followed
 	}
-	if now.Erased.Number > 0 && markAt != v.Store.client.connections() { // the next page confirms the mark
+	if now.Erased.Number > 0 && !sure { // the next page confirms the mark
 		now.Erased.Number = 0
 		v.state.change(func() { v.state.interrupt() })
 	}
@@ -153,13 +154,12 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 		sent.last = last
 	}
 	err := v.Store.Report(ctx, v.Name, sent)
-	if err == errErasureLost {
-		v.state.change(func() { v.state.markAt = 0; v.state.interrupt() })
-		r.lastSent = nil
+	r.lastSent, r.refused = nil, false
+	if err == errErasureLost || errors.Is(err, api.ErrRestoring) { // the next page shows how to continue
+		v.state.change(func() { v.state.markSure = false; v.state.interrupt() })
 		return
 	}
 	again, _ := retryable(err) // the call may give up before its deadline, as when the store has no leader
-	r.lastSent = nil
 	r.refused = isAnswer(err) && ctx.Err() == nil && !errors.Is(err, api.ErrPositionUnknown) &&
 		(!again || errors.Is(err, api.ErrFeature))
 	if err == nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/watch"
@@ -83,8 +84,9 @@ type Views struct {
 // Progress is the progress of a read model with one store.
 type Progress struct {
 	Checkpoint
-	Erased  ErasureMark `json:"erased,omitzero"`
-	History api.History `json:"history,omitempty"` // of the last Batch; see View.History
+	Erased     ErasureMark `json:"erased,omitzero"`
+	History    api.History `json:"history,omitempty"`    // of the last Batch; see View.History
+	ErasedTime time.Time   `json:"erased_time,omitzero"` // see View.ErasedTime
 }
 
 // StoreBatch is a batch of one of the stores.

@@ -22,7 +22,6 @@ type viewed struct {
 	followed     uint64      // how far Erase has come in the checkpoint's incarnation; may be ahead of Erased
 	acknowledged uint64      // see noteAcknowledged
 	keeps        bool        // Erase has returned ErrKept
-	unsaved      bool        // see View.unsaved
 	undropped    bool        // Drop has failed, though the erasure of the store is acknowledged
 	markAt       uint32      // the list of heads during which Erased was confirmed; see Store.confirmMark
 	loaded       uint64      // with Remote: the incarnation for which the checkpoint is loaded
@@ -173,10 +172,13 @@ func (j *viewJob) confirm(ctx context.Context, v *visit, page *api.ReadResponse)
 	if j.KeepsErased && j.Erase != nil {
 		m.name, m.Erased = "", s.Erased.In(m.Incarnation)
 	}
-	sure := min(m.Erased.Number, page.Erasures)
-	if sure > 0 {
+	if m.Erased == s.Erased && j.Remote == nil {
+		m.time = s.ErasedTime
+	}
+	var last api.Erasure
+	if m.Erased.Number > 0 && page.Erasures > 0 {
 		if err := v.ask(ctx, func(ctx context.Context) (err error) {
-			sure, err = v.store.confirmMark(ctx, m)
+			last, err = v.store.confirmMark(ctx, m)
 			return err
 		}); err != nil {
 			return err
@@ -186,9 +188,12 @@ func (j *viewJob) confirm(ctx context.Context, v *visit, page *api.ReadResponse)
 		if s.markAt = list; m.Erased.Number > 0 {
 			s.lastSent = nil
 		}
-		if sure < m.Erased.Number {
-			s.Erased.Number, s.followed = min(s.Erased.Number, sure), min(s.followed, sure)
-			s.repeat.final, s.unsaved = min(s.repeat.final, sure), j.Remote == nil
+		if last.Number < m.Erased.Number {
+			s.Erased.Number, s.followed = min(s.Erased.Number, last.Number), min(s.followed, last.Number)
+			s.repeat.final = min(s.repeat.final, last.Number)
+		}
+		if m.Erased.Number > 0 && s.Erased.Number == last.Number {
+			s.ErasedTime = last.Time
 		}
 	})
 	return nil
@@ -296,23 +301,16 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit) error {
 	if err := j.confirm(ctx, v, page); err != nil {
 		return err
 	}
-	one.Erased, one.unsaved = s.Erased, s.unsaved
+	one.Erased = s.Erased
 	erasures := viewEraser{View: one}
 	defer func() {
 		_, followed, _ := one.state.progress()
 		v.change(func() {
-			if s.unsaved = one.unsaved; !s.keeps {
+			if !s.keeps {
 				s.followed = max(s.followed, followed.Number)
 			}
 		})
 	}()
-	if one.unsaved {
-		if err := v.ask(ctx, func(ctx context.Context) error {
-			return errors.Join(erasures.saveMark(ctx, at, page))
-		}); err != nil {
-			return err
-		}
-	}
 	// An empty store gets no checkpoint, since a backup may yet be restored into it.
 	if to != at && (to.Position > 0 || at != Checkpoint{}) {
 		read := time.Now()
@@ -373,7 +371,9 @@ func (j *viewJob) viewOf(ctx context.Context, v *visit) *View {
 					if kept && !s.keeps {
 						s.keeps, s.followed = true, s.Erased.In(to.Incarnation).Number
 					}
-					s.Erased = to
+					if s.Erased = to; to.Number == erased[len(erased)-1].Number {
+						s.ErasedTime = erased[len(erased)-1].Time
+					}
 				})
 				return nil
 			}

@@ -52,7 +52,7 @@ type viewState struct {
 	confirmed bool        // the store has accepted the checkpoint as part of its history
 	target    uint64      // the store's last position when confirmed was set
 	followed  ErasureMark // how far Erase has come; after Apply has failed, it is ahead of View.Erased
-	markAt    uint64      // the connection during which the mark was confirmed; see Store.confirmMark
+	markSure  bool        // see viewEraser.confirm
 	last      api.Erasure // the store's erasure at the mark, which a recovery may replace; zero if there is none
 	keeps     bool        // Erase has returned ErrKept in this run, so followed stays where it is
 	interrupt func()      // ends the wait for the next page, so that a page comes at once
@@ -72,10 +72,10 @@ func (s *viewState) progress() (at Checkpoint, followed ErasureMark, confirmed b
 	return s.Checkpoint, s.followed, s.confirmed
 }
 
-func (s *viewState) confirmedMark() (connection uint64, last api.Erasure) {
+func (s *viewState) confirmedMark() (sure bool, last api.Erasure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.markAt, s.last
+	return s.markSure, s.last
 }
 
 func (s *viewState) follows(to ErasureMark, last api.Erasure) {
@@ -101,7 +101,7 @@ func (s *viewState) change(do func()) {
 func (s *viewState) begin() (ok bool) {
 	s.change(func() {
 		if ok = !s.running; ok {
-			s.running, s.confirmed, s.CaughtUp, s.Err, s.markAt = true, false, false, nil, 0
+			s.running, s.confirmed, s.CaughtUp, s.Err, s.markSure = true, false, false, nil, false
 		}
 	})
 	return ok

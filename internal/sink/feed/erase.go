@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -27,11 +29,12 @@ func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.Eras
 	case kept || s.keepsErased():
 		s.passed = to
 		return client.ErrKept
-	case to == s.erased.In(to.Incarnation): // the feed is held up; these erasures will be delivered again
+	case to.Number != erased[len(erased)-1].Number: // the feed is held up; these erasures will be delivered again
 		return nil
 	}
 	// An update needs the leader of the whole JetStream cluster. If it fails, the only cost is repeated work.
-	err = s.note(ctx, map[string]string{keyErased: fmt.Sprintf(markFormat, to.Incarnation, to.Number, s.created)})
+	mark := fmt.Sprintf(markFormat+"@%d", to.Incarnation, to.Number, s.created, erased[len(erased)-1].Time.UnixMicro())
+	err = s.note(ctx, map[string]string{keyErased: mark})
 	if sink.IsTemporary(err) {
 		s.Monitor.Log.Warn("erasures are followed, but the next start will follow them again", "reason", err)
 	} else if err != nil {
@@ -66,7 +69,8 @@ func (s *stream) keepsErased() bool { return s.passed != client.ErasureMark{} ||
 // erasedMark returns how far this process has processed the store's erasures.
 func (s *stream) erasedMark() client.ErasureMark { return cmp.Or(s.passed, s.erased) }
 
-// markFormat encodes a store's incarnation, an erasure's number, and the stream's creation time.
+// markFormat encodes a store's incarnation, an erasure's number, and the stream's creation time. The erasure's time
+// may follow after an @.
 const markFormat = "%d/%d/%d"
 
 // notedMark returns the erasure mark in the stream's metadata. It ignores a mark that was copied from another
@@ -78,6 +82,14 @@ func (s *stream) notedMark() (mark client.ErasureMark) {
 		return client.ErasureMark{}
 	}
 	return mark
+}
+
+// erasedTime returns the time of the erasure at erasedMark, or the zero value.
+func (s *stream) erasedTime() time.Time {
+	if _, micros, has := strings.Cut(s.config.Metadata[keyErased], "@"); has && s.erasedMark() == s.notedMark() {
+		return time.UnixMicro(int64(number(micros)))
+	}
+	return time.Time{}
 }
 
 // missesErasures reports whether the store has erasures that no process is known to have applied to the

@@ -49,6 +49,7 @@ type JetStream struct {
 	holdUps    holdUps
 	unreadable unreadable
 	reached    bool               // the stream has been found once, and will not be created again
+	fed        uint64             // the incarnation whose events the stream was last found to have
 	tolerated  string             // the unknown settings last warned about
 	passed     client.ErasureMark // how far this process has come with erasures, if some messages could not be purged
 }
@@ -85,7 +86,7 @@ func (f *JetStream) Run(ctx context.Context) error {
 		switch {
 		case errors.Is(err, client.ErrStoreRecreated):
 			if f.ReportAs != "" {
-				f.Monitor.Reported(f.Store.ReportOutdated(ctx, f.ReportAs))
+				f.Monitor.Reported(f.Store.ReportOutdated(ctx, f.ReportAs, f.fed))
 			}
 			return fmt.Errorf("store %s does not have the events that were fed to stream %s: "+
 				"it was erased, recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, startOver)
@@ -107,7 +108,7 @@ const startOver = "give another --stream, or delete the stream to have it filled
 
 // work publishes events, starting at the stream's end, until something interrupts it.
 func (f *JetStream) work(ctx context.Context) error {
-	s, err := f.open(ctx)
+	s, err := f.open(ctx, true)
 	if err != nil {
 		return err
 	}
@@ -127,7 +128,7 @@ func (f *JetStream) work(ctx context.Context) error {
 	}
 	v := &client.View{
 		Store: f.Store, Name: f.ReportAs, BatchSize: window, Apply: p.apply,
-		Erase: s.erase, Erased: s.erasedMark(), KeepsErased: s.keepsErased(),
+		Erase: s.erase, Erased: s.erasedMark(), ErasedTime: s.erasedTime(), KeepsErased: s.keepsErased(),
 		Load: func(context.Context) (client.Checkpoint, error) { return from, nil },
 	}
 	f.Monitor.Works(v.Status)
@@ -142,7 +143,7 @@ func (f *JetStream) standBy(ctx context.Context) error {
 	var last client.Checkpoint
 	var erased client.ErasureMark
 	for stalled, idleChecks := false, 0; ; idleChecks++ {
-		s, err := f.open(ctx)
+		s, err := f.open(ctx, false)
 		if err != nil {
 			return err
 		}

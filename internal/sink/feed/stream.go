@@ -50,8 +50,8 @@ type stream struct {
 }
 
 // open checks the stream and finds its position. It creates the stream if that is missing and has never been
-// found by this process.
-func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
+// found by this process. A standby does not compare events, since it opens the stream at each look.
+func (f *JetStream) open(ctx context.Context, works bool) (s *stream, err error) {
 	s = &stream{JetStream: f}
 	info, err := f.api.info(ctx, "")
 	if errors.Is(err, jetstream.ErrStreamNotFound) && !f.reached {
@@ -79,7 +79,8 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 		f.reached || last != nil || s.config.Metadata[keyStore] != ""); err != nil {
 		return nil, err
 	}
-	if err := s.compare(ctx, last, info.State.LastTime); err != nil {
+	f.fed = s.incarnation
+	if err := s.compare(ctx, last, info.State.LastTime, works); err != nil {
 		return nil, err
 	}
 	if err := s.mark(ctx); err != nil {
@@ -257,7 +258,7 @@ const clocksDiffer = time.Second
 // compare returns an error if the stream has events that the store never had. Comparing incarnations is not
 // enough, since the store may be in another cluster. If the last message is gone, as from a work queue, only the time
 // at which it was published is left. That relies on two clocks, and so leads only to a warning.
-func (s *stream) compare(ctx context.Context, last *message, published time.Time) error {
+func (s *stream) compare(ctx context.Context, last *message, published time.Time, events bool) error {
 	if s.incarnation == 0 || s.position == 0 {
 		s.incarnation = s.store.Incarnation
 	}
@@ -268,7 +269,7 @@ func (s *stream) compare(ctx context.Context, last *message, published time.Time
 		return nil
 	case s.position > s.store.LastPosition:
 		return client.ErrStoreRecreated
-	case s.position == 0:
+	case s.position == 0 || !events:
 		return nil
 	}
 	position := s.position

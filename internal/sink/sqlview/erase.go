@@ -157,6 +157,10 @@ func (s *session) hiddenTables(ctx context.Context) (names string, err error) {
 	return names, err
 }
 
+// erasedMicros returns an SQL expression for the time in a row's erased_time, which is null if that is unknown. Unlike
+// the mark's number, it shows a rebuild that has followed an erasure which a recovery has replaced.
+func erasedMicros(row string) string { return `(to_jsonb(` + row + `)->'erased_time'->>2)::bigint` }
+
 // dropRebuildIf drops an interrupted rebuild that has missed an erasure, since no process would take
 // the stream or the store out of its tables. missed is a condition on the rows v of the view and r of
 // the rebuild, whose arguments begin with $2.

@@ -1,9 +1,11 @@
 -- Additions to the schema of 0.4.0. Its processes advance a checkpoint without changing these columns,
 -- so each names the checkpoint for which it holds.
 alter table quorate.views
-  add column history text not null default '', -- "incarnation position history"
-  add column outdated bigint[]; -- the incarnation and position at which the store was found to lack applied events
-alter table quorate.positions add column history text not null default '', add column outdated bigint[];
+  add column if not exists history text not null default '', -- "incarnation position history"
+  add column if not exists outdated bigint[], -- the incarnation and position at which the store was found to lack applied events
+  add column erased_time bigint[]; -- the incarnation, number and Unix microseconds of the erasure at the mark
+alter table quorate.positions add column if not exists history text not null default '',
+  add column if not exists outdated bigint[], add column erased_time bigint[];
 
 -- The store may be given as name@incarnation.
 create or replace function quorate.wait_for(store text, view text, "position" bigint, timeout interval default '5s')

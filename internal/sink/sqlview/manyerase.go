@@ -36,15 +36,15 @@ func (m *manyStores) commitErasures(
 		if redacted, err = m.stuck.redact(ctx, store, to.Incarnation, last); err != nil {
 			return err
 		}
-		if to.Number == last { // a recovery may have given its number to an erasure that a rebuild has followed
-			const missed = `exists (select from quorate.positions where view = r.id and store = $2 and position <= $3)`
-			if err := m.dropRebuildIf(ctx, missed, store, erased[len(erased)-1].Position); err != nil {
-				return err
-			}
-		}
 		// If the store seems to belong to another cluster, keep the view's last event, which may be the only
 		// way to recognize that.
-		return m.positions.mark(ctx, store, to, last, m.failing[store] == errOtherCluster)
+		err = m.positions.mark(ctx, store, to, last, m.failing[store] == errOtherCluster)
+		timed := timeMark(to, erased[len(erased)-1])
+		if err != nil || timed == nil || !m.upgraded {
+			return err
+		}
+		return m.db.exec(ctx, `update quorate.positions set erased_time = $3 where view = $1 and store = $2`,
+			m.record.ID, store, []int64(timed))
 	})
 	if err == nil && redacted {
 		m.stuck.reasons[store] = redactedReason
@@ -117,14 +117,15 @@ func (s *session) readMark(ctx context.Context, r *record, mark *uint64) error {
 }
 
 // missedIn returns an SQL condition that holds if the rebuild r has rows of a store that the view v has
-// dropped, or has applied fewer of a store's erasures than v. It also holds if v has not reached one of r's
+// dropped, or has applied fewer or older erasures of a store than v. It also holds if v has not reached one of r's
 // stores yet.
 func missedIn(stores string) string {
-	return `exists (select from quorate.positions where view in (v.id, r.id) and ` + stores + ` group by store
+	return `exists (select from quorate.positions p where view in (v.id, r.id) and ` + stores + ` group by store
 		having bool_or(view = r.id) and (not bool_or(view = v.id)
 			or max(incarnation) filter (where view = v.id) > max(incarnation) filter (where view = r.id)
 			or max(array[erased_incarnation, erased_last]) filter (where view = v.id and erased_last > 0)
-				> max(array[erased_incarnation, erased]) filter (where view = r.id)))`
+				> max(array[erased_incarnation, erased]) filter (where view = r.id)
+			or max(` + erasedMicros("p") + `) filter (where view = v.id) > max(` + erasedMicros("p") + `) filter (where view = r.id)))`
 }
 
 // dropStaleRebuild checks all stores of a rebuild once, when the rebuild is found to be interrupted. After

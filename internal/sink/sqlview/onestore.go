@@ -50,11 +50,10 @@ func (o *oneStore) follow(ctx context.Context) error {
 	err := o.read(ctx, o.view.Run)
 	if errors.Is(err, client.ErrStoreRecreated) {
 		err = o.record.errOutdated(o.Store)
-		failed := o.eraseOutdated(ctx)
-		if o.Report && failed == nil {
-			failed = o.store.ReportOutdated(ctx, o.Name)
+		if own, _ := o.inOwnCluster(ctx); own && o.Report {
+			o.Monitor.Reported(o.store.ReportOutdated(ctx, o.Name, o.record.Incarnation))
 		}
-		if failed != nil {
+		if failed := o.eraseOutdated(ctx); failed != nil {
 			err = fmt.Errorf("%w; following erasures failed too: %v", err, failed)
 		}
 	}
@@ -108,13 +107,15 @@ func (o *oneStore) renew(ctx context.Context) error {
 }
 
 func (o *oneStore) dropStaleRebuild(ctx context.Context) error {
-	return o.dropRebuildIf(ctx, `r.erased < v.erased_last or r.incarnation <> v.incarnation`)
+	return o.dropRebuildIf(ctx,
+		`r.erased < v.erased_last or r.incarnation <> v.incarnation or `+erasedMicros("r")+` < `+erasedMicros("v"))
 }
 
 func (o *oneStore) load(ctx context.Context) (client.Checkpoint, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.view.Erased, o.view.History = o.record.erasureMark(), o.record.History.at(o.record.checkpoint())
+	o.view.ErasedTime = o.record.ErasedTime.of(o.view.Erased)
 	if err := o.followCluster(ctx); err != nil {
 		return client.Checkpoint{}, err
 	}
@@ -186,6 +187,9 @@ func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to 
 	next, last := *o.record, erased[len(erased)-1]
 	if o.hidden == "" { // otherwise record no progress, so that the erasures are repeated at the next start
 		next.ErasedIncarnation, next.Erased = to.Incarnation, to.Number
+		if timed := timeMark(to, last); timed != nil {
+			next.ErasedTime = timed
+		}
 	}
 	if !o.outdated { // the last event's id may be the only way to recognize an outdated view
 		next.lastEvent = lastEvent{} // the event may belong to an erased stream
@@ -194,9 +198,6 @@ func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to 
 	err := o.commitAs(ctx, next,
 		func() (err error) { unparked, err = o.writeErasures(ctx, o.Store, erased); return err },
 		func() error { return o.mark(ctx, &next, last.Number) },
-		func() error { // a recovery may have given its number to an erasure that the rebuild has followed
-			return o.dropRebuildIf(ctx, `r.position <= $2 and $3`, last.Position, to.Number == last.Number)
-		},
 	)
 	o.applied = time.Now()
 	if err == nil {
@@ -210,6 +211,9 @@ func (o *oneStore) mark(ctx context.Context, r *record, last uint64) error {
 	err := o.db.exec(ctx,
 		`update quorate.views set erased_incarnation = $2, erased = $3, erased_last = $4 where id = $1`, r.ID,
 		r.ErasedIncarnation, r.Erased, last)
+	if err == nil && o.upgraded {
+		err = o.db.exec(ctx, `update quorate.views set erased_time = $2 where id = $1`, r.ID, []int64(r.ErasedTime))
+	}
 	if err != nil {
 		return err
 	}

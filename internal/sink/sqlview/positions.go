@@ -25,18 +25,19 @@ func (p positions) load(ctx context.Context) (map[string]client.Progress, error)
 	var store string
 	var at client.Progress
 	var history stamped
-	var column string // tables that are not upgraded lack it
-	if err := p.db.QueryRow(ctx, `select coalesce(min(attname::text), quote_literal('')) from pg_attribute
-		where attrelid = 'quorate.positions'::regclass and attname = 'history'`).Scan(&column); err != nil {
+	var erased timedMark
+	var columns string // tables that are not upgraded lack them
+	if err := p.db.QueryRow(ctx, `select coalesce(min('history, erased_time'), $$'', null::bigint[]$$) from pg_attribute
+		where attrelid = 'quorate.positions'::regclass and attname = 'erased_time'`).Scan(&columns); err != nil {
 		return nil, err
 	}
 	rows, _ := p.db.Query(ctx,
-		`select store, incarnation, position, erased_incarnation, erased, `+column+` from quorate.positions where view = $1`,
+		`select store, incarnation, position, erased_incarnation, erased, `+columns+` from quorate.positions where view = $1`,
 		p.view)
 	_, err := pgx.ForEachRow(rows, []any{
-		&store, &at.Incarnation, &at.Position, &at.Erased.Incarnation, &at.Erased.Number, &history,
+		&store, &at.Incarnation, &at.Position, &at.Erased.Incarnation, &at.Erased.Number, &history, &erased,
 	}, func() error {
-		at.History = history.at(at.Checkpoint)
+		at.History, at.ErasedTime = history.at(at.Checkpoint), erased.of(at.Erased)
 		all[store] = at
 		return nil
 	})

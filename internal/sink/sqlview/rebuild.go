@@ -171,12 +171,6 @@ func (s *session) resume(ctx context.Context, used *record, schema string) (err 
 		}
 		log.Info("resuming the interrupted rebuild")
 		s.resumed = true
-		if api.IsPattern(s.Store) && s.known == 0 && s.File.follows(api.ErasedType) {
-			// No head shows that a recovery has replaced an erasure, so they are all repeated.
-			if err := s.db.exec(ctx, `update quorate.positions set erased = 0 where view = $1 and erased > 0`, r.ID); err != nil {
-				return err
-			}
-		}
 		return s.lease().take(ctx, r)
 	default:
 		if err := r.drop(ctx, s.db, &s.order); err != nil {

@@ -44,12 +44,14 @@ type record struct {
 	Checked                   bool
 	Cluster                   string // see cluster.go
 	History                   stamped
+	ErasedTime                timedMark
 }
 
 // selectRecords reads times as JSON, whatever the DateStyle is. It also works before upgrade.sql.
 const selectRecords = `select id, name, rebuilding, schema, incarnation, position, event_position, event_id,
 	erased_incarnation, erased, to_json(created), to_json(updated), error, source, (select count(*) from quorate.parked where view = id),
-	to_jsonb(v) @> '{"checked":true}', coalesce(to_jsonb(v)->>'cluster', ''), coalesce(to_jsonb(v)->>'history', '')
+	to_jsonb(v) @> '{"checked":true}', coalesce(to_jsonb(v)->>'cluster', ''), coalesce(to_jsonb(v)->>'history', ''),
+	to_jsonb(v)->'erased_time'
 	from quorate.views v where store = $1 `
 
 // findRecord returns the record of a view or its rebuild, or nil if there is none.
@@ -79,6 +81,25 @@ func (s stamped) at(c client.Checkpoint) api.History {
 		return api.History(h)
 	}
 	return ""
+}
+
+// timedMark is a value of the column erased_time.
+type timedMark []int64
+
+// timeMark returns nil unless the erasure is the one at the mark.
+func timeMark(at client.ErasureMark, e api.Erasure) timedMark {
+	if at.Number != e.Number {
+		return nil
+	}
+	return timedMark{int64(at.Incarnation), int64(at.Number), e.Time.UnixMicro()}
+}
+
+// of returns the time of the erasure at the mark. It is unknown if a process has moved only the mark.
+func (t timedMark) of(m client.ErasureMark) time.Time {
+	if len(t) != 3 || t[0] != int64(m.Incarnation) || t[1] != int64(m.Number) {
+		return time.Time{}
+	}
+	return time.UnixMicro(t[2])
 }
 
 // stagingSchema returns the name of the staging schema, which holds the tables until they go into use.
@@ -142,7 +163,7 @@ func (r lastEvent) checkStore(ctx context.Context, store *client.Store) error {
 // installed returns how many of the versions the database has.
 func installed(ctx context.Context, db *conn) (n int, err error) {
 	err = db.QueryRow(ctx, `select count(*) from pg_attribute join pg_class c on c.oid = attrelid join pg_namespace n on n.oid = relnamespace
-		where (nspname, relname) = ('quorate', 'views') and attname in ('id', 'worker', 'history')`).Scan(&n)
+		where (nspname, relname) = ('quorate', 'views') and attname in ('id', 'worker', 'erased_time')`).Scan(&n)
 	return n, err
 }
 

@@ -186,6 +186,7 @@ func TestAFeedAfterALossAndADelete(t *testing.T) {
 		s.add("c A 2", "d A 3", "d A 4")
 		s.erase("d")
 		s.feed().Ends(1, "does not have the events that were fed")
+		s.proves(s.name, api.FollowerUnknown) // the store has lost its entry too
 	})
 }
 

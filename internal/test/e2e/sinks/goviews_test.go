@@ -8,7 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -23,7 +25,6 @@ type roll struct {
 	progress map[string]client.Progress
 	drops    bool
 	keeps    string // a stream that it cannot remove
-	unnamed  bool
 }
 
 func newRoll(s *feedShop) *roll {
@@ -67,9 +68,6 @@ func (r *roll) has(want ...string) {
 	}
 	if r.drops {
 		v.Drop = func(_ context.Context, store string) error { return r.remove(store, 1<<62) }
-	}
-	if r.unnamed {
-		v.Name, v.Purge = "", nil
 	}
 	r.must(v.CatchUp(e2e.Patiently(r.T)))
 	got := strings.ReplaceAll(fmt.Sprint(slices.Sorted(maps.Keys(r.rows))), r.name+"-", "")
@@ -154,77 +152,41 @@ func TestTheMarkOfALostErasure(t *testing.T) {
 	})
 }
 
-// TestALostErasureWithoutReports: the store has no acknowledgements that would show which erasures a view has had.
+// TestALostErasureWithoutReports: only the saved time shows whether the erasure at the mark was followed.
 func TestALostErasureWithoutReports(t *testing.T) {
-	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
-		r := newRoll(newFeedShop(t, testcluster.Start(t, 1), "shop"))
-		a := r.tenant("a", "w A 1", "x A 2")
-		a.erase("w")
-		a.add("y A 3")
-		r.unnamed = true
-		r.has("a/x", "a/y")
-		at, lost := r.progress[a.name].Checkpoint, client.ErasureMark{Incarnation: 1, Number: 3}
-		r.progress[a.name] = client.Progress{Checkpoint: at, Erased: lost}
-		a.erase("y")
-		a.add("z A 4")
-		a.erase("z")
-		r.has("a/x")
-
-		for _, name := range []string{"", "keeps"} {
-			var got []uint64
-			one := &client.View{
-				Store: a.store, Name: name, KeepsErased: name != "", Erased: lost,
-				Apply: func(context.Context, client.Batch) error { return nil },
-				Erase: func(_ context.Context, erased []api.Erasure, _ client.ErasureMark) error {
-					for _, e := range erased {
-						got = append(got, e.Number)
-					}
-					return nil
-				},
-				Load: func(context.Context) (client.Checkpoint, error) { return at, nil },
-			}
-			r.must(one.CatchUp(e2e.Patiently(t)))
-			one.Load = nil
-			r.must(one.CatchUp(e2e.Patiently(t)))
-			if fmt.Sprint(got) != "[2 3]" {
-				t.Errorf("the view %q has got the erasures %v", name, got)
-			}
-		}
-	})
-}
-
-// TestALoweredMarkIsSavedFirst: with the new checkpoint and the old mark, the next start would skip the erasure.
-func TestALoweredMarkIsSavedFirst(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newFeedShop(t, testcluster.Start(t, 1), "shop")
 		a := s.tenant("a", "x A 1", "y A 2")
 		a.erase("x")
-		a.add("y A 3")
-		lost := client.Progress{
-			Checkpoint: client.Checkpoint{Incarnation: 1, Position: 1},
-			Erased:     client.ErasureMark{Incarnation: 1, Number: 1},
-		}
-		var calls []string
-		apply := func(b client.Batch) error { calls = append(calls, fmt.Sprint("apply ", b.To.Position)); return nil }
-		erase := func(to client.ErasureMark) error { calls = append(calls, fmt.Sprint("mark ", to.Number)); return nil }
-		one := &client.View{
-			Store: a.store, Erased: lost.Erased,
-			Load:  func(context.Context) (client.Checkpoint, error) { return lost.Checkpoint, nil },
-			Apply: func(_ context.Context, b client.Batch) error { return apply(b) },
-			Erase: func(_ context.Context, _ []api.Erasure, to client.ErasureMark) error { return erase(to) },
-		}
-		all := &client.Views{
-			Stores: s.cl.Across(s.all().name),
-			Load: func(context.Context) (map[string]client.Progress, error) {
-				return map[string]client.Progress{a.name: lost}, nil
-			},
-			Apply: func(_ context.Context, b client.StoreBatch) error { return apply(b.Batch) },
-			Erase: func(_ context.Context, _ string, _ []api.Erasure, to client.ErasureMark) error { return erase(to) },
-		}
-		for i, catchUp := range []func(context.Context) error{one.CatchUp, all.CatchUp} {
-			calls = nil
-			if s.must(catchUp(e2e.Patiently(t))); strings.Join(calls, ", ") != "mark 0, apply 3, mark 1" {
-				t.Errorf("view %d has had the calls %q", i, calls)
+		erased, err := a.store.EraseStream(t.Context(), "y", api.EraseRequest{})
+		s.must(err)
+		a.add("z A 3")
+		at := erased.Erasure.Time
+		for saved, want := range map[time.Time]int{at: 0, {}: 0, at.Add(-time.Second): 2} {
+			got, p := 0, client.Progress{ErasedTime: saved}
+			p.Incarnation, p.Position, p.Erased = 1, 2, client.ErasureMark{Incarnation: 1, Number: 2}
+			erase := func(some []api.Erasure) error { got += len(some); return nil }
+			one := &client.View{
+				Store: a.store, Erased: p.Erased, ErasedTime: saved,
+				Load:  func(context.Context) (client.Checkpoint, error) { return p.Checkpoint, nil },
+				Apply: func(context.Context, client.Batch) error { return nil },
+				Erase: func(_ context.Context, some []api.Erasure, _ client.ErasureMark) error { return erase(some) },
+			}
+			all := &client.Views{
+				Stores: s.cl.Across(s.all().name),
+				Load: func(context.Context) (map[string]client.Progress, error) {
+					return map[string]client.Progress{a.name: p}, nil
+				},
+				Apply: func(context.Context, client.StoreBatch) error { return nil },
+				Erase: func(_ context.Context, _ string, some []api.Erasure, _ client.ErasureMark) error {
+					return erase(some)
+				},
+			}
+			for _, catchUp := range []func(context.Context) error{one.CatchUp, one.CatchUp, all.CatchUp} {
+				s.must(catchUp(e2e.Patiently(t)))
+			}
+			if got != 2*want {
+				t.Errorf("with the time %v, the two views have got %d erasures", saved, got)
 			}
 		}
 	})
@@ -254,5 +216,29 @@ func TestAViewThatOnlyCatchesUp(t *testing.T) {
 			t.Errorf("without its store, the view has %d rows, and ends with %v", rows, err)
 		}
 		a.acknowledged(v.Name)
+	})
+}
+
+// TestAReportDuringARestore is no refusal, after which the view would be silent for a minute.
+func TestAReportDuringARestore(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newFeedShop(t, testcluster.Start(t, 1), "shop")
+		begin := sync.OnceFunc(func() {
+			if _, err := e2e.Request[api.RestoreResponse](t, s.cl.Conn(), "es.shop.write.restore",
+				`{"restore":"r","step":"begin"}`); err != nil {
+				t.Error(err)
+			}
+		})
+		v := &client.View{
+			Store: s.store, Name: "early", Parked: func() uint64 { begin(); return 0 },
+			Apply: func(context.Context, client.Batch) error { return nil },
+		}
+		e2e.Background(t, func(ctx context.Context) { v.Run(ctx) })
+		testcluster.Eventually(t, "the view waits for the restore", func() error {
+			if status := v.Status(); !errors.Is(status.Err, api.ErrRestoring) || status.ReportErr != nil {
+				return fmt.Errorf("it has %+v", status)
+			}
+			return nil
+		})
 	})
 }

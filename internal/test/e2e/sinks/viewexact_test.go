@@ -216,7 +216,7 @@ func viewOfAnOlderFile(s *viewShop) {
 	s.view("rebuild", s.file("counts", countsSQL)).Ends(0)
 	source := "create or replace function public.gross() returns int return 2; -- on purpose\n" +
 		strings.Replace(countsSQL, "create", "create unlogged", 1) + "insert into others values (gross());"
-	s.sql(`alter table quorate.views drop cluster, drop checked, drop made, drop worker, drop worker_pid, drop seen, drop erased_at, drop erased_last, drop history, drop outdated;
+	s.sql(`alter table quorate.views drop cluster, drop checked, drop made, drop worker, drop worker_pid, drop seen, drop erased_at, drop erased_last, drop history, drop outdated, drop erased_time;
 		drop table quorate.positions, quorate.stuck; alter table quorate.parked drop store, add primary key (view, position);
 		update quorate.views set source = $s$` + source + `$s$;
 		alter table counts set unlogged; create table others (n int); create function gross() returns int return 3`)

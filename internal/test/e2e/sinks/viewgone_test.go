@@ -141,7 +141,8 @@ func viewRebuildOfALostErasure(s *viewShop) {
 	s.view("run", file).Says("caught up")
 	s.connect("begin; table people")
 	s.view("rebuild", file).Says("readers hold").Kill()
-	s.sql("update quorate.views set erased_incarnation = incarnation, erased = 1 where rebuilding")
+	s.sql("update quorate.views set erased_incarnation = incarnation, erased = 1, " +
+		"erased_time = array[incarnation, 1, 1] where rebuilding")
 	s.gets("select count(*) from quorate.views join pg_stat_activity on pid = worker_pid where rebuilding", "0")
 	s.erase("a")
 	s.gets(leftOversSQL, "0")

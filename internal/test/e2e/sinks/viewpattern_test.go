@@ -379,16 +379,22 @@ func patternRebuildRefused(s *viewShop) {
 	s.has(sumsByTenant, "1|3, 2|5")
 }
 
-// patternRebuildOfALostErasure: a kept rebuild has followed an erasure that was lost, and another has its number.
+// patternRebuildOfALostErasure: a kept rebuild repeats no erasure, unless another one has got its number.
 func patternRebuildOfALostErasure(s *viewShop) {
-	all, file := s.tenants(), s.file("sums", sumsSQL+onErased)
+	all := s.tenants()
+	file := s.file("sums", "create table forgotten (store text);\n"+sumsSQL+onErased+
+		"insert into forgotten select store from event;")
 	s.tenant(1).add(`a A "x"`)
-	s.tenant(2).add("a A 5", "b A 6")
+	for _, n := range []int{2, 3} {
+		s.tenant(n).add("a A 5", "b A 6")
+		s.tenant(n).erase("b")
+	}
 	all.view("rebuild", file).Ends(1, "The rebuild is kept")
-	s.sql("update quorate.positions set erased_incarnation = incarnation, erased = 1")
-	s.tenant(2).erase("b")
+	s.sql("update quorate.positions set erased_time[3] = 1 where store like '%-3'")
+	s.tenant(2).add("a A 1")
+	s.tenant(3).add("a A 1")
 	all.view("rebuild", file, "--allow-stuck").Ends(0, "resuming the interrupted rebuild")
-	s.has(sumsByTenant, "2|5")
+	s.has("select split_part(store, '-', 2), count(*) from forgotten group by 1 order by 1", "2|1, 3|2")
 }
 
 // TestViewOfAPatternAsAUser: roles for the pattern are all that the view needs, no store wakes, and a rebuild
