@@ -52,6 +52,7 @@ type patternFeed struct {
 	rewound  bool
 	sentLost bool   // see isRewound
 	stored   uint64 // the highest sequence that this process has seen, since the stream last went back
+	unseen   uint64 // how many messages were sent, and may have been stored without an answer
 	intact   uint64 // one more than the lowest sequence to which it has gone back; 0 if it has not
 	repaired bool   // a repair has ended, and the stream still has keyIntact
 
@@ -257,10 +258,21 @@ func (p *patternFeed) look(ctx context.Context) (*streamInfo, error) {
 	}
 	mark := info.State.LastSeq + number(info.Config.Metadata[keyPurges]) + number(info.Config.Metadata[keyRepaired])
 	if mark < p.highest || info.State.LastSeq < p.stored {
-		p.wentBackLocked(info.State.LastSeq)
+		// The last messages may have been stored after the restore, and would hide the gap before them.
+		p.wentBackLocked(info.State.LastSeq - min(p.unseen, info.State.LastSeq))
 	}
 	p.highest, p.stored = mark, info.State.LastSeq
 	return info, nil
+}
+
+// noteUnseen counts the messages without an answer: the unsettled ones, and those that are about to be sent.
+func (p *patternFeed) noteUnseen(sending int) {
+	for _, messages := range p.unsettled {
+		sending += len(messages)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.unseen = uint64(sending)
 }
 
 // lastSeen returns the highest sequence that the stream is known to have had.

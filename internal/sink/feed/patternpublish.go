@@ -71,6 +71,7 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 			return context.DeadlineExceeded
 		}
 		seen := p.lastSeen()
+		p.noteUnseen(len(rest))
 		for i := range rest {
 			if err := p.sender.send(p.message(&rest[i], &rest[i].Events[0])); err != nil {
 				fail(&rest[i], err)
@@ -92,6 +93,7 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 			}
 		}
 		p.noteStored(seen, p.sender.lowest, p.sender.highest)
+		p.noteUnseen(0)
 	}
 	if failed == nil {
 		for _, b := range batches {
