@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 )
 
 // TestAStalledConnectionCannotFillTheKernel, whether its request waits or its client takes no reply.
@@ -14,10 +15,12 @@ func TestAStalledConnectionCannotFillTheKernel(t *testing.T) {
 	m := startMock(t, 1000)
 	stuff := func(line string) net.Conn {
 		conn := m.send(line, "\r\n")
+		conn.SetDeadline(time.Now().Add(replyTime)) // the server's own limit for the reply begins later
 		asked := <-m.asked
 		m.connections.mu.Lock()
 		for accepted := range m.connections.all { // as the kernel does for a connection that has carried much
 			accepted.(*net.TCPConn).SetReadBuffer(4 * mostUnread) // fails for one that is closed
+			accepted.(*net.TCPConn).SetWriteBuffer(4096)          // so that the reply does not fit
 		}
 		m.connections.mu.Unlock()
 		if !strings.Contains(line, "wait_ms") {
