@@ -52,6 +52,7 @@ type patternFeed struct {
 	rewound  bool
 	sentLost bool   // see isRewound
 	stored   uint64 // the highest sequence that this process has seen, since the stream last went back
+	own      uint64 // the sequence of this process's last message, since the stream last went back
 	unseen   uint64 // how many messages were sent, and may have been stored without an answer
 	intact   uint64 // one more than the lowest sequence to which it has gone back; 0 if it has not
 	repaired bool   // a repair has ended, and the stream still has keyIntact
@@ -290,12 +291,12 @@ func (p *patternFeed) noteStored(seen, lowest, highest uint64) {
 	if lowest > 0 && lowest <= seen {
 		p.wentBackLocked(lowest - 1)
 	}
-	p.stored = max(highest, p.stored)
+	p.stored, p.own = max(highest, p.stored), cmp.Or(highest, p.own)
 }
 
 func (p *patternFeed) wentBackLocked(to uint64) {
 	if !p.rewound {
-		p.rewound, p.sentLost, p.stored = true, true, 0
+		p.rewound, p.sentLost, p.stored, p.own = true, true, 0, 0
 		p.Monitor.Log.Warn("the stream has gone back; each store is published again from its last message there, "+
 			"or from its first event if it has none", "sequence", to)
 	}

@@ -80,7 +80,7 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 		}
 		for i, err := range p.sender.await(context.WithoutCancel(ctx)) {
 			b := &rest[i]
-			p.noteAnswer(b, err)
+			p.noteAnswer(b, err, p.sender.originals[i])
 			reused := false
 			if err == nil {
 				reused, err = p.checkDuplicate(ctx, b, p.sender.originals[i])
@@ -139,19 +139,29 @@ type unanswered struct {
 	id          string
 	incarnation uint64
 	stream      api.Digest
+	// after is the sequence of an earlier message of this process, and unseen is patternFeed.unseen at the time.
+	after, unseen uint64
 }
 
 // noteAnswer remembers the batch's first message until a repetition of it is stored. From then on JetStream would
-// drop it.
-func (p *patternFeed) noteAnswer(b *client.StoreBatch, err error) {
+// drop it. original is as in checkDuplicate.
+func (p *patternFeed) noteAnswer(b *client.StoreBatch, err error, original uint64) {
 	if p.unsettled[b.Store] == nil && err != errUnanswered {
 		return
 	}
-	m := unanswered{p.idOf(b, &b.Events[0]), b.To.Incarnation, api.StreamHash(b.Events[0].Stream)}
-	if err == errUnanswered && !slices.Contains(p.unsettled[b.Store], m) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	m := unanswered{p.idOf(b, &b.Events[0]), b.To.Incarnation, api.StreamHash(b.Events[0].Stream), p.own, p.unseen}
+	same := func(other unanswered) bool { return other.id == m.id }
+	switch i := slices.IndexFunc(p.unsettled[b.Store], same); {
+	case err == errUnanswered && i < 0:
 		p.unsettled[b.Store] = append(p.unsettled[b.Store], m)
-	} else if err == nil {
-		p.settle(b.Store, func(other unanswered) bool { return other == m })
+	case err == nil && i >= 0:
+		// The message has taken the place of an earlier one, so the stream was restored, and has grown again unseen.
+		if m = p.unsettled[b.Store][i]; original > 0 && original == m.after {
+			p.wentBackLocked(m.after - min(m.unseen, m.after))
+		}
+		p.settle(b.Store, same)
 	}
 }
 
