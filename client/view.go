@@ -67,9 +67,9 @@ type View struct {
 	// store too. Parked is called from another goroutine.
 	Parked func() uint64
 
-	state   viewState
-	reached api.History // the value that Run has last given to History
-	seen    storeSeen
+	state      viewState
+	reached    api.History // the value that Run has last given to History
+	reconnects uint64      // of the connection, at the last page
 }
 
 // Checkpoint is the position of a read model. The zero value is before the first event.
@@ -131,7 +131,7 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 		}
 		v.state.moveTo(at)
 	}
-	if _, last := v.state.confirmedMark(); v.ErasedTime.Equal(last.Time) && v.Erased.Number != last.Number {
+	if last := v.state.progress().last; v.ErasedTime.Equal(last.Time) && v.Erased.Number != last.Number {
 		v.ErasedTime = time.Time{} // the mark has changed without it
 	}
 	if v.Name != "" {
@@ -155,12 +155,13 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 		if unread == nil {
 			return err
 		}
-		if _, answered := v.state.checkpoint(); answered {
+		if v.state.progress().confirmed {
 			pause = staleAgain
 		}
 		err = v.recover(ctx, unread, pause, follow)
 		if errors.Is(err, ErrStoreRecreated) && v.Name != "" {
-			v.Store.ReportOutdated(ctx, v.Name, v.Status().Incarnation)
+			unreported := v.Store.ReportOutdated(ctx, v.Name, v.Status().Incarnation)
+			v.state.change(func() { v.state.ReportErr = unreported })
 		}
 		if errors.Is(err, api.ErrStoreNotFound) && v.Name != "" && v.Drop != nil {
 			return cmp.Or(v.settleErased(ctx), err)

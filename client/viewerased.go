@@ -70,7 +70,7 @@ func (v *viewEraser) erase(ctx context.Context, erased []api.Erasure, to Erasure
 	err := v.Erase(ctx, erased, to)
 	if errors.Is(err, ErrKept) {
 		v.state.change(func() { v.state.keeps = true })
-		err = nil
+		return nil
 	}
 	return err
 }

@@ -24,7 +24,7 @@ type doubtedMark struct {
 func (s *Store) confirmMark(ctx context.Context, m doubtedMark) (_ api.Erasure, err error) {
 	n := m.Erased.Number
 	if m.time.IsZero() && m.name != "" && n > 0 {
-		if n, err = s.acknowledged(ctx, m); err != nil && err != errCannotReport {
+		if n, err = s.acknowledged(ctx, m); err != nil {
 			return api.Erasure{}, err
 		}
 	}
@@ -35,10 +35,8 @@ func (s *Store) confirmMark(ctx context.Context, m doubtedMark) (_ api.Erasure, 
 	return e, err
 }
 
-var errCannotReport = errors.New("the view cannot report to its store")
-
-// acknowledged returns how many of the erasures up to the mark the store has the view's acknowledgement of. With
-// errCannotReport, that may be all of them.
+// acknowledged returns how many of the erasures up to the mark the store has the view's acknowledgement of. If the
+// store refuses the view's reports, it has no evidence against the mark, and all count.
 func (s *Store) acknowledged(ctx context.Context, m doubtedMark) (uint64, error) {
 	var err error
 	if !m.reported {
@@ -53,7 +51,7 @@ func (s *Store) acknowledged(ctx context.Context, m doubtedMark) (uint64, error)
 	case errors.Is(err, api.ErrSubscriptionNotFound):
 		return 0, nil
 	case errors.Is(err, api.ErrFeature), isAnswer(err) && !again:
-		return m.Erased.Number, errCannotReport
+		return m.Erased.Number, nil
 	case err != nil:
 		return 0, err
 	case len(owed.Erasures) > 0:
@@ -86,30 +84,26 @@ func (s *Store) checkErasure(ctx context.Context, e api.Erasure) error {
 }
 
 // doubts reports whether the mark must be confirmed before the page.
-func (v *viewEraser) doubts(at Checkpoint, page *api.ReadResponse) bool {
-	confirmed, last := v.state.confirmedMark()
-	before := v.seen
-	v.seen = storeSeen{v.Store.client.Conn().Stats().Reconnects, page.Applied}
+func (v *viewEraser) doubts(at Checkpoint, page *api.ReadResponse, reconnected bool) bool {
+	p := v.state.progress()
 	switch {
 	case v.Erase == nil:
 		return false
-	case !confirmed:
+	case !p.markSure:
 		return true
-	case last.Number == 0, last.Position < at.Position: // the history of the later events would show a loss
+	case p.last.Number == 0, p.last.Position < at.Position: // the history of the later events would show a loss
 		return false
 	}
-	// To ask would wake a store that sleeps. A hub's client never reconnects, and has only the page's other signs.
-	return page.Next != at.Position || page.Erasures != last.Number ||
-		v.seen.reconnects != before.reconnects && v.seen.applied != before.applied
+	// A hub's client never reconnects, and has only the page's other signs.
+	return reconnected || page.Next != at.Position || page.Erasures != p.last.Number
 }
-
-// storeSeen is the connection over which a view has got its last page, and the Raft index of that page.
-type storeSeen struct{ reconnects, applied uint64 }
 
 // confirm lowers the mark to what is certain, if it is in doubt. If that fails, the view acknowledges nothing until
 // a later page.
 func (v *viewEraser) confirm(ctx context.Context, at Checkpoint, page *api.ReadResponse) {
-	if !v.doubts(at, page) {
+	before := v.reconnects
+	v.reconnects = v.Store.client.Conn().Stats().Reconnects
+	if !v.doubts(at, page, v.reconnects != before) {
 		return
 	}
 	if page.Erasures <= v.Erased.Number { // otherwise the next erasure would replace the evidence

@@ -121,28 +121,26 @@ func (v *View) report(ctx context.Context) (stop func()) {
 
 func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	v := r.view
-	sure, _ := v.state.confirmedMark()
-	at, followed, confirmed := v.state.progress()
-	_, last := v.state.confirmedMark() // not older than followed
-	now := Report{Checkpoint: at}
+	p := v.state.progress()
+	now := Report{Checkpoint: p.Checkpoint}
 	if v.Parked != nil {
 		now.Parked = v.Parked()
 	}
 	if v.Erase != nil && !v.KeepsErased {
-		now.Erased = followed
+		now.Erased = p.followed
 	}
-	if now.Erased.Number > 0 && !sure { // the next page confirms the mark
+	if now.Erased.Number > 0 && !p.markSure { // the next page confirms the mark
 		now.Erased.Number = 0
 		v.state.change(func() { v.state.interrupt() })
 	}
 	same := r.lastSent != nil && *r.lastSent == now
-	refused := r.refused && r.askedOf == followed.Incarnation
-	if !confirmed || (same || refused) && time.Since(r.asked) < reportAgain {
+	refused := r.refused && r.askedOf == p.followed.Incarnation
+	if !p.confirmed || (same || refused) && time.Since(r.asked) < reportAgain {
 		return
 	}
 	ctx, cancel := context.WithTimeout(running, limit)
 	defer cancel()
-	r.asked, r.askedOf = time.Now(), followed.Incarnation
+	r.asked, r.askedOf = time.Now(), p.followed.Incarnation
 	if same {
 		has, err := v.Store.Subscription(v.Name).Info(ctx)
 		if err == nil && has.Cursor == now.Position && has.Parked == now.Parked && !now.mustAck(has.Erasures) {
@@ -151,7 +149,7 @@ func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	}
 	sent := now
 	if now.Erased.Number > 0 { // otherwise it may be of an earlier store
-		sent.last = last
+		sent.last = p.last
 	}
 	err := v.Store.Report(ctx, v.Name, sent)
 	r.lastSent, r.refused = nil, false

@@ -304,7 +304,7 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit) error {
 	one.Erased = s.Erased
 	erasures := viewEraser{View: one}
 	defer func() {
-		_, followed, _ := one.state.progress()
+		followed := one.state.progress().followed
 		v.change(func() {
 			if !s.keeps {
 				s.followed = max(s.followed, followed.Number)

@@ -183,7 +183,7 @@ func (j *viewJob) noteAcknowledged(ctx context.Context, v *visit) {
 	r.Erased.Number = v.head.Erasures
 	_ = v.ask(ctx, func(ctx context.Context) error { // the next try asks again
 		n, err := v.store.acknowledged(ctx, doubtedMark{Report: r, name: j.Name, reported: true})
-		if err == nil || err == errCannotReport {
+		if err == nil {
 			v.change(func() { v.st.state.acknowledged = n })
 		}
 		return err

@@ -25,11 +25,7 @@ type ViewStatus struct {
 func (s ViewStatus) Lag() uint64 { return s.LastPosition - min(s.Position, s.LastPosition) }
 
 // Status returns the view's progress. It sends no request.
-func (v *View) Status() ViewStatus {
-	v.state.mu.Lock()
-	defer v.state.mu.Unlock()
-	return v.state.ViewStatus
-}
+func (v *View) Status() ViewStatus { return v.state.progress().ViewStatus }
 
 // WaitFor returns nil once the read model has all events up to the position, such as that of an append or an
 // Aggregate. This lets a caller read its own write. The view need not select the event at that position.
@@ -47,35 +43,27 @@ func (v *View) WaitCaughtUp(ctx context.Context) error {
 // viewState is the state that Run shares with other goroutines.
 type viewState struct {
 	mu sync.Mutex // guards what is below
-	ViewStatus
+	viewProgress
 	running   bool
-	confirmed bool        // the store has accepted the checkpoint as part of its history
-	target    uint64      // the store's last position when confirmed was set
-	followed  ErasureMark // how far Erase has come; after Apply has failed, it is ahead of View.Erased
-	markSure  bool        // see viewEraser.confirm
-	last      api.Erasure // the store's erasure at the mark, which a recovery may replace; zero if there is none
-	keeps     bool        // Erase has returned ErrKept in this run, so followed stays where it is
-	interrupt func()      // ends the wait for the next page, so that a page comes at once
+	target    uint64 // the store's last position when confirmed was set
+	keeps     bool   // Erase has returned ErrKept in this run, so followed stays where it is
+	interrupt func() // ends the wait for the next page, so that a page comes at once
 	changed   watch.Signal
 }
 
-func (s *viewState) checkpoint() (at Checkpoint, confirmed bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.Checkpoint, s.confirmed
+// viewProgress is what a report to the store is made from.
+type viewProgress struct {
+	ViewStatus
+	confirmed bool        // the store has accepted the checkpoint as part of its history
+	followed  ErasureMark // how far Erase has come; after Apply has failed, it is ahead of View.Erased
+	markSure  bool        // see viewEraser.confirm
+	last      api.Erasure // the store's erasure at the mark, which a recovery may replace; zero if there is none
 }
 
-// progress returns what to report to the store, once the store has confirmed the checkpoint.
-func (s *viewState) progress() (at Checkpoint, followed ErasureMark, confirmed bool) {
+func (s *viewState) progress() viewProgress {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.Checkpoint, s.followed, s.confirmed
-}
-
-func (s *viewState) confirmedMark() (sure bool, last api.Erasure) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.markSure, s.last
+	return s.viewProgress
 }
 
 func (s *viewState) follows(to ErasureMark, last api.Erasure) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -33,7 +32,7 @@ func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.Eras
 		return nil
 	}
 	// An update needs the leader of the whole JetStream cluster. If it fails, the only cost is repeated work.
-	mark := fmt.Sprintf(markFormat+"@%d", to.Incarnation, to.Number, s.created, erased[len(erased)-1].Time.UnixMicro())
+	mark := fmt.Sprintf(markFormat, to.Incarnation, to.Number, s.created, erased[len(erased)-1].Time.UnixMicro())
 	err = s.note(ctx, map[string]string{keyErased: mark})
 	if sink.IsTemporary(err) {
 		s.Monitor.Log.Warn("erasures are followed, but the next start will follow them again", "reason", err)
@@ -69,25 +68,28 @@ func (s *stream) keepsErased() bool { return s.passed != client.ErasureMark{} ||
 // erasedMark returns how far this process has processed the store's erasures.
 func (s *stream) erasedMark() client.ErasureMark { return cmp.Or(s.passed, s.erased) }
 
-// markFormat encodes a store's incarnation, an erasure's number, and the stream's creation time. The erasure's time
-// may follow after an @.
-const markFormat = "%d/%d/%d"
+// markFormat encodes a store's incarnation, an erasure's number, the stream's creation time, and the erasure's time,
+// which 0.4.0 leaves out.
+const markFormat = "%d/%d/%d@%d"
 
-// notedMark returns the erasure mark in the stream's metadata. It ignores a mark that was copied from another
-// stream, which may have belonged to another store.
-func (s *stream) notedMark() (mark client.ErasureMark) {
-	var created int64
-	if _, err := fmt.Sscanf(s.config.Metadata[keyErased], markFormat, &mark.Incarnation,
-		&mark.Number, &created); err != nil || created != s.created {
-		return client.ErasureMark{}
+// notedMark returns the erasure mark in the stream's metadata, and the time of that erasure if it is known. It ignores
+// a mark that was copied from another stream, which may have belonged to another store.
+func (s *stream) notedMark() (mark client.ErasureMark, at time.Time) {
+	var created, micros int64
+	switch n, _ := fmt.Sscanf(s.config.Metadata[keyErased], markFormat, &mark.Incarnation, &mark.Number, &created,
+		&micros); {
+	case n < 3 || created != s.created:
+		return client.ErasureMark{}, at
+	case n == 4:
+		at = time.UnixMicro(micros)
 	}
-	return mark
+	return mark, at
 }
 
 // erasedTime returns the time of the erasure at erasedMark, or the zero value.
 func (s *stream) erasedTime() time.Time {
-	if _, micros, has := strings.Cut(s.config.Metadata[keyErased], "@"); has && s.erasedMark() == s.notedMark() {
-		return time.UnixMicro(int64(number(micros)))
+	if mark, at := s.notedMark(); mark == s.erasedMark() {
+		return at
 	}
 	return time.Time{}
 }

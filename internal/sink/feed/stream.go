@@ -63,7 +63,7 @@ func (f *JetStream) open(ctx context.Context, works bool) (s *stream, err error)
 		return nil, err
 	}
 	s.config, s.created, s.remote = info.Config, info.Created.Unix(), f.api.isRemote(info)
-	s.erased = s.notedMark()
+	s.erased, _ = s.notedMark()
 	unknown, err := s.config.judge(f.Stream, f.Store.Name())
 	if err != nil {
 		return nil, err

@@ -40,8 +40,10 @@ func (s *session) withdrawErasures(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	if own, _ := s.inOwnCluster(ctx); known.Destination == "" && !own { // another cluster's database may look alike
-		return
+	if known.Destination == "" {
+		if own, _ := s.inOwnCluster(ctx); !own { // another cluster's database may look alike
+			return
+		}
 	}
 	if s.db.transact(ctx, func() error { return s.readMark(ctx, s.record, &r.Mark) }) != nil || r.Mark >= known.Mark {
 		return
