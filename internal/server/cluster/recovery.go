@@ -37,6 +37,14 @@ func (d *Directory) Recoveries() int {
 	return d.disk.Plan.Recovery.Count
 }
 
+// PredatesRecovery reports whether the store with the id may have lost its last writes in a recovery.
+func (d *Directory) PredatesRecovery(storeID uint64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	r := d.disk.Plan.Recovery
+	return r.Count > 0 && (r.NextID == 0 || storeID < r.NextID)
+}
+
 // partedLocked reports whether a recovery has separated the configuration of the hello's sender from this node's.
 func (d *Directory) partedLocked(h Hello) bool {
 	own, its := d.disk.Plan.Recovery, h.Plan.Recovery

@@ -98,3 +98,37 @@ func (l *mutedLine) Write(p []byte) (int, error) {
 	}
 	return l.Conn.Write(p)
 }
+
+// TestASubscriptionThatARecoveryHasLost: its consumer has had the events of a stream that is erased while it is away.
+func TestASubscriptionThatARecoveryHasLost(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3))
+		left := s.Nodes[0]
+		s.run("store", "create", "older")
+		s.run("append", "older", "a", "T", "0")
+		testcluster.Eventually(t, "the remaining node has the event", func() error {
+			info, err := client.New(left.Connect()).Store("older").LocalInfo(e2e.Patiently(t))
+			if err == nil && info.LastPosition == 0 {
+				err = errors.New("it has none")
+			}
+			return err
+		})
+		left.Stop()
+		s.Asks(s.Nodes[1], "older.write.subscription.create.crm", "")
+		s.KillAll()
+		s.run("recover", "--data", left.Data, "--lost", "n2,n3", "--accept-loss")
+		left.Start()
+		s.WaitReady()
+		s.run("store", "create", "younger")
+		s.run("append", "younger", "a", "T", "0")
+		for store, want := range map[string]uint64{"older": 1, "younger": 0} {
+			s.Asks(left, store+".write.erase.a", "")
+			s.run("subscription", "create", store, "crm")
+			s.Asks(left, store+".write.subscription.fetch.crm", `{"erasures":true}`)
+			info, err := client.New(left.Connect()).Store(store).Subscription("crm").Info(e2e.Patiently(t))
+			if err != nil || info.ErasuresOwed != want {
+				t.Errorf("%s: %+v, %v; want %d erasures owed", store, info, err, want)
+			}
+		}
+	})
+}

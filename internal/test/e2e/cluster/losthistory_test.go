@@ -28,22 +28,9 @@ func (s *sleepers) run(args ...string) {
 
 // snapshotMachines copies the disks of the nodes. The function that it returns puts the copies back.
 func (s *sleepers) snapshotMachines(nodes ...*testcluster.Node) (restore func()) {
-	dir := s.T.TempDir()
-	restart := func(between func(*testcluster.Node)) {
-		for _, n := range nodes {
-			n.Kill()
-		}
-		for _, n := range nodes {
-			between(n)
-		}
-		for _, n := range nodes {
-			n.Start()
-		}
-		clear(s.Conns)
-	}
-	restart(func(n *testcluster.Node) { copyDisk(s.T, n.Data, filepath.Join(dir, n.Name)) })
-	s.WaitReady()
-	return func() { restart(func(n *testcluster.Node) { copyDisk(s.T, filepath.Join(dir, n.Name), n.Data) }) }
+	goBack := s.Snapshot(nodes...)
+	clear(s.Conns)
+	return func() { goBack(0); clear(s.Conns) }
 }
 
 func (s *sleepers) backupIsCurrent(store string, want bool) {

@@ -18,13 +18,6 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-func copyDisk(t *testing.T, from, to string) {
-	t.Helper()
-	testcluster.Eventually(t, "the disk is copied", func() error { // a running node renames files
-		return errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(from)))
-	})
-}
-
 // startRemembered starts the node, and waits until the others have recorded this start on their disks. From
 // then on they recognize an earlier copy of its disk as outdated.
 func startRemembered(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) {
@@ -90,7 +83,7 @@ func TestADiskPutBackInTime(t *testing.T) {
 		write(1)
 		n3.Stop()
 		old := t.TempDir() + "/old"
-		copyDisk(t, n3.Data, old)
+		testcluster.CopyDisk(t, n3.Data, old)
 		startRemembered(t, c, n3)
 		c.WaitReady()
 		n2.Stop()
@@ -160,7 +153,7 @@ func TestACopyOfARunningDisk(t *testing.T) {
 		before := leaders()
 		nodes, n3 := c.Nodes, c.Nodes[2]
 		twin := c.Add()
-		copyDisk(t, n3.Data, twin.Data)
+		testcluster.CopyDisk(t, n3.Data, twin.Data)
 		twin.Flags("--name", "n3")
 		c.Nodes = nodes
 		twin.Start()

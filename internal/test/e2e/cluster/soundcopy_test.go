@@ -126,7 +126,7 @@ func keepOldDisk(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) (put
 	t.Helper()
 	n.Kill()
 	old := n.Data + "-old"
-	copyDisk(t, n.Data, old)
+	testcluster.CopyDisk(t, n.Data, old)
 	startRemembered(t, c, n)
 	return func() {
 		n.Kill()

@@ -1,9 +1,7 @@
 package sinks
 
 import (
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -151,7 +149,7 @@ func TestAFeedIntoAWorkQueueAfterALoss(t *testing.T) {
 			Name: s.name, Subjects: []string{s.name + ".>"}, Retention: jetstream.WorkQueuePolicy,
 		}))
 		s.add("a A 1")
-		goBack := s.snapshotMachine()
+		goBack := s.c.Snapshot(s.c.Nodes...)
 		s.add("a A 2")
 		s.feed().Says("caught up").Kill()
 		worker, err := s.stream().CreateConsumer(s.Context(), jetstream.ConsumerConfig{})
@@ -164,7 +162,8 @@ func TestAFeedIntoAWorkQueueAfterALoss(t *testing.T) {
 		run := s.feed().Says("caught up")
 		run.Kill()
 		s.lacks(run, "recovery")
-		goBack()
+		goBack(time.Minute)
+		s.c.WaitReady()
 		s.add("b A 2")
 		s.feed().Says("lost events in a recovery")
 	})
@@ -175,14 +174,15 @@ func TestAFeedAfterALossAndADelete(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newFeedShop(t, testcluster.Start(t, 1), "shop").use(newJetStream(t).Start().URL())
 		s.add("a A 1")
-		goBack := s.snapshotMachine()
+		goBack := s.c.Snapshot(s.c.Nodes...)
 		s.add("a A 2", "b A 3")
 		s.feed().Says("caught up").Kill()
 		s.erase("b")
 		s.feed().Says("caught up").Kill()
 		s.add("b2 A 4")
 		s.feed().Says("caught up").Kill()
-		goBack()
+		goBack(time.Minute)
+		s.c.WaitReady()
 		s.add("c A 2", "d A 3", "d A 4")
 		s.erase("d")
 		s.feed().Ends(1, "does not have the events that were fed")
@@ -190,20 +190,29 @@ func TestAFeedAfterALossAndADelete(t *testing.T) {
 	})
 }
 
-// snapshotMachine copies the disk of the only node. The function that it returns puts the copy back, after an outage.
-func (s *feedShop) snapshotMachine() (restore func()) {
-	node, disk := s.c.Nodes[0], filepath.Join(s.dir, "disk")
-	node.Stop()
-	s.must(os.CopyFS(disk, os.DirFS(node.Data)))
-	node.Start()
-	s.c.WaitReady()
-	return func() {
-		node.Stop()
-		s.must(errors.Join(os.RemoveAll(node.Data), os.Rename(disk, node.Data)))
-		<-time.After(time.Minute) // in virtual time
-		node.Start()
+// TestAStandbyAfterALostErasure: the working feed dies in an outage, and another erasure gets the lost one's number.
+func TestAStandbyAfterALostErasure(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s := newFeedShop(t, testcluster.Start(t, 1), "shop").use(newJetStream(t).Start().URL())
+		s.add("a A 1", "b A 2", "c A 3")
+		working, standby := s.feed().Says("caught up"), s.feed().Says("caught up")
+		standby.Signal(syscall.SIGSTOP)
+		s.add("d A 4")
+		s.holdsAll()
+		standby.Signal(syscall.SIGCONT)
+		standby.Says("standing by")
+		standby.Signal(syscall.SIGSTOP)
+		goBack := s.c.Snapshot(s.c.Nodes...)
+		s.erase("a")
+		s.follower(s.name, api.FollowerDone, 0)
+		working.Kill()
+		goBack(0)
 		s.c.WaitReady()
-	}
+		s.erase("b")
+		standby.Signal(syscall.SIGCONT)
+		s.follower(s.name, api.FollowerDone, 0)
+		s.holds("3 c 3", "4 d 4")
+	})
 }
 
 // feedAtLimits: an event that the stream does not accept is not skipped.
