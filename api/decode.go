@@ -226,8 +226,8 @@ func (s *scanner) uint64(into *uint64) bool {
 // maxRequestDepth bounds the nesting of a request's own fields.
 const maxRequestDepth = 8
 
-// CheckRepeats refuses a JSON object in which a field is given twice, at least once with a list or an object, or that
-// has two different expected versions. encoding/json would merge the two, or drop one.
+// CheckRepeats refuses a JSON object in which a field is given twice, at least once with a list or an object.
+// encoding/json would merge the two, or drop one.
 func CheckRepeats(object []byte) *Error {
 	s := scanner{text: object}
 	s.space()
@@ -247,7 +247,6 @@ func (s *scanner) repeatedList(depth int) (repeated string) {
 		})
 	case c == '{' && depth > 0:
 		isList := map[string]bool{}
-		var version json.RawMessage
 		s.members(true, func(name []byte) bool {
 			key, is := strings.ToLower(strings.ToUpper(string(name))), s.peek() == '[' || s.peek() == '{'
 			was, seen := isList[key]
@@ -255,13 +254,6 @@ func (s *scanner) repeatedList(depth int) (repeated string) {
 			switch {
 			case seen && (was || is):
 				repeated = key
-			case key == "expected_version":
-				given, ok := s.raw()
-				if seen && string(version) != "null" && string(version) != string(given) {
-					repeated = key
-				}
-				version = given
-				return ok && repeated == ""
 			case key == "data", key == "metadata", key == "custom", key == "appends": // users' JSON, or decoded apart
 				return s.value(deepestJSON)
 			default:

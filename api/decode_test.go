@@ -124,10 +124,6 @@ func TestARepeatedListIsRefused(t *testing.T) {
 		`{"events":[{"id":"1"}], "Events":[{"type":"B"}]}`:        true,
 		`{"events":[{"tags":["a"],"tags":["b"]}]}`:                true,
 		`{"conditions":[{"stream":"x"}],"conditions":null}`:       true,
-		`{"expected_version":7,"expected_version":null}`:          true,
-		`{"expected_version":7,"Expected_Version":-1}`:            true,
-		`{"expected_version":7, "expected_version": 7}`:           false,
-		`{"expected_version":null,"expected_version":7}`:          false,
 		`{"events":[{"id":"1","id":"2","data":{"a":[],"a":[]}}]}`: false,
 		`{"Events":[{"tags":["a"]},{"tags":["a"]}]}`:              false,
 	} {
