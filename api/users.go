@@ -39,7 +39,7 @@ type UserPutRequest struct {
 	// Certificates are names in TLS client certificates. They apply on nodes that have --tls-client-ca.
 	Certificates []string `json:"certificates,omitzero"`
 	Grants       []Grant  `json:"grants,omitzero"` // replaces all grants; [] removes every role
-	// Signer replaces the user's signer. One without keys removes it.
+	// Signer replaces the user's signer. An empty one removes it.
 	Signer *Signer `json:"signer,omitempty"`
 	// ExpectedVersion is the version that the user's record must have; -1 means that the user must not exist.
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`

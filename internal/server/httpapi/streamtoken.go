@@ -309,8 +309,8 @@ func (c caller) censor(asked api.Subject, request []byte, reply *nats.Msg) *api.
 // discreet returns the error without a description that could name or count other streams.
 func discreet(err *api.Error) *api.Error {
 	for _, general := range []*api.Error{
-		api.ErrEventIDConflict.With("an event id was used before for something else, or only some of these events " +
-			"are written already; repeat an append whole, and give new events new ids"),
+		api.ErrEventIDConflict.With("an event id is given twice or was used before for something else, or only some " +
+			"of these events are written already; repeat an append whole, and give new events new ids"),
 		api.ErrReplicaDamaged.With("no replica of the store can answer at present; retry, or use another node"),
 		api.ErrStoreFull, api.ErrInternal,
 	} {
