@@ -16,7 +16,7 @@ type counted struct {
 	encoded atomic.Bool
 	judged  atomic.Bool  // a request has been admitted or refused
 	refused atomic.Bool  // the present request is refused
-	stall   atomic.Int32 // see closeStuffed
+	unread  atomic.Int64 // what the kernel had at the last sweep, less what was read since
 	matched int          // how much of transferEncoding begins the present line; -1 if it begins otherwise
 	text    bool         // the present line is not empty
 }
@@ -39,6 +39,7 @@ func (c *counted) Read(p []byte) (int, error) {
 		return 0, errHeaderLines
 	}
 	n, err := c.Conn.Read(p)
+	c.unread.Add(int64(-n))
 	for i := 0; i < n && c.lines.Load() >= 0; i++ {
 		c.match(p[i])
 		switch {

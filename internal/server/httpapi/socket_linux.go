@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"errors"
 	"net"
 	"syscall"
 
@@ -22,7 +23,7 @@ func limitUnsent(l net.Listener) {
 	}
 }
 
-// hasHungUp reports whether the client is known to have closed the connection, even if data is left to read.
+// hasHungUp reports whether either side is known to have closed the connection, even if data is left to read.
 func hasHungUp(conn net.Conn) bool { return polls(conn, unix.POLLRDHUP) }
 
 // hasInput reports whether the connection is known to have something to read.
@@ -34,19 +35,24 @@ func unread(conn net.Conn) (n int) {
 	return n
 }
 
+// polls also reports true for a connection that the server has closed.
 func polls(conn net.Conn, event int16) (has bool) {
-	control(conn, func(fd int) {
+	err := control(conn, func(fd int) {
 		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: event}}, 0)
 		has = n > 0
 	})
-	return has
+	return has || errors.Is(err, net.ErrClosed)
 }
 
 // control calls do with the connection's socket, if it has an open one.
-func control(conn net.Conn, do func(fd int)) {
-	if socket, is := beneathTLS(conn).(syscall.Conn); is {
-		if raw, err := socket.SyscallConn(); err == nil {
-			raw.Control(func(fd uintptr) { do(int(fd)) })
-		}
+func control(conn net.Conn, do func(fd int)) error {
+	socket, is := beneathTLS(conn).(syscall.Conn)
+	if !is {
+		return errors.ErrUnsupported
 	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return err
+	}
+	return raw.Control(func(fd uintptr) { do(int(fd)) })
 }

@@ -71,6 +71,7 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, cursor *cursor
 		_, _, failed := http.NewResponseController(w).Hijack()
 		if err = api.AsError(failed); err == nil {
 			st.conn.Store(&x.conn)
+			x.endInput()
 		}
 	}
 	if err != nil {

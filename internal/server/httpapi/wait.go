@@ -32,7 +32,6 @@ func (x *exchange) await(ctx context.Context, m *nats.Msg, wait time.Duration) (
 	s, id := x.server, rand.Text()
 	m.Header.Set(server.HeaderWaiter, id)
 	if wait > 0 {
-		noteWait(ctx)
 		var done func()
 		ctx, done = x.whileValid(ctx)
 		defer done()
@@ -63,7 +62,9 @@ func (x *exchange) await(ctx context.Context, m *nats.Msg, wait time.Duration) (
 		case <-ctx.Done():
 			left = true
 		case <-check.C: // net/http stops watching a connection once it has got a byte beyond the request
-			left = hasHungUp(x.conn)
+			if left = hasHungUp(x.conn); x.asked.IsFetch() && unread(x.conn) > muchUnread {
+				s.cfg.Node.Abandon(id) // its client may have left unnoticed; one that has not gets an early reply
+			}
 		}
 	}
 	x.keep()
