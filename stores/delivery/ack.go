@@ -31,6 +31,7 @@ func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor ui
 	for i, position := range r.Positions {
 		it := d.items[position]
 		switch {
+		case r.ID != 0 && position > d.reach.position: // the id is from a fetch, which has brought another event
 		case it != nil && it.state != itemSettles:
 			if _, must := d.judge(it, i, r.Attempts, r.Leases); !must {
 				d.loseSight(position)

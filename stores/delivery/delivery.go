@@ -29,6 +29,7 @@ type delivery struct {
 	notices   notices
 	leases    leases
 	elected   election
+	reach     reach
 
 	floor   uint64 // the committed cursor: every event up to here is done or not selected
 	scanned uint64 // everything up to here has been read
@@ -246,6 +247,7 @@ const confirmWait = 30 * time.Second
 
 func (d *delivery) fly(it *item, now time.Time, tentative bool) {
 	d.flying++
+	d.reach.extend(reach{position: it.position})
 	if d.cfg.Ack == api.AckNone && !tentative {
 		it.counts = true
 		d.markDone(it)

@@ -32,6 +32,7 @@ type dispatcher struct {
 	underway map[string]<-chan struct{}
 	term     uint64 // the term in which this replica serves; 0 if it does not
 	elected  election
+	reach    reach // of earlier leaders, and of the workers that have ended
 	ctx      context.Context
 	cancel   context.CancelFunc
 	workers  map[string]*worker
@@ -79,6 +80,7 @@ func (x *dispatcher) leads(l raftnode.Leadership) {
 		x.elected = election{at: x.store.Now()}
 		if x.store.Machine.MayHaveSubscriptions() {
 			x.elected.position = x.store.Machine.LastPosition()
+			x.reach = reach{x.elected.position, x.store.Machine.Gone().Erasures}
 			if x.pusher != nil {
 				x.wg.Go(x.startPush) // ends when the push subscriptions have started
 			}
@@ -97,6 +99,14 @@ func (x *dispatcher) restored() {
 	}
 	x.swept = 0
 	x.sweepLocked()
+}
+
+// extendReach returns the extended reach.
+func (x *dispatcher) extendReach(to reach) reach {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.reach.extend(to)
+	return x.reach
 }
 
 // startPush starts the subscriptions that push. No client has to ask for their events.

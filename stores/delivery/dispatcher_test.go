@@ -359,6 +359,36 @@ func TestAckNamesItsSubscription(t *testing.T) {
 	}
 }
 
+// The consumer has had an event and an erasure that the store has lost, and others have their numbers.
+func TestAnAckFromAFetchCountsOnlyForWhatWasDelivered(t *testing.T) {
+	s := openLone(t, options{})
+	id := createSubscription(t, s, api.SubscriptionConfig{}).ID
+	f := follower{s, t}
+	f.gets("")
+	appendTexts(t, s, "a", "x")
+	appendTexts(t, s, "b", "x")
+	f.erase("a")
+	ack := func(r api.SubscriptionAckRequest) int {
+		r.ID = id
+		res, err := replica.Await(func(done replica.Done) *api.Error { return s.AckSubscription("mail", r, done) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		return res.(*api.SubscriptionAckResponse).Done
+	}
+	for _, c := range []struct {
+		ack  api.SubscriptionAckRequest
+		gets string
+	}{
+		{api.SubscriptionAckRequest{Erasure: 1}, "erasure 1/1;"},
+		{api.SubscriptionAckRequest{Positions: []uint64{2}}, "b;"},
+	} {
+		storetest.Want(t, "the early ack", ack(c.ack), 0)
+		f.gets(c.gets)
+		storetest.Want(t, "the ack", ack(c.ack), 1)
+	}
+}
+
 // An acknowledgement whose change is in the log when the term ends is answered with the outcome of that
 // change, not with an error that says that nothing was written.
 func TestAckUnderWayIsAnsweredWithItsOutcome(t *testing.T) {

@@ -123,6 +123,7 @@ func (d *delivery) serveErasure(now time.Time) {
 			continue
 		}
 		n.attempts, n.again, n.lease = n.attempts+1, now.Add(d.ackWait()), d.leases.next()
+		d.reach.extend(reach{erasure: n.next.Number})
 		f.done([]api.DeliveredEvent{{Event: n.next.Event(), Attempt: n.attempts, Erasure: n.next.Number}}, d.lag(), nil)
 	}
 }

@@ -52,6 +52,14 @@ type election struct {
 	position uint64
 }
 
+// reach bounds what may have been delivered. A store that has gone back in time gives the numbers of lost events and
+// erasures to others, which an acknowledgement from before must not settle.
+type reach struct{ position, erasure uint64 }
+
+func (r *reach) extend(to reach) {
+	r.position, r.erasure = max(r.position, to.position), max(r.erasure, to.erasure)
+}
+
 func newLeases() leases {
 	first := 1 + rand.Uint64N(1<<52) // exact in any JSON parser
 	return leases{first: first, last: first, lost: map[Held]loss{}}

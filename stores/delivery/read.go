@@ -228,7 +228,7 @@ func (d *delivery) renew(now time.Time) error {
 	*d = *newDelivery(s, d.events)
 	d.fetches, d.deferred = old.fetches, old.deferred
 	d.notices, d.leases = old.notices, old.leases
-	d.elected = old.elected
+	d.elected, d.reach = old.elected, old.reach
 	for _, it := range old.items {
 		if it.state == itemFlies { // its attempt is repeated, as after an election
 			d.elected = election{now, max(d.elected.position, it.position)}

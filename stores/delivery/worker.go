@@ -115,6 +115,7 @@ func (w *worker) run() {
 	defer func() {
 		w.inFlight.Store(0)
 		w.waiting.Store(0)
+		w.in.extendReach(d.reach)
 		leave(d.deadlines())
 	}()
 	if err := d.again(sub); err != nil {
