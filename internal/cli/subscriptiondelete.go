@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"text/tabwriter"
@@ -11,6 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/english"
+	"github.com/quorate/quorate/internal/cli/erasure"
 )
 
 type subscriptionDeleteCmd struct {
@@ -25,6 +27,13 @@ func (c *subscriptionDeleteCmd) Run(e *env) error {
 			return c.inAll(e, cl)
 		}
 		res, err := cl.Store(c.Store).Subscription(c.Name).Delete(ctx)
+		if errors.Is(err, api.ErrStoreNotFound) && erasure.Awaits(ctx, cl, c.Store, c.Name) {
+			// All that is left of the subscription is that the store's erasure awaits it.
+			err = cl.Store(c.Store).SettleErased(ctx, c.Name, func(api.StoreErasure) error { return nil })
+			res = &api.SubscriptionDeleteResponse{
+				Reply: api.Reply{Type: api.TypeSubscriptionDelete}, Store: c.Store, Subscription: c.Name, Deleted: true,
+			}
+		}
 		if err != nil {
 			return err
 		}

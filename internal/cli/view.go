@@ -15,6 +15,7 @@ import (
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/cli/erasure"
 	"github.com/quorate/quorate/internal/sink"
 	"github.com/quorate/quorate/internal/sink/sqlview"
 )
@@ -258,8 +259,13 @@ func (c *viewDeleteCmd) Run(e *env) error {
 		if err := cmp.Or(c.retire(e, cl, db), c.unlist(e.ctx, cl, stores)); err != nil {
 			return err
 		}
+		awaited := erasure.Awaits(ctx, cl, c.Store, c.Name)
 		return c.print(e, map[string]any{"store": c.Store, "view": c.Name, "deleted": true}, func(w *tabwriter.Writer) {
 			fmt.Fprintf(w, "view %s is deleted, with its tables\n", c.Name)
+			if awaited { // this database may have had only a copy
+				fmt.Fprintf(w, "the store's erasure awaits a follower of this name; if no other has it, run: "+
+					"quorate subscription delete %s %s\n", c.Store, c.Name)
+			}
 		})
 	})
 }
@@ -308,9 +314,6 @@ func (c *viewDeleteCmd) unlist(ctx context.Context, cl *client.Client, stores []
 	for _, store := range stores {
 		asking, cancel := context.WithTimeout(ctx, c.Timeout)
 		err := unlistView(asking, cl.Store(store).Subscription(c.Name))
-		if err == nil && store == c.Store { // the erasure of the store may await the view
-			err = cl.Store(store).SettleErased(asking, c.Name, func(api.StoreErasure) error { return nil })
-		}
 		cancel()
 		if err != nil {
 			first, left = cmp.Or(first, err), append(left, store)

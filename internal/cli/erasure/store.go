@@ -94,6 +94,17 @@ func (r *StoreReport) findUnchecked(ctx context.Context, cl *client.Client, time
 	}
 }
 
+// Awaits reports whether the erasure of a store is known to await the store's own follower of the name.
+func Awaits(ctx context.Context, cl *client.Client, store, follower string) bool {
+	if api.IsPattern(store) {
+		return false
+	}
+	proof, err := cl.StoreErased(ctx, store, api.StoreErasedRequest{ListOnly: true})
+	return err == nil && slices.ContainsFunc(proof.Awaited, func(f api.ErasureFollower) bool {
+		return f.Name == follower && f.Pattern == ""
+	})
+}
+
 // missing returns those of the followers that are not known to be done.
 func (r *StoreReport) missing(followers []string) []string {
 	return slices.DeleteFunc(slices.Clone(followers), func(name string) bool {

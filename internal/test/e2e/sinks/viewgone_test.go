@@ -105,7 +105,7 @@ func viewWithOnlyARebuild(s *viewShop) {
 	s.has(leftOversSQL, "0")
 }
 
-// viewRebuildOfAnErasedStore: the rebuild ends, and a deleted view holds up no proof. An open psql is no restore.
+// viewRebuildOfAnErasedStore: the rebuild ends, and a deleted view can leave the proof. An open psql is no restore.
 func viewRebuildOfAnErasedStore(s *viewShop) {
 	file := s.file("people", peopleSQL)
 	s.add("a A 1")
@@ -116,7 +116,9 @@ func viewRebuildOfAnErasedStore(s *viewShop) {
 	s.lacks(rebuild.Ends(1, "store_not_found"), "restored")
 	s.has(leftOversSQL, "0")
 	s.sql("select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'psql' and usename = user")
-	s.view("delete", "people").Ends(0)
+	s.view("delete", "people").Ends(0, "awaits a follower of this name") // another database may have it too
+	s.c.StartCommand(s.T, nil, "store", "erased", s.name, "--followers", "--wait", "0s").Ends(1, "people")
+	s.quorate("subscription", "delete", s.name, "people")
 	s.acknowledged("people")
 }
 
