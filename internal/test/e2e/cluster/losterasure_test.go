@@ -104,6 +104,7 @@ func TestASubscriptionThatARecoveryHasLost(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
 		left := s.Nodes[0]
+		s.run("store", "create", "gone")
 		s.run("store", "create", "older")
 		s.run("append", "older", "a", "T", "0")
 		testcluster.Eventually(t, "the remaining node has the event", func() error {
@@ -130,5 +131,16 @@ func TestASubscriptionThatARecoveryHasLost(t *testing.T) {
 				t.Errorf("%s: %+v, %v; want %d erasures owed", store, info, err, want)
 			}
 		}
+		s.Asks(left, "config.write.erase.gone", "")
+		nc := left.Connect()
+		testcluster.Eventually(t, "a pattern's consumer is told of the erased store", func() error {
+			var got api.FetchResponse
+			err := e2e.Call(nc, "es.cluster.write.fetch.all", `{"stores":"*","erasures":true,"config":{}}`, &got)
+			isGone := func(e api.FetchedEvent) bool { return e.Store == "gone" }
+			if err == nil && !slices.ContainsFunc(got.Events, isGone) {
+				err = fmt.Errorf("it gets %+v", got.Events)
+			}
+			return err
+		})
 	})
 }
