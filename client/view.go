@@ -159,7 +159,7 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 			pause = staleAgain
 		}
 		err = v.recover(ctx, unread, pause, follow)
-		if errors.Is(err, ErrStoreRecreated) && v.Name != "" {
+		if errors.Is(err, ErrStoreRecreated) && v.Name != "" && v.Reset == nil {
 			unreported := v.Store.ReportOutdated(ctx, v.Name, v.Status().Incarnation)
 			v.state.change(func() { v.state.ReportErr = unreported })
 		}

@@ -68,7 +68,7 @@ func (s *Store) report(ctx context.Context, name string, r Report) error {
 
 // ReportOutdated lists a read model that has read an incarnation and cannot continue, since the store was restored or
 // has gone back in time. The model keeps that store's streams, so proofs of erasures must show it. A [View] with a Name
-// does this automatically.
+// and without Reset does this automatically.
 func (s *Store) ReportOutdated(ctx context.Context, name string, incarnation uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()

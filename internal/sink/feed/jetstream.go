@@ -50,6 +50,8 @@ type JetStream struct {
 	unreadable unreadable
 	reached    bool               // the stream has been found once, and will not be created again
 	fed        uint64             // the incarnation whose events the stream was last found to have
+	fedFrom    string             // the id of that store's cluster; empty if unknown
+	compared   storeEpoch         // when the stream's last event was compared with the store
 	tolerated  string             // the unknown settings last warned about
 	passed     client.ErasureMark // how far this process has come with erasures, if some messages could not be purged
 }
@@ -86,7 +88,7 @@ func (f *JetStream) Run(ctx context.Context) error {
 		switch {
 		case errors.Is(err, client.ErrStoreRecreated):
 			if f.ReportAs != "" {
-				f.Monitor.Reported(f.Store.ReportOutdated(ctx, f.ReportAs, f.fed))
+				f.Monitor.Reported(f.reportOutdated(ctx))
 			}
 			return fmt.Errorf("store %s does not have the events that were fed to stream %s: "+
 				"it was erased, recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, startOver)
@@ -98,6 +100,17 @@ func (f *JetStream) Run(ctx context.Context) error {
 		}
 		return err
 	})
+}
+
+// reportOutdated lists the feed in its store. In another cluster, only a restored store can be that.
+func (f *JetStream) reportOutdated(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, storeWait)
+	defer cancel()
+	fed := f.fed
+	if who, err := f.Client.Whoami(ctx); err == nil && f.fedFrom != "" && f.fedFrom != who.Cluster {
+		fed = 0
+	}
+	return f.Store.ReportOutdated(ctx, f.ReportAs, fed)
 }
 
 func (f *JetStream) closed() error {
@@ -129,7 +142,8 @@ func (f *JetStream) work(ctx context.Context) error {
 	v := &client.View{
 		Store: f.Store, Name: f.ReportAs, BatchSize: window, Apply: p.apply,
 		Erase: s.erase, Erased: s.erasedMark(), ErasedTime: s.erasedTime(), KeepsErased: s.keepsErased(),
-		Load: func(context.Context) (client.Checkpoint, error) { return from, nil },
+		Load:  func(context.Context) (client.Checkpoint, error) { return from, nil },
+		Reset: func(context.Context) error { return client.ErrStoreRecreated }, // Run decides what to report
 	}
 	f.Monitor.Works(v.Status)
 	go func() { cancel(s.watch(ctx, v)) }() // ends with ctx

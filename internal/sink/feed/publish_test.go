@@ -110,3 +110,21 @@ func TestReusedHeadersAreThoseOfLiveEvents(t *testing.T) {
 		}
 	}
 }
+
+func TestWhichMessageHasAnEvent(t *testing.T) {
+	at := time.Unix(1000, 0)
+	m := &message{header: nats.Header{headerID: {"1"}, "ce-time": {api.FormatTime(at)}}, data: []byte("12")}
+	for name, c := range map[string]struct {
+		event api.Event
+		want  bool
+	}{
+		"the event":               {api.Event{ID: "1", Time: at, Data: []byte("12")}, true},
+		"a copy without its time": {api.Event{ID: "1", Time: at.Add(time.Hour), Data: []byte("12")}, true},
+		"written again":           {api.Event{ID: "1", Time: at.Add(time.Hour), Data: []byte("99")}, false},
+		"another id":              {api.Event{ID: "2", Time: at, Data: []byte("12")}, false},
+	} {
+		if got := m.hasEvent(&c.event); got != c.want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}

@@ -50,7 +50,8 @@ type stream struct {
 }
 
 // open checks the stream and finds its position. It creates the stream if that is missing and has never been
-// found by this process. A standby does not compare events, since it opens the stream at each look.
+// found by this process. A standby opens the stream at each look, so it compares events only if the store may have
+// gone back since.
 func (f *JetStream) open(ctx context.Context, works bool) (s *stream, err error) {
 	s = &stream{JetStream: f}
 	info, err := f.api.info(ctx, "")
@@ -68,6 +69,7 @@ func (f *JetStream) open(ctx context.Context, works bool) (s *stream, err error)
 	if err != nil {
 		return nil, err
 	}
+	reconnects := f.Client.Conn().Stats().Reconnects
 	if s.store, err = f.storeInfo(ctx); err != nil {
 		return nil, err
 	}
@@ -79,10 +81,12 @@ func (f *JetStream) open(ctx context.Context, works bool) (s *stream, err error)
 		f.reached || last != nil || s.config.Metadata[keyStore] != ""); err != nil {
 		return nil, err
 	}
-	f.fed = s.incarnation
-	if err := s.compare(ctx, last, info.State.LastTime, works); err != nil {
+	f.fed, f.fedFrom = s.incarnation, s.config.Metadata[keyCluster]
+	now := storeEpoch{reconnects, s.store.Term}
+	if err := s.compare(ctx, last, info.State.LastTime, works || now != f.compared); err != nil {
 		return nil, err
 	}
+	f.compared = now
 	if err := s.mark(ctx); err != nil {
 		return nil, err
 	}
@@ -96,6 +100,9 @@ func (f *JetStream) open(ctx context.Context, works bool) (s *stream, err error)
 	f.reached = true
 	return s, s.purgePlaceholders(ctx)
 }
+
+// storeEpoch changes when a store goes back in time: the connection breaks or, behind a hub, the term is another.
+type storeEpoch struct{ reconnects, term uint64 }
 
 // noteCluster records whose erasure of the store may empty the stream. The feed works without that.
 func (s *stream) noteCluster(ctx context.Context) {
@@ -285,7 +292,7 @@ func (s *stream) compare(ctx context.Context, last *message, published time.Time
 	switch {
 	case err != nil, last != nil && last.header.Get(headerID) == "":
 		return err
-	case last != nil && strings.TrimSpace(e.ID) != strings.TrimSpace(last.header.Get(headerID)):
+	case last != nil && !last.hasEvent(&e):
 		return client.ErrStoreRecreated
 	case last == nil && published.Unix() > 0 && e.Accepted().Sub(published) > clocksDiffer:
 		s.Monitor.Log.Warn("the stream's last message is older than the event at its position; unless JetStream's "+

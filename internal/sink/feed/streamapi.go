@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/quorate/quorate/api"
 )
 
 // streamAPI sends JetStream API requests for one stream. nats.go is unsuitable here: it drops settings that
@@ -131,11 +134,12 @@ type messageQuery struct {
 	NextOf   string `json:"next_by_subj,omitempty"`
 }
 
-// message is a stored message without its data.
+// message is a stored message.
 type message struct {
 	subject  string
 	sequence uint64
 	header   nats.Header
+	data     []byte
 }
 
 // isFed reports whether a feed published the message at this very sequence.
@@ -151,6 +155,14 @@ func (m *message) isCopyOf(other *nats.Msg) bool {
 	return m.subject == other.Subject && same(headerID) && same("ce-time")
 }
 
+// hasEvent reports whether the message has the event or a copy of it, which may have another time. An event that is
+// written again after a loss may have the same id.
+func (m *message) hasEvent(e *api.Event) bool {
+	at, _ := time.Parse(time.RFC3339Nano, m.header.Get("ce-time"))
+	return strings.TrimSpace(m.header.Get(headerID)) == strings.TrimSpace(e.ID) &&
+		(at.Equal(e.Time) || bytes.Equal(m.data, e.Body()))
+}
+
 func (m *message) position() uint64 { return number(m.header.Get(headerPosition)) }
 
 // message reads a message from the stream's leader. It returns nil if there is no such message.
@@ -160,6 +172,7 @@ func (a streamAPI) message(ctx context.Context, q messageQuery) (*message, error
 			Subject  string `json:"subject"`
 			Sequence uint64 `json:"seq"`
 			Header   []byte `json:"hdrs"`
+			Data     []byte `json:"data"`
 		} `json:"message"`
 	}](ctx, a, "MSG.GET", q)
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
@@ -167,7 +180,7 @@ func (a streamAPI) message(ctx context.Context, q messageQuery) (*message, error
 	} else if err != nil {
 		return nil, err
 	}
-	m := &message{subject: answer.Message.Subject, sequence: answer.Message.Sequence}
+	m := &message{subject: answer.Message.Subject, sequence: answer.Message.Sequence, data: answer.Message.Data}
 	m.header, _ = nats.DecodeHeadersMsg(answer.Message.Header) // other programs' headers may be missing or invalid
 	return m, nil
 }

@@ -47,11 +47,16 @@ func (o *oneStore) follow(ctx context.Context) error {
 	if o.File.follows(api.DroppedType) {
 		return o.followThroughDrops(ctx)
 	}
+	o.view.Reset = refuseReset
 	err := o.read(ctx, o.view.Run)
 	if errors.Is(err, client.ErrStoreRecreated) {
 		err = o.record.errOutdated(o.Store)
-		if own, _ := o.inOwnCluster(ctx); own && o.Report {
-			o.Monitor.Reported(o.store.ReportOutdated(ctx, o.Name, o.record.Incarnation))
+		read := o.record.Incarnation
+		if own, _ := o.inOwnCluster(ctx); !own { // only a restored store can be the view's
+			read = 0
+		}
+		if o.Report {
+			o.Monitor.Reported(o.store.ReportOutdated(ctx, o.Name, read))
 		}
 		if failed := o.eraseOutdated(ctx); failed != nil {
 			err = fmt.Errorf("%w; following erasures failed too: %v", err, failed)
@@ -60,10 +65,12 @@ func (o *oneStore) follow(ctx context.Context) error {
 	return err
 }
 
+func refuseReset(context.Context) error { return client.ErrStoreRecreated }
+
 func (o *oneStore) catchUp(ctx context.Context) error {
 	// If the store is gone or has other events, the rebuild's tables are dropped.
 	o.view.Drop = func(context.Context) error { return nil }
-	o.view.Reset = func(context.Context) error { return client.ErrStoreRecreated }
+	o.view.Reset = refuseReset
 	err := o.read(ctx, o.view.CatchUp)
 	if errors.Is(err, client.ErrStoreRecreated) {
 		return recreatedStore(o.Store)

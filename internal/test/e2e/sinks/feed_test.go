@@ -190,28 +190,57 @@ func TestAFeedAfterALossAndADelete(t *testing.T) {
 	})
 }
 
-// TestAStandbyAfterALostErasure: the working feed dies in an outage, and another erasure gets the lost one's number.
-func TestAStandbyAfterALostErasure(t *testing.T) {
-	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
-		s := newFeedShop(t, testcluster.Start(t, 1), "shop").use(newJetStream(t).Start().URL())
-		s.add("a A 1", "b A 2", "c A 3")
-		working, standby := s.feed().Says("caught up"), s.feed().Says("caught up")
-		standby.Signal(syscall.SIGSTOP)
-		s.add("d A 4")
-		s.holdsAll()
-		standby.Signal(syscall.SIGCONT)
-		standby.Says("standing by")
-		standby.Signal(syscall.SIGSTOP)
-		goBack := s.c.Snapshot(s.c.Nodes...)
+// TestAStandbyAfterALoss: the working feed dies in an outage, and the store reuses a position or an erasure's number.
+func TestAStandbyAfterALoss(t *testing.T) {
+	for _, lost := range []string{"event", "erasure"} {
+		t.Run(lost, func(t *testing.T) { e2e.Virtual(t, e2e.Never, func(t *testing.T) { standbyAfterALoss(t, lost) }) })
+	}
+}
+
+func standbyAfterALoss(t *testing.T, lost string) {
+	s := newFeedShop(t, testcluster.Start(t, 1), "shop").use(newJetStream(t).Start().URL())
+	s.add("a A 1", "b A 2", "c A 3")
+	goBack := s.c.Snapshot(s.c.Nodes...)
+	working, standby := s.feed().Says("caught up"), s.feed().Says("caught up")
+	standby.Signal(syscall.SIGSTOP)
+	s.add("d A 4")
+	s.holdsAll()
+	standby.Signal(syscall.SIGCONT)
+	standby.Says("standing by")
+	standby.Signal(syscall.SIGSTOP)
+	if lost == "erasure" {
+		goBack = s.c.Snapshot(s.c.Nodes...)
 		s.erase("a")
 		s.follower(s.name, api.FollowerDone, 0)
-		working.Kill()
-		goBack(0)
-		s.c.WaitReady()
-		s.erase("b")
+	}
+	working.Kill()
+	goBack(0)
+	s.c.WaitReady()
+	if lost == "event" {
+		s.add("e A 4")
 		standby.Signal(syscall.SIGCONT)
-		s.follower(s.name, api.FollowerDone, 0)
-		s.holds("3 c 3", "4 d 4")
+		standby.Ends(1, "does not have the events that were fed")
+		return
+	}
+	s.erase("b")
+	standby.Signal(syscall.SIGCONT)
+	s.follower(s.name, api.FollowerDone, 0)
+	s.holds("3 c 3", "4 d 4")
+}
+
+// TestAFeedLeavesNoEntryInAnotherCluster, where it would hold up the proofs of erasures.
+func TestAFeedLeavesNoEntryInAnotherCluster(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		js := newJetStream(t).Start().URL()
+		s := newFeedShop(t, testcluster.Start(t, 1), "shop").use(js)
+		s.add("a A 1", "a A 2")
+		s.feed().Says("caught up").Kill()
+		other := newFeedShop(t, testcluster.Start(t, 1), "shop").use(js)
+		other.add("b A 1")
+		other.feed().Ends(1, "does not have the events that were fed")
+		if all, err := other.cl.Store("shop").Subscriptions(s.Context()); len(all) > 0 || err != nil {
+			t.Errorf("the store lists %+v, %v", all, err)
+		}
 	})
 }
 
