@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -104,8 +105,8 @@ func TestASubscriptionThatARecoveryHasLost(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
 		left := s.Nodes[0]
-		s.run("store", "create", "gone")
 		s.run("store", "create", "older")
+		s.run("store", "create", "gone")
 		s.run("append", "older", "a", "T", "0")
 		testcluster.Eventually(t, "the remaining node has the event", func() error {
 			info, err := client.New(left.Connect()).Store("older").LocalInfo(e2e.Patiently(t))
@@ -119,6 +120,17 @@ func TestASubscriptionThatARecoveryHasLost(t *testing.T) {
 		s.KillAll()
 		s.run("recover", "--data", left.Data, "--lost", "n2,n3", "--accept-loss")
 		left.Start()
+		s.WaitReady()
+		for _, n := range s.Nodes[1:] { // while a node is down, no consumer counts as new
+			s.Must(nil, os.RemoveAll(n.Data))
+			n.Start()
+			testcluster.Eventually(t, n.Name+" is replaced", func() error {
+				if _, stderr, code := s.Run(t, "", "cluster", "replace", n.Name); code != 0 {
+					return errors.New(stderr)
+				}
+				return nil
+			})
+		}
 		s.WaitReady()
 		s.run("store", "create", "younger")
 		s.run("append", "younger", "a", "T", "0")
