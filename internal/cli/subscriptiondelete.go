@@ -27,12 +27,8 @@ func (c *subscriptionDeleteCmd) Run(e *env) error {
 			return c.inAll(e, cl)
 		}
 		res, err := cl.Store(c.Store).Subscription(c.Name).Delete(ctx)
-		if errors.Is(err, api.ErrStoreNotFound) && erasure.Awaits(ctx, cl, c.Store, c.Name) {
-			// All that is left of the subscription is that the store's erasure awaits it.
-			err = cl.Store(c.Store).SettleErased(ctx, c.Name, func(api.StoreErasure) error { return nil })
-			res = &api.SubscriptionDeleteResponse{
-				Reply: api.Reply{Type: api.TypeSubscriptionDelete}, Store: c.Store, Subscription: c.Name, Deleted: true,
-			}
+		if errors.Is(err, api.ErrStoreNotFound) {
+			res, err = c.inErased(ctx, cl, err)
 		}
 		if err != nil {
 			return err
@@ -45,6 +41,20 @@ func (c *subscriptionDeleteCmd) Run(e *env) error {
 			fmt.Fprintf(w, "subscription %s %s\n", c.Name, did)
 		})
 	})
+}
+
+// inErased acknowledges the erasure of the store if that awaits the subscription, and otherwise returns missing.
+func (c *subscriptionDeleteCmd) inErased(
+	ctx context.Context, cl *client.Client, missing error,
+) (*api.SubscriptionDeleteResponse, error) {
+	incarnation := erasure.Awaiting(ctx, cl, c.Store, c.Name)
+	if incarnation == 0 {
+		return nil, missing
+	}
+	_, err := cl.AckStoreErased(ctx, c.Store, api.StoreErasedAckRequest{Follower: c.Name, Incarnation: incarnation})
+	return &api.SubscriptionDeleteResponse{
+		Reply: api.Reply{Type: api.TypeSubscriptionDelete}, Store: c.Store, Subscription: c.Name, Deleted: true,
+	}, err
 }
 
 // inAll deletes the subscription in all stores of a pattern, waking only the stores that have it. A failure

@@ -259,7 +259,7 @@ func (c *viewDeleteCmd) Run(e *env) error {
 		if err := cmp.Or(c.retire(e, cl, db), c.unlist(e.ctx, cl, stores)); err != nil {
 			return err
 		}
-		awaited := erasure.Awaits(ctx, cl, c.Store, c.Name)
+		awaited := erasure.Awaiting(ctx, cl, c.Store, c.Name) > 0
 		return c.print(e, map[string]any{"store": c.Store, "view": c.Name, "deleted": true}, func(w *tabwriter.Writer) {
 			fmt.Fprintf(w, "view %s is deleted, with its tables\n", c.Name)
 			if awaited { // this database may have had only a copy

@@ -94,15 +94,18 @@ func (r *StoreReport) findUnchecked(ctx context.Context, cl *client.Client, time
 	}
 }
 
-// Awaits reports whether the erasure of a store is known to await the store's own follower of the name.
-func Awaits(ctx context.Context, cl *client.Client, store, follower string) bool {
+// Awaiting returns the incarnation of a store whose erasure is known to await its own follower of the name, or 0.
+func Awaiting(ctx context.Context, cl *client.Client, store, follower string) uint64 {
 	if api.IsPattern(store) {
-		return false
+		return 0
 	}
 	proof, err := cl.StoreErased(ctx, store, api.StoreErasedRequest{ListOnly: true})
-	return err == nil && slices.ContainsFunc(proof.Awaited, func(f api.ErasureFollower) bool {
+	if err != nil || !slices.ContainsFunc(proof.Awaited, func(f api.ErasureFollower) bool {
 		return f.Name == follower && f.Pattern == ""
-	})
+	}) {
+		return 0
+	}
+	return proof.Erasure.Incarnation
 }
 
 // missing returns those of the followers that are not known to be done.
