@@ -29,16 +29,17 @@ type dispatcher struct {
 	mu sync.Mutex // guards what follows
 	// underway has a channel for each subscription with a submitted change. It is closed when the change's
 	// outcome is known; see propose.
-	underway map[string]<-chan struct{}
-	term     uint64 // the term in which this replica serves; 0 if it does not
-	elected  election
-	reach    reach // of earlier leaders, and of the workers that have ended
-	ctx      context.Context
-	cancel   context.CancelFunc
-	workers  map[string]*worker
-	swept    uint64 // the last sweep covered deletions up to this entry; see sweep
-	sweeping bool
-	updated  map[string]succession // see admit
+	underway  map[string]<-chan struct{}
+	term      uint64 // the term in which this replica serves; 0 if it does not
+	elected   election
+	inherited reach            // of earlier leaders, or of a backup
+	reached   map[string]reach // of this term's workers that have ended
+	ctx       context.Context
+	cancel    context.CancelFunc
+	workers   map[string]*worker
+	swept     uint64 // the last sweep covered deletions up to this entry; see sweep
+	sweeping  bool
+	updated   map[string]succession // see admit
 }
 
 // Pusher publishes the events of subscriptions that have a deliver_subject.
@@ -80,7 +81,7 @@ func (x *dispatcher) leads(l raftnode.Leadership) {
 		x.elected = election{at: x.store.Now()}
 		if x.store.Machine.MayHaveSubscriptions() {
 			x.elected.position = x.store.Machine.LastPosition()
-			x.reach = reach{x.elected.position, x.store.Machine.Gone().Erasures}
+			x.inheritLocked()
 			if x.pusher != nil {
 				x.wg.Go(x.startPush) // ends when the push subscriptions have started
 			}
@@ -94,6 +95,7 @@ func (x *dispatcher) leads(l raftnode.Leadership) {
 func (x *dispatcher) restored() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	x.inheritLocked()
 	if x.term != 0 && x.pusher != nil {
 		x.wg.Go(x.startPush) // ends when the push subscriptions have started
 	}
@@ -101,12 +103,22 @@ func (x *dispatcher) restored() {
 	x.sweepLocked()
 }
 
-// extendReach returns the extended reach.
-func (x *dispatcher) extendReach(to reach) reach {
+func (x *dispatcher) inheritLocked() {
+	x.inherited, x.reached = reach{x.store.Machine.LastPosition(), x.store.Machine.Gone().Erasures}, nil
+}
+
+// extendReach records what a worker of the subscription has reached, and returns the reach of all before it too.
+func (x *dispatcher) extendReach(name string, to reach) reach {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.reach.extend(to)
-	return x.reach
+	if to.extend(x.reached[name]); to != (reach{}) {
+		if x.reached == nil {
+			x.reached = map[string]reach{}
+		}
+		x.reached[name] = to
+	}
+	to.extend(x.inherited)
+	return to
 }
 
 // startPush starts the subscriptions that push. No client has to ask for their events.

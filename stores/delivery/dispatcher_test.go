@@ -368,6 +368,7 @@ func TestAnAckFromAFetchCountsOnlyForWhatWasDelivered(t *testing.T) {
 	appendTexts(t, s, "a", "x")
 	appendTexts(t, s, "b", "x")
 	f.erase("a")
+	s.dispatcher.extendReach("another", reach{position: 2, erasure: 1})
 	ack := func(r api.SubscriptionAckRequest) int {
 		r.ID = id
 		res, err := replica.Await(func(done replica.Done) *api.Error { return s.AckSubscription("mail", r, done) })
@@ -387,6 +388,9 @@ func TestAnAckFromAFetchCountsOnlyForWhatWasDelivered(t *testing.T) {
 		f.gets(c.gets)
 		storetest.Want(t, "the ack", ack(c.ack), 1)
 	}
+	appendTexts(t, s, "c", "x")
+	s.dispatcher.restored()
+	storetest.Want(t, "after a restore", ack(api.SubscriptionAckRequest{Positions: []uint64{3}}), 1)
 }
 
 // An acknowledgement whose change is in the log when the term ends is answered with the outcome of that

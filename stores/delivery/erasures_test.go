@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -257,4 +258,28 @@ func TestOrphans(t *testing.T) {
 	has("after its own", false)
 	o.begin(from, 20)(nil)
 	storetest.Want(t, "subscriptions that are remembered", len(o.of), 0)
+}
+
+// surveyed is a node whose surveys find no other delivery.
+type surveyed struct{ pushed }
+
+func (*surveyed) Memory(string) Memory {
+	return Memory{Survey: func(context.Context, Origin, uint64) Survey { return Survey{} }}
+}
+
+func TestAnErasureComesAlthoughEachFetchFindsAnEvent(t *testing.T) {
+	t.Parallel()
+	f := follower{openLone(t, options{Push: new(surveyed)}), t}
+	createSubscription(t, f.store, api.SubscriptionConfig{AckWaitMS: 600_000})
+	appendTexts(t, f.store, "a", "x")
+	f.gets("a;")
+	f.ack(api.SubscriptionAckRequest{Positions: []uint64{1}})
+	f.erase("a")
+	for range 500 {
+		appendTexts(t, f.store, "b", "x")
+		if f.next(Fetch{}, time.Minute) == "erasure 1/1;" {
+			return
+		}
+	}
+	t.Error("the erasure has not come")
 }

@@ -260,7 +260,7 @@ func (s *Service) AckSubscription(name string, r api.SubscriptionAckRequest, don
 	}
 	return s.sendAck(name, r.ID, r.Incarnation, HeldOf(r.Leases, r.Positions), done,
 		func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
-			d.reach.extend(s.dispatcher.extendReach(reach{}))
+			d.reach.extend(s.dispatcher.extendReach(name, reach{}))
 			if r.Erasure == 0 || r.ID != 0 && r.Erasure > d.reach.erasure { // the latter acknowledges nothing
 				return d.ack(&r, done)
 			}

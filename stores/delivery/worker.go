@@ -115,7 +115,7 @@ func (w *worker) run() {
 	defer func() {
 		w.inFlight.Store(0)
 		w.waiting.Store(0)
-		w.in.extendReach(d.reach)
+		w.in.extendReach(w.name, d.reach)
 		leave(d.deadlines())
 	}()
 	if err := d.again(sub); err != nil {
@@ -274,6 +274,7 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 	if err := d.findErasure(); err != nil {
 		return s.LeaderError(err), false
 	}
+	w.survey(d, s.Now()) // while the fetches still wait, since each may find an event
 	subject := d.cfg.DeliverSubject
 	d.pushing = subject != "" && w.in.pusher != nil && d.waits() && w.in.pusher.Wanted(s.Name(), subject)
 	if d.readable() {
@@ -296,7 +297,6 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 			return err, false
 		}
 	}
-	w.survey(d, s.Now())
 	d.expire(s.Now())
 	if p := d.next(); p != nil {
 		w.propose(d, p)
