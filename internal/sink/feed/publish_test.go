@@ -112,16 +112,16 @@ func TestReusedHeadersAreThoseOfLiveEvents(t *testing.T) {
 }
 
 func TestWhichMessageHasAnEvent(t *testing.T) {
-	at := time.Unix(1000, 0)
-	m := &message{header: nats.Header{headerID: {"1"}, "ce-time": {api.FormatTime(at)}}, data: []byte("12")}
+	m := &message{header: nats.Header{headerID: {"1"}, "ce-type": {"A"}}, data: []byte("[1, 2]")}
 	for name, c := range map[string]struct {
 		event api.Event
 		want  bool
 	}{
-		"the event":               {api.Event{ID: "1", Time: at, Data: []byte("12")}, true},
-		"a copy without its time": {api.Event{ID: "1", Time: at.Add(time.Hour), Data: []byte("12")}, true},
-		"written again":           {api.Event{ID: "1", Time: at.Add(time.Hour), Data: []byte("99")}, false},
-		"another id":              {api.Event{ID: "2", Time: at, Data: []byte("12")}, false},
+		"the event":    {api.Event{ID: "1", Type: "A", Data: []byte("[1, 2]")}, true},
+		"a copy":       {api.Event{ID: "1", Type: "A", Data: []byte("[1,2]"), Time: time.Unix(1, 0)}, true},
+		"other data":   {api.Event{ID: "1", Type: "A", Data: []byte("[1, 3]")}, false},
+		"another type": {api.Event{ID: "1", Type: "B", Data: []byte("[1, 2]")}, false},
+		"another id":   {api.Event{ID: "2", Type: "A", Data: []byte("[1, 2]")}, false},
 	} {
 		if got := m.hasEvent(&c.event); got != c.want {
 			t.Errorf("%s: %v", name, got)

@@ -155,12 +155,14 @@ func (m *message) isCopyOf(other *nats.Msg) bool {
 	return m.subject == other.Subject && same(headerID) && same("ce-time")
 }
 
-// hasEvent reports whether the message has the event or a copy of it, which may have another time. An event that is
-// written again after a loss may have the same id.
+// hasEvent reports whether the message has the event or a copy of it, whose time and white space may differ. An event
+// that is written again after a loss may have the same id.
 func (m *message) hasEvent(e *api.Event) bool {
-	at, _ := time.Parse(time.RFC3339Nano, m.header.Get("ce-time"))
-	return strings.TrimSpace(m.header.Get(headerID)) == strings.TrimSpace(e.ID) &&
-		(at.Equal(e.Time) || bytes.Equal(m.data, e.Body()))
+	has := func(name, text string) bool { return strings.TrimSpace(m.header.Get(name)) == strings.TrimSpace(text) }
+	var sent, stored bytes.Buffer
+	isJSON := json.Compact(&sent, m.data) == nil && json.Compact(&stored, e.Body()) == nil
+	return has(headerID, e.ID) && has("ce-type", e.Type) &&
+		(bytes.Equal(m.data, e.Body()) || isJSON && bytes.Equal(sent.Bytes(), stored.Bytes()))
 }
 
 func (m *message) position() uint64 { return number(m.header.Get(headerPosition)) }
