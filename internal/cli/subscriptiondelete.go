@@ -27,8 +27,10 @@ func (c *subscriptionDeleteCmd) Run(e *env) error {
 			return c.inAll(e, cl)
 		}
 		res, err := cl.Store(c.Store).Subscription(c.Name).Delete(ctx)
-		if errors.Is(err, api.ErrStoreNotFound) {
-			res, err = c.inErased(ctx, cl, err)
+		if errors.Is(err, api.ErrStoreNotFound) || err == nil && !res.Deleted {
+			if incarnation := erasure.Awaiting(ctx, cl, c.Store, c.Name); incarnation > 0 {
+				res, err = c.inErased(ctx, cl, incarnation)
+			}
 		}
 		if err != nil {
 			return err
@@ -43,14 +45,10 @@ func (c *subscriptionDeleteCmd) Run(e *env) error {
 	})
 }
 
-// inErased acknowledges the erasure of the store if that awaits the subscription, and otherwise returns missing.
+// inErased acknowledges the erasure of a store, which awaits the subscription.
 func (c *subscriptionDeleteCmd) inErased(
-	ctx context.Context, cl *client.Client, missing error,
+	ctx context.Context, cl *client.Client, incarnation uint64,
 ) (*api.SubscriptionDeleteResponse, error) {
-	incarnation := erasure.Awaiting(ctx, cl, c.Store, c.Name)
-	if incarnation == 0 {
-		return nil, missing
-	}
 	_, err := cl.AckStoreErased(ctx, c.Store, api.StoreErasedAckRequest{Follower: c.Name, Incarnation: incarnation})
 	return &api.SubscriptionDeleteResponse{
 		Reply: api.Reply{Type: api.TypeSubscriptionDelete}, Store: c.Store, Subscription: c.Name, Deleted: true,

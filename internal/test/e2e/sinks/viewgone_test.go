@@ -118,6 +118,7 @@ func viewRebuildOfAnErasedStore(s *viewShop) {
 	s.sql("select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'psql' and usename = user")
 	s.view("delete", "people").Ends(0, "awaits a follower of this name") // another database may have it too
 	s.c.StartCommand(s.T, nil, "store", "erased", s.name, "--followers", "--wait", "0s").Ends(1, "people")
+	s.quorate("store", "create", s.name) // a later store of the name makes no difference
 	s.quorate("subscription", "delete", s.name, "people")
 	s.acknowledged("people")
 }
