@@ -26,6 +26,9 @@ var spec []byte
 
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if c, is := r.Context().Value(countedKey{}).(*counted); is {
+		c.handled.Store(true)
+	}
 	h := w.Header()
 	h["Cache-Control"], h["X-Content-Type-Options"], h["Vary"] = []string{"no-store"},
 		[]string{"nosniff"}, []string{"Origin"}

@@ -500,3 +500,14 @@ func TestAnAnnouncedPreconditionIsRefused(t *testing.T) {
 	must(0, (<-m.asked).Respond([]byte("{}")))
 	m.gets(conn, http.StatusOK)
 }
+
+// A proxy that cannot send the whole body takes the node for dead.
+func TestTheBodyOfAMalformedRequestIsRead(t *testing.T) {
+	m := startMock(t, 1000)
+	body := strings.Repeat("x", 3<<20)
+	conn := m.send("POST /v1/s.write.append.a", fmt.Sprintf("a(b: 1\r\nContent-Length: %d\r\n\r\n", len(body)))
+	m.gets(conn, 400)
+	if _, err := fmt.Fprint(conn, body); err != nil {
+		t.Error(err)
+	}
+}
