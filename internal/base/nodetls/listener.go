@@ -123,6 +123,19 @@ func (e *either) Write(p []byte) (int, error) {
 // NetConn returns the connection beneath TLS.
 func (e *either) NetConn() net.Conn { return e.Conn }
 
+// CloseWrite ends the sending half of the connection, if that is possible.
+func (e *either) CloseWrite() error {
+	if above := e.above.Load(); above != nil {
+		if half, can := (*above).(interface{ CloseWrite() error }); can {
+			return half.CloseWrite()
+		}
+	}
+	if half, can := e.Conn.(interface{ CloseWrite() error }); can {
+		return half.CloseWrite()
+	}
+	return nil
+}
+
 func (e *either) Close() error {
 	if above := e.above.Load(); above != nil {
 		return (*above).Close()

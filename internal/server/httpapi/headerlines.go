@@ -18,13 +18,12 @@ type counted struct {
 	lines atomic.Int32 // of the present request; negative once its headers have ended
 	// encoded is set if the present request has the header Transfer-Encoding, which net/http drops in HTTP/1.0.
 	encoded atomic.Bool
-	judged  atomic.Bool // a request has been admitted or refused
-	refused atomic.Bool // the present request is refused
-	// handled is set if the present request has reached the handler, and malformed if net/http has refused it.
-	handled, malformed atomic.Bool
-	unread             atomic.Int64 // what the kernel had at the last sweep, less what was read since
-	matched            int          // how much of transferEncoding begins the present line; -1 if it begins otherwise
-	text               bool         // the present line is not empty
+	judged  atomic.Bool  // a request has been admitted or refused
+	refused atomic.Bool  // the present request is refused
+	handled atomic.Bool  // the present request has reached the handler
+	unread  atomic.Int64 // what the kernel had at the last sweep, less what was read since
+	matched int          // how much of transferEncoding begins the present line; -1 if it begins otherwise
+	text    bool         // the present line is not empty
 }
 
 var errHeaderLines = errors.New("too many header lines")
@@ -85,22 +84,19 @@ func hasDroppedEncoding(r *http.Request) bool {
 	return !r.ProtoAtLeast(1, 1) && c != nil && c.encoded.Load()
 }
 
+// Write does for net/http's own refusal of a request what discardLargeBody does for others. nginx would otherwise take
+// the broken connection for a dead node.
 func (c *counted) Write(p []byte) (int, error) {
-	if !c.handled.Load() {
-		c.malformed.Store(true)
+	if c.handled.Load() {
+		return c.Conn.Write(p)
 	}
-	return c.Conn.Write(p)
-}
-
-// Close first does for a malformed request what discardLargeBody does for others. nginx would otherwise take the
-// broken connection for a dead node.
-func (c *counted) Close() error {
-	if c.malformed.Swap(false) && c.CloseWrite() == nil && c.SetReadDeadline(time.Now().Add(discardTime)) == nil {
-		c.judged.Store(true)
-		c.refused.Store(true)
+	c.judged.Store(true)
+	c.refused.Store(true)
+	n, err := c.Conn.Write(p) // such a refusal is one write, and ends the connection
+	if err == nil && c.CloseWrite() == nil && c.SetReadDeadline(time.Now().Add(discardTime)) == nil {
 		io.CopyN(io.Discard, c.Conn, 4*api.MaxAppendRequest)
 	}
-	return c.Conn.Close()
+	return n, err
 }
 
 // CloseWrite lets net/http end a reply before it closes a connection with unread data.

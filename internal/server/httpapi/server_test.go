@@ -511,3 +511,16 @@ func TestTheBodyOfAMalformedRequestIsRead(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// net/http refuses the header by itself, and would then wait for the body.
+func TestAnUnknownExpectHoldsNoConnection(t *testing.T) {
+	m := startMock(t, 1000)
+	m.gets(m.send("POST /v1/s.write.append.a", "Expect: x\r\nContent-Length: 5\r\n\r\n"), 417)
+	m.connections.mu.Lock()
+	defer m.connections.mu.Unlock()
+	for _, c := range m.connections.all {
+		if c.awaitsServer() {
+			t.Error("the connection cannot be closed to make room")
+		}
+	}
+}
