@@ -77,6 +77,7 @@ func (r *AppendResponse) encode() (_ []byte, ok bool) {
 	b = strconv.AppendUint(append(b, `,"first_position":`...), r.FirstPosition, 10)
 	b = strconv.AppendUint(append(b, `,"position":`...), r.Position, 10)
 	b = strconv.AppendBool(append(b, `,"duplicate":`...), r.Duplicate)
+	b = appendOptional(b, `,"history":`, string(r.History))
 	return append(b, '}'), true
 }
 
@@ -106,6 +107,8 @@ func (r *AppendResponse) decodeReply(data []byte) bool {
 		case "duplicate":
 			got.Duplicate = s.peek() == 't'
 			return s.word(strconv.FormatBool(got.Duplicate))
+		case "history":
+			return s.plainText((*string)(&got.History))
 		}
 		return false
 	}) {

@@ -25,6 +25,13 @@ type AppendRequest struct {
 // and no field, so that a node of 0.4.0 ignores it.
 const HeaderIncarnation = "store-incarnation"
 
+// HeaderHistory lists the History of each read from which a write's versions or positions were taken, separated by
+// commas. The write fails with ErrPositionUnknown if the store has other events there by now.
+const HeaderHistory = "store-history"
+
+// NoHistory is a value of HeaderHistory that checks nothing. It only asks for the History in an append's reply.
+const NoHistory = "none"
+
 // AppendResponse is the result of an append.
 type AppendResponse struct {
 	Reply
@@ -36,6 +43,8 @@ type AppendResponse struct {
 	Position      uint64 `json:"position"`         // the position of the last appended event
 	// Duplicate is true if these event ids were already appended. The result is then that of the first append.
 	Duplicate bool `json:"duplicate"`
+	// History identifies the events up to Position. It is set only if the request has the header Store-History.
+	History History `json:"history,omitempty"`
 }
 
 // AppendSeveralResponse is the result of an append over several streams.
@@ -46,6 +55,8 @@ type AppendSeveralResponse struct {
 	Position      uint64         `json:"position"`        // the position of the last appended event
 	Duplicate     bool           `json:"duplicate"`       // true if these event ids were already appended
 	Results       []StreamResult `json:"results"`         // one result per stream, in the order of first appearance
+	// History identifies the events up to Position. It is set only if the request has the header Store-History.
+	History History `json:"history,omitempty"`
 }
 
 // StreamResult is the result for one stream of an append to several streams.

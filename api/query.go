@@ -35,6 +35,8 @@ type Condition struct {
 	// Query makes the append fail if a matching event comes after the position After.
 	Query *Query `json:"query,omitempty"`
 	After uint64 `json:"after,omitempty"` // only events after this position count; 0 checks the whole store
+	// History, if set, is that of the read that has given Version or After. Package client sends it in HeaderHistory.
+	History History `json:"-"`
 }
 
 // Check reports the first thing that is wrong with the query. at names the query in the error.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -47,7 +48,30 @@ type Aggregate[S any] struct {
 	// the position of the last such event, or a later position if State comes from a snapshot alone.
 	Position uint64
 
-	basis uint64 // the incarnation of the store that State was read from, or 0
+	incarnation uint64 // of the store that State was read from, or 0
+	last        lastEvent
+}
+
+// lastEvent is the event with which an aggregate's state ends.
+type lastEvent struct {
+	stream  string
+	version int64
+	history api.History // may be unknown
+}
+
+// Unchanged returns the condition that the aggregate's stream has the events of State and no others, for a decision
+// about another aggregate.
+func (g *Aggregate[S]) Unchanged() api.Condition {
+	c := StreamAt(g.Stream, g.Version)
+	if g.last.stream == g.Stream && g.last.version == g.Version { // the caller may have changed them
+		c.History = g.last.history
+	}
+	return c
+}
+
+// basedOn returns the context for a write at g.Version.
+func (g *Aggregate[S]) basedOn(ctx context.Context) context.Context {
+	return basedOnRead(ctx, g.incarnation, cmp.Or(g.Unchanged().History, api.NoHistory))
 }
 
 // loadAttempts limits how often Load starts over because the stream was truncated meanwhile.
@@ -81,8 +105,8 @@ func (a *Aggregates[S]) Load(ctx context.Context, stream string) (*Aggregate[S],
 func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S], error) {
 	g, res, err := a.firstPage(ctx, stream)
 	if errors.Is(err, api.ErrStreamNotFound) {
-		return &Aggregate[S]{Stream: stream, State: a.fresh(), Version: NoStream, basis: api.AsError(err).Incarnation},
-			nil
+		incarnation := api.AsError(err).Incarnation
+		return &Aggregate[S]{Stream: stream, State: a.fresh(), Version: NoStream, incarnation: incarnation}, nil
 	}
 	if err != nil {
 		return nil, err
@@ -92,10 +116,11 @@ func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S],
 			return nil, err
 		}
 		if res.End {
-			g.basis = res.Incarnation
+			g.incarnation = res.Incarnation
 			if res.LastVersion != nil {
 				g.Version = max(g.Version, *res.LastVersion) // also if the last events were deleted
 			}
+			g.last = lastEvent{stream, int64(res.Next) - 1, res.History}
 			return g, nil
 		}
 		next, incarnation, history := res.Next, res.Incarnation, res.History
@@ -181,7 +206,7 @@ func (a *Aggregates[S]) evolve(g *Aggregate[S], events []api.Event) error {
 
 // Save appends events to the aggregate's stream, updates g with them, and stores a snapshot when one is due.
 // It fails with api.ErrWrongVersion if another client has written to the stream since g was loaded, or if
-// the store has been recreated or restored since. Events whose ids are already in the
+// the store has been recreated or restored since, or has lost events of g. Events whose ids are already in the
 // stream, such as those of a repeated command, are not written twice, even if others have written to the stream
 // since. g is then updated with them, unless it already includes them.
 func (a *Aggregates[S]) Save(
@@ -190,15 +215,15 @@ func (a *Aggregates[S]) Save(
 	return a.SaveIf(ctx, g, nil, events...)
 }
 
-// SaveIf is like Save, with additional conditions on other streams or on queries.
+// SaveIf is like Save, with additional conditions on other streams or on queries, such as Aggregate.Unchanged.
 func (a *Aggregates[S]) SaveIf(
 	ctx context.Context, g *Aggregate[S], conditions []api.Condition, events ...api.NewEvent,
 ) (*api.AppendResponse, error) {
 	if len(events) == 0 {
 		return nil, nil
 	}
-	res, err := a.Store.Append(basedOnRead(ctx, g.basis), g.Stream, events, g.Version, conditions...)
-	if isOfAnotherStore(err) && basisOf(ctx) == 0 {
+	res, err := a.Store.Append(g.basedOn(ctx), g.Stream, events, g.Version, conditions...)
+	if isOfAnotherStore(err) && cmp.Or(incarnationOf(ctx), g.incarnation) == g.incarnation {
 		return nil, fmt.Errorf("%w: %w", api.ErrWrongVersion.With("load the aggregate again"), err)
 	} else if err != nil {
 		return nil, err
@@ -238,6 +263,7 @@ func (a *Aggregates[S]) follow(
 			DataBase64: e.DataBase64, Metadata: e.Metadata, Tags: e.Tags,
 		}
 	}
+	g.last = lastEvent{g.Stream, int64(res.Version), res.History}
 	return a.evolve(g, written)
 }
 
@@ -298,7 +324,7 @@ func (a *Aggregates[S]) snapshot(ctx context.Context, stream string) error {
 	}
 	r := api.SnapshotPutRequest{Version: uint64(g.Version), Type: a.SnapshotType, Keep: keep}
 	snapshotData(&r, data)
-	_, err = a.Store.PutSnapshot(basedOnRead(ctx, g.basis), g.Stream, r)
+	_, err = a.Store.PutSnapshot(g.basedOn(ctx), g.Stream, r)
 	return err
 }
 

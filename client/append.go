@@ -1,11 +1,7 @@
 package client
 
 import (
-	"cmp"
 	"context"
-	"strconv"
-
-	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 )
@@ -41,9 +37,9 @@ func (s *Store) Append(
 	ctx, end := s.client.span(ctx, Operation{Kind: OperationAppend, Store: s.name, Events: len(events)})
 	defer func() { end(err) }()
 	return call[api.AppendResponse](ctx, s.client, request{
-		subject: s.client.subjects.Write(s.name, "append", stream), header: appendHeader(ctx),
+		subject: s.client.subjects.Write(s.name, "append", stream), header: appendHeader(ctx, conditions),
 		body: api.AppendRequest{Events: events, ExpectedVersion: &expected, Conditions: conditions},
-		with: s.client.gathererOf(s.name, basisOf(ctx)), stream: stream,
+		with: s.client.gathererOf(s.name, incarnationOf(ctx)), stream: stream,
 	})
 }
 
@@ -56,40 +52,10 @@ func (s *Store) AppendSeveral(
 	ctx, end := s.client.span(ctx, Operation{Kind: OperationAppend, Store: s.name, Events: len(events)})
 	defer func() { end(err) }()
 	return call[api.AppendSeveralResponse](ctx, s.client, request{
-		subject: s.client.subjects.Write(s.name, "append", ""), header: appendHeader(ctx),
+		subject: s.client.subjects.Write(s.name, "append", ""), header: appendHeader(ctx, conditions),
 		body: api.AppendRequest{Events: events, Conditions: conditions},
-		with: s.client.gathererOf(s.name, basisOf(ctx)),
+		with: s.client.gathererOf(s.name, incarnationOf(ctx)),
 	})
-}
-
-// BasedOn returns a context under which appends and snapshots fail with api.ErrPositionUnknown, unless the store has
-// this incarnation. With that of a Message, it keeps a reaction out of a later store of the same name.
-func BasedOn(ctx context.Context, incarnation uint64) context.Context {
-	return context.WithValue(ctx, basisKey{}, incarnation)
-}
-
-type basisKey struct{}
-
-// basedOnRead is BasedOn, unless the caller has already named an incarnation.
-func basedOnRead(ctx context.Context, incarnation uint64) context.Context {
-	return BasedOn(ctx, cmp.Or(basisOf(ctx), incarnation))
-}
-
-func basisOf(ctx context.Context) uint64 {
-	incarnation, _ := ctx.Value(basisKey{}).(uint64)
-	return incarnation
-}
-
-func appendHeader(ctx context.Context) nats.Header { return withBasis(traceHeader(ctx), basisOf(ctx)) }
-
-func withBasis(h nats.Header, incarnation uint64) nats.Header {
-	if incarnation == 0 {
-		return h
-	} else if h == nil {
-		h = nats.Header{}
-	}
-	h.Set(api.HeaderIncarnation, strconv.FormatUint(incarnation, 10))
-	return h
 }
 
 func stamp(events []api.NewEvent) {
@@ -101,7 +67,7 @@ func stamp(events []api.NewEvent) {
 }
 
 // StreamAt returns the condition that a stream is at the version: a number, NoStream or Exists. The append
-// need not write to that stream.
+// need not write to that stream. Aggregate.Unchanged also notices that the store has lost events.
 func StreamAt(stream string, version int64) api.Condition {
 	return api.Condition{Stream: stream, Version: &version}
 }

@@ -73,8 +73,9 @@ func Decide[S any](ctx context.Context, s *Store, d Decision[S]) (S, *api.Append
 				events[i].Stream = d.Stream
 			}
 		}
-		based := basedOnRead(ctx, known.of)
-		res, err := s.AppendSeveral(based, events, NothingNew(d.Query, known.after))
+		nothingNew := NothingNew(d.Query, known.after)
+		nothingNew.History = known.history
+		res, err := s.AppendSeveral(basedOnRead(ctx, known.of, ""), events, nothingNew)
 		if isOfAnotherStore(err) {
 			return known.state, nil, fmt.Errorf("%w: %w", ErrStoreRecreated, err)
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"runtime"
+	"strings"
 	"sync"
 	"time"
 
@@ -83,6 +84,9 @@ type gathered struct {
 	left   bool // its caller has stopped waiting
 }
 
+// size returns what the append adds to a batch, with a comma in the body and one in the header.
+func (a *gathered) size() int { return len(a.among) + len(a.request.header.Get(api.HeaderHistory)) + 2 }
+
 // answer is a reply, or why there is none.
 type answer struct {
 	data []byte
@@ -128,7 +132,7 @@ func (g *gatherer) once(ctx context.Context, r request, limit time.Duration, pay
 		came: time.Now(), answer: make(chan answer, 1),
 	}
 	g.waiting = append(g.waiting, a)
-	g.bytes += len(a.among)
+	g.bytes += a.size()
 	g.send()
 	g.mu.Unlock()
 	data, err := r.await(ctx, a.answer)
@@ -157,7 +161,7 @@ func (g *gatherer) leave(a *gathered) (sent bool) {
 	for i, other := range g.waiting {
 		if other == a {
 			g.waiting = append(g.waiting[:i:i], g.waiting[i+1:]...)
-			g.bytes -= len(a.among)
+			g.bytes -= a.size()
 		}
 	}
 	return false
@@ -253,12 +257,13 @@ func shared(group []*gathered) int {
 
 // nextBatch removes and returns the appends for the next request.
 func (g *gatherer) nextBatch() []*gathered {
+	const batchOverhead = 128 // its brackets, and the names of its headers
 	n, size, most := 0, 0, fullBytes
 	if limit := g.client.nc.MaxPayload(); limit > 0 {
-		most = min(most, int(limit)-len(`{"appends":[]}`)-fullNumber) // fullNumber allows for a comma after each append
+		most = min(most, int(limit)-batchOverhead)
 	}
-	for n < len(g.waiting) && n < fullNumber && (n == 0 || size+len(g.waiting[n].among) <= most) {
-		size += len(g.waiting[n].among)
+	for n < len(g.waiting) && n < fullNumber && (n == 0 || size+g.waiting[n].size() <= most) {
+		size += g.waiting[n].size()
 		g.waiting[n].sent = true
 		n++
 	}
@@ -298,7 +303,7 @@ func (g *gatherer) ask(group []*gathered, turn uint64) {
 	m := &nats.Msg{Subject: group[0].request.subject, Header: group[0].request.header, Data: group[0].payload}
 	limit := group[0].limit
 	if len(group) > 1 {
-		m = &nats.Msg{Subject: g.subject(), Header: withBasis(nil, g.basis), Data: together(group)}
+		m = &nats.Msg{Subject: g.subject(), Header: g.header(group), Data: together(group)}
 		for _, a := range group {
 			limit = min(limit, a.limit)
 		}
@@ -314,6 +319,18 @@ func (g *gatherer) ask(group []*gathered, turn uint64) {
 		}
 		g.share(group, data)
 	})
+}
+
+// header returns the headers of a request with several appends. If one of their histories is refused, all are, and
+// each append is sent again alone.
+func (g *gatherer) header(group []*gathered) nats.Header {
+	var histories []string
+	for _, a := range group {
+		if h := a.request.header.Get(api.HeaderHistory); h != "" {
+			histories = append(histories, h)
+		}
+	}
+	return basis{g.basis, api.History(strings.Join(histories, ","))}.addTo(nil)
 }
 
 func (g *gatherer) subject() string { return g.client.subjects.Write(g.store, "appends", "") }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -172,17 +173,45 @@ func (c *Client) sameAs(ctx context.Context, empty *api.StoreRecord, b *Backup) 
 	if err != nil || cluster == b.Header.Cluster && store == b.Header.Store {
 		return same, err
 	}
-	before, err := c.StoreHistory(ctx, store, api.ConfigHistoryRequest{Backward: true, Limit: 1})
-	if errors.Is(err, api.ErrConfigNotFound) {
-		return same, nil
-	}
-	if err != nil {
+	changes, err := c.changesOf(ctx, store)
+	if err != nil && !errors.Is(err, api.ErrConfigNotFound) {
 		return nil, err
 	}
-	return slices.DeleteFunc(same, func(s api.SameAs) bool {
+	var used []uint64
+	for _, change := range changes {
+		used = append(used, change.Incarnation)
+	}
+	same = slices.DeleteFunc(same, func(s api.SameAs) bool {
 		standIn := store == b.Header.Store && s.Incarnation == empty.Incarnation
-		return len(before.Changes) > 0 && s.Incarnation <= before.Changes[0].Incarnation && !standIn
-	}), nil
+		return slices.Contains(used, s.Incarnation) && !standIn
+	})
+	if cluster != b.Header.Cluster {
+		same = same[max(0, len(same)+1-api.MaxSameAs):]
+		same = slices.Insert(same, 0, incarnationLeap(slices.Max(append(used, b.Header.Incarnation))))
+	}
+	return same, nil
+}
+
+// changesOf returns the whole history of a store's record.
+func (c *Client) changesOf(ctx context.Context, store string) (all []api.ConfigEvent, _ error) {
+	for q := (api.ConfigHistoryRequest{Limit: defaultPageSize}); ; {
+		page, err := c.StoreHistory(ctx, store, q)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, page.Changes...)
+		if q.From = &page.Next; page.End {
+			return all, nil
+		}
+	}
+}
+
+// incarnationLeap returns an entry that claims no events, and only raises the new store's incarnation. Clusters do not
+// know of each other, so without it, all that restore a backup would number their different stores alike. The leap is
+// small enough for the result to fit 32 bits after a thousand moves.
+func incarnationLeap(from uint64) api.SameAs {
+	const least, most = 1 << 10, 1 << 21
+	return api.SameAs{Incarnation: from + least + rand.Uint64N(most-least)}
 }
 
 func (r *restorer) run(ctx context.Context) error {

@@ -110,20 +110,15 @@ func (c *Client) heirsOf(ctx context.Context, h *BackupHeader) (deleted []uint64
 	} else if cluster != h.Cluster {
 		return nil, false, errors.New("the backup is of another cluster")
 	}
-	for q := (api.ConfigHistoryRequest{}); ; {
-		page, err := c.StoreHistory(ctx, h.Store, q)
-		if err != nil {
-			return nil, false, fmt.Errorf("the history of store %s cannot be read (%w)", h.Store, err)
-		}
-		for _, change := range page.Changes {
-			lives = change.Kind != "deleted"
-			if !lives && change.Incarnation >= h.Incarnation {
-				deleted = append(deleted, change.Incarnation)
-			}
-		}
-		q.From = &page.Next
-		if page.End {
-			return slices.Compact(deleted), lives, nil // erasing a deleted store records its deletion a second time
+	changes, err := c.changesOf(ctx, h.Store)
+	if err != nil {
+		return nil, false, fmt.Errorf("the history of store %s cannot be read (%w)", h.Store, err)
+	}
+	for _, change := range changes {
+		lives = change.Kind != "deleted"
+		if !lives && change.Incarnation >= h.Incarnation {
+			deleted = append(deleted, change.Incarnation)
 		}
 	}
+	return slices.Compact(deleted), lives, nil // erasing a deleted store records its deletion a second time
 }

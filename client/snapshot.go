@@ -12,7 +12,7 @@ func (s *Store) PutSnapshot(
 	ctx context.Context, stream string, r api.SnapshotPutRequest,
 ) (*api.SnapshotPutResponse, error) {
 	return call[api.SnapshotPutResponse](ctx, s.client, request{
-		subject: s.client.subjects.Write(s.name, "snapshot", stream), body: r, header: withBasis(nil, basisOf(ctx)),
+		subject: s.client.subjects.Write(s.name, "snapshot", stream), body: r, header: basisOf(ctx).addTo(nil),
 	})
 }
 

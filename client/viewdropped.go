@@ -55,8 +55,13 @@ func (w *erasedWatch) settle(ctx context.Context) (reading context.Context, _ er
 func (v *View) settleErased(ctx context.Context) error {
 	err := v.Store.SettleErased(ctx, v.Name, func(e api.StoreErasure) error {
 		switch at := v.Status().Checkpoint; {
-		case at.Incarnation > e.Incarnation:
-			return nil
+		case at.Incarnation > e.Incarnation: // the model has left the erased store behind, if it is of this cluster
+			never, err := v.Store.neverHad(ctx, at.Incarnation)
+			if never {
+				return fmt.Errorf("the read model has events of incarnation %d, which is another cluster's; "+
+					"check the server, or empty the model", at.Incarnation)
+			}
+			return err
 		case at == Checkpoint{}: // the model may have data of the store elsewhere, such as in a rebuild
 			return v.Drop(ctx)
 		}

@@ -45,13 +45,21 @@ func (j *viewJob) deleted(ctx context.Context, v *visit) error {
 // checkHad fails unless the cluster has had the store. A view that is pointed at another cluster must not
 // conclude that all of its stores were deleted.
 func (s *Store) checkHad(ctx context.Context, incarnation uint64) error {
-	last, err := s.client.StoreHistory(ctx, s.name, api.ConfigHistoryRequest{Backward: true, Limit: 1})
-	if errors.Is(err, api.ErrConfigNotFound) ||
-		err == nil && (len(last.Changes) == 0 || last.Changes[0].Incarnation < incarnation) {
+	never, err := s.neverHad(ctx, incarnation)
+	if never {
 		return errors.New("the read model has events of it, and the cluster has never had it, " +
 			"so this may be another cluster; if it is the right one, rebuild the model")
 	}
 	return err
+}
+
+// neverHad reports whether the cluster is known not to have reached the incarnation under the store's name.
+func (s *Store) neverHad(ctx context.Context, incarnation uint64) (bool, error) {
+	last, err := s.client.StoreHistory(ctx, s.name, api.ConfigHistoryRequest{Backward: true, Limit: 1})
+	if errors.Is(err, api.ErrConfigNotFound) {
+		return true, nil
+	}
+	return err == nil && (len(last.Changes) == 0 || last.Changes[0].Incarnation < incarnation), err
 }
 
 // purgeIfErased calls Purge if the store that the view has read is erased. That may be acknowledged already: by another

@@ -73,6 +73,7 @@ func guardedWrite[Q api.WriteRequest](do changeFunc[Q], guardsOf func(*Q) guards
 		w.Payload = func() ([]byte, error) { return raw, nil }
 		if g.expected != nil {
 			raw, err = expecting(r, raw, q, g.expected)
+			r.basis.AddVersion(r.subject.Name, *g.expected)
 		}
 		if err != nil || g.requestID == nil {
 			return err
@@ -135,6 +136,11 @@ func namedWrite[Q api.WriteRequest](do changeFunc[Q], prepare func(*request, *wr
 
 func restore(s *stores.Store, _ string, q api.RestoreRequest, done replica.Done) *api.Error {
 	return s.Restore(q, done)
+}
+
+func noteSnapshotVersion(r *request, _ *write, q *api.SnapshotPutRequest) *api.Error {
+	r.basis.AddVersion(r.subject.Name, new(int64(q.Version)))
+	return nil
 }
 
 func completeSubscription(r *request, _ *write, q *api.SubscriptionConfig) *api.Error {

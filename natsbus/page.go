@@ -50,6 +50,10 @@ func (r *request) shown(h api.History) api.History {
 	if r.narrows == nil || r.narrows.WithHistory {
 		return h
 	}
+	return r.disguised(h)
+}
+
+func (r *request) disguised(h api.History) api.History {
 	return form.Disguise(r.at.backend.Load().Directory.ClusterID(), h, []byte("page"))
 }
 

@@ -63,7 +63,9 @@ type request struct {
 	tally   *tally        // where it is counted; nil when another node counts it
 	waits   bool          // it is a read that asks to wait for events
 	warning string        // for the reply, if that is no error
+	found   string        // a warning that only the leader can give
 	afters  form.Afters   // of appends; they may give the reply a warning
+	basis   *form.Basis   // set for a write with the header Store-History
 	results *form.Results // set for a request of several appends
 
 	narrows *api.ReadAllRequest // set for a read of some streams
@@ -232,7 +234,7 @@ func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
 		failed = err
 	}
 	if failed == nil && header[api.HeaderWarning] == nil {
-		warning := r.afters.WarningFor(r.subject.Verb, data, r.lastPosition)
+		warning := cmp.Or(r.found, r.afters.WarningFor(r.subject.Verb, data, r.lastPosition))
 		if !r.forwarded {
 			warning = cmp.Or(warning, r.warning)
 		}

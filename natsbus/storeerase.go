@@ -6,6 +6,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/stores/heads"
 )
 
@@ -14,7 +15,8 @@ func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 	var q api.StoreEraseRequest
 	store := r.subject.Name
 	raw, err := decodeGuarded(r, &q, guards{&q.ExpectedVersion, &q.RequestID})
-	w := co.slowWrite(raw, func(ctx context.Context) (any, *api.Error) {
+	var w *write
+	w = co.slowWrite(raw, func(ctx context.Context) (any, *api.Error) {
 		be := co.backend.Load()
 		if err := co.expectFollowers(ctx, store, q); err != nil {
 			return nil, err
@@ -22,6 +24,10 @@ func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 		res, deletion, err := be.Config.Eraser.Erase(ctx, store, q)
 		if deletion != nil {
 			_, _ = co.awaitDropped(ctx, deletion) // the proof lists any node that is late
+		}
+		_, remembered := be.Config.Request(q.RequestID)
+		if err == nil && !res.Changed && !remembered && q.RequestID != "" && q.Incarnation == 0 && !q.Deleted {
+			w.warning = form.WarnEraseAgain
 		}
 		return res, err
 	})

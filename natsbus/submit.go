@@ -103,7 +103,7 @@ func submitted(r *request) (id string, change api.StoreChange, err *api.Error) {
 	if r.verb.submit == nil {
 		return "", change, api.UnknownVerb(r.subject)
 	}
-	if err := cmp.Or(checkNamed(r), r.checkAdminSize()); err != nil {
+	if err := cmp.Or(checkNamed(r), r.checkAdminSize(), r.checkNoBasis()); err != nil {
 		return "", change, err
 	}
 	id, change, err = r.verb.submit(r)

@@ -81,7 +81,7 @@ func init() {
 	verbs = map[verbKey]verb{
 		{store, w, "append"}:   appendWrite(oneAppend),
 		{store, w, "appends"}:  appendWrite(severalAppends),
-		{store, w, "snapshot"}: namedWrite((*open).PutSnapshot, nil).with(overwrites),
+		{store, w, "snapshot"}: namedWrite((*open).PutSnapshot, noteSnapshotVersion).with(overwrites),
 		{store, w, "snapshot_delete"}: guardedWrite((*open).DeleteSnapshots,
 			func(q *api.SnapshotDeleteRequest) guards { return guards{requestID: &q.RequestID} }),
 		{store, w, "delete"}: guardedWrite((*open).DeleteStream, func(q *api.DeleteStreamRequest) guards {
@@ -100,7 +100,7 @@ func init() {
 		{store, w, "view"}:       changeWrite(nil, (*open).ReportView, nil),
 
 		{store, w, "subscription.create"}: namedWrite((*open).CreateSubscription,
-			completeSubscription).with(audited),
+			completeSubscription).with(audited | overwrites),
 		{store, w, "subscription.update"}: namedWrite((*open).UpdateSubscription,
 			checkSubscriptionUpdate).with(audited | overwrites),
 		{store, w, "subscription.fetch"}: {write: decodeFetch, traits: fetchesEvents},

@@ -31,10 +31,11 @@ var _ route.Handler = (*writes)(nil)
 // write is a decoded write request.
 type write struct {
 	route.Write
-	enter  func(*route.Route) // replaces Route.Enter; may be nil
-	added  int                // bytes added to the request since it arrived
-	result *api.Reply         // if set, there is nothing to write
-	keyed  bool               // its idempotency key makes a retry safe, although its body does not
+	enter   func(*route.Route) // replaces Route.Enter; may be nil
+	added   int                // bytes added to the request since it arrived
+	result  *api.Reply         // if set, there is nothing to write
+	warning string             // set by the leader, for the reply
+	keyed   bool               // its idempotency key makes a retry safe, although its body does not
 	// proves reports whether a refusal that is not retryable proves that an earlier try, whose outcome is
 	// unknown, wrote nothing. If proves is nil, every such refusal does, because the state machine looks
 	// for the earlier try first.
@@ -70,7 +71,7 @@ func (ws *writes) Write(m *nats.Msg, forwarded bool, to *route.Route) {
 	case ws.backend.Load() == nil:
 		r.fail(api.ErrNotReady.With("node %s is starting; nothing was written; retry shortly", ws.name))
 	case r.subject.Store == api.ClusterStore:
-		if err := cmp.Or(r.checkAdminSize(), ws.checkIncarnation(r, nil)); err != nil {
+		if err := cmp.Or(r.checkAdminSize(), r.checkNoBasis()); err != nil {
 			r.fail(err)
 		} else {
 			ws.writeCluster(r)
@@ -117,7 +118,10 @@ func (ws *writes) Announce(kind, store string, leadership raftnode.Leadership) {
 // write decodes the request, and passes it to the route.
 func (ws *writes) write(r *request, to *route.Route) {
 	w, err := ws.decodeWithin(r, to)
-	if err != nil {
+	if err == errLaterIncarnation {
+		r.spawn(func() { ws.refuseLaterIncarnation(r) })
+		return
+	} else if err != nil {
 		r.fail(err)
 		return
 	}
@@ -182,7 +186,13 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 	if err := ws.checkIncarnation(r, to); err != nil {
 		return nil, err
 	}
+	if r.basis, err = form.BasisOf(r.msg); err != nil {
+		return nil, err
+	}
 	w, err := r.verb.write(ws, r, to)
+	if err == nil {
+		err = ws.requireHistories(r, w)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +208,9 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 // appendWrite returns a verb that appends.
 func appendWrite(decode func(*form.Request, *write) *api.Error) verb {
 	return verb{traits: appends, write: func(ws *writes, r *request, to *route.Route) (*write, *api.Error) {
-		q := form.Request{Msg: r.msg, Asked: r.asked, Subject: r.subject, Came: r.began, Forwarded: r.forwarded}
+		q := form.Request{
+			Msg: r.msg, Asked: r.asked, Subject: r.subject, Came: r.began, Forwarded: r.forwarded, Basis: r.basis,
+		}
 		if s, here := to.Replica().(*stores.Store); here {
 			q.Limits = s.Limits()
 		} else {
@@ -215,22 +227,6 @@ func appendWrite(decode func(*form.Request, *write) *api.Error) verb {
 	}}
 }
 
-// checkIncarnation refuses a write that was decided on the events of another store of the same name. to may be nil
-// for a write of the cluster.
-func (ws *writes) checkIncarnation(r *request, to *route.Route) *api.Error {
-	wants, err := form.Incarnation(r.msg)
-	if err != nil || wants == 0 {
-		return err
-	}
-	if to != nil {
-		if s, here := to.Replica().(*stores.Store); here {
-			return form.CheckIncarnation(r.subject.Store, wants, s.Spec().Incarnation)
-		}
-	}
-	record, _ := ws.backend.Load().Config.Record(r.subject.Store)
-	return form.CheckIncarnation(r.subject.Store, wants, record.Incarnation)
-}
-
 func oneAppend(q *form.Request, w *write) *api.Error {
 	a, err := q.Append()
 	if a == nil && err == nil {
@@ -238,6 +234,9 @@ func oneAppend(q *form.Request, w *write) *api.Error {
 	}
 	w.added, w.Payload = q.Held(), func() ([]byte, error) { return form.Payload(a) }
 	w.Begin = func(leader route.Replica, done replica.Done) *api.Error { return leader.(*stores.Store).Begin(a, done) }
+	if a != nil {
+		warnOfReuse(w, a, q.Key)
+	}
 	return err
 }
 
@@ -264,6 +263,7 @@ func configures(decode func(*configurator, *request) (*write, *api.Error)) verb 
 // reply never claims that nothing was written.
 func (r *request) conclude(w *write, o route.Outcome) {
 	r.results, _ = o.Value.(*form.Results)
+	r.found = w.warning
 	if o.Remote != nil && o.Err == nil && r.subject.Verb == "appends" {
 		r.results = form.ResultsOf(o.Remote.Data)
 	}

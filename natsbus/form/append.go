@@ -2,6 +2,7 @@ package form
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,10 +24,12 @@ type Request struct {
 
 	User    string // recorded in each event, unless empty
 	Imports bool   // the user may send events that name another user
+	Basis   *Basis // may be nil; decoding adds the points
 
 	Added   int    // set by decoding: the bytes that headers and the user's name add to the events
 	Warning string // set by decoding; see api.Reply
 	Afters  Afters // set by decoding
+	Key     string // set by decoding: the idempotency key of a single append
 	events  int    // that were decoded
 }
 
@@ -44,6 +47,7 @@ func (r *Request) Append() (*replica.Append, *api.Error) {
 		return nil, err
 	}
 	r.noteAfters(0, a)
+	r.Basis.addAppend(a)
 	return a, r.complete(a, traced)
 }
 
@@ -61,6 +65,9 @@ func (r *Request) complete(a *replica.Append, traced int) *api.Error {
 	}
 	r.Added, r.events = r.Added+traced+named, r.events+len(a.Events)
 	a.Came, r.Warning = timing.At(r.Came), cmp.Or(r.Warning, WarningOfConditions(a.Conditions))
+	if r.Msg.Header[Proxied] != nil && !slices.ContainsFunc(a.Events, func(e api.NewEvent) bool { return e.ID != "" }) {
+		r.Warning = cmp.Or(r.Warning, warnNoIDs)
+	}
 	return a.Check()
 }
 
@@ -174,6 +181,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 	r.Warning = cmp.Or(r.Warning, warningOfAppend(a.Events, h))
 	if id := h["nats-msg-id"]; id != "" {
 		identify(a.Events, id)
+		r.Key = id
 	}
 	return a, added, nil
 }

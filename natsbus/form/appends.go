@@ -47,6 +47,7 @@ func (r *Request) Appends() (*Appends, *api.Error) {
 			w.appends[i] = nil
 		} else {
 			r.noteAfters(i, w.appends[i])
+			r.Basis.addAppend(w.appends[i])
 		}
 		answer += answerSize(w.appends[i])
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/quorate/quorate/api"
 )
 
@@ -24,6 +26,12 @@ const (
 // AnnouncesEvent reports whether a receiver would take data of the content type for an event in structured mode.
 func AnnouncesEvent(contentType string) bool {
 	return strings.Contains(strings.ToLower(contentType), anyFormat)
+}
+
+// SeemsCloudEvent reports whether an append has CloudEvents, in any mode.
+func SeemsCloudEvent(m *nats.Msg) bool {
+	h := Lower(m.Header)
+	return hasAttributes(h) || strings.HasPrefix(mediaTypeOf(h["content-type"]), anyFormat) || isStructured(m.Data)
 }
 
 // hasAttributes reports whether the headers are those of a CloudEvent. A tracer may add its own to any append.

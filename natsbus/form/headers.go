@@ -55,6 +55,9 @@ func Lower(h nats.Header) map[string]string {
 // around its value.
 const Padded = "quorate-padded-"
 
+// Proxied is a header of an append that has reached the HTTP API through a proxy.
+const Proxied = "quorate-proxied"
+
 // traceIDOf returns the id in a traceparent, or the whole value if it has none. A client's hook and an instrumented
 // HTTP library each add a header, with different spans of one trace.
 func traceIDOf(parent string) string {
@@ -169,11 +172,8 @@ func CheckIncarnation(store string, wants, has uint64) *api.Error {
 			"nothing was written; leave it out")
 	case wants == has:
 		return nil
-	case wants > has:
-		return api.ErrNotReady.With("this node does not know incarnation %d of store %s yet; if that lasts, the "+
-			"number is from another cluster", wants, store)
 	default:
-		return api.ErrPositionUnknown.With("store %s was recreated or restored since it was read; "+
-			"nothing was written; read it again", store)
+		return api.ErrPositionUnknown.With("store %s was recreated or restored since it was read, or the read was "+
+			"of another cluster; this request has written nothing; read it again", store)
 	}
 }

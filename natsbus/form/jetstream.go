@@ -3,6 +3,7 @@ package form
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -81,9 +82,8 @@ func forJetStream(h map[string]string, to api.Subject, expected *int64) (*int64,
 // identify gives the message's id, Nats-Msg-Id, to the events that have no id, so that a resent message is
 // recognized. A single event gets the id unchanged; several get it with their index appended.
 func identify(events []api.NewEvent, id string) {
-	if len(events) > 1 && api.CheckEventID(id+"#9999") != nil { // the id would not be valid with an index appended
-		sum := sha256.Sum256([]byte(id))
-		id = hex.EncodeToString(sum[:])
+	if len(events) > 1 {
+		id = batchID(id)
 	}
 	for i := range events {
 		if events[i].ID != "" {
@@ -94,4 +94,30 @@ func identify(events []api.NewEvent, id string) {
 			events[i].ID += "#" + strconv.Itoa(i)
 		}
 	}
+}
+
+// batchID returns the message's id, or its hash if it would not be valid with an index appended.
+func batchID(id string) string {
+	if api.CheckEventID(id+"#9999") == nil {
+		return id
+	}
+	sum := sha256.Sum256([]byte(id))
+	return hex.EncodeToString(sum[:])
+}
+
+// TwinIDs returns the first ids that the message's id would have given, had there been several events instead of one,
+// or the reverse. The store cannot see that the two belong together. It returns nil if all events have their own ids.
+func TwinIDs(events []api.NewEvent, id string) []string {
+	if id == "" {
+		return nil
+	}
+	prefix := batchID(id) + "#"
+	isOfBatch := func(e api.NewEvent) bool { return strings.HasPrefix(e.ID, prefix) }
+	switch {
+	case len(events) == 1 && events[0].ID == id:
+		return []string{prefix + "0", prefix + "1"}
+	case len(events) > 1 && slices.ContainsFunc(events, isOfBatch):
+		return []string{id}
+	}
+	return nil
 }

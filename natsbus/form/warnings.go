@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,7 @@ import (
 const (
 	warnWildcard  = "* and > are no wildcards here, but part of the name; to select by prefix, give the prefix alone"
 	warnEmptyList = "an empty list of types, tags or prefixes counts as omitted, so it excludes no event"
+	warnNullList  = "a list of streams, types, tags or prefixes that is null counts as omitted, so it excludes no event"
 	warnReplayAll = "an empty list of positions counts as omitted, so all parked events are replayed"
 	warnNoVersion = "the snapshot has no version, so it stands for the stream's first event; " +
 		"send the version of the last event that its state includes"
@@ -42,11 +44,24 @@ const (
 		"send the scanned position of a read from this store"
 	warnOtherType = "ce-datacontenttype differs from the content type, which is stored instead; " +
 		"send only one of them, and if that names JSON, a body in UTF-8"
+	warnNoIDs = "the append has come through a proxy, which may make its sender repeat it; " +
+		"give each event an id, or send Idempotency-Key"
 	warnNoTags = "the header Tags is used only for CloudEvents; put the tags into each event"
 
 	// WarnNoCause is for an append that is stored without its correlation or causation.
 	WarnNoCause = "an event is stored without its correlation or causation id, which is too long, " +
 		"has a control character or is not UTF-8"
+	// WarnOldHistory is for a write whose header Store-History may reach a leader that ignores it. Compat 0.4.0.
+	WarnOldHistory = "until all nodes are upgraded, Store-History may not be checked, " +
+		"so restart this program after a recovery"
+	// WarnKeyReused is for an append one of whose TwinIDs is in use.
+	WarnKeyReused = "the idempotency key was used before with another number of events, so an event may be stored " +
+		"twice; give each event an id, or repeat an append whole"
+	// WarnOtherTags is for a duplicate whose tags differ from those that are stored.
+	WarnOtherTags = "the events were written before, with other tags, which stay; give new events new ids"
+	// WarnEraseAgain is for the erasure of a store that has changed nothing, so that its request id is not recorded.
+	WarnEraseAgain = "the store was erased before, so the key is not remembered, and a repetition would erase a " +
+		"later store of the name; send the incarnation"
 	// WarnOwnID is for a write with both an idempotency key and another request id.
 	WarnOwnID = "the idempotency key is not used, since the payload has a request_id; a retry must have the same one"
 	// WarnKeyIgnored is for a write that has an idempotency key, and must not be repeated regardless.
@@ -57,23 +72,23 @@ const (
 func WarningFor(request any, payload []byte) string {
 	switch q := request.(type) {
 	case *api.ReadAllRequest:
-		return ofQuery(q.Query)
+		return cmp.Or(ofQuery(q.Query), ofNull(payload))
 	case *api.ReadStreamRequest:
-		return ofQuery(q.Query)
+		return cmp.Or(ofQuery(q.Query), ofNull(payload))
 	case *api.SearchRequest:
-		return ofItem(&q.QueryItem)
+		return cmp.Or(ofItem(&q.QueryItem), ofNull(payload))
 	case *api.StreamsRequest:
 		return ofItem(&api.QueryItem{StreamPrefixes: []string{q.Prefix}})
 	case *api.TypesRequest:
 		return ofItem(&api.QueryItem{TypePrefixes: []string{q.Prefix}})
 	case *api.SubscriptionConfig:
-		return ofSubscription(q)
+		return cmp.Or(ofSubscription(q), ofNull(payload))
 	case *api.SubscriptionUpdateRequest:
-		return ofQuery(q.Query)
+		return cmp.Or(ofQuery(q.Query), ofNull(payload))
 	case *api.FetchRequest:
-		return ofSubscription(q.Config)
+		return cmp.Or(ofSubscription(q.Config), ofNull(payload))
 	case *api.SubscriptionReplayRequest:
-		if q.Positions != nil && len(q.Positions) == 0 {
+		if len(q.Positions) == 0 && bytes.Contains(payload, []byte(`"positions"`)) {
 			return warnReplayAll
 		}
 	case *api.SnapshotPutRequest:
@@ -81,6 +96,16 @@ func WarningFor(request any, payload []byte) string {
 		if q.Version == 0 && api.UnmarshalReply(payload, &given) == nil && given.Version == nil {
 			return warnNoVersion
 		}
+	}
+	return ""
+}
+
+var nullList = regexp.MustCompile(`"(streams|types|type_prefixes|tags|stream_prefixes)"\s*:\s*null`)
+
+// ofNull returns the warning for a list that is null, as Go writes one to which nothing was added.
+func ofNull(payload []byte) string {
+	if bytes.Contains(payload, []byte("null")) && nullList.Match(payload) {
+		return warnNullList
 	}
 	return ""
 }

@@ -31,6 +31,8 @@ type Write struct {
 	// Reply is called once.
 	Reply func(Outcome)
 
+	// Key is the idempotency key that is forwarded with the payload, if any.
+	Key string
 	// Repeatable is set if a second try after an unknown outcome yields the outcome of the first.
 	Repeatable bool
 	// Weight is how much the write counts toward maxInflight, the limit on writes in progress at the leader.
@@ -111,6 +113,12 @@ func (r *Route) forward(w *Write, leader, run string, done func(Outcome)) *api.E
 	// This node may not know yet that the store was recreated.
 	if incarnation, _ := form.Incarnation(w.Msg); incarnation > 0 {
 		header.Set(api.HeaderIncarnation, strconv.FormatUint(incarnation, 10))
+	}
+	if basis, _ := form.BasisOf(w.Msg); basis != nil {
+		header.Set(api.HeaderHistory, basis.Header())
+	}
+	if w.Key != "" {
+		header.Set(nats.MsgIdHdr, w.Key)
 	}
 	if r.justOpened() {
 		header.Set(headerLate, "1")

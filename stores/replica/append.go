@@ -18,6 +18,8 @@ type Append struct {
 	Events     []api.NewEvent  // Begin fills in missing ids; see StampIDs
 	Conditions []api.Condition // all must hold in the state before the append
 	Came       timing.Moment   // when the request reached this node; if 0, it does not count in Times
+
+	WithHistory bool // the reply is to have the store's history up to the last event
 }
 
 // Check reports the first thing that is wrong with the request.
@@ -210,7 +212,9 @@ func (s *writer) prepare(leadership raftnode.Leadership, a *Append, done Done) (
 		return nil, s.Refuse(leadership, err, done)
 	}
 	done = after(func() { s.host.Space.ongoing.Add(-bytes) }, after(release, done))
-	return &pending{body: body, stream: cmd.Stream, lists: a.Stream == "", done: done, came: a.Came}, nil
+	return &pending{
+		body: body, stream: cmd.Stream, lists: a.Stream == "", withHistory: a.WithHistory, done: done, came: a.Came,
+	}, nil
 }
 
 // writable returns an error when this replica takes no writes now: it does not lead, or its disk is
@@ -324,11 +328,15 @@ func spread(events []api.NewEvent) (first string, others []string, places []int)
 // stream.
 func (s *writer) reply(p *pending, a *fsm.AppendResult) any {
 	common := api.Reply{Type: api.TypeAppend}
+	var history api.History
+	if p.withHistory {
+		history = s.historyAt(a.Position)
+	}
 	if !p.lists {
 		return &api.AppendResponse{
 			Reply: common, Store: s.Name(), Stream: p.stream,
 			FirstVersion: a.FirstVersion, Version: a.Version, FirstPosition: a.FirstPosition,
-			Position: a.Position, Duplicate: a.Duplicate,
+			Position: a.Position, Duplicate: a.Duplicate, History: history,
 		}
 	}
 	results := a.Streams
@@ -340,6 +348,6 @@ func (s *writer) reply(p *pending, a *fsm.AppendResult) any {
 	}
 	return &api.AppendSeveralResponse{
 		Reply: common, Store: s.Name(), FirstPosition: a.FirstPosition, Position: a.Position,
-		Duplicate: a.Duplicate, Results: results,
+		Duplicate: a.Duplicate, Results: results, History: history,
 	}
 }

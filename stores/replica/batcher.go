@@ -56,6 +56,8 @@ type pending struct {
 	body   fsm.Body // the encoded command
 	stream string   // the append's stream, or the first of several
 	lists  bool     // the request names no stream, so the reply lists them
+
+	withHistory bool // see Append
 	// Builds the reply to a change from the FSM's result. Nil for an append.
 	answer func(value any) any
 	done   func(reply any, err *api.Error)

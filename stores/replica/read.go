@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -276,7 +277,7 @@ func (s *reader) historyBelow(stream string, version uint64) api.History {
 
 // historyAt identifies the events up to the position. It is unknown for position 0, and if the state cannot
 // be read.
-func (s *reader) historyAt(position uint64) (h api.History) {
+func (s *core) historyAt(position uint64) (h api.History) {
 	if position > 0 {
 		h, _ = s.Machine.HistoryAt(position)
 	}
@@ -472,6 +473,28 @@ func (s *reader) Event(ctx context.Context, r api.EventRequest) (*api.ReadRespon
 		Store: s.Name(), Incarnation: s.spec.Incarnation, Events: notNil(page.Events), Next: r.Position, End: true,
 		LastPosition: s.Machine.LastPosition(), Applied: s.Applied(),
 	}, nil
+}
+
+// HasID reports whether this replica knows of an event with the id and no source, in a stream of the append.
+func (s *reader) HasID(a *Append, id string) bool {
+	position, err := s.Machine.PositionOf(id, "")
+	if err != nil || position == 0 {
+		return false
+	}
+	page, err := s.Page(position-1, position, 1, nil)
+	return err == nil && len(page.Events) > 0 && slices.ContainsFunc(a.Events, func(e api.NewEvent) bool {
+		return cmp.Or(a.Stream, e.Stream) == page.Events[0].Stream
+	})
+}
+
+// HasOtherTags reports whether one of the events was stored with other tags. It looks at one page from the position.
+func (s *reader) HasOtherTags(first uint64, events []api.NewEvent) bool {
+	page, _ := s.Page(first-1, first-1+uint64(len(events)), len(events), nil) // an error shows no difference
+	return slices.ContainsFunc(page.Events, func(stored api.Event) bool {
+		sent := &events[stored.Position-first]
+		set := func(tags []string) []string { return slices.Compact(slices.Sorted(slices.Values(tags))) }
+		return sent.ID == stored.ID && !slices.Equal(set(sent.Tags), set(stored.Tags))
+	})
 }
 
 // Types lists the types of the events that the store has had.

@@ -126,11 +126,16 @@ func (e *either) NetConn() net.Conn { return e.Conn }
 // CloseWrite ends the sending half of the connection, if that is possible.
 func (e *either) CloseWrite() error {
 	if above := e.above.Load(); above != nil {
-		if half, can := (*above).(interface{ CloseWrite() error }); can {
-			return half.CloseWrite()
+		if secured, is := (*above).(*tls.Conn); is {
+			return secured.CloseWrite()
 		}
 	}
-	if half, can := e.Conn.(interface{ CloseWrite() error }); can {
+	return CloseWrite(e.Conn)
+}
+
+// CloseWrite ends the sending half of any connection, if that is possible.
+func CloseWrite(conn net.Conn) error {
+	if half, can := conn.(interface{ CloseWrite() error }); can {
 		return half.CloseWrite()
 	}
 	return nil

@@ -44,6 +44,12 @@ func (d *Directory) Upgrade() *api.Upgrade {
 	return d.UpgradeOf(d.Members())
 }
 
+// HasOldPeers reports whether a member is known to run the previous release.
+func (d *Directory) HasOldPeers() bool {
+	u := d.Upgrade()
+	return u != nil && len(u.Old) > 0
+}
+
 // UpgradeOf returns the members that keep an upgrade from being finished. That includes members that are
 // down, since they could return with any release.
 func (d *Directory) UpgradeOf(members []string) *api.Upgrade {

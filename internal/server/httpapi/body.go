@@ -142,7 +142,7 @@ func discardLargeBody(w http.ResponseWriter, r *http.Request) (discard func()) {
 	w.Header().Set("Connection", "close")
 	return func() {
 		if c.Flush() == nil && c.SetReadDeadline(time.Now().Add(discardTime)) == nil {
-			io.CopyN(io.Discard, r.Body, 4*api.MaxAppendRequest)
+			io.CopyN(io.Discard, r.Body, mostDiscarded)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"math"
 	"runtime"
 
 	"github.com/quorate/quorate/api"
@@ -27,7 +28,7 @@ const (
 type budgets struct {
 	requests, streams, bodies, replies *budget.Shares
 	decoders                           *budget.Shares // see exchange.decode
-	mostBodies                         int
+	mostBodies, mostUnread             int
 }
 
 // newBudgets derives the budgets from the process's limit of memory. Server.fit sizes requests and streams.
@@ -37,8 +38,9 @@ func newBudgets(memory uint64) budgets {
 	return budgets{
 		requests: budget.NewShares(0), streams: budget.NewShares(0),
 		bodies: budget.NewShares(bodies), mostBodies: bodies,
-		replies:  budget.NewShares(int(min(maxReplyBytes, max(memory/6, least)))),
-		decoders: budget.NewShares(2 * runtime.GOMAXPROCS(0)),
+		mostUnread: int(min(max(memory/8, least), math.MaxInt)),
+		replies:    budget.NewShares(int(min(maxReplyBytes, max(memory/6, least)))),
+		decoders:   budget.NewShares(2 * runtime.GOMAXPROCS(0)),
 	}
 }
 

@@ -154,8 +154,7 @@ func (c *counted) awaitsServer() bool {
 // noteJudged must be called before the handler may wait for a client that it has not admitted.
 func noteJudged(r *http.Request, refused bool) {
 	if c, is := r.Context().Value(countedKey{}).(*counted); is {
-		c.judged.Store(true)
-		c.refused.Store(refused)
+		c.judge(refused)
 	}
 }
 

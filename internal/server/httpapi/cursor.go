@@ -51,6 +51,11 @@ type resumption struct {
 	secret string // the cluster's id, which no such token can read
 }
 
+// isBare reports whether the client resumes after an event, with an id that has no mark.
+func (r resumption) isBare() bool {
+	return r.lastID != "" && r.lastID != "0-0" && strings.Count(r.lastID, "-") < 2
+}
+
 // mark identifies the events of a store up to a position, and so shows whether the store has gone back in time.
 type mark struct {
 	position uint64

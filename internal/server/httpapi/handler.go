@@ -109,7 +109,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 		return err
 	}
 	x.mustExist = x.header[form.MustExist] != nil
-	x.warning = x.warningOf(r, parameters)
+	x.warning = x.warningOf(r, parameters, payload)
 	if err := x.checkIncarnation(); err != nil {
 		return err
 	}
@@ -131,6 +131,9 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 		}
 		defer decoded.free()
 		resume.narrow, resume.secret = x.caller.ofStreams(), s.cfg.Node.ClusterID()
+		if x.caller.ofStreams() && x.asked.Verb != "stream" && resume.isBare() {
+			x.warning = cmp.Or(x.warning, warnBareID)
+		}
 		var at *cursor
 		err = x.decode(len(payload), func() (err *api.Error) {
 			at, err = newCursor(x.asked, payload, resume)
@@ -142,6 +145,7 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 		case r.Method == http.MethodHead:
 			return x.probe(w, r, at)
 		}
+		x.warning = cmp.Or(x.warning, form.WarningFor(&at.request, payload))
 		return x.follow(w, r, at, slotsFor(r, payload))
 	}
 	if resume.lastID != "" && (r.Header["Last-Event-Id"] == nil || follows(x.asked)) {

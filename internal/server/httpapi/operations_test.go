@@ -155,6 +155,10 @@ func (c components) post(v api.Verb, m message, summary string) *operation {
 	}
 	if v.Scope == api.ScopeStore && v.Class == api.ClassWrite {
 		op.addHeader("Store-Incarnation", "The write fails unless the store has this incarnation.", integerSchema)
+		if _, has := m.request.FieldByName("ExpectedVersion"); has || v.Verb == "appends" || v.Verb == "snapshot" {
+			op.addHeader("Store-History", "The `history` of the read that has given the version or the `after`. "+
+				"The write fails if the store has other events there.", stringSchema)
+		}
 	}
 	return op
 }

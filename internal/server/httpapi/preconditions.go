@@ -26,7 +26,10 @@ const (
 
 // guards are the headers that keep a write from doing harm. Idempotency-Key is not among them: 0.4.0 ignores its other
 // spellings, so they must refuse nothing.
-var guards = []string{"if-match", "if-none-match", "if-unmodified-since", api.HeaderIncarnation}
+var guards = []string{"if-match", "if-none-match", "if-unmodified-since", api.HeaderIncarnation, api.HeaderHistory}
+
+// namesBasis reports whether the header says which events a write was decided on.
+func namesBasis(key string) bool { return key == api.HeaderIncarnation || key == api.HeaderHistory }
 
 // keyOf returns a header's name in lower case. A guard is also recognized with X- or underscores.
 func keyOf(name string) string {
@@ -56,7 +59,7 @@ func preconditionsOf(h http.Header, asked api.Subject) (out nats.Header, _ *api.
 		switch {
 		case asked.Class == api.ClassRead:
 			if key == "if-match" && values[0] != "*" || key == "if-none-match" && values[0] == "*" ||
-				key == "if-unmodified-since" || key == api.HeaderIncarnation || form.NamesVersion(key) {
+				key == "if-unmodified-since" || namesBasis(key) || form.NamesVersion(key) {
 				return nil, api.ErrBadRequest.With("a read checks no precondition; "+
 					"leave the header %s out, and use incarnation or min_position", name)
 			}
@@ -73,7 +76,7 @@ func preconditionsOf(h http.Header, asked api.Subject) (out nats.Header, _ *api.
 			}
 		case form.NamesVersion(key):
 			key = expectedVersion
-		case key == api.HeaderIncarnation && asked.Class != api.ClassWrite:
+		case namesBasis(key) && (asked.Class != api.ClassWrite || asked.Store == api.ConfigStore):
 			return nil, api.ErrBadRequest.With("header %s cannot be checked here; nothing was written", name)
 		case strings.HasPrefix(key, jetStreamExpects) && !applied():
 			if asked.Verb == "append" {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"log/slog"
-	"math"
 	"net"
 	"net/http"
 	"sync"
@@ -140,7 +139,7 @@ func Serve(l net.Listener, cfg Config) *Server {
 		s.http.Serve(s.connections.limit(serving, l, s.fit))
 	}()
 	go s.links.sweep(serving)
-	go s.connections.sweepUnread(serving, max(s.mostBodies, int(min(cfg.Memory/8, math.MaxInt))))
+	go s.connections.sweepUnread(serving, s.mostUnread)
 	open, closed := context.WithCancel(context.Background())
 	s.endPulse = closed
 	go s.pauses.pulse.Take(open) // also while it drains, or the last requests would seem to follow a pause

@@ -60,7 +60,7 @@ func subjectOf(subjects api.Subjects, path string) (string, api.Subject, *api.Er
 
 // passed lists the HTTP headers that are forwarded to NATS, besides preconditions and the attributes of a
 // CloudEvent. No other header is forwarded, because the NATS server identifies the requesting user in a header.
-var passed = append([]string{"tags", "nats-msg-id", api.HeaderIncarnation}, api.TraceHeaders[:]...)
+var passed = append([]string{"tags", "nats-msg-id", api.HeaderIncarnation, api.HeaderHistory}, api.TraceHeaders[:]...)
 
 // headersOf returns the NATS headers of a request, or nil if it has none.
 func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api.Error) {
@@ -116,6 +116,10 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 		delete(out, "nats-msg-id")
 	} else if len(ids) > 0 {
 		out["nats-msg-id"] = ids[:1]
+	}
+	isProxied := h["X-Forwarded-For"] != nil || h["Forwarded"] != nil
+	if isProxied && (asked.Verb == "append" || asked.Verb == "appends") {
+		out = with(out, form.Proxied, "true")
 	}
 	contentType := contentTypeOf(h.Get("Content-Type"), out.Get("ce-datacontenttype"), body)
 	if attributes && contentType != "" || strings.HasPrefix(strings.ToLower(contentType), "application/cloudevents") {

@@ -1,6 +1,8 @@
 package httpapi
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -8,6 +10,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/natsbus/form"
@@ -31,19 +35,28 @@ const (
 	warnOldMatch = "a node of 0.4.0 ignores this precondition, or holds If-Match for a deleted stream; " +
 		"until all nodes are upgraded, send Expected-Version"
 	warnIDName   = "a header that seems to have the event's id or an attribute is ignored; name it as in ce-id"
-	warnOldSpace = "while a node runs 0.4.0, the spaces around a CloudEvent's attribute may be dropped, " +
-		"so a retry may be stored twice"
+	warnOldEvent = "while a node runs 0.4.0, a CloudEvent may be read by that release's rules, " +
+		"which differ for lists of tags, spaces and %, and check no expected_version; " +
+		"a retry may be stored twice"
+	warnPercent = "a % in a ce- header is decoded, although the sender seems not to encode; " +
+		"write it as %25, or use structured mode"
+	warnMetadata = "the precondition is compared with the stream's version, which metadata does not change, " +
+		"so it does not keep two changes of the metadata apart"
 	warnRetention = "Nats-TTL and Nats-Rollup are ignored; use write.metadata or write.truncate"
-	warnCondition = "a header that seems to have a precondition is ignored; send Expected-Version or Store-Incarnation"
-	warnHard      = `the header about a hard deletion is ignored; send "hard":true`
-	warnSeveral   = "the request has several content types or encodings, and only the first counts"
-	warnNoLength  = "the request has a content type, but no Content-Length, so it has no body"
+	warnCondition = "a header that seems to have a precondition is ignored; " +
+		"send Expected-Version, Store-Incarnation or Store-History"
+	warnHard     = `the header about a hard deletion is ignored; send "hard":true`
+	warnSeveral  = "the request has several content types or encodings, and only the first counts"
+	warnNoLength = "the request has a content type, but no Content-Length, so it has no body"
 
 	warnList     = "a comma or a bracket is part of a name; repeat the parameter for each name, or send a JSON list"
 	warnContains = "a value of contains is one text, even if it is JSON; repeat the parameter for each text"
 	warnEmpty    = "an empty query, stream or from_time counts as omitted, so it excludes no event"
+	warnPlus     = "a + in a parameter stands for a space; write a plus as %2B, or a space as %20"
 	warnFlag     = "a flag without a value is true; write =true or =false"
 
+	warnBareID = "the id does not say which streams were followed, so earlier events of streams that the token has " +
+		"gained are skipped; follow with the parameter history"
 	warnRemoved = "events at which the stream was to continue have been removed"
 	warnMissing = "the stream that was to continue does not exist; if it was deleted, its remaining events are skipped"
 	warnForever = "the stream was erased or deleted forever, so no event will come"
@@ -66,12 +79,15 @@ func (c caller) warning() string {
 }
 
 // warningOf returns the warning for the path, the headers or the parameters of a request, or "".
-func (x *exchange) warningOf(r *http.Request, parameters url.Values) string {
+func (x *exchange) warningOf(r *http.Request, parameters url.Values, payload []byte) string {
 	switch {
 	case strings.HasSuffix(r.URL.EscapedPath(), "/"):
 		return warnSlash
 	case x.asked.Class != api.ClassRead:
-		return x.warningOfWrite(r)
+		return x.warningOfWrite(r, payload)
+	case plusInName.MatchString(r.URL.RawQuery),
+		strings.Contains(r.URL.RawQuery, "+") && hasSpaceInText(parameters.Get("query")):
+		return warnPlus
 	}
 	for name, values := range parameters {
 		switch name = strings.ToLower(name); {
@@ -90,11 +106,21 @@ func (x *exchange) warningOf(r *http.Request, parameters url.Values) string {
 	return ""
 }
 
+// plusInName matches a query with a + in a value that is more likely to have a plus than a space.
+var plusInName = regexp.MustCompile(`(?i)(^|&)(id|source|tags|types|type_prefixes|stream_prefixes|prefix)=[^&]*\+`)
+
+// hasSpaceInText reports whether one of the JSON's strings has a space.
+func hasSpaceInText(text string) bool {
+	var compact bytes.Buffer
+	return json.Compact(&compact, []byte(text)) == nil && bytes.IndexByte(compact.Bytes(), ' ') >= 0
+}
+
 func isPrintedList(value string) bool { return api.LooksLikeAList(value) && !isJSONList(value) }
 func isJSONList(value string) bool    { return unpackLists([]string{value})[0] != value }
 
 // conditionName matches the names of headers that seem to have a precondition.
-var conditionName = regexp.MustCompile(`expect(ed|s|[-_]?ver)|incarnation|condition|(^|[-_])if([-_]|match|none|unmod)`)
+var conditionName = regexp.MustCompile(`expect(ed|s|[-_]?ver)|incarnation|condition|(^|[-_])if([-_]|match|none|unmod)|` +
+	`(^|^x-|quorate-|(store|stream)[-_]?)history$`)
 
 // isIdleCondition reports whether a header of a write seems to have a precondition, and is none that is checked.
 func isIdleCondition(name string) bool {
@@ -105,11 +131,28 @@ func isIdleCondition(name string) bool {
 		!strings.HasPrefix(key, "x-envoy-") && key != "if-modified-since"
 }
 
+// needlessEscape matches the escape of a reserved character, which the HTTP binding does not ask for.
+var needlessEscape = regexp.MustCompile(`(?i)%(2[3469BCF]|3[ABDF]|40|5[BD])`)
+
+// seemsUnencoded reports whether decoding changes an attribute that was probably sent as it is. A sender encodes
+// every space, and either all reserved characters or none. And a URI has only some characters.
+func seemsUnencoded(name, value string) bool {
+	decoded := decodeAttribute(value)
+	if decoded == unquote(value) {
+		return false
+	}
+	isURI := name == "ce-source" || name == "ce-dataschema" || strings.Contains(value, "://")
+	isNoPartOfURI := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("\"<>\\^`{|}", r) }
+	return needlessEscape.MatchString(value) && strings.ContainsAny(value, "/:?=&") ||
+		strings.Contains(unquote(value), " ") ||
+		isURI && strings.ContainsFunc(decoded, isNoPartOfURI)
+}
+
 func differ(values []string) bool {
 	return slices.ContainsFunc(values, func(v string) bool { return v != values[0] })
 }
 
-func (x *exchange) warningOfWrite(r *http.Request) string {
+func (x *exchange) warningOfWrite(r *http.Request, payload []byte) string {
 	node, h := x.server.cfg.Node, r.Header
 	hasKey := h["Idempotency-Key"] != nil || h["Nats-Msg-Id"] != nil
 	switch {
@@ -121,9 +164,11 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 		return warnEmptyKey
 	case hasKey && x.mayIgnoreKey():
 		return warnOldKey
-	case x.header[form.Padded+"ce-id"] != nil && node.HasOldPeers(),
-		x.header[form.Padded+"ce-source"] != nil && node.HasOldPeers():
-		return warnOldSpace
+	case x.header[api.HeaderHistory] != nil && node.HasOldPeers() && x.namesHistory():
+		return form.WarnOldHistory
+	case isAppend(x.asked) && node.HasOldPeers() && !x.caller.ofStreams() &&
+		form.SeemsCloudEvent(&nats.Msg{Header: x.header, Data: payload}):
+		return warnOldEvent
 	case x.header[expectedVersion] != nil && h["Expected-Version"] == nil && node.HasOldPeers():
 		return warnOldMatch
 	}
@@ -136,8 +181,12 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 			return warnKeyName
 		case appends && (strings.HasPrefix(name, "ce_") || strings.HasSuffix(name, "-eventid") && !hasKey):
 			return warnIDName
+		case appends && strings.HasPrefix(name, "ce-") && !fromKnative(h) && seemsUnencoded(name, values[0]):
+			return warnPercent
 		case appends && (name == "nats-ttl" || name == "nats-rollup"):
 			return warnRetention
+		case x.asked.Verb == "metadata" && (keyOf(name) == "if-match" || keyOf(name) == "if-none-match"):
+			return warnMetadata
 		case x.asked.Verb == "delete" && strings.HasSuffix(name, "-harddelete"):
 			return warnHard
 		case isIdleCondition(name):
@@ -145,6 +194,12 @@ func (x *exchange) warningOfWrite(r *http.Request) string {
 		}
 	}
 	return ""
+}
+
+// namesHistory reports whether the header Store-History asks for a check.
+func (x *exchange) namesHistory() bool {
+	basis, err := form.BasisOf(&nats.Msg{Header: x.header})
+	return err != nil || basis != nil && basis.Histories != nil
 }
 
 // mayIgnoreKey reports whether the write may not use an idempotency key yet. Compat 0.4.0: its nodes get a write or its

@@ -130,10 +130,7 @@ func (n apiNode) CheckUpgraded(feature string) *api.Error { return n.directory.C
 
 func (n apiNode) ClusterID() string { return n.directory.ClusterID() }
 
-func (n apiNode) HasOldPeers() bool {
-	u := n.directory.Upgrade()
-	return u != nil && len(u.Old) > 0
-}
+func (n apiNode) HasOldPeers() bool { return n.directory.HasOldPeers() }
 
 func (n apiNode) Abandon(waiter string) { n.bus.Abandon(waiter) }
 

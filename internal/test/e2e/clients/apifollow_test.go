@@ -147,10 +147,12 @@ func TestFollowersResumeAfterARestore(t *testing.T) {
 		next, other := startAPI(t, 1)
 		next.StartCommand(t, nil, "restore", "orders", backup).Ends(0)
 		other.Appends("orders", "a", "A3")
-		if id := other.With("Last-Event-ID: " + idle.LastID).Follows(path).Next(); !strings.HasPrefix(id, "2-2-3.") {
+		id := other.With("Last-Event-ID: " + idle.LastID).Follows(path).Next()
+		incarnation, rest, _ := strings.Cut(id, "-")
+		if incarnation == "1" || !strings.HasPrefix(rest, "2-3.") {
 			t.Errorf("a follower from the stream's end resumes after %s with %s", idle.LastID, id)
 		}
-		other.With("Last-Event-ID: 1-1").Follows("orders.read.all").Has("2-2 A2")
+		other.With("Last-Event-ID: 1-1").Follows("orders.read.all").Has(incarnation + "-2 A2")
 		other.With("Last-Event-ID: 1-3", "Accept: text/event-stream").Gets(409, "orders.read.all", "")
 
 		g := e2e.StartGuarded(t, 1)

@@ -70,7 +70,11 @@ func TestPreconditionsInHeaders(t *testing.T) {
 				!strings.Contains(a.Body, "Store-Incarnation") {
 				t.Errorf("%s drops the incarnation: %s", subject, a.Body)
 			}
+			if a := at.With("Store-History: 0123456789abcdef").Ask(subject, "{}"); a.Status == 200 {
+				t.Errorf("%s drops the history: %s", subject, a.Body)
+			}
 		}
+		at.With("Store-History: ").Gets(400, path, `{"events":[{"type":"A"}],"expected_version":0}`, "Store-History")
 		at.Gets(200, "orders.read.stream.a", "", `"ce-subject":" a "`, `"tags":["x","y","z"]`)
 		at.Gets(200, path, `{"events":[{"type":"B","data":null,"data_base64":"AA=="}]}`)
 		at.Gets(400, "orders.read.all?streams=a,b", "", "repeat it for each name")

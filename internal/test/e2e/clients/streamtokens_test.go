@@ -256,7 +256,7 @@ func TestHeadersOfAStreamToken(t *testing.T) {
 			Gets(200, "tenant-mine.write.appends", `{"appends":[{"stream":"a","events":[{"type":"A"}]}]}`)
 		tenant.Gets(200, "tenant-mine.read.stream.a?backward&limit=1", "", `"correlation-id":"c "}`)
 		tenant.With("Content-Type: application/cloudevents-batch+json", "Store-Incarnation: 9").
-			Gets(503, "tenant-mine.write.append.a", "[]", "incarnation 9")
+			Gets(409, "tenant-mine.write.append.a", "[]", "another cluster")
 	})
 }
 

@@ -42,6 +42,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			return fmt.Sprintf(`"events":[{"type":"A"}],"conditions":[{"after":%d,`, position) +
 				`"query":{"items":[{"tags":["n"]}]}}]}`
 		}
+		tagged := func(tags string) string { return `{"events":[{"type":"A","tags":[` + tags + `]}]}` }
 		const asForm = "ce-type: A|Content-Type: application/x-www-form-urlencoded"
 		with := func(role api.Role, claim string, value ...string) string {
 			list := append([]string{}, value...)
@@ -58,6 +59,29 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", "X-Idempotency-Key: k", event, "name it Idempotency-Key"},
 			{wide, "write.append.s", `Idempotency-Key: ""`, event, "is empty"},
 			{wide, "write.append.s", cloud + "ce-id: 1|ce-tags: vip", "{}", ""},
+			{wide, "write.append.s", cloud + "ce-id: a%2Fb%20c", "{}", ""},
+			{wide, "write.append.s", cloud + "ce-id: /a/b%20c", "{}", ""},
+			{wide, "write.append.s", cloud + "ce-id: /a/b%2Fc", "{}", "seems not to encode"},
+			{wide, "write.append.s", cloud + "ce-id: d|ce-dataschema: /a%20b", "{}", "seems not to encode"},
+			{wide, "write.append.s", cloud + "ce-id: e|ce-subject: https://a.example/%7Bb%7D", "{}", "not to encode"},
+			{wide, "write.append.s", cloud + "ce-id: 50%25 off", "{}", "not to encode"},
+			{wide, "write.append.s", "X-Forwarded-For: ::1", event, "through a proxy"},
+			{narrow, "write.append.s", "X-Forwarded-For: ::1", `{"events":[{"type":"A","data":{"id":7}}]}`, "a proxy"},
+			{narrow, "write.appends", "X-Forwarded-For: ::1", appends, "through a proxy"},
+			{narrow, "write.append.s", "X-Forwarded-For: ::1|Idempotency-Key: p", event, ""},
+			{wide, "write.append.s", "X-Forwarded-For: ::1", identified, ""},
+			{wide, "write.append.s", "Idempotency-Key: t", tagged(`"a","b"`), ""},
+			{narrow, "write.append.s", "Idempotency-Key: t", tagged(`"b","a"`), ""},
+			{wide, "write.append.s", "Idempotency-Key: t", tagged(`"c"`), "other tags"},
+			{wide, "write.metadata.s", "If-Match: *", "{}", "metadata does not change"},
+			{wide, "read.event?id=a+b", "", "", "stands for a space"},
+			{wide, "read.query?query=" + url.QueryEscape(`{"items": [{"tags":["a"]}]}`), "", "", ""},
+			{wide, "read.query?query=" + url.QueryEscape(`{"items":[{"tags":["a b"]}]}`), "", "", "for a space"},
+			{wide, "write.subscription.create.keyed", "Idempotency-Key: k", "{}", "twice"},
+			{wide, "read.all", "", `{"streams": null}`, "is null"},
+			{wide, "write.append.s", "X-History-Id: 1", event, ""},
+			{wide, "write.append.s", "ES-Store-History: a", event, "precondition is ignored"},
+			{wide, "write.append.s", "Last-Event-History: none", event, ""},
 			{wide, "write.append.s", cloud + "ce-id: 2|ce-tags: [vip]", "{}", "brackets"},
 			{narrow, "write.append.s", cloud + "ce-id: 3|ce-expectedversion: 0", "{}", "not checked"},
 			{wide, "write.append.s", "", structured + `"id":"4","expectedversion":0}`, "not checked"},
@@ -209,6 +233,10 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			}
 		}
 		follows("all", query(`"type_prefixes":["Order*"]`), "no wildcards")
+		at = e2e.CallerAt(t, g.Nodes[0]).As(narrow)
+		follows("all?last_event_id=1-1", "", "which streams")
+		follows("all", "", "")
+		at = e2e.CallerAt(t, g.Nodes[0]).As(wide)
 		at.Gets(200, "tenant-mine.write.truncate.s", `{"before":3}`)
 		follows("stream.s", "", "")
 		follows("stream.s?last_event_id=2", "", "")

@@ -105,8 +105,8 @@ func TestASubscriptionThatARecoveryHasLost(t *testing.T) {
 	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3))
 		left := s.Nodes[0]
+		s.run("store", "create", "gone") // the remaining node has it by the time that it has the next one
 		s.run("store", "create", "older")
-		s.run("store", "create", "gone")
 		s.run("append", "older", "a", "T", "0")
 		testcluster.Eventually(t, "the remaining node has the event", func() error {
 			info, err := client.New(left.Connect()).Store("older").LocalInfo(e2e.Patiently(t))

@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// counted is a connection that fails once a request has too many header lines. net/http bounds only their bytes,
-// and 16 KiB of short headers take 500 KB while the client withholds the last one.
+// counted is a client's connection, beneath net/http, with what the server must know of its present request. It fails
+// once a request has too many header lines. net/http bounds only their bytes, and 16 KiB of short headers take 500 KB
+// while the client withholds the last one.
 type counted struct {
 	net.Conn
 	lines atomic.Int32 // of the present request; negative once its headers have ended
@@ -84,25 +86,27 @@ func hasDroppedEncoding(r *http.Request) bool {
 	return !r.ProtoAtLeast(1, 1) && c != nil && c.encoded.Load()
 }
 
+func (c *counted) judge(refused bool) {
+	c.judged.Store(true)
+	c.refused.Store(refused)
+}
+
+// mostDiscarded bounds the body of a refused request that is read.
+const mostDiscarded = 4 * api.MaxAppendRequest
+
 // Write does for net/http's own refusal of a request what discardLargeBody does for others. nginx would otherwise take
 // the broken connection for a dead node.
 func (c *counted) Write(p []byte) (int, error) {
 	if c.handled.Load() {
 		return c.Conn.Write(p)
 	}
-	c.judged.Store(true)
-	c.refused.Store(true)
+	c.judge(true)
 	n, err := c.Conn.Write(p) // such a refusal is one write, and ends the connection
 	if err == nil && c.CloseWrite() == nil && c.SetReadDeadline(time.Now().Add(discardTime)) == nil {
-		io.CopyN(io.Discard, c.Conn, 4*api.MaxAppendRequest)
+		io.CopyN(io.Discard, c.Conn, mostDiscarded)
 	}
 	return n, err
 }
 
 // CloseWrite lets net/http end a reply before it closes a connection with unread data.
-func (c *counted) CloseWrite() error {
-	if half, can := c.Conn.(interface{ CloseWrite() error }); can {
-		return half.CloseWrite()
-	}
-	return nil
-}
+func (c *counted) CloseWrite() error { return nodetls.CloseWrite(c.Conn) }
