@@ -118,8 +118,11 @@ func (f *JetStream) followErasedStore(ctx context.Context, compared bool) error 
 	defer cancel()
 	err := f.Store.SettleErased(ctx, f.ReportAs, func(e api.StoreErasure) error {
 		info, err := f.api.info(ctx, "")
-		if err != nil || number(info.Config.Metadata[keyIncarnation]) > e.Incarnation || info.State.LastSeq == 0 {
+		if err != nil || info.State.LastSeq == 0 {
 			return err
+		}
+		if number(info.Config.Metadata[keyIncarnation]) > e.Incarnation { // which says nothing of another cluster's
+			return f.checkOwner(ctx, info, e)
 		}
 		if _, err := f.Client.StoreRecord(ctx, e.Store); !compared && !errors.Is(err, api.ErrConfigNotFound) {
 			return cmp.Or(err, errLaterStore)

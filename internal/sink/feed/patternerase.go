@@ -151,13 +151,11 @@ func (p *patternFeed) purgeStore(ctx context.Context, e api.StoreErasure) (bool,
 		return false, err
 	case search.found.Config.NoPurge:
 		return false, p.keep(e.Store, errDenied)
-	case search.guest != "":
-		last, err := search.lastOf(ctx, math.MaxUint64)
-		if err != nil {
-			return false, err
-		} else if last != nil && search.isForeign(last) {
-			return false, p.keep(e.Store, errOtherCluster)
-		}
+	}
+	if last, err := search.lastOf(ctx, math.MaxUint64); err != nil {
+		return false, err
+	} else if last != nil && last.header.Get(headerCluster) != search.guest { // the store may live on there
+		return false, p.keep(e.Store, errOtherCluster)
 	}
 	asking, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()

@@ -149,20 +149,26 @@ func (m *message) isFed() bool {
 
 // isCopyOf reports whether both messages have the same event.
 func (m *message) isCopyOf(other *nats.Msg) bool {
-	same := func(name string) bool {
-		return strings.TrimSpace(m.header.Get(name)) == strings.TrimSpace(other.Header.Get(name))
-	}
-	return m.subject == other.Subject && same(headerID) && same("ce-time")
+	return m.subject == other.Subject && m.has(headerID, other.Header.Get(headerID)) &&
+		m.has("ce-time", other.Header.Get("ce-time"))
+}
+
+// has reports whether the header has the text, apart from the space around it, which NATS drops.
+func (m *message) has(name, text string) bool {
+	return strings.TrimSpace(m.header.Get(name)) == strings.TrimSpace(text)
 }
 
 // hasEvent reports whether the message has the event or a copy of it, whose time and white space may differ. An event
 // that is written again after a loss may have the same id.
 func (m *message) hasEvent(e *api.Event) bool {
-	has := func(name, text string) bool { return strings.TrimSpace(m.header.Get(name)) == strings.TrimSpace(text) }
-	var sent, stored bytes.Buffer
-	isJSON := json.Compact(&sent, m.data) == nil && json.Compact(&stored, e.Body()) == nil
-	return has(headerID, e.ID) && has("ce-type", e.Type) &&
-		(bytes.Equal(m.data, e.Body()) || isJSON && bytes.Equal(sent.Bytes(), stored.Bytes()))
+	return m.has(headerID, e.ID) && m.has("ce-type", e.Type) &&
+		(bytes.Equal(m.data, e.Body()) || isSameJSON(m.data, e.Body()))
+}
+
+func isSameJSON(a, b []byte) bool {
+	var compactA, compactB bytes.Buffer
+	return json.Compact(&compactA, a) == nil && json.Compact(&compactB, b) == nil &&
+		bytes.Equal(compactA.Bytes(), compactB.Bytes())
 }
 
 func (m *message) position() uint64 { return number(m.header.Get(headerPosition)) }

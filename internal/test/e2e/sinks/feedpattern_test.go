@@ -1,6 +1,8 @@
 package sinks
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -14,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/e2e"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
@@ -32,24 +35,65 @@ func TestFeedsOfAPattern(t *testing.T) {
 			{"leaf", patternPurgesAcrossALeaf}, {"guards", patternGuards},
 			{"read", patternRead}, {"names", patternNames},
 			{"stop", patternStopsInABatch}, {"twin", feedOfANamesake}, {"snapshot", patternAfterASnapshot},
+			{"later", feedOfALaterNamesake}, {"moved", patternOfAMovedStore},
 		} {
 			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.URL())) })
 		}
 	})
 }
 
-// feedOfANamesake: the erasure of a store of the same name in another cluster leaves the stream alone.
-func feedOfANamesake(s *feedShop) {
+// eraseNamesake feeds the store, and then erases one of its name in another cluster, whose feed must purge nothing.
+func (s *feedShop) eraseNamesake() *feedShop {
 	s.add("x A 1")
 	s.feed().Says("caught up").Kill()
 	other := newFeedShop(s.T, testcluster.Start(s.T, 1), s.name).use(s.url)
 	other.add("x A 2")
 	other.eraseStore(api.StoreEraseRequest{})
 	other.feed().Ends(1, "nothing is purged")
+	return other
+}
+
+// feedOfANamesake: the erasure of a store of the same name in another cluster leaves the stream alone.
+func feedOfANamesake(s *feedShop) {
+	s.eraseNamesake()
 	s.holdsAll()
 	s.eraseStore(api.StoreEraseRequest{})
 	s.feed().Ends(1, "are purged")
 	s.holds()
+}
+
+// feedOfALaterNamesake: a higher incarnation in another cluster does not show that the erased store is left behind.
+func feedOfALaterNamesake(s *feedShop) {
+	s.deleteStore()
+	s.c.CreateStore(s.cl, s.name)
+	other := s.eraseNamesake()
+
+	v := &client.View{
+		Store: other.store, Name: "v",
+		Load: func(context.Context) (client.Checkpoint, error) {
+			return client.Checkpoint{Incarnation: 2, Position: 1}, nil
+		},
+		Apply: func(context.Context, client.Batch) error { return nil },
+		Drop:  func(context.Context) error { return nil },
+	}
+	if err := v.CatchUp(s.Context()); !strings.Contains(fmt.Sprint(err), "another cluster's") {
+		s.Errorf("the view ends with %v", err)
+	}
+}
+
+// patternOfAMovedStore: the cluster that has fed the stream first erases its copy of a store that lives on in another.
+func patternOfAMovedStore(outer *feedShop) {
+	var first *feedShop
+	var run *testcluster.Command
+	for _, want := range [][]string{{"x 1"}, {"x 1", "x 1"}} {
+		s := newFeedShop(outer.T, testcluster.Start(outer.T, 1), outer.name).use(outer.url)
+		a, started := s.tenant("a", "x A 1"), s.feedAll()
+		s.published(a, want...)
+		first, run = cmp.Or(first, a), cmp.Or(run, started)
+	}
+	first.eraseStore(api.StoreEraseRequest{})
+	run.Says("from another cluster")
+	outer.published(first, "x 1", "x 1")
 }
 
 // patternAfterASnapshot: JetStream does not drop a new event that has the position of one that the cluster has lost.
