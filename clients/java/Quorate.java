@@ -186,10 +186,10 @@ public final class Quorate {
     private boolean passing() { return code() == 408 || code() == 429 || code() == 503 || code() == 504; }
   }
 
-  /** REPEAT is a write that is safe to repeat. */
-  private enum Kind { READ, REPEAT, ONCE }
+  /** PROMPT is a read that an interrupt does not abandon, and REPEAT a write that is safe to repeat. */
+  private enum Kind { READ, PROMPT, REPEAT, ONCE }
 
-  private record Sent(Route route, List<Map<String, Object>> events, byte[] body, long incarnation) {}
+  private record Sent(Route route, List<Map<String, Object>> events, byte[] body, long incarnation, Object history) {}
 
   private record Route(String store, String subject, String path) {}
 
@@ -269,7 +269,7 @@ public final class Quorate {
   public Appended append(String store, String stream, List<? extends Map<String, ?>> events,
       long expectedVersion, List<? extends Map<String, ?>> conditions, long incarnation) {
     return write(route(store, "write.append", name("stream", stream)), withIds(events),
-        Map.of("expected_version", expectedVersion, "conditions", conditions), incarnation);
+        Map.of("expected_version", expectedVersion, "conditions", conditions), incarnation, null);
   }
 
   private static List<Map<String, Object>> withIds(List<? extends Map<String, ?>> events) {
@@ -289,10 +289,10 @@ public final class Quorate {
     return write(error.sent, error.name().equals("outcome_unknown"));
   }
 
-  private Appended write(Route route, List<Map<String, Object>> events, Map<String, ?> more, long incarnation) {
+  private Appended write(Route route, List<Map<String, Object>> events, Map<String, ?> more, long incarnation, Object history) {
     Map<String, Object> body = new HashMap<>(more);
     body.put("events", events);
-    return write(new Sent(route, events, encode(body), incarnation), false);
+    return write(new Sent(route, events, encode(body), incarnation, history), false);
   }
 
   private Appended write(Sent sent, boolean unknown) {
@@ -301,6 +301,7 @@ public final class Quorate {
       var reply = traced("append", sent.route(), events.size(), trace -> {
         var headers = new HashMap<>(trace);
         if (sent.incarnation() != 0) headers.put("Store-Incarnation", Long.toString(sent.incarnation()));
+        if (sent.history() != null) headers.put("Store-History", sent.history().toString());
         return call(sent.route(), sent.body(), 0, Kind.REPEAT, headers, options.timeout, unknown);
       });
       return new Appended(number(reply, "first_version"), number(reply, "version"), number(reply, "first_position"),
@@ -314,6 +315,13 @@ public final class Quorate {
   }
 
   private static Object acceptedAt(Map<String, Object> event) { return event.getOrDefault("taken", event.get("time")); }
+
+  /** Reports whether the page of a stream begins later than was asked for. */
+  private static boolean hasGap(Map<String, Object> fields, Map<String, Object> page) {
+    var events = objects(page.get("events"));
+    return fields.containsKey("from") && fields.get("query") == null && fields.get("from_time") == null
+        && !Boolean.TRUE.equals(fields.get("backward")) && !events.isEmpty() && number(events.get(0), "version") > number(fields, "from");
+  }
 
   /** Throws unless the page continues one that has ended with this history. */
   private static void checkHistory(Object history, Map<String, Object> page) {
@@ -342,6 +350,9 @@ public final class Quorate {
             throw failure(409, "position_unknown", "the new token has other streams; read again from the start", null);
           }
           checkHistory(history, page);
+          if (streams != null && hasGap(fields, page)) {
+            log(Json.write(stream) + ": events at which the read of a stream was to continue have been removed");
+          }
           streams = page.getOrDefault("selection", "");
           history = page.get("history");
           for (var event : objects(page.get("events"))) {
@@ -461,7 +472,7 @@ public final class Quorate {
   /** The state that a decision is based on. */
   private abstract class Fold<S> {
     private static final int PAGE = 1000, RESTARTS = 10;
-    private static final Set<String> OUTDATED = Set.of("wrong_expected_version", "condition_failed");
+    private static final Set<String> OUTDATED = Set.of("wrong_expected_version", "condition_failed", "position_unknown");
 
     final Route reads;
     final Decision<S> decision;
@@ -532,8 +543,7 @@ public final class Quorate {
         try {
           reply = append(events);
         } catch (QuorateException error) {
-          boolean again = OUTDATED.contains(error.name()) || error.name().equals("position_unknown") && decision.incarnation() == 0;
-          if (!again || attempt == decision.attempts()) throw error;
+          if (!OUTDATED.contains(error.name()) || attempt == decision.attempts()) throw error;
           sleep(ThreadLocalRandom.current().nextLong(1L << Math.min(attempt + 1, 9)));
           continue;
         }
@@ -573,6 +583,9 @@ public final class Quorate {
         if (from == version && !Objects.equals(acceptedAt(events.get(0)), accepted)) return false; // the store has gone back in time
         for (var event : events) {
           if (number(event, "version") <= version) continue;
+          if (version == NO_STREAM && number(event, "version") > 0) {
+            warn("update has found a stream whose first events are removed; its state lacks them, even if there is a snapshot");
+          }
           version = number(event, "version");
           position = number(event, "position");
           evolve(event);
@@ -589,7 +602,7 @@ public final class Quorate {
       Map<String, Object> fields = new HashMap<>(Map.of("expected_version", version));
       // A deleted stream still matches its last version.
       if (version != NO_STREAM) fields.put("conditions", List.of(Map.of("stream", stream, "version", STREAM_EXISTS)));
-      return write(route(reads.store(), "write.append", stream), events, fields, basis());
+      return write(route(reads.store(), "write.append", stream), events, fields, basis(), history);
     }
 
     /** Folds the events that were just appended, as a read would return them. */
@@ -647,7 +660,7 @@ public final class Quorate {
       if (partial) throw failure(403, "forbidden", "decide needs a token whose claim streams is [\"*\"]; nothing was written", null);
       for (var event : events) event.put("stream", name("stream", event.getOrDefault("stream", stream)));
       return write(route(reads.store(), "write.append", null), events,
-          Map.of("conditions", List.of(Map.of("query", query, "after", position))), basis());
+          Map.of("conditions", List.of(Map.of("query", query, "after", position))), basis(), history);
     }
 
     @Override void advance(List<Map<String, Object>> events, Appended reply) { position = Math.max(position, reply.position()); }
@@ -682,6 +695,7 @@ public final class Quorate {
     private Map<String, ?> unchanged; // settings of a subscription that the consumer must not change
     private Set<String> problems = Set.of();
     private long revision, checked;
+    private boolean idle = true; // the last fetch had no events
     private Object applied; // the subscription's config after prepare
 
     Consumption(String stores, String name, ConsumeOptions settings, Reaction handler, boolean threads) {
@@ -777,11 +791,17 @@ public final class Quorate {
       var busy = busy();
       // Each event may be of another store, and none must wait for a lane.
       int limit = pattern ? Math.min(settings.limit == 0 ? room : settings.limit, room - busy.size()) : settings.limit;
-      Map<String, Object> request = new HashMap<>(Map.of("limit", limit, "wait_ms", busy.isEmpty() ? 10_000 : 0));
+      boolean waits = idle && busy.isEmpty();
+      Map<String, Object> request = new HashMap<>(Map.of("limit", limit, "wait_ms", waits ? 10_000 : 0));
       if (anyNode) {
         request.putAll(Map.of("stores", stores, "erasures", settings.erasures, "except", busy,
             "only_existing", unchanged != null, "keep_existing", unchanged != null));
         request.put("config", unchanged != null ? unchanged : settings.create);
+      }
+      try { // a stop does not abandon a fetch that is answered at once, since its events must be given back
+        if (!waits) return send("fetch", request, Kind.PROMPT, options.tryTimeout);
+      } catch (QuorateException error) {
+        if (!error.passing()) throw error;
       }
       return send("fetch", request, Kind.READ, options.timeout);
     }
@@ -808,6 +828,7 @@ public final class Quorate {
       Map<String, Object> sender = new HashMap<>(batch);
       sender.keySet().retainAll(Set.of("id", "incarnation"));
       var events = new ArrayList<>(objects(batch.get("events")));
+      idle = events.isEmpty();
       // Events that keep failing come last, lest they starve the others.
       events.sort(Comparator.comparingLong(e -> e.containsKey("ack_wait_ms") || batch.containsKey("ack_wait_ms") ? number(e, "attempt") : 0));
       for (var fields : events) {
@@ -821,7 +842,7 @@ public final class Quorate {
             number(fields, "attempt"), fields.remove("receipt"), sender, stale, wait > 0));
       }
       reportProblems(batch);
-      if (pool == null) {
+      if (pool == null || stopped()) {
         byStore.values().forEach(this::lane);
         return;
       }
@@ -1016,8 +1037,9 @@ public final class Quorate {
         try {
           var request = post(tries, body);
           headers.forEach((name, value) -> { if (value.matches("[ -~]*")) request.header(name, value); });
-          var answer = await(send(request, HttpResponse.BodyHandlers.ofString(UTF_8)),
-              Math.min(patience + wait, Math.max(tries.deadline - now(), options.tryTimeout)));
+          long ms = Math.min(patience + wait, Math.max(tries.deadline - now(), options.tryTimeout));
+          var sent = send(request, HttpResponse.BodyHandlers.ofString(UTF_8));
+          var answer = kind == Kind.PROMPT ? awaitRegardless(sent, ms) : await(sent, ms);
           var response = answer.info();
           var reply = decode(answer.body());
           if (response.statusCode() != 200 || !reply.containsKey("type") || reply.get("error") != null) throw refusal(response, reply);
@@ -1027,7 +1049,7 @@ public final class Quorate {
           return reply;
         } catch (QuorateException error) {
           if (error.code() == 408 && kind == Kind.ONCE) throw error; // a proxy may have passed it on
-          unknown |= (error.code() == 408 || error.code() == 504) && kind != Kind.READ;
+          unknown |= (error.code() == 408 || error.code() == 504) && kind != Kind.READ && kind != Kind.PROMPT;
           if (error.getCause() instanceof TimeoutException) patience = Math.min(2 * patience, options.timeout);
           if (unknown && kind == Kind.ONCE || !stopped() && !retry(tries, error)) throw error;
         }
@@ -1136,6 +1158,19 @@ public final class Quorate {
     return answer;
   }
 
+  /** Like await, but an interrupt takes effect only afterwards. */
+  private static <T> T awaitRegardless(Future<T> future, long ms) {
+    boolean interrupted = false;
+    for (long until = now() + ms; !future.isDone() && now() < until; interrupted |= Thread.interrupted()) {
+      awaitQuietly(future, until - now());
+    }
+    try {
+      return await(future, 0);
+    } finally {
+      if (interrupted) Thread.currentThread().interrupt();
+    }
+  }
+
   private static <T> T await(Future<T> future, long ms) {
     try {
       return future.get(ms, MILLISECONDS);
@@ -1213,11 +1248,10 @@ public final class Quorate {
       return new QuorateException(object(e), null);
     }
     int status = response.statusCode();
-    boolean refused = status >= 300 && status < 500;
+    // Some proxies remove a route while none of its nodes is ready, and some lack their page for a 502.
+    boolean refused = status >= 300 && status < 500 && !(status == 404 && reached);
     String description = "HTTP " + status + " without a node's reply";
-    // Some proxies remove a route while none of its nodes is ready.
-    var error = status == 404 && reached ? failure(503, "unreachable", description, null)
-        : failure(refused ? status : 504, refused ? "http_error" : "no_answer", description, null);
+    var error = failure(refused ? status : 504, refused ? "http_error" : "no_answer", description, null);
     response.headers().firstValue("Retry-After").filter(s -> s.matches("\\d{1,9}"))
         .ifPresent(s -> error.details.put("retry_after_ms", 1000 * Long.parseLong(s)));
     return error;

@@ -51,8 +51,10 @@ export class Quorate {
   #nodes;
 
   constructor(urls, options = {}) {
-    const { token, timeoutMs = 30e3, tryTimeoutMs = 3e3, silenceMs = 45e3, onRetry, trace } =
-      known("new Quorate", options, "token timeoutMs tryTimeoutMs silenceMs onRetry trace", warn);
+    const given = known("new Quorate", options, "token timeoutMs tryTimeoutMs silenceMs onRetry trace", warn);
+    const { token, onRetry, trace } = given;
+    const [timeoutMs, tryTimeoutMs, silenceMs] = Object.entries({ timeoutMs: 30e3, tryTimeoutMs: 3e3, silenceMs: 45e3 })
+      .map(([name, otherwise]) => duration(name, given[name], otherwise));
     this.#nodes = new Nodes(urls, { token, timeoutMs, tryTimeoutMs, silenceMs, onRetry, trace });
   }
 
@@ -60,20 +62,26 @@ export class Quorate {
     if (!Number.isInteger(expectedVersion) && typeof expectedVersion !== "bigint") {
       throw badRequest(`the expected version is ${expectedVersion}; give an integer, or ANY`);
     }
+    if (arguments.length === 4 && arguments[3] === undefined) warn("the expected version is undefined, so any will do; give ANY if you mean that");
     const { conditions, incarnation, signal } = appendOptions(options);
     const route = routeOf(store, "write.append", nameOf("stream", stream));
-    return this.#append(route, { events: withIds(events), expected_version: expectedVersion, conditions }, signal, incarnation);
+    return this.#append(route, { events: withIds(events), expected_version: expectedVersion, conditions }, signal, { incarnation });
   }
 
-  async *read(store, selection = {}) {
+  read(store, selection = {}) { return this.#read(store, copyOf(selection)); }
+
+  follow(store, selection = {}) { return this.#follow(store, copyOf(selection)); }
+
+  async *#read(store, selection) {
     const { route, fields, signal } = selectionOf(store, selection);
-    for (let streams, history; ; ) {
+    for (let streams, history, first = true; ; first = false) {
       const page = await this.#nodes.page(route, fields, signal);
       if ((streams ??= page.selection ?? "") !== (page.selection ?? "")) {
         throw failure(409, "position_unknown", "the new token has other streams; read again from the start");
       }
       checkHistory(history, page);
       history = page.history;
+      if (!first && hasGap(fields, page)) console.warn(`quorate: ${JSON.stringify(route.subject)}: ${GAP}`);
       for (const event of page.events ?? []) yield { ...event, incarnation: page.incarnation };
       if (page.end) return;
       fields[selection.stream == null ? "after" : "from"] = page.next;
@@ -81,7 +89,7 @@ export class Quorate {
     }
   }
 
-  async *follow(store, selection = {}) {
+  async *#follow(store, selection) {
     const { route, fields, signal } = selectionOf(store, selection);
     yield* this.#nodes.follow(route, fields, signal);
   }
@@ -94,7 +102,7 @@ export class Quorate {
       // A deleted stream still matches its last version.
       const conditions = fold.version === NO_STREAM ? undefined : [{ stream, version: STREAM_EXISTS }];
       const body = { events, expected_version: fold.version, conditions };
-      return this.#append(route, body, signal, fold.incarnation || fold.decision.incarnation);
+      return this.#append(route, body, signal, fold.basis);
     });
     try {
       if (reply) await fold.advance(stream, events, reply);
@@ -116,7 +124,7 @@ export class Quorate {
       if (fold.partial) throw failure(403, "forbidden", 'decide needs a token whose claim streams is ["*"]; nothing was written');
       for (const event of events) if (!("stream" in event)) event.stream = stream;
       for (const event of events) nameOf("stream", event.stream);
-      return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, fold.incarnation || fold.decision.incarnation);
+      return this.#append(route, { events, conditions: [{ query, after: fold.position }] }, signal, fold.basis);
     });
     return { state: fold.state, events, duplicate: Boolean(reply?.duplicate), position: Math.max(reply?.position ?? 0, fold.position) };
   }
@@ -140,19 +148,19 @@ export class Quorate {
   async resend(error, options = {}) {
     const { signal } = known("resend", options, "signal", refuse), sent = error?.[SENT];
     if (!sent) throw new TypeError("resend takes the error of append, update or decide");
-    return this.#append(sent.route, sent.body, signal, sent.incarnation, sent.text, error.name === "outcome_unknown");
+    return this.#append(sent.route, sent.body, signal, sent.basis, sent.text, error.name === "outcome_unknown");
   }
 
   // The text is made at once, since the caller may change its objects.
-  async #append(route, body, signal, incarnation = undefined, text = stringify(body), unknown = false) {
+  async #append(route, body, signal, basis, text = stringify(body), unknown = false) {
     const { events } = body;
     try {
-      const reply = await this.#nodes.append(route, text, "repeat", { signal, incarnation, unknown, events: events.length });
+      const reply = await this.#nodes.append(route, text, "repeat", { signal, ...basis, unknown, events: events.length });
       reply.ids = events.map((event) => event.id);
       return reply;
     } catch (error) {
       if (error instanceof QuorateError) {
-        Object.defineProperty(error, SENT, { value: { route, body, incarnation, text }, configurable: true }).events = events;
+        Object.defineProperty(error, SENT, { value: { route, body, basis, text }, configurable: true }).events = events;
       }
       throw error;
     }
@@ -219,6 +227,17 @@ function positive(name, value) {
   return value;
 }
 
+/** Returns an option in milliseconds. A value from the environment may be a text, or missing. */
+function duration(name, value, otherwise) {
+  if (value == null) return otherwise;
+  if (value !== "" && Number(value) >= 0) return Number(value);
+  warn(`${name} is "${value}", which is no number of milliseconds; ${otherwise} is used`);
+  return otherwise;
+}
+
+// A generator begins at its first next, and the caller may have changed its object by then.
+const copyOf = (selection) => (selection && typeof selection === "object" ? { ...selection } : selection);
+
 function selectionOf(store, selection) {
   if (typeof selection !== "object" || !selection) throw badRequest("give a selection, as in { stream: name }");
   const { stream, signal, ...fields } = selection;
@@ -281,7 +300,7 @@ function randomId() {
 // Decisions
 
 const PAGE = 1000, ATTEMPTS = 30, RESTARTS = 10;
-const OUTDATED = ["wrong_expected_version", "condition_failed"]; // the errors after which a decision is taken again
+const OUTDATED = ["wrong_expected_version", "condition_failed", "position_unknown"]; // after these, a decision is taken again
 
 /** Throws unless the page continues one that has ended with this history. */
 function checkHistory(history, page) {
@@ -289,6 +308,13 @@ function checkHistory(history, page) {
     throw failure(409, "position_unknown", "the store has gone back in time; read again from the start");
   }
 }
+
+const GAP = "events at which the read of a stream was to continue have been removed";
+const SHORTENED = "update has found a stream whose first events are removed; its state lacks them, even if there is a snapshot";
+
+/** Reports whether the page of a stream begins later than was asked for. */
+const hasGap = ({ from, backward, query, from_time: since }, { events }) =>
+  !backward && !query && !since && events?.[0]?.version > from;
 
 /** The state that a decision is based on. A subclass's read folds new events, and returns false to start again. */
 class Fold {
@@ -301,6 +327,10 @@ class Fold {
   async restart() {
     Object.assign(this, { state: await this.decision.initial(), version: NO_STREAM, position: 0 });
     this.incarnation = this.extent = this.history = undefined;
+  }
+
+  get basis() {
+    return { incarnation: this.incarnation || this.decision.incarnation, history: this.history };
   }
 
   async evolve(event) {
@@ -337,8 +367,7 @@ class Fold {
       try {
         return { events, reply: events.length ? await append(events) : undefined };
       } catch (error) {
-        const again = OUTDATED.includes(error?.name) || (error?.name === "position_unknown" && !this.decision.incarnation);
-        if (!again || attempt >= (this.decision.attempts ?? ATTEMPTS)) throw error;
+        if (!OUTDATED.includes(error?.name) || attempt >= (this.decision.attempts ?? ATTEMPTS)) throw error;
       }
       await sleep(Math.random() * 2 ** Math.min(attempt + 1, 9), this.decision.signal);
     }
@@ -362,6 +391,7 @@ class StreamFold extends Fold {
       if (from === this.version && (events[0].taken ?? events[0].time) !== this.accepted) return false; // the store has gone back in time
       for (const event of events) {
         if (event.version <= this.version) continue;
+        if (this.version === NO_STREAM && event.version > 0) warn(SHORTENED);
         [this.version, this.position] = [event.version, event.position];
         await this.evolve(event);
       }
@@ -425,7 +455,7 @@ const SETTINGS = {
 /** One call of consume. Each store's events of a fetch are handled in order, in a lane. */
 class Consumer {
   #lanes = new Map(); #stop = new AbortController(); #failed; #ended; #problems = new Set();
-  #revision; #checked; #applied;
+  #revision; #checked; #applied; #idle = true;
 
   constructor(nodes, stores, name, handler, { limit = 10, signal, create, erasures, concurrency, onError }) {
     if (typeof handler !== "function") throw new TypeError("consume needs a function that handles an event");
@@ -498,13 +528,14 @@ class Consumer {
     await this.#checkSettings();
     // Each event may be of another store, and none must wait for a lane.
     const limit = this.pattern ? Math.min(this.limit || Infinity, this.concurrency - this.#lanes.size) : this.limit;
-    const request = { limit, wait_ms: this.#lanes.size ? 0 : 10e3 };
+    const request = { limit, wait_ms: this.#idle && !this.#lanes.size ? 10e3 : 0 };
     if (this.anyNode) {
       const { stores, erasures, create, unchanged } = this, only = Boolean(unchanged);
       Object.assign(request, { stores, erasures, config: create ?? unchanged, only_existing: only, keep_existing: only });
       request.except = [...this.#lanes.keys()];
     }
-    const batch = await this.#call("fetch", request, "read"), fetched = performance.now();
+    const batch = await this.#fetch(request), fetched = performance.now();
+    this.#idle = !batch.events?.length;
     this.#revision = batch.revision ?? this.#revision;
     // Events that keep failing come last, lest they starve the others.
     const turn = (event) => (event.ack_wait_ms ?? batch.ack_wait_ms ? event.attempt : 0);
@@ -531,6 +562,16 @@ class Consumer {
     const room = this.pattern ? this.concurrency : 1;
     if (this.#lanes.size) await within(POLL, new Promise((resolve) => { this.#ended = resolve; }));
     while (this.#lanes.size >= room) await new Promise((resolve) => { this.#ended = resolve; });
+  }
+
+  /** A stop does not abandon a fetch that is answered at once, since its events must be given back. */
+  async #fetch(request) {
+    try {
+      if (!request.wait_ms) return await this.#call("fetch", request, "read", { timeout: this.nodes.tryTimeoutMs });
+    } catch (error) {
+      if (!passing(error)) throw error;
+    }
+    return this.#call("fetch", request, "read");
   }
 
   /** Reports each of the fetch's problems when it appears. */
@@ -566,9 +607,9 @@ class Consumer {
       await this.onError(error, event);
       return taken;
     }
-    if (tagOf(result).endsWith("Generator")) {
+    if (isLazy(result)) {
       await this.#settle("nack", [delivery], { unseen: true });
-      throw new TypeError("the handler is a generator, so calling it handles nothing");
+      throw new TypeError("the handler is a generator, or returns an iterator's map, which does nothing by itself; use an array");
     }
     const nack = nackOf(result);
     if (!nack) return this.#settle("ack", [delivery]);
@@ -629,13 +670,19 @@ class Consumer {
   }
 }
 
+const isLazy = (value) => /Generator$|Iterator Helper$/.test(tagOf(value));
+
 /** Waits for all of a list, as from items.map(async …). Throws its first error, or returns its most urgent verdict. */
 async function verdictOfAll(list) {
-  const outcomes = await Promise.allSettled(list.flat(Infinity));
+  const outcomes = await Promise.allSettled(list.map(async (item) => {
+    const result = await item;
+    return Array.isArray(result) ? verdictOfAll(result) : result;
+  }));
   const failed = outcomes.find(({ status, reason }) => status === "rejected" && !nackOf(reason));
   if (failed) throw failed.reason;
   const delay = (verdict) => nackOf(verdict).later_ms ?? -1;
-  return outcomes.map(({ value, reason }) => value ?? reason).filter(nackOf).sort((a, b) => delay(a) - delay(b))[0];
+  const results = outcomes.map(({ value, reason }) => value ?? reason);
+  return results.find(isLazy) ?? results.filter(nackOf).sort((a, b) => delay(a) - delay(b))[0];
 }
 
 const errorOfStore = ({ store, error }) =>
@@ -732,10 +779,10 @@ class Nodes {
     return fields.wait_ms ? call() : this.traced({ kind: "read", store: route.store }, call);
   }
 
-  append(route, text, kind, { signal, incarnation, unknown, events }) {
+  append(route, text, kind, { signal, incarnation, history, unknown, events }) {
     const required = incarnation === undefined ? "" : incarnationOf(incarnation);
     return this.traced({ kind: "append", store: route.store, events }, (trace) => {
-      const headers = required ? { ...trace, "Store-Incarnation": required } : trace;
+      const headers = { ...trace, ...(required && { "Store-Incarnation": required }), ...(history && { "Store-History": history }) };
       return this.call(route, new RawJson(text), kind, { signal, headers, unknown });
     });
   }
@@ -875,8 +922,8 @@ class Nodes {
     if (reply?.type && reply.error?.name) return new QuorateError(reply.error);
     if (type === "opaqueredirect") return redirected();
     let [code, name] = status >= 300 && status < 500 ? [status, "http_error"] : [504, "no_answer"];
-    // Some proxies remove a route while none of its nodes is ready.
-    if (status === 404 && this.#reached) [code, name] = [503, "unreachable"];
+    // Some proxies remove a route while none of its nodes is ready, and some lack their page for a 502.
+    if (status === 404 && this.#reached) [code, name] = [504, "no_answer"];
     const description = `HTTP ${status} without a node's reply`;
     return new QuorateError({ code, name, description, retry_after_ms: 1e3 * headers.get("Retry-After") || 0 });
   }
@@ -1033,21 +1080,29 @@ function plainOf(value, key) {
   }
   if (ArrayBuffer.isView(value) || tag === "ArrayBuffer") throw unfit(key, `bytes (${tag}); give them in Base64`);
   if (tag === "Promise") throw unfit(key, "a Promise; await it");
-  if (Object.keys(value).length) return value;
-  if (tag !== "Object" || hidesContent(Object.getPrototypeOf(value))) {
-    throw unfit(key, `a ${value.constructor?.name ?? tag} without keys or toJSON`);
+  const prototype = Object.getPrototypeOf(value), name = value.constructor?.name ?? tag;
+  if (Object.keys(value).length) {
+    if (hasPrivateFields(prototype)) warn(`the private fields of a ${name} are not stored; give it a toJSON`);
+  } else if (tag !== "Object" || hasGetters(prototype) || hasPrivateFields(prototype)) {
+    throw unfit(key, `a ${name} without keys or toJSON`);
   }
   return value;
 }
 
-/** Reports whether a class has getters other than for an event's type, or has private fields. */
-function hidesContent(prototype) {
+/** Reports whether a class has getters other than for an event's type. */
+function hasGetters(prototype) {
   const members = Object.entries(Object.getOwnPropertyDescriptors(prototype ?? {}));
-  if (members.some(([name, { get }]) => get && !["__proto__", "type"].includes(name))) return true;
-  for (; prototype; prototype = Object.getPrototypeOf(prototype)) {
-    if (/this\.#|__classPrivateField|__private(Add|Set)/.test(prototype.constructor)) return true; // also if compiled
+  return members.some(([name, { get }]) => get && !["__proto__", "type"].includes(name));
+}
+
+const PRIVATE = /this\.#|__classPrivateField|__private(Add|Set)/, isPrivate = new WeakMap(); // also if compiled
+
+function hasPrivateFields(prototype) {
+  if (!prototype) return false;
+  if (!isPrivate.has(prototype)) {
+    isPrivate.set(prototype, PRIVATE.test(prototype.constructor) || hasPrivateFields(Object.getPrototypeOf(prototype)));
   }
-  return false;
+  return isPrivate.get(prototype);
 }
 
 const unfit = (key, what) => badRequest(`JSON cannot express ${key}, which is ${what}`);

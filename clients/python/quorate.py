@@ -15,6 +15,7 @@ import enum
 import functools
 import http.client
 import inspect
+import itertools
 import json
 import logging
 import math
@@ -156,7 +157,7 @@ class QuorateError(Exception):
         self.description: str = details["description"]
         self.actual_version: int | None = details.get("actual_version")
         self.events: list[Json] | None = None
-        self._sent: tuple[_Route, list[Json], bytes, int] | None = None
+        self._sent: tuple[_Route, list[Json], bytes, dict[str, str]] | None = None
 
     def __str__(self) -> str:
         return f"{self.name}: {self.description}"
@@ -522,6 +523,11 @@ def _incarnation(given: object) -> int:
     return int(text)
 
 
+def _basis(incarnation: int, history: object = None) -> dict[str, str]:
+    """Returns the headers that tie a write to the events on which it was decided."""
+    return {name: str(value) for name, value in (("Store-Incarnation", incarnation), ("Store-History", history)) if value}
+
+
 def _positive(name: str, value: int) -> int:
     if not isinstance(value, int) or value < 1:
         raise ValueError(f"{name} must be 1 or more")
@@ -539,7 +545,7 @@ async def _append(nodes: _Nodes, store: str, stream: str, events: object, expect
     fields: Json = {} if expected == ANY else {"expected_version": expected}
     if conditions != ():
         fields["conditions"] = _objects("conditions", conditions)
-    return await _write(nodes, route, _with_ids(events), fields, incarnation and _incarnation(incarnation))
+    return await _write(nodes, route, _with_ids(events), fields, _basis(incarnation and _incarnation(incarnation)))
 
 
 async def _resend(nodes: _Nodes, error: QuorateError) -> Appended:
@@ -548,18 +554,17 @@ async def _resend(nodes: _Nodes, error: QuorateError) -> Appended:
     return await _write(nodes, *error._sent, unknown=error.name == "outcome_unknown")
 
 
-async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json | bytes, incarnation: int,
+async def _write(nodes: _Nodes, route: _Route, events: list[Json], fields: Json | bytes, basis: dict[str, str],
                  unknown: bool = False) -> Appended:
     body = fields if isinstance(fields, bytes) else _encode({"events": events, **fields})
-    headers = {"Store-Incarnation": str(incarnation)} if incarnation else None
     try:
         if nodes.trace:
             with nodes.trace(Operation("append", route.store, len(events))) as trace:
-                reply = await nodes.call(route, body, "repeat", None, {**(trace or {}), **(headers or {})}, None, unknown)
+                reply = await nodes.call(route, body, "repeat", None, {**(trace or {}), **basis}, None, unknown)
         else:
-            reply = await nodes.call(route, body, "repeat", None, headers, None, unknown)
+            reply = await nodes.call(route, body, "repeat", None, basis, None, unknown)
     except QuorateError as error:
-        error.events, error._sent = events, (route, events, body, incarnation)
+        error.events, error._sent = events, (route, events, body, basis)
         raise
     reply["ids"] = [event["id"] for event in events]
     return cast(Appended, reply)
@@ -571,6 +576,12 @@ def _check_history(history: object, page: Json) -> None:
         raise _failure(409, "position_unknown", "the store has gone back in time; read again from the start")
 
 
+def _has_gap(fields: Json, page: Json) -> bool:
+    """Reports whether the page of a stream begins later than was asked for."""
+    plain = "from" in fields and not any(map(fields.get, ("backward", "query", "from_time")))
+    return bool(plain and page.get("events") and page["events"][0].get("version", 0) > fields["from"])
+
+
 async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[Any, None]:
     streams = history = None
     while True:
@@ -578,6 +589,8 @@ async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[An
         if streams not in (None, page.get("selection", "")):
             raise _failure(409, "position_unknown", "the new token has other streams; read again from the start")
         _check_history(history, page)
+        if streams is not None and _has_gap(fields, page):
+            _log.warning("%r: events at which the read of a stream was to continue have been removed", route.subject)
         streams, history = page.get("selection", ""), page.get("history")
         for event in page.get("events") or ():
             yield {**event, "incarnation": page["incarnation"]}
@@ -602,7 +615,7 @@ async def _request(nodes: _Nodes, subject: str, body: Mapping[str, Any] | None) 
 # Decisions
 
 _PAGE, _RESTARTS = 1000, 10
-_OUTDATED = ("wrong_expected_version", "condition_failed")  # the errors after which a decision is taken again
+_OUTDATED = ("wrong_expected_version", "condition_failed", "position_unknown")  # after these, a decision is taken again
 
 
 class _Fold(abc.ABC, Generic[_S]):
@@ -630,6 +643,9 @@ class _Fold(abc.ABC, Generic[_S]):
     async def restart(self) -> None:
         self.state = await self.nodes.io.result(self._initial())
         self.version, self.position, self.incarnation, self.extent, self.history = NO_STREAM, 0, 0, "", None
+
+    def basis(self) -> dict[str, str]:
+        return _basis(self.required or self.incarnation, self.history)
 
     async def evolve(self, event: Json) -> None:
         event["incarnation"], self.accepted = self.incarnation, event.get("taken", event.get("time"))
@@ -663,8 +679,7 @@ class _Fold(abc.ABC, Generic[_S]):
             try:
                 return events, await append(events) if events else None
             except QuorateError as error:
-                again = error.name in _OUTDATED or (error.name == "position_unknown" and not self.required)
-                if not again or attempt == self.attempts:
+                if error.name not in _OUTDATED or attempt == self.attempts:
                     raise
             attempt += 1
             await self.nodes.io.sleep(_jitter.random() * 2 ** min(attempt, 9) / 1000, None)
@@ -679,7 +694,7 @@ class _StreamFold(_Fold[_S]):
             fields: Json = {"expected_version": self.version}
             if self.version != NO_STREAM:  # a deleted stream still matches its last version
                 fields["conditions"] = [{"stream": stream, "version": STREAM_EXISTS}]
-            return await _write(self.nodes, route, events, fields, self.required or self.incarnation)
+            return await _write(self.nodes, route, events, fields, self.basis())
 
         events, reply = await self.decide(append)
         try:
@@ -708,6 +723,8 @@ class _StreamFold(_Fold[_S]):
                 return False  # the store has gone back in time
             for event in events:
                 version, position = event["version"], event["position"]
+                if self.version == NO_STREAM and version > 0:
+                    _warn("update has found a stream whose first events are removed; its state lacks them, even if there is a snapshot")
                 if version > self.version:
                     await self.evolve(event)
                     self.version, self.position = version, position
@@ -748,7 +765,7 @@ class _QueryFold(_Fold[_S]):
                 event["stream"] = _name("stream", event.get("stream", stream))
             conditions = [{"query": self.query, "after": self.position}]
             route = _route(self.store, "write.append")
-            return await _write(self.nodes, route, events, {"conditions": conditions}, self.required or self.incarnation)
+            return await _write(self.nodes, route, events, {"conditions": conditions}, self.basis())
 
         events, reply = await self.decide(append)
         position = max(self.position, reply["position"] if reply else 0)
@@ -810,7 +827,7 @@ class _Consumer:
             raise TypeError(f"create has no option {key}; it has: {' '.join(SubscriptionConfig.__annotations__)}")
         self.nodes, self.stores, self.name = nodes, _name("store", stores), _name("subscription", name)
         self.handler, self.limit, self.create, self.erasures = handler, limit, loads(dumps(create)), erasures
-        self.revision, self.checked, self.process = 0, 0, os.getpid()
+        self.revision, self.checked, self.process, self.idle = 0, 0, os.getpid(), True
         self.applied: Json | None = None  # the subscription's config after prepare
         self.pattern = "*" in self.stores
         self.any_node = self.pattern or erasures  # the verbs of the cluster, and not those of the store
@@ -894,14 +911,34 @@ class _Consumer:
         busy = self.lanes.busy()
         # Each event may be of another store, and none must wait for a lane.
         limit = min(self.limit or self.concurrency, self.concurrency - len(busy)) if self.pattern else self.limit
-        request: Json = {"limit": limit, "wait_ms": 0 if busy else 10_000}
+        request: Json = {"limit": limit, "wait_ms": 10_000 if self.idle and not busy else 0}
         if self.any_node:
             request.update({"stores": self.stores, "erasures": self.erasures, "config": self.unchanged or self.create,
                             "except": busy, "only_existing": bool(self.unchanged), "keep_existing": bool(self.unchanged)})
-        return await self.call("fetch", request, "read", self.stop)
+        batch = None if request["wait_ms"] else await self.fetch_at_once(request)
+        return batch or await self.call("fetch", request, "read", self.stop)
+
+    async def fetch_at_once(self, request: Json) -> Json:
+        """A stop does not abandon such a fetch, since its events must be given back. Returns nothing in an outage."""
+        batch: Json = {}
+
+        async def fetch() -> None:
+            try:
+                batch.update(await self.call("fetch", request, "read", timeout=self.nodes.try_timeout))
+            except QuorateError as error:
+                if error.code not in _PASSING:
+                    raise
+
+        try:
+            await self.nodes.io.finish(fetch())
+        except asyncio.CancelledError:
+            self.stop.set()
+            await self.handle_batch(batch)
+            raise
+        return batch
 
     async def handle_batch(self, batch: Json) -> None:
-        self.revision = batch.get("revision", self.revision)
+        self.revision, self.idle = batch.get("revision", self.revision), not batch.get("events")
         by_store: dict[str, list[_Delivery]] = {}
         sender, fetched = {key: batch[key] for key in ("id", "incarnation") if key in batch}, time.monotonic()
         # Events that keep failing come last, lest they starve the others.
@@ -956,9 +993,7 @@ class _Consumer:
                 try:
                     if self.erasures and delivery.position and delivery.event["type"] in ("$erased", "$dropped"):
                         raise park("it poses as an erasure")
-                    result = await self.nodes.io.result(self.handler(delivery.event))
-                    if isinstance(result, (list, tuple, set)):
-                        result = await self.verdict_of_all(result)
+                    result = await self.outcome(self.handler(delivery.event))
                 except Verdict as verdict:
                     result = verdict
                 except asyncio.CancelledError as cause:
@@ -966,8 +1001,6 @@ class _Consumer:
                     if self.stop.is_set():
                         raise
                     raise RuntimeError("the handler has awaited something that was cancelled") from cause
-                if inspect.isgenerator(result) or inspect.isasyncgen(result):
-                    raise _Unhandled("the handler is a generator, so calling it handles nothing")
                 if isinstance(result, Verdict) and "park" in result._nack and not delivery.position:
                     raise ValueError(f"the notice of an erasure cannot be parked: {result._nack['reason']}")
         except _Unhandled:
@@ -980,14 +1013,19 @@ class _Consumer:
             return {"delay_ms": min(result._nack["later_ms"], _LONGEST_NACK_MS)}, None
         return result._nack, None
 
+    async def outcome(self, returned: object) -> object:
+        """Waits for the work that a handler has returned."""
+        result = await self.nodes.io.result(returned)
+        if inspect.isgenerator(result) or inspect.isasyncgen(result) or isinstance(result, (map, filter, itertools.starmap)):
+            raise _Unhandled("the handler is a generator, or returns one or a map, which does nothing by itself; use a list")
+        return await self.verdict_of_all(result) if isinstance(result, (list, tuple, set)) else result
+
     async def verdict_of_all(self, items: Iterable[object]) -> Verdict | None:
         """Waits for all of a list such as [send(each) for ...]. Raises its first error, or returns its most urgent verdict."""
         errors, verdicts = list[Exception](), list[Verdict]()
         for item in items:
             try:
-                result = await self.nodes.io.result(item)
-                if isinstance(result, (list, tuple, set)):
-                    result = await self.verdict_of_all(result)
+                result = await self.outcome(item)
             except Verdict as verdict:
                 result = verdict
             except Exception as error:
@@ -1358,8 +1396,9 @@ class _Nodes:
         if "type" in reply and isinstance(reply.get("error"), dict) and "name" in reply["error"]:
             return QuorateError(reply["error"])
         code, name = (response.status, "http_error") if 300 <= response.status < 500 else (504, "no_answer")
-        if code == 404 and self.reached:  # some proxies remove a route while none of its nodes is ready
-            code, name = 503, "unreachable"
+        # Some proxies remove a route while none of its nodes is ready, and some lack their page for a 502.
+        if code == 404 and self.reached:
+            code, name = 504, "no_answer"
         after = response.header("retry-after")
         return _failure(code, name, f"HTTP {response.status} without a node's reply",
                         retry_after_ms=1000 * int(after) if after.isdecimal() else 0)

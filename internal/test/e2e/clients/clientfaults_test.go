@@ -213,6 +213,29 @@ func clientFaults(t *testing.T, d *driver) {
 			}
 		}
 	})
+	t.Run("a stop gives back the events that are on their way", func(t *testing.T) {
+		batch := func(position int) http.HandlerFunc {
+			return mockReply(200, fmt.Sprintf(
+				`{"type":"t","ack_wait_ms":600000,"events":[{"position":%d,"type":"A","attempt":1}]}`, position))
+		}
+		stopped := make(chan struct{})
+		late := func(w http.ResponseWriter, r *http.Request) { <-stopped; batch(2)(w, r) }
+		m := startMockNodes(t, batch(1), ok, late, ok)
+		call := connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w"})
+		m.await(t, 3)
+		d.start("stop", obj{"target": call.number}).succeeds(t)
+		close(stopped)
+		call.succeeds(t)
+		if all := m.requests(); len(all) != 4 || !strings.Contains(all[3].body, "unseen") {
+			t.Errorf("the requests are %+v", all)
+		}
+	})
+	t.Run("a proxy's 404 may follow a write", func(t *testing.T) {
+		m := startMockNodes(t, ok, mockReply(404, "<html>"), ok)
+		q := connect(t, m.urls, nil)
+		q.start("request", obj{"subject": "s.read.info"}).succeeds(t)
+		q.start("request", obj{"subject": "s.write.append.a"}).fails(t, 504, "outcome_unknown")
+	})
 	t.Run("consume says which delivery it means", func(t *testing.T) {
 		batch := mockReply(200, `{"type":"t","id":9,"incarnation":7,"events":[{"position":1,"type":"Fails","attempt":3},`+
 			`{"position":2,"type":"Fails","attempt":9},{"position":3,"type":"Fails","attempt":1},`+

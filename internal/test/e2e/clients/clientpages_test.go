@@ -75,6 +75,19 @@ func changesBetweenPages(t *testing.T, d *driver) {
 		connect(t, m.urls, nil).start("update", obj{"store": "s", "stream": "x", "most": 9}).decided(t)
 		mustEqual(t, "the requests of an update that begins again", len(m.requests()), 5)
 	})
+	t.Run("the store goes back between a decision and its append", func(t *testing.T) {
+		page := func(taken string) http.HandlerFunc {
+			return mockReply(200, fmt.Sprintf(`{"type":"t","incarnation":1,"next":1,"history":%q,"after_history":%[1]q,`+
+				`"end":true,"events":[{"position":1,"version":0,"taken":%[1]q,"stream":"x","type":"Counted"}]}`, taken))
+		}
+		ok := mockReply(200, `{"type":"t","first_version":1,"version":1,"first_position":2,"position":2}`)
+		for _, verb := range []string{"update", "decide"} {
+			m := startMockNodes(t, page("a"), mockRefusal(409, "position_unknown"), page("b"), page("b"), ok)
+			connect(t, m.urls, nil).start(verb, obj{"store": "s", "stream": "x", "most": 9}).decided(t)
+			sent := m.each(func(r mockRequest) any { return r.history })
+			mustEqual(t, "the histories that "+verb+" sends", sent, ",a,,,b")
+		}
+	})
 	t.Run("a stream is cut between two pages", func(t *testing.T) {
 		page := func(version int, end bool) http.HandlerFunc {
 			return mockReply(200, fmt.Sprintf(`{"type":"t","incarnation":7,"events":[{"version":%d,"position":9}],`+

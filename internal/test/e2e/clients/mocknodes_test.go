@@ -26,6 +26,7 @@ type mockNodes struct {
 type mockRequest struct {
 	node                    int
 	verb, body, token, last string
+	history                 string // the header Store-History
 	at                      time.Time
 }
 
@@ -38,7 +39,8 @@ func startMockNodes(t *testing.T, script ...http.HandlerFunc) *mockNodes {
 			step := script[min(len(m.got), len(script)-1)]
 			m.got = append(m.got, mockRequest{node, strings.TrimPrefix(r.URL.RequestURI(), "/v1/s."), string(body),
 				strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "),
-				r.Header.Get("Last-Event-ID") + " " + r.Header.Get("Last-Event-History"), time.Now()})
+				r.Header.Get("Last-Event-ID") + " " + r.Header.Get("Last-Event-History"), r.Header.Get("Store-History"),
+				time.Now()})
 			m.mu.Unlock()
 			step(w, r)
 		}))

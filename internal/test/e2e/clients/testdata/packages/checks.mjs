@@ -45,7 +45,23 @@ deepEqual(warnings.slice(2).map((text) => text.match(/no wildcards|empty list/)?
 await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide: Array, atempts: 1 }), /no option atempts/);
 await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide() {} }), { name: "bad_request" });
 await rejects(q.consume("test-*", "w", Object, { erasure: true }), /no option erasure/);
-await rejects(q.consume(store, "w", function* () {}, { create: {} }), /generator/);
+for (const lazy of [function* () {}, () => [(function* () {})()], () => ({ [Symbol.toStringTag]: "Iterator Helper" })]) {
+  await rejects(q.consume(store, "w", lazy, { create: {} }), /generator/);
+}
+stringify(new (class Price { #cents = 1; currency = "EUR"; toString() { return this.#cents; } })());
+ok(/private fields of a Price/.test(warnings.pop()));
+await new Quorate(node.url, { timeoutMs: NaN, tryTimeoutMs: "3000" }).request(`${store}.read.info`);
+ok(/timeoutMs is "NaN"/.test(warnings.pop()));
+await q.append(store, "cut", [...events, ...events, ...events], undefined);
+ok(/version is undefined/.test(warnings.pop()));
+const selection = { stream: "cut", limit: 1 }, cut = q.read(store, selection);
+selection.stream = "s";
+await cut.next();
+await q.request(`${store}.write.truncate.cut`, { before: 2 });
+equal((await cut.next()).value.version, 2);
+ok(/have been removed/.test(warnings.pop()));
+await q.update(store, "cut", { initial: Object, evolve: Object, decide: () => [] });
+ok(/first events are removed/.test(warnings.pop()));
 const reused = { n: 1 }, sent = q.append(store, "reused", [new (class { type = "A"; get data() { return reused; } })()]);
 reused.n = 2;
 await sent;

@@ -69,7 +69,8 @@ def handlers_that_do_not_run(q, store):
         pass
 
     q.append(store, "s", ONE)
-    for handler in (asynchronous, lambda e: asynchronous(e), lambda e: (yield)):
+    for handler in (asynchronous, lambda e: asynchronous(e), lambda e: (yield), lambda e: map(print, [e]),
+                    lambda e: [(print(each) for each in [e])]):
         check.assertRaises(TypeError, q.consume, store, "w", handler, create={})
     check.assertEqual(q.request(f"{store}.write.subscription.fetch.w", {"wait_ms": 30000})["events"][0]["attempt"], 1)
 
