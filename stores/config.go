@@ -33,6 +33,7 @@ type Config struct {
 	OnClosing     func(s *Store, dropped bool)    // called before a store is closed, for any reason
 	OnFatal       func(error)                     // called after a failed write or fsync
 	CheckUpgraded func(feature string) *api.Error // see replica.Host
+	Recoveries    func() int                      // see delivery.New
 	// FreeDescriptors returns how many file descriptors the node's connections leave to the replicas. It must not
 	// block. If it is nil, they take none.
 	FreeDescriptors func() int

@@ -79,7 +79,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, mayOpenReadOnly bool) (*
 		c.AwaitTurn = func(term uint64) { cfg.AwaitTurn(s, term) }
 	}
 	s.Replica = replica.New(m.host, c)
-	s.Service = delivery.New(s.Replica, cfg.Push, &m.host.Times.Fetches)
+	s.Service = delivery.New(s.Replica, cfg.Push, &m.host.Times.Fetches, cfg.Recoveries)
 	if err := s.Open(); err != nil {
 		s.heads.Forget(headSource{s})
 		return nil, err

@@ -21,6 +21,7 @@ type dispatcher struct {
 	submit     func(fsm.Change, replica.Done)               // the store's Submit
 	forgetGone func(context.Context) (time.Duration, error) // removes deleted events from the subscriptions; see sweep
 	pusher     Pusher                                       // if nil, nothing is pushed
+	recoveries func() int                                   // see publicID; may be nil
 	wg         sync.WaitGroup                               // the workers' goroutines
 	// Tests: called when a worker is about to wait for its predecessor's change.
 	waits  func()

@@ -112,7 +112,8 @@ func (s *Service) forgetAside(ctx context.Context, sub *fsm.Subscription, postpo
 	var err *api.Error
 	if postponed {
 		s.notifyWorker(sub.Name, func(d *delivery) *api.Error { d.loseSight(positions...); return nil })
-		err = s.AckSubscription(sub.Name, api.SubscriptionAckRequest{ID: sub.ID, Positions: positions}, done)
+		ack := api.SubscriptionAckRequest{ID: s.dispatcher.publicID(sub.ID), Positions: positions}
+		err = s.AckSubscription(sub.Name, ack, done)
 	} else {
 		err = s.unpark(sub.Name, "", positions, true, done)
 	}

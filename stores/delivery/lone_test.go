@@ -40,7 +40,7 @@ func openLone(t *testing.T, o options) *store {
 		Dir:  nodes[0].Dir, OnErasure: func() {}, OnLeadership: func(l raftnode.Leadership) { s.Leads(l) },
 		OnGone: func() { s.SweepGone() }, OnRestored: func() { s.Restored() },
 	})
-	s.Service = New(s.Replica, o.Push, &s.host.Times.Fetches)
+	s.Service = New(s.Replica, o.Push, &s.host.Times.Fetches, nil)
 	if err := s.Open(); err != nil {
 		t.Fatal(err)
 	}

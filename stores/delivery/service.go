@@ -15,10 +15,11 @@ type Service struct {
 }
 
 // New returns the service of a replica, which need not be open yet. With a nil pusher, events can only be
-// fetched. fetchTimes records the latency of fetches that did not have to wait for events.
-func New(r *replica.Replica, pusher Pusher, fetchTimes *timing.Histogram) *Service {
+// fetched. fetchTimes records the latency of fetches that did not have to wait for events. recoveries, which may
+// be nil, returns a number that each recovery of the cluster raises.
+func New(r *replica.Replica, pusher Pusher, fetchTimes *timing.Histogram, recoveries func() int) *Service {
 	s := &Service{replica: r, fetchTimes: fetchTimes}
-	s.dispatcher = dispatcher{store: r, pusher: pusher, submit: r.Submit, forgetGone: s.forgetGone}
+	s.dispatcher = dispatcher{store: r, pusher: pusher, submit: r.Submit, forgetGone: s.forgetGone, recoveries: recoveries}
 	return s
 }
 

@@ -226,7 +226,7 @@ func (s *Service) fetch(name string, r Fetch, until time.Time, window Window, do
 			if s.replica.WaitsEnded() { // the fetch arrived after endWaits ran, so let it time out at once
 				f.until = now.Add(-lookGrace)
 			}
-			id, from = d.id, d
+			id, from = s.dispatcher.publicID(d.id), d
 			d.fetch(f)
 			if r.Asking != nil {
 				forget = context.AfterFunc(r.Asking, func() { s.dispatcher.endWait(name, f) })
@@ -318,10 +318,10 @@ func (s *Service) checkDeliverer(d *delivery, id, incarnation uint64) *api.Error
 		return api.ErrSubscriptionNotFound.With("store %s was restored or recreated: it is incarnation %d, "+
 			"and the events came from incarnation %d; nothing was done; fetch from subscription %s again",
 			s.replica.Name(), present, incarnation, d.name)
-	case id != 0 && id != d.id:
+	case id != 0 && storedID(id) != d.id:
 		return api.ErrSubscriptionNotFound.With("the subscription %s of store %s that has the id %d was deleted, "+
 			"and the one that was created under its name has the id %d; nothing was done",
-			d.name, s.replica.Name(), id, d.id)
+			d.name, s.replica.Name(), id, s.dispatcher.publicID(d.id))
 	}
 	return nil
 }
@@ -344,23 +344,28 @@ func (s *Service) sendAck(
 		}
 		refused = func() { w.acks.Add(-1) }
 	}
+	answerAck := func(n int, cursor uint64, orphaned bool, err *api.Error) {
+		if err != nil {
+			done(nil, err)
+			return
+		}
+		res := s.ackResponse(name, n, cursor)
+		res.Orphaned = orphaned
+		done(res, nil)
+	}
 	err := s.dispatcher.send(name, message{
 		do: func(d *delivery, now time.Time) *api.Error {
 			if refusal := s.checkDeliverer(d, id, incarnation); refusal != nil {
 				d.deferAnswer(func(err *api.Error) { done(nil, cmp.Or(err, refusal)) })
 				return nil
 			}
+			if id != 0 && id != s.dispatcher.publicID(d.id) { // no refusal, which would end a consumer of 0.4.0
+				d.deferAnswer(func(err *api.Error) { answerAck(0, d.floor, false, err) })
+				return nil
+			}
 			orphaned := slices.ContainsFunc(settled, d.leases.isForeign)
 			defer d.leases.settle(settled) // last, since one of them can make do lose sight of another
-			err := do(d, now, func(n int, cursor uint64, err *api.Error) {
-				if err != nil {
-					done(nil, err)
-					return
-				}
-				res := s.ackResponse(name, n, cursor)
-				res.Orphaned = orphaned
-				done(res, nil)
-			})
+			err := do(d, now, func(n int, cursor uint64, err *api.Error) { answerAck(n, cursor, orphaned, err) })
 			if err != nil {
 				return s.replica.APIError(err)
 			}
@@ -386,7 +391,7 @@ func (s *Service) ackResponse(name string, n int, cursor uint64) *api.Subscripti
 func (s *Service) subscriptionInfo(sub *fsm.Subscription) (api.SubscriptionInfo, error) {
 	owed, err := s.replica.Machine.Owed(sub.Name, s.replica.Stamp())
 	info := api.SubscriptionInfo{
-		Name: sub.Name, ID: sub.ID, Config: sub.Config, Created: sub.Created, Cursor: sub.Floor,
+		Name: sub.Name, ID: s.dispatcher.publicID(sub.ID), Config: sub.Config, Created: sub.Created, Cursor: sub.Floor,
 		Lag: sub.LastPosition - min(sub.Floor, sub.LastPosition), Parked: sub.Parked, Acked: sub.Acked,
 		Postponed: sub.Postponed, NextDue: dueTime(sub.NextDue), Failing: owed.Failing,
 		Erasures: owed.Follower.State, ErasuresOwed: owed.Erasures, ErasuresOwedSince: owed.Follower.Since,

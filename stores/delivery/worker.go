@@ -328,7 +328,7 @@ func (w *worker) push(d *delivery, last replica.Proof) error {
 			}
 			last.At = time.Now()
 		}
-		if err := w.in.pusher.Push(w.in.store, w.name, d.id, &d.cfg, &events[i]); err != nil {
+		if err := w.in.pusher.Push(w.in.store, w.name, w.in.publicID(d.id), &d.cfg, &events[i]); err != nil {
 			w.in.store.Log.Warn("an event was not pushed; unless the subscription acknowledges what is delivered, "+
 				"it is delivered again later", "subscription", w.name, "position", events[i].Position, "error", err)
 		}

@@ -37,6 +37,17 @@ func (d *Directory) Recoveries() int {
 	return d.disk.Plan.Recovery.Count
 }
 
+// RecoveriesInIDs is Recoveries for the ids of subscriptions.
+// Compat 0.4.0: it is 0 after a recovery by that release, whose nodes would refuse the ids during an upgrade.
+func (d *Directory) RecoveriesInIDs() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if r := d.disk.Plan.Recovery; r.NextID != 0 {
+		return r.Count
+	}
+	return 0
+}
+
 // PredatesRecovery reports whether the store with the id may have lost its last writes in a recovery.
 func (d *Directory) PredatesRecovery(storeID uint64) bool {
 	d.mu.Lock()

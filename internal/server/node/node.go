@@ -227,7 +227,7 @@ func (n *Node) openStores(ctx context.Context) error {
 		FreeDescriptors: n.freeDescriptors,
 		Push:            n.bus.Publisher, OnClosing: n.bus.OnClosing, CheckUpgraded: n.directory.CheckUpgraded,
 		Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) },
-		OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		OnFatal: cfg.OnFatal, Logger: cfg.Logger, Recoveries: n.directory.RecoveriesInIDs,
 		SleepAfter: cfg.SleepAfter, VerifyEvery: cfg.VerifyEvery, KeepMoved: cfg.KeepMoved, Whole: n.overview.Whole,
 		Verify: n.bus.Verify, Withdraw: n.bus.Withdraw, Will: n.will,
 		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, OutOfRoom: n.directory.OutOfRoom, Now: cfg.Now,

@@ -156,3 +156,45 @@ func TestASubscriptionThatARecoveryHasLost(t *testing.T) {
 		})
 	})
 }
+
+// TestAnAckFromBeforeARecovery: another event has taken the position of the lost one, and is with another consumer.
+func TestAnAckFromBeforeARecovery(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		s, ctx := newSleepers(t, testcluster.Start(t, 3)), t.Context()
+		left := s.Nodes[0]
+		at := func(n *testcluster.Node) *client.Subscription {
+			return client.New(n.Connect()).Store("orders").Subscription("mail")
+		}
+		s.run("store", "create", "orders")
+		s.run("subscription", "create", "orders", "mail")
+		s.run("append", "orders", "a", "Kept", "0")
+		testcluster.Eventually(t, "the remaining node has the subscription", func() error {
+			info, err := client.New(left.Connect()).Store("orders").LocalInfo(e2e.Patiently(t))
+			if err == nil && info.LastPosition == 0 {
+				err = errors.New("it has no event")
+			}
+			return err
+		})
+		left.Stop()
+		s.Asks(s.Nodes[1], "orders.write.append.a", `{"events":[{"type":"Lost"}]}`)
+		old, err := at(s.Nodes[1]).Fetch(ctx, 2, 0)
+		s.Must(nil, err)
+		s.KillAll()
+		s.run("recover", "--data", left.Data, "--lost", "n2,n3", "--accept-loss")
+		left.Start()
+		s.WaitReady()
+		s.run("append", "orders", "a", "New", "0")
+		sub := at(left)
+		fresh, err := sub.Fetch(ctx, 2, 0)
+		s.Must(nil, err)
+		if res, err := sub.AckFetched(ctx, old, 2); err != nil || res.Done != 0 || len(old.Events) != 2 {
+			t.Errorf("the ack of the lost event: %+v, %v", res, err)
+		}
+		if res, err := sub.AckFetched(ctx, fresh, 2); err != nil || res.Done != 1 {
+			t.Errorf("the ack of the new event: %+v, %v", res, err)
+		}
+		if info, err := sub.Info(ctx); err != nil || info.ID != fresh.ID {
+			t.Errorf("the fetch has the id %d, and the subscription is %+v, %v", fresh.ID, info, err)
+		}
+	})
+}
