@@ -127,6 +127,11 @@ func (x *exchange) ask(ctx context.Context, payload []byte) (reply *nats.Msg, _ 
 	if err := x.confirm(); err != nil { // the body may have come long after the headers
 		return nil, err
 	}
+	// Its client has long sent it to another node. If the events were erased since, this would bring them back.
+	if !x.changesNothing() && x.server.pauses.hasBacklog() && hasHungUp(x.conn) {
+		return nil, api.ErrNotReady.With("node %s was paused, and the client has closed its connection meanwhile; "+
+			"nothing was written; retry", x.server.cfg.Name)
+	}
 	m := &nats.Msg{Subject: x.subject, Header: x.headers(), Data: payload}
 	var waitMS int
 	var mayWait bool

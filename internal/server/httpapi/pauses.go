@@ -14,6 +14,7 @@ const (
 	catchUpEvery = 250 * time.Millisecond
 	// catchUpTime bounds the wait of requests after a pause.
 	catchUpTime = 5 * time.Second
+	backlogTime = 10 * time.Second
 )
 
 // pauses notices that the process has been stopped, as on a frozen machine. The node may then have missed that a
@@ -25,6 +26,8 @@ type pauses struct {
 	turn   sync.Mutex  // held during catchUp; guards seen
 	seen   uint64      // the pauses after which a catchUp has begun
 	failed atomic.Bool // the node has not caught up since a pause, and keeps trying
+	// backlogEnd is the time, in Unix nanoseconds, by which the requests that have queued during a pause are read.
+	backlogEnd atomic.Int64
 }
 
 func newPauses(catchUp func(context.Context) bool) *pauses {
@@ -36,7 +39,11 @@ func (p *pauses) await(ctx context.Context) {
 	p.turn.Lock()
 	defer p.turn.Unlock()
 	count := p.pulse.Pauses()
-	if p.failed.Load() || count == p.seen {
+	if count == p.seen {
+		return
+	}
+	defer func() { p.backlogEnd.Store(time.Now().Add(backlogTime).UnixNano()) }()
+	if p.failed.Load() {
 		return
 	}
 	if p.seen = count; !p.try(ctx) {
@@ -47,6 +54,12 @@ func (p *pauses) await(ctx context.Context) {
 			}
 		}()
 	}
+}
+
+// hasBacklog reports whether a request that has passed await may have queued during a pause.
+func (p *pauses) hasBacklog() bool {
+	end := p.backlogEnd.Load()
+	return end != 0 && time.Now().UnixNano() < end
 }
 
 func (p *pauses) try(ctx context.Context) bool {

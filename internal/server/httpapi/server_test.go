@@ -382,6 +382,26 @@ func TestClientThatHasFinishedSending(t *testing.T) {
 	}
 }
 
+// TestAWriteThatWasAbandonedDuringAPause: another node has written it, and its events may be erased by now.
+func TestAWriteThatWasAbandonedDuringAPause(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("other systems do not report that a client has left")
+	}
+	m := startMock(t, 1000)
+	m.pauses.turn.Lock() // requests queue, as during a pause
+	abandoned := m.send("POST /v1/s.write.append.abandoned", "Content-Length: 2\r\n\r\n{}")
+	must(0, abandoned.(*net.TCPConn).CloseWrite())
+	awaited := m.send("POST /v1/s.write.append.awaited", "Content-Length: 2\r\n\r\n{}")
+	m.pauses.seen--
+	m.pauses.turn.Unlock()
+	m.gets(abandoned, api.ErrNotReady.Code)
+	asked := <-m.asked
+	if must(0, asked.Respond([]byte("{}"))); !strings.HasSuffix(asked.Subject, "awaited") {
+		t.Errorf("%s is passed on", asked.Subject)
+	}
+	m.gets(awaited, http.StatusOK)
+}
+
 func TestAWriteMayOutliveItsUsersConnection(t *testing.T) {
 	m := startMock(t, 1000)
 	conn := m.send("POST /v1/s.write.append.a", "Content-Length: 2\r\n\r\n{}")
