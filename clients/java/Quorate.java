@@ -666,9 +666,9 @@ public final class Quorate {
     @Override void advance(List<Map<String, Object>> events, Appended reply) { position = Math.max(position, reply.position()); }
   }
 
-  /** From the time stale on, an event is given back, lest its handler run after its deadline. */
+  /** From the time stale on, an event is given back, lest its handler run after its deadline. once: ack is none. */
   private record Delivery(Event event, String store, long attempt, Object receipt, Map<String, Object> sender,
-      long stale, boolean awaited) {
+      long stale, boolean awaited, boolean once) {
     Message message() { return new Message(event, store, attempt); }
   }
 
@@ -834,12 +834,13 @@ public final class Quorate {
       for (var fields : events) {
         long wait = Math.max(number(fields, "ack_wait_ms"), number(batch, "ack_wait_ms"));
         long stale = wait > 0 && !byStore.isEmpty() ? now() + wait / 2 : Long.MAX_VALUE;
+        boolean once = wait == 0 && (anyNode || batch.containsKey("revision")); // 0.4.0 sends neither field
         fields.remove("ack_wait_ms");
         fields.putIfAbsent("store", stores);
         fields.putIfAbsent("incarnation", batch.get("incarnation"));
         String store = (String) fields.get("store");
         byStore.computeIfAbsent(store, key -> new ArrayDeque<>()).add(new Delivery(event(fields), store,
-            number(fields, "attempt"), fields.remove("receipt"), sender, stale, wait > 0));
+            number(fields, "attempt"), fields.remove("receipt"), sender, stale, wait > 0, once));
       }
       reportProblems(batch);
       if (pool == null || stopped()) {
@@ -879,9 +880,11 @@ public final class Quorate {
     }
 
     private void lane(Deque<Delivery> deliveries) {
+      boolean interrupted = false;
       try {
-        while (!deliveries.isEmpty() && !stopped() && !ending && now() < deliveries.element().stale()) {
+        while (!deliveries.isEmpty() && mayBegin(deliveries.element())) {
           Delivery next = deliveries.remove();
+          if (next.once()) interrupted |= Thread.interrupted();
           // An event that has failed before may hang the handler, and would use up the attempts of those that wait.
           if (next.attempt() > 1 && !deliveries.isEmpty() && next.awaited()) {
             settle(List.copyOf(deliveries), Map.of("unseen", true));
@@ -890,8 +893,14 @@ public final class Quorate {
           if (!handle(next) && next.awaited()) break; // with ack: none, the rest would not come again
         }
       } finally {
+        if (interrupted) Thread.currentThread().interrupt();
         if (!deliveries.isEmpty()) settle(List.copyOf(deliveries), Map.of("unseen", true));
       }
+    }
+
+    /** An event that does not come again is still handled after a stop, until the time for that is up. */
+    private boolean mayBegin(Delivery delivery) {
+      return delivery.once() ? !(ending && stopped()) : !stopped() && !ending && now() < delivery.stale();
     }
 
     /** Handles an event, and reports whether its store has taken the verdict. */

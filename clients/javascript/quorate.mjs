@@ -546,7 +546,8 @@ class Consumer {
       // An event that has waited long is given back, lest its handler run after its deadline.
       const stale = waitMs && byStore.size ? fetched + waitMs / 2 : Infinity;
       if (!byStore.has(store)) byStore.set(store, []);
-      byStore.get(store).push({ event, receipt, stale, waitMs, store, position, attempt, incarnation, id: batch.id });
+      const once = !waitMs && (this.anyNode || "revision" in batch); // ack: none; 0.4.0 sends neither field
+      byStore.get(store).push({ event, receipt, stale, waitMs, once, store, position, attempt, incarnation, id: batch.id });
     }
     for (const [store, deliveries] of byStore) {
       const lane = this.#lane(deliveries).catch((error) => {
@@ -583,7 +584,7 @@ class Consumer {
 
   async #lane(deliveries) {
     try {
-      while (deliveries.length && !this.#stop.signal.aborted && performance.now() < deliveries[0].stale) {
+      while (deliveries.length && (deliveries[0].once || !this.#stop.signal.aborted && performance.now() < deliveries[0].stale)) {
         // An event that has failed before may hang the handler, and would use up the attempts of those that wait.
         if (deliveries[0].attempt > 1 && deliveries[1]?.waitMs) {
           await this.#settle("nack", deliveries.splice(1), { unseen: true });

@@ -470,11 +470,15 @@ def _name(what: str, name: object) -> str:
 
 
 def _route(store: str, verb: str, name: str | None = None) -> _Route:
+    return _route_of_names(_name("store", store), verb, name)
+
+
+@functools.lru_cache(256)
+def _route_of_names(store: str, verb: str, name: str | None) -> _Route:
     """A proxy may normalize a path, so a name that it could change travels as a parameter.
 
     Other names stay in the path, where nodes of 0.4.0 understand them too.
     """
-    store = _name("store", store)
     if not _STORE.fullmatch(store):
         raise _failure(400, "bad_name", f"the store name {store!r} is not 1 to 64 letters, digits, _ or -")
     subject = f"{store}.{verb}"
@@ -545,7 +549,7 @@ async def _append(nodes: _Nodes, store: str, stream: str, events: object, expect
     fields: Json = {} if expected == ANY else {"expected_version": expected}
     if conditions != ():
         fields["conditions"] = _objects("conditions", conditions)
-    return await _write(nodes, route, _with_ids(events), fields, _basis(incarnation and _incarnation(incarnation)))
+    return await _write(nodes, route, _with_ids(events), fields, _basis(_incarnation(incarnation)) if incarnation else {})
 
 
 async def _resend(nodes: _Nodes, error: QuorateError) -> Appended:
@@ -810,6 +814,7 @@ class _Delivery(NamedTuple):
     sender: Json  # the subscription's id and the store's incarnation
     stale: float  # from then on it is given back, lest its handler run after its deadline
     awaited: bool  # the store waits for its acknowledgement
+    once: bool  # the subscription has ack: none, so it does not come again
 
 
 class _Unhandled(TypeError):
@@ -946,8 +951,9 @@ class _Consumer:
             event: Json = {"store": self.stores, "incarnation": batch.get("incarnation"), **fields}
             receipt, wait_ms = event.pop("receipt", ""), event.pop("ack_wait_ms", batch.get("ack_wait_ms"))
             stale = fetched + wait_ms / 2000 if wait_ms and by_store else math.inf
+            once = not wait_ms and (self.any_node or "revision" in batch)  # 0.4.0 sends neither field
             by_store.setdefault(event["store"], []).append(
-                _Delivery(event, event["store"], event["position"], event["attempt"], receipt, sender, stale, bool(wait_ms)))
+                _Delivery(event, event["store"], event["position"], event["attempt"], receipt, sender, stale, bool(wait_ms), once))
         problems = {stuck["store"]: stuck["error"] for stuck in batch.get("stuck_stores") or ()}
         if batch.get("unregistered"):
             problems[""] = batch["unregistered"]
@@ -959,7 +965,7 @@ class _Consumer:
     async def lane(self, deliveries: list[_Delivery]) -> None:
         try:
             taken = True
-            while taken and deliveries and not self.stop.is_set() and time.monotonic() < deliveries[0].stale:
+            while taken and deliveries and (deliveries[0].once or not self.stop.is_set() and time.monotonic() < deliveries[0].stale):
                 # An event that has failed before may hang the handler, and would use up the attempts of those that wait.
                 if deliveries[0].attempt > 1 and deliveries[1:] and deliveries[1].awaited:
                     waiting, deliveries = deliveries[1:], deliveries[:1]
@@ -1735,20 +1741,71 @@ class _TaskLanes:
                 raise outcome
 
 
-_Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+_PART = 1 << 16  # the most bytes of one read, and of a response's head
 
 
-def _is_flushed(connection: _Connection) -> bool:
-    try:
-        return not connection[1].transport.get_write_buffer_size()
-    except AttributeError:  # see _abort
-        return False
+class _Connection(asyncio.BufferedProtocol):
+    """Keeps what has been received. It costs much less than asyncio's streams, which allocate 256 KiB for each read."""
 
+    transport: asyncio.Transport
+    received, paused = b"", False
+    ended: Exception | None = None
+    waiter: asyncio.Future[None] | None = None
 
-def _abort(connection: _Connection) -> None:
-    # Its loop may be closed. Before Python 3.11, a transport with TLS that is closed already has lost its parts.
-    with contextlib.suppress(RuntimeError, AttributeError):
-        connection[1].transport.abort()
+    def __init__(self, pool: _Pool) -> None:
+        self.loop, self.buffer = pool.loop, pool.buffer
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self.buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self.received += self.buffer[:nbytes]
+        if self.waiter and not self.waiter.done():
+            self.waiter.set_result(None)
+        elif len(self.received) >= _PART and not self.paused:
+            self.paused = True
+            self.transport.pause_reading()
+
+    def eof_received(self) -> None:
+        self.connection_lost(None)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.ended = self.ended or exc or EOFError("the connection was closed")
+        if self.waiter and not self.waiter.done():
+            self.waiter.set_result(None)
+
+    def more(self) -> asyncio.Future[None]:
+        """Returns what to wait for until more is received, or the connection ends."""
+        if self.ended:
+            raise self.ended
+        if self.paused:
+            self.paused = False
+            self.transport.resume_reading()
+        self.waiter = self.loop.create_future()
+        return self.waiter
+
+    async def until(self, separator: bytes) -> bytes:
+        while (at := self.received.find(separator)) < 0:
+            if len(self.received) > _PART:
+                raise ValueError("a line of the response is too long")
+            await self.more()
+        found, self.received = self.received[:at], self.received[at + len(separator):]
+        return found
+
+    def is_clean(self) -> bool:
+        """Reports whether another request can be sent. A node may have answered before it has read the whole last one."""
+        try:
+            return not (self.ended or self.received or self.transport.get_write_buffer_size())
+        except AttributeError:  # see abort
+            return False
+
+    def abort(self) -> None:
+        # Its loop may be closed. Before Python 3.11, a transport with TLS that is closed already has lost its parts.
+        with contextlib.suppress(RuntimeError, AttributeError):
+            self.transport.abort()
 
 
 class _Pool:
@@ -1756,6 +1813,7 @@ class _Pool:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop, self.idle, self.used = loop, list[_Connection](), 0.0
+        self.buffer = memoryview(bytearray(_PART))  # a connection empties it as soon as the loop has filled it
         self.process = os.getpid()  # after a fork, the child must leave the parent's connections alone
         self.deadlines: dict[_AsyncResponse, float] = {}
         self.timer: asyncio.TimerHandle | None = None
@@ -1796,12 +1854,12 @@ class _AsyncIo:
         idle = pool.idle
         if idle and pool.loop.time() > pool.used + 0.2:  # the loop may not have run since a connection was closed
             await asyncio.sleep(0.001)
-        while idle and (idle[-1][0].at_eof() or idle[-1][1].is_closing()):
-            _abort(idle.pop())
-        connection = idle.pop() if idle else await self.connect(url, min(seconds, self.try_timeout))
+        while idle and not idle[-1].is_clean():
+            idle.pop().abort()
+        connection = idle.pop() if idle else await self.connect(pool, url, min(seconds, self.try_timeout))
         lines = "\r\n".join(map(": ".join, headers.items()))
         host = url.netloc if url.netloc.isascii() else url.netloc.encode("idna").decode()
-        connection[1].write(f"POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {len(body)}\r\n{lines}\r\n\r\n".encode() + body)
+        connection.transport.write(f"POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {len(body)}\r\n{lines}\r\n\r\n".encode() + body)
         response = _AsyncResponse(connection, pool, seconds)
         try:
             await response.begin()
@@ -1810,20 +1868,21 @@ class _AsyncIo:
             raise
         return response
 
-    async def connect(self, url: _Url, seconds: float) -> _Connection:
-        for key, pool in list(self.pools.items()):
-            if pool.loop.is_closed() and pool.process == os.getpid():
+    async def connect(self, pool: _Pool, url: _Url, seconds: float) -> _Connection:
+        for key, other in list(self.pools.items()):
+            if other.loop.is_closed() and other.process == os.getpid():
                 self.pools.pop(key, None)
         # Before Python 3.12, wait_for can swallow a cancellation.
-        opening = asyncio.ensure_future(asyncio.open_connection(url.host, url.port, ssl=self.tls if url.secure else None))
+        opening = asyncio.ensure_future(
+            pool.loop.create_connection(lambda: _Connection(pool), url.host, url.port, ssl=self.tls if url.secure else None))
         try:
             await asyncio.wait([opening], timeout=seconds)
             if not opening.done():
                 raise TimeoutError("timed out")
-            return opening.result()
+            return opening.result()[1]
         except BaseException as cause:
             if not opening.cancel() and not opening.cancelled() and not opening.exception():
-                opening.result()[1].transport.abort()
+                opening.result()[1].abort()
             if isinstance(cause, OSError):
                 raise _failure(503, "unreachable", f"{url.netloc}: {cause}") from cause
             raise
@@ -1886,14 +1945,14 @@ class _AsyncIo:
     def close(self) -> None:
         for pool in list(self.pools.values()):
             while pool.idle and not pool.loop.is_closed() and pool.process == os.getpid():
-                pool.loop.call_soon_threadsafe(_abort, pool.idle.pop())
+                pool.loop.call_soon_threadsafe(pool.idle.pop().abort)
 
 
 class _AsyncResponse:
     """Reads a response of HTTP/1.1. When its time is up, the connection is aborted, which ends any read."""
 
     status, head = 0, ""  # head is in lower case
-    timed_out = chunked = complete = False
+    chunked = complete = False
     left: float = 0  # bytes of the body, or of its current chunk
 
     def __init__(self, connection: _Connection, pool: _Pool, seconds: float) -> None:
@@ -1901,8 +1960,8 @@ class _AsyncResponse:
 
     def time_out(self) -> None:
         self.rest()
-        self.timed_out = True
-        _abort(self.connection)
+        self.connection.connection_lost(socket.timeout("timed out"))
+        self.connection.abort()
 
     def rest(self) -> None:
         self.pool.deadlines.pop(self, None)
@@ -1911,14 +1970,14 @@ class _AsyncResponse:
         self.pool.watch(self)
         try:
             while self.status < 200:
-                self.head = (await self.connection[0].readuntil(b"\r\n\r\n")).lower().decode("latin-1")
+                self.head = (await self.connection.until(b"\r\n\r\n")).lower().decode("latin-1")
                 self.status = int(self.head[9:12])
             self.chunked = "chunked" in self.head and "chunked" in self.header("transfer-encoding")
             if not self.chunked and self.status not in (204, 304):
                 length = self.header("content-length")
                 self.left = int(length) if length else math.inf
-        except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as cause:
-            raise _no_answer(socket.timeout("timed out") if self.timed_out else cause)
+        except (OSError, EOFError, ValueError) as cause:
+            raise _no_answer(cause)
 
     def header(self, name: str) -> str:
         return self.head.partition(f"\n{name}:")[2].partition("\r")[0].strip()
@@ -1926,35 +1985,37 @@ class _AsyncResponse:
     async def read(self) -> bytes:
         if self not in self.pool.deadlines:
             self.pool.watch(self)
-        reader = self.connection[0]
+        connection = self.connection
         try:
             while self.chunked and self.left == 0 and not self.complete:
-                size = (await reader.readuntil(b"\n")).partition(b";")[0].strip()  # empty after a chunk's data
+                size = (await connection.until(b"\n")).partition(b";")[0].strip()  # empty after a chunk's data
                 if size and int(size, 16) == 0:
-                    while (await reader.readuntil(b"\n")).strip():  # trailers
+                    while (await connection.until(b"\n")).strip():  # trailers
                         pass
                     break
                 self.left = int(size or b"0", 16)
             if self.left <= 0:
                 self.complete = True
                 return b""
-            part = await reader.read(int(min(self.left, 1 << 16)))
-            if not part and (self.left != math.inf or self.timed_out):
-                raise EOFError("the connection was closed within the body")
-        except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as cause:
-            raise _no_answer(socket.timeout("timed out") if self.timed_out else cause)
-        self.left -= len(part)
+            while not connection.received:
+                if self.left == math.inf and isinstance(connection.ended, EOFError):
+                    return b""
+                await connection.more()
+        except (OSError, EOFError, ValueError) as cause:
+            raise _no_answer(cause)
+        length = int(min(self.left, len(connection.received)))
+        part, connection.received = connection.received[:length], connection.received[length:]
+        self.left -= length
         self.complete = self.left == 0 and not self.chunked
         return part
 
     def close(self) -> None:
         self.rest()
         reusable = self.complete and self.head.startswith("http/1.1") and not ("close" in self.head and "close" in self.header("connection"))
-        # A node may have answered before it has read the whole request.
-        if reusable and len(self.pool.idle) < _MOST_IDLE and _is_flushed(self.connection):
+        if reusable and len(self.pool.idle) < _MOST_IDLE:
             self.pool.idle.append(self.connection)
         else:
-            _abort(self.connection)
+            self.connection.abort()
 
 
 # JSON

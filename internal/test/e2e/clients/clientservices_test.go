@@ -21,6 +21,7 @@ import (
 var serviceScenarios = map[string]func(*service){
 	"decisions": (*service).decisions, "conflicts": (*service).conflicts, "verdicts": (*service).verdicts,
 	"late": (*service).lateAcks, "tenants": (*service).tenants, "traces": (*service).traces,
+	"unacked": (*service).unacked,
 }
 
 // service is one scenario with one client.
@@ -184,6 +185,19 @@ func (s *service) verdicts() {
 	info, err := s.store.Subscription("work").Info(s.Context())
 	s.ok(nil, err)
 	mustEqual(t, "a setting that the consumer lacks", info.Config.Ordered, false)
+}
+
+// unacked stops a consumer in the middle of a fetch whose events do not come again.
+func (s *service) unacked() {
+	if !s.q.d.overHTTP() { // a program in Go leaves the loop by itself
+		return
+	}
+	s.add(s.name, "s", "Last", "A", "A")
+	for name, erasures := range map[string]bool{"plain": false, "erasures": true} {
+		s.ok(s.store.Subscription(name).Create(s.Context(), api.SubscriptionConfig{Ack: api.AckNone}))
+		call := s.q.start("consume", obj{"store": s.name, "subscription": name, "erasures": erasures})
+		mustEqual(s.T, name, call.succeeds(s.T).positions(), []uint64{1, 2, 3})
+	}
 }
 
 // lateAcks replaces the store while its first event is being handled. The ack must not settle the new store's.
