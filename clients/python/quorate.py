@@ -470,15 +470,11 @@ def _name(what: str, name: object) -> str:
 
 
 def _route(store: str, verb: str, name: str | None = None) -> _Route:
-    return _route_of_names(_name("store", store), verb, name)
-
-
-@functools.lru_cache(256)
-def _route_of_names(store: str, verb: str, name: str | None) -> _Route:
     """A proxy may normalize a path, so a name that it could change travels as a parameter.
 
     Other names stay in the path, where nodes of 0.4.0 understand them too.
     """
+    store = _name("store", store)
     if not _STORE.fullmatch(store):
         raise _failure(400, "bad_name", f"the store name {store!r} is not 1 to 64 letters, digits, _ or -")
     subject = f"{store}.{verb}"
