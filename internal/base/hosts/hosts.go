@@ -25,9 +25,13 @@ func (o Open) Admits(r *http.Request) bool {
 	if slices.ContainsFunc(o, func(named string) bool { return Of(named) == host }) {
 		return true
 	}
-	proxied := !r.ProtoAtLeast(1, 1) ||
-		slices.ContainsFunc(proxyHeaders, func(name string) bool { return r.Header[name] != nil })
+	proxied := !r.ProtoAtLeast(1, 1) || ShowsProxy(r.Header)
 	return !proxied && isLoopback(Of(r.RemoteAddr)) && isLoopback(host)
+}
+
+// ShowsProxy reports whether a proxy has left one of its headers in the request.
+func ShowsProxy(h http.Header) bool {
+	return slices.ContainsFunc(proxyHeaders, func(name string) bool { return h[name] != nil })
 }
 
 var hostName = regexp.MustCompile(`^[a-z0-9_.:-]+$`)

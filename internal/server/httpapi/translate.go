@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/hosts"
 	"github.com/quorate/quorate/natsbus/form"
 )
 
@@ -117,8 +118,7 @@ func headersOf(h http.Header, asked api.Subject, body []byte) (nats.Header, *api
 	} else if len(ids) > 0 {
 		out["nats-msg-id"] = ids[:1]
 	}
-	isProxied := h["X-Forwarded-For"] != nil || h["Forwarded"] != nil
-	if isProxied && (asked.Verb == "append" || asked.Verb == "appends") {
+	if (asked.Verb == "append" || asked.Verb == "appends") && hosts.ShowsProxy(h) {
 		out = with(out, form.Proxied, "true")
 	}
 	contentType := contentTypeOf(h.Get("Content-Type"), out.Get("ce-datacontenttype"), body)

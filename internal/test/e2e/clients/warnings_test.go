@@ -67,7 +67,7 @@ func TestADoubtfulRequestSucceedsWithAWarning(t *testing.T) {
 			{wide, "write.append.s", cloud + "ce-id: 50%25 off", "{}", "not to encode"},
 			{wide, "write.append.s", "X-Forwarded-For: ::1", event, "through a proxy"},
 			{narrow, "write.append.s", "X-Forwarded-For: ::1", `{"events":[{"type":"A","data":{"id":7}}]}`, "a proxy"},
-			{narrow, "write.appends", "X-Forwarded-For: ::1", appends, "through a proxy"},
+			{narrow, "write.appends", "X-Real-IP: ::1", appends, "through a proxy"},
 			{narrow, "write.append.s", "X-Forwarded-For: ::1|Idempotency-Key: p", event, ""},
 			{wide, "write.append.s", "X-Forwarded-For: ::1", identified, ""},
 			{wide, "write.append.s", "Idempotency-Key: t", tagged(`"a","b"`), ""},

@@ -57,12 +57,20 @@ public class Checks {
       // A node's warning is logged once from replies, and each time from a stream.
       var logger = java.util.logging.Logger.getLogger("quorate");
       var warnings = new Vector<String>();
-      logger.setFilter(record -> !warnings.add(record.getMessage().replaceAll(".*(no wildcards|empty list).*", "$1")));
+      logger.setFilter(record -> !warnings.add(record.getMessage().replaceAll(".*(no wildcards|empty list|been removed|first events).*", "$1")));
       for (String prefix : List.of("a*", "b*")) q.request(store + ".read.streams", Map.of("prefix", prefix));
       var query = Map.of("items", List.of(Map.of("types", List.of(), "stream_prefixes", List.of("o"))));
       fails(() -> q.follow(store, Map.of("query", query), event -> { throw new IllegalStateException("enough"); }), "enough");
       fails(() -> q.follow(store, Map.of("query", query), event -> { throw new IllegalStateException("enough"); }), "enough");
       equal(warnings, List.of("no wildcards", "empty list", "empty list"));
+      warnings.clear();
+      q.append(store, "cut", Collections.nCopies(3, Map.of("type", "A")));
+      var cut = q.read(store, Map.of("stream", "cut", "limit", 1)).iterator();
+      cut.next();
+      q.request(store + ".write.truncate.cut", Map.of("before", 2));
+      equal(cut.next().version(), 2L);
+      q.update(store, "cut", new Quorate.Decision<Integer>(() -> 0, (n, event) -> n + 1, n -> List.of()));
+      equal(warnings, List.of("been removed", "first events"));
       logger.setFilter(null);
       // A client keeps its token, and calls a token function in the caller's thread.
       var shared = new Quorate.Options();

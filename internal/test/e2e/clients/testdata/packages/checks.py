@@ -227,6 +227,19 @@ def warnings_of_a_node(q, store):
     check.assertIn("empty list", of_stream)
 
 
+def warnings_of_removed_events(q, store):
+    q.append(store, "s", ONE * 3)
+    with check.assertLogs("quorate") as logs:
+        events = q.read(store, "s", limit=1)
+        next(events)
+        q.request(store + ".write.truncate.s", {"before": 2})
+        check.assertEqual([e["version"] for e in events], [2])
+        q.update(store, "s", initial=int, evolve=lambda n, _: n + 1, decide=lambda _: [])
+    [of_read, of_update] = logs.output
+    check.assertIn("have been removed", of_read)
+    check.assertIn("first events are removed", of_update)
+
+
 def generic_subclasses(*_):
     T = typing.TypeVar("T")
 
@@ -244,6 +257,7 @@ with start_quorate() as node:
     for each in (values, handlers_that_do_not_run, fork_during_a_token, a_thousand_followers, cancelling_lets_a_handler_finish,
                  a_cancelled_handler_keeps_its_event, errors_of_decisions, a_read_outlives_an_event_loop,
                  a_handler_joins_the_trace, odd_handlers, incarnations_and_times,
-                 a_token_of_this_thread, settings_of_another_process, warnings_of_a_node, generic_subclasses):
+                 a_token_of_this_thread, settings_of_another_process, warnings_of_a_node, warnings_of_removed_events,
+                 generic_subclasses):
         each(node.client, node.create_store())
 print("ok")
