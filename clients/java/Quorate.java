@@ -211,6 +211,8 @@ public final class Quorate {
   private static final Set<String> CONFLICTS = Set.of("wrong_expected_version", "condition_failed", "event_id_conflict");
   private static final Pattern STORE = Pattern.compile("[\\w-]{1,64}");
   private static final Pattern CHANGED_BY_PROXIES = Pattern.compile("[\\x00- %?#;\\\\]|/[/.]|[/.]\\z");
+  private static final String SHORTENED =
+      "update has found a stream whose first events are removed; its state lacks them, even if there is a snapshot";
   private static final Set<String> WARNED = ConcurrentHashMap.newKeySet();
   private static final long START = System.nanoTime();
 
@@ -248,7 +250,7 @@ public final class Quorate {
     } catch (URISyntaxException | IllegalArgumentException e) {
       // its text quotes the URL, which may have a token
     }
-    throw new IllegalArgumentException("a URL is not like http://host:5222; a token belongs in the options");
+    throw new IllegalArgumentException("a URL is not like http://host:5222; Java allows no _ in a host, and a token belongs in the options");
   }
 
   public Appended append(String store, String stream, List<? extends Map<String, ?>> events) {
@@ -583,15 +585,15 @@ public final class Quorate {
         if (from == version && !Objects.equals(acceptedAt(events.get(0)), accepted)) return false; // the store has gone back in time
         for (var event : events) {
           if (number(event, "version") <= version) continue;
-          if (version == NO_STREAM && number(event, "version") > 0) {
-            warn("update has found a stream whose first events are removed; its state lacks them, even if there is a snapshot");
-          }
+          if (version == NO_STREAM && number(event, "version") > 0) warn(SHORTENED);
           version = number(event, "version");
           position = number(event, "position");
           evolve(event);
         }
         if (Boolean.TRUE.equals(page.get("end"))) {
-          if (page.get("last_version") instanceof Long last) version = Math.max(version, last); // its last events may be gone
+          long last = page.get("last_version") instanceof Long given ? given : NO_STREAM;
+          if (version == NO_STREAM && last >= 0) warn(SHORTENED);
+          version = Math.max(version, last); // its last events may be gone
           return true;
         }
         from = number(page, "next");
@@ -948,17 +950,24 @@ public final class Quorate {
       return new Operation("process", delivery.store(), 1, name, cause, continues);
     }
 
-    /** Returns the delay after a failed attempt, unless the subscription has a backoff of its own. */
+    /**
+     * Returns the delay after a failed attempt, unless the subscription has a backoff of its own. Later events pass one
+     * that is delayed, so with a max_in_flight of 1 it waits here instead.
+     */
     private Map<String, Object> pause(Delivery delivery) {
       Map<String, ?> config = settings.create;
       try {
         if (config == null) config = config(delivery.store(), options.tryTimeout);
-      } catch (QuorateException unknown) {
-        // it is taken to have none
+      } catch (QuorateException error) {
+        config = error.passing() ? Map.of("max_in_flight", 1L) : Map.of(); // it may be
       }
-      if (config != null && number(config, "backoff_ms") > 0) return Map.of();
-      long longest = config == null || number(config, "max_backoff_ms") == 0 ? 60_000 : number(config, "max_backoff_ms");
-      return Map.of("delay_ms", Math.min(1000L << Math.min(delivery.attempt() - 1, 12), Math.min(longest, LONGEST_NACK)));
+      if (number(config, "backoff_ms") > 0) return Map.of();
+      long longest = number(config, "max_backoff_ms") == 0 ? 60_000 : number(config, "max_backoff_ms");
+      long ms = Math.min(1000L << Math.min(delivery.attempt() - 1, 12), Math.min(longest, LONGEST_NACK));
+      if (number(config, "max_in_flight") != 1 || "none".equals(config.get("ack"))) return Map.of("delay_ms", ms);
+      long ackWait = number(config, "ack_wait_ms") == 0 ? 30_000 : number(config, "ack_wait_ms");
+      for (long end = now() + Math.min(ms, ackWait / 2); now() < end && !stopped() && !ending; ) sleep(Math.min(end - now(), POLL));
+      return Map.of();
     }
 
     /**

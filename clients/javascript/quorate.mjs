@@ -70,7 +70,13 @@ export class Quorate {
 
   read(store, selection = {}) { return this.#read(store, copyOf(selection)); }
 
-  follow(store, selection = {}) { return this.#follow(store, copyOf(selection)); }
+  follow(store, selection = {}) {
+    const left = new AbortController(), events = this.#follow(store, copyOf(selection), left), end = events.return.bind(events);
+    // A generator's own methods would wait for a pending next, and so for the next event.
+    events.return = (value) => { left.abort(); return end(value); };
+    events.throw = async (error) => { await events.return(); throw error; };
+    return events;
+  }
 
   async *#read(store, selection) {
     const { route, fields, signal } = selectionOf(store, selection);
@@ -89,9 +95,13 @@ export class Quorate {
     }
   }
 
-  async *#follow(store, selection) {
-    const { route, fields, signal } = selectionOf(store, selection);
-    yield* this.#nodes.follow(route, fields, signal);
+  async *#follow(store, selection, left) {
+    const { route, fields, signal } = selectionOf(store, selection), forget = onAbort(signal, () => left.abort());
+    try {
+      yield* this.#nodes.follow(route, fields, left.signal);
+    } finally {
+      forget();
+    }
   }
 
   async update(store, stream, decision) {
@@ -396,6 +406,7 @@ class StreamFold extends Fold {
         await this.evolve(event);
       }
       if (page.end) {
+        if (this.version === NO_STREAM && page.last_version >= 0) warn(SHORTENED);
         this.version = Math.max(this.version, page.last_version ?? NO_STREAM); // its last events may be gone
         return true;
       }
@@ -472,9 +483,7 @@ class Consumer {
   }
 
   async run() {
-    const stop = () => this.#stop.abort(), { signal } = this.#stop;
-    this.signal?.addEventListener("abort", stop);
-    if (this.signal?.aborted) stop();
+    const stop = () => this.#stop.abort(), { signal } = this.#stop, forget = onAbort(this.signal, stop);
     try {
       for (let prepared = false; !signal.aborted;) {
         try {
@@ -490,7 +499,7 @@ class Consumer {
       }
     } finally {
       stop();
-      this.signal?.removeEventListener("abort", stop);
+      forget();
       await Promise.all(this.#lanes.values());
     }
     if (this.#failed) throw this.#failed.error;
@@ -610,7 +619,8 @@ class Consumer {
     }
     if (isLazy(result)) {
       await this.#settle("nack", [delivery], { unseen: true });
-      throw new TypeError("the handler is a generator, or returns an iterator's map, which does nothing by itself; use an array");
+      throw new TypeError("the handler is a generator, or returns an iterator's map or an Observable, which does nothing by itself; " +
+        "use an array or a promise");
     }
     const nack = nackOf(result);
     if (!nack) return this.#settle("ack", [delivery]);
@@ -643,10 +653,17 @@ class Consumer {
     }
   }
 
-  /** Returns the pause after a failed attempt, or undefined if the subscription has a backoff of its own. */
+  /**
+   * Returns the delay after a failed attempt, or undefined if the subscription has a backoff of its own. Later events
+   * pass one that is delayed, so with a max_in_flight of 1 it waits here instead.
+   */
   async #pause(store, attempt) {
-    const config = this.create ?? await this.#config(store, { timeout: this.nodes.tryTimeoutMs }).catch(() => undefined);
-    return config?.backoff_ms ? undefined : Math.min(1e3 * 2 ** (attempt - 1), config?.max_backoff_ms || 60e3, LONGEST_NACK);
+    const config = this.create ?? await this.#config(store, { timeout: this.nodes.tryTimeoutMs })
+      .catch((error) => (passing(error) ? { max_in_flight: 1 } : undefined)); // it may be
+    if (config?.backoff_ms) return undefined;
+    const ms = Math.min(1e3 * 2 ** (attempt - 1), config?.max_backoff_ms || 60e3, LONGEST_NACK);
+    if (config?.max_in_flight !== 1 || config.ack === "none") return ms;
+    return sleep(Math.min(ms, (config.ack_wait_ms || 30e3) / 2), this.#stop.signal);
   }
 
   /** Reports whether the store has taken the verdict. If not, the events are delivered again. */
@@ -671,12 +688,15 @@ class Consumer {
   }
 }
 
-const isLazy = (value) => /Generator$|Iterator Helper$/.test(tagOf(value));
+const isLazy = (value) => /Generator$|Iterator Helper$/.test(tagOf(value)) || Boolean(value?.[Symbol.observable ?? "@@observable"]);
 
 /** Waits for all of a list, as from items.map(async …). Throws its first error, or returns its most urgent verdict. */
 async function verdictOfAll(list) {
   const outcomes = await Promise.allSettled(list.map(async (item) => {
     const result = await item;
+    if (result?.status === "rejected" && "reason" in result) {
+      warn("the handler has returned a rejection from allSettled, and its event is acknowledged; throw it instead");
+    }
     return Array.isArray(result) ? verdictOfAll(result) : result;
   }));
   const failed = outcomes.find(({ status, reason }) => status === "rejected" && !nackOf(reason));
@@ -932,16 +952,12 @@ class Nodes {
 
 /** One HTTP exchange, which ends on a time-out, on the caller's signal, or when it is closed. */
 class Exchange {
-  #controller = new AbortController(); #signal; #reader; #reject; #complete = false; timedOut = false;
+  #controller = new AbortController(); #forget; #reader; #reject; #complete = false; timedOut = false;
 
-  constructor(signal) {
-    this.#signal = signal;
-    signal?.addEventListener("abort", this.close);
-    if (signal?.aborted) this.close();
-  }
+  constructor(signal) { this.#forget = onAbort(signal, this.close); }
 
   close = () => {
-    this.#signal?.removeEventListener("abort", this.close);
+    this.#forget?.();
     if (this.#complete) return; // aborting is slow
     this.#controller.abort();
     // After a garbage collection, the fetch of some versions of Node 18 ignores its signal.
@@ -1006,14 +1022,29 @@ class Exchange {
   }
 }
 
+const watchers = new WeakMap(), nothing = () => {};
+
+/** Calls back once the signal is aborted, and returns what cancels that. Node warns of a signal with 11 listeners. */
+function onAbort(signal, callback) {
+  if (signal?.aborted) callback();
+  if (!signal || signal.aborted) return nothing;
+  if (!watchers.has(signal)) watchers.set(signal, new Set());
+  const callbacks = watchers.get(signal);
+  if (!callbacks.size) signal.addEventListener("abort", callbacks.all = () => [...callbacks].forEach((each) => each()));
+  callbacks.add(callback);
+  return () => { if (callbacks.delete(callback) && !callbacks.size) signal.removeEventListener("abort", callbacks.all); };
+}
+
 /** Waits for the promise, the time or the signal, whichever comes first. */
-function within(ms, promise, signal = undefined) {
-  return new Promise((resolve) => {
-    const wake = () => { clearTimeout(timer); signal?.removeEventListener("abort", wake); resolve(); };
-    const timer = setTimeout(wake, signal?.aborted ? 0 : Math.min(Math.max(ms, 0), LONGEST_TIMER));
-    signal?.addEventListener("abort", wake);
+async function within(ms, promise, signal = undefined) {
+  let timer, forget;
+  await new Promise((wake) => {
+    timer = setTimeout(wake, Math.min(Math.max(ms, 0), LONGEST_TIMER));
+    forget = onAbort(signal, wake);
     promise?.then(wake, wake);
   });
+  clearTimeout(timer);
+  forget();
 }
 
 const sleep = (ms, signal) => within(ms, undefined, signal);

@@ -15,6 +15,7 @@ import enum
 import functools
 import http.client
 import inspect
+import ipaddress
 import itertools
 import json
 import logging
@@ -353,11 +354,11 @@ class _Async(_Client, _Typed[_New, _E]):
 
     def read(self, store: str, stream: str | None = cast(None, ...), **fields: Any) -> AsyncGenerator[_E, None]:
         """As Quorate.read."""
-        return _read(self._nodes, *_selection(store, stream, fields))
+        return _Events(_read(self._nodes, *_selection(store, stream, fields)))
 
     def follow(self, store: str, stream: str | None = cast(None, ...), **fields: Any) -> AsyncGenerator[_E, None]:
         """Yields past events and then new ones, until you leave the loop or the task is cancelled."""
-        return self._nodes.follow(*_selection(store, stream, fields), Stop())
+        return _Events(self._nodes.follow(*_selection(store, stream, fields), Stop()))
 
     async def update(self, store: str, stream: str, *, initial: Callable[[], _S], evolve: Callable[[_S, _E], _S],
                      decide: Callable[[_S], Iterable[_New] | Awaitable[Iterable[_New]]],
@@ -403,6 +404,32 @@ class TypedQuorate(_Blocking[_E, _E]):
 
 class TypedAsyncQuorate(_Async[_E, _E]):
     """AsyncQuorate, for a type checker, like TypedQuorate."""
+
+
+class _Events(AsyncGenerator[_T, None]):
+    """A generator that was cancelled, as by a time-out around anext, would otherwise seem to have reached its end."""
+
+    def __init__(self, events: AsyncGenerator[_T, None]) -> None:
+        self.events, self.cancelled = events, False
+
+    async def __anext__(self) -> _T:
+        if self.cancelled:
+            raise RuntimeError("this read or follow was cancelled, as by wait_for; begin another after the last event, "
+                               "or give the task of anext to asyncio.wait, whose timeout cancels nothing")
+        try:
+            return await self.events.__anext__()
+        except asyncio.CancelledError:
+            self.cancelled = True
+            raise
+
+    async def asend(self, value: None) -> _T:
+        return await self.__anext__()
+
+    async def athrow(self, *error: Any) -> _T:
+        return await self.events.athrow(*error)
+
+    async def aclose(self) -> None:
+        await self.events.aclose()
 
 
 # Both clients share all that follows, down to _Io. The blocking client's _Io never suspends a coroutine, so it can
@@ -616,6 +643,7 @@ async def _request(nodes: _Nodes, subject: str, body: Mapping[str, Any] | None) 
 
 _PAGE, _RESTARTS = 1000, 10
 _OUTDATED = ("wrong_expected_version", "condition_failed", "position_unknown")  # after these, a decision is taken again
+_SHORTENED = "update has found a stream whose first events are removed; its state lacks them, even if there is a snapshot"
 
 
 class _Fold(abc.ABC, Generic[_S]):
@@ -724,11 +752,13 @@ class _StreamFold(_Fold[_S]):
             for event in events:
                 version, position = event["version"], event["position"]
                 if self.version == NO_STREAM and version > 0:
-                    _warn("update has found a stream whose first events are removed; its state lacks them, even if there is a snapshot")
+                    _warn(_SHORTENED)
                 if version > self.version:
                     await self.evolve(event)
                     self.version, self.position = version, position
             if page.get("end"):
+                if self.version == NO_STREAM < page.get("last_version", NO_STREAM):
+                    _warn(_SHORTENED)
                 self.version = max(self.version, page.get("last_version", NO_STREAM))  # its last events may be gone
                 return True
             start = page["next"]
@@ -969,6 +999,7 @@ class _Consumer:
                 try:
                     nack, error = await self.handle(deliveries[0])
                 except asyncio.CancelledError:
+                    _log.warning("%s: the handler of event %s of %s was cancelled", self.name, deliveries[0].position, deliveries[0].store)
                     if self.erasures:  # a thread of the handler may still run, so notices must wait for this event
                         deliveries.pop(0)
                     raise
@@ -996,8 +1027,9 @@ class _Consumer:
                     if self.erasures and delivery.position and delivery.event["type"] in ("$erased", "$dropped"):
                         raise park("it poses as an erasure")
                     result = await self.outcome(self.handler(delivery.event))
-                except Verdict as verdict:
-                    result = verdict
+                except Exception as error:
+                    if not (result := _verdict_in(error)):
+                        raise
                 except asyncio.CancelledError as cause:
                     await self.nodes.io.sleep(0.01, None)  # the end of asyncio.run cancels the consumer a moment later
                     if self.stop.is_set():
@@ -1018,7 +1050,7 @@ class _Consumer:
     async def outcome(self, returned: object) -> object:
         """Waits for the work that a handler has returned."""
         result = await self.nodes.io.result(returned)
-        if inspect.isgenerator(result) or inspect.isasyncgen(result) or isinstance(result, (map, filter, itertools.starmap)):
+        if inspect.isgenerator(result) or isinstance(result, (AsyncGenerator, map, filter, itertools.starmap)):
             raise _Unhandled("the handler is a generator, or returns one or a map, which does nothing by itself; use a list")
         return await self.verdict_of_all(result) if isinstance(result, (list, tuple, set)) else result
 
@@ -1028,28 +1060,33 @@ class _Consumer:
         for item in items:
             try:
                 result = await self.outcome(item)
-            except Verdict as verdict:
-                result = verdict
             except Exception as error:
-                errors.append(error)
-                continue
+                if not (result := _verdict_in(error)):
+                    errors.append(error)
             if isinstance(result, Verdict):
                 verdicts.append(result)
+            elif isinstance(result, BaseException):
+                _warn("the handler has returned a list with an exception, and its event is acknowledged; raise it instead")
         if errors:
             raise errors[0]
-        verdicts.sort(key=lambda verdict: verdict._nack.get("later_ms", -1))
-        return verdicts[0] if verdicts else None
+        return _most_urgent(verdicts)
 
     async def pause(self, delivery: _Delivery) -> Json:
-        """Returns the delay after a failed attempt, unless the subscription has a backoff of its own."""
-        config = self.create
-        if config is None:
-            with contextlib.suppress(QuorateError):
-                config = await self.config(delivery.store, timeout=self.nodes.try_timeout)
-        if config and config.get("backoff_ms"):
+        """Returns the delay after a failed attempt, unless the subscription has a backoff of its own.
+
+        Later events pass one that is delayed, so with a max_in_flight of 1 it waits here instead.
+        """
+        try:
+            config = await self.config(delivery.store, timeout=self.nodes.try_timeout) if self.create is None else self.create
+        except QuorateError as error:
+            config = {"max_in_flight": 1} if error.code in _PASSING else {}  # it may be
+        if config.get("backoff_ms"):
             return {}
-        longest = min((config or {}).get("max_backoff_ms") or 60_000, _LONGEST_NACK_MS)
-        return {"delay_ms": min(1000 << min(delivery.attempt - 1, 12), longest)}
+        ms = min(1000 << min(delivery.attempt - 1, 12), config.get("max_backoff_ms") or 60_000, _LONGEST_NACK_MS)
+        if config.get("max_in_flight") != 1 or config.get("ack") == "none":
+            return {"delay_ms": ms}
+        await self.nodes.io.sleep(min(ms, (config.get("ack_wait_ms") or 30_000) / 2) / 1000, self.stop)
+        return {}
 
     async def settle(self, deliveries: list[_Delivery], nack: Json | None) -> bool:
         """Reports whether the store has taken the verdict. If not, the events are delivered again."""
@@ -1080,6 +1117,18 @@ class _Consumer:
         if problem:
             await self.report(problem, deliveries[0].event)
         return not problem
+
+
+def _most_urgent(verdicts: list[Verdict]) -> Verdict | None:
+    return min(verdicts, key=lambda verdict: verdict._nack.get("later_ms", -1)) if verdicts else None
+
+
+def _verdict_in(error: BaseException) -> Verdict | None:
+    """Returns the verdict that was raised. A TaskGroup wraps it."""
+    if sys.version_info >= (3, 11) and isinstance(error, BaseExceptionGroup):
+        verdicts = [verdict for each in error.exceptions if (verdict := _verdict_in(each))]
+        return _most_urgent(verdicts) if len(verdicts) == len(error.exceptions) else None
+    return error if isinstance(error, Verdict) else None
 
 
 def _error_of_store(store: str, error: Json) -> QuorateError:
@@ -1236,6 +1285,7 @@ class _Nodes:
         self.timeout, self.try_timeout, self.silence = timeout, try_timeout, silence
         self.on_retry, self.trace, self.decimals = on_retry, trace, decimals
         self.node, self.reached = 0, False
+        self.idle_until = 0.0  # later, idle connections may be dead, as when a firewall has forgotten them
         self.asked: dict[int, _Asked] = {}  # by process
 
     def parse(self, i: int, text: str) -> _Url:
@@ -1276,6 +1326,7 @@ class _Nodes:
                         reply.pop("done", None)
                     return reply
                 except QuorateError as error:
+                    self.doubt_connections(error)
                     if error.code == 408 and kind == "once":  # a proxy may have passed it on
                         raise
                     unknown = unknown or (error.code in (408, 504) and kind != "read")
@@ -1321,8 +1372,14 @@ class _Nodes:
                                 yield {**event, "incarnation": int(last.split("-")[0]), "checkpoint": last + since}
                     raise _failure(504, "no_answer", "the node ended the stream")
             except QuorateError as error:
+                self.doubt_connections(error)
                 if not await self.retry(tries, error) and not stop.is_set():
                     raise
+
+    def doubt_connections(self, error: QuorateError) -> None:
+        """After a connection has broken, the next try gets a new one."""
+        if error.name == "no_answer" and error.__cause__:
+            self.idle_until = 0
 
     async def post(self, tries: _Tries, body: bytes, more: Mapping[str, str] | None, seconds: float) -> _Response:
         tries.asked, tries.node = None, self.node
@@ -1340,7 +1397,10 @@ class _Nodes:
                 headers[name] = value
         if text:
             headers["Authorization"] = f"Bearer {text}"
-        tries.node = self.node
+        now = time.monotonic()
+        if now > self.idle_until:
+            self.io.close()
+        self.idle_until, tries.node = now + _LONGEST_IDLE, self.node
         url = self.urls[tries.node]
         return await self.io.post(url, f"{url.path}/v1/{tries.path}", body, headers, seconds, tries.stop)
 
@@ -1445,7 +1505,7 @@ class _Messages:
 
 # Input and output
 
-_MOST_IDLE = 64  # connections to a node
+_MOST_IDLE, _LONGEST_IDLE = 64, 60  # connections to a node; seconds without a request
 _Lane = Callable[[], Coroutine[Any, Any, None]]
 
 
@@ -1515,7 +1575,7 @@ def _call_in_thread(function: Callable[[], object], result: concurrent.futures.F
         context.run(lambda: _resolve(result, function))
 
     try:
-        threading.Thread(target=call, name="quorate token", daemon=True).start()
+        threading.Thread(target=call, name="quorate", daemon=True).start()
     except RuntimeError:  # the interpreter is shutting down
         call()
 
@@ -1709,8 +1769,8 @@ class _ThreadLanes:
 
 
 class _TaskLanes:
-    def __init__(self, concurrency: int) -> None:
-        self.concurrency = concurrency
+    def __init__(self, concurrency: int, closing: set[_TaskLanes]) -> None:
+        self.concurrency, self.closing, self.loop = concurrency, closing, asyncio.get_running_loop()
         self.running: dict[str, asyncio.Task[None]] = {}
 
     def busy(self) -> list[str]:
@@ -1725,10 +1785,14 @@ class _TaskLanes:
             await asyncio.wait(self.running.values(), return_when=asyncio.FIRST_COMPLETED)
 
     async def close(self) -> None:
+        """Also waits for consumers that stop with it, since gather returns with the first, and the program may then end."""
+        self.closing.add(self)
         try:
-            if self.running:
-                await asyncio.wait(self.running.values(), timeout=_SETTLE)
+            await asyncio.sleep(0)
+            if tasks := [task for lanes in self.closing.copy() if lanes.loop is self.loop for task in lanes.running.values()]:
+                await asyncio.wait(tasks, timeout=_SETTLE)
         finally:
+            self.closing.discard(self)
             for task in self.running.values():
                 task.cancel()
             outcomes = await asyncio.gather(*self.running.values(), return_exceptions=True)
@@ -1740,25 +1804,27 @@ class _TaskLanes:
 _PART = 1 << 16  # the most bytes of one read, and of a response's head
 
 
-class _Connection(asyncio.BufferedProtocol):
-    """Keeps what has been received. It costs much less than asyncio's streams, which allocate 256 KiB for each read."""
+class _Connection(asyncio.Protocol):
+    """Keeps what has been received. It costs much less than asyncio's streams.
+
+    It is no BufferedProtocol, to which TLS gives only one more buffer's worth once the connection has ended.
+    """
 
     transport: asyncio.Transport
     received, paused = b"", False
     ended: Exception | None = None
     waiter: asyncio.Future[None] | None = None
 
-    def __init__(self, pool: _Pool) -> None:
-        self.loop, self.buffer = pool.loop, pool.buffer
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
+        if hasattr(transport, "max_size"):  # each read allocates that much, by default 256 KiB
+            transport.max_size = _PART
 
-    def get_buffer(self, sizehint: int) -> memoryview:
-        return self.buffer
-
-    def buffer_updated(self, nbytes: int) -> None:
-        self.received += self.buffer[:nbytes]
+    def data_received(self, data: bytes) -> None:
+        self.received += data
         if self.waiter and not self.waiter.done():
             self.waiter.set_result(None)
         elif len(self.received) >= _PART and not self.paused:
@@ -1809,7 +1875,7 @@ class _Pool:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop, self.idle, self.used = loop, list[_Connection](), 0.0
-        self.buffer = memoryview(bytearray(_PART))  # a connection empties it as soon as the loop has filled it
+        self.addresses: concurrent.futures.Future[object] | None = None  # of the last look-up
         self.process = os.getpid()  # after a fork, the child must leave the parent's connections alone
         self.deadlines: dict[_AsyncResponse, float] = {}
         self.timer: asyncio.TimerHandle | None = None
@@ -1838,6 +1904,7 @@ class _AsyncIo:
         self.try_timeout = nodes.try_timeout
         self.pools: dict[tuple[asyncio.AbstractEventLoop, str], _Pool] = {}
         self.tasks: set[asyncio.Task[Any]] = set()  # a loop has only weak references
+        self.closing: set[_TaskLanes] = set()
 
     @functools.cached_property
     def tls(self) -> ssl.SSLContext:
@@ -1868,23 +1935,46 @@ class _AsyncIo:
         for key, other in list(self.pools.items()):
             if other.loop.is_closed() and other.process == os.getpid():
                 self.pools.pop(key, None)
+        try:
+            *first, last = await self.look_up(pool, url, seconds)
+            for address in first:
+                with contextlib.suppress(OSError):
+                    return await self.open(pool.loop, url, address, seconds)
+            return await self.open(pool.loop, url, last, seconds)
+        except OSError as cause:
+            raise _failure(503, "unreachable", f"{url.netloc}: {cause}") from cause
+
+    async def look_up(self, pool: _Pool, url: _Url, seconds: float) -> list[str]:
+        """Resolves a name in a thread of its own, since handlers may keep all of the loop's threads busy."""
+        with contextlib.suppress(ValueError):
+            return [str(ipaddress.ip_address(url.host))]
+        if not pool.addresses or pool.addresses.done():
+            pool.addresses = _running_future()
+            _call_in_thread(lambda: [found[4][0] for found in socket.getaddrinfo(url.host, url.port, type=socket.SOCK_STREAM)],
+                            pool.addresses)
+        await self.wait(addresses := pool.addresses, seconds, None)
+        if not addresses.done():
+            raise TimeoutError("the look-up of the name has timed out")
+        return cast("list[str]", addresses.result())
+
+    async def open(self, loop: asyncio.AbstractEventLoop, url: _Url, address: str, seconds: float) -> _Connection:
+        tls, name = (self.tls, url.host) if url.secure else (None, None)
         # Before Python 3.12, wait_for can swallow a cancellation.
-        opening = asyncio.ensure_future(
-            pool.loop.create_connection(lambda: _Connection(pool), url.host, url.port, ssl=self.tls if url.secure else None))
+        opening = asyncio.ensure_future(loop.create_connection(lambda: _Connection(loop), address, url.port, ssl=tls, server_hostname=name))
         try:
             await asyncio.wait([opening], timeout=seconds)
             if not opening.done():
                 raise TimeoutError("timed out")
             return opening.result()[1]
-        except BaseException as cause:
+        except BaseException:
             if not opening.cancel() and not opening.cancelled() and not opening.exception():
                 opening.result()[1].abort()
-            if isinstance(cause, OSError):
-                raise _failure(503, "unreachable", f"{url.netloc}: {cause}") from cause
             raise
 
     async def sleep(self, seconds: float, stop: Stop | None) -> None:
-        await asyncio.sleep(seconds)
+        woken = asyncio.get_running_loop().create_future()
+        with (stop or Stop())._calling(woken.cancel):  # only tasks of this loop set it
+            await asyncio.wait([woken], timeout=seconds)
 
     async def wait(self, future: concurrent.futures.Future[object], seconds: float, stop: Stop | None) -> None:
         waited = asyncio.wrap_future(future)
@@ -1936,12 +2026,19 @@ class _AsyncIo:
             raise
 
     def lanes(self, concurrency: int) -> _Lanes:
-        return _TaskLanes(concurrency)
+        return _TaskLanes(concurrency, self.closing)
 
     def close(self) -> None:
         for pool in list(self.pools.values()):
-            while pool.idle and not pool.loop.is_closed() and pool.process == os.getpid():
-                pool.loop.call_soon_threadsafe(pool.idle.pop().abort)
+            if pool.idle and pool.process == os.getpid():
+                idle, pool.idle = pool.idle, []
+                with contextlib.suppress(RuntimeError):  # the loop is closed
+                    pool.loop.call_soon_threadsafe(_abort_all, idle)
+
+
+def _abort_all(connections: list[_Connection]) -> None:
+    while connections:
+        connections.pop().abort()
 
 
 class _AsyncResponse:

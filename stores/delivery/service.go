@@ -19,7 +19,9 @@ type Service struct {
 // be nil, returns a number that each recovery of the cluster raises.
 func New(r *replica.Replica, pusher Pusher, fetchTimes *timing.Histogram, recoveries func() int) *Service {
 	s := &Service{replica: r, fetchTimes: fetchTimes}
-	s.dispatcher = dispatcher{store: r, pusher: pusher, submit: r.Submit, forgetGone: s.forgetGone, recoveries: recoveries}
+	s.dispatcher = dispatcher{
+		store: r, pusher: pusher, submit: r.Submit, forgetGone: s.forgetGone, recoveries: recoveries,
+	}
 	return s
 }
 

@@ -21,7 +21,7 @@ import (
 var serviceScenarios = map[string]func(*service){
 	"decisions": (*service).decisions, "conflicts": (*service).conflicts, "verdicts": (*service).verdicts,
 	"late": (*service).lateAcks, "tenants": (*service).tenants, "traces": (*service).traces,
-	"unacked": (*service).unacked,
+	"unacked": (*service).unacked, "order": (*service).order,
 }
 
 // service is one scenario with one client.
@@ -185,6 +185,17 @@ func (s *service) verdicts() {
 	info, err := s.store.Subscription("work").Info(s.Context())
 	s.ok(nil, err)
 	mustEqual(t, "a setting that the consumer lacks", info.Config.Ordered, false)
+}
+
+// order fails an event of a subscription with one event in flight. No other may pass it.
+func (s *service) order() {
+	s.add(s.name, "s", "Fails", "A")
+	s.add(s.name, "t", "Last")
+	for name, erasures := range map[string]bool{"plain": false, "erasures": true} {
+		s.ok(s.store.Subscription(name).Create(s.Context(), api.SubscriptionConfig{MaxInFlight: 1}))
+		call := s.q.start("consume", obj{"store": s.name, "subscription": name, "erasures": erasures, "failures": 1})
+		mustEqual(s.T, name, call.succeeds(s.T).positions(), []uint64{1, 1, 2, 3})
+	}
 }
 
 // unacked stops a consumer in the middle of a fetch whose events do not come again.

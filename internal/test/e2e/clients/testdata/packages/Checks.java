@@ -69,6 +69,7 @@ public class Checks {
       cut.next();
       q.request(store + ".write.truncate.cut", Map.of("before", 2));
       equal(cut.next().version(), 2L);
+      q.request(store + ".write.truncate.cut", Map.of("before", 3));
       q.update(store, "cut", new Quorate.Decision<Integer>(() -> 0, (n, event) -> n + 1, n -> List.of()));
       equal(warnings, List.of("been removed", "first events"));
       logger.setFilter(null);

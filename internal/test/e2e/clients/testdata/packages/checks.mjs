@@ -1,6 +1,7 @@
 // Checks what is particular to the client for JavaScript.
 import { deepEqual, equal, ok, rejects, throws } from "node:assert/strict";
 import { webcrypto } from "node:crypto";
+import { getEventListeners } from "node:events";
 import { existsSync } from "node:fs";
 import { createRequire } from "node:module";
 
@@ -45,9 +46,19 @@ deepEqual(warnings.slice(2).map((text) => text.match(/no wildcards|empty list/)?
 await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide: Array, atempts: 1 }), /no option atempts/);
 await rejects(q.update(store, "s", { initial: Object, evolve: Object, decide() {} }), { name: "bad_request" });
 await rejects(q.consume("test-*", "w", Object, { erasure: true }), /no option erasure/);
-for (const lazy of [function* () {}, () => [(function* () {})()], () => ({ [Symbol.toStringTag]: "Iterator Helper" })]) {
+for (const lazy of [function* () {}, () => [(function* () {})()], () => ({ [Symbol.toStringTag]: "Iterator Helper" }), () => ({ "@@observable"() {} })]) {
   await rejects(q.consume(store, "w", lazy, { create: {} }), /generator/);
 }
+const settled = new AbortController();
+await q.consume(store, "settled", () => (settled.abort(), Promise.allSettled([Promise.reject(1)])), { create: {}, signal: settled.signal });
+ok(/allSettled/.test(warnings.pop()));
+// Idle followers end at return, and share one listener of their signal.
+const shared = new AbortController().signal, idle = Array.from({ length: 11 }, () => q.follow(store, { stream: "none", signal: shared }));
+const pending = idle.map((follower) => follower.next());
+equal(getEventListeners(shared, "abort").length, 1);
+await Promise.all(idle.map((follower) => follower.return()));
+ok((await Promise.all(pending)).every(({ done }) => done));
+equal(getEventListeners(shared, "abort").length, 0);
 stringify(new (class Price { #cents = 1; currency = "EUR"; toString() { return this.#cents; } })());
 ok(/private fields of a Price/.test(warnings.pop()));
 await new Quorate(node.url, { timeoutMs: NaN, tryTimeoutMs: "3000" }).request(`${store}.read.info`);
@@ -60,6 +71,7 @@ await cut.next();
 await q.request(`${store}.write.truncate.cut`, { before: 2 });
 equal((await cut.next()).value.version, 2);
 ok(/have been removed/.test(warnings.pop()));
+await q.request(`${store}.write.truncate.cut`, { before: 3 });
 await q.update(store, "cut", { initial: Object, evolve: Object, decide: () => [] });
 ok(/first events are removed/.test(warnings.pop()));
 const reused = { n: 1 }, sent = q.append(store, "reused", [new (class { type = "A"; get data() { return reused; } })()]);

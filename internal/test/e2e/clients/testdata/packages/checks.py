@@ -1,17 +1,22 @@
 """Checks what is particular to the clients for Python."""
 import asyncio
+import concurrent.futures
 import contextlib
 import contextvars
 import dataclasses
 import datetime
 import enum
+import http.server
 import os
 import resource
+import socket
+import ssl
+import subprocess
 import sys
 import threading
 import types
 import typing
-import unittest
+import unittest.mock
 import uuid
 from decimal import Decimal
 
@@ -128,6 +133,116 @@ def cancelling_lets_a_handler_finish(q, store):
     check.assertEqual([(e["position"], e["attempt"]) for e in events], [(3, 1)])
 
 
+def two_consumers_stop_together(q, store):
+    async def main():
+        async def handle(event):
+            both.cancel()
+            for _ in range(3):
+                await client.request(f"{store}.read.info")
+
+        async with AsyncQuorate(node.url) as client:
+            await client.append(store, "s", ONE)
+            await client.request(f"{store}.write.subscription.create.idle", {"from_end": True})
+            both = asyncio.gather(client.consume(store, "idle", print), client.consume(store, "w", handle, create={}))
+            await asyncio.wait([both])
+            check.assertIsInstance(both.exception(), asyncio.CancelledError)
+            check.assertEqual(q.request(f"{store}.read.subscription.w")["cursor"], 1)
+
+    asyncio.run(main())
+
+
+def a_follower_that_timed_out_has_not_ended(q, store):
+    async def main():
+        async with AsyncQuorate(node.url) as client:
+            events = client.follow(store)
+            with check.assertRaises(asyncio.TimeoutError):
+                await asyncio.wait_for(events.__anext__(), 0.01)
+            with check.assertRaisesRegex(RuntimeError, "was cancelled"):
+                await events.__anext__()
+            await events.aclose()
+
+    asyncio.run(main())
+
+
+def a_verdict_from_a_task_group(q, store):
+    async def main():
+        async def postpone():
+            raise later(3600)
+
+        async def handle(event):
+            task.cancel()
+            async with asyncio.TaskGroup() as group:
+                group.create_task(postpone())
+
+        async with AsyncQuorate(node.url) as client:
+            await client.append(store, "s", ONE)
+            await asyncio.wait([task := asyncio.ensure_future(client.consume(store, "w", handle, create={}))])
+
+    if sys.version_info >= (3, 11):
+        asyncio.run(main())
+        check.assertEqual(q.request(f"{store}.read.subscription.w")["postponed"], 1)
+
+
+def a_name_with_a_dead_address(q, store):
+    """The loop's own threads are of no use either."""
+    async def main():
+        asyncio.get_running_loop().run_in_executor = None
+        async with AsyncQuorate(node.url.replace("127.0.0.1", "localhost")) as client:
+            await client.request(f"{store}.read.info")
+
+    found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, 0)) for address in ("127.0.0.2", "127.0.0.1")]
+    with unittest.mock.patch("socket.getaddrinfo", return_value=found) as look_up:
+        asyncio.run(main())
+    look_up.assert_called_once()
+
+
+def a_large_reply_over_tls_and_then_the_end(q, store):
+    """A proxy may close the connection while the loop still has much to decrypt."""
+    class Node(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.wfile.write(b'HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 1000011\r\n\r\n{"type":"%s"}' % (b"t" * 1000_000))
+
+    async def main():
+        async with AsyncQuorate(f"https://127.0.0.1:{server.server_port}", try_timeout=60) as client:
+            for _ in range(10):
+                await client.request("s.write.delete.once")
+
+    subprocess.run("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem "
+                   "-subj /CN=node -addext subjectAltName=IP:127.0.0.1".split(), check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain("cert.pem", "key.pem")
+    with http.server.HTTPServer(("127.0.0.1", 0), Node) as server, unittest.mock.patch.dict(os.environ, SSL_CERT_FILE="cert.pem"):
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        asyncio.run(main())
+        server.shutdown()
+
+
+def a_broken_connection_discards_the_idle_ones(q, store):
+    """They all break at their next request, like those that a firewall has forgotten."""
+    class Node(http.server.BaseHTTPRequestHandler):
+        protocol_version, used = "HTTP/1.1", False
+
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.close_connection, self.used = self.used, True
+            if self.path.endswith("all"):
+                together.wait()
+            if not self.close_connection:
+                self.wfile.write(b'HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{"type":"t"}')
+
+    together, retries = threading.Barrier(3), []
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Node) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        with Quorate(f"http://127.0.0.1:{server.server_port}", try_timeout=60, on_retry=lambda e, _: retries.append(e)) as client:
+            with concurrent.futures.ThreadPoolExecutor(3) as threads:
+                list(threads.map(client.request, ["s.read.all"] * 3))
+            client.request("s.read.info")
+        server.shutdown()
+    check.assertEqual(len(retries), 1)
+
+
 def a_cancelled_handler_keeps_its_event(q, store):
     """Its thread may still run, so an erasure must wait."""
     async def main():
@@ -141,7 +256,9 @@ def a_cancelled_handler_keeps_its_event(q, store):
             task = asyncio.ensure_future(client.consume(store, "w", handle, create={"ack_wait_ms": 3600_000}, erasures=True))
             await asyncio.wait([task])
 
-    asyncio.run(main())
+    with check.assertLogs("quorate") as logs:
+        asyncio.run(main())
+    check.assertIn("was cancelled", logs.output[0])
     events = q.request(f"{store}.write.subscription.fetch.w")["events"]
     check.assertEqual([e["position"] for e in events], [2])
 
@@ -234,6 +351,7 @@ def warnings_of_removed_events(q, store):
         next(events)
         q.request(store + ".write.truncate.s", {"before": 2})
         check.assertEqual([e["version"] for e in events], [2])
+        q.request(store + ".write.truncate.s", {"before": 3})
         q.update(store, "s", initial=int, evolve=lambda n, _: n + 1, decide=lambda _: [])
     [of_read, of_update] = logs.output
     check.assertIn("have been removed", of_read)
@@ -258,6 +376,8 @@ with start_quorate() as node:
                  a_cancelled_handler_keeps_its_event, errors_of_decisions, a_read_outlives_an_event_loop,
                  a_handler_joins_the_trace, odd_handlers, incarnations_and_times,
                  a_token_of_this_thread, settings_of_another_process, warnings_of_a_node, warnings_of_removed_events,
-                 generic_subclasses):
+                 generic_subclasses, two_consumers_stop_together, a_follower_that_timed_out_has_not_ended,
+                 a_verdict_from_a_task_group, a_name_with_a_dead_address, a_broken_connection_discards_the_idle_ones,
+                 a_large_reply_over_tls_and_then_the_end):
         each(node.client, node.create_store())
 print("ok")
