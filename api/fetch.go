@@ -128,6 +128,8 @@ type NackRequest struct {
 	Running bool `json:"running,omitempty"`
 	// LaterMS postpones the events by up to 90 days, in milliseconds: one delay for all, or one for each.
 	LaterMS Delays `json:"later_ms,omitempty"`
+	// Hold counts the events as in flight during their delay. With a MaxInFlight of 1, no other event passes them.
+	Hold bool `json:"hold,omitempty"`
 }
 
 // AckResponse answers an AckRequest or a NackRequest.

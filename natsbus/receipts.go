@@ -124,6 +124,7 @@ func verdictsOf(receipts []string, q *api.NackRequest) (list []*verdict, _ *api.
 			v = &verdict{key, api.SubscriptionNackRequest{
 				ID: r.id, Incarnation: r.incarnation, Erasure: r.erasure,
 				DelayMS: q.DelayMS, Park: q.Park, Reason: q.Reason, Unseen: q.Unseen, Running: q.Running,
+				Hold: q.Hold,
 			}}
 			byGroup[key], list = v, append(list, v)
 		}

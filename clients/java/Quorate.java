@@ -321,8 +321,10 @@ public final class Quorate {
   /** Reports whether the page of a stream begins later than was asked for. */
   private static boolean hasGap(Map<String, Object> fields, Map<String, Object> page) {
     var events = objects(page.get("events"));
-    return fields.containsKey("from") && fields.get("query") == null && fields.get("from_time") == null
-        && !Boolean.TRUE.equals(fields.get("backward")) && !events.isEmpty() && number(events.get(0), "version") > number(fields, "from");
+    boolean plain = fields.containsKey("from") && fields.get("query") == null && fields.get("from_time") == null
+        && !Boolean.TRUE.equals(fields.get("backward"));
+    if (events.isEmpty()) return plain && Boolean.TRUE.equals(page.get("end")) && number(page, "last_version") >= number(fields, "from");
+    return plain && number(events.get(0), "version") > number(fields, "from");
   }
 
   /** Throws unless the page continues one that has ended with this history. */
@@ -896,7 +898,12 @@ public final class Quorate {
         }
       } finally {
         if (interrupted) Thread.currentThread().interrupt();
-        if (!deliveries.isEmpty()) settle(List.copyOf(deliveries), Map.of("unseen", true));
+        Delivery left = deliveries.peek();
+        if (left != null && left.once()) {
+          log(name + ": " + deliveries.size() + " events of " + left.store() + " were not handled, and do not come again with ack: none");
+        } else if (left != null) {
+          settle(List.copyOf(deliveries), Map.of("unseen", true));
+        }
       }
     }
 
@@ -923,6 +930,7 @@ public final class Quorate {
         if (span != null) span.end(nameOf(error));
         if (pool != null && !ending) Thread.interrupted(); // the handler's own time limit may have interrupted it
         else if (error instanceof InterruptedException) Thread.currentThread().interrupt();
+        if (stopped() && !delivery.awaited()) report(error, message); // it does not come again
         if (stopped()) return settle(List.of(delivery), Map.of("unseen", true)); // it is not the event's fault
         nack = new HashMap<>(pause(delivery));
         nack.put("reason", reason(error.toString()));
@@ -950,24 +958,18 @@ public final class Quorate {
       return new Operation("process", delivery.store(), 1, name, cause, continues);
     }
 
-    /**
-     * Returns the delay after a failed attempt, unless the subscription has a backoff of its own. Later events pass one
-     * that is delayed, so with a max_in_flight of 1 it waits here instead.
-     */
+    /** Returns the delay after a failed attempt, unless the subscription has a backoff of its own. */
     private Map<String, Object> pause(Delivery delivery) {
       Map<String, ?> config = settings.create;
       try {
         if (config == null) config = config(delivery.store(), options.tryTimeout);
       } catch (QuorateException error) {
-        config = error.passing() ? Map.of("max_in_flight", 1L) : Map.of(); // it may be
+        config = error.passing() ? Map.of("max_in_flight", 1L) : Map.of(); // its order may matter
       }
       if (number(config, "backoff_ms") > 0) return Map.of();
       long longest = number(config, "max_backoff_ms") == 0 ? 60_000 : number(config, "max_backoff_ms");
       long ms = Math.min(1000L << Math.min(delivery.attempt() - 1, 12), Math.min(longest, LONGEST_NACK));
-      if (number(config, "max_in_flight") != 1 || "none".equals(config.get("ack"))) return Map.of("delay_ms", ms);
-      long ackWait = number(config, "ack_wait_ms") == 0 ? 30_000 : number(config, "ack_wait_ms");
-      for (long end = now() + Math.min(ms, ackWait / 2); now() < end && !stopped() && !ending; ) sleep(Math.min(end - now(), POLL));
-      return Map.of();
+      return number(config, "max_in_flight") == 1 ? Map.of("delay_ms", ms, "hold", true) : Map.of("delay_ms", ms);
     }
 
     /**
@@ -1000,6 +1002,8 @@ public final class Quorate {
         if (stopped() && !interrupted && kind == Kind.REPEAT) return settle(deliveries, nack);
         // If the subscription or its store is gone, the next fetch says so.
         if (stopped() || Set.of("subscription_not_found", "store_not_found").contains(error.name())) return false;
+        // Compat 0.4.0: its nodes know no hold, and keep the order only without a delay.
+        if (body.containsKey("hold") && error.name().equals("bad_request")) return settle(deliveries, Map.of("reason", body.get("reason")));
         if (!error.passing()) throw error;
         problem = error;
       } finally {

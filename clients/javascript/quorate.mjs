@@ -323,8 +323,8 @@ const GAP = "events at which the read of a stream was to continue have been remo
 const SHORTENED = "update has found a stream whose first events are removed; its state lacks them, even if there is a snapshot";
 
 /** Reports whether the page of a stream begins later than was asked for. */
-const hasGap = ({ from, backward, query, from_time: since }, { events }) =>
-  !backward && !query && !since && events?.[0]?.version > from;
+const hasGap = ({ from, backward, query, from_time: since }, { events, end, last_version: last }) =>
+  !backward && !query && !since && (events?.length ? events[0].version > from : end && last >= from);
 
 /** The state that a decision is based on. A subclass's read folds new events, and returns false to start again. */
 class Fold {
@@ -456,6 +456,7 @@ class QueryFold extends Fold {
 const LONGEST_LATER = 90 * 86400e3, LONGEST_NACK = 3600e3, TRACE_LIFE = 300e3;
 const POLL = 250; // between fetches while a store is being handled
 const SETTLE = 10e3; // for the tries of an ack or a nack
+const UNHANDLED = "were not handled, and do not come again with ack: none";
 const SETTINGS_CHANGED = "the subscription no longer has the settings of this consumer; restart it if they are the right ones";
 // What an update must send to restore the default of each setting.
 const SETTINGS = {
@@ -602,7 +603,8 @@ class Consumer {
         if (!(await this.#handle(next)) && next.waitMs) break; // with ack: none, the rest would not come again
       }
     } finally {
-      if (deliveries.length) await this.#settle("nack", deliveries, { unseen: true });
+      if (deliveries[0]?.once) console.warn(`quorate: ${this.name}: ${deliveries.length} events of ${deliveries[0].store} ${UNHANDLED}`);
+      else if (deliveries.length) await this.#settle("nack", deliveries, { unseen: true });
     }
   }
 
@@ -613,7 +615,7 @@ class Consumer {
     try {
       result = await this.nodes.traced(this.nodes.trace && processing(event, this.name), () => this.#judge(delivery));
     } catch (error) {
-      const taken = await this.#settle("nack", [delivery], { reason: reasonOf(error), delay_ms: await this.#pause(store, attempt) });
+      const taken = await this.#settle("nack", [delivery], { reason: reasonOf(error), ...await this.#pause(store, attempt) });
       await this.onError(error, event);
       return taken;
     }
@@ -653,17 +655,13 @@ class Consumer {
     }
   }
 
-  /**
-   * Returns the delay after a failed attempt, or undefined if the subscription has a backoff of its own. Later events
-   * pass one that is delayed, so with a max_in_flight of 1 it waits here instead.
-   */
+  /** Returns the delay after a failed attempt, unless the subscription has a backoff of its own. */
   async #pause(store, attempt) {
     const config = this.create ?? await this.#config(store, { timeout: this.nodes.tryTimeoutMs })
-      .catch((error) => (passing(error) ? { max_in_flight: 1 } : undefined)); // it may be
-    if (config?.backoff_ms) return undefined;
-    const ms = Math.min(1e3 * 2 ** (attempt - 1), config?.max_backoff_ms || 60e3, LONGEST_NACK);
-    if (config?.max_in_flight !== 1 || config.ack === "none") return ms;
-    return sleep(Math.min(ms, (config.ack_wait_ms || 30e3) / 2), this.#stop.signal);
+      .catch((error) => (passing(error) ? { max_in_flight: 1 } : undefined)); // its order may matter
+    if (config?.backoff_ms) return {};
+    const delay = Math.min(1e3 * 2 ** (attempt - 1), config?.max_backoff_ms || 60e3, LONGEST_NACK);
+    return { delay_ms: delay, hold: config?.max_in_flight === 1 || undefined };
   }
 
   /** Reports whether the store has taken the verdict. If not, the events are delivered again. */
@@ -680,6 +678,8 @@ class Consumer {
       else if (done === 0 && counts) problem = failure(409, "too_late", `store ${store} no longer waited for the handler`);
     } catch (error) {
       if (["subscription_not_found", "store_not_found"].includes(error?.name)) return false; // the next fetch says so
+      // Compat 0.4.0: its nodes know no hold, and keep the order only without a delay.
+      if (how.hold && error?.name === "bad_request") return this.#settle(verb, deliveries, { reason: how.reason });
       if (!passing(error)) throw error;
       problem = error;
     }

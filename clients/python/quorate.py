@@ -606,7 +606,9 @@ def _check_history(history: object, page: Json) -> None:
 def _has_gap(fields: Json, page: Json) -> bool:
     """Reports whether the page of a stream begins later than was asked for."""
     plain = "from" in fields and not any(map(fields.get, ("backward", "query", "from_time")))
-    return bool(plain and page.get("events") and page["events"][0].get("version", 0) > fields["from"])
+    if not page.get("events"):
+        return bool(plain and page.get("end") and page.get("last_version", NO_STREAM) >= fields["from"])
+    return bool(plain and page["events"][0].get("version", 0) > fields["from"])
 
 
 async def _read(nodes: _Nodes, route: _Route, fields: Json) -> AsyncGenerator[Any, None]:
@@ -999,9 +1001,8 @@ class _Consumer:
                 try:
                     nack, error = await self.handle(deliveries[0])
                 except asyncio.CancelledError:
-                    _log.warning("%s: the handler of event %s of %s was cancelled", self.name, deliveries[0].position, deliveries[0].store)
-                    if self.erasures:  # a thread of the handler may still run, so notices must wait for this event
-                        deliveries.pop(0)
+                    cut = deliveries.pop(0)  # a thread of the handler may still run, so it is not given back
+                    _log.warning("%s: the handler of event %s of %s was cancelled", self.name, cut.position, cut.store)
                     raise
                 except SystemExit as ended:
                     await self.settle([deliveries.pop(0)], {"reason": _reason(f"SystemExit: {ended.code}")})
@@ -1015,7 +1016,10 @@ class _Consumer:
             self.stop.set()
             raise
         finally:
-            if deliveries:
+            if deliveries and deliveries[0].once:
+                _log.warning("%s: %d events of %s were not handled, and do not come again with ack: none",
+                             self.name, len(deliveries), deliveries[0].store)
+            elif deliveries:
                 await self.nodes.io.finish(self.settle(deliveries, {"unseen": True}))
 
     async def handle(self, delivery: _Delivery) -> tuple[Json | None, Exception | None]:
@@ -1072,21 +1076,15 @@ class _Consumer:
         return _most_urgent(verdicts)
 
     async def pause(self, delivery: _Delivery) -> Json:
-        """Returns the delay after a failed attempt, unless the subscription has a backoff of its own.
-
-        Later events pass one that is delayed, so with a max_in_flight of 1 it waits here instead.
-        """
+        """Returns the delay after a failed attempt, unless the subscription has a backoff of its own."""
         try:
             config = await self.config(delivery.store, timeout=self.nodes.try_timeout) if self.create is None else self.create
         except QuorateError as error:
-            config = {"max_in_flight": 1} if error.code in _PASSING else {}  # it may be
+            config = {"max_in_flight": 1} if error.code in _PASSING else {}  # its order may matter
         if config.get("backoff_ms"):
             return {}
         ms = min(1000 << min(delivery.attempt - 1, 12), config.get("max_backoff_ms") or 60_000, _LONGEST_NACK_MS)
-        if config.get("max_in_flight") != 1 or config.get("ack") == "none":
-            return {"delay_ms": ms}
-        await self.nodes.io.sleep(min(ms, (config.get("ack_wait_ms") or 30_000) / 2) / 1000, self.stop)
-        return {}
+        return {"delay_ms": ms, "hold": True} if config.get("max_in_flight") == 1 else {"delay_ms": ms}
 
     async def settle(self, deliveries: list[_Delivery], nack: Json | None) -> bool:
         """Reports whether the store has taken the verdict. If not, the events are delivered again."""
@@ -1111,6 +1109,9 @@ class _Consumer:
         except QuorateError as error:
             if error.name in ("subscription_not_found", "store_not_found"):  # the next fetch says so
                 return False
+            # Compat 0.4.0: its nodes know no hold, and keep the order only without a delay.
+            if "hold" in body and error.name == "bad_request":
+                return await self.settle(deliveries, {"reason": body["reason"]})
             if error.code not in _PASSING:
                 raise
             problem = error
@@ -1972,9 +1973,7 @@ class _AsyncIo:
             raise
 
     async def sleep(self, seconds: float, stop: Stop | None) -> None:
-        woken = asyncio.get_running_loop().create_future()
-        with (stop or Stop())._calling(woken.cancel):  # only tasks of this loop set it
-            await asyncio.wait([woken], timeout=seconds)
+        await asyncio.sleep(seconds)
 
     async def wait(self, future: concurrent.futures.Future[object], seconds: float, stop: Stop | None) -> None:
         waited = asyncio.wrap_future(future)

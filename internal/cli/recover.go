@@ -107,6 +107,8 @@ func printLoss(w io.Writer, d *recovery.Decision) {
 		fmt.Fprintln(w, "- Writes that were acknowledged are gone if only lost disks had them. "+
 			"So are deletes and erasures: repeat them.")
 		fmt.Fprintln(w, "- Writes that were never acknowledged may appear.")
+		fmt.Fprintln(w, "- Other events get the positions of lost ones. Rebuild the read models that consumers "+
+			"keep of these stores: they may have lost events, and take new ones for duplicates.")
 		fmt.Fprintln(w, "- The lost disks must never be started with their data again. "+
 			"Their nodes refuse to serve when they hear of this.")
 	}

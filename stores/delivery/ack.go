@@ -107,6 +107,10 @@ func (d *delivery) nack(
 			d.redeliver(it, now, 0)
 		case len(r.LaterMS) == 0:
 			d.failed(it, now, time.Duration(r.DelayMS)*time.Millisecond, r.Park, r.Reason)
+			if r.Hold && it.state == itemDelayed {
+				it.state = itemHeld
+				d.flying++
+			}
 		case !d.postpone(it, now, r.LaterMS[i%len(r.LaterMS)]):
 			refused++
 		}

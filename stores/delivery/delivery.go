@@ -278,11 +278,11 @@ func (d *delivery) extend(now time.Time, position uint64) int {
 
 // land records that the item is no longer in flight.
 func (d *delivery) land(it *item) {
-	if it.state == itemFlies {
+	if it.state == itemFlies || it.state == itemHeld {
 		d.flying--
-		if d.cfg.Ordered {
-			d.lanes[it.stream].flying--
-		}
+	}
+	if it.state == itemFlies && d.cfg.Ordered {
+		d.lanes[it.stream].flying--
 	}
 	d.timers.remove(it)
 	d.ready.remove(it)

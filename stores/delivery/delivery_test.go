@@ -407,6 +407,24 @@ func TestOrderedWaitsForTheStream(t *testing.T) {
 	storetest.Want(t, "the last", w.fetch(9), "4/1 ")
 }
 
+func TestNoEventPassesOneThatIsHeld(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 1})
+	w.append("a", "b", "c")
+	hold := func(position uint64) {
+		w.nack(api.SubscriptionNackRequest{Positions: []uint64{position}, DelayMS: 1000, Hold: true})
+	}
+	storetest.Want(t, "the first", w.fetch(9), "1/1 ")
+	hold(1)
+	storetest.Want(t, "during the delay", w.fetch(9), "")
+	w.pass(time.Second)
+	storetest.Want(t, "after it", w.fetch(9), "1/2 ")
+	hold(1)
+	storetest.Want(t, "an ack during the delay", w.ack(1), 1)
+	storetest.Want(t, "the second", w.fetch(9), "2/1 ")
+	w.nack(api.SubscriptionNackRequest{Positions: []uint64{2}, Park: true, Hold: true})
+	storetest.Want(t, "after one that is parked", w.fetch(9), "3/1 ")
+}
+
 func TestAckNoneCountsUntilCommitted(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{Ack: api.AckNone, MaxInFlight: 2})
 	w.append("a", "a", "a")

@@ -75,7 +75,9 @@ func (s *Service) underWay(
 	ctx context.Context, name string, choose func(*delivery) []*item,
 ) ([]api.Delivery, *api.Error) {
 	answer := make(chan []api.Delivery, 1)
-	states := map[itemState]string{itemFlies: api.DeliveryInFlight, itemDelayed: api.DeliveryDelayed}
+	states := map[itemState]string{
+		itemFlies: api.DeliveryInFlight, itemDelayed: api.DeliveryDelayed, itemHeld: api.DeliveryDelayed,
+	}
 	question := message{fail: func(*api.Error) { answer <- nil }, do: func(d *delivery, _ time.Time) *api.Error {
 		var list []api.Delivery
 		for _, it := range choose(d) {

@@ -32,6 +32,7 @@ const (
 	itemWaits   itemState = iota // to be delivered
 	itemFlies                    // a consumer has it
 	itemDelayed                  // to be delivered later
+	itemHeld                     // like itemDelayed, but it counts as in flight
 	itemSettles                  // a change that marks it as done is pending or in flight
 	itemDone
 )

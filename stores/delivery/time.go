@@ -14,13 +14,8 @@ func (d *delivery) tick(now time.Time) {
 	}
 	for d.timers.Len() > 0 && !d.timers.items[0].at.After(now) {
 		it := d.timers.items[0]
-		if it.state == itemDelayed {
-			d.timers.remove(it)
-			it.state = itemWaits
-			d.offer(it.stream, it)
-			continue
-		}
-		if d.cfg.Ack == api.AckNone { // the node that has fetched it is gone, and no consumer has failed
+		// With AckNone, the node that has fetched it is gone, and no consumer has failed.
+		if it.state != itemFlies || d.cfg.Ack == api.AckNone {
 			d.redeliver(it, now, 0)
 			continue
 		}

@@ -256,6 +256,17 @@ func clientFaults(t *testing.T, d *driver) {
 			"nack.w map[attempts:[2] id:9 incarnation:7 positions:[5] unseen:true]",
 		})
 	})
+	t.Run("a node of 0.4.0 keeps the order only without a delay", func(t *testing.T) {
+		batch := mockReply(200, `{"type":"t","events":[{"position":1,"type":"Fails","attempt":1},`+
+			`{"position":2,"type":"Last","attempt":1}]}`)
+		config := mockReply(200, `{"type":"t","config":{"max_in_flight":1}}`)
+		m := startMockNodes(t, batch, config, mockRefusal(400, "bad_request"), ok)
+		connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w", "failures": 1}).succeeds(t)
+		mustEqual(t, "hold and delay", m.each(func(r mockRequest) any {
+			body := exactJSON(t, []byte(r.body)).(obj)
+			return fmt.Sprint(body["hold"] != nil, body["delay_ms"] != nil)
+		}), "false false,false false,true true,false false,false false")
+	})
 	t.Run("consume repeats an ack, and gives back what has waited too long", func(t *testing.T) {
 		batch := mockReply(200, `{"type":"t","id":9,"ack_wait_ms":2,"events":[{"position":1,"attempt":1,"type":"A"},`+
 			`{"position":2,"attempt":1,"type":"A"}]}`)

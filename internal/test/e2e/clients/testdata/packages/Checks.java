@@ -64,14 +64,21 @@ public class Checks {
       fails(() -> q.follow(store, Map.of("query", query), event -> { throw new IllegalStateException("enough"); }), "enough");
       equal(warnings, List.of("no wildcards", "empty list", "empty list"));
       warnings.clear();
-      q.append(store, "cut", Collections.nCopies(3, Map.of("type", "A")));
+      q.append(store, "cut", Collections.nCopies(4, Map.of("type", "A")));
       var cut = q.read(store, Map.of("stream", "cut", "limit", 1)).iterator();
       cut.next();
       q.request(store + ".write.truncate.cut", Map.of("before", 2));
       equal(cut.next().version(), 2L);
-      q.request(store + ".write.truncate.cut", Map.of("before", 3));
+      q.request(store + ".write.truncate.cut", Map.of("before", 4));
+      equal(cut.hasNext(), false);
       q.update(store, "cut", new Quorate.Decision<Integer>(() -> 0, (n, event) -> n + 1, n -> List.of()));
-      equal(warnings, List.of("been removed", "first events"));
+      equal(warnings, List.of("been removed", "been removed", "first events"));
+      // An event that does not come again is reported if a stop cuts its handler off.
+      warnings.clear();
+      q.request(store + ".write.subscription.create.none", Map.of("ack", "none", "max_in_flight", 1));
+      q.consume(store, "none", event -> { throw new InterruptedException(); });
+      equal(Thread.interrupted(), true);
+      equal(warnings, List.of("none, event 1 of " + store));
       logger.setFilter(null);
       // A client keeps its token, and calls a token function in the caller's thread.
       var shared = new Quorate.Options();

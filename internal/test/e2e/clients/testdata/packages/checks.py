@@ -244,7 +244,7 @@ def a_broken_connection_discards_the_idle_ones(q, store):
 
 
 def a_cancelled_handler_keeps_its_event(q, store):
-    """Its thread may still run, so an erasure must wait."""
+    """Its thread may still run, so later events and erasures must wait."""
     async def main():
         async def handle(event):
             while True:  # the second cancellation does not wait for handlers
@@ -253,12 +253,15 @@ def a_cancelled_handler_keeps_its_event(q, store):
 
         async with AsyncQuorate(node.url) as client:
             await client.append(store, "s", ONE * 2)
-            task = asyncio.ensure_future(client.consume(store, "w", handle, create={"ack_wait_ms": 3600_000}, erasures=True))
+            task = asyncio.ensure_future(client.consume(store, "w", handle, create={"ack_wait_ms": 3600_000}))
             await asyncio.wait([task])
+            await client.request(f"{store}.write.subscription.create.none", {"ack": "none"})
+            await asyncio.wait([task := asyncio.ensure_future(client.consume(store, "none", handle))])
 
     with check.assertLogs("quorate") as logs:
         asyncio.run(main())
     check.assertIn("was cancelled", logs.output[0])
+    check.assertIn("1 events of", logs.output[2])
     events = q.request(f"{store}.write.subscription.fetch.w")["events"]
     check.assertEqual([e["position"] for e in events], [2])
 
@@ -345,16 +348,18 @@ def warnings_of_a_node(q, store):
 
 
 def warnings_of_removed_events(q, store):
-    q.append(store, "s", ONE * 3)
+    q.append(store, "s", ONE * 4)
     with check.assertLogs("quorate") as logs:
         events = q.read(store, "s", limit=1)
         next(events)
         q.request(store + ".write.truncate.s", {"before": 2})
-        check.assertEqual([e["version"] for e in events], [2])
-        q.request(store + ".write.truncate.s", {"before": 3})
+        check.assertEqual(next(events)["version"], 2)
+        q.request(store + ".write.truncate.s", {"before": 4})
+        check.assertEqual(list(events), [])
         q.update(store, "s", initial=int, evolve=lambda n, _: n + 1, decide=lambda _: [])
-    [of_read, of_update] = logs.output
-    check.assertIn("have been removed", of_read)
+    [of_gap, of_end, of_update] = logs.output
+    check.assertIn("have been removed", of_gap)
+    check.assertEqual(of_end, of_gap)
     check.assertIn("first events are removed", of_update)
 
 
